@@ -14,10 +14,10 @@ import (
 	"github.com/coder/websocket"
 )
 
-// combinedForm is what a strict reader takes for a line: no field can hold what ends it.
+// combinedForm strictly matches a line in the combined format: no field may contain its own delimiter.
 var combinedForm = regexp.MustCompile(`^(\S+) - ([!-~]+) \[(\d\d/[A-Z][a-z][a-z]/\d{4}:\d\d:\d\d:\d\d [+-]\d{4})\] "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" (\d{1,3}) (\d+) "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" "((?:[ !#-\[\]-~]|\\["\\]|\\x[0-9a-f]{2})*)" ([!-~]+)\n$`)
 
-// TestSignInsAreNotLogged: whatever the settings say, nobody reads in a log what signs somebody in.
+// TestSignInsAreNotLogged checks that sign-in parameters are redacted regardless of the settings.
 func TestSignInsAreNotLogged(t *testing.T) {
 	s := &Settings{OwnPath: "/usher/"}
 	for in, want := range map[string]string{
@@ -72,7 +72,7 @@ func TestCombinedLine(t *testing.T) {
 	}
 }
 
-// FuzzCombinedLine: nobody can forge a line or a field, or have a redacted value written.
+// FuzzCombinedLine checks that no input can forge a line or a field, or leak a redacted value.
 func FuzzCombinedLine(f *testing.F) {
 	f.Add("GET", "/a?token=s3cr3tvalue&x=1", "ada", "http://h/?token=s3cr3tvalue", "curl/8", "id")
 	f.Add("G\"ET", "/a\n127.0.0.1 - - [", "a\" b", "\\", "\xff", "i d")
@@ -94,8 +94,7 @@ func FuzzCombinedLine(f *testing.F) {
 	})
 }
 
-// TestCombinedAccessLog: both ways and WebSockets have lines in that form, which go to
-// where they should, and tell no secrets.
+// TestCombinedAccessLog checks that both paths write redacted lines in the combined format to Config.AccessOut.
 func TestCombinedAccessLog(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()

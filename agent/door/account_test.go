@@ -99,8 +99,8 @@ func TestMetrics(t *testing.T) {
 	})
 }
 
-// Each request that the engine answers is counted once, for its session and for the engine,
-// whichever way it goes, and no other one.
+// TestRequestsOfSessions checks that exactly the requests that the engine serves are counted, once for the session and once for the
+// engine, on every path.
 func TestRequestsOfSessions(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		b := s.severalAt(at, owner, 1)[0]
@@ -143,7 +143,7 @@ func TestRequestsOfSessions(t *testing.T) {
 	})
 }
 
-// Which requests have a line does not depend on the way they go.
+// TestAccessLogKinds checks that the fast and the slow path log the same requests.
 func TestAccessLogKinds(t *testing.T) {
 	for kind, want := range map[Access]map[bool]int{ // by whether the fast path is used
 		AccessOff: {false: 0, true: 0}, AccessErrors: {false: 3, true: 3}, AccessSampled: {false: 3 + 3, true: 3 + 3}, AccessAll: {false: 12, true: 12},
@@ -164,7 +164,7 @@ func TestAccessLogKinds(t *testing.T) {
 				})
 				s.change(func(c *Settings) { c.AccessLog, c.AccessSample = kind, 4 })
 				for _, path := range []string{"/", "/bad", "/", "/", "/", "/", "/cut", "/", "/", "/bad", "/", "/"} {
-					_, _ = b.do(s.nodes[0], http.MethodGet, path, "") // one is cut short
+					_, _ = b.do(s.nodes[0], http.MethodGet, path, "") // one response is truncated
 				}
 				time.Sleep(time.Second)
 				log := s.access.String()

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// keepOpen has a browser open a WebSocket and an event stream of the document Sales, which its engine begins after a delay. over
-// says which of them have ended.
+// keepOpen opens a WebSocket and an event stream for the document Sales. The engine starts responding after delay. over reports
+// which of the two have ended.
 func (s *site) keepOpen(b *browser, at, owner *node, delay time.Duration) (over func() [2]bool, leave func()) {
 	s.t.Helper()
 	owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -54,12 +54,12 @@ func (s *site) keepOpen(b *browser, at, owner *node, delay time.Duration) (over 
 		}
 }
 
-// TestOpenOnesEndWithTheirGrant: within two seconds, and not those that another grant lets in.
+// TestOpenOnesEndWithTheirGrant checks that streams end within two seconds of losing their grant, unless another grant allows them.
 func TestOpenOnesEndWithTheirGrant(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		before, now *grant.Set
-		delay       time.Duration // of the engine; grants change after five seconds
+		delay       time.Duration // the engine's delay; the grants change after five seconds
 		stays       bool
 	}{
 		{"its grant is removed", grants("a Sales anyone", "b Other anyone"), grants("b Other anyone"), 0, false},
@@ -87,7 +87,7 @@ func TestOpenOnesEndWithTheirGrant(t *testing.T) {
 	}
 }
 
-// A door that hears of the first grant after the owner has let everybody in meanwhile.
+// TestFirstGrantAtALateDoor covers a door that learns of the first grant later than the owner and admits everyone until then.
 func TestFirstGrantAtALateDoor(t *testing.T) {
 	var old atomic.Pointer[Settings]
 	bubbleWith(t, 2, func(nd *node, c *Config) {
@@ -110,7 +110,8 @@ func TestFirstGrantAtALateDoor(t *testing.T) {
 	})
 }
 
-// When host and engines go to another application, it is that one's first grant which counts.
+// TestFirstGrantAfterEnginesChangedHands checks that after a host and its engines move to another application, that application's
+// first grant applies.
 func TestFirstGrantAfterEnginesChangedHands(t *testing.T) {
 	for _, ofNew := range []bool{true, false} {
 		both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
@@ -130,7 +131,7 @@ func TestFirstGrantAfterEnginesChangedHands(t *testing.T) {
 	}
 }
 
-// When users have to sign in from now on, what is open for those who have not ends.
+// TestOpenOnesEndWhenSignInIsNeeded checks that the streams of anonymous users end when sign-in becomes required.
 func TestOpenOnesEndWhenSignInIsNeeded(t *testing.T) {
 	for _, c := range []struct{ offered, signedIn bool }{{false, false}, {true, false}, {true, true}} {
 		signInBubble(t, 1, func(s *signInSite) {
@@ -160,7 +161,8 @@ func TestOpenOnesEndWhenSignInIsNeeded(t *testing.T) {
 	}
 }
 
-// An engine that stops takes no connections, so its sessions are dropped, but it may go on with what it has.
+// A stopping engine refuses connections, so its sessions are dropped, but it may keep serving open streams. Those must not outlive
+// a sign-out.
 func TestNothingOfAStoppingEngineOutlivesASignOut(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b, nd := s.browser(), s.nodes[0]

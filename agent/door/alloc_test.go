@@ -26,7 +26,7 @@ type bareEngine struct{ l net.Listener }
 
 func newBareEngine(tb testing.TB) *bareEngine { return newBareEngineWith(tb, "") }
 
-// newBareEngineWith has those fields in its answers, too.
+// newBareEngineWith returns a bareEngine that adds the given headers to its responses.
 func newBareEngineWith(tb testing.TB, fields string) *bareEngine {
 	e := &bareEngine{listen(tb)}
 	go func() {
@@ -76,7 +76,7 @@ func listen(tb testing.TB) net.Listener {
 	return l
 }
 
-// listenForUsers listens as the agent does for them.
+// listenForUsers opens a listener the way the agent does for users.
 func listenForUsers(tb testing.TB) net.Listener {
 	l, err := transport.System{}.Listen(tb.Context(), "tcp", "127.0.0.1:0")
 	if err == nil {
@@ -124,7 +124,7 @@ func inMemory() testNetwork {
 	return testNetwork{listen: listen, listenForUsers: listen, dial: host.DialContext, now: time.Now}
 }
 
-// pair is two doors, with the engine beside the second. Unless it is made by newPairOn, it uses real sockets.
+// pair is two doors, the second of which owns the engine. Unless it is made by newPairOn, it uses real sockets.
 type pair struct {
 	doors [2]*Door
 	users [2]net.Listener
@@ -133,12 +133,12 @@ type pair struct {
 
 func newPair(tb testing.TB) *pair { return newPairWith(tb, func(*Config) {}) }
 
-// newPairWith lets change see the configuration of either door.
+// newPairWith lets change modify the configuration of each door.
 func newPairWith(tb testing.TB, change func(*Config)) *pair {
 	return newPairBeside(tb, newBareEngine(tb), change)
 }
 
-// newPairBeside has that engine beside the second door.
+// newPairBeside returns a pair whose second door owns engine.
 func newPairBeside(tb testing.TB, engine Engine, change func(*Config)) *pair {
 	return newPairOn(tb, loopback(tb), engine, change)
 }
@@ -213,12 +213,12 @@ type visitor struct {
 
 func (p *pair) visitor(tb testing.TB, at int) *visitor { return p.visitorVia(tb, at, "") }
 
-// visitorVia comes through a proxy that sends that header.
+// visitorVia returns a visitor whose connection begins with a PROXY protocol header.
 func (p *pair) visitorVia(tb testing.TB, at int, header string) *visitor {
 	return p.visitorWith(tb, at, header, "")
 }
 
-// visitorWith sends those fields, too.
+// visitorWith is visitorVia with additional request headers.
 func (p *pair) visitorWith(tb testing.TB, at int, header, fields string) *visitor {
 	c, err := net.Dial("tcp", p.users[at].Addr().String())
 	if err != nil {
@@ -243,7 +243,7 @@ func (p *pair) visitorWith(tb testing.TB, at int, header, fields string) *visito
 	return v
 }
 
-// visit sends a request and gives the answer, which holds until the next.
+// visit sends a request and returns the response, which is valid until the next call.
 func (v *visitor) visit() []byte {
 	if _, err := v.c.Write(v.request); err != nil {
 		v.tb.Fatal(err)
@@ -280,7 +280,7 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 		for i, p := range settings.Session.Documents {
 			settings.Session.Documents[i] = p.In(names)
 		}
-		if i == 2 { // an application beside the default one
+		if i == 2 { // a named application
 			own := *settings
 			own.Application = ApplicationSettings{
 				Name: "own", Hosts: []string{"*.example", "app"},
@@ -288,21 +288,21 @@ func TestFastPathAllocatesNothing(t *testing.T) {
 			}
 			settings.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 		}
-		if i == 3 { // some networks alone
+		if i == 3 { // restricted networks
 			settings.AllowNetworks = prefixes("192.0.2.0/24", "127.0.0.0/8")
 		}
-		if i == 4 { // answers that hold nothing to rewrite
+		if i == 4 { // rewriting is on, but the responses need none
 			settings.Rewrite = &RewriteSettings{Redirects: true, Cookies: CookiesPartitioned}
 		}
 		if i == 5 { // methods and rates
 			settings.Guard = NewGuard([]string{"GET"}, 10_000_000, 1_000_000)
 		}
-		if i == 7 { // an application at a path, which the request has
+		if i == 7 { // an application under a path that the request matches
 			own := *settings
 			own.Application = ApplicationSettings{Name: "own", Hosts: []string{"*.example/doc/", "app/doc/"}, StripPrefix: true}
 			settings.AddApplications([]*Settings{&own}, func(string) string { return "own" })
 		}
-		settings.Compress = i == 6                  // for a client that takes none
+		settings.Compress = i == 6                  // the client does not accept gzip
 		t.Run(strconv.Itoa(i), func(t *testing.T) { // The doors of one case stop before the next case is measured.
 			p := newPairWith(t, func(c *Config) { c.Settings = func() *Settings { return settings } })
 			for at, where := range []string{"remote", "local"} {

@@ -18,10 +18,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// grafanaCookie is the session cookie of the application grafana: browsers keep it for as long as they have a session.
+// grafanaCookie is the name of the session cookie of the application grafana. It must not change, because browsers keep it.
 const grafanaCookie = "usher-9046a3c1"
 
-// ownerByName takes what is before the first digit or hyphen for the application.
+// ownerByName uses the part of an engine's name before the first hyphen as its application.
 func ownerByName(engine string) string {
 	name, _, _ := strings.Cut(engine, "-")
 	if name == "app" {
@@ -79,7 +79,7 @@ func TestApplicationAtHost(t *testing.T) {
 	}
 }
 
-// twoApplications is a site whose last two engines are grafana's.
+// twoApplications runs f with a site whose last two engines belong to the application grafana.
 func twoApplications(t *testing.T, change func(*Settings), f func(*site)) {
 	t.Helper()
 	bubbleWith(t, 4, func(nd *node, c *Config) {
@@ -93,7 +93,7 @@ func twoApplications(t *testing.T, change func(*Settings), f func(*site)) {
 	})
 }
 
-// changeDefault changes the settings of the default application beside others.
+// changeDefault changes the settings of the default application and keeps the others.
 func (s *site) changeDefault(f func(*Settings)) {
 	s.change(func(c *Settings) {
 		f(c)
@@ -109,8 +109,8 @@ type namedEngine struct {
 
 func (e namedEngine) Name() string { return e.name }
 
-// TestTwoApplications: each host leads to engines of its application alone, by any door, with cookies, documents and
-// headers of its own; on the slow path, on the fast one, and by WebSockets.
+// TestTwoApplications checks that each host reaches only its application's engines and has its own cookies, documents and headers,
+// through any door, on both paths and with WebSockets.
 func TestTwoApplications(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
@@ -203,14 +203,14 @@ func TestTwoApplications(t *testing.T) {
 	}
 }
 
-// TestCookieOfAnotherApplication: one that leads to an engine which is not the application's leads to a new session.
+// TestCookieOfAnotherApplication checks that a cookie for another application's engine opens a new session.
 func TestCookieOfAnotherApplication(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
 		b.ok(s.nodes[0], "/")
 		was := s.current()
-		s.change(func(c *Settings) { // all engines are grafana's from now on, and the browser's host, too
+		s.change(func(c *Settings) { // all engines and the browser's host now belong to grafana
 			own := *c
 			own.Application = ApplicationSettings{Name: "grafana", Hosts: []string{"grafana.example"}}
 			c.AddApplications([]*Settings{&own}, func(engine string) string {
@@ -302,7 +302,7 @@ func TestDocumentScopeOfAnApplication(t *testing.T) {
 	})
 }
 
-// TestClientKeyAtTwoApplications: the same key stands for a session in each.
+// TestClientKeyAtTwoApplications checks that the same client key gets a separate session in each application.
 func TestClientKeyAtTwoApplications(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		s.change(func(c *Settings) {
@@ -324,7 +324,7 @@ func TestClientKeyAtTwoApplications(t *testing.T) {
 	})
 }
 
-// TestTimeLimitOfAnApplication: it holds at the agent beside the engine, whose word on a slow engine comes first.
+// TestTimeLimitOfAnApplication checks that the owner, which times out before the entry door, uses the application's timeout.
 func TestTimeLimitOfAnApplication(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Traffic.HeadTimeout = time.Second }, func(s *site) {
 		for _, nd := range s.nodes {
@@ -340,7 +340,7 @@ func TestTimeLimitOfAnApplication(t *testing.T) {
 	})
 }
 
-// TestMaintenance: users read the site's own words, and no engine is asked; the other application goes on.
+// TestMaintenance checks that users get the maintenance text, no engine is contacted, and the other application is unaffected.
 func TestMaintenance(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Application.Maintenance = "Wartung\nAb 14 Uhr <wieder> da." }, func(s *site) {
 		b := s.browser()
@@ -366,7 +366,7 @@ func TestMaintenance(t *testing.T) {
 	})
 }
 
-// TestHostBehindProxy: the host is the one that the user typed, if a trusted proxy tells it.
+// TestHostBehindProxy checks that the application is chosen by the host that a trusted proxy forwards.
 func TestHostBehindProxy(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		for _, trusted := range []bool{false, true} {
@@ -385,7 +385,7 @@ func TestHostBehindProxy(t *testing.T) {
 	})
 }
 
-// TestLimitsOfApplications: sessions end by the settings of their engine's application.
+// TestLimitsOfApplications checks that sessions use the timeouts of their engine's application.
 func TestLimitsOfApplications(t *testing.T) {
 	set := *DefaultSettings()
 	addGrafana(&set, func(own *Settings) { own.Session.IdleTimeout = 7 })
@@ -416,11 +416,12 @@ func TestExplainNamesTheApplication(t *testing.T) {
 	})
 }
 
-// TestClosedApplication: each engine is full by the limit of its application, and operators read which one is closed.
+// TestClosedApplication checks that each engine has its application's session limit, and that operators see which application is
+// full.
 func TestClosedApplication(t *testing.T) {
 	for _, c := range []struct {
 		name         string
-		all, grafana int // the most sessions of an engine
+		all, grafana int // maximum sessions per engine
 		maintenance  string
 		want         string
 	}{
@@ -454,7 +455,8 @@ func TestClosedApplication(t *testing.T) {
 	}
 }
 
-// TestWebSocketsFromAnotherApplication: below one domain browsers send cookies with what pages of other hosts do.
+// TestWebSocketsFromAnotherApplication covers applications in one domain, where browsers send cookies with requests from each
+// other's pages.
 func TestWebSocketsFromAnotherApplication(t *testing.T) {
 	twoApplications(t, func(*Settings) {}, func(s *site) {
 		allow := func(pages ...string) {
@@ -483,7 +485,7 @@ func TestWebSocketsFromAnotherApplication(t *testing.T) {
 				b := s.browser()
 				b.host = c.host
 				engines(nil)
-				b.ok(s.nodes[0], "/") // the cookie goes along
+				b.ok(s.nodes[0], "/") // get a cookie to send with the handshake
 				engines(echo)
 				var fields []string
 				if site != "" {

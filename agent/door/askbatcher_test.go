@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Questions for one agent travel together, at most two calls at a time.
+// Queries for one agent are batched, with at most two calls at a time.
 func TestAskerBoardsAndLoads(t *testing.T) {
 	var a askBatcher
 	const node = peer.ID("aaaaaaaaaaaaaaaa")
@@ -61,7 +61,7 @@ func TestAskerBoardsAndLoads(t *testing.T) {
 	}
 }
 
-// controlCalls counts the calls between agents, and how many were under way at once.
+// controlCalls counts the control calls to a node, in total and at their peak concurrency.
 func (s *site) controlCalls(nd *node) (calls, most func() int) {
 	var mu sync.Mutex
 	n, now, top := 0, 0, 0
@@ -110,7 +110,7 @@ func TestQuestionsTravelTogether(t *testing.T) {
 	})
 }
 
-// Each question gets its own answer, whatever the others in its batch get.
+// Each query in a batch gets its own response.
 func TestAnswersFindTheirQuestions(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 3 })
@@ -140,7 +140,7 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 		if ok != 3 {
 			t.Errorf("%d places of 3 were given", ok)
 		}
-		// One that cannot be read spoils the call, and everybody hears of it at once.
+		// An invalid query fails the whole call immediately.
 		began := time.Now()
 		if _, err := s.nodes[0].door.askNode(context.Background(), s.nodes[1].id, askRequest{Session: "?", Engines: []string{"app"}}); !errors.Is(err, errNoAnswer) || time.Since(began) > time.Second {
 			t.Errorf("a bad question: %v after %s", err, time.Since(began))
@@ -152,7 +152,7 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 		if _, err := s.nodes[1].door.answerAsks("", askBatch{Questions: make([]askRequest, maxQuestions+1)}); err == nil {
 			t.Error("a call of any size is served")
 		}
-		// Who does not wait is not waited for.
+		// The call returns as soon as its context is done.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 		defer cancel()
 		if _, err := s.nodes[0].door.askNode(ctx, s.nodes[1].id, askRequest{Session: strings.Repeat("02", 16), Engines: []string{"app"}}); !errors.Is(err, context.DeadlineExceeded) {
@@ -161,7 +161,7 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 	})
 }
 
-// A call that is not answered at all, or badly, ends, and the lane is free again.
+// A call with no response or an invalid one ends and frees its slot.
 func TestCallsThatComeToNothing(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		d, to := s.nodes[0].door, s.nodes[1]
@@ -202,7 +202,7 @@ func TestCallsThatComeToNothing(t *testing.T) {
 	})
 }
 
-// A door keeps a connection to every living agent, so that no question waits for one.
+// A door keeps a connection to every live agent, so that no query waits for a handshake.
 func TestWarm(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		idle := func(from, to *node) int { return from.door.peers.To(to.id).Idle() }

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/placement/document"
 )
 
-// FuzzPlainPaths: a path that is taken as it is written would pass all rules for others, and mean the same.
+// FuzzPlainPaths checks that a path that satisfies isPlain would also pass the full checks, with the same meaning.
 func FuzzPlainPaths(f *testing.F) {
 	for _, s := range []string{"/doc/sales", "/a//b", "/a/../b", "/a./b", "/a.", "/.a", "/a%2fb", "/ä", "/a;b", `/a\b`, "/a b", "/..", "a", ""} {
 		f.Add([]byte(s))

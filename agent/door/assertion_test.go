@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// headEngine keeps the head of the last request.
+// headEngine records the headers of the last request.
 type headEngine struct {
 	bareEngine
 	last atomic.Pointer[string]
@@ -55,13 +55,13 @@ func (e *headEngine) Dial(ctx context.Context) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", e.Host())
 }
 
-// assertTold tells engines "told NAME" by these fields; nobody is to hear of eve.
+// assertTold returns settings that send "told NAME" in the named headers, and nothing for eve.
 func assertTold(names ...string) AssertionSettings {
 	known := map[string][]byte{"ada": []byte("told ada")}
 	return Assert(names, func(user []byte, _ string) []byte { return known[string(user)] }, nil)
 }
 
-// forgedForms are spellings that some engine takes for the name.
+// forgedForms returns spellings that some engines treat as equal to name.
 func forgedForms(name string) []string {
 	forms := []string{name, strings.ToLower(name), strings.ToUpper(name)}
 	for _, mark := range []string{"_", ".", "~", "+", "!", "|"} {
@@ -70,8 +70,7 @@ func forgedForms(name string) []string {
 	return forms
 }
 
-// TestForgedIdentity: whoever the user is, and whatever is sent on whichever way by whomever, an engine is told who it is by
-// the door alone.
+// TestForgedIdentity checks that only the door can set the identity headers, for every user, sender and path.
 func TestForgedIdentity(t *testing.T) {
 	names := []string{"X-WEBAUTH-USER", "Shiny-Server-Credentials", "Authorization", "X-Acme-Login-Name"}
 	cert, pool := certificate(t)
@@ -80,7 +79,7 @@ func TestForgedIdentity(t *testing.T) {
 		p := newPairBeside(t, engine, func(c *Config) {
 			set := *c.Settings()
 			set.User, set.Assertion = UserHeader("X-Token", false), assertTold(names...)
-			if trusted { // as in a cluster that has always believed its proxies
+			if trusted { // as in a cluster that accepts all identity headers from its proxies
 				set.TrustedNetworks = prefixes("127.0.0.0/8")
 				set.Identity = IdentitySettings{Trusted: true}
 			}
@@ -136,7 +135,7 @@ func TestForgedIdentity(t *testing.T) {
 					}
 					before := testutil.ToFloat64(p.doors[at].metrics.fastPath)
 					ask(first[0].Name+"="+first[0].Value, way.fields)
-					for testutil.ToFloat64(p.doors[at].metrics.inFlight) > 0 { // it is counted at its end
+					for testutil.ToFloat64(p.doors[at].metrics.inFlight) > 0 { // a request is counted when it ends
 						runtime.Gosched()
 					}
 					if fast := testutil.ToFloat64(p.doors[at].metrics.fastPath) > before; fast != way.fast {
@@ -162,7 +161,7 @@ func TestForgedIdentity(t *testing.T) {
 	}
 }
 
-// TestProxysUserIsCalledOtherwise: an engine gets the name that the settings make of a proxy's, and not the proxy's beside it.
+// TestProxysUserIsCalledOtherwise checks that the engine gets only the door's identity header, not the proxy's original one.
 func TestProxysUserIsCalledOtherwise(t *testing.T) {
 	h := newHeadReader("10.1.1.1")
 	h.settings.TrustedNetworks, h.settings.User, h.settings.Assertion = prefixes("10.0.0.0/8"), UserHeader("X-Remote-User", true), assertTold("X-WEBAUTH-USER")
@@ -177,7 +176,8 @@ func TestProxysUserIsCalledOtherwise(t *testing.T) {
 	}
 }
 
-// TestHeaderOfAnApplicationTellsNoUser: one that was set before the setting that makes it a word on the user.
+// TestHeaderOfAnApplicationTellsNoUser checks that an application's header change is ignored if that header later becomes an
+// identity header.
 func TestHeaderOfAnApplicationTellsNoUser(t *testing.T) {
 	set := DefaultSettings()
 	own := *set

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// both runs f with the session's engine beside the door, and behind another one.
+// both runs f twice: with a local engine and with a remote one.
 func both(t *testing.T, f func(t *testing.T, s *site, b *browser, at, owner *node)) {
 	for _, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
@@ -94,14 +94,14 @@ func TestBodyTooLarge(t *testing.T) {
 	})
 }
 
-// That an engine is lost while a user sends is not the user's fault.
+// The loss of an engine during an upload is not reported as the client's fault.
 func TestEngineLostDuringUpload(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.ReadFull(r.Body, make([]byte, 3))
 			time.Sleep(10 * time.Second)
 			if c, _, err := w.(http.Hijacker).Hijack(); err == nil {
-				_ = c.Close() // net/http by itself would wait for the body
+				_ = c.Close() // net/http would otherwise wait for the body
 			}
 		})
 		for _, head := range []string{"Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n"} {
@@ -113,7 +113,7 @@ func TestEngineLostDuringUpload(t *testing.T) {
 	})
 }
 
-// An engine may think for longer than a body may stall.
+// An engine may take longer to respond than the idle timeout of the request body.
 func TestSlowAnswerToBody(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -130,7 +130,7 @@ func TestSlowAnswerToBody(t *testing.T) {
 	})
 }
 
-// stalls sends a head and part of a body, and reads what the door says.
+// stalls sends headers and part of a body, and returns the door's response and how long it took.
 func (s *site) stalls(b *browser, at *node, head string) (string, time.Duration) {
 	c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
 	if err != nil {
@@ -161,7 +161,7 @@ func TestBodyStalls(t *testing.T) {
 	})
 }
 
-// An engine may answer before it has read the body.
+// An engine may respond before it has read the body.
 func TestEarlyAnswer(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -187,7 +187,7 @@ func TestEarlyAnswer(t *testing.T) {
 	})
 }
 
-// What an engine flushes reaches the user at once.
+// Data that an engine flushes reaches the user immediately.
 func TestStreaming(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -222,7 +222,7 @@ func TestStreaming(t *testing.T) {
 	})
 }
 
-// An answer that breaks off must not look whole.
+// A truncated response must not look complete.
 func TestAnswerCutShort(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
@@ -235,7 +235,7 @@ func TestAnswerCutShort(t *testing.T) {
 	})
 }
 
-// The page for a head that was not read is written without knowing its method.
+// The error page for an unparsed request is written without knowing its method.
 func TestTargetTooLong(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		b := s.browser()
@@ -313,7 +313,7 @@ func TestExpectContinue(t *testing.T) {
 	})
 }
 
-// An engine may begin its answer without a 100. None comes later, when the door is ready for the body after all.
+// If an engine begins its response without 100 Continue, the door must not send one later when it reads the body.
 func TestNoContinueInsideAnAnswer(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		half := strings.Repeat("x", 50)
@@ -356,8 +356,8 @@ func TestPinnedConnection(t *testing.T) {
 		if mine.body != first.body || foreign.body == first.body {
 			t.Errorf("engine connections: mine %s then %s, another user's %s", first.body, mine.body, foreign.body)
 		}
-		// Local: the user's two, one for each door that was used, and the engine's.
-		// Remote: the user's, the one between the doors, and the engine's.
+		// Three connections must close. With a local engine: the user's connection to each door, and the engine's. With a remote
+		// engine: the user's, the one between the doors, and the engine's.
 		ends := 2 * 3
 		if s.trunks && at != owner {
 			ends -= 2 // a stream is not counted
@@ -384,7 +384,7 @@ func TestHostHeader(t *testing.T) {
 	})
 }
 
-// A user that reads nothing does not hold an engine for ever.
+// A client that reads nothing does not hold an engine connection forever.
 func TestUserReadsNothing(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		ended := make(chan struct{})
@@ -411,7 +411,7 @@ func TestUserReadsNothing(t *testing.T) {
 	})
 }
 
-// Memory for a body comes with its bytes.
+// A body's buffer grows with the bytes received, not with Content-Length.
 func TestAnnouncedBodies(t *testing.T) {
 	const bodies, length = 200, maxReplay
 	before := allocated()
@@ -435,7 +435,7 @@ func TestAnnouncedBodies(t *testing.T) {
 		<-begun
 	}
 	for _, w := range writers {
-		_, _ = io.WriteString(w, "x") // its reader has its memory
+		_, _ = io.WriteString(w, "x") // the reader has now allocated its buffer
 	}
 	if grew := allocated() - before; grew > bodies*length/4 {
 		t.Errorf("%d bodies of one byte each take %d bytes", bodies, grew)
@@ -452,7 +452,7 @@ func allocated() uint64 {
 	return m.TotalAlloc
 }
 
-// Bodies of all lengths are kept as they came, in whatever pieces.
+// Bodies of any length are buffered intact, however they are fragmented.
 func TestKeptBodies(t *testing.T) {
 	for _, n := range []int{1, firstKept - 1, firstKept, firstKept + 1, 2*firstKept + 1, maxReplay - 1, maxReplay} {
 		want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]

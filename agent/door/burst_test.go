@@ -73,8 +73,7 @@ func TestBurst(t *testing.T) {
 	}
 }
 
-// A load report that arrives amid a burst shows one engine as it is, and the others
-// as they were.
+// A load report that arrives during a burst makes one engine look fuller than the others. That must not skew placement.
 func TestReportAmidABurst(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		for _, nd := range s.nodes {
@@ -93,8 +92,7 @@ func TestReportAmidABurst(t *testing.T) {
 	})
 }
 
-// Under steady load through one door its own engine gets a third of the sessions:
-// it is seen as the others are.
+// Under steady load through one door, the local engine gets a third of the sessions, like the other two.
 func TestOwnEngineIsNoExceptionUnderLoad(t *testing.T) {
 	intervals := []time.Duration{50 * time.Millisecond, 10 * time.Millisecond, 300 * time.Millisecond}
 	for _, every := range testtier.Size(intervals[:1], intervals) {
@@ -127,8 +125,7 @@ func TestOwnEngineIsNoExceptionUnderLoad(t *testing.T) {
 	}
 }
 
-// An engine that has been busy for a while gets fewer of the users that come one by
-// one, and a busy moment costs it nothing.
+// An engine that has been busy for a while gets fewer new users, but a short spike makes no difference.
 func TestBusyEnginesGetFewer(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Traffic.HeadTimeout = time.Hour })

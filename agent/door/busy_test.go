@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// makeBusy has the engines of these nodes answer no probe in time, nor users before that time.
+// makeBusy marks the nodes' engines as busy and delays their responses for the given time.
 func (s *site) makeBusy(until time.Duration, nodes ...*node) {
 	free := time.Now().Add(until)
 	for _, nd := range nodes {
@@ -22,8 +22,7 @@ func (s *site) makeBusy(until time.Duration, nodes ...*node) {
 	s.report()
 }
 
-// Where every engine is busy, newcomers wait as they would without a door, and no door says that
-// it is down.
+// If every engine is busy, new users wait as they would without a door, and all doors still report healthy.
 func TestNewcomersWaitForBusyEngines(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.makeBusy(time.Minute, s.nodes...)
@@ -45,7 +44,7 @@ func TestNewcomersWaitForBusyEngines(t *testing.T) {
 	})
 }
 
-// An engine that is free comes first, and one that gives wrong answers is no busy one.
+// An idle engine is preferred to a busy one, and an engine that fails its health check with errors does not count as busy.
 func TestBusyEnginesAreTheLastChoice(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.makeBusy(time.Hour, s.nodes[:2]...)

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// TestBytesStay: what a door says to engines and users whose cluster has no applications beside the default one is what
-// it always said, to the byte. Who uses the default application of another cluster sees no difference, either.
+// TestBytesStay compares what the door sends to engines and users with a golden file, byte for byte. Adding named applications must
+// not change it for the default application.
 func TestBytesStay(t *testing.T) {
 	want, err := os.ReadFile("testdata/bytes.golden")
 	if err != nil {
@@ -29,7 +29,7 @@ func TestBytesStay(t *testing.T) {
 	}
 }
 
-// conversation is what engines get and users are answered when one opens a session and comes again, at either door.
+// conversation returns a transcript of what engines and users receive when a user opens a session and returns, at each door.
 func (s *site) conversation() string {
 	var said strings.Builder
 	for _, nd := range s.nodes {
@@ -73,7 +73,7 @@ func (s *site) conversation() string {
 	return said.String()
 }
 
-// readHead reads a head without a body behind it, with its fields sorted: the slow path writes them in any order.
+// readHead reads a header section and sorts the headers, because the slow path writes them in any order.
 func readHead(r io.Reader) (string, error) {
 	var b []byte
 	for !bytes.HasSuffix(b, []byte("\r\n\r\n")) {

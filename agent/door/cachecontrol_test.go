@@ -31,7 +31,7 @@ func TestKeepFromSharedCaches(t *testing.T) {
 	}
 }
 
-// TestCachesGetNoSession: what a cache may give to everybody comes without a session, and what comes with one is the user's.
+// TestCachesGetNoSession checks that a response that sets a session cookie is private, and that a publicly cacheable one sets none.
 func TestCachesGetNoSession(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {
@@ -48,7 +48,7 @@ func TestCachesGetNoSession(t *testing.T) {
 	})
 }
 
-// TestPrivateAnswersAllocateNothing: most engines say how long browsers may keep an answer.
+// TestPrivateAnswersAllocateNothing checks that making an engine's Cache-Control header private does not allocate.
 func TestPrivateAnswersAllocateNothing(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()

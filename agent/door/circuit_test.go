@@ -20,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// only lets new sessions go to one node's engine; nil to any.
+// only restricts new sessions to one node's engine. nil removes the restriction.
 func (s *site) only(nd *node) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,8 +74,7 @@ func hang(_ http.ResponseWriter, r *http.Request) {
 
 func drop(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-// eachWay runs f for requests that take the fast path and the slow path, to an engine beside
-// the door and to one beside another.
+// eachWay runs f for each combination of fast or slow path and local or remote engine.
 func eachWay(t *testing.T, f func(s *site, at, owner *node)) {
 	for _, whole := range []bool{false, true} {
 		for _, far := range []bool{false, true} {
@@ -96,8 +95,8 @@ func eachWay(t *testing.T, f func(s *site, at, owner *node)) {
 
 func (nd *node) circuit() circuit.Status { return nd.door.Circuit("app") }
 
-// An engine that hangs costs five requests the time limit; the others hear so at once, no
-// session opens there, none moves, and the first answer ends it.
+// If an engine hangs, five requests time out and later ones fail immediately. No session opens on it or moves, and its first
+// response closes the circuit.
 func TestCircuitOfAHangingEngine(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -138,7 +137,7 @@ func TestCircuitOfAHangingEngine(t *testing.T) {
 			}
 			b.leaveConnections()
 		}
-		synctest.Wait() // a request is counted off after its last byte
+		synctest.Wait() // a request is unregistered after its last byte
 		if n := owner.door.Loads()[0].InFlight; n != 0 {
 			t.Errorf("%d requests are still counted", n)
 		}
@@ -160,7 +159,7 @@ func newcomers(s *site, at, not *node) {
 	}
 }
 
-// Where waiting costs nothing, sessions go on as before; only new ones stay away.
+// If an engine fails quickly, existing sessions still reach it. Only new sessions go elsewhere.
 func TestCircuitOfAnEngineThatHangsUp(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -189,7 +188,7 @@ func TestCircuitOfAnEngineThatHangsUp(t *testing.T) {
 	})
 }
 
-// Failures count in a row: an engine that answers some requests serves.
+// Only consecutive failures count, so an engine that serves some requests stays in use.
 func TestCircuitCountsInARow(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -213,7 +212,7 @@ func TestCircuitCountsInARow(t *testing.T) {
 	})
 }
 
-// The owner says no to doors that ask, whatever they know, and its own door knows why.
+// While the circuit is open, the owner refuses placement queries, and its own door reports the reason.
 func TestCircuitRefusesPlaces(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(set *Settings) { set.Traffic.HeadTimeout = 2 * time.Second })
@@ -277,7 +276,7 @@ func TestCircuitHalfOpen(t *testing.T) {
 	})
 }
 
-// What is not the engine's fault, or is an answer, opens nothing.
+// The circuit stays closed for error responses and for failures that are not the engine's fault.
 func TestCircuitStaysClosed(t *testing.T) {
 	fail := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	cases := map[string]struct {
@@ -321,8 +320,8 @@ func TestCircuitStaysClosed(t *testing.T) {
 	}
 }
 
-// An engine that died and came back is another process: what was known of the first one is
-// forgotten, and its sessions are dealt with as those of a dead engine.
+// The circuit is reset when an engine dies, because its replacement is a new process. Its sessions are handled like those of any
+// dead engine.
 func TestCircuitOfTheDead(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -346,7 +345,7 @@ func TestCircuitOfTheDead(t *testing.T) {
 	})
 }
 
-// A client's key that leads to an engine whose circuit is open opens its session elsewhere.
+// If a client key maps to an engine whose circuit is open, its session opens elsewhere.
 func TestCircuitAndClientKeys(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -368,7 +367,7 @@ func TestCircuitAndClientKeys(t *testing.T) {
 	})
 }
 
-// Doors that do not know of circuits read "busy", and answer with 503.
+// An open circuit is sent as "busy", so that doors without circuit breakers respond with 503.
 func TestShutTravels(t *testing.T) {
 	w := httptest.NewRecorder()
 	p := &reply{w: w, r: httptest.NewRequest(http.MethodGet, "/", nil), now: time.Now}
@@ -386,7 +385,7 @@ func TestShutTravels(t *testing.T) {
 	}
 }
 
-// What is evidence, and what is not.
+// TestOutcome checks which failures count against an engine.
 func TestOutcome(t *testing.T) {
 	live, gone := context.Background(), context.Background()
 	gone, leave := context.WithCancel(gone)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Sessions outlive a clock that is set, and are adopted by an owner whose clock is wrong.
+// Sessions survive a change of the owner's clock, and an owner with a wrong clock still adopts them.
 func TestClockOfTheOwnerIsSet(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -28,7 +28,7 @@ func TestClockOfTheOwnerIsSet(t *testing.T) {
 					t.Errorf("sessions %+v, before %+v", after, before)
 				}
 				owner.engine.on(nil)
-				// The owner forgets, as if it was started again, while its clock is wrong.
+				// Simulate a restart of the owner while its clock is wrong.
 				for i := range owner.door.owner.table.shards {
 					clear(owner.door.owner.table.shards[i].rows)
 				}
@@ -43,7 +43,7 @@ func TestClockOfTheOwnerIsSet(t *testing.T) {
 	}
 }
 
-// A door whose clock is wrong neither ends sessions nor opens ones that others do not take.
+// A door with a wrong clock neither ends sessions nor opens sessions that other doors reject.
 func TestClockOfTheDoorIsSet(t *testing.T) {
 	for name, step := range map[string]time.Duration{"ahead": 26 * time.Hour, "back": -26 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestClockOfTheDoorIsSet(t *testing.T) {
 	}
 }
 
-// A session ends when its time is over, whatever the clock of its owner says.
+// A session expires by elapsed time, regardless of the owner's wall clock.
 func TestLifeByTheSteadyClock(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(set *Settings) { set.Session.IdleTimeout = time.Minute })

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestCompression: browsers get by gzip what that makes smaller, once, whichever door they use, and all else as it was.
+// TestCompression checks that compressible responses are gzipped exactly once through any door, and that others are unchanged.
 func TestCompression(t *testing.T) {
 	text := strings.Repeat("a page of text. ", 1000)
 	type fields map[string]string
@@ -81,7 +81,7 @@ func TestCompression(t *testing.T) {
 	}
 }
 
-// TestCompressedAnswersGoOn: what an engine has written comes without waiting for the rest.
+// TestCompressedAnswersGoOn checks that compression does not delay data that the engine has flushed.
 func TestCompressedAnswersGoOn(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(set *Settings) { set.Compress = true })
@@ -121,7 +121,6 @@ func TestCompressedAnswersGoOn(t *testing.T) {
 	})
 }
 
-// TestCompressorsAreBounded: memory for them is.
 func TestCompressorsAreBounded(t *testing.T) {
 	var c compressors
 	for range maxCompressors {

@@ -57,7 +57,7 @@ func TestConnectionLimits(t *testing.T) {
 	}
 }
 
-// Who comes when there are too many is told so, and when one has gone the next is served.
+// A connection over the limit gets an error response, and closing one frees a slot.
 func TestTooManyConnections(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		nd := s.nodes[0]

@@ -14,8 +14,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestCookiesOfKeptConnections: what a connection remembers of its cookies changes nothing, whatever comes over it, and whatever is
-// set, granted or signed out meanwhile.
+// TestCookiesOfKeptConnections checks that the connection's cookie cache never changes a result, for any cookies and any change of
+// settings, grants or sign-outs.
 func TestCookiesOfKeptConnections(t *testing.T) {
 	sets := []*Settings{DefaultSettings(), DefaultSettings(), DefaultSettings(), DefaultSettings()}
 	for i, to := range []string{"user:ada", "user:ben"} {
@@ -61,7 +61,7 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 		for range 1 + random.IntN(5) {
 			line = append(line, one(pairs...))
 		}
-		if i%2 == 0 { // as most browsers have them
+		if i%2 == 0 { // the typical combination of cookies
 			line = []string{pairs[7+4*(i/2%2)], pairs[8+4*(i/2%2)+i/4%2]}
 		}
 		lines[i] = strings.Join(line, one(";", "; "))

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// recorder is the corpus's engine beside a door.
+// recorder adapts the corpus's recording engine to Engine.
 type recorder struct {
 	wiretest.Engine
 	l   net.Listener
@@ -165,7 +165,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 			for i := range all {
 				c := &all[i]
 				s, ok := c.Stream(with)
-				if !ok || !c.In(run) || len(s.Body) > 64<<10 { // the client waits for no window
+				if !ok || !c.In(run) || len(s.Body) > 64<<10 { // the test client does not implement flow control
 					continue
 				}
 				if said++; conn == nil {
@@ -187,13 +187,13 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 	}
 }
 
-// try makes the request of a case, and the one behind it if the connection is to stay.
+// try sends the request of a case, and a second request if the connection should stay open.
 func (c *streamConn) try(of *wiretest.Case, s wiretest.Stream) wiretest.Answers {
 	a := wiretest.Answers{Ended: true}
 	status, _, err := c.ask(s)
 	switch o := of.Outcomes[0]; {
 	case errors.Is(err, errRefused) && o.Kind == wiretest.Deny:
-		status = o.Status // HTTP/2 has no other word for it
+		status = o.Status // HTTP/2 refuses such a request without a status
 	case err != nil:
 		status = -1
 	}

@@ -12,13 +12,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// regular is a connection that somebody keeps, of whom requests come again and again.
+// regular is a keep-alive connection that sends the same request repeatedly.
 type regular struct {
 	conn *clientConn
 	head string
 }
 
-// regulars are users at a door with the engine beside it. If they are signed in the engine is told who they are, and grants say who may open what.
+// regulars returns a door with a local engine and n users. With signedIn, identity headers and grants are enabled.
 func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 	settings, outs := DefaultSettings(), &pass.SignOuts{}
 	if signedIn {
@@ -59,7 +59,7 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 	return d, all
 }
 
-// newChurn does what the system does for a request, and drives the door's code and data out of the processor's caches.
+// newChurn returns a function that makes the system calls of a request, which evict the door's code and data from the CPU caches.
 func newChurn(tb testing.TB) func() {
 	l := listen(tb)
 	here, err := net.Dial("tcp", l.Addr().String())
@@ -80,9 +80,9 @@ func newChurn(tb testing.TB) func() {
 	}
 }
 
-// BenchmarkRegulars is what requests cost from the head that has come to that which goes to the engine. A thousand connections
-// take turns, and the system works between them, so that each finds little of itself in the processor's caches, as in truth. Of each
-// connection the fastest request counts: the rest is other work on the machine.
+// BenchmarkRegulars measures the time from a received header section to the one for the engine. A thousand connections take turns,
+// with system calls in between, so that the CPU caches are as cold as in production. It uses each connection's fastest request, to
+// exclude other work on the machine.
 func BenchmarkRegulars(b *testing.B) {
 	for _, signedIn := range []bool{false, true} {
 		b.Run(fmt.Sprintf("signed-in=%v", signedIn), func(b *testing.B) {

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestOptionsWithCurl: a client that is not Go's gets of each option what it is for, by TLS and HTTP/2, and not without it.
+// TestOptionsWithCurl checks each option, enabled and disabled, with a non-Go client over TLS and HTTP/2.
 func TestOptionsWithCurl(t *testing.T) {
 	testtier.E2E(t, "it runs curl")
 	if _, err := exec.LookPath("curl"); err != nil {
@@ -47,13 +47,14 @@ func TestOptionsWithCurl(t *testing.T) {
 		c.TLS, c.Settings, c.Redirect = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}, settings.Load, redirect
 	})
 	at := func(l net.Listener) string { return strings.Replace(l.Addr().String(), "127.0.0.1", "app.example", 1) }
-	door, port := "https://"+at(p.users[0]), p.users[0].Addr().(*net.TCPAddr).Port // the engine and redirect are beside the other one
+	// the other door has the engine and the redirect listener
+	door, port := "https://"+at(p.users[0]), p.users[0].Addr().(*net.TCPAddr).Port
 
 	for _, c := range []struct {
 		name   string
 		change func(*Settings)
 		args   []string
-		want   string // in what curl prints, or keeps for the next time
+		want   string // expected in curl's output or in the files that it saves
 	}{
 		{"a rate", func(s *Settings) { s.Guard = NewGuard(nil, 1, 1) }, []string{"-w", "%{http_code}", door + "/", door + "/"}, "429"},
 		{"methods", func(s *Settings) { s.Guard = NewGuard([]string{"GET"}, 0, 0) }, []string{"-i", "-X", "DELETE", door + "/"}, "allow: GET, HEAD"},

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestSessionsTellWhyTheyMoved asks the owner of a session that had to leave another engine, whichever door moved it.
+// TestSessionsTellWhyTheyMoved checks that the new owner knows why a session moved, whichever door moved it.
 func TestSessionsTellWhyTheyMoved(t *testing.T) {
 	for why, happens := range map[placement.Reason]func(*site, *node){
 		placement.NodeLost: func(s *site, n *node) { s.gossip(n, peer.StatusFailed) },
@@ -23,7 +23,7 @@ func TestSessionsTellWhyTheyMoved(t *testing.T) {
 				}
 				happens(s, owner)
 				if s.nodes[at] == owner && why == placement.NodeLost {
-					return // nobody comes there
+					return // users cannot reach that door
 				}
 				moved := time.Now()
 				now := b.ok(s.nodes[at], "/").seen.Engine

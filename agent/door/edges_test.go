@@ -246,7 +246,7 @@ func TestOpenEndedResponsesEnd(t *testing.T) {
 	}
 }
 
-// Responses that will end have the whole time of a stop.
+// Finite responses may use the whole shutdown period.
 func TestStopWaitsForDownloads(t *testing.T) {
 	for _, x := range []timedExchange{
 		{header: []string{lengthField, "1"}}, {header: []string{"Content-Disposition", "attachment"}}, {method: "POST"},
@@ -292,7 +292,7 @@ func TestExportOutlastsStopAndSession(t *testing.T) {
 				end(s, at, owner)
 				if n, err := io.Copy(io.Discard, resp.Body); err != nil {
 					t.Errorf("%s, slow path %v: cut after %d bytes: %v", name, slow, n, err)
-					time.Sleep(20 * time.Second) // for the engine
+					time.Sleep(20 * time.Second) // let the engine's handler finish
 				}
 			})
 		}

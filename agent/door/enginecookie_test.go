@@ -103,8 +103,7 @@ func TestEngineSetsItsSessionsCookies(t *testing.T) {
 	}
 }
 
-// Whatever comes, an engine sees no cookie of another session, and what it sets comes
-// back to it.
+// FuzzEngineCookies checks that an engine never sees another session's cookies and always gets its own back.
 func FuzzEngineCookies(f *testing.F) {
 	f.Add("sid"+tagB+"=2; sid"+tagA+"=1; x=y", "sid=1; Path=/; HttpOnly")
 	f.Add("sid"+tagA+tagB+"=2;;  =; "+tagB+"=", "sid"+tagB+"=1")
@@ -138,8 +137,8 @@ func FuzzEngineCookies(f *testing.F) {
 	})
 }
 
-// counter is an engine that counts by a cookie of its own, as real ones do; every
-// engine gives it the same name.
+// counter is an engine that counts requests by its own session cookie. As with real engines, all instances use the same cookie
+// name.
 func counter(nd *node) http.HandlerFunc {
 	counts := map[string]int{}
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -189,7 +188,7 @@ func TestTabsKeepTheirEnginesSessions(t *testing.T) {
 		value := map[string]string{}
 		for i := range 6 {
 			for j, path := range []string{one, "/style.css", other, "/style.css"} {
-				doc := []string{one, one, other, other}[j] // what names no document follows the last one
+				doc := []string{one, one, other, other}[j] // a request without a document goes to the last used session
 				a := b.ok(s.nodes[(i+j)%2], path)
 				got, rest, _ := strings.Cut(a.body, " ")
 				if was := value[doc]; was != "" && got != was {
@@ -206,7 +205,7 @@ func TestTabsKeepTheirEnginesSessions(t *testing.T) {
 				t.Error("an engine's session cookie has no tag")
 			}
 		}
-		// Logging out of one is not logging out of the other.
+		// Logging out of one engine does not affect the other.
 		b.ok(s.nodes[0], other)
 		b.ok(s.nodes[0], "/logout")
 		if got, _, _ := strings.Cut(b.ok(s.nodes[0], other).body, " "); got == value[other] {
@@ -218,8 +217,7 @@ func TestTabsKeepTheirEnginesSessions(t *testing.T) {
 	})
 }
 
-// The cookie of one document's session, sent by hand with the cookie of another
-// document, does not reach the other engine.
+// An engine cookie of one document's session does not reach the engine of another document.
 func TestCookiesOfOtherSessionsAreHeldBack(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
@@ -240,7 +238,7 @@ func TestCookiesOfOtherSessionsAreHeldBack(t *testing.T) {
 	})
 }
 
-// In browser scope engines' cookies are theirs, byte for byte.
+// In browser scope, engine cookies are forwarded unchanged.
 func TestBrowserScopeTouchesNoEngineCookie(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		const set = "sid" + tagA + "=1;Path=/ ;HttpOnly"
@@ -257,7 +255,7 @@ func TestBrowserScopeTouchesNoEngineCookie(t *testing.T) {
 	})
 }
 
-// Cookies of sessions that a browser has no more are cleared, those of others stay.
+// The engine cookies of ended sessions are deleted, and the others stay.
 func TestCookiesOfDeadSessionsAreCleared(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Session.Scope, c.Session.IdleTimeout = ScopeDocument, 10*time.Minute })
@@ -279,7 +277,7 @@ func TestCookiesOfDeadSessionsAreCleared(t *testing.T) {
 		if tagged() != 2 {
 			t.Fatalf("cookies %v", b.cookies)
 		}
-		for range 3 { // a stays, b idles out
+		for range 3 { // a stays active, and b expires
 			time.Sleep(5 * time.Minute)
 			b.ok(s.nodes[0], "/doc/a/")
 		}
@@ -294,7 +292,7 @@ func TestCookiesOfDeadSessionsAreCleared(t *testing.T) {
 		if set := b.ok(s.nodes[0], "/doc/a/").header["Set-Cookie"]; len(set) != 0 {
 			t.Errorf("nothing of ours is set, and %q is cleared each time", set)
 		}
-		for range 17 { // too many documents: the oldest has to go, with its engine's cookie
+		for range 17 { // too many documents: the oldest is evicted with its engine cookie
 			time.Sleep(2 * time.Second)
 			b.ok(s.nodes[0], fmt.Sprintf("/doc/%d/", time.Now().Unix()))
 		}

@@ -22,7 +22,7 @@ func (l *lockedBuffer) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
-// lines are those with all the words, since the last call.
+// lines returns the lines since the last call that contain all the words.
 func (l *lockedBuffer) lines(words ...string) (out []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -39,12 +39,12 @@ func (l *lockedBuffer) lines(words ...string) (out []string) {
 	return out
 }
 
-// Operators see why an engine's answers are not passed on: once a minute, at the node beside it.
+// The owner logs why an engine's responses are not forwarded, once a minute.
 func TestEngineFaultsAreTold(t *testing.T) {
 	for _, c := range []struct {
 		name, answer, want string
 		setting            func(*Settings)
-		wait               time.Duration // that an answer takes
+		wait               time.Duration // how long a response takes
 	}{
 		{name: "not HTTP", answer: "HTTP/1.1 200 OK\r\nX Y: z\r\n\r\n", want: `"reason":"white space in or after a field name"`},
 		{name: "a chunk", answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", want: `"reason":"no chunk size where one should be"`},

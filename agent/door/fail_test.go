@@ -21,14 +21,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// bound opens a session whose engine is not beside door nodes[0].
+// bound opens a session on an engine that is remote for nodes[0].
 func (s *site) bound() (*browser, *node) {
 	s.t.Helper()
 	for range 50 {
 		b := s.browser()
 		a := b.ok(s.nodes[0], "/")
 		if nd := s.named(a.seen.Engine); nd != s.nodes[0] {
-			b.ok(s.nodes[0], "/") // from here on the fast path
+			b.ok(s.nodes[0], "/") // later requests take the fast path
 			return b, nd
 		}
 		b.leaveConnections()
@@ -60,8 +60,7 @@ func TestOwnerKilled(t *testing.T) {
 	})
 }
 
-// A browser asks for many things at once with the old cookie: they must not be
-// spread over the engines that are left.
+// A browser sends many concurrent requests with the old cookie. They must all move to the same engine.
 func TestRequestsMoveTogether(t *testing.T) {
 	bubble(t, 5, func(s *site) {
 		b, owner := s.bound()
@@ -86,7 +85,8 @@ func TestRequestsMoveTogether(t *testing.T) {
 	})
 }
 
-// A request on the fast path may hear of the end of its session when another one has opened the next: it goes there, too.
+// If a fast-path request learns that its session has ended after another request has opened a replacement, it uses that
+// replacement.
 func TestLateRefusalOnTheFastPath(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		at, owner := s.nodes[0], s.nodes[1]
@@ -98,7 +98,7 @@ func TestLateRefusalOnTheFastPath(t *testing.T) {
 		}
 		defer c.Close()
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: app.example.test\r\nCookie: %s=%s\r\nContent-Length: 2\r\n\r\n", cookieName, b.cookies[cookieName])
-		time.Sleep(10 * time.Millisecond) // it waits for its body
+		time.Sleep(10 * time.Millisecond) // the door waits for the request body
 		owner.door.CloseSession(owner.door.Sessions(nil)[0].ID)
 		next := b.ok(at, "/").seen.Header.Get(fieldSession)
 		fmt.Fprint(c, "hi")
@@ -113,8 +113,7 @@ func TestLateRefusalOnTheFastPath(t *testing.T) {
 	})
 }
 
-// Two doors that move a session in turns, there and back, do not send it after what each
-// of them remembers.
+// If two doors move a session back and forth, neither follows its own outdated record of the move.
 func TestTwoDoorsMoveInTurns(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
@@ -162,8 +161,7 @@ func TestEngineDeadAgentAlive(t *testing.T) {
 		if a = b.ok(s.nodes[0], "/"); a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
 			t.Errorf("after fail_after: %+v", a.seen)
 		}
-		// A request that was on its way with the old cookie follows, though the engine
-		// is back.
+		// A late request with the old cookie follows the move, although the old engine is back.
 		owner.engine.start(t)
 		owner.engine.setHealth(peer.Healthy)
 		late := &browser{s: s, cookies: was, client: b.client}
@@ -171,21 +169,21 @@ func TestEngineDeadAgentAlive(t *testing.T) {
 			t.Errorf("the session is at %s and %s", a.seen.Engine, l.seen.Engine)
 		}
 		owner.engine.die()
-		time.Sleep(6 * time.Second) // the sweeper
+		time.Sleep(6 * time.Second) // wait for the sweep
 		if n := len(owner.door.Sessions(nil)); n != 0 {
 			t.Errorf("the dead engine still has %d sessions", n)
 		}
 	})
 }
 
-// The door learns from a refused connection itself, before any probe does.
+// The door detects a dead engine from a refused connection, before any health check does.
 func TestEngineRefuses(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		owner.engine.stop()
 		if a := b.get(at, "/"); a.code != "engine_dead" || retryAfter(a) != 5 {
 			t.Errorf("a session of it: %d %s, retry after %d", a.status, a.code, retryAfter(a))
 		}
-		// Nobody's work is there: a new session goes elsewhere at once.
+		// A new session has no work to lose, so it goes elsewhere immediately.
 		owner.engine.setHealth(peer.Healthy)
 		for range 6 {
 			c := s.browser()
@@ -201,8 +199,7 @@ func TestEngineRefuses(t *testing.T) {
 	})
 }
 
-// What another door let through is looked at again by the owner, who knows which
-// paths its engines keep for themselves.
+// The owner checks paths again, because it knows the private paths of its own engines.
 func TestOwnerChecksPaths(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
@@ -297,7 +294,7 @@ func TestEngineGarbage(t *testing.T) {
 	})
 }
 
-// The door cannot reach the owner, but another server can: nothing moves.
+// If the door cannot reach the owner but another agent can, the session does not move.
 func TestRelay(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -321,7 +318,8 @@ func TestRelay(t *testing.T) {
 	})
 }
 
-// The door asks an owner less and less often while it has a relay. When it loses that, the owner may have been back for a while.
+// While a door has a relay, it checks the owner less and less often. When the relay fails, the owner may have been reachable again
+// for a while.
 func TestRelayIsLost(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -332,7 +330,7 @@ func TestRelayIsLost(t *testing.T) {
 		s.dropIdle(door)
 		b.ok(door, "/through")
 		time.Sleep(20 * time.Second)
-		<-door.door.inquire(owner.id) // the next one is seconds away
+		<-door.door.inquire(owner.id) // the next check is seconds away
 		s.net.HealAll()
 		s.kill(relay)
 		if a := b.ok(door, "/"); a.seen.Engine != owner.name {
@@ -341,8 +339,8 @@ func TestRelayIsLost(t *testing.T) {
 	})
 }
 
-// A door that was cut off moved a session for a user who never heard of it: when the owner is
-// back, its work is there, and so is the session. If the user has heard, he stays.
+// A door that was cut off has moved a session. If the user never got the new cookie, the session returns to its old engine when
+// that is reachable again. Otherwise it stays on the new one.
 func TestMovesOfADoorThatWasCutOff(t *testing.T) {
 	for _, heard := range []bool{false, true} {
 		bubble(t, 3, func(s *site) {
@@ -380,7 +378,7 @@ func (s *site) dropIdle(nd *node) {
 	synctest.Wait()
 }
 
-// Two servers cannot reach the owner: it is lost, whatever gossip says still.
+// If two agents cannot reach the owner, it is lost, even though gossip still considers it alive.
 func TestRelayCannotReachEither(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -397,7 +395,7 @@ func TestRelayCannotReachEither(t *testing.T) {
 	})
 }
 
-// With two nodes there is nobody to ask: the session stays until gossip decides.
+// With two nodes there is no witness, so the session stays until gossip decides.
 func TestOwnerCutOffOfTwo(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
@@ -416,7 +414,7 @@ func TestOwnerCutOffOfTwo(t *testing.T) {
 	})
 }
 
-// An agent that starts takes connections before it speaks to doors. A request is sent once more when it is heard at last.
+// A starting agent accepts connections before it serves doors. A request is retried once that agent responds.
 func TestOwnerAnswersTheSecondInquiry(t *testing.T) {
 	var refusals atomic.Int32
 	starting := func(_ *node, cfg *Config) {
@@ -432,15 +430,14 @@ func TestOwnerAnswersTheSecondInquiry(t *testing.T) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		s.dropIdle(s.nodes[0])
-		refusals.Store(3) // the request, an inquiry, the request
+		refusals.Store(3) // the request, a reachability check, and the retry
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || a.seen.Engine != owner.name || refusals.Load() >= 0 {
 			t.Errorf("%d %s by %q, %d refusals are left", a.status, a.code, a.seen.Engine, refusals.Load())
 		}
 	})
 }
 
-// With nobody to ask, a request that waits for a node that is cut off moves as soon as
-// gossip has given the node up, if it can be sent twice.
+// Without a witness, a retryable request that waits for a cut-off node moves as soon as gossip declares the node lost.
 func TestOwnerLostWhileAnswering(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
@@ -478,7 +475,7 @@ func TestPostIsNotSentTwice(t *testing.T) {
 		if n := owner.engine.requests() - before; n != 1 {
 			t.Errorf("the engine got the order %d times", n)
 		}
-		// One that may be repeated is, once.
+		// An idempotent request is retried once.
 		before = owner.engine.requests()
 		if a = b.get(s.nodes[0], "/list"); a.code != "connection_lost" {
 			t.Errorf("%d %s", a.status, a.code)

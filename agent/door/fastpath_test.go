@@ -22,15 +22,15 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// crossing is a request and its answer, as bytes.
+// crossing is a raw request and its raw response.
 type crossing struct {
 	name     string
-	request  string // COOKIE stands for the value of ours
+	request  string // COOKIE stands for the value of the session cookie
 	answer   string
-	closes   bool // the engine closes the connection behind its answer
+	closes   bool // the engine closes the connection after its response
 	fast     bool // it takes the fast path
-	toEngine bool // else the door answers
-	bad      bool // the answer is none: the owner's door says so
+	toEngine bool // otherwise the door responds itself
+	bad      bool // the response is invalid, so the owner sends an error page
 }
 
 const (
@@ -38,7 +38,7 @@ const (
 	cleanAnswer  = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 2\r\n\r\nok"
 )
 
-// crossings are what a door may meet. Both ways must do the same with them.
+// crossings returns the cases that the fast and the slow path must handle identically.
 func crossings() []crossing {
 	var all []crossing
 	request := func(fast bool, name, text string) {
@@ -184,13 +184,12 @@ func crossings() []crossing {
 	return all
 }
 
-// scripted makes an engine answer "/warm" well, and all else with what it is told. It
-// gives what it was asked, "/warm" left out.
+// scripted makes an engine serve "/warm" normally and send a fixed response to all other requests, which it records.
 type scripted struct {
 	answer string
 	closes bool
 	saw    []string
-	before float64 // how many had taken the fast path when the request came
+	before float64 // the count of fast-path requests before this request
 }
 
 func (e *fakeEngine) script(t *testing.T, s *scripted) {
@@ -217,7 +216,7 @@ func (e *fakeEngine) script(t *testing.T, s *scripted) {
 	e.start(t)
 }
 
-// readRaw reads a request, with the lines of its head in order.
+// readRaw reads a request and sorts its header lines.
 func readRaw(br *bufio.Reader) (string, error) {
 	var lines []string
 	length, chunked := 0, false
@@ -249,7 +248,7 @@ func readRaw(br *bufio.Reader) (string, error) {
 	return head + string(b), err
 }
 
-// canonical is a line with its name as net/http writes it.
+// canonical returns a header line with its name in canonical form.
 func canonical(line string) string {
 	name, value, ok := strings.Cut(line, ":")
 	if !ok || strings.Contains(name, " ") {
@@ -275,7 +274,7 @@ func http1Chunks(br *bufio.Reader) io.Reader {
 	return pr
 }
 
-// chunkConn gives a head, and then one byte at a time, so that nothing is read too much.
+// chunkConn returns a header section and then one byte at a time, so that the reader cannot read ahead.
 type chunkConn struct {
 	net.Conn
 	br   *bufio.Reader
@@ -293,8 +292,8 @@ func (c *chunkConn) Read(p []byte) (int, error) {
 	return 1, err
 }
 
-// cross sends a crossing on a connection that the door knows, and gives what the engine
-// and the user see, in an order that does not depend on the way.
+// cross sends a crossing on a warmed-up connection and returns what the engine and the user see, normalized so that both paths can
+// be compared.
 func (s *site) cross(at *node, sc *scripted, e *fakeEngine, cookie string, c crossing) (engine []string, user string, closed bool) {
 	s.t.Helper()
 	e.set(func() { sc.answer, sc.closes, sc.saw = c.answer, c.closes, nil })
@@ -323,7 +322,7 @@ func (s *site) cross(at *node, sc *scripted, e *fakeEngine, cookie string, c cro
 
 var ids = regexp.MustCompile(`[0-9a-f]{12}-[0-9a-f]{8}`)
 
-// ordered sorts the lines of heads, undoes chunks, and takes out what is of the moment.
+// ordered sorts header lines, decodes chunks and masks values that change between runs.
 func ordered(raw string) string {
 	raw = ids.ReplaceAllString(raw, "x")
 	var out strings.Builder
@@ -343,11 +342,11 @@ func ordered(raw string) string {
 		raw = rest
 		if slices.Contains(lines, "Transfer-Encoding: chunked") {
 			body, trailer, ok := dechunk(raw)
-			if body == "" && ok { // one way knows that there is nothing
+			if body == "" && ok { // only one path knows in advance that the body is empty
 				return strings.Replace(out.String(), "Date: now\r\nTransfer-Encoding: chunked", "Content-Length: 0\r\nDate: now", 1)
 			}
 			out.WriteString(body + trailer)
-			if !ok { // whether that was known with the head differs
+			if !ok { // the paths differ in whether they know of the truncation when they send the headers
 				return strings.Replace(out.String(), "Connection: close\r\n", "", 1) + "(cut short)"
 			}
 			return out.String()
@@ -356,7 +355,7 @@ func ordered(raw string) string {
 	return out.String()
 }
 
-// dechunk gives the data of chunks, however they were cut, and the trailer section.
+// dechunk returns the decoded body and the trailer section.
 func dechunk(raw string) (body, trailer string, ok bool) {
 	for {
 		line, rest, found := strings.Cut(raw, "\r\n")
@@ -374,7 +373,7 @@ func dechunk(raw string) (body, trailer string, ok bool) {
 	}
 }
 
-// fast is how many requests of users took the fast path at the first node.
+// fast returns how many user requests took the fast path on the first node.
 func (s *site) fast() float64 {
 	s.t.Helper()
 	all, err := s.registry.Gather()
@@ -390,7 +389,7 @@ func (s *site) fast() float64 {
 	return 0
 }
 
-// boundTo is a browser with a session at a node's engine.
+// boundTo returns a browser with a session on the node's engine.
 func (s *site) boundTo(nd *node) *browser {
 	for range 50 {
 		b := s.browser()
@@ -403,8 +402,7 @@ func (s *site) boundTo(nd *node) *browser {
 	return nil
 }
 
-// A good cookie is enough for the fast path, also on a connection that never showed it; one
-// that somebody wrote himself is not.
+// A valid cookie qualifies for the fast path even on a new connection. A forged one does not.
 func TestFirstRequestOfAConnection(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.boundTo(s.nodes[0])
@@ -427,7 +425,7 @@ func TestFirstRequestOfAConnection(t *testing.T) {
 	})
 }
 
-// Both ways do the same.
+// TestBothWaysDoTheSame checks that engines and users see the same on the fast and the slow path.
 func TestBothWaysDoTheSame(t *testing.T) {
 	places := []string{"local", "remote behind a proxy", "remote", "local behind a proxy"}
 	for _, where := range testtier.Size(places[:2], places) {
@@ -469,7 +467,7 @@ func TestBothWaysDoTheSame(t *testing.T) {
 	}
 }
 
-// Behind a proxy a session is its user's, not the proxy's, whatever the way.
+// On both paths, a session records the user's address rather than the proxy's.
 func TestSessionTellsItsUsersAddress(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
@@ -487,7 +485,7 @@ func TestSessionTellsItsUsersAddress(t *testing.T) {
 	})
 }
 
-// The access log names what an owner's door found wrong, whatever the way.
+// On both paths, the access log has the error code that the owner returned.
 func TestAccessLogNamesTheOwnersProblem(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.AccessLog = AccessErrors })

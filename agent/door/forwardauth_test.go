@@ -15,12 +15,12 @@ import (
 	"github.com/ushercluster/usher/agent/door/portal"
 )
 
-// fakeService knows users by the cookie "who", which holds the name and the groups with dots between them. It lets anybody
-// have /public/.
+// fakeService identifies users by the cookie "who", which holds the name and the groups separated by dots. It allows everyone to
+// access /public/.
 type fakeService struct {
 	mu    sync.Mutex
 	asked []http.Header
-	fail  func(*http.Request) error // in place of an answer
+	fail  func(*http.Request) error // replaces the response
 }
 
 func (f *fakeService) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -52,7 +52,7 @@ func (f *fakeService) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// questions are those since the last call.
+// questions returns the requests that the service has received since the last call.
 func (f *fakeService) questions() []http.Header {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,7 +88,8 @@ func (s *site) engineRequests() (n int) {
 	return n
 }
 
-// TestServiceDecides: about each request, also of an open session, and once, at whichever door it arrives. Its no is the user's answer.
+// TestServiceDecides checks that the service is called exactly once per request, even in an open session, and that the user gets
+// its refusal.
 func TestServiceDecides(t *testing.T) {
 	var rows records
 	bubbleWith(t, 2, rows.at, func(s *site) {
@@ -130,7 +131,7 @@ func TestServiceDecides(t *testing.T) {
 	})
 }
 
-// TestServiceAway: the door stays closed, also for open sessions and for what anybody may have.
+// TestServiceAway checks that all requests are refused while the service is down, even in open sessions and for public paths.
 func TestServiceAway(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		f, b, at := s.byService(), s.knownAs("ada"), s.nodes[0]
@@ -153,7 +154,8 @@ func TestServiceAway(t *testing.T) {
 	})
 }
 
-// TestServiceAloneNamesUsers: what users write reaches neither the service nor engines, whether it comes by a trusted proxy or not.
+// TestServiceAloneNamesUsers checks that identity headers from clients reach neither the service nor engines, even through a
+// trusted proxy.
 func TestServiceAloneNamesUsers(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		f, b := s.byService(), s.knownAs("ada")
@@ -196,7 +198,7 @@ func TestServiceAloneNamesUsers(t *testing.T) {
 	})
 }
 
-// TestServiceJudgesWhatEnginesGet: it is not asked about another site's host, nor about a path that engines may take for another one.
+// TestServiceJudgesWhatEnginesGet checks that foreign hosts and ambiguous paths are refused without calling the service.
 func TestServiceJudgesWhatEnginesGet(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		f := s.byService()
@@ -218,7 +220,8 @@ func TestServiceJudgesWhatEnginesGet(t *testing.T) {
 	})
 }
 
-// TestGroupsOfAService: grants, the portal, sessions and limits go by the user and the groups that it names now.
+// TestGroupsOfAService checks that grants, the portal, sessions and limits use the user and groups that the service currently
+// returns.
 func TestGroupsOfAService(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "Finance", "Plans"), func(s *site) {
 		s.byService()
@@ -257,7 +260,7 @@ func TestGroupsOfAService(t *testing.T) {
 	})
 }
 
-// TestServiceTellsGroups: seats of groups hear of what has changed and of sessions that open, not of each request.
+// TestServiceTellsGroups checks that Config.Member is called when groups change or a session opens, not for every request.
 func TestServiceTellsGroups(t *testing.T) {
 	var told members
 	bubbleWith(t, 1, told.at, func(s *site) {
@@ -278,7 +281,8 @@ func TestServiceTellsGroups(t *testing.T) {
 	})
 }
 
-// TestServiceAndWebSockets: it is asked about the handshake, and a grant to a group that it has named holds the socket open.
+// TestServiceAndWebSockets checks that the service authorizes the handshake, and that a grant to one of its groups keeps the
+// WebSocket open.
 func TestServiceAndWebSockets(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		f := s.byService()
@@ -287,7 +291,7 @@ func TestServiceAndWebSockets(t *testing.T) {
 		}
 		for _, at := range s.nodes {
 			s.change(func(c *Settings) { c.Grants = grants("all /* group:board") })
-			time.Sleep(5 * time.Second) // the first grant ends what is open
+			time.Sleep(5 * time.Second) // the first grant ends all open streams
 			if _, resp, err := s.knownAs("banned").dial(at, "/ws"); err == nil || resp.StatusCode != http.StatusForbidden {
 				t.Fatalf("refused: %v, %v", resp, err)
 			}

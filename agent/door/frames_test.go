@@ -55,7 +55,7 @@ func (s *signInSite) changeSignIn(change func(*SignInSettings)) {
 	})
 }
 
-// frame is a browser within a frame, where it sends only the cookies for frames, and in its windows, where it sends the others.
+// frame simulates a browser with a frame, which sends only frame cookies, and with windows, which send the other cookies.
 type frame struct {
 	*browser
 	s       *signInSite
@@ -81,13 +81,13 @@ func (f *frame) send(method, path, body string, fields ...string) answer {
 	return a
 }
 
-// load is what the intranet's page has the browser do.
+// load sends the request with which the intranet page loads the frame.
 func (f *frame) load(path string, fields ...string) answer {
 	f.s.t.Helper()
 	return f.send("GET", path, "", append(fields, "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "cross-site", "Referer", intranet+"/")...)
 }
 
-// follow is a link within the frame, fetch what its scripts send.
+// follow follows a link inside the frame.
 func (f *frame) follow(path string) answer {
 	f.s.t.Helper()
 	return f.send("GET", path, "", "Accept", "text/html", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "same-origin")
@@ -98,15 +98,15 @@ func (f *frame) fetch(method, path, body string) answer {
 	return f.send(method, path, body, "Sec-Fetch-Dest", "empty", "Sec-Fetch-Site", "same-origin")
 }
 
-// scriptData is what a page tells its script.
+// scriptData returns the data that a page passes to its script.
 func scriptData(a answer) (data map[string]string) {
 	if found := regexp.MustCompile(`data-frame="([^"]*)"`).FindStringSubmatch(a.body); found != nil {
-		_ = json.Unmarshal([]byte(html.UnescapeString(found[1])), &data) // then it has none
+		_ = json.Unmarshal([]byte(html.UnescapeString(found[1])), &data) // on failure, data stays nil
 	}
 	return data
 }
 
-// ask opens the window, and returns its answer.
+// ask opens the pop-up window and returns its sealed result.
 func (f *frame) ask() string {
 	f.s.t.Helper()
 	a := f.windows.lands(f.address + f.fetch("POST", frameCallPath, "").body)
@@ -157,8 +157,8 @@ func TestParseFrames(t *testing.T) {
 	}
 }
 
-// TestFrameSignsIn: the frame gets its pass from a window and keeps its session, whatever session.same_site says; the engine sees nothing
-// of how.
+// TestFrameSignsIn checks that a frame signs in through a window and keeps its session regardless of session.same_site, and that
+// the engine sees none of the sign-in.
 func TestFrameSignsIn(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		s.change(func(c *Settings) { c.Session.SameSite = http.SameSiteStrictMode })
@@ -184,7 +184,8 @@ func TestFrameSignsIn(t *testing.T) {
 	})
 }
 
-// TestWhatAFramesPassCountsFor: browsers send it with all that any page within the site causes.
+// TestWhatAFramesPassCountsFor checks for which requests a frame's cookie is valid. Browsers send it with every request from the
+// embedding site.
 func TestWhatAFramesPassCountsFor(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
@@ -233,8 +234,8 @@ func TestWhatAFramesPassCountsFor(t *testing.T) {
 	})
 }
 
-// TestFrameOfASiteThatHides: without a Referer the browser has to show whose frame it is, before the engine hears of it. Where everybody
-// may come in, the user would be nobody otherwise.
+// TestFrameOfASiteThatHides checks that without a Referer, the embedding site is verified before the request reaches the engine. In
+// an open application, the user would otherwise become anonymous.
 func TestFrameOfASiteThatHides(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		s.changeSignIn(func(c *SignInSettings) { c.Open = true })
@@ -255,7 +256,8 @@ func TestFrameOfASiteThatHides(t *testing.T) {
 	})
 }
 
-// TestWhoGetsAFramesAnswer: the frame that has asked, once, within a minute, by its own script.
+// TestWhoGetsAFramesAnswer checks that only the script of the requesting frame can redeem the window's result, once and within a
+// minute.
 func TestWhoGetsAFramesAnswer(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		refused := func(what string, a answer) {
@@ -292,7 +294,8 @@ func TestWhoGetsAFramesAnswer(t *testing.T) {
 	})
 }
 
-// TestFrameAtAnotherHost: its window passes by the host that signs users in. What the frame gets is no pass for a window, nor for other hosts.
+// TestFrameAtAnotherHost checks that the window of a frame on a secondary host signs in through the sign-in host. The frame's
+// cookie is not valid in a window or on other hosts.
 func TestFrameAtAnotherHost(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -350,7 +353,7 @@ func TestSignOutInAFrame(t *testing.T) {
 	})
 }
 
-// TestSomebodyElseInAFrame: who was there before is signed out.
+// TestSomebodyElseInAFrame checks that signing in as another user signs out the previous one.
 func TestSomebodyElseInAFrame(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
@@ -364,8 +367,8 @@ func TestSomebodyElseInAFrame(t *testing.T) {
 	})
 }
 
-// TestRecheckInAFrame: its next page asks for a click, by which the provider is asked; its scripts go on, and so does it while the provider
-// is away.
+// TestRecheckInAFrame checks that a due recheck makes the frame's next page ask for a click. Script requests continue, and so does
+// the frame while the provider is unreachable.
 func TestRecheckInAFrame(t *testing.T) {
 	testtier.Slow(t, "it simulates 13 hours")
 	framesBubble(t, func(s *signInSite, f *frame) {
@@ -401,7 +404,8 @@ func TestRecheckInAFrame(t *testing.T) {
 	})
 }
 
-// TestAncestorsOfEngines: on every way an engine's answer says once who may frame it, beside what the engine says itself.
+// TestAncestorsOfEngines checks that on every path a response gets frame-ancestors exactly once, in addition to the engine's own
+// policy.
 func TestAncestorsOfEngines(t *testing.T) {
 	framesBubble(t, func(s *signInSite, _ *frame) {
 		for _, nd := range s.nodes {
@@ -416,7 +420,7 @@ func TestAncestorsOfEngines(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		s.signIn(b, "ada")
-		for _, log := range []Access{AccessOff, AccessAll} { // which takes the slow path
+		for _, log := range []Access{AccessOff, AccessAll} { // AccessAll forces the slow path
 			s.change(func(c *Settings) { c.AccessLog = log })
 			for _, nd := range s.nodes {
 				if got := b.ok(nd, "/").header[fieldPolicy]; !slices.Equal(got, []string{"img-src 'self'", namedAncestors}) {
@@ -434,7 +438,8 @@ func TestAncestorsOfEngines(t *testing.T) {
 	})
 }
 
-// TestFrameOfAnApplicationAtAPath: the door's pages at its host serve it, and its pass opens nothing else there.
+// TestFrameOfAnApplicationAtAPath checks that such a frame can sign in through its host's pages, and that its cookie is not valid
+// for the rest of the host.
 func TestFrameOfAnApplicationAtAPath(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -455,7 +460,7 @@ func TestFrameOfAnApplicationAtAPath(t *testing.T) {
 	})
 }
 
-// TestFramedFastPath: a frame's requests cost no allocation either.
+// TestFramedFastPath checks that a frame's requests do not allocate.
 func TestFramedFastPath(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
@@ -472,7 +477,7 @@ func TestFramedFastPath(t *testing.T) {
 	name := framePassCookie
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorWith(t, at, "", "Cookie: "+name+"="+value+"\r\nSec-Fetch-Site: same-origin\r\n")
-		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+name), []byte("; "+name), 1) // as browsers write it
+		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+name), []byte("; "+name), 1) // browsers send a single Cookie header
 		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)
 		}

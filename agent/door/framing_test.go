@@ -13,8 +13,7 @@ import (
 	"time"
 )
 
-// exchange writes bytes to a door's port and reads all answers until the connection
-// ends or nothing comes for a while.
+// exchange writes raw bytes to a door and reads responses until the connection closes or goes quiet.
 func (s *site) exchange(nd *node, request string) (statuses []int, closed bool) {
 	s.t.Helper()
 	c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
@@ -43,7 +42,7 @@ func (s *site) exchange(nd *node, request string) (statuses []int, closed bool) 
 	}
 }
 
-// What follows a request is the next one, or nothing is believed any more.
+// The bytes after a request are parsed as the next request only if the framing was unambiguous.
 func TestEndsOfRequests(t *testing.T) {
 	const next = "GET /next HTTP/1.1\r\nHost: a\r\n\r\n"
 	cases := []struct {
@@ -87,7 +86,7 @@ func TestEndsOfRequests(t *testing.T) {
 	}
 }
 
-// A client that goes away amid a chunk has sent nothing wrong.
+// A client that disconnects in the middle of a chunk is not treated as having sent a malformed request.
 func TestClientLeavesAmidAChunk(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })

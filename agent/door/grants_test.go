@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// grants are those of the default application: a name, a pattern and whom they are for.
+// grants builds grants for the default application. Each line has a name, a pattern and the grantees.
 func grants(lines ...string) *grant.Set {
 	var rows []*fsm.Grant
 	for _, line := range lines {
@@ -36,11 +36,10 @@ func grants(lines ...string) *grant.Set {
 	return grant.New(rows, fsm.DefaultApplication, grant.Names{Document: document.Names{}.Key, User: strings.ToLower})
 }
 
-// spelling is a request by somebody who was granted documents whose names begin with Public, and of whose like nobody may have
-// Finance or what is below /reports.
+// spelling is a request by a user who may open documents that begin with Public, but neither Finance nor anything under /reports.
 type spelling struct {
 	target string
-	field  string // of the head
+	field  string // an additional header line
 	want   int
 }
 
@@ -77,7 +76,7 @@ func fenced(c *Settings) {
 	}
 }
 
-// TestSpellings: no spelling leads around the grants, whatever way a request takes, and with or without a session.
+// TestSpellings checks that no spelling bypasses the grants, on any path and with or without a session.
 func TestSpellings(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, _ *node) {
 		s.change(fenced)
@@ -112,7 +111,7 @@ func TestSpellings(t *testing.T) {
 	})
 }
 
-// TestSpellingsOverHTTP2: the same, at the door beside the engine and at another one.
+// TestSpellingsOverHTTP2 repeats TestSpellings over HTTP/2, with a local and a remote engine.
 func TestSpellingsOverHTTP2(t *testing.T) {
 	cert, pool := certificate(t)
 	p := newPairWith(t, func(c *Config) {
@@ -134,7 +133,7 @@ func TestSpellingsOverHTTP2(t *testing.T) {
 			}
 			resp, err := client.Do(r)
 			if err != nil {
-				if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") { // which this client does not send
+				if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") { // this client cannot send such targets
 					continue
 				}
 				t.Fatalf("%s: %v", c.target, err)
@@ -149,7 +148,7 @@ func TestSpellingsOverHTTP2(t *testing.T) {
 	}
 }
 
-// TestGroupsOfAPass: what a user's groups were granted is theirs at every door, and a refusal says who it is and what to do.
+// TestGroupsOfAPass checks that group grants apply at every door, and that a denial names the user and what to do.
 func TestGroupsOfAPass(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		b := s.browser()
@@ -187,8 +186,8 @@ func TestGroupsOfAPass(t *testing.T) {
 	})
 }
 
-// TestGroupsAtOtherHosts: a pass that another host has asked for knows the groups, too, and who has left one loses what it opened
-// with the next page after sign_in.recheck.
+// TestGroupsAtOtherHosts checks that a secondary host's cookie has the user's groups, and that leaving a group takes effect with
+// the first page after sign_in.recheck.
 func TestGroupsAtOtherHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -220,7 +219,8 @@ func TestGroupsAtOtherHosts(t *testing.T) {
 	})
 }
 
-// TestGrantsOfOneApplication: another one that has none is no way to its engines, nor is it closed.
+// TestGrantsOfOneApplication checks that an application without grants stays open and gives no access to the engines of one with
+// grants.
 func TestGrantsOfOneApplication(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		twoApplications(t, func(*Settings) {}, func(s *site) {
@@ -245,7 +245,7 @@ func TestGrantsOfOneApplication(t *testing.T) {
 	}
 }
 
-// TestManyGroups: a pass has room for 300, and those that a grant names are among them.
+// TestManyGroups checks that the groups that grants refer to are among those that fit into the sign-in cookie.
 func TestManyGroups(t *testing.T) {
 	s := &SignInSettings{Groups: map[string]bool{"finance": true, "board": true}}
 	got := s.groupsFirst([]string{"a", "B", "/Board", "c", "Finance"})
@@ -254,7 +254,7 @@ func TestManyGroups(t *testing.T) {
 	}
 }
 
-// TestUsersOfAHeader have no groups.
+// TestUsersOfAHeader checks that users identified by a header have no groups.
 func TestUsersOfAHeader(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) {

@@ -13,8 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// newPairAmong is a pair in a cluster of so many nodes, each with an engine; only the pair's
-// takes sessions.
+// newPairAmong returns a pair in a cluster of the given size. Every node has an engine, but only the pair's accepts sessions.
 func newPairAmong(tb testing.TB, nodes int) *pair {
 	return newPairWith(tb, func(c *Config) {
 		dir := *c.Directory()
@@ -67,7 +66,7 @@ func BenchmarkGoalRequestCostAmongManyNodes(b *testing.B) {
 	}
 }
 
-// processorTime is what this process has taken, user and system.
+// processorTime returns the user and system CPU time of this process.
 func processorTime(b *testing.B) time.Duration {
 	var u unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {

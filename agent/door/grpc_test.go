@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// grpcEngine speaks HTTP/2 alone.
+// grpcEngine supports only HTTP/2.
 type grpcEngine struct {
 	httpEngine
 	by *engine.Engine
@@ -30,8 +30,7 @@ type grpcEngine struct {
 
 func (e grpcEngine) Dial(ctx context.Context) (net.Conn, error) { return e.by.Dial(ctx) }
 
-// chats are two doors, beside the second of which a gRPC service answers each line with another one. Setting drained takes that
-// node out of service.
+// chats returns two doors, the second of which owns a gRPC service that replies to each line. Setting drained drains that node.
 func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Te") != "trailers" {
@@ -79,7 +78,7 @@ func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 	return p, pool, drained
 }
 
-// talk is a call that is open.
+// talk is an open gRPC call.
 type talk struct {
 	in    *io.PipeWriter
 	resp  *http.Response
@@ -113,7 +112,7 @@ func (c *talk) hears(t *testing.T, word string) {
 	}
 }
 
-// ends is the status of the call.
+// ends waits for the call to end and returns its status.
 func (c *talk) ends(t *testing.T) string {
 	t.Helper()
 	if rest, err := io.ReadAll(c.lines); len(rest) > 0 || err != nil {
@@ -122,7 +121,7 @@ func (c *talk) ends(t *testing.T) string {
 	return c.resp.Trailer.Get("Grpc-Status")
 }
 
-// A call of gRPC streams both ways at a time and ends with its trailers, at the door beside the engine and at another one.
+// A gRPC call streams in both directions at once and ends with trailers, with a local and a remote engine.
 func TestCallsStreamBothWays(t *testing.T) {
 	p, pool, _ := chats(t)
 	for at := range p.users {
@@ -140,7 +139,7 @@ func TestCallsStreamBothWays(t *testing.T) {
 	}
 }
 
-// While the node beside the service drains, calls go on, and who is in may call again. Nobody else gets in.
+// While the service's node drains, calls continue and existing sessions may make new calls. New clients are refused.
 func TestCallsOfANodeThatDrains(t *testing.T) {
 	p, pool, drained := chats(t)
 	for at := range p.users {
@@ -172,14 +171,13 @@ func TestCallsOfANodeThatDrains(t *testing.T) {
 		}
 		_, _ = io.Copy(io.Discard, resp.Body)
 		_ = resp.Body.Close()
-		if resp.StatusCode != http.StatusServiceUnavailable { // which clients take for UNAVAILABLE
+		if resp.StatusCode != http.StatusServiceUnavailable { // gRPC clients map this to UNAVAILABLE
 			t.Errorf("door %d: somebody new gets %d", at, resp.StatusCode)
 		}
 	}
 }
 
-// While the agent beside the service stops, calls that come to their end do so. The others end with a status after which clients call
-// again.
+// While the service's agent stops, calls may finish. Those that do not are ended with a status that makes clients retry.
 func TestCallsOfAnAgentThatStops(t *testing.T) {
 	p, pool, _ := chats(t)
 	client := secureClient(p, 0, pool, true)
@@ -196,7 +194,7 @@ func TestCallsOfAnAgentThatStops(t *testing.T) {
 	if status := finished.ends(t); status != "0" {
 		t.Errorf("the one that came to its end: status %q", status)
 	}
-	cancel() // nothing waits any longer
+	cancel() // end the grace period
 	if err := <-stopped; err == nil {
 		t.Error("the agent did not wait for the other call")
 	}
@@ -205,8 +203,8 @@ func TestCallsOfAnAgentThatStops(t *testing.T) {
 	}
 }
 
-// A body that is passed on as it comes cannot be sent twice. So a key that leads to a node that drains first has to be known there, or
-// lead on, before the body goes.
+// A streamed body cannot be sent twice. If a client key maps to a draining node, the door must find out whether the session is
+// there before it sends the body.
 func TestKeyedUploadsBesideANodeThatDrains(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(set *Settings) { set.Session.ClientKeyHeader = "X-Client" })

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestMethods: only some go on to engines, whichever door and way, and the answer names them.
+// TestMethods checks that only the allowed methods reach engines, on every door and path, and that the refusal lists them.
 func TestMethods(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
@@ -43,7 +43,7 @@ func TestMethods(t *testing.T) {
 	})
 }
 
-// TestRateLimit: each user may send so many requests at each door, and the rest of an office or a machine may still send theirs.
+// TestRateLimit checks that the limit applies per user and door, and does not affect other users with the same address.
 func TestRateLimit(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		ada, eve, nobody := s.browser(), s.browser(), s.browser()
@@ -53,7 +53,7 @@ func TestRateLimit(t *testing.T) {
 		s.change(func(c *Settings) {
 			c.User, c.TrustedNetworks, c.Guard = UserHeader("X-Forwarded-User", true), prefixes("10.9.0.0/16"), NewGuard(nil, 60, 5)
 		})
-		// many tells how many of twelve requests are answered.
+		// many returns how many of twelve requests are served.
 		many := func(b *browser, nd *node, fields ...string) (n int) {
 			for range 12 {
 				switch a := b.get(nd, "/", fields...); a.status {
@@ -107,7 +107,7 @@ func TestRateLimit(t *testing.T) {
 	})
 }
 
-// TestRatesAreBounded: who comes when there is no room is let through, and the others keep their limits.
+// TestRatesAreBounded checks that with a full table, new clients are not limited and known ones still are.
 func TestRatesAreBounded(t *testing.T) {
 	var l rates
 	now := time.Unix(1, 0)
@@ -128,7 +128,7 @@ func TestRatesAreBounded(t *testing.T) {
 	}
 }
 
-// TestGuardsOfApplications: each has its own methods and its own count.
+// TestGuardsOfApplications checks that each application has its own allowed methods and rate limit.
 func TestGuardsOfApplications(t *testing.T) {
 	twoApplications(t, func(own *Settings) { own.Guard = NewGuard([]string{"GET"}, 60, 3) }, func(s *site) {
 		s.changeDefault(func(c *Settings) { c.Guard = NewGuard(nil, 60, 2) })
@@ -154,7 +154,7 @@ func TestGuardsOfApplications(t *testing.T) {
 	})
 }
 
-// TestHSTSSubdomains: on either way, and on the door's own pages.
+// TestHSTSSubdomains checks includeSubDomains on both paths and on the door's own pages.
 func TestHSTSSubdomains(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
@@ -179,7 +179,7 @@ func TestHSTSSubdomains(t *testing.T) {
 	})
 }
 
-// TestRateLimitWhileTheProviderIsAway: users go on without it when it is to be asked about them again, and so does their limit.
+// TestRateLimitWhileTheProviderIsAway checks that the limit also applies to users who continue after a failed recheck.
 func TestRateLimitWhileTheProviderIsAway(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -195,7 +195,7 @@ func TestRateLimitWhileTheProviderIsAway(t *testing.T) {
 	})
 }
 
-// TestHSTSWhileSigningIn: a newcomer's first answers are the door's own, and the form for a password is among them.
+// TestHSTSWhileSigningIn checks that the sign-in responses, which are the first that a new user gets, have HSTS.
 func TestHSTSWhileSigningIn(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, _ *fakeAccounts) {
 		s.change(func(c *Settings) { c.HSTS, c.TrustedNetworks = time.Hour, prefixes("10.9.0.0/16") })

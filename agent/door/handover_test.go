@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// handoverSite is a site where each engine has the name of its node, so that any of them can change hands.
+// handoverSite runs f with a site whose engines are named after their nodes, so that each can be reassigned separately.
 func handoverSite(t *testing.T, n int, f func(*site)) {
 	t.Helper()
 	bubbleWith(t, n, func(nd *node, c *Config) {
@@ -19,8 +19,8 @@ func handoverSite(t *testing.T, n int, f func(*site)) {
 	}, f)
 }
 
-// giveGrafana makes those engines and grafana.example the application grafana's, and all others the default one's. Without
-// engines there is no such application.
+// giveGrafana assigns the engines and grafana.example to the application grafana, and all others to the default one. With no
+// engines, it removes grafana.
 func (s *site) giveGrafana(change func(*Settings), engines ...string) {
 	s.change(func(c *Settings) {
 		if c.applications = nil; len(engines) == 0 {
@@ -40,7 +40,7 @@ func (s *site) giveGrafana(change func(*Settings), engines ...string) {
 	})
 }
 
-// parts are requests that a browser sends at once, as for a page that is open.
+// parts sends concurrent requests, as an open page does.
 func (b *browser) parts(at *node) (engines, sessions map[string]bool, cookies map[string]string) {
 	var mu sync.Mutex
 	var wait sync.WaitGroup
@@ -59,8 +59,8 @@ func (b *browser) parts(at *node) (engines, sessions map[string]bool, cookies ma
 	return engines, sessions, cookies
 }
 
-// TestHandoverAfterMove: a request with the cookie from before a session moved follows it, but not to an engine that is
-// another application's by now.
+// TestHandoverAfterMove checks that a request with an old cookie does not follow a move to an engine that now belongs to another
+// application.
 func TestHandoverAfterMove(t *testing.T) {
 	handoverSite(t, 4, func(s *site) {
 		s.change(func(set *Settings) { set.Place.FailAfter = 0 })
@@ -78,8 +78,8 @@ func TestHandoverAfterMove(t *testing.T) {
 	})
 }
 
-// TestHandoverKeepsOneSession: when engines or hosts change hands, all requests of an open page get the same new session; and
-// where the engine goes with the host, the session goes on.
+// TestHandoverKeepsOneSession checks that when engines or hosts are reassigned, all requests of an open page get the same new
+// session. If the engine is reassigned with its host, the session continues.
 func TestHandoverKeepsOneSession(t *testing.T) {
 	all := []string{"n0", "n1", "n2", "n3", "n4"}
 	others := func(engine string) []string {
@@ -116,7 +116,7 @@ func TestHandoverKeepsOneSession(t *testing.T) {
 	}
 }
 
-// TestHandoverByDocument: the session of a document goes on if host and engine are given to an application.
+// TestHandoverByDocument checks that a document's session continues if its host and engine are assigned to an application.
 func TestHandoverByDocument(t *testing.T) {
 	handoverSite(t, 3, func(s *site) {
 		s.change(func(set *Settings) { set.Session.Scope = ScopeDocument })
@@ -133,7 +133,7 @@ func TestHandoverByDocument(t *testing.T) {
 	})
 }
 
-// TestTimeLimitByRelay: an agent that passes requests on to the one beside the engine waits for as long as that one.
+// TestTimeLimitByRelay checks that a relay uses the same application timeout as the owner.
 func TestTimeLimitByRelay(t *testing.T) {
 	handoverSite(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Traffic.HeadTimeout = 2 * time.Second })

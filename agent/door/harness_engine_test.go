@@ -15,8 +15,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// fakeEngine is an application server beside a node. It remembers requests by the
-// session that the door names, as a real one would by its own cookie.
+// fakeEngine is a node's engine. It tracks requests by the door's session header, as a real engine would by its own cookie.
 type fakeEngine struct {
 	id   peer.EngineID
 	name string
@@ -35,7 +34,7 @@ type fakeEngine struct {
 	total  int
 	last   *http.Request
 	dials  int
-	handle http.HandlerFunc // instead of the usual answer
+	handle http.HandlerFunc // replaces the default handler
 	raw    func(net.Conn)   // instead of HTTP
 }
 
@@ -78,7 +77,7 @@ func (e *fakeEngine) stop() {
 	server, l := e.server, e.listen
 	e.mu.Unlock()
 	_ = server.Close()
-	_ = l.Close() // a raw one's
+	_ = l.Close() // needed if raw is set
 	e.wait.Wait()
 }
 
@@ -140,10 +139,10 @@ func (e *fakeEngine) Dial(ctx context.Context) (net.Conn, error) {
 	return c, err
 }
 
-// seen is what the engine says of a request.
+// seen is the engine's default response, which describes the request.
 type seen struct {
 	Engine string
-	Hits   int // of this session here
+	Hits   int // requests of this session on this engine
 	Path   string
 	Host   string
 	Header http.Header

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/wiretest"
 )
 
-// streamConn is a client of HTTP/2 that says what others would not. It asks for one thing at a time.
+// streamConn is an HTTP/2 client that can send invalid requests. It sends one request at a time.
 type streamConn struct {
 	net.Conn
 	frames *http2.Framer
@@ -28,7 +28,7 @@ type streamConn struct {
 	last   uint32
 }
 
-// errRefused is a request that the door ended as malformed, with its stream or its connection.
+// errRefused means that the door reset the stream or closed the connection because the request was malformed.
 var errRefused = errors.New("refused without an answer")
 
 func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn {
@@ -47,7 +47,7 @@ func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn
 	return c
 }
 
-// ask makes a request and returns its answer: the status, and the head. errRefused stands for all ways to say that it is malformed.
+// ask sends a request and returns the status and headers of the response, or errRefused.
 func (c *streamConn) ask(s wiretest.Stream) (int, *http2.MetaHeadersFrame, error) {
 	if c.last++; c.last%2 == 0 {
 		c.last++
@@ -85,7 +85,7 @@ func (c *streamConn) ask(s wiretest.Stream) (int, *http2.MetaHeadersFrame, error
 			if status == 0 {
 				return 0, nil, errRefused
 			}
-			return status, head, nil // it does not want the rest of the body
+			return status, head, nil // the door does not want the rest of the body
 		}
 	}
 }
@@ -116,10 +116,10 @@ func get(target string, fields ...corpus.Field) wiretest.Stream {
 	}, fields...)}
 }
 
-// http2Port is where doors of a site speak HTTP/2 without TLS, which takes nothing but time there.
+// http2Port is where the doors of a site serve HTTP/2. It omits TLS, which would only slow down the tests.
 const http2Port = ":81"
 
-// serveHTTP2 has a door speak HTTP/2 with all who come, until it closes.
+// serveHTTP2 serves HTTP/2 on l until the door closes.
 func serveHTTP2(d *Door, l net.Listener) {
 	server := d.newHTTP2Server()
 	go func() {
@@ -138,7 +138,7 @@ func serveHTTP2(d *Door, l net.Listener) {
 	}
 }
 
-// bothProtocols are spoken by a browser: HTTP/1.1 for WebSockets, and HTTP/2.
+// bothProtocols is a transport that uses HTTP/1.1 for WebSockets and HTTP/2 otherwise.
 type bothProtocols struct{ one, two *http.Transport }
 
 func (s *site) bothProtocols() bothProtocols {

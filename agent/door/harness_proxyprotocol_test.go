@@ -20,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// line is a header of version 1, block one of version 2.
+// line returns a PROXY protocol header of version 1, and block one of version 2.
 func line(from string) string {
 	a := netip.MustParseAddr(from)
 	if a.Is4() {
@@ -101,8 +101,7 @@ func (p *proxied) client(header string, h2 bool) *http.Client {
 	return &http.Client{Transport: tr}
 }
 
-// get asks with that cookie, if it is not nil, and gives what the engine saw, and the
-// cookie that came.
+// get sends a request with an optional cookie. It returns what the engine saw and the cookie in the response.
 func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (seen, *http.Cookie) {
 	p.t.Helper()
 	scheme := "http"
@@ -134,7 +133,7 @@ func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (se
 	return s, cookie
 }
 
-// here is how many connections of an address are counted.
+// here returns the number of connections counted for an address.
 func (p *proxied) here(addr string) int {
 	c := &p.nodes[0].door.conns
 	c.mu.Lock()
@@ -142,7 +141,7 @@ func (p *proxied) here(addr string) int {
 	return c.perAddr[netip.MustParseAddr(addr)]
 }
 
-// refusals are how often the first node refused for that reason.
+// refusals returns how often the first node has refused for the reason.
 func (p *proxied) refusals(reason string) int {
 	p.t.Helper()
 	all, err := p.registry.Gather()
@@ -159,7 +158,7 @@ func (p *proxied) refusals(reason string) int {
 	return 0
 }
 
-// ended reads to the end and gives what came, and when.
+// ended reads until the connection closes and returns the data and the elapsed time.
 func ended(t *testing.T, c net.Conn) (string, time.Duration) {
 	t.Helper()
 	began := time.Now()

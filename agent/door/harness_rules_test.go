@@ -2,7 +2,7 @@ package door
 
 import "github.com/ushercluster/usher/agent/placement"
 
-// siteRules are the site's rules, as they are at the moment.
+// siteRules implements Rules with the site's current narrow function.
 type siteRules struct{ *site }
 
 func (r siteRules) Narrow(q FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {

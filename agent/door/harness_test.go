@@ -30,8 +30,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// site is a cluster of doors in memory, each with an engine beside it. Time is
-// fake: everything runs in one bubble.
+// site is an in-memory cluster of doors, each with one engine. It runs in a synctest bubble, so time is fake.
 type site struct {
 	t     *testing.T
 	net   *memnet.Net
@@ -42,21 +41,21 @@ type site struct {
 	mu       sync.Mutex
 	settings *Settings
 	narrow   func(FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
-	ruledOut []string                                                                   // by rules that left nothing
+	ruledOut []string                                                                   // the rules that excluded all engines
 	admit    Admit
 	status   map[peer.ID]peer.Status // what gossip says; alive by default
 	state    map[peer.ID]peer.State
 	reports  map[peer.EngineID]peer.EngineLoad
 	reported map[peer.ID]time.Time
-	noView   bool                 // doors know no cluster yet
+	noView   bool                 // the doors have no directory yet
 	access   bytes.Buffer         // the access log of the first node
 	out      bytes.Buffer         // the same in the combined form
 	whole    atomic.Bool          // nothing takes the fast path
 	registry *prometheus.Registry // of the first node
 	tick     chan struct{}
 	wait     sync.WaitGroup
-	http2    bool // browsers speak it; see TestOverHTTP2
-	trunks   bool // doors take them whenever they can; see TestOverTrunks
+	http2    bool // browsers use HTTP/2; see TestOverHTTP2
+	trunks   bool // doors use trunks whenever possible; see TestOverTrunks
 
 	configure func(*node, *Config)
 }
@@ -65,7 +64,7 @@ type peerDialer = func(context.Context, peer.ID) (net.Conn, error)
 
 const trunkPort = ":14748"
 
-// agentsFunc answers other agents in place of a door's own handler, inner.
+// agentsFunc intercepts requests from other agents. inner is the door's own handler.
 type agentsFunc func(inner http.Handler, w http.ResponseWriter, r *http.Request)
 
 type node struct {
@@ -77,11 +76,11 @@ type node struct {
 	engine *fakeEngine
 	cancel context.CancelFunc
 	done   chan error
-	agents atomic.Pointer[agentsFunc] // nil: the door's own
-	ahead  atomic.Int64               // its wall clock, nanoseconds
+	agents atomic.Pointer[agentsFunc] // nil to use the door's own handler
+	ahead  atomic.Int64               // offset of the wall clock, in nanoseconds
 
 	// These are guarded by the site's lock.
-	signals    placement.Signals // what the agent observes beside the door's own measurements
+	signals    placement.Signals // load signals other than the door's own measurements
 	gauge      placement.Gauge
 	unmeasured bool // it reports like an older agent
 }
@@ -92,7 +91,7 @@ func bubble(t *testing.T, n int, f func(s *site)) {
 	bubbleWith(t, n, func(*node, *Config) {}, f)
 }
 
-// bubbleWith lets configure see the configuration of each door.
+// bubbleWith is like bubble but lets configure modify each door's configuration.
 func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *site)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -296,7 +295,7 @@ func (s *site) operator(nd *node, st peer.State) {
 	s.mu.Unlock()
 }
 
-// report lets the load reports of all nodes arrive.
+// report delivers the load reports of all nodes.
 func (s *site) report() {
 	s.mu.Lock()
 	nodes := slices.Clone(s.nodes)
@@ -306,7 +305,7 @@ func (s *site) report() {
 	}
 }
 
-// reportOne lets the load report of one node arrive.
+// reportOne delivers the load report of one node.
 func (s *site) reportOne(nd *node) {
 	s.mu.Lock()
 	d := nd.door
@@ -351,8 +350,7 @@ func (s *site) directory(self *node) *Directory {
 	return dir
 }
 
-// kill ends a node as a power cut does: agent and engine. What Run says of a
-// listener that is gone is of no interest.
+// kill stops a node's agent and engine as a power failure would. It ignores Run's error about the lost listener.
 func (s *site) kill(nd *node) {
 	s.net.Reset(nd.host)
 	nd.cancel()
@@ -372,7 +370,7 @@ func (nd *node) stop(t *testing.T) {
 	nd.cancel = nil
 }
 
-// freezeReports lets load reports arrive when the test says so only.
+// freezeReports stops the periodic load reports, so that the test controls them.
 func (s *site) freezeReports() {
 	if s.tick != nil {
 		close(s.tick)
@@ -387,7 +385,7 @@ func (s *site) close() {
 		nd.stop(s.t)
 		nd.engine.stop()
 	}
-	time.Sleep(time.Second) // net/http lingers half of it after it has refused a request
+	time.Sleep(time.Second) // net/http lingers for half a second after refusing a request
 }
 
 // sessions counts the sessions of all owners.
@@ -404,7 +402,7 @@ type browser struct {
 	s       *site
 	cookies map[string]string
 	client  *http.Client
-	host    string // of what is asked; "" is the door's address, or for do app.example.test
+	host    string // the Host header; "" means the door's address, or app.example.test in do
 }
 
 func (s *site) browser() *browser {
@@ -425,9 +423,9 @@ type answer struct {
 	status int
 	header http.Header
 	body   string
-	seen   seen // when it is the engine's usual one
+	seen   seen // set for the engine's default response
 	code   string
-	last   bool // of its connection
+	last   bool // the connection closes after this response
 }
 
 // do sends a request to a node's door and keeps the cookies that come back.
@@ -465,7 +463,7 @@ func (b *browser) do(nd *node, method, path, body string, fields ...string) (ans
 	return a, err
 }
 
-// request is a GET with the browser's cookies, to be sent by hand.
+// request returns a GET with the browser's cookies, for the caller to send.
 func (b *browser) request(nd *node, path string) *http.Request {
 	r, err := http.NewRequest(http.MethodGet, "http://"+nd.ip+path, nil)
 	if err != nil {
@@ -477,7 +475,7 @@ func (b *browser) request(nd *node, path string) *http.Request {
 	return r
 }
 
-// get is do for what must be answered.
+// get sends a GET and fails the test if there is no response.
 func (b *browser) get(nd *node, path string, fields ...string) answer {
 	b.s.t.Helper()
 	a, err := b.do(nd, http.MethodGet, path, "", fields...)
@@ -487,7 +485,7 @@ func (b *browser) get(nd *node, path string, fields ...string) answer {
 	return a
 }
 
-// ok is get for what must be answered with 200 by an engine.
+// ok is like get but requires status 200 from an engine.
 func (b *browser) ok(nd *node, path string, fields ...string) answer {
 	b.s.t.Helper()
 	a := b.get(nd, path, fields...)
@@ -497,7 +495,7 @@ func (b *browser) ok(nd *node, path string, fields ...string) answer {
 	return a
 }
 
-// raw writes bytes to a door and reads one answer.
+// raw writes bytes to a door and reads one response.
 func (s *site) raw(nd *node, request string) (answer, error) {
 	c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
 	if err != nil {
@@ -519,7 +517,7 @@ func (s *site) raw(nd *node, request string) (answer, error) {
 	return a, err
 }
 
-// node by engine name.
+// named returns the node with the given name.
 func (s *site) named(name string) *node {
 	for _, nd := range s.nodes {
 		if nd.name == name {
@@ -530,7 +528,7 @@ func (s *site) named(name string) *node {
 	return nil
 }
 
-// others are the nodes but nd.
+// others returns all nodes except nd.
 func (s *site) others(nd *node) []*node {
 	var out []*node
 	for _, o := range s.nodes {

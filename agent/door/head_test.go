@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What may not pass, as bytes on the wire.
+// TestHeads sends raw requests that the door must refuse.
 func TestHeads(t *testing.T) {
 	long := strings.Repeat("a", maxTargetLen)
 	cases := []struct {
@@ -94,7 +94,7 @@ func TestPrivatePaths(t *testing.T) {
 	}
 }
 
-// An engine cannot speak as an agent, and the user sees nothing of what agents say.
+// An engine cannot set the agents' headers, and users never see them.
 func TestAnswerFields(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.ShowNode = true })

@@ -22,7 +22,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// certificate makes one for app.example, and who trusts it.
+// certificate returns a certificate for app.example and a pool that trusts it.
 func certificate(tb testing.TB) (tls.Certificate, *x509.CertPool) {
 	tb.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -72,7 +72,7 @@ func secureClient(p *pair, at int, pool *x509.CertPool, h2 bool) *http.Client {
 	}}
 }
 
-// Both protocols lead to the session's engine, at the door beside it and at another one.
+// HTTP/1.1 and HTTP/2 over TLS both reach the session's engine, whether it is local or remote.
 func TestSecure(t *testing.T) {
 	p, pool, _ := securePair(t)
 	for _, h2 := range []bool{false, true} {
@@ -126,7 +126,7 @@ func TestSecure(t *testing.T) {
 	}
 }
 
-// Requests of one connection come beside each other.
+// The requests of one connection run concurrently.
 func TestManyStreams(t *testing.T) {
 	p, pool, _ := securePair(t)
 	client := secureClient(p, 0, pool, true)
@@ -148,8 +148,7 @@ func TestManyStreams(t *testing.T) {
 	wait.Wait()
 }
 
-// A handshake that does not come to its end holds a connection no longer than a head; one
-// that is none is refused.
+// An incomplete handshake times out like incomplete headers, and an invalid one is refused.
 func TestBadHandshakes(t *testing.T) {
 	p, _, _ := securePair(t)
 	c, err := net.Dial("tcp", p.users[0].Addr().String())
@@ -167,7 +166,7 @@ func TestBadHandshakes(t *testing.T) {
 	}
 }
 
-// A protocol that the configuration names is good for a handshake, and for nothing else.
+// An extra ALPN protocol in the configuration allows a handshake and nothing else.
 func TestNamedProtocol(t *testing.T) {
 	cert, pool := certificate(t)
 	p := newPairWith(t, func(c *Config) {
@@ -230,7 +229,7 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
-// An engine that does not know that its users come by TLS sends them to the same port in cleartext.
+// An engine that is unaware of TLS redirects users to the TLS port with an http URL.
 func TestCleartextAtTLS(t *testing.T) {
 	p, _, _ := securePair(t)
 	for _, c := range []struct {
@@ -262,7 +261,7 @@ func TestCleartextAtTLS(t *testing.T) {
 	}
 }
 
-// Users may ask other ports than those that are listened on.
+// The public ports may differ from those that the door listens on.
 func TestSecurePort(t *testing.T) {
 	for _, c := range []struct{ host, own, door, want string }{
 		{"app.example", "80", "443", "443"},
@@ -279,7 +278,7 @@ func TestSecurePort(t *testing.T) {
 	}
 }
 
-// A browser opens WebSockets by HTTP/2 where it has such a connection, with the door beside the engine and with another one.
+// A browser with an HTTP/2 connection opens WebSockets over it. That works with a local and a remote engine.
 func TestWebSocketOverHTTP2(t *testing.T) {
 	p, client := secureBeside(t, echo, func(*Config) {})
 	config := client.Transport.(*http.Transport).TLSClientConfig.Clone()
@@ -315,7 +314,7 @@ func TestWebSocketOverHTTP2(t *testing.T) {
 				if status := f.PseudoValue("status"); status != "200" {
 					t.Fatalf("door %d: %s", at, status)
 				}
-				_ = frames.WriteData(1, false, []byte("\x81\x82\x00\x00\x00\x00hi")) // a masked text
+				_ = frames.WriteData(1, false, []byte("\x81\x82\x00\x00\x00\x00hi")) // a masked text frame
 			case *http2.DataFrame:
 				heard = append(heard, f.Data()...)
 			case *http2.RSTStreamFrame:

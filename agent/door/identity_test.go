@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestIdentityFields: whom an engine takes a user for is up to the proxy that signed the user in, and to nobody else.
+// TestIdentityFields checks that only the authenticating proxy can send identity headers to an engine.
 func TestIdentityFields(t *testing.T) {
 	known := []string{
 		"X-Forwarded-User", "X-Forwarded-Email", "X-WEBAUTH-USER", "X-WebAuth-Role", "Remote-User", "Remote-Groups", "X-Remote-User",
@@ -61,7 +61,7 @@ func TestIdentityFields(t *testing.T) {
 			}
 		})
 	}
-	// Other forms of the same names, in which PHP, CGI and WSGI find them too.
+	// Alternative spellings that PHP, CGI and WSGI treat as the same names.
 	h := newHeadReader("10.1.1.1")
 	h.settings.Identity = IdentityHeaders()
 	for _, name := range slices.Concat(known, fromProxies[:0], []string{"X-Forwarded-For", "X-Real-IP", "X-Usher-Session", "X-Request-Id"}) {
@@ -74,7 +74,7 @@ func TestIdentityFields(t *testing.T) {
 	}
 }
 
-// TestWithheldIsTold: once, and again when the settings have changed.
+// TestWithheldIsTold checks that a dropped identity header is logged once per change of the settings.
 func TestWithheldIsTold(t *testing.T) {
 	var log bytes.Buffer
 	h := newHeadReader("10.1.1.1")
@@ -100,7 +100,7 @@ func TestWithheldIsTold(t *testing.T) {
 	}
 }
 
-// TestIdentityInTrailers: what no head may bring does not come behind a body either.
+// TestIdentityInTrailers checks that identity headers are also removed from trailers.
 func TestIdentityInTrailers(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {

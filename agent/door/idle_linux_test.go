@@ -21,8 +21,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// sockEngine answers every request with a WebSocket, and keeps nothing of it in Go's memory
-// but the number of its descriptor.
+// sockEngine upgrades every request to a WebSocket and keeps only its file descriptor on the Go heap.
 type sockEngine struct {
 	l  net.Listener
 	mu sync.Mutex
@@ -83,7 +82,7 @@ func (e *sockEngine) Busy() bool                       { return false }
 func (e *sockEngine) MaxSessions() int                 { return 0 }
 func (e *sockEngine) HostHeader() string               { return "" }
 
-// rawWebSocket opens a WebSocket, in a new session, without Go's network.
+// rawWebSocket opens a WebSocket in a new session, without using package net.
 func rawWebSocket(tb testing.TB, to string) (fd int) {
 	a := netip.MustParseAddrPort(to)
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A proxy that keeps connections closes them itself; users' own are closed as the setting says.
+// The door leaves it to a trusted proxy to close idle connections. Those of users are closed after the configured timeout.
 func TestKeepAlive(t *testing.T) {
 	for _, c := range []struct {
 		name    string

@@ -36,7 +36,7 @@ func newLargeTable() *largeTable {
 func (s *largeTable) request(i int, open opening) *failure {
 	const documents, users = 500, 20_000
 	var id SessionID
-	binary.BigEndian.PutUint64(id[:], uint64(i)*0x9e3779b97f4a7c15) // spread as drawn ones are
+	binary.BigEndian.PutUint64(id[:], uint64(i)*0x9e3779b97f4a7c15) // spread over the shards like random IDs
 	binary.BigEndian.PutUint64(id[8:], uint64(i))
 	l, f := s.owner.beginRequest(context.Background(), claim{
 		session: id, engine: "app", open: open, document: fmt.Sprintf("document %d", i%documents),

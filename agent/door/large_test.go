@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// httpEngine is a program of net/http on a real socket.
+// httpEngine is a net/http server on a real socket.
 type httpEngine struct{ *httptest.Server }
 
 func (e httpEngine) Name() string { return "app" }
@@ -30,7 +30,7 @@ func (e httpEngine) Busy() bool                       { return false }
 func (e httpEngine) MaxSessions() int                 { return 0 }
 func (e httpEngine) HostHeader() string               { return "" }
 
-// pattern is n bytes in which no piece is like its neighbour.
+// pattern returns n bytes in which adjacent pieces differ.
 func pattern(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -41,7 +41,7 @@ func pattern(n int) []byte {
 
 func digest(b []byte) string { return fmt.Sprintf("%d %x", len(b), sha256.Sum256(b)) }
 
-// Bodies of all sizes, with a length and without, come whole in either direction.
+// Bodies of all sizes, with and without Content-Length, arrive intact in both directions.
 func TestLargeBodies(t *testing.T) {
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
@@ -81,7 +81,7 @@ func TestLargeBodies(t *testing.T) {
 				}
 				var body io.Reader = bytes.NewReader(pattern(n))
 				if chunked != "" {
-					body = io.MultiReader(body) // of which net/http does not know the length
+					body = io.MultiReader(body) // hide the length from net/http
 				}
 				resp, err := client.Post(base, "text/plain", body)
 				if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// endless answers for as long as its user wants: events, parts of a picture, or text.
+// endless streams events, image parts or text until the client disconnects.
 func endless(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/" {
 		return
@@ -31,12 +31,12 @@ func endless(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Answers that go on for ever end with their session, and with the door, as WebSockets do.
+// Like WebSockets, endless responses end when their session ends or the door stops.
 func TestEndlessAnswersEnd(t *testing.T) {
 	for _, how := range []struct {
 		name string
 		end  func(s *site, at, owner *node)
-		most map[string]time.Duration // after which the answer has ended
+		most map[string]time.Duration // deadline for the response to end
 	}{
 		{"session closed", func(_ *site, _, owner *node) {
 			for _, i := range owner.door.Sessions(nil) {
@@ -78,7 +78,7 @@ func TestEndlessAnswersEnd(t *testing.T) {
 	}
 }
 
-// An answer that is under way when its session is closed may come to its end, and those of others go on.
+// A response in progress may finish after its session is closed, and other sessions are unaffected.
 func TestClosedSessionFinishesAnswers(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		id := owner.door.Sessions(nil)[0].ID
@@ -121,7 +121,7 @@ func TestClosedSessionFinishesAnswers(t *testing.T) {
 	})
 }
 
-// An EventSource that meets a 503 gives up for good; without an answer it comes again.
+// An EventSource gives up permanently after a 503, but reconnects if the connection closes without a response.
 func TestEventSourceComesAgain(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.die()

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestLoginLimits: logins that fail take the room of their own network alone, and it comes back.
+// TestLoginLimits checks that failed logins limit only their own network, and only temporarily.
 func TestLoginLimits(t *testing.T) {
 	var l loginLimits
 	now := time.Unix(1_800_000_000, 0)

@@ -13,9 +13,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// logins is an engine that logs in connections, as NTLM does in three steps (MS-NTHT 2.1):
-// an offer, a challenge, an answer. From then on whatever comes over the connection is that
-// user's, with no field that says so.
+// logins is an engine that authenticates connections in three steps, like NTLM (MS-NTHT 2.1): negotiation, challenge and response.
+// All later requests on the connection belong to that user, without any header.
 type logins struct {
 	mu    sync.Mutex
 	conns map[string]login // by the address at the other end
@@ -24,7 +23,7 @@ type logins struct {
 
 type login struct{ challenge, user string }
 
-// ServeHTTP answers with the name of the user that it believes in.
+// ServeHTTP responds with the name of the connection's user.
 func (l *logins) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,8 +61,7 @@ type caller struct {
 	rng  *rand.Rand
 }
 
-// ask sends a request and checks in whose name it was answered: the caller's own, or
-// nobody's.
+// ask sends a request and checks that it was served as the caller or anonymously.
 func (v *caller) ask(path string, fields ...string) answer {
 	a, err := v.do(v.door, http.MethodGet, path, "", fields...)
 	if err != nil {
@@ -78,7 +76,7 @@ func (v *caller) ask(path string, fields ...string) answer {
 
 func (v *caller) pause() { time.Sleep(time.Duration(v.rng.IntN(2000)) * time.Millisecond) }
 
-// logIn takes the three steps; it returns false when the caller loses patience.
+// logIn performs the three steps. It returns false if the caller abandons the login.
 func (v *caller) logIn() bool {
 	if a := v.ask("/"); a.status != http.StatusUnauthorized {
 		v.t.Errorf("%s was let in without a login: %d %q", v.name, a.status, a.body)
@@ -102,7 +100,7 @@ func (v *caller) logIn() bool {
 	return true
 }
 
-// visit is what a user does: some are nobody, some leave amid the login, some come back.
+// visit simulates one user. Some stay anonymous, some leave during the login, and some return.
 func (v *caller) visit() {
 	defer v.leaveConnections()
 	v.pause()
@@ -122,7 +120,7 @@ func (v *caller) visit() {
 				v.t.Errorf("the login of %s is gone: %d %q", v.name, a.status, a.body)
 			}
 		}
-		v.leaveConnections() // the login goes with the connection
+		v.leaveConnections() // the login ends with the connection
 		v.pause()
 		if a := v.ask("/"); a.status != http.StatusUnauthorized {
 			v.t.Errorf("%s came over a new connection and was let in: %d %q", v.name, a.status, a.body)
@@ -130,9 +128,8 @@ func (v *caller) visit() {
 	}
 }
 
-// TestNobodyGetsAnothersLogin: many users who log their connections in, among each
-// other, at both doors, so that half of the requests are passed on by another agent. Nobody
-// is ever answered in another's name, and a login lasts as long as the connection.
+// TestNobodyGetsAnothersLogin has many users authenticate their connections concurrently at both doors, so that half of the
+// requests cross between agents. No request may be served as another user, and a login must last as long as its connection.
 func TestNobodyGetsAnothersLogin(t *testing.T) {
 	users := testtier.Size(100, 1000)
 	bubble(t, 2, func(s *site) {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// logOut is the provider, which tells a door of a logout.
+// logOut sends a logout token to a door, as the provider would.
 func (s *signInSite) logOut(token string) answer {
 	s.t.Helper()
 	b := s.browser()
@@ -24,7 +24,7 @@ func (s *signInSite) logOut(token string) answer {
 	return a
 }
 
-// signInBy signs Ada in with a browser that the provider knows by a session of its own.
+// signInBy signs Ada in with a new browser and the given provider session.
 func (s *signInSite) signInBy(session string) *browser {
 	b := s.browser()
 	s.provider.User = map[string]any{"sub": "a", "sid": session, "preferred_username": "ada", "groups": []string{"finance"}}
@@ -33,7 +33,7 @@ func (s *signInSite) signInBy(session string) *browser {
 	return b
 }
 
-// TestLogoutOfOneBrowser: who signs out of the provider on the phone goes on working at the desk.
+// TestLogoutOfOneBrowser checks that a logout on the phone does not end the user's sign-in on the desktop.
 func TestLogoutOfOneBrowser(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		phone, desk := s.signInBy("phone"), s.signInBy("desk")
@@ -50,7 +50,7 @@ func TestLogoutOfOneBrowser(t *testing.T) {
 	})
 }
 
-// TestLogoutsThatDoNotCount: nobody but the provider signs a user out, and it by nothing but a fresh logout token for this site.
+// TestLogoutsThatDoNotCount checks that only a fresh logout token from the provider for this site signs a user out.
 func TestLogoutsThatDoNotCount(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.signInBy("desk")
@@ -81,7 +81,8 @@ func TestLogoutsThatDoNotCount(t *testing.T) {
 	})
 }
 
-// TestLogoutIsNotLost: providers send it once, from a network of their own, also when the cluster has no majority.
+// TestLogoutIsNotLost checks that a logout works from a network that is not allowed and without a quorum, because providers send it
+// only once.
 func TestLogoutIsNotLost(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.signInBy("desk")
@@ -100,8 +101,8 @@ func TestLogoutIsNotLost(t *testing.T) {
 	})
 }
 
-// TestLogoutEndsAllHosts: the provider's session has lapsed, and it has a new one with the browser, which one host has heard of. The
-// logout names that one alone.
+// TestLogoutEndsAllHosts checks that a logout signs the browser out of all hosts, even those whose cookie comes from an earlier
+// provider session.
 func TestLogoutEndsAllHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -120,7 +121,7 @@ func TestLogoutEndsAllHosts(t *testing.T) {
 	})
 }
 
-// TestSignOutAtAStrictHost: a pass that lets nobody in there any more still says which others end with it.
+// TestSignOutAtAStrictHost checks that a cookie that has expired on a strict host can still be used to sign out of the other hosts.
 func TestSignOutAtAStrictHost(t *testing.T) {
 	testtier.Slow(t, "it simulates an hour for each of three cases")
 	for name, leave := range map[string]func(*signInSite, *traveller){
@@ -134,7 +135,7 @@ func TestSignOutAtAStrictHost(t *testing.T) {
 		hostsBubble(t, func(s *signInSite) {
 			s.change(func(c *Settings) {
 				s.addWiki(c, s.settings(signInURL, oidc.Everybody))
-				c.SignIn.Strict = true // the wiki has a copy
+				c.SignIn.Strict = true // the wiki has its own copy of the settings
 			})
 			v := s.traveller()
 			defer v.leave()

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// members are what doors told of users' groups.
+// members records the calls to Config.Member.
 type members struct {
 	mu   sync.Mutex
 	rows []string
@@ -32,7 +32,7 @@ func (l *members) at(_ *node, c *Config) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.rows = append(l.rows, strings.Join(row, " "))
-		return fmt.Errorf("nobody can take note") // which keeps nobody out
+		return fmt.Errorf("nobody can take note") // this error must not block any user
 	}
 }
 
@@ -46,8 +46,8 @@ func (l *members) are(t *testing.T, want ...string) {
 	l.rows = nil
 }
 
-// TestProviderTellsGroups: what the provider says of a user's groups is told at each sign-in, and what it said last when a session
-// opens; of whom it may not send any more, that they are in none.
+// TestProviderTellsGroups checks that a user's groups are reported at each sign-in and when a session opens, and that a user who is
+// no longer allowed is reported without groups.
 func TestProviderTellsGroups(t *testing.T) {
 	var told members
 	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
@@ -77,7 +77,7 @@ func TestProviderTellsGroups(t *testing.T) {
 	})
 }
 
-// TestDirectoryTellsGroups: likewise for users who type a password, and are looked up again without one.
+// TestDirectoryTellsGroups is TestProviderTellsGroups for password sign-ins and their rechecks.
 func TestDirectoryTellsGroups(t *testing.T) {
 	var told members
 	signInBubbleWith(t, 1, told.at, func(s *signInSite) {

@@ -15,15 +15,15 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// browserAt is a user at another address than 10.9.0.1.
+// browserAt returns a browser on another host than the default, 10.9.0.1.
 func (s *site) browserAt(h *memnet.Host) *browser {
 	b := s.browser()
 	b.client.Transport.(*http.Transport).DialContext = h.DialContext
 	return b
 }
 
-// TestAllowNetworks: whoever comes from elsewhere gets to no engine and to no page of the door, whatever way the request takes and
-// with a session of somebody who may come; balancers do get the status.
+// TestAllowNetworks checks that other networks reach no engine and no page, on any path and even with a valid session. The status
+// page stays available.
 func TestAllowNetworks(t *testing.T) {
 	var log bytes.Buffer
 	bubbleWith(t, 2, func(nd *node, c *Config) {
@@ -83,7 +83,7 @@ func TestAllowNetworks(t *testing.T) {
 	})
 }
 
-// TestAllowNetworksBehindProxies: what counts is the user's address, not the proxy's, and not what the user writes.
+// TestAllowNetworksBehindProxies checks that the user's real address is used, not the proxy's or a forged one.
 func TestAllowNetworksBehindProxies(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) {
@@ -112,7 +112,7 @@ func TestAllowNetworksBehindProxies(t *testing.T) {
 	})
 }
 
-// TestAllowNetworksByProxyProtocol: likewise, over TLS and HTTP/2, too.
+// TestAllowNetworksByProxyProtocol checks that the address from the PROXY protocol is used, also over TLS and HTTP/2.
 func TestAllowNetworksByProxyProtocol(t *testing.T) {
 	for name, h2 := range map[string]bool{"cleartext": false, "TLS": false, "HTTP/2": true} {
 		t.Run(name, func(t *testing.T) {
@@ -142,7 +142,7 @@ func TestAllowNetworksByProxyProtocol(t *testing.T) {
 	}
 }
 
-// TestAllowNetworksOverHTTP2: on real sockets, at both doors.
+// TestAllowNetworksOverHTTP2 checks the restriction on real sockets, at both doors.
 func TestAllowNetworksOverHTTP2(t *testing.T) {
 	cert, pool := certificate(t)
 	p := newPairWith(t, func(c *Config) {
@@ -165,7 +165,7 @@ func TestAllowNetworksOverHTTP2(t *testing.T) {
 	}
 }
 
-// TestAllowNetworksOfAnApplication: its own list is in place of the cluster's, also an empty one.
+// TestAllowNetworksOfAnApplication checks that an application's list overrides the cluster's, even if it is empty.
 func TestAllowNetworksOfAnApplication(t *testing.T) {
 	elsewhere := prefixes("192.0.2.0/24")
 	for _, closed := range []string{"app.example", "grafana.example"} {
@@ -196,7 +196,7 @@ func TestAllowNetworksOfAnApplication(t *testing.T) {
 	}
 }
 
-// TestAllowNetworksBeforeSigningIn: nobody gets a login who may not come in.
+// TestAllowNetworksBeforeSigningIn checks that users from other networks cannot start a sign-in.
 func TestAllowNetworksBeforeSigningIn(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -211,7 +211,8 @@ func TestAllowNetworksBeforeSigningIn(t *testing.T) {
 	})
 }
 
-// TestAllowNetworksEndsWhatIsOpen: WebSockets and event streams from elsewhere end within two seconds, at every door, and others stay.
+// TestAllowNetworksEndsWhatIsOpen checks that streams from a network that is no longer allowed end within two seconds at every
+// door, and that others stay open.
 func TestAllowNetworksEndsWhatIsOpen(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {

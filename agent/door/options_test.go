@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// An OPTIONS of the server, or of its last hop, is answered here and opens no session; others count their hops.
+// The door itself responds to OPTIONS * and to Max-Forwards: 0, without opening a session. For other OPTIONS requests it decrements
+// Max-Forwards.
 func TestOptions(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		cookie := "Cookie: usher=" + b.cookies[cookieName] + "\r\n"

@@ -28,7 +28,7 @@ func (b *browser) opens(nd *node, origin, host string, fields ...string) (*http.
 	return resp, err
 }
 
-// TestInitiator: what browsers say of the page that caused a request, over TLS and in cleartext, and what programs do not.
+// TestInitiator classifies the headers that browsers send over TLS and in cleartext, and requests from programs.
 func TestInitiator(t *testing.T) {
 	const handshake = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 	for _, c := range []struct {
@@ -55,7 +55,7 @@ func TestInitiator(t *testing.T) {
 	}
 }
 
-// TestWebSocketOrigins: pages of other sites open no WebSocket in the user's name, and every other way to one stays open.
+// TestWebSocketOrigins checks that cross-site pages cannot open a WebSocket as the user, while all legitimate clients can.
 func TestWebSocketOrigins(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		own, err := ParseOrigins([]string{"https://Portal.example:8443", "*.partner.example"})
@@ -113,8 +113,8 @@ func TestWebSocketOrigins(t *testing.T) {
 	}
 }
 
-// TestSessionOfAForeignPage: where any page may open WebSockets, one of another site gets a session of its own, as it did before
-// there was a cookie that goes along from there.
+// TestSessionOfAForeignPage checks that if any origin may open WebSockets, a cross-site page gets its own session instead of using
+// the cross-site cookie.
 func TestSessionOfAForeignPage(t *testing.T) {
 	for _, c := range []struct {
 		origin string

@@ -21,8 +21,8 @@ const (
 	askedCookie = hostPrefix + cookie.Asked
 )
 
-// hostsBubble is signInBubble with an application beside the default one: the second door's engine is its own. The provider knows
-// neither its hosts nor further.example.test.
+// hostsBubble is signInBubble with a second application, which owns the second door's engine. Its hosts and further.example.test
+// are secondary hosts.
 func hostsBubble(t *testing.T, f func(*signInSite)) {
 	t.Helper()
 	signInBubbleWith(t, 2, func(nd *node, c *Config) {
@@ -45,11 +45,11 @@ func (s *signInSite) addWiki(c *Settings, signIn *SignInSettings) {
 	c.AddApplications([]*Settings{&own}, ownerByName)
 }
 
-// traveller is a browser that goes to several hosts: each sees its own cookies.
+// traveller is a browser that keeps separate cookies for each host.
 type traveller struct {
 	s     *signInSite
 	hosts map[string]*browser
-	steps int // answers of doors that it has had: they take turns
+	steps int // number of requests so far, used to alternate between doors
 }
 
 func (s *signInSite) traveller() *traveller { return &traveller{s: s, hosts: map[string]*browser{}} }
@@ -73,7 +73,7 @@ func (v *traveller) leave() {
 	}
 }
 
-// step is one answer, and where it leads: "" when it is a page.
+// step sends one request and returns the response and its redirect target, or "".
 func (v *traveller) step(address string) (a answer, to string) {
 	v.s.t.Helper()
 	b := v.at(address)
@@ -90,7 +90,7 @@ func (v *traveller) step(address string) (a answer, to string) {
 	return a, to
 }
 
-// open goes to an address, and wherever it leads.
+// open requests a URL and follows all redirects.
 func (v *traveller) open(address string) (answer, string) {
 	v.s.t.Helper()
 	for range 20 {
@@ -104,7 +104,7 @@ func (v *traveller) open(address string) (answer, string) {
 	return answer{}, ""
 }
 
-// lands checks that an address is shown, in the end.
+// lands opens a URL and checks that the redirects end there.
 func (v *traveller) lands(address string) answer {
 	v.s.t.Helper()
 	a, at := v.open(address)
@@ -114,7 +114,8 @@ func (v *traveller) lands(address string) answer {
 	return a
 }
 
-// TestSignInAtOtherHosts: who signs in at one host is signed in at all, stays where they want to be, and no engine sees how.
+// TestSignInAtOtherHosts checks that one sign-in covers all hosts, that users reach the page they requested, and that engines see
+// none of the sign-in.
 func TestSignInAtOtherHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -128,7 +129,7 @@ func TestSignInAtOtherHosts(t *testing.T) {
 		if s.provider.Logins != 1 {
 			t.Errorf("%d logins", s.provider.Logins)
 		}
-		for i := range 6 { // the fast path, too
+		for i := range 6 { // repeat to cover the fast path
 			a := v.at(wikiURL).ok(s.nodes[i%2], "/data")
 			if got := strings.Join(a.seen.Header["Cookie"], "; "); strings.Contains(got, "usher") {
 				t.Errorf("the engine sees %q", got)
@@ -142,7 +143,7 @@ func TestSignInAtOtherHosts(t *testing.T) {
 	})
 }
 
-// TestPassAtOneHost: nobody carries a pass to another host, be it of the same application.
+// TestPassAtOneHost checks that a sign-in cookie is not valid on another host, even one of the same application.
 func TestPassAtOneHost(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -164,8 +165,8 @@ func TestPassAtOneHost(t *testing.T) {
 	})
 }
 
-// TestAnswerOfAnotherBrowser: an answer counts in the browser that was sent to ask, so that nobody signs others in as themselves, or
-// gets at their pass by a question of their own.
+// TestAnswerOfAnotherBrowser checks that the sign-in host's response is valid only in the browser that requested it. Otherwise an
+// attacker could sign a victim in as the attacker, or steal the victim's sign-in.
 func TestAnswerOfAnotherBrowser(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		ada, mallory := s.traveller(), s.traveller()
@@ -192,7 +193,7 @@ func TestAnswerOfAnotherBrowser(t *testing.T) {
 	})
 }
 
-// TestAnswerTakenTwice: it gives the same pass again, for a minute, and none after a sign-out.
+// TestAnswerTakenTwice checks that a reused response yields the same sign-in for a minute, and none after a sign-out.
 func TestAnswerTakenTwice(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -233,7 +234,7 @@ func TestAnswerTakenTwice(t *testing.T) {
 	})
 }
 
-// TestAnswersGoToThisSiteAlone: to hosts of applications whose users sign in so, and to consoles of the settings.
+// TestAnswersGoToThisSiteAlone checks that the sign-in host responds only to configured secondary hosts and consoles.
 func TestAnswersGoToThisSiteAlone(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -265,17 +266,17 @@ func TestAnswersGoToThisSiteAlone(t *testing.T) {
 		if a := v.at(signInURL).get(s.nodes[0], "/usher/sign-in?ask="+text, "Sec-Fetch-Dest", "iframe", "Accept", "text/html"); a.status != http.StatusUnauthorized {
 			t.Errorf("a frame finds out who its user is: %d %v", a.status, a.header)
 		}
-		_, to := v.step("https://evil.example/doc/sales") // a name that leads to the doors, and nobody has named
+		_, to := v.step("https://evil.example/doc/sales") // a name that resolves to the doors but is not configured
 		if strings.Contains(to, "evil.example") || v.at("https://evil.example").cookies[askedCookie] != "" {
 			t.Errorf("a name of somebody else is signed in: %s", to)
 		}
-		if a, _ := v.open("https://localhost/"); a.code != "sign_in_host" { // of the application wiki
+		if a, _ := v.open("https://localhost/"); a.code != "sign_in_host" { // a host of the application wiki
 			t.Errorf("localhost: %d %s", a.status, a.code)
 		}
 	})
 }
 
-// TestApplicationWithItsOwnSignIn: a pass of another host is no way around its own.
+// TestApplicationWithItsOwnSignIn checks that another host's cookie does not bypass an application's own sign-in.
 func TestApplicationWithItsOwnSignIn(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -341,7 +342,7 @@ func TestSignOutOfAllHosts(t *testing.T) {
 	})
 }
 
-// TestSignOutAfterTwoTabs: a browser that restores its tabs signs in twice at once, and hosts get different passes.
+// TestSignOutAfterTwoTabs covers a browser that restores its tabs and signs in twice at once, so that hosts get different cookies.
 func TestSignOutAfterTwoTabs(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -352,7 +353,7 @@ func TestSignOutAfterTwoTabs(t *testing.T) {
 				t.Fatal(a.status, err)
 			}
 		}
-		v.step(signInURL + "/") // a tab that stays at the provider, through a whole visit
+		v.step(signInURL + "/") // this tab stays on the provider's page during a whole visit
 		time.Sleep(2 * time.Second)
 		v.lands(wikiURL + "/")
 		signOut(wikiURL)
@@ -362,7 +363,7 @@ func TestSignOutAfterTwoTabs(t *testing.T) {
 		_, first := v.step(to)
 		_, second := v.step(signInURL + "/")
 		main := v.at(signInURL)
-		sent := maps.Clone(main.cookies) // both leave the browser before either is answered
+		sent := maps.Clone(main.cookies) // both requests are sent before either response arrives
 		for _, callback := range []string{first, second} {
 			main.cookies = maps.Clone(sent)
 			if a, at := v.open(callback); a.status != http.StatusOK {
@@ -376,7 +377,7 @@ func TestSignOutAfterTwoTabs(t *testing.T) {
 	})
 }
 
-// TestSignOutAtADoorWithoutKeys: one that has just started cannot read whose pass it is, and leaves it for another try.
+// TestSignOutAtADoorWithoutKeys checks that a door that cannot decrypt the cookie yet keeps it, so that the user can retry.
 func TestSignOutAtADoorWithoutKeys(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -399,7 +400,8 @@ func TestSignOutAtADoorWithoutKeys(t *testing.T) {
 	})
 }
 
-// TestRecheckAtOtherHosts: after an hour the next page passes by the provider, and while that is away users go on.
+// TestRecheckAtOtherHosts checks that the first page after an hour is rechecked with the provider, and that users continue while it
+// is unreachable.
 func TestRecheckAtOtherHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
@@ -411,13 +413,13 @@ func TestRecheckAtOtherHosts(t *testing.T) {
 		}
 		first := idOf()
 		wait := func() {
-			for range 3 { // the session must not idle out
+			for range 3 { // keep the session from expiring
 				time.Sleep(21 * time.Minute)
 				v.at(wikiURL).ok(s.nodes[0], "/data")
 			}
 		}
 		wait()
-		v.at(signInURL).cookies = map[string]string{} // browsers clean up hosts that they only pass by
+		v.at(signInURL).cookies = map[string]string{} // browsers delete the cookies of hosts that they are only redirected through
 		if a := v.lands(wikiURL + "/"); a.seen.Header.Get(fieldSession) != session || s.provider.Logins != 2 || idOf() != first {
 			t.Errorf("%d logins, pass %d and not %d", s.provider.Logins, idOf(), first)
 		}
@@ -429,7 +431,7 @@ func TestRecheckAtOtherHosts(t *testing.T) {
 		s.down.Store(false)
 		time.Sleep(10 * time.Second)
 		_, question := v.step(wikiURL + "/")
-		s.down.Store(true) // it goes away on the way
+		s.down.Store(true) // the provider fails in the middle of the recheck
 		time.Sleep(2 * time.Minute)
 		if a, at := v.open(question); a.status != http.StatusOK || at != wikiURL+"/" {
 			t.Errorf("the provider went away: %d at %s", a.status, at)
@@ -440,7 +442,7 @@ func TestRecheckAtOtherHosts(t *testing.T) {
 	})
 }
 
-// TestOtherHostsWithoutCookies: what a browser does not keep comes to a page that says why.
+// TestOtherHostsWithoutCookies checks that a browser that loses cookies ends up on a page that explains the problem.
 func TestOtherHostsWithoutCookies(t *testing.T) {
 	for name, forget := range map[string]func(*traveller){
 		"none at the host": func(v *traveller) { v.at(wikiURL).cookies = map[string]string{} },
@@ -470,7 +472,7 @@ func TestOtherHostsWithoutCookies(t *testing.T) {
 	}
 }
 
-// TestNoHostIsAsked: a site without the host that its provider knows says so.
+// TestNoHostIsAsked checks that a site without a sign-in host shows an error page.
 func TestNoHostIsAsked(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {

@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestOverHTTP2 runs tests of sessions, applications, sign-ins, grants and headers once more, with browsers that speak HTTP/2. By its
-// name a site knows that they shall.
+// TestOverHTTP2 reruns the tests of sessions, applications, sign-in, grants and headers with HTTP/2 browsers. The harness detects
+// this from the test's name.
 func TestOverHTTP2(t *testing.T) {
 	// These tests simulate hours or send many requests. The default tier runs them over HTTP/1.1 only.
 	long := []func(*testing.T){
@@ -44,7 +44,7 @@ func TestOverHTTP2(t *testing.T) {
 	)
 }
 
-// runAgain runs tests as parts of another one, each by its own name.
+// runAgain runs tests as subtests under their own names.
 func runAgain(t *testing.T, tests ...func(*testing.T)) {
 	t.Helper()
 	for _, test := range tests {

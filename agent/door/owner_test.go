@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// stubEngine is an engine that is never dialled.
+// stubEngine is an engine that is never dialed.
 type stubEngine struct {
 	Engine
 	health peer.Health
@@ -25,7 +25,7 @@ func (e *stubEngine) Health() (peer.Health, time.Time) { return e.health, e.sinc
 func (e *stubEngine) Busy() bool                       { return false }
 func (e *stubEngine) MaxSessions() int                 { return e.max }
 
-// TestOver holds who hears that a session is over: not of one that moves.
+// TestOver checks that Over is called for sessions that end, but not for sessions that move.
 func TestOver(t *testing.T) {
 	now := time.Now()
 	e := &ownedEngine{Engine: &stubEngine{}, documents: map[string]*openDocument{}, reserved: map[SessionID]int64{}}
@@ -36,7 +36,7 @@ func TestOver(t *testing.T) {
 		return r
 	}
 	tb.cancel(open(1), true)  // never began
-	tb.cancel(open(2), false) // moved here, and goes on elsewhere
+	tb.cancel(open(2), false) // moved here, and continues elsewhere
 	tb.leave(open(3), now.UnixNano(), true)
 	tb.end(SessionID{3})
 	tb.end(SessionID{3})
@@ -46,14 +46,14 @@ func TestOver(t *testing.T) {
 	old := open(6)
 	set := SessionSettings{IdleTimeout: time.Minute, MaxLife: time.Hour}
 	tb.sweep(now.Add(2*time.Minute).UnixNano(), set.limits())
-	tb.sweep(now.Add(2*time.Hour).UnixNano(), set.limits()) // it has a request under way
+	tb.sweep(now.Add(2*time.Hour).UnixNano(), set.limits()) // the session has a request in progress
 	tb.leave(old, now.Add(2*time.Hour).UnixNano(), true)
 	if want := []string{"1 true", "3 false", "5 false", "6 false"}; !slices.Equal(got, want) {
 		t.Errorf("heard of %q, want %q", got, want)
 	}
 }
 
-// The owner decides by itself, whatever another door believed when it placed.
+// The owner decides whether a session opens, regardless of what the placing door assumed.
 func TestOwnerDecides(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	state := peer.StateActive
@@ -116,7 +116,7 @@ func TestOwnerDecides(t *testing.T) {
 	}
 }
 
-// Of a session that it does not know, an owner believes the age that it is told.
+// For an unknown session, the owner trusts the age in the claim.
 func TestTooOld(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -151,7 +151,7 @@ func TestTooOld(t *testing.T) {
 	}
 }
 
-// A session that was opened for a request that no engine saw never was.
+// A session is discarded if the request that opened it never reached the engine.
 func TestCancelledOpening(t *testing.T) {
 	e := &ownedEngine{Engine: &stubEngine{health: peer.Healthy}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
 	o := &owner{
@@ -177,7 +177,7 @@ func TestCancelledOpening(t *testing.T) {
 	}
 }
 
-// Of a session's documents as much is kept as memory allows, and all is given back.
+// A session records a limited number of documents and releases them all when it ends.
 func TestDocumentsOfSessions(t *testing.T) {
 	e := &ownedEngine{Engine: &stubEngine{}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
 	tb := newTable(nil)
@@ -201,7 +201,7 @@ func TestDocumentsOfSessions(t *testing.T) {
 	}
 }
 
-// An offer tells of work that lasts, not of the requests of this instant.
+// An offer reports the average load, not the requests at that instant.
 func TestOfferTellsAverages(t *testing.T) {
 	now := testTime
 	e := &ownedEngine{Engine: &stubEngine{health: peer.Healthy}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
@@ -222,7 +222,7 @@ func TestOfferTellsAverages(t *testing.T) {
 	}
 }
 
-// TestFirstDocument: a seat for one document is for the one that a session began with.
+// TestFirstDocument checks that a session reports the document that it began with, which a per-document seat is for.
 func TestFirstDocument(t *testing.T) {
 	e := &ownedEngine{Engine: &stubEngine{}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
 	d := &Door{cfg: Config{Now: time.Now}, wall: time.Now, owner: &owner{table: newTable(nil)}}
@@ -235,7 +235,7 @@ func TestFirstDocument(t *testing.T) {
 	}
 }
 
-// TestOpenedMeanwhile: of two requests that find a session unknown, the later one does not join that of another user.
+// TestOpenedMeanwhile checks that if two users' requests concurrently open the same session, the second does not join it.
 func TestOpenedMeanwhile(t *testing.T) {
 	e := &ownedEngine{Engine: &stubEngine{health: peer.Healthy}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
 	o := &owner{

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/branding"
 )
 
-// pagesOf are all that a user may meet: the path, what is sent, and a word of the page.
+// pagesOf requests every kind of page that the door shows and passes each to look.
 func pagesOf(s *signInSite, b *browser, look func(name string, a answer)) {
 	at := s.nodes[0]
 	html := []string{"Accept", "text/html", "Sec-Fetch-Site", "cross-site"}
@@ -36,7 +36,7 @@ func (s *signInSite) post(b *browser, fields []string) answer {
 
 const logo = "data:image/png;base64,iVBORw0KGgo="
 
-// TestPagesLookLikeTheSite: all of them show the site's title, logo, colour and notice, and whatever stands there is text.
+// TestPagesLookLikeTheSite checks that all pages show the site's title, logo, color and notice, and escape them.
 func TestPagesLookLikeTheSite(t *testing.T) {
 	for name, c := range map[string]struct {
 		look  branding.Look
@@ -76,7 +76,7 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 	}
 }
 
-// TestPagesOfAnApplication look like it, also in maintenance.
+// TestPagesOfAnApplication checks that pages use the application's branding, also during maintenance.
 func TestPagesOfAnApplication(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Look = branding.Look{Title: "Grafana", Notice: "Call 4711"}

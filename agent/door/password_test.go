@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// lockedAfter is how many wrong passwords the directory takes.
+// lockedAfter is the number of wrong passwords after which the directory locks an account.
 const lockedAfter = 6
 
 const wrongPassword = "hunter7"
@@ -27,7 +27,7 @@ type person struct {
 	password string
 	groups   []string
 	closed   bool
-	wrong    int // passwords, one after the other
+	wrong    int // consecutive wrong passwords
 }
 
 // fakeAccounts is a directory that locks accounts, as Active Directory does.
@@ -101,7 +101,7 @@ func (f *fakeAccounts) Again(ctx context.Context, subject string) (*account.User
 	return f.user(name, f.people[name])
 }
 
-// passwordBubble has three doors whose users type passwords.
+// passwordBubble runs f with three doors that use the password form.
 func passwordBubble(t *testing.T, f func(*signInSite, *fakeAccounts)) {
 	t.Helper()
 	var log lockedBuffer
@@ -122,7 +122,7 @@ func passwordBubble(t *testing.T, f func(*signInSite, *fakeAccounts)) {
 	}
 }
 
-// formAt goes to a page and from there to the form.
+// formAt requests a page and follows the redirect to the password form.
 func (s *signInSite) formAt(b *browser, at *node, path string) string {
 	s.t.Helper()
 	a := b.get(at, path, "Accept", "text/html")
@@ -143,8 +143,8 @@ func (b *browser) send(at *node, form, user, password string, fields ...string) 
 	return a
 }
 
-// TestPasswordForm: three doors share a login; the user comes to the page that they wanted, and a wrong password leaves the form
-// as it was.
+// TestPasswordForm checks that a login works across three doors and ends on the requested page, and that a wrong password shows the
+// form again.
 func TestPasswordForm(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
@@ -175,7 +175,7 @@ func TestPasswordForm(t *testing.T) {
 	})
 }
 
-// TestForgedForm: only the browser that has begun a login can end it, from a page of the door's own.
+// TestForgedForm checks that only the browser that started a login can finish it, and only from the door's own page.
 func TestForgedForm(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		mallory, ada := s.browser(), s.browser()
@@ -205,8 +205,8 @@ func TestForgedForm(t *testing.T) {
 	})
 }
 
-// TestGuesses: however many wrong passwords come over all doors, and in whatever spelling of the name, the directory hears of five.
-// So it does not lock the account, and the right password counts again after a while.
+// TestGuesses checks that the directory receives at most five wrong passwords, across all doors and spellings of the name. So it
+// does not lock the account, and the right password works again later.
 func TestGuesses(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
@@ -228,7 +228,7 @@ func TestGuesses(t *testing.T) {
 		if a.status != http.StatusTooManyRequests || !strings.Contains(a.body, "Wait 31 minutes") || a.header.Get("Retry-After") == "" {
 			t.Errorf("%d %s", a.status, a.body)
 		}
-		if a := b.send(s.nodes[1], form, "ben", "ben's secret"); a.status != http.StatusOK { // others may
+		if a := b.send(s.nodes[1], form, "ben", "ben's secret"); a.status != http.StatusOK { // other accounts are unaffected
 			t.Errorf("%d %s", a.status, a.body)
 		}
 		time.Sleep(guessPause)
@@ -239,7 +239,7 @@ func TestGuesses(t *testing.T) {
 		}
 		c = s.browserWith(b)
 		form = s.formAt(c, s.nodes[1], "/")
-		for range guessesAtOnce { // the right one has made room for as many as before
+		for range guessesAtOnce { // the right password has reset the count
 			if a := c.send(s.nodes[1], form, "ada", wrongPassword); a.status != http.StatusForbidden {
 				t.Errorf("%d %s", a.status, a.body)
 			}
@@ -247,7 +247,7 @@ func TestGuesses(t *testing.T) {
 	})
 }
 
-// browserWith is another browser that uses the connections of one.
+// browserWith returns a browser without cookies that shares b's connections.
 func (s *signInSite) browserWith(b *browser) *browser {
 	return &browser{s: s.site, cookies: map[string]string{}, client: b.client}
 }
@@ -289,7 +289,7 @@ func TestGuessesWhileAway(t *testing.T) {
 	})
 }
 
-// TestPasswordsOfAnAddress: nobody tries one password for all names.
+// TestPasswordsOfAnAddress checks that one address cannot try a password against many accounts.
 func TestPasswordsOfAnAddress(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
@@ -305,11 +305,11 @@ func TestPasswordsOfAnAddress(t *testing.T) {
 	})
 }
 
-// TestLookAgain: after sign_in.recheck the directory says without a password whether the user may still come in. It does not make
-// the sign-in longer, and while the directory hangs users go on.
+// TestLookAgain checks that after sign_in.recheck the user is looked up without a password. That does not extend the sign-in, and
+// users continue while the directory hangs.
 func TestLookAgain(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
-		const recheck = 2 * time.Minute // the clock of three doors costs time
+		const recheck = 2 * time.Minute // short, because simulating time for three doors is slow
 		s.change(func(c *Settings) {
 			own := *c.SignIn
 			own.Recheck, own.Life = recheck, 10*recheck
@@ -334,7 +334,7 @@ func TestLookAgain(t *testing.T) {
 		first := now()
 		people.change("ada", func(p *person) { p.groups = []string{"sales"} })
 		time.Sleep(recheck + time.Second)
-		b.ok(s.nodes[1], "/data") // a script goes on
+		b.ok(s.nodes[1], "/data") // script requests are not rechecked
 		if a := b.get(s.nodes[1], "/doc/a", "Accept", "text/html"); a.status != http.StatusSeeOther || a.header.Get("Location") != signInURL+"/doc/a" {
 			t.Fatalf("%d %v", a.status, a.header)
 		}
@@ -377,8 +377,8 @@ func TestLookAgain(t *testing.T) {
 	})
 }
 
-// TestFormOfAnotherHost: users of another host type their password at the one of sign_in.url, and are looked up again without going
-// there.
+// TestFormOfAnotherHost checks that users of a secondary host enter their password on the sign-in host, and are rechecked without
+// going there.
 func TestFormOfAnotherHost(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		s.change(func(c *Settings) {
@@ -412,7 +412,7 @@ func TestFormOfAnotherHost(t *testing.T) {
 	})
 }
 
-// TestWorkers: no service worker stays at the host where passwords are typed.
+// TestWorkers checks that service workers are removed from the host of the password form.
 func TestWorkers(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()

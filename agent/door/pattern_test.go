@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/placement/document"
 )
 
-// documentOf is the document of a request, with these patterns.
+// documentOf returns the document that the patterns find in a request.
 func documentOf(tb testing.TB, target string, h http.Header, ps ...Pattern) string {
 	tb.Helper()
 	r := newHeadReader("10.1.1.1")
@@ -59,7 +59,7 @@ func TestPatterns(t *testing.T) {
 	}
 }
 
-// TestDocumentInAnyCase: where case does not count, a request names the same document however it is typed.
+// TestDocumentInAnyCase checks that with case-insensitive names, all spellings yield the same document.
 func TestDocumentInAnyCase(t *testing.T) {
 	read := func(pattern, target string, names document.Names) string {
 		p, err := ParsePattern(pattern)

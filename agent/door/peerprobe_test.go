@@ -26,7 +26,7 @@ func TestAskPause(t *testing.T) {
 	}
 }
 
-// TestPeerProbesAreShared: whoever asks while an agent is being asked, or soon after, hears the same.
+// TestPeerProbesAreShared checks that callers share a running or recent probe.
 func TestPeerProbesAreShared(t *testing.T) {
 	var probes peerProbes
 	now := time.Unix(1000, 0)
@@ -102,7 +102,7 @@ func TestWitnessesDiffer(t *testing.T) {
 	}
 }
 
-// TestWarmConnections: a door keeps a connection to each agent with engines, and opens none again and again.
+// TestWarmConnections checks that a door keeps one connection to each agent with engines and does not keep redialing.
 func TestWarmConnections(t *testing.T) {
 	var mu sync.Mutex
 	dials := map[peer.ID]int{}

@@ -35,7 +35,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-// within are the bounds of how long something may take.
+// within checks that the time since began is between low and high.
 func within(t *testing.T, began time.Time, low, high time.Duration) {
 	t.Helper()
 	if took := time.Since(began); took < low || took > high {
@@ -43,8 +43,7 @@ func within(t *testing.T, began time.Time, low, high time.Duration) {
 	}
 }
 
-// A request that waits on a kept connection for a node that is cut off moves without
-// gossip's word.
+// A request that waits on a pooled connection to a cut-off node moves without waiting for gossip.
 func TestOwnerCutOffWhileAnswering(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -56,7 +55,7 @@ func TestOwnerCutOffWhileAnswering(t *testing.T) {
 		if a.seen.Engine == owner.name || a.seen.Header.Get(fieldMovedFrom) != owner.name {
 			t.Errorf("%+v", a.seen)
 		}
-		// What is known already costs no second wait: another session of that node.
+		// Other sessions do not wait again for a node that is known to be lost.
 		began = time.Now()
 		for range 20 {
 			c := s.browser()
@@ -74,7 +73,7 @@ func TestOwnerCutOffWhileAnswering(t *testing.T) {
 	})
 }
 
-// Of three, the only witness may be one that gossip has missed once.
+// In a cluster of three, the only witness may be a node that gossip suspects.
 func TestSuspectIsAWitness(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -93,8 +92,7 @@ func TestSuspectIsAWitness(t *testing.T) {
 	})
 }
 
-// A witness that waits for a node in vain looks itself, so that users who come to it next need
-// not be the first to notice.
+// A witness whose probe fails starts its own check, so that its users need not wait for one.
 func TestWitnessLooksItself(t *testing.T) {
 	bubble(t, 5, func(s *site) {
 		b, owner := s.bound()
@@ -114,7 +112,7 @@ func TestWitnessLooksItself(t *testing.T) {
 	})
 }
 
-// What may have been served is not sent again, and the user hears of it as soon.
+// A POST that may have been processed is not retried, and the user gets the error just as quickly.
 func TestPostToOwnerCutOff(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -137,7 +135,7 @@ func TestPostToOwnerCutOff(t *testing.T) {
 	})
 }
 
-// The same by way of another agent, whose word alone says that the owner is lost.
+// The same holds for a relayed POST, where only the relay reports that the owner is lost.
 func TestRelayedPostToOwnerCutOff(t *testing.T) {
 	for method, want := range map[string]struct{ status, seen int }{http.MethodPost: {http.StatusBadGateway, 1}, http.MethodGet: {http.StatusOK, 2}} {
 		bubble(t, 3, func(s *site) {
@@ -159,7 +157,7 @@ func TestRelayedPostToOwnerCutOff(t *testing.T) {
 	}
 }
 
-// requests counts those that came to any engine.
+// requests returns the number of requests that all engines have received.
 func (s *site) requests() int {
 	n := 0
 	for _, nd := range s.nodes {
@@ -168,7 +166,7 @@ func (s *site) requests() int {
 	return n
 }
 
-// When another agent reaches the owner, the session stays where its work is.
+// If another agent can reach the owner, the session stays on its engine.
 func TestOwnerUnheardHere(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -196,8 +194,7 @@ func TestOwnerUnheardHere(t *testing.T) {
 	})
 }
 
-// With two nodes there is nobody to ask: a request waits until gossip decides, or the
-// node is back.
+// With two nodes there is no witness, so a request waits until gossip decides or the node is back.
 func TestOwnerSilentOfTwo(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
@@ -212,7 +209,7 @@ func TestOwnerSilentOfTwo(t *testing.T) {
 	})
 }
 
-// pause lets nothing of the node's agent answer until it is called off.
+// pause blocks all requests from other agents to the node until resume is called.
 func (nd *node) pause() (resume func()) {
 	over := make(chan struct{})
 	h := agentsFunc(func(inner http.Handler, w http.ResponseWriter, r *http.Request) {
@@ -223,8 +220,7 @@ func (nd *node) pause() (resume func()) {
 	return func() { nd.agents.Store(nil); close(over) }
 }
 
-// A pause that is shorter than node.fail_after costs nobody his work; a longer one ends
-// in a move, and the node is used again afterwards.
+// A pause shorter than node.fail_after moves no session. A longer one does, and the node is used again afterward.
 func TestOwnerPauses(t *testing.T) {
 	for _, c := range []struct {
 		failAfter, pause time.Duration
@@ -260,7 +256,7 @@ func TestOwnerPauses(t *testing.T) {
 	}
 }
 
-// An engine that thinks for long behind an agent that lives keeps its sessions.
+// A slow engine keeps its sessions as long as its agent responds.
 func TestSlowAnswerIsNotSilence(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -277,8 +273,7 @@ func TestSlowAnswerIsNotSilence(t *testing.T) {
 	})
 }
 
-// A WebSocket waits all the time: it ends when its owner is silent, so that the
-// browser comes back to another engine.
+// A WebSocket is closed when its owner goes silent, so that the browser reconnects to another engine.
 func TestSocketOfSilentOwner(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -289,7 +284,7 @@ func TestSocketOfSilentOwner(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer ws.CloseNow()
-		time.Sleep(5 * time.Second) // well, for a while
+		time.Sleep(5 * time.Second) // everything is healthy for a while
 		if n := s.nodes[0].door.sockets.count(); n != 1 {
 			t.Fatalf("%d WebSockets while all is well", n)
 		}
@@ -303,8 +298,7 @@ func TestSocketOfSilentOwner(t *testing.T) {
 	})
 }
 
-// Where this door alone does not reach the owner, the browser comes back to the same
-// engine, through the other agent.
+// If only this door cannot reach the owner, the browser reconnects to the same engine through a relay.
 func TestSocketOfOwnerUnheardHere(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -331,7 +325,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		if n := owner.engine.requests() - before; n != 1 {
 			t.Errorf("its engine got %d requests, want the WebSocket's", n)
 		}
-		select { // though this door goes on asking the owner in vain
+		select { // the WebSocket stays open although this door's probes keep failing
 		case code := <-second.code:
 			t.Errorf("it ended with %d", code)
 		case <-time.After(10 * time.Second):
@@ -340,8 +334,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 	})
 }
 
-// An agent that is late with one answer and says something else meanwhile is there: its
-// WebSockets go on. One that only ever says something else is not.
+// An agent that is late with a probe but sends other data keeps its WebSockets. One that never responds to probes is lost anyway.
 func TestLateButNotSilent(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -353,13 +346,13 @@ func TestLateButNotSilent(t *testing.T) {
 		}
 		defer ws.CloseNow()
 		chatter := func(d time.Duration) {
-			for range d / (400 * time.Millisecond) { // long enough apart to be asked
+			for range d / (400 * time.Millisecond) { // the gaps are long enough to trigger a probe
 				ws.say(t, "still here")
 				time.Sleep(400 * time.Millisecond)
 			}
 		}
 		for range 5 {
-			resume := owner.pause() // of requests; what is open goes on
+			resume := owner.pause() // pauses requests, but not open WebSockets
 			chatter(1600 * time.Millisecond)
 			resume()
 			chatter(time.Second)
@@ -389,8 +382,8 @@ func TestLateButNotSilent(t *testing.T) {
 	})
 }
 
-// When a cut heals, what was asked meanwhile may be stuck behind TCP's pauses, and the witness has spoken long ago. An agent that is
-// heard again is not given up over that.
+// After a partition heals, the first probe may be stuck in TCP's backoff, and the witness's report is outdated. An agent that sends
+// data again must not be declared lost because of them.
 func TestQuestionStuckAfterACut(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.bound()
@@ -404,7 +397,7 @@ func TestQuestionStuckAfterACut(t *testing.T) {
 		ws.say(t, "hello")
 		defer owner.pause()()
 		time.Sleep(time.Second)
-		owner.agents.Store(nil) // what has arrived so far stays where it is
+		owner.agents.Store(nil) // requests that have already arrived stay blocked
 		for range 10 {
 			ws.say(t, "back again")
 			time.Sleep(400 * time.Millisecond)
@@ -415,7 +408,7 @@ func TestQuestionStuckAfterACut(t *testing.T) {
 	})
 }
 
-// What was heard before a node is cut off earns it no more than the time since.
+// Data received before a node is cut off does not extend the timeout, which counts from the last byte.
 func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
 	for phase := time.Duration(0); phase < 400*time.Millisecond; phase += 50 * time.Millisecond {
 		bubble(t, 3, func(s *site) {
@@ -427,7 +420,7 @@ func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer ws.CloseNow()
-			for range 10 { // long enough apart to be asked
+			for range 10 { // the gaps are long enough to trigger a probe
 				ws.say(t, "hello")
 				time.Sleep(400 * time.Millisecond)
 			}

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A report that says full is a second old: the owner knows better.
+// An engine reported as full is still queried, because the report is a second old.
 func TestFullByTheReportIsAsked(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
@@ -30,9 +30,9 @@ func TestFullByTheReportIsAsked(t *testing.T) {
 			if a := open(s.nodes[i]); a.status != http.StatusOK {
 				t.Errorf("user %d: %d %s", i, a.status, a.code)
 			}
-			time.Sleep(reservationLife) // places that were kept elsewhere are given back
+			time.Sleep(reservationLife) // let unused reservations expire
 		}
-		s.report() // full, all three
+		s.report() // all three engines report full
 		if a := open(s.nodes[0]); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "3 full") || retryAfter(a) == 0 {
 			t.Errorf("nothing ended: %d %q", a.status, a.body)
 		}
@@ -49,7 +49,7 @@ func TestFullByTheReportIsAsked(t *testing.T) {
 	})
 }
 
-// A full engine whose owner does not answer is not tried in the blind.
+// A full engine is not used if its owner does not respond.
 func TestFullAndSilent(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
@@ -59,7 +59,7 @@ func TestFullAndSilent(t *testing.T) {
 			b.leaveConnections()
 		}
 		time.Sleep(3 * time.Second)
-		s.net.SetDelay(60 * time.Millisecond) // beyond the 50 ms for an answer
+		s.net.SetDelay(60 * time.Millisecond) // longer than the query timeout of 50 ms
 		before := s.placements()
 		b := s.browser()
 		defer b.leaveConnections()
@@ -73,7 +73,7 @@ func TestFullAndSilent(t *testing.T) {
 	})
 }
 
-// placements are the searches for an engine of the first node's door, by result.
+// placements returns the first door's placement counts by result.
 func (s *site) placements() map[string]int {
 	out := map[string]int{}
 	families, err := s.registry.Gather()
@@ -90,7 +90,7 @@ func (s *site) placements() map[string]int {
 	return out
 }
 
-// When none of the two answers, it is guessed: their reports are as good as any.
+// If neither owner responds, the door guesses from the load reports.
 func TestSilenceOfBothIsGuessed(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.operator(s.nodes[0], peer.StateDraining)
@@ -107,11 +107,11 @@ func TestSilenceOfBothIsGuessed(t *testing.T) {
 	})
 }
 
-// A decision that opened no session is taken back.
+// A placement whose session did not open is forgotten.
 func TestFailedDecisionsAreTakenBack(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.operator(s.nodes[0], peer.StateDraining)
-		s.nodes[1].engine.stop() // its probes have not noticed
+		s.nodes[1].engine.stop() // the health check has not noticed yet
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
@@ -126,12 +126,11 @@ func TestFailedDecisionsAreTakenBack(t *testing.T) {
 	})
 }
 
-// Owners count what a door decided up to the stamp that it names, beside the door and
-// elsewhere.
+// Local and remote owners count a door's placements only up to the stamp in its query.
 func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.freezeReports()
-		const opens = 20 * time.Millisecond // from the decision to the row
+		const opens = 20 * time.Millisecond // time from the placement until the session is open
 		s.mu.Lock()
 		s.admit = func(context.Context, Opening) error { time.Sleep(opens); return nil }
 		s.mu.Unlock()
@@ -156,7 +155,7 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 				return answers[0].Load.Sessions
 			}
 			steps := []struct {
-				after time.Duration // the decision
+				after time.Duration // time since the placement
 				from  *node
 				want  int
 			}{
@@ -169,7 +168,7 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 					t.Errorf("at %s, asked by %s %s after: %d, want %d", owner.name, x.from.name, x.after, got, x.want)
 				}
 			}
-			// However slow the answer: the door counts it, the owner must not.
+			// However slow the response is, the door counts this session, so the owner must not.
 			e := owner.door.owner.engines["app"]
 			now := time.Now().UnixNano()
 			if got, _ := e.settled(s.nodes[0].id, decided[0]-1, now); got != 0 {
@@ -223,7 +222,7 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 			if a.status != http.StatusServiceUnavailable || a.code != "no_engine" || !strings.Contains(strings.ToLower(a.body), note) || retryAfter(a) == 0 {
 				t.Errorf("newcomer: %d %s %q, want %q", a.status, a.code, a.body, note)
 			}
-			b.ok(s.nodes[0], "/") // who is in stays in
+			b.ok(s.nodes[0], "/") // existing sessions continue
 		}
 		check("", 3)
 		for _, nd := range s.nodes {
@@ -267,7 +266,7 @@ func TestShutSpeaks(t *testing.T) {
 	}
 }
 
-// The place at the engine that was not chosen is given back at once.
+// The reservation on the engine that was not chosen is released immediately.
 func TestPlacesAreGivenBack(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		kept := func() (n int) {
@@ -292,8 +291,7 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	})
 }
 
-// presumed speaks for those that are late, not for those that failed, and only while
-// their reports are fresh.
+// Responses are estimated only for late nodes with fresh reports, not for nodes whose call failed.
 func TestPresumed(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.freezeReports()
@@ -323,17 +321,16 @@ func TestPresumed(t *testing.T) {
 	})
 }
 
-// An engine beside the door always answers in time. A burst that makes the others late
-// does not stay there for it.
+// A local engine always responds in time, but it must not get a whole burst that makes the others late.
 func TestLateAgentsGetTheirShare(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		time.Sleep(1500 * time.Millisecond)
-		s.net.SetDelay(40 * time.Millisecond) // 80 ms there and back, of 50
+		s.net.SetDelay(40 * time.Millisecond) // a round trip of 80 ms exceeds the timeout of 50 ms
 		checkThirds(t, "all are late", s.burst(90, func(int) *node { return s.nodes[0] }), 90)
 	})
 }
 
-// TestSuspectIsAsked: where all other engines are out, one whose node gossip has missed once gets newcomers if it answers.
+// TestSuspectIsAsked checks that as a last resort, an engine on a suspected node gets new sessions if its owner responds.
 func TestSuspectIsAsked(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.gossip(s.nodes[1], peer.StatusSuspect)
@@ -343,7 +340,7 @@ func TestSuspectIsAsked(t *testing.T) {
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || len(s.nodes[1].door.Sessions(nil)) != 1 {
 			t.Errorf("%d %s, not on the other node", a.status, a.code)
 		}
-		s.net.SetDelay(60 * time.Millisecond) // beyond the 50 ms for an answer
+		s.net.SetDelay(60 * time.Millisecond) // longer than the query timeout of 50 ms
 		c := s.browser()
 		defer c.leaveConnections()
 		if a := c.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {

@@ -28,7 +28,7 @@ func candidatesOf(engines ...peer.EngineID) []placement.Candidate {
 	return cs
 }
 
-// yes is an answer that counts own decisions up to since.
+// yes returns a positive response that counts the door's placements up to since.
 func yes(e peer.EngineID, sessions int, since stamp) loadAnswer {
 	return loadAnswer{Answer: placement.Answer{Engine: e, OK: true, Load: placement.Load{Sessions: sessions, Permille: -1}}, since: since}
 }
@@ -77,7 +77,7 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 	}
 }
 
-// A burst of questions that one answer each has to serve is divided equally.
+// A burst of queries that all get the same responses is divided equally.
 func TestSettleDividesABurst(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, cs, got := testChooser(t), candidatesOf(a, b), map[int]int{}
@@ -94,7 +94,7 @@ func TestSettleDividesABurst(t *testing.T) {
 	}
 }
 
-// Whoever settles late finds what the others left: the questions under way count.
+// Queries in progress count as load, so that those that settle late can still even it out.
 func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, since := testChooser(t), stampAt(testTime)-1
@@ -107,14 +107,13 @@ func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 		best, _ = ch.settle(placement.LeastLoaded{}, candidatesOf(a, b), []loadAnswer{yes(a, 0, since), yes(b, 0, since)}, testTime)
 		got[10+best]++
 	}
-	// Of a's eight other questions four will come, so b gets the first four of six.
+	// Four of the eight other queries for a are expected to choose it, so b gets the first four of six sessions.
 	if got[0] != 3 || got[1] != 3 || got[10] != 1 || got[11] != 5 {
 		t.Errorf("%v", got)
 	}
 }
 
-// Users of a burst are chosen for before any is settled: their questions are spread,
-// and nothing is left of them afterwards.
+// In a burst, all engines are chosen before any query is settled. The queries are still spread evenly, and leave no state behind.
 func TestChooseSpreadsQuestions(t *testing.T) {
 	ch, cs := testChooser(t), candidatesOf("a/x", "b/x", "c/x")
 	asked, pairs := map[peer.EngineID]int{}, [][]placement.Candidate{}
@@ -148,7 +147,7 @@ func TestNewestWord(t *testing.T) {
 		reported  time.Time
 		answered  time.Time // zero: never
 		decisions []time.Duration
-		sessions  int // 10 is the report's, 20 the answer's
+		sessions  int // 10 comes from the report, 20 from the response
 		own       int
 	}{
 		{"a report", ago(time.Second), time.Time{}, []time.Duration{3 * time.Second, time.Second, time.Millisecond}, 10, 1},
@@ -177,7 +176,7 @@ func TestNewestWord(t *testing.T) {
 			if cand.Load.Sessions != c.sessions || cand.Unreported != c.own {
 				t.Errorf("%d sessions and %d own, want %d and %d", cand.Load.Sessions, cand.Unreported, c.sessions, c.own)
 			}
-			// What is presumed is corrected by the same decisions.
+			// An estimated response is corrected by the same placements.
 			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own, stampAt(testTime))}, testTime); best != 0 {
 				t.Error("presumed to have more")
 			}
@@ -198,9 +197,9 @@ func TestWordsAreKeptInOrder(t *testing.T) {
 	const e = peer.EngineID("a/x")
 	ch := testChooser(t)
 	settle := func(h loadAnswer) { ch.settle(placement.LeastLoaded{}, candidatesOf(e), []loadAnswer{h}, testTime) }
-	ch.remember(e, testTime) // counted on top, but not in what the owner said
+	ch.remember(e, testTime) // added to the load, but not stored in the owner's response
 	settle(yes(e, 5, 100))
-	settle(yes(e, 4, 90)) // asked before, answered later
+	settle(yes(e, 4, 90)) // an older query whose response arrives later
 	settle(loadAnswer{Answer: placement.Answer{Engine: e, Reason: placement.Full}, since: 200})
 	p := yes(e, 1, 300)
 	p.presumed = true
@@ -250,8 +249,7 @@ func TestDecisions(t *testing.T) {
 	}
 }
 
-// What an owner answers: sessions as they were a moment ago, and of the asking door
-// those that it does not count itself.
+// An owner reports the sessions that were open a moment ago, without those that the querying door counts itself.
 func TestSettledSessions(t *testing.T) {
 	e := &ownedEngine{Engine: &stubEngine{}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
 	tb := newTable(nil)
@@ -266,7 +264,7 @@ func TestSettledSessions(t *testing.T) {
 	open(3, "a", 2000, 100*sec+lag/2)
 	open(4, "a", 3000, 100*sec+lag/2)
 	open(5, "b", 0, 100*sec+lag/2)
-	open(6, "", 0, 100*sec+lag/2) // of a client's key
+	open(6, "", 0, 100*sec+lag/2) // a session derived from a client key
 	cases := []struct {
 		name  string
 		door  peer.ID

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// documentsNamed are a portal's, at the address in a pattern.
+// documentsNamed returns a portal list of documents whose URLs follow pattern.
 func documentsNamed(pattern string, names ...string) *portal.List {
 	to, err := portal.ParseAddress(pattern)
 	if err != nil {
@@ -34,7 +34,7 @@ func documentsNamed(pattern string, names ...string) *portal.List {
 	return portal.NewList(all)
 }
 
-// withPortal runs f with two doors that have these documents, whose users a proxy names.
+// withPortal runs f with two doors that list these documents and identify users by a proxy's header.
 func withPortal(t *testing.T, list *portal.List, f func(s *site)) {
 	t.Helper()
 	var nodes []*node
@@ -97,7 +97,8 @@ func TestPortalShowsWhatOpens(t *testing.T) {
 	}
 }
 
-// TestWhereThePortalIs: below the door's own path, at / if that is wanted, and where other products have theirs unless an engine does.
+// TestWhereThePortalIs checks that the portal is at the door's own path, optionally at /, and at other products' portal paths
+// unless an engine serves those.
 func TestWhereThePortalIs(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
 		at := s.nodes[0]
@@ -125,7 +126,7 @@ func TestWhereThePortalIs(t *testing.T) {
 			"/usher/": "200", "/Usher/": "200", "/usher": "303 /usher/", "/usher/portal.css": "200", "/usher/nothing": "404", "/usher/status": "200",
 			"/": "200", "/hub": "303 /usher/", "/QvAJAXZfc/AccessPoint.aspx": "303 /usher/", "/qlikview/": "200", "/none": "404",
 		})
-		if a := s.browser().get(at, "/hub"); a.status != http.StatusNotFound { // for a script
+		if a := s.browser().get(at, "/hub"); a.status != http.StatusNotFound { // a request from a script
 			t.Errorf("a program asks for /hub: %d", a.status)
 		}
 		s.change(func(c *Settings) { c.Portal = &PortalSettings{AtRoot: true} })
@@ -138,7 +139,7 @@ func TestWhereThePortalIs(t *testing.T) {
 	})
 }
 
-// TestFormsOfThePortal: only the site's own pages may send them.
+// TestFormsOfThePortal checks that only same-origin pages can submit the portal's forms.
 func TestFormsOfThePortal(t *testing.T) {
 	withPortal(t, documentsNamed("/doc/{document}", "a", "b"), func(s *site) {
 		for _, c := range []struct {
@@ -235,7 +236,7 @@ func BenchmarkPortal(b *testing.B) {
 	}
 }
 
-// largePortal returns what makes the page of somebody in 300 groups, to which 900 grants open 5,000 documents and their addresses.
+// largePortal returns a function that renders the portal for a user in 300 groups, with 900 grants for 5,000 documents.
 func largePortal(tb testing.TB) func() {
 	var names, rows []string
 	for i := range 5_000 {

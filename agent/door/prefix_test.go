@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
-// TestPrefix: a path of a host leads to engines of its application alone, whichever door and way; they get the whole path, or where it
-// is stripped what is behind it, and users always see the whole.
+// TestPrefix checks that a path reaches only its application's engines, through every door and on the fast and the slow path.
+// Engines get the prefix unless it is stripped, and users always see it.
 func TestPrefix(t *testing.T) {
 	for _, strip := range []bool{false, true} {
 		twoApplications(t, func(own *Settings) {
@@ -97,8 +97,8 @@ func TestAddPrefix(t *testing.T) {
 	}
 }
 
-// TestSignInAtAPath: users come back to the path that they asked for, signed in, though the door's own pages belong to the rest of the
-// host.
+// TestSignInAtAPath checks that users return to the requested path after signing in, although the sign-in pages are outside the
+// application's path.
 func TestSignInAtAPath(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -116,7 +116,7 @@ func TestSignInAtAPath(t *testing.T) {
 	})
 }
 
-// TestSignInAtAPathOfAnotherHost: the rest of that host has the door's own pages, and is no host at which anybody signs in.
+// TestSignInAtAPathOfAnotherHost covers a host on which only an application under a path uses sign-in.
 func TestSignInAtAPathOfAnotherHost(t *testing.T) {
 	signInAtAPath(t, func(*Settings) {})
 	signInAtAPath(t, func(rest *Settings) { rest.SignIn = nil })
@@ -146,8 +146,8 @@ func signInAtAPath(t *testing.T, change func(rest *Settings)) {
 	})
 }
 
-// TestDocumentsAtAPath: the cookies of one application's documents do not push out the session of another one at that host, and
-// those of its engines are cleared at the path that they were given.
+// TestDocumentsAtAPath checks that document cookies do not evict the session cookie of another application on the host, and that
+// engine cookies are deleted with the right path.
 func TestDocumentsAtAPath(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Application.Hosts, own.Application.StripPrefix, own.Session.Scope = []string{"app.example/wiki/"}, true, ScopeDocument

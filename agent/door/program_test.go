@@ -19,7 +19,7 @@ const (
 	signedToken = "a.signed.token"
 )
 
-// letProgramsIn knows two tokens for an hour, unless they are signed out.
+// letProgramsIn accepts two tokens for an hour, unless they are revoked.
 func (s *signInSite) letProgramsIn() {
 	until := time.Now().Add(time.Hour)
 	s.change(func(c *Settings) {
@@ -36,7 +36,7 @@ func (s *signInSite) letProgramsIn() {
 	})
 }
 
-// TestTokensOfPrograms: whom a request counts as, and which Authorization the engine gets.
+// TestTokensOfPrograms checks which user a token identifies and which Authorization header the engine gets.
 func TestTokensOfPrograms(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.letProgramsIn()
@@ -63,7 +63,7 @@ func TestTokensOfPrograms(t *testing.T) {
 			if c.signedIn {
 				s.signIn(b, "ada")
 			}
-			for i := range 6 { // the fast path, too
+			for i := range 6 { // repeat to cover the fast path
 				switch a := b.get(s.nodes[i%2], "/data", c.fields...); {
 				case c.who == "" && a.status == http.StatusUnauthorized:
 				case c.who == "" || a.status != http.StatusOK:
@@ -77,12 +77,13 @@ func TestTokensOfPrograms(t *testing.T) {
 	})
 }
 
-// TestTokensReachNoEngine: not that of an application without sign-in either, which could use it at another.
+// TestTokensReachNoEngine checks that a token is also stripped for an application without sign-in, whose engine could use it at
+// another application.
 func TestTokensReachNoEngine(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
-		for i := range 4 { // the fast path, too
+		for i := range 4 { // repeat to cover the fast path
 			if got := b.ok(s.nodes[i%2], "/", "Authorization", "Bearer "+exportToken).seen.Header.Get("Authorization"); got != "" {
 				t.Errorf("the engine gets %q", got)
 			}
@@ -90,7 +91,8 @@ func TestTokensReachNoEngine(t *testing.T) {
 	})
 }
 
-// TestProgramsKeepNoCookies: a token has one session, and the cookie of a session lets nobody in who comes next by the same connection.
+// TestProgramsKeepNoCookies checks that a token has one session, and that a session cookie does not authenticate the next request
+// on the connection.
 func TestProgramsKeepNoCookies(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.letProgramsIn()
@@ -116,7 +118,7 @@ func TestProgramsKeepNoCookies(t *testing.T) {
 	})
 }
 
-// TestTokensEnd: with their WebSockets, when they are revoked or expire, and not when their user signs out.
+// TestTokensEnd checks that a token and its WebSockets end when it is revoked or expires, but not when its user signs out.
 func TestTokensEnd(t *testing.T) {
 	for name, end := range map[string]func(*signInSite){
 		"revoked": func(s *signInSite) { s.signOut(func(o *pass.SignOuts) { o.Passes[7] = true }) },
@@ -147,8 +149,8 @@ func TestTokensEnd(t *testing.T) {
 	}
 }
 
-// TestProgramsEnterNoSessionOfABrowser: a session ends by what its user has shown last. So a token that comes with a browser's cookies
-// must not take that over: to sign out would end nothing, and the browser would lose its session to a token of somebody else.
+// TestProgramsEnterNoSessionOfABrowser checks that a token sent with a browser's cookies does not take over that session. Otherwise
+// signing out would not end the session, and the browser could lose it to another user's token.
 func TestProgramsEnterNoSessionOfABrowser(t *testing.T) {
 	for _, user := range []string{"export", "ada"} {
 		signInBubble(t, 2, func(s *signInSite) {

@@ -44,7 +44,8 @@ func TestProviderFaultIsNamed(t *testing.T) {
 					a, at = s.open(b, at, s.nodes...)
 				}
 			}
-			if why := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") { // which may concern one user
+			// a userinfo error may affect only one user
+			if why := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") {
 				t.Errorf("%s: the status says %q", want, why)
 			}
 			if _, status := s.nodes[0].door.readStatus(); status != http.StatusOK {

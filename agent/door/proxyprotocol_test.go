@@ -16,8 +16,7 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Who a proxy says is asking is who is asking: for engines, the access log and the limits of connections,
-// with every protocol, for all requests of a connection, on the fast path too.
+// The address in the PROXY header is used for engines, the access log and connection limits, with every protocol and on both paths.
 func TestProxiedUsers(t *testing.T) {
 	for name, h2 := range map[string]bool{"cleartext": false, "TLS": false, "HTTP/2": true} {
 		t.Run(name, func(t *testing.T) {
@@ -30,7 +29,7 @@ func TestProxiedUsers(t *testing.T) {
 						var s seen
 						for i := range 4 {
 							s, cookie = p.get(client, cookie, "X-Forwarded-For", "1.2.3.4", "X-Forwarded-Proto", "gopher")
-							synctest.Wait() // the connection to the engine is back
+							synctest.Wait() // wait until the engine connection is back in the pool
 							if got := s.Header["X-Forwarded-For"]; len(got) != 1 || got[0] != from || s.Header.Get("X-Real-Ip") != from {
 								t.Errorf("version %d, request %d: the engine sees %v", v, i, s.Header)
 							}
@@ -68,7 +67,7 @@ func TestProxiedUsers(t *testing.T) {
 	}
 }
 
-// What stands behind the header in the same segment is the client's.
+// Client data in the same TCP segment as the PROXY header is not lost.
 func TestProxiedAtOnce(t *testing.T) {
 	proxiedBubble(t, false, func(p *proxied) {
 		for _, header := range []string{line("192.0.2.7"), block("192.0.2.7")} {
@@ -80,8 +79,7 @@ func TestProxiedAtOnce(t *testing.T) {
 	})
 }
 
-// X-Forwarded-* is believed of a stated source that is trusted itself, and of the proxy's own
-// connections; not where the proxy does not know who is asking.
+// X-Forwarded-* is accepted if the stated source is trusted or the connection is the proxy's own, but not if the source is unknown.
 func TestProxiedTrust(t *testing.T) {
 	for _, c := range []struct{ name, header, peer, user string }{
 		{"a user", line("192.0.2.7"), "192.0.2.7", "192.0.2.7"},
@@ -111,7 +109,7 @@ func TestProxiedTrust(t *testing.T) {
 	}
 }
 
-// Nobody is served, or answered, without a header from a trusted network.
+// A connection without a PROXY header from a trusted network gets no response.
 func TestProxiedRefused(t *testing.T) {
 	const get = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 	for _, secure := range []bool{false, true} {
@@ -162,8 +160,8 @@ func TestProxiedRefused(t *testing.T) {
 	}
 }
 
-// A header that does not come to its end in the time of a head ends its connection, however
-// busy it seems. Who only looks whether the port is open is no fault.
+// A PROXY header that is incomplete after headTimeout closes the connection, even if bytes keep arriving. A port check is not
+// counted as an error.
 func TestProxiedSlow(t *testing.T) {
 	proxiedBubble(t, true, func(p *proxied) {
 		nothing := p.open(p.users, ":80", "")
@@ -198,7 +196,7 @@ func TestProxiedSlow(t *testing.T) {
 	})
 }
 
-// A proxy that ends TLS says so in version 2, where no HTTP field can.
+// A proxy that terminates TLS reports that in a version 2 header, because it cannot add HTTP headers.
 func TestProxiedOverTLS(t *testing.T) {
 	proxiedBubble(t, false, func(p *proxied) {
 		header := blockStart + "\x21\x11\x00\x14\xc0\x00\x02\x07\xc6\x33\x64\x01\xc8\x22\x01\xbb" + "\x20\x00\x05\x01\x00\x00\x00\x00"
@@ -222,7 +220,7 @@ func TestProxiedRedirect(t *testing.T) {
 	})
 }
 
-// The limit of one address is that of the users behind a proxy, not of the proxy.
+// The per-address limit applies to the users behind a proxy, not to the proxy.
 func TestProxiedCensus(t *testing.T) {
 	proxiedBubble(t, false, func(p *proxied) {
 		p.change(func(c *Settings) { c.Traffic.MaxConnectionsPerAddress = 2 })
@@ -255,8 +253,7 @@ func TestProxiedCensus(t *testing.T) {
 	})
 }
 
-// Behind the header the socket is what it was, so that what is done to sockets goes on being
-// done, and nothing is allocated for a request.
+// The socket is not wrapped after the PROXY header, so socket optimizations still apply and requests do not allocate.
 func TestProxiedSocket(t *testing.T) {
 	l := listenForUsers(t)
 	out, err := net.Dial("tcp", l.Addr().String())

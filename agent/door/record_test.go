@@ -15,13 +15,13 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 )
 
-// records are what doors told.
+// records collects the doors' audit records.
 type records struct {
 	mu   sync.Mutex
 	rows []string
 }
 
-// at keeps what a node's door tells.
+// at makes a node's door write its records to l.
 func (l *records) at(nd *node, c *Config) {
 	c.Record = func(r audit.Record) {
 		l.mu.Lock()
@@ -33,7 +33,7 @@ func (l *records) at(nd *node, c *Config) {
 	}
 }
 
-// are checks what was told since the last time.
+// are checks the records since the last call.
 func (l *records) are(t *testing.T, want ...string) {
 	t.Helper()
 	l.mu.Lock()
@@ -44,7 +44,7 @@ func (l *records) are(t *testing.T, want ...string) {
 	l.rows = nil
 }
 
-// TestOpeningsAreRecorded: once for each document of a session, by the node that shows it, on either way there.
+// TestOpeningsAreRecorded checks that the owner records each document once per session, on both paths.
 func TestOpeningsAreRecorded(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		var told records
@@ -77,7 +77,7 @@ func TestOpeningsAreRecorded(t *testing.T) {
 			}
 			told.are(t, all...)
 
-			for _, nd := range s.nodes { // what the engine does not show was not opened
+			for _, nd := range s.nodes { // a document that the engine refuses does not count as opened
 				nd.engine.on(func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusForbidden) })
 			}
 			get(b, 0, "/doc/people")
@@ -104,7 +104,7 @@ func TestSignInsAndRefusalsAreRecorded(t *testing.T) {
 		defer b.leaveConnections()
 		s.signIn(b, "ada")
 		time.Sleep(61 * time.Minute)
-		s.open(b, "/", s.nodes[0]) // the provider is asked again
+		s.open(b, "/", s.nodes[0]) // triggers a recheck
 		told.are(t, "n0 signed-in ada everybody")
 
 		s.change(func(c *Settings) {
@@ -134,7 +134,7 @@ func TestSignInsAndRefusalsAreRecorded(t *testing.T) {
 	})
 }
 
-// TestWrongPasswordsAreRecorded: without what was typed as the name of somebody who does not exist, for it may be a password.
+// TestWrongPasswordsAreRecorded checks that failed attempts are recorded, but without unknown user names, which may be passwords.
 func TestWrongPasswordsAreRecorded(t *testing.T) {
 	var told records
 	signInBubbleWith(t, 1, told.at, func(s *signInSite) {

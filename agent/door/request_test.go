@@ -19,14 +19,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// headReader reads heads as a door does.
+// headReader runs the door's request reader without a server.
 type headReader struct {
 	door     *Door
 	settings *Settings
 	conn     *clientConn
 }
 
-// newHeadReader is a door that somebody at that address has connected to.
+// newHeadReader returns a reader for a connection from the address remote.
 func newHeadReader(remote string) *headReader {
 	a := hostAddr(remote)
 	h := &headReader{settings: DefaultSettings(), conn: &clientConn{remote: clientAddr{text: []byte(a.String()), addr: a}}}
@@ -41,7 +41,7 @@ func newHeadReader(remote string) *headReader {
 	return h
 }
 
-// parse gives nil for what http1 refuses.
+// parse parses a header section. It returns nil if http1 rejects it.
 func parse(head string) *http1.Request {
 	q := new(http1.Request)
 	if n, err := q.Parse([]byte(head), http1.Limits{}); err != nil || n != len(head) {
@@ -50,7 +50,7 @@ func parse(head string) *http1.Request {
 	return q
 }
 
-// read reads a request of a user that must be one.
+// read parses a user's request, which must be valid.
 func (h *headReader) read(tb testing.TB, head string) *request {
 	tb.Helper()
 	q := parse(head)
@@ -60,7 +60,7 @@ func (h *headReader) read(tb testing.TB, head string) *request {
 	return h.door.readUser(h.conn, q)
 }
 
-// fieldLines is a header as it stands in a head.
+// fieldLines formats h as header lines.
 func fieldLines(h http.Header) string {
 	var b strings.Builder
 	for name, values := range h {
@@ -71,8 +71,7 @@ func fieldLines(h http.Header) string {
 	return b.String()
 }
 
-// sent is what an engine gets of the fields on the fast path, and checks that it gets the same on
-// the slow path.
+// sent returns the headers that the fast path forwards, and checks that the slow path forwards the same.
 func (r *request) sent(tb testing.TB) http.Header {
 	tb.Helper()
 	fast, err := textproto.NewReader(bufio.NewReader(strings.NewReader(string(r.appendFields(nil)) + "\r\n"))).ReadMIMEHeader()
@@ -93,7 +92,7 @@ func (r *request) sent(tb testing.TB) http.Header {
 	return http.Header(fast)
 }
 
-// What a user may make an engine believe.
+// TestForwardedFields checks which of a client's headers reach the engine.
 func TestForwardedFields(t *testing.T) {
 	send := http.Header{
 		"X-Forwarded-For": {"1.2.3.4"}, "X-Forwarded-Proto": {"https"}, "X-Forwarded-Host": {"evil.example"},
@@ -120,7 +119,7 @@ func TestForwardedFields(t *testing.T) {
 	if diff := cmp.Diff(want, engine("10.1.1.1")); diff != "" {
 		t.Errorf("from a user (-want +got):\n%s", diff)
 	}
-	// Connection may not take our own word away, nor a trusted proxy speak as an agent.
+	// Connection cannot remove the door's own headers, and even a trusted proxy cannot set X-Usher-* headers.
 	want = http.Header{
 		"X-Good": {"yes"}, "Cookie": {"a=b"}, "X-Forwarded-For": {"10.1.1.1"}, "X-Forwarded-Proto": {"https"},
 		"X-Forwarded-Host": {"evil.example"}, "X-Real-Ip": {"1.2.3.4"}, "X-Forwarded-User": {"admin"},
@@ -135,7 +134,7 @@ func TestForwardedFields(t *testing.T) {
 	}
 }
 
-// An expectation belongs to HTTP/1.1: who speaks 1.0 does not wait, and the engine must not either.
+// Expect is dropped from HTTP/1.0 requests, because such clients do not wait for 100 Continue.
 func TestExpectInHTTP10(t *testing.T) {
 	for version, want := range map[string][]string{"1.0": nil, "1.1": {"100-continue"}} {
 		r := newHeadReader("10.1.1.1").read(t, "GET / HTTP/"+version+"\r\nHost: a\r\nExpect: 100-continue\r\n\r\n")
@@ -177,7 +176,7 @@ func TestClientOfARequest(t *testing.T) {
 	}
 }
 
-// What proxies write for a scheme, some of them by a variable that holds another thing.
+// TestForwardedScheme covers the values that real proxies send in X-Forwarded-Proto, some of which are not schemes.
 func TestForwardedScheme(t *testing.T) {
 	for list, want := range map[string]scheme{
 		"https": schemeTLS, "HTTPS": schemeTLS, `"https"`: schemeTLS, "wss": schemeTLS, "on": schemeTLS, "443": schemeTLS, "8443": schemeTLS,
@@ -217,7 +216,7 @@ func TestClaimTravels(t *testing.T) {
 	}
 }
 
-// readClaim has it travel from an agent whose ID is all a.
+// readClaim parses h as a claim from the agent aaaaaaaaaaaaaaaa.
 func readClaim(tb testing.TB, h http.Header) (claim, error) {
 	tb.Helper()
 	q := parse("GET / HTTP/1.1\r\nHost: a\r\n" + fieldLines(h) + "\r\n")
@@ -246,8 +245,7 @@ func FuzzClaim(f *testing.F) {
 	})
 }
 
-// FuzzRequest: whatever the head, an engine gets the same fields on both ways, none of which only
-// we may say, and none of our cookies.
+// FuzzRequest checks that both paths forward the same headers for any request, and never forged door headers or the door's cookies.
 func FuzzRequest(f *testing.F) {
 	for _, c := range crossings() {
 		if head, _, ok := strings.Cut(c.request, "\r\n\r\n"); ok {

@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// moveOnRequest moves the only session beside a node as an operator does, to one of the nodes or to any.
+// moveOnRequest moves a node's only session as an operator would, to one of among or else to any node.
 func (s *site) moveOnRequest(from *node, among ...*node) (peer.EngineID, error) {
 	s.t.Helper()
 	var engines []peer.EngineID
@@ -33,12 +33,12 @@ func (s *site) moveOnRequest(from *node, among ...*node) (peer.EngineID, error) 
 	return to, err
 }
 
-// late is a browser that has not heard of anything since.
+// late returns a copy of the browser that keeps its current cookies.
 func (b *browser) late() *browser {
 	return &browser{s: b.s, cookies: maps.Clone(b.cookies), client: b.client, host: b.host}
 }
 
-// owners are the nodes that have a session.
+// owners returns the names of the nodes that have the session.
 func (s *site) owners(id SessionID) []string {
 	var out []string
 	for _, nd := range s.nodes {
@@ -49,8 +49,7 @@ func (s *site) owners(id SessionID) []string {
 	return out
 }
 
-// TestMoveOnRequest: the user keeps session and cookie, comes back to the new engine at every door, and whatever still has the
-// old cookie follows.
+// TestMoveOnRequest checks that the user keeps the session and reaches the new engine through every door, even with the old cookie.
 func TestMoveOnRequest(t *testing.T) {
 	for at := range 3 {
 		bubble(t, 4, func(s *site) {
@@ -98,11 +97,11 @@ func TestMoveOnRequest(t *testing.T) {
 	}
 }
 
-// TestMovesAreRefused in words, before anything is closed.
+// TestMovesAreRefused checks that an impossible move fails with an explanation before anything is closed.
 func TestMovesAreRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		happens func(s *site, owner, to *node)
-		any     string // what is said when any engine would do; all others are like that one
+		any     string // the message if no target is given and all other engines are in the same state
 		that    string
 	}{
 		"full": {func(s *site, _, to *node) { to.engine.set(func() { to.engine.max = 1 }); s.fill(to) },
@@ -168,7 +167,7 @@ func (s *site) fill(nd *node) {
 	s.boundTo(nd).leaveConnections()
 }
 
-// TestMovesAtOnce: of several operators one moves the session, and it is in one place.
+// TestMovesAtOnce checks that only one of several concurrent moves succeeds, and that the session ends up on one engine.
 func TestMovesAtOnce(t *testing.T) {
 	bubble(t, 4, func(s *site) {
 		for range 10 {
@@ -200,7 +199,7 @@ func TestMovesAtOnce(t *testing.T) {
 	})
 }
 
-// TestMovedWhileAway: a session may be moved again and again before its user comes back, also to where it was.
+// TestMovedWhileAway checks that a session can be moved many times, even back, before its user returns.
 func TestMovedWhileAway(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, at := s.bound()
@@ -230,7 +229,8 @@ func TestMovedWhileAway(t *testing.T) {
 	})
 }
 
-// TestMoveUnderLoss: where the other agent cannot be asked, or its answer is lost, the session stays, and is in one place.
+// TestMoveUnderLoss checks that a session stays on its engine, and only there, if the target is unreachable or its response is
+// lost.
 func TestMoveUnderLoss(t *testing.T) {
 	for name, happens := range map[string]func(s *site, from, to *node){
 		"cut off":            func(s *site, from, to *node) { s.net.Cut(from.host, to.host) },
@@ -266,8 +266,8 @@ func TestMoveUnderLoss(t *testing.T) {
 	}
 }
 
-// TestMovesAmidTrouble moves users about while connections between agents break and pause, and they go on clicking at all doors:
-// who is served is served where the last move that was done has brought the session, whatever cookie they have.
+// TestMovesAmidTrouble moves sessions while connections between agents fail and users send requests to all doors. Every served
+// request must reach the target of the last successful move, whichever cookie it has.
 func TestMovesAmidTrouble(t *testing.T) {
 	for _, seed := range testtier.Size([]uint64{29, 84}, []uint64{0, 1, 29, 84, 98, 138}) {
 		bubble(t, 4, func(s *site) {
@@ -276,7 +276,7 @@ func TestMovesAmidTrouble(t *testing.T) {
 			one := func() *node { return s.nodes[rng.IntN(len(s.nodes))] }
 			type user struct {
 				*browser
-				cookies []map[string]string // that they have had
+				cookies []map[string]string // all cookies that the user has had
 				id      SessionID
 				at      *node
 			}
@@ -314,7 +314,7 @@ func TestMovesAmidTrouble(t *testing.T) {
 					}
 					got, err := who.do(b, http.MethodGet, "/", "")
 					if err != nil || got.status != http.StatusOK {
-						continue // it shall try again
+						continue // the user is told to retry
 					}
 					served++
 					u.cookies = append(u.cookies, maps.Clone(who.cookies))
@@ -339,8 +339,8 @@ func TestMovesAmidTrouble(t *testing.T) {
 	}
 }
 
-// TestTakenAndNotLetGo: an agent took a session, and neither its answer nor the word that the session stays has arrived. It serves
-// nobody, not even with a cookie from when the session was there, until the owner sends them.
+// TestTakenAndNotLetGo covers a move whose response and withdrawal are both lost. The target must not serve the session, even for a
+// cookie from an earlier stay, until the owner redirects a request to it.
 func TestTakenAndNotLetGo(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, first := s.bound()
@@ -376,17 +376,17 @@ func TestTakenAndNotLetGo(t *testing.T) {
 	})
 }
 
-// TestMoveBehindADoorThatWasCutOff: a door that does not hear of the move, and has taken the engine for lost, brings nobody
+// TestMoveBehindADoorThatWasCutOff checks that a door that missed a move and considered the old engine lost does not send the user
 // back to it.
 func TestMoveBehindADoorThatWasCutOff(t *testing.T) {
-	for _, heard := range []bool{false, true} { // the browser hears the door's answer
+	for _, heard := range []bool{false, true} { // whether the browser receives that door's response
 		bubble(t, 4, func(s *site) {
 			b, owner := s.bound()
 			defer b.leaveConnections()
 			lonely := s.nodes[0]
 			for _, nd := range s.others(lonely) {
 				s.net.Cut(lonely.host, nd.host)
-				s.gossip(nd, peer.StatusFailed) // as the lonely one has it
+				s.gossip(nd, peer.StatusFailed) // the view of the isolated door
 			}
 			old := b.late()
 			elsewhere := old.ok(lonely, "/").seen.Engine
@@ -422,7 +422,7 @@ func (s *site) nodeOf(e peer.EngineID) *node {
 	return s.nodes[slices.IndexFunc(s.nodes, func(nd *node) bool { return nd.id == e.Node() })]
 }
 
-// TestMoveWithinANode: two engines beside one agent share its table.
+// TestMoveWithinANode moves a session between two engines that share an agent's table.
 func TestMoveWithinANode(t *testing.T) {
 	twins := []string{"one", "two"}
 	bubbleWith(t, 2, func(nd *node, c *Config) {

@@ -11,7 +11,7 @@ func TestRequestIDs(t *testing.T) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		seen := map[string]bool{}
-		for range 4 { // the slow path, and then the short one
+		for range 4 { // first the slow path, then the fast path
 			id := b.ok(s.nodes[0], "/", fieldRequestID, "mine").seen.Header.Get(fieldRequestID)
 			if !validRequestID([]byte(id)) || id == "mine" || seen[id] {
 				t.Errorf("the engine got the ID %q", id)
@@ -25,7 +25,7 @@ func TestRequestIDs(t *testing.T) {
 		if id := b.ok(s.nodes[0], "/", fieldRequestID, "of-a-proxy/1").seen.Header.Get(fieldRequestID); id != "of-a-proxy/1" {
 			t.Errorf("a trusted proxy's ID became %q", id)
 		}
-		// Who is not served learns the same ID as the log, be it from the owner's door.
+		// An error page shows the same ID as the log, even if the owner generates it.
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
 		a := b.get(s.nodes[0], "/", "Accept", "text/html", fieldRequestID, "of-a-proxy/2")

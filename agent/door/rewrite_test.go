@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestOwnAddresses: only what leads to the engine itself, or from https to http, leads to the door.
+// TestOwnAddresses checks that only URLs that point at the engine, or downgrade https to http, are rewritten.
 func TestOwnAddresses(t *testing.T) {
 	plain := ownAddress{engine: "127.0.0.1:3838", asked: []byte("bi.example:8080")}
 	tls := ownAddress{engine: "10.0.0.5:80", told: "Inner.example", asked: []byte("bi.example"), secure: true}
@@ -48,7 +48,7 @@ func TestOwnAddresses(t *testing.T) {
 		{tls, "Location", "http://10.0.0.5/a", "/a"},
 		{tls, "Set-Cookie", "a=b; Domain=inner.example", "a=b"},
 		{tls, "Set-Cookie", "a=b; Domain=bi.example", ""},
-		{cleartext, "Location", "https://bi.example/a", ""}, // which would go in circles
+		{cleartext, "Location", "https://bi.example/a", ""}, // rewriting this would cause a redirect loop
 	} {
 		got, changed := c.o.rewrite([]byte("x"), []byte(c.name), []byte(c.value))
 		if want := c.want; changed != (want != "") || changed && string(got) != "x"+want {
@@ -79,7 +79,8 @@ func TestCookieForms(t *testing.T) {
 	}
 }
 
-// TestRedirectsToTheEngine: users stay at the door, whichever they use and whatever way the answer goes, and keep the engine's cookies.
+// TestRedirectsToTheEngine checks that redirects keep users on the door and that engine cookies work, through every door and on
+// both paths.
 func TestRedirectsToTheEngine(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {

@@ -18,7 +18,7 @@ import (
 
 const samlPath = "/usher/sign-in/callback"
 
-// samlSite is one whose provider posts its answers.
+// samlSite is a site with a SAML provider.
 type samlSite struct {
 	*signInSite
 	saml *samltest.Provider
@@ -26,14 +26,14 @@ type samlSite struct {
 
 type samlWire struct{ p *samltest.Provider }
 
-// RoundTrip has the provider answer a door.
+// RoundTrip passes a door's request to the fake provider.
 func (s samlWire) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	s.p.ServeHTTP(w, r)
 	return w.Result(), nil
 }
 
-// keys of a provider and a site: to make them takes a while.
+// samlKeys holds keys that all tests share, because generating them is slow.
 var samlKeys = samltest.New("https://login.example.com")
 
 func samlBubble(t *testing.T, n int, f func(*samlSite)) {
@@ -65,7 +65,7 @@ func (s *samlSite) begin(b *browser, at *node, path string) url.Values {
 	return form
 }
 
-// post is what a browser does with a form of another site: it sends no cookies, and keeps those that it gets.
+// post submits a cross-site form as a browser does: it sends no cookies but stores new ones.
 func (s *samlSite) post(b *browser, at *node, form url.Values) answer {
 	s.t.Helper()
 	own := b.cookies
@@ -79,7 +79,7 @@ func (s *samlSite) post(b *browser, at *node, form url.Values) answer {
 	return a
 }
 
-// follow goes where an answer leads, at this site.
+// follow follows a redirect within this site.
 func (s *samlSite) follow(b *browser, at *node, a answer) answer {
 	s.t.Helper()
 	path, ok := strings.CutPrefix(a.header.Get("Location"), signInURL)
@@ -89,7 +89,8 @@ func (s *samlSite) follow(b *browser, at *node, a answer) answer {
 	return b.get(at, path, "Accept", "text/html", "Sec-Fetch-Site", "cross-site")
 }
 
-// TestSignInBySAML: each step at another door. The groups are those of the answer, and the next hour's login has the same pass.
+// TestSignInBySAML sends each step to a different door. The groups come from the SAML response, and a recheck an hour later keeps
+// the sign-in's ID.
 func TestSignInBySAML(t *testing.T) {
 	samlBubble(t, 3, func(s *samlSite) {
 		b := s.browser()
@@ -113,7 +114,7 @@ func TestSignInBySAML(t *testing.T) {
 				t.Errorf("%+v after %+v, %v", p, first, err)
 			}
 			first = p
-			for range 3 { // the session must not idle out
+			for range 3 { // keep the session from expiring
 				time.Sleep(21 * time.Minute)
 				b.ok(s.nodes[0], "/data")
 			}
@@ -124,7 +125,7 @@ func TestSignInBySAML(t *testing.T) {
 	})
 }
 
-// TestAnswersBySAML: one counts in the browser that has begun the login, once, and soon.
+// TestAnswersBySAML checks that a response is valid only once, for a short time, and in the browser that started the login.
 func TestAnswersBySAML(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		ada, mallory, n := s.browser(), s.browser(), s.nodes[0]
@@ -178,7 +179,7 @@ func TestAnswersBySAML(t *testing.T) {
 	})
 }
 
-// TestRefusedBySAML: who may no longer come in is signed out, and an answer that cannot be right leads nowhere.
+// TestRefusedBySAML checks that a user who is no longer allowed is signed out, and that an invalid response signs no one in.
 func TestRefusedBySAML(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		b, n := s.browser(), s.nodes[0]
@@ -197,7 +198,7 @@ func TestRefusedBySAML(t *testing.T) {
 		}
 		s.saml.Answer = func(a *samltest.Answer) { a.Until = a.Issued.Add(-time.Hour) }
 		form := s.begin(b, n, "/")
-		for tries := 1; ; tries++ { // a clock that is wrong stays so
+		for tries := 1; ; tries++ { // retrying does not fix a wrong clock
 			a := s.post(b, n, form)
 			if a.status != http.StatusSeeOther {
 				if a.code != "sign_in_provider" || tries != maxTries {
@@ -213,7 +214,7 @@ func TestRefusedBySAML(t *testing.T) {
 	})
 }
 
-// TestManyGroupsBySAML: an answer with more than an address has room for signs the user in all the same, by the groups that matter.
+// TestManyGroupsBySAML checks that a user with more groups than fit into a URL can sign in and keeps the groups that matter.
 func TestManyGroupsBySAML(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		b, n := s.browser(), s.nodes[0]
@@ -234,7 +235,7 @@ func TestManyGroupsBySAML(t *testing.T) {
 	})
 }
 
-// TestMetadataAtTheDoor: the provider can read there what it has to know.
+// TestMetadataAtTheDoor checks that the door serves its SAML metadata.
 func TestMetadataAtTheDoor(t *testing.T) {
 	samlBubble(t, 1, func(s *samlSite) {
 		b := s.browser()

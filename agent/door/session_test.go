@@ -36,7 +36,7 @@ func TestReservations(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 2 })
 		one, two, three := strings.Repeat("01", 16), strings.Repeat("02", 16), strings.Repeat("03", 16)
-		for _, id := range []string{one, two, one} { // a repeated question keeps one place
+		for _, id := range []string{one, two, one} { // a repeated query makes only one reservation
 			if a := s.ask(s.nodes[0], s.nodes[1], id); !a.OK {
 				t.Fatalf("%s: %+v", id, a)
 			}
@@ -54,7 +54,7 @@ func TestReservations(t *testing.T) {
 func TestEngineFull(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 3 })
-		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 2 }) // the smaller bound counts
+		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 2 }) // the lower limit applies
 		var first *browser
 		for i := range 5 {
 			time.Sleep(3 * time.Second)
@@ -71,7 +71,7 @@ func TestEngineFull(t *testing.T) {
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || a.code != "no_engine" || retryAfter(a) == 0 {
 			t.Errorf("sixth: %d %s", a.status, a.code)
 		}
-		first.ok(s.nodes[1], "/") // those who are in stay in
+		first.ok(s.nodes[1], "/") // existing sessions continue
 		got := []int{len(s.nodes[0].door.Sessions(nil)), len(s.nodes[1].door.Sessions(nil))}
 		if diff := cmp.Diff([]int{3, 2}, got); diff != "" {
 			t.Errorf("sessions (-want +got):\n%s", diff)
@@ -81,7 +81,7 @@ func TestEngineFull(t *testing.T) {
 
 func TestNobodyAnswersInTime(t *testing.T) {
 	bubble(t, 3, func(s *site) {
-		s.net.SetDelay(100 * time.Millisecond) // beyond the 50 ms for an answer
+		s.net.SetDelay(100 * time.Millisecond) // longer than the query timeout of 50 ms
 		counts := map[string]int{}
 		for range 30 {
 			b := s.browser()
@@ -127,7 +127,7 @@ func TestAdmission(t *testing.T) {
 			return errors.New("no seat: 3 of 3 are taken")
 		}
 		s.mu.Unlock()
-		b.ok(s.nodes[0], "/") // who is in is not asked again
+		b.ok(s.nodes[0], "/") // an open session is not admitted again
 		c := s.browser()
 		defer c.leaveConnections()
 		a := c.get(s.nodes[0], "/doc/sales/")
@@ -161,7 +161,7 @@ func TestAdmission(t *testing.T) {
 	})
 }
 
-// TestNoSeatForWeeks: a client that does as it is told does not stay away for weeks.
+// TestNoSeatForWeeks checks that Retry-After is capped even if the next seat is weeks away.
 func TestNoSeatForWeeks(t *testing.T) {
 	for free, want := range map[time.Duration]time.Duration{0: time.Minute, time.Second: time.Second, 28 * 24 * time.Hour: 15 * time.Minute} {
 		if got := problemNoSeat(&NoSeat{Free: free}).retry; got != want {
@@ -170,8 +170,7 @@ func TestNoSeatForWeeks(t *testing.T) {
 	}
 }
 
-// TestNoSeatSaysWhy: what the license has to say reaches the user through every door, and what went
-// wrong inside does not.
+// TestNoSeatSaysWhy checks that the license's message reaches the user through every door, and that internal errors do not.
 func TestNoSeatSaysWhy(t *testing.T) {
 	for status, heading := range map[int]string{http.StatusPaymentRequired: "No license seat", http.StatusServiceUnavailable: "Service Unavailable"} {
 		t.Run(heading, func(t *testing.T) {
@@ -187,7 +186,7 @@ func noSeatFor(t *testing.T, s *site, why *NoSeat, status int, heading string) {
 	s.mu.Unlock()
 	for _, nd := range s.nodes {
 		b := s.browser()
-		for range 6 { // its engine is beside this door, or another
+		for range 6 { // cover both a local and a remote engine
 			a := b.get(nd, "/", "Accept", "text/html")
 			if a.status != status || !strings.Contains(a.body, "<h1>"+heading+"</h1>") ||
 				!strings.Contains(a.body, "All 20 seats are taken &lt;b&gt;&amp;.") || strings.Contains(a.body, "inside") {
@@ -316,7 +315,7 @@ func TestIdleAndLife(t *testing.T) {
 	})
 }
 
-// A request under way keeps its session from being idle.
+// A request in progress keeps its session from being idle.
 func TestBusyIsNotIdle(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout, c.Traffic.HeadTimeout = time.Minute, time.Hour })
@@ -457,7 +456,7 @@ func TestDocumentCookiesAreBounded(t *testing.T) {
 		s.change(func(c *Settings) { c.Session.Scope = ScopeDocument })
 		b := s.browser()
 		defer b.leaveConnections()
-		b.cookies[cookie.Console] = "ushp_of-the-console" // which is none of them
+		b.cookies[cookie.Console] = "ushp_of-the-console" // does not count toward the limit
 		for i := range 20 {
 			time.Sleep(2 * time.Second)
 			if a := b.ok(s.nodes[0], "/doc/d"+string(rune('a'+i))+"/"); a.seen.Header["Cookie"] != nil {
@@ -485,7 +484,7 @@ func TestClientKey(t *testing.T) {
 		name string
 		set  func(*SessionSettings)
 		path func(i int) string
-		by   func(i int) []string // fields
+		by   func(i int) []string // request headers
 	}{
 		{"header", func(set *SessionSettings) { set.ClientKeyHeader = "X-Terminal" }, root, func(i int) []string {
 			return []string{"X-Terminal", fmt.Sprint("terminal-", i)}
@@ -519,7 +518,7 @@ func TestClientKey(t *testing.T) {
 					}
 					engines[at]++
 				}
-				for i := range 2 { // both ways
+				for i := range 2 { // cover both paths
 					if a := own.ok(s.nodes[0], c.path(i), c.by(i)...); a.seen.Engine != first.Engine || a.seen.Hits != first.Hits+1+i {
 						t.Errorf("who has a cookie went to %s: %d requests there", a.seen.Engine, a.seen.Hits)
 					}
@@ -528,7 +527,7 @@ func TestClientKey(t *testing.T) {
 					t.Errorf("%d sessions on %v", n, engines)
 				}
 				s.change(func(set *Settings) { set.Session.ClientKeyHeader = "X-Terminal" })
-				other := s.browser() // whose key is another one's address
+				other := s.browser() // its key equals another client's address
 				other.ok(s.nodes[0], "/", "X-Terminal", "203.0.113.1")
 				if n := s.sessions(); n != 32 {
 					t.Errorf("%d sessions with another key", n)
@@ -542,7 +541,7 @@ func TestClientKey(t *testing.T) {
 
 func root(int) string { return "/" }
 
-// Whatever happens at once, the owner's counts are those of its table.
+// The owner's counts match its table under concurrent use.
 func TestCountsAreExact(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Session.IdleTimeout = 5 * time.Minute })
@@ -606,7 +605,7 @@ func checkCounts(t *testing.T, nd *node, idle bool) {
 	if l.Sessions != len(infos) || len(l.Documents) != len(documents) {
 		t.Errorf("%s reports %d sessions with %d documents, its table has %d with %d", nd.name, l.Sessions, len(l.Documents), len(infos), len(documents))
 	}
-	// A session may end under its request, which then flies on without a row.
+	// A request may still be in progress after its session has left the table.
 	if l.InFlight < flying || idle && (l.InFlight != 0 || flying != 0) {
 		t.Errorf("%s reports %d requests, its table has %d, idle %v", nd.name, l.InFlight, flying, idle)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// splitCookies gives ours and what remains of Cookie fields.
+// splitCookies returns the door's cookies and the rest of the Cookie headers.
 func splitCookies(tb testing.TB, lines ...string) (mine []sessionCookie, rest []string) {
 	tb.Helper()
 	r := newHeadReader("10.1.1.1").read(tb, "GET / HTTP/1.1\r\nHost: a\r\n"+fieldLines(http.Header{"Cookie": lines})+"\r\n")
@@ -79,7 +79,7 @@ func TestCookieFields(t *testing.T) {
 	}
 }
 
-// Cookies that are no good open a new session, and none reaches the engine.
+// An invalid cookie opens a new session and never reaches the engine.
 func TestCookiesAtTheDoor(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, _ := s.bound()
@@ -101,7 +101,7 @@ func TestCookiesAtTheDoor(t *testing.T) {
 				t.Errorf("%s: the engine saw %q", name, got)
 			}
 		}
-		// Over TLS, as a trusted proxy says, the cookie of cleartext does not count.
+		// If a trusted proxy reports TLS, the cleartext cookie is ignored.
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
 		b.cookies = map[string]string{cookieName: good}
 		a := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https")
@@ -115,7 +115,7 @@ func TestCookiesAtTheDoor(t *testing.T) {
 	})
 }
 
-// secureBrowser has a session over TLS that a trusted proxy ends, at another node than the first.
+// secureBrowser returns a browser behind a trusted TLS proxy, with a session on a node other than the first.
 func (s *site) secureBrowser() (*browser, *node) {
 	s.t.Helper()
 	s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
@@ -130,8 +130,8 @@ func (s *site) secureBrowser() (*browser, *node) {
 	return nil, nil
 }
 
-// TestSessionBehindTLS: the session is the same whatever the proxy that ends TLS says of a connection, and a cookie
-// that anybody could have planted in cleartext never is it.
+// TestSessionBehindTLS checks that the session does not depend on what a TLS proxy reports, and that a cookie planted in cleartext
+// is never used.
 func TestSessionBehindTLS(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		b, owner := s.secureBrowser()
@@ -145,7 +145,7 @@ func TestSessionBehindTLS(t *testing.T) {
 			}
 		}
 		owner.engine.on(echo)
-		ws, _, err := b.dial(s.nodes[0], "/ws") // no word on TLS at all
+		ws, _, err := b.dial(s.nodes[0], "/ws") // without X-Forwarded-Proto
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -156,7 +156,7 @@ func TestSessionBehindTLS(t *testing.T) {
 		_ = ws.CloseNow()
 		owner.engine.on(nil)
 
-		// What the answer sets, too, is of TLS: else page and WebSocket would go apart when the session moves.
+		// New cookies must be secure too. Otherwise the page and the WebSocket would reach different engines after a move.
 		s.kill(owner)
 		moved := b.ok(s.nodes[0], "/")
 		for _, c := range moved.header["Set-Cookie"] {
@@ -177,8 +177,8 @@ func TestSessionBehindTLS(t *testing.T) {
 	})
 }
 
-// TestRequestsFromOtherSites: a browser sends the first cookie only with what the user does here. Sign-in by POST
-// and frames in other sites' pages find the session by the second.
+// TestRequestsFromOtherSites checks that cross-site POSTs and frames find the session through the cross-site cookie, because
+// browsers omit the main one.
 func TestRequestsFromOtherSites(t *testing.T) {
 	for _, c := range []struct {
 		sameSite http.SameSite
@@ -194,7 +194,7 @@ func TestRequestsFromOtherSites(t *testing.T) {
 			b, _ := s.secureBrowser()
 			defer b.leaveConnections()
 			session := b.ok(s.nodes[0], c.document+"/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession)
-			for name := range b.cookies { // those with Lax or Strict stay at home
+			for name := range b.cookies { // browsers do not send Lax or Strict cookies
 				if !strings.HasSuffix(name, crossSuffix) {
 					delete(b.cookies, name)
 				}
@@ -228,7 +228,7 @@ func FuzzSplitCookies(f *testing.F) {
 		if len(mine) == 0 && (len(rest) != 1 || rest[0] != line) {
 			t.Fatalf("%q became %q though nothing was taken", line, rest)
 		}
-		// Every pair that is not ours is there, byte for byte and in order.
+		// All other cookies are preserved, byte for byte and in order.
 		var want []string
 		for _, p := range strings.Split(line, ";") {
 			if _, ok := readSessionCookie([]byte(p)); !ok {

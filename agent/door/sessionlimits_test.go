@@ -27,7 +27,7 @@ func TestLimitsOfDocuments(t *testing.T) {
 		{"kiosk1 sales", 30 * time.Minute, 24 * time.Hour},
 		{"sales kiosk1 kitchen", time.Hour, 24 * time.Hour},
 	} {
-		for range 2 { // asked, then remembered
+		for range 2 { // first computed, then cached
 			if got := set.limits().of(strings.Fields(c.documents)); got != (sessionLimit{c.idle, c.life}) {
 				t.Errorf("%q: %v, want %v and %v", c.documents, got, c.idle, c.life)
 			}
@@ -42,7 +42,7 @@ func TestLimitsOfDocuments(t *testing.T) {
 	}
 }
 
-// TestLimitsCountNothingWhereThereAreNone: the sweep of a large table asks for nothing.
+// TestLimitsCountNothingWhereThereAreNone checks that without per-document limits, a sweep does no work per document.
 func TestLimitsCountNothingWhereThereAreNone(t *testing.T) {
 	l := (&SessionSettings{IdleTimeout: time.Minute}).limits()
 	documents := []string{"a", "b"}

@@ -36,12 +36,12 @@ type signInSite struct {
 	provider *oidctest.Provider
 	outs     atomic.Pointer[pass.SignOuts]
 	keys     atomic.Pointer[[]Key]
-	down     atomic.Bool  // the provider
-	deaf     atomic.Bool  // the cluster, for sign-outs
-	asked    atomic.Int32 // the cluster, to sign somebody out
+	down     atomic.Bool  // the provider is unreachable
+	deaf     atomic.Bool  // the cluster cannot record sign-outs
+	asked    atomic.Int32 // number of sign-out requests to the cluster
 }
 
-// RoundTrip has the provider answer a door.
+// RoundTrip passes a door's request to the fake provider.
 func (s *signInSite) RoundTrip(r *http.Request) (*http.Response, error) {
 	if s.down.Load() {
 		return nil, errors.New("connection refused")
@@ -113,8 +113,8 @@ func (s *signInSite) settings(at string, allow ...string) *SignInSettings {
 	}
 }
 
-// open is a browser that goes to a page, and wherever it is sent from there. steps are the doors that it meets, one after the
-// other and the last one again and again. It returns the last answer and where it came from.
+// open requests a page and follows all redirects. Each request goes to the next door in steps, and the last door serves the rest.
+// It returns the final response and its path.
 func (s *signInSite) open(b *browser, path string, steps ...*node) (answer, string) {
 	s.t.Helper()
 	at := path
@@ -137,7 +137,7 @@ func (s *signInSite) open(b *browser, path string, steps ...*node) (answer, stri
 	return answer{}, ""
 }
 
-// visitProvider is where the provider sends a browser.
+// visitProvider returns the URL to which the provider redirects the browser.
 func (s *signInSite) visitProvider(to string) string {
 	s.t.Helper()
 	w := httptest.NewRecorder()
@@ -148,7 +148,7 @@ func (s *signInSite) visitProvider(to string) string {
 	return w.Header().Get("Location")
 }
 
-// signIn signs a browser in as somebody.
+// signIn signs a browser in as user.
 func (s *signInSite) signIn(b *browser, user string) answer {
 	s.t.Helper()
 	s.provider.Lock()
@@ -161,7 +161,7 @@ func (s *signInSite) signIn(b *browser, user string) answer {
 	return a
 }
 
-// users are those of all sessions.
+// users returns the users of all sessions.
 func (s *signInSite) users() []string {
 	var out []string
 	for _, nd := range s.nodes {
@@ -173,8 +173,8 @@ func (s *signInSite) users() []string {
 	return out
 }
 
-// TestSignInAtTheDoor: a login that one door has begun another one finishes; the user is where they wanted to go, the owner
-// knows who it is, and the engine sees nothing of how.
+// TestSignInAtTheDoor checks that one door can finish a login that another started. The user reaches the requested page, the owner
+// knows the user, and the engine sees none of the sign-in.
 func TestSignInAtTheDoor(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		b := s.browser()
@@ -183,7 +183,7 @@ func TestSignInAtTheDoor(t *testing.T) {
 		if a.status != http.StatusOK || at != "/doc/sales?x=%2F1&y" {
 			t.Fatalf("%d at %s: %s", a.status, at, a.body)
 		}
-		for i := range 6 { // the fast path, too
+		for i := range 6 { // repeat to cover the fast path
 			a = b.ok(s.nodes[i%2], "/data")
 			if got := strings.Join(a.seen.Header["Cookie"], "; "); strings.Contains(got, "usher") {
 				t.Errorf("the engine sees %q", got)
@@ -203,7 +203,8 @@ func TestSignInAtTheDoor(t *testing.T) {
 	})
 }
 
-// TestWhoIsAskedToSignIn: only a page in the window leads to the provider. Others get no cookie, or they would pile up.
+// TestWhoIsAskedToSignIn checks that only top-level pages are redirected to the provider. Other requests get no login cookie,
+// because those would pile up.
 func TestWhoIsAskedToSignIn(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		for _, c := range []struct {
@@ -251,7 +252,7 @@ func (s *signInSite) callbackOf(b *browser, path string) string {
 	return strings.TrimPrefix(s.visitProvider(a.header.Get("Location")), signInURL)
 }
 
-// TestPlantedLogin: who opens the address at which another browser's login ends is not signed in as whoever began it.
+// TestPlantedLogin checks that opening another browser's callback URL does not sign the victim in as the attacker.
 func TestPlantedLogin(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		mallory, ada := s.browser(), s.browser()
@@ -259,7 +260,7 @@ func TestPlantedLogin(t *testing.T) {
 		defer ada.leaveConnections()
 		s.provider.User = map[string]any{"sub": "m", "preferred_username": "mallory", "groups": []string{"x"}}
 		planted := s.callbackOf(mallory, "/doc/trap")
-		ada.get(s.nodes[0], "/", "Accept", "text/html") // she is about to sign in in another tab
+		ada.get(s.nodes[0], "/", "Accept", "text/html") // she has a pending login in another tab
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"x"}}
 		if a, _ := s.open(ada, planted, s.nodes[1]); a.status != http.StatusOK {
 			t.Fatalf("%d %s", a.status, a.body)
@@ -268,14 +269,14 @@ func TestPlantedLogin(t *testing.T) {
 			t.Errorf("sessions of %q", got)
 		}
 		before := ada.cookies[passCookie]
-		planted = s.callbackOf(mallory, "/doc/trap") // and when she is signed in
+		planted = s.callbackOf(mallory, "/doc/trap") // the same while she is signed in
 		if a, at := s.open(ada, planted, s.nodes[0]); a.status != http.StatusOK || at != "/doc/trap" || ada.cookies[passCookie] != before {
 			t.Errorf("%d at %s", a.status, at)
 		}
 	})
 }
 
-// TestResultUsedTwice: an answer of the provider counts once.
+// TestResultUsedTwice checks that a provider's response is valid only once.
 func TestResultUsedTwice(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -298,7 +299,8 @@ func TestResultUsedTwice(t *testing.T) {
 	})
 }
 
-// TestMadeUpCodes: who has no account cannot have the provider asked as often as they like, and others can still sign in.
+// TestMadeUpCodes checks that invalid codes cause only a limited number of calls to the provider, and that other users can still
+// sign in.
 func TestMadeUpCodes(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b, ada := s.browser(), s.browser()
@@ -338,7 +340,7 @@ func TestMadeUpCodes(t *testing.T) {
 	})
 }
 
-// TestPlantedPass: a cookie that another host, or somebody in between, can plant is none.
+// TestPlantedPass checks that cookies that another host or a network attacker could plant are ignored.
 func TestPlantedPass(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -360,7 +362,8 @@ func TestPlantedPass(t *testing.T) {
 	})
 }
 
-// TestPlantedCookieOfAnEndedSession: a door remembers what it has opened in its place, but not for another user.
+// TestPlantedCookieOfAnEndedSession checks that the replacement of an ended session is not shared with another user who has the
+// same cookie.
 func TestPlantedCookieOfAnEndedSession(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		nd, ada, mallory := s.nodes[0], s.browser(), s.browser()
@@ -381,7 +384,7 @@ func TestPlantedCookieOfAnEndedSession(t *testing.T) {
 	})
 }
 
-// sealed is a good pass that was sealed as another kind.
+// sealed returns valid sign-in data that is sealed as the given kind.
 func (s *signInSite) sealed(kind pass.Kind) string {
 	p := pass.Pass{ID: 1, Host: "app.example.test", Provider: "corp", Subject: "a", Name: "ada", At: time.Now()}
 	b, err := p.Encode()
@@ -395,7 +398,7 @@ func (s *signInSite) sealed(kind pass.Kind) string {
 	return text
 }
 
-// TestEnginesSetNoPass: what an engine sets reaches the browser, but for cookies of sign-ins.
+// TestEnginesSetNoPass checks that engines can set any cookie except the sign-in cookies.
 func TestEnginesSetNoPass(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		for _, nd := range s.nodes {
@@ -408,7 +411,7 @@ func TestEnginesSetNoPass(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		s.signIn(b, "ada")
-		for i := range 6 { // the fast path, too
+		for i := range 6 { // repeat to cover the fast path
 			got := b.ok(s.nodes[i%2], "/").header["Set-Cookie"]
 			if want := []string{"own=planted; Path=/; Secure", "usher-own=planted; Path=/; Secure"}; !slices.Equal(got, want) {
 				t.Errorf("request %d sets %q", i, got)
@@ -417,7 +420,7 @@ func TestEnginesSetNoPass(t *testing.T) {
 	})
 }
 
-// TestEnginesLearnOfSignIns: by the field that the site says, whatever users write there.
+// TestEnginesLearnOfSignIns checks that engines get the user in the configured header, whatever the client sends in it.
 func TestEnginesLearnOfSignIns(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -439,7 +442,7 @@ func TestEnginesLearnOfSignIns(t *testing.T) {
 	})
 }
 
-// TestSharedCachesKeepNothing: what only signed-in users may see no cache in between keeps for others, unless access is open.
+// TestSharedCachesKeepNothing checks that responses are private if sign-in is required, and unchanged if the site is open.
 func TestSharedCachesKeepNothing(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		for _, nd := range s.nodes {
@@ -455,7 +458,7 @@ func TestSharedCachesKeepNothing(t *testing.T) {
 		s.signIn(b, "ada")
 		check := func(path, want, cdn string) {
 			t.Helper()
-			for i := range 4 { // the fast path, too
+			for i := range 4 { // repeat to cover the fast path
 				h := b.ok(s.nodes[i%2], path).header
 				if got := strings.Join(h["Cache-Control"], ", "); got != want || h.Get("CDN-Cache-Control") != cdn {
 					t.Errorf("%s, request %d: %q, and for some caches %q", path, i, got, h.Get("CDN-Cache-Control"))
@@ -473,7 +476,7 @@ func TestSharedCachesKeepNothing(t *testing.T) {
 	})
 }
 
-// TestPassOfAnotherHost: a pass counts at the host that it was made for, and for its provider.
+// TestPassOfAnotherHost checks that a sign-in cookie is valid only for its host and provider.
 func TestPassOfAnotherHost(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -502,7 +505,7 @@ func TestPassOfAnotherHost(t *testing.T) {
 	})
 }
 
-// TestBackToThisHost: whatever a path looks like, a login ends at the host where users sign in.
+// TestBackToThisHost checks that no path can make a login redirect to another host.
 func TestBackToThisHost(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		for path, want := range map[string]string{
@@ -533,7 +536,7 @@ func TestBackToThisHost(t *testing.T) {
 	})
 }
 
-// TestAccountsThatNobodyAllowed: whoever has an account at the provider is not yet a user.
+// TestAccountsThatNobodyAllowed checks that an account at the provider is not enough without being allowed.
 func TestAccountsThatNobodyAllowed(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -550,7 +553,7 @@ func TestAccountsThatNobodyAllowed(t *testing.T) {
 	})
 }
 
-// TestThreeTries: a browser that keeps no cookies, and an answer that never counts, come to a page that says why.
+// TestThreeTries checks that lost cookies and repeatedly invalid responses end on an error page instead of a redirect loop.
 func TestThreeTries(t *testing.T) {
 	for name, forget := range map[string]func(*browser){
 		"no cookies":  func(b *browser) { b.cookies = map[string]string{} },
@@ -586,14 +589,15 @@ func TestThreeTries(t *testing.T) {
 	}
 }
 
-// TestKeysOfPasses: a removed server's keys open nothing any more, and one that is still on its way costs no login.
+// TestKeysOfPasses checks that keys known to a removed node become invalid, and that a key that has not reached a door yet does not
+// force a new sign-in.
 func TestKeysOfPasses(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
 		defer b.leaveConnections()
 		s.signIn(b, "ada")
 		s.keys.Store(&[]Key{{ID: 4, Key: [32]byte{4}}})
-		fresh := s.browser() // on another connection, which remembers nothing
+		fresh := s.browser() // a new connection has an empty cache
 		defer fresh.leaveConnections()
 		maps.Copy(fresh.cookies, b.cookies)
 		for who, b := range map[string]*browser{"the same connection": b, "another one": fresh} {
@@ -608,13 +612,13 @@ func TestKeysOfPasses(t *testing.T) {
 	})
 }
 
-// TestRecheck: after an hour the next page passes by the provider, and nothing else does; if the provider is away the user
-// goes on. When the pass's life is over, so is it.
+// TestRecheck checks that after an hour, only page loads are rechecked with the provider. While it is unreachable, the user
+// continues until the cookie expires.
 func TestRecheck(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			short := *c.SignIn
-			short.Life = 3 * time.Hour // doors look every second, which takes time
+			short.Life = 3 * time.Hour // short, because simulating the doors' sweeps is slow
 			c.SignIn = &short
 		})
 		b := s.browser()
@@ -654,7 +658,7 @@ func TestRecheck(t *testing.T) {
 	})
 }
 
-// TestStrict: ten minutes after the provider was to be asked again, all ends that has not passed by it.
+// TestStrict checks that a sign-in ends ten minutes after a missed recheck.
 func TestStrict(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -699,7 +703,7 @@ func echoAt(path string) http.HandlerFunc {
 	}
 }
 
-// TestEnginesLearnOfGroups: of those alone that they are to hear of.
+// TestEnginesLearnOfGroups checks that engines receive only the configured groups.
 func TestEnginesLearnOfGroups(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -711,7 +715,7 @@ func TestEnginesLearnOfGroups(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		s.open(b, "/", s.nodes...)
-		for i := range 4 { // the fast path, too
+		for i := range 4 { // repeat to cover the fast path
 			if got := b.ok(s.nodes[i%2], "/").seen.Header.Get("X-Groups"); got != "finance;sales;" {
 				t.Errorf("request %d: %q", i, got)
 			}
@@ -719,7 +723,8 @@ func TestEnginesLearnOfGroups(t *testing.T) {
 	})
 }
 
-// TestLastingAssertions are made once for a connection's pass, and anew when the settings have changed.
+// TestLastingAssertions checks that a lasting value is computed once per connection and cookie, and again after the settings
+// change.
 func TestLastingAssertions(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -745,7 +750,7 @@ func TestLastingAssertions(t *testing.T) {
 	})
 }
 
-// TestNoLongerAllowed: whom the provider may not send any more is out, also with scripts that never pass by it.
+// TestNoLongerAllowed checks that a failed recheck also signs out scripts with the same cookie, which are never rechecked.
 func TestNoLongerAllowed(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b, script := s.browser(), s.browser()
@@ -767,8 +772,8 @@ func TestNoLongerAllowed(t *testing.T) {
 	})
 }
 
-// TestSessionsOfSignIns: nobody takes a session along into a sign-in, because somebody else may have planted it, and without a
-// sign-in nobody enters the session of one.
+// TestSessionsOfSignIns checks that signing in starts a new session, because the old one may be planted, and that anonymous users
+// cannot join a signed-in session.
 func TestSessionsOfSignIns(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -798,7 +803,7 @@ func TestSessionsOfSignIns(t *testing.T) {
 	})
 }
 
-// TestRestartKeepsUsersApart: an owner that was restarted takes a session back for the user whose it is, and for nobody else.
+// TestRestartKeepsUsersApart checks that a restarted owner adopts a session only for its own user.
 func TestRestartKeepsUsersApart(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -808,7 +813,7 @@ func TestRestartKeepsUsersApart(t *testing.T) {
 			s.start(s.nodes[0])
 			time.Sleep(3 * time.Second)
 		}
-		session := func() SessionID { // the whole ID: by the half that engines see, the site's randomness begins anew
+		session := func() SessionID { // compare full IDs: the test's random source restarts, so short IDs repeat
 			b.ok(s.nodes[0], "/")
 			return s.nodes[0].door.Sessions(nil)[0].ID
 		}
@@ -819,7 +824,7 @@ func TestRestartKeepsUsersApart(t *testing.T) {
 			t.Error("ada has lost her session")
 		}
 		restart()
-		delete(b.cookies, passCookie) // its life is over, and the session's cookie is still there
+		delete(b.cookies, passCookie) // the sign-in cookie has expired, but the session cookie remains
 		s.signIn(b, "bob")
 		if session() == ada {
 			t.Error("bob is in ada's session")
@@ -827,10 +832,9 @@ func TestRestartKeepsUsersApart(t *testing.T) {
 	})
 }
 
-// TestSignedOutAndInAgain: who signs in again before the owner has ended the sessions of a sign-out does not keep them open for
-// whoever else was in them.
+// TestSignedOutAndInAgain checks that signing in again before the next sweep does not keep the signed-out sessions open.
 func TestSignedOutAndInAgain(t *testing.T) {
-	for door := range 2 { // the session is beside one of them
+	for door := range 2 { // the session is local to one of the doors
 		signInBubble(t, 2, func(s *signInSite) {
 			for _, nd := range s.nodes {
 				nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -870,7 +874,7 @@ func TestSignedOutAndInAgain(t *testing.T) {
 	}
 }
 
-// TestSignInAsSomebodyElse: it signs out who was signed in before, with all that they have open.
+// TestSignInAsSomebodyElse checks that the previous user is signed out and loses all open streams.
 func TestSignInAsSomebodyElse(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -911,7 +915,7 @@ func TestSignInAsSomebodyElse(t *testing.T) {
 	})
 }
 
-// TestSignOut: signing out ends the pass, also its copies, the sessions and the open WebSockets and streams at every door.
+// TestSignOut checks that signing out revokes all copies of the cookie and ends the sessions, WebSockets and streams at every door.
 func TestSignOut(t *testing.T) {
 	for name, signOut := range map[string]func(*signInSite, *browser){
 		"by the user": func(s *signInSite, b *browser) {
@@ -941,7 +945,7 @@ func TestSignOut(t *testing.T) {
 					}
 				})
 			}
-			b, thief := s.browser(), s.browser() // the thief has a copy of the pass, and a session of their own
+			b, thief := s.browser(), s.browser() // the thief has a copy of the sign-in cookie and a separate session
 			defer b.leaveConnections()
 			defer thief.leaveConnections()
 			s.signIn(b, "ada")
@@ -1034,7 +1038,7 @@ func TestSignOutWithClientKeys(t *testing.T) {
 	})
 }
 
-// TestSignOutPages: a page of another site signs nobody out, and the last page leads nowhere by itself.
+// TestSignOutPages checks that another site cannot sign a user out, and that the final page does not redirect.
 func TestSignOutPages(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -1054,7 +1058,7 @@ func TestSignOutPages(t *testing.T) {
 		if page.status != http.StatusOK || !strings.Contains(page.body, "as soon as it can") || !strings.Contains(page.body, `href="https://corp.example/end?client_id=usher"`) {
 			t.Errorf("%d %s", page.status, page.body)
 		}
-		b.cookies[passCookie] = copied // again and again
+		b.cookies[passCookie] = copied // repeat the sign-out with the same cookie
 		for range 3 {
 			if a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil || !strings.HasSuffix(a.header.Get("Location"), "?later") {
 				t.Errorf("%d %v %v", a.status, a.header, err)
@@ -1074,7 +1078,7 @@ func TestSignOutPages(t *testing.T) {
 	})
 }
 
-// TestProviderDown: newcomers get a page that names it.
+// TestProviderDown checks that new users get an error page that names the provider.
 func TestProviderDown(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		b := s.browser()
@@ -1086,7 +1090,7 @@ func TestProviderDown(t *testing.T) {
 	})
 }
 
-// TestSignedInFastPath: it costs no allocation to know who is signed in.
+// TestSignedInFastPath checks that identifying a signed-in user does not allocate.
 func TestSignedInFastPath(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
@@ -1101,7 +1105,8 @@ func TestSignedInFastPath(t *testing.T) {
 	}
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorWith(t, at, "", "Cookie: "+passCookie+"="+value+"\r\n")
-		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+passCookie), []byte("; "+passCookie), 1) // as browsers write it
+		// browsers send a single Cookie header
+		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+passCookie), []byte("; "+passCookie), 1)
 		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 )
 
-// TestForwardedHostIsAHost: who is signed in is told to the host that a request is for, and some proxies pass on whatever users write
-// there.
+// TestForwardedHostIsAHost checks that the forwarded host is validated. The sign-in is sent to that host, and some proxies forward
+// any client input.
 func TestForwardedHostIsAHost(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
@@ -45,14 +45,14 @@ func TestForwardedHostIsAHost(t *testing.T) {
 	})
 }
 
-// TestTabsOfANewBrowser: a browser opens its tabs anew, none of which has a cookie yet. All get to their pages by one sign-in.
+// TestTabsOfANewBrowser checks that when a browser without cookies restores its tabs, one sign-in brings them all to their pages.
 func TestTabsOfANewBrowser(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		v := s.traveller()
 		defer v.leave()
 		pages := []string{wikiURL + "/doc/a", wikiURL + "/doc/b", "https://further.example.test/doc/c", signInURL + "/doc/d"}
 		at := slices.Clone(pages)
-		for range 2 { // to the host that the provider knows, and to the provider
+		for range 2 { // first to the sign-in host, then to the provider
 			before := map[string]map[string]string{}
 			for i, address := range at {
 				b := v.at(address)
@@ -61,7 +61,7 @@ func TestTabsOfANewBrowser(t *testing.T) {
 				}
 				now := b.cookies
 				b.cookies = maps.Clone(before[b.host])
-				if strings.Contains(address, "/callback?") { // that of the last page is a step ahead
+				if strings.Contains(address, "/callback?") { // the last tab is one step ahead
 					b.cookies = now
 					continue
 				}
@@ -85,8 +85,8 @@ func TestTabsOfANewBrowser(t *testing.T) {
 	})
 }
 
-// TestRefusedAtOtherHosts: whom the provider no longer lets in is out at the host that asked, whatever the browser has kept of the one
-// that was asked; and who tries again gets to the page that they wanted.
+// TestRefusedAtOtherHosts checks that a user who is no longer allowed is signed out of the secondary host, even without a cookie
+// for the sign-in host. The retry link leads to the requested page.
 func TestRefusedAtOtherHosts(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) { s.addWiki(c, s.settings(signInURL, "group:finance")) })
@@ -95,7 +95,7 @@ func TestRefusedAtOtherHosts(t *testing.T) {
 		defer v.leave()
 		v.lands(wikiURL + "/")
 		time.Sleep(time.Hour + time.Minute)
-		v.at(signInURL).cookies = map[string]string{} // browsers clean up hosts that they only pass by
+		v.at(signInURL).cookies = map[string]string{} // browsers delete the cookies of hosts that they are only redirected through
 		s.provider.User = map[string]any{"sub": "a", "preferred_username": "ada", "groups": []string{"former"}}
 		if a, at := v.open(wikiURL + "/"); a.code != "sign_in_not_allowed" {
 			t.Errorf("%d %s at %s", a.status, a.code, at)
@@ -103,21 +103,22 @@ func TestRefusedAtOtherHosts(t *testing.T) {
 		if a := v.at(wikiURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
 			t.Errorf("she goes on at the host that asked: %d", a.status)
 		}
-		s.provider.User = nil // who cancels
+		s.provider.User = nil // the user cancels at the provider
 		if a, at := v.open(wikiURL + "/doc/sales?x=1&y"); a.code != "sign_in_refused" || !strings.Contains(a.body, `href="`+wikiURL+`/doc/sales?x=1&amp;y"`) {
 			t.Errorf("%d %s at %s: %s", a.status, a.code, at, a.body)
 		}
 	})
 }
 
-// TestStrictHostWithoutTheProvider: its users read why they cannot come in, and other hosts go on.
+// TestStrictHostWithoutTheProvider checks that users of a strict host get an explanation while the provider is down, and that other
+// hosts keep working.
 func TestStrictHostWithoutTheProvider(t *testing.T) {
 	hostsBubble(t, func(s *signInSite) {
 		s.change(func(c *Settings) {
 			both := s.settings(signInURL, "everybody")
 			both.Strict, both.Recheck = true, time.Minute
 			s.addWiki(c, both)
-			both.Strict = false // the wiki has a copy
+			both.Strict = false // the wiki has its own copy of the settings
 		})
 		v := s.traveller()
 		defer v.leave()

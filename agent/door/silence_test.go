@@ -18,8 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// An engine that thinks within its answer is waited for, whatever the answer is like; its user is
-// there all the time.
+// An engine may pause during any kind of response while the client stays connected.
 func TestEngineThinks(t *testing.T) {
 	pause := testtier.Size(6*time.Minute, 20*time.Minute) // Both exceed the default timeout for the header section.
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
@@ -48,7 +47,7 @@ func TestEngineThinks(t *testing.T) {
 	})
 }
 
-// The setting ends an answer that pauses for longer, and no client is blamed.
+// door.answer_idle_timeout ends a response that pauses for too long, without blaming the client.
 func TestAnswerIdle(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		s.change(func(c *Settings) { c.Traffic.AnswerIdle = 2 * time.Minute })
@@ -68,7 +67,7 @@ func TestAnswerIdle(t *testing.T) {
 	})
 }
 
-// An engine may take a body late, as long as it may take to answer.
+// An engine may delay reading a body for as long as it may delay its response.
 func TestEngineReadsLate(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
@@ -84,7 +83,7 @@ func TestEngineReadsLate(t *testing.T) {
 	})
 }
 
-// A user who takes nothing of an answer is ended, also when the engine has paused before.
+// A client that stops reading is disconnected, even after the engine has paused.
 func TestUserTakesNothingAfterPause(t *testing.T) {
 	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
 		ended := make(chan time.Time, 1)
@@ -114,8 +113,7 @@ func TestUserTakesNothingAfterPause(t *testing.T) {
 	})
 }
 
-// A body that the system carries from socket to socket survives the pauses of its engine: here the
-// time for each piece is over before it begins.
+// A spliced body survives pauses of the engine. In this test, each piece's deadline has passed before the piece begins.
 func TestSplicedBodyWithPauses(t *testing.T) {
 	const n = 3 << 20
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -49,7 +49,7 @@ func TestStatus(t *testing.T) {
 		if code, p := read(ownPath + statusWord); code != http.StatusServiceUnavailable || p.Status != "stopping" {
 			t.Errorf("stopping: %d %+v", code, p)
 		}
-		b.ok(s.nodes[0], "/") // users are served still
+		b.ok(s.nodes[0], "/") // users are still served
 		if a, _ := b.do(s.nodes[0], "POST", ownPath+statusWord, ""); a.status != http.StatusMethodNotAllowed {
 			t.Errorf("POST: %d", a.status)
 		}
@@ -85,7 +85,7 @@ func TestShutdown(t *testing.T) {
 			t.Errorf("status page at once: %d", a.status)
 		}
 		time.Sleep(9 * time.Second)
-		if a := b.ok(owner, "/"); !a.last { // until the balancers have seen it
+		if a := b.ok(owner, "/"); !a.last { // the door keeps serving until load balancers have noticed
 			t.Error("a door that stops keeps its connections")
 		}
 		time.Sleep(2 * time.Second)
@@ -107,13 +107,12 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
-// From the first moment of a stop the node takes no new session, whichever door somebody comes
-// to; those that it has may end for as long as the setting says.
+// A stopping node immediately refuses new sessions from all doors. Existing sessions get the configured time to end.
 func TestShutdownLetsSessionsEnd(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		grace, limit time.Duration
-		leaves       bool // the last one, then
+		leaves       bool // the last user leaves during the shutdown
 		want         time.Duration
 	}{
 		{"by default they move", 0, time.Minute, false, 0},
@@ -137,7 +136,7 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 				}()
 				synctest.Wait()
 				doors := s.nodes
-				if c.want == 0 { // the other is closed
+				if c.want == 0 { // the owner's door is already closed
 					doors = s.others(owner)
 				}
 				for range 10 {
@@ -206,13 +205,12 @@ func TestOpenChecks(t *testing.T) {
 	}
 }
 
-// TestOwnPath: the door's own pages are where the settings say, and what was theirs before
-// is the engines'.
+// TestOwnPath checks that the door's pages move to the configured path, and that the old path then goes to engines.
 func TestOwnPath(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b := s.browser()
 		defer b.leaveConnections()
-		for range 2 { // both ways
+		for range 2 { // cover both paths
 			if a := b.get(s.nodes[0], "/gate/status"); a.seen.Engine == "" {
 				t.Errorf("by default: %d %s", a.status, a.body)
 			}
@@ -226,7 +224,7 @@ func TestOwnPath(t *testing.T) {
 				t.Errorf("where it was: %d %s", a.status, a.body)
 			}
 		}
-		// Nothing else is there, for those with a session on either engine and those without.
+		// Other paths under it return 404, with or without a session.
 		for _, path := range []string{"/gate/", "/gate/other", "/gate/status/", "/Gate/other", "/g%61te/other", "/gate/leave/x?y"} {
 			stranger := s.browser()
 			for _, nd := range s.nodes {

@@ -36,7 +36,7 @@ func TestLeak(t *testing.T) {
 	}
 }
 
-// Who takes back much waits. Another connection is no way around it, but another address is another's.
+// A client that resets many requests is delayed, even on a new connection. Other addresses are unaffected.
 func TestDelayAfterResets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &Door{cfg: Config{Now: time.Now}}
@@ -95,7 +95,7 @@ func TestStreamLimits(t *testing.T) {
 	}
 }
 
-// secureBeside is two doors that speak TLS; the engine answers by h, beside the second one.
+// secureBeside returns two TLS doors, the second of which owns an engine with the handler h.
 func secureBeside(t *testing.T, h http.HandlerFunc, change func(*Config)) (*pair, *http.Client) {
 	cert, pool := certificate(t)
 	engine := httptest.NewServer(h)
@@ -109,8 +109,7 @@ func secureBeside(t *testing.T, h http.HandlerFunc, change func(*Config)) (*pair
 	return p, client
 }
 
-// waiting is an engine that tells of each request and answers when it is let, or the client
-// has gone.
+// waiting is an engine that signals each request and blocks until it is released or the client disconnects.
 type waiting struct {
 	come chan struct{}
 	let  chan struct{}
@@ -129,11 +128,11 @@ func (e *waiting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// The first request of a connection always has a place; of the others there are so many, and
-// when one has gone the next is taken.
+// The first request of a connection is always accepted. Further ones are limited, and finishing one frees a slot.
 func TestTooManyStreams(t *testing.T) {
 	engine := newWaiting()
-	p, client := secureBeside(t, engine.ServeHTTP, func(c *Config) { c.Descriptors = otherDescriptors + 4*8 }) // 8 others, 2 of an address
+	// 8 extra streams, 2 per address
+	p, client := secureBeside(t, engine.ServeHTTP, func(c *Config) { c.Descriptors = otherDescriptors + 4*8 })
 	ask := func() (int, string) {
 		resp, err := client.Get("https://" + p.users[1].Addr().String() + "/")
 		if err != nil {
@@ -173,14 +172,13 @@ func TestTooManyStreams(t *testing.T) {
 	if status, why := ask(); status != http.StatusOK {
 		t.Errorf("when all have gone: %d %s", status, why)
 	}
-	d.Close() // waits for requests to be counted out
+	d.Close() // waits until all requests are unregistered
 	if n := d.streams.count(); n != 0 {
 		t.Errorf("%d are counted in the end", n)
 	}
 }
 
-// A connection by which requests are taken back again and again is ended; a browser whose
-// user goes to another page keeps its own.
+// A connection that keeps resetting requests is closed, but not that of a browser whose user navigates away.
 func TestTooManyResets(t *testing.T) { synctest.Test(t, tooManyResets) }
 
 // tooManyResets needs fake time, because the door limits the rate of resets.
@@ -208,19 +206,19 @@ func tooManyResets(t *testing.T) {
 			_ = frames.WriteRSTStream(stream, http2.ErrCodeCancel)
 			stream += 2
 		}
-		_ = frames.WritePing(false, [8]byte{1}) // what fails has failed for the reader, too
+		_ = frames.WritePing(false, [8]byte{1}) // the read below reports any failure
 		for {
 			f, err := frames.ReadFrame()
 			if err != nil {
 				return err
 			}
-			if f, is := f.(*http2.PingFrame); is && f.IsAck() { // all before it has been seen
+			if f, is := f.(*http2.PingFrame); is && f.IsAck() { // the door has processed all earlier frames
 				synctest.Wait()
 				return nil
 			}
 		}
 	}
-	const atOnce = 50 // more than 100 would not even be begun with
+	const atOnce = 50 // the door refuses more than 100 concurrent streams
 	for range resetsAtOnce / atOnce {
 		if err := takeBack(atOnce); err != nil {
 			t.Fatalf("a browser's connection: %v", err)

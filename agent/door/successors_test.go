@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLateRequestsFollow says which requests may open a session where it was before an operator moved it.
+// TestLateRequestsFollow checks which requests may reopen a session on the engine from which an operator moved it.
 func TestLateRequestsFollow(t *testing.T) {
 	e := &ownedEngine{id: "a/x"}
 	var s successors
@@ -31,7 +31,7 @@ func TestLateRequestsFollow(t *testing.T) {
 	}
 	for i := range maxEnded + 5 {
 		s.add(stay{SessionID{2, byte(i), byte(i >> 8)}, e}, successor{"b/x", 0})
-		s.add(stay{SessionID{3}, e}, successor{"b/x", 0}) // the newest each time
+		s.add(stay{SessionID{3}, e}, successor{"b/x", 0}) // keep this entry the newest
 	}
 	if len(s.to) != maxEnded || len(s.order) != maxEnded || s.of(stay{SessionID{1}, e}, 0) != "" || s.of(stay{SessionID{3}, e}, 0) == "" {
 		t.Errorf("%d are kept, %d in order", len(s.to), len(s.order))

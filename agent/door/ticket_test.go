@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 )
 
-// fakeTickets takes "ada 1" for the first ticket of ada.
+// fakeTickets accepts "ada 1" as the first ticket of ada.
 type fakeTickets struct{ people *fakeAccounts }
 
 func (f fakeTickets) ByTicket(_ context.Context, ticket []byte, once func(string) error) (*account.User, error) {
@@ -44,7 +44,7 @@ func ticketBubble(t *testing.T, f func(*signInSite, *fakeAccounts)) {
 	})
 }
 
-// sendTicket does as the script in the form.
+// sendTicket sends a ticket as the form's script would.
 func (b *browser) sendTicket(at *node, form, ticket string, fields ...string) answer {
 	b.s.t.Helper()
 	to := strings.Replace(form, "/password?", "/kerberos?", 1)
@@ -54,7 +54,7 @@ func (b *browser) sendTicket(at *node, form, ticket string, fields ...string) an
 	return b.get(at, to, append(fields, "Authorization", "Negotiate "+base64.StdEncoding.EncodeToString([]byte(ticket)))...)
 }
 
-// TestTickets: whoever has a ticket is signed in without a question, at any door, and comes to the page that they wanted.
+// TestTickets checks that a user with a ticket is signed in without a prompt at any door and reaches the requested page.
 func TestTickets(t *testing.T) {
 	ticketBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b := s.browser()
@@ -83,7 +83,7 @@ func TestTickets(t *testing.T) {
 			t.Errorf("%d %v, looked %d times", a.status, a.header, people.looked)
 		}
 
-		// Who signs out can sign in as somebody else.
+		// After signing out, the user can choose another account.
 		if a := b.get(s.nodes[0], "/usher/signed-out"); !strings.Contains(a.body, `href="`+signInURL+`/usher/sign-in?password"`) {
 			t.Errorf("%d %s", a.status, a.body)
 		}
@@ -95,8 +95,8 @@ func TestTickets(t *testing.T) {
 	})
 }
 
-// TestWrongTickets: whatever is wrong with a ticket, the browser is not asked again, so that it asks nobody for a password, and the
-// form still takes one.
+// TestWrongTickets checks that an invalid ticket gets no second challenge, which would make the browser prompt for a password, and
+// that the form still works.
 func TestWrongTickets(t *testing.T) {
 	ticketBubble(t, func(s *signInSite, people *fakeAccounts) {
 		b, other := s.browser(), s.browser()
@@ -127,7 +127,7 @@ func TestWrongTickets(t *testing.T) {
 		if a := b.get(s.nodes[0], to, "Authorization", "Negotiate ?"); a.status != http.StatusBadRequest {
 			t.Errorf("no base64: %d", a.status)
 		}
-		for range failuresAtOnce { // they are no wrong passwords of the address
+		for range failuresAtOnce { // invalid tickets do not count as failed logins of the address
 			b.sendTicket(s.nodes[0], form, "NTLMSSP")
 		}
 		if a := b.send(s.nodes[1], form, "ada", "ada's secret"); a.status != http.StatusOK {
@@ -136,7 +136,7 @@ func TestWrongTickets(t *testing.T) {
 	})
 }
 
-// TestCopiedTicketWhileAway: the door that remembers a ticket may be gone; its deputy remembers those from then on.
+// TestCopiedTicketWhileAway checks that another door detects replayed tickets if the responsible one is down.
 func TestCopiedTicketWhileAway(t *testing.T) {
 	ticketBubble(t, func(s *signInSite, _ *fakeAccounts) {
 		b := s.browser()
@@ -163,7 +163,8 @@ func TestCopiedTicketWhileAway(t *testing.T) {
 	})
 }
 
-// TestRefusedWithATicket: as with a password it is recorded, and who may no longer come in keeps no seat of a group.
+// TestRefusedWithATicket checks that a refusal is recorded as with a password, and that a user who is no longer allowed loses group
+// seats.
 func TestRefusedWithATicket(t *testing.T) {
 	var told members
 	var rows records
@@ -176,7 +177,8 @@ func TestRefusedWithATicket(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		form := s.formAt(b, s.nodes[0], "/")
-		for _, ticket := range []string{"NTLMSSP", "zoe 1", "off 1"} { // computers outside of the domain are not refused: they get the form
+		// computers outside the domain get the form and are not recorded as refused
+		for _, ticket := range []string{"NTLMSSP", "zoe 1", "off 1"} {
 			b.sendTicket(s.nodes[0], form, ticket)
 		}
 		told.are(t, "zoe")

@@ -17,8 +17,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestOverTrunks runs tests of what goes wrong between doors once more, with doors to which one request is a crowd. By its name a
-// site knows that. TestMovesAmidTrouble is not among them: its seeds are for the timing without trunks.
+// TestOverTrunks reruns the tests of failures between doors, with doors that use a trunk even for a single request. The harness
+// detects this from the test's name. TestMovesAmidTrouble is omitted, because its seeds depend on the timing without trunks.
 func TestOverTrunks(t *testing.T) {
 	// These tests simulate hours or send much data. The default tier runs them without trunks only.
 	long := []func(*testing.T){TestBothWaysDoTheSame, TestEngineThinks, TestLargeBodies}
@@ -32,12 +32,12 @@ func TestOverTrunks(t *testing.T) {
 	)
 }
 
-// trunkLine stands between the first door and its trunks.
+// trunkLine observes the first door's trunks and injects faults.
 type trunkLine struct {
 	dials, read atomic.Int64
-	lost        atomic.Int64 // trunks up to this one deliver nothing any more
-	refused     atomic.Bool  // in the handshake
-	rejected    atomic.Bool  // after it, as TLS does with a client's certificate
+	lost        atomic.Int64 // trunks up to this number drop all data
+	refused     atomic.Bool  // fail during the handshake
+	rejected    atomic.Bool  // fail after the handshake, as TLS does for a bad client certificate
 }
 
 type onTrunkLine struct {
@@ -63,7 +63,7 @@ func (c onTrunkLine) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// crowd is users of the first door whose sessions are at the second. Its engine takes a moment, and says what it was asked.
+// crowd is a group of users of the first door with sessions on the second. The engine echoes each request after a short delay.
 type crowd struct {
 	*site
 	line  *trunkLine
@@ -100,14 +100,14 @@ func inCrowd(t *testing.T, users int, f func(c *crowd)) {
 	})
 }
 
-// ask has each user send so many requests, one after the other, and returns how long the slowest took.
+// ask has each user send the given number of sequential requests, and returns the longest latency.
 func (c *crowd) ask(method string, requests int) time.Duration {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	var slowest time.Duration
 	for i, b := range c.users {
 		all.Go(func() {
-			time.Sleep(time.Duration(i) * time.Microsecond) // who comes in the same instant may not see the others
+			time.Sleep(time.Duration(i) * time.Microsecond) // simultaneous requests might not see each other waiting
 			for j := range requests {
 				path, began := fmt.Sprintf("/%d/%d", i, j), time.Now()
 				a, err := b.do(c.nodes[0], method, path, "")
@@ -125,7 +125,7 @@ func (c *crowd) ask(method string, requests int) time.Duration {
 	return slowest
 }
 
-// byTrunk reports whether answers to that many requests came by one.
+// byTrunk sends requests and reports whether responses came over a trunk.
 func (c *crowd) byTrunk(requests int) bool {
 	before := c.line.read.Load()
 	c.ask(http.MethodGet, requests)
@@ -143,7 +143,7 @@ func TestFewRequestsTakeNoTrunk(t *testing.T) {
 func TestCrowdSharesATrunk(t *testing.T) {
 	inCrowd(t, 30, func(c *crowd) {
 		c.ask(http.MethodGet, 3)
-		time.Sleep(10 * time.Minute) // its streams and the other connections idle out
+		time.Sleep(10 * time.Minute) // let the trunk's streams and the other connections expire
 		before := c.net.Conns()
 		if !c.byTrunk(20) || c.line.dials.Load() != 1 {
 			t.Errorf("%d bytes came by %d trunks", c.line.read.Load(), c.line.dials.Load())
@@ -194,7 +194,7 @@ func TestTrunkIsLostAlone(t *testing.T) {
 	})
 }
 
-// A POST that may have arrived is not sent again, so none must be on its way when the owner closes its streams.
+// A POST that may have arrived is never retried, so none may be in flight when the owner closes its streams.
 func TestOwnerStopsUnderACrowd(t *testing.T) {
 	inCrowd(t, 30, func(c *crowd) {
 		c.change(func(set *Settings) { set.ShutdownDelay = time.Second })
@@ -261,7 +261,7 @@ func TestTrunkAllocatesNothing(t *testing.T) {
 	}
 }
 
-// dialTrunks has each door get one to each other.
+// dialTrunks opens a trunk from each door to every other.
 func (s *site) dialTrunks() {
 	for _, nd := range s.nodes {
 		for _, other := range s.others(nd) {

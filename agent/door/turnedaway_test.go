@@ -31,5 +31,5 @@ func TestTurnedAway(t *testing.T) {
 	}
 }
 
-// noChoice is for owners without a door, whose sessions nobody asks about.
+// noChoice is a stub for owners that are tested without a door.
 func noChoice(peer.EngineID, opening, string) choice { return choice{} }

@@ -17,7 +17,7 @@ func TestDecide(t *testing.T) {
 		name string
 		a    attempt
 		want action
-		code string // of the page, when it is given up
+		code string // error code of the page, for giveUp
 	}{
 		{"dead, has time to come back", attempt{failure: failure{refused: refusedDead, deadFor: time.Second}}, giveUp, "engine_dead"},
 		{"dead for too long", attempt{failure: failure{refused: refusedDead, deadFor: after}}, moveSession, ""},
@@ -92,7 +92,7 @@ func TestRendezvous(t *testing.T) {
 	}
 }
 
-// Between two engines a session may go back and forth; nobody follows in circles.
+// A session may move back and forth between two engines without making requests loop.
 func TestMovesForthAndBack(t *testing.T) {
 	ms, now := newMoves(), time.Unix(1_800_000_000, 0)
 	a := binding{session: SessionID{1}, engine: "a/x"}
@@ -142,7 +142,7 @@ func TestProblemForms(t *testing.T) {
 	}
 }
 
-// Ended sessions are remembered, but not for ever.
+// Only a limited number of ended sessions is remembered.
 func TestEndedIsBounded(t *testing.T) {
 	tb := newTable(nil)
 	for i := range 3 * maxEnded {

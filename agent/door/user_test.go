@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 )
 
-// identifyByWord takes "Bearer NAME" for a token of NAME, "short NAME" for one that is over
-// in a minute, "bad" for one that is not to be believed, and all else for a name.
+// identifyByWord is a fake Identify. "Bearer NAME" is a token for NAME, "short NAME" one that expires in a minute, and "bad" an
+// invalid one. Any other value is a user name.
 func identifyByWord(value string) (string, time.Time, error) {
 	if value == "bad" {
 		return "", time.Time{}, errors.New("not to be believed")
@@ -30,8 +30,8 @@ func (s *site) byHeader() {
 	})
 }
 
-// TestUserOfAProxy: who a trusted proxy names is known at the owner, at whichever door the
-// request arrived; nobody else may name anybody, and no engine sees that they tried.
+// TestUserOfAProxy checks that the owner learns the user from a trusted proxy through any door, and that the header is ignored and
+// stripped for other senders.
 func TestUserOfAProxy(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.byHeader()
@@ -60,7 +60,7 @@ func TestUserOfAProxy(t *testing.T) {
 		if got := stranger.ok(s.nodes[0], "/", "X-Remote-User", "root").seen.Header["X-Remote-User"]; got != nil {
 			t.Errorf("from somewhere, in a new session: the engine sees %q", got)
 		}
-		for i := range 4 { // the fast path, too
+		for i := range 4 { // repeat to cover the fast path
 			a := b.ok(s.nodes[i%2], "/", "X-Remote-User", "root")
 			if got := a.seen.Header["X-Remote-User"]; got != nil || a.seen.Engine != first.seen.Engine {
 				t.Errorf("from somewhere: on %s, the engine sees %q", a.seen.Engine, got)
@@ -69,12 +69,12 @@ func TestUserOfAProxy(t *testing.T) {
 	})
 }
 
-// TestAnotherUserGetsAnotherSession: the cookie of one known user never leads another to
-// that session, whatever the way and the door, and the first keeps it.
+// TestAnotherUserGetsAnotherSession checks that a user's session cookie never lets another user join or take over that session, on
+// any path or door.
 func TestAnotherUserGetsAnotherSession(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		door int // of the second user
+		door int // the second user's door
 	}{{"at the owner's door", 0}, {"at the other door", 1}} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, 2, func(s *site) {
@@ -104,12 +104,12 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 				if bob.cookies[cookieName] == ada.cookies[cookieName] {
 					t.Error("bob has no cookie of his own")
 				}
-				// On one connection, too: the same browser, another sign-in.
+				// The same holds if the user changes on one connection.
 				a = ada.ok(door, "/", "X-Remote-User", "eve")
 				if got := a.seen.Header.Get(fieldSession); got == session {
 					t.Fatal("eve is in ada's session")
 				}
-				ada.cookies[cookieName] = "" // and back
+				ada.cookies[cookieName] = "" // reset the session cookie
 				var users []string
 				for _, n := range s.nodes {
 					for _, info := range n.door.Sessions(nil) {
@@ -124,8 +124,8 @@ func TestAnotherUserGetsAnotherSession(t *testing.T) {
 	}
 }
 
-// TestNobodyBecomesSomebody: who signs in keeps the session that was begun as nobody, and
-// nobody else has it then.
+// TestNobodyBecomesSomebody checks that a user who becomes identified keeps their anonymous session, which no other user can then
+// join.
 func TestNobodyBecomesSomebody(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.byHeader()
@@ -146,8 +146,7 @@ func TestNobodyBecomesSomebody(t *testing.T) {
 	})
 }
 
-// TestTokensAreCheckedOnce: a token is verified once on a connection, until it is over or
-// the settings change.
+// TestTokensAreCheckedOnce checks that a token is verified once per connection, until it expires or the settings change.
 func TestTokensAreCheckedOnce(t *testing.T) {
 	for _, field := range []UserSettings{UserHeader("Authorization", false), UserCookie("id")} {
 		bubble(t, 1, func(s *site) {
@@ -201,7 +200,7 @@ func TestTokensAreCheckedOnce(t *testing.T) {
 	}
 }
 
-// TestRulesSeeTheUser: so does the license.
+// TestRulesSeeTheUser checks that placement rules and Admit receive the user name.
 func TestRulesSeeTheUser(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.byHeader()

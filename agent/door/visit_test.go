@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestWhoOnlyLooks: preflights and monitors leave no sessions behind, take no seats for good and get no cookies, wherever the
-// engine is; users who come the same way do.
+// TestWhoOnlyLooks checks that preflights and monitors, unlike users, keep no session or seat and get no cookie, with a local or
+// remote engine.
 func TestWhoOnlyLooks(t *testing.T) {
 	for _, c := range []struct {
 		name, method string
@@ -66,7 +66,7 @@ func TestWhoOnlyLooks(t *testing.T) {
 	}
 }
 
-// TestPreflightWithoutASeat: the request that follows has its session, and must not fail for the question before it.
+// TestPreflightWithoutASeat checks that a preflight needs no seat, because the request that follows it may already have a session.
 func TestPreflightWithoutASeat(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		b, _ := s.bound()
@@ -85,8 +85,7 @@ func TestPreflightWithoutASeat(t *testing.T) {
 	})
 }
 
-// TestNothingThere: an address that leads to nothing keeps no session open and no seat taken. Whoever goes on from there does so
-// at the same engine.
+// TestNothingThere checks that a 404 keeps no session or seat, and that the user's next request still goes to the same engine.
 func TestNothingThere(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		for _, nd := range s.nodes {
@@ -119,17 +118,17 @@ func TestNothingThere(t *testing.T) {
 	})
 }
 
-// TestSeatOfADocument: a seat for a document is the user's for good, so it is taken once the engine has the document; and who
-// gets none does not get to see it either.
+// TestSeatOfADocument checks that a document seat, which is permanent, is taken only after the engine has found the document. A
+// user who gets no seat does not see the response.
 func TestSeatOfADocument(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		path       string
-		check, end error // of the question, and of the seat
+		check, end error // the results of checking for a seat and of taking it
 		there      bool
 		status     int
 		taken      int
-		engine     int // requests
+		engine     int // requests that reach the engine
 	}{
 		{"there", "/doc/sales", nil, nil, true, http.StatusOK, 1, 1},
 		{"not there", "/doc/slaes", nil, nil, false, http.StatusNotFound, 0, 1},
@@ -139,7 +138,7 @@ func TestSeatOfADocument(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, 2, func(s *site) {
-				for range 4 { // its engine is beside this door, or another
+				for range 4 { // cover both a local and a remote engine
 					var taken, requests atomic.Int32
 					s.mu.Lock()
 					s.admit = func(_ context.Context, o Opening) error {

@@ -34,8 +34,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// talker is a user's WebSocket. It reads all the time, as browsers do: that is what
-// answers pings.
+// talker is a user's WebSocket. Like a browser, it reads continuously, which is needed to respond to pings.
 type talker struct {
 	*websocket.Conn
 	heard chan string
@@ -119,7 +118,7 @@ func TestWebSocket(t *testing.T) {
 				if l := owner.door.Loads()[0]; l.InFlight != 0 {
 					t.Errorf("an idle WebSocket counts as work: %+v", l)
 				}
-				time.Sleep(10 * time.Minute) // pinged all the while; its session is not idle
+				time.Sleep(10 * time.Minute) // pings keep the WebSocket open, so the session is not idle
 				c.say(t, "still here")
 				if n := len(owner.door.Sessions(nil)); n != 1 {
 					t.Errorf("%d sessions", n)
@@ -139,7 +138,7 @@ func TestWebSocket(t *testing.T) {
 	}
 }
 
-// The first thing of a session may be a WebSocket; the cookie comes with the 101.
+// A WebSocket can open a session. The cookie is set in the 101 response.
 func TestWebSocketOpensSession(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		for _, nd := range s.nodes {
@@ -223,7 +222,7 @@ func TestWebSocketCloses(t *testing.T) {
 	}
 }
 
-// A user in the middle of something has the grace to finish, and no more.
+// During a shutdown, a busy WebSocket gets the grace period to finish, and no longer.
 func TestShutdownWaitsForWebSockets(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.nodes[0].engine.on(echo)

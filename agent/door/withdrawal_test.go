@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// firstAttempt is the engine of the only session beside a node, and the claim that would move that to another one.
+// firstAttempt returns the engine of a node's only session and the claim that would move the session to another node.
 func (s *site) firstAttempt(from, to *node) (*ownedEngine, claim) {
 	s.t.Helper()
 	r, c, err := from.door.leaving(from.door.Sessions(nil)[0].ID)
@@ -21,8 +21,8 @@ func (s *site) firstAttempt(from, to *node) (*ownedEngine, claim) {
 	return r.engine, c
 }
 
-// TestWithdrawalOutlastsACut: the request to take a session arrives when the network is back, long after its owner has given up, or
-// the operator.
+// TestWithdrawalOutlastsACut covers a move request that arrives after a partition heals, long after the owner or the operator has
+// given up.
 func TestWithdrawalOutlastsACut(t *testing.T) {
 	for _, patience := range []time.Duration{time.Minute, 200 * time.Millisecond} {
 		bubble(t, 3, func(s *site) {
@@ -41,7 +41,7 @@ func TestWithdrawalOutlastsACut(t *testing.T) {
 	}
 }
 
-// moveIntoACut tries to move the only session beside a node. The request waits in the network until that heals.
+// moveIntoACut tries to move a node's only session. The request is stuck until the partition heals.
 func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) SessionID {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -58,7 +58,8 @@ func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) 
 	return id
 }
 
-// TestLateAttemptAfterAFailover: the owner is lost amid a move, and its user comes to the same engine that way. The work there stays.
+// TestLateAttemptAfterAFailover covers an owner that is lost during a move, after which the session fails over to the move's
+// target. The late attempt must not disturb it.
 func TestLateAttemptAfterAFailover(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.net.SetDelay(time.Millisecond)
@@ -79,8 +80,8 @@ func TestLateAttemptAfterAFailover(t *testing.T) {
 	})
 }
 
-// TestWithdrawalsInAnyOrder: however attempts (1, 2) and their withdrawals (-1, -2) overtake each other, the session is taken as
-// long as the last attempt stands.
+// TestWithdrawalsInAnyOrder delivers attempts (1, 2) and their withdrawals (-1, -2) in different orders. The target has the session
+// only if the latest attempt is not withdrawn.
 func TestWithdrawalsInAnyOrder(t *testing.T) {
 	for order, taken := range map[string]bool{
 		"1 -1": false, "-1 1": false,
@@ -96,7 +97,7 @@ func TestWithdrawalsInAnyOrder(t *testing.T) {
 				if c.attempt = moveAttempt(step[len(step)-1] - '0'); step[0] == '-' {
 					owner.door.withdraw(here, to.engine.id, c)
 				} else {
-					_ = owner.door.takeAt(context.Background(), to.id, c) // nobody hears the answer to a late one
+					_ = owner.door.takeAt(context.Background(), to.id, c) // the response to a late attempt is ignored
 				}
 			}
 			if got := to.door.HasSession(c.session); got != taken {
@@ -106,9 +107,9 @@ func TestWithdrawalsInAnyOrder(t *testing.T) {
 	}
 }
 
-// TestLateAttemptChangesNothing: an attempt that was given up and its withdrawal arrive after the next one has moved the session.
+// TestLateAttemptChangesNothing delivers an abandoned attempt and its withdrawal after a later attempt has moved the session.
 func TestLateAttemptChangesNothing(t *testing.T) {
-	var leave func() // what the user has open
+	var leave func() // closes the user's connections
 	for name, meanwhile := range map[string]func(*site, *browser, *node, *node) (now *node){
 		"its user has a WebSocket there": func(s *site, b *browser, _, to *node) *node {
 			to.engine.on(echo)
@@ -139,7 +140,7 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 			leave = func() {}
 			now := meanwhile(s, b, owner, to)
 			defer leave()
-			_ = owner.door.takeAt(context.Background(), to.id, late) // nobody hears the answer
+			_ = owner.door.takeAt(context.Background(), to.id, late) // the response to a late attempt is ignored
 			owner.door.withdraw(here, to.engine.id, late)
 			if got := s.owners(late.session); !slices.Equal(got, []string{now.name}) || b.ok(owner, "/").seen.Engine != now.name {
 				t.Errorf("%s: the session is on %v, want %s", name, got, now.name)
@@ -148,7 +149,8 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 	}
 }
 
-// TestWithdrawalWhileAnAttemptWaitsForItsSeat: that of an earlier attempt does nothing, its own ends it. The seat is where the session is.
+// TestWithdrawalWhileAnAttemptWaitsForItsSeat checks that only an attempt's own withdrawal cancels it, and that the seat ends up
+// with the session.
 func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
 	for withdrawn, moves := range map[moveAttempt]bool{1: true, 2: false} {
 		bubble(t, 2, func(s *site) {
@@ -182,7 +184,7 @@ func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
 	}
 }
 
-// TestRefusedMoveBesideOneAgent: the session is not lost that has moved between two engines of an agent, and then cannot move on.
+// TestRefusedMoveBesideOneAgent checks that a session that has moved between two local engines survives a refused further move.
 func TestRefusedMoveBesideOneAgent(t *testing.T) {
 	o := &owner{
 		engines: map[string]*ownedEngine{}, table: newTable(nil), settings: DefaultSettings, now: time.Now,

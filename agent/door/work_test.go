@@ -201,7 +201,8 @@ func TestSaturatedEnginesAreTheLastResort(t *testing.T) {
 	})
 }
 
-// During a rolling upgrade, an engine whose agent measures nothing must not look idle beside engines that are known to be busy.
+// During a rolling upgrade, an engine whose agent measures nothing must not look idle compared with engines that are known to be
+// busy.
 func TestOlderAgentsGetTheirShare(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.mu.Lock()

@@ -11,10 +11,10 @@ var settings = Settings{Failures: 3, Pause: 5 * time.Second}
 
 const second = time.Second
 
-// script drives a machine. Requests are answered in the second in which they began.
+// drive runs a script against a machine. Each request ends in the second in which it began.
 //
-//	a b c   a request of that session, bound: L lost, T late, . answered, ? unclear follows
-//	A B C   the same, and the session opens
+//	a b c   a request of that open session, followed by its outcome: L lost, T late, . answered, ? unclear
+//	A B C   the same for a request that opens the session
 //	+       a second passes
 func drive(t *testing.T, script string, s Settings) (m machine, refused string) {
 	t.Helper()
@@ -94,8 +94,7 @@ func TestOff(t *testing.T) {
 	}
 }
 
-// A slow probe is one at a time for a pause; then the next may try, and only that one's
-// failure counts.
+// A slow probe blocks others for one pause. Then a new probe may start, and only its failure counts.
 func TestSlowProbe(t *testing.T) {
 	m, _ := drive(t, "aTbTaT", settings)
 	now := time.Unix(1005, 0)
@@ -121,8 +120,7 @@ func TestSlowProbe(t *testing.T) {
 	}
 }
 
-// What began before the circuit changed tells nothing any more: hundreds of requests may
-// run into the same time limit.
+// Requests that began before the circuit changed are ignored, because hundreds may hit the same timeout.
 func TestOldTurns(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var m machine
@@ -158,7 +156,7 @@ func TestPauses(t *testing.T) {
 	}
 }
 
-// FuzzMachine lets requests overlap as they like and looks at the promises after each step.
+// FuzzMachine overlaps requests arbitrarily and checks the invariants after each step.
 func FuzzMachine(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 40, 41, 42, 43, 200, 201, 202})
 	f.Add([]byte("open and close and open again, with many requests under way at a time"))
@@ -232,7 +230,7 @@ func checkDone(t *testing.T, was, m machine, permit Permit, o Outcome, now time.
 	}
 }
 
-// The word that requests look at says what the machine says.
+// The atomic word always matches the machine's state.
 func TestWord(t *testing.T) {
 	var c Circuit
 	now := time.Unix(1000, 0)

@@ -426,9 +426,9 @@ func TestClosedApplication(t *testing.T) {
 		want         string
 	}{
 		{"both are open", 0, 0, "", ""},
-		{"the default one is full", 1, 0, "", "no engine of the default application takes new sessions: 2 full"},
-		{"grafana is full", 0, 1, "", "no engine of application grafana takes new sessions: 2 full"},
-		{"both are full", 1, 1, "", "no engine of the default application takes new sessions: 2 full; no engine of application grafana takes new sessions: 2 full"},
+		{"the default one is full", 1, 0, "", "no engine of the default application accepts new sessions: 2 full"},
+		{"grafana is full", 0, 1, "", "no engine of application grafana accepts new sessions: 2 full"},
+		{"both are full", 1, 1, "", "no engine of the default application accepts new sessions: 2 full; no engine of application grafana accepts new sessions: 2 full"},
 		{"grafana is full, and closed anyway", 0, 1, "Closed", ""},
 	} {
 		twoApplications(t, func(*Settings) {}, func(s *site) {

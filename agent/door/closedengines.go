@@ -67,7 +67,7 @@ func reasonWord(r placement.Reason) string {
 func problemNoPlace(s closedEngines) *problem {
 	p := *problemNoEngine
 	if why := s.String(); why != "" {
-		p.Title = "No engine is accepting new sessions: " + why + ". Please try again."
+		p.Title = "No engine accepts new sessions: " + why + ". Please try again."
 	}
 	return &p
 }

@@ -110,7 +110,7 @@ func (c *streamConn) send(s wiretest.Stream) error {
 }
 
 // get is a request without a body.
-func get(target string, fields ...corpus.Field) wiretest.Stream {
+func get(target string, fields ...wiretest.Field) wiretest.Stream {
 	return wiretest.Stream{Head: append([]wiretest.Field{
 		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":authority", Value: "app"}, {Name: ":path", Value: target},
 	}, fields...)}

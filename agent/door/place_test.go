@@ -207,7 +207,7 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 			if a.status != http.StatusOK || p.Status != "ok" || p.Open != open || p.Note != note {
 				t.Errorf("status %d %+v, want the note %q", a.status, p, note)
 			}
-			if a = status("text/html"); note != "" != strings.Contains(a.body, "no engine takes new sessions") || !strings.Contains(a.body, note) {
+			if a = status("text/html"); note != "" != strings.Contains(a.body, "no engine accepts new sessions") || !strings.Contains(a.body, note) {
 				t.Errorf("page %q", a.body)
 			}
 			c := s.browser()
@@ -228,13 +228,13 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 		for _, nd := range s.nodes {
 			s.operator(nd, peer.StateDraining)
 		}
-		check("no engine takes new sessions: 3 draining", 0)
+		check("no engine accepts new sessions: 3 draining", 0)
 		other := s.others(owner)
 		s.operator(other[0], peer.StateStandby)
 		s.operator(other[1], peer.StateActive)
 		other[1].engine.setHealth(peer.Unhealthy)
 		s.report()
-		check("no engine takes new sessions: 1 draining, 1 standby, 1 unhealthy", 0)
+		check("no engine accepts new sessions: 1 draining, 1 standby, 1 unhealthy", 0)
 		s.operator(other[1], peer.StateActive)
 		other[1].engine.setHealth(peer.Healthy)
 		s.report()
@@ -250,7 +250,7 @@ func TestShutSpeaks(t *testing.T) {
 	} {
 		s[peer.EngineID(fmt.Sprint(i))] = r
 	}
-	if got, want := s.String(), "1 draining, 1 standby, 2 full, 1 unhealthy, 1 dead, 3 out of reach"; got != want {
+	if got, want := s.String(), "1 draining, 1 standby, 2 full, 1 unhealthy, 1 dead, 3 unreachable"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if p := problemNoPlace(nil); p.Title != problemNoEngine.Title || p.Code != "no_engine" {

@@ -1055,7 +1055,7 @@ func TestSignOutPages(t *testing.T) {
 		s.deaf.Store(true) // the cluster has no quorum
 		a, _ := b.do(s.nodes[0], http.MethodPost, "/usher/sign-out", "")
 		page := b.get(s.nodes[0], a.header.Get("Location"))
-		if page.status != http.StatusOK || !strings.Contains(page.body, "as soon as it can") || !strings.Contains(page.body, `href="https://corp.example/end?client_id=usher"`) {
+		if page.status != http.StatusOK || !strings.Contains(page.body, "as soon as possible") || !strings.Contains(page.body, `href="https://corp.example/end?client_id=usher"`) {
 			t.Errorf("%d %s", page.status, page.body)
 		}
 		b.cookies[passCookie] = copied // repeat the sign-out with the same cookie

@@ -108,15 +108,6 @@ type Membership struct {
 // call the door.
 type Over func(id SessionID, engine peer.EngineID, unused bool)
 
-// IdleWarning is a WebSocket that is about to end because its user is silent.
-type IdleWarning struct {
-	Session  SessionID
-	Engine   peer.EngineID
-	User     string // "" for an anonymous user
-	Document string // "" when the request named none
-	Left     time.Duration
-}
-
 // Rules restrict which engines may get a new session. The methods are safe for concurrent use and do not block.
 type Rules interface {
 	// Narrow returns the allowed candidates and the rule that excluded the others, or "" if all are allowed. It must not modify cs.
@@ -162,10 +153,6 @@ type Config struct {
 	Admit    Admit                                      // nil admits every session
 	Over     Over                                       // may be nil
 	Rules    Rules                                      // nil allows every engine
-	// IdleWarning hears of WebSockets that are about to end, each time in a goroutine that the
-	// door waits for when it closes; nil: nobody does. It is for programs that want to tell the
-	// user. The agent sets none: the door itself logs and counts these WebSockets.
-	IdleWarning func(IdleWarning)
 	// Member, if set, receives a user's groups. The user's request waits for it.
 	Member func(context.Context, Membership) error
 	// Record, if set, receives an audit record when a user signs in, opens a document or is refused. It must not block.

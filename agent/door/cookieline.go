@@ -19,19 +19,6 @@ type cookieLine struct {
 	session cookie.Token // the result of sessionOf for name
 }
 
-// newCookieLine has a copy of the pass right behind it: both are seldom in the processor's caches, and so are waited for once.
-func newCookieLine(pass *knownPass) *cookieLine {
-	if pass == nil {
-		return new(cookieLine)
-	}
-	both := &struct {
-		line cookieLine
-		pass knownPass
-	}{pass: *pass}
-	both.line.pass, both.pass.value, both.pass.next = &both.pass, "", nil
-	return &both.line
-}
-
 // Limits of the Cookie header cache. Idle connections must stay small, and caching is useless if the cookies keep changing.
 const (
 	maxPlaces      = 4 // door cookies per header
@@ -78,9 +65,10 @@ func (r *request) rememberCookies(session cookie.Token) {
 	if len(line) > maxCookieLine {
 		return
 	}
-	k := newCookieLine(r.passByCookie())
-	k.text, k.count, k.secure, k.name, k.session = string(line), uint8(len(r.cookies)), r.client.secure, name, session
-	offset := func(part []byte) uint16 { return uint16(cap(line) - cap(part)) } //nolint:gosec // parts of a slice have less behind them
+	k := &cookieLine{
+		text: string(line), count: uint8(len(r.cookies)), pass: r.passByCookie(), secure: r.client.secure, name: name, session: session,
+	}
+	offset := func(part []byte) uint16 { return uint16(cap(line) - cap(part)) } //nolint:gosec // part is a subslice of line
 	for i := range r.cookies {
 		s := &r.cookies[i]
 		p := cookiePlace{kind: s.kind, as: s.as, start: uint16(s.start), end: uint16(s.end), name: offset(s.name), value: offset(s.value)} //nolint:gosec // at most maxCookieLine

@@ -103,14 +103,11 @@ func (x *exchange) idleWarning() func() {
 	if left <= 0 || x.set.Traffic.WebSocketIdle <= left {
 		return nil
 	}
-	d, w := x.d, IdleWarning{Session: x.session, Engine: x.engine, User: strings.Clone(x.user), Document: strings.Clone(x.document), Left: left}
+	d, id, engine := x.d, x.session, x.engine
 	return func() {
 		d.metrics.idleWarnings.Inc()
-		d.log.Info().Str(logs.Session, w.Session.Short()).Str(logs.Engine, string(w.Engine)).Dur("left", left).
+		d.log.Info().Str(logs.Session, id.Short()).Str(logs.Engine, string(engine)).Dur("left", left).
 			Msg("a WebSocket will soon be closed because its user is idle")
-		if d.cfg.IdleWarning != nil {
-			d.cfg.IdleWarning(w)
-		}
 	}
 }
 

@@ -22,7 +22,7 @@ func (d *Door) tlsConfig() *tls.Config {
 	c.NextProtos = append([]string{"h2"}, c.NextProtos...)
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if d.settings().ofHost(hello.ServerName).HTTP2 {
-			return nil, nil //nolint:nilnil // it stays at c
+			return nil, nil //nolint:nilnil // nil keeps c
 		}
 		return without, nil
 	}

@@ -30,7 +30,7 @@ const failedLogin = 0xff
 const loginLen = 32 + 8 + 1
 
 func (l *begunLogin) encode() []byte {
-	b := binary.BigEndian.AppendUint64(l.secret[:len(l.secret):len(l.secret)], uint64(l.until.Unix())) //nolint:gosec // read back as it was
+	b := binary.BigEndian.AppendUint64(l.secret[:len(l.secret):len(l.secret)], uint64(l.until.Unix())) //nolint:gosec // the conversion round-trips
 	return append(append(b, l.spent), l.back...)
 }
 
@@ -39,7 +39,7 @@ func decodeLogin(b []byte) (l begunLogin, ok bool) {
 		return l, false
 	}
 	copy(l.secret[:], b)
-	l.until, l.spent = time.Unix(int64(binary.BigEndian.Uint64(b[32:])), 0), b[40] //nolint:gosec // as encode wrote it
+	l.until, l.spent = time.Unix(int64(binary.BigEndian.Uint64(b[32:])), 0), b[40] //nolint:gosec // the conversion round-trips
 	l.back = string(b[loginLen:])
 	return l, true
 }

@@ -59,15 +59,15 @@ type postedAnswer struct {
 }
 
 func (a *postedAnswer) encode() ([]byte, error) {
-	b := binary.BigEndian.AppendUint64(nil, uint64(a.at.Unix())) //nolint:gosec // read back as it was
-	b = binary.BigEndian.AppendUint32(b, uint32(a.left))         //nolint:gosec // counted in a form of maxPosted
+	b := binary.BigEndian.AppendUint64(nil, uint64(a.at.Unix())) //nolint:gosec // the conversion round-trips
+	b = binary.BigEndian.AppendUint32(b, uint32(a.left))         //nolint:gosec // limited by maxPosted
 	refused := byte(0)
 	if a.refused {
 		refused = 1
 	}
 	b = append(b, refused)
 	for _, text := range []string{a.by, string(a.state.encode())} {
-		b = append(binary.BigEndian.AppendUint16(b, uint16(len(text))), text...) //nolint:gosec // bounded by what may be sealed
+		b = append(binary.BigEndian.AppendUint16(b, uint16(len(text))), text...) //nolint:gosec // limited by the size of sealed data
 	}
 	p, err := a.pass.Encode()
 	return append(b, p...), err
@@ -78,7 +78,7 @@ func decodePosted(b []byte) (*postedAnswer, bool) {
 	if len(b) < fixed {
 		return nil, false
 	}
-	a := &postedAnswer{at: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), left: int(binary.BigEndian.Uint32(b[8:])), refused: b[12] == 1} //nolint:gosec // as encode wrote it
+	a := &postedAnswer{at: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), left: int(binary.BigEndian.Uint32(b[8:])), refused: b[12] == 1} //nolint:gosec // the conversion round-trips
 	b = b[fixed:]
 	var texts [2]string
 	for i := range texts {

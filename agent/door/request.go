@@ -63,18 +63,7 @@ type request struct {
 	scratch []byte // buffer for decoded or converted values
 }
 
-// requests have the room that most need right behind them: each further page of memory is waited for.
-var requests = sync.Pool{New: func() any {
-	r := new(struct {
-		request
-		documents [1][]byte
-		actions   [32]fieldAction
-		cookies   [4]sessionCookie
-		scratch   [512]byte
-	})
-	r.request = request{asked: grant.Request{Documents: r.documents[:0]}, actions: r.actions[:0], cookies: r.cookies[:0], scratch: r.scratch[:0]}
-	return &r.request
-}}
+var requests = sync.Pool{New: func() any { return &request{scratch: make([]byte, 0, 512)} }}
 
 // maxScratch is the largest buffer that is returned to a pool.
 const maxScratch = 128 << 10

@@ -31,7 +31,7 @@ func (m *passMark) signedOut(outs *pass.SignOuts, user string) bool {
 func (m passMark) bytes() (b [markLen]byte) {
 	binary.BigEndian.PutUint64(b[:], m.id)
 	binary.BigEndian.PutUint64(b[8:], m.revision)
-	binary.BigEndian.PutUint64(b[16:], uint64(m.until)) //nolint:gosec // read back as it was
+	binary.BigEndian.PutUint64(b[16:], uint64(m.until)) //nolint:gosec // the conversion round-trips
 	binary.BigEndian.PutUint64(b[24:], m.origin.Subject)
 	binary.BigEndian.PutUint64(b[32:], m.origin.Session)
 	return b
@@ -39,7 +39,7 @@ func (m passMark) bytes() (b [markLen]byte) {
 
 func readMark(b [markLen]byte) passMark {
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
-	return passMark{at(0), at(1), int64(at(2)), pass.Origin{Subject: at(3), Session: at(4)}} //nolint:gosec // as bytes wrote it
+	return passMark{at(0), at(1), int64(at(2)), pass.Origin{Subject: at(3), Session: at(4)}} //nolint:gosec // the conversion round-trips
 }
 
 // knownPass is a verified sign-in cookie or token that a connection caches. It is immutable.

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -78,7 +79,7 @@ func knownKind(kind string) string {
 		refusedEnded, refusedMoved, refusedOtherUser, refusedNoSeat, refusedGone, refusedUnreachable, "client_gone", kindCircuitOpen:
 		return kind
 	}
-	for _, p := range []*problem{problemTooLarge, problemBodyStalled, problemTimeout, problemBadAnswer, problemHead, problemFields, problemNotFound} {
+	for _, p := range []*page.Problem{page.BodyTooLarge, page.BodyStalled, page.EngineTimeout, page.BadResponse, page.BadRequest, page.HeadersTooLarge, page.NotFound} {
 		if p.Code == kind {
 			return kind
 		}

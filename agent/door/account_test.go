@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 func TestAccessLog(t *testing.T) {
@@ -38,7 +40,7 @@ func TestAccessLog(t *testing.T) {
 		want := map[string]any{
 			"level": "info", "message": "request", "method": "GET", "path": "/doc/sales/x", "status": 418.0, "bytes": 5.0,
 			"duration_ms": 1500.0, "client": "10.9.0.1", "engine": string(owner.engine.id), "document": "sales",
-			"session": owner.door.Sessions(nil)[0].ID.Short(), "request": owner.engine.last.Header.Get(fieldRequestID),
+			"session": owner.door.Sessions(nil)[0].ID.Short(), "request": owner.engine.last.Header.Get(page.HeaderRequestID),
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("line (-want +got):\n%s", diff)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -51,7 +52,7 @@ func (d *Door) serveAgent(req *request, missed *failure) http.HandlerFunc {
 		case r.URL.Path == reachPath:
 			answerControl(p, d.answerReach)
 		default:
-			p.page(problemNotFound)
+			p.page(page.NotFound)
 		}
 		if p.broken {
 			panic(http.ErrAbortHandler) // closes the connection without a log line
@@ -79,11 +80,11 @@ func (d *Door) respond(p *reply, f *failure) {
 func (d *Door) serveSession(p *reply) *failure {
 	c, err := p.req.claim.claim(p.req.conn.agent)
 	if err != nil {
-		return &failure{final: problemHead, err: err}
+		return &failure{final: page.BadRequest, err: err}
 	}
 	c.noteVisit(p.req)
 	if p.req.target != toEngine {
-		return &failure{final: problemNotFound}
+		return &failure{final: page.NotFound}
 	}
 	q, err := d.agentRequest(p)
 	if err != nil {
@@ -176,7 +177,7 @@ func answerControl[In, Out any](p *reply, f func(In) (Out, error)) {
 		b, err = json.Marshal(out)
 	}
 	if err != nil {
-		p.page(problemHead)
+		p.page(page.BadRequest)
 		return
 	}
 	p.w.Header().Set("Content-Type", "application/json")

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // startSignIn serves the sign-in page, both for users of this host and for users whom another host has sent here.
@@ -33,7 +34,7 @@ func (x *exchange) answerHost(text string) {
 	ask, err := x.d.passes.OpenAsk(text)
 	switch {
 	case errors.Is(err, pass.ErrNewKey):
-		x.refuse(problemPassKey)
+		x.refuse(page.UnknownKey)
 		return
 	case err != nil || x.req.signIn != x.set.Gate || x.req.signIn.isFurther(hostName(string(x.req.client.host))):
 		x.refuse(problemNoLogin)
@@ -46,17 +47,17 @@ func (x *exchange) answerHost(text string) {
 		return
 	}
 	if x.req.wants() != aPage { // background requests must not learn the user's identity
-		x.refuse(problemSignIn)
+		x.refuse(page.SignInRequired)
 		return
 	}
 	k, err := x.d.passOf(x.req)
 	if err != nil {
-		x.refuse(problemPassKey)
+		x.refuse(page.UnknownKey)
 		return
 	}
 	if k == nil || !x.req.began.Before(k.recheck) {
 		question, err := ask.Encode()
-		pr := problemInternal
+		pr := page.Internal
 		if err == nil {
 			pr = x.beginLogin(string(question), 1, k != nil)
 		}
@@ -74,7 +75,7 @@ func (x *exchange) answerHost(text string) {
 	answer, err := x.d.passes.SealAnswer(&pass.Answer{Ask: *ask, At: x.d.wall(), Pass: &p})
 	if err != nil {
 		x.d.log.Error().Err(err).Str(fieldLogUser, p.Name).Msg("cannot seal the sign-in response for another host")
-		x.refuse(problemInternal)
+		x.refuse(page.Internal)
 		return
 	}
 	x.redirect(to + answer)
@@ -112,11 +113,11 @@ func (x *exchange) leadOn(back string) {
 		text, err := x.d.passes.SealAsk(ask)
 		if err != nil {
 			x.d.log.Error().Err(err).Msg("cannot seal the sign-in request of another host")
-			x.refuse(problemInternal)
+			x.refuse(page.Internal)
 			return
 		}
 		to = x.req.signIn.URL + x.set.OwnPath + pass.AskPath + text
 	}
 	x.reply.w.Header().Set("Refresh", "0; url="+to)
-	x.reply.show(&page{Heading: "You are signed in", Links: []link{{Text: "Continue", To: to}}})
+	x.reply.show(&page.Page{Heading: "You are signed in", Links: []page.Link{{Text: "Continue", To: to}}})
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -30,9 +31,9 @@ type ApplicationSettings struct {
 	Request     []HeaderChange // changes to request headers
 	Answer      []HeaderChange // changes to response headers
 
-	prefix string   // prefix of the application's document keys
-	cookie string   // name of its session cookie
-	closed *problem // the error page while the application is in maintenance
+	prefix string        // prefix of the application's document keys
+	cookie string        // name of its session cookie
+	closed *page.Problem // the error page while the application is in maintenance
 }
 
 // DocumentKey turns the key by which engines know a document into its cluster-wide key. They differ because two applications may
@@ -285,6 +286,6 @@ func (r *request) documentKey(name []byte) []byte {
 const maintenanceRetry = time.Minute
 
 // problemMaintenance returns the error page with the administrator's maintenance text. The first line of text is the heading.
-func problemMaintenance(text string) *problem {
-	return &problem{Status: http.StatusServiceUnavailable, Code: "maintenance", Title: text, retry: maintenanceRetry, own: true}
+func problemMaintenance(text string) *page.Problem {
+	return &page.Problem{Status: http.StatusServiceUnavailable, Code: "maintenance", Title: text, RetryAfter: maintenanceRetry, Custom: true}
 }

@@ -6,17 +6,18 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // signInAt redirects the browser to sign in and then return to path on this host. known means that the user is only being rechecked
 // and can continue if that fails.
-func (x *exchange) signInAt(path string, tries byte, known bool) *problem {
+func (x *exchange) signInAt(path string, tries byte, known bool) *page.Problem {
 	s := x.req.signIn
 	switch {
 	case s.Provider == nil && s.Accounts == nil || s.URL == "":
 		return problemNoProvider
 	case x.dir == nil, !x.d.passes.Ready():
-		return problemNotReady
+		return page.NotReady
 	}
 	if host := hostName(string(x.req.client.host)); s.isFurther(host) {
 		return x.askHost(host, path, tries, known)
@@ -25,7 +26,7 @@ func (x *exchange) signInAt(path string, tries byte, known bool) *problem {
 }
 
 // askHost redirects the browser to the sign-in host to learn who is signed in. It stores a secret in a cookie that all tabs share.
-func (x *exchange) askHost(host, path string, tries byte, known bool) *problem {
+func (x *exchange) askHost(host, path string, tries byte, known bool) *page.Problem {
 	s := x.req.signIn
 	if !s.Reaches(host) {
 		return problemNoHost
@@ -60,7 +61,7 @@ func (x *exchange) askHost(host, path string, tries byte, known bool) *problem {
 		}
 	}
 	x.d.log.Error().Err(err).Msg("cannot start a sign-in at the sign-in host")
-	return problemInternal
+	return page.Internal
 }
 
 // takeAnswer serves a browser that returns from the sign-in host. Using the same response twice yields the same sign-in.
@@ -75,7 +76,7 @@ func (x *exchange) takeAnswer() {
 	address := s.address(host)
 	switch {
 	case errors.Is(err, pass.ErrNewKey):
-		x.refuse(problemPassKey)
+		x.refuse(page.UnknownKey)
 		return
 	case err != nil || a.Ask.Address != address:
 		x.refuse(problemNoLogin)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"net/http"
 	"slices"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // AssertionSettings name the headers in which the door sends the user's identity to engines. The door removes these headers from
@@ -105,7 +107,7 @@ func (r *request) assert(h http.Header) {
 // sendPublicKeys serves the public keys with which engines verify the identity headers.
 func (x *exchange) sendPublicKeys() {
 	if x.r.Method != http.MethodGet && x.r.Method != http.MethodHead {
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 		return
 	}
 	// The door's own pages are outside of all prefixes, so the host's address also serves the applications at its paths.
@@ -127,7 +129,7 @@ func (x *exchange) sendPublicKeys() {
 			return
 		}
 	}
-	x.refuse(problemNotFound)
+	x.refuse(page.NotFound)
 }
 
 // asksForKeysAtPrefix reports whether the request is for the keys of an application at a path, such as /grafana/usher/keys. It must

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // headEngine records the headers of the last request.
@@ -167,7 +168,7 @@ func TestProxysUserIsCalledOtherwise(t *testing.T) {
 	h.settings.TrustedNetworks, h.settings.User, h.settings.Assertion = prefixes("10.0.0.0/8"), UserHeader("X-Remote-User", true), assertTold("X-WEBAUTH-USER")
 	h.settings.User.Identify = identifyByWord
 	r := h.read(t, "GET / HTTP/1.1\r\nHost: a\r\nX-Remote-User: ada\r\nX-Webauth-User: eve\r\n\r\n")
-	if r.user = []byte("ada"); r.refused != nil && r.refused != problemNotReady {
+	if r.user = []byte("ada"); r.refused != nil && r.refused != page.NotReady {
 		t.Fatal(r.refused)
 	}
 	got := r.sent(t)

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // both runs f twice: with a local engine and with a remote one.
@@ -143,7 +145,7 @@ func (s *site) stalls(b *browser, at *node, head string) (string, time.Duration)
 	if err != nil {
 		return err.Error(), time.Since(began)
 	}
-	return resp.Header.Get(fieldError), time.Since(began)
+	return resp.Header.Get(page.HeaderError), time.Since(began)
 }
 
 func TestBodyStalls(t *testing.T) {

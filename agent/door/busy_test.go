@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -62,7 +63,7 @@ func TestBusyEnginesAreTheLastChoice(t *testing.T) {
 		s.report()
 		b := s.browser()
 		defer b.leaveConnections()
-		if a := b.get(s.nodes[0], "/"); a.code != problemNoEngine.Code {
+		if a := b.get(s.nodes[0], "/"); a.code != page.NoEngine.Code {
 			t.Errorf("with engines that answer wrongly: %d %s", a.status, a.code)
 		}
 		if a := b.get(s.nodes[0], ownPath+statusWord); a.status != http.StatusServiceUnavailable {

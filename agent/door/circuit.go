@@ -2,12 +2,12 @@ package door
 
 import (
 	"errors"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -63,7 +63,7 @@ func (f *failure) outcome() circuit.Outcome {
 	case f.gone, errors.Is(f.err, upstream.ErrEnded):
 	case f.refused == refusedLost:
 		return circuit.Lost
-	case f.final == problemTimeout && (!late || limit.Phase == upstream.PhaseHead),
+	case f.final == page.EngineTimeout && (!late || limit.Phase == upstream.PhaseHead),
 		f.refused == refusedBusy && late && limit.Phase == upstream.PhaseDial:
 		return circuit.Late
 	}
@@ -126,12 +126,4 @@ func (o *owner) reportedHealth(e *ownedEngine) peer.Health {
 		return peer.Unhealthy
 	}
 	return health
-}
-
-// problemCircuitOpen returns the error page for an engine whose circuit breaker is open.
-func problemCircuitOpen(left time.Duration) *problem {
-	p := *problemEngineUnreachable
-	p.Code, p.Title = "engine_circuit_open", "The application is not responding. Please try again in a moment."
-	p.retry = max(left, time.Second)
-	return &p
 }

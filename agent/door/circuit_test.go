@@ -377,7 +377,7 @@ func TestShutTravels(t *testing.T) {
 	}
 	f := refusalOf(&upstream.Response{Status: w.Code, Header: w.Header()})
 	act, page := decide(attempt{failure: *f, replayable: true})
-	if act != giveUp || page.Code != "engine_circuit_open" || page.retry != 1500*time.Millisecond || f.sent {
+	if act != giveUp || page.Code != "engine_circuit_open" || page.RetryAfter != 1500*time.Millisecond || f.sent {
 		t.Errorf("%v with %+v", act, page)
 	}
 	if act, _ = decide(attempt{failure: *f, replayable: true, opening: true}); act != moveSession {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -63,9 +64,9 @@ func reasonWord(r placement.Reason) string {
 	return ""
 }
 
-// problemNoPlace is problemNoEngine with the reason.
-func problemNoPlace(s closedEngines) *problem {
-	p := *problemNoEngine
+// problemNoPlace is page.NoEngine with the reason.
+func problemNoPlace(s closedEngines) *page.Problem {
+	p := *page.NoEngine
 	if why := s.String(); why != "" {
 		p.Title = "No engine accepts new sessions: " + why + ". Please try again."
 	}

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // connCounter counts connections in total and per address, so that neither one user nor all users together can exhaust the agent's
@@ -113,7 +115,7 @@ func refuseConn(nc net.Conn, status int, code string, wait time.Duration) {
 	b := "HTTP/1.1 " + strconv.Itoa(status) + " " + http.StatusText(status) + "\r\n" +
 		"Content-Type: text/plain; charset=utf-8\r\nContent-Length: " + strconv.Itoa(len(text)) + "\r\n" +
 		"Retry-After: " + strconv.Itoa(int(wait/time.Second)) + "\r\nCache-Control: no-store\r\n" +
-		fieldError + ": " + code + "\r\nConnection: close\r\n\r\n" + text
+		page.HeaderError + ": " + code + "\r\nConnection: close\r\n\r\n" + text
 	_ = nc.SetDeadline(time.Now().Add(time.Second))
 	var rest [4 << 10]byte
 	if _, err := nc.Read(rest[:]); err != nil {

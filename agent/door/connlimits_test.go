@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 func TestCensus(t *testing.T) {
@@ -79,7 +81,7 @@ func TestTooManyConnections(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, _ = io.Copy(io.Discard, resp.Body)
-			return resp.StatusCode, resp.Header.Get("Retry-After") + resp.Header.Get(fieldError)
+			return resp.StatusCode, resp.Header.Get("Retry-After") + resp.Header.Get(page.HeaderError)
 		}
 		s.change(func(c *Settings) { c.Traffic.MaxConnections = 2 })
 		first, second := open(), open()

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/wiretest"
 )
 
@@ -49,7 +50,7 @@ func TestRefusedUploadGetsItsResponse(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer resp.Body.Close()
-			if got := fmt.Sprint(resp.StatusCode, " ", resp.Header.Get(fieldError)); got != want {
+			if got := fmt.Sprint(resp.StatusCode, " ", resp.Header.Get(page.HeaderError)); got != want {
 				t.Errorf("got %s, want %s", got, want)
 			}
 		})
@@ -183,7 +184,7 @@ func TestGRPCRefusals(t *testing.T) {
 		s.change(func(c *Settings) { c.Traffic.MaxBodyBytes = 1 })
 		b := s.browser()
 		defer b.leaveConnections()
-		for body, want := range map[string]string{"x": "100 %25 belegt%2C sp%C3%A4ter", "xx": problemTooLarge.Title} {
+		for body, want := range map[string]string{"x": "100 %25 belegt%2C sp%C3%A4ter", "xx": page.BodyTooLarge.Title} {
 			a, err := b.do(s.nodes[0], http.MethodPost, "/", body, kindField, "application/grpc", "Te", "trailers")
 			if h := a.header; err != nil || a.status != 200 || a.body != "" || h.Get("Grpc-Status") != "8" || h.Get("Grpc-Message") != want {
 				t.Errorf("%d %v %q, %v", a.status, h, a.body, err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -89,7 +90,7 @@ func (d *Door) serveUser(req *request, missed *failure) http.HandlerFunc {
 		}
 		x.run(missed)
 		if p := x.reply; !p.handedOver {
-			d.account(req, &answered{p.status, p.bytes, p.broken, w.Header().Get(fieldError), x.engine, x.session})
+			d.account(req, &answered{p.status, p.bytes, p.broken, w.Header().Get(page.HeaderError), x.engine, x.session})
 		}
 		if x.reply.broken {
 			panic(http.ErrAbortHandler) // closes the connection without a log line
@@ -134,13 +135,13 @@ func (x *exchange) run(missed *failure) {
 		if !x.d.checkOrigin(x.req) {
 			x.d.log.Info().Str("origin", x.r.Header.Get("Origin")).Bytes("host", x.req.client.host).Bytes(fieldLogClient, x.req.client.addr.text).
 				Msg("refused a WebSocket from a page of another site: see door.websocket_origins")
-			x.refuse(problemOrigin)
+			x.refuse(page.BadOrigin)
 			return
 		}
 	}
 	switch x.req.refused {
 	case nil:
-	case problemSignIn:
+	case page.SignInRequired:
 		if x.signIn() {
 			return
 		}
@@ -208,10 +209,10 @@ func (x *exchange) answerItself() bool {
 	case toPrefix:
 		x.redirectToPrefix()
 	case toServer:
-		x.reply.w.Header().Set("Allow", allowed)
+		x.reply.w.Header().Set("Allow", page.AllowedMethods)
 		x.reply.send(http.StatusOK, "text/plain; charset=utf-8", nil)
 	case toNotFound:
-		x.refuse(problemNotFound)
+		x.refuse(page.NotFound)
 	default:
 		return false
 	}
@@ -220,15 +221,15 @@ func (x *exchange) answerItself() bool {
 
 // refuse sends an error page and counts it. For a temporary error on an event stream, it closes the connection instead: a browser's
 // EventSource reconnects after that, but gives up permanently on any status other than 200.
-func (x *exchange) refuse(pr *problem) {
+func (x *exchange) refuse(pr *page.Problem) {
 	x.d.metrics.refuse(pr.Code)
 	if pr.Code == codeNotGranted {
 		x.logDenied()
 	}
-	if pr.turnsAway() && x.d.turned.add(x.user, x.document, pr.Title, x.d.cfg.Now()) {
+	if turnsAway(pr) && x.d.turned.add(x.user, x.document, pr.Title, x.d.cfg.Now()) {
 		x.record(audit.Refused, x.user, pr.Code)
 	}
-	if pr.retry > 0 && x.r.Method == http.MethodGet && accepts(x.r, "text/event-stream") {
+	if pr.RetryAfter > 0 && x.r.Method == http.MethodGet && page.Accepts(x.r, "text/event-stream") {
 		x.reply.broken = true
 		return
 	}
@@ -244,9 +245,9 @@ func (x *exchange) takeBody() bool {
 		x.reply.body = x.body
 		return true
 	case errors.Is(err, errBodyTooLarge):
-		x.refuse(problemTooLarge)
+		x.refuse(page.BodyTooLarge)
 	case errors.Is(err, errBodyStalled):
-		x.refuse(problemBodyStalled)
+		x.refuse(page.BodyStalled)
 	default:
 		x.reply.broken = true
 	}
@@ -320,7 +321,7 @@ func (x *exchange) forward(missed *failure) {
 			b, pr = x.relocate(ctx, b, f.refused, tried)
 		}
 	}
-	x.refuse(problemNoEngine)
+	x.refuse(page.NoEngine)
 }
 
 // replayable reports whether the request can be sent once more (RFC 9110 9.2.2).
@@ -344,7 +345,7 @@ func idempotent(method []byte) bool {
 }
 
 // bind finds the session that the request belongs to: the cookie's, the client key's, or a new one.
-func (x *exchange) bind(ctx context.Context) (binding, *problem) {
+func (x *exchange) bind(ctx context.Context) (binding, *page.Problem) {
 	if t, ok := x.cookies.current(); ok {
 		b := binding{session: t.Session, engine: t.Engine, issued: t.Issued, moves: t.Moves}
 		x.d.moves.learn(b)
@@ -378,13 +379,13 @@ func (x *exchange) applicationPart() string {
 }
 
 // open places a new session.
-func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (binding, *problem) {
+func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (binding, *page.Problem) {
 	x.tellOpening()
 	x.tellVouchedOpening()
 	id, err := newSessionID(x.d.cfg.Rand)
 	if err != nil {
 		x.d.log.Error().Err(err).Msg("cannot generate a session ID")
-		return binding{}, problemInternal
+		return binding{}, page.Internal
 	}
 	if x.set.SignIn != nil {
 		id = id.ownedBy(x.user)
@@ -393,8 +394,8 @@ func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (binding, *p
 }
 
 // reopen replaces a session that has ended. All requests with the old cookie get the same new session.
-func (x *exchange) reopen(ctx context.Context, over binding, tried []peer.EngineID) (binding, *problem) {
-	return x.d.moves.do(over, x.d.cfg.Now(), false, func() (binding, *problem) {
+func (x *exchange) reopen(ctx context.Context, over binding, tried []peer.EngineID) (binding, *page.Problem) {
+	return x.d.moves.do(over, x.d.cfg.Now(), false, func() (binding, *page.Problem) {
 		return x.open(context.WithoutCancel(ctx), tried)
 	})
 }
@@ -408,11 +409,11 @@ func (x *exchange) want(id SessionID, issued time.Time, open opening, tried []pe
 }
 
 // relocate finds another engine for a session that its engine has refused for the reason why.
-func (x *exchange) relocate(ctx context.Context, b binding, why refusal, tried []peer.EngineID) (binding, *problem) {
+func (x *exchange) relocate(ctx context.Context, b binding, why refusal, tried []peer.EngineID) (binding, *page.Problem) {
 	if b.open == openNew || b.open == openKey {
 		return x.d.place(ctx, x.want(b.session, b.issued, b.open, tried))
 	}
-	return x.d.moves.do(b, x.d.cfg.Now(), x.lost(b.engine.Node()), func() (binding, *problem) {
+	return x.d.moves.do(b, x.d.cfg.Now(), x.lost(b.engine.Node()), func() (binding, *page.Problem) {
 		w := x.want(b.session, b.issued, openMove, tried)
 		w.left, w.moves = departure{b.engine, why.cause()}, b.moves+1
 		to, pr := x.d.place(context.WithoutCancel(ctx), w) // other requests wait for this result too

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -38,7 +39,7 @@ type failure struct {
 	movedTo        peer.EngineID // with refusedMoved
 	sent           bool          // an engine may have seen the request
 	ofRelay        bool          // with refusedUnreachable: the relay is unreachable, and the owner's state is unknown
-	final          *problem      // if set, do not retry but send this error page
+	final          *page.Problem // if set, do not retry but send this error page
 	gone           bool          // the client has disconnected
 	err            error         // for the log
 }
@@ -78,11 +79,11 @@ func diagnose(ctx context.Context, err error) *failure {
 	case errors.As(err, &notSent):
 		return &failure{refused: refusedBusy, err: err}
 	case errors.As(err, &limit):
-		return &failure{final: problemTimeout, sent: true, err: err}
+		return &failure{final: page.EngineTimeout, sent: true, err: err}
 	case errors.As(err, &bad):
-		return &failure{final: problemBadAnswer, sent: true, err: err}
+		return &failure{final: page.BadResponse, sent: true, err: err}
 	case errors.Is(err, upstream.ErrBadField):
-		return &failure{final: problemHead, err: err}
+		return &failure{final: page.BadRequest, err: err}
 	}
 	return &failure{refused: refusedLost, sent: true, err: err}
 }
@@ -122,60 +123,60 @@ type attempt struct {
 // decide chooses what to do after a failed attempt (see DESIGN.md). A busy engine keeps its sessions. An open session moves
 // immediately if its owner is lost. If only the engine refuses connections, the session moves after failAfter, which gives the
 // engine time to restart.
-func decide(a attempt) (action, *problem) {
+func decide(a attempt) (action, *page.Problem) {
 	if a.final != nil {
 		return giveUp, a.final
 	}
-	next, page := a.nextAction()
-	if a.sent && page == problemOwnerUnreachable {
-		page = problemConnectionLost // the engine may have processed the request
+	next, pg := a.nextAction()
+	if a.sent && pg == page.OwnerUnreachable {
+		pg = page.ConnectionLost // the engine may have processed the request
 	}
 	if next != giveUp && !a.replayable {
-		return giveUp, page
+		return giveUp, pg
 	}
-	return next, page
+	return next, pg
 }
 
 // nextAction returns what to do if the request can be sent again, and the page for the user if it
 // cannot.
-func (a attempt) nextAction() (action, *problem) {
+func (a attempt) nextAction() (action, *page.Problem) {
 	switch a.refused {
 	case refusedEnded:
-		return replaceSession, problemOwnerUnreachable
+		return replaceSession, page.OwnerUnreachable
 	case refusedOtherUser:
-		return openForThisUser, problemOwnerUnreachable
+		return openForThisUser, page.OwnerUnreachable
 	case refusedMoved:
-		return followSession, problemOwnerUnreachable
+		return followSession, page.OwnerUnreachable
 	case refusedNoSeat:
 		return giveUp, problemNoSeat(a.seat)
 	case refusedLost:
 		if a.repeated {
-			return giveUp, problemConnectionLost
+			return giveUp, page.ConnectionLost
 		}
-		return retryEngine, problemConnectionLost
+		return retryEngine, page.ConnectionLost
 	}
 	if a.opening {
-		return moveSession, problemNoEngine
+		return moveSession, page.NoEngine
 	}
 	switch a.refused {
 	case refusedDead:
 		if left := a.failAfter - a.deadFor; left > 0 {
-			return giveUp, problemDead(left)
+			return giveUp, page.EngineDead(left)
 		}
-		return moveSession, problemDead(0)
+		return moveSession, page.EngineDead(0)
 	case refusedNotHere, refusedGone:
-		return moveSession, problemOwnerUnreachable
+		return moveSession, page.OwnerUnreachable
 	case refusedBusy:
 		if a.circuitOpenFor > 0 {
-			return giveUp, problemCircuitOpen(a.circuitOpenFor)
+			return giveUp, page.CircuitOpen(a.circuitOpenFor)
 		}
-		return giveUp, problemEngineUnreachable
+		return giveUp, page.EngineUnreachable
 	case refusedUnreachable:
-		return giveUp, problemOwnerUnreachable
+		return giveUp, page.OwnerUnreachable
 	case refusedUnhealthy, refusedDraining, refusedFull:
-		return moveSession, problemNoEngine // the owner did not know the session and could not open it
+		return moveSession, page.NoEngine // the owner did not know the session and could not open it
 	}
-	return giveUp, problemInternal
+	return giveUp, page.Internal
 }
 
 // lostNode reports whether gossip considers a node failed or departed.

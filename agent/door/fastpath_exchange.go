@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -103,7 +104,7 @@ func (x *fastPath) takeBody() bool {
 		x.cause = &clientError{err}
 		if x.c.Revive() {
 			x.cause = nil
-			x.c.Fail(&http1.Error{Status: http.StatusRequestTimeout, Reason: bodyStalled})
+			x.c.Fail(&http1.Error{Status: http.StatusRequestTimeout, Reason: page.BodyStalledReason})
 			x.answered.status = http.StatusRequestTimeout
 		}
 		x.c.EndAfter()
@@ -158,7 +159,7 @@ func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
 	}
 	reason, stale := w.Failed(x.d.life.ctx, err, sent)
 	if x.c.Revive() { // the wait timed out
-		return x.fallBack(&failure{final: problemTimeout, sent: true, err: fmt.Errorf("%w: %w", &upstream.TimeoutError{Phase: upstream.PhaseHead}, reason)})
+		return x.fallBack(&failure{final: page.EngineTimeout, sent: true, err: fmt.Errorf("%w: %w", &upstream.TimeoutError{Phase: upstream.PhaseHead}, reason)})
 	}
 	if x.c.Over() {
 		return x.ended(&clientError{reason})
@@ -343,7 +344,7 @@ func (x *fastPath) appendFraming(dst []byte, resp *http1.Response, form bodyForm
 	}
 	dst = appendChanges(dst, x.r.set.Application.Answer)
 	if policy := x.r.enginePolicy(resp.Status); policy != "" {
-		dst = append(append(append(dst, fieldPolicy+": "...), policy...), '\r', '\n')
+		dst = append(append(append(dst, page.HeaderCSP+": "...), policy...), '\r', '\n')
 	}
 	if x.keepsPrivate() {
 		dst = appendPrivate(dst, x.caching)

@@ -9,12 +9,12 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // The door's own headers. Engines and users may see the first group. The second group is used only between agents.
 const (
-	fieldError     = "X-Usher-Error"
 	fieldNode      = "X-Usher-Node"
 	fieldDoor      = "X-Usher-Door"       // name of the node where the user arrived
 	fieldSession   = "X-Usher-Session"    // the short ID to engines, the full ID between agents
@@ -307,7 +307,7 @@ func (r *request) forwarded() [5]fieldLine {
 	proto := r.scratchSince(begin)
 	return [...]fieldLine{
 		{"X-Forwarded-For", r.forwardedFor()}, {"X-Forwarded-Proto", proto},
-		{"X-Forwarded-Host", r.client.host}, {"X-Real-Ip", r.client.addr.text}, {fieldRequestID, r.id},
+		{"X-Forwarded-Host", r.client.host}, {"X-Real-Ip", r.client.addr.text}, {page.HeaderRequestID, r.id},
 	}
 }
 

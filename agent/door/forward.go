@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -253,10 +254,10 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 		_ = resp.Body.Close() // it is empty
 		return f
 	}
-	code := resp.Header[fieldError] // set by the owner, which strips it from engine responses
+	code := resp.Header[page.HeaderError] // set by the owner, which strips it from engine responses
 	dropUsher(resp.Header)
 	if code != nil {
-		resp.Header[fieldError] = code
+		resp.Header[page.HeaderError] = code
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
 		x.d.broke(x.reply, x.engine, x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine}))

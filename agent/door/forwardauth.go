@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/forwardauth"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
 )
 
@@ -25,12 +26,12 @@ import (
 const codeForwardAuth = "forward_auth"
 
 var (
-	problemUnasked = &problem{
-		Status: http.StatusServiceUnavailable, Code: "forward_auth_away", heading: "Sign-in is temporarily unavailable", retry: 5 * time.Second,
+	problemUnasked = &page.Problem{
+		Status: http.StatusServiceUnavailable, Code: "forward_auth_away", Heading: "Sign-in is temporarily unavailable", RetryAfter: 5 * time.Second,
 		Title: "The authentication service did not respond correctly. Please try again or contact your administrator.",
 	}
-	problemOtherHost = &problem{
-		Status: http.StatusNotFound, Code: "forward_auth_host", heading: "Site not found",
+	problemOtherHost = &page.Problem{
+		Status: http.StatusNotFound, Code: "forward_auth_host", Heading: "Site not found",
 		Title: "This site is not available under this host name. An administrator can add the name to user.forward_hosts.",
 	}
 )
@@ -77,7 +78,7 @@ func (r *request) hostForService() (string, bool) {
 }
 
 // questionForService builds the request to the service, or returns why the user's request is refused.
-func (x *exchange) questionForService() (*forwardauth.Question, *problem) {
+func (x *exchange) questionForService() (*forwardauth.Question, *page.Problem) {
 	r := x.req
 	host, ok := r.hostForService()
 	if !ok {
@@ -85,7 +86,7 @@ func (x *exchange) questionForService() (*forwardauth.Question, *problem) {
 	}
 	r.asked.Documents = r.asked.Documents[:0]
 	if !r.readAsked() || bytes.IndexByte(r.Path, '\\') >= 0 { // /public/../admin must not be authorized as public
-		return nil, problemTwoWays
+		return nil, page.AmbiguousURL
 	}
 	target := string(r.wholePath())
 	if r.Query != nil {
@@ -202,10 +203,10 @@ func (x *exchange) passRefusal(no *forwardauth.Refusal) {
 		}
 	}
 	h := x.reply.w.Header()
-	h[fieldPolicy] = []string{} // the door's policy would break the service's page
+	h[page.HeaderCSP] = []string{} // the door's policy would break the service's page
 	maps.Copy(h, no.Header)
-	h.Set(fieldError, codeForwardAuth)
-	h.Set(fieldRequestID, string(x.req.id))
+	h.Set(page.HeaderError, codeForwardAuth)
+	h.Set(page.HeaderRequestID, string(x.req.id))
 	kind := no.Header.Get("Content-Type")
 	if kind == "" {
 		kind = "text/plain; charset=utf-8"

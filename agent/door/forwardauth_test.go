@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/forwardauth"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
 )
 
@@ -115,7 +116,7 @@ func TestServiceDecides(t *testing.T) {
 		b.cookies["who"] = "banned"
 		a := b.get(s.nodes[0], "/doc/Finance")
 		if a.status != http.StatusForbidden || a.body != "<p>Not you" || a.code != codeForwardAuth || a.header.Get("Content-Type") != "text/html" ||
-			a.header[fieldPolicy] != nil || a.header.Get("Cache-Control") != "no-store" {
+			a.header[page.HeaderCSP] != nil || a.header.Get("Cache-Control") != "no-store" {
 			t.Errorf("refused: %d %v %q", a.status, a.header, a.body)
 		}
 		if s.engineRequests() != before || s.sessions() != 1 {

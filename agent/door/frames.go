@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // Browsers do not send the sign-in cookie from a frame on another site. Such a frame gets a second sign-in cookie (SameSite=None;
@@ -142,10 +143,8 @@ func (r *request) pageAncestors() string {
 			return f.policy
 		}
 	}
-	return noAncestors
+	return page.NoAncestors
 }
-
-const noAncestors = "frame-ancestors 'none'"
 
 // frameCookie returns the frame variant of the named reserved cookie, or nil.
 func (r *request) frameCookie(name string) *sessionCookie {
@@ -239,7 +238,7 @@ func (d *Door) unsealPass(c *sessionCookie) (plain []byte, handed time.Time, err
 	return plain, time.Time{}, err
 }
 
-// forFrame marks k as the sign-in of a frame that received its cookie age ago.
+// ForFrame marks k as the sign-in of a frame that received its cookie age ago.
 func (k *knownPass) forFrame(now time.Time, age time.Duration) {
 	k.framed = true
 	if rest := now.Add(min(frameGrace, k.by.Recheck) - age); rest.After(k.recheck) {

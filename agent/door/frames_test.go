@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 const (
@@ -110,8 +111,8 @@ func scriptData(a answer) (data map[string]string) {
 func (f *frame) ask() string {
 	f.s.t.Helper()
 	a := f.windows.lands(f.address + f.fetch("POST", frameCallPath, "").body)
-	if !strings.HasSuffix(a.header.Get(fieldPolicy), noAncestors) {
-		f.s.t.Errorf("the window's page has the policy %s", a.header.Get(fieldPolicy))
+	if !strings.HasSuffix(a.header.Get(page.HeaderCSP), page.NoAncestors) {
+		f.s.t.Errorf("the window's page has the policy %s", a.header.Get(page.HeaderCSP))
 	}
 	return scriptData(a)["answer"]
 }
@@ -163,7 +164,7 @@ func TestFrameSignsIn(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		s.change(func(c *Settings) { c.Session.SameSite = http.SameSiteStrictMode })
 		a := f.load("/doc/sales")
-		if a.status != http.StatusUnauthorized || scriptData(a)["call"] != frameCallPath || !strings.HasSuffix(a.header.Get(fieldPolicy), namedAncestors) || len(a.header["Set-Cookie"]) > 0 {
+		if a.status != http.StatusUnauthorized || scriptData(a)["call"] != frameCallPath || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || len(a.header["Set-Cookie"]) > 0 {
 			t.Fatalf("%d %v %s", a.status, a.header, a.body)
 		}
 		if a := f.load("/", "Accept-Language", "de"); !strings.Contains(a.body, `lang="de"`) || !strings.Contains(a.body, "<button>Anmelden") {
@@ -244,7 +245,7 @@ func TestFrameOfASiteThatHides(t *testing.T) {
 		}
 		f.signIn()
 		a := f.send("GET", "/", "", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "cross-site")
-		if scriptData(a)["again"] == "" || !strings.HasSuffix(a.header.Get(fieldPolicy), namedAncestors) || len(s.users()) > 0 {
+		if scriptData(a)["again"] == "" || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || len(s.users()) > 0 {
 			t.Errorf("%d %v %s", a.status, a.header, a.body)
 		}
 		if a := f.send("POST", "/", "", "Sec-Fetch-Dest", "iframe", "Sec-Fetch-Site", "cross-site"); scriptData(a)["again"] != "" {
@@ -334,11 +335,11 @@ func TestSignOutInAFrame(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
 		f.signIn()
 		f.load("/")
-		if a := f.load("/usher/sign-out"); !strings.Contains(a.body, "Sign out?") || !strings.HasSuffix(a.header.Get(fieldPolicy), namedAncestors) {
+		if a := f.load("/usher/sign-out"); !strings.Contains(a.body, "Sign out?") || !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) {
 			t.Errorf("the named site signs out: %v %s", a.header, a.body)
 		}
 		a := f.follow(f.follow("/usher/sign-out").header.Get("Location"))
-		if !strings.HasSuffix(a.header.Get(fieldPolicy), namedAncestors) || !strings.Contains(a.body, `target="_blank">Sign out of corp`) || !strings.Contains(a.body, `"/">Sign in again`) {
+		if !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || !strings.Contains(a.body, `target="_blank">Sign out of corp`) || !strings.Contains(a.body, `"/">Sign in again`) {
 			t.Errorf("%v %s", a.header, a.body)
 		}
 		window := f.windows.at(signInURL)
@@ -414,7 +415,7 @@ func TestAncestorsOfEngines(t *testing.T) {
 					w.WriteHeader(http.StatusNotModified)
 					return
 				}
-				w.Header().Set(fieldPolicy, "img-src 'self'")
+				w.Header().Set(page.HeaderCSP, "img-src 'self'")
 			})
 		}
 		b := s.browser()
@@ -423,16 +424,16 @@ func TestAncestorsOfEngines(t *testing.T) {
 		for _, log := range []Access{AccessOff, AccessAll} { // AccessAll forces the slow path
 			s.change(func(c *Settings) { c.AccessLog = log })
 			for _, nd := range s.nodes {
-				if got := b.ok(nd, "/").header[fieldPolicy]; !slices.Equal(got, []string{"img-src 'self'", namedAncestors}) {
+				if got := b.ok(nd, "/").header[page.HeaderCSP]; !slices.Equal(got, []string{"img-src 'self'", namedAncestors}) {
 					t.Errorf("at %s: %q", nd.name, got)
 				}
-				if got := b.get(nd, "/same").header[fieldPolicy]; got != nil {
+				if got := b.get(nd, "/same").header[page.HeaderCSP]; got != nil {
 					t.Errorf("304 at %s: %q", nd.name, got)
 				}
 			}
 		}
 		s.changeSignIn(func(c *SignInSettings) { c.Frames = nil })
-		if got := b.ok(s.nodes[0], "/").header[fieldPolicy]; len(got) != 1 {
+		if got := b.ok(s.nodes[0], "/").header[page.HeaderCSP]; len(got) != 1 {
 			t.Errorf("without named sites: %q", got)
 		}
 	})

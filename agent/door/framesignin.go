@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // Providers do not allow their pages in frames, where users could not see which site asks for their password. So a frame signs in
@@ -25,7 +26,7 @@ const (
 	windowWord = "sign-in/window"
 )
 
-var problemFrameAnswer = &problem{
+var problemFrameAnswer = &page.Problem{
 	Status: http.StatusForbidden, Code: "sign_in_frame", Title: "This sign-in has expired or belongs to another frame, or your browser blocks cookies in frames.",
 }
 
@@ -33,16 +34,16 @@ var problemFrameAnswer = &problem{
 func (x *exchange) frameCall() {
 	switch {
 	case !x.req.signsInFrames():
-		x.refuse(problemNotFound)
+		x.refuse(page.NotFound)
 		return
 	case x.r.Method != http.MethodPost:
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 		return
 	case !x.req.fromOwnPage():
-		x.refuse(problemCrossSite)
+		x.refuse(page.CrossSite)
 		return
 	case x.dir == nil || !x.d.passes.Ready():
-		x.refuse(problemNotReady)
+		x.refuse(page.NotReady)
 		return
 	}
 	form, ok := x.readForm(maxForm)
@@ -50,7 +51,7 @@ func (x *exchange) frameCall() {
 		return
 	}
 	var text string
-	var pr *problem
+	var pr *page.Problem
 	if form.Has("answer") {
 		pr = x.takeFrameAnswer(form.Get("answer"))
 	} else {
@@ -64,7 +65,7 @@ func (x *exchange) frameCall() {
 }
 
 // askWindow stores a secret in a cookie of the frame and returns the path for the pop-up window.
-func (x *exchange) askWindow() (string, *problem) {
+func (x *exchange) askWindow() (string, *page.Problem) {
 	l, err := x.newLogin()
 	value := ""
 	if err == nil {
@@ -73,7 +74,7 @@ func (x *exchange) askWindow() (string, *problem) {
 	}
 	if err != nil {
 		x.d.log.Error().Err(err).Msg("cannot start the sign-in of a frame")
-		return "", problemInternal
+		return "", page.Internal
 	}
 	x.setFrameCookie(cookie.Asked, value, loginLife)
 	hash := pass.HashSecret(l.secret[:])
@@ -83,7 +84,7 @@ func (x *exchange) askWindow() (string, *problem) {
 // answerFrame serves the pop-up window, which signs the user in and sends the result to the frame.
 func (x *exchange) answerFrame() {
 	if !x.req.signsInFrames() {
-		x.refuse(problemNotFound)
+		x.refuse(page.NotFound)
 		return
 	}
 	ask := pass.Ask{Address: x.req.ownAddress(), Path: "/"}
@@ -96,7 +97,7 @@ func (x *exchange) answerFrame() {
 	copy(ask.Secret[:], hash)
 	k, err := x.d.passOf(x.req)
 	if err != nil {
-		x.refuse(problemPassKey)
+		x.refuse(page.UnknownKey)
 		return
 	}
 	if k == nil || !x.req.began.Before(k.recheck) {
@@ -112,17 +113,17 @@ func (x *exchange) answerFrame() {
 	answer, err := x.d.passes.SealFrameAnswer(&pass.Answer{Ask: ask, At: x.d.wall(), Pass: k.pass})
 	if err != nil {
 		x.d.log.Error().Err(err).Str(fieldLogUser, k.pass.Name).Msg("cannot seal the sign-in response for a frame")
-		x.refuse(problemInternal)
+		x.refuse(page.Internal)
 		return
 	}
 	x.showWindow(answer)
 }
 
 // takeFrameAnswer sets the frame's sign-in cookie. It has the same ID as the window's, so signing out of either ends both.
-func (x *exchange) takeFrameAnswer(text string) *problem {
+func (x *exchange) takeFrameAnswer(text string) *page.Problem {
 	a, err := x.d.passes.OpenFrameAnswer(text)
 	if errors.Is(err, pass.ErrNewKey) {
-		return problemPassKey
+		return page.UnknownKey
 	}
 	s, l, now := x.req.signIn, x.loginAs(cookie.Asked, crossCookie), x.d.wall()
 	if err != nil || l == nil || !a.For(l.secret[:], x.req.ownAddress(), now) || !s.counts(a.Pass, s.passHost(string(x.req.client.host)), x.d.signOuts(), now) {
@@ -131,7 +132,7 @@ func (x *exchange) takeFrameAnswer(text string) *problem {
 	value, err := x.d.sealShort(pass.Framed, a.Pass, func() ([]byte, error) { return a.Pass.EncodeFramed(now) })
 	if err != nil {
 		x.d.log.Error().Err(err).Str(fieldLogUser, a.Pass.Name).Msg("cannot seal the sign-in cookie of a frame")
-		return problemInternal
+		return page.Internal
 	}
 	if former, _ := x.d.framePassOf(x.req); former != nil && !sameUser(former.pass, a.Pass) { // as in keepPass
 		x.d.recordSignOut(x.r.Context(), former)

@@ -11,10 +11,11 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // givePass issues the sign-in cookie for u. asked is the request of the secondary host that started the sign-in, or nil.
-func (x *exchange) givePass(u *account.User, asked *pass.Ask) *problem {
+func (x *exchange) givePass(u *account.User, asked *pass.Ask) *page.Problem {
 	p, pr := x.newPass(u)
 	if pr != nil {
 		return pr
@@ -27,7 +28,7 @@ func (x *exchange) givePass(u *account.User, asked *pass.Ask) *problem {
 }
 
 // newPass returns the initial cookie contents for a user whom the provider has just authenticated.
-func (x *exchange) newPass(u *account.User) (*pass.Pass, *problem) {
+func (x *exchange) newPass(u *account.User) (*pass.Pass, *page.Problem) {
 	s := x.req.signIn
 	name, err := s.Named(u.Name)
 	if err != nil {
@@ -40,7 +41,7 @@ func (x *exchange) newPass(u *account.User) (*pass.Pass, *problem) {
 
 // completePass assigns p an ID and sets the sign-in cookie. by is the reason why the user is allowed. describe is called once p has
 // its ID; it adds the claims and groups and returns how many groups it omitted.
-func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, describe func() int) *problem {
+func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, describe func() int) *page.Problem {
 	former, _ := x.d.passOf(x.req)
 	if former != nil && sameUser(former.pass, p) { // keep the ID, so that a sign-out ends both the old and the new cookie
 		p.ID = former.pass.ID
@@ -58,7 +59,7 @@ func (x *exchange) completePass(p *pass.Pass, asked *pass.Ask, by string, descri
 		var id [8]byte
 		if _, err := io.ReadFull(x.d.cfg.Rand, id[:]); err != nil {
 			x.d.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")
-			return problemInternal
+			return page.Internal
 		}
 		p.ID = binary.BigEndian.Uint64(id[:])
 	}
@@ -161,11 +162,11 @@ func sameUser(a, b *pass.Pass) bool { return a.Subject == b.Subject && a.Name ==
 
 // keepPass replaces the browser's sign-in cookie with p. If former belongs to a different user, that user is signed out, because
 // this browser could not do so later.
-func (x *exchange) keepPass(p *pass.Pass, former *knownPass) *problem {
+func (x *exchange) keepPass(p *pass.Pass, former *knownPass) *page.Problem {
 	value, err := x.d.sealPass(p)
 	if err != nil {
 		x.d.log.Error().Err(err).Str(fieldLogUser, p.Name).Msg("cannot seal a sign-in cookie")
-		return problemInternal
+		return page.Internal
 	}
 	if former != nil && !sameUser(former.pass, p) {
 		x.d.recordSignOut(x.r.Context(), former)

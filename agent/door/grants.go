@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // If an application has grants, the entry door authorizes every request, on both the fast and the slow path. The owner trusts that
@@ -16,7 +17,7 @@ const codeNotGranted = "not_granted"
 // judge checks the request against the application's grants and records any denial in r.
 func (d *Door) judge(r *request) {
 	if !r.readAsked() {
-		r.refused = problemTwoWays
+		r.refused = page.AmbiguousURL
 		return
 	}
 	known := len(r.user) > 0
@@ -36,7 +37,7 @@ func (d *Door) judge(r *request) {
 	switch {
 	case a.By != "":
 	case !known && r.set.SignIn != nil:
-		r.refused = problemSignIn
+		r.refused = page.SignInRequired
 	case r.refused != nil: // recheck with the provider first, which may return new groups
 		r.denied = r.notGranted(a)
 	default:
@@ -57,7 +58,7 @@ func (c *clientConn) holder(set *grant.Set, user []byte) *grant.Holder {
 }
 
 // notGranted returns an error page that names the user, the denied resource and what to do next.
-func (r *request) notGranted(a grant.Answer) *problem {
+func (r *request) notGranted(a grant.Answer) *page.Problem {
 	what := "this application"
 	switch {
 	case a.Document != nil:
@@ -69,12 +70,12 @@ func (r *request) notGranted(a grant.Answer) *problem {
 	if len(r.user) > 0 {
 		who = "You are signed in as " + string(r.user)
 	}
-	var links []link
+	var links []page.Link
 	if r.set.SignIn != nil {
-		links = []link{{Text: "Sign out and use another account", To: r.set.OwnPath + signOutWord}}
+		links = []page.Link{{Text: "Sign out and use another account", To: r.set.OwnPath + signOutWord}}
 	}
-	return &problem{
-		Status: http.StatusForbidden, Code: codeNotGranted, heading: "Access denied", links: links,
+	return &page.Problem{
+		Status: http.StatusForbidden, Code: codeNotGranted, Heading: "Access denied", Links: links,
 		Title: who + " and do not have access to " + what + ".\nContact your administrator to request access.",
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -141,7 +142,7 @@ func TestSpellingsOverHTTP2(t *testing.T) {
 			_, _ = io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
 			if resp.StatusCode != c.want || resp.ProtoMajor != 2 {
-				t.Errorf("door %d, %s %q: %s %s %s, want %d", at, c.target, c.field, resp.Proto, resp.Status, resp.Header.Get(fieldError), c.want)
+				t.Errorf("door %d, %s %q: %s %s %s, want %d", at, c.target, c.field, resp.Proto, resp.Status, resp.Header.Get(page.HeaderError), c.want)
 			}
 		}
 		client.CloseIdleConnections()

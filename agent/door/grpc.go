@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
@@ -24,7 +25,7 @@ func isGRPC(contentType string) bool {
 
 // writeCallStatus refuses a gRPC call whose client could not tell from the HTTP status which limit it has hit. It returns
 // false, and writes nothing, for other problems and requests.
-func (p *problem) writeCallStatus(w http.ResponseWriter, r *http.Request, id string) bool {
+func writeCallStatus(w http.ResponseWriter, r *http.Request, p *page.Problem, id string) bool {
 	if !isGRPC(r.Header.Get("Content-Type")) {
 		return false
 	}
@@ -39,8 +40,8 @@ func (p *problem) writeCallStatus(w http.ResponseWriter, r *http.Request, id str
 		return false
 	}
 	h := w.Header()
-	h.Set(fieldError, p.Code)
-	h.Set(fieldRequestID, id)
+	h.Set(page.HeaderError, p.Code)
+	h.Set(page.HeaderRequestID, id)
 	h.Set("Content-Type", "application/grpc")
 	h.Set("Grpc-Status", code)
 	h.Set("Grpc-Message", strings.ReplaceAll(url.PathEscape(p.Title), "%20", " "))

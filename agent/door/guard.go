@@ -11,13 +11,15 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // GuardSettings restrict the methods and the rate of users' requests. NewGuard creates them.
 type GuardSettings struct {
-	method *problem      // the error page that lists the allowed methods; nil allows all
-	every  time.Duration // interval between the requests of one user; 0 for no limit
-	burst  time.Duration // how far a user may run ahead of that rate
+	methods []string
+	method  *page.Problem // the error page that lists the allowed methods; nil allows all
+	every   time.Duration // interval between the requests of one user; 0 for no limit
+	burst   time.Duration // how far a user may run ahead of that rate
 }
 
 // NewGuard returns settings that allow only the given methods, and perMinute requests per user with bursts of up to burst. An empty
@@ -31,9 +33,9 @@ func NewGuard(methods []string, perMinute, burst int) *GuardSettings {
 		if slices.Contains(methods, http.MethodGet) && !slices.Contains(methods, http.MethodHead) {
 			methods = append(slices.Clip(methods), http.MethodHead)
 		}
-		pr := *problemMethod
-		pr.allow = strings.Join(methods, ", ")
-		pr.methods, s.method = methods, &pr
+		pr := *page.MethodNotAllowed
+		pr.Allow = strings.Join(methods, ", ")
+		s.methods, s.method = methods, &pr
 	}
 	if perMinute > 0 {
 		s.every = time.Minute / time.Duration(perMinute)
@@ -48,11 +50,11 @@ const codeRate = "rate_limited"
 func (d *Door) guard(r *request) {
 	s := r.set.Guard
 	// a user who is due for a recheck continues if the provider is unreachable
-	mayGoOn := r.refused == nil || r.refused == problemSignIn && len(r.user) > 0
+	mayGoOn := r.refused == nil || r.refused == page.SignInRequired && len(r.user) > 0
 	if r.target != toEngine || !mayGoOn {
 		return
 	}
-	if s.method != nil && !slices.Contains(s.method.methods, string(r.Method)) {
+	if s.method != nil && !slices.Contains(s.methods, string(r.Method)) {
 		r.refused = s.method
 		return
 	}
@@ -60,8 +62,8 @@ func (d *Door) guard(r *request) {
 		return // a proxy's own request
 	}
 	if wait := d.rates.take(rateKey(r), r.began, s.every, s.burst); wait > 0 {
-		r.refused = &problem{
-			Status: http.StatusTooManyRequests, Code: codeRate, heading: "Too many requests", retry: wait,
+		r.refused = &page.Problem{
+			Status: http.StatusTooManyRequests, Code: codeRate, Heading: "Too many requests", RetryAfter: wait,
 			Title: "You have sent too many requests. Please wait a moment and try again.",
 		}
 	}

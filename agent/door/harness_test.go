@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -458,7 +459,7 @@ func (b *browser) do(nd *node, method, path, body string, fields ...string) (ans
 		}
 	}
 	raw, err := io.ReadAll(resp.Body)
-	a := answer{status: resp.StatusCode, header: resp.Header, body: string(raw), code: resp.Header.Get(fieldError), last: resp.Close}
+	a := answer{status: resp.StatusCode, header: resp.Header, body: string(raw), code: resp.Header.Get(page.HeaderError), last: resp.Close}
 	_ = json.Unmarshal(raw, &a.seen)
 	return a, err
 }
@@ -512,7 +513,7 @@ func (s *site) raw(nd *node, request string) (answer, error) {
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
-	a := answer{status: resp.StatusCode, header: resp.Header, body: string(b), code: resp.Header.Get(fieldError)}
+	a := answer{status: resp.StatusCode, header: resp.Header, body: string(b), code: resp.Header.Get(page.HeaderError)}
 	_ = json.Unmarshal(b, &a.seen)
 	return a, err
 }

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // TestHeads sends raw requests that the door must refuse.
@@ -103,7 +105,7 @@ func TestAnswerFields(t *testing.T) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			h := w.Header()
 			h.Set(fieldRefused, "ended")
-			h.Set(fieldError, "lies")
+			h.Set(page.HeaderError, "lies")
 			h.Set(fieldNode, "elsewhere")
 			h.Set("X-Usher-Secret", "x")
 			h.Set("Set-Cookie", "theirs=1")

@@ -6,12 +6,13 @@ import (
 	"sync"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 var (
-	leavePage = &page{Heading: "End this session?", Text: "Any unsaved work in the application will be lost.", Button: "End the session"}
-	leftPage  = &page{Heading: "Your session has ended", Links: []link{{Text: "Start again", To: "/"}}}
+	leavePage = &page.Page{Heading: "End this session?", Text: "Any unsaved work in the application will be lost.", Button: "End the session"}
+	leftPage  = &page.Page{Heading: "Your session has ended", Links: []page.Link{{Text: "Start again", To: "/"}}}
 )
 
 // leave ends the browser's sessions, deletes their cookies and redirects to a confirmation page. Redirecting to the application
@@ -28,12 +29,12 @@ func (x *exchange) leave() {
 
 // comesFromHere reports whether the request is same-origin. If not, it responds with the confirmation page question for a GET, and
 // otherwise with an error.
-func (x *exchange) comesFromHere(question *page) bool {
+func (x *exchange) comesFromHere(question *page.Page) bool {
 	from, _ := x.req.initiator()
 	switch x.r.Method {
 	case http.MethodPost:
 		if from != sameOriginInitiator && from != unnamedInitiator {
-			x.refuse(problemCrossSite)
+			x.refuse(page.CrossSite)
 			return false
 		}
 	case http.MethodGet:
@@ -42,7 +43,7 @@ func (x *exchange) comesFromHere(question *page) bool {
 			return false
 		}
 	default:
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 		return false
 	}
 	return true

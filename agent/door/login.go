@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // A login is one attempt to sign in. It goes from one door to the provider and back to any door, so all its data is kept in the
@@ -85,13 +86,13 @@ func (x *exchange) signIn() bool {
 	case afterAForm:
 		x.refuse(problemSignInForm)
 	default:
-		x.refuse(problemSignIn)
+		x.refuse(page.SignInRequired)
 	}
 	return true
 }
 
 // reachProvider returns a problem if the provider cannot recheck a signed-in user now.
-func (x *exchange) reachProvider() *problem {
+func (x *exchange) reachProvider() *page.Problem {
 	if x.req.signIn.Provider == nil {
 		return problemNoProvider
 	}
@@ -104,7 +105,7 @@ func (x *exchange) reachProvider() *problem {
 }
 
 // beginLogin redirects the browser to the provider. back is where it goes afterward; see loginState.
-func (x *exchange) beginLogin(back string, tries byte, known bool) *problem {
+func (x *exchange) beginLogin(back string, tries byte, known bool) *page.Problem {
 	if known && x.req.signIn.Accounts != nil {
 		return x.lookAgain(func() { x.leadBack(back) })
 	}
@@ -131,7 +132,7 @@ func (x *exchange) beginLogin(back string, tries byte, known bool) *problem {
 	}
 	if err != nil {
 		x.d.log.Error().Err(err).Msg("cannot start a sign-in")
-		return problemInternal
+		return page.Internal
 	}
 	x.redirect(to)
 	return nil
@@ -184,7 +185,7 @@ func (x *exchange) finishLogin() {
 	}
 	provider, ok := x.req.signIn.Provider.(AnsweringProvider)
 	if x.dir == nil || !ok {
-		x.refuse(problemNotReady)
+		x.refuse(page.NotReady)
 		return
 	}
 	st, ok := x.openState(answer.Get("state"))
@@ -239,7 +240,7 @@ func (x *exchange) finishLogin() {
 func (x *exchange) openState(text string) (*loginState, bool) {
 	plain, err := x.d.passes.Open(pass.State, text)
 	if errors.Is(err, pass.ErrNewKey) {
-		x.refuse(problemPassKey)
+		x.refuse(page.UnknownKey)
 		return nil, false
 	}
 	st, ok := decodeState(plain)
@@ -283,23 +284,23 @@ func (x *exchange) tryAgain(st *loginState) {
 
 // refuseLogin sends the error page for a failed sign-in. Its retry link leads to the page that the user requested, which may be on
 // another host.
-func (x *exchange) refuseLogin(back string, pr *problem) {
+func (x *exchange) refuseLogin(back string, pr *page.Problem) {
 	to := x.req.signIn.URL + back
 	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {
 		to = ask.Address + ask.Path
 	}
 	own := *pr
-	own.links = slices.Clone(pr.links)
-	for i := range own.links {
-		if own.links[i].To == "/" {
-			own.links[i].To = to
+	own.Links = slices.Clone(pr.Links)
+	for i := range own.Links {
+		if own.Links[i].To == "/" {
+			own.Links[i].To = to
 		}
 	}
 	x.refuse(&own)
 }
 
 // loginProblem logs a sign-in error and returns the error page for it.
-func (x *exchange) loginProblem(err error) *problem {
+func (x *exchange) loginProblem(err error) *page.Problem {
 	s := x.req.signIn
 	var e *account.Error
 	known, level := errors.As(err, &e), zerolog.WarnLevel
@@ -308,7 +309,7 @@ func (x *exchange) loginProblem(err error) *problem {
 	}
 	x.d.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(fieldLogClient, x.req.client.addr.text).Msg("sign-in failed")
 	if !known {
-		return problemInternal
+		return page.Internal
 	}
 	switch e.Kind {
 	case account.Refused:
@@ -322,8 +323,46 @@ func (x *exchange) loginProblem(err error) *problem {
 	if e.Reason != "" {
 		cause = "\nReason: " + e.Reason + "."
 	}
-	return &problem{
-		Status: http.StatusServiceUnavailable, Code: "sign_in_provider", heading: "Sign-in is temporarily unavailable", retry: 5 * time.Second,
+	return &page.Problem{
+		Status: http.StatusServiceUnavailable, Code: "sign_in_provider", Heading: "Sign-in is temporarily unavailable", RetryAfter: 5 * time.Second,
 		Title: fmt.Sprintf("The identity provider %s is not responding correctly. Please try again or contact your administrator.", s.Name) + cause,
 	}
 }
+
+// Error pages of the sign-in flow.
+var (
+	problemSignInFrame = &page.Problem{
+		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "You need to sign in to see this content.",
+		Links: []page.Link{{Text: "Sign in", Window: "_top"}},
+	}
+	problemSignInForm = &page.Problem{
+		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "Your sign-in has expired, so your data was not submitted. Sign in from a new tab, then reload this page to resubmit.",
+		Links: []page.Link{{Text: "Sign in from a new tab", To: "/", Window: "_blank"}},
+	}
+	problemNoLogin = &page.Problem{
+		Status: http.StatusBadRequest, Code: "sign_in_answer", Heading: "Invalid sign-in link", Title: "This sign-in link is invalid or has expired.",
+		Links: []page.Link{{Text: "Go to the start page", To: "/"}},
+	}
+	problemNoCookies = &page.Problem{
+		Status: http.StatusForbidden, Code: "sign_in_cookies", Heading: "Sign-in failed",
+		Title: "Your browser did not save your sign-in after three attempts. Allow cookies for this site and check your computer's clock.",
+		Links: []page.Link{{Text: "Try again", To: "/"}},
+	}
+	problemNoHost = &page.Problem{
+		Status: http.StatusForbidden, Code: "sign_in_host", Heading: "Cannot sign in to that address",
+		Title: "The address does not use HTTPS or no longer belongs to this site. Contact your administrator, who can run usher " +
+			"provider test for details.",
+	}
+	problemRefused = &page.Problem{
+		Status: http.StatusForbidden, Code: "sign_in_refused", Heading: "You are not signed in", Title: "The identity provider did not sign you in.", Links: []page.Link{{Text: "Try again", To: "/"}},
+	}
+	problemTicket     = &page.Problem{Status: http.StatusForbidden, Code: "sign_in_ticket", Heading: "You are not signed in", Title: "Your computer's Kerberos ticket was not accepted."}
+	problemNotAllowed = &page.Problem{
+		Status: http.StatusForbidden, Code: "sign_in_not_allowed", Heading: "Access denied", Title: "Your account is not allowed to use this site. Contact your administrator.",
+	}
+	problemFailedLogins = &page.Problem{
+		Status: http.StatusTooManyRequests, Code: "too_many_requests_of_address", Heading: "Sign-in is temporarily unavailable",
+		Title: "Too many sign-ins from your address have failed. Please try again in a minute.", RetryAfter: 30 * time.Second,
+	}
+	problemNoProvider = &page.Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_unset", Title: "Sign-in is not set up yet: this site has no identity provider (sign_in.provider, sign_in.url).", RetryAfter: 30 * time.Second}
+)

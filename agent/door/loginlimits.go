@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // These limits protect the provider from unauthenticated clients. Every callback costs the provider a request, even with a made-up
@@ -24,13 +25,13 @@ type loginLimits struct {
 }
 
 // enter registers a call, or returns the error page if a limit is reached. After a nil result, the caller must call leave.
-func (l *loginLimits) enter(addr netip.Addr, now time.Time) *problem {
+func (l *loginLimits) enter(addr netip.Addr, now time.Time) *page.Problem {
 	if l.failures.add(clientaddr.Key(addr), now, 0, failuresPerSecond, failuresAtOnce) > failuresAtOnce-1 {
 		return problemFailedLogins
 	}
 	if l.underWay.Add(1) > maxAnswersUnderWay {
 		l.underWay.Add(-1)
-		return problemTooManyRequests
+		return page.TooManyRequests
 	}
 	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // TestLoginLimits checks that failed logins limit only their own network, and only temporarily.
@@ -20,7 +22,7 @@ func TestLoginLimits(t *testing.T) {
 	for _, c := range []struct {
 		from  string
 		later time.Duration
-		want  *problem
+		want  *page.Problem
 	}{
 		{"2001:db8::1", 0, problemFailedLogins}, {"2001:db8::2:3", 0, problemFailedLogins},
 		{"2001:db8:0:1::1", 0, nil}, {"10.0.0.1", 0, nil}, {"2001:db8::1", 5 * time.Second, nil},
@@ -32,7 +34,7 @@ func TestLoginLimits(t *testing.T) {
 	for range maxAnswersUnderWay - 3 {
 		l.enter(netip.Addr{}, now)
 	}
-	if got := l.enter(netip.Addr{}, now); got != problemTooManyRequests {
+	if got := l.enter(netip.Addr{}, now); got != page.TooManyRequests {
 		t.Errorf("one too many: %v", got)
 	}
 }

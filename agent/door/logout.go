@@ -9,13 +9,14 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 const maxLogout = 32 << 10
 
 var (
-	problemLogout      = &problem{Status: http.StatusBadRequest, Code: "sign_in_logout", Title: "This is not a valid logout token from this site's identity provider."}
-	problemLogoutLater = &problem{Status: http.StatusServiceUnavailable, Code: "sign_in_logout", Title: "The logout cannot be checked or recorded now. Please send it again.", retry: 5 * time.Second}
+	problemLogout      = &page.Problem{Status: http.StatusBadRequest, Code: "sign_in_logout", Title: "This is not a valid logout token from this site's identity provider."}
+	problemLogoutLater = &page.Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_logout", Title: "The logout cannot be checked or recorded now. Please send it again.", RetryAfter: 5 * time.Second}
 )
 
 // takeLogout serves the provider's notification that it has signed a user out (OpenID Connect Back-Channel Logout 1.0). The
@@ -24,10 +25,10 @@ func (x *exchange) takeLogout() {
 	provider, ok := x.req.signIn.Provider.(LogoutProvider)
 	switch {
 	case !ok:
-		x.refuse(problemNotFound)
+		x.refuse(page.NotFound)
 		return
 	case x.r.Method != http.MethodPost:
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 		return
 	}
 	form, ok := x.readForm(maxLogout)

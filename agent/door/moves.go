@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -26,7 +27,7 @@ func keyOf(b binding) moveKey { return moveKey{b.session, b.engine, b.moves} }
 type move struct {
 	done    chan struct{} // closed when to or problem is set
 	to      binding
-	problem *problem
+	problem *page.Problem
 	at      time.Time
 	// nodeLost means that the whole node was lost, so the session may come back with it.
 	nodeLost bool
@@ -100,7 +101,7 @@ func (ms *moves) drop(from moveKey, m *move) {
 
 // do moves a session once, however many requests call it concurrently. The first call runs place, and the others wait for its
 // result. Failures are not cached. nodeLost means that this door considers the engine's node lost.
-func (ms *moves) do(b binding, now time.Time, nodeLost bool, place func() (binding, *problem)) (binding, *problem) {
+func (ms *moves) do(b binding, now time.Time, nodeLost bool, place func() (binding, *page.Problem)) (binding, *page.Problem) {
 	key := keyOf(b)
 	ms.mu.Lock()
 	if m := ms.m[key]; m != nil {
@@ -108,7 +109,7 @@ func (ms *moves) do(b binding, now time.Time, nodeLost bool, place func() (bindi
 		<-m.done
 		return m.to, m.problem
 	}
-	m := &move{done: make(chan struct{}), problem: problemInternal, at: now, nodeLost: nodeLost}
+	m := &move{done: make(chan struct{}), problem: page.Internal, at: now, nodeLost: nodeLost}
 	ms.m[key] = m
 	ms.size.Store(int64(len(ms.m)))
 	ms.mu.Unlock()

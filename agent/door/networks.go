@@ -3,6 +3,8 @@ package door
 import (
 	"net/http"
 	"slices"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // door.allow_networks restricts a site to certain networks. The entry door checks the user's own address, even behind proxies and
@@ -11,7 +13,7 @@ import (
 const codeNetwork = "network_not_allowed"
 
 // problemNetwork marks a request from a network that is not allowed. networkProblem builds the page for it.
-var problemNetwork = &problem{Status: http.StatusForbidden, Code: codeNetwork, heading: "Access from your network is not allowed"}
+var problemNetwork = &page.Problem{Status: http.StatusForbidden, Code: codeNetwork, Heading: "Access from your network is not allowed"}
 
 // isFromElsewhere reports whether the request must be refused because of the user's network. Status checks, requests for the public
 // keys and provider logouts are allowed from anywhere.
@@ -21,7 +23,7 @@ func (r *request) isFromElsewhere() bool {
 }
 
 // networkProblem returns an error page that shows the user's address, which an administrator will need.
-func (r *request) networkProblem() *problem {
+func (r *request) networkProblem() *page.Problem {
 	pr := *problemNetwork
 	pr.Title = "This site is restricted to certain networks, and your address " + string(r.client.addr.text) + " is not in any of them.\nYou may need to connect to your company's network (VPN) first."
 	return &pr

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -131,7 +132,7 @@ func TestAllowNetworksByProxyProtocol(t *testing.T) {
 						}
 						resp.Body.Close()
 						if resp.StatusCode != want || (resp.ProtoMajor == 2) != h2 {
-							t.Errorf("%s from %s: %s %s %s, want %d", path, from, resp.Proto, resp.Status, resp.Header.Get(fieldError), want)
+							t.Errorf("%s from %s: %s %s %s, want %d", path, from, resp.Proto, resp.Status, resp.Header.Get(page.HeaderError), want)
 						}
 					}
 					client.CloseIdleConnections()

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // opens has a page of that origin open a WebSocket with the browser's cookies.
@@ -100,7 +102,7 @@ func TestWebSocketOrigins(t *testing.T) {
 				b.cookies[c.cookie] = lax
 			}
 			resp, err := b.opens(s.nodes[0], c.origin, c.host, c.fields...)
-			if got := err == nil; got != c.want || !got && resp.Header.Get(fieldError) != "cross_site" {
+			if got := err == nil; got != c.want || !got && resp.Header.Get(page.HeaderError) != "cross_site" {
 				t.Errorf("%s: opened %v, %v", c.name, got, err)
 			}
 			b.leaveConnections()

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // pagesOf requests every kind of page that the door shows and passes each to look.
@@ -56,7 +57,7 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 				b := s.browser()
 				defer b.leaveConnections()
 				pagesOf(s, b, func(word string, a answer) {
-					if !strings.Contains(a.body, word) || a.header.Get("Content-Type") != htmlKind {
+					if !strings.Contains(a.body, word) || a.header.Get("Content-Type") != page.ContentType {
 						t.Errorf("%s: %d %v\n%s", word, a.status, a.header, a.body)
 					}
 					for _, part := range c.parts {
@@ -64,10 +65,10 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 							t.Errorf("%s lacks %q:\n%s", word, part, a.body)
 						}
 					}
-					if shows := strings.Contains(a.body, "<img") || strings.Contains(a.header.Get(fieldPolicy), "img-src"); shows != (c.look.Logo != "") || strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
+					if shows := strings.Contains(a.body, "<img") || strings.Contains(a.header.Get(page.HeaderCSP), "img-src"); shows != (c.look.Logo != "") || strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
 						t.Errorf("%s has what it should not have: %v\n%s", word, a.header, a.body)
 					}
-					if policy := a.header.Get(fieldPolicy); !strings.HasPrefix(policy, "default-src 'none'") {
+					if policy := a.header.Get(page.HeaderCSP); !strings.HasPrefix(policy, "default-src 'none'") {
 						t.Errorf("%s: policy %q", word, policy)
 					}
 				})

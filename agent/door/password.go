@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"html/template"
 	"io"
 	"net/http"
 	"net/url"
@@ -15,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // Accounts checks the passwords that users enter in the door's own form. The form replaces the provider's page: the login starts
@@ -50,7 +50,7 @@ func (x *exchange) passwordForm() {
 		return
 	}
 	if x.dir == nil {
-		x.refuse(problemNotReady)
+		x.refuse(page.NotReady)
 		return
 	}
 	st, ok := x.openState(q.Get("state"))
@@ -75,25 +75,19 @@ func (x *exchange) passwordForm() {
 		x.showForm(http.StatusOK, "", why)
 	case http.MethodPost:
 		if from, _ := x.req.initiator(); from != sameOriginInitiator && from != unnamedInitiator {
-			x.refuse(problemCrossSite)
+			x.refuse(page.CrossSite)
 			return
 		}
 		if form, ok := x.readForm(maxForm); ok {
 			x.checkPassword(form, st, slot, l)
 		}
 	default:
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 	}
 }
 
-// passwordFields holds the contents of the password form.
-type passwordFields struct {
-	User   string
-	Script template.JS // requests a Kerberos ticket from the browser; may be ""
-}
-
 func (x *exchange) showForm(status int, user, why string) {
-	x.reply.send(status, htmlKind, x.reply.pages.html(&page{Heading: "Sign in", Text: why, Password: &passwordFields{User: user}}))
+	x.reply.send(status, page.ContentType, x.reply.pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{User: user}}))
 }
 
 // readForm parses a form body of at most the given size in bytes. On failure it ends the request and returns false.
@@ -116,7 +110,7 @@ func (x *exchange) readForm(most int) (url.Values, bool) {
 	}
 	form, err := url.ParseQuery(string(b))
 	if err != nil || len(b) > most {
-		x.refuse(problemHead)
+		x.refuse(page.BadRequest)
 		return nil, false
 	}
 	return form, true
@@ -222,15 +216,15 @@ func minutes(d time.Duration) string {
 
 // lookAgain rechecks a signed-in user's account and groups without a password. It then calls leadOn, or refuses a user who is no
 // longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in.
-func (x *exchange) lookAgain(leadOn func()) *problem {
+func (x *exchange) lookAgain(leadOn func()) *page.Problem {
 	s, d := x.req.signIn, x.d
 	k, err := d.passOf(x.req)
 	if err != nil || k == nil {
-		return problemPassKey
+		return page.UnknownKey
 	}
 	now := d.cfg.Now()
 	if slow := d.slowAccounts.Load(); slow != nil && now.Sub(*slow) < lookAgainRest {
-		return problemNotReady
+		return page.NotReady
 	}
 	ctx, cancel := context.WithTimeout(x.r.Context(), lookAgainTime)
 	defer cancel()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -46,7 +47,7 @@ func (w *placeRequest) strategy() placement.Strategy {
 const placeRounds = 3
 
 // place chooses an engine for a session. The engine's owner holds a reservation for two seconds, unless no owner responded in time.
-func (d *Door) place(ctx context.Context, w placeRequest) (binding, *problem) {
+func (d *Door) place(ctx context.Context, w placeRequest) (binding, *page.Problem) {
 	b := binding{session: w.session, issued: w.issued, moves: w.moves, open: w.open}
 	if b.left = w.left; w.left.from != "" {
 		b.movedFrom = d.nodeName(w.left.from.Node())
@@ -115,7 +116,7 @@ func (d *Door) askGroups(ctx context.Context, w placeRequest, f *candidateSet, g
 }
 
 // candidates returns the engines that may take the session, or a problem if there are none.
-func (d *Door) candidates(w placeRequest) (candidateSet, *problem) {
+func (d *Door) candidates(w placeRequest) (candidateSet, *page.Problem) {
 	f, pr := d.candidatesFor(w)
 	if pr != nil && f.rule != "" {
 		d.metrics.ruledOut.WithLabelValues(f.rule).Inc()
@@ -125,10 +126,10 @@ func (d *Door) candidates(w placeRequest) (candidateSet, *problem) {
 }
 
 // candidatesFor is like candidates but does not count or report a refusal by a rule.
-func (d *Door) candidatesFor(w placeRequest) (candidateSet, *problem) {
+func (d *Door) candidatesFor(w placeRequest) (candidateSet, *page.Problem) {
 	dir := d.cfg.Directory()
 	if dir == nil {
-		return candidateSet{}, problemNotReady
+		return candidateSet{}, page.NotReady
 	}
 	all := w.set.own(d.corrected(dir, w.set, w.request.Document))
 	if w.open != openKey && !w.strategy().Needs().User { // slow start must not change where keys and users are mapped
@@ -146,7 +147,7 @@ func (d *Door) candidatesFor(w placeRequest) (candidateSet, *problem) {
 		return f, problemNoPlace(f.closed)
 	}
 	if f.narrow(d.cfg.Rules, w.request); f.empty() {
-		return f, problemNoRule(f.rule)
+		return f, page.NoEngineAllowed(f.rule)
 	}
 	return f, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -253,7 +254,7 @@ func TestShutSpeaks(t *testing.T) {
 	if got, want := s.String(), "1 draining, 1 standby, 2 full, 1 unhealthy, 1 dead, 3 unreachable"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if p := problemNoPlace(nil); p.Title != problemNoEngine.Title || p.Code != "no_engine" {
+	if p := problemNoPlace(nil); p.Title != page.NoEngine.Title || p.Code != "no_engine" {
 		t.Errorf("of nothing: %+v", p)
 	}
 	cs := candidatesOf("a/x", "b/x", "c/x")

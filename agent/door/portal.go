@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -97,9 +98,9 @@ func (r *request) mayOpen(d *portal.Document) bool {
 
 // portal serves the portal's pages and assets.
 func (x *exchange) portal() {
-	page := x.req.page
-	if !page.Public() && x.req.refused != nil {
-		if x.req.refused != problemSignIn {
+	pg := x.req.page
+	if !pg.Public() && x.req.refused != nil {
+		if x.req.refused != page.SignInRequired {
 			x.refuse(x.req.refused)
 			return
 		}
@@ -112,9 +113,9 @@ func (x *exchange) portal() {
 		return
 	}
 	var list *portal.List
-	if !page.Public() {
+	if !pg.Public() {
 		if list = x.d.cfg.Portal.Documents(x.set.Application.Name); list == nil {
-			x.refuse(problemNotReady)
+			x.refuse(page.NotReady)
 			return
 		}
 	}
@@ -122,7 +123,7 @@ func (x *exchange) portal() {
 	switch {
 	case err != nil:
 		x.d.log.Error().Err(err).Msg("cannot render a portal page")
-		x.refuse(problemInternal)
+		x.refuse(page.Internal)
 	case a.SignIn:
 		x.signIn()
 	default:
@@ -147,17 +148,17 @@ func (x *exchange) portalVisit() *portal.Visit {
 	v.Query, _ = url.ParseQuery(string(x.req.Query)) // malformed pairs are skipped
 	switch from, _ := x.req.initiator(); {
 	case x.r.Method != http.MethodPost && x.r.Method != http.MethodGet && x.r.Method != http.MethodHead, (x.r.Method == http.MethodPost) != v.Page.Changes():
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 		return nil
 	case v.Page.Changes() && from != sameOriginInitiator && from != unnamedInitiator:
-		x.refuse(problemCrossSite)
+		x.refuse(page.CrossSite)
 		return nil
 	case v.Page.Changes():
 		if !x.takeBody() {
 			return nil
 		}
 		if x.body.small == nil { // the portal's forms are small and have a Content-Length
-			x.refuse(problemTooLarge)
+			x.refuse(page.BodyTooLarge)
 			return nil
 		}
 		v.Form, _ = url.ParseQuery(string(x.body.small)) // malformed pairs are skipped
@@ -167,7 +168,7 @@ func (x *exchange) portalVisit() *portal.Visit {
 
 func (x *exchange) sendPortal(a *portal.Answer) {
 	h := x.reply.w.Header()
-	h.Set(fieldPolicy, portal.Policy)
+	h.Set(page.HeaderCSP, portal.Policy)
 	if a.Keep {
 		h.Set("Cache-Control", "private, max-age=31536000, immutable")
 	}

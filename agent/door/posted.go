@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // A SAML provider has the browser post its response from another site. Browsers send no cookies with that request (SameSite), so
@@ -102,13 +103,13 @@ func decodePosted(b []byte) (*postedAnswer, bool) {
 func (x *exchange) finishPosted(p PostingProvider) {
 	switch {
 	case x.dir == nil:
-		x.refuse(problemNotReady)
+		x.refuse(page.NotReady)
 	case x.r.Method == http.MethodPost:
 		x.readPosted(p)
 	case x.r.Method == http.MethodGet:
 		x.takePosted()
 	default:
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 	}
 }
 
@@ -158,7 +159,7 @@ func (x *exchange) readPosted(p PostingProvider) {
 		var salt [8]byte
 		if _, err := io.ReadFull(x.d.cfg.Rand, salt[:]); err != nil {
 			x.d.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")
-			x.refuse(problemInternal)
+			x.refuse(page.Internal)
 			return
 		}
 		a.pass.Salt = binary.BigEndian.Uint64(salt[:]) | 1
@@ -167,7 +168,7 @@ func (x *exchange) readPosted(p PostingProvider) {
 	text, err := x.d.sealShort(pass.Posted, a.pass, a.encode)
 	if err != nil {
 		x.d.log.Error().Err(err).Str(fieldLogUser, a.pass.Name).Msg("cannot seal the provider's response")
-		x.refuse(problemInternal)
+		x.refuse(page.Internal)
 		return
 	}
 	x.redirect(x.callback() + "?answer=" + text)
@@ -182,7 +183,7 @@ func (x *exchange) takePosted() {
 	}
 	plain, err := x.d.passes.Open(pass.Posted, q.Get("answer"))
 	if errors.Is(err, pass.ErrNewKey) {
-		x.refuse(problemPassKey)
+		x.refuse(page.UnknownKey)
 		return
 	}
 	a, ok := decodePosted(plain)
@@ -223,7 +224,7 @@ func (x *exchange) takePosted() {
 func (x *exchange) ownMetadata() {
 	p, ok := x.req.signIn.Provider.(PostingProvider)
 	if !ok || x.req.signIn.URL == "" {
-		x.refuse(problemNotFound)
+		x.refuse(page.NotFound)
 		return
 	}
 	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
@@ -231,7 +232,7 @@ func (x *exchange) ownMetadata() {
 	b, err := p.OwnMetadata(ctx, x.callback())
 	if err != nil {
 		x.d.log.Error().Err(err).Str("provider", x.req.signIn.Name).Msg("cannot generate the metadata for the provider")
-		x.refuse(problemInternal)
+		x.refuse(page.Internal)
 		return
 	}
 	x.reply.send(http.StatusOK, "application/samlmetadata+xml", b)

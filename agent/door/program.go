@@ -9,6 +9,7 @@ import (
 	"time"
 	"unique"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -60,7 +61,7 @@ func (r *request) byProgram() bool { return r.signedIn != nil && r.signedIn.pass
 
 // programOf identifies the user of a request that may carry a token. browser is the user from the sign-in cookie, or nil. A token
 // meant for the door takes precedence over the cookie.
-func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *problem) {
+func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *page.Problem) {
 	field := r.tokenField - 1
 	token, meant := r.Value(field), true
 	if !http1.EqualFold(r.Name(field), tokenFieldName) {
@@ -77,7 +78,7 @@ func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *problem) 
 		r.ignoreCookies()
 		return k, nil
 	case meant:
-		return nil, &problem{Status: http.StatusUnauthorized, Code: problemToken.Code, Title: "This token is not valid: " + err.Error() + "."}
+		return nil, &page.Problem{Status: http.StatusUnauthorized, Code: page.BadToken.Code, Title: "This token is not valid: " + err.Error() + "."}
 	}
 	d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("the token in Authorization is not a valid program token")
 	return nil, nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 )
@@ -22,7 +23,7 @@ func (d *Door) redirector() *serve.Server {
 	return serve.New(serve.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := hostOnly(r.Host)
 		if host == "" { // HTTP/1.0
-			problemHead.write(w, r, d.ids.next(), d.pages(d.settings()))
+			page.BadRequest.Write(w, r, d.ids.next(), d.settings().pages())
 			return
 		}
 		to := securePort(r.Host, own, port)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
@@ -23,7 +24,7 @@ type reply struct {
 	now   func() time.Time
 	idle  time.Duration
 	id    func() string // returns the request ID for error pages
-	pages pageMaker
+	pages page.Renderer
 	body  *body // the request body; nil until it has been prepared
 
 	compressors *compressors // nil: nothing is compressed
@@ -92,10 +93,10 @@ func (p *copyBuffers) give(b *[]byte) {
 func (d *Door) newReply(w http.ResponseWriter, r *http.Request, req *request) *reply {
 	p := &reply{
 		w: w, r: r, req: req, rc: http.NewResponseController(w), now: d.cfg.Now, id: d.ids.next,
-		idle: d.settings().Traffic.BodyIdle, buffers: d.copyBuffers, pages: d.pages(d.settings()),
+		idle: d.settings().Traffic.BodyIdle, buffers: d.copyBuffers, pages: d.settings().pages(),
 	}
 	if req != nil {
-		p.pages = d.pages(req.set)
+		p.pages = req.set.pages()
 		p.id, p.idle = func() string { return string(req.id) }, req.set.Traffic.BodyIdle
 		if req.set.Compress && req.conn.agent == "" && req.acceptsGzip() {
 			p.compressors = &d.compressors
@@ -172,7 +173,7 @@ func (p *reply) head(resp *upstream.Response) {
 	}
 	p.addCookies(h)
 	if policy := p.req.enginePolicy(resp.Status); policy != "" {
-		h[fieldPolicy] = append(slices.Clip(h[fieldPolicy]), policy)
+		h[page.HeaderCSP] = append(slices.Clip(h[page.HeaderCSP]), policy)
 	}
 	p.setHSTS(h)
 	p.closeIfUnread(h)
@@ -253,7 +254,7 @@ func (p *reply) renew() {
 }
 
 // page sends an error page. If the headers have already been sent, it marks the response as broken instead.
-func (p *reply) page(pr *problem) {
+func (p *reply) page(pr *page.Problem) {
 	if p.status != 0 {
 		p.broken = true
 		return
@@ -263,10 +264,10 @@ func (p *reply) page(pr *problem) {
 	p.setHSTS(p.w.Header())
 	p.closeIfUnread(p.w.Header())
 	p.status = pr.Status
-	if pr.writeCallStatus(p.w, p.r, p.id()) {
+	if writeCallStatus(p.w, p.r, pr, p.id()) {
 		return
 	}
-	p.bytes += int64(pr.write(p.w, p.r, p.id(), p.pages))
+	p.bytes += int64(pr.Write(p.w, p.r, p.id(), p.pages))
 }
 
 // refuse tells another door that its request is not served here.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
@@ -47,16 +48,16 @@ type request struct {
 	userCookie    userCookie
 	tokenField    int // 1 + the index of a header that may hold a program's token; 0 for none
 
-	document []byte     // the document key; empty if the request names none
-	otherKey []byte     // the case-sensitive document key, if it differs
-	user     []byte     // empty for an anonymous user
-	groups   string     // the groups of a user without a sign-in cookie; see AssertionSettings.WithGroups
-	signedIn *knownPass // the user's sign-in cookie or token
-	refused  *problem   // why the request must not be forwarded, or nil
+	document []byte        // the document key; empty if the request names none
+	otherKey []byte        // the case-sensitive document key, if it differs
+	user     []byte        // empty for an anonymous user
+	groups   string        // the groups of a user without a sign-in cookie; see AssertionSettings.WithGroups
+	signedIn *knownPass    // the user's sign-in cookie or token
+	refused  *page.Problem // why the request must not be forwarded, or nil
 
 	may    *grant.Holder // the user's grants; nil if there are none or they were not looked up
 	asked  grant.Request // the requested path and documents, for the grant check
-	denied *problem      // the denial to send if the request continues without a recheck
+	denied *page.Problem // the denial to send if the request continues without a recheck
 
 	claim agentClaim // set for requests from other agents
 
@@ -113,11 +114,11 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 		r.refused = problemNetwork
 	case r.target != toEngine && r.target != toPortal:
 	case c.by != nil && !r.set.HTTP2: // browsers use one connection for several hosts (RFC 9113 9.1.2)
-		r.refused = problemMisdirected
+		r.refused = page.Misdirected
 	case r.set.Application.closed != nil:
 		r.refused = r.set.Application.closed
 	case d.cfg.Directory() == nil || !d.sealer.Ready():
-		r.refused = problemNotReady
+		r.refused = page.NotReady
 	case r.target == toPortal:
 		r.refused = d.identifyUser(r)
 		r.readGranted()

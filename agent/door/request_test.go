@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -106,10 +107,10 @@ func TestForwardedFields(t *testing.T) {
 		h := newHeadReader(from)
 		h.settings.TrustedNetworks = prefixes(trusted...)
 		got := h.read(t, "GET / HTTP/1.1\r\nHost: app.example\r\n"+fieldLines(send)+"\r\n").sent(t)
-		if id := got.Get(fieldRequestID); (id == "mine") != (len(trusted) > 0) {
+		if id := got.Get(page.HeaderRequestID); (id == "mine") != (len(trusted) > 0) {
 			t.Errorf("request ID %q", id)
 		}
-		delete(got, fieldRequestID)
+		delete(got, page.HeaderRequestID)
 		return got
 	}
 	want := http.Header{

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -149,11 +150,11 @@ func (d *Door) takeAt(ctx context.Context, node peer.ID, c claim) *failure {
 func (d *Door) answerTake(p *reply) *failure {
 	c, err := p.req.claim.claim(p.req.conn.agent)
 	if err != nil || c.open != openMove {
-		return &failure{final: problemHead, err: err}
+		return &failure{final: page.BadRequest, err: err}
 	}
 	attempt, err := strconv.ParseInt(p.r.Header.Get(fieldAttempt), 10, 64)
 	if err != nil || attempt == 0 {
-		return &failure{final: problemHead, err: err}
+		return &failure{final: page.BadRequest, err: err}
 	}
 	c.attempt = moveAttempt(attempt)
 	c.from = peer.ID(c.door) // record the user's entry door, not the agent that moves the session

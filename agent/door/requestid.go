@@ -8,9 +8,6 @@ import (
 	"sync/atomic"
 )
 
-// fieldRequestID is the header that identifies a request in the logs of proxies, the door and the engine, and on error pages.
-const fieldRequestID = "X-Request-Id"
-
 // maxRequestID limits the length of an ID from a trusted proxy.
 const maxRequestID = 128
 

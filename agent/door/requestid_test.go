@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 func TestRequestIDs(t *testing.T) {
@@ -12,24 +14,24 @@ func TestRequestIDs(t *testing.T) {
 		defer b.leaveConnections()
 		seen := map[string]bool{}
 		for range 4 { // first the slow path, then the fast path
-			id := b.ok(s.nodes[0], "/", fieldRequestID, "mine").seen.Header.Get(fieldRequestID)
+			id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "mine").seen.Header.Get(page.HeaderRequestID)
 			if !validRequestID([]byte(id)) || id == "mine" || seen[id] {
 				t.Errorf("the engine got the ID %q", id)
 			}
 			seen[id] = true
 		}
 		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
-		if id := b.ok(s.nodes[0], "/", fieldRequestID, "a-proxy's").seen.Header.Get(fieldRequestID); id == "a-proxy's" {
+		if id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "a-proxy's").seen.Header.Get(page.HeaderRequestID); id == "a-proxy's" {
 			t.Errorf("one that is no ID was kept: %q", id)
 		}
-		if id := b.ok(s.nodes[0], "/", fieldRequestID, "of-a-proxy/1").seen.Header.Get(fieldRequestID); id != "of-a-proxy/1" {
+		if id := b.ok(s.nodes[0], "/", page.HeaderRequestID, "of-a-proxy/1").seen.Header.Get(page.HeaderRequestID); id != "of-a-proxy/1" {
 			t.Errorf("a trusted proxy's ID became %q", id)
 		}
 		// An error page shows the same ID as the log, even if the owner generates it.
 		s.change(func(c *Settings) { c.AccessLog = AccessAll })
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
-		a := b.get(s.nodes[0], "/", "Accept", "text/html", fieldRequestID, "of-a-proxy/2")
-		if a.header.Get(fieldRequestID) != "of-a-proxy/2" || !strings.Contains(a.body, "of-a-proxy/2") || !strings.Contains(s.access.String(), "of-a-proxy/2") {
+		a := b.get(s.nodes[0], "/", "Accept", "text/html", page.HeaderRequestID, "of-a-proxy/2")
+		if a.header.Get(page.HeaderRequestID) != "of-a-proxy/2" || !strings.Contains(a.body, "of-a-proxy/2") || !strings.Contains(s.access.String(), "of-a-proxy/2") {
 			t.Errorf("%d %v\n%s\n%s", a.status, a.header, a.body, &s.access)
 		}
 	})
@@ -44,7 +46,7 @@ func TestPages(t *testing.T) {
 			"":                                 {"text/plain; charset=utf-8", "There is nothing here.\n"},
 		} {
 			a := s.browser().get(s.nodes[0], "/.well-known/usher/load", "Accept", accept)
-			id := a.header.Get(fieldRequestID)
+			id := a.header.Get(page.HeaderRequestID)
 			if a.status != 404 || a.header.Get("Content-Type") != want[0] || !strings.Contains(a.body, want[1]) || !strings.Contains(a.body, id) || id == "" {
 				t.Errorf("%q: %d %v\n%s", accept, a.status, a.header, a.body)
 			}

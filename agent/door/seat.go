@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // NoSeat is an error from Admit whose text is shown to the user. The text of other errors is not shown.
@@ -29,16 +31,16 @@ const (
 
 // problemNoSeat returns the error page for a user who gets no seat. If another node may have one, the status is 503, so that load
 // balancers try another door.
-func problemNoSeat(e *NoSeat) *problem {
-	p := *problemSeat
+func problemNoSeat(e *NoSeat) *page.Problem {
+	p := *page.NoSeat
 	if e != nil && e.Away {
-		p = *problemNoQuorum
+		p = *page.NoQuorum
 	}
-	p.retry = seatRetry
+	p.RetryAfter = seatRetry
 	if e != nil {
 		p.Title = e.Text
 		if e.Free > 0 {
-			p.retry = min(e.Free, maxSeatRetry)
+			p.RetryAfter = min(e.Free, maxSeatRetry)
 		}
 	}
 	return &p

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -118,16 +119,16 @@ func (d *Door) acceptCleartext(nc net.Conn) bool {
 
 // malformed responds to a request that is not valid HTTP.
 func (d *Door) malformed(w http.ResponseWriter, r *http.Request, bad *http1.Error) {
-	d.refuseUnread(w, r, problemOf(bad))
+	d.refuseUnread(w, r, page.Malformed(bad))
 	d.log.Debug().Str(fieldLogClient, r.RemoteAddr).Err(bad).Msg("request refused")
 }
 
 // refuseUnread sends an error page for a request that the door has not parsed.
-func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *problem) {
+func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *page.Problem) {
 	p := d.newReply(w, r, nil)
 	d.metrics.refuse(pr.Code)
 	p.page(pr)
-	if pr != problemBodyStalled { // The fast path counts that request itself.
+	if pr != page.BodyStalled { // The fast path counts that request itself.
 		d.metrics.answered(p.status, 0)
 	}
 }

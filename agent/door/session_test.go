@@ -164,7 +164,7 @@ func TestAdmission(t *testing.T) {
 // TestNoSeatForWeeks checks that Retry-After is capped even if the next seat is weeks away.
 func TestNoSeatForWeeks(t *testing.T) {
 	for free, want := range map[time.Duration]time.Duration{0: time.Minute, time.Second: time.Second, 28 * 24 * time.Hour: 15 * time.Minute} {
-		if got := problemNoSeat(&NoSeat{Free: free}).retry; got != want {
+		if got := problemNoSeat(&NoSeat{Free: free}).RetryAfter; got != want {
 			t.Errorf("a seat is free in %v: try again in %v, want %v", free, got, want)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 )
 
@@ -26,11 +27,11 @@ func (x *exchange) confirmSignIn() bool {
 		return false
 	}
 	t := locale.InLanguageOf(x.r, x.d.wall())
-	p := &page{Language: t.Language, Heading: t.T("You are signed in"), Text: t.T("You are signed in as %s.", k.pass.Name)}
+	p := &page.Page{Language: t.Language, Heading: t.T("You are signed in"), Text: t.T("You are signed in as %s.", k.pass.Name)}
 	if x.set.Portal != nil {
-		p.Links = append(p.Links, link{Text: t.T("Continue"), To: x.set.OwnPath})
+		p.Links = append(p.Links, page.Link{Text: t.T("Continue"), To: x.set.OwnPath})
 	}
-	p.Links = append(p.Links, link{Text: t.T("Sign out"), To: x.set.OwnPath + signOutWord})
+	p.Links = append(p.Links, page.Link{Text: t.T("Sign out"), To: x.set.OwnPath + signOutWord})
 	x.reply.show(p)
 	return true
 }

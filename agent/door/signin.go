@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // passMark identifies a user's sign-in cookie, so that the owner can act when it expires or is signed out.
@@ -170,8 +171,8 @@ func (k *knownPass) noteGroups(r *request, in func(group string) bool) {
 	}
 }
 
-// identifyByPass identifies the user by the sign-in cookie or token. If it returns problemSignIn, the slow path starts a sign-in.
-func (d *Door) identifyByPass(r *request) *problem {
+// identifyByPass identifies the user by the sign-in cookie or token. If it returns page.SignInRequired, the slow path starts a sign-in.
+func (d *Door) identifyByPass(r *request) *page.Problem {
 	k, err := d.passOf(r)
 	// Strict expiry is checked only here. The cookie stays valid for other applications, so signing out or in again must still
 	// recognize it.
@@ -182,27 +183,27 @@ func (d *Door) identifyByPass(r *request) *problem {
 		k = nil
 	}
 	if r.tokenField != 0 {
-		var pr *problem
+		var pr *page.Problem
 		if k, pr = d.programOf(r, k); pr != nil {
 			return pr
 		}
 	}
 	switch {
 	case k == nil && err != nil:
-		return problemPassKey
+		return page.UnknownKey
 	case k != nil:
 		if r.user, r.signedIn = k.name, k; r.set.Grants != nil {
 			r.may = &k.may
 		}
 		if !r.began.Before(k.recheck) && r.startsRecheck() {
-			return problemSignIn
+			return page.SignInRequired
 		}
 		return nil
 	case r.hidesItsSite():
 	case r.signIn.Open, r.set.Grants != nil: // grants may allow anonymous users
 		return nil
 	}
-	return problemSignIn
+	return page.SignInRequired
 }
 
 // startsRecheck reports whether this request triggers a recheck that is due. Only page and frame loads do. The application's own

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // SignInSettings configure how users sign in at the door. A sealed sign-in cookie then identifies the user.
@@ -125,12 +126,12 @@ func (s *Settings) private() bool {
 // defaults would let everybody in.
 func ClosedSettings() *Settings {
 	s := DefaultSettings()
-	s.Application.closed = problemNotReady
+	s.Application.closed = page.NotReady
 	return s
 }
 
 // areUnusable reports whether s is from ClosedSettings.
-func (s *Settings) areUnusable() bool { return s.Application.closed == problemNotReady }
+func (s *Settings) areUnusable() bool { return s.Application.closed == page.NotReady }
 
 // ofHost returns the settings of the application at a host.
 func (s *Settings) ofHost(host string) *Settings {

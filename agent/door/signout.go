@@ -7,9 +7,10 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
-var signOutPage = &page{Heading: "Sign out?", Text: "Any unsaved work in the application will be lost.", Button: "Sign out"}
+var signOutPage = &page.Page{Heading: "Sign out?", Text: "Any unsaved work in the application will be lost.", Button: "Sign out"}
 
 const (
 	signOutTime  = 2 * time.Second // timeout for recording a change in the cluster
@@ -24,7 +25,7 @@ func (x *exchange) signOut() {
 		return
 	}
 	if _, err := x.d.passOf(x.req); err != nil || x.dir == nil || !x.d.passes.Ready() { // the sign-out could not be recorded
-		x.refuse(problemNotReady)
+		x.refuse(page.NotReady)
 		return
 	}
 	word := signedOutWord
@@ -117,17 +118,17 @@ func (x *exchange) signedOut() {
 	if x.set.Portal != nil && x.req.wants() != aFrame { // the portal cannot be shown in a frame
 		start = x.set.OwnPath
 	}
-	p := &page{Language: t.Language, Heading: t.T("You are signed out")}
+	p := &page.Page{Language: t.Language, Heading: t.T("You are signed out")}
 	if string(x.req.Query) == "later" {
 		p.Text = t.T("The cluster cannot record your sign-out right now, but will do so as soon as possible.") + "\n"
 	}
 	if provider != "" {
 		p.Text += t.T("You may still be signed in to %s, which can sign you in here again automatically.", name)
-		p.Links = append(p.Links, link{Text: t.T("Also sign out of %s", name), To: provider})
+		p.Links = append(p.Links, page.Link{Text: t.T("Also sign out of %s", name), To: provider})
 	}
-	p.Links = append(p.Links, link{Text: t.T("Sign in again"), To: start})
+	p.Links = append(p.Links, page.Link{Text: t.T("Sign in again"), To: start})
 	if s := x.req.signIn; s.Tickets != nil {
-		p.Links = append(p.Links, link{Text: t.T("Sign in with another account"), To: s.URL + x.set.OwnPath + signInWord + "?" + byPassword})
+		p.Links = append(p.Links, page.Link{Text: t.T("Sign in with another account"), To: s.URL + x.set.OwnPath + signInWord + "?" + byPassword})
 	}
 	x.reply.show(p)
 }

@@ -2,11 +2,12 @@ package door
 
 import (
 	"bytes"
-	_ "embed"
+	_ "embed" // for go:embed
 	"encoding/json"
 	"net/http"
 	"strconv"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -65,31 +66,29 @@ func (d *Door) readStatus() (statusPage, int) {
 // status serves the status page as JSON or HTML.
 func (d *Door) status(p *reply) {
 	if p.r.Method != http.MethodGet && p.r.Method != http.MethodHead {
-		p.page(problemMethod)
+		p.page(page.MethodNotAllowed)
 		return
 	}
 	s, code := d.readStatus()
 	var body bytes.Buffer
-	kind := htmlKind
-	if wantsJSON(p.r) {
+	kind := page.ContentType
+	if page.WantsJSON(p.r) {
 		kind = "application/json"
 		_ = json.NewEncoder(&body).Encode(s) // a struct of plain values cannot fail
 	} else if err := d.statusPage.Execute(&body, s); err != nil {
-		p.page(problemInternal)
+		p.page(page.Internal)
 		return
 	}
 	p.send(code, kind, body.Bytes())
 }
 
 // show sends a page with status 200.
-func (p *reply) show(own *page) {
+func (p *reply) show(own *page.Page) {
 	if p.req != nil && p.req.wants() == aFrame {
-		own = own.forFrame()
+		own = own.ForFrame()
 	}
-	p.send(http.StatusOK, htmlKind, p.pages.html(own))
+	p.send(http.StatusOK, page.ContentType, p.pages.HTML(own))
 }
-
-const fieldPolicy = "Content-Security-Policy"
 
 // send writes a response that the door generates. It keeps Content-Security-Policy and Cache-Control if they are already set.
 func (p *reply) send(code int, kind string, body []byte) {
@@ -100,8 +99,8 @@ func (p *reply) send(code int, kind string, body []byte) {
 	if h["Cache-Control"] == nil {
 		h.Set("Cache-Control", "no-store")
 	}
-	if h[fieldPolicy] == nil {
-		h.Set(fieldPolicy, p.pages.policy()+"; "+p.req.pageAncestors())
+	if h[page.HeaderCSP] == nil {
+		h.Set(page.HeaderCSP, p.pages.Policy()+"; "+p.req.pageAncestors())
 	}
 	p.addCookies(h)
 	p.setHSTS(h)

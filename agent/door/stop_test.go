@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -229,7 +230,7 @@ func TestOwnPath(t *testing.T) {
 			stranger := s.browser()
 			for _, nd := range s.nodes {
 				for _, who := range []*browser{b, stranger} {
-					if a := who.get(nd, path); a.status != http.StatusNotFound || a.code != problemNotFound.Code {
+					if a := who.get(nd, path); a.status != http.StatusNotFound || a.code != page.NotFound.Code {
 						t.Errorf("%s at %s: %d %s", path, nd.name, a.status, a.body)
 					}
 				}

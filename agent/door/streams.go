@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // Limits on concurrent HTTP/2 requests beyond the first of each connection, which the connection limits cover. The others also use
@@ -114,7 +116,7 @@ func (d *Door) streamLimits() limits {
 
 // admitStream counts an HTTP/2 request, or returns the error page if a limit is reached. The caller must call leave when the
 // request ends.
-func (d *Door) admitStream(c *clientConn) (leave func(), pr *problem) {
+func (d *Door) admitStream(c *clientConn) (leave func(), pr *page.Problem) {
 	s := &c.streams
 	if s.work.Add(1) == 1 {
 		return func() { s.work.Add(-1) }, nil
@@ -122,9 +124,9 @@ func (d *Door) admitStream(c *clientConn) (leave func(), pr *problem) {
 	if err := d.streams.enter(s.addr, d.streamLimits()); err != nil {
 		s.work.Add(-1)
 		if errors.Is(err, errTooManyOfAddress) {
-			return nil, problemTooManyOfAddress
+			return nil, page.TooManyFromAddress
 		}
-		return nil, problemTooManyRequests
+		return nil, page.TooManyRequests
 	}
 	return func() { s.work.Add(-1); d.streams.leave(s.addr) }, nil
 }

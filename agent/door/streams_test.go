@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 func TestLeak(t *testing.T) {
@@ -140,7 +142,7 @@ func TestTooManyStreams(t *testing.T) {
 		}
 		defer resp.Body.Close()
 		_, _ = io.Copy(io.Discard, resp.Body)
-		return resp.StatusCode, resp.Header.Get("Retry-After") + resp.Header.Get(fieldError)
+		return resp.StatusCode, resp.Header.Get("Retry-After") + resp.Header.Get(page.HeaderError)
 	}
 	var wait sync.WaitGroup
 	for range 3 {

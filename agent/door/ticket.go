@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // Tickets signs users in with Kerberos, without a prompt. Browsers in a Windows domain have tickets.
@@ -65,8 +66,8 @@ const ticketScript = `(async () => {
 // showTicketForm shows the password form with ticketScript.
 func (x *exchange) showTicketForm(why string) {
 	sum := sha256.Sum256([]byte(ticketScript))
-	x.reply.w.Header().Set(fieldPolicy, x.reply.pages.policy()+"; connect-src 'self'; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; frame-ancestors 'none'")
-	x.reply.send(http.StatusOK, htmlKind, x.reply.pages.html(&page{Heading: "Sign in", Text: why, Password: &passwordFields{Script: ticketScript}}))
+	x.reply.w.Header().Set(page.HeaderCSP, x.reply.pages.Policy()+"; connect-src 'self'; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; frame-ancestors 'none'")
+	x.reply.send(http.StatusOK, page.ContentType, x.reply.pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{Script: ticketScript}}))
 }
 
 var errCopiedTicket = account.Fail(account.Unbelieved, "the browser's ticket was used before and may have been copied")
@@ -81,15 +82,15 @@ func (x *exchange) takeTicket() {
 		return
 	}
 	if x.r.Method != http.MethodGet {
-		x.refuse(problemMethod)
+		x.refuse(page.MethodNotAllowed)
 		return
 	}
 	if from, _ := x.req.initiator(); from != sameOriginInitiator && from != unnamedInitiator {
-		x.refuse(problemCrossSite)
+		x.refuse(page.CrossSite)
 		return
 	}
 	if x.dir == nil {
-		x.refuse(problemNotReady)
+		x.refuse(page.NotReady)
 		return
 	}
 	st, ok := x.openState(q.Get("state"))
@@ -119,14 +120,14 @@ func (x *exchange) takeTicket() {
 }
 
 // useTicket verifies a ticket and sets the sign-in cookie, or returns the error page.
-func (x *exchange) useTicket(text string, st *loginState) *problem {
+func (x *exchange) useTicket(text string, st *loginState) *page.Problem {
 	from, entered := x.req.client.addr.addr, false
 	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
 	defer cancel()
-	var busy *problem
+	var busy *page.Problem
 	ticket, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return problemHead
+		return page.BadRequest
 	}
 	u, err := x.req.signIn.Tickets.ByTicket(ctx, ticket, func(id string) error {
 		if busy = x.d.callbacks.enter(from, x.d.cfg.Now()); busy != nil {

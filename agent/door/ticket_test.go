@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 // fakeTickets accepts "ada 1" as the first ticket of ada.
@@ -64,7 +65,7 @@ func TestTickets(t *testing.T) {
 		_, script, _ := strings.Cut(a.body, "<script>")
 		script, _, _ = strings.Cut(script, "</script>")
 		sum := sha256.Sum256([]byte(script))
-		if policy := a.header.Get(fieldPolicy); a.status != http.StatusOK || script == "" || !strings.Contains(policy, "script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'") {
+		if policy := a.header.Get(page.HeaderCSP); a.status != http.StatusOK || script == "" || !strings.Contains(policy, "script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'") {
 			t.Fatalf("%d %s %s", a.status, policy, a.body)
 		}
 		if a := b.sendTicket(s.nodes[2], form, "ada 1"); a.status != http.StatusOK || b.cookies[passCookie] == "" {

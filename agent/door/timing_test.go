@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -320,7 +321,7 @@ func (x timedExchange) send(w *io.PipeWriter) {
 }
 
 func (l *transcript) read(resp *http.Response) {
-	code := resp.Header.Get(fieldError)
+	code := resp.Header.Get(page.HeaderError)
 	if l.add(fmt.Sprint(resp.StatusCode), code); code != "" {
 		return
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
 const (
@@ -39,7 +41,7 @@ type turnedKey struct{ user, document, reason string }
 
 // turnsAway reports whether the problem is a refusal that operators should see: for lack of a seat, an engine or permission, or by
 // a rate limit.
-func (pr *problem) turnsAway() bool {
+func turnsAway(pr *page.Problem) bool {
 	return pr.Status == http.StatusPaymentRequired || slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", "sign_in_not_allowed", codeNotGranted, codeRate}, pr.Code)
 }
 

@@ -1,12 +1,10 @@
 package door
 
 import (
-	"html/template"
-	"net/http/httptest"
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -35,7 +33,7 @@ func TestDecide(t *testing.T) {
 		{"no seat", attempt{failure: failure{refused: refusedNoSeat}, opening: true}, giveUp, "no_seat"},
 		{"connection lost", attempt{failure: failure{refused: refusedLost, sent: true}}, retryEngine, ""},
 		{"connection lost twice", attempt{failure: failure{refused: refusedLost, sent: true}, repeated: true}, giveUp, "connection_lost"},
-		{"timeout", attempt{failure: failure{final: problemTimeout, sent: true}}, giveUp, "engine_timeout"},
+		{"timeout", attempt{failure: failure{final: page.EngineTimeout, sent: true}}, giveUp, "engine_timeout"},
 		{"word of a later version", attempt{failure: failure{refused: "resting"}}, giveUp, "internal"},
 	}
 	for _, c := range cases {
@@ -51,8 +49,8 @@ func TestDecide(t *testing.T) {
 			}
 		})
 	}
-	if p := problemDead(200 * time.Millisecond); p.retry != time.Second {
-		t.Errorf("retry after %s", p.retry)
+	if p := page.EngineDead(200 * time.Millisecond); p.RetryAfter != time.Second {
+		t.Errorf("retry after %s", p.RetryAfter)
 	}
 }
 
@@ -99,8 +97,8 @@ func TestMovesForthAndBack(t *testing.T) {
 	b := binding{session: SessionID{1}, engine: "b/x", moves: 1, open: openMove}
 	back := binding{session: SessionID{1}, engine: "a/x", moves: 2, open: openMove}
 	alive := func(peer.ID) bool { return false }
-	to := func(x binding) func() (binding, *problem) {
-		return func() (binding, *problem) { return x, nil }
+	to := func(x binding) func() (binding, *page.Problem) {
+		return func() (binding, *page.Problem) { return x, nil }
 	}
 	ms.do(a, now, false, to(b))
 	if got := ms.follow(a, alive); got != b {
@@ -115,7 +113,7 @@ func TestMovesForthAndBack(t *testing.T) {
 	if got := ms.follow(back, alive); got != back {
 		t.Errorf("where it is now, it is sent on to %+v", got)
 	}
-	if _, pr := ms.do(back, now, false, func() (binding, *problem) { return a, problemNoEngine }); pr != problemNoEngine {
+	if _, pr := ms.do(back, now, false, func() (binding, *page.Problem) { return a, page.NoEngine }); pr != page.NoEngine {
 		t.Errorf("problem %v", pr)
 	}
 	if got := ms.follow(back, alive); got != back {
@@ -124,21 +122,6 @@ func TestMovesForthAndBack(t *testing.T) {
 	ms.sweep(now.Add(moveMemory + 1))
 	if len(ms.m)+len(ms.ends) != 0 {
 		t.Error("moves are kept for ever")
-	}
-}
-
-func TestProblemForms(t *testing.T) {
-	for accept, want := range map[string]string{
-		"": "text/plain; charset=utf-8", "text/html,*/*": "text/html; charset=utf-8",
-		"application/json": "application/problem+json", "application/problem+json": "application/problem+json",
-	} {
-		r := httptest.NewRequest("GET", "/", nil)
-		r.Header.Set("Accept", accept)
-		w := httptest.NewRecorder()
-		problemNoEngine.write(w, r, "id", pageMaker{template.Must(template.New("").Parse(pageHTML)), &branding.Look{}})
-		if got := w.Header().Get("Content-Type"); got != want || w.Code != 503 || w.Header().Get("Retry-After") != "5" || w.Body.Len() == 0 {
-			t.Errorf("Accept %q: %d %s, %v", accept, w.Code, got, w.Header())
-		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -55,7 +56,7 @@ func (s *identifiedUser) holds(set *Settings, now time.Time) bool {
 }
 
 // identifyUser sets r.user. It returns a problem if the request cannot be authenticated.
-func (d *Door) identifyUser(r *request) *problem {
+func (d *Door) identifyUser(r *request) *page.Problem {
 	if r.signIn != nil {
 		return d.identifyByPass(r)
 	}
@@ -73,14 +74,14 @@ func (d *Door) identifyUser(r *request) *problem {
 	value, times := r.userValue()
 	switch {
 	case times > 1:
-		return problemHead
+		return page.BadRequest
 	case len(value) == 0:
 		return nil
 	}
 	name, err := r.conn.user(identify, r.set, value, r.began)
 	if err != nil {
 		d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("cannot identify the user")
-		return problemToken
+		return page.BadToken
 	}
 	r.user = name
 	return nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -103,13 +104,13 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 
 // checkWebSocket returns the error page for an invalid WebSocket handshake, or nil. Other upgrades are ignored, as RFC 9110 7.8
 // allows, because Java and curl initially offer h2c.
-func checkWebSocket(r *http.Request) *problem {
+func checkWebSocket(r *http.Request) *page.Problem {
 	err := upstream.ValidHandshake(r.Method, r.Header)
 	switch {
 	case errors.Is(err, upstream.ErrHandshakeVersion):
-		return problemVersion
+		return page.WebSocketVersion
 	case err != nil, r.ContentLength != 0:
-		return problemHandshake
+		return page.BadHandshake
 	}
 	return nil
 }

@@ -1,0 +1,199 @@
+package page
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+// Problem is an error response that the door generates. Code is stable and appears in X-Usher-Error and in the metrics. Title is
+// the message for users.
+type Problem struct {
+	Status     int
+	Code       string
+	Title      string
+	RetryAfter time.Duration // Retry-After; 0 for none
+	Custom     bool          // Title was written by the administrator, and its first line is the heading
+
+	Allow string // with 405: the Allow header; "" for AllowedMethods
+
+	Heading string // "" for the HTTP status text
+	Links   []Link // shown below the text
+}
+
+// The fixed error responses. They reveal no nodes, addresses or internal errors.
+var (
+	MethodNotAllowed   = &Problem{Status: http.StatusMethodNotAllowed, Code: "method", Title: "This request method is not allowed."}
+	targetTooLong      = &Problem{Status: http.StatusRequestURITooLong, Code: "target_too_long", Title: "The URL is longer than 32 KiB."}
+	BadRequest         = &Problem{Status: http.StatusBadRequest, Code: "bad_head", Title: "The request is not valid HTTP/1.1."}
+	HeadersTooLarge    = &Problem{Status: http.StatusRequestHeaderFieldsTooLarge, Code: "too_many_fields", Title: "The request has more than 200 headers or more than 60 KiB of headers."}
+	Misdirected        = &Problem{Status: http.StatusMisdirectedRequest, Code: "misdirected", Title: "This host requires a separate HTTP/1.1 connection (door.http2)."}
+	NotFound           = &Problem{Status: http.StatusNotFound, Code: "not_found", Title: "This page does not exist."}
+	BadToken           = &Problem{Status: http.StatusUnauthorized, Code: "bad_token", Title: "Your sign-in is invalid or has expired. Please sign in again."}
+	BadHandshake       = &Problem{Status: http.StatusBadRequest, Code: "bad_handshake", Title: "The WebSocket handshake is invalid."}
+	WebSocketVersion   = &Problem{Status: http.StatusUpgradeRequired, Code: "websocket_version", Title: "Only WebSocket version 13 is supported."}
+	BodyTooLarge       = &Problem{Status: http.StatusRequestEntityTooLarge, Code: "body_too_large", Title: "The request body is larger than allowed."}
+	BodyStalled        = &Problem{Status: http.StatusRequestTimeout, Code: "body_stalled", Title: "The request body did not arrive in time (door.body_idle_timeout)."}
+	NoSeat             = &Problem{Status: http.StatusPaymentRequired, Code: "no_seat", Title: "No license seat is available for this session."}
+	TooManyFromAddress = &Problem{Status: http.StatusTooManyRequests, Code: "too_many_requests_of_address", Title: "Too many requests from your address are in progress.", RetryAfter: 5 * time.Second}
+	CrossSite          = &Problem{Status: http.StatusForbidden, Code: "cross_site", Title: "This action must be started from the application's own page."}
+	BadOrigin          = &Problem{Status: http.StatusForbidden, Code: "cross_site", Title: "A page of another site opened this WebSocket. Its host is not in door.websocket_origins."}
+
+	AmbiguousURL = &Problem{
+		Status: http.StatusBadRequest, Code: "two_ways", Heading: "Ambiguous URL",
+		Title: "This URL or a document name in it is ambiguous. Remove any double or encoded slashes, dot segments, semicolons and " +
+			"double encoding.",
+	}
+
+	SignInRequired = &Problem{Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "You need to sign in to access this page."}
+
+	UnknownKey        = &Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_key", Title: "Your sign-in cannot be verified yet. Please try again.", RetryAfter: 1 * time.Second}
+	NotReady          = &Problem{Status: http.StatusServiceUnavailable, Code: "not_ready", Title: "The cluster is starting. Please try again.", RetryAfter: 2 * time.Second}
+	NoEngine          = &Problem{Status: http.StatusServiceUnavailable, Code: "no_engine", Title: "No engine is available for a new session. Please try again.", RetryAfter: 5 * time.Second}
+	EngineUnreachable = &Problem{Status: http.StatusServiceUnavailable, Code: "engine_unreachable", Title: "The engine is not accepting connections. Please try again.", RetryAfter: 2 * time.Second}
+	OwnerUnreachable  = &Problem{Status: http.StatusServiceUnavailable, Code: "owner_unreachable", Title: "The machine that hosts your session is unreachable. Please try again.", RetryAfter: 1 * time.Second}
+	NoQuorum          = &Problem{Status: http.StatusServiceUnavailable, Code: "no_quorum"}
+	TooManyRequests   = &Problem{Status: http.StatusServiceUnavailable, Code: "too_many_requests", Title: "Too many requests are in progress. Please try again.", RetryAfter: 5 * time.Second}
+	ConnectionLost    = &Problem{Status: http.StatusBadGateway, Code: "connection_lost", Title: "The connection to the engine was lost before it responded.", RetryAfter: 1 * time.Second}
+	BadResponse       = &Problem{Status: http.StatusBadGateway, Code: "bad_answer", Title: "The engine's response was not valid HTTP."}
+	EngineTimeout     = &Problem{Status: http.StatusGatewayTimeout, Code: "engine_timeout", Title: "The engine did not respond in time (door.head_timeout)."}
+	Internal          = &Problem{Status: http.StatusInternalServerError, Code: "internal", Title: "An internal error occurred."}
+)
+
+// BodyStalledReason is the http1.Error reason with which the fast path requests BodyStalled.
+const BodyStalledReason = "the body made no progress"
+
+// Malformed returns the error page for a malformed request. The reason is a constant phrase that contains no request data.
+func Malformed(bad *http1.Error) *Problem {
+	of := *BadRequest
+	switch bad.Status {
+	case http.StatusMethodNotAllowed:
+		return MethodNotAllowed
+	case http.StatusRequestURITooLong:
+		return targetTooLong
+	case http.StatusRequestHeaderFieldsTooLarge:
+		of = *HeadersTooLarge
+	case http.StatusRequestTimeout:
+		if bad.Reason == BodyStalledReason {
+			return BodyStalled
+		}
+		of.Code = "head_stalled"
+	}
+	of.Status = bad.Status
+	of.Title = "The request is invalid: " + bad.Reason + "."
+	return &of
+}
+
+// NoEngineAllowed returns the error page for a rule that excludes all engines. It names the rule, so that its author can be
+// contacted.
+func NoEngineAllowed(by string) *Problem {
+	return &Problem{
+		Status: http.StatusServiceUnavailable, Code: "no_engine_allowed",
+		Title: "The rule " + by + " excludes all engines for this request.", RetryAfter: 30 * time.Second,
+	}
+}
+
+// EngineDead returns the error page shown while a dead engine is given time to restart.
+func EngineDead(left time.Duration) *Problem {
+	return &Problem{
+		Status: http.StatusServiceUnavailable, Code: "engine_dead",
+		Title: "The engine has stopped and may be restarting. Please try again in a moment.", RetryAfter: max(left, time.Second),
+	}
+}
+
+// content returns the response body in the format that the client accepts: HTML, a JSON problem document (RFC 9457) or plain text.
+func (p *Problem) content(r *http.Request, id string, m Renderer) (kind string, body []byte) {
+	switch {
+	case Accepts(r, "text/html"):
+		return ContentType, m.HTML(p.page(id))
+	case WantsJSON(r):
+		b, err := json.Marshal(struct {
+			Title     string `json:"title"`
+			Status    int    `json:"status"`
+			Code      string `json:"code"`
+			RequestID string `json:"request_id"`
+		}{p.Title, p.Status, p.Code, id})
+		if err == nil {
+			return "application/problem+json", append(b, '\n')
+		}
+	}
+	return "text/plain; charset=utf-8", []byte(p.Title + "\nRequest " + id + "\n")
+}
+
+// page returns the HTML form of the problem.
+func (p *Problem) page(id string) *Page {
+	out := &Page{Heading: http.StatusText(p.Status), Text: p.Title, Links: p.Links, Foot: "Request " + id}
+	switch {
+	case p.Custom:
+		out.Heading, out.Text, _ = strings.Cut(p.Title, "\n")
+		out.SiteWords, out.Foot = true, id
+	case p.Heading != "":
+		out.Heading = p.Heading
+	case p.Status == http.StatusPaymentRequired:
+		out.Heading = "No license seat" // "Payment Required" would mislead users
+	}
+	if p.RetryAfter > 0 && !p.Custom {
+		out.Links = append(slices.Clip(out.Links), Link{Text: "Try again"})
+	}
+	return out
+}
+
+// AllowedMethods lists the methods that the door forwards.
+const AllowedMethods = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"
+
+// Write sends the problem and returns the length of the body.
+func (p *Problem) Write(w http.ResponseWriter, r *http.Request, id string, m Renderer) int {
+	h := w.Header()
+	h.Set(HeaderError, p.Code)
+	h.Set(HeaderRequestID, id)
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Content-Type-Options", "nosniff")
+	if p.RetryAfter > 0 {
+		h.Set("Retry-After", strconv.Itoa(int((p.RetryAfter+time.Second-1)/time.Second)))
+	}
+	switch {
+	case p.Status == http.StatusMethodNotAllowed: // RFC 9110 15.5.6
+		h.Set("Allow", cmp.Or(p.Allow, AllowedMethods))
+	case p == BadToken: // RFC 9110 15.5.2 and RFC 6750 3.1
+		h.Set("WWW-Authenticate", `Bearer error="invalid_token"`)
+	case p.Status == http.StatusUnauthorized:
+		h.Set("WWW-Authenticate", "Bearer")
+	case p == WebSocketVersion: // RFC 6455 4.4 and RFC 9110 15.5.22
+		h.Set("Sec-WebSocket-Version", "13")
+		h.Set("Upgrade", "websocket")
+		h.Set("Connection", "Upgrade")
+	}
+	kind, body := p.content(r, id, m)
+	if kind == ContentType {
+		h.Set(HeaderCSP, m.Policy())
+	}
+	h.Set("Content-Type", kind)
+	h.Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(p.Status)
+	if r.Method != http.MethodHead {
+		_, _ = w.Write(body) // the server notices a broken connection
+	}
+	return len(body)
+}
+
+// WantsJSON reports whether the client accepts JSON but not HTML.
+func WantsJSON(r *http.Request) bool { return Accepts(r, "json") && !Accepts(r, "text/html") }
+
+// Accepts reports whether the Accept headers contain the lowercase word.
+func Accepts(r *http.Request, word string) bool {
+	return strings.Contains(strings.ToLower(strings.Join(r.Header["Accept"], ",")), word)
+}
+
+// CircuitOpen returns the error page for an engine whose circuit breaker is open.
+func CircuitOpen(left time.Duration) *Problem {
+	p := *EngineUnreachable
+	p.Code, p.Title = "engine_circuit_open", "The application is not responding. Please try again in a moment."
+	p.RetryAfter = max(left, time.Second)
+	return &p
+}

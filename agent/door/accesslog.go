@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -16,7 +17,7 @@ type accessLine struct {
 
 	client  netip.Addr
 	engine  peer.EngineID
-	session SessionID
+	session session.ID
 	code    string
 
 	combined *combinedLine // nil if the log format is JSON
@@ -30,10 +31,10 @@ type combinedLine struct {
 }
 
 // line copies the access log fields out of the request.
-func (r *request) line(engine peer.EngineID, session SessionID) *accessLine {
+func (r *request) line(engine peer.EngineID, session session.ID) *accessLine {
 	a := &accessLine{
 		method: string(r.Method), path: unescapedPath(r.wholePath()), request: string(r.id), document: string(r.document),
-		user: string(r.user), client: r.client.addr.addr, engine: engine, session: session,
+		user: string(r.user), client: r.client.addr.IP, engine: engine, session: session,
 	}
 	if r.set.AccessFormat == AccessCombined {
 		field := func(name string) string {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -18,7 +19,6 @@ const (
 	fieldLogUser    = "user"
 	fieldLogFrom    = "from"
 	fieldStanding   = "standing"
-	fieldCircuit    = "circuit"
 )
 
 // answered is the outcome of a user's request.
@@ -28,7 +28,7 @@ type answered struct {
 	broken  bool          // the response was truncated
 	code    string        // the door's error code; "" for an engine's response
 	engine  peer.EngineID // the engine that responded or was tried last
-	session SessionID
+	session session.ID
 }
 
 // account records a user's finished request in the metrics and, if the settings say so, in the access log.
@@ -54,19 +54,19 @@ func (d *Door) sample(set *Settings) bool {
 }
 
 // failed counts and logs a failed attempt to forward a request.
-func (d *Door) failed(x *exchange, f *failure) {
-	kind := string(f.refused)
+func (d *Door) failed(x *exchange, f *session.Failure) {
+	kind := string(f.Refusal)
 	switch {
-	case f.circuitOpenFor > 0:
+	case f.CircuitOpenFor > 0:
 		kind = kindCircuitOpen
-	case f.gone:
+	case f.ClientGone:
 		kind = "client_gone"
-	case f.final != nil:
-		kind = f.final.Code
+	case f.Final != nil:
+		kind = f.Final.Code
 	}
 	d.metrics.failures.WithLabelValues(knownKind(kind)).Inc()
 	d.log.Debug().Str(logs.Engine, string(x.engine)).Str(logs.Session, x.session.Short()).
-		Str("kind", kind).Err(f.err).Msg("request not served")
+		Str("kind", kind).Err(f.Err).Msg("request not served")
 }
 
 // kindCircuitOpen is the metric label for an attempt that an open circuit breaker refused.
@@ -74,9 +74,9 @@ const kindCircuitOpen = "engine_circuit_open"
 
 // knownKind maps unknown kinds, which a peer of another version may send, to "other", so that they do not become metric labels.
 func knownKind(kind string) string {
-	switch refusal(kind) {
-	case refusedNotHere, refusedDead, refusedLost, refusedBusy, refusedUnhealthy, refusedDraining, refusedFull,
-		refusedEnded, refusedMoved, refusedOtherUser, refusedNoSeat, refusedGone, refusedUnreachable, "client_gone", kindCircuitOpen:
+	switch session.Refusal(kind) {
+	case session.RefusedNotHere, session.RefusedDead, session.RefusedLost, session.RefusedBusy, session.RefusedUnhealthy, session.RefusedDraining, session.RefusedFull,
+		session.RefusedEnded, session.RefusedMoved, session.RefusedOtherUser, session.RefusedNoSeat, session.RefusedGone, session.RefusedUnreachable, "client_gone", kindCircuitOpen:
 		return kind
 	}
 	for _, p := range []*page.Problem{page.BodyTooLarge, page.BodyStalled, page.EngineTimeout, page.BadResponse, page.BadRequest, page.HeadersTooLarge, page.NotFound} {

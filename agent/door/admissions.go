@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
@@ -15,9 +16,9 @@ type admission struct {
 	engine   string // engine name
 	unsigned bool   // the user is not signed in and did not have to be
 	user     string
-	pass     *passMark // nil if the user has no sign-in cookie
-	granted  *granted  // nil if the application had no grants
-	end      func()    // ends the stream; does not block
+	pass     *session.SignIn // nil if the user has no sign-in cookie
+	granted  *granted        // nil if the application had no grants
+	end      func()          // ends the stream; does not block
 }
 
 // granted holds the inputs of a grant check, so that the check can be repeated.
@@ -135,17 +136,4 @@ func (s *Settings) all() []*Settings {
 		out = append(out, own)
 	}
 	return out
-}
-
-// endOpen ends the WebSockets and event streams of the sessions that isOver selects. The sessions stay open.
-func (d *Door) endOpen(isOver func(*row) bool) {
-	var over []SessionID
-	var open []socket
-	d.owner.table.each(func(r *row) {
-		if r.inFlight > 0 && isOver(r) {
-			over, open = append(over, r.id), append(open, r.sockets...)
-		}
-	})
-	closeSockets(open, closeServiceRestart)
-	d.endStreams(over)
 }

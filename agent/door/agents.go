@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -29,7 +30,7 @@ func (d *Door) answerAgent(c *serve.Conn, q *http1.Request) {
 
 // serveAgent returns the slow-path handler for a request from another agent: a control call, a request for a local engine, or a
 // request to relay. missed is the fast path's failure, or nil if the fast path was not tried.
-func (d *Door) serveAgent(req *request, missed *failure) http.HandlerFunc {
+func (d *Door) serveAgent(req *request, missed *session.Failure) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := d.newReply(w, r, req)
 		switch c := &req.claim; {
@@ -61,34 +62,34 @@ func (d *Door) serveAgent(req *request, missed *failure) http.HandlerFunc {
 }
 
 // respond reports a failure to the other agent. A nil f means that a response has already been sent.
-func (d *Door) respond(p *reply, f *failure) {
+func (d *Door) respond(p *reply, f *session.Failure) {
 	switch {
 	case f == nil:
-	case f.gone || p.status != 0:
+	case f.ClientGone || p.status != 0:
 		p.broken = true
-	case f.final != nil:
-		p.page(f.final)
+	case f.Final != nil:
+		p.page(f.Final)
 	default:
 		p.refuse(f)
 	}
-	if f != nil && f.err != nil && !f.gone {
-		d.log.Debug().Err(f.err).Str("refused", string(f.refused)).Msg("request from another door not served")
+	if f != nil && f.Err != nil && !f.ClientGone {
+		d.log.Debug().Err(f.Err).Str("refused", string(f.Refusal)).Msg("request from another door not served")
 	}
 }
 
 // serveSession serves another door's request for a local engine. It never forwards the request to a third agent.
-func (d *Door) serveSession(p *reply) *failure {
+func (d *Door) serveSession(p *reply) *session.Failure {
 	c, err := p.req.claim.claim(p.req.conn.agent)
 	if err != nil {
-		return &failure{final: page.BadRequest, err: err}
+		return &session.Failure{Final: page.BadRequest, Err: err}
 	}
-	c.noteVisit(p.req)
+	p.req.noteVisit(&c)
 	if p.req.target != toEngine {
-		return &failure{final: page.NotFound}
+		return &session.Failure{Final: page.NotFound}
 	}
 	q, err := d.agentRequest(p)
 	if err != nil {
-		return &failure{gone: true, err: err}
+		return &session.Failure{ClientGone: true, Err: err}
 	}
 	ctx, done := p.body.context(p.r.Context())
 	defer done()
@@ -97,18 +98,18 @@ func (d *Door) serveSession(p *reply) *failure {
 
 // relay forwards a request to an owner that the sending door cannot reach. It removes fieldVia, so a request is relayed at most
 // once.
-func (d *Door) relay(p *reply) *failure {
+func (d *Door) relay(p *reply) *session.Failure {
 	node := peer.ID(p.req.claim.via)
 	dir := d.cfg.Directory()
 	if dir == nil || node == d.cfg.Self {
-		return refused(refusedUnreachable)
+		return session.Refuse(session.RefusedUnreachable)
 	}
 	if d.isLost(dir, node) {
-		return refused(refusedGone)
+		return session.Refuse(session.RefusedGone)
 	}
 	q, err := d.agentRequest(p)
 	if err != nil {
-		return &failure{gone: true, err: err}
+		return &session.Failure{ClientGone: true, Err: err}
 	}
 	for name, values := range p.r.Header {
 		if isUsherField(name) && name != fieldVia {
@@ -120,10 +121,10 @@ func (d *Door) relay(p *reply) *failure {
 	defer done()
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
-		f := diagnose(ctx, err).ofOwner()
+		f := session.Diagnose(ctx, err).ForOwner()
 		// Only the refusal code is sent back, and only this code says that an engine may have seen the request.
-		if f.sent && f.refused != "" {
-			f.refused = refusedLost
+		if f.Sent && f.Refusal != "" {
+			f.Refusal = session.RefusedLost
 		}
 		return f
 	}
@@ -159,7 +160,7 @@ func (d *Door) agentRequest(p *reply) (*upstream.Request, error) {
 func answerControl[In, Out any](p *reply, f func(In) (Out, error)) {
 	var in In
 	p.renew()
-	_ = p.rc.SetReadDeadline(p.now().Add(askLife))
+	_ = p.rc.SetReadDeadline(p.now().Add(session.CallTimeout))
 	body, err := io.ReadAll(http.MaxBytesReader(p.w, p.r.Body, maxControlBytes))
 	_ = p.rc.SetReadDeadline(time.Time{})
 	if err == nil && p.r.Method != http.MethodPost {
@@ -203,7 +204,7 @@ func (d *Door) answerEnd(q endRequest) (endAnswer, error) {
 		return a, errors.New("too many sessions in one call")
 	}
 	for _, s := range q.Sessions {
-		id, err := ParseSessionID(s)
+		id, err := session.ParseID(s)
 		if err != nil {
 			return a, err
 		}
@@ -215,7 +216,7 @@ func (d *Door) answerEnd(q endRequest) (endAnswer, error) {
 }
 
 // endAt ends sessions on the node that owns them.
-func (d *Door) endAt(ctx context.Context, node peer.ID, ids []SessionID) error {
+func (d *Door) endAt(ctx context.Context, node peer.ID, ids []session.ID) error {
 	if node == d.cfg.Self {
 		for _, id := range ids {
 			d.CloseSession(id)
@@ -226,7 +227,7 @@ func (d *Door) endAt(ctx context.Context, node peer.ID, ids []SessionID) error {
 	for _, id := range ids {
 		q.Sessions = append(q.Sessions, id.String())
 	}
-	ctx, cancel := context.WithTimeout(ctx, askLife)
+	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()
 	var a endAnswer
 	return d.control(ctx, node, endPath, q, &a)

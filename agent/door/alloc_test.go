@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -139,12 +140,12 @@ func newPairWith(tb testing.TB, change func(*Config)) *pair {
 }
 
 // newPairBeside returns a pair whose second door owns engine.
-func newPairBeside(tb testing.TB, engine Engine, change func(*Config)) *pair {
+func newPairBeside(tb testing.TB, engine session.Engine, change func(*Config)) *pair {
 	return newPairOn(tb, loopback(tb), engine, change)
 }
 
 // newPairOn is newPairBeside on the given network.
-func newPairOn(tb testing.TB, nw testNetwork, engine Engine, change func(*Config)) *pair {
+func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func(*Config)) *pair {
 	ids := [2]peer.ID{peer.ID(strings.Repeat("a", 16)), peer.ID(strings.Repeat("b", 16))}
 	p := &pair{users: [2]net.Listener{nw.listenForUsers(tb), nw.listenForUsers(tb)}, net: nw}
 	peers, trunks := [2]net.Listener{nw.listen(tb), nw.listen(tb)}, [2]net.Listener{nw.listen(tb), nw.listen(tb)}
@@ -171,7 +172,7 @@ func newPairOn(tb testing.TB, nw testNetwork, engine Engine, change func(*Config
 			Keys: func() []Key { return keyRing },
 		}
 		if i == 1 {
-			cfg.Local = []Engine{engine}
+			cfg.Local = []session.Engine{engine}
 		}
 		change(&cfg)
 		d, err := Open(cfg)

@@ -14,6 +14,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -85,7 +86,7 @@ func twoApplications(t *testing.T, change func(*Settings), f func(*site)) {
 	bubbleWith(t, 4, func(nd *node, c *Config) {
 		if nd.name >= "n2" {
 			name := "grafana-" + nd.name
-			nd.engine.id, c.Local = peer.MakeEngineID(nd.id, name), []Engine{namedEngine{nd.engine, name}}
+			nd.engine.id, c.Local = peer.MakeEngineID(nd.id, name), []session.Engine{namedEngine{nd.engine, name}}
 		}
 	}, func(s *site) {
 		s.change(func(c *Settings) { addGrafana(c, change) })
@@ -103,7 +104,7 @@ func (s *site) changeDefault(f func(*Settings)) {
 }
 
 type namedEngine struct {
-	Engine
+	session.Engine
 	name string
 }
 
@@ -389,10 +390,8 @@ func TestHostBehindProxy(t *testing.T) {
 func TestLimitsOfApplications(t *testing.T) {
 	set := *DefaultSettings()
 	addGrafana(&set, func(own *Settings) { own.Session.IdleTimeout = 7 })
-	limits := set.limits()
 	for name, want := range map[string]int64{"app": int64(DefaultSettings().Session.IdleTimeout), "grafana-1": 7} {
-		e := &ownedEngine{Engine: namedEngine{&stubEngine{}, name}}
-		if got := limits.at(e).of(nil).idle; int64(got) != want {
+		if got := set.limitsOf(name).IdleTimeout; int64(got) != want {
 			t.Errorf("%s: idle for %d, want %d", name, got, want)
 		}
 	}

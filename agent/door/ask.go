@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -28,9 +29,6 @@ const (
 	maxControlBytes = 64 << 10 // maximum body size of a control call
 	maxAsked        = 16       // maximum number of engines in one query
 
-	// askLife is the timeout of a control call. A call continues after its response has become useless, so that a connection that
-	// is slow to open is ready for the next call.
-	askLife = 2 * time.Second
 )
 
 // askBatch is the body of a call that carries several placement queries.
@@ -48,13 +46,13 @@ type askRequest struct {
 	Engines  []string `json:"engines"`
 	Document string   `json:"document,omitempty"`
 	// Since is a time on the querying door's clock. The door itself counts the sessions that it placed after that time.
-	Since stamp `json:"since,omitempty"`
+	Since session.Stamp `json:"since,omitempty"`
 	// Busy means that a slow engine is acceptable, because no other is available.
 	Busy bool `json:"busy,omitempty"`
 	// Release cancels the session's reservations on the engines, because the session was placed elsewhere. The response is empty.
 	Release bool `json:"release,omitempty"`
 	// Withdrawn, together with Release, cancels a move attempt that may have opened the session on the engines.
-	Withdrawn moveAttempt `json:"withdrawn,omitempty"`
+	Withdrawn session.MoveAttempt `json:"withdrawn,omitempty"`
 	// Key asks whether the one named engine would refuse a session derived from a client key. The engine may already have that
 	// session.
 	Key bool `json:"key,omitempty"`
@@ -70,7 +68,7 @@ type offer struct {
 	Name        string `json:"name"`
 	OK          bool   `json:"ok"`
 	Reason      string `json:"reason,omitempty"`
-	Sessions    int    `json:"sessions"`  // sessions that were open askLag ago
+	Sessions    int    `json:"sessions"`  // sessions that were open session.CountLag ago
 	InFlight    int    `json:"in_flight"` // an average, for older doors
 	Permille    int    `json:"load_permille"`
 	CPUPermille int    `json:"cpu_permille"`
@@ -99,7 +97,7 @@ func (o offer) answer(node peer.ID) placement.Answer {
 // time and the nodes that were late. A node whose call failed is not late.
 func (d *Door) ask(ctx context.Context, w placeRequest, cs []placement.Candidate) (answers []loadAnswer, late []peer.ID) {
 	began := d.cfg.Now()
-	since := stampAt(began.Add(-askLag))
+	since := session.StampAt(began.Add(-session.CountLag))
 	remote := map[peer.ID][]string{}
 	for _, c := range cs {
 		if node := c.Engine.Node(); node != d.cfg.Self {
@@ -107,7 +105,7 @@ func (d *Door) ask(ctx context.Context, w placeRequest, cs []placement.Candidate
 			continue
 		}
 		name := c.Engine.Name()
-		a := d.owner.offer(w.session, name, d.ownLoad(name), asking{d.cfg.Self, since, w.busy})
+		a := d.owner.Offer(w.session, name, d.ownLoad(name), session.Querier{Door: d.cfg.Self, Since: since, Busy: w.busy})
 		a.Engine = c.Engine
 		answers = append(answers, loadAnswer{Answer: a, since: since})
 	}
@@ -121,7 +119,7 @@ func (d *Door) ask(ctx context.Context, w placeRequest, cs []placement.Candidate
 	got := make(chan reply, len(remote))
 	for node, names := range remote {
 		d.spawn(func() {
-			ctx, cancel := context.WithTimeout(d.life.ctx, askLife)
+			ctx, cancel := context.WithTimeout(d.life.ctx, session.CallTimeout)
 			defer cancel()
 			as, err := d.askNode(ctx, node, askRequest{
 				Session: w.session.String(), Engines: names, Document: w.request.Document, Since: since, Busy: w.busy,
@@ -153,7 +151,7 @@ func (d *Door) ask(ctx context.Context, w placeRequest, cs []placement.Candidate
 
 // refusesKey reports whether e's owner says that e does not have the session and would not open it.
 func (d *Door) refusesKey(ctx context.Context, w placeRequest, e peer.EngineID) bool {
-	ctx, cancel := context.WithTimeout(ctx, askLife)
+	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()
 	var out answerBatch
 	q := askRequest{Session: w.session.String(), Engines: []string{e.Name()}, Busy: true, Key: true}
@@ -182,7 +180,7 @@ func (d *Door) control(ctx context.Context, node peer.ID, path string, in, out a
 	switch {
 	case err != nil:
 		return fmt.Errorf("read agent response: %w", err)
-	case resp.Header.Get(fieldRefused) == string(refusedGone):
+	case resp.Header.Get(session.HeaderRefused) == string(session.RefusedGone):
 		return errAgentStopping
 	case resp.Status != http.StatusOK:
 		return fmt.Errorf("agent responded with status %d", resp.Status)
@@ -214,7 +212,7 @@ func (d *Door) answerAsk(from peer.ID, q askRequest) (askAnswer, error) {
 	if len(q.Engines) == 0 {
 		return askAnswer{}, nil // an empty query only opens a connection
 	}
-	id, err := ParseSessionID(q.Session)
+	id, err := session.ParseID(q.Session)
 	if err != nil {
 		return askAnswer{}, err
 	}
@@ -224,19 +222,19 @@ func (d *Door) answerAsk(from peer.ID, q askRequest) (askAnswer, error) {
 	var out askAnswer
 	if q.Release {
 		for _, name := range q.Engines {
-			d.owner.release(id, name)
+			d.owner.Release(id, name)
 		}
 		if q.Withdrawn != 0 {
-			d.owner.table.giveBack(id, from, q.Withdrawn)
+			d.owner.Withdraw(id, from, q.Withdrawn)
 		}
 		return out, nil
 	}
 	if name := q.Engines[0]; q.Key {
-		out.Refuses = !d.owner.table.has(stay{id, d.owner.engines[name]}) && !d.owner.offer(id, name, placement.Load{}, asking{from, q.Since, q.Busy}).OK
+		out.Refuses = !d.owner.IsOn(id, d.owner.Engines[name]) && !d.owner.Offer(id, name, placement.Load{}, session.Querier{Door: from, Since: q.Since, Busy: q.Busy}).OK
 		return out, nil
 	}
 	for _, name := range q.Engines {
-		a := d.owner.offer(id, name, d.ownLoad(name), asking{from, q.Since, q.Busy})
+		a := d.owner.Offer(id, name, d.ownLoad(name), session.Querier{Door: from, Since: q.Since, Busy: q.Busy})
 		out.Engines = append(out.Engines, offerOf(name, a))
 	}
 	return out, nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -74,7 +75,7 @@ func (a *askBatcher) nextBatch(node peer.ID) []*question {
 }
 
 // askNode sends a placement query to one agent and waits for the response until ctx is done. The call itself may continue; see
-// askLife.
+// session.CallTimeout.
 func (d *Door) askNode(ctx context.Context, node peer.ID, r askRequest) ([]placement.Answer, error) {
 	q := &question{askRequest: r, answered: make(chan []placement.Answer, 1)}
 	d.sendQuestion(node, q)
@@ -104,7 +105,7 @@ func (d *Door) sendBatches(node peer.ID) {
 }
 
 func (d *Door) sendBatch(node peer.ID, batch []*question) {
-	ctx, cancel := context.WithTimeout(d.life.ctx, askLife)
+	ctx, cancel := context.WithTimeout(d.life.ctx, session.CallTimeout)
 	defer cancel()
 	in := askBatch{Questions: make([]askRequest, len(batch))}
 	for i, q := range batch {

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -101,11 +102,9 @@ func TestQuestionsTravelTogether(t *testing.T) {
 		if n := calls() - before; n > 5 || most() > maxAskCalls {
 			t.Errorf("100 questions took %d calls, %d at once", n, most())
 		}
-		e := s.nodes[1].door.owner.engines["app"]
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		if len(e.reserved) != 100 {
-			t.Errorf("%d places are kept for 100 sessions", len(e.reserved))
+		e := s.nodes[1].door.owner.Engines["app"]
+		if e.Reservations() != 100 {
+			t.Errorf("%d places are kept for 100 sessions", e.Reservations())
 		}
 	})
 }
@@ -185,14 +184,14 @@ func TestCallsThatComeToNothing(t *testing.T) {
 			<-r.Context().Done()
 		})
 		began := time.Now()
-		if _, err := ask(); !errors.Is(err, errNoAnswer) || time.Since(began) != askLife {
+		if _, err := ask(); !errors.Is(err, errNoAnswer) || time.Since(began) != session.CallTimeout {
 			t.Errorf("a silent agent: %v after %s", err, time.Since(began))
 		}
 		to.agents.Store(nil)
 		if as, err := ask(); err != nil || len(as) != 1 {
 			t.Errorf("afterwards: %+v, %v", as, err)
 		}
-		time.Sleep(askLife) // the door may have warmed a connection
+		time.Sleep(session.CallTimeout) // the door may have warmed a connection
 		synctest.Wait()
 		d.askBatcher.mu.Lock()
 		defer d.askBatcher.mu.Unlock()

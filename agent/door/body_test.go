@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 )
 
 // both runs f twice: with a local engine and with a remote one.
@@ -254,18 +255,18 @@ func TestInformationalAndTrailers(t *testing.T) {
 	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Link", "</style.css>; rel=preload")
-			w.Header().Set(fieldRefused, "ended")
+			w.Header().Set(session.HeaderRefused, "ended")
 			w.WriteHeader(http.StatusEarlyHints)
 			w.Header().Del("Link")
-			w.Header().Del(fieldRefused)
+			w.Header().Del(session.HeaderRefused)
 			w.Header().Set("Trailer", "X-Sum, X-Usher-Refused")
 			_, _ = io.WriteString(w, "body")
 			w.Header().Set("X-Sum", "42")
-			w.Header().Set(fieldRefused, "ended")
+			w.Header().Set(session.HeaderRefused, "ended")
 		})
 		var hints []string
 		trace := &httptrace.ClientTrace{Got1xxResponse: func(code int, h textproto.MIMEHeader) error {
-			hints = append(hints, fmt.Sprint(code, h["Link"], h[fieldRefused]))
+			hints = append(hints, fmt.Sprint(code, h["Link"], h[session.HeaderRefused]))
 			return nil
 		}}
 		r, _ := http.NewRequestWithContext(httptrace.WithClientTrace(context.Background(), trace), "GET", "http://"+at.ip+"/", nil)
@@ -279,7 +280,7 @@ func TestInformationalAndTrailers(t *testing.T) {
 		if string(got) != "body" || resp.Trailer.Get("X-Sum") != "42" || resp.Header.Get("Link") != "" {
 			t.Errorf("%q, trailer %v, header %v", got, resp.Trailer, resp.Header)
 		}
-		if len(resp.Trailer[fieldRefused]) != 0 {
+		if len(resp.Trailer[session.HeaderRefused]) != 0 {
 			t.Errorf("trailer %v", resp.Trailer)
 		}
 		if want := "103 [</style.css>; rel=preload] []"; len(hints) != 1 || hints[0] != want {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -223,7 +224,7 @@ func TestCircuitRefusesPlaces(t *testing.T) {
 			bs[i%2].get(nd, "/")
 			bs[i%2].leaveConnections()
 		}
-		if a := nd.door.owner.offer(SessionID{9}, "app", placement.Load{}, asking{}); a.OK || a.Reason != placement.CircuitOpen {
+		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); a.OK || a.Reason != placement.CircuitOpen {
 			t.Errorf("offer %+v", a)
 		}
 		c := nd.door.corrected(s.directory(nd), s.current(), "")[0]
@@ -236,7 +237,7 @@ func TestCircuitRefusesPlaces(t *testing.T) {
 		}
 		b.leaveConnections()
 		time.Sleep(nd.circuit().Wait)
-		if a := nd.door.owner.offer(SessionID{9}, "app", placement.Load{}, asking{}); !a.OK {
+		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); !a.OK {
 			t.Errorf("half-open: %+v", a)
 		}
 	})
@@ -371,16 +372,16 @@ func TestCircuitAndClientKeys(t *testing.T) {
 func TestShutTravels(t *testing.T) {
 	w := httptest.NewRecorder()
 	p := &reply{w: w, r: httptest.NewRequest(http.MethodGet, "/", nil), now: time.Now}
-	p.refuse(&failure{refused: refusedBusy, circuitOpenFor: 1500 * time.Millisecond})
-	if got := w.Header().Get(fieldRefused); got != "engine_busy" {
+	p.refuse(&session.Failure{Refusal: session.RefusedBusy, CircuitOpenFor: 1500 * time.Millisecond})
+	if got := w.Header().Get(session.HeaderRefused); got != "engine_busy" {
 		t.Errorf("refused as %q", got)
 	}
 	f := refusalOf(&upstream.Response{Status: w.Code, Header: w.Header()})
-	act, page := decide(attempt{failure: *f, replayable: true})
-	if act != giveUp || page.Code != "engine_circuit_open" || page.RetryAfter != 1500*time.Millisecond || f.sent {
+	act, page := decide(attempt{Failure: *f, replayable: true})
+	if act != giveUp || page.Code != "engine_circuit_open" || page.RetryAfter != 1500*time.Millisecond || f.Sent {
 		t.Errorf("%v with %+v", act, page)
 	}
-	if act, _ = decide(attempt{failure: *f, replayable: true, opening: true}); act != moveSession {
+	if act, _ = decide(attempt{Failure: *f, replayable: true, opening: true}); act != moveSession {
 		t.Errorf("a session that opens: %v", act)
 	}
 }
@@ -414,7 +415,7 @@ func TestOutcome(t *testing.T) {
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			if got := diagnose(c.ctx, c.err).outcome(); got != c.want {
+			if got := session.Diagnose(c.ctx, c.err).Outcome(); got != c.want {
 				t.Errorf("%v, want %v", got, c.want)
 			}
 		})

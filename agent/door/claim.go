@@ -10,41 +10,42 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// write encodes the claim in the headers that agents send each other.
-func (c claim) write(h http.Header) {
+// writeClaim encodes the claim in the headers that agents send each other.
+func writeClaim(h http.Header, c session.Claim) {
 	set := func(name, value string) {
 		if value != "" {
 			h[name] = []string{value}
 		}
 	}
-	set(fieldSession, c.session.String())
-	set(fieldEngine, c.engine)
-	set(fieldOpen, string(c.open))
-	set(fieldDocument, url.QueryEscape(c.document))
-	set(fieldDoor, c.door)
-	set(fieldMovedFrom, c.movedFrom)
-	set(fieldLeft, c.left.String())
-	if c.moves > 0 {
-		set(fieldMoves, strconv.Itoa(int(c.moves)))
+	set(fieldSession, c.Session.String())
+	set(fieldEngine, c.Engine)
+	set(fieldOpen, string(c.Open))
+	set(fieldDocument, url.QueryEscape(c.Document))
+	set(fieldDoor, c.Door)
+	set(fieldMovedFrom, c.MovedFrom)
+	set(fieldLeft, c.Left.String())
+	if c.Moves > 0 {
+		set(fieldMoves, strconv.Itoa(int(c.Moves)))
 	}
-	if c.decided != 0 {
-		set(fieldDecided, strconv.FormatInt(int64(c.decided), 10))
+	if c.Decided != 0 {
+		set(fieldDecided, strconv.FormatInt(int64(c.Decided), 10))
 	}
-	if c.age > 0 {
-		set(fieldAge, strconv.FormatInt(int64(c.age/time.Second), 10))
+	if c.Age > 0 {
+		set(fieldAge, strconv.FormatInt(int64(c.Age/time.Second), 10))
 	}
-	set(fieldSiblings, c.siblings)
-	set(fieldUser, url.QueryEscape(c.user))
-	if c.pass.id != 0 {
-		mark := c.pass.bytes()
+	set(fieldSiblings, c.Siblings)
+	set(fieldUser, url.QueryEscape(c.User))
+	if c.SignIn.ID != 0 {
+		mark := c.SignIn.Bytes()
 		set(fieldPass, hex.EncodeToString(mark[:]))
 	}
-	if c.client.IsValid() {
-		set(fieldClient, c.client.String())
+	if c.Client.IsValid() {
+		set(fieldClient, c.Client.String())
 	}
 }
 
@@ -53,7 +54,7 @@ type agentClaim struct {
 	session, engine, open, age, decided, client, door, movedFrom, left, moves, via, siblings []byte
 
 	document, user []byte // decoded
-	pass           passMark
+	pass           session.SignIn
 	err            error // why the headers are not a valid claim
 }
 
@@ -99,15 +100,15 @@ func (c *agentClaim) read(r *request) {
 	}
 }
 
-func (c *agentClaim) readPass(v []byte) passMark {
-	var b [markLen]byte
-	if len(v) == 2*markLen {
+func (c *agentClaim) readPass(v []byte) session.SignIn {
+	var b [session.SignInLen]byte
+	if len(v) == 2*session.SignInLen {
 		if _, err := hex.Decode(b[:], v); err == nil {
-			return readMark(b)
+			return session.DecodeSignIn(b)
 		}
 	}
 	c.err = errors.New("malformed sign-in in claim")
-	return passMark{}
+	return session.SignIn{}
 }
 
 func (c *agentClaim) decoded(r *request, v []byte) []byte {
@@ -121,8 +122,8 @@ func (c *agentClaim) decoded(r *request, v []byte) []byte {
 }
 
 // bound returns the session ID and reports whether the other agent expects the session to be already open on this node.
-func (c *agentClaim) bound() (SessionID, bool) {
-	var id SessionID
+func (c *agentClaim) bound() (session.ID, bool) {
+	var id session.ID
 	if c.err != nil || len(c.session) != 2*len(id) || len(c.open)+len(c.movedFrom)+len(c.via) > 0 {
 		return id, false
 	}
@@ -131,28 +132,28 @@ func (c *agentClaim) bound() (SessionID, bool) {
 }
 
 // claim parses and validates the headers.
-func (c *agentClaim) claim(from peer.ID) (claim, error) {
-	out := claim{
-		engine: string(c.engine), open: opening(c.open), document: string(c.document), user: string(c.user), pass: c.pass,
-		door: string(c.door), movedFrom: string(c.movedFrom), left: parseDeparture(string(c.left)), from: from, siblings: string(c.siblings),
+func (c *agentClaim) claim(from peer.ID) (session.Claim, error) {
+	out := session.Claim{
+		Engine: string(c.engine), Open: session.OpenMode(c.open), Document: string(c.document), User: string(c.user), SignIn: c.pass,
+		Door: string(c.door), MovedFrom: string(c.movedFrom), Left: session.ParseMove(string(c.left)), From: from, Siblings: string(c.siblings),
 	}
-	switch out.open {
-	case "", openNew, openMove, openKey:
+	switch out.Open {
+	case "", session.OpenNew, session.OpenMove, session.OpenKey:
 	default:
-		return out, fmt.Errorf("unknown open mode %q in claim", out.open)
+		return out, fmt.Errorf("unknown open mode %q in claim", out.Open)
 	}
 	if c.err != nil {
 		return out, c.err
 	}
-	if !peer.ValidName(out.engine) {
+	if !peer.ValidName(out.Engine) {
 		return out, errors.New("claim names no engine")
 	}
 	var err error
-	if out.session, err = ParseSessionID(string(c.session)); err != nil {
+	if out.Session, err = session.ParseID(string(c.session)); err != nil {
 		return out, err
 	}
 	if len(c.age) > 0 {
-		if out.age, err = readAge(string(c.age)); err != nil {
+		if out.Age, err = readAge(string(c.age)); err != nil {
 			return out, err
 		}
 	}
@@ -161,17 +162,17 @@ func (c *agentClaim) claim(from peer.ID) (claim, error) {
 		if err != nil {
 			return out, fmt.Errorf("decision time in claim: %w", err)
 		}
-		out.decided = stamp(n)
+		out.Decided = session.Stamp(n)
 	}
 	if len(c.moves) > 0 {
 		n, err := strconv.ParseUint(string(c.moves), 10, 16)
 		if err != nil {
 			return out, fmt.Errorf("move count in claim: %w", err)
 		}
-		out.moves = uint16(n)
+		out.Moves = uint16(n)
 	}
 	if len(c.client) > 0 {
-		if out.client, err = netip.ParseAddr(string(c.client)); err != nil {
+		if out.Client, err = netip.ParseAddr(string(c.client)); err != nil {
 			return out, fmt.Errorf("client address in claim: %w", err)
 		}
 	}
@@ -190,14 +191,14 @@ func readAge(s string) (time.Duration, error) {
 	return time.Duration(seconds) * time.Second, nil
 }
 
-// tell replaces the X-Usher-* headers with those that describe the session to the engine.
-func (c claim) tell(h http.Header) {
+// describeSession replaces the X-Usher-* headers with those that describe the session to the engine.
+func describeSession(h http.Header, c session.Claim) {
 	dropUsher(h)
-	h[fieldSession] = []string{c.session.Short()}
-	if c.door != "" {
-		h[fieldDoor] = []string{c.door}
+	h[fieldSession] = []string{c.Session.Short()}
+	if c.Door != "" {
+		h[fieldDoor] = []string{c.Door}
 	}
-	if c.movedFrom != "" {
-		h[fieldMovedFrom] = []string{c.movedFrom}
+	if c.MovedFrom != "" {
+		h[fieldMovedFrom] = []string{c.MovedFrom}
 	}
 }

@@ -7,43 +7,17 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // client describes the sender of a request.
 type client struct {
-	peer    clientAddr // the other end of the connection
-	addr    clientAddr // the user's address as reported by a trusted proxy; otherwise the same as peer
-	trusted bool       // peer is in a trusted network
-	secure  bool       // the user's own connection is TLS
-	host    []byte     // as the user typed it
-}
-
-// clientAddr is an IP address in text and parsed form. An address from another agent has only the text, because parsing allocates.
-type clientAddr struct {
-	text []byte
-	addr netip.Addr
-}
-
-// parse returns the address, or the zero Addr if the text is invalid.
-func (a clientAddr) parse() netip.Addr {
-	if a.addr.IsValid() {
-		return a.addr
-	}
-	addr, err := netip.ParseAddr(string(a.text))
-	if err != nil {
-		return netip.Addr{}
-	}
-	return addr
-}
-
-// is reports whether a equals other.
-func (a clientAddr) is(other netip.Addr) bool {
-	if a.addr.IsValid() {
-		return a.addr == other
-	}
-	var text [64]byte
-	return bytes.Equal(other.AppendTo(text[:0]), a.text)
+	peer    session.ClientAddr // the other end of the connection
+	addr    session.ClientAddr // the user's address as reported by a trusted proxy; otherwise the same as peer
+	trusted bool               // peer is in a trusted network
+	secure  bool               // the user's own connection is TLS
+	host    []byte             // as the user typed it
 }
 
 // proxyFields holds the request headers that a proxy may have set. They are used only if they come from a trusted network.
@@ -62,7 +36,7 @@ func (r *request) applyProxyFields(by *proxyFields) {
 		if a := r.forwardedAddr(); a.IsValid() {
 			begin := len(r.scratch)
 			r.scratch = a.AppendTo(r.scratch)
-			c.addr = clientAddr{text: r.scratchSince(begin), addr: a}
+			c.addr = session.ClientAddr{Text: r.scratchSince(begin), IP: a}
 		}
 	}
 	if by.scheme != schemeUnknown {
@@ -105,7 +79,7 @@ func (r *request) forwardedAddr() netip.Addr {
 // forwardedFor returns the outgoing X-Forwarded-For value: that of a trusted proxy, if any, followed by the peer's address.
 func (r *request) forwardedFor() []byte {
 	if !r.client.trusted {
-		return r.client.peer.text
+		return r.client.peer.Text
 	}
 	begin := len(r.scratch)
 	for i := r.Find("x-forwarded-for", 0); i >= 0; i = r.Find("x-forwarded-for", i+1) {
@@ -113,7 +87,7 @@ func (r *request) forwardedFor() []byte {
 			r.scratch = append(append(r.scratch, r.Value(i)...), ", "...)
 		}
 	}
-	r.scratch = append(r.scratch, r.client.peer.text...)
+	r.scratch = append(r.scratch, r.client.peer.Text...)
 	return r.scratchSince(begin)
 }
 

@@ -18,8 +18,3 @@ func (d *Door) age(issued time.Time) time.Duration {
 	}
 	return max(d.wall().Sub(issued), 0)
 }
-
-// wallTime converts a monotonic time in Unix nanoseconds to wall time.
-func (d *Door) wallTime(at int64) time.Time {
-	return d.wall().Add(time.Duration(at - d.cfg.Now().UnixNano()))
-}

@@ -15,20 +15,10 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-// Engine is a local engine. Its methods are safe for concurrent use, and only Dial blocks.
-type Engine interface {
-	Name() string
-	Host() string                               // host:port, for logs
-	Dial(ctx context.Context) (net.Conn, error) // may be called often; refused connections update Health
-	Health() (peer.Health, time.Time)           // the health and when it last changed
-	Busy() bool                                 // the engine is unhealthy because it responds too slowly
-	MaxSessions() int                           // 0 for no limit
-	HostHeader() string                         // sent to the engine as Host; "" preserves the user's
-}
 
 // Peers connects the door to the doors of other agents.
 type Peers struct {
@@ -74,27 +64,6 @@ type Directory struct {
 // Key is one key of the ring that seals session cookies.
 type Key = cookie.Key
 
-// Opening describes a session that is about to open on a local engine.
-type Opening struct {
-	Session  SessionID
-	Engine   peer.EngineID
-	Document string // "" when the request names none
-	Client   string // the user's address
-	User     string // "" for an anonymous user
-	// Known says that the session existed before: it moved here from a lost engine,
-	// or this agent was restarted. It must not cost a second seat.
-	Known bool
-	// AskOnly checks whether a seat appears to be available, without taking it. The call is repeated without AskOnly after the
-	// engine has responded.
-	AskOnly bool
-	// Siblings are the other sessions whose cookies the browser sent. They are set only for identified users.
-	Siblings []SessionID
-}
-
-// Admit decides whether a session may open. An error refuses the session with status 402. Admit may block until ctx is done. It can
-// be called more than once for a session and must then return the same result.
-type Admit func(context.Context, Opening) error
-
 // Membership lists a user's current groups according to the provider. A user who is no longer allowed has no groups.
 type Membership struct {
 	User string
@@ -102,11 +71,6 @@ type Membership struct {
 	// Opens means that the user is opening a session, and that the groups are the last known ones rather than fresh ones.
 	Opens bool
 }
-
-// Over is called when a local session ends permanently, but not when it moves or loses its engine. unused means that the session
-// never really began: no engine saw it, or the engine had no content for it. Over is called under a lock, so it must not block or
-// call the door.
-type Over func(id SessionID, engine peer.EngineID, unused bool)
 
 // Rules restrict which engines may get a new session. The methods are safe for concurrent use and do not block.
 type Rules interface {
@@ -138,7 +102,7 @@ type Config struct {
 	// protocol header.
 	ProxyProtocol bool
 	Peers         Peers
-	Local         []Engine // empty on a node without engines
+	Local         []session.Engine // empty on a node without engines
 
 	Directory func() *Directory // cheap, called per request; nil while there is none
 	Settings  func() *Settings  // cheap, called per request; a new pointer after each change
@@ -150,8 +114,8 @@ type Config struct {
 	SignOuts func() *pass.SignOuts // cheap, called per request; a new pointer after each change; nil if sign-in is off
 	SignOut  func(ctx context.Context, user string, pass uint64) error
 	LogOut   func(ctx context.Context, of uint64) error // of is an ID from pass.Origin; required for a LogoutProvider
-	Admit    Admit                                      // nil admits every session
-	Over     Over                                       // may be nil
+	Admit    session.Admit                              // nil admits every session
+	Over     session.Over                               // may be nil
 	Rules    Rules                                      // nil allows every engine
 	// Member, if set, receives a user's groups. The user's request waits for it.
 	Member func(context.Context, Membership) error

@@ -86,7 +86,7 @@ func (d *Door) connectionLimits() limits {
 // admit counts a user's connection, or refuses and closes it. Trusted proxies are exempt from the per-address limit, because they
 // carry many users.
 func (d *Door) admit(c *clientConn) bool {
-	addr := c.addr().addr
+	addr := c.addr().IP
 	if c.trusts(d.settings()) {
 		addr = netip.Addr{}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -47,7 +48,7 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		session, err := d.sealer.Seal(cookieName, cookie.Token{Session: SessionID{byte(id)}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now()})
+		session, err := d.sealer.Seal(cookieName, cookie.Token{Session: session.ID{byte(id)}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +72,9 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 			"Cookie: " + line + "\r\n" + one("", "", "", "Cookie: "+one(pairs[7:]...)+"\r\n", "Origin: http://evil\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n") + "\r\n"
 	}
 	addr := hostAddr("192.0.2.1")
-	connect := func() *clientConn { return &clientConn{remote: clientAddr{text: []byte(addr.String()), addr: addr}} }
+	connect := func() *clientConn {
+		return &clientConn{remote: session.ClientAddr{Text: []byte(addr.String()), IP: addr}}
+	}
 	kept, recalled := connect(), 0
 	read := func(c *clientConn, head string) string {
 		r := d.readUser(c, parse(head))
@@ -79,7 +82,7 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 		b, bound := d.bound(r)
 		session, _ := d.sessionOf(r, r.set.sessionCookie())
 		text := fmt.Sprintf("user %q of pass %d, refused %v, bound %v, session %x at %s, other cookies %q, ours",
-			r.user, r.mark().id, r.refused, bound, session.Session, session.Engine, r.otherCookies())
+			r.user, r.mark().ID, r.refused, bound, session.Session, session.Engine, r.otherCookies())
 		for _, k := range r.cookies {
 			text += fmt.Sprintf(" %s=%s %d %d", k.name, k.value, k.kind, k.as)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -30,16 +31,16 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 	d := newPairWith(tb, func(c *Config) {
 		c.Settings, c.PassKeys, c.SignOuts = func() *Settings { return settings }, func() []Key { return keyRing }, func() *pass.SignOuts { return outs }
 	}).doors[1]
-	e, all := d.owner.engines["app"], make([]regular, n)
+	all := make([]regular, n)
 	for i := range all {
 		addr := hostAddr("192.0.2.1")
-		all[i].conn = &clientConn{remote: clientAddr{text: []byte(addr.String()), addr: addr}}
-		t := cookie.Token{Session: SessionID{byte(i), byte(i >> 8), 1}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now()}
+		all[i].conn = &clientConn{remote: session.ClientAddr{Text: []byte(addr.String()), IP: addr}}
+		t := cookie.Token{Session: session.ID{byte(i), byte(i >> 8), 1}, Engine: peer.MakeEngineID(d.cfg.Self, "app"), Issued: time.Now()}
 		value, err := d.sealer.Seal(cookieName, t)
 		if err != nil {
 			tb.Fatal(err)
 		}
-		own, fresh := "", &row{id: t.Session, engine: e, addr: addr, created: time.Now().UnixNano()}
+		own, fresh := "", session.Claim{Session: t.Session, Engine: "app", Open: session.OpenNew, Client: addr}
 		if signedIn {
 			p := &pass.Pass{ID: uint64(i) + 1, Host: "app.example", Provider: "corp", Subject: "1", Name: "ada", At: time.Now()}
 			p.NameGroups([]string{"finance"})
@@ -47,14 +48,18 @@ func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 			if err != nil {
 				tb.Fatal(err)
 			}
-			own, fresh.user = hostPrefix+cookie.Pass+"="+text+"; ", "ada"
-			fresh.pass = &passMark{p.ID, p.Revision, p.Began().Add(settings.SignIn.Life).Unix(), p.Origin()}
+			own, fresh.User = hostPrefix+cookie.Pass+"="+text+"; ", "ada"
+			fresh.SignIn = session.SignIn{ID: p.ID, Revision: p.Revision, Until: p.Began().Add(settings.SignIn.Life).Unix(), Origin: p.Origin()}
 		}
 		all[i].head = "GET /doc/sales/bytes/1024 HTTP/1.1\r\nHost: app.example\r\nUser-Agent: Mozilla/5.0 (X11; Linux x86_64; rv:128.0)\r\n" +
 			"Accept: text/html,application/xhtml+xml,*/*;q=0.8\r\nAccept-Language: en-US,en;q=0.5\r\nAccept-Encoding: gzip, deflate, br\r\n" +
 			"Cookie: " + own + cookieName + "=" + value + "\r\n\r\n"
-		d.owner.table.open(fresh, new(claim), time.Now().UnixNano())
-		d.owner.table.leave(fresh, time.Now().UnixNano(), true)
+		l, f := d.owner.BeginRequest(tb.Context(), fresh)
+		if f != nil {
+			tb.Fatal(f)
+		}
+		l.Responded(false)
+		l.End()
 	}
 	return d, all
 }
@@ -102,7 +107,7 @@ func BenchmarkRegulars(b *testing.B) {
 					r := d.readUser(all[i].conn, &q)
 					x := d.newFastPath(nil, r)
 					t, ok := d.bound(r)
-					if x.binding = t; !ok || !x.enter(t.session, d.owner.engines["app"], r.client.addr) {
+					if x.binding = t; !ok || !x.enter(t.session, d.owner.Engines["app"], r.client.addr) {
 						b.Fatalf("%+v does not take the fast path: %+v", r, r.refused)
 					}
 					out = x.headToEngine(out[:0])

@@ -42,17 +42,3 @@ func TestSessionsTellWhyTheyMoved(t *testing.T) {
 		}
 	}
 }
-
-func TestDepartureBetweenAgents(t *testing.T) {
-	engine := peer.MakeEngineID("aaaaaaaaaaaaaaaa", "app")
-	for _, l := range []departure{{}, {engine, placement.NodeLost}, {engine, EngineGone}} {
-		if got := parseDeparture(l.String()); got != l {
-			t.Errorf("%q came as %+v", l, got)
-		}
-	}
-	for _, s := range []string{"app node-lost", string(engine), string(engine) + " ", string(engine) + " a b", string(engine) + " \x1b[1m"} {
-		if got := parseDeparture(s); got != (departure{}) {
-			t.Errorf("%q was read as %+v", s, got)
-		}
-	}
-}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/wiretest"
 )
 
@@ -180,7 +181,7 @@ func TestGRPCMetadataWithUnderscores(t *testing.T) {
 func TestGRPCRefusals(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.speakHTTP2()
-		s.admit = func(context.Context, Opening) error { return &NoSeat{Text: "100 % belegt, später"} }
+		s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "100 % belegt, später"} }
 		s.change(func(c *Settings) { c.Traffic.MaxBodyBytes = 1 })
 		b := s.browser()
 		defer b.leaveConnections()

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/agent/door/session"
 )
 
 // In document scope, one browser has sessions on several engines behind one host. Engines of the same kind use the same cookie name
@@ -34,7 +36,7 @@ const (
 )
 
 // cookieTag returns the suffix that is added to the names of a session's engine cookies.
-func cookieTag(id SessionID) string { return string(tagMark) + id.Short() }
+func cookieTag(id session.ID) string { return string(tagMark) + id.Short() }
 
 // cutTag takes the tag off a cookie's name; ok is false when there is none.
 func cutTag(name string) (base, tag string, ok bool) {

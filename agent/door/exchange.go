@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -40,7 +41,7 @@ type exchange struct {
 	document string
 	user     string        // "" for an anonymous user
 	engine   peer.EngineID // the engine that responded or was tried last
-	session  SessionID
+	session  session.ID
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	vouched  *serviceWord       // nil without forward authentication
@@ -72,7 +73,7 @@ func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
 
 // serveUser returns the slow-path handler for a user's request. missed is the fast path's failure, or nil if the fast path was not
 // tried.
-func (d *Door) serveUser(req *request, missed *failure) http.HandlerFunc {
+func (d *Door) serveUser(req *request, missed *session.Failure) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		d.metrics.inFlight.Inc()
 		defer d.metrics.inFlight.Dec()
@@ -113,7 +114,7 @@ func (x *exchange) idleWarning() func() {
 }
 
 // run checks the request and then serves, refuses or forwards it.
-func (x *exchange) run(missed *failure) {
+func (x *exchange) run(missed *session.Failure) {
 	if x.req.client.secure && x.set.HSTS > 0 {
 		x.reply.hsts = string(x.set.appendHSTS(nil))
 	}
@@ -133,7 +134,7 @@ func (x *exchange) run(missed *failure) {
 			return
 		}
 		if !x.d.checkOrigin(x.req) {
-			x.d.log.Info().Str("origin", x.r.Header.Get("Origin")).Bytes("host", x.req.client.host).Bytes(fieldLogClient, x.req.client.addr.text).
+			x.d.log.Info().Str("origin", x.r.Header.Get("Origin")).Bytes("host", x.req.client.host).Bytes(fieldLogClient, x.req.client.addr.Text).
 				Msg("refused a WebSocket from a page of another site: see door.websocket_origins")
 			x.refuse(page.BadOrigin)
 			return
@@ -255,7 +256,7 @@ func (x *exchange) takeBody() bool {
 }
 
 // forward sends the request to its session's engine, and moves the session if necessary.
-func (x *exchange) forward(missed *failure) {
+func (x *exchange) forward(missed *session.Failure) {
 	ctx, done := x.body.context(x.r.Context())
 	defer done()
 	if x.r.Method == http.MethodGet { // only GET requests get event streams
@@ -274,7 +275,7 @@ func (x *exchange) forward(missed *failure) {
 			b = x.d.moves.follow(b, x.lost)
 		}
 		// The new session was opened for another user who had the same cookie.
-		if b.open == openNew && x.set.SignIn != nil && b.session != b.session.ownedBy(x.user) {
+		if b.open == session.OpenNew && x.set.SignIn != nil && b.session != b.session.OwnedBy(x.user) {
 			b, pr = x.open(ctx, tried)
 			continue
 		}
@@ -288,18 +289,18 @@ func (x *exchange) forward(missed *failure) {
 			return
 		}
 		if pr := x.body.clientProblem(); pr != nil {
-			f = &failure{final: pr, sent: true, err: f.err}
+			f = &session.Failure{Final: pr, Sent: true, Err: f.Err}
 		}
 		x.d.failed(x, f)
-		if !f.sent && b.decided != 0 {
+		if !f.Sent && b.decided != 0 {
 			x.d.placer.undo(b.engine, b.decided)
 		}
-		if f.gone {
+		if f.ClientGone {
 			x.reply.broken = true
 			return
 		}
 		act, page := decide(attempt{
-			failure: *f, opening: b.open == openNew || b.open == openMove,
+			Failure: *f, opening: b.open == session.OpenNew || b.open == session.OpenMove,
 			replayable: x.replayable(f), repeated: repeated, failAfter: x.set.Place.FailAfter,
 		})
 		switch act {
@@ -313,23 +314,23 @@ func (x *exchange) forward(missed *failure) {
 		case replaceSession:
 			b, pr = x.reopen(ctx, b, tried)
 		case followSession:
-			if b = x.follow(b, f.movedTo); follows < maxFollows {
+			if b = x.follow(b, f.MovedTo); follows < maxFollows {
 				follows, tries = follows+1, tries+1 // following a move is not a failed attempt
 			}
 		case moveSession:
 			tried = append(tried, b.engine)
-			b, pr = x.relocate(ctx, b, f.refused, tried)
+			b, pr = x.relocate(ctx, b, f.Refusal, tried)
 		}
 	}
 	x.refuse(page.NoEngine)
 }
 
 // replayable reports whether the request can be sent once more (RFC 9110 9.2.2).
-func (x *exchange) replayable(f *failure) bool {
+func (x *exchange) replayable(f *session.Failure) bool {
 	if x.reply.status != 0 || !x.body.whole() {
 		return false
 	}
-	if !f.sent {
+	if !f.Sent {
 		return true
 	}
 	return idempotent(x.req.Method)
@@ -353,7 +354,7 @@ func (x *exchange) bind(ctx context.Context) (binding, *page.Problem) {
 	}
 	if key := x.clientKey(); key != "" {
 		sum := sha256.Sum256([]byte(key + "\x00" + x.cookies.scoped(x.document) + x.userPart() + x.applicationPart()))
-		return x.d.place(ctx, x.want(SessionID(sum[:16]), x.d.wall(), openKey, nil))
+		return x.d.place(ctx, x.want(session.ID(sum[:16]), x.d.wall(), session.OpenKey, nil))
 	}
 	return x.open(ctx, nil)
 }
@@ -364,8 +365,8 @@ func (x *exchange) userPart() string {
 	switch {
 	case x.user == "":
 		return ""
-	case x.req.mark().id != 0:
-		return "\x00pass\x00" + strconv.FormatUint(x.req.mark().id, 16) + "\x00" + x.user
+	case x.req.mark().ID != 0:
+		return "\x00pass\x00" + strconv.FormatUint(x.req.mark().ID, 16) + "\x00" + x.user
 	}
 	return "\x00user\x00" + x.user
 }
@@ -382,15 +383,15 @@ func (x *exchange) applicationPart() string {
 func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (binding, *page.Problem) {
 	x.tellOpening()
 	x.tellVouchedOpening()
-	id, err := newSessionID(x.d.cfg.Rand)
+	id, err := session.NewID(x.d.cfg.Rand)
 	if err != nil {
 		x.d.log.Error().Err(err).Msg("cannot generate a session ID")
 		return binding{}, page.Internal
 	}
 	if x.set.SignIn != nil {
-		id = id.ownedBy(x.user)
+		id = id.OwnedBy(x.user)
 	}
-	return x.d.place(ctx, x.want(id, x.d.wall(), openNew, tried))
+	return x.d.place(ctx, x.want(id, x.d.wall(), session.OpenNew, tried))
 }
 
 // reopen replaces a session that has ended. All requests with the old cookie get the same new session.
@@ -401,24 +402,24 @@ func (x *exchange) reopen(ctx context.Context, over binding, tried []peer.Engine
 }
 
 // want builds the placement request for a session.
-func (x *exchange) want(id SessionID, issued time.Time, open opening, tried []peer.EngineID) placeRequest {
+func (x *exchange) want(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) placeRequest {
 	return placeRequest{
 		session: id, issued: issued, open: open, exclude: tried, set: x.set, once: x.body != nil && x.body.length != 0 && x.body.small == nil,
-		request: FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.text), Path: x.r.URL.Path},
+		request: FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.Text), Path: x.r.URL.Path},
 	}
 }
 
 // relocate finds another engine for a session that its engine has refused for the reason why.
-func (x *exchange) relocate(ctx context.Context, b binding, why refusal, tried []peer.EngineID) (binding, *page.Problem) {
-	if b.open == openNew || b.open == openKey {
+func (x *exchange) relocate(ctx context.Context, b binding, why session.Refusal, tried []peer.EngineID) (binding, *page.Problem) {
+	if b.open == session.OpenNew || b.open == session.OpenKey {
 		return x.d.place(ctx, x.want(b.session, b.issued, b.open, tried))
 	}
 	return x.d.moves.do(b, x.d.cfg.Now(), x.lost(b.engine.Node()), func() (binding, *page.Problem) {
-		w := x.want(b.session, b.issued, openMove, tried)
-		w.left, w.moves = departure{b.engine, why.cause()}, b.moves+1
+		w := x.want(b.session, b.issued, session.OpenMove, tried)
+		w.left, w.moves = session.Move{From: b.engine, Why: why.Cause()}, b.moves+1
 		to, pr := x.d.place(context.WithoutCancel(ctx), w) // other requests wait for this result too
 		if pr == nil {
-			x.d.moved(b, to, w.left.why)
+			x.d.moved(b, to, w.left.Why)
 		}
 		return to, pr
 	})
@@ -439,8 +440,8 @@ func (x *exchange) clientKey() string {
 		return "client-key\x00" + key
 	case x.req.byProgram(): // userPart distinguishes the programs
 		return "program"
-	case set.ClientKeyAddress && x.req.client.addr.addr.IsValid():
-		return "client-address\x00" + string(x.req.client.addr.text)
+	case set.ClientKeyAddress && x.req.client.addr.IP.IsValid():
+		return "client-address\x00" + string(x.req.client.addr.Text)
 	}
 	return ""
 }

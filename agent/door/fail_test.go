@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -207,7 +208,7 @@ func TestOwnerChecksPaths(t *testing.T) {
 		before := owner.engine.requests()
 		for target, want := range map[string]int{"/engine-api/reload": 404, "/.well-known/usher/reload": 404, "/page": 200} {
 			h := http.Header{}
-			claim{session: owner.door.Sessions(nil)[0].ID, engine: "app"}.write(h)
+			writeClaim(h, session.Claim{Session: owner.door.Sessions(nil)[0].ID, Engine: "app"})
 			resp, err := s.nodes[0].door.peers.To(owner.id).RoundTrip(context.Background(), &upstream.Request{Method: "GET", Target: target, Host: "a", Header: h})
 			if err != nil {
 				t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -27,19 +28,19 @@ type fastPath struct {
 	node     peer.ID // the engine's node; set on the entry door only
 	nodeName string  // that node's name, if responses show it
 	pool     *upstream.Pool
-	engine   *ownedEngine   // set on the owner only
-	row      *row           // the session in which the request is counted; set on the owner only
-	permit   circuit.Permit // from the engine's circuit breaker; set on the owner only
-	replied  bool           // the engine has responded; set on the owner only
-	opens    bool           // the request may be the session's first for its document; set on the owner only
-	pausing  bool           // the response has begun, and the door is waiting for more of it
+	engine   *session.LocalEngine // set on the owner only
+	row      *session.Session     // the session in which the request is counted; set on the owner only
+	permit   circuit.Permit       // from the engine's circuit breaker; set on the owner only
+	replied  bool                 // the engine has responded; set on the owner only
+	opens    bool                 // the request may be the session's first for its document; set on the owner only
+	pausing  bool                 // the response has begun, and the door is waiting for more of it
 
 	out      []byte // write buffer
 	head     int    // length of the request's header section in out
 	caching  []byte // the engine's Cache-Control value, if the response must be private
 	answered answered
-	cause    error    // why the response was truncated
-	failure  *failure // for the slow path; nil when no engine can have seen the request
+	cause    error            // why the response was truncated
+	failure  *session.Failure // for the slow path; nil when no engine can have seen the request
 }
 
 var fastPaths = sync.Pool{New: func() any { return &fastPath{out: make([]byte, 0, gatherSize+gatherSlack)} }}
@@ -60,7 +61,7 @@ func (x *fastPath) free() {
 
 // passUsers tries to serve a user's request on the fast path. If done is false, the slow path must serve it, starting from the
 // failure f, if any.
-func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *failure) {
+func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	b, ok := d.bound(r)
 	if !ok {
 		return false, nil
@@ -74,7 +75,7 @@ func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *failure) {
 	d.metrics.inFlight.Inc()
 	defer d.metrics.inFlight.Dec()
 	if x.node == d.cfg.Self {
-		if !x.enter(b.session, d.owner.engines[b.engine.Name()], r.client.addr) {
+		if !x.enter(b.session, d.owner.Engines[b.engine.Name()], r.client.addr) {
 			return false, nil
 		}
 		defer x.leave()
@@ -113,7 +114,7 @@ func (d *Door) bound(r *request) (binding, bool) {
 }
 
 // passAgents is passUsers for requests from other agents.
-func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *failure) {
+func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	id, ok := r.claim.bound()
 	if !ok || r.target != toEngine || !r.plain() {
 		return false, nil
@@ -121,7 +122,7 @@ func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *failure) {
 	x := d.newFastPath(c, r)
 	defer x.free()
 	x.binding.session = id
-	if !x.enter(id, d.owner.engines[string(r.claim.engine)], clientAddr{text: r.claim.client}) {
+	if !x.enter(id, d.owner.Engines[string(r.claim.engine)], session.ClientAddr{Text: r.claim.client}) {
 		return false, nil
 	}
 	defer x.leave()
@@ -142,36 +143,36 @@ func (x *fastPath) reachable() bool {
 }
 
 // enter registers the request with its local session. It returns false if the slow path must take over.
-func (x *fastPath) enter(id SessionID, e *ownedEngine, addr clientAddr) bool {
+func (x *fastPath) enter(id session.ID, e *session.LocalEngine, addr session.ClientAddr) bool {
 	if e == nil {
 		return false
 	}
 	if health, _ := e.Health(); health == peer.Dead {
 		return false
 	}
-	turn, closed := e.circuit.Closed()
+	turn, closed := e.Circuit.Closed()
 	if !closed {
 		return false
 	}
 	user, document := x.r.user, x.r.document
-	var by shownPass
+	var by session.SignInRef
 	if claim := &x.r.claim; x.r.conn.agent != "" {
-		user, document, by.lent = claim.user, claim.document, true
-		if claim.pass.id != 0 {
-			by.mark = &claim.pass
+		user, document, by.Borrowed = claim.user, claim.document, true
+		if claim.pass.ID != 0 {
+			by.SignIn = &claim.pass
 		}
 	} else if k := x.r.signedIn; k != nil {
-		by.mark = k.mark
+		by.SignIn = k.mark
 	}
-	r, noted := x.d.owner.table.enterKnown(id, e, x.r.began.UnixNano(), addr, user, document, by)
+	r, noted := x.d.owner.EnterKnown(id, e, x.r.began.UnixNano(), addr, user, document, by)
 	if r == nil {
 		return false
 	}
 	if !noted {
-		x.d.owner.table.note(r, string(document), addr.parse())
+		x.d.owner.Note(r, string(document), addr.Parse())
 		x.opens = len(document) > 0
 	}
-	x.engine, x.row, x.pool, x.permit = e, r, e.pool, turn
+	x.engine, x.row, x.pool, x.permit = e, r, e.Pool, turn
 	return true
 }
 
@@ -184,7 +185,7 @@ func (x *fastPath) recordOpening() {
 	x.d.recordOpening(x.row, string(document))
 }
 
-func (x *fastPath) leave() { x.d.owner.table.leave(x.row, x.d.cfg.Now().UnixNano(), x.replied) }
+func (x *fastPath) leave() { x.d.owner.Leave(x.row, x.d.cfg.Now().UnixNano(), x.replied) }
 
 // logBroken counts and logs a truncated response.
 func (x *fastPath) logBroken() {
@@ -197,14 +198,14 @@ func (x *fastPath) logBroken() {
 		kind = "client_gone"
 	}
 	if x.row != nil {
-		engine = x.engine.id
+		engine = x.engine.ID
 	}
 	x.d.cutShort(engine, kind, x.cause)
 }
 
 // fallBack hands the request to the slow path. f is the failure, or nil if no engine can have seen the request. It always returns
 // false, for the caller to return.
-func (x *fastPath) fallBack(f *failure) bool {
+func (x *fastPath) fallBack(f *session.Failure) bool {
 	if x.r.ContentLength > 0 {
 		x.c.GiveBody(bytes.Clone(x.out[x.head:]))
 	}
@@ -218,9 +219,9 @@ func (x *fastPath) fallBackFrom(err error, stale bool) bool {
 	if stale && (idempotent(x.r.Method) || isNotSent(err)) {
 		return x.fallBack(nil)
 	}
-	f := diagnose(context.Background(), err)
+	f := session.Diagnose(context.Background(), err)
 	if x.row == nil {
-		f = f.ofOwner()
+		f = f.ForOwner()
 	}
 	return x.fallBack(f)
 }

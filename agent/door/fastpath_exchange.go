@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -39,7 +40,7 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 	if x.row == nil {
 		limit += ownerGrace
 	} else {
-		w.For(x.binding.session.mark())
+		w.For(x.binding.session.Tag())
 	}
 	x.c.Attach(w)
 	if !x.c.Await(serve.Ticks(limit)) {
@@ -59,9 +60,9 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 		x.c.Detach(0)
 		done := x.failed(w, err, true)
 		if f := x.failure; f != nil {
-			x.recordOutcome(f.outcome())
+			x.recordOutcome(f.Outcome())
 			if x.row != nil {
-				x.d.reportEngine(x.engine.id, f.err)
+				x.d.reportEngine(x.engine.ID, f.Err)
 			}
 		}
 		return done
@@ -74,11 +75,11 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 	return true
 }
 
-// recordOutcome reports the outcome to the circuit breaker if the engine is local.
+// RecordOutcome reports the outcome to the circuit breaker if the engine is local.
 func (x *fastPath) recordOutcome(out circuit.Outcome) {
 	if x.row != nil {
 		x.replied = out == circuit.Answered
-		x.d.recordOutcome(x.engine, x.permit, x.row.id, out)
+		x.d.owner.RecordOutcome(x.engine, x.permit, x.row.ID, out)
 	}
 }
 
@@ -121,9 +122,9 @@ func (x *fastPath) awaitHead(w *upstream.BorrowedConn) (*http1.Response, error) 
 	if x.r.ContentLength > 0 { // the client may have been slow to send the body
 		began = x.d.cfg.Now()
 	}
-	x.engine.work.Begin(began.UnixNano())
+	x.engine.Work.Begin(began.UnixNano())
 	resp, err := x.readHead(w)
-	x.engine.work.End(x.d.cfg.Now().UnixNano())
+	x.engine.Work.End(x.d.cfg.Now().UnixNano())
 	return resp, err
 }
 
@@ -159,7 +160,7 @@ func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
 	}
 	reason, stale := w.Failed(x.d.life.ctx, err, sent)
 	if x.c.Revive() { // the wait timed out
-		return x.fallBack(&failure{final: page.EngineTimeout, sent: true, err: fmt.Errorf("%w: %w", &upstream.TimeoutError{Phase: upstream.PhaseHead}, reason)})
+		return x.fallBack(&session.Failure{Final: page.EngineTimeout, Sent: true, Err: fmt.Errorf("%w: %w", &upstream.TimeoutError{Phase: upstream.PhaseHead}, reason)})
 	}
 	if x.c.Over() {
 		return x.ended(&clientError{reason})

@@ -33,11 +33,11 @@ func (x *fastPath) headToOwner(dst []byte) []byte {
 	if len(x.r.user) > 0 {
 		dst = appendQueryEscaped(append(dst, "\r\n"+fieldUser+": "...), x.r.user)
 	}
-	if m := x.r.mark(); m.id != 0 {
-		mark := m.bytes()
+	if m := x.r.mark(); m.ID != 0 {
+		mark := m.Bytes()
 		dst = hex.AppendEncode(append(dst, "\r\n"+fieldPass+": "...), mark[:])
 	}
-	dst = append(append(dst, "\r\n"+fieldClient+": "...), x.r.client.addr.text...)
+	dst = append(append(dst, "\r\n"+fieldClient+": "...), x.r.client.addr.Text...)
 	return x.appendEnd(dst)
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -475,7 +476,7 @@ func TestSessionTellsItsUsersAddress(t *testing.T) {
 			b := s.boundTo(owner)
 			for range 3 {
 				a := b.ok(s.nodes[0], "/", "X-Forwarded-For", "192.0.2.9")
-				mine := owner.door.Sessions(func(i SessionInfo) bool { return i.ID.Short() == a.seen.Header.Get(fieldSession) })
+				mine := owner.door.Sessions(func(i session.Info) bool { return i.ID.Short() == a.seen.Header.Get(fieldSession) })
 				if len(mine) != 1 || mine[0].Client != "192.0.2.9" {
 					t.Errorf("the owner %s knows %+v", owner.name, mine)
 				}

@@ -27,13 +27,12 @@ const (
 	fieldDocument = "X-Usher-Document"  // document key, query-escaped
 	fieldClient   = "X-Usher-Client"    // the user's address
 	fieldUser     = "X-Usher-User"      // user name, query-escaped; absent for anonymous users
-	fieldPass     = "X-Usher-Pass"      // the user's sign-in: a passMark in hex
+	fieldPass     = "X-Usher-Pass"      // the user's sign-in: a session.SignIn in hex
 	fieldLeft     = "X-Usher-Left"      // the engine that the session left, and why
 	fieldMoves    = "X-Usher-Moves"     // with "move": the number of moves, including this one
-	fieldAttempt  = "X-Usher-Attempt"   // with takePath: a moveAttempt
+	fieldAttempt  = "X-Usher-Attempt"   // with takePath: a session.MoveAttempt
 	fieldMovedTo  = "X-Usher-Moved-To"  // with moved: the engine that has the session
 	fieldVia      = "X-Usher-Via"       // the node to relay the request to
-	fieldRefused  = "X-Usher-Refused"   // the owner's refusal
 	fieldDeadFor  = "X-Usher-Dead-For"  // milliseconds since the engine died
 	fieldShutFor  = "X-Usher-Shut-For"  // milliseconds until the circuit breaker allows a probe
 	fieldSeat     = "X-Usher-Seat"      // with no_seat: what to tell the user, query-escaped
@@ -307,7 +306,7 @@ func (r *request) forwarded() [5]fieldLine {
 	proto := r.scratchSince(begin)
 	return [...]fieldLine{
 		{"X-Forwarded-For", r.forwardedFor()}, {"X-Forwarded-Proto", proto},
-		{"X-Forwarded-Host", r.client.host}, {"X-Real-Ip", r.client.addr.text}, {page.HeaderRequestID, r.id},
+		{"X-Forwarded-Host", r.client.host}, {"X-Real-Ip", r.client.addr.Text}, {page.HeaderRequestID, r.id},
 	}
 }
 

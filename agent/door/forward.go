@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -30,18 +30,18 @@ func allowOwner(q *upstream.Request, more time.Duration) {
 
 // try makes one attempt to serve the request on b's engine, local or remote. It returns nil if the user got a response, even a
 // truncated one. A non-nil missed is the failure of an attempt that the fast path has already made.
-func (x *exchange) try(ctx context.Context, b binding, missed *failure) *failure {
-	c := claim{
-		session: b.session, engine: b.engine.Name(), open: b.open, age: x.d.age(b.issued), document: x.document, user: x.user, pass: x.req.mark(),
-		client: x.req.client.addr.addr, door: x.d.nodeName(x.d.cfg.Self), movedFrom: b.movedFrom, left: b.left,
-		decided: b.decided, from: x.d.cfg.Self,
+func (x *exchange) try(ctx context.Context, b binding, missed *session.Failure) *session.Failure {
+	c := session.Claim{
+		Session: b.session, Engine: b.engine.Name(), Open: b.open, Age: x.d.age(b.issued), Document: x.document, User: x.user, SignIn: x.req.mark(),
+		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.movedFrom, Left: b.left,
+		Decided: b.decided, From: x.d.cfg.Self,
 	}
-	if b.open == openMove {
-		c.moves = uint16(min(b.moves, math.MaxUint16))
+	if b.open == session.OpenMove {
+		c.Moves = uint16(min(b.moves, math.MaxUint16))
 	}
-	c.noteVisit(x.req)
-	c.noteSiblings(x)
-	stay := !c.passes() || len(x.req.cookies) > 0 && !x.req.fromPageAround()
+	x.req.noteVisit(&c)
+	x.noteSiblings(&c)
+	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromPageAround()
 	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {
 		cookies = readCookies(x.header["Cookie"], cookieTag(b.session))
@@ -82,30 +82,30 @@ func (x *exchange) try(ctx context.Context, b binding, missed *failure) *failure
 		}
 		return x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
 	}
-	c.write(q.Header)
+	writeClaim(q.Header, c)
 	return x.forwardToOwner(ctx, q.Header, node, missed)
 }
 
 // forwardToOwner sends the request to a remote owner, directly or through a relay. h contains the claim.
-func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, missed *failure) *failure {
+func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, missed *session.Failure) *session.Failure {
 	f := missed
 	for try := 1; ; try++ {
 		var over bool
 		if missed == nil {
 			f, over = x.tryOwner(ctx, h, node)
 		}
-		if missed = nil; over || f == nil || f.refused != refusedUnreachable {
+		if missed = nil; over || f == nil || f.Refusal != session.RefusedUnreachable {
 			return f
 		}
 		failed := x.d.cfg.Now()
-		if s, _ := x.d.peerWatch.of(node); s == reachable || f.ofRelay { // check whether the owner is reachable, and through which agent
+		if s, _ := x.d.peerWatch.of(node); s == reachable || f.RelayFailed { // check whether the owner is reachable, and through which agent
 			select {
 			case <-x.d.inquire(node):
 			case <-ctx.Done():
 			}
 		}
 		if x.lost(node) {
-			f.refused = refusedGone
+			f.Refusal = session.RefusedGone
 			return f
 		}
 		// The agent may have responded to the check because it was only slow, or because it has restarted.
@@ -117,13 +117,13 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 }
 
 // tryOwner makes one attempt for forwardToOwner. over means that retrying is pointless.
-func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f *failure, over bool) {
+func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f *session.Failure, over bool) {
 	if x.lost(node) {
-		return refused(refusedGone), true
+		return session.Refuse(session.RefusedGone), true
 	}
 	if s, via := x.d.peerWatch.of(node); s == reachedByOther {
 		f := x.forwardByRelay(ctx, h, node, via)
-		return f, f == nil || !f.ofRelay
+		return f, f == nil || !f.RelayFailed
 	}
 	q := x.d.request(x.reply, h, x.body)
 	allowOwner(q, ownerGrace)
@@ -149,9 +149,9 @@ func (d *Door) isLost(dir *Directory, node peer.ID) bool {
 }
 
 // forwardByRelay sends the request through the agent via, which can reach the owner although this door cannot.
-func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via peer.ID) *failure {
+func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via peer.ID) *session.Failure {
 	if !x.body.whole() {
-		return refused(refusedUnreachable)
+		return session.Refuse(session.RefusedUnreachable)
 	}
 	q := x.d.request(x.reply, h, x.body)
 	q.Header[fieldVia] = []string{string(node)}
@@ -160,10 +160,10 @@ func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via 
 	switch g := x.forwardToAgent(ctx, q, via); {
 	case g == nil:
 		return nil
-	case g.refused == refusedUnreachable && g.err == nil: // the relay cannot reach the owner either
-		return refused(refusedGone)
-	case g.refused == refusedUnreachable, g.refused == refusedGone && g.err != nil:
-		g.refused, g.ofRelay = refusedUnreachable, true
+	case g.Refusal == session.RefusedUnreachable && g.Err == nil: // the relay cannot reach the owner either
+		return session.Refuse(session.RefusedGone)
+	case g.Refusal == session.RefusedUnreachable, g.Refusal == session.RefusedGone && g.Err != nil:
+		g.Refusal, g.RelayFailed = session.RefusedUnreachable, true
 		return g
 	default:
 		return g
@@ -185,69 +185,60 @@ func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
 }
 
 // forwardToEngine sends a request to a local engine. ping is 0 if the user is connected to another door.
-func (d *Door) forwardToEngine(ctx context.Context, c claim, q *upstream.Request, p *reply, ping time.Duration) *failure {
-	l, f := d.owner.beginRequest(ctx, c)
+func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream.Request, p *reply, ping time.Duration) *session.Failure {
+	l, f := d.owner.BeginRequest(ctx, c)
 	if f != nil {
 		return f
 	}
-	e := l.e
-	c.tell(q.Header)
+	e := l.Engine
+	describeSession(q.Header, c)
 	if host := e.HostHeader(); host != "" {
 		q.Host = host
 	}
 	conn := p.req.conn
-	q.Pin, q.Session = conn.pin(e.pool), c.session.mark()
-	resp, err := e.roundTrip(ctx, q, p.body, d.cfg.Now)
+	q.Pin, q.Session = conn.pin(e.Pool), c.Session.Tag()
+	resp, err := roundTrip(ctx, e, q, p.body, d.cfg.Now)
 	if err != nil {
-		// beginRequest refuses dead engines, so a refused connection here means that the engine has just died.
-		f = diagnose(ctx, err)
+		// BeginRequest refuses dead engines, so a refused connection here means that the engine has just died.
+		f = session.Diagnose(ctx, err)
 		if !p.clientFailed() {
-			d.reportEngine(e.id, err)
+			d.reportEngine(e.ID, err)
 		}
-		if d.recordOutcome(e, l.permit, c.session, p.outcome(f)); f.sent {
-			l.end()
-		} else {
-			l.cancel()
-		}
+		l.Fail(p.outcome(f), f.Sent)
 		return f
 	}
-	l.answered = true
-	l.passing = l.passing || l.fresh && holdsNothing(resp.Status)
-	d.recordOutcome(e, l.permit, c.session, circuit.Answered)
-	conn.keep(e.pool, resp.Pinned)
-	if l.seatDue && !holdsNothing(resp.Status) {
-		if f := d.owner.admitted(ctx, e, c, false); f != nil {
-			_ = resp.Body.Close() // the response is discarded
-			l.cancel()
-			return f
-		}
+	l.Responded(holdsNothing(resp.Status))
+	conn.keep(e.Pool, resp.Pinned)
+	if f := l.TakeSeat(ctx, c); f != nil {
+		_ = resp.Body.Close() // the response is discarded
+		return f
 	}
-	if c.document != "" && !l.passing && opens(resp.Status) {
-		d.recordOpening(l.row, c.document)
+	if c.Document != "" && !l.Transient && opens(resp.Status) {
+		d.recordOpening(l.Session, c.Document)
 	}
 	dropUsher(resp.Header)
 	if s := p.req.set.Rewrite; s != nil {
 		s.rewriteOwn(resp.Header, p.req.ownAddressOf(e))
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		if err := d.tunnel(p, resp, ping, d.cfg.Self, &proxiedWebSocket{engine: e.id, lease: l}); err != nil {
-			l.end()
-			d.broke(p, e.id, err)
+		if err := d.tunnel(p, resp, ping, d.cfg.Self, &proxiedWebSocket{engine: e.ID, lease: l}); err != nil {
+			l.End()
+			d.broke(p, e.ID, err)
 		}
 		return nil
 	}
-	defer l.end()
-	d.broke(p, e.id, p.answer(resp))
+	defer l.End()
+	d.broke(p, e.ID, p.answer(resp))
 	return nil
 }
 
 // forwardToAgent sends the request to another agent and forwards its response.
-func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *failure {
+func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
 	pool := x.d.peers.To(node)
 	q.Pin = x.req.conn.pin(pool)
 	resp, err := pool.RoundTrip(ctx, q)
 	if err != nil {
-		return diagnose(ctx, err).ofOwner()
+		return session.Diagnose(ctx, err).ForOwner()
 	}
 	x.req.conn.keep(pool, resp.Pinned)
 	if f := refusalOf(resp); f != nil {
@@ -268,16 +259,16 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 }
 
 // refusalOf parses the refusal in an agent's response. It returns nil for a normal response.
-func refusalOf(resp *upstream.Response) *failure {
-	code := resp.Header.Get(fieldRefused)
+func refusalOf(resp *upstream.Response) *session.Failure {
+	code := resp.Header.Get(session.HeaderRefused)
 	if code == "" || resp.Status != http.StatusServiceUnavailable {
 		return nil
 	}
-	f := refused(refusal(code))
-	f.deadFor, f.circuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
-	f.seat = readSeat(resp.Header.Get)
-	if f.movedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.refused == refusedMoved && !f.movedTo.Valid() {
-		f.refused = refusedEnded
+	f := session.Refuse(session.Refusal(code))
+	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
+	f.Seat = readSeat(resp.Header.Get)
+	if f.MovedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.Refusal == session.RefusedMoved && !f.MovedTo.Valid() {
+		f.Refusal = session.RefusedEnded
 	}
 	return f
 }

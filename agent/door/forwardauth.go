@@ -101,7 +101,7 @@ func (x *exchange) questionForService() (*forwardauth.Question, *page.Problem) {
 		}
 	}
 	return &forwardauth.Question{
-		Method: x.r.Method, Secure: r.client.secure, Host: host, Target: target, Client: string(r.client.addr.text), ID: string(r.id),
+		Method: x.r.Method, Secure: r.client.secure, Host: host, Target: target, Client: string(r.client.addr.Text), ID: string(r.id),
 		Cookies: cookies, Header: x.r.Header,
 	}, nil
 }
@@ -240,11 +240,13 @@ type toldGroup struct {
 	at     time.Time
 }
 
+var groupSeed = maphash.MakeSeed()
+
 // isNews records a user's groups and reports whether the cluster should be notified.
 func (t *toldGroups) isNews(user string, groups []string, now time.Time) bool {
-	key, sum := maphash.String(documentSeed, user), uint64(0)
+	key, sum := maphash.String(groupSeed, user), uint64(0)
 	for _, g := range groups {
-		sum += maphash.String(documentSeed, g)
+		sum += maphash.String(groupSeed, g)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -131,7 +131,7 @@ func (x *exchange) tellGroups(user string, groups []string) {
 
 // tellOpening reports the groups in the user's sign-in cookie to Config.Member before a session opens.
 func (x *exchange) tellOpening() {
-	if x.d.cfg.Member == nil || x.req.mark().id == 0 {
+	if x.d.cfg.Member == nil || x.req.mark().ID == 0 {
 		return
 	}
 	if k, _ := x.d.passOf(x.req); k != nil {

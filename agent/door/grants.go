@@ -82,7 +82,7 @@ func (r *request) notGranted(a grant.Answer) *page.Problem {
 
 // logDenied logs which user was denied access to what.
 func (x *exchange) logDenied() {
-	e := x.d.log.Info().Str(fieldLogUser, x.user).Bytes(fieldLogClient, x.req.client.addr.text).Str("path", unescapedPath(x.req.Path))
+	e := x.d.log.Info().Str(fieldLogUser, x.user).Bytes(fieldLogClient, x.req.client.addr.Text).Str("path", unescapedPath(x.req.Path))
 	if len(x.req.asked.Documents) > 0 {
 		names := make([]string, len(x.req.asked.Documents))
 		for i, name := range x.req.asked.Documents {

@@ -58,7 +58,7 @@ func (d *Door) guard(r *request) {
 		r.refused = s.method
 		return
 	}
-	if s.every == 0 || len(r.user) == 0 && r.client.trusted && r.client.addr.addr == r.client.peer.addr {
+	if s.every == 0 || len(r.user) == 0 && r.client.trusted && r.client.addr.IP == r.client.peer.IP {
 		return // a proxy's own request
 	}
 	if wait := d.rates.take(rateKey(r), r.began, s.every, s.burst); wait > 0 {
@@ -81,7 +81,7 @@ func rateKey(r *request) rated {
 		sum := sha256.Sum256(r.user)
 		return rated{application: r.set.Application.Name, user: [16]byte(sum[:])}
 	}
-	return rated{application: r.set.Application.Name, network: clientaddr.Key(r.client.addr.addr)}
+	return rated{application: r.set.Application.Name, network: clientaddr.Key(r.client.addr.IP)}
 }
 
 // maxRated limits the rate table to about 10 MB. While it is full, new clients are not limited.

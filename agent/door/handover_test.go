@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -15,7 +16,7 @@ import (
 func handoverSite(t *testing.T, n int, f func(*site)) {
 	t.Helper()
 	bubbleWith(t, n, func(nd *node, c *Config) {
-		nd.engine.id, c.Local = peer.MakeEngineID(nd.id, nd.name), []Engine{namedEngine{nd.engine, nd.name}}
+		nd.engine.id, c.Local = peer.MakeEngineID(nd.id, nd.name), []session.Engine{namedEngine{nd.engine, nd.name}}
 	}, f)
 }
 

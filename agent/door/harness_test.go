@@ -24,6 +24,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -43,7 +44,7 @@ type site struct {
 	settings *Settings
 	narrow   func(FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
 	ruledOut []string                                                                   // the rules that excluded all engines
-	admit    Admit
+	admit    session.Admit
 	status   map[peer.ID]peer.Status // what gossip says; alive by default
 	state    map[peer.ID]peer.State
 	reports  map[peer.EngineID]peer.EngineLoad
@@ -178,11 +179,11 @@ func (s *site) start(nd *node) {
 			},
 			Dial: dial(":14747"), Trunks: listen(trunkPort), DialTrunk: dial(trunkPort),
 		},
-		Local:     []Engine{nd.engine},
+		Local:     []session.Engine{nd.engine},
 		Directory: func() *Directory { return s.directory(nd) },
 		Settings:  s.current,
 		Keys:      func() []Key { s.mu.Lock(); defer s.mu.Unlock(); return s.keys },
-		Admit: func(ctx context.Context, o Opening) error {
+		Admit: func(ctx context.Context, o session.Opening) error {
 			s.mu.Lock()
 			admit := s.admit
 			s.mu.Unlock()
@@ -552,3 +553,9 @@ func prefixes(ss ...string) []netip.Prefix {
 	}
 	return out
 }
+
+// The values that the tests expect package session to use.
+const (
+	maxRowDocuments = 16
+	reservationLife = 2 * time.Second
+)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 )
 
 // TestHeads sends raw requests that the door must refuse.
@@ -104,7 +105,7 @@ func TestAnswerFields(t *testing.T) {
 		defer b.leaveConnections()
 		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
 			h := w.Header()
-			h.Set(fieldRefused, "ended")
+			h.Set(session.HeaderRefused, "ended")
 			h.Set(page.HeaderError, "lies")
 			h.Set(fieldNode, "elsewhere")
 			h.Set("X-Usher-Secret", "x")

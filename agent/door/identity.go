@@ -89,7 +89,7 @@ func (d *Door) tellWithheld(r *request) {
 		return
 	}
 	d.withheld.Store(d.settings())
-	d.log.Info().Bytes("header", r.Name(r.withheld-1)).Bytes(fieldLogClient, r.client.peer.text).
+	d.log.Info().Bytes("header", r.Name(r.withheld-1)).Bytes(fieldLogClient, r.client.peer.Text).
 		Msg("dropped an identity header from a trusted network: if your proxy sets it, add it to door.identity_headers")
 }
 

@@ -165,3 +165,12 @@ func idleWebSockets(tb testing.TB, most int) (p *pair, open func(n int)) {
 	open(warmWebSockets)
 	return p, open
 }
+
+// liveHeap returns the number of bytes on the heap that cannot be freed.
+func liveHeap() int64 {
+	runtime.GC()
+	runtime.GC() // The second collection empties the pools.
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}

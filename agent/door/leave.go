@@ -7,6 +7,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -51,7 +52,7 @@ func (x *exchange) comesFromHere(question *page.Page) bool {
 
 // endSessions ends the browser's sessions and deletes their cookies.
 func (x *exchange) endSessions() {
-	byNode := map[peer.ID][]SessionID{}
+	byNode := map[peer.ID][]session.ID{}
 	for _, t := range x.cookies.tokens() {
 		byNode[t.Engine.Node()] = append(byNode[t.Engine.Node()], t.Session)
 	}
@@ -64,7 +65,7 @@ func (x *exchange) endSessions() {
 }
 
 // end asks the owners to end the sessions. If a call fails, those sessions expire when they have been idle long enough.
-func (x *exchange) end(ctx context.Context, byNode map[peer.ID][]SessionID) {
+func (x *exchange) end(ctx context.Context, byNode map[peer.ID][]session.ID) {
 	var calls sync.WaitGroup
 	for node, ids := range byNode {
 		calls.Go(func() {

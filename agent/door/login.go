@@ -197,7 +197,7 @@ func (x *exchange) finishLogin() {
 		x.beginAgain(st)
 		return
 	}
-	from := x.req.client.addr.addr
+	from := x.req.client.addr.IP
 	if pr := x.d.callbacks.enter(from, x.d.cfg.Now()); pr != nil {
 		x.refuse(pr)
 		return
@@ -211,7 +211,7 @@ func (x *exchange) finishLogin() {
 	asked, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // a door may have crashed after redeeming the code
-		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("invalid sign-in response from the provider; retrying")
+		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("invalid sign-in response from the provider; retrying")
 		x.tryAgain(st)
 		return
 	}
@@ -307,7 +307,7 @@ func (x *exchange) loginProblem(err error) *page.Problem {
 	if known && e.Kind != account.Unreachable && e.Kind != account.Unbelieved { // an ordinary refusal, not a fault
 		level = zerolog.InfoLevel
 	}
-	x.d.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(fieldLogClient, x.req.client.addr.text).Msg("sign-in failed")
+	x.d.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("sign-in failed")
 	if !known {
 		return page.Internal
 	}

@@ -35,7 +35,7 @@ func (x *exchange) takeLogout() {
 	if !ok {
 		return
 	}
-	from := x.req.client.addr.addr
+	from := x.req.client.addr.IP
 	if pr := x.d.logouts.enter(from, x.d.cfg.Now()); pr != nil {
 		x.refuse(pr)
 		return
@@ -45,7 +45,7 @@ func (x *exchange) takeLogout() {
 	out, err := provider.ReadLogout(ctx, form.Get("logout_token"))
 	x.d.logouts.leave(from, x.d.cfg.Now(), err != nil)
 	if err != nil {
-		x.d.log.Warn().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("rejected a logout token")
+		x.d.log.Warn().Err(err).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("rejected a logout token")
 		if e := (*account.Error)(nil); errors.As(err, &e) && e.Kind == account.Unreachable {
 			x.refuse(problemLogoutLater)
 		} else {

@@ -129,7 +129,7 @@ func (c engineCounts) Collect(ch chan<- prometheus.Metric) {
 	for _, l := range c.d.Loads() {
 		ch <- prometheus.MustNewConstMetric(sessions, prometheus.GaugeValue, float64(l.Sessions), l.Name)
 		ch <- prometheus.MustNewConstMetric(inFlight, prometheus.GaugeValue, float64(l.InFlight), l.Name)
-		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(c.d.owner.engines[l.Name].answered.Load()), l.Name)
+		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(c.d.owner.Engines[l.Name].Served()), l.Name)
 	}
 }
 

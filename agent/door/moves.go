@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -17,7 +18,7 @@ const moveMemory = time.Minute
 // moveKey identifies a session on an engine after a given number of moves. Without that number, two doors that move a session back
 // and forth would each follow their own outdated record.
 type moveKey struct {
-	session SessionID
+	session session.ID
 	from    peer.EngineID
 	moves   uint32
 }

@@ -2,6 +2,7 @@ package door
 
 import (
 	"net/http"
+	"net/netip"
 	"slices"
 
 	"github.com/ushercluster/usher/agent/door/page"
@@ -19,19 +20,19 @@ var problemNetwork = &page.Problem{Status: http.StatusForbidden, Code: codeNetwo
 // keys and provider logouts are allowed from anywhere.
 func (r *request) isFromElsewhere() bool {
 	return len(r.set.AllowNetworks) > 0 && r.target != toStatus && r.target != toServer && r.target != toKeys && r.target != toLogout &&
-		!inNetworks(r.client.addr.addr, r.set.AllowNetworks)
+		!inNetworks(r.client.addr.IP, r.set.AllowNetworks)
 }
 
 // networkProblem returns an error page that shows the user's address, which an administrator will need.
 func (r *request) networkProblem() *page.Problem {
 	pr := *problemNetwork
-	pr.Title = "This site is restricted to certain networks, and your address " + string(r.client.addr.text) + " is not in any of them.\nYou may need to connect to your company's network (VPN) first."
+	pr.Title = "This site is restricted to certain networks, and your address " + string(r.client.addr.Text) + " is not in any of them.\nYou may need to connect to your company's network (VPN) first."
 	return &pr
 }
 
 // refuseNetwork refuses a request from a network that is not allowed. It logs each address at most once a minute.
 func (x *exchange) refuseNetwork() {
-	from := x.req.client.addr.text
+	from := x.req.client.addr.Text
 	if show, hidden := x.d.damper.See("network "+string(from), x.d.wall()); show {
 		x.d.log.Info().Bytes(fieldLogClient, from).Bytes("host", x.req.client.host).Str(fieldLogCode, codeNetwork).Uint64("repeated", hidden).
 			Msg("refused a request from a network that is not in door.allow_networks")
@@ -45,8 +46,8 @@ func (d *Door) endFromElsewhere() {
 	if !slices.ContainsFunc(set.all(), func(own *Settings) bool { return len(own.AllowNetworks) > 0 }) {
 		return
 	}
-	d.endOpen(func(r *row) bool {
-		allowed := set.OfEngine(r.engine.Name()).AllowNetworks
-		return len(allowed) > 0 && r.addr.IsValid() && !inNetworks(r.addr, allowed)
+	d.owner.EndConnections(func(engine string, client netip.Addr) bool {
+		allowed := set.OfEngine(engine).AllowNetworks
+		return len(allowed) > 0 && client.IsValid() && !inNetworks(client, allowed)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -76,19 +77,19 @@ func closedWords(r placement.Reason) string {
 }
 
 // refusedWords describes why the target engine's agent refused a session.
-func (d *Door) refusedWords(to peer.EngineID, f *failure) string {
+func (d *Door) refusedWords(to peer.EngineID, f *session.Failure) string {
 	name := d.engineName(to)
 	switch {
-	case f.seat != nil:
-		return "the session has no license seat and cannot get one: " + f.seat.Text
-	case f.refused == refusedNoSeat:
+	case f.Seat != nil:
+		return "the session has no license seat and cannot get one: " + f.Seat.Text
+	case f.Refusal == session.RefusedNoSeat:
 		return "the session has no license seat and cannot get one"
-	case f.refused == refusedOtherUser:
+	case f.Refusal == session.RefusedOtherUser:
 		return "the session began before sign-in was required, so it can only be ended"
-	case f.refused == refusedEnded:
+	case f.Refusal == session.RefusedEnded:
 		return "the session has reached session.max_life"
-	case f.refused == refusedNotHere:
+	case f.Refusal == session.RefusedNotHere:
 		return name + " does not exist"
 	}
-	return name + " " + closedWords(f.refused.cause())
+	return name + " " + closedWords(f.Refusal.Cause())
 }

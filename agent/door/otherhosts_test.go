@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -27,7 +28,7 @@ func hostsBubble(t *testing.T, f func(*signInSite)) {
 	t.Helper()
 	signInBubbleWith(t, 2, func(nd *node, c *Config) {
 		if nd.name == "n1" {
-			nd.engine.id, c.Local = peer.MakeEngineID(nd.id, "wiki"), []Engine{namedEngine{nd.engine, "wiki"}}
+			nd.engine.id, c.Local = peer.MakeEngineID(nd.id, "wiki"), []session.Engine{namedEngine{nd.engine, "wiki"}}
 		}
 	}, func(s *signInSite) {
 		s.change(func(c *Settings) { s.addWiki(c, s.settings(signInURL, oidc.Everybody)) })
@@ -408,7 +409,9 @@ func TestRecheckAtOtherHosts(t *testing.T) {
 		defer v.leave()
 		session := v.lands(wikiURL + "/").seen.Header.Get(fieldSession)
 		idOf := func() (id uint64) {
-			s.nodes[1].door.owner.table.each(func(r *row) { id = r.pass.id })
+			for _, found := range s.nodes[1].signInIDs() {
+				id = found
+			}
 			return id
 		}
 		first := idOf()
@@ -488,4 +491,13 @@ func TestNoHostIsAsked(t *testing.T) {
 			}
 		}
 	})
+}
+
+// signInIDs returns the sign-in ID of each session on the node.
+func (nd *node) signInIDs() (all []uint64) {
+	for _, info := range nd.door.Sessions(nil) {
+		_, c, _ := nd.door.owner.PrepareMove(info.ID)
+		all = append(all, c.SignIn.ID)
+	}
+	return all
 }

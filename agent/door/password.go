@@ -123,7 +123,7 @@ func (x *exchange) checkPassword(form url.Values, st *loginState, slot int, l *b
 		x.showForm(http.StatusForbidden, user, "Enter your user name and password.")
 		return
 	}
-	from := x.req.client.addr.addr
+	from := x.req.client.addr.IP
 	if pr := x.d.callbacks.enter(from, x.d.cfg.Now()); pr != nil {
 		x.refuse(pr)
 		return
@@ -170,7 +170,7 @@ func isRight(err error) bool {
 func (x *exchange) refusePassword(err error, user string, st *loginState, asked *pass.Ask) {
 	var wait waitError
 	if errors.As(err, &wait) {
-		x.d.log.Info().Err(err).Str("provider", x.req.signIn.Name).Bytes(fieldLogClient, x.req.client.addr.text).Msg("password attempt refused by the rate limit")
+		x.d.log.Info().Err(err).Str("provider", x.req.signIn.Name).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("password attempt refused by the rate limit")
 		x.d.metrics.refuse("too_many_guesses")
 		x.reply.w.Header().Set("Retry-After", strconv.Itoa(int(time.Duration(wait)/time.Second)))
 		x.showForm(http.StatusTooManyRequests, user, fmt.Sprintf(

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -263,7 +264,7 @@ func (d *Door) inquiry(id peer.ID) {
 		pool.CutSilent()
 	}
 	// The WebSockets to this agent are dead. Clients that reconnect are relayed through the witness.
-	closeSockets(d.sockets.of(func(node peer.ID) bool { return node == id }), closeServiceRestart)
+	session.CloseSockets(d.sockets.of(func(node peer.ID) bool { return node == id }), session.CloseServiceRestart)
 }
 
 // lateAnswer waits until limit for the result of a probe. It waits up to twice as long while other data from the agent is more

@@ -9,6 +9,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -290,7 +291,7 @@ func TestSocketOfSilentOwner(t *testing.T) {
 		}
 		s.net.Isolate(owner.host)
 		began := time.Now()
-		if code := <-ws.code; code != closeServiceRestart {
+		if code := <-ws.code; code != session.CloseServiceRestart {
 			t.Errorf("close code %d", code)
 		}
 		within(t, began, time.Second, 1500*time.Millisecond)
@@ -312,7 +313,7 @@ func TestSocketOfOwnerUnheardHere(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		s.net.Cut(s.nodes[0].host, owner.host)
 		began := time.Now()
-		if code := <-first.code; code != closeServiceRestart {
+		if code := <-first.code; code != session.CloseServiceRestart {
 			t.Errorf("close code %d", code)
 		}
 		within(t, began, time.Second, 1500*time.Millisecond)
@@ -370,7 +371,7 @@ func TestLateButNotSilent(t *testing.T) {
 		for {
 			select {
 			case code := <-ws.code:
-				if code != closeServiceRestart {
+				if code != session.CloseServiceRestart {
 					t.Errorf("close code %d", code)
 				}
 				within(t, began, 1500*time.Millisecond, 2500*time.Millisecond)
@@ -428,7 +429,7 @@ func TestSocketOfOwnerCutOffAmidChatter(t *testing.T) {
 			time.Sleep(phase)
 			s.net.Isolate(owner.host)
 			began := time.Now()
-			if code := <-ws.code; code != closeServiceRestart {
+			if code := <-ws.code; code != session.CloseServiceRestart {
 				t.Errorf("close code %d", code)
 			}
 			within(t, began, 700*time.Millisecond, 1500*time.Millisecond)

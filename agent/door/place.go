@@ -7,29 +7,30 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // binding is a session and the engine that it belongs to.
 type binding struct {
-	session   SessionID
+	session   session.ID
 	engine    peer.EngineID
-	issued    time.Time // when the session began
-	moves     uint32    // how often it has moved
-	open      opening   // "" when it is open already
-	movedFrom string    // name of the node that it had to leave
-	left      departure // the engine that it left, and why
-	decided   stamp     // when the engine was chosen; 0 when it was not chosen just now
+	issued    time.Time        // when the session began
+	moves     uint32           // how often it has moved
+	open      session.OpenMode // "" when it is open already
+	movedFrom string           // name of the node that it had to leave
+	left      session.Move     // the engine that it left, and why
+	decided   session.Stamp    // when the engine was chosen; 0 when it was not chosen just now
 }
 
 // placeRequest is a session that needs an engine.
 type placeRequest struct {
-	session SessionID
+	session session.ID
 	issued  time.Time
 	moves   uint32 // number of moves, including this one
-	open    opening
-	left    departure // with openMove
+	open    session.OpenMode
+	left    session.Move // with session.OpenMove
 	exclude []peer.EngineID
 	busy    bool // a busy engine is acceptable
 	once    bool // the request has a body that cannot be sent twice
@@ -49,15 +50,15 @@ const placeRounds = 3
 // place chooses an engine for a session. The engine's owner holds a reservation for two seconds, unless no owner responded in time.
 func (d *Door) place(ctx context.Context, w placeRequest) (binding, *page.Problem) {
 	b := binding{session: w.session, issued: w.issued, moves: w.moves, open: w.open}
-	if b.left = w.left; w.left.from != "" {
-		b.movedFrom = d.nodeName(w.left.from.Node())
+	if b.left = w.left; w.left.From != "" {
+		b.movedFrom = d.nodeName(w.left.From.Node())
 	}
 	f, pr := d.candidates(w)
 	if pr != nil {
 		d.metrics.place("none")
 		return b, pr
 	}
-	if w.open == openKey {
+	if w.open == session.OpenKey {
 		b.engine = d.engineOfKey(ctx, w, f.in[openEngines])
 		return b, nil
 	}
@@ -103,7 +104,7 @@ func (f *candidateSet) empty() bool {
 }
 
 // askGroups tries the given number of groups in order until an engine accepts the session.
-func (d *Door) askGroups(ctx context.Context, w placeRequest, f *candidateSet, groups int) (peer.EngineID, stamp, bool) {
+func (d *Door) askGroups(ctx context.Context, w placeRequest, f *candidateSet, groups int) (peer.EngineID, session.Stamp, bool) {
 	for group, cs := range f.in[:groups] {
 		w.busy = group >= busyEngines
 		for _, tier := range placement.Tiers(w.strategy(), cs) {
@@ -132,11 +133,11 @@ func (d *Door) candidatesFor(w placeRequest) (candidateSet, *page.Problem) {
 		return candidateSet{}, page.NotReady
 	}
 	all := w.set.own(d.corrected(dir, w.set, w.request.Document))
-	if w.open != openKey && !w.strategy().Needs().User { // slow start must not change where keys and users are mapped
+	if w.open != session.OpenKey && !w.strategy().Needs().User { // slow start must not change where keys and users are mapped
 		placement.SlowStart(all, d.cfg.Now(), w.set.Place.SlowStart)
 	}
 	var f candidateSet
-	if w.open == openKey {
+	if w.open == session.OpenKey {
 		f.in[openEngines] = slices.DeleteFunc(all, func(c placement.Candidate) bool {
 			return lostNode(c.Status) || c.Health == peer.Dead || c.State == peer.StateStandby || slices.Contains(w.exclude, c.Engine)
 		})
@@ -211,25 +212,16 @@ func (d *Door) corrected(dir *Directory, set *Settings, document string) []place
 		case s == reachedByOther && c.Status == peer.StatusAlive:
 			c.Status = peer.StatusSuspect
 		}
-		if c.Engine.Node() != d.cfg.Self {
-			continue
+		if c.Engine.Node() == d.cfg.Self {
+			d.owner.Describe(c)
 		}
-		e := d.owner.engines[c.Engine.Name()]
-		if e == nil {
-			c.Health = peer.Dead
-			continue
-		}
-		c.Health, _ = e.Health()
-		c.Busy = e.Busy()
-		c.CircuitOpen, c.State = d.owner.circuitOpen(e), d.owner.state(c.Engine)
-		c.MaxSessions, c.Status, c.Local = d.owner.limit(e), peer.StatusAlive, true
 	}
 	return cs
 }
 
 // askRounds queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
 // If no owner responds, it guesses the better of two random engines, unless full is true.
-func (d *Door) askRounds(ctx context.Context, w placeRequest, f *candidateSet, cs []placement.Candidate, full bool) (peer.EngineID, stamp, bool) {
+func (d *Door) askRounds(ctx context.Context, w placeRequest, f *candidateSet, cs []placement.Candidate, full bool) (peer.EngineID, session.Stamp, bool) {
 	strategy := w.strategy()
 	if strategy.Needs().User {
 		cs = slices.Clone(cs)
@@ -301,13 +293,13 @@ func (d *Door) presumed(asked []placement.Candidate, late []peer.ID) []loadAnswe
 
 // releaseOthers cancels the session's reservations on the engines that were not chosen. It does not wait, because reservations
 // expire anyway.
-func (d *Door) releaseOthers(id SessionID, chosen peer.EngineID, answers []loadAnswer) {
+func (d *Door) releaseOthers(id session.ID, chosen peer.EngineID, answers []loadAnswer) {
 	for _, a := range answers {
 		node, name := a.Engine.Node(), a.Engine.Name()
 		switch {
 		case !a.OK || a.Engine == chosen:
 		case node == d.cfg.Self:
-			d.owner.release(id, name)
+			d.owner.Release(id, name)
 		default:
 			r := askRequest{Session: id.String(), Engines: []string{name}, Release: true}
 			d.sendQuestion(node, &question{askRequest: r, answered: make(chan []placement.Answer, 1)})

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -133,7 +134,7 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 		s.freezeReports()
 		const opens = 20 * time.Millisecond // time from the placement until the session is open
 		s.mu.Lock()
-		s.admit = func(context.Context, Opening) error { time.Sleep(opens); return nil }
+		s.admit = func(context.Context, session.Opening) error { time.Sleep(opens); return nil }
 		s.mu.Unlock()
 		for _, owner := range s.nodes[:2] {
 			for _, nd := range s.nodes {
@@ -149,8 +150,8 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 				t.Fatalf("decisions: %v", decided)
 			}
 			ask := func(from *node) int {
-				answers, _ := from.door.ask(context.Background(), placeRequest{session: SessionID{9}, set: s.current()}, candidatesOf(owner.engine.id))
-				if len(answers) != 1 || !answers[0].OK || answers[0].since != stampAt(time.Now().Add(-askLag)) {
+				answers, _ := from.door.ask(context.Background(), placeRequest{session: session.ID{9}, set: s.current()}, candidatesOf(owner.engine.id))
+				if len(answers) != 1 || !answers[0].OK || answers[0].since != session.StampAt(time.Now().Add(-session.CountLag)) {
 					t.Fatalf("answers: %+v", answers)
 				}
 				return answers[0].Load.Sessions
@@ -160,8 +161,8 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 				from  *node
 				want  int
 			}{
-				{opens, s.nodes[0], 0}, {opens, s.nodes[2], 0}, {askLag - 1, s.nodes[0], 0}, {askLag, s.nodes[0], 1},
-				{opens + askLag - 1, s.nodes[2], 0}, {opens + askLag, s.nodes[2], 1},
+				{opens, s.nodes[0], 0}, {opens, s.nodes[2], 0}, {session.CountLag - 1, s.nodes[0], 0}, {session.CountLag, s.nodes[0], 1},
+				{opens + session.CountLag - 1, s.nodes[2], 0}, {opens + session.CountLag, s.nodes[2], 1},
 			}
 			for _, x := range steps {
 				time.Sleep(x.after - time.Since(time.Unix(0, int64(decided[0]))))
@@ -170,12 +171,13 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 				}
 			}
 			// However slow the response is, the door counts this session, so the owner must not.
-			e := owner.door.owner.engines["app"]
-			now := time.Now().UnixNano()
-			if got, _ := e.settled(s.nodes[0].id, decided[0]-1, now); got != 0 {
+			settled := func(by peer.ID) int {
+				return owner.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{Door: by, Since: decided[0] - 1}).Load.Sessions
+			}
+			if got := settled(s.nodes[0].id); got != 0 {
 				t.Errorf("at %s, for the door that decided: %d", owner.name, got)
 			}
-			if got, _ := e.settled(s.nodes[2].id, decided[0]-1, now); got != 1 {
+			if got := settled(s.nodes[2].id); got != 1 {
 				t.Errorf("at %s, for another door: %d", owner.name, got)
 			}
 			slow := askRequest{Session: strings.Repeat("07", 16), Engines: []string{"app"}, Since: decided[0] - 1}
@@ -272,10 +274,8 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		kept := func() (n int) {
 			for _, nd := range s.nodes {
-				for _, e := range nd.door.owner.engines {
-					e.mu.Lock()
-					n += len(e.reserved)
-					e.mu.Unlock()
+				for _, e := range nd.door.owner.Engines {
+					n += e.Reservations()
 				}
 			}
 			return n

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -14,36 +15,23 @@ import (
 const (
 	// openMemory is how long the door remembers its placements and the owners' responses in order to correct load reports.
 	openMemory = time.Minute
-
-	// askLag is the age of the session counts that doors compare. Responses reach a door milliseconds apart. During a burst at all
-	// doors, the engine that responded last would look fuller by the sessions that other doors opened in between, and every door
-	// would avoid it. So all owners leave out the sessions of the last askLag (see ownedEngine.settled), and each door adds its own
-	// placements.
-	//
-	// The value is twice the default query timeout, so that a burst is over by then. With a longer lag, doors would all favor the
-	// same engine under steady load, as the simulation in package placement shows.
-	askLag = 100 * time.Millisecond
 )
 
 // ownerReportLife is how long an owner's response takes precedence over load reports.
 const ownerReportLife = 500 * time.Millisecond
 
-// stamp is the time at which a door placed a session, in Unix nanoseconds of that door's clock. It is unique per door. 0 means
-// none.
-type stamp int64
-
 // ownerReport is the engine load that an owner returned for a placement query.
 type ownerReport struct {
 	load  placement.Load
-	since stamp // load includes this door's placements up to this time
+	since session.Stamp // load includes this door's placements up to this time
 	heard time.Time
 }
 
 // loadAnswer is an owner's response, with what the door needs to add its own placements.
 type loadAnswer struct {
 	placement.Answer
-	since    stamp // as in ownerReport
-	presumed bool  // the owner did not respond, so this is its last known load
+	since    session.Stamp // as in ownerReport
+	presumed bool          // the owner did not respond, so this is its last known load
 }
 
 // placer holds the state of placement: the random source, the strategies' state, the owners' last responses and this door's recent
@@ -52,11 +40,11 @@ type placer struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
 	state   placement.State
-	decided map[peer.EngineID][]stamp     // ascending
-	last    stamp                         // the latest decision for any engine
-	asked   map[peer.EngineID]int         // queries in progress; an engine wins about half of them
-	reports map[peer.EngineID]ownerReport // the latest response for each engine
-	sent    map[string]sentTo             // by document; at most maxSent
+	decided map[peer.EngineID][]session.Stamp // ascending
+	last    session.Stamp                     // the latest decision for any engine
+	asked   map[peer.EngineID]int             // queries in progress; an engine wins about half of them
+	reports map[peer.EngineID]ownerReport     // the latest response for each engine
+	sent    map[string]sentTo                 // by document; at most maxSent
 }
 
 // sentTo is the engine on which this door last placed a document. The engine loads the document before any report shows it.
@@ -87,7 +75,7 @@ func (c *placer) sentLately(document string, e peer.EngineID, now time.Time) boo
 
 func newPlacer(rng *rand.Rand) *placer {
 	return &placer{
-		rng: rng, decided: map[peer.EngineID][]stamp{}, asked: map[peer.EngineID]int{}, reports: map[peer.EngineID]ownerReport{},
+		rng: rng, decided: map[peer.EngineID][]session.Stamp{}, asked: map[peer.EngineID]int{}, reports: map[peer.EngineID]ownerReport{},
 		sent: map[string]sentTo{},
 	}
 }
@@ -111,7 +99,7 @@ func (c *placer) choose(s placement.Strategy, cs []placement.Candidate) (first, 
 }
 
 // guess chooses an engine when no owner has responded.
-func (c *placer) guess(s placement.Strategy, cs []placement.Candidate, now time.Time) (int, stamp) {
+func (c *placer) guess(s placement.Strategy, cs []placement.Candidate, now time.Time) (int, session.Stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := s.Guess(cs, c.rng)
@@ -122,18 +110,18 @@ func (c *placer) guess(s placement.Strategy, cs []placement.Candidate, now time.
 }
 
 // remember records a placement on e. The caller must hold c.mu.
-func (c *placer) remember(e peer.EngineID, now time.Time) stamp {
-	if ahead := time.Duration(int64(c.last) - now.UnixNano()); ahead > askLag {
-		c.decided, c.last = map[peer.EngineID][]stamp{}, 0 // the clock was set back
+func (c *placer) remember(e peer.EngineID, now time.Time) session.Stamp {
+	if ahead := time.Duration(int64(c.last) - now.UnixNano()); ahead > session.CountLag {
+		c.decided, c.last = map[peer.EngineID][]session.Stamp{}, 0 // the clock was set back
 	}
-	c.last = max(c.last+1, stamp(now.UnixNano()))
-	old, _ := slices.BinarySearch(c.decided[e], stampAt(now.Add(-openMemory)))
+	c.last = max(c.last+1, session.Stamp(now.UnixNano()))
+	old, _ := slices.BinarySearch(c.decided[e], session.StampAt(now.Add(-openMemory)))
 	c.decided[e] = append(c.decided[e][old:], c.last)
 	return c.last
 }
 
 // undo forgets a placement whose session did not open.
-func (c *placer) undo(e peer.EngineID, s stamp) {
+func (c *placer) undo(e peer.EngineID, s session.Stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if i, found := slices.BinarySearch(c.decided[e], s); found {
@@ -145,7 +133,7 @@ func (c *placer) undo(e peer.EngineID, s stamp) {
 // after the response's since, whether or not those sessions are open yet. Otherwise a whole burst would go to the engine that was
 // ahead at that instant. Queries in progress count half, because those that wait for two remote agents settle last and could no
 // longer even out the load.
-func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answers []loadAnswer, now time.Time) (int, stamp) {
+func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answers []loadAnswer, now time.Time) (int, session.Stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, a := range asked {
@@ -169,7 +157,7 @@ func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answe
 }
 
 // decidedAfter counts the placements on e after s. The caller must hold c.mu.
-func (c *placer) decidedAfter(e peer.EngineID, s stamp) int {
+func (c *placer) decidedAfter(e peer.EngineID, s session.Stamp) int {
 	i, _ := slices.BinarySearch(c.decided[e], s+1)
 	return len(c.decided[e]) - i
 }
@@ -200,9 +188,9 @@ func (c *placer) newest(cand placement.Candidate, reported, now time.Time) owner
 	if ok && (now.Sub(said.heard) < ownerReportLife || said.heard.After(reported)) {
 		return said
 	}
-	since := stampAt(now.Add(-openMemory))
+	since := session.StampAt(now.Add(-openMemory))
 	if !reported.IsZero() {
-		since = max(since, stampAt(reported))
+		since = max(since, session.StampAt(reported))
 	}
 	return ownerReport{load: cand.Load, since: since, heard: reported}
 }
@@ -213,10 +201,7 @@ func (c *placer) sweep(now time.Time) {
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.sent, func(_ string, s sentTo) bool { return now.Sub(s.at) >= openMemory })
 	maps.DeleteFunc(c.reports, func(_ peer.EngineID, w ownerReport) bool { return now.Sub(w.heard) >= openMemory })
-	maps.DeleteFunc(c.decided, func(_ peer.EngineID, all []stamp) bool {
-		return len(all) == 0 || all[len(all)-1] < stampAt(now.Add(-openMemory))
+	maps.DeleteFunc(c.decided, func(_ peer.EngineID, all []session.Stamp) bool {
+		return len(all) == 0 || all[len(all)-1] < session.StampAt(now.Add(-openMemory))
 	})
 }
-
-// stampAt is the stamp of a decision made at t; 0 for times before 1970.
-func stampAt(t time.Time) stamp { return stamp(max(0, t.UnixNano())) }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -29,7 +30,7 @@ func candidatesOf(engines ...peer.EngineID) []placement.Candidate {
 }
 
 // yes returns a positive response that counts the door's placements up to since.
-func yes(e peer.EngineID, sessions int, since stamp) loadAnswer {
+func yes(e peer.EngineID, sessions int, since session.Stamp) loadAnswer {
 	return loadAnswer{Answer: placement.Answer{Engine: e, OK: true, Load: placement.Load{Sessions: sessions, Permille: -1}}, since: since}
 }
 
@@ -44,11 +45,11 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 		answers []loadAnswer
 		want    int
 	}{
-		{"none: the first of equals", nil, []loadAnswer{yes(a, 5, stampAt(testTime)), yes(b, 5, stampAt(testTime))}, 0},
-		{"the fewer sessions", nil, []loadAnswer{yes(a, 6, stampAt(testTime)), yes(b, 5, stampAt(testTime))}, 1},
-		{"answers come in any order", nil, []loadAnswer{yes(b, 5, stampAt(testTime)), yes(a, 6, stampAt(testTime))}, 1},
-		{"later ones are added", []time.Duration{30, 20, 10}, []loadAnswer{yes(a, 5, stampAt(testTime)-25), yes(b, 6, stampAt(testTime)-25)}, 1},
-		{"those that the answer holds are not", []time.Duration{30, 20, 10}, []loadAnswer{yes(a, 5, stampAt(testTime)-20), yes(b, 6, stampAt(testTime)-20)}, 0},
+		{"none: the first of equals", nil, []loadAnswer{yes(a, 5, session.StampAt(testTime)), yes(b, 5, session.StampAt(testTime))}, 0},
+		{"the fewer sessions", nil, []loadAnswer{yes(a, 6, session.StampAt(testTime)), yes(b, 5, session.StampAt(testTime))}, 1},
+		{"answers come in any order", nil, []loadAnswer{yes(b, 5, session.StampAt(testTime)), yes(a, 6, session.StampAt(testTime))}, 1},
+		{"later ones are added", []time.Duration{30, 20, 10}, []loadAnswer{yes(a, 5, session.StampAt(testTime)-25), yes(b, 6, session.StampAt(testTime)-25)}, 1},
+		{"those that the answer holds are not", []time.Duration{30, 20, 10}, []loadAnswer{yes(a, 5, session.StampAt(testTime)-20), yes(b, 6, session.StampAt(testTime)-20)}, 0},
 		{"one refuses", []time.Duration{1, 1, 1}, []loadAnswer{yes(a, 9, 0), {Answer: placement.Answer{Engine: b, Reason: placement.Full}}}, 0},
 		{"one is silent", nil, []loadAnswer{yes(b, 99, 0)}, 1},
 		{"both refuse", nil, []loadAnswer{{Answer: placement.Answer{Engine: a}}, {Answer: placement.Answer{Engine: b}}}, -1},
@@ -81,7 +82,7 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 func TestSettleDividesABurst(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, cs, got := testChooser(t), candidatesOf(a, b), map[int]int{}
-	since := stampAt(testTime) - 1
+	since := session.StampAt(testTime) - 1
 	for range 30 {
 		best, at := ch.settle(placement.LeastLoaded{}, cs, []loadAnswer{yes(a, 4, since), yes(b, 0, since)}, testTime)
 		if at <= since {
@@ -97,7 +98,7 @@ func TestSettleDividesABurst(t *testing.T) {
 // Queries in progress count as load, so that those that settle late can still even it out.
 func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
-	ch, since := testChooser(t), stampAt(testTime)-1
+	ch, since := testChooser(t), session.StampAt(testTime)-1
 	ch.asked[a], ch.asked[b] = 9, 1
 	got := map[int]int{}
 	for range 6 {
@@ -164,7 +165,7 @@ func TestNewestWord(t *testing.T) {
 				ch.remember(e, ago(d))
 			}
 			if !c.answered.IsZero() {
-				h := yes(e, 20, stampAt(c.answered.Add(-askLag)))
+				h := yes(e, 20, session.StampAt(c.answered.Add(-session.CountLag)))
 				ch.reports[e] = ownerReport{load: h.Load, since: h.since, heard: c.answered}
 			}
 			cand := placement.Candidate{Engine: e, Load: placement.Load{Sessions: 10}}
@@ -177,7 +178,7 @@ func TestNewestWord(t *testing.T) {
 				t.Errorf("%d sessions and %d own, want %d and %d", cand.Load.Sessions, cand.Unreported, c.sessions, c.own)
 			}
 			// An estimated response is corrected by the same placements.
-			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own, stampAt(testTime))}, testTime); best != 0 {
+			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own, session.StampAt(testTime))}, testTime); best != 0 {
 				t.Error("presumed to have more")
 			}
 			ch = testChooser(t)
@@ -185,7 +186,7 @@ func TestNewestWord(t *testing.T) {
 				ch.remember(e, ago(d))
 			}
 			if c.own > 0 {
-				if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own-1, stampAt(testTime))}, testTime); best != 1 {
+				if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own-1, session.StampAt(testTime))}, testTime); best != 1 {
 					t.Error("presumed to have fewer")
 				}
 			}
@@ -220,7 +221,7 @@ func TestWordsAreKeptInOrder(t *testing.T) {
 func TestDecisions(t *testing.T) {
 	const e = peer.EngineID("a/x")
 	ch := testChooser(t)
-	var all []stamp
+	var all []session.Stamp
 	for range 3 {
 		all = append(all, ch.remember(e, testTime))
 	}
@@ -238,7 +239,7 @@ func TestDecisions(t *testing.T) {
 		t.Errorf("%d decisions, old ones are kept for ever", got)
 	}
 	s := ch.remember(e, testTime) // the clock was set back
-	if got := ch.decidedAfter(e, 0); got != 1 || s != stampAt(testTime) {
+	if got := ch.decidedAfter(e, 0); got != 1 || s != session.StampAt(testTime) {
 		t.Errorf("%d decisions after the clock was set back, the last at %d", got, s)
 	}
 	if i, at := ch.guess(placement.LeastLoaded{}, candidatesOf(e), testTime); i != 0 || ch.decided[e][1] != at {
@@ -249,53 +250,11 @@ func TestDecisions(t *testing.T) {
 	}
 }
 
-// An owner reports the sessions that were open a moment ago, without those that the querying door counts itself.
-func TestSettledSessions(t *testing.T) {
-	e := &ownedEngine{Engine: &stubEngine{}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{}}
-	tb := newTable(nil)
-	const sec = int64(time.Second)
-	lag := int64(askLag)
-	open := func(id byte, door peer.ID, decided stamp, at int64) {
-		r, _ := tb.open(&row{id: SessionID{id}, engine: e, door: door, decided: decided}, new(claim), at)
-		tb.leave(r, at, true)
-	}
-	open(1, "a", 1000, 1*sec)
-	open(2, "b", 77, 99*sec)
-	open(3, "a", 2000, 100*sec+lag/2)
-	open(4, "a", 3000, 100*sec+lag/2)
-	open(5, "b", 0, 100*sec+lag/2)
-	open(6, "", 0, 100*sec+lag/2) // a session derived from a client key
-	cases := []struct {
-		name  string
-		door  peer.ID
-		since stamp
-		at    int64
-		want  int
-	}{
-		{"another door, at once", "c", 0, 100*sec + lag/2, 2},
-		{"another door, a row is just as old as it must be", "c", 0, 100*sec + lag + lag/2 - 1, 2},
-		{"another door, later", "c", 0, 100*sec + lag + lag/2, 6},
-		{"the door that decided, before", "a", 1999, 100*sec + lag/2, 2},
-		{"the door that decided, between", "a", 2000, 100*sec + lag/2, 3},
-		{"the door that decided, after", "a", 3000, 100*sec + lag/2, 4},
-		{"the door that decided, of a slow answer", "a", 1999, 100*sec + 2*lag, 4},
-		{"stamps of other doors mean nothing", "b", 2500, 100*sec + lag/2, 2},
-		{"the clock of the owner was read before another one's", "c", 0, 100*sec + lag/4, 2},
-	}
-	for _, c := range cases {
-		if got, _ := e.settled(c.door, c.since, c.at); got != c.want {
-			t.Errorf("%s: %d, want %d", c.name, got, c.want)
-		}
-	}
-	tb.end(SessionID{4})
-	if got, _ := e.settled("a", 1999, 100*sec+lag/2); got != 2 {
-		t.Errorf("after one of them ended: %d, want 2", got)
-	}
-	if got, _ := e.settled("a", 0, 100*sec+lag/2+int64(freshLife)); got != 5 || len(e.fresh) != 0 {
-		t.Errorf("long after: %d, want 5; %d are fresh for ever", got, len(e.fresh))
-	}
-	open(7, "a", 4000, 500*sec)
-	if got, _ := e.settled("c", 0, 100*sec); got != 6 {
-		t.Errorf("after the clock was set back: %d, want 6", got)
+// Older doors compare the average number of requests in progress.
+func TestOfferForOlderDoors(t *testing.T) {
+	var a placement.Answer
+	a.Load.Usage.Busy, a.Load.Usage.Queue = 1000, 38_600
+	if got := offerOf("app", a).InFlight; got != 40 {
+		t.Errorf("%d requests in progress, want 40", got)
 	}
 }

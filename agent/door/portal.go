@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -26,13 +27,13 @@ type PortalSettings struct {
 type PortalSource struct {
 	Documents func(application string) *portal.List // "" is the default application; returns nil until the list is known
 	Reloads   func(*portal.Document) portal.Reload
-	Sessions  func(ctx context.Context, node peer.ID, q SessionQuery) ([]SessionInfo, error) // queries another node
+	Sessions  func(ctx context.Context, node peer.ID, q SessionQuery) ([]session.Info, error) // queries another node
 }
 
 // SessionQuery selects sessions by User or, if that is empty, by ID.
 type SessionQuery struct {
 	User string
-	ID   SessionID
+	ID   session.ID
 }
 
 const (
@@ -186,7 +187,7 @@ func (x *exchange) sendPortal(a *portal.Answer) {
 // userSessions returns the user's open sessions in this application on all nodes, or the browser's sessions if the user is
 // anonymous. It skips nodes that do not respond in time.
 func (x *exchange) userSessions() []portal.Session {
-	here, asks := map[SessionID]bool{}, map[peer.ID][]SessionQuery{}
+	here, asks := map[session.ID]bool{}, map[peer.ID][]SessionQuery{}
 	for _, t := range x.cookies.tokens() {
 		here[t.Session] = true
 		if x.user == "" {
@@ -209,11 +210,11 @@ func (x *exchange) userSessions() []portal.Session {
 }
 
 // findSessions runs the queries on their nodes concurrently.
-func (d *Door) findSessions(ctx context.Context, dir *Directory, asks map[peer.ID][]SessionQuery) []SessionInfo {
+func (d *Door) findSessions(ctx context.Context, dir *Directory, asks map[peer.ID][]SessionQuery) []session.Info {
 	ctx, cancel := context.WithTimeout(ctx, sessionsTime)
 	defer cancel()
 	var mu sync.Mutex
-	var out []SessionInfo
+	var out []session.Info
 	var calls sync.WaitGroup
 	slots := make(chan struct{}, sessionsAsks)
 	for node, queries := range asks {
@@ -239,19 +240,19 @@ func (d *Door) findSessions(ctx context.Context, dir *Directory, asks map[peer.I
 	return out
 }
 
-func (d *Door) sessionsAt(ctx context.Context, node peer.ID, q SessionQuery) ([]SessionInfo, error) {
+func (d *Door) sessionsAt(ctx context.Context, node peer.ID, q SessionQuery) ([]session.Info, error) {
 	if node != d.cfg.Self {
 		return d.cfg.Portal.Sessions(ctx, node, q)
 	}
-	return d.Sessions(func(s SessionInfo) bool { return q.User != "" && s.User == q.User || q.User == "" && s.ID == q.ID }), nil
+	return d.Sessions(func(s session.Info) bool { return q.User != "" && s.User == q.User || q.User == "" && s.ID == q.ID }), nil
 }
 
 // endSession ends a session returned by userSessions.
 func (x *exchange) endSession(s portal.Session) bool {
 	engine, text, _ := strings.Cut(s.ID, " ")
-	id, err := ParseSessionID(text)
+	id, err := session.ParseID(text)
 	if err == nil {
-		err = x.d.endAt(x.r.Context(), peer.EngineID(engine).Node(), []SessionID{id})
+		err = x.d.endAt(x.r.Context(), peer.EngineID(engine).Node(), []session.ID{id})
 	}
 	if err != nil {
 		x.d.log.Info().Str(logs.Session, id.Short()).Err(err).Msg("cannot end a session at its user's request")

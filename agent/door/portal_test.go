@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -43,7 +44,7 @@ func withPortal(t *testing.T, list *portal.List, f func(s *site)) {
 		c.Portal = &PortalSource{
 			Documents: func(string) *portal.List { return list },
 			Reloads:   func(*portal.Document) portal.Reload { return portal.Reload{} },
-			Sessions: func(_ context.Context, at peer.ID, q SessionQuery) ([]SessionInfo, error) {
+			Sessions: func(_ context.Context, at peer.ID, q SessionQuery) ([]session.Info, error) {
 				i := slices.IndexFunc(nodes, func(n *node) bool { return n.id == at })
 				return nodes[i].door.sessionsAt(context.Background(), at, q)
 			},

@@ -127,7 +127,7 @@ func (x *exchange) readPosted(p PostingProvider) {
 	if !ok {
 		return
 	}
-	from := x.req.client.addr.addr
+	from := x.req.client.addr.IP
 	if pr := x.d.callbacks.enter(from, x.d.cfg.Now()); pr != nil {
 		x.refuse(pr)
 		return
@@ -138,7 +138,7 @@ func (x *exchange) readPosted(p PostingProvider) {
 	x.d.callbacks.leave(from, x.d.cfg.Now(), err != nil)
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // the browser may have resubmitted an old page
-		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.text).Msg("invalid sign-in response from the provider; retrying")
+		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("invalid sign-in response from the provider; retrying")
 		x.tryAgain(st)
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"unique"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -80,7 +81,7 @@ func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *page.Prob
 	case meant:
 		return nil, &page.Problem{Status: http.StatusUnauthorized, Code: page.BadToken.Code, Title: "This token is not valid: " + err.Error() + "."}
 	}
-	d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("the token in Authorization is not a valid program token")
+	d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.Text).Msg("the token in Authorization is not a valid program token")
 	return nil, nil
 }
 
@@ -111,7 +112,7 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 	until := d.cfg.Now().Add(p.Until.Sub(d.wall()))
 	k := &knownPass{
 		by: r.signIn, set: r.set, asked: unique.Make(string(r.client.host)), outs: outs, value: string(token), name: []byte(p.User), until: until, recheck: until,
-		mark: &passMark{id: p.ID, revision: math.MaxUint64, until: p.Until.Unix()}, // signing out does not stop a user's programs
+		mark: &session.SignIn{ID: p.ID, Revision: math.MaxUint64, Until: p.Until.Unix()}, // signing out does not stop a user's programs
 	}
 	k.verified = r.began
 	k.noteGroups(r, func(group string) bool { return slices.Contains(p.Groups, group) })

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/proxyproto"
 )
 
@@ -42,7 +43,7 @@ func (d *Door) readProxyHeader(c *clientConn) error {
 		return err
 	}
 	c.proxyHeader = &h
-	c.remote, c.trustedUnder = clientAddr{}, nil // these cached values described the proxy
+	c.remote, c.trustedUnder = session.ClientAddr{}, nil // these cached values described the proxy
 	return nil
 }
 
@@ -51,7 +52,7 @@ func (d *Door) readProxyHeader(c *clientConn) error {
 func (d *Door) reportProxyHeader(c *clientConn, err error) {
 	code := proxyHeaderCode(err)
 	if code == "" {
-		d.log.Debug().Bytes(fieldLogClient, c.addr().text).Err(err).Msg("connection ended before its PROXY protocol header")
+		d.log.Debug().Bytes(fieldLogClient, c.addr().Text).Err(err).Msg("connection ended before its PROXY protocol header")
 		return
 	}
 	d.metrics.refuse(code)
@@ -62,7 +63,7 @@ func (d *Door) reportProxyHeader(c *clientConn, err error) {
 	if errors.Is(err, proxyproto.ErrMissing) {
 		err = fmt.Errorf("%w: have the proxy send one, or turn door.proxy_protocol off", err)
 	}
-	d.log.Warn().Bytes(fieldLogClient, c.addr().text).Str(fieldLogCode, code).Err(err).
+	d.log.Warn().Bytes(fieldLogClient, c.addr().Text).Str(fieldLogCode, code).Err(err).
 		Uint64("repeated", hidden).Msg("user connection refused")
 }
 

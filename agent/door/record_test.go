@@ -3,7 +3,6 @@ package door
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -151,22 +150,4 @@ func TestWrongPasswordsAreRecorded(t *testing.T) {
 		b.send(s.nodes[0], form, "ada", "right")
 		told.are(t, "n0 signed-in ada everybody")
 	})
-}
-
-func TestDocumentsAreOpenedAnewAtLast(t *testing.T) {
-	r := &row{id: SessionID{1}, engine: &ownedEngine{}}
-	all := newTable(nil)
-	opened := 0
-	for i := range 3 * maxMoreOpened {
-		if _, _, first := all.opens(r, fmt.Sprint(i)); first {
-			opened++
-		}
-	}
-	if opened != 3*maxMoreOpened || len(r.opened.more) > maxMoreOpened {
-		t.Errorf("%d opened, %d remembered", opened, len(r.opened.more))
-	}
-	r.documents = slices.Repeat([]string{"x"}, maxRowDocuments)
-	if _, _, first := all.opens(r, "x"); !first {
-		t.Error("not noted")
-	}
 }

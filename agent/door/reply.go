@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 )
 
@@ -271,18 +272,18 @@ func (p *reply) page(pr *page.Problem) {
 }
 
 // refuse tells another door that its request is not served here.
-func (p *reply) refuse(f *failure) {
+func (p *reply) refuse(f *session.Failure) {
 	h := p.w.Header()
-	h.Set(fieldRefused, string(f.refused))
-	if f.refused == refusedDead {
-		h.Set(fieldDeadFor, strconv.FormatInt(f.deadFor.Milliseconds(), 10))
+	h.Set(session.HeaderRefused, string(f.Refusal))
+	if f.Refusal == session.RefusedDead {
+		h.Set(fieldDeadFor, strconv.FormatInt(f.DeadFor.Milliseconds(), 10))
 	}
-	if f.circuitOpenFor > 0 {
-		h.Set(fieldShutFor, strconv.FormatInt(max(f.circuitOpenFor.Milliseconds(), 1), 10))
+	if f.CircuitOpenFor > 0 {
+		h.Set(fieldShutFor, strconv.FormatInt(max(f.CircuitOpenFor.Milliseconds(), 1), 10))
 	}
-	writeSeat(h, f.seat)
-	if f.movedTo != "" {
-		h.Set(fieldMovedTo, string(f.movedTo))
+	writeSeat(h, f.Seat)
+	if f.MovedTo != "" {
+		h.Set(fieldMovedTo, string(f.MovedTo))
 	}
 	h["Content-Length"] = []string{"0"}
 	p.closeIfUnread(h)

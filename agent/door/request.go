@@ -7,6 +7,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -144,7 +145,7 @@ func (d *Door) readAgent(c *clientConn, q *http1.Request) *request {
 	}
 	r.claim.read(r)
 	if r.set.applications != nil {
-		if e := d.owner.engines[string(r.claim.engine)]; e != nil {
+		if e := d.owner.Engines[string(r.claim.engine)]; e != nil {
 			r.set = r.set.OfEngine(e.Name())
 		} else if r.claim.via != nil { // the request will be relayed to the engine's owner
 			r.set = r.set.OfEngine(string(r.claim.engine))
@@ -167,9 +168,9 @@ func (d *Door) nameRequest(r *request) {
 }
 
 // mark returns the identifiers of the user's sign-in, or the zero value.
-func (r *request) mark() passMark {
+func (r *request) mark() session.SignIn {
 	if r.signedIn == nil {
-		return passMark{}
+		return session.SignIn{}
 	}
 	return *r.signedIn.mark
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -30,7 +31,7 @@ type headReader struct {
 // newHeadReader returns a reader for a connection from the address remote.
 func newHeadReader(remote string) *headReader {
 	a := hostAddr(remote)
-	h := &headReader{settings: DefaultSettings(), conn: &clientConn{remote: clientAddr{text: []byte(a.String()), addr: a}}}
+	h := &headReader{settings: DefaultSettings(), conn: &clientConn{remote: session.ClientAddr{Text: []byte(a.String()), IP: a}}}
 	keys := func() []Key { return keyRing }
 	h.door = &Door{
 		cfg:    Config{Now: time.Now, Settings: func() *Settings { return h.settings }, Directory: func() *Directory { return &Directory{} }},
@@ -170,8 +171,8 @@ func TestClientOfARequest(t *testing.T) {
 			h := newHeadReader(c.remote)
 			h.settings.TrustedNetworks = prefixes("10.0.0.0/8", "fd00::/8")
 			got := h.read(t, "GET / HTTP/1.1\r\nHost: a\r\n"+fieldLines(c.h)+"\r\n").client
-			if string(got.addr.text) != c.addr || got.addr.addr.String() != c.addr || got.secure != c.secure {
-				t.Errorf("%s, secure %v; want %s, %v", got.addr.text, got.secure, c.addr, c.secure)
+			if string(got.addr.Text) != c.addr || got.addr.IP.String() != c.addr || got.secure != c.secure {
+				t.Errorf("%s, secure %v; want %s, %v", got.addr.Text, got.secure, c.addr, c.secure)
 			}
 		})
 	}
@@ -192,18 +193,18 @@ func TestForwardedScheme(t *testing.T) {
 }
 
 func TestClaimTravels(t *testing.T) {
-	want := claim{
-		session: SessionID{1, 2, 3}, engine: "app", open: openMove, age: 1234 * time.Second, user: "zoë", pass: passMark{1 << 63, 812, 1_800_000_000, pass.Origin{Subject: 5, Session: 6}},
-		document: "a/b ü\r\nX: y", client: netip.MustParseAddr("2001:db8::1"), door: "n1", movedFrom: "n2", decided: 1_800_000_000_000_000_001,
-		from: peer.ID(strings.Repeat("a", 16)), left: departure{peer.MakeEngineID("aaaaaaaaaaaaaaaa", "app"), EngineGone},
+	want := session.Claim{
+		Session: session.ID{1, 2, 3}, Engine: "app", Open: session.OpenMove, Age: 1234 * time.Second, User: "zoë", SignIn: session.SignIn{ID: 1 << 63, Revision: 812, Until: 1_800_000_000, Origin: pass.Origin{Subject: 5, Session: 6}},
+		Document: "a/b ü\r\nX: y", Client: netip.MustParseAddr("2001:db8::1"), Door: "n1", MovedFrom: "n2", Decided: 1_800_000_000_000_000_001,
+		From: peer.ID(strings.Repeat("a", 16)), Left: session.Move{From: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "app"), Why: session.EngineGone},
 	}
 	h := http.Header{}
-	want.write(h)
+	writeClaim(h, want)
 	got, err := readClaim(t, h)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want, got, cmp.AllowUnexported(claim{}, departure{}, passMark{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
+	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 		t.Errorf("claim (-want +got):\n%s", diff)
 	}
 	for name, value := range map[string]string{
@@ -218,11 +219,11 @@ func TestClaimTravels(t *testing.T) {
 }
 
 // readClaim parses h as a claim from the agent aaaaaaaaaaaaaaaa.
-func readClaim(tb testing.TB, h http.Header) (claim, error) {
+func readClaim(tb testing.TB, h http.Header) (session.Claim, error) {
 	tb.Helper()
 	q := parse("GET / HTTP/1.1\r\nHost: a\r\n" + fieldLines(h) + "\r\n")
 	if q == nil {
-		return claim{}, io.ErrUnexpectedEOF
+		return session.Claim{}, io.ErrUnexpectedEOF
 	}
 	from := peer.ID(strings.Repeat("a", 16))
 	r := newHeadReader("10.1.1.1").door.readAgent(&clientConn{agent: from}, q)
@@ -238,7 +239,7 @@ func FuzzClaim(f *testing.F) {
 			return
 		}
 		again := http.Header{}
-		c.write(again)
+		writeClaim(again, c)
 		d, err := readClaim(t, again)
 		if err != nil || d != c {
 			t.Errorf("%+v was written as %v and read as %+v, %v", c, again, d, err)

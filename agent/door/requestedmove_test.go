@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -39,7 +40,7 @@ func (b *browser) late() *browser {
 }
 
 // owners returns the names of the nodes that have the session.
-func (s *site) owners(id SessionID) []string {
+func (s *site) owners(id session.ID) []string {
 	var out []string
 	for _, nd := range s.nodes {
 		if nd.door.HasSession(id) {
@@ -69,7 +70,7 @@ func TestMoveOnRequest(t *testing.T) {
 			if err != nil || to == owner.engine.id {
 				t.Fatalf("moved to %q: %v", to, err)
 			}
-			if code := <-ws.code; code != closeServiceRestart {
+			if code := <-ws.code; code != session.CloseServiceRestart {
 				t.Errorf("the WebSocket was closed with %d", code)
 			}
 			first := b.ok(s.nodes[at], "/")
@@ -90,7 +91,7 @@ func TestMoveOnRequest(t *testing.T) {
 				t.Errorf("the session is on %v", got)
 			}
 			now := s.named(first.seen.Engine).door.Sessions(nil)[0]
-			if !now.Created.Equal(before.Created) || now.Moved == nil || now.Moved.From != owner.engine.id || now.Moved.Why != MovedOnRequest || now.Door != before.Door {
+			if !now.Created.Equal(before.Created) || now.Moved == nil || now.Moved.From != owner.engine.id || now.Moved.Why != session.MovedOnRequest || now.Door != before.Door {
 				t.Errorf("before %+v, now %+v", before, now)
 			}
 		})
@@ -123,7 +124,7 @@ func TestMovesAreRefused(t *testing.T) {
 		"seat": {func(s *site, _, _ *node) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.admit = func(context.Context, Opening) error { return &NoSeat{Text: "All 3 seats are taken."} }
+			s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "All 3 seats are taken."} }
 		}, "the session has no seat of the license, and gets none: All 3 seats are taken.", "the session has no seat of the license, and gets none: All 3 seats are taken."},
 		"itself": {func(*site, *node, *node) {}, "", ""},
 	} {
@@ -277,7 +278,7 @@ func TestMovesAmidTrouble(t *testing.T) {
 			type user struct {
 				*browser
 				cookies []map[string]string // all cookies that the user has had
-				id      SessionID
+				id      session.ID
 				at      *node
 			}
 			var users []*user
@@ -353,8 +354,8 @@ func TestTakenAndNotLetGo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.engine, c.attempt = first.engine.id.Name(), 1
-		if f := first.door.owner.take(context.Background(), c); f != nil {
+		c.Engine, c.Attempt = first.engine.id.Name(), 1
+		if f := first.door.owner.Take(context.Background(), c); f != nil {
 			t.Fatal(f)
 		}
 		everywhere := func(want *node) {
@@ -369,7 +370,7 @@ func TestTakenAndNotLetGo(t *testing.T) {
 			}
 		}
 		everywhere(owner)
-		if _, err := owner.door.MoveSession(context.Background(), c.session, first.engine.id); err != nil {
+		if _, err := owner.door.MoveSession(context.Background(), c.Session, first.engine.id); err != nil {
 			t.Fatal(err)
 		}
 		everywhere(first)
@@ -461,7 +462,7 @@ func TestMoveWithinANode(t *testing.T) {
 		if err != nil || open.WebSockets != 1 {
 			t.Fatalf("%+v, %v", open, err)
 		}
-		if code := <-ws.code; code != closeServiceRestart {
+		if code := <-ws.code; code != session.CloseServiceRestart {
 			t.Errorf("the WebSocket was closed with %d", code)
 		}
 		for _, who := range []*browser{old, b, old.late()} {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -42,7 +43,7 @@ type ownAddress struct {
 }
 
 // ownAddressOf returns the addresses for a request to e from a user or from another agent.
-func (r *request) ownAddressOf(e Engine) ownAddress {
+func (r *request) ownAddressOf(e session.Engine) ownAddress {
 	o := ownAddress{engine: e.Host(), told: e.HostHeader(), asked: r.client.host, secure: r.client.secure}
 	if r.conn.agent != "" {
 		proto, _ := r.Get("x-forwarded-proto")

@@ -8,16 +8,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 )
-
-// NoSeat is an error from Admit whose text is shown to the user. The text of other errors is not shown.
-type NoSeat struct {
-	Text string
-	Free time.Duration // time until a seat may be free; 0 if unknown
-	Away bool          // the cluster was unreachable, so another node may have a seat
-}
-
-func (e *NoSeat) Error() string { return e.Text }
 
 const (
 	// seatRetry is the Retry-After value if it is unknown when a seat will be free.
@@ -31,7 +23,7 @@ const (
 
 // problemNoSeat returns the error page for a user who gets no seat. If another node may have one, the status is 503, so that load
 // balancers try another door.
-func problemNoSeat(e *NoSeat) *page.Problem {
+func problemNoSeat(e *session.NoSeat) *page.Problem {
 	p := *page.NoSeat
 	if e != nil && e.Away {
 		p = *page.NoQuorum
@@ -51,30 +43,19 @@ const fieldSiblings = "X-Usher-Siblings"
 
 // noteSiblings lists the other sessions of a browser that opens one. They prove that it is the machine which already uses its
 // user's seat, even if its address has changed.
-func (c *claim) noteSiblings(x *exchange) {
-	if c.open != openNew || c.user == "" {
+func (x *exchange) noteSiblings(c *session.Claim) {
+	if c.Open != session.OpenNew || c.User == "" {
 		return
 	}
 	var ids []string
 	for _, t := range x.cookies.tokens() {
-		ids = append(ids, SessionID(t.Session).String())
+		ids = append(ids, session.ID(t.Session).String())
 	}
-	c.siblings = strings.Join(ids, " ")
-}
-
-// siblingIDs parses the IDs of the browser's other sessions.
-func (c *claim) siblingIDs() []SessionID {
-	var ids []SessionID
-	for text := range strings.FieldsSeq(c.siblings) {
-		if id, err := ParseSessionID(text); err == nil {
-			ids = append(ids, id)
-		}
-	}
-	return ids
+	c.Siblings = strings.Join(ids, " ")
 }
 
 // writeSeat tells another door why there is no seat.
-func writeSeat(h http.Header, e *NoSeat) {
+func writeSeat(h http.Header, e *session.NoSeat) {
 	if e == nil {
 		return
 	}
@@ -88,10 +69,10 @@ func writeSeat(h http.Header, e *NoSeat) {
 }
 
 // readSeat parses the headers of writeSeat. It returns nil if there is no valid text.
-func readSeat(get func(string) string) *NoSeat {
+func readSeat(get func(string) string) *session.NoSeat {
 	text, err := url.QueryUnescape(get(fieldSeat))
 	if err != nil || text == "" || len(text) > maxSeatText {
 		return nil
 	}
-	return &NoSeat{Text: text, Free: millis(get(fieldSeatFree)), Away: get(fieldSeatAway) != ""}
+	return &session.NoSeat{Text: text, Free: millis(get(fieldSeatFree)), Away: get(fieldSeatAway) != ""}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -58,7 +59,7 @@ func (d *Door) makeServers() {
 
 // farewell is what a stopping agent writes to the idle connections of other doors before it closes them. Without it, a
 // door could not know whether an engine has seen a POST that crossed the close, and would have to fail the request.
-const farewell = "HTTP/1.1 503 Service Unavailable\r\n" + fieldRefused + ": " + string(refusedGone) + "\r\n" +
+const farewell = "HTTP/1.1 503 Service Unavailable\r\n" + session.HeaderRefused + ": " + string(session.RefusedGone) + "\r\n" +
 	"Content-Length: 0\r\nConnection: close\r\n\r\n"
 
 // acceptTrunks serves each stream of an accepted trunk as a connection from that agent, until the listener is closed.

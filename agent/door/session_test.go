@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -118,9 +119,9 @@ func TestAdmission(t *testing.T) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
 		var mu sync.Mutex
-		var asked []Opening
+		var asked []session.Opening
 		s.mu.Lock()
-		s.admit = func(_ context.Context, o Opening) error {
+		s.admit = func(_ context.Context, o session.Opening) error {
 			mu.Lock()
 			defer mu.Unlock()
 			asked = append(asked, o)
@@ -138,11 +139,8 @@ func TestAdmission(t *testing.T) {
 			t.Errorf("asked: %+v", asked)
 		}
 		for _, nd := range s.nodes {
-			for _, e := range nd.door.owner.engines {
-				e.mu.Lock()
-				_, kept := e.reserved[asked[0].Session]
-				e.mu.Unlock()
-				if kept && e.id == asked[0].Engine {
+			for _, e := range nd.door.owner.Engines {
+				if e.Reservations() > 0 && e.ID == asked[0].Engine {
 					t.Error("the refused session's place is still kept")
 				}
 			}
@@ -151,7 +149,7 @@ func TestAdmission(t *testing.T) {
 		asked = nil
 		s.mu.Lock()
 		inner := s.admit
-		s.admit = func(ctx context.Context, o Opening) error { _ = inner(ctx, o); return nil }
+		s.admit = func(ctx context.Context, o session.Opening) error { _ = inner(ctx, o); return nil }
 		s.mu.Unlock()
 		s.kill(owner)
 		b.ok(s.nodes[0], "/")
@@ -164,7 +162,7 @@ func TestAdmission(t *testing.T) {
 // TestNoSeatForWeeks checks that Retry-After is capped even if the next seat is weeks away.
 func TestNoSeatForWeeks(t *testing.T) {
 	for free, want := range map[time.Duration]time.Duration{0: time.Minute, time.Second: time.Second, 28 * 24 * time.Hour: 15 * time.Minute} {
-		if got := problemNoSeat(&NoSeat{Free: free}).RetryAfter; got != want {
+		if got := problemNoSeat(&session.NoSeat{Free: free}).RetryAfter; got != want {
 			t.Errorf("a seat is free in %v: try again in %v, want %v", free, got, want)
 		}
 	}
@@ -174,15 +172,15 @@ func TestNoSeatForWeeks(t *testing.T) {
 func TestNoSeatSaysWhy(t *testing.T) {
 	for status, heading := range map[int]string{http.StatusPaymentRequired: "No license seat", http.StatusServiceUnavailable: "Service Unavailable"} {
 		t.Run(heading, func(t *testing.T) {
-			why := &NoSeat{Text: "All 20 seats are taken <b>&.", Free: 90 * time.Second, Away: status == http.StatusServiceUnavailable}
+			why := &session.NoSeat{Text: "All 20 seats are taken <b>&.", Free: 90 * time.Second, Away: status == http.StatusServiceUnavailable}
 			bubble(t, 3, func(s *site) { noSeatFor(t, s, why, status, heading) })
 		})
 	}
 }
 
-func noSeatFor(t *testing.T, s *site, why *NoSeat, status int, heading string) {
+func noSeatFor(t *testing.T, s *site, why *session.NoSeat, status int, heading string) {
 	s.mu.Lock()
-	s.admit = func(context.Context, Opening) error { return fmt.Errorf("inside: %w", why) }
+	s.admit = func(context.Context, session.Opening) error { return fmt.Errorf("inside: %w", why) }
 	s.mu.Unlock()
 	for _, nd := range s.nodes {
 		b := s.browser()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/door/session"
 )
 
 // Names of the session cookies. In cleartext there is one, "usher". Over TLS there are two with the same value, whose prefix keeps
@@ -331,7 +332,7 @@ func (sc *sessionCookies) former() (cookie.Token, bool) {
 
 // bind sets the cookies for b in a response, unless the browser already has them.
 func (sc *sessionCookies) bind(h http.Header, b binding) {
-	if b.open == openKey {
+	if b.open == session.OpenKey {
 		return
 	}
 	t := cookie.Token{Session: b.session, Engine: b.engine, Issued: b.issued, Moves: b.moves}
@@ -390,7 +391,7 @@ func (sc *sessionCookies) lives(tag string) bool {
 // tokens returns the distinct sessions in the request's cookies.
 func (sc *sessionCookies) tokens() []cookie.Token {
 	var out []cookie.Token
-	seen := map[SessionID]bool{}
+	seen := map[session.ID]bool{}
 	for _, name := range sc.names() {
 		if t, ok := sc.find(name); ok && !seen[t.Session] {
 			seen[t.Session] = true

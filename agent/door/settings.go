@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 )
@@ -93,8 +94,8 @@ type SessionSettings struct {
 	IdleTimeout time.Duration
 	MaxLife     time.Duration
 	// IdleByDocument and LifeByDocument override IdleTimeout and MaxLife for some documents. The first match applies.
-	IdleByDocument []DocumentLimit
-	LifeByDocument []DocumentLimit
+	IdleByDocument []session.DocumentLimit
+	LifeByDocument []session.DocumentLimit
 	SameSite       http.SameSite
 	// ClientKeyHeader, if set, is the header that identifies the session of a client without cookies.
 	ClientKeyHeader string
@@ -150,5 +151,15 @@ func DefaultSettings() *Settings {
 		},
 		Identity: IdentitySettings{Trusted: true}, WebSocketOrigins: OriginSettings{any: true},
 		AccessLog: AccessOff, AccessSample: 100, OwnPath: ownPath, HTTP2: true,
+	}
+}
+
+// limitsOf returns the session limits of the application that an engine belongs to.
+func (s *Settings) limitsOf(engine string) session.Limits {
+	s = s.OfEngine(engine)
+	return session.Limits{
+		IdleTimeout: s.Session.IdleTimeout, MaxLife: s.Session.MaxLife,
+		IdleByDocument: s.Session.IdleByDocument, LifeByDocument: s.Session.LifeByDocument,
+		MaxSessions: s.Place.MaxSessionsPerEngine, FailAfter: s.Place.FailAfter, SignIn: s.SignIn != nil,
 	}
 }

@@ -2,7 +2,6 @@ package door
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"net/http"
 	"time"
@@ -12,36 +11,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 )
-
-// passMark identifies a user's sign-in cookie, so that the owner can act when it expires or is signed out.
-type passMark struct {
-	id       uint64 // 0 if the user is not signed in
-	revision uint64
-	until    int64 // Unix seconds
-	origin   pass.Origin
-}
-
-const markLen = 40
-
-// signedOut reports whether this sign-in of the user has been ended by a sign-out or a provider logout.
-func (m *passMark) signedOut(outs *pass.SignOuts, user string) bool {
-	return outs.Ended(m.id, user, m.revision) || outs.LoggedOut(m.origin, m.revision)
-}
-
-func (m passMark) bytes() (b [markLen]byte) {
-	binary.BigEndian.PutUint64(b[:], m.id)
-	binary.BigEndian.PutUint64(b[8:], m.revision)
-	binary.BigEndian.PutUint64(b[16:], uint64(m.until)) //nolint:gosec // the conversion round-trips
-	binary.BigEndian.PutUint64(b[24:], m.origin.Subject)
-	binary.BigEndian.PutUint64(b[32:], m.origin.Session)
-	return b
-}
-
-func readMark(b [markLen]byte) passMark {
-	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
-	return passMark{at(0), at(1), int64(at(2)), pass.Origin{Subject: at(3), Session: at(4)}} //nolint:gosec // the conversion round-trips
-}
 
 // knownPass is a verified sign-in cookie or token that a connection caches. It is immutable.
 type knownPass struct {
@@ -51,8 +22,8 @@ type knownPass struct {
 	keys  *Key                  // identifies the key ring at that time; keys known to a removed node become invalid
 	asked unique.Handle[string] // the requested host as sent; interned, because connections share a few hosts
 
-	mark    *passMark // the session's owner may retain this pointer
-	until   time.Time // expiry, by the door's monotonic clock
+	mark    *session.SignIn // the session's owner may retain this pointer
+	until   time.Time       // expiry, by the door's monotonic clock
 	recheck time.Time
 	name    []byte
 	may     grant.Holder // set if the application has grants
@@ -150,7 +121,7 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 	}
 	now, wall, end := d.cfg.Now(), d.wall(), s.end(p)
 	k := &knownPass{
-		by: s, set: r.set, asked: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name), mark: &passMark{p.ID, p.Revision, end.Unix(), p.Origin()},
+		by: s, set: r.set, asked: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name), mark: &session.SignIn{ID: p.ID, Revision: p.Revision, Until: end.Unix(), Origin: p.Origin()},
 		until: now.Add(lenient.end(p).Sub(wall)), lapses: now.Add(end.Sub(wall)), recheck: now.Add(s.Recheck - wall.Sub(p.At)),
 	}
 	if in.as == crossCookie {

@@ -23,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/session"
 )
 
 const (
@@ -813,7 +814,7 @@ func TestRestartKeepsUsersApart(t *testing.T) {
 			s.start(s.nodes[0])
 			time.Sleep(3 * time.Second)
 		}
-		session := func() SessionID { // compare full IDs: the test's random source restarts, so short IDs repeat
+		session := func() session.ID { // compare full IDs: the test's random source restarts, so short IDs repeat
 			b.ok(s.nodes[0], "/")
 			return s.nodes[0].door.Sessions(nil)[0].ID
 		}

@@ -77,7 +77,9 @@ func TestTabsOfANewBrowser(t *testing.T) {
 		}
 		ids := map[uint64]bool{}
 		for _, nd := range s.nodes {
-			nd.door.owner.table.each(func(r *row) { ids[r.pass.id] = true })
+			for _, id := range nd.signInIDs() {
+				ids[id] = true
+			}
 		}
 		if len(ids) != 1 {
 			t.Errorf("%d passes: to sign out would not end all", len(ids))

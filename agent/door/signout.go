@@ -105,7 +105,7 @@ func (d *Door) recordEnd(ctx context.Context, of uint64, user string, until time
 	return false
 }
 
-// signedOut serves the page that confirms a sign-out. It does not redirect to the application, because the provider would silently
+// SignedOut serves the page that confirms a sign-out. It does not redirect to the application, because the provider would silently
 // sign the user in again.
 func (x *exchange) signedOut() {
 	provider := ""
@@ -141,28 +141,8 @@ func (d *Door) endSignIns() {
 		return
 	}
 	// A stream that the engine begins after its session was closed is not in the table below.
-	d.admissions.endIf(func(a *admission) bool { return a.pass != nil && a.pass.signedOut(outs, a.user) })
-	now := d.wall().Unix()
-	var out, old []SessionID
-	var open []socket
-	browsers := map[uint64]string{} // user names by sign-in ID
-	d.owner.table.each(func(r *row) {
-		switch {
-		case r.pass == nil:
-		case r.pass.signedOut(outs, r.user):
-			out = append(out, r.id)
-			if m := r.pass; outs.LoggedOut(pass.Origin{Session: m.origin.Session}, m.revision) && !outs.Ended(m.id, r.user, m.revision) {
-				browsers[m.id] = r.user
-			}
-		case now >= r.pass.until && r.inFlight > 0:
-			old, open = append(old, r.id), append(open, r.sockets...)
-		}
-	})
-	for _, id := range out {
-		d.CloseSession(id)
-	}
-	closeSockets(open, closeServiceRestart)
-	d.endStreams(old)
+	d.admissions.endIf(func(a *admission) bool { return a.pass != nil && a.pass.SignedOut(outs, a.user) })
+	browsers := d.owner.EndSignIns(outs)
 	// On other hosts, the browser may have a sign-in cookie from an earlier provider session, which the logout does not name.
 	for id, user := range browsers {
 		k := &knownPass{pass: &pass.Pass{ID: id, Name: user}, until: d.cfg.Now().Add(signOutPatience)}

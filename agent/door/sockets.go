@@ -2,44 +2,35 @@ package door
 
 import (
 	"sync"
-	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-// Close codes of WebSockets (RFC 6455 7.4.1 and IANA's registry).
-const (
-	closeGoingAway      = 1001 // this door stops
-	closeServiceRestart = 1012 // the client should reconnect: the session has ended or moved
-)
-
-// closeGrace is how long a WebSocket gets to finish its current frame.
-const closeGrace = 5 * time.Second
 
 // sockets are the open WebSockets of a door, each with the node of its engine.
 type sockets struct {
 	mu      sync.Mutex
-	open    map[socket]peer.ID
+	open    map[session.Socket]peer.ID
 	perNode map[peer.ID]int // number of open WebSockets per node
 	closing bool
 }
 
 // add registers a WebSocket. If the door is stopping, it shuts the WebSocket down immediately.
-func (s *sockets) add(w socket, node peer.ID) {
+func (s *sockets) add(w session.Socket, node peer.ID) {
 	s.mu.Lock()
 	if s.open == nil {
-		s.open, s.perNode = map[socket]peer.ID{}, map[peer.ID]int{}
+		s.open, s.perNode = map[session.Socket]peer.ID{}, map[peer.ID]int{}
 	}
 	s.open[w] = node
 	s.perNode[node]++
 	closing := s.closing
 	s.mu.Unlock()
 	if closing {
-		w.Shutdown(closeGoingAway, closeGrace)
+		w.Shutdown(session.CloseGoingAway, session.CloseGrace)
 	}
 }
 
-func (s *sockets) remove(w socket) {
+func (s *sockets) remove(w session.Socket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	node, is := s.open[w]
@@ -66,10 +57,10 @@ func (s *sockets) count() int {
 }
 
 // of returns the WebSockets to engines on the nodes that pick selects.
-func (s *sockets) of(pick func(peer.ID) bool) []socket {
+func (s *sockets) of(pick func(peer.ID) bool) []session.Socket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var out []socket
+	var out []session.Socket
 	for w, node := range s.open {
 		if pick(node) {
 			out = append(out, w)
@@ -78,12 +69,12 @@ func (s *sockets) of(pick func(peer.ID) bool) []socket {
 	return out
 }
 
-// stop shuts down all current and future WebSockets with closeGoingAway.
+// stop shuts down all current and future WebSockets with session.CloseGoingAway.
 func (s *sockets) stop() {
 	s.mu.Lock()
 	s.closing = true
 	s.mu.Unlock()
-	closeSockets(s.of(func(peer.ID) bool { return true }), closeGoingAway)
+	session.CloseSockets(s.of(func(peer.ID) bool { return true }), session.CloseGoingAway)
 }
 
 // isClosing reports whether stop has been called.
@@ -91,10 +82,4 @@ func (s *sockets) isClosing() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.closing
-}
-
-func closeSockets(all []socket, code uint16) {
-	for _, w := range all {
-		w.Shutdown(code, closeGrace)
-	}
 }

@@ -58,7 +58,7 @@ func (d *Door) waitForSessions(ctx context.Context, until time.Time) {
 	}
 	look := time.NewTicker(sweepEvery / 4)
 	defer look.Stop()
-	for time.Now().Before(until) && d.owner.sessions() > 0 {
+	for time.Now().Before(until) && d.owner.Count() > 0 {
 		select {
 		case <-look.C:
 		case <-ctx.Done():
@@ -89,8 +89,8 @@ func (d *Door) Close() {
 	_ = d.cfg.Peers.Trunks.Close()
 	d.servers.trunks.Close()
 	d.peers.CloseAll()
-	for _, e := range d.owner.engines {
-		_ = e.pool.CloseAll() // always returns nil
+	for _, e := range d.owner.Engines {
+		_ = e.Pool.CloseAll() // always returns nil
 	}
 	d.tunnels.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)

@@ -154,6 +154,6 @@ func (d *Door) countReset(c *clientConn) {
 		return
 	}
 	d.metrics.refuse("too_many_resets")
-	d.log.Debug().Bytes(fieldLogClient, c.addr().text).Msg("connection closed: too many requests were reset")
+	d.log.Debug().Bytes(fieldLogClient, c.addr().Text).Msg("connection closed: too many requests were reset")
 	_ = c.Close()
 }

@@ -121,7 +121,7 @@ func (x *exchange) takeTicket() {
 
 // useTicket verifies a ticket and sets the sign-in cookie, or returns the error page.
 func (x *exchange) useTicket(text string, st *loginState) *page.Problem {
-	from, entered := x.req.client.addr.addr, false
+	from, entered := x.req.client.addr.IP, false
 	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
 	defer cancel()
 	var busy *page.Problem

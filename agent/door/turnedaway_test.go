@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestTurnedAway(t *testing.T) {
@@ -30,6 +28,3 @@ func TestTurnedAway(t *testing.T) {
 		t.Errorf("%d rows, the oldest %+v", len(got), got[len(got)-1])
 	}
 }
-
-// noChoice is a stub for owners that are tested without a door.
-func noChoice(peer.EngineID, opening, string) choice { return choice{} }

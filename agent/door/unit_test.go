@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -17,24 +18,24 @@ func TestDecide(t *testing.T) {
 		want action
 		code string // error code of the page, for giveUp
 	}{
-		{"dead, has time to come back", attempt{failure: failure{refused: refusedDead, deadFor: time.Second}}, giveUp, "engine_dead"},
-		{"dead for too long", attempt{failure: failure{refused: refusedDead, deadFor: after}}, moveSession, ""},
-		{"dead, nobody's work is there", attempt{failure: failure{refused: refusedDead}, opening: true}, moveSession, ""},
-		{"owner gone", attempt{failure: failure{refused: refusedGone}}, moveSession, ""},
-		{"engine was taken away", attempt{failure: failure{refused: refusedNotHere}}, moveSession, ""},
-		{"owner out of reach", attempt{failure: failure{refused: refusedUnreachable}}, giveUp, "owner_unreachable"},
-		{"owner out of reach, opening", attempt{failure: failure{refused: refusedUnreachable}, opening: true}, moveSession, ""},
-		{"busy", attempt{failure: failure{refused: refusedBusy}}, giveUp, "engine_unreachable"},
-		{"busy, opening", attempt{failure: failure{refused: refusedBusy}, opening: true}, moveSession, ""},
-		{"full", attempt{failure: failure{refused: refusedFull}, opening: true}, moveSession, ""},
-		{"draining, of a client's key", attempt{failure: failure{refused: refusedDraining}}, moveSession, ""},
-		{"session over", attempt{failure: failure{refused: refusedEnded}}, replaceSession, ""},
-		{"moved by an operator", attempt{failure: *movedOn("b/x")}, followSession, ""},
-		{"no seat", attempt{failure: failure{refused: refusedNoSeat}, opening: true}, giveUp, "no_seat"},
-		{"connection lost", attempt{failure: failure{refused: refusedLost, sent: true}}, retryEngine, ""},
-		{"connection lost twice", attempt{failure: failure{refused: refusedLost, sent: true}, repeated: true}, giveUp, "connection_lost"},
-		{"timeout", attempt{failure: failure{final: page.EngineTimeout, sent: true}}, giveUp, "engine_timeout"},
-		{"word of a later version", attempt{failure: failure{refused: "resting"}}, giveUp, "internal"},
+		{"dead, has time to come back", attempt{Failure: session.Failure{Refusal: session.RefusedDead, DeadFor: time.Second}}, giveUp, "engine_dead"},
+		{"dead for too long", attempt{Failure: session.Failure{Refusal: session.RefusedDead, DeadFor: after}}, moveSession, ""},
+		{"dead, nobody's work is there", attempt{Failure: session.Failure{Refusal: session.RefusedDead}, opening: true}, moveSession, ""},
+		{"owner gone", attempt{Failure: session.Failure{Refusal: session.RefusedGone}}, moveSession, ""},
+		{"engine was taken away", attempt{Failure: session.Failure{Refusal: session.RefusedNotHere}}, moveSession, ""},
+		{"owner out of reach", attempt{Failure: session.Failure{Refusal: session.RefusedUnreachable}}, giveUp, "owner_unreachable"},
+		{"owner out of reach, opening", attempt{Failure: session.Failure{Refusal: session.RefusedUnreachable}, opening: true}, moveSession, ""},
+		{"busy", attempt{Failure: session.Failure{Refusal: session.RefusedBusy}}, giveUp, "engine_unreachable"},
+		{"busy, opening", attempt{Failure: session.Failure{Refusal: session.RefusedBusy}, opening: true}, moveSession, ""},
+		{"full", attempt{Failure: session.Failure{Refusal: session.RefusedFull}, opening: true}, moveSession, ""},
+		{"draining, of a client's key", attempt{Failure: session.Failure{Refusal: session.RefusedDraining}}, moveSession, ""},
+		{"session over", attempt{Failure: session.Failure{Refusal: session.RefusedEnded}}, replaceSession, ""},
+		{"moved by an operator", attempt{Failure: session.Failure{Refusal: session.RefusedMoved, MovedTo: "b/x"}}, followSession, ""},
+		{"no seat", attempt{Failure: session.Failure{Refusal: session.RefusedNoSeat}, opening: true}, giveUp, "no_seat"},
+		{"connection lost", attempt{Failure: session.Failure{Refusal: session.RefusedLost, Sent: true}}, retryEngine, ""},
+		{"connection lost twice", attempt{Failure: session.Failure{Refusal: session.RefusedLost, Sent: true}, repeated: true}, giveUp, "connection_lost"},
+		{"timeout", attempt{Failure: session.Failure{Final: page.EngineTimeout, Sent: true}}, giveUp, "engine_timeout"},
+		{"word of a later version", attempt{Failure: session.Failure{Refusal: "resting"}}, giveUp, "internal"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -63,7 +64,7 @@ func TestRendezvous(t *testing.T) {
 	const keys = 7000
 	first, moved := map[peer.EngineID]int{}, 0
 	for i := range keys {
-		id := SessionID{byte(i), byte(i >> 8), 77}
+		id := session.ID{byte(i), byte(i >> 8), 77}
 		all := append([]placement.Candidate(nil), cs...)
 		placement.Rendezvous(id[:], all)
 		first[all[0].Engine]++
@@ -93,9 +94,9 @@ func TestRendezvous(t *testing.T) {
 // A session may move back and forth between two engines without making requests loop.
 func TestMovesForthAndBack(t *testing.T) {
 	ms, now := newMoves(), time.Unix(1_800_000_000, 0)
-	a := binding{session: SessionID{1}, engine: "a/x"}
-	b := binding{session: SessionID{1}, engine: "b/x", moves: 1, open: openMove}
-	back := binding{session: SessionID{1}, engine: "a/x", moves: 2, open: openMove}
+	a := binding{session: session.ID{1}, engine: "a/x"}
+	b := binding{session: session.ID{1}, engine: "b/x", moves: 1, open: session.OpenMove}
+	back := binding{session: session.ID{1}, engine: "a/x", moves: 2, open: session.OpenMove}
 	alive := func(peer.ID) bool { return false }
 	to := func(x binding) func() (binding, *page.Problem) {
 		return func() (binding, *page.Problem) { return x, nil }
@@ -122,21 +123,5 @@ func TestMovesForthAndBack(t *testing.T) {
 	ms.sweep(now.Add(moveMemory + 1))
 	if len(ms.m)+len(ms.ends) != 0 {
 		t.Error("moves are kept for ever")
-	}
-}
-
-// Only a limited number of ended sessions is remembered.
-func TestEndedIsBounded(t *testing.T) {
-	tb := newTable(nil)
-	for i := range 3 * maxEnded {
-		tb.end(SessionID{0, byte(i), byte(i >> 8)})
-	}
-	s := tb.shard(SessionID{})
-	if len(s.ended) != maxEnded || len(s.order) != maxEnded {
-		t.Errorf("%d ended sessions are kept, %d in order", len(s.ended), len(s.order))
-	}
-	last := 3*maxEnded - 1
-	if _, ended, _ := tb.enter(SessionID{0, byte(last), byte(last >> 8)}, nil, "", passMark{}, 1); !ended {
-		t.Error("the newest is forgotten")
 	}
 }

@@ -3,8 +3,6 @@ package door
 import (
 	"testing"
 	"time"
-
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestSessionWhoseCookieNeverReturnsEndsSoon(t *testing.T) {
@@ -27,29 +25,6 @@ func TestSessionWhoseCookieNeverReturnsEndsSoon(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		if got := sessions(); got != 2 {
 			t.Errorf("%d sessions remain, want 2", got)
-		}
-	})
-}
-
-func TestLateMoveLeavesTheSessionAtAnotherEngine(t *testing.T) {
-	bubbleWith(t, 2, func(*node, *Config) {}, func(s *site) {
-		o := s.nodes[0].door.owner
-		var here *ownedEngine
-		for _, e := range o.engines {
-			here = e
-		}
-		lost := departure{peer.MakeEngineID(s.nodes[1].door.cfg.Self, "lost"), MovedOnRequest}
-		id, now := SessionID{1}, time.Now().UnixNano()
-		current, _ := o.table.open(&row{id: id, engine: here, moves: 1}, &claim{session: id, open: openMove, moves: 1}, now)
-		o.table.leave(current, now, true)
-
-		late := claim{session: id, open: openMove, moves: 1, left: lost, attempt: 1}
-		o.table.beginAttempt(&late)
-		if r, to := o.table.open(&row{id: id, engine: &ownedEngine{id: peer.MakeEngineID(here.id.Node(), "other")}, moves: 1}, &late, now); r != nil || to != here.id {
-			t.Errorf("the late attempt was accepted, or sent to %q", to)
-		}
-		if !o.table.has(stay{id, here}) {
-			t.Error("the session has lost its engine")
 		}
 	})
 }

@@ -80,7 +80,7 @@ func (d *Door) identifyUser(r *request) *page.Problem {
 	}
 	name, err := r.conn.user(identify, r.set, value, r.began)
 	if err != nil {
-		d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.text).Msg("cannot identify the user")
+		d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.Text).Msg("cannot identify the user")
 		return page.BadToken
 	}
 	r.user = name

@@ -4,37 +4,29 @@ import (
 	"bytes"
 	"net/http"
 	"slices"
-)
 
-// visit is the kind of session that a request without one needs. Sessions and seats are meant for users. Monitors and similar
-// clients keep no cookies and would otherwise leave a session behind with every request.
-type visit uint8
-
-const (
-	stays    visit = iota // a normal session
-	looksIn               // a session that ends with the response
-	asksOnly              // the same without a seat, because the response has no content
+	"github.com/ushercluster/usher/agent/door/session"
 )
 
 // visit returns the kind of session that the request would open. For a transient one, the entry door sets no cookie and the owner
 // ends the session.
-func (r *request) visit() visit {
+func (r *request) visit() session.Need {
 	switch string(r.Method) {
 	case http.MethodOptions, http.MethodHead: // browsers send CORS preflights without cookies (Fetch, 4.8)
-		return asksOnly
+		return session.TransientNoSeat
 	case http.MethodGet:
 		switch string(r.Path) { // browsers and crawlers request these automatically
 		case "/favicon.ico", "/robots.txt":
-			return looksIn
+			return session.Transient
 		}
 		if agent, ok := r.Get("user-agent"); ok && isMonitor(agent) {
-			return looksIn
+			return session.Transient
 		}
 	}
 	if r.fromPageAround() {
-		return looksIn
+		return session.Transient
 	}
-	return stays
+	return session.Persistent
 }
 
 // fetches reports whether the request is a GET other than a WebSocket handshake.
@@ -54,3 +46,10 @@ func isMonitor(agent []byte) bool {
 
 // holdsNothing reports whether a status means that the resource does not exist, so that no session is needed.
 func holdsNothing(status int) bool { return status == http.StatusNotFound || status == http.StatusGone }
+
+// noteVisit records in the claim what kind of session the request needs. The entry door and the owner each compute this.
+func (r *request) noteVisit(c *session.Claim) {
+	if c.Open == session.OpenNew || c.Open == session.OpenKey {
+		c.Need, c.PlainGET = r.visit(), r.fetches()
+	}
+}

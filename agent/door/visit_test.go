@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -31,7 +32,7 @@ func TestWhoOnlyLooks(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubbleWith(t, 2, func(_ *node, cfg *Config) {
-				cfg.Over = func(_ SessionID, _ peer.EngineID, unused bool) {
+				cfg.Over = func(_ session.ID, _ peer.EngineID, unused bool) {
 					if !unused {
 						t.Error("a session that was not to stay counts as used")
 					}
@@ -39,7 +40,7 @@ func TestWhoOnlyLooks(t *testing.T) {
 			}, func(s *site) {
 				admitted := 0
 				s.mu.Lock()
-				s.admit = func(context.Context, Opening) error {
+				s.admit = func(context.Context, session.Opening) error {
 					s.mu.Lock()
 					defer s.mu.Unlock()
 					admitted++
@@ -72,7 +73,7 @@ func TestPreflightWithoutASeat(t *testing.T) {
 		b, _ := s.bound()
 		defer b.leaveConnections()
 		s.mu.Lock()
-		s.admit = func(context.Context, Opening) error { return errors.New("none is free") }
+		s.admit = func(context.Context, session.Opening) error { return errors.New("none is free") }
 		s.mu.Unlock()
 		preflight := s.browser() // without cookies
 		defer preflight.leaveConnections()
@@ -141,7 +142,7 @@ func TestSeatOfADocument(t *testing.T) {
 				for range 4 { // cover both a local and a remote engine
 					var taken, requests atomic.Int32
 					s.mu.Lock()
-					s.admit = func(_ context.Context, o Opening) error {
+					s.admit = func(_ context.Context, o session.Opening) error {
 						if o.AskOnly {
 							return c.check
 						}

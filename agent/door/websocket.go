@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -18,8 +19,8 @@ type proxiedWebSocket struct {
 	d         *Door
 	w         *tunnel.Tunnel
 	engine    peer.EngineID
-	lease     *lease // nil unless the engine is local
-	user      bool   // the request is a user's, not another agent's
+	lease     *session.Lease // nil unless the engine is local
+	user      bool           // the request is a user's, not another agent's
 	began     time.Time
 	line      *accessLine // nil if the request is not logged
 	warn      func()      // called shortly before the idle timeout; may be nil
@@ -44,7 +45,7 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 	}
 	var observer tunnel.Observer
 	if g.lease != nil {
-		observer = &g.lease.e.work
+		observer = &g.lease.Engine.Work
 	}
 	g.enter()
 	d.tunnels.Start(tunnel.Config{
@@ -68,11 +69,11 @@ func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
 	ws.w = w
 	ws.d.sockets.add(w, node)
 	if ws.admission != nil {
-		ws.admission.end = func() { w.Shutdown(closeServiceRestart, closeGrace) }
+		ws.admission.end = func() { w.Shutdown(session.CloseServiceRestart, session.CloseGrace) }
 		ws.d.admissions.add(ws.admission)
 	}
-	if ws.lease != nil && !ws.d.owner.table.attach(ws.lease.row, w) {
-		w.Shutdown(closeServiceRestart, closeGrace)
+	if ws.lease != nil && !ws.d.owner.Attach(ws.lease.Session, w) {
+		w.Shutdown(session.CloseServiceRestart, session.CloseGrace)
 	}
 }
 
@@ -84,8 +85,8 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	d.sockets.remove(ws.w)
 	d.admissions.remove(ws.admission)
 	if ws.lease != nil {
-		d.owner.table.detach(ws.lease.row, ws.w)
-		ws.lease.end()
+		d.owner.Detach(ws.lease.Session, ws.w)
+		ws.lease.End()
 	}
 	d.metrics.websockets.Dec()
 	if !errors.Is(err, tunnel.ErrClosed) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -240,7 +241,7 @@ func TestShutdownWaitsForWebSockets(t *testing.T) {
 		if err := s.nodes[0].door.Shutdown(context.Background()); err != nil {
 			t.Error(err)
 		}
-		if took := time.Since(began); took < time.Second || took > closeGrace+time.Second {
+		if took := time.Since(began); took < time.Second || took > session.CloseGrace+time.Second {
 			t.Errorf("the shutdown took %s; the user never answered the close", took)
 		}
 	})
@@ -261,7 +262,7 @@ func TestWebSocketIdle(t *testing.T) {
 			time.Sleep(4 * time.Minute)
 			ws.say(t, "x")
 		}
-		if code := <-ws.code; code != closeGoingAway {
+		if code := <-ws.code; code != session.CloseGoingAway {
 			t.Errorf("closed with %d", code)
 		}
 		if took := time.Since(began); took < 21*time.Minute || took > 22*time.Minute {

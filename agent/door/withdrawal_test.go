@@ -7,18 +7,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // firstAttempt returns the engine of a node's only session and the claim that would move the session to another node.
-func (s *site) firstAttempt(from, to *node) (*ownedEngine, claim) {
+func (s *site) firstAttempt(from, to *node) (*session.LocalEngine, session.Claim) {
 	s.t.Helper()
 	r, c, err := from.door.leaving(from.door.Sessions(nil)[0].ID)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	c.engine, c.attempt = to.engine.id.Name(), 1
-	return r.engine, c
+	c.Engine, c.Attempt = to.engine.id.Name(), 1
+	return r.Engine, c
 }
 
 // TestWithdrawalOutlastsACut covers a move request that arrives after a partition heals, long after the owner or the operator has
@@ -42,7 +43,7 @@ func TestWithdrawalOutlastsACut(t *testing.T) {
 }
 
 // moveIntoACut tries to move a node's only session. The request is stuck until the partition heals.
-func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) SessionID {
+func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) session.ID {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -94,13 +95,13 @@ func TestWithdrawalsInAnyOrder(t *testing.T) {
 			to := s.others(owner)[0]
 			here, c := s.firstAttempt(owner, to)
 			for step := range strings.FieldsSeq(order) {
-				if c.attempt = moveAttempt(step[len(step)-1] - '0'); step[0] == '-' {
+				if c.Attempt = session.MoveAttempt(step[len(step)-1] - '0'); step[0] == '-' {
 					owner.door.withdraw(here, to.engine.id, c)
 				} else {
 					_ = owner.door.takeAt(context.Background(), to.id, c) // the response to a late attempt is ignored
 				}
 			}
-			if got := to.door.HasSession(c.session); got != taken {
+			if got := to.door.HasSession(c.Session); got != taken {
 				t.Errorf("%s: taken is %v, want %v", order, got, taken)
 			}
 		})
@@ -142,7 +143,7 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 			defer leave()
 			_ = owner.door.takeAt(context.Background(), to.id, late) // the response to a late attempt is ignored
 			owner.door.withdraw(here, to.engine.id, late)
-			if got := s.owners(late.session); !slices.Equal(got, []string{now.name}) || b.ok(owner, "/").seen.Engine != now.name {
+			if got := s.owners(late.Session); !slices.Equal(got, []string{now.name}) || b.ok(owner, "/").seen.Engine != now.name {
 				t.Errorf("%s: the session is on %v, want %s", name, got, now.name)
 			}
 		})
@@ -152,7 +153,7 @@ func TestLateAttemptChangesNothing(t *testing.T) {
 // TestWithdrawalWhileAnAttemptWaitsForItsSeat checks that only an attempt's own withdrawal cancels it, and that the seat ends up
 // with the session.
 func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
-	for withdrawn, moves := range map[moveAttempt]bool{1: true, 2: false} {
+	for withdrawn, moves := range map[session.MoveAttempt]bool{1: true, 2: false} {
 		bubble(t, 2, func(s *site) {
 			b, owner := s.bound()
 			defer b.leaveConnections()
@@ -163,47 +164,23 @@ func TestWithdrawalWhileAnAttemptWaitsForItsSeat(t *testing.T) {
 			}
 			seated := make(chan peer.EngineID, 2)
 			s.mu.Lock()
-			s.admit = func(_ context.Context, o Opening) error {
+			s.admit = func(_ context.Context, o session.Opening) error {
 				if seated <- o.Engine; o.Engine == to.engine.id {
 					late := c
-					late.attempt = withdrawn
+					late.Attempt = withdrawn
 					owner.door.withdraw(here, to.engine.id, late)
 				}
 				return nil
 			}
 			s.mu.Unlock()
-			c.attempt = 2
+			c.Attempt = 2
 			f := owner.door.takeAt(context.Background(), to.id, c)
-			if has := to.door.HasSession(c.session); has != moves || (f == nil) != moves {
+			if has := to.door.HasSession(c.Session); has != moves || (f == nil) != moves {
 				t.Errorf("%d withdrawn: taken is %v, the answer %v", withdrawn, has, f)
 			}
 			if <-seated; !moves && (len(seated) == 0 || <-seated != owner.engine.id) {
 				t.Errorf("%d withdrawn: the seat was not taken back", withdrawn)
 			}
 		})
-	}
-}
-
-// TestRefusedMoveBesideOneAgent checks that a session that has moved between two local engines survives a refused further move.
-func TestRefusedMoveBesideOneAgent(t *testing.T) {
-	o := &owner{
-		engines: map[string]*ownedEngine{}, table: newTable(nil), settings: DefaultSettings, now: time.Now,
-		state:  func(peer.EngineID) peer.State { return peer.StateActive },
-		choose: noChoice,
-	}
-	for name, health := range map[string]peer.Health{"y": peer.Healthy, "z": peer.Dead} {
-		o.engines[name] = &ownedEngine{
-			id: peer.MakeEngineID("a", name), Engine: &stubEngine{health: health}, reserved: map[SessionID]int64{}, documents: map[string]*openDocument{},
-		}
-	}
-	move := func(from, to string, attempt moveAttempt) *failure {
-		left := departure{peer.MakeEngineID("a", from), MovedOnRequest}
-		return o.take(context.Background(), claim{session: SessionID{1}, engine: to, open: openMove, left: left, attempt: attempt})
-	}
-	if f, refused := move("x", "y", 1), move("y", "z", 2); f != nil || refused == nil {
-		t.Fatalf("to an engine that is well: %v, to a dead one: %v", f, refused)
-	}
-	if !o.table.has(stay{SessionID{1}, o.engines["y"]}) {
-		t.Error("the session is gone")
 	}
 }

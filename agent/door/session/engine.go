@@ -1,6 +1,8 @@
-package door
+package session
 
 import (
+	"context"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -8,41 +10,71 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Engine is a local engine. Its methods are safe for concurrent use, and only Dial blocks.
+type Engine interface {
+	Name() string
+	Host() string                               // host:port, for logs
+	Dial(ctx context.Context) (net.Conn, error) // may be called often; refused connections update Health
+	Health() (peer.Health, time.Time)           // the health and when it last changed
+	Busy() bool                                 // the engine is unhealthy because it responds too slowly
+	MaxSessions() int                           // 0 for no limit
+	HostHeader() string                         // sent to the engine as Host; "" preserves the user's
+}
+
+const (
+	// CallTimeout is the timeout of a control call. A call continues after its response has become useless, so that a connection that
+	// is slow to open is ready for the next call.
+	CallTimeout = 2 * time.Second
+
+	// CountLag is the age of the session counts that doors compare. Responses reach a door milliseconds apart. During a burst at all
+	// doors, the engine that responded last would look fuller by the sessions that other doors opened in between, and every door
+	// would avoid it. So all owners leave out the sessions of the last CountLag (see LocalEngine.settled), and each door adds its own
+	// placements.
+	//
+	// The value is twice the default query timeout, so that a burst is over by then. With a longer lag, doors would all favor the
+	// same engine under steady load, as the simulation in package placement shows.
+	CountLag = 100 * time.Millisecond
 )
 
 // reservationLife is how long a reservation lasts. A door reserves on two engines and uses one; an unused reservation expires.
 const reservationLife = 2 * time.Second
 
-// ownedEngine is a local engine with its connections and session counts.
-type ownedEngine struct {
+// LocalEngine is a local engine with its connections and session counts.
+type LocalEngine struct {
 	Engine
-	id       peer.EngineID
-	pool     *upstream.Pool
-	work     workMeter
+	ID       peer.EngineID
+	Pool     *upstream.Pool
+	Work     workMeter
 	inFlight atomic.Int64  // requests that have not ended, without WebSockets
 	answered atomic.Uint64 // requests served since the agent started
-	circuit  circuit.Circuit
+	Circuit  circuit.Circuit
 
 	mu        sync.Mutex
 	sessions  int                      // rows in the table
 	fresh     []freshRow               // recently opened sessions, oldest first
-	reserved  map[SessionID]int64      // expiry of each reservation, in Unix nanoseconds
+	reserved  map[ID]int64             // expiry of each reservation, in Unix nanoseconds
 	documents map[string]*openDocument // documents by key
 }
 
+// Served returns the number of requests that the engine has served since the agent started.
+func (e *LocalEngine) Served() uint64 { return e.answered.Load() }
+
 // freshRow is a session so new that some responses to placement queries leave it out.
 type freshRow struct {
-	id    SessionID
+	id    ID
 	door  peer.ID // the door that placed it; "" if unknown
-	stamp stamp   // when it was placed, by that door's clock; 0 if unknown
+	stamp Stamp   // when it was placed, by that door's clock; 0 if unknown
 	at    int64   // when the row was opened, Unix nanoseconds
 }
 
 // freshLife is how long a session stays in the fresh list. It covers the oldest query that can still be useful, even if both the
 // owner and the door are slow.
-const freshLife = askLag + askLife
+const freshLife = CountLag + CallTimeout
 
 // openDocument is a document that sessions of an engine have open.
 type openDocument struct {
@@ -52,7 +84,7 @@ type openDocument struct {
 
 // reserve creates or extends a reservation for a session. It returns false if sessions and reservations together have reached
 // limit.
-func (e *ownedEngine) reserve(id SessionID, limit int, now int64) bool {
+func (e *LocalEngine) reserve(id ID, limit int, now int64) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.expireReservations(now)
@@ -64,14 +96,21 @@ func (e *ownedEngine) reserve(id SessionID, limit int, now int64) bool {
 }
 
 // release cancels a reservation.
-func (e *ownedEngine) release(id SessionID) {
+func (e *LocalEngine) release(id ID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.reserved, id)
 }
 
+// Reservations returns the number of reservations that the engine holds.
+func (e *LocalEngine) Reservations() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.reserved)
+}
+
 // expireReservations drops expired reservations.
-func (e *ownedEngine) expireReservations(now int64) {
+func (e *LocalEngine) expireReservations(now int64) {
 	for id, until := range e.reserved {
 		if until <= now {
 			delete(e.reserved, id)
@@ -80,23 +119,23 @@ func (e *ownedEngine) expireReservations(now int64) {
 }
 
 // opened counts a session that the table has added. ended undoes it.
-func (e *ownedEngine) opened(r *row, now int64) {
+func (e *LocalEngine) opened(r *Session, now int64) {
 	if !r.choice.export().Adopted { // an adopted session is already part of the engine's load
-		e.work.Opened()
+		e.Work.Opened()
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sessions++
-	delete(e.reserved, r.id)
+	delete(e.reserved, r.ID)
 	e.pruneFresh(now)
-	e.fresh = append(e.fresh, freshRow{r.id, r.door, r.decided, now})
+	e.fresh = append(e.fresh, freshRow{r.ID, r.door, r.decided, now})
 }
 
-func (e *ownedEngine) ended(r *row) {
+func (e *LocalEngine) ended(r *Session) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.sessions--
-	e.fresh = slices.DeleteFunc(e.fresh, func(f freshRow) bool { return f.id == r.id })
+	e.fresh = slices.DeleteFunc(e.fresh, func(f freshRow) bool { return f.id == r.ID })
 	for _, d := range r.documents {
 		h := e.documents[d]
 		if h.sessions--; h.sessions == 0 {
@@ -106,7 +145,7 @@ func (e *ownedEngine) ended(r *row) {
 }
 
 // addDocument counts a session for the document and returns the interned key.
-func (e *ownedEngine) addDocument(document string) string {
+func (e *LocalEngine) addDocument(document string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	h := e.documents[document]
@@ -120,24 +159,24 @@ func (e *ownedEngine) addDocument(document string) string {
 
 // pruneFresh removes old entries from the fresh list, and entries far in the future in case the clock was set back. An entry may be
 // slightly newer than now, because callers read the clock before they take the lock.
-func (e *ownedEngine) pruneFresh(now int64) {
+func (e *LocalEngine) pruneFresh(now int64) {
 	e.fresh = slices.DeleteFunc(e.fresh, func(f freshRow) bool {
 		return f.at <= now-int64(freshLife) || f.at > now+int64(freshLife)
 	})
 }
 
 // settled returns the session count that doors compare, and the number of recent sessions that it leaves out. It counts the
-// sessions that were open askLag ago, but of the querying door's own sessions those placed up to since. That door adds its later
+// sessions that were open CountLag ago, but of the querying door's own sessions those placed up to since. That door adds its later
 // placements itself, so each counts exactly once, whether it is open yet or not.
 //
 // Reservations count only toward the limit, because a door makes two per session and it is unknown which one will be used.
-func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) (settled, recent int) {
+func (e *LocalEngine) settled(door peer.ID, since Stamp, now int64) (settled, recent int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.pruneFresh(now)
 	for _, f := range e.fresh {
 		own := f.stamp != 0 && f.door == door
-		if own && f.stamp > since || !own && f.at > now-int64(askLag) {
+		if own && f.stamp > since || !own && f.at > now-int64(CountLag) {
 			recent++
 		}
 	}
@@ -145,9 +184,9 @@ func (e *ownedEngine) settled(door peer.ID, since stamp, now int64) (settled, re
 }
 
 // load returns the owner's part of a load report. It lists the documents with the most sessions.
-func (e *ownedEngine) load(health peer.Health, now int64) peer.EngineLoad {
+func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	l := peer.EngineLoad{Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1}
-	l.Usage.Work = e.work.Read(now)
+	l.Usage.Work = e.Work.Read(now)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l.Sessions = e.sessions
@@ -163,4 +202,17 @@ func (e *ownedEngine) load(health peer.Health, now int64) peer.EngineLoad {
 	l.Documents = l.Documents[:min(len(l.Documents), peer.MaxDocuments)]
 	slices.Sort(l.Documents)
 	return l
+}
+
+// workMeter measures the work of one engine, in Unix nanoseconds. A request is work from when it has been sent until its response
+// begins: the time that uploads, downloads and streams take depends on the user, not on the engine.
+type workMeter struct{ placement.Meter }
+
+// Replied implements tunnel.Observer. A late message from the engine is not taken for a reply, because some messages, such as
+// heartbeats, get no reply at all.
+func (w *workMeter) Replied(previous, asked, now int64) {
+	w.Resumed(time.Duration(asked - previous))
+	if now-asked <= int64(placement.LongestWait) {
+		w.Waited(asked, now)
+	}
 }

@@ -1,6 +1,7 @@
-package door
+package session
 
 import (
+	"hash/maphash"
 	"net/netip"
 	"slices"
 	"strings"
@@ -24,12 +25,12 @@ const (
 	cookieWait = 2 * time.Minute
 )
 
-// row is a session on a local engine. Its shard's lock guards it. Its ID, engine, door, decided and created never change.
-type row struct {
-	id        SessionID
-	engine    *ownedEngine
+// Session is a session on a local engine. Its shard's lock guards it. Its ID, engine, door, decided and created never change.
+type Session struct {
+	ID        ID
+	Engine    *LocalEngine
 	door      peer.ID // the door that placed the session; may be ""
-	decided   stamp
+	decided   Stamp
 	created   int64 // Unix nanoseconds of the monotonic clock
 	seen      int64
 	inFlight  int32
@@ -40,16 +41,11 @@ type row struct {
 	requests  uint64 // requests that the engine has served
 	addr      netip.Addr
 	user      string
-	pass      *passMark // the sign-in that the user last used, or nil
-	documents []string  // interned by the engine
+	pass      *SignIn  // the sign-in that the user last used, or nil
+	documents []string // interned by the engine
 	opened    openedDocuments
-	sockets   []socket // open WebSockets, each of which is in flight too
+	sockets   []Socket // open WebSockets, each of which is in flight too
 	origin    *origin  // nil: it has not moved
-}
-
-// socket is an open WebSocket that can be told to close.
-type socket interface {
-	Shutdown(code uint16, grace time.Duration)
 }
 
 // table holds the sessions of all local engines.
@@ -61,9 +57,9 @@ type table struct {
 
 type shard struct {
 	mu    sync.Mutex
-	rows  map[SessionID]*row
-	ended map[SessionID]int64 // the time after which a cookie no longer revives its session; 0 for immediately
-	order []SessionID         // the keys of ended, oldest first
+	rows  map[ID]*Session
+	ended map[ID]int64 // the time after which a cookie no longer revives its session; 0 for immediately
+	order []ID         // the keys of ended, oldest first
 	moved successors
 
 	attempts lastAttempts
@@ -72,23 +68,23 @@ type shard struct {
 func newTable(over Over) *table {
 	t := &table{over: over}
 	for i := range t.shards {
-		t.shards[i].rows = map[SessionID]*row{}
-		t.shards[i].ended = map[SessionID]int64{}
+		t.shards[i].rows = map[ID]*Session{}
+		t.shards[i].ended = map[ID]int64{}
 	}
 	return t
 }
 
-func (t *table) shard(id SessionID) *shard { return &t.shards[id[0]%tableShards] }
+func (t *table) shard(id ID) *shard { return &t.shards[id[0]%tableShards] }
 
 // enter registers a request with an existing session on e. If it returns nil, ended or foreign says whether the session has ended
 // or belongs to another user. An anonymous session is assigned to the first identified user who uses it. That does not apply to
 // sign-in at the door, because an attacker could have started the session and planted its cookie.
-func (t *table) enter(id SessionID, e *ownedEngine, user string, by passMark, now int64) (r *row, ended, foreign bool) {
+func (t *table) enter(id ID, e *LocalEngine, user string, by SignIn, now int64) (r *Session, ended, foreign bool) {
 	s := t.shard(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r = s.rows[id]
-	if r == nil || r.engine != e {
+	if r == nil || r.Engine != e {
 		when, known := s.ended[id]
 		return nil, known && when <= now, false
 	}
@@ -96,14 +92,14 @@ func (t *table) enter(id SessionID, e *ownedEngine, user string, by passMark, no
 }
 
 // join registers a request with a session, unless the session has ended or belongs to another user.
-func (t *table) join(r *row, user string, by passMark, now int64) (in *row, ended, foreign bool) {
+func (t *table) join(r *Session, user string, by SignIn, now int64) (in *Session, ended, foreign bool) {
 	if t.signedOut(r, by) {
 		return nil, true, false
 	}
 	switch {
 	case r.closing:
 		return nil, true, false
-	case (by.id != 0 || r.pass != nil) && r.user != user:
+	case (by.ID != 0 || r.pass != nil) && r.user != user:
 		return nil, false, true
 	case user != "" && r.user == "":
 		r.user = strings.Clone(user)
@@ -115,53 +111,40 @@ func (t *table) join(r *row, user string, by passMark, now int64) (in *row, ende
 	return r, false, false
 }
 
-// enterKnown registers a request with an existing session on the fast path. It returns nil if the slow path must decide. If noted
+// EnterKnown registers a request with an existing session on the fast path. It returns nil if the slow path must decide. If noted
 // is false, the caller must still record the request's document and address.
-func (t *table) enterKnown(id SessionID, e *ownedEngine, now int64, addr clientAddr, user, document []byte, by shownPass) (r *row, noted bool) {
+func (t *table) EnterKnown(id ID, e *LocalEngine, now int64, addr ClientAddr, user, document []byte, by SignInRef) (r *Session, noted bool) {
 	s := t.shard(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r = s.rows[id]
-	if r == nil || r.engine != e || r.closing || r.awaited() {
+	if r == nil || r.Engine != e || r.closing || r.awaited() {
 		return nil, false
 	}
-	if known := len(user) > 0 && by.mark != nil && by.mark == r.pass; !known { // the same pointer was checked when it was stored
+	if known := len(user) > 0 && by.SignIn != nil && by.SignIn == r.pass; !known { // the same pointer was checked when it was stored
 		if (len(user) > 0 || r.pass != nil) && r.user != string(user) || t.signedOut(r, by.value()) {
 			return nil, false
 		}
-		if by.lent {
+		if by.Borrowed {
 			r.notePass(by.value())
 		} else {
-			r.pass = by.mark
+			r.pass = by.SignIn
 		}
 	}
 	r.enter(now)
 	return r, addr.is(r.addr) && (len(document) == 0 || r.hasOpened(document))
 }
 
-// shownPass is the sign-in that comes with a request.
-type shownPass struct {
-	mark *passMark // nil if there is none
-	lent bool      // the memory will be reused, so it must be copied; otherwise it is immutable and unique to this user
-}
-
-func (p shownPass) value() passMark {
-	if p.mark == nil {
-		return passMark{}
-	}
-	return *p.mark
-}
-
-// signedOut reports whether the user comes with a new sign-in after the session's sign-in was revoked. Such a session must be left
+// SignedOut reports whether the user comes with a new sign-in after the session's sign-in was revoked. Such a session must be left
 // for the sweep to close. If it adopted the new sign-in, connections opened with the old one would stay open.
-func (t *table) signedOut(r *row, by passMark) bool {
-	return r.pass != nil && *r.pass != by && t.signOuts != nil && r.pass.signedOut(t.signOuts(), r.user)
+func (t *table) signedOut(r *Session, by SignIn) bool {
+	return r.pass != nil && *r.pass != by && t.signOuts != nil && r.pass.SignedOut(t.signOuts(), r.user)
 }
 
 // notePass stores the user's current sign-in. It allocates only when that changes.
-func (r *row) notePass(by passMark) {
+func (r *Session) notePass(by SignIn) {
 	switch {
-	case by.id == 0:
+	case by.ID == 0:
 		r.pass = nil
 	case r.pass == nil || *r.pass != by:
 		own := by // taking the parameter's address would allocate on every call
@@ -169,26 +152,26 @@ func (r *row) notePass(by passMark) {
 	}
 }
 
-func (r *row) enter(now int64) {
+func (r *Session) enter(now int64) {
 	r.inFlight++
-	r.engine.work.Resumed(time.Duration(now - r.seen))
+	r.Engine.Work.Resumed(time.Duration(now - r.seen))
 	r.seen = max(r.seen, now)
-	r.engine.inFlight.Add(1)
+	r.Engine.inFlight.Add(1)
 }
 
 // open inserts a session, or joins the one that a concurrent request has opened, and registers a request with it. It returns nil if
 // that session belongs to another user. It replaces the same session on another local engine, from which it has moved. If the
 // session has already moved on from here, open returns the new engine instead.
-func (t *table) open(fresh *row, c *claim, now int64) (r *row, to peer.EngineID) {
-	s, at := t.shard(fresh.id), stay{fresh.id, fresh.engine}
+func (t *table) open(fresh *Session, c *Claim, now int64) (r *Session, to peer.EngineID) {
+	s, at := t.shard(fresh.ID), stay{fresh.ID, fresh.Engine}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.taken() && !s.attempts.stands(c) {
-		return nil, c.left.from
+		return nil, c.Left.From
 	}
-	old := s.rows[fresh.id]
-	if old != nil && old.engine == fresh.engine && !old.closing {
-		var by passMark
+	old := s.rows[fresh.ID]
+	if old != nil && old.Engine == fresh.Engine && !old.closing {
+		var by SignIn
 		if fresh.pass != nil {
 			by = *fresh.pass
 		}
@@ -198,100 +181,100 @@ func (t *table) open(fresh *row, c *claim, now int64) (r *row, to peer.EngineID)
 	if to := s.moved.of(at, c.arrival()); to != "" {
 		return nil, to
 	}
-	if old != nil && c.taken() && old.engine.id != c.left.from && !old.awaited() && old.moves >= c.moves {
-		return nil, old.engine.id // the attempt is outdated: a door has since moved the session to another local engine
+	if old != nil && c.taken() && old.Engine.ID != c.Left.From && !old.awaited() && old.moves >= c.Moves {
+		return nil, old.Engine.ID // the attempt is outdated: a door has since moved the session to another local engine
 	}
 	if old != nil {
 		s.remove(old)
-		if fresh.left() == (departure{old.engine.id, MovedOnRequest}) {
-			s.moved.add(stay{old.id, old.engine}, successor{fresh.engine.id, old.moves})
+		if fresh.left() == (Move{old.Engine.ID, MovedOnRequest}) {
+			s.moved.add(stay{old.ID, old.Engine}, successor{fresh.Engine.ID, old.moves})
 		}
 	}
-	if s.ended[fresh.id] > now { // the session was abandoned, but its cookie came back in time
-		delete(s.ended, fresh.id)
+	if s.ended[fresh.ID] > now { // the session was abandoned, but its cookie came back in time
+		delete(s.ended, fresh.ID)
 	}
 	s.moved.forget(at)
-	s.rows[fresh.id] = fresh
-	fresh.engine.opened(fresh, now)
+	s.rows[fresh.ID] = fresh
+	fresh.Engine.opened(fresh, now)
 	fresh.enter(now)
 	return fresh, ""
 }
 
-// leave unregisters a request. It counts the request only if the engine responded, because other requests are retried or dropped.
-func (t *table) leave(r *row, now int64, answered bool) {
-	s := t.shard(r.id)
+// Leave unregisters a request. It counts the request only if the engine responded, because other requests are retried or dropped.
+func (t *table) Leave(r *Session, now int64, answered bool) {
+	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.inFlight--
 	r.seen = max(r.seen, now)
-	r.engine.inFlight.Add(-1)
+	r.Engine.inFlight.Add(-1)
 	if answered {
-		r.engine.answered.Add(1)
+		r.Engine.answered.Add(1)
 		r.requests++
 	}
-	if r.closing && r.inFlight == 0 && s.rows[r.id] == r {
+	if r.closing && r.inFlight == 0 && s.rows[r.ID] == r {
 		s.remove(r)
 		t.ended(s, r)
 	}
 }
 
 // ended records that a session has ended permanently.
-func (t *table) ended(s *shard, r *row) {
-	s.remember(r.id, 0)
+func (t *table) ended(s *shard, r *Session) {
+	s.remember(r.ID, 0)
 	if t.over != nil {
-		t.over(r.id, r.engine.id, false)
+		t.over(r.ID, r.Engine.ID, false)
 	}
 }
 
 // cancel unregisters a request that opened a session but did not reach the engine. It removes the session unless another request is
 // using it. Only a fresh session is reported as over; any other continues elsewhere.
-func (t *table) cancel(r *row, fresh bool) {
-	s := t.shard(r.id)
+func (t *table) cancel(r *Session, fresh bool) {
+	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.inFlight--
-	r.engine.inFlight.Add(-1)
-	if r.inFlight == 0 && s.rows[r.id] == r {
+	r.Engine.inFlight.Add(-1)
+	if r.inFlight == 0 && s.rows[r.ID] == r {
 		s.remove(r)
 		if fresh && t.over != nil {
-			t.over(r.id, r.engine.id, true)
+			t.over(r.ID, r.Engine.ID, true)
 		}
 	}
 }
 
 // dismiss removes a transient session after its only request. Its cookie, if any, still leads to the same engine.
-func (t *table) dismiss(r *row) {
-	s := t.shard(r.id)
+func (t *table) dismiss(r *Session) {
+	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.inFlight > 0 || r.requests > 1 || s.rows[r.id] != r {
+	if r.inFlight > 0 || r.requests > 1 || s.rows[r.ID] != r {
 		return
 	}
 	t.discard(s, r)
 }
 
 // discard removes a session as if it had never been used.
-func (t *table) discard(s *shard, r *row) {
+func (t *table) discard(s *shard, r *Session) {
 	s.remove(r)
 	if t.over != nil {
-		t.over(r.id, r.engine.id, true)
+		t.over(r.ID, r.Engine.ID, true)
 	}
 }
 
 // abandoned reports whether an anonymous client has fetched one page and has not come back with its cookie. No list of user
 // agents knows all such clients. If the cookie does come later, it still leads to the same engine.
-func (r *row) abandoned(now int64) bool {
+func (r *Session) abandoned(now int64) bool {
 	return r.onTrial && r.requests <= 1 && r.inFlight == 0 && now-r.seen > int64(cookieWait)
 }
 
-// drop removes the sessions of a dead engine and returns their WebSockets. The sessions may be reopened.
-func (t *table) drop(e *ownedEngine) []socket {
-	var over []socket
+// Drop removes the sessions of a dead engine and returns their WebSockets. The sessions may be reopened.
+func (t *table) Drop(e *LocalEngine) []Socket {
+	var over []Socket
 	for i := range t.shards {
 		s := &t.shards[i]
 		s.mu.Lock()
 		for _, r := range s.rows {
-			if r.engine == e {
+			if r.Engine == e {
 				over = append(over, r.sockets...)
 				s.remove(r)
 			}
@@ -301,46 +284,47 @@ func (t *table) drop(e *ownedEngine) []socket {
 	return over
 }
 
-// note records a request's document and client address in its session.
-func (t *table) note(r *row, document string, addr netip.Addr) {
-	s := t.shard(r.id)
+// Note records a request's document and client address in its session.
+func (t *table) Note(r *Session, document string, addr netip.Addr) {
+	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if addr.IsValid() {
 		r.addr = addr
 	}
-	if document == "" || s.rows[r.id] != r || len(r.documents) >= maxRowDocuments || slices.Contains(r.documents, document) {
+	if document == "" || s.rows[r.ID] != r || len(r.documents) >= maxRowDocuments || slices.Contains(r.documents, document) {
 		return
 	}
-	r.documents = append(r.documents, r.engine.addDocument(document))
+	r.documents = append(r.documents, r.Engine.addDocument(document))
 }
 
-// attach adds a WebSocket to a row; it returns false when the session is over.
-func (t *table) attach(r *row, w socket) bool {
-	s := t.shard(r.id)
+// Attach adds a WebSocket to a row; it returns false when the session is over.
+func (t *table) Attach(r *Session, w Socket) bool {
+	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.closing || s.rows[r.id] != r {
+	if r.closing || s.rows[r.ID] != r {
 		return false
 	}
 	r.sockets = append(r.sockets, w)
-	r.engine.inFlight.Add(-1) // an idle WebSocket does not count as load
+	r.Engine.inFlight.Add(-1) // an idle WebSocket does not count as load
 	return true
 }
 
-func (t *table) detach(r *row, w socket) {
-	s := t.shard(r.id)
+// Detach removes a WebSocket from its session.
+func (t *table) Detach(r *Session, w Socket) {
+	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := slices.Index(r.sockets, w); i >= 0 {
 		r.sockets = slices.Delete(r.sockets, i, i+1)
-		r.engine.inFlight.Add(1) // the end of the request subtracts it again
+		r.Engine.inFlight.Add(1) // the end of the request subtracts it again
 	}
 }
 
 // end removes a session immediately, or returns nil if it does not exist. It returns the session's WebSockets and the number of its
 // other requests in progress, which the caller must end.
-func (t *table) end(id SessionID) (r *row, open []socket, requests int) {
+func (t *table) end(id ID) (r *Session, open []Socket, requests int) {
 	s := t.shard(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -355,16 +339,22 @@ func (t *table) end(id SessionID) (r *row, open []socket, requests int) {
 
 // sweep removes the sessions that have reached their idle timeout or lifetime. It returns the WebSockets and IDs of expired
 // sessions that are still in use.
-func (t *table) sweep(now int64, lasting *sessionLimits) (over []socket, last []SessionID) {
+func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []Socket, last []ID) {
+	byEngine := map[*LocalEngine]*sessionLimits{}
 	for i := range t.shards {
 		s := &t.shards[i]
 		s.mu.Lock()
 		for _, r := range s.rows {
-			l := lasting.at(r.engine).of(r.documents)
+			cached := byEngine[r.Engine]
+			if cached == nil {
+				cached = limitsOf(r.Engine.Name()).cached()
+				byEngine[r.Engine] = cached
+			}
+			l := cached.of(r.documents)
 			switch {
 			case r.abandoned(now):
 				if t.discard(s, r); l.idle > 0 {
-					s.remember(r.id, r.seen+int64(l.idle)) // until then its cookie may still revive it
+					s.remember(r.ID, r.seen+int64(l.idle)) // until then its cookie may still revive it
 				}
 				continue
 			case l.life > 0 && now-r.created > int64(l.life):
@@ -373,7 +363,7 @@ func (t *table) sweep(now int64, lasting *sessionLimits) (over []socket, last []
 						over = append(over, r.sockets...)
 					}
 					r.closing = true
-					last = append(last, r.id)
+					last = append(last, r.ID)
 					continue
 				}
 			case r.inFlight > 0 || l.idle <= 0 || now-r.seen <= int64(l.idle):
@@ -388,13 +378,13 @@ func (t *table) sweep(now int64, lasting *sessionLimits) (over []socket, last []
 }
 
 // remove takes r out of the shard and of its engine's counts.
-func (s *shard) remove(r *row) {
-	delete(s.rows, r.id)
-	r.engine.ended(r)
+func (s *shard) remove(r *Session) {
+	delete(s.rows, r.ID)
+	r.Engine.ended(r)
 }
 
 // remember keeps the IDs of ended sessions, the newest maxEnded of them.
-func (s *shard) remember(id SessionID, from int64) {
+func (s *shard) remember(id ID, from int64) {
 	if _, ok := s.ended[id]; !ok {
 		s.order = append(s.order, id)
 	}
@@ -406,7 +396,7 @@ func (s *shard) remember(id SessionID, from int64) {
 }
 
 // each calls f with every row, a shard at a time and under its lock.
-func (t *table) each(f func(*row)) {
+func (t *table) each(f func(*Session)) {
 	for i := range t.shards {
 		s := &t.shards[i]
 		s.mu.Lock()
@@ -415,4 +405,51 @@ func (t *table) each(f func(*row)) {
 		}
 		s.mu.Unlock()
 	}
+}
+
+// openedDocuments is the set of documents that the engine has served in a session.
+type openedDocuments struct {
+	known uint16              // bit i stands for the session's i-th document
+	more  map[uint64]struct{} // hashes of the documents that do not fit into the session's list
+}
+
+const (
+	// maxMoreOpened limits openedDocuments.more. When the map is full it is cleared, so a document may be recorded again.
+	maxMoreOpened = 1024
+	_             = uint16(1 << (maxRowDocuments - 1)) // compile-time check that known has a bit for each document
+)
+
+var documentSeed = maphash.MakeSeed()
+
+// hasOpened reports whether the engine has served a document in this session.
+func (r *Session) hasOpened(document []byte) bool {
+	for i := range r.documents {
+		if r.documents[i] == string(document) {
+			return r.opened.known&(1<<i) != 0
+		}
+	}
+	_, ok := r.opened.more[maphash.Bytes(documentSeed, document)]
+	return ok
+}
+
+// MarkOpened records that the engine has served a document. If this is the first time, it returns the session's user and address and
+// true.
+func (t *table) MarkOpened(r *Session, document string) (user string, client netip.Addr, first bool) {
+	s := t.shard(r.ID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.hasOpened([]byte(document)) {
+		return "", netip.Addr{}, false
+	}
+	for i := range r.documents {
+		if r.documents[i] == document {
+			r.opened.known |= 1 << i
+			return r.user, r.addr, true
+		}
+	}
+	if r.opened.more == nil || len(r.opened.more) >= maxMoreOpened {
+		r.opened.more = map[uint64]struct{}{}
+	}
+	r.opened.more[maphash.String(documentSeed, document)] = struct{}{}
+	return r.user, r.addr, true
 }

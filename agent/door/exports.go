@@ -1,0 +1,24 @@
+package door
+
+import (
+	"github.com/ushercluster/usher/agent/door/session"
+)
+
+// These aliases let other packages configure and use the door without importing its parts.
+
+// Types of package session.
+type (
+	Engine        = session.Engine
+	Opening       = session.Opening
+	NoSeat        = session.NoSeat
+	DocumentLimit = session.DocumentLimit
+	SessionID     = session.ID
+	SessionInfo   = session.Info
+	Departure     = session.Departure
+)
+
+// MovedOnRequest is the reason for a move that an operator requested.
+const MovedOnRequest = session.MovedOnRequest
+
+// ParseSessionID parses the output of SessionID.String.
+func ParseSessionID(s string) (SessionID, error) { return session.ParseID(s) }

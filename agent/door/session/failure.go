@@ -1,0 +1,141 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// HeaderRefused is the header in which an owner sends a Refusal.
+const HeaderRefused = "X-Usher-Refused"
+
+// Refusal is an owner's reason for not serving a request. It is sent in X-Usher-Refused. Every value except RefusedLost guarantees
+// that no engine has seen the request.
+type Refusal string
+
+// The refusals.
+const (
+	RefusedNotHere     Refusal = "not_here"         // the agent has no such engine
+	RefusedDead        Refusal = "engine_dead"      // the engine refuses connections
+	RefusedLost        Refusal = "engine_lost"      // the connection closed without a response
+	RefusedBusy        Refusal = "engine_busy"      // the engine does not accept connections in time
+	RefusedUnhealthy   Refusal = "engine_unhealthy" // only when a session opens
+	RefusedDraining    Refusal = "draining"         // only when a session opens
+	RefusedFull        Refusal = "full"             // only when a session opens
+	RefusedEnded       Refusal = "ended"            // the session was idle too long, or was closed
+	RefusedMoved       Refusal = "moved"            // an operator moved the session to another engine
+	RefusedOtherUser   Refusal = "another_user"     // the session belongs to another user
+	RefusedNoSeat      Refusal = "no_seat"          // only when a session opens
+	RefusedGone        Refusal = "owner_gone"       // the owner is stopping, or a relay cannot reach it
+	RefusedUnreachable Refusal = "owner_unreachable"
+)
+
+// Cause converts a refusal that makes a session move into the reason for the move.
+func (r Refusal) Cause() placement.Reason {
+	switch r {
+	case RefusedNotHere:
+		return EngineGone
+	case RefusedDead:
+		return placement.Dead
+	case RefusedUnhealthy:
+		return placement.Unhealthy
+	case RefusedDraining:
+		return placement.NodeDraining
+	case RefusedFull:
+		return placement.Full
+	}
+	return placement.NodeLost
+}
+
+// NoSeat is an error from Admit whose text is shown to the user. The text of other errors is not shown.
+type NoSeat struct {
+	Text string
+	Free time.Duration // time until a seat may be free; 0 if unknown
+	Away bool          // the cluster was unreachable, so another node may have a seat
+}
+
+func (e *NoSeat) Error() string { return e.Text }
+
+// Failure describes an attempt that got no response from an engine.
+type Failure struct {
+	Refusal        Refusal
+	DeadFor        time.Duration // with RefusedDead: how long the engine has been dead
+	CircuitOpenFor time.Duration // with RefusedBusy: how long the circuit breaker stays open; 0 if it is closed
+	Seat           *NoSeat       // with RefusedNoSeat: what to tell the user; may be nil
+	MovedTo        peer.EngineID // with RefusedMoved
+	Sent           bool          // an engine may have seen the request
+	RelayFailed    bool          // with RefusedUnreachable: the relay is unreachable, and the owner's state is unknown
+	Final          *page.Problem // if set, do not retry but send this error page
+	ClientGone     bool          // the client has disconnected
+	Err            error         // for the log
+}
+
+// Refuse returns the failure for a refusal.
+func Refuse(r Refusal) *Failure { return &Failure{Refusal: r, Sent: r == RefusedLost} }
+
+// movedOn returns the failure for a request whose session has moved to another engine.
+func movedOn(to peer.EngineID) *Failure { return &Failure{Refusal: RefusedMoved, MovedTo: to} }
+
+// Diagnose converts an error from package upstream into a failure. Only ctx shows whether the user has disconnected, because a dial
+// is also canceled when gossip declares a node lost.
+func Diagnose(ctx context.Context, err error) *Failure {
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		return &Failure{ClientGone: true, Err: err}
+	}
+	var (
+		notSent *upstream.NotSentError
+		limit   *upstream.TimeoutError
+		bad     *upstream.BadAnswerError
+		body    *upstream.BodyError
+	)
+	switch {
+	case errors.Is(err, upstream.ErrCut) && !errors.As(err, &notSent):
+		return &Failure{Refusal: RefusedUnreachable, Sent: true, Err: err}
+	case errors.As(err, &body):
+		return &Failure{ClientGone: true, Sent: true, Err: err}
+	case errors.As(err, &notSent) && upstream.Refused(err):
+		return &Failure{Refusal: RefusedDead, Err: err}
+	case errors.As(err, &notSent):
+		return &Failure{Refusal: RefusedBusy, Err: err}
+	case errors.As(err, &limit):
+		return &Failure{Final: page.EngineTimeout, Sent: true, Err: err}
+	case errors.As(err, &bad):
+		return &Failure{Final: page.BadResponse, Sent: true, Err: err}
+	case errors.Is(err, upstream.ErrBadField):
+		return &Failure{Final: page.BadRequest, Err: err}
+	}
+	return &Failure{Refusal: RefusedLost, Sent: true, Err: err}
+}
+
+// ForOwner adjusts f for a connection that led to the owner's agent rather than to an engine, and returns f.
+func (f *Failure) ForOwner() *Failure {
+	switch f.Refusal {
+	case RefusedDead:
+		f.Refusal = RefusedGone
+	case RefusedBusy:
+		f.Refusal = RefusedUnreachable
+	}
+	return f
+}
+
+// Outcome classifies a failure for the circuit breaker. It returns Unclear for failures that the client may have caused, and for
+// refused connections, which the health check handles.
+func (f *Failure) Outcome() circuit.Outcome {
+	var limit *upstream.TimeoutError
+	late := errors.As(f.Err, &limit)
+	switch {
+	case f.ClientGone, errors.Is(f.Err, upstream.ErrEnded):
+	case f.Refusal == RefusedLost:
+		return circuit.Lost
+	case f.Final == page.EngineTimeout && (!late || limit.Phase == upstream.PhaseHead),
+		f.Refusal == RefusedBusy && late && limit.Phase == upstream.PhaseDial:
+		return circuit.Late
+	}
+	return circuit.Unclear
+}

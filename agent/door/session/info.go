@@ -1,0 +1,165 @@
+package session
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Info is a snapshot of a local session.
+type Info struct {
+	ID         ID
+	Engine     peer.EngineID
+	Created    time.Time
+	LastSeen   time.Time
+	Documents  []string // sorted
+	First      string   // the first document that it opened, or ""
+	Client     string   // the user's address
+	User       string
+	Requests   uint64 // served by the engine since this agent started
+	InFlight   int    // requests in progress
+	WebSockets int
+	Moved      *Departure // nil unless this agent knows that the session has moved
+	Door       peer.ID    // the entry door; "" if unknown
+	Choice     Choice     // why the session is on this engine
+}
+
+// List returns the local sessions that keep accepts, oldest first. A nil keep accepts all. keep must not call the owner.
+func (o *Owner) List(keep func(Info) bool) []Info {
+	var out []Info
+	o.table.each(func(r *Session) {
+		s := o.infoOf(r)
+		if keep == nil || keep(s) {
+			out = append(out, s)
+		}
+	})
+	slices.SortFunc(out, func(a, b Info) int {
+		return cmp.Or(a.Created.Compare(b.Created), bytes.Compare(a.ID[:], b.ID[:]))
+	})
+	return out
+}
+
+// Lookup returns a local session, or false if it is not here.
+func (o *Owner) Lookup(id ID) (Info, bool) {
+	s := o.table.shard(id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.rows[id]
+	if r == nil {
+		return Info{}, false
+	}
+	return o.infoOf(r), true
+}
+
+// Has reports whether a session is open on a local engine.
+func (o *Owner) Has(id ID) bool {
+	s := o.table.shard(id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.rows[id] != nil
+}
+
+// Loads returns the load of each local engine, sorted by name. Permille is -1 and Usage has only Work, because the owner does not
+// know the other signals. A closed session counts until its last request has ended, so that a drain waits for it.
+func (o *Owner) Loads() []peer.EngineLoad {
+	out := make([]peer.EngineLoad, 0, len(o.Engines))
+	for _, e := range o.Engines {
+		l := e.load(o.reportedHealth(e), o.cfg.Now().UnixNano())
+		l.Sessions += o.lastAnswers.unfinished(e, o.table)
+		out = append(out, l)
+	}
+	slices.SortFunc(out, func(a, b peer.EngineLoad) int { return strings.Compare(a.Name, b.Name) })
+	return out
+}
+
+// Users counts the distinct users with local sessions. Each anonymous session counts as one user.
+func (o *Owner) Users() int {
+	known, nobody := map[string]struct{}{}, 0
+	o.table.each(func(r *Session) {
+		if r.user == "" {
+			nobody++
+		} else {
+			known[r.user] = struct{}{}
+		}
+	})
+	return len(known) + nobody
+}
+
+// Count returns the number of sessions on all local engines.
+func (o *Owner) Count() int {
+	n := 0
+	for _, e := range o.Engines {
+		e.mu.Lock()
+		n += e.sessions
+		e.mu.Unlock()
+	}
+	return n
+}
+
+// infoOf returns a snapshot of a session. The caller must hold the lock of its shard.
+func (o *Owner) infoOf(r *Session) Info {
+	s := Info{
+		ID: r.ID, Engine: r.Engine.ID, Created: o.wallTime(r.created), LastSeen: o.wallTime(r.seen),
+		Documents: slices.Sorted(slices.Values(r.documents)), User: r.user,
+		Requests: r.requests, InFlight: int(r.inFlight) - len(r.sockets), WebSockets: len(r.sockets),
+		Door: r.door, Choice: r.choice.export(),
+	}
+	if len(r.documents) > 0 {
+		s.First = r.documents[0]
+	}
+	if m := r.origin; m != nil {
+		s.Moved = &Departure{m.From, m.Why, o.wallTime(m.at)}
+	}
+	if r.addr.IsValid() {
+		s.Client = r.addr.String()
+	}
+	return s
+}
+
+// wallTime converts a monotonic time in Unix nanoseconds to wall time.
+func (o *Owner) wallTime(at int64) time.Time {
+	return o.cfg.Wall().Add(time.Duration(at - o.cfg.Now().UnixNano()))
+}
+
+// Choice explains why a session is on its engine.
+type Choice struct {
+	Adopted, Moved, Keyed bool // it predates the agent's start; it left another engine; its client key maps here
+	Engines, Holders      int  // engines that accepted sessions, including this one; those that had the document loaded
+	Held, ByDocument      bool // this engine had the document loaded; the strategy also prefers such engines
+}
+
+// choice records how a session was placed and how many engines were available, so that operators can see why it is on its engine.
+// It is compact because every session has one.
+type choice struct {
+	opening          byte // an index into openings
+	held, documented bool // the engine had the document loaded; the strategy also prefers such engines
+	engines, holders uint16
+}
+
+// openings lists the ways in which a session opens. "" means that it was adopted: its cookie predates this agent's start.
+func openings() [4]OpenMode { return [...]OpenMode{"", OpenNew, OpenMove, OpenKey} }
+
+func (c choice) export() Choice {
+	how := openings()[c.opening]
+	return Choice{
+		Adopted: how == "", Moved: how == OpenMove, Keyed: how == OpenKey,
+		Engines: int(c.engines), Holders: int(c.holders), Held: c.held, ByDocument: c.documented,
+	}
+}
+
+// choose returns the choice to store for a session that opens on e.
+func (o *Owner) choose(e peer.EngineID, how OpenMode, document string) choice {
+	if how == "" {
+		return choice{}
+	}
+	all, c := openings(), o.cfg.Alternatives(e, document)
+	return choice{
+		opening: byte(max(slices.Index(all[:], how), 0)), held: c.Held, documented: c.ByDocument,
+		engines: uint16(min(c.Engines, math.MaxUint16)), holders: uint16(min(c.Holders, math.MaxUint16)),
+	}
+}

@@ -1,0 +1,427 @@
+// Package session tracks the sessions on an agent's own engines.
+//
+// The Owner decides whether a session may open, counts its requests, and ends it. A door describes the session of each request
+// in a Claim, whether that door is local or remote. The owner returns a Lease for the request, or a Failure:
+//
+//	Offer ─► reservation ─► BeginRequest ─► open session ─► End, Expire, EndSignIns or HandOver
+//
+// The door's fast path skips claims and leases for sessions that are already open. It calls EnterKnown and Leave, which
+// do not allocate.
+package session
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Opening describes a session that is about to open on a local engine.
+type Opening struct {
+	Session  ID
+	Engine   peer.EngineID
+	Document string // "" when the request names none
+	Client   string // the user's address
+	User     string // "" for an anonymous user
+	// Known says that the session existed before: it moved here from a lost engine,
+	// or this agent was restarted. It must not cost a second seat.
+	Known bool
+	// AskOnly checks whether a seat appears to be available, without taking it. The call is repeated without AskOnly after the
+	// engine has responded.
+	AskOnly bool
+	// Siblings are the other sessions whose cookies the browser sent. They are set only for identified users.
+	Siblings []ID
+}
+
+// Admit decides whether a session may open. An error refuses the session with status 402. Admit may block until ctx is done. It can
+// be called more than once for a session and must then return the same result.
+type Admit func(context.Context, Opening) error
+
+// Over is called when a local session ends permanently, but not when it moves or loses its engine. unused means that the session
+// never really began: no engine saw it, or the engine had no content for it. Over is called under a lock, so it must not block or
+// call the door.
+type Over func(id ID, engine peer.EngineID, unused bool)
+
+// Config configures an Owner. Admit and Over may be nil. All functions must be safe for concurrent use.
+type Config struct {
+	Self    peer.ID
+	Engines []Engine
+	NewPool func(Engine) *upstream.Pool
+
+	Limits  func(engine string) Limits // the current limits of the engine's application
+	Circuit func() circuit.Settings
+	State   func(peer.EngineID) peer.State // combines the states of the engine and its node
+	// Alternatives describes the engines that are available when a session opens on e. It leaves Adopted, Moved and Keyed unset.
+	Alternatives func(e peer.EngineID, document string) Choice
+	SignOuts     func() *pass.SignOuts
+
+	Admit Admit
+	Over  Over
+
+	Now  func() time.Time // a monotonic clock
+	Wall func() time.Time // the wall clock, for the times in Info
+	Log  zerolog.Logger
+}
+
+// Owner manages the sessions of the local engines. No other agent counts them. It is safe for concurrent use.
+type Owner struct {
+	*table
+	Engines map[string]*LocalEngine // by name; read-only
+
+	cfg         Config
+	lastAnswers lastAnswers
+}
+
+// NewOwner returns an owner without sessions. The caller must close the engines' pools when it is done.
+func NewOwner(cfg Config) *Owner {
+	o := &Owner{table: newTable(cfg.Over), Engines: map[string]*LocalEngine{}, cfg: cfg}
+	o.table.signOuts = cfg.SignOuts
+	for _, e := range cfg.Engines {
+		o.Engines[e.Name()] = &LocalEngine{
+			Engine: e, ID: peer.MakeEngineID(cfg.Self, e.Name()), Pool: cfg.NewPool(e),
+			reserved: map[ID]int64{}, documents: map[string]*openDocument{},
+		}
+	}
+	return o
+}
+
+// Lease represents one request in progress on a local engine. The caller must end it exactly once.
+type Lease struct {
+	o       *Owner
+	Engine  *LocalEngine
+	Session *Session
+	permit  circuit.Permit // from the circuit breaker
+	// opened means that this request opened the session here, and fresh that the session did not exist anywhere before.
+	opened, fresh bool
+	// answered means that the engine has responded, even if with an error status.
+	answered bool
+	// Transient means that the session ends with this request, unless other requests have used it.
+	Transient bool
+	// seatDue means that the session still needs a seat, unless the engine responds with 404 or 410.
+	seatDue bool
+}
+
+// Responded records that the engine has responded. If notFound is true, a session that this request created ends with it.
+func (l *Lease) Responded(notFound bool) {
+	l.answered = true
+	l.Transient = l.Transient || l.fresh && notFound
+	l.seatDue = l.seatDue && !notFound
+	l.o.RecordOutcome(l.Engine, l.permit, l.Session.ID, circuit.Answered)
+}
+
+// TakeSeat takes the session's seat if that was deferred until the engine's response. On failure it ends the lease.
+func (l *Lease) TakeSeat(ctx context.Context, c Claim) *Failure {
+	if !l.seatDue {
+		return nil
+	}
+	f := l.o.Admit(ctx, l.Engine, c, false)
+	if f != nil {
+		l.cancel()
+	}
+	return f
+}
+
+// Fail ends the lease of a request that got no response. sent means that the engine may have seen the request.
+func (l *Lease) Fail(out circuit.Outcome, sent bool) {
+	if l.o.RecordOutcome(l.Engine, l.permit, l.Session.ID, out); sent {
+		l.End()
+	} else {
+		l.cancel()
+	}
+}
+
+// End ends the lease of a finished request.
+func (l *Lease) End() {
+	now := l.o.cfg.Now().UnixNano()
+	if l.o.table.Leave(l.Session, now, l.answered); l.Transient {
+		l.o.table.dismiss(l.Session)
+	}
+}
+
+// cancel ends the lease of a request that no engine has seen.
+func (l *Lease) cancel() {
+	if l.opened {
+		l.o.table.cancel(l.Session, l.fresh)
+		return
+	}
+	l.End()
+}
+
+// BeginRequest registers a request with its session, and opens the session if the claim says so. A session that should be open but
+// is unknown predates a restart of this agent. It is adopted, because the engine may still have it. If users sign in, only the
+// session's own user can cause that.
+func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
+	e := o.Engines[c.Engine]
+	if e == nil {
+		return nil, Refuse(RefusedNotHere)
+	}
+	if f := o.dead(e); f != nil {
+		return nil, f
+	}
+	if to := o.table.settle(stay{c.Session, e}, &c); to != "" {
+		return nil, movedOn(to)
+	}
+	now := o.cfg.Now().UnixNano()
+	r, ended, foreign := o.table.enter(c.Session, e, c.User, c.SignIn, now)
+	if foreign {
+		return nil, Refuse(RefusedOtherUser)
+	}
+	opened := r == nil
+	if opened {
+		if to := o.table.successor(stay{c.Session, e}, c.arrival()); to != "" {
+			return nil, movedOn(to)
+		}
+	}
+	if opened && ended && c.Open == "" {
+		return nil, Refuse(RefusedEnded)
+	}
+	ask := o.enterCircuit
+	if opened && c.Open != "" {
+		ask = o.enterCircuitToOpen
+	}
+	permit, f := ask(e)
+	switch {
+	case f != nil && !opened:
+		o.table.Leave(r, now, false)
+	case f == nil && opened:
+		if r, f = o.open(ctx, e, c); f != nil { // return the permit, because the engine was not contacted
+			e.Circuit.Done(permit, circuit.Unclear, circuit.Session(c.Session), o.cfg.Now(), o.cfg.Circuit())
+		}
+	}
+	if f != nil {
+		return nil, f
+	}
+	o.table.Note(r, c.Document, c.Client)
+	o.table.arrived(r, c, now)
+	fresh := opened && (c.Open == OpenNew || c.Open == OpenKey)
+	return &Lease{o: o, Engine: e, Session: r, permit: permit, opened: opened, fresh: fresh, Transient: fresh && c.Transient(), seatDue: opened && c.seatedLater()}, nil
+}
+
+// Admit asks Admit whether the session may open. If only is true, it checks for a seat without taking one.
+func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, only bool) *Failure {
+	if o.cfg.Admit == nil || c.Transient() && c.Need == TransientNoSeat {
+		return nil
+	}
+	err := o.cfg.Admit(ctx, Opening{
+		Session: c.Session, Engine: e.ID, Document: c.Document, Client: c.Client.String(), User: c.User,
+		Known: c.Open == "" || c.Open == OpenMove, AskOnly: only, Siblings: c.siblingIDs(),
+	})
+	if err == nil {
+		return nil
+	}
+	f := &Failure{Refusal: RefusedNoSeat, Err: err}
+	errors.As(err, &f.Seat)
+	return f
+}
+
+// dead returns a failure that says how long the engine has been dead, or nil if it is alive. It also resets a dead engine's circuit
+// breaker, because the replacement will be a new process.
+func (o *Owner) dead(e *LocalEngine) *Failure {
+	health, since := e.Health()
+	if health != peer.Dead {
+		return nil
+	}
+	e.Circuit.Reset()
+	return &Failure{Refusal: RefusedDead, DeadFor: o.cfg.Now().Sub(since)}
+}
+
+func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *Failure) {
+	if c.Open != OpenNew && c.Open != OpenKey {
+		switch {
+		case o.cfg.Limits(c.Engine).SignIn && c.Session != c.Session.OwnedBy(c.User):
+			return nil, Refuse(RefusedOtherUser)
+		case o.tooOld(c):
+			return nil, Refuse(RefusedEnded)
+		}
+	}
+	limit := 0 // an adopted session is already on the engine, so no limit applies
+	if c.Open != "" {
+		// A door sends a session to a busy engine only where there is no other.
+		if reason := o.closed(e); reason != "" && (reason != RefusedUnhealthy || !e.Busy()) {
+			return nil, Refuse(reason)
+		}
+		if !c.Transient() || c.Need != TransientNoSeat {
+			limit = o.limit(e)
+		}
+	}
+	if !e.reserve(c.Session, limit, o.cfg.Now().UnixNano()) {
+		return nil, Refuse(RefusedFull)
+	}
+	defer e.release(c.Session)
+	if f := o.Admit(ctx, e, c, c.seatedLater()); f != nil {
+		return nil, f
+	}
+	now := o.cfg.Now().UnixNano()
+	fresh := &Session{ID: c.Session, Engine: e, door: c.From, decided: c.Decided, created: now - int64(c.Age), seen: now, addr: c.Client, user: strings.Clone(c.User)}
+	fresh.choice = o.choose(e.ID, c.Open, c.Document)
+	fresh.onTrial = c.Open == OpenNew && c.PlainGET && c.User == ""
+	fresh.notePass(c.SignIn)
+	if fresh.moves = c.Moves; c.Left.From != "" {
+		fresh.origin = &origin{c.Left, now, c.taken()}
+	}
+	r, to := o.table.open(fresh, &c, now)
+	switch {
+	case to != "":
+		return nil, movedOn(to)
+	case r == nil:
+		return nil, Refuse(RefusedOtherUser)
+	}
+	return r, nil
+}
+
+// tooOld reports whether the claimed age exceeds the session's lifetime. The age depends on the clocks of two doors, either of
+// which may be wrong, so it is used only for sessions that this owner does not know.
+func (o *Owner) tooOld(c Claim) bool {
+	set := o.cfg.Limits(c.Engine)
+	life := set.MaxLife
+	if c.Document != "" {
+		life = pickLimit(set.LifeByDocument, c.Document, life)
+	}
+	return life > 0 && c.Age > life
+}
+
+// closed returns why an engine refuses new sessions, or "" if it accepts them.
+func (o *Owner) closed(e *LocalEngine) Refusal {
+	health, _ := e.Health()
+	switch {
+	case o.cfg.State(e.ID) != peer.StateActive:
+		return RefusedDraining
+	case health == peer.Dead:
+		return RefusedDead
+	case health != peer.Healthy:
+		return RefusedUnhealthy
+	}
+	return ""
+}
+
+// limit returns the maximum number of sessions for an engine, or 0 for no limit.
+func (o *Owner) limit(e *LocalEngine) int {
+	own, all := e.MaxSessions(), o.cfg.Limits(e.Name()).MaxSessions
+	if own > 0 && (all == 0 || own < all) {
+		return own
+	}
+	return all
+}
+
+// Describe fills in the live health, state and limit of a local engine. An unknown engine is marked as dead.
+func (o *Owner) Describe(c *placement.Candidate) {
+	e := o.Engines[c.Engine.Name()]
+	if e == nil {
+		c.Health = peer.Dead
+		return
+	}
+	c.Health, _ = e.Health()
+	c.Busy = e.Busy()
+	c.CircuitOpen, c.State = o.circuitOpen(e), o.cfg.State(c.Engine)
+	c.MaxSessions, c.Status, c.Local = o.limit(e), peer.StatusAlive, true
+}
+
+// Querier describes the door that sends a placement query.
+type Querier struct {
+	Door  peer.ID
+	Since Stamp // the door itself counts the sessions that it placed after this time
+	Busy  bool  // a busy engine is acceptable, because no other is left
+}
+
+// Offer responds to a placement query from any door, including this one. If it accepts the session, it makes a reservation. known
+// is the load in the latest report.
+func (o *Owner) Offer(id ID, name string, known placement.Load, by Querier) placement.Answer {
+	e := o.Engines[name]
+	if e == nil {
+		return placement.Answer{Reason: placement.NodeUnknown}
+	}
+	a := placement.Answer{Engine: e.ID, Load: known}
+	now := o.cfg.Now().UnixNano()
+	reason := o.closed(e)
+	if reason == RefusedUnhealthy && by.Busy && e.Busy() {
+		reason = ""
+	}
+	switch reason {
+	case RefusedDraining:
+		a.Reason = placement.NodeDraining
+	case RefusedDead:
+		a.Reason = placement.Dead
+	case RefusedUnhealthy:
+		a.Reason = placement.Unhealthy
+	case "":
+		if o.circuitOpen(e) {
+			a.Reason = placement.CircuitOpen
+			break
+		}
+		settled, recent := e.settled(by.Door, by.Since, now)
+		a.Load.Sessions, a.Load.Usage.Work = settled, e.Work.Read(now)
+		a.Load.Usage.Fresh = max(0, a.Load.Usage.Fresh-1000*recent)
+		if a.OK = e.reserve(id, o.limit(e), now); !a.OK {
+			a.Reason = placement.Full
+		}
+	}
+	return a
+}
+
+// Release cancels a session's reservation on the named engine.
+func (o *Owner) Release(id ID, name string) {
+	if e := o.Engines[name]; e != nil {
+		e.release(id)
+	}
+}
+
+// enterCircuit asks the engine's circuit breaker for a permit for a request of an open session.
+func (o *Owner) enterCircuit(e *LocalEngine) (circuit.Permit, *Failure) {
+	t, wait := e.Circuit.Enter(true, o.cfg.Now(), o.cfg.Circuit())
+	if wait > 0 {
+		return t, &Failure{Refusal: RefusedBusy, CircuitOpenFor: wait}
+	}
+	return t, nil
+}
+
+// enterCircuitToOpen is enterCircuit for a request that opens a session. That request may become the breaker's probe.
+func (o *Owner) enterCircuitToOpen(e *LocalEngine) (circuit.Permit, *Failure) {
+	t, wait := e.Circuit.Enter(false, o.cfg.Now(), o.cfg.Circuit())
+	if wait > 0 {
+		return t, Refuse(RefusedUnhealthy) // makes the door try another engine immediately
+	}
+	return t, nil
+}
+
+// circuitOpen reports whether the engine's circuit breaker refuses new sessions.
+func (o *Owner) circuitOpen(e *LocalEngine) bool {
+	return !e.Circuit.Opens(o.cfg.Now(), o.cfg.Circuit())
+}
+
+// RecordOutcome reports the outcome of a permitted request to the engine's circuit breaker.
+func (o *Owner) RecordOutcome(e *LocalEngine, t circuit.Permit, who ID, out circuit.Outcome) {
+	if out == circuit.Answered && e.Circuit.UnchangedByAnswer(t) {
+		return
+	}
+	now, set := o.cfg.Now(), o.cfg.Circuit()
+	change := e.Circuit.Done(t, out, circuit.Session(who), now, set)
+	if change == circuit.None {
+		return
+	}
+	st := e.Circuit.Status(now, set)
+	ev := o.cfg.Log.Warn()
+	if change == circuit.Recovered {
+		ev = o.cfg.Log.Info()
+	}
+	ev.Str(logs.Engine, string(e.ID)).Str("circuit", string(st.State)).Bool("holds_sessions", st.Holds).
+		Dur("pause", st.Wait).Msg("engine circuit changed")
+}
+
+// reportedHealth returns the engine's health for load reports. An engine whose circuit breaker refuses new sessions is reported as
+// unhealthy, which every version understands.
+func (o *Owner) reportedHealth(e *LocalEngine) peer.Health {
+	health, _ := e.Health()
+	if health == peer.Healthy && o.circuitOpen(e) {
+		return peer.Unhealthy
+	}
+	return health
+}

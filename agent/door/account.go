@@ -18,7 +18,6 @@ const (
 	fieldLogBytes   = "bytes"
 	fieldLogUser    = "user"
 	fieldLogFrom    = "from"
-	fieldStanding   = "standing"
 )
 
 // answered is the outcome of a user's request.

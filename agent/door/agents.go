@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -22,7 +23,7 @@ func (d *Door) answerAgent(c *serve.Conn, q *http1.Request) {
 	defer d.active.leave()
 	r := d.readAgent(c.Net().(*clientConn), q)
 	defer r.free()
-	d.peerWatch.heard(r.conn.agent)
+	d.peers.Heard(r.conn.agent)
 	if done, f := d.passAgents(c, r); !done {
 		c.Handle(q, d.serveAgent(r, f))
 	}
@@ -44,14 +45,14 @@ func (d *Door) serveAgent(req *request, missed *session.Failure) http.HandlerFun
 			}
 		case c.session != nil:
 			d.respond(p, d.serveSession(p))
-		case r.URL.Path == askPath:
+		case r.URL.Path == peers.QueryPath:
 			answerControl(p, func(b askBatch) (answerBatch, error) { return d.answerAsks(req.conn.agent, b) })
 		case r.URL.Path == endPath:
 			answerControl(p, d.answerEnd)
 		case r.URL.Path == guessPath:
 			answerControl(p, d.answerGuess)
-		case r.URL.Path == reachPath:
-			answerControl(p, d.answerReach)
+		case r.URL.Path == peers.ReachPath:
+			answerControl(p, d.peers.ServeReach)
 		default:
 			p.page(page.NotFound)
 		}
@@ -104,7 +105,7 @@ func (d *Door) relay(p *reply) *session.Failure {
 	if dir == nil || node == d.cfg.Self {
 		return session.Refuse(session.RefusedUnreachable)
 	}
-	if d.isLost(dir, node) {
+	if d.peers.IsLost(dir, node) {
 		return session.Refuse(session.RefusedGone)
 	}
 	q, err := d.agentRequest(p)
@@ -161,7 +162,7 @@ func answerControl[In, Out any](p *reply, f func(In) (Out, error)) {
 	var in In
 	p.renew()
 	_ = p.rc.SetReadDeadline(p.now().Add(session.CallTimeout))
-	body, err := io.ReadAll(http.MaxBytesReader(p.w, p.r.Body, maxControlBytes))
+	body, err := io.ReadAll(http.MaxBytesReader(p.w, p.r.Body, peers.MaxCallBytes))
 	_ = p.rc.SetReadDeadline(time.Time{})
 	if err == nil && p.r.Method != http.MethodPost {
 		err = errors.New("method is not POST")
@@ -230,5 +231,5 @@ func (d *Door) endAt(ctx context.Context, node peer.ID, ids []session.ID) error 
 	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()
 	var a endAnswer
-	return d.control(ctx, node, endPath, q, &a)
+	return d.peers.Call(ctx, node, endPath, q, &a)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -148,17 +149,17 @@ func newPairBeside(tb testing.TB, engine session.Engine, change func(*Config)) *
 func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func(*Config)) *pair {
 	ids := [2]peer.ID{peer.ID(strings.Repeat("a", 16)), peer.ID(strings.Repeat("b", 16))}
 	p := &pair{users: [2]net.Listener{nw.listenForUsers(tb), nw.listenForUsers(tb)}, net: nw}
-	peers, trunks := [2]net.Listener{nw.listen(tb), nw.listen(tb)}, [2]net.Listener{nw.listen(tb), nw.listen(tb)}
+	others, trunks := [2]net.Listener{nw.listen(tb), nw.listen(tb)}, [2]net.Listener{nw.listen(tb), nw.listen(tb)}
 	dial := func(l net.Listener) peerDialer {
 		return func(ctx context.Context, _ peer.ID) (net.Conn, error) {
 			return nw.dial(ctx, "tcp", l.Addr().String())
 		}
 	}
-	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}, Engines: []placement.Candidate{{
+	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Engines: []placement.Candidate{{
 		Engine: peer.MakeEngineID(ids[1], "app"), Status: peer.StatusAlive, State: peer.StateActive, Health: peer.Healthy,
 	}}}
 	for _, id := range ids {
-		dir.Nodes[id] = NodeInfo{Name: string(id[:1]), Status: peer.StatusAlive, State: peer.StateActive, Reported: nw.now()}
+		dir.Nodes[id] = peers.NodeInfo{Name: string(id[:1]), Status: peer.StatusAlive, State: peer.StateActive, Reported: nw.now()}
 	}
 	settings := DefaultSettings()
 	for i := range p.doors {
@@ -166,9 +167,9 @@ func newPairOn(tb testing.TB, nw testNetwork, engine session.Engine, change func
 			Self: ids[i], Users: p.users[i], Registerer: prometheus.NewRegistry(), Now: nw.now,
 			Peers: Peers{
 				Remote:   func(net.Conn) peer.ID { return ids[1-i] },
-				Listener: peers[i], Dial: dial(peers[1-i]), Trunks: trunks[i], DialTrunk: dial(trunks[1-i]),
+				Listener: others[i], Dial: dial(others[1-i]), Trunks: trunks[i], DialTrunk: dial(trunks[1-i]),
 			},
-			Directory: func() *Directory { return dir }, Settings: func() *Settings { return settings },
+			Directory: func() *peers.Directory { return dir }, Settings: func() *Settings { return settings },
 			Keys: func() []Key { return keyRing },
 		}
 		if i == 1 {

@@ -14,6 +14,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -246,7 +247,7 @@ func TestApplicationsOverHTTP2(t *testing.T) {
 		other := dir.Engines[0]
 		other.Engine = peer.MakeEngineID(other.Engine.Node(), "grafana-1")
 		dir.Engines = []placement.Candidate{dir.Engines[0], other}
-		c.Directory = func() *Directory { return &dir }
+		c.Directory = func() *peers.Directory { return &dir }
 		if len(c.Local) > 0 {
 			c.Local = append(c.Local, namedEngine{engine, "grafana-1"})
 		}

@@ -2,32 +2,25 @@ package door
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
-	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Paths of the control calls between agents. Users cannot reach them, because the door refuses all paths under wellKnown.
+// Paths of the control calls between agents. Users cannot reach them, because the door refuses all paths under peers.PathPrefix.
 const (
-	askPath   = wellKnown + "/ask"
-	endPath   = wellKnown + "/end"
-	reachPath = wellKnown + "/reach"
-	takePath  = wellKnown + "/take"
+	endPath  = peers.PathPrefix + "/end"
+	takePath = peers.PathPrefix + "/take"
 )
 
 const (
-	maxControlBytes = 64 << 10 // maximum body size of a control call
-	maxAsked        = 16       // maximum number of engines in one query
+	maxAsked = 16 // maximum number of engines in one query
 
 )
 
@@ -155,40 +148,7 @@ func (d *Door) refusesKey(ctx context.Context, w placeRequest, e peer.EngineID) 
 	defer cancel()
 	var out answerBatch
 	q := askRequest{Session: w.session.String(), Engines: []string{e.Name()}, Busy: true, Key: true}
-	return d.control(ctx, e.Node(), askPath, askBatch{[]askRequest{q}}, &out) == nil && len(out.Answers) == 1 && out.Answers[0].Refuses
-}
-
-// errAgentStopping means that the other agent refused a call because it is shutting down.
-var errAgentStopping = errors.New("the agent is stopping")
-
-// control makes a control call to another agent. It sends in as JSON and decodes the JSON response into out.
-func (d *Door) control(ctx context.Context, node peer.ID, path string, in, out any) error {
-	b, err := json.Marshal(in)
-	if err != nil {
-		return fmt.Errorf("encode call: %w", err)
-	}
-	resp, err := d.peers.To(node).RoundTrip(ctx, &upstream.Request{
-		Method: http.MethodPost, Target: path, Host: string(node),
-		Header:  http.Header{"Content-Type": {"application/json"}},
-		Content: b,
-	})
-	if err != nil {
-		return fmt.Errorf("call agent: %w", err)
-	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxControlBytes))
-	_ = resp.Body.Close() // the connection is reused only if the body was read to the end
-	switch {
-	case err != nil:
-		return fmt.Errorf("read agent response: %w", err)
-	case resp.Header.Get(session.HeaderRefused) == string(session.RefusedGone):
-		return errAgentStopping
-	case resp.Status != http.StatusOK:
-		return fmt.Errorf("agent responded with status %d", resp.Status)
-	}
-	if err := json.Unmarshal(body, out); err != nil {
-		return fmt.Errorf("decode agent response: %w", err)
-	}
-	return nil
+	return d.peers.Call(ctx, e.Node(), peers.QueryPath, askBatch{[]askRequest{q}}, &out) == nil && len(out.Answers) == 1 && out.Answers[0].Refuses
 }
 
 // answerAsks serves a batch of placement queries on the owner. Reservations made for earlier queries count toward the session limit

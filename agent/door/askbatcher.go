@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -112,7 +113,7 @@ func (d *Door) sendBatch(node peer.ID, batch []*question) {
 		in.Questions[i] = q.askRequest
 	}
 	var out answerBatch
-	err := d.control(ctx, node, askPath, in, &out)
+	err := d.peers.Call(ctx, node, peers.QueryPath, in, &out)
 	if err != nil {
 		d.log.Debug().Str("peer", string(node)).Err(err).Msg("no response to a batch of placement queries")
 	}

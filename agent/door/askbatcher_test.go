@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -67,7 +68,7 @@ func (s *site) controlCalls(nd *node) (calls, most func() int) {
 	var mu sync.Mutex
 	n, now, top := 0, 0, 0
 	count := agentsFunc(func(inner http.Handler, w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == askPath {
+		if r.URL.Path == peers.QueryPath {
 			mu.Lock()
 			n++
 			now++

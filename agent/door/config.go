@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -35,30 +36,6 @@ type Peers struct {
 	DialTrunk func(ctx context.Context, to peer.ID) (net.Conn, error)
 	// Crowd sets upstream.Config.Crowd. Only tests use it.
 	Crowd int
-}
-
-// NodeInfo is what the door needs to know about a node.
-type NodeInfo struct {
-	Name     string
-	Status   peer.Status // according to gossip
-	State    peer.State  // set by operators or by the cluster
-	Addr     string
-	Reported time.Time // when its last load report arrived here
-}
-
-// Directory is an immutable snapshot of the cluster as this agent knows it.
-type Directory struct {
-	Engines []placement.Candidate // on all nodes, including this one; the door fills in Unreported
-	Nodes   map[peer.ID]NodeInfo  // includes this node
-	// Documents holds the sorted documents of each engine's last report. It may be nil.
-	Documents map[peer.EngineID][]string
-	// Draining is the set of engines that are draining although their node is active. It may be nil.
-	Draining map[peer.EngineID]bool
-	Revision uint64
-	// FeatureLevel is the feature level of the cluster. It never decreases.
-	FeatureLevel uint32
-	Stale        bool          // read from state.cache, or without a quorum
-	Age          time.Duration // age of the data if it is stale
 }
 
 // Key is one key of the ring that seals session cookies.
@@ -104,9 +81,9 @@ type Config struct {
 	Peers         Peers
 	Local         []session.Engine // empty on a node without engines
 
-	Directory func() *Directory // cheap, called per request; nil while there is none
-	Settings  func() *Settings  // cheap, called per request; a new pointer after each change
-	Keys      func() []Key      // session cookie keys: the first seals, all open; empty until the state is loaded
+	Directory func() *peers.Directory // cheap, called per request; nil while there is none
+	Settings  func() *Settings        // cheap, called per request; a new pointer after each change
+	Keys      func() []Key            // session cookie keys: the first seals, all open; empty until the state is loaded
 
 	Identify Identify // if nil, users are anonymous
 	// PassKeys is like Keys, but for sign-in cookies. PassKeys, SignOuts and SignOut are required if Settings.SignIn is set.

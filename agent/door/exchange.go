@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/wire/h2"
@@ -33,7 +34,7 @@ type exchange struct {
 	req      *request
 	r        *http.Request // req in the form of net/http, with the body
 	set      *Settings
-	dir      *Directory
+	dir      *peers.Directory
 	reply    *reply
 	cookies  sessionCookies
 	header   http.Header // for the engine, without the claim

@@ -1,6 +1,7 @@
 package door
 
 import (
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 )
 
@@ -22,3 +23,9 @@ const MovedOnRequest = session.MovedOnRequest
 
 // ParseSessionID parses the output of SessionID.String.
 func ParseSessionID(s string) (SessionID, error) { return session.ParseID(s) }
+
+// Types of package peers.
+type (
+	Directory = peers.Directory
+	NodeInfo  = peers.NodeInfo
+)

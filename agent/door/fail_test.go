@@ -331,7 +331,7 @@ func TestRelayIsLost(t *testing.T) {
 		s.dropIdle(door)
 		b.ok(door, "/through")
 		time.Sleep(20 * time.Second)
-		<-door.door.inquire(owner.id) // the next check is seconds away
+		<-door.door.peers.Check(owner.id) // the next check is seconds away
 		s.net.HealAll()
 		s.kill(relay)
 		if a := b.ok(door, "/"); a.seen.Engine != owner.name {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Errors for a request body that the client failed to send.
@@ -95,6 +94,3 @@ func (a attempt) nextAction() (action, *page.Problem) {
 	}
 	return giveUp, page.Internal
 }
-
-// lostNode reports whether gossip considers a node failed or departed.
-func lostNode(s peer.Status) bool { return s == peer.StatusFailed || s == peer.StatusLeft }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -135,11 +136,11 @@ func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *session.Fail
 // reachable reports whether the session's owner is directly reachable.
 func (x *fastPath) reachable() bool {
 	dir := x.d.cfg.Directory()
-	if dir == nil || x.d.isLost(dir, x.node) {
+	if dir == nil || x.d.peers.IsLost(dir, x.node) {
 		return false
 	}
-	s, _ := x.d.peerWatch.of(x.node)
-	return s == reachable
+	s, _ := x.d.peers.Reach(x.node)
+	return s == peers.Reachable
 }
 
 // enter registers the request with its local session. It returns false if the slow path must take over.

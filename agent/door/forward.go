@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -98,9 +99,9 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			return f
 		}
 		failed := x.d.cfg.Now()
-		if s, _ := x.d.peerWatch.of(node); s == reachable || f.RelayFailed { // check whether the owner is reachable, and through which agent
+		if s, _ := x.d.peers.Reach(node); s == peers.Reachable || f.RelayFailed { // check whether the owner is reachable, and through which agent
 			select {
-			case <-x.d.inquire(node):
+			case <-x.d.peers.Check(node):
 			case <-ctx.Done():
 			}
 		}
@@ -121,7 +122,7 @@ func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f
 	if x.lost(node) {
 		return session.Refuse(session.RefusedGone), true
 	}
-	if s, via := x.d.peerWatch.of(node); s == reachedByOther {
+	if s, via := x.d.peers.Reach(node); s == peers.Relayed {
 		f := x.forwardByRelay(ctx, h, node, via)
 		return f, f == nil || !f.RelayFailed
 	}
@@ -135,17 +136,7 @@ func (x *exchange) lost(node peer.ID) bool {
 	if dir := x.d.cfg.Directory(); dir != nil {
 		x.dir = dir
 	}
-	return x.d.isLost(x.dir, node)
-}
-
-// isLost reports whether a node was removed, was declared lost by gossip, or is unreachable for both this door and a witness.
-func (d *Door) isLost(dir *Directory, node peer.ID) bool {
-	info, known := dir.Nodes[node]
-	if !known || lostNode(info.Status) {
-		return true
-	}
-	s, _ := d.peerWatch.of(node)
-	return s == unreachable
+	return x.d.peers.IsLost(x.dir, node)
 }
 
 // forwardByRelay sends the request through the agent via, which can reach the owner although this door cannot.

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -17,18 +18,18 @@ import (
 func newPairAmong(tb testing.TB, nodes int) *pair {
 	return newPairWith(tb, func(c *Config) {
 		dir := *c.Directory()
-		dir.Engines, dir.Nodes = slices.Clone(dir.Engines), map[peer.ID]NodeInfo{}
+		dir.Engines, dir.Nodes = slices.Clone(dir.Engines), map[peer.ID]peers.NodeInfo{}
 		for id, n := range c.Directory().Nodes {
 			dir.Nodes[id] = n
 		}
 		for i := len(dir.Nodes); i < nodes; i++ {
 			id := peer.ID(fmt.Sprintf("c%015d", i))
-			dir.Nodes[id] = NodeInfo{Name: string(id), Status: peer.StatusAlive, State: peer.StateDraining, Reported: time.Now()}
+			dir.Nodes[id] = peers.NodeInfo{Name: string(id), Status: peer.StatusAlive, State: peer.StateDraining, Reported: time.Now()}
 			dir.Engines = append(dir.Engines, placement.Candidate{
 				Engine: peer.MakeEngineID(id, "app"), Status: peer.StatusAlive, State: peer.StateDraining, Health: peer.Healthy,
 			})
 		}
-		c.Directory = func() *Directory { return &dir }
+		c.Directory = func() *peers.Directory { return &dir }
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -60,7 +61,7 @@ func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 	p = newPairBeside(t, grpcEngine{httpEngine{server}, by}, func(c *Config) {
 		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
 		before := c.Directory()
-		after := &Directory{Nodes: maps.Clone(before.Nodes), Engines: slices.Clone(before.Engines)}
+		after := &peers.Directory{Nodes: maps.Clone(before.Nodes), Engines: slices.Clone(before.Engines)}
 		for i := range after.Engines {
 			e := &after.Engines[i]
 			e.State = peer.StateDraining
@@ -68,7 +69,7 @@ func chats(t *testing.T) (p *pair, pool *x509.CertPool, drained *atomic.Bool) {
 			nd.State = peer.StateDraining
 			after.Nodes[e.Engine.Node()] = nd
 		}
-		c.Directory = func() *Directory {
+		c.Directory = func() *peers.Directory {
 			if drained.Load() {
 				return after
 			}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -25,7 +26,7 @@ import (
 // So the count survives the loss or restart of one of them. If both are unreachable, a third door, the deputy, counts. It does not
 // know their count, so it allows one attempt at a time.
 const (
-	guessPath = wellKnown + "/guess"
+	guessPath = peers.PathPrefix + "/guess"
 	guessTime = time.Second // timeout per counting door
 
 	guessesAtOnce = 5
@@ -131,7 +132,7 @@ func (d *Door) counter(q guessRequest) *guessCounter {
 }
 
 // countsGuesses returns all doors in the order in which they are responsible for an account. Every door computes the same order.
-func countsGuesses(dir *Directory, a guessed) []peer.ID {
+func countsGuesses(dir *peers.Directory, a guessed) []peer.ID {
 	return slices.SortedFunc(maps.Keys(dir.Nodes), func(x, y peer.ID) int {
 		hx, hy := sha256.Sum256(append([]byte(x), a[:]...)), sha256.Sum256(append([]byte(y), a[:]...))
 		return bytes.Compare(hy[:], hx[:])
@@ -140,12 +141,12 @@ func countsGuesses(dir *Directory, a guessed) []peer.ID {
 
 // guess reports an attempt to the counting doors and returns how long the user must wait. If right is true, it resets the count
 // instead.
-func (d *Door) guess(ctx context.Context, dir *Directory, a guessed, right bool) time.Duration {
+func (d *Door) guess(ctx context.Context, dir *peers.Directory, a guessed, right bool) time.Duration {
 	return d.count(ctx, dir, a, guessRequest{Right: right})
 }
 
 // count asks the doors that count, or else the first reachable deputy. Any of them can refuse the attempt.
-func (d *Door) count(ctx context.Context, dir *Directory, a guessed, q guessRequest) time.Duration {
+func (d *Door) count(ctx context.Context, dir *peers.Directory, a guessed, q guessRequest) time.Duration {
 	q.Account = hex.EncodeToString(a[:])
 	counted := false
 	for i, who := range countsGuesses(dir, a) {
@@ -165,17 +166,17 @@ func (d *Door) count(ctx context.Context, dir *Directory, a guessed, q guessRequ
 	return d.counter(q).take(a, q.Right, d.cfg.Now())
 }
 
-func (d *Door) countAt(ctx context.Context, dir *Directory, who peer.ID, a guessed, q guessRequest) (wait time.Duration, answered bool) {
+func (d *Door) countAt(ctx context.Context, dir *peers.Directory, who peer.ID, a guessed, q guessRequest) (wait time.Duration, answered bool) {
 	if who == d.cfg.Self {
 		return d.counter(q).take(a, q.Right, d.cfg.Now()), true
 	}
-	if d.isLost(dir, who) {
+	if d.peers.IsLost(dir, who) {
 		return 0, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, guessTime)
 	defer cancel()
 	var answer guessAnswer
-	if err := d.control(ctx, who, guessPath, q, &answer); err != nil {
+	if err := d.peers.Call(ctx, who, guessPath, q, &answer); err != nil {
 		d.log.Debug().Str("peer", string(who)).Err(err).Msg("a door that counts password attempts did not respond")
 		return 0, false
 	}

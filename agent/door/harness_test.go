@@ -24,6 +24,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -180,7 +181,7 @@ func (s *site) start(nd *node) {
 			Dial: dial(":14747"), Trunks: listen(trunkPort), DialTrunk: dial(trunkPort),
 		},
 		Local:     []session.Engine{nd.engine},
-		Directory: func() *Directory { return s.directory(nd) },
+		Directory: func() *peers.Directory { return s.directory(nd) },
 		Settings:  s.current,
 		Keys:      func() []Key { s.mu.Lock(); defer s.mu.Unlock(); return s.keys },
 		Admit: func(ctx context.Context, o session.Opening) error {
@@ -323,13 +324,13 @@ func (s *site) reportOne(nd *node) {
 	s.reports[nd.engine.id], s.reported[nd.id] = l, time.Now()
 }
 
-func (s *site) directory(self *node) *Directory {
+func (s *site) directory(self *node) *peers.Directory {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.noView {
 		return nil
 	}
-	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}, Documents: map[peer.EngineID][]string{}}
+	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}}
 	for _, nd := range s.nodes {
 		status, state := s.status[nd.id], s.state[nd.id]
 		if status == "" || nd == self {
@@ -338,7 +339,7 @@ func (s *site) directory(self *node) *Directory {
 		if state == "" {
 			state = peer.StateActive
 		}
-		dir.Nodes[nd.id] = NodeInfo{Name: nd.name, Status: status, State: state, Addr: nd.ip, Reported: s.reported[nd.id]}
+		dir.Nodes[nd.id] = peers.NodeInfo{Name: nd.name, Status: status, State: state, Addr: nd.ip, Reported: s.reported[nd.id]}
 		l := s.reports[nd.engine.id]
 		if l.Health == "" {
 			l.Health = peer.Healthy
@@ -558,4 +559,10 @@ func prefixes(ss ...string) []netip.Prefix {
 const (
 	maxRowDocuments = 16
 	reservationLife = 2 * time.Second
+)
+
+// The values that the tests expect package peers to use.
+const (
+	warmFor       = 40 * time.Second
+	watchInterval = 100 * time.Millisecond
 )

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/node/stats"
 )
 
@@ -98,8 +99,8 @@ func (m *metrics) place(result string) {
 }
 
 // countUnreachable counts an agent that this door can no longer reach.
-func (m *metrics) countUnreachable(s reachability) {
-	if s != reachable {
+func (m *metrics) countUnreachable(s peers.Reachability) {
+	if s != peers.Reachable {
 		m.silent.WithLabelValues(s.String()).Inc()
 	}
 }

@@ -6,11 +6,12 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/agent/door/peers"
 )
 
-// The door's own paths. Paths under wellKnown are for agents and engines and are never accepted from users.
+// The door's own paths. Paths under peers.PathPrefix are for agents and engines and are never accepted from users.
 const (
-	wellKnown     = "/.well-known/usher"
 	ownPath       = "/usher/" // default of Settings.OwnPath
 	statusWord    = "status"
 	leaveWord     = "leave"
@@ -70,7 +71,7 @@ func (d *Door) targetOf(r *request) target {
 		r.Path = r.Path[len(r.prefix):] // from here on, use the path that engines see
 	}
 	r.plainPath = isPlain(r.Path)
-	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) { // wellKnown never satisfies isPlain
+	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) { // peers.PathPrefix never satisfies isPlain
 		return toNotFound
 	}
 	if r.prefix != nil {
@@ -149,7 +150,7 @@ func isPrivate(raw []byte, private []string) bool {
 			return false
 		}
 		folded := foldPath(p)
-		if below(folded, wellKnown) || slices.ContainsFunc(private, func(prefix string) bool { return below(folded, prefix) }) {
+		if below(folded, peers.PathPrefix) || slices.ContainsFunc(private, func(prefix string) bool { return below(folded, prefix) }) {
 			return true
 		}
 		p, err = url.PathUnescape(p)
@@ -161,7 +162,7 @@ func beginsWith(p []byte, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return foldedPrefix(p, prefix) })
 }
 
-// readsOneWay reports whether no engine can interpret p as being under wellKnown. Such a path has no dot segments, double slashes,
+// readsOneWay reports whether no engine can interpret p as being under peers.PathPrefix. Such a path has no dot segments, double slashes,
 // backslashes or path parameters, and escapes only characters that do not occur in the door's paths.
 func readsOneWay(p []byte) bool {
 	for i := 1; i < len(p); i++ {

@@ -9,32 +9,10 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-func TestVerdict(t *testing.T) {
-	for name, c := range map[string]struct {
-		here  bool
-		words []probeResult
-		want  reachability
-		via   peer.ID
-	}{
-		"answers":                     {here: true, want: reachable},
-		"answers, others do not know": {here: true, words: []probeResult{{"w", false}}, want: reachable},
-		"nobody to ask":               {want: reachable},
-		"the other does not either":   {words: []probeResult{{"w", false}}, want: unreachable},
-		"the other reaches it":        {words: []probeResult{{"w", true}}, want: reachedByOther, via: "w"},
-		"one of two reaches it":       {words: []probeResult{{"v", false}, {"w", true}}, want: reachedByOther, via: "w"},
-		"neither of two":              {words: []probeResult{{"v", false}, {"w", false}}, want: unreachable},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if s, via := verdict(c.here, c.words); s != c.want || via != c.via {
-				t.Errorf("%v via %q, want %v via %q", s, via, c.want, c.via)
-			}
-		})
-	}
-}
 
 // within checks that the time since began is between low and high.
 func within(t *testing.T, began time.Time, low, high time.Duration) {
@@ -68,7 +46,7 @@ func TestOwnerCutOffWhileAnswering(t *testing.T) {
 		within(t, began, 0, 100*time.Millisecond)
 		s.net.HealAll()
 		time.Sleep(2 * time.Second)
-		if st, _ := s.nodes[0].door.peerWatch.of(owner.id); st != reachable {
+		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
 			t.Errorf("after the healing the node is %v", st)
 		}
 	})
@@ -103,7 +81,7 @@ func TestWitnessLooksItself(t *testing.T) {
 		time.Sleep(650 * time.Millisecond)
 		know := 0
 		for _, nd := range s.others(owner) {
-			if st, _ := nd.door.peerWatch.of(owner.id); st == unreachable {
+			if st, _ := nd.door.peers.Reach(owner.id); st == peers.Unreachable {
 				know++
 			}
 		}
@@ -189,7 +167,7 @@ func TestOwnerUnheardHere(t *testing.T) {
 		if a = b.ok(s.nodes[0], "/"); a.seen.Engine != owner.name {
 			t.Errorf("after the healing: %+v", a.seen)
 		}
-		if st, _ := s.nodes[0].door.peerWatch.of(owner.id); st != reachable {
+		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
 			t.Errorf("after the healing the node is %v", st)
 		}
 	})
@@ -249,7 +227,7 @@ func TestOwnerPauses(t *testing.T) {
 					within(t, began, c.pause, c.pause+50*time.Millisecond)
 				}
 				time.Sleep(c.pause + 2*time.Second)
-				if st, _ := s.nodes[0].door.peerWatch.of(owner.id); st != reachable {
+				if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
 					t.Errorf("after the pause the node is %v", st)
 				}
 			})
@@ -363,7 +341,7 @@ func TestLateButNotSilent(t *testing.T) {
 			t.Fatalf("it ended with %d", code)
 		default:
 		}
-		if st, _ := s.nodes[0].door.peerWatch.of(owner.id); st != reachable {
+		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
 			t.Errorf("the node is %v", st)
 		}
 		defer owner.pause()()
@@ -403,7 +381,7 @@ func TestQuestionStuckAfterACut(t *testing.T) {
 			ws.say(t, "back again")
 			time.Sleep(400 * time.Millisecond)
 		}
-		if st, _ := s.nodes[0].door.peerWatch.of(owner.id); st != reachable {
+		if st, _ := s.nodes[0].door.peers.Reach(owner.id); st != peers.Reachable {
 			t.Errorf("the node is %v", st)
 		}
 	})

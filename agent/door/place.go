@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -139,7 +140,7 @@ func (d *Door) candidatesFor(w placeRequest) (candidateSet, *page.Problem) {
 	var f candidateSet
 	if w.open == session.OpenKey {
 		f.in[openEngines] = slices.DeleteFunc(all, func(c placement.Candidate) bool {
-			return lostNode(c.Status) || c.Health == peer.Dead || c.State == peer.StateStandby || slices.Contains(w.exclude, c.Engine)
+			return peers.Gone(c.Status) || c.Health == peer.Dead || c.State == peer.StateStandby || slices.Contains(w.exclude, c.Engine)
 		})
 	} else {
 		f.partition(all, w.exclude)
@@ -191,7 +192,7 @@ func (f *candidateSet) partition(all []placement.Candidate, exclude []peer.Engin
 
 // corrected returns all engines, with their load reports updated by what this door knows: newer responses from owners, its own
 // recent placements, and the state of the local engines. Each engine gets the limits of its own application.
-func (d *Door) corrected(dir *Directory, set *Settings, document string) []placement.Candidate {
+func (d *Door) corrected(dir *peers.Directory, set *Settings, document string) []placement.Candidate {
 	now := d.cfg.Now()
 	cs := slices.Clone(dir.Engines)
 	for i := range cs {
@@ -206,10 +207,10 @@ func (d *Door) corrected(dir *Directory, set *Settings, document string) []place
 		}
 		d.placer.correct(c, dir.Nodes[c.Engine.Node()].Reported, now)
 		c.Loaded = placement.Loaded(c, place.MemoryReserve)
-		switch s, _ := d.peerWatch.of(c.Engine.Node()); {
-		case s == unreachable:
+		switch s, _ := d.peers.Reach(c.Engine.Node()); {
+		case s == peers.Unreachable:
 			c.Status = peer.StatusFailed
-		case s == reachedByOther && c.Status == peer.StatusAlive:
+		case s == peers.Relayed && c.Status == peer.StatusAlive:
 			c.Status = peer.StatusSuspect
 		}
 		if c.Engine.Node() == d.cfg.Self {

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -195,7 +196,7 @@ func (x *exchange) userSessions() []portal.Session {
 		}
 	}
 	if x.user != "" {
-		for node := range nodesWithEngines(x.dir) {
+		for node := range x.dir.NodesWithEngines() {
 			asks[node] = []SessionQuery{{User: x.user}}
 		}
 	}
@@ -210,7 +211,7 @@ func (x *exchange) userSessions() []portal.Session {
 }
 
 // findSessions runs the queries on their nodes concurrently.
-func (d *Door) findSessions(ctx context.Context, dir *Directory, asks map[peer.ID][]SessionQuery) []session.Info {
+func (d *Door) findSessions(ctx context.Context, dir *peers.Directory, asks map[peer.ID][]SessionQuery) []session.Info {
 	ctx, cancel := context.WithTimeout(ctx, sessionsTime)
 	defer cancel()
 	var mu sync.Mutex
@@ -218,7 +219,7 @@ func (d *Door) findSessions(ctx context.Context, dir *Directory, asks map[peer.I
 	var calls sync.WaitGroup
 	slots := make(chan struct{}, sessionsAsks)
 	for node, queries := range asks {
-		if node != d.cfg.Self && d.isLost(dir, node) {
+		if node != d.cfg.Self && d.peers.IsLost(dir, node) {
 			continue
 		}
 		slots <- struct{}{}

@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/door/peers"
 )
 
 // TestProviderFaultIsNamed checks that users read what is wrong with the provider, and no advice about cookies.
@@ -83,7 +84,7 @@ func samlBubbleAt(t *testing.T, level uint32, f func(*samlSite)) {
 	t.Helper()
 	signInBubbleWith(t, 2, func(_ *node, c *Config) {
 		directory := c.Directory
-		c.Directory = func() *Directory {
+		c.Directory = func() *peers.Directory {
 			dir := *directory()
 			dir.FeatureLevel = level
 			return &dir

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -34,7 +35,7 @@ func newHeadReader(remote string) *headReader {
 	h := &headReader{settings: DefaultSettings(), conn: &clientConn{remote: session.ClientAddr{Text: []byte(a.String()), IP: a}}}
 	keys := func() []Key { return keyRing }
 	h.door = &Door{
-		cfg:    Config{Now: time.Now, Settings: func() *Settings { return h.settings }, Directory: func() *Directory { return &Directory{} }},
+		cfg:    Config{Now: time.Now, Settings: func() *Settings { return h.settings }, Directory: func() *peers.Directory { return &peers.Directory{} }},
 		sealer: cookie.New(keys, func() uint32 { return 0 }, &seqReader{n: 1}),
 	}
 	if err := h.door.ids.drawPrefix(&seqReader{n: 1}); err != nil {

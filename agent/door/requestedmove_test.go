@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -432,7 +433,7 @@ func TestMoveWithinANode(t *testing.T) {
 			c.Local = append(c.Local, namedEngine{nd.engine, name})
 		}
 		directory := c.Directory
-		c.Directory = func() *Directory {
+		c.Directory = func() *peers.Directory {
 			dir := directory()
 			all := dir.Engines
 			dir.Engines = nil

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
 )
 
 // Tickets signs users in with Kerberos, without a prompt. Browsers in a Windows domain have tickets.
@@ -169,6 +170,6 @@ func (x *exchange) ticketRefused(err error) {
 }
 
 // isNewTicket reports whether no door has seen the ticket before. Tickets are tracked like password attempts.
-func (d *Door) isNewTicket(ctx context.Context, dir *Directory, ticket guessed) bool {
+func (d *Door) isNewTicket(ctx context.Context, dir *peers.Directory, ticket guessed) bool {
 	return d.count(ctx, dir, ticket, guessRequest{Ticket: true}) == 0
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -26,7 +27,7 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 		ctx, cancel := context.WithTimeout(d.life.ctx, session.CallTimeout)
 		defer cancel()
 		q := askRequest{Session: c.Session.String(), Engines: []string{there.Name()}, Release: true, Withdrawn: c.Attempt}
-		if err := d.control(ctx, there.Node(), askPath, askBatch{[]askRequest{q}}, new(answerBatch)); err != nil {
+		if err := d.peers.Call(ctx, there.Node(), peers.QueryPath, askBatch{[]askRequest{q}}, new(answerBatch)); err != nil {
 			d.log.Debug().Str(logs.Peer, string(there.Node())).Err(err).Msg("cannot withdraw a session move")
 			return false
 		}
@@ -49,7 +50,7 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 					d.log.Warn().Str(logs.Peer, d.nodeName(there.Node())).Msg("gave up withdrawing a session move: the other agent may list the session until it expires")
 				}
 				return
-			case <-time.After(askAgainMost):
+			case <-time.After(peers.MaxCheckDelay):
 			}
 			if told() {
 				return

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -47,7 +48,7 @@ func (s *site) moveIntoACut(from, to *node, patience time.Duration, cut func()) 
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if !from.door.answers(ctx, to.id) { // opens the connection
+	if from.door.peers.Call(ctx, to.id, peers.QueryPath, struct{}{}, new(struct{})) != nil { // opens the connection
 		s.t.Fatal("no answer")
 	}
 	cut()

@@ -1,10 +1,8 @@
-package door
+package peers
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"hash/fnv"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -13,19 +11,18 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
-	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
 
-// reachability says whether this door can reach another agent. A door detects a hung or partitioned agent before gossip does, but
+// Reachability says whether this door can reach another agent. A door detects a hung or partitioned agent before gossip does, but
 // only while a user is waiting for that agent:
 //
 //	A request waits, and nothing has been received for a quarter of node.fail_after:
 //	  probe the agent and, unless it responds promptly, ask a few other agents (witnesses) to probe it
 //	No response in the other three quarters, or in up to twice that time if other data arrives:
-//	  a witness reaches it        reachedByOther   requests are relayed through the witness
+//	  a witness reaches it        Relayed   requests are relayed through the witness
 //	  no witness reaches it       unreachable      its sessions move
 //	  no witness responded        reachable        gossip has to decide
 //
@@ -36,12 +33,13 @@ import (
 //
 // One agent's observation is never enough to move a session, because a move loses the user's work. SWIM probes indirectly in the
 // same way (Das, Gupta, Motivala, 2002, 3.1). An agent is reachable again as soon as it responds.
-type reachability uint8
+type Reachability uint8
 
+// The states of an agent.
 const (
-	reachable      reachability = iota // as far as is known
-	reachedByOther                     // only another agent can reach it
-	unreachable
+	Reachable Reachability = iota // as far as is known
+	Relayed                       // only another agent can reach it
+	Unreachable
 )
 
 // Limits that do not depend on node.fail_after.
@@ -50,7 +48,7 @@ const (
 	restInterval  = 250 * time.Millisecond // used while no check can be due sooner; every other tick coincides with other periodic jobs
 	checkEvery    = time.Second            // how often the kernel is asked about connections with a waiting request
 	askAgain      = 500 * time.Millisecond // initial delay between checks of an unreachable agent
-	askAgainMost  = 4 * time.Second        // maximum delay; see askPause
+	MaxCheckDelay = 4 * time.Second        // maximum delay; see askPause
 	maxWitnesses  = 4                      // witnesses also start their own check, before their users are affected
 	maxReachTime  = time.Minute            // the longest probe that another agent may request
 )
@@ -58,7 +56,7 @@ const (
 // askPause returns the delay before the next check after the given number of consecutive failures. It is also how long a witness
 // caches its result. The delay doubles each time. chance, from 0 to 1, adds jitter.
 func askPause(misses int, chance float64) time.Duration {
-	pause := min(askAgain<<min(max(misses-1, 0), 10), askAgainMost)
+	pause := min(askAgain<<min(max(misses-1, 0), 10), MaxCheckDelay)
 	if misses <= 1 {
 		return pause
 	}
@@ -79,22 +77,35 @@ type peerWatch struct {
 }
 
 type watchedPeer struct {
-	reach  reachability
-	via    peer.ID       // with reachedByOther: the agent that can reach it
+	reach  Reachability
+	via    peer.ID       // with Relayed: the agent that can reach it
 	asking chan struct{} // closed when the running check ends; nil if none is running
 	misses int           // consecutive failed checks
 	asked  time.Time     // when the last check ended
 	next   time.Time     // when the next check is due
 }
 
-// of returns an agent's reachability and the relay to use, if any.
-func (v *peerWatch) of(id peer.ID) (reachability, peer.ID) {
+// Reach returns an agent's reachability and the relay to use, if any.
+func (v *peerWatch) Reach(id peer.ID) (Reachability, peer.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if w := v.nodes[id]; w != nil {
 		return w.reach, w.via
 	}
-	return reachable, ""
+	return Reachable, ""
+}
+
+// Watching reports whether any agent is being checked or is not directly reachable.
+func (v *peerWatch) Watching() bool { return v.any.Load() }
+
+// IsLost reports whether a node was removed, was declared lost by gossip, or is unreachable for both this door and a witness.
+func (ps *Set) IsLost(dir *Directory, node peer.ID) bool {
+	info, known := dir.Nodes[node]
+	if !known || Gone(info.Status) {
+		return true
+	}
+	s, _ := ps.Reach(node)
+	return s == Unreachable
 }
 
 // beginInquiry registers a check unless one is running. If do is true, the caller must perform it. ended is closed when the check
@@ -119,13 +130,13 @@ func (v *peerWatch) beginInquiry(id peer.ID) (ended chan struct{}, do bool) {
 }
 
 // endInquiry records the result of a check and reports whether the reachability changed.
-func (v *peerWatch) endInquiry(id peer.ID, s reachability, via peer.ID, now time.Time) bool {
+func (v *peerWatch) endInquiry(id peer.ID, s Reachability, via peer.ID, now time.Time) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w := v.nodes[id]
 	changed := w.reach != s
 	close(w.asking)
-	if s == reachable {
+	if s == Reachable {
 		delete(v.nodes, id)
 		v.any.Store(len(v.nodes) > 0)
 		return changed
@@ -135,8 +146,8 @@ func (v *peerWatch) endInquiry(id peer.ID, s reachability, via peer.ID, now time
 	return changed
 }
 
-// heard records that an agent has called this door. If the agent was unreachable, it is checked again soon.
-func (v *peerWatch) heard(id peer.ID) {
+// Heard records that an agent has called this door. If the agent was unreachable, it is checked again soon.
+func (v *peerWatch) Heard(id peer.ID) {
 	if !v.any.Load() {
 		return
 	}
@@ -160,17 +171,17 @@ func (v *peerWatch) due(now time.Time) []peer.ID {
 	return out
 }
 
-// watchLoop watches the agents that requests are waiting for, until the door closes.
-func (d *Door) watchLoop() {
+// Watch watches the agents that requests are waiting for, until the door closes.
+func (ps *Set) Watch() {
 	look, check := cadence.Next(watchInterval), cadence.Next(checkEvery)
 	for {
 		select {
-		case <-d.life.ctx.Done():
+		case <-ps.ctx.Done():
 			return
 		case <-look:
-			look = cadence.Next(d.inquireDue())
+			look = cadence.Next(ps.inquireDue())
 		case <-check:
-			for _, pool := range d.peers.All() {
+			for _, pool := range ps.All() {
 				pool.CheckSilent()
 			}
 			check = cadence.Next(checkEvery)
@@ -179,13 +190,13 @@ func (d *Door) watchLoop() {
 }
 
 // inquireDue starts the checks that are due and returns how long to wait before calling it again.
-func (d *Door) inquireDue() time.Duration {
-	quiet, _, _ := patience(d.settings().Place.NodeFailAfter)
-	now := d.cfg.Now()
-	ask, longest := d.peerWatch.due(now), time.Duration(0)
-	for id, pool := range d.peers.All() {
+func (ps *Set) inquireDue() time.Duration {
+	quiet, _, _ := patience(ps.cfg.FailAfter())
+	now := ps.cfg.Now()
+	ask, longest := ps.due(now), time.Duration(0)
+	for id, pool := range ps.All() {
 		silent := pool.Silence()
-		if d.sockets.any(id) { // an open WebSocket counts as a waiting request
+		if ps.cfg.HasWebSockets(id) { // an open WebSocket counts as a waiting request
 			silent = max(silent, now.Sub(pool.Heard()))
 		}
 		if silent >= quiet {
@@ -194,45 +205,39 @@ func (d *Door) inquireDue() time.Duration {
 		longest = max(longest, silent)
 	}
 	for _, id := range ask {
-		d.inquire(id)
+		ps.Check(id)
 	}
-	if d.peerWatch.any.Load() || longest+restInterval > quiet {
+	if ps.Watching() || longest+restInterval > quiet {
 		return watchInterval
 	}
 	return restInterval
 }
 
-// inquire starts a reachability check of an agent unless one is running. The returned channel is closed when the check ends.
-func (d *Door) inquire(id peer.ID) <-chan struct{} {
-	ended, do := d.peerWatch.beginInquiry(id)
-	if do {
-		d.life.spawns.Lock()
-		defer d.life.spawns.Unlock()
-		if d.life.closing {
-			d.peerWatch.endInquiry(id, reachable, "", d.cfg.Now())
-			return ended
-		}
-		d.life.asks.Go(func() { d.inquiry(id) })
+// Check starts a reachability check of an agent unless one is running. The returned channel is closed when the check ends.
+func (ps *Set) Check(id peer.ID) <-chan struct{} {
+	ended, do := ps.beginInquiry(id)
+	if do && !ps.cfg.Go(func() { ps.inquiry(id) }) {
+		ps.endInquiry(id, Reachable, "", ps.cfg.Now())
 	}
 	return ended
 }
 
 // inquiry performs a reachability check. If the agent is not directly reachable, it aborts the requests and WebSockets that wait
 // for it.
-func (d *Door) inquiry(id peer.ID) {
-	_, limit, within := patience(d.settings().Place.NodeFailAfter)
-	began, pool := d.cfg.Now(), d.peers.To(id)
-	ctx, cancel := context.WithTimeout(d.life.ctx, 2*limit)
+func (ps *Set) inquiry(id peer.ID) {
+	_, limit, within := patience(ps.cfg.FailAfter())
+	began, pool := ps.cfg.Now(), ps.To(id)
+	ctx, cancel := context.WithTimeout(ps.ctx, 2*limit)
 	defer cancel()
 	answered := make(chan bool, 2)
 	var declined atomic.Bool
 	go func() {
-		err := d.probe(ctx, id)
+		err := ps.probe(ctx, id)
 		declined.Store(isDeclined(err))
 		answered <- err == nil
 	}()
 	again := time.AfterFunc(limit, func() {
-		if pool.Heard().After(began) && d.answers(ctx, id) {
+		if pool.Heard().After(began) && ps.answers(ctx, id) {
 			answered <- true
 		}
 	})
@@ -242,21 +247,21 @@ func (d *Door) inquiry(id peer.ID) {
 	select {
 	case here = <-answered:
 	case <-time.After(limit - within):
-		words = d.witnesses(ctx, id, within)
-		here = d.lateAnswer(answered, began, limit, pool.Heard)
+		words = ps.witnesses(ctx, id, within)
+		here = ps.lateAnswer(answered, began, limit, pool.Heard)
 	}
 	if !here && words == nil && ctx.Err() == nil { // the probe failed before any witness was asked
-		words = d.witnesses(ctx, id, within)
+		words = ps.witnesses(ctx, id, within)
 	}
 	s, via := verdict(here, words)
-	if d.life.ctx.Err() != nil {
-		s = reachable
+	if ps.ctx.Err() != nil {
+		s = Reachable
 	}
-	if changed := d.peerWatch.endInquiry(id, s, via, d.cfg.Now()); changed {
-		d.metrics.countUnreachable(s)
-		d.log.Info().Str(logs.Peer, d.nodeName(id)).Str(fieldStanding, s.String()).Msg("the reachability of another agent changed")
+	if changed := ps.endInquiry(id, s, via, ps.cfg.Now()); changed {
+		ps.cfg.OnChange(s)
+		ps.cfg.Log.Info().Str(logs.Peer, ps.cfg.Directory().NodeName(id)).Str("standing", s.String()).Msg("the reachability of another agent changed")
 	}
-	if s == reachable {
+	if s == Reachable {
 		return
 	}
 	// A stopping agent declines new calls while it finishes its requests. If it then hangs or dies, the next check aborts them.
@@ -264,21 +269,21 @@ func (d *Door) inquiry(id peer.ID) {
 		pool.CutSilent()
 	}
 	// The WebSockets to this agent are dead. Clients that reconnect are relayed through the witness.
-	session.CloseSockets(d.sockets.of(func(node peer.ID) bool { return node == id }), session.CloseServiceRestart)
+	ps.cfg.OnLost(id)
 }
 
 // lateAnswer waits until limit for the result of a probe. It waits up to twice as long while other data from the agent is more
 // recent than node.fail_after.
-func (d *Door) lateAnswer(answered <-chan bool, began time.Time, limit time.Duration, heard func() time.Time) bool {
+func (ps *Set) lateAnswer(answered <-chan bool, began time.Time, limit time.Duration, heard func() time.Time) bool {
 	for {
 		by := began.Add(limit)
 		if h := heard(); h.After(began) {
-			by = h.Add(d.settings().Place.NodeFailAfter)
+			by = h.Add(ps.cfg.FailAfter())
 		}
 		if last := began.Add(2 * limit); by.After(last) {
 			by = last
 		}
-		left := by.Sub(d.cfg.Now())
+		left := by.Sub(ps.cfg.Now())
 		if left <= 0 {
 			return false
 		}
@@ -297,121 +302,37 @@ type probeResult struct {
 }
 
 // verdict combines the direct probe's result with the reports of the witnesses.
-func verdict(here bool, words []probeResult) (reachability, peer.ID) {
+func verdict(here bool, words []probeResult) (Reachability, peer.ID) {
 	if here || len(words) == 0 {
-		return reachable, ""
+		return Reachable, ""
 	}
 	if i := slices.IndexFunc(words, func(w probeResult) bool { return w.reaches }); i >= 0 {
-		return reachedByOther, words[i].of
+		return Relayed, words[i].of
 	}
-	return unreachable, ""
+	return Unreachable, ""
 }
 
 // String returns the name used in logs and metrics.
-func (s reachability) String() string {
+func (s Reachability) String() string {
 	switch s {
-	case reachedByOther:
+	case Relayed:
 		return "unheard"
-	case unreachable:
+	case Unreachable:
 		return "gone"
 	}
 	return "present"
 }
 
 // answers reports whether an agent responds to a probe before ctx is done.
-func (d *Door) answers(ctx context.Context, id peer.ID) bool { return d.probe(ctx, id) == nil }
+func (ps *Set) answers(ctx context.Context, id peer.ID) bool { return ps.probe(ctx, id) == nil }
 
 // probe makes an empty call to an agent.
-func (d *Door) probe(ctx context.Context, id peer.ID) error {
-	return d.control(ctx, id, askPath, askBatch{}, new(answerBatch))
+func (ps *Set) probe(ctx context.Context, id peer.ID) error {
+	return ps.Call(ctx, id, QueryPath, struct{}{}, new(struct{}))
 }
 
 // isDeclined reports whether a call failed because the other agent rejected the TLS handshake, announced its shutdown, or closed an
 // established connection. Such an agent is stopping, not hung.
 func isDeclined(err error) bool {
 	return transport.IsAlert(err) || errors.Is(err, errAgentStopping) || errors.Is(err, upstream.ErrNoAnswer)
-}
-
-type reachRequest struct {
-	Node   peer.ID `json:"node"`
-	Within int64   `json:"within_ms"`
-}
-
-type reachAnswer struct {
-	Reaches bool `json:"reaches"`
-}
-
-// witnesses asks a few other agents to probe the agent id with the timeout within. It returns the reports that arrive in time.
-func (d *Door) witnesses(ctx context.Context, id peer.ID, within time.Duration) []probeResult {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), within+watchInterval)
-	defer cancel()
-	asked := d.othersThan(id)
-	got := make(chan *probeResult, len(asked))
-	for _, other := range asked {
-		go func() {
-			var a reachAnswer
-			if err := d.control(ctx, other, reachPath, reachRequest{id, within.Milliseconds()}, &a); err != nil {
-				got <- nil
-				return
-			}
-			got <- &probeResult{other, a.Reaches}
-		}()
-	}
-	var words []probeResult
-	for range asked {
-		if w := <-got; w != nil {
-			words = append(words, *w)
-		}
-	}
-	return words
-}
-
-// othersThan chooses the witnesses for the agent id. A door always chooses the same ones, to reuse connections, and different doors
-// choose different ones, to spread the load. If no agent is alive according to gossip, it uses suspected ones, because one late
-// response is enough to be suspected.
-func (d *Door) othersThan(id peer.ID) []peer.ID {
-	dir := d.cfg.Directory()
-	if dir == nil {
-		return nil
-	}
-	by := map[peer.Status][]peer.ID{}
-	for other, n := range dir.Nodes {
-		if s, _ := d.peerWatch.of(other); s == reachable && other != id && other != d.cfg.Self {
-			by[n.Status] = append(by[n.Status], other)
-		}
-	}
-	out := by[peer.StatusAlive]
-	if len(out) == 0 {
-		out = by[peer.StatusSuspect]
-	}
-	return firstWitnesses(d.cfg.Self, out, warmNodes(d.cfg.Self, dir))
-}
-
-// firstWitnesses returns up to maxWitnesses of the agents. It prefers those with a warm connection and otherwise uses an order
-// specific to self.
-func firstWitnesses(self peer.ID, of []peer.ID, warm map[peer.ID]bool) []peer.ID {
-	rank := func(id peer.ID) (r uint64) {
-		h := fnv.New64a()
-		_, _ = h.Write([]byte(self + id)) // never fails
-		r = h.Sum64() >> 1
-		if !warm[id] {
-			r |= 1 << 63
-		}
-		return r
-	}
-	slices.SortFunc(of, func(a, b peer.ID) int { return cmp.Compare(rank(a), rank(b)) })
-	return of[:min(len(of), maxWitnesses)]
-}
-
-// answerReach serves another door's request to probe an agent as a witness.
-func (d *Door) answerReach(q reachRequest) (reachAnswer, error) {
-	within := min(time.Duration(q.Within)*time.Millisecond, maxReachTime)
-	dir := d.cfg.Directory()
-	if q.Node == d.cfg.Self || within <= 0 || dir == nil {
-		return reachAnswer{}, errors.New("invalid request to probe an agent")
-	}
-	if info, known := dir.Nodes[q.Node]; !known || lostNode(info.Status) {
-		return reachAnswer{}, nil
-	}
-	return reachAnswer{Reaches: d.peerProbes.Reaches(q.Node, within, d)}, nil
 }

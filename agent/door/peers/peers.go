@@ -1,0 +1,269 @@
+// Package peers manages a door's connections to the doors of other agents.
+//
+// It pools the connections, keeps some of them warm, and makes JSON control calls. It also detects a hung or partitioned agent
+// sooner than gossip does; see Reachability.
+package peers
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Paths of control calls.
+const (
+	// PathPrefix begins the path of every control call. The door refuses such paths from users.
+	PathPrefix = "/.well-known/usher"
+	// QueryPath is the path of placement queries. A call without any query serves as a probe.
+	QueryPath = PathPrefix + "/ask"
+	// ReachPath is the path that Set.ServeReach serves.
+	ReachPath = PathPrefix + "/reach"
+)
+
+// Limits of connections and calls.
+const (
+	MaxCallBytes = 64 << 10        // maximum body size of a control call
+	peerDial     = 5 * time.Second // timeout for connecting to another agent, including the handshake
+	peerDials    = 16              // concurrent handshakes per agent
+)
+
+// NodeInfo is what the door needs to know about a node.
+type NodeInfo struct {
+	Name     string
+	Status   peer.Status // according to gossip
+	State    peer.State  // set by operators or by the cluster
+	Addr     string
+	Reported time.Time // when its last load report arrived here
+}
+
+// Directory is an immutable snapshot of the cluster as this agent knows it.
+type Directory struct {
+	Engines []placement.Candidate // on all nodes, including this one; the door fills in Unreported
+	Nodes   map[peer.ID]NodeInfo  // includes this node
+	// Documents holds the sorted documents of each engine's last report. It may be nil.
+	Documents map[peer.EngineID][]string
+	// Draining is the set of engines that are draining although their node is active. It may be nil.
+	Draining map[peer.EngineID]bool
+	Revision uint64
+	// FeatureLevel is the feature level of the cluster. It never decreases.
+	FeatureLevel uint32
+	Stale        bool          // read from state.cache, or without a quorum
+	Age          time.Duration // age of the data if it is stale
+}
+
+// NodeName returns the name of a node, or its ID if the name is unknown. dir may be nil.
+func (dir *Directory) NodeName(id peer.ID) string {
+	if dir != nil {
+		if name := dir.Nodes[id].Name; name != "" {
+			return name
+		}
+	}
+	return string(id)
+}
+
+// NodesWithEngines returns the set of nodes that have at least one engine.
+func (dir *Directory) NodesWithEngines() map[peer.ID]bool {
+	out := make(map[peer.ID]bool, len(dir.Nodes))
+	for i := range dir.Engines {
+		out[dir.Engines[i].Engine.Node()] = true
+	}
+	return out
+}
+
+// Gone reports whether gossip considers a node failed or departed.
+func Gone(s peer.Status) bool { return s == peer.StatusFailed || s == peer.StatusLeft }
+
+// Config configures a Set. All functions are required and must be safe for concurrent use.
+type Config struct {
+	Self            peer.ID
+	Dial, DialTrunk func(ctx context.Context, to peer.ID) (net.Conn, error)
+	Crowd           int // see upstream.Config
+	Buffers         *upstream.Buffers
+	Metrics         *upstream.Metrics
+
+	Directory     func() *Directory    // returns nil until the cluster is known
+	FailAfter     func() time.Duration // the current node.fail_after
+	HasWebSockets func(peer.ID) bool   // reports whether a WebSocket to the agent is open
+
+	OnChange func(Reachability) // called when an agent's reachability changes
+	OnLost   func(peer.ID)      // called after each check that finds an agent not directly reachable
+
+	Go  func(func()) bool // starts a goroutine that the door waits for, or returns false if the door is closing
+	Now func() time.Time
+	Log zerolog.Logger
+}
+
+// Set holds a connection pool for each other agent and tracks whether the agent is reachable. It is safe for concurrent use.
+type Set struct {
+	*upstream.Pools[peer.ID]
+	peerWatch
+
+	cfg     Config
+	ctx     context.Context
+	probes  peerProbes
+	warming sync.Map // IDs of the agents to which a connection is being warmed
+}
+
+// New returns a set without connections. Its background work ends when ctx is done. The caller must then call CloseAll.
+func New(ctx context.Context, cfg Config) *Set {
+	ps := &Set{cfg: cfg, ctx: ctx}
+	ps.Pools = upstream.NewPools(func(id peer.ID) upstream.Config {
+		return upstream.Config{
+			Dial:      func(ctx context.Context) (net.Conn, error) { return ps.dialPeer(ctx, id) },
+			DialTrunk: func(ctx context.Context) (net.Conn, error) { return ps.dialTrunk(ctx, id) },
+			Crowd:     cfg.Crowd, DialTimeout: peerDial, MaxDials: peerDials, Buffers: cfg.Buffers, Metrics: cfg.Metrics, Now: cfg.Now,
+			AnyByte: true, KeepsIdle: true,
+		}
+	})
+	return ps
+}
+
+// refusalPause is the delay before a refused connection is retried. A single refusal may only mean that the listener is just
+// starting.
+const refusalPause = 10 * time.Millisecond
+
+// dialPeer connects to another agent's door; a refused connection is tried twice.
+func (ps *Set) dialPeer(ctx context.Context, to peer.ID) (net.Conn, error) {
+	conn, err := ps.cfg.Dial(ctx, to)
+	if upstream.Refused(err) {
+		select {
+		case <-time.After(refusalPause):
+			conn, err = ps.cfg.Dial(ctx, to)
+		case <-ctx.Done():
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("dial agent %s: %w", to, err)
+	}
+	return conn, nil
+}
+
+// dialTrunk opens a trunk to another agent's door. It logs failures, because no request waits for the result.
+func (ps *Set) dialTrunk(ctx context.Context, to peer.ID) (net.Conn, error) {
+	conn, err := ps.cfg.DialTrunk(ctx, to)
+	if err != nil {
+		ps.cfg.Log.Debug().Str(logs.Peer, string(to)).Err(err).Msg("cannot open a trunk to an agent: each request uses its own connection")
+	}
+	return conn, err
+}
+
+// errAgentStopping means that the other agent refused a call because it is shutting down.
+var errAgentStopping = errors.New("the agent is stopping")
+
+// Call makes a control call to another agent. It sends in as JSON and decodes the JSON response into out.
+func (ps *Set) Call(ctx context.Context, node peer.ID, path string, in, out any) error {
+	b, err := json.Marshal(in)
+	if err != nil {
+		return fmt.Errorf("encode call: %w", err)
+	}
+	resp, err := ps.To(node).RoundTrip(ctx, &upstream.Request{
+		Method: http.MethodPost, Target: path, Host: string(node),
+		Header:  http.Header{"Content-Type": {"application/json"}},
+		Content: b,
+	})
+	if err != nil {
+		return fmt.Errorf("call agent: %w", err)
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, MaxCallBytes))
+	_ = resp.Body.Close() // the connection is reused only if the body was read to the end
+	switch {
+	case err != nil:
+		return fmt.Errorf("read agent response: %w", err)
+	case resp.Header.Get(session.HeaderRefused) == string(session.RefusedGone):
+		return errAgentStopping
+	case resp.Status != http.StatusOK:
+		return fmt.Errorf("agent responded with status %d", resp.Status)
+	}
+	if err := json.Unmarshal(body, out); err != nil {
+		return fmt.Errorf("decode agent response: %w", err)
+	}
+	return nil
+}
+
+const (
+	warmPeers   = 16               // agents to which a door keeps a connection; it dials the others on demand
+	warmFor     = 40 * time.Second // an idle connection is used again after this time, before the pool closes it
+	warmMost    = 8                // requests begun in one sweep, because all doors do the same when a cluster starts
+	warmTimeout = 4 * peerDial     // long, because giving up on a slow agent costs it another handshake
+)
+
+// Warm keeps a connection open to each of warmNodes. Without one, the first placement queries of a burst would wait for a TLS
+// handshake and time out, and all those sessions would go to the local engine.
+func (ps *Set) Warm(dir *Directory) {
+	begun := 0
+	for id := range warmNodes(ps.cfg.Self, dir) {
+		if s, _ := ps.Reach(id); s != Reachable {
+			continue // it is being checked anyway
+		}
+		if dir.Nodes[id].Status != peer.StatusAlive || ps.To(id).UsedWithin(warmFor) {
+			continue
+		}
+		if _, already := ps.warming.LoadOrStore(id, true); already {
+			continue
+		}
+		ps.cfg.Go(func() {
+			defer ps.warming.Delete(id)
+			if !ps.sendWarmingRequest(id) {
+				select { // doors must not retry in step
+				case <-time.After(rand.N(MaxCheckDelay)):
+				case <-ps.ctx.Done():
+				}
+			}
+		})
+		if begun++; begun == warmMost {
+			return
+		}
+	}
+}
+
+// sendWarmingRequest makes an empty call and reports whether it was answered. No user waits for it, so a late answer
+// starts no reachability check. On an overloaded cluster, such checks would cut connections that then had to be warmed
+// again.
+func (ps *Set) sendWarmingRequest(id peer.ID) bool {
+	ctx, cancel := context.WithTimeout(ps.ctx, warmTimeout)
+	defer cancel()
+	resp, err := ps.To(id).RoundTrip(ctx, &upstream.Request{
+		Method: http.MethodPost, Target: QueryPath, Host: string(id), Background: true,
+		Header: http.Header{"Content-Type": {"application/json"}}, Content: []byte("{}"),
+	})
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, MaxCallBytes))
+	return err == nil && resp.Status == http.StatusOK
+}
+
+// warmNodes returns the next warmPeers nodes with engines after self, in the order of their IDs and without lost ones.
+// Each agent is thus kept warm by about as many doors, however large the cluster is.
+func warmNodes(self peer.ID, dir *Directory) map[peer.ID]bool {
+	nodes := dir.NodesWithEngines()
+	maps.DeleteFunc(nodes, func(id peer.ID, _ bool) bool { return id == self || Gone(dir.Nodes[id].Status) })
+	if len(nodes) <= warmPeers {
+		return nodes
+	}
+	ids := slices.Sorted(maps.Keys(nodes))
+	next, _ := slices.BinarySearch(ids, self)
+	clear(nodes)
+	for i := range warmPeers {
+		nodes[ids[(next+i)%len(ids)]] = true
+	}
+	return nodes
+}

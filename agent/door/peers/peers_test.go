@@ -1,0 +1,147 @@
+package peers
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func TestVerdict(t *testing.T) {
+	for name, c := range map[string]struct {
+		here  bool
+		words []probeResult
+		want  Reachability
+		via   peer.ID
+	}{
+		"answers":                     {here: true, want: Reachable},
+		"answers, others do not know": {here: true, words: []probeResult{{"w", false}}, want: Reachable},
+		"nobody to ask":               {want: Reachable},
+		"the other does not either":   {words: []probeResult{{"w", false}}, want: Unreachable},
+		"the other reaches it":        {words: []probeResult{{"w", true}}, want: Relayed, via: "w"},
+		"one of two reaches it":       {words: []probeResult{{"v", false}, {"w", true}}, want: Relayed, via: "w"},
+		"neither of two":              {words: []probeResult{{"v", false}, {"w", false}}, want: Unreachable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if s, via := verdict(c.here, c.words); s != c.want || via != c.via {
+				t.Errorf("%v via %q, want %v via %q", s, via, c.want, c.via)
+			}
+		})
+	}
+}
+
+func TestAskPause(t *testing.T) {
+	for _, tc := range []struct {
+		misses int
+		chance float64
+		want   time.Duration
+	}{
+		{0, 1, askAgain}, {1, 1, askAgain}, {2, 0, 2 * askAgain}, {2, 1, askAgain}, {3, 0, 4 * askAgain}, {4, 0, MaxCheckDelay}, {1_000_000, 0, MaxCheckDelay},
+	} {
+		if got := askPause(tc.misses, tc.chance); got != tc.want {
+			t.Errorf("after %d misses, chance %v: %v, want %v", tc.misses, tc.chance, got, tc.want)
+		}
+	}
+}
+
+// TestPeerProbesAreShared checks that callers share a running or recent probe.
+func TestPeerProbesAreShared(t *testing.T) {
+	var probes peerProbes
+	now := time.Unix(1000, 0)
+	clock := func() time.Time { return now }
+	f, say := probes.current("a", now)
+	if say == nil {
+		t.Fatal("the first has to find out")
+	}
+	for range 3 {
+		if g, say := probes.current("a", now); g != f || say != nil {
+			t.Fatal("the same agent is asked twice at a time")
+		}
+	}
+	if _, say := probes.current("b", now); say == nil {
+		t.Error("another agent is not asked")
+	}
+	say(false, clock)
+	asked := 1
+	for range 600 { // a minute
+		now = now.Add(100 * time.Millisecond)
+		g, say := probes.current("a", now)
+		if say != nil {
+			asked++
+			say(false, clock)
+		}
+		<-g.done
+		if g.reaches {
+			t.Fatal("a silent agent is reached")
+		}
+	}
+	if asked < 15 || asked > 32 {
+		t.Errorf("a silent agent was asked %d times in a minute, want once in two to four seconds", asked)
+	}
+	now = now.Add(MaxCheckDelay)
+	_, say = probes.current("a", now)
+	say(true, clock)
+	if g, say := probes.current("a", now.Add(askAgain/2)); say != nil || !g.reaches {
+		t.Error("its answer is not shared")
+	}
+	if _, say := probes.current("a", now.Add(askAgain)); say == nil {
+		t.Error("an answer counts for too long")
+	}
+}
+
+func TestWitnessesDiffer(t *testing.T) {
+	var all []peer.ID
+	warm := map[peer.ID]bool{}
+	for i := range 26 {
+		id := peer.ID([]byte{'n', byte('a' + i)})
+		all = append(all, id)
+		warm[id] = i%2 == 0
+	}
+	asked := map[peer.ID]int{}
+	for _, self := range all {
+		got := firstWitnesses(self, slices.Clone(all), warm)
+		if again := firstWitnesses(self, slices.Clone(all), warm); !slices.Equal(got, again) {
+			t.Errorf("%s asks %v, then %v", self, got, again)
+		}
+		for _, id := range got {
+			asked[id]++
+			if !warm[id] {
+				t.Errorf("%s asks %s, to which it has no connection", self, id)
+			}
+		}
+	}
+	for id, n := range asked {
+		if n > 16 {
+			t.Errorf("%d of %d doors ask %s", n, len(all), id)
+		}
+	}
+	if got := firstWitnesses("x", []peer.ID{"nb", "na"}, warm); !slices.Equal(got, []peer.ID{"na", "nb"}) {
+		t.Errorf("of two, one without engines: %v", got)
+	}
+}
+
+func TestWarmNodes(t *testing.T) {
+	id := func(i int) peer.ID { return peer.ID(fmt.Sprintf("n%02d", i)) }
+	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}}
+	for i := range 40 {
+		dir.Nodes[id(i)] = NodeInfo{Status: peer.StatusAlive}
+		for _, name := range []string{"a", "b"} {
+			dir.Engines = append(dir.Engines, placement.Candidate{Engine: peer.MakeEngineID(id(i), name)})
+		}
+	}
+	for self := range 40 {
+		got := warmNodes(id(self), dir)
+		for i := range 40 {
+			if after := (i - self + 40) % 40; got[id(i)] != (after >= 1 && after <= 16) {
+				t.Errorf("%s keeps %s warm: %v", id(self), id(i), got[id(i)])
+			}
+		}
+	}
+	dir.Nodes[id(1)], dir.Nodes[id(2)] = NodeInfo{Status: peer.StatusFailed}, NodeInfo{Status: peer.StatusSuspect}
+	if got := warmNodes(id(0), dir); len(got) != 16 || got[id(1)] || !got[id(2)] || !got[id(17)] {
+		t.Errorf("with a failed and a suspect node: %v", got)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -118,9 +119,9 @@ func (d *Door) cutShort(engine peer.EngineID, kind string, err error) {
 }
 
 // moved counts and logs a session's move to another engine.
-func (d *Door) moved(from, to binding, why placement.Reason) {
+func (d *Door) moved(from, to balancer.Binding, why placement.Reason) {
 	d.metrics.moves.Inc()
 	d.metrics.total.moves.Add(1)
-	d.log.Info().Str(logs.Session, from.session.Short()).Str(fieldLogFrom, string(from.engine)).
-		Str(logs.Engine, string(to.engine)).Str("reason", string(why)).Msg("session moves")
+	d.log.Info().Str(logs.Session, from.Session.Short()).Str(fieldLogFrom, string(from.Engine)).
+		Str(logs.Engine, string(to.Engine)).Str("reason", string(why)).Msg("session moves")
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -46,7 +47,9 @@ func (d *Door) serveAgent(req *request, missed *session.Failure) http.HandlerFun
 		case c.session != nil:
 			d.respond(p, d.serveSession(p))
 		case r.URL.Path == peers.QueryPath:
-			answerControl(p, func(b askBatch) (answerBatch, error) { return d.answerAsks(req.conn.agent, b) })
+			answerControl(p, func(b balancer.QueryBatch) (balancer.ResponseBatch, error) {
+				return d.balancer.ServeQueries(req.conn.agent, b)
+			})
 		case r.URL.Path == endPath:
 			answerControl(p, d.answerEnd)
 		case r.URL.Path == guessPath:
@@ -233,3 +236,9 @@ func (d *Door) endAt(ctx context.Context, node peer.ID, ids []session.ID) error 
 	var a endAnswer
 	return d.peers.Call(ctx, node, endPath, q, &a)
 }
+
+// Paths of the control calls between agents. Users cannot reach them, because the door refuses all paths under peers.PathPrefix.
+const (
+	endPath  = peers.PathPrefix + "/end"
+	takePath = peers.PathPrefix + "/take"
+)

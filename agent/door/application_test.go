@@ -14,6 +14,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -403,7 +404,7 @@ func TestExplainNamesTheApplication(t *testing.T) {
 		for _, c := range []struct{ host, document, application string }{
 			{"", "", ""}, {"grafana.example", "", "grafana"}, {"", "grafana:sales", "grafana"}, {"", "other:sales", ""}, {"app.example", "sales", ""},
 		} {
-			e, ok := s.nodes[0].door.Explain(c.host, FilterRequest{Document: c.document})
+			e, ok := s.nodes[0].door.Explain(c.host, balancer.FilterRequest{Document: c.document})
 			if !ok || e.Application != c.application {
 				t.Errorf("%+v: %v, %q", c, ok, e.Application)
 			}

@@ -10,58 +10,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-// Queries for one agent are batched, with at most two calls at a time.
-func TestAskerBoardsAndLoads(t *testing.T) {
-	var a askBatcher
-	const node = peer.ID("aaaaaaaaaaaaaaaa")
-	q := func() *question { return &question{answered: make(chan []placement.Answer, 1)} }
-	first := q()
-	if !a.enqueue(node, first) || !a.enqueue(node, q()) {
-		t.Fatal("no call for the first two")
-	}
-	var all []*question
-	for range maxQuestions + 3 {
-		if a.enqueue(node, q()) {
-			t.Fatal("a third call")
-		}
-	}
-	if !a.enqueue("bbbbbbbbbbbbbbbb", q()) {
-		t.Error("no call to another agent")
-	}
-	all = slices.Clone(a.queues[node].waiting)
-	if all[0] != first {
-		t.Error("the first is not the first")
-	}
-	if got := a.nextBatch(node); len(got) != maxQuestions || !slices.Equal(got, all[:maxQuestions]) {
-		t.Errorf("the first call takes %d", len(got))
-	}
-	if got := a.nextBatch(node); !slices.Equal(got, all[maxQuestions:]) {
-		t.Errorf("the second call takes %d", len(got))
-	}
-	if got := a.nextBatch(node); len(got) != 0 || a.queues[node].calls != 1 {
-		t.Errorf("a call with nothing to ask: %d, %d calls are left", len(got), a.queues[node].calls)
-	}
-	if !a.enqueue(node, q()) {
-		t.Error("one call, and nobody makes the second")
-	}
-	if got := a.nextBatch(node); len(got) != 1 {
-		t.Errorf("%d", len(got))
-	}
-	a.nextBatch(node)
-	a.nextBatch(node)
-	if a.queues[node] != nil {
-		t.Error("an empty lane is kept")
-	}
-}
 
 // controlCalls counts the control calls to a node, in total and at their peak concurrency.
 func (s *site) controlCalls(nd *node) (calls, most func() int) {
@@ -93,7 +49,7 @@ func TestQuestionsTravelTogether(t *testing.T) {
 		for i := range 100 {
 			wait.Go(func() {
 				id := fmt.Sprintf("%032x", i+1)
-				as, err := s.nodes[0].door.askNode(context.Background(), s.nodes[1].id, askRequest{Session: id, Engines: []string{"app"}})
+				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: id, Engines: []string{"app"}})
 				if err != nil || len(as) != 1 || !as[0].OK || as[0].Engine != s.nodes[1].engine.id {
 					t.Errorf("question %d: %+v, %v", i, as, err)
 				}
@@ -121,8 +77,8 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 		var wait sync.WaitGroup
 		for i := range 20 {
 			wait.Go(func() {
-				r := askRequest{Session: fmt.Sprintf("%032x", i+1), Engines: []string{"app", "app"}[:1+i%2]}
-				as, err := s.nodes[0].door.askNode(context.Background(), s.nodes[1].id, r)
+				r := balancer.Query{Session: fmt.Sprintf("%032x", i+1), Engines: []string{"app", "app"}[:1+i%2]}
+				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, r)
 				if err != nil || len(as) != 1+i%2 {
 					t.Errorf("question %d: %+v, %v", i, as, err)
 					return
@@ -142,20 +98,20 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 		}
 		// An invalid query fails the whole call immediately.
 		began := time.Now()
-		if _, err := s.nodes[0].door.askNode(context.Background(), s.nodes[1].id, askRequest{Session: "?", Engines: []string{"app"}}); !errors.Is(err, errNoAnswer) || time.Since(began) > time.Second {
+		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: "?", Engines: []string{"app"}}); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) > time.Second {
 			t.Errorf("a bad question: %v after %s", err, time.Since(began))
 		}
-		many := askRequest{Session: strings.Repeat("01", 16), Engines: slices.Repeat([]string{"app"}, maxAsked+1)}
-		if _, err := s.nodes[0].door.askNode(context.Background(), s.nodes[1].id, many); !errors.Is(err, errNoAnswer) {
+		many := balancer.Query{Session: strings.Repeat("01", 16), Engines: slices.Repeat([]string{"app"}, maxAsked+1)}
+		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, many); !errors.Is(err, balancer.ErrNoResponse) {
 			t.Errorf("too many engines: %v", err)
 		}
-		if _, err := s.nodes[1].door.answerAsks("", askBatch{Questions: make([]askRequest, maxQuestions+1)}); err == nil {
+		if _, err := s.nodes[1].door.balancer.ServeQueries("", balancer.QueryBatch{Questions: make([]balancer.Query, maxQuestions+1)}); err == nil {
 			t.Error("a call of any size is served")
 		}
 		// The call returns as soon as its context is done.
 		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 		defer cancel()
-		if _, err := s.nodes[0].door.askNode(ctx, s.nodes[1].id, askRequest{Session: strings.Repeat("02", 16), Engines: []string{"app"}}); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := s.nodes[0].door.balancer.QueryNode(ctx, s.nodes[1].id, balancer.Query{Session: strings.Repeat("02", 16), Engines: []string{"app"}}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("after its time: %v", err)
 		}
 	})
@@ -168,7 +124,7 @@ func TestCallsThatComeToNothing(t *testing.T) {
 		ask := func() ([]placement.Answer, error) {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
-			return d.askNode(ctx, to.id, askRequest{Session: strings.Repeat("01", 16), Engines: []string{"app"}})
+			return d.balancer.QueryNode(ctx, to.id, balancer.Query{Session: strings.Repeat("01", 16), Engines: []string{"app"}})
 		}
 		answer := func(h http.HandlerFunc) {
 			f := agentsFunc(func(_ http.Handler, w http.ResponseWriter, r *http.Request) { h(w, r) })
@@ -176,7 +132,7 @@ func TestCallsThatComeToNothing(t *testing.T) {
 		}
 		for _, body := range []string{`{}`, `{"answers":[]}`, `{"answers":[{"engines":[{"name":"app","ok":true}]},7]}`, `x`} {
 			answer(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) })
-			if as, err := ask(); !errors.Is(err, errNoAnswer) || as != nil {
+			if as, err := ask(); !errors.Is(err, balancer.ErrNoResponse) || as != nil {
 				t.Errorf("%s: %+v, %v", body, as, err)
 			}
 		}
@@ -185,19 +141,12 @@ func TestCallsThatComeToNothing(t *testing.T) {
 			<-r.Context().Done()
 		})
 		began := time.Now()
-		if _, err := ask(); !errors.Is(err, errNoAnswer) || time.Since(began) != session.CallTimeout {
+		if _, err := ask(); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) != session.CallTimeout {
 			t.Errorf("a silent agent: %v after %s", err, time.Since(began))
 		}
 		to.agents.Store(nil)
 		if as, err := ask(); err != nil || len(as) != 1 {
 			t.Errorf("afterwards: %+v, %v", as, err)
-		}
-		time.Sleep(session.CallTimeout) // the door may have warmed a connection
-		synctest.Wait()
-		d.askBatcher.mu.Lock()
-		defer d.askBatcher.mu.Unlock()
-		if len(d.askBatcher.queues) != 0 {
-			t.Errorf("%d lanes are left", len(d.askBatcher.queues))
 		}
 	})
 }

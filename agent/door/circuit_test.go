@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -27,7 +28,7 @@ func (s *site) only(nd *node) {
 	defer s.mu.Unlock()
 	s.narrow = nil
 	if nd != nil {
-		s.narrow = func(_ FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+		s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 			for _, c := range cs {
 				if c.Engine == nd.engine.id {
 					return []placement.Candidate{c}, ""
@@ -227,7 +228,7 @@ func TestCircuitRefusesPlaces(t *testing.T) {
 		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); a.OK || a.Reason != placement.CircuitOpen {
 			t.Errorf("offer %+v", a)
 		}
-		c := nd.door.corrected(s.directory(nd), s.current(), "")[0]
+		c := nd.door.balancer.Engines(s.directory(nd), s.current().forBalancer(), "")[0]
 		if ok, why := placement.Eligible(c, placement.Request{}); ok || why != placement.CircuitOpen {
 			t.Errorf("eligible %v, %s", ok, why)
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
-	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -49,24 +49,6 @@ type Membership struct {
 	Opens bool
 }
 
-// Rules restrict which engines may get a new session. The methods are safe for concurrent use and do not block.
-type Rules interface {
-	// Narrow returns the allowed candidates and the rule that excluded the others, or "" if all are allowed. It must not modify cs.
-	Narrow(r FilterRequest, cs []placement.Candidate) (allowed []placement.Candidate, by string)
-	// Names returns the names of the rules that apply to a document.
-	Names(document string) []string
-	// Refused is called when a rule has excluded all engines for a session.
-	Refused(by string, r FilterRequest)
-}
-
-// FilterRequest is the input of a placement rule.
-type FilterRequest struct {
-	Document string
-	User     string // "" for an anonymous user
-	Client   string
-	Path     string
-}
-
 // Config configures a Door. All fields are required unless stated otherwise.
 type Config struct {
 	Self  peer.ID
@@ -93,7 +75,7 @@ type Config struct {
 	LogOut   func(ctx context.Context, of uint64) error // of is an ID from pass.Origin; required for a LogoutProvider
 	Admit    session.Admit                              // nil admits every session
 	Over     session.Over                               // may be nil
-	Rules    Rules                                      // nil allows every engine
+	Rules    balancer.Rules                             // nil allows every engine
 	// Member, if set, receives a user's groups. The user's request waits for it.
 	Member func(context.Context, Membership) error
 	// Record, if set, receives an audit record when a user signs in, opens a document or is refused. It must not block.

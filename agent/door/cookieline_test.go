@@ -90,7 +90,7 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 			recalled++
 		}
 		if bound {
-			r.rememberCookies(cookie.Token{Session: b.session, Engine: b.engine, Issued: b.issued, Moves: b.moves})
+			r.rememberCookies(cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves})
 		}
 		return text
 	}

@@ -107,13 +107,13 @@ func BenchmarkRegulars(b *testing.B) {
 					r := d.readUser(all[i].conn, &q)
 					x := d.newFastPath(nil, r)
 					t, ok := d.bound(r)
-					if x.binding = t; !ok || !x.enter(t.session, d.owner.Engines["app"], r.client.addr) {
+					if x.binding = t; !ok || !x.enter(t.Session, d.owner.Engines["app"], r.client.addr) {
 						b.Fatalf("%+v does not take the fast path: %+v", r, r.refused)
 					}
 					out = x.headToEngine(out[:0])
 					x.replied = true
 					x.leave()
-					r.rememberCookies(cookie.Token{Session: t.session, Engine: t.engine, Issued: t.issued, Moves: t.moves})
+					r.rememberCookies(cookie.Token{Session: t.Session, Engine: t.Engine, Issued: t.Issued, Moves: t.Moves})
 					x.free()
 					r.free()
 					if took := time.Since(began); least[i] == 0 || took < least[i] {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -273,18 +274,18 @@ func (x *exchange) forward(missed *session.Failure) {
 			return
 		}
 		if missed == nil { // a fast-path failure must first be handled for the engine on which it occurred
-			b = x.d.moves.follow(b, x.lost)
+			b = x.d.moves.Follow(b, x.lost)
 		}
 		// The new session was opened for another user who had the same cookie.
-		if b.open == session.OpenNew && x.set.SignIn != nil && b.session != b.session.OwnedBy(x.user) {
+		if b.Open == session.OpenNew && x.set.SignIn != nil && b.Session != b.Session.OwnedBy(x.user) {
 			b, pr = x.open(ctx, tried)
 			continue
 		}
-		if !x.set.has(b.engine) { // the engine now belongs to another application
+		if !x.set.has(b.Engine) { // the engine now belongs to another application
 			b, pr = x.reopen(ctx, b, tried)
 			continue
 		}
-		x.engine, x.session = b.engine, b.session
+		x.engine, x.session = b.Engine, b.Session
 		f := x.try(ctx, b, missed)
 		if missed = nil; f == nil {
 			return
@@ -293,15 +294,15 @@ func (x *exchange) forward(missed *session.Failure) {
 			f = &session.Failure{Final: pr, Sent: true, Err: f.Err}
 		}
 		x.d.failed(x, f)
-		if !f.Sent && b.decided != 0 {
-			x.d.placer.undo(b.engine, b.decided)
+		if !f.Sent && b.Decided != 0 {
+			x.d.balancer.Undo(b)
 		}
 		if f.ClientGone {
 			x.reply.broken = true
 			return
 		}
 		act, page := decide(attempt{
-			Failure: *f, opening: b.open == session.OpenNew || b.open == session.OpenMove,
+			Failure: *f, opening: b.Open == session.OpenNew || b.Open == session.OpenMove,
 			replayable: x.replayable(f), repeated: repeated, failAfter: x.set.Place.FailAfter,
 		})
 		switch act {
@@ -319,7 +320,7 @@ func (x *exchange) forward(missed *session.Failure) {
 				follows, tries = follows+1, tries+1 // following a move is not a failed attempt
 			}
 		case moveSession:
-			tried = append(tried, b.engine)
+			tried = append(tried, b.Engine)
 			b, pr = x.relocate(ctx, b, f.Refusal, tried)
 		}
 	}
@@ -347,15 +348,15 @@ func idempotent(method []byte) bool {
 }
 
 // bind finds the session that the request belongs to: the cookie's, the client key's, or a new one.
-func (x *exchange) bind(ctx context.Context) (binding, *page.Problem) {
+func (x *exchange) bind(ctx context.Context) (balancer.Binding, *page.Problem) {
 	if t, ok := x.cookies.current(); ok {
-		b := binding{session: t.Session, engine: t.Engine, issued: t.Issued, moves: t.Moves}
-		x.d.moves.learn(b)
+		b := balancer.Binding{Session: t.Session, Engine: t.Engine, Issued: t.Issued, Moves: t.Moves}
+		x.d.moves.Confirm(b)
 		return b, nil
 	}
 	if key := x.clientKey(); key != "" {
 		sum := sha256.Sum256([]byte(key + "\x00" + x.cookies.scoped(x.document) + x.userPart() + x.applicationPart()))
-		return x.d.place(ctx, x.want(session.ID(sum[:16]), x.d.wall(), session.OpenKey, nil))
+		return x.d.balancer.Place(ctx, x.want(session.ID(sum[:16]), x.d.wall(), session.OpenKey, nil))
 	}
 	return x.open(ctx, nil)
 }
@@ -381,46 +382,46 @@ func (x *exchange) applicationPart() string {
 }
 
 // open places a new session.
-func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (binding, *page.Problem) {
+func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
 	x.tellOpening()
 	x.tellVouchedOpening()
 	id, err := session.NewID(x.d.cfg.Rand)
 	if err != nil {
 		x.d.log.Error().Err(err).Msg("cannot generate a session ID")
-		return binding{}, page.Internal
+		return balancer.Binding{}, page.Internal
 	}
 	if x.set.SignIn != nil {
 		id = id.OwnedBy(x.user)
 	}
-	return x.d.place(ctx, x.want(id, x.d.wall(), session.OpenNew, tried))
+	return x.d.balancer.Place(ctx, x.want(id, x.d.wall(), session.OpenNew, tried))
 }
 
 // reopen replaces a session that has ended. All requests with the old cookie get the same new session.
-func (x *exchange) reopen(ctx context.Context, over binding, tried []peer.EngineID) (binding, *page.Problem) {
-	return x.d.moves.do(over, x.d.cfg.Now(), false, func() (binding, *page.Problem) {
+func (x *exchange) reopen(ctx context.Context, over balancer.Binding, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+	return x.d.moves.Do(over, x.d.cfg.Now(), false, func() (balancer.Binding, *page.Problem) {
 		return x.open(context.WithoutCancel(ctx), tried)
 	})
 }
 
 // want builds the placement request for a session.
-func (x *exchange) want(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) placeRequest {
-	return placeRequest{
-		session: id, issued: issued, open: open, exclude: tried, set: x.set, once: x.body != nil && x.body.length != 0 && x.body.small == nil,
-		request: FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.Text), Path: x.r.URL.Path},
+func (x *exchange) want(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) balancer.Request {
+	return balancer.Request{
+		Session: id, Issued: issued, Open: open, Exclude: tried, App: x.set.forBalancer(), Once: x.body != nil && x.body.length != 0 && x.body.small == nil,
+		Filter: balancer.FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.Text), Path: x.r.URL.Path},
 	}
 }
 
 // relocate finds another engine for a session that its engine has refused for the reason why.
-func (x *exchange) relocate(ctx context.Context, b binding, why session.Refusal, tried []peer.EngineID) (binding, *page.Problem) {
-	if b.open == session.OpenNew || b.open == session.OpenKey {
-		return x.d.place(ctx, x.want(b.session, b.issued, b.open, tried))
+func (x *exchange) relocate(ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+	if b.Open == session.OpenNew || b.Open == session.OpenKey {
+		return x.d.balancer.Place(ctx, x.want(b.Session, b.Issued, b.Open, tried))
 	}
-	return x.d.moves.do(b, x.d.cfg.Now(), x.lost(b.engine.Node()), func() (binding, *page.Problem) {
-		w := x.want(b.session, b.issued, session.OpenMove, tried)
-		w.left, w.moves = session.Move{From: b.engine, Why: why.Cause()}, b.moves+1
-		to, pr := x.d.place(context.WithoutCancel(ctx), w) // other requests wait for this result too
+	return x.d.moves.Do(b, x.d.cfg.Now(), x.lost(b.Engine.Node()), func() (balancer.Binding, *page.Problem) {
+		w := x.want(b.Session, b.Issued, session.OpenMove, tried)
+		w.Left, w.Moves = session.Move{From: b.Engine, Why: why.Cause()}, b.Moves+1
+		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w) // other requests wait for this result too
 		if pr == nil {
-			x.d.moved(b, to, w.left.Why)
+			x.d.moved(b, to, w.Left.Why)
 		}
 		return to, pr
 	})

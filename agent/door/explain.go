@@ -3,6 +3,7 @@ package door
 import (
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -32,7 +33,7 @@ const OtherApplication placement.Reason = "other-application"
 // Explain ranks all engines for a request: first the eligible ones, best first, then the others with their reasons. It opens no
 // session and queries no owner, so a real placement, which queries the best two, may differ. The application is chosen by host or,
 // if host is "", by the document.
-func (d *Door) Explain(host string, r FilterRequest) (Explanation, bool) {
+func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool) {
 	dir := d.cfg.Directory()
 	if dir == nil {
 		return Explanation{}, false
@@ -55,7 +56,7 @@ func (d *Door) Explain(host string, r FilterRequest) (Explanation, bool) {
 		}
 	}
 	out := Explanation{Application: set.Application.Name, Strategy: placement.For(set.Place.Strategy, r.User, r.Document), Documents: set.documentsIn(r.Path)}
-	all := d.corrected(dir, set, r.Document)
+	all := d.balancer.Engines(dir, set.forBalancer(), r.Document)
 	if out.Strategy.Needs().User {
 		placement.Rendezvous([]byte("user\x00"+r.User), all)
 	} else {

@@ -1,6 +1,7 @@
 package door
 
 import (
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 )
@@ -28,4 +29,11 @@ func ParseSessionID(s string) (SessionID, error) { return session.ParseID(s) }
 type (
 	Directory = peers.Directory
 	NodeInfo  = peers.NodeInfo
+)
+
+// Types of package balancer.
+type (
+	PlaceSettings = balancer.Settings
+	Rules         = balancer.Rules
+	FilterRequest = balancer.FilterRequest
 )

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -25,9 +26,9 @@ type fastPath struct {
 	c *serve.Conn
 	r *request
 
-	binding  binding // set on the entry door only
-	node     peer.ID // the engine's node; set on the entry door only
-	nodeName string  // that node's name, if responses show it
+	binding  balancer.Binding // set on the entry door only
+	node     peer.ID          // the engine's node; set on the entry door only
+	nodeName string           // that node's name, if responses show it
 	pool     *upstream.Pool
 	engine   *session.LocalEngine // set on the owner only
 	row      *session.Session     // the session in which the request is counted; set on the owner only
@@ -69,14 +70,14 @@ func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *session.Failu
 	}
 	x := d.newFastPath(c, r)
 	defer x.free()
-	x.binding, x.node = b, b.engine.Node()
+	x.binding, x.node = b, b.Engine.Node()
 	if r.set.ShowNode {
 		x.nodeName = d.nodeName(x.node) // a node that is removed while it serves the request has no name afterwards
 	}
 	d.metrics.inFlight.Inc()
 	defer d.metrics.inFlight.Dec()
 	if x.node == d.cfg.Self {
-		if !x.enter(b.session, d.owner.Engines[b.engine.Name()], r.client.addr) {
+		if !x.enter(b.Session, d.owner.Engines[b.Engine.Name()], r.client.addr) {
 			return false, nil
 		}
 		defer x.leave()
@@ -90,28 +91,28 @@ func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *session.Failu
 	if done {
 		d.metrics.fastPath.Inc()
 		x.logBroken()
-		x.answered.engine, x.answered.session = b.engine, b.session
-		r.rememberCookies(cookie.Token{Session: b.session, Engine: b.engine, Issued: b.issued, Moves: b.moves})
+		x.answered.engine, x.answered.session = b.Engine, b.Session
+		r.rememberCookies(cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves})
 		d.account(r, &x.answered)
 	}
 	return done, x.failure
 }
 
 // bound returns the request's session and reports whether the request qualifies for the fast path.
-func (d *Door) bound(r *request) (binding, bool) {
+func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	set, most := r.set, r.set.Traffic.MaxBodyBytes
 	switch {
 	case r.target != toEngine, r.refused != nil, !r.plain(), most > 0 && r.ContentLength > most:
-		return binding{}, false
+		return balancer.Binding{}, false
 	case set.Compress && (r.acceptsGzip() || r.hasMarkedTag()):
-		return binding{}, false
-	case set.AccessLog == AccessAll, r.sampled, set.Session.Scope != ScopeBrowser, d.moves.any():
-		return binding{}, false
+		return balancer.Binding{}, false
+	case set.AccessLog == AccessAll, r.sampled, set.Session.Scope != ScopeBrowser, d.moves.Any():
+		return balancer.Binding{}, false
 	case set.private() && slices.ContainsFunc(set.Application.Answer, func(c HeaderChange) bool { return isForCaches([]byte(c.name)) }):
-		return binding{}, false
+		return balancer.Binding{}, false
 	}
 	t, ok := d.sessionOf(r, set.sessionCookie())
-	return binding{session: t.Session, engine: t.Engine, issued: t.Issued, moves: t.Moves}, ok && set.has(t.Engine)
+	return balancer.Binding{Session: t.Session, Engine: t.Engine, Issued: t.Issued, Moves: t.Moves}, ok && set.has(t.Engine)
 }
 
 // passAgents is passUsers for requests from other agents.
@@ -122,7 +123,7 @@ func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *session.Fail
 	}
 	x := d.newFastPath(c, r)
 	defer x.free()
-	x.binding.session = id
+	x.binding.Session = id
 	if !x.enter(id, d.owner.Engines[string(r.claim.engine)], session.ClientAddr{Text: r.claim.client}) {
 		return false, nil
 	}
@@ -194,7 +195,7 @@ func (x *fastPath) logBroken() {
 		return
 	}
 	x.answered.broken = true
-	kind, engine := "answer_cut", x.binding.engine
+	kind, engine := "answer_cut", x.binding.Engine
 	if isClientError(x.cause) {
 		kind = "client_gone"
 	}

@@ -40,7 +40,7 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 	if x.row == nil {
 		limit += ownerGrace
 	} else {
-		w.For(x.binding.session.Tag())
+		w.For(x.binding.Session.Tag())
 	}
 	x.c.Attach(w)
 	if !x.c.Await(serve.Ticks(limit)) {
@@ -221,7 +221,7 @@ func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 		if upstream.EventStream(x.r.Method, kind) {
 			w.Streams()
 			if x.r.conn.agent == "" {
-				stream = x.r.admit(x.binding.engine.Name(), w.Cut)
+				stream = x.r.admit(x.binding.Engine.Name(), w.Cut)
 				x.d.admissions.add(stream)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 // headToEngine appends the header section of a user's request to a local engine.
 func (x *fastPath) headToEngine(dst []byte) []byte {
 	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
-	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.session[:8])
+	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:8])
 	dst = appendText(dst, "\r\n"+fieldDoor+": ", x.d.nodeName(x.d.cfg.Self))
 	return x.appendEnd(dst)
 }
@@ -21,10 +21,10 @@ func (x *fastPath) headToOwner(dst []byte) []byte {
 	dst = http1.AppendRequestLine(dst, x.r.Request)
 	dst = append(append(append(dst, "Host: "...), x.r.Host...), '\r', '\n')
 	dst = x.r.appendFields(dst)
-	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.session[:])
-	dst = appendText(dst, "\r\n"+fieldEngine+": ", x.binding.engine.Name())
+	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:])
+	dst = appendText(dst, "\r\n"+fieldEngine+": ", x.binding.Engine.Name())
 	dst = appendText(dst, "\r\n"+fieldDoor+": ", x.d.nodeName(x.d.cfg.Self))
-	if age := int64(x.d.age(x.binding.issued) / time.Second); age > 0 {
+	if age := int64(x.d.age(x.binding.Issued) / time.Second); age > 0 {
 		dst = strconv.AppendInt(append(dst, "\r\n"+fieldAge+": "...), age, 10)
 	}
 	if len(x.r.document) > 0 {
@@ -44,7 +44,7 @@ func (x *fastPath) headToOwner(dst []byte) []byte {
 // headFromAgent appends the header section of another agent's request to a local engine.
 func (x *fastPath) headFromAgent(dst []byte) []byte {
 	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
-	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.session[:8])
+	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:8])
 	if door := x.r.claim.door; len(door) > 0 {
 		dst = append(append(dst, "\r\n"+fieldDoor+": "...), door...)
 	}

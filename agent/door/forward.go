@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -31,23 +32,23 @@ func allowOwner(q *upstream.Request, more time.Duration) {
 
 // try makes one attempt to serve the request on b's engine, local or remote. It returns nil if the user got a response, even a
 // truncated one. A non-nil missed is the failure of an attempt that the fast path has already made.
-func (x *exchange) try(ctx context.Context, b binding, missed *session.Failure) *session.Failure {
+func (x *exchange) try(ctx context.Context, b balancer.Binding, missed *session.Failure) *session.Failure {
 	c := session.Claim{
-		Session: b.session, Engine: b.engine.Name(), Open: b.open, Age: x.d.age(b.issued), Document: x.document, User: x.user, SignIn: x.req.mark(),
-		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.movedFrom, Left: b.left,
-		Decided: b.decided, From: x.d.cfg.Self,
+		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user, SignIn: x.req.mark(),
+		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
+		Decided: b.Decided, From: x.d.cfg.Self,
 	}
-	if b.open == session.OpenMove {
-		c.Moves = uint16(min(b.moves, math.MaxUint16))
+	if b.Open == session.OpenMove {
+		c.Moves = uint16(min(b.Moves, math.MaxUint16))
 	}
 	x.req.noteVisit(&c)
 	x.noteSiblings(&c)
 	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromPageAround()
 	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {
-		cookies = readCookies(x.header["Cookie"], cookieTag(b.session))
+		cookies = readCookies(x.header["Cookie"], cookieTag(b.Session))
 	}
-	served := x.d.nodeName(b.engine.Node()) // look it up now: a removed node has no name later
+	served := x.d.nodeName(b.Engine.Node()) // look it up now: a removed node has no name later
 	x.reply.edit = func(h http.Header) {
 		changeHeader(h, x.set.Application.Answer)
 		x.req.addPrefixes(h)
@@ -68,7 +69,7 @@ func (x *exchange) try(ctx context.Context, b binding, missed *session.Failure) 
 			h[fieldNode] = []string{served}
 		}
 		if x.cancel != nil && isStream(x.req.Method, h) {
-			x.stream = x.req.admit(b.engine.Name(), x.cancel)
+			x.stream = x.req.admit(b.Engine.Name(), x.cancel)
 			x.d.admissions.add(x.stream)
 		}
 	}
@@ -76,7 +77,7 @@ func (x *exchange) try(ctx context.Context, b binding, missed *session.Failure) 
 	if cookies != nil {
 		cookies.restore(q.Header)
 	}
-	node := b.engine.Node()
+	node := b.Engine.Node()
 	if node == x.d.cfg.Self {
 		if missed != nil {
 			return missed

@@ -1,11 +1,14 @@
 package door
 
-import "github.com/ushercluster/usher/agent/placement"
+import (
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/placement"
+)
 
 // siteRules implements Rules with the site's current narrow function.
 type siteRules struct{ *site }
 
-func (r siteRules) Narrow(q FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+func (r siteRules) Narrow(q balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 	r.mu.Lock()
 	narrow := r.narrow
 	r.mu.Unlock()
@@ -17,7 +20,7 @@ func (r siteRules) Narrow(q FilterRequest, cs []placement.Candidate) ([]placemen
 
 func (r siteRules) Names(string) []string { return nil }
 
-func (r siteRules) Refused(by string, _ FilterRequest) {
+func (r siteRules) Refused(by string, _ balancer.FilterRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.ruledOut = append(r.ruledOut, by)

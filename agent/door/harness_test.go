@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -43,8 +44,8 @@ type site struct {
 
 	mu       sync.Mutex
 	settings *Settings
-	narrow   func(FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
-	ruledOut []string                                                                   // the rules that excluded all engines
+	narrow   func(balancer.FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
+	ruledOut []string                                                                            // the rules that excluded all engines
 	admit    session.Admit
 	status   map[peer.ID]peer.Status // what gossip says; alive by default
 	state    map[peer.ID]peer.State
@@ -565,4 +566,11 @@ const (
 const (
 	warmFor       = 40 * time.Second
 	watchInterval = 100 * time.Millisecond
+)
+
+// The values that the tests expect package balancer to use.
+const (
+	maxAskCalls  = 2
+	maxAsked     = 16
+	maxQuestions = 64
 )

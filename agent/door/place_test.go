@@ -3,7 +3,6 @@ package door
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -12,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -119,11 +118,9 @@ func TestFailedDecisionsAreTakenBack(t *testing.T) {
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
 			t.Fatalf("%d", a.status)
 		}
-		c := s.nodes[0].door.placer
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if n := c.decidedAfter(s.nodes[1].engine.id, 0); n != 0 || c.last == 0 {
-			t.Errorf("%d decisions are left, the last was %d", n, c.last)
+		left, made := s.nodes[0].door.balancer.Placements(s.nodes[1].engine.id), s.placements()["asked"]
+		if len(left) != 0 || made == 0 {
+			t.Errorf("%d of %d decisions are left", len(left), made)
 		}
 	})
 }
@@ -145,13 +142,13 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 			b := s.browser()
 			b.ok(s.nodes[0], "/")
 			b.leaveConnections()
-			decided := door.placer.decided[owner.engine.id]
+			decided := door.balancer.Placements(owner.engine.id)
 			if len(decided) != 1 {
 				t.Fatalf("decisions: %v", decided)
 			}
 			ask := func(from *node) int {
-				answers, _ := from.door.ask(context.Background(), placeRequest{session: session.ID{9}, set: s.current()}, candidatesOf(owner.engine.id))
-				if len(answers) != 1 || !answers[0].OK || answers[0].since != session.StampAt(time.Now().Add(-session.CountLag)) {
+				answers, _ := from.door.balancer.QueryEngines(context.Background(), balancer.Request{Session: session.ID{9}, App: s.current().forBalancer()}, []placement.Candidate{{Engine: owner.engine.id}})
+				if len(answers) != 1 || !answers[0].OK || answers[0].Since != session.StampAt(time.Now().Add(-session.CountLag)) {
 					t.Fatalf("answers: %+v", answers)
 				}
 				return answers[0].Load.Sessions
@@ -180,9 +177,9 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 			if got := settled(s.nodes[2].id); got != 1 {
 				t.Errorf("at %s, for another door: %d", owner.name, got)
 			}
-			slow := askRequest{Session: strings.Repeat("07", 16), Engines: []string{"app"}, Since: decided[0] - 1}
+			slow := balancer.Query{Session: strings.Repeat("07", 16), Engines: []string{"app"}, Since: decided[0] - 1}
 			if owner != s.nodes[0] {
-				as, err := door.askNode(context.Background(), owner.id, slow)
+				as, err := door.balancer.QueryNode(context.Background(), owner.id, slow)
 				if err != nil || as[0].Load.Sessions != 0 {
 					t.Errorf("a slow answer of %s: %+v, %v", owner.name, as, err)
 				}
@@ -245,30 +242,6 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 	})
 }
 
-func TestShutSpeaks(t *testing.T) {
-	s := closedEngines{}
-	for i, r := range []placement.Reason{
-		placement.Full, placement.NodeLost, placement.NodeDraining, placement.Dead, placement.Full, placement.NodeSuspect,
-		placement.NodeUnknown, placement.Excluded, placement.TagMissing, placement.NodeStandby, placement.Unhealthy, "new",
-	} {
-		s[peer.EngineID(fmt.Sprint(i))] = r
-	}
-	if got, want := s.String(), "1 draining, 1 standby, 2 full, 1 unhealthy, 1 dead, 3 unreachable"; got != want {
-		t.Errorf("%q, want %q", got, want)
-	}
-	if p := problemNoPlace(nil); p.Title != page.NoEngine.Title || p.Code != "no_engine" {
-		t.Errorf("of nothing: %+v", p)
-	}
-	cs := candidatesOf("a/x", "b/x", "c/x")
-	left := s.without(cs, []loadAnswer{{Answer: placement.Answer{Engine: "a/x", Reason: placement.Full}}, yes("c/x", 0, 0)})
-	if len(left) != 1 || left[0].Engine != "b/x" || len(cs) != 3 || cs[0].Engine != "a/x" || s["a/x"] != placement.Full {
-		t.Errorf("left %v of %v", left, cs)
-	}
-	if _, there := s["c/x"]; there {
-		t.Error("who said yes is shut")
-	}
-}
-
 // The reservation on the engine that was not chosen is released immediately.
 func TestPlacesAreGivenBack(t *testing.T) {
 	bubble(t, 3, func(s *site) {
@@ -287,36 +260,6 @@ func TestPlacesAreGivenBack(t *testing.T) {
 			synctest.Wait()
 			if n := kept(); n != 0 {
 				t.Fatalf("%d places are kept after user %d", n, i)
-			}
-		}
-	})
-}
-
-// Responses are estimated only for late nodes with fresh reports, not for nodes whose call failed.
-func TestPresumed(t *testing.T) {
-	bubble(t, 3, func(s *site) {
-		s.freezeReports()
-		d, began := s.nodes[0].door, time.Now()
-		s.report()
-		cs := candidatesOf(s.nodes[1].engine.id, s.nodes[2].engine.id)
-		late := []peer.ID{s.nodes[2].id, "cccccccccccccccd"}
-		engines := func() []peer.EngineID {
-			var out []peer.EngineID
-			for _, h := range d.presumed(cs, late) {
-				if !h.OK || !h.presumed {
-					t.Errorf("%+v", h)
-				}
-				out = append(out, h.Engine)
-			}
-			return out
-		}
-		for _, step := range []struct {
-			age  time.Duration
-			want []peer.EngineID
-		}{{0, []peer.EngineID{s.nodes[2].engine.id}}, {reportFresh, []peer.EngineID{s.nodes[2].engine.id}}, {reportFresh + 1, nil}} {
-			time.Sleep(step.age - time.Since(began))
-			if diff := cmp.Diff(step.want, engines()); diff != "" {
-				t.Errorf("after %s (-want +got):\n%s", step.age, diff)
 			}
 		}
 	})

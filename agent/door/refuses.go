@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/placement"
 )
 
@@ -23,35 +24,20 @@ func (d *Door) Refuses() string {
 	case len(dir.Engines) == 0:
 		return "the cluster has no engine"
 	}
-	return cmp.Or(set.closedNote(d.corrected(dir, set, ""), false), set.providerFault())
+	return cmp.Or(set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false), set.providerFault())
 }
 
-// closedNote explains which applications have no engine that accepts new sessions, or returns "". If waits is true, it also
+// availability explains which applications have no engine that accepts new sessions, or returns "". If waits is true, it also
 // mentions those whose new users must wait for a busy engine. It skips applications that have no engines or are in maintenance.
-func (s *Settings) closedNote(all []placement.Candidate, waits bool) string {
+func (s *Settings) availability(all []placement.Candidate, waits bool) string {
 	if s.applications == nil {
-		return closedNote("", all, waits)
+		return balancer.DescribeClosed("", all, waits)
 	}
-	notes := []string{closedNote(" of the default application", s.applications.rest.own(slices.Clone(all)), waits)}
+	notes := []string{balancer.DescribeClosed(" of the default application", s.applications.rest.own(slices.Clone(all)), waits)}
 	for _, name := range slices.Sorted(maps.Keys(s.applications.named)) {
 		if a := s.applications.named[name]; a.Application.closed == nil {
-			notes = append(notes, closedNote(" of application "+name, a.own(slices.Clone(all)), waits))
+			notes = append(notes, balancer.DescribeClosed(" of application "+name, a.own(slices.Clone(all)), waits))
 		}
 	}
 	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
-}
-
-// closedNote returns the note for one application, given all of its engines.
-func closedNote(of string, all []placement.Candidate, waits bool) string {
-	var f candidateSet
-	f.partition(all, nil)
-	switch why := f.closed.String(); {
-	case len(f.in[openEngines])+len(f.in[suspectEngines]) > 0 || why == "":
-		return ""
-	case len(f.in[busyEngines]) == 0:
-		return "no engine" + of + " accepts new sessions: " + why
-	case waits:
-		return "new sessions" + of + " wait for a busy engine: " + why
-	}
-	return ""
 }

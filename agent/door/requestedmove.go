@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -30,7 +30,7 @@ func (d *Door) leaving(id session.ID) (*session.Session, session.Claim, error) {
 		return nil, session.Claim{}, &NotMovedError{Text: "the session has ended, or has moved", Gone: true}
 	}
 	if keyed {
-		return nil, session.Claim{}, notMoved("the session belongs to a client without cookies, whose key maps to %s: drain that engine instead", d.engineName(r.Engine.ID))
+		return nil, session.Claim{}, notMoved("the session belongs to a client without cookies, whose key maps to %s: drain that engine instead", d.cfg.Directory().EngineName(r.Engine.ID))
 	}
 	return r, c, nil
 }
@@ -42,31 +42,17 @@ func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.Engin
 	if err != nil {
 		return "", err
 	}
-	dir := d.cfg.Directory()
-	if dir == nil {
-		return "", notMoved("this node does not know the cluster yet")
-	}
-	w := placeRequest{session: id, open: session.OpenMove, set: d.settings().OfEngine(r.Engine.Name()), request: FilterRequest{Document: c.Document, User: c.User}}
+	w := balancer.Request{Session: id, Open: session.OpenMove, App: d.settings().OfEngine(r.Engine.Name()).forBalancer(), Filter: balancer.FilterRequest{Document: c.Document, User: c.User}}
 	if c.Client.IsValid() {
-		w.request.Client = c.Client.String()
+		w.Filter.Client = c.Client.String()
 	}
-	for _, e := range dir.Engines {
-		if e.Engine == r.Engine.ID || len(among) > 0 && !slices.Contains(among, e.Engine) {
-			w.exclude = append(w.exclude, e.Engine)
-		}
-	}
-	f, pr := d.candidatesFor(w)
-	var to peer.EngineID
-	ok := false
-	if pr == nil {
-		to, _, ok = d.askGroups(ctx, w, &f, busyEngines) // never move a session to a busy or suspect engine
-	}
-	if !ok {
-		return "", notMoved("%s", d.whyNot(&f, w.set, r.Engine.ID, among))
+	to, err := d.balancer.ChooseMove(ctx, w, r.Engine.ID, among)
+	if err != nil {
+		return "", notMoved("%s", err)
 	}
 	if d.cfg.Admit != nil {
 		if err := d.cfg.Admit(ctx, session.Opening{
-			Session: id, Engine: to, Document: c.Document, Client: w.request.Client, User: c.User, Known: true, AskOnly: true,
+			Session: id, Engine: to, Document: c.Document, Client: w.Filter.Client, User: c.User, Known: true, AskOnly: true,
 		}); err != nil {
 			return "", notMoved("the session has no license seat and cannot get one: %s", err)
 		}
@@ -88,21 +74,21 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 		return Interrupted{}, err
 	}
 	if to == r.Engine.ID {
-		return Interrupted{}, notMoved("the session is already on %s", d.engineName(to))
+		return Interrupted{}, notMoved("the session is already on %s", d.cfg.Directory().EngineName(to))
 	}
 	c.Engine, c.Attempt = to.Name(), attempt
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
 		if f.Sent || f.ClientGone { // the other agent may have opened the session, even if the operator stopped waiting
 			d.withdraw(r.Engine, to, c)
 		}
-		return Interrupted{}, notMoved("%s", d.refusedWords(to, f))
+		return Interrupted{}, notMoved("%s", d.balancer.DescribeRefusal(to, f))
 	}
 	open, requests, ok := d.owner.HandOver(r, to)
 	if !ok {
 		_ = d.endAt(ctx, to.Node(), []session.ID{id}) // on failure, the session expires there when it is idle
 		return Interrupted{}, &NotMovedError{Text: "the session ended during the move", Gone: true}
 	}
-	d.moved(binding{session: id, engine: r.Engine.ID}, binding{engine: to}, session.MovedOnRequest)
+	d.moved(balancer.Binding{Session: id, Engine: r.Engine.ID}, balancer.Binding{Engine: to}, session.MovedOnRequest)
 	return Interrupted{open, requests}, nil
 }
 
@@ -149,9 +135,9 @@ func (d *Door) answerTake(p *reply) *session.Failure {
 }
 
 // follow returns the binding of a session that its previous owner reports as moved to another engine.
-func (x *exchange) follow(b binding, to peer.EngineID) binding {
-	return binding{
-		session: b.session, engine: to, issued: b.issued, moves: b.moves + 1,
-		movedFrom: x.d.nodeName(b.engine.Node()), left: session.Move{From: b.engine, Why: session.MovedOnRequest},
+func (x *exchange) follow(b balancer.Binding, to peer.EngineID) balancer.Binding {
+	return balancer.Binding{
+		Session: b.Session, Engine: to, Issued: b.Issued, Moves: b.Moves + 1,
+		MovedFrom: x.d.nodeName(b.Engine.Node()), Left: session.Move{From: b.Engine, Why: session.MovedOnRequest},
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
@@ -84,7 +85,7 @@ func TestMoveOnRequest(t *testing.T) {
 						t.Errorf("with the %s cookie by %s to %s, the session is on %s", name, door.name, a.seen.Engine, first.seen.Engine)
 					}
 				}
-				if door.door.moves.any() {
+				if door.door.moves.Any() {
 					t.Errorf("%s looks for moves at each request", door.name)
 				}
 			}
@@ -118,7 +119,7 @@ func TestMovesAreRefused(t *testing.T) {
 		"rule": {func(s *site, _, to *node) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.narrow = func(_ FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+			s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 				return slices.DeleteFunc(slices.Clone(cs), func(c placement.Candidate) bool { return c.Engine == to.engine.id }), "finance"
 			}
 		}, "the rule finance keeps the session from all other engines", "is ruled out by finance"},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -23,7 +24,7 @@ import (
 
 func (s *site) ask(from, to *node, session string) placement.Answer {
 	s.t.Helper()
-	as, err := from.door.askNode(context.Background(), to.id, askRequest{Session: session, Engines: []string{"app", "none"}})
+	as, err := from.door.balancer.QueryNode(context.Background(), to.id, balancer.Query{Session: session, Engines: []string{"app", "none"}})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -201,7 +202,7 @@ func noSeatFor(t *testing.T, s *site, why *session.NoSeat, status int, heading s
 func TestRuleLeavesNone(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.mu.Lock()
-		s.narrow = func(r FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+		s.narrow = func(r balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 			if r.Document != "secret" {
 				return cs, ""
 			}
@@ -241,7 +242,7 @@ func TestRuleBindsNewSessions(t *testing.T) {
 		defer b.leaveConnections()
 		first := b.ok(s.nodes[0], "/doc/a").seen.Engine
 		s.mu.Lock()
-		s.narrow = func(_ FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+		s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 			return slices.DeleteFunc(slices.Clone(cs), func(c placement.Candidate) bool { return c.NodeName == first }), "elsewhere"
 		}
 		s.mu.Unlock()

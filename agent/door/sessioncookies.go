@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/session"
 )
 
@@ -331,11 +332,11 @@ func (sc *sessionCookies) former() (cookie.Token, bool) {
 }
 
 // bind sets the cookies for b in a response, unless the browser already has them.
-func (sc *sessionCookies) bind(h http.Header, b binding) {
-	if b.open == session.OpenKey {
+func (sc *sessionCookies) bind(h http.Header, b balancer.Binding) {
+	if b.Open == session.OpenKey {
 		return
 	}
-	t := cookie.Token{Session: b.session, Engine: b.engine, Issued: b.issued, Moves: b.moves}
+	t := cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves}
 	name, last := sc.name(), sc.x.set.sessionCookie()
 	if name != last && sc.update(h, name, t) {
 		sc.evict(h, name)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -54,7 +55,7 @@ type Settings struct {
 	Identity IdentitySettings
 	// Assertion configures the identity headers that the door sends to engines.
 	Assertion AssertionSettings
-	Place     PlaceSettings
+	Place     balancer.Settings
 	Traffic   TrafficSettings
 	Portal    *PortalSettings  // nil disables the portal
 	Guard     *GuardSettings   // method and rate limits; nil for none
@@ -107,18 +108,6 @@ type SessionSettings struct {
 	Names            document.Names
 }
 
-// PlaceSettings say how new sessions find their engine.
-type PlaceSettings struct {
-	Strategy             placement.Strategy
-	AskTimeout           time.Duration // timeout of a placement query
-	FailAfter            time.Duration // sessions of a dead engine move after this long
-	NodeFailAfter        time.Duration // sessions of a node that no agent can reach move after this long
-	MaxSessionsPerEngine int           // 0 for no limit
-	SlowStart            time.Duration // time until a newly started engine gets its full share; 0 for immediately
-	MemoryReserve        int           // percent of a machine's memory that should stay free
-	Circuit              circuit.Settings
-}
-
 // TrafficSettings hold the limits and timeouts of proxied traffic.
 type TrafficSettings struct {
 	HeadTimeout  time.Duration // how long an engine may neither read the request nor begin its response
@@ -142,7 +131,7 @@ func DefaultSettings() *Settings {
 			Scope: ScopeBrowser, IdleTimeout: 30 * time.Minute, MaxLife: 24 * time.Hour, SameSite: http.SameSiteLaxMode,
 			Documents: []Pattern{{kind: inPath, segments: []string{"doc", ""}, at: 1}},
 		},
-		Place: PlaceSettings{
+		Place: balancer.Settings{
 			Strategy: placement.LeastLoaded{}, AskTimeout: 50 * time.Millisecond, FailAfter: 5 * time.Second,
 			NodeFailAfter: 1200 * time.Millisecond, Circuit: circuit.Settings{Failures: 5, Pause: 5 * time.Second},
 		},
@@ -162,4 +151,9 @@ func (s *Settings) limitsOf(engine string) session.Limits {
 		IdleByDocument: s.Session.IdleByDocument, LifeByDocument: s.Session.LifeByDocument,
 		MaxSessions: s.Place.MaxSessionsPerEngine, FailAfter: s.Place.FailAfter, SignIn: s.SignIn != nil,
 	}
+}
+
+// forBalancer describes the application to the balancer.
+func (s *Settings) forBalancer() balancer.Application {
+	return balancer.Application{Place: &s.Place, Has: s.has, OfEngine: func(name string) *balancer.Settings { return &s.OfEngine(name).Place }}
 }

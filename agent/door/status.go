@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -35,10 +36,8 @@ func (d *Door) readStatus() (statusPage, int) {
 	p := statusPage{Status: "ok", Node: d.nodeName(d.cfg.Self)}
 	if dir := d.cfg.Directory(); dir != nil {
 		p.Stale = dir.Stale
-		var f candidateSet
 		set := d.settings()
-		all := d.corrected(dir, set, "")
-		f.partition(all, nil)
+		all := d.balancer.Engines(dir, set.forBalancer(), "")
 		for _, c := range all {
 			switch {
 			case c.Status != peer.StatusAlive:
@@ -48,7 +47,7 @@ func (d *Door) readStatus() (statusPage, int) {
 				p.Busy++
 			}
 		}
-		p.Engines, p.Open, p.Note = len(all), len(f.in[openEngines]), set.closedNote(all, true)
+		p.Engines, p.Open, p.Note = len(all), balancer.CountOpen(all), set.availability(all, true)
 	}
 	switch {
 	case !d.life.serving.Load():

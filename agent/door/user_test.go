@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/placement"
 )
 
@@ -206,7 +207,7 @@ func TestRulesSeeTheUser(t *testing.T) {
 		s.byHeader()
 		var seen []string
 		s.mu.Lock()
-		s.narrow = func(r FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+		s.narrow = func(r balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			seen = append(seen, r.User)

@@ -26,8 +26,7 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 	told := func() bool {
 		ctx, cancel := context.WithTimeout(d.life.ctx, session.CallTimeout)
 		defer cancel()
-		q := askRequest{Session: c.Session.String(), Engines: []string{there.Name()}, Release: true, Withdrawn: c.Attempt}
-		if err := d.peers.Call(ctx, there.Node(), peers.QueryPath, askBatch{[]askRequest{q}}, new(answerBatch)); err != nil {
+		if err := d.balancer.Withdraw(ctx, c.Session, there, c.Attempt); err != nil {
 			d.log.Debug().Str(logs.Peer, string(there.Node())).Err(err).Msg("cannot withdraw a session move")
 			return false
 		}

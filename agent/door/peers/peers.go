@@ -78,6 +78,11 @@ func (dir *Directory) NodeName(id peer.ID) string {
 	return string(id)
 }
 
+// EngineName returns NODE/ENGINE with the node's name instead of its ID. dir may be nil.
+func (dir *Directory) EngineName(id peer.EngineID) string {
+	return dir.NodeName(id.Node()) + "/" + id.Name()
+}
+
 // NodesWithEngines returns the set of nodes that have at least one engine.
 func (dir *Directory) NodesWithEngines() map[peer.ID]bool {
 	out := make(map[peer.ID]bool, len(dir.Nodes))

@@ -1,6 +1,7 @@
-package door
+package balancer
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -12,13 +13,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func testChooser(t *testing.T) *placer {
-	t.Helper()
-	rng, err := newRand(&seqReader{n: 3})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return newPlacer(rng)
+func testChooser() *placer {
+	return newPlacer(rand.New(rand.NewPCG(3, 3)))
 }
 
 func candidatesOf(engines ...peer.EngineID) []placement.Candidate {
@@ -30,8 +26,8 @@ func candidatesOf(engines ...peer.EngineID) []placement.Candidate {
 }
 
 // yes returns a positive response that counts the door's placements up to since.
-func yes(e peer.EngineID, sessions int, since session.Stamp) loadAnswer {
-	return loadAnswer{Answer: placement.Answer{Engine: e, OK: true, Load: placement.Load{Sessions: sessions, Permille: -1}}, since: since}
+func yes(e peer.EngineID, sessions int, since session.Stamp) Response {
+	return Response{Answer: placement.Answer{Engine: e, OK: true, Load: placement.Load{Sessions: sessions, Permille: -1}}, Since: since}
 }
 
 var testTime = time.Unix(1_800_000_000, 0)
@@ -42,22 +38,22 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 	cases := []struct {
 		name    string
 		ago     []time.Duration // decisions for a
-		answers []loadAnswer
+		answers []Response
 		want    int
 	}{
-		{"none: the first of equals", nil, []loadAnswer{yes(a, 5, session.StampAt(testTime)), yes(b, 5, session.StampAt(testTime))}, 0},
-		{"the fewer sessions", nil, []loadAnswer{yes(a, 6, session.StampAt(testTime)), yes(b, 5, session.StampAt(testTime))}, 1},
-		{"answers come in any order", nil, []loadAnswer{yes(b, 5, session.StampAt(testTime)), yes(a, 6, session.StampAt(testTime))}, 1},
-		{"later ones are added", []time.Duration{30, 20, 10}, []loadAnswer{yes(a, 5, session.StampAt(testTime)-25), yes(b, 6, session.StampAt(testTime)-25)}, 1},
-		{"those that the answer holds are not", []time.Duration{30, 20, 10}, []loadAnswer{yes(a, 5, session.StampAt(testTime)-20), yes(b, 6, session.StampAt(testTime)-20)}, 0},
-		{"one refuses", []time.Duration{1, 1, 1}, []loadAnswer{yes(a, 9, 0), {Answer: placement.Answer{Engine: b, Reason: placement.Full}}}, 0},
-		{"one is silent", nil, []loadAnswer{yes(b, 99, 0)}, 1},
-		{"both refuse", nil, []loadAnswer{{Answer: placement.Answer{Engine: a}}, {Answer: placement.Answer{Engine: b}}}, -1},
+		{"none: the first of equals", nil, []Response{yes(a, 5, session.StampAt(testTime)), yes(b, 5, session.StampAt(testTime))}, 0},
+		{"the fewer sessions", nil, []Response{yes(a, 6, session.StampAt(testTime)), yes(b, 5, session.StampAt(testTime))}, 1},
+		{"answers come in any order", nil, []Response{yes(b, 5, session.StampAt(testTime)), yes(a, 6, session.StampAt(testTime))}, 1},
+		{"later ones are added", []time.Duration{30, 20, 10}, []Response{yes(a, 5, session.StampAt(testTime)-25), yes(b, 6, session.StampAt(testTime)-25)}, 1},
+		{"those that the answer holds are not", []time.Duration{30, 20, 10}, []Response{yes(a, 5, session.StampAt(testTime)-20), yes(b, 6, session.StampAt(testTime)-20)}, 0},
+		{"one refuses", []time.Duration{1, 1, 1}, []Response{yes(a, 9, 0), {Answer: placement.Answer{Engine: b, Reason: placement.Full}}}, 0},
+		{"one is silent", nil, []Response{yes(b, 99, 0)}, 1},
+		{"both refuse", nil, []Response{{Answer: placement.Answer{Engine: a}}, {Answer: placement.Answer{Engine: b}}}, -1},
 		{"both are silent", nil, nil, -1},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			ch := testChooser(t)
+			ch := testChooser()
 			for _, ago := range c.ago {
 				ch.remember(a, testTime.Add(-ago))
 			}
@@ -81,10 +77,10 @@ func TestSettleCountsOwnDecisionsOnce(t *testing.T) {
 // A burst of queries that all get the same responses is divided equally.
 func TestSettleDividesABurst(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
-	ch, cs, got := testChooser(t), candidatesOf(a, b), map[int]int{}
+	ch, cs, got := testChooser(), candidatesOf(a, b), map[int]int{}
 	since := session.StampAt(testTime) - 1
 	for range 30 {
-		best, at := ch.settle(placement.LeastLoaded{}, cs, []loadAnswer{yes(a, 4, since), yes(b, 0, since)}, testTime)
+		best, at := ch.settle(placement.LeastLoaded{}, cs, []Response{yes(a, 4, since), yes(b, 0, since)}, testTime)
 		if at <= since {
 			t.Fatal("two decisions share a stamp, or one is not later")
 		}
@@ -98,14 +94,14 @@ func TestSettleDividesABurst(t *testing.T) {
 // Queries in progress count as load, so that those that settle late can still even it out.
 func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
-	ch, since := testChooser(t), session.StampAt(testTime)-1
+	ch, since := testChooser(), session.StampAt(testTime)-1
 	ch.asked[a], ch.asked[b] = 9, 1
 	got := map[int]int{}
 	for range 6 {
-		best, _ := ch.settle(placement.LeastLoaded{}, candidatesOf("c/x", "d/x"), []loadAnswer{yes("c/x", 0, since), yes("d/x", 0, since)}, testTime)
+		best, _ := ch.settle(placement.LeastLoaded{}, candidatesOf("c/x", "d/x"), []Response{yes("c/x", 0, since), yes("d/x", 0, since)}, testTime)
 		got[best]++
 		ch.asked[a], ch.asked[b] = 9, 1
-		best, _ = ch.settle(placement.LeastLoaded{}, candidatesOf(a, b), []loadAnswer{yes(a, 0, since), yes(b, 0, since)}, testTime)
+		best, _ = ch.settle(placement.LeastLoaded{}, candidatesOf(a, b), []Response{yes(a, 0, since), yes(b, 0, since)}, testTime)
 		got[10+best]++
 	}
 	// Four of the eight other queries for a are expected to choose it, so b gets the first four of six sessions.
@@ -116,7 +112,7 @@ func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 
 // In a burst, all engines are chosen before any query is settled. The queries are still spread evenly, and leave no state behind.
 func TestChooseSpreadsQuestions(t *testing.T) {
-	ch, cs := testChooser(t), candidatesOf("a/x", "b/x", "c/x")
+	ch, cs := testChooser(), candidatesOf("a/x", "b/x", "c/x")
 	asked, pairs := map[peer.EngineID]int{}, [][]placement.Candidate{}
 	for range 60 {
 		i, j := ch.choose(placement.LeastLoaded{}, cs)
@@ -160,13 +156,13 @@ func TestNewestWord(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			ch := testChooser(t)
+			ch := testChooser()
 			for _, d := range c.decisions {
 				ch.remember(e, ago(d))
 			}
 			if !c.answered.IsZero() {
 				h := yes(e, 20, session.StampAt(c.answered.Add(-session.CountLag)))
-				ch.reports[e] = ownerReport{load: h.Load, since: h.since, heard: c.answered}
+				ch.reports[e] = ownerReport{load: h.Load, since: h.Since, heard: c.answered}
 			}
 			cand := placement.Candidate{Engine: e, Load: placement.Load{Sessions: 10}}
 			p := ch.presume(cand, c.reported, testTime)
@@ -178,15 +174,15 @@ func TestNewestWord(t *testing.T) {
 				t.Errorf("%d sessions and %d own, want %d and %d", cand.Load.Sessions, cand.Unreported, c.sessions, c.own)
 			}
 			// An estimated response is corrected by the same placements.
-			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own, session.StampAt(testTime))}, testTime); best != 0 {
+			if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{p, yes("b/x", c.sessions+c.own, session.StampAt(testTime))}, testTime); best != 0 {
 				t.Error("presumed to have more")
 			}
-			ch = testChooser(t)
+			ch = testChooser()
 			for _, d := range c.decisions {
 				ch.remember(e, ago(d))
 			}
 			if c.own > 0 {
-				if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []loadAnswer{p, yes("b/x", c.sessions+c.own-1, session.StampAt(testTime))}, testTime); best != 1 {
+				if best, _ := ch.settle(placement.Sessions{}, candidatesOf(e, "b/x"), []Response{p, yes("b/x", c.sessions+c.own-1, session.StampAt(testTime))}, testTime); best != 1 {
 					t.Error("presumed to have fewer")
 				}
 			}
@@ -196,12 +192,12 @@ func TestNewestWord(t *testing.T) {
 
 func TestWordsAreKeptInOrder(t *testing.T) {
 	const e = peer.EngineID("a/x")
-	ch := testChooser(t)
-	settle := func(h loadAnswer) { ch.settle(placement.LeastLoaded{}, candidatesOf(e), []loadAnswer{h}, testTime) }
+	ch := testChooser()
+	settle := func(h Response) { ch.settle(placement.LeastLoaded{}, candidatesOf(e), []Response{h}, testTime) }
 	ch.remember(e, testTime) // added to the load, but not stored in the owner's response
 	settle(yes(e, 5, 100))
 	settle(yes(e, 4, 90)) // an older query whose response arrives later
-	settle(loadAnswer{Answer: placement.Answer{Engine: e, Reason: placement.Full}, since: 200})
+	settle(Response{Answer: placement.Answer{Engine: e, Reason: placement.Full}, Since: 200})
 	p := yes(e, 1, 300)
 	p.presumed = true
 	settle(p)
@@ -220,7 +216,7 @@ func TestWordsAreKeptInOrder(t *testing.T) {
 
 func TestDecisions(t *testing.T) {
 	const e = peer.EngineID("a/x")
-	ch := testChooser(t)
+	ch := testChooser()
 	var all []session.Stamp
 	for range 3 {
 		all = append(all, ch.remember(e, testTime))
@@ -247,14 +243,5 @@ func TestDecisions(t *testing.T) {
 	}
 	if i, at := ch.guess(placement.LeastLoaded{}, nil, testTime); i != -1 || at != 0 {
 		t.Errorf("guess of none: %d at %d", i, at)
-	}
-}
-
-// Older doors compare the average number of requests in progress.
-func TestOfferForOlderDoors(t *testing.T) {
-	var a placement.Answer
-	a.Load.Usage.Busy, a.Load.Usage.Queue = 1000, 38_600
-	if got := offerOf("app", a).InFlight; got != 40 {
-		t.Errorf("%d requests in progress, want 40", got)
 	}
 }

@@ -1,4 +1,4 @@
-package door
+package balancer
 
 import (
 	"maps"
@@ -27,10 +27,10 @@ type ownerReport struct {
 	heard time.Time
 }
 
-// loadAnswer is an owner's response, with what the door needs to add its own placements.
-type loadAnswer struct {
+// Response is an owner's response, with what the door needs to add its own placements.
+type Response struct {
 	placement.Answer
-	since    session.Stamp // as in ownerReport
+	Since    session.Stamp // as in ownerReport
 	presumed bool          // the owner did not respond, so this is its last known load
 }
 
@@ -133,7 +133,7 @@ func (c *placer) undo(e peer.EngineID, s session.Stamp) {
 // after the response's since, whether or not those sessions are open yet. Otherwise a whole burst would go to the engine that was
 // ahead at that instant. Queries in progress count half, because those that wait for two remote agents settle last and could no
 // longer even out the load.
-func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answers []loadAnswer, now time.Time) (int, session.Stamp) {
+func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answers []Response, now time.Time) (int, session.Stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, a := range asked {
@@ -144,9 +144,9 @@ func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answe
 	full := make([]placement.Answer, len(answers))
 	for i, h := range answers {
 		full[i] = h.Answer
-		full[i].Unreported = c.decidedAfter(h.Engine, h.since) + (c.asked[h.Engine]+1)/2
-		if h.OK && !h.presumed && h.since >= c.reports[h.Engine].since {
-			c.reports[h.Engine] = ownerReport{load: h.Load, since: h.since, heard: now}
+		full[i].Unreported = c.decidedAfter(h.Engine, h.Since) + (c.asked[h.Engine]+1)/2
+		if h.OK && !h.presumed && h.Since >= c.reports[h.Engine].since {
+			c.reports[h.Engine] = ownerReport{load: h.Load, since: h.Since, heard: now}
 		}
 	}
 	best := pick(s, asked, full)
@@ -173,11 +173,11 @@ func (c *placer) correct(cand *placement.Candidate, reported, now time.Time) {
 }
 
 // presume builds a positive response from an engine's last known load.
-func (c *placer) presume(cand placement.Candidate, reported, now time.Time) loadAnswer {
+func (c *placer) presume(cand placement.Candidate, reported, now time.Time) Response {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := c.newest(cand, reported, now)
-	return loadAnswer{placement.Answer{Engine: cand.Engine, OK: true, Load: w.load}, w.since, true}
+	return Response{placement.Answer{Engine: cand.Engine, OK: true, Load: w.load}, w.since, true}
 }
 
 // newest returns an engine's latest load, from its report or its owner's response. A recent response wins even over a newer report,
@@ -204,4 +204,23 @@ func (c *placer) sweep(now time.Time) {
 	maps.DeleteFunc(c.decided, func(_ peer.EngineID, all []session.Stamp) bool {
 		return len(all) == 0 || all[len(all)-1] < session.StampAt(now.Add(-openMemory))
 	})
+}
+
+// pick returns the index in asked of the engine that gets the session, or -1 if none accepted it.
+func pick(s placement.Strategy, asked []placement.Candidate, answers []placement.Answer) int {
+	var a [2]placement.Answer
+	for i, c := range asked {
+		for _, got := range answers {
+			if got.Engine == c.Engine {
+				a[i] = got.WithCandidate(c)
+			}
+		}
+	}
+	switch {
+	case placement.Better(s, a[0], a[1]):
+		return 1
+	case a[0].OK:
+		return 0
+	}
+	return -1
 }

@@ -1,0 +1,282 @@
+// Package balancer chooses the engine for a session that opens or moves.
+//
+// The strategies of package placement are pure functions. The balancer supplies their input and talks to the engines' owners:
+//
+//	load reports ─► add recent placements ─► apply rules ─► choose two ─► query both owners ─► take the better one
+//	                                                                      (each reserves)      (release the other)
+package balancer
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Settings say how new sessions find their engine.
+type Settings struct {
+	Strategy             placement.Strategy
+	AskTimeout           time.Duration // timeout of a placement query
+	FailAfter            time.Duration // sessions of a dead engine move after this long
+	NodeFailAfter        time.Duration // sessions of a node that no agent can reach move after this long
+	MaxSessionsPerEngine int           // 0 for no limit
+	SlowStart            time.Duration // time until a newly started engine gets its full share; 0 for immediately
+	MemoryReserve        int           // percent of a machine's memory that should stay free
+	Circuit              circuit.Settings
+}
+
+// Rules restrict which engines may get a new session. The methods are safe for concurrent use and do not block.
+type Rules interface {
+	// Narrow returns the allowed candidates and the rule that excluded the others, or "" if all are allowed. It must not modify cs.
+	Narrow(r FilterRequest, cs []placement.Candidate) (allowed []placement.Candidate, by string)
+	// Names returns the names of the rules that apply to a document.
+	Names(document string) []string
+	// Refused is called when a rule has excluded all engines for a session.
+	Refused(by string, r FilterRequest)
+}
+
+// FilterRequest is the input of a placement rule.
+type FilterRequest struct {
+	Document string
+	User     string // "" for an anonymous user
+	Client   string
+	Path     string
+}
+
+// Application describes the application for which a session is placed.
+type Application struct {
+	Place    *Settings
+	Has      func(peer.EngineID) bool      // reports whether an engine belongs to this application
+	OfEngine func(engine string) *Settings // returns the settings of any engine's application
+}
+
+// Peers is the part of peers.Set that the balancer uses.
+type Peers interface {
+	Call(ctx context.Context, node peer.ID, path string, in, out any) error
+	Reach(peer.ID) (peers.Reachability, peer.ID)
+}
+
+// Config configures a Balancer. Only Rules may be nil. All functions must be safe for concurrent use.
+type Config struct {
+	Self      peer.ID
+	Owner     *session.Owner
+	Peers     Peers
+	Directory func() *peers.Directory // returns nil until the cluster is known
+	Rules     Rules
+	Rand      *rand.Rand // for the balancer's exclusive use
+
+	OnPlace    func(result string)      // counts a placement: "asked", "guessed", "refused" or "none"
+	OnRuledOut func(rule string)        // counts a placement for which a rule excluded all engines
+	OnQuery    func(took time.Duration) // measures a query to remote owners
+
+	Go  func(func()) bool // starts a goroutine that the door waits for, or returns false if the door is closing
+	Now func() time.Time
+	Log zerolog.Logger
+}
+
+// Balancer places sessions and serves the placement queries of other doors. It is safe for concurrent use.
+type Balancer struct {
+	cfg        Config
+	ctx        context.Context
+	placer     *placer
+	askBatcher askBatcher
+}
+
+// New returns a balancer whose calls to other agents end when ctx is done.
+func New(ctx context.Context, cfg Config) *Balancer {
+	return &Balancer{cfg: cfg, ctx: ctx, placer: newPlacer(cfg.Rand)}
+}
+
+// Sweep forgets old placements and responses. The door calls it periodically.
+func (lb *Balancer) Sweep(now time.Time) { lb.placer.sweep(now) }
+
+// Undo forgets the placement of a session that did not open.
+func (lb *Balancer) Undo(b Binding) { lb.placer.undo(b.Engine, b.Decided) }
+
+// Placements returns the times of this door's recent placements on an engine.
+func (lb *Balancer) Placements(e peer.EngineID) []session.Stamp {
+	lb.placer.mu.Lock()
+	defer lb.placer.mu.Unlock()
+	return slices.Clone(lb.placer.decided[e])
+}
+
+// Binding is a session and the engine that it belongs to.
+type Binding struct {
+	Session   session.ID
+	Engine    peer.EngineID
+	Issued    time.Time        // when the session began
+	Moves     uint32           // how often it has moved
+	Open      session.OpenMode // "" when it is open already
+	MovedFrom string           // name of the node that it had to leave
+	Left      session.Move     // the engine that it left, and why
+	Decided   session.Stamp    // when the engine was chosen; 0 when it was not chosen just now
+}
+
+// Request is a session that needs an engine.
+type Request struct {
+	Session session.ID
+	Issued  time.Time
+	Moves   uint32 // number of moves, including this one
+	Open    session.OpenMode
+	Left    session.Move // with session.OpenMove
+	Exclude []peer.EngineID
+	busy    bool // a busy engine is acceptable
+	Once    bool // the request has a body that cannot be sent twice
+	Filter  FilterRequest
+	App     Application
+}
+
+// strategy returns the placement strategy for this session.
+func (w *Request) strategy() placement.Strategy {
+	return placement.For(w.App.Place.Strategy, w.Filter.User, w.Filter.Document)
+}
+
+// placeRounds is how many pairs of engines are queried before the door gives up. Both engines can refuse if their load reports were
+// outdated.
+const placeRounds = 3
+
+// Place chooses an engine for a session. The engine's owner holds a reservation for two seconds, unless no owner responded in time.
+func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Problem) {
+	b := Binding{Session: w.Session, Issued: w.Issued, Moves: w.Moves, Open: w.Open}
+	if b.Left = w.Left; w.Left.From != "" {
+		b.MovedFrom = lb.cfg.Directory().NodeName(w.Left.From.Node())
+	}
+	f, pr := lb.candidates(w)
+	if pr != nil {
+		lb.cfg.OnPlace("none")
+		return b, pr
+	}
+	if w.Open == session.OpenKey {
+		b.Engine = lb.engineOfKey(ctx, w, f.in[openEngines])
+		return b, nil
+	}
+	var ok bool
+	if b.Engine, b.Decided, ok = lb.askGroups(ctx, w, &f, engineGroups); ok {
+		return b, nil
+	}
+	lb.cfg.OnPlace("refused")
+	return b, problemNoPlace(f.closed)
+}
+
+// engineOfKey returns the first engine in the rendezvous order of a client key. An engine that refuses new sessions may still have
+// this one. If it does not, it refuses the request, which is retried on the next engine. For a request that cannot be retried,
+// engineOfKey asks the owner first.
+func (lb *Balancer) engineOfKey(ctx context.Context, w Request, cs []placement.Candidate) peer.EngineID {
+	placement.Rendezvous(w.Session[:], cs)
+	for _, c := range cs[:len(cs)-1] {
+		if open, _ := placement.Eligible(c, placement.Request{}); open || !w.Once || c.Local || !lb.refusesKey(ctx, w, c.Engine) {
+			return c.Engine
+		}
+	}
+	return cs[len(cs)-1].Engine
+}
+
+// askGroups tries the given number of groups in order until an engine accepts the session.
+func (lb *Balancer) askGroups(ctx context.Context, w Request, f *candidateSet, groups int) (peer.EngineID, session.Stamp, bool) {
+	for group, cs := range f.in[:groups] {
+		w.busy = group >= busyEngines
+		for _, tier := range placement.Tiers(w.strategy(), cs) {
+			if e, at, ok := lb.askRounds(ctx, w, f, tier, group == fullEngines || group == suspectEngines); ok {
+				return e, at, true
+			}
+		}
+	}
+	return "", 0, false
+}
+
+// askRounds queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
+// If no owner responds, it guesses the better of two random engines, unless full is true.
+func (lb *Balancer) askRounds(ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, full bool) (peer.EngineID, session.Stamp, bool) {
+	strategy := w.strategy()
+	if strategy.Needs().User {
+		cs = slices.Clone(cs)
+		placement.Rendezvous([]byte("user\x00"+w.Filter.User), cs)
+	}
+	for range placeRounds {
+		asked, answers := lb.askTwo(ctx, w, strategy, cs)
+		if len(asked) == 0 {
+			return "", 0, false
+		}
+		if full { // do not assume that an engine that has not responded has room
+			answers = slices.DeleteFunc(answers, func(h Response) bool { return h.presumed })
+		}
+		if best, at := lb.placer.settle(strategy, asked, answers, lb.cfg.Now()); best >= 0 {
+			lb.cfg.OnPlace("asked")
+			lb.releaseOthers(w.Session, asked[best].Engine, answers)
+			if strategy.Needs().Document {
+				lb.placer.rememberSent(w.Filter.Document, asked[best].Engine, lb.cfg.Now())
+			}
+			return asked[best].Engine, at, true
+		}
+		cs = f.closed.without(cs, answers)
+		switch {
+		case len(answers) == len(asked): // all refused
+			continue
+		case full:
+			return "", 0, false
+		}
+		if i, at := lb.placer.guess(strategy, cs, lb.cfg.Now()); i >= 0 {
+			lb.cfg.OnPlace("guessed")
+			return cs[i].Engine, at, true
+		}
+	}
+	return "", 0, false
+}
+
+// askTwo chooses up to two engines and queries their owners.
+func (lb *Balancer) askTwo(ctx context.Context, w Request, s placement.Strategy, cs []placement.Candidate) (asked []placement.Candidate, answers []Response) {
+	first, second := lb.placer.choose(s, cs)
+	for _, i := range []int{first, second} {
+		if i >= 0 {
+			asked = append(asked, cs[i])
+		}
+	}
+	answers, late := lb.QueryEngines(ctx, w, asked)
+	if len(answers) > 0 {
+		answers = append(answers, lb.presumed(asked, late)...)
+	}
+	return asked, answers
+}
+
+// reportFresh is the maximum age of a load report that shows that a late node is slow rather than lost.
+const reportFresh = 3 * time.Second
+
+// presumed estimates the responses of late nodes from their load reports. A local engine always responds in time, so without the
+// estimates a burst that slows down all machines would go entirely to the entry door's own engine.
+func (lb *Balancer) presumed(asked []placement.Candidate, late []peer.ID) []Response {
+	dir := lb.cfg.Directory()
+	now := lb.cfg.Now()
+	var out []Response
+	for _, c := range asked {
+		node := c.Engine.Node()
+		if slices.Contains(late, node) && now.Sub(dir.Nodes[node].Reported) <= reportFresh {
+			out = append(out, lb.placer.presume(c, dir.Nodes[node].Reported, now))
+		}
+	}
+	return out
+}
+
+// releaseOthers cancels the session's reservations on the engines that were not chosen. It does not wait, because reservations
+// expire anyway.
+func (lb *Balancer) releaseOthers(id session.ID, chosen peer.EngineID, answers []Response) {
+	for _, a := range answers {
+		node, name := a.Engine.Node(), a.Engine.Name()
+		switch {
+		case !a.OK || a.Engine == chosen:
+		case node == lb.cfg.Self:
+			lb.cfg.Owner.Release(id, name)
+		default:
+			r := Query{Session: id.String(), Engines: []string{name}, Release: true}
+			lb.sendQuestion(node, &question{Query: r, answered: make(chan []placement.Answer, 1)})
+		}
+	}
+}

@@ -1,0 +1,195 @@
+package balancer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Queries for one agent are batched, with at most two calls at a time.
+func TestAskerBoardsAndLoads(t *testing.T) {
+	var a askBatcher
+	const node = peer.ID("aaaaaaaaaaaaaaaa")
+	q := func() *question { return &question{answered: make(chan []placement.Answer, 1)} }
+	first := q()
+	if !a.enqueue(node, first) || !a.enqueue(node, q()) {
+		t.Fatal("no call for the first two")
+	}
+	var all []*question
+	for range maxQuestions + 3 {
+		if a.enqueue(node, q()) {
+			t.Fatal("a third call")
+		}
+	}
+	if !a.enqueue("bbbbbbbbbbbbbbbb", q()) {
+		t.Error("no call to another agent")
+	}
+	all = slices.Clone(a.queues[node].waiting)
+	if all[0] != first {
+		t.Error("the first is not the first")
+	}
+	if got := a.nextBatch(node); len(got) != maxQuestions || !slices.Equal(got, all[:maxQuestions]) {
+		t.Errorf("the first call takes %d", len(got))
+	}
+	if got := a.nextBatch(node); !slices.Equal(got, all[maxQuestions:]) {
+		t.Errorf("the second call takes %d", len(got))
+	}
+	if got := a.nextBatch(node); len(got) != 0 || a.queues[node].calls != 1 {
+		t.Errorf("a call with nothing to ask: %d, %d calls are left", len(got), a.queues[node].calls)
+	}
+	if !a.enqueue(node, q()) {
+		t.Error("one call, and nobody makes the second")
+	}
+	if got := a.nextBatch(node); len(got) != 1 {
+		t.Errorf("%d", len(got))
+	}
+	a.nextBatch(node)
+	a.nextBatch(node)
+	if a.queues[node] != nil {
+		t.Error("an empty lane is kept")
+	}
+}
+
+func TestShutSpeaks(t *testing.T) {
+	s := closedEngines{}
+	for i, r := range []placement.Reason{
+		placement.Full, placement.NodeLost, placement.NodeDraining, placement.Dead, placement.Full, placement.NodeSuspect,
+		placement.NodeUnknown, placement.Excluded, placement.TagMissing, placement.NodeStandby, placement.Unhealthy, "new",
+	} {
+		s[peer.EngineID(fmt.Sprint(i))] = r
+	}
+	if got, want := s.String(), "1 draining, 1 standby, 2 full, 1 unhealthy, 1 dead, 3 unreachable"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+	if p := problemNoPlace(nil); p.Title != page.NoEngine.Title || p.Code != "no_engine" {
+		t.Errorf("of nothing: %+v", p)
+	}
+	cs := candidatesOf("a/x", "b/x", "c/x")
+	left := s.without(cs, []Response{{Answer: placement.Answer{Engine: "a/x", Reason: placement.Full}}, yes("c/x", 0, 0)})
+	if len(left) != 1 || left[0].Engine != "b/x" || len(cs) != 3 || cs[0].Engine != "a/x" || s["a/x"] != placement.Full {
+		t.Errorf("left %v of %v", left, cs)
+	}
+	if _, there := s["c/x"]; there {
+		t.Error("who said yes is shut")
+	}
+}
+
+func TestRendezvous(t *testing.T) {
+	var cs []placement.Candidate
+	for i := range 5 {
+		cs = append(cs, placement.Candidate{Engine: peer.EngineID(string(rune('a'+i)) + "/x"), Weight: 100})
+	}
+	cs[0].Weight = 300
+	const keys = 7000
+	first, moved := map[peer.EngineID]int{}, 0
+	for i := range keys {
+		id := session.ID{byte(i), byte(i >> 8), 77}
+		all := append([]placement.Candidate(nil), cs...)
+		placement.Rendezvous(id[:], all)
+		first[all[0].Engine]++
+		fewer := append([]placement.Candidate(nil), cs[:4]...)
+		placement.Rendezvous(id[:], fewer)
+		if fewer[0].Engine != all[0].Engine {
+			moved++
+			if all[0].Engine != cs[4].Engine {
+				t.Fatal("a key moved whose engine stayed")
+			}
+		}
+	}
+	if moved != first["e/x"] {
+		t.Errorf("%d keys moved, %d had to", moved, first["e/x"])
+	}
+	for e, n := range first {
+		want := keys / 7
+		if e == "a/x" {
+			want *= 3
+		}
+		if n < want*9/10 || n > want*11/10 {
+			t.Errorf("%s has %d keys, want about %d", e, n, want)
+		}
+	}
+}
+
+// A session may move back and forth between two engines without making requests loop.
+func TestMovesForthAndBack(t *testing.T) {
+	ms, now := NewMoves(), time.Unix(1_800_000_000, 0)
+	a := Binding{Session: session.ID{1}, Engine: "a/x"}
+	b := Binding{Session: session.ID{1}, Engine: "b/x", Moves: 1, Open: session.OpenMove}
+	back := Binding{Session: session.ID{1}, Engine: "a/x", Moves: 2, Open: session.OpenMove}
+	alive := func(peer.ID) bool { return false }
+	to := func(x Binding) func() (Binding, *page.Problem) {
+		return func() (Binding, *page.Problem) { return x, nil }
+	}
+	ms.Do(a, now, false, to(b))
+	if got := ms.Follow(a, alive); got != b {
+		t.Errorf("a went to %+v", got)
+	}
+	ms.Do(b, now, false, to(back))
+	for _, old := range []Binding{a, b} {
+		if got := ms.Follow(old, alive); got != back {
+			t.Errorf("%+v went to %+v", old, got)
+		}
+	}
+	if got := ms.Follow(back, alive); got != back {
+		t.Errorf("where it is now, it is sent on to %+v", got)
+	}
+	if _, pr := ms.Do(back, now, false, func() (Binding, *page.Problem) { return a, page.NoEngine }); pr != page.NoEngine {
+		t.Errorf("problem %v", pr)
+	}
+	if got := ms.Follow(back, alive); got != back {
+		t.Error("a failure is remembered")
+	}
+	ms.Sweep(now.Add(moveMemory + 1))
+	if len(ms.m)+len(ms.ends) != 0 {
+		t.Error("moves are kept for ever")
+	}
+}
+
+// Older doors compare the average number of requests in progress.
+func TestOfferForOlderDoors(t *testing.T) {
+	var a placement.Answer
+	a.Load.Usage.Busy, a.Load.Usage.Queue = 1000, 38_600
+	if got := offerOf("app", a).InFlight; got != 40 {
+		t.Errorf("%d requests in progress, want 40", got)
+	}
+}
+
+// Responses are estimated only for late nodes with fresh reports, not for nodes whose call failed.
+func TestPresumed(t *testing.T) {
+	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{"a": {Reported: testTime}, "b": {Reported: testTime}}}
+	for age, want := range map[time.Duration][]peer.EngineID{0: {"b/x"}, reportFresh: {"b/x"}, reportFresh + 1: nil} {
+		lb := New(t.Context(), Config{Directory: func() *peers.Directory { return dir }, Now: func() time.Time { return testTime.Add(age) }})
+		var got []peer.EngineID
+		for _, h := range lb.presumed(candidatesOf("a/x", "b/x"), []peer.ID{"b", "c"}) {
+			if !h.OK || !h.presumed {
+				t.Errorf("%+v", h)
+			}
+			got = append(got, h.Engine)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("after %s: %v, want %v", age, got, want)
+		}
+	}
+}
+
+// failingPeers fails every call.
+type failingPeers struct{ *peers.Set }
+
+func (failingPeers) Call(context.Context, peer.ID, string, any, any) error { return io.EOF }
+
+func TestFailedCallLeavesNoQueue(t *testing.T) {
+	lb := New(t.Context(), Config{Peers: failingPeers{}, Go: func(f func()) bool { f(); return true }})
+	if _, err := lb.QueryNode(t.Context(), "a", Query{}); !errors.Is(err, ErrNoResponse) || len(lb.askBatcher.queues) != 0 {
+		t.Errorf("%v, and %d queues are left", err, len(lb.askBatcher.queues))
+	}
+}

@@ -1,0 +1,237 @@
+package balancer
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// moveMemory is how long a door remembers where it moved a session. A browser sends
+// half a dozen requests at a time with the old cookie; all of them must follow the
+// first one to the same new engine.
+const moveMemory = time.Minute
+
+// moveKey identifies a session on an engine after a given number of moves. Without that number, two doors that move a session back
+// and forth would each follow their own outdated record.
+type moveKey struct {
+	session session.ID
+	from    peer.EngineID
+	moves   uint32
+}
+
+func keyOf(b Binding) moveKey { return moveKey{b.Session, b.Engine, b.Moves} }
+
+type move struct {
+	done    chan struct{} // closed when to or problem is set
+	to      Binding
+	problem *page.Problem
+	at      time.Time
+	// nodeLost means that the whole node was lost, so the session may come back with it.
+	nodeLost bool
+	learned  bool // the browser has sent the new cookie
+}
+
+// Moves makes the requests of a session that lost its engine move together: the first one places
+// it, and the others wait for the result and follow.
+type Moves struct {
+	mu   sync.Mutex
+	m    map[moveKey]*move // keyed by where the session was
+	ends map[moveKey]*move // keyed by where the session is now
+	size atomic.Int64      // len(m)
+}
+
+// NewMoves returns an empty set of moves.
+func NewMoves() *Moves { return &Moves{m: map[moveKey]*move{}, ends: map[moveKey]*move{}} }
+
+// Follow applies this door's recent moves to b and returns the result. The loop ends because each step increases the move count or
+// changes the session.
+//
+// A door that is cut off may move sessions away from healthy nodes without their users ever getting the new cookie. So follow
+// forgets a move away from a node that is no longer lost, unless the browser has sent the new cookie.
+func (ms *Moves) Follow(b Binding, lost func(peer.ID) bool) Binding {
+	for {
+		ms.mu.Lock()
+		m := ms.m[keyOf(b)]
+		ms.mu.Unlock()
+		if m == nil {
+			return b
+		}
+		<-m.done // the query timeout limits this wait
+		if m.problem != nil || m.nodeLost && !lost(b.Engine.Node()) && ms.forget(b, m) {
+			return b
+		}
+		b = m.to
+	}
+}
+
+// Any reports whether this door has recently moved any session.
+func (ms *Moves) Any() bool { return ms.size.Load() > 0 }
+
+// Confirm records that the browser has sent the cookie for b.
+func (ms *Moves) Confirm(b Binding) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if len(ms.ends) > 0 && ms.ends[keyOf(b)] != nil {
+		ms.ends[keyOf(b)].learned = true
+	}
+}
+
+// forget drops a move unless the browser has sent its new cookie. It reports whether it dropped the move.
+func (ms *Moves) forget(from Binding, m *move) bool {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if m.learned {
+		return false
+	}
+	ms.drop(keyOf(from), m)
+	return true
+}
+
+func (ms *Moves) drop(from moveKey, m *move) {
+	if ms.m[from] == m {
+		delete(ms.m, from)
+		ms.size.Store(int64(len(ms.m)))
+	}
+	if end := keyOf(m.to); ms.ends[end] == m {
+		delete(ms.ends, end)
+	}
+}
+
+// Do moves a session once, however many requests call it concurrently. The first call runs place, and the others wait for its
+// result. Failures are not cached. nodeLost means that this door considers the engine's node lost.
+func (ms *Moves) Do(b Binding, now time.Time, nodeLost bool, place func() (Binding, *page.Problem)) (Binding, *page.Problem) {
+	key := keyOf(b)
+	ms.mu.Lock()
+	if m := ms.m[key]; m != nil {
+		ms.mu.Unlock()
+		<-m.done
+		return m.to, m.problem
+	}
+	m := &move{done: make(chan struct{}), problem: page.Internal, at: now, nodeLost: nodeLost}
+	ms.m[key] = m
+	ms.size.Store(int64(len(ms.m)))
+	ms.mu.Unlock()
+	defer func() {
+		ms.mu.Lock()
+		if m.problem != nil {
+			delete(ms.m, key)
+			ms.size.Store(int64(len(ms.m)))
+		} else {
+			ms.ends[keyOf(m.to)] = m
+		}
+		ms.mu.Unlock()
+		close(m.done)
+	}()
+	m.to, m.problem = place()
+	return m.to, m.problem
+}
+
+// Sweep forgets the moves that are older than moveMemory.
+func (ms *Moves) Sweep(now time.Time) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	for key, m := range ms.m {
+		if now.Sub(m.at) > moveMemory {
+			ms.drop(key, m)
+		}
+	}
+}
+
+// ChooseMove chooses a target for a session that an operator moves away from an engine: one of among, or any other engine if among
+// is empty. If no engine accepts the session, the error explains why.
+func (lb *Balancer) ChooseMove(ctx context.Context, w Request, from peer.EngineID, among []peer.EngineID) (peer.EngineID, error) {
+	dir := lb.cfg.Directory()
+	if dir == nil {
+		return "", errors.New("this node does not know the cluster yet")
+	}
+	for _, e := range dir.Engines {
+		if e.Engine == from || len(among) > 0 && !slices.Contains(among, e.Engine) {
+			w.Exclude = append(w.Exclude, e.Engine)
+		}
+	}
+	f, pr := lb.candidatesFor(w)
+	if pr == nil {
+		if to, _, ok := lb.askGroups(ctx, w, &f, busyEngines); ok { // never move a session to a busy or suspect engine
+			return to, nil
+		}
+	}
+	return "", errors.New(lb.whyNot(&f, w.App, from, among))
+}
+
+// whyNot explains why none of the wanted engines accepts a session that is on the engine from.
+func (lb *Balancer) whyNot(f *candidateSet, set Application, from peer.EngineID, wanted []peer.EngineID) string {
+	if len(wanted) == 0 {
+		delete(f.closed, from) // it does not matter whether the current engine accepts sessions
+		why := f.closed.String()
+		switch {
+		case f.rule != "":
+			return "the rule " + f.rule + " excludes all other engines for the session"
+		case why == "":
+			return "there is no other engine for the session"
+		}
+		return "no other engine accepts the session: " + why
+	}
+	var all []string
+	for _, e := range wanted {
+		words := ""
+		switch reason, known := f.closed[e]; {
+		case e == from:
+			words = "already has the session"
+		case !set.Has(e):
+			words = "belongs to another application"
+		case known:
+			words = closedWords(reason)
+		case f.rule != "":
+			words = "is excluded by the rule " + f.rule
+		default:
+			words = "is not known to the node that has the session"
+		}
+		all = append(all, lb.cfg.Directory().EngineName(e)+" "+words)
+	}
+	slices.Sort(all)
+	return strings.Join(all, "; ")
+}
+
+// closedWords describes why an engine refuses sessions.
+func closedWords(r placement.Reason) string {
+	switch r {
+	case placement.NodeDraining:
+		return "is draining"
+	case placement.NodeStandby:
+		return "is on standby"
+	case placement.Full:
+		return "is full"
+	case placement.Busy, placement.Unhealthy, placement.CircuitOpen:
+		return "is not responding correctly"
+	case placement.Dead:
+		return "is not running"
+	}
+	return "is unreachable"
+}
+
+// DescribeRefusal describes why the target engine's agent refused a session.
+func (lb *Balancer) DescribeRefusal(to peer.EngineID, f *session.Failure) string {
+	name := lb.cfg.Directory().EngineName(to)
+	switch {
+	case f.Seat != nil:
+		return "the session has no license seat and cannot get one: " + f.Seat.Text
+	case f.Refusal == session.RefusedNoSeat:
+		return "the session has no license seat and cannot get one"
+	case f.Refusal == session.RefusedOtherUser:
+		return "the session began before sign-in was required, so it can only be ended"
+	case f.Refusal == session.RefusedEnded:
+		return "the session has reached session.max_life"
+	case f.Refusal == session.RefusedNotHere:
+		return name + " does not exist"
+	}
+	return name + " " + closedWords(f.Refusal.Cause())
+}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -36,7 +37,7 @@ func (x *exchange) answerHost(text string) {
 	case errors.Is(err, pass.ErrNewKey):
 		x.refuse(page.UnknownKey)
 		return
-	case err != nil || x.req.signIn != x.set.Gate || x.req.signIn.isFurther(hostName(string(x.req.client.host))):
+	case err != nil || x.req.signIn != x.set.Gate || x.req.signIn.isFurther(hostname.Normalize(string(x.req.client.host))):
 		x.refuse(problemNoLogin)
 		return
 	}
@@ -65,13 +66,13 @@ func (x *exchange) answerHost(text string) {
 			return
 		}
 		// The provider is unreachable. An existing sign-in stays valid, unless it has expired for a strict application.
-		if asks := x.set.ofHost(hostOfAddress(ask.Address)).SignIn; k == nil || asks != nil && !x.d.wall().Before(asks.end(k.pass)) {
+		if asks := x.set.ofHost(hostname.OfOrigin(ask.Address)).SignIn; k == nil || asks != nil && !x.d.wall().Before(asks.end(k.pass)) {
 			x.refuseLogin(string(question), pr)
 			return
 		}
 	}
 	p := *k.pass
-	p.Host = hostOfAddress(ask.Address)
+	p.Host = hostname.OfOrigin(ask.Address)
 	answer, err := x.d.passes.SealAnswer(&pass.Answer{Ask: *ask, At: x.d.wall(), Pass: &p})
 	if err != nil {
 		x.d.log.Error().Err(err).Str(fieldLogUser, p.Name).Msg("cannot seal the sign-in response for another host")
@@ -83,7 +84,7 @@ func (x *exchange) answerHost(text string) {
 
 // answerAddress returns the URL that receives the response to a. It returns "" unless the settings name that host or console.
 func (x *exchange) answerAddress(a *pass.Ask) string {
-	g, host := x.req.signIn, hostOfAddress(a.Address)
+	g, host := x.req.signIn, hostname.OfOrigin(a.Address)
 	if !g.Reaches(host) {
 		return ""
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -19,7 +20,7 @@ func (x *exchange) signInAt(path string, tries byte, known bool) *page.Problem {
 	case x.dir == nil, !x.d.passes.Ready():
 		return page.NotReady
 	}
-	if host := hostName(string(x.req.client.host)); s.isFurther(host) {
+	if host := hostname.Normalize(string(x.req.client.host)); s.isFurther(host) {
 		return x.askHost(host, path, tries, known)
 	}
 	return x.beginLogin(path, tries, known)
@@ -66,7 +67,7 @@ func (x *exchange) askHost(host, path string, tries byte, known bool) *page.Prob
 
 // takeAnswer serves a browser that returns from the sign-in host. Using the same response twice yields the same sign-in.
 func (x *exchange) takeAnswer() {
-	s, host := x.req.signIn, hostName(string(x.req.client.host))
+	s, host := x.req.signIn, hostname.Normalize(string(x.req.client.host))
 	q, err := url.ParseQuery(string(x.req.Query))
 	if err != nil || !s.isFurther(host) {
 		x.refuse(problemNoLogin)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -113,9 +114,9 @@ func (x *exchange) sendPublicKeys() {
 	// The door's own pages are outside of all prefixes, so the host's address also serves the applications at its paths.
 	candidates := []*Settings{x.set}
 	if all := x.set.applications; all != nil && !x.req.asksForKeysAtPrefix() {
-		host := hostName(string(x.req.client.host))
+		host := hostname.Normalize(string(x.req.client.host))
 		for _, p := range all.paths {
-			if fitsHost(p.host, host) {
+			if hostname.Matches(p.host, host) {
 				candidates = append(candidates, p.set)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/forwardauth"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
 )
@@ -73,7 +74,7 @@ func (r *request) hostForService() (string, bool) {
 	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" { // some proxies forward any client input
 		return "", false
 	}
-	own := r.set.Application.Name != "" || slices.ContainsFunc(r.set.User.service.hosts, func(pattern string) bool { return fitsHost(pattern, name) })
+	own := r.set.Application.Name != "" || slices.ContainsFunc(r.set.User.service.hosts, func(pattern string) bool { return hostname.Matches(pattern, name) })
 	return name + port, own
 }
 

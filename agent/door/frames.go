@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -55,7 +56,7 @@ func parseFrameSite(text string) (frameSite, error) {
 	switch {
 	case below && len(labels) < 2:
 		return s, errManySites
-	case s.scheme != "https" && (s.scheme != "http" || !isLoopbackName(name)):
+	case s.scheme != "https" && (s.scheme != "http" || !hostname.IsLoopback(name)):
 		return s, errClearSite
 	}
 	return s, nil
@@ -68,7 +69,7 @@ var (
 )
 
 func siteOf(u *url.URL) frameSite {
-	host, port := splitHost(u.Host, u.Scheme == "https")
+	host, port := hostname.Split(u.Host, u.Scheme == "https")
 	return frameSite{u.Scheme, host, port}
 }
 
@@ -91,7 +92,7 @@ func (f *FrameSettings) names(address []byte) bool {
 	}
 	page := siteOf(u)
 	return slices.ContainsFunc(f.sites, func(s frameSite) bool {
-		return s.scheme == page.scheme && s.port == page.port && fitsHost(s.host, page.host)
+		return s.scheme == page.scheme && s.port == page.port && hostname.Matches(s.host, page.host)
 	})
 }
 
@@ -114,7 +115,7 @@ func (r *request) frames() *FrameSettings {
 		sites = slices.Clone(own.sites)
 	}
 	for _, p := range r.set.applications.paths {
-		if f := p.set.frames(); f != nil && fitsHost(p.host, hostName(string(r.client.host))) {
+		if f := p.set.frames(); f != nil && hostname.Matches(p.host, hostname.Normalize(string(r.client.host))) {
 			sites = append(sites, f.sites...)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/door/internal/leaky"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -21,12 +22,12 @@ const (
 // loginLimits limits the calls to the provider that clients can cause. The zero value is ready to use.
 type loginLimits struct {
 	underWay atomic.Int32
-	failures leakyBuckets
+	failures leaky.Buckets
 }
 
 // enter registers a call, or returns the error page if a limit is reached. After a nil result, the caller must call leave.
 func (l *loginLimits) enter(addr netip.Addr, now time.Time) *page.Problem {
-	if l.failures.add(clientaddr.Key(addr), now, 0, failuresPerSecond, failuresAtOnce) > failuresAtOnce-1 {
+	if l.failures.Add(clientaddr.Key(addr), now, 0, failuresPerSecond, failuresAtOnce) > failuresAtOnce-1 {
 		return problemFailedLogins
 	}
 	if l.underWay.Add(1) > maxAnswersUnderWay {
@@ -39,6 +40,6 @@ func (l *loginLimits) enter(addr netip.Addr, now time.Time) *page.Problem {
 func (l *loginLimits) leave(addr netip.Addr, now time.Time, failed bool) {
 	l.underWay.Add(-1)
 	if failed {
-		l.failures.add(clientaddr.Key(addr), now, 1, failuresPerSecond, failuresAtOnce)
+		l.failures.Add(clientaddr.Key(addr), now, 1, failuresPerSecond, failuresAtOnce)
 	}
 }

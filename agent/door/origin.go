@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -30,7 +31,7 @@ func (r *request) initiator() (from initiator, host string) {
 	}
 	u, err := url.Parse(string(page))
 	if err == nil {
-		host = hostOnly(u.Host)
+		host = hostname.StripPort(u.Host)
 	}
 	site, _ := r.Get("sec-fetch-site")
 	switch {
@@ -46,7 +47,7 @@ func (r *request) initiator() (from initiator, host string) {
 		return crossSiteInitiator, ""
 	case strings.EqualFold(u.Host, string(r.client.host)):
 		return sameOriginInitiator, host
-	case strings.EqualFold(host, hostOnly(string(r.client.host))), strings.EqualFold(host, hostOnly(string(r.Host))):
+	case strings.EqualFold(host, hostname.StripPort(string(r.client.host))), strings.EqualFold(host, hostname.StripPort(string(r.Host))):
 		return sameSiteInitiator, host
 	}
 	return crossSiteInitiator, host
@@ -87,7 +88,7 @@ func ParseOrigins(list []string) (OriginSettings, error) {
 		if _, rest, ok := strings.Cut(host, "://"); ok {
 			host = rest
 		}
-		host = hostOnly(host)
+		host = hostname.StripPort(host)
 		if bare := strings.TrimPrefix(host, "*."); bare == "" || strings.ContainsAny(bare, "*/?#@ ") {
 			return OriginSettings{}, fmt.Errorf("%.64q is not a valid host: use app.example.com, *.example.com, or * for any", text)
 		}
@@ -99,7 +100,7 @@ func ParseOrigins(list []string) (OriginSettings, error) {
 // names reports whether a host is in the list.
 func (s *OriginSettings) names(host string) bool {
 	host = strings.ToLower(host)
-	return slices.ContainsFunc(s.hosts, func(h string) bool { return fitsHost(h, host) })
+	return slices.ContainsFunc(s.hosts, func(h string) bool { return hostname.Matches(h, host) })
 }
 
 // checkOrigin reports whether the requesting page may open a WebSocket. If a proxy rewrites Host without forwarding the original,

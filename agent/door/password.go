@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -274,5 +275,5 @@ func (r *request) asksForWorker() bool {
 		return false
 	}
 	_, is := r.Get("service-worker")
-	return is && hostName(string(r.client.host)) == g.Host()
+	return is && hostname.Normalize(string(r.client.host)) == g.Host()
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -192,7 +193,7 @@ func (s *Settings) signInAtHost(host string, own *SignInSettings) *SignInSetting
 		return own
 	}
 	for _, p := range s.applications.paths {
-		if fitsHost(p.host, host) && serves(p.set.SignIn) {
+		if hostname.Matches(p.host, host) && serves(p.set.SignIn) {
 			return p.set.SignIn
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -108,7 +109,7 @@ func TestSignInAtAPath(t *testing.T) {
 		})
 		b := s.browser()
 		defer b.leaveConnections()
-		b.host = hostOfAddress(signInURL)
+		b.host = hostname.OfOrigin(signInURL)
 		a, at := s.open(b, "/wiki/page?x", s.nodes[0], s.nodes[1])
 		if a.status != http.StatusOK || a.seen.Path != "/page?x" || !strings.HasSuffix(at, "/wiki/page?x") {
 			t.Errorf("%d %s: %q at %s", a.status, a.code, a.seen.Path, at)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -21,7 +22,7 @@ func (d *Door) redirector() *serve.Server {
 	_, port, _ := net.SplitHostPort(d.cfg.Users.Addr().String())
 	_, own, _ := net.SplitHostPort(d.cfg.Redirect.Addr().String())
 	return serve.New(serve.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host := hostOnly(r.Host)
+		host := hostname.StripPort(r.Host)
 		if host == "" { // HTTP/1.0
 			page.BadRequest.Write(w, r, d.ids.next(), d.settings().pages())
 			return
@@ -55,15 +56,4 @@ func securePort(host, own, door string) string {
 		return "443"
 	}
 	return door
-}
-
-// hostOnly removes the port from a Host value.
-func hostOnly(host string) string {
-	if h, _, err := net.SplitHostPort(host); err == nil {
-		if strings.Contains(h, ":") {
-			return "[" + h + "]"
-		}
-		return h
-	}
-	return host
 }

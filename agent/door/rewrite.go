@@ -2,11 +2,11 @@ package door
 
 import (
 	"bytes"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
 
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
@@ -95,36 +95,25 @@ func (o *ownAddress) is(authority string, secure bool) bool {
 	if authority == "" {
 		return false
 	}
-	host, port := splitHost(authority, secure)
-	if at, own := splitHost(o.engine, secure); port == own && (host == at || isLoopbackName(host) && isLoopbackName(at)) {
+	host, port := hostname.Split(authority, secure)
+	if at, own := hostname.Split(o.engine, secure); port == own && (host == at || hostname.IsLoopback(host) && hostname.IsLoopback(at)) {
 		return true
 	}
-	if asked := string(o.asked); hostName(asked) == host { // keep redirects to another port and from http to https
+	if asked := string(o.asked); hostname.Normalize(asked) == host { // keep redirects to another port and from http to https
 		return o.secure && !secure && strings.EqualFold(asked, authority)
 	}
-	at, own := splitHost(o.told, secure)
+	at, own := hostname.Split(o.told, secure)
 	return at != "" && host == at && port == own
-}
-
-// splitHost returns the lowercase host and the port, which defaults to that of the scheme.
-func splitHost(authority string, secure bool) (host, port string) {
-	if _, port, _ = net.SplitHostPort(authority); port != "" {
-		return hostName(authority), port
-	}
-	if secure {
-		return hostName(authority), "443"
-	}
-	return hostName(authority), "80"
 }
 
 // isDomain reports whether a cookie's Domain is the engine's own host. Browsers would reject such a cookie on the public host.
 func (o *ownAddress) isDomain(domain []byte) bool {
 	name := strings.ToLower(string(bytes.TrimPrefix(domain, []byte("."))))
-	asked := hostName(string(o.asked))
+	asked := hostname.Normalize(string(o.asked))
 	if name == "" || asked == name || strings.HasSuffix(asked, "."+name) {
 		return false
 	}
-	return name == hostName(o.engine) || name == hostName(o.told) || isLoopbackName(name)
+	return name == hostname.Normalize(o.engine) || name == hostname.Normalize(o.told) || hostname.IsLoopback(name)
 }
 
 // namesAddress reports whether a response header may contain the engine's address.

@@ -2,12 +2,12 @@ package door
 
 import (
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -33,44 +33,22 @@ type SignInSettings struct {
 	Groups   map[string]bool                   // the groups that grants and sign_in.roles refer to, normalized by grant.Group
 }
 
-// hostName normalizes a Host value as cookies see it: in lowercase and without the port.
-func hostName(host string) string {
-	return strings.ToLower(strings.TrimSuffix(hostOnly(host), "."))
-}
-
 // Host returns the sign-in host, in lowercase and without the port, which cookies ignore.
-func (s *SignInSettings) Host() string { return hostOfAddress(s.URL) }
-
-func hostOfAddress(address string) string {
-	_, host, _ := strings.Cut(address, "://")
-	return hostName(host)
-}
+func (s *SignInSettings) Host() string { return hostname.OfOrigin(s.URL) }
 
 // isFurther reports whether host is a secondary host. It checks the characters because some proxies forward any Host value, and
 // evil.example/.example.com must not match *.example.com.
 func (s *SignInSettings) isFurther(host string) bool {
-	return len(s.Hosts) > 0 && host != s.Host() && strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-._") == "" && slices.ContainsFunc(s.Hosts, func(h string) bool { return fitsHost(h, host) })
-}
-
-// fitsHost reports whether host matches pattern, which may be a wildcard such as *.example.com.
-func fitsHost(pattern, host string) bool {
-	below, all := strings.CutPrefix(pattern, "*")
-	return pattern == host || all && len(host) > len(below) && strings.HasSuffix(host, below)
+	return len(s.Hosts) > 0 && host != s.Host() && strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-._") == "" && slices.ContainsFunc(s.Hosts, func(h string) bool { return hostname.Matches(h, host) })
 }
 
 // Reaches reports whether a sign-in may be transferred from the sign-in host to host. That requires TLS, or both must be loopback
 // hosts.
 func (s *SignInSettings) Reaches(host string) bool {
-	if isLoopbackName(host) {
-		return isLoopbackName(s.Host())
+	if hostname.IsLoopback(host) {
+		return hostname.IsLoopback(s.Host())
 	}
 	return strings.HasPrefix(s.URL, "https:")
-}
-
-// isLoopbackName reports whether host is a loopback address or a localhost name (RFC 6761 6.3).
-func isLoopbackName(host string) bool {
-	a, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return host == "localhost" || strings.HasSuffix(host, ".localhost") || err == nil && a.IsLoopback()
 }
 
 // address returns the origin of a secondary host. The scheme and port always come from URL, not from the request.
@@ -85,7 +63,7 @@ func (s *SignInSettings) address(host string) string {
 // passHost returns the host for which a request's sign-in cookie must have been issued: the requested host if it is a secondary
 // host, and otherwise the sign-in host.
 func (s *SignInSettings) passHost(asked string) string {
-	if host := hostName(asked); s.isFurther(host) {
+	if host := hostname.Normalize(asked); s.isFurther(host) {
 		return host
 	}
 	return s.Host()
@@ -143,7 +121,7 @@ func (s *Settings) ofHost(host string) *Settings {
 
 // pagesSignIn returns the settings for the sign-in pages on the request's host, or nil if the host has no such pages.
 func (r *request) pagesSignIn() *SignInSettings {
-	host := hostName(string(r.client.host))
+	host := hostname.Normalize(string(r.client.host))
 	g, own := r.set.Gate, r.set.signInAtHost(host, r.set.SignIn)
 	if g != nil && (own == nil && r.set.Application.Name == "" || host == g.Host()) {
 		return g

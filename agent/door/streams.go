@@ -2,12 +2,11 @@ package door
 
 import (
 	"errors"
-	"maps"
 	"net/netip"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/internal/leaky"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -43,63 +42,7 @@ const (
 type streams struct {
 	addr   netip.Addr   // the key for per-address limits
 	work   atomic.Int32 // requests in progress
-	resets leakyBucket
-}
-
-// leakyBucket is a counter that decreases over time. The zero value is empty.
-type leakyBucket struct {
-	mu    sync.Mutex
-	level float64
-	at    time.Time // when it had this level
-}
-
-// add drains the bucket for the time since the last call, adds n, and returns the new level.
-func (l *leakyBucket) add(now time.Time, n, perSecond float64) float64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if d := now.Sub(l.at); d > 0 {
-		l.level = max(0, l.level-d.Seconds()*perSecond)
-		l.at = now
-	}
-	l.level += n
-	return l.level
-}
-
-// leakyBuckets holds one bucket per address, up to maxBuckets. The zero value is empty.
-type leakyBuckets struct {
-	mu     sync.Mutex
-	byAddr map[netip.Addr]*leakyBucket
-}
-
-const maxBuckets = 1 << 16
-
-// add adds n to the bucket of addr, caps the level at most, and returns it. The zero Addr is not counted.
-func (l *leakyBuckets) add(addr netip.Addr, now time.Time, n, perSecond, most float64) float64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	k := l.byAddr[addr]
-	switch {
-	case !addr.IsValid(), k == nil && (n == 0 || len(l.byAddr) >= maxBuckets):
-		return 0
-	case k == nil:
-		if l.byAddr == nil {
-			l.byAddr = map[netip.Addr]*leakyBucket{}
-		}
-		k = new(leakyBucket)
-		l.byAddr[addr] = k
-	}
-	level := k.add(now, n, perSecond)
-	if level > most {
-		level = k.add(now, most-level, perSecond)
-	}
-	return level
-}
-
-// sweep forgets the addresses whose buckets are empty.
-func (l *leakyBuckets) sweep(now time.Time, perSecond float64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	maps.DeleteFunc(l.byAddr, func(_ netip.Addr, k *leakyBucket) bool { return k.add(now, 0, perSecond) == 0 })
+	resets leaky.Bucket
 }
 
 // streamLimits returns the current limits: at most a quarter of the descriptors, because each stream may need an engine connection,
@@ -135,8 +78,8 @@ func (d *Door) admitStream(c *clientConn) (leave func(), pr *page.Problem) {
 func (d *Door) delayAfterResets(c *clientConn) time.Duration {
 	now := d.cfg.Now()
 	return max(
-		resetWait(c.streams.resets.add(now, 0, resetsPerSecond), resetsFree),
-		resetWait(d.resets.add(c.streams.addr, now, 0, resetsPerSecondAddr, float64(resetsKept)), resetsFreeOfAddr),
+		resetWait(c.streams.resets.Add(now, 0, resetsPerSecond), resetsFree),
+		resetWait(d.resets.Add(c.streams.addr, now, 0, resetsPerSecondAddr, float64(resetsKept)), resetsFreeOfAddr),
 	)
 }
 
@@ -149,8 +92,8 @@ func resetWait(resets, free float64) time.Duration {
 // requests that the door ended because the client did not read the response.
 func (d *Door) countReset(c *clientConn) {
 	now := d.cfg.Now()
-	d.resets.add(c.streams.addr, now, 1, resetsPerSecondAddr, float64(resetsKept))
-	if c.streams.resets.add(now, 1, resetsPerSecond) <= resetsAtOnce {
+	d.resets.Add(c.streams.addr, now, 1, resetsPerSecondAddr, float64(resetsKept))
+	if c.streams.resets.Add(now, 1, resetsPerSecond) <= resetsAtOnce {
 		return
 	}
 	d.metrics.refuse("too_many_resets")

@@ -18,39 +18,19 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-func TestLeak(t *testing.T) {
-	var l leakyBucket
-	at := time.Unix(1, 0)
-	for i, c := range []struct {
-		after time.Duration
-		n     float64
-		want  float64
-	}{
-		{0, 1, 1}, {0, 1, 2}, {0, 2, 4}, {0, 0, 4},
-		{time.Second, 1, 3}, {500 * time.Millisecond, 0, 2},
-		{time.Hour, 1, 1},
-		{-time.Hour, 1, 2}, // a clock that goes back empties nothing
-	} {
-		at = at.Add(c.after)
-		if got := l.add(at, c.n, 2); got != c.want {
-			t.Errorf("step %d: %v, want %v", i, got, c.want)
-		}
-	}
-}
-
 // A client that resets many requests is delayed, even on a new connection. Other addresses are unaffected.
 func TestDelayAfterResets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &Door{cfg: Config{Now: time.Now}}
 		c := &clientConn{}
 		for range resetsFree {
-			c.streams.resets.add(d.cfg.Now(), 1, resetsPerSecond)
+			c.streams.resets.Add(d.cfg.Now(), 1, resetsPerSecond)
 		}
 		if w := d.delayAfterResets(c); w != 0 {
 			t.Errorf("a browser waits %v", w)
 		}
 		for range 100 {
-			c.streams.resets.add(d.cfg.Now(), 1, resetsPerSecond)
+			c.streams.resets.Add(d.cfg.Now(), 1, resetsPerSecond)
 		}
 		if w := d.delayAfterResets(c); w != 100*waitPerReset {
 			t.Errorf("after 100 too many it waits %v", w)
@@ -76,9 +56,9 @@ func TestDelayAfterResets(t *testing.T) {
 			t.Errorf("it waits %v, another address %v, a trusted proxy %v", a, u, p)
 		}
 		time.Sleep(3 * time.Second)
-		d.resets.sweep(time.Now(), resetsPerSecondAddr)
-		if got := d.delayAfterResets(of(abuser)); got != 0 || len(d.resets.byAddr) != 0 {
-			t.Errorf("five seconds later it waits %v, %d addresses are kept", got, len(d.resets.byAddr))
+		kept := d.resets.Sweep(time.Now(), resetsPerSecondAddr)
+		if got := d.delayAfterResets(of(abuser)); got != 0 || kept != 0 {
+			t.Errorf("five seconds later it waits %v, %d addresses are kept", got, kept)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // keepOpen opens a WebSocket and an event stream for the document Sales. The engine starts responding after delay. over reports
@@ -141,7 +142,7 @@ func TestOpenOnesEndWhenSignInIsNeeded(t *testing.T) {
 				s.signIn(b, "ada")
 			}
 			needed := s.current().SignIn
-			s.changeSignIn(func(in *SignInSettings) { in.Open = true })
+			s.changeSignIn(func(in *signin.Settings) { in.Open = true })
 			if !c.offered {
 				s.change(func(set *Settings) { set.SignIn = nil })
 			}

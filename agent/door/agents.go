@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
@@ -52,8 +53,8 @@ func (d *Door) serveAgent(req *request, missed *session.Failure) http.HandlerFun
 			})
 		case r.URL.Path == endPath:
 			answerControl(p, d.answerEnd)
-		case r.URL.Path == guessPath:
-			answerControl(p, d.answerGuess)
+		case r.URL.Path == signin.AttemptPath:
+			answerControl(p, d.signIn.ServeAttempt)
 		case r.URL.Path == peers.ReachPath:
 			answerControl(p, d.peers.ServeReach)
 		default:

@@ -289,3 +289,11 @@ const maintenanceRetry = time.Minute
 func problemMaintenance(text string) *page.Problem {
 	return &page.Problem{Status: http.StatusServiceUnavailable, Code: "maintenance", Title: text, RetryAfter: maintenanceRetry, Custom: true}
 }
+
+// ofHost returns the settings of the application at a host.
+func (s *Settings) ofHost(host string) *Settings {
+	if s.applications == nil {
+		return s
+	}
+	return s.applications.find(host)
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -40,14 +41,6 @@ type Peers struct {
 
 // Key is one key of the ring that seals session cookies.
 type Key = cookie.Key
-
-// Membership lists a user's current groups according to the provider. A user who is no longer allowed has no groups.
-type Membership struct {
-	User string
-	In   func(group string) bool // takes a name normalized by grant.Group
-	// Opens means that the user is opening a session, and that the groups are the last known ones rather than fresh ones.
-	Opens bool
-}
 
 // Config configures a Door. All fields are required unless stated otherwise.
 type Config struct {
@@ -77,7 +70,7 @@ type Config struct {
 	Over     session.Over                               // may be nil
 	Rules    balancer.Rules                             // nil allows every engine
 	// Member, if set, receives a user's groups. The user's request waits for it.
-	Member func(context.Context, Membership) error
+	Member func(context.Context, signin.Membership) error
 	// Record, if set, receives an audit record when a user signs in, opens a document or is refused. It must not block.
 	Record  func(audit.Record)
 	Portal  *PortalSource // required if Settings.Portal is set

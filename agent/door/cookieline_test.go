@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -20,7 +21,7 @@ import (
 func TestCookiesOfKeptConnections(t *testing.T) {
 	sets := []*Settings{DefaultSettings(), DefaultSettings(), DefaultSettings(), DefaultSettings()}
 	for i, to := range []string{"user:ada", "user:ben"} {
-		sets[i].SignIn = &SignInSettings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Hosts: []string{"other"}}
+		sets[i].SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Hosts: []string{"other"}}
 		sets[i].Grants = grants("sales sales " + to)
 	}
 	sets[2].User = UserCookie("who")

@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -23,7 +24,7 @@ type regular struct {
 func regulars(tb testing.TB, n int, signedIn bool) (*Door, []regular) {
 	settings, outs := DefaultSettings(), &pass.SignOuts{}
 	if signedIn {
-		settings.SignIn = &SignInSettings{Name: "corp", URL: "https://app.example", Life: time.Hour, Recheck: time.Hour}
+		settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app.example", Life: time.Hour, Recheck: time.Hour}
 		settings.Grants = grants("sales sales* group:finance")
 		value := []byte("ada")
 		settings.Assertion = Assert([]string{"X-Forwarded-User"}, func([]byte, string) []byte { return value }, nil).Lasting()

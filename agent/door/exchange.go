@@ -182,29 +182,9 @@ func (x *exchange) answerItself() bool {
 	case toKeys:
 		x.sendPublicKeys()
 	case toSignIn:
-		x.startSignIn()
-	case toCallback:
-		x.finishLogin()
-	case toForm:
-		x.passwordForm()
-	case toMetadata:
-		x.ownMetadata()
-	case toTicket:
-		x.takeTicket()
+		x.d.signIn.Serve(signInExchange{x}, x.signInRequest(), x.req.signInPage)
 	case toWorker:
 		x.reply.send(http.StatusOK, "text/javascript; charset=utf-8", []byte(workerScript))
-	case toAnswer:
-		x.takeAnswer()
-	case toFrame:
-		x.frameCall()
-	case toWindow:
-		x.answerFrame()
-	case toSignOut:
-		x.signOut()
-	case toLogout:
-		x.takeLogout()
-	case toSignedOut:
-		x.signedOut()
 	case toPortal:
 		x.portal()
 	case toPortalPath:

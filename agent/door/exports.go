@@ -4,6 +4,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // These aliases let other packages configure and use the door without importing its parts.
@@ -37,3 +38,18 @@ type (
 	Rules         = balancer.Rules
 	FilterRequest = balancer.FilterRequest
 )
+
+// Types of package signin.
+type (
+	SignInSettings = signin.Settings
+	Provider       = signin.Provider
+	Accounts       = signin.Accounts
+	Tickets        = signin.Tickets
+	FaultReporter  = signin.FaultReporter
+	Programs       = signin.Programs
+	Program        = signin.Program
+	Membership     = signin.Membership
+)
+
+// ParseFrames parses the origins for SignInSettings.Frames. It returns nil for an empty list.
+func ParseFrames(list []string) (*signin.FrameSettings, error) { return signin.ParseFrames(list) }

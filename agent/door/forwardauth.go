@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // With forward authentication, the entry door asks an external service about every request. The request reader never blocks, so it
@@ -156,7 +157,7 @@ func (x *exchange) believeService(a *forwardauth.Answer) {
 	x.vouched = &serviceWord{in: func(g string) bool { return groups[g] }, header: a.Header}
 	r.refused, r.user, r.groups, x.user = nil, []byte(a.User), r.set.Assertion.groupsOf(x.vouched.in), a.User
 	if a.User != "" && s.KnowsGroups() && x.d.cfg.Member != nil && s.told.isNews(a.User, a.Groups, r.began) {
-		x.tellGroups(a.User, a.Groups)
+		x.d.signIn.ReportGroups(x.r.Context(), a.User, a.Groups)
 	}
 	if r.set.Grants != nil {
 		r.may = r.set.Grants.Holder(a.User, x.vouched.in)
@@ -189,7 +190,7 @@ func (x *exchange) addVouched() {
 // tellVouchedOpening is tellOpening for a user whom a service has named.
 func (x *exchange) tellVouchedOpening() {
 	if x.vouched != nil && x.user != "" && x.d.cfg.Member != nil {
-		x.tellMember(Membership{User: x.user, In: x.vouched.in, Opens: true})
+		x.d.signIn.ReportMembership(x.r.Context(), signin.Membership{User: x.user, In: x.vouched.in, Opens: true})
 	}
 }
 

@@ -1,12 +1,8 @@
 package door
 
 import (
-	"errors"
-	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -14,90 +10,15 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // Browsers do not send the sign-in cookie from a frame on another site. Such a frame gets a second sign-in cookie (SameSite=None;
 // Partitioned), which the browser stores per embedding site and sends with every request from that site's pages. This file decides
 // when that cookie is valid. Package signin issues it.
 
-// FrameSettings list the sites that may embed an application in a frame. ParseFrames creates them.
-type FrameSettings struct {
-	sites  []frameSite
-	policy string // the frame-ancestors directive that makes browsers refuse other sites
-}
-
-// frameSite is an origin with a lowercase host. *.example.com matches all subdomains.
-type frameSite struct{ scheme, host, port string }
-
-// ParseFrames parses a list of origins, such as https://intranet.example.com. It returns nil for an empty list.
-func ParseFrames(list []string) (*FrameSettings, error) {
-	var sites []frameSite
-	for _, text := range list {
-		s, err := parseFrameSite(text)
-		if err != nil {
-			return nil, fmt.Errorf("%.64q %w", text, err)
-		}
-		sites = append(sites, s)
-	}
-	return newFrames(sites), nil
-}
-
-func parseFrameSite(text string) (frameSite, error) {
-	u, err := url.Parse(strings.TrimSuffix(strings.ToLower(text), "/"))
-	if err != nil || u.String() != u.Scheme+"://"+u.Host {
-		return frameSite{}, errNoSite
-	}
-	s := siteOf(u)
-	name, below := strings.CutPrefix(s.host, "*.")
-	labels := strings.Split(name, ".")
-	if port, err := strconv.ParseUint(s.port, 10, 16); err != nil || port == 0 || slices.Contains(labels, "") || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-.") != "" {
-		return s, errNoSite
-	}
-	switch {
-	case below && len(labels) < 2:
-		return s, errManySites
-	case s.scheme != "https" && (s.scheme != "http" || !hostname.IsLoopback(name)):
-		return s, errClearSite
-	}
-	return s, nil
-}
-
-var (
-	errNoSite    = errors.New("is not a valid origin: use https://intranet.example.com or https://*.example.com, with an optional port and no path")
-	errManySites = errors.New("matches too many sites: name your own domain, as in https://*.example.com")
-	errClearSite = errors.New("must use https, or others could impersonate it; only localhost may use http")
-)
-
-func siteOf(u *url.URL) frameSite {
-	host, port := hostname.Split(u.Host, u.Scheme == "https")
-	return frameSite{u.Scheme, host, port}
-}
-
-func newFrames(sites []frameSite) *FrameSettings {
-	if len(sites) == 0 {
-		return nil
-	}
-	sources := []string{"frame-ancestors", "'self'"}
-	for _, s := range sites {
-		sources = append(sources, s.scheme+"://"+s.host+":"+s.port)
-	}
-	return &FrameSettings{sites: sites, policy: strings.Join(sources, " ")}
-}
-
-// names reports whether a URL belongs to one of the sites.
-func (f *FrameSettings) names(address []byte) bool {
-	u, err := url.Parse(string(address))
-	if err != nil {
-		return false
-	}
-	page := siteOf(u)
-	return slices.ContainsFunc(f.sites, func(s frameSite) bool {
-		return s.scheme == page.scheme && s.port == page.port && hostname.Matches(s.host, page.host)
-	})
-}
-
 // frames returns the sites that may embed the application, or nil.
-func (s *Settings) frames() *FrameSettings {
+func (s *Settings) frames() *signin.FrameSettings {
 	if s.SignIn == nil {
 		return nil
 	}
@@ -105,33 +26,29 @@ func (s *Settings) frames() *FrameSettings {
 }
 
 // frames returns the sites that may embed the requested page. The door's own pages allow the sites of all applications on the host.
-func (r *request) frames() *FrameSettings {
+func (r *request) frames() *signin.FrameSettings {
 	own := r.set.frames()
 	if r.target == toEngine || r.set.applications == nil {
 		return own
 	}
-	var sites []frameSite
-	if own != nil {
-		sites = slices.Clone(own.sites)
-	}
 	for _, p := range r.set.applications.paths {
 		if f := p.set.frames(); f != nil && hostname.Matches(p.host, hostname.Normalize(string(r.client.host))) {
-			sites = append(sites, f.sites...)
+			own = own.With(f)
 		}
 	}
-	return newFrames(sites)
+	return own
 }
 
 // signsInFrames reports whether a frame can sign in here. That requires TLS, without which browsers reject the cookie.
 func (r *request) signsInFrames() bool {
-	return r.signIn != nil && r.signIn.cookieKind() == hostCookie && r.target != toPortal && r.frames() != nil
+	return r.signIn != nil && signInCookieKind(r.signIn) == hostCookie && r.target != toPortal && r.frames() != nil
 }
 
 // enginePolicy returns the Content-Security-Policy that the entry door adds to an engine's response, or "". A 304 gets none,
 // because it would replace the engine's own policy in the browser's cache.
 func (r *request) enginePolicy(status int) string {
 	if f := r.set.frames(); f != nil && r.conn.agent == "" && status != http.StatusNotModified {
-		return f.policy
+		return f.Policy
 	}
 	return ""
 }
@@ -139,9 +56,9 @@ func (r *request) enginePolicy(status int) string {
 // pageAncestors returns the frame-ancestors directive for the door's own pages. The configured sites may embed only the pages for
 // leaving and signing out.
 func (r *request) pageAncestors() string {
-	if r != nil && (r.target == toSignOut || r.target == toSignedOut || r.target == toLeave || r.target == toLeft) {
+	if r != nil && (r.signInPage == signin.SignOutPath || r.signInPage == signin.SignedOutPath || r.target == toLeave || r.target == toLeft) {
 		if f := r.frames(); f != nil {
-			return f.policy
+			return f.Policy
 		}
 	}
 	return page.NoAncestors
@@ -175,17 +92,17 @@ func (r *request) speaksForFrame() bool {
 	}
 	if r.fromOwnPage() {
 		w := r.wants()
-		return w == data || w == aFrame
+		return w == signin.ForData || w == signin.ForFrame
 	}
 	page, _ := r.Get("referer")
-	return r.loadsFrame() && r.frames().names(page)
+	return r.loadsFrame() && r.frames().Allows(page)
 }
 
 // speaksForUser reports whether the ordinary sign-in cookie is valid for a request to an embeddable application. Browsers send that
 // cookie with requests from every host in the same domain, such as intranet.example.com for bi.example.com. Those hosts are treated
 // like any other site: they can link to the application, and embed it if they are allowed to.
 func (r *request) speaksForUser() bool {
-	if r.fromOwnPage() || r.wants() == aPage {
+	if r.fromOwnPage() || r.wants() == signin.ForPage {
 		return true
 	}
 	from, host := r.initiator()
@@ -199,7 +116,7 @@ func (r *request) fromPageAround() bool {
 		return false
 	}
 	site, _ := r.Get("sec-fetch-site")
-	return string(site) == "same-site" && r.wants() == data
+	return string(site) == "same-site" && r.wants() == signin.ForData
 }
 
 // fromOwnPage reports whether Sec-Fetch-Site marks the request as same-origin. Every browser that supports cookies for frames sends
@@ -209,12 +126,12 @@ func (r *request) fromOwnPage() bool {
 	return string(site) == "same-origin"
 }
 
-func (r *request) loadsFrame() bool { return string(r.Method) == http.MethodGet && r.wants() == aFrame }
+func (r *request) loadsFrame() bool {
+	return string(r.Method) == http.MethodGet && r.wants() == signin.ForFrame
+}
 
 // ownAddress returns the origin for which the user's sign-in cookie is issued.
-func (r *request) ownAddress() string {
-	return r.signIn.address(r.signIn.passHost(string(r.client.host)))
-}
+func (r *request) ownAddress() string { return r.signIn.Origin(string(r.client.host)) }
 
 // hidesItsSite reports whether a frame with a sign-in cookie is loaded by a page that cannot be identified as an allowed site. The
 // door then sends a page that only allowed sites can embed and that reloads the frame.

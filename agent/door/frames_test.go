@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 const (
@@ -28,9 +29,9 @@ const (
 	frameCallPath   = "/usher/" + frameWord
 )
 
-func framesOf(t *testing.T, sites ...string) *FrameSettings {
+func framesOf(t *testing.T, sites ...string) *signin.FrameSettings {
 	t.Helper()
-	f, err := ParseFrames(sites)
+	f, err := signin.ParseFrames(sites)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,14 +42,14 @@ func framesOf(t *testing.T, sites ...string) *FrameSettings {
 func framesBubble(t *testing.T, f func(*signInSite, *frame)) {
 	t.Helper()
 	signInBubble(t, 2, func(s *signInSite) {
-		s.changeSignIn(func(c *SignInSettings) { c.Frames = framesOf(t, intranet) })
+		s.changeSignIn(func(c *signin.Settings) { c.Frames = framesOf(t, intranet) })
 		fr := s.frame(signInURL)
 		defer fr.leave()
 		f(s, fr)
 	})
 }
 
-func (s *signInSite) changeSignIn(change func(*SignInSettings)) {
+func (s *signInSite) changeSignIn(change func(*signin.Settings)) {
 	s.change(func(c *Settings) {
 		own := *c.SignIn
 		change(&own)
@@ -133,15 +134,15 @@ func (f *frame) signIn() answer {
 
 func TestParseFrames(t *testing.T) {
 	f := framesOf(t, "HTTPS://Intranet.example/", "https://*.corp.example:8443", "http://localhost:3000")
-	if want := namedAncestors + " https://*.corp.example:8443 http://localhost:3000"; f.policy != want {
-		t.Errorf("%s, want %s", f.policy, want)
+	if want := namedAncestors + " https://*.corp.example:8443 http://localhost:3000"; f.Policy != want {
+		t.Errorf("%s, want %s", f.Policy, want)
 	}
 	for page, want := range map[string]bool{
 		intranet + "/a?b": true, "https://a.b.corp.example:8443/": true, "http://localhost:3000": true,
 		"http://intranet.example/": false, intranet + ":444/": false, intranet + ".evil.example/": false, intranet + "@evil.example/": false,
 		"https://corp.example:8443/": false, "https://evilcorp.example:8443/": false, "null": false, "": false,
 	} {
-		if f.names([]byte(page)) != want {
+		if f.Allows([]byte(page)) != want {
 			t.Errorf("%q: want %v", page, want)
 		}
 	}
@@ -149,7 +150,7 @@ func TestParseFrames(t *testing.T) {
 		"", "*", "https:", "https://*", "https://*.com", "intranet.example", "'self'", "http://intranet.example", "ftp://localhost", intranet + "/path",
 		intranet + "?a", intranet + ":0", intranet + ":99999", "https://a@b.example", "https://a..example", "https://a.*.example", intranet + ";script-src", intranet + " *",
 	} {
-		if _, err := ParseFrames([]string{text}); err == nil {
+		if _, err := signin.ParseFrames([]string{text}); err == nil {
 			t.Errorf("%q is taken", text)
 		}
 	}
@@ -225,7 +226,7 @@ func TestWhatAFramesPassCountsFor(t *testing.T) {
 				t.Errorf("a WebSocket of %q: %v", origin, resp)
 			}
 		}
-		s.changeSignIn(func(c *SignInSettings) { c.Frames = nil })
+		s.changeSignIn(func(c *signin.Settings) { c.Frames = nil })
 		if a := f.follow("/"); a.status != http.StatusUnauthorized || !strings.Contains(a.body, `target="_top"`) {
 			t.Errorf("when no site is named any more: %d %s", a.status, a.body)
 		}
@@ -239,7 +240,7 @@ func TestWhatAFramesPassCountsFor(t *testing.T) {
 // an open application, the user would otherwise become anonymous.
 func TestFrameOfASiteThatHides(t *testing.T) {
 	framesBubble(t, func(s *signInSite, f *frame) {
-		s.changeSignIn(func(c *SignInSettings) { c.Open = true })
+		s.changeSignIn(func(c *signin.Settings) { c.Open = true })
 		if a := f.follow("/usher/sign-in"); scriptData(a)["to"] != "/" {
 			t.Errorf("the link to sign in: %d %s", a.status, a.body)
 		}
@@ -309,7 +310,7 @@ func TestFrameAtAnotherHost(t *testing.T) {
 		defer thief.leave()
 		text := f.ask()
 		thief.cookies[askedCookie] = f.cookies[askedCookie+crossSuffix]
-		if a := thief.get(s.nodes[0], "/usher/"+pass.AnswerPath+text, "Accept", "text/html"); a.code != problemNoLogin.Code {
+		if a := thief.get(s.nodes[0], "/usher/"+pass.AnswerPath+text, "Accept", "text/html"); a.code != "sign_in_answer" {
 			t.Errorf("the answer in a window: %d %v", a.status, a.header)
 		}
 		if f.take(text); f.load("/").status != http.StatusOK {
@@ -432,7 +433,7 @@ func TestAncestorsOfEngines(t *testing.T) {
 				}
 			}
 		}
-		s.changeSignIn(func(c *SignInSettings) { c.Frames = nil })
+		s.changeSignIn(func(c *signin.Settings) { c.Frames = nil })
 		if got := b.ok(s.nodes[0], "/").header[page.HeaderCSP]; len(got) != 1 {
 			t.Errorf("without named sites: %q", got)
 		}
@@ -465,13 +466,17 @@ func TestFrameOfAnApplicationAtAPath(t *testing.T) {
 func TestFramedFastPath(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
-	settings.SignIn = &SignInSettings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Frames: framesOf(t, intranet)}
+	settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour, Frames: framesOf(t, intranet)}
 	outs := &pass.SignOuts{}
 	p := newPairWith(t, func(c *Config) {
 		c.Settings, c.PassKeys, c.SignOuts = func() *Settings { return settings }, func() []Key { return keyRing }, func() *pass.SignOuts { return outs }
 	})
 	ada := &pass.Pass{ID: 1, Host: "app", Provider: "corp", Subject: "1", Name: "ada", At: time.Now()}
-	value, err := p.doors[0].sealShort(pass.Framed, ada, func() ([]byte, error) { return ada.EncodeFramed(ada.At) })
+	plain, err := ada.EncodeFramed(ada.At)
+	if err != nil {
+		t.Fatal(err)
+	}
+	value, err := p.doors[0].passes.Seal(pass.Framed, plain)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // TestSignInHeaderFitsAProxyBuffer: nginx answers 502 if a response's header section exceeds 4 KiB. A user's groups must not cause
@@ -16,7 +18,7 @@ func TestSignInHeaderFitsAProxyBuffer(t *testing.T) {
 			groups = append(groups, fmt.Sprint("g", i))
 		}
 		s.provider.User = map[string]any{"sub": "id of ada", "preferred_username": "ada", "name": "Ada Lovelace", "groups": groups}
-		s.changeSignIn(func(c *SignInSettings) { c.Groups = map[string]bool{"g999": true} })
+		s.changeSignIn(func(c *signin.Settings) { c.Groups = map[string]bool{"g999": true} })
 		s.change(func(c *Settings) { c.Grants = grants("sales Sales group:g999") })
 		b := s.browser()
 		defer b.leaveConnections()

@@ -3,10 +3,10 @@ package door
 import (
 	"fmt"
 	"net/http"
-	"slices"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // If an application has grants, the entry door authorizes every request, on both the fast and the slow path. The owner trusts that
@@ -72,7 +72,7 @@ func (r *request) notGranted(a grant.Answer) *page.Problem {
 	}
 	var links []page.Link
 	if r.set.SignIn != nil {
-		links = []page.Link{{Text: "Sign out and use another account", To: r.set.OwnPath + signOutWord}}
+		links = []page.Link{{Text: "Sign out and use another account", To: r.set.OwnPath + signin.SignOutPath}}
 	}
 	return &page.Problem{
 		Status: http.StatusForbidden, Code: codeNotGranted, Heading: "Access denied", Links: links,
@@ -91,25 +91,6 @@ func (x *exchange) logDenied() {
 		e = e.Strs("documents", names)
 	}
 	e.Msg("no grant allows this request: run usher route explain to see what is missing")
-}
-
-// groupsFirst normalizes a user's groups and puts those that grants or sign_in.roles refer to first, because a sign-in cookie
-// cannot hold thousands.
-func (s *SignInSettings) groupsFirst(names []string) []string {
-	out := make([]string, len(names))
-	for i, name := range names {
-		out[i] = grant.Group(name)
-	}
-	slices.SortStableFunc(out, func(a, b string) int {
-		switch {
-		case s.Groups[a] == s.Groups[b]:
-			return 0
-		case s.Groups[a]:
-			return -1
-		}
-		return 1
-	})
-	return slices.Compact(out)
 }
 
 // renamesPath reports whether some frameworks use this header instead of the path in the request line.

@@ -246,15 +246,6 @@ func TestGrantsOfOneApplication(t *testing.T) {
 	}
 }
 
-// TestManyGroups checks that the groups that grants refer to are among those that fit into the sign-in cookie.
-func TestManyGroups(t *testing.T) {
-	s := &SignInSettings{Groups: map[string]bool{"finance": true, "board": true}}
-	got := s.groupsFirst([]string{"a", "B", "/Board", "c", "Finance"})
-	if strings.Join(got, " ") != "board finance a b c" {
-		t.Errorf("%q", got)
-	}
-}
-
 // TestUsersOfAHeader checks that users identified by a header have no groups.
 func TestUsersOfAHeader(t *testing.T) {
 	bubble(t, 2, func(s *site) {

@@ -574,3 +574,18 @@ const (
 	maxAsked     = 16
 	maxQuestions = 64
 )
+
+// The values that the tests expect package signin to use.
+const (
+	failuresAtOnce = 20
+	frameWord      = "sign-in/frame"
+	guessPause     = 31 * time.Minute
+	guessesAtOnce  = 5
+	maxForm        = 16384
+	maxPosted      = 524288
+	maxTries       = 3
+	postedLife     = time.Minute
+	signOutRetry   = 5 * time.Second
+	strictGrace    = 10 * time.Minute
+	windowWord     = "sign-in/window"
+)

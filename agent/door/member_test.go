@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // members records the calls to Config.Member.
@@ -19,7 +21,7 @@ type members struct {
 }
 
 func (l *members) at(_ *node, c *Config) {
-	c.Member = func(_ context.Context, m Membership) error {
+	c.Member = func(_ context.Context, m signin.Membership) error {
 		row := []string{m.User}
 		for _, g := range []string{"finance", "sales", "cn=board,dc=corp"} {
 			if m.In(g) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // door.allow_networks restricts a site to certain networks. The entry door checks the user's own address, even behind proxies and
@@ -19,7 +20,7 @@ var problemNetwork = &page.Problem{Status: http.StatusForbidden, Code: codeNetwo
 // isFromElsewhere reports whether the request must be refused because of the user's network. Status checks, requests for the public
 // keys and provider logouts are allowed from anywhere.
 func (r *request) isFromElsewhere() bool {
-	return len(r.set.AllowNetworks) > 0 && r.target != toStatus && r.target != toServer && r.target != toKeys && r.target != toLogout &&
+	return len(r.set.AllowNetworks) > 0 && r.target != toStatus && r.target != toServer && r.target != toKeys && r.signInPage != signin.LogoutPath &&
 		!inNetworks(r.client.addr.IP, r.set.AllowNetworks)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -36,7 +37,7 @@ func hostsBubble(t *testing.T, f func(*signInSite)) {
 	})
 }
 
-func (s *signInSite) addWiki(c *Settings, signIn *SignInSettings) {
+func (s *signInSite) addWiki(c *Settings, signIn *signin.Settings) {
 	wiki := *signIn
 	signIn.Hosts, signIn.Consoles = []string{"further.example.test"}, []string{"https://n1.example.test:14748"}
 	wiki.Hosts = []string{"wiki.example.test", "*.wiki.example.test", "localhost"}
@@ -123,7 +124,7 @@ func TestSignInAtOtherHosts(t *testing.T) {
 		defer v.leave()
 		for _, address := range []string{
 			wikiURL + "/doc/sales?x=%2F1&y", wikiURL + "//evil.example/x", "https://a.wiki.example.test/", "https://further.example.test/doc/sales",
-			wikiURL + "/" + strings.Repeat("x", maxBackPath-1), signInURL + "/doc/sales",
+			wikiURL + "/" + strings.Repeat("x", pass.MaxPath-1), signInURL + "/doc/sales",
 		} {
 			v.lands(address)
 		}

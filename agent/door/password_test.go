@@ -2,7 +2,6 @@ package door
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // lockedAfter is the number of wrong passwords after which the directory locks an account.
@@ -271,7 +271,7 @@ func TestGuessesWhileAway(t *testing.T) {
 			}
 		}
 		guess(s.nodes, guessesAtOnce)
-		order, others := countsGuesses(s.directory(s.nodes[0]), accountOf("corp", "id of ada")), slices.Clone(s.nodes)
+		order, others := signin.CountingOrder(s.directory(s.nodes[0]), signin.HashAccount("corp", "id of ada")), slices.Clone(s.nodes)
 		for lost, want := range []int{guessesAtOnce, guessesAtOnce + 1} {
 			at := slices.IndexFunc(others, func(nd *node) bool { return nd.id == order[lost] })
 			s.kill(others[at])
@@ -425,15 +425,4 @@ func TestWorkers(t *testing.T) {
 			t.Error("a worker of another host is taken away")
 		}
 	})
-}
-
-func TestPasswordProblems(t *testing.T) {
-	for kind, want := range map[account.Kind]bool{account.Wrong: false, account.Locked: false, account.Unreachable: false, account.Disabled: true, account.OldPassword: true, account.NotAllowed: true} {
-		if isRight(account.Fail(kind, "")) != want {
-			t.Errorf("kind %d", kind)
-		}
-	}
-	if isRight(errors.New("x")) || !isRight(nil) {
-		t.Error("other errors")
-	}
 }

@@ -8,23 +8,17 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // The door's own paths. Paths under peers.PathPrefix are for agents and engines and are never accepted from users.
 const (
-	ownPath       = "/usher/" // default of Settings.OwnPath
-	statusWord    = "status"
-	leaveWord     = "leave"
-	leftWord      = "left"
-	signInWord    = "sign-in"
-	callbackWord  = "sign-in/callback"
-	metadataWord  = "sign-in/metadata"
-	answerWord    = "sign-in/finish"
-	logoutWord    = "sign-in/logout"
-	signOutWord   = "sign-out"
-	signedOutWord = "signed-out"
-	statusAlias   = "/QvAjaxZfc/QvsStatus.aspx"
-	keysWord      = "keys"
+	ownPath     = "/usher/" // default of Settings.OwnPath
+	statusWord  = "status"
+	leaveWord   = "leave"
+	leftWord    = "left"
+	statusAlias = "/QvAjaxZfc/QvsStatus.aspx"
+	keysWord    = "keys"
 )
 
 // target identifies what serves a request.
@@ -37,18 +31,8 @@ const (
 	toLeft
 	toKeys
 	toServer // an OPTIONS request for the door itself
-	toSignIn
-	toCallback // the return from the provider
-	toAnswer   // the return from the sign-in host
-	toFrame    // calls from a frame's sign-in page
-	toWindow   // the pop-up window that signs in for a frame
-	toSignOut
-	toSignedOut
-	toLogout   // back-channel logout from the provider
-	toForm     // the password form
-	toMetadata // SAML metadata
-	toTicket   // Kerberos sign-in
-	toWorker   // a service worker script, which the door replaces
+	toSignIn // a page of package signin
+	toWorker // a service worker script, which the door replaces
 	toPortal
 	toPortalPath // a redirect to the portal
 	toPrefix     // a redirect that adds a trailing slash
@@ -108,30 +92,10 @@ func (d *Door) targetOf(r *request) target {
 		return toPortal
 	}
 	r.signIn = r.pagesSignIn()
-	switch word := p[len(r.set.OwnPath):]; {
-	case r.signIn == nil:
-	case bytes.EqualFold(word, []byte(signInWord)):
-		return toSignIn
-	case bytes.EqualFold(word, []byte(callbackWord)):
-		return toCallback
-	case bytes.EqualFold(word, []byte(formWord)):
-		return toForm
-	case bytes.EqualFold(word, []byte(metadataWord)):
-		return toMetadata
-	case bytes.EqualFold(word, []byte(kerberosWord)):
-		return toTicket
-	case bytes.EqualFold(word, []byte(answerWord)):
-		return toAnswer
-	case bytes.EqualFold(word, []byte(frameWord)):
-		return toFrame
-	case bytes.EqualFold(word, []byte(windowWord)):
-		return toWindow
-	case bytes.EqualFold(word, []byte(logoutWord)):
-		return toLogout
-	case bytes.EqualFold(word, []byte(signOutWord)):
-		return toSignOut
-	case bytes.EqualFold(word, []byte(signedOutWord)):
-		return toSignedOut
+	if r.signIn != nil {
+		if r.signInPage = signin.Route(p[len(r.set.OwnPath):]); r.signInPage != "" {
+			return toSignIn
+		}
 	}
 	return toNotFound
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -50,7 +51,7 @@ func (r *request) portalTarget(p []byte) target {
 	case string(r.Method) != http.MethodGet || r.WebSocket:
 	case len(p) == len(own) && foldedPrefix(p, own), r.set.Portal.AtRoot && len(p) == 1 && len(r.Query) == 0:
 		return toPortalPath
-	case isFormerPortal(p) && r.wants() == aPage:
+	case isFormerPortal(p) && r.wants() == signin.ForPage:
 		r.formerPortal, r.needsSlowPath = true, true
 	}
 	return toEngine

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -187,8 +188,8 @@ func (r *request) addPrefixes(h http.Header) {
 
 // signInAtHost returns the sign-in settings for the door's own pages on a normalized host. That is own, the settings of the host's
 // application, unless only an application under a path of the host uses sign-in there. The door's pages are outside that path.
-func (s *Settings) signInAtHost(host string, own *SignInSettings) *SignInSettings {
-	serves := func(s *SignInSettings) bool { return s != nil && (s.Host() == host || s.isFurther(host)) }
+func (s *Settings) signInAtHost(host string, own *signin.Settings) *signin.Settings {
+	serves := func(s *signin.Settings) bool { return s != nil && (s.Host() == host || s.IsSecondary(host)) }
 	if s.applications == nil || serves(own) {
 		return own
 	}

@@ -6,7 +6,6 @@ import (
 	"math"
 	"net/http"
 	"slices"
-	"time"
 	"unique"
 
 	"github.com/ushercluster/usher/agent/door/page"
@@ -21,17 +20,6 @@ import (
 //	Authorization: Bearer eyJ…     a signed token, if the site allows them and there is no sign-in cookie
 //
 // Any other Authorization header is forwarded to the engine. Each token has one session, so programs do not need cookies.
-
-// Programs returns the identity behind a token. Its error is shown to the client. It is safe for concurrent use.
-type Programs func(token string) (*Program, error)
-
-// Program is a client that acts on behalf of a user.
-type Program struct {
-	ID     uint64 // identifies the token in pass.SignOuts; never 0
-	User   string
-	Groups []string // normalized by grant.Group
-	Until  time.Time
-}
 
 const (
 	tokenFieldName  = "x-usher-token"

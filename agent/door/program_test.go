@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 const (
@@ -24,8 +25,8 @@ func (s *signInSite) letProgramsIn() {
 	until := time.Now().Add(time.Hour)
 	s.change(func(c *Settings) {
 		with := *c.SignIn
-		with.Programs = func(token string) (*Program, error) {
-			p := map[string]*Program{exportToken: {ID: 7, User: "export", Until: until}, signedToken: {ID: 9, User: "signed", Until: until}}[token]
+		with.Programs = func(token string) (*signin.Program, error) {
+			p := map[string]*signin.Program{exportToken: {ID: 7, User: "export", Until: until}, signedToken: {ID: 9, User: "signed", Until: until}}[token]
 			if p == nil || s.outs.Load().Passes[p.ID] || !time.Now().Before(until) {
 				return nil, errors.New("nobody knows it")
 			}

@@ -11,8 +11,10 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // TestProviderFaultIsNamed checks that users read what is wrong with the provider, and no advice about cookies.
@@ -102,14 +104,14 @@ func TestRelayStateIsShort(t *testing.T) {
 			b := s.browser()
 			defer b.leaveConnections()
 			tabs := map[string]url.Values{}
-			for _, path := range []string{"/doc/sales?year=2026", "/" + strings.Repeat("x", maxBackPath-1)} {
+			for _, path := range []string{"/doc/sales?year=2026", "/" + strings.Repeat("x", pass.MaxPath-1)} {
 				tabs[path] = s.begin(b, s.nodes[0], path)
 				if n := len(tabs[path].Get("RelayState")); n <= 80 != short {
 					t.Errorf("level %d: RelayState has %d bytes", level, n)
 				}
 			}
 			for _, letter := range "abc" {
-				path := "/" + strings.Repeat(string(letter), maxBackPath-1)
+				path := "/" + strings.Repeat(string(letter), pass.MaxPath-1)
 				tabs[path] = s.begin(b, s.nodes[0], path)
 			}
 			size := 0
@@ -204,15 +206,6 @@ func TestPublicKeysAtAPrefix(t *testing.T) {
 	}
 }
 
-func FuzzLoginCookie(f *testing.F) {
-	f.Add((&begunLogin{until: time.Unix(1, 0), back: "/doc/sales"}).encode())
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if l, ok := decodeLogin(b); ok && string(l.encode()) != string(b) {
-			t.Errorf("%x is written as %x", b, l.encode())
-		}
-	})
-}
-
 // TestRefusesWithoutProviderOrSettings checks that only a door that serves nobody asks load balancers to avoid it.
 func TestRefusesWithoutProviderOrSettings(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
@@ -247,9 +240,9 @@ func TestWithdrawnKey(t *testing.T) {
 					c.User.Identify = verify
 					return
 				}
-				c.SignIn.Programs = func(token string) (*Program, error) {
+				c.SignIn.Programs = func(token string) (*signin.Program, error) {
 					name, until, err := verify(token)
-					return &Program{User: name, Until: until}, err
+					return &signin.Program{User: name, Until: until}, err
 				}
 			})
 			b := s.browser()

@@ -4,6 +4,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // hidden replaces a redacted value in the access log.
@@ -12,7 +14,7 @@ const hidden = "REDACTED"
 // redacted returns a request target or URL as it may be logged. Sign-in parameters are always redacted, regardless of the settings.
 func (s *Settings) redacted(text string) string {
 	names := s.Redact
-	if strings.Contains(strings.ToLower(unescapedPath([]byte(text))), s.OwnPath+signInWord) {
+	if strings.Contains(strings.ToLower(unescapedPath([]byte(text))), s.OwnPath+signin.SignInPath) {
 		names = append([]string{"answer", "ask", "code", "relaystate", "samlresponse", "state"}, names...)
 	}
 	return redacted(text, names)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
 )
 
@@ -40,4 +41,24 @@ func (s *Settings) availability(all []placement.Candidate, waits bool) string {
 		}
 	}
 	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
+}
+
+// providerFault returns why a required sign-in fails at this door, or "" if no fault is known.
+func (s *Settings) providerFault() string {
+	for _, own := range s.all() {
+		in := own.SignIn
+		if in == nil || in.Open {
+			continue
+		}
+		used := cmp.Or[any](in.Provider, in.Accounts)
+		if used == nil {
+			return "sign-in fails because no provider is in use (see sign_in.provider)"
+		}
+		if p, ok := used.(signin.FaultReporter); ok {
+			if why := p.Fault(); why != "" {
+				return "sign-in fails because " + why + " (see usher provider test " + in.Name + ")"
+			}
+		}
+	}
+	return ""
 }

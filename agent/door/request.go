@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
@@ -27,8 +28,8 @@ type request struct {
 	*http1.Request // the request line and headers
 
 	conn    *clientConn
-	set     *Settings       // the settings when the request arrived
-	signIn  *SignInSettings // the application's settings, or the host's for the door's own pages
+	set     *Settings        // the settings when the request arrived
+	signIn  *signin.Settings // the application's settings, or the host's for the door's own pages
 	began   time.Time
 	sampled bool // selected for the access log
 
@@ -40,6 +41,7 @@ type request struct {
 	plainPath     bool        // the path satisfies isPlain
 	prefix        []byte      // the prefix stripped from Path; see ApplicationSettings.StripPrefix
 	page          portal.Page // with toPortal
+	signInPage    string      // with toSignIn: the result of signin.Route
 	formerPortal  bool        // the path is that of another product's portal, which an engine may serve
 	id            []byte
 	client        client

@@ -3,6 +3,8 @@ package door
 import (
 	"slices"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // TestSameSiteImageKeepsTheSession: in an open application, the anonymous requests of the page around a frame do not replace the
@@ -12,7 +14,7 @@ func TestSameSiteImageKeepsTheSession(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		session := s.signIn(b, "ada").seen.Header.Get(fieldSession)
-		s.changeSignIn(func(c *SignInSettings) { c.Open, c.Frames = true, framesOf(t, sibling) })
+		s.changeSignIn(func(c *signin.Settings) { c.Open, c.Frames = true, framesOf(t, sibling) })
 		for _, nd := range s.nodes {
 			if a := b.ok(nd, "/logo.png", "Sec-Fetch-Dest", "image", "Sec-Fetch-Site", "same-site"); a.seen.Header.Get(fieldSession) == session {
 				t.Error("the image was requested in the user's session")

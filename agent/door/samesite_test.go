@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // sibling is an origin of the application's own site. Browsers send the ordinary sign-in cookie with the requests of its pages.
@@ -21,7 +23,7 @@ func (s *signInSite) loadBySibling(b *browser) answer {
 // TestSameSitePagesAreNotSignedIn: the frame rules go by origin, so they also apply where the browser sends the ordinary cookie.
 func TestSameSitePagesAreNotSignedIn(t *testing.T) {
 	signInBubble(t, 2, func(s *signInSite) {
-		s.changeSignIn(func(c *SignInSettings) { c.Frames = framesOf(t, sibling) })
+		s.changeSignIn(func(c *signin.Settings) { c.Frames = framesOf(t, sibling) })
 		b := s.browser()
 		defer b.leaveConnections()
 		s.signIn(b, "ada")
@@ -79,7 +81,7 @@ func TestSameSitePagesAreNotSignedIn(t *testing.T) {
 func TestSameSiteFrameIsRechecked(t *testing.T) {
 	for _, named := range []bool{true, false} {
 		signInBubble(t, 1, func(s *signInSite) {
-			s.changeSignIn(func(c *SignInSettings) {
+			s.changeSignIn(func(c *signin.Settings) {
 				if c.Recheck = time.Minute; named {
 					c.Frames = framesOf(t, sibling)
 				}
@@ -110,7 +112,7 @@ func TestSameSiteFrameIsRechecked(t *testing.T) {
 // TestSameSiteFrameWithADirectory: the door asks a directory itself, so the recheck of a frame needs no click.
 func TestSameSiteFrameWithADirectory(t *testing.T) {
 	passwordBubble(t, func(s *signInSite, people *fakeAccounts) {
-		s.changeSignIn(func(c *SignInSettings) { c.Recheck, c.Frames = time.Minute, framesOf(t, sibling) })
+		s.changeSignIn(func(c *signin.Settings) { c.Recheck, c.Frames = time.Minute, framesOf(t, sibling) })
 		b := s.browser()
 		defer b.leaveConnections()
 		b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "ada's secret")

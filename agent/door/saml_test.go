@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/auth/saml"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 const samlPath = "/usher/sign-in/callback"
@@ -45,7 +46,7 @@ func samlBubble(t *testing.T, n int, f func(*samlSite)) {
 	})
 }
 
-func (s *samlSite) samlSettings(allow ...string) *SignInSettings {
+func (s *samlSite) samlSettings(allow ...string) *signin.Settings {
 	set := s.settings(signInURL)
 	set.Provider = saml.New(saml.Config{MetadataURL: s.saml.Address + "/metadata", GroupsClaim: "groups", Allow: allow, Client: &http.Client{Transport: samlWire{s.saml}}, Now: time.Now})
 	return set
@@ -225,7 +226,7 @@ func TestManyGroupsBySAML(t *testing.T) {
 				a.Attributes = append(a.Attributes, [2]string{"groups", strings.Repeat("g", 30) + string(rune('a'+i%26)) + string(rune('a'+i/26))})
 			}
 		}
-		sent := s.post(b, n, s.begin(b, n, "/"+strings.Repeat("x", maxBackPath-1)))
+		sent := s.post(b, n, s.begin(b, n, "/"+strings.Repeat("x", pass.MaxPath-1)))
 		if to := sent.header.Get("Location"); len(to) > 7<<10 {
 			t.Errorf("an address of %d bytes", len(to))
 		}

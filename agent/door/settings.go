@@ -9,7 +9,9 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 )
@@ -47,10 +49,10 @@ const (
 type Settings struct {
 	Session SessionSettings
 	User    UserSettings
-	SignIn  *SignInSettings // overrides User; nil if users do not sign in at the door
+	SignIn  *signin.Settings // overrides User; nil if users do not sign in at the door
 	// Gate overrides SignIn for the door's own pages on the sign-in host, to which the provider redirects. Those pages also serve
 	// other applications and consoles. Gate is nil if there is no sign-in host.
-	Gate     *SignInSettings
+	Gate     *signin.Settings
 	Grants   *grant.Set // who may open what; if nil, every admitted user may open everything
 	Identity IdentitySettings
 	// Assertion configures the identity headers that the door sends to engines.
@@ -157,3 +159,19 @@ func (s *Settings) limitsOf(engine string) session.Limits {
 func (s *Settings) forBalancer() balancer.Application {
 	return balancer.Application{Place: &s.Place, Has: s.has, OfEngine: func(name string) *balancer.Settings { return &s.OfEngine(name).Place }}
 }
+
+// private reports whether the engines' responses are restricted to certain users.
+func (s *Settings) private() bool {
+	return s.Grants != nil || s.SignIn != nil && !s.SignIn.Open || s.User.service != nil
+}
+
+// ClosedSettings returns settings that refuse every user as not ready. They stand in for settings that cannot be used, because the
+// defaults would let everybody in.
+func ClosedSettings() *Settings {
+	s := DefaultSettings()
+	s.Application.closed = page.NotReady
+	return s
+}
+
+// areUnusable reports whether s is from ClosedSettings.
+func (s *Settings) areUnusable() bool { return s.Application.closed == page.NotReady }

@@ -4,20 +4,23 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
+	"strings"
 	"time"
 	"unique"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // knownPass is a verified sign-in cookie or token that a connection caches. It is immutable.
 type knownPass struct {
-	by    *SignInSettings // the settings under which it was verified
-	set   *Settings       // the settings from which its grants and identity headers were computed
+	by    *signin.Settings // the settings under which it was verified
+	set   *Settings        // the settings from which its grants and identity headers were computed
 	outs  *pass.SignOuts
 	keys  *Key                  // identifies the key ring at that time; keys known to a removed node become invalid
 	asked unique.Handle[string] // the requested host as sent; interned, because connections share a few hosts
@@ -64,7 +67,7 @@ func (d *Door) passOf(r *request) (*knownPass, error) {
 	if k := r.cookieLine; k != nil && k.pass != nil && k.pass.counts(r, d.signOuts(), d.passKeys()) {
 		return k.pass, nil // recallCookies has checked the expiry
 	}
-	kind := r.signIn.cookieKind()
+	kind := signInCookieKind(r.signIn)
 	for i := range r.cookies {
 		if c := &r.cookies[i]; c.is(cookie.Pass, kind) {
 			return r.conn.pass(d, r, c)
@@ -116,13 +119,13 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 	p, err := pass.Decode(plain)
 	s, lenient := r.signIn, *r.signIn
 	lenient.Strict = false // see identifyByPass
-	if err != nil || !lenient.counts(p, s.passHost(string(r.client.host)), outs, d.wall()) {
+	if err != nil || !lenient.Accepts(p, s.CookieHost(string(r.client.host)), outs, d.wall()) {
 		return nil, nil
 	}
-	now, wall, end := d.cfg.Now(), d.wall(), s.end(p)
+	now, wall, end := d.cfg.Now(), d.wall(), s.Expiry(p)
 	k := &knownPass{
 		by: s, set: r.set, asked: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name), mark: &session.SignIn{ID: p.ID, Revision: p.Revision, Until: end.Unix(), Origin: p.Origin()},
-		until: now.Add(lenient.end(p).Sub(wall)), lapses: now.Add(end.Sub(wall)), recheck: now.Add(s.Recheck - wall.Sub(p.At)),
+		until: now.Add(lenient.Expiry(p).Sub(wall)), lapses: now.Add(end.Sub(wall)), recheck: now.Add(s.Recheck - wall.Sub(p.At)),
 	}
 	if in.as == crossCookie {
 		k.forFrame(now, wall.Sub(handed))
@@ -183,37 +186,46 @@ func (r *request) startsRecheck() bool {
 	if r.loadsFrame() {
 		return r.signIn.Frames != nil || r.signIn.Accounts != nil || !r.fromOwnPage()
 	}
-	return r.wants() == aPage
+	return r.wants() == signin.ForPage
 }
 
-// wanted is what the client will do with the response.
-type wanted uint8
-
-const (
-	data       wanted = iota // used by a script or a non-browser client
-	aPage                    // shown as a top-level page
-	aFrame                   // shown in a frame
-	afterAForm               // shown as a top-level page after a POST, whose body a redirect would lose
-)
-
 // wants returns what the response is for. Browsers send that in Sec-Fetch-Dest (Fetch Metadata), but only over TLS.
-func (r *request) wants() wanted {
+func (r *request) wants() signin.Destination {
 	get := string(r.Method) == http.MethodGet
 	dest, told := r.Get("sec-fetch-dest")
 	switch string(dest) {
 	case "document":
 		told = false
 	case "iframe", "frame", "embed", "object", "fencedframe":
-		return aFrame
+		return signin.ForFrame
 	}
 	accept, _ := r.Get("accept")
 	switch {
 	case told, r.WebSocket, len(dest) == 0 && !bytes.Contains(accept, []byte("text/html")):
-		return data
+		return signin.ForData
 	case get:
-		return aPage
+		return signin.ForPage
 	case string(r.Method) == http.MethodPost:
-		return afterAForm
+		return signin.ForFormResult
 	}
-	return data
+	return signin.ForData
+}
+
+// signInCookieKind returns the kind of the sign-in cookies. Over TLS, no other host can plant them. The kind depends on the settings
+// rather than the request, so what a proxy reports about the connection does not matter.
+func signInCookieKind(s *signin.Settings) cookieKind {
+	if strings.HasPrefix(s.URL, "https:") {
+		return hostCookie
+	}
+	return plainCookie
+}
+
+// pagesSignIn returns the settings for the sign-in pages on the request's host, or nil if the host has no such pages.
+func (r *request) pagesSignIn() *signin.Settings {
+	host := hostname.Normalize(string(r.client.host))
+	g, own := r.set.Gate, r.set.signInAtHost(host, r.set.SignIn)
+	if g != nil && (own == nil && r.set.Application.Name == "" || host == g.Host()) {
+		return g
+	}
+	return own
 }

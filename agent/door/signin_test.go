@@ -24,6 +24,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 const (
@@ -104,8 +105,8 @@ func signInBubbleWith(t *testing.T, n int, configure func(*node, *Config), f fun
 	})
 }
 
-func (s *signInSite) settings(at string, allow ...string) *SignInSettings {
-	return &SignInSettings{
+func (s *signInSite) settings(at string, allow ...string) *signin.Settings {
+	return &signin.Settings{
 		Provider: oidc.New(oidc.Config{
 			Issuer: s.provider.Issuer, ClientID: "usher", Secret: "secret", NameClaim: "preferred_username", GroupsClaim: "groups", Allow: allow,
 			Client: &http.Client{Transport: s}, Now: time.Now,
@@ -511,7 +512,7 @@ func TestBackToThisHost(t *testing.T) {
 	signInBubble(t, 1, func(s *signInSite) {
 		for path, want := range map[string]string{
 			"//evil.example/x": "//evil.example/x", "/\\evil.example": "/\\evil.example", "/%2F/evil.example": "/%2F/evil.example",
-			"/@evil.example": "/@evil.example", "/" + strings.Repeat("x", maxBackPath): "/",
+			"/@evil.example": "/@evil.example", "/" + strings.Repeat("x", pass.MaxPath): "/",
 		} {
 			raw, err := s.raw(s.nodes[0], "GET "+path+" HTTP/1.1\r\nHost: app.example.test\r\nAccept: text/html\r\n\r\n")
 			if err != nil {
@@ -1095,7 +1096,7 @@ func TestProviderDown(t *testing.T) {
 func TestSignedInFastPath(t *testing.T) {
 	testtier.SkipUnderRace(t, "the race detector allocates memory")
 	settings := DefaultSettings()
-	settings.SignIn = &SignInSettings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour}
+	settings.SignIn = &signin.Settings{Name: "corp", URL: "https://app", Life: time.Hour, Recheck: time.Hour}
 	outs := &pass.SignOuts{}
 	p := newPairWith(t, func(c *Config) {
 		c.Settings, c.PassKeys, c.SignOuts = func() *Settings { return settings }, func() []Key { return keyRing }, func() *pass.SignOuts { return outs }
@@ -1115,4 +1116,13 @@ func TestSignedInFastPath(t *testing.T) {
 	if got := p.doors[1].Sessions(nil); len(got) != 2 || got[0].User != "ada" {
 		t.Errorf("%+v", got)
 	}
+}
+
+// sealPass returns the value of a sign-in cookie for p.
+func (d *Door) sealPass(p *pass.Pass) (string, error) {
+	plain, err := p.Encode()
+	if err != nil {
+		return "", err
+	}
+	return d.passes.Seal(pass.SignedIn, plain)
 }

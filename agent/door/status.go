@@ -9,6 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -83,7 +84,7 @@ func (d *Door) status(p *reply) {
 
 // show sends a page with status 200.
 func (p *reply) show(own *page.Page) {
-	if p.req != nil && p.req.wants() == aFrame {
+	if p.req != nil && p.req.wants() == signin.ForFrame {
 		own = own.ForFrame()
 	}
 	p.send(http.StatusOK, page.ContentType, p.pages.HTML(own))

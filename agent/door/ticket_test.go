@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/signin"
 )
 
 // fakeTickets accepts "ada 1" as the first ticket of ada.
@@ -142,7 +143,7 @@ func TestCopiedTicketWhileAway(t *testing.T) {
 	ticketBubble(t, func(s *signInSite, _ *fakeAccounts) {
 		b := s.browser()
 		defer b.leaveConnections()
-		who := countsGuesses(s.directory(s.nodes[0]), accountOf("corp", "ticket ada 1"))[0]
+		who := signin.CountingOrder(s.directory(s.nodes[0]), signin.HashAccount("corp", "ticket ada 1"))[0]
 		var gone *node
 		for _, nd := range s.nodes {
 			if nd.id == who {

@@ -1,4 +1,4 @@
-package door
+package signin
 
 import (
 	"context"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/audit"
-	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
@@ -32,7 +31,6 @@ type Tickets interface {
 }
 
 const (
-	kerberosWord = "sign-in/kerberos"
 
 	// ticketLife is how long a door remembers a used ticket. It exceeds the time for which a ticket is valid (kerberos.Skew in both
 	// directions).
@@ -65,32 +63,32 @@ const ticketScript = `(async () => {
 })().catch(() => { document.forms[0].hidden = false });`
 
 // showTicketForm shows the password form with ticketScript.
-func (x *exchange) showTicketForm(why string) {
+func (x *flow) showTicketForm(why string) {
 	sum := sha256.Sum256([]byte(ticketScript))
-	x.reply.w.Header().Set(page.HeaderCSP, x.reply.pages.Policy()+"; connect-src 'self'; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; frame-ancestors 'none'")
-	x.reply.send(http.StatusOK, page.ContentType, x.reply.pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{Script: ticketScript}}))
+	x.Header().Set(page.HeaderCSP, x.Pages.Policy()+"; connect-src 'self'; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; frame-ancestors 'none'")
+	x.Send(http.StatusOK, page.ContentType, x.Pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{Script: ticketScript}}))
 }
 
 var errCopiedTicket = account.Fail(account.Unbelieved, "the browser's ticket was used before and may have been copied")
 
 // takeTicket requests a Kerberos ticket and signs its user in. It accepts only tickets, and a refusal must not make the browser
 // prompt for a password.
-func (x *exchange) takeTicket() {
-	s := x.req.signIn
-	q, err := url.ParseQuery(string(x.req.Query))
+func (x *flow) takeTicket() {
+	s := x.Settings
+	q, err := url.ParseQuery(x.Query)
 	if err != nil || s.Tickets == nil {
 		x.refuse(problemNoLogin)
 		return
 	}
-	if x.r.Method != http.MethodGet {
+	if x.HTTP.Method != http.MethodGet {
 		x.refuse(page.MethodNotAllowed)
 		return
 	}
-	if from, _ := x.req.initiator(); from != sameOriginInitiator && from != unnamedInitiator {
+	if x.CrossOrigin {
 		x.refuse(page.CrossSite)
 		return
 	}
-	if x.dir == nil {
+	if x.Directory == nil {
 		x.refuse(page.NotReady)
 		return
 	}
@@ -103,45 +101,42 @@ func (x *exchange) takeTicket() {
 		x.refuse(problemNoLogin)
 		return
 	}
-	method, text, _ := strings.Cut(x.r.Header.Get("Authorization"), " ")
+	method, text, _ := strings.Cut(x.HTTP.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(method, "Negotiate") {
-		x.reply.w.Header().Set("WWW-Authenticate", "Negotiate")
-		x.reply.send(http.StatusUnauthorized, "text/plain; charset=utf-8", nil)
+		x.Header().Set("WWW-Authenticate", "Negotiate")
+		x.Send(http.StatusUnauthorized, "text/plain; charset=utf-8", nil)
 		return
 	}
 	if pr := x.useTicket(strings.TrimSpace(text), st); pr != nil {
 		x.refuse(pr)
 		return
 	}
-	l.spent = 1
-	if err := x.keepLogin(cookie.Login(slot), l, spentFor); err != nil {
-		x.d.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
-	}
-	x.reply.send(http.StatusOK, "text/plain; charset=utf-8", []byte("You are signed in.\n"))
+	x.loginEnded(slot, l)
+	x.Send(http.StatusOK, "text/plain; charset=utf-8", []byte("You are signed in.\n"))
 }
 
 // useTicket verifies a ticket and sets the sign-in cookie, or returns the error page.
-func (x *exchange) useTicket(text string, st *loginState) *page.Problem {
-	from, entered := x.req.client.addr.IP, false
-	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
+func (x *flow) useTicket(text string, st *loginState) *page.Problem {
+	from, entered := x.Client.IP, false
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
 	defer cancel()
 	var busy *page.Problem
 	ticket, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
 		return page.BadRequest
 	}
-	u, err := x.req.signIn.Tickets.ByTicket(ctx, ticket, func(id string) error {
-		if busy = x.d.callbacks.enter(from, x.d.cfg.Now()); busy != nil {
+	u, err := x.Settings.Tickets.ByTicket(ctx, ticket, func(id string) error {
+		if busy = x.svc.callbacks.enter(from, x.svc.cfg.Now()); busy != nil {
 			return errors.New(busy.Title)
 		}
 		entered = true
-		if !x.d.isNewTicket(ctx, x.dir, accountOf(x.req.signIn.Name, "ticket "+id)) {
+		if !x.svc.isNewTicket(ctx, x.Directory, HashAccount(x.Settings.Name, "ticket "+id)) {
 			return errCopiedTicket
 		}
 		return nil
 	})
 	if entered { // a ticket is not a password guess, so it does not count as a failure of the address
-		x.d.callbacks.leave(from, x.d.cfg.Now(), false)
+		x.svc.callbacks.leave(from, x.svc.cfg.Now(), false)
 	}
 	switch {
 	case busy != nil:
@@ -158,18 +153,18 @@ func (x *exchange) useTicket(text string, st *loginState) *page.Problem {
 }
 
 // ticketRefused records that a user with a valid ticket was refused.
-func (x *exchange) ticketRefused(err error) {
+func (x *flow) ticketRefused(err error) {
 	var e *account.Error
 	if !errors.As(err, &e) || e.Kind == account.Unreachable {
 		return
 	}
-	x.record(audit.Refused, e.User, problemTicket.Code)
+	x.Record(audit.Refused, e.User, problemTicket.Code)
 	if e.Kind == account.NotAllowed {
 		x.tellNoGroups(e.User)
 	}
 }
 
 // isNewTicket reports whether no door has seen the ticket before. Tickets are tracked like password attempts.
-func (d *Door) isNewTicket(ctx context.Context, dir *peers.Directory, ticket guessed) bool {
-	return d.count(ctx, dir, ticket, guessRequest{Ticket: true}) == 0
+func (svc *Service) isNewTicket(ctx context.Context, dir *peers.Directory, ticket AccountHash) bool {
+	return svc.count(ctx, dir, ticket, AttemptRequest{Ticket: true}) == 0
 }

@@ -1,4 +1,4 @@
-package door
+package signin
 
 import (
 	"context"
@@ -34,8 +34,8 @@ const (
 
 // shortenState moves the page to return to from st into the login cookie, so that the sealed state fits into the 80 bytes that
 // SAML allows for RelayState (saml-bindings-2.0-os 3.4.3). If the browser's cookies have no room, the state stays long.
-func (x *exchange) shortenState(st *loginState, l *begunLogin) {
-	if _, posts := x.req.signIn.Provider.(PostingProvider); !posts || x.d.featureLevel() < samlLevel {
+func (x *flow) shortenState(st *loginState, l *begunLogin) {
+	if _, posts := x.Settings.Provider.(PostingProvider); !posts || x.svc.cfg.FeatureLevel() < samlLevel {
 		return
 	}
 	size := len(st.back)
@@ -100,13 +100,13 @@ func decodePosted(b []byte) (*postedAnswer, bool) {
 }
 
 // finishPosted serves the callback for a PostingProvider.
-func (x *exchange) finishPosted(p PostingProvider) {
+func (x *flow) finishPosted(p PostingProvider) {
 	switch {
-	case x.dir == nil:
+	case x.Directory == nil:
 		x.refuse(page.NotReady)
-	case x.r.Method == http.MethodPost:
+	case x.HTTP.Method == http.MethodPost:
 		x.readPosted(p)
-	case x.r.Method == http.MethodGet:
+	case x.HTTP.Method == http.MethodGet:
 		x.takePosted()
 	default:
 		x.refuse(page.MethodNotAllowed)
@@ -114,8 +114,8 @@ func (x *exchange) finishPosted(p PostingProvider) {
 }
 
 // readPosted verifies the provider's response and redirects the browser to the callback with the sealed result.
-func (x *exchange) readPosted(p PostingProvider) {
-	form, ok := x.readForm(maxPosted)
+func (x *flow) readPosted(p PostingProvider) {
+	form, ok := x.ReadForm(maxPosted)
 	if !ok {
 		return
 	}
@@ -127,22 +127,22 @@ func (x *exchange) readPosted(p PostingProvider) {
 	if !ok {
 		return
 	}
-	from := x.req.client.addr.IP
-	if pr := x.d.callbacks.enter(from, x.d.cfg.Now()); pr != nil {
+	from := x.Client.IP
+	if pr := x.svc.callbacks.enter(from, x.svc.cfg.Now()); pr != nil {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
 	defer cancel()
 	u, err := p.Read(ctx, x.callback(), form.Get("SAMLResponse"), account.Login{ID: requestID(st.mark[:])})
-	x.d.callbacks.leave(from, x.d.cfg.Now(), err != nil)
+	x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil)
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // the browser may have resubmitted an old page
-		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("invalid sign-in response from the provider; retrying")
+		x.svc.log.Info().Err(err).Bytes(logClient, x.Client.Text).Msg("invalid sign-in response from the provider; retrying")
 		x.tryAgain(st)
 		return
 	}
-	a := &postedAnswer{at: x.d.wall(), state: *st}
+	a := &postedAnswer{at: x.svc.cfg.Wall(), state: *st}
 	if err != nil {
 		if pr := x.loginProblem(err); pr != problemNotAllowed {
 			x.refuseLogin(st.back, pr)
@@ -153,21 +153,21 @@ func (x *exchange) readPosted(p PostingProvider) {
 	} else if a.pass, _ = x.newPass(u); a.pass == nil { // the user name cannot be used
 		a.refused, a.pass = true, &pass.Pass{Name: fmt.Sprintf("%.64s", u.Name)}
 	} else {
-		if a.by = u.By; x.d.featureLevel() >= samlLevel {
+		if a.by = u.By; x.svc.cfg.FeatureLevel() >= samlLevel {
 			a.pass.Until = u.Until
 		}
 		var salt [8]byte
-		if _, err := io.ReadFull(x.d.cfg.Rand, salt[:]); err != nil {
-			x.d.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")
+		if _, err := io.ReadFull(x.svc.cfg.Rand, salt[:]); err != nil {
+			x.svc.log.Error().Err(err).Msg("cannot generate random bytes for a sign-in cookie")
 			x.refuse(page.Internal)
 			return
 		}
 		a.pass.Salt = binary.BigEndian.Uint64(salt[:]) | 1
-		a.left = x.req.signIn.describe(a.pass, u)
+		a.left = x.Settings.describe(a.pass, u)
 	}
-	text, err := x.d.sealShort(pass.Posted, a.pass, a.encode)
+	text, err := x.svc.sealShort(pass.Posted, a.pass, a.encode)
 	if err != nil {
-		x.d.log.Error().Err(err).Str(fieldLogUser, a.pass.Name).Msg("cannot seal the provider's response")
+		x.svc.log.Error().Err(err).Str(logUser, a.pass.Name).Msg("cannot seal the provider's response")
 		x.refuse(page.Internal)
 		return
 	}
@@ -175,13 +175,13 @@ func (x *exchange) readPosted(p PostingProvider) {
 }
 
 // takePosted signs the user in if this browser started the login.
-func (x *exchange) takePosted() {
-	q, err := url.ParseQuery(string(x.req.Query))
+func (x *flow) takePosted() {
+	q, err := url.ParseQuery(x.Query)
 	if err != nil {
 		x.refuse(problemNoLogin)
 		return
 	}
-	plain, err := x.d.passes.Open(pass.Posted, q.Get("answer"))
+	plain, err := x.svc.cfg.Sealer.Open(pass.Posted, q.Get("answer"))
 	if errors.Is(err, pass.ErrNewKey) {
 		x.refuse(page.UnknownKey)
 		return
@@ -196,13 +196,13 @@ func (x *exchange) takePosted() {
 		a.state.back, l.back = l.back, "" // see shortenState
 	}
 	// the login belongs to another browser, was already used, or has expired
-	if age := x.d.wall().Sub(a.at); l == nil || age > postedLife || age < -postedLife {
+	if age := x.svc.cfg.Wall().Sub(a.at); l == nil || age > postedLife || age < -postedLife {
 		x.beginAgain(&a.state)
 		return
 	}
 	asked, _ := pass.DecodeAsk([]byte(a.state.back)) // nil for a path
 	if a.refused {
-		x.user = a.pass.Name
+		x.User = a.pass.Name
 		x.setSignInCookie(cookie.Login(slot), "", 0)
 		x.takePassBack()
 		x.endPassOf(asked)
@@ -213,27 +213,27 @@ func (x *exchange) takePosted() {
 		x.refuse(pr)
 		return
 	}
-	if x.d.cfg.Member != nil { // use the cookie's groups, because the group names are no longer available
-		x.tellMember(Membership{User: a.pass.Name, In: a.pass.In})
+	if x.svc.cfg.Member != nil { // use the cookie's groups, because the group names are no longer available
+		x.svc.ReportMembership(x.HTTP.Context(), Membership{User: a.pass.Name, In: a.pass.In})
 	}
 	x.loginEnded(slot, l)
 	x.leadBack(a.state.back)
 }
 
 // ownMetadata serves this site's SAML metadata, which is public.
-func (x *exchange) ownMetadata() {
-	p, ok := x.req.signIn.Provider.(PostingProvider)
-	if !ok || x.req.signIn.URL == "" {
+func (x *flow) ownMetadata() {
+	p, ok := x.Settings.Provider.(PostingProvider)
+	if !ok || x.Settings.URL == "" {
 		x.refuse(page.NotFound)
 		return
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
 	defer cancel()
 	b, err := p.OwnMetadata(ctx, x.callback())
 	if err != nil {
-		x.d.log.Error().Err(err).Str("provider", x.req.signIn.Name).Msg("cannot generate the metadata for the provider")
+		x.svc.log.Error().Err(err).Str("provider", x.Settings.Name).Msg("cannot generate the metadata for the provider")
 		x.refuse(page.Internal)
 		return
 	}
-	x.reply.send(http.StatusOK, "application/samlmetadata+xml", b)
+	x.Send(http.StatusOK, "application/samlmetadata+xml", b)
 }

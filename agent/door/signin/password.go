@@ -1,10 +1,9 @@
-package door
+package signin
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -14,7 +13,6 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
-	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -28,7 +26,6 @@ type Accounts interface {
 }
 
 const (
-	formWord    = "sign-in/password"
 	maxForm     = 16 << 10
 	maxPassword = 1024
 
@@ -44,13 +41,13 @@ func (e waitError) Error() string {
 }
 
 // passwordForm serves the password form and handles its submission.
-func (x *exchange) passwordForm() {
-	q, err := url.ParseQuery(string(x.req.Query))
-	if err != nil || x.req.signIn.Accounts == nil {
+func (x *flow) passwordForm() {
+	q, err := url.ParseQuery(x.Query)
+	if err != nil || x.Settings.Accounts == nil {
 		x.refuse(problemNoLogin)
 		return
 	}
-	if x.dir == nil {
+	if x.Directory == nil {
 		x.refuse(page.NotReady)
 		return
 	}
@@ -63,23 +60,23 @@ func (x *exchange) passwordForm() {
 		x.beginAgain(st)
 		return
 	}
-	switch x.r.Method {
+	switch x.HTTP.Method {
 	case http.MethodGet, http.MethodHead:
 		why := ""
 		if st.tries > 1 {
 			why = "This page has expired, or your browser did not save its cookie. Please enter your password again."
 		}
-		if x.req.signIn.Tickets != nil && !q.Has(byPassword) {
+		if x.Settings.Tickets != nil && !q.Has(byPassword) {
 			x.showTicketForm(why)
 			return
 		}
 		x.showForm(http.StatusOK, "", why)
 	case http.MethodPost:
-		if from, _ := x.req.initiator(); from != sameOriginInitiator && from != unnamedInitiator {
+		if x.CrossOrigin {
 			x.refuse(page.CrossSite)
 			return
 		}
-		if form, ok := x.readForm(maxForm); ok {
+		if form, ok := x.ReadForm(maxForm); ok {
 			x.checkPassword(form, st, slot, l)
 		}
 	default:
@@ -87,69 +84,43 @@ func (x *exchange) passwordForm() {
 	}
 }
 
-func (x *exchange) showForm(status int, user, why string) {
-	x.reply.send(status, page.ContentType, x.reply.pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{User: user}}))
-}
-
-// readForm parses a form body of at most the given size in bytes. On failure it ends the request and returns false.
-func (x *exchange) readForm(most int) (url.Values, bool) {
-	if !x.takeBody() {
-		return nil, false
-	}
-	src, _ := x.body.reader()
-	if src == nil {
-		return nil, true
-	}
-	b, err := io.ReadAll(io.LimitReader(src, int64(most)+1))
-	if err != nil {
-		if pr := x.body.clientProblem(); pr != nil {
-			x.refuse(pr)
-		} else {
-			x.reply.broken = true
-		}
-		return nil, false
-	}
-	form, err := url.ParseQuery(string(b))
-	if err != nil || len(b) > most {
-		x.refuse(page.BadRequest)
-		return nil, false
-	}
-	return form, true
+func (x *flow) showForm(status int, user, why string) {
+	x.Send(status, page.ContentType, x.Pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{User: user}}))
 }
 
 // checkPassword signs the user in, or shows the form again.
-func (x *exchange) checkPassword(form url.Values, st *loginState, slot int, l *begunLogin) {
-	s, user, password := x.req.signIn, strings.TrimSpace(form.Get("username")), form.Get("password")
+func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *begunLogin) {
+	s, user, password := x.Settings, strings.TrimSpace(form.Get("username")), form.Get("password")
 	if user == "" || password == "" || len(password) > maxPassword { // directories accept an empty password as an anonymous bind
 		x.showForm(http.StatusForbidden, user, "Enter your user name and password.")
 		return
 	}
-	from := x.req.client.addr.IP
-	if pr := x.d.callbacks.enter(from, x.d.cfg.Now()); pr != nil {
+	from := x.Client.IP
+	if pr := x.svc.callbacks.enter(from, x.svc.cfg.Now()); pr != nil {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.r.Context()), loginTime) // the attempt counts even if the client disconnects
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), loginTime) // the attempt counts even if the client disconnects
 	defer cancel()
-	var tried guessed
+	var tried AccountHash
 	known := "" // the user name as typed, if the account exists
 	u, err := s.Accounts.SignIn(ctx, user, password, func(subject string) error {
 		if !account.IsNobody(subject) { // an unknown name may be a password typed into the wrong field
 			known = user
 		}
-		tried = accountOf(s.Name, subject)
-		if wait := x.d.guess(ctx, x.dir, tried, false); wait > 0 {
+		tried = HashAccount(s.Name, subject)
+		if wait := x.svc.guess(ctx, x.Directory, tried, false); wait > 0 {
 			return waitError(wait)
 		}
 		return nil
 	})
-	x.d.callbacks.leave(from, x.d.cfg.Now(), err != nil)
-	if tried != (guessed{}) && isRight(err) {
-		x.d.guess(ctx, x.dir, tried, true)
+	x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil)
+	if tried != (AccountHash{}) && isRight(err) {
+		x.svc.guess(ctx, x.Directory, tried, true)
 	}
 	asked, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
 	if err != nil {
-		x.user = known
+		x.User = known
 		x.refusePassword(err, user, st, asked)
 		return
 	}
@@ -168,12 +139,12 @@ func isRight(err error) bool {
 }
 
 // refusePassword tells the user why a sign-in with a password failed.
-func (x *exchange) refusePassword(err error, user string, st *loginState, asked *pass.Ask) {
+func (x *flow) refusePassword(err error, user string, st *loginState, asked *pass.Ask) {
 	var wait waitError
 	if errors.As(err, &wait) {
-		x.d.log.Info().Err(err).Str("provider", x.req.signIn.Name).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("password attempt refused by the rate limit")
-		x.d.metrics.refuse("too_many_guesses")
-		x.reply.w.Header().Set("Retry-After", strconv.Itoa(int(time.Duration(wait)/time.Second)))
+		x.svc.log.Info().Err(err).Str("provider", x.Settings.Name).Bytes(logClient, x.Client.Text).Msg("password attempt refused by the rate limit")
+		x.svc.cfg.OnRefuse("too_many_guesses")
+		x.Header().Set("Retry-After", strconv.Itoa(int(time.Duration(wait)/time.Second)))
 		x.showForm(http.StatusTooManyRequests, user, fmt.Sprintf(
 			"There have been too many wrong passwords for this user name. Wait %s, then try again. If you have forgotten your "+
 				"password, contact your administrator.", minutes(time.Duration(wait))))
@@ -187,12 +158,12 @@ func (x *exchange) refusePassword(err error, user string, st *loginState, asked 
 	}
 	switch {
 	case why != "":
-		x.d.metrics.refuse("password")
-		x.record(audit.Refused, x.user, "password")
+		x.svc.cfg.OnRefuse("password")
+		x.Record(audit.Refused, x.User, "password")
 		x.showForm(http.StatusForbidden, user, why)
 		return
 	case pr == problemNotAllowed:
-		x.user = e.User
+		x.User = e.User
 		x.tellNoGroups(e.User)
 		x.takePassBack()
 		x.endPassOf(asked)
@@ -217,63 +188,47 @@ func minutes(d time.Duration) string {
 
 // lookAgain rechecks a signed-in user's account and groups without a password. It then calls leadOn, or refuses a user who is no
 // longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in.
-func (x *exchange) lookAgain(leadOn func()) *page.Problem {
-	s, d := x.req.signIn, x.d
-	k, err := d.passOf(x.req)
+func (x *flow) lookAgain(leadOn func()) *page.Problem {
+	s, svc := x.Settings, x.svc
+	k, err := x.Current()
 	if err != nil || k == nil {
 		return page.UnknownKey
 	}
-	now := d.cfg.Now()
-	if slow := d.slowAccounts.Load(); slow != nil && now.Sub(*slow) < lookAgainRest {
+	now := svc.cfg.Now()
+	if slow := svc.slowAccounts.Load(); slow != nil && now.Sub(*slow) < lookAgainRest {
 		return page.NotReady
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), lookAgainTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), lookAgainTime)
 	defer cancel()
-	u, err := s.Accounts.Again(ctx, k.pass.Subject)
+	u, err := s.Accounts.Again(ctx, k.Pass.Subject)
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind != account.Unreachable {
-		d.log.Info().Err(err).Str(fieldLogUser, k.pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")
+		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")
 		x.takePassBack()
-		x.user = k.pass.Name
-		x.tellGroups(k.pass.Name, nil)
+		x.User = k.Pass.Name
+		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
 		x.refuse(problemNotAllowed)
 		return nil
 	}
 	if err != nil {
-		if x.r.Context().Err() == nil { // the error was not caused by the client disconnecting
-			d.slowAccounts.Store(&now)
+		if x.HTTP.Context().Err() == nil { // the error was not caused by the client disconnecting
+			svc.slowAccounts.Store(&now)
 		}
 		return x.loginProblem(err)
 	}
-	if name, err := s.Named(u.Name); err != nil || name != k.pass.Name { // engines would see a renamed user as a different one
+	if name, err := s.Named(u.Name); err != nil || name != k.Pass.Name { // engines would see a renamed user as a different one
 		x.takePassBack()
-		x.tellGroups(k.pass.Name, nil)
+		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
 		leadOn()
 		return nil
 	}
-	p := *k.pass // keep the revision, so that a sign-out in progress also ends the new cookie
-	p.Password, p.At = p.Began(), d.wall()
+	p := *k.Pass // keep the revision, so that a sign-out in progress also ends the new cookie
+	p.Password, p.At = p.Began(), svc.cfg.Wall()
 	s.describe(&p, u)
 	if pr := x.keepPass(&p, k); pr != nil {
 		return pr
 	}
-	x.tellGroups(p.Name, u.Groups)
+	x.svc.ReportGroups(x.HTTP.Context(), p.Name, u.Groups)
 	leadOn()
 	return nil
-}
-
-// workerScript replaces and unregisters any service worker that an engine on this host installs. Such a worker could serve its own
-// version of the password form.
-const workerScript = `self.addEventListener("install", () => self.skipWaiting());
-self.addEventListener("activate", () => self.registration.unregister());
-`
-
-// asksForWorker reports whether the browser requests a service worker script on the host of the password form.
-func (r *request) asksForWorker() bool {
-	g := r.set.Gate
-	if g == nil || g.Accounts == nil {
-		return false
-	}
-	_, is := r.Get("service-worker")
-	return is && hostname.Normalize(string(r.client.host)) == g.Host()
 }

@@ -1,4 +1,4 @@
-package door
+package signin
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
@@ -26,42 +27,25 @@ import (
 //
 // Each login has its own cookie, so up to five tabs can sign in at the same time.
 const (
-	loginLife   = 10 * time.Minute
-	loginTime   = 15 * time.Second // total timeout for calls to the provider
-	maxLogins   = 5
-	maxBackPath = pass.MaxPath // longer paths return to the start page, because some providers reject a long state
-	maxTries    = 3
+	loginLife = 10 * time.Minute
+	loginTime = 15 * time.Second // total timeout for calls to the provider
+	maxLogins = 5
+	maxTries  = 3
 
 	// spentFor is how long the cookie of a finished login is kept. Three such cookies mean that the browser does not store the
 	// sign-in cookie.
 	spentFor = 30 * time.Second
 )
 
-// backPath returns the path and query to return to after signing in. It begins with a slash and is appended to a configured origin,
-// so it cannot lead to another site.
-func backPath(r *request) string {
-	b := r.Path
-	if r.prefix != nil {
-		b = slices.Concat(r.prefix, b)
-	}
-	if r.Query != nil {
-		b = append(append(append([]byte(nil), b...), '?'), r.Query...)
-	}
-	if len(b) > maxBackPath || len(b) == 0 || b[0] != '/' {
-		return "/"
-	}
-	return string(b)
-}
-
-func (x *exchange) callback() string { return x.req.signIn.URL + x.set.OwnPath + callbackWord }
+func (x *flow) callback() string { return x.Settings.URL + x.OwnPath + callbackWord }
 
 // signIn responds to a request whose user must sign in or is due for a recheck. It returns false if the request may continue
 // instead.
-func (x *exchange) signIn() bool {
-	known := x.user != ""
-	switch x.req.wants() {
-	case aPage:
-		pr := x.signInAt(backPath(x.req), 1, known)
+func (x *flow) signIn() bool {
+	known := x.User != ""
+	switch x.Dest {
+	case ForPage:
+		pr := x.signInAt(x.Return, 1, known)
 		if pr == nil {
 			return true
 		}
@@ -69,21 +53,21 @@ func (x *exchange) signIn() bool {
 			return false
 		}
 		x.refuse(pr)
-	case aFrame:
-		if known && !x.req.inFrame() { // a frame within the same domain has the ordinary sign-in cookie
-			if x.req.signIn.Accounts != nil { // the door asks the directory itself, which needs no window
-				return x.signInAt(backPath(x.req), 1, true) == nil
+	case ForFrame:
+		if known && !x.Frame.SignedIn { // a frame within the same domain has the ordinary sign-in cookie
+			if x.Settings.Accounts != nil { // the door asks the directory itself, which needs no window
+				return x.signInAt(x.Return, 1, true) == nil
 			}
 			if x.reachProvider() != nil {
 				return false
 			}
 		}
-		if !x.req.signsInFrames() {
+		if !x.Frame.Allowed {
 			x.refuse(problemSignInFrame)
 			break
 		}
 		x.showFrame("")
-	case afterAForm:
+	case ForFormResult:
 		x.refuse(problemSignInForm)
 	default:
 		x.refuse(page.SignInRequired)
@@ -92,21 +76,21 @@ func (x *exchange) signIn() bool {
 }
 
 // reachProvider returns a problem if the provider cannot recheck a signed-in user now.
-func (x *exchange) reachProvider() *page.Problem {
-	if x.req.signIn.Provider == nil {
+func (x *flow) reachProvider() *page.Problem {
+	if x.Settings.Provider == nil {
 		return problemNoProvider
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
 	defer cancel()
-	if _, err := x.req.signIn.Provider.AddressSoon(ctx, x.callback(), account.Login{}); err != nil {
+	if _, err := x.Settings.Provider.AddressSoon(ctx, x.callback(), account.Login{}); err != nil {
 		return x.loginProblem(err)
 	}
 	return nil
 }
 
 // beginLogin redirects the browser to the provider. back is where it goes afterward; see loginState.
-func (x *exchange) beginLogin(back string, tries byte, known bool) *page.Problem {
-	if known && x.req.signIn.Accounts != nil {
+func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
+	if known && x.Settings.Accounts != nil {
 		return x.lookAgain(func() { x.leadBack(back) })
 	}
 	slot, spent := 0, 0
@@ -131,7 +115,7 @@ func (x *exchange) beginLogin(back string, tries byte, known bool) *page.Problem
 		err = x.keepLogin(cookie.Login(slot), l, loginLife)
 	}
 	if err != nil {
-		x.d.log.Error().Err(err).Msg("cannot start a sign-in")
+		x.svc.log.Error().Err(err).Msg("cannot start a sign-in")
 		return page.Internal
 	}
 	x.redirect(to)
@@ -139,52 +123,47 @@ func (x *exchange) beginLogin(back string, tries byte, known bool) *page.Problem
 }
 
 // providerAddress creates a login and returns the URL of the provider's page or of the password form.
-func (x *exchange) providerAddress(back string, tries byte, known bool) (string, *begunLogin, error) {
+func (x *flow) providerAddress(back string, tries byte, known bool) (string, *begunLogin, error) {
 	l, err := x.newLogin()
 	if err != nil {
 		return "", nil, err
 	}
 	st := loginState{mark: [16]byte(l.derive("state")), tries: tries, back: back}
 	x.shortenState(&st, l)
-	state, err := x.d.passes.Seal(pass.State, st.encode())
+	state, err := x.svc.cfg.Sealer.Seal(pass.State, st.encode())
 	if err != nil {
 		return "", nil, err
 	}
-	if x.req.signIn.Accounts != nil {
-		to := x.req.signIn.URL + x.set.OwnPath + formWord + "?state=" + state
-		if string(x.req.Query) == byPassword {
+	if x.Settings.Accounts != nil {
+		to := x.Settings.URL + x.OwnPath + formWord + "?state=" + state
+		if x.Query == byPassword {
 			to += "&" + byPassword
 		}
 		return to, l, nil
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
 	defer cancel()
-	ask := x.req.signIn.Provider.Address
+	ask := x.Settings.Provider.Address
 	if known {
-		ask = x.req.signIn.Provider.AddressSoon
+		ask = x.Settings.Provider.AddressSoon
 	}
 	to, err := ask(ctx, x.callback(), l.forProvider(state))
 	return to, l, err
 }
 
-func (x *exchange) redirect(to string) {
-	x.reply.w.Header().Set("Location", to)
-	x.reply.send(http.StatusSeeOther, "text/plain; charset=utf-8", nil)
-}
-
 // finishLogin serves a browser that returns from the provider.
-func (x *exchange) finishLogin() {
-	if p, ok := x.req.signIn.Provider.(PostingProvider); ok {
+func (x *flow) finishLogin() {
+	if p, ok := x.Settings.Provider.(PostingProvider); ok {
 		x.finishPosted(p)
 		return
 	}
-	answer, err := url.ParseQuery(string(x.req.Query))
-	if err != nil || x.r.Method != http.MethodGet || answer.Get("code") == "" && answer.Get("error") == "" {
+	answer, err := url.ParseQuery(x.Query)
+	if err != nil || x.HTTP.Method != http.MethodGet || answer.Get("code") == "" && answer.Get("error") == "" {
 		x.refuse(problemNoLogin)
 		return
 	}
-	provider, ok := x.req.signIn.Provider.(AnsweringProvider)
-	if x.dir == nil || !ok {
+	provider, ok := x.Settings.Provider.(AnsweringProvider)
+	if x.Directory == nil || !ok {
 		x.refuse(page.NotReady)
 		return
 	}
@@ -197,27 +176,27 @@ func (x *exchange) finishLogin() {
 		x.beginAgain(st)
 		return
 	}
-	from := x.req.client.addr.IP
-	if pr := x.d.callbacks.enter(from, x.d.cfg.Now()); pr != nil {
+	from := x.Client.IP
+	if pr := x.svc.callbacks.enter(from, x.svc.cfg.Now()); pr != nil {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(x.r.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
 	defer cancel()
 	u, err := provider.Finish(ctx, x.callback(), answer, l.forProvider(""))
-	if x.d.callbacks.leave(from, x.d.cfg.Now(), err != nil); err != nil { // the authorization code may be used up
+	if x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil); err != nil { // the authorization code may be used up
 		x.setSignInCookie(cookie.Login(slot), "", 0)
 	}
 	asked, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // a door may have crashed after redeeming the code
-		x.d.log.Info().Err(err).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("invalid sign-in response from the provider; retrying")
+		x.svc.log.Info().Err(err).Bytes(logClient, x.Client.Text).Msg("invalid sign-in response from the provider; retrying")
 		x.tryAgain(st)
 		return
 	}
 	if err != nil {
 		if errors.As(err, &e) && e.Kind == account.NotAllowed {
-			x.user = e.User
+			x.User = e.User
 			x.tellNoGroups(e.User)
 			x.takePassBack()
 			x.endPassOf(asked)
@@ -237,8 +216,8 @@ func (x *exchange) finishLogin() {
 }
 
 // openState decrypts a login's state parameter. On failure it sends an error page and returns false.
-func (x *exchange) openState(text string) (*loginState, bool) {
-	plain, err := x.d.passes.Open(pass.State, text)
+func (x *flow) openState(text string) (*loginState, bool) {
+	plain, err := x.svc.cfg.Sealer.Open(pass.State, text)
 	if errors.Is(err, pass.ErrNewKey) {
 		x.refuse(page.UnknownKey)
 		return nil, false
@@ -252,8 +231,8 @@ func (x *exchange) openState(text string) (*loginState, bool) {
 }
 
 // beginAgain handles a browser whose login is unknown. It starts a new login unless the user is already signed in.
-func (x *exchange) beginAgain(st *loginState) {
-	if k, err := x.d.passOf(x.req); k != nil && err == nil {
+func (x *flow) beginAgain(st *loginState) {
+	if k, err := x.Current(); k != nil && err == nil {
 		x.leadBack(st.back)
 		return
 	}
@@ -266,7 +245,7 @@ func (x *exchange) beginAgain(st *loginState) {
 }
 
 // loginOf returns the slot and contents of the browser's pending login that matches st, or nil.
-func (x *exchange) loginOf(st *loginState) (int, *begunLogin) {
+func (x *flow) loginOf(st *loginState) (int, *begunLogin) {
 	for slot, l := range x.logins() {
 		if l != nil && l.spent == 0 && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
 			return slot, l
@@ -276,7 +255,7 @@ func (x *exchange) loginOf(st *loginState) (int, *begunLogin) {
 }
 
 // tryAgain starts a new login for the same page. It gives up after maxTries attempts.
-func (x *exchange) tryAgain(st *loginState) {
+func (x *flow) tryAgain(st *loginState) {
 	if pr := x.beginLogin(st.back, st.tries+1, false); pr != nil {
 		x.refuseLogin(st.back, pr)
 	}
@@ -284,8 +263,8 @@ func (x *exchange) tryAgain(st *loginState) {
 
 // refuseLogin sends the error page for a failed sign-in. Its retry link leads to the page that the user requested, which may be on
 // another host.
-func (x *exchange) refuseLogin(back string, pr *page.Problem) {
-	to := x.req.signIn.URL + back
+func (x *flow) refuseLogin(back string, pr *page.Problem) {
+	to := x.Settings.URL + back
 	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {
 		to = ask.Address + ask.Path
 	}
@@ -300,14 +279,14 @@ func (x *exchange) refuseLogin(back string, pr *page.Problem) {
 }
 
 // loginProblem logs a sign-in error and returns the error page for it.
-func (x *exchange) loginProblem(err error) *page.Problem {
-	s := x.req.signIn
+func (x *flow) loginProblem(err error) *page.Problem {
+	s := x.Settings
 	var e *account.Error
 	known, level := errors.As(err, &e), zerolog.WarnLevel
 	if known && e.Kind != account.Unreachable && e.Kind != account.Unbelieved { // an ordinary refusal, not a fault
 		level = zerolog.InfoLevel
 	}
-	x.d.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(fieldLogClient, x.req.client.addr.Text).Msg("sign-in failed")
+	x.svc.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(logClient, x.Client.Text).Msg("sign-in failed")
 	if !known {
 		return page.Internal
 	}
@@ -329,40 +308,49 @@ func (x *exchange) loginProblem(err error) *page.Problem {
 	}
 }
 
-// Error pages of the sign-in flow.
-var (
-	problemSignInFrame = &page.Problem{
-		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "You need to sign in to see this content.",
-		Links: []page.Link{{Text: "Sign in", Window: "_top"}},
+// startSignIn serves the sign-in page, both for users of this host and for users whom another host has sent here.
+func (x *flow) startSignIn() {
+	q, err := url.ParseQuery(x.Query)
+	if ask := q.Get("ask"); err == nil && ask != "" {
+		x.answerHost(ask)
+		return
 	}
-	problemSignInForm = &page.Problem{
-		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "Your sign-in has expired, so your data was not submitted. Sign in from a new tab, then reload this page to resubmit.",
-		Links: []page.Link{{Text: "Sign in from a new tab", To: "/", Window: "_blank"}},
+	if x.HTTP.Method == http.MethodGet && x.Dest == ForFrame && x.Frame.Allowed {
+		x.showFrame("/")
+		return
 	}
-	problemNoLogin = &page.Problem{
-		Status: http.StatusBadRequest, Code: "sign_in_answer", Heading: "Invalid sign-in link", Title: "This sign-in link is invalid or has expired.",
-		Links: []page.Link{{Text: "Go to the start page", To: "/"}},
+	if x.confirmSignIn() {
+		return
 	}
-	problemNoCookies = &page.Problem{
-		Status: http.StatusForbidden, Code: "sign_in_cookies", Heading: "Sign-in failed",
-		Title: "Your browser did not save your sign-in after three attempts. Allow cookies for this site and check your computer's clock.",
-		Links: []page.Link{{Text: "Try again", To: "/"}},
+	if pr := x.signInAt(x.startPath(), 1, false); pr != nil {
+		x.refuse(pr)
 	}
-	problemNoHost = &page.Problem{
-		Status: http.StatusForbidden, Code: "sign_in_host", Heading: "Cannot sign in to that address",
-		Title: "The address does not use HTTPS or no longer belongs to this site. Contact your administrator, who can run usher " +
-			"provider test for details.",
+}
+
+// signedInQuery makes the sign-in page confirm an existing sign-in instead of beginning a new one.
+const signedInQuery = "done"
+
+// startPath returns where users go after a sign-in for which they named no page. That is the host's start page, unless no engine
+// serves it, for example because all engines belong to applications at other hosts.
+func (x *flow) startPath() string {
+	if x.HasEngines() {
+		return "/"
 	}
-	problemRefused = &page.Problem{
-		Status: http.StatusForbidden, Code: "sign_in_refused", Heading: "You are not signed in", Title: "The identity provider did not sign you in.", Links: []page.Link{{Text: "Try again", To: "/"}},
+	return x.OwnPath + SignInPath + "?" + signedInQuery
+}
+
+// confirmSignIn shows who is signed in, if the request asks for that and has a sign-in cookie. It reports whether it has responded.
+func (x *flow) confirmSignIn() bool {
+	k, _ := x.Current() // without a valid cookie the user signs in again
+	if k == nil || x.Query != signedInQuery {
+		return false
 	}
-	problemTicket     = &page.Problem{Status: http.StatusForbidden, Code: "sign_in_ticket", Heading: "You are not signed in", Title: "Your computer's Kerberos ticket was not accepted."}
-	problemNotAllowed = &page.Problem{
-		Status: http.StatusForbidden, Code: "sign_in_not_allowed", Heading: "Access denied", Title: "Your account is not allowed to use this site. Contact your administrator.",
+	t := locale.InLanguageOf(x.HTTP, x.svc.cfg.Wall())
+	p := &page.Page{Language: t.Language, Heading: t.T("You are signed in"), Text: t.T("You are signed in as %s.", k.Pass.Name)}
+	if x.Portal {
+		p.Links = append(p.Links, page.Link{Text: t.T("Continue"), To: x.OwnPath})
 	}
-	problemFailedLogins = &page.Problem{
-		Status: http.StatusTooManyRequests, Code: "too_many_requests_of_address", Heading: "Sign-in is temporarily unavailable",
-		Title: "Too many sign-ins from your address have failed. Please try again in a minute.", RetryAfter: 30 * time.Second,
-	}
-	problemNoProvider = &page.Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_unset", Title: "Sign-in is not set up yet: this site has no identity provider (sign_in.provider, sign_in.url).", RetryAfter: 30 * time.Second}
-)
+	p.Links = append(p.Links, page.Link{Text: t.T("Sign out"), To: x.OwnPath + SignOutPath})
+	x.Show(p)
+	return true
+}

@@ -1,4 +1,4 @@
-package door
+package signin
 
 import (
 	"crypto/hmac"
@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
-	"net/http"
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/account"
@@ -81,18 +80,18 @@ func decodeState(b []byte) (s loginState, ok bool) {
 }
 
 // newLogin returns a login with a random secret.
-func (x *exchange) newLogin() (*begunLogin, error) {
+func (x *flow) newLogin() (*begunLogin, error) {
 	var l begunLogin
-	if _, err := io.ReadFull(x.d.cfg.Rand, l.secret[:]); err != nil {
+	if _, err := io.ReadFull(x.svc.cfg.Rand, l.secret[:]); err != nil {
 		return nil, fmt.Errorf("generate login secret: %w", err)
 	}
 	return &l, nil
 }
 
 // keepLogin stores l in the named cookie for the duration life.
-func (x *exchange) keepLogin(name string, l *begunLogin, life time.Duration) error {
-	l.until = x.d.wall().Add(life)
-	value, err := x.d.passes.Seal(pass.Begun, l.encode())
+func (x *flow) keepLogin(name string, l *begunLogin, life time.Duration) error {
+	l.until = x.svc.cfg.Wall().Add(life)
+	value, err := x.svc.cfg.Sealer.Seal(pass.Begun, l.encode())
 	if err == nil {
 		x.setSignInCookie(name, value, life)
 	}
@@ -100,29 +99,25 @@ func (x *exchange) keepLogin(name string, l *begunLogin, life time.Duration) err
 }
 
 // loginEnded marks a login's cookie as used.
-func (x *exchange) loginEnded(slot int, l *begunLogin) {
+func (x *flow) loginEnded(slot int, l *begunLogin) {
 	l.spent = 1
 	if err := x.keepLogin(cookie.Login(slot), l, spentFor); err != nil {
-		x.d.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
+		x.svc.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
 	}
 }
 
 // loginIn returns the login in the named cookie, or nil if it is missing, invalid or expired.
-func (x *exchange) loginIn(name string) *begunLogin {
-	return x.loginAs(name, x.req.signIn.cookieKind())
+func (x *flow) loginIn(name string) *begunLogin {
+	return x.loginAs(name, false)
 }
 
-func (x *exchange) loginAs(name string, kind cookieKind) *begunLogin {
-	for i := range x.req.cookies {
-		c := &x.req.cookies[i]
-		if !c.is(name, kind) {
-			continue
-		}
-		plain, err := x.d.passes.Open(pass.Begun, string(c.value))
+func (x *flow) loginAs(name string, frame bool) *begunLogin {
+	for _, value := range x.Cookies(name, frame) {
+		plain, err := x.svc.cfg.Sealer.Open(pass.Begun, value)
 		if err != nil {
 			continue
 		}
-		if l, ok := decodeLogin(plain); ok && x.d.wall().Before(l.until) {
+		if l, ok := decodeLogin(plain); ok && x.svc.cfg.Wall().Before(l.until) {
 			return &l
 		}
 	}
@@ -130,20 +125,11 @@ func (x *exchange) loginAs(name string, kind cookieKind) *begunLogin {
 }
 
 // logins returns the browser's logins by slot.
-func (x *exchange) logins() (out [maxLogins]*begunLogin) {
+func (x *flow) logins() (out [maxLogins]*begunLogin) {
 	for slot := range out {
 		out[slot] = x.loginIn(cookie.Login(slot))
 	}
 	return out
-}
-
-// setSignInCookie sets one of the cookies of the sign-in flow. An empty value deletes it and its frame variant. SameSite is Lax
-// because the provider redirects from another site.
-func (x *exchange) setSignInCookie(name, value string, life time.Duration) {
-	x.reply.w.Header().Add("Set-Cookie", setCookieField(x.req.signIn.cookieKind(), http.SameSiteLaxMode, name, value, cookieAge(value, life)))
-	if value == "" && x.req.frameCookie(name) != nil {
-		x.setFrameCookie(name, "", 0)
-	}
 }
 
 // cookieAge returns the value for http.Cookie.MaxAge.
@@ -152,4 +138,17 @@ func cookieAge(value string, life time.Duration) int {
 		return -1
 	}
 	return int(life / time.Second)
+}
+
+// setSignInCookie sets one of the cookies of the sign-in flow. An empty value deletes it and its frame variant.
+func (x *flow) setSignInCookie(name, value string, life time.Duration) {
+	x.SetCookie(name, value, cookieAge(value, life), false)
+	if value == "" && len(x.Cookies(name, true)) > 0 {
+		x.setFrameCookie(name, "", 0)
+	}
+}
+
+// setFrameCookie is setSignInCookie for a frame.
+func (x *flow) setFrameCookie(name, value string, life time.Duration) {
+	x.SetCookie(name, value, cookieAge(value, life), true)
 }

@@ -1,0 +1,202 @@
+package signin
+
+import (
+	"errors"
+	"net/url"
+	"slices"
+
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
+	"github.com/ushercluster/usher/agent/door/page"
+)
+
+// signInAt redirects the browser to sign in and then return to path on this host. known means that the user is only being rechecked
+// and can continue if that fails.
+func (x *flow) signInAt(path string, tries byte, known bool) *page.Problem {
+	s := x.Settings
+	switch {
+	case s.Provider == nil && s.Accounts == nil || s.URL == "":
+		return problemNoProvider
+	case x.Directory == nil, !x.svc.cfg.Sealer.Ready():
+		return page.NotReady
+	}
+	if host := hostname.Normalize(x.Host); s.IsSecondary(host) {
+		return x.askHost(host, path, tries, known)
+	}
+	return x.beginLogin(path, tries, known)
+}
+
+// askHost redirects the browser to the sign-in host to learn who is signed in. It stores a secret in a cookie that all tabs share.
+func (x *flow) askHost(host, path string, tries byte, known bool) *page.Problem {
+	s := x.Settings
+	if !s.Reaches(host) {
+		return problemNoHost
+	}
+	if known && s.Accounts != nil { // any door can query the accounts directly
+		return x.lookAgain(func() { x.redirect(s.address(host) + path) })
+	}
+	l := x.loginIn(cookie.Asked)
+	if tries > maxTries || l != nil && (l.spent >= maxTries || known && l.spent > 0) {
+		return problemNoCookies
+	}
+	if known { // the redirect is pointless if the provider is unreachable
+		if pr := x.reachProvider(); pr != nil {
+			return pr
+		}
+	}
+	var err error
+	if l == nil {
+		l, err = x.newLogin()
+	}
+	if err == nil {
+		ask := pass.Ask{Secret: pass.HashSecret(l.secret[:]), Address: s.address(host), Path: path, Tries: tries}
+		if k, _ := x.Current(); k != nil {
+			ask.Remember(k.Pass)
+		}
+		var text string
+		if text, err = x.svc.cfg.Sealer.SealAsk(&ask); err == nil {
+			if err = x.keepLogin(cookie.Asked, l, loginLife); err == nil {
+				x.redirect(s.URL + x.OwnPath + pass.AskPath + text)
+				return nil
+			}
+		}
+	}
+	x.svc.log.Error().Err(err).Msg("cannot start a sign-in at the sign-in host")
+	return page.Internal
+}
+
+// takeAnswer serves a browser that returns from the sign-in host. Using the same response twice yields the same sign-in.
+func (x *flow) takeAnswer() {
+	s, host := x.Settings, hostname.Normalize(x.Host)
+	q, err := url.ParseQuery(x.Query)
+	if err != nil || !s.IsSecondary(host) {
+		x.refuse(problemNoLogin)
+		return
+	}
+	a, err := x.svc.cfg.Sealer.OpenAnswer(q.Get("answer"))
+	address := s.address(host)
+	switch {
+	case errors.Is(err, pass.ErrNewKey):
+		x.refuse(page.UnknownKey)
+		return
+	case err != nil || a.Ask.Address != address:
+		x.refuse(problemNoLogin)
+		return
+	}
+	l, now := x.loginIn(cookie.Asked), x.svc.cfg.Wall()
+	former, _ := x.Current()
+	// the response is for another browser or has expired
+	if l == nil || !a.For(l.secret[:], address, now) || !s.Accepts(a.Pass, host, x.svc.cfg.SignOuts(), now) {
+		if former != nil && x.Began.Before(former.Recheck) {
+			x.redirect(address + a.Ask.Path)
+		} else if pr := x.signInAt(a.Ask.Path, a.Ask.Tries+1, false); pr != nil {
+			x.refuse(pr)
+		}
+		return
+	}
+	if pr := x.keepPass(a.Pass, former); pr != nil {
+		x.refuse(pr)
+		return
+	}
+	l.spent++
+	if err := x.keepLogin(cookie.Asked, l, spentFor); err != nil {
+		x.svc.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
+	}
+	x.svc.log.Debug().Str(logUser, a.Pass.Name).Str("host", host).Msg("user signed in at another host")
+	x.redirect(address + a.Ask.Path)
+}
+
+// answerHost tells a secondary host or a console which user is signed in here. If the user is not signed in or is due for a
+// recheck, it sends the browser to the provider first.
+func (x *flow) answerHost(text string) {
+	ask, err := x.svc.cfg.Sealer.OpenAsk(text)
+	switch {
+	case errors.Is(err, pass.ErrNewKey):
+		x.refuse(page.UnknownKey)
+		return
+	case err != nil || !x.SignInHost || x.Settings.IsSecondary(hostname.Normalize(x.Host)):
+		x.refuse(problemNoLogin)
+		return
+	}
+	to := x.answerAddress(ask)
+	if to == "" {
+		x.svc.log.Warn().Str("address", ask.Address).Msg("refused a sign-in for an address that belongs to no application and is not in sign_in.consoles")
+		x.refuse(problemNoHost)
+		return
+	}
+	if x.Dest != ForPage { // background requests must not learn the user's identity
+		x.refuse(page.SignInRequired)
+		return
+	}
+	k, err := x.Current()
+	if err != nil {
+		x.refuse(page.UnknownKey)
+		return
+	}
+	if k == nil || !x.Began.Before(k.Recheck) {
+		question, err := ask.Encode()
+		pr := page.Internal
+		if err == nil {
+			pr = x.beginLogin(string(question), 1, k != nil)
+		}
+		if pr == nil {
+			return
+		}
+		// The provider is unreachable. An existing sign-in stays valid, unless it has expired for a strict application.
+		if asks, _ := x.SettingsAt(hostname.OfOrigin(ask.Address)); k == nil || asks != nil && !x.svc.cfg.Wall().Before(asks.Expiry(k.Pass)) {
+			x.refuseLogin(string(question), pr)
+			return
+		}
+	}
+	p := *k.Pass
+	p.Host = hostname.OfOrigin(ask.Address)
+	answer, err := x.svc.cfg.Sealer.SealAnswer(&pass.Answer{Ask: *ask, At: x.svc.cfg.Wall(), Pass: &p})
+	if err != nil {
+		x.svc.log.Error().Err(err).Str(logUser, p.Name).Msg("cannot seal the sign-in response for another host")
+		x.refuse(page.Internal)
+		return
+	}
+	x.redirect(to + answer)
+}
+
+// answerAddress returns the URL that receives the response to a. It returns "" unless the settings name that host or console.
+func (x *flow) answerAddress(a *pass.Ask) string {
+	g, host := x.Settings, hostname.OfOrigin(a.Address)
+	if !g.Reaches(host) {
+		return ""
+	}
+	if slices.Contains(g.Consoles, a.Address) {
+		return a.Address + pass.ConsoleAnswerPath
+	}
+	if _, s := x.SettingsAt(host); s == nil || s.URL != g.URL || !s.IsSecondary(host) || s.address(host) != a.Address {
+		return ""
+	}
+	return a.Address + x.OwnPath + pass.AnswerPath
+}
+
+// leadBack sends a browser that has signed in to the page that it requested, or resumes the sign-in for another host.
+func (x *flow) leadBack(back string) {
+	if back[0] == '/' {
+		x.redirect(x.Settings.URL + back)
+		return
+	}
+	x.leadOn(back)
+}
+
+// leadOn is like leadBack but uses a page that refreshes instead of a redirect. After a form is submitted, Chrome and Safari follow
+// redirects only to hosts in the form page's CSP form-action. The provider's form and the door's own form allow only this host.
+func (x *flow) leadOn(back string) {
+	to := x.Settings.URL + back
+	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {
+		text, err := x.svc.cfg.Sealer.SealAsk(ask)
+		if err != nil {
+			x.svc.log.Error().Err(err).Msg("cannot seal the sign-in request of another host")
+			x.refuse(page.Internal)
+			return
+		}
+		to = x.Settings.URL + x.OwnPath + pass.AskPath + text
+	}
+	x.Header().Set("Refresh", "0; url="+to)
+	x.Show(&page.Page{Heading: "You are signed in", Links: []page.Link{{Text: "Continue", To: to}}})
+}

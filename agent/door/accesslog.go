@@ -1,12 +1,21 @@
 package door
 
 import (
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"io"
 	"net/netip"
+	"net/url"
+	"slices"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -143,4 +152,104 @@ func appendLogged(b []byte, s string, word bool) []byte {
 		}
 	}
 	return b
+}
+
+// hidden replaces a redacted value in the access log.
+const hidden = "REDACTED"
+
+// redacted returns a request target or URL as it may be logged. Sign-in parameters are always redacted, regardless of the settings.
+func (s *Settings) redacted(text string) string {
+	names := s.Redact
+	if strings.Contains(strings.ToLower(unescapedPath([]byte(text))), s.OwnPath+signin.SignInPath) {
+		names = append([]string{"answer", "ask", "code", "relaystate", "samlresponse", "state"}, names...)
+	}
+	return redacted(text, names)
+}
+
+// redacted returns a copy of a request target or URL in which the values of the named query parameters are hidden. names must be
+// lowercase. Parameter names are compared decoded and case-insensitively, as engines may read them. All other bytes are unchanged.
+func redacted(s string, names []string) string {
+	before, query, found := strings.Cut(s, "?")
+	if !found {
+		return strings.Clone(s)
+	}
+	var b strings.Builder
+	b.WriteString(before)
+	b.WriteByte('?')
+	for len(query) > 0 {
+		pair, end := query, ""
+		if i := strings.IndexAny(query, "&;"); i >= 0 { // some engines end a pair with a semicolon
+			pair, end = query[:i], query[i:i+1]
+		}
+		query = query[len(pair)+len(end):]
+		if name, _, ok := strings.Cut(pair, "="); ok && slices.Contains(names, plainName(name)) {
+			pair = name + "=" + hidden
+		}
+		b.WriteString(pair)
+		b.WriteString(end)
+	}
+	return b.String()
+}
+
+// plainName decodes and lowercases a parameter name, as an engine might.
+func plainName(name string) string {
+	for range 3 { // some engines decode twice
+		plain, err := url.QueryUnescape(name)
+		if err != nil || plain == name {
+			break
+		}
+		name = plain
+	}
+	return strings.ToLower(strings.TrimSpace(name))
+}
+
+// unescapedPath decodes a path for logging. It returns a malformed path unchanged.
+func unescapedPath(raw []byte) string {
+	path, err := url.PathUnescape(string(raw))
+	if err != nil {
+		return string(raw)
+	}
+	return path
+}
+
+// maxRequestID limits the length of an ID from a trusted proxy.
+const maxRequestID = 128
+
+// requestIDs generates request IDs from a counter and a random prefix that is chosen when the door opens.
+type requestIDs struct {
+	prefix string
+	n      atomic.Uint32
+}
+
+func (ids *requestIDs) drawPrefix(random io.Reader) error {
+	var b [6]byte
+	if _, err := io.ReadFull(random, b[:]); err != nil {
+		return fmt.Errorf("generate request ID prefix: %w", err)
+	}
+	ids.prefix = hex.EncodeToString(b[:]) + "-"
+	return nil
+}
+
+// append appends the next ID. All IDs have the same length. The counter wraps after four billion.
+func (ids *requestIDs) append(dst []byte) []byte {
+	var n [4]byte
+	binary.BigEndian.PutUint32(n[:], ids.n.Add(1))
+	return hex.AppendEncode(append(dst, ids.prefix...), n[:])
+}
+
+func (ids *requestIDs) next() string { return string(ids.append(nil)) }
+
+// validRequestID reports whether s is safe for logs and pages: visible ASCII without quotes, angle brackets, ampersands or
+// backslashes.
+func validRequestID(s []byte) bool {
+	if len(s) == 0 || len(s) > maxRequestID {
+		return false
+	}
+	for i := range len(s) {
+		switch c := s[i]; {
+		case c <= ' ', c >= 0x7f, c == '"', c == '\'', c == '<', c == '>', c == '&', c == '\\':
+			return false
+		}
+	}
+	return true
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -175,4 +177,25 @@ func (e *fakeEngine) requests() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.total
+}
+
+// siteRules implements Rules with the site's current narrow function.
+type siteRules struct{ *site }
+
+func (r siteRules) Narrow(q balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+	r.mu.Lock()
+	narrow := r.narrow
+	r.mu.Unlock()
+	if narrow == nil {
+		return cs, ""
+	}
+	return narrow(q, cs)
+}
+
+func (r siteRules) Names(string) []string { return nil }
+
+func (r siteRules) Refused(by string, _ balancer.FilterRequest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ruledOut = append(r.ruledOut, by)
 }

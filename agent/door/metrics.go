@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/door/circuit"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/node/stats"
 )
@@ -159,5 +160,33 @@ func class(status int) string {
 		return "none"
 	default:
 		return string("012345"[status/100]) + "xx"
+	}
+}
+
+// circuitStates collects the metrics of the circuit breakers at scrape time.
+type circuitStates struct{ d *Door }
+
+func (circuitStates) descs() (open, opens *prometheus.Desc) {
+	return prometheus.NewDesc("usher_door_circuit_open", "1 while the circuit breaker of a local engine is open or half-open.", []string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_circuit_opened_total", "Times that the circuit breaker of a local engine opened, including after failed probes.", []string{"engine"}, nil)
+}
+
+// Describe implements prometheus.Collector.
+func (c circuitStates) Describe(ch chan<- *prometheus.Desc) {
+	open, opens := c.descs()
+	ch <- open
+	ch <- opens
+}
+
+// Collect implements prometheus.Collector.
+func (c circuitStates) Collect(ch chan<- prometheus.Metric) {
+	open, opens := c.descs()
+	for name := range c.d.owner.Engines {
+		st, v := c.d.Circuit(name), 0.0
+		if st.State != circuit.Closed {
+			v = 1
+		}
+		ch <- prometheus.MustNewConstMetric(open, prometheus.GaugeValue, v, name)
+		ch <- prometheus.MustNewConstMetric(opens, prometheus.CounterValue, float64(st.Opens), name)
 	}
 }

@@ -2,14 +2,20 @@ package door
 
 import (
 	"bytes"
+	"cmp"
 	_ "embed" // for go:embed
 	"encoding/json"
+	"maps"
 	"net/http"
-	"strconv"
+	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -82,34 +88,177 @@ func (d *Door) status(p *reply) {
 	p.send(code, kind, body.Bytes())
 }
 
-// show sends a page with status 200.
-func (p *reply) show(own *page.Page) {
-	if p.req != nil && p.req.wants() == signin.ForFrame {
-		own = own.ForFrame()
+// Refuses explains to operators why this door would refuse all new users, or all new users of one application. It returns "" if the
+// door accepts them. It uses only local knowledge and does not consider licenses.
+func (d *Door) Refuses() string {
+	dir, set := d.cfg.Directory(), d.settings()
+	switch {
+	case !d.life.serving.Load():
+		return "the door is stopping"
+	case dir == nil:
+		return "the door does not know the cluster's engines yet"
+	case set.areUnusable():
+		return "this node cannot use the cluster's settings (see usher status on that node)"
+	case len(dir.Engines) == 0:
+		return "the cluster has no engine"
 	}
-	p.send(http.StatusOK, page.ContentType, p.pages.HTML(own))
+	return cmp.Or(set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false), set.providerFault())
 }
 
-// send writes a response that the door generates. It keeps Content-Security-Policy and Cache-Control if they are already set.
-func (p *reply) send(code int, kind string, body []byte) {
-	h := p.w.Header()
-	h.Set("Content-Type", kind)
-	h.Set("Content-Length", strconv.Itoa(len(body)))
-	h.Set("X-Content-Type-Options", "nosniff")
-	if h["Cache-Control"] == nil {
-		h.Set("Cache-Control", "no-store")
+// availability explains which applications have no engine that accepts new sessions, or returns "". If waits is true, it also
+// mentions those whose new users must wait for a busy engine. It skips applications that have no engines or are in maintenance.
+func (s *Settings) availability(all []placement.Candidate, waits bool) string {
+	if s.applications == nil {
+		return balancer.DescribeClosed("", all, waits)
 	}
-	if h[page.HeaderCSP] == nil {
-		h.Set(page.HeaderCSP, p.pages.Policy()+"; "+p.req.pageAncestors())
+	notes := []string{balancer.DescribeClosed(" of the default application", s.applications.rest.own(slices.Clone(all)), waits)}
+	for _, name := range slices.Sorted(maps.Keys(s.applications.named)) {
+		if a := s.applications.named[name]; a.Application.closed == nil {
+			notes = append(notes, balancer.DescribeClosed(" of application "+name, a.own(slices.Clone(all)), waits))
+		}
 	}
-	p.addCookies(h)
-	p.setHSTS(h)
-	p.closeIfUnread(h)
-	p.renew()
-	p.status = code
-	p.w.WriteHeader(code)
-	if p.r.Method != http.MethodHead {
-		n, _ := p.w.Write(body) // the server notices a broken connection
-		p.bytes += int64(n)
+	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
+}
+
+// providerFault returns why a required sign-in fails at this door, or "" if no fault is known.
+func (s *Settings) providerFault() string {
+	for _, own := range s.all() {
+		in := own.SignIn
+		if in == nil || in.Open {
+			continue
+		}
+		used := cmp.Or[any](in.Provider, in.Accounts)
+		if used == nil {
+			return "sign-in fails because no provider is in use (see sign_in.provider)"
+		}
+		if p, ok := used.(signin.FaultReporter); ok {
+			if why := p.Fault(); why != "" {
+				return "sign-in fails because " + why + " (see usher provider test " + in.Name + ")"
+			}
+		}
 	}
+	return ""
+}
+
+// Explanation says where a new session would go, and why.
+type Explanation struct {
+	Application string // "" is the default one
+	Strategy    placement.Strategy
+	Rules       []string // the rules that apply to the document; if there are none, every engine is allowed
+	Engines     []ExplainedEngine
+	Documents   []string // the documents that the path names, normalized as for grants
+}
+
+// ExplainedEngine is one engine as this door sees it.
+type ExplainedEngine struct {
+	placement.Explanation
+	Rule string // the rule that excludes the engine, if Reason is RuledOut
+}
+
+// RuledOut means that a rule excludes an engine that could otherwise take the session.
+const RuledOut placement.Reason = "rule"
+
+// OtherApplication means that an engine belongs to another application.
+const OtherApplication placement.Reason = "other-application"
+
+// Explain ranks all engines for a request: first the eligible ones, best first, then the others with their reasons. It opens no
+// session and queries no owner, so a real placement, which queries the best two, may differ. The application is chosen by host or,
+// if host is "", by the document.
+func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool) {
+	dir := d.cfg.Directory()
+	if dir == nil {
+		return Explanation{}, false
+	}
+	set := d.settings()
+	if a := set.applications; a != nil {
+		name, _, _ := strings.Cut(r.Document, ":")
+		address := host
+		if !strings.Contains(host, "/") {
+			address += r.Path
+		}
+		if set = a.find(address); host == "" && a.named[name] != nil {
+			set = a.named[name]
+		}
+		if p := a.pathAt([]byte(host), []byte(r.Path)); p != nil && set.Application.StripPrefix {
+			r.Path = r.Path[len(p.path)-1:]
+		}
+		if prefix := set.Application.prefix; r.Document != "" && !strings.HasPrefix(r.Document, prefix) {
+			r.Document = prefix + r.Document
+		}
+	}
+	out := Explanation{Application: set.Application.Name, Strategy: placement.For(set.Place.Strategy, r.User, r.Document), Documents: set.documentsIn(r.Path)}
+	all := d.balancer.Engines(dir, set.forBalancer(), r.Document)
+	if out.Strategy.Needs().User {
+		placement.Rendezvous([]byte("user\x00"+r.User), all)
+	} else {
+		placement.SlowStart(all, d.cfg.Now(), set.Place.SlowStart)
+	}
+	ruled := map[peer.EngineID]string{}
+	if d.cfg.Rules != nil {
+		out.Rules = d.cfg.Rules.Names(r.Document)
+		for i := range all {
+			if allowed, by := d.cfg.Rules.Narrow(r, all[i:i+1]); len(allowed) == 0 {
+				ruled[all[i].Engine] = by
+			}
+		}
+	}
+	excluded := func(c *placement.Candidate) placement.Reason {
+		switch eligible, _ := placement.Eligible(*c, placement.Request{}); {
+		case !set.has(c.Engine):
+			return OtherApplication
+		case eligible && ruled[c.Engine] != "":
+			return RuledOut
+		}
+		return ""
+	}
+	for _, l := range placement.Explain(out.Strategy, all, excluded) {
+		e := ExplainedEngine{Explanation: l}
+		if l.Reason == RuledOut {
+			e.Rule = ruled[l.Engine]
+		}
+		out.Engines = append(out.Engines, e)
+	}
+	return out, true
+}
+
+// documentsIn returns the documents that a grant check would find in a request target.
+func (s *Settings) documentsIn(address string) []string {
+	path, query, _ := strings.Cut(address, "?")
+	if path == "" || path[0] != '/' || !wellEscaped([]byte(path)) {
+		return nil
+	}
+	r := &request{Request: &http1.Request{Path: []byte(path), Query: []byte(query)}, set: s}
+	r.readAsked()
+	var out []string
+	for _, name := range r.asked.Documents {
+		out = append(out, string(name))
+	}
+	return out
+}
+
+// choiceFor counts the engines that could take a session that is opening on e.
+func (d *Door) choiceFor(e peer.EngineID, document string) session.Choice {
+	var c session.Choice
+	dir := d.cfg.Directory()
+	if dir == nil {
+		return c
+	}
+	set := d.settings().OfEngine(e.Name())
+	_, byDocument := set.Place.Strategy.(placement.LoadedDocument)
+	for i := range dir.Engines {
+		o := &dir.Engines[i]
+		if takes, _ := placement.Eligible(*o, placement.Request{}); o.Engine != e && (!takes || !set.has(o.Engine)) {
+			continue
+		}
+		c.Engines++
+		if document == "" {
+			continue
+		}
+		if _, held := slices.BinarySearch(dir.Documents[o.Engine], document); held {
+			c.Holders++
+			c.Held = c.Held || o.Engine == e
+		}
+	}
+	c.ByDocument = byDocument && c.Held
+	return c
 }

@@ -1,0 +1,249 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// controlCalls counts the control calls to a node, in total and at their peak concurrency.
+func (s *site) controlCalls(nd *node) (calls, most func() int) {
+	var mu sync.Mutex
+	n, now, top := 0, 0, 0
+	count := agentsFunc(func(inner http.Handler, w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == peers.QueryPath {
+			mu.Lock()
+			n++
+			now++
+			top = max(top, now)
+			mu.Unlock()
+			defer func() { mu.Lock(); now--; mu.Unlock() }()
+		}
+		inner.ServeHTTP(w, r)
+	})
+	nd.agents.Store(&count)
+	get := func(p *int) func() int { return func() int { mu.Lock(); defer mu.Unlock(); return *p } }
+	return get(&n), get(&top)
+}
+
+func TestQuestionsTravelTogether(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		calls, most := s.controlCalls(s.nodes[1])
+		time.Sleep(1500 * time.Millisecond)
+		s.net.SetDelay(5 * time.Millisecond)
+		before := calls()
+		var wait sync.WaitGroup
+		for i := range 100 {
+			wait.Go(func() {
+				id := fmt.Sprintf("%032x", i+1)
+				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: id, Engines: []string{"app"}})
+				if err != nil || len(as) != 1 || !as[0].OK || as[0].Engine != s.nodes[1].engine.id {
+					t.Errorf("question %d: %+v, %v", i, as, err)
+				}
+			})
+		}
+		wait.Wait()
+		if n := calls() - before; n > 5 || most() > maxAskCalls {
+			t.Errorf("100 questions took %d calls, %d at once", n, most())
+		}
+		e := s.nodes[1].door.owner.Engines["app"]
+		if e.Reservations() != 100 {
+			t.Errorf("%d places are kept for 100 sessions", e.Reservations())
+		}
+	})
+}
+
+// Each query in a batch gets its own response.
+func TestAnswersFindTheirQuestions(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		s.nodes[1].engine.set(func() { s.nodes[1].engine.max = 3 })
+		time.Sleep(1500 * time.Millisecond)
+		s.net.SetDelay(5 * time.Millisecond)
+		var mu sync.Mutex
+		ok := 0
+		var wait sync.WaitGroup
+		for i := range 20 {
+			wait.Go(func() {
+				r := balancer.Query{Session: fmt.Sprintf("%032x", i+1), Engines: []string{"app", "app"}[:1+i%2]}
+				as, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, r)
+				if err != nil || len(as) != 1+i%2 {
+					t.Errorf("question %d: %+v, %v", i, as, err)
+					return
+				}
+				if as[0].OK {
+					mu.Lock()
+					ok++
+					mu.Unlock()
+				} else if as[0].Reason != placement.Full {
+					t.Errorf("question %d: %+v", i, as[0])
+				}
+			})
+		}
+		wait.Wait()
+		if ok != 3 {
+			t.Errorf("%d places of 3 were given", ok)
+		}
+		// An invalid query fails the whole call immediately.
+		began := time.Now()
+		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: "?", Engines: []string{"app"}}); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) > time.Second {
+			t.Errorf("a bad question: %v after %s", err, time.Since(began))
+		}
+		many := balancer.Query{Session: strings.Repeat("01", 16), Engines: slices.Repeat([]string{"app"}, maxAsked+1)}
+		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, many); !errors.Is(err, balancer.ErrNoResponse) {
+			t.Errorf("too many engines: %v", err)
+		}
+		if _, err := s.nodes[1].door.balancer.ServeQueries("", balancer.QueryBatch{Questions: make([]balancer.Query, maxQuestions+1)}); err == nil {
+			t.Error("a call of any size is served")
+		}
+		// The call returns as soon as its context is done.
+		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
+		defer cancel()
+		if _, err := s.nodes[0].door.balancer.QueryNode(ctx, s.nodes[1].id, balancer.Query{Session: strings.Repeat("02", 16), Engines: []string{"app"}}); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("after its time: %v", err)
+		}
+	})
+}
+
+// A call with no response or an invalid one ends and frees its slot.
+func TestCallsThatComeToNothing(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		d, to := s.nodes[0].door, s.nodes[1]
+		ask := func() ([]placement.Answer, error) {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+			defer cancel()
+			return d.balancer.QueryNode(ctx, to.id, balancer.Query{Session: strings.Repeat("01", 16), Engines: []string{"app"}})
+		}
+		answer := func(h http.HandlerFunc) {
+			f := agentsFunc(func(_ http.Handler, w http.ResponseWriter, r *http.Request) { h(w, r) })
+			to.agents.Store(&f)
+		}
+		for _, body := range []string{`{}`, `{"answers":[]}`, `{"answers":[{"engines":[{"name":"app","ok":true}]},7]}`, `x`} {
+			answer(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) })
+			if as, err := ask(); !errors.Is(err, balancer.ErrNoResponse) || as != nil {
+				t.Errorf("%s: %+v, %v", body, as, err)
+			}
+		}
+		answer(func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			<-r.Context().Done()
+		})
+		began := time.Now()
+		if _, err := ask(); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) != session.CallTimeout {
+			t.Errorf("a silent agent: %v after %s", err, time.Since(began))
+		}
+		to.agents.Store(nil)
+		if as, err := ask(); err != nil || len(as) != 1 {
+			t.Errorf("afterwards: %+v, %v", as, err)
+		}
+	})
+}
+
+// A door keeps a connection to every live agent, so that no query waits for a handshake.
+func TestWarm(t *testing.T) {
+	bubble(t, 3, func(s *site) {
+		idle := func(from, to *node) int { return from.door.peers.To(to.id).Idle() }
+		time.Sleep(2 * sweepEvery)
+		for _, from := range s.nodes {
+			for _, to := range s.others(from) {
+				if idle(from, to) != 1 {
+					t.Errorf("%s has %d idle connections to %s, want one", from.name, idle(from, to), to.name)
+				}
+			}
+			if idle(from, from) != 0 {
+				t.Errorf("%s has a connection to itself", from.name)
+			}
+		}
+		calls, _ := s.controlCalls(s.nodes[1])
+		time.Sleep(10 * time.Second)
+		if n := calls(); n != 0 {
+			t.Errorf("%d calls to keep what is there", n)
+		}
+		s.gossip(s.nodes[1], peer.StatusSuspect)
+		_ = s.nodes[0].door.peers.To(s.nodes[1].id).CloseAll()
+		time.Sleep(3 * sweepEvery)
+		if idle(s.nodes[0], s.nodes[1]) != 0 {
+			t.Error("a connection to a node that may be gone")
+		}
+		s.gossip(s.nodes[1], peer.StatusAlive)
+		s.nodes[0].door.peers.Drop(func(id peer.ID) bool { return id == s.nodes[1].id })
+		time.Sleep(2 * sweepEvery)
+		if idle(s.nodes[0], s.nodes[1]) != 1 {
+			t.Error("no connection to a node that is back")
+		}
+	})
+}
+
+// TestWarmConnections checks that a door keeps one connection to each agent with engines and does not keep redialing.
+func TestWarmConnections(t *testing.T) {
+	var mu sync.Mutex
+	dials := map[peer.ID]int{}
+	var cold peer.ID
+	bubbleWith(t, 3, func(nd *node, cfg *Config) {
+		cold = cfg.Self // the last one
+		directory, dial := cfg.Directory, cfg.Peers.Dial
+		cfg.Directory = func() *peers.Directory {
+			dir := *directory()
+			dir.Engines = slices.DeleteFunc(slices.Clone(dir.Engines), func(c placement.Candidate) bool { return c.Engine.Node() == cold })
+			return &dir
+		}
+		cfg.Peers.Dial = func(ctx context.Context, to peer.ID) (net.Conn, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			dials[to]++
+			return dial(ctx, to)
+		}
+	}, func(s *site) {
+		time.Sleep(10 * time.Minute)
+		mu.Lock()
+		defer mu.Unlock()
+		if a, b := dials[s.nodes[0].id], dials[s.nodes[1].id]; a != 2 || b != 2 || dials[cold] != 0 {
+			t.Errorf("two agents with engines were dialled %d and %d times by two others each, one without %d times", a, b, dials[cold])
+		}
+	})
+}
+
+// TestWarmingStartsNoReachabilityCheck has an agent hang while no user waits for it.
+func TestWarmingStartsNoReachabilityCheck(t *testing.T) {
+	for name, hang := range map[string]func(*site, *node) (heal func()){
+		"its answer is late": func(_ *site, nd *node) func() { return nd.pause() },
+		"its dial hangs": func(s *site, nd *node) func() {
+			s.net.Isolate(nd.host)
+			return s.net.HealAll
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, func(s *site) {
+				from, slow := s.nodes[0], s.nodes[1]
+				heal := hang(s, slow)
+				checked := false
+				for end := time.Now().Add(2 * warmFor); time.Now().Before(end); time.Sleep(watchInterval) {
+					for _, nd := range s.nodes {
+						checked = checked || nd.door.peers.Watching()
+					}
+				}
+				heal()
+				if checked {
+					t.Error("a door has started a reachability check")
+				}
+				time.Sleep(2*peers.MaxCheckDelay + sweepEvery)
+				if n := from.door.peers.To(slow.id).Idle(); n != 1 {
+					t.Errorf("%d idle connections after the agent has recovered, want one", n)
+				}
+			})
+		})
+	}
+}

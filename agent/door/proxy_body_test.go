@@ -1,0 +1,555 @@
+package door
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"net/textproto"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// both runs f twice: with a local engine and with a remote one.
+func both(t *testing.T, f func(t *testing.T, s *site, b *browser, at, owner *node)) {
+	for _, where := range []string{"local", "remote"} {
+		t.Run(where, func(t *testing.T) {
+			bubble(t, 2, func(s *site) {
+				b, owner := s.bound()
+				at := s.nodes[0]
+				if where == "local" {
+					at = owner
+				}
+				f(t, s, b, at, owner)
+				b.leaveConnections()
+			})
+		})
+	}
+}
+
+func TestBodies(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, _ *node) {
+		for _, n := range []int{1, maxReplay, maxReplay + 1, 3 << 20} {
+			want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]
+			a, err := b.do(at, "POST", "/", want)
+			if err != nil || a.seen.Body != want {
+				t.Errorf("%d bytes: %v, %d, %d came", n, err, a.status, len(a.seen.Body))
+			}
+		}
+		pr, pw := io.Pipe() // chunked
+		go func() {
+			for i := range 5 {
+				fmt.Fprintf(pw, "part %d;", i)
+				time.Sleep(20 * time.Second)
+			}
+			pw.Close()
+		}()
+		r, _ := http.NewRequest("PUT", "http://"+at.ip+"/", pr)
+		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
+		resp, err := b.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if !strings.Contains(string(got), "part 0;part 1;part 2;part 3;part 4;") {
+			t.Errorf("chunked: %d %q", resp.StatusCode, got)
+		}
+	})
+}
+
+func TestBodyTooLarge(t *testing.T) {
+	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		s.change(func(c *Settings) { c.Traffic.MaxBodyBytes = 100_000 })
+		before := owner.engine.requests()
+		a, err := b.do(at, "POST", "/", strings.Repeat("x", 100_001))
+		if err != nil || a.status != http.StatusRequestEntityTooLarge || a.code != "body_too_large" {
+			t.Errorf("%v, %d %s", err, a.status, a.code)
+		}
+		if owner.engine.requests() != before {
+			t.Error("it went to the engine all the same")
+		}
+		if a, err = b.do(at, "POST", "/", strings.Repeat("x", 100_000)); err != nil || a.status != 200 {
+			t.Errorf("as large as allowed: %v, %d %s", err, a.status, a.code)
+		}
+		r, _ := http.NewRequest("POST", "http://"+at.ip+"/", io.MultiReader(strings.NewReader(strings.Repeat("x", 200_000)))) // chunked
+		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
+		resp, err := b.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusRequestEntityTooLarge {
+			t.Errorf("chunked: %d", resp.StatusCode)
+		}
+	})
+}
+
+// The loss of an engine during an upload is not reported as the client's fault.
+func TestEngineLostDuringUpload(t *testing.T) {
+	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.ReadFull(r.Body, make([]byte, 3))
+			time.Sleep(10 * time.Second)
+			if c, _, err := w.(http.Hijacker).Hijack(); err == nil {
+				_ = c.Close() // net/http would otherwise wait for the body
+			}
+		})
+		for _, head := range []string{"Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n"} {
+			code, took := s.stalls(b, at, head)
+			if code != "connection_lost" || took > 20*time.Second {
+				t.Errorf("%q: %q after %s", head, code, took)
+			}
+		}
+	})
+}
+
+// An engine may take longer to respond than the idle timeout of the request body.
+func TestSlowAnswerToBody(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			n, _ := io.Copy(io.Discard, r.Body)
+			time.Sleep(3 * time.Minute)
+			fmt.Fprint(w, n)
+		})
+		for _, n := range []int{10, 2 * maxReplay} {
+			a, err := b.do(at, "POST", "/", strings.Repeat("x", n))
+			if err != nil || a.body != fmt.Sprint(n) {
+				t.Errorf("%d bytes: %v, %d %s %q", n, err, a.status, a.code, a.body)
+			}
+		}
+	})
+}
+
+// stalls sends headers and part of a body, and returns the door's response and how long it took.
+func (s *site) stalls(b *browser, at *node, head string) (string, time.Duration) {
+	c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer c.Close()
+	began := time.Now()
+	fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\n%s", b.cookies[cookieName], head)
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil {
+		return err.Error(), time.Since(began)
+	}
+	return resp.Header.Get(page.HeaderError), time.Since(began)
+}
+
+func TestBodyStalls(t *testing.T) {
+	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		for _, head := range []string{"Content-Length: 10\r\n\r\nabc", "Content-Length: 200000\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n5\r\nabc"} {
+			code, took := s.stalls(b, at, head)
+			if code != "body_stalled" || took < 30*time.Second || took > 34*time.Second {
+				t.Errorf("%q: %q after %s", head, code, took)
+			}
+		}
+		synctest.Wait()
+		if l := owner.door.Loads()[0]; l.InFlight != 0 {
+			t.Errorf("%d requests are under way still", l.InFlight)
+		}
+	})
+}
+
+// An engine may respond before it has read the body.
+func TestEarlyAnswer(t *testing.T) {
+	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, "too much", http.StatusRequestEntityTooLarge)
+		})
+		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\nContent-Length: 1000000\r\n\r\nbegin", b.cookies[cookieName])
+		began := time.Now()
+		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if resp.StatusCode != http.StatusRequestEntityTooLarge || time.Since(began) > 5*time.Second {
+			t.Errorf("%d after %s", resp.StatusCode, time.Since(began))
+		}
+		if !resp.Close {
+			t.Error("the connection, with the rest of the body on it, is said to be good for more")
+		}
+	})
+}
+
+// Data that an engine flushes reaches the user immediately.
+func TestStreaming(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "text/event-stream")
+			for i := range 4 {
+				fmt.Fprintf(w, "data: %d\n\n", i)
+				w.(http.Flusher).Flush()
+				time.Sleep(20 * time.Second)
+			}
+		})
+		r, _ := http.NewRequest("GET", "http://"+at.ip+"/", nil)
+		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
+		resp, err := b.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		lines := bufio.NewScanner(resp.Body)
+		began := time.Now()
+		for i := 0; lines.Scan(); {
+			if lines.Text() == "" {
+				continue
+			}
+			if want := time.Duration(i) * 20 * time.Second; time.Since(began).Round(time.Second) != want {
+				t.Errorf("%q came after %s", lines.Text(), time.Since(began))
+			}
+			i++
+		}
+		if err := lines.Err(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A truncated response must not look complete.
+func TestAnswerCutShort(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, strings.Repeat("x", 100_000))
+			panic(http.ErrAbortHandler)
+		})
+		if a, err := b.do(at, "GET", "/", ""); err == nil {
+			t.Errorf("%d with %d bytes looks whole", a.status, len(a.body))
+		}
+	})
+}
+
+// The error page for an unparsed request is written without knowing its method.
+func TestTargetTooLong(t *testing.T) {
+	bubble(t, 1, func(s *site) {
+		b := s.browser()
+		defer b.leaveConnections()
+		for _, method := range []string{http.MethodGet, http.MethodHead} {
+			if a, err := b.do(s.nodes[0], method, "/"+strings.Repeat("x", 33<<10), ""); err != nil || a.status != http.StatusRequestURITooLong {
+				t.Errorf("%s: status %d, an error: %t", method, a.status, err != nil)
+			}
+		}
+	})
+}
+
+func TestInformationalAndTrailers(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Link", "</style.css>; rel=preload")
+			w.Header().Set(session.HeaderRefused, "ended")
+			w.WriteHeader(http.StatusEarlyHints)
+			w.Header().Del("Link")
+			w.Header().Del(session.HeaderRefused)
+			w.Header().Set("Trailer", "X-Sum, X-Usher-Refused")
+			_, _ = io.WriteString(w, "body")
+			w.Header().Set("X-Sum", "42")
+			w.Header().Set(session.HeaderRefused, "ended")
+		})
+		var hints []string
+		trace := &httptrace.ClientTrace{Got1xxResponse: func(code int, h textproto.MIMEHeader) error {
+			hints = append(hints, fmt.Sprint(code, h["Link"], h[session.HeaderRefused]))
+			return nil
+		}}
+		r, _ := http.NewRequestWithContext(httptrace.WithClientTrace(context.Background(), trace), "GET", "http://"+at.ip+"/", nil)
+		r.AddCookie(&http.Cookie{Name: cookieName, Value: b.cookies[cookieName]})
+		resp, err := b.client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if string(got) != "body" || resp.Trailer.Get("X-Sum") != "42" || resp.Header.Get("Link") != "" {
+			t.Errorf("%q, trailer %v, header %v", got, resp.Trailer, resp.Header)
+		}
+		if len(resp.Trailer[session.HeaderRefused]) != 0 {
+			t.Errorf("trailer %v", resp.Trailer)
+		}
+		if want := "103 [</style.css>; rel=preload] []"; len(hints) != 1 || hints[0] != want {
+			t.Errorf("hints %q, want %q", hints, want)
+		}
+	})
+}
+
+// A client that waits for 100 gets it when the engine reads, and not before.
+func TestExpectContinue(t *testing.T) {
+	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/no" {
+				http.Error(w, "no", http.StatusForbidden)
+				return
+			}
+			got, _ := io.ReadAll(r.Body)
+			_, _ = w.Write(got)
+		})
+		for path, want := range map[string]string{"/no": "403", "/yes": "100"} {
+			c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
+			if err != nil {
+				t.Fatal(err)
+			}
+			fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n", path, b.cookies[cookieName])
+			br := bufio.NewReader(c)
+			line, err := br.ReadString('\n')
+			if err != nil || !strings.Contains(line, want) {
+				t.Errorf("%s: %q, %v", path, line, err)
+			}
+			c.Close()
+		}
+	})
+}
+
+// If an engine begins its response without 100 Continue, the door must not send one later when it reads the body.
+func TestNoContinueInsideAnAnswer(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		half := strings.Repeat("x", 50)
+		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			c, _, err := http.NewResponseController(w).Hijack()
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer c.Close()
+			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n"+half)
+			time.Sleep(3 * time.Second)
+			_, _ = io.WriteString(c, half)
+		})
+		if a, err := b.do(at, http.MethodPost, "/", "hello", "Expect", "100-continue"); err != nil || a.body != half+half {
+			t.Errorf("%d %q, %v", a.status, a.body, err)
+		}
+	})
+}
+
+// A connection that carries one user's authentication is not shared (NTLM).
+func TestPinnedConnection(t *testing.T) {
+	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Authorization") == "" {
+				w.Header().Set("Www-Authenticate", "NTLM")
+				w.WriteHeader(http.StatusUnauthorized)
+			}
+			_, _ = io.WriteString(w, r.RemoteAddr)
+		})
+		first, err := b.do(at, "GET", "/", "")
+		if err != nil || first.status != http.StatusUnauthorized {
+			t.Fatal(first.status, err)
+		}
+		other := s.browser()
+		defer other.leaveConnections()
+		other.cookies[cookieName] = b.cookies[cookieName]
+		foreign := other.ok(at, "/", "Authorization", "Basic x")
+		mine := b.ok(at, "/", "Authorization", "NTLM x")
+		if mine.body != first.body || foreign.body == first.body {
+			t.Errorf("engine connections: mine %s then %s, another user's %s", first.body, mine.body, foreign.body)
+		}
+		// Three connections must close. With a local engine: the user's connection to each door, and the engine's. With a remote
+		// engine: the user's, the one between the doors, and the engine's.
+		ends := 2 * 3
+		if s.trunks && at != owner {
+			ends -= 2 // a stream is not counted
+		}
+		before := s.net.Conns()
+		b.leaveConnections()
+		synctest.Wait()
+		if n := before - s.net.Conns(); n != ends {
+			t.Errorf("%d ends of connections went with the user, want %d", n, ends)
+		}
+	})
+}
+
+func TestHostHeader(t *testing.T) {
+	both(t, func(t *testing.T, _ *site, b *browser, at, owner *node) {
+		if a := b.ok(at, "/a%2fb?x=%20"); a.seen.Host != "app.example.test" || a.seen.Path != "/a%2fb?x=%20" {
+			t.Errorf("host %q, path %q", a.seen.Host, a.seen.Path)
+		}
+		owner.engine.set(func() { owner.engine.inner = "inner:1" })
+		a := b.ok(at, "/")
+		if a.seen.Host != "inner:1" || a.seen.Header.Get("X-Forwarded-Host") != "app.example.test" {
+			t.Errorf("host %q, forwarded host %q", a.seen.Host, a.seen.Header.Get("X-Forwarded-Host"))
+		}
+	})
+}
+
+// A client that reads nothing does not hold an engine connection forever.
+func TestUserReadsNothing(t *testing.T) {
+	both(t, func(t *testing.T, s *site, b *browser, at, owner *node) {
+		ended := make(chan struct{})
+		owner.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			defer close(ended)
+			for {
+				if _, err := w.Write(make([]byte, 64<<10)); err != nil {
+					return
+				}
+			}
+		})
+		var c net.Conn
+		c, err := s.users.DialContext(context.Background(), "tcp", at.ip+":80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		began := time.Now()
+		fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: a\r\nCookie: usher=%s\r\n\r\n", b.cookies[cookieName])
+		<-ended
+		if took := time.Since(began); took > 2*time.Minute {
+			t.Errorf("it took %s", took)
+		}
+	})
+}
+
+// A body's buffer grows with the bytes received, not with Content-Length.
+func TestAnnouncedBodies(t *testing.T) {
+	const bodies, length = 200, maxReplay
+	before := allocated()
+	var writers []*io.PipeWriter
+	var wait sync.WaitGroup
+	begun := make(chan struct{}, bodies)
+	for range bodies {
+		pr, pw := io.Pipe()
+		writers = append(writers, pw)
+		r := httptest.NewRequest(http.MethodPost, "/", pr)
+		r.ContentLength = length
+		wait.Go(func() {
+			begun <- struct{}{}
+			_, err := newBody(r, http.NewResponseController(httptest.NewRecorder()), TrafficSettings{}, time.Now, true)
+			if !errors.Is(err, io.ErrUnexpectedEOF) {
+				t.Errorf("half a body: %v", err)
+			}
+		})
+	}
+	for range bodies {
+		<-begun
+	}
+	for _, w := range writers {
+		_, _ = io.WriteString(w, "x") // the reader has now allocated its buffer
+	}
+	if grew := allocated() - before; grew > bodies*length/4 {
+		t.Errorf("%d bodies of one byte each take %d bytes", bodies, grew)
+	}
+	for _, w := range writers {
+		_ = w.Close()
+	}
+	wait.Wait()
+}
+
+func allocated() uint64 {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.TotalAlloc
+}
+
+// Bodies of any length are buffered intact, however they are fragmented.
+func TestKeptBodies(t *testing.T) {
+	for _, n := range []int{1, firstKept - 1, firstKept, firstKept + 1, 2*firstKept + 1, maxReplay - 1, maxReplay} {
+		want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]
+		r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(want+"more"))
+		r.ContentLength = int64(n)
+		b, err := newBody(r, http.NewResponseController(httptest.NewRecorder()), TrafficSettings{}, time.Now, true)
+		if err != nil || string(b.small) != want || b.unread() {
+			t.Errorf("%d bytes: %v, %d came", n, err, len(b.small))
+		}
+	}
+}
+
+// httpEngine is a net/http server on a real socket.
+type httpEngine struct{ *httptest.Server }
+
+func (e httpEngine) Name() string { return "app" }
+func (e httpEngine) Host() string { return e.Listener.Addr().String() }
+func (e httpEngine) Dial(ctx context.Context) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", e.Host())
+}
+func (e httpEngine) Health() (peer.Health, time.Time) { return peer.Healthy, time.Time{} }
+func (e httpEngine) Busy() bool                       { return false }
+func (e httpEngine) MaxSessions() int                 { return 0 }
+func (e httpEngine) HostHeader() string               { return "" }
+
+// pattern returns n bytes in which adjacent pieces differ.
+func pattern(n int) []byte {
+	b := make([]byte, n)
+	for i := range b {
+		b[i] = byte(i ^ i>>8 ^ i>>16)
+	}
+	return b
+}
+
+func digest(b []byte) string { return fmt.Sprintf("%d %x", len(b), sha256.Sum256(b)) }
+
+// Bodies of all sizes, with and without Content-Length, arrive intact in both directions.
+func TestLargeBodies(t *testing.T) {
+	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			b, err := io.ReadAll(r.Body)
+			fmt.Fprintf(w, "%s %v", digest(b), err)
+			return
+		}
+		n, _ := strconv.Atoi(r.URL.Query().Get("n"))
+		if r.URL.Query().Get("chunked") == "" {
+			w.Header().Set("Content-Length", strconv.Itoa(n))
+		} else {
+			w.(http.Flusher).Flush()
+		}
+		_, _ = w.Write(pattern(n))
+	}))
+	t.Cleanup(engine.Close)
+	p := newPairBeside(t, httpEngine{engine}, func(*Config) {})
+	for at, where := range []string{"remote", "local"} {
+		jar, err := cookiejar.New(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		client := &http.Client{Jar: jar, Timeout: time.Minute, Transport: &http.Transport{}}
+		base := "http://" + p.users[at].Addr().String() + "/"
+		for _, n := range []int{0, 1, 8 << 10, largeBody - 1, largeBody, largeBody + 1, maxReplay, maxReplay + 1, splicedBody - 1, splicedBody, splicedBody + 8<<10, 5<<20 + 1} {
+			for _, chunked := range []string{"", "1"} {
+				for range 2 {
+					resp, err := client.Get(base + "?n=" + strconv.Itoa(n) + "&chunked=" + chunked)
+					if err != nil {
+						t.Fatalf("%s: GET of %d bytes: %v", where, n, err)
+					}
+					b, err := io.ReadAll(resp.Body)
+					resp.Body.Close()
+					if digest(b) != digest(pattern(n)) || err != nil {
+						t.Errorf("%s: GET of %d bytes, chunked %q: got %d, %v", where, n, chunked, len(b), err)
+					}
+				}
+				var body io.Reader = bytes.NewReader(pattern(n))
+				if chunked != "" {
+					body = io.MultiReader(body) // hide the length from net/http
+				}
+				resp, err := client.Post(base, "text/plain", body)
+				if err != nil {
+					t.Fatalf("%s: POST of %d bytes: %v", where, n, err)
+				}
+				b, err := io.ReadAll(resp.Body)
+				resp.Body.Close()
+				if string(b) != digest(pattern(n))+" <nil>" || err != nil {
+					t.Errorf("%s: POST of %d bytes, chunked %q: %s, %v", where, n, chunked, b, err)
+				}
+			}
+		}
+		client.CloseIdleConnections()
+	}
+}

@@ -1,0 +1,199 @@
+package door
+
+import (
+	"bytes"
+	"compress/gzip"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
+)
+
+// TestCompression checks that compressible responses are gzipped exactly once through any door, and that others are unchanged.
+func TestCompression(t *testing.T) {
+	text := strings.Repeat("a page of text. ", 1000)
+	type fields map[string]string
+	for name, c := range map[string]struct {
+		accept string
+		status int
+		fields fields
+		text   string
+		want   bool
+	}{
+		"text":               {"gzip", 200, fields{"Content-Type": "text/html; charset=utf-8", "Etag": `"1"`, "Accept-Ranges": "bytes"}, text, true},
+		"data":               {"br, gzip;q=0.5", 200, fields{"Content-Type": "application/geo+json", "Vary": "Cookie"}, text, true},
+		"an error":           {"gzip", 500, fields{"Content-Type": "text/plain"}, text, true},
+		"a browser without":  {"br", 200, fields{"Content-Type": "text/html"}, text, false},
+		"one that refuses":   {"gzip;q=0, br", 200, fields{"Content-Type": "text/html"}, text, false},
+		"a picture":          {"gzip", 200, fields{"Content-Type": "image/png"}, text, false},
+		"compressed already": {"gzip", 200, fields{"Content-Type": "text/html", "Content-Encoding": "br"}, text, false},
+		"part of a file":     {"gzip", 206, fields{"Content-Type": "text/html", "Content-Range": "bytes 0-15999/20000"}, text, false},
+		"no-transform":       {"gzip", 200, fields{"Content-Type": "text/html", "Cache-Control": "max-age=1, No-Transform"}, text, false},
+		"an event stream":    {"gzip", 200, fields{"Content-Type": "text/event-stream"}, text, false},
+		"little":             {"gzip", 200, fields{"Content-Type": "text/html", "Content-Length": "16"}, text[:16], false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 2, func(s *site) {
+				for _, nd := range s.nodes {
+					nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
+						for k, v := range c.fields {
+							w.Header().Set(k, v)
+						}
+						w.WriteHeader(c.status)
+						_, _ = io.WriteString(w, c.text)
+					})
+				}
+				b := s.browser()
+				defer b.leaveConnections()
+				for _, on := range []bool{false, true} {
+					s.change(func(set *Settings) { set.Compress = on })
+					for i := range 6 {
+						a := b.get(s.nodes[i%2], "/", "Accept-Encoding", c.accept)
+						body := a.body
+						if want := c.want && on; (a.header.Get("Content-Encoding") == "gzip") != want {
+							t.Fatalf("on %v: %d %v", on, a.status, a.header)
+						} else if want {
+							z, err := gzip.NewReader(strings.NewReader(a.body))
+							if err != nil {
+								t.Fatal(err)
+							}
+							plain, err := io.ReadAll(z)
+							if body = string(plain); err != nil || len(a.body) > len(body)/10 {
+								t.Errorf("%d of %d bytes, %v", len(a.body), len(body), err)
+							}
+							if tag := a.header.Get("Etag"); tag != "" && tag != `W/"1-usher-gzip"` || a.header.Get("Accept-Ranges") != "" || !strings.Contains(strings.Join(a.header["Vary"], ","), "Accept-Encoding") {
+								t.Errorf("%v", a.header)
+							}
+						} else if tag := c.fields["Etag"]; a.header.Get("Etag") != tag {
+							t.Errorf("%v", a.header)
+						}
+						if body != c.text || a.status != c.status {
+							t.Errorf("on %v: %d with %d bytes", on, a.status, len(body))
+						}
+					}
+				}
+				if n := s.nodes[0].door.compressors.lent.Load(); n != 0 {
+					t.Errorf("%d compressors are still lent", n)
+				}
+			})
+		})
+	}
+}
+
+// TestCompressedAnswersGoOn checks that compression does not delay data that the engine has flushed.
+func TestCompressedAnswersGoOn(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		s.change(func(set *Settings) { set.Compress = true })
+		for _, nd := range s.nodes {
+			nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Content-Type", "application/x-ndjson")
+				for i := range 3 {
+					_, _ = io.WriteString(w, strconv.Itoa(i)+"\n")
+					_ = http.NewResponseController(w).Flush()
+					time.Sleep(time.Second)
+				}
+			})
+		}
+		b := s.browser()
+		defer b.leaveConnections()
+		for _, nd := range s.nodes {
+			r := b.request(nd, "/")
+			r.Header.Set("Accept-Encoding", "gzip")
+			began := time.Now()
+			resp, err := b.client.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			z, err := gzip.NewReader(resp.Body)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i := range 3 {
+				var line [2]byte
+				if _, err := io.ReadFull(z, line[:]); err != nil || string(line[:]) != strconv.Itoa(i)+"\n" || time.Since(began) > time.Duration(i)*time.Second+time.Second/2 {
+					t.Errorf("line %d: %q after %v, %v", i, line, time.Since(began), err)
+				}
+			}
+			_, _ = io.Copy(io.Discard, z)
+			resp.Body.Close()
+		}
+	})
+}
+
+func TestCompressorsAreBounded(t *testing.T) {
+	var c compressors
+	for range maxCompressors {
+		if c.take() == nil {
+			t.Fatal("too few")
+		}
+	}
+	if c.take() != nil || c.lent.Load() != maxCompressors {
+		t.Error("too many")
+	}
+}
+
+func TestKeepFromSharedCaches(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		from, want http.Header
+	}{
+		{"nothing said: caches may guess", http.Header{}, http.Header{"Cache-Control": {"private"}}},
+		{"public", http.Header{"Cache-Control": {"public, max-age=3600"}}, http.Header{"Cache-Control": {"private, max-age=3600"}}},
+		{"for shared caches longer", http.Header{"Cache-Control": {"max-age=60", "S-MaxAge=3600, Public"}}, http.Header{"Cache-Control": {"private, max-age=60"}}},
+		{"private in part", http.Header{"Cache-Control": {`private="x-a, x-b", max-age=1`}}, http.Header{"Cache-Control": {"private, max-age=1"}}},
+		{"with commas in quotes", http.Header{"Cache-Control": {`x="a\", public", ,no-cache="b,c" ,Public`}}, http.Header{"Cache-Control": {`private, x="a\", public", no-cache="b,c"`}}},
+		{"to be asked about again", http.Header{"Cache-Control": {"no-cache"}}, http.Header{"Cache-Control": {"private, no-cache"}}},
+		{"kept by nobody", http.Header{"Cache-Control": {"no-store"}}, http.Header{"Cache-Control": {"no-store"}}},
+		{"for some caches alone", http.Header{"Cache-Control": {"no-store"}, "Cdn-Cache-Control": {"max-age=60"}, "Surrogate-Control": {"max-age=60"}, "X-Accel-Expires": {"60"}}, http.Header{"Cache-Control": {"no-store"}}},
+	} {
+		keepFromSharedCaches(c.from)
+		if diff := cmp.Diff(c.want, c.from); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", c.name, diff)
+		}
+	}
+}
+
+// TestCachesGetNoSession checks that a response that sets a session cookie is private, and that a publicly cacheable one sets none.
+func TestCachesGetNoSession(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		for _, nd := range s.nodes {
+			nd.engine.on(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Cache-Control", "public, max-age=3600") })
+		}
+		b := s.browser()
+		defer b.leaveConnections()
+		for i, want := range []string{"private, max-age=3600", "public, max-age=3600", "public, max-age=3600"} {
+			a := b.get(s.nodes[i%2], "/logo.png")
+			if got := a.header.Get("Cache-Control"); got != want || (a.header["Set-Cookie"] != nil) != (i == 0) {
+				t.Errorf("request %d: Cache-Control %q with cookies %q", i, got, a.header["Set-Cookie"])
+			}
+		}
+	})
+}
+
+// TestPrivateAnswersAllocateNothing checks that making an engine's Cache-Control header private does not allocate.
+func TestPrivateAnswersAllocateNothing(t *testing.T) {
+	testtier.SkipUnderRace(t, "the race detector allocates memory")
+	settings := DefaultSettings()
+	settings.Grants = grants("all * anyone")
+	for says, want := range map[string]string{
+		"Cache-Control: public, max-age=60, s-maxage=3600\r\nX-Accel-Expires: 60\r\n": "\r\nCache-Control: private, max-age=60\r\n",
+		"cache-control: no-cache, no-store\r\n":                                       "\r\nCache-Control: no-cache, no-store\r\n",
+	} {
+		p := newPairBeside(t, newBareEngineWith(t, says), func(c *Config) { c.Settings = func() *Settings { return settings } })
+		for at, where := range []string{"remote", "local"} {
+			v := p.visitor(t, at)
+			if n := v.allocations(); n > 0 {
+				t.Errorf("%s, %q: %v allocations for a request", where, says, n)
+			}
+			if got := v.visit(); !bytes.Contains(got, []byte(want)) || bytes.Contains(got, []byte("Accel")) {
+				t.Errorf("%s: %q", where, got)
+			}
+		}
+	}
+}

@@ -1,0 +1,369 @@
+package door
+
+import (
+	"context"
+	"maps"
+	"math"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// ownerGrace is added to the timeouts of a request to an owner, so that the owner reports a slow engine before the entry door times
+// out.
+const ownerGrace = 5 * time.Second
+
+// maxOwnerTries limits how often one attempt is sent to an unreachable owner.
+const maxOwnerTries = 3
+
+// allowOwner extends the timeouts of a request to an owner.
+func allowOwner(q *upstream.Request, more time.Duration) {
+	if q.HeadTimeout += more; q.AnswerIdle > 0 {
+		q.AnswerIdle += more
+	}
+}
+
+// try makes one attempt to serve the request on b's engine, local or remote. It returns nil if the user got a response, even a
+// truncated one. A non-nil missed is the failure of an attempt that the fast path has already made.
+func (x *exchange) try(ctx context.Context, b balancer.Binding, missed *session.Failure) *session.Failure {
+	c := session.Claim{
+		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user, SignIn: x.req.mark(),
+		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
+		Decided: b.Decided, From: x.d.cfg.Self,
+	}
+	if b.Open == session.OpenMove {
+		c.Moves = uint16(min(b.Moves, math.MaxUint16))
+	}
+	x.req.noteVisit(&c)
+	x.noteSiblings(&c)
+	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromPageAround()
+	var cookies *engineCookies // nil if engine cookies are not tagged
+	if x.set.Session.Scope == ScopeDocument {
+		cookies = readCookies(x.header["Cookie"], cookieTag(b.Session))
+	}
+	served := x.d.nodeName(b.Engine.Node()) // look it up now: a removed node has no name later
+	x.reply.edit = func(h http.Header) {
+		changeHeader(h, x.set.Application.Answer)
+		x.req.addPrefixes(h)
+		x.set.Rewrite.rewriteCookies(h, x.req.client.secure)
+		if cookies != nil {
+			cookies.rename(h, x.d.wall())
+		}
+		if stay {
+			x.cookies.bind(h, b)
+		}
+		if x.cookies.changed || x.set.private() {
+			keepFromSharedCaches(h)
+		}
+		if cookies != nil && x.cookies.changed {
+			cookies.clearStale(h, x.cookies.lives, string(x.req.prefix), x.req.takesHostCookies(), maxCleared)
+		}
+		if x.set.ShowNode {
+			h[fieldNode] = []string{served}
+		}
+		if x.cancel != nil && isStream(x.req.Method, h) {
+			x.stream = x.req.admit(b.Engine.Name(), x.cancel)
+			x.d.admissions.add(x.stream)
+		}
+	}
+	q := x.d.request(x.reply, x.header, x.body)
+	if cookies != nil {
+		cookies.restore(q.Header)
+	}
+	node := b.Engine.Node()
+	if node == x.d.cfg.Self {
+		if missed != nil {
+			return missed
+		}
+		return x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
+	}
+	writeClaim(q.Header, c)
+	return x.forwardToOwner(ctx, q.Header, node, missed)
+}
+
+// forwardToOwner sends the request to a remote owner, directly or through a relay. h contains the claim.
+func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, missed *session.Failure) *session.Failure {
+	f := missed
+	for try := 1; ; try++ {
+		var over bool
+		if missed == nil {
+			f, over = x.tryOwner(ctx, h, node)
+		}
+		if missed = nil; over || f == nil || f.Refusal != session.RefusedUnreachable {
+			return f
+		}
+		failed := x.d.cfg.Now()
+		if s, _ := x.d.peers.Reach(node); s == peers.Reachable || f.RelayFailed { // check whether the owner is reachable, and through which agent
+			select {
+			case <-x.d.peers.Check(node):
+			case <-ctx.Done():
+			}
+		}
+		if x.lost(node) {
+			f.Refusal = session.RefusedGone
+			return f
+		}
+		// The agent may have responded to the check because it was only slow, or because it has restarted.
+		answers := !x.d.peers.To(node).Heard().Before(failed)
+		if !x.replayable(f) || try == maxOwnerTries || try > 1 && !answers {
+			return f
+		}
+	}
+}
+
+// tryOwner makes one attempt for forwardToOwner. over means that retrying is pointless.
+func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f *session.Failure, over bool) {
+	if x.lost(node) {
+		return session.Refuse(session.RefusedGone), true
+	}
+	if s, via := x.d.peers.Reach(node); s == peers.Relayed {
+		f := x.forwardByRelay(ctx, h, node, via)
+		return f, f == nil || !f.RelayFailed
+	}
+	q := x.d.request(x.reply, h, x.body)
+	allowOwner(q, ownerGrace)
+	return x.forwardToAgent(ctx, q, node), false
+}
+
+// lost reports whether a node is lost. It reloads the directory, because the previous attempt may have taken a long time.
+func (x *exchange) lost(node peer.ID) bool {
+	if dir := x.d.cfg.Directory(); dir != nil {
+		x.dir = dir
+	}
+	return x.d.peers.IsLost(x.dir, node)
+}
+
+// forwardByRelay sends the request through the agent via, which can reach the owner although this door cannot.
+func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via peer.ID) *session.Failure {
+	if !x.body.whole() {
+		return session.Refuse(session.RefusedUnreachable)
+	}
+	q := x.d.request(x.reply, h, x.body)
+	q.Header[fieldVia] = []string{string(node)}
+	allowOwner(q, 2*ownerGrace)
+	x.d.metrics.relays.Inc()
+	switch g := x.forwardToAgent(ctx, q, via); {
+	case g == nil:
+		return nil
+	case g.Refusal == session.RefusedUnreachable && g.Err == nil: // the relay cannot reach the owner either
+		return session.Refuse(session.RefusedGone)
+	case g.Refusal == session.RefusedUnreachable, g.Refusal == session.RefusedGone && g.Err != nil:
+		g.Refusal, g.RelayFailed = session.RefusedUnreachable, true
+		return g
+	default:
+		return g
+	}
+}
+
+// request builds the upstream request for one attempt. It copies h.
+func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
+	t, r := p.req.set.Traffic, p.r
+	q := &upstream.Request{
+		Method: r.Method, Target: r.RequestURI, Host: r.Host, Header: maps.Clone(h), Upgrade: p.req.WebSocket,
+		ContentLength: b.length, HeadTimeout: t.HeadTimeout, BodyIdle: b.idle, AnswerIdle: t.AnswerIdle,
+	}
+	q.Body, q.StopBody = b.reader()
+	if p.req.Minor > 0 {
+		q.On1xx = p.informational
+	}
+	return q
+}
+
+// forwardToEngine sends a request to a local engine. ping is 0 if the user is connected to another door.
+func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream.Request, p *reply, ping time.Duration) *session.Failure {
+	l, f := d.owner.BeginRequest(ctx, c)
+	if f != nil {
+		return f
+	}
+	e := l.Engine
+	describeSession(q.Header, c)
+	if host := e.HostHeader(); host != "" {
+		q.Host = host
+	}
+	conn := p.req.conn
+	q.Pin, q.Session = conn.pin(e.Pool), c.Session.Tag()
+	resp, err := roundTrip(ctx, e, q, p.body, d.cfg.Now)
+	if err != nil {
+		// BeginRequest refuses dead engines, so a refused connection here means that the engine has just died.
+		f = session.Diagnose(ctx, err)
+		if !p.clientFailed() {
+			d.reportEngine(e.ID, err)
+		}
+		l.Fail(p.outcome(f), f.Sent)
+		return f
+	}
+	l.Responded(holdsNothing(resp.Status))
+	conn.keep(e.Pool, resp.Pinned)
+	if f := l.TakeSeat(ctx, c); f != nil {
+		_ = resp.Body.Close() // the response is discarded
+		return f
+	}
+	if c.Document != "" && !l.Transient && opens(resp.Status) {
+		d.recordOpening(l.Session, c.Document)
+	}
+	dropUsher(resp.Header)
+	if s := p.req.set.Rewrite; s != nil {
+		s.rewriteOwn(resp.Header, p.req.ownAddressOf(e))
+	}
+	if resp.Status == http.StatusSwitchingProtocols {
+		if err := d.tunnel(p, resp, ping, d.cfg.Self, &proxiedWebSocket{engine: e.ID, lease: l}); err != nil {
+			l.End()
+			d.broke(p, e.ID, err)
+		}
+		return nil
+	}
+	defer l.End()
+	d.broke(p, e.ID, p.answer(resp))
+	return nil
+}
+
+// forwardToAgent sends the request to another agent and forwards its response.
+func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
+	pool := x.d.peers.To(node)
+	q.Pin = x.req.conn.pin(pool)
+	resp, err := pool.RoundTrip(ctx, q)
+	if err != nil {
+		return session.Diagnose(ctx, err).ForOwner()
+	}
+	x.req.conn.keep(pool, resp.Pinned)
+	if f := refusalOf(resp); f != nil {
+		_ = resp.Body.Close() // it is empty
+		return f
+	}
+	code := resp.Header[page.HeaderError] // set by the owner, which strips it from engine responses
+	dropUsher(resp.Header)
+	if code != nil {
+		resp.Header[page.HeaderError] = code
+	}
+	if resp.Status == http.StatusSwitchingProtocols {
+		x.d.broke(x.reply, x.engine, x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine}))
+		return nil
+	}
+	x.d.broke(x.reply, x.engine, x.reply.answer(resp))
+	return nil
+}
+
+// refusalOf parses the refusal in an agent's response. It returns nil for a normal response.
+func refusalOf(resp *upstream.Response) *session.Failure {
+	code := resp.Header.Get(session.HeaderRefused)
+	if code == "" || resp.Status != http.StatusServiceUnavailable {
+		return nil
+	}
+	f := session.Refuse(session.Refusal(code))
+	f.DeadFor, f.CircuitOpenFor = millis(resp.Header.Get(fieldDeadFor)), millis(resp.Header.Get(fieldShutFor))
+	f.Seat = readSeat(resp.Header.Get)
+	if f.MovedTo = peer.EngineID(resp.Header.Get(fieldMovedTo)); f.Refusal == session.RefusedMoved && !f.MovedTo.Valid() {
+		f.Refusal = session.RefusedEnded
+	}
+	return f
+}
+
+// millis parses a number of milliseconds. It returns 0 for invalid input.
+func millis(s string) time.Duration {
+	ms, err := strconv.ParseInt(s, 10, 64)
+	if err != nil || ms < 0 {
+		return 0
+	}
+	return time.Duration(min(ms, 1<<40)) * time.Millisecond
+}
+
+// roundTrip sends a request to the engine and measures the wait for its response. b is the request's body, or nil.
+func roundTrip(ctx context.Context, e *session.LocalEngine, q *upstream.Request, b *body, now func() time.Time) (*upstream.Response, error) {
+	if b == nil || !b.unread() {
+		e.Work.Begin(now().UnixNano())
+		defer func() { e.Work.End(now().UnixNano()) }()
+		return e.Pool.RoundTrip(ctx, q)
+	}
+	resp, err := e.Pool.RoundTrip(ctx, q)
+	if sent := b.endedAt.Load(); sent != 0 {
+		e.Work.Waited(sent, now().UnixNano())
+	}
+	return resp, err
+}
+
+// action is what the entry door does after a failed attempt.
+type action int
+
+const (
+	giveUp          action = iota // send an error page
+	retryEngine                   // retry on the same engine
+	moveSession                   // the session moves, or opens, on another engine
+	replaceSession                // the session is over: open another one
+	openForThisUser               // the session belongs to another user: open a new one for this user
+	followSession                 // go to the engine that the owner named
+)
+
+// attempt is the input of decide.
+type attempt struct {
+	session.Failure
+	opening    bool // the session is not open yet, so moving it loses no work
+	replayable bool // the request can be sent once more
+	repeated   bool // retryEngine has already been tried
+	failAfter  time.Duration
+}
+
+// decide chooses what to do after a failed attempt (see DESIGN.md). A busy engine keeps its sessions. An open session moves
+// immediately if its owner is lost. If only the engine refuses connections, the session moves after failAfter, which gives the
+// engine time to restart.
+func decide(a attempt) (action, *page.Problem) {
+	if a.Final != nil {
+		return giveUp, a.Final
+	}
+	next, pg := a.nextAction()
+	if a.Sent && pg == page.OwnerUnreachable {
+		pg = page.ConnectionLost // the engine may have processed the request
+	}
+	if next != giveUp && !a.replayable {
+		return giveUp, pg
+	}
+	return next, pg
+}
+
+// nextAction returns what to do if the request can be sent again, and the page for the user if it
+// cannot.
+func (a attempt) nextAction() (action, *page.Problem) {
+	switch a.Refusal {
+	case session.RefusedEnded:
+		return replaceSession, page.OwnerUnreachable
+	case session.RefusedOtherUser:
+		return openForThisUser, page.OwnerUnreachable
+	case session.RefusedMoved:
+		return followSession, page.OwnerUnreachable
+	case session.RefusedNoSeat:
+		return giveUp, problemNoSeat(a.Seat)
+	case session.RefusedLost:
+		if a.repeated {
+			return giveUp, page.ConnectionLost
+		}
+		return retryEngine, page.ConnectionLost
+	}
+	if a.opening {
+		return moveSession, page.NoEngine
+	}
+	switch a.Refusal {
+	case session.RefusedDead:
+		if left := a.failAfter - a.DeadFor; left > 0 {
+			return giveUp, page.EngineDead(left)
+		}
+		return moveSession, page.EngineDead(0)
+	case session.RefusedNotHere, session.RefusedGone:
+		return moveSession, page.OwnerUnreachable
+	case session.RefusedBusy:
+		if a.CircuitOpenFor > 0 {
+			return giveUp, page.CircuitOpen(a.CircuitOpenFor)
+		}
+		return giveUp, page.EngineUnreachable
+	case session.RefusedUnreachable:
+		return giveUp, page.OwnerUnreachable
+	case session.RefusedUnhealthy, session.RefusedDraining, session.RefusedFull:
+		return moveSession, page.NoEngine // the owner did not know the session and could not open it
+	}
+	return giveUp, page.Internal
+}

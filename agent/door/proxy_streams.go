@@ -1,0 +1,389 @@
+package door
+
+import (
+	"bytes"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/tunnel"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// proxiedWebSocket is an open WebSocket through this agent. The request's handler has returned, so it holds what is needed to count
+// and log the request when the WebSocket closes.
+type proxiedWebSocket struct {
+	d         *Door
+	w         *tunnel.Tunnel
+	engine    peer.EngineID
+	lease     *session.Lease // nil unless the engine is local
+	user      bool           // the request is a user's, not another agent's
+	began     time.Time
+	line      *accessLine // nil if the request is not logged
+	warn      func()      // called shortly before the idle timeout; may be nil
+	admission *admission  // nil for a request from another agent
+}
+
+// tunnel starts proxying a WebSocket between the client and resp's connection to node, and returns immediately. On success, g
+// finishes the request when the WebSocket closes. On error, the caller must finish it. ping is 0 if the user is connected to
+// another door.
+func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, node peer.ID, g *proxiedWebSocket) error {
+	cc, early, err := p.hijack(resp)
+	if err != nil {
+		_ = resp.Conn.Close()
+		return &clientError{err}
+	}
+	t := p.req.set.Traffic
+	if ping == 0 {
+		t.WebSocketIdle = 0 // only the door where the user arrived measures it
+	}
+	if g.d = d; p.handOver != nil {
+		p.handOver(g)
+	}
+	var observer tunnel.Observer
+	if g.lease != nil {
+		observer = &g.lease.Engine.Work
+	}
+	g.enter()
+	d.tunnels.Start(tunnel.Config{
+		Client: cc, Server: resp.Conn, ClientBuffered: early, ServerBuffered: slices.Clone(resp.Buffered),
+		Ping: ping, IdleTimeout: t.WebSocketIdle, WarnBefore: t.WebSocketIdleWarning, Warn: g.warn, End: g.leave, Observer: observer,
+	}, func(w *tunnel.Tunnel) { g.open(w, node) })
+	return nil
+}
+
+// enter counts the WebSocket as active.
+func (ws *proxiedWebSocket) enter() {
+	ws.d.active.enter()
+	ws.d.metrics.websockets.Inc()
+	if ws.user {
+		ws.d.metrics.inFlight.Inc()
+	}
+}
+
+// open registers the WebSocket with whatever may have to close it.
+func (ws *proxiedWebSocket) open(w *tunnel.Tunnel, node peer.ID) {
+	ws.w = w
+	ws.d.sockets.add(w, node)
+	if ws.admission != nil {
+		ws.admission.end = func() { w.Shutdown(session.CloseServiceRestart, session.CloseGrace) }
+		ws.d.admissions.add(ws.admission)
+	}
+	if ws.lease != nil && !ws.d.owner.Attach(ws.lease.Session, w) {
+		w.Shutdown(session.CloseServiceRestart, session.CloseGrace)
+	}
+}
+
+// leave is called at the end of the WebSocket. It undoes enter and open, and writes the line in the
+// access log.
+func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
+	d := ws.d
+	defer d.active.leave()
+	d.sockets.remove(ws.w)
+	d.admissions.remove(ws.admission)
+	if ws.lease != nil {
+		d.owner.Detach(ws.lease.Session, ws.w)
+		ws.lease.End()
+	}
+	d.metrics.websockets.Dec()
+	if !errors.Is(err, tunnel.ErrClosed) {
+		d.cutShort(ws.engine, "answer_cut", err)
+	}
+	if !ws.user {
+		return
+	}
+	d.metrics.inFlight.Dec()
+	took := d.cfg.Now().Sub(ws.began)
+	d.metrics.answered(http.StatusSwitchingProtocols, took)
+	if ws.line != nil {
+		d.writeAccess(ws.line, http.StatusSwitchingProtocols, s.BytesToClient, took)
+	}
+}
+
+// checkWebSocket returns the error page for an invalid WebSocket handshake, or nil. Other upgrades are ignored, as RFC 9110 7.8
+// allows, because Java and curl initially offer h2c.
+func checkWebSocket(r *http.Request) *page.Problem {
+	err := upstream.ValidHandshake(r.Method, r.Header)
+	switch {
+	case errors.Is(err, upstream.ErrHandshakeVersion):
+		return page.WebSocketVersion
+	case err != nil, r.ContentLength != 0:
+		return page.BadHandshake
+	}
+	return nil
+}
+
+// hijack takes over the client's connection and sends the 101 response. It also returns any bytes that the client has already sent.
+func (p *reply) hijack(resp *upstream.Response) (*clientConn, []byte, error) {
+	h := resp.Header.Clone()
+	if p.edit != nil {
+		p.edit(h)
+	}
+	p.addCookies(h)
+	h["Connection"], h["Upgrade"] = []string{"Upgrade"}, []string{"websocket"}
+	nc, rw, err := p.rc.Hijack()
+	if err != nil {
+		return nil, nil, err
+	}
+	cc, ok := nc.(*clientConn)
+	if !ok {
+		_ = nc.Close()
+		return nil, nil, errors.New("hijacked a connection that the door did not accept")
+	}
+	p.status, cc.checked, cc.identified, cc.passes, cc.granted = http.StatusSwitchingProtocols, nil, identifiedUser{}, nil, nil
+	early, err := rw.Reader.Peek(rw.Reader.Buffered())
+	if err == nil {
+		err = nc.SetDeadline(p.now().Add(p.idle + renewEvery))
+	}
+	if err == nil {
+		_, err = nc.Write(appendSwitch(nil, h))
+	}
+	if err != nil {
+		_ = nc.Close()
+		return nil, nil, err
+	}
+	return cc, slices.Clone(early), nil
+}
+
+// appendSwitch appends a 101 response. The headers were validated when they were parsed.
+func appendSwitch(b []byte, h http.Header) []byte {
+	b = append(b, "HTTP/1.1 101 Switching Protocols\r\n"...)
+	for name, values := range h {
+		for _, v := range values {
+			b = append(b, name...)
+			b = append(b, ": "...)
+			b = append(b, v...)
+			b = append(b, "\r\n"...)
+		}
+	}
+	return append(b, "\r\n"...)
+}
+
+// sockets are the open WebSockets of a door, each with the node of its engine.
+type sockets struct {
+	mu      sync.Mutex
+	open    map[session.Socket]peer.ID
+	perNode map[peer.ID]int // number of open WebSockets per node
+	closing bool
+}
+
+// add registers a WebSocket. If the door is stopping, it shuts the WebSocket down immediately.
+func (s *sockets) add(w session.Socket, node peer.ID) {
+	s.mu.Lock()
+	if s.open == nil {
+		s.open, s.perNode = map[session.Socket]peer.ID{}, map[peer.ID]int{}
+	}
+	s.open[w] = node
+	s.perNode[node]++
+	closing := s.closing
+	s.mu.Unlock()
+	if closing {
+		w.Shutdown(session.CloseGoingAway, session.CloseGrace)
+	}
+}
+
+func (s *sockets) remove(w session.Socket) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	node, is := s.open[w]
+	if !is {
+		return
+	}
+	delete(s.open, w)
+	if s.perNode[node]--; s.perNode[node] == 0 {
+		delete(s.perNode, node)
+	}
+}
+
+// any reports whether there is a WebSocket to an engine of that node.
+func (s *sockets) any(node peer.ID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.perNode[node] > 0
+}
+
+func (s *sockets) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.open)
+}
+
+// of returns the WebSockets to engines on the nodes that pick selects.
+func (s *sockets) of(pick func(peer.ID) bool) []session.Socket {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var out []session.Socket
+	for w, node := range s.open {
+		if pick(node) {
+			out = append(out, w)
+		}
+	}
+	return out
+}
+
+// stop shuts down all current and future WebSockets with session.CloseGoingAway.
+func (s *sockets) stop() {
+	s.mu.Lock()
+	s.closing = true
+	s.mu.Unlock()
+	session.CloseSockets(s.of(func(peer.ID) bool { return true }), session.CloseGoingAway)
+}
+
+// isClosing reports whether stop has been called.
+func (s *sockets) isClosing() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.closing
+}
+
+// admission records why a user's open WebSocket or event stream was allowed. The door ends the stream if it would now be refused
+// because of changed grants, a new sign-in requirement or a sign-out.
+type admission struct {
+	engine   string // engine name
+	unsigned bool   // the user is not signed in and did not have to be
+	user     string
+	pass     *session.SignIn // nil if the user has no sign-in cookie
+	granted  *granted        // nil if the application had no grants
+	end      func()          // ends the stream; does not block
+}
+
+// granted holds the inputs of a grant check, so that the check can be repeated.
+type granted struct {
+	application string
+	may         *grant.Holder
+	asked       grant.Request
+}
+
+// admit returns the admission for a request that has become a stream.
+func (r *request) admit(engine string, end func()) *admission {
+	a := &admission{engine: engine, unsigned: r.signedIn == nil && !r.set.needsSignIn(), end: end}
+	if k := r.signedIn; k != nil {
+		a.user, a.pass = string(k.name), k.mark
+	}
+	if r.set.Grants == nil {
+		return a
+	}
+	a.granted = &granted{r.set.Application.Name, r.may, grant.Request{Path: bytes.Clone(r.asked.Path)}}
+	for _, name := range r.asked.Documents {
+		a.granted.asked.Documents = append(a.granted.asked.Documents, bytes.Clone(name))
+	}
+	return a
+}
+
+// holds reports whether the current settings still allow the stream.
+func (a *admission) holds(set *Settings) bool {
+	g, now := a.granted, set.OfEngine(a.engine) // the engine may belong to another application by now
+	if g != nil {
+		now = set.named(g.application)
+	}
+	switch {
+	case now == nil:
+		return false
+	case now.Grants == nil:
+		return !a.unsigned || !now.needsSignIn()
+	case g == nil: // The application got its first grant, and what the stream accesses was not recorded. An authorized client reconnects.
+		return false
+	case g.may.Of() == now.Grants:
+		return true
+	}
+	g.may = g.may.Under(now.Grants)
+	return g.may.Judge(&g.asked).By != ""
+}
+
+// needsSignIn reports whether all users must sign in. It is false if there are grants, because they may allow anonymous users.
+func (s *Settings) needsSignIn() bool { return s.SignIn != nil && !s.SignIn.Open && s.Grants == nil }
+
+// admissions is the set of open streams of this door's users. The zero value is empty.
+type admissions struct {
+	mu   sync.Mutex
+	open map[*admission]struct{}
+}
+
+func (l *admissions) add(a *admission) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.open == nil {
+		l.open = map[*admission]struct{}{}
+	}
+	l.open[a] = struct{}{}
+}
+
+// remove takes a, which may be nil, out of the set. It never runs concurrently with a.end.
+func (l *admissions) remove(a *admission) {
+	if a == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.open, a)
+}
+
+// review ends the streams that the settings no longer allow.
+func (l *admissions) review(set *Settings) {
+	l.endIf(func(a *admission) bool { return !a.holds(set) })
+}
+
+func (l *admissions) endIf(isOver func(*admission) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for a := range l.open {
+		if isOver(a) {
+			a.end()
+			delete(l.open, a)
+		}
+	}
+}
+
+// named returns the settings of the named application, or nil if it does not exist.
+func (s *Settings) named(application string) *Settings {
+	switch {
+	case s.applications == nil && application == "":
+		return s
+	case s.applications == nil:
+		return nil
+	case application == "":
+		return s.applications.rest
+	}
+	return s.applications.named[application]
+}
+
+// isStream reports whether a response is an event stream.
+func isStream(method []byte, h http.Header) bool {
+	return len(h["Content-Type"]) == 1 && upstream.EventStream(method, []byte(h["Content-Type"][0]))
+}
+
+// all returns the settings of every application.
+func (s *Settings) all() []*Settings {
+	if s.applications == nil {
+		return []*Settings{s}
+	}
+	out := []*Settings{s.applications.rest}
+	for _, own := range s.applications.named {
+		out = append(out, own)
+	}
+	return out
+}
+
+// A response can last as long as a WebSocket. When a session ends or the door stops, event streams end immediately, because
+// browsers reconnect them automatically. Other responses of a closed session get closeTimeout to finish. When the door stops,
+// open-ended responses (see upstream.OpenEnded) get the same time, and all others may use the whole shutdown period.
+
+// endAnswers aborts the overdue responses of closed sessions and, during a shutdown, all event streams.
+func (d *Door) endAnswers(now time.Time) {
+	d.owner.EndOverdue(now)
+	if d.sockets.isClosing() {
+		for _, e := range d.owner.Engines {
+			e.Pool.End(func(_ uint64, stream bool) bool { return stream })
+		}
+		// Also end the streams from remote engines to this door's users.
+		for _, pool := range d.peers.All() {
+			pool.End(func(_ uint64, stream bool) bool { return stream })
+		}
+	}
+}

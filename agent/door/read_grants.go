@@ -1,0 +1,347 @@
+package door
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/signin"
+)
+
+// If an application has grants, the entry door authorizes every request, on both the fast and the slow path. The owner trusts that
+// decision; see readAgent.
+
+const codeNotGranted = "not_granted"
+
+// judge checks the request against the application's grants and records any denial in r.
+func (d *Door) judge(r *request) {
+	if !r.readAsked() {
+		r.refused = page.AmbiguousURL
+		return
+	}
+	known := len(r.user) > 0
+	switch {
+	case r.may != nil: // already set from the sign-in cookie
+	case known:
+		r.may = r.conn.holder(r.set.Grants, r.user)
+	case r.refused != nil: // the user may still be identified later
+		return
+	default:
+		r.may = r.set.Grants.Nobody()
+	}
+	a := r.may.Judge(&r.asked)
+	if a.Document != nil && len(r.asked.Documents) > 1 {
+		r.document = r.documentKey(a.Document) // report the document that was denied
+	}
+	switch {
+	case a.By != "":
+	case !known && r.set.SignIn != nil:
+		r.refused = page.SignInRequired
+	case r.refused != nil: // recheck with the provider first, which may return new groups
+		r.denied = r.notGranted(a)
+	default:
+		r.refused = r.notGranted(a)
+	}
+}
+
+// holder returns the grants of a user identified by a header or token. Such users have no groups. The connection caches the last
+// result.
+func (c *clientConn) holder(set *grant.Set, user []byte) *grant.Holder {
+	c = c.memory()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if h := c.granted; h == nil || h.Of() != set || h.User() != string(user) {
+		c.granted = set.Holder(string(user), nil)
+	}
+	return c.granted
+}
+
+// notGranted returns an error page that names the user, the denied resource and what to do next.
+func (r *request) notGranted(a grant.Answer) *page.Problem {
+	what := "this application"
+	switch {
+	case a.Document != nil:
+		what = fmt.Sprintf("the document “%.128s”", a.Document)
+	case a.Path:
+		what = "this address"
+	}
+	who := "You are not signed in"
+	if len(r.user) > 0 {
+		who = "You are signed in as " + string(r.user)
+	}
+	var links []page.Link
+	if r.set.SignIn != nil {
+		links = []page.Link{{Text: "Sign out and use another account", To: r.set.OwnPath + signin.SignOutPath}}
+	}
+	return &page.Problem{
+		Status: http.StatusForbidden, Code: codeNotGranted, Heading: "Access denied", Links: links,
+		Title: who + " and do not have access to " + what + ".\nContact your administrator to request access.",
+	}
+}
+
+// logDenied logs which user was denied access to what.
+func (x *exchange) logDenied() {
+	e := x.d.log.Info().Str(fieldLogUser, x.user).Bytes(fieldLogClient, x.req.client.addr.Text).Str("path", unescapedPath(x.req.Path))
+	if len(x.req.asked.Documents) > 0 {
+		names := make([]string, len(x.req.asked.Documents))
+		for i, name := range x.req.asked.Documents {
+			names[i] = string(name)
+		}
+		e = e.Strs("documents", names)
+	}
+	e.Msg("no grant allows this request: run usher route explain to see what is missing")
+}
+
+// renamesPath reports whether some frameworks use this header instead of the path in the request line.
+func renamesPath(name []byte) bool {
+	return sameName(name, "x-original-url") || sameName(name, "x-rewrite-url")
+}
+
+// Authorization by grants parses a request more strictly than routing does. It considers everything that might name a document, and
+// it refuses requests that different engines could interpret differently.
+
+// readAsked stores the requested path and documents in r.asked. It returns false if the request is ambiguous.
+func (r *request) readAsked() bool {
+	plain, path := r.plainPath, r.Path
+	if !plain {
+		if bytes.IndexByte(path, '%') >= 0 {
+			begin := len(r.scratch)
+			r.scratch = appendUnescaped(r.scratch, path, false)
+			path = r.scratchSince(begin)
+		}
+		if hidesSlash(r.Path) || !r.readsPlainly(path) {
+			return false
+		}
+	}
+	slashed, twoWays := path, !plain && bytes.IndexByte(path, '\\') >= 0 // most engines treat a backslash as a slash
+	if twoWays {
+		slashed = bytes.ReplaceAll(path, []byte(`\`), []byte("/"))
+	}
+	for i := range r.set.Session.Documents {
+		p, ok := &r.set.Session.Documents[i], true
+		switch p.kind {
+		case inPath:
+			if name := p.nameIn(slashed); twoWays {
+				ok = r.askFor(name) && r.askFor(p.nameIn(path))
+			} else if len(name) > 0 { // name is part of the path, which was checked above
+				r.asked.Documents = append(r.asked.Documents, r.askedKey(name, plain))
+			}
+		case inQuery:
+			ok = r.askForParameter(p.name)
+		case inHeader:
+			for f := 0; ok && f < r.Len(); f++ {
+				ok = p.name == "Host" || !sameField(r.Name(f), p.name) || r.askFor(bytes.TrimSpace(r.Value(f)))
+			}
+		}
+		if !ok {
+			return false
+		}
+	}
+	r.asked.Path = r.askedKey(slashed, plain)
+	return true
+}
+
+// askFor adds a decoded document name, unless it is empty, to the requested documents. It returns false if the name is ambiguous.
+func (r *request) askFor(name []byte) bool {
+	if len(name) == 0 {
+		return true
+	}
+	if !r.readsPlainly(name) {
+		return false
+	}
+	r.asked.Documents = append(r.asked.Documents, r.askedKey(name, false))
+	return true
+}
+
+// askedKey normalizes a name as grant.Key does. plain means that the name satisfies isPlain.
+func (r *request) askedKey(name []byte, plain bool) []byte {
+	switch {
+	case plain && !r.set.Session.Names.IgnoreCase:
+		return name
+	case !plain && !norm.NFC.IsNormal(name):
+		name = norm.NFC.Bytes(name)
+	}
+	begin := len(r.scratch)
+	r.scratch = r.set.Session.Names.Fold(append(r.scratch, name...), begin)
+	key := r.scratchSince(begin)
+	for i, c := range key {
+		if c == '\\' {
+			key[i] = '/'
+		}
+	}
+	return key
+}
+
+// isPlain reports whether every engine takes a raw path literally. That is true of most paths: they have only letters, digits and a
+// few punctuation marks, and no adjacent dots or slashes.
+func isPlain(path []byte) bool {
+	last := letterByte
+	for _, c := range path {
+		kind := pathBytes[c]
+		if kind == otherByte || kind == markByte && last == markByte {
+			return false
+		}
+		last = kind
+	}
+	return len(path) > 0 && path[len(path)-1] != '.'
+}
+
+type pathByte uint8
+
+const (
+	otherByte  pathByte = iota // may have a special meaning
+	letterByte                 // a letter, a digit, or punctuation without a special meaning
+	markByte                   // dot or slash
+)
+
+var pathBytes = func() (kinds [256]pathByte) {
+	for c := range len(kinds) {
+		switch {
+		case c == '.', c == '/':
+			kinds[c] = markByte
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '-', c == '_', c == '~':
+			kinds[c] = letterByte
+		}
+	}
+	return kinds
+}()
+
+// hidesSlash reports whether a raw path contains an encoded slash, which only some engines treat as part of a name.
+func hidesSlash(raw []byte) bool {
+	for i := range raw {
+		if raw[i] == '%' {
+			if c := unhexPair(raw[i+1:]); c == '/' || c == '\\' {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// readsPlainly reports whether all engines interpret a decoded path or name the same way. It must have no dot segments, double
+// slashes, semicolon parameters, control characters, or escapes that could be decoded again. If names are case-insensitive, the
+// engines run on Windows, which also drops trailing dots and spaces from names.
+func (r *request) readsPlainly(b []byte) bool {
+	begin := 0 // start of the current segment
+	for i := 0; i <= len(b); i++ {
+		if i == len(b) || b[i] == '/' || b[i] == '\\' {
+			segment := b[begin:i]
+			if len(segment) == 0 && 0 < i && i < len(b) || string(segment) == "." || string(segment) == ".." {
+				return false
+			}
+			if n := len(segment); n > 0 && r.set.Session.Names.IgnoreCase && (segment[n-1] == '.' || segment[n-1] == ' ') {
+				return false
+			}
+			begin = i + 1
+			continue
+		}
+		switch c := b[i]; {
+		case c < ' ', c == 0x7f, c == ';', c == 0xc2 && i+1 < len(b) && b[i+1] < 0xa0, // U+0080 to U+009F
+			c == '%' && isEncoded(b[i+1:]):
+			return false
+		}
+	}
+	return utf8.Valid(b)
+}
+
+// isEncoded reports whether b, the text after a %, forms an escape: two hex digits or, on Windows, u and four hex digits.
+func isEncoded(b []byte) bool {
+	digits := 2
+	if len(b) > 0 && b[0]|0x20 == 'u' {
+		b, digits = b[1:], 4
+	}
+	return len(b) >= digits && !slices.ContainsFunc(b[:digits], func(c byte) bool { return !isHex(c) })
+}
+
+func hasEncoded(b []byte) bool {
+	for i, c := range b {
+		if c == '%' && isEncoded(b[i+1:]) {
+			return true
+		}
+	}
+	return false
+}
+
+// nameIn returns the document name in a decoded path, or nil. The other segments are matched case-insensitively.
+func (p *Pattern) nameIn(path []byte) (name []byte) {
+	rest, more := path[1:], true
+	for i, want := range p.segments {
+		if !more {
+			return nil
+		}
+		var segment []byte
+		segment, rest, more = p.cut(i, rest)
+		switch {
+		case i == p.at:
+			name = segment
+		case want != "*" && !sameWord(segment, want):
+			return nil
+		}
+	}
+	return name
+}
+
+// askForParameter adds the values of all query parameters called name to the requested documents. It also splits at semicolons, as
+// some engines do.
+func (r *request) askForParameter(name string) bool {
+	query, more := r.Query, true
+	for more {
+		var pair []byte
+		pair, query, more = bytes.Cut(query, []byte("&"))
+		for whole, parts := bytes.IndexByte(pair, ';') < 0, true; parts; {
+			var part []byte
+			part, pair, parts = bytes.Cut(pair, []byte(";"))
+			key, value, _ := bytes.Cut(part, []byte("="))
+			if bytes.IndexByte(key, '%') >= 0 || bytes.IndexByte(key, '+') >= 0 {
+				key = []byte(plainName(string(key)))
+			}
+			if hasEncoded(key) {
+				return false
+			}
+			if !isParameter(key, name) {
+				continue
+			}
+			if !whole || !wellEscaped(value) {
+				return false
+			}
+			begin := len(r.scratch)
+			r.scratch = appendUnescaped(r.scratch, value, true)
+			if !r.askFor(r.scratchSince(begin)) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// isParameter reports whether an engine might treat a decoded key as the parameter name. Some engines ignore case, read name[] as a
+// list, or equate a_name with a.name.
+func isParameter(key []byte, name string) bool {
+	list, _, _ := bytes.Cut(key, []byte("["))
+	return sameWord(list, name) || sameField(list, name) || sameField(key, name)
+}
+
+// sameWord compares case-insensitively.
+func sameWord(b []byte, word string) bool {
+	return string(b) == word || len(b) <= 3*len(word) && strings.EqualFold(string(b), word) // converting a short slice does not allocate
+}
+
+// sameField compares header names as engines do. See foldName.
+func sameField(name []byte, as string) bool {
+	if len(name) != len(as) {
+		return false
+	}
+	for i, c := range name {
+		if foldByte(c) != foldByte(as[i]) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,321 @@
+package door
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/ushercluster/usher/agent/door/page"
+)
+
+func TestCensus(t *testing.T) {
+	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
+	var c connCounter
+	l := limits{all: 4, perAddr: 2}
+	for i, step := range []struct {
+		addr  netip.Addr
+		leave bool
+		want  error
+	}{
+		{a, false, nil}, {a, false, nil}, {a, false, errTooManyOfAddress}, {b, false, nil}, {netip.Addr{}, false, nil},
+		{netip.Addr{}, false, errTooMany}, {b, false, errTooMany}, {a, true, nil}, {a, false, nil}, {a, true, nil}, {a, true, nil},
+		{b, true, nil}, {netip.Addr{}, true, nil},
+	} {
+		if step.leave {
+			c.leave(step.addr)
+			continue
+		}
+		if err := c.enter(step.addr, l); !errors.Is(err, step.want) {
+			t.Errorf("step %d: %v, want %v", i, err, step.want)
+		}
+	}
+	if c.count() != 0 || len(c.perAddr) != 0 {
+		t.Errorf("%d are counted in the end, of %d addresses", c.count(), len(c.perAddr))
+	}
+	for range 100 {
+		if err := c.enter(a, limits{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestConnectionLimits(t *testing.T) {
+	for _, c := range []struct{ descriptors, set, want int }{
+		{0, 0, 0}, {0, 7, 7}, {1256, 0, 500}, {1256, 100, 100}, {1256, 900, 500}, {100, 0, 1},
+	} {
+		d := &Door{cfg: Config{Descriptors: c.descriptors, Settings: func() *Settings {
+			return &Settings{Traffic: TrafficSettings{MaxConnections: c.set}}
+		}}}
+		if l := d.connectionLimits(); l.all != c.want {
+			t.Errorf("%d descriptors, %d set: %d, want %d", c.descriptors, c.set, l.all, c.want)
+		}
+	}
+}
+
+// A connection over the limit gets an error response, and closing one frees a slot.
+func TestTooManyConnections(t *testing.T) {
+	bubble(t, 1, func(s *site) {
+		nd := s.nodes[0]
+		open := func() net.Conn {
+			c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
+			if err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			return c
+		}
+		told := func() (int, string) {
+			c := open()
+			defer c.Close()
+			_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+			_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = io.Copy(io.Discard, resp.Body)
+			return resp.StatusCode, resp.Header.Get("Retry-After") + resp.Header.Get(page.HeaderError)
+		}
+		s.change(func(c *Settings) { c.Traffic.MaxConnections = 2 })
+		first, second := open(), open()
+		if status, why := told(); status != 503 || why != "5too_many_connections" {
+			t.Errorf("the third: %d %s", status, why)
+		}
+		s.change(func(c *Settings) { c.Traffic.MaxConnections, c.Traffic.MaxConnectionsPerAddress = 0, 2 })
+		if status, why := told(); status != 429 || why != "5too_many_connections_of_address" {
+			t.Errorf("the third of an address: %d %s", status, why)
+		}
+		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("10.9.0.0/16") })
+		if status, _ := told(); status != 200 {
+			t.Errorf("the third of a proxy: %d", status)
+		}
+		s.change(func(c *Settings) { c.TrustedNetworks = nil })
+		_ = first.Close()
+		synctest.Wait()
+		time.Sleep(time.Second)
+		if status, _ := told(); status != 200 {
+			t.Errorf("when one has gone: %d", status)
+		}
+		_ = second.Close()
+		time.Sleep(2 * time.Second)
+		if n := nd.door.conns.count(); n != 0 {
+			t.Errorf("%d connections are counted in the end", n)
+		}
+	})
+}
+
+// A client that resets many requests is delayed, even on a new connection. Other addresses are unaffected.
+func TestDelayAfterResets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &Door{cfg: Config{Now: time.Now}}
+		c := &clientConn{}
+		for range resetsFree {
+			c.streams.resets.Add(d.cfg.Now(), 1, resetsPerSecond)
+		}
+		if w := d.delayAfterResets(c); w != 0 {
+			t.Errorf("a browser waits %v", w)
+		}
+		for range 100 {
+			c.streams.resets.Add(d.cfg.Now(), 1, resetsPerSecond)
+		}
+		if w := d.delayAfterResets(c); w != 100*waitPerReset {
+			t.Errorf("after 100 too many it waits %v", w)
+		}
+		of := func(addr netip.Addr) *clientConn { return &clientConn{streams: streams{addr: addr}} }
+		abuser, user := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
+		take := func(addr netip.Addr, n int) {
+			for range n {
+				d.countReset(of(addr))
+			}
+		}
+		take(abuser, resetsFreeOfAddr)
+		if got := d.delayAfterResets(of(abuser)); got != 0 {
+			t.Errorf("after what is free it waits %v", got)
+		}
+		take(abuser, 20)
+		if got := d.delayAfterResets(of(abuser)); got != 20*waitPerReset {
+			t.Errorf("after 20 more it waits %v", got)
+		}
+		take(abuser, 100_000)
+		take(netip.Addr{}, 100_000)
+		if a, u, p := d.delayAfterResets(of(abuser)), d.delayAfterResets(of(user)), d.delayAfterResets(of(netip.Addr{})); a != longestWait || u != 0 || p != 0 {
+			t.Errorf("it waits %v, another address %v, a trusted proxy %v", a, u, p)
+		}
+		time.Sleep(3 * time.Second)
+		kept := d.resets.Sweep(time.Now(), resetsPerSecondAddr)
+		if got := d.delayAfterResets(of(abuser)); got != 0 || kept != 0 {
+			t.Errorf("five seconds later it waits %v, %d addresses are kept", got, kept)
+		}
+	})
+}
+
+func TestStreamLimits(t *testing.T) {
+	for _, c := range []struct {
+		descriptors int
+		want        limits
+	}{
+		{0, limits{4096, 1024}}, {262144, limits{4096, 1024}}, {1256, limits{250, 62}}, {100, limits{1, 1}},
+	} {
+		d := &Door{cfg: Config{Descriptors: c.descriptors}}
+		if l := d.streamLimits(); l != c.want {
+			t.Errorf("%d descriptors: %v, want %v", c.descriptors, l, c.want)
+		}
+	}
+}
+
+// secureBeside returns two TLS doors, the second of which owns an engine with the handler h.
+func secureBeside(t *testing.T, h http.HandlerFunc, change func(*Config)) (*pair, *http.Client) {
+	cert, pool := certificate(t)
+	engine := httptest.NewServer(h)
+	t.Cleanup(engine.Close)
+	p := newPairBeside(t, httpEngine{engine}, func(c *Config) {
+		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
+		change(c)
+	})
+	client := secureClient(p, 1, pool, true)
+	t.Cleanup(client.CloseIdleConnections)
+	return p, client
+}
+
+// waiting is an engine that signals each request and blocks until it is released or the client disconnects.
+type waiting struct {
+	come chan struct{}
+	let  chan struct{}
+}
+
+func newWaiting() *waiting {
+	return &waiting{come: make(chan struct{}, 1000), let: make(chan struct{})}
+}
+
+func (e *waiting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	e.come <- struct{}{}
+	select {
+	case <-e.let:
+		_, _ = io.WriteString(w, "ok")
+	case <-r.Context().Done():
+	}
+}
+
+// The first request of a connection is always accepted. Further ones are limited, and finishing one frees a slot.
+func TestTooManyStreams(t *testing.T) {
+	engine := newWaiting()
+	// 8 extra streams, 2 per address
+	p, client := secureBeside(t, engine.ServeHTTP, func(c *Config) { c.Descriptors = otherDescriptors + 4*8 })
+	ask := func() (int, string) {
+		resp, err := client.Get("https://" + p.users[1].Addr().String() + "/")
+		if err != nil {
+			return 0, err.Error()
+		}
+		defer resp.Body.Close()
+		_, _ = io.Copy(io.Discard, resp.Body)
+		return resp.StatusCode, resp.Header.Get("Retry-After") + resp.Header.Get(page.HeaderError)
+	}
+	var wait sync.WaitGroup
+	for range 3 {
+		wait.Go(func() {
+			if status, why := ask(); status != http.StatusOK {
+				t.Errorf("one that has a place: %d %s", status, why)
+			}
+		})
+		<-engine.come
+	}
+	if status, why := ask(); status != http.StatusTooManyRequests || why != "5too_many_requests_of_address" {
+		t.Errorf("one more of an address: %d %s", status, why)
+	}
+	d := p.doors[1]
+	other := netip.Addr{}
+	for range 6 {
+		if err := d.streams.enter(other, d.streamLimits()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if status, why := ask(); status != http.StatusServiceUnavailable || why != "5too_many_requests" {
+		t.Errorf("one more of all: %d %s", status, why)
+	}
+	for range 6 {
+		d.streams.leave(other)
+	}
+	close(engine.let)
+	wait.Wait()
+	if status, why := ask(); status != http.StatusOK {
+		t.Errorf("when all have gone: %d %s", status, why)
+	}
+	d.Close() // waits until all requests are unregistered
+	if n := d.streams.count(); n != 0 {
+		t.Errorf("%d are counted in the end", n)
+	}
+}
+
+// A connection that keeps resetting requests is closed, but not that of a browser whose user navigates away.
+func TestTooManyResets(t *testing.T) { synctest.Test(t, tooManyResets) }
+
+// tooManyResets needs fake time, because the door limits the rate of resets.
+func tooManyResets(t *testing.T) {
+	cert, pool := certificate(t)
+	nw := inMemory()
+	engine := &recorder{l: nw.listen(t), net: nw} // It accepts no connection, so no request gets a response.
+	p := newPairOn(t, nw, engine, func(c *Config) {
+		c.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
+	})
+	conn := tls.Client(p.dial(t, 1), &tls.Config{RootCAs: pool, ServerName: "app.example", MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"}})
+	defer conn.Close()
+	_, _ = io.WriteString(conn, http2.ClientPreface)
+	frames := http2.NewFramer(conn, conn)
+	_ = frames.WriteSettings()
+	var head bytes.Buffer
+	fields := hpack.NewEncoder(&head)
+	for _, f := range [][2]string{{":method", "GET"}, {":scheme", "https"}, {":authority", "app.example"}, {":path", "/"}} {
+		_ = fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1], Sensitive: true}) // the same bytes each time
+	}
+	stream := uint32(1)
+	takeBack := func(n int) error {
+		for range n {
+			_ = frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: head.Bytes(), EndStream: true, EndHeaders: true})
+			_ = frames.WriteRSTStream(stream, http2.ErrCodeCancel)
+			stream += 2
+		}
+		_ = frames.WritePing(false, [8]byte{1}) // the read below reports any failure
+		for {
+			f, err := frames.ReadFrame()
+			if err != nil {
+				return err
+			}
+			if f, is := f.(*http2.PingFrame); is && f.IsAck() { // the door has processed all earlier frames
+				synctest.Wait()
+				return nil
+			}
+		}
+	}
+	const atOnce = 50 // the door refuses more than 100 concurrent streams
+	for range resetsAtOnce / atOnce {
+		if err := takeBack(atOnce); err != nil {
+			t.Fatalf("a browser's connection: %v", err)
+		}
+	}
+	if err := takeBack(0); err != nil {
+		t.Fatalf("a browser's connection: %v", err)
+	}
+	var err error
+	for range resetsAtOnce / atOnce {
+		if err = takeBack(atOnce); err != nil {
+			break
+		}
+	}
+	if err == nil || isTimeoutError(err) {
+		t.Errorf("the connection is still there: %v", err)
+	}
+}

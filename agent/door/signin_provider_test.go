@@ -1,0 +1,528 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/signin"
+)
+
+// TestProviderFaultIsNamed checks that users read what is wrong with the provider, and no advice about cookies.
+func TestProviderFaultIsNamed(t *testing.T) {
+	claim := func(name string, value any) func(*oidctest.Provider) {
+		return func(p *oidctest.Provider) { p.Change = func(_, claims map[string]any) { claims[name] = value } }
+	}
+	for want, change := range map[string]func(*oidctest.Provider){
+		"another issuer":      claim("iss", "https://other.example"),
+		"another application": claim("aud", "wiki"),
+		"expired":             claim("exp", 1),
+		"secret":              func(p *oidctest.Provider) { p.Secret = "new" },
+		"userinfo": func(p *oidctest.Provider) {
+			p.User = map[string]any{"sub": "a"}
+			p.Serve = func(w http.ResponseWriter, r *http.Request) bool {
+				if r.URL.Path == "/userinfo" {
+					w.WriteHeader(http.StatusUnauthorized)
+				}
+				return r.URL.Path == "/userinfo"
+			}
+		},
+	} {
+		signInBubble(t, 1, func(s *signInSite) {
+			change(s.provider)
+			b := s.browser()
+			defer b.leaveConnections()
+			a, at := s.open(b, "/", s.nodes...)
+			for range maxTries + 1 { // the user reloads the error page
+				if a.code == "sign_in_provider" {
+					a, at = s.open(b, at, s.nodes...)
+				}
+			}
+			// a userinfo error may affect only one user
+			if why := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") {
+				t.Errorf("%s: the status says %q", want, why)
+			}
+			if _, status := s.nodes[0].door.readStatus(); status != http.StatusOK {
+				t.Errorf("%s: load balancers get %d", want, status)
+			}
+			if a.code != "sign_in_provider" || !strings.Contains(a.body, want) || strings.Contains(a.body, "cookies") || strings.Contains(a.body, "other.example") {
+				t.Errorf("%s: %d %s %s", want, a.status, a.code, a.body[strings.LastIndex(a.body, "<h1"):])
+			}
+		})
+	}
+}
+
+// TestLogoutWithoutSessionInIDToken checks that a logout ends the user's sign-ins whose session is unknown, and no others.
+func TestLogoutWithoutSessionInIDToken(t *testing.T) {
+	signInBubble(t, 2, func(s *signInSite) {
+		unknown, desk, ben := s.signInBy(""), s.signInBy("desk"), s.browser()
+		defer unknown.leaveConnections()
+		defer desk.leaveConnections()
+		defer ben.leaveConnections()
+		s.signIn(ben, "ben")
+		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK {
+			t.Fatal(a.status)
+		}
+		time.Sleep(2 * time.Second)
+		if a := unknown.get(s.nodes[1], "/data"); a.status != http.StatusUnauthorized || s.sessions() != 2 {
+			t.Errorf("got %d, and there are %d sessions", a.status, s.sessions())
+		}
+		desk.ok(s.nodes[1], "/data")
+		ben.ok(s.nodes[1], "/data")
+	})
+}
+
+// samlBubbleAt is samlBubble with two doors in a cluster at the given feature level.
+func samlBubbleAt(t *testing.T, level uint32, f func(*samlSite)) {
+	t.Helper()
+	signInBubbleWith(t, 2, func(_ *node, c *Config) {
+		directory := c.Directory
+		c.Directory = func() *peers.Directory {
+			dir := *directory()
+			dir.FeatureLevel = level
+			return &dir
+		}
+	}, func(inner *signInSite) {
+		s := &samlSite{inner, &samltest.Provider{Address: samlKeys.Address, Key: samlKeys.Key, Certificate: samlKeys.Certificate}}
+		s.change(func(c *Settings) { c.SignIn = s.samlSettings(account.Everybody) })
+		f(s)
+	})
+}
+
+func TestRelayStateIsShort(t *testing.T) {
+	for level, short := range map[uint32]bool{9: false, 10: true} {
+		samlBubbleAt(t, level, func(s *samlSite) {
+			b := s.browser()
+			defer b.leaveConnections()
+			tabs := map[string]url.Values{}
+			for _, path := range []string{"/doc/sales?year=2026", "/" + strings.Repeat("x", pass.MaxPath-1)} {
+				tabs[path] = s.begin(b, s.nodes[0], path)
+				if n := len(tabs[path].Get("RelayState")); n <= 80 != short {
+					t.Errorf("level %d: RelayState has %d bytes", level, n)
+				}
+			}
+			for _, letter := range "abc" {
+				path := "/" + strings.Repeat(string(letter), pass.MaxPath-1)
+				tabs[path] = s.begin(b, s.nodes[0], path)
+			}
+			size := 0
+			for _, value := range b.cookies {
+				size += len(value)
+			}
+			if size > 3<<10 {
+				t.Errorf("level %d: five tabs have %d bytes of cookies", level, size)
+			}
+			for path, form := range tabs {
+				if to := s.follow(b, s.nodes[0], s.post(b, s.nodes[1], form)).header.Get("Location"); to != signInURL+path {
+					t.Errorf("level %d: %.20s leads to %.60s", level, path, to)
+				}
+			}
+		})
+	}
+}
+
+func TestSessionNotOnOrAfter(t *testing.T) {
+	for level, after := range map[uint32]int{9: http.StatusOK, 10: http.StatusUnauthorized} {
+		samlBubbleAt(t, level, func(s *samlSite) {
+			b, n := s.browser(), s.nodes[0]
+			defer b.leaveConnections()
+			s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued }
+			if a := s.post(b, n, s.begin(b, n, "/")); a.code != "sign_in_provider" {
+				t.Errorf("level %d, a session that has ended: %d %s", level, a.status, a.code)
+			}
+			s.saml.Answer = func(a *samltest.Answer) { a.SessionEnd = a.Issued.Add(time.Minute) }
+			s.follow(b, n, s.post(b, n, s.begin(b, n, "/")))
+			time.Sleep(58 * time.Second)
+			b.ok(s.nodes[1], "/data")
+			time.Sleep(2 * time.Second)
+			if a := b.get(s.nodes[1], "/data"); a.status != after {
+				t.Errorf("level %d, after the session's end: %d", level, a.status)
+			}
+		})
+	}
+}
+
+func TestSignInAtAHostWithoutEngines(t *testing.T) {
+	signInBubble(t, 1, func(s *signInSite) {
+		b := s.browser()
+		defer b.leaveConnections()
+		if a, at := s.open(b, "/usher/sign-in", s.nodes...); a.status != http.StatusOK || at != "/" {
+			t.Errorf("with an engine: %d at %s", a.status, at)
+		}
+		s.change(func(c *Settings) {
+			own := *c
+			own.Application = ApplicationSettings{Name: "grafana", Hosts: []string{"grafana.example"}}
+			c.AddApplications([]*Settings{&own}, func(string) string { return "grafana" })
+		})
+		for _, path := range []string{"/usher/sign-in", "/usher/sign-in?done"} {
+			b.cookies = map[string]string{}
+			if a, at := s.open(b, path, s.nodes...); a.status != http.StatusOK || !strings.Contains(a.body, "You are signed in as ada.") {
+				t.Errorf("%s without an engine: %d %s at %s", path, a.status, a.code, at)
+			}
+		}
+	})
+}
+
+func TestPublicKeysAtAPrefix(t *testing.T) {
+	for _, strip := range []bool{false, true} {
+		signInBubble(t, 1, func(s *signInSite) {
+			s.change(func(c *Settings) {
+				var all []*Settings
+				for _, name := range []string{"grafana", "sense"} {
+					own := *c
+					own.Application = ApplicationSettings{Name: name, Hosts: []string{"apps.example/" + name + "/"}, StripPrefix: strip}
+					own.Assertion = Assert([]string{"X-Id"}, func([]byte, string) []byte { return nil }, func() (string, []byte) { return "text/plain", []byte("keys of " + name) })
+					all = append(all, &own)
+				}
+				c.AddApplications(all, ownerByName)
+			})
+			b := s.browser()
+			defer b.leaveConnections()
+			b.host = "apps.example"
+			for path, want := range map[string]string{"/grafana/usher/keys": "grafana", "/sense/usher/keys": "sense", "/usher/keys": "grafana"} {
+				if a := b.get(s.nodes[0], path); a.status != http.StatusOK || a.body != "keys of "+want {
+					t.Errorf("%s, strip %v: %d %q", path, strip, a.status, a.body)
+				}
+			}
+			for _, path := range []string{"/grafana/api/usher/keys", "/grafana/usher/keys/x", "/grafana/keys"} {
+				if a := b.get(s.nodes[0], path); a.status != http.StatusUnauthorized {
+					t.Errorf("%s, strip %v: %d", path, strip, a.status)
+				}
+			}
+			b.host = "other.example"
+			if a := b.get(s.nodes[0], "/usher/keys"); a.status != http.StatusNotFound {
+				t.Errorf("another host: %d", a.status)
+			}
+		})
+	}
+}
+
+// TestRefusesWithoutProviderOrSettings checks that only a door that serves nobody asks load balancers to avoid it.
+func TestRefusesWithoutProviderOrSettings(t *testing.T) {
+	signInBubble(t, 1, func(s *signInSite) {
+		check := func(want string, wantStatus int) {
+			t.Helper()
+			d := s.nodes[0].door
+			if a := s.browser().get(s.nodes[0], "/usher/status", "Connection", "close"); !strings.Contains(d.Refuses(), want) || a.status != wantStatus {
+				t.Errorf("got %q and %d, want %q and %d", d.Refuses(), a.status, want, wantStatus)
+			}
+		}
+		s.change(func(c *Settings) { in := *c.SignIn; in.Provider = nil; c.SignIn = &in })
+		check("no provider", http.StatusOK)
+		s.change(func(c *Settings) { c.Application = ClosedSettings().Application })
+		check("cannot use the cluster's settings", http.StatusServiceUnavailable)
+	})
+}
+
+// TestWithdrawnKey checks that an open connection stops accepting a token a minute after its key has left the key set.
+func TestWithdrawnKey(t *testing.T) {
+	for _, source := range []string{"jwt", "sign-in"} {
+		signInBubble(t, 1, func(s *signInSite) {
+			var withdrawn atomic.Bool
+			verify := func(string) (string, time.Time, error) {
+				if withdrawn.Load() {
+					return "", time.Time{}, errors.New("no key")
+				}
+				return "ada", time.Now().Add(time.Hour), nil
+			}
+			s.change(func(c *Settings) {
+				if source == "jwt" {
+					c.SignIn, c.User = nil, UserHeader("Authorization", false)
+					c.User.Identify = verify
+					return
+				}
+				c.SignIn.Programs = func(token string) (*signin.Program, error) {
+					name, until, err := verify(token)
+					return &signin.Program{User: name, Until: until}, err
+				}
+			})
+			b := s.browser()
+			defer b.leaveConnections()
+			for _, want := range []int{http.StatusOK, http.StatusOK, http.StatusUnauthorized} {
+				if a := b.get(s.nodes[0], "/data", "Authorization", "Bearer a.b.c"); a.status != want {
+					t.Errorf("%s: got %d, want %d", source, a.status, want)
+				}
+				withdrawn.Store(true)
+				time.Sleep(31 * time.Second)
+			}
+		})
+	}
+}
+
+// logOut sends a logout token to a door, as the provider would.
+func (s *signInSite) logOut(token string) answer {
+	s.t.Helper()
+	b := s.browser()
+	defer b.leaveConnections()
+	a, err := b.do(s.nodes[0], http.MethodPost, "/usher/sign-in/logout", url.Values{"logout_token": {token}}.Encode())
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return a
+}
+
+// signInBy signs Ada in with a new browser and the given provider session.
+func (s *signInSite) signInBy(session string) *browser {
+	b := s.browser()
+	s.provider.User = map[string]any{"sub": "a", "sid": session, "preferred_username": "ada", "groups": []string{"finance"}}
+	s.open(b, "/", s.nodes...)
+	b.ok(s.nodes[0], "/data")
+	return b
+}
+
+// TestLogoutOfOneBrowser checks that a logout on the phone does not end the user's sign-in on the desktop.
+func TestLogoutOfOneBrowser(t *testing.T) {
+	signInBubble(t, 2, func(s *signInSite) {
+		phone, desk := s.signInBy("phone"), s.signInBy("desk")
+		defer phone.leaveConnections()
+		defer desk.leaveConnections()
+		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "phone"})); a.status != http.StatusOK || a.header.Get("Cache-Control") != "no-store" {
+			t.Fatalf("%d %v", a.status, a.header)
+		}
+		time.Sleep(2 * time.Second)
+		if a := phone.get(s.nodes[1], "/data"); a.status != http.StatusUnauthorized || s.sessions() != 1 {
+			t.Errorf("the phone gets %d, and there are %d sessions", a.status, s.sessions())
+		}
+		desk.ok(s.nodes[1], "/data")
+	})
+}
+
+// TestLogoutsThatDoNotCount checks that only a fresh logout token from the provider for this site signs a user out.
+func TestLogoutsThatDoNotCount(t *testing.T) {
+	signInBubble(t, 1, func(s *signInSite) {
+		b := s.signInBy("desk")
+		defer b.leaveConnections()
+		with := func(name string, value any) string {
+			return s.provider.LogoutToken(map[string]any{"sub": "a", name: value})
+		}
+		tokens := map[string]string{
+			"none": "", "garbage": "a.b.c", "for another client": with("aud", "other"), "of another issuer": with("iss", "https://other.example"),
+			"an ID token": with("events", nil), "with a nonce": with("nonce", "n"), "of nobody": with("sub", nil),
+			"expired": with("exp", time.Now().Add(-time.Minute).Unix()), "old": with("iat", time.Now().Add(-time.Hour).Unix()),
+			"by another key": oidctest.New(s.provider.Issuer, "usher", "secret").LogoutToken(map[string]any{"sub": "a"}),
+		}
+		s.provider.Change = func(header, _ map[string]any) { header["alg"] = "none" }
+		tokens["not signed"] = with("sid", nil)
+		for name, token := range tokens {
+			if a := s.logOut(token); a.status != http.StatusBadRequest {
+				t.Errorf("%s: %d", name, a.status)
+			}
+		}
+		b.ok(s.nodes[0], "/data")
+		for range failuresAtOnce {
+			s.logOut("a.b.c")
+		}
+		if a := s.logOut("a.b.c"); a.status != http.StatusTooManyRequests {
+			t.Errorf("garbage without end: %d", a.status)
+		}
+	})
+}
+
+// TestLogoutIsNotLost checks that a logout works from a network that is not allowed and without a quorum, because providers send it
+// only once.
+func TestLogoutIsNotLost(t *testing.T) {
+	signInBubble(t, 1, func(s *signInSite) {
+		b := s.signInBy("desk")
+		defer b.leaveConnections()
+		s.deaf.Store(true)
+		s.change(func(c *Settings) { c.AllowNetworks = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")} })
+		if a := s.logOut(s.provider.LogoutToken(map[string]any{"sid": "desk"})); a.status != http.StatusServiceUnavailable {
+			t.Errorf("without a majority: %d", a.status)
+		}
+		s.change(func(c *Settings) { c.AllowNetworks = nil })
+		s.deaf.Store(false)
+		time.Sleep(signOutRetry + time.Second)
+		if a := b.get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
+			t.Errorf("%d", a.status)
+		}
+	})
+}
+
+// TestLogoutEndsAllHosts checks that a logout signs the browser out of all hosts, even those whose cookie comes from an earlier
+// provider session.
+func TestLogoutEndsAllHosts(t *testing.T) {
+	hostsBubble(t, func(s *signInSite) {
+		v := s.traveller()
+		defer v.leave()
+		s.provider.User = map[string]any{"sub": "a", "sid": "morning", "preferred_username": "ada", "groups": []string{"finance"}}
+		v.lands(wikiURL + "/")
+		time.Sleep(time.Hour + time.Minute)
+		s.provider.User = map[string]any{"sub": "a", "sid": "noon", "preferred_username": "ada", "groups": []string{"finance"}}
+		v.lands(signInURL + "/")
+		v.at(wikiURL).ok(s.nodes[0], "/data")
+		s.logOut(s.provider.LogoutToken(map[string]any{"sub": "a", "sid": "noon"}))
+		time.Sleep(4 * time.Second)
+		if a := v.at(wikiURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized || s.sessions() != 0 {
+			t.Errorf("the other host answers %d, and there are %d sessions", a.status, s.sessions())
+		}
+	})
+}
+
+// TestSignOutAtAStrictHost checks that a cookie that has expired on a strict host can still be used to sign out of the other hosts.
+func TestSignOutAtAStrictHost(t *testing.T) {
+	testtier.Slow(t, "it simulates an hour for each of three cases")
+	for name, leave := range map[string]func(*signInSite, *traveller){
+		"she signs out":               func(*signInSite, *traveller) {},
+		"she signs in again, and out": func(_ *signInSite, v *traveller) { v.lands(signInURL + "/") },
+		"somebody else signs in, and out": func(s *signInSite, v *traveller) {
+			s.provider.User = map[string]any{"sub": "b", "preferred_username": "ben", "groups": []string{"finance"}}
+			v.lands(signInURL + "/")
+		},
+	} {
+		hostsBubble(t, func(s *signInSite) {
+			s.change(func(c *Settings) {
+				s.addWiki(c, s.settings(signInURL, oidc.Everybody))
+				c.SignIn.Strict = true // the wiki has its own copy of the settings
+			})
+			v := s.traveller()
+			defer v.leave()
+			v.lands(wikiURL + "/")
+			time.Sleep(time.Hour + strictGrace)
+			v.at(wikiURL).ok(s.nodes[0], "/data")
+			if a := v.at(signInURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
+				t.Errorf("%s: the strict host answers %d", name, a.status)
+			}
+			leave(s, v)
+			if _, err := v.at(signInURL).do(s.nodes[0], http.MethodPost, "/usher/sign-out", ""); err != nil {
+				t.Fatal(err)
+			}
+			if a := v.at(wikiURL).get(s.nodes[0], "/data"); a.status != http.StatusUnauthorized {
+				t.Errorf("%s: the other host answers %d", name, a.status)
+			}
+		})
+	}
+}
+
+// members records the calls to Config.Member.
+type members struct {
+	mu   sync.Mutex
+	rows []string
+}
+
+func (l *members) at(_ *node, c *Config) {
+	c.Member = func(_ context.Context, m signin.Membership) error {
+		row := []string{m.User}
+		for _, g := range []string{"finance", "sales", "cn=board,dc=corp"} {
+			if m.In(g) {
+				row = append(row, g)
+			}
+		}
+		if m.Opens {
+			row = append(row, "opens")
+		}
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.rows = append(l.rows, strings.Join(row, " "))
+		return fmt.Errorf("nobody can take note") // this error must not block any user
+	}
+}
+
+func (l *members) are(t *testing.T, want ...string) {
+	t.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if diff := cmp.Diff(want, l.rows); diff != "" {
+		t.Error(diff)
+	}
+	l.rows = nil
+}
+
+// TestProviderTellsGroups checks that a user's groups are reported at each sign-in and when a session opens, and that a user who is
+// no longer allowed is reported without groups.
+func TestProviderTellsGroups(t *testing.T) {
+	var told members
+	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
+		allow := "group:finance"
+		s.change(func(c *Settings) { c.SignIn = s.settings(signInURL, allow, "group:sales") })
+		groups := func(names ...string) {
+			s.provider.Lock()
+			s.provider.User["groups"] = names
+			s.provider.Unlock()
+		}
+		b := s.browser()
+		defer b.leaveConnections()
+		s.signIn(b, "ada")
+		told.are(t, "ada finance", "ada finance opens")
+		b.ok(s.nodes[0], "/doc/a")
+		told.are(t)
+		groups("sales")
+		time.Sleep(time.Hour)
+		s.open(b, "/doc/a", s.nodes[0])
+		told.are(t, "ada sales", "ada sales opens")
+		groups("other")
+		time.Sleep(time.Hour)
+		if a, _ := s.open(b, "/doc/a", s.nodes[0]); a.code != "sign_in_not_allowed" {
+			t.Errorf("%d %s", a.status, a.code)
+		}
+		told.are(t, "ada")
+	})
+}
+
+// TestDirectoryTellsGroups is TestProviderTellsGroups for password sign-ins and their rechecks.
+func TestDirectoryTellsGroups(t *testing.T) {
+	var told members
+	signInBubbleWith(t, 1, told.at, func(s *signInSite) {
+		people := &fakeAccounts{people: map[string]*person{"ada": {password: "p", groups: []string{"finance", "CN=Board, DC=corp"}}}}
+		s.change(func(c *Settings) {
+			c.SignIn.Provider, c.SignIn.Accounts = nil, people
+			c.Gate = c.SignIn
+		})
+		b := s.browser()
+		defer b.leaveConnections()
+		if a := b.send(s.nodes[0], s.formAt(b, s.nodes[0], "/"), "ada", "p"); a.status != http.StatusOK {
+			t.Fatal(a.body)
+		}
+		told.are(t, "ada finance cn=board,dc=corp")
+		b.ok(s.nodes[0], "/data")
+		told.are(t, "ada finance cn=board,dc=corp opens")
+		people.change("ada", func(p *person) { p.groups = []string{"sales"} })
+		time.Sleep(time.Hour)
+		s.open(b, "/doc/a", s.nodes[0])
+		told.are(t, "ada sales", "ada sales opens")
+		people.change("ada", func(p *person) { p.closed = true })
+		time.Sleep(time.Hour)
+		if a := b.get(s.nodes[0], "/doc/a", "Accept", "text/html"); a.status != http.StatusForbidden {
+			t.Errorf("%d", a.status)
+		}
+		told.are(t, "ada")
+	})
+}
+
+// TestSignInHeaderFitsAProxyBuffer: nginx answers 502 if a response's header section exceeds 4 KiB. A user's groups must not cause
+// that, and a group that a grant names must survive.
+func TestSignInHeaderFitsAProxyBuffer(t *testing.T) {
+	signInBubble(t, 1, func(s *signInSite) {
+		var groups []string
+		for i := range 1000 {
+			groups = append(groups, fmt.Sprint("g", i))
+		}
+		s.provider.User = map[string]any{"sub": "id of ada", "preferred_username": "ada", "name": "Ada Lovelace", "groups": groups}
+		s.changeSignIn(func(c *signin.Settings) { c.Groups = map[string]bool{"g999": true} })
+		s.change(func(c *Settings) { c.Grants = grants("sales Sales group:g999") })
+		b := s.browser()
+		defer b.leaveConnections()
+		a := b.get(s.nodes[0], s.callbackOf(b, "/doc/Sales?"+strings.Repeat("x", 900)), "Accept", "text/html")
+		var header strings.Builder
+		if err := a.header.Write(&header); err != nil || a.status != http.StatusSeeOther || header.Len() > 4000 {
+			t.Errorf("status %d with a header section of %d bytes: %v", a.status, header.Len(), err)
+		}
+		b.ok(s.nodes[0], "/doc/Sales")
+	})
+}

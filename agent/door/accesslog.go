@@ -39,8 +39,8 @@ type combinedLine struct {
 	referer, agent string // redacted
 }
 
-// line copies the access log fields out of the request.
-func (r *request) line(engine peer.EngineID, session session.ID) *accessLine {
+// accessLine copies the access log fields out of the request.
+func (r *request) accessLine(engine peer.EngineID, session session.ID) *accessLine {
 	a := &accessLine{
 		method: string(r.Method), path: unescapedPath(r.wholePath()), request: string(r.id), document: string(r.document),
 		user: string(r.user), client: r.client.addr.IP, engine: engine, session: session,
@@ -61,7 +61,7 @@ func (r *request) line(engine peer.EngineID, session session.ID) *accessLine {
 // protocol returns the client's HTTP version.
 func (r *request) protocol() string {
 	switch {
-	case r.conn.by != nil:
+	case r.conn.parent != nil:
 		return "HTTP/2.0"
 	case r.Minor == 0:
 		return "HTTP/1.0"

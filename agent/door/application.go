@@ -86,16 +86,16 @@ func changeHeader(h http.Header, all []HeaderChange) {
 
 // applications indexes the settings of all applications.
 type applications struct {
-	rest  *Settings            // the default application
-	named map[string]*Settings // the others, by name
-	hosts map[string]*Settings // by host
-	below []hostsBelow         // wildcard hosts, longest first
-	paths []pathOfHost         // longest first; paths take precedence over hosts
-	owner func(engine string) string
+	fallback  *Settings            // the default application
+	named     map[string]*Settings // the others, by name
+	hosts     map[string]*Settings // by host
+	wildcards []wildcardHost       // wildcard hosts, longest first
+	paths     []pathOfHost         // longest first; paths take precedence over hosts
+	owner     func(engine string) string
 }
 
-// hostsBelow matches all host names with a suffix, such as .example.com.
-type hostsBelow struct {
+// wildcardHost matches all host names with a suffix, such as .example.com.
+type wildcardHost struct {
 	suffix string
 	set    *Settings
 }
@@ -114,7 +114,7 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 	if len(others) == 0 {
 		return
 	}
-	all := &applications{rest: s, named: map[string]*Settings{}, hosts: map[string]*Settings{}, owner: owner}
+	all := &applications{fallback: s, named: map[string]*Settings{}, hosts: map[string]*Settings{}, owner: owner}
 	s.applications = all
 	for _, o := range others {
 		a := &o.Application
@@ -129,7 +129,7 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 			if name, path, ok := strings.Cut(host, "/"); ok {
 				all.paths = append(all.paths, pathOfHost{name, "/" + path, o})
 			} else if suffix, ok := strings.CutPrefix(host, "*"); ok {
-				all.below = append(all.below, hostsBelow{suffix, o})
+				all.wildcards = append(all.wildcards, wildcardHost{suffix, o})
 			} else {
 				all.hosts[host] = o
 			}
@@ -138,7 +138,7 @@ func (s *Settings) AddApplications(others []*Settings, owner func(engine string)
 	slices.SortStableFunc(all.paths, func(a, b pathOfHost) int {
 		return cmp.Or(len(b.path)-len(a.path), strings.Count(a.host, "*")-strings.Count(b.host, "*"), len(b.host)-len(a.host))
 	})
-	slices.SortStableFunc(all.below, func(a, b hostsBelow) int { return len(b.suffix) - len(a.suffix) })
+	slices.SortStableFunc(all.wildcards, func(a, b wildcardHost) int { return len(b.suffix) - len(a.suffix) })
 }
 
 // maxHost is the maximum length of a DNS name (RFC 1035 2.3.4).
@@ -169,12 +169,12 @@ func (a *applications) at(host []byte) *Settings {
 	if s := a.hosts[string(name)]; s != nil {
 		return s
 	}
-	for i := range a.below {
-		if b := &a.below[i]; len(name) > len(b.suffix) && string(name[len(name)-len(b.suffix):]) == b.suffix {
+	for i := range a.wildcards {
+		if b := &a.wildcards[i]; len(name) > len(b.suffix) && string(name[len(name)-len(b.suffix):]) == b.suffix {
 			return b.set
 		}
 	}
-	return a.rest
+	return a.fallback
 }
 
 // LookAt returns the branding of the application at a host.
@@ -241,7 +241,7 @@ func (s *Settings) OfEngine(name string) *Settings {
 	if o := s.applications.named[s.applications.owner(name)]; o != nil {
 		return o
 	}
-	return s.applications.rest
+	return s.applications.fallback
 }
 
 // has reports whether an engine belongs to the application.

@@ -101,7 +101,7 @@ func (s *site) changeDefault(f func(*Settings)) {
 	s.change(func(c *Settings) {
 		f(c)
 		all := *c.applications
-		all.rest, c.applications = c, &all
+		all.fallback, c.applications = c, &all
 	})
 }
 

@@ -155,7 +155,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 			}
 		}
 		collect(engine)
-		said, before := 0, testutil.ToFloat64(p.doors[at].metrics.fastPath)
+		directives, before := 0, testutil.ToFloat64(p.doors[at].metrics.fastPath)
 		for _, run := range []wiretest.Run{wiretest.New, wiretest.Bound} {
 			with := ""
 			if run == wiretest.Bound {
@@ -168,7 +168,7 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 				if !ok || !c.In(run) || len(s.Body) > 64<<10 { // the test client does not implement flow control
 					continue
 				}
-				if said++; conn == nil {
+				if directives++; conn == nil {
 					conn = dialStreams(t, p, at, config)
 				}
 				answers := conn.try(c, s)
@@ -181,8 +181,8 @@ func sendCorpusOverHTTP2(t *testing.T, all []wiretest.Case, nw testNetwork, coll
 				}
 			}
 		}
-		if fast := testutil.ToFloat64(p.doors[at].metrics.fastPath) - before; said < 900 || fast < 150 {
-			t.Errorf("%s: %d requests, %v of them by the fast path", way, said, fast)
+		if fast := testutil.ToFloat64(p.doors[at].metrics.fastPath) - before; directives < 900 || fast < 150 {
+			t.Errorf("%s: %d requests, %v of them by the fast path", way, directives, fast)
 		}
 	}
 }

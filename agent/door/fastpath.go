@@ -41,12 +41,12 @@ type fastPath struct {
 	opens    bool                 // the request may be the session's first for its document; set on the owner only
 	pausing  bool                 // the response has begun, and the door is waiting for more of it
 
-	out      []byte // write buffer
-	head     int    // length of the request's header section in out
-	caching  []byte // the engine's Cache-Control value, if the response must be private
-	answered answered
-	cause    error            // why the response was truncated
-	failure  *session.Failure // for the slow path; nil when no engine can have seen the request
+	out     []byte // write buffer
+	head    int    // length of the request's header section in out
+	caching []byte // the engine's Cache-Control value, if the response must be private
+	result  result
+	cause   error            // why the response was truncated
+	failure *session.Failure // for the slow path; nil when no engine can have seen the request
 }
 
 var fastPaths = sync.Pool{New: func() any { return &fastPath{out: make([]byte, 0, gatherSize+gatherSlack)} }}
@@ -65,9 +65,9 @@ func (x *fastPath) free() {
 	fastPaths.Put(x)
 }
 
-// passUsers tries to serve a user's request on the fast path. If done is false, the slow path must serve it, starting from the
+// tryFastPath tries to serve a user's request on the fast path. If done is false, the slow path must serve it, starting from the
 // failure f, if any.
-func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *session.Failure) {
+func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	b, ok := d.bound(r)
 	if !ok {
 		return false, nil
@@ -85,19 +85,19 @@ func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *session.Failu
 			return false, nil
 		}
 		defer x.leave()
-		done = x.pass((*fastPath).headToEngine)
+		done = x.forward((*fastPath).headToEngine)
 	} else {
 		if x.pool = d.peers.To(x.node); !x.reachable() {
 			return false, nil
 		}
-		done = x.pass((*fastPath).headToOwner)
+		done = x.forward((*fastPath).headToOwner)
 	}
 	if done {
 		d.metrics.fastPath.Inc()
 		x.logBroken()
-		x.answered.engine, x.answered.session = b.Engine, b.Session
+		x.result.engine, x.result.session = b.Engine, b.Session
 		r.rememberCookies(cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves})
-		d.account(r, &x.answered)
+		d.recordResult(r, &x.result)
 	}
 	return done, x.failure
 }
@@ -119,8 +119,8 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	return balancer.Binding{Session: t.Session, Engine: t.Engine, Issued: t.Issued, Moves: t.Moves}, ok && set.has(t.Engine)
 }
 
-// passAgents is passUsers for requests from other agents.
-func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *session.Failure) {
+// tryAgentFastPath is tryFastPath for requests from other agents.
+func (d *Door) tryAgentFastPath(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	id, ok := r.claim.bound()
 	if !ok || r.target != toEngine || !r.plain() {
 		return false, nil
@@ -132,7 +132,7 @@ func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *session.Fail
 		return false, nil
 	}
 	defer x.leave()
-	if done = x.pass((*fastPath).headFromAgent); done {
+	if done = x.forward((*fastPath).headFromAgent); done {
 		x.logBroken()
 	}
 	return done, x.failure
@@ -198,7 +198,7 @@ func (x *fastPath) logBroken() {
 	if x.cause == nil {
 		return
 	}
-	x.answered.broken = true
+	x.result.broken = true
 	kind, engine := "answer_cut", x.binding.Engine
 	if isClientError(x.cause) {
 		kind = "client_gone"
@@ -206,7 +206,7 @@ func (x *fastPath) logBroken() {
 	if x.row != nil {
 		engine = x.engine.ID
 	}
-	x.d.cutShort(engine, kind, x.cause)
+	x.d.recordTruncated(engine, kind, x.cause)
 }
 
 // fallBack hands the request to the slow path. f is the failure, or nil if no engine can have seen the request. It always returns
@@ -257,7 +257,7 @@ func (x *fastPath) headToOwner(dst []byte) []byte {
 	if len(x.r.user) > 0 {
 		dst = appendQueryEscaped(append(dst, "\r\n"+fieldUser+": "...), x.r.user)
 	}
-	if m := x.r.mark(); m.ID != 0 {
+	if m := x.r.sessionSignIn(); m.ID != 0 {
 		mark := m.Bytes()
 		dst = hex.AppendEncode(append(dst, "\r\n"+fieldPass+": "...), mark[:])
 	}
@@ -292,14 +292,14 @@ func (x *fastPath) appendEnd(dst []byte) []byte {
 	switch n := x.r.ContentLength; {
 	case n > 0:
 		dst = http1.AppendLength(dst, n)
-	case saysEmpty(x.r.Method):
+	case needsZeroLength(x.r.Method):
 		dst = http1.AppendLength(dst, 0)
 	}
 	return http1.AppendEnd(dst)
 }
 
-// saysEmpty reports whether a method usually has a body, so that an empty one needs Content-Length: 0 (RFC 9110 8.6).
-func saysEmpty(method []byte) bool {
+// needsZeroLength reports whether a method usually has a body, so that an empty one needs Content-Length: 0 (RFC 9110 8.6).
+func needsZeroLength(method []byte) bool {
 	switch string(method) {
 	case "POST", "PUT", "PATCH":
 		return true

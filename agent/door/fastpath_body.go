@@ -59,7 +59,7 @@ func (x *fastPath) copy(w *upstream.BorrowedConn, form bodyForm) error {
 		default:
 			x.out = append(x.out, p...)
 		}
-		x.answered.bytes += int64(len(p))
+		x.result.bytes += int64(len(p))
 		w.Received(len(p))
 		if len(x.out) >= gatherSize && !r.BodyDone() && (form == bodyChunked || r.Remaining() < largeBody) {
 			if err := x.flush(limit); err != nil {
@@ -153,7 +153,7 @@ func (x *fastPath) large(w *upstream.BorrowedConn) error {
 			n, err = nc.Read((*buf)[:min(int64(len(*buf)), left)])
 			r.Advance(int64(n))
 			left -= int64(n)
-			x.answered.bytes += int64(n)
+			x.result.bytes += int64(n)
 			x.pausing = err != nil
 		}
 		if !x.c.Await(limit) {
@@ -185,7 +185,7 @@ func (x *fastPath) gather(w *upstream.BorrowedConn, buf []byte, limit int64) (in
 		return 0, fmt.Errorf("read body: %w", err)
 	}
 	r.Advance(int64(n))
-	x.answered.bytes += int64(n)
+	x.result.bytes += int64(n)
 	n += copy(buf, x.out)
 	x.out = x.out[:0]
 	return n, nil
@@ -223,10 +223,10 @@ func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 		_ = src.SetReadDeadline(began.Add(pieceTime)) // the read reports a dead connection
 		n, err := dst.ReadFrom(&part)
 		r.Advance(n)
-		x.answered.bytes += n
+		x.result.bytes += n
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			if err := x.passNext(src, r, limit); err != nil {
+			if err := x.forwardNext(src, r, limit); err != nil {
 				return false, err
 			}
 		case err != nil:
@@ -240,8 +240,8 @@ func (x *fastPath) splice(w *upstream.BorrowedConn, limit int64) (bool, error) {
 	return true, src.SetReadDeadline(time.Time{})
 }
 
-// passNext waits for an engine that has paused and forwards its next bytes.
-func (x *fastPath) passNext(src net.Conn, r *http1.Reader, limit int64) error {
+// forwardNext waits for an engine that has paused and forwards its next bytes.
+func (x *fastPath) forwardNext(src net.Conn, r *http1.Reader, limit int64) error {
 	if err := src.SetReadDeadline(time.Time{}); err != nil {
 		return fmt.Errorf("read body: %w", err)
 	}
@@ -252,7 +252,7 @@ func (x *fastPath) passNext(src net.Conn, r *http1.Reader, limit int64) error {
 	defer x.d.copyBuffers.give(buf)
 	n, err := src.Read((*buf)[:min(int64(len(*buf)), r.Remaining())])
 	r.Advance(int64(n))
-	x.answered.bytes += int64(n)
+	x.result.bytes += int64(n)
 	if x.pausing = err != nil; x.pausing {
 		return fmt.Errorf("read body: %w", unexpectedEnd(err))
 	}

@@ -25,8 +25,8 @@ const gatherSize = 17 << 10
 // memory held for slow clients.
 const gatherSlack = 9 << 10
 
-// pass sends the request to the engine or owner and copies the response back. It returns false if the slow path must take over.
-func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
+// forward sends the request to the engine or owner and copies the response back. It returns false if the slow path must take over.
+func (x *fastPath) forward(head func(*fastPath, []byte) []byte) bool {
 	x.out = head(x, x.out[:0])
 	x.head = len(x.out)
 	if !x.takeBody() {
@@ -71,7 +71,7 @@ func (x *fastPath) pass(head func(*fastPath, []byte) []byte) bool {
 	if x.row == nil && refuses(resp) {
 		return x.refused(w, resp)
 	}
-	x.answer(w, resp)
+	x.sendResponse(w, resp)
 	return true
 }
 
@@ -106,7 +106,7 @@ func (x *fastPath) takeBody() bool {
 		if x.c.Revive() {
 			x.cause = nil
 			x.c.Fail(&http1.Error{Status: http.StatusRequestTimeout, Reason: page.BodyStalledReason})
-			x.answered.status = http.StatusRequestTimeout
+			x.result.status = http.StatusRequestTimeout
 		}
 		x.c.EndAfter()
 		return false
@@ -142,7 +142,7 @@ func (x *fastPath) readHead(w *upstream.BorrowedConn) (*http1.Response, error) {
 		case x.r.Minor == 0:
 			continue
 		}
-		b := x.appendAnswer(x.out[len(x.out):], resp) // keep the request in x.out for a retry
+		b := x.appendResponseHead(x.out[len(x.out):], resp) // keep the request in x.out for a retry
 		if err := x.write(http1.AppendEnd(b)); err != nil {
 			return nil, err
 		}
@@ -198,20 +198,20 @@ func (x *fastPath) refused(w *upstream.BorrowedConn, resp *http1.Response) bool 
 	return x.fallBack(f)
 }
 
-// answer forwards the response to the client.
-func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
+// sendResponse forwards the response to the client.
+func (x *fastPath) sendResponse(w *upstream.BorrowedConn, resp *http1.Response) {
 	var stream *admission
 	framing := resp.Framing(x.r.Method)
-	x.answered.status = resp.Status
+	x.result.status = resp.Status
 	if x.opens && opens(resp.Status) {
 		x.recordOpening()
 	}
 	keep := resp.KeepAlive && framing.Kind != http1.UntilClose
 	if code, ok := resp.Get("x-usher-error"); ok && x.row == nil { // set by the owner, which strips it from engine responses
-		x.answered.code = string(code)
+		x.result.code = string(code)
 	}
 	if authenticatesConnection(resp) {
-		x.r.conn.keep(x.pool, w.Keep())
+		x.r.conn.setPin(x.pool, w.Keep())
 	}
 	if framing.Kind != http1.Sized && framing.Kind != http1.NoBody {
 		kind, _ := resp.Get("content-type")
@@ -227,7 +227,7 @@ func (x *fastPath) answer(w *upstream.BorrowedConn, resp *http1.Response) {
 		}
 	}
 	form := x.form(framing)
-	b := x.appendAnswer(x.out[:0], resp)
+	b := x.appendResponseHead(x.out[:0], resp)
 	x.out = x.appendFraming(b, resp, form)
 	err := x.copy(w, form)
 	x.d.admissions.remove(stream)
@@ -283,8 +283,8 @@ func (x *fastPath) form(f http1.Framing) bodyForm {
 	return bodyToClose
 }
 
-// appendAnswer appends the status line and the headers of the response.
-func (x *fastPath) appendAnswer(dst []byte, resp *http1.Response) []byte {
+// appendResponseHead appends the status line and the headers of the response.
+func (x *fastPath) appendResponseHead(dst []byte, resp *http1.Response) []byte {
 	dst, _ = http1.AppendStatusLine(dst, resp.Status, http.StatusText(resp.Status)) // the parser has validated the status
 	f := &resp.Fields
 	edits := x.r.set.Application.Answer // applied by the owner and again by the entry door

@@ -530,7 +530,7 @@ func TestBytesStay(t *testing.T) {
 
 // conversation returns a transcript of what engines and users receive when a user opens a session and returns, at each door.
 func (s *site) conversation() string {
-	var said strings.Builder
+	var directives strings.Builder
 	for _, nd := range s.nodes {
 		nd.engine.stop()
 		nd.engine.raw = func(c net.Conn) {
@@ -539,7 +539,7 @@ func (s *site) conversation() string {
 				if err != nil {
 					return
 				}
-				fmt.Fprintf(&said, "engine of %s gets\n%s", nd.name, head)
+				fmt.Fprintf(&directives, "engine of %s gets\n%s", nd.name, head)
 				if _, err := io.WriteString(c, "HTTP/1.1 200 OK\r\nServer: theirs\r\nSet-Cookie: sid=1; HttpOnly\r\nContent-Length: 2\r\n\r\nok"); err != nil {
 					return
 				}
@@ -563,13 +563,13 @@ func (s *site) conversation() string {
 			s.t.Fatal(err)
 		}
 		_ = c.Close()
-		fmt.Fprintf(&said, "user at %s gets\n%s\n", at.name, head)
+		fmt.Fprintf(&directives, "user at %s gets\n%s\n", at.name, head)
 		if _, set, ok := strings.Cut(head, "Set-Cookie: usher="); ok {
 			value, _, _ := strings.Cut(set, ";")
 			cookie = "; usher=" + value
 		}
 	}
-	return said.String()
+	return directives.String()
 }
 
 // readHead reads a header section and sorts the headers, because the slow path writes them in any order.

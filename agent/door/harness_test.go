@@ -218,7 +218,7 @@ func (s *site) start(nd *node) {
 	d.servers.agents.Answer = func(c *serve.Conn, q *http1.Request) {
 		answer := nd.agents.Load()
 		if answer == nil && !s.whole.Load() {
-			d.answerAgent(c, q)
+			d.handleAgent(c, q)
 			return
 		}
 		d.active.enter()
@@ -234,7 +234,7 @@ func (s *site) start(nd *node) {
 	}
 	d.servers.users.Answer = func(c *serve.Conn, q *http1.Request) {
 		if !s.whole.Load() {
-			d.answerUser(c, q)
+			d.handleUser(c, q)
 			return
 		}
 		d.active.enter()
@@ -570,9 +570,9 @@ const (
 
 // The values that the tests expect package balancer to use.
 const (
-	maxAskCalls  = 2
-	maxAsked     = 16
-	maxQuestions = 64
+	maxCalls        = 2
+	maxQueryEngines = 16
+	maxBatch        = 64
 )
 
 // The values that the tests expect package signin to use.

@@ -28,7 +28,7 @@ type metrics struct {
 	inFlight     prometheus.Gauge
 	websockets   prometheus.Gauge
 	idleWarnings prometheus.Counter
-	asks         prometheus.Histogram
+	queries      prometheus.Histogram
 	seconds      prometheus.Histogram
 	total        totals
 }
@@ -71,7 +71,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		inFlight:     gauge("in_flight", "User requests in progress, including WebSockets."),
 		websockets:   gauge("websockets", "Open WebSockets through this door, including those from other doors."),
 		idleWarnings: counter("websocket_idle_warnings_total", "WebSockets that came close to their idle timeout (door.websocket_idle_warning)."),
-		asks:         histogram("ask_seconds", "Time until a placement query got all responses or timed out.", .0005, .001, .002, .005, .01, .025, .05, .1, .25),
+		queries:      histogram("ask_seconds", "Time until a placement query got all responses or timed out.", .0005, .001, .002, .005, .01, .025, .05, .1, .25),
 		seconds:      histogram("request_seconds", "Time from receiving the request headers to the end of the response.", .001, .005, .025, .1, .5, 1, 5, 30),
 	}
 	for i := range m.classes {
@@ -83,7 +83,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "usher_door_connections", Help: "User connections, including idle ones and WebSockets.",
 	}, func() float64 { return float64(d.conns.count()) })
-	all := []prometheus.Collector{m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight, m.websockets, m.idleWarnings, m.asks, m.seconds, engineCounts{d}, circuitStates{d}, connections}
+	all := []prometheus.Collector{m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight, m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections}
 	for _, c := range all {
 		if err := reg.Register(c); err != nil {
 			return nil, fmt.Errorf("register metrics of the door: %w", err)
@@ -106,7 +106,7 @@ func (m *metrics) countUnreachable(s peers.Reachability) {
 	}
 }
 
-func (m *metrics) ask(took time.Duration) { m.asks.Observe(took.Seconds()) }
+func (m *metrics) observeQuery(took time.Duration) { m.queries.Observe(took.Seconds()) }
 
 // engineCounts collects the metrics of the local engines at scrape time.
 type engineCounts struct{ d *Door }
@@ -135,8 +135,8 @@ func (c engineCounts) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// answered counts a user's finished request.
-func (m *metrics) answered(status int, took time.Duration) {
+// countResponse counts a user's finished request.
+func (m *metrics) countResponse(status int, took time.Duration) {
 	switch { // most requests need only one atomic addition here
 	case status == http.StatusSwitchingProtocols:
 		m.total.websockets.Add(1)

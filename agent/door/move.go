@@ -25,8 +25,8 @@ const takeTimeout = 6 * time.Second
 // Interrupted counts what a session had open when it was moved.
 type Interrupted struct{ WebSockets, Requests int }
 
-// leaving returns a local session and the claim to send to its next owner.
-func (d *Door) leaving(id session.ID) (*session.Session, session.Claim, error) {
+// prepareMove returns a local session and the claim to send to its next owner.
+func (d *Door) prepareMove(id session.ID) (*session.Session, session.Claim, error) {
 	r, c, keyed := d.owner.PrepareMove(id)
 	if r == nil {
 		return nil, session.Claim{}, &NotMovedError{Text: "the session has ended, or has moved", Gone: true}
@@ -40,7 +40,7 @@ func (d *Door) leaving(id session.ID) (*session.Session, session.Claim, error) {
 // ChooseMove chooses a new engine for a local session from among, or from all other engines if among is empty. The engine holds a
 // reservation for two seconds. Nothing is closed.
 func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.EngineID) (peer.EngineID, error) {
-	r, c, err := d.leaving(id)
+	r, c, err := d.prepareMove(id)
 	if err != nil {
 		return "", err
 	}
@@ -67,11 +67,11 @@ func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.Engin
 // cookie then lead to the new engine.
 func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID) (Interrupted, error) {
 	attempt := session.MoveAttempt(d.attempts.Add(1))
-	if _, another := d.leavers.LoadOrStore(id, attempt); another {
+	if _, another := d.moving.LoadOrStore(id, attempt); another {
 		return Interrupted{}, notMoved("the session is already being moved")
 	}
-	defer d.leavers.Delete(id)
-	r, c, err := d.leaving(id)
+	defer d.moving.Delete(id)
+	r, c, err := d.prepareMove(id)
 	if err != nil {
 		return Interrupted{}, err
 	}
@@ -90,7 +90,7 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 		_ = d.endAt(ctx, to.Node(), []session.ID{id}) // on failure, the session expires there when it is idle
 		return Interrupted{}, &NotMovedError{Text: "the session ended during the move", Gone: true}
 	}
-	d.moved(balancer.Binding{Session: id, Engine: r.Engine.ID}, balancer.Binding{Engine: to}, session.MovedOnRequest)
+	d.recordMove(balancer.Binding{Session: id, Engine: r.Engine.ID}, balancer.Binding{Engine: to}, session.MovedOnRequest)
 	return Interrupted{open, requests}, nil
 }
 
@@ -117,8 +117,8 @@ func (d *Door) takeAt(ctx context.Context, node peer.ID, c session.Claim) *sessi
 	return nil
 }
 
-// answerTake opens a session for another agent.
-func (d *Door) answerTake(p *reply) *session.Failure {
+// serveTake opens a session for another agent.
+func (d *Door) serveTake(p *reply) *session.Failure {
 	c, err := p.req.claim.claim(p.req.conn.agent)
 	if err != nil || c.Open != session.OpenMove {
 		return &session.Failure{Final: page.BadRequest, Err: err}
@@ -164,7 +164,7 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 			d.log.Debug().Str(logs.Peer, string(there.Node())).Err(err).Msg("cannot withdraw a session move")
 			return false
 		}
-		if now, moving := d.leavers.Load(c.Session); (!moving || now == c.Attempt) && d.owner.IsOn(c.Session, here) {
+		if now, moving := d.moving.Load(c.Session); (!moving || now == c.Attempt) && d.owner.IsOn(c.Session, here) {
 			// Reclaim the seat, which may have moved to the other node. If that fails, the session continues without one.
 			_ = d.owner.Admit(ctx, here, c, false)
 		}

@@ -352,7 +352,7 @@ func TestTakenAndNotLetGo(t *testing.T) {
 		if _, err := s.moveOnRequest(first, owner); err != nil {
 			t.Fatal(err)
 		}
-		_, c, err := owner.door.leaving(owner.door.Sessions(nil)[0].ID)
+		_, c, err := owner.door.prepareMove(owner.door.Sessions(nil)[0].ID)
 		if err != nil {
 			t.Fatal(err)
 		}

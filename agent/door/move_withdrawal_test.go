@@ -16,7 +16,7 @@ import (
 // firstAttempt returns the engine of a node's only session and the claim that would move the session to another node.
 func (s *site) firstAttempt(from, to *node) (*session.LocalEngine, session.Claim) {
 	s.t.Helper()
-	r, c, err := from.door.leaving(from.door.Sessions(nil)[0].ID)
+	r, c, err := from.door.prepareMove(from.door.Sessions(nil)[0].ID)
 	if err != nil {
 		s.t.Fatal(err)
 	}

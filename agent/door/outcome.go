@@ -26,8 +26,8 @@ const (
 	fieldLogFrom    = "from"
 )
 
-// answered is the outcome of a user's request.
-type answered struct {
+// result is the outcome of a user's request.
+type result struct {
 	status  int           // 0 if no response header was sent
 	bytes   int64         // size of the response body
 	broken  bool          // the response was truncated
@@ -36,12 +36,12 @@ type answered struct {
 	session session.ID
 }
 
-// account records a user's finished request in the metrics and, if the settings say so, in the access log.
-func (d *Door) account(r *request, a *answered) {
+// recordResult records a user's finished request in the metrics and, if the settings say so, in the access log.
+func (d *Door) recordResult(r *request, a *result) {
 	took := d.cfg.Now().Sub(r.began)
-	d.metrics.answered(a.status, took)
+	d.metrics.countResponse(a.status, took)
 	if r.logged(a.status, a.broken) {
-		line := r.line(a.engine, a.session)
+		line := r.accessLine(a.engine, a.session)
 		line.code = a.code
 		d.writeAccess(line, a.status, a.bytes, took)
 	}
@@ -55,11 +55,11 @@ func (r *request) logged(status int, broken bool) bool {
 
 // sample selects one request in every AccessSample for the access log.
 func (d *Door) sample(set *Settings) bool {
-	return set.AccessLog == AccessSampled && d.draws.Add(1)%uint64(max(set.AccessSample, 1)) == 0
+	return set.AccessLog == AccessSampled && d.sampleCount.Add(1)%uint64(max(set.AccessSample, 1)) == 0
 }
 
-// failed counts and logs a failed attempt to forward a request.
-func (d *Door) failed(x *exchange, f *session.Failure) {
+// recordFailure counts and logs a failed attempt to forward a request.
+func (d *Door) recordFailure(x *exchange, f *session.Failure) {
 	kind := string(f.Refusal)
 	switch {
 	case f.CircuitOpenFor > 0:
@@ -92,8 +92,8 @@ func knownKind(kind string) string {
 	return "other"
 }
 
-// broke records that a response or a tunnel ended early. It does nothing if err is nil.
-func (d *Door) broke(p *reply, engine peer.EngineID, err error) {
+// recordBroken records that a response or a tunnel ended early. It does nothing if err is nil.
+func (d *Door) recordBroken(p *reply, engine peer.EngineID, err error) {
 	if err == nil {
 		return
 	}
@@ -102,11 +102,11 @@ func (d *Door) broke(p *reply, engine peer.EngineID, err error) {
 	if errors.As(err, &c) || p.r.Context().Err() != nil {
 		kind = "client_gone"
 	}
-	d.cutShort(engine, kind, err)
+	d.recordTruncated(engine, kind, err)
 }
 
-// cutShort counts and logs a truncated response. It does nothing if err is nil.
-func (d *Door) cutShort(engine peer.EngineID, kind string, err error) {
+// recordTruncated counts and logs a truncated response. It does nothing if err is nil.
+func (d *Door) recordTruncated(engine peer.EngineID, kind string, err error) {
 	if err == nil {
 		return
 	}
@@ -120,11 +120,11 @@ func (d *Door) cutShort(engine peer.EngineID, kind string, err error) {
 				Msg("ended a request whose client and engine were both idle for longer than a setting allows")
 		}
 	}
-	d.log.Debug().Str(logs.Engine, string(engine)).Str("kind", kind).Str("setting", limitPassed(err)).Err(err).Msg("response truncated")
+	d.log.Debug().Str(logs.Engine, string(engine)).Str("kind", kind).Str("setting", exceededTimeout(err)).Err(err).Msg("response truncated")
 }
 
-// moved counts and logs a session's move to another engine.
-func (d *Door) moved(from, to balancer.Binding, why placement.Reason) {
+// recordMove counts and logs a session's move to another engine.
+func (d *Door) recordMove(from, to balancer.Binding, why placement.Reason) {
 	d.metrics.moves.Inc()
 	d.metrics.total.moves.Add(1)
 	d.log.Info().Str(logs.Session, from.Session.Short()).Str(fieldLogFrom, string(from.Engine)).
@@ -138,8 +138,8 @@ const (
 	settingBodyIdle    = "door.body_idle_timeout"   // the client stalls
 )
 
-// limitPassed returns the name of the timeout setting that caused err, or "" for other errors.
-func limitPassed(err error) string {
+// exceededTimeout returns the name of the timeout setting that caused err, or "" for other errors.
+func exceededTimeout(err error) string {
 	var (
 		limit  *upstream.TimeoutError
 		client *clientError
@@ -174,7 +174,7 @@ func notHTTP(err error) string {
 // reportEngine logs the faults of a local engine that operators can fix: invalid HTTP and timeouts. It logs each fault at most once
 // a minute per engine.
 func (d *Door) reportEngine(engine peer.EngineID, err error) {
-	reason, setting := notHTTP(err), limitPassed(err)
+	reason, setting := notHTTP(err), exceededTimeout(err)
 	if reason == "" && (setting == "" || setting == settingBodyIdle) {
 		return
 	}

@@ -57,7 +57,7 @@ func TestQuestionsTravelTogether(t *testing.T) {
 			})
 		}
 		wait.Wait()
-		if n := calls() - before; n > 5 || most() > maxAskCalls {
+		if n := calls() - before; n > 5 || most() > maxCalls {
 			t.Errorf("100 questions took %d calls, %d at once", n, most())
 		}
 		e := s.nodes[1].door.owner.Engines["app"]
@@ -102,11 +102,11 @@ func TestAnswersFindTheirQuestions(t *testing.T) {
 		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, balancer.Query{Session: "?", Engines: []string{"app"}}); !errors.Is(err, balancer.ErrNoResponse) || time.Since(began) > time.Second {
 			t.Errorf("a bad question: %v after %s", err, time.Since(began))
 		}
-		many := balancer.Query{Session: strings.Repeat("01", 16), Engines: slices.Repeat([]string{"app"}, maxAsked+1)}
+		many := balancer.Query{Session: strings.Repeat("01", 16), Engines: slices.Repeat([]string{"app"}, maxQueryEngines+1)}
 		if _, err := s.nodes[0].door.balancer.QueryNode(context.Background(), s.nodes[1].id, many); !errors.Is(err, balancer.ErrNoResponse) {
 			t.Errorf("too many engines: %v", err)
 		}
-		if _, err := s.nodes[1].door.balancer.ServeQueries("", balancer.QueryBatch{Questions: make([]balancer.Query, maxQuestions+1)}); err == nil {
+		if _, err := s.nodes[1].door.balancer.ServeQueries("", balancer.QueryBatch{Questions: make([]balancer.Query, maxBatch+1)}); err == nil {
 			t.Error("a call of any size is served")
 		}
 		// The call returns as soon as its context is done.

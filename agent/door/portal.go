@@ -39,9 +39,9 @@ type SessionQuery struct {
 }
 
 const (
-	sessionsTime = 2 * time.Second // timeout for collecting a user's sessions from all nodes
-	sessionsAsks = 32              // nodes queried concurrently
-	marksLife    = 365 * 24 * time.Hour
+	sessionsTime      = 2 * time.Second // timeout for collecting a user's sessions from all nodes
+	maxSessionQueries = 32              // nodes queried concurrently
+	marksLife         = 365 * 24 * time.Hour
 )
 
 // portalTarget routes a path outside the door's own path when the portal is enabled.
@@ -51,7 +51,7 @@ func (r *request) portalTarget(p []byte) target {
 	case string(r.Method) != http.MethodGet || r.WebSocket:
 	case len(p) == len(own) && foldedPrefix(p, own), r.set.Portal.AtRoot && len(p) == 1 && len(r.Query) == 0:
 		return toPortalPath
-	case isFormerPortal(p) && r.wants() == signin.ForPage:
+	case isFormerPortal(p) && r.destination() == signin.ForPage:
 		r.formerPortal, r.needsSlowPath = true, true
 	}
 	return toEngine
@@ -78,25 +78,25 @@ func (r *request) readPortalPage(word []byte) bool {
 // readGranted looks up the grants of a portal user, if the application has any.
 func (r *request) readGranted() {
 	switch {
-	case r.set.Grants == nil || r.may != nil: // already set from the sign-in cookie
+	case r.set.Grants == nil || r.grants != nil: // already set from the sign-in cookie
 	case len(r.user) > 0:
-		r.may = r.conn.holder(r.set.Grants, r.user)
+		r.grants = r.conn.holder(r.set.Grants, r.user)
 	default:
-		r.may = r.set.Grants.Nobody()
+		r.grants = r.set.Grants.Nobody()
 	}
 }
 
 // mayOpen reports whether the door would let the user open a document at its address.
 func (r *request) mayOpen(d *portal.Document) bool {
-	if r.may == nil {
+	if r.grants == nil {
 		return true
 	}
 	path, _, _ := strings.Cut(d.Address, "?")
-	if hidesSlash([]byte(path)) || !r.readsPlainly(d.GrantDocument) || !r.readsPlainly(d.GrantPath) {
+	if hasEncodedSlash([]byte(path)) || !r.isUnambiguous(d.GrantDocument) || !r.isUnambiguous(d.GrantPath) {
 		return false
 	}
-	r.asked.Documents, r.asked.Path = append(r.asked.Documents[:0], d.GrantDocument), d.GrantPath
-	return r.may.Judge(&r.asked).By != ""
+	r.access.Documents, r.access.Path = append(r.access.Documents[:0], d.GrantDocument), d.GrantPath
+	return r.grants.Judge(&r.access).By != ""
 }
 
 // portal serves the portal's pages and assets.
@@ -137,8 +137,8 @@ func (x *exchange) portal() {
 // portalVisit converts the request for the portal. It returns nil if it has refused the request.
 func (x *exchange) portalVisit() *portal.Visit {
 	signIn := x.set.SignIn
-	if x.req.may != nil && x.req.page == portal.Documents {
-		x.req.may = x.req.may.ForMany()
+	if x.req.grants != nil && x.req.page == portal.Documents {
+		x.req.grants = x.req.grants.ForMany()
 	}
 	v := &portal.Visit{
 		Locale: locale.InLanguageOf(x.r, x.d.wall()), Page: x.req.page, Look: &x.set.Look,
@@ -218,7 +218,7 @@ func (d *Door) findSessions(ctx context.Context, dir *peers.Directory, asks map[
 	var mu sync.Mutex
 	var out []session.Info
 	var calls sync.WaitGroup
-	slots := make(chan struct{}, sessionsAsks)
+	slots := make(chan struct{}, maxSessionQueries)
 	for node, queries := range asks {
 		if node != d.cfg.Self && d.peers.IsLost(dir, node) {
 			continue
@@ -262,8 +262,8 @@ func (x *exchange) endSession(s portal.Session) bool {
 	return err == nil
 }
 
-// leadToPortal redirects to the portal.
-func (p *reply) leadToPortal(path string) {
+// redirectToPortal redirects to the portal.
+func (p *reply) redirectToPortal(path string) {
 	h := p.w.Header()
 	h.Set("Location", path)
 	p.setHSTS(h)

@@ -256,7 +256,7 @@ func largePortal(tb testing.TB) func() {
 	v.Locale = locale.InLanguageOf(&http.Request{}, time.Unix(0, 0))
 	may := set.Grants.Holder("ada", func(string) bool { return true })
 	return func() {
-		v.May = (&request{set: set, may: may.ForMany()}).mayOpen
+		v.May = (&request{set: set, grants: may.ForMany()}).mayOpen
 		if a, err := p.Answer(list, v); err != nil || !strings.Contains(string(a.Body), "5,000 documents") {
 			tb.Fatalf("%s, %v", a.Body, err)
 		}

@@ -19,44 +19,44 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// answerAgent serves a request from another agent. It runs in the connection's goroutine.
-func (d *Door) answerAgent(c *serve.Conn, q *http1.Request) {
+// handleAgent serves a request from another agent. It runs in the connection's goroutine.
+func (d *Door) handleAgent(c *serve.Conn, q *http1.Request) {
 	d.active.enter()
 	defer d.active.leave()
 	r := d.readAgent(c.Net().(*clientConn), q)
 	defer r.free()
 	d.peers.Heard(r.conn.agent)
-	if done, f := d.passAgents(c, r); !done {
+	if done, f := d.tryAgentFastPath(c, r); !done {
 		c.Handle(q, d.serveAgent(r, f))
 	}
 }
 
 // serveAgent returns the slow-path handler for a request from another agent: a control call, a request for a local engine, or a
-// request to relay. missed is the fast path's failure, or nil if the fast path was not tried.
-func (d *Door) serveAgent(req *request, missed *session.Failure) http.HandlerFunc {
+// request to relay. fastFailure is the fast path's failure, or nil if the fast path was not tried.
+func (d *Door) serveAgent(req *request, fastFailure *session.Failure) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := d.newReply(w, r, req)
 		switch c := &req.claim; {
-		case missed != nil:
-			d.respond(p, missed)
+		case fastFailure != nil:
+			d.respond(p, fastFailure)
 		case c.via != nil:
 			d.respond(p, d.relay(p))
 		case r.URL.Path == takePath:
-			if f := d.answerTake(p); f != nil {
+			if f := d.serveTake(p); f != nil {
 				d.respond(p, f)
 			}
 		case c.session != nil:
 			d.respond(p, d.serveSession(p))
 		case r.URL.Path == peers.QueryPath:
-			answerControl(p, func(b balancer.QueryBatch) (balancer.ResponseBatch, error) {
+			serveControl(p, func(b balancer.QueryBatch) (balancer.ResponseBatch, error) {
 				return d.balancer.ServeQueries(req.conn.agent, b)
 			})
 		case r.URL.Path == endPath:
-			answerControl(p, d.answerEnd)
+			serveControl(p, d.serveEnd)
 		case r.URL.Path == signin.AttemptPath:
-			answerControl(p, d.signIn.ServeAttempt)
+			serveControl(p, d.signIn.ServeAttempt)
 		case r.URL.Path == peers.ReachPath:
-			answerControl(p, d.peers.ServeReach)
+			serveControl(p, d.peers.ServeReach)
 		default:
 			p.page(page.NotFound)
 		}
@@ -88,7 +88,7 @@ func (d *Door) serveSession(p *reply) *session.Failure {
 	if err != nil {
 		return &session.Failure{Final: page.BadRequest, Err: err}
 	}
-	p.req.noteVisit(&c)
+	p.req.noteSessionNeed(&c)
 	if p.req.target != toEngine {
 		return &session.Failure{Final: page.NotFound}
 	}
@@ -121,7 +121,7 @@ func (d *Door) relay(p *reply) *session.Failure {
 			q.Header[name] = values
 		}
 	}
-	allowOwner(q, ownerGrace)
+	extendTimeouts(q, ownerGrace)
 	ctx, done := p.body.context(p.r.Context())
 	defer done()
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
@@ -139,10 +139,10 @@ func (d *Door) relay(p *reply) *session.Failure {
 	}
 	engine := peer.MakeEngineID(node, string(p.req.claim.engine))
 	if resp.Status == http.StatusSwitchingProtocols {
-		d.broke(p, engine, d.tunnel(p, resp, 0, node, &proxiedWebSocket{engine: engine}))
+		d.recordBroken(p, engine, d.tunnel(p, resp, 0, node, &proxiedWebSocket{engine: engine}))
 		return nil
 	}
-	d.broke(p, engine, p.answer(resp))
+	d.recordBroken(p, engine, p.sendResponse(resp))
 	return nil
 }
 
@@ -161,8 +161,8 @@ func (d *Door) agentRequest(p *reply) (*upstream.Request, error) {
 	return d.request(p, p.req.header(p.r.Header), b), nil
 }
 
-// answerControl serves a JSON control call from another agent.
-func answerControl[In, Out any](p *reply, f func(In) (Out, error)) {
+// serveControl serves a JSON control call from another agent.
+func serveControl[In, Out any](p *reply, f func(In) (Out, error)) {
 	var in In
 	p.renew()
 	_ = p.rc.SetReadDeadline(p.now().Add(session.CallTimeout))
@@ -195,16 +195,16 @@ type endRequest struct {
 	Sessions []string `json:"sessions"`
 }
 
-type endAnswer struct {
+type endResponse struct {
 	Ended int `json:"ended"`
 }
 
 // maxEnds limits the sessions in one call. A browser has at most that many session cookies.
 const maxEnds = maxDocumentCookies + 1
 
-// answerEnd ends local sessions whose user has asked another door to end them.
-func (d *Door) answerEnd(q endRequest) (endAnswer, error) {
-	var a endAnswer
+// serveEnd ends local sessions whose user has asked another door to end them.
+func (d *Door) serveEnd(q endRequest) (endResponse, error) {
+	var a endResponse
 	if len(q.Sessions) > maxEnds {
 		return a, errors.New("too many sessions in one call")
 	}
@@ -234,7 +234,7 @@ func (d *Door) endAt(ctx context.Context, node peer.ID, ids []session.ID) error 
 	}
 	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()
-	var a endAnswer
+	var a endResponse
 	return d.peers.Call(ctx, node, endPath, q, &a)
 }
 

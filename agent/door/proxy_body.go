@@ -64,18 +64,18 @@ func newBody(r *http.Request, rc *http.ResponseController, t TrafficSettings, no
 	if !keep || b.length <= 0 || b.length > maxReplay || r.Header["Expect"] != nil {
 		return b, nil
 	}
-	return b, b.keep()
+	return b, b.buffer()
 }
 
-// firstKept is the initial size of a body's buffer.
-const firstKept = 4 << 10
+// initialBodyBuffer is the initial size of a body's buffer.
+const initialBodyBuffer = 4 << 10
 
-// keep buffers the whole body. The buffer grows as data arrives instead of trusting Content-Length, because one HTTP/2 connection
+// buffer buffers the whole body. The buffer grows as data arrives instead of trusting Content-Length, because one HTTP/2 connection
 // can announce a hundred bodies and send none.
-func (b *body) keep() error {
-	small := make([]byte, 0, min(b.length, firstKept))
+func (b *body) buffer() error {
+	small := make([]byte, 0, min(b.length, initialBodyBuffer))
 	for int64(len(small)) < b.length {
-		small = slices.Grow(small, int(min(b.length-int64(len(small)), int64(max(len(small), firstKept)))))
+		small = slices.Grow(small, int(min(b.length-int64(len(small)), int64(max(len(small), initialBodyBuffer)))))
 		n, err := io.ReadFull(b, small[len(small):min(cap(small), int(b.length))])
 		small = small[:len(small)+n]
 		if errors.Is(err, io.EOF) && len(small) > 0 {
@@ -97,7 +97,7 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 	b.renew()
 	n, err := b.src.Read(p)
-	return b.judge(n, err)
+	return b.checkRead(n, err)
 }
 
 // ReadPipe implements upstream.PipeReader with the same limits as Read.
@@ -111,7 +111,7 @@ func (b *body) ReadPipe(p *rawio.Pipe) (int, bool, error) {
 	if !ok {
 		return 0, false, nil
 	}
-	n, err = b.judge(n, err)
+	n, err = b.checkRead(n, err)
 	return n, true, err
 }
 
@@ -150,8 +150,8 @@ func (b *body) moveDeadline() {
 	}
 }
 
-// judge applies the size limit to the result of a read and classifies its error.
-func (b *body) judge(n int, err error) (int, error) {
+// checkRead applies the size limit to the result of a read and classifies its error.
+func (b *body) checkRead(n int, err error) (int, error) {
 	b.read += int64(n)
 	switch {
 	case b.limit > 0 && b.read > b.limit:
@@ -227,8 +227,8 @@ func (b *body) context(ctx context.Context) (context.Context, context.CancelFunc
 	return own, func() { release(); cancel() }
 }
 
-// whole reports whether the body can still be sent from its beginning.
-func (b *body) whole() bool { return b.length == 0 || b.small != nil || !b.started }
+// replayable reports whether the body can still be sent from its beginning.
+func (b *body) replayable() bool { return b.length == 0 || b.small != nil || !b.started }
 
 // unread reports whether the client may still be sending. It is safe to call during a Read.
 func (b *body) unread() bool { return b.length != 0 && b.endedAt.Load() == 0 }

@@ -462,7 +462,7 @@ func allocated() uint64 {
 
 // Bodies of any length are buffered intact, however they are fragmented.
 func TestKeptBodies(t *testing.T) {
-	for _, n := range []int{1, firstKept - 1, firstKept, firstKept + 1, 2*firstKept + 1, maxReplay - 1, maxReplay} {
+	for _, n := range []int{1, initialBodyBuffer - 1, initialBodyBuffer, initialBodyBuffer + 1, 2*initialBodyBuffer + 1, maxReplay - 1, maxReplay} {
 		want := strings.Repeat("0123456789abcde\n", n/16+1)[:n]
 		r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(want+"more"))
 		r.ContentLength = int64(n)

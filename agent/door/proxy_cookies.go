@@ -53,7 +53,7 @@ func (sc *sessionCookies) clear(h http.Header, name string) {
 func (sc *sessionCookies) names() []string {
 	var names []string
 	for _, c := range sc.x.req.cookies {
-		if name := string(c.name); sc.x.req.believes(c.kind) && !slices.Contains(names, name) {
+		if name := string(c.name); sc.x.req.trustsCookie(c.kind) && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
@@ -403,7 +403,7 @@ var (
 // would immediately open a new session and take a seat. Other sites must not end a user's sessions, so the request must be
 // same-origin; any other GET is asked to confirm.
 func (x *exchange) leave() {
-	if !x.comesFromHere(leavePage) {
+	if !x.requireSameOrigin(leavePage) {
 		return
 	}
 	x.endSessions()
@@ -411,9 +411,9 @@ func (x *exchange) leave() {
 	x.reply.send(http.StatusSeeOther, "text/plain; charset=utf-8", []byte("The session has ended.\n"))
 }
 
-// comesFromHere reports whether the request is same-origin. If not, it responds with the confirmation page question for a GET, and
+// requireSameOrigin reports whether the request is same-origin. If not, it responds with the confirmation page question for a GET, and
 // otherwise with an error.
-func (x *exchange) comesFromHere(question *page.Page) bool {
+func (x *exchange) requireSameOrigin(question *page.Page) bool {
 	from, _ := x.req.initiator()
 	switch x.r.Method {
 	case http.MethodPost:

@@ -46,15 +46,15 @@ type exchange struct {
 	session  session.ID
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
-	vouched  *serviceWord       // nil without forward authentication
+	auth     *authResult        // nil without forward authentication
 }
 
-// answerUser serves a user's request. It runs in the connection's goroutine.
-func (d *Door) answerUser(c *serve.Conn, q *http1.Request) {
+// handleUser serves a user's request. It runs in the connection's goroutine.
+func (d *Door) handleUser(c *serve.Conn, q *http1.Request) {
 	d.active.enter()
 	defer d.active.leave()
-	if c.Net().(*clientConn).by != nil {
-		d.answerStream(c, q)
+	if c.Net().(*clientConn).parent != nil {
+		d.handleStream(c, q)
 		return
 	}
 	d.serveRequest(c, q)
@@ -68,14 +68,14 @@ func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
 	} else {
 		c.Rest(r.keepAlive())
 	}
-	if done, f := d.passUsers(c, r); !done {
+	if done, f := d.tryFastPath(c, r); !done {
 		c.Handle(q, d.serveUser(r, f))
 	}
 }
 
-// serveUser returns the slow-path handler for a user's request. missed is the fast path's failure, or nil if the fast path was not
+// serveUser returns the slow-path handler for a user's request. fastFailure is the fast path's failure, or nil if the fast path was not
 // tried.
-func (d *Door) serveUser(req *request, missed *session.Failure) http.HandlerFunc {
+func (d *Door) serveUser(req *request, fastFailure *session.Failure) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		d.metrics.inFlight.Inc()
 		defer d.metrics.inFlight.Dec()
@@ -87,13 +87,13 @@ func (d *Door) serveUser(req *request, missed *session.Failure) http.HandlerFunc
 		x.reply.handOver = func(g *proxiedWebSocket) {
 			x.reply.handedOver = true
 			if g.user, g.began = true, req.began; req.logged(x.reply.status, false) {
-				g.line = req.line(x.engine, x.session)
+				g.line = req.accessLine(x.engine, x.session)
 			}
 			g.warn, g.admission = x.idleWarning(), req.admit(x.engine.Name(), nil)
 		}
-		x.run(missed)
+		x.run(fastFailure)
 		if p := x.reply; !p.handedOver {
-			d.account(req, &answered{p.status, p.bytes, p.broken, w.Header().Get(page.HeaderError), x.engine, x.session})
+			d.recordResult(req, &result{p.status, p.bytes, p.broken, w.Header().Get(page.HeaderError), x.engine, x.session})
 		}
 		if x.reply.broken {
 			panic(http.ErrAbortHandler) // closes the connection without a log line
@@ -116,7 +116,7 @@ func (x *exchange) idleWarning() func() {
 }
 
 // run checks the request and then serves, refuses or forwards it.
-func (x *exchange) run(missed *session.Failure) {
+func (x *exchange) run(fastFailure *session.Failure) {
 	if x.req.client.secure && x.set.HSTS > 0 {
 		x.reply.hsts = string(x.set.appendHSTS(nil))
 	}
@@ -124,10 +124,10 @@ func (x *exchange) run(missed *session.Failure) {
 		x.refuseNetwork()
 		return
 	}
-	if x.req.refused == problemUnasked && !x.askService() {
+	if x.req.refused == problemAuthPending && !x.callAuthService() {
 		return
 	}
-	if x.answerItself() {
+	if x.serveOwnPage() {
 		return
 	}
 	if x.req.WebSocket {
@@ -157,21 +157,21 @@ func (x *exchange) run(missed *session.Failure) {
 		return
 	}
 	if x.req.formerPortal {
-		x.reply.ifNothing = x.set.OwnPath
+		x.reply.notFoundRedirect = x.set.OwnPath
 	}
 	x.header = x.req.header(x.r.Header)
 	if x.set.Compress {
 		restoreTags(x.header, "If-Match")
 		x.reply.markedTag = restoreTags(x.header, "If-None-Match")
 	}
-	x.addVouched()
+	x.addAuthHeaders()
 	if x.takeBody() {
-		x.forward(missed)
+		x.forward(fastFailure)
 	}
 }
 
-// answerItself serves the door's own pages. It returns false if the request is for an engine.
-func (x *exchange) answerItself() bool {
+// serveOwnPage serves the door's own pages. It returns false if the request is for an engine.
+func (x *exchange) serveOwnPage() bool {
 	switch x.req.target {
 	case toStatus:
 		x.d.status(x.reply)
@@ -188,7 +188,7 @@ func (x *exchange) answerItself() bool {
 	case toPortal:
 		x.portal()
 	case toPortalPath:
-		x.reply.leadToPortal(x.set.OwnPath)
+		x.reply.redirectToPortal(x.set.OwnPath)
 	case toPrefix:
 		x.redirectToPrefix()
 	case toServer:
@@ -238,7 +238,7 @@ func (x *exchange) takeBody() bool {
 }
 
 // forward sends the request to its session's engine, and moves the session if necessary.
-func (x *exchange) forward(missed *session.Failure) {
+func (x *exchange) forward(fastFailure *session.Failure) {
 	ctx, done := x.body.context(x.r.Context())
 	defer done()
 	if x.r.Method == http.MethodGet { // only GET requests get event streams
@@ -253,7 +253,7 @@ func (x *exchange) forward(missed *session.Failure) {
 			x.refuse(pr)
 			return
 		}
-		if missed == nil { // a fast-path failure must first be handled for the engine on which it occurred
+		if fastFailure == nil { // a fast-path failure must first be handled for the engine on which it occurred
 			b = x.d.moves.Follow(b, x.lost)
 		}
 		// The new session was opened for another user who had the same cookie.
@@ -266,14 +266,14 @@ func (x *exchange) forward(missed *session.Failure) {
 			continue
 		}
 		x.engine, x.session = b.Engine, b.Session
-		f := x.try(ctx, b, missed)
-		if missed = nil; f == nil {
+		f := x.try(ctx, b, fastFailure)
+		if fastFailure = nil; f == nil {
 			return
 		}
 		if pr := x.body.clientProblem(); pr != nil {
 			f = &session.Failure{Final: pr, Sent: true, Err: f.Err}
 		}
-		x.d.failed(x, f)
+		x.d.recordFailure(x, f)
 		if !f.Sent && b.Decided != 0 {
 			x.d.balancer.Undo(b)
 		}
@@ -309,7 +309,7 @@ func (x *exchange) forward(missed *session.Failure) {
 
 // replayable reports whether the request can be sent once more (RFC 9110 9.2.2).
 func (x *exchange) replayable(f *session.Failure) bool {
-	if x.reply.status != 0 || !x.body.whole() {
+	if x.reply.status != 0 || !x.body.replayable() {
 		return false
 	}
 	if !f.Sent {
@@ -336,7 +336,7 @@ func (x *exchange) bind(ctx context.Context) (balancer.Binding, *page.Problem) {
 	}
 	if key := x.clientKey(); key != "" {
 		sum := sha256.Sum256([]byte(key + "\x00" + x.cookies.scoped(x.document) + x.userPart() + x.applicationPart()))
-		return x.d.balancer.Place(ctx, x.want(session.ID(sum[:16]), x.d.wall(), session.OpenKey, nil))
+		return x.d.balancer.Place(ctx, x.placeRequest(session.ID(sum[:16]), x.d.wall(), session.OpenKey, nil))
 	}
 	return x.open(ctx, nil)
 }
@@ -347,8 +347,8 @@ func (x *exchange) userPart() string {
 	switch {
 	case x.user == "":
 		return ""
-	case x.req.mark().ID != 0:
-		return "\x00pass\x00" + strconv.FormatUint(x.req.mark().ID, 16) + "\x00" + x.user
+	case x.req.sessionSignIn().ID != 0:
+		return "\x00pass\x00" + strconv.FormatUint(x.req.sessionSignIn().ID, 16) + "\x00" + x.user
 	}
 	return "\x00user\x00" + x.user
 }
@@ -363,8 +363,8 @@ func (x *exchange) applicationPart() string {
 
 // open places a new session.
 func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
-	x.tellOpening()
-	x.tellVouchedOpening()
+	x.reportOpening()
+	x.reportAuthOpening()
 	id, err := session.NewID(x.d.cfg.Rand)
 	if err != nil {
 		x.d.log.Error().Err(err).Msg("cannot generate a session ID")
@@ -373,7 +373,7 @@ func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Bi
 	if x.set.SignIn != nil {
 		id = id.OwnedBy(x.user)
 	}
-	return x.d.balancer.Place(ctx, x.want(id, x.d.wall(), session.OpenNew, tried))
+	return x.d.balancer.Place(ctx, x.placeRequest(id, x.d.wall(), session.OpenNew, tried))
 }
 
 // reopen replaces a session that has ended. All requests with the old cookie get the same new session.
@@ -383,8 +383,8 @@ func (x *exchange) reopen(ctx context.Context, over balancer.Binding, tried []pe
 	})
 }
 
-// want builds the placement request for a session.
-func (x *exchange) want(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) balancer.Request {
+// placeRequest builds the placement request for a session.
+func (x *exchange) placeRequest(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) balancer.Request {
 	return balancer.Request{
 		Session: id, Issued: issued, Open: open, Exclude: tried, App: x.set.forBalancer(), Once: x.body != nil && x.body.length != 0 && x.body.small == nil,
 		Filter: balancer.FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.Text), Path: x.r.URL.Path},
@@ -394,14 +394,14 @@ func (x *exchange) want(id session.ID, issued time.Time, open session.OpenMode, 
 // relocate finds another engine for a session that its engine has refused for the reason why.
 func (x *exchange) relocate(ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
 	if b.Open == session.OpenNew || b.Open == session.OpenKey {
-		return x.d.balancer.Place(ctx, x.want(b.Session, b.Issued, b.Open, tried))
+		return x.d.balancer.Place(ctx, x.placeRequest(b.Session, b.Issued, b.Open, tried))
 	}
 	return x.d.moves.Do(b, x.d.cfg.Now(), x.lost(b.Engine.Node()), func() (balancer.Binding, *page.Problem) {
-		w := x.want(b.Session, b.Issued, session.OpenMove, tried)
+		w := x.placeRequest(b.Session, b.Issued, session.OpenMove, tried)
 		w.Left, w.Moves = session.Move{From: b.Engine, Why: why.Cause()}, b.Moves+1
 		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w) // other requests wait for this result too
 		if pr == nil {
-			x.d.moved(b, to, w.Left.Why)
+			x.d.recordMove(b, to, w.Left.Why)
 		}
 		return to, pr
 	})

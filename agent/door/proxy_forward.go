@@ -23,27 +23,27 @@ const ownerGrace = 5 * time.Second
 // maxOwnerTries limits how often one attempt is sent to an unreachable owner.
 const maxOwnerTries = 3
 
-// allowOwner extends the timeouts of a request to an owner.
-func allowOwner(q *upstream.Request, more time.Duration) {
+// extendTimeouts extends the timeouts of a request to an owner.
+func extendTimeouts(q *upstream.Request, more time.Duration) {
 	if q.HeadTimeout += more; q.AnswerIdle > 0 {
 		q.AnswerIdle += more
 	}
 }
 
 // try makes one attempt to serve the request on b's engine, local or remote. It returns nil if the user got a response, even a
-// truncated one. A non-nil missed is the failure of an attempt that the fast path has already made.
-func (x *exchange) try(ctx context.Context, b balancer.Binding, missed *session.Failure) *session.Failure {
+// truncated one. A non-nil fastFailure is the failure of an attempt that the fast path has already made.
+func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
 	c := session.Claim{
-		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user, SignIn: x.req.mark(),
+		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user, SignIn: x.req.sessionSignIn(),
 		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
 		Decided: b.Decided, From: x.d.cfg.Self,
 	}
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
 	}
-	x.req.noteVisit(&c)
+	x.req.noteSessionNeed(&c)
 	x.noteSiblings(&c)
-	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromPageAround()
+	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromEmbeddingPage()
 	var cookies *engineCookies // nil if engine cookies are not tagged
 	if x.set.Session.Scope == ScopeDocument {
 		cookies = readCookies(x.header["Cookie"], cookieTag(b.Session))
@@ -79,24 +79,24 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, missed *session.
 	}
 	node := b.Engine.Node()
 	if node == x.d.cfg.Self {
-		if missed != nil {
-			return missed
+		if fastFailure != nil {
+			return fastFailure
 		}
 		return x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
 	}
 	writeClaim(q.Header, c)
-	return x.forwardToOwner(ctx, q.Header, node, missed)
+	return x.forwardToOwner(ctx, q.Header, node, fastFailure)
 }
 
 // forwardToOwner sends the request to a remote owner, directly or through a relay. h contains the claim.
-func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, missed *session.Failure) *session.Failure {
-	f := missed
+func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.ID, fastFailure *session.Failure) *session.Failure {
+	f := fastFailure
 	for try := 1; ; try++ {
 		var over bool
-		if missed == nil {
+		if fastFailure == nil {
 			f, over = x.tryOwner(ctx, h, node)
 		}
-		if missed = nil; over || f == nil || f.Refusal != session.RefusedUnreachable {
+		if fastFailure = nil; over || f == nil || f.Refusal != session.RefusedUnreachable {
 			return f
 		}
 		failed := x.d.cfg.Now()
@@ -128,7 +128,7 @@ func (x *exchange) tryOwner(ctx context.Context, h http.Header, node peer.ID) (f
 		return f, f == nil || !f.RelayFailed
 	}
 	q := x.d.request(x.reply, h, x.body)
-	allowOwner(q, ownerGrace)
+	extendTimeouts(q, ownerGrace)
 	return x.forwardToAgent(ctx, q, node), false
 }
 
@@ -142,12 +142,12 @@ func (x *exchange) lost(node peer.ID) bool {
 
 // forwardByRelay sends the request through the agent via, which can reach the owner although this door cannot.
 func (x *exchange) forwardByRelay(ctx context.Context, h http.Header, node, via peer.ID) *session.Failure {
-	if !x.body.whole() {
+	if !x.body.replayable() {
 		return session.Refuse(session.RefusedUnreachable)
 	}
 	q := x.d.request(x.reply, h, x.body)
 	q.Header[fieldVia] = []string{string(node)}
-	allowOwner(q, 2*ownerGrace)
+	extendTimeouts(q, 2*ownerGrace)
 	x.d.metrics.relays.Inc()
 	switch g := x.forwardToAgent(ctx, q, via); {
 	case g == nil:
@@ -199,8 +199,8 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 		l.Fail(p.outcome(f), f.Sent)
 		return f
 	}
-	l.Responded(holdsNothing(resp.Status))
-	conn.keep(e.Pool, resp.Pinned)
+	l.Responded(isNotFound(resp.Status))
+	conn.setPin(e.Pool, resp.Pinned)
 	if f := l.TakeSeat(ctx, c); f != nil {
 		_ = resp.Body.Close() // the response is discarded
 		return f
@@ -215,12 +215,12 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	if resp.Status == http.StatusSwitchingProtocols {
 		if err := d.tunnel(p, resp, ping, d.cfg.Self, &proxiedWebSocket{engine: e.ID, lease: l}); err != nil {
 			l.End()
-			d.broke(p, e.ID, err)
+			d.recordBroken(p, e.ID, err)
 		}
 		return nil
 	}
 	defer l.End()
-	d.broke(p, e.ID, p.answer(resp))
+	d.recordBroken(p, e.ID, p.sendResponse(resp))
 	return nil
 }
 
@@ -232,7 +232,7 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 	if err != nil {
 		return session.Diagnose(ctx, err).ForOwner()
 	}
-	x.req.conn.keep(pool, resp.Pinned)
+	x.req.conn.setPin(pool, resp.Pinned)
 	if f := refusalOf(resp); f != nil {
 		_ = resp.Body.Close() // it is empty
 		return f
@@ -243,10 +243,10 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 		resp.Header[page.HeaderError] = code
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		x.d.broke(x.reply, x.engine, x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine}))
+		x.d.recordBroken(x.reply, x.engine, x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine}))
 		return nil
 	}
-	x.d.broke(x.reply, x.engine, x.reply.answer(resp))
+	x.d.recordBroken(x.reply, x.engine, x.reply.sendResponse(resp))
 	return nil
 }
 

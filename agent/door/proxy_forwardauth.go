@@ -22,13 +22,13 @@ import (
 )
 
 // With forward authentication, the entry door asks an external service about every request. The request reader never blocks, so it
-// only sets problemUnasked. That keeps the request off the fast path and away from engines until the slow path has called the
+// only sets problemAuthPending. That keeps the request off the fast path and away from engines until the slow path has called the
 // service.
 
 const codeForwardAuth = "forward_auth"
 
 var (
-	problemUnasked = &page.Problem{
+	problemAuthPending = &page.Problem{
 		Status: http.StatusServiceUnavailable, Code: "forward_auth_away", Heading: "Sign-in is temporarily unavailable", RetryAfter: 5 * time.Second,
 		Title: "The authentication service did not respond correctly. Please try again or contact your administrator.",
 	}
@@ -44,8 +44,8 @@ type authService struct {
 	hosts  []string // hosts of the default application
 	fields []string // the service's identity headers, normalized by foldName
 
-	damp logs.Damper
-	told toldGroups
+	damp     logs.Damper
+	reported reportedGroups
 }
 
 // UserService returns settings that authenticate each request with s. hosts are the lowercase host names of the default
@@ -54,9 +54,9 @@ func UserService(s *forwardauth.Service, hosts []string) UserSettings {
 	return UserSettings{service: &authService{Service: s, hosts: hosts, fields: IdentityHeaders(s.Fields()...).names}}
 }
 
-// speaksIn reports whether an engine might mistake a header for one of the service's, or use it to serve a different path than the
+// controlsHeader reports whether an engine might mistake a header for one of the service's, or use it to serve a different path than the
 // service authorized.
-func (s *authService) speaksIn(name []byte) bool {
+func (s *authService) controlsHeader(name []byte) bool {
 	return renamesPath(name) || slices.ContainsFunc(s.fields, func(folded string) bool { return sameName(name, folded) })
 }
 
@@ -79,15 +79,15 @@ func (r *request) hostForService() (string, bool) {
 	return name + port, own
 }
 
-// questionForService builds the request to the service, or returns why the user's request is refused.
-func (x *exchange) questionForService() (*forwardauth.Question, *page.Problem) {
+// authRequest builds the request to the service, or returns why the user's request is refused.
+func (x *exchange) authRequest() (*forwardauth.Question, *page.Problem) {
 	r := x.req
 	host, ok := r.hostForService()
 	if !ok {
 		return nil, problemOtherHost
 	}
-	r.asked.Documents = r.asked.Documents[:0]
-	if !r.readAsked() || bytes.IndexByte(r.Path, '\\') >= 0 { // /public/../admin must not be authorized as public
+	r.access.Documents = r.access.Documents[:0]
+	if !r.readAccess() || bytes.IndexByte(r.Path, '\\') >= 0 { // /public/../admin must not be authorized as public
 		return nil, page.AmbiguousURL
 	}
 	target := string(r.wholePath())
@@ -108,13 +108,13 @@ func (x *exchange) questionForService() (*forwardauth.Question, *page.Problem) {
 	}, nil
 }
 
-// askService asks the service to authenticate and authorize the request. It returns false if it has already ended the request.
-func (x *exchange) askService() bool {
+// callAuthService asks the service to authenticate and authorize the request. It returns false if it has already ended the request.
+func (x *exchange) callAuthService() bool {
 	s := x.set.User.service
 	if x.req.target == toPortal && x.req.page.Public() {
 		return true
 	}
-	q, pr := x.questionForService()
+	q, pr := x.authRequest()
 	if pr != nil {
 		x.refuse(pr)
 		return false
@@ -129,73 +129,73 @@ func (x *exchange) askService() bool {
 			x.d.log.Warn().Err(err).Str("application", x.set.Application.Name).Uint64("not_shown", hidden).
 				Msg("refusing all requests because the service in user.forward_url returns no decision")
 		}
-		x.refuse(problemUnasked)
+		x.refuse(problemAuthPending)
 		return false
 	}
 	x.reply.cookies = slices.DeleteFunc(a.Cookies, setsReserved[string])
 	if a.Refusal != nil {
-		x.passRefusal(a.Refusal)
+		x.forwardRefusal(a.Refusal)
 		return false
 	}
-	x.believeService(a)
+	x.applyAuthResult(a)
 	return true
 }
 
-// serviceWord is the service's response to a request that it allows.
-type serviceWord struct {
+// authResult is the service's response to a request that it allows.
+type authResult struct {
 	in     func(group string) bool // takes a name normalized by grant.Group
 	header http.Header             // for the engine
 }
 
-// believeService adopts the user that the service named, and then runs the remaining steps of readUser.
-func (x *exchange) believeService(a *forwardauth.Answer) {
+// applyAuthResult adopts the user that the service named, and then runs the remaining steps of readUser.
+func (x *exchange) applyAuthResult(a *forwardauth.Answer) {
 	groups := make(map[string]bool, len(a.Groups))
 	for _, g := range a.Groups {
 		groups[grant.Group(g)] = true
 	}
 	r, s := x.req, x.set.User.service
-	x.vouched = &serviceWord{in: func(g string) bool { return groups[g] }, header: a.Header}
-	r.refused, r.user, r.groups, x.user = nil, []byte(a.User), r.set.Assertion.groupsOf(x.vouched.in), a.User
-	if a.User != "" && s.KnowsGroups() && x.d.cfg.Member != nil && s.told.isNews(a.User, a.Groups, r.began) {
+	x.auth = &authResult{in: func(g string) bool { return groups[g] }, header: a.Header}
+	r.refused, r.user, r.groups, x.user = nil, []byte(a.User), r.set.Assertion.groupsOf(x.auth.in), a.User
+	if a.User != "" && s.KnowsGroups() && x.d.cfg.Member != nil && s.reported.needsReport(a.User, a.Groups, r.began) {
 		x.d.signIn.ReportGroups(x.r.Context(), a.User, a.Groups)
 	}
 	if r.set.Grants != nil {
-		r.may = r.set.Grants.Holder(a.User, x.vouched.in)
+		r.grants = r.set.Grants.Holder(a.User, x.auth.in)
 	}
 	if r.target != toEngine {
 		return
 	}
 	r.readDocument()
 	if r.set.Grants != nil {
-		r.asked.Documents = r.asked.Documents[:0]
-		x.d.judge(r)
+		r.access.Documents = r.access.Documents[:0]
+		x.d.authorize(r)
 	}
 	if x.document = string(r.document); r.set.Guard != nil {
 		x.d.guard(r)
 	}
 }
 
-// addVouched adds the service's headers to the request for the engine. The client's own values were already removed; see speaksIn.
-func (x *exchange) addVouched() {
-	if x.vouched == nil {
+// addAuthHeaders adds the service's headers to the request for the engine. The client's own values were already removed; see controlsHeader.
+func (x *exchange) addAuthHeaders() {
+	if x.auth == nil {
 		return
 	}
-	for name, values := range x.vouched.header {
+	for name, values := range x.auth.header {
 		if !x.set.assertsIn([]byte(name)) && !changes(x.set.Application.Request, []byte(name)) {
 			x.header[name] = values
 		}
 	}
 }
 
-// tellVouchedOpening is tellOpening for a user whom a service has named.
-func (x *exchange) tellVouchedOpening() {
-	if x.vouched != nil && x.user != "" && x.d.cfg.Member != nil {
-		x.d.signIn.ReportMembership(x.r.Context(), signin.Membership{User: x.user, In: x.vouched.in, Opens: true})
+// reportAuthOpening is reportOpening for a user whom a service has named.
+func (x *exchange) reportAuthOpening() {
+	if x.auth != nil && x.user != "" && x.d.cfg.Member != nil {
+		x.d.signIn.ReportMembership(x.r.Context(), signin.Membership{User: x.user, In: x.auth.in, Opens: true})
 	}
 }
 
-// passRefusal forwards the service's refusal to the user.
-func (x *exchange) passRefusal(no *forwardauth.Refusal) {
+// forwardRefusal forwards the service's refusal to the user.
+func (x *exchange) forwardRefusal(no *forwardauth.Refusal) {
 	x.d.metrics.refuse(codeForwardAuth)
 	if no.Status == http.StatusForbidden { // other statuses only ask the user to sign in
 		x.req.readDocument()
@@ -224,40 +224,40 @@ func (p *reply) addCookies(h http.Header) {
 }
 
 const (
-	maxToldGroups = 1 << 16
-	// tellGroupsAgain is how soon unchanged groups are reported again, because another door may have reported different ones
+	maxReportedUsers = 1 << 16
+	// reportGroupsEvery is how soon unchanged groups are reported again, because another door may have reported different ones
 	// meanwhile.
-	tellGroupsAgain = 10 * time.Minute
+	reportGroupsEvery = 10 * time.Minute
 )
 
-// toldGroups remembers the groups last reported for each user, so that they are not reported on every request. The zero value is
+// reportedGroups remembers the groups last reported for each user, so that they are not reported on every request. The zero value is
 // ready to use.
-type toldGroups struct {
+type reportedGroups struct {
 	mu    sync.Mutex
-	users map[uint64]toldGroup // keyed by the hash of the user name
+	users map[uint64]groupReport // keyed by the hash of the user name
 }
 
-type toldGroup struct {
+type groupReport struct {
 	groups uint64 // sum of the group hashes, because services list groups in any order
 	at     time.Time
 }
 
 var groupSeed = maphash.MakeSeed()
 
-// isNews records a user's groups and reports whether the cluster should be notified.
-func (t *toldGroups) isNews(user string, groups []string, now time.Time) bool {
+// needsReport records a user's groups and reports whether the cluster should be notified.
+func (t *reportedGroups) needsReport(user string, groups []string, now time.Time) bool {
 	key, sum := maphash.String(groupSeed, user), uint64(0)
 	for _, g := range groups {
 		sum += maphash.String(groupSeed, g)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if old, ok := t.users[key]; ok && old.groups == sum && now.Sub(old.at) < tellGroupsAgain {
+	if old, ok := t.users[key]; ok && old.groups == sum && now.Sub(old.at) < reportGroupsEvery {
 		return false
 	}
-	if t.users == nil || len(t.users) >= maxToldGroups {
-		t.users = map[uint64]toldGroup{}
+	if t.users == nil || len(t.users) >= maxReportedUsers {
+		t.users = map[uint64]groupReport{}
 	}
-	t.users[key] = toldGroup{sum, now}
+	t.users[key] = groupReport{sum, now}
 	return true
 }

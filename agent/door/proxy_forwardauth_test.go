@@ -276,7 +276,7 @@ func TestServiceTellsGroups(t *testing.T) {
 		b.cookies["who"] = "ada"
 		b.ok(at, "/")
 		told.are(t, "ada")
-		time.Sleep(tellGroupsAgain)
+		time.Sleep(reportGroupsEvery)
 		b.ok(at, "/")
 		told.are(t, "ada")
 	})

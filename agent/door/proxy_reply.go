@@ -45,8 +45,8 @@ type reply struct {
 	handOver func(*proxiedWebSocket)
 	// edit applies the door's changes to the headers of the final response.
 	edit func(http.Header)
-	// ifNothing, if set, is the portal path to redirect to when the engine responds with 404 or 410.
-	ifNothing string
+	// notFoundRedirect, if set, is the portal path to redirect to when the engine responds with 404 or 410.
+	notFoundRedirect string
 
 	status     int // 0 until the headers have been sent
 	bytes      int64
@@ -126,12 +126,12 @@ func (p *reply) informational(status int, h http.Header) {
 	clear(out)
 }
 
-// answer forwards a final response. If the response is truncated, it returns the cause and sets p.broken, unless it has reported
+// sendResponse forwards a final response. If the response is truncated, it returns the cause and sets p.broken, unless it has reported
 // the error in gRPC trailers.
-func (p *reply) answer(resp *upstream.Response) error {
-	if p.ifNothing != "" && holdsNothing(resp.Status) {
+func (p *reply) sendResponse(resp *upstream.Response) error {
+	if p.notFoundRedirect != "" && isNotFound(resp.Status) {
 		_ = resp.Body.Close()
-		p.leadToPortal(p.ifNothing)
+		p.redirectToPortal(p.notFoundRedirect)
 		return nil
 	}
 	p.head(resp)
@@ -312,7 +312,7 @@ func (p *reply) clientFailed() bool { return p.body != nil && p.body.clientProbl
 
 // show sends a page with status 200.
 func (p *reply) show(own *page.Page) {
-	if p.req != nil && p.req.wants() == signin.ForFrame {
+	if p.req != nil && p.req.destination() == signin.ForFrame {
 		own = own.ForFrame()
 	}
 	p.send(http.StatusOK, page.ContentType, p.pages.HTML(own))
@@ -387,7 +387,7 @@ func (p *reply) endCall(resp *upstream.Response, err error) bool {
 		return false
 	}
 	var bad *upstream.BadAnswerError
-	setting := limitPassed(err)
+	setting := exceededTimeout(err)
 	code, message := grpcUnavailable, "the call was idle for longer than "+setting
 	if errors.As(err, &bad) && bad.TooLarge {
 		code, message = grpcResourceExhausted, "the engine's trailers are too large"
@@ -406,7 +406,7 @@ func (p *reply) endCall(resp *upstream.Response, err error) bool {
 // not be another spelling of a header that the door handles, or of another header in the request, which a proxy may have set.
 func (r *request) isMetadata(i int) bool {
 	kind, _ := r.Get("content-type")
-	if r.conn.by == nil || string(r.Method) != http.MethodPost || !isGRPC(string(kind)) {
+	if r.conn.parent == nil || string(r.Method) != http.MethodPost || !isGRPC(string(kind)) {
 		return false
 	}
 	name := r.Name(i)
@@ -431,7 +431,7 @@ func keepFromSharedCaches(h http.Header) {
 			delete(h, name)
 		}
 	}
-	h["Cache-Control"] = []string{string(appendKept(nil, []byte(strings.Join(h["Cache-Control"], ", "))))}
+	h["Cache-Control"] = []string{string(appendPrivateDirectives(nil, []byte(strings.Join(h["Cache-Control"], ", "))))}
 }
 
 // isForCaches reports whether a header controls caching. A cache that finds a header meant specifically for it ignores
@@ -450,33 +450,33 @@ func endsForCaches(name []byte) bool {
 const cacheControl = "cache-control"
 
 // joinDirectives joins two Cache-Control values. It allocates only if the engine sent several headers.
-func joinDirectives(said, more []byte) []byte {
-	if said == nil {
+func joinDirectives(directives, more []byte) []byte {
+	if directives == nil {
 		return more
 	}
-	return slices.Concat(said, []byte(", "), more)
+	return slices.Concat(directives, []byte(", "), more)
 }
 
-// appendPrivate is keepFromSharedCaches for the fast path. said is the engine's Cache-Control value.
-func appendPrivate(dst, said []byte) []byte {
-	switch string(said) { // shortcuts for the most common values
+// appendPrivate is keepFromSharedCaches for the fast path. directives is the engine's Cache-Control value.
+func appendPrivate(dst, directives []byte) []byte {
+	switch string(directives) { // shortcuts for the most common values
 	case "":
 		return append(dst, "Cache-Control: private\r\n"...)
 	case "no-store":
 		return append(dst, "Cache-Control: no-store\r\n"...)
 	}
-	return append(appendKept(append(dst, "Cache-Control: "...), said), '\r', '\n')
+	return append(appendPrivateDirectives(append(dst, "Cache-Control: "...), directives), '\r', '\n')
 }
 
-// appendKept appends the private version of said, the engine's Cache-Control value.
-func appendKept(dst, said []byte) []byte {
+// appendPrivateDirectives appends the private version of directives, the engine's Cache-Control value.
+func appendPrivateDirectives(dst, directives []byte) []byte {
 	begin := len(dst)
 	dst = append(dst, "private"...)
-	for d, rest := cutDirective(said); len(d) > 0 || len(rest) > 0; d, rest = cutDirective(rest) {
+	for d, rest := cutDirective(directives); len(d) > 0 || len(rest) > 0; d, rest = cutDirective(rest) {
 		name, _, _ := bytes.Cut(d, []byte("="))
 		switch name = bytes.TrimSpace(name); {
 		case http1.EqualFold(name, "no-store"): // no cache stores it anyway
-			return append(dst[:begin], said...)
+			return append(dst[:begin], directives...)
 		// Drop these. Even private may list only some headers and leave the rest public.
 		case len(d) == 0, http1.EqualFold(name, "public"), http1.EqualFold(name, "private"), http1.EqualFold(name, "s-maxage"):
 		default:

@@ -37,18 +37,18 @@ const (
 
 // ownAddress holds the addresses that an engine may mistake for its public address.
 type ownAddress struct {
-	engine string // the host:port that the agent connects to
-	told   string // the Host header sent instead of the user's, or ""
-	asked  []byte // the host that the user asked for, with its port
-	secure bool   // the user connected with TLS
+	engine     string // the host:port that the agent connects to
+	hostHeader string // the Host header sent instead of the user's, or ""
+	public     []byte // the host that the user asked for, with its port
+	secure     bool   // the user connected with TLS
 }
 
 // ownAddressOf returns the addresses for a request to e from a user or from another agent.
 func (r *request) ownAddressOf(e session.Engine) ownAddress {
-	o := ownAddress{engine: e.Host(), told: e.HostHeader(), asked: r.client.host, secure: r.client.secure}
+	o := ownAddress{engine: e.Host(), hostHeader: e.HostHeader(), public: r.client.host, secure: r.client.secure}
 	if r.conn.agent != "" {
 		proto, _ := r.Get("x-forwarded-proto")
-		o.asked, _ = r.Get("x-forwarded-host")
+		o.public, _ = r.Get("x-forwarded-host")
 		o.secure = string(proto) == "https"
 	}
 	return o
@@ -100,21 +100,21 @@ func (o *ownAddress) is(authority string, secure bool) bool {
 	if at, own := hostname.Split(o.engine, secure); port == own && (host == at || hostname.IsLoopback(host) && hostname.IsLoopback(at)) {
 		return true
 	}
-	if asked := string(o.asked); hostname.Normalize(asked) == host { // keep redirects to another port and from http to https
+	if asked := string(o.public); hostname.Normalize(asked) == host { // keep redirects to another port and from http to https
 		return o.secure && !secure && strings.EqualFold(asked, authority)
 	}
-	at, own := hostname.Split(o.told, secure)
+	at, own := hostname.Split(o.hostHeader, secure)
 	return at != "" && host == at && port == own
 }
 
 // isDomain reports whether a cookie's Domain is the engine's own host. Browsers would reject such a cookie on the public host.
 func (o *ownAddress) isDomain(domain []byte) bool {
 	name := strings.ToLower(string(bytes.TrimPrefix(domain, []byte("."))))
-	asked := hostname.Normalize(string(o.asked))
+	asked := hostname.Normalize(string(o.public))
 	if name == "" || asked == name || strings.HasSuffix(asked, "."+name) {
 		return false
 	}
-	return name == hostname.Normalize(o.engine) || name == hostname.Normalize(o.told) || hostname.IsLoopback(name)
+	return name == hostname.Normalize(o.engine) || name == hostname.Normalize(o.hostHeader) || hostname.IsLoopback(name)
 }
 
 // namesAddress reports whether a response header may contain the engine's address.
@@ -290,8 +290,8 @@ func (x *exchange) redirectToPrefix() {
 	x.reply.send(http.StatusPermanentRedirect, "text/plain; charset=utf-8", nil)
 }
 
-// tellsPrefix reports whether the engine gets the prefix from the door. An application can remove or replace the header.
-func (r *request) tellsPrefix() bool {
+// sendsPrefix reports whether the engine gets the prefix from the door. An application can remove or replace the header.
+func (r *request) sendsPrefix() bool {
 	return r.prefix != nil && (len(r.set.Application.Request) == 0 || !changes(r.set.Application.Request, []byte(fieldPrefix)))
 }
 

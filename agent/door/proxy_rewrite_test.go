@@ -14,9 +14,9 @@ import (
 
 // TestOwnAddresses checks that only URLs that point at the engine, or downgrade https to http, are rewritten.
 func TestOwnAddresses(t *testing.T) {
-	plain := ownAddress{engine: "127.0.0.1:3838", asked: []byte("bi.example:8080")}
-	tls := ownAddress{engine: "10.0.0.5:80", told: "Inner.example", asked: []byte("bi.example"), secure: true}
-	cleartext := ownAddress{engine: "10.0.0.5:443", told: "bi.example", asked: []byte("bi.example")}
+	plain := ownAddress{engine: "127.0.0.1:3838", public: []byte("bi.example:8080")}
+	tls := ownAddress{engine: "10.0.0.5:80", hostHeader: "Inner.example", public: []byte("bi.example"), secure: true}
+	cleartext := ownAddress{engine: "10.0.0.5:443", hostHeader: "bi.example", public: []byte("bi.example")}
 	for _, c := range []struct {
 		o                 ownAddress
 		name, value, want string

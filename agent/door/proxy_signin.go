@@ -23,9 +23,9 @@ func (x *exchange) signInRequest() signin.Request {
 	from, _ := r.initiator()
 	return signin.Request{
 		HTTP: x.r, Query: string(r.Query), Return: backPath(r), Host: string(r.client.host), Client: r.client.addr, Began: r.began,
-		User: x.user, Dest: r.wants(), CrossOrigin: from != sameOriginInitiator && from != unnamedInitiator,
+		User: x.user, Dest: r.destination(), CrossOrigin: from != sameOriginInitiator && from != unnamedInitiator,
 		Frame: signin.FrameRequest{
-			Sites: r.frames(), Allowed: r.signsInFrames(), SignedIn: r.inFrame(), FromOwnPage: r.fromOwnPage(), SiteUnknown: r.hidesItsSite(),
+			Sites: r.frames(), Allowed: r.signsInFrames(), SignedIn: r.inFrame(), FromOwnPage: r.fromOwnPage(), SiteUnknown: r.embedderUnknown(),
 		},
 		Settings: r.signIn, SignInHost: r.signIn == x.set.Gate, OwnPath: x.set.OwnPath, Portal: x.set.Portal != nil,
 		Pages: x.reply.pages, Directory: x.dir,
@@ -54,7 +54,7 @@ type signInExchange struct{ *exchange }
 func (x signInExchange) Header() http.Header                       { return x.reply.w.Header() }
 func (x signInExchange) Send(status int, kind string, body []byte) { x.reply.send(status, kind, body) }
 func (x signInExchange) Show(p *page.Page)                         { x.reply.show(p) }
-func (x signInExchange) Confirm(question *page.Page) bool          { return x.comesFromHere(question) }
+func (x signInExchange) Confirm(question *page.Page) bool          { return x.requireSameOrigin(question) }
 func (x signInExchange) EndSessions()                              { x.endSessions() }
 func (x signInExchange) Record(kind audit.Kind, user, why string)  { x.record(kind, user, why) }
 
@@ -130,9 +130,9 @@ func (x signInExchange) HasEngines() bool {
 	return x.dir == nil || slices.ContainsFunc(x.dir.Engines, func(c placement.Candidate) bool { return x.set.has(c.Engine) })
 }
 
-// tellOpening reports the groups in the user's sign-in cookie to Config.Member before a session opens.
-func (x *exchange) tellOpening() {
-	if x.d.cfg.Member == nil || x.req.mark().ID == 0 {
+// reportOpening reports the groups in the user's sign-in cookie to Config.Member before a session opens.
+func (x *exchange) reportOpening() {
+	if x.d.cfg.Member == nil || x.req.sessionSignIn().ID == 0 {
 		return
 	}
 	if k, _ := x.d.passOf(x.req); k != nil {

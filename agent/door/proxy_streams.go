@@ -93,14 +93,14 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 	}
 	d.metrics.websockets.Dec()
 	if !errors.Is(err, tunnel.ErrClosed) {
-		d.cutShort(ws.engine, "answer_cut", err)
+		d.recordTruncated(ws.engine, "answer_cut", err)
 	}
 	if !ws.user {
 		return
 	}
 	d.metrics.inFlight.Dec()
 	took := d.cfg.Now().Sub(ws.began)
-	d.metrics.answered(http.StatusSwitchingProtocols, took)
+	d.metrics.countResponse(http.StatusSwitchingProtocols, took)
 	if ws.line != nil {
 		d.writeAccess(ws.line, http.StatusSwitchingProtocols, s.BytesToClient, took)
 	}
@@ -249,15 +249,15 @@ type admission struct {
 	unsigned bool   // the user is not signed in and did not have to be
 	user     string
 	pass     *session.SignIn // nil if the user has no sign-in cookie
-	granted  *granted        // nil if the application had no grants
+	granted  *grantCheck     // nil if the application had no grants
 	end      func()          // ends the stream; does not block
 }
 
-// granted holds the inputs of a grant check, so that the check can be repeated.
-type granted struct {
+// grantCheck holds the inputs of a grant check, so that the check can be repeated.
+type grantCheck struct {
 	application string
-	may         *grant.Holder
-	asked       grant.Request
+	holder      *grant.Holder
+	access      grant.Request
 }
 
 // admit returns the admission for a request that has become a stream.
@@ -269,15 +269,15 @@ func (r *request) admit(engine string, end func()) *admission {
 	if r.set.Grants == nil {
 		return a
 	}
-	a.granted = &granted{r.set.Application.Name, r.may, grant.Request{Path: bytes.Clone(r.asked.Path)}}
-	for _, name := range r.asked.Documents {
-		a.granted.asked.Documents = append(a.granted.asked.Documents, bytes.Clone(name))
+	a.granted = &grantCheck{r.set.Application.Name, r.grants, grant.Request{Path: bytes.Clone(r.access.Path)}}
+	for _, name := range r.access.Documents {
+		a.granted.access.Documents = append(a.granted.access.Documents, bytes.Clone(name))
 	}
 	return a
 }
 
-// holds reports whether the current settings still allow the stream.
-func (a *admission) holds(set *Settings) bool {
+// stillAllowed reports whether the current settings still allow the stream.
+func (a *admission) stillAllowed(set *Settings) bool {
 	g, now := a.granted, set.OfEngine(a.engine) // the engine may belong to another application by now
 	if g != nil {
 		now = set.named(g.application)
@@ -289,11 +289,11 @@ func (a *admission) holds(set *Settings) bool {
 		return !a.unsigned || !now.needsSignIn()
 	case g == nil: // The application got its first grant, and what the stream accesses was not recorded. An authorized client reconnects.
 		return false
-	case g.may.Of() == now.Grants:
+	case g.holder.Of() == now.Grants:
 		return true
 	}
-	g.may = g.may.Under(now.Grants)
-	return g.may.Judge(&g.asked).By != ""
+	g.holder = g.holder.Under(now.Grants)
+	return g.holder.Judge(&g.access).By != ""
 }
 
 // needsSignIn reports whether all users must sign in. It is false if there are grants, because they may allow anonymous users.
@@ -326,7 +326,7 @@ func (l *admissions) remove(a *admission) {
 
 // review ends the streams that the settings no longer allow.
 func (l *admissions) review(set *Settings) {
-	l.endIf(func(a *admission) bool { return !a.holds(set) })
+	l.endIf(func(a *admission) bool { return !a.stillAllowed(set) })
 }
 
 func (l *admissions) endIf(isOver func(*admission) bool) {
@@ -348,7 +348,7 @@ func (s *Settings) named(application string) *Settings {
 	case s.applications == nil:
 		return nil
 	case application == "":
-		return s.applications.rest
+		return s.applications.fallback
 	}
 	return s.applications.named[application]
 }
@@ -363,7 +363,7 @@ func (s *Settings) all() []*Settings {
 	if s.applications == nil {
 		return []*Settings{s}
 	}
-	out := []*Settings{s.applications.rest}
+	out := []*Settings{s.applications.fallback}
 	for _, own := range s.applications.named {
 		out = append(out, own)
 	}
@@ -374,8 +374,8 @@ func (s *Settings) all() []*Settings {
 // browsers reconnect them automatically. Other responses of a closed session get closeTimeout to finish. When the door stops,
 // open-ended responses (see upstream.OpenEnded) get the same time, and all others may use the whole shutdown period.
 
-// endAnswers aborts the overdue responses of closed sessions and, during a shutdown, all event streams.
-func (d *Door) endAnswers(now time.Time) {
+// endResponses aborts the overdue responses of closed sessions and, during a shutdown, all event streams.
+func (d *Door) endResponses(now time.Time) {
 	d.owner.EndOverdue(now)
 	if d.sockets.isClosing() {
 		for _, e := range d.owner.Engines {

@@ -174,9 +174,9 @@ const codeNetwork = "network_not_allowed"
 // problemNetwork marks a request from a network that is not allowed. networkProblem builds the page for it.
 var problemNetwork = &page.Problem{Status: http.StatusForbidden, Code: codeNetwork, Heading: "Access from your network is not allowed"}
 
-// isFromElsewhere reports whether the request must be refused because of the user's network. Status checks, requests for the public
+// networkDenied reports whether the request must be refused because of the user's network. Status checks, requests for the public
 // keys and provider logouts are allowed from anywhere.
-func (r *request) isFromElsewhere() bool {
+func (r *request) networkDenied() bool {
 	return len(r.set.AllowNetworks) > 0 && r.target != toStatus && r.target != toServer && r.target != toKeys && r.signInPage != signin.LogoutPath &&
 		!inNetworks(r.client.addr.IP, r.set.AllowNetworks)
 }
@@ -198,8 +198,8 @@ func (x *exchange) refuseNetwork() {
 	x.refuse(x.req.networkProblem())
 }
 
-// endFromElsewhere ends the WebSockets and event streams of users whose network is no longer allowed.
-func (d *Door) endFromElsewhere() {
+// endDeniedNetworks ends the WebSockets and event streams of users whose network is no longer allowed.
+func (d *Door) endDeniedNetworks() {
 	set := d.settings()
 	if !slices.ContainsFunc(set.all(), func(own *Settings) bool { return len(own.AllowNetworks) > 0 }) {
 		return

@@ -178,7 +178,7 @@ func (d *Door) sessionOf(r *request, name string) (cookie.Token, bool) {
 		return k.session, true
 	}
 	for kind := hostCookie; kind <= plainCookie; kind++ {
-		if !r.believes(kind) {
+		if !r.trustsCookie(kind) {
 			continue
 		}
 		for i := range r.cookies {
@@ -194,10 +194,10 @@ func (d *Door) sessionOf(r *request, name string) (cookie.Token, bool) {
 	return cookie.Token{}, false
 }
 
-// believes reports whether cookies of a kind are valid for this request. Secure cookies are valid whatever a proxy reports about
+// trustsCookie reports whether cookies of a kind are valid for this request. Secure cookies are valid whatever a proxy reports about
 // the connection, because browsers send them only over TLS. Cleartext cookies are ignored over TLS, because an attacker can plant
 // them.
-func (r *request) believes(kind cookieKind) bool {
+func (r *request) trustsCookie(kind cookieKind) bool {
 	switch kind {
 	case hostCookie:
 		return true
@@ -234,7 +234,7 @@ func setCookieField(kind cookieKind, sameSite http.SameSite, name, value string,
 type cookieLine struct {
 	text  string
 	count uint8
-	ours  [maxPlaces]cookiePlace
+	ours  [maxSpans]cookieSpan
 	pass  *knownPass // the sign-in cookie in the header if it is valid for all requests, or nil
 
 	secure  bool // the user's connection was TLS
@@ -244,13 +244,13 @@ type cookieLine struct {
 
 // Limits of the Cookie header cache. Idle connections must stay small, and caching is useless if the cookies keep changing.
 const (
-	maxPlaces      = 4 // door cookies per header
+	maxSpans       = 4 // door cookies per header
 	maxCookieLine  = 2 << 10
 	maxCookieLines = 32 // headers cached over the life of a connection
 )
 
-// cookiePlace is the position of a sessionCookie in its header.
-type cookiePlace struct {
+// cookieSpan is the position of a sessionCookie in its header.
+type cookieSpan struct {
 	kind, as                                   cookieKind
 	start, end, name, nameEnd, value, valueEnd uint16
 }
@@ -281,7 +281,7 @@ func (r *request) rememberCookies(session cookie.Token) {
 	if k := r.cookieLine; k != nil && (k.pass == r.signedIn || k.pass == r.passByCookie()) && k.name == name && k.secure == r.client.secure {
 		return
 	}
-	if c.by != nil || !r.KeepAlive || r.cookieFields != 1 || len(r.cookies) > maxPlaces || r.set.User.cookie != "" || c.cookieLines == maxCookieLines {
+	if c.parent != nil || !r.KeepAlive || r.cookieFields != 1 || len(r.cookies) > maxSpans || r.set.User.cookie != "" || c.cookieLines == maxCookieLines {
 		return
 	}
 	line := r.Value(r.cookies[0].field)
@@ -294,8 +294,8 @@ func (r *request) rememberCookies(session cookie.Token) {
 	offset := func(part []byte) uint16 { return uint16(cap(line) - cap(part)) } //nolint:gosec // part is a subslice of line
 	for i := range r.cookies {
 		s := &r.cookies[i]
-		p := cookiePlace{kind: s.kind, as: s.as, start: uint16(s.start), end: uint16(s.end), name: offset(s.name), value: offset(s.value)} //nolint:gosec // at most maxCookieLine
-		p.nameEnd, p.valueEnd = p.name+uint16(len(s.name)), p.value+uint16(len(s.value))                                                   //nolint:gosec // likewise
+		p := cookieSpan{kind: s.kind, as: s.as, start: uint16(s.start), end: uint16(s.end), name: offset(s.name), value: offset(s.value)} //nolint:gosec // at most maxCookieLine
+		p.nameEnd, p.valueEnd = p.name+uint16(len(s.name)), p.value+uint16(len(s.value))                                                  //nolint:gosec // likewise
 		k.ours[i] = p
 	}
 	c.cookies = k

@@ -148,10 +148,10 @@ func TestSessionBehindTLS(t *testing.T) {
 		defer b.leaveConnections()
 		owner.engine.on(nil)
 		session := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", "https").seen.Header.Get(fieldSession)
-		for _, said := range []string{"wss", "on", "443", `"https"`, "https, http", "http", "gopher", ""} {
-			a := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", said)
+		for _, directives := range []string{"wss", "on", "443", `"https"`, "https, http", "http", "gopher", ""} {
+			a := b.ok(s.nodes[0], "/", "X-Forwarded-Proto", directives)
 			if got := a.seen.Header.Get(fieldSession); got != session || a.header["Set-Cookie"] != nil {
-				t.Errorf("X-Forwarded-Proto %q: session %s, not %s; set %q", said, got, session, a.header["Set-Cookie"])
+				t.Errorf("X-Forwarded-Proto %q: session %s, not %s; set %q", directives, got, session, a.header["Set-Cookie"])
 			}
 		}
 		owner.engine.on(echo)
@@ -329,7 +329,7 @@ func TestCookiesOfKeptConnections(t *testing.T) {
 		b, bound := d.bound(r)
 		session, _ := d.sessionOf(r, r.set.sessionCookie())
 		text := fmt.Sprintf("user %q of pass %d, refused %v, bound %v, session %x at %s, other cookies %q, ours",
-			r.user, r.mark().ID, r.refused, bound, session.Session, session.Engine, r.otherCookies())
+			r.user, r.sessionSignIn().ID, r.refused, bound, session.Session, session.Engine, r.otherCookies())
 		for _, k := range r.cookies {
 			text += fmt.Sprintf(" %s=%s %d %d", k.name, k.value, k.kind, k.as)
 		}

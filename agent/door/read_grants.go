@@ -20,24 +20,24 @@ import (
 
 const codeNotGranted = "not_granted"
 
-// judge checks the request against the application's grants and records any denial in r.
-func (d *Door) judge(r *request) {
-	if !r.readAsked() {
+// authorize checks the request against the application's grants and records any denial in r.
+func (d *Door) authorize(r *request) {
+	if !r.readAccess() {
 		r.refused = page.AmbiguousURL
 		return
 	}
 	known := len(r.user) > 0
 	switch {
-	case r.may != nil: // already set from the sign-in cookie
+	case r.grants != nil: // already set from the sign-in cookie
 	case known:
-		r.may = r.conn.holder(r.set.Grants, r.user)
+		r.grants = r.conn.holder(r.set.Grants, r.user)
 	case r.refused != nil: // the user may still be identified later
 		return
 	default:
-		r.may = r.set.Grants.Nobody()
+		r.grants = r.set.Grants.Nobody()
 	}
-	a := r.may.Judge(&r.asked)
-	if a.Document != nil && len(r.asked.Documents) > 1 {
+	a := r.grants.Judge(&r.access)
+	if a.Document != nil && len(r.access.Documents) > 1 {
 		r.document = r.documentKey(a.Document) // report the document that was denied
 	}
 	switch {
@@ -54,7 +54,7 @@ func (d *Door) judge(r *request) {
 // holder returns the grants of a user identified by a header or token. Such users have no groups. The connection caches the last
 // result.
 func (c *clientConn) holder(set *grant.Set, user []byte) *grant.Holder {
-	c = c.memory()
+	c = c.cacheOwner()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if h := c.granted; h == nil || h.Of() != set || h.User() != string(user) {
@@ -89,9 +89,9 @@ func (r *request) notGranted(a grant.Answer) *page.Problem {
 // logDenied logs which user was denied access to what.
 func (x *exchange) logDenied() {
 	e := x.d.log.Info().Str(fieldLogUser, x.user).Bytes(fieldLogClient, x.req.client.addr.Text).Str("path", unescapedPath(x.req.Path))
-	if len(x.req.asked.Documents) > 0 {
-		names := make([]string, len(x.req.asked.Documents))
-		for i, name := range x.req.asked.Documents {
+	if len(x.req.access.Documents) > 0 {
+		names := make([]string, len(x.req.access.Documents))
+		for i, name := range x.req.access.Documents {
 			names[i] = string(name)
 		}
 		e = e.Strs("documents", names)
@@ -107,8 +107,8 @@ func renamesPath(name []byte) bool {
 // Authorization by grants parses a request more strictly than routing does. It considers everything that might name a document, and
 // it refuses requests that different engines could interpret differently.
 
-// readAsked stores the requested path and documents in r.asked. It returns false if the request is ambiguous.
-func (r *request) readAsked() bool {
+// readAccess stores the requested path and documents in r.asked. It returns false if the request is ambiguous.
+func (r *request) readAccess() bool {
 	plain, path := r.plainPath, r.Path
 	if !plain {
 		if bytes.IndexByte(path, '%') >= 0 {
@@ -116,7 +116,7 @@ func (r *request) readAsked() bool {
 			r.scratch = appendUnescaped(r.scratch, path, false)
 			path = r.scratchSince(begin)
 		}
-		if hidesSlash(r.Path) || !r.readsPlainly(path) {
+		if hasEncodedSlash(r.Path) || !r.isUnambiguous(path) {
 			return false
 		}
 	}
@@ -129,39 +129,39 @@ func (r *request) readAsked() bool {
 		switch p.kind {
 		case inPath:
 			if name := p.nameIn(slashed); twoWays {
-				ok = r.askFor(name) && r.askFor(p.nameIn(path))
+				ok = r.addDocument(name) && r.addDocument(p.nameIn(path))
 			} else if len(name) > 0 { // name is part of the path, which was checked above
-				r.asked.Documents = append(r.asked.Documents, r.askedKey(name, plain))
+				r.access.Documents = append(r.access.Documents, r.grantKey(name, plain))
 			}
 		case inQuery:
-			ok = r.askForParameter(p.name)
+			ok = r.addQueryDocuments(p.name)
 		case inHeader:
 			for f := 0; ok && f < r.Len(); f++ {
-				ok = p.name == "Host" || !sameField(r.Name(f), p.name) || r.askFor(bytes.TrimSpace(r.Value(f)))
+				ok = p.name == "Host" || !sameField(r.Name(f), p.name) || r.addDocument(bytes.TrimSpace(r.Value(f)))
 			}
 		}
 		if !ok {
 			return false
 		}
 	}
-	r.asked.Path = r.askedKey(slashed, plain)
+	r.access.Path = r.grantKey(slashed, plain)
 	return true
 }
 
-// askFor adds a decoded document name, unless it is empty, to the requested documents. It returns false if the name is ambiguous.
-func (r *request) askFor(name []byte) bool {
+// addDocument adds a decoded document name, unless it is empty, to the requested documents. It returns false if the name is ambiguous.
+func (r *request) addDocument(name []byte) bool {
 	if len(name) == 0 {
 		return true
 	}
-	if !r.readsPlainly(name) {
+	if !r.isUnambiguous(name) {
 		return false
 	}
-	r.asked.Documents = append(r.asked.Documents, r.askedKey(name, false))
+	r.access.Documents = append(r.access.Documents, r.grantKey(name, false))
 	return true
 }
 
-// askedKey normalizes a name as grant.Key does. plain means that the name satisfies isPlain.
-func (r *request) askedKey(name []byte, plain bool) []byte {
+// grantKey normalizes a name as grant.Key does. plain means that the name satisfies isPlain.
+func (r *request) grantKey(name []byte, plain bool) []byte {
 	switch {
 	case plain && !r.set.Session.Names.IgnoreCase:
 		return name
@@ -213,8 +213,8 @@ var pathBytes = func() (kinds [256]pathByte) {
 	return kinds
 }()
 
-// hidesSlash reports whether a raw path contains an encoded slash, which only some engines treat as part of a name.
-func hidesSlash(raw []byte) bool {
+// hasEncodedSlash reports whether a raw path contains an encoded slash, which only some engines treat as part of a name.
+func hasEncodedSlash(raw []byte) bool {
 	for i := range raw {
 		if raw[i] == '%' {
 			if c := unhexPair(raw[i+1:]); c == '/' || c == '\\' {
@@ -225,10 +225,10 @@ func hidesSlash(raw []byte) bool {
 	return false
 }
 
-// readsPlainly reports whether all engines interpret a decoded path or name the same way. It must have no dot segments, double
+// isUnambiguous reports whether all engines interpret a decoded path or name the same way. It must have no dot segments, double
 // slashes, semicolon parameters, control characters, or escapes that could be decoded again. If names are case-insensitive, the
 // engines run on Windows, which also drops trailing dots and spaces from names.
-func (r *request) readsPlainly(b []byte) bool {
+func (r *request) isUnambiguous(b []byte) bool {
 	begin := 0 // start of the current segment
 	for i := 0; i <= len(b); i++ {
 		if i == len(b) || b[i] == '/' || b[i] == '\\' {
@@ -288,9 +288,9 @@ func (p *Pattern) nameIn(path []byte) (name []byte) {
 	return name
 }
 
-// askForParameter adds the values of all query parameters called name to the requested documents. It also splits at semicolons, as
+// addQueryDocuments adds the values of all query parameters called name to the requested documents. It also splits at semicolons, as
 // some engines do.
-func (r *request) askForParameter(name string) bool {
+func (r *request) addQueryDocuments(name string) bool {
 	query, more := r.Query, true
 	for more {
 		var pair []byte
@@ -313,7 +313,7 @@ func (r *request) askForParameter(name string) bool {
 			}
 			begin := len(r.scratch)
 			r.scratch = appendUnescaped(r.scratch, value, true)
-			if !r.askFor(r.scratchSince(begin)) {
+			if !r.addDocument(r.scratchSince(begin)) {
 				return false
 			}
 		}

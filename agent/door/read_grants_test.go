@@ -316,7 +316,7 @@ func FuzzGrants(f *testing.F) {
 			return
 		}
 		r := &request{Request: q, set: set, plainPath: isPlain(q.Path)}
-		if !r.readAsked() || set.Grants.Nobody().Judge(&r.asked).By == "" {
+		if !r.readAccess() || set.Grants.Nobody().Judge(&r.access).By == "" {
 			return
 		}
 		w, got := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)
@@ -324,7 +324,7 @@ func FuzzGrants(f *testing.F) {
 			return
 		}
 		if engine.ServeHTTP(w, got); strings.Contains(w.Body.String(), "topsecret") {
-			t.Errorf("%q is admitted for %q, and is the secret document", target, r.asked.Documents)
+			t.Errorf("%q is admitted for %q, and is the secret document", target, r.access.Documents)
 		}
 	})
 }
@@ -340,7 +340,7 @@ func FuzzPlainPaths(f *testing.F) {
 		}
 		r := &request{set: &Settings{}}
 		r.set.Session.Names = document.Names{IgnoreCase: true}
-		if !readsOneWay(path) || hidesSlash(path) || !r.readsPlainly(path) || !norm.NFC.IsNormal(path) || !bytes.Equal(appendUnescaped(nil, path, false), path) || bytes.IndexByte(path, '\\') >= 0 {
+		if !readsOneWay(path) || hasEncodedSlash(path) || !r.isUnambiguous(path) || !norm.NFC.IsNormal(path) || !bytes.Equal(appendUnescaped(nil, path, false), path) || bytes.IndexByte(path, '\\') >= 0 {
 			t.Errorf("%q is not plain", path)
 		}
 	})

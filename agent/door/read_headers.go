@@ -247,7 +247,7 @@ func (r *request) appendFields(dst []byte) []byte {
 	for _, f := range r.forwarded() {
 		dst = append(append(append(append(dst, f.name...), ": "...), f.value...), '\r', '\n')
 	}
-	if r.tellsPrefix() {
+	if r.sendsPrefix() {
 		dst = append(append(append(dst, fieldPrefix+": "...), r.prefix...), '\r', '\n')
 	}
 	return appendChanges(r.appendAssertion(dst), r.set.Application.Request)
@@ -278,7 +278,7 @@ func (r *request) header(all http.Header) http.Header {
 	for _, f := range r.forwarded() {
 		h[f.name] = []string{string(f.value)}
 	}
-	if r.tellsPrefix() {
+	if r.sendsPrefix() {
 		h[fieldPrefix] = []string{string(r.prefix)}
 	}
 	r.assert(h)

@@ -71,7 +71,7 @@ func (s *Settings) claimsIdentity(name []byte, trusted bool) bool {
 		return false
 	case len(name) > len(usherPrefix) && sameName(name[:len(usherPrefix)], "x-usher-"): // in an alternative spelling
 		return true
-	case s.User.service != nil && s.User.service.speaksIn(name):
+	case s.User.service != nil && s.User.service.controlsHeader(name):
 		return true
 	}
 	named := s.User.proxied && sameName(name, s.User.folded) ||
@@ -87,9 +87,9 @@ func (s *Settings) claimsIdentity(name []byte, trusted bool) bool {
 	return isIdentityName(name)
 }
 
-// tellWithheld logs that an identity header from a trusted network was dropped, once per change of the settings. That explains why
+// logDroppedIdentity logs that an identity header from a trusted network was dropped, once per change of the settings. That explains why
 // an application does not recognize its users.
-func (d *Door) tellWithheld(r *request) {
+func (d *Door) logDroppedIdentity(r *request) {
 	if r.withheld == 0 || r.set.User.service != nil || d.withheld.Load() == d.settings() {
 		return
 	}

@@ -119,7 +119,7 @@ func (d *Door) checkOrigin(r *request) bool {
 		return false
 	}
 	return slices.ContainsFunc(r.cookies, func(c sessionCookie) bool {
-		if c.kind == crossCookie || !r.believes(c.kind) {
+		if c.kind == crossCookie || !r.trustsCookie(c.kind) {
 			return false
 		}
 		_, err := r.conn.token(d.sealer, string(c.name), c.value)
@@ -190,47 +190,47 @@ func (r *request) frameCookie(name string) *sessionCookie {
 
 // framePassOf is passOf for the sign-in cookie of a frame.
 func (d *Door) framePassOf(r *request) (*knownPass, error) {
-	if c := r.frameCookie(cookie.Pass); c != nil && r.signsInFrames() && r.speaksForFrame() {
+	if c := r.frameCookie(cookie.Pass); c != nil && r.signsInFrames() && r.acceptsFramePass() {
 		return r.conn.pass(d, r, c)
 	}
 	return nil, nil
 }
 
-// speaksForFrame reports whether a frame's sign-in cookie is valid for the request. It is if the frame's own page made the request
+// acceptsFramePass reports whether a frame's sign-in cookie is valid for the request. It is if the frame's own page made the request
 // or an allowed site is loading the frame. It is never valid for a top-level page, so it cannot be exchanged for an ordinary
 // sign-in cookie.
-func (r *request) speaksForFrame() bool {
+func (r *request) acceptsFramePass() bool {
 	if r.WebSocket { // Chrome sends only Origin for WebSockets
 		origin, _ := r.Get("origin")
 		return strings.EqualFold(string(origin), strings.TrimSuffix(r.ownAddress(), ":443"))
 	}
 	if r.fromOwnPage() {
-		w := r.wants()
+		w := r.destination()
 		return w == signin.ForData || w == signin.ForFrame
 	}
 	page, _ := r.Get("referer")
 	return r.loadsFrame() && r.frames().Allows(page)
 }
 
-// speaksForUser reports whether the ordinary sign-in cookie is valid for a request to an embeddable application. Browsers send that
+// acceptsOrdinaryPass reports whether the ordinary sign-in cookie is valid for a request to an embeddable application. Browsers send that
 // cookie with requests from every host in the same domain, such as intranet.example.com for bi.example.com. Those hosts are treated
 // like any other site: they can link to the application, and embed it if they are allowed to.
-func (r *request) speaksForUser() bool {
-	if r.fromOwnPage() || r.wants() == signin.ForPage {
+func (r *request) acceptsOrdinaryPass() bool {
+	if r.fromOwnPage() || r.destination() == signin.ForPage {
 		return true
 	}
 	from, host := r.initiator()
-	return from < sameSiteInitiator || r.speaksForFrame() || r.WebSocket && r.set.WebSocketOrigins.names(host)
+	return from < sameSiteInitiator || r.acceptsFramePass() || r.WebSocket && r.set.WebSocketOrigins.names(host)
 }
 
-// fromPageAround reports whether another host of the same domain fetches something from an application that sites may frame. Such a
+// fromEmbeddingPage reports whether another host of the same domain fetches something from an application that sites may frame. Such a
 // request is anonymous but carries the user's cookies, so a new session for it would replace the user's.
-func (r *request) fromPageAround() bool {
+func (r *request) fromEmbeddingPage() bool {
 	if r.set.frames() == nil || r.WebSocket {
 		return false
 	}
 	site, _ := r.Get("sec-fetch-site")
-	return string(site) == "same-site" && r.wants() == signin.ForData
+	return string(site) == "same-site" && r.destination() == signin.ForData
 }
 
 // fromOwnPage reports whether Sec-Fetch-Site marks the request as same-origin. Every browser that supports cookies for frames sends
@@ -241,17 +241,17 @@ func (r *request) fromOwnPage() bool {
 }
 
 func (r *request) loadsFrame() bool {
-	return string(r.Method) == http.MethodGet && r.wants() == signin.ForFrame
+	return string(r.Method) == http.MethodGet && r.destination() == signin.ForFrame
 }
 
 // ownAddress returns the origin for which the user's sign-in cookie is issued.
 func (r *request) ownAddress() string { return r.signIn.Origin(string(r.client.host)) }
 
-// hidesItsSite reports whether a frame with a sign-in cookie is loaded by a page that cannot be identified as an allowed site. The
+// embedderUnknown reports whether a frame with a sign-in cookie is loaded by a page that cannot be identified as an allowed site. The
 // door then sends a page that only allowed sites can embed and that reloads the frame.
-func (r *request) hidesItsSite() bool {
+func (r *request) embedderUnknown() bool {
 	hasPass := slices.ContainsFunc(r.cookies, func(c sessionCookie) bool { return c.is(cookie.Pass, crossCookie) || c.is(cookie.Pass, hostCookie) })
-	return hasPass && r.signsInFrames() && r.loadsFrame() && !r.speaksForFrame()
+	return hasPass && r.signsInFrames() && r.loadsFrame() && !r.acceptsFramePass()
 }
 
 // inFrame reports whether the user is signed in with a frame's cookie.
@@ -273,7 +273,7 @@ func (d *Door) unsealPass(c *sessionCookie) (plain []byte, handed time.Time, err
 // ForFrame marks k as the sign-in of a frame that received its cookie age ago.
 func (k *knownPass) forFrame(now time.Time, age time.Duration) {
 	k.framed = true
-	if rest := now.Add(min(frameGrace, k.by.Recheck) - age); rest.After(k.recheck) {
+	if rest := now.Add(min(frameGrace, k.signIn.Recheck) - age); rest.After(k.recheck) {
 		k.recheck = rest
 	}
 }

@@ -61,8 +61,8 @@ type request struct {
 	signedIn *knownPass    // the user's sign-in cookie or token
 	refused  *page.Problem // why the request must not be forwarded, or nil
 
-	may    *grant.Holder // the user's grants; nil if there are none or they were not looked up
-	asked  grant.Request // the requested path and documents, for the grant check
+	grants *grant.Holder // the user's grants; nil if there are none or they were not looked up
+	access grant.Request // the requested path and documents, for the grant check
 	denied *page.Problem // the denial to send if the request continues without a recheck
 
 	claim agentClaim // set for requests from other agents
@@ -87,7 +87,7 @@ func (r *request) free() {
 		return
 	}
 	clear(r.cookies)
-	*r = request{scratch: r.scratch[:0], actions: r.actions[:0], cookies: r.cookies[:0], asked: grant.Request{Documents: r.asked.Documents[:0]}}
+	*r = request{scratch: r.scratch[:0], actions: r.actions[:0], cookies: r.cookies[:0], access: grant.Request{Documents: r.access.Documents[:0]}}
 	requests.Put(r)
 }
 
@@ -112,14 +112,14 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	}
 	if r.client.trusted {
 		r.applyProxyFields(&by)
-		d.tellWithheld(r)
+		d.logDroppedIdentity(r)
 	}
 	d.nameRequest(r)
 	switch r.target = d.targetOf(r); {
-	case r.isFromElsewhere():
+	case r.networkDenied():
 		r.refused = problemNetwork
 	case r.target != toEngine && r.target != toPortal:
-	case c.by != nil && !r.set.HTTP2: // browsers use one connection for several hosts (RFC 9113 9.1.2)
+	case c.parent != nil && !r.set.HTTP2: // browsers use one connection for several hosts (RFC 9113 9.1.2)
 		r.refused = page.Misdirected
 	case r.set.Application.closed != nil:
 		r.refused = r.set.Application.closed
@@ -133,7 +133,7 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 			r.readDocument()
 		}
 		if r.set.Grants != nil {
-			d.judge(r)
+			d.authorize(r)
 		}
 	}
 	if r.set.Guard != nil {
@@ -172,8 +172,8 @@ func (d *Door) nameRequest(r *request) {
 	}
 }
 
-// mark returns the identifiers of the user's sign-in, or the zero value.
-func (r *request) mark() session.SignIn {
+// sessionSignIn returns the identifiers of the user's sign-in, or the zero value.
+func (r *request) sessionSignIn() session.SignIn {
 	if r.signedIn == nil {
 		return session.SignIn{}
 	}
@@ -185,9 +185,9 @@ func (r *request) plain() bool {
 	return !r.needsSlowPath && !r.WebSocket && !r.ExpectContinue && !r.Chunked && r.ContentLength <= maxReplay && !r.conn.pinned()
 }
 
-// visit returns the kind of session that the request would open. For a transient one, the entry door sets no cookie and the owner
+// sessionNeed returns the kind of session that the request would open. For a transient one, the entry door sets no cookie and the owner
 // ends the session.
-func (r *request) visit() session.Need {
+func (r *request) sessionNeed() session.Need {
 	switch string(r.Method) {
 	case http.MethodOptions, http.MethodHead: // browsers send CORS preflights without cookies (Fetch, 4.8)
 		return session.TransientNoSeat
@@ -200,14 +200,14 @@ func (r *request) visit() session.Need {
 			return session.Transient
 		}
 	}
-	if r.fromPageAround() {
+	if r.fromEmbeddingPage() {
 		return session.Transient
 	}
 	return session.Persistent
 }
 
-// fetches reports whether the request is a GET other than a WebSocket handshake.
-func (r *request) fetches() bool { return string(r.Method) == http.MethodGet && !r.WebSocket }
+// isPlainGET reports whether the request is a GET other than a WebSocket handshake.
+func (r *request) isPlainGET() bool { return string(r.Method) == http.MethodGet && !r.WebSocket }
 
 // isMonitor reports whether a User-Agent belongs to a well-known monitor or health check. Unknown monitors open a session with each
 // request, unless they use /usher/status.
@@ -221,12 +221,12 @@ func isMonitor(agent []byte) bool {
 	}, func(name string) bool { return bytes.Contains(agent, []byte(name)) })
 }
 
-// holdsNothing reports whether a status means that the resource does not exist, so that no session is needed.
-func holdsNothing(status int) bool { return status == http.StatusNotFound || status == http.StatusGone }
+// isNotFound reports whether a status means that the resource does not exist, so that no session is needed.
+func isNotFound(status int) bool { return status == http.StatusNotFound || status == http.StatusGone }
 
-// noteVisit records in the claim what kind of session the request needs. The entry door and the owner each compute this.
-func (r *request) noteVisit(c *session.Claim) {
+// noteSessionNeed records in the claim what kind of session the request needs. The entry door and the owner each compute this.
+func (r *request) noteSessionNeed(c *session.Claim) {
 	if c.Open == session.OpenNew || c.Open == session.OpenKey {
-		c.Need, c.PlainGET = r.visit(), r.fetches()
+		c.Need, c.PlainGET = r.sessionNeed(), r.isPlainGET()
 	}
 }

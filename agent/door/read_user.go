@@ -74,7 +74,7 @@ func (d *Door) identifyUser(r *request) *page.Problem {
 	}
 	u := &r.set.User
 	if u.service != nil {
-		return problemUnasked
+		return problemAuthPending
 	}
 	identify := u.Identify
 	if identify == nil {
@@ -127,7 +127,7 @@ func (r *request) readUserCookie(pair []byte) {
 
 // user calls identify and caches the result. It allocates only for a value that is not cached.
 func (c *clientConn) user(identify Identify, set *Settings, value []byte, now time.Time) ([]byte, error) {
-	c = c.memory()
+	c = c.cacheOwner()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := &c.identified; s.value == string(value) && s.holds(set, now) {
@@ -147,26 +147,26 @@ func (c *clientConn) user(identify Identify, set *Settings, value []byte, now ti
 
 // knownPass is a verified sign-in cookie or token that a connection caches. It is immutable.
 type knownPass struct {
-	by    *signin.Settings // the settings under which it was verified
-	set   *Settings        // the settings from which its grants and identity headers were computed
-	outs  *pass.SignOuts
-	keys  *Key                  // identifies the key ring at that time; keys known to a removed node become invalid
-	asked unique.Handle[string] // the requested host as sent; interned, because connections share a few hosts
+	signIn *signin.Settings // the settings under which it was verified
+	set    *Settings        // the settings from which its grants and identity headers were computed
+	outs   *pass.SignOuts
+	keys   *Key                  // identifies the key ring at that time; keys known to a removed node become invalid
+	host   unique.Handle[string] // the requested host as sent; interned, because connections share a few hosts
 
 	mark    *session.SignIn // the session's owner may retain this pointer
 	until   time.Time       // expiry, by the door's monotonic clock
 	recheck time.Time
 	name    []byte
-	may     grant.Holder // set if the application has grants
+	grants  grant.Holder // set if the application has grants
 
 	groups   string // the groups disclosed to engines; see AssertionSettings
 	asserted []byte // cached value of the identity headers; see AssertionSettings.Lasting
 	framed   bool   // a frame's cookie, which is valid only for some requests; see framePassOf
 
-	value  string
-	lapses time.Time  // expiry for a strict application, which may be before until
-	pass   *pass.Pass // nil for a program's token
-	next   *knownPass // the next entry in the connection's cache
+	value       string
+	strictUntil time.Time  // expiry for a strict application, which may be before until
+	pass        *pass.Pass // nil for a program's token
+	next        *knownPass // the next entry in the connection's cache
 
 	verified time.Time // when a program's token was checked
 }
@@ -192,7 +192,7 @@ func (d *Door) passKeys() *Key {
 
 // passOf returns the request's valid sign-in cookie, or nil. An error means that this door does not have the cookie's key yet.
 func (d *Door) passOf(r *request) (*knownPass, error) {
-	if k := r.cookieLine; k != nil && k.pass != nil && k.pass.counts(r, d.signOuts(), d.passKeys()) {
+	if k := r.cookieLine; k != nil && k.pass != nil && k.pass.matches(r, d.signOuts(), d.passKeys()) {
 		return k.pass, nil // recallCookies has checked the expiry
 	}
 	kind := signInCookieKind(r.signIn)
@@ -204,21 +204,21 @@ func (d *Door) passOf(r *request) (*knownPass, error) {
 	return d.framePassOf(r)
 }
 
-// counts reports whether k was verified with the same settings, sign-outs, keys and host that apply to r.
-func (k *knownPass) counts(r *request, outs *pass.SignOuts, keys *Key) bool {
-	return k.by == r.signIn && k.set == r.set && k.outs == outs && k.keys == keys && k.asked.Value() == string(r.client.host)
+// matches reports whether k was verified with the same settings, sign-outs, keys and host that apply to r.
+func (k *knownPass) matches(r *request, outs *pass.SignOuts, keys *Key) bool {
+	return k.signIn == r.signIn && k.set == r.set && k.outs == outs && k.keys == keys && k.host.Value() == string(r.client.host)
 }
 
 // pass verifies a sign-in cookie and caches the result. It allocates only for a cookie that is new on this connection.
 func (c *clientConn) pass(d *Door, r *request, in *sessionCookie) (*knownPass, error) {
-	c = c.memory()
+	c = c.cacheOwner()
 	outs, keys := d.signOuts(), d.passKeys()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	known := 0
 	for k := c.passes; k != nil; k = k.next {
 		known++
-		if k.counts(r, outs, keys) && k.value == string(in.value) && k.framed == (in.as == crossCookie) {
+		if k.matches(r, outs, keys) && k.value == string(in.value) && k.framed == (in.as == crossCookie) {
 			if r.began.Before(k.until) {
 				return k, nil
 			}
@@ -252,8 +252,8 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 	}
 	now, wall, end := d.cfg.Now(), d.wall(), s.Expiry(p)
 	k := &knownPass{
-		by: s, set: r.set, asked: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name), mark: &session.SignIn{ID: p.ID, Revision: p.Revision, Until: end.Unix(), Origin: p.Origin()},
-		until: now.Add(lenient.Expiry(p).Sub(wall)), lapses: now.Add(end.Sub(wall)), recheck: now.Add(s.Recheck - wall.Sub(p.At)),
+		signIn: s, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name), mark: &session.SignIn{ID: p.ID, Revision: p.Revision, Until: end.Unix(), Origin: p.Origin()},
+		until: now.Add(lenient.Expiry(p).Sub(wall)), strictUntil: now.Add(end.Sub(wall)), recheck: now.Add(s.Recheck - wall.Sub(p.At)),
 	}
 	if in.as == crossCookie {
 		k.forFrame(now, wall.Sub(handed))
@@ -265,7 +265,7 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 // noteGroups computes the grants and identity headers from the user's groups.
 func (k *knownPass) noteGroups(r *request, in func(group string) bool) {
 	if r.set.Grants != nil {
-		k.may = *r.set.Grants.Holder(string(k.name), in)
+		k.grants = *r.set.Grants.Holder(string(k.name), in)
 	}
 	a := &r.set.Assertion
 	if k.groups = a.groupsOf(in); a.lasting {
@@ -278,10 +278,10 @@ func (d *Door) identifyByPass(r *request) *page.Problem {
 	k, err := d.passOf(r)
 	// Strict expiry is checked only here. The cookie stays valid for other applications, so signing out or in again must still
 	// recognize it.
-	if r.signIn.Strict && k != nil && !r.began.Before(k.lapses) {
+	if r.signIn.Strict && k != nil && !r.began.Before(k.strictUntil) {
 		k = nil
 	}
-	if k != nil && !k.framed && r.set.frames() != nil && !r.speaksForUser() {
+	if k != nil && !k.framed && r.set.frames() != nil && !r.acceptsOrdinaryPass() {
 		k = nil
 	}
 	if r.tokenField != 0 {
@@ -295,13 +295,13 @@ func (d *Door) identifyByPass(r *request) *page.Problem {
 		return page.UnknownKey
 	case k != nil:
 		if r.user, r.signedIn = k.name, k; r.set.Grants != nil {
-			r.may = &k.may
+			r.grants = &k.grants
 		}
 		if !r.began.Before(k.recheck) && r.startsRecheck() {
 			return page.SignInRequired
 		}
 		return nil
-	case r.hidesItsSite():
+	case r.embedderUnknown():
 	case r.signIn.Open, r.set.Grants != nil: // grants may allow anonymous users
 		return nil
 	}
@@ -314,11 +314,11 @@ func (r *request) startsRecheck() bool {
 	if r.loadsFrame() {
 		return r.signIn.Frames != nil || r.signIn.Accounts != nil || !r.fromOwnPage()
 	}
-	return r.wants() == signin.ForPage
+	return r.destination() == signin.ForPage
 }
 
-// wants returns what the response is for. Browsers send that in Sec-Fetch-Dest (Fetch Metadata), but only over TLS.
-func (r *request) wants() signin.Destination {
+// destination returns what the response is for. Browsers send that in Sec-Fetch-Dest (Fetch Metadata), but only over TLS.
+func (r *request) destination() signin.Destination {
 	get := string(r.Method) == http.MethodGet
 	dest, told := r.Get("sec-fetch-dest")
 	switch string(dest) {
@@ -429,12 +429,12 @@ func (r *request) ignoreCookies() {
 
 // programPass verifies a token and caches the result.
 func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass, error) {
-	c = c.memory()
+	c = c.cacheOwner()
 	outs := d.signOuts()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Compare in constant time, because behind a proxy the connection's next request may come from another user.
-	if k := c.program; k != nil && k.counts(r, outs, nil) && r.began.Before(k.until) && r.began.Sub(k.verified) < verifiedFor &&
+	if k := c.program; k != nil && k.matches(r, outs, nil) && r.began.Before(k.until) && r.began.Sub(k.verified) < verifiedFor &&
 		subtle.ConstantTimeCompare([]byte(k.value), token) == 1 {
 		return k, nil
 	}
@@ -444,7 +444,7 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 	}
 	until := d.cfg.Now().Add(p.Until.Sub(d.wall()))
 	k := &knownPass{
-		by: r.signIn, set: r.set, asked: unique.Make(string(r.client.host)), outs: outs, value: string(token), name: []byte(p.User), until: until, recheck: until,
+		signIn: r.signIn, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(token), name: []byte(p.User), until: until, recheck: until,
 		mark: &session.SignIn{ID: p.ID, Revision: math.MaxUint64, Until: p.Until.Unix()}, // signing out does not stop a user's programs
 	}
 	k.verified = r.began

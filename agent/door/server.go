@@ -49,12 +49,12 @@ func (d *Door) makeServers() {
 			Head: headTimeout, Idle: idle, Now: d.wall, Log: d.log,
 		})
 	}
-	d.servers.users = server(d.acceptUser, d.answerUser, keepAlive, http1.Limits{
+	d.servers.users = server(d.acceptUser, d.handleUser, keepAlive, http1.Limits{
 		Head: maxHeadBytes, Fields: maxHeadFields, Target: maxTargetLen,
 	})
 	// The cluster port has already authenticated the agent, so there is no Begin function. The dialing side closes idle
 	// connections; the idle timeout here is only a fallback.
-	d.servers.agents = server(nil, d.answerAgent, 4*keepAlive, http1.Limits{
+	d.servers.agents = server(nil, d.handleAgent, 4*keepAlive, http1.Limits{
 		Head: maxAgentHead, Fields: 2 * maxHeadFields, Target: maxTargetLen,
 	})
 	d.servers.agents.Farewell = farewell
@@ -106,7 +106,7 @@ func (r *request) keepAlive() time.Duration {
 
 // acceptUser prepares a user's connection for HTTP/1.x. It returns false if the connection was refused or uses HTTP/2.
 func (d *Door) acceptUser(nc net.Conn) bool {
-	if c, ok := nc.(*clientConn); ok && c.by != nil {
+	if c, ok := nc.(*clientConn); ok && c.parent != nil {
 		return true // the underlying HTTP/2 connection was already accepted
 	}
 	return d.acceptCleartext(nc) && (d.servers.http2 == nil || d.handshake(nc.(*clientConn)))
@@ -134,7 +134,7 @@ func (d *Door) refuseUnread(w http.ResponseWriter, r *http.Request, pr *page.Pro
 	d.metrics.refuse(pr.Code)
 	p.page(pr)
 	if pr != page.BodyStalled { // The fast path counts that request itself.
-		d.metrics.answered(p.status, 0)
+		d.metrics.countResponse(p.status, 0)
 	}
 }
 
@@ -173,7 +173,7 @@ func (d *Door) handshake(c *clientConn) bool {
 		_ = c.Close()
 		return false
 	}
-	if d.answerCleartext(tc.NetConn()) {
+	if d.redirectCleartext(tc.NetConn()) {
 		_ = c.Close()
 		return false
 	}
@@ -205,16 +205,16 @@ func (d *Door) newHTTP2Server() *h2.Server {
 // serveStreams hands an in-memory connection with HTTP/2 requests to the users' server.
 func (d *Door) serveStreams(x *h2.Conn) h2.Exchange {
 	by := x.Client().(*clientConn)
-	c := d.servers.users.ServeConn(&clientConn{Conn: x, by: by, secure: by.secure, proxyHeader: by.proxyHeader})
+	c := d.servers.users.ServeConn(&clientConn{Conn: x, parent: by, secure: by.secure, proxyHeader: by.proxyHeader})
 	if c == nil {
 		return nil
 	}
 	return c
 }
 
-// answerStream is answerUser for an HTTP/2 request. It enforces the stream limits.
-func (d *Door) answerStream(c *serve.Conn, q *http1.Request) {
-	leave, pr := d.admitStream(c.Net().(*clientConn).by)
+// handleStream is handleUser for an HTTP/2 request. It enforces the stream limits.
+func (d *Door) handleStream(c *serve.Conn, q *http1.Request) {
+	leave, pr := d.admitStream(c.Net().(*clientConn).parent)
 	if pr != nil {
 		c.Handle(q, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { d.refuseUnread(w, r, pr) }))
 		return
@@ -235,9 +235,9 @@ func (d *Door) awaitHTTP2(ctx context.Context) {
 // tlsHandshake is the first byte of every TLS connection (RFC 8446 5.1).
 const tlsHandshake = 0x16
 
-// answerCleartext reports whether a client sent plain HTTP to the TLS port, and if so redirects it to HTTPS. Engines that ignore
+// redirectCleartext reports whether a client sent plain HTTP to the TLS port, and if so redirects it to HTTPS. Engines that ignore
 // X-Forwarded-Proto send browsers to such URLs.
-func (d *Door) answerCleartext(nc net.Conn) bool {
+func (d *Door) redirectCleartext(nc net.Conn) bool {
 	if first, ok := peekByte(nc); !ok || first == tlsHandshake {
 		return false
 	}
@@ -245,14 +245,14 @@ func (d *Door) answerCleartext(nc net.Conn) bool {
 	defer r.Release()
 	if q, err := r.ReadRequest(); err == nil {
 		_ = nc.SetWriteDeadline(d.wall().Add(time.Second))
-		_, _ = nc.Write(cleartextAnswer(q)) // the client may have disconnected
+		_, _ = nc.Write(cleartextResponse(q)) // the client may have disconnected
 	}
 	return true
 }
 
-// cleartextAnswer returns a redirect to HTTPS. If a proxy says that the user already uses HTTPS, it returns an error instead,
+// cleartextResponse returns a redirect to HTTPS. If a proxy says that the user already uses HTTPS, it returns an error instead,
 // because the redirect would loop.
-func cleartextAnswer(q *http1.Request) []byte {
+func cleartextResponse(q *http1.Request) []byte {
 	const end = "Cache-Control: no-store\r\nConnection: close\r\nContent-Length: "
 	proto, _ := q.Get("x-forwarded-proto")
 	if len(q.Host) == 0 || readScheme(proto) == schemeTLS {

@@ -30,11 +30,11 @@ type clientConn struct {
 	secure      bool
 	proxyHeader *proxyproto.Header // the PROXY protocol header, or nil
 
-	by      *clientConn        // the HTTP/2 connection that carries this stream; nil for HTTP/1.x
+	parent  *clientConn        // the HTTP/2 connection that carries this stream; nil for HTTP/1.x
 	remote  session.ClientAddr // see addr
 	streams streams            // HTTP/2 only
 
-	countOut func() // releases the connection's slot in the connection limits; nil if it has none
+	releaseSlot func() // releases the connection's slot in the connection limits; nil if it has none
 
 	mu           sync.Mutex      // needed because HTTP/2 requests run concurrently
 	cookies      *cookieLine     // HTTP/1.x only; not guarded by mu, because those requests are sequential
@@ -50,10 +50,10 @@ type clientConn struct {
 	closed       bool
 }
 
-// memory returns the connection that holds the caches: the underlying HTTP/2 connection, or else c itself.
-func (c *clientConn) memory() *clientConn {
-	if c.by != nil {
-		return c.by
+// cacheOwner returns the connection that holds the caches: the underlying HTTP/2 connection, or else c itself.
+func (c *clientConn) cacheOwner() *clientConn {
+	if c.parent != nil {
+		return c.parent
 	}
 	return c
 }
@@ -66,12 +66,12 @@ func (c *clientConn) Direct() net.Conn { return c.Conn }
 // returned, instead of the clientConn.
 func (c *clientConn) Detach() io.Closer {
 	c.Conn = nil
-	if c.mu.Lock(); len(c.pins) > 0 || c.closed || c.countOut == nil {
+	if c.mu.Lock(); len(c.pins) > 0 || c.closed || c.releaseSlot == nil {
 		c.mu.Unlock()
 		return c
 	}
 	defer c.mu.Unlock()
-	return closeFunc(c.countOut)
+	return closeFunc(c.releaseSlot)
 }
 
 // closeFunc releases a connection's slot in the limits, which is all that Close must do if no engine connections are pinned.
@@ -100,8 +100,8 @@ func (c *clientConn) CloseWrite() error {
 // Close also ends the engine connections that carry this client's authentication.
 func (c *clientConn) Close() error {
 	c.mu.Lock()
-	pins, left := c.pins, c.countOut
-	c.pins, c.closed, c.countOut = nil, true, nil
+	pins, left := c.pins, c.releaseSlot
+	c.pins, c.closed, c.releaseSlot = nil, true, nil
 	c.mu.Unlock()
 	if left != nil {
 		left()
@@ -122,8 +122,8 @@ func (c *clientConn) pin(pool *upstream.Pool) *upstream.Pin {
 	return c.pins[pool]
 }
 
-// keep pins an engine connection to this client. It does nothing if p is nil.
-func (c *clientConn) keep(pool *upstream.Pool, p *upstream.Pin) {
+// setPin pins an engine connection to this client. It does nothing if p is nil.
+func (c *clientConn) setPin(pool *upstream.Pool, p *upstream.Pin) {
 	if p == nil {
 		return
 	}
@@ -146,7 +146,7 @@ func (c *clientConn) keep(pool *upstream.Pool, p *upstream.Pin) {
 
 // token decrypts a session cookie and caches the result. It allocates only for a cookie that is new on this connection.
 func (c *clientConn) token(s *cookie.Sealer, name string, value []byte) (cookie.Token, error) {
-	c = c.memory()
+	c = c.cacheOwner()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range c.checked {
@@ -177,7 +177,7 @@ func (c *clientConn) addr() session.ClientAddr {
 
 // trusts reports whether the peer is a trusted proxy.
 func (c *clientConn) trusts(set *Settings) bool {
-	c = c.memory()
+	c = c.cacheOwner()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.trustedUnder != set {

@@ -94,7 +94,7 @@ func (d *Door) admit(c *clientConn) bool {
 	}
 	err := d.conns.enter(addr, d.connectionLimits())
 	if err == nil {
-		c.countOut = func() { d.conns.leave(addr) }
+		c.releaseSlot = func() { d.conns.leave(addr) }
 		c.streams.addr = addr
 		return true
 	}

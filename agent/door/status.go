@@ -111,7 +111,7 @@ func (s *Settings) availability(all []placement.Candidate, waits bool) string {
 	if s.applications == nil {
 		return balancer.DescribeClosed("", all, waits)
 	}
-	notes := []string{balancer.DescribeClosed(" of the default application", s.applications.rest.own(slices.Clone(all)), waits)}
+	notes := []string{balancer.DescribeClosed(" of the default application", s.applications.fallback.own(slices.Clone(all)), waits)}
 	for _, name := range slices.Sorted(maps.Keys(s.applications.named)) {
 		if a := s.applications.named[name]; a.Application.closed == nil {
 			notes = append(notes, balancer.DescribeClosed(" of application "+name, a.own(slices.Clone(all)), waits))
@@ -228,16 +228,16 @@ func (s *Settings) documentsIn(address string) []string {
 		return nil
 	}
 	r := &request{Request: &http1.Request{Path: []byte(path), Query: []byte(query)}, set: s}
-	r.readAsked()
+	r.readAccess()
 	var out []string
-	for _, name := range r.asked.Documents {
+	for _, name := range r.access.Documents {
 		out = append(out, string(name))
 	}
 	return out
 }
 
-// choiceFor counts the engines that could take a session that is opening on e.
-func (d *Door) choiceFor(e peer.EngineID, document string) session.Choice {
+// alternatives counts the engines that could take a session that is opening on e.
+func (d *Door) alternatives(e peer.EngineID, document string) session.Choice {
 	var c session.Choice
 	dir := d.cfg.Directory()
 	if dir == nil {

@@ -85,10 +85,10 @@ type Config struct {
 
 // Balancer places sessions and serves the placement queries of other doors. It is safe for concurrent use.
 type Balancer struct {
-	cfg        Config
-	ctx        context.Context
-	placer     *placer
-	askBatcher askBatcher
+	cfg     Config
+	ctx     context.Context
+	placer  *placer
+	batcher batcher
 }
 
 // New returns a balancer whose calls to other agents end when ctx is done.
@@ -160,7 +160,7 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 		return b, nil
 	}
 	var ok bool
-	if b.Engine, b.Decided, ok = lb.askGroups(ctx, w, &f, engineGroups); ok {
+	if b.Engine, b.Decided, ok = lb.tryGroups(ctx, w, &f, engineGroups); ok {
 		return b, nil
 	}
 	lb.cfg.OnPlace("refused")
@@ -180,12 +180,12 @@ func (lb *Balancer) engineOfKey(ctx context.Context, w Request, cs []placement.C
 	return cs[len(cs)-1].Engine
 }
 
-// askGroups tries the given number of groups in order until an engine accepts the session.
-func (lb *Balancer) askGroups(ctx context.Context, w Request, f *candidateSet, groups int) (peer.EngineID, session.Stamp, bool) {
+// tryGroups tries the given number of groups in order until an engine accepts the session.
+func (lb *Balancer) tryGroups(ctx context.Context, w Request, f *candidateSet, groups int) (peer.EngineID, session.Stamp, bool) {
 	for group, cs := range f.in[:groups] {
 		w.busy = group >= busyEngines
 		for _, tier := range placement.Tiers(w.strategy(), cs) {
-			if e, at, ok := lb.askRounds(ctx, w, f, tier, group == fullEngines || group == suspectEngines); ok {
+			if e, at, ok := lb.tryPairs(ctx, w, f, tier, group == fullEngines || group == suspectEngines); ok {
 				return e, at, true
 			}
 		}
@@ -193,33 +193,33 @@ func (lb *Balancer) askGroups(ctx context.Context, w Request, f *candidateSet, g
 	return "", 0, false
 }
 
-// askRounds queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
+// tryPairs queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
 // If no owner responds, it guesses the better of two random engines, unless full is true.
-func (lb *Balancer) askRounds(ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, full bool) (peer.EngineID, session.Stamp, bool) {
+func (lb *Balancer) tryPairs(ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, full bool) (peer.EngineID, session.Stamp, bool) {
 	strategy := w.strategy()
 	if strategy.Needs().User {
 		cs = slices.Clone(cs)
 		placement.Rendezvous([]byte("user\x00"+w.Filter.User), cs)
 	}
 	for range placeRounds {
-		asked, answers := lb.askTwo(ctx, w, strategy, cs)
-		if len(asked) == 0 {
+		queried, answers := lb.queryTwo(ctx, w, strategy, cs)
+		if len(queried) == 0 {
 			return "", 0, false
 		}
 		if full { // do not assume that an engine that has not responded has room
 			answers = slices.DeleteFunc(answers, func(h Response) bool { return h.presumed })
 		}
-		if best, at := lb.placer.settle(strategy, asked, answers, lb.cfg.Now()); best >= 0 {
+		if best, at := lb.placer.settle(strategy, queried, answers, lb.cfg.Now()); best >= 0 {
 			lb.cfg.OnPlace("asked")
-			lb.releaseOthers(w.Session, asked[best].Engine, answers)
+			lb.releaseOthers(w.Session, queried[best].Engine, answers)
 			if strategy.Needs().Document {
-				lb.placer.rememberSent(w.Filter.Document, asked[best].Engine, lb.cfg.Now())
+				lb.placer.rememberSent(w.Filter.Document, queried[best].Engine, lb.cfg.Now())
 			}
-			return asked[best].Engine, at, true
+			return queried[best].Engine, at, true
 		}
 		cs = f.closed.without(cs, answers)
 		switch {
-		case len(answers) == len(asked): // all refused
+		case len(answers) == len(queried): // all refused
 			continue
 		case full:
 			return "", 0, false
@@ -232,19 +232,19 @@ func (lb *Balancer) askRounds(ctx context.Context, w Request, f *candidateSet, c
 	return "", 0, false
 }
 
-// askTwo chooses up to two engines and queries their owners.
-func (lb *Balancer) askTwo(ctx context.Context, w Request, s placement.Strategy, cs []placement.Candidate) (asked []placement.Candidate, answers []Response) {
+// queryTwo chooses up to two engines and queries their owners.
+func (lb *Balancer) queryTwo(ctx context.Context, w Request, s placement.Strategy, cs []placement.Candidate) (queried []placement.Candidate, answers []Response) {
 	first, second := lb.placer.choose(s, cs)
 	for _, i := range []int{first, second} {
 		if i >= 0 {
-			asked = append(asked, cs[i])
+			queried = append(queried, cs[i])
 		}
 	}
-	answers, late := lb.QueryEngines(ctx, w, asked)
+	answers, late := lb.QueryEngines(ctx, w, queried)
 	if len(answers) > 0 {
-		answers = append(answers, lb.presumed(asked, late)...)
+		answers = append(answers, lb.presumed(queried, late)...)
 	}
-	return asked, answers
+	return queried, answers
 }
 
 // reportFresh is the maximum age of a load report that shows that a late node is slow rather than lost.
@@ -252,11 +252,11 @@ const reportFresh = 3 * time.Second
 
 // presumed estimates the responses of late nodes from their load reports. A local engine always responds in time, so without the
 // estimates a burst that slows down all machines would go entirely to the entry door's own engine.
-func (lb *Balancer) presumed(asked []placement.Candidate, late []peer.ID) []Response {
+func (lb *Balancer) presumed(queried []placement.Candidate, late []peer.ID) []Response {
 	dir := lb.cfg.Directory()
 	now := lb.cfg.Now()
 	var out []Response
-	for _, c := range asked {
+	for _, c := range queried {
 		node := c.Engine.Node()
 		if slices.Contains(late, node) && now.Sub(dir.Nodes[node].Reported) <= reportFresh {
 			out = append(out, lb.placer.presume(c, dir.Nodes[node].Reported, now))
@@ -276,7 +276,7 @@ func (lb *Balancer) releaseOthers(id session.ID, chosen peer.EngineID, answers [
 			lb.cfg.Owner.Release(id, name)
 		default:
 			r := Query{Session: id.String(), Engines: []string{name}, Release: true}
-			lb.sendQuestion(node, &question{Query: r, answered: make(chan []placement.Answer, 1)})
+			lb.sendQuery(node, &pendingQuery{Query: r, answered: make(chan []placement.Answer, 1)})
 		}
 	}
 }

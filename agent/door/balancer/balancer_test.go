@@ -18,15 +18,15 @@ import (
 
 // Queries for one agent are batched, with at most two calls at a time.
 func TestAskerBoardsAndLoads(t *testing.T) {
-	var a askBatcher
+	var a batcher
 	const node = peer.ID("aaaaaaaaaaaaaaaa")
-	q := func() *question { return &question{answered: make(chan []placement.Answer, 1)} }
+	q := func() *pendingQuery { return &pendingQuery{answered: make(chan []placement.Answer, 1)} }
 	first := q()
 	if !a.enqueue(node, first) || !a.enqueue(node, q()) {
 		t.Fatal("no call for the first two")
 	}
-	var all []*question
-	for range maxQuestions + 3 {
+	var all []*pendingQuery
+	for range maxBatch + 3 {
 		if a.enqueue(node, q()) {
 			t.Fatal("a third call")
 		}
@@ -38,10 +38,10 @@ func TestAskerBoardsAndLoads(t *testing.T) {
 	if all[0] != first {
 		t.Error("the first is not the first")
 	}
-	if got := a.nextBatch(node); len(got) != maxQuestions || !slices.Equal(got, all[:maxQuestions]) {
+	if got := a.nextBatch(node); len(got) != maxBatch || !slices.Equal(got, all[:maxBatch]) {
 		t.Errorf("the first call takes %d", len(got))
 	}
-	if got := a.nextBatch(node); !slices.Equal(got, all[maxQuestions:]) {
+	if got := a.nextBatch(node); !slices.Equal(got, all[maxBatch:]) {
 		t.Errorf("the second call takes %d", len(got))
 	}
 	if got := a.nextBatch(node); len(got) != 0 || a.queues[node].calls != 1 {
@@ -189,7 +189,7 @@ func (failingPeers) Call(context.Context, peer.ID, string, any, any) error { ret
 
 func TestFailedCallLeavesNoQueue(t *testing.T) {
 	lb := New(t.Context(), Config{Peers: failingPeers{}, Go: func(f func()) bool { f(); return true }})
-	if _, err := lb.QueryNode(t.Context(), "a", Query{}); !errors.Is(err, ErrNoResponse) || len(lb.askBatcher.queues) != 0 {
-		t.Errorf("%v, and %d queues are left", err, len(lb.askBatcher.queues))
+	if _, err := lb.QueryNode(t.Context(), "a", Query{}); !errors.Is(err, ErrNoResponse) || len(lb.batcher.queues) != 0 {
+		t.Errorf("%v, and %d queues are left", err, len(lb.batcher.queues))
 	}
 }

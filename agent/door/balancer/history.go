@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// openMemory is how long the door remembers its placements and the owners' responses in order to correct load reports.
-	openMemory = time.Minute
+	// historyLife is how long the door remembers its placements and the owners' responses in order to correct load reports.
+	historyLife = time.Minute
 )
 
 // ownerReportLife is how long an owner's response takes precedence over load reports.
@@ -42,7 +42,7 @@ type placer struct {
 	state   placement.State
 	decided map[peer.EngineID][]session.Stamp // ascending
 	last    session.Stamp                     // the latest decision for any engine
-	asked   map[peer.EngineID]int             // queries in progress; an engine wins about half of them
+	pending map[peer.EngineID]int             // queries in progress; an engine wins about half of them
 	reports map[peer.EngineID]ownerReport     // the latest response for each engine
 	sent    map[string]sentTo                 // by document; at most maxSent
 }
@@ -70,12 +70,12 @@ func (c *placer) sentLately(document string, e peer.EngineID, now time.Time) boo
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, ok := c.sent[document]
-	return ok && s.engine == e && now.Sub(s.at) < openMemory
+	return ok && s.engine == e && now.Sub(s.at) < historyLife
 }
 
 func newPlacer(rng *rand.Rand) *placer {
 	return &placer{
-		rng: rng, decided: map[peer.EngineID][]session.Stamp{}, asked: map[peer.EngineID]int{}, reports: map[peer.EngineID]ownerReport{},
+		rng: rng, decided: map[peer.EngineID][]session.Stamp{}, pending: map[peer.EngineID]int{}, reports: map[peer.EngineID]ownerReport{},
 		sent: map[string]sentTo{},
 	}
 }
@@ -87,12 +87,12 @@ func (c *placer) choose(s placement.Strategy, cs []placement.Candidate) (first, 
 	defer c.mu.Unlock()
 	ranked := slices.Clone(cs)
 	for i := range ranked {
-		ranked[i].Unreported += (c.asked[ranked[i].Engine] + 1) / 2
+		ranked[i].Unreported += (c.pending[ranked[i].Engine] + 1) / 2
 	}
 	first, second = placement.Choose(s, ranked, c.rng, &c.state)
 	for _, i := range []int{first, second} {
 		if i >= 0 {
-			c.asked[cs[i].Engine]++
+			c.pending[cs[i].Engine]++
 		}
 	}
 	return first, second
@@ -115,7 +115,7 @@ func (c *placer) remember(e peer.EngineID, now time.Time) session.Stamp {
 		c.decided, c.last = map[peer.EngineID][]session.Stamp{}, 0 // the clock was set back
 	}
 	c.last = max(c.last+1, session.Stamp(now.UnixNano()))
-	old, _ := slices.BinarySearch(c.decided[e], session.StampAt(now.Add(-openMemory)))
+	old, _ := slices.BinarySearch(c.decided[e], session.StampAt(now.Add(-historyLife)))
 	c.decided[e] = append(c.decided[e][old:], c.last)
 	return c.last
 }
@@ -133,27 +133,27 @@ func (c *placer) undo(e peer.EngineID, s session.Stamp) {
 // after the response's since, whether or not those sessions are open yet. Otherwise a whole burst would go to the engine that was
 // ahead at that instant. Queries in progress count half, because those that wait for two remote agents settle last and could no
 // longer even out the load.
-func (c *placer) settle(s placement.Strategy, asked []placement.Candidate, answers []Response, now time.Time) (int, session.Stamp) {
+func (c *placer) settle(s placement.Strategy, queried []placement.Candidate, answers []Response, now time.Time) (int, session.Stamp) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, a := range asked {
-		if c.asked[a.Engine]--; c.asked[a.Engine] <= 0 {
-			delete(c.asked, a.Engine)
+	for _, a := range queried {
+		if c.pending[a.Engine]--; c.pending[a.Engine] <= 0 {
+			delete(c.pending, a.Engine)
 		}
 	}
 	full := make([]placement.Answer, len(answers))
 	for i, h := range answers {
 		full[i] = h.Answer
-		full[i].Unreported = c.decidedAfter(h.Engine, h.Since) + (c.asked[h.Engine]+1)/2
+		full[i].Unreported = c.decidedAfter(h.Engine, h.Since) + (c.pending[h.Engine]+1)/2
 		if h.OK && !h.presumed && h.Since >= c.reports[h.Engine].since {
 			c.reports[h.Engine] = ownerReport{load: h.Load, since: h.Since, heard: now}
 		}
 	}
-	best := pick(s, asked, full)
+	best := pick(s, queried, full)
 	if best < 0 {
 		return -1, 0
 	}
-	return best, c.remember(asked[best].Engine, now)
+	return best, c.remember(queried[best].Engine, now)
 }
 
 // decidedAfter counts the placements on e after s. The caller must hold c.mu.
@@ -188,28 +188,28 @@ func (c *placer) newest(cand placement.Candidate, reported, now time.Time) owner
 	if ok && (now.Sub(said.heard) < ownerReportLife || said.heard.After(reported)) {
 		return said
 	}
-	since := session.StampAt(now.Add(-openMemory))
+	since := session.StampAt(now.Add(-historyLife))
 	if !reported.IsZero() {
 		since = max(since, session.StampAt(reported))
 	}
 	return ownerReport{load: cand.Load, since: since, heard: reported}
 }
 
-// sweep forgets everything older than openMemory.
+// sweep forgets everything older than historyLife.
 func (c *placer) sweep(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.sent, func(_ string, s sentTo) bool { return now.Sub(s.at) >= openMemory })
-	maps.DeleteFunc(c.reports, func(_ peer.EngineID, w ownerReport) bool { return now.Sub(w.heard) >= openMemory })
+	maps.DeleteFunc(c.sent, func(_ string, s sentTo) bool { return now.Sub(s.at) >= historyLife })
+	maps.DeleteFunc(c.reports, func(_ peer.EngineID, w ownerReport) bool { return now.Sub(w.heard) >= historyLife })
 	maps.DeleteFunc(c.decided, func(_ peer.EngineID, all []session.Stamp) bool {
-		return len(all) == 0 || all[len(all)-1] < session.StampAt(now.Add(-openMemory))
+		return len(all) == 0 || all[len(all)-1] < session.StampAt(now.Add(-historyLife))
 	})
 }
 
-// pick returns the index in asked of the engine that gets the session, or -1 if none accepted it.
-func pick(s placement.Strategy, asked []placement.Candidate, answers []placement.Answer) int {
+// pick returns the index in queried of the engine that gets the session, or -1 if none accepted it.
+func pick(s placement.Strategy, queried []placement.Candidate, answers []placement.Answer) int {
 	var a [2]placement.Answer
-	for i, c := range asked {
+	for i, c := range queried {
 		for _, got := range answers {
 			if got.Engine == c.Engine {
 				a[i] = got.WithCandidate(c)

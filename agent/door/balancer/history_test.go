@@ -95,12 +95,12 @@ func TestSettleDividesABurst(t *testing.T) {
 func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 	const a, b = peer.EngineID("a/x"), peer.EngineID("b/x")
 	ch, since := testChooser(), session.StampAt(testTime)-1
-	ch.asked[a], ch.asked[b] = 9, 1
+	ch.pending[a], ch.pending[b] = 9, 1
 	got := map[int]int{}
 	for range 6 {
 		best, _ := ch.settle(placement.LeastLoaded{}, candidatesOf("c/x", "d/x"), []Response{yes("c/x", 0, since), yes("d/x", 0, since)}, testTime)
 		got[best]++
-		ch.asked[a], ch.asked[b] = 9, 1
+		ch.pending[a], ch.pending[b] = 9, 1
 		best, _ = ch.settle(placement.LeastLoaded{}, candidatesOf(a, b), []Response{yes(a, 0, since), yes(b, 0, since)}, testTime)
 		got[10+best]++
 	}
@@ -113,26 +113,26 @@ func TestSettleLeavesRoomForTheOthers(t *testing.T) {
 // In a burst, all engines are chosen before any query is settled. The queries are still spread evenly, and leave no state behind.
 func TestChooseSpreadsQuestions(t *testing.T) {
 	ch, cs := testChooser(), candidatesOf("a/x", "b/x", "c/x")
-	asked, pairs := map[peer.EngineID]int{}, [][]placement.Candidate{}
+	queried, pairs := map[peer.EngineID]int{}, [][]placement.Candidate{}
 	for range 60 {
 		i, j := ch.choose(placement.LeastLoaded{}, cs)
 		pairs = append(pairs, []placement.Candidate{cs[i], cs[j]})
-		asked[cs[i].Engine]++
-		asked[cs[j].Engine]++
+		queried[cs[i].Engine]++
+		queried[cs[j].Engine]++
 	}
-	for e, n := range asked {
+	for e, n := range queried {
 		if n < 38 || n > 42 {
 			t.Errorf("%s is asked %d times, want 40", e, n)
 		}
 	}
-	if diff := cmp.Diff(asked, ch.asked); diff != "" {
+	if diff := cmp.Diff(queried, ch.pending); diff != "" {
 		t.Errorf("questions under way (-want +got):\n%s", diff)
 	}
 	for _, p := range pairs {
 		ch.settle(placement.LeastLoaded{}, p, nil, testTime)
 	}
-	if len(ch.asked) != 0 {
-		t.Errorf("left: %v", ch.asked)
+	if len(ch.pending) != 0 {
+		t.Errorf("left: %v", ch.pending)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestNewestWord(t *testing.T) {
 		own       int
 	}{
 		{"a report", ago(time.Second), time.Time{}, []time.Duration{3 * time.Second, time.Second, time.Millisecond}, 10, 1},
-		{"no report", time.Time{}, time.Time{}, []time.Duration{2 * openMemory, time.Second, time.Millisecond}, 10, 2},
+		{"no report", time.Time{}, time.Time{}, []time.Duration{2 * historyLife, time.Second, time.Millisecond}, 10, 2},
 		{"an answer after the report", ago(2 * time.Second), ago(time.Second), []time.Duration{1500 * time.Millisecond, time.Second, time.Millisecond}, 20, 2},
 		{"a report after the answer", ago(time.Second), ago(2 * time.Second), []time.Duration{1500 * time.Millisecond, time.Millisecond}, 10, 1},
 		{"a report just after a good answer", ago(0), ago(ownerReportLife - 1), []time.Duration{2 * ownerReportLife, ownerReportLife / 2, time.Millisecond}, 20, 2},
@@ -204,11 +204,11 @@ func TestWordsAreKeptInOrder(t *testing.T) {
 	if w := ch.reports[e]; w.load.Sessions != 5 || w.since != 100 || w.heard != testTime {
 		t.Errorf("%+v", w)
 	}
-	ch.sweep(testTime.Add(openMemory - 1))
+	ch.sweep(testTime.Add(historyLife - 1))
 	if len(ch.reports) != 1 || len(ch.decided) != 1 {
 		t.Error("forgotten too early")
 	}
-	ch.sweep(testTime.Add(2 * openMemory))
+	ch.sweep(testTime.Add(2 * historyLife))
 	if len(ch.reports)+len(ch.decided) != 0 {
 		t.Errorf("kept for ever: %v, %v", ch.reports, ch.decided)
 	}
@@ -230,7 +230,7 @@ func TestDecisions(t *testing.T) {
 	if got := ch.decidedAfter(e, 0); got != 2 {
 		t.Errorf("%d decisions after one was taken back, want 2", got)
 	}
-	ch.remember(e, testTime.Add(openMemory+time.Second))
+	ch.remember(e, testTime.Add(historyLife+time.Second))
 	if got := ch.decidedAfter(e, 0); got != 1 {
 		t.Errorf("%d decisions, old ones are kept for ever", got)
 	}

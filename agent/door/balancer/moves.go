@@ -160,7 +160,7 @@ func (lb *Balancer) ChooseMove(ctx context.Context, w Request, from peer.EngineI
 	}
 	f, pr := lb.candidatesFor(w)
 	if pr == nil {
-		if to, _, ok := lb.askGroups(ctx, w, &f, busyEngines); ok { // never move a session to a busy or suspect engine
+		if to, _, ok := lb.tryGroups(ctx, w, &f, busyEngines); ok { // never move a session to a busy or suspect engine
 			return to, nil
 		}
 	}
@@ -189,7 +189,7 @@ func (lb *Balancer) whyNot(f *candidateSet, set Application, from peer.EngineID,
 		case !set.Has(e):
 			words = "belongs to another application"
 		case known:
-			words = closedWords(reason)
+			words = describeReason(reason)
 		case f.rule != "":
 			words = "is excluded by the rule " + f.rule
 		default:
@@ -201,8 +201,8 @@ func (lb *Balancer) whyNot(f *candidateSet, set Application, from peer.EngineID,
 	return strings.Join(all, "; ")
 }
 
-// closedWords describes why an engine refuses sessions.
-func closedWords(r placement.Reason) string {
+// describeReason describes why an engine refuses sessions.
+func describeReason(r placement.Reason) string {
 	switch r {
 	case placement.NodeDraining:
 		return "is draining"
@@ -233,5 +233,5 @@ func (lb *Balancer) DescribeRefusal(to peer.EngineID, f *session.Failure) string
 	case f.Refusal == session.RefusedNotHere:
 		return name + " does not exist"
 	}
-	return name + " " + closedWords(f.Refusal.Cause())
+	return name + " " + describeReason(f.Refusal.Cause())
 }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxAsked = 16 // maximum number of engines in one query
+	maxQueryEngines = 16 // maximum number of engines in one query
 
 )
 
@@ -27,7 +27,7 @@ type QueryBatch struct {
 
 // ResponseBatch holds the responses to a batch, in the order of the queries.
 type ResponseBatch struct {
-	Answers []askAnswer `json:"answers"`
+	Answers []queryResponse `json:"answers"`
 }
 
 // Query asks an owner to reserve room for a session on some of its engines and to report their load.
@@ -48,7 +48,7 @@ type Query struct {
 	Key bool `json:"key,omitempty"`
 }
 
-type askAnswer struct {
+type queryResponse struct {
 	Engines []offer `json:"engines"`
 	Refuses bool    `json:"refuses,omitempty"` // the response to Key; older agents never set it
 }
@@ -157,12 +157,12 @@ func (lb *Balancer) Withdraw(ctx context.Context, id session.ID, e peer.EngineID
 // ServeQueries serves a batch of placement queries on the owner. Reservations made for earlier queries count toward the session limit
 // for later ones.
 func (lb *Balancer) ServeQueries(from peer.ID, b QueryBatch) (ResponseBatch, error) {
-	if len(b.Questions) > maxQuestions {
+	if len(b.Questions) > maxBatch {
 		return ResponseBatch{}, fmt.Errorf("too many queries in one call: %d", len(b.Questions))
 	}
 	var out ResponseBatch
 	for _, q := range b.Questions {
-		a, err := lb.answerAsk(from, q)
+		a, err := lb.serveQuery(from, q)
 		if err != nil {
 			return ResponseBatch{}, err
 		}
@@ -171,18 +171,18 @@ func (lb *Balancer) ServeQueries(from peer.ID, b QueryBatch) (ResponseBatch, err
 	return out, nil
 }
 
-func (lb *Balancer) answerAsk(from peer.ID, q Query) (askAnswer, error) {
+func (lb *Balancer) serveQuery(from peer.ID, q Query) (queryResponse, error) {
 	if len(q.Engines) == 0 {
-		return askAnswer{}, nil // an empty query only opens a connection
+		return queryResponse{}, nil // an empty query only opens a connection
 	}
 	id, err := session.ParseID(q.Session)
 	if err != nil {
-		return askAnswer{}, err
+		return queryResponse{}, err
 	}
-	if len(q.Engines) > maxAsked {
-		return askAnswer{}, fmt.Errorf("too many engines in one query: %d", len(q.Engines))
+	if len(q.Engines) > maxQueryEngines {
+		return queryResponse{}, fmt.Errorf("too many engines in one query: %d", len(q.Engines))
 	}
-	var out askAnswer
+	var out queryResponse
 	if q.Release {
 		for _, name := range q.Engines {
 			lb.cfg.Owner.Release(id, name)
@@ -216,27 +216,27 @@ func (lb *Balancer) ownLoad(name string) placement.Load {
 	return placement.Load{Permille: -1}
 }
 
-// Queries for the same agent are batched without adding delay. If fewer than maxAskCalls calls are in progress, a query starts one.
+// Queries for the same agent are batched without adding delay. If fewer than maxCalls calls are in progress, a query starts one.
 // Otherwise it waits and joins the next call. Without batching, a burst of a thousand users would spend its first second opening
 // one connection per user.
 const (
-	maxAskCalls  = 2
-	maxQuestions = 64 // per call
+	maxCalls = 2
+	maxBatch = 64 // per call
 )
 
-// askBatcher queues placement queries by node. The zero value is ready to use.
-type askBatcher struct {
+// batcher queues placement queries by node. The zero value is ready to use.
+type batcher struct {
 	mu     sync.Mutex
-	queues map[peer.ID]*askQueue
+	queues map[peer.ID]*queryQueue
 }
 
-type askQueue struct {
-	waiting []*question
+type queryQueue struct {
+	waiting []*pendingQuery
 	calls   int
 }
 
-// question is a queued query. It receives nil if the call fails.
-type question struct {
+// pendingQuery is a queued query. It receives nil if the call fails.
+type pendingQuery struct {
 	Query
 	answered chan []placement.Answer // has a buffer of one
 }
@@ -245,19 +245,19 @@ type question struct {
 var ErrNoResponse = errors.New("the agent did not respond")
 
 // enqueue queues a query and reports whether the caller must start a call.
-func (a *askBatcher) enqueue(node peer.ID, q *question) (send bool) {
+func (a *batcher) enqueue(node peer.ID, q *pendingQuery) (send bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	l := a.queues[node]
 	if l == nil {
-		l = new(askQueue)
+		l = new(queryQueue)
 		if a.queues == nil {
-			a.queues = map[peer.ID]*askQueue{}
+			a.queues = map[peer.ID]*queryQueue{}
 		}
 		a.queues[node] = l
 	}
 	l.waiting = append(l.waiting, q)
-	if l.calls >= maxAskCalls {
+	if l.calls >= maxCalls {
 		return false
 	}
 	l.calls++
@@ -265,11 +265,11 @@ func (a *askBatcher) enqueue(node peer.ID, q *question) (send bool) {
 }
 
 // nextBatch dequeues the next batch. If the queue is empty, it frees the caller's call slot.
-func (a *askBatcher) nextBatch(node peer.ID) []*question {
+func (a *batcher) nextBatch(node peer.ID) []*pendingQuery {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	l := a.queues[node]
-	n := min(len(l.waiting), maxQuestions)
+	n := min(len(l.waiting), maxBatch)
 	batch := slices.Clone(l.waiting[:n])
 	l.waiting = slices.Delete(l.waiting, 0, n)
 	if n == 0 {
@@ -283,8 +283,8 @@ func (a *askBatcher) nextBatch(node peer.ID) []*question {
 // QueryNode sends a placement query to one agent and waits for the response until ctx is done. The call itself may continue; see
 // session.CallTimeout.
 func (lb *Balancer) QueryNode(ctx context.Context, node peer.ID, r Query) ([]placement.Answer, error) {
-	q := &question{Query: r, answered: make(chan []placement.Answer, 1)}
-	lb.sendQuestion(node, q)
+	q := &pendingQuery{Query: r, answered: make(chan []placement.Answer, 1)}
+	lb.sendQuery(node, q)
 	select {
 	case as := <-q.answered:
 		if as == nil {
@@ -296,21 +296,21 @@ func (lb *Balancer) QueryNode(ctx context.Context, node peer.ID, r Query) ([]pla
 	}
 }
 
-// sendQuestion queues a query and starts a call if fewer than maxAskCalls are in progress. It does not wait for the response.
-func (lb *Balancer) sendQuestion(node peer.ID, q *question) {
-	if lb.askBatcher.enqueue(node, q) {
+// sendQuery queues a query and starts a call if fewer than maxCalls are in progress. It does not wait for the response.
+func (lb *Balancer) sendQuery(node peer.ID, q *pendingQuery) {
+	if lb.batcher.enqueue(node, q) {
 		lb.cfg.Go(func() { lb.sendBatches(node) })
 	}
 }
 
 // sendBatches makes calls until the node's queue is empty.
 func (lb *Balancer) sendBatches(node peer.ID) {
-	for batch := lb.askBatcher.nextBatch(node); len(batch) > 0; batch = lb.askBatcher.nextBatch(node) {
+	for batch := lb.batcher.nextBatch(node); len(batch) > 0; batch = lb.batcher.nextBatch(node) {
 		lb.sendBatch(node, batch)
 	}
 }
 
-func (lb *Balancer) sendBatch(node peer.ID, batch []*question) {
+func (lb *Balancer) sendBatch(node peer.ID, batch []*pendingQuery) {
 	ctx, cancel := context.WithTimeout(lb.ctx, session.CallTimeout)
 	defer cancel()
 	in := QueryBatch{Questions: make([]Query, len(batch))}

@@ -39,9 +39,9 @@ func TestAskPause(t *testing.T) {
 		chance float64
 		want   time.Duration
 	}{
-		{0, 1, askAgain}, {1, 1, askAgain}, {2, 0, 2 * askAgain}, {2, 1, askAgain}, {3, 0, 4 * askAgain}, {4, 0, MaxCheckDelay}, {1_000_000, 0, MaxCheckDelay},
+		{0, 1, firstCheckDelay}, {1, 1, firstCheckDelay}, {2, 0, 2 * firstCheckDelay}, {2, 1, firstCheckDelay}, {3, 0, 4 * firstCheckDelay}, {4, 0, MaxCheckDelay}, {1_000_000, 0, MaxCheckDelay},
 	} {
-		if got := askPause(tc.misses, tc.chance); got != tc.want {
+		if got := checkDelay(tc.misses, tc.chance); got != tc.want {
 			t.Errorf("after %d misses, chance %v: %v, want %v", tc.misses, tc.chance, got, tc.want)
 		}
 	}
@@ -52,26 +52,26 @@ func TestPeerProbesAreShared(t *testing.T) {
 	var probes peerProbes
 	now := time.Unix(1000, 0)
 	clock := func() time.Time { return now }
-	f, say := probes.current("a", now)
-	if say == nil {
+	f, finish := probes.current("a", now)
+	if finish == nil {
 		t.Fatal("the first has to find out")
 	}
 	for range 3 {
-		if g, say := probes.current("a", now); g != f || say != nil {
+		if g, finish := probes.current("a", now); g != f || finish != nil {
 			t.Fatal("the same agent is asked twice at a time")
 		}
 	}
-	if _, say := probes.current("b", now); say == nil {
+	if _, finish := probes.current("b", now); finish == nil {
 		t.Error("another agent is not asked")
 	}
-	say(false, clock)
+	finish(false, clock)
 	asked := 1
 	for range 600 { // a minute
 		now = now.Add(100 * time.Millisecond)
-		g, say := probes.current("a", now)
-		if say != nil {
+		g, finish := probes.current("a", now)
+		if finish != nil {
 			asked++
-			say(false, clock)
+			finish(false, clock)
 		}
 		<-g.done
 		if g.reaches {
@@ -82,12 +82,12 @@ func TestPeerProbesAreShared(t *testing.T) {
 		t.Errorf("a silent agent was asked %d times in a minute, want once in two to four seconds", asked)
 	}
 	now = now.Add(MaxCheckDelay)
-	_, say = probes.current("a", now)
-	say(true, clock)
-	if g, say := probes.current("a", now.Add(askAgain/2)); say != nil || !g.reaches {
+	_, finish = probes.current("a", now)
+	finish(true, clock)
+	if g, finish := probes.current("a", now.Add(firstCheckDelay/2)); finish != nil || !g.reaches {
 		t.Error("its answer is not shared")
 	}
-	if _, say := probes.current("a", now.Add(askAgain)); say == nil {
+	if _, finish := probes.current("a", now.Add(firstCheckDelay)); finish == nil {
 		t.Error("an answer counts for too long")
 	}
 }

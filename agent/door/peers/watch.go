@@ -44,28 +44,28 @@ const (
 
 // Limits that do not depend on node.fail_after.
 const (
-	watchInterval = 100 * time.Millisecond
-	restInterval  = 250 * time.Millisecond // used while no check can be due sooner; every other tick coincides with other periodic jobs
-	checkEvery    = time.Second            // how often the kernel is asked about connections with a waiting request
-	askAgain      = 500 * time.Millisecond // initial delay between checks of an unreachable agent
-	MaxCheckDelay = 4 * time.Second        // maximum delay; see askPause
-	maxWitnesses  = 4                      // witnesses also start their own check, before their users are affected
-	maxReachTime  = time.Minute            // the longest probe that another agent may request
+	watchInterval   = 100 * time.Millisecond
+	restInterval    = 250 * time.Millisecond // used while no check can be due sooner; every other tick coincides with other periodic jobs
+	checkEvery      = time.Second            // how often the kernel is asked about connections with a waiting request
+	firstCheckDelay = 500 * time.Millisecond // initial delay between checks of an unreachable agent
+	MaxCheckDelay   = 4 * time.Second        // maximum delay; see checkDelay
+	maxWitnesses    = 4                      // witnesses also start their own check, before their users are affected
+	maxReachTime    = time.Minute            // the longest probe that another agent may request
 )
 
-// askPause returns the delay before the next check after the given number of consecutive failures. It is also how long a witness
+// checkDelay returns the delay before the next check after the given number of consecutive failures. It is also how long a witness
 // caches its result. The delay doubles each time. chance, from 0 to 1, adds jitter.
-func askPause(misses int, chance float64) time.Duration {
-	pause := min(askAgain<<min(max(misses-1, 0), 10), MaxCheckDelay)
+func checkDelay(misses int, chance float64) time.Duration {
+	pause := min(firstCheckDelay<<min(max(misses-1, 0), 10), MaxCheckDelay)
 	if misses <= 1 {
 		return pause
 	}
 	return pause - time.Duration(chance*float64(pause/2))
 }
 
-// patience splits node.fail_after into the silence that triggers a check, the time limit of the check, and the time limit for
+// checkTimeouts splits node.fail_after into the silence that triggers a check, the time limit of the check, and the time limit for
 // witnesses.
-func patience(failAfter time.Duration) (quiet, limit, witness time.Duration) {
+func checkTimeouts(failAfter time.Duration) (quiet, limit, witness time.Duration) {
 	return failAfter / 4, failAfter * 3 / 4, failAfter / 2
 }
 
@@ -77,12 +77,12 @@ type peerWatch struct {
 }
 
 type watchedPeer struct {
-	reach  Reachability
-	via    peer.ID       // with Relayed: the agent that can reach it
-	asking chan struct{} // closed when the running check ends; nil if none is running
-	misses int           // consecutive failed checks
-	asked  time.Time     // when the last check ended
-	next   time.Time     // when the next check is due
+	reach    Reachability
+	via      peer.ID       // with Relayed: the agent that can reach it
+	checking chan struct{} // closed when the running check ends; nil if none is running
+	misses   int           // consecutive failed checks
+	checked  time.Time     // when the last check ended
+	next     time.Time     // when the next check is due
 }
 
 // Reach returns an agent's reachability and the relay to use, if any.
@@ -108,9 +108,9 @@ func (ps *Set) IsLost(dir *Directory, node peer.ID) bool {
 	return s == Unreachable
 }
 
-// beginInquiry registers a check unless one is running. If do is true, the caller must perform it. ended is closed when the check
+// beginCheck registers a check unless one is running. If do is true, the caller must perform it. ended is closed when the check
 // ends.
-func (v *peerWatch) beginInquiry(id peer.ID) (ended chan struct{}, do bool) {
+func (v *peerWatch) beginCheck(id peer.ID) (ended chan struct{}, do bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w := v.nodes[id]
@@ -122,27 +122,27 @@ func (v *peerWatch) beginInquiry(id peer.ID) (ended chan struct{}, do bool) {
 		v.nodes[id] = w
 		v.any.Store(true)
 	}
-	if w.asking != nil {
-		return w.asking, false
+	if w.checking != nil {
+		return w.checking, false
 	}
-	w.asking = make(chan struct{})
-	return w.asking, true
+	w.checking = make(chan struct{})
+	return w.checking, true
 }
 
-// endInquiry records the result of a check and reports whether the reachability changed.
-func (v *peerWatch) endInquiry(id peer.ID, s Reachability, via peer.ID, now time.Time) bool {
+// endCheck records the result of a check and reports whether the reachability changed.
+func (v *peerWatch) endCheck(id peer.ID, s Reachability, via peer.ID, now time.Time) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w := v.nodes[id]
 	changed := w.reach != s
-	close(w.asking)
+	close(w.checking)
 	if s == Reachable {
 		delete(v.nodes, id)
 		v.any.Store(len(v.nodes) > 0)
 		return changed
 	}
 	misses := w.misses + 1
-	*w = watchedPeer{reach: s, via: via, misses: misses, asked: now, next: now.Add(askPause(misses, rand.Float64()))}
+	*w = watchedPeer{reach: s, via: via, misses: misses, checked: now, next: now.Add(checkDelay(misses, rand.Float64()))}
 	return changed
 }
 
@@ -154,7 +154,7 @@ func (v *peerWatch) Heard(id peer.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if w := v.nodes[id]; w != nil {
-		w.misses, w.next = 0, w.asked.Add(askAgain)
+		w.misses, w.next = 0, w.checked.Add(firstCheckDelay)
 	}
 }
 
@@ -164,7 +164,7 @@ func (v *peerWatch) due(now time.Time) []peer.ID {
 	defer v.mu.Unlock()
 	var out []peer.ID
 	for id, w := range v.nodes {
-		if w.asking == nil && !now.Before(w.next) {
+		if w.checking == nil && !now.Before(w.next) {
 			out = append(out, id)
 		}
 	}
@@ -179,7 +179,7 @@ func (ps *Set) Watch() {
 		case <-ps.ctx.Done():
 			return
 		case <-look:
-			look = cadence.Next(ps.inquireDue())
+			look = cadence.Next(ps.startDueChecks())
 		case <-check:
 			for _, pool := range ps.All() {
 				pool.CheckSilent()
@@ -189,9 +189,9 @@ func (ps *Set) Watch() {
 	}
 }
 
-// inquireDue starts the checks that are due and returns how long to wait before calling it again.
-func (ps *Set) inquireDue() time.Duration {
-	quiet, _, _ := patience(ps.cfg.FailAfter())
+// startDueChecks starts the checks that are due and returns how long to wait before calling it again.
+func (ps *Set) startDueChecks() time.Duration {
+	quiet, _, _ := checkTimeouts(ps.cfg.FailAfter())
 	now := ps.cfg.Now()
 	ask, longest := ps.due(now), time.Duration(0)
 	for id, pool := range ps.All() {
@@ -215,17 +215,17 @@ func (ps *Set) inquireDue() time.Duration {
 
 // Check starts a reachability check of an agent unless one is running. The returned channel is closed when the check ends.
 func (ps *Set) Check(id peer.ID) <-chan struct{} {
-	ended, do := ps.beginInquiry(id)
-	if do && !ps.cfg.Go(func() { ps.inquiry(id) }) {
-		ps.endInquiry(id, Reachable, "", ps.cfg.Now())
+	ended, do := ps.beginCheck(id)
+	if do && !ps.cfg.Go(func() { ps.runCheck(id) }) {
+		ps.endCheck(id, Reachable, "", ps.cfg.Now())
 	}
 	return ended
 }
 
-// inquiry performs a reachability check. If the agent is not directly reachable, it aborts the requests and WebSockets that wait
+// runCheck performs a reachability check. If the agent is not directly reachable, it aborts the requests and WebSockets that wait
 // for it.
-func (ps *Set) inquiry(id peer.ID) {
-	_, limit, within := patience(ps.cfg.FailAfter())
+func (ps *Set) runCheck(id peer.ID) {
+	_, limit, within := checkTimeouts(ps.cfg.FailAfter())
 	began, pool := ps.cfg.Now(), ps.To(id)
 	ctx, cancel := context.WithTimeout(ps.ctx, 2*limit)
 	defer cancel()
@@ -237,27 +237,27 @@ func (ps *Set) inquiry(id peer.ID) {
 		answered <- err == nil
 	}()
 	again := time.AfterFunc(limit, func() {
-		if pool.Heard().After(began) && ps.answers(ctx, id) {
+		if pool.Heard().After(began) && ps.responds(ctx, id) {
 			answered <- true
 		}
 	})
 	defer again.Stop()
-	var here bool
-	var words []probeResult
+	var responded bool
+	var reports []probeResult
 	select {
-	case here = <-answered:
+	case responded = <-answered:
 	case <-time.After(limit - within):
-		words = ps.witnesses(ctx, id, within)
-		here = ps.lateAnswer(answered, began, limit, pool.Heard)
+		reports = ps.witnesses(ctx, id, within)
+		responded = ps.awaitProbe(answered, began, limit, pool.Heard)
 	}
-	if !here && words == nil && ctx.Err() == nil { // the probe failed before any witness was asked
-		words = ps.witnesses(ctx, id, within)
+	if !responded && reports == nil && ctx.Err() == nil { // the probe failed before any witness was asked
+		reports = ps.witnesses(ctx, id, within)
 	}
-	s, via := verdict(here, words)
+	s, via := verdict(responded, reports)
 	if ps.ctx.Err() != nil {
 		s = Reachable
 	}
-	if changed := ps.endInquiry(id, s, via, ps.cfg.Now()); changed {
+	if changed := ps.endCheck(id, s, via, ps.cfg.Now()); changed {
 		ps.cfg.OnChange(s)
 		ps.cfg.Log.Info().Str(logs.Peer, ps.cfg.Directory().NodeName(id)).Str("standing", s.String()).Msg("the reachability of another agent changed")
 	}
@@ -272,9 +272,9 @@ func (ps *Set) inquiry(id peer.ID) {
 	ps.cfg.OnLost(id)
 }
 
-// lateAnswer waits until limit for the result of a probe. It waits up to twice as long while other data from the agent is more
+// awaitProbe waits until limit for the result of a probe. It waits up to twice as long while other data from the agent is more
 // recent than node.fail_after.
-func (ps *Set) lateAnswer(answered <-chan bool, began time.Time, limit time.Duration, heard func() time.Time) bool {
+func (ps *Set) awaitProbe(answered <-chan bool, began time.Time, limit time.Duration, heard func() time.Time) bool {
 	for {
 		by := began.Add(limit)
 		if h := heard(); h.After(began) {
@@ -288,8 +288,8 @@ func (ps *Set) lateAnswer(answered <-chan bool, began time.Time, limit time.Dura
 			return false
 		}
 		select {
-		case here := <-answered:
-			return here
+		case responded := <-answered:
+			return responded
 		case <-time.After(left):
 		}
 	}
@@ -302,12 +302,12 @@ type probeResult struct {
 }
 
 // verdict combines the direct probe's result with the reports of the witnesses.
-func verdict(here bool, words []probeResult) (Reachability, peer.ID) {
-	if here || len(words) == 0 {
+func verdict(responded bool, reports []probeResult) (Reachability, peer.ID) {
+	if responded || len(reports) == 0 {
 		return Reachable, ""
 	}
-	if i := slices.IndexFunc(words, func(w probeResult) bool { return w.reaches }); i >= 0 {
-		return Relayed, words[i].of
+	if i := slices.IndexFunc(reports, func(w probeResult) bool { return w.reaches }); i >= 0 {
+		return Relayed, reports[i].of
 	}
 	return Unreachable, ""
 }
@@ -323,8 +323,8 @@ func (s Reachability) String() string {
 	return "present"
 }
 
-// answers reports whether an agent responds to a probe before ctx is done.
-func (ps *Set) answers(ctx context.Context, id peer.ID) bool { return ps.probe(ctx, id) == nil }
+// responds reports whether an agent responds to a probe before ctx is done.
+func (ps *Set) responds(ctx context.Context, id peer.ID) bool { return ps.probe(ctx, id) == nil }
 
 // probe makes an empty call to an agent.
 func (ps *Set) probe(ctx context.Context, id peer.ID) error {

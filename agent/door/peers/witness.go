@@ -28,7 +28,7 @@ type ReachResponse struct {
 func (ps *Set) witnesses(ctx context.Context, id peer.ID, within time.Duration) []probeResult {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), within+watchInterval)
 	defer cancel()
-	asked := ps.othersThan(id)
+	asked := ps.chooseWitnesses(id)
 	got := make(chan *probeResult, len(asked))
 	for _, other := range asked {
 		go func() {
@@ -40,19 +40,19 @@ func (ps *Set) witnesses(ctx context.Context, id peer.ID, within time.Duration) 
 			got <- &probeResult{other, a.Reaches}
 		}()
 	}
-	var words []probeResult
+	var reports []probeResult
 	for range asked {
 		if w := <-got; w != nil {
-			words = append(words, *w)
+			reports = append(reports, *w)
 		}
 	}
-	return words
+	return reports
 }
 
-// othersThan chooses the witnesses for the agent id. A door always chooses the same ones, to reuse connections, and different doors
+// chooseWitnesses chooses the witnesses for the agent id. A door always chooses the same ones, to reuse connections, and different doors
 // choose different ones, to spread the load. If no agent is alive according to gossip, it uses suspected ones, because one late
 // response is enough to be suspected.
-func (ps *Set) othersThan(id peer.ID) []peer.ID {
+func (ps *Set) chooseWitnesses(id peer.ID) []peer.ID {
 	dir := ps.cfg.Directory()
 	if dir == nil {
 		return nil
@@ -122,7 +122,7 @@ func (p *peerProbes) reaches(id peer.ID, within time.Duration, ps *Set) bool {
 		ps.cfg.Go(func() {
 			ctx, cancel := context.WithTimeout(ps.ctx, within)
 			defer cancel()
-			ask(ps.answers(ctx, id), ps.cfg.Now)
+			ask(ps.responds(ctx, id), ps.cfg.Now)
 		})
 	}
 	patience := time.NewTimer(within)
@@ -136,9 +136,9 @@ func (p *peerProbes) reaches(id peer.ID, within time.Duration, ps *Set) bool {
 	return false
 }
 
-// current returns the running or cached probe. If there is none, it creates one, and the caller must probe the agent and call say
+// current returns the running or cached probe. If there is none, it creates one, and the caller must probe the agent and call finish
 // with the result.
-func (p *peerProbes) current(id peer.ID, now time.Time) (probe *peerProbe, say func(reaches bool, now func() time.Time)) {
+func (p *peerProbes) current(id peer.ID, now time.Time) (probe *peerProbe, finish func(reaches bool, now func() time.Time)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	misses := 0
@@ -169,7 +169,7 @@ func (p *peerProbes) current(id peer.ID, now time.Time) (probe *peerProbe, say f
 		if probe.reaches = reaches; !reaches {
 			probe.misses = misses + 1
 		}
-		probe.until = now().Add(askPause(probe.misses, rand.Float64()))
+		probe.until = now().Add(checkDelay(probe.misses, rand.Float64()))
 		close(probe.done)
 	}
 }

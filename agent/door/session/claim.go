@@ -111,14 +111,14 @@ type Claim struct {
 // may share it.
 func (c *Claim) Transient() bool { return c.Open == OpenNew && c.Need != Persistent }
 
-// seatedLater reports whether the seat is taken only after the engine has responded. The document may not exist, and a user's seat
+// defersSeat reports whether the seat is taken only after the engine has responded. The document may not exist, and a user's seat
 // for it would be permanent.
-func (c *Claim) seatedLater() bool {
+func (c *Claim) defersSeat() bool {
 	return (c.Open == OpenNew || c.Open == OpenKey) && c.PlainGET && c.Document != ""
 }
 
-// taken reports whether an operator is moving the session here.
-func (c *Claim) taken() bool { return c.Attempt != 0 }
+// byOperator reports whether an operator is moving the session here.
+func (c *Claim) byOperator() bool { return c.Attempt != 0 }
 
 // siblingIDs parses the IDs of the browser's other sessions.
 func (c *Claim) siblingIDs() []ID {

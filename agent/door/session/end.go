@@ -101,7 +101,7 @@ func (o *Owner) interrupt(r *Session, open []Socket, requests int) {
 	CloseSockets(open, CloseServiceRestart)
 	if requests > 0 {
 		r.Engine.Pool.End(func(session uint64, stream bool) bool { return stream && session == r.ID.Tag() })
-		o.lastAnswers.add(r, o.cfg.Now().Add(FinishTimeout))
+		o.closing.add(r, o.cfg.Now().Add(FinishTimeout))
 	}
 }
 
@@ -141,13 +141,13 @@ func (o *Owner) EndSignIns(outs *pass.SignOuts) map[uint64]string {
 	browsers := map[uint64]string{} // user names by sign-in ID
 	o.table.each(func(r *Session) {
 		switch {
-		case r.pass == nil:
-		case r.pass.SignedOut(outs, r.user):
+		case r.signIn == nil:
+		case r.signIn.SignedOut(outs, r.user):
 			out = append(out, r.ID)
-			if m := r.pass; outs.LoggedOut(pass.Origin{Session: m.Origin.Session}, m.Revision) && !outs.Ended(m.ID, r.user, m.Revision) {
+			if m := r.signIn; outs.LoggedOut(pass.Origin{Session: m.Origin.Session}, m.Revision) && !outs.Ended(m.ID, r.user, m.Revision) {
 				browsers[m.ID] = r.user
 			}
-		case now >= r.pass.Until && r.inFlight > 0:
+		case now >= r.signIn.Until && r.inFlight > 0:
 			old, open = append(old, r.ID), append(open, r.sockets...)
 		}
 	})
@@ -164,14 +164,14 @@ func (o *Owner) endStreams(of []ID) {
 	if len(of) == 0 {
 		return
 	}
-	sessions := marks(of)
+	sessions := tags(of)
 	for _, e := range o.Engines {
 		e.Pool.End(func(session uint64, stream bool) bool { return stream && sessions[session] })
 	}
 }
 
-// marks returns the set of tags that the engine connections of the sessions carry.
-func marks(of []ID) map[uint64]bool {
+// tags returns the set of tags that the engine connections of the sessions carry.
+func tags(of []ID) map[uint64]bool {
 	out := make(map[uint64]bool, len(of))
 	for _, id := range of {
 		out[id.Tag()] = true
@@ -184,21 +184,21 @@ const FinishTimeout = 10 * time.Second
 
 // EndOverdue aborts the requests of sessions that ended at least FinishTimeout ago.
 func (o *Owner) EndOverdue(now time.Time) {
-	for _, over := range o.lastAnswers.due(now) {
+	for _, over := range o.closing.due(now) {
 		if !o.table.IsOn(over.session, over.engine) { // a session derived from a client key may have reopened with the same ID
 			over.engine.Pool.End(func(session uint64, _ bool) bool { return session == over.session.Tag() })
 		}
 	}
 }
 
-// lastAnswers holds the sessions that were closed with requests in progress, and the deadlines for those requests. The zero value
+// closingSessions holds the sessions that were closed with requests in progress, and the deadlines for those requests. The zero value
 // is empty.
-type lastAnswers struct {
+type closingSessions struct {
 	mu sync.Mutex
 	by map[*Session]time.Time
 }
 
-func (l *lastAnswers) add(of *Session, by time.Time) {
+func (l *closingSessions) add(of *Session, by time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.by == nil {
@@ -208,21 +208,21 @@ func (l *lastAnswers) add(of *Session, by time.Time) {
 }
 
 // due removes and returns the sessions whose deadline has passed.
-func (l *lastAnswers) due(now time.Time) []stay {
+func (l *closingSessions) due(now time.Time) []location {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var out []stay
+	var out []location
 	for of, by := range l.by {
 		if !now.Before(by) {
 			delete(l.by, of)
-			out = append(out, stay{of.ID, of.Engine})
+			out = append(out, location{of.ID, of.Engine})
 		}
 	}
 	return out
 }
 
 // unfinished counts the closed sessions of an engine that still have requests in progress.
-func (l *lastAnswers) unfinished(e *LocalEngine, t *table) (n int) {
+func (l *closingSessions) unfinished(e *LocalEngine, t *table) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for r := range l.by {

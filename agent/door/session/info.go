@@ -70,7 +70,7 @@ func (o *Owner) Loads() []peer.EngineLoad {
 	out := make([]peer.EngineLoad, 0, len(o.Engines))
 	for _, e := range o.Engines {
 		l := e.load(o.reportedHealth(e), o.cfg.Now().UnixNano())
-		l.Sessions += o.lastAnswers.unfinished(e, o.table)
+		l.Sessions += o.closing.unfinished(e, o.table)
 		out = append(out, l)
 	}
 	slices.SortFunc(out, func(a, b peer.EngineLoad) int { return strings.Compare(a.Name, b.Name) })

@@ -53,8 +53,8 @@ type origin struct {
 	Move
 	at int64 // arrival time
 
-	// awaited means that the move is unconfirmed, so the previous engine may still have the session. See table.settle.
-	awaited bool
+	// unconfirmed means that the move is unconfirmed, so the previous engine may still have the session. See table.settle.
+	unconfirmed bool
 }
 
 // left returns the session's last departure, or the zero value if the session began here.
@@ -73,12 +73,12 @@ func (t *table) arrived(r *Session, c Claim, now int64) {
 	s := t.shard(r.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.taken() && (!s.attempts.stands(&c) || r.moves >= c.Moves && r.left() != c.Left) { // the claim is outdated
+	if c.byOperator() && (!s.attempts.isCurrent(&c) || r.moves >= c.Moves && r.left() != c.Left) { // the claim is outdated
 		return
 	}
 	r.moves = max(r.moves, c.Moves)
-	if r.left() != c.Left || c.taken() {
-		r.origin = &origin{c.Left, now, c.taken()}
+	if r.left() != c.Left || c.byOperator() {
+		r.origin = &origin{c.Left, now, c.byOperator()}
 	}
 }
 
@@ -86,22 +86,22 @@ func (t *table) arrived(r *Session, c Claim, now int64) {
 // engine redirected it here or a door has given up on that engine. Otherwise it carries a cookie from an earlier stay here and must
 // go to the previous engine, which may never have learned that the move succeeded. settle returns that engine, or "" to serve the
 // request here.
-func (t *table) settle(at stay, c *Claim) peer.EngineID {
+func (t *table) settle(at location, c *Claim) peer.EngineID {
 	s := t.shard(at.session)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.rows[at.session]
-	if r == nil || r.Engine != at.engine || !r.awaited() {
+	if r == nil || r.Engine != at.engine || !r.unconfirmed() {
 		return ""
 	}
 	if c.Open == "" && c.Left != r.left() {
 		return r.left().From
 	}
-	r.origin.awaited = false
+	r.origin.unconfirmed = false
 	return ""
 }
 
-func (r *Session) awaited() bool { return r.origin != nil && r.origin.awaited }
+func (r *Session) unconfirmed() bool { return r.origin != nil && r.origin.unconfirmed }
 
 // PrepareMove returns a session and the claim to send to its next owner, or nil if the session is not open here. keyed means that
 // the session is derived from a client key, so it cannot move.
@@ -120,8 +120,8 @@ func (o *Owner) PrepareMove(id ID) (r *Session, c Claim, keyed bool) {
 	if len(r.documents) > 0 {
 		c.Document = r.documents[0]
 	}
-	if r.pass != nil {
-		c.SignIn = *r.pass
+	if r.signIn != nil {
+		c.SignIn = *r.signIn
 	}
 	return r, c, r.choice.export().Keyed
 }
@@ -157,8 +157,8 @@ func (o *Owner) HandOver(r *Session, to peer.EngineID) (webSockets, requests int
 	return len(open), requests, ok
 }
 
-// stay identifies a session on one particular engine.
-type stay struct {
+// location identifies a session on one particular engine.
+type location struct {
 	session ID
 	engine  *LocalEngine
 }
@@ -172,8 +172,8 @@ type successor struct {
 // successors remembers where operators have moved sessions, so that the owner can redirect requests with an old cookie from any
 // door. The zero value is empty.
 type successors struct {
-	to    map[stay]successor
-	order []stay // oldest first; at most maxEnded
+	to    map[location]successor
+	order []location // oldest first; at most maxEnded
 }
 
 // intended is the arrival of a session that must open on an engine regardless of earlier moves.
@@ -183,7 +183,7 @@ const intended = math.MaxInt
 // door that moved the session here itself. A request with only a cookie may be of any age, so its arrival is 0.
 func (c *Claim) arrival() int {
 	switch {
-	case c.taken(), c.Open == OpenNew, c.Open == OpenKey:
+	case c.byOperator(), c.Open == OpenNew, c.Open == OpenKey:
 		return intended
 	case c.Open == OpenMove:
 		return int(c.Moves)
@@ -192,17 +192,17 @@ func (c *Claim) arrival() int {
 }
 
 // of returns the engine to which the session has moved, or "" if it may open on at's engine.
-func (s *successors) of(at stay, arrival int) peer.EngineID {
+func (s *successors) of(at location, arrival int) peer.EngineID {
 	if to, ok := s.to[at]; ok && arrival <= int(to.moves) {
 		return to.engine
 	}
 	return ""
 }
 
-func (s *successors) add(at stay, to successor) {
+func (s *successors) add(at location, to successor) {
 	s.forget(at)
 	if s.to == nil {
-		s.to = map[stay]successor{}
+		s.to = map[location]successor{}
 	}
 	if len(s.order) >= maxEnded {
 		s.forget(s.order[0])
@@ -211,15 +211,15 @@ func (s *successors) add(at stay, to successor) {
 	s.order = append(s.order, at)
 }
 
-func (s *successors) forget(at stay) {
+func (s *successors) forget(at location) {
 	if _, ok := s.to[at]; ok {
 		delete(s.to, at)
-		s.order = slices.DeleteFunc(s.order, func(o stay) bool { return o == at })
+		s.order = slices.DeleteFunc(s.order, func(o location) bool { return o == at })
 	}
 }
 
 // successor is successors.of under the shard's lock.
-func (t *table) successor(at stay, arrival int) peer.EngineID {
+func (t *table) successor(at location, arrival int) peer.EngineID {
 	if arrival == intended {
 		return ""
 	}
@@ -241,7 +241,7 @@ func (t *table) IsOn(id ID, e *LocalEngine) bool {
 // handOver removes a session that another engine has taken over. It returns the session's WebSockets and the number of its other
 // requests in progress, or false if the session has ended or moved elsewhere meanwhile.
 func (t *table) handOver(r *Session, to peer.EngineID) (open []Socket, requests int, ok bool) {
-	s, at := t.shard(r.ID), stay{r.ID, r.Engine}
+	s, at := t.shard(r.ID), location{r.ID, r.Engine}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.rows[r.ID] == r {
@@ -284,8 +284,8 @@ func (l *lastAttempts) note(a lastAttempt) bool {
 	return true
 }
 
-// stands reports whether the claim's attempt has begun and has been neither withdrawn nor superseded.
-func (l *lastAttempts) stands(c *Claim) bool { return slices.Contains(*l, c.lastAttempt()) }
+// isCurrent reports whether the claim's attempt has begun and has been neither withdrawn nor superseded.
+func (l *lastAttempts) isCurrent(c *Claim) bool { return slices.Contains(*l, c.lastAttempt()) }
 
 func (c *Claim) lastAttempt() lastAttempt {
 	return lastAttempt{session: c.Session, by: c.Left.From.Node(), attempt: c.Attempt}
@@ -313,8 +313,8 @@ func (t *table) Withdraw(id ID, by peer.ID, attempt MoveAttempt) {
 	if r == nil || r.Engine.ID.Node() == by { // no response is lost in a move between local engines, so this is the real session
 		return
 	}
-	if r.awaited() && r.left().From.Node() == by && r.requests == 0 {
+	if r.unconfirmed() && r.left().From.Node() == by && r.requests == 0 {
 		s.remove(r)
-		s.moved.add(stay{id, r.Engine}, successor{r.left().From, max(r.moves, 1) - 1})
+		s.moved.add(location{id, r.Engine}, successor{r.left().From, max(r.moves, 1) - 1})
 	}
 }

@@ -77,8 +77,8 @@ type Owner struct {
 	*table
 	Engines map[string]*LocalEngine // by name; read-only
 
-	cfg         Config
-	lastAnswers lastAnswers
+	cfg     Config
+	closing closingSessions
 }
 
 // NewOwner returns an owner without sessions. The caller must close the engines' pools when it is done.
@@ -167,7 +167,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	if f := o.dead(e); f != nil {
 		return nil, f
 	}
-	if to := o.table.settle(stay{c.Session, e}, &c); to != "" {
+	if to := o.table.settle(location{c.Session, e}, &c); to != "" {
 		return nil, movedOn(to)
 	}
 	now := o.cfg.Now().UnixNano()
@@ -177,7 +177,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	}
 	opened := r == nil
 	if opened {
-		if to := o.table.successor(stay{c.Session, e}, c.arrival()); to != "" {
+		if to := o.table.successor(location{c.Session, e}, c.arrival()); to != "" {
 			return nil, movedOn(to)
 		}
 	}
@@ -203,17 +203,17 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	o.table.Note(r, c.Document, c.Client)
 	o.table.arrived(r, c, now)
 	fresh := opened && (c.Open == OpenNew || c.Open == OpenKey)
-	return &Lease{o: o, Engine: e, Session: r, permit: permit, opened: opened, fresh: fresh, Transient: fresh && c.Transient(), seatDue: opened && c.seatedLater()}, nil
+	return &Lease{o: o, Engine: e, Session: r, permit: permit, opened: opened, fresh: fresh, Transient: fresh && c.Transient(), seatDue: opened && c.defersSeat()}, nil
 }
 
-// Admit asks Admit whether the session may open. If only is true, it checks for a seat without taking one.
-func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, only bool) *Failure {
+// Admit asks Admit whether the session may open. If checkOnly is true, it checks for a seat without taking one.
+func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, checkOnly bool) *Failure {
 	if o.cfg.Admit == nil || c.Transient() && c.Need == TransientNoSeat {
 		return nil
 	}
 	err := o.cfg.Admit(ctx, Opening{
 		Session: c.Session, Engine: e.ID, Document: c.Document, Client: c.Client.String(), User: c.User,
-		Known: c.Open == "" || c.Open == OpenMove, AskOnly: only, Siblings: c.siblingIDs(),
+		Known: c.Open == "" || c.Open == OpenMove, AskOnly: checkOnly, Siblings: c.siblingIDs(),
 	})
 	if err == nil {
 		return nil
@@ -257,16 +257,16 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		return nil, Refuse(RefusedFull)
 	}
 	defer e.release(c.Session)
-	if f := o.Admit(ctx, e, c, c.seatedLater()); f != nil {
+	if f := o.Admit(ctx, e, c, c.defersSeat()); f != nil {
 		return nil, f
 	}
 	now := o.cfg.Now().UnixNano()
 	fresh := &Session{ID: c.Session, Engine: e, door: c.From, decided: c.Decided, created: now - int64(c.Age), seen: now, addr: c.Client, user: strings.Clone(c.User)}
 	fresh.choice = o.choose(e.ID, c.Open, c.Document)
 	fresh.onTrial = c.Open == OpenNew && c.PlainGET && c.User == ""
-	fresh.notePass(c.SignIn)
+	fresh.noteSignIn(c.SignIn)
 	if fresh.moves = c.Moves; c.Left.From != "" {
-		fresh.origin = &origin{c.Left, now, c.taken()}
+		fresh.origin = &origin{c.Left, now, c.byOperator()}
 	}
 	r, to := o.table.open(fresh, &c, now)
 	switch {

@@ -41,7 +41,7 @@ type Session struct {
 	requests  uint64 // requests that the engine has served
 	addr      netip.Addr
 	user      string
-	pass      *SignIn  // the sign-in that the user last used, or nil
+	signIn    *SignIn  // the sign-in that the user last used, or nil
 	documents []string // interned by the engine
 	opened    openedDocuments
 	sockets   []Socket // open WebSockets, each of which is in flight too
@@ -99,14 +99,14 @@ func (t *table) join(r *Session, user string, by SignIn, now int64) (in *Session
 	switch {
 	case r.closing:
 		return nil, true, false
-	case (by.ID != 0 || r.pass != nil) && r.user != user:
+	case (by.ID != 0 || r.signIn != nil) && r.user != user:
 		return nil, false, true
 	case user != "" && r.user == "":
 		r.user = strings.Clone(user)
 	case user != "" && r.user != user:
 		return nil, false, true
 	}
-	r.notePass(by)
+	r.noteSignIn(by)
 	r.enter(now)
 	return r, false, false
 }
@@ -118,17 +118,17 @@ func (t *table) EnterKnown(id ID, e *LocalEngine, now int64, addr ClientAddr, us
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r = s.rows[id]
-	if r == nil || r.Engine != e || r.closing || r.awaited() {
+	if r == nil || r.Engine != e || r.closing || r.unconfirmed() {
 		return nil, false
 	}
-	if known := len(user) > 0 && by.SignIn != nil && by.SignIn == r.pass; !known { // the same pointer was checked when it was stored
-		if (len(user) > 0 || r.pass != nil) && r.user != string(user) || t.signedOut(r, by.value()) {
+	if known := len(user) > 0 && by.SignIn != nil && by.SignIn == r.signIn; !known { // the same pointer was checked when it was stored
+		if (len(user) > 0 || r.signIn != nil) && r.user != string(user) || t.signedOut(r, by.value()) {
 			return nil, false
 		}
 		if by.Borrowed {
-			r.notePass(by.value())
+			r.noteSignIn(by.value())
 		} else {
-			r.pass = by.SignIn
+			r.signIn = by.SignIn
 		}
 	}
 	r.enter(now)
@@ -138,17 +138,17 @@ func (t *table) EnterKnown(id ID, e *LocalEngine, now int64, addr ClientAddr, us
 // SignedOut reports whether the user comes with a new sign-in after the session's sign-in was revoked. Such a session must be left
 // for the sweep to close. If it adopted the new sign-in, connections opened with the old one would stay open.
 func (t *table) signedOut(r *Session, by SignIn) bool {
-	return r.pass != nil && *r.pass != by && t.signOuts != nil && r.pass.SignedOut(t.signOuts(), r.user)
+	return r.signIn != nil && *r.signIn != by && t.signOuts != nil && r.signIn.SignedOut(t.signOuts(), r.user)
 }
 
-// notePass stores the user's current sign-in. It allocates only when that changes.
-func (r *Session) notePass(by SignIn) {
+// noteSignIn stores the user's current sign-in. It allocates only when that changes.
+func (r *Session) noteSignIn(by SignIn) {
 	switch {
 	case by.ID == 0:
-		r.pass = nil
-	case r.pass == nil || *r.pass != by:
+		r.signIn = nil
+	case r.signIn == nil || *r.signIn != by:
 		own := by // taking the parameter's address would allocate on every call
-		r.pass = &own
+		r.signIn = &own
 	}
 }
 
@@ -163,17 +163,17 @@ func (r *Session) enter(now int64) {
 // that session belongs to another user. It replaces the same session on another local engine, from which it has moved. If the
 // session has already moved on from here, open returns the new engine instead.
 func (t *table) open(fresh *Session, c *Claim, now int64) (r *Session, to peer.EngineID) {
-	s, at := t.shard(fresh.ID), stay{fresh.ID, fresh.Engine}
+	s, at := t.shard(fresh.ID), location{fresh.ID, fresh.Engine}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.taken() && !s.attempts.stands(c) {
+	if c.byOperator() && !s.attempts.isCurrent(c) {
 		return nil, c.Left.From
 	}
 	old := s.rows[fresh.ID]
 	if old != nil && old.Engine == fresh.Engine && !old.closing {
 		var by SignIn
-		if fresh.pass != nil {
-			by = *fresh.pass
+		if fresh.signIn != nil {
+			by = *fresh.signIn
 		}
 		in, _, _ := t.join(old, fresh.user, by, now)
 		return in, ""
@@ -181,13 +181,13 @@ func (t *table) open(fresh *Session, c *Claim, now int64) (r *Session, to peer.E
 	if to := s.moved.of(at, c.arrival()); to != "" {
 		return nil, to
 	}
-	if old != nil && c.taken() && old.Engine.ID != c.Left.From && !old.awaited() && old.moves >= c.Moves {
+	if old != nil && c.byOperator() && old.Engine.ID != c.Left.From && !old.unconfirmed() && old.moves >= c.Moves {
 		return nil, old.Engine.ID // the attempt is outdated: a door has since moved the session to another local engine
 	}
 	if old != nil {
 		s.remove(old)
 		if fresh.left() == (Move{old.Engine.ID, MovedOnRequest}) {
-			s.moved.add(stay{old.ID, old.Engine}, successor{fresh.Engine.ID, old.moves})
+			s.moved.add(location{old.ID, old.Engine}, successor{fresh.Engine.ID, old.moves})
 		}
 	}
 	if s.ended[fresh.ID] > now { // the session was abandoned, but its cookie came back in time

@@ -253,7 +253,7 @@ func TestLimitsCountNothingWhereThereAreNone(t *testing.T) {
 func TestLateRequestsFollow(t *testing.T) {
 	e := &LocalEngine{ID: "a/x"}
 	var s successors
-	s.add(stay{ID{1}, e}, successor{"b/x", 2})
+	s.add(location{ID{1}, e}, successor{"b/x", 2})
 	for _, c := range []struct {
 		name string
 		Claim
@@ -265,18 +265,18 @@ func TestLateRequestsFollow(t *testing.T) {
 		{"an operator moves it back", Claim{Open: OpenMove, Moves: 1, Attempt: 1}, ""},
 		{"a client's key leads here", Claim{Open: OpenKey}, ""},
 	} {
-		if got := s.of(stay{ID{1}, e}, c.arrival()); got != c.want {
+		if got := s.of(location{ID{1}, e}, c.arrival()); got != c.want {
 			t.Errorf("%s: to %q, want %q", c.name, got, c.want)
 		}
 	}
-	if got := s.of(stay{ID{1}, &LocalEngine{ID: "a/y"}}, 0); got != "" {
+	if got := s.of(location{ID{1}, &LocalEngine{ID: "a/y"}}, 0); got != "" {
 		t.Errorf("at another engine of the node: to %q", got)
 	}
 	for i := range maxEnded + 5 {
-		s.add(stay{ID{2, byte(i), byte(i >> 8)}, e}, successor{"b/x", 0})
-		s.add(stay{ID{3}, e}, successor{"b/x", 0}) // keep this entry the newest
+		s.add(location{ID{2, byte(i), byte(i >> 8)}, e}, successor{"b/x", 0})
+		s.add(location{ID{3}, e}, successor{"b/x", 0}) // keep this entry the newest
 	}
-	if len(s.to) != maxEnded || len(s.order) != maxEnded || s.of(stay{ID{1}, e}, 0) != "" || s.of(stay{ID{3}, e}, 0) == "" {
+	if len(s.to) != maxEnded || len(s.order) != maxEnded || s.of(location{ID{1}, e}, 0) != "" || s.of(location{ID{3}, e}, 0) == "" {
 		t.Errorf("%d are kept, %d in order", len(s.to), len(s.order))
 	}
 }

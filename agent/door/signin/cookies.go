@@ -15,8 +15,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 )
 
-// begunLogin is the content of a login cookie.
-type begunLogin struct {
+// pendingLogin is the content of a login cookie.
+type pendingLogin struct {
 	secret [32]byte
 	until  time.Time // whole seconds
 	spent  byte      // number of recent responses to this login, or failedLogin
@@ -28,12 +28,12 @@ const failedLogin = 0xff
 
 const loginLen = 32 + 8 + 1
 
-func (l *begunLogin) encode() []byte {
+func (l *pendingLogin) encode() []byte {
 	b := binary.BigEndian.AppendUint64(l.secret[:len(l.secret):len(l.secret)], uint64(l.until.Unix())) //nolint:gosec // the conversion round-trips
 	return append(append(b, l.spent), l.back...)
 }
 
-func decodeLogin(b []byte) (l begunLogin, ok bool) {
+func decodeLogin(b []byte) (l pendingLogin, ok bool) {
 	if len(b) < loginLen {
 		return l, false
 	}
@@ -44,13 +44,13 @@ func decodeLogin(b []byte) (l begunLogin, ok bool) {
 }
 
 // derive returns a value for one purpose that depends on the secret but does not reveal it.
-func (l *begunLogin) derive(use string) []byte {
+func (l *pendingLogin) derive(use string) []byte {
 	h := hmac.New(sha256.New, l.secret[:])
 	_, _ = io.WriteString(h, use) // a hash never fails
 	return h.Sum(nil)
 }
 
-func (l *begunLogin) forProvider(state string) account.Login {
+func (l *pendingLogin) forProvider(state string) account.Login {
 	text := base64.RawURLEncoding.EncodeToString
 	return account.Login{State: state, Nonce: text(l.derive("nonce")), Verifier: text(l.derive("verifier")), ID: requestID(l.derive("state"))}
 }
@@ -80,16 +80,16 @@ func decodeState(b []byte) (s loginState, ok bool) {
 }
 
 // newLogin returns a login with a random secret.
-func (x *flow) newLogin() (*begunLogin, error) {
-	var l begunLogin
+func (x *flow) newLogin() (*pendingLogin, error) {
+	var l pendingLogin
 	if _, err := io.ReadFull(x.svc.cfg.Rand, l.secret[:]); err != nil {
 		return nil, fmt.Errorf("generate login secret: %w", err)
 	}
 	return &l, nil
 }
 
-// keepLogin stores l in the named cookie for the duration life.
-func (x *flow) keepLogin(name string, l *begunLogin, life time.Duration) error {
+// storeLogin stores l in the named cookie for the duration life.
+func (x *flow) storeLogin(name string, l *pendingLogin, life time.Duration) error {
 	l.until = x.svc.cfg.Wall().Add(life)
 	value, err := x.svc.cfg.Sealer.Seal(pass.Begun, l.encode())
 	if err == nil {
@@ -99,19 +99,19 @@ func (x *flow) keepLogin(name string, l *begunLogin, life time.Duration) error {
 }
 
 // loginEnded marks a login's cookie as used.
-func (x *flow) loginEnded(slot int, l *begunLogin) {
+func (x *flow) loginEnded(slot int, l *pendingLogin) {
 	l.spent = 1
-	if err := x.keepLogin(cookie.Login(slot), l, spentFor); err != nil {
+	if err := x.storeLogin(cookie.Login(slot), l, spentFor); err != nil {
 		x.svc.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
 	}
 }
 
 // loginIn returns the login in the named cookie, or nil if it is missing, invalid or expired.
-func (x *flow) loginIn(name string) *begunLogin {
+func (x *flow) loginIn(name string) *pendingLogin {
 	return x.loginAs(name, false)
 }
 
-func (x *flow) loginAs(name string, frame bool) *begunLogin {
+func (x *flow) loginAs(name string, frame bool) *pendingLogin {
 	for _, value := range x.Cookies(name, frame) {
 		plain, err := x.svc.cfg.Sealer.Open(pass.Begun, value)
 		if err != nil {
@@ -125,7 +125,7 @@ func (x *flow) loginAs(name string, frame bool) *begunLogin {
 }
 
 // logins returns the browser's logins by slot.
-func (x *flow) logins() (out [maxLogins]*begunLogin) {
+func (x *flow) logins() (out [maxLogins]*pendingLogin) {
 	for slot := range out {
 		out[slot] = x.loginIn(cookie.Login(slot))
 	}

@@ -52,9 +52,9 @@ func (x *flow) frameCall() {
 	var text string
 	var pr *page.Problem
 	if form.Has("answer") {
-		pr = x.takeFrameAnswer(form.Get("answer"))
+		pr = x.finishFrameLogin(form.Get("answer"))
 	} else {
-		text, pr = x.askWindow()
+		text, pr = x.beginFrameLogin()
 	}
 	if pr != nil {
 		x.refuse(pr)
@@ -63,8 +63,8 @@ func (x *flow) frameCall() {
 	x.Send(http.StatusOK, "text/plain; charset=utf-8", []byte(text))
 }
 
-// askWindow stores a secret in a cookie of the frame and returns the path for the pop-up window.
-func (x *flow) askWindow() (string, *page.Problem) {
+// beginFrameLogin stores a secret in a cookie of the frame and returns the path for the pop-up window.
+func (x *flow) beginFrameLogin() (string, *page.Problem) {
 	l, err := x.newLogin()
 	value := ""
 	if err == nil {
@@ -77,11 +77,11 @@ func (x *flow) askWindow() (string, *page.Problem) {
 	}
 	x.setFrameCookie(cookie.Asked, value, loginLife)
 	hash := pass.HashSecret(l.secret[:])
-	return x.OwnPath + windowWord + "?ask=" + base64.RawURLEncoding.EncodeToString(hash[:]), nil
+	return x.OwnPath + windowPath + "?ask=" + base64.RawURLEncoding.EncodeToString(hash[:]), nil
 }
 
-// answerFrame serves the pop-up window, which signs the user in and sends the result to the frame.
-func (x *flow) answerFrame() {
+// serveWindow serves the pop-up window, which signs the user in and sends the result to the frame.
+func (x *flow) serveWindow() {
 	if !x.Frame.Allowed {
 		x.refuse(page.NotFound)
 		return
@@ -118,8 +118,8 @@ func (x *flow) answerFrame() {
 	x.showWindow(answer)
 }
 
-// takeFrameAnswer sets the frame's sign-in cookie. It has the same ID as the window's, so signing out of either ends both.
-func (x *flow) takeFrameAnswer(text string) *page.Problem {
+// finishFrameLogin sets the frame's sign-in cookie. It has the same ID as the window's, so signing out of either ends both.
+func (x *flow) finishFrameLogin(text string) *page.Problem {
 	a, err := x.svc.cfg.Sealer.OpenFrameAnswer(text)
 	if errors.Is(err, pass.ErrNewKey) {
 		return page.UnknownKey
@@ -133,7 +133,7 @@ func (x *flow) takeFrameAnswer(text string) *page.Problem {
 		x.svc.log.Error().Err(err).Str(logUser, a.Pass.Name).Msg("cannot seal the sign-in cookie of a frame")
 		return page.Internal
 	}
-	if former, _ := x.CurrentInFrame(); former != nil && !sameUser(former.Pass, a.Pass) { // as in keepPass
+	if former, _ := x.CurrentInFrame(); former != nil && !sameUser(former.Pass, a.Pass) { // as in storePass
 		x.svc.recordSignOut(x.HTTP.Context(), former)
 		x.EndSessions()
 	}
@@ -158,7 +158,7 @@ func (x *flow) showFrame(to string) {
 		Language: t.Language, Heading: t.T("Please sign in"), Text: t.T("You need to sign in to see this content. Sign-in opens in a separate window."),
 		Links: []page.Link{{Text: t.T("Open in a new tab"), To: to, Window: "_blank"}},
 		Frame: &page.Frame{Button: t.T("Sign in"), Script: template.JS(frameScript), Data: map[string]string{ //nolint:gosec // it is embedded
-			"address": x.Settings.Origin(x.Host), "call": x.OwnPath + frameWord, "to": to,
+			"address": x.Settings.Origin(x.Host), "call": x.OwnPath + framePath, "to": to,
 			"blocked": t.T("Your browser blocked the sign-in window. Allow pop-ups and try again, or open this content in a new tab."),
 			"closed":  t.T("After you have signed in, click the button again."),
 			"failed":  t.T("Sign-in failed. Try again. If your browser blocks cookies in embedded content, open it in a new tab."),

@@ -22,19 +22,19 @@ func (x *flow) signInAt(path string, tries byte, known bool) *page.Problem {
 		return page.NotReady
 	}
 	if host := hostname.Normalize(x.Host); s.IsSecondary(host) {
-		return x.askHost(host, path, tries, known)
+		return x.redirectToSignInHost(host, path, tries, known)
 	}
 	return x.beginLogin(path, tries, known)
 }
 
-// askHost redirects the browser to the sign-in host to learn who is signed in. It stores a secret in a cookie that all tabs share.
-func (x *flow) askHost(host, path string, tries byte, known bool) *page.Problem {
+// redirectToSignInHost redirects the browser to the sign-in host to learn who is signed in. It stores a secret in a cookie that all tabs share.
+func (x *flow) redirectToSignInHost(host, path string, tries byte, known bool) *page.Problem {
 	s := x.Settings
 	if !s.Reaches(host) {
 		return problemNoHost
 	}
 	if known && s.Accounts != nil { // any door can query the accounts directly
-		return x.lookAgain(func() { x.redirect(s.address(host) + path) })
+		return x.recheckAccount(func() { x.redirect(s.address(host) + path) })
 	}
 	l := x.loginIn(cookie.Asked)
 	if tries > maxTries || l != nil && (l.spent >= maxTries || known && l.spent > 0) {
@@ -56,7 +56,7 @@ func (x *flow) askHost(host, path string, tries byte, known bool) *page.Problem 
 		}
 		var text string
 		if text, err = x.svc.cfg.Sealer.SealAsk(&ask); err == nil {
-			if err = x.keepLogin(cookie.Asked, l, loginLife); err == nil {
+			if err = x.storeLogin(cookie.Asked, l, loginLife); err == nil {
 				x.redirect(s.URL + x.OwnPath + pass.AskPath + text)
 				return nil
 			}
@@ -66,8 +66,8 @@ func (x *flow) askHost(host, path string, tries byte, known bool) *page.Problem 
 	return page.Internal
 }
 
-// takeAnswer serves a browser that returns from the sign-in host. Using the same response twice yields the same sign-in.
-func (x *flow) takeAnswer() {
+// finishAtSecondaryHost serves a browser that returns from the sign-in host. Using the same response twice yields the same sign-in.
+func (x *flow) finishAtSecondaryHost() {
 	s, host := x.Settings, hostname.Normalize(x.Host)
 	q, err := url.ParseQuery(x.Query)
 	if err != nil || !s.IsSecondary(host) {
@@ -95,21 +95,21 @@ func (x *flow) takeAnswer() {
 		}
 		return
 	}
-	if pr := x.keepPass(a.Pass, former); pr != nil {
+	if pr := x.storePass(a.Pass, former); pr != nil {
 		x.refuse(pr)
 		return
 	}
 	l.spent++
-	if err := x.keepLogin(cookie.Asked, l, spentFor); err != nil {
+	if err := x.storeLogin(cookie.Asked, l, spentFor); err != nil {
 		x.svc.log.Warn().Err(err).Msg("cannot mark a sign-in attempt as finished")
 	}
 	x.svc.log.Debug().Str(logUser, a.Pass.Name).Str("host", host).Msg("user signed in at another host")
 	x.redirect(address + a.Ask.Path)
 }
 
-// answerHost tells a secondary host or a console which user is signed in here. If the user is not signed in or is due for a
+// serveHostRequest tells a secondary host or a console which user is signed in here. If the user is not signed in or is due for a
 // recheck, it sends the browser to the provider first.
-func (x *flow) answerHost(text string) {
+func (x *flow) serveHostRequest(text string) {
 	ask, err := x.svc.cfg.Sealer.OpenAsk(text)
 	switch {
 	case errors.Is(err, pass.ErrNewKey):
@@ -119,7 +119,7 @@ func (x *flow) answerHost(text string) {
 		x.refuse(problemNoLogin)
 		return
 	}
-	to := x.answerAddress(ask)
+	to := x.returnURL(ask)
 	if to == "" {
 		x.svc.log.Warn().Str("address", ask.Address).Msg("refused a sign-in for an address that belongs to no application and is not in sign_in.consoles")
 		x.refuse(problemNoHost)
@@ -160,8 +160,8 @@ func (x *flow) answerHost(text string) {
 	x.redirect(to + answer)
 }
 
-// answerAddress returns the URL that receives the response to a. It returns "" unless the settings name that host or console.
-func (x *flow) answerAddress(a *pass.Ask) string {
+// returnURL returns the URL that receives the response to a. It returns "" unless the settings name that host or console.
+func (x *flow) returnURL(a *pass.Ask) string {
 	g, host := x.Settings, hostname.OfOrigin(a.Address)
 	if !g.Reaches(host) {
 		return ""
@@ -175,18 +175,18 @@ func (x *flow) answerAddress(a *pass.Ask) string {
 	return a.Address + x.OwnPath + pass.AnswerPath
 }
 
-// leadBack sends a browser that has signed in to the page that it requested, or resumes the sign-in for another host.
-func (x *flow) leadBack(back string) {
+// redirectBack sends a browser that has signed in to the page that it requested, or resumes the sign-in for another host.
+func (x *flow) redirectBack(back string) {
 	if back[0] == '/' {
 		x.redirect(x.Settings.URL + back)
 		return
 	}
-	x.leadOn(back)
+	x.refreshBack(back)
 }
 
-// leadOn is like leadBack but uses a page that refreshes instead of a redirect. After a form is submitted, Chrome and Safari follow
+// refreshBack is like redirectBack but uses a page that refreshes instead of a redirect. After a form is submitted, Chrome and Safari follow
 // redirects only to hosts in the form page's CSP form-action. The provider's form and the door's own form allow only this host.
-func (x *flow) leadOn(back string) {
+func (x *flow) refreshBack(back string) {
 	to := x.Settings.URL + back
 	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {
 		text, err := x.svc.cfg.Sealer.SealAsk(ask)

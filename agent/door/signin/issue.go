@@ -15,13 +15,13 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 )
 
-// givePass issues the sign-in cookie for u. asked is the request of the secondary host that started the sign-in, or nil.
-func (x *flow) givePass(u *account.User, asked *pass.Ask) *page.Problem {
+// issuePass issues the sign-in cookie for u. hostRequest is the request of the secondary host that started the sign-in, or nil.
+func (x *flow) issuePass(u *account.User, hostRequest *pass.Ask) *page.Problem {
 	p, pr := x.newPass(u)
 	if pr != nil {
 		return pr
 	}
-	if pr := x.completePass(p, asked, u.By, func() int { return x.Settings.describe(p, u) }); pr != nil {
+	if pr := x.completePass(p, hostRequest, u.By, func() int { return x.Settings.describe(p, u) }); pr != nil {
 		return pr
 	}
 	x.svc.ReportGroups(x.HTTP.Context(), p.Name, u.Groups)
@@ -42,13 +42,13 @@ func (x *flow) newPass(u *account.User) (*pass.Pass, *page.Problem) {
 
 // completePass assigns p an ID and sets the sign-in cookie. by is the reason why the user is allowed. describe is called once p has
 // its ID; it adds the claims and groups and returns how many groups it omitted.
-func (x *flow) completePass(p *pass.Pass, asked *pass.Ask, by string, describe func() int) *page.Problem {
+func (x *flow) completePass(p *pass.Pass, hostRequest *pass.Ask, by string, describe func() int) *page.Problem {
 	former, _ := x.Current()
 	if former != nil && sameUser(former.Pass, p) { // keep the ID, so that a sign-out ends both the old and the new cookie
 		p.ID = former.Pass.ID
 	}
-	if former == nil && asked != nil { // browsers delete the cookies of hosts that they are only redirected through
-		if id := asked.Former(p); !x.svc.cfg.SignOuts().Ended(id, p.Name, p.Revision) {
+	if former == nil && hostRequest != nil { // browsers delete the cookies of hosts that they are only redirected through
+		if id := hostRequest.Former(p); !x.svc.cfg.SignOuts().Ended(id, p.Name, p.Revision) {
 			p.ID = id
 		}
 	}
@@ -65,7 +65,7 @@ func (x *flow) completePass(p *pass.Pass, asked *pass.Ask, by string, describe f
 		p.ID = binary.BigEndian.Uint64(id[:])
 	}
 	left := describe()
-	if pr := x.keepPass(p, former); pr != nil {
+	if pr := x.storePass(p, former); pr != nil {
 		return pr
 	}
 	// the user was renamed, so the old name has no groups
@@ -84,7 +84,7 @@ func (x *flow) completePass(p *pass.Pass, asked *pass.Ask, by string, describe f
 // ID lets one sign-out end them all.
 func (x *flow) idOfAllTabs(p *pass.Pass) uint64 {
 	var id uint64
-	var oldest *begunLogin
+	var oldest *pendingLogin
 	for _, l := range x.logins() {
 		if l == nil || l.spent > 0 || oldest != nil && !l.until.Before(oldest.until) {
 			continue
@@ -158,8 +158,8 @@ func (svc *Service) ReportMembership(ctx context.Context, m Membership) {
 	}
 }
 
-// tellNoGroups reports that a user who is authenticated but not allowed has no groups. It does nothing if user is "".
-func (x *flow) tellNoGroups(user string) {
+// reportNoGroups reports that a user who is authenticated but not allowed has no groups. It does nothing if user is "".
+func (x *flow) reportNoGroups(user string) {
 	if user == "" {
 		return
 	}
@@ -170,9 +170,9 @@ func (x *flow) tellNoGroups(user string) {
 
 func sameUser(a, b *pass.Pass) bool { return a.Subject == b.Subject && a.Name == b.Name }
 
-// keepPass replaces the browser's sign-in cookie with p. If former belongs to a different user, that user is signed out, because
+// storePass replaces the browser's sign-in cookie with p. If former belongs to a different user, that user is signed out, because
 // this browser could not do so later.
-func (x *flow) keepPass(p *pass.Pass, former *Current) *page.Problem {
+func (x *flow) storePass(p *pass.Pass, former *Current) *page.Problem {
 	value, err := x.svc.sealShort(pass.SignedIn, p, p.Encode)
 	if err != nil {
 		x.svc.log.Error().Err(err).Str(logUser, p.Name).Msg("cannot seal a sign-in cookie")

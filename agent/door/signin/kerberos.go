@@ -71,9 +71,9 @@ func (x *flow) showTicketForm(why string) {
 
 var errCopiedTicket = account.Fail(account.Unbelieved, "the browser's ticket was used before and may have been copied")
 
-// takeTicket requests a Kerberos ticket and signs its user in. It accepts only tickets, and a refusal must not make the browser
+// serveKerberos requests a Kerberos ticket and signs its user in. It accepts only tickets, and a refusal must not make the browser
 // prompt for a password.
-func (x *flow) takeTicket() {
+func (x *flow) serveKerberos() {
 	s := x.Settings
 	q, err := url.ParseQuery(x.Query)
 	if err != nil || s.Tickets == nil {
@@ -118,7 +118,7 @@ func (x *flow) takeTicket() {
 // useTicket verifies a ticket and sets the sign-in cookie, or returns the error page.
 func (x *flow) useTicket(text string, st *loginState) *page.Problem {
 	from, entered := x.Client.IP, false
-	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	var busy *page.Problem
 	ticket, err := base64.StdEncoding.DecodeString(text)
@@ -148,8 +148,8 @@ func (x *flow) useTicket(text string, st *loginState) *page.Problem {
 		}
 		return problemTicket
 	}
-	asked, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
-	return x.givePass(u, asked)
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	return x.issuePass(u, hostRequest)
 }
 
 // ticketRefused records that a user with a valid ticket was refused.
@@ -160,7 +160,7 @@ func (x *flow) ticketRefused(err error) {
 	}
 	x.Record(audit.Refused, e.User, problemTicket.Code)
 	if e.Kind == account.NotAllowed {
-		x.tellNoGroups(e.User)
+		x.reportNoGroups(e.User)
 	}
 }
 

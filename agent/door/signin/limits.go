@@ -195,15 +195,15 @@ func (svc *Service) countAt(ctx context.Context, dir *peers.Directory, who peer.
 // code, and a login cookie can be replayed. Each address may have a burst of failuresAtOnce failures, and then failuresPerSecond.
 // Successful sign-ins are not counted, because a whole office may share one address.
 const (
-	maxAnswersUnderWay = 64
-	failuresAtOnce     = 20
-	failuresPerSecond  = 0.2
+	maxProviderCalls  = 64
+	failuresAtOnce    = 20
+	failuresPerSecond = 0.2
 )
 
 // loginLimits limits the calls to the provider that clients can cause. The zero value is ready to use.
 type loginLimits struct {
-	underWay atomic.Int32
-	failures leaky.Buckets
+	inProgress atomic.Int32
+	failures   leaky.Buckets
 }
 
 // enter registers a call, or returns the error page if a limit is reached. After a nil result, the caller must call leave.
@@ -211,15 +211,15 @@ func (l *loginLimits) enter(addr netip.Addr, now time.Time) *page.Problem {
 	if l.failures.Add(clientaddr.Key(addr), now, 0, failuresPerSecond, failuresAtOnce) > failuresAtOnce-1 {
 		return problemFailedLogins
 	}
-	if l.underWay.Add(1) > maxAnswersUnderWay {
-		l.underWay.Add(-1)
+	if l.inProgress.Add(1) > maxProviderCalls {
+		l.inProgress.Add(-1)
 		return page.TooManyRequests
 	}
 	return nil
 }
 
 func (l *loginLimits) leave(addr netip.Addr, now time.Time, failed bool) {
-	l.underWay.Add(-1)
+	l.inProgress.Add(-1)
 	if failed {
 		l.failures.Add(clientaddr.Key(addr), now, 1, failuresPerSecond, failuresAtOnce)
 	}

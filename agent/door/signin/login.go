@@ -27,21 +27,21 @@ import (
 //
 // Each login has its own cookie, so up to five tabs can sign in at the same time.
 const (
-	loginLife = 10 * time.Minute
-	loginTime = 15 * time.Second // total timeout for calls to the provider
-	maxLogins = 5
-	maxTries  = 3
+	loginLife       = 10 * time.Minute
+	providerTimeout = 15 * time.Second // total timeout for calls to the provider
+	maxLogins       = 5
+	maxTries        = 3
 
 	// spentFor is how long the cookie of a finished login is kept. Three such cookies mean that the browser does not store the
 	// sign-in cookie.
 	spentFor = 30 * time.Second
 )
 
-func (x *flow) callback() string { return x.Settings.URL + x.OwnPath + callbackWord }
+func (x *flow) callback() string { return x.Settings.URL + x.OwnPath + callbackPath }
 
-// signIn responds to a request whose user must sign in or is due for a recheck. It returns false if the request may continue
+// challenge responds to a request whose user must sign in or is due for a recheck. It returns false if the request may continue
 // instead.
-func (x *flow) signIn() bool {
+func (x *flow) challenge() bool {
 	known := x.User != ""
 	switch x.Dest {
 	case ForPage:
@@ -80,7 +80,7 @@ func (x *flow) reachProvider() *page.Problem {
 	if x.Settings.Provider == nil {
 		return problemNoProvider
 	}
-	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	if _, err := x.Settings.Provider.AddressSoon(ctx, x.callback(), account.Login{}); err != nil {
 		return x.loginProblem(err)
@@ -91,7 +91,7 @@ func (x *flow) reachProvider() *page.Problem {
 // beginLogin redirects the browser to the provider. back is where it goes afterward; see loginState.
 func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 	if known && x.Settings.Accounts != nil {
-		return x.lookAgain(func() { x.leadBack(back) })
+		return x.recheckAccount(func() { x.redirectBack(back) })
 	}
 	slot, spent := 0, 0
 	logins := x.logins()
@@ -112,7 +112,7 @@ func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 		return x.loginProblem(err)
 	}
 	if err == nil {
-		err = x.keepLogin(cookie.Login(slot), l, loginLife)
+		err = x.storeLogin(cookie.Login(slot), l, loginLife)
 	}
 	if err != nil {
 		x.svc.log.Error().Err(err).Msg("cannot start a sign-in")
@@ -123,7 +123,7 @@ func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
 }
 
 // providerAddress creates a login and returns the URL of the provider's page or of the password form.
-func (x *flow) providerAddress(back string, tries byte, known bool) (string, *begunLogin, error) {
+func (x *flow) providerAddress(back string, tries byte, known bool) (string, *pendingLogin, error) {
 	l, err := x.newLogin()
 	if err != nil {
 		return "", nil, err
@@ -135,13 +135,13 @@ func (x *flow) providerAddress(back string, tries byte, known bool) (string, *be
 		return "", nil, err
 	}
 	if x.Settings.Accounts != nil {
-		to := x.Settings.URL + x.OwnPath + formWord + "?state=" + state
+		to := x.Settings.URL + x.OwnPath + formPath + "?state=" + state
 		if x.Query == byPassword {
 			to += "&" + byPassword
 		}
 		return to, l, nil
 	}
-	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	ask := x.Settings.Provider.Address
 	if known {
@@ -181,13 +181,13 @@ func (x *flow) finishLogin() {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	u, err := provider.Finish(ctx, x.callback(), answer, l.forProvider(""))
 	if x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil); err != nil { // the authorization code may be used up
 		x.setSignInCookie(cookie.Login(slot), "", 0)
 	}
-	asked, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // a door may have crashed after redeeming the code
 		x.svc.log.Info().Err(err).Bytes(logClient, x.Client.Text).Msg("invalid sign-in response from the provider; retrying")
@@ -197,22 +197,22 @@ func (x *flow) finishLogin() {
 	if err != nil {
 		if errors.As(err, &e) && e.Kind == account.NotAllowed {
 			x.User = e.User
-			x.tellNoGroups(e.User)
-			x.takePassBack()
-			x.endPassOf(asked)
+			x.reportNoGroups(e.User)
+			x.revokePass()
+			x.endPassOf(hostRequest)
 		} else {
 			l.spent = failedLogin
-			_ = x.keepLogin(cookie.Login(slot), l, loginLife) // if this fails, a reload merely counts as another attempt
+			_ = x.storeLogin(cookie.Login(slot), l, loginLife) // if this fails, a reload merely counts as another attempt
 		}
 		x.refuseLogin(st.back, x.loginProblem(err))
 		return
 	}
-	if pr := x.givePass(u, asked); pr != nil {
+	if pr := x.issuePass(u, hostRequest); pr != nil {
 		x.refuse(pr)
 		return
 	}
 	x.loginEnded(slot, l)
-	x.leadBack(st.back)
+	x.redirectBack(st.back)
 }
 
 // openState decrypts a login's state parameter. On failure it sends an error page and returns false.
@@ -233,7 +233,7 @@ func (x *flow) openState(text string) (*loginState, bool) {
 // beginAgain handles a browser whose login is unknown. It starts a new login unless the user is already signed in.
 func (x *flow) beginAgain(st *loginState) {
 	if k, err := x.Current(); k != nil && err == nil {
-		x.leadBack(st.back)
+		x.redirectBack(st.back)
 		return
 	}
 	for _, l := range x.logins() {
@@ -245,7 +245,7 @@ func (x *flow) beginAgain(st *loginState) {
 }
 
 // loginOf returns the slot and contents of the browser's pending login that matches st, or nil.
-func (x *flow) loginOf(st *loginState) (int, *begunLogin) {
+func (x *flow) loginOf(st *loginState) (int, *pendingLogin) {
 	for slot, l := range x.logins() {
 		if l != nil && l.spent == 0 && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
 			return slot, l
@@ -312,7 +312,7 @@ func (x *flow) loginProblem(err error) *page.Problem {
 func (x *flow) startSignIn() {
 	q, err := url.ParseQuery(x.Query)
 	if ask := q.Get("ask"); err == nil && ask != "" {
-		x.answerHost(ask)
+		x.serveHostRequest(ask)
 		return
 	}
 	if x.HTTP.Method == http.MethodGet && x.Dest == ForFrame && x.Frame.Allowed {

@@ -29,8 +29,8 @@ const (
 	maxForm     = 16 << 10
 	maxPassword = 1024
 
-	lookAgainTime = 2 * time.Second // timeout for rechecking a signed-in user
-	lookAgainRest = time.Minute     // how long rechecks are skipped after one has failed
+	recheckTimeout = 2 * time.Second // timeout for rechecking a signed-in user
+	recheckPause   = time.Minute     // how long rechecks are skipped after one has failed
 )
 
 // waitError means that the password was not checked because of too many attempts. Its value is the time to wait.
@@ -89,7 +89,7 @@ func (x *flow) showForm(status int, user, why string) {
 }
 
 // checkPassword signs the user in, or shows the form again.
-func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *begunLogin) {
+func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *pendingLogin) {
 	s, user, password := x.Settings, strings.TrimSpace(form.Get("username")), form.Get("password")
 	if user == "" || password == "" || len(password) > maxPassword { // directories accept an empty password as an anonymous bind
 		x.showForm(http.StatusForbidden, user, "Enter your user name and password.")
@@ -100,7 +100,7 @@ func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *begun
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), loginTime) // the attempt counts even if the client disconnects
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), providerTimeout) // the attempt counts even if the client disconnects
 	defer cancel()
 	var tried AccountHash
 	known := "" // the user name as typed, if the account exists
@@ -118,18 +118,18 @@ func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *begun
 	if tried != (AccountHash{}) && isRight(err) {
 		x.svc.guess(ctx, x.Directory, tried, true)
 	}
-	asked, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
 	if err != nil {
 		x.User = known
-		x.refusePassword(err, user, st, asked)
+		x.refusePassword(err, user, st, hostRequest)
 		return
 	}
-	if pr := x.givePass(u, asked); pr != nil {
+	if pr := x.issuePass(u, hostRequest); pr != nil {
 		x.refuse(pr)
 		return
 	}
 	x.loginEnded(slot, l)
-	x.leadOn(st.back) // a redirect would not work after a form; see leadOn
+	x.refreshBack(st.back) // a redirect would not work after a form; see refreshBack
 }
 
 // isRight reports whether the password was correct, even if the user was refused for another reason.
@@ -139,7 +139,7 @@ func isRight(err error) bool {
 }
 
 // refusePassword tells the user why a sign-in with a password failed.
-func (x *flow) refusePassword(err error, user string, st *loginState, asked *pass.Ask) {
+func (x *flow) refusePassword(err error, user string, st *loginState, hostRequest *pass.Ask) {
 	var wait waitError
 	if errors.As(err, &wait) {
 		x.svc.log.Info().Err(err).Str("provider", x.Settings.Name).Bytes(logClient, x.Client.Text).Msg("password attempt refused by the rate limit")
@@ -164,9 +164,9 @@ func (x *flow) refusePassword(err error, user string, st *loginState, asked *pas
 		return
 	case pr == problemNotAllowed:
 		x.User = e.User
-		x.tellNoGroups(e.User)
-		x.takePassBack()
-		x.endPassOf(asked)
+		x.reportNoGroups(e.User)
+		x.revokePass()
+		x.endPassOf(hostRequest)
 	}
 	x.refuseLogin(st.back, pr)
 }
@@ -186,25 +186,25 @@ func minutes(d time.Duration) string {
 	return "a minute"
 }
 
-// lookAgain rechecks a signed-in user's account and groups without a password. It then calls leadOn, or refuses a user who is no
+// recheckAccount rechecks a signed-in user's account and groups without a password. It then calls refreshBack, or refuses a user who is no
 // longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in.
-func (x *flow) lookAgain(leadOn func()) *page.Problem {
+func (x *flow) recheckAccount(leadOn func()) *page.Problem {
 	s, svc := x.Settings, x.svc
 	k, err := x.Current()
 	if err != nil || k == nil {
 		return page.UnknownKey
 	}
 	now := svc.cfg.Now()
-	if slow := svc.slowAccounts.Load(); slow != nil && now.Sub(*slow) < lookAgainRest {
+	if slow := svc.slowAccounts.Load(); slow != nil && now.Sub(*slow) < recheckPause {
 		return page.NotReady
 	}
-	ctx, cancel := context.WithTimeout(x.HTTP.Context(), lookAgainTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), recheckTimeout)
 	defer cancel()
 	u, err := s.Accounts.Again(ctx, k.Pass.Subject)
 	var e *account.Error
 	if errors.As(err, &e) && e.Kind != account.Unreachable {
 		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")
-		x.takePassBack()
+		x.revokePass()
 		x.User = k.Pass.Name
 		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
 		x.refuse(problemNotAllowed)
@@ -217,7 +217,7 @@ func (x *flow) lookAgain(leadOn func()) *page.Problem {
 		return x.loginProblem(err)
 	}
 	if name, err := s.Named(u.Name); err != nil || name != k.Pass.Name { // engines would see a renamed user as a different one
-		x.takePassBack()
+		x.revokePass()
 		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
 		leadOn()
 		return nil
@@ -225,7 +225,7 @@ func (x *flow) lookAgain(leadOn func()) *page.Problem {
 	p := *k.Pass // keep the revision, so that a sign-out in progress also ends the new cookie
 	p.Password, p.At = p.Began(), svc.cfg.Wall()
 	s.describe(&p, u)
-	if pr := x.keepPass(&p, k); pr != nil {
+	if pr := x.storePass(&p, k); pr != nil {
 		return pr
 	}
 	x.svc.ReportGroups(x.HTTP.Context(), p.Name, u.Groups)

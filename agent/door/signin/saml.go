@@ -34,7 +34,7 @@ const (
 
 // shortenState moves the page to return to from st into the login cookie, so that the sealed state fits into the 80 bytes that
 // SAML allows for RelayState (saml-bindings-2.0-os 3.4.3). If the browser's cookies have no room, the state stays long.
-func (x *flow) shortenState(st *loginState, l *begunLogin) {
+func (x *flow) shortenState(st *loginState, l *pendingLogin) {
 	if _, posts := x.Settings.Provider.(PostingProvider); !posts || x.svc.cfg.FeatureLevel() < samlLevel {
 		return
 	}
@@ -107,7 +107,7 @@ func (x *flow) finishPosted(p PostingProvider) {
 	case x.HTTP.Method == http.MethodPost:
 		x.readPosted(p)
 	case x.HTTP.Method == http.MethodGet:
-		x.takePosted()
+		x.redeemPosted()
 	default:
 		x.refuse(page.MethodNotAllowed)
 	}
@@ -132,7 +132,7 @@ func (x *flow) readPosted(p PostingProvider) {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	u, err := p.Read(ctx, x.callback(), form.Get("SAMLResponse"), account.Login{ID: requestID(st.mark[:])})
 	x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil)
@@ -148,7 +148,7 @@ func (x *flow) readPosted(p PostingProvider) {
 			x.refuseLogin(st.back, pr)
 			return
 		}
-		x.tellNoGroups(e.User)
+		x.reportNoGroups(e.User)
 		a.refused, a.pass = true, &pass.Pass{Name: fmt.Sprintf("%.64s", e.User)}
 	} else if a.pass, _ = x.newPass(u); a.pass == nil { // the user name cannot be used
 		a.refused, a.pass = true, &pass.Pass{Name: fmt.Sprintf("%.64s", u.Name)}
@@ -174,8 +174,8 @@ func (x *flow) readPosted(p PostingProvider) {
 	x.redirect(x.callback() + "?answer=" + text)
 }
 
-// takePosted signs the user in if this browser started the login.
-func (x *flow) takePosted() {
+// redeemPosted signs the user in if this browser started the login.
+func (x *flow) redeemPosted() {
 	q, err := url.ParseQuery(x.Query)
 	if err != nil {
 		x.refuse(problemNoLogin)
@@ -200,16 +200,16 @@ func (x *flow) takePosted() {
 		x.beginAgain(&a.state)
 		return
 	}
-	asked, _ := pass.DecodeAsk([]byte(a.state.back)) // nil for a path
+	hostRequest, _ := pass.DecodeAsk([]byte(a.state.back)) // nil for a path
 	if a.refused {
 		x.User = a.pass.Name
 		x.setSignInCookie(cookie.Login(slot), "", 0)
-		x.takePassBack()
-		x.endPassOf(asked)
+		x.revokePass()
+		x.endPassOf(hostRequest)
 		x.refuseLogin(a.state.back, problemNotAllowed)
 		return
 	}
-	if pr := x.completePass(a.pass, asked, a.by, func() int { return a.left }); pr != nil {
+	if pr := x.completePass(a.pass, hostRequest, a.by, func() int { return a.left }); pr != nil {
 		x.refuse(pr)
 		return
 	}
@@ -217,7 +217,7 @@ func (x *flow) takePosted() {
 		x.svc.ReportMembership(x.HTTP.Context(), Membership{User: a.pass.Name, In: a.pass.In})
 	}
 	x.loginEnded(slot, l)
-	x.leadBack(a.state.back)
+	x.redirectBack(a.state.back)
 }
 
 // ownMetadata serves this site's SAML metadata, which is public.
@@ -227,7 +227,7 @@ func (x *flow) ownMetadata() {
 		x.refuse(page.NotFound)
 		return
 	}
-	ctx, cancel := context.WithTimeout(x.HTTP.Context(), loginTime)
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
 	defer cancel()
 	b, err := p.OwnMetadata(ctx, x.callback())
 	if err != nil {

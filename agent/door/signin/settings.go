@@ -67,8 +67,8 @@ func (s *Settings) address(host string) string {
 
 // CookieHost returns the host for which a request's sign-in cookie must have been issued: the requested host if it is a secondary
 // host, and otherwise the sign-in host.
-func (s *Settings) CookieHost(asked string) string {
-	if host := hostname.Normalize(asked); s.IsSecondary(host) {
+func (s *Settings) CookieHost(hostRequest string) string {
+	if host := hostname.Normalize(hostRequest); s.IsSecondary(host) {
 		return host
 	}
 	return s.Host()

@@ -39,27 +39,27 @@ const (
 	SignedOutPath = "signed-out"
 	LogoutPath    = "sign-in/logout" // back-channel logout from the provider
 
-	callbackWord = "sign-in/callback" // the return from the provider
-	answerWord   = "sign-in/finish"   // the return from the sign-in host
-	formWord     = "sign-in/password"
-	kerberosWord = "sign-in/kerberos"
-	metadataWord = "sign-in/metadata" // SAML metadata
-	frameWord    = "sign-in/frame"    // calls from a frame's sign-in page
-	windowWord   = "sign-in/window"   // the pop-up window that signs in for a frame
+	callbackPath = "sign-in/callback" // the return from the provider
+	finishPath   = "sign-in/finish"   // the return from the sign-in host
+	formPath     = "sign-in/password"
+	kerberosPath = "sign-in/kerberos"
+	metadataPath = "sign-in/metadata" // SAML metadata
+	framePath    = "sign-in/frame"    // calls from a frame's sign-in page
+	windowPath   = "sign-in/window"   // the pop-up window that signs in for a frame
 )
 
 var handlers = map[string]func(*flow){
 	SignInPath:    (*flow).startSignIn,
 	SignOutPath:   (*flow).signOut,
 	SignedOutPath: (*flow).signedOut,
-	LogoutPath:    (*flow).takeLogout,
-	callbackWord:  (*flow).finishLogin,
-	answerWord:    (*flow).takeAnswer,
-	formWord:      (*flow).passwordForm,
-	kerberosWord:  (*flow).takeTicket,
-	metadataWord:  (*flow).ownMetadata,
-	frameWord:     (*flow).frameCall,
-	windowWord:    (*flow).answerFrame,
+	LogoutPath:    (*flow).serveLogout,
+	callbackPath:  (*flow).finishLogin,
+	finishPath:    (*flow).finishAtSecondaryHost,
+	formPath:      (*flow).passwordForm,
+	kerberosPath:  (*flow).serveKerberos,
+	metadataPath:  (*flow).ownMetadata,
+	framePath:     (*flow).frameCall,
+	windowPath:    (*flow).serveWindow,
 }
 
 // Route returns the canonical spelling of a sign-in page's relative path, or "" if there is no such page. It ignores case.
@@ -143,7 +143,7 @@ func (svc *Service) Sweep(now time.Time) {
 
 // Challenge responds to a request whose user must sign in or is due for a recheck. It returns false, and sends nothing, if the
 // request may continue instead.
-func (svc *Service) Challenge(x Exchange, r Request) bool { return (&flow{x, r, svc}).signIn() }
+func (svc *Service) Challenge(x Exchange, r Request) bool { return (&flow{x, r, svc}).challenge() }
 
 // Serve serves the sign-in page at path, which must be a non-empty result of Route.
 func (svc *Service) Serve(x Exchange, r Request, path string) { handlers[path](&flow{x, r, svc}) }

@@ -35,7 +35,7 @@ func TestLoginLimits(t *testing.T) {
 			t.Errorf("%s after %v: %v", c.from, c.later, got)
 		}
 	}
-	for range maxAnswersUnderWay - 3 {
+	for range maxProviderCalls - 3 {
 		l.enter(netip.Addr{}, now)
 	}
 	if got := l.enter(netip.Addr{}, now); got != page.TooManyRequests {
@@ -55,7 +55,7 @@ func TestGuessesNeverAddUp(t *testing.T) {
 			if c.sweep(now); c.try(AccountHash{1}, now) > 0 {
 				continue
 			}
-			arrives := now.Add(time.Duration(rng.Int64N(int64(loginTime))))
+			arrives := now.Add(time.Duration(rng.Int64N(int64(providerTimeout))))
 			if arrives.Sub(last) > window {
 				count = 0
 			}
@@ -90,7 +90,7 @@ func TestPasswordProblems(t *testing.T) {
 }
 
 func FuzzLoginCookie(f *testing.F) {
-	f.Add((&begunLogin{until: time.Unix(1, 0), back: "/doc/sales"}).encode())
+	f.Add((&pendingLogin{until: time.Unix(1, 0), back: "/doc/sales"}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if l, ok := decodeLogin(b); ok && string(l.encode()) != string(b) {
 			t.Errorf("%x is written as %x", b, l.encode())

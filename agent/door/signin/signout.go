@@ -33,7 +33,7 @@ func (x *flow) signOut() {
 		return
 	}
 	word := SignedOutPath
-	if !x.takePassBack() {
+	if !x.revokePass() {
 		word += "?later"
 	}
 	x.EndSessions()
@@ -48,21 +48,21 @@ func (x *flow) signOut() {
 	x.redirect(x.OwnPath + word)
 }
 
-// takePassBack deletes the browser's sign-in cookie and revokes all copies of it. It returns false if the cluster has not recorded
+// revokePass deletes the browser's sign-in cookie and revokes all copies of it. It returns false if the cluster has not recorded
 // that yet.
-func (x *flow) takePassBack() bool {
+func (x *flow) revokePass() bool {
 	k, _ := x.Current() // delete the cookie even if it cannot be decrypted yet
 	x.setSignInCookie(cookie.Pass, "", 0)
 	return k == nil || x.svc.recordSignOut(x.HTTP.Context(), k)
 }
 
-// endPassOf revokes the browser's sign-in on the secondary host that sent asked, which may be nil. The browser may have lost its
+// endPassOf revokes the browser's sign-in on the secondary host that sent hostRequest, which may be nil. The browser may have lost its
 // cookie for this host.
-func (x *flow) endPassOf(asked *pass.Ask) {
-	if asked == nil {
+func (x *flow) endPassOf(hostRequest *pass.Ask) {
+	if hostRequest == nil {
 		return
 	}
-	if id, name := asked.Remembered(); id != 0 {
+	if id, name := hostRequest.Remembered(); id != 0 {
 		x.svc.recordSignOut(x.HTTP.Context(), &Current{Pass: &pass.Pass{ID: id, Name: name}, Until: x.svc.cfg.Now().Add(x.Settings.Life)})
 	}
 }
@@ -150,9 +150,9 @@ var (
 	problemLogoutLater = &page.Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_logout", Title: "The logout cannot be checked or recorded now. Please send it again.", RetryAfter: 5 * time.Second}
 )
 
-// takeLogout serves the provider's notification that it has signed a user out (OpenID Connect Back-Channel Logout 1.0). The
+// serveLogout serves the provider's notification that it has signed a user out (OpenID Connect Back-Channel Logout 1.0). The
 // endpoint is public, so failures are rate-limited like failed logins.
-func (x *flow) takeLogout() {
+func (x *flow) serveLogout() {
 	provider, ok := x.Settings.Provider.(LogoutProvider)
 	switch {
 	case !ok:
@@ -171,7 +171,7 @@ func (x *flow) takeLogout() {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), loginTime) // finish even if the provider stops waiting
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), providerTimeout) // finish even if the provider stops waiting
 	defer cancel()
 	out, err := provider.ReadLogout(ctx, form.Get("logout_token"))
 	x.svc.logouts.leave(from, x.svc.cfg.Now(), err != nil)

@@ -287,7 +287,9 @@ const maintenanceRetry = time.Minute
 
 // problemMaintenance returns the error page with the administrator's maintenance text. The first line of text is the heading.
 func problemMaintenance(text string) *page.Problem {
-	return &page.Problem{Status: http.StatusServiceUnavailable, Code: "maintenance", Title: text, RetryAfter: maintenanceRetry, Custom: true}
+	return &page.Problem{
+		Status: http.StatusServiceUnavailable, Code: "maintenance", Title: text, RetryAfter: maintenanceRetry, Custom: true,
+	}
 }
 
 // ofHost returns the settings of the application at a host.

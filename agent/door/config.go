@@ -91,7 +91,8 @@ func (c *Config) check() error {
 	switch {
 	case !c.Self.Valid():
 		return fmt.Errorf("door: own node id %q is malformed", c.Self)
-	case c.Users == nil, c.Peers.Listener == nil, c.Peers.Remote == nil, c.Peers.Dial == nil, c.Peers.Trunks == nil, c.Peers.DialTrunk == nil:
+	case c.Users == nil, c.Peers.Listener == nil, c.Peers.Remote == nil, c.Peers.Dial == nil, c.Peers.Trunks == nil,
+		c.Peers.DialTrunk == nil:
 		return errors.New("door: a listener or a field of Peers is missing")
 	case c.Redirect != nil && c.TLS == nil:
 		return errors.New("door: the redirect listener requires TLS")

@@ -22,5 +22,8 @@
 // One door serves several applications, each with its own hosts, engines and settings. The door's error responses carry a stable
 // code in X-Usher-Error and reveal no internal details.
 //
+// The files named server, read, fastpath and proxy follow a request through the door. The packages session, peers, balancer,
+// signin and page hold the parts that do not need the request reader. DESIGN.md describes the protocol between doors.
+//
 // A Door is safe for concurrent use. It starts no goroutines before Run, and Close waits for its background work.
 package door

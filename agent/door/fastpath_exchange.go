@@ -160,7 +160,9 @@ func (x *fastPath) failed(w *upstream.BorrowedConn, err error, sent bool) bool {
 	}
 	reason, stale := w.Failed(x.d.life.ctx, err, sent)
 	if x.c.Revive() { // the wait timed out
-		return x.fallBack(&session.Failure{Final: page.EngineTimeout, Sent: true, Err: fmt.Errorf("%w: %w", &upstream.TimeoutError{Phase: upstream.PhaseHead}, reason)})
+		return x.fallBack(&session.Failure{
+			Final: page.EngineTimeout, Sent: true, Err: fmt.Errorf("%w: %w", &upstream.TimeoutError{Phase: upstream.PhaseHead}, reason),
+		})
 	}
 	if x.c.Over() {
 		return x.ended(&clientError{reason})
@@ -183,7 +185,8 @@ func refuses(resp *http1.Response) bool {
 // refused hands a request that the owner has refused to the slow path.
 func (x *fastPath) refused(w *upstream.BorrowedConn, resp *http1.Response) bool {
 	h := http.Header{}
-	for _, name := range [...]string{"x-usher-refused", "x-usher-dead-for", "x-usher-shut-for", "x-usher-seat", "x-usher-seat-free", "x-usher-moved-to"} {
+	for _, name := range [...]string{"x-usher-refused", "x-usher-dead-for", "x-usher-shut-for", "x-usher-seat", "x-usher-seat-free",
+		"x-usher-moved-to"} {
 		if v, ok := resp.Get(name); ok {
 			h.Set(name, string(v))
 		}

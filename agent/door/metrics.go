@@ -59,20 +59,24 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "usher_door_" + name, Help: help, Buckets: buckets})
 	}
 	m := &metrics{
-		requests:     vec("requests_total", "User requests, by response status class (1xx to 5xx, none).", "class"),
-		refused:      vec("refused_total", "Requests, cookies and connections that the door refused, by code.", "reason"),
-		placements:   vec("placements_total", "Session placements, by result (asked, guessed, refused, none).", "result"),
-		ruledOut:     vec("rules_refused_total", "Session placements for which a rule excluded all engines, by rule.", "rule"),
-		failures:     vec("upstream_errors_total", "Failed attempts to forward a request, by kind.", "kind"),
-		moves:        counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
-		silent:       vec("silent_agents_total", "Agents that did not respond for node.fail_after (unheard: another agent can reach it; gone: it cannot).", "standing"),
-		relays:       counter("relays_total", "Requests sent to their owner through another agent."),
-		fastPath:     counter("express_total", "User requests served on the fast path."),
-		inFlight:     gauge("in_flight", "User requests in progress, including WebSockets."),
-		websockets:   gauge("websockets", "Open WebSockets through this door, including those from other doors."),
-		idleWarnings: counter("websocket_idle_warnings_total", "WebSockets that came close to their idle timeout (door.websocket_idle_warning)."),
-		queries:      histogram("ask_seconds", "Time until a placement query got all responses or timed out.", .0005, .001, .002, .005, .01, .025, .05, .1, .25),
-		seconds:      histogram("request_seconds", "Time from receiving the request headers to the end of the response.", .001, .005, .025, .1, .5, 1, 5, 30),
+		requests:   vec("requests_total", "User requests, by response status class (1xx to 5xx, none).", "class"),
+		refused:    vec("refused_total", "Requests, cookies and connections that the door refused, by code.", "reason"),
+		placements: vec("placements_total", "Session placements, by result (asked, guessed, refused, none).", "result"),
+		ruledOut:   vec("rules_refused_total", "Session placements for which a rule excluded all engines, by rule.", "rule"),
+		failures:   vec("upstream_errors_total", "Failed attempts to forward a request, by kind.", "kind"),
+		moves:      counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
+		silent: vec("silent_agents_total",
+			"Agents that did not respond for node.fail_after (unheard: another agent can reach it; gone: it cannot).", "standing"),
+		relays:     counter("relays_total", "Requests sent to their owner through another agent."),
+		fastPath:   counter("express_total", "User requests served on the fast path."),
+		inFlight:   gauge("in_flight", "User requests in progress, including WebSockets."),
+		websockets: gauge("websockets", "Open WebSockets through this door, including those from other doors."),
+		idleWarnings: counter("websocket_idle_warnings_total",
+			"WebSockets that came close to their idle timeout (door.websocket_idle_warning)."),
+		queries: histogram("ask_seconds", "Time until a placement query got all responses or timed out.",
+			.0005, .001, .002, .005, .01, .025, .05, .1, .25),
+		seconds: histogram("request_seconds", "Time from receiving the request headers to the end of the response.",
+			.001, .005, .025, .1, .5, 1, 5, 30),
 	}
 	for i := range m.classes {
 		m.classes[i] = m.requests.WithLabelValues(class(100 * i))
@@ -83,7 +87,10 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "usher_door_connections", Help: "User connections, including idle ones and WebSockets.",
 	}, func() float64 { return float64(d.conns.count()) })
-	all := []prometheus.Collector{m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight, m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections}
+	all := []prometheus.Collector{
+		m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
+		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections,
+	}
 	for _, c := range all {
 		if err := reg.Register(c); err != nil {
 			return nil, fmt.Errorf("register metrics of the door: %w", err)
@@ -114,7 +121,8 @@ type engineCounts struct{ d *Door }
 func (engineCounts) descs() (sessions, inFlight, requests *prometheus.Desc) {
 	return prometheus.NewDesc("usher_door_sessions", "Sessions on a local engine.", []string{"engine"}, nil),
 		prometheus.NewDesc("usher_door_engine_in_flight", "Requests in progress on a local engine.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_engine_requests_total", "Requests served by a local engine, including those from other doors. WebSockets count when they end.", []string{"engine"}, nil)
+		prometheus.NewDesc("usher_door_engine_requests_total",
+			"Requests served by a local engine, including those from other doors. WebSockets count when they end.", []string{"engine"}, nil)
 }
 
 // Describe implements prometheus.Collector.
@@ -167,8 +175,10 @@ func class(status int) string {
 type circuitStates struct{ d *Door }
 
 func (circuitStates) descs() (open, opens *prometheus.Desc) {
-	return prometheus.NewDesc("usher_door_circuit_open", "1 while the circuit breaker of a local engine is open or half-open.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_circuit_opened_total", "Times that the circuit breaker of a local engine opened, including after failed probes.", []string{"engine"}, nil)
+	return prometheus.NewDesc("usher_door_circuit_open", "1 while the circuit breaker of a local engine is open or half-open.",
+			[]string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_circuit_opened_total",
+			"Times that the circuit breaker of a local engine opened, including after failed probes.", []string{"engine"}, nil)
 }
 
 // Describe implements prometheus.Collector.

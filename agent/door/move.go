@@ -32,7 +32,8 @@ func (d *Door) prepareMove(id session.ID) (*session.Session, session.Claim, erro
 		return nil, session.Claim{}, &NotMovedError{Text: "the session has ended, or has moved", Gone: true}
 	}
 	if keyed {
-		return nil, session.Claim{}, notMoved("the session belongs to a client without cookies, whose key maps to %s: drain that engine instead", d.cfg.Directory().EngineName(r.Engine.ID))
+		return nil, session.Claim{}, notMoved("the session belongs to a client without cookies, whose key maps to %s: "+
+			"drain that engine instead", d.cfg.Directory().EngineName(r.Engine.ID))
 	}
 	return r, c, nil
 }
@@ -44,7 +45,10 @@ func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.Engin
 	if err != nil {
 		return "", err
 	}
-	w := balancer.Request{Session: id, Open: session.OpenMove, App: d.settings().OfEngine(r.Engine.Name()).forBalancer(), Filter: balancer.FilterRequest{Document: c.Document, User: c.User}}
+	w := balancer.Request{
+		Session: id, Open: session.OpenMove, App: d.settings().OfEngine(r.Engine.Name()).forBalancer(),
+		Filter: balancer.FilterRequest{Document: c.Document, User: c.User},
+	}
 	if c.Client.IsValid() {
 		w.Filter.Client = c.Client.String()
 	}
@@ -101,7 +105,10 @@ func (d *Door) takeAt(ctx context.Context, node peer.ID, c session.Claim) *sessi
 	if node == d.cfg.Self {
 		return d.owner.Take(ctx, c)
 	}
-	q := &upstream.Request{Method: http.MethodPost, Target: takePath, Host: string(node), Header: http.Header{fieldAttempt: {strconv.FormatInt(int64(c.Attempt), 10)}}}
+	q := &upstream.Request{
+		Method: http.MethodPost, Target: takePath, Host: string(node),
+		Header: http.Header{fieldAttempt: {strconv.FormatInt(int64(c.Attempt), 10)}},
+	}
 	writeClaim(q.Header, c)
 	resp, err := d.peers.To(node).RoundTrip(ctx, q)
 	if err != nil {
@@ -180,7 +187,8 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 			select {
 			case <-ctx.Done():
 				if d.life.ctx.Err() == nil {
-					d.log.Warn().Str(logs.Peer, d.nodeName(there.Node())).Msg("gave up withdrawing a session move: the other agent may list the session until it expires")
+					d.log.Warn().Str(logs.Peer, d.nodeName(there.Node())).
+						Msg("gave up withdrawing a session move: the other agent may list the session until it expires")
 				}
 				return
 			case <-time.After(peers.MaxCheckDelay):

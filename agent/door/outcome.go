@@ -80,11 +80,13 @@ const kindCircuitOpen = "engine_circuit_open"
 // knownKind maps unknown kinds, which a peer of another version may send, to "other", so that they do not become metric labels.
 func knownKind(kind string) string {
 	switch session.Refusal(kind) {
-	case session.RefusedNotHere, session.RefusedDead, session.RefusedLost, session.RefusedBusy, session.RefusedUnhealthy, session.RefusedDraining, session.RefusedFull,
-		session.RefusedEnded, session.RefusedMoved, session.RefusedOtherUser, session.RefusedNoSeat, session.RefusedGone, session.RefusedUnreachable, "client_gone", kindCircuitOpen:
+	case session.RefusedNotHere, session.RefusedDead, session.RefusedLost, session.RefusedBusy, session.RefusedUnhealthy,
+		session.RefusedDraining, session.RefusedFull, session.RefusedEnded, session.RefusedMoved, session.RefusedOtherUser,
+		session.RefusedNoSeat, session.RefusedGone, session.RefusedUnreachable, "client_gone", kindCircuitOpen:
 		return kind
 	}
-	for _, p := range []*page.Problem{page.BodyTooLarge, page.BodyStalled, page.EngineTimeout, page.BadResponse, page.BadRequest, page.HeadersTooLarge, page.NotFound} {
+	for _, p := range []*page.Problem{page.BodyTooLarge, page.BodyStalled, page.EngineTimeout, page.BadResponse, page.BadRequest,
+		page.HeadersTooLarge, page.NotFound} {
 		if p.Code == kind {
 			return kind
 		}
@@ -197,7 +199,8 @@ func (d *Door) reportEngine(engine peer.EngineID, err error) {
 func (x *exchange) record(kind audit.Kind, user, reason string) {
 	if x.d.cfg.Record != nil {
 		x.d.cfg.Record(audit.Record{
-			Kind: kind, User: user, Document: x.document, Application: x.set.Application.Name, Client: string(x.req.client.addr.Text), Reason: reason,
+			Kind: kind, User: user, Document: x.document, Application: x.set.Application.Name, Client: string(x.req.client.addr.Text),
+			Reason: reason,
 		})
 	}
 }
@@ -212,7 +215,8 @@ func (d *Door) recordOpening(r *session.Session, document string) {
 		return
 	}
 	a := audit.Record{
-		Kind: audit.Opened, User: user, Document: document, Application: d.settings().OfEngine(r.Engine.Name()).Application.Name, Session: r.ID.Short(),
+		Kind: audit.Opened, User: user, Document: document, Application: d.settings().OfEngine(r.Engine.Name()).Application.Name,
+		Session: r.ID.Short(),
 	}
 	if client.IsValid() {
 		a.Client = client.String()

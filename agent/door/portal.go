@@ -59,7 +59,8 @@ func (r *request) portalTarget(p []byte) target {
 
 // isFormerPortal reports whether p is the path of QlikView's AccessPoint or Qlik Sense's hub. An engine may still serve these.
 func isFormerPortal(p []byte) bool {
-	return slices.ContainsFunc([]string{"/qlikview", "/qlikview/", "/qlikview/index.htm", "/qvajaxzfc/accesspoint.aspx", "/hub", "/hub/"}, func(known string) bool {
+	return slices.ContainsFunc([]string{"/qlikview", "/qlikview/", "/qlikview/index.htm", "/qvajaxzfc/accesspoint.aspx", "/hub",
+		"/hub/"}, func(known string) bool {
 		return len(p) == len(known) && foldedPrefix(p, known)
 	})
 }
@@ -142,15 +143,17 @@ func (x *exchange) portalVisit() *portal.Visit {
 	}
 	v := &portal.Visit{
 		Locale: locale.InLanguageOf(x.r, x.d.wall()), Page: x.req.page, Look: &x.set.Look,
-		User: x.user, CanSignIn: signIn != nil && x.user == "", CanSignOut: signIn != nil && x.user != "", MustSignIn: signIn != nil && !signIn.Open,
-		May: x.req.mayOpen, Reloads: x.d.cfg.Portal.Reloads, Sessions: x.userSessions, EndSession: x.endSession,
+		User: x.user, CanSignIn: signIn != nil && x.user == "", CanSignOut: signIn != nil && x.user != "",
+		MustSignIn: signIn != nil && !signIn.Open,
+		May:        x.req.mayOpen, Reloads: x.d.cfg.Portal.Reloads, Sessions: x.userSessions, EndSession: x.endSession,
 	}
 	if marks, err := x.r.Cookie(portal.MarksCookie); err == nil {
 		v.Marks = marks.Value
 	}
 	v.Query, _ = url.ParseQuery(string(x.req.Query)) // malformed pairs are skipped
 	switch from, _ := x.req.initiator(); {
-	case x.r.Method != http.MethodPost && x.r.Method != http.MethodGet && x.r.Method != http.MethodHead, (x.r.Method == http.MethodPost) != v.Page.Changes():
+	case x.r.Method != http.MethodPost && x.r.Method != http.MethodGet && x.r.Method != http.MethodHead,
+		(x.r.Method == http.MethodPost) != v.Page.Changes():
 		x.refuse(page.MethodNotAllowed)
 		return nil
 	case v.Page.Changes() && from != sameOriginInitiator && from != unnamedInitiator:
@@ -179,7 +182,10 @@ func (x *exchange) sendPortal(a *portal.Answer) {
 		h.Set("Location", a.Location)
 	}
 	if a.Marks != "" {
-		k := http.Cookie{Name: portal.MarksCookie, Value: a.Marks, Path: x.set.OwnPath, MaxAge: int(marksLife / time.Second), HttpOnly: true, Secure: x.req.client.secure, SameSite: http.SameSiteLaxMode}
+		k := http.Cookie{
+			Name: portal.MarksCookie, Value: a.Marks, Path: x.set.OwnPath, MaxAge: int(marksLife / time.Second), HttpOnly: true,
+			Secure: x.req.client.secure, SameSite: http.SameSiteLaxMode,
+		}
 		h.Add("Set-Cookie", k.String())
 	}
 	x.reply.setHSTS(h)
@@ -204,7 +210,9 @@ func (x *exchange) userSessions() []portal.Session {
 	var out []portal.Session
 	for _, s := range x.d.findSessions(x.r.Context(), x.dir, asks) {
 		if s.User == x.user && (x.user != "" || here[s.ID]) && x.set.has(s.Engine) {
-			out = append(out, portal.Session{ID: string(s.Engine) + " " + s.ID.String(), Documents: s.Documents, Opened: s.Created, Used: s.LastSeen, Here: here[s.ID]})
+			out = append(out, portal.Session{
+				ID: string(s.Engine) + " " + s.ID.String(), Documents: s.Documents, Opened: s.Created, Used: s.LastSeen, Here: here[s.ID],
+			})
 		}
 	}
 	slices.SortFunc(out, func(a, b portal.Session) int { return b.Opened.Compare(a.Opened) })

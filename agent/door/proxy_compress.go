@@ -84,7 +84,8 @@ func isCompressible(method string, status int, length int64, h http.Header) bool
 	switch kind = strings.TrimSpace(kind); kind {
 	case "text/event-stream":
 		return false
-	case "application/javascript", "application/json", "application/wasm", "application/x-javascript", "application/x-ndjson", "application/xml", "font/otf", "font/ttf":
+	case "application/javascript", "application/json", "application/wasm", "application/x-javascript", "application/x-ndjson",
+		"application/xml", "font/otf", "font/ttf":
 		return true
 	}
 	return strings.HasPrefix(kind, "text/") || strings.HasSuffix(kind, "+json") || strings.HasSuffix(kind, "+xml")

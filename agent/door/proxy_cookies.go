@@ -395,8 +395,10 @@ func (e *engineCookies) clearStale(h http.Header, live func(tag string) bool, pr
 }
 
 var (
-	leavePage = &page.Page{Heading: "End this session?", Text: "Any unsaved work in the application will be lost.", Button: "End the session"}
-	leftPage  = &page.Page{Heading: "Your session has ended", Links: []page.Link{{Text: "Start again", To: "/"}}}
+	leavePage = &page.Page{
+		Heading: "End this session?", Text: "Any unsaved work in the application will be lost.", Button: "End the session",
+	}
+	leftPage = &page.Page{Heading: "Your session has ended", Links: []page.Link{{Text: "Start again", To: "/"}}}
 )
 
 // leave ends the browser's sessions, deletes their cookies and redirects to a confirmation page. Redirecting to the application

@@ -136,7 +136,8 @@ func (x *exchange) run(fastFailure *session.Failure) {
 			return
 		}
 		if !x.d.checkOrigin(x.req) {
-			x.d.log.Info().Str("origin", x.r.Header.Get("Origin")).Bytes("host", x.req.client.host).Bytes(fieldLogClient, x.req.client.addr.Text).
+			x.d.log.Info().Str("origin", x.r.Header.Get("Origin")).Bytes("host", x.req.client.host).
+				Bytes(fieldLogClient, x.req.client.addr.Text).
 				Msg("refused a WebSocket from a page of another site: see door.websocket_origins")
 			x.refuse(page.BadOrigin)
 			return
@@ -386,13 +387,16 @@ func (x *exchange) reopen(ctx context.Context, over balancer.Binding, tried []pe
 // placeRequest builds the placement request for a session.
 func (x *exchange) placeRequest(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) balancer.Request {
 	return balancer.Request{
-		Session: id, Issued: issued, Open: open, Exclude: tried, App: x.set.forBalancer(), Once: x.body != nil && x.body.length != 0 && x.body.small == nil,
+		Session: id, Issued: issued, Open: open, Exclude: tried, App: x.set.forBalancer(),
+		Once:   x.body != nil && x.body.length != 0 && x.body.small == nil,
 		Filter: balancer.FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.Text), Path: x.r.URL.Path},
 	}
 }
 
 // relocate finds another engine for a session that its engine has refused for the reason why.
-func (x *exchange) relocate(ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+func (x *exchange) relocate(
+	ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID,
+) (balancer.Binding, *page.Problem) {
 	if b.Open == session.OpenNew || b.Open == session.OpenKey {
 		return x.d.balancer.Place(ctx, x.placeRequest(b.Session, b.Issued, b.Open, tried))
 	}

@@ -34,7 +34,8 @@ func extendTimeouts(q *upstream.Request, more time.Duration) {
 // truncated one. A non-nil fastFailure is the failure of an attempt that the fast path has already made.
 func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *session.Failure) *session.Failure {
 	c := session.Claim{
-		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user, SignIn: x.req.sessionSignIn(),
+		Session: b.Session, Engine: b.Engine.Name(), Open: b.Open, Age: x.d.age(b.Issued), Document: x.document, User: x.user,
+		SignIn: x.req.sessionSignIn(),
 		Client: x.req.client.addr.IP, Door: x.d.nodeName(x.d.cfg.Self), MovedFrom: b.MovedFrom, Left: b.Left,
 		Decided: b.Decided, From: x.d.cfg.Self,
 	}
@@ -100,7 +101,8 @@ func (x *exchange) forwardToOwner(ctx context.Context, h http.Header, node peer.
 			return f
 		}
 		failed := x.d.cfg.Now()
-		if s, _ := x.d.peers.Reach(node); s == peers.Reachable || f.RelayFailed { // check whether the owner is reachable, and through which agent
+		// Check whether the owner is reachable, and through which agent.
+		if s, _ := x.d.peers.Reach(node); s == peers.Reachable || f.RelayFailed {
 			select {
 			case <-x.d.peers.Check(node):
 			case <-ctx.Done():
@@ -243,7 +245,8 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 		resp.Header[page.HeaderError] = code
 	}
 	if resp.Status == http.StatusSwitchingProtocols {
-		x.d.recordBroken(x.reply, x.engine, x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine}))
+		err := x.d.tunnel(x.reply, resp, x.set.Traffic.WebSocketPing, node, &proxiedWebSocket{engine: x.engine})
+		x.d.recordBroken(x.reply, x.engine, err)
 		return nil
 	}
 	x.d.recordBroken(x.reply, x.engine, x.reply.sendResponse(resp))
@@ -275,7 +278,9 @@ func millis(s string) time.Duration {
 }
 
 // roundTrip sends a request to the engine and measures the wait for its response. b is the request's body, or nil.
-func roundTrip(ctx context.Context, e *session.LocalEngine, q *upstream.Request, b *body, now func() time.Time) (*upstream.Response, error) {
+func roundTrip(
+	ctx context.Context, e *session.LocalEngine, q *upstream.Request, b *body, now func() time.Time,
+) (*upstream.Response, error) {
 	if b == nil || !b.unread() {
 		e.Work.Begin(now().UnixNano())
 		defer func() { e.Work.End(now().UnixNano()) }()

@@ -29,8 +29,9 @@ const codeForwardAuth = "forward_auth"
 
 var (
 	problemAuthPending = &page.Problem{
-		Status: http.StatusServiceUnavailable, Code: "forward_auth_away", Heading: "Sign-in is temporarily unavailable", RetryAfter: 5 * time.Second,
-		Title: "The authentication service did not respond correctly. Please try again or contact your administrator.",
+		Status: http.StatusServiceUnavailable, Code: "forward_auth_away", Heading: "Sign-in is temporarily unavailable",
+		RetryAfter: 5 * time.Second,
+		Title:      "The authentication service did not respond correctly. Please try again or contact your administrator.",
 	}
 	problemOtherHost = &page.Problem{
 		Status: http.StatusNotFound, Code: "forward_auth_host", Heading: "Site not found",
@@ -75,7 +76,8 @@ func (r *request) hostForService() (string, bool) {
 	if strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-_") != "" { // some proxies forward any client input
 		return "", false
 	}
-	own := r.set.Application.Name != "" || slices.ContainsFunc(r.set.User.service.hosts, func(pattern string) bool { return hostname.Matches(pattern, name) })
+	own := r.set.Application.Name != "" || slices.ContainsFunc(r.set.User.service.hosts,
+		func(pattern string) bool { return hostname.Matches(pattern, name) })
 	return name + port, own
 }
 
@@ -175,7 +177,8 @@ func (x *exchange) applyAuthResult(a *forwardauth.Answer) {
 	}
 }
 
-// addAuthHeaders adds the service's headers to the request for the engine. The client's own values were already removed; see controlsHeader.
+// addAuthHeaders adds the service's headers to the request for the engine. The client's own values were already removed; see
+// controlsHeader.
 func (x *exchange) addAuthHeaders() {
 	if x.auth == nil {
 		return

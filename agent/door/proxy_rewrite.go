@@ -192,7 +192,8 @@ func (f CookieForm) appendSetCookie(dst, field []byte, secure bool) []byte {
 		sameSite = "None"
 	}
 	dst, _ = cutAttributes(dst, field, func(name, _ []byte) bool {
-		return secure && http1.EqualFold(name, "secure") || sameSite != "" && http1.EqualFold(name, "samesite") || sameSite != "" && http1.EqualFold(name, "partitioned")
+		return secure && http1.EqualFold(name, "secure") || sameSite != "" && http1.EqualFold(name, "samesite") ||
+			sameSite != "" && http1.EqualFold(name, "partitioned")
 	})
 	if secure {
 		dst = append(dst, "; Secure"...)

@@ -25,7 +25,8 @@ func (x *exchange) signInRequest() signin.Request {
 		HTTP: x.r, Query: string(r.Query), Return: backPath(r), Host: string(r.client.host), Client: r.client.addr, Began: r.began,
 		User: x.user, Dest: r.destination(), CrossOrigin: from != sameOriginInitiator && from != unnamedInitiator,
 		Frame: signin.FrameRequest{
-			Sites: r.frames(), Allowed: r.signsInFrames(), SignedIn: r.inFrame(), FromOwnPage: r.fromOwnPage(), SiteUnknown: r.embedderUnknown(),
+			Sites: r.frames(), Allowed: r.signsInFrames(), SignedIn: r.inFrame(), FromOwnPage: r.fromOwnPage(),
+			SiteUnknown: r.embedderUnknown(),
 		},
 		Settings: r.signIn, SignInHost: r.signIn == x.set.Gate, OwnPath: x.set.OwnPath, Portal: x.set.Portal != nil,
 		Pages: x.reply.pages, Directory: x.dir,

@@ -137,7 +137,8 @@ func (c *agentClaim) bound() (session.ID, bool) {
 func (c *agentClaim) claim(from peer.ID) (session.Claim, error) {
 	out := session.Claim{
 		Engine: string(c.engine), Open: session.OpenMode(c.open), Document: string(c.document), User: string(c.user), SignIn: c.pass,
-		Door: string(c.door), MovedFrom: string(c.movedFrom), Left: session.ParseMove(string(c.left)), From: from, Siblings: string(c.siblings),
+		Door: string(c.door), MovedFrom: string(c.movedFrom), Left: session.ParseMove(string(c.left)), From: from,
+		Siblings: string(c.siblings),
 	}
 	switch out.Open {
 	case "", session.OpenNew, session.OpenMove, session.OpenKey:

@@ -177,14 +177,15 @@ var problemNetwork = &page.Problem{Status: http.StatusForbidden, Code: codeNetwo
 // networkDenied reports whether the request must be refused because of the user's network. Status checks, requests for the public
 // keys and provider logouts are allowed from anywhere.
 func (r *request) networkDenied() bool {
-	return len(r.set.AllowNetworks) > 0 && r.target != toStatus && r.target != toServer && r.target != toKeys && r.signInPage != signin.LogoutPath &&
-		!inNetworks(r.client.addr.IP, r.set.AllowNetworks)
+	return len(r.set.AllowNetworks) > 0 && r.target != toStatus && r.target != toServer && r.target != toKeys &&
+		r.signInPage != signin.LogoutPath && !inNetworks(r.client.addr.IP, r.set.AllowNetworks)
 }
 
 // networkProblem returns an error page that shows the user's address, which an administrator will need.
 func (r *request) networkProblem() *page.Problem {
 	pr := *problemNetwork
-	pr.Title = "This site is restricted to certain networks, and your address " + string(r.client.addr.Text) + " is not in any of them.\nYou may need to connect to your company's network (VPN) first."
+	pr.Title = "This site is restricted to certain networks, and your address " + string(r.client.addr.Text) +
+		" is not in any of them.\nYou may need to connect to your company's network (VPN) first."
 	return &pr
 }
 
@@ -192,8 +193,8 @@ func (r *request) networkProblem() *page.Problem {
 func (x *exchange) refuseNetwork() {
 	from := x.req.client.addr.Text
 	if show, hidden := x.d.damper.See("network "+string(from), x.d.wall()); show {
-		x.d.log.Info().Bytes(fieldLogClient, from).Bytes("host", x.req.client.host).Str(fieldLogCode, codeNetwork).Uint64("repeated", hidden).
-			Msg("refused a request from a network that is not in door.allow_networks")
+		x.d.log.Info().Bytes(fieldLogClient, from).Bytes("host", x.req.client.host).Str(fieldLogCode, codeNetwork).
+			Uint64("repeated", hidden).Msg("refused a request from a network that is not in door.allow_networks")
 	}
 	x.refuse(x.req.networkProblem())
 }
@@ -245,7 +246,7 @@ const codeRate = "rate_limited"
 // guard enforces the method and rate limits. The entry door calls it once per request.
 func (d *Door) guard(r *request) {
 	s := r.set.Guard
-	// a user who is due for a recheck continues if the provider is unreachable
+	// A user who is due for a recheck continues if the provider is unreachable.
 	mayGoOn := r.refused == nil || r.refused == page.SignInRequired && len(r.user) > 0
 	if r.target != toEngine || !mayGoOn {
 		return

@@ -267,7 +267,8 @@ func (r *request) recallCookies(field int) bool {
 	for i := range k.ours[:k.count] {
 		p := &k.ours[i]
 		r.cookies = append(r.cookies, sessionCookie{
-			name: line[p.name:p.nameEnd], kind: p.kind, as: p.as, value: line[p.value:p.valueEnd], field: field, start: int(p.start), end: int(p.end),
+			name: line[p.name:p.nameEnd], kind: p.kind, as: p.as, value: line[p.value:p.valueEnd], field: field, start: int(p.start),
+			end: int(p.end),
 		})
 	}
 	r.cookieLine = k
@@ -278,10 +279,12 @@ func (r *request) recallCookies(field int) bool {
 // requests run concurrently.
 func (r *request) rememberCookies(session cookie.Token) {
 	c, name := r.conn, r.set.sessionCookie()
-	if k := r.cookieLine; k != nil && (k.pass == r.signedIn || k.pass == r.passByCookie()) && k.name == name && k.secure == r.client.secure {
+	if k := r.cookieLine; k != nil && (k.pass == r.signedIn || k.pass == r.passByCookie()) && k.name == name &&
+		k.secure == r.client.secure {
 		return
 	}
-	if c.parent != nil || !r.KeepAlive || r.cookieFields != 1 || len(r.cookies) > maxSpans || r.set.User.cookie != "" || c.cookieLines == maxCookieLines {
+	if c.parent != nil || !r.KeepAlive || r.cookieFields != 1 || len(r.cookies) > maxSpans || r.set.User.cookie != "" ||
+		c.cookieLines == maxCookieLines {
 		return
 	}
 	line := r.Value(r.cookies[0].field)
@@ -294,8 +297,10 @@ func (r *request) rememberCookies(session cookie.Token) {
 	offset := func(part []byte) uint16 { return uint16(cap(line) - cap(part)) } //nolint:gosec // part is a subslice of line
 	for i := range r.cookies {
 		s := &r.cookies[i]
-		p := cookieSpan{kind: s.kind, as: s.as, start: uint16(s.start), end: uint16(s.end), name: offset(s.name), value: offset(s.value)} //nolint:gosec // at most maxCookieLine
-		p.nameEnd, p.valueEnd = p.name+uint16(len(s.name)), p.value+uint16(len(s.value))                                                  //nolint:gosec // likewise
+		//nolint:gosec // at most maxCookieLine
+		p := cookieSpan{kind: s.kind, as: s.as, start: uint16(s.start), end: uint16(s.end), name: offset(s.name), value: offset(s.value)}
+		//nolint:gosec // likewise
+		p.nameEnd, p.valueEnd = p.name+uint16(len(s.name)), p.value+uint16(len(s.value))
 		k.ours[i] = p
 	}
 	c.cookies = k

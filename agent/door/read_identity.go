@@ -120,7 +120,8 @@ func isIdentityName(name []byte) bool {
 	for more := true; more; {
 		var pattern string
 		pattern, known, more = strings.Cut(known, " ")
-		if prefix, family := strings.CutSuffix(pattern, "*"); string(folded) == pattern || family && strings.HasPrefix(string(folded), prefix) {
+		if prefix, family := strings.CutSuffix(pattern, "*"); string(folded) == pattern ||
+			family && strings.HasPrefix(string(folded), prefix) {
 			return true
 		}
 	}
@@ -177,7 +178,8 @@ func identityNames(first, second byte) string {
 	case "x-":
 		return "x-forwarded-user* x-forwarded-email x-forwarded-mail x-forwarded-login x-forwarded-name x-forwarded-fullname " +
 			"x-forwarded-group* x-forwarded-role* x-forwarded-preferred-username x-forwarded-access-token x-forwarded-id-token " +
-			"x-forwarded-remote-user x-forwarded-uuid x-forwarded-client-cert x-forwarded-tls-client-cert* " + // oauth2-proxy, Envoy, Traefik
+			// oauth2-proxy, Envoy, Traefik
+			"x-forwarded-remote-user x-forwarded-uuid x-forwarded-client-cert x-forwarded-tls-client-cert* " +
 			"x-auth-request-* x-auth-user* x-auth-email x-auth-subject x-auth-roles x-auth-groups " + // oauth2-proxy, Gatekeeper
 			"x-authenticated-* x-authentik-* x-consumer-* x-credential-identifier x-credential-username x-userinfo " + // Kong, APISIX
 			"x-amzn-oidc-* x-amzn-mtls-* x-goog-authenticated-user-* x-ms-client-principal* x-ms-token-* x-arr-clientcert " + // clouds

@@ -170,7 +170,8 @@ func (r *request) enginePolicy(status int) string {
 // pageAncestors returns the frame-ancestors directive for the door's own pages. The configured sites may embed only the pages for
 // leaving and signing out.
 func (r *request) pageAncestors() string {
-	if r != nil && (r.signInPage == signin.SignOutPath || r.signInPage == signin.SignedOutPath || r.target == toLeave || r.target == toLeft) {
+	if r != nil && (r.signInPage == signin.SignOutPath || r.signInPage == signin.SignedOutPath || r.target == toLeave ||
+		r.target == toLeft) {
 		if f := r.frames(); f != nil {
 			return f.Policy
 		}
@@ -250,7 +251,9 @@ func (r *request) ownAddress() string { return r.signIn.Origin(string(r.client.h
 // embedderUnknown reports whether a frame with a sign-in cookie is loaded by a page that cannot be identified as an allowed site. The
 // door then sends a page that only allowed sites can embed and that reloads the frame.
 func (r *request) embedderUnknown() bool {
-	hasPass := slices.ContainsFunc(r.cookies, func(c sessionCookie) bool { return c.is(cookie.Pass, crossCookie) || c.is(cookie.Pass, hostCookie) })
+	hasPass := slices.ContainsFunc(r.cookies, func(c sessionCookie) bool {
+		return c.is(cookie.Pass, crossCookie) || c.is(cookie.Pass, hostCookie)
+	})
 	return hasPass && r.signsInFrames() && r.loadsFrame() && !r.acceptsFramePass()
 }
 

@@ -87,7 +87,9 @@ func (r *request) free() {
 		return
 	}
 	clear(r.cookies)
-	*r = request{scratch: r.scratch[:0], actions: r.actions[:0], cookies: r.cookies[:0], access: grant.Request{Documents: r.access.Documents[:0]}}
+	*r = request{
+		scratch: r.scratch[:0], actions: r.actions[:0], cookies: r.cookies[:0], access: grant.Request{Documents: r.access.Documents[:0]},
+	}
 	requests.Put(r)
 }
 

@@ -252,7 +252,8 @@ func (d *Door) openPass(r *request, in *sessionCookie, outs *pass.SignOuts) (*kn
 	}
 	now, wall, end := d.cfg.Now(), d.wall(), s.Expiry(p)
 	k := &knownPass{
-		signIn: s, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name), mark: &session.SignIn{ID: p.ID, Revision: p.Revision, Until: end.Unix(), Origin: p.Origin()},
+		signIn: s, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(in.value), pass: p, name: []byte(p.Name),
+		mark:  &session.SignIn{ID: p.ID, Revision: p.Revision, Until: end.Unix(), Origin: p.Origin()},
 		until: now.Add(lenient.Expiry(p).Sub(wall)), strictUntil: now.Add(end.Sub(wall)), recheck: now.Add(s.Recheck - wall.Sub(p.At)),
 	}
 	if in.as == crossCookie {
@@ -412,7 +413,9 @@ func (d *Door) programOf(r *request, browser *knownPass) (*knownPass, *page.Prob
 		r.ignoreCookies()
 		return k, nil
 	case meant:
-		return nil, &page.Problem{Status: http.StatusUnauthorized, Code: page.BadToken.Code, Title: "This token is not valid: " + err.Error() + "."}
+		return nil, &page.Problem{
+			Status: http.StatusUnauthorized, Code: page.BadToken.Code, Title: "This token is not valid: " + err.Error() + ".",
+		}
 	}
 	d.log.Debug().Err(err).Bytes(fieldLogClient, r.client.addr.Text).Msg("the token in Authorization is not a valid program token")
 	return nil, nil
@@ -444,7 +447,8 @@ func (c *clientConn) programPass(d *Door, r *request, token []byte) (*knownPass,
 	}
 	until := d.cfg.Now().Add(p.Until.Sub(d.wall()))
 	k := &knownPass{
-		signIn: r.signIn, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(token), name: []byte(p.User), until: until, recheck: until,
+		signIn: r.signIn, set: r.set, host: unique.Make(string(r.client.host)), outs: outs, value: string(token),
+		name: []byte(p.User), until: until, recheck: until,
 		mark: &session.SignIn{ID: p.ID, Revision: math.MaxUint64, Until: p.Until.Unix()}, // signing out does not stop a user's programs
 	}
 	k.verified = r.began

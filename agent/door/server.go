@@ -257,7 +257,8 @@ func cleartextResponse(q *http1.Request) []byte {
 	proto, _ := q.Get("x-forwarded-proto")
 	if len(q.Host) == 0 || readScheme(proto) == schemeTLS {
 		const text = "This port accepts only TLS.\n"
-		return append([]byte("HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n"+end), strconv.Itoa(len(text))+"\r\n\r\n"+text...)
+		return append([]byte("HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n"+end),
+			strconv.Itoa(len(text))+"\r\n\r\n"+text...)
 	}
 	b := append([]byte("HTTP/1.1 308 Permanent Redirect\r\nLocation: https://"), q.Host...)
 	if q.Path[0] == '/' {

@@ -407,7 +407,7 @@ func TestOptionsWithCurl(t *testing.T) {
 		c.TLS, c.Settings, c.Redirect = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}, settings.Load, redirect
 	})
 	at := func(l net.Listener) string { return strings.Replace(l.Addr().String(), "127.0.0.1", "app.example", 1) }
-	// the other door has the engine and the redirect listener
+	// The other door has the engine and the redirect listener.
 	door, port := "https://"+at(p.users[0]), p.users[0].Addr().(*net.TCPAddr).Port
 
 	for _, c := range []struct {

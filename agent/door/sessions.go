@@ -97,7 +97,8 @@ type turnedKey struct{ user, document, reason string }
 // turnsAway reports whether the problem is a refusal that operators should see: for lack of a seat, an engine or permission, or by
 // a rate limit.
 func turnsAway(pr *page.Problem) bool {
-	return pr.Status == http.StatusPaymentRequired || slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", "sign_in_not_allowed", codeNotGranted, codeRate}, pr.Code)
+	return pr.Status == http.StatusPaymentRequired ||
+		slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", "sign_in_not_allowed", codeNotGranted, codeRate}, pr.Code)
 }
 
 // add counts a refusal and reports whether to write an audit record. Records are limited because a script may retry many times a

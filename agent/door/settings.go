@@ -120,7 +120,7 @@ type TrafficSettings struct {
 	// MaxConnections and MaxConnectionsPerAddress limit user connections per door. With 0, only the file descriptor limit applies.
 	MaxConnections           int
 	MaxConnectionsPerAddress int
-	// ping interval; a WebSocket ends once it has been silent for three intervals and at least a minute
+	// WebSocketPing is the ping interval. A WebSocket ends once it has been silent for three intervals and at least a minute.
 	WebSocketPing        time.Duration
 	WebSocketIdle        time.Duration // how long a user may send no message; 0 for no limit
 	WebSocketIdleWarning time.Duration // how long before the idle timeout a warning is logged; 0 for none
@@ -157,7 +157,9 @@ func (s *Settings) limitsOf(engine string) session.Limits {
 
 // forBalancer describes the application to the balancer.
 func (s *Settings) forBalancer() balancer.Application {
-	return balancer.Application{Place: &s.Place, Has: s.has, OfEngine: func(name string) *balancer.Settings { return &s.OfEngine(name).Place }}
+	return balancer.Application{
+		Place: &s.Place, Has: s.has, OfEngine: func(name string) *balancer.Settings { return &s.OfEngine(name).Place },
+	}
 }
 
 // private reports whether the engines' responses are restricted to certain users.

@@ -179,7 +179,7 @@ func TestRefusedWithATicket(t *testing.T) {
 		b := s.browser()
 		defer b.leaveConnections()
 		form := s.formAt(b, s.nodes[0], "/")
-		// computers outside the domain get the form and are not recorded as refused
+		// Computers outside the domain get the form and are not recorded as refused.
 		for _, ticket := range []string{"NTLMSSP", "zoe 1", "off 1"} {
 			b.sendTicket(s.nodes[0], form, ticket)
 		}

@@ -55,7 +55,7 @@ func TestProviderFaultIsNamed(t *testing.T) {
 					a, at = s.open(b, at, s.nodes...)
 				}
 			}
-			// a userinfo error may affect only one user
+			// A userinfo error may affect only one user.
 			if why := s.nodes[0].door.Refuses(); strings.Contains(why, want) != (want != "userinfo") {
 				t.Errorf("%s: the status says %q", want, why)
 			}

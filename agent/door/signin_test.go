@@ -1107,7 +1107,7 @@ func TestSignedInFastPath(t *testing.T) {
 	}
 	for at, where := range []string{"remote", "local"} {
 		v := p.visitorWith(t, at, "", "Cookie: "+passCookie+"="+value+"\r\n")
-		// browsers send a single Cookie header
+		// Browsers send a single Cookie header.
 		v.request = bytes.Replace(v.request, []byte("\r\nCookie: "+passCookie), []byte("; "+passCookie), 1)
 		if n := v.allocations(); n > 0 {
 			t.Errorf("%s: %v allocations for a request", where, n)

@@ -186,7 +186,10 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 			r.Document = prefix + r.Document
 		}
 	}
-	out := Explanation{Application: set.Application.Name, Strategy: placement.For(set.Place.Strategy, r.User, r.Document), Documents: set.documentsIn(r.Path)}
+	out := Explanation{
+		Application: set.Application.Name, Strategy: placement.For(set.Place.Strategy, r.User, r.Document),
+		Documents: set.documentsIn(r.Path),
+	}
 	all := d.balancer.Engines(dir, set.forBalancer(), r.Document)
 	if out.Strategy.Needs().User {
 		placement.Rendezvous([]byte("user\x00"+r.User), all)

@@ -195,7 +195,9 @@ func (lb *Balancer) tryGroups(ctx context.Context, w Request, f *candidateSet, g
 
 // tryPairs queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
 // If no owner responds, it guesses the better of two random engines, unless full is true.
-func (lb *Balancer) tryPairs(ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, full bool) (peer.EngineID, session.Stamp, bool) {
+func (lb *Balancer) tryPairs(
+	ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, full bool,
+) (peer.EngineID, session.Stamp, bool) {
 	strategy := w.strategy()
 	if strategy.Needs().User {
 		cs = slices.Clone(cs)
@@ -233,7 +235,9 @@ func (lb *Balancer) tryPairs(ctx context.Context, w Request, f *candidateSet, cs
 }
 
 // queryTwo chooses up to two engines and queries their owners.
-func (lb *Balancer) queryTwo(ctx context.Context, w Request, s placement.Strategy, cs []placement.Candidate) (queried []placement.Candidate, answers []Response) {
+func (lb *Balancer) queryTwo(
+	ctx context.Context, w Request, s placement.Strategy, cs []placement.Candidate,
+) (queried []placement.Candidate, answers []Response) {
 	first, second := lb.placer.choose(s, cs)
 	for _, i := range []int{first, second} {
 		if i >= 0 {

@@ -70,7 +70,10 @@ type offer struct {
 
 func offerOf(name string, a placement.Answer) offer {
 	l, u := a.Load, a.Load.Usage
-	return offer{name, a.OK, string(a.Reason), l.Sessions, (u.Busy + u.Queue + 500) / 1000, l.Permille, l.CPUPermille, l.MemFreeBytes, l.MemTotalBytes, u}
+	return offer{
+		name, a.OK, string(a.Reason), l.Sessions, (u.Busy + u.Queue + 500) / 1000, l.Permille, l.CPUPermille, l.MemFreeBytes,
+		l.MemTotalBytes, u,
+	}
 }
 
 func (o offer) answer(node peer.ID) placement.Answer {
@@ -83,8 +86,8 @@ func (o offer) answer(node peer.ID) placement.Answer {
 	}
 }
 
-// QueryEngines requests a reservation from the owner of each engine, with one call per remote node. It returns the responses that arrived in
-// time and the nodes that were late. A node whose call failed is not late.
+// QueryEngines requests a reservation from the owner of each engine, with one call per remote node. It returns the responses that
+// arrived in time and the nodes that were late. A node whose call failed is not late.
 func (lb *Balancer) QueryEngines(ctx context.Context, w Request, cs []placement.Candidate) (answers []Response, late []peer.ID) {
 	began := lb.cfg.Now()
 	since := session.StampAt(began.Add(-session.CountLag))
@@ -145,7 +148,8 @@ func (lb *Balancer) refusesKey(ctx context.Context, w Request, e peer.EngineID) 
 	defer cancel()
 	var out ResponseBatch
 	q := Query{Session: w.Session.String(), Engines: []string{e.Name()}, Busy: true, Key: true}
-	return lb.cfg.Peers.Call(ctx, e.Node(), peers.QueryPath, QueryBatch{[]Query{q}}, &out) == nil && len(out.Answers) == 1 && out.Answers[0].Refuses
+	return lb.cfg.Peers.Call(ctx, e.Node(), peers.QueryPath, QueryBatch{[]Query{q}}, &out) == nil && len(out.Answers) == 1 &&
+		out.Answers[0].Refuses
 }
 
 // Withdraw tells the owner of e that a move attempt is canceled, and releases the session's reservation there.
@@ -193,7 +197,8 @@ func (lb *Balancer) serveQuery(from peer.ID, q Query) (queryResponse, error) {
 		return out, nil
 	}
 	if name := q.Engines[0]; q.Key {
-		out.Refuses = !lb.cfg.Owner.IsOn(id, lb.cfg.Owner.Engines[name]) && !lb.cfg.Owner.Offer(id, name, placement.Load{}, session.Querier{Door: from, Since: q.Since, Busy: q.Busy}).OK
+		out.Refuses = !lb.cfg.Owner.IsOn(id, lb.cfg.Owner.Engines[name]) &&
+			!lb.cfg.Owner.Offer(id, name, placement.Load{}, session.Querier{Door: from, Since: q.Since, Busy: q.Busy}).OK
 		return out, nil
 	}
 	for _, name := range q.Engines {

@@ -29,21 +29,45 @@ type Problem struct {
 
 // The fixed error responses. They reveal no nodes, addresses or internal errors.
 var (
-	MethodNotAllowed   = &Problem{Status: http.StatusMethodNotAllowed, Code: "method", Title: "This request method is not allowed."}
-	targetTooLong      = &Problem{Status: http.StatusRequestURITooLong, Code: "target_too_long", Title: "The URL is longer than 32 KiB."}
-	BadRequest         = &Problem{Status: http.StatusBadRequest, Code: "bad_head", Title: "The request is not valid HTTP/1.1."}
-	HeadersTooLarge    = &Problem{Status: http.StatusRequestHeaderFieldsTooLarge, Code: "too_many_fields", Title: "The request has more than 200 headers or more than 60 KiB of headers."}
-	Misdirected        = &Problem{Status: http.StatusMisdirectedRequest, Code: "misdirected", Title: "This host requires a separate HTTP/1.1 connection (door.http2)."}
-	NotFound           = &Problem{Status: http.StatusNotFound, Code: "not_found", Title: "This page does not exist."}
-	BadToken           = &Problem{Status: http.StatusUnauthorized, Code: "bad_token", Title: "Your sign-in is invalid or has expired. Please sign in again."}
-	BadHandshake       = &Problem{Status: http.StatusBadRequest, Code: "bad_handshake", Title: "The WebSocket handshake is invalid."}
-	WebSocketVersion   = &Problem{Status: http.StatusUpgradeRequired, Code: "websocket_version", Title: "Only WebSocket version 13 is supported."}
-	BodyTooLarge       = &Problem{Status: http.StatusRequestEntityTooLarge, Code: "body_too_large", Title: "The request body is larger than allowed."}
-	BodyStalled        = &Problem{Status: http.StatusRequestTimeout, Code: "body_stalled", Title: "The request body did not arrive in time (door.body_idle_timeout)."}
-	NoSeat             = &Problem{Status: http.StatusPaymentRequired, Code: "no_seat", Title: "No license seat is available for this session."}
-	TooManyFromAddress = &Problem{Status: http.StatusTooManyRequests, Code: "too_many_requests_of_address", Title: "Too many requests from your address are in progress.", RetryAfter: 5 * time.Second}
-	CrossSite          = &Problem{Status: http.StatusForbidden, Code: "cross_site", Title: "This action must be started from the application's own page."}
-	BadOrigin          = &Problem{Status: http.StatusForbidden, Code: "cross_site", Title: "A page of another site opened this WebSocket. Its host is not in door.websocket_origins."}
+	MethodNotAllowed = &Problem{Status: http.StatusMethodNotAllowed, Code: "method", Title: "This request method is not allowed."}
+	targetTooLong    = &Problem{Status: http.StatusRequestURITooLong, Code: "target_too_long", Title: "The URL is longer than 32 KiB."}
+	BadRequest       = &Problem{Status: http.StatusBadRequest, Code: "bad_head", Title: "The request is not valid HTTP/1.1."}
+	HeadersTooLarge  = &Problem{
+		Status: http.StatusRequestHeaderFieldsTooLarge, Code: "too_many_fields",
+		Title: "The request has more than 200 headers or more than 60 KiB of headers.",
+	}
+	Misdirected = &Problem{
+		Status: http.StatusMisdirectedRequest, Code: "misdirected",
+		Title: "This host requires a separate HTTP/1.1 connection (door.http2).",
+	}
+	NotFound = &Problem{Status: http.StatusNotFound, Code: "not_found", Title: "This page does not exist."}
+	BadToken = &Problem{
+		Status: http.StatusUnauthorized, Code: "bad_token", Title: "Your sign-in is invalid or has expired. Please sign in again.",
+	}
+	BadHandshake     = &Problem{Status: http.StatusBadRequest, Code: "bad_handshake", Title: "The WebSocket handshake is invalid."}
+	WebSocketVersion = &Problem{
+		Status: http.StatusUpgradeRequired, Code: "websocket_version", Title: "Only WebSocket version 13 is supported.",
+	}
+	BodyTooLarge = &Problem{
+		Status: http.StatusRequestEntityTooLarge, Code: "body_too_large", Title: "The request body is larger than allowed.",
+	}
+	BodyStalled = &Problem{
+		Status: http.StatusRequestTimeout, Code: "body_stalled", Title: "The request body did not arrive in time (door.body_idle_timeout).",
+	}
+	NoSeat = &Problem{
+		Status: http.StatusPaymentRequired, Code: "no_seat", Title: "No license seat is available for this session.",
+	}
+	TooManyFromAddress = &Problem{
+		Status: http.StatusTooManyRequests, Code: "too_many_requests_of_address",
+		Title: "Too many requests from your address are in progress.", RetryAfter: 5 * time.Second,
+	}
+	CrossSite = &Problem{
+		Status: http.StatusForbidden, Code: "cross_site", Title: "This action must be started from the application's own page.",
+	}
+	BadOrigin = &Problem{
+		Status: http.StatusForbidden, Code: "cross_site",
+		Title: "A page of another site opened this WebSocket. Its host is not in door.websocket_origins.",
+	}
 
 	AmbiguousURL = &Problem{
 		Status: http.StatusBadRequest, Code: "two_ways", Heading: "Ambiguous URL",
@@ -51,19 +75,44 @@ var (
 			"double encoding.",
 	}
 
-	SignInRequired = &Problem{Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "You need to sign in to access this page."}
+	SignInRequired = &Problem{
+		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "You need to sign in to access this page.",
+	}
 
-	UnknownKey        = &Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_key", Title: "Your sign-in cannot be verified yet. Please try again.", RetryAfter: 1 * time.Second}
-	NotReady          = &Problem{Status: http.StatusServiceUnavailable, Code: "not_ready", Title: "The cluster is starting. Please try again.", RetryAfter: 2 * time.Second}
-	NoEngine          = &Problem{Status: http.StatusServiceUnavailable, Code: "no_engine", Title: "No engine is available for a new session. Please try again.", RetryAfter: 5 * time.Second}
-	EngineUnreachable = &Problem{Status: http.StatusServiceUnavailable, Code: "engine_unreachable", Title: "The engine is not accepting connections. Please try again.", RetryAfter: 2 * time.Second}
-	OwnerUnreachable  = &Problem{Status: http.StatusServiceUnavailable, Code: "owner_unreachable", Title: "The machine that hosts your session is unreachable. Please try again.", RetryAfter: 1 * time.Second}
-	NoQuorum          = &Problem{Status: http.StatusServiceUnavailable, Code: "no_quorum"}
-	TooManyRequests   = &Problem{Status: http.StatusServiceUnavailable, Code: "too_many_requests", Title: "Too many requests are in progress. Please try again.", RetryAfter: 5 * time.Second}
-	ConnectionLost    = &Problem{Status: http.StatusBadGateway, Code: "connection_lost", Title: "The connection to the engine was lost before it responded.", RetryAfter: 1 * time.Second}
-	BadResponse       = &Problem{Status: http.StatusBadGateway, Code: "bad_answer", Title: "The engine's response was not valid HTTP."}
-	EngineTimeout     = &Problem{Status: http.StatusGatewayTimeout, Code: "engine_timeout", Title: "The engine did not respond in time (door.head_timeout)."}
-	Internal          = &Problem{Status: http.StatusInternalServerError, Code: "internal", Title: "An internal error occurred."}
+	UnknownKey = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "sign_in_key", Title: "Your sign-in cannot be verified yet. Please try again.",
+		RetryAfter: 1 * time.Second,
+	}
+	NotReady = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "not_ready", Title: "The cluster is starting. Please try again.",
+		RetryAfter: 2 * time.Second,
+	}
+	NoEngine = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "no_engine",
+		Title: "No engine is available for a new session. Please try again.", RetryAfter: 5 * time.Second,
+	}
+	EngineUnreachable = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "engine_unreachable",
+		Title: "The engine is not accepting connections. Please try again.", RetryAfter: 2 * time.Second,
+	}
+	OwnerUnreachable = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "owner_unreachable",
+		Title: "The machine that hosts your session is unreachable. Please try again.", RetryAfter: 1 * time.Second,
+	}
+	NoQuorum        = &Problem{Status: http.StatusServiceUnavailable, Code: "no_quorum"}
+	TooManyRequests = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "too_many_requests",
+		Title: "Too many requests are in progress. Please try again.", RetryAfter: 5 * time.Second,
+	}
+	ConnectionLost = &Problem{
+		Status: http.StatusBadGateway, Code: "connection_lost", Title: "The connection to the engine was lost before it responded.",
+		RetryAfter: 1 * time.Second,
+	}
+	BadResponse   = &Problem{Status: http.StatusBadGateway, Code: "bad_answer", Title: "The engine's response was not valid HTTP."}
+	EngineTimeout = &Problem{
+		Status: http.StatusGatewayTimeout, Code: "engine_timeout", Title: "The engine did not respond in time (door.head_timeout).",
+	}
+	Internal = &Problem{Status: http.StatusInternalServerError, Code: "internal", Title: "An internal error occurred."}
 )
 
 // BodyStalledReason is the http1.Error reason with which the fast path requests BodyStalled.

@@ -238,7 +238,7 @@ func (ps *Set) Warm(dir *Directory) {
 	}
 }
 
-// sendWarmingRequest makes an empty call and reports whether it was answered. No user waits for it, so a late answer
+// sendWarmingRequest makes an empty call and reports whether it succeeded. No user waits for it, so a late response
 // starts no reachability check. On an overloaded cluster, such checks would cut connections that then had to be warmed
 // again.
 func (ps *Set) sendWarmingRequest(id peer.ID) bool {

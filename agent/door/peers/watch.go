@@ -259,7 +259,8 @@ func (ps *Set) runCheck(id peer.ID) {
 	}
 	if changed := ps.endCheck(id, s, via, ps.cfg.Now()); changed {
 		ps.cfg.OnChange(s)
-		ps.cfg.Log.Info().Str(logs.Peer, ps.cfg.Directory().NodeName(id)).Str("standing", s.String()).Msg("the reachability of another agent changed")
+		ps.cfg.Log.Info().Str(logs.Peer, ps.cfg.Directory().NodeName(id)).Str("standing", s.String()).
+			Msg("the reachability of another agent changed")
 	}
 	if s == Reachable {
 		return

@@ -55,7 +55,9 @@ func (l *sessionLimits) forDocument(document string) sessionLimit {
 	if k, ok := l.known[document]; ok {
 		return k
 	}
-	k := sessionLimit{pickLimit(l.set.IdleByDocument, document, l.set.IdleTimeout), pickLimit(l.set.LifeByDocument, document, l.set.MaxLife)}
+	k := sessionLimit{
+		pickLimit(l.set.IdleByDocument, document, l.set.IdleTimeout), pickLimit(l.set.LifeByDocument, document, l.set.MaxLife),
+	}
 	l.known[document] = k
 	return k
 }

@@ -185,7 +185,9 @@ func (e *LocalEngine) settled(door peer.ID, since Stamp, now int64) (settled, re
 
 // load returns the owner's part of a load report. It lists the documents with the most sessions.
 func (e *LocalEngine) load(health peer.Health, now int64) peer.EngineLoad {
-	l := peer.EngineLoad{Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1}
+	l := peer.EngineLoad{
+		Name: e.Name(), Health: health, Busy: health == peer.Unhealthy && e.Busy(), InFlight: int(e.inFlight.Load()), Permille: -1,
+	}
 	l.Usage.Work = e.Work.Read(now)
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -53,7 +53,7 @@ type origin struct {
 	Move
 	at int64 // arrival time
 
-	// unconfirmed means that the move is unconfirmed, so the previous engine may still have the session. See table.settle.
+	// unconfirmed means that the previous engine may still have the session. See table.settle.
 	unconfirmed bool
 }
 
@@ -247,7 +247,7 @@ func (t *table) handOver(r *Session, to peer.EngineID) (open []Socket, requests 
 	if s.rows[r.ID] == r {
 		s.remove(r)
 		s.moved.add(at, successor{to, r.moves})
-	} else if s.moved.of(at, 0) != to { // if the new engine is local, open has already removed the session
+	} else if s.moved.of(at, 0) != to { // if the new engine is local, table.open has already removed the session
 		return nil, 0, false
 	}
 	return slices.Clone(r.sockets), int(r.inFlight) - len(r.sockets), true

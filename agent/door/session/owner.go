@@ -203,7 +203,8 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	o.table.Note(r, c.Document, c.Client)
 	o.table.arrived(r, c, now)
 	fresh := opened && (c.Open == OpenNew || c.Open == OpenKey)
-	return &Lease{o: o, Engine: e, Session: r, permit: permit, opened: opened, fresh: fresh, Transient: fresh && c.Transient(), seatDue: opened && c.defersSeat()}, nil
+	return &Lease{o: o, Engine: e, Session: r, permit: permit, opened: opened, fresh: fresh, Transient: fresh && c.Transient(),
+		seatDue: opened && c.defersSeat()}, nil
 }
 
 // Admit asks Admit whether the session may open. If checkOnly is true, it checks for a seat without taking one.
@@ -261,7 +262,10 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		return nil, f
 	}
 	now := o.cfg.Now().UnixNano()
-	fresh := &Session{ID: c.Session, Engine: e, door: c.From, decided: c.Decided, created: now - int64(c.Age), seen: now, addr: c.Client, user: strings.Clone(c.User)}
+	fresh := &Session{
+		ID: c.Session, Engine: e, door: c.From, decided: c.Decided, created: now - int64(c.Age), seen: now, addr: c.Client,
+		user: strings.Clone(c.User),
+	}
 	fresh.choice = o.choose(e.ID, c.Open, c.Document)
 	fresh.onTrial = c.Open == OpenNew && c.PlainGET && c.User == ""
 	fresh.noteSignIn(c.SignIn)

@@ -113,7 +113,9 @@ func (t *table) join(r *Session, user string, by SignIn, now int64) (in *Session
 
 // EnterKnown registers a request with an existing session on the fast path. It returns nil if the slow path must decide. If noted
 // is false, the caller must still record the request's document and address.
-func (t *table) EnterKnown(id ID, e *LocalEngine, now int64, addr ClientAddr, user, document []byte, by SignInRef) (r *Session, noted bool) {
+func (t *table) EnterKnown(
+	id ID, e *LocalEngine, now int64, addr ClientAddr, user, document []byte, by SignInRef,
+) (r *Session, noted bool) {
 	s := t.shard(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()

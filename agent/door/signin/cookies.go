@@ -29,7 +29,8 @@ const failedLogin = 0xff
 const loginLen = 32 + 8 + 1
 
 func (l *pendingLogin) encode() []byte {
-	b := binary.BigEndian.AppendUint64(l.secret[:len(l.secret):len(l.secret)], uint64(l.until.Unix())) //nolint:gosec // the conversion round-trips
+	//nolint:gosec // the conversion round-trips
+	b := binary.BigEndian.AppendUint64(l.secret[:len(l.secret):len(l.secret)], uint64(l.until.Unix()))
 	return append(append(b, l.spent), l.back...)
 }
 
@@ -52,7 +53,9 @@ func (l *pendingLogin) derive(use string) []byte {
 
 func (l *pendingLogin) forProvider(state string) account.Login {
 	text := base64.RawURLEncoding.EncodeToString
-	return account.Login{State: state, Nonce: text(l.derive("nonce")), Verifier: text(l.derive("verifier")), ID: requestID(l.derive("state"))}
+	return account.Login{
+		State: state, Nonce: text(l.derive("nonce")), Verifier: text(l.derive("verifier")), ID: requestID(l.derive("state")),
+	}
 }
 
 // requestID returns the ID of a SAML request. It is derived from the ID in the state, so a response can be checked without cookies.

@@ -26,7 +26,8 @@ import (
 //	the secret for a sign-in cookie                         to its own origin
 
 var problemFrameAnswer = &page.Problem{
-	Status: http.StatusForbidden, Code: "sign_in_frame", Title: "This sign-in has expired or belongs to another frame, or your browser blocks cookies in frames.",
+	Status: http.StatusForbidden, Code: "sign_in_frame",
+	Title: "This sign-in has expired or belongs to another frame, or your browser blocks cookies in frames.",
 }
 
 // frameCall serves the requests that frame.js makes.
@@ -125,7 +126,8 @@ func (x *flow) finishFrameLogin(text string) *page.Problem {
 		return page.UnknownKey
 	}
 	s, l, now := x.Settings, x.loginAs(cookie.Asked, true), x.svc.cfg.Wall()
-	if err != nil || l == nil || !a.For(l.secret[:], x.Settings.Origin(x.Host), now) || !s.Accepts(a.Pass, s.CookieHost(x.Host), x.svc.cfg.SignOuts(), now) {
+	if err != nil || l == nil || !a.For(l.secret[:], x.Settings.Origin(x.Host), now) ||
+		!s.Accepts(a.Pass, s.CookieHost(x.Host), x.svc.cfg.SignOuts(), now) {
 		return problemFrameAnswer
 	}
 	value, err := x.svc.sealShort(pass.Framed, a.Pass, func() ([]byte, error) { return a.Pass.EncodeFramed(now) })
@@ -155,9 +157,11 @@ var (
 func (x *flow) showFrame(to string) {
 	t := locale.InLanguageOf(x.HTTP, x.svc.cfg.Wall())
 	p := &page.Page{
-		Language: t.Language, Heading: t.T("Please sign in"), Text: t.T("You need to sign in to see this content. Sign-in opens in a separate window."),
+		Language: t.Language, Heading: t.T("Please sign in"),
+		Text:  t.T("You need to sign in to see this content. Sign-in opens in a separate window."),
 		Links: []page.Link{{Text: t.T("Open in a new tab"), To: to, Window: "_blank"}},
-		Frame: &page.Frame{Button: t.T("Sign in"), Script: template.JS(frameScript), Data: map[string]string{ //nolint:gosec // it is embedded
+		//nolint:gosec // it is embedded
+		Frame: &page.Frame{Button: t.T("Sign in"), Script: template.JS(frameScript), Data: map[string]string{
 			"address": x.Settings.Origin(x.Host), "call": x.OwnPath + framePath, "to": to,
 			"blocked": t.T("Your browser blocked the sign-in window. Allow pop-ups and try again, or open this content in a new tab."),
 			"closed":  t.T("After you have signed in, click the button again."),
@@ -170,7 +174,8 @@ func (x *flow) showFrame(to string) {
 	case x.HTTP.Method != http.MethodGet:
 		p.Text = t.T("Your data was not submitted. Sign in, then submit it again.")
 	case x.User != "":
-		p.Heading, p.Text, p.Frame.Button = t.T("Confirm your sign-in"), t.T("Your sign-in is checked periodically. A window will open briefly."), t.T("Continue")
+		p.Heading, p.Text, p.Frame.Button = t.T("Confirm your sign-in"),
+			t.T("Your sign-in is checked periodically. A window will open briefly."), t.T("Continue")
 	}
 	x.svc.cfg.OnRefuse(page.SignInRequired.Code)
 	h := x.Header()
@@ -183,7 +188,8 @@ func (x *flow) showFrame(to string) {
 func (x *flow) showWindow(answer string) {
 	t := locale.InLanguageOf(x.HTTP, x.svc.cfg.Wall())
 	x.sendScripted(http.StatusOK, &page.Page{
-		Language: t.Language, Heading: t.T("You are signed in"), Text: t.T("Close this window. If the previous page still shows the sign-in button, click it again."),
+		Language: t.Language, Heading: t.T("You are signed in"),
+		Text:  t.T("Close this window. If the previous page still shows the sign-in button, click it again."),
 		Frame: &page.Frame{Script: template.JS(windowScript), Data: map[string]string{"answer": answer}}, //nolint:gosec // it is embedded
 	}, page.NoAncestors)
 }

@@ -27,7 +27,8 @@ func (x *flow) signInAt(path string, tries byte, known bool) *page.Problem {
 	return x.beginLogin(path, tries, known)
 }
 
-// redirectToSignInHost redirects the browser to the sign-in host to learn who is signed in. It stores a secret in a cookie that all tabs share.
+// redirectToSignInHost redirects the browser to the sign-in host to learn who is signed in. It stores a secret in a cookie that all
+// tabs share.
 func (x *flow) redirectToSignInHost(host, path string, tries byte, known bool) *page.Problem {
 	s := x.Settings
 	if !s.Reaches(host) {
@@ -86,7 +87,7 @@ func (x *flow) finishAtSecondaryHost() {
 	}
 	l, now := x.loginIn(cookie.Asked), x.svc.cfg.Wall()
 	former, _ := x.Current()
-	// the response is for another browser or has expired
+	// The response is for another browser or has expired.
 	if l == nil || !a.For(l.secret[:], address, now) || !s.Accepts(a.Pass, host, x.svc.cfg.SignOuts(), now) {
 		if former != nil && x.Began.Before(former.Recheck) {
 			x.redirect(address + a.Ask.Path)
@@ -121,7 +122,8 @@ func (x *flow) serveHostRequest(text string) {
 	}
 	to := x.returnURL(ask)
 	if to == "" {
-		x.svc.log.Warn().Str("address", ask.Address).Msg("refused a sign-in for an address that belongs to no application and is not in sign_in.consoles")
+		x.svc.log.Warn().Str("address", ask.Address).
+			Msg("refused a sign-in for an address that belongs to no application and is not in sign_in.consoles")
 		x.refuse(problemNoHost)
 		return
 	}
@@ -144,7 +146,8 @@ func (x *flow) serveHostRequest(text string) {
 			return
 		}
 		// The provider is unreachable. An existing sign-in stays valid, unless it has expired for a strict application.
-		if asks, _ := x.SettingsAt(hostname.OfOrigin(ask.Address)); k == nil || asks != nil && !x.svc.cfg.Wall().Before(asks.Expiry(k.Pass)) {
+		target, _ := x.SettingsAt(hostname.OfOrigin(ask.Address))
+		if k == nil || target != nil && !x.svc.cfg.Wall().Before(target.Expiry(k.Pass)) {
 			x.refuseLogin(string(question), pr)
 			return
 		}
@@ -184,8 +187,8 @@ func (x *flow) redirectBack(back string) {
 	x.refreshBack(back)
 }
 
-// refreshBack is like redirectBack but uses a page that refreshes instead of a redirect. After a form is submitted, Chrome and Safari follow
-// redirects only to hosts in the form page's CSP form-action. The provider's form and the door's own form allow only this host.
+// refreshBack is like redirectBack but uses a page that refreshes instead of a redirect. After a form is submitted, Chrome and Safari
+// follow redirects only to hosts in the form page's CSP form-action. The provider's form and the door's own form allow only this host.
 func (x *flow) refreshBack(back string) {
 	to := x.Settings.URL + back
 	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {

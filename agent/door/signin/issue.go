@@ -37,7 +37,8 @@ func (x *flow) newPass(u *account.User) (*pass.Pass, *page.Problem) {
 		x.User = u.Name
 		return nil, problemNotAllowed
 	}
-	return &pass.Pass{Host: s.Host(), Provider: s.Name, Subject: u.Subject, Session: pass.SessionMark(u.Session), Name: name, At: x.svc.cfg.Wall(), Revision: x.Directory.Revision}, nil
+	return &pass.Pass{Host: s.Host(), Provider: s.Name, Subject: u.Subject, Session: pass.SessionMark(u.Session), Name: name,
+		At: x.svc.cfg.Wall(), Revision: x.Directory.Revision}, nil
 }
 
 // completePass assigns p an ID and sets the sign-in cookie. by is the reason why the user is allowed. describe is called once p has
@@ -68,14 +69,15 @@ func (x *flow) completePass(p *pass.Pass, hostRequest *pass.Ask, by string, desc
 	if pr := x.storePass(p, former); pr != nil {
 		return pr
 	}
-	// the user was renamed, so the old name has no groups
+	// The user was renamed, so the old name has no groups.
 	if former != nil && former.Pass.Subject == p.Subject && former.Pass.Name != p.Name {
 		x.svc.ReportGroups(x.HTTP.Context(), former.Pass.Name, nil)
 	}
 	if fresh {
 		x.Record(audit.SignedIn, p.Name, by)
 	}
-	x.svc.log.Info().Str(logUser, p.Name).Str("provider", p.Provider).Str("allowed_by", by).Int("groups", len(p.Groups)).Int("groups_left_out", left).Msg("user signed in")
+	x.svc.log.Info().Str(logUser, p.Name).Str("provider", p.Provider).Str("allowed_by", by).Int("groups", len(p.Groups)).
+		Int("groups_left_out", left).Msg("user signed in")
 	return nil
 }
 
@@ -90,7 +92,8 @@ func (x *flow) idOfAllTabs(p *pass.Pass) uint64 {
 			continue
 		}
 		// The login of a tab left open at the provider may yield an ID that was already used and signed out.
-		if its := binary.BigEndian.Uint64(l.derive("pass\x00" + p.Subject + "\x00" + p.Name)); !x.svc.cfg.SignOuts().Ended(its, p.Name, p.Revision) {
+		its := binary.BigEndian.Uint64(l.derive("pass\x00" + p.Subject + "\x00" + p.Name))
+		if !x.svc.cfg.SignOuts().Ended(its, p.Name, p.Revision) {
 			id, oldest = its, l
 		}
 	}

@@ -65,8 +65,11 @@ const ticketScript = `(async () => {
 // showTicketForm shows the password form with ticketScript.
 func (x *flow) showTicketForm(why string) {
 	sum := sha256.Sum256([]byte(ticketScript))
-	x.Header().Set(page.HeaderCSP, x.Pages.Policy()+"; connect-src 'self'; script-src 'sha256-"+base64.StdEncoding.EncodeToString(sum[:])+"'; frame-ancestors 'none'")
-	x.Send(http.StatusOK, page.ContentType, x.Pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{Script: ticketScript}}))
+	x.Header().Set(page.HeaderCSP, x.Pages.Policy()+"; connect-src 'self'; script-src 'sha256-"+
+		base64.StdEncoding.EncodeToString(sum[:])+"'; frame-ancestors 'none'")
+	x.Send(http.StatusOK, page.ContentType, x.Pages.HTML(&page.Page{
+		Heading: "Sign in", Text: why, Password: &page.PasswordForm{Script: ticketScript},
+	}))
 }
 
 var errCopiedTicket = account.Fail(account.Unbelieved, "the browser's ticket was used before and may have been copied")

@@ -174,7 +174,9 @@ func (svc *Service) count(ctx context.Context, dir *peers.Directory, a AccountHa
 	return svc.counter(q).take(a, q.Right, svc.cfg.Now())
 }
 
-func (svc *Service) countAt(ctx context.Context, dir *peers.Directory, who peer.ID, a AccountHash, q AttemptRequest) (wait time.Duration, answered bool) {
+func (svc *Service) countAt(
+	ctx context.Context, dir *peers.Directory, who peer.ID, a AccountHash, q AttemptRequest,
+) (wait time.Duration, answered bool) {
 	if who == svc.cfg.Self {
 		return svc.counter(q).take(a, q.Right, svc.cfg.Now()), true
 	}

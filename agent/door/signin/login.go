@@ -39,8 +39,7 @@ const (
 
 func (x *flow) callback() string { return x.Settings.URL + x.OwnPath + callbackPath }
 
-// challenge responds to a request whose user must sign in or is due for a recheck. It returns false if the request may continue
-// instead.
+// challenge implements Service.Challenge.
 func (x *flow) challenge() bool {
 	known := x.User != ""
 	switch x.Dest {
@@ -303,8 +302,10 @@ func (x *flow) loginProblem(err error) *page.Problem {
 		cause = "\nReason: " + e.Reason + "."
 	}
 	return &page.Problem{
-		Status: http.StatusServiceUnavailable, Code: "sign_in_provider", Heading: "Sign-in is temporarily unavailable", RetryAfter: 5 * time.Second,
-		Title: fmt.Sprintf("The identity provider %s is not responding correctly. Please try again or contact your administrator.", s.Name) + cause,
+		Status: http.StatusServiceUnavailable, Code: "sign_in_provider", Heading: "Sign-in is temporarily unavailable",
+		RetryAfter: 5 * time.Second,
+		Title: fmt.Sprintf("The identity provider %s is not responding correctly. Please try again or contact your administrator.",
+			s.Name) + cause,
 	}
 }
 

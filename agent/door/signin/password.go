@@ -100,7 +100,8 @@ func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *pendi
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), providerTimeout) // the attempt counts even if the client disconnects
+	// The attempt counts even if the client disconnects.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), providerTimeout)
 	defer cancel()
 	var tried AccountHash
 	known := "" // the user name as typed, if the account exists
@@ -142,7 +143,8 @@ func isRight(err error) bool {
 func (x *flow) refusePassword(err error, user string, st *loginState, hostRequest *pass.Ask) {
 	var wait waitError
 	if errors.As(err, &wait) {
-		x.svc.log.Info().Err(err).Str("provider", x.Settings.Name).Bytes(logClient, x.Client.Text).Msg("password attempt refused by the rate limit")
+		x.svc.log.Info().Err(err).Str("provider", x.Settings.Name).Bytes(logClient, x.Client.Text).
+			Msg("password attempt refused by the rate limit")
 		x.svc.cfg.OnRefuse("too_many_guesses")
 		x.Header().Set("Retry-After", strconv.Itoa(int(time.Duration(wait)/time.Second)))
 		x.showForm(http.StatusTooManyRequests, user, fmt.Sprintf(
@@ -186,9 +188,9 @@ func minutes(d time.Duration) string {
 	return "a minute"
 }
 
-// recheckAccount rechecks a signed-in user's account and groups without a password. It then calls refreshBack, or refuses a user who is no
+// recheckAccount rechecks a signed-in user's account and groups without a password. It then calls next, or refuses a user who is no
 // longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in.
-func (x *flow) recheckAccount(leadOn func()) *page.Problem {
+func (x *flow) recheckAccount(next func()) *page.Problem {
 	s, svc := x.Settings, x.svc
 	k, err := x.Current()
 	if err != nil || k == nil {
@@ -219,7 +221,7 @@ func (x *flow) recheckAccount(leadOn func()) *page.Problem {
 	if name, err := s.Named(u.Name); err != nil || name != k.Pass.Name { // engines would see a renamed user as a different one
 		x.revokePass()
 		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
-		leadOn()
+		next()
 		return nil
 	}
 	p := *k.Pass // keep the revision, so that a sign-out in progress also ends the new cookie
@@ -229,6 +231,6 @@ func (x *flow) recheckAccount(leadOn func()) *page.Problem {
 		return pr
 	}
 	x.svc.ReportGroups(x.HTTP.Context(), p.Name, u.Groups)
-	leadOn()
+	next()
 	return nil
 }

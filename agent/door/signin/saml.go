@@ -79,7 +79,8 @@ func decodePosted(b []byte) (*postedAnswer, bool) {
 	if len(b) < fixed {
 		return nil, false
 	}
-	a := &postedAnswer{at: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), left: int(binary.BigEndian.Uint32(b[8:])), refused: b[12] == 1} //nolint:gosec // the conversion round-trips
+	//nolint:gosec // the conversion round-trips
+	a := &postedAnswer{at: time.Unix(int64(binary.BigEndian.Uint64(b)), 0), left: int(binary.BigEndian.Uint32(b[8:])), refused: b[12] == 1}
 	b = b[fixed:]
 	var texts [2]string
 	for i := range texts {
@@ -195,7 +196,7 @@ func (x *flow) redeemPosted() {
 	if l != nil && l.back != "" {
 		a.state.back, l.back = l.back, "" // see shortenState
 	}
-	// the login belongs to another browser, was already used, or has expired
+	// The login belongs to another browser, was already used, or has expired.
 	if age := x.svc.cfg.Wall().Sub(a.at); l == nil || age > postedLife || age < -postedLife {
 		x.beginAgain(&a.state)
 		return

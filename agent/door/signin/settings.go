@@ -44,7 +44,8 @@ func (s *Settings) Host() string { return hostname.OfOrigin(s.URL) }
 // IsSecondary reports whether host is a secondary host. It checks the characters because some proxies forward any Host value, and
 // evil.example/.example.com must not match *.example.com.
 func (s *Settings) IsSecondary(host string) bool {
-	return len(s.Hosts) > 0 && host != s.Host() && strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-._") == "" && slices.ContainsFunc(s.Hosts, func(h string) bool { return hostname.Matches(h, host) })
+	return len(s.Hosts) > 0 && host != s.Host() && strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-._") == "" &&
+		slices.ContainsFunc(s.Hosts, func(h string) bool { return hostname.Matches(h, host) })
 }
 
 // Reaches reports whether a sign-in may be transferred from the sign-in host to host. That requires TLS, or both must be loopback
@@ -79,7 +80,8 @@ func (s *Settings) Origin(host string) string { return s.address(s.CookieHost(ho
 
 // Accepts reports whether p is a valid sign-in for host.
 func (s *Settings) Accepts(p *pass.Pass, host string, outs *pass.SignOuts, now time.Time) bool {
-	return p.Host == host && p.Provider == s.Name && now.Before(s.Expiry(p)) && !outs.Ended(p.ID, p.Name, p.Revision) && !outs.LoggedOut(p.Origin(), p.Revision)
+	return p.Host == host && p.Provider == s.Name && now.Before(s.Expiry(p)) && !outs.Ended(p.ID, p.Name, p.Revision) &&
+		!outs.LoggedOut(p.Origin(), p.Revision)
 }
 
 // strictGrace is how long a user of a strict application has to load a page after a recheck becomes due.
@@ -172,7 +174,8 @@ func parseFrameSite(text string) (frameSite, error) {
 	s := siteOf(u)
 	name, below := strings.CutPrefix(s.host, "*.")
 	labels := strings.Split(name, ".")
-	if port, err := strconv.ParseUint(s.port, 10, 16); err != nil || port == 0 || slices.Contains(labels, "") || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-.") != "" {
+	if port, err := strconv.ParseUint(s.port, 10, 16); err != nil || port == 0 || slices.Contains(labels, "") ||
+		strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-.") != "" {
 		return s, errNoSite
 	}
 	switch {
@@ -185,7 +188,8 @@ func parseFrameSite(text string) (frameSite, error) {
 }
 
 var (
-	errNoSite    = errors.New("is not a valid origin: use https://intranet.example.com or https://*.example.com, with an optional port and no path")
+	errNoSite = errors.New("is not a valid origin: use https://intranet.example.com or https://*.example.com, " +
+		"with an optional port and no path")
 	errManySites = errors.New("matches too many sites: name your own domain, as in https://*.example.com")
 	errClearSite = errors.New("must use https, or others could impersonate it; only localhost may use http")
 )

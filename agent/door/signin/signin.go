@@ -251,11 +251,13 @@ var (
 		Links: []page.Link{{Text: "Sign in", Window: "_top"}},
 	}
 	problemSignInForm = &page.Problem{
-		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in", Title: "Your sign-in has expired, so your data was not submitted. Sign in from a new tab, then reload this page to resubmit.",
+		Status: http.StatusUnauthorized, Code: "sign_in", Heading: "Please sign in",
+		Title: "Your sign-in has expired, so your data was not submitted. Sign in from a new tab, then reload this page to resubmit.",
 		Links: []page.Link{{Text: "Sign in from a new tab", To: "/", Window: "_blank"}},
 	}
 	problemNoLogin = &page.Problem{
-		Status: http.StatusBadRequest, Code: "sign_in_answer", Heading: "Invalid sign-in link", Title: "This sign-in link is invalid or has expired.",
+		Status: http.StatusBadRequest, Code: "sign_in_answer", Heading: "Invalid sign-in link",
+		Title: "This sign-in link is invalid or has expired.",
 		Links: []page.Link{{Text: "Go to the start page", To: "/"}},
 	}
 	problemNoCookies = &page.Problem{
@@ -269,15 +271,24 @@ var (
 			"provider test for details.",
 	}
 	problemRefused = &page.Problem{
-		Status: http.StatusForbidden, Code: "sign_in_refused", Heading: "You are not signed in", Title: "The identity provider did not sign you in.", Links: []page.Link{{Text: "Try again", To: "/"}},
+		Status: http.StatusForbidden, Code: "sign_in_refused", Heading: "You are not signed in", Title: "The identity provider did not sign you in.",
+		Links: []page.Link{{Text: "Try again", To: "/"}},
 	}
-	problemTicket     = &page.Problem{Status: http.StatusForbidden, Code: "sign_in_ticket", Heading: "You are not signed in", Title: "Your computer's Kerberos ticket was not accepted."}
+	problemTicket = &page.Problem{
+		Status: http.StatusForbidden, Code: "sign_in_ticket", Heading: "You are not signed in",
+		Title: "Your computer's Kerberos ticket was not accepted.",
+	}
 	problemNotAllowed = &page.Problem{
-		Status: http.StatusForbidden, Code: "sign_in_not_allowed", Heading: "Access denied", Title: "Your account is not allowed to use this site. Contact your administrator.",
+		Status: http.StatusForbidden, Code: "sign_in_not_allowed", Heading: "Access denied",
+		Title: "Your account is not allowed to use this site. Contact your administrator.",
 	}
 	problemFailedLogins = &page.Problem{
 		Status: http.StatusTooManyRequests, Code: "too_many_requests_of_address", Heading: "Sign-in is temporarily unavailable",
 		Title: "Too many sign-ins from your address have failed. Please try again in a minute.", RetryAfter: 30 * time.Second,
 	}
-	problemNoProvider = &page.Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_unset", Title: "Sign-in is not set up yet: this site has no identity provider (sign_in.provider, sign_in.url).", RetryAfter: 30 * time.Second}
+	problemNoProvider = &page.Problem{
+		Status: http.StatusServiceUnavailable, Code: "sign_in_unset",
+		Title:      "Sign-in is not set up yet: this site has no identity provider (sign_in.provider, sign_in.url).",
+		RetryAfter: 30 * time.Second,
+	}
 )

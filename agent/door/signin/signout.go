@@ -69,7 +69,8 @@ func (x *flow) endPassOf(hostRequest *pass.Ask) {
 
 // recordSignOut revokes a sign-in on all doors. See recordEnd.
 func (svc *Service) recordSignOut(ctx context.Context, k *Current) bool {
-	return svc.recordEnd(ctx, k.Pass.ID, k.Pass.Name, k.Until, func(ctx context.Context) error { return svc.cfg.SignOut(ctx, k.Pass.Name, k.Pass.ID) })
+	return svc.recordEnd(ctx, k.Pass.ID, k.Pass.Name, k.Until,
+		func(ctx context.Context) error { return svc.cfg.SignOut(ctx, k.Pass.Name, k.Pass.ID) })
 }
 
 // Revoke revokes a user's sign-in on all doors. It works in the background and retries for up to signOutPatience.
@@ -138,7 +139,9 @@ func (x *flow) signedOut() {
 	}
 	p.Links = append(p.Links, page.Link{Text: t.T("Sign in again"), To: start})
 	if s := x.Settings; s.Tickets != nil {
-		p.Links = append(p.Links, page.Link{Text: t.T("Sign in with another account"), To: s.URL + x.OwnPath + SignInPath + "?" + byPassword})
+		p.Links = append(p.Links, page.Link{
+			Text: t.T("Sign in with another account"), To: s.URL + x.OwnPath + SignInPath + "?" + byPassword,
+		})
 	}
 	x.Show(p)
 }
@@ -146,8 +149,14 @@ func (x *flow) signedOut() {
 const maxLogout = 32 << 10
 
 var (
-	problemLogout      = &page.Problem{Status: http.StatusBadRequest, Code: "sign_in_logout", Title: "This is not a valid logout token from this site's identity provider."}
-	problemLogoutLater = &page.Problem{Status: http.StatusServiceUnavailable, Code: "sign_in_logout", Title: "The logout cannot be checked or recorded now. Please send it again.", RetryAfter: 5 * time.Second}
+	problemLogout = &page.Problem{
+		Status: http.StatusBadRequest, Code: "sign_in_logout",
+		Title: "This is not a valid logout token from this site's identity provider.",
+	}
+	problemLogoutLater = &page.Problem{
+		Status: http.StatusServiceUnavailable, Code: "sign_in_logout",
+		Title: "The logout cannot be checked or recorded now. Please send it again.", RetryAfter: 5 * time.Second,
+	}
 )
 
 // serveLogout serves the provider's notification that it has signed a user out (OpenID Connect Back-Channel Logout 1.0). The
@@ -171,7 +180,8 @@ func (x *flow) serveLogout() {
 		x.refuse(pr)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), providerTimeout) // finish even if the provider stops waiting
+	// Finish even if the provider stops waiting.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), providerTimeout)
 	defer cancel()
 	out, err := provider.ReadLogout(ctx, form.Get("logout_token"))
 	x.svc.logouts.leave(from, x.svc.cfg.Now(), err != nil)

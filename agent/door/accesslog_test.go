@@ -185,8 +185,8 @@ func TestPages(t *testing.T) {
 		for accept, want := range map[string][2]string{
 			"text/html,application/json;q=0.9": {"text/html; charset=utf-8", "<h1>"},
 			"application/json":                 {"application/problem+json", `"request_id":"`},
-			"*/*":                              {"text/plain; charset=utf-8", "There is nothing here.\n"},
-			"":                                 {"text/plain; charset=utf-8", "There is nothing here.\n"},
+			"*/*":                              {"text/plain; charset=utf-8", "This page does not exist.\n"},
+			"":                                 {"text/plain; charset=utf-8", "This page does not exist.\n"},
 		} {
 			a := s.browser().get(s.nodes[0], "/.well-known/usher/load", "Accept", accept)
 			id := a.header.Get(page.HeaderRequestID)

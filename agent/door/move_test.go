@@ -108,26 +108,26 @@ func TestMovesAreRefused(t *testing.T) {
 		that    string
 	}{
 		"full": {func(s *site, _, to *node) { to.engine.set(func() { to.engine.max = 1 }); s.fill(to) },
-			"no other engine takes the session: 1 full", "is full"},
+			"no other engine accepts the session: 1 full", "is full"},
 		"draining": {func(s *site, owner, to *node) {
 			s.operator(owner, peer.StateDraining)
 			s.operator(to, peer.StateDraining)
-		}, "no other engine takes the session: 1 draining", "is draining"},
-		"standby": {func(s *site, _, to *node) { s.operator(to, peer.StateStandby) }, "no other engine takes the session: 1 standby", "is on standby"},
-		"dead":    {func(_ *site, _, to *node) { to.engine.setHealth(peer.Dead) }, "no other engine takes the session: 1 dead", "is not running"},
-		"lost":    {func(s *site, _, to *node) { s.gossip(to, peer.StatusFailed) }, "no other engine takes the session: 1 out of reach", "is unreachable"},
+		}, "no other engine accepts the session: 1 draining", "is draining"},
+		"standby": {func(s *site, _, to *node) { s.operator(to, peer.StateStandby) }, "no other engine accepts the session: 1 standby", "is on standby"},
+		"dead":    {func(_ *site, _, to *node) { to.engine.setHealth(peer.Dead) }, "no other engine accepts the session: 1 dead", "is not running"},
+		"lost":    {func(s *site, _, to *node) { s.gossip(to, peer.StatusFailed) }, "no other engine accepts the session: 1 unreachable", "is unreachable"},
 		"rule": {func(s *site, _, to *node) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 				return slices.DeleteFunc(slices.Clone(cs), func(c placement.Candidate) bool { return c.Engine == to.engine.id }), "finance"
 			}
-		}, "the rule finance keeps the session from all other engines", "is ruled out by finance"},
+		}, "the rule finance excludes all other engines for the session", "is excluded by the rule finance"},
 		"seat": {func(s *site, _, _ *node) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "All 3 seats are taken."} }
-		}, "the session has no seat of the license, and gets none: All 3 seats are taken.", "the session has no seat of the license, and gets none: All 3 seats are taken."},
+		}, "the session has no license seat and cannot get one: All 3 seats are taken.", "the session has no license seat and cannot get one: All 3 seats are taken."},
 		"itself": {func(*site, *node, *node) {}, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 func pagesOf(s *signInSite, b *browser, look func(name string, a answer)) {
 	at := s.nodes[0]
 	html := []string{"Accept", "text/html", "Sec-Fetch-Site", "cross-site"}
-	look("There is nothing here", b.get(at, "/usher/other", html...))
+	look("This page does not exist", b.get(at, "/usher/other", html...))
 	look("Sign in from a new tab", s.post(b, html))
 	look("your address", func() answer {
 		s.change(func(c *Settings) { c.AllowNetworks = prefixes("192.0.2.0/24") })

@@ -74,12 +74,12 @@ func TestAllowNetworks(t *testing.T) {
 			t.Error("nothing took the fast path")
 		}
 		a := out.get(s.nodes[0], "/", "Accept", "text/html")
-		for _, part := range []string{"<h1>You cannot open this site from here</h1>", "your address 203.0.113.7 is in none", "VPN"} {
+		for _, part := range []string{"<h1>Access from your network is not allowed</h1>", "your address 203.0.113.7 is not in any", "VPN"} {
 			if !strings.Contains(a.body, part) {
 				t.Errorf("the page lacks %q:\n%s", part, a.body)
 			}
 		}
-		if n := strings.Count(log.String(), "see door.allow_networks"); n != 1 || !strings.Contains(log.String(), `"client":"203.0.113.7"`) {
+		if n := strings.Count(log.String(), "not in door.allow_networks"); n != 1 || !strings.Contains(log.String(), `"client":"203.0.113.7"`) {
 			t.Errorf("%d lines in the log within a minute:\n%s", n, &log)
 		}
 	})

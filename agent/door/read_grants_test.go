@@ -164,7 +164,7 @@ func TestGroupsOfAPass(t *testing.T) {
 			if a.status != http.StatusForbidden || a.code != codeNotGranted {
 				t.Fatalf("%d %s", a.status, a.code)
 			}
-			for _, part := range []string{"signed in as ada", "the document “Wiki”", "Ask whoever", `href="/usher/sign-out"`} {
+			for _, part := range []string{"signed in as ada", "the document “Wiki”", "Contact your administrator", `href="/usher/sign-out"`} {
 				if !strings.Contains(a.body, part) {
 					t.Errorf("the page lacks %q:\n%s", part, a.body)
 				}

@@ -340,7 +340,7 @@ func TestSignOutInAFrame(t *testing.T) {
 			t.Errorf("the named site signs out: %v %s", a.header, a.body)
 		}
 		a := f.follow(f.follow("/usher/sign-out").header.Get("Location"))
-		if !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || !strings.Contains(a.body, `target="_blank">Sign out of corp`) || !strings.Contains(a.body, `"/">Sign in again`) {
+		if !strings.HasSuffix(a.header.Get(page.HeaderCSP), namedAncestors) || !strings.Contains(a.body, `target="_blank">Also sign out of corp`) || !strings.Contains(a.body, `"/">Sign in again`) {
 			t.Errorf("%v %s", a.header, a.body)
 		}
 		window := f.windows.at(signInURL)

@@ -72,7 +72,7 @@ func (f *fakeAccounts) SignIn(_ context.Context, name, password string, try func
 		return nil, account.Fail(account.Locked, "the account is locked")
 	case p.password != password:
 		p.wrong++
-		return nil, account.Fail(account.Wrong, "the password is wrong")
+		return nil, account.Fail(account.Wrong, "Incorrect user name or password")
 	}
 	p.wrong = 0
 	return f.user(name, p)
@@ -153,7 +153,7 @@ func TestPasswordForm(t *testing.T) {
 		if a := b.get(s.nodes[1], form); a.status != http.StatusOK || !strings.Contains(a.body, `autocomplete="current-password"`) || strings.Contains(a.body, "alert") {
 			t.Fatalf("%d %s", a.status, a.body)
 		}
-		if a := b.send(s.nodes[2], form, "<ada>", wrongPassword); a.status != http.StatusForbidden || !strings.Contains(a.body, "password is wrong") || !strings.Contains(a.body, `value="&lt;ada&gt;"`) || b.cookies[passCookie] != "" {
+		if a := b.send(s.nodes[2], form, "<ada>", wrongPassword); a.status != http.StatusForbidden || !strings.Contains(a.body, "Incorrect user name or password") || !strings.Contains(a.body, `value="&lt;ada&gt;"`) || b.cookies[passCookie] != "" {
 			t.Fatalf("%d %s", a.status, a.body)
 		}
 		if a := b.send(s.nodes[2], form, "ada", ""); a.status != http.StatusForbidden || people.tried != 1 {

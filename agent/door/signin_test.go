@@ -217,9 +217,9 @@ func TestWhoIsAskedToSignIn(t *testing.T) {
 		}{
 			{"a page", "GET", []string{"Sec-Fetch-Dest", "document"}, 303, ""},
 			{"a page in cleartext", "GET", []string{"Accept", "text/html,*/*"}, 303, ""},
-			{"a script's request", "GET", []string{"Sec-Fetch-Dest", "empty", "Accept", "text/html"}, 401, "signed-in"},
-			{"a program", "GET", nil, 401, "signed-in"},
-			{"a picture", "GET", []string{"Sec-Fetch-Dest", "image"}, 401, "signed-in"},
+			{"a script's request", "GET", []string{"Sec-Fetch-Dest", "empty", "Accept", "text/html"}, 401, "You need to sign in"},
+			{"a program", "GET", nil, 401, "You need to sign in"},
+			{"a picture", "GET", []string{"Sec-Fetch-Dest", "image"}, 401, "You need to sign in"},
 			{"a frame", "GET", []string{"Sec-Fetch-Dest", "iframe", "Accept", "text/html"}, 401, `target="_top"`},
 			{"a form", "POST", []string{"Sec-Fetch-Dest", "document", "Accept", "text/html"}, 401, `target="_blank"`},
 			{"a head", "HEAD", []string{"Accept", "text/html"}, 401, ""},

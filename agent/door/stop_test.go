@@ -34,7 +34,7 @@ func TestStatus(t *testing.T) {
 			}
 		}
 		a := b.get(s.nodes[0], ownPath+statusWord, "Accept", "text/html")
-		if !strings.Contains(a.body, "2 of 2 engines are well") || strings.Contains(a.body, string(s.nodes[0].id)) || strings.Contains(a.body, "10.0.0") {
+		if !strings.Contains(a.body, "2 of 2 engines are healthy") || strings.Contains(a.body, string(s.nodes[0].id)) || strings.Contains(a.body, "10.0.0") {
 			t.Errorf("page: %q", a.body)
 		}
 		s.nodes[0].engine.setHealth(peer.Dead)

@@ -207,7 +207,7 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 		seatDue: opened && c.defersSeat()}, nil
 }
 
-// Admit asks Admit whether the session may open. If checkOnly is true, it checks for a seat without taking one.
+// Admit asks Config.Admit whether the session may open. If checkOnly is true, it checks for a seat without taking one.
 func (o *Owner) Admit(ctx context.Context, e *LocalEngine, c Claim, checkOnly bool) *Failure {
 	if o.cfg.Admit == nil || c.Transient() && c.Need == TransientNoSeat {
 		return nil

@@ -1,39 +1,49 @@
 package door
 
 import (
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"io"
 	"net/netip"
+	"net/url"
+	"slices"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// accessLine is what the access log tells of a request, except how it ended. It holds copies only:
-// the line of a WebSocket is written long after the memory of its request was used again.
+// accessLine holds the access log fields of a request, except for its outcome. It holds only copies, because a WebSocket is logged
+// long after the memory of its request has been reused.
 type accessLine struct {
 	method, path, request, document, user string
 
 	client  netip.Addr
 	engine  peer.EngineID
-	session SessionID
+	session session.ID
 	code    string
 
-	combined *combinedLine // in that form; nil in JSON
+	combined *combinedLine // nil if the log format is JSON
 }
 
-// combinedLine is what only the combined format has.
+// combinedLine holds the fields that only the combined log format has.
 type combinedLine struct {
 	target         string // redacted
 	proto          string
 	referer, agent string // redacted
 }
 
-// line is what the access log tells of a request.
-func (r *request) line(engine peer.EngineID, session SessionID) *accessLine {
+// accessLine copies the access log fields out of the request.
+func (r *request) accessLine(engine peer.EngineID, session session.ID) *accessLine {
 	a := &accessLine{
 		method: string(r.Method), path: unescapedPath(r.wholePath()), request: string(r.id), document: string(r.document),
-		user: string(r.user), client: r.client.addr.addr, engine: engine, session: session,
+		user: string(r.user), client: r.client.addr.IP, engine: engine, session: session,
 	}
 	if r.set.AccessFormat == AccessCombined {
 		field := func(name string) string {
@@ -48,10 +58,10 @@ func (r *request) line(engine peer.EngineID, session SessionID) *accessLine {
 	return a
 }
 
-// protocol is the version that the client speaks.
+// protocol returns the client's HTTP version.
 func (r *request) protocol() string {
 	switch {
-	case r.conn.by != nil:
+	case r.conn.parent != nil:
 		return "HTTP/2.0"
 	case r.Minor == 0:
 		return "HTTP/1.0"
@@ -59,11 +69,11 @@ func (r *request) protocol() string {
 	return "HTTP/1.1"
 }
 
-// writeAccess writes the line of a request that ended so.
+// writeAccess writes the access log line of a finished request.
 func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Duration) {
 	if a.combined != nil && d.cfg.AccessOut != nil {
 		line := a.combined.format(a, d.wall().Add(-took), status, bytes)
-		_, _ = d.cfg.AccessOut.Write(line) // there is nobody to tell that a log is full
+		_, _ = d.cfg.AccessOut.Write(line) // a failure to write the log cannot be reported anywhere
 		return
 	}
 	e := d.cfg.AccessLog.Info().Str(logs.Method, a.method).Str(logs.Path, a.path).
@@ -87,9 +97,8 @@ func (d *Door) writeAccess(a *accessLine, status int, bytes int64, took time.Dur
 	e.Msg("request")
 }
 
-// format is one line in the combined form of Apache's httpd (mod_log_config), in one
-// write: host, -, user, [time], "request", status, bytes, "referer", "user agent", and
-// behind these the request's ID.
+// format returns a line in the combined format of Apache httpd (mod_log_config), followed by the request ID: host, -, user, [time],
+// "request", status, bytes, "referer", "user agent", ID.
 func (c *combinedLine) format(a *accessLine, began time.Time, status int, bytes int64) []byte {
 	b := make([]byte, 0, 256)
 	if a.client.IsValid() {
@@ -128,8 +137,8 @@ func appendWord(b []byte, s string) []byte {
 	return appendLogged(b, s, true)
 }
 
-// appendLogged appends what somebody sent, so that nobody can end a field or a line with
-// it: quotes, backslashes, and all that is not printable ASCII are escaped as httpd does.
+// appendLogged appends untrusted text so that it cannot end a field or a line. Like httpd, it escapes quotes, backslashes and
+// everything that is not printable ASCII.
 func appendLogged(b []byte, s string, word bool) []byte {
 	const digits = "0123456789abcdef"
 	for i := range len(s) {
@@ -143,4 +152,104 @@ func appendLogged(b []byte, s string, word bool) []byte {
 		}
 	}
 	return b
+}
+
+// hidden replaces a redacted value in the access log.
+const hidden = "REDACTED"
+
+// redacted returns a request target or URL as it may be logged. Sign-in parameters are always redacted, regardless of the settings.
+func (s *Settings) redacted(text string) string {
+	names := s.Redact
+	if strings.Contains(strings.ToLower(unescapedPath([]byte(text))), s.OwnPath+signin.SignInPath) {
+		names = append([]string{"answer", "ask", "code", "relaystate", "samlresponse", "state"}, names...)
+	}
+	return redacted(text, names)
+}
+
+// redacted returns a copy of a request target or URL in which the values of the named query parameters are hidden. names must be
+// lowercase. Parameter names are compared decoded and case-insensitively, as engines may read them. All other bytes are unchanged.
+func redacted(s string, names []string) string {
+	before, query, found := strings.Cut(s, "?")
+	if !found {
+		return strings.Clone(s)
+	}
+	var b strings.Builder
+	b.WriteString(before)
+	b.WriteByte('?')
+	for len(query) > 0 {
+		pair, end := query, ""
+		if i := strings.IndexAny(query, "&;"); i >= 0 { // some engines end a pair with a semicolon
+			pair, end = query[:i], query[i:i+1]
+		}
+		query = query[len(pair)+len(end):]
+		if name, _, ok := strings.Cut(pair, "="); ok && slices.Contains(names, plainName(name)) {
+			pair = name + "=" + hidden
+		}
+		b.WriteString(pair)
+		b.WriteString(end)
+	}
+	return b.String()
+}
+
+// plainName decodes and lowercases a parameter name, as an engine might.
+func plainName(name string) string {
+	for range 3 { // some engines decode twice
+		plain, err := url.QueryUnescape(name)
+		if err != nil || plain == name {
+			break
+		}
+		name = plain
+	}
+	return strings.ToLower(strings.TrimSpace(name))
+}
+
+// unescapedPath decodes a path for logging. It returns a malformed path unchanged.
+func unescapedPath(raw []byte) string {
+	path, err := url.PathUnescape(string(raw))
+	if err != nil {
+		return string(raw)
+	}
+	return path
+}
+
+// maxRequestID limits the length of an ID from a trusted proxy.
+const maxRequestID = 128
+
+// requestIDs generates request IDs from a counter and a random prefix that is chosen when the door opens.
+type requestIDs struct {
+	prefix string
+	n      atomic.Uint32
+}
+
+func (ids *requestIDs) drawPrefix(random io.Reader) error {
+	var b [6]byte
+	if _, err := io.ReadFull(random, b[:]); err != nil {
+		return fmt.Errorf("generate request ID prefix: %w", err)
+	}
+	ids.prefix = hex.EncodeToString(b[:]) + "-"
+	return nil
+}
+
+// append appends the next ID. All IDs have the same length. The counter wraps after four billion.
+func (ids *requestIDs) append(dst []byte) []byte {
+	var n [4]byte
+	binary.BigEndian.PutUint32(n[:], ids.n.Add(1))
+	return hex.AppendEncode(append(dst, ids.prefix...), n[:])
+}
+
+func (ids *requestIDs) next() string { return string(ids.append(nil)) }
+
+// validRequestID reports whether s is safe for logs and pages: visible ASCII without quotes, angle brackets, ampersands or
+// backslashes.
+func validRequestID(s []byte) bool {
+	if len(s) == 0 || len(s) > maxRequestID {
+		return false
+	}
+	for i := range len(s) {
+		switch c := s[i]; {
+		case c <= ' ', c >= 0x7f, c == '"', c == '\'', c == '<', c == '>', c == '&', c == '\\':
+			return false
+		}
+	}
+	return true
 }

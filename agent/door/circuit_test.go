@@ -14,19 +14,21 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// only lets new sessions go to one node's engine; nil to any.
+// only restricts new sessions to one node's engine. nil removes the restriction.
 func (s *site) only(nd *node) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.narrow = nil
 	if nd != nil {
-		s.narrow = func(_ FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+		s.narrow = func(_ balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 			for _, c := range cs {
 				if c.Engine == nd.engine.id {
 					return []placement.Candidate{c}, ""
@@ -74,8 +76,7 @@ func hang(_ http.ResponseWriter, r *http.Request) {
 
 func drop(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-// eachWay runs f for requests that take the fast path and the slow path, to an engine beside
-// the door and to one beside another.
+// eachWay runs f for each combination of fast or slow path and local or remote engine.
 func eachWay(t *testing.T, f func(s *site, at, owner *node)) {
 	for _, whole := range []bool{false, true} {
 		for _, far := range []bool{false, true} {
@@ -96,8 +97,8 @@ func eachWay(t *testing.T, f func(s *site, at, owner *node)) {
 
 func (nd *node) circuit() circuit.Status { return nd.door.Circuit("app") }
 
-// An engine that hangs costs five requests the time limit; the others hear so at once, no
-// session opens there, none moves, and the first answer ends it.
+// If an engine hangs, five requests time out and later ones fail immediately. No session opens on it or moves, and its first
+// response closes the circuit.
 func TestCircuitOfAHangingEngine(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -138,7 +139,7 @@ func TestCircuitOfAHangingEngine(t *testing.T) {
 			}
 			b.leaveConnections()
 		}
-		synctest.Wait() // a request is counted off after its last byte
+		synctest.Wait() // a request is unregistered after its last byte
 		if n := owner.door.Loads()[0].InFlight; n != 0 {
 			t.Errorf("%d requests are still counted", n)
 		}
@@ -160,7 +161,7 @@ func newcomers(s *site, at, not *node) {
 	}
 }
 
-// Where waiting costs nothing, sessions go on as before; only new ones stay away.
+// If an engine fails quickly, existing sessions still reach it. Only new sessions go elsewhere.
 func TestCircuitOfAnEngineThatHangsUp(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -189,7 +190,7 @@ func TestCircuitOfAnEngineThatHangsUp(t *testing.T) {
 	})
 }
 
-// Failures count in a row: an engine that answers some requests serves.
+// Only consecutive failures count, so an engine that serves some requests stays in use.
 func TestCircuitCountsInARow(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -213,7 +214,7 @@ func TestCircuitCountsInARow(t *testing.T) {
 	})
 }
 
-// The owner says no to doors that ask, whatever they know, and its own door knows why.
+// While the circuit is open, the owner refuses placement queries, and its own door reports the reason.
 func TestCircuitRefusesPlaces(t *testing.T) {
 	bubble(t, 1, func(s *site) {
 		s.change(func(set *Settings) { set.Traffic.HeadTimeout = 2 * time.Second })
@@ -224,10 +225,10 @@ func TestCircuitRefusesPlaces(t *testing.T) {
 			bs[i%2].get(nd, "/")
 			bs[i%2].leaveConnections()
 		}
-		if a := nd.door.owner.offer(SessionID{9}, "app", placement.Load{}, asking{}); a.OK || a.Reason != placement.CircuitOpen {
+		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); a.OK || a.Reason != placement.CircuitOpen {
 			t.Errorf("offer %+v", a)
 		}
-		c := nd.door.corrected(s.directory(nd), s.current(), "")[0]
+		c := nd.door.balancer.Engines(s.directory(nd), s.current().forBalancer(), "")[0]
 		if ok, why := placement.Eligible(c, placement.Request{}); ok || why != placement.CircuitOpen {
 			t.Errorf("eligible %v, %s", ok, why)
 		}
@@ -237,7 +238,7 @@ func TestCircuitRefusesPlaces(t *testing.T) {
 		}
 		b.leaveConnections()
 		time.Sleep(nd.circuit().Wait)
-		if a := nd.door.owner.offer(SessionID{9}, "app", placement.Load{}, asking{}); !a.OK {
+		if a := nd.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{}); !a.OK {
 			t.Errorf("half-open: %+v", a)
 		}
 	})
@@ -277,7 +278,7 @@ func TestCircuitHalfOpen(t *testing.T) {
 	})
 }
 
-// What is not the engine's fault, or is an answer, opens nothing.
+// The circuit stays closed for error responses and for failures that are not the engine's fault.
 func TestCircuitStaysClosed(t *testing.T) {
 	fail := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	cases := map[string]struct {
@@ -321,8 +322,8 @@ func TestCircuitStaysClosed(t *testing.T) {
 	}
 }
 
-// An engine that died and came back is another process: what was known of the first one is
-// forgotten, and its sessions are dealt with as those of a dead engine.
+// The circuit is reset when an engine dies, because its replacement is a new process. Its sessions are handled like those of any
+// dead engine.
 func TestCircuitOfTheDead(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -346,7 +347,7 @@ func TestCircuitOfTheDead(t *testing.T) {
 	})
 }
 
-// A client's key that leads to an engine whose circuit is open opens its session elsewhere.
+// If a client key maps to an engine whose circuit is open, its session opens elsewhere.
 func TestCircuitAndClientKeys(t *testing.T) {
 	eachWay(t, func(s *site, at, owner *node) {
 		bs := s.severalAt(at, owner, 2)
@@ -368,25 +369,25 @@ func TestCircuitAndClientKeys(t *testing.T) {
 	})
 }
 
-// Doors that do not know of circuits read "busy", and answer with 503.
+// An open circuit is sent as "busy", so that doors without circuit breakers respond with 503.
 func TestShutTravels(t *testing.T) {
 	w := httptest.NewRecorder()
 	p := &reply{w: w, r: httptest.NewRequest(http.MethodGet, "/", nil), now: time.Now}
-	p.refuse(&failure{refused: refusedBusy, circuitOpenFor: 1500 * time.Millisecond})
-	if got := w.Header().Get(fieldRefused); got != "engine_busy" {
+	p.refuse(&session.Failure{Refusal: session.RefusedBusy, CircuitOpenFor: 1500 * time.Millisecond})
+	if got := w.Header().Get(session.HeaderRefused); got != "engine_busy" {
 		t.Errorf("refused as %q", got)
 	}
 	f := refusalOf(&upstream.Response{Status: w.Code, Header: w.Header()})
-	act, page := decide(attempt{failure: *f, replayable: true})
-	if act != giveUp || page.Code != "engine_circuit_open" || page.retry != 1500*time.Millisecond || f.sent {
+	act, page := decide(attempt{Failure: *f, replayable: true})
+	if act != giveUp || page.Code != "engine_circuit_open" || page.RetryAfter != 1500*time.Millisecond || f.Sent {
 		t.Errorf("%v with %+v", act, page)
 	}
-	if act, _ = decide(attempt{failure: *f, replayable: true, opening: true}); act != moveSession {
+	if act, _ = decide(attempt{Failure: *f, replayable: true, opening: true}); act != moveSession {
 		t.Errorf("a session that opens: %v", act)
 	}
 }
 
-// What is evidence, and what is not.
+// TestOutcome checks which failures count against an engine.
 func TestOutcome(t *testing.T) {
 	live, gone := context.Background(), context.Background()
 	gone, leave := context.WithCancel(gone)
@@ -415,7 +416,7 @@ func TestOutcome(t *testing.T) {
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			if got := diagnose(c.ctx, c.err).outcome(); got != c.want {
+			if got := session.Diagnose(c.ctx, c.err).Outcome(); got != c.want {
 				t.Errorf("%v, want %v", got, c.want)
 			}
 		})

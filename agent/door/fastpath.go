@@ -3,45 +3,50 @@ package door
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"slices"
+	"strconv"
 	"sync"
+	"time"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// fastPath carries a request of an open session to its healthy engine, and the answer back, and
-// allocates nothing for it. It decides nothing: where something has to be decided, before the
-// request has gone out or after, the slow path gets the request as it was read, and how it failed
-// here.
+// fastPath proxies a request of an open session to a healthy engine without allocating. It makes no decisions. If one is needed,
+// before or after the request was sent, it hands the parsed request and any failure to the slow path.
 //
-// This file says which requests take the fast path, fastpath_head.go writes the request's head, and
-// fastpath_exchange.go and fastpath_body.go carry request and answer.
+// This file selects the requests and writes their headers. fastpath_exchange.go and fastpath_body.go send the request and copy the
+// response.
 type fastPath struct {
 	d *Door
 	c *serve.Conn
 	r *request
 
-	binding  binding // at the user's door only
-	node     peer.ID // of the engine; at the user's door only
-	nodeName string  // of that node, if responses show it
+	binding  balancer.Binding // set on the entry door only
+	node     peer.ID          // the engine's node; set on the entry door only
+	nodeName string           // that node's name, if responses show it
 	pool     *upstream.Pool
-	engine   *ownedEngine   // at the owner only
-	row      *row           // at the owner only: a request of it is counted
-	permit   circuit.Permit // of the engine's circuit; with row
-	replied  bool           // the engine has answered; with row
-	opens    bool           // the request may open its document; with row
-	pausing  bool           // the answer has begun, and more of it is waited for
+	engine   *session.LocalEngine // set on the owner only
+	row      *session.Session     // the session in which the request is counted; set on the owner only
+	permit   circuit.Permit       // from the engine's circuit breaker; set on the owner only
+	replied  bool                 // the engine has responded; set on the owner only
+	opens    bool                 // the request may be the session's first for its document; set on the owner only
+	pausing  bool                 // the response has begun, and the door is waiting for more of it
 
-	out      []byte // what is written next
-	head     int    // the length of the request's head in out
-	caching  []byte // the engine's Cache-Control, where the answer is kept private
-	answered answered
-	cause    error    // why the answer was cut short
-	failure  *failure // for the slow path; nil when no engine can have seen the request
+	out     []byte // write buffer
+	head    int    // length of the request's header section in out
+	caching []byte // the engine's Cache-Control value, if the response must be private
+	result  result
+	cause   error            // why the response was truncated
+	failure *session.Failure // for the slow path; nil when no engine can have seen the request
 }
 
 var fastPaths = sync.Pool{New: func() any { return &fastPath{out: make([]byte, 0, gatherSize+gatherSlack)} }}
@@ -60,125 +65,124 @@ func (x *fastPath) free() {
 	fastPaths.Put(x)
 }
 
-// passUsers passes a request of a user on, if it is simple. When it returns false the slow path has
-// to answer, with what became of the attempt.
-func (d *Door) passUsers(c *serve.Conn, r *request) (done bool, f *failure) {
+// tryFastPath tries to serve a user's request on the fast path. If done is false, the slow path must serve it, starting from the
+// failure f, if any.
+func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	b, ok := d.bound(r)
 	if !ok {
 		return false, nil
 	}
 	x := d.newFastPath(c, r)
 	defer x.free()
-	x.binding, x.node = b, b.engine.Node()
+	x.binding, x.node = b, b.Engine.Node()
 	if r.set.ShowNode {
 		x.nodeName = d.nodeName(x.node) // a node that is removed while it serves the request has no name afterwards
 	}
 	d.metrics.inFlight.Inc()
 	defer d.metrics.inFlight.Dec()
 	if x.node == d.cfg.Self {
-		if !x.enter(b.session, d.owner.engines[b.engine.Name()], r.client.addr) {
+		if !x.enter(b.Session, d.owner.Engines[b.Engine.Name()], r.client.addr) {
 			return false, nil
 		}
 		defer x.leave()
-		done = x.pass((*fastPath).headToEngine)
+		done = x.forward((*fastPath).headToEngine)
 	} else {
 		if x.pool = d.peers.To(x.node); !x.reachable() {
 			return false, nil
 		}
-		done = x.pass((*fastPath).headToOwner)
+		done = x.forward((*fastPath).headToOwner)
 	}
 	if done {
 		d.metrics.fastPath.Inc()
 		x.logBroken()
-		x.answered.engine, x.answered.session = b.engine, b.session
-		r.rememberCookies(cookie.Token{Session: b.session, Engine: b.engine, Issued: b.issued, Moves: b.moves})
-		d.account(r, &x.answered)
+		x.result.engine, x.result.session = b.Engine, b.Session
+		r.rememberCookies(cookie.Token{Session: b.Session, Engine: b.Engine, Issued: b.Issued, Moves: b.Moves})
+		d.recordResult(r, &x.result)
 	}
 	return done, x.failure
 }
 
-// bound is the session of a request that is simple; false when it is not, or there is something to
-// be decided.
-func (d *Door) bound(r *request) (binding, bool) {
+// bound returns the request's session and reports whether the request qualifies for the fast path.
+func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	set, most := r.set, r.set.Traffic.MaxBodyBytes
 	switch {
 	case r.target != toEngine, r.refused != nil, !r.plain(), most > 0 && r.ContentLength > most:
-		return binding{}, false
+		return balancer.Binding{}, false
 	case set.Compress && (r.acceptsGzip() || r.hasMarkedTag()):
-		return binding{}, false
-	case set.AccessLog == AccessAll, r.sampled, set.Session.Scope != ScopeBrowser, d.moves.any():
-		return binding{}, false
+		return balancer.Binding{}, false
+	case set.AccessLog == AccessAll, r.sampled, set.Session.Scope != ScopeBrowser, d.moves.Any():
+		return balancer.Binding{}, false
 	case set.private() && slices.ContainsFunc(set.Application.Answer, func(c HeaderChange) bool { return isForCaches([]byte(c.name)) }):
-		return binding{}, false
+		return balancer.Binding{}, false
 	}
 	t, ok := d.sessionOf(r, set.sessionCookie())
-	return binding{session: t.Session, engine: t.Engine, issued: t.Issued, moves: t.Moves}, ok && set.has(t.Engine)
+	return balancer.Binding{Session: t.Session, Engine: t.Engine, Issued: t.Issued, Moves: t.Moves}, ok && set.has(t.Engine)
 }
 
-// passAgents is passUsers for requests that other agents bring.
-func (d *Door) passAgents(c *serve.Conn, r *request) (done bool, f *failure) {
+// tryAgentFastPath is tryFastPath for requests from other agents.
+func (d *Door) tryAgentFastPath(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	id, ok := r.claim.bound()
 	if !ok || r.target != toEngine || !r.plain() {
 		return false, nil
 	}
 	x := d.newFastPath(c, r)
 	defer x.free()
-	x.binding.session = id
-	if !x.enter(id, d.owner.engines[string(r.claim.engine)], clientAddr{text: r.claim.client}) {
+	x.binding.Session = id
+	if !x.enter(id, d.owner.Engines[string(r.claim.engine)], session.ClientAddr{Text: r.claim.client}) {
 		return false, nil
 	}
 	defer x.leave()
-	if done = x.pass((*fastPath).headFromAgent); done {
+	if done = x.forward((*fastPath).headFromAgent); done {
 		x.logBroken()
 	}
 	return done, x.failure
 }
 
-// reachable reports whether the owner of the session is as it should be.
+// reachable reports whether the session's owner is directly reachable.
 func (x *fastPath) reachable() bool {
 	dir := x.d.cfg.Directory()
-	if dir == nil || x.d.isLost(dir, x.node) {
+	if dir == nil || x.d.peers.IsLost(dir, x.node) {
 		return false
 	}
-	s, _ := x.d.peerWatch.of(x.node)
-	return s == reachable
+	s, _ := x.d.peers.Reach(x.node)
+	return s == peers.Reachable
 }
 
-// enter counts the request of a session that is open here.
-func (x *fastPath) enter(id SessionID, e *ownedEngine, addr clientAddr) bool {
+// enter registers the request with its local session. It returns false if the slow path must take over.
+func (x *fastPath) enter(id session.ID, e *session.LocalEngine, addr session.ClientAddr) bool {
 	if e == nil {
 		return false
 	}
 	if health, _ := e.Health(); health == peer.Dead {
 		return false
 	}
-	turn, closed := e.circuit.Closed()
+	turn, closed := e.Circuit.Closed()
 	if !closed {
 		return false
 	}
 	user, document := x.r.user, x.r.document
-	var by shownPass
+	var by session.SignInRef
 	if claim := &x.r.claim; x.r.conn.agent != "" {
-		user, document, by.lent = claim.user, claim.document, true
-		if claim.pass.id != 0 {
-			by.mark = &claim.pass
+		user, document, by.Borrowed = claim.user, claim.document, true
+		if claim.pass.ID != 0 {
+			by.SignIn = &claim.pass
 		}
 	} else if k := x.r.signedIn; k != nil {
-		by.mark = k.mark
+		by.SignIn = k.mark
 	}
-	r, noted := x.d.owner.table.enterKnown(id, e, x.r.began.UnixNano(), addr, user, document, by)
+	r, noted := x.d.owner.EnterKnown(id, e, x.r.began.UnixNano(), addr, user, document, by)
 	if r == nil {
 		return false
 	}
 	if !noted {
-		x.d.owner.table.note(r, string(document), addr.parse())
+		x.d.owner.Note(r, string(document), addr.Parse())
 		x.opens = len(document) > 0
 	}
-	x.engine, x.row, x.pool, x.permit = e, r, e.pool, turn
+	x.engine, x.row, x.pool, x.permit = e, r, e.Pool, turn
 	return true
 }
 
-// recordOpening tells that the engine has answered for the document that the request names.
+// recordOpening records that the engine has served the requested document.
 func (x *fastPath) recordOpening() {
 	document := x.r.document
 	if x.r.conn.agent != "" {
@@ -187,27 +191,27 @@ func (x *fastPath) recordOpening() {
 	x.d.recordOpening(x.row, string(document))
 }
 
-func (x *fastPath) leave() { x.d.owner.table.leave(x.row, x.d.cfg.Now().UnixNano(), x.replied) }
+func (x *fastPath) leave() { x.d.owner.Leave(x.row, x.d.cfg.Now().UnixNano(), x.replied) }
 
-// logBroken counts and logs an answer that was cut short.
+// logBroken counts and logs a truncated response.
 func (x *fastPath) logBroken() {
 	if x.cause == nil {
 		return
 	}
-	x.answered.broken = true
-	kind, engine := "answer_cut", x.binding.engine
+	x.result.broken = true
+	kind, engine := "answer_cut", x.binding.Engine
 	if isClientError(x.cause) {
 		kind = "client_gone"
 	}
 	if x.row != nil {
-		engine = x.engine.id
+		engine = x.engine.ID
 	}
-	x.d.cutShort(engine, kind, x.cause)
+	x.d.recordTruncated(engine, kind, x.cause)
 }
 
-// fallBack leaves the request to the slow path. f is how the attempt failed; nil when no engine can
-// have seen the request. It returns false, as pass then does.
-func (x *fastPath) fallBack(f *failure) bool {
+// fallBack hands the request to the slow path. f is the failure, or nil if no engine can have seen the request. It always returns
+// false, for the caller to return.
+func (x *fastPath) fallBack(f *session.Failure) bool {
 	if x.r.ContentLength > 0 {
 		x.c.GiveBody(bytes.Clone(x.out[x.head:]))
 	}
@@ -221,9 +225,91 @@ func (x *fastPath) fallBackFrom(err error, stale bool) bool {
 	if stale && (idempotent(x.r.Method) || isNotSent(err)) {
 		return x.fallBack(nil)
 	}
-	f := diagnose(context.Background(), err)
+	f := session.Diagnose(context.Background(), err)
 	if x.row == nil {
-		f = f.ofOwner()
+		f = f.ForOwner()
 	}
 	return x.fallBack(f)
+}
+
+// headToEngine appends the header section of a user's request to a local engine.
+func (x *fastPath) headToEngine(dst []byte) []byte {
+	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
+	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:8])
+	dst = appendText(dst, "\r\n"+fieldDoor+": ", x.d.nodeName(x.d.cfg.Self))
+	return x.appendEnd(dst)
+}
+
+// headToOwner appends the header section of a request to a remote owner, including the claim.
+func (x *fastPath) headToOwner(dst []byte) []byte {
+	dst = http1.AppendRequestLine(dst, x.r.Request)
+	dst = append(append(append(dst, "Host: "...), x.r.Host...), '\r', '\n')
+	dst = x.r.appendFields(dst)
+	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:])
+	dst = appendText(dst, "\r\n"+fieldEngine+": ", x.binding.Engine.Name())
+	dst = appendText(dst, "\r\n"+fieldDoor+": ", x.d.nodeName(x.d.cfg.Self))
+	if age := int64(x.d.age(x.binding.Issued) / time.Second); age > 0 {
+		dst = strconv.AppendInt(append(dst, "\r\n"+fieldAge+": "...), age, 10)
+	}
+	if len(x.r.document) > 0 {
+		dst = appendQueryEscaped(append(dst, "\r\n"+fieldDocument+": "...), x.r.document)
+	}
+	if len(x.r.user) > 0 {
+		dst = appendQueryEscaped(append(dst, "\r\n"+fieldUser+": "...), x.r.user)
+	}
+	if m := x.r.sessionSignIn(); m.ID != 0 {
+		mark := m.Bytes()
+		dst = hex.AppendEncode(append(dst, "\r\n"+fieldPass+": "...), mark[:])
+	}
+	dst = append(append(dst, "\r\n"+fieldClient+": "...), x.r.client.addr.Text...)
+	return x.appendEnd(dst)
+}
+
+// headFromAgent appends the header section of another agent's request to a local engine.
+func (x *fastPath) headFromAgent(dst []byte) []byte {
+	dst = x.r.appendFields(x.appendHost(http1.AppendRequestLine(dst, x.r.Request)))
+	dst = hex.AppendEncode(append(dst, fieldSession+": "...), x.binding.Session[:8])
+	if door := x.r.claim.door; len(door) > 0 {
+		dst = append(append(dst, "\r\n"+fieldDoor+": "...), door...)
+	}
+	return x.appendEnd(dst)
+}
+
+// appendHost appends the Host header for a local engine.
+func (x *fastPath) appendHost(dst []byte) []byte {
+	dst = append(dst, "Host: "...)
+	if host := x.engine.HostHeader(); host != "" {
+		dst = append(dst, host...)
+	} else {
+		dst = append(dst, x.r.Host...)
+	}
+	return append(dst, '\r', '\n')
+}
+
+// appendEnd ends the last header line, adds Content-Length as upstream.Request would, and ends the header section.
+func (x *fastPath) appendEnd(dst []byte) []byte {
+	dst = append(dst, '\r', '\n')
+	switch n := x.r.ContentLength; {
+	case n > 0:
+		dst = http1.AppendLength(dst, n)
+	case needsZeroLength(x.r.Method):
+		dst = http1.AppendLength(dst, 0)
+	}
+	return http1.AppendEnd(dst)
+}
+
+// needsZeroLength reports whether a method usually has a body, so that an empty one needs Content-Length: 0 (RFC 9110 8.6).
+func needsZeroLength(method []byte) bool {
+	switch string(method) {
+	case "POST", "PUT", "PATCH":
+		return true
+	}
+	return false
+}
+
+func appendText(dst []byte, name, value string) []byte {
+	if value == "" {
+		return dst
+	}
+	return append(append(dst, name...), value...)
 }

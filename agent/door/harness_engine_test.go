@@ -10,13 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// fakeEngine is an application server beside a node. It remembers requests by the
-// session that the door names, as a real one would by its own cookie.
+// fakeEngine is a node's engine. It tracks requests by the door's session header, as a real engine would by its own cookie.
 type fakeEngine struct {
 	id   peer.EngineID
 	name string
@@ -35,7 +36,7 @@ type fakeEngine struct {
 	total  int
 	last   *http.Request
 	dials  int
-	handle http.HandlerFunc // instead of the usual answer
+	handle http.HandlerFunc // replaces the default handler
 	raw    func(net.Conn)   // instead of HTTP
 }
 
@@ -78,7 +79,7 @@ func (e *fakeEngine) stop() {
 	server, l := e.server, e.listen
 	e.mu.Unlock()
 	_ = server.Close()
-	_ = l.Close() // a raw one's
+	_ = l.Close() // needed if raw is set
 	e.wait.Wait()
 }
 
@@ -140,10 +141,10 @@ func (e *fakeEngine) Dial(ctx context.Context) (net.Conn, error) {
 	return c, err
 }
 
-// seen is what the engine says of a request.
+// seen is the engine's default response, which describes the request.
 type seen struct {
 	Engine string
-	Hits   int // of this session here
+	Hits   int // requests of this session on this engine
 	Path   string
 	Host   string
 	Header http.Header
@@ -176,4 +177,25 @@ func (e *fakeEngine) requests() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.total
+}
+
+// siteRules implements Rules with the site's current narrow function.
+type siteRules struct{ *site }
+
+func (r siteRules) Narrow(q balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+	r.mu.Lock()
+	narrow := r.narrow
+	r.mu.Unlock()
+	if narrow == nil {
+		return cs, ""
+	}
+	return narrow(q, cs)
+}
+
+func (r siteRules) Names(string) []string { return nil }
+
+func (r siteRules) Refused(by string, _ balancer.FilterRequest) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ruledOut = append(r.ruledOut, by)
 }

@@ -9,6 +9,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"reflect"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,10 +18,11 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/wire/wiretest"
 )
 
-// streamConn is a client of HTTP/2 that says what others would not. It asks for one thing at a time.
+// streamConn is an HTTP/2 client that can send invalid requests. It sends one request at a time.
 type streamConn struct {
 	net.Conn
 	frames *http2.Framer
@@ -28,7 +31,7 @@ type streamConn struct {
 	last   uint32
 }
 
-// errRefused is a request that the door ended as malformed, with its stream or its connection.
+// errRefused means that the door reset the stream or closed the connection because the request was malformed.
 var errRefused = errors.New("refused without an answer")
 
 func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn {
@@ -47,7 +50,7 @@ func dialStreams(tb testing.TB, p *pair, at int, config *tls.Config) *streamConn
 	return c
 }
 
-// ask makes a request and returns its answer: the status, and the head. errRefused stands for all ways to say that it is malformed.
+// ask sends a request and returns the status and headers of the response, or errRefused.
 func (c *streamConn) ask(s wiretest.Stream) (int, *http2.MetaHeadersFrame, error) {
 	if c.last++; c.last%2 == 0 {
 		c.last++
@@ -85,7 +88,7 @@ func (c *streamConn) ask(s wiretest.Stream) (int, *http2.MetaHeadersFrame, error
 			if status == 0 {
 				return 0, nil, errRefused
 			}
-			return status, head, nil // it does not want the rest of the body
+			return status, head, nil // the door does not want the rest of the body
 		}
 	}
 }
@@ -110,16 +113,16 @@ func (c *streamConn) send(s wiretest.Stream) error {
 }
 
 // get is a request without a body.
-func get(target string, fields ...corpus.Field) wiretest.Stream {
+func get(target string, fields ...wiretest.Field) wiretest.Stream {
 	return wiretest.Stream{Head: append([]wiretest.Field{
 		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":authority", Value: "app"}, {Name: ":path", Value: target},
 	}, fields...)}
 }
 
-// http2Port is where doors of a site speak HTTP/2 without TLS, which takes nothing but time there.
+// http2Port is where the doors of a site serve HTTP/2. It omits TLS, which would only slow down the tests.
 const http2Port = ":81"
 
-// serveHTTP2 has a door speak HTTP/2 with all who come, until it closes.
+// serveHTTP2 serves HTTP/2 on l until the door closes.
 func serveHTTP2(d *Door, l net.Listener) {
 	server := d.newHTTP2Server()
 	go func() {
@@ -138,7 +141,7 @@ func serveHTTP2(d *Door, l net.Listener) {
 	}
 }
 
-// bothProtocols are spoken by a browser: HTTP/1.1 for WebSockets, and HTTP/2.
+// bothProtocols is a transport that uses HTTP/1.1 for WebSockets and HTTP/2 otherwise.
 type bothProtocols struct{ one, two *http.Transport }
 
 func (s *site) bothProtocols() bothProtocols {
@@ -162,4 +165,48 @@ func (b bothProtocols) RoundTrip(r *http.Request) (*http.Response, error) {
 func (b bothProtocols) CloseIdleConnections() {
 	b.one.CloseIdleConnections()
 	b.two.CloseIdleConnections()
+}
+
+// TestOverHTTP2 reruns the tests of sessions, applications, sign-in, grants and headers with HTTP/2 browsers. The harness detects
+// this from the test's name.
+func TestOverHTTP2(t *testing.T) {
+	// These tests simulate hours or send many requests. The default tier runs them over HTTP/1.1 only.
+	long := []func(*testing.T){
+		TestFormOfAnotherHost, TestGroupsAtOtherHosts, TestGroupsOfAPass, TestIdleAndLife, TestLookAgain, TestRecheck,
+		TestRecheckAtOtherHosts, TestRefusedAtOtherHosts, TestSignedInFastPath, TestTwoApplications,
+	}
+	runAgain(t, testtier.Size(nil, long)...)
+	runAgain(t,
+		TestAccountsThatNobodyAllowed, TestAdmission, TestAnotherUserGetsAnotherSession, TestAnswerOfAnotherBrowser,
+		TestAnswerTakenTwice, TestAnswersGoToThisSiteAlone, TestApplicationWithItsOwnSignIn, TestBackToThisHost, TestBusyIsNotIdle,
+		TestClientKey, TestClientKeyAtTwoApplications, TestCloseSession, TestClosedApplication, TestCompression, TestCookieOfAnotherApplication,
+		TestCookiesAtTheDoor, TestCookiesOfDeadSessionsAreCleared, TestCookiesOfOtherSessionsAreHeldBack,
+		TestDocumentCookiesAreBounded, TestDocumentScope, TestDocumentScopeOfAnApplication, TestDraining, TestEngineFull,
+		TestEnginesLearnOfSignIns, TestEnginesSetNoPass, TestExplainNamesTheApplication, TestFormsOfThePortal,
+		TestForwardedHostIsAHost, TestGrantsOfOneApplication, TestGuardsOfApplications, TestHSTSSubdomains, TestHostBehindProxy,
+		TestIdentityInTrailers, TestKeysOfPasses, TestLeave, TestMadeUpCodes, TestMaintenance, TestMethods, TestNoHostIsAsked,
+		TestNoLongerAllowed, TestNoSeatSaysWhy, TestNobodyAnswersInTime, TestNobodyBecomesSomebody, TestNotReady,
+		TestOpenOnesEndWithTheirGrant, TestOtherHostsWithoutCookies, TestOwnerRestartAdopts, TestPassAtOneHost,
+		TestPassOfAnotherHost, TestPlantedLogin, TestPlantedPass, TestPortalShowsWhatOpens, TestPrefix, TestProviderDown, TestPublicKeys,
+		TestRateLimit, TestRedirectsToTheEngine, TestRequestsFromOtherSites, TestReservations,
+		TestRestartKeepsUsersApart, TestResultUsedTwice, TestRuleBindsNewSessions, TestRuleLeavesNone, TestRulesSeeTheUser,
+		TestServiceAloneNamesUsers, TestServiceAway, TestServiceDecides, TestGroupsOfAService,
+		TestSessionBehindTLS, TestSessionsOfSignIns, TestSharedCachesKeepNothing, TestSignInAsSomebodyElse, TestSignInAtOtherHosts,
+		TestSignInAtTheDoor, TestSignOut, TestSignOutOfAllHosts, TestSignOutPages, TestSignOutWithClientKeys,
+		TestSignedOutAndInAgain, TestSpellings, TestSpread, TestStickyAcrossDoors, TestTabsKeepTheirEnginesSessions,
+		TestTabsOfANewBrowser, TestThreeTries, TestTimeLimitOfAnApplication, TestTokensAreCheckedOnce, TestUserOfAProxy,
+		TestUsersEndTheirSessions, TestUsersOfAHeader, TestWebSocketCookies, TestWebSocketsFromAnotherApplication,
+		TestWhereThePortalIs, TestWhoIsAskedToSignIn,
+		TestPasswordForm, TestForgedForm, TestGuesses,
+		TestAnswerCutShort, TestNoContinueInsideAnAnswer, TestTargetTooLong,
+	)
+}
+
+// runAgain runs tests as subtests under their own names.
+func runAgain(t *testing.T, tests ...func(*testing.T)) {
+	t.Helper()
+	for _, test := range tests {
+		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
+		t.Run(name[strings.LastIndexByte(name, '.')+1:], test)
+	}
 }

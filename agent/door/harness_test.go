@@ -23,6 +23,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -30,8 +34,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// site is a cluster of doors in memory, each with an engine beside it. Time is
-// fake: everything runs in one bubble.
+// site is an in-memory cluster of doors, each with one engine. It runs in a synctest bubble, so time is fake.
 type site struct {
 	t     *testing.T
 	net   *memnet.Net
@@ -41,22 +44,22 @@ type site struct {
 
 	mu       sync.Mutex
 	settings *Settings
-	narrow   func(FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
-	ruledOut []string                                                                   // by rules that left nothing
-	admit    Admit
+	narrow   func(balancer.FilterRequest, []placement.Candidate) ([]placement.Candidate, string) // the rules; nil for none
+	ruledOut []string                                                                            // the rules that excluded all engines
+	admit    session.Admit
 	status   map[peer.ID]peer.Status // what gossip says; alive by default
 	state    map[peer.ID]peer.State
 	reports  map[peer.EngineID]peer.EngineLoad
 	reported map[peer.ID]time.Time
-	noView   bool                 // doors know no cluster yet
+	noView   bool                 // the doors have no directory yet
 	access   bytes.Buffer         // the access log of the first node
 	out      bytes.Buffer         // the same in the combined form
 	whole    atomic.Bool          // nothing takes the fast path
 	registry *prometheus.Registry // of the first node
 	tick     chan struct{}
 	wait     sync.WaitGroup
-	http2    bool // browsers speak it; see TestOverHTTP2
-	trunks   bool // doors take them whenever they can; see TestOverTrunks
+	http2    bool // browsers use HTTP/2; see TestOverHTTP2
+	trunks   bool // doors use trunks whenever possible; see TestOverTrunks
 
 	configure func(*node, *Config)
 }
@@ -65,7 +68,7 @@ type peerDialer = func(context.Context, peer.ID) (net.Conn, error)
 
 const trunkPort = ":14748"
 
-// agentsFunc answers other agents in place of a door's own handler, inner.
+// agentsFunc intercepts requests from other agents. inner is the door's own handler.
 type agentsFunc func(inner http.Handler, w http.ResponseWriter, r *http.Request)
 
 type node struct {
@@ -77,11 +80,11 @@ type node struct {
 	engine *fakeEngine
 	cancel context.CancelFunc
 	done   chan error
-	agents atomic.Pointer[agentsFunc] // nil: the door's own
-	ahead  atomic.Int64               // its wall clock, nanoseconds
+	agents atomic.Pointer[agentsFunc] // nil to use the door's own handler
+	ahead  atomic.Int64               // offset of the wall clock, in nanoseconds
 
 	// These are guarded by the site's lock.
-	signals    placement.Signals // what the agent observes beside the door's own measurements
+	signals    placement.Signals // load signals other than the door's own measurements
 	gauge      placement.Gauge
 	unmeasured bool // it reports like an older agent
 }
@@ -92,7 +95,7 @@ func bubble(t *testing.T, n int, f func(s *site)) {
 	bubbleWith(t, n, func(*node, *Config) {}, f)
 }
 
-// bubbleWith lets configure see the configuration of each door.
+// bubbleWith is like bubble but lets configure modify each door's configuration.
 func bubbleWith(t *testing.T, n int, configure func(*node, *Config), f func(s *site)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -178,11 +181,11 @@ func (s *site) start(nd *node) {
 			},
 			Dial: dial(":14747"), Trunks: listen(trunkPort), DialTrunk: dial(trunkPort),
 		},
-		Local:     []Engine{nd.engine},
-		Directory: func() *Directory { return s.directory(nd) },
+		Local:     []session.Engine{nd.engine},
+		Directory: func() *peers.Directory { return s.directory(nd) },
 		Settings:  s.current,
 		Keys:      func() []Key { s.mu.Lock(); defer s.mu.Unlock(); return s.keys },
-		Admit: func(ctx context.Context, o Opening) error {
+		Admit: func(ctx context.Context, o session.Opening) error {
 			s.mu.Lock()
 			admit := s.admit
 			s.mu.Unlock()
@@ -215,7 +218,7 @@ func (s *site) start(nd *node) {
 	d.servers.agents.Answer = func(c *serve.Conn, q *http1.Request) {
 		answer := nd.agents.Load()
 		if answer == nil && !s.whole.Load() {
-			d.answerAgent(c, q)
+			d.handleAgent(c, q)
 			return
 		}
 		d.active.enter()
@@ -231,7 +234,7 @@ func (s *site) start(nd *node) {
 	}
 	d.servers.users.Answer = func(c *serve.Conn, q *http1.Request) {
 		if !s.whole.Load() {
-			d.answerUser(c, q)
+			d.handleUser(c, q)
 			return
 		}
 		d.active.enter()
@@ -296,7 +299,7 @@ func (s *site) operator(nd *node, st peer.State) {
 	s.mu.Unlock()
 }
 
-// report lets the load reports of all nodes arrive.
+// report delivers the load reports of all nodes.
 func (s *site) report() {
 	s.mu.Lock()
 	nodes := slices.Clone(s.nodes)
@@ -306,7 +309,7 @@ func (s *site) report() {
 	}
 }
 
-// reportOne lets the load report of one node arrive.
+// reportOne delivers the load report of one node.
 func (s *site) reportOne(nd *node) {
 	s.mu.Lock()
 	d := nd.door
@@ -322,13 +325,13 @@ func (s *site) reportOne(nd *node) {
 	s.reports[nd.engine.id], s.reported[nd.id] = l, time.Now()
 }
 
-func (s *site) directory(self *node) *Directory {
+func (s *site) directory(self *node) *peers.Directory {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.noView {
 		return nil
 	}
-	dir := &Directory{Nodes: map[peer.ID]NodeInfo{}, Documents: map[peer.EngineID][]string{}}
+	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}}
 	for _, nd := range s.nodes {
 		status, state := s.status[nd.id], s.state[nd.id]
 		if status == "" || nd == self {
@@ -337,7 +340,7 @@ func (s *site) directory(self *node) *Directory {
 		if state == "" {
 			state = peer.StateActive
 		}
-		dir.Nodes[nd.id] = NodeInfo{Name: nd.name, Status: status, State: state, Addr: nd.ip, Reported: s.reported[nd.id]}
+		dir.Nodes[nd.id] = peers.NodeInfo{Name: nd.name, Status: status, State: state, Addr: nd.ip, Reported: s.reported[nd.id]}
 		l := s.reports[nd.engine.id]
 		if l.Health == "" {
 			l.Health = peer.Healthy
@@ -351,8 +354,7 @@ func (s *site) directory(self *node) *Directory {
 	return dir
 }
 
-// kill ends a node as a power cut does: agent and engine. What Run says of a
-// listener that is gone is of no interest.
+// kill stops a node's agent and engine as a power failure would. It ignores Run's error about the lost listener.
 func (s *site) kill(nd *node) {
 	s.net.Reset(nd.host)
 	nd.cancel()
@@ -372,7 +374,7 @@ func (nd *node) stop(t *testing.T) {
 	nd.cancel = nil
 }
 
-// freezeReports lets load reports arrive when the test says so only.
+// freezeReports stops the periodic load reports, so that the test controls them.
 func (s *site) freezeReports() {
 	if s.tick != nil {
 		close(s.tick)
@@ -387,7 +389,7 @@ func (s *site) close() {
 		nd.stop(s.t)
 		nd.engine.stop()
 	}
-	time.Sleep(time.Second) // net/http lingers half of it after it has refused a request
+	time.Sleep(time.Second) // net/http lingers for half a second after refusing a request
 }
 
 // sessions counts the sessions of all owners.
@@ -404,7 +406,7 @@ type browser struct {
 	s       *site
 	cookies map[string]string
 	client  *http.Client
-	host    string // of what is asked; "" is the door's address, or for do app.example.test
+	host    string // the Host header; "" means the door's address, or app.example.test in do
 }
 
 func (s *site) browser() *browser {
@@ -425,9 +427,9 @@ type answer struct {
 	status int
 	header http.Header
 	body   string
-	seen   seen // when it is the engine's usual one
+	seen   seen // set for the engine's default response
 	code   string
-	last   bool // of its connection
+	last   bool // the connection closes after this response
 }
 
 // do sends a request to a node's door and keeps the cookies that come back.
@@ -460,12 +462,12 @@ func (b *browser) do(nd *node, method, path, body string, fields ...string) (ans
 		}
 	}
 	raw, err := io.ReadAll(resp.Body)
-	a := answer{status: resp.StatusCode, header: resp.Header, body: string(raw), code: resp.Header.Get(fieldError), last: resp.Close}
+	a := answer{status: resp.StatusCode, header: resp.Header, body: string(raw), code: resp.Header.Get(page.HeaderError), last: resp.Close}
 	_ = json.Unmarshal(raw, &a.seen)
 	return a, err
 }
 
-// request is a GET with the browser's cookies, to be sent by hand.
+// request returns a GET with the browser's cookies, for the caller to send.
 func (b *browser) request(nd *node, path string) *http.Request {
 	r, err := http.NewRequest(http.MethodGet, "http://"+nd.ip+path, nil)
 	if err != nil {
@@ -477,7 +479,7 @@ func (b *browser) request(nd *node, path string) *http.Request {
 	return r
 }
 
-// get is do for what must be answered.
+// get sends a GET and fails the test if there is no response.
 func (b *browser) get(nd *node, path string, fields ...string) answer {
 	b.s.t.Helper()
 	a, err := b.do(nd, http.MethodGet, path, "", fields...)
@@ -487,7 +489,7 @@ func (b *browser) get(nd *node, path string, fields ...string) answer {
 	return a
 }
 
-// ok is get for what must be answered with 200 by an engine.
+// ok is like get but requires status 200 from an engine.
 func (b *browser) ok(nd *node, path string, fields ...string) answer {
 	b.s.t.Helper()
 	a := b.get(nd, path, fields...)
@@ -497,7 +499,7 @@ func (b *browser) ok(nd *node, path string, fields ...string) answer {
 	return a
 }
 
-// raw writes bytes to a door and reads one answer.
+// raw writes bytes to a door and reads one response.
 func (s *site) raw(nd *node, request string) (answer, error) {
 	c, err := s.users.DialContext(context.Background(), "tcp", nd.ip+":80")
 	if err != nil {
@@ -514,12 +516,12 @@ func (s *site) raw(nd *node, request string) (answer, error) {
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
-	a := answer{status: resp.StatusCode, header: resp.Header, body: string(b), code: resp.Header.Get(fieldError)}
+	a := answer{status: resp.StatusCode, header: resp.Header, body: string(b), code: resp.Header.Get(page.HeaderError)}
 	_ = json.Unmarshal(b, &a.seen)
 	return a, err
 }
 
-// node by engine name.
+// named returns the node with the given name.
 func (s *site) named(name string) *node {
 	for _, nd := range s.nodes {
 		if nd.name == name {
@@ -530,7 +532,7 @@ func (s *site) named(name string) *node {
 	return nil
 }
 
-// others are the nodes but nd.
+// others returns all nodes except nd.
 func (s *site) others(nd *node) []*node {
 	var out []*node
 	for _, o := range s.nodes {
@@ -553,3 +555,37 @@ func prefixes(ss ...string) []netip.Prefix {
 	}
 	return out
 }
+
+// The values that the tests expect package session to use.
+const (
+	maxRowDocuments = 16
+	reservationLife = 2 * time.Second
+)
+
+// The values that the tests expect package peers to use.
+const (
+	warmFor       = 40 * time.Second
+	watchInterval = 100 * time.Millisecond
+)
+
+// The values that the tests expect package balancer to use.
+const (
+	maxCalls        = 2
+	maxQueryEngines = 16
+	maxBatch        = 64
+)
+
+// The values that the tests expect package signin to use.
+const (
+	failuresAtOnce = 20
+	frameWord      = "sign-in/frame"
+	guessPause     = 31 * time.Minute
+	guessesAtOnce  = 5
+	maxForm        = 16384
+	maxPosted      = 524288
+	maxTries       = 3
+	postedLife     = time.Minute
+	signOutRetry   = 5 * time.Second
+	strictGrace    = 10 * time.Minute
+	windowWord     = "sign-in/window"
+)

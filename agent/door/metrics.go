@@ -8,41 +8,41 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/node/stats"
 )
 
-// metrics are the door's counters. Labels are from closed lists, or names of rules and of
-// the engines beside this agent.
+// metrics are the door's Prometheus metrics. Label values come from fixed lists or are names of rules and local engines.
 type metrics struct {
-	requests     *prometheus.CounterVec // class
-	classes      [6]prometheus.Counter  // of requests, by the first digit; 0 for none
-	refused      *prometheus.CounterVec // reason
-	placements   *prometheus.CounterVec // result
-	ruledOut     *prometheus.CounterVec // rule
-	failures     *prometheus.CounterVec // kind
+	requests     *prometheus.CounterVec // by status class
+	classes      [6]prometheus.Counter  // the children of requests, by the first digit of the status; 0 for no response
+	refused      *prometheus.CounterVec // by reason
+	placements   *prometheus.CounterVec // by result
+	ruledOut     *prometheus.CounterVec // by rule
+	failures     *prometheus.CounterVec // by kind
 	moves        prometheus.Counter
 	relays       prometheus.Counter
-	silent       *prometheus.CounterVec // standing
+	silent       *prometheus.CounterVec // by reachability
 	fastPath     prometheus.Counter
 	inFlight     prometheus.Gauge
 	websockets   prometheus.Gauge
 	idleWarnings prometheus.Counter
-	asks         prometheus.Histogram
+	queries      prometheus.Histogram
 	seconds      prometheus.Histogram
 	total        totals
 }
 
-// totals are the same counts once more, for Door.Counters: what Prometheus counts cannot be read
-// back.
+// totals duplicates some counts for Door.Counters, because Prometheus counters cannot be read back.
 type totals struct {
-	answers    stats.Answers // requests, but for WebSockets
-	websockets atomic.Uint64 // that have ended
+	answers    stats.Answers // requests other than WebSockets
+	websockets atomic.Uint64 // WebSockets that have ended
 	failures   atomic.Uint64 // requests with a status of 500 or more
 
 	moves, placements atomic.Uint64
 }
 
-// requests is the number of all.
+// requests returns the number of finished requests, including WebSockets.
 func (t *totals) requests() uint64 { return t.answers.Times().Total() + t.websockets.Load() }
 
 func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
@@ -59,20 +59,24 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "usher_door_" + name, Help: help, Buckets: buckets})
 	}
 	m := &metrics{
-		requests:     vec("requests_total", "Requests of users, by class of the answer (1xx to 5xx, none).", "class"),
-		refused:      vec("refused_total", "Requests that the door answered itself, and cookies and connections that it did not take, by code.", "reason"),
-		placements:   vec("placements_total", "Searches for an engine, by result (asked, guessed, refused, none).", "result"),
-		ruledOut:     vec("rules_refused_total", "Searches for an engine for which a rule left none, by rule.", "rule"),
-		failures:     vec("upstream_errors_total", "Attempts to serve a request that failed, by kind.", "kind"),
-		moves:        counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
-		silent:       vec("silent_agents_total", "Agents that did not answer for node.fail_after, by what another agent said (unheard: it reaches it, gone: neither does).", "standing"),
-		relays:       counter("relays_total", "Requests sent to their owner through another agent."),
-		fastPath:     counter("express_total", "Requests of users that went the short way: passed on as they came."),
-		inFlight:     gauge("in_flight", "Requests of users under way, WebSockets included."),
-		websockets:   gauge("websockets", "WebSockets open through this door, those of other doors' users included."),
-		idleWarnings: counter("websocket_idle_warnings_total", "WebSockets that were about to be closed because their user was silent (door.websocket_idle_warning)."),
-		asks:         histogram("ask_seconds", "Time until the engines that were asked had answered, or it was too late.", .0005, .001, .002, .005, .01, .025, .05, .1, .25),
-		seconds:      histogram("request_seconds", "Time from a request's head to the end of its answer.", .001, .005, .025, .1, .5, 1, 5, 30),
+		requests:   vec("requests_total", "User requests, by response status class (1xx to 5xx, none).", "class"),
+		refused:    vec("refused_total", "Requests, cookies and connections that the door refused, by code.", "reason"),
+		placements: vec("placements_total", "Session placements, by result (asked, guessed, refused, none).", "result"),
+		ruledOut:   vec("rules_refused_total", "Session placements for which a rule excluded all engines, by rule.", "rule"),
+		failures:   vec("upstream_errors_total", "Failed attempts to forward a request, by kind.", "kind"),
+		moves:      counter("moves_total", "Sessions that moved: their engine or node was lost, or an operator moved them."),
+		silent: vec("silent_agents_total",
+			"Agents that did not respond for node.fail_after (unheard: another agent can reach it; gone: it cannot).", "standing"),
+		relays:     counter("relays_total", "Requests sent to their owner through another agent."),
+		fastPath:   counter("express_total", "User requests served on the fast path."),
+		inFlight:   gauge("in_flight", "User requests in progress, including WebSockets."),
+		websockets: gauge("websockets", "Open WebSockets through this door, including those from other doors."),
+		idleWarnings: counter("websocket_idle_warnings_total",
+			"WebSockets that came close to their idle timeout (door.websocket_idle_warning)."),
+		queries: histogram("ask_seconds", "Time until a placement query got all responses or timed out.",
+			.0005, .001, .002, .005, .01, .025, .05, .1, .25),
+		seconds: histogram("request_seconds", "Time from receiving the request headers to the end of the response.",
+			.001, .005, .025, .1, .5, 1, 5, 30),
 	}
 	for i := range m.classes {
 		m.classes[i] = m.requests.WithLabelValues(class(100 * i))
@@ -81,9 +85,12 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		return m, nil
 	}
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_door_connections", Help: "Connections of users, idle ones and WebSockets included.",
+		Name: "usher_door_connections", Help: "User connections, including idle ones and WebSockets.",
 	}, func() float64 { return float64(d.conns.count()) })
-	all := []prometheus.Collector{m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight, m.websockets, m.idleWarnings, m.asks, m.seconds, engineCounts{d}, circuitStates{d}, connections}
+	all := []prometheus.Collector{
+		m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
+		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections,
+	}
 	for _, c := range all {
 		if err := reg.Register(c); err != nil {
 			return nil, fmt.Errorf("register metrics of the door: %w", err)
@@ -100,21 +107,22 @@ func (m *metrics) place(result string) {
 }
 
 // countUnreachable counts an agent that this door can no longer reach.
-func (m *metrics) countUnreachable(s reachability) {
-	if s != reachable {
+func (m *metrics) countUnreachable(s peers.Reachability) {
+	if s != peers.Reachable {
 		m.silent.WithLabelValues(s.String()).Inc()
 	}
 }
 
-func (m *metrics) ask(took time.Duration) { m.asks.Observe(took.Seconds()) }
+func (m *metrics) observeQuery(took time.Duration) { m.queries.Observe(took.Seconds()) }
 
-// engineCounts reads the owner's counts when they are scraped.
+// engineCounts collects the metrics of the local engines at scrape time.
 type engineCounts struct{ d *Door }
 
 func (engineCounts) descs() (sessions, inFlight, requests *prometheus.Desc) {
-	return prometheus.NewDesc("usher_door_sessions", "Sessions bound to an engine beside this agent.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_engine_in_flight", "Requests that an engine beside this agent is answering.", []string{"engine"}, nil),
-		prometheus.NewDesc("usher_door_engine_requests_total", "Requests that an engine beside this agent has answered, those of other doors' users included; WebSockets when they end.", []string{"engine"}, nil)
+	return prometheus.NewDesc("usher_door_sessions", "Sessions on a local engine.", []string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_engine_in_flight", "Requests in progress on a local engine.", []string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_engine_requests_total",
+			"Requests served by a local engine, including those from other doors. WebSockets count when they end.", []string{"engine"}, nil)
 }
 
 // Describe implements prometheus.Collector.
@@ -131,13 +139,13 @@ func (c engineCounts) Collect(ch chan<- prometheus.Metric) {
 	for _, l := range c.d.Loads() {
 		ch <- prometheus.MustNewConstMetric(sessions, prometheus.GaugeValue, float64(l.Sessions), l.Name)
 		ch <- prometheus.MustNewConstMetric(inFlight, prometheus.GaugeValue, float64(l.InFlight), l.Name)
-		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(c.d.owner.engines[l.Name].answered.Load()), l.Name)
+		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(c.d.owner.Engines[l.Name].Served()), l.Name)
 	}
 }
 
-// answered counts a request of a user.
-func (m *metrics) answered(status int, took time.Duration) {
-	switch { // one addition for nearly all
+// countResponse counts a user's finished request.
+func (m *metrics) countResponse(status int, took time.Duration) {
+	switch { // most requests need only one atomic addition here
 	case status == http.StatusSwitchingProtocols:
 		m.total.websockets.Add(1)
 	case status >= http.StatusInternalServerError:
@@ -160,5 +168,35 @@ func class(status int) string {
 		return "none"
 	default:
 		return string("012345"[status/100]) + "xx"
+	}
+}
+
+// circuitStates collects the metrics of the circuit breakers at scrape time.
+type circuitStates struct{ d *Door }
+
+func (circuitStates) descs() (open, opens *prometheus.Desc) {
+	return prometheus.NewDesc("usher_door_circuit_open", "1 while the circuit breaker of a local engine is open or half-open.",
+			[]string{"engine"}, nil),
+		prometheus.NewDesc("usher_door_circuit_opened_total",
+			"Times that the circuit breaker of a local engine opened, including after failed probes.", []string{"engine"}, nil)
+}
+
+// Describe implements prometheus.Collector.
+func (c circuitStates) Describe(ch chan<- *prometheus.Desc) {
+	open, opens := c.descs()
+	ch <- open
+	ch <- opens
+}
+
+// Collect implements prometheus.Collector.
+func (c circuitStates) Collect(ch chan<- prometheus.Metric) {
+	open, opens := c.descs()
+	for name := range c.d.owner.Engines {
+		st, v := c.d.Circuit(name), 0.0
+		if st.State != circuit.Closed {
+			v = 1
+		}
+		ch <- prometheus.MustNewConstMetric(open, prometheus.GaugeValue, v, name)
+		ch <- prometheus.MustNewConstMetric(opens, prometheus.CounterValue, float64(st.Opens), name)
 	}
 }

@@ -6,14 +6,15 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/agent/door/page"
 )
 
-// pagesOf are all that a user may meet: the path, what is sent, and a word of the page.
+// pagesOf requests every kind of page that the door shows and passes each to look.
 func pagesOf(s *signInSite, b *browser, look func(name string, a answer)) {
 	at := s.nodes[0]
 	html := []string{"Accept", "text/html", "Sec-Fetch-Site", "cross-site"}
-	look("There is nothing here", b.get(at, "/usher/other", html...))
-	look("Sign in in another tab", s.post(b, html))
+	look("This page does not exist", b.get(at, "/usher/other", html...))
+	look("Sign in from a new tab", s.post(b, html))
 	look("your address", func() answer {
 		s.change(func(c *Settings) { c.AllowNetworks = prefixes("192.0.2.0/24") })
 		defer s.change(func(c *Settings) { c.AllowNetworks = nil })
@@ -36,7 +37,7 @@ func (s *signInSite) post(b *browser, fields []string) answer {
 
 const logo = "data:image/png;base64,iVBORw0KGgo="
 
-// TestPagesLookLikeTheSite: all of them show the site's title, logo, colour and notice, and whatever stands there is text.
+// TestPagesLookLikeTheSite checks that all pages show the site's title, logo, color and notice, and escape them.
 func TestPagesLookLikeTheSite(t *testing.T) {
 	for name, c := range map[string]struct {
 		look  branding.Look
@@ -56,7 +57,7 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 				b := s.browser()
 				defer b.leaveConnections()
 				pagesOf(s, b, func(word string, a answer) {
-					if !strings.Contains(a.body, word) || a.header.Get("Content-Type") != htmlKind {
+					if !strings.Contains(a.body, word) || a.header.Get("Content-Type") != page.ContentType {
 						t.Errorf("%s: %d %v\n%s", word, a.status, a.header, a.body)
 					}
 					for _, part := range c.parts {
@@ -64,10 +65,10 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 							t.Errorf("%s lacks %q:\n%s", word, part, a.body)
 						}
 					}
-					if shows := strings.Contains(a.body, "<img") || strings.Contains(a.header.Get(fieldPolicy), "img-src"); shows != (c.look.Logo != "") || strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
+					if shows := strings.Contains(a.body, "<img") || strings.Contains(a.header.Get(page.HeaderCSP), "img-src"); shows != (c.look.Logo != "") || strings.Contains(a.body, "<script") || strings.Contains(a.body, "<header") != (c.look.Title != "") {
 						t.Errorf("%s has what it should not have: %v\n%s", word, a.header, a.body)
 					}
-					if policy := a.header.Get(fieldPolicy); !strings.HasPrefix(policy, "default-src 'none'") {
+					if policy := a.header.Get(page.HeaderCSP); !strings.HasPrefix(policy, "default-src 'none'") {
 						t.Errorf("%s: policy %q", word, policy)
 					}
 				})
@@ -76,7 +77,7 @@ func TestPagesLookLikeTheSite(t *testing.T) {
 	}
 }
 
-// TestPagesOfAnApplication look like it, also in maintenance.
+// TestPagesOfAnApplication checks that pages use the application's branding, also during maintenance.
 func TestPagesOfAnApplication(t *testing.T) {
 	twoApplications(t, func(own *Settings) {
 		own.Look = branding.Look{Title: "Grafana", Notice: "Call 4711"}

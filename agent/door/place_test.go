@@ -3,7 +3,6 @@ package door
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -12,11 +11,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A report that says full is a second old: the owner knows better.
+// An engine reported as full is still queried, because the report is a second old.
 func TestFullByTheReportIsAsked(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
@@ -30,9 +32,9 @@ func TestFullByTheReportIsAsked(t *testing.T) {
 			if a := open(s.nodes[i]); a.status != http.StatusOK {
 				t.Errorf("user %d: %d %s", i, a.status, a.code)
 			}
-			time.Sleep(reservationLife) // places that were kept elsewhere are given back
+			time.Sleep(reservationLife) // let unused reservations expire
 		}
-		s.report() // full, all three
+		s.report() // all three engines report full
 		if a := open(s.nodes[0]); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "3 full") || retryAfter(a) == 0 {
 			t.Errorf("nothing ended: %d %q", a.status, a.body)
 		}
@@ -49,7 +51,7 @@ func TestFullByTheReportIsAsked(t *testing.T) {
 	})
 }
 
-// A full engine whose owner does not answer is not tried in the blind.
+// A full engine is not used if its owner does not respond.
 func TestFullAndSilent(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.change(func(c *Settings) { c.Place.MaxSessionsPerEngine = 1 })
@@ -59,7 +61,7 @@ func TestFullAndSilent(t *testing.T) {
 			b.leaveConnections()
 		}
 		time.Sleep(3 * time.Second)
-		s.net.SetDelay(60 * time.Millisecond) // beyond the 50 ms for an answer
+		s.net.SetDelay(60 * time.Millisecond) // longer than the query timeout of 50 ms
 		before := s.placements()
 		b := s.browser()
 		defer b.leaveConnections()
@@ -73,7 +75,7 @@ func TestFullAndSilent(t *testing.T) {
 	})
 }
 
-// placements are the searches for an engine of the first node's door, by result.
+// placements returns the first door's placement counts by result.
 func (s *site) placements() map[string]int {
 	out := map[string]int{}
 	families, err := s.registry.Gather()
@@ -90,7 +92,7 @@ func (s *site) placements() map[string]int {
 	return out
 }
 
-// When none of the two answers, it is guessed: their reports are as good as any.
+// If neither owner responds, the door guesses from the load reports.
 func TestSilenceOfBothIsGuessed(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.operator(s.nodes[0], peer.StateDraining)
@@ -107,33 +109,30 @@ func TestSilenceOfBothIsGuessed(t *testing.T) {
 	})
 }
 
-// A decision that opened no session is taken back.
+// A placement whose session did not open is forgotten.
 func TestFailedDecisionsAreTakenBack(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.operator(s.nodes[0], peer.StateDraining)
-		s.nodes[1].engine.stop() // its probes have not noticed
+		s.nodes[1].engine.stop() // the health check has not noticed yet
 		b := s.browser()
 		defer b.leaveConnections()
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
 			t.Fatalf("%d", a.status)
 		}
-		c := s.nodes[0].door.placer
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if n := c.decidedAfter(s.nodes[1].engine.id, 0); n != 0 || c.last == 0 {
-			t.Errorf("%d decisions are left, the last was %d", n, c.last)
+		left, made := s.nodes[0].door.balancer.Placements(s.nodes[1].engine.id), s.placements()["asked"]
+		if len(left) != 0 || made == 0 {
+			t.Errorf("%d of %d decisions are left", len(left), made)
 		}
 	})
 }
 
-// Owners count what a door decided up to the stamp that it names, beside the door and
-// elsewhere.
+// Local and remote owners count a door's placements only up to the stamp in its query.
 func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		s.freezeReports()
-		const opens = 20 * time.Millisecond // from the decision to the row
+		const opens = 20 * time.Millisecond // time from the placement until the session is open
 		s.mu.Lock()
-		s.admit = func(context.Context, Opening) error { time.Sleep(opens); return nil }
+		s.admit = func(context.Context, session.Opening) error { time.Sleep(opens); return nil }
 		s.mu.Unlock()
 		for _, owner := range s.nodes[:2] {
 			for _, nd := range s.nodes {
@@ -144,24 +143,24 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 			b := s.browser()
 			b.ok(s.nodes[0], "/")
 			b.leaveConnections()
-			decided := door.placer.decided[owner.engine.id]
+			decided := door.balancer.Placements(owner.engine.id)
 			if len(decided) != 1 {
 				t.Fatalf("decisions: %v", decided)
 			}
 			ask := func(from *node) int {
-				answers, _ := from.door.ask(context.Background(), placeRequest{session: SessionID{9}, set: s.current()}, candidatesOf(owner.engine.id))
-				if len(answers) != 1 || !answers[0].OK || answers[0].since != stampAt(time.Now().Add(-askLag)) {
+				answers, _ := from.door.balancer.QueryEngines(context.Background(), balancer.Request{Session: session.ID{9}, App: s.current().forBalancer()}, []placement.Candidate{{Engine: owner.engine.id}})
+				if len(answers) != 1 || !answers[0].OK || answers[0].Since != session.StampAt(time.Now().Add(-session.CountLag)) {
 					t.Fatalf("answers: %+v", answers)
 				}
 				return answers[0].Load.Sessions
 			}
 			steps := []struct {
-				after time.Duration // the decision
+				after time.Duration // time since the placement
 				from  *node
 				want  int
 			}{
-				{opens, s.nodes[0], 0}, {opens, s.nodes[2], 0}, {askLag - 1, s.nodes[0], 0}, {askLag, s.nodes[0], 1},
-				{opens + askLag - 1, s.nodes[2], 0}, {opens + askLag, s.nodes[2], 1},
+				{opens, s.nodes[0], 0}, {opens, s.nodes[2], 0}, {session.CountLag - 1, s.nodes[0], 0}, {session.CountLag, s.nodes[0], 1},
+				{opens + session.CountLag - 1, s.nodes[2], 0}, {opens + session.CountLag, s.nodes[2], 1},
 			}
 			for _, x := range steps {
 				time.Sleep(x.after - time.Since(time.Unix(0, int64(decided[0]))))
@@ -169,18 +168,19 @@ func TestAnswersLeaveOutWhatTheDoorDecided(t *testing.T) {
 					t.Errorf("at %s, asked by %s %s after: %d, want %d", owner.name, x.from.name, x.after, got, x.want)
 				}
 			}
-			// However slow the answer: the door counts it, the owner must not.
-			e := owner.door.owner.engines["app"]
-			now := time.Now().UnixNano()
-			if got, _ := e.settled(s.nodes[0].id, decided[0]-1, now); got != 0 {
+			// However slow the response is, the door counts this session, so the owner must not.
+			settled := func(by peer.ID) int {
+				return owner.door.owner.Offer(session.ID{9}, "app", placement.Load{}, session.Querier{Door: by, Since: decided[0] - 1}).Load.Sessions
+			}
+			if got := settled(s.nodes[0].id); got != 0 {
 				t.Errorf("at %s, for the door that decided: %d", owner.name, got)
 			}
-			if got, _ := e.settled(s.nodes[2].id, decided[0]-1, now); got != 1 {
+			if got := settled(s.nodes[2].id); got != 1 {
 				t.Errorf("at %s, for another door: %d", owner.name, got)
 			}
-			slow := askRequest{Session: strings.Repeat("07", 16), Engines: []string{"app"}, Since: decided[0] - 1}
+			slow := balancer.Query{Session: strings.Repeat("07", 16), Engines: []string{"app"}, Since: decided[0] - 1}
 			if owner != s.nodes[0] {
-				as, err := door.askNode(context.Background(), owner.id, slow)
+				as, err := door.balancer.QueryNode(context.Background(), owner.id, slow)
 				if err != nil || as[0].Load.Sessions != 0 {
 					t.Errorf("a slow answer of %s: %+v, %v", owner.name, as, err)
 				}
@@ -208,7 +208,7 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 			if a.status != http.StatusOK || p.Status != "ok" || p.Open != open || p.Note != note {
 				t.Errorf("status %d %+v, want the note %q", a.status, p, note)
 			}
-			if a = status("text/html"); note != "" != strings.Contains(a.body, "no engine takes new sessions") || !strings.Contains(a.body, note) {
+			if a = status("text/html"); note != "" != strings.Contains(a.body, "no engine accepts new sessions") || !strings.Contains(a.body, note) {
 				t.Errorf("page %q", a.body)
 			}
 			c := s.browser()
@@ -223,19 +223,19 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 			if a.status != http.StatusServiceUnavailable || a.code != "no_engine" || !strings.Contains(strings.ToLower(a.body), note) || retryAfter(a) == 0 {
 				t.Errorf("newcomer: %d %s %q, want %q", a.status, a.code, a.body, note)
 			}
-			b.ok(s.nodes[0], "/") // who is in stays in
+			b.ok(s.nodes[0], "/") // existing sessions continue
 		}
 		check("", 3)
 		for _, nd := range s.nodes {
 			s.operator(nd, peer.StateDraining)
 		}
-		check("no engine takes new sessions: 3 draining", 0)
+		check("no engine accepts new sessions: 3 draining", 0)
 		other := s.others(owner)
 		s.operator(other[0], peer.StateStandby)
 		s.operator(other[1], peer.StateActive)
 		other[1].engine.setHealth(peer.Unhealthy)
 		s.report()
-		check("no engine takes new sessions: 1 draining, 1 standby, 1 unhealthy", 0)
+		check("no engine accepts new sessions: 1 draining, 1 standby, 1 unhealthy", 0)
 		s.operator(other[1], peer.StateActive)
 		other[1].engine.setHealth(peer.Healthy)
 		s.report()
@@ -243,39 +243,13 @@ func TestNobodyTakesNewcomers(t *testing.T) {
 	})
 }
 
-func TestShutSpeaks(t *testing.T) {
-	s := closedEngines{}
-	for i, r := range []placement.Reason{
-		placement.Full, placement.NodeLost, placement.NodeDraining, placement.Dead, placement.Full, placement.NodeSuspect,
-		placement.NodeUnknown, placement.Excluded, placement.TagMissing, placement.NodeStandby, placement.Unhealthy, "new",
-	} {
-		s[peer.EngineID(fmt.Sprint(i))] = r
-	}
-	if got, want := s.String(), "1 draining, 1 standby, 2 full, 1 unhealthy, 1 dead, 3 out of reach"; got != want {
-		t.Errorf("%q, want %q", got, want)
-	}
-	if p := problemNoPlace(nil); p.Title != problemNoEngine.Title || p.Code != "no_engine" {
-		t.Errorf("of nothing: %+v", p)
-	}
-	cs := candidatesOf("a/x", "b/x", "c/x")
-	left := s.without(cs, []loadAnswer{{Answer: placement.Answer{Engine: "a/x", Reason: placement.Full}}, yes("c/x", 0, 0)})
-	if len(left) != 1 || left[0].Engine != "b/x" || len(cs) != 3 || cs[0].Engine != "a/x" || s["a/x"] != placement.Full {
-		t.Errorf("left %v of %v", left, cs)
-	}
-	if _, there := s["c/x"]; there {
-		t.Error("who said yes is shut")
-	}
-}
-
-// The place at the engine that was not chosen is given back at once.
+// The reservation on the engine that was not chosen is released immediately.
 func TestPlacesAreGivenBack(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		kept := func() (n int) {
 			for _, nd := range s.nodes {
-				for _, e := range nd.door.owner.engines {
-					e.mu.Lock()
-					n += len(e.reserved)
-					e.mu.Unlock()
+				for _, e := range nd.door.owner.Engines {
+					n += e.Reservations()
 				}
 			}
 			return n
@@ -292,48 +266,16 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	})
 }
 
-// presumed speaks for those that are late, not for those that failed, and only while
-// their reports are fresh.
-func TestPresumed(t *testing.T) {
-	bubble(t, 3, func(s *site) {
-		s.freezeReports()
-		d, began := s.nodes[0].door, time.Now()
-		s.report()
-		cs := candidatesOf(s.nodes[1].engine.id, s.nodes[2].engine.id)
-		late := []peer.ID{s.nodes[2].id, "cccccccccccccccd"}
-		engines := func() []peer.EngineID {
-			var out []peer.EngineID
-			for _, h := range d.presumed(cs, late) {
-				if !h.OK || !h.presumed {
-					t.Errorf("%+v", h)
-				}
-				out = append(out, h.Engine)
-			}
-			return out
-		}
-		for _, step := range []struct {
-			age  time.Duration
-			want []peer.EngineID
-		}{{0, []peer.EngineID{s.nodes[2].engine.id}}, {reportFresh, []peer.EngineID{s.nodes[2].engine.id}}, {reportFresh + 1, nil}} {
-			time.Sleep(step.age - time.Since(began))
-			if diff := cmp.Diff(step.want, engines()); diff != "" {
-				t.Errorf("after %s (-want +got):\n%s", step.age, diff)
-			}
-		}
-	})
-}
-
-// An engine beside the door always answers in time. A burst that makes the others late
-// does not stay there for it.
+// A local engine always responds in time, but it must not get a whole burst that makes the others late.
 func TestLateAgentsGetTheirShare(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		time.Sleep(1500 * time.Millisecond)
-		s.net.SetDelay(40 * time.Millisecond) // 80 ms there and back, of 50
+		s.net.SetDelay(40 * time.Millisecond) // a round trip of 80 ms exceeds the timeout of 50 ms
 		checkThirds(t, "all are late", s.burst(90, func(int) *node { return s.nodes[0] }), 90)
 	})
 }
 
-// TestSuspectIsAsked: where all other engines are out, one whose node gossip has missed once gets newcomers if it answers.
+// TestSuspectIsAsked checks that as a last resort, an engine on a suspected node gets new sessions if its owner responds.
 func TestSuspectIsAsked(t *testing.T) {
 	bubble(t, 2, func(s *site) {
 		s.gossip(s.nodes[1], peer.StatusSuspect)
@@ -343,11 +285,74 @@ func TestSuspectIsAsked(t *testing.T) {
 		if a := b.get(s.nodes[0], "/"); a.status != http.StatusOK || len(s.nodes[1].door.Sessions(nil)) != 1 {
 			t.Errorf("%d %s, not on the other node", a.status, a.code)
 		}
-		s.net.SetDelay(60 * time.Millisecond) // beyond the 50 ms for an answer
+		s.net.SetDelay(60 * time.Millisecond) // longer than the query timeout of 50 ms
 		c := s.browser()
 		defer c.leaveConnections()
 		if a := c.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable {
 			t.Errorf("a silent one gets a newcomer: %d", a.status)
+		}
+	})
+}
+
+// makeBusy marks the nodes' engines as busy and delays their responses for the given time.
+func (s *site) makeBusy(until time.Duration, nodes ...*node) {
+	free := time.Now().Add(until)
+	for _, nd := range nodes {
+		nd.engine.on(func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(time.Until(free))
+			_, _ = w.Write([]byte(nd.name))
+		})
+		nd.engine.setHealth(peer.Unhealthy)
+		nd.engine.set(func() { nd.engine.busy = true })
+	}
+	s.report()
+}
+
+// If every engine is busy, new users wait as they would without a door, and all doors still report healthy.
+func TestNewcomersWaitForBusyEngines(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		s.makeBusy(time.Minute, s.nodes...)
+		for _, at := range s.nodes {
+			if a := s.browser().get(at, ownPath+statusWord); a.status != http.StatusOK {
+				t.Errorf("the status page of %s: %d %s", at.name, a.status, a.body)
+			}
+		}
+		began := time.Now()
+		b := s.browser()
+		defer b.leaveConnections()
+		a := b.ok(s.nodes[0], "/")
+		if took := time.Since(began); took < time.Minute-time.Second || took > time.Minute+time.Second {
+			t.Errorf("it was answered after %s", took)
+		}
+		if again := b.ok(s.nodes[1], "/"); again.body != a.body {
+			t.Errorf("the session was at %s and is at %s", a.body, again.body)
+		}
+	})
+}
+
+// An idle engine is preferred to a busy one, and an engine that fails its health check with errors does not count as busy.
+func TestBusyEnginesAreTheLastChoice(t *testing.T) {
+	bubble(t, 3, func(s *site) {
+		s.makeBusy(time.Hour, s.nodes[:2]...)
+		for range 10 {
+			b := s.browser()
+			if a := b.ok(s.nodes[0], "/"); a.seen.Engine != s.nodes[2].name {
+				t.Errorf("a newcomer got %q", a.body)
+			}
+			b.leaveConnections()
+		}
+		for _, nd := range s.nodes {
+			nd.engine.setHealth(peer.Unhealthy)
+			nd.engine.set(func() { nd.engine.busy = false })
+		}
+		s.report()
+		b := s.browser()
+		defer b.leaveConnections()
+		if a := b.get(s.nodes[0], "/"); a.code != page.NoEngine.Code {
+			t.Errorf("with engines that answer wrongly: %d %s", a.status, a.code)
+		}
+		if a := b.get(s.nodes[0], ownPath+statusWord); a.status != http.StatusServiceUnavailable {
+			t.Errorf("status page: %d", a.status)
 		}
 	})
 }

@@ -1,150 +1,33 @@
 package door
 
 import (
-	"bytes"
 	"cmp"
+	"container/list"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// SessionInfo is one session of an engine beside this agent, as it was when asked.
-type SessionInfo struct {
-	ID         SessionID
-	Engine     peer.EngineID
-	Created    time.Time
-	LastSeen   time.Time
-	Documents  []string // sorted
-	First      string   // of the documents that it opened; "" for none
-	Client     string   // the user's address
-	User       string
-	Requests   uint64 // answered by the engine, since this agent started
-	InFlight   int    // requests being answered
-	WebSockets int
-	Moved      *Departure // nil when it has not, for all that this agent knows
-	Door       peer.ID    // at which it came in; "": not known
-	Choice     Choice     // why it is here
-}
-
-// Sessions lists the sessions of the engines beside this agent for which keep says
-// yes, oldest first; a nil keep is all of them. keep must not call the door.
-func (d *Door) Sessions(keep func(SessionInfo) bool) []SessionInfo {
-	var out []SessionInfo
-	d.owner.table.each(func(r *row) {
-		s := d.infoOf(r)
-		if keep == nil || keep(s) {
-			out = append(out, s)
-		}
-	})
-	slices.SortFunc(out, func(a, b SessionInfo) int {
-		return cmp.Or(a.Created.Compare(b.Created), bytes.Compare(a.ID[:], b.ID[:]))
-	})
-	return out
-}
-
-// infoOf describes a row, whose shard is locked.
-func (d *Door) infoOf(r *row) SessionInfo {
-	s := SessionInfo{
-		ID: r.id, Engine: r.engine.id, Created: d.wallTime(r.created), LastSeen: d.wallTime(r.seen),
-		Documents: slices.Sorted(slices.Values(r.documents)), User: r.user,
-		Requests: r.requests, InFlight: int(r.inFlight) - len(r.sockets), WebSockets: len(r.sockets),
-		Door: r.door, Choice: r.choice.export(),
-	}
-	if len(r.documents) > 0 {
-		s.First = r.documents[0]
-	}
-	if o := r.origin; o != nil {
-		s.Moved = &Departure{o.from, o.why, d.wallTime(o.at)}
-	}
-	if r.addr.IsValid() {
-		s.Client = r.addr.String()
-	}
-	return s
-}
-
-// Session is one session of an engine beside this agent; false when it is not here.
-func (d *Door) Session(id SessionID) (SessionInfo, bool) {
-	s := d.owner.table.shard(id)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	r := s.rows[id]
-	if r == nil {
-		return SessionInfo{}, false
-	}
-	return d.infoOf(r), true
-}
-
-// HasSession reports whether a session is open on an engine beside this agent.
-func (d *Door) HasSession(id SessionID) bool {
-	s := d.owner.table.shard(id)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.rows[id] != nil
-}
-
-// CloseSession ends a session of an engine beside this agent: its WebSockets and event streams are
-// closed, other requests under way have closeTimeout to finish, and its cookie opens a new session. It
-// returns false when there is no such session here.
-func (d *Door) CloseSession(id SessionID) bool {
-	r, open, requests := d.owner.table.end(id)
-	if r == nil {
-		return false
-	}
-	d.interrupt(r, open, requests)
-	return true
-}
-
-// interrupt ends what goes on between a session and the engine that it has left.
-func (d *Door) interrupt(r *row, open []socket, requests int) {
-	closeSockets(open, closeServiceRestart)
-	if requests > 0 {
-		r.engine.pool.End(func(session uint64, stream bool) bool { return stream && session == r.id.mark() })
-		d.lastAnswers.add(r, d.cfg.Now().Add(closeTimeout))
-	}
-}
-
-// Loads are the owner's counts for load reports, sorted by engine. Permille is -1 and Usage has only its
-// Work, because the door does not know the other signals. A closed session counts until its last request
-// has ended, so that a drain waits for it.
-func (d *Door) Loads() []peer.EngineLoad {
-	out := make([]peer.EngineLoad, 0, len(d.owner.engines))
-	for _, e := range d.owner.engines {
-		l := e.load(d.owner.reportedHealth(e), d.cfg.Now().UnixNano())
-		l.Sessions += d.lastAnswers.unfinished(e, d.owner.table)
-		out = append(out, l)
-	}
-	slices.SortFunc(out, func(a, b peer.EngineLoad) int { return strings.Compare(a.Name, b.Name) })
-	return out
-}
-
-// Counters are totals since Open, and what is under way now.
+// Counters holds the totals since Open and the current activity.
 type Counters struct {
-	Requests   uint64 // of users, done
+	Requests   uint64 // finished requests of users
 	Moves      uint64
 	Placements uint64
-	InFlight   int // of users and of other doors, WebSockets included
+	InFlight   int // requests from users and other doors, including WebSockets
 	WebSockets int
 }
 
-// Answered is what users got since Open.
+// Answered returns statistics on the responses to users since Open.
 func (d *Door) Answered() stats.Count {
 	return stats.Count{Answers: d.metrics.total.answers.Times(), Failures: d.metrics.total.failures.Load()}
-}
-
-// Users counts the different users with sessions on engines beside this agent. Who is not known counts once for each session.
-func (d *Door) Users() int {
-	known, nobody := map[string]struct{}{}, 0
-	d.owner.table.each(func(r *row) {
-		if r.user == "" {
-			nobody++
-		} else {
-			known[r.user] = struct{}{}
-		}
-	})
-	return len(known) + nobody
 }
 
 // Counters reads the door's counters.
@@ -155,3 +38,116 @@ func (d *Door) Counters() Counters {
 		InFlight: d.active.count(), WebSockets: d.sockets.count(),
 	}
 }
+
+// CloseSession ends a local session and reports whether it existed. Its WebSockets and event streams are closed, other requests get
+// closeTimeout to finish, and its cookie then opens a new session.
+func (d *Door) CloseSession(id session.ID) bool { return d.owner.End(id) }
+
+// Sessions returns the local sessions that keep accepts, oldest first. A nil keep accepts all. keep must not call the door.
+func (d *Door) Sessions(keep func(session.Info) bool) []session.Info { return d.owner.List(keep) }
+
+// Session returns a local session, or false if it is not here.
+func (d *Door) Session(id session.ID) (session.Info, bool) { return d.owner.Lookup(id) }
+
+// HasSession reports whether a session is open on a local engine.
+func (d *Door) HasSession(id session.ID) bool { return d.owner.Has(id) }
+
+// Loads returns the load of each local engine, sorted by name.
+func (d *Door) Loads() []peer.EngineLoad { return d.owner.Loads() }
+
+// Users counts the distinct users with local sessions. Each anonymous session counts as one user.
+func (d *Door) Users() int { return d.owner.Users() }
+
+// Circuit returns the status of a local engine's circuit breaker.
+func (d *Door) Circuit(engine string) circuit.Status {
+	e := d.owner.Engines[engine]
+	if e == nil {
+		return circuit.Status{State: circuit.Closed}
+	}
+	return e.Circuit.Status(d.cfg.Now(), d.settings().Place.Circuit)
+}
+
+const (
+	maxTurnedAway = 1000
+	turnedAwayFor = 24 * time.Hour
+	// maxTurnedText limits the stored length of user and document names.
+	maxTurnedText = 256
+	// recordAgain is the minimum interval between audit records for the same refusal.
+	recordAgain = time.Minute
+)
+
+// TurnedAway counts how often a user was refused a document for one reason.
+type TurnedAway struct {
+	User, Document, Reason string
+	Count                  int
+	First, Last            time.Time
+
+	recorded time.Time
+}
+
+// turnedAway remembers refusals for a day. The zero value is ready to use.
+type turnedAway struct {
+	mu    sync.Mutex
+	rows  map[turnedKey]*list.Element
+	order list.List // of *TurnedAway, the latest first
+}
+
+type turnedKey struct{ user, document, reason string }
+
+// turnsAway reports whether the problem is a refusal that operators should see: for lack of a seat, an engine or permission, or by
+// a rate limit.
+func turnsAway(pr *page.Problem) bool {
+	return pr.Status == http.StatusPaymentRequired ||
+		slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", "sign_in_not_allowed", codeNotGranted, codeRate}, pr.Code)
+}
+
+// add counts a refusal and reports whether to write an audit record. Records are limited because a script may retry many times a
+// second.
+func (t *turnedAway) add(user, document, reason string, now time.Time) (record bool) {
+	short := func(s string) string { return strings.ToValidUTF8(strings.Clone(s[:min(len(s), maxTurnedText)]), "") }
+	key := turnedKey{short(user), short(document), reason}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.rows[key]
+	if e == nil {
+		if t.rows == nil {
+			t.rows = map[turnedKey]*list.Element{}
+		}
+		if len(t.rows) >= maxTurnedAway {
+			t.forget(t.order.Back())
+		}
+		e = t.order.PushFront(&TurnedAway{User: key.user, Document: key.document, Reason: reason, First: now})
+		t.rows[key] = e
+	}
+	t.order.MoveToFront(e)
+	row := e.Value.(*TurnedAway)
+	row.Count++
+	row.Last = now
+	if record = row.recorded.IsZero() || now.Sub(row.recorded) >= recordAgain; record {
+		row.recorded = now
+	}
+	return record
+}
+
+func (t *turnedAway) forget(e *list.Element) {
+	row := t.order.Remove(e).(*TurnedAway)
+	delete(t.rows, turnedKey{row.User, row.Document, row.Reason})
+}
+
+// list returns the refusals of the last day, newest first.
+func (t *turnedAway) list(now time.Time) []TurnedAway {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for e := t.order.Back(); e != nil && now.Sub(e.Value.(*TurnedAway).Last) > turnedAwayFor; e = t.order.Back() {
+		t.forget(e)
+	}
+	var out []TurnedAway
+	for e := t.order.Front(); e != nil; e = e.Next() {
+		out = append(out, *e.Value.(*TurnedAway))
+	}
+	slices.SortFunc(out, func(a, b TurnedAway) int { return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.User, b.User)) })
+	return out
+}
+
+// TurnedAway returns this door's refusals of the last day, newest first.
+func (d *Door) TurnedAway() []TurnedAway { return d.turned.list(d.cfg.Now()) }

@@ -2,44 +2,49 @@ package door
 
 import (
 	"bytes"
-	_ "embed"
+	"cmp"
+	_ "embed" // for go:embed
 	"encoding/json"
+	"maps"
 	"net/http"
-	"strconv"
+	"slices"
+	"strings"
 
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 //go:embed status.html
 var statusHTML string
 
-// statusPage is what the status page tells: enough for a balancer and for a person
-// who wonders, nothing that helps an attacker.
+// statusPage is the content of the status page. It has enough for load balancers and users, and nothing that helps an attacker.
 type statusPage struct {
 	Status  string `json:"status"` // "ok", "stopping", "not_ready" or "no_engine"
 	Node    string `json:"node"`
 	Engines int    `json:"engines"`
 	Healthy int    `json:"engines_healthy"`
-	Busy    int    `json:"engines_busy,omitempty"` // that do not answer in time, and are not down for that
-	Open    int    `json:"engines_open"`           // that take new sessions, as far as this door knows
-	Stale   bool   `json:"stale"`                  // what this door knows of the cluster is old
-	// Note says why newcomers are refused while Status is "ok".
+	Busy    int    `json:"engines_busy,omitempty"` // engines that are slow but not down
+	Open    int    `json:"engines_open"`           // engines that accept new sessions, as far as this door knows
+	Stale   bool   `json:"stale"`                  // this door's view of the cluster is outdated
+	// Note explains why new users are refused although Status is "ok".
 	Note string `json:"note,omitempty"`
 }
 
-// readStatus looks at the door and at the engines of all nodes. It asks nobody.
+// readStatus returns the status page and its HTTP status, from local knowledge only.
 //
-// A door whose engines take no new sessions, because all drain or are full, is still
-// needed by those who have one: were it 503, a balancer would take all doors out and
-// cut them off. So it stays 200, and Note tells. The same holds while all engines are busy.
+// The status stays 200 if all engines are draining, full or busy, and Note explains the situation. With 503, a load balancer would
+// remove all doors and cut off the users who have sessions.
 func (d *Door) readStatus() (statusPage, int) {
 	p := statusPage{Status: "ok", Node: d.nodeName(d.cfg.Self)}
 	if dir := d.cfg.Directory(); dir != nil {
 		p.Stale = dir.Stale
-		var f candidateSet
 		set := d.settings()
-		all := d.corrected(dir, set, "")
-		f.partition(all, nil)
+		all := d.balancer.Engines(dir, set.forBalancer(), "")
 		for _, c := range all {
 			switch {
 			case c.Status != peer.StatusAlive:
@@ -49,7 +54,7 @@ func (d *Door) readStatus() (statusPage, int) {
 				p.Busy++
 			}
 		}
-		p.Engines, p.Open, p.Note = len(all), len(f.in[openEngines]), set.closedNote(all, true)
+		p.Engines, p.Open, p.Note = len(all), balancer.CountOpen(all), set.availability(all, true)
 	}
 	switch {
 	case !d.life.serving.Load():
@@ -64,55 +69,199 @@ func (d *Door) readStatus() (statusPage, int) {
 	return p, http.StatusServiceUnavailable
 }
 
-// status answers the status page: JSON for programs, a small page for people.
+// status serves the status page as JSON or HTML.
 func (d *Door) status(p *reply) {
 	if p.r.Method != http.MethodGet && p.r.Method != http.MethodHead {
-		p.page(problemMethod)
+		p.page(page.MethodNotAllowed)
 		return
 	}
 	s, code := d.readStatus()
 	var body bytes.Buffer
-	kind := htmlKind
-	if wantsJSON(p.r) {
+	kind := page.ContentType
+	if page.WantsJSON(p.r) {
 		kind = "application/json"
 		_ = json.NewEncoder(&body).Encode(s) // a struct of plain values cannot fail
 	} else if err := d.statusPage.Execute(&body, s); err != nil {
-		p.page(problemInternal)
+		p.page(page.Internal)
 		return
 	}
 	p.send(code, kind, body.Bytes())
 }
 
-// show answers with a page that is no problem.
-func (p *reply) show(own *page) {
-	if p.req != nil && p.req.wants() == aFrame {
-		own = own.forFrame()
+// Refuses explains to operators why this door would refuse all new users, or all new users of one application. It returns "" if the
+// door accepts them. It uses only local knowledge and does not consider licenses.
+func (d *Door) Refuses() string {
+	dir, set := d.cfg.Directory(), d.settings()
+	switch {
+	case !d.life.serving.Load():
+		return "the door is stopping"
+	case dir == nil:
+		return "the door does not know the cluster's engines yet"
+	case set.areUnusable():
+		return "this node cannot use the cluster's settings (see usher status on that node)"
+	case len(dir.Engines) == 0:
+		return "the cluster has no engine"
 	}
-	p.send(http.StatusOK, htmlKind, p.pages.html(own))
+	return cmp.Or(set.availability(d.balancer.Engines(dir, set.forBalancer(), ""), false), set.providerFault())
 }
 
-const fieldPolicy = "Content-Security-Policy"
+// availability explains which applications have no engine that accepts new sessions, or returns "". If waits is true, it also
+// mentions those whose new users must wait for a busy engine. It skips applications that have no engines or are in maintenance.
+func (s *Settings) availability(all []placement.Candidate, waits bool) string {
+	if s.applications == nil {
+		return balancer.DescribeClosed("", all, waits)
+	}
+	notes := []string{balancer.DescribeClosed(" of the default application", s.applications.fallback.own(slices.Clone(all)), waits)}
+	for _, name := range slices.Sorted(maps.Keys(s.applications.named)) {
+		if a := s.applications.named[name]; a.Application.closed == nil {
+			notes = append(notes, balancer.DescribeClosed(" of application "+name, a.own(slices.Clone(all)), waits))
+		}
+	}
+	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
+}
 
-// send answers with something of ours. What the head has already of its policy, and of how long browsers keep it, stays.
-func (p *reply) send(code int, kind string, body []byte) {
-	h := p.w.Header()
-	h.Set("Content-Type", kind)
-	h.Set("Content-Length", strconv.Itoa(len(body)))
-	h.Set("X-Content-Type-Options", "nosniff")
-	if h["Cache-Control"] == nil {
-		h.Set("Cache-Control", "no-store")
+// providerFault returns why a required sign-in fails at this door, or "" if no fault is known.
+func (s *Settings) providerFault() string {
+	for _, own := range s.all() {
+		in := own.SignIn
+		if in == nil || in.Open {
+			continue
+		}
+		used := cmp.Or[any](in.Provider, in.Accounts)
+		if used == nil {
+			return "sign-in fails because no provider is in use (see sign_in.provider)"
+		}
+		if p, ok := used.(signin.FaultReporter); ok {
+			if why := p.Fault(); why != "" {
+				return "sign-in fails because " + why + " (see usher provider test " + in.Name + ")"
+			}
+		}
 	}
-	if h[fieldPolicy] == nil {
-		h.Set(fieldPolicy, p.pages.policy()+"; "+p.req.pageAncestors())
+	return ""
+}
+
+// Explanation says where a new session would go, and why.
+type Explanation struct {
+	Application string // "" is the default one
+	Strategy    placement.Strategy
+	Rules       []string // the rules that apply to the document; if there are none, every engine is allowed
+	Engines     []ExplainedEngine
+	Documents   []string // the documents that the path names, normalized as for grants
+}
+
+// ExplainedEngine is one engine as this door sees it.
+type ExplainedEngine struct {
+	placement.Explanation
+	Rule string // the rule that excludes the engine, if Reason is RuledOut
+}
+
+// RuledOut means that a rule excludes an engine that could otherwise take the session.
+const RuledOut placement.Reason = "rule"
+
+// OtherApplication means that an engine belongs to another application.
+const OtherApplication placement.Reason = "other-application"
+
+// Explain ranks all engines for a request: first the eligible ones, best first, then the others with their reasons. It opens no
+// session and queries no owner, so a real placement, which queries the best two, may differ. The application is chosen by host or,
+// if host is "", by the document.
+func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool) {
+	dir := d.cfg.Directory()
+	if dir == nil {
+		return Explanation{}, false
 	}
-	p.addCookies(h)
-	p.setHSTS(h)
-	p.closeIfUnread(h)
-	p.renew()
-	p.status = code
-	p.w.WriteHeader(code)
-	if p.r.Method != http.MethodHead {
-		n, _ := p.w.Write(body) // a client that has gone is noticed by its connection
-		p.bytes += int64(n)
+	set := d.settings()
+	if a := set.applications; a != nil {
+		name, _, _ := strings.Cut(r.Document, ":")
+		address := host
+		if !strings.Contains(host, "/") {
+			address += r.Path
+		}
+		if set = a.find(address); host == "" && a.named[name] != nil {
+			set = a.named[name]
+		}
+		if p := a.pathAt([]byte(host), []byte(r.Path)); p != nil && set.Application.StripPrefix {
+			r.Path = r.Path[len(p.path)-1:]
+		}
+		if prefix := set.Application.prefix; r.Document != "" && !strings.HasPrefix(r.Document, prefix) {
+			r.Document = prefix + r.Document
+		}
 	}
+	out := Explanation{
+		Application: set.Application.Name, Strategy: placement.For(set.Place.Strategy, r.User, r.Document),
+		Documents: set.documentsIn(r.Path),
+	}
+	all := d.balancer.Engines(dir, set.forBalancer(), r.Document)
+	if out.Strategy.Needs().User {
+		placement.Rendezvous([]byte("user\x00"+r.User), all)
+	} else {
+		placement.SlowStart(all, d.cfg.Now(), set.Place.SlowStart)
+	}
+	ruled := map[peer.EngineID]string{}
+	if d.cfg.Rules != nil {
+		out.Rules = d.cfg.Rules.Names(r.Document)
+		for i := range all {
+			if allowed, by := d.cfg.Rules.Narrow(r, all[i:i+1]); len(allowed) == 0 {
+				ruled[all[i].Engine] = by
+			}
+		}
+	}
+	excluded := func(c *placement.Candidate) placement.Reason {
+		switch eligible, _ := placement.Eligible(*c, placement.Request{}); {
+		case !set.has(c.Engine):
+			return OtherApplication
+		case eligible && ruled[c.Engine] != "":
+			return RuledOut
+		}
+		return ""
+	}
+	for _, l := range placement.Explain(out.Strategy, all, excluded) {
+		e := ExplainedEngine{Explanation: l}
+		if l.Reason == RuledOut {
+			e.Rule = ruled[l.Engine]
+		}
+		out.Engines = append(out.Engines, e)
+	}
+	return out, true
+}
+
+// documentsIn returns the documents that a grant check would find in a request target.
+func (s *Settings) documentsIn(address string) []string {
+	path, query, _ := strings.Cut(address, "?")
+	if path == "" || path[0] != '/' || !wellEscaped([]byte(path)) {
+		return nil
+	}
+	r := &request{Request: &http1.Request{Path: []byte(path), Query: []byte(query)}, set: s}
+	r.readAccess()
+	var out []string
+	for _, name := range r.access.Documents {
+		out = append(out, string(name))
+	}
+	return out
+}
+
+// alternatives counts the engines that could take a session that is opening on e.
+func (d *Door) alternatives(e peer.EngineID, document string) session.Choice {
+	var c session.Choice
+	dir := d.cfg.Directory()
+	if dir == nil {
+		return c
+	}
+	set := d.settings().OfEngine(e.Name())
+	_, byDocument := set.Place.Strategy.(placement.LoadedDocument)
+	for i := range dir.Engines {
+		o := &dir.Engines[i]
+		if takes, _ := placement.Eligible(*o, placement.Request{}); o.Engine != e && (!takes || !set.has(o.Engine)) {
+			continue
+		}
+		c.Engines++
+		if document == "" {
+			continue
+		}
+		if _, held := slices.BinarySearch(dir.Documents[o.Engine], document); held {
+			c.Holders++
+			c.Held = c.Held || o.Engine == e
+		}
+	}
+	c.ByDocument = byDocument && c.Held
+	return c
 }

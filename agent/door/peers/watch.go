@@ -1,0 +1,339 @@
+package peers
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+// Reachability says whether this door can reach another agent. A door detects a hung or partitioned agent before gossip does, but
+// only while a user is waiting for that agent:
+//
+//	A request waits, and nothing has been received for a quarter of node.fail_after:
+//	  probe the agent and, unless it responds promptly, ask a few other agents (witnesses) to probe it
+//	No response in the other three quarters, or in up to twice that time if other data arrives:
+//	  a witness reaches it        Relayed   requests are relayed through the witness
+//	  no witness reaches it       unreachable      its sessions move
+//	  no witness responded        reachable        gossip has to decide
+//
+// Data on other connections extends the wait because an overloaded agent may be late with one response, for example when all
+// WebSockets of another door reconnect at once. Closing this door's WebSockets would add to that load. The extension is limited
+// because even a starved agent sends an occasional byte. The probe is also repeated, because after a partition TCP may delay the
+// first one for seconds.
+//
+// One agent's observation is never enough to move a session, because a move loses the user's work. SWIM probes indirectly in the
+// same way (Das, Gupta, Motivala, 2002, 3.1). An agent is reachable again as soon as it responds.
+type Reachability uint8
+
+// The states of an agent.
+const (
+	Reachable Reachability = iota // as far as is known
+	Relayed                       // only another agent can reach it
+	Unreachable
+)
+
+// Limits that do not depend on node.fail_after.
+const (
+	watchInterval   = 100 * time.Millisecond
+	restInterval    = 250 * time.Millisecond // used while no check can be due sooner; every other tick coincides with other periodic jobs
+	checkEvery      = time.Second            // how often the kernel is asked about connections with a waiting request
+	firstCheckDelay = 500 * time.Millisecond // initial delay between checks of an unreachable agent
+	MaxCheckDelay   = 4 * time.Second        // maximum delay; see checkDelay
+	maxWitnesses    = 4                      // witnesses also start their own check, before their users are affected
+	maxReachTime    = time.Minute            // the longest probe that another agent may request
+)
+
+// checkDelay returns the delay before the next check after the given number of consecutive failures. It is also how long a witness
+// caches its result. The delay doubles each time. chance, from 0 to 1, adds jitter.
+func checkDelay(misses int, chance float64) time.Duration {
+	pause := min(firstCheckDelay<<min(max(misses-1, 0), 10), MaxCheckDelay)
+	if misses <= 1 {
+		return pause
+	}
+	return pause - time.Duration(chance*float64(pause/2))
+}
+
+// checkTimeouts splits node.fail_after into the silence that triggers a check, the time limit of the check, and the time limit for
+// witnesses.
+func checkTimeouts(failAfter time.Duration) (quiet, limit, witness time.Duration) {
+	return failAfter / 4, failAfter * 3 / 4, failAfter / 2
+}
+
+// peerWatch tracks the agents that do not respond. The zero value is ready to use.
+type peerWatch struct {
+	mu    sync.Mutex
+	nodes map[peer.ID]*watchedPeer // agents that are being checked or are not reachable
+	any   atomic.Bool              // nodes is not empty
+}
+
+type watchedPeer struct {
+	reach    Reachability
+	via      peer.ID       // with Relayed: the agent that can reach it
+	checking chan struct{} // closed when the running check ends; nil if none is running
+	misses   int           // consecutive failed checks
+	checked  time.Time     // when the last check ended
+	next     time.Time     // when the next check is due
+}
+
+// Reach returns an agent's reachability and the relay to use, if any.
+func (v *peerWatch) Reach(id peer.ID) (Reachability, peer.ID) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if w := v.nodes[id]; w != nil {
+		return w.reach, w.via
+	}
+	return Reachable, ""
+}
+
+// Watching reports whether any agent is being checked or is not directly reachable.
+func (v *peerWatch) Watching() bool { return v.any.Load() }
+
+// IsLost reports whether a node was removed, was declared lost by gossip, or is unreachable for both this door and a witness.
+func (ps *Set) IsLost(dir *Directory, node peer.ID) bool {
+	info, known := dir.Nodes[node]
+	if !known || Gone(info.Status) {
+		return true
+	}
+	s, _ := ps.Reach(node)
+	return s == Unreachable
+}
+
+// beginCheck registers a check unless one is running. If do is true, the caller must perform it. ended is closed when the check
+// ends.
+func (v *peerWatch) beginCheck(id peer.ID) (ended chan struct{}, do bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	w := v.nodes[id]
+	if w == nil {
+		w = new(watchedPeer)
+		if v.nodes == nil {
+			v.nodes = map[peer.ID]*watchedPeer{}
+		}
+		v.nodes[id] = w
+		v.any.Store(true)
+	}
+	if w.checking != nil {
+		return w.checking, false
+	}
+	w.checking = make(chan struct{})
+	return w.checking, true
+}
+
+// endCheck records the result of a check and reports whether the reachability changed.
+func (v *peerWatch) endCheck(id peer.ID, s Reachability, via peer.ID, now time.Time) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	w := v.nodes[id]
+	changed := w.reach != s
+	close(w.checking)
+	if s == Reachable {
+		delete(v.nodes, id)
+		v.any.Store(len(v.nodes) > 0)
+		return changed
+	}
+	misses := w.misses + 1
+	*w = watchedPeer{reach: s, via: via, misses: misses, checked: now, next: now.Add(checkDelay(misses, rand.Float64()))}
+	return changed
+}
+
+// Heard records that an agent has called this door. If the agent was unreachable, it is checked again soon.
+func (v *peerWatch) Heard(id peer.ID) {
+	if !v.any.Load() {
+		return
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if w := v.nodes[id]; w != nil {
+		w.misses, w.next = 0, w.checked.Add(firstCheckDelay)
+	}
+}
+
+// due returns the agents that are due for another check.
+func (v *peerWatch) due(now time.Time) []peer.ID {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	var out []peer.ID
+	for id, w := range v.nodes {
+		if w.checking == nil && !now.Before(w.next) {
+			out = append(out, id)
+		}
+	}
+	return out
+}
+
+// Watch watches the agents that requests are waiting for, until the door closes.
+func (ps *Set) Watch() {
+	look, check := cadence.Next(watchInterval), cadence.Next(checkEvery)
+	for {
+		select {
+		case <-ps.ctx.Done():
+			return
+		case <-look:
+			look = cadence.Next(ps.startDueChecks())
+		case <-check:
+			for _, pool := range ps.All() {
+				pool.CheckSilent()
+			}
+			check = cadence.Next(checkEvery)
+		}
+	}
+}
+
+// startDueChecks starts the checks that are due and returns how long to wait before calling it again.
+func (ps *Set) startDueChecks() time.Duration {
+	quiet, _, _ := checkTimeouts(ps.cfg.FailAfter())
+	now := ps.cfg.Now()
+	ask, longest := ps.due(now), time.Duration(0)
+	for id, pool := range ps.All() {
+		silent := pool.Silence()
+		if ps.cfg.HasWebSockets(id) { // an open WebSocket counts as a waiting request
+			silent = max(silent, now.Sub(pool.Heard()))
+		}
+		if silent >= quiet {
+			ask = append(ask, id)
+		}
+		longest = max(longest, silent)
+	}
+	for _, id := range ask {
+		ps.Check(id)
+	}
+	if ps.Watching() || longest+restInterval > quiet {
+		return watchInterval
+	}
+	return restInterval
+}
+
+// Check starts a reachability check of an agent unless one is running. The returned channel is closed when the check ends.
+func (ps *Set) Check(id peer.ID) <-chan struct{} {
+	ended, do := ps.beginCheck(id)
+	if do && !ps.cfg.Go(func() { ps.runCheck(id) }) {
+		ps.endCheck(id, Reachable, "", ps.cfg.Now())
+	}
+	return ended
+}
+
+// runCheck performs a reachability check. If the agent is not directly reachable, it aborts the requests and WebSockets that wait
+// for it.
+func (ps *Set) runCheck(id peer.ID) {
+	_, limit, within := checkTimeouts(ps.cfg.FailAfter())
+	began, pool := ps.cfg.Now(), ps.To(id)
+	ctx, cancel := context.WithTimeout(ps.ctx, 2*limit)
+	defer cancel()
+	answered := make(chan bool, 2)
+	var declined atomic.Bool
+	go func() {
+		err := ps.probe(ctx, id)
+		declined.Store(isDeclined(err))
+		answered <- err == nil
+	}()
+	again := time.AfterFunc(limit, func() {
+		if pool.Heard().After(began) && ps.responds(ctx, id) {
+			answered <- true
+		}
+	})
+	defer again.Stop()
+	var responded bool
+	var reports []probeResult
+	select {
+	case responded = <-answered:
+	case <-time.After(limit - within):
+		reports = ps.witnesses(ctx, id, within)
+		responded = ps.awaitProbe(answered, began, limit, pool.Heard)
+	}
+	if !responded && reports == nil && ctx.Err() == nil { // the probe failed before any witness was asked
+		reports = ps.witnesses(ctx, id, within)
+	}
+	s, via := verdict(responded, reports)
+	if ps.ctx.Err() != nil {
+		s = Reachable
+	}
+	if changed := ps.endCheck(id, s, via, ps.cfg.Now()); changed {
+		ps.cfg.OnChange(s)
+		ps.cfg.Log.Info().Str(logs.Peer, ps.cfg.Directory().NodeName(id)).Str("standing", s.String()).
+			Msg("the reachability of another agent changed")
+	}
+	if s == Reachable {
+		return
+	}
+	// A stopping agent declines new calls while it finishes its requests. If it then hangs or dies, the next check aborts them.
+	if !declined.Load() {
+		pool.CutSilent()
+	}
+	// The WebSockets to this agent are dead. Clients that reconnect are relayed through the witness.
+	ps.cfg.OnLost(id)
+}
+
+// awaitProbe waits until limit for the result of a probe. It waits up to twice as long while other data from the agent is more
+// recent than node.fail_after.
+func (ps *Set) awaitProbe(answered <-chan bool, began time.Time, limit time.Duration, heard func() time.Time) bool {
+	for {
+		by := began.Add(limit)
+		if h := heard(); h.After(began) {
+			by = h.Add(ps.cfg.FailAfter())
+		}
+		if last := began.Add(2 * limit); by.After(last) {
+			by = last
+		}
+		left := by.Sub(ps.cfg.Now())
+		if left <= 0 {
+			return false
+		}
+		select {
+		case responded := <-answered:
+			return responded
+		case <-time.After(left):
+		}
+	}
+}
+
+// probeResult is a witness's report on whether it can reach the silent agent.
+type probeResult struct {
+	of      peer.ID
+	reaches bool
+}
+
+// verdict combines the direct probe's result with the reports of the witnesses.
+func verdict(responded bool, reports []probeResult) (Reachability, peer.ID) {
+	if responded || len(reports) == 0 {
+		return Reachable, ""
+	}
+	if i := slices.IndexFunc(reports, func(w probeResult) bool { return w.reaches }); i >= 0 {
+		return Relayed, reports[i].of
+	}
+	return Unreachable, ""
+}
+
+// String returns the name used in logs and metrics.
+func (s Reachability) String() string {
+	switch s {
+	case Relayed:
+		return "unheard"
+	case Unreachable:
+		return "gone"
+	}
+	return "present"
+}
+
+// responds reports whether an agent responds to a probe before ctx is done.
+func (ps *Set) responds(ctx context.Context, id peer.ID) bool { return ps.probe(ctx, id) == nil }
+
+// probe makes an empty call to an agent.
+func (ps *Set) probe(ctx context.Context, id peer.ID) error {
+	return ps.Call(ctx, id, QueryPath, struct{}{}, new(struct{}))
+}
+
+// isDeclined reports whether a call failed because the other agent rejected the TLS handshake, announced its shutdown, or closed an
+// established connection. Such an agent is stopping, not hung.
+func isDeclined(err error) bool {
+	return transport.IsAlert(err) || errors.Is(err, errAgentStopping) || errors.Is(err, upstream.ErrNoAnswer)
+}

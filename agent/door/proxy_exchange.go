@@ -1,0 +1,433 @@
+package door
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/agent/wire/h2"
+	"github.com/ushercluster/usher/agent/wire/http1"
+	"github.com/ushercluster/usher/agent/wire/serve"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// maxAttempts limits the attempts for one request across all engines.
+const maxAttempts = 4
+
+// maxFollows limits how many moves by operators a request follows to find its session.
+const maxFollows = 32
+
+// exchange is a user's request on the slow path, which chooses an engine and retries failed attempts, on another engine if
+// necessary.
+type exchange struct {
+	d        *Door
+	req      *request
+	r        *http.Request // req in the form of net/http, with the body
+	set      *Settings
+	dir      *peers.Directory
+	reply    *reply
+	cookies  sessionCookies
+	header   http.Header // for the engine, without the claim
+	body     *body
+	document string
+	user     string        // "" for an anonymous user
+	engine   peer.EngineID // the engine that responded or was tried last
+	session  session.ID
+	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
+	stream   *admission         // set if the response is an event stream
+	auth     *authResult        // nil without forward authentication
+}
+
+// handleUser serves a user's request. It runs in the connection's goroutine.
+func (d *Door) handleUser(c *serve.Conn, q *http1.Request) {
+	d.active.enter()
+	defer d.active.leave()
+	if c.Net().(*clientConn).parent != nil {
+		d.handleStream(c, q)
+		return
+	}
+	d.serveRequest(c, q)
+}
+
+func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
+	r := d.readUser(c.Net().(*clientConn), q)
+	defer r.free()
+	if stream, ok := r.conn.Conn.(*h2.Conn); ok {
+		stream.Admit(r.keepAlive(), r.set.Traffic.BodyIdle)
+	} else {
+		c.Rest(r.keepAlive())
+	}
+	if done, f := d.tryFastPath(c, r); !done {
+		c.Handle(q, d.serveUser(r, f))
+	}
+}
+
+// serveUser returns the slow-path handler for a user's request. fastFailure is the fast path's failure, or nil if the fast path was not
+// tried.
+func (d *Door) serveUser(req *request, fastFailure *session.Failure) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		d.metrics.inFlight.Inc()
+		defer d.metrics.inFlight.Dec()
+		x := &exchange{
+			d: d, req: req, r: r, set: req.set, dir: d.cfg.Directory(), reply: d.newReply(w, r, req),
+			document: string(req.document), user: string(req.user),
+		}
+		x.cookies.x = x
+		x.reply.handOver = func(g *proxiedWebSocket) {
+			x.reply.handedOver = true
+			if g.user, g.began = true, req.began; req.logged(x.reply.status, false) {
+				g.line = req.accessLine(x.engine, x.session)
+			}
+			g.warn, g.admission = x.idleWarning(), req.admit(x.engine.Name(), nil)
+		}
+		x.run(fastFailure)
+		if p := x.reply; !p.handedOver {
+			d.recordResult(req, &result{p.status, p.bytes, p.broken, w.Header().Get(page.HeaderError), x.engine, x.session})
+		}
+		if x.reply.broken {
+			panic(http.ErrAbortHandler) // closes the connection without a log line
+		}
+	}
+}
+
+// idleWarning returns a function that logs and counts a WebSocket that is about to time out, or nil if such warnings are disabled.
+func (x *exchange) idleWarning() func() {
+	left := x.set.Traffic.WebSocketIdleWarning
+	if left <= 0 || x.set.Traffic.WebSocketIdle <= left {
+		return nil
+	}
+	d, id, engine := x.d, x.session, x.engine
+	return func() {
+		d.metrics.idleWarnings.Inc()
+		d.log.Info().Str(logs.Session, id.Short()).Str(logs.Engine, string(engine)).Dur("left", left).
+			Msg("a WebSocket will soon be closed because its user is idle")
+	}
+}
+
+// run checks the request and then serves, refuses or forwards it.
+func (x *exchange) run(fastFailure *session.Failure) {
+	if x.req.client.secure && x.set.HSTS > 0 {
+		x.reply.hsts = string(x.set.appendHSTS(nil))
+	}
+	if x.req.refused == problemNetwork {
+		x.refuseNetwork()
+		return
+	}
+	if x.req.refused == problemAuthPending && !x.callAuthService() {
+		return
+	}
+	if x.serveOwnPage() {
+		return
+	}
+	if x.req.WebSocket {
+		if pr := checkWebSocket(x.r); pr != nil {
+			x.refuse(pr)
+			return
+		}
+		if !x.d.checkOrigin(x.req) {
+			x.d.log.Info().Str("origin", x.r.Header.Get("Origin")).Bytes("host", x.req.client.host).
+				Bytes(fieldLogClient, x.req.client.addr.Text).
+				Msg("refused a WebSocket from a page of another site: see door.websocket_origins")
+			x.refuse(page.BadOrigin)
+			return
+		}
+	}
+	switch x.req.refused {
+	case nil:
+	case page.SignInRequired:
+		if x.signIn() {
+			return
+		}
+		if x.req.denied != nil {
+			x.refuse(x.req.denied)
+			return
+		}
+	default:
+		x.refuse(x.req.refused)
+		return
+	}
+	if x.req.formerPortal {
+		x.reply.notFoundRedirect = x.set.OwnPath
+	}
+	x.header = x.req.header(x.r.Header)
+	if x.set.Compress {
+		restoreTags(x.header, "If-Match")
+		x.reply.markedTag = restoreTags(x.header, "If-None-Match")
+	}
+	x.addAuthHeaders()
+	if x.takeBody() {
+		x.forward(fastFailure)
+	}
+}
+
+// serveOwnPage serves the door's own pages. It returns false if the request is for an engine.
+func (x *exchange) serveOwnPage() bool {
+	switch x.req.target {
+	case toStatus:
+		x.d.status(x.reply)
+	case toLeave:
+		x.leave()
+	case toLeft:
+		x.reply.show(leftPage)
+	case toKeys:
+		x.sendPublicKeys()
+	case toSignIn:
+		x.d.signIn.Serve(signInExchange{x}, x.signInRequest(), x.req.signInPage)
+	case toWorker:
+		x.reply.send(http.StatusOK, "text/javascript; charset=utf-8", []byte(workerScript))
+	case toPortal:
+		x.portal()
+	case toPortalPath:
+		x.reply.redirectToPortal(x.set.OwnPath)
+	case toPrefix:
+		x.redirectToPrefix()
+	case toServer:
+		x.reply.w.Header().Set("Allow", page.AllowedMethods)
+		x.reply.send(http.StatusOK, "text/plain; charset=utf-8", nil)
+	case toNotFound:
+		x.refuse(page.NotFound)
+	default:
+		return false
+	}
+	return true
+}
+
+// refuse sends an error page and counts it. For a temporary error on an event stream, it closes the connection instead: a browser's
+// EventSource reconnects after that, but gives up permanently on any status other than 200.
+func (x *exchange) refuse(pr *page.Problem) {
+	x.d.metrics.refuse(pr.Code)
+	if pr.Code == codeNotGranted {
+		x.logDenied()
+	}
+	if turnsAway(pr) && x.d.turned.add(x.user, x.document, pr.Title, x.d.cfg.Now()) {
+		x.record(audit.Refused, x.user, pr.Code)
+	}
+	if pr.RetryAfter > 0 && x.r.Method == http.MethodGet && page.Accepts(x.r, "text/event-stream") {
+		x.reply.broken = true
+		return
+	}
+	x.reply.page(pr)
+}
+
+// takeBody prepares the request body. If the client fails to send it, takeBody ends the request and returns false.
+func (x *exchange) takeBody() bool {
+	var err error
+	x.body, err = newBody(x.r, x.reply.rc, x.set.Traffic, x.d.cfg.Now, true)
+	switch {
+	case err == nil:
+		x.reply.body = x.body
+		return true
+	case errors.Is(err, errBodyTooLarge):
+		x.refuse(page.BodyTooLarge)
+	case errors.Is(err, errBodyStalled):
+		x.refuse(page.BodyStalled)
+	default:
+		x.reply.broken = true
+	}
+	return false
+}
+
+// forward sends the request to its session's engine, and moves the session if necessary.
+func (x *exchange) forward(fastFailure *session.Failure) {
+	ctx, done := x.body.context(x.r.Context())
+	defer done()
+	if x.r.Method == http.MethodGet { // only GET requests get event streams
+		ctx, x.cancel = context.WithCancel(ctx)
+		defer func() { x.d.admissions.remove(x.stream); x.cancel() }()
+	}
+	b, pr := x.bind(ctx)
+	var tried []peer.EngineID
+	repeated, follows := false, 0
+	for tries := maxAttempts; tries > 0; tries-- {
+		if pr != nil {
+			x.refuse(pr)
+			return
+		}
+		if fastFailure == nil { // a fast-path failure must first be handled for the engine on which it occurred
+			b = x.d.moves.Follow(b, x.lost)
+		}
+		// The new session was opened for another user who had the same cookie.
+		if b.Open == session.OpenNew && x.set.SignIn != nil && b.Session != b.Session.OwnedBy(x.user) {
+			b, pr = x.open(ctx, tried)
+			continue
+		}
+		if !x.set.has(b.Engine) { // the engine now belongs to another application
+			b, pr = x.reopen(ctx, b, tried)
+			continue
+		}
+		x.engine, x.session = b.Engine, b.Session
+		f := x.try(ctx, b, fastFailure)
+		if fastFailure = nil; f == nil {
+			return
+		}
+		if pr := x.body.clientProblem(); pr != nil {
+			f = &session.Failure{Final: pr, Sent: true, Err: f.Err}
+		}
+		x.d.recordFailure(x, f)
+		if !f.Sent && b.Decided != 0 {
+			x.d.balancer.Undo(b)
+		}
+		if f.ClientGone {
+			x.reply.broken = true
+			return
+		}
+		act, page := decide(attempt{
+			Failure: *f, opening: b.Open == session.OpenNew || b.Open == session.OpenMove,
+			replayable: x.replayable(f), repeated: repeated, failAfter: x.set.Place.FailAfter,
+		})
+		switch act {
+		case giveUp:
+			x.refuse(page)
+			return
+		case retryEngine:
+			repeated = true
+		case openForThisUser:
+			b, pr = x.open(ctx, tried)
+		case replaceSession:
+			b, pr = x.reopen(ctx, b, tried)
+		case followSession:
+			if b = x.follow(b, f.MovedTo); follows < maxFollows {
+				follows, tries = follows+1, tries+1 // following a move is not a failed attempt
+			}
+		case moveSession:
+			tried = append(tried, b.Engine)
+			b, pr = x.relocate(ctx, b, f.Refusal, tried)
+		}
+	}
+	x.refuse(page.NoEngine)
+}
+
+// replayable reports whether the request can be sent once more (RFC 9110 9.2.2).
+func (x *exchange) replayable(f *session.Failure) bool {
+	if x.reply.status != 0 || !x.body.replayable() {
+		return false
+	}
+	if !f.Sent {
+		return true
+	}
+	return idempotent(x.req.Method)
+}
+
+// idempotent follows RFC 9110 9.2.2.
+func idempotent(method []byte) bool {
+	switch string(method) {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodPut, http.MethodDelete:
+		return true
+	}
+	return false
+}
+
+// bind finds the session that the request belongs to: the cookie's, the client key's, or a new one.
+func (x *exchange) bind(ctx context.Context) (balancer.Binding, *page.Problem) {
+	if t, ok := x.cookies.current(); ok {
+		b := balancer.Binding{Session: t.Session, Engine: t.Engine, Issued: t.Issued, Moves: t.Moves}
+		x.d.moves.Confirm(b)
+		return b, nil
+	}
+	if key := x.clientKey(); key != "" {
+		sum := sha256.Sum256([]byte(key + "\x00" + x.cookies.scoped(x.document) + x.userPart() + x.applicationPart()))
+		return x.d.balancer.Place(ctx, x.placeRequest(session.ID(sum[:16]), x.d.wall(), session.OpenKey, nil))
+	}
+	return x.open(ctx, nil)
+}
+
+// userPart returns the part of a client key that separates users, and the sign-ins of one user, so that each sign-out ends only its
+// own sessions.
+func (x *exchange) userPart() string {
+	switch {
+	case x.user == "":
+		return ""
+	case x.req.sessionSignIn().ID != 0:
+		return "\x00pass\x00" + strconv.FormatUint(x.req.sessionSignIn().ID, 16) + "\x00" + x.user
+	}
+	return "\x00user\x00" + x.user
+}
+
+// applicationPart returns the part of a client key that separates applications.
+func (x *exchange) applicationPart() string {
+	if x.set.Application.Name == "" {
+		return ""
+	}
+	return "\x00application\x00" + x.set.Application.Name
+}
+
+// open places a new session.
+func (x *exchange) open(ctx context.Context, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+	x.reportOpening()
+	x.reportAuthOpening()
+	id, err := session.NewID(x.d.cfg.Rand)
+	if err != nil {
+		x.d.log.Error().Err(err).Msg("cannot generate a session ID")
+		return balancer.Binding{}, page.Internal
+	}
+	if x.set.SignIn != nil {
+		id = id.OwnedBy(x.user)
+	}
+	return x.d.balancer.Place(ctx, x.placeRequest(id, x.d.wall(), session.OpenNew, tried))
+}
+
+// reopen replaces a session that has ended. All requests with the old cookie get the same new session.
+func (x *exchange) reopen(ctx context.Context, over balancer.Binding, tried []peer.EngineID) (balancer.Binding, *page.Problem) {
+	return x.d.moves.Do(over, x.d.cfg.Now(), false, func() (balancer.Binding, *page.Problem) {
+		return x.open(context.WithoutCancel(ctx), tried)
+	})
+}
+
+// placeRequest builds the placement request for a session.
+func (x *exchange) placeRequest(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) balancer.Request {
+	return balancer.Request{
+		Session: id, Issued: issued, Open: open, Exclude: tried, App: x.set.forBalancer(),
+		Once:   x.body != nil && x.body.length != 0 && x.body.small == nil,
+		Filter: balancer.FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.Text), Path: x.r.URL.Path},
+	}
+}
+
+// relocate finds another engine for a session that its engine has refused for the reason why.
+func (x *exchange) relocate(
+	ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID,
+) (balancer.Binding, *page.Problem) {
+	if b.Open == session.OpenNew || b.Open == session.OpenKey {
+		return x.d.balancer.Place(ctx, x.placeRequest(b.Session, b.Issued, b.Open, tried))
+	}
+	return x.d.moves.Do(b, x.d.cfg.Now(), x.lost(b.Engine.Node()), func() (balancer.Binding, *page.Problem) {
+		w := x.placeRequest(b.Session, b.Issued, session.OpenMove, tried)
+		w.Left, w.Moves = session.Move{From: b.Engine, Why: why.Cause()}, b.Moves+1
+		to, pr := x.d.balancer.Place(context.WithoutCancel(ctx), w) // other requests wait for this result too
+		if pr == nil {
+			x.d.recordMove(b, to, w.Left.Why)
+		}
+		return to, pr
+	})
+}
+
+// clientKey returns the key that identifies the session of a client without cookies, or "". The prefixes ensure that a key chosen
+// by a client never equals one made from an address.
+func (x *exchange) clientKey() string {
+	set, key := &x.set.Session, ""
+	if set.ClientKeyHeader != "" {
+		key = x.r.Header.Get(set.ClientKeyHeader)
+	}
+	if key == "" && set.ClientKeyQuery != "" {
+		key = string(appendParameter(nil, x.req.Query, set.ClientKeyQuery, document.Names{}))
+	}
+	switch {
+	case key != "" && strings.IndexByte(key, 0) < 0: // NUL separates the parts of the hash input
+		return "client-key\x00" + key
+	case x.req.byProgram(): // userPart distinguishes the programs
+		return "program"
+	case set.ClientKeyAddress && x.req.client.addr.IP.IsValid():
+		return "client-address\x00" + string(x.req.client.addr.Text)
+	}
+	return ""
+}

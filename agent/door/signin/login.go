@@ -1,0 +1,357 @@
+package signin
+
+import (
+	"context"
+	"crypto/hmac"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/door/page"
+)
+
+// A login is one attempt to sign in. It goes from one door to the provider and back to any door, so all its data is kept in the
+// browser:
+//
+//	cookie   a secret from which the state, nonce and PKCE verifier are derived; it ties the response to this browser
+//	state    an ID derived from the secret, the page to return to, and the number of the attempt
+//
+// Each login has its own cookie, so up to five tabs can sign in at the same time.
+const (
+	loginLife       = 10 * time.Minute
+	providerTimeout = 15 * time.Second // total timeout for calls to the provider
+	maxLogins       = 5
+	maxTries        = 3
+
+	// spentFor is how long the cookie of a finished login is kept. Three such cookies mean that the browser does not store the
+	// sign-in cookie.
+	spentFor = 30 * time.Second
+)
+
+func (x *flow) callback() string { return x.Settings.URL + x.OwnPath + callbackPath }
+
+// challenge implements Service.Challenge.
+func (x *flow) challenge() bool {
+	known := x.User != ""
+	switch x.Dest {
+	case ForPage:
+		pr := x.signInAt(x.Return, 1, known)
+		if pr == nil {
+			return true
+		}
+		if known { // signed-in users continue while the provider is unreachable
+			return false
+		}
+		x.refuse(pr)
+	case ForFrame:
+		if known && !x.Frame.SignedIn { // a frame within the same domain has the ordinary sign-in cookie
+			if x.Settings.Accounts != nil { // the door asks the directory itself, which needs no window
+				return x.signInAt(x.Return, 1, true) == nil
+			}
+			if x.reachProvider() != nil {
+				return false
+			}
+		}
+		if !x.Frame.Allowed {
+			x.refuse(problemSignInFrame)
+			break
+		}
+		x.showFrame("")
+	case ForFormResult:
+		x.refuse(problemSignInForm)
+	default:
+		x.refuse(page.SignInRequired)
+	}
+	return true
+}
+
+// reachProvider returns a problem if the provider cannot recheck a signed-in user now.
+func (x *flow) reachProvider() *page.Problem {
+	if x.Settings.Provider == nil {
+		return problemNoProvider
+	}
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
+	defer cancel()
+	if _, err := x.Settings.Provider.AddressSoon(ctx, x.callback(), account.Login{}); err != nil {
+		return x.loginProblem(err)
+	}
+	return nil
+}
+
+// beginLogin redirects the browser to the provider. back is where it goes afterward; see loginState.
+func (x *flow) beginLogin(back string, tries byte, known bool) *page.Problem {
+	if known && x.Settings.Accounts != nil {
+		return x.recheckAccount(func() { x.redirectBack(back) })
+	}
+	slot, spent := 0, 0
+	logins := x.logins()
+	for i, l := range logins {
+		if l != nil && l.spent > 0 && l.spent != failedLogin {
+			spent++
+		}
+		if first := logins[slot]; first != nil && (l == nil || l.until.Before(first.until)) {
+			slot = i
+		}
+	}
+	if tries > maxTries || spent >= maxTries {
+		return problemNoCookies
+	}
+	to, l, err := x.providerAddress(back, tries, known)
+	var e *account.Error
+	if errors.As(err, &e) {
+		return x.loginProblem(err)
+	}
+	if err == nil {
+		err = x.storeLogin(cookie.Login(slot), l, loginLife)
+	}
+	if err != nil {
+		x.svc.log.Error().Err(err).Msg("cannot start a sign-in")
+		return page.Internal
+	}
+	x.redirect(to)
+	return nil
+}
+
+// providerAddress creates a login and returns the URL of the provider's page or of the password form.
+func (x *flow) providerAddress(back string, tries byte, known bool) (string, *pendingLogin, error) {
+	l, err := x.newLogin()
+	if err != nil {
+		return "", nil, err
+	}
+	st := loginState{mark: [16]byte(l.derive("state")), tries: tries, back: back}
+	x.shortenState(&st, l)
+	state, err := x.svc.cfg.Sealer.Seal(pass.State, st.encode())
+	if err != nil {
+		return "", nil, err
+	}
+	if x.Settings.Accounts != nil {
+		to := x.Settings.URL + x.OwnPath + formPath + "?state=" + state
+		if x.Query == byPassword {
+			to += "&" + byPassword
+		}
+		return to, l, nil
+	}
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
+	defer cancel()
+	ask := x.Settings.Provider.Address
+	if known {
+		ask = x.Settings.Provider.AddressSoon
+	}
+	to, err := ask(ctx, x.callback(), l.forProvider(state))
+	return to, l, err
+}
+
+// finishLogin serves a browser that returns from the provider.
+func (x *flow) finishLogin() {
+	if p, ok := x.Settings.Provider.(PostingProvider); ok {
+		x.finishPosted(p)
+		return
+	}
+	answer, err := url.ParseQuery(x.Query)
+	if err != nil || x.HTTP.Method != http.MethodGet || answer.Get("code") == "" && answer.Get("error") == "" {
+		x.refuse(problemNoLogin)
+		return
+	}
+	provider, ok := x.Settings.Provider.(AnsweringProvider)
+	if x.Directory == nil || !ok {
+		x.refuse(page.NotReady)
+		return
+	}
+	st, ok := x.openState(answer.Get("state"))
+	if !ok {
+		return
+	}
+	slot, l := x.loginOf(st)
+	if l == nil { // the login belongs to another browser, was already used, or has expired
+		x.beginAgain(st)
+		return
+	}
+	from := x.Client.IP
+	if pr := x.svc.callbacks.enter(from, x.svc.cfg.Now()); pr != nil {
+		x.refuse(pr)
+		return
+	}
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), providerTimeout)
+	defer cancel()
+	u, err := provider.Finish(ctx, x.callback(), answer, l.forProvider(""))
+	if x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil); err != nil { // the authorization code may be used up
+		x.setSignInCookie(cookie.Login(slot), "", 0)
+	}
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	var e *account.Error
+	if errors.As(err, &e) && e.Kind == account.Unbelieved && st.tries < maxTries { // a door may have crashed after redeeming the code
+		x.svc.log.Info().Err(err).Bytes(logClient, x.Client.Text).Msg("invalid sign-in response from the provider; retrying")
+		x.tryAgain(st)
+		return
+	}
+	if err != nil {
+		if errors.As(err, &e) && e.Kind == account.NotAllowed {
+			x.User = e.User
+			x.reportNoGroups(e.User)
+			x.revokePass()
+			x.endPassOf(hostRequest)
+		} else {
+			l.spent = failedLogin
+			_ = x.storeLogin(cookie.Login(slot), l, loginLife) // if this fails, a reload merely counts as another attempt
+		}
+		x.refuseLogin(st.back, x.loginProblem(err))
+		return
+	}
+	if pr := x.issuePass(u, hostRequest); pr != nil {
+		x.refuse(pr)
+		return
+	}
+	x.loginEnded(slot, l)
+	x.redirectBack(st.back)
+}
+
+// openState decrypts a login's state parameter. On failure it sends an error page and returns false.
+func (x *flow) openState(text string) (*loginState, bool) {
+	plain, err := x.svc.cfg.Sealer.Open(pass.State, text)
+	if errors.Is(err, pass.ErrNewKey) {
+		x.refuse(page.UnknownKey)
+		return nil, false
+	}
+	st, ok := decodeState(plain)
+	if err != nil || !ok {
+		x.refuse(problemNoLogin)
+		return nil, false
+	}
+	return &st, true
+}
+
+// beginAgain handles a browser whose login is unknown. It starts a new login unless the user is already signed in.
+func (x *flow) beginAgain(st *loginState) {
+	if k, err := x.Current(); k != nil && err == nil {
+		x.redirectBack(st.back)
+		return
+	}
+	for _, l := range x.logins() {
+		if l != nil && l.spent == failedLogin && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
+			st.tries = 0
+		}
+	}
+	x.tryAgain(st)
+}
+
+// loginOf returns the slot and contents of the browser's pending login that matches st, or nil.
+func (x *flow) loginOf(st *loginState) (int, *pendingLogin) {
+	for slot, l := range x.logins() {
+		if l != nil && l.spent == 0 && hmac.Equal(l.derive("state")[:len(st.mark)], st.mark[:]) {
+			return slot, l
+		}
+	}
+	return 0, nil
+}
+
+// tryAgain starts a new login for the same page. It gives up after maxTries attempts.
+func (x *flow) tryAgain(st *loginState) {
+	if pr := x.beginLogin(st.back, st.tries+1, false); pr != nil {
+		x.refuseLogin(st.back, pr)
+	}
+}
+
+// refuseLogin sends the error page for a failed sign-in. Its retry link leads to the page that the user requested, which may be on
+// another host.
+func (x *flow) refuseLogin(back string, pr *page.Problem) {
+	to := x.Settings.URL + back
+	if ask, err := pass.DecodeAsk([]byte(back)); err == nil {
+		to = ask.Address + ask.Path
+	}
+	own := *pr
+	own.Links = slices.Clone(pr.Links)
+	for i := range own.Links {
+		if own.Links[i].To == "/" {
+			own.Links[i].To = to
+		}
+	}
+	x.refuse(&own)
+}
+
+// loginProblem logs a sign-in error and returns the error page for it.
+func (x *flow) loginProblem(err error) *page.Problem {
+	s := x.Settings
+	var e *account.Error
+	known, level := errors.As(err, &e), zerolog.WarnLevel
+	if known && e.Kind != account.Unreachable && e.Kind != account.Unbelieved { // an ordinary refusal, not a fault
+		level = zerolog.InfoLevel
+	}
+	x.svc.log.WithLevel(level).Err(err).Str("provider", s.Name).Bytes(logClient, x.Client.Text).Msg("sign-in failed")
+	if !known {
+		return page.Internal
+	}
+	switch e.Kind {
+	case account.Refused:
+		return problemRefused
+	case account.NotAllowed:
+		return problemNotAllowed
+	// The form itself reports password errors.
+	case account.Unreachable, account.Unbelieved, account.Wrong, account.Locked, account.Disabled, account.OldPassword:
+	}
+	cause := ""
+	if e.Reason != "" {
+		cause = "\nReason: " + e.Reason + "."
+	}
+	return &page.Problem{
+		Status: http.StatusServiceUnavailable, Code: "sign_in_provider", Heading: "Sign-in is temporarily unavailable",
+		RetryAfter: 5 * time.Second,
+		Title: fmt.Sprintf("The identity provider %s is not responding correctly. Please try again or contact your administrator.",
+			s.Name) + cause,
+	}
+}
+
+// startSignIn serves the sign-in page, both for users of this host and for users whom another host has sent here.
+func (x *flow) startSignIn() {
+	q, err := url.ParseQuery(x.Query)
+	if ask := q.Get("ask"); err == nil && ask != "" {
+		x.serveHostRequest(ask)
+		return
+	}
+	if x.HTTP.Method == http.MethodGet && x.Dest == ForFrame && x.Frame.Allowed {
+		x.showFrame("/")
+		return
+	}
+	if x.confirmSignIn() {
+		return
+	}
+	if pr := x.signInAt(x.startPath(), 1, false); pr != nil {
+		x.refuse(pr)
+	}
+}
+
+// signedInQuery makes the sign-in page confirm an existing sign-in instead of beginning a new one.
+const signedInQuery = "done"
+
+// startPath returns where users go after a sign-in for which they named no page. That is the host's start page, unless no engine
+// serves it, for example because all engines belong to applications at other hosts.
+func (x *flow) startPath() string {
+	if x.HasEngines() {
+		return "/"
+	}
+	return x.OwnPath + SignInPath + "?" + signedInQuery
+}
+
+// confirmSignIn shows who is signed in, if the request asks for that and has a sign-in cookie. It reports whether it has responded.
+func (x *flow) confirmSignIn() bool {
+	k, _ := x.Current() // without a valid cookie the user signs in again
+	if k == nil || x.Query != signedInQuery {
+		return false
+	}
+	t := locale.InLanguageOf(x.HTTP, x.svc.cfg.Wall())
+	p := &page.Page{Language: t.Language, Heading: t.T("You are signed in"), Text: t.T("You are signed in as %s.", k.Pass.Name)}
+	if x.Portal {
+		p.Links = append(p.Links, page.Link{Text: t.T("Continue"), To: x.OwnPath})
+	}
+	p.Links = append(p.Links, page.Link{Text: t.T("Sign out"), To: x.OwnPath + SignOutPath})
+	x.Show(p)
+	return true
+}

@@ -1,0 +1,236 @@
+package signin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/door/page"
+)
+
+// Accounts checks the passwords that users enter in the door's own form. The form replaces the provider's page: the login starts
+// the same way, and a submission is valid only with the login cookie, so another site cannot sign a browser in.
+type Accounts interface {
+	// SignIn checks a password. It first calls try with the account's subject, and stops if try returns an error.
+	SignIn(ctx context.Context, name, password string, try func(subject string) error) (*account.User, error)
+	// Again looks up a user who has signed in before, without a password.
+	Again(ctx context.Context, subject string) (*account.User, error)
+}
+
+const (
+	maxForm     = 16 << 10
+	maxPassword = 1024
+
+	recheckTimeout = 2 * time.Second // timeout for rechecking a signed-in user
+	recheckPause   = time.Minute     // how long rechecks are skipped after one has failed
+)
+
+// waitError means that the password was not checked because of too many attempts. Its value is the time to wait.
+type waitError time.Duration
+
+func (e waitError) Error() string {
+	return "too many wrong passwords for this account: the next attempt is allowed in " + time.Duration(e).String()
+}
+
+// passwordForm serves the password form and handles its submission.
+func (x *flow) passwordForm() {
+	q, err := url.ParseQuery(x.Query)
+	if err != nil || x.Settings.Accounts == nil {
+		x.refuse(problemNoLogin)
+		return
+	}
+	if x.Directory == nil {
+		x.refuse(page.NotReady)
+		return
+	}
+	st, ok := x.openState(q.Get("state"))
+	if !ok {
+		return
+	}
+	slot, l := x.loginOf(st)
+	if l == nil { // the login belongs to another browser, was already used, or has expired
+		x.beginAgain(st)
+		return
+	}
+	switch x.HTTP.Method {
+	case http.MethodGet, http.MethodHead:
+		why := ""
+		if st.tries > 1 {
+			why = "This page has expired, or your browser did not save its cookie. Please enter your password again."
+		}
+		if x.Settings.Tickets != nil && !q.Has(byPassword) {
+			x.showTicketForm(why)
+			return
+		}
+		x.showForm(http.StatusOK, "", why)
+	case http.MethodPost:
+		if x.CrossOrigin {
+			x.refuse(page.CrossSite)
+			return
+		}
+		if form, ok := x.ReadForm(maxForm); ok {
+			x.checkPassword(form, st, slot, l)
+		}
+	default:
+		x.refuse(page.MethodNotAllowed)
+	}
+}
+
+func (x *flow) showForm(status int, user, why string) {
+	x.Send(status, page.ContentType, x.Pages.HTML(&page.Page{Heading: "Sign in", Text: why, Password: &page.PasswordForm{User: user}}))
+}
+
+// checkPassword signs the user in, or shows the form again.
+func (x *flow) checkPassword(form url.Values, st *loginState, slot int, l *pendingLogin) {
+	s, user, password := x.Settings, strings.TrimSpace(form.Get("username")), form.Get("password")
+	if user == "" || password == "" || len(password) > maxPassword { // directories accept an empty password as an anonymous bind
+		x.showForm(http.StatusForbidden, user, "Enter your user name and password.")
+		return
+	}
+	from := x.Client.IP
+	if pr := x.svc.callbacks.enter(from, x.svc.cfg.Now()); pr != nil {
+		x.refuse(pr)
+		return
+	}
+	// The attempt counts even if the client disconnects.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.HTTP.Context()), providerTimeout)
+	defer cancel()
+	var tried AccountHash
+	known := "" // the user name as typed, if the account exists
+	u, err := s.Accounts.SignIn(ctx, user, password, func(subject string) error {
+		if !account.IsNobody(subject) { // an unknown name may be a password typed into the wrong field
+			known = user
+		}
+		tried = HashAccount(s.Name, subject)
+		if wait := x.svc.guess(ctx, x.Directory, tried, false); wait > 0 {
+			return waitError(wait)
+		}
+		return nil
+	})
+	x.svc.callbacks.leave(from, x.svc.cfg.Now(), err != nil)
+	if tried != (AccountHash{}) && isRight(err) {
+		x.svc.guess(ctx, x.Directory, tried, true)
+	}
+	hostRequest, _ := pass.DecodeAsk([]byte(st.back)) // nil for a path
+	if err != nil {
+		x.User = known
+		x.refusePassword(err, user, st, hostRequest)
+		return
+	}
+	if pr := x.issuePass(u, hostRequest); pr != nil {
+		x.refuse(pr)
+		return
+	}
+	x.loginEnded(slot, l)
+	x.refreshBack(st.back) // a redirect would not work after a form; see refreshBack
+}
+
+// isRight reports whether the password was correct, even if the user was refused for another reason.
+func isRight(err error) bool {
+	var e *account.Error
+	return err == nil || errors.As(err, &e) && (e.Kind == account.NotAllowed || e.Kind == account.Disabled || e.Kind == account.OldPassword)
+}
+
+// refusePassword tells the user why a sign-in with a password failed.
+func (x *flow) refusePassword(err error, user string, st *loginState, hostRequest *pass.Ask) {
+	var wait waitError
+	if errors.As(err, &wait) {
+		x.svc.log.Info().Err(err).Str("provider", x.Settings.Name).Bytes(logClient, x.Client.Text).
+			Msg("password attempt refused by the rate limit")
+		x.svc.cfg.OnRefuse("too_many_guesses")
+		x.Header().Set("Retry-After", strconv.Itoa(int(time.Duration(wait)/time.Second)))
+		x.showForm(http.StatusTooManyRequests, user, fmt.Sprintf(
+			"There have been too many wrong passwords for this user name. Wait %s, then try again. If you have forgotten your "+
+				"password, contact your administrator.", minutes(time.Duration(wait))))
+		return
+	}
+	pr := x.loginProblem(err)
+	var e *account.Error
+	why := ""
+	if errors.As(err, &e) {
+		why = passwordProblems[e.Kind]
+	}
+	switch {
+	case why != "":
+		x.svc.cfg.OnRefuse("password")
+		x.Record(audit.Refused, x.User, "password")
+		x.showForm(http.StatusForbidden, user, why)
+		return
+	case pr == problemNotAllowed:
+		x.User = e.User
+		x.reportNoGroups(e.User)
+		x.revokePass()
+		x.endPassOf(hostRequest)
+	}
+	x.refuseLogin(st.back, pr)
+}
+
+// passwordProblems are the messages shown in the form. Other errors get an error page.
+var passwordProblems = map[account.Kind]string{
+	account.Wrong:       "Incorrect user name or password.",
+	account.Locked:      "Your account is locked. Try again later or contact your administrator.",
+	account.Disabled:    "Your account is disabled. Contact your administrator.",
+	account.OldPassword: "Your password has expired. Change it on your computer, then sign in here with the new password.",
+}
+
+func minutes(d time.Duration) string {
+	if n := int((d + time.Minute - 1) / time.Minute); n > 1 {
+		return strconv.Itoa(n) + " minutes"
+	}
+	return "a minute"
+}
+
+// recheckAccount rechecks a signed-in user's account and groups without a password. It then calls next, or refuses a user who is no
+// longer allowed. If it returns a problem, it has sent nothing, and the user can continue with the existing sign-in.
+func (x *flow) recheckAccount(next func()) *page.Problem {
+	s, svc := x.Settings, x.svc
+	k, err := x.Current()
+	if err != nil || k == nil {
+		return page.UnknownKey
+	}
+	now := svc.cfg.Now()
+	if slow := svc.slowAccounts.Load(); slow != nil && now.Sub(*slow) < recheckPause {
+		return page.NotReady
+	}
+	ctx, cancel := context.WithTimeout(x.HTTP.Context(), recheckTimeout)
+	defer cancel()
+	u, err := s.Accounts.Again(ctx, k.Pass.Subject)
+	var e *account.Error
+	if errors.As(err, &e) && e.Kind != account.Unreachable {
+		svc.log.Info().Err(err).Str(logUser, k.Pass.Name).Str("provider", s.Name).Msg("user is no longer allowed to sign in")
+		x.revokePass()
+		x.User = k.Pass.Name
+		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
+		x.refuse(problemNotAllowed)
+		return nil
+	}
+	if err != nil {
+		if x.HTTP.Context().Err() == nil { // the error was not caused by the client disconnecting
+			svc.slowAccounts.Store(&now)
+		}
+		return x.loginProblem(err)
+	}
+	if name, err := s.Named(u.Name); err != nil || name != k.Pass.Name { // engines would see a renamed user as a different one
+		x.revokePass()
+		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
+		next()
+		return nil
+	}
+	p := *k.Pass // keep the revision, so that a sign-out in progress also ends the new cookie
+	p.Password, p.At = p.Began(), svc.cfg.Wall()
+	s.describe(&p, u)
+	if pr := x.storePass(&p, k); pr != nil {
+		return pr
+	}
+	x.svc.ReportGroups(x.HTTP.Context(), p.Name, u.Groups)
+	next()
+	return nil
+}

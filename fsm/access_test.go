@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// ready is a cluster at the newest feature level.
+// ready returns a cluster at the newest feature level.
 func ready(t *testing.T) *replica {
 	r := newReplica(t)
 	n := node(1)
@@ -65,7 +65,7 @@ func TestNoteUses(t *testing.T) {
 	r := ready(t)
 	now := StampOf(r.now)
 	r.must(&NoteUses{Node: nodeID(1), Uses: []Use{{"admin", now - 5, "192.0.2.1"}, {"gone", now, ""}}})
-	r.must(&NoteUses{Node: nodeID(2), Uses: []Use{{"admin", now - 9, "192.0.2.2"}}}) // older: another node was slower to tell
+	r.must(&NoteUses{Node: nodeID(2), Uses: []Use{{"admin", now - 9, "192.0.2.2"}}}) // an older use, which another node reported late
 	v := r.f.View()
 	if got := v.TokenUse("admin"); got.At != now-5 || got.From != "192.0.2.1" || got.Via != nodeID(1) || v.TokenUse("gone") != nil {
 		t.Errorf("uses: %+v, %+v", got, v.TokenUse("gone"))
@@ -113,7 +113,7 @@ func TestReplaceDataKey(t *testing.T) {
 	r := ready(t)
 	r.refused(CodeState, &RemoveDataKey{KeyID: 1})
 	r.must(&PutDataKey{KeyID: 2, Wraps: []Wrap{{Node: nodeID(1), Sealed: []byte("w2")}}})
-	r.refused(CodeState, &RemoveDataKey{KeyID: 1}) // the CA's key is under it
+	r.refused(CodeState, &RemoveDataKey{KeyID: 1}) // it still encrypts the CA's key
 	made := r.f.View().Secret("ca-key").At
 	r.now = r.now.Add(time.Minute)
 	r.must(&PutSecret{Name: "ca-key", KeyID: 2, Sealed: []byte("again")})
@@ -127,7 +127,7 @@ func TestReplaceDataKey(t *testing.T) {
 	}
 }
 
-// TestSchemaIsSorted: a setting that stands out of order is not found.
+// TestSchemaIsSorted checks that the binary search finds every setting.
 func TestSchemaIsSorted(t *testing.T) {
 	for _, s := range Schema() {
 		if _, ok := SchemaOf(s.Key); !ok {
@@ -217,7 +217,7 @@ func TestAuditTellsOfLicenses(t *testing.T) {
 	}
 }
 
-// TestAuditTellsNoLapse: seats whose time is over come back with the next command, whoever's it is.
+// TestAuditTellsNoLapse checks that the audit log does not attribute expired seats to the command that happens to free them.
 func TestAuditTellsNoLapse(t *testing.T) {
 	r := ready(t)
 	r.license(Term{Kind: SeatNamed, Count: 1})
@@ -234,7 +234,8 @@ func TestAuditTellsNoLapse(t *testing.T) {
 	}
 }
 
-// TestOldLevelsTellNoChanges: servers that do not know them must keep the same rows.
+// TestOldLevelsTellNoChanges checks that audit rows list no changes at old feature levels, so that older nodes store identical
+// rows.
 func TestOldLevelsTellNoChanges(t *testing.T) {
 	r := newReplica(t).init()
 	it := r.item(&SetSetting{Key: "log.level", Value: "warn"})
@@ -250,14 +251,14 @@ func TestOldLevelsTellNoChanges(t *testing.T) {
 	}
 }
 
-// TestJoinTokensMakeRoom: those that let nobody in do not count towards the limit, from feature level 6 on.
+// TestJoinTokensMakeRoom checks that unusable join tokens do not count toward the limit, from feature level 6 on.
 func TestJoinTokensMakeRoom(t *testing.T) {
 	r := newReplica(t).init()
 	create := func(id string, life time.Duration) *CreateJoinToken {
 		return &CreateJoinToken{ID: id, Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(life))}
 	}
 	var items []Item
-	for i := range MaxTokens - 1 { // there is one
+	for i := range MaxTokens - 1 { // one token exists already
 		life := time.Hour
 		if i == 7 {
 			life = time.Minute
@@ -280,7 +281,7 @@ func TestJoinTokensMakeRoom(t *testing.T) {
 	}
 }
 
-// upgrade is what happens once all servers know a level.
+// upgrade has all nodes report a feature level, and raises the cluster to it.
 func (r *replica) upgrade(level uint32) {
 	r.t.Helper()
 	for _, n := range r.f.View().Nodes() {

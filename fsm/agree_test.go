@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// TestReplicasAgree applies the same entries to several replicas, one after the other, so
-// that their machines' clocks differ, and compares them after each entry. Among the
-// commands are some with several faults each: which one is reported is part of the state.
+// TestReplicasAgree applies the same entries to several replicas at different wall-clock times, and compares them after each entry.
+// Some commands have several errors, because the choice of which error to report is part of the state.
 func TestReplicasAgree(t *testing.T) {
 	lead := newReplica(t)
 	others := make([]*FSM, 16)
@@ -31,7 +30,7 @@ func TestReplicasAgree(t *testing.T) {
 			}
 		}
 	}
-	first := newReplica(t).init() // for its command alone
+	first := newReplica(t).init() // used only to encode the command
 	apply(first.item(&InitCluster{
 		UUID: "u", Name: "c", Root: []byte("ca"), Node: node(1),
 		JoinToken: JoinToken{ID: "join", Uses: 9, Hash: make([]byte, 32), Expires: StampOf(lead.now.Add(time.Hour))},

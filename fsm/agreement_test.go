@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestHourlyState: two replicas take the state of the same revision, once an hour.
+// TestHourlyState checks that two replicas capture their hourly view at the same revision.
 func TestHourlyState(t *testing.T) {
 	a, b := newReplica(t), newReplica(t)
 	var taken []uint64

@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
-// DefaultApplication is the name of the application that has whatever no other one claims. It is not stored: its settings
-// are the cluster's.
+// DefaultApplication is the name of the application that owns all hosts and engines that no other application claims. It has no
+// row, and it uses the cluster's settings.
 const DefaultApplication = "default"
 
-// Bounds of applications.
+// Limits on applications.
 const (
 	MaxApplications      = 64
 	maxApplicationHosts  = 32
@@ -25,18 +25,18 @@ const (
 type Application struct {
 	Meta
 	Name        string
-	Hosts       []string // names in lower case; *.example.com is every name below that one; bi.example.com/wiki/ is only that path
-	Engines     []string // patterns of engines' names, with * and ?
-	Maintenance string   // what users read in place of the application; "": it is open
-	Seats       bool     // its sessions take seats of the license
-	Request     []Pair   // header fields that engines get in place of the user's; an empty value removes one
-	Answer      []Pair   // header fields that users get in place of the engine's; likewise
-	Settings    []Pair   // in place of the cluster's, sorted by key: see applicationSettings
-	By          string   // actor
+	Hosts       []string // lowercase; *.example.com matches all subdomains, bi.example.com/wiki/ only that path
+	Engines     []string // engine name patterns, with * and ?
+	Maintenance string   // notice shown to users instead of the application; empty if not in maintenance
+	Seats       bool     // whether its sessions need license seats
+	Request     []Pair   // request headers to override; an empty value removes the header
+	Answer      []Pair   // response headers to override; an empty value removes the header
+	Settings    []Pair   // overrides of the cluster's settings, sorted by key; see applicationSettings
+	By          string   // the actor that wrote the row
 	At          Stamp
 }
 
-// HostNames are the hosts without their paths, each once.
+// HostNames returns the application's distinct host names, without paths.
 func (a *Application) HostNames() []string {
 	var out []string
 	for _, host := range a.Hosts {
@@ -52,15 +52,15 @@ func (v View) Application(name string) *Application {
 	return get[*Application](v.txn, tableApplications, name)
 }
 
-// Applications are all that are stored, sorted by name.
+// Applications returns all applications except the default one, sorted by name.
 func (v View) Applications() []*Application { return applicationsIn(v.txn) }
 
 func applicationsIn(txn *memdb.Txn) []*Application { return all[*Application](txn, tableApplications) }
 
-// SettingClosed is the setting with the patterns of engines that no user reaches.
+// SettingClosed is the key of the setting that lists patterns of engines that no user may reach.
 const SettingClosed = "engine.closed"
 
-// ClosedEngines is the name under which Owners lists these engines. No stored application can have it.
+// ClosedEngines is the application name under which Owners lists closed engines. It is not a valid name for a real application.
 const ClosedEngines = "(closed)"
 
 // Owners returns the applications for OwnerOf. If engines are closed, the last one stands for them: it has no hosts and admits
@@ -75,13 +75,12 @@ func (v View) Owners() []*Application {
 	return all
 }
 
-// HasSetting reports whether an application has a value of its own. The default application, which is nil, has none.
+// HasSetting reports whether the application overrides a setting. The default application (nil) overrides none.
 func (a *Application) HasSetting(key string) bool {
 	return a != nil && slices.ContainsFunc(a.Settings, func(p Pair) bool { return p.Key == key })
 }
 
-// For is the state as an application has it: the settings that it has of its own are in place of the cluster's. nil is
-// the default application.
+// For returns a view in which the application's settings override the cluster's. A nil a is the default application.
 func (v View) For(a *Application) View {
 	if v.own = nil; a != nil {
 		v.own = a.Settings
@@ -89,9 +88,9 @@ func (v View) For(a *Application) View {
 	return v
 }
 
-// OwnerOf is the application that the engines of that name belong to; nil is the default one. Where patterns of several
-// fit, the one with the most letters counts: grafana-dev* before grafana*. A task that names no engine is the default
-// application's.
+// OwnerOf returns the application that owns the engines with the given name, or nil for the default application. If several
+// patterns match, the one with the most literal characters wins: grafana-dev* beats grafana*. An empty name, as in a task without
+// an engine, belongs to the default application.
 func OwnerOf(all []*Application, engine string) *Application {
 	if engine == "" {
 		return nil
@@ -104,7 +103,7 @@ func OwnerOf(all []*Application, engine string) *Application {
 			if letters <= most {
 				continue
 			}
-			if fits, err := path.Match(p, engine); err == nil && fits { // neither holds a slash
+			if fits, err := path.Match(p, engine); err == nil && fits { // path.Match works here because neither string contains a slash
 				owner, most = a, letters
 			}
 		}
@@ -112,8 +111,8 @@ func OwnerOf(all []*Application, engine string) *Application {
 	return owner
 }
 
-// DocumentKey is the name of a document in the whole cluster, whose engines know it by name: two applications may have
-// documents of the same name. Those of the default application, which is nil, keep theirs.
+// DocumentKey returns the cluster-wide key of a document. It prefixes the name with the application's, because two applications may
+// have documents with the same name. For the default application (nil), the key is the name itself.
 func (a *Application) DocumentKey(name string) string {
 	if a == nil {
 		return name
@@ -121,7 +120,7 @@ func (a *Application) DocumentKey(name string) string {
 	return a.Name + ":" + name
 }
 
-// DocumentKeys are those of several documents.
+// DocumentKeys returns the DocumentKey of each name.
 func (a *Application) DocumentKeys(names []string) []string {
 	if a == nil {
 		return names
@@ -133,14 +132,14 @@ func (a *Application) DocumentKeys(names []string) []string {
 	return keys
 }
 
-// TakesSeats reports whether sessions of the engines of that name take seats of the license.
+// TakesSeats reports whether sessions on engines with the given name need license seats.
 func (v View) TakesSeats(engine string) bool {
 	a := OwnerOf(v.Applications(), engine)
 	return a == nil || a.Seats
 }
 
-// applicationSettings are the keys of the settings that an application can have of its own, by the feature level that
-// added them. A released level stays as it is.
+// applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
+// released levels must not change.
 var applicationSettings = map[uint32][]string{
 	levelApplications: {
 		"door.answer_idle_timeout", "door.body_idle_timeout", "door.client_key_address", "door.client_key_header", "door.client_key_query",
@@ -164,7 +163,7 @@ var applicationSettings = map[uint32][]string{
 	10: {"engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path"},
 }
 
-// applicationSettingLevel is the feature level from which on applications can have a setting of their own; false for never.
+// applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.
 func applicationSettingLevel(key string) (uint32, bool) {
 	for level, keys := range applicationSettings {
 		if slices.Contains(keys, key) {
@@ -174,7 +173,7 @@ func applicationSettingLevel(key string) (uint32, bool) {
 	return 0, false
 }
 
-// ownSetting is the value that an application has in place of the cluster's.
+// ownSetting looks up a key in an application's sorted overrides.
 func ownSetting(own []Pair, key string) (string, bool) {
 	i, ok := slices.BinarySearchFunc(own, key, func(p Pair, key string) int { return strings.Compare(p.Key, key) })
 	if !ok {

@@ -39,7 +39,7 @@ func TestOwnerOf(t *testing.T) {
 	}
 }
 
-// TestSettingsOfAnApplication: what it does not have of its own is the cluster's.
+// TestSettingsOfAnApplication checks that an application inherits the settings that it does not override.
 func TestSettingsOfAnApplication(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.idle_timeout", Value: "10m"})
@@ -61,7 +61,7 @@ func TestSettingsOfAnApplication(t *testing.T) {
 	}
 }
 
-// TestApplicationsAtPaths: several may share a host, and none has a path that engines could read in two ways.
+// TestApplicationsAtPaths checks that applications can share a host, and that ambiguous paths are rejected.
 func TestApplicationsAtPaths(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(levelSignIn)
@@ -93,7 +93,7 @@ func TestApplicationSettingsExist(t *testing.T) {
 	}
 }
 
-// TestLaterSettingOfAnApplication: servers that know it decide like those that do not, until the cluster's level says that all do.
+// TestLaterSettingOfAnApplication checks that a newly overridable setting is rejected until the cluster reaches its feature level.
 func TestLaterSettingOfAnApplication(t *testing.T) {
 	const key = "scheduler.parallel"
 	applicationSettings[FeatureLevel+1] = []string{key}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// applier hands entries of many commands to a state, as Raft does.
+// applier applies entries with many commands, as Raft does.
 type applier struct {
 	b    *testing.B
 	f    *FSM
@@ -50,13 +50,12 @@ func (a *applier) apply(cmds ...Command) {
 	}
 }
 
-// perCommand tells the time of one, in entries of n.
+// perCommand reports the time per command, given n commands per entry.
 func perCommand(b *testing.B, n int) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*n), "ns/command")
 }
 
-// BenchmarkApply applies entries of 64 settings each, by somebody with a token: with what the audit
-// tells since feature level 3, and without.
+// BenchmarkApply applies audited entries of 64 settings each, with and without the change tracking of feature level 3.
 func BenchmarkApply(b *testing.B) {
 	for name, level := range map[string]uint32{"changes told": FeatureLevel, "without": 1} {
 		b.Run(name, func(b *testing.B) {

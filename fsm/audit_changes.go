@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// Bounds of the changes in an audit row.
+// Limits on the changes recorded in one audit row.
 const (
 	maxChanges     = 32
-	maxChangeBytes = 256 // of a value
+	maxChangeBytes = 256 // per value
 )
 
-// auditField is one field of a row, as text for people.
+// auditField is one field of a row in human-readable form.
 type auditField struct{ field, value string }
 
-// auditedRow is a row whose changes the audit lists. auditFields always has the same fields in the same
-// order, and never a secret or its hash.
+// auditedRow is a row whose changes appear in the audit log. auditFields must always return the same fields in the same order, and
+// must never include a secret or its hash.
 type auditedRow interface{ auditFields() []auditField }
 
 func (c *Cluster) auditFields() []auditField { return []auditField{{"name", c.Name}} }
@@ -56,7 +56,7 @@ func (t *Task) auditFields() []auditField {
 	}
 }
 
-// special is what the task does, if that is not to reload its document.
+// special describes the task's action, or returns "" for the default action of reloading a document.
 func (t *Task) special() string {
 	if t.Action == ActionReload {
 		return ""
@@ -88,7 +88,7 @@ func (a *Assignment) auditFields() []auditField {
 	return []auditField{{"user", a.User}, {"document", a.Document}, {"by", a.By}, {"released", stampText(a.Released)}, {"free", stampText(a.Free)}}
 }
 
-// settingAuditText is the value of a setting. Of a picture it has the kind, a mark that tells it from others, and the size.
+// settingAuditText formats a setting's value for the audit log. An image is reduced to its type, a short hash and its size.
 func settingAuditText(key, value string) string {
 	if spec, _ := SchemaOf(key); spec.Type != TypePicture || value == "" {
 		return value

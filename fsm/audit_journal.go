@@ -6,22 +6,20 @@ import (
 	"slices"
 )
 
-// journal is the audit rows of a state, oldest first. They come at the end, in the order
-// of revisions, leave at the beginning, and never change, so they need no tree: a journal
-// is a window on an array that only grows. Its value is immutable. Values share the
-// array, so only the newest value may be added to.
+// journal holds the audit rows, oldest first. Rows are appended in revision order, dropped from the front and never modified, so a
+// slice is enough and no tree is needed. A journal value is immutable, but values share their backing array, so add may be called
+// only on the newest one.
 type journal struct{ rows []*Audit }
 
-// add puts a row at the end. It costs a pointer; rows that were dropped leave memory
-// when the array is next copied.
+// add appends a row. Dropped rows are freed when append next reallocates the array.
 func (j journal) add(row *Audit) journal { return journal{append(j.rows, row)} }
 
-// drop takes the oldest row away.
+// drop removes the oldest row and returns it.
 func (j journal) drop() (journal, *Audit) { return journal{j.rows[1:]}, j.rows[0] }
 
 func (j journal) size() int { return len(j.rows) }
 
-// first is the revision of the oldest row; 0 when there is none.
+// first returns the revision of the oldest row, or 0 if there are no rows.
 func (j journal) first() uint64 {
 	if len(j.rows) == 0 {
 		return 0
@@ -29,7 +27,7 @@ func (j journal) first() uint64 {
 	return j.rows[0].Revision
 }
 
-// last is the revision of the newest row; 0 when there is none.
+// last returns the revision of the newest row, or 0 if there are no rows.
 func (j journal) last() uint64 {
 	if len(j.rows) == 0 {
 		return 0
@@ -37,12 +35,12 @@ func (j journal) last() uint64 {
 	return j.rows[len(j.rows)-1].Revision
 }
 
-// from goes through the rows from a revision on, oldest first.
+// from iterates over the rows at or after rev, oldest first.
 func (j journal) from(rev uint64) iter.Seq[*Audit] {
 	return slices.Values(j.rows[j.find(rev):])
 }
 
-// before goes through the rows below a revision, newest first.
+// before iterates over the rows before rev, newest first.
 func (j journal) before(rev uint64) iter.Seq[*Audit] {
 	return func(yield func(*Audit) bool) {
 		for _, row := range slices.Backward(j.rows[:j.find(rev)]) {
@@ -53,7 +51,7 @@ func (j journal) before(rev uint64) iter.Seq[*Audit] {
 	}
 }
 
-// find is the place of the first row at or after a revision.
+// find returns the index of the first row at or after rev.
 func (j journal) find(rev uint64) int {
 	i, _ := slices.BinarySearchFunc(j.rows, rev, func(a *Audit, rev uint64) int {
 		switch {
@@ -67,23 +65,21 @@ func (j journal) find(rev uint64) int {
 	return i
 }
 
-// AuditLevel is the feature level since which audit rows have the fields that they have: the digests of servers that
-// differ in it cannot be compared.
+// AuditLevel is the feature level at which the fields of audit rows last changed. Digests from nodes with different values of it
+// cannot be compared.
 const AuditLevel = 5
 
-// AuditDigest is what a server has to say of its audit rows, to be compared with what the
-// others say.
+// AuditDigest summarizes a range of one node's audit rows, for comparison with other nodes.
 type AuditDigest struct {
-	Since uint64 // it has every row from this revision on; 0: it never let one go
-	First uint64 // revisions of the rows in the range; 0 for none
+	Since uint64 // the node has all rows from this revision on; 0 if it has never dropped a row
+	First uint64 // First and Last are the revisions of the first and last row in the range; 0 if it is empty
 	Last  uint64
 	Rows  int
-	Sum   [sha256.Size]byte // of the rows in the range, encoded as in a snapshot
+	Sum   [sha256.Size]byte // hash of the rows in the range, encoded as in a snapshot
 }
 
-// AuditDigest sums up the audit rows from one revision to another, both included. Two
-// servers that have reached the revision to, and have every row from the revision from on,
-// say the same, unless one of them keeps other rows than were agreed on.
+// AuditDigest summarizes the audit rows with revisions in [from, to]. Two nodes that both hold that whole range return the same
+// sum, unless the rows of one differ from what was committed.
 func (v View) AuditDigest(from, to uint64) AuditDigest {
 	var d AuditDigest
 	if v.log.size() >= MaxAudit {
@@ -100,7 +96,7 @@ func (v View) AuditDigest(from, to uint64) AuditDigest {
 		}
 		d.Last = row.Revision
 		d.Rows++
-		w.row(0, row) // there is one table
+		w.row(0, row) // the table number is irrelevant, because all rows are audit rows
 	}
 	if w.err != nil {
 		panic(w.err) // encoding a row that was decoded here cannot fail

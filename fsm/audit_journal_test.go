@@ -46,8 +46,7 @@ func TestJournalReads(t *testing.T) {
 	}
 }
 
-// TestJournalsKeepTheirRows holds that a view's journal stays as it is while rows come
-// and go in later ones.
+// TestJournalsKeepTheirRows checks that a view's journal is unaffected when later views add and drop rows.
 func TestJournalsKeepTheirRows(t *testing.T) {
 	j := journalOf(1, 2, 3)
 	kept := []journal{j}
@@ -84,7 +83,7 @@ func TestSnapshotWithAuditRowsOutOfOrder(t *testing.T) {
 	}
 }
 
-// TestAuditDigestFindsADifference compares replicas of which one has another row.
+// TestAuditDigestFindsADifference checks that the digests differ if one replica has a different audit row.
 func TestAuditDigestFindsADifference(t *testing.T) {
 	a := newReplica(t).init()
 	for _, name := range []string{"one", "two", "three"} {
@@ -113,7 +112,7 @@ func TestAuditDigestFindsADifference(t *testing.T) {
 	}
 }
 
-// TestAuditDigestTellsFromWhereItIsWhole: rows that were pushed out are no difference.
+// TestAuditDigestTellsFromWhereItIsWhole checks that evicted rows do not count as a difference.
 func TestAuditDigestTellsFromWhereItIsWhole(t *testing.T) {
 	f := New(Options{})
 	for rev := uint64(1); rev <= MaxAudit; rev++ {

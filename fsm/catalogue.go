@@ -6,41 +6,41 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
-// Bounds of the catalogue.
+// Limits on the catalogue.
 const (
 	MaxCatalogue     = 10_000
 	MaxPictureBytes  = 32 << 10
-	maxPictures      = 16 << 20 // bytes of all of them, which each server has in memory
+	maxPictures      = 16 << 20 // total bytes of all images, which every node keeps in memory
 	maxTitleBytes    = 200
 	maxCategoryBytes = 100
 	maxAboutBytes    = 1_000
 )
 
-// CatalogueEntry is how the portal shows a document.
+// CatalogueEntry describes how the portal displays a document.
 type CatalogueEntry struct {
 	Meta
-	Document string // its key in the whole cluster
-	Title    string // "": its name
+	Document string // see Application.DocumentKey
+	Title    string // if empty, the document's name is shown
 	Text     string
 	Category string
-	Picture  []byte // see PictureType; nil: none
-	Hidden   bool   // it is not in the portal, and opens all the same
-	By       string // actor
+	Picture  []byte // optional image; see PictureType
+	Hidden   bool   // not listed in the portal, but users can still open it
+	By       string // the actor that wrote the row
 	At       Stamp
 }
 
-// CatalogueEntry returns that of a document by its key, or nil.
+// CatalogueEntry returns the entry for a document key, or nil.
 func (v View) CatalogueEntry(document string) *CatalogueEntry {
 	return get[*CatalogueEntry](v.txn, tableCatalogue, document)
 }
 
-// Catalogue are all entries, sorted by document.
+// Catalogue returns all entries, sorted by document.
 func (v View) Catalogue() []*CatalogueEntry { return catalogueIn(v.txn) }
 
 func catalogueIn(txn *memdb.Txn) []*CatalogueEntry { return all[*CatalogueEntry](txn, tableCatalogue) }
 
-// PictureType is the media type of a picture by its first bytes; "" if it is none that browsers only show. Drawings in SVG could
-// hold scripts.
+// PictureType detects the media type of an image from its first bytes. It returns "" for anything but PNG, JPEG, GIF and WebP. SVG
+// is excluded because it can contain scripts.
 func PictureType(b []byte) string {
 	for _, k := range []struct{ begin, media string }{
 		{"\x89PNG\r\n\x1a\n", "image/png"}, {"\xff\xd8\xff", "image/jpeg"}, {"GIF87a", "image/gif"}, {"GIF89a", "image/gif"},

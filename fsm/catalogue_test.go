@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestPicturesOfTheCatalogue: all together are bounded, because each server has them in memory; one that takes the place of
-// another counts once.
+// TestPicturesOfTheCatalogue checks the limit on the total size of images, which every node keeps in memory. A replaced image does
+// not count.
 func TestPicturesOfTheCatalogue(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(levelPortal)

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestSetClock has a wrong clock stamp the state two hours ahead, and the cluster set it right.
+// TestSetClock moves the state two hours ahead with a wrong clock, and then corrects it.
 func TestSetClock(t *testing.T) {
 	r := newReplica(t).init()
 	ok := func(all ...Command) (last Result) {
@@ -59,7 +59,7 @@ func TestSetClock(t *testing.T) {
 			t.Errorf("join token %s: %v", id, err)
 		}
 	}
-	r.refused(CodeState, &LoseOccurrence{OccurrenceID: due, Fence: fence}) // it runs
+	r.refused(CodeState, &LoseOccurrence{OccurrenceID: due, Fence: fence}) // it is still running
 	if v.Occurrence(ran) == nil || v.Occurrence(missed) != nil {
 		t.Error("what ran is to stay, and what did not is to be open again")
 	}
@@ -70,7 +70,7 @@ func TestSetClock(t *testing.T) {
 	ok(&LoseOccurrence{OccurrenceID: due, Fence: fence})
 }
 
-// TestHistoryOutlastsALeap: what is kept for a day is not a day old because a clock leapt.
+// TestHistoryOutlastsALeap checks that a clock jump does not make the task history expire.
 func TestHistoryOutlastsALeap(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "scheduler.history_age", Value: "24h"})
@@ -97,7 +97,7 @@ func TestHistoryOutlastsALeap(t *testing.T) {
 	}
 }
 
-// TestSeatsAfterAWrongClock: seats that were taken by a clock that was a year ahead come back as if it had been right.
+// TestSeatsAfterAWrongClock checks that seats taken while the clock was a year ahead become free on time after it is corrected.
 func TestSeatsAfterAWrongClock(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 2})
@@ -120,7 +120,8 @@ func TestSeatsAfterAWrongClock(t *testing.T) {
 	r.sits(SeatUsage, 7, "", "")
 }
 
-// TestNotesByAWrongClock: what was noted by a clock that was a year ahead is not newer than all that follows.
+// TestNotesByAWrongClock checks that timestamps written while the clock was a year ahead do not stay in the future after it is
+// corrected.
 func TestNotesByAWrongClock(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("a", "external"))

@@ -25,14 +25,14 @@ const (
 	entryVersion = 1
 )
 
-// ErrUnknownKind means that a command is newer than this binary. A node that meets
-// one in its log stops; it never skips it.
+// ErrUnknownKind means that a command is newer than this binary. A node that finds such a command in its log stops instead of
+// skipping it.
 var ErrUnknownKind = errors.New("the log holds a command that this version of usher does not know: upgrade usher on this node")
 
-// ErrMalformed means that bytes are not what an encoder of this package made.
+// ErrMalformed means that the input was not produced by this package's encoders.
 var ErrMalformed = errors.New("malformed encoding")
 
-// Encode writes a command. It fails for one that is over MaxCommandBytes.
+// Encode serializes a command. It fails if the command is larger than MaxCommandBytes.
 func Encode(c Command) ([]byte, error) {
 	b := []byte{codecVersion}
 	b = binary.BigEndian.AppendUint16(b, uint16(c.kind()))
@@ -89,7 +89,7 @@ func EncodeEntry(e Entry) ([]byte, error) {
 		b = appendBytes(b, it.Command)
 	}
 	if len(b) > MaxEntryBytes+MaxCommandBytes {
-		return nil, fmt.Errorf("encode entry: %d bytes are too many", len(b))
+		return nil, fmt.Errorf("encode entry: %d bytes exceed the size limit", len(b))
 	}
 	return b, nil
 }
@@ -134,7 +134,7 @@ func appendBytes(b, v []byte) []byte {
 	return append(b, v...)
 }
 
-// reader reads in order and remembers whether anything was missing.
+// reader decodes values from a buffer in sequence, and sets bad if the buffer is truncated or malformed.
 type reader struct {
 	b   []byte
 	bad bool
@@ -184,7 +184,7 @@ func (r *reader) actor() Actor {
 	return a
 }
 
-// handle encodes structs as arrays in field order, bytes and text told apart.
+// handle returns the MessagePack configuration: structs are arrays in field order, and bytes and strings are distinct types.
 func handle() *codec.MsgpackHandle {
 	h := &codec.MsgpackHandle{WriteExt: true}
 	h.StructToArray = true
@@ -199,11 +199,11 @@ func pack(v any) ([]byte, error) {
 	return b, err
 }
 
-// unpack fails on malformed input.
+// unpack decodes b into v. It returns ErrMalformed for invalid input.
 func unpack(b []byte, v any) error { return unpackWith(codec.NewDecoderBytes(b, msgpack), b, v) }
 
-// unpackWith is unpack with a decoder that is used again; v shares nothing with b. The
-// library reports some malformed input by panics.
+// unpackWith is like unpack but reuses a decoder. v shares no memory with b. The codec library panics on some malformed input, so
+// panics are converted to errors.
 func unpackWith(d *codec.Decoder, b []byte, v any) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -211,14 +211,14 @@ func unpackWith(d *codec.Decoder, b []byte, v any) (err error) {
 		}
 	}()
 	if len(b) == 0 {
-		return fmt.Errorf("%w: nothing", ErrMalformed) // a reset to nothing would leave what was read before
+		return fmt.Errorf("%w: empty input", ErrMalformed) // ResetBytes with empty input would keep the previous input
 	}
 	d.ResetBytes(b)
 	if err := d.Decode(v); err != nil {
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 	if d.NumBytesRead() != len(b) {
-		return fmt.Errorf("%w: %d bytes too many", ErrMalformed, len(b)-d.NumBytesRead())
+		return fmt.Errorf("%w: %d trailing bytes", ErrMalformed, len(b)-d.NumBytesRead())
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ var update = flag.Bool("update", false, "rewrite the golden files that are not r
 
 func ptr[T any](v T) *T { return &v }
 
-// samples is one command of every kind with every field set.
+// samples returns one command of every kind, with every field set.
 func samples() []Command {
 	n := node(1)
 	n.Meta, n.Door, n.State, n.StateUntil, n.StateReason = Meta{1, 2}, "10.0.0.1:8080", peer.StateDraining, 3, "why"
@@ -264,7 +264,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, err := Encode(c)
 		if err != nil {
-			return // decoded from a shorter form than ours, and too large in ours
+			return // the input was more compact than our encoding, which exceeds the limit
 		}
 		back, err := Decode(again)
 		if err != nil {

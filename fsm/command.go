@@ -7,25 +7,23 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Command is something that changes the state. The set is closed: the methods are
-// unexported, and every kind has a number that is never used again.
+// Command is a change to the state. Only this package can define commands, and each kind has a number that is never reused.
 //
-// The fields of a command are encoded as an array in field order: new fields are
-// only appended, and an older encoding leaves them zero.
+// A command is encoded as an array of its fields in order. New fields must be appended; they are zero when an older encoding is
+// decoded.
 type Command interface {
 	kind() Kind
-	// apply checks everything, then writes. It returns a refusal and must have
-	// written nothing then.
+	// apply validates the command and then writes. If it returns a rejection, it must not have written anything.
 	apply(t *tx) *Error
-	// about names what it touches and describes the change for the audit, without
-	// secrets.
+	// about returns the command's target and a description for the audit log, without secrets. Both are stored in the state, so
+	// their wording must not change at a released feature level.
 	about() (target, detail string)
 }
 
-// Kind is the number of a command on disk and on the wire. Append only.
+// Kind identifies a command type on disk and on the wire. Numbers are never changed or reused.
 type Kind uint16
 
-// Kinds.
+// The kinds of commands.
 const (
 	KindInitCluster       Kind = 1
 	KindAdmitNode         Kind = 2
@@ -124,7 +122,7 @@ const (
 )
 
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
-// servers support it. The levels added the following:
+// nodes support it. The levels added the following:
 //
 //   - 2: rules, and drains with a state that follows them.
 //   - 3: scoped tokens, rotation of CAs and data keys, sealed settings, and audit rows with addresses and changes.
@@ -140,7 +138,7 @@ const (
 //
 // Levels up to 9 are released and must never change. Level 10 is not released, and all new work shares it. Any change
 // to what Apply decides, including a default, a limit or the text of a rejection, must take effect only if the cluster
-// is at level 10. Otherwise old and new servers diverge during a rolling upgrade.
+// is at level 10. Otherwise old and new nodes diverge during a rolling upgrade.
 const FeatureLevel = 10
 
 const (
@@ -164,14 +162,14 @@ const (
 	levelPortal  = 9
 )
 
-// Proposer says who may propose a kind of command.
+// Proposer specifies who may propose a kind of command.
 type Proposer uint8
 
-// Who may propose.
+// The possible proposers.
 const (
-	ByOperator Proposer = iota // a person or program, by role
+	ByOperator Proposer = iota // a person or program with the required role
 	ByAgent                    // any agent, about itself
-	ByLeader                   // the leader alone, as part of its duties
+	ByLeader                   // only the leader
 )
 
 // info describes a kind: its stable name in audits and metrics, the feature level
@@ -180,7 +178,7 @@ type info struct {
 	name  string
 	level uint32
 	by    Proposer
-	role  Role // what a caller needs when by is ByOperator
+	role  Role // the required role if by is ByOperator
 	make  func() Command
 }
 
@@ -283,13 +281,13 @@ func kinds() map[Kind]info {
 	}
 }
 
-// registry is kinds() made once.
+// registry caches the result of kinds.
 var registry = kinds()
 
-// KindOf is the kind of a command.
+// KindOf returns the kind of a command.
 func KindOf(c Command) Kind { return c.kind() }
 
-// String is the kind's stable name.
+// String returns the kind's stable name.
 func (k Kind) String() string {
 	if i, ok := registry[k]; ok {
 		return i.name
@@ -297,10 +295,10 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Level is the feature level since which the kind exists; zero if unknown.
+// Level returns the feature level that introduced the kind, or zero if the kind is unknown.
 func (k Kind) Level() uint32 { return registry[k].level }
 
-// LevelOf is the feature level that a command needs: that of its kind, or a higher one when it uses
+// LevelOf returns the feature level that a command requires. This is the level of its kind, or a higher one if the command uses
 // fields that were added later.
 func LevelOf(c Command) uint32 {
 	level := c.kind().Level()
@@ -310,19 +308,18 @@ func LevelOf(c Command) uint32 {
 	return level
 }
 
-// Proposer says who may propose the kind.
+// Proposer returns who may propose commands of this kind.
 func (k Kind) Proposer() Proposer { return registry[k].by }
 
-// Role is what a person or program needs to propose the kind, when
-// Proposer is ByOperator.
+// Role returns the role required to propose this kind. It applies only if Proposer returns ByOperator.
 func (k Kind) Role() Role { return registry[k].role }
 
-// NodeCommand is implemented by commands that an agent proposes about itself. Sender is the
-// ID of that node; the leader refuses the command from any other.
+// NodeCommand is a command that an agent proposes about its own node. Sender returns that node's ID. The leader rejects the command
+// if it comes from any other node.
 type NodeCommand interface{ Sender() string }
 
-// checkName accepts the names of clusters, nodes, rules and tokens: what a DNS
-// label sequence may hold, so that a name fits into a URL and a shell as it is.
+// checkName validates the name of a cluster, node, rule, token or similar object. It allows only the characters of DNS names, so
+// that names need no escaping in URLs or shells.
 func checkName(what, s string) *Error {
 	if !peer.ValidName(s) {
 		return refuse(CodeInvalid, "%s %q: use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", what, clip(s, 64))

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-// PutApplication makes or changes an application.
+// PutApplication creates or updates an application.
 type PutApplication struct {
 	Application Application // Meta, By and At are ignored
 	If          Match
@@ -19,7 +19,7 @@ func (c *PutApplication) about() (string, string) {
 	return a.Name, clip(fmt.Sprintf("hosts %s, engines %s", strings.Join(a.Hosts, ","), strings.Join(a.Engines, ",")), 256)
 }
 
-// level is that of the newest setting, and from which on applications can have each.
+// level returns the lowest feature level that supports all of the application's settings and hosts.
 func (c *PutApplication) level() uint32 {
 	level := uint32(0)
 	for _, p := range c.Application.Settings {
@@ -71,7 +71,7 @@ func common(a, b []string) (string, bool) {
 	return a[i], true
 }
 
-// normalize checks the row, and brings it into the form in which it is stored.
+// normalize validates the row and converts it to its stored form.
 func (a *Application) normalize(level uint32) *Error {
 	if err := checkName("application name", a.Name); err != nil {
 		return err
@@ -125,7 +125,7 @@ func (a *Application) normalizeSettings(level uint32) *Error {
 		switch {
 		case err != nil:
 			return err
-		case !possible || from > max(level, levelApplications): // no application is older than that
+		case !possible || from > max(level, levelApplications): // applications do not exist below levelApplications
 			return refuse(CodeInvalid, "setting %s is the same for all applications: use usher setting set", p.Key)
 		}
 		out = append(out, Pair{p.Key, canon})
@@ -140,7 +140,8 @@ func (a *Application) normalizeSettings(level uint32) *Error {
 	return nil
 }
 
-// validPrefix accepts words that each end with a slash. No engine can read them in two ways.
+// validPrefix accepts a sequence of simple path segments, each ending in a slash. It rejects anything that engines could interpret
+// in different ways.
 func validPrefix(path string) bool {
 	if len(path) > 128 || !strings.HasSuffix(path, "/") {
 		return false
@@ -153,7 +154,7 @@ func validPrefix(path string) bool {
 	return true
 }
 
-// ValidHost accepts names in any case, and *. before them.
+// ValidHost reports whether s is a host name, optionally preceded by "*.". Uppercase letters are allowed.
 func ValidHost(s string) bool {
 	name := strings.TrimPrefix(s, "*.")
 	return name != "" && len(name) <= 253 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._") == "" &&
@@ -178,7 +179,7 @@ func checkHeaders(fields []Pair) *Error {
 	return nil
 }
 
-// RemoveApplication ends an application with its grants. Its hosts and engines are the default application's then.
+// RemoveApplication deletes an application and its grants. Its hosts and engines return to the default application.
 type RemoveApplication struct {
 	Name string
 	If   Match

@@ -7,23 +7,22 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A CA is replaced while the cluster works. ReplaceCA asks for it; the central node takes
-// the steps by PutAuthority, each when every node has reported, by ReportCredential, that
-// it is ready for it:
+// The CA is replaced without downtime. ReplaceCA requests the replacement. The leader then advances through the phases with
+// PutAuthority, each time after all nodes have reported with ReportCredential that they are ready:
 //
 //	asked ---> trust -----------> issue ------------> retire ---------> done
 //	           roots: old, new    roots: new, old     roots: new
 //	           nodes trust both   nodes renew their   nodes trust
-//	                              certificates        the new one alone
+//	                              certificates        only the new CA
 
-// MaxRoots bounds the CAs that are trusted at a time.
+// MaxRoots is the maximum number of CAs trusted at the same time.
 const MaxRoots = 2
 
 // levelRotation is the feature level from which replacing the CA revokes join tokens.
 const levelRotation = 10
 
 // revokeJoinTokens revokes all join tokens. Only the joiner checks the CA that a token names, so a token that has leaked
-// would otherwise still admit a server. Expired and used-up ones are included, because they allow a join to be repeated.
+// would otherwise still admit a node. Expired and used-up ones are included, because they allow a join to be repeated.
 func (t *tx) revokeJoinTokens() {
 	if levelIn(t.txn) < levelRotation {
 		return
@@ -37,7 +36,7 @@ func (t *tx) revokeJoinTokens() {
 	}
 }
 
-// ReplaceCA asks for a new CA.
+// ReplaceCA starts the replacement of the cluster's CA.
 type ReplaceCA struct{}
 
 func (*ReplaceCA) kind() Kind              { return KindReplaceCA }
@@ -57,14 +56,14 @@ func (*ReplaceCA) apply(t *tx) *Error {
 	return nil
 }
 
-// PutAuthority takes one step of replacing the CA: the phase, the CAs that are trusted from
-// then on, the first of which signs, and what becomes of their sealed keys.
+// PutAuthority performs one step of a CA replacement. It sets the phase and the trusted CAs, of which the first signs certificates,
+// and it stores or deletes their sealed keys.
 type PutAuthority struct {
 	Phase  CAPhase
 	Roots  [][]byte
-	Keys   []Secret // to store
+	Keys   []Secret // sealed CA keys to store
 	Remove []string // names of secrets to delete
-	If     Match    // of the Authority row
+	If     Match    // condition on the Authority row
 }
 
 func (*PutAuthority) kind() Kind                { return KindPutAuthority }
@@ -106,7 +105,7 @@ func (c *PutAuthority) apply(t *tx) *Error {
 	return nil
 }
 
-// ReportCredential says what a node presents to others and trusts.
+// ReportCredential records which certificate a node presents and which CAs it trusts.
 type ReportCredential struct {
 	ID     peer.ID
 	Issuer []byte
@@ -141,15 +140,15 @@ func (c *ReportCredential) apply(t *tx) *Error {
 	return nil
 }
 
-// CAWaits are the nodes that the replacement of the CA waits for before its next phase; nil
-// when none is under way. A node that is away holds it up: it must come back or be removed.
+// CAWaits returns the nodes that are not ready for the next phase of a CA replacement, or nil if none is in progress. An
+// unreachable node blocks the replacement until it returns or is removed.
 func (v View) CAWaits() []*Node {
 	row, cluster := v.Authority(), v.Cluster()
 	if row == nil || cluster == nil || len(cluster.Roots) == 0 {
 		return nil
 	}
 	var ready func(*Credential) bool
-	trusts := func(c *Credential) bool { // exactly what the cluster does
+	trusts := func(c *Credential) bool { // the node trusts exactly the cluster's roots
 		return len(c.Trusts) == len(cluster.Roots) && !slices.ContainsFunc(cluster.Roots, func(root []byte) bool {
 			sum := sha256.Sum256(root)
 			return !slices.ContainsFunc(c.Trusts, func(t []byte) bool { return string(t) == string(sum[:]) })

@@ -7,10 +7,10 @@ import (
 	"unicode/utf8"
 )
 
-// PutCatalogueEntry makes or changes how the portal shows a document.
+// PutCatalogueEntry creates or updates a document's catalogue entry.
 type PutCatalogueEntry struct {
 	Entry       CatalogueEntry // Meta, By and At are ignored
-	KeepPicture bool           // the former one stays, whatever Entry has
+	KeepPicture bool           // keep the stored image and ignore Entry.Picture
 	If          Match
 }
 
@@ -47,7 +47,7 @@ func (c *PutCatalogueEntry) apply(t *tx) *Error {
 	return nil
 }
 
-// roomInCatalogue refuses what would be too much.
+// roomInCatalogue rejects a row that would exceed the limit on entries or on total image size.
 func (t *tx) roomInCatalogue(row *CatalogueEntry, isNew bool) *Error {
 	rows, pictures := 0, len(row.Picture)
 	for _, other := range catalogueIn(t.txn) {
@@ -85,7 +85,7 @@ func (e *CatalogueEntry) check() *Error {
 	return nil
 }
 
-// isLine reports whether a text is printable and has no more bytes than that.
+// isLine reports whether s is valid UTF-8 without control characters and within the given length in bytes.
 func isLine(s string, most int) bool {
 	return len(s) <= most && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r >= 0x7f && r < 0xa0 })
 }
@@ -100,7 +100,8 @@ func (e *CatalogueEntry) auditFields() []auditField {
 
 var _ auditedRow = (*CatalogueEntry)(nil)
 
-// RemoveCatalogueEntry has the portal show a document by its name alone, if it knows it from elsewhere.
+// RemoveCatalogueEntry deletes a catalogue entry. If the portal knows the document from another source, it then shows only the
+// document's name.
 type RemoveCatalogueEntry struct {
 	Document string
 	If       Match

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// SetClock moves the state's time by more than has passed: the servers' clocks have leapt, or the state is ahead of
-// them because a wrong clock stamped it. Entries themselves never leap, see docs/adr/0031.
+// SetClock makes the state's clock jump. It is needed if the nodes' clocks have jumped, or if a wrong clock has moved the state
+// ahead of them. The timestamps of entries never jump by themselves; see docs/adr/0031.
 //
-// What waits for a time to pass begins to wait anew. What has ended by a time that was ahead stays ended: a token that
-// was refused is not good again.
+// Running timers restart. Anything that expired while the clock was ahead stays expired, so a rejected token does not become valid
+// again.
 type SetClock struct{ To Stamp }
 
 func (*SetClock) kind() Kind { return KindSetClock }
@@ -41,7 +41,7 @@ func (c *SetClock) apply(t *tx) *Error {
 	return nil
 }
 
-// endExpired ends for good what has expired by now and would not have by an earlier time.
+// endExpired makes expirations permanent that setting the clock back would otherwise undo.
 func (t *tx) endExpired(to Stamp) {
 	revived := func(revoked, expires Stamp) bool { return revoked == 0 && to < expires && expires <= t.now }
 	for _, old := range all[*Token](t.txn, tableTokens) {
@@ -61,7 +61,8 @@ func (t *tx) endExpired(to Stamp) {
 	t.expireSeats()
 }
 
-// reopenSchedules takes back that due times after to have passed. Those that were run are not run again.
+// reopenSchedules rewinds schedules, so that due times after the new time are in the future again. Occurrences that already ran do
+// not run again.
 func (t *tx) reopenSchedules(to Stamp) {
 	for _, task := range all[*Task](t.txn, tableTasks) {
 		task = t.redateMet(task, to)
@@ -69,7 +70,8 @@ func (t *tx) reopenSchedules(to Stamp) {
 			continue
 		}
 		row := *task
-		if row.Start == row.Cursor && t.occurrence(row.Name, row.Start) == nil { // when the task was made, by the wrong clock
+		// Start is the task's creation time according to the wrong clock
+		if row.Start == row.Cursor && t.occurrence(row.Name, row.Start) == nil {
 			row.Start = to
 		}
 		row.Cursor = to
@@ -89,7 +91,7 @@ func (t *tx) reopenSchedules(to Stamp) {
 	}
 }
 
-// redateMet dates what a task's triggers saw behind a time back to it.
+// redateMet caps the upstream success times recorded in a task's triggers at the new time.
 func (t *tx) redateMet(task *Task, to Stamp) *Task {
 	for i := range task.Triggers {
 		met := slices.Clone(task.Triggers[i].Met)
@@ -103,7 +105,7 @@ func (t *tx) redateMet(task *Task, to Stamp) *Task {
 	return task
 }
 
-// restartWaits begins anew what open occurrences wait for: leases, and pauses before the next attempt.
+// restartWaits restarts the timers of open occurrences: their leases and their retry delays.
 func (t *tx) restartWaits(to Stamp) {
 	for _, old := range collect(scan[*Occurrence](t.txn, tableOccurrences, indexOpen+"_prefix", []byte(nil))) {
 		row := *old
@@ -113,7 +115,7 @@ func (t *tx) restartWaits(to Stamp) {
 			row.Claimed = to
 		case row.State == OccurrenceStarted:
 			row.Started, row.Renewed = min(row.Started, to), to
-		case row.Cause == CauseContinuous && row.Attempt == 0 && row.Due > t.now: // its pause is in its due time
+		case row.Cause == CauseContinuous && row.Attempt == 0 && row.Due > t.now: // the pause between runs is stored as the due time
 			t.del(tableOccurrences, old)
 			row.Due = t.newUnscheduled(row.Task, to+row.Due-t.now).Due
 		case row.Retry == 0:
@@ -125,14 +127,15 @@ func (t *tx) restartWaits(to Stamp) {
 	}
 }
 
-// Clock is the one row that says how far the state's time has leapt: it has not passed for what is kept for a time.
+// Clock is a singleton row that records how far the state's clock has jumped forward. Retention periods do not count that time as
+// elapsed.
 type Clock struct {
 	Meta
 	Leapt time.Duration
-	At    Stamp // the last time, in the time that began then
+	At    Stamp // the time to which the clock was last set
 }
 
-// ClockSet is the revision at which the state's time was last set; 0 when it has only gone on.
+// ClockSet returns the revision of the last SetClock, or 0 if the clock was never set.
 func (v View) ClockSet() uint64 {
 	if c := get[*Clock](v.txn, tableClock, tableClock); c != nil {
 		return c.Modified
@@ -150,7 +153,7 @@ func (t *tx) noteLeap(to Stamp) {
 	t.put(tableClock, &row)
 }
 
-// before is the time that was d before now, without leaps.
+// before returns the time d ago, not counting clock jumps as elapsed time.
 func (t *tx) before(d time.Duration) Stamp {
 	at := t.now.Add(-d)
 	if c := get[*Clock](t.txn, tableClock, tableClock); c != nil && at < c.At {

@@ -1,7 +1,7 @@
 package fsm
 
-// restartSeats has what seats wait for begin at a time before now, where it would begin later: by a clock that was a year
-// ahead they would be taken for a year.
+// restartSeats caps the timestamps of seats at the new time when the clock is set back. Otherwise, seats taken while the clock was
+// a year ahead would stay taken for a year.
 func (t *tx) restartSeats(to Stamp) {
 	count := get[*SeatCount](t.txn, tableSeatCount, tableSeatCount)
 	if count == nil {
@@ -17,7 +17,7 @@ func (t *tx) restartSeats(to Stamp) {
 	for _, old := range all[*HeldSeat](t.txn, tableHeldSeats) {
 		if old.Since > to {
 			row := *old
-			t.del(tableHeldSeats, old) // its key has the time
+			t.del(tableHeldSeats, old) // the row's key contains the time
 			row.Modified, row.Since, row.Free = t.rev, to, to.Add(sessionMinimum)
 			t.put(tableHeldSeats, &row)
 		}

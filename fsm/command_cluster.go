@@ -6,8 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// InitCluster is the first command of a cluster: who it is, its first node, the
-// first tokens, and the sealed secrets.
+// InitCluster is the first command of a cluster. It stores the cluster's identity, first node, first tokens and sealed secrets.
 type InitCluster struct {
 	UUID           string
 	Name           string
@@ -53,7 +52,7 @@ func (c *InitCluster) apply(t *tx) *Error {
 	return nil
 }
 
-// RenameCluster gives the cluster another name. Its UUID stays.
+// RenameCluster changes the cluster's name but not its UUID.
 type RenameCluster struct{ Name string }
 
 func (*RenameCluster) kind() Kind                { return KindRenameCluster }
@@ -73,7 +72,7 @@ func (c *RenameCluster) apply(t *tx) *Error {
 	return nil
 }
 
-// RaiseFeatureLevel allows newer kinds of commands, once every server knows them.
+// RaiseFeatureLevel enables the commands and behavior of a newer feature level, once every node supports it.
 type RaiseFeatureLevel struct{ To uint32 }
 
 func (*RaiseFeatureLevel) kind() Kind { return KindRaiseFeatureLevel }

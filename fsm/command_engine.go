@@ -8,35 +8,34 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// What operators want of one engine of a node is a row of its own, and there only while it is not the usual: nodes are the
-// same bytes in every version.
+// Operators' overrides for an engine have their own row, which exists only while they differ from the defaults. They are not part
+// of Node, whose encoding must be the same in every version.
 
-// maxWeight is the most that an engine can weigh.
 const maxWeight = 1000
 
-// EngineWish is what operators want of one engine.
+// EngineWish holds the state and weight that operators have set for one engine.
 type EngineWish struct {
 	Meta
 	ID     peer.EngineID
-	State  peer.State // active or draining; the node's own state comes first
-	Weight int        // share beside the node's other engines, 1 to 1000; 100 is normal
-	Reason string     // of the state
-	By     string     // actor
+	State  peer.State // active or draining; the node's state takes precedence
+	Weight int        // share relative to the node's other engines, 1 to 1000; the default is 100
+	Reason string     // why the state was set
+	By     string     // the actor that wrote the row
 	At     Stamp
 }
 
-// EngineWish is what operators want of an engine; without a row it is active, with the normal weight.
+// EngineWish returns the state and weight set for an engine. The default is active with the default weight.
 func (v View) EngineWish(id peer.EngineID) EngineWish {
 	return engineWish(get[*EngineWish](v.txn, tableEngines, string(id)), id)
 }
 
-// EngineWishes are those that are not the usual, sorted by engine.
+// EngineWishes lists the engines with a non-default state or weight, sorted by ID.
 type EngineWishes []*EngineWish
 
-// EngineWishes are for who asks for those of many engines.
+// EngineWishes returns all stored rows, for callers that look up many engines.
 func (v View) EngineWishes() EngineWishes { return all[*EngineWish](v.txn, tableEngines) }
 
-// Of is what View.EngineWish gives.
+// Of returns the same result as View.EngineWish.
 func (all EngineWishes) Of(id peer.EngineID) EngineWish {
 	if at, found := slices.BinarySearchFunc(all, id, func(w *EngineWish, id peer.EngineID) int { return cmp.Compare(w.ID, id) }); found {
 		return *all[at]
@@ -51,7 +50,7 @@ func engineWish(row *EngineWish, id peer.EngineID) EngineWish {
 	return *row
 }
 
-// SetEngine drains, activates or weights one engine of a node. What is zero stays.
+// SetEngine drains or activates one engine, or sets its weight. A zero State or Weight leaves that value unchanged.
 type SetEngine struct {
 	ID     peer.EngineID
 	If     Match
@@ -106,7 +105,7 @@ func (c *SetEngine) apply(t *tx) *Error {
 	return nil
 }
 
-// dropEngines forgets what was wanted of a node's engines.
+// dropEngines deletes the EngineWish rows of a node.
 func (t *tx) dropEngines(n peer.ID) {
 	for _, e := range all[*EngineWish](t.txn, tableEngines) {
 		if e.ID.Node() == n {

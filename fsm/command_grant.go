@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// PutGrant makes or changes a grant. The first one of an application closes it to whomever no grant names.
+// PutGrant creates or updates a grant. An application's first grant restricts it to the users that its grants name.
 type PutGrant struct {
 	Grant Grant // Meta, By and At are ignored; Application "" is the default one
 	If    Match
@@ -56,7 +56,7 @@ func (c *PutGrant) apply(t *tx) *Error {
 	return nil
 }
 
-// encodedCharacter is one as addresses have it.
+// encodedCharacter matches a percent-encoded character.
 var encodedCharacter = regexp.MustCompile(`%(u[0-9A-Fa-f]{2})?[0-9A-Fa-f]{2}`)
 
 func (g *Grant) check() *Error {
@@ -73,7 +73,7 @@ func (g *Grant) check() *Error {
 		return refuse(CodeInvalid, "grant %s: a pattern is one line of 1 to %d bytes, such as Finance*", g.Name, maxGrantBytes)
 	case g.Path != "" && (g.Path[0] != '/' || strings.Contains(g.Path, "//") || strings.ContainsAny(g.Path, `;\`)):
 		return refuse(CodeInvalid, "grant %s: %q: a path begins with a slash, such as /reports/*, and has no //, ; or \\", g.Name, clip(g.Path, 64))
-	case encodedCharacter.MatchString(g.Document + g.Path): // the door refuses such names, so that this would fence nothing
+	case encodedCharacter.MatchString(g.Document + g.Path): // the door rejects such names, so the grant would protect nothing
 		return refuse(CodeInvalid, "grant %s: %q: write names as they read, and not as browsers encode them: a space in place of %%20", g.Name, clip(g.Document+g.Path, 64))
 	case len(g.To) == 0 || len(g.To) > maxGranted:
 		return refuse(CodeInvalid, "grant %s: say to whom, by 1 to %d entries", g.Name, maxGranted)
@@ -88,8 +88,8 @@ func (g *Grant) check() *Error {
 	return nil
 }
 
-// closeToOthers lets only those into an application whom grants name. Applications that go by the cluster's setting because
-// they have none of their own stay as they are.
+// closeToOthers restricts an application to the users that its grants name. For the default application this changes the cluster's
+// setting, so applications that inherit the setting get an override that preserves their access.
 func (t *tx) closeToOthers(application string) {
 	if application != DefaultApplication {
 		t.setAccess(get[*Application](t.txn, tableApplications, application), AccessGranted)
@@ -100,14 +100,15 @@ func (t *tx) closeToOthers(application string) {
 		return
 	}
 	for _, a := range applicationsIn(t.txn) {
-		if _, own := ownSetting(a.Settings, signInAccess); !own && former != ToSignedIn { // which Access makes of it
+		// Access maps an inherited "granted" to ToSignedIn anyway
+		if _, own := ownSetting(a.Settings, signInAccess); !own && former != ToSignedIn {
 			t.setAccess(a, former)
 		}
 	}
 	t.putSetting(get[*Setting](t.txn, tableSettings, signInAccess), signInAccess, AccessGranted)
 }
 
-// setAccess gives an application a value of its own.
+// setAccess overrides sign_in.access for an application.
 func (t *tx) setAccess(a *Application, access string) {
 	if own, _ := ownSetting(a.Settings, signInAccess); own == access {
 		return
@@ -126,7 +127,7 @@ func (g *Grant) auditFields() []auditField {
 
 var _ auditedRow = (*Grant)(nil)
 
-// RemoveGrant takes a grant back. The application stays closed to whomever no other one names.
+// RemoveGrant deletes a grant. The application stays restricted to the users that the remaining grants name.
 type RemoveGrant struct {
 	Name string
 	If   Match

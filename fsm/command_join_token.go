@@ -2,7 +2,7 @@ package fsm
 
 import "fmt"
 
-// CreateJoinToken makes a join token of which only the hash is stored.
+// CreateJoinToken creates a join token. Only its hash is stored.
 type CreateJoinToken struct {
 	ID      string
 	Hash    []byte
@@ -52,8 +52,8 @@ func (c *CreateJoinToken) apply(t *tx) *Error {
 	return nil
 }
 
-// roomForJoinToken forgets a join token that lets nobody in when there are as many as there may be: the one that
-// ended first, or else the oldest that is used up, whose machines may repeat a join.
+// roomForJoinToken deletes one unusable join token if the table is full. It picks the token that expired or was revoked first.
+// Failing that, it picks the oldest used-up token; those go last because their machines may still retry a join.
 func (t *tx) roomForJoinToken() *Error {
 	if count(t.txn, tableJoinTokens) < MaxTokens {
 		return nil
@@ -68,7 +68,7 @@ func (t *tx) roomForJoinToken() *Error {
 		case row.Expires <= t.now:
 			ended = row.Expires
 		case len(row.UsedBy) >= row.Uses:
-			ended = t.now + row.Born // behind all that have ended
+			ended = t.now + row.Born // sorts after all expired and revoked tokens
 		}
 		if ended != 0 && (first == nil || ended < when) {
 			first, when = row, ended
@@ -81,7 +81,7 @@ func (t *tx) roomForJoinToken() *Error {
 	return nil
 }
 
-// RevokeJoinToken ends a join token; nodes that came in on it stay.
+// RevokeJoinToken revokes a join token. Nodes that joined with it remain members.
 type RevokeJoinToken struct{ ID string }
 
 func (*RevokeJoinToken) kind() Kind { return KindRevokeJoinToken }

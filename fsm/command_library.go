@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// PutLibrary makes or changes a library.
+// PutLibrary creates or updates a library.
 type PutLibrary struct {
 	Name   string
 	Mode   string // "": ModePublish
@@ -79,8 +79,7 @@ func (c *PutLibrary) apply(t *tx) *Error {
 	return nil
 }
 
-// RemoveLibrary ends a library. Its folders stay as they are, and belong to nobody. SweepFiles removes the rows of its
-// files.
+// RemoveLibrary deletes a library. Its folders stay on disk but are no longer managed. SweepFiles later deletes its file rows.
 type RemoveLibrary struct {
 	Name string
 	If   Match
@@ -108,7 +107,7 @@ func noLibrary(name string) *Error {
 	return refuse(CodeNotFound, "there is no library %q", clip(name, 64))
 }
 
-// ReportCarrier says how far a node's copy of a library is. Without a disk the node carries it no more.
+// ReportCarrier records the progress of a node's replica of a library. An empty Disk means that the node no longer has one.
 type ReportCarrier struct {
 	Node     peer.ID
 	Library  uint64
@@ -167,8 +166,8 @@ func (t *tx) nodeName(id peer.ID) string {
 	return string(id)
 }
 
-// CleanFiles forgets past versions that were replaced before a time, of the paths that it names; and deleted files that
-// have no others. The paths are as the proposer found them, so that no command goes through all files.
+// CleanFiles deletes the versions of the given paths that were superseded before a given time, and the rows of deleted files that
+// have no versions left. The proposer selects the paths, so that the command does not have to scan all files.
 type CleanFiles struct {
 	Library string
 	Paths   []string
@@ -214,11 +213,11 @@ func (c *CleanFiles) apply(t *tx) *Error {
 	return nil
 }
 
-// CleanVersions are those of a file's versions that stay when all are forgotten that were replaced before a time. Of a
-// file that was deleted before then none does.
+// CleanVersions returns a file's versions without those that were superseded before the given time. It returns nil if the file was
+// deleted before that time.
 func CleanVersions(all []Version, before Stamp) []Version {
 	for i := 1; i < len(all); i++ {
-		if all[i-1].At < before { // it replaced this one
+		if all[i-1].At < before { // all[i-1] superseded all[i]
 			all = all[:i]
 			break
 		}
@@ -229,8 +228,8 @@ func CleanVersions(all []Version, before Stamp) []Version {
 	return all
 }
 
-// SweepFiles removes what nobody needs: staged changes whose publisher was not heard of for StagedFor, and rows of removed
-// libraries, sweepSize of them at a time.
+// SweepFiles deletes staged changes that their publisher has not renewed within StagedFor, and up to sweepSize file rows of removed
+// libraries.
 type SweepFiles struct{}
 
 const sweepSize = 2_000
@@ -261,7 +260,7 @@ func expiredParts(txn *memdb.Txn, now Stamp) []*Staged {
 	return slices.DeleteFunc(all[*Staged](txn, tableStaged), func(s *Staged) bool { return now < s.Until })
 }
 
-// orphans are the files of removed libraries.
+// orphans iterates over the files of removed libraries.
 func orphans(txn *memdb.Txn) func(yield func(*File) bool) {
 	return func(yield func(*File) bool) {
 		known := map[uint64]bool{}
@@ -281,7 +280,7 @@ func orphans(txn *memdb.Txn) func(yield func(*File) bool) {
 	}
 }
 
-// librariesWithFiles are the IDs in the table of files. It looks at one file of each.
+// librariesWithFiles returns the distinct library IDs in the files table. It reads only one row per library.
 func librariesWithFiles(txn *memdb.Txn) (ids []uint64) {
 	for from := uint64(0); ; {
 		it, err := txn.LowerBound(tableFiles, indexID, bigEndian(from))
@@ -297,7 +296,7 @@ func librariesWithFiles(txn *memdb.Txn) (ids []uint64) {
 	}
 }
 
-// dropCarriers forgets what a node carries.
+// dropCarriers deletes the rows of a node's library replicas.
 func (t *tx) dropCarriers(node peer.ID) {
 	for _, row := range all[*Carrier](t.txn, tableCarriers) {
 		if row.Node == node {
@@ -306,7 +305,8 @@ func (t *tx) dropCarriers(node peer.ID) {
 	}
 }
 
-// noteRestore tells libraries that folders may hold newer versions than the state, whose last revision was until.
+// noteRestore records in each library that the state was restored to revision until, so its folders may hold newer versions than
+// the state does.
 func (t *tx) noteRestore(until uint64) {
 	for _, l := range all[*Library](t.txn, tableLibraries) {
 		row := *l
@@ -325,7 +325,7 @@ func (l *Library) auditFields() []auditField {
 	}
 }
 
-// auditFields names the path: one command changes many files.
+// auditFields uses the path as the field name, because one command changes many files.
 func (f *File) auditFields() []auditField {
 	v, ok := f.Present()
 	if !ok {

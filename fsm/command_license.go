@@ -9,24 +9,23 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
-// LicenseSecret is the name of the secret that holds what the license was applied with and is not
-// for everybody's eyes.
+// LicenseSecret is the name of the secret that holds the confidential values supplied with the license.
 const LicenseSecret = "license"
 
-// MaxLicenseTerms bounds the terms of a license.
+// MaxLicenseTerms is the maximum number of terms in a license.
 const MaxLicenseTerms = 64
 
-// ApplyLicense replaces the license. Without a text there is none from then on. The file was read by
-// whoever proposes it: what a version of usher makes of a file is part of the command.
+// ApplyLicense replaces the license, or removes it if Text is empty. The proposer parses the file and puts the result in the
+// command, because different versions of usher might parse it differently.
 type ApplyLicense struct {
 	Text   string
 	Serial string
 	Signer string
 	Terms  []Term
 	Until  Stamp
-	KeyID  uint64 // of Sealed
-	Sealed []byte // see LicenseSecret; none without a text
-	If     Match  // the license row before
+	KeyID  uint64 // the data key that encrypts Sealed
+	Sealed []byte // see LicenseSecret; empty if Text is empty
+	If     Match  // condition on the previous license row
 }
 
 func (*ApplyLicense) kind() Kind { return KindApplyLicense }
@@ -114,7 +113,7 @@ func (c *ApplyLicense) check() *Error {
 	return nil
 }
 
-// maxCount bounds what a term counts.
+// maxCount is the maximum Count of a term.
 const maxCount = 10_000_000
 
 func (t *tx) dropSecret(name string) {
@@ -129,10 +128,10 @@ type LicenseTwin struct {
 	Cluster string // UUID
 	Name    string
 	Born    Stamp
-	First   Stamp // when that was known first
-	Last    Stamp // and last
-	// Authority is the SHA-256 of its CA's certificate: by it the cluster is known when it says
-	// that it has the license no longer.
+	First   Stamp // time of the first proof
+	Last    Stamp // time of the latest proof
+	// Authority is the SHA-256 of the other cluster's CA certificate. It authenticates that cluster when it reports that it no
+	// longer has the license.
 	Authority []byte
 }
 
@@ -143,16 +142,16 @@ func (w *LicenseTwin) Before(own *Cluster) bool {
 
 const (
 	maxTwins = 100
-	// twinMemory is how long a proof counts that is not repeated.
+	// twinMemory is how long a proof stays valid unless it is repeated.
 	twinMemory = 24 * time.Hour
-	// TwinGrace is how long two clusters may use one license before license.duplicate enforces.
+	// TwinGrace is how long two clusters may share a license before license.duplicate is enforced.
 	TwinGrace = 10 * time.Minute
 )
 
-// ReportTwin says what another cluster has proved about its license, or that it has no longer ours.
+// ReportTwin records that another cluster has proved that it holds our license or, if Gone is set, that it no longer does.
 type ReportTwin struct {
 	Node      string
-	License   uint64 // number of ours that this is about
+	License   uint64 // License.Number of our license that the report refers to
 	Cluster   string
 	Name      string
 	Born      Stamp
@@ -202,7 +201,7 @@ func (c *ReportTwin) apply(t *tx) *Error {
 	return nil
 }
 
-// Twins are the other clusters that hold the same license, as far as they have proved it of late.
+// Twins returns the other clusters that have recently proved that they hold the same license.
 func (v View) Twins(now Stamp) []*LicenseTwin {
 	var out []*LicenseTwin
 	for twin := range each[*LicenseTwin](v.txn, tableTwins) {
@@ -213,8 +212,8 @@ func (v View) Twins(now Stamp) []*LicenseTwin {
 	return out
 }
 
-// YieldsFrom is when this cluster opens no more sessions because of another that has the same license:
-// some time after that was known first, where license.duplicate enforces it and the other is older. 0: never.
+// YieldsFrom returns when this cluster stops opening sessions because twin has the same license: TwinGrace after the first proof.
+// It returns 0 (never) unless license.duplicate is "enforce" and the other cluster is older.
 func (v View) YieldsFrom(twin *LicenseTwin) Stamp { return yieldsFrom(v.txn, twin) }
 
 func yieldsFrom(txn *memdb.Txn, twin *LicenseTwin) Stamp {
@@ -225,7 +224,7 @@ func yieldsFrom(txn *memdb.Txn, twin *LicenseTwin) Stamp {
 	return twin.First.Add(TwinGrace)
 }
 
-// yields is the cluster for which this one opens no more sessions now, nil when there is none.
+// yields returns the cluster whose use of our license currently blocks new sessions here, or nil.
 func (s *seatAllocator) yields() *LicenseTwin {
 	for twin := range each[*LicenseTwin](s.txn, tableTwins) {
 		if from := yieldsFrom(s.txn, twin); from != 0 && s.now >= from && s.now < twin.Last.Add(twinMemory) {

@@ -2,7 +2,7 @@ package fsm
 
 import "github.com/ushercluster/usher/fsm/peer"
 
-// ReadLog says that somebody reads what a node has logged. It changes nothing: the audit's row is what it is for.
+// ReadLog records in the audit log that a caller read a node's log. It changes nothing else.
 type ReadLog struct{ Node peer.ID }
 
 func (*ReadLog) kind() Kind                { return KindReadLog }

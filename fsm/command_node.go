@@ -9,9 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// AdmitNode lets a machine in on a join token. The certificate is signed after
-// this command was committed. A repeat with the same public key is granted again,
-// so that an answer that was lost costs nothing.
+// AdmitNode adds a node that presents a join token. Its certificate is signed after the command is committed. A retry with the same
+// public key succeeds again, so a lost response does no harm.
 type AdmitNode struct {
 	TokenID string
 	Node    Node
@@ -72,7 +71,7 @@ func (c *AdmitNode) apply(t *tx) *Error {
 	return nil
 }
 
-// rejoined is the row of a node that asks again: what operators set stays.
+// rejoined returns the row for a member that joins again. It keeps the values that operators have set.
 func rejoined(known, asked *Node, rev uint64) Node {
 	row := *known
 	row.Modified = rev
@@ -82,15 +81,13 @@ func rejoined(known, asked *Node, rev uint64) Node {
 	return row
 }
 
-// repeats reports whether a member asks again, because the answer may have been lost: the
-// same node, with the same key, on the token that it has used. Without the node's row it is
-// no repeat: one that was removed must not come back on an old token, nor a machine take
-// another ID on it.
+// repeats reports whether a join is a retry after a lost response: the same node, key and token as before. The node must still be a
+// member. Otherwise a removed node could return with its old token, or a machine could use the token for a second ID.
 func repeats(tok *JoinToken, known *Node, keyHash []byte) bool {
 	return tok != nil && known != nil && bytes.Equal(known.KeyHash, keyHash) && usedBy(tok, keyHash)
 }
 
-// usable says whether a machine may use the join token now; again is what repeats says.
+// usable returns an error if the join token cannot be used now. again is true if the join is a retry.
 func usable(tok *JoinToken, id string, again bool, now Stamp) *Error {
 	switch {
 	case tok == nil:
@@ -107,7 +104,7 @@ func usable(tok *JoinToken, id string, again bool, now Stamp) *Error {
 	return nil
 }
 
-// CheckJoinToken tells beforehand what AdmitNode would say of the token.
+// CheckJoinToken returns the error, if any, with which AdmitNode would reject the token.
 func (v View) CheckJoinToken(id string, node peer.ID, keyHash []byte, now Stamp) error {
 	tok := v.JoinToken(id)
 	if err := usable(tok, id, repeats(tok, v.Node(node), keyHash), now); err != nil {
@@ -116,8 +113,7 @@ func (v View) CheckJoinToken(id string, node peer.ID, keyHash []byte, now Stamp)
 	return nil
 }
 
-// ReportNode is what an agent says of itself at each start and whenever one of
-// these facts changes.
+// ReportNode updates a node's facts about itself. Its agent sends it at each start and whenever one of them changes.
 type ReportNode struct {
 	ID           peer.ID
 	Addr         string
@@ -127,7 +123,7 @@ type ReportNode struct {
 	Boot         uint64
 	Nonce        []byte
 	Engines      []string
-	PublicName   string // from the node's configuration; "" leaves what operators set
+	PublicName   string // from the node's configuration; if empty, the value set by operators is kept
 }
 
 func (*ReportNode) kind() Kind                { return KindReportNode }
@@ -155,14 +151,14 @@ func (c *ReportNode) apply(t *tx) *Error {
 	if err := checkNode(&row); err != nil {
 		return err
 	}
-	if row.Serves() && len(old.Engines) == 0 && t.nodeFits(&row, nil) != nil { // it is new
+	if row.Serves() && len(old.Engines) == 0 && t.nodeFits(&row, nil) != nil { // the node has engines for the first time
 		row.State, row.StateReason = peer.StateStandby, ReasonLicense
 	}
 	t.put(tableNodes, &row)
 	return nil
 }
 
-// UpdateNode changes what operators may set of a node; nil leaves a field alone.
+// UpdateNode changes a node's operator-controlled fields. Nil fields are left unchanged.
 type UpdateNode struct {
 	ID         peer.ID
 	If         Match
@@ -260,7 +256,7 @@ func (c *SetNodeState) apply(t *tx) *Error {
 	return nil
 }
 
-// RemoveNode takes a node out of the cluster for good.
+// RemoveNode removes a node from the cluster permanently.
 type RemoveNode struct{ ID peer.ID }
 
 func (*RemoveNode) kind() Kind                { return KindRemoveNode }
@@ -336,14 +332,14 @@ func checkNode(n *Node) *Error {
 	return nil
 }
 
-// OfferWork says how many runs of tasks a node takes at a time, and which programs.
+// OfferWork records how many tasks a node can run at once, and which programs it offers.
 type OfferWork struct {
 	ID       peer.ID
-	Slots    int      // runs at a time, by its cores
-	Programs []string // that its configuration lets tasks run, by name
+	Slots    int      // concurrent runs, derived from the number of cores
+	Programs []string // names of the programs that the node's configuration allows tasks to run
 }
 
-// Bounds of what one node offers.
+// Limits on OfferWork.
 const (
 	MaxSlots    = 1024
 	MaxPrograms = 256

@@ -6,18 +6,17 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A drain that ends in another state is a wish of the cluster's: its row stays until the
-// node itself says that its last session has gone, or an operator sets the node's state anew.
-// The row is one of its own, beside the node's, so that states without such a wish are
-// the same bytes in every version.
+// If a node should change to another state after draining, a Drain row records this. The row stays until the node reports that its
+// last session has ended, or until an operator sets the node's state. It is separate from the Node row, so that a state without
+// such drains has the same encoding in every version.
 
-// DrainNode makes a node drain, and says what it becomes when no session is left.
+// DrainNode drains a node and sets the state that it enters when no sessions are left.
 type DrainNode struct {
 	ID     peer.ID
 	If     Match
-	Until  Stamp // when the sessions that are left are moved; zero for never
+	Until  Stamp // deadline at which the remaining sessions are moved; zero for none
 	Reason string
-	Then   peer.State // standby
+	Then   peer.State // must be standby
 }
 
 func (*DrainNode) kind() Kind { return KindDrainNode }
@@ -37,8 +36,8 @@ func (c *DrainNode) apply(t *tx) *Error {
 	return nil
 }
 
-// EndDrain is what a draining node says when its last session has gone. Drain is the
-// revision that made the drain: a later one is another wish.
+// EndDrain is sent by a draining node when its last session has ended. Drain is the revision that started the drain, so that the
+// command cannot end a later one.
 type EndDrain struct {
 	ID    peer.ID
 	Drain uint64
@@ -66,12 +65,12 @@ func (c *EndDrain) apply(t *tx) *Error {
 	return nil
 }
 
-// endDrain forgets what a node should become after a drain.
+// endDrain deletes the node's Drain row, if any.
 func (t *tx) endDrain(id peer.ID) {
 	if d := get[*Drain](t.txn, tableDrains, string(id)); d != nil {
 		t.del(tableDrains, d)
 	}
 }
 
-// Drain is what becomes of a draining node; nil when it drains until somebody says otherwise.
+// Drain returns the state change that follows a node's drain, or nil if none is scheduled.
 func (v View) Drain(id peer.ID) *Drain { return get[*Drain](v.txn, tableDrains, string(id)) }

@@ -2,22 +2,21 @@ package fsm
 
 import "github.com/ushercluster/usher/fsm/peer"
 
-// Reasons of nodes that the cluster itself keeps from taking sessions. The first two take them again
-// when the license has room, or in the place of another; see Node.Waits.
+// Values of Node.StateReason for nodes that the cluster deactivated automatically. With the first two, a node is reactivated when
+// the license allows it or to replace another node; see Node.Waits. These texts are stored and compared, so they must not change.
 const (
 	ReasonLicense  = "the license allows no more active nodes"
 	ReasonReplaced = "another node took its place"
-	// ReasonDrained is of a node that somebody drained. Only a person makes it active again.
+	// ReasonDrained marks a node that an operator drained. It is never reactivated automatically.
 	ReasonDrained = "it was drained, and another node took its place"
 )
 
-// PromoteNode lets a node on standby take sessions, or one that the cluster itself drains: in the
-// place of one that is lost or has drained, which is on standby from then on, or where the license
-// has room.
+// PromoteNode activates a node that is on standby or that the cluster is draining automatically. The node either uses spare
+// capacity in the license, or replaces a lost or drained node, which goes on standby.
 type PromoteNode struct {
 	ID      peer.ID
-	Instead peer.ID // "": of nobody
-	Drain   bool    // Instead is active and keeps its sessions: it is on standby after the last
+	Instead peer.ID // the node to replace; empty for none
+	Drain   bool    // Instead is still active: drain it first, then put it on standby
 }
 
 func (*PromoteNode) kind() Kind { return KindPromoteNode }
@@ -52,7 +51,7 @@ func (c *PromoteNode) apply(t *tx) *Error {
 	return nil
 }
 
-// replace makes a node leave its place to another.
+// replace deactivates a node that another node replaces.
 func (t *tx) replace(n *Node, drain bool) {
 	switch {
 	case drain:
@@ -72,11 +71,11 @@ func (t *tx) setState(old *Node, to peer.State, reason string) {
 	t.endDrain(row.ID)
 }
 
-// nodeFits refuses a further active node where the license has no room for it. leaves is a node that
-// makes room; nil for none.
+// nodeFits returns an error if activating n would exceed the license's node limit. leaves is a node that is deactivated at the same
+// time, or nil.
 func (t *tx) nodeFits(n, leaves *Node) *Error {
 	l := licenseOf(t.txn)
-	if l == nil || len(n.Engines) == 0 { // a witness serves nobody
+	if l == nil || len(n.Engines) == 0 { // a node without engines does not count
 		return nil
 	}
 	limit, active := l.Nodes(t.now), 0
@@ -91,10 +90,10 @@ func (t *tx) nodeFits(n, leaves *Node) *Error {
 	return nil
 }
 
-// Serves reports whether the node counts as active for a license: it takes sessions for engines.
+// Serves reports whether the node counts toward the license's node limit: it is active and has engines.
 func (n *Node) Serves() bool { return n.State == peer.StateActive && len(n.Engines) > 0 }
 
-// ServingNodes is how many nodes count as active for a license.
+// ServingNodes returns the number of nodes that count toward the license's node limit.
 func (v View) ServingNodes() int {
 	serving := 0
 	for _, n := range v.Nodes() {
@@ -105,13 +104,12 @@ func (v View) ServingNodes() int {
 	return serving
 }
 
-// Waits reports whether the cluster itself keeps the node from taking sessions, and lets it take them
-// again when it can.
+// Waits reports whether the cluster deactivated the node automatically and will reactivate it when possible.
 func (n *Node) Waits() bool {
 	return n.State != peer.StateActive && (n.StateReason == ReasonLicense || n.StateReason == ReasonReplaced)
 }
 
-// NodeLimit is how many nodes may be active; 0 without a license.
+// NodeLimit returns how many nodes may be active, or 0 if there is no license.
 func (v View) NodeLimit(now Stamp) int {
 	if l := v.License(); l != nil {
 		return l.Nodes(max(now, v.now))

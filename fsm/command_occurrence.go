@@ -8,33 +8,31 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// An occurrence moves like this; each arrow is a command that compares and sets:
+// An occurrence goes through these states. Each arrow is a compare-and-set command:
 //
 //	(due) --Claim--> claimed --Start--> started --Finish--> succeeded | failed
 //	  |                 |                  |  ^--Renew--|
 //	  |                 +------Lose--------+------> pending (attempts left) | lost
 //	  +--Skip--> missed | skipped
 //
-// PublishRun is a Finish that succeeded, together with the files of libraries that the run wrote.
-// Spread makes one for each place of a task that runs on all of them; they are claimed one by one.
-// Cancel ends what has not started, and asks the worker to end what has: both are cancelled then.
+// PublishRun is a successful Finish that also publishes the library files that the run wrote. For a task that runs on all nodes or
+// engines, Spread creates one occurrence for each, and they are claimed individually. Cancel ends an occurrence that has not
+// started, or asks the worker to stop one that has; both end as "cancelled".
 //
-// The revision of the claim is the fencing token. Only a committed Start may
-// launch work, and a Start holds only while its claim is the current one, so each
-// attempt is started at most once however often leaders change.
+// The revision of the claim is the fencing token. Work is launched only after Start is committed, and Start succeeds only for the
+// current claim. Each attempt therefore starts at most once, however often the leader changes.
 
-// Lease bounds of a started attempt.
+// Timing of the lease of a started attempt.
 const (
-	LeaseRenew = 10 * time.Second // a worker renews this often
-	LeaseAbort = 20 * time.Second // and aborts this long after it sent the last acknowledged renewal
-	LeaseLost  = 45 * time.Second // the leader declares it lost this long after the last renewal
-	// retryBase is the pause before a second attempt; it doubles with each one, to
-	// retryMax.
+	LeaseRenew = 10 * time.Second // how often the worker renews the lease
+	LeaseAbort = 20 * time.Second // the worker aborts this long after it sent the last acknowledged renewal
+	LeaseLost  = 45 * time.Second // the leader declares the attempt lost this long after the last renewal
+	// retryBase is the delay before the second attempt. It doubles with each further attempt, up to retryMax.
 	retryBase = 2 * time.Second
 	retryMax  = 5 * time.Minute
 )
 
-// OccurrenceID names an occurrence.
+// OccurrenceID identifies an occurrence.
 type OccurrenceID struct {
 	Task string
 	Due  Stamp
@@ -44,8 +42,7 @@ func (o OccurrenceID) about() (string, string) {
 	return o.Task, "due " + o.Due.Time().Format(time.RFC3339Nano)
 }
 
-// ClaimOccurrence gives an occurrence to a node. It makes the row when the due
-// time has none yet.
+// ClaimOccurrence assigns an occurrence to a node. It creates the row if none exists for the due time.
 type ClaimOccurrence struct {
 	OccurrenceID
 	Attempt int
@@ -78,9 +75,9 @@ func (c *ClaimOccurrence) apply(t *tx) *Error {
 	return nil
 }
 
-// BlockedBy is a run of the task that must end before an attempt of the occurrence can be claimed, or nil. open are
-// the task's occurrences that are not terminal. Those that a spread task made together run at once or in turn,
-// whatever Overlap says.
+// BlockedBy returns a run of the task that must end before row can be claimed, or nil. open lists the task's unfinished
+// occurrences. Occurrences created by the same SpreadOccurrence run in parallel or in turn according to Spread, regardless of
+// Overlap.
 func (t *Task) BlockedBy(row *Occurrence, open []*Occurrence) *Occurrence {
 	running, most := 0, 1
 	if t.Overlap == OverlapAllow {
@@ -120,7 +117,7 @@ func (t *tx) claimable(task *Task, c *ClaimOccurrence) (*Occurrence, *Error) {
 	return &row, nil
 }
 
-// dueNow is a new row for a due time that has come and has none yet.
+// dueNow returns a new row for a due time that has been reached and has no row yet.
 func (t *tx) dueNow(task *Task, due Stamp) (*Occurrence, *Error) {
 	switch {
 	case task.Paused:
@@ -133,7 +130,7 @@ func (t *tx) dueNow(task *Task, due Stamp) (*Occurrence, *Error) {
 	return &Occurrence{Meta: t.fresh(), Task: task.Name, Due: due, Created: t.now}, nil
 }
 
-// StartOccurrence is what a node commits before it launches the work.
+// StartOccurrence marks an attempt as started. A node commits it before launching the work.
 type StartOccurrence struct {
 	OccurrenceID
 	Fence uint64
@@ -155,7 +152,7 @@ func (c *StartOccurrence) apply(t *tx) *Error {
 	return nil
 }
 
-// RenewOccurrence keeps a started attempt's lease.
+// RenewOccurrence extends the lease of a started attempt.
 type RenewOccurrence struct {
 	OccurrenceID
 	Fence uint64
@@ -183,7 +180,7 @@ type FinishOccurrence struct {
 	Fence     uint64
 	Node      peer.ID
 	Succeeded bool
-	Permanent bool // failed in a way that another attempt will not mend
+	Permanent bool // the failure cannot be fixed by retrying
 	Rows      int64
 	Took      time.Duration
 	Error     string
@@ -210,8 +207,8 @@ func (c *FinishOccurrence) apply(t *tx) *Error {
 	return nil
 }
 
-// LoseOccurrence declares a claim or an attempt lost. A started one can be
-// declared lost only when its lease has run out by the leaders' clock.
+// LoseOccurrence declares a claimed or started attempt lost. For a started attempt, the lease must have expired according to the
+// state's clock.
 type LoseOccurrence struct {
 	OccurrenceID
 	Fence  uint64
@@ -238,8 +235,8 @@ func (c *LoseOccurrence) apply(t *tx) *Error {
 	return nil
 }
 
-// SkipOccurrence records that a due time was not run: missed because nobody could
-// in time, or skipped because the one before was still running.
+// SkipOccurrence records that an occurrence did not run. It is missed if no node could run it in time, or skipped if the previous
+// run was still in progress.
 type SkipOccurrence struct {
 	OccurrenceID
 	State  OccurrenceState // OccurrenceMissed or OccurrenceSkipped
@@ -275,8 +272,7 @@ func (c *SkipOccurrence) apply(t *tx) *Error {
 	return nil
 }
 
-// checkFence returns a copy of the row if the node holds it under the fence in the
-// given state.
+// checkFence returns a copy of the occurrence if it has the given fencing token, node and state.
 func (t *tx) checkFence(id OccurrenceID, fence uint64, node peer.ID, state OccurrenceState) (*Occurrence, *Error) {
 	old := t.occurrence(id.Task, id.Due)
 	if old == nil {
@@ -290,8 +286,8 @@ func (t *tx) checkFence(id OccurrenceID, fence uint64, node peer.ID, state Occur
 	return &row, nil
 }
 
-// retryOrEnd ends an attempt: the occurrence waits for its next one, or ends as state
-// when none is left.
+// retryOrEnd ends an unsuccessful attempt. It schedules a retry or, if no attempts are left, ends the occurrence in the given
+// state.
 func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, permanent bool) {
 	if row.Cancel != "" {
 		t.end(row, OccurrenceCancelled, row.Cancel)
@@ -313,11 +309,11 @@ func (t *tx) retryOrEnd(row *Occurrence, state OccurrenceState, why string, perm
 	t.put(tableOccurrences, row)
 }
 
-// maxUnstarted bounds the claims of one occurrence that came to nothing before any work was started: they
-// do not count as attempts that the task may have.
+// maxUnstarted limits how many claims of one occurrence may be lost before work starts. Such claims do not count toward
+// Task.Attempts.
 const maxUnstarted = 10
 
-// tries counts the attempts that were started, the present one included.
+// tries returns the number of started attempts, including the current one.
 func (o *Occurrence) tries() int {
 	n := 0
 	if o.Started != 0 {
@@ -331,8 +327,7 @@ func (o *Occurrence) tries() int {
 	return n
 }
 
-// end makes the occurrence terminal, makes the runs that wait for this end, and evicts the oldest beyond the
-// history kept.
+// end puts the occurrence in a terminal state, creates the runs that depend on it, and trims the history.
 func (t *tx) end(o *Occurrence, state OccurrenceState, why string) {
 	row := *o
 	row.Modified, row.State, row.Error, row.Ended = t.rev, state, why, t.now
@@ -346,7 +341,7 @@ func (t *tx) moveCursor(task *Task, o *Occurrence) {
 	if o.Manual || o.Due <= task.Cursor {
 		return
 	}
-	row := *task // the schedule's progress is no change that If should notice
+	row := *task // Modified stays unchanged, so that advancing the schedule does not fail a client's compare-and-set
 	row.Cursor = o.Due
 	t.put(tableTasks, &row)
 }
@@ -355,7 +350,7 @@ func noOccurrence(id OccurrenceID) *Error {
 	return refuse(CodeNotFound, "task %s has no occurrence due %s", clip(id.Task, 64), id.Due.Time().Format(time.RFC3339Nano))
 }
 
-// String is "task@due".
+// String returns "task@due".
 func (o OccurrenceID) String() string {
 	return fmt.Sprintf("%s@%s", o.Task, o.Due.Time().Format(time.RFC3339Nano))
 }

@@ -1,11 +1,11 @@
 package fsm
 
-// CancelOccurrence ends an occurrence that is not over: at once where no work was started, else as soon as
-// the node that does the work has stopped it. There is no further attempt.
+// CancelOccurrence cancels an unfinished occurrence, without further attempts. It ends immediately if work has not started, and
+// otherwise when the worker has stopped.
 type CancelOccurrence struct {
 	OccurrenceID
 	Reason string
-	GiveUp bool // it waits for another attempt, and ends as the last one did
+	GiveUp bool // abandon a pending retry: the occurrence ends with the outcome of its last attempt
 }
 
 func (*CancelOccurrence) kind() Kind { return KindCancelOccurrence }

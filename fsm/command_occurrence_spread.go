@@ -4,15 +4,15 @@ import (
 	"slices"
 )
 
-// SpreadOccurrence makes one occurrence for each place where a task is to run that runs on all of them: for a
-// due time that has none yet, or in place of a pending one. They are due a nanosecond after each other, and the
-// first keeps the due time.
+// SpreadOccurrence creates one occurrence per Place for a task that runs on all nodes or engines. It applies to a due time that has
+// no row yet, or replaces a pending occurrence. The first occurrence keeps the due time, and the others follow at intervals of one
+// nanosecond.
 type SpreadOccurrence struct {
 	OccurrenceID
 	Places []Place
 }
 
-// MaxPlaces bounds the places of one occurrence.
+// MaxPlaces is the maximum length of SpreadOccurrence.Places.
 const MaxPlaces = 256
 
 func (*SpreadOccurrence) kind() Kind { return KindSpreadOccurrence }

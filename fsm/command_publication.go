@@ -8,10 +8,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// StageFiles adds a part of a publication to the state, where only its carriers look. To send a part again keeps the whole
-// publication for another StagedFor.
+// StageFiles stores one part of a publication. Staged changes are visible only to the library's replicas. Sending a part again
+// extends the life of the whole publication by StagedFor.
 type StageFiles struct {
-	Node        peer.ID // the publisher, a carrier
+	Node        peer.ID // the publisher, which must have a replica
 	Publication PublicationID
 	Library     uint64
 	Part        int // 0, 1, 2 ...
@@ -82,7 +82,7 @@ func (c *FileChange) check() *Error {
 	return nil
 }
 
-// UnstageFiles gives a publication up.
+// UnstageFiles abandons a staged publication.
 type UnstageFiles struct {
 	Node        peer.ID
 	Publication PublicationID
@@ -110,14 +110,14 @@ func (c *UnstageFiles) apply(t *tx) *Error {
 	return nil
 }
 
-// Publication is what takes effect: all staged changes of that ID.
+// Publication identifies a set of staged changes that take effect together.
 type Publication struct {
 	ID    PublicationID
 	Files int      // how many changes were staged
-	Disks []uint64 // that have the bytes, the publisher's first: Carrier.Number
+	Disks []uint64 // Carrier.Number of each disk that has the content, the publisher's first
 }
 
-// PublishFiles lets a person's or program's publication take effect.
+// PublishFiles commits a publication requested by a person or a program.
 type PublishFiles struct {
 	Library string
 	Publication
@@ -136,8 +136,8 @@ func (c *PublishFiles) apply(t *tx) *Error {
 	return t.publish(l, c.Publication)
 }
 
-// PublishFound lets changes take effect that a node found in its folder: versions that a restored state lacks, and what
-// people have written there, if they may.
+// PublishFound commits changes that a node found in its folder. These are versions missing from a restored state or, in ModeFolder,
+// files that users wrote there.
 type PublishFound struct {
 	Node    peer.ID
 	Library uint64
@@ -179,9 +179,9 @@ func (t *tx) publish(l *Library, p Publication) *Error {
 	return nil
 }
 
-// checkedPublication is one that can take effect.
+// checkedPublication is a publication that has passed validation.
 type checkedPublication struct {
-	library *Library // as it will be
+	library *Library // the row as it will be after the publication
 	parts   []*Staged
 	changes []FileChange
 	disks   []uint64
@@ -212,7 +212,7 @@ func (t *tx) checkPublication(l *Library, p Publication) (checkedPublication, *E
 	return checkedPublication{&next, parts, changes, p.Disks}, nil
 }
 
-// putPublication writes a publication that was checked. fence is that of the run that made it, if one did.
+// putPublication writes a validated publication. fence is the fencing token of the run that produced it, or 0.
 func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
 	for i := range p.changes {
 		t.putVersion(p.library, &p.changes[i], p.disks, by, fence)
@@ -239,7 +239,7 @@ func (t *tx) checkDisks(l *Library, disks []uint64) *Error {
 	return nil
 }
 
-// checkChanges reports the first change that cannot be, and counts what the library will have.
+// checkChanges returns an error for the first invalid change. It also updates the totals in l.
 func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 	after := map[string]*FileChange{} // by folded path
 	for i := range changes {
@@ -280,7 +280,7 @@ func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 	return t.checkRoom(l)
 }
 
-// checkReplaced compares what is there with what the publisher saw.
+// checkReplaced checks that the existing file is the one that the publisher expects to replace.
 func checkReplaced(c *FileChange, old *File, there bool) *Error {
 	switch {
 	case there && old.Path != c.Path:
@@ -297,7 +297,7 @@ func checkReplaced(c *FileChange, old *File, there bool) *Error {
 	return match(c.If, m, c.Path)
 }
 
-// checkRoom checks the limits. What makes room is never refused.
+// checkRoom enforces the file limit and the quota. A change that reduces usage is always accepted.
 func (t *tx) checkRoom(l *Library) *Error {
 	old, rows := get[*Library](t.txn, tableLibraries, l.Name), l.Rows
 	for other := range each[*Library](t.txn, tableLibraries) {
@@ -314,13 +314,14 @@ func (t *tx) checkRoom(l *Library) *Error {
 	return nil
 }
 
-// folderCheck refuses a path below a file, one that is a folder, and one whose folders are there in another spelling.
+// folderCheck rejects a file path if one of its parents is a file, if the path is an existing folder, or if a parent folder exists
+// with different capitalization.
 type folderCheck struct {
 	t       *tx
 	l       *Library
-	after   map[string]*FileChange // what the publication does, by folded path
-	spelled map[string]string      // folders of the new files, by folded path
-	below   map[string]*File       // a file that is in a folder; nil: none is
+	after   map[string]*FileChange // the publication's changes, by case-folded path
+	spelled map[string]string      // folders of the new files, by case-folded path
+	below   map[string]*File       // cached results of firstBelow
 }
 
 func (f *folderCheck) check(path string) *Error {
@@ -329,7 +330,7 @@ func (f *folderCheck) check(path string) *Error {
 		key := FoldPath(folder)
 		if as, ok := f.spelled[key]; ok {
 			if as == folder {
-				break // with all above it
+				break // this folder and its parents have been checked
 			}
 			return otherSpelling(path, as)
 		}
@@ -357,13 +358,13 @@ func otherSpelling(path, as string) *Error {
 	return refuse(CodeExists, "a folder of %s is there in another spelling, as in %s: Windows takes both for one", path, as)
 }
 
-// stays reports whether the publication leaves a file as it is. Those that it changes are checked by themselves.
+// stays reports whether the file exists and the publication does not change it. Changed files are checked separately.
 func (f *folderCheck) stays(row *File) bool {
 	_, there := row.Present()
 	return there && f.after[FoldPath(row.Path)] == nil
 }
 
-// firstBelow is a file that stays in a folder, or nil.
+// firstBelow returns a file in the folder that the publication does not change, or nil.
 func (f *folderCheck) firstBelow(folder string) *File {
 	if in, ok := f.below[folder]; ok {
 		return in
@@ -379,7 +380,7 @@ func (f *folderCheck) firstBelow(folder string) *File {
 	return found
 }
 
-// sameFolders reports whether the first n names of two paths are spelled alike.
+// sameFolders reports whether the first n segments of two paths are identical, including case.
 func sameFolders(a, b string, n int) bool {
 	for range n {
 		x, restA, _ := strings.Cut(a, "/")
@@ -392,7 +393,7 @@ func sameFolders(a, b string, n int) bool {
 	return true
 }
 
-// putVersion writes a change that was checked.
+// putVersion writes a validated change.
 func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fence uint64) {
 	v := Version{
 		Revision: t.rev, Deleted: c.Deleted, Executable: c.Executable, Content: c.Content, Size: c.Size, Changed: c.Changed,
@@ -402,12 +403,12 @@ func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fe
 	all := []Version{v}
 	if old := get[*File](t.txn, tableFiles, fileKey(l.ID(), c.Path)); old != nil {
 		past := old.Versions()
-		if past[0].Revision == t.rev { // deleted by the same publication, to be spelled anew
+		if past[0].Revision == t.rev { // the same publication deleted the file to change its capitalization
 			past = past[1:]
 		}
 		all = append(all, past...)
 		row.Meta = t.changed(old.Meta)
-		if old.Path != c.Path { // copies that missed the deletion find no row of the old spelling
+		if old.Path != c.Path { // replicas that missed the deletion will find no row with the old capitalization
 			l.Cleaned = t.rev
 		}
 	}

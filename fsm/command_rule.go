@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of rules.
+// Limits on rules.
 const (
 	MaxRules         = 1_000
 	maxRuleResource  = 256
@@ -14,8 +14,8 @@ const (
 	maxRulePriority  = 1_000_000
 )
 
-// PutRule makes or changes a rule. The condition is compiled before it is proposed: the
-// state must not depend on a version of the language that it is written in.
+// PutRule creates or updates a rule. The proposer validates the condition, because the state must not depend on the version of the
+// rule language.
 type PutRule struct {
 	Rule Rule // Meta, By and At are ignored
 	If   Match
@@ -24,13 +24,13 @@ type PutRule struct {
 func (*PutRule) kind() Kind { return KindPutRule }
 func (c *PutRule) about() (string, string) {
 	action := ""
-	if c.Rule.Action != RuleOpen { // older servers know the others, and their audit has to say the same
+	if c.Rule.Action != RuleOpen { // older nodes know only RuleOpen, and must write the same audit text for it
 		action = fmt.Sprintf("action %s, ", c.Rule.Action)
 	}
 	return c.Rule.Name, clip(fmt.Sprintf("%sresource %s, priority %d, condition %s", action, c.Rule.Resource, c.Rule.Priority, c.Rule.Condition), 256)
 }
 
-// level is that of the action, which older servers do not know.
+// level returns the feature level that the rule's action requires.
 func (c *PutRule) level() uint32 {
 	if c.Rule.Action != RuleOpen {
 		return levelRuns

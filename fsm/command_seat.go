@@ -8,8 +8,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// expireSeats deletes seats whose time is over, and returns the allocator for the rest. These deletions
-// are right whatever becomes of the command: they are all that a refused command may have written.
+// expireSeats deletes expired seats and returns an allocator for the resulting state. The deletions are correct even if the command
+// is then rejected. They are the only writes that a rejected command may make.
 func (t *tx) expireSeats() *seatAllocator {
 	old := get[*SeatCount](t.txn, tableSeatCount, tableSeatCount)
 	var leases Stamp
@@ -20,13 +20,13 @@ func (t *tx) expireSeats() *seatAllocator {
 	for row := range expiredSeats(t.txn, t.now, leases) {
 		over = append(over, row)
 	}
-	if len(over) > 0 { // it was counted, so old is there
-		t.withoutChanges(func() { t.deleteExpired(*old, over) }) // the actor has not done that
+	if len(over) > 0 { // old is not nil, because these rows were counted
+		t.withoutChanges(func() { t.deleteExpired(*old, over) }) // expiry is not attributed to the actor
 	}
 	return seatAllocatorAt(t.txn, t.now)
 }
 
-// deleteExpired deletes rows whose time is over; count is as if they were there.
+// deleteExpired deletes expired rows and subtracts them from count, which must still include them.
 func (t *tx) deleteExpired(count SeatCount, over []any) {
 	ended := false
 	for _, row := range over {
@@ -64,8 +64,8 @@ func (t *tx) addCount(k SeatKind, n int) {
 	t.putCount(c)
 }
 
-// TakeSeat asks for a seat for a session that opens. A repeat finds the seat that the session has. From
-// LevelRoaming on, a repeat also moves a named seat to the machine that it names.
+// TakeSeat requests a seat for a new session. If the session already has a seat, it keeps it. From LevelRoaming on, such a repeated
+// request also moves a named seat to Machine.
 type TakeSeat struct {
 	Session  SessionID
 	Node     peer.ID
@@ -147,7 +147,7 @@ func (t *tx) roam(old *Seat, machine string) *Seat {
 	return &row
 }
 
-// occupy counts a session on a named or document seat, which may be a new one.
+// occupy adds a session to a named or document seat, creating the assignment if necessary.
 func (t *tx) occupy(to choice, c *TakeSeat) {
 	a := Assignment{Meta: t.fresh(), Kind: to.kind, User: c.User, Since: t.now}
 	if to.kind == SeatDocument {
@@ -164,13 +164,13 @@ func (t *tx) occupy(to choice, c *TakeSeat) {
 	t.put(tableAssignments, &a)
 }
 
-// pass uses one up for a session, and returns its key.
+// pass consumes a usage pass for a session and returns the pass's key.
 func (t *tx) pass(s *Seat) uint64 {
 	t.put(tablePasses, &Pass{Meta: t.fresh(), At: t.now, Session: s.Session, User: s.User, Document: s.Document})
 	return t.rev
 }
 
-// RenewPass gives a session that stays longer than its usage pass lasts the next one.
+// RenewPass takes another usage pass for a session that outlasts its current one.
 type RenewPass struct {
 	Session SessionID
 	Node    peer.ID
@@ -191,7 +191,7 @@ func (c *RenewPass) apply(t *tx) *Error {
 		return nil
 	}
 	if p := get[*Pass](t.txn, tablePasses, old.Pass); p != nil && t.now < p.At.Add(PassLife-passEarly) {
-		return nil // a repeat
+		return nil // already renewed
 	}
 	s := t.expireSeats()
 	if why := s.invalid(); why != nil {
@@ -222,8 +222,7 @@ func (c *RenewPass) apply(t *tx) *Error {
 	return nil
 }
 
-// MoveSeats says that sessions which have seats are on engines beside this node now. Those without a
-// seat are left out.
+// MoveSeats records that sessions have moved to engines on Node. Sessions without a seat are ignored.
 type MoveSeats struct {
 	Node  peer.ID
 	Seats []SeatAt
@@ -262,19 +261,18 @@ func (t *tx) rebind(old *Seat, node peer.ID, engine string) {
 	t.put(tableSeats, &row)
 }
 
-// MaxSeatItems bounds the sessions of one command.
+// MaxSeatItems is the maximum number of sessions in one command.
 const MaxSeatItems = 256
 
 func tooManySeats(n int) *Error {
 	return refuse(CodeInvalid, "%d sessions at once: at most %d", n, MaxSeatItems)
 }
 
-// LeaveSeats gives back the seats of sessions that have ended on a node. Those that are on another
-// one by now are left alone.
+// LeaveSeats releases the seats of sessions that ended on Node. It ignores sessions that have since moved to another node.
 type LeaveSeats struct {
 	Node     peer.ID
 	Sessions []SessionID
-	Unused   bool // the sessions never began: no engine has seen them
+	Unused   bool // the sessions never reached an engine
 }
 
 func (*LeaveSeats) kind() Kind                { return KindLeaveSeats }
@@ -295,7 +293,7 @@ func (c *LeaveSeats) apply(t *tx) *Error {
 	return nil
 }
 
-// leave ends a session's stay on its seat.
+// leave removes a session from its seat.
 func (t *tx) leave(s *Seat, unused bool) {
 	t.del(tableSeats, s)
 	switch s.Kind {
@@ -322,8 +320,8 @@ func (t *tx) leave(s *Seat, unused bool) {
 	}
 }
 
-// paysForOthers reports whether a pass was taken by another session than s, or has others now. Below feature level 6 each
-// session has its own.
+// paysForOthers reports whether the usage pass was taken by, or is in use by, a session other than s. Below feature level 6,
+// sessions never share a pass.
 func (t *tx) paysForOthers(p *Pass, s *Seat) bool {
 	switch {
 	case t.cluster().FeatureLevel < levelClock:
@@ -341,7 +339,7 @@ func (t *tx) paysForOthers(p *Pass, s *Seat) bool {
 	return false
 }
 
-// vacate takes a session off a named or document seat. One that never began has not used it.
+// vacate removes a session from a named or document seat. If unused is set, the session does not count as a use of the seat.
 func (t *tx) vacate(old *Assignment, unused bool) {
 	a := *old
 	a.Modified, a.Open = t.rev, a.Open-1
@@ -354,7 +352,8 @@ func (t *tx) vacate(old *Assignment, unused bool) {
 	}
 }
 
-// quarantine starts the time for which a released seat stays with its user, or ends it at once.
+// quarantine starts the waiting period before a released seat is available to other users. If no wait is required, it frees the
+// seat immediately.
 func (t *tx) quarantine(old *Assignment) {
 	wait := t.quarantineOf(old, t.now)
 	if wait == 0 {
@@ -372,7 +371,7 @@ func (t *tx) quarantineOf(a *Assignment, now Stamp) time.Duration {
 	return a.quarantine(l != nil && l.Owned(now).Tokens > 0, t.cluster().FeatureLevel >= levelClock, now)
 }
 
-// emptySeats ends all sessions' stay on their seats; there are no leases any more.
+// emptySeats removes all sessions from their seats and resets the lease counters. The caller has deleted the leases.
 func (t *tx) emptySeats() {
 	old := get[*SeatCount](t.txn, tableSeatCount, tableSeatCount)
 	if old == nil {

@@ -4,11 +4,11 @@ import (
 	"strings"
 )
 
-// AssignSeat reserves a named seat, or one for a document, for a user.
+// AssignSeat assigns a named seat or a document seat to a user.
 type AssignSeat struct {
 	Kind     SeatKind
 	User     string
-	Document string // of a document seat
+	Document string // only for document seats
 }
 
 func (*AssignSeat) kind() Kind                { return KindAssignSeat }
@@ -30,7 +30,7 @@ func (c *AssignSeat) apply(t *tx) *Error {
 	switch {
 	case s.license == nil:
 		return refuse(CodeState, "no license was applied: there are no seats to give")
-	case old != nil && old.Released == 0 && old.Group() == "": // one that a group has brought becomes the user's own
+	case old != nil && old.Released == 0 && old.Group() == "": // a seat obtained through a group is converted to a direct assignment below
 		return refuse(CodeExists, "%s has the seat already", c.User)
 	case old == nil && s.owned.room(c.Kind, &s.count) <= 0:
 		return refuse(CodeSeat, "no %s seat is free: the license has %d, and %d are taken", c.Kind, s.owned.Of(c.Kind), s.count.Of(c.Kind))
@@ -59,8 +59,8 @@ func checkBound(k SeatKind, user, document string) *Error {
 	return nil
 }
 
-// ReleaseSeat takes a named or document seat from its user. Sessions on it go on; what formats
-// call quarantine begins when the last of them has ended.
+// ReleaseSeat takes a named or document seat away from its user. Open sessions continue, and the seat's quarantine begins when the
+// last one ends.
 type ReleaseSeat struct {
 	Kind     SeatKind
 	User     string
@@ -93,7 +93,7 @@ func (t *tx) release(old *Assignment) {
 	a := *old
 	a.Modified, a.Released = t.rev, t.now
 	if a.Group() != "" {
-		a.By = "" // else the user could lose it once more who comes back to it otherwise
+		a.By = "" // otherwise a user who regains the seat in another way could lose it again because of the group
 	}
 	t.put(tableAssignments, &a)
 	if a.Open == 0 {
@@ -101,8 +101,7 @@ func (t *tx) release(old *Assignment) {
 	}
 }
 
-// FreeDocument gives back all seats for a document that was deleted, at once. Sessions that are left
-// keep theirs until they end.
+// FreeDocument frees all seats for a deleted document, without quarantine. Open sessions keep their seats until they end.
 type FreeDocument struct{ Document string }
 
 func (*FreeDocument) kind() Kind                { return KindFreeDocument }

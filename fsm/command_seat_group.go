@@ -4,10 +4,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// PutSeatGroup says whether members of a group get named seats as they sign in. When they get none any more, those that the group
-// has brought are released.
+// PutSeatGroup sets whether a group's members get named seats when they sign in. Turning this off releases the seats that were
+// assigned through the group.
 type PutSeatGroup struct {
-	Group string // as agents compare groups
+	Group string // in the normalized form in which agents compare group names
 	Seats bool
 }
 
@@ -25,7 +25,7 @@ func (c *PutSeatGroup) apply(t *tx) *Error {
 	}
 	old := get[*SeatGroup](t.txn, tableSeatGroups, c.Group)
 	switch {
-	case c.Seats && old != nil: // a repeat
+	case c.Seats && old != nil: // already enabled
 	case c.Seats && count(t.txn, tableSeatGroups) >= MaxSeatGroups:
 		return refuse(CodeLimit, "members of %d groups get seats, the limit", MaxSeatGroups)
 	case c.Seats:
@@ -44,11 +44,11 @@ func (c *PutSeatGroup) apply(t *tx) *Error {
 	return nil
 }
 
-// SeatMember gives a user the seat that a group brings, or takes back what a group has brought.
+// SeatMember assigns a named seat to a member of a seat group, or releases the seat of a former member.
 type SeatMember struct {
 	Node  peer.ID
 	User  string
-	Group string // of those that bring seats; "" for a member of none
+	Group string // the user's seat group; empty if the user is in none
 }
 
 func (*SeatMember) kind() Kind { return KindSeatMember }
@@ -72,7 +72,7 @@ func (c *SeatMember) apply(t *tx) *Error {
 		return nil
 	}
 	switch {
-	case s.license == nil, old != nil && old.Released == 0 && old.By != "" && old.Group() == "": // what an operator has given stays so
+	case s.license == nil, old != nil && old.Released == 0 && old.By != "" && old.Group() == "": // leave an operator's assignment unchanged
 		return nil
 	case old == nil && s.owned.room(SeatNamed, &s.count) <= 0:
 		return refuse(CodeSeat, "no %s seat is free: the license has %d, and %d are taken", SeatNamed, s.owned.Of(SeatNamed), s.count.Of(SeatNamed))

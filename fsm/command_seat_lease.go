@@ -6,11 +6,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// maxSeatLease bounds a lease.
+// maxSeatLease is the maximum duration of a seat lease.
 const maxSeatLease = 25 * time.Hour
 
-// LeaseSeats keeps session and usage seats for a node, which it may give out while it reaches no
-// majority. It replaces the lease that the node has; none of both ends it.
+// LeaseSeats reserves session and usage seats that a node may hand out while it cannot reach a quorum. It replaces the node's
+// current lease. If both counts are zero, the lease ends.
 type LeaseSeats struct {
 	Node    peer.ID
 	Session int
@@ -46,7 +46,7 @@ func (c *LeaseSeats) apply(t *tx) *Error {
 	return nil
 }
 
-// putLease stores a lease that holds so many seats more than before, or ends it when none is left.
+// putLease stores a lease, or deletes it if it is empty. session and usage are the changes in its seat counts.
 func (t *tx) putLease(row SeatLease, session, usage int) {
 	if row.Session+row.Usage > 0 {
 		t.put(tableSeatLeases, &row)
@@ -63,7 +63,7 @@ func (t *tx) putLease(row SeatLease, session, usage int) {
 	t.putCount(c)
 }
 
-// fromLease takes a seat out of the lease of a node that gives it to a session.
+// fromLease removes one seat from a node's lease, because the node gives it to a session.
 func (t *tx) fromLease(node peer.ID, k SeatKind) {
 	row := *get[*SeatLease](t.txn, tableSeatLeases, string(node))
 	row.Modified = t.rev
@@ -76,7 +76,7 @@ func (t *tx) fromLease(node peer.ID, k SeatKind) {
 	t.putLease(row, 0, -1)
 }
 
-// leaseEnds is when the next lease ends; 0 when there is none.
+// leaseEnds returns the earliest expiry of any lease, or 0 if there are no leases.
 func (t *tx) leaseEnds() Stamp {
 	var next Stamp
 	for l := range each[*SeatLease](t.txn, tableSeatLeases) {

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// MergeSeats makes the present spelling of users' and documents' names that of all seats. Seats that have one holder then
-// are one. The names are in the command, old and new: what they are depends on tables of Unicode, in which servers may
-// differ.
+// MergeSeats renames users and documents in all seats to their current normalized spelling, and merges seats that then have the
+// same holder. The command carries both the old and the new names, because normalization depends on Unicode tables that may differ
+// between nodes.
 type MergeSeats struct {
 	Users     []Pair // old name, new name
 	Documents []Pair
@@ -57,7 +57,7 @@ func (c *MergeSeats) apply(t *tx) *Error {
 	return nil
 }
 
-// respelling are names by the old ones.
+// respelling maps old names to new ones.
 type respelling struct{ users, documents map[string]string }
 
 func (r respelling) of(user, document string) (newUser, newDocument string, changed bool) {
@@ -71,7 +71,8 @@ func (r respelling) of(user, document string) (newUser, newDocument string, chan
 	return newUser, newDocument, newUser != user || newDocument != document
 }
 
-// mergeAssignments takes those with old names out first: one may go where another one was.
+// mergeAssignments renames and merges assignments. It deletes all affected rows first, because one row's new key may be another's
+// old key.
 func (t *tx) mergeAssignments(r respelling) {
 	var moving []Assignment
 	for _, old := range all[*Assignment](t.txn, tableAssignments) {
@@ -92,8 +93,8 @@ func (t *tx) mergeAssignments(r respelling) {
 	}
 }
 
-// with is one seat in place of two of one holder. The user keeps what either gave: it is released only if both were, and
-// free when both are.
+// with merges two seats of the same holder in the user's favor. The result is released only if both seats were, and it becomes free
+// at the later of the two times.
 func (a *Assignment) with(b Assignment) Assignment {
 	out, other := *a, b
 	if out.Released != 0 && other.Released == 0 {

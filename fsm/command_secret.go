@@ -34,13 +34,13 @@ func (c *PutSecret) apply(t *tx) *Error {
 	}
 	row := &Secret{Meta: t.changed(m), Name: c.Name, KeyID: c.KeyID, Sealed: c.Sealed, At: t.now}
 	if cluster := t.cluster(); old != nil && cluster != nil && cluster.FeatureLevel >= levelAccess {
-		row.At = old.At // sealed anew, under another data key
+		row.At = old.At // the same value, re-encrypted with another data key
 	}
 	t.put(tableSecrets, row)
 	return nil
 }
 
-// RemoveSecret deletes a sealed value that nobody needs any more.
+// RemoveSecret deletes a sealed value that is no longer needed.
 type RemoveSecret struct {
 	Name string
 	If   Match
@@ -61,7 +61,7 @@ func (c *RemoveSecret) apply(t *tx) *Error {
 	return nil
 }
 
-// PutDataKey adds a data key, or wraps a known one for more servers.
+// PutDataKey adds a data key, or adds wrapped copies of an existing key for more nodes.
 type PutDataKey struct {
 	KeyID uint64
 	Wraps []Wrap
@@ -98,7 +98,7 @@ func (t *tx) putWrap(keyID uint64, w Wrap) {
 	t.put(tableDataKeys, &row)
 }
 
-// RemoveDataKey forgets a data key under which nothing is sealed any more.
+// RemoveDataKey deletes a data key that no secret uses anymore.
 type RemoveDataKey struct{ KeyID uint64 }
 
 func (*RemoveDataKey) kind() Kind                { return KindRemoveDataKey }
@@ -121,14 +121,14 @@ func (c *RemoveDataKey) apply(t *tx) *Error {
 	return nil
 }
 
-// SealedValue stands in the settings for a value that is sealed among the secrets.
+// SealedValue is the placeholder stored in the settings table for a value that is kept in the secrets table.
 const SealedValue = "(sealed)"
 
-// SettingSecret is the name of the secret that holds the value of a setting of type secret.
+// SettingSecret returns the name of the secret that holds the value of a secret setting.
 func SettingSecret(key string) string { return "setting/" + key }
 
-// SealSetting gives a setting of type secret its value, which was sealed under the name
-// SettingSecret(Key) by the node that the caller asked: the log never holds it in the clear.
+// SealSetting sets a secret setting. The node that received the request has sealed the value under the name SettingSecret(Key), so
+// the Raft log never contains the plaintext.
 type SealSetting struct {
 	Key    string
 	KeyID  uint64
@@ -160,7 +160,6 @@ func (c *SealSetting) apply(t *tx) *Error {
 	return nil
 }
 
-// putSecret stores a new value.
 func (t *tx) putSecret(name string, keyID uint64, sealed []byte) {
 	var m Meta
 	if old := get[*Secret](t.txn, tableSecrets, name); old != nil {
@@ -175,21 +174,20 @@ func (t *tx) forgetSecret(name string) {
 	}
 }
 
-// unsealed forgets the sealed value of a setting that is no longer set.
+// unsealed deletes the sealed value of a setting that was unset.
 func (t *tx) unsealed(key string) {
 	t.forgetSecret(SettingSecret(key))
 }
 
-// TaskSecret is the name of the secret that tasks know as name.
+// TaskSecret returns the name under which a task secret is stored.
 func TaskSecret(name string) string { return taskSecrets + name }
 
 const taskSecrets = "task/"
 
-// MaxTaskSecrets bounds the secrets of tasks.
+// MaxTaskSecrets is the maximum number of task secrets.
 const MaxTaskSecrets = 1_000
 
-// SealTaskSecret gives a secret of tasks its value, which was sealed under the name TaskSecret(Name) by the
-// node that the caller asked.
+// SealTaskSecret sets a task secret. The node that received the request has sealed the value under the name TaskSecret(Name).
 type SealTaskSecret struct {
 	Name   string
 	KeyID  uint64
@@ -224,7 +222,7 @@ func (c *SealTaskSecret) apply(t *tx) *Error {
 	return nil
 }
 
-// ForgetTaskSecret deletes a secret that no task names.
+// ForgetTaskSecret deletes a task secret, unless a task refers to it.
 type ForgetTaskSecret struct {
 	Name string
 	If   Match

@@ -6,13 +6,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// MoveSession says that somebody moves a user's session to another engine. It changes nothing: sessions are not part of the
-// state, and the audit's row is what it is for.
+// MoveSession records in the audit log that a caller moved a session to another engine. It changes nothing else, because sessions
+// are not part of the state.
 type MoveSession struct {
-	Session string // the first half of its ID, as logs have it: the whole is a key
-	User    string // "" when nobody is known
-	From    string // NODE/ENGINE, by names
-	To      string // likewise
+	Session string // the first half of the ID, as in logs; the full ID is a credential
+	User    string // empty if the user is anonymous
+	From    string // NODE/ENGINE, using the node's name
+	To      string // same format as From
 }
 
 func (*MoveSession) kind() Kind { return KindMoveSession }
@@ -25,7 +25,7 @@ func (c *MoveSession) about() (string, string) {
 	return clip(c.Session, maxSessionName), who + "from " + clip(c.From, maxEngineName) + " to " + clip(c.To, maxEngineName)
 }
 
-// Bounds of a MoveSession.
+// Limits on MoveSession.
 const (
 	maxSessionName = 32
 	maxEngineName  = 2*63 + 1

@@ -29,7 +29,7 @@ func (c *SetSetting) apply(t *tx) *Error {
 	return nil
 }
 
-// UnsetSetting brings the default back.
+// UnsetSetting resets a setting to its default.
 type UnsetSetting struct {
 	Key string
 	If  Match
@@ -55,10 +55,10 @@ func (c *UnsetSetting) apply(t *tx) *Error {
 	return nil
 }
 
-// ImportSettings sets several settings, all or none.
+// ImportSettings sets several settings atomically.
 type ImportSettings struct {
 	Pairs []Pair
-	Reset bool // settings that are not named get their defaults back, but for secrets
+	Reset bool // reset all other settings, except secrets, to their defaults
 }
 
 func (*ImportSettings) kind() Kind { return KindImportSettings }
@@ -92,7 +92,7 @@ func (c *ImportSettings) apply(t *tx) *Error {
 	}
 	if c.Reset {
 		for _, s := range all[*Setting](t.txn, tableSettings) {
-			if _, named := canon[s.Key]; !named && s.Value != SealedValue { // nobody can name a secret
+			if _, named := canon[s.Key]; !named && s.Value != SealedValue { // an import cannot contain secrets
 				t.del(tableSettings, s)
 			}
 		}
@@ -106,7 +106,7 @@ func (c *ImportSettings) apply(t *tx) *Error {
 	return nil
 }
 
-// settings are those that all servers of the cluster know.
+// settings returns the settings that exist at the cluster's feature level.
 func (t *tx) settings() settingList { return settingsOf(t.txn) }
 
 func (t *tx) putSetting(old *Setting, key, value string) {

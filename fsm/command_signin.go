@@ -13,8 +13,8 @@ import (
 // signInProvider is the setting that names the provider in use.
 const signInProvider = "sign_in.provider"
 
-// PutProvider makes or changes a provider. The secret was sealed under the name ProviderSecret(Name) by the node that the
-// caller asked, and the keys of Kerberos under ProviderKeytab(Name); without them the provider keeps what it has.
+// PutProvider creates or updates an identity provider. The node that received the request has sealed the secret under the name
+// ProviderSecret(Name), and the Kerberos keytab under ProviderKeytab(Name). If either is empty, the stored one is kept.
 type PutProvider struct {
 	Provider Provider // Meta, Since, By and At are ignored
 	KeyID    uint64
@@ -23,7 +23,7 @@ type PutProvider struct {
 
 	KeytabKeyID uint64
 	Keytab      []byte
-	NoKeytab    bool // it has none any more
+	NoKeytab    bool // delete the stored keytab
 }
 
 func (*PutProvider) kind() Kind { return KindPutProvider }
@@ -84,13 +84,14 @@ func (c *PutProvider) apply(t *tx) *Error {
 	return nil
 }
 
-// admitsLike reports whether the same people come in by both, under the same names.
+// admitsLike reports whether both providers admit the same users under the same names.
 func (p *Provider) admitsLike(o *Provider) bool {
 	return p.Kind == o.Kind && p.Issuer == o.Issuer && p.ClientID == o.ClientID && p.NameClaim == o.NameClaim && p.GroupsClaim == o.GroupsClaim && slices.Equal(p.Allow, o.Allow) &&
 		p.Directory.hasUsersOf(&o.Directory) && p.Metadata.URL == o.Metadata.URL
 }
 
-// hasUsersOf reports whether both find the same people. Servers come and go, but not all at once.
+// hasUsersOf reports whether both configurations find the same users. LDAP servers may be added or removed, as long as at least one
+// stays the same.
 func (d *Directory) hasUsersOf(o *Directory) bool {
 	return d.Base == o.Base && d.Filter == o.Filter &&
 		(len(d.URLs) == 0 || slices.ContainsFunc(d.URLs, func(u string) bool { return slices.Contains(o.URLs, u) }))
@@ -170,7 +171,7 @@ func (p *Provider) auditFields() []auditField {
 
 var _ auditedRow = (*Provider)(nil)
 
-// RemoveProvider forgets a provider that signs nobody in, with its secret.
+// RemoveProvider deletes an identity provider and its secrets, unless it is in use.
 type RemoveProvider struct {
 	Name string
 	If   Match
@@ -204,9 +205,9 @@ func (c *SignOutUser) about() (string, string) { return clip(c.User, 256), "" }
 
 func (c *SignOutUser) apply(t *tx) *Error { return t.signOut(c.User, 0) }
 
-// EndPass ends one sign-in: the user has signed out in that browser.
+// EndPass revokes one sign-in cookie, because the user has signed out in that browser.
 type EndPass struct {
-	Node peer.ID // whose door was told
+	Node peer.ID // the node whose door received the request
 	User string
 	Pass uint64
 }
@@ -224,9 +225,9 @@ func (c *EndPass) apply(t *tx) *Error {
 	return t.signOut(c.User, c.Pass)
 }
 
-// LogOut ends the sign-ins that a provider has ended, and has told a door of.
+// LogOut ends the sign-ins that an identity provider has reported to a door as logged out.
 type LogOut struct {
-	Node peer.ID // whose door was told
+	Node peer.ID // the node whose door received the request
 	Of   uint64  // see Logout
 }
 
@@ -250,7 +251,7 @@ func (c *LogOut) apply(t *tx) *Error {
 	return nil
 }
 
-// signOut ends one sign-in of a user, or with 0 all that there are.
+// signOut ends one sign-in of a user, or all of them if pass is 0.
 func (t *tx) signOut(user string, pass uint64) *Error {
 	if user == "" || len(user) > maxUserBytes || !utf8.ValidString(user) {
 		return refuse(CodeInvalid, "name the user in 1 to %d bytes of UTF-8", maxUserBytes)

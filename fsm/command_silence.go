@@ -6,20 +6,20 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of silences, and of tests of alarms.
+// Limits on silences and alarm tests.
 const (
 	maxSilences     = 1_000
-	MaxSilence      = 90 * 24 * time.Hour // what nobody wants to hear of for longer has another cure
+	MaxSilence      = 90 * 24 * time.Hour // a warning that is unwanted for longer needs a different remedy
 	MaxAlarmTest    = time.Hour
 	maxSilenceBytes = 256
 )
 
-// SilenceWarning keeps a warning from everybody, or shows it again.
+// SilenceWarning hides a warning from all users, or shows it again.
 type SilenceWarning struct {
-	Warning string // ID
-	Until   Stamp  // 0: until it is over
+	Warning string // the warning's ID
+	Until   Stamp  // 0 means until the warning clears
 	Reason  string
-	End     bool // it is shown again
+	End     bool // end the silence
 	If      Match
 }
 
@@ -66,7 +66,7 @@ func (c *SilenceWarning) apply(t *tx) *Error {
 	return nil
 }
 
-// makeRoomForSilence forgets those whose time is over, once there are many.
+// makeRoomForSilence deletes expired silences if the table is full.
 func (t *tx) makeRoomForSilence() *Error {
 	silences := all[*Silence](t.txn, tableSilences)
 	if len(silences) < maxSilences {
@@ -82,8 +82,8 @@ func (t *tx) makeRoomForSilence() *Error {
 	return nil
 }
 
-// TestAlarm begins a test of alarms, or ends it.
-type TestAlarm struct{ Until Stamp } // 0 ends it
+// TestAlarm starts or ends a test alarm.
+type TestAlarm struct{ Until Stamp } // 0 ends the test
 
 func (*TestAlarm) kind() Kind { return KindTestAlarm }
 func (c *TestAlarm) about() (string, string) {
@@ -105,7 +105,8 @@ func (c *TestAlarm) apply(t *tx) *Error {
 	return nil
 }
 
-// redateSilences has those that a clock behind a time dated last from then on as long as they were to.
+// redateSilences handles silences created after the new time when the clock is set back. They restart at the new time with their
+// original duration.
 func (t *tx) redateSilences(to Stamp) {
 	for _, old := range all[*Silence](t.txn, tableSilences) {
 		if old.At > to {

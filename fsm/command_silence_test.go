@@ -30,10 +30,10 @@ func TestSilences(t *testing.T) {
 	}
 	r.refused(CodeLimit, &SilenceWarning{Warning: "one more"})
 	r.now = r.now.Add(time.Hour)
-	r.must(&SilenceWarning{Warning: "one more"}) // in place of the first
+	r.must(&SilenceWarning{Warning: "one more"}) // replaces the first silence
 }
 
-// TestSilenceByAWrongClock: what was to be silent for an hour by a clock that was a year ahead is so for an hour.
+// TestSilenceByAWrongClock checks that a one-hour silence created while the clock was a year ahead still lasts one hour.
 func TestSilenceByAWrongClock(t *testing.T) {
 	r := newReplica(t).init()
 	right := r.now

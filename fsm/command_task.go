@@ -11,13 +11,12 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// levelSchedules is the feature level from which a change of quiet times starts the schedule anew, and a failed run
-// withdraws the task's earlier success from all-of triggers.
+// levelSchedules is the feature level from which changing Task.NotWhile restarts the schedule, and a failed run withdraws the
+// task's earlier success from all-of triggers.
 const levelSchedules = 10
 
-// PutTask makes or changes a task. The form of the cron expression and the time
-// zone is checked by the scheduler before it is proposed: the state must not
-// depend on a version of a parser or of the time zone database.
+// PutTask creates or updates a task. The scheduler validates the cron expression and the time zone before the command is proposed,
+// because the state must not depend on the version of a parser or of the time zone database.
 type PutTask struct {
 	Task Task // Meta, Cursor and By are ignored
 	If   Match
@@ -28,10 +27,10 @@ func (c *PutTask) about() (string, string) {
 	return c.Task.Name, clip(c.Task.Work()+", "+c.Task.When(), 256)
 }
 
-// level is that of the fields that older servers do not know.
+// level returns the feature level that the task's name and fields require.
 func (c *PutTask) level() uint32 {
 	t := &c.Task
-	old := Task{ // what servers below that level know of a task
+	old := Task{ // the fields that exist below levelRuns
 		Meta: t.Meta, Name: t.Name, Document: t.Document, Engine: t.Engine, Tag: t.Tag, Cron: t.Cron, Every: t.Every, Zone: t.Zone,
 		Start: t.Start, Attempts: t.Attempts, Timeout: t.Timeout, CatchUp: t.CatchUp, Paused: t.Paused, Reason: t.Reason, Cursor: t.Cursor, By: t.By,
 	}
@@ -46,7 +45,7 @@ func (c *PutTask) level() uint32 {
 
 func (c *PutTask) apply(t *tx) *Error { return t.putTask(&c.Task, c.If, nil) }
 
-// putTask makes or changes a task, and notes which files it writes; none: its document.
+// putTask creates or updates a task and records which files it writes. If writes is empty, it writes only its document.
 func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	if cluster := t.cluster(); cluster == nil || cluster.FeatureLevel < levelNames {
 		if err := checkName("task name", is.Name); err != nil {
@@ -100,7 +99,7 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	return nil
 }
 
-// met is what the trigger of that text had seen.
+// met returns the success times recorded by the task's all-of trigger that has the same text as g.
 func (t *Task) met(g *Trigger) []Stamp {
 	if t == nil || g.Kind != TriggerAllOf {
 		return nil
@@ -113,13 +112,13 @@ func (t *Task) met(g *Trigger) []Stamp {
 	return nil
 }
 
-// sameSchedule reports whether a changed task is still due at the same times; a
-// changed schedule begins now, and does not make up for times it never had.
+// sameSchedule reports whether two versions of a task are due at the same times. A changed schedule starts now and does not catch
+// up on earlier times.
 func sameSchedule(a, b *Task) bool {
 	return a.Cron == b.Cron && a.Every == b.Every && a.Zone == b.Zone && a.Start == b.Start && slices.Equal(a.times(), b.times())
 }
 
-// times are the triggers that name times.
+// times returns the texts of the task's time-based triggers.
 func (t *Task) times() []string {
 	var out []string
 	for i := range t.Triggers {
@@ -163,8 +162,7 @@ func (c *RemoveTask) apply(t *tx) *Error {
 	return nil
 }
 
-// PauseTask stops or resumes a task. Times that pass while it is paused are not
-// made up for.
+// PauseTask pauses or resumes a task. Runs that fall due during the pause are not made up later.
 type PauseTask struct {
 	Name   string
 	Paused bool
@@ -200,14 +198,13 @@ func (c *PauseTask) apply(t *tx) *Error {
 	return nil
 }
 
-// RequestRun asks for a run now, beside the schedule. The occurrence that it makes
-// carries the command's revision as Asked.
+// RequestRun requests an immediate run outside the schedule. The new occurrence has the command's revision in Asked.
 type RequestRun struct {
 	Task string
 
-	// What follows needs feature level 5.
-	External bool   // by the task's external trigger, which must be in force
-	Values   []Pair // for the work, by name
+	// The fields below require feature level 5.
+	External bool   // fire the task's external trigger, which must be active
+	Values   []Pair // named parameters for the run
 }
 
 func (*RequestRun) kind() Kind { return KindRequestRun }
@@ -226,16 +223,16 @@ func (c *RequestRun) level() uint32 {
 }
 
 const (
-	// maxRequested bounds the runs by hand that wait for one task.
+	// maxRequested is the maximum number of pending manual runs per task.
 	maxRequested = 10
-	// maxValues and maxValueBytes bound what a call gives to a run.
+	// maxValues and maxValueBytes limit the parameters of a run.
 	maxValues     = 32
 	maxValueBytes = 4 << 10
 )
 
 func (c *RequestRun) apply(t *tx) *Error { return c.request(t, Place{}) }
 
-// request makes the occurrence, for one place alone unless only is zero.
+// request creates the occurrence. If only is not zero, the run is pinned to that place.
 func (c *RequestRun) request(t *tx, only Place) *Error {
 	task := get[*Task](t.txn, tableTasks, c.Task)
 	if task == nil {
@@ -288,11 +285,11 @@ func (c *RequestRun) check(t *tx, task *Task) *Error {
 	return nil
 }
 
-// RequestRunAt asks for a run now in one place.
+// RequestRunAt requests an immediate run on a specific node or engine.
 type RequestRunAt struct {
 	Task   string
 	Values []Pair
-	Only   Place // with an engine if the task reloads a document, else without
+	Only   Place // names an engine if and only if the task reloads a document
 }
 
 func (*RequestRunAt) kind() Kind { return KindRequestRunAt }

@@ -10,45 +10,44 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A run that writes files of libraries does so in its node's folders. What it has written takes effect on all nodes with
-// the command that ends it:
+// A run writes library files in the folders of its own node. They take effect on all nodes with the command that ends the run:
 //
 //	started --StageFiles ...--> started --PublishRun--> succeeded, with new versions of files
 //	                               |
 //	                               +--Finish, Lose, Cancel--> no file has changed
 
-// TaskFiles is what a task writes, and what its runs published last. Task has none of it: servers below feature level 7
-// know that row, and would come to another state. A task without TaskFiles writes what is said of it by its document.
+// TaskFiles records which files a task writes and what it last published. These fields cannot be in Task, because nodes below
+// feature level 7 also store that row and their state would diverge. A task without this row writes only its document.
 type TaskFiles struct {
 	Meta
 	Task   string
-	Writes []string // LIBRARY/PATTERN, sorted; none: its document
+	Writes []string // LIBRARY/PATTERN, sorted; empty means the task's document
 
-	Due       Stamp  // of the latest run that published
-	Revision  uint64 // at which it did
+	Due       Stamp  // due time of the latest run that published files
+	Revision  uint64 // revision of that publication
 	Published []PublishedFiles
 }
 
 // PublishedFiles is what a run published in one library.
 type PublishedFiles struct {
 	Library uint64
-	File    string   // the first of them
-	Files   int      // how many
-	Disks   []uint64 // that had them: Carrier.Number
+	File    string   // path of the first file
+	Files   int      // number of files
+	Disks   []uint64 // Carrier.Number of each disk that had the content
 }
 
-// TaskFiles is what a task writes, and what it published; nil when neither is known.
+// TaskFiles returns the files that a task writes and last published, or nil if nothing is recorded.
 func (v View) TaskFiles(task string) *TaskFiles {
 	return get[*TaskFiles](v.txn, tableTaskFiles, task)
 }
 
-// Bounds of what tasks write.
+// Limits on the files that a task writes.
 const (
 	maxWrites       = 32
-	maxRunLibraries = 8 // in which one run publishes
+	maxRunLibraries = 8 // libraries that one run can publish to
 )
 
-// CheckWrites reports the first thing for which every state refuses that a task writes these files.
+// CheckWrites validates the file patterns that a task writes. It performs only the checks that do not depend on the state.
 func CheckWrites(k *Task, writes []string) error {
 	if err := checkWrites(k, writes); err != nil {
 		return err
@@ -77,7 +76,7 @@ func checkWrites(k *Task, writes []string) *Error {
 	return nil
 }
 
-// PutWritingTask is PutTask for a task that writes other files than its document.
+// PutWritingTask is like PutTask, for a task that writes files other than its document.
 type PutWritingTask struct {
 	Task   Task // as in PutTask
 	If     Match
@@ -104,7 +103,7 @@ func (c *PutWritingTask) apply(t *tx) *Error {
 	return t.putTask(&c.Task, c.If, c.Writes)
 }
 
-// putWrites notes what a task writes. Below feature level 7 no task has anything to note.
+// putWrites records which files a task writes. Below feature level 7 the list is always empty, so nothing is stored.
 func (t *tx) putWrites(task string, writes []string) {
 	row := TaskFiles{Task: task}
 	if old := t.taskFiles(task); old != nil {
@@ -120,13 +119,13 @@ func (t *tx) putWrites(task string, writes []string) {
 
 func (t *tx) taskFiles(task string) *TaskFiles { return get[*TaskFiles](t.txn, tableTaskFiles, task) }
 
-// RunFiles is a publication of a run in one library.
+// RunFiles is a run's publication to one library.
 type RunFiles struct {
 	Library uint64
 	Publication
 }
 
-// PublishRun ends a started attempt as succeeded, and lets the files take effect that it wrote: both, or neither.
+// PublishRun atomically marks a started attempt as succeeded and publishes the files that it wrote.
 type PublishRun struct {
 	OccurrenceID
 	Fence  uint64
@@ -154,7 +153,7 @@ func (c *PublishRun) apply(t *tx) *Error {
 	if err != nil {
 		return err
 	}
-	task := get[*Task](t.txn, tableTasks, c.Task) // nil: removed while this ran
+	task := get[*Task](t.txn, tableTasks, c.Task) // nil if the task was removed during the run
 	if task != nil && task.Spread != SpreadOne {
 		return refuse(CodeState, "task %s runs on all places, and cannot write files", c.Task)
 	}

@@ -9,8 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// CreateToken makes an API token of which only the hash is stored. It is what clusters below
-// feature level 3 have in place of IssueToken.
+// CreateToken creates an API token. Only its hash is stored. Clusters below feature level 3 use it instead of IssueToken.
 type CreateToken struct {
 	ID      string
 	Name    string
@@ -31,7 +30,7 @@ func (c *CreateToken) apply(t *tx) *Error {
 	if err := checkName("token name", c.Name); err != nil {
 		return err
 	}
-	if c.Role != RoleViewer && c.Role != RoleOperator && c.Role != RoleAdmin { // what older servers know
+	if c.Role != RoleViewer && c.Role != RoleOperator && c.Role != RoleAdmin { // the only roles that older nodes know
 		return refuse(CodeInvalid, "role %q: use viewer, operator or admin", clip(string(c.Role), 32))
 	}
 	if c.Expires != 0 && c.Expires <= t.now {
@@ -50,7 +49,7 @@ func (c *CreateToken) apply(t *tx) *Error {
 	return nil
 }
 
-// RevokeToken ends an API token at once.
+// RevokeToken revokes an API token immediately.
 type RevokeToken struct{ ID string }
 
 func (*RevokeToken) kind() Kind                { return KindRevokeToken }
@@ -77,7 +76,7 @@ func checkToken(id string, hash []byte) *Error {
 	return nil
 }
 
-// IssueToken makes an API token of which only the hash is stored, or replaces one.
+// IssueToken creates or replaces an API token. Only its hash is stored.
 type IssueToken struct {
 	ID        string
 	Name      string
@@ -87,8 +86,8 @@ type IssueToken struct {
 	Documents []string
 	Tags      []string
 
-	// Replaces is the ID of a token whose name, role and scope the new one takes: those here
-	// are empty then. The old one ends after Overlap, or when it would have.
+	// Replaces is the ID of a token to replace. The new token inherits its name, role and scope, so those fields must be empty. The
+	// old token expires after Overlap, unless it was due to expire earlier.
 	Replaces string
 	Overlap  time.Duration
 
@@ -165,7 +164,7 @@ func (c *IssueToken) apply(t *tx) *Error {
 	return nil
 }
 
-// replaced is the token that this one takes the place of, if there is one.
+// replaced returns the token that the command replaces, or nil.
 func (c *IssueToken) replaced(t *tx) (*Token, *Error) {
 	if c.Replaces == "" {
 		return nil, nil
@@ -210,7 +209,7 @@ func (t *tx) checkGrant(k *Token) *Error {
 	return nil
 }
 
-// roomForToken forgets the token that ended first when there are as many as there may be.
+// roomForToken makes room in a full table by deleting the token that expired or was revoked first.
 func (t *tx) roomForToken() *Error {
 	if count(t.txn, tableTokens) < MaxTokens {
 		return nil
@@ -236,7 +235,7 @@ func (t *tx) roomForToken() *Error {
 	return nil
 }
 
-// NoteUses says which API tokens a node has seen, and when last.
+// NoteUses records when API tokens were last used at a node.
 type NoteUses struct {
 	Node peer.ID
 	Uses []Use
@@ -276,7 +275,7 @@ func (c *NoteUses) apply(t *tx) *Error {
 	return nil
 }
 
-// SignOut ends what browsers began by signing in with a token, everywhere. The token stays.
+// SignOut signs out, on all nodes, every browser that signed in with an API token. The token stays valid.
 type SignOut struct{ ID string }
 
 func (*SignOut) kind() Kind { return KindSignOut }

@@ -2,16 +2,16 @@ package fsm
 
 import "unicode/utf8"
 
-// Bounds of acknowledgements.
+// Limits on acknowledgements.
 const (
 	maxAcknowledgements = 1_000
 	maxWarningID        = 512
 	maxWarningNote      = 256
 )
 
-// Acknowledge says that somebody has seen a warning. It is shown again once what it is about happens anew.
+// Acknowledge marks a warning as seen. The warning is shown again if its cause recurs.
 type Acknowledge struct {
-	Warning string // ID
+	Warning string // the warning's ID
 	Note    string
 }
 
@@ -46,7 +46,8 @@ func (t *tx) forgetOldestAcknowledgement() {
 	t.del(tableSeen, oldest)
 }
 
-// redateAcknowledgements dates those behind a time back to it: they would count for all that happens until then.
+// redateAcknowledgements caps the times of acknowledgements when the clock is set back. An acknowledgement dated in the future
+// would hide every recurrence until then.
 func (t *tx) redateAcknowledgements(to Stamp) {
 	for _, old := range all[*Acknowledgement](t.txn, tableSeen) {
 		if old.At > to {
@@ -57,7 +58,7 @@ func (t *tx) redateAcknowledgements(to Stamp) {
 	}
 }
 
-// Acknowledged says who has seen a warning that has stood since a moment, and when; nil: nobody.
+// Acknowledged returns the acknowledgement of a warning that began at since, or nil if it has not been acknowledged since then.
 func (v View) Acknowledged(warning string, since Stamp) *Acknowledgement {
 	if a := get[*Acknowledgement](v.txn, tableSeen, warning); a != nil && a.At >= since {
 		return a

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/scripts/released"
 )
 
-// decisions is what apply goes by at a feature level, in words: a line for each thing.
+// decisions lists the settings, roles, commands, tables and limits that affect Apply at a feature level, one per line.
 func decisions(level uint32) string {
 	var s strings.Builder
 	say := func(format string, args ...any) { fmt.Fprintf(&s, format+"\n", args...) }
@@ -94,7 +94,7 @@ func decisions(level uint32) string {
 }
 
 // TestDecisionsStay checks the rules of each feature level against its golden file. No line of a released level may
-// change or disappear. A released level must not gain a setting, role or command either, because released servers
+// change or disappear. A released level must not gain a setting, role or command either, because released nodes
 // would reject it. Tables, limits and examples are not listed by level, so new ones appear in all levels.
 func TestDecisionsStay(t *testing.T) {
 	for level := uint32(5); level <= FeatureLevel; level++ {

@@ -1,22 +1,19 @@
-// Package fsm is the replicated state machine of a cluster: its state, the closed set of
-// commands that change it, their encoding, and snapshots.
+// Package fsm is the replicated state machine of a cluster. It defines the state, the commands that change it, their encoding, and
+// snapshots. See docs/dev/state.md for an overview.
 //
-//	proposal -> Encode -> Raft log -> FSM.ApplyBatch -> View
-//	                                      |               immutable, cheap, safe to keep
-//	                                      +-> Result      remembered by command ID
+//	proposal -> Encode -> Raft log -> FSM.Apply -> View
+//	                                      |        immutable, cheap, safe to keep
+//	                                      +-> Result, remembered by command ID
 //
-// It is pure and deterministic. No clock, randomness, map order, floating point
-// number or environment reaches the state: time is stamped by the leader into the
-// entry, IDs and secrets are drawn by the proposer and travel in the command.
-// Two replicas that applied the same entries have equal hashes (View.Hash).
+// The package is deterministic. The state never depends on a clock, randomness, map order, floating point or the environment. The
+// leader puts a timestamp in each entry, and the proposer puts random IDs and secrets in the command. Two nodes that applied the
+// same entries have the same View.Hash.
 //
-// A command checks everything first and then writes: memdb has no savepoints, so
-// a command that returns an error must not have written anything.
+// A command validates everything before it writes. memdb has no savepoints, so a command that returns an error must not have
+// written anything.
 //
-// Every command gets the next revision, whether it was carried out or refused.
-// Rows carry the revisions of the commands that created and last modified them;
-// ETags, watch indexes and fencing tokens are revisions, never Raft indexes,
-// because many commands share a Raft entry.
+// Every command gets the next revision, even if it is rejected. Each row records the revisions that created and last modified it.
+// ETags, watch indexes and fencing tokens are revisions rather than Raft indexes, because many commands share one Raft entry.
 //
-// raft is imported by raft.go alone.
+// Only raft.go imports the Raft library.
 package fsm

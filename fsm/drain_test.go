@@ -8,8 +8,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A drain ends as it was wished, by the word of the node, unless somebody wished otherwise
-// since.
+// TestDrainEnds checks that a node enters the requested state when it reports the end of its drain, unless a newer drain has
+// replaced it.
 func TestDrainEnds(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("many", func(c *CreateJoinToken) { c.Uses = 9 })
@@ -24,7 +24,7 @@ func TestDrainEnds(t *testing.T) {
 	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun - 1})
 	r.refused(CodeNotFound, &EndDrain{ID: nodeID(9), Drain: begun})
 	again := r.must(drain).Revision
-	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun}) // of the first one
+	r.refused(CodeConflict, &EndDrain{ID: id, Drain: begun}) // refers to the first drain
 	r.must(&EndDrain{ID: id, Drain: again})
 	n = r.f.View().Node(id)
 	if n.State != peer.StateStandby || n.StateUntil != 0 || n.StateReason != "new disk" || r.f.View().Drain(id) != nil {
@@ -33,7 +33,7 @@ func TestDrainEnds(t *testing.T) {
 	r.refused(CodeConflict, &EndDrain{ID: id, Drain: again})
 }
 
-// Whoever sets the state of a node, or takes it out, takes the wish back.
+// TestDrainIsTakenBack checks that setting a node's state, or removing the node, deletes its Drain row.
 func TestDrainIsTakenBack(t *testing.T) {
 	for name, c := range map[string]Command{
 		"activate":        &SetNodeState{ID: nodeID(2), State: peer.StateActive},
@@ -56,7 +56,7 @@ func TestDrainIsTakenBack(t *testing.T) {
 	}
 }
 
-// A drain that is refused leaves nothing.
+// TestDrainRefused checks that a rejected drain changes nothing.
 func TestDrainRefused(t *testing.T) {
 	r := newReplica(t).init()
 	for _, then := range []peer.State{"", peer.StateActive, peer.StateDraining, "gone"} {
@@ -70,8 +70,7 @@ func TestDrainRefused(t *testing.T) {
 	}
 }
 
-// Below feature level 2 there is no drain's row, so that states are the same bytes as those of
-// a version that knows no such rows; and their kinds are not proposed there.
+// TestDrainsAreGated checks that the drain commands require feature level 2, so that older versions never have to store Drain rows.
 func TestDrainsAreGated(t *testing.T) {
 	for _, c := range []Command{&DrainNode{}, &EndDrain{}} {
 		if got := c.kind().Level(); got != 2 {

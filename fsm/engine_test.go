@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// What operators want of an engine goes with its node, and has no row while it is the usual.
+// TestEngineWishes checks that an engine's row exists only while it differs from the defaults, and is deleted with its node.
 func TestEngineWishes(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})

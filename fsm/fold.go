@@ -6,9 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// FoldPath is a path as it is compared: two that differ in the case of letters alone are one file on Windows and macOS,
-// and so they are in a library. It knows the simple case folding of Unicode 15, for ever: what a later version of Go
-// knows would have servers differ.
+// FoldPath returns the case-folded form in which library paths are compared. As on Windows and macOS, paths that differ only in
+// case are the same file. It uses a fixed copy of Unicode 15's simple case folding, because nodes built with different versions of
+// Go must agree.
 func FoldPath(path string) string {
 	if !strings.ContainsFunc(path, func(r rune) bool { return 'a' <= r && r <= 'z' || r >= utf8.RuneSelf }) {
 		return path
@@ -38,8 +38,8 @@ func fold(r rune) rune {
 	return r + foldings[i].by
 }
 
-// folding says of every step-th character from first to last how far it is to the one that stands for it: the lowest of
-// those that differ in case alone.
+// folding maps every step-th rune in [first, last] to that rune plus by, which is the lowest rune that differs from it only in
+// case.
 type folding struct{ first, last, step, by rune }
 
 var foldings = []folding{

@@ -17,7 +17,7 @@ import (
 )
 
 // frozenSums returns the SHA-256 sums of the files in testdata that record released behavior. A release adds the files
-// of its level. Never change a sum: released servers and the data that they stored do not change with it.
+// of its level. Never change a sum: released nodes and the data that they stored do not change with it.
 func frozenSums() map[string]string {
 	return map[string]string{
 		"commands.golden":               "b500ec42a302fe9a56e1a93840f791b63cebb12dd9b58034812b1bf51c1fe747",
@@ -53,7 +53,7 @@ func levelDir(level uint32) string { return filepath.Join("testdata", fmt.Sprint
 // advice says what to do if the code disagrees with the golden file at path.
 func advice(path string) string {
 	if isFrozen(path) {
-		return fmt.Sprintf("This behavior is released, and old and new servers would diverge during an upgrade. "+
+		return fmt.Sprintf("This behavior is released, and old and new nodes would diverge during an upgrade. "+
 			"Keep it below feature level %d, and apply the change only from that level on.", released.Latest().Level+1)
 	}
 	return "This level is not released. If the change is intended, run: go test ./fsm -update"

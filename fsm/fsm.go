@@ -9,34 +9,34 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
-// FSM holds the state and applies entries to it. Entries are applied by one
-// goroutine at a time (Raft's); View may be called by any, at any time.
+// FSM holds the state and applies Raft entries to it. One goroutine at a time applies entries. View is safe to call from any
+// goroutine at any time.
 type FSM struct {
-	mu   sync.Mutex // held while an entry is applied or the memory is copied
+	mu   sync.Mutex // held while applying an entry or copying mem
 	db   *memdb.MemDB
 	mem  *resultMemory
 	rev  uint64
-	now  Stamp // of the last entry; goes back by SetClock alone
+	now  Stamp // timestamp of the last entry; only SetClock moves it back
 	log  journal
 	last lastChanges
 	halt error
 
-	ended int // occurrences in the state that are terminal
+	ended int // number of terminal occurrences in the state
 	tasks taskList
 
 	view    atomic.Pointer[View]
 	hourly  atomic.Pointer[View]
 	sums    recentSums
-	newer   chan struct{} // of the current view
+	newer   chan struct{} // the current view's Newer channel
 	onEvict func([]Evicted)
 	onHalt  func(error)
 }
 
-// Options are what the outside wants to be told. Both functions are called while
-// an entry is applied: they must be quick and must not call the FSM.
+// Options holds the FSM's callbacks. They run while an entry is being applied, so they must return quickly and must not call the
+// FSM.
 type Options struct {
-	OnEvict func([]Evicted) // rows that leave the state by a bound, in order, before there is a view without them
-	OnHalt  func(error)     // once: the FSM met something it must not skip, and stands still
+	OnEvict func([]Evicted) // receives rows evicted by a limit, in order, before a view without them is published
+	OnHalt  func(error)     // called once if the FSM halts on an entry that it cannot decode
 }
 
 // New returns an empty state at revision 0.
@@ -53,9 +53,8 @@ func New(o Options) *FSM {
 // View returns the state as it is now: immutable, cheap, safe to keep and to share.
 func (f *FSM) View() View { return *f.view.Load() }
 
-// Apply applies one encoded entry. It returns a result for each command in it. An
-// error means that the entry could not be understood: the FSM then stands still
-// for ever (OnHalt), because skipping it would let replicas differ.
+// Apply applies one encoded entry and returns a result for each of its commands. If the entry cannot be decoded, Apply returns an
+// error and the FSM halts permanently (see Options.OnHalt), because skipping the entry would make nodes diverge.
 func (f *FSM) Apply(data []byte) ([]Result, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,14 +85,14 @@ func (f *FSM) Apply(data []byte) ([]Result, error) {
 	if len(evicted) > 0 && f.onEvict != nil {
 		f.onEvict(evicted)
 	}
-	f.publish() // what a view lacks has been handed over
+	f.publish() // after onEvict, so that rows missing from the view have already been handed over
 	if f.now.hour() != before.hour() {
 		f.hourly.Store(f.view.Load())
 	}
 	return out, nil
 }
 
-// applyOne applies one command, or recalls its result.
+// applyOne applies one command. If the command was applied before, it returns the remembered result instead.
 func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command) (Result, []Evicted) {
 	if r, ok := f.mem.recall(it.ID); ok {
 		return r, nil
@@ -161,8 +160,7 @@ func (f *FSM) stop(err error) error {
 	return f.halt
 }
 
-// publish makes the present state the current view and wakes those who wait for
-// a newer one.
+// publish makes the state available as a new view and wakes the goroutines that wait on View.Newer.
 func (f *FSM) publish() {
 	old := f.newer
 	f.newer = make(chan struct{})

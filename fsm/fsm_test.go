@@ -320,7 +320,7 @@ func TestAuditOnlyOfPeopleAndBounded(t *testing.T) {
 	if n != 1 {
 		t.Fatalf("%d audit rows, want 1", n)
 	}
-	for f.log.size() < MaxAudit { // the same one again and again
+	for f.log.size() < MaxAudit { // fill the journal with copies of one row
 		f.log = f.log.add(f.log.rows[0])
 	}
 	r.must(&RenameCluster{Name: "loud"})

@@ -2,7 +2,8 @@ package fsm
 
 import "testing"
 
-// TestFirstGrantCloses: the first grant of an application closes that one alone, and nothing opens it again by itself.
+// TestFirstGrantCloses checks that an application's first grant restricts only that application, and that it never reopens
+// automatically.
 func TestFirstGrantCloses(t *testing.T) {
 	for _, former := range []string{"signed-in", "open"} {
 		r := newReplica(t).init()

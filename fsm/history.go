@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// maxTrim bounds what one command evicts when the history kept was shortened.
+// maxTrim limits how many occurrences one command evicts at a time after a history limit was lowered.
 const maxTrim = 100
 
 // trimHistory evicts the oldest occurrences of a task beyond scheduler.history, and of all tasks beyond
 // scheduler.history_total and scheduler.history_age.
 func (t *tx) trimHistory(task string) {
-	if keep := t.settingInt("scheduler.history"); *t.ended > keep { // else this task cannot have so many
+	if keep := t.settingInt("scheduler.history"); *t.ended > keep { // otherwise no single task can be over the limit
 		ended := slices.DeleteFunc(occurrencesOf(t.txn, task), func(o *Occurrence) bool { return !o.State.Terminal() })
 		for i := range min(len(ended)-keep, maxTrim) { // oldest first
 			t.forget(ended[i])
@@ -37,8 +37,8 @@ func (t *tx) trimHistory(task string) {
 	}
 }
 
-// forget hands an occurrence over to the files of older ones; but not while others that were made together with it
-// go on, since all of them are judged as one.
+// forget evicts an occurrence to the archive files. It keeps one that belongs to a spread run still in progress, because the run's
+// outcome depends on all of its occurrences.
 func (t *tx) forget(o *Occurrence) {
 	if o.Of != 0 && slices.ContainsFunc(openOf(t.txn, o.Task), func(other *Occurrence) bool { return other.Of == o.Of }) {
 		return

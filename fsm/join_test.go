@@ -7,7 +7,6 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// joinToken makes a join token.
 func (r *replica) joinToken(id string, change ...func(*CreateJoinToken)) {
 	r.t.Helper()
 	c := &CreateJoinToken{ID: id, Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(time.Hour))}
@@ -22,7 +21,7 @@ func TestJoinTokenLetsInAsOftenAsItSays(t *testing.T) {
 	r.joinToken("once")
 	r.must(&AdmitNode{TokenID: "once", Node: node(2)})
 	r.refused(CodeExhausted, &AdmitNode{TokenID: "once", Node: node(3)})
-	r.must(&AdmitNode{TokenID: "once", Node: node(2)}) // its answer was lost
+	r.must(&AdmitNode{TokenID: "once", Node: node(2)}) // a retry after a lost response
 	if tok := r.f.View().JoinToken("once"); len(tok.UsedBy) != 1 {
 		t.Errorf("%d uses are counted, want 1", len(tok.UsedBy))
 	}
@@ -78,7 +77,7 @@ func TestFeatureLevelWaitsForTheLastServer(t *testing.T) {
 	const next = FeatureLevel + 1
 	r.must(&ReportNode{ID: nodeID(1), Addr: "10.0.0.1:1", FeatureLevel: next, Boot: 1, Nonce: []byte{1}})
 	last := node(2)
-	last.FeatureLevel = FeatureLevel // one behind
+	last.FeatureLevel = FeatureLevel // one level behind
 	r.must(&AdmitNode{TokenID: "many", Node: last})
 	edge := node(3)
 	edge.Class = peer.ClassEdge
@@ -103,8 +102,7 @@ func TestOlderStartIsRefused(t *testing.T) {
 	r.must(report(6, "b"))
 }
 
-// TestRemovedMachineWithItsOldToken comes back under another ID, with the key that has used
-// the token.
+// TestRemovedMachineWithItsOldToken checks that a machine cannot reuse its join token and key to join under another ID.
 func TestRemovedMachineWithItsOldToken(t *testing.T) {
 	r := newReplica(t).init()
 	r.joinToken("once")

@@ -2,29 +2,28 @@ package fsm
 
 import "github.com/hashicorp/go-memdb"
 
-// A program that repeats a request with its Idempotency-Key may do so much later than an agent that repeats a command,
-// and does not say when it tried first. So the results of such commands are kept by themselves, where the commands of
-// agents do not push them out.
+// A client may retry a request with an Idempotency-Key much later than an agent retries a command, and it does not say when it
+// first tried. The results of such commands therefore have their own table, where agents' commands cannot evict them.
 
-// WithKey in Item.Known, beside the revision, says that the command's ID is made of an Idempotency-Key.
+// WithKey is a flag bit in Item.Known. It means that the command's ID is derived from an Idempotency-Key.
 const WithKey uint64 = 1 << 63
 
-// LevelKeys is the feature level from which on WithKey is known.
+// LevelKeys is the feature level that introduced WithKey.
 const LevelKeys = levelClock
 
 // MaxKeyed is how many commands with a key are remembered.
 const MaxKeyed = 1 << 16
 
-// KeyedResult is what became of a command with a key. Created is its revision.
+// KeyedResult is the result of a command with an Idempotency-Key. Created is the command's revision.
 type KeyedResult struct {
 	Meta
-	Number  uint64 // counts them
+	Number  uint64 // sequence number
 	ID      CommandID
 	Code    Code
 	Message string
 }
 
-// remembersKeys reports whether all servers know of keys.
+// remembersKeys reports whether the cluster's feature level supports idempotency keys.
 func remembersKeys(txn *memdb.Txn) bool {
 	c := get[*Cluster](txn, tableCluster, "cluster")
 	return c != nil && c.FeatureLevel >= LevelKeys
@@ -34,7 +33,7 @@ func remembersKeys(txn *memdb.Txn) bool {
 func recallKeyed(txn *memdb.Txn, id CommandID) (Result, bool) {
 	raw, err := txn.First(tableKeyed, indexCommand, id[:])
 	if err != nil {
-		panic(err) // a defect of the schema
+		panic(err) // only a bug in the schema can cause this
 	}
 	row, ok := raw.(*KeyedResult)
 	if !ok {
@@ -43,7 +42,7 @@ func recallKeyed(txn *memdb.Txn, id CommandID) (Result, bool) {
 	return Result{Revision: row.Created, Code: row.Code, Message: row.Message, Repeated: true}, true
 }
 
-// rememberKeyed keeps a result, and forgets the oldest when there are too many.
+// rememberKeyed stores a result, and deletes the oldest one if the table is full.
 func (t *tx) rememberKeyed(id CommandID, result *Error) {
 	row := &KeyedResult{Meta: t.fresh(), Number: 1, ID: id}
 	if result != nil {
@@ -51,7 +50,7 @@ func (t *tx) rememberKeyed(id CommandID, result *Error) {
 	}
 	last, err := t.txn.Last(tableKeyed, indexID+"_prefix", []byte(nil))
 	if err != nil {
-		panic(err) // a defect of the schema
+		panic(err) // only a bug in the schema can cause this
 	}
 	if last, ok := last.(*KeyedResult); ok {
 		row.Number = last.Number + 1

@@ -2,7 +2,7 @@ package fsm
 
 import "testing"
 
-// TestKeysOutlastTheMemory repeats commands with a key when the memory of results has forgotten them.
+// TestKeysOutlastTheMemory retries commands with an Idempotency-Key after the result memory has forgotten them.
 func TestKeysOutlastTheMemory(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(6)
@@ -23,7 +23,7 @@ func TestKeysOutlastTheMemory(t *testing.T) {
 		}
 		r.apply(items...)
 	}
-	done.Known, refused.Known = r.f.View().Revision()|WithKey, r.f.View().Revision()|WithKey // as the API says
+	done.Known, refused.Known = r.f.View().Revision()|WithKey, r.f.View().Revision()|WithKey // as the API server sets it
 	for i, again := range r.apply(done, refused) {
 		if want := first[i]; !again.Repeated || again.Revision != want.Revision || again.Code != want.Code || again.Message != want.Message {
 			t.Errorf("repeated: %+v, want %+v", again, want)

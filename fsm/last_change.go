@@ -5,7 +5,7 @@ import "math/bits"
 // Tables is a set of tables of the state.
 type Tables uint32
 
-// Tables that readers wait for.
+// The tables that readers can watch for changes.
 const (
 	InCluster Tables = 1 << iota
 	InSettings
@@ -16,9 +16,9 @@ const (
 	InOccurrences
 	InAudit
 	InRules
-	InAuthority // with what the nodes present and trust
+	InAuthority // includes the nodes' credentials
 	InLicense
-	InSeats // of sessions, and those that are bound to users
+	InSeats // sessions' seats and users' assignments
 	InLibraries
 	InFiles
 	InApplications
@@ -27,12 +27,12 @@ const (
 	InCatalogue
 
 	nrTables = iota
-	// Everything is the whole state: each command counts, also one that was refused.
+	// Everything stands for the whole state. Every command counts as a change, even a rejected one.
 	Everything = ^Tables(0)
 )
 
-// lastChanges holds for each of these tables the revision at which it changed last. It is no
-// part of the state: after a restore all of them changed at the snapshot's revision.
+// lastChanges holds the revision of the last change for each bit of Tables. It is not replicated: a restore sets all entries to the
+// snapshot's revision.
 type lastChanges [nrTables]uint64
 
 func (t *lastChanges) set(table string, rev uint64) {
@@ -49,9 +49,8 @@ func allChangedAt(rev uint64) lastChanges {
 	return t
 }
 
-// LastChange is the revision at which a row of one of the tables was last created, changed or
-// deleted; for Everything it is the view's own revision. After a restore it may be too late: it is
-// the snapshot's revision then.
+// LastChange returns the latest revision that created, changed or deleted a row in the given tables. For Everything, it returns the
+// view's revision. After a restore it returns at least the snapshot's revision, which may be later than the real change.
 func (v View) LastChange(set Tables) uint64 {
 	if set == Everything {
 		return v.rev
@@ -65,5 +64,4 @@ func (v View) LastChange(set Tables) uint64 {
 	return last
 }
 
-// changedAt is the revision that changed the row last.
 func (m Meta) changedAt() uint64 { return m.Modified }

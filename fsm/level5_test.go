@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel5 writes the log of feature level 5 once more: commands are encoded as they were then.
+// TestLevel5 regenerates the log of feature level 5, to check that commands are still encoded the same way.
 func TestLevel5(t *testing.T) {
 	r := newTrail(t, filepath.Join("testdata", "level-5"))
 	r.beforeTheCluster()
@@ -54,7 +54,7 @@ func many(n int) []string {
 
 var long = strings.Repeat("x", 1000)
 
-// firstCommand is the one that makes the cluster, at level 1.
+// firstCommand returns the command that creates the cluster at level 1.
 func firstCommand(now Stamp) *InitCluster {
 	return &InitCluster{
 		UUID: "00000000-0000-4000-8000-000000000001", Name: "c", Root: []byte("ca"), RecoveryPublic: []byte("r"), Node: node(1),
@@ -81,7 +81,7 @@ func (r *trail) beforeTheCluster() {
 	r.no(firstCommand(StampOf(r.now)))
 }
 
-// levels goes from level 1 to 5. What is audited depends on it.
+// levels raises the feature level from 1 to 5, which changes what the audit log records.
 func (r *trail) levels() {
 	r.ok(
 		&RenameCluster{Name: "prod"}, &SetSetting{Key: "door.show_node", Value: "true"},
@@ -103,7 +103,7 @@ func (r *trail) levels() {
 	}
 }
 
-// altered returns a changed copy of what a pointer stands for.
+// altered returns a pointer to a modified copy of *p.
 func altered[T any](p *T, change func(*T)) *T {
 	v := with(*p, change)
 	return &v
@@ -159,7 +159,7 @@ func (r *trail) nodes() {
 	r.ok(&SetNodeState{ID: nodeID(3), State: peer.StateActive})
 }
 
-// settings gives each one a value that is none, and its default.
+// settings sets each setting to an invalid value and to its default.
 func (r *trail) settings() {
 	var defaults []Pair
 	for _, s := range settingsAt(5) {
@@ -301,7 +301,7 @@ func (r *trail) triggers() {
 	)
 }
 
-// runs goes through the life of occurrences.
+// runs exercises the life cycle of occurrences.
 func (r *trail) runs() {
 	r.ok(&PutTask{Task: with(task("run"), func(t *Task) { t.Every, t.Attempts = time.Second, 2 })})
 	r.after(10 * time.Second)
@@ -328,7 +328,7 @@ func (r *trail) runs() {
 	r.after(LeaseLost)
 	r.ok(&LoseOccurrence{OccurrenceID: id, Fence: fence, Reason: "node n1 was lost"}, &SkipOccurrence{OccurrenceID: due(5 * time.Second), State: OccurrenceSkipped, Reason: "busy"})
 
-	by := func() OccurrenceID { // one that was asked for by hand
+	by := func() OccurrenceID { // requests a manual run
 		r.ok(&RequestRun{Task: "run"})
 		open := r.f.View().OpenOf("run")
 		return open[len(open)-1].ID()
@@ -347,7 +347,7 @@ func (r *trail) runs() {
 	r.ok(&SetSetting{Key: "scheduler.history", Value: "2"}, &RemoveTask{Name: "run"})
 }
 
-// chains has tasks that start each other, and run on all places.
+// chains exercises dependent tasks and spread tasks.
 func (r *trail) chains() {
 	r.ok(&SetSetting{Key: "scheduler.history", Value: "1000"}, &PutTask{Task: with(task("a", "external", "continuous 1m"), func(t *Task) { t.Spread = SpreadInTurn })})
 	values := func(p ...Pair) *RequestRun { return &RequestRun{Task: "a", External: true, Values: p} }
@@ -375,7 +375,7 @@ func (r *trail) chains() {
 		}
 	}
 	run()
-	run() // what it starts has not begun
+	run() // the dependent run has not started yet
 	r.ok(&PauseTask{Name: "b", Paused: true, Reason: "r"}, &PauseTask{Name: "a", Paused: true, Reason: "r"})
 	r.no(values())
 	r.ok(&PauseTask{Name: "a"})
@@ -405,7 +405,8 @@ func (r *trail) licenses() {
 	r.no(&SetNodeState{ID: nodeID(5), State: peer.StateActive}, &PromoteNode{ID: nodeID(5)})
 	witness := node(7)
 	witness.Engines = nil
-	r.ok(&AdmitNode{TokenID: "join", Node: witness}, &ReportNode{ID: nodeID(7), Addr: "a:1", Boot: 1, Engines: []string{"e"}}) // the license has no room
+	// exceeds the license's node limit
+	r.ok(&AdmitNode{TokenID: "join", Node: witness}, &ReportNode{ID: nodeID(7), Addr: "a:1", Boot: 1, Engines: []string{"e"}})
 	r.ok(&ApplyLicense{})
 }
 
@@ -442,7 +443,7 @@ func (r *trail) seats() {
 	r.after(2 * time.Hour)
 }
 
-// noSeats collects what is said to users who get none.
+// noSeats records the messages for users who get no seat.
 func (r *trail) noSeats() {
 	now := StampOf(r.now)
 	r.ok(&ApplyLicense{}, &SetSetting{Key: "license.required", Value: "true"})
@@ -454,7 +455,7 @@ func (r *trail) noSeats() {
 		license(0, Term{Kind: SeatDocument, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 1}, Term{Kind: CountTokens, Count: 2}),
 	} {
 		r.ok(l)
-		for i := range 24 { // until there is none
+		for i := range 24 { // until no seat is left
 			if r.try(take(40+i, "", "")).Code != "" {
 				break
 			}
@@ -476,7 +477,7 @@ func (r *trail) twins() {
 	r.ok(altered(twin, func(c *ReportTwin) { c.Gone = true }), altered(twin, func(c *ReportTwin) { c.Cluster, c.Born = "younger", now }), take(81, "", ""))
 }
 
-// full is the state of a cluster that has as much of everything as it may have, and that lost its majority once.
+// full returns the snapshot of a cluster that is at all its limits and has been recovered once after losing its quorum.
 func full(t *testing.T) []byte {
 	r := newTrail(t, "")
 	first := firstCommand(StampOf(r.now))
@@ -512,7 +513,7 @@ func full(t *testing.T) []byte {
 	return r.files[""]
 }
 
-// limits tries one more of everything, and then what makes room.
+// limits exceeds each limit by one, and then sends the commands that make room.
 func (r *trail) limits() {
 	later, hash := StampOf(r.now.Add(time.Hour)), make([]byte, 32)
 	late := r.item(&RenameCluster{Name: "late"})

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel6 goes on where the log of level 5 ends.
+// TestLevel6 continues from the end of the log of level 5.
 func TestLevel6(t *testing.T) {
 	r := newTrail(t, filepath.Join("testdata", "level-6"))
 	r.next = 1 << 32 // beyond the commands of level 5
@@ -41,13 +41,13 @@ func (r *trail) clock() {
 	)
 }
 
-// warnings has one acknowledged twice.
+// warnings acknowledges a warning twice, and sends invalid acknowledgements.
 func (r *trail) warnings() {
 	r.ok(&Acknowledge{Warning: "task_failed/load"}, &Acknowledge{Warning: "task_failed/load", Note: "the source was down"})
 	r.no(&Acknowledge{}, &Acknowledge{Warning: long}, &Acknowledge{Warning: "w", Note: long}, &Acknowledge{Warning: "\xff"})
 }
 
-// names has tasks with names of people.
+// names exercises free-form task names.
 func (r *trail) names() {
 	task := Task{Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}
 	named := func(name string) *PutTask { return &PutTask{Task: with(task, func(t *Task) { t.Name = name })} }
@@ -66,14 +66,14 @@ func (r *trail) keys() {
 	r.enter(entry)
 }
 
-// passes takes what tokens of a license pay for.
+// passes takes seats and usage passes that license tokens pay for.
 func (r *trail) passes() {
 	r.ok(license(0, Term{Kind: CountTokens, Count: 1000}), &SetSetting{Key: "license.assign", Value: "named"}, take(101, "kim", ""))
 	r.ok(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(101)}}, &ReleaseSeat{Kind: SeatNamed, User: "kim"}, &SetSetting{Key: "license.assign", Value: "none"})
 	r.ok(take(102, "lee", ""), take(103, "lee", ""), &LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(102)}, Unused: true})
 }
 
-// spellings has seats merged whose users and documents are the same by now.
+// spellings merges seats whose user and document names now normalize to the same name.
 func (r *trail) spellings() {
 	counts := []Term{{Kind: SeatNamed, Count: 9}, {Kind: SeatDocument, Count: 9}, {Kind: SeatSession, Count: 9}, {Kind: SeatUsage, Count: 9}}
 	r.ok(license(0, counts...), &SetSetting{Key: "license.assign", Value: "none"}, take(110, "Zoe", "Sales"), take(111, "zoe", "sales"), &LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(110)}})
@@ -82,7 +82,7 @@ func (r *trail) spellings() {
 	r.ok(&MergeSeats{Users: []Pair{{"Zoe", "zoe"}, {"none", "nobody"}}, Documents: []Pair{{"Sales", "sales"}}}, &ApplyLicense{})
 }
 
-// toLevel is what happens once the last server was upgraded.
+// toLevel upgrades all nodes and raises the cluster's feature level.
 func (r *trail) toLevel(level uint32) {
 	r.no(&RaiseFeatureLevel{To: level})
 	by := r.actor

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestLevel7 goes on where the log of level 6 ends.
+// TestLevel7 continues from the end of the log of level 6.
 func TestLevel7(t *testing.T) {
 	r := newTrail(t, filepath.Join("testdata", "level-7"))
 	r.next = 1 << 33 // beyond the commands of level 6
@@ -56,7 +56,7 @@ func put(path string, size int64) FileChange {
 	return FileChange{Path: path, Content: Content{byte(size), 1}, Size: size, Changed: 1}
 }
 
-// publish stages changes on node 1 and proposes them.
+// publication stages changes on node 1 and returns the command that publishes them.
 func (r *trail) publication(id byte, changes ...FileChange) *PublishFiles {
 	l := r.f.View().Library("documents").ID()
 	r.ok(&StageFiles{Node: nodeID(1), Publication: PublicationID{id}, Library: l, Changes: changes})
@@ -100,7 +100,7 @@ func (r *trail) publications() {
 	)
 	r.ok(good)
 	r.no(good)
-	for i := range 9 { // more than are kept
+	for i := range 9 { // more versions than are retained
 		r.now = r.now.Add(9 * time.Hour)
 		r.ok(r.publication(byte(10+i), put("d.csv", int64(20+i))))
 	}
@@ -128,7 +128,7 @@ func (r *trail) cleaning() {
 	r.no(&SweepFiles{})
 }
 
-// restored publishes again what a node has and a recovered state lacks.
+// restored republishes versions that a node has but a recovered state lacks.
 func (r *trail) restored() {
 	r.ok(&ReportCarrier{Node: nodeID(1), Library: r.f.View().Library("documents").ID(), Disk: diskID('5'), Folder: "/srv/usher/documents"})
 	last := r.f.View().Revision()

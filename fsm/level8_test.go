@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestLevel8 goes on where the log of level 7 ends.
+// TestLevel8 continues from the end of the log of level 7.
 func TestLevel8(t *testing.T) {
 	r := newTrail(t, filepath.Join("testdata", "level-8"))
 	r.next = 1 << 34 // beyond the commands of level 7

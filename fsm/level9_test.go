@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel9 goes on where the log of level 8 ends.
+// TestLevel9 continues from the end of the log of level 8.
 func TestLevel9(t *testing.T) {
 	r := newTrail(t, filepath.Join("testdata", "level-9"))
 	r.next = 1 << 35 // beyond the commands of level 8
@@ -35,7 +35,7 @@ func (r *trail) signIns() {
 	key := r.f.View().DataKeys()[0].ID
 	r.ok(
 		&PutProvider{Provider: corp, KeyID: key, Sealed: []byte("sealed"), If: Absent},
-		put(func(p *Provider) { p.Scopes = []string{"profile"} }), // sign-ins stay
+		put(func(p *Provider) { p.Scopes = []string{"profile"} }), // existing sign-ins stay valid
 		put(func(p *Provider) { p.Allow = []string{"everybody"} }),
 		put(func(p *Provider) { p.Name = "other" }),
 		&SetSetting{Key: "sign_in.provider", Value: "corp"}, &SetSetting{Key: "user.source", Value: "sign-in"},
@@ -52,7 +52,7 @@ func (r *trail) signIns() {
 	of := func(change func(*Provider)) *PutProvider { return &PutProvider{Provider: with(directory, change)} }
 	r.ok(
 		&PutProvider{Provider: directory, KeyID: key, Sealed: []byte("sealed")},
-		of(func(p *Provider) { p.Directory.URLs = []string{"ldaps://b", "ldaps://c"} }), // sign-ins stay
+		of(func(p *Provider) { p.Directory.URLs = []string{"ldaps://b", "ldaps://c"} }), // existing sign-ins stay valid
 		of(func(p *Provider) { p.Directory.URLs = []string{"ldaps://d"} }),
 		of(func(p *Provider) { p.Directory.Base = "dc=a" }),
 		&PutProvider{Provider: directory, KeytabKeyID: key, Keytab: []byte("keytab")}, of(func(*Provider) {}),
@@ -69,7 +69,8 @@ func (r *trail) signIns() {
 	by := func(change func(*Provider)) *PutProvider { return &PutProvider{Provider: with(adfs, change)} }
 	r.ok(
 		&PutProvider{Provider: adfs, KeyID: key, Sealed: []byte("sealed")}, by(func(p *Provider) { p.GroupsClaim = "groups" }),
-		by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<a/>"} }), by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<b/>"} }), // sign-ins stay
+		// existing sign-ins stay valid
+		by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<a/>"} }), by(func(p *Provider) { p.Issuer, p.Metadata = "https://adfs.example", Metadata{Text: "<b/>"} }),
 	)
 	r.no(
 		by(func(p *Provider) { p.Metadata = Metadata{} }), by(func(p *Provider) { p.Metadata.Text = "<a/>" }), by(func(p *Provider) { p.Metadata = Metadata{Text: strings.Repeat("a", maxMetadata+1)} }),
@@ -129,10 +130,10 @@ func (r *trail) grants() {
 	r.ok(
 		&SetSetting{Key: "sign_in.access", Value: "open"},
 		&PutApplication{Application: Application{Name: "wiki", Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}},
-		put("finance", "", "Finance*", "", "group:finance", "user:ada", "group:finance"), // closes the default application, not the other
+		put("finance", "", "Finance*", "", "group:finance", "user:ada", "group:finance"), // restricts only the default application
 		put("hook", "wiki", "", "/hook", "anyone"),
 		&SetSetting{Key: "sign_in.access", Value: "signed-in"},
-		put("all", "default", "*", "", "signed-in"), // not the first
+		put("all", "default", "*", "", "signed-in"), // not the application's first grant
 		put("finance", "", "Finance*", "", "group:finance"),
 	)
 	r.no(
@@ -157,14 +158,14 @@ func (r *trail) silences() {
 	)
 }
 
-// engines drains and weights single engines, runs tasks where somebody wants them, and reads a log.
+// engines drains and weights individual engines, runs tasks on chosen nodes, and reads a log.
 func (r *trail) engines() {
 	nodes := slices.DeleteFunc(r.f.View().Nodes(), func(n *Node) bool { return len(n.Engines) == 0 })
 	n := nodes[len(nodes)-1]
 	id := peer.MakeEngineID(n.ID, n.Engines[0])
 	r.ok(
 		&SetEngine{ID: id, State: peer.StateDraining, Reason: "upgrade"}, &SetEngine{ID: id, Weight: 50}, &SetEngine{ID: id, State: peer.StateActive},
-		&SetEngine{ID: id, Weight: peer.DefaultWeight}, &SetEngine{ID: id, Weight: peer.DefaultWeight}, // the usual has no row
+		&SetEngine{ID: id, Weight: peer.DefaultWeight}, &SetEngine{ID: id, Weight: peer.DefaultWeight}, // default values have no row
 		&SetEngine{ID: id, State: peer.StateDraining, Weight: 1000}, &ReadLog{Node: n.ID},
 	)
 	r.no(
@@ -201,7 +202,7 @@ func (r *trail) seatGroups() {
 	r.ok(&PutSeatGroup{Group: "finance"}, &SeatMember{User: "sven"})
 }
 
-// catalogue describes documents, with pictures.
+// catalogue exercises catalogue entries and their images.
 func (r *trail) catalogue() {
 	png := append([]byte("\x89PNG\r\n\x1a\n"), 1, 2, 3)
 	put := func(e CatalogueEntry) *PutCatalogueEntry { return &PutCatalogueEntry{Entry: e} }

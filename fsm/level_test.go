@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// testdata/level-N records what servers decide at feature level N. Every later version must decide exactly the same,
-// because old and new servers share a cluster during an upgrade, and even the text of a rejection is part of the hash
+// testdata/level-N records what nodes decide at feature level N. Every later version must decide exactly the same,
+// because old and new nodes share a cluster during an upgrade, and even the text of a rejection is part of the hash
 // chain. log.golden is a log with its results:
 //
 //	> entry                       as Raft delivers it, in hexadecimal
@@ -30,13 +30,13 @@ import (
 // The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
 // new kinds of commands and changed decisions to TestLevel10.
 
-// trail is a state that writes down what becomes of it, as in log.golden.
+// trail is a state that records its entries and results in the format of log.golden.
 type trail struct {
 	*replica
 	dir   string
 	actor Actor
 	said  strings.Builder
-	large bool // the state is large: its rows are summed up in the snapshot at the end alone
+	large bool // the state is large, so its rows are hashed only in the final snapshot
 	files map[string][]byte
 }
 
@@ -44,7 +44,7 @@ func newTrail(t *testing.T, dir string) *trail {
 	return &trail{replica: newReplica(t), dir: dir, actor: Actor{Kind: ActorToken, ID: "admin"}, files: map[string][]byte{}}
 }
 
-// enter applies an entry and writes down what became of it.
+// enter applies an entry and records the results.
 func (r *trail) enter(entry []byte) []Result {
 	r.t.Helper()
 	results, err := r.f.Apply(entry)
@@ -73,7 +73,7 @@ func (r *trail) enter(entry []byte) []Result {
 	return results
 }
 
-// try applies each command in an entry of its own.
+// try applies one command in its own entry.
 func (r *trail) try(c Command) Result {
 	r.t.Helper()
 	it := r.item(c)
@@ -106,7 +106,7 @@ func (r *trail) no(commands ...Command) {
 	}
 }
 
-// restore goes on with the state of a snapshot.
+// restore continues with the state of a snapshot.
 func (r *trail) restore(file string) {
 	r.t.Helper()
 	b, ok := r.files[file]
@@ -121,7 +121,7 @@ func (r *trail) restore(file string) {
 	fmt.Fprintf(&r.said, "restore %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
 }
 
-// snapshot writes the state as it is into files.
+// snapshot saves the current state in r.files.
 func (r *trail) snapshot(file string) {
 	r.t.Helper()
 	s, err := r.f.Snapshot()
@@ -136,7 +136,7 @@ func (r *trail) snapshot(file string) {
 	fmt.Fprintf(&r.said, "snapshot %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
 }
 
-// replay does what a log says.
+// replay executes the steps of a log.
 func (r *trail) replay(log string) {
 	r.t.Helper()
 	for line := range strings.Lines(log) {
@@ -162,9 +162,9 @@ func (r *trail) compare() {
 	want, got := bufio.NewScanner(strings.NewReader(golden)), bufio.NewScanner(strings.NewReader(r.said.String()))
 	want.Buffer(nil, 1<<20)
 	got.Buffer(nil, 1<<20)
-	last := "" // result
+	last := "" // the latest result line
 	for n := 1; want.Scan(); n++ {
-		if !got.Scan() || got.Text() != want.Text() { // what follows differs as well, by the chain
+		if !got.Scan() || got.Text() != want.Text() { // stop here: the hash chain makes all later lines differ
 			problem := "the result differs"
 			if strings.HasPrefix(want.Text(), ">") {
 				problem = "the test sends a different command"
@@ -246,10 +246,10 @@ func TestReleasedLogs(t *testing.T) {
 	}
 }
 
-// TestReleasedLogsHaveEveryKind wants a command of every kind that was carried out, and one that was refused.
+// TestReleasedLogsHaveEveryKind checks that the logs contain a successful and a rejected command of every kind.
 func TestReleasedLogsHaveEveryKind(t *testing.T) {
 	seen := map[string]bool{}
-	for level := 5; level <= FeatureLevel; level++ { // what there was before is in that of level 5
+	for level := 5; level <= FeatureLevel; level++ { // the log of level 5 covers the earlier levels
 		r := &trail{replica: &replica{t: t}, dir: filepath.Join("testdata", fmt.Sprint("level-", level))}
 		for line := range strings.Lines(r.golden()) {
 			if words := strings.Fields(line); len(words) > 2 && words[0] == "<" {

@@ -12,113 +12,113 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A library is a folder of files that the nodes which carry it keep equal. The state has one row per path; the bytes
-// travel between agents by their content, and are on disks before a version is committed:
+// A library is a folder that is replicated across nodes. The state has one row per path. Agents exchange file contents directly,
+// addressed by hash, and store them on disk before a version is committed:
 //
-//	StageFiles ...  ->  carriers fetch the bytes  ->  PublishFiles, which names the disks that have them
+//	StageFiles ... -> replicas fetch the content -> PublishFiles, which lists the disks that have it
 //
-// Nobody sees staged changes. A publication takes effect whole or not at all.
+// Users never see staged changes, and a publication is atomic.
 
-// Bounds of libraries.
+// Limits on libraries.
 const (
 	MaxLibraries    = 64
-	MaxFiles        = 100_000 // in all libraries, deleted ones with past versions included
-	MaxPublished    = 10_000  // changes that take effect together
-	MaxCopies       = 16      // that a publication can wait for
+	MaxFiles        = 100_000 // across all libraries, including deleted files that still have past versions
+	MaxPublished    = 10_000  // changes per publication
+	MaxCopies       = 16      // copies that a publication can wait for
 	MaxPathBytes    = 1_024
 	maxPathDepth    = 64
-	maxStagedParts  = 1_000 // in all
+	maxStagedParts  = 1_000 // across all publications
 	maxFolderBytes  = 4 << 10
 	maxProblemBytes = 512
 	maxPatterns     = 32
 
-	// StagedFor is how long staged changes wait for their publisher to be heard of.
+	// StagedFor is how long staged changes are kept unless their publisher renews them.
 	StagedFor = time.Hour
 )
 
-// Content names the bytes of a file: see package content. The zero Content names none.
+// Content is the hash that identifies a file's bytes; see package content. The zero value means no content.
 type Content [32]byte
 
-// How files of a library change.
+// The modes of a library, which determine how its files can change.
 const (
-	ModePublish = "publish" // by usher and by runs of tasks alone
-	ModeFolder  = "folder"  // also by whoever writes to a folder of it
+	ModePublish = "publish" // only through usher and through task runs
+	ModeFolder  = "folder"  // also by writing directly to a replica's folder
 )
 
-// Library is a named folder. Its ID is Created: a later library of the same name is another one.
+// Library is a named, replicated folder. Its ID is Created, so a later library with the same name is distinct.
 type Library struct {
 	Meta
 	Name   string
 	Mode   string
-	Copies int      // disks that a publication waits for
-	Least  int      // disks without which there is none
-	Quota  int64    // bytes of the present versions; 0: no limit
-	Nodes  []string // tags of the nodes that carry it; none: all that have an engine
-	Ignore []string // patterns of paths that it never takes
-	By     string   // actor
+	Copies int      // number of copies that a publication waits for
+	Least  int      // minimum number of copies for a publication to succeed
+	Quota  int64    // maximum total bytes of the current versions; 0 for no limit
+	Nodes  []string // tags of the nodes that have replicas; empty means all nodes with an engine
+	Ignore []string // patterns of paths to exclude
+	By     string   // the actor that wrote the row
 	At     Stamp
 
-	// What follows changes with the files, and leaves Modified alone.
+	// The fields below change with the library's files, without updating Modified.
 	Rows    int    // paths, deleted ones included
-	Files   int    // present
-	Bytes   int64  // of the present versions
+	Files   int    // existing files
+	Bytes   int64  // total size of the current versions
 	Latest  uint64 // revision of the latest publication
-	Cleaned uint64 // revision at which rows of deleted files were removed last
+	Cleaned uint64 // latest revision that removed rows of deleted files
 
-	// When the state was restored from a backup, or by usher recover, folders may hold versions that it lacks: those with
-	// revisions behind Until and before Restored. Their carriers publish them again.
+	// After a restore from a backup, or after usher recover, folders may hold versions that the state lacks. Their revisions are
+	// greater than Until and less than Restored. The replicas publish them again.
 	Restored uint64
 	Until    uint64
 }
 
-// ID tells the library from others that had or will have its name.
+// ID returns a number that distinguishes the library from earlier and later ones with the same name.
 func (l *Library) ID() uint64 { return l.Created }
 
-// File is a path of a library with its versions. Modified is the revision of the present one.
+// File is a path in a library, with its versions. Modified is the revision of the current version.
 type File struct {
 	Meta
 	Library uint64
 	Path    string
-	Packed  []byte // versions, the present one first: see Versions
+	Packed  []byte // encoded versions, newest first; see Versions
 }
 
-// Version is what a file was from a revision on.
+// Version is one version of a file.
 type Version struct {
 	Revision   uint64
-	Deleted    bool // there was no file
+	Deleted    bool // this version records a deletion
 	Executable bool
 	Content    Content
 	Size       int64
-	Changed    Stamp    // the file's own time
-	At         Stamp    // of the publication
-	By         string   // actor
-	Fence      uint64   // of the run that wrote it; 0: none did
-	Disks      []uint64 // that had it when it was published, the publisher's first: Carrier.Number
-	Was        uint64   // revision before a restore, for what was published again: see Library.Restored
+	Changed    Stamp    // the file's modification time
+	At         Stamp    // time of publication
+	By         string   // the actor that wrote the row
+	Fence      uint64   // fencing token of the run that wrote the version, or 0
+	Disks      []uint64 // Carrier.Number of each disk that had the content at publication, the publisher's first
+	Was        uint64   // the original revision, if republished after a restore; see Library.Restored
 }
 
-// Carrier is a node with a copy of a library, as it says itself.
+// Carrier is the status of one node's replica of a library, as reported by that node.
 type Carrier struct {
 	Meta
 	Library  uint64
 	Node     peer.ID
-	Disk     []byte // drawn when the folder was made: it tells one disk from another
-	Number   uint64 // of the disk, in versions: the revision at which it was reported first
+	Disk     []byte // random ID generated when the folder was created
+	Number   uint64 // the disk's short ID in Version.Disks: the revision of its first report
 	Folder   string // path on the node
-	Complete uint64 // every version up to this revision is in place
-	Missing  int    // files that are not
+	Complete uint64 // the replica has all versions up to this revision
+	Missing  int    // number of files that the replica still lacks
 	Problem  string // read it with Stopped and Warnings
 	At       Stamp
 }
 
-// CarrierWarning is something that needs attention in a copy that is otherwise kept up to date.
+// CarrierWarning is a problem that needs attention but does not stop a replica from being updated.
 type CarrierWarning struct{ Code, Text string }
 
 // warningsHeader begins a Carrier.Problem that holds warnings, one "CODE TEXT" on each line.
 const warningsHeader = "warnings:\n"
 
-// PackWarnings returns the Problem with which a copy reports warnings, shortening their texts to fit. Agents below feature
-// level 10 would take it for the reason why the copy has stopped.
+// PackWarnings encodes warnings for Carrier.Problem, truncating their texts to fit. Agents below feature level 10 would misread the
+// result as the reason why the replica has stopped.
 func PackWarnings(all []CarrierWarning) string {
 	if len(all) == 0 {
 		return ""
@@ -131,7 +131,7 @@ func PackWarnings(all []CarrierWarning) string {
 	return out
 }
 
-// Stopped returns why the copy is not kept up to date, or "" if it is.
+// Stopped returns why the replica is not being updated, or "" if it is.
 func (c *Carrier) Stopped() string {
 	if strings.HasPrefix(c.Problem, warningsHeader) {
 		return ""
@@ -139,7 +139,7 @@ func (c *Carrier) Stopped() string {
 	return c.Problem
 }
 
-// Warnings returns what the copy has reported with PackWarnings.
+// Warnings returns the warnings that the replica has reported with PackWarnings.
 func (c *Carrier) Warnings() (out []CarrierWarning) {
 	if lines, ok := strings.CutPrefix(c.Problem, warningsHeader); ok {
 		for line := range strings.Lines(lines) {
@@ -158,11 +158,11 @@ type FileChange struct {
 	Content    Content
 	Size       int64
 	Changed    Stamp
-	If         Match  // the file's row before
+	If         Match  // condition on the file's existing row
 	Was        uint64 // see Version
 }
 
-// PublicationID is drawn by the publisher.
+// PublicationID is a random ID that the publisher generates.
 type PublicationID [16]byte
 
 // Staged is a part of a publication that has not taken effect.
@@ -179,7 +179,7 @@ type Staged struct {
 // Library returns a library by name, or nil.
 func (v View) Library(name string) *Library { return get[*Library](v.txn, tableLibraries, name) }
 
-// Libraries are all libraries, sorted by name.
+// Libraries returns all libraries, sorted by name.
 func (v View) Libraries() []*Library { return all[*Library](v.txn, tableLibraries) }
 
 // LibraryByID returns a library, or nil when it was removed.
@@ -203,22 +203,23 @@ func (v View) File(library uint64, path string) *File {
 	return f
 }
 
-// FileInAnyCase returns the row of a path however its letters are written, or nil.
+// FileInAnyCase is like File but ignores case.
 func (v View) FileInAnyCase(library uint64, path string) *File {
 	return get[*File](v.txn, tableFiles, fileKey(library, path))
 }
 
-// FilesBelow goes through the paths of a library that begin with prefix in any case, in the order of their folded
-// spelling, from the one behind after on.
+// FilesBelow iterates over a library's files whose paths start with prefix, ignoring case, in the order of their case-folded paths.
+// If after is not empty, iteration starts after that path.
 func (v View) FilesBelow(library uint64, prefix, after string) iter.Seq[*File] {
 	from := fileKey(library, prefix)
 	if after != "" {
-		from = append(fileKey(library, after), 0) // behind the key itself
+		from = append(fileKey(library, after), 0) // skip the key itself
 	}
 	return func(yield func(*File) bool) {
 		begin := fileKey(library, prefix)
 		for f := range v.filesFrom(indexID, from) {
-			below := f.Library == library && strings.HasPrefix(f.Path, prefix) || hasPrefix(fileKey(f.Library, f.Path), begin) // to fold takes long
+			// case folding is slow, so the exact prefix is tried first
+			below := f.Library == library && strings.HasPrefix(f.Path, prefix) || hasPrefix(fileKey(f.Library, f.Path), begin)
 			if !below || !yield(f) {
 				return
 			}
@@ -226,7 +227,7 @@ func (v View) FilesBelow(library uint64, prefix, after string) iter.Seq[*File] {
 	}
 }
 
-// FilesSince goes through those whose present version is newer than a revision, oldest first.
+// FilesSince iterates over the files whose current version is newer than revision, oldest first.
 func (v View) FilesSince(library, revision uint64) iter.Seq[*File] {
 	return func(yield func(*File) bool) {
 		for f := range v.filesFrom(indexChanged, append(bigEndian(library), bigEndian(revision+1)...)) {
@@ -255,10 +256,10 @@ func hasPrefix(key, begin []byte) bool {
 	return len(key) >= len(begin) && string(key[:len(begin)]) == string(begin)
 }
 
-// Carriers are the nodes that carry a library, sorted by ID.
+// Carriers returns the replicas of a library, sorted by node ID.
 func (v View) Carriers(library uint64) []*Carrier { return carriersOf(v.txn, library) }
 
-// Carrier is what a node says of its copy of a library, or nil.
+// Carrier returns the status of a node's replica of a library, or nil.
 func (v View) Carrier(library uint64, node peer.ID) *Carrier {
 	return get[*Carrier](v.txn, tableCarriers, carrierKey(library, node))
 }
@@ -267,7 +268,7 @@ func carriersOf(txn *memdb.Txn, library uint64) []*Carrier {
 	return collect(scan[*Carrier](txn, tableCarriers, indexID+"_prefix", bigEndian(library)))
 }
 
-// StagedChanges are the changes of a publication that has not taken effect, in order; none when it has, or was given up.
+// StagedChanges returns the changes of a staged publication in order, or nil if it was committed or abandoned.
 func (v View) StagedChanges(id PublicationID) []FileChange {
 	var out []FileChange
 	for _, s := range stagedOf(v.txn, id) {
@@ -276,7 +277,7 @@ func (v View) StagedChanges(id PublicationID) []FileChange {
 	return out
 }
 
-// StagedParts goes through all that is staged.
+// StagedParts iterates over the parts of all staged publications.
 func (v View) StagedParts() iter.Seq[*Staged] { return each[*Staged](v.txn, tableStaged) }
 
 func stagedOf(txn *memdb.Txn, id PublicationID) []*Staged {
@@ -291,7 +292,7 @@ func carrierKey(library uint64, node peer.ID) []byte { return append(bigEndian(l
 
 func stagedKey(id PublicationID, part int) []byte { return append(id[:], bigEndian(uint64(part))...) }
 
-// Present is the present version; false if there is no such file, or it was deleted.
+// Present returns the current version. It returns false if f is nil or the file was deleted.
 func (f *File) Present() (Version, bool) {
 	if f == nil {
 		return Version{}, false
@@ -300,17 +301,17 @@ func (f *File) Present() (Version, bool) {
 	return v, !v.Deleted
 }
 
-// Versions are the present version and the past ones that are kept, newest first.
+// Versions returns the current version and the retained past versions, newest first.
 func (f *File) Versions() []Version { return unpackVersions(f.Packed) }
 
-// pastDays is how many days before the newest past versions keep their last one.
+// Retention of past versions; see the function below.
 const (
 	newestPast = 2
 	pastDays   = 3
 )
 
-// kept are the versions that stay of a file's, newest first: the present one, the two before it, and the last of each
-// of the three days before these that have one.
+// kept returns the versions to retain, newest first: the current one, the two before it, and the last version from each of up to
+// three earlier days.
 func kept(all []Version) []Version {
 	if len(all) <= 1+newestPast {
 		return all
@@ -326,8 +327,8 @@ func kept(all []Version) []Version {
 	return out
 }
 
-// sortChanges puts deletions first, so that a file can make room for a folder of its name, and for itself under another
-// spelling.
+// sortChanges puts deletions first, so that a file can be replaced by a folder with the same name, or by a file whose name differs
+// only in case.
 func sortChanges(changes []FileChange) {
 	slices.SortStableFunc(changes, func(a, b FileChange) int {
 		if a.Deleted != b.Deleted {

@@ -5,10 +5,10 @@ import (
 	"unicode/utf8"
 )
 
-// OwnFolder is the folder in which agents keep what is theirs, in each library.
+// OwnFolder is the subfolder of each library in which agents keep their internal files.
 const OwnFolder = ".usher"
 
-// CheckPath reports why a path cannot be in a library: it must be a name for a file on every system that usher runs on.
+// CheckPath validates a library path. It must be a legal file name on every operating system that usher supports.
 func CheckPath(path string) error {
 	if err := checkPath(path); err != nil {
 		return err
@@ -43,8 +43,8 @@ func checkPath(path string) *Error {
 	return nil
 }
 
-// plain is a text without what cannot be printed. %q would go by the tables of the Go version, and refusals are part of the
-// chain.
+// plain replaces control characters and invalid UTF-8 with "?". It is used instead of %q, whose output depends on the Go version's
+// Unicode tables, because rejections are hashed.
 func plain(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {
@@ -54,7 +54,7 @@ func plain(s string) string {
 	}, strings.ToValidUTF8(s, "?"))
 }
 
-// badName says why a name cannot be a file's everywhere, or "".
+// badName returns why a file name is not portable, or "" if it is.
 func badName(name string) string {
 	switch {
 	case name == "":

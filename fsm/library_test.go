@@ -53,7 +53,7 @@ func TestFoldPath(t *testing.T) {
 	if FoldPath("a") == FoldPath("ä") {
 		t.Error("a is ä")
 	}
-	for r := rune(0); r < 0x600; r++ { // where Unicode adds nothing any more
+	for r := rune(0); r < 0x600; r++ { // a range that new Unicode versions no longer change
 		least := r
 		for o := unicode.SimpleFold(r); o != r; o = unicode.SimpleFold(o) {
 			least = min(least, o)
@@ -119,7 +119,7 @@ func TestPublications(t *testing.T) {
 	}
 }
 
-// fitsAnyDisk reports whether paths can be files on a system that does not tell case apart.
+// fitsAnyDisk reports whether the paths can coexist on a case-insensitive file system.
 func fitsAnyDisk(files map[string]int64) bool {
 	spelled, isFile := map[string]string{}, map[string]bool{}
 	for path := range files {

@@ -5,9 +5,10 @@ import (
 	"fmt"
 )
 
-// Libraries have many files, and files several versions, so these are kept packed, one behind the other:
+// Libraries have many files with several versions each, so a file's versions are packed into one byte slice. Each is:
 //
-//	flags(1) revision(uvarint) [content(32) size(uvarint) changed(varint)] at(varint) by(bytes) [fence(uvarint)] [was(uvarint)] disks(count, uvarints)
+//	flags(1) revision(uvarint) [content(32) size(uvarint) changed(varint)] at(varint) by(bytes)
+//	[fence(uvarint)] [was(uvarint)] disks(count, uvarints)
 const (
 	versionDeleted = 1 << iota
 	versionExecutable
@@ -96,12 +97,13 @@ func unpackVersions(b []byte) []Version {
 		out = append(out, r.version())
 	}
 	if r.bad {
-		panic(fmt.Sprintf("versions of a file are malformed: %x", b)) // they were packed here, and the snapshot has a sum
+		// cannot happen: this package packed them, and snapshots have a checksum
+		panic(fmt.Sprintf("versions of a file are malformed: %x", b))
 	}
 	return out
 }
 
-// unpackFirst is the first of them; it reads no further.
+// unpackFirst decodes only the first version.
 func unpackFirst(b []byte) Version {
 	r := reader{b: b}
 	v := r.version()

@@ -8,24 +8,24 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
-// SeatKind is a kind of seats, or something else that a license counts.
+// SeatKind is a kind of seat, or another quantity that a license limits.
 type SeatKind string
 
-// Kinds of seats, in the order in which a session takes them, and what else is counted.
+// The kinds of seats, in the order in which a session tries them, followed by the other licensed quantities.
 const (
 	SeatNamed    SeatKind = "named"    // bound to a user
 	SeatDocument SeatKind = "document" // bound to a user and a document
 	SeatSession  SeatKind = "session"  // held by a session
-	SeatUsage    SeatKind = "usage"    // a pass: one session for an hour
+	SeatUsage    SeatKind = "usage"    // a usage pass, which covers one session for an hour
 
 	CountNodes  SeatKind = "nodes"
 	CountTokens SeatKind = "token" // each is worth a named seat or ten passes, as in Qlik Sense
 )
 
-// SeatKinds are the kinds of seats, in the order in which a session takes them.
+// SeatKinds returns the kinds of seats in the order in which a session tries them.
 func SeatKinds() []SeatKind { return []SeatKind{SeatNamed, SeatDocument, SeatSession, SeatUsage} }
 
-// Counted is a number of what a license counts, in words.
+// Counted formats a quantity, such as "2 named seats".
 func (k SeatKind) Counted(n int) string {
 	one, many := string(k)+" seat", string(k)+" seats"
 	switch k {
@@ -42,36 +42,36 @@ func (k SeatKind) Counted(n int) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// License is one that was applied. The one with the highest number counts; one without text
-// says that the one before was taken back.
+// License is a license that was applied. The row with the highest Number is in effect. A row without Text records that the previous
+// license was removed.
 type License struct {
 	Meta
 	Number uint64
 	Text   string // the file, as it was read
-	Serial string // as the operator gave it; nobody checked it
-	Signer string // public key that signed the file; "" for a plain one
+	Serial string // as entered by the operator; not verified
+	Signer string // public key that signed the file; empty if unsigned
 	Terms  []Term
-	Until  Stamp // the license as a whole ends; 0: never
+	Until  Stamp // when the whole license expires; 0 for never
 	By     string
 	At     Stamp
 }
 
-// Term is a number that a license grants.
+// Term is a quantity that a license grants for a period.
 type Term struct {
 	Kind  SeatKind
 	Count int
-	From  Stamp // 0: since ever
-	Until Stamp // exclusive; 0: for ever
+	From  Stamp // 0 for no start date
+	Until Stamp // exclusive; 0 for no end
 }
 
 // Owned is what a license grants at one moment.
 type Owned struct {
-	// Seats says that the license counts seats; one that counts none limits none.
+	// Seats reports whether the license has any terms for seats. If it has none, seats are unlimited.
 	Seats                                   bool
 	Named, Document, Session, Usage, Tokens int
 }
 
-// Owned is what the license grants at a moment.
+// Owned returns what the license grants at the given time.
 func (l *License) Owned(at Stamp) Owned {
 	var o Owned
 	for _, t := range l.Terms {
@@ -98,7 +98,7 @@ func (l *License) Owned(at Stamp) Owned {
 	return o
 }
 
-// Of is the number of seats of a kind, without what tokens buy.
+// Of returns the number of seats of a kind, excluding those that license tokens can buy.
 func (o Owned) Of(k SeatKind) int {
 	switch k {
 	case SeatNamed:
@@ -118,7 +118,7 @@ func (o Owned) Of(k SeatKind) int {
 // passesPerToken is how many usage passes a token is worth.
 const passesPerToken = 10
 
-// room is how many more seats of a kind may be taken where c are.
+// room implements Room without copying c.
 func (o Owned) room(k SeatKind, c *SeatCount) int {
 	switch k {
 	case SeatNamed:
@@ -135,32 +135,32 @@ func (o Owned) room(k SeatKind, c *SeatCount) int {
 	return 0
 }
 
-// Room is how many more seats of a kind may be taken where c are; negative when the license has fewer.
+// Room returns how many more seats of a kind can be taken, given the usage in c. It is negative if usage exceeds the license.
 func (o Owned) Room(k SeatKind, c SeatCount) int { return o.room(k, &c) }
 
-// TokensTaken are those that pay for seats beyond the owned ones.
+// TokensTaken returns the number of license tokens spent on seats beyond the owned ones.
 func (o Owned) TokensTaken(c SeatCount) int {
 	return tokensFor(c.Named, o.Named, 1) + tokensFor(c.Usage+c.LeasedUsage, o.Usage, passesPerToken)
 }
 
-// tokensFor is how many tokens pay for the seats that are taken beyond those owned.
+// tokensFor returns the number of tokens needed for the seats taken beyond the owned ones. each is the number of seats per token.
 func tokensFor(taken, owned, each int) int { return (max(taken-owned, 0) + each - 1) / each }
 
-// Valid reports whether the term holds at a moment, whatever the license as a whole does.
+// Valid reports whether the term applies at the given time, ignoring the expiry of the license as a whole.
 func (t *Term) Valid(at Stamp) bool { return at >= t.From && (t.Until == 0 || at < t.Until) }
 
 // Valid reports whether the license as a whole has not ended.
 func (l *License) Valid(at Stamp) bool { return l.Until == 0 || at < l.Until }
 
-// Nodes is how many nodes with engines may be active: one, where the license does not say or says none. One
-// that has ended or has not begun moves no node: its limit is what it was last, or will be first.
+// Nodes returns how many nodes with engines may be active. The minimum and the default is one. If no term is valid at the given
+// time, the term nearest in time applies, so that an expired or future license does not deactivate nodes.
 func (l *License) Nodes(at Stamp) int {
 	limit, best := 1, Stamp(-1)
 	for _, t := range l.Terms {
 		if t.Kind != CountNodes {
 			continue
 		}
-		var off Stamp // how far from being valid
+		var off Stamp // distance in time from the term's period
 		switch {
 		case at < t.From:
 			off = t.From - at
@@ -174,7 +174,7 @@ func (l *License) Nodes(at Stamp) int {
 	return limit
 }
 
-// Ends is when something that the license grants now ends next, and not as much of it follows; 0: never.
+// Ends returns when the next currently valid part of the license expires without an equal or larger successor, or 0 for never.
 func (l *License) Ends(at Stamp) Stamp {
 	if !l.Valid(at) {
 		return 0
@@ -188,19 +188,19 @@ func (l *License) Ends(at Stamp) Stamp {
 	return next
 }
 
-// EndOf is when a term ends and no other one goes on that grants at least as many; 0: never.
+// EndOf returns when a term expires, extended by any following terms that grant at least as much. It returns 0 for never.
 func (l *License) EndOf(t Term) Stamp {
 	for t.Until != 0 {
 		i := slices.IndexFunc(l.Terms, func(n Term) bool { return n.Kind == t.Kind && n.Count >= t.Count && n.Valid(t.Until) })
 		if i < 0 {
 			break
 		}
-		t.Until = l.Terms[i].Until // it is later: that term holds when this one has ended
+		t.Until = l.Terms[i].Until // always later, because that term is still valid when t expires
 	}
 	return t.Until
 }
 
-// Begins is when the license begins to grant anything; 0 when it does, did, or never will.
+// Begins returns when the license's first term starts. It returns 0 if a term has already started or there are no terms.
 func (l *License) Begins(at Stamp) Stamp {
 	var first Stamp
 	for _, t := range l.Terms {
@@ -214,22 +214,22 @@ func (l *License) Begins(at Stamp) Stamp {
 	return first
 }
 
-// Standing is what a license is worth at a moment.
+// Standing is the validity status of a license.
 type Standing string
 
-// Standings.
+// The values of Standing.
 const (
 	LicenseNone    Standing = "none"
 	LicenseValid   Standing = "valid"
-	LicenseEnding  Standing = "ending" // something in it ends within LicenseWarning
+	LicenseEnding  Standing = "ending" // part of the license expires within LicenseWarning
 	LicenseExpired Standing = "expired"
 	LicenseEarly   Standing = "not_yet_valid"
 )
 
-// LicenseWarning is how long before something ends operators are told.
+// LicenseWarning is how far in advance operators are warned of an expiry.
 const LicenseWarning = 30 * 24 * time.Hour
 
-// Standing is what the license is worth; of none, which is nil, LicenseNone.
+// Standing returns the license's status at the given time. It returns LicenseNone if l is nil.
 func (l *License) Standing(at Stamp) Standing {
 	switch {
 	case l == nil:
@@ -254,7 +254,7 @@ func anyValid(terms []Term, at Stamp) bool {
 	return false
 }
 
-// licenseOf is the license that counts, nil when there is none.
+// licenseOf returns the current license, or nil.
 func licenseOf(txn *memdb.Txn) *License {
 	raw, err := txn.Last(tableLicense, indexID)
 	if err != nil {
@@ -266,9 +266,8 @@ func licenseOf(txn *memdb.Txn) *License {
 	return nil
 }
 
-// License is the license that counts, nil when there is none.
+// License returns the current license, or nil.
 func (v View) License() *License { return licenseOf(v.txn) }
 
-// Licenses are those that were applied, the oldest first; one without text says that there was none
-// from then on.
+// Licenses returns the license history, oldest first. A row without Text records a removal.
 func (v View) Licenses() []*License { return all[*License](v.txn, tableLicense) }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestNetworks: a network of IPv4 is the same in both forms, as it was typed in whichever.
+// TestNetworks checks that an IPv4 network and its IPv4-mapped IPv6 form are equivalent.
 func TestNetworks(t *testing.T) {
 	for _, c := range []struct {
 		typed, address string

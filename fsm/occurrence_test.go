@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestOccurrenceComparesAndSets has two nodes, and a leader that was deposed, say what
-// they still believe. What an attempt may do is decided by the claim that holds now.
+// TestOccurrenceComparesAndSets sends stale commands from two nodes and a deposed leader. Only the current claim may change an
+// attempt.
 func TestOccurrenceComparesAndSets(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})
@@ -44,7 +44,7 @@ func TestOccurrenceComparesAndSets(t *testing.T) {
 	r.must(lose)
 	r.refused(CodeConflict, renew(one, 1))
 	r.refused(CodeConflict, finish(one, 1))
-	r.refused(CodeState, claim(2, 2)) // it waits before the second attempt
+	r.refused(CodeState, claim(2, 2)) // the retry delay has not elapsed
 	r.now = r.now.Add(time.Minute)
 	two := r.must(claim(2, 2)).Revision
 	r.refused(CodeConflict, start(one, 1))
@@ -59,7 +59,7 @@ func TestOccurrenceComparesAndSets(t *testing.T) {
 	}
 }
 
-// TestLostBeforeTheStart: a claim that comes to nothing is no attempt that the task may have, up to a bound.
+// TestLostBeforeTheStart checks that claims lost before they start do not count as attempts, up to a limit.
 func TestLostBeforeTheStart(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("t", "external"))
@@ -77,8 +77,8 @@ func TestLostBeforeTheStart(t *testing.T) {
 	}
 }
 
-// TestCancel: what has not started is over at once, what has is over when its node has stopped it, and
-// neither is tried again.
+// TestCancel checks that a canceled run ends immediately if it has not started, and otherwise when its node stops it. Neither is
+// retried.
 func TestCancel(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutTask{Task: Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow}})
@@ -117,7 +117,7 @@ func TestCancel(t *testing.T) {
 	is(lost, OccurrenceCancelled, "enough")
 }
 
-// TestOverlapAllow: as many as MaxOverlap run at a time.
+// TestOverlapAllow checks that up to MaxOverlap occurrences run at a time.
 func TestOverlapAllow(t *testing.T) {
 	r := newReplica(t).init()
 	task := Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Overlap: OverlapAllow}

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/fsm/internal/seatoracle"
 )
 
-// drawn is the history of a seed.
+// drawn generates the random history for a seed.
 func drawn(seed uint64) seatoracle.History {
 	d := drawing{Rand: rand.New(rand.NewPCG(seed, 0)), past: make(seatoracle.History, 0, 60)}
 	d.add(d.license())
@@ -27,7 +27,7 @@ func (d *drawing) add(e seatoracle.Event) { d.past = append(d.past, e) }
 
 func pick[T any](d *drawing, of ...T) T { return of[d.IntN(len(of))] }
 
-// edge is about as long after something that happened as one of the rules speaks of.
+// edge returns a time near a boundary of the seat rules, measured from an earlier event.
 func (d *drawing) edge() time.Duration {
 	const day = 24 * time.Hour
 	var from time.Duration
@@ -38,7 +38,7 @@ func (d *drawing) edge() time.Duration {
 	return from + rule + pick(d, -time.Second, -1, 0, 0, 1, time.Second)
 }
 
-// step is when the next event happens: soon, or at an edge.
+// step returns the time of the next event: either soon, or near a boundary.
 func (d *drawing) step() time.Duration {
 	switch d.IntN(8) {
 	case 0, 1, 2:
@@ -47,7 +47,7 @@ func (d *drawing) step() time.Duration {
 	default:
 		d.now = max(d.now, d.edge())
 	}
-	if d.IntN(50) == 0 { // the clock of another leader
+	if d.IntN(50) == 0 { // a new leader whose clock is behind
 		return max(d.now-time.Hour, 0)
 	}
 	return d.now

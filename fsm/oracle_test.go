@@ -28,7 +28,7 @@ func TestSeatsAgreeWithTheOracle(t *testing.T) {
 	if testtier.Race {
 		n = (n + 9) / 10
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // all is garbage soon: half of the time would go into finding that out
+	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // all allocations are short-lived, and collection would otherwise take half the time
 	from, seen := newReplica(t).init(), map[string]int{}
 	for seed := *fromSeed; seed < *fromSeed+uint64(n); seed++ {
 		h := drawn(seed)
@@ -48,8 +48,7 @@ func TestSeatsAgreeWithTheOracle(t *testing.T) {
 	}
 }
 
-// difference plays a history and says what differs first; "" when nothing does. It counts in seen
-// what happened.
+// difference replays a history and describes the first difference from the oracle, or returns "". It counts the outcomes in seen.
 func difference(from *replica, h seatoracle.History, seen map[string]int) string {
 	on := from.stage()
 	past := make(seatoracle.History, 0, len(h))
@@ -81,9 +80,8 @@ func difference(from *replica, h seatoracle.History, seen map[string]int) string
 	return ""
 }
 
-// stage is where a history is played: a copy of a replica's state that nobody else sees. All of it
-// is one transaction, as the commands of one entry are; to encode, commit and publish each of them
-// would take twice as long, and is tried elsewhere.
+// stage is a private copy of a replica's state on which a history is replayed. It uses a single transaction, like the commands of
+// one entry. Encoding, committing and publishing each command would take twice as long, and other tests cover that.
 type stage struct {
 	f     *FSM
 	txn   *memdb.Txn
@@ -99,7 +97,7 @@ func (r *replica) stage() *stage {
 
 func (s *stage) view() View { return View{txn: s.txn, rev: s.f.rev, now: s.f.now} }
 
-// asks applies a command of an agent, which leaves no trace in the audit.
+// asks applies a command as an agent, so that it is not audited.
 func (s *stage) asks(c Command) Result {
 	it := Item{Known: s.f.rev, Actor: Actor{Kind: ActorNode, ID: string(nodeID(1))}}
 	s.next++
@@ -108,7 +106,7 @@ func (s *stage) asks(c Command) Result {
 	return res
 }
 
-// answer carries out an event and says what became of it in the oracle's words.
+// answer applies an event and returns its result in the oracle's terms.
 func (s *stage) answer(e seatoracle.Event) string {
 	var c Command
 	session := sessionID(e.Session)
@@ -169,11 +167,11 @@ func (s *stage) applied(e seatoracle.Event) string {
 	for _, term := range e.Terms {
 		c.Terms = append(c.Terms, Term{Kind: SeatKind(term.Kind), Count: term.Count, From: stamp(term.From), Until: stamp(term.Until)})
 	}
-	s.asks(c) // to take back a license that is not there is refused, and changes nothing
+	s.asks(c) // removing a nonexistent license is rejected, which is harmless
 	return seatoracle.Done
 }
 
-// smallest leaves out steps for as long as something differs.
+// smallest shrinks a failing history by removing steps for as long as it still fails.
 func smallest(from *replica, h seatoracle.History) seatoracle.History {
 	for again := true; again; {
 		again = false

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// ValuesOf are pairs as a map; nil for none.
+// ValuesOf converts pairs to a map. It returns nil if there are none.
 func ValuesOf(pairs []Pair) map[string]string {
 	if len(pairs) == 0 {
 		return nil
@@ -17,7 +17,7 @@ func ValuesOf(pairs []Pair) map[string]string {
 	return out
 }
 
-// PairsOf is the reverse, sorted by key.
+// PairsOf converts a map to pairs, sorted by key.
 func PairsOf(values map[string]string) []Pair {
 	var out []Pair
 	for _, key := range slices.Sorted(maps.Keys(values)) {

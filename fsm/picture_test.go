@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestPictures: a picture is stored in one form, the largest has room in a command, and the audit does not spell it out.
+// TestPictures checks that image settings are stored in canonical form, that the largest image fits in a command, and that the
+// audit log omits the image data.
 func TestPictures(t *testing.T) {
 	const key = "site.logo"
 	address := func(kind string, bytes int) string {

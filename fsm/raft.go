@@ -7,8 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft adapts an FSM to hashicorp/raft. Each log entry answers with []Result, or
-// with an error when the FSM has halted.
+// Raft adapts an FSM to hashicorp/raft. The response to each log entry is a []Result, or an error if the FSM has halted.
 type Raft struct{ FSM *FSM }
 
 var (
@@ -19,8 +18,7 @@ var (
 // Apply implements raft.FSM.
 func (r Raft) Apply(l *raft.Log) any { return r.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch implements raft.BatchingFSM. It also receives configuration entries,
-// which are none of ours.
+// ApplyBatch implements raft.BatchingFSM. It ignores Raft's configuration entries.
 func (r Raft) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	for i, l := range logs {
@@ -57,7 +55,7 @@ type raftSnapshot struct{ s *Snapshot }
 // Persist implements raft.FSMSnapshot.
 func (s raftSnapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := s.s.WriteTo(sink); err != nil {
-		_ = sink.Cancel() // the write's error says more
+		_ = sink.Cancel() // the write error is more informative
 		return err
 	}
 	if err := sink.Close(); err != nil {

@@ -14,9 +14,8 @@ import (
 // before the recovery is refused as expired and not carried out a second time.
 const SkippedRevisions = 1 << 20
 
-// RecoverAlone makes the state that of a cluster of one: every other server, and every edge, is
-// removed for good, and SkippedRevisions are left out. It is for a node whose cluster lost
-// its majority for ever, while no agent runs. It returns whom it removed.
+// RecoverAlone turns the state into that of a single-node cluster. It permanently removes all other nodes, returns them, and skips
+// SkippedRevisions. It is used after a cluster has permanently lost its quorum, while the agent is stopped.
 func (f *FSM) RecoverAlone(self peer.ID, now Stamp, by Actor) ([]Node, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -38,13 +37,13 @@ func (f *FSM) RecoverAlone(self peer.ID, now Stamp, by Actor) ([]Node, error) {
 	return gone, err
 }
 
-// ReasonRestored is the reason of a task that a restore has paused.
+// ReasonRestored is the Task.Reason of tasks that a restore has paused.
 const ReasonRestored = "restored from a snapshot: it may have run since the snapshot was taken"
 
-// MoveToNewCluster makes a state that was read from a snapshot that of a new cluster. first is the new
-// cluster's first command and has all of its secrets. Settings, tasks with their history, API tokens
-// and the audit stay. Nodes, join tokens, keys, the seats of sessions, and secrets and settings of type
-// secret that first lacks are deleted. The tasks named in hold are paused with ReasonRestored.
+// MoveToNewCluster turns a state read from a snapshot into the state of a new cluster. first initializes the new cluster and
+// contains all of its secrets. Settings, tasks with their history, API tokens and the audit log are kept. Nodes, join tokens, keys
+// and sessions' seats are deleted, as are secrets and secret settings that first does not contain. The tasks named in hold are
+// paused with ReasonRestored.
 func (f *FSM) MoveToNewCluster(first *InitCluster, now Stamp, by Actor, hold ...string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -104,8 +103,7 @@ func (f *FSM) changeOffline(now Stamp, by Actor, change func(*tx) error, action,
 	return nil
 }
 
-// skip is the memory after a gap of SkippedRevisions: it remembers no command, and the slots of the
-// skipped revisions are zero.
+// skip returns the result memory to use after a gap of SkippedRevisions. It remembers no commands, and all its slots are zero.
 func (m *resultMemory) skip(rev uint64, action string) *resultMemory {
 	next := newResultMemory()
 	next.ids = make([]CommandID, MemorySize)

@@ -47,7 +47,7 @@ func TestSurvive(t *testing.T) {
 	if last == nil || last.Action != "cluster.recover" || last.Actor != "local:root" {
 		t.Errorf("audit: %+v", last)
 	}
-	// What was on its way to the cluster that was must not be carried out now.
+	// A command that was in flight before the recovery must not be applied now.
 	if res := r.apply(old)[0]; res.Code != CodeExpired {
 		t.Errorf("a command from before: %+v", res)
 	}

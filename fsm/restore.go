@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Restore replaces the state by a snapshot. A damaged one changes nothing.
+// Restore replaces the state with a snapshot. If the snapshot is damaged, the state is unchanged.
 func (f *FSM) Restore(r io.Reader) error {
 	next, err := read(r)
 	if err != nil {
@@ -29,7 +29,7 @@ func (f *FSM) Restore(r io.Reader) error {
 	return nil
 }
 
-// ReadCache reads what WriteCache wrote. The view is labelled as cached.
+// ReadCache reads the output of WriteCache. The view's Cached method returns true.
 func ReadCache(r io.Reader) (View, error) {
 	f, err := read(r)
 	if err != nil {
@@ -48,10 +48,10 @@ func read(src io.Reader) (*FSM, error) {
 	}
 	head := in.bytes(len(snapshotMagic) + 1 + 8 + 8)
 	if in.err != nil || !bytes.HasPrefix(head, []byte(snapshotMagic)) {
-		return nil, fmt.Errorf("read snapshot: no usher state: %w", ErrSnapshot)
+		return nil, fmt.Errorf("read snapshot: not a snapshot of usher's state: %w", ErrSnapshot)
 	}
 	if v := head[len(snapshotMagic)]; v != snapshotVersion {
-		return nil, fmt.Errorf("read snapshot: version %d is newer than this usher knows: upgrade it: %w", v, ErrSnapshot)
+		return nil, fmt.Errorf("read snapshot: format version %d is too new; upgrade usher: %w", v, ErrSnapshot)
 	}
 	f := New(Options{})
 	f.rev = binary.BigEndian.Uint64(head[len(snapshotMagic)+1:])
@@ -62,7 +62,7 @@ func read(src io.Reader) (*FSM, error) {
 	f.mem = in.memory()
 	want := in.sum.Sum(nil)
 	if got := in.bytes(sha256.Size); in.err != nil || !bytes.Equal(got, want) {
-		return nil, fmt.Errorf("read snapshot: cut off or check sum wrong: %w", ErrSnapshot)
+		return nil, fmt.Errorf("read snapshot: the data is truncated or its checksum is wrong: %w", ErrSnapshot)
 	}
 	if n := uint64(len(f.mem.ids)); n != 0 && n != min(f.rev, MemorySize) {
 		return nil, fmt.Errorf("read snapshot: %d remembered commands at revision %d: %w", n, f.rev, ErrSnapshot)
@@ -113,24 +113,23 @@ func (f *FSM) insert(txn *memdb.Txn, t *table, row any) error {
 		return txn.Insert(t.name, row)
 	}
 	if a.Revision <= f.log.last() {
-		return fmt.Errorf("revision %d stands behind %d", a.Revision, f.log.last())
+		return fmt.Errorf("revision %d is out of order after revision %d", a.Revision, f.log.last())
 	}
 	f.log = f.log.add(a)
 	return nil
 }
 
-// rowReader reads until the first error, sums what it read, and never allocates
-// more than the input can fill.
+// rowReader reads a snapshot and hashes what it reads. It stops at the first error, and limits its allocations so that a corrupt
+// length cannot exhaust memory.
 type rowReader struct {
 	r     *bufio.Reader
 	sum   hash.Hash
 	err   error
-	buf   []byte // of the last read
+	buf   []byte // reused by each read
 	dec   *codec.Decoder
 	known shared
 }
 
-// row reads a row of a table.
 func (r *rowReader) row(t *table) (any, error) {
 	row, b := t.make(), r.bytes(r.length())
 	if r.err != nil {
@@ -143,7 +142,7 @@ func (r *rowReader) row(t *table) (any, error) {
 	return row, nil
 }
 
-// bytes are the next n, valid until the next call.
+// bytes reads the next n bytes. The result is valid until the next call.
 func (r *rowReader) bytes(n int) []byte {
 	if r.err == nil && (n < 0 || n > maxRowBytes) {
 		r.err = ErrSnapshot
@@ -208,7 +207,8 @@ func (r *rowReader) memory() *resultMemory {
 	}
 	for range r.uvarint() {
 		rev := r.uvarint()
-		// One after the other: in one expression both may be copied when the second has been read.
+		// This needs two statements. In a single expression, the first result might be copied only after the second read has
+		// overwritten the buffer.
 		code := Code(r.bytes(r.length()))
 		o := outcome{code, string(r.bytes(r.length()))}
 		if r.err != nil {
@@ -219,13 +219,13 @@ func (r *rowReader) memory() *resultMemory {
 	return m
 }
 
-// shared holds one copy of each text that many rows have in common.
+// shared interns strings that occur in many rows.
 type shared map[string]string
 
-// maxShared bounds the copies; what comes later keeps its own.
+// maxShared limits the number of interned strings. Further strings are not interned.
 const maxShared = 1 << 16
 
-// share lets the tables that can be long use common copies.
+// share interns the repetitive strings in rows of large tables.
 func (s shared) share(row any) {
 	switch r := row.(type) {
 	case *Occurrence:

@@ -6,18 +6,15 @@ import (
 	"maps"
 )
 
-// resultMemory remembers the IDs and results of the last MemorySize commands. Because
-// every command takes exactly one revision, the slot of a revision needs no key of
-// its own: 16 bytes a command and an index, and nothing more for a command that
-// was carried out.
+// resultMemory remembers the IDs and results of the last MemorySize commands, to detect retries. Every command takes exactly one
+// revision, so the revision determines its slot. A successful command costs only 16 bytes and an index entry.
 //
-// chain is a hash over all commands ever applied and their results. It stands for
-// the memory in the hash of the state, and tells replicas apart for ever once they
-// differed in one command.
+// chain is a running hash of all commands ever applied and their results. It represents the result memory in the state's hash. Once
+// two nodes disagree about one command, their chains differ permanently.
 type resultMemory struct {
 	ids     []CommandID          // a ring: revision r is at (r-1) % MemorySize
-	index   map[CommandID]uint64 // revision
-	refused map[uint64]outcome   // by revision; absent means carried out
+	index   map[CommandID]uint64 // the revision of each command
+	refused map[uint64]outcome   // by revision; successful commands have no entry
 	chain   [32]byte
 }
 
@@ -79,8 +76,7 @@ func link(prev [32]byte, id CommandID, rev uint64, o outcome) [32]byte {
 	return sha256.Sum256(b)
 }
 
-// clone copies the memory for a snapshot: about 2 MB when it is full, without the
-// index, which a restore makes anew.
+// clone copies the memory for a snapshot, which takes about 2 MB when full. It omits the index, which a restore rebuilds.
 func (m *resultMemory) clone() *resultMemory {
 	return &resultMemory{
 		ids:     append([]CommandID(nil), m.ids...),
@@ -89,7 +85,7 @@ func (m *resultMemory) clone() *resultMemory {
 	}
 }
 
-// reindex makes the index of a restored memory; current is the state's revision.
+// reindex rebuilds the index after a restore. current is the state's revision.
 func (m *resultMemory) reindex(current uint64) {
 	m.index = make(map[CommandID]uint64, len(m.ids))
 	oldest := uint64(1)
@@ -97,7 +93,7 @@ func (m *resultMemory) reindex(current uint64) {
 		oldest = current - MemorySize + 1
 	}
 	for rev := oldest; rev <= current && len(m.ids) > 0; rev++ {
-		if id := m.ids[(rev-1)%MemorySize]; id != (CommandID{}) { // no command: see skip
+		if id := m.ids[(rev-1)%MemorySize]; id != (CommandID{}) { // a zero ID marks a skipped revision
 			m.index[id] = rev
 		}
 	}

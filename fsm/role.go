@@ -5,24 +5,24 @@ import (
 	"strings"
 )
 
-// Role bounds what an API token may do, or a user to whom sign_in.roles gives it.
+// Role determines the permissions of an API token, or of a user listed in sign_in.roles.
 type Role string
 
-// Roles. All of them may read what is no secret, and an admin may do everything.
+// The roles. Every role may read everything except secrets, and an admin may do everything.
 const (
 	RoleViewer    Role = "viewer"
-	RoleRunner    Role = "runner"    // ask for runs of tasks
-	RoleOperator  Role = "operator"  // the same, drain nodes, end sessions, move the central role
-	RoleScheduler Role = "scheduler" // the same as a runner, make and change tasks
-	RoleLicense   Role = "license"   // apply licenses, give and take seats
+	RoleRunner    Role = "runner"    // request task runs
+	RoleOperator  Role = "operator"  // like runner, and drain nodes, end sessions and move the central role
+	RoleScheduler Role = "scheduler" // like runner, and create and change tasks
+	RoleLicense   Role = "license"   // apply licenses, assign and release seats
 	RoleAuthor    Role = "author"    // read and publish files of libraries
 	RoleAdmin     Role = "admin"
 )
 
-// Roles are all of them, the weakest first.
+// Roles returns all roles, least privileged first.
 func Roles() []Role { return rolesAt(FeatureLevel) }
 
-// rolesAt are the roles that all servers know.
+// rolesAt returns the roles that exist at a feature level.
 func rolesAt(level uint32) []Role {
 	out := []Role{RoleViewer, RoleRunner, RoleOperator, RoleScheduler, RoleLicense}
 	if level >= levelLibraries {
@@ -34,7 +34,7 @@ func rolesAt(level uint32) []Role {
 // Valid reports whether there is such a role.
 func (r Role) Valid() bool { return r.Includes(RoleViewer) }
 
-// Includes reports whether r may do what needs may do.
+// Includes reports whether r has all permissions of the role needs.
 func (r Role) Includes(needs Role) bool {
 	switch r {
 	case RoleAdmin:

@@ -2,7 +2,7 @@ package fsm
 
 import "testing"
 
-// TestRoles writes down by hand who may do what.
+// TestRoles checks Role.Includes against an explicit table.
 func TestRoles(t *testing.T) {
 	may := map[Role][]Role{
 		RoleViewer:    {RoleViewer},

@@ -7,14 +7,14 @@ import (
 // Rows are encoded as arrays in field order: fields are only ever appended.
 // A row that has been stored is never changed; commands store a changed copy.
 
-// Cluster is the one row that says which cluster this is.
+// Cluster is the singleton row that identifies the cluster.
 type Cluster struct {
 	Meta
 	UUID           string
 	Name           string
 	Roots          [][]byte // DER of the trusted CA certificates; the first one signs
 	RecoveryPublic []byte   // public half of the recovery key
-	FeatureLevel   uint32   // kinds of commands above it are not proposed yet
+	FeatureLevel   uint32   // commands that require a higher level must not be proposed
 	Born           Stamp
 }
 
@@ -23,7 +23,7 @@ type Setting struct {
 	Meta
 	Key   string
 	Value string // canonical text
-	By    string // actor
+	By    string // the actor that wrote the row
 	At    Stamp
 }
 
@@ -47,24 +47,23 @@ type Node struct {
 	FeatureLevel uint32
 	Version      string
 	Boot         uint64 // counts starts
-	Nonce        []byte // drawn at that start; tells a rolled-back data directory
+	Nonce        []byte // random value from that start, used to detect a rolled-back data directory
 	Joined       Stamp
 	Engines      []string // names, sorted
 
-	// What follows is there from feature level 5 on.
-	Programs []string // names of what tasks may run there, sorted
-	Slots    int      // runs of tasks at a time, by its cores
+	// The fields below were added at feature level 5.
+	Programs []string // names of the programs that tasks may run on the node, sorted
+	Slots    int      // concurrent task runs, derived from the number of cores
 }
 
-// Drain says what a draining node becomes when its last session has gone. There are none
-// below feature level 2.
+// Drain records the state that a draining node enters when its last session ends. It requires feature level 2.
 type Drain struct {
 	Meta
 	ID   peer.ID
 	Then peer.State
 }
 
-// Removed names a node that may never come back with this identity.
+// Removed records a removed node, whose ID can never join again.
 type Removed struct {
 	Meta
 	ID   peer.ID
@@ -76,11 +75,11 @@ type Removed struct {
 type JoinToken struct {
 	Meta
 	ID      string
-	Hash    []byte   // SHA-256, see identity
+	Hash    []byte   // SHA-256; see package pki
 	Uses    int      // distinct machines that may use it
-	UsedBy  [][]byte // hashes of the public keys that did, in order
+	UsedBy  [][]byte // public key hashes of the machines that have used it, in order
 	Expires Stamp
-	Replace string // name of the node whose place the joiner takes; "" for none
+	Replace string // name of the node that the joining machine replaces, if any
 	Revoked Stamp
 	By      string
 	Born    Stamp
@@ -98,17 +97,17 @@ type Token struct {
 	By      string
 	Born    Stamp
 
-	// What follows is there from feature level 3 on.
-	Documents []string // patterns with * and ? of the documents that it is for; none: all
-	Tags      []string // of the nodes that it is for; none: all
-	SignedOut Stamp    // browsers that signed in with it before then are out
-	Tasks     []string // patterns of the names of the tasks that it is for; none: all. From feature level 5 on
+	// The fields below were added at feature level 3.
+	Documents []string // limits the token to documents that match these patterns (* and ?); empty for all
+	Tags      []string // limits the token to nodes with these tags; empty for all
+	SignedOut Stamp    // browser sign-ins made with the token before this time are invalid
+	Tasks     []string // limits the token to tasks that match these patterns; empty for all (feature level 5)
 }
 
-// Scoped reports whether the token is for a part of the cluster only.
+// Scoped reports whether the token is limited to certain documents, nodes or tasks.
 func (t *Token) Scoped() bool { return len(t.Documents)+len(t.Tags)+len(t.Tasks) > 0 }
 
-// TokenUse is when an API token was last used, to within some minutes.
+// TokenUse records when an API token was last used, accurate to a few minutes.
 type TokenUse struct {
 	Meta
 	ID   string // of the token
@@ -117,45 +116,44 @@ type TokenUse struct {
 	Via  peer.ID
 }
 
-// Authority is the one row that says how far a replacement of the cluster's CA is. There is
-// none before the first.
+// Authority is the singleton row that tracks the replacement of the cluster's CA. The first replacement creates it.
 type Authority struct {
 	Meta
 	Phase CAPhase
 	Since Stamp
-	By    string // actor
+	By    string // the actor that wrote the row
 }
 
 // CAPhase is a step of replacing the CA.
 type CAPhase string
 
-// Phases. In all but the first and the last, nodes trust the old CA and the new one.
+// The phases of a CA replacement. In all but the first and the last, nodes may trust both the old and the new CA.
 const (
-	CAAsked  CAPhase = "asked"  // somebody wants a new CA
-	CATrust  CAPhase = "trust"  // every node learns to trust the new one; the old one signs
-	CAIssue  CAPhase = "issue"  // the new one signs; every node gets a certificate by it
-	CARetire CAPhase = "retire" // every node forgets the old one
+	CAAsked  CAPhase = "asked"  // a replacement was requested
+	CATrust  CAPhase = "trust"  // nodes start trusting the new CA; the old one still signs
+	CAIssue  CAPhase = "issue"  // the new CA signs, and issues a certificate to every node
+	CARetire CAPhase = "retire" // nodes stop trusting the old CA
 	CADone   CAPhase = "done"
 )
 
-// Credential is what a node presents to others and trusts, as it said itself.
+// Credential describes a node's certificate and trusted CAs, as reported by the node.
 type Credential struct {
 	Meta
 	ID     peer.ID
-	Issuer []byte   // SHA-256 of the CA's certificate that signed the node's
+	Issuer []byte   // SHA-256 of the CA certificate that signed the node's certificate
 	Trusts [][]byte // SHA-256 of CA certificates
-	From   Stamp    // the node's certificate is valid from here
-	Until  Stamp    // to here
+	From   Stamp    // start of the certificate's validity
+	Until  Stamp    // end of the certificate's validity
 }
 
-// DataKey is the key under which secrets are sealed, wrapped once for each server.
+// DataKey is a key that encrypts secrets. It is stored wrapped (encrypted) separately for each node.
 type DataKey struct {
 	Meta
 	ID    uint64
 	Wraps []Wrap // sorted by node
 }
 
-// Wrap is a data key sealed to one server's own key.
+// Wrap is a data key encrypted with one node's public key.
 type Wrap struct {
 	Node   peer.ID
 	Sealed []byte
@@ -167,32 +165,32 @@ type Secret struct {
 	Name   string
 	KeyID  uint64
 	Sealed []byte
-	At     Stamp // the value is from then; to seal it under another data key changes nothing
+	At     Stamp // when the value was set; re-encrypting it with another data key does not change this
 }
 
-// Rule says which engines may take the new sessions of some documents, or which nodes may run some tasks.
+// Rule restricts which engines may take new sessions for certain documents, or which nodes may run certain tasks.
 type Rule struct {
 	Meta
 	Name      string
-	Resource  string // pattern of documents' keys, or of tasks' names
-	Condition string // as package rules reads it
-	Priority  int    // the lowest number decides
+	Resource  string // pattern of document keys or task names
+	Condition string // in the syntax of package rules
+	Priority  int    // the lowest number wins
 	Comment   string
-	By        string // actor
+	By        string // the actor that wrote the row
 	At        Stamp
 	Action    RuleAction
 }
 
-// Acknowledgement says that somebody has seen a warning.
+// Acknowledgement records that an operator has seen a warning.
 type Acknowledgement struct {
 	Meta
-	Warning string // ID
-	By      string // actor
+	Warning string // the warning's ID
+	By      string // the actor that wrote the row
 	At      Stamp
 	Note    string
 }
 
-// Audit is one thing that a person or a program with a token asked for.
+// Audit is an audit log entry: one command requested by a person or by a program with a token.
 type Audit struct {
 	Revision uint64
 	At       Stamp
@@ -201,16 +199,16 @@ type Audit struct {
 	Action   string // name of the command, such as "setting.set"
 	Target   string
 	Detail   string // never a secret
-	Code     Code   // "" when it was carried out
+	Code     Code   // empty on success
 
-	// What follows is there from feature level 3 on.
-	From    string   // the caller's address; "" on the socket
-	Changes []Change // what the command did to the rows that people deal with
+	// The fields below were added at feature level 3.
+	From    string   // the caller's address; empty for the local socket
+	Changes []Change // the command's changes to user-visible rows
 }
 
-// Change is one field that a command changed, in the form in which people read it.
+// Change describes, in human-readable form, one field that a command changed.
 type Change struct {
-	Field  string // "" stands for the row's one value
-	Before string // "" when there was none
+	Field  string // empty if the row has only one value
+	Before string // empty if there was no value
 	After  string
 }

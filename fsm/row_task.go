@@ -10,16 +10,16 @@ import (
 type Task struct {
 	Meta
 	Name     string
-	Document string        // what is reloaded
+	Document string        // the document to reload
 	Engine   string        // name of the engine that runs it; "" for any
-	Tag      string        // nodes that may run it; "" for any
-	Cron     string        // either a cron expression, or
+	Tag      string        // tag of the nodes that may run it; "" for any
+	Cron     string        // cron expression; mutually exclusive with Every
 	Every    time.Duration // an interval counted from Start
 	Zone     string        // IANA time zone of Cron; "" is UTC
-	Start    Stamp         // no occurrence before it; the origin of Every
-	Attempts int           // tries of one occurrence, at least 1
-	Timeout  time.Duration // of one attempt
-	CatchUp  time.Duration // an occurrence later than this is recorded as missed
+	Start    Stamp         // the earliest due time, and the origin of Every
+	Attempts int           // maximum attempts per occurrence, at least 1
+	Timeout  time.Duration // per attempt
+	CatchUp  time.Duration // an occurrence that is overdue by more than this is recorded as missed
 	Paused   bool
 	Reason   string // why it is paused
 	Cursor   Stamp  // the latest due time that has a record
@@ -27,21 +27,21 @@ type Task struct {
 	Overlap  Overlap
 	Missed   Missed
 
-	// What follows is there from feature level 5 on.
+	// The fields below were added at feature level 5.
 	Triggers []Trigger
 	Action   Action
-	Call     Call   // ActionHTTP
-	Program  string // ActionExec: one of those that nodes offer
+	Call     Call   // for ActionHTTP
+	Program  string // for ActionExec: the name of a program that nodes offer
 	Spread   Spread
 	Priority int // lower goes first, 1 to 1000; 0 is DefaultPriority
 	Labels   []string
 	NotWhile []Window
 }
 
-// DefaultPriority is that of a task for which none is given.
+// DefaultPriority is the priority of a task that specifies none.
 const DefaultPriority = 100
 
-// Rank is the priority in force.
+// Rank returns the task's effective priority.
 func (t *Task) Rank() int {
 	if t.Priority == 0 {
 		return DefaultPriority
@@ -54,7 +54,7 @@ type Action string
 
 // Actions.
 const (
-	ActionReload Action = ""     // an engine reads Document anew
+	ActionReload Action = ""     // an engine reloads Document
 	ActionHTTP   Action = "http" // Call is sent
 	ActionExec   Action = "exec" // Program is run
 )
@@ -65,35 +65,35 @@ type Call struct {
 	URL    string
 	Header []Pair
 	Body   string
-	Status []int // that mean success; none: 200 to 299
+	Status []int // status codes that mean success; empty for 200 to 299
 }
 
-// Spread says on how many places a task runs each time: nodes, or engines where it needs one.
+// Spread specifies whether a task runs in one Place or in all eligible ones. A place is a node, or an engine if the task needs one.
 type Spread string
 
-// Ways to spread a task. On each place it is an occurrence of its own.
+// The values of Spread. Each place gets its own occurrence.
 const (
-	SpreadOne    Spread = ""        // on the best one
-	SpreadInTurn Spread = "in-turn" // on every one, one after the other
-	SpreadAtOnce Spread = "at-once" // on every one, at the same time
+	SpreadOne    Spread = ""        // only in the best place
+	SpreadInTurn Spread = "in-turn" // in every place, sequentially
+	SpreadAtOnce Spread = "at-once" // in every place, in parallel
 )
 
-// Overlap says what becomes of a due time while an earlier one of the same task is not over.
+// Overlap specifies what happens if a task falls due while an earlier run of it is unfinished.
 type Overlap string
 
 // Ways to deal with runs that overlap.
 const (
-	OverlapSkip   Overlap = ""                // it is skipped
-	OverlapQueue  Overlap = "queue-one"       // the latest one waits
+	OverlapSkip   Overlap = ""                // the new run is skipped
+	OverlapQueue  Overlap = "queue-one"       // the latest new run waits
 	OverlapAllow  Overlap = "allow"           // both run, up to MaxOverlap at a time
-	OverlapCancel Overlap = "cancel-previous" // the earlier one is cancelled
+	OverlapCancel Overlap = "cancel-previous" // the earlier run is canceled
 )
 
 // MaxOverlap is how many occurrences of one task may run at a time with OverlapAllow.
 const MaxOverlap = 10
 
-// Missed says what becomes of due times that passed while nobody could run them. Those that are older than the
-// task's CatchUp are missed anyway.
+// Missed specifies what happens to runs that fell due while no node could run them. Runs overdue by more than Task.CatchUp are
+// always recorded as missed.
 type Missed string
 
 // Ways to deal with missed runs.
@@ -103,28 +103,28 @@ const (
 	MissedSkip   Missed = "skip"    // none is run
 )
 
-// RuleAction is what a rule is about.
+// RuleAction is the kind of placement that a rule controls.
 type RuleAction string
 
-// What a rule is about.
+// The values of RuleAction.
 const (
 	RuleOpen RuleAction = ""    // which engines may take the new sessions of some documents
 	RuleRun  RuleAction = "run" // which nodes may run some tasks
 )
 
-// OccurrenceState is where an occurrence stands.
+// OccurrenceState is the state of an occurrence.
 type OccurrenceState string
 
 // States of an occurrence; the last six are terminal.
 const (
-	OccurrencePending   OccurrenceState = "pending" // asked for, or waiting for its next attempt
-	OccurrenceClaimed   OccurrenceState = "claimed" // a node was told to run it
-	OccurrenceStarted   OccurrenceState = "started" // that node said it is about to launch
+	OccurrencePending   OccurrenceState = "pending" // requested, or waiting for a retry
+	OccurrenceClaimed   OccurrenceState = "claimed" // assigned to a node
+	OccurrenceStarted   OccurrenceState = "started" // the node has committed to launching the work
 	OccurrenceSucceeded OccurrenceState = "succeeded"
 	OccurrenceFailed    OccurrenceState = "failed"
 	OccurrenceLost      OccurrenceState = "lost"    // the node vanished and no attempts are left
-	OccurrenceMissed    OccurrenceState = "missed"  // nobody could run it in time
-	OccurrenceSkipped   OccurrenceState = "skipped" // the one before was still running, or the task was removed
+	OccurrenceMissed    OccurrenceState = "missed"  // no node could run it in time
+	OccurrenceSkipped   OccurrenceState = "skipped" // the previous run was still in progress, or the task was removed
 	OccurrenceCancelled OccurrenceState = "cancelled"
 )
 
@@ -137,19 +137,19 @@ func (s OccurrenceState) Terminal() bool {
 	return true
 }
 
-// Failed reports whether the occurrence is over, and what it was for has not been done.
+// Failed reports whether the occurrence failed, was lost or was missed.
 func (s OccurrenceState) Failed() bool {
 	return s == OccurrenceFailed || s == OccurrenceLost || s == OccurrenceMissed
 }
 
-// Occurrence is one due time of a task.
+// Occurrence is one scheduled or requested run of a task, including all its attempts.
 type Occurrence struct {
 	Meta
 	Task    string
-	Due     Stamp // nominal
-	Manual  bool  // made by something else than the task's times: see Cause
+	Due     Stamp // scheduled time
+	Manual  bool  // not created by the task's schedule; see Cause
 	State   OccurrenceState
-	Attempt int    // the current or last one, from 1
+	Attempt int    // number of the current or last attempt, starting at 1
 	Fence   uint64 // revision of the current claim: the fencing token
 	Node    peer.ID
 	Engine  string
@@ -158,32 +158,32 @@ type Occurrence struct {
 	Started Stamp
 	Renewed Stamp // last acknowledged renewal of the lease
 	Ended   Stamp
-	Retry   Stamp // a pending one is not claimed before
+	Retry   Stamp // earliest time at which a pending occurrence can be claimed
 	Rows    int64
-	Took    time.Duration // of the engine's work, last attempt
+	Took    time.Duration // duration of the work in the last attempt
 	Error   string
 	Output  string    // at most MaxOutputBytes
 	History []Attempt // earlier attempts
-	Cancel  string    // why it is to end before its time; "" for not at all
+	Cancel  string    // the reason for canceling; empty if not canceled
 
-	Cause  Cause  // what made it
-	By     string // who called, or which occurrence ended
-	Values []Pair // given with the call
-	Of     Stamp  // due time of the first of those that a spread task made together; zero: it is alone
+	Cause  Cause
+	By     string // the caller or the upstream occurrence that triggered it
+	Values []Pair // parameters from the request
+	Of     Stamp  // for a spread task, the due time of the first occurrence in the group; otherwise zero
 	Only   Place  // where it must run; the zero Place is anywhere
-	Asked  uint64 // revision of the command that made it, if something else than the task's times did
+	Asked  uint64 // revision of the command that created it, if Manual is set
 }
 
-// Place is an engine of a node, or the node itself.
+// Place is where a task runs: a node, or an engine on a node.
 type Place struct {
 	Node   peer.ID
-	Engine string // name; "" for work that needs none
+	Engine string // engine name; empty if the task needs no engine
 }
 
-// Cause is what made an occurrence.
+// Cause is what triggered an occurrence.
 type Cause string
 
-// Causes. CauseTime with Manual set is a run that somebody asked for by hand.
+// The values of Cause. CauseTime together with Occurrence.Manual means a manually requested run.
 const (
 	CauseTime       Cause = ""
 	CauseContinuous Cause = "continuous"
@@ -192,10 +192,10 @@ const (
 	CauseExternal   Cause = "external"
 )
 
-// ID names the occurrence.
+// ID returns the occurrence's identifier.
 func (o *Occurrence) ID() OccurrenceID { return OccurrenceID{Task: o.Task, Due: o.Due} }
 
-// Attempt is one ended try of an occurrence.
+// Attempt is a finished attempt of an occurrence.
 type Attempt struct {
 	Number  int
 	Node    peer.ID

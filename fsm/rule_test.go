@@ -58,8 +58,8 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// TestRuleActions: servers that do not know a rule's action are never sent it, and the audit names it. What it
-// says of rules without one is what older servers say, or their copies of the audit would differ.
+// TestRuleActions checks that a rule's action requires the right feature level and appears in the audit log. For the default
+// action, the audit text must match that of older nodes, or their states would diverge.
 func TestRuleActions(t *testing.T) {
 	for _, c := range []struct {
 		action RuleAction
@@ -98,7 +98,7 @@ func TestRemoveSecret(t *testing.T) {
 	}
 }
 
-// TestRulesAreCached: doors that start without a leader obey the rules.
+// TestRulesAreCached checks that state.cache contains the rules, so that doors enforce them when they start without a leader.
 func TestRulesAreCached(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutRule{Rule: Rule{Name: "a", Resource: "*", Condition: "true"}})
@@ -127,5 +127,5 @@ func TestRulesAreBounded(t *testing.T) {
 		r.must(rule(i))
 	}
 	r.refused(CodeLimit, rule(MaxRules))
-	r.must(rule(3)) // it is there
+	r.must(rule(3)) // an existing rule can still be updated
 }

@@ -66,121 +66,120 @@ const (
 	indexID      = "id"
 	indexName    = "name"    // nodes by name
 	indexOpen    = "open"    // occurrences that are not terminal
-	indexFree    = "free"    // assignments that come back, by when
-	indexClient  = "client"  // held seats by whose they were
+	indexFree    = "free"    // quarantined assignments, by the time they become free
+	indexClient  = "client"  // held seats by client
 	indexEnded   = "ended"   // occurrences that are terminal, by when they ended
 	indexFailed  = "failed"  // occurrences that failed
-	indexAfter   = "after"   // tasks by those whose ends start them
+	indexAfter   = "after"   // tasks by their upstream tasks
 	indexCommand = "command" // results by the command's ID
 	indexChanged = "changed" // files by library and the revision of the present version
 )
 
-// table describes one table. Whoever adds one adds its row type, its commands, its route, and a
-// line in tables.
+// table describes one table of the state. A new table needs a row type, commands, an API route and an entry in tables.
 type table struct {
 	name   string
 	number byte // in snapshots; append only
 	make   func() any
-	key    func(row any) []byte // nil: the table is the journal
-	cached bool                 // in state.cache, too
-	in     Tables               // what readers wait for; 0: nobody does
-	holds  string               // for the manual
+	key    func(row any) []byte // nil for the audit table, which is stored in the journal
+	cached bool                 // also written to state.cache
+	in     Tables               // the bit that readers watch; 0 if the table cannot be watched
+	holds  string               // description for docs/dev/state.md
 }
 
 func tables() []table {
 	return []table{
 		{tableCluster, 1, func() any { return new(Cluster) }, func(any) []byte { return []byte("cluster") }, true, InCluster,
-			"one: UUID, name, CA certificates, the recovery key's public half, feature level"},
+			"The UUID, name, CA certificates, public recovery key and feature level (one row)"},
 		{tableSettings, 2, func() any { return new(Setting) }, func(r any) []byte { return []byte(r.(*Setting).Key) }, true, InSettings,
-			"what operators set"},
+			"Settings that operators have set"},
 		{tableNodes, 3, func() any { return new(Node) }, func(r any) []byte { return []byte(r.(*Node).ID) }, true, InNodes,
-			"members: name, address, state, weight, tags, keys, last start, engines"},
+			"Members, with name, address, state, weight, tags, keys, last start and engines"},
 		{tableRemoved, 4, func() any { return new(Removed) }, func(r any) []byte { return []byte(r.(*Removed).ID) }, true, 0,
-			"identities that may never come back"},
+			"IDs of removed nodes, which can never join again"},
 		{tableJoinTokens, 5, func() any { return new(JoinToken) }, func(r any) []byte { return []byte(r.(*JoinToken).ID) }, false, InJoinTokens,
-			"hashes, uses, expiry"},
+			"Join tokens: hash, uses and expiry"},
 		{tableTokens, 6, func() any { return new(Token) }, func(r any) []byte { return []byte(r.(*Token).ID) }, true, InTokens,
-			"API tokens: hash, role, expiry, what they are limited to"},
+			"API tokens: hash, role, expiry and scope"},
 		{tableDataKeys, 7, func() any { return new(DataKey) }, func(r any) []byte { return bigEndian(r.(*DataKey).ID) }, true, 0,
-			"the keys that seal secrets, wrapped for each server"},
+			"Keys that encrypt secrets, wrapped for each node"},
 		{tableSecrets, 8, func() any { return new(Secret) }, func(r any) []byte { return []byte(r.(*Secret).Name) }, true, 0,
-			"the CA's key, keys of cookies, secret settings and secrets of tasks, sealed"},
+			"The CA key, cookie keys, secret settings and task secrets, all encrypted"},
 		{tableTasks, 9, func() any { return new(Task) }, func(r any) []byte { return []byte(r.(*Task).Name) }, false, InTasks,
-			"what runs when, and where"},
+			"Task definitions"},
 		{tableOccurrences, 10, func() any { return new(Occurrence) }, func(r any) []byte { return occurrenceKey(r.(*Occurrence)) }, false, InOccurrences,
-			"due times and what became of them"},
+			"Task runs and their results"},
 		{tableDrains, 13, func() any { return new(Drain) }, func(r any) []byte { return []byte(r.(*Drain).ID) }, true, 0,
-			"what a draining node becomes when its last session has gone"},
+			"The state that a draining node enters after its last session"},
 		{tableAudit, 11, func() any { return new(Audit) }, nil, false, InAudit,
-			"what people and programs with tokens did"},
+			"Commands from people and from programs with tokens"},
 		{tableRules, 12, func() any { return new(Rule) }, func(r any) []byte { return []byte(r.(*Rule).Name) }, true, InRules,
-			"which engines documents may use, which nodes may run tasks"},
+			"Placement rules for documents and tasks"},
 		{tableUses, 14, func() any { return new(TokenUse) }, func(r any) []byte { return []byte(r.(*TokenUse).ID) }, false, 0,
-			"when and from where tokens were last used, to within some minutes"},
+			"Time and address of each API token's last use, accurate to a few minutes"},
 		{tableAuthority, 15, func() any { return new(Authority) }, func(any) []byte { return []byte(tableAuthority) }, true, InAuthority,
-			"one: how far a replacement of the CA is"},
+			"Progress of a CA replacement (one row)"},
 		{tableCredentials, 16, func() any { return new(Credential) }, func(r any) []byte { return []byte(r.(*Credential).ID) }, true, InAuthority,
-			"which certificate each node presents, and which CAs it trusts"},
+			"Each node's certificate and trusted CAs"},
 		{tableLicense, 17, func() any { return new(License) }, func(r any) []byte { return bigEndian(r.(*License).Number) }, true, InLicense,
-			"licenses; the latest is in force"},
+			"Licenses; the latest one is in effect"},
 		{tableTwins, 18, func() any { return new(LicenseTwin) }, func(r any) []byte { return []byte(r.(*LicenseTwin).Cluster) }, true, InLicense,
-			"other clusters that proved to have the same license"},
+			"Other clusters that have proved that they hold the same license"},
 		{tableSeatCount, 19, func() any { return new(SeatCount) }, func(any) []byte { return []byte(tableSeatCount) }, true, 0,
-			"one: how many seats are taken"},
+			"The number of seats taken (one row)"},
 		{tableAssignments, 20, func() any { return new(Assignment) }, func(r any) []byte { a := r.(*Assignment); return assignmentKey(a.Kind, a.User, a.Document) }, true, InSeats,
-			"seats that belong to users"},
+			"Seats assigned to users"},
 		{tableSeats, 21, func() any { return new(Seat) }, func(r any) []byte { id := r.(*Seat).Session; return id[:] }, false, InSeats,
-			"seats of open sessions"},
+			"Seats of open sessions"},
 		{tableHeldSeats, 22, func() any { return new(HeldSeat) }, func(r any) []byte { return r.(*HeldSeat).key() }, false, 0,
-			"seats of sessions that ended early, until they are free"},
+			"Seats of sessions that ended early, until they are free"},
 		{tablePasses, 23, func() any { return new(Pass) }, func(r any) []byte { return bigEndian(r.(*Pass).Created) }, false, 0,
-			"usage passes"},
+			"Consumed usage passes"},
 		{tableSeatLeases, 24, func() any { return new(SeatLease) }, func(r any) []byte { return []byte(r.(*SeatLease).Node) }, false, 0,
-			"seats that nodes may give out without asking"},
+			"Seats that nodes may hand out without a quorum"},
 		{tableClock, 25, func() any { return new(Clock) }, func(any) []byte { return []byte(tableClock) }, false, 0,
-			"one: how far the state's time has leapt"},
+			"How far the state's clock has jumped (one row)"},
 		{tableSeen, 26, func() any { return new(Acknowledgement) }, func(r any) []byte { return []byte(r.(*Acknowledgement).Warning) }, true, 0,
-			"who has seen which warning"},
+			"Acknowledged warnings"},
 		{tableKeyed, 27, func() any { return new(KeyedResult) }, func(r any) []byte { return bigEndian(r.(*KeyedResult).Number) }, false, 0,
-			"what became of commands with an `Idempotency-Key`"},
+			"Results of commands with an `Idempotency-Key`"},
 		{tableLibraries, 28, func() any { return new(Library) }, func(r any) []byte { return []byte(r.(*Library).Name) }, true, InLibraries,
-			"folders of files that nodes keep equal"},
+			"Replicated folders"},
 		{tableFiles, 29, func() any { return new(File) }, func(r any) []byte { f := r.(*File); return fileKey(f.Library, f.Path) }, false, InFiles,
-			"paths in them, each with its present version and up to five past ones"},
+			"Library files, each with its current version and up to five past ones"},
 		{tableCarriers, 30, func() any { return new(Carrier) }, func(r any) []byte { c := r.(*Carrier); return carrierKey(c.Library, c.Node) }, false, InLibraries,
-			"which nodes have a copy of a library, and how far it is"},
+			"The progress of each library replica"},
 		{tableStaged, 31, func() any { return new(Staged) }, func(r any) []byte { s := r.(*Staged); return stagedKey(s.Publication, s.Part) }, false, 0,
-			"changes of files whose bytes are on their way"},
+			"File changes whose content is still being replicated"},
 		{tableTaskFiles, 32, func() any { return new(TaskFiles) }, func(r any) []byte { return []byte(r.(*TaskFiles).Task) }, false, InTasks,
-			"which files of libraries tasks write, and what their runs published last"},
+			"Library files that tasks write, and what they last published"},
 		{tableApplications, 33, func() any { return new(Application) }, func(r any) []byte { return []byte(r.(*Application).Name) }, true, InApplications,
-			"web applications with hosts, engines and settings of their own"},
+			"Web applications, with their hosts, engines and settings"},
 		{tableProviders, 34, func() any { return new(Provider) }, func(r any) []byte { return []byte(r.(*Provider).Name) }, true, InSignIns,
-			"who signs users in"},
+			"Identity providers"},
 		{tableSignOuts, 35, func() any { return new(SignOuts) }, func(r any) []byte { return []byte(r.(*SignOuts).User) }, true, InSignIns,
-			"users who have signed out, or were signed out, for a week"},
+			"Sign-outs of users, kept for at least a week"},
 		{tableGrants, 36, func() any { return new(Grant) }, func(r any) []byte { return []byte(r.(*Grant).Name) }, true, InGrants,
-			"who may open which documents and paths of an application"},
+			"Who may open which documents and paths"},
 		{tableUsers, 44, func() any { return new(User) }, func(r any) []byte { return []byte(r.(*User).Name) }, true, InSignIns,
-			"the cluster's own users: groups, and hashes of their passwords"},
+			"Local users, with groups and password hashes"},
 		{tableUserTokens, 45, func() any { return new(UserToken) }, func(r any) []byte { return []byte(r.(*UserToken).ID) }, true, InSignIns,
-			"tokens by which programs come to an application in a user's name: hash, groups, expiry"},
+			"Tokens with which programs act for a user: hash, groups and expiry"},
 		{tableLogouts, 46, func() any { return new(Logout) }, func(r any) []byte { return bigEndian(r.(*Logout).Of) }, true, InSignIns,
-			"whom the provider has signed out, for a week"},
+			"Logouts reported by the identity provider, kept for at least a week"},
 		{tableEngines, 37, func() any { return new(EngineWish) }, func(r any) []byte { return []byte(r.(*EngineWish).ID) }, true, InNodes,
-			"engines that are drained or weighted by themselves"},
+			"Engines that are drained or weighted individually"},
 		{tableSilences, 38, func() any { return new(Silence) }, func(r any) []byte { return []byte(r.(*Silence).Warning) }, true, 0,
-			"warnings that nobody wants to hear of for now"},
+			"Silenced warnings"},
 		{tableAlarmTest, 39, func() any { return new(AlarmTest) }, func(any) []byte { return []byte(tableAlarmTest) }, false, 0,
-			"one: until when there is an alarm without a cause"},
+			"When the test alarm ends (one row)"},
 		{tableCatalogue, 40, func() any { return new(CatalogueEntry) }, func(r any) []byte { return []byte(r.(*CatalogueEntry).Document) }, false, InCatalogue,
-			"how the portal shows documents: title, text, category, picture"},
+			"Titles, descriptions, categories and images of documents in the portal"},
 		{tableSeatGroups, 41, func() any { return new(SeatGroup) }, func(r any) []byte { return []byte(r.(*SeatGroup).Group) }, false, InLicense,
-			"groups whose members get named seats"},
+			"Groups whose members get named seats"},
 	}
 }
 
-// rowKeys are the tables' key functions, and tableSets what readers wait for; both made once.
+// rowKeys and tableSets map a table's name to its key function and to its Tables bit.
 var rowKeys, tableSets = func() (map[string]func(any) []byte, map[string]Tables) {
 	keys, sets := map[string]func(any) []byte{}, map[string]Tables{}
 	for _, t := range tables() {
@@ -255,12 +254,12 @@ func schema() *memdb.DBSchema {
 	return s
 }
 
-// keyIndex indexes rows by a function. Look-ups give the key itself: a string, a
-// number (big endian), or bytes; a look-up by prefix gives the beginning of it.
+// keyIndex indexes rows by a key function. A lookup passes the key, or a prefix of it, as a string, a uint64 (encoded big-endian)
+// or bytes.
 type keyIndex struct{ key func(row any) ([]byte, bool) }
 
-// Every key ends in a zero byte, so that no key is the beginning of another;
-// names cannot hold one. Fixed-width numbers need none, but it does no harm.
+// terminated appends a zero byte to a key, so that no key is a prefix of another. Names cannot contain zero bytes. Fixed-width
+// numbers do not need the terminator, but it does no harm.
 func terminated(b []byte) []byte { return append(b[:len(b):len(b)], 0) }
 
 // FromObject implements memdb.SingleIndexer.
@@ -296,7 +295,7 @@ func keyOf(args []any) ([]byte, error) {
 	return nil, fmt.Errorf("look-up by %T", args[0])
 }
 
-// upstreamIndex indexes a task by each of those whose ends start it.
+// upstreamIndex indexes a task under each of its upstream tasks.
 type upstreamIndex struct{ keyIndex }
 
 // FromObject implements memdb.MultiIndexer.
@@ -316,8 +315,7 @@ func dueKey(task string, due Stamp) []byte {
 	return binary.BigEndian.AppendUint64(append([]byte(task), 0), uint64(due))
 }
 
-// get returns the row with the key, or nil. A look-up of a table or index that
-// does not exist is a defect of this package and panics.
+// get returns the row with the given key, or nil. It panics if the table does not exist, which is a bug in this package.
 func get[T any](txn *memdb.Txn, table string, key any) T {
 	var zero T
 	raw, err := txn.First(table, indexID, key)
@@ -330,8 +328,7 @@ func get[T any](txn *memdb.Txn, table string, key any) T {
 	return raw.(T)
 }
 
-// each goes through a table in the order of its keys. The table must not be
-// changed meanwhile: use all for that.
+// each iterates over a table in key order. The table must not change during the iteration; use all in that case.
 func each[T any](txn *memdb.Txn, table string) iter.Seq[T] {
 	return scan[T](txn, table, indexID+"_prefix", []byte(nil))
 }
@@ -350,7 +347,7 @@ func scan[T any](txn *memdb.Txn, table, index string, key any) iter.Seq[T] {
 	}
 }
 
-// all is each, collected.
+// all returns the rows of a table in key order.
 func all[T any](txn *memdb.Txn, table string) []T {
 	var out []T
 	for r := range each[T](txn, table) {
@@ -387,12 +384,12 @@ func first[T any](n int, seq iter.Seq[T]) []T {
 	return out
 }
 
-// occurrencesOf are a task's occurrences, earliest due first.
+// occurrencesOf returns a task's occurrences, sorted by due time.
 func occurrencesOf(txn *memdb.Txn, task string) []*Occurrence {
 	return collect(scan[*Occurrence](txn, tableOccurrences, indexID+"_prefix", append([]byte(task), 0)))
 }
 
-// openOf are a task's occurrences that are not terminal, earliest due first.
+// openOf returns a task's unfinished occurrences, sorted by due time.
 func openOf(txn *memdb.Txn, task string) []*Occurrence {
 	return collect(scan[*Occurrence](txn, tableOccurrences, indexOpen+"_prefix", append([]byte(task), 0)))
 }

@@ -8,38 +8,36 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The rules of seats are those of the client access licenses of QlikView and the passes of Qlik
-// Sense:
+// Seats follow the rules of QlikView's client access licenses and Qlik Sense's access passes:
 //
-//	named      bound to a user, for any number of sessions from one machine at a time. Taken from
-//	           the user it is free at once, or 24 h later if it was used in the 24 h before
-//	document   bound to a user and a document. Taken away it is free 7 days later
-//	session    held for as long as the session lasts, and 15 minutes at least. Who comes again in
-//	           that time takes the same one
-//	usage      a pass for one session, for an hour; whoever stays takes another. It is back after
-//	           28 days
-//	tokens     a named seat (free 7 days after it was used last, once it was taken away) or ten passes
-//	           each. A user's pass is for all sessions that he begins in its hour
+//	named      Assigned to a user, for any number of sessions from one machine at a time. When released, it is
+//	           free immediately, or after 24 hours if it was used in the previous 24 hours.
+//	document   Assigned to a user for one document. When released, it is free after 7 days.
+//	session    Held for the duration of a session, and for at least 15 minutes. A client that returns within
+//	           those 15 minutes reuses the seat.
+//	usage      A pass that covers one session for an hour. A longer session takes another pass. A pass
+//	           becomes available again after 28 days.
+//	tokens     Each buys ten passes or one named seat. When released, that seat is free 7 days after its last
+//	           use. A pass covers all sessions that its user starts within its hour.
 //
-// Where they say nothing:
+// Where those products specify nothing, usher applies these rules:
 //
-//   - A user sits on a seat of his own, if it is for the document, before he gets a new one. One whose
-//     named seat is in use on another machine is refused, whatever else is free.
-//   - A seat that nobody has used is free at once when it is taken away. A session that never began
-//     has used nothing.
-//   - A seat that was taken away and is not free yet goes back to its user when he comes, where
-//     license.assign would give him a new one, or when it is assigned to him again.
-//   - With tokens in the license all named seats are free after 7 days: which of them a token pays for
-//     is not written down.
-//   - The seats of a document that was deleted are free with their last session, and take no new one.
-//   - The next pass may be taken a minute before the last one is over, and lasts from then on.
-//   - A session on a usage pass stays without the next one once no session needs a seat any more.
-//   - While nothing in the license is valid nobody gets a seat, not even who has one. Sessions go on.
+//   - A user's existing seat is used before a new one, if it covers the document. A user whose named seat is in use on
+//     another machine is rejected, even if other seats are free.
+//   - A seat that was never used is free as soon as it is released. A session that never reached an engine is not a use.
+//   - A released seat that is not yet free returns to its user if it is assigned to them again, or if they open a
+//     session and license.assign would give them a new seat.
+//   - If the license has tokens, the 7 days apply to all named seats, because the state does not record which seats
+//     tokens pay for.
+//   - The seats of a deleted document accept no new sessions, and are free when their last session ends.
+//   - The next pass can be taken one minute before the current one expires. Its hour starts when it is taken.
+//   - If sessions no longer need seats, a session on a usage pass continues without another pass.
+//   - While no part of the license is valid, all new sessions are rejected, even for users who have a seat. Open
+//     sessions continue.
 //
-// Below feature level 6 a token's named seat is free 7 days after it was taken away, and each session takes a
-// pass.
+// Below feature level 6, a named seat paid for by a token is free 7 days after its release, and each session takes its own pass.
 //
-// Package seatoracle says the same in another way, and a test compares them.
+// Package seatoracle implements the same rules independently, and a test compares the two.
 const (
 	namedUsedWithin    = 24 * time.Hour
 	namedQuarantine    = 24 * time.Hour
@@ -48,39 +46,39 @@ const (
 	sessionMinimum     = 15 * time.Minute
 	passWindow         = 28 * 24 * time.Hour
 
-	// PassLife is how long a usage pass lets a session last.
+	// PassLife is how long a usage pass is valid.
 	PassLife = time.Hour
 	// passEarly is how long before the end of its pass a session may take the next one.
 	passEarly = time.Minute
 )
 
-// Bounds of seats.
+// Limits on seats.
 const (
-	// MaxAssignmentSessions is how many sessions a user has on one named or document seat.
+	// MaxAssignmentSessions is the maximum number of sessions on one named or document seat.
 	MaxAssignmentSessions = 1_000
 	maxUserBytes          = 512
-	maxLicenses           = 50 // kept, with those before
+	maxLicenses           = 50 // license rows kept, including past licenses
 )
 
-// SessionID is the ID of a user's session, as the doors draw it.
+// SessionID is the ID that a door generates for a user's session.
 type SessionID [16]byte
 
-// Seat is that of an open session.
+// Seat is the seat of an open session.
 type Seat struct {
 	Meta
 	Session  SessionID
 	Kind     SeatKind
 	Node     peer.ID // owner of the session
 	Engine   string
-	User     string // "" when nobody is known
+	User     string // empty if the user is anonymous
 	Document string
 	Machine  string // the user's address
-	Since    Stamp  // when the seat was taken; with Again by an earlier session
+	Since    Stamp  // when the seat was taken; if Again is set, an earlier session took it
 	Again    bool
-	Pass     uint64 // the last pass of a usage seat
+	Pass     uint64 // for a usage seat, the key of its latest pass
 }
 
-// client tells who holds a seat of kind session.
+// client identifies the holder of a session seat: the user, or the machine if the user is anonymous.
 func (s *Seat) client() string { return clientOf(s.User, s.Machine) }
 
 func clientOf(user, machine string) string {
@@ -90,20 +88,20 @@ func clientOf(user, machine string) string {
 	return "m\x00" + machine
 }
 
-// Assignment is a seat that is bound to a user: named, or for one document.
+// Assignment is a named or document seat that is assigned to a user.
 type Assignment struct {
 	Meta
 	Kind     SeatKind
 	User     string
-	Document string // "" of a named one
-	By       string // actor that gave it; "" when the user came and took it
+	Document string // empty for a named seat
+	By       string // the actor that assigned it; empty if assigned automatically
 	Since    Stamp
-	Machine  string // from where it was used last
-	Open     int    // sessions on it
-	Used     Stamp  // when the last of them ended; 0: not yet
-	Released Stamp  // taken from the user; 0: is not
-	Free     Stamp  // when somebody else may have it; 0 unless it was released and no session is left
-	Gone     bool   // its document was deleted: it is free with the last session
+	Machine  string // the address from which it was last used
+	Open     int    // number of open sessions
+	Used     Stamp  // when a session last ended; 0 if none has
+	Released Stamp  // when it was taken away from the user; 0 if it was not
+	Free     Stamp  // when other users can have it; 0 until it is released and has no sessions
+	Gone     bool   // the document was deleted, so the seat is free when its last session ends
 }
 
 // HeldSeat is a session seat whose session ended before its 15 minutes were over.
@@ -115,7 +113,7 @@ type HeldSeat struct {
 	Session SessionID
 }
 
-// Pass is a usage seat that was taken, for as long as it counts.
+// Pass is a consumed usage pass. The row exists for as long as the pass counts against the license.
 type Pass struct {
 	Meta     // Created is its key
 	At       Stamp
@@ -124,10 +122,10 @@ type Pass struct {
 	Document string
 }
 
-// Free is when the pass is back.
+// Free returns when the pass becomes available again.
 func (p *Pass) Free() Stamp { return p.At.Add(passWindow) }
 
-// SeatLease are seats that a node keeps to give them out while it reaches no majority.
+// SeatLease reserves seats that a node may hand out while it cannot reach a quorum.
 type SeatLease struct {
 	Meta
 	Node    peer.ID
@@ -136,15 +134,15 @@ type SeatLease struct {
 	Until   Stamp
 }
 
-// SeatCount is the one row that counts what is taken.
+// SeatCount is the singleton row that counts the seats that are taken.
 type SeatCount struct {
 	Meta
-	Named, Document, Session, Usage int // held, released and returning ones included
+	Named, Document, Session, Usage int // including held, released and quarantined seats
 	LeasedSession, LeasedUsage      int
-	LeaseEnds                       Stamp // no lease ends before
+	LeaseEnds                       Stamp // no lease expires before this time
 }
 
-// Of is the number of a kind, without what is leased.
+// Of returns the number of taken seats of a kind, excluding leased ones.
 func (c *SeatCount) Of(k SeatKind) int {
 	switch k {
 	case SeatNamed:
@@ -172,7 +170,7 @@ func (c *SeatCount) add(k SeatKind, n int) {
 	}
 }
 
-// quarantine is how long a seat that was released and is not in use stays with its user.
+// quarantine returns how long a released seat without sessions stays reserved for its user.
 func (a *Assignment) quarantine(tokens, fromUse bool, now Stamp) time.Duration {
 	switch {
 	case a.Used == 0 || a.Gone:
@@ -189,8 +187,8 @@ func (a *Assignment) quarantine(tokens, fromUse bool, now Stamp) time.Duration {
 	return 0
 }
 
-// key has the revision, because a session may leave twice at one time: a clock that was set back
-// stands still.
+// key includes the revision, because a session can leave its seat twice at the same timestamp: the state's time stands still after
+// the leader's clock is set back.
 func (h *HeldSeat) key() []byte {
 	return slices.Concat(bigEndian(uint64(h.Free)), bigEndian(h.Created), h.Session[:])
 }
@@ -199,37 +197,36 @@ func assignmentKey(k SeatKind, user, document string) []byte {
 	return []byte(string(k) + "\x00" + user + "\x00" + document)
 }
 
-// Seat is that of a session, or nil.
+// Seat returns a session's seat, or nil.
 func (v View) Seat(id SessionID) *Seat { return get[*Seat](v.txn, tableSeats, id[:]) }
 
-// Seats are those of all sessions, in the order of their IDs.
+// Seats iterates over the seats of all sessions, sorted by session ID.
 func (v View) Seats() iter.Seq[*Seat] { return each[*Seat](v.txn, tableSeats) }
 
-// Assignments are the named and document seats that are bound to users, by kind and user. Some may
-// have come back by now: see Assignment.Free.
+// Assignments iterates over the assigned named and document seats, sorted by kind and user. Some may already be free; see
+// Assignment.Free.
 func (v View) Assignments() iter.Seq[*Assignment] { return each[*Assignment](v.txn, tableAssignments) }
 
-// Assignment is a user's named seat, or the one for a document; nil when there is none.
+// Assignment returns a user's named seat or document seat, or nil.
 func (v View) Assignment(k SeatKind, user, document string) *Assignment {
 	return get[*Assignment](v.txn, tableAssignments, assignmentKey(k, user, document))
 }
 
-// Passes are the usage passes that were taken, the oldest first.
+// Passes iterates over the consumed usage passes, oldest first.
 func (v View) Passes() iter.Seq[*Pass] { return each[*Pass](v.txn, tablePasses) }
 
-// HeldSeats are session seats whose session ended early, by when they come back.
+// HeldSeats iterates over the session seats whose sessions ended early, in the order in which they become free.
 func (v View) HeldSeats() iter.Seq[*HeldSeat] { return each[*HeldSeat](v.txn, tableHeldSeats) }
 
-// SeatLease are the seats that a node keeps, or nil.
+// SeatLease returns a node's lease, or nil.
 func (v View) SeatLease(id peer.ID) *SeatLease {
 	return get[*SeatLease](v.txn, tableSeatLeases, string(id))
 }
 
-// SeatCount counts the seats that are taken at a moment, or at the view's when that is later.
+// SeatCount counts the seats that are taken at now, or at the view's time if that is later.
 func (v View) SeatCount(now Stamp) SeatCount { return seatAllocatorAt(v.txn, max(now, v.now)).count }
 
-// SeatRoom is how many more seats of a kind may be taken at a moment; negative when a license became
-// smaller.
+// SeatRoom returns how many more seats of a kind can be taken at now. It can be negative after the license was reduced.
 func (v View) SeatRoom(k SeatKind, now Stamp) int {
 	s := seatAllocatorAt(v.txn, max(now, v.now))
 	return s.owned.room(k, &s.count)
@@ -246,7 +243,7 @@ func (v View) HasSeat(user, document string, now Stamp) bool {
 	return false
 }
 
-// PassEnds reports whether a seat is by a usage pass that ends within six seconds, or has ended.
+// PassEnds reports whether s is a usage seat whose pass has expired or expires within six seconds.
 func (v View) PassEnds(s *Seat, now Stamp) bool {
 	if s.Kind != SeatUsage {
 		return false

@@ -11,28 +11,28 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// SeatRequest is a session that wants a seat.
+// SeatRequest describes a session that needs a seat.
 type SeatRequest struct {
-	Node     peer.ID // whose engine it is for
-	User     string  // "" when nobody is known
+	Node     peer.ID // the node of the session's engine
+	User     string  // empty if the user is anonymous
 	Document string  // "" when the request named none
 	Machine  string  // the user's address
 }
 
-// SeatRefusal says why a session gets no seat, in words for its user.
+// SeatRefusal explains to a user why their session gets no seat.
 type SeatRefusal struct {
 	Text string
-	Free Stamp // when a seat may be free at the latest that is known; 0: that is not known
+	Free Stamp // the next known time at which a seat becomes free; 0 if unknown
 }
 
-// seatAllocator decides which seat a session gets. It changes nothing: commands store what it decided,
-// and doors ask it beforehand (View.SeatFor).
+// seatAllocator decides which seat a session gets, without changing the state. Commands store its decisions, and doors query it in
+// advance through View.SeatFor.
 type seatAllocator struct {
 	txn     *memdb.Txn
 	now     Stamp
 	license *License
 	owned   Owned
-	count   SeatCount // without what has expired
+	count   SeatCount // excluding expired rows
 }
 
 func seatAllocatorAt(txn *memdb.Txn, now Stamp) *seatAllocator {
@@ -49,7 +49,7 @@ func seatAllocatorAt(txn *memdb.Txn, now Stamp) *seatAllocator {
 	return s
 }
 
-// expiredSeats are the rows whose time is over: held seats, passes, assignments and leases.
+// expiredSeats iterates over the expired held seats, passes, assignments and leases.
 func expiredSeats(txn *memdb.Txn, now, leases Stamp) iter.Seq[any] {
 	return func(yield func(any) bool) {
 		for h := range each[*HeldSeat](txn, tableHeldSeats) {
@@ -95,14 +95,14 @@ func (c *SeatCount) forget(row any) {
 
 // choice is the seat that a session gets.
 type choice struct {
-	kind   SeatKind    // "": none is needed
-	holder *Assignment // of a named or document seat; nil: a new one
-	held   *HeldSeat   // of a session seat that the client takes again
-	leased bool        // the node had it
-	pass   *Pass       // that the user has already
+	kind   SeatKind    // empty if no seat is needed
+	holder *Assignment // the existing named or document seat; nil for a new one
+	held   *HeldSeat   // the session seat that the client reuses
+	leased bool        // the seat comes from the node's lease
+	pass   *Pass       // the user's existing usage pass
 }
 
-// choose finds a seat in the order of formats: named, document, session, usage.
+// choose finds a seat, trying the kinds in this order: named, document, session, usage.
 func (s *seatAllocator) choose(q SeatRequest) (choice, *SeatRefusal) {
 	if why := s.closed(); why != nil {
 		return choice{}, why
@@ -139,10 +139,10 @@ func (s *seatAllocator) choose(q SeatRequest) (choice, *SeatRefusal) {
 	return choice{}, s.allTaken(q)
 }
 
-// needed reports whether sessions need seats at all, where they may open.
+// needed reports whether the license limits seats.
 func (s *seatAllocator) needed() bool { return s.license != nil && s.owned.Seats }
 
-// closed says why no session opens now, whatever is free.
+// closed returns why no session can open now even if seats are free, or nil.
 func (s *seatAllocator) closed() *SeatRefusal {
 	if why := s.invalid(); why != nil {
 		return why
@@ -153,7 +153,7 @@ func (s *seatAllocator) closed() *SeatRefusal {
 	return nil
 }
 
-// invalid says why the license grants nothing now, not even to sessions that are open.
+// invalid returns why the license grants nothing now, not even renewals for open sessions, or nil.
 func (s *seatAllocator) invalid() *SeatRefusal {
 	if s.license == nil {
 		if settingText(s.txn, "license.required") == "true" {
@@ -188,7 +188,7 @@ func (s *seatAllocator) chooseAssigned(q SeatRequest) (choice, *SeatRefusal) {
 	}
 	for _, may := range []struct {
 		kind SeatKind
-		old  *Assignment // released a while ago: it is still with the user
+		old  *Assignment // a released seat that is still reserved for the user
 	}{{SeatNamed, named}, {SeatDocument, document}} {
 		switch {
 		case !s.assigns(may.kind, q) || may.old != nil && may.old.Gone:
@@ -207,7 +207,7 @@ func (s *seatAllocator) assigns(k SeatKind, q SeatRequest) bool {
 	return q.User != "" && (k == SeatNamed || q.Document != "") && (setting == "both" || setting == string(k))
 }
 
-// useAssignment is the choice of a seat that the user has, unless its rules forbid another session.
+// useAssignment chooses the user's existing seat, unless its rules forbid another session.
 func (s *seatAllocator) useAssignment(a *Assignment, q SeatRequest) (choice, *SeatRefusal) {
 	switch {
 	case a.Open >= MaxAssignmentSessions:
@@ -218,7 +218,7 @@ func (s *seatAllocator) useAssignment(a *Assignment, q SeatRequest) (choice, *Se
 	return choice{kind: a.Kind, holder: a}, nil
 }
 
-// assignment is a seat that is the user's; one whose time is over is not.
+// assignment returns the user's seat, or nil if there is none or its quarantine has ended.
 func (s *seatAllocator) assignment(k SeatKind, user, document string) *Assignment {
 	a := get[*Assignment](s.txn, tableAssignments, assignmentKey(k, user, document))
 	if a == nil || a.Free != 0 && a.Free <= s.now {
@@ -236,8 +236,8 @@ func (s *seatAllocator) heldBy(client string) *HeldSeat {
 	return nil
 }
 
-// passOf is a pass that the user has for more than a while yet, where one is for all sessions that begin in its hour:
-// where tokens pay for it.
+// passOf returns a usage pass of the user with more than left remaining, or nil. A user's sessions share a pass only if the license
+// has tokens.
 func (s *seatAllocator) passOf(user string, left time.Duration) *Pass {
 	c := get[*Cluster](s.txn, tableCluster, "cluster")
 	if user == "" || s.owned.Tokens == 0 || c == nil || c.FeatureLevel < levelClock {
@@ -245,12 +245,12 @@ func (s *seatAllocator) passOf(user string, left time.Duration) *Pass {
 	}
 	it, err := s.txn.GetReverse(tablePasses, indexID+"_prefix", []byte(nil))
 	if err != nil {
-		panic(err) // a defect of the schema
+		panic(err) // only a bug in the schema can cause this
 	}
 	for raw := it.Next(); raw != nil; raw = it.Next() {
 		p := raw.(*Pass)
 		if p.At.Add(PassLife-left) <= s.now {
-			return nil // those before are older
+			return nil // the remaining passes are even older
 		}
 		if p.User == user {
 			return p
@@ -259,7 +259,7 @@ func (s *seatAllocator) passOf(user string, left time.Duration) *Pass {
 	return nil
 }
 
-// allTaken is the refusal when no seat is free. It lists only seats that the user could have.
+// allTaken returns the rejection for when no seat is free. It lists only the kinds of seats that the user is eligible for.
 func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	var taken []string
 	forMembers := q.User != "" && s.owned.Named > 0 && !s.assigns(SeatNamed, q) && count(s.txn, tableSeatGroups) > 0 && s.owned.room(SeatNamed, &s.count) > 0
@@ -278,7 +278,7 @@ func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 		return &SeatRefusal{Text: "The seats of the license that are free are for members of certain groups. If you have joined one just now, sign out and in again."}
 	case s.owned.Named+s.owned.Document > 0:
 		return &SeatRefusal{Text: "The license of this cluster has seats only for users who have signed in. Sign in first."}
-	default: // what is valid counts something else
+	default: // none of the currently valid terms grants seats
 		return &SeatRefusal{Text: "The license of this cluster has no seats now."}
 	}
 	r := &SeatRefusal{Text: "All seats of the license that you could have are taken: " + strings.Join(taken, ", ") + ".", Free: s.nextFree(q)}
@@ -293,7 +293,7 @@ func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	return r
 }
 
-// nextFree is when the next seat that the user could have comes back by itself; 0 when that is not known.
+// nextFree returns when the next seat that the user is eligible for becomes free automatically, or 0 if unknown.
 func (s *seatAllocator) nextFree(q SeatRequest) Stamp {
 	var next Stamp
 	sooner := func(at Stamp) {
@@ -323,7 +323,7 @@ func (s *seatAllocator) nextFree(q SeatRequest) Stamp {
 	return next
 }
 
-// soon says when something is, for people whose time zone nobody knows.
+// soon formats a future time relative to now, such as "in 3 hours", because the user's time zone is unknown.
 func soon(at, now Stamp) string {
 	d := time.Duration(at - now)
 	for _, unit := range []struct {
@@ -337,19 +337,19 @@ func soon(at, now Stamp) string {
 	return "in a minute"
 }
 
-// SeatFor says whether a session would get a seat, for all that this view knows: kind is empty when
-// it needs none. It takes none. now may be later than the view.
+// SeatFor predicts from this view which kind of seat a session would get, without taking it. kind is empty if no seat is needed.
+// now may be later than the view's time.
 func (v View) SeatFor(q SeatRequest, now Stamp) (kind SeatKind, why *SeatRefusal) {
 	c, why := seatAllocatorAt(v.txn, max(now, v.now)).choose(q)
 	return c.kind, why
 }
 
-// SeatsClosed says why no session opens, whatever is free; nil when some may.
+// SeatsClosed returns why no session can open even if seats are free, or nil.
 func (v View) SeatsClosed(now Stamp) *SeatRefusal {
 	return seatAllocatorAt(v.txn, max(now, v.now)).closed()
 }
 
-// NewcomersRefused says why nobody who has no seat would get one now; "" when somebody may.
+// NewcomersRefused returns why every user without a seat would be rejected now, or "" if some could get a seat.
 func (v View) NewcomersRefused(now Stamp) string {
 	s := seatAllocatorAt(v.txn, max(now, v.now))
 	if why := s.closed(); why != nil {
@@ -364,14 +364,14 @@ func (v View) NewcomersRefused(now Stamp) string {
 		}
 	}
 	if v.Text("user.source") == "none" {
-		return "the seats of the license that are left are for known users, and the doors know none (user.source)"
+		return "the remaining license seats require identified users, but user.source is none"
 	}
 	for _, k := range []SeatKind{SeatNamed, SeatDocument} {
 		if assigns := v.Text("license.assign"); s.owned.room(k, &s.count) > 0 && (assigns == "both" || assigns == string(k)) {
 			return ""
 		}
 	}
-	return "no seat of the license is free"
+	return "all license seats are taken"
 }
 
 // SeatsLimited reports whether sessions need seats.

@@ -2,27 +2,27 @@ package fsm
 
 import "strings"
 
-// Bounds of groups that bring seats.
+// Limits on seat groups.
 const (
 	MaxSeatGroups = 256
-	maxGroupBytes = 512 // as many as a distinguished name needs
+	maxGroupBytes = 512 // enough for an LDAP distinguished name
 )
 
-// byGroup begins Assignment.By of a seat that a group has brought. No actor's text begins so.
+// byGroup is the prefix of Assignment.By for a seat assigned through a group. Actor.String never starts with it.
 const byGroup = "group:"
 
 // SeatGroup is a group whose members get named seats as they sign in.
 type SeatGroup struct {
 	Meta
-	Group string // as agents compare groups
-	By    string // actor
+	Group string // in the normalized form in which agents compare group names
+	By    string // the actor that wrote the row
 	At    Stamp
 }
 
-// SeatGroups are all of them, sorted by name.
+// SeatGroups returns all seat groups, sorted by name.
 func (v View) SeatGroups() []*SeatGroup { return all[*SeatGroup](v.txn, tableSeatGroups) }
 
-// Group is the group that has brought the seat, "" for none.
+// Group returns the group through which the seat was assigned, or "".
 func (a *Assignment) Group() string {
 	group, ok := strings.CutPrefix(a.By, byGroup)
 	if !ok {
@@ -31,12 +31,13 @@ func (a *Assignment) Group() string {
 	return group
 }
 
-// SeatChange is the command that a user's groups call for, nil for none. in gets groups as agents compare them.
+// SeatChange returns the command that brings a user's named seat in line with their groups, or nil if no change is needed. in
+// reports whether the user is in a group, given its normalized name.
 func (v View) SeatChange(user string, in func(group string) bool) *SeatMember {
 	a, now := v.Assignment(SeatNamed, user, ""), ""
 	if a != nil && a.Released == 0 {
 		if now = a.Group(); now == "" && a.By != "" {
-			return nil // an operator has given it
+			return nil // an operator assigned the seat
 		}
 	}
 	c := &SeatMember{User: user}
@@ -55,8 +56,8 @@ func (v View) SeatChange(user string, in func(group string) bool) *SeatMember {
 	return c
 }
 
-// SeatOnOpening is SeatChange for a member who opens a session by what was known at the last sign-in: it only gives, and only what
-// seems to be free.
+// SeatOnOpening is like SeatChange, for a user who opens a session with the groups from their last sign-in. It never releases a
+// seat, and assigns one only if one appears to be free.
 func (v View) SeatOnOpening(user string, in func(group string) bool, now Stamp) *SeatMember {
 	a := v.Assignment(SeatNamed, user, "")
 	if a != nil && a.Released == 0 {

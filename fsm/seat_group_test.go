@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// memberTest is a cluster with two named seats, and groups that bring them.
+// memberTest is a cluster with two named seats and some seat groups.
 type memberTest struct{ *replica }
 
 func newMemberTest(t *testing.T, groups ...string) *memberTest {
@@ -34,7 +34,7 @@ func (m *memberTest) signIn(user string, groups ...string) {
 	}
 }
 
-// has checks who gave a user's seat; "" for no seat.
+// has checks who assigned a user's seat. An empty by expects no seat.
 func (m *memberTest) has(user, by string) {
 	m.t.Helper()
 	a := m.f.View().Assignment(SeatNamed, user, "")
@@ -43,7 +43,8 @@ func (m *memberTest) has(user, by string) {
 	}
 }
 
-// TestSeatsOfGroups: a member gets a seat, and loses it with the group; what an operator has given stays.
+// TestSeatsOfGroups checks that a user gains and loses a seat with group membership, and that an operator's assignment is
+// unaffected.
 func TestSeatsOfGroups(t *testing.T) {
 	m := newMemberTest(t, "finance", "board")
 	m.signIn("ada", "sales", "finance")
@@ -72,7 +73,7 @@ func TestSeatsOfGroups(t *testing.T) {
 	m.counts()
 }
 
-// TestSeatOnOpening gives a member what is free, and leaves alone what there is.
+// TestSeatOnOpening checks that a member gets a free seat and that existing seats are unchanged.
 func TestSeatOnOpening(t *testing.T) {
 	m := newMemberTest(t, "finance")
 	asks := func(user string, member bool) bool {
@@ -95,7 +96,7 @@ func TestSeatOnOpening(t *testing.T) {
 	}
 }
 
-// TestSeatOfAMemberInUse: who leaves the group keeps the seat while a session is on it, and it is free a day later.
+// TestSeatOfAMemberInUse checks that a user who leaves the group keeps the seat during a session, and that it is free a day later.
 func TestSeatOfAMemberInUse(t *testing.T) {
 	m := newMemberTest(t, "finance")
 	m.must(&SetSetting{Key: "license.assign", Value: "none"})

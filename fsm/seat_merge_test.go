@@ -8,8 +8,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// TestMergeSeats: seats of one user and document, which were known by several names, are one, and what sessions
-// sit on goes on.
+// TestMergeSeats checks that seats held under different spellings of a user and document are merged, and that their sessions
+// continue.
 func TestMergeSeats(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatDocument, Count: 3}, Term{Kind: SeatSession, Count: 2})
@@ -47,7 +47,7 @@ func TestMergeSeats(t *testing.T) {
 	r.refused(CodeInvalid, &MergeSeats{Users: []Pair{{"ada", ""}}})
 }
 
-// TestSeatsThatChangeNames: names may take each other's places.
+// TestSeatsThatChangeNames checks that one seat's new name can be another seat's old name.
 func TestSeatsThatChangeNames(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 3})
@@ -84,7 +84,7 @@ func TestOneSeatForTwo(t *testing.T) {
 		for _, got := range []Assignment{c.a.with(c.b), c.b.with(c.a)} {
 			want := c.want
 			if c.a.Open > 0 && c.b.Open > 0 {
-				want.Machine = got.Machine // either
+				want.Machine = got.Machine // either machine is acceptable
 			}
 			if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Assignment{}, "Meta")); diff != "" {
 				t.Errorf("%s (-want +got):\n%s", name, diff)

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// license puts one in force.
+// license applies a license with the given terms.
 func (r *replica) license(terms ...Term) {
 	r.t.Helper()
 	r.must(&ApplyLicense{Text: "synthetic", Terms: terms, KeyID: 1, Sealed: []byte("s")})
@@ -28,7 +28,7 @@ func take(session int, user, document string) *TakeSeat {
 	return &TakeSeat{Session: sessionID(session), Node: nodeID(1), Engine: "builtin", User: user, Document: document, Machine: "10.0.0.9"}
 }
 
-// sits asks for a seat for a session, which must get one of that kind; "" for none.
+// sits requests a seat for a session and checks its kind. An empty want expects no seat.
 func (r *replica) sits(want SeatKind, session int, user, document string) {
 	r.t.Helper()
 	res := r.do(take(session, user, document))
@@ -51,7 +51,7 @@ func (r *replica) leaves(sessions ...int) {
 	r.counts()
 }
 
-// counts compares the row that counts with what there is.
+// counts checks the SeatCount row against the actual rows.
 func (r *replica) counts() {
 	r.t.Helper()
 	v := r.f.View()
@@ -122,7 +122,7 @@ func TestNamedSeat(t *testing.T) {
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ben"})
 	r.sits(SeatNamed, 4, "cat", "")
 
-	r.must(&ReleaseSeat{Kind: SeatNamed, User: "cat"}) // in use: its quarantine begins with the end of that
+	r.must(&ReleaseSeat{Kind: SeatNamed, User: "cat"}) // in use, so its quarantine starts when the session ends
 	r.refused(CodeState, &ReleaseSeat{Kind: SeatNamed, User: "cat"})
 	r.after(48 * time.Hour)
 	r.sits("", 5, "ann", "")
@@ -168,7 +168,7 @@ func TestSessionSeat(t *testing.T) {
 	r.after(time.Minute)
 	r.leaves(1)
 	r.sits("", 2, "ben", "")
-	r.sits(SeatSession, 3, "ann", "") // the same one
+	r.sits(SeatSession, 3, "ann", "") // reuses the same seat
 	r.leaves(3)
 	r.after(14*time.Minute - 1)
 	r.sits("", 2, "ben", "")
@@ -182,8 +182,8 @@ func TestSessionSeat(t *testing.T) {
 	r.sits(SeatSession, 5, "ben", "")
 }
 
-// TestSessionSeatsAtOneTime holds that two seats which come back at one time, and were left by one
-// session, are two.
+// TestSessionSeatsAtOneTime checks that two held seats stay distinct if they have the same session ID and become free at the same
+// time.
 func TestSessionSeatsAtOneTime(t *testing.T) {
 	for _, c := range []struct{ name, first, second string }{
 		{"somebody signs in", "", "ann"},
@@ -228,8 +228,7 @@ func TestUsagePass(t *testing.T) {
 	r.sits("", 3, "cat", "")
 }
 
-// TestPassOfALicenseThatIsGone holds that a session stays without its next pass where none needs a seat
-// any more.
+// TestPassOfALicenseThatIsGone checks that a session continues without a new usage pass once seats are no longer required.
 func TestPassOfALicenseThatIsGone(t *testing.T) {
 	for name, next := range map[string]*ApplyLicense{
 		"removed": {}, "counts no seats": {Text: "synthetic", Terms: []Term{{Kind: CountNodes, Count: 1}}, KeyID: 1, Sealed: []byte("s")},
@@ -264,7 +263,7 @@ func TestTokens(t *testing.T) {
 	r.sits(SeatUsage, 30, "", "")
 }
 
-// TestPassesOfTokens holds the rules of Qlik Sense for what tokens pay for, from feature level 6 on.
+// TestPassesOfTokens checks Qlik Sense's rules for seats and passes paid with license tokens, from feature level 6 on.
 func TestPassesOfTokens(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(6)
@@ -294,13 +293,13 @@ func TestPassesOfTokens(t *testing.T) {
 	r.after(time.Minute) // his hour is over
 	r.sits(SeatUsage, 5, "ben", "")
 	taken(3)
-	r.must(&RenewPass{Session: sessionID(3), Node: nodeID(1)}) // has that one, too
+	r.must(&RenewPass{Session: sessionID(3), Node: nodeID(1)}) // shares the new pass
 	taken(3)
 	r.must(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(5)}, Unused: true})
-	taken(3) // session 3 is on it
+	taken(3) // session 3 still uses the pass
 }
 
-// TestUnusedSeat holds that a session which never began leaves no quarantine behind.
+// TestUnusedSeat checks that a session that never reached an engine causes no quarantine.
 func TestUnusedSeat(t *testing.T) {
 	for _, c := range []struct {
 		kind     SeatKind
@@ -317,7 +316,7 @@ func TestUnusedSeat(t *testing.T) {
 	}
 }
 
-// TestSmallerLicense holds that a license which shrinks takes nothing from anybody.
+// TestSmallerLicense checks that reducing the license does not revoke existing seats.
 func TestSmallerLicense(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 2}, Term{Kind: SeatSession, Count: 3})
@@ -338,7 +337,7 @@ func TestSmallerLicense(t *testing.T) {
 func TestLicenseInTime(t *testing.T) {
 	r := newReplica(t).init()
 	at := func(d time.Duration) Stamp { return StampOf(r.now.Add(d)) }
-	r.needsNone(1) // no license limits nothing
+	r.needsNone(1) // without a license, seats are unlimited
 	r.must(&SetSetting{Key: "license.required", Value: "true"})
 	r.sits("", 1, "ann", "")
 	r.license(Term{Kind: CountNodes, Count: 1})
@@ -349,7 +348,7 @@ func TestLicenseInTime(t *testing.T) {
 	r.sits(SeatSession, 1, "", "")
 	r.after(time.Hour)
 	r.sits("", 2, "", "")
-	r.after(-time.Hour) // a clock that is set back brings nothing back
+	r.after(-time.Hour) // setting the clock back does not revive the license
 	r.sits("", 2, "", "")
 	r.must(&ApplyLicense{})
 	r.must(&SetSetting{Key: "license.required", Value: "false"})
@@ -359,7 +358,7 @@ func TestLicenseInTime(t *testing.T) {
 	}
 }
 
-// TestLicenseEnds: a term that another one goes on from, with as many, ends nothing.
+// TestLicenseEnds checks that a term does not count as expiring if an equally large term follows it.
 func TestLicenseEnds(t *testing.T) {
 	term := func(k SeatKind, n int, from, until Stamp) Term {
 		return Term{Kind: k, Count: n, From: from, Until: until}
@@ -387,7 +386,7 @@ func TestLicenseEnds(t *testing.T) {
 	}
 }
 
-// TestLicenseForOneNode: a cluster without active nodes would serve nobody.
+// TestLicenseForOneNode checks that every license allows at least one active node, so that the cluster can serve users.
 func TestLicenseForOneNode(t *testing.T) {
 	for _, terms := range [][]Term{nil, {{Kind: SeatNamed, Count: 5}}, {{Kind: CountNodes, Count: 0}}, {{Kind: CountNodes, Count: 1}}} {
 		if got := (&License{Terms: terms}).Nodes(1); got != 1 {
@@ -396,7 +395,7 @@ func TestLicenseForOneNode(t *testing.T) {
 	}
 }
 
-// needsNone is a session that needs no seat.
+// needsNone checks that a session is admitted without a seat.
 func (r *replica) needsNone(session int) {
 	r.t.Helper()
 	if res := r.do(take(session, "ann", "")); res.Code != "" || r.f.View().Seat(sessionID(session)) != nil {
@@ -404,7 +403,7 @@ func (r *replica) needsNone(session int) {
 	}
 }
 
-// TestRefusalKnowsOfReleasedSeats: a seat in quarantine comes back to whoever may get one for good.
+// TestRefusalKnowsOfReleasedSeats checks that a rejection considers quarantined seats that could later be assigned to the user.
 func TestRefusalKnowsOfReleasedSeats(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 1})
@@ -442,7 +441,7 @@ func TestLeasedSeats(t *testing.T) {
 	r.after(10*time.Minute - 1)
 	r.refused(CodeSeat, other(2))
 	r.after(1)
-	r.must(other(2)) // the lease is over, whether its node lives or not
+	r.must(other(2)) // the lease expires even if its node is alive
 	r.counts()
 }
 
@@ -466,7 +465,7 @@ func TestRefusalSaysWhenASeatIsFree(t *testing.T) {
 	}
 }
 
-// TestRefusalWithoutSeats: the license is valid, and the seats in it are not.
+// TestRefusalWithoutSeats checks the rejection if the license is valid but its seat terms have expired.
 func TestRefusalWithoutSeats(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: CountNodes, Count: 1}, Term{Kind: SeatNamed, Count: 5, Until: StampOf(r.now.Add(time.Hour))})
@@ -517,8 +516,8 @@ func TestNodeLimit(t *testing.T) {
 	states(active, active, active)
 }
 
-// A node whose place is taken over keeps its sessions where it has any, and a node that somebody
-// drained does not come back by itself.
+// TestPromoteInstead checks that a replaced node keeps its sessions, and that a node drained by an operator is not reactivated
+// automatically.
 func TestPromoteInstead(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&CreateJoinToken{ID: "more", Hash: make([]byte, 32), Uses: 9, Expires: StampOf(r.now.Add(time.Hour))})
@@ -534,7 +533,8 @@ func TestPromoteInstead(t *testing.T) {
 			t.Errorf("node %d is %s (%s), then %q, waits %t", i, n.State, n.StateReason, was, n.Waits())
 		}
 	}
-	r.refused(CodeInvalid, &SetNodeState{ID: nodeID(2), State: peer.StateStandby, Reason: ReasonReplaced}) // then it would wait
+	// this reason would allow automatic reactivation
+	r.refused(CodeInvalid, &SetNodeState{ID: nodeID(2), State: peer.StateStandby, Reason: ReasonReplaced})
 	r.must(&SetNodeState{ID: nodeID(2), State: peer.StateStandby, Reason: "spare"})
 	is(2, peer.StateStandby, "spare", "", false)
 	r.must(&PromoteNode{ID: nodeID(2), Instead: nodeID(1), Drain: true})
@@ -569,7 +569,7 @@ func TestTwins(t *testing.T) {
 	r.sits(SeatSession, 2, "", "")
 	r.after(1)
 	r.sits("", 3, "", "")
-	r.sits(SeatSession, 2, "", "") // who has one keeps it
+	r.sits(SeatSession, 2, "", "") // a session keeps its existing seat
 	r.must(&SetSetting{Key: "license.duplicate", Value: "warn"})
 	r.sits(SeatSession, 3, "", "")
 	r.must(&SetSetting{Key: "license.duplicate", Value: "enforce"})
@@ -587,7 +587,7 @@ func TestTwins(t *testing.T) {
 	}
 }
 
-// TestTwinsEndNoSession holds that open sessions get their next passes while another cluster has the same license.
+// TestTwinsEndNoSession checks that open sessions can renew their usage passes while another cluster has the same license.
 func TestTwinsEndNoSession(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatUsage, Count: 9})
@@ -602,8 +602,8 @@ func TestTwinsEndNoSession(t *testing.T) {
 	}
 }
 
-// TestTwinsOfThePastAreForgotten: a copy of the cluster that is restored each day, say to try its backups,
-// does not fill the list.
+// TestTwinsOfThePastAreForgotten checks that restoring a copy of the cluster every day, as in a backup test, does not fill the
+// table of duplicate licenses.
 func TestTwinsOfThePastAreForgotten(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 9})

@@ -23,22 +23,22 @@ const (
 	TypeText     Type = "text"
 	TypeList     Type = "list"     // comma-separated
 	TypeNetworks Type = "networks" // comma-separated CIDRs
-	TypeSecret   Type = "secret"   // stored sealed, and shown to nobody
-	TypePicture  Type = "picture"  // a data: address in base64, or nothing
+	TypeSecret   Type = "secret"   // stored encrypted and never displayed
+	TypePicture  Type = "picture"  // a base64 data: URL, or empty
 )
 
-// MaxSecretBytes bounds the value of a setting of type secret.
+// MaxSecretBytes is the maximum size of a secret setting's value.
 const MaxSecretBytes = 4 << 10
 
-// Spec describes one setting. Min and Max bound int, size and duration
-// (nanoseconds); for text, list and picture Max bounds the bytes.
+// Spec describes one setting. For int, size and duration (in nanoseconds), Min and Max limit the value. For text, list and picture,
+// Max limits the size in bytes.
 type Spec struct {
 	Key     string
 	Type    Type
-	Default string // canonical
+	Default string // in canonical form
 	Min     int64
 	Max     int64
-	Values  []string // of an enum
+	Values  []string // the allowed values of an enum
 	Help    string   // one line
 }
 
@@ -137,8 +137,8 @@ var specs = []Spec{
 	{"user.source", TypeEnum, "none", 0, 0, []string{"none", "header", "jwt"}, "how the user of a request is known: not at all, by a header of a trusted network, or by a signed token (JWT)"},
 }
 
-// Canonical checks a value and returns the form in which it is stored. The error
-// is an *Error with the allowed range. While a cluster is upgraded it may know less: LevelOf.
+// Canonical validates a value and returns its stored form. The error is an *Error that states the allowed range. It uses this
+// binary's feature level; a cluster that is being upgraded may accept less (see LevelOf).
 func Canonical(key, value string) (string, error) {
 	s, err := settingsAt(FeatureLevel).canonical(key, value)
 	if err != nil {
@@ -147,7 +147,7 @@ func Canonical(key, value string) (string, error) {
 	return s, nil
 }
 
-// Range says in words what the setting accepts.
+// Range describes the values that the setting accepts. The text is part of hashed rejections.
 func (s Spec) Range() string {
 	switch s.Type {
 	case TypeBool:
@@ -234,7 +234,7 @@ func canonicalNetworks(v string, limit int64) (string, error) {
 	return s, nil
 }
 
-// canonicalPicture checks the form alone: whether the bytes are such a picture, agents judge before they propose it.
+// canonicalPicture checks only the syntax of the data: URL. Agents validate the image itself before they propose the command.
 func canonicalPicture(v string, limit int64) (string, error) {
 	if v == "" {
 		return "", nil

@@ -6,9 +6,8 @@ import (
 	"strings"
 )
 
-// Settings are part of what replicas must agree on: while a cluster is upgraded, servers that know a new
-// setting, or another range or default of an old one, stand beside some that do not. So each feature level has its
-// own list, and apply goes by that of the cluster.
+// All nodes must agree on the definitions of settings. During a rolling upgrade, only some nodes know a new setting, range or
+// default. Each feature level therefore has its own list, and commands use the list of the cluster's level.
 
 // laterSpecs are the settings that a feature level added, or changed: such a line takes the place of the older
 // one. A released level stays as it is.
@@ -84,10 +83,10 @@ var laterSpecs = map[uint32][]Spec{
 	},
 }
 
-// settingList are the settings of one feature level, sorted by key.
+// settingList holds the settings of one feature level, sorted by key.
 type settingList []Spec
 
-// settingLists are those of all levels, by level.
+// settingLists holds the list of each feature level, indexed by level.
 var settingLists = func() []settingList {
 	lists := []settingList{specs}
 	for level := uint32(1); level <= FeatureLevel; level++ {
@@ -96,8 +95,8 @@ var settingLists = func() []settingList {
 	return lists
 }()
 
-// settingsAt is the list of a level. The newest stands for those that are not known yet: a cluster never has one
-// that some of its servers does not know.
+// settingsAt returns the settings of a feature level. For an unknown level it returns the newest list, but a cluster never reaches
+// a level that one of its nodes does not support.
 func settingsAt(level uint32) settingList { return settingLists[min(level, FeatureLevel)] }
 
 func (l settingList) with(changes []Spec) settingList {
@@ -127,7 +126,7 @@ func (l settingList) find(key string) (Spec, bool) {
 	return Spec{}, false
 }
 
-// canonical is the form in which a value is stored.
+// canonical validates a value and returns its stored form.
 func (l settingList) canonical(key, value string) (string, *Error) {
 	spec, ok := l.find(key)
 	if !ok {
@@ -146,8 +145,8 @@ func (l settingList) canonical(key, value string) (string, *Error) {
 	return out, nil
 }
 
-// levelOf is the feature level that a value needs: the first from which on all decide about it alike. An empty
-// value asks for the key alone.
+// levelOf returns the feature level required to set a value: the lowest level from which all later levels treat the value
+// identically. If value is empty, only the key is considered.
 func levelOf(key, value string) uint32 {
 	level := uint32(FeatureLevel)
 	for ; level > 1; level-- {
@@ -176,7 +175,7 @@ func (l settingList) unknown(key string) *Error {
 	return refuse(CodeNotFound, "%s", msg)
 }
 
-// nearest is the known key that a mistyped one most likely meant, or "".
+// nearest returns the known key that is most similar to a mistyped one, or "".
 func (l settingList) nearest(key string) string {
 	best, dist := "", 4
 	for _, s := range l {
@@ -190,7 +189,7 @@ func (l settingList) nearest(key string) string {
 	return best
 }
 
-// distance is Levenshtein's, for short strings.
+// distance returns the Levenshtein distance between two short strings.
 func distance(a, b string) int {
 	if len(a) > 64 {
 		return len(a)

@@ -2,7 +2,7 @@ package fsm
 
 import "testing"
 
-// TestSettingsOfALevel: a later level adds settings and changes old ones, and leaves the lists before it alone.
+// TestSettingsOfALevel checks that a level can add and change settings without affecting the lists of earlier levels.
 func TestSettingsOfALevel(t *testing.T) {
 	old := settingList{{Key: "b", Type: TypeInt, Default: "1", Max: 9}, {Key: "d", Type: TypeBool, Default: "false"}}
 	now := old.with([]Spec{{Key: "e", Type: TypeBool, Default: "true"}, {Key: "b", Type: TypeInt, Default: "2", Max: 99}, {Key: "a", Type: TypeBool, Default: "true"}})

@@ -19,11 +19,11 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// The rows that can be many are ended occurrences (scheduler.history for each of
-// MaxTasks tasks), audit rows (MaxAudit) and tokens (MaxTokens).
+// The tables that can grow large hold ended occurrences (scheduler.history for each of MaxTasks tasks), audit rows (MaxAudit) and
+// tokens (MaxTokens).
 
-// rowsFor makes as many rows as asked for, by table: a tenth each of audit rows and
-// tokens up to their bounds, the rest ended occurrences shared among tasks.
+// rowsFor generates the given number of rows. Audit rows and tokens are a tenth each, up to their limits. The rest are ended
+// occurrences, spread over tasks.
 func rowsFor(rows int, put func(table string, row any)) {
 	now := StampOf(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
 	tokens, audit := min(MaxTokens, rows/10), min(MaxAudit, rows/10)
@@ -64,7 +64,7 @@ func (f *FSM) fill(t testing.TB, rows int) {
 	txn.Commit()
 }
 
-// filled is a state of that many rows with a full memory of commands.
+// filled returns a state with the given number of rows and a full result memory.
 func filled(t testing.TB, rows int) *FSM {
 	t.Helper()
 	f := New(Options{})
@@ -126,8 +126,7 @@ func TestRestoreOfManyRows(t *testing.T) {
 	}
 }
 
-// TestRestoredRowsAreTheirOwn holds that rows share no memory with the reader: one
-// that is read later would change them.
+// TestRestoredRowsAreTheirOwn checks that restored rows do not alias the reader's buffer, which later rows overwrite.
 func TestRestoredRowsAreTheirOwn(t *testing.T) {
 	f, g := filled(t, 1000), New(Options{})
 	if err := g.Restore(bytes.NewBuffer(snapshotOf(t, f))); err != nil {
@@ -138,7 +137,7 @@ func TestRestoredRowsAreTheirOwn(t *testing.T) {
 	}
 }
 
-// door lets writes through when it is opened.
+// door is a writer that blocks until its open channel is closed.
 type door struct {
 	io.Writer
 	reached chan struct{} // closed at the first write
@@ -155,8 +154,8 @@ func (d *door) Write(b []byte) (int, error) {
 	return d.Writer.Write(b)
 }
 
-// TestSnapshotBesideWrites stops a snapshot in the middle and goes on writing; what
-// it writes in the end is the state at its beginning.
+// TestSnapshotBesideWrites pauses a snapshot halfway and applies more commands. The snapshot must contain the state from when it
+// started.
 func TestSnapshotBesideWrites(t *testing.T) {
 	r := newReplica(t)
 	r.f = filled(t, testtier.Size(2_000, 20_000))
@@ -192,8 +191,8 @@ func TestSnapshotBesideWrites(t *testing.T) {
 	}
 }
 
-// TestSnapshotTakesNoTime holds that writes wait for a snapshot as long as it takes to
-// copy the memory of commands, however many rows there are.
+// TestSnapshotTakesNoTime checks that a snapshot blocks writes only while it copies the result memory, regardless of the number of
+// rows.
 func TestSnapshotTakesNoTime(t *testing.T) {
 	rows := testtier.Size(10_000, 100_000)
 	few, many := filled(t, 100), filled(t, rows)
@@ -264,8 +263,8 @@ const (
 	memoryGoal  = 1500 << 20
 )
 
-// BenchmarkStateFile is scripts/bench.sh state. The state is made by one process and
-// restored by another, so that the second one's memory is that of a restore.
+// BenchmarkStateFile implements "scripts/bench.sh state". One process writes the state and another restores it, so that the second
+// one's memory use reflects only the restore.
 func BenchmarkStateFile(b *testing.B) {
 	switch _, err := os.Stat(*stateFile); {
 	case *stateFile == "":
@@ -323,8 +322,8 @@ func readStateFile(b *testing.B) {
 	}
 }
 
-// peakMemory is the most that was resident, proc_pid_status(5), or what Go took from
-// the system where there is no such file.
+// peakMemory returns the peak resident memory from proc_pid_status(5). If that file is missing, it returns the memory that Go
+// obtained from the system.
 func peakMemory(b *testing.B) int64 {
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {

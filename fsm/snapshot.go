@@ -13,29 +13,28 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// A snapshot is
+// A snapshot has this format:
 //
 //	"USHERST" version(1) revision(8) now(8) { table(1) length(uvarint) row } 0 memory sum(32)
 //
-// where rows stand in the order of tables and keys, memory is the remembered
-// commands, and sum is the SHA-256 of everything before it. state.cache has the
-// same form with some of the tables and an empty memory.
+// Rows are ordered by table and key, memory is the resultMemory, and sum is the SHA-256 of everything before it. state.cache has
+// the same format, with only some tables and an empty memory.
 const (
 	snapshotMagic   = "USHERST"
 	snapshotVersion = 1
 	maxRowBytes     = 1 << 20
 )
 
-// ErrSnapshot means that a snapshot or cache is damaged or no snapshot at all.
+// ErrSnapshot means that the input is damaged or is not a snapshot or cache.
 var ErrSnapshot = errors.New("damaged state snapshot")
 
-// Snapshot is the state at one revision together with the memory of commands.
+// Snapshot is the state at one revision, together with the remembered command results.
 type Snapshot struct {
 	view View
 	mem  *resultMemory
 }
 
-// Snapshot copies what is needed to write the state out while commands go on.
+// Snapshot captures the state, so that it can be written out while further commands are applied.
 func (f *FSM) Snapshot() (*Snapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -45,10 +44,10 @@ func (f *FSM) Snapshot() (*Snapshot, error) {
 	return &Snapshot{view: f.View(), mem: f.mem.clone()}, nil
 }
 
-// View is the state in the snapshot.
+// View returns the state in the snapshot.
 func (s *Snapshot) View() View { return s.view }
 
-// Revision is the snapshot's revision.
+// Revision returns the snapshot's revision.
 func (s *Snapshot) Revision() uint64 { return s.view.rev }
 
 // WriteTo writes the snapshot.
@@ -99,7 +98,7 @@ type rowWriter struct {
 	n   int64
 	err error
 	enc *codec.Encoder
-	buf []byte // of the last row
+	buf []byte // reused for each row
 }
 
 func newRowWriter(w io.Writer) *rowWriter {

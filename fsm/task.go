@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// When says when the task runs, for people.
+// When describes the task's schedule and triggers. The text is also stored in audit rows.
 func (t *Task) When() string {
 	var out []string
 	if t.Cron != "" {
@@ -23,7 +23,7 @@ func (t *Task) When() string {
 	return strings.Join(out, "; ")
 }
 
-// Work says what the task does, for people.
+// Work describes the task's action. The text is also stored in audit rows.
 func (t *Task) Work() string {
 	switch t.Action {
 	case ActionHTTP:
@@ -34,8 +34,8 @@ func (t *Task) Work() string {
 	return "document " + t.Document
 }
 
-// CheckTask reports the first thing for which every state refuses the task. Not looked at is what depends on others, such
-// as the tasks and secrets that it names, nor its schedule.
+// CheckTask validates a task independently of the state. It does not check that the tasks and secrets that it refers to exist, and
+// it does not parse cron expressions or time zones.
 func CheckTask(k *Task) error {
 	if err := checkTask(k); err != nil {
 		return err
@@ -92,7 +92,7 @@ func checkTask(k *Task) *Error {
 	return nil
 }
 
-// checkWork checks what the task does.
+// checkWork validates the task's action.
 func checkWork(k *Task) *Error {
 	switch {
 	case k.Action != ActionReload && k.Action != ActionHTTP && k.Action != ActionExec:
@@ -125,7 +125,7 @@ func (c *Call) size() int {
 // secretName finds ${secret:NAME}.
 var secretName = regexp.MustCompile(`\$\{secret:([a-z0-9.-]{1,63})\}`)
 
-// Secrets are the names of those that the call's headers hold.
+// Secrets returns the names of the secrets that the request's headers refer to.
 func (c *Call) Secrets() []string {
 	var out []string
 	for _, h := range c.Header {
@@ -151,7 +151,7 @@ func ExpandSecrets(value string, secret func(name string) (string, error)) (stri
 
 const maxLabels = 32
 
-// checkLists checks what a task may have several of.
+// checkLists validates the task's triggers and windows, and the number of its labels.
 func checkLists(k *Task) *Error {
 	if len(k.Triggers) > maxTriggers || len(k.NotWhile) > maxWindows || len(k.Labels) > maxLabels {
 		return refuse(CodeInvalid, "task %s: it has at most %d triggers, %d windows and %d labels", k.Name, maxTriggers, maxWindows, maxLabels)

@@ -10,7 +10,7 @@ import (
 // task's own run. The command that ends a run also creates the runs that waited for it, so a change of leader
 // neither loses one nor creates it twice.
 
-// Upstream are the tasks whose ends start this one, sorted, each once.
+// Upstream returns the distinct tasks that trigger this task when they end, sorted by name.
 func (t *Task) Upstream() []string {
 	var out []string
 	for i := range t.Triggers {
@@ -34,9 +34,8 @@ func (t *tx) startDependents(o *Occurrence) {
 	}
 }
 
-// outcome is how an occurrence ended, with those that were made together with it: succeeded; failed, also where a
-// part of it was lost, cancelled or did not run; or something else where nothing ran. over is false while one of
-// them is not.
+// outcome returns the combined result of an occurrence and the others of the same spread run. It is succeeded if all succeeded, o's
+// own state if none started, and failed otherwise. over is false while any of them is unfinished.
 func (t *tx) outcome(o *Occurrence) (state OccurrenceState, over bool) {
 	if o.Of == 0 {
 		return countsAs(o), true
@@ -62,8 +61,8 @@ func (t *tx) outcome(o *Occurrence) (state OccurrenceState, over bool) {
 	return OccurrenceSucceeded, true
 }
 
-// countsAs is how an occurrence counts for those that wait for its end: whatever became of it later, it failed if
-// work was started and did not succeed.
+// countsAs returns the occurrence's result as dependent tasks see it. If work started and did not succeed, the result is failed,
+// regardless of the final state.
 func countsAs(o *Occurrence) OccurrenceState {
 	if o.State != OccurrenceSucceeded && o.tries() > 0 {
 		return OccurrenceFailed
@@ -105,15 +104,15 @@ func (t *tx) upstreamEnded(task *Task, o *Occurrence, state OccurrenceState) {
 
 // setMet stores which tasks a trigger has seen succeed, and when. It returns the task's new row.
 func (t *tx) setMet(task *Task, trigger int, met []Stamp) *Task {
-	row := *task // as with the cursor, this is no change that If should notice
+	row := *task // Modified stays unchanged, so that this does not fail a client's compare-and-set
 	row.Triggers = slices.Clone(row.Triggers)
 	row.Triggers[trigger].Met = met
 	t.put(tableTasks, &row)
 	return &row
 }
 
-// startDependent creates a run of a task because of another task's run. While an earlier one of this sort has not
-// begun, the new one is recorded as skipped, and so it is while the task is paused.
+// startDependent creates a run triggered by another task. The run is recorded as skipped if the task is paused, or if an earlier
+// run triggered in this way has not started yet.
 func (t *tx) startDependent(task *Task, cause Cause, by string) {
 	o := t.newUnscheduled(task.Name, t.now)
 	o.Cause, o.By = cause, clip(by, 2*MaxNameBytes)
@@ -137,8 +136,8 @@ func (t *tx) startDependent(task *Task, cause Cause, by string) {
 	t.put(tableOccurrences, o)
 }
 
-// newUnscheduled is a new occurrence outside the task's schedule. Its due time is the first free nanosecond from due
-// on, because task and due time are the key.
+// newUnscheduled returns a new occurrence outside the task's schedule. Task and due time form the key, so it uses the first unused
+// nanosecond at or after due.
 func (t *tx) newUnscheduled(task string, due Stamp) *Occurrence {
 	for t.occurrence(task, due) != nil {
 		due++
@@ -166,7 +165,7 @@ func (t *tx) scheduleContinuous(task *Task) {
 	t.put(tableOccurrences, o)
 }
 
-// continuousTrigger is the task's trigger of that kind, if it is switched on; or nil.
+// continuousTrigger returns the task's enabled continuous trigger, or nil.
 func (t *Task) continuousTrigger() *Trigger {
 	i := slices.IndexFunc(t.Triggers, func(g Trigger) bool { return g.Kind == TriggerContinuous && !g.Off })
 	if i < 0 {
@@ -216,8 +215,8 @@ func (t *tx) checkUpstream(row *Task) *Error {
 	return nil
 }
 
-// FindCycle is the path on which a task would start itself through others, from the task to itself; nil when there is
-// none. upstream names the tasks whose ends start a task.
+// FindCycle returns a chain of tasks through which the named task would trigger itself, or nil. The chain starts and ends with that
+// task. upstream returns the tasks that trigger a given task.
 func FindCycle(name string, upstream func(name string) []string) []string {
 	seen := map[string]bool{}
 	var search func(path []string, at string) []string
@@ -242,12 +241,12 @@ func FindCycle(name string, upstream func(name string) []string) []string {
 	return path
 }
 
-// CycleMessage is the refusal of a task for a path of FindCycle.
+// CycleMessage returns the rejection message for a cycle found by FindCycle.
 func CycleMessage(path []string) string {
 	return "the tasks would start each other for ever: " + strings.Join(path, " -> ")
 }
 
-// downstream are the tasks that wait for one.
+// downstream returns the tasks that depend on the named task.
 func (t *tx) downstream(name string) []string {
 	var out []string
 	for next := range scan[*Task](t.txn, tableTasks, indexAfter, name) {

@@ -21,10 +21,10 @@ func task(name string, triggers ...string) Task {
 	return t
 }
 
-// put makes or changes a task.
+// put creates or updates a task.
 func (r *replica) put(t Task) { r.t.Helper(); r.must(&PutTask{Task: t}) }
 
-// work runs an occurrence of a task that is waiting, a second after the last command, and reports how it went.
+// work runs a task's pending occurrence one second after the last command, and finishes it with the given result.
 func (r *replica) work(name string, succeeded bool) {
 	r.t.Helper()
 	r.now = r.now.Add(time.Second)
@@ -44,7 +44,7 @@ func (r *replica) work(name string, succeeded bool) {
 	r.t.Fatalf("nothing of task %s waits", name)
 }
 
-// records are a task's occurrences in words.
+// records returns a short description of each of a task's occurrences.
 func (r *replica) records(name string) []string {
 	out := []string{}
 	for _, o := range r.f.View().Occurrences(name) {
@@ -118,13 +118,13 @@ func TestAllOf(t *testing.T) {
 	run("b", false)
 	r.want("sum")
 	r.now = r.now.Add(10 * time.Minute)
-	run("b", true) // a is too long ago
+	run("b", true) // a succeeded too long ago
 	r.want("sum")
-	r.put(task("sum", "all-of a b within 10m", "after a failed")) // what it has seen is kept
+	r.put(task("sum", "all-of a b within 10m", "after a failed")) // the trigger keeps its recorded successes
 	run("a", true)
 	r.want("sum", "pending all-of")
 	r.work("sum", true)
-	run("a", true) // b counted already
+	run("a", true) // b's success has already been used
 	r.want("sum", "succeeded all-of")
 	run("b", true)
 	r.want("sum", "succeeded all-of", "pending all-of")
@@ -205,7 +205,7 @@ func TestExternal(t *testing.T) {
 	r.must(&RequestRun{Task: "t"})
 }
 
-// TestAskedFor: whoever asked for a run finds it by the revision of the command, also in a restored state.
+// TestAskedFor checks that a requested run can be found by the command's revision, even after a restore.
 func TestAskedFor(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("t", "external"))
@@ -217,7 +217,7 @@ func TestAskedFor(t *testing.T) {
 	}
 }
 
-// TestSpread: a task that runs on all places has an occurrence for each, and what waits for it waits for all.
+// TestSpread checks that a spread task has one occurrence per place, and that dependent tasks wait for all of them.
 func TestSpread(t *testing.T) {
 	for _, spread := range []Spread{SpreadInTurn, SpreadAtOnce} {
 		r := newReplica(t).init()
@@ -264,7 +264,7 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// TestHistoryOfAll: the oldest records of all tasks leave the state, each once.
+// TestHistoryOfAll checks that the oldest occurrences across all tasks are evicted, each exactly once.
 func TestHistoryOfAll(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "scheduler.history_total", Value: "5"})
@@ -302,7 +302,7 @@ func TestTaskSecret(t *testing.T) {
 	r.refused(CodeNotFound, &ForgetTaskSecret{Name: "hook"})
 }
 
-// spreadOver makes a run of a task on two places, and returns its parts.
+// spreadOver spreads a run of a task over two places and returns its occurrences.
 func (r *replica) spreadOver(name string) []*Occurrence {
 	r.t.Helper()
 	r.must(&RequestRun{Task: name})
@@ -311,7 +311,7 @@ func (r *replica) spreadOver(name string) []*Occurrence {
 	return r.f.View().OpenOf(name)
 }
 
-// TestOnlyRunsCount: what never ran starts nothing, and what ran once has run, however it ended.
+// TestOnlyRunsCount checks that an occurrence triggers dependent tasks if and only if it started, regardless of its final state.
 func TestOnlyRunsCount(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})
@@ -333,7 +333,7 @@ func TestOnlyRunsCount(t *testing.T) {
 	r.want("next", "pending after")
 }
 
-// TestSpreadIsJudgedAsAWhole: the records of its parts are kept until the last one has ended.
+// TestSpreadIsJudgedAsAWhole checks that the occurrences of a spread run are not evicted until the last one has ended.
 func TestSpreadIsJudgedAsAWhole(t *testing.T) {
 	for _, bound := range []SetSetting{{Key: "scheduler.history", Value: "1"}, {Key: "scheduler.history_total", Value: "1"}, {Key: "scheduler.history_age", Value: "1ms"}} {
 		r := newReplica(t).init()
@@ -353,7 +353,7 @@ func TestSpreadIsJudgedAsAWhole(t *testing.T) {
 	}
 }
 
-// TestNothingBeforeTheStart: a task is not started by others, or from outside, before its Start.
+// TestNothingBeforeTheStart checks that neither other tasks nor external requests trigger a task before its Start.
 func TestNothingBeforeTheStart(t *testing.T) {
 	r := newReplica(t).init()
 	r.put(task("load", "external"))
@@ -372,7 +372,7 @@ func TestNothingBeforeTheStart(t *testing.T) {
 	r.want("later", "pending after")
 }
 
-// TestInTurn: parts of one run follow each other also where runs may overlap.
+// TestInTurn checks that the occurrences of an in-turn run are sequential even if the task allows overlapping runs.
 func TestInTurn(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&AdmitNode{TokenID: "join", Node: node(2)})

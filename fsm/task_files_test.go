@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// writingTasks has tasks that write files, and runs that publish them.
+// writingTasks exercises tasks that write files, and runs that publish them.
 func (r *trail) writingTasks() {
 	task := Task{Name: "sales", Document: "sales.qvw", Every: time.Hour, Attempts: 2, Timeout: time.Minute, CatchUp: time.Minute}
 	writes := func(files ...string) *PutWritingTask { return &PutWritingTask{Task: task, Writes: files} }
@@ -34,9 +34,9 @@ func (r *trail) writingTasks() {
 		files(func(c *PublishRun) { c.Files = make([]RunFiles, maxRunLibraries+1) }),
 	)
 	r.ok(files(func(*PublishRun) {}))
-	r.no(files(func(*PublishRun) {})) // it is over
+	r.no(files(func(*PublishRun) {})) // the run has ended
 
-	// A run whose end is recorded publishes no more, nor does one of a task that runs on all places by now.
+	// A run cannot publish after it has ended, or after its task has become a spread task.
 	late := r.startedRun("sales")
 	late.Files = []RunFiles{{Library: l, Publication: r.publication(51, put("sales.qvw", 8)).Publication}}
 	r.ok(&PutTask{Task: with(task, func(t *Task) { t.Spread = SpreadInTurn })})
@@ -46,7 +46,7 @@ func (r *trail) writingTasks() {
 	r.ok(&RemoveTask{Name: "report"}, &RemoveTask{Name: "sales"})
 }
 
-// startedRun starts a run of a task on node 1, and returns the beginning of the command that ends it.
+// startedRun starts a run of a task on node 1, and returns a partly filled command that ends it.
 func (r *trail) startedRun(task string) PublishRun {
 	r.ok(&RequestRun{Task: task})
 	open := r.f.View().OpenOf(task)

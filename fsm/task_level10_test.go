@@ -22,7 +22,7 @@ func TestChangedScheduleAppliesFromNow(t *testing.T) {
 	changes := []struct {
 		name   string
 		change func(*Task)
-		from   uint32 // the level from which the schedule starts anew; 0: never
+		from   uint32 // the level from which the change restarts the schedule; 0 for never
 	}{
 		{"quiet time removed", func(k *Task) { k.NotWhile = nil }, 10},
 		{"quiet time shortened", func(k *Task) { k.NotWhile = []Window{{Cron: "0 0 * * *", For: time.Hour}} }, 10},

@@ -6,22 +6,22 @@ import (
 	"sync/atomic"
 )
 
-// taskList spares readers of all tasks the walk through their tree, which takes milliseconds for ten thousand: they take the
-// list that somebody made last, and look up those that have changed since. It is no part of the state. Its value is immutable;
-// as with a journal, only the newest may be added to.
+// taskList caches the sorted list of all tasks, because walking a tree of 10,000 tasks takes milliseconds. A reader takes the most
+// recently built list and looks up only the tasks that have changed since. The cache is not replicated. A taskList value is
+// immutable, and as with journal, only the newest value may be appended to.
 type taskList struct {
-	changed []string // names of those that were last stored or deleted, oldest first
-	dropped int      // how many came before them
+	changed []string // names of recently stored or deleted tasks, oldest first
+	dropped int      // number of earlier changes that are no longer in changed
 	last    *atomic.Pointer[listedTasks]
 }
 
-// listedTasks are all tasks after so many changes.
+// listedTasks is the list of all tasks as of a given number of changes.
 type listedTasks struct {
 	rows    []*Task
 	changes int
 }
 
-// maxTaskChanges bounds the names that are kept. To look up more takes as long as the walk.
+// maxTaskChanges limits taskList.changed. Looking up more names would take as long as walking the tree.
 const maxTaskChanges = 512
 
 func newTaskList() taskList { return taskList{last: new(atomic.Pointer[listedTasks])} }
@@ -35,13 +35,13 @@ func (l taskList) note(name string) taskList {
 	return l
 }
 
-// of are the tasks of the view that has this list. Nobody changes the slice.
+// of returns the tasks of v, which must be the view that holds l. The caller must not modify the slice.
 func (l taskList) of(v View) []*Task {
 	last, now := l.last.Load(), &listedTasks{changes: l.dropped + len(l.changed)}
 	switch {
 	case last == nil || last.changes < l.dropped:
 		now.rows = all[*Task](v.txn, tableTasks)
-	case last.changes > now.changes: // of a newer view
+	case last.changes > now.changes: // the cached list belongs to a newer view
 		return all[*Task](v.txn, tableTasks)
 	case last.changes == now.changes:
 		return last.rows
@@ -52,8 +52,8 @@ func (l taskList) of(v View) []*Task {
 	return now.rows
 }
 
-// withChanges are rows, sorted by name, with those that current gives for some names in place of theirs; it gives nil for one
-// that is gone.
+// withChanges returns a copy of the sorted rows in which the named tasks are updated. current returns a task's new row, or nil if
+// the task was deleted.
 func withChanges(rows []*Task, names []string, current func(string) *Task) []*Task {
 	out := make([]*Task, 0, len(rows)+len(names))
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestTasksAreThoseOfTheView: whichever views were asked before, and however much has changed since, the list is what a walk finds.
+// TestTasksAreThoseOfTheView checks that the cached task list equals the table, regardless of which views were read before and how
+// much has changed.
 func TestTasksAreThoseOfTheView(t *testing.T) {
 	r, random := newReplica(t).init(), rand.New(rand.NewPCG(3, 4))
 	var views []View
@@ -19,7 +20,7 @@ func TestTasksAreThoseOfTheView(t *testing.T) {
 		if want := all[*Task](v.txn, tableTasks); !slices.Equal(got, want) {
 			t.Fatalf("revision %d: %d tasks that are not the %d of the tree", v.Revision(), len(got), len(want))
 		}
-		clear(got) // it is the caller's
+		clear(got) // the caller may modify the slice
 	}
 	var saved bytes.Buffer
 	for round, changes := range []int{1, 1, 3, 0, 40, maxTaskChanges - 1, 2, 2 * maxTaskChanges, 1, 7, 7} {

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// People call tasks what they like, from feature level 6 on. Before, a task had a name as nodes have.
+// From feature level 6 on, task names are free-form. Below that level they follow the rules for node names.
 
 // checkTaskName accepts a name of one line that can be typed, read and put in quotes.
 func checkTaskName(s string) *Error {
@@ -27,8 +27,8 @@ func checkTaskName(s string) *Error {
 	return nil
 }
 
-// unseen are characters that do not show, or change how others do. The list must never follow a newer Unicode: all
-// servers have to agree.
+// unseen reports whether r is invisible or changes how other characters are displayed. The list must never be updated for newer
+// Unicode versions, because all nodes must agree.
 func unseen(r rune) bool {
 	return r < 0x20 || 0x7f <= r && r < 0xa0 || r == 0xad || r == 0x200b || r == 0x200e || r == 0x200f || 0x2028 <= r && r <= 0x202e || 0x2060 <= r && r <= 0x206f || r == 0xfeff
 }
@@ -39,7 +39,7 @@ func isSpace(r rune) bool {
 		r == 0x2028 || r == 0x2029 || r == 0x202f || r == 0x205f || r == 0x3000
 }
 
-// words splits a text at spaces, but for those between quotation marks.
+// words splits text at white space, except inside quotation marks.
 func words(text string) []string {
 	var out []string
 	for {
@@ -59,7 +59,8 @@ func words(text string) []string {
 	}
 }
 
-// quoted is the beginning of a text between quotation marks of which the second ends a word; "" when there is none.
+// quoted returns the quoted word at the start of text, or "" if there is none. The closing quotation mark must be followed by white
+// space or the end of the text.
 func quoted(text string) (word, rest string) {
 	if text[0] != '"' {
 		return "", ""
@@ -75,7 +76,7 @@ func quoted(text string) (word, rest string) {
 	return "", ""
 }
 
-// quoteWords is what words reads.
+// quoteWords quotes the names that contain white space, so that words can parse them.
 func quoteWords(names []string) []string {
 	out := make([]string, len(names))
 	for i, s := range names {

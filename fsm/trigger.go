@@ -7,19 +7,20 @@ import (
 	"time"
 )
 
-// Trigger makes a task run, beside its own Cron or Every and independently of its other triggers.
-// Its text, as people write it, is what ParseTrigger reads.
+// Trigger starts a task, in addition to the task's Cron or Every and independently of its other triggers. See ParseTrigger for its
+// text form.
 type Trigger struct {
 	Kind  TriggerKind
 	Off   bool
-	Start Stamp           // nothing before it; what TriggerOnce names; the origin of TriggerEvery. Zero: the task's Start
-	End   Stamp           // nothing from then on; zero: no end
-	Cron  string          // TriggerCron, by the clocks of the task's Zone
+	Start Stamp           // when the trigger becomes active; the time of TriggerOnce; the origin of TriggerEvery. Zero means Task.Start
+	End   Stamp           // when the trigger becomes inactive; zero for never
+	Cron  string          // for TriggerCron, in the task's Zone
 	Every time.Duration   // interval of TriggerEvery, pause of TriggerContinuous, span of TriggerAllOf
 	Tasks []string        // TriggerAfter: one; TriggerAllOf: at least two
 	On    OccurrenceState // TriggerAfter: succeeded or failed; "" for either
 
-	// Met belongs to the state: when each of the Tasks of TriggerAllOf succeeded last since it fired.
+	// Met is maintained by the state machine. For TriggerAllOf, it holds the latest success time of each of Tasks since the trigger
+	// last fired.
 	Met []Stamp
 }
 
@@ -31,13 +32,13 @@ const (
 	TriggerCron       TriggerKind = "cron"
 	TriggerEvery      TriggerKind = "every"
 	TriggerOnce       TriggerKind = "once"
-	TriggerContinuous TriggerKind = "continuous" // the end of the task's own run, and a pause
+	TriggerContinuous TriggerKind = "continuous" // a pause after the task's own previous run
 	TriggerAfter      TriggerKind = "after"      // the end of another task's run
 	TriggerAllOf      TriggerKind = "all-of"     // success of several tasks within a span
-	TriggerExternal   TriggerKind = "external"   // a call from outside
+	TriggerExternal   TriggerKind = "external"   // a request from another system
 )
 
-// Timed reports whether the trigger names times.
+// Timed reports whether the trigger is time-based.
 func (g *Trigger) Timed() bool {
 	return g.Kind == TriggerCron || g.Kind == TriggerEvery || g.Kind == TriggerOnce
 }
@@ -49,28 +50,27 @@ func (t *Task) isActive(g *Trigger, now Stamp) bool {
 
 const (
 	maxTriggers = 32
-	maxUpstream = 32 // tasks of one trigger
+	maxUpstream = 32 // tasks per trigger
 
-	// defaultPause is that of a continuous task for which none is named.
+	// defaultPause is the default pause between runs of a continuous task.
 	defaultPause = time.Second
 )
 
-// triggerForms says what ParseTrigger reads.
+// triggerForms describes the syntax of triggers in error messages.
 const triggerForms = "write cron EXPRESSION, every DURATION, once TIME, continuous [DURATION], after TASK [succeeded|failed|any], " +
 	"all-of TASK TASK... within DURATION, or external; and behind it, as needed: from TIME, until TIME, off"
 
-// ParseTrigger reads a trigger as people write it, with names of several words in quotation marks:
+// ParseTrigger parses the text form of a trigger. Task names that contain spaces must be quoted.
 //
 //	cron 30 2 * * 1-5
 //	every 1h
 //	once 2030-01-31T06:00:00Z
-//	continuous 30s                     again, 30 s after its run has ended (1s if nothing is said)
-//	after load [succeeded|failed|any]  succeeded if nothing is said
+//	continuous 30s                      runs again 30s after each run ends (default 1s)
+//	after load [succeeded|failed|any]   the default is succeeded
 //	all-of load clean within 2h
 //	external
 //
-// Each may be followed by "from TIME", "until TIME" and "off", in this order. What a cron expression
-// means is not looked at.
+// Each form may be followed by "from TIME", "until TIME" and "off", in this order. Cron expressions are not validated.
 func ParseTrigger(text string) (Trigger, error) {
 	g, err := parseTrigger(words(text))
 	if err != nil {
@@ -114,7 +114,7 @@ func parseTrigger(words []string) (Trigger, error) {
 	return g, err
 }
 
-// conditions takes what may follow each trigger off the end of its words.
+// conditions parses the trailing "from", "until" and "off" clauses into g and returns the remaining words.
 func (g *Trigger) conditions(words []string) ([]string, error) {
 	if n := len(words); n > 1 && words[n-1] == "off" {
 		g.Off, words = true, words[:n-1]
@@ -165,10 +165,10 @@ func parseEnd(words []string) (OccurrenceState, error) {
 	return "", fmt.Errorf("%q: a run has succeeded, failed, or any", clip(words[0], 64))
 }
 
-// String is the text that ParseTrigger reads.
+// String returns the text form that ParseTrigger accepts.
 func (g *Trigger) String() string { return g.text(quoteWords(g.Tasks)) }
 
-// plain is the text for refusals and the audit. Names stand in it as they are, as servers below feature level 6 write them.
+// plain returns the text used in rejections and the audit log. It does not quote task names, to match nodes below feature level 6.
 func (g *Trigger) plain() string { return g.text(g.Tasks) }
 
 func (g *Trigger) text(tasks []string) string {
@@ -204,7 +204,7 @@ func (g *Trigger) text(tasks []string) string {
 
 func timeText(s Stamp) string { return s.Time().Format(time.RFC3339Nano) }
 
-// check reports what no state could hold, whoever made the trigger.
+// check validates the trigger independently of the state. The trigger need not have come from ParseTrigger.
 func (g *Trigger) check() error {
 	least, most, tasks := time.Duration(0), time.Duration(0), 0
 	switch g.Kind {
@@ -245,10 +245,9 @@ func (g *Trigger) check() error {
 	return nil
 }
 
-// Window is a time in which a task does not run, again and again: it begins by a cron expression and
-// lasts For.
+// Window is a recurring period in which a task does not run. It starts according to Cron and lasts For.
 type Window struct {
-	Cron string // by the clocks of the task's Zone
+	Cron string // in the task's Zone
 	For  time.Duration
 }
 
@@ -257,7 +256,7 @@ const (
 	maxWindow  = 31 * 24 * time.Hour
 )
 
-// ParseWindow reads a window as people write it: "0 22 * * sat for 6h".
+// ParseWindow parses a window such as "0 22 * * sat for 6h".
 func ParseWindow(text string) (Window, error) {
 	words := strings.Fields(text)
 	n := len(words)
@@ -271,7 +270,7 @@ func ParseWindow(text string) (Window, error) {
 	return Window{Cron: strings.Join(words[:n-2], " "), For: d}, nil
 }
 
-// String is the text that ParseWindow reads.
+// String returns the text form that ParseWindow accepts.
 func (w Window) String() string { return w.Cron + " for " + shortDuration(w.For) }
 
 func (w Window) check() error {

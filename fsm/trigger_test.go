@@ -77,7 +77,7 @@ func TestParseWindow(t *testing.T) {
 	}
 }
 
-// FuzzParseTrigger: what is printed is read as the same again.
+// FuzzParseTrigger checks that a trigger survives a round trip through String.
 func FuzzParseTrigger(f *testing.F) {
 	for _, s := range []string{"cron * * * * * off", "all-of a b within 1h from 2030-01-01T00:00:00Z", "after a any", `after "a b" any`, `after "a" b"`, "continuous 5s until 2030-01-01T00:00:00Z", "once 2030-01-01T00:00:00Z"} {
 		f.Add(s)
@@ -94,7 +94,7 @@ func FuzzParseTrigger(f *testing.F) {
 	})
 }
 
-// TestTriggerInRefusals: servers of feature level 5 write names as they are, and all must write the same.
+// TestTriggerInRefusals checks that rejections do not quote task names in triggers, to match nodes at feature level 5.
 func TestTriggerInRefusals(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(5)

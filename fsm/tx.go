@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
-// tx is what one command sees and changes while it is applied.
+// tx is the context in which one command reads and changes the state.
 type tx struct {
 	txn     *memdb.Txn
 	rev     uint64
@@ -16,16 +16,16 @@ type tx struct {
 	evicted []Evicted
 	last    *lastChanges
 	tasks   *taskList
-	ended   *int  // occurrences that are terminal
-	clock   Stamp // to which the state's time is set; 0: it goes on
+	ended   *int  // number of terminal occurrences
+	clock   Stamp // the new time of the state if the command sets the clock; otherwise 0
 
-	recordsChanges bool     // the audit wants to know the changes
-	changes        []Change // so far
+	recordsChanges bool // whether to collect changes for the audit log
+	changes        []Change
 }
 
-// Evicted is a row that a bound pushed out of the state; one of the rows is set.
+// Evicted is a row that was removed from the state because of a retention limit. Either Audit or Occurrence is set.
 type Evicted struct {
-	Revision   uint64 // of the command that pushed it out
+	Revision   uint64 // revision of the command that evicted the row
 	Audit      *Audit
 	Occurrence *Occurrence
 }
@@ -35,10 +35,10 @@ func (t *tx) evict(e Evicted) {
 	t.evicted = append(t.evicted, e)
 }
 
-// fresh is the Meta of a row that this command makes.
+// fresh returns the Meta for a row that this command creates.
 func (t *tx) fresh() Meta { return Meta{Created: t.rev, Modified: t.rev} }
 
-// changed is the Meta of a row that this command makes or changes.
+// changed returns the Meta for a row that this command creates or updates.
 func (t *tx) changed(old Meta) Meta {
 	if old.Created == 0 {
 		return t.fresh()
@@ -46,9 +46,9 @@ func (t *tx) changed(old Meta) Meta {
 	return Meta{Created: old.Created, Modified: t.rev}
 }
 
-// put stores a row. The table counts as changed when the row says that it was: a task's
-// cursor, say, moves without that. It fails only by a defect of the schema, and then
-// panics: to go on would let replicas differ.
+// put stores a row. Watchers see the table as changed only if the row's Modified is this revision, which is not the case when a
+// task's cursor advances, for example. Only a bug in the schema can make put fail. It then panics, because continuing would make
+// nodes diverge.
 func (t *tx) put(table string, row any) {
 	t.recordChange(table, row, false)
 	if err := t.txn.Insert(table, row); err != nil {
@@ -115,10 +115,10 @@ func (t *tx) occurrence(task string, due Stamp) *Occurrence {
 	return get[*Occurrence](t.txn, tableOccurrences, dueKey(task, due))
 }
 
-// settingsOf are the settings that all servers of the cluster know.
+// settingsOf returns the settings that exist at the cluster's feature level.
 func settingsOf(txn *memdb.Txn) settingList { return settingsAt(levelIn(txn)) }
 
-// levelIn is the cluster's feature level.
+// levelIn returns the cluster's feature level, or 0 if there is no cluster yet.
 func levelIn(txn *memdb.Txn) uint32 {
 	if c := get[*Cluster](txn, tableCluster, "cluster"); c != nil {
 		return c.FeatureLevel
@@ -126,8 +126,8 @@ func levelIn(txn *memdb.Txn) uint32 {
 	return 0
 }
 
-// settingText is the value in force of a setting, in canonical text. A setting that some server does not know
-// yet has its default. A key that nobody knows is a defect of the caller and panics.
+// settingText returns the cluster's effective value of a setting in canonical form. A setting that is newer than the cluster's
+// feature level has its default. It panics if the key is unknown.
 func settingText(txn *memdb.Txn, key string) string {
 	if row := get[*Setting](txn, tableSettings, key); row != nil {
 		return row.Value

@@ -12,8 +12,8 @@ import (
 // epoch, UTC, stamped by a leader. Zero means never.
 type Stamp int64
 
-// StampOf converts; the zero time becomes the zero stamp, and a time that a stamp
-// cannot hold (before 1678 or after 2262) the nearest one that it can.
+// StampOf converts a time to a Stamp. The zero time becomes the zero Stamp. Times out of range (before 1678 or after 2262) are
+// clamped.
 func StampOf(t time.Time) Stamp {
 	switch {
 	case t.IsZero():
@@ -37,24 +37,22 @@ func (s Stamp) Time() time.Time {
 // Add returns s moved by d.
 func (s Stamp) Add(d time.Duration) Stamp { return s + Stamp(d) }
 
-// Match is a compare-and-set condition on a row. The zero Match holds always.
+// Match is a compare-and-set condition on a row. The zero Match always succeeds.
 type Match uint64
 
-// Absent holds when there is no row yet. Any other non-zero Match holds when the
-// row's Modified revision is exactly that.
+// Absent requires that the row does not exist. Any other nonzero Match must equal the row's Modified revision.
 const Absent Match = 1<<64 - 1
 
-// Meta is carried by every row: the revisions that made it and changed it last.
+// Meta is embedded in every row. It holds the revisions that created and last modified the row.
 type Meta struct {
 	Created  uint64
 	Modified uint64
 }
 
-// CommandID is the 128-bit name of one command, drawn at random by whoever
-// proposes it first and kept over every retry.
+// CommandID is the 128-bit ID of a command. The proposer generates it randomly and reuses it for every retry.
 type CommandID [16]byte
 
-// ActorKind says how whoever asked was known.
+// ActorKind specifies how the requester of a command was authenticated.
 type ActorKind uint8
 
 // Kinds of actors.
@@ -66,8 +64,7 @@ const (
 	ActorUser            // a user whom a provider has signed in, from feature level 9 on
 )
 
-// Actor is whoever asked for a command. Commands of people and tokens leave an
-// audit row; commands of agents do not.
+// Actor is the requester of a command. Commands from people and tokens are recorded in the audit log; those from agents are not.
 type Actor struct {
 	Kind ActorKind
 	ID   string // node ID, token ID, user name on the socket, or PROVIDER/NAME
@@ -80,7 +77,7 @@ func (a Actor) Audited() bool {
 	return a.Kind == ActorToken || a.Kind == ActorLocal || a.Kind == ActorUser
 }
 
-// String is the form that audit lists show, such as "token:abcd" or "node:xyz".
+// String returns the form shown in the audit log, such as "token:abcd" or "node:xyz".
 func (a Actor) String() string {
 	switch a.Kind {
 	case ActorNode:
@@ -97,22 +94,21 @@ func (a Actor) String() string {
 
 // Proposal is one command on its way into the log.
 type Proposal struct {
-	ID      CommandID // zero: consensus draws one
+	ID      CommandID // if zero, package consensus generates one
 	Known   uint64    // the revision the proposer had seen at its first try
 	Actor   Actor
 	Command Command
 }
 
-// Result is what became of a command: the same on every replica, and again on a
-// repeat of the same ID.
+// Result is the outcome of a command. It is the same on every node, and for every retry with the same ID.
 type Result struct {
-	Revision uint64 // the command's own
-	Code     Code   // "" when it was carried out
-	Message  string // what was wrong, for people
+	Revision uint64 // the revision assigned to the command
+	Code     Code   // empty on success
+	Message  string // human-readable reason for a rejection
 	Repeated bool   // this ID had been applied before; nothing was done now
 }
 
-// Err is nil when the command was carried out, an *Error otherwise.
+// Err returns nil if the command succeeded, and an *Error otherwise.
 func (r Result) Err() error {
 	if r.Code == "" {
 		return nil
@@ -120,27 +116,26 @@ func (r Result) Err() error {
 	return &Error{Code: r.Code, Message: r.Message, Revision: r.Revision}
 }
 
-// Code is a stable name of a refusal; the API shows it to programs.
+// Code is a stable, machine-readable reason for a rejection. It appears in the API.
 type Code string
 
-// Refusals.
+// The rejection codes.
 const (
-	CodeInvalid   Code = "invalid"   // the command makes no sense; repeat will not help
-	CodeNotFound  Code = "not_found" // the row it names is not there
+	CodeInvalid   Code = "invalid"   // the command is invalid; retrying will not help
+	CodeNotFound  Code = "not_found" // the row does not exist
 	CodeExists    Code = "exists"    // the name is taken
-	CodeConflict  Code = "conflict"  // a compare-and-set did not hold
-	CodeExpired   Code = "expired"   // token too old; or a repeat older than the memory of results
+	CodeConflict  Code = "conflict"  // a compare-and-set failed
+	CodeExpired   Code = "expired"   // a token has expired, or a retry is older than the remembered results
 	CodeExhausted Code = "exhausted" // used up
 	CodeRevoked   Code = "revoked"
 	CodeRemoved   Code = "removed" // the node was removed from the cluster
 	CodeState     Code = "state"   // the row is not in a state that allows it
-	CodeLimit     Code = "limit"   // a bound of the state would be exceeded
-	CodeFeature   Code = "feature" // not every server knows this command yet
+	CodeLimit     Code = "limit"   // a limit would be exceeded
+	CodeFeature   Code = "feature" // not all nodes support this command yet
 	CodeSeat      Code = "no_seat" // the license has no seat for it; the message is for the user
 )
 
-// Error is a refusal by the state. It is deterministic: asking again gives the
-// same answer until the state changes.
+// Error is the rejection of a command. It is deterministic: the same command gets the same error until the state changes.
 type Error struct {
 	Code     Code
 	Message  string
@@ -149,7 +144,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Message }
 
-// IsCode reports whether err is a refusal with the given code.
+// IsCode reports whether err is a rejection with the given code.
 func IsCode(err error, c Code) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Code == c
@@ -159,17 +154,17 @@ func refuse(c Code, format string, args ...any) *Error {
 	return &Error{Code: c, Message: fmt.Sprintf(format, args...)}
 }
 
-// Bounds of the state.
+// Limits on the state.
 const (
 	MaxCommandBytes = 64 << 10  // one encoded command
 	MaxEntryBytes   = 256 << 10 // one Raft entry
 	MaxEntryItems   = 256
-	MaxOutputBytes  = 2 << 10 // of a run's output kept in the row
+	MaxOutputBytes  = 2 << 10 // output of a run that is kept in its row
 	MemorySize      = 1 << 17 // commands whose results are remembered
 	MaxAudit        = 100_000 // audit rows kept
 	MaxNodes        = 1_000
 	MaxTasks        = 10_000
 	MaxTokens       = 10_000
 	MaxNameBytes    = 128
-	MaxScope        = 32 // patterns of documents, or tags, of one token
+	MaxScope        = 32 // document patterns, task patterns or tags per token
 )

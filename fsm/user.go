@@ -6,30 +6,30 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds of the cluster's own users.
+// Limits on local users.
 const (
 	MaxUsers      = 1_000
 	maxUserGroups = 64
 	maxHashBytes  = 256
 )
 
-// User signs in with a password that the cluster itself knows, as a hash.
+// User is a local user, whose password hash is stored in the cluster.
 type User struct {
 	Meta
-	Name   string // in the one spelling that the settings ask for
+	Name   string // normalized according to the settings
 	Groups []string
-	Hash   string // of the password, by Argon2id
-	By     string // actor
+	Hash   string // Argon2id hash of the password
+	By     string // the actor that wrote the row
 	At     Stamp
 }
 
-// User returns one of the cluster's own users by name, or nil.
+// User returns a local user by name, or nil.
 func (v View) User(name string) *User { return get[*User](v.txn, tableUsers, name) }
 
-// Users are all of them, sorted by name.
+// Users returns all local users, sorted by name.
 func (v View) Users() []*User { return all[*User](v.txn, tableUsers) }
 
-// PutUser makes or changes a user. Without a hash the password stays.
+// PutUser creates or updates a local user. An empty Hash keeps the current password.
 type PutUser struct {
 	User User // Meta, By and At are ignored
 	If   Match
@@ -60,7 +60,7 @@ func (c *PutUser) apply(t *tx) *Error {
 	}
 	if row.Hash == "" {
 		row.Hash = old.Hash
-	} else if old != nil { // who knows the old password is signed in no longer
+	} else if old != nil { // a password change ends all sign-ins made with the old password
 		if err := t.signOut(row.Name, 0); err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func (u *User) auditFields() []auditField {
 
 var _ auditedRow = (*User)(nil)
 
-// RemoveUser forgets a user, who is signed out, and whose tokens end.
+// RemoveUser deletes a local user, signs them out and revokes their tokens.
 type RemoveUser struct {
 	Name string
 	If   Match
@@ -113,7 +113,7 @@ func (c *RemoveUser) apply(t *tx) *Error {
 		return err
 	}
 	t.del(tableUsers, old)
-	ignoreCase := settingText(t.txn, "user.ignore_case") == "true" // a token may be from before that was set
+	ignoreCase := settingText(t.txn, "user.ignore_case") == "true" // a token may predate this setting and have a mixed-case name
 	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && strings.ToLower(k.User) == c.Name })
 	return nil
 }

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestRemovedUserLosesTokens: also those from before case was ignored, by which programs come as that user now.
+// TestRemovedUserLosesTokens checks that removing a user also revokes mixed-case tokens that predate user.ignore_case and now act
+// as that user.
 func TestRemovedUserLosesTokens(t *testing.T) {
 	for ignoreCase, want := range map[string]bool{"true": true, "false": false} {
 		r := newReplica(t).init()

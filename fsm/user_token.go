@@ -6,35 +6,35 @@ import (
 	"time"
 )
 
-// Bounds of users' tokens.
+// Limits on user tokens.
 const (
 	MaxUserTokens    = 1_000
 	LongestUserToken = 366 * 24 * time.Hour
 )
 
-// UserToken lets a program come to one application in a user's name, where users sign in. A revoked one stays until it would
-// have expired, so that doors end what it has opened.
+// UserToken lets a program access one application that requires sign-in, on behalf of a user. A revoked token's row is kept, so
+// that doors can end the sessions that it opened.
 type UserToken struct {
 	Meta
 	ID          string
 	Hash        []byte
-	User        string // in the one spelling that the settings ask for
+	User        string // normalized according to the settings
 	Groups      []string
 	Application string
-	Note        string // what it is for
+	Note        string // the token's purpose
 	Expires     Stamp
-	Revoked     Stamp  // zero: it is not
-	By          string // actor
+	Revoked     Stamp  // zero if not revoked
+	By          string // the actor that wrote the row
 	Born        Stamp
 }
 
-// UserToken returns one by ID, or nil.
+// UserToken returns a user token by ID, or nil.
 func (v View) UserToken(id string) *UserToken { return get[*UserToken](v.txn, tableUserTokens, id) }
 
-// UserTokens are all of them, sorted by ID.
+// UserTokens returns all user tokens, sorted by ID.
 func (v View) UserTokens() []*UserToken { return all[*UserToken](v.txn, tableUserTokens) }
 
-// CreateUserToken makes a token of which only the hash is stored.
+// CreateUserToken creates a user token. Only its hash is stored.
 type CreateUserToken struct {
 	Token UserToken // Meta, Revoked, By and Born are ignored
 }
@@ -71,10 +71,10 @@ func (c *CreateUserToken) apply(t *tx) *Error {
 	return nil
 }
 
-// revokedFor is how long doors get to end what a revoked token has opened, before its row may give way to another.
+// revokedFor is the minimum time that a revoked token's row is kept, so that doors can end its sessions.
 const revokedFor = time.Hour
 
-// makeRoomForUserToken forgets those that have ended, once there are as many as there may be.
+// makeRoomForUserToken deletes expired and revoked tokens if the table is full.
 func (t *tx) makeRoomForUserToken() *Error {
 	if forgetOld(t, tableUserTokens, MaxUserTokens, func(k *UserToken) bool {
 		return k.Expires <= t.now || k.Revoked != 0 && k.Revoked.Add(revokedFor) <= t.now
@@ -84,7 +84,7 @@ func (t *tx) makeRoomForUserToken() *Error {
 	return refuse(CodeLimit, "users have %d tokens, the limit: revoke some, which makes room after an hour", MaxUserTokens)
 }
 
-// RevokeUserToken ends a user's token at once.
+// RevokeUserToken revokes a user token immediately.
 type RevokeUserToken struct{ ID string }
 
 func (*RevokeUserToken) kind() Kind                { return KindRevokeUserToken }

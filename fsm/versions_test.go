@@ -30,7 +30,7 @@ const (
 	stepBack = "back" // drop the copy and return to the state before the fork
 )
 
-// TestTwoVersionsAgree applies the same logs with each release and with this version, as servers do during an upgrade.
+// TestTwoVersionsAgree applies the same logs with each release and with this version, as nodes do during an upgrade.
 // The logs are the golden logs of the release's levels, mixed with randomly altered commands. All results and
 // all states must be equal.
 func TestTwoVersionsAgree(t *testing.T) {
@@ -233,7 +233,7 @@ func (a *alterer) variations(t *testing.T, entry []byte) []string {
 		it := e.Items[0]
 		var err error
 		if it.Command, err = Encode(c); err != nil || a.exceedsRelease(c) {
-			continue // no server could propose it
+			continue // no node could propose it
 		}
 		a.lastID++
 		binary.BigEndian.PutUint64(it.ID[8:], a.lastID)
@@ -247,7 +247,7 @@ func (a *alterer) variations(t *testing.T, entry []byte) []string {
 }
 
 // exceedsRelease reports whether c could take the cluster to a level that the release does not support. That cannot
-// happen while the release runs on a server, and the two versions are allowed to differ there.
+// happen while the release runs on a node, and the two versions are allowed to differ there.
 func (a *alterer) exceedsRelease(c Command) bool {
 	switch c := c.(type) {
 	case *RaiseFeatureLevel:

@@ -24,7 +24,7 @@ type View struct {
 	chain  [32]byte
 	newer  <-chan struct{}
 	cached bool
-	own    []Pair // settings in place of the cluster's: see For
+	own    []Pair // an application's setting overrides; see For
 
 	lastChanges *lastChanges
 	tasks       taskList
@@ -33,24 +33,24 @@ type View struct {
 // Revision counts the commands that led to this state.
 func (v View) Revision() uint64 { return v.rev }
 
-// At is the leaders' clock at the last command.
+// At returns the state's time, which is the leader's timestamp on the last command.
 func (v View) At() time.Time { return v.now.Time() }
 
 // Cached reports whether the view was read from state.cache and holds a part of
 // the tables only.
 func (v View) Cached() bool { return v.cached }
 
-// WithNewer is the view with another signal for when it is outdated: a cached view
-// is outdated by the live state.
+// WithNewer returns a copy of the view with a different Newer channel. This lets a cached view signal when the live state
+// supersedes it.
 func (v View) WithNewer(newer <-chan struct{}) View {
 	v.newer = newer
 	return v
 }
 
-// Newer is closed when a newer view has been published.
+// Newer returns a channel that is closed when a newer view is published.
 func (v View) Newer() <-chan struct{} { return v.newer }
 
-// Hash is equal on two replicas that applied the same commands.
+// Hash returns a hash of the whole state. It is equal on nodes that applied the same commands.
 func (v View) Hash() string { return hex.EncodeToString(v.hash()) }
 
 func (v View) hash() []byte {
@@ -68,7 +68,7 @@ func (v View) hash() []byte {
 	return h.Sum(nil)
 }
 
-// rows are those of a table, in the order of their keys.
+// rows iterates over a table in key order.
 func (v View) rows(t table) iter.Seq[any] {
 	if t.key != nil {
 		return each[any](v.txn, t.name)
@@ -95,10 +95,10 @@ func (v View) Rows() map[string]int {
 	return out
 }
 
-// Cluster is the cluster's row; nil when there is no state yet.
+// Cluster returns the cluster's row, or nil if there is no state yet.
 func (v View) Cluster() *Cluster { return get[*Cluster](v.txn, tableCluster, "cluster") }
 
-// TrimActor drops the caller's address while some server of the cluster may be too old to decode it.
+// TrimActor drops the caller's address if some node may be too old to decode it.
 func (v View) TrimActor(a Actor) Actor {
 	if c := v.Cluster(); a.From != "" && (c == nil || c.FeatureLevel < levelAccess) {
 		a.From = ""
@@ -109,11 +109,10 @@ func (v View) TrimActor(a Actor) Actor {
 // Node returns a node, or nil.
 func (v View) Node(id peer.ID) *Node { return get[*Node](v.txn, tableNodes, string(id)) }
 
-// Nodes are all members, sorted by ID.
+// Nodes returns all members, sorted by ID.
 func (v View) Nodes() []*Node { return all[*Node](v.txn, tableNodes) }
 
-// FindNode returns the node with the given name, ID, or unambiguous beginning of
-// an ID of at least four characters; nil when there is none.
+// FindNode returns the node with the given name, ID, or unique ID prefix of at least four characters, or nil.
 func (v View) FindNode(s string) *Node {
 	if n := v.Node(peer.ID(s)); n != nil {
 		return n
@@ -142,7 +141,7 @@ func (v View) Removed(id peer.ID) bool {
 	return get[*Removed](v.txn, tableRemoved, string(id)) != nil
 }
 
-// RemovedNodes lists what was removed.
+// RemovedNodes returns all nodes that were removed.
 func (v View) RemovedNodes() []*Removed { return all[*Removed](v.txn, tableRemoved) }
 
 // JoinToken returns a join token, or nil.
@@ -150,35 +149,35 @@ func (v View) JoinToken(id string) *JoinToken {
 	return get[*JoinToken](v.txn, tableJoinTokens, id)
 }
 
-// JoinTokens are all join tokens.
+// JoinTokens returns all join tokens.
 func (v View) JoinTokens() []*JoinToken { return all[*JoinToken](v.txn, tableJoinTokens) }
 
 // Token returns an API token, or nil.
 func (v View) Token(id string) *Token { return get[*Token](v.txn, tableTokens, id) }
 
-// Tokens are all API tokens.
+// Tokens returns all API tokens.
 func (v View) Tokens() []*Token { return all[*Token](v.txn, tableTokens) }
 
-// TokenUse is when a token was last used; nil when that is not known.
+// TokenUse returns the last use of a token, or nil if none is recorded.
 func (v View) TokenUse(id string) *TokenUse { return get[*TokenUse](v.txn, tableUses, id) }
 
-// Authority says how far a replacement of the CA is; nil when there was none.
+// Authority returns the progress of the latest CA replacement, or nil if there has been none.
 func (v View) Authority() *Authority {
 	return get[*Authority](v.txn, tableAuthority, tableAuthority)
 }
 
-// Credential is what a node last said that it presents and trusts, or nil.
+// Credential returns the certificate details that a node last reported, or nil.
 func (v View) Credential(id peer.ID) *Credential {
 	return get[*Credential](v.txn, tableCredentials, string(id))
 }
 
-// DataKeys are all data keys, the newest last.
+// DataKeys returns all data keys, oldest first.
 func (v View) DataKeys() []*DataKey { return all[*DataKey](v.txn, tableDataKeys) }
 
 // Secret returns a sealed secret, or nil.
 func (v View) Secret(name string) *Secret { return get[*Secret](v.txn, tableSecrets, name) }
 
-// Secrets are all sealed secrets whose names begin with prefix.
+// Secrets returns the sealed secrets whose names start with prefix.
 func (v View) Secrets(prefix string) []*Secret {
 	var out []*Secret
 	for s := range each[*Secret](v.txn, tableSecrets) {
@@ -192,21 +191,21 @@ func (v View) Secrets(prefix string) []*Secret {
 // Rule returns a rule, or nil.
 func (v View) Rule(name string) *Rule { return get[*Rule](v.txn, tableRules, name) }
 
-// Rules are all rules, sorted by name.
+// Rules returns all rules, sorted by name.
 func (v View) Rules() []*Rule { return all[*Rule](v.txn, tableRules) }
 
-// Audit goes through the audit rows, oldest first, from a revision on.
+// Audit iterates over the audit rows at or after a revision, oldest first.
 func (v View) Audit(from uint64) iter.Seq[*Audit] { return v.log.from(from) }
 
-// AuditBefore goes through the audit rows below a revision, newest first.
+// AuditBefore iterates over the audit rows before a revision, newest first.
 func (v View) AuditBefore(rev uint64) iter.Seq[*Audit] { return v.log.before(rev) }
 
-// SettingRow is the row of a setting that an operator set; nil means default.
+// SettingRow returns the row of a setting, or nil if the setting is not set.
 func (v View) SettingRow(key string) *Setting {
 	return get[*Setting](v.txn, tableSettings, key)
 }
 
-// SettingRows are all settings that operators set.
+// SettingRows returns the rows of all settings that are set.
 func (v View) SettingRows() []*Setting { return all[*Setting](v.txn, tableSettings) }
 
 // Text is the value in force of a setting, in canonical text. A key that the
@@ -242,8 +241,7 @@ func (v View) Duration(key string) time.Duration {
 // Networks is a setting of type networks.
 func (v View) Networks(key string) []netip.Prefix { return Networks(v.Text(key)) }
 
-// Networks reads the canonical text of a setting of type networks. Any other is a defect of the
-// caller and panics.
+// Networks parses the canonical value of a setting of type networks. It panics on invalid input.
 func Networks(canonical string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range splitList(canonical) {
@@ -252,8 +250,8 @@ func Networks(canonical string) []netip.Prefix {
 	return out
 }
 
-// Unmap is a network of IPv4 as such where it was written in IPv6 (::ffff:10.0.0.0/104): addresses are compared in
-// that form, and netip finds none of IPv4 in a network of IPv6.
+// Unmap converts an IPv4-mapped IPv6 network, such as ::ffff:10.0.0.0/104, to IPv4. Addresses are compared in IPv4 form, and netip
+// never matches an IPv4 address against an IPv6 prefix.
 func Unmap(p netip.Prefix) netip.Prefix {
 	if p.Addr().Is4In6() && p.Bits() >= 96 {
 		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)

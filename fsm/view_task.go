@@ -11,10 +11,10 @@ import (
 // Task returns a task, or nil.
 func (v View) Task(name string) *Task { return get[*Task](v.txn, tableTasks, name) }
 
-// Tasks are all tasks, sorted by name.
+// Tasks returns all tasks, sorted by name.
 func (v View) Tasks() []*Task { return slices.Clone(v.tasks.of(v)) }
 
-// TasksAfter are the tasks that the end of a task may start, sorted by name.
+// TasksAfter returns the tasks that depend on the named task, sorted by name.
 func (v View) TasksAfter(name string) []*Task {
 	return collect(scan[*Task](v.txn, tableTasks, indexAfter, name))
 }
@@ -24,10 +24,10 @@ func (v View) Occurrence(id OccurrenceID) *Occurrence {
 	return get[*Occurrence](v.txn, tableOccurrences, dueKey(id.Task, id.Due))
 }
 
-// Occurrences are a task's occurrences, earliest due first.
+// Occurrences returns a task's occurrences, sorted by due time.
 func (v View) Occurrences(task string) []*Occurrence { return occurrencesOf(v.txn, task) }
 
-// LatestOccurrences goes through a task's occurrences, latest due first.
+// LatestOccurrences iterates over a task's occurrences, latest due time first.
 func (v View) LatestOccurrences(task string) iter.Seq[*Occurrence] {
 	return func(yield func(*Occurrence) bool) {
 		it, err := v.txn.GetReverse(tableOccurrences, indexID+"_prefix", append([]byte(task), 0))
@@ -39,7 +39,7 @@ func (v View) LatestOccurrences(task string) iter.Seq[*Occurrence] {
 	}
 }
 
-// EndedSince goes through the occurrences of all tasks that have ended then or later, earliest first.
+// EndedSince iterates over the occurrences of all tasks that ended at or after t, earliest first.
 func (v View) EndedSince(t time.Time) iter.Seq[*Occurrence] {
 	return func(yield func(*Occurrence) bool) {
 		it, err := v.txn.LowerBound(tableOccurrences, indexEnded, uint64(max(0, StampOf(t)))) //nolint:gosec // it is not negative
@@ -51,10 +51,10 @@ func (v View) EndedSince(t time.Time) iter.Seq[*Occurrence] {
 	}
 }
 
-// OpenOf are a task's occurrences that are not terminal, earliest due first.
+// OpenOf returns a task's unfinished occurrences, sorted by due time.
 func (v View) OpenOf(task string) []*Occurrence { return openOf(v.txn, task) }
 
-// LastOccurrence is a task's latest one, or nil.
+// LastOccurrence returns the task's occurrence with the latest due time, or nil.
 func (v View) LastOccurrence(task string) *Occurrence {
 	raw, err := v.txn.Last(tableOccurrences, indexID+"_prefix", append([]byte(task), 0))
 	if err != nil {
@@ -64,11 +64,11 @@ func (v View) LastOccurrence(task string) *Occurrence {
 	return o
 }
 
-// LastRun is a task's latest occurrence that ran to its end, or should have; nil if there is none. One that was skipped or
-// cancelled says nothing of its task.
+// LastRun returns the task's latest occurrence that succeeded, failed, was lost or was missed, or nil. It ignores skipped and
+// canceled occurrences, which say nothing about whether the task works.
 func (v View) LastRun(task string) *Occurrence {
 	ran := func(o *Occurrence) bool { return o.State == OccurrenceSucceeded || o.State.Failed() }
-	if last := v.LastOccurrence(task); last == nil || ran(last) { // mostly, and quicker than to go through them
+	if last := v.LastOccurrence(task); last == nil || ran(last) { // the common case, which is faster than iterating
 		return last
 	}
 	for o := range v.LatestOccurrences(task) {
@@ -79,7 +79,7 @@ func (v View) LastRun(task string) *Occurrence {
 	return nil
 }
 
-// FailedRuns are the last runs of those tasks whose last run failed, or was missed.
+// FailedRuns returns the last run of each task whose last run failed, was lost or was missed.
 func (v View) FailedRuns() []*Occurrence {
 	var out []*Occurrence
 	for o := range scan[*Occurrence](v.txn, tableOccurrences, indexFailed+"_prefix", []byte(nil)) { // by task, then by due time
@@ -91,12 +91,12 @@ func (v View) FailedRuns() []*Occurrence {
 	return slices.DeleteFunc(out, func(o *Occurrence) bool { return v.Task(o.Task) == nil || v.LastRun(o.Task) != o })
 }
 
-// OpenOccurrences are those of all tasks that are not terminal.
+// OpenOccurrences returns the unfinished occurrences of all tasks.
 func (v View) OpenOccurrences() []*Occurrence {
 	return collect(scan[*Occurrence](v.txn, tableOccurrences, indexOpen+"_prefix", []byte(nil)))
 }
 
-// RunsOn returns the occurrences that a node has been given and has not ended.
+// RunsOn returns the unfinished occurrences that are assigned to a node.
 func (v View) RunsOn(node peer.ID) []*Occurrence {
 	return slices.DeleteFunc(v.OpenOccurrences(), func(o *Occurrence) bool { return o.Node != node || o.State == OccurrencePending })
 }

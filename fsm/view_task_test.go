@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// What is found by indexes is what one finds by going through all occurrences.
+// TestRunsFoundByIndexes checks index lookups against a scan of all occurrences.
 func TestRunsFoundByIndexes(t *testing.T) {
 	f := New(Options{})
 	txn := f.db.Txn(true)

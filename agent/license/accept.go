@@ -31,7 +31,7 @@ func (f *File) Accept(aliases map[string]Kind, at time.Time) ([]Term, error) {
 
 // notBefore delays terms until the start of a TIMELIMIT line.
 func notBefore(terms []Term, limit Line) ([]Term, error) {
-	if len(terms) == 0 { // only terms have a start, and this one grants what a license without any does
+	if len(terms) == 0 { // only a term can have a start date, so add one that grants the default of one node
 		terms = []Term{{Tag: limit.Tag, Kind: Nodes, Count: 1}}
 	}
 	for i := range terms {

@@ -6,21 +6,21 @@ import (
 	"strings"
 )
 
-// The vendor's files have lines around the attributes:
+// The vendor's files have extra lines before and after the attributes:
 //
-//	1600000000000123                        the serial number, first
+//	1600000000000123             the serial number, on the first line
 //	PRODUCTLEVEL;50;;2026-12-31
-//	AAAA-BBBB-CCCC-DDDD-EEEE                a check, last
+//	AAAA-BBBB-CCCC-DDDD-EEEE     a check code, on the last line
 //
-// How the check is made is not public, so it is kept and proves nothing.
+// The algorithm of the check code is not public, so the code is kept but not verified.
 
-// frame says what a line around the attributes is.
+// frame classifies the lines that surround the attributes.
 type frame int
 
 const (
-	frameNone    frame = iota // an attribute
+	frameNone    frame = iota // an attribute line
 	frameKnown                // serial number, check or column names
-	frameUnknown              // a first line that is none of them
+	frameUnknown              // an unrecognized first line
 )
 
 func frameOf(text string, first, last bool) frame {

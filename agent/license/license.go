@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/charset"
 )
 
-// MaxBytes bounds a license file, both as it was read and in its canonical form.
+// MaxBytes is the maximum size of a license file, both as input and in canonical form.
 const MaxBytes = 32 << 10
 
 // Line is one line of the file.
@@ -80,10 +80,10 @@ func (f *File) Until() time.Time {
 	return time.Time{}
 }
 
-// limit is the end that a line TIMELIMIT sets: its value or, as the vendor writes it, VALID_TO; of
-// two dates the earlier.
+// limit returns the expiry that a TIMELIMIT line sets. The date is in its value or, in the vendor's files, in VALID_TO. If both are
+// set, the earlier one applies.
 func (l Line) limit() time.Time {
-	until, _ := parseTime(l.Value, true) // there is a note if it is not a date
+	until, _ := parseTime(l.Value, true) // limitNote reports an invalid date
 	if until.IsZero() || !l.Until.IsZero() && l.Until.Before(until) {
 		return l.Until
 	}
@@ -113,7 +113,7 @@ const maxErrors = 20
 // Errors are the malformed lines in order, at most 20.
 type Errors []LineError
 
-// Error is a line for each.
+// Error returns one line per error.
 func (e Errors) Error() string {
 	lines := make([]string, len(e))
 	for i, one := range e {
@@ -221,7 +221,7 @@ func (f *File) readRows(rows []row) error {
 	return errs.errOrNil()
 }
 
-// limitNote says what of a line TIMELIMIT is kept and has no effect; "" for nothing.
+// limitNote returns a note if part of a TIMELIMIT line has no effect, or "".
 func limitNote(l Line) string {
 	switch _, err := parseTime(l.Value, true); {
 	case err == nil && l.limit().IsZero() && !l.From.IsZero():

@@ -16,7 +16,7 @@ const ProofKeyBytes = 32
 func ProofKey(serial, control, text string) ([]byte, error) {
 	sum := sha256.Sum256([]byte(text))
 	var secret []byte
-	for _, part := range []string{serial, control, string(sum[:])} { // with its length, so that different licenses give different bytes
+	for _, part := range []string{serial, control, string(sum[:])} { // length-prefixed, so that different licenses give different bytes
 		secret = binary.BigEndian.AppendUint32(secret, uint32(len(part)))
 		secret = append(secret, part...)
 	}

@@ -126,7 +126,7 @@ const (
 func NewKey() (private, public string, err error) {
 	_, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
-		return "", "", fmt.Errorf("draw license key: %w", err)
+		return "", "", fmt.Errorf("generate license key: %w", err)
 	}
 	return privatePrefix + base64.RawURLEncoding.EncodeToString(key.Seed()), publicText(key), nil
 }

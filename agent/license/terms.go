@@ -19,7 +19,7 @@ const (
 	Named    Kind = "named"    // seats of one user each
 	Document Kind = "document" // seats of one user on one document
 	Session  Kind = "session"  // seats of one session at a time
-	Usage    Kind = "usage"    // sessions of an hour in 28 days
+	Usage    Kind = "usage"    // one-hour sessions per 28 days
 	Token    Kind = "token"    // Qlik Sense: each buys one named seat or ten usage seats
 )
 
@@ -29,7 +29,7 @@ func kinds() []Kind { return []Kind{Nodes, Named, Document, Session, Usage, Toke
 type Term struct {
 	Tag   string // of its line
 	Kind  Kind
-	Count int       // AnyNumber of Nodes: as many as there are
+	Count int       // for Nodes, AnyNumber means unlimited
 	From  time.Time // zero: no beginning
 	Until time.Time // exclusive; zero: no end
 }
@@ -40,7 +40,7 @@ const MaxCount = 10_000_000
 // AnyNumber is the count of a term that sets no limit.
 const AnyNumber = MaxCount
 
-// Tags of the vendor that usher looks at beside those that count something.
+// Vendor tags and values that need special handling.
 const (
 	tagProductLevel = "PRODUCTLEVEL"
 	levelSense      = "50" // Qlik Sense, whose licenses count users or tokens, and no nodes
@@ -99,7 +99,7 @@ func (f *File) Terms(aliases map[string]Kind) ([]Term, error) {
 	return terms, nil
 }
 
-// kinds says what the tags of this file count.
+// kinds maps each tag to the quantity that it grants in this file.
 func (f *File) kinds(aliases map[string]Kind) map[string]Kind {
 	known := Defaults()
 	maps.Copy(known, aliases)
@@ -116,7 +116,7 @@ func (l Line) is(tag, value string) bool {
 
 func (l Line) ignoresTokens() bool { return l.is(tagIgnoreTokens, "YES") }
 
-// anyNodes is the term of a product that may run on any number of nodes; none for other products.
+// anyNodes returns a term for unlimited nodes if the licensed product has no node limit, and nil otherwise.
 func (f *File) anyNodes() []Term {
 	for _, l := range f.Lines {
 		if l.is(tagProductLevel, levelSense) {
@@ -144,8 +144,8 @@ func parseCount(value string) (int, error) {
 	return int(n), nil //nolint:gosec // at most MaxCount
 }
 
-// overlaps reports whether two lines of one kind count for the same time and must not. Professional
-// and analyzer users are different people, so their numbers add up.
+// overlaps reports whether two lines of the same kind conflict because their periods overlap. Professional and analyzer users are
+// different people, so their counts add up and do not conflict.
 func (l Line) overlaps(o Line) bool {
 	if l.Tag != o.Tag && forUsers(l.Tag) && forUsers(o.Tag) {
 		return false

@@ -10,25 +10,25 @@ import (
 // DefaultWeight is the weight of an engine without a configured one.
 const DefaultWeight = 100
 
-// Candidate is an engine from the point of view of a door that places a session: the newest
-// report of its node, the operator's settings, and the door's own decisions since.
+// Candidate is what a door knows about an engine when it places a session: the latest load report, the operator's settings, and the
+// door's own placements since that report.
 type Candidate struct {
 	Engine      peer.EngineID
 	NodeName    string
 	Weight      int // relative share of new sessions; below 1 means DefaultWeight
-	Priority    int // order of the nodes: see NextStandbyChange
+	Priority    int // the node's priority; see NextStandbyChange
 	State       peer.State
 	Status      peer.Status
 	Health      peer.Health
-	Busy        bool // with Unhealthy: a session may open there if no other engine takes it
-	CircuitOpen bool // no new sessions; owners report it as unhealthy
+	Busy        bool // if Unhealthy: the engine is only slow, and may be used as a last resort
+	CircuitOpen bool // the circuit breaker blocks new sessions; the engine's node reports it as unhealthy
 	Load        Load
 	// Unreported counts the sessions that this door opened on the engine and that the
 	// report does not include yet.
 	Unreported    int
 	MaxSessions   int       // 0 for no limit
 	HoldsDocument bool      // the report lists the requested document
-	Loaded        bool      // HoldsDocument, and memory to spare: see the function Loaded
+	Loaded        bool      // HoldsDocument, with enough free memory; see the function Loaded
 	Local         bool      // on the same node as this door
 	Since         time.Time // when it was first seen healthy, for SlowStart; zero: long ago
 	Tags          []string
@@ -37,7 +37,7 @@ type Candidate struct {
 // Load is the reported load of an engine and its machine.
 type Load struct {
 	Sessions      int    // bound to the engine
-	Permille      int    // by the engine itself, 0 to 1000; negative when it reports none
+	Permille      int    // load reported by the engine, 0 to 1000; negative if it reports none
 	CPUPermille   int    // of all cores of the machine, 0 to 1000
 	MemFreeBytes  uint64 // both zero when unknown
 	MemTotalBytes uint64
@@ -47,8 +47,8 @@ type Load struct {
 
 // Request is what a session needs from an engine.
 type Request struct {
-	Tag     string          // only engines of nodes with it; "" for any
-	Exclude []peer.EngineID // tried before, or lost
+	Tag     string          // required node tag; "" for any
+	Exclude []peer.EngineID // engines that were already tried or are lost
 }
 
 // Reason is why an engine cannot take a new session; "" when it can. The values are stable:
@@ -57,14 +57,14 @@ type Reason string
 
 // Reasons.
 const (
-	Excluded     Reason = "excluded"      // the request named it as tried or lost
+	Excluded     Reason = "excluded"      // listed in Request.Exclude
 	NodeDraining Reason = "node-draining" // keeps its sessions, gets no new ones
 	NodeStandby  Reason = "node-standby"
 	NodeUnknown  Reason = "node-unknown" // a state that this version does not know
-	NodeSuspect  Reason = "node-suspect" // gossip missed it once
+	NodeSuspect  Reason = "node-suspect" // missed a gossip probe
 	NodeLost     Reason = "node-lost"    // failed, left, or never seen
 	Unhealthy    Reason = "engine-unhealthy"
-	Busy         Reason = "engine-busy"         // does not answer in time; nothing else is against it
+	Busy         Reason = "engine-busy"         // responds too slowly, but is otherwise eligible
 	CircuitOpen  Reason = "engine-circuit-open" // several requests in a row failed
 	Dead         Reason = "engine-dead"
 	Full         Reason = "engine-full"

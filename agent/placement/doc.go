@@ -1,22 +1,19 @@
-// Package placement decides which engine gets a new session, which node runs a task, and
-// which servers vote. It is pure: it depends only on its arguments, including time and the
-// source of randomness.
+// Package placement decides which engine gets a new session, which node runs a task, and which nodes are voters. Its decisions are
+// pure functions: even the time and the source of randomness are arguments.
 //
-// The engine for a new session is found by "sample three, ask the best two":
+// To place a session, a door samples three engines and queries the best two:
 //
-//	eligible engines ── sample 3 by weight ── rank by corrected load ── ask the best 2 ── take the better answer
+//	eligible engines ── sample 3 by weight ── rank by corrected load ── query the best 2 ── pick the better response
 //
-// Load reports are at least a second old when a door reads them. Ranking by reports alone
-// would send all doors to the same engine until the next report (a thundering herd); so a
-// door adds its own decisions since the report, samples at random, and asks two engines for
-// their current load. The loads that it compares must be equally old: answers exclude what
-// other doors opened in the last tenth of a second, or the engine that answers last would
-// look busier than it is. When neither answers in time, the door draws two at random and takes
-// the one with the lower known load: the power of two choices (Mitzenmacher 2001, "The Power of
-// Two Choices in Randomized Load Balancing").
+// Load reports are at least a second old when a door reads them. Ranking by reports alone would send all doors to the same engine
+// until the next report (a thundering herd). A door therefore adds its own placements since the report, samples at random, and
+// queries two engines for their current load. The two loads must be equally old, so responses exclude the sessions that other doors
+// opened in the last tenth of a second. Otherwise the engine that responds last would look busier than it is. If neither responds
+// in time, the door samples two engines and picks the one with the lower known load (Mitzenmacher 2001, "The Power of Two Choices
+// in Randomized Load Balancing").
 //
-// The agent beside an engine measures its load for all doors: a Meter follows the requests, and a Gauge adds the other signals.
+// An engine's local agent measures its load for all doors: a Meter tracks the requests, and a Gauge adds the other signals.
 // leastLoadedScore turns the result into a rank.
 //
-// Which nodes are active is decided here, too, where a license or an operator keeps some on standby (standby.go).
+// The package also decides which nodes are active if a license or an operator keeps some on standby; see standby.go.
 package placement

@@ -12,7 +12,7 @@ type Explanation struct {
 	Engine   peer.EngineID
 	NodeName string
 	Eligible bool
-	Reason   Reason // why not
+	Reason   Reason // why the engine cannot take the session
 	Sessions int    // including those that this door opened since the report
 	Weight   int
 	Usage    peer.Usage

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// LeastLoaded is the default strategy. It chooses the engine that will have the lowest load once its newest sessions are at work.
+// LeastLoaded is the default strategy. It chooses the engine with the lowest expected load once its newest sessions become active.
 type LeastLoaded struct{}
 
 // Name implements Strategy.
@@ -44,7 +44,7 @@ const (
 	lookAhead = 8
 	// minSessionCost spreads a burst of users whose cost is not known yet.
 	minSessionCost = 0.01
-	// lightLoad is the load below which nobody waits, so that differences are noise.
+	// lightLoad is the load below which requests do not wait, so that differences are noise.
 	lightLoad = 0.1
 	// fairShareCost is the score of an engine that has exactly its share of the sessions.
 	fairShareCost = 0.02
@@ -75,7 +75,7 @@ func fraction(permille int) float64 { return float64(permille) / 1000 }
 
 // Baseline describes the engines among which a door chooses. Each of them is scored against it.
 type Baseline struct {
-	Sessions    float64 // that an engine of DefaultWeight would have if all got their share, plus one
+	Sessions    float64 // an even share of sessions for an engine of DefaultWeight, plus one
 	SessionCost float64 // the median, which also applies to an engine that is too idle to show its own
 	// Unmeasured is set if an agent is too old to measure usage. Its engines would look idle, so only sessions count.
 	Unmeasured bool

@@ -21,9 +21,8 @@ func (LoadedDocument) Score(sessions int, l Load, weight int) int64 {
 	return leastLoadedScore(sessions, l, weight)
 }
 
-// Choose implements Strategy: two engines that have the document, the less loaded one first;
-// if only one has it, then also the one with the most free memory; and if none has it, the two with the most.
-// It chooses among a random sample: if all doors took the machine with the most memory, they would fill it
+// Choose implements Strategy. It prefers engines that have the document loaded, least loaded first, and then the engines with the
+// most free memory. It ranks only a random sample, because if all doors picked the machine with the most memory, they would fill it
 // before the next report.
 func (s LoadedDocument) Choose(cs []Candidate, rng *rand.Rand, _ *State) (first, second int) {
 	var holders, others []Candidate
@@ -86,9 +85,8 @@ func Loaded(c *Candidate, reserve int) bool {
 	return c.Load.MemTotalBytes == 0 || freeMemory(c)*100 > float64(reserve)*float64(c.Load.MemTotalBytes)
 }
 
-// freeMemory is the free memory of the machine in bytes, less an estimate for this door's unreported
-// sessions: as much as the others use on average. Without that a door would send everybody to one machine
-// until its next report.
+// freeMemory returns the machine's free memory in bytes, minus the average memory per session for each of this door's unreported
+// sessions. Without this estimate, a door would send all users to one machine until its next report.
 func freeMemory(c *Candidate) float64 {
 	free := float64(c.Load.MemFreeBytes)
 	used := float64(c.Load.MemTotalBytes) - free

@@ -28,7 +28,7 @@ const priorSessions = 3
 type Meter struct {
 	mu       sync.Mutex
 	waiting  int64 // requests in progress
-	at       int64 // up to when the sums include them
+	at       int64 // the time up to which the sums are current
 	lastBusy int64 // the latest time at which a request was waiting
 
 	// Sums since the last Read.

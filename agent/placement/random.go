@@ -2,7 +2,7 @@ package placement
 
 import "math/rand/v2"
 
-// Random draws an engine by weight, and a second one to ask in case that the first one refuses.
+// Random picks an engine at random by weight, and a second one in case the first refuses.
 type Random struct{}
 
 // Name implements Strategy.

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// RoundRobin takes the engines in turn, each door for itself.
+// RoundRobin uses the engines in turn. Each door keeps its own rotation.
 type RoundRobin struct{}
 
 // Name implements Strategy.

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// What most strategies do: they draw some engines by weight, and rank those.
+// Most strategies sample a few engines by weight and rank the sample.
 
 // sampleSize is how many engines are drawn before they are ranked. With more, more doors choose the
 // same two, because all use the same old reports; with two, reports would have no effect at all
@@ -45,7 +45,7 @@ func betterScore(s Strategy, a, b Answer) bool {
 	return s.Score(b.Load.Sessions+b.Unreported, b.Load, b.Weight) < s.Score(a.Load.Sessions+a.Unreported, a.Load, a.Weight)
 }
 
-// byScore orders engines for people.
+// byScore orders engines for display.
 func byScore(s Strategy, a, b *Candidate) int {
 	return cmp.Or(cmp.Compare(Score(s, a), Score(s, b)), cmp.Compare(a.Engine, b.Engine))
 }

@@ -15,7 +15,7 @@ type world struct {
 	rng     *rand.Rand
 	doors   []simDoor
 	engines []simEngine
-	stay    func() int    // how long a session lasts, in ticks; nil: for ever
+	stay    func() int    // session length in ticks; nil for unlimited
 	leaving map[int][]int // the engines whose sessions end, by tick
 	log     []placed      // the newest last
 	now     int           // ticks
@@ -34,8 +34,8 @@ type simDoor struct {
 }
 
 type simEngine struct {
-	sessions int // the truth
-	sent     int // in the report that is on its way
+	sessions int // the actual number
+	sent     int // the number in the report that is in flight
 	phase    int // the tick of each second in which it reports
 }
 
@@ -69,7 +69,7 @@ func (w *world) run(ticks int, perSecond float64, place func(door int, cs []Cand
 	}
 }
 
-// tick lets sessions end, and reports be made and arrive.
+// tick ends expired sessions, and sends and delivers reports.
 func (w *world) tick() {
 	w.now++
 	for _, e := range w.leaving[w.now] {
@@ -111,8 +111,7 @@ func (w *world) deliver(engine int) {
 	}
 }
 
-// settled are an engine's sessions without those that other doors opened in the last
-// ticks.
+// settled returns an engine's sessions, excluding those that other doors opened within the last late ticks.
 func (w *world) settled(engine, door, late int) int {
 	n := w.engines[engine].sessions
 	for i := len(w.log) - 1; i >= 0 && w.log[i].tick > w.now-late; i-- {
@@ -123,8 +122,8 @@ func (w *world) settled(engine, door, late int) int {
 	return n
 }
 
-// askTwo is the whole way of a new session: choose, ask, take the better. Owners leave
-// out what other doors opened in the last ticks.
+// askTwo simulates a full placement: choose two engines, query both, and pick the better one. Responses exclude the sessions that
+// other doors opened within the last late ticks.
 func (w *world) askTwo(s Strategy, late int) func(int, []Candidate) int {
 	return func(door int, cs []Candidate) int {
 		a, b := Choose(s, cs, w.rng, &w.doors[door].state)
@@ -205,14 +204,14 @@ func TestWeights(t *testing.T) {
 	}
 }
 
-// Sessions come and go: 50 an engine, each for 30 s on the average, a few for minutes.
-// Who leaves makes the engines uneven, and 1.7 users a second for each engine have to
-// even that out: if every door knew all counts at every moment, the means would be 1.015.
+// TestSteadySpread simulates 50 sessions per engine that last 30 s on average, and a few for minutes. Departures unbalance the
+// engines, and 1.7 arrivals per second and engine have to rebalance them. If every door always knew all counts, the busiest engine
+// would average 1.015 times the mean.
 func TestSteadySpread(t *testing.T) {
 	const sessions, stay, warmUp, measured = 50, 30, 120, 600 // seconds
 	cases := []struct {
 		doors, engines int
-		mean, p99      float64 // at most: over time, and in 99 of 100 moments
+		mean, p99      float64 // upper limits on the mean and the 99th percentile over time
 	}{
 		{8, 8, 1.04, 1.08},
 		{50, 50, 1.06, 1.10},

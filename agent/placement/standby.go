@@ -15,7 +15,7 @@ type EngineNode struct {
 	Priority   int // lowest first, then by name
 	State      peer.State
 	Waits      bool   // the cluster, not an operator, keeps it on standby; see fsm.Node.Waits
-	Reason     string // of State
+	Reason     string // why State was set
 	Lost       bool
 	Restarting bool // stopped cleanly a moment ago: it may be back soon
 	Drained    bool // an operator drained it, and no session is left
@@ -30,16 +30,17 @@ type StandbyChange struct {
 	Drain      bool    // Deactivate is alive: it keeps its sessions, and goes on standby after the last one
 }
 
-// NextStandbyChange returns the next single change towards the wanted set of active nodes, and false when there is
-// none. limit is the maximum number of active nodes; 0 without a license. In this order:
+// NextStandbyChange returns the next single change toward the desired set of active nodes, or false if none is needed. limit is the
+// maximum number of active nodes, or 0 without a license. Nodes are ranked by priority and then by name. These steps are tried in
+// order:
 //
-//   - above the limit, lost nodes go on standby, then the last ones drain;
-//   - a lost or drained node is replaced by the first standby node that is ready;
-//   - free places of the license go to nodes that the cluster itself put on standby, and without a license to those
-//     that an earlier license kept there;
-//   - with autoReturn the first nodes are the active ones: a node that returns replaces the last one.
+//   - Above the limit, lost nodes go on standby, and then the lowest-ranked nodes drain.
+//   - A lost or drained node is replaced by the highest-ranked standby node that is ready.
+//   - Spare license capacity goes to nodes that the cluster put on standby automatically. Without a license, the nodes
+//     that an earlier license kept on standby are activated.
+//   - With autoReturn, a returning node replaces the lowest-ranked active node if it outranks that node.
 //
-// A node that an operator drained, and that was replaced, never becomes active by itself.
+// A node that an operator drained, and that was then replaced, is never activated automatically.
 func NextStandbyChange(nodes []EngineNode, limit int, autoReturn bool) (StandbyChange, bool) {
 	nodes = slices.SortedFunc(slices.Values(nodes), compareNodes)
 	if !slices.ContainsFunc(nodes, func(n EngineNode) bool { return n.active() && !n.Lost && !n.Restarting }) {
@@ -75,8 +76,8 @@ func compareNodes(a, b EngineNode) int {
 
 func (n EngineNode) active() bool { return n.State == peer.StateActive }
 
-// drainedByOperator reports whether an operator is draining the node, and may want it back: it keeps its place until
-// another node has taken it.
+// drainedByOperator reports whether an operator is draining the node. The operator may reactivate it, so it keeps its license slot
+// until another node replaces it.
 func (n EngineNode) drainedByOperator() bool { return n.State == peer.StateDraining && !n.Waits }
 
 // needsReplacement reports whether another node should take the place of n.
@@ -84,8 +85,8 @@ func (n EngineNode) needsReplacement() bool {
 	return n.active() && n.Lost || n.drainedByOperator() && (n.Lost || n.Drained)
 }
 
-// Surplus returns the active nodes beyond limit in the order in which they are deactivated: the lost ones, then the
-// others, the last one first.
+// Surplus returns the active nodes beyond limit in the order in which they are deactivated: lost nodes first, then the
+// lowest-ranked.
 func Surplus(nodes []EngineNode, limit int) []EngineNode {
 	active := slices.DeleteFunc(slices.Clone(nodes), func(n EngineNode) bool { return !n.active() })
 	slices.SortFunc(active, func(a, b EngineNode) int {
@@ -130,7 +131,7 @@ func fillFreeSlot(nodes []EngineNode, active, limit int) (StandbyChange, bool) {
 	return StandbyChange{Activate: nodes[next].ID}, true
 }
 
-// returnToPreferred swaps the first stable waiting node with the last active one, if it comes before that.
+// returnToPreferred replaces the lowest-ranked active node with the highest-ranked stable waiting node, if that node outranks it.
 func returnToPreferred(nodes []EngineNode) (StandbyChange, bool) {
 	first := slices.IndexFunc(nodes, func(n EngineNode) bool { return n.Stable && n.Waits })
 	last := len(nodes) - 1

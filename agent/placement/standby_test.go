@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// parseNodes reads nodes: a name, and words for every difference from a live active node.
+// parseNodes parses a list of nodes. Each is a name followed by keywords for how it differs from a live, active node.
 func parseNodes(t *testing.T, text string) []EngineNode {
 	t.Helper()
 	var out []EngineNode
@@ -223,7 +223,7 @@ func TestStandbyInvariants(t *testing.T) {
 	}
 }
 
-// wasted reports whether a waiting node could take a free place.
+// wasted reports whether a license slot is free although a waiting node could use it.
 func (s *standbyModel) wasted() bool {
 	held, waits, lost := 0, false, false
 	for _, n := range s.nodes {

@@ -8,38 +8,38 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Strategy decides which engine takes a new session. All choose engines, not nodes, and respect weights.
+// Strategy decides which engine takes a new session. Every strategy chooses engines rather than nodes, and respects weights.
 //
-// Each is one type in a file of its own and a line in strategies. A new one also needs its name among the
-// values of the setting placement.strategy, from the feature level on that says that every server knows it.
+// To add one, implement this interface, list the type in strategies, and add its name to the values of the setting
+// placement.strategy at the unreleased feature level.
 type Strategy interface {
 	// Name is the value of the setting placement.strategy.
 	Name() string
-	// Needs are what a session must tell for the strategy; LeastLoaded takes the others.
+	// Needs returns the information that the strategy requires. Sessions that lack it are placed by LeastLoaded.
 	Needs() Needs
 	// Score is the number that the strategy ranks by; lower is better.
 	Score(sessions int, l Load, weight int) int64
 	// Choose returns the indexes in cs of the preferred engine and of a second one to ask as well. cs has two
 	// or more candidates, all eligible, each engine once. st belongs to the door, and is locked.
 	Choose(cs []Candidate, rng *rand.Rand, st *State) (first, second int)
-	// Guess chooses when no engine answered, and must not change the strategy. cs may be empty: -1.
+	// Guess picks an engine if none responded. It must not change the strategy's state. It returns -1 if cs is empty.
 	Guess(cs []Candidate, rng *rand.Rand) int
-	// Better reports whether the second engine's answer beats the preferred one's; both said yes.
+	// Better reports whether the second engine's response beats the preferred engine's. Both engines have accepted the session.
 	Better(preferred, second Answer) bool
-	// Compare orders engines for people, the best first.
+	// Compare orders engines for display, best first.
 	Compare(a, b *Candidate) int
 }
 
-// strategies are all that there are. The first is the default.
+// strategies returns all strategies. The first is the default.
 func strategies() []Strategy {
 	return []Strategy{LeastLoaded{}, LoadedDocument{}, Random{}, RoundRobin{}, Sessions{}, User{}}
 }
 
-// Needs are what a strategy goes by, beside the engines.
+// Needs lists the inputs that a strategy uses in addition to the candidates.
 type Needs struct {
-	User     bool // sessions of one user go to one engine, wherever the others go
+	User     bool // all sessions of a user go to the same engine
 	Document bool // each document has a session of its own
-	Usage    bool // the measured load counts, and saturated engines are a last resort
+	Usage    bool // measured load is used, and saturated engines are a last resort
 }
 
 // State is what a door remembers for the strategies. The zero value is ready. It is not safe for
@@ -64,8 +64,8 @@ func ParseStrategy(name string) (Strategy, error) {
 	return nil, fmt.Errorf("strategy %q: use %s or %s", name, strings.Join(names[:last], ", "), names[last])
 }
 
-// For returns the strategy for one session: the default instead of one that needs a user or a
-// document that the session does not have.
+// For returns the strategy to use for one session. This is s, or the default if s needs a user or a document that the session
+// lacks.
 func For(s Strategy, user, document string) Strategy {
 	if n := s.Needs(); n.User && user == "" || n.Document && document == "" {
 		return LeastLoaded{}
@@ -85,12 +85,12 @@ func Choose(s Strategy, cs []Candidate, rng *rand.Rand, st *State) (first, secon
 	return s.Choose(cs, rng, st)
 }
 
-// Answer is the response of an engine's owner to a door that asks it to take a session. Reservations for other doors
-// count towards OK, but not in Load.
+// Answer is a node's response when a door asks whether one of its engines can take a session. Reservations for other doors are
+// considered for OK, but are not included in Load.
 type Answer struct {
 	Engine peer.EngineID
 	OK     bool
-	Reason Reason // why not
+	Reason Reason // why the engine cannot take the session
 	Load   Load
 	Weight int
 	// Unreported counts the sessions that the door has placed on the engine and that Load does not include.

@@ -45,8 +45,7 @@ func TestStrategyForOneSession(t *testing.T) {
 	}
 }
 
-// TestUserKeepsTheOrder: the first of the user's order is taken while it says yes, however
-// loaded it is.
+// TestUserKeepsTheOrder checks that a user's first-ranked engine is chosen whenever it accepts the session, regardless of its load.
 func TestUserKeepsTheOrder(t *testing.T) {
 	cs := []Candidate{healthy("a"), healthy("b"), healthy("c")}
 	Rendezvous([]byte("ada"), cs)
@@ -77,7 +76,8 @@ func TestLoaded(t *testing.T) {
 		{"does not", func(c *Candidate) { c.HoldsDocument = false }, false},
 		{"at the reserve", func(c *Candidate) { c.Load.MemFreeBytes = 10 }, false},
 		{"above it", func(c *Candidate) { c.Load.MemFreeBytes = 11 }, true},
-		{"what this door sent will take the rest", func(c *Candidate) { c.Load.Sessions, c.Unreported = 9, 8 }, false}, // 50 for 10 each: 40 of 50
+		// each session uses about 5, so eight more take 40 of the free 50
+		{"what this door sent will take the rest", func(c *Candidate) { c.Load.Sessions, c.Unreported = 9, 8 }, false},
 		{"memory unknown", func(c *Candidate) { c.Load.MemTotalBytes, c.Load.MemFreeBytes = 0, 0 }, true},
 	} {
 		cand := healthy("a", func(c *Candidate) { c.HoldsDocument = true }, c.change)
@@ -87,8 +87,8 @@ func TestLoaded(t *testing.T) {
 	}
 }
 
-// TestLoadedDocument: holders before others, the less loaded of them first; without a
-// holder the most free memory; and answers do not undo that.
+// TestLoadedDocument checks that the least loaded engine with the document is preferred, and otherwise the engine with the most
+// free memory. The engines' responses must not reverse this order.
 func TestLoadedDocument(t *testing.T) {
 	holds := func(c *Candidate) { c.HoldsDocument, c.Loaded = true, true }
 	sessions := func(n int) func(*Candidate) { return func(c *Candidate) { c.Load.Sessions = n } }
@@ -266,7 +266,7 @@ func TestChooseSmall(t *testing.T) {
 	}
 }
 
-// A ranking of two: which of b and a is first, whatever the order drawn.
+// TestRanking checks which of two engines ranks first, regardless of the order in which they are sampled.
 func TestRanking(t *testing.T) {
 	cases := []struct {
 		name     string
@@ -416,7 +416,7 @@ func writeTable(w io.Writer, lines []Explanation) error {
 	return tw.Flush()
 }
 
-// TestStrategiesAreTheSettings holds the list to the values of the setting.
+// TestStrategiesAreTheSettings checks that the strategies match the values of placement.strategy.
 func TestStrategiesAreTheSettings(t *testing.T) {
 	spec, _ := fsm.SchemaOf("placement.strategy")
 	if len(spec.Values) != len(strategies()) {

@@ -12,19 +12,19 @@ import (
 // TaskNeeds is what a task needs from the node that runs it.
 type TaskNeeds struct {
 	Engine   string    // name of the engine; "" for any but those in Reserved
-	Tag      string    // the node must have it; "" for any
+	Tag      string    // required node tag; "" for any
 	Document string    // engines that have it in memory are preferred
 	Exclude  []peer.ID // nodes that have just refused the task or failed
 	Only     peer.ID   // the only acceptable node; "" for any
 
-	// Reserved are engines that belong to applications, each with the name of its own: a task runs there only if it names
-	// the engine, for they know other documents by the same names.
+	// Reserved maps the engines that belong to applications to the application's name. A task runs on such an engine only if it
+	// names it, because the same document name means a different document there.
 	Reserved map[string]string
 
-	NoEngine bool   // it needs none
-	Program  string // the node must offer it; "" for none
-	// BlockedBy returns the name of the rule that forbids the task on an engine of a node, or on the node if it
-	// needs no engine; "" is none. nil: there are no rules.
+	NoEngine bool   // the task needs no engine
+	Program  string // program that the node must offer; "" for none
+	// BlockedBy returns the name of the rule that forbids the task on a node and engine, or "". engine is empty if the task needs
+	// none. BlockedBy is nil if there are no rules.
 	BlockedBy func(w *Worker, engine string) string
 }
 
@@ -40,7 +40,7 @@ type Worker struct {
 	Slots   int // maximum of Running
 	Load    peer.Load
 
-	Programs []string // that it offers, sorted
+	Programs []string // programs that the node offers, sorted
 }
 
 // Place is where a task runs.
@@ -52,10 +52,10 @@ type Place struct {
 // ErrNoWorker means that no node can run a task now.
 var ErrNoWorker = errors.New("no node can run the task")
 
-// PickPlace chooses the node for a task: an alive and active server with the tag and a healthy engine of that name; of
-// those one that is not saturated, then the one with the fewest running tasks, the lowest load, and the lowest ID. On the node it
-// prefers an engine that has the document in memory, then the least loaded one. The error wraps ErrNoWorker and says why the best
-// node cannot run the task.
+// PickPlace chooses the node for a task. The node must be alive and active, and have the required tag and a healthy matching
+// engine. Among those, it prefers an unsaturated node, then the fewest running tasks, the lowest load, and the lowest ID. On that
+// node, it prefers an engine with the document in memory, then the least loaded one. The error wraps ErrNoWorker and explains why
+// the closest match cannot run the task.
 func PickPlace(n TaskNeeds, workers []Worker) (Place, error) {
 	var best *Worker
 	var place Place
@@ -125,13 +125,13 @@ func nodeMismatch(n TaskNeeds, w *Worker) (reason string, depth int) {
 	_, offers := slices.BinarySearch(w.Programs, n.Program)
 	switch {
 	case w.Class != peer.ClassServer:
-		return "is not a server", 1
+		return "runs only a door", 1
 	case w.Status != peer.StatusAlive:
 		return fmt.Sprintf("is %s", w.Status), 2
 	case w.State != peer.StateActive:
 		return fmt.Sprintf("is %s", w.State), 3
 	case n.Only != "" && n.Only != w.ID:
-		return "is another node", 0
+		return "is not the requested node", 0
 	case slices.Contains(n.Exclude, w.ID):
 		return "was tried already", 4
 	case n.Tag != "" && !slices.Contains(w.Tags, n.Tag):
@@ -199,9 +199,8 @@ func hasDocument(e *peer.EngineLoad, document string) bool {
 	return here && document != ""
 }
 
-// AllPlaces returns the places of a task that runs in all of them, sorted: every engine that can run it and has the
-// document in memory; if there is none, every engine that can run it. For tasks that need no engine they are nodes. The
-// error wraps ErrNoWorker.
+// AllPlaces returns the sorted places for a task that runs everywhere. These are the eligible engines that have the document in
+// memory or, if there are none, all eligible engines. For a task that needs no engine, they are nodes. The error wraps ErrNoWorker.
 func AllPlaces(n TaskNeeds, workers []Worker) ([]Place, error) {
 	var able, holding []Place
 	for i := range workers {
@@ -221,7 +220,7 @@ func AllPlaces(n TaskNeeds, workers []Worker) ([]Place, error) {
 		able = holding
 	}
 	if len(able) == 0 {
-		_, err := PickPlace(n, workers) // says why
+		_, err := PickPlace(n, workers) // only for its error message
 		return nil, err
 	}
 	slices.SortFunc(able, func(a, b Place) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Engine, b.Engine)) })

@@ -10,8 +10,8 @@ import (
 	"slices"
 )
 
-// User always chooses the same engine for a user: the candidates are in the user's order (see Rendezvous), and
-// the first eligible one is taken.
+// User always chooses the same engine for a user. The caller sorts the candidates for the user with Rendezvous, and the first one
+// is chosen.
 type User struct{}
 
 // Name implements Strategy.

@@ -17,13 +17,12 @@ type Server struct {
 	Voter  bool
 	Leader bool
 	Alive  bool
-	Since  time.Time // of Alive; longer is preferred
+	Since  time.Time // when the node became alive; earlier is preferred
 }
 
-// Voters returns which servers should vote: the largest odd number of live ones up to MaxVoters, except that two servers
-// are two voters. It keeps existing voters: a live one is never replaced by another server, and a dead one remains until a
-// live server replaces it or until the others would tolerate more losses without it. So a restart of one node changes
-// nothing. The result is sorted.
+// Voters returns the sorted IDs of the nodes that should be voters. Their number is the largest odd number of live nodes up to
+// MaxVoters, except that two nodes are both voters. A live voter is never replaced by another node. A dead voter stays until a live
+// node can replace it, or until the cluster would tolerate more failures without it. Restarting one node therefore changes nothing.
 func Voters(servers []Server) []peer.ID {
 	live := make([]Server, 0, len(servers))
 	var voters []Server
@@ -48,7 +47,7 @@ func Voters(servers []Server) []peer.ID {
 	return sortedIDs(want)
 }
 
-// voterCount is how many of n live servers vote.
+// voterCount returns how many of n live nodes should be voters.
 func voterCount(n int) int {
 	if n >= MaxVoters {
 		return MaxVoters
@@ -59,7 +58,7 @@ func voterCount(n int) int {
 	return n - 1
 }
 
-// tolerance is how many more voters can be lost before the majority is lost; negative when it already is.
+// tolerance returns how many more voters can fail without losing the quorum. It is negative if the quorum is already lost.
 func tolerance(voters, dead int) int { return (voters-1)/2 - dead }
 
 func comparePreference(a, b Server) int {
@@ -90,9 +89,9 @@ type VoterChange struct {
 	Promote bool // to voter; otherwise demote to non-voter
 }
 
-// NextVoterChange returns the next single change from the current voters to the wanted ones, both sorted: it first promotes
-// a server that has caught up with the log, then demotes, but never below the wanted number, so that a replacement never
-// weakens the cluster. It returns false when nothing can be done now.
+// NextVoterChange returns the next single change from the current voters to the desired ones, or false if none is possible now.
+// Both lists must be sorted. It first promotes nodes that have caught up with the log. It then demotes voters, but never below the
+// desired number, so that a replacement never weakens the cluster.
 func NextVoterChange(current, want []peer.ID, caughtUp func(peer.ID) bool) (VoterChange, bool) {
 	for _, id := range want {
 		if !slices.Contains(current, id) && caughtUp(id) {

@@ -19,8 +19,8 @@ import (
 // which testdata/voters.txt records.
 //
 //	new            an empty cluster
-//	add ID...      live servers, non-voters, one after the other
-//	die ID...      servers stop
+//	add ID...      live nodes, non-voters, one after the other
+//	die ID...      nodes stop
 //	live ID...     they come back
 //	remove ID...   they are taken out of the cluster, as by the operator
 //	lead ID        that one leads
@@ -92,7 +92,7 @@ func (v *voterWorld) voters() []peer.ID {
 	return ids
 }
 
-// settle carries out steps until there is none, choosing anew after each.
+// settle applies voter changes until none is left, recomputing the desired voters after each.
 func (v *voterWorld) settle(t *testing.T) string {
 	var steps strings.Builder
 	for n := 0; ; n++ {
@@ -113,8 +113,7 @@ func (v *voterWorld) settle(t *testing.T) string {
 	}
 }
 
-// Whatever happens: the steps come to an end, no live voter is replaced by another
-// server, and no step costs the cluster a majority that it had.
+// TestVoterInvariants checks that voter changes always terminate, never replace a live voter, and never lose an existing quorum.
 func TestVoterInvariants(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 3000 {

@@ -14,12 +14,12 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// accounts are those whose passwords the door's form takes: the cluster's own users, and beside them a directory's. A name that the
-// cluster has itself never reaches the directory, so that it counts while that is away.
+// accounts checks the passwords entered in the door's sign-in form, for local users and optionally an LDAP directory. The name of a
+// local user is never sent to the directory, so local users can sign in while it is unreachable.
 type accounts struct {
 	p         *Projection
 	directory *ldap.Directory   // nil for none
-	service   *kerberos.Service // nil: no browser has tickets
+	service   *kerberos.Service // nil if Kerberos is not configured
 }
 
 var (
@@ -28,10 +28,10 @@ var (
 	_ door.FaultReporter = (*accounts)(nil)
 )
 
-// ownUser begins the subjects of the cluster's own users; those of directories begin otherwise.
+// ownUser is the prefix of local users' subjects. The subjects of directory users never start with it.
 const ownUser = "own:"
 
-// openAccounts are those of a provider with passwords.
+// openAccounts returns the accounts of a local or LDAP provider.
 func (p *Projection) openAccounts(v fsm.View, row *fsm.Provider) (*accounts, error) {
 	if row.Kind == fsm.ProviderLocal {
 		return &accounts{p: p}, nil
@@ -47,7 +47,7 @@ func (p *Projection) openAccounts(v fsm.View, row *fsm.Provider) (*accounts, err
 	return &accounts{p, d, kerberos.NewService(keys, p.Now)}, nil
 }
 
-// keytab are the keys of Kerberos that a provider has.
+// keytab returns a provider's Kerberos keys, if it has any.
 func (p *Projection) keytab(v fsm.View, row *fsm.Provider) (kerberos.Keys, error) {
 	name := fsm.ProviderKeytab(row.Name)
 	if v.Secret(name) == nil {
@@ -60,7 +60,7 @@ func (p *Projection) keytab(v fsm.View, row *fsm.Provider) (kerberos.Keys, error
 	return kerberos.DecodeKeys(b)
 }
 
-// tickets are those of accounts; nil: they have none.
+// tickets returns the verifier of Kerberos tickets, or nil if Kerberos is not configured.
 func (p *Projection) tickets() door.Tickets {
 	if a, ok := p.inputs.accounts.(*accounts); ok && a.service != nil {
 		return a
@@ -68,7 +68,7 @@ func (p *Projection) tickets() door.Tickets {
 	return nil
 }
 
-// ownUserOf is whom somebody means; nil for nobody.
+// ownUserOf returns the local user that a typed name refers to, or nil.
 func ownUserOf(v fsm.View, typed string) *fsm.User {
 	name, err := namedBy(v)(typed)
 	if err != nil {
@@ -101,9 +101,9 @@ func (a *accounts) SignIn(ctx context.Context, name, password string, try func(s
 	right, err := a.p.passwords.Check(ctx, hash, password)
 	switch {
 	case err != nil:
-		return nil, account.Fail(account.Unreachable, "the password of one of the cluster's own users cannot be checked: %s", err)
+		return nil, account.Fail(account.Unreachable, "cannot check the password of a local user: %s", err)
 	case !right:
-		return nil, account.Fail(account.Wrong, "none of the cluster's own users has that name and password")
+		return nil, account.Fail(account.Wrong, "no local user has that name and password")
 	}
 	return userOf(row), nil
 }
@@ -120,8 +120,9 @@ func (a *accounts) ByTicket(ctx context.Context, ticket []byte, once func(id str
 	return a.unlessLocal(a.directory.Known(ctx, t.User, t.Realm))
 }
 
-// unlessLocal passes on the directory's answer unless it is about a user who has the name of a local user. What was typed cannot
-// tell, because the directory accepts several spellings. A refusal is replaced, too: the door would apply it to the local user.
+// unlessLocal returns the directory's result, unless it concerns a user with the same name as a local user. The typed name is not
+// enough to detect this, because the directory accepts several spellings. A rejection is also replaced, because the door would
+// apply it to the local user.
 func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error) {
 	name := ""
 	var refused *account.Error
@@ -147,30 +148,30 @@ func (a *accounts) Again(ctx context.Context, subject string) (*account.User, er
 			return userOf(row), nil
 		}
 	}
-	return nil, account.Fail(account.NotAllowed, "%.256q is none of the cluster's own users, or no longer", name)
+	return nil, account.Fail(account.NotAllowed, "local user %.256q does not exist", name)
 }
 
 func userOf(row *fsm.User) *account.User {
 	return &account.User{Subject: ownUser + row.Name, Name: row.Name, Groups: row.Groups, By: account.Everybody, Claims: map[string]string{"preferred_username": row.Name}}
 }
 
-// tryOwn is TryDirectory for the cluster's own users.
+// tryOwn implements TryDirectory for local users.
 func (p *Projection) tryOwn(ctx context.Context, v fsm.View, user, password string, tell func(format string, args ...any)) error {
-	tell("users with a password of this cluster's own: %d", len(v.Users()))
+	tell("local users: %d", len(v.Users()))
 	if user == "" {
 		return nil
 	}
 	row := ownUserOf(v, user)
 	if row == nil {
-		return fmt.Errorf("%.256q is none of them", user)
+		return fmt.Errorf("%.256q is not a local user", user)
 	}
-	tell("%s is one of them, with the groups: %s", row.Name, cmp.Or(strings.Join(row.Groups, ", "), "none"))
+	tell("%s is a local user with these groups: %s", row.Name, cmp.Or(strings.Join(row.Groups, ", "), "none"))
 	if password == "" {
 		return nil
 	}
 	if right, err := p.passwords.Check(ctx, row.Hash, password); err != nil || !right {
 		return cmp.Or(err, errors.New("the password is wrong"))
 	}
-	tell("the password is right")
+	tell("the password is correct")
 	return nil
 }

@@ -49,7 +49,7 @@ func TestApplicationSettings(t *testing.T) {
 	}
 }
 
-// TestLookOfApplications: what an application lacks is the cluster's, what it leaves empty is nothing.
+// TestLookOfApplications checks that an application inherits the cluster's branding, and that an empty override removes it.
 func TestLookOfApplications(t *testing.T) {
 	const logo = "data:image/png;base64,iVBORw0KGgo="
 	v := viewWith(t,
@@ -112,14 +112,14 @@ func TestOwners(t *testing.T) {
 				t.Errorf("%q belongs to %q, want %q", engine, got, want)
 			}
 		}
-		shiny.Engines = nil // patterns are not looked at again
+		shiny.Engines = nil // the result is cached, so the patterns are not read again
 	}
 	if n := testing.AllocsPerRun(100, func() { o.name("shiny-later") }); n > 0 && !testtier.Race {
 		t.Errorf("%v allocations", n)
 	}
 }
 
-// TestUsersOfApplications: what keeps an application from knowing its users is told, be it only one.
+// TestUsersOfApplications checks that a warning appears if even one application cannot identify its users.
 func TestUsersOfApplications(t *testing.T) {
 	for _, c := range []struct {
 		name              string
@@ -154,12 +154,13 @@ func TestDocumentsOfApplications(t *testing.T) {
 	}
 }
 
-// TestLimitsByDocumentOfAnApplication: its own list names documents as the application does, the cluster's as NAME:DOCUMENT.
+// TestLimitsByDocumentOfAnApplication checks that an application's list uses plain document names, and the cluster's list
+// NAME:DOCUMENT.
 func TestLimitsByDocumentOfAnApplication(t *testing.T) {
 	const key = "session.idle_timeout_by_document"
 	for _, c := range []struct {
 		cluster, own string
-		fits         bool // Kiosk-1
+		fits         bool // whether the limit matches Kiosk-1
 	}{
 		{"", "Kiosk*=5m", true}, {"", "bi:Kiosk*=5m", true}, {"bi:Kiosk*=5m", "", true},
 		{"Kiosk*=5m", "", false}, {"", "b*=5m", false}, {"", "*=5m", true},
@@ -180,7 +181,8 @@ func TestLimitsByDocumentOfAnApplication(t *testing.T) {
 	}
 }
 
-// TestTaskOfAnApplication: rules see its document as in lists, and the limit of its application's engines.
+// TestTaskOfAnApplication checks that task rules see the document key with its application prefix, and the application's session
+// limit.
 func TestTaskOfAnApplication(t *testing.T) {
 	v := viewWith(t, &fsm.SetSetting{Key: "engine.max_sessions", Value: "9"}, &fsm.PutApplication{Application: fsm.Application{
 		Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []fsm.Pair{{Key: "engine.max_sessions", Value: "3"}},
@@ -205,8 +207,8 @@ func TestTaskOfAnApplication(t *testing.T) {
 	}
 }
 
-// TestOptionsAreOff: where nobody has asked for them, the door finds nothing to do. That costs it no allocation: see
-// TestFastPathAllocatesNothing there.
+// TestOptionsAreOff checks that optional door features are disabled unless configured, so that they cause no allocations. See
+// TestFastPathAllocatesNothing in package door.
 func TestOptionsAreOff(t *testing.T) {
 	v := viewWith(t, &fsm.SetSetting{Key: "user.forward_url", Value: "https://auth.example"}, &fsm.SetSetting{Key: "door.rate_burst", Value: "5"})
 	s, err := testProjection().allSettings(v)

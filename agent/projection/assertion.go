@@ -15,19 +15,19 @@ import (
 
 const noticeAssertion = "users at engines"
 
-// assertionKeyDelay is for how long a new key is only read before it signs, beyond vault.CookieKeyDelay: Grafana reads keys
-// once an hour.
+// assertionKeyDelay is how long a new key is published before it is used for signing, in addition to vault.CookieKeyDelay. Grafana
+// fetches keys only once an hour.
 const assertionKeyDelay = time.Hour
 
-// assertionInputs are what the keys that sign for engines were last made from.
+// assertionInputs holds the inputs from which the keys that sign identity assertions were last built.
 type assertionInputs struct {
 	rows     []*fsm.Secret
 	dataKeys []*fsm.DataKey
 	signs    uint64
 }
 
-// assertionSettings say how the engines of an application learn who a user is. v has its settings. What is wrong with them is
-// among UserWarnings.
+// assertionSettings returns how the user's identity is passed to an application's engines. v must be the application's view.
+// Configuration errors are reported by UserWarnings.
 func (p *Projection) assertionSettings(v fsm.View, application string) door.AssertionSettings {
 	c, _ := assertion.In(v, application)
 	if len(c.Headers) == 0 {
@@ -38,33 +38,33 @@ func (p *Projection) assertionSettings(v fsm.View, application string) door.Asse
 	if !w.Signs() {
 		s = s.Lasting()
 	}
-	if c.TellsGroups() { // those that its own grants name: other groups are none of an engine's business
+	if c.TellsGroups() { // pass only the groups that this application's grants name; the engine has no need to know others
 		own := slices.DeleteFunc(v.Grants(), func(g *fsm.Grant) bool { return g.Application != application })
 		s = s.WithGroups(slices.Sorted(maps.Keys(grant.Groups(own))))
 	}
 	return s
 }
 
-// assertionProblem says why the engines of an application are told of nobody although they should be; "" when they are.
+// assertionProblem returns why an application's engines receive no user identity although they are configured to, or "".
 func assertionProblem(v fsm.View, application string) string {
 	c, err := assertion.In(v, application)
 	switch {
 	case err != nil:
 		return err.Error()
 	case len(c.Headers) > 0 && v.Text("user.source") == "none":
-		return "user.source is none, so no user is known"
+		return "user.source is none, so all users are anonymous"
 	}
 	return ""
 }
 
-// assertionWarning is about the first application with such a problem.
+// assertionWarning returns a warning for the first application that has an assertionProblem.
 func assertionWarning(v fsm.View) []Warning {
 	warn := func(v fsm.View, application string) []Warning {
 		problem := assertionProblem(v, application)
 		if problem == "" {
 			return nil
 		}
-		return []Warning{{noticeAssertion, "engines of application " + application + " are not told who their users are: " + problem, "correct that setting, or set engine.identity to none"}}
+		return []Warning{{noticeAssertion, "engines of application " + application + " do not receive the user's identity: " + problem, "correct that setting, or set engine.identity to none"}}
 	}
 	if w := warn(v.For(nil), fsm.DefaultApplication); w != nil {
 		return w
@@ -77,7 +77,7 @@ func assertionWarning(v fsm.View) []Warning {
 	return nil
 }
 
-// checkAssertionSetting checks what the schema cannot of the settings that say how engines learn of users; others are fine.
+// checkAssertionSetting validates the syntax of the engine.identity_* settings. It ignores other keys.
 func checkAssertionSetting(key, value string) error {
 	list := strings.FieldsFunc(value, func(r rune) bool { return r == ',' })
 	switch key {
@@ -99,7 +99,7 @@ func checkAssertionSetting(key, value string) error {
 	return nil
 }
 
-// refreshAssertionKeys opens the keys that sign for engines, if they have changed.
+// refreshAssertionKeys decrypts the keys that sign identity assertions, if they have changed.
 func (p *Projection) refreshAssertionKeys(v fsm.View) {
 	ring, certified := v.Secrets(vault.AssertionKeyPrefix), v.Secrets(vault.AssertionCertificatePrefix)
 	signs := vault.SealingKey(vault.CookieKeys(ring), fsm.StampOf(p.Now().Add(-assertionKeyDelay)))
@@ -127,7 +127,8 @@ func (p *Projection) refreshAssertionKeys(v fsm.View) {
 	p.assertionKeys.Store(keys)
 }
 
-// openAssertionKey returns nil for a key that this node cannot open: the data key of one that has just joined is on its way.
+// openAssertionKey decrypts and parses a key. It returns nil on failure, which is normal on a node that has just joined and is
+// still waiting for its data key.
 func (p *Projection) openAssertionKey(v fsm.View, name string, parse func([]byte) (*assertion.Key, error)) *assertion.Key {
 	plain, err := p.vault.Secret(v, name)
 	if err == nil {
@@ -136,6 +137,6 @@ func (p *Projection) openAssertionKey(v fsm.View, name string, parse func([]byte
 			return key
 		}
 	}
-	p.Log.Warn().Err(err).Str("secret", name).Msg("a key that signs who users are cannot be opened yet")
+	p.Log.Warn().Err(err).Str("secret", name).Msg("cannot decrypt a key for signing user identities yet")
 	return nil
 }

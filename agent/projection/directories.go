@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// directoryConfig is what the state says of a directory.
+// directoryConfig returns the LDAP configuration of a provider, without its password.
 func directoryConfig(row *fsm.Provider) ldap.Config {
 	d := &row.Directory
 	return ldap.Config{URLs: d.URLs, BindName: d.BindName, Base: d.Base, Filter: d.Filter, NameClaim: row.NameClaim, Allow: row.Allow, CA: d.CA}
@@ -19,7 +19,7 @@ func directoryConfig(row *fsm.Provider) ldap.Config {
 
 const watchEvery = 30 * time.Second
 
-// watchDirectory keeps asking a directory that has failed, until ctx ends.
+// watchDirectory periodically retries an LDAP directory that has failed, until ctx ends.
 func (p *Projection) watchDirectory(ctx context.Context) {
 	for {
 		select {
@@ -33,7 +33,7 @@ func (p *Projection) watchDirectory(ctx context.Context) {
 	}
 }
 
-// openDirectory opens the password of its service account, too.
+// openDirectory returns a client for an LDAP provider. It decrypts the service account's password.
 func (p *Projection) openDirectory(v fsm.View, row *fsm.Provider) (*ldap.Directory, error) {
 	c := directoryConfig(row)
 	var err error
@@ -44,7 +44,8 @@ func (p *Projection) openDirectory(v fsm.View, row *fsm.Provider) (*ldap.Directo
 	return ldap.New(c)
 }
 
-// TryDirectory asks a directory for a user, "" for nobody, and tells each step. Without a password the user is only looked up.
+// TryDirectory tests an LDAP, local or SAML provider and reports each step through the callback. If user is not empty, it looks up
+// that user, and if password is not empty, it also checks the password.
 func (p *Projection) TryDirectory(ctx context.Context, provider, user, password string, tell func(format string, args ...any)) error {
 	v := p.View()
 	row := v.Provider(provider)
@@ -54,7 +55,7 @@ func (p *Projection) TryDirectory(ctx context.Context, provider, user, password 
 	case row != nil && row.Kind == fsm.ProviderSAML:
 		return p.trySAML(ctx, v, row, user, tell)
 	case row == nil || row.Kind != fsm.ProviderLDAP:
-		return fmt.Errorf("there is no directory %.64q", provider)
+		return fmt.Errorf("there is no LDAP provider %.64q", provider)
 	}
 	d, err := p.openDirectory(v, row)
 	if err != nil {
@@ -69,18 +70,18 @@ func (p *Projection) TryDirectory(ctx context.Context, provider, user, password 
 	return p.tryKeytab(ctx, v, row, d, tell)
 }
 
-// tryKeytab finds out whether browsers have tickets that the keytab opens.
+// tryKeytab checks whether the keytab can decrypt the Kerberos tickets that browsers will send.
 func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provider, d *ldap.Directory, tell func(format string, args ...any)) error {
 	keys, err := p.keytab(v, row)
 	if err != nil || len(keys) == 0 {
 		return err
 	}
 	for i := range keys {
-		tell("the keytab has %s", &keys[i])
+		tell("the keytab contains %s", &keys[i])
 	}
 	u, err := url.Parse(v.Text(signInURL))
 	if err != nil || u.Hostname() == "" {
-		tell("browsers ask for HTTP/ and the host of %s, which is not set yet", signInURL)
+		tell("browsers request tickets for HTTP/ followed by the host in %s, which is not set yet", signInURL)
 		return nil
 	}
 	name := "HTTP/" + u.Hostname()
@@ -89,18 +90,18 @@ func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provide
 	case err != nil:
 		return err
 	case !known && !keys.Have(name):
-		return fmt.Errorf("the keytab does not fit: browsers ask for %s", name)
+		return fmt.Errorf("the keytab has no key for %s, the service name that browsers request", name)
 	case !known:
 		return nil
 	case a == nil:
-		return fmt.Errorf("no account of the domain has the service name %s, for which browsers ask: add it with setspn -S", name)
+		return fmt.Errorf("no account in the domain has the service name %s, which browsers request; add it with setspn -S", name)
 	case a.Version != 0 && !keys.HaveVersion(a.Version):
-		return fmt.Errorf("the keytab is old: %s has key %d by now. Make a new one", a.DN, a.Version)
+		return fmt.Errorf("the keytab is outdated: %s now has key version %d; create a new keytab", a.DN, a.Version)
 	case a.Types != 0 && a.Types&ldap.AES == 0 && keys.OnlyAES():
-		return fmt.Errorf("the domain seals tickets for %s by RC4: allow AES for the account, with msDS-SupportedEncryptionTypes 24", a.DN)
+		return fmt.Errorf("the domain encrypts tickets for %s with RC4; enable AES for the account by setting msDS-SupportedEncryptionTypes to 24", a.DN)
 	case a.Types == 0 && keys.OnlyAES():
-		tell("%s says nothing of AES: some domains seal its tickets by RC4 then. Set its msDS-SupportedEncryptionTypes to 24", a.DN)
+		tell("%s does not enable AES explicitly, so some domains encrypt its tickets with RC4; set its msDS-SupportedEncryptionTypes to 24", a.DN)
 	}
-	tell("browsers ask for %s, which is %s", name, a.DN)
+	tell("browsers request tickets for %s, which belongs to %s", name, a.DN)
 	return nil
 }

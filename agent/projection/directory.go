@@ -11,20 +11,20 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Changes that follow another one closely share one directory, after a pause.
+// Run pauses between refreshes, so that changes in quick succession are handled by a single refresh.
 const (
 	directoryPause = 10 * time.Millisecond
 	longestPause   = 50 * time.Millisecond
 )
 
-// pauseAfter is the pause when changes have come without rest for so long. It grows, or making settings that are outdated
-// at once would take a twelfth of what the writes cost.
+// pauseAfter returns the pause to use once a burst of changes has lasted for the given time. The pause grows, because rebuilding
+// settings that are immediately outdated would otherwise cost a twelfth as much as the writes themselves.
 func pauseAfter(burst time.Duration) time.Duration {
 	return min(max(burst/10, directoryPause), longestPause)
 }
 
-// Run makes the doors' directory and settings anew whenever the state or
-// gossip changed. Nobody asks Raft or gossip on a request's way.
+// Run rebuilds the door's directory and settings whenever the state or gossip changes, until ctx ends. Requests therefore never
+// have to query Raft or gossip.
 func (p *Projection) Run(ctx context.Context) error {
 	changed, stop := p.gossip.Subscribe()
 	defer stop()
@@ -54,7 +54,7 @@ func (p *Projection) refresh(v fsm.View) {
 	if v.Cluster() == nil {
 		return
 	}
-	p.refreshSignOuts(v) // first: a provider that was changed must not meet the passes from before
+	p.refreshSignOuts(v) // must come first, so that a changed provider never accepts older sign-in cookies
 	p.applySettings(v)
 	p.ring.Refresh(v, p.Now())
 	p.refreshAssertionKeys(v)
@@ -68,7 +68,7 @@ func (p *Projection) refresh(v fsm.View) {
 	}
 }
 
-// directoryOf joins the node table (what operators want) with gossip (what is).
+// directoryOf combines the configured nodes in the state with their live status from gossip.
 func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *door.Directory {
 	d := &door.Directory{Nodes: map[peer.ID]door.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(), FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached()}
 	wishes := map[peer.EngineID]*fsm.EngineWish{}
@@ -106,7 +106,7 @@ func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *d
 	return d
 }
 
-// applyWish changes an engine as an operator wants it beside the others of its node.
+// applyWish applies an operator's weight and drain state for one engine to its candidate.
 func applyWish(d *door.Directory, c *placement.Candidate, w *fsm.EngineWish) {
 	c.Weight = max(c.Weight*w.Weight/peer.DefaultWeight, 1)
 	if w.State != peer.StateDraining || c.State != peer.StateActive {
@@ -130,8 +130,8 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID) plac
 	}
 }
 
-// sinceHealthy notes in each candidate since when this node has seen it healthy without a
-// break, for a slow start. before is what it returned the last time.
+// sinceHealthy sets Candidate.Since, for slow start, to the time since which this node has continuously seen the engine healthy.
+// before is the result of the previous call.
 func sinceHealthy(cs []placement.Candidate, before map[peer.EngineID]time.Time, now time.Time) map[peer.EngineID]time.Time {
 	after := make(map[peer.EngineID]time.Time, len(cs))
 	for i := range cs {

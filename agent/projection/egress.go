@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// guardedClient asks at addresses that people configure, and nowhere else: it follows no
-// redirect, and every connection goes through the guard.
+// guardedClient returns an HTTP client that contacts only the configured addresses. It follows no redirects, and the egress guard
+// checks every connection.
 func guardedClient(g *egress.Guard) *http.Client {
 	return &http.Client{
 		Transport:     guardedTransport(g),
@@ -22,13 +22,13 @@ func guardedClient(g *egress.Guard) *http.Client {
 	}
 }
 
-// guardedTransport makes every connection through the guard, and keeps none. Without egress.proxy it uses the proxy of the
-// agent's environment, as earlier releases did.
+// guardedTransport returns a transport that dials through the egress guard and does not reuse connections. If egress.proxy is not
+// set, it uses the proxy from the agent's environment, for compatibility with earlier releases.
 func guardedTransport(g *egress.Guard) *http.Transport {
 	return g.Transport(http.ProxyFromEnvironment)
 }
 
-// checkProxySetting checks the form of the proxy's settings; others are fine.
+// checkProxySetting validates the syntax of the egress proxy settings. It ignores other keys.
 func checkProxySetting(key, value string) (err error) {
 	switch key {
 	case egress.ProxySetting:
@@ -39,7 +39,7 @@ func checkProxySetting(key, value string) (err error) {
 	return err
 }
 
-// proxyIn reads the proxy's settings, and opens its password.
+// proxyIn reads the egress proxy settings and decrypts the password.
 func (p *Projection) proxyIn(v fsm.View) egress.Proxy {
 	u, err := egress.ParseProxy(v.Text(egress.ProxySetting))
 	if u == nil {
@@ -57,11 +57,11 @@ func (p *Projection) proxyIn(v fsm.View) egress.Proxy {
 	return egress.Proxy{URL: u, Bypass: bypass, Err: err}
 }
 
-// applyEgress makes the exceptions of the guard felt, at the next connection. An engine at an
-// address that is forbidden does not keep the agent from starting, because the setting that
-// may allow it is the cluster's: the engine is unhealthy, and the node's status says why.
+// applyEgress updates the egress guard's proxy and allowed networks, which apply from the next connection. An engine at a forbidden
+// address does not stop the agent from starting, because the setting that could allow it is stored in the cluster. Instead, the
+// engine is unhealthy and the node's status explains why.
 func (p *Projection) applyEgress(v fsm.View) {
-	networks := append([]netip.Prefix{}, v.Networks(egress.Setting)...) // never nil: see below
+	networks := append([]netip.Prefix{}, v.Networks(egress.Setting)...) // never nil, because nil means "not read yet" below
 	if p.egress.UseProxy(p.proxyIn(v)) {
 		p.userKeys.Reload()
 	}
@@ -75,7 +75,7 @@ func (p *Projection) applyEgress(v fsm.View) {
 	for _, e := range p.engines {
 		about := "engine " + e.Name() + " forbidden"
 		if err := p.egress.Check(e.Config().URL.Hostname()); err != nil {
-			p.Log.Warn().Err(err).Str(logs.Engine, e.Name()).Msg("an engine is at an address that is not dialled")
+			p.Log.Warn().Err(err).Str(logs.Engine, e.Name()).Msg("an engine's address is forbidden for outgoing connections")
 			p.Notices.Keep(about, "engine "+e.Name()+" cannot be used: "+err.Error(), p.Now())
 			continue
 		}

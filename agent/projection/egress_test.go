@@ -36,7 +36,7 @@ func (d *dials) DialContext(ctx context.Context, network, addr string) (net.Conn
 	return d.System.DialContext(ctx, network, addr)
 }
 
-// TestNoProxyGoesThere: a proxy is not asked to go where the agent may not.
+// TestNoProxyGoesThere checks that a forbidden address cannot be reached through a proxy either.
 func TestNoProxyGoesThere(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "https://[::ffff:169.254.169.254]/keys", nil)
 	var forbidden *egress.ForbiddenError
@@ -45,8 +45,8 @@ func TestNoProxyGoesThere(t *testing.T) {
 	}
 }
 
-// TestRedirectToMetadata: whoever answers for the keys of users cannot send the agent to the
-// machine's credentials, and could not if redirects were followed.
+// TestRedirectToMetadata checks that a JWT key server cannot redirect the agent to the cloud metadata service, even if redirects
+// were followed.
 func TestRedirectToMetadata(t *testing.T) {
 	s := httptest.NewServer(http.RedirectHandler("http://169.254.169.254/latest/meta-data/", http.StatusFound))
 	defer s.Close()
@@ -65,7 +65,7 @@ func TestRedirectToMetadata(t *testing.T) {
 			t.Errorf("not followed: %v, %v", resp, err)
 		}
 		if resp != nil {
-			_ = resp.Body.Close() // it was read only
+			_ = resp.Body.Close() // the body was only read, so the error does not matter
 		}
 		if diff := cmp.Diff([]string{strings.TrimPrefix(s.URL, "http://")}, d.to); diff != "" {
 			t.Errorf("follow %t: dialled (-want +got):\n%s", follow, diff)

@@ -17,10 +17,10 @@ const (
 	forwardHosts = "user.forward_hosts"
 )
 
-// asksService reports whether the door asks a service about each request, by the settings of v.
+// asksService reports whether the settings in v enable forward auth.
 func asksService(v fsm.View) bool { return v.Text("user.source") == "forward-auth" }
 
-// userService has the door ask the service that the settings of v name.
+// userService returns the door settings for the forward-auth service configured in v.
 func (p *Projection) userService(v fsm.View) door.UserSettings {
 	names := user.New(user.Config{IgnoreCase: v.Bool("user.ignore_case")}, nil, p.Now)
 	s := forwardauth.New(forwardauth.Config{
@@ -34,19 +34,19 @@ func (p *Projection) userService(v fsm.View) door.UserSettings {
 	return door.UserService(s, lowerAll(v.List(forwardHosts)))
 }
 
-// unaskedService says why nobody comes into an application that is to ask a service; "" when it can.
+// unaskedService returns why an application that uses forward auth rejects all users, or "" if its configuration is complete.
 func unaskedService(own ownView) string {
 	switch {
 	case !asksService(own.View):
 	case own.Text(forwardURL) == "":
-		return "user.source" + own.of + " is forward-auth, and " + forwardURL + " is not set: nobody comes in"
+		return "user.source" + own.of + " is forward-auth, but " + forwardURL + " is not set, so all users are rejected"
 	case own.of == "" && len(own.List(forwardHosts)) == 0:
-		return "user.source is forward-auth, and " + forwardHosts + " names no host: nobody comes into the application default"
+		return "user.source is forward-auth, but " + forwardHosts + " is empty, so the default application rejects all users"
 	}
 	return ""
 }
 
-// checkServiceSetting checks what the schema cannot of the settings that say how a service is asked; others are fine.
+// checkServiceSetting validates the syntax of the forward-auth settings. It ignores other keys.
 func checkServiceSetting(key, value string) error {
 	if value == "" {
 		return nil
@@ -68,11 +68,11 @@ func checkServiceSetting(key, value string) error {
 	return nil
 }
 
-// checkServiceField says why a service cannot speak of users in a field.
+// checkServiceField returns an error if a forward-auth service may not use the header to describe users.
 func checkServiceField(name string) error {
 	lower := strings.ToLower(name)
 	if slices.Contains([]string{"set-cookie", "content-encoding", "x-forwarded-prefix"}, lower) || strings.HasPrefix(lower, "sec-websocket-") || strings.HasPrefix(lower, "proxy-") {
-		return fmt.Errorf("%s has a meaning of its own: use another header", name)
+		return fmt.Errorf("the header %s is reserved; use another one", name)
 	}
-	return checkUserSetting("user.jwt_header", name) // which may be Authorization, too
+	return checkUserSetting("user.jwt_header", name) // this setting's rules also allow Authorization
 }

@@ -141,7 +141,7 @@ func (w *world) describe(p *Projection, withSignOuts bool) []string {
 		"KeyStore.lastMissing": true,
 		// Lists are built on demand; they are requested below.
 		"Projection.portals": true,
-		// No keys and an empty set of keys mean the same; the keys show in what engines are told.
+		// Nil and empty key sets are equivalent. The keys are covered through the identity headers for engines.
 		"Projection.assertionKeys": true,
 		// After the last provider is gone, a running agent keeps its sign-outs to end the sessions that are still open.
 		"Projection.signOuts": !withSignOuts,
@@ -374,7 +374,7 @@ func (w *world) userToken() fsm.Command {
 	return &fsm.CreateUserToken{Token: fsm.UserToken{ID: id, Hash: hash[:], User: "Ada", Application: fsm.DefaultApplication, Expires: fsm.StampOf(w.now.Add(time.Hour))}}
 }
 
-// signingKeys are short, because the test signs often and nobody verifies.
+// signingKeys are short, because the test signs often and never verifies.
 var signingKeys = sync.OnceValue(func() (keys [2][]byte) {
 	for i := range keys {
 		keys[i] = must(x509.MarshalPKCS8PrivateKey(must(rsa.GenerateKey(crand.Reader, 1024)))) //nolint:gosec // see above
@@ -382,7 +382,7 @@ var signingKeys = sync.OnceValue(func() (keys [2][]byte) {
 	return keys
 })
 
-// ringKey adds or removes a key of cookies, of sign-ins, or for signing what engines are told.
+// ringKey adds or removes a key for session cookies, sign-in cookies or identity assertions.
 func (w *world) ringKey() fsm.Command {
 	prefix, number := pick(w, vault.CookieKeyPrefix, vault.PassKeyPrefix, vault.AssertionKeyPrefix, vault.AssertionCertificatePrefix), w.rng.IntN(2)
 	name := fmt.Sprintf("%s%04d", prefix, number+1)
@@ -435,8 +435,8 @@ func signedToken(n int) string {
 	return text + "." + encode(mac.Sum(nil))
 }
 
-// TestUnusableSettings: an agent that cannot use the stored settings says so. If it has just started, it must not fall back on the
-// defaults, which let everybody in.
+// TestUnusableSettings checks that an agent reports stored settings that it cannot use. After a restart, it must not fall back on
+// the defaults, which admit all users.
 func TestUnusableSettings(t *testing.T) {
 	w := newWorld(t, 0)
 	w.mustApply(&fsm.SetSetting{Key: "user.source", Value: "sign-in"})
@@ -458,7 +458,8 @@ func TestUnusableSettings(t *testing.T) {
 	w.checkAgainstFreshStart(fresh)
 }
 
-// TestNoNoticeOfRemovedKeys: a download that fails after its address was unset leaves no warning, which nothing would clear.
+// TestNoNoticeOfRemovedKeys checks that a key download that fails after its address was unset leaves no warning. Nothing would ever
+// clear it.
 func TestNoNoticeOfRemovedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 0)

@@ -9,23 +9,23 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// grantInputs are what the grants in force rest on. While none of it changes the same sets stay, so that doors need not judge
-// anew what is open.
+// grantInputs caches the compiled grants together with their inputs. The same sets are reused while the inputs are unchanged, so
+// that doors do not have to reauthorize open connections.
 type grantInputs struct {
 	rows        []*fsm.Grant
 	names       document.Names
-	ignoreCase  bool   // of users
+	ignoreCase  bool   // for user names
 	operators   string // a value of grant.SettingRoles
 	seats       []*fsm.SeatGroup
 	application map[string]*grant.Set
-	groups      map[string]bool // that grants, operators and seats name
+	groups      map[string]bool // groups named by grants, sign_in.roles or seat groups
 }
 
-// readGrants notes what has changed in the grants.
+// readGrants updates the cached grants if their inputs have changed.
 func (p *Projection) readGrants(v fsm.View) {
 	now := grantInputs{rows: v.Grants(), names: document.NamesIn(v), ignoreCase: v.Bool("user.ignore_case"), operators: v.Text(grant.SettingRoles), seats: v.SeatGroups()}
 	if old := &p.inputs.grants; old.application != nil && slices.Equal(old.rows, now.rows) && old.names == now.names && old.ignoreCase == now.ignoreCase {
-		if old.operators != now.operators || !slices.Equal(old.seats, now.seats) { // the sets stay
+		if old.operators != now.operators || !slices.Equal(old.seats, now.seats) { // the compiled sets are still valid
 			old.operators, old.seats, old.groups = now.operators, now.seats, now.groupsNamed()
 		}
 		return
@@ -34,7 +34,8 @@ func (p *Projection) readGrants(v fsm.View) {
 	p.inputs.grants = now
 }
 
-// grantsOf are the grants of an application, which is nil for the default one; nil while they do not count.
+// grantsOf returns the compiled grants of an application (nil for the default one), or nil if its access is not controlled by
+// grants.
 func (p *Projection) grantsOf(v fsm.View, a *fsm.Application) *grant.Set {
 	if v.Access(a) != fsm.AccessGranted {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestGrantsInForce: they count where access is granted, and stay the same while nothing changes that they rest on.
+// TestGrantsInForce checks that grants apply if access is "granted", and that compiled sets are reused while their inputs are
+// unchanged.
 func TestGrantsInForce(t *testing.T) {
 	commands := []fsm.Command{
 		&fsm.SetSetting{Key: "document.ignore_case", Value: "true"}, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"},

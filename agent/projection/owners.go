@@ -8,12 +8,12 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// owners finds the application that an engine belongs to. The door asks for each request, so each engine's name is matched
-// with the patterns once, also that of a node which joins later.
+// owners maps engine names to their applications. The door looks this up for every request, so each name is matched against the
+// patterns on first use and then cached. This also covers nodes that join later.
 type owners struct {
 	applications []*fsm.Application
 	mu           sync.Mutex
-	known        atomic.Pointer[map[string]*fsm.Application] // by engine; such a map is not changed any more
+	known        atomic.Pointer[map[string]*fsm.Application] // by engine name; copy-on-write
 }
 
 func newOwners(all []*fsm.Application) *owners {
@@ -22,7 +22,7 @@ func newOwners(all []*fsm.Application) *owners {
 	return o
 }
 
-// of returns nil for the default application.
+// of returns the application that owns an engine, or nil for the default application.
 func (o *owners) of(engine string) *fsm.Application {
 	if len(o.applications) == 0 {
 		return nil
@@ -38,7 +38,7 @@ func (o *owners) of(engine string) *fsm.Application {
 	return a
 }
 
-// name is "" for the default application.
+// name returns the name of the application that owns an engine, or "" for the default application.
 func (o *owners) name(engine string) string {
 	if a := o.of(engine); a != nil {
 		return a.Name

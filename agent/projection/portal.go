@@ -30,25 +30,24 @@ const (
 	portalLibraries = "portal.libraries"
 )
 
-// portalTables are those that its documents come from.
+// portalTables are the tables from which the portal's document lists are built.
 const portalTables = fsm.InCatalogue | fsm.InTasks | fsm.InFiles | fsm.InLibraries | fsm.InApplications | fsm.InSettings
 
-// portalPause bounds how often the lists of documents are made anew.
+// portalPause is the minimum interval between rebuilds of the document lists.
 const portalPause = 500 * time.Millisecond
 
-// portalLists are the documents of each application that has a portal. They are made when somebody looks at one, and something
-// has changed.
+// portalLists caches the document list of each application that has a portal. The lists are rebuilt on demand after a change.
 type portalLists struct {
 	mu       sync.Mutex
-	lists    map[string]*portal.List // by application, "" for the default one; nil: none were made yet
+	lists    map[string]*portal.List // by application, "" for the default one; nil until first built
 	made     time.Time
 	changed  uint64   // revision of portalTables
-	reported []string // keys of documents
+	reported []string // keys of the documents that engines report
 }
 
-// portalSettings are nil where there is no portal. v has the settings of the application.
+// portalSettings returns nil if the portal is disabled. v must be the application's view.
 //
-// Applications do not inherit portal.at_root, because many of them have their only page there.
+// Applications do not inherit portal.at_root, because many of them have their only page at /.
 func portalSettings(v fsm.View, a *fsm.Application) *door.PortalSettings {
 	if !v.Bool(portalEnabled) {
 		return nil
@@ -56,14 +55,15 @@ func portalSettings(v fsm.View, a *fsm.Application) *door.PortalSettings {
 	return &door.PortalSettings{AtRoot: v.Bool(portalAtRoot) && (a == nil || a.HasSetting(portalAtRoot))}
 }
 
-// PortalDocuments are those of an application, "" for the default one; nil while the node has no whole state.
+// PortalDocuments returns the documents in an application's portal; "" is the default application. It returns nil until the node
+// has the full state.
 func (p *Projection) PortalDocuments(application string) *portal.List {
 	l := &p.portals
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if age := p.Now().Sub(l.made); l.lists == nil || age < 0 || age >= portalPause {
 		v := p.View()
-		if v.Cluster() == nil || v.Cached() { // which has no catalogue
+		if v.Cluster() == nil || v.Cached() { // a cached state has no catalogue
 			return nil
 		}
 		reported, changed := reportedDocuments(v, p.gossip.Peers()), v.LastChange(portalTables)
@@ -78,8 +78,8 @@ func (p *Projection) PortalDocuments(application string) *portal.List {
 	return portal.NewList(nil) // the portal was enabled just now
 }
 
-// reportedDocuments are the keys of documents that engines name with their load, sorted. Of others gossip has what users have asked
-// for, who may ask for any name.
+// reportedDocuments returns the sorted keys of the documents that engines list in their own load reports. It skips engines that
+// report no load. For those, gossip lists the names that users requested, and users can request any name.
 func reportedDocuments(v fsm.View, peers []peer.Peer) []string {
 	var out []string
 	applications := v.Owners()
@@ -93,7 +93,7 @@ func reportedDocuments(v fsm.View, peers []peer.Peer) []string {
 	return document.NamesIn(v).Keys(out)
 }
 
-// listDocuments makes the lists of all applications that have a portal.
+// listDocuments builds the document list of each application that has a portal.
 func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
 	names, out := document.NamesIn(v), map[string]*portal.List{}
 	found := map[string]*portal.Document{}
@@ -106,7 +106,7 @@ func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
 		return d
 	}
 	applications := append([]*fsm.Application{nil}, v.Owners()...)
-	for _, a := range applications { // first of all names as people write them
+	for _, a := range applications { // libraries come first, because they have the names in their original spelling
 		for _, name := range libraryDocuments(v, v.For(a).List(portalLibraries)) {
 			if v.For(a).Bool(portalEnabled) {
 				find(names.Key(a.DocumentKey(name)), name)
@@ -148,7 +148,7 @@ func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
 	return out
 }
 
-// splitDocumentKey finds the application of a document, nil for the default one, and its name there.
+// splitDocumentKey splits a document key into its application (nil for the default one) and the document's name.
 func splitDocumentKey(applications []*fsm.Application, key string) (*fsm.Application, string) {
 	before, name, ok := strings.Cut(key, ":")
 	if i := slices.IndexFunc(applications, func(a *fsm.Application) bool { return a.Name == before }); ok && i >= 0 {
@@ -157,7 +157,7 @@ func splitDocumentKey(applications []*fsm.Application, key string) (*fsm.Applica
 	return nil, key
 }
 
-// withAddresses says where documents open, and what a request for that asks grants for.
+// withAddresses sets each document's URL, and the document and path keys against which grants are checked.
 func withAddresses(all []*portal.Document, to portal.Address, names document.Names) []*portal.Document {
 	spelling := grant.Names{Document: names.Key}
 	for _, d := range all {
@@ -167,7 +167,8 @@ func withAddresses(all []*portal.Document, to portal.Address, names document.Nam
 	return all
 }
 
-// documentAddress is where documents open: as the setting says, or at the first pattern that tells.
+// documentAddress returns the URL template for opening documents. It is the setting if that is not empty, and otherwise the first
+// document pattern that works as a URL.
 func documentAddress(setting string, patterns []string) (portal.Address, error) {
 	if setting != "" {
 		return portal.ParseAddress(setting)
@@ -180,10 +181,11 @@ func documentAddress(setting string, patterns []string) (portal.Address, error) 
 			return a, nil
 		}
 	}
-	return portal.Address{}, errors.New("no pattern says where documents open")
+	return portal.Address{}, errors.New("no document pattern can be used as a link")
 }
 
-// libraryDocuments are the names of documents whose files are in libraries. Patterns are LIBRARY/PATH, such as documents/*.csv.
+// libraryDocuments returns the names of the documents whose library files match a pattern. Patterns have the form LIBRARY/PATH,
+// such as documents/*.csv.
 func libraryDocuments(v fsm.View, patterns []string) []string {
 	out := map[string]bool{}
 	for _, text := range patterns {
@@ -194,14 +196,14 @@ func libraryDocuments(v fsm.View, patterns []string) []string {
 		}
 		for f := range v.FilesBelow(library.ID(), "", "") {
 			if _, present := f.Present(); present && !folder.IsDirEntry(f.Path) && rules.Matches(pattern, f.Path) {
-				out[norm.NFC.String(strings.TrimSuffix(f.Path, ".csv"))] = true // as the built-in engine has it
+				out[norm.NFC.String(strings.TrimSuffix(f.Path, ".csv"))] = true // the built-in engine names documents this way
 			}
 		}
 	}
 	return slices.Sorted(maps.Keys(out))
 }
 
-// PortalReloads says how fresh a document is.
+// PortalReloads returns the times of a document's last successful reload and next scheduled one.
 func (p *Projection) PortalReloads(d *portal.Document) portal.Reload {
 	var out portal.Reload
 	v := p.View()
@@ -230,7 +232,7 @@ func (p *Projection) PortalReloads(d *portal.Document) portal.Reload {
 	return out
 }
 
-// checkPortalSetting checks what the schema cannot.
+// checkPortalSetting validates the syntax of the portal settings. It ignores other keys.
 func checkPortalSetting(key, canon string) error {
 	switch key {
 	case portalAddress:
@@ -242,7 +244,7 @@ func checkPortalSetting(key, canon string) error {
 	case portalLibraries:
 		for text := range strings.SplitSeq(canon, ",") {
 			if library, pattern, _ := strings.Cut(text, "/"); text != "" && (!peer.ValidName(library) || pattern == "") {
-				return fmt.Errorf("%.64q: write the library's name and a pattern of its files, such as documents/*.csv", text)
+				return fmt.Errorf("%.64q is not valid; use a library name and a file pattern, such as documents/*.csv", text)
 			}
 		}
 	}

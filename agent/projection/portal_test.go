@@ -10,7 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestDocumentsOfThePortal: each source adds to what others say of a document, and each application has its own.
+// TestDocumentsOfThePortal checks that information about a document is merged from all sources, and that each application has its
+// own list.
 func TestDocumentsOfThePortal(t *testing.T) {
 	task := func(name, document, engine string) *fsm.PutTask {
 		return &fsm.PutTask{Task: fsm.Task{Name: name, Document: document, Engine: engine, Cron: "0 3 * * *", Attempts: 1, Timeout: 1e12, CatchUp: 1e12}}

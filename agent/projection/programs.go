@@ -16,15 +16,16 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// takesSignedTokens reports whether programs may come with a JWT where users sign in. Without issuer and audience every token that
-// the keys have signed would do, for whomever it was made.
+// takesSignedTokens reports whether programs may authenticate with a JWT to an application that requires sign-in. Issuer and
+// audience are required. Without them, any token signed with the keys would be accepted, even one meant for another service.
 func takesSignedTokens(v fsm.View) bool {
 	return wantsSignedTokens(v) && v.Text("user.jwt_issuer") != "" && v.Text("user.jwt_audience") != ""
 }
 
 func wantsSignedTokens(v fsm.View) bool { return signsIn(v) && v.Bool("sign_in.jwt") }
 
-// programsOf are those of an application, which is nil for the default one. v has its settings.
+// programsOf returns the function that authenticates programs' tokens for an application (nil for the default one). v must be the
+// application's view.
 func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
 	application, ignoreCase := fsm.DefaultApplication, v.Bool("user.ignore_case")
 	if a != nil {
@@ -50,7 +51,7 @@ func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
 	}
 }
 
-// checkUserToken finds the row of a token that counts at an application.
+// checkUserToken returns the row of a user token if the token is valid for the application.
 func checkUserToken(v fsm.View, token, application string, now time.Time) (*fsm.UserToken, error) {
 	id, hash, err := pki.ParseUserToken(token)
 	if err != nil {
@@ -58,22 +59,23 @@ func checkUserToken(v fsm.View, token, application string, now time.Time) (*fsm.
 	}
 	switch k := v.UserToken(id); {
 	case k == nil || subtle.ConstantTimeCompare(k.Hash, hash[:]) != 1:
-		return nil, errors.New("this cluster does not know it")
+		return nil, errors.New("it is unknown to this cluster")
 	case k.Revoked != 0:
 		return nil, errors.New("it was revoked")
 	case !now.Before(k.Expires.Time()):
 		return nil, errors.New("it has expired")
 	case k.Application != application:
-		return nil, fmt.Errorf("it is for the application %s, and this is %s", k.Application, application)
+		return nil, fmt.Errorf("it is for application %s, not %s", k.Application, application)
 	default:
 		return k, nil
 	}
 }
 
-// tokenNumber stands for a token among the IDs of passes.
+// tokenNumber returns the number that identifies a user token in place of a sign-in cookie ID.
 func tokenNumber(k *fsm.UserToken) uint64 { return binary.BigEndian.Uint64(k.Hash) | 1 }
 
-// signedProgram has the same ID, and so the same session, whenever it gets a new token.
+// signedProgram authenticates a program by its JWT. The ID depends only on the user name, so the program keeps its session when it
+// gets a new token.
 func signedProgram(by *user.Identifier, token string) (*door.Program, error) {
 	name, until, err := by.Name("Bearer " + token)
 	if err != nil {

@@ -1,13 +1,13 @@
-// Package projection derives from the replicated state and gossip what the door, the engines' probes and the
-// scheduler read on every request: the directory of engines, settings and rules. It does so again whenever
-// either has changed, so that no request has to ask Raft or gossip.
+// Package projection turns the replicated state and gossip into the data that the door, the health probes and the scheduler read:
+// the directory of engines, the settings and the rules. It rebuilds this data after every change, so that no request has to query
+// Raft or gossip.
 //
-//	state ---+--> directory (nodes, engines, their load), settings, keys of cookies, rules, users' keys
-//	gossip --+         |
-//	                   +--> door, engines, scheduler: read without a lock
+//	state ---+--> directory (nodes, engines, load), settings, cookie keys, rules, JWT keys
+//	gossip --+        |
+//	                  +--> door, engines, scheduler: read without a lock
 //
-// What makes values of settings also judges them before they are proposed: ValidateSetting, ValidateApplication,
-// ValidateProvider.
+// Because this package interprets settings, it also validates them before they are proposed. See ValidateSetting,
+// ValidateApplication and ValidateProvider.
 package projection
 
 import (
@@ -44,27 +44,28 @@ type Gossip interface {
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
 
-// Config is what a Projection is made from, and what it keeps up to date.
+// Config holds the sources of a Projection and the components that it keeps up to date.
 type Config struct {
 	Node     *node.Node
 	Gossip   Gossip
-	Leader   func() peer.ID // the central node; "" is none
+	Leader   func() peer.ID // returns "" if there is no leader
 	Port     *transport.Port
 	Egress   *egress.Guard
 	Vault    *vault.Vault
 	Ring     *vault.Ring
 	PassRing *vault.Ring
 	Engines  []*engine.Engine
-	Level    *logs.Level // follows the setting log.level; nil: it does not
-	// Certificate reports whether the door has one for a host, or for all below *.example.com. Nil: it speaks no TLS.
+	Level    *logs.Level // optional; kept in sync with the setting log.level
+	// Certificate reports whether the door has a certificate for a host, which may be a wildcard such as *.example.com. It is nil
+	// if the door does not serve TLS.
 	Certificate func(host string) bool
-	Passwords   *password.Hasher // of the cluster's own users
+	Passwords   *password.Hasher // for local users
 	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
 	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
 	AwaitBoot uint64
 }
 
-// Projection holds what was derived last. It is safe for concurrent use.
+// Projection holds the most recently derived data. It is safe for concurrent use.
 type Projection struct {
 	*node.Node
 	gossip     Gossip
@@ -78,7 +79,7 @@ type Projection struct {
 	level      *logs.Level
 	startLevel zerolog.Level
 	userKeys   *user.KeyStore
-	services   *http.Transport // to those that doors ask about requests
+	services   *http.Transport // for requests to forward-auth services
 
 	certificate func(host string) bool // Config.Certificate
 	passwords   *password.Hasher
@@ -89,9 +90,9 @@ type Projection struct {
 	identifier atomic.Pointer[user.Identifier]
 	signOuts   atomic.Pointer[pass.SignOuts]
 
-	assertionKeys atomic.Pointer[assertion.Keys] // nil before there are any
+	assertionKeys atomic.Pointer[assertion.Keys] // nil until keys exist
 
-	watched atomic.Pointer[ldap.Directory] // of the provider in use; nil for other kinds
+	watched atomic.Pointer[ldap.Directory] // nil unless the active provider is LDAP
 
 	portals portalLists
 
@@ -99,11 +100,11 @@ type Projection struct {
 	current   atomic.Bool   // the directory and settings are up to date
 	opened    chan struct{} // closed when current is set
 
-	inputs inputs // Run's own, from the first refresh on
+	inputs inputs // after the first refresh, only Run uses this
 }
 
-// inputs are what settings and rules were last derived from, to see whether anything has changed. Rows of
-// the state are immutable, so comparing pointers is enough.
+// inputs records what the settings and rules were last derived from, to detect changes. Rows of the state are immutable, so
+// comparing pointers is enough.
 type inputs struct {
 	settings []*fsm.Setting
 
@@ -112,19 +113,19 @@ type inputs struct {
 	owners       *owners
 	providers    []*fsm.Provider
 	opened       *fsm.Provider // the row from which provider or accounts was built
-	provider     door.Provider // in use; nil: there is none
-	accounts     door.Accounts // in its place; nil: nobody types a password
-	signOutsAt   uint64        // the revision that signOuts are of
+	provider     door.Provider // the active OIDC or SAML provider, or nil
+	accounts     door.Accounts // the active LDAP or local provider, or nil
+	signOutsAt   uint64        // the revision from which signOuts was built
 	grants       grantInputs
 
-	applied bool                        // settings were applied at all
-	since   map[peer.EngineID]time.Time // engines have been healthy; see sinceHealthy
-	rules   []*fsm.Rule                 // nil: none were read yet
-	names   document.Names              // by which they were compiled
-	egress  []netip.Prefix              // exceptions in force; nil: none were read yet
+	applied bool                        // false forces the settings to be applied again
+	since   map[peer.EngineID]time.Time // when each engine became healthy; see sinceHealthy
+	rules   []*fsm.Rule                 // nil until first read
+	names   document.Names              // the name normalization with which the rules were compiled
+	egress  []netip.Prefix              // networks that the egress guard allows; nil until first read
 }
 
-// New makes it from the state as the node has it.
+// New returns a Projection built from the node's current state.
 func New(c Config) *Projection {
 	p := &Projection{
 		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault, ring: c.Ring, passRing: c.PassRing,
@@ -134,14 +135,14 @@ func New(c Config) *Projection {
 	if c.Level != nil {
 		p.startLevel = c.Level.Get()
 	}
-	p.settings.Store(door.ClosedSettings()) // they stay if the cluster's settings cannot be used
+	p.settings.Store(door.ClosedSettings()) // the door stays closed if the cluster's settings are unusable
 	p.rules.Store(compileRules(nil, document.Names{}))
 	p.userKeys, p.services = p.newUserKeys(), forwardauth.Tune(guardedTransport(p.egress))
 	p.refresh(p.View())
 	return p
 }
 
-// Directory is where sessions may go; nil before there is a state.
+// Directory returns the nodes and engines that sessions can be placed on, or nil until the node has a state.
 func (p *Projection) Directory() *door.Directory {
 	if !p.current.Load() {
 		return nil
@@ -149,7 +150,7 @@ func (p *Projection) Directory() *door.Directory {
 	return p.directory.Load()
 }
 
-// Settings are the door's.
+// Settings returns the door's current settings.
 func (p *Projection) Settings() *door.Settings {
 	if !p.current.Load() {
 		return door.ClosedSettings()
@@ -160,8 +161,8 @@ func (p *Projection) Settings() *door.Settings {
 // Opened is closed once the door has a directory and settings. See Config.AwaitBoot.
 func (p *Projection) Opened() <-chan struct{} { return p.opened }
 
-// RunKeys reloads the keys that check users' tokens and watches the LDAP directory until ctx ends. Then it closes the connections
-// to services that name users.
+// RunKeys reloads the keys that verify users' JWTs and watches the LDAP directory until ctx ends. Then it closes the connections to
+// forward-auth services.
 func (p *Projection) RunKeys(ctx context.Context) error {
 	defer p.services.CloseIdleConnections()
 	var watcher sync.WaitGroup

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// ruleSets are the rules in force, by what they are about.
+// ruleSets holds the compiled rules for each kind of placement.
 type ruleSets struct {
 	open *rules.Set // engines that take new sessions
 	run  *rules.Set // nodes that run tasks
@@ -50,22 +50,22 @@ func (p *Projection) Names(document string) []string {
 	return p.rules.Load().open.For(document).Names()
 }
 
-// Refused implements door.Rules. Status tells of it for a while.
+// Refused implements door.Rules. It adds a temporary notice to the node's status.
 func (p *Projection) Refused(by string, r door.FilterRequest) {
-	document := "a request that names no document"
+	document := "a request without a document"
 	if r.Document != "" {
 		document = fmt.Sprintf("document %.64q", r.Document)
 	}
 	p.Notices.Set("rule "+by+" refused", fmt.Sprintf(
-		"rule %s leaves no engine for %s: new sessions are refused; usher route explain shows why", by, document), p.Now())
+		"rule %s allows no engine for %s, so new sessions are rejected; run usher route explain for details", by, document), p.Now())
 }
 
-// brokenRule says that a rule allows no engine or no node, and why.
+// brokenRule returns the warning for a rule that cannot be evaluated. what is "engine" or "node".
 func brokenRule(name, what string, err error) string {
 	return fmt.Sprintf("rule %s cannot be evaluated and allows no %s: %v", name, what, err)
 }
 
-// targetOf is what the condition of a rule sees of an engine.
+// targetOf returns the variables that a rule's condition can use for a request and an engine.
 func targetOf(r door.FilterRequest, c *placement.Candidate, central peer.ID) rules.Target {
 	return rules.Target{
 		Node: rules.Node{
@@ -104,7 +104,7 @@ func compileRules(rows []*fsm.Rule, names document.Names) *ruleSets {
 	by := map[fsm.RuleAction][]rules.Rule{}
 	for _, r := range rows {
 		resource := r.Resource
-		if r.Action == fsm.RuleOpen { // else it is for names of tasks
+		if r.Action == fsm.RuleOpen { // other rules match task names, which are not normalized
 			resource = names.Key(resource)
 		}
 		by[r.Action] = append(by[r.Action], rules.Rule{Name: r.Name, Resource: resource, Condition: r.Condition, Priority: r.Priority})
@@ -119,7 +119,7 @@ func newRules(all []rules.Rule, names document.Names) *rules.Set {
 	return rules.NewByKeys(all, names.Key)
 }
 
-// BrokenRules are warnings about the rules that this version cannot compile, but for those that told has already.
+// BrokenRules returns warnings about rules that this version cannot compile. It omits the warnings in its argument.
 func (p *Projection) BrokenRules(told []string) []string {
 	var out []string
 	sets := p.rules.Load()
@@ -134,7 +134,7 @@ func (p *Projection) BrokenRules(told []string) []string {
 	return out
 }
 
-// TestRule tries a rule on the engines or nodes that there are.
+// TestRule evaluates a rule against the cluster's current engines or nodes. It also reports whether the rule's pattern matches.
 func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTestEngine) {
 	if t.Action == api.RuleRuns {
 		return p.testTaskRule(t)

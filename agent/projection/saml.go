@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// samlConfig is what the state says of a provider by SAML.
+// samlConfig returns the SAML configuration of a provider, without its key.
 func samlConfig(row *fsm.Provider) saml.Config {
 	return saml.Config{
 		MetadataURL: row.Metadata.URL, Metadata: row.Metadata.Text, EntityID: row.Issuer, ClientID: row.ClientID, NameClaim: row.NameClaim, GroupsClaim: row.GroupsClaim,
@@ -19,7 +19,7 @@ func samlConfig(row *fsm.Provider) saml.Config {
 	}
 }
 
-// openSAML opens the key by which the provider knows this cluster, too.
+// openSAML returns a client for a SAML provider. It decrypts the key with which the cluster authenticates to the provider.
 func (p *Projection) openSAML(v fsm.View, row *fsm.Provider) (*saml.Provider, error) {
 	c := samlConfig(row)
 	key, err := p.providerSecret(v, row)
@@ -30,7 +30,7 @@ func (p *Projection) openSAML(v fsm.View, row *fsm.Provider) (*saml.Provider, er
 	return saml.New(c), nil
 }
 
-// validateSAML leaves out of the metadata what nobody needs: that of AD FS has 100 KiB.
+// validateSAML validates a SAML provider and strips the unused parts of its metadata, which is 100 KiB for AD FS.
 func validateSAML(row *fsm.Provider) error {
 	if err := saml.Check(samlConfig(row)); err != nil || row.Metadata.Text == "" {
 		return err
@@ -40,7 +40,7 @@ func validateSAML(row *fsm.Provider) error {
 	return err
 }
 
-// callbackIn is where providers send users back to; "" while nobody has said where users sign in.
+// callbackIn returns the URL to which identity providers redirect users, or "" if sign_in.url is not set.
 func callbackIn(v fsm.View) string {
 	at := strings.TrimSuffix(v.Text(signInURL), "/")
 	if at == "" {
@@ -49,15 +49,15 @@ func callbackIn(v fsm.View) string {
 	return at + v.Text("door.own_path") + "sign-in/callback"
 }
 
-var errNoURL = fmt.Errorf("users have no address to sign in at: set %s, such as https://bi.example.com", signInURL)
+var errNoURL = fmt.Errorf("there is no sign-in address; set %s to a URL such as https://bi.example.com", signInURL)
 
-// ProviderMetadata is what a provider by SAML has to know of this cluster.
+// ProviderMetadata returns the cluster's own SAML metadata, for configuring the named identity provider.
 func (p *Projection) ProviderMetadata(ctx context.Context, name string) (api.ProviderMetadata, error) {
 	v := p.View()
 	row, callback := v.Provider(name), callbackIn(v)
 	switch {
 	case row == nil || row.Kind != fsm.ProviderSAML:
-		return api.ProviderMetadata{}, fmt.Errorf("there is no provider %.64q by SAML", name)
+		return api.ProviderMetadata{}, fmt.Errorf("there is no SAML provider %.64q", name)
 	case callback == "":
 		return api.ProviderMetadata{}, errNoURL
 	}
@@ -69,11 +69,11 @@ func (p *Projection) ProviderMetadata(ctx context.Context, name string) (api.Pro
 	return api.ProviderMetadata{XML: string(text), EntityID: s.EntityID(callback), Callback: callback, Address: strings.TrimSuffix(callback, "callback") + "metadata"}, err
 }
 
-// trySAML tells what the provider says of itself.
+// trySAML implements TryDirectory for a SAML provider by describing its metadata.
 func (p *Projection) trySAML(ctx context.Context, v fsm.View, row *fsm.Provider, user string, tell func(format string, args ...any)) error {
 	callback := callbackIn(v)
 	if user != "" {
-		return errors.New("a provider by SAML tells nothing of a user who is not there: only a directory can be asked for one")
+		return errors.New("a SAML provider cannot look up users; only LDAP and local providers can")
 	}
 	if callback == "" {
 		return errNoURL
@@ -85,6 +85,6 @@ func (p *Projection) trySAML(ctx context.Context, v fsm.View, row *fsm.Provider,
 	if err := s.Describe(ctx, tell); err != nil {
 		return err
 	}
-	tell("it has to know this cluster as %s; usher provider metadata %s prints the rest", s.EntityID(callback), row.Name)
+	tell("register this cluster with the provider as %s; run usher provider metadata %s for the other details", s.EntityID(callback), row.Name)
 	return nil
 }

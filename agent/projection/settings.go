@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// allSettings are the door's settings of the default application, with those of the others.
+// allSettings returns the door settings of the default application, with those of all other applications attached.
 func (p *Projection) allSettings(v fsm.View) (*door.Settings, error) {
 	all := v.Owners()
 	p.inputs.owners = newOwners(all)
@@ -52,7 +52,7 @@ func (p *Projection) allSettings(v fsm.View) (*door.Settings, error) {
 	return set, nil
 }
 
-// applicationSettings are those of one that is stored. v has its settings.
+// applicationSettings returns the door settings of an application other than the default one. v must be the application's view.
 func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	set, err := doorSettings(v, a)
 	if err != nil {
@@ -77,8 +77,7 @@ func headerChanges(fields []fsm.Pair) []door.HeaderChange {
 	return out
 }
 
-// doorSettings reads the door's part of the replicated settings. v has those of the application, which is nil for the
-// default one.
+// doorSettings reads the settings that the door uses. a is nil for the default application, and v must be a's view.
 func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	strategy, err := placement.ParseStrategy(v.Text("placement.strategy"))
 	if err != nil {
@@ -135,7 +134,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 		ShutdownDelay:  v.Duration("door.shutdown_delay"),
 		ShutdownGrace:  v.Duration("door.shutdown_grace"),
 	}
-	if strategy.Needs().Document { // two documents of a browser may be on two engines
+	if strategy.Needs().Document { // one browser's documents may be on different engines
 		s.Session.Scope = door.ScopeDocument
 	}
 	if s.Session.IdleByDocument, err = limitsOf(v, a, "session.idle_timeout_by_document", s.Session.Names); err != nil {
@@ -161,8 +160,8 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	return s, nil
 }
 
-// limitsOf reads a list of limits by document. In the cluster's an application's documents are NAME:DOCUMENT, in its own
-// they need no NAME.
+// limitsOf reads a list of per-document limits. The cluster's list refers to an application's documents as NAME:DOCUMENT. In the
+// application's own list, the NAME: prefix is optional.
 func limitsOf(v fsm.View, a *fsm.Application, key string, names document.Names) ([]door.DocumentLimit, error) {
 	before := ""
 	if a != nil && slices.ContainsFunc(a.Settings, func(p fsm.Pair) bool { return p.Key == key }) {
@@ -171,23 +170,23 @@ func limitsOf(v fsm.View, a *fsm.Application, key string, names document.Names) 
 	return documentLimits(key, v.List(key), names, before)
 }
 
-// documentLimits reads PATTERN=DURATION; the range is that of the setting for all documents. before is what the patterns
-// leave out of the documents' keys.
+// documentLimits parses PATTERN=DURATION entries. Durations have the same range as the corresponding setting for all documents.
+// before is a prefix of document keys that the patterns may omit.
 func documentLimits(key string, list []string, names document.Names, before string) ([]door.DocumentLimit, error) {
 	spec, _ := fsm.SchemaOf(strings.TrimSuffix(key, "_by_document"))
 	var out []door.DocumentLimit
 	for _, text := range list {
 		at := strings.LastIndexByte(text, '=')
 		if at <= 0 {
-			return nil, fmt.Errorf("setting %s: %.64q is no limit: write PATTERN=DURATION, such as Kiosk*=5m", key, text)
+			return nil, fmt.Errorf("setting %s: %.64q is not valid; use PATTERN=DURATION, such as Kiosk*=5m", key, text)
 		}
 		pattern, value := strings.TrimSpace(text[:at]), strings.TrimSpace(text[at+1:])
 		d, err := time.ParseDuration(value)
 		if err != nil || int64(d) < spec.Min || int64(d) > spec.Max || pattern == "" || len(pattern) > rules.MaxResource {
-			return nil, fmt.Errorf("setting %s: %.64q: the pattern has 1 to %d bytes, and the limit is %s", key, text, rules.MaxResource, spec.Range())
+			return nil, fmt.Errorf("setting %s: %.64q: the pattern must have 1 to %d bytes, and the limit must be %s", key, text, rules.MaxResource, spec.Range())
 		}
 		pattern = strings.TrimPrefix(names.Key(pattern), before)
-		fits := func(document string) bool { // which may be older than the setting
+		fits := func(document string) bool { // normalizes the key again, because it may predate document.ignore_case
 			return rules.Matches(pattern, strings.TrimPrefix(names.Key(document), before))
 		}
 		out = append(out, door.DocumentLimit{Fits: fits, Limit: d})
@@ -195,8 +194,8 @@ func documentLimits(key string, list []string, names document.Names, before stri
 	return out, nil
 }
 
-// validOwnPath reports whether the door's own pages may be there. Lower case only: engines
-// that fold paths must not have them at another spelling.
+// validOwnPath reports whether p is valid for door.own_path. Only lowercase is allowed, so that a case-insensitive engine cannot
+// serve the same path under another spelling.
 func validOwnPath(p string) bool {
 	if len(p) < 3 || p[0] != '/' || p[len(p)-1] != '/' {
 		return false
@@ -205,7 +204,7 @@ func validOwnPath(p string) bool {
 	return word != "." && word != ".." && word != ".well-known" && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz0123456789.-_~") == ""
 }
 
-// userField is the field that tells who is asking.
+// userField returns the header or cookie that identifies the user of a request.
 func userField(v fsm.View) door.UserSettings {
 	switch source, cookie := v.Text("user.source"), v.Text("user.jwt_cookie"); {
 	case source == "header":
@@ -218,7 +217,7 @@ func userField(v fsm.View) door.UserSettings {
 	return door.UserSettings{}
 }
 
-// rewriteSettings are nil where answers of engines stay as they are.
+// rewriteSettings returns how engines' responses are rewritten, or nil if they are not.
 func rewriteSettings(v fsm.View) *door.RewriteSettings {
 	s := door.RewriteSettings{Redirects: v.Bool("door.rewrite_redirects"), Cookies: door.CookieForm(v.Text("door.engine_cookies"))}
 	if s.Cookies == door.CookiesKept && !s.Redirects {
@@ -268,8 +267,8 @@ func checkDriverSetting(key, canon string) (err error) {
 	return err
 }
 
-// validateSetting checks what the schema cannot: the form of patterns. Settings are
-// checked before they are proposed, so that a typing mistake never reaches a door.
+// validateSetting checks a value against the schema, and checks syntax that the schema does not cover, such as patterns. Settings
+// are validated before they are proposed, so that a typo never reaches a door.
 func validateSetting(key, value string) error {
 	canon, err := value, error(nil)
 	if spec, _ := fsm.SchemaOf(key); spec.Type != fsm.TypeSecret {
@@ -297,7 +296,7 @@ func validateSetting(key, value string) error {
 		return nil
 	case "door.methods":
 		if strings.Trim(canon, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-,") != "" {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %.64q: write methods in capitals, such as GET,POST", key, canon)}
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %.64q: methods must be uppercase, such as GET,POST", key, canon)}
 		}
 		return nil
 	case "engine.health_probe":
@@ -311,7 +310,8 @@ func validateSetting(key, value string) error {
 	case "door.own_path":
 		if !validOwnPath(canon) {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf(
-				"setting %s: %.64q: use one word between slashes, such as /usher/, of a-z, 0-9 and .-_~, and not /.well-known/", key, canon)}
+				"setting %s: %.64q: use one path segment between slashes, such as /usher/; it may contain a-z, 0-9 and .-_~, and "+
+					"must not be /.well-known/", key, canon)}
 		}
 		return nil
 	case "license.aliases", "license.trusted_keys":
@@ -334,7 +334,8 @@ func validateSetting(key, value string) error {
 	return nil
 }
 
-// ValidateSetting checks also what depends on the cluster: nobody shuts its own nodes out.
+// ValidateSetting validates a setting's value, including checks that depend on the state. For example, it rejects a
+// cluster.allow_networks that would lock out one of the cluster's nodes.
 func (p *Projection) ValidateSetting(key, value string) error {
 	if err := validateSetting(key, value); err != nil {
 		return err
@@ -354,13 +355,14 @@ func (p *Projection) ValidateSetting(key, value string) error {
 		addr, err := netip.ParseAddrPort(n.Addr)
 		if err == nil && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(addr.Addr().Unmap()) }) {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf(
-				"setting %s: node %s is at %s, which is in none of these networks: add its network, or it would be shut out", key, n.Name, addr.Addr())}
+				"setting %s: node %s would be locked out, because its address %s is not in these networks; add its network", key, n.Name, addr.Addr())}
 		}
 	}
 	return nil
 }
 
-// ValidateApplication checks what the state cannot: its settings, and that no header is changed that usher writes itself.
+// ValidateApplication performs the checks that package fsm cannot. It validates the application's settings, and rejects overrides
+// of headers that usher sets itself.
 func (p *Projection) ValidateApplication(a *fsm.Application) error {
 	for _, s := range a.Settings {
 		if err := p.ValidateSetting(s.Key, s.Value); err != nil {
@@ -373,14 +375,14 @@ func (p *Projection) ValidateApplication(a *fsm.Application) error {
 	}
 	for _, f := range a.Request {
 		if slices.ContainsFunc(c.Headers, func(name string) bool { return strings.EqualFold(name, f.Key) }) {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s tells engines who the user is, because of engine.identity: it cannot have a value of its own", f.Key)}
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("cannot override header %s, because engine.identity uses it to pass the user's identity to engines", f.Key)}
 		}
 	}
 	for _, f := range slices.Concat(a.Request, a.Answer) {
 		name := strings.ToLower(f.Key)
 		if slices.Contains(fieldsOfOthers(), name) || slices.Contains([]string{"date", "set-cookie", "strict-transport-security"}, name) ||
 			strings.HasPrefix(name, "x-usher-") || strings.HasPrefix(name, "sec-websocket-") || strings.HasPrefix(name, "proxy-") {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is of the connection or of usher itself, and cannot be changed", f.Key)}
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is reserved for HTTP or for usher and cannot be changed", f.Key)}
 		}
 	}
 	return nil
@@ -391,8 +393,7 @@ const allowNetworks = "cluster.allow_networks"
 
 const noticeSettings = "settings"
 
-// applySettings makes the present settings felt: in the door at its next request,
-// in the engines' probes, in the log.
+// applySettings applies changed settings to the door (from its next request), the engines' health probes and the log level.
 func (p *Projection) applySettings(v fsm.View) {
 	rows, applications, providers := v.SettingRows(), v.Applications(), v.Providers()
 	if p.inputs.applied && slices.Equal(rows, p.inputs.settings) && slices.Equal(applications, p.inputs.applications) && slices.Equal(providers, p.inputs.providers) &&
@@ -402,11 +403,11 @@ func (p *Projection) applySettings(v fsm.View) {
 	p.inputs.settings, p.inputs.applications, p.inputs.applied = rows, applications, true
 	p.port.Allow(v.Networks(allowNetworks))
 	p.applyEgress(v)
-	p.applyUser(v) // before the door asks by the new field
+	p.applyUser(v) // must be done before the door starts reading a new header or cookie
 	p.applyProvider(v, providers)
 	if s, err := p.allSettings(v); err != nil {
-		p.Log.Error().Err(err).Msg("settings cannot be used; the former ones stay in force")
-		p.Notices.Keep(noticeSettings, "this node cannot use the settings and keeps its former ones, or refuses all users after a restart: "+err.Error(), p.Now())
+		p.Log.Error().Err(err).Msg("cannot apply the settings; the previous ones stay in effect")
+		p.Notices.Keep(noticeSettings, "this node cannot apply the current settings; it keeps the previous ones, but rejects all users after a restart: "+err.Error(), p.Now())
 	} else {
 		p.Notices.Clear(noticeSettings)
 		p.settings.Store(s)
@@ -415,11 +416,10 @@ func (p *Projection) applySettings(v fsm.View) {
 		owner := fsm.OwnerOf(applications, e.Name())
 		e.SetDriver(engineDriver(v.For(owner)))
 		if err := errors.Join(e.SetTiming(engineTiming(v.For(owner))), e.SetProbe(v.HealthProbe(owner))); err != nil {
-			p.Log.Error().Err(err).Str(logs.Engine, e.Name()).Msg("settings of an engine's health cannot be used")
+			p.Log.Error().Err(err).Str(logs.Engine, e.Name()).Msg("cannot apply an engine's health check settings")
 		}
 	}
-	// The level that this agent was started with holds until an operator says
-	// otherwise for the whole cluster.
+	// The log level that the agent was started with applies unless log.level is set for the cluster.
 	if row := v.SettingRow("log.level"); row != nil && p.level != nil {
 		if l, err := logs.ParseLevel(row.Value); err == nil {
 			p.level.Set(l)
@@ -429,7 +429,7 @@ func (p *Projection) applySettings(v fsm.View) {
 	}
 }
 
-// checkLicenseSetting checks a list that license files are read by.
+// checkLicenseSetting validates license.aliases or license.trusted_keys.
 func checkLicenseSetting(key, canon string) error {
 	if canon == "" {
 		return nil
@@ -447,7 +447,7 @@ func checkLicenseSetting(key, canon string) error {
 	return nil
 }
 
-// LongestSession is how long any session may last.
+// LongestSession returns the maximum session lifetime across all applications and documents.
 func LongestSession(v fsm.View) time.Duration {
 	longest := longestSession(v)
 	for _, a := range v.Applications() {

@@ -7,8 +7,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestValidateSetting: what the schema takes and a door could not work with is refused,
-// with the setting's name.
+// TestValidateSetting checks that values that pass the schema but are unusable for a door are rejected, with the setting's name in
+// the error.
 func TestValidateSetting(t *testing.T) {
 	for _, key := range []string{"door.own_path", "door.document_patterns", "user.jwt_keys", "session.max_life_by_document"} {
 		if err := validateSetting(key, "{"); err == nil || strings.Count(err.Error(), "setting "+key+": ") != 1 {

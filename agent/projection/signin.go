@@ -25,10 +25,11 @@ const (
 	signInProvider = "sign_in.provider"
 )
 
-// signsIn reports whether the door has users sign in, by the settings of v.
+// signsIn reports whether the settings in v make users sign in at the door.
 func signsIn(v fsm.View) bool { return v.Text("user.source") == "sign-in" }
 
-// applyProvider makes the provider anew if it has changed; otherwise it keeps what the provider has said of itself.
+// applyProvider recreates the identity provider's client if its row has changed. Otherwise it keeps the client and its cached
+// metadata.
 func (p *Projection) applyProvider(v fsm.View, all []*fsm.Provider) {
 	row := v.Provider(v.Text(signInProvider))
 	if row != p.inputs.opened || !p.canSignIn() {
@@ -36,8 +37,8 @@ func (p *Projection) applyProvider(v fsm.View, all []*fsm.Provider) {
 		p.watched.Store(nil)
 		if row != nil {
 			if err := p.openEither(v, row); err != nil {
-				p.Log.Warn().Err(err).Msg("the secret of a provider cannot be opened yet")
-				p.inputs.applied = false // with the next change of the state it may
+				p.Log.Warn().Err(err).Msg("cannot decrypt an identity provider's secret yet")
+				p.inputs.applied = false // try again at the next change of the state
 			}
 		}
 	}
@@ -49,10 +50,10 @@ func (p *Projection) applyProvider(v fsm.View, all []*fsm.Provider) {
 	}
 }
 
-// canSignIn reports whether there is a provider in use, and it is open.
+// canSignIn reports whether an identity provider is configured and ready.
 func (p *Projection) canSignIn() bool { return p.inputs.provider != nil || p.inputs.accounts != nil }
 
-// openEither opens the provider in use, which has a page of its own or takes passwords.
+// openEither creates the client for the active identity provider, whatever its kind.
 func (p *Projection) openEither(v fsm.View, row *fsm.Provider) error {
 	switch row.Kind {
 	case fsm.ProviderOIDC:
@@ -76,7 +77,7 @@ func (p *Projection) openEither(v fsm.View, row *fsm.Provider) error {
 	return err
 }
 
-// openProvider opens its secret, too.
+// openProvider returns a client for an OpenID Connect provider. It decrypts the client secret.
 func (p *Projection) openProvider(v fsm.View, row *fsm.Provider) (*oidc.Provider, error) {
 	secret, err := p.providerSecret(v, row)
 	if err != nil {
@@ -88,7 +89,7 @@ func (p *Projection) openProvider(v fsm.View, row *fsm.Provider) (*oidc.Provider
 	}), nil
 }
 
-// providerSecret is "" for one without.
+// providerSecret returns a provider's decrypted secret, or "" if it has none.
 func (p *Projection) providerSecret(v fsm.View, row *fsm.Provider) (string, error) {
 	name := fsm.ProviderSecret(row.Name)
 	if v.Secret(name) == nil {
@@ -98,8 +99,8 @@ func (p *Projection) providerSecret(v fsm.View, row *fsm.Provider) (string, erro
 	return string(secret), err
 }
 
-// signInSettings are those of an application, which is nil for the default one; nil when its users do not sign in at the door.
-// v has its settings.
+// signInSettings returns the sign-in settings of an application (nil for the default one), or nil if its users do not sign in at
+// the door. v must be the application's view.
 func (p *Projection) signInSettings(v fsm.View, a *fsm.Application) *door.SignInSettings {
 	if !signsIn(v) {
 		return nil
@@ -107,8 +108,8 @@ func (p *Projection) signInSettings(v fsm.View, a *fsm.Application) *door.SignIn
 	return p.newSignIn(v, a)
 }
 
-// gateSettings are those of the host to which the provider sends users back; nil when there is none. own are those of the default
-// application.
+// gateSettings returns the sign-in settings of the host to which the provider redirects users, or nil if there is no such host. own
+// holds the default application's sign-in settings, if any.
 func (p *Projection) gateSettings(v fsm.View, own *door.SignInSettings) *door.SignInSettings {
 	if v.Text(signInURL) == "" || !p.canSignIn() {
 		return nil
@@ -128,10 +129,10 @@ func namedBy(v fsm.View) func(string) (string, error) {
 	}
 }
 
-// SignOuts is door.Config.SignOuts.
+// SignOuts implements door.Config.SignOuts.
 func (p *Projection) SignOuts() *pass.SignOuts { return p.signOuts.Load() }
 
-// refreshSignOuts gathers the sign-outs of the state if there are new ones.
+// refreshSignOuts rebuilds the set of revoked sign-ins if the relevant tables have changed.
 func (p *Projection) refreshSignOuts(v fsm.View) {
 	at := v.LastChange(fsm.InSignIns | fsm.InSettings)
 	if p.signOuts.Load() != nil && at == p.inputs.signOutsAt {
@@ -141,14 +142,15 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 	name := v.Text(signInProvider)
 	row, tokens := v.Provider(name), v.UserTokens()
 	signed := slices.ContainsFunc(ownViews(v), func(own ownView) bool { return wantsSignedTokens(own.View) })
-	if len(v.Providers())+len(tokens) == 0 && !signed && p.signOuts.Load() == nil { // nobody was ever signed in, and nobody has to look
+	// sign-in was never used, so the door can skip the check
+	if len(v.Providers())+len(tokens) == 0 && !signed && p.signOuts.Load() == nil {
 		return
 	}
 	outs := &pass.SignOuts{All: at, Passes: map[uint64]bool{}, Users: map[string]uint64{}, Logouts: map[uint64]uint64{}}
 	if row != nil {
 		outs.All = row.Since
 	}
-	if set := v.SettingRow(signInProvider); set != nil { // who came by another provider may be somebody else
+	if set := v.SettingRow(signInProvider); set != nil { // the same name from a previous provider may be a different person
 		outs.All = max(outs.All, set.Modified)
 	}
 	for _, s := range v.SignOuts() {
@@ -170,26 +172,28 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 	p.signOuts.Store(outs)
 }
 
-// checkSignInURL checks an address at which people sign in. Their cookies are safe over TLS alone.
+// checkSignInURL validates a sign-in address. It requires HTTPS except on localhost, because sign-in cookies are safe only over
+// TLS.
 func checkSignInURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || !strings.HasPrefix(text, u.Scheme+"://") || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" || u.Path != "" && u.Path != "/" {
-		return fmt.Errorf("%.128q: write scheme and host as users type them, such as https://bi.example.com", text)
+		return fmt.Errorf("%.128q: give only the scheme and host, as users type them, such as https://bi.example.com", text)
 	}
 	a, err := netip.ParseAddr(u.Hostname())
 	if u.Scheme != "https" && (u.Scheme != "http" || u.Hostname() != "localhost" && (err != nil || !a.IsLoopback())) {
-		return fmt.Errorf("%.128q: users can sign in over https only, except at localhost", text)
+		return fmt.Errorf("%.128q: sign-in requires https, except on localhost", text)
 	}
 	return nil
 }
 
-// ValidateProvider checks what the state cannot: the address, and who may come in. It shortens metadata.
+// ValidateProvider performs the checks that package fsm cannot: the provider's addresses and its allow list. It also strips the
+// unused parts of SAML metadata.
 func ValidateProvider(row *fsm.Provider) error {
 	switch {
 	case row.Kind == fsm.ProviderLDAP:
 		return ldap.Check(directoryConfig(row))
 	case row.Kind == fsm.ProviderLocal && !slices.Equal(row.Allow, []string{account.Everybody}):
-		return errors.New("all of the cluster's own users may come in: remove those who may not, or choose with grants")
+		return errors.New("a local provider always allows all local users; to restrict access, use grants or remove users")
 	case row.Kind == fsm.ProviderLocal:
 		return nil
 	case row.Kind == fsm.ProviderSAML:
@@ -202,8 +206,8 @@ func ValidateProvider(row *fsm.Provider) error {
 	return errors.Join(errs...)
 }
 
-// TryProvider asks a provider whether it knows this cluster. The error says in words what is wrong. callback is the address that
-// it has to send users back to.
+// TryProvider checks that an OpenID Connect provider accepts this cluster as a client. The error is meant for administrators.
+// callback is the redirect URL that must be registered with the provider.
 func (p *Projection) TryProvider(ctx context.Context, name string) (callback string, err error) {
 	v := p.View()
 	if callback = callbackIn(v); callback == "" {

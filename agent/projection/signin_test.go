@@ -26,15 +26,15 @@ func TestSignInSettings(t *testing.T) {
 
 var corp = &fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}}
 
-// TestSignInAtFurtherHosts: what an application has in place of the cluster's address, it has alone; and what cannot be reached
-// safely, or has no certificate, is told.
+// TestSignInAtFurtherHosts checks that an application's own sign_in.url applies only to it, and that hosts without HTTPS or a
+// certificate are reported.
 func TestSignInAtFurtherHosts(t *testing.T) {
 	const own, cluster = "https://wiki.example", "https://bi.example"
 	for _, c := range []struct {
 		name, url string
 		hosts     []string
 		own       []fsm.Pair
-		want      string // where the provider sends its users back to
+		want      string // the sign-in URL to which the provider redirects
 		further   int
 		notice    string
 		problems  string
@@ -70,7 +70,8 @@ func TestSignInAtFurtherHosts(t *testing.T) {
 	}
 }
 
-// TestGate: the host in sign_in.url signs users of others and of consoles in, also where the default application has none.
+// TestGate checks that the host in sign_in.url handles sign-in for other applications and consoles, even if the default application
+// does not use sign-in.
 func TestGate(t *testing.T) {
 	v := viewWith(t, corp, &fsm.SetSetting{Key: signInProvider, Value: "corp"}, &fsm.SetSetting{Key: signInURL, Value: "https://bi.example"},
 		&fsm.SetSetting{Key: signInConsoles, Value: "https://BI1.example:14748/"}, &fsm.SetSetting{Key: signInHosts, Value: "Reports.example"},
@@ -112,7 +113,7 @@ func TestCheckSignInURL(t *testing.T) {
 	}
 }
 
-// TestSignOutsOfTheState: a sign-in ends with its pass, its user, and what its provider rests on.
+// TestSignOutsOfTheState checks that a sign-in ends if its cookie is revoked, its user is signed out, or its provider changes.
 func TestSignOutsOfTheState(t *testing.T) {
 	corp := fsm.Provider{Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}
 	p := testProjection()

@@ -15,12 +15,12 @@ const (
 	signInFrames   = "sign_in.frames"
 )
 
-// hasOwnSignIn reports whether users of an application sign in at an address of its own, which the provider knows.
+// hasOwnSignIn reports whether an application has its own sign_in.url, which is registered with the provider.
 func hasOwnSignIn(a *fsm.Application) bool {
 	return a != nil && slices.ContainsFunc(a.Settings, func(s fsm.Pair) bool { return s.Key == signInURL && s.Value != "" })
 }
 
-// furtherHosts are those at which users of an application sign in by way of sign_in.url.
+// furtherHosts returns the application's hosts whose users are redirected through sign_in.url to sign in.
 func furtherHosts(v fsm.View, a *fsm.Application) []string {
 	switch {
 	case a == nil:
@@ -31,7 +31,7 @@ func furtherHosts(v fsm.View, a *fsm.Application) []string {
 	return a.HostNames()
 }
 
-// consoles are addresses as their own settings have them.
+// consoles returns the addresses in sign_in.consoles, in lowercase and without a trailing slash.
 func consoles(v fsm.View) []string {
 	list := lowerAll(v.List(signInConsoles))
 	for i, address := range list {
@@ -57,8 +57,8 @@ func lowerAll(list []string) []string {
 	return out
 }
 
-// HostProblems says in words what keeps users from hosts of an application, or with nil from those of all: there is no https, or
-// no certificate for them at this node.
+// HostProblems describes problems that keep users from reaching an application's hosts, such as missing HTTPS or a missing
+// certificate on this node. If only is nil, it checks all applications.
 func (p *Projection) HostProblems(v fsm.View, only *fsm.Application) []string {
 	var out []string
 	if only == nil {
@@ -72,7 +72,7 @@ func (p *Projection) HostProblems(v fsm.View, only *fsm.Application) []string {
 	return out
 }
 
-// hostProblems are those of one application, whose settings v has.
+// hostProblems implements HostProblems for one application. v must be the application's view.
 func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 	var out []string
 	s := signInOf(v, a)
@@ -85,25 +85,25 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 	for _, host := range hosts {
 		switch {
 		case signsIn(v) && s.URL != "" && slices.Contains(s.Hosts, host) && !s.Reaches(host):
-			why := "users sign in by https only, except at localhost"
+			why := "sign-in requires https, except on localhost"
 			if strings.HasPrefix(s.URL, "https:") {
-				why = "each user's own machine has that name"
+				why = "that host name refers to each user's own machine"
 			}
-			out = append(out, fmt.Sprintf("nobody can sign in at %s: %s is %s, and %s", host, signInURL, s.URL, why))
+			out = append(out, fmt.Sprintf("users cannot sign in at %s: %s is %s, and %s", host, signInURL, s.URL, why))
 		case p.certificate != nil && !p.certificate(host):
 			out = append(out, fmt.Sprintf("browsers will refuse %s: this node's door has no certificate for it (--door-cert)", host))
 		}
 	}
 	if signsIn(v) && s.Frames != nil && strings.HasPrefix(s.URL, "http:") {
-		out = append(out, fmt.Sprintf("nobody can sign in in a frame (%s): %s is %s, and browsers keep cookies for frames by https only", signInFrames, signInURL, s.URL))
+		out = append(out, fmt.Sprintf("users cannot sign in inside a frame (%s): %s is %s, but browsers keep cookies in frames only over https", signInFrames, signInURL, s.URL))
 	}
 	if signsIn(v) && strings.HasPrefix(s.URL, "https:") && p.certificate == nil && len(v.Networks("door.trusted_networks")) == 0 {
-		out = append(out, "this node's door speaks no https (--door-cert), and door.trusted_networks names no proxy in front of it that does")
+		out = append(out, "this node's door does not serve https (--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
 	}
 	return out
 }
 
-// signInNotice says why nobody can sign in, or nobody at some hosts; "" when all is well, or nobody is to sign in.
+// signInNotice returns why users cannot sign in at some or all hosts. It returns "" if sign-in works or is not used.
 func (p *Projection) signInNotice(v fsm.View, row *fsm.Provider) string {
 	used, lost := false, false
 	var unsafe []string
@@ -127,18 +127,18 @@ func (p *Projection) signInNotice(v fsm.View, row *fsm.Provider) string {
 	case !used:
 		return ""
 	case row == nil:
-		return "user.source is sign-in, and " + signInProvider + " names no provider: nobody can sign in"
+		return "user.source is sign-in, but " + signInProvider + " names no provider, so users cannot sign in"
 	case lost:
-		return "user.source is sign-in, and " + signInURL + " is not set: only applications with an address of their own can sign users in"
+		return "user.source is sign-in, but " + signInURL + " is not set, so users can sign in only to applications that set it themselves"
 	case !p.canSignIn():
-		return "the secret of provider " + row.Name + " cannot be opened yet: nobody can sign in at this node"
+		return "the secret of provider " + row.Name + " cannot be decrypted yet, so users cannot sign in at this node"
 	case len(unsafe) > 0:
-		return "nobody can sign in at " + strings.Join(unsafe, ", ") + ": usher provider test " + row.Name + " says why"
+		return "users cannot sign in at " + strings.Join(unsafe, ", ") + "; run usher provider test " + row.Name + " for details"
 	}
 	return ""
 }
 
-// newSignIn are the settings of an application, which is nil for the default one, if its users sign in. v has its settings.
+// newSignIn builds the sign-in settings of an application (nil for the default one). v must be the application's view.
 func (p *Projection) newSignIn(v fsm.View, a *fsm.Application) *door.SignInSettings {
 	s := signInOf(v, a)
 	s.Provider, s.Accounts, s.Tickets, s.Groups = p.inputs.provider, p.inputs.accounts, p.tickets(), p.inputs.grants.groups
@@ -146,9 +146,10 @@ func (p *Projection) newSignIn(v fsm.View, a *fsm.Application) *door.SignInSetti
 	return s
 }
 
-// signInOf is what the state alone says of it. Whoever answers the admin API may ask for that at any time.
+// signInOf returns the part of the sign-in settings that depends only on the state. It is safe to call from admin API handlers at
+// any time.
 func signInOf(v fsm.View, a *fsm.Application) *door.SignInSettings {
-	frames, _ := door.ParseFrames(v.List(signInFrames)) // checkFramesSetting has let it in; else no site is named
+	frames, _ := door.ParseFrames(v.List(signInFrames)) // validated by checkFramesSetting; an invalid value lists no sites
 	return &door.SignInSettings{
 		Name: v.Text(signInProvider), URL: strings.TrimSuffix(v.Text(signInURL), "/"), Hosts: furtherHosts(v, a), Frames: frames,
 		Open: v.Access(a) == "open", Life: v.Duration("sign_in.life"), Recheck: v.Duration("sign_in.recheck"), Strict: v.Bool("sign_in.strict"), Named: namedBy(v),

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TaskRules are the rules for running tasks that are in force; nil when there are none.
+// TaskRules returns a function that evaluates the rules for running tasks, or nil if there are no such rules.
 func (p *Projection) TaskRules() func(*fsm.Task, *fsm.Node, peer.Load, string) string {
 	if p.rules.Load().run.Empty() {
 		return nil
@@ -19,9 +19,9 @@ func (p *Projection) TaskRules() func(*fsm.Task, *fsm.Node, peer.Load, string) s
 	return p.taskAllowed
 }
 
-// taskAllowed names the rule that keeps a task from a place; "" when none does. The place is a node with its latest
-// load report, and the name of the engine there that the task needs, "" for none. A rule that cannot be evaluated
-// keeps every task that it is for from everywhere, and status says so. It is safe for concurrent use.
+// taskAllowed returns the name of the rule that forbids running a task on a node and engine, or "" if none does. load is the node's
+// latest report, and engine is empty if the task needs none. A rule that cannot be evaluated blocks its tasks everywhere, and adds
+// a notice to the node's status. It is safe for concurrent use.
 func (p *Projection) taskAllowed(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string {
 	ruling := p.rules.Load().run.For(t.Name)
 	if !ruling.Any() {
@@ -34,7 +34,7 @@ func (p *Projection) taskAllowed(t *fsm.Task, n *fsm.Node, load peer.Load, engin
 	return by
 }
 
-// taskTarget is what the condition of a rule sees of a task and a place for it.
+// taskTarget returns the variables that a rule's condition can use for a task, node and engine.
 func (p *Projection) taskTarget(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) rules.Target {
 	e, _ := load.Engine(engine)
 	e.Name = engine
@@ -54,8 +54,7 @@ func (p *Projection) taskTarget(t *fsm.Task, n *fsm.Node, load peer.Load, engine
 	return out
 }
 
-// testTaskRule is TestRule for rules about running tasks. What the state knows of the task is used, but for a
-// document that is given.
+// testTaskRule implements TestRule for task rules. It uses the stored task, if there is one, but t.Document overrides its document.
 func (p *Projection) testTaskRule(t api.RuleTest) (fits bool, places []api.RuleTestEngine) {
 	v := p.View()
 	task := fsm.Task{Name: t.Task}
@@ -89,8 +88,8 @@ func (p *Projection) testTaskRule(t api.RuleTest) (fits bool, places []api.RuleT
 	return fits, places
 }
 
-// testedRuling is what decides in a test, and whether it is for the task: the rules in force, or the one that is
-// given, which is asked even when it is for other tasks.
+// testedRuling returns the rules to evaluate in a test, and whether they match the task. These are either the stored rules or the
+// rule given in t, which is evaluated even if its pattern does not match.
 func testedRuling(t api.RuleTest, inForce *rules.Set, names document.Names) (fits bool, r rules.Ruling) {
 	if t.InForce() {
 		r = inForce.For(t.Task)
@@ -100,7 +99,7 @@ func testedRuling(t api.RuleTest, inForce *rules.Set, names document.Names) (fit
 	return rules.Matches(t.Resource, t.Task), one.For(t.Task)
 }
 
-// enginesFor are the engines of a node that a task may use; one that reloads nothing needs none, which is "".
+// enginesFor returns the engines of a node that a task may use. For a task that needs no engine, it returns one empty name.
 func enginesFor(t *fsm.Task, load peer.Load, applications []*fsm.Application) []string {
 	if t.Document == "" {
 		return []string{""}

@@ -25,19 +25,19 @@ const (
 	userSecret = "user.jwt_secret" //nolint:gosec // the setting's name
 )
 
-// newUserKeys are the keys that check users' tokens.
+// newUserKeys returns the store of keys that verify users' JWTs.
 func (p *Projection) newUserKeys() *user.KeyStore {
 	return user.NewKeyStore(guardedClient(p.egress), p.Now, func(err error) {
 		if err == nil || keySource(p.View()) == "" { // the source may have been unset during the download
 			p.Notices.Clear(noticeUserKeys)
 			return
 		}
-		p.Log.Warn().Err(err).Msg("keys of users' tokens cannot be read; those read before stay in force")
-		p.Notices.Keep(noticeUserKeys, "users may not be known: "+err.Error(), p.Now())
+		p.Log.Warn().Err(err).Msg("cannot load the JWT keys; the previous ones stay in effect")
+		p.Notices.Keep(noticeUserKeys, "users' tokens may be rejected: "+err.Error(), p.Now())
 	})
 }
 
-// keySource returns where the keys of users' tokens are, or "" if no application needs them.
+// keySource returns the location of the JWT keys, or "" if no application needs them.
 func keySource(v fsm.View) string {
 	if !usesTokens(v) {
 		return ""
@@ -45,7 +45,7 @@ func keySource(v fsm.View) string {
 	return v.Text("user.jwt_keys")
 }
 
-// applyUser makes the settings of users felt.
+// applyUser applies the settings that determine how users are identified.
 func (p *Projection) applyUser(v fsm.View) {
 	place := keySource(v)
 	sharedSecret := p.shareSecret(v)
@@ -54,7 +54,7 @@ func (p *Projection) applyUser(v fsm.View) {
 	} else {
 		p.Notices.Clear(noticeUsers)
 	}
-	if place == "" { // else it is up to newUserKeys
+	if place == "" { // otherwise the callback in newUserKeys maintains this notice
 		p.Notices.Clear(noticeUserKeys)
 	}
 	p.warnOfUsers(v)
@@ -62,7 +62,7 @@ func (p *Projection) applyUser(v fsm.View) {
 	p.identifier.Store(p.newIdentifier(v))
 }
 
-// newIdentifier tells users by the settings of v; the keys are the same for all applications.
+// newIdentifier returns an Identifier configured by the settings in v. All applications share the same keys.
 func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 	return user.New(user.Config{
 		Token: readsTokens(v), Algorithms: v.List("user.jwt_algorithms"), Claim: v.Text("user.jwt_claim"),
@@ -70,13 +70,13 @@ func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 	}, p.userKeys, p.Now)
 }
 
-// ownView is the state as an application has it.
+// ownView is a view with one application's settings.
 type ownView struct {
 	fsm.View
-	of string // the application, for texts; "" for the default one
+	of string // " of application NAME" for messages; empty for the default application
 }
 
-// ownViews are those of all applications, first the default one's.
+// ownViews returns a view for each application, starting with the default one.
 func ownViews(v fsm.View) []ownView {
 	out := []ownView{{v, ""}}
 	for _, a := range v.Applications() {
@@ -85,25 +85,25 @@ func ownViews(v fsm.View) []ownView {
 	return out
 }
 
-// usesTokens reports whether an application knows its users by tokens.
+// usesTokens reports whether any application accepts JWTs.
 func usesTokens(v fsm.View) bool {
 	return slices.ContainsFunc(ownViews(v), func(own ownView) bool { return readsTokens(own.View) })
 }
 
-// readsTokens reports whether one does, whose settings v has.
+// readsTokens reports whether the application whose view is v accepts JWTs.
 func readsTokens(v fsm.View) bool { return v.Text("user.source") == "jwt" || takesSignedTokens(v) }
 
-// unknownUsers says which application is to know its users and cannot; "" when each can. keys says that there are some for
-// tokens.
+// unknownUsers describes the first application that is configured to identify users but cannot, or returns "". keys reports whether
+// JWT keys are configured.
 func unknownUsers(v fsm.View, keys bool) string {
 	for _, own := range ownViews(v) {
 		switch source := own.Text("user.source"); {
 		case source == "jwt" && !keys:
-			return "user.source" + own.of + " is jwt, and neither user.jwt_keys nor user.jwt_secret is set: every token is refused"
+			return "user.source" + own.of + " is jwt, but neither user.jwt_keys nor user.jwt_secret is set, so every token is rejected"
 		case wantsSignedTokens(own.View) && (!keys || !takesSignedTokens(own.View)):
-			return "sign_in.jwt" + own.of + " is on, and one of user.jwt_keys, user.jwt_issuer and user.jwt_audience is not set: no program comes in by a signed token"
+			return "sign_in.jwt" + own.of + " is true, but user.jwt_keys, user.jwt_issuer or user.jwt_audience is not set, so programs cannot authenticate with a JWT"
 		case source == "header" && len(own.List("door.trusted_networks")) == 0:
-			return "user.source" + own.of + " is header, and door.trusted_networks is empty: nobody may name users, and nobody is known"
+			return "user.source" + own.of + " is header, but door.trusted_networks is empty, so the header is ignored and all users are anonymous"
 		}
 		if why := unaskedService(own); why != "" {
 			return why
@@ -112,29 +112,30 @@ func unknownUsers(v fsm.View, keys bool) string {
 	return ""
 }
 
-// Warning is something in the settings that works, and that an operator should look at.
+// Warning describes a configuration that works but that an operator should review.
 type Warning struct {
 	About string
 	Seen  string
 	Next  string // what to do
 }
 
-// UserWarnings are about whom engines and doors believe to be who.
+// UserWarnings returns warnings about how doors and engines determine a user's identity.
 func UserWarnings(v fsm.View) []Warning {
 	var out []Warning
 	if v.SettingRow(identityHeadersKey) == nil && len(v.List("door.trusted_networks")) > 0 { // the cluster is older than the setting
 		out = append(out, Warning{
 			noticeIdentity,
-			"engines believe every header from door.trusted_networks that names a user, such as Remote-User, also if the user wrote it and a proxy passed it on",
-			"set door.identity_headers to those that your proxies write themselves, or to * if they drop all others",
+			"all identity headers from door.trusted_networks, such as Remote-User, reach the engines, even if a user forged one and " +
+				"the proxy passed it on",
+			"set door.identity_headers to the headers that your proxies set themselves, or to * if they remove all others",
 		})
 	}
 	for _, own := range ownViews(v) {
 		if own.Text("user.source") == "jwt" && own.Text("user.jwt_audience") == "" { // RFC 7519 4.1.3
 			out = append(out, Warning{
-				noticeAudience, "tokens of users are believed whichever application they are for", "set user.jwt_audience" + own.of + " to the aud that yours has",
+				noticeAudience, "users' tokens are accepted even if they were issued for a different application", "set user.jwt_audience" + own.of + " to the aud claim of your tokens",
 			})
-			break // one at a time
+			break // report only the first application
 		}
 	}
 	return append(out, assertionWarning(v)...)
@@ -153,32 +154,33 @@ func (p *Projection) warnOfUsers(v fsm.View) {
 	}
 }
 
-// identityHeaders are the fields by which trusted networks may tell engines of users.
+// identityHeaders converts the list of identity headers that trusted networks may send to engines.
 func identityHeaders(list []string) door.IdentitySettings {
 	s := door.IdentityHeaders(slices.DeleteFunc(slices.Clone(list), func(name string) bool { return name == "*" })...)
 	s.Trusted = slices.Contains(list, "*")
 	return s
 }
 
-// shareSecret gives the keys of users the secret of the settings, and reports whether there is one.
+// shareSecret passes user.jwt_secret to the JWT key store, and reports whether the setting is set.
 func (p *Projection) shareSecret(v fsm.View) bool {
 	var secret []byte
 	isSet := v.Text(userSecret) != ""
 	if isSet {
 		var err error
 		if secret, err = p.vault.Secret(v, fsm.SettingSecret(userSecret)); err != nil {
-			p.Log.Warn().Err(err).Msg("the secret of users' tokens cannot be opened yet")
-			p.inputs.applied = false // with the next change of the state it may; the former one may have leaked, so it goes now
+			p.Log.Warn().Err(err).Msg("cannot decrypt the JWT secret yet")
+			// Try again at the next change of the state. The old secret is dropped now, because it may have leaked.
+			p.inputs.applied = false
 		}
 	}
 	if err := p.userKeys.SetSecret(secret); err != nil {
-		p.Log.Error().Err(err).Msg("the secret of users' tokens cannot be used")
+		p.Log.Error().Err(err).Msg("cannot use the JWT secret")
 		_ = p.userKeys.SetSecret(nil) // removing it cannot fail
 	}
 	return isSet
 }
 
-// Identify is door.Identify.
+// Identify implements door.Identify.
 func (p *Projection) Identify(value string) (string, time.Time, error) {
 	i := p.identifier.Load()
 	if i == nil {
@@ -187,41 +189,41 @@ func (p *Projection) Identify(value string) (string, time.Time, error) {
 	return i.Name(value)
 }
 
-// checkUserSetting checks what the schema cannot of the settings that say who asks; others are fine.
+// checkUserSetting validates the settings that determine how users are identified. It ignores other keys.
 func checkUserSetting(key, value string) error {
 	switch key {
 	case userSecret:
 		return user.CheckSecret([]byte(value))
 	case "user.header", "user.jwt_header":
 		if !httpguts.ValidHeaderFieldName(value) || strings.Contains(value, "_") {
-			return fmt.Errorf("%.64q is no name of a header, or has an underscore, which is dropped from requests", value)
+			return fmt.Errorf("%.64q is not a valid header name, or contains an underscore; headers with underscores are removed from requests", value)
 		}
 		if slices.Contains(fieldsOfOthers(), strings.ToLower(value)) || strings.HasPrefix(strings.ToLower(value), "x-usher-") {
-			return fmt.Errorf("%s has a meaning of its own: use another header", value)
+			return fmt.Errorf("the header %s is reserved; use another one", value)
 		}
 		if key == "user.header" && strings.EqualFold(value, "Authorization") {
-			return errors.New("users send Authorization themselves: use user.source jwt, or another header")
+			return errors.New("the Authorization header comes from users and cannot be trusted; use another header, or set user.source to jwt")
 		}
-	case "door.client_key_header": // it would be taken, and stand for nobody
+	case "door.client_key_header": // an unusable name would otherwise be accepted and never identify a client
 		if value != "" && !httpguts.ValidHeaderFieldName(value) || strings.EqualFold(value, "Host") {
-			return fmt.Errorf("%.64q is no name of a header that clients can have of their own", value)
+			return fmt.Errorf("%.64q is not a header name that can identify a client", value)
 		}
 	case identityHeadersKey:
 		for name := range strings.SplitSeq(value, ",") {
 			if name != "" && name != "*" && !httpguts.ValidHeaderFieldName(name) {
-				return fmt.Errorf("%.64q is no name of a header", name)
+				return fmt.Errorf("%.64q is not a valid header name", name)
 			}
 			if slices.Contains(fieldsOfOthers(), strings.ToLower(name)) || strings.EqualFold(name, "Authorization") {
-				return fmt.Errorf("%s has a meaning of its own, and names no user", name)
+				return fmt.Errorf("the header %s is reserved and cannot identify a user", name)
 			}
 		}
 	case "user.jwt_cookie":
 		if value != "" && !httpguts.ValidHeaderFieldName(value) {
-			return fmt.Errorf("%.64q is no name of a cookie", value)
+			return fmt.Errorf("%.64q is not a valid cookie name", value)
 		}
 	case "user.jwt_claim":
 		if value == "" {
-			return errors.New("name the claim that holds the user's name, such as sub")
+			return errors.New("specify the claim that contains the user name, such as sub")
 		}
 	case signInURL:
 		if value != "" {
@@ -236,7 +238,7 @@ func checkUserSetting(key, value string) error {
 	case signInHosts:
 		for host := range strings.SplitSeq(value, ",") {
 			if host != "" && !fsm.ValidHost(host) {
-				return fmt.Errorf("%.64q is no host: write a name such as reports.example.com or *.example.com, without https:// and port", host)
+				return fmt.Errorf("%.64q is not a valid host; use a name such as reports.example.com or *.example.com, without https:// or a port", host)
 			}
 		}
 	case "user.jwt_keys":
@@ -246,14 +248,15 @@ func checkUserSetting(key, value string) error {
 	case "user.jwt_algorithms":
 		for a := range strings.SplitSeq(value, ",") {
 			if !slices.Contains([]string{user.ES256, user.EdDSA, user.HS256, user.RS256}, a) {
-				return fmt.Errorf("%.16q is no algorithm: use ES256, EdDSA, HS256 and RS256, separated by commas", a)
+				return fmt.Errorf("%.16q is not a supported algorithm; use ES256, EdDSA, HS256 or RS256, separated by commas", a)
 			}
 		}
 	}
 	return nil
 }
 
-// fieldsOfOthers cannot name a user: they frame the request, or are of one connection.
+// fieldsOfOthers returns the headers that cannot identify a user, because they are used for framing, routing or connection
+// management.
 func fieldsOfOthers() []string {
 	return []string{
 		"host", "cookie", "connection", "content-length", "content-type", "transfer-encoding", "te", "trailer", "upgrade", "expect",

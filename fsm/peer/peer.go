@@ -1,9 +1,7 @@
-// Package peer is the vocabulary that the agent's packages share: who a node is,
-// which engines it fronts, what state it is in and how loaded it says it is.
+// Package peer defines the types that the agent's packages share to describe a node: its identity, engines, state and load.
 //
-// It holds nouns and pure functions only. Nothing here talks to anything, and
-// every value is safe to copy; slices inside a value are never changed after
-// the value has been published.
+// It contains only data types and pure functions, and does no I/O. All values are safe to copy. Slices inside a value are never
+// modified after the value has been published.
 package peer
 
 import (
@@ -15,20 +13,19 @@ import (
 	"time"
 )
 
-// ID names a node for ever: 16 lower-case base32 characters (80 random bits).
-// It is also Raft's server ID and server address, and a DNS label in the node's
-// certificate.
+// ID permanently identifies a node. It has 16 lowercase base32 characters (80 random bits). It also serves as the node's
+// raft.ServerID and raft.ServerAddress, and as a DNS label in its certificate.
 type ID string
 
 const idLen = 16
 
 var idEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// NewID draws an ID from r, which must be a cryptographic source.
+// NewID generates an ID from r, which must be a cryptographically secure source.
 func NewID(r io.Reader) (ID, error) {
 	var b [10]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
-		return "", fmt.Errorf("draw node id: %w", err)
+		return "", fmt.Errorf("generate node ID: %w", err)
 	}
 	return ID(idEncoding.EncodeToString(b[:])), nil
 }
@@ -46,7 +43,7 @@ func (id ID) Valid() bool {
 	return true
 }
 
-// Short is the first eight characters, for tables and log lines that people read.
+// Short returns the first eight characters, for display in tables and logs.
 func (id ID) Short() string {
 	if len(id) > 8 {
 		return string(id[:8])
@@ -54,20 +51,19 @@ func (id ID) Short() string {
 	return string(id)
 }
 
-// EngineID names one engine of one node: "NODE-ID/NAME". Sessions, load and
-// placement are by engine, never by node.
+// EngineID identifies an engine as "NODE-ID/NAME". Sessions, load and placement are tracked per engine, not per node.
 type EngineID string
 
-// MakeEngineID joins a node and an engine's name on it.
+// MakeEngineID returns the ID of the named engine on a node.
 func MakeEngineID(node ID, name string) EngineID { return EngineID(string(node) + "/" + name) }
 
-// Node is the node that fronts the engine.
+// Node returns the node that the engine belongs to.
 func (e EngineID) Node() ID {
 	node, _, _ := strings.Cut(string(e), "/")
 	return ID(node)
 }
 
-// Name is the engine's name on its node.
+// Name returns the engine's name on its node.
 func (e EngineID) Name() string {
 	_, name, _ := strings.Cut(string(e), "/")
 	return name
@@ -95,8 +91,8 @@ func ValidName(s string) bool {
 	return true
 }
 
-// NamesAfter are names to try for something without one, such as a rule: its pattern as far as possible, and the same with
-// numbers.
+// NamesAfter returns candidate names for an unnamed object, such as a rule. The first is derived from pattern, or is otherwise if
+// pattern has no usable characters. The rest add a numeric suffix.
 func NamesAfter(pattern, otherwise string) []string {
 	const most = 100
 	base := strings.Map(func(r rune) rune {
@@ -121,22 +117,22 @@ func NamesAfter(pattern, otherwise string) []string {
 	return names
 }
 
-// DefaultWeight is a new node's share of the sessions beside others.
+// DefaultWeight is the weight of a new node, which determines its relative share of sessions.
 const DefaultWeight = 100
 
 // Class says what a node may do in the cluster.
 type Class string
 
-// A server stores the Raft log; an edge (reserved) is a door only.
+// A node of class "server" stores the Raft log and may become a voter. Class "edge" is reserved for nodes that run only a door.
 const (
 	ClassServer Class = "server"
 	ClassEdge   Class = "edge"
 )
 
-// State is what the operator wants of a node, agreed through Raft.
+// State is a node's administrative state, which operators set and Raft replicates.
 type State string
 
-// The states of a node at the door.
+// The administrative states.
 const (
 	StateActive   State = "active"   // takes sessions
 	StateDraining State = "draining" // keeps its sessions, takes no new ones
@@ -148,10 +144,10 @@ func (s State) Valid() bool {
 	return s == StateActive || s == StateDraining || s == StateStandby
 }
 
-// Status is gossip's opinion of a node: a hint, never a decision.
+// Status is a node's liveness according to gossip. It is only a hint and is not authoritative.
 type Status string
 
-// What gossip can say of a node.
+// The values of Status.
 const (
 	StatusAlive   Status = "alive"
 	StatusSuspect Status = "suspect" // missed a probe; takes no new sessions, keeps its old ones
@@ -160,10 +156,10 @@ const (
 	StatusUnknown Status = "unknown" // in the node table, never seen by gossip since we started
 )
 
-// Health is the agent's own opinion of an engine beside it.
+// Health is an engine's health as determined by its local agent.
 type Health string
 
-// The healths of an engine.
+// The values of Health.
 const (
 	Healthy   Health = "healthy"
 	Unhealthy Health = "unhealthy" // failing probes: no new sessions, old ones stay
@@ -187,26 +183,26 @@ type Peer struct {
 // therefore stale by a second or more when they are read.
 type Load struct {
 	Seq           uint64    // grows with each report of one boot
-	Received      time.Time // by our clock; not on the wire
+	Received      time.Time // by the local clock; not transmitted
 	CPUPermille   int       // of all cores, 0 to 1000
 	MemFreeBytes  uint64
 	MemTotalBytes uint64
 	Engines       []EngineLoad // sorted by Name
-	Refuses       string       // why this node's door lets no new user in; "": it does
-	Minute        Minute       // zero: an older usher reports, or nothing happened
+	Refuses       string       // why the node's door rejects new users; empty if it accepts them
+	Minute        Minute       // zero if there was no activity or the node runs an older version
 
-	// CertificateEnds is when a certificate of the door ends, if that is soon or past. Otherwise it is zero.
+	// CertificateEnds is the expiry of a door certificate that expires soon or has expired. Otherwise it is zero.
 	CertificateEnds time.Time
-	// Unreachable are the servers to which this node, as the central one, cannot replicate, or else the central node if this
-	// one cannot connect to it. Voters come first, and there are at most MaxUnreachable.
+	// Unreachable lists the nodes to which this node cannot replicate, if it is the leader. On other nodes, it lists the leader if
+	// the node cannot connect to it. Voters come first, and there are at most MaxUnreachable entries.
 	Unreachable []ID
 }
 
 // MaxUnreachable bounds Load.Unreachable.
 const MaxUnreachable = 16
 
-// Unreachable returns the servers that live nodes report in Load.Unreachable. Gossip's own status is not enough, because a
-// node that can dial out but accepts no connections keeps refuting its failure.
+// Unreachable returns the nodes that live peers report in Load.Unreachable. Gossip's own status is not enough, because a node that
+// can dial out but accepts no connections keeps refuting its failure.
 func Unreachable(peers []Peer) []ID {
 	var out []ID
 	for i := range peers {
@@ -217,28 +213,27 @@ func Unreachable(peers []Peer) []ID {
 	return out
 }
 
-// Minute is what a node counted in its last whole minute.
+// Minute holds a node's statistics for the last complete minute.
 type Minute struct {
-	Requests   int           // of users, answered at its door
-	Failures   int           // of them, with a status of 500 or more
-	Users      int           // different ones with sessions on its engines
-	Half, Most time.Duration // in which 50 and 95 % of the requests were answered
+	Requests   int           // user requests served by the node's door
+	Failures   int           // requests with a status of 500 or higher
+	Users      int           // distinct users with sessions on the node's engines
+	Half, Most time.Duration // 50th and 95th percentiles of the response time
 }
 
-// EngineLoad is the part of a report that speaks of one engine.
+// EngineLoad is the part of a load report about one engine.
 type EngineLoad struct {
 	Name      string
 	Health    Health
-	Busy      bool     // with Unhealthy: it takes connections, but does not answer in time
-	Sessions  int      // bound to the engine now, counted by its owner
-	InFlight  int      // requests being answered now
-	Permille  int      // the engine's own opinion, 0 to 1000; -1 when it reports none
+	Busy      bool     // if Unhealthy: the engine accepts connections but does not respond in time
+	Sessions  int      // current sessions, as counted by the engine's node
+	InFlight  int      // requests in progress
+	Permille  int      // load reported by the engine, 0 to 1000; -1 if it reports none
 	Documents []string // held in memory, sorted; at most MaxDocuments
 	Usage     Usage
 }
 
-// MaxDocuments bounds the documents that a report names per engine, so that
-// gossip stays within its budget.
+// MaxDocuments limits the documents listed per engine in a report, to keep gossip messages small.
 const MaxDocuments = 32
 
 // Engine returns the part of the report about the named engine.

@@ -1,6 +1,6 @@
 package peer
 
-// Usage is the load of an engine as the agent beside it measures it. It is zero if that agent is too old to measure it.
+// Usage is the load of an engine as its local agent measures it. It is zero if that agent is too old to measure it.
 // Agents exchange it as JSON, so the names of its fields must not change.
 type Usage struct {
 	Work

@@ -68,9 +68,9 @@ type Allocator struct {
 	mu               sync.Mutex
 	queue            queue
 	lease            lease
-	unreachableSince time.Time // zero: it can reach the cluster
+	unreachableSince time.Time // zero while the cluster is reachable
 
-	// Only for Run, and since when:
+	// Only Run uses the fields below. The times record when each condition was first seen.
 	orphans map[fsm.SessionID]time.Time // seats without a session
 	strays  map[fsm.SessionID]time.Time // sessions whose seat is at another node
 	fetched map[fsm.SessionID]bool      // sessions whose seat was moved here before
@@ -84,8 +84,8 @@ func New(cfg Config) *Allocator {
 	}
 }
 
-// Admit gets a seat for a session that opens; if there is none the error is a *Refusal. known means
-// that the session is not new: it has moved here, or this agent was restarted.
+// Admit gets a seat for a session that is opening, or returns a *Refusal. known means that the session is not new: it has moved
+// here, or this agent was restarted.
 func (a *Allocator) Admit(ctx context.Context, s Session, known bool) error {
 	v := a.cfg.View()
 	if !v.SeatsLimited() && (known || v.SeatsClosed(a.now()) == nil) {
@@ -98,7 +98,7 @@ func (a *Allocator) Admit(ctx context.Context, s Session, known bool) error {
 	return err
 }
 
-// Check returns the *Refusal of Admit if this node's view shows that no seat can be free. It takes none.
+// Check returns the *Refusal that Admit would return if this node's view shows that no seat is available. It does not take a seat.
 func (a *Allocator) Check(ctx context.Context, s Session) error {
 	v := a.cfg.View()
 	if !v.SeatsLimited() && v.SeatsClosed(a.now()) == nil {
@@ -110,10 +110,10 @@ func (a *Allocator) Check(ctx context.Context, s Session) error {
 // Results of Admit, for the metrics.
 const (
 	resultSeat    = "seat"
-	resultKnown   = "known"   // it had a seat, or that is not known
+	resultKnown   = "known"   // the session already had a seat, or this could not be checked
 	resultNone    = "none"    // refused
-	resultOffline = "offline" // admitted without a majority
-	resultFailed  = "failed"  // refused without a majority
+	resultOffline = "offline" // admitted without a quorum
+	resultFailed  = "failed"  // refused without a quorum
 )
 
 func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool) (string, error) {
@@ -138,14 +138,15 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 	defer cancel()
 	asked := machineOf(v, s)
 	err := a.cfg.Apply(ctx, a.takeCommand(s, asked))
-	if now := machineOf(a.cfg.View(), s); fsm.IsCode(err, fsm.CodeSeat) && now != asked { // the seat has just followed another session
+	// another session has just moved the seat to a new address
+	if now := machineOf(a.cfg.View(), s); fsm.IsCode(err, fsm.CodeSeat) && now != asked {
 		err = a.cfg.Apply(ctx, a.takeCommand(s, now))
 	}
 	var refused *fsm.Error
 	switch {
 	case err == nil:
 		return resultSeat, nil
-	case fsm.IsCode(err, fsm.CodeFeature): // there is an older server: licenses are not enforced yet
+	case fsm.IsCode(err, fsm.CodeFeature): // a node runs an older version, so licenses are not enforced yet
 		return resultKnown, nil
 	case errors.As(err, &refused):
 		why := a.refusalIn(a.cfg.View(), s)
@@ -153,7 +154,7 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 	}
 	if why := a.admitOffline(v, s); why != nil {
 		a.SessionEnded(s.ID, true) // the command may have been applied after all
-		a.cfg.Log.Warn().Err(err).Msg("no seat for a new session: the cluster cannot be asked")
+		a.cfg.Log.Warn().Err(err).Msg("cannot get a seat for a new session: the cluster is unreachable")
 		return resultFailed, why
 	}
 	return resultOffline, nil
@@ -182,7 +183,7 @@ func (a *Allocator) refuseEarly(ctx context.Context, v fsm.View, s Session, curr
 		return nil
 	}
 	why := a.refusalIn(v, s)
-	if why != nil && s.User != "" && len(v.SeatGroups()) > 0 { // the user's door may have got a seat for a member just now
+	if why != nil && s.User != "" && len(v.SeatGroups()) > 0 { // the user's door may have just assigned a seat through a group
 		if newer, ok := a.readLatest(ctx, v); ok {
 			why = a.refusalIn(newer, s)
 		}

@@ -32,11 +32,11 @@ type testCluster struct {
 	state  *fsm.FSM
 	next   uint64
 	cutOff bool
-	silent bool // no answers, which no node has noticed yet
-	mute   bool // commands are applied, but the answers are lost
+	silent bool // the cluster does not respond, but no node has noticed yet
+	mute   bool // commands are applied, but the responses are lost
 	asked  int  // commands that arrived
 
-	patience time.Duration // of a command without an answer
+	patience time.Duration // how long a command waits for a response
 	doors    map[peer.ID]*testNode
 }
 
@@ -106,7 +106,7 @@ func (h *testCluster) apply(c fsm.Command) error {
 	return res[0].Err()
 }
 
-// wait is a request to a cluster that does not answer.
+// wait simulates a request to a cluster that does not respond.
 func (h *testCluster) wait(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, h.patience)
 	defer cancel()
@@ -253,7 +253,7 @@ func (h *testCluster) wantSeats(seats, why string) {
 
 func sessionSeats(n int) []fsm.Term { return []fsm.Term{{Kind: fsm.SeatSession, Count: n}} }
 
-// The reports of two moves may overtake each other, and a node that was cut off may speak for a session that has left it.
+// TestASeatGoesWhereItsSessionIsUsed covers move reports that arrive out of order, and stale reports from a node that was cut off.
 func TestASeatGoesWhereItsSessionIsUsed(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		b.mustOpen(1, "ann")
@@ -289,7 +289,7 @@ func TestASeatFollowsItsSession(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:1,3", "after a move")
-		a.SessionEnded(id(1), false) // too late: it is elsewhere
+		a.SessionEnded(id(1), false) // too late: the session has moved
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:1,3", "after the old node gave it up")
 		b.end(id(1))
@@ -303,8 +303,7 @@ func TestASeatFollowsItsSession(t *testing.T) {
 	})
 }
 
-// TestASessionMovesToANodeThatIsBehind: by what that node sees all seats are others', and by the state one is the
-// session's.
+// TestASessionMovesToANodeThatIsBehind moves a session that has a seat to a node whose stale view shows all seats taken by others.
 func TestASessionMovesToANodeThatIsBehind(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
@@ -321,7 +320,7 @@ func TestASessionMovesToANodeThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestASessionMovesWhileTheClusterIsLost: the node has not noticed yet that nobody answers.
+// TestASessionMovesWhileTheClusterIsLost moves a session to a node that has not yet noticed that the cluster is unreachable.
 func TestASessionMovesWhileTheClusterIsLost(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		h.mu.Lock()
@@ -334,8 +333,8 @@ func TestASessionMovesWhileTheClusterIsLost(t *testing.T) {
 	})
 }
 
-// TestSeatsComeBackWithTheEngine: sessions of an application that takes no seats hold none from before either, though they are
-// open; and seats without a session wait for as long as those of their application are idle.
+// TestSeatsComeBackWithTheEngine checks that open sessions release their seats if their engine moves to an application that needs
+// none. Seats without a session are kept for their application's idle timeout.
 func TestSeatsComeBackWithTheEngine(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, _ *testNode) {
 		a.mustOpen(1, "ann")
@@ -368,7 +367,7 @@ func TestASeatWithoutASessionComesBack(t *testing.T) {
 		h.wantSeats("a:1,2 b:3", "before session.idle_timeout")
 		a.keepActive(2 * time.Minute)
 		h.wantSeats("a:2 b:3", "after it")
-		// A session whose first request never reached an engine holds no seat for a quarter of an hour.
+		// A session that never reached an engine does not hold its seat for the usual 15 minutes.
 		a.mustOpen(4, "dan")
 		a.lose(id(4))
 		a.SessionEnded(id(4), true)
@@ -377,13 +376,13 @@ func TestASeatWithoutASessionComesBack(t *testing.T) {
 	})
 }
 
-// TestTwoFirstRequestsOfASession: it has its ID from the client, and one of the two goes away while it waits
-// for the seat that the other one got.
+// TestTwoFirstRequestsOfASession covers two requests that open the same session, whose ID comes from the client. One is canceled
+// while it waits for the seat that the other has received.
 func TestTwoFirstRequestsOfASession(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		time.Sleep(checkInterval / 2)
-		h.disconnect(true) // to the second one an outcome that is not known is the same
+		h.disconnect(true) // the same applies if the second request's outcome is unknown
 		a.mustRefuse(1, "ann")
 		h.disconnect(false)
 		time.Sleep(checkInterval / 4)
@@ -428,11 +427,11 @@ func TestPassesOfSessions(t *testing.T) {
 	})
 }
 
-// TestPassesOfALicenseThatIsGone: who is in on a pass stays, and costs no writes.
+// TestPassesOfALicenseThatIsGone checks that a session on a usage pass continues without writes after the license is removed.
 func TestPassesOfALicenseThatIsGone(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 2}}, func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
-		time.Sleep(checkInterval / 2) // between two looks
+		time.Sleep(checkInterval / 2) // between two checks
 		h.must(&fsm.ApplyLicense{})
 		before := h.asked
 		a.keepActive(2 * time.Hour)
@@ -442,8 +441,7 @@ func TestPassesOfALicenseThatIsGone(t *testing.T) {
 	})
 }
 
-// TestNewLicenseEndsNoSession: a license that comes later ends no session, and gives seats to those that
-// are in use.
+// TestNewLicenseEndsNoSession checks that applying a license ends no open session, and that active sessions get seats.
 func TestNewLicenseEndsNoSession(t *testing.T) {
 	runWithCluster(t, nil, func(h *testCluster, a, b *testNode) {
 		for i := range 5 {
@@ -465,7 +463,7 @@ func TestNewLicenseEndsNoSession(t *testing.T) {
 	})
 }
 
-// TestRefusalsCostNoWrites: those who try again and again are turned away without asking the cluster.
+// TestRefusalsCostNoWrites checks that users who keep retrying are rejected without a request to the cluster.
 func TestRefusalsCostNoWrites(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
@@ -482,7 +480,7 @@ func TestRefusalsCostNoWrites(t *testing.T) {
 	})
 }
 
-// TestCheckTakesNoSeat: it says what Admit would, as far as this node knows.
+// TestCheckTakesNoSeat checks that Check predicts the result of Admit from the local view, without taking a seat.
 func TestCheckTakesNoSeat(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		s := Session{ID: id(1), Engine: "e", User: "ann", Machine: "10.0.0.9"}
@@ -503,7 +501,8 @@ func TestCheckTakesNoSeat(t *testing.T) {
 	})
 }
 
-// TestALicenseWithoutSeatsEnds: no session opens then, though none needs a seat. Those that are open may move.
+// TestALicenseWithoutSeatsEnds checks that an expired license blocks new sessions even if it does not limit seats. Open sessions
+// can still move.
 func TestALicenseWithoutSeatsEnds(t *testing.T) {
 	runWithCluster(t, []fsm.Term{}, func(h *testCluster, a, b *testNode) {
 		h.must(&fsm.ApplyLicense{
@@ -540,8 +539,8 @@ func TestALicenseEndsWithoutTheCluster(t *testing.T) {
 	})
 }
 
-// TestLeasedSeatsStayWithTheirSessions: what a node has given out while it was cut off goes to nobody else
-// until its sessions have seats of their own, or end. Those whose users pause ask for none.
+// TestLeasedSeatsStayWithTheirSessions checks that leased seats handed out during a partition stay reserved until their sessions
+// get regular seats or end. Idle sessions do not request regular seats.
 func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
 		h.must(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
@@ -560,7 +559,7 @@ func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 		if n := len(a.open) + len(b.open); n != 12 {
 			t.Errorf("%d sessions are open on 12 seats", n)
 		}
-		a.keepActive(time.Minute) // the others are back from their pause
+		a.keepActive(time.Minute) // the idle sessions become active again
 		if n := strings.Count(h.seats(), ","); n != 10 {
 			t.Errorf("seats at %s, want 12", h.seats())
 		}
@@ -586,8 +585,8 @@ func TestReconcileIsBounded(t *testing.T) {
 	})
 }
 
-// TestReducedLeaseWithoutAnswer: a node returns leased seats and is cut off before the answer. Its
-// view still has them.
+// TestReducedLeaseWithoutAnswer covers a node that gives back leased seats and is cut off before the response, so that its view
+// still shows them.
 func TestReducedLeaseWithoutAnswer(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
 		set := func(what *bool, to bool) { h.mu.Lock(); defer h.mu.Unlock(); *what = to }

@@ -7,9 +7,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// lease is a number of seats that the node may give out while it cannot reach a majority. The state
-// has the number. The duration is measured here, from before the request, so that no clocks have to
-// agree.
+// lease tracks the seats that the node may hand out while it cannot reach a quorum. Their number is in the state. The lease's
+// duration is measured locally, from before it was requested, so that clocks do not have to agree.
 type lease struct {
 	asked time.Time
 	until time.Time
@@ -17,7 +16,7 @@ type lease struct {
 	used  map[fsm.SessionID]bool // sessions with leased seats that the state does not know yet
 }
 
-// offlineRetry is when users should try again without a majority.
+// offlineRetry is the retry delay suggested to users while there is no quorum.
 const offlineRetry = 10 * time.Second
 
 // admitOffline decides without the cluster: users with a named seat are admitted, others if the
@@ -39,7 +38,7 @@ func (a *Allocator) admitOffline(v fsm.View, s Session) error {
 		a.lease.used[s.ID] = true
 		return nil
 	}
-	return &Refusal{Text: "This server does not reach the others of its cluster, and cannot give out seats of the license now.", Free: offlineRetry, Unreachable: true}
+	return &Refusal{Text: "No license seat can be assigned right now, because this node cannot reach the rest of its cluster.", Free: offlineRetry, Unreachable: true}
 }
 
 // unreachableAfter is how long users wait while the cluster elects a leader.
@@ -69,12 +68,11 @@ func (a *Allocator) cutOff() bool {
 // How often a lease is renewed.
 const (
 	leaseRenew   = time.Minute
-	leaseRenewal = 3 // times within license.grace
+	leaseRenewal = 3 // minimum number of renewals per license.grace
 )
 
-// renewLease leases some seats for times without a majority, if license.grace is set: an equal
-// share for each node and one for all, so that half of the free seats stay free. It returns them
-// when few seats are left.
+// renewLease leases seats for use without a quorum, if license.grace is set. The node takes 1/(n+1) of the free seats, where n is
+// the number of serving nodes, so that about half of them stay unleased. It gives seats back when few are left.
 func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
 	own, grace := fsm.SeatLease{}, v.Duration("license.grace")
 	if row := v.SeatLease(a.cfg.Self); row != nil {
@@ -96,7 +94,7 @@ func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
 	}
 	until, most := now.Add(grace), want.Session+want.Usage
 	if most+own.Session+own.Usage > 0 {
-		a.mu.Lock() // without an answer either the old or the new lease may be valid
+		a.mu.Lock() // if the response is lost, either the old or the new lease may be in effect
 		if until.Before(a.lease.until) {
 			a.lease.until = until
 		}

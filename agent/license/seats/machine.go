@@ -12,7 +12,7 @@ import (
 // A named seat is for one machine at a time, and machines are told apart by their addresses. Addresses change while people
 // work, so a browser that shows the cookie of a session on the seat counts as that machine, and the seat follows its sessions.
 
-// machineOf returns the machine in whose name a session asks for a seat.
+// machineOf returns the machine address to use in a session's seat request.
 func machineOf(v fsm.View, s Session) string {
 	a := v.Assignment(fsm.SeatNamed, s.User, "")
 	if a == nil || a.Open == 0 {

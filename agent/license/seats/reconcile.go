@@ -20,7 +20,7 @@ type queue struct {
 }
 
 const (
-	// maxQueue bounds the queue. What is dropped, reconcile finds.
+	// maxQueue limits the queue. reconcile later finds anything that is dropped.
 	maxQueue          = 100_000
 	retryDelay        = time.Second // after a failure
 	checkInterval     = time.Second
@@ -133,8 +133,9 @@ func sendInBatches[T any](all *[]T, send func([]T) error) error {
 	return nil
 }
 
-// reconcile finds seats without a session, which are released after the idle timeout, or at once if their engine was given to
-// an application that takes none; sessions without a seat, or with one at another node; and expired passes.
+// reconcile repairs differences between this node's sessions and their seats. It releases a seat without a session after the idle
+// timeout, or immediately if the engine now belongs to an application that needs no seats. It also handles sessions without a seat,
+// sessions whose seat is on another node, and expired usage passes.
 func (a *Allocator) reconcile(ctx context.Context) {
 	open := map[fsm.SessionID]Session{}
 	for _, s := range a.cfg.Sessions() {
@@ -175,9 +176,9 @@ func (a *Allocator) reconcile(ctx context.Context) {
 	}
 }
 
-// fetchSeats moves here the seats of sessions that have been used here since their seat was seen at another node. Two nodes may
-// have a session open after a cut, and their reports arrive in any order: only its use says which one is right. Both
-// may also hold a WebSocket, so an open connection alone fetches a seat only once.
+// fetchSeats moves a seat to this node if its session has been used here since the seat was first seen on another node. After a
+// partition, two nodes may have the same session open and their reports can arrive in any order, so only actual use shows which is
+// right. Both may also hold a WebSocket, so an open connection alone moves a seat only once.
 func (a *Allocator) fetchSeats(v fsm.View, open map[fsm.SessionID]Session) {
 	strays := map[fsm.SessionID]time.Time{}
 	for id, s := range open {
@@ -204,7 +205,7 @@ func (a *Allocator) renewPasses(ctx context.Context, passes []*fsm.Seat) {
 	for _, seat := range passes {
 		err := a.cfg.Apply(ctx, &fsm.RenewPass{Session: seat.Session, Node: a.cfg.Self})
 		if fsm.IsCode(err, fsm.CodeSeat) {
-			a.cfg.Log.Info().Err(err).Msg("a session ends: its usage pass is over, and no other is free")
+			a.cfg.Log.Info().Err(err).Msg("ending a session: its usage pass has expired and no other pass is free")
 			a.cfg.End(seat.Session)
 		}
 	}

@@ -1,4 +1,4 @@
-// Package document knows which names are of one document.
+// Package document normalizes document names, so that different spellings of the same name compare equal.
 package document
 
 import (
@@ -9,18 +9,18 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Names says how the names of documents are read. The zero Names takes each for a document of its own.
+// Names specifies how document names are normalized. The zero value treats every spelling as a different document.
 type Names struct {
-	// IgnoreCase is for engines on Windows: names that differ in upper and lower case, or in how their folders are
-	// separated, are of one document.
+	// IgnoreCase treats names that differ only in case or in their path separators as the same document. It is meant for engines on
+	// Windows.
 	IgnoreCase bool
 }
 
-// NamesIn are those of a cluster.
+// NamesIn returns the normalization configured for a cluster.
 func NamesIn(v fsm.View) Names { return Names{IgnoreCase: v.Bool("document.ignore_case")} }
 
-// Key is the one spelling of a document's name, or of a pattern of names, by which sessions, seats, rules, limits and
-// load reports know it. Whoever takes a name from outside must use it, but for the engines: they get names as typed.
+// Key returns the canonical form of a document name or pattern, as used by sessions, seats, rules, limits and load reports. All
+// names from external input must go through Key. Only engines receive names as they were typed.
 func (n Names) Key(name string) string {
 	if !n.IgnoreCase {
 		return name
@@ -28,15 +28,15 @@ func (n Names) Key(name string) string {
 	return string(n.Fold([]byte(name), 0))
 }
 
-// Fold makes a key of what b holds from begin on, in place.
+// Fold converts b[begin:] to a key in place.
 //
-// A letter whose lower case takes another number of bytes stays as it is. These are the signs of Kelvin, Ångström and
-// Ohm, the Turkish İ and few others, most of which Windows tells from the letters as well.
+// A letter is left unchanged if its lowercase form has a different length in UTF-8. This affects the Kelvin, Ångström and Ohm
+// signs, the Turkish İ and a few others, most of which Windows also treats as distinct letters.
 func (n Names) Fold(b []byte, begin int) []byte {
 	if !n.IgnoreCase {
 		return b
 	}
-	out := begin // what is before it is done
+	out := begin // b[:out] is finished
 	for i := begin; i < len(b); {
 		if b[i] >= utf8.RuneSelf {
 			r, size := utf8.DecodeRune(b[i:])
@@ -54,7 +54,7 @@ func (n Names) Fold(b []byte, begin int) []byte {
 			c += 'a' - 'A'
 		case c == '/' || c == '\\':
 			if c = '/'; out > begin && b[out-1] == c {
-				continue // Windows takes several for one
+				continue // Windows collapses repeated separators
 			}
 		}
 		b[out] = c
@@ -63,7 +63,7 @@ func (n Names) Fold(b []byte, begin int) []byte {
 	return b[:out]
 }
 
-// Keys are those of several names, sorted, each once.
+// Keys returns the sorted, distinct keys of the names.
 func (n Names) Keys(names []string) []string {
 	keys := make([]string, len(names))
 	for i, name := range names {

@@ -17,10 +17,10 @@ func TestKey(t *testing.T) {
 		{"Umsätze ÖSTERREICH.qvw", "umsätze österreich.qvw"},
 		{"ПРОДАЖИ", "продажи"},
 		{"Finance*?", "finance*?"},
-		{"\u212aelvin", "\u212aelvin"},     // the sign of Kelvin
+		{"\u212aelvin", "\u212aelvin"},     // the Kelvin sign
 		{"\u0130stanbul", "\u0130stanbul"}, // the Turkish dotted I
-		{"A\xff\xc3", "a\xff\xc3"},         // no UTF-8
-		{"\ufffdA", "\ufffda"},             // the character for what was none
+		{"A\xff\xc3", "a\xff\xc3"},         // invalid UTF-8
+		{"\ufffdA", "\ufffda"},             // the replacement character
 	} {
 		if got := (Names{IgnoreCase: true}).Key(c.name); got != c.key {
 			t.Errorf("%q: key %q, want %q", c.name, got, c.key)
@@ -31,7 +31,7 @@ func TestKey(t *testing.T) {
 	}
 }
 
-// FuzzFold: a key is its own key, and what stands before it stays.
+// FuzzFold checks that Fold is idempotent and leaves the bytes before begin unchanged.
 func FuzzFold(f *testing.F) {
 	for _, s := range []string{`Sales\\Opp.qvw`, "Ⱥ//ẞA", "A\xff\xc3/"} {
 		f.Add(s)

@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	// MaxCondition bounds a condition in bytes.
+	// MaxCondition is the maximum length of a condition in bytes.
 	MaxCondition = 4 << 10
-	// MaxResource bounds a pattern in bytes.
+	// MaxResource is the maximum length of a pattern in bytes.
 	MaxResource = 256
 
 	maxNodes  = 500    // of a condition's syntax tree
-	maxMemory = 10_000 // elements that one evaluation may make
+	maxMemory = 10_000 // elements that one evaluation may allocate
 )
 
 // SyntaxError says what is wrong with a condition, and where.
 type SyntaxError struct {
 	Condition string
 	Line      int // from 1
-	Column    int // from 1, in characters; 0 when it is the whole
+	Column    int // from 1, in characters; 0 if the error concerns the whole condition
 	Message   string
 }
 
@@ -35,8 +35,8 @@ func (e *SyntaxError) Error() string {
 	return fmt.Sprintf("condition: line %d, column %d: %s", e.Line, e.Column, e.Message)
 }
 
-// Marked is the line of the condition in which the error stands, with a mark below it;
-// "" when the place is not known.
+// Marked returns the line of the condition that contains the error, with a caret below the position. It returns "" if the position
+// is unknown.
 func (e *SyntaxError) Marked() string {
 	lines := strings.Split(e.Condition, "\n")
 	if e.Column == 0 || e.Line < 1 || e.Line > len(lines) {
@@ -46,22 +46,21 @@ func (e *SyntaxError) Marked() string {
 	return line + "\n" + strings.Repeat(" ", e.Column-1) + "^"
 }
 
-// Check says whether a rule can be stored: the error names what is wrong, and for a
-// condition it is a *SyntaxError. A condition that fails on a plain node, as
-// node.tags[0] does where there are no tags, is refused too.
+// Check validates a rule before it is stored. An error in the condition is a *SyntaxError. Check also rejects a condition that
+// fails on an empty Target, as node.tags[0] does.
 func Check(resource, condition string) error {
 	switch {
 	case resource == "":
-		return errors.New(`resource: name the documents or tasks, such as App_*, or * for all`)
+		return errors.New(`resource: specify a pattern of documents or tasks, such as App_*, or * for all`)
 	case len(resource) > MaxResource:
-		return fmt.Errorf("resource: %d bytes are too many, use at most %d", len(resource), MaxResource)
+		return fmt.Errorf("resource: %d bytes is too long; use at most %d", len(resource), MaxResource)
 	}
 	p, err := compile(condition, nil)
 	if err != nil {
 		return err
 	}
 	if _, err := evaluate(p, Target{}); err != nil {
-		return syntaxError(condition, err, "it fails on a node without tags, asked by nobody or for a task without labels: ")
+		return syntaxError(condition, err, "it fails for a node without tags, an anonymous user or a task without labels: ")
 	}
 	return nil
 }
@@ -70,9 +69,9 @@ func Check(resource, condition string) error {
 func compile(condition string, key func(string) string) (*vm.Program, error) {
 	switch {
 	case strings.TrimSpace(condition) == "":
-		return nil, &SyntaxError{Condition: condition, Message: "it is empty: say what must hold, such as node.is_central == false"}
+		return nil, &SyntaxError{Condition: condition, Message: "it is empty; use an expression such as node.is_central == false"}
 	case len(condition) > MaxCondition:
-		return nil, &SyntaxError{Condition: condition, Message: fmt.Sprintf("%d bytes are too many, use at most %d", len(condition), MaxCondition)}
+		return nil, &SyntaxError{Condition: condition, Message: fmt.Sprintf("%d bytes is too long; use at most %d", len(condition), MaxCondition)}
 	}
 	options := []expr.Option{
 		expr.Env(Target{}), expr.AsBool(), expr.MaxNodes(maxNodes),
@@ -105,7 +104,7 @@ func firstLine(s string) string {
 	return line
 }
 
-// evaluate asks a program about a target.
+// evaluate runs a compiled condition against a target.
 func evaluate(p *vm.Program, t Target) (bool, error) {
 	machine := vm.VM{MemoryBudget: maxMemory}
 	out, err := machine.Run(p, t)

@@ -1,25 +1,19 @@
-// Package rules decides which engines may take the new sessions of a document, and which
-// nodes may run a task, as operators wrote it down; a Set is for the one or for the other.
-// It is pure: it reads what it is given, asks nobody and keeps no clock, so the same rules
-// and the same targets give the same answer on every node.
+// Package rules evaluates the rules with which operators restrict placement. A Set decides either which engines may take a
+// document's new sessions, or which nodes may run a task. The package does no I/O and reads no clock, so the same rules and targets
+// give the same result on every node.
 //
-// A rule has a pattern of documents, its resource, and a condition on an engine:
+// A rule has a document pattern, called its resource, and a condition on an engine:
 //
-//	resource: Finance*
+//	resource:  Finance*
 //	condition: node.is_central == false && 'fast-disk' in node.tags
 //
-// Of the rules whose resource fits the document, those of the lowest priority number
-// decide, and all of them have to hold. So two rules of the same priority narrow each
-// other, and one that is for a few documents goes before one that is for all when its
-// number is lower. Where no rule fits, every engine is allowed. For tasks the resource is a
-// pattern of their names, and the same holds for nodes.
+// Among the rules whose resource matches the document, only those with the lowest priority number apply, and all of them must be
+// satisfied. Rules with equal priority therefore combine, and a specific rule overrides a general one if its number is lower. If no
+// rule matches, every engine is allowed. Task rules work the same way, with task names and nodes.
 //
-// Conditions are written in the language of github.com/expr-lang/expr and see a Target,
-// by the names in its tags, and the function within(address, network). The functions
-// that read the clock are not there: what a rule allows changes with the rules and the
-// cluster, not with the hour. A condition that cannot be compiled or evaluated is not
-// fulfilled, and the error is told: a rule that is broken refuses, it does not let
-// sessions go where they must not.
+// Conditions use the language of github.com/expr-lang/expr. They can refer to the fields of Target by the names in its struct tags,
+// and can call within(address, network). Functions that read the clock are disabled, so results do not depend on the time of day.
+// Rules fail closed: a condition that cannot be compiled or evaluated counts as false, and the error is reported.
 //
-// Others read such patterns by this package, too: see Matches, and Overlap and Ignores for files of libraries.
+// Other packages use the same pattern syntax through Matches, and through Overlap and Ignores for library files.
 package rules

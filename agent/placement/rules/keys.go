@@ -2,8 +2,8 @@ package rules
 
 import "github.com/expr-lang/expr/ast"
 
-// keyed makes keys of the names with which a condition compares document.key. People write names there as they see
-// them, and where case does not count, no key would be like that.
+// keyed normalizes the string literals that a condition compares with document.key. Operators write names as they see them, and if
+// case is ignored, such a name might otherwise never equal a key.
 type keyed struct{ key func(name string) string }
 
 // Visit implements ast.Visitor.

@@ -1,18 +1,19 @@
 package rules
 
-// Overlap reports whether some text fits both patterns.
+// Overlap reports whether some string matches both patterns.
 func Overlap(a, b string) bool {
 	p, q := []rune(a), []rune(b)
-	// fits[j] says whether what is left of p and q[j:] have a text in common; row by row, from the end of p.
+	// This is dynamic programming with one row per i, from the end of p. fits[j] is true if some string matches both p[i:] and
+	// q[j:].
 	fits := make([]bool, len(q)+1)
 	for i := len(p); i >= 0; i-- {
-		below := false // fits[j+1] of the row before
+		below := false // fits[j+1] of the previous row
 		for j := len(q); j >= 0; j-- {
 			before := fits[j]
 			switch {
 			case i == len(p) && j == len(q):
 				fits[j] = true
-			case i < len(p) && p[i] == '*': // it stands for nothing, or for one more of q
+			case i < len(p) && p[i] == '*': // the star matches nothing, or consumes one more character of q
 				fits[j] = before || j < len(q) && fits[j+1]
 			case j < len(q) && q[j] == '*':
 				fits[j] = fits[j+1] || i < len(p) && before

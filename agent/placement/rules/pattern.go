@@ -6,21 +6,18 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Ignores reports whether one of the patterns that a library ignores fits a path. Paths that differ in the case of letters
-// alone are one file in libraries, so case makes no difference here either.
+// Ignores reports whether a path matches one of a library's ignore patterns. Like library paths, the match is case-insensitive.
 func Ignores(patterns []string, path string) bool {
 	folded := fsm.FoldPath(path)
 	return slices.ContainsFunc(patterns, func(p string) bool { return Matches(fsm.FoldPath(p), folded) })
 }
 
-// Matches reports whether s fits a pattern, in which * stands for any characters, none
-// included, and ? for exactly one. Every other character stands for itself, upper and
-// lower case told apart. The time is at most len(pattern) times len(s): on a mismatch
-// only the last * takes one character more.
+// Matches reports whether s matches a pattern, in which * matches zero or more characters and ? exactly one. All other characters
+// match literally and case-sensitively. It takes at most len(pattern)*len(s) steps, because only the last * backtracks.
 func Matches(pattern, s string) bool {
 	p, r := []rune(pattern), []rune(s)
 	i, j := 0, 0
-	star, taken := -1, 0 // where the last * stands, and how far it reached
+	star, taken := -1, 0 // index of the last * in p, and the end of its match in r
 	for j < len(r) {
 		switch {
 		case i < len(p) && p[i] == '*':

@@ -13,13 +13,12 @@ const DefaultPriority = 100
 // Rule is one rule as it was written.
 type Rule struct {
 	Name      string
-	Resource  string // pattern of documents' keys, or of tasks' names, with * and ?
+	Resource  string // pattern of document keys or task names, with * and ?
 	Condition string
-	Priority  int // the lowest number decides
+	Priority  int // the lowest number wins
 }
 
-// Set is the rules that are in force: immutable, and safe for concurrent use. The zero
-// Set allows everything.
+// Set is a compiled set of rules. It is immutable and safe for concurrent use. The zero Set allows everything.
 type Set struct {
 	rules []compiled // by priority, then by name
 }
@@ -27,15 +26,14 @@ type Set struct {
 type compiled struct {
 	Rule
 	program *vm.Program
-	broken  error // why there is none
+	broken  error // the compile error, if program is nil
 }
 
-// New compiles rules. One that cannot be compiled is in force all the same and allows
-// nothing; see Broken.
+// New compiles rules. A rule that does not compile still applies, and allows nothing; see Broken.
 func New(all []Rule) *Set { return NewByKeys(all, nil) }
 
-// NewByKeys is New where documents have keys that are not their names: key makes them, and conditions may compare
-// document.key with names. Resources that are patterns of documents have to be patterns of keys.
+// NewByKeys is like New for clusters that normalize document names. key converts a name to its key, so that conditions can compare
+// document.key with unnormalized names. The caller must normalize the document patterns in Resource.
 func NewByKeys(all []Rule, key func(name string) string) *Set {
 	s := &Set{rules: make([]compiled, 0, len(all))}
 	for _, r := range all {
@@ -52,7 +50,7 @@ func NewByKeys(all []Rule, key func(name string) string) *Set {
 // Empty reports whether there are no rules at all.
 func (s *Set) Empty() bool { return len(s.rules) == 0 }
 
-// Broken are the errors of the rules that could not be compiled, by name.
+// Broken returns the compile errors, by rule name.
 func (s *Set) Broken() map[string]error {
 	out := map[string]error{}
 	for _, c := range s.rules {
@@ -63,12 +61,12 @@ func (s *Set) Broken() map[string]error {
 	return out
 }
 
-// Ruling is the rules that decide on one document or task. The zero Ruling allows everything.
+// Ruling holds the rules that apply to one document or task. The zero Ruling allows everything.
 type Ruling struct {
 	rules []compiled
 }
 
-// For are the rules that decide on a document or a task; "" is a request that names no document.
+// For returns the rules that apply to a document or task. Use "" for a request without a document.
 func (s *Set) For(name string) Ruling {
 	var r Ruling
 	for _, c := range s.rules {
@@ -82,10 +80,10 @@ func (s *Set) For(name string) Ruling {
 	return r
 }
 
-// Any reports whether there is a rule that decides.
+// Any reports whether any rule applies.
 func (r Ruling) Any() bool { return len(r.rules) > 0 }
 
-// Names are the rules that decide, sorted.
+// Names returns the sorted names of the rules that apply.
 func (r Ruling) Names() []string {
 	out := make([]string, 0, len(r.rules))
 	for _, c := range r.rules {
@@ -94,9 +92,8 @@ func (r Ruling) Names() []string {
 	return out
 }
 
-// Allows asks every deciding rule about a target. The first that is not fulfilled is
-// named; err says why it could not be asked, if that is the reason. by is "" when all
-// hold.
+// Allows evaluates the rules against a target. It returns the name of the first rule that is not satisfied, or "" if all are. err
+// is set if that rule could not be compiled or evaluated.
 func (r Ruling) Allows(t Target) (by string, err error) {
 	for _, c := range r.rules {
 		if c.broken != nil {

@@ -104,7 +104,7 @@ func TestMarked(t *testing.T) {
 	}
 }
 
-// TestPriority: the lowest number that fits decides, and rules of one number together.
+// TestPriority checks that the matching rules with the lowest number apply, and that they apply together.
 func TestPriority(t *testing.T) {
 	s := New([]Rule{
 		{"not-central", "*", "!node.is_central", 100},
@@ -139,7 +139,7 @@ func TestPriority(t *testing.T) {
 	}
 }
 
-// TestBroken: what cannot be compiled or evaluated allows nothing, and says why.
+// TestBroken checks that a rule that cannot be compiled or evaluated allows nothing and reports its error.
 func TestBroken(t *testing.T) {
 	s := New([]Rule{{"newer", "a", "node.moon == 1", 1}, {"fails", "b", "node.tags[2] == 'x'", 1}, {"good", "c", "true", 1}})
 	if got := s.Broken(); len(got) != 1 || got["newer"] == nil {
@@ -156,7 +156,7 @@ func TestBroken(t *testing.T) {
 	}
 }
 
-// TestTasks: a condition sees the task that would be run; where there is none it is empty.
+// TestTasks checks that a condition can refer to the task, and that the task is empty if there is none.
 func TestTasks(t *testing.T) {
 	s := New([]Rule{{"heavy", "*", "'heavy' in task.labels && task.name startsWith 'n'", 1}})
 	for _, c := range []struct {
@@ -177,7 +177,7 @@ func TestTasks(t *testing.T) {
 	}
 }
 
-// TestNamesInConditions: what document.key is compared with is a name, and is read as names are.
+// TestNamesInConditions checks that literals compared with document.key are normalized like document names.
 func TestNamesInConditions(t *testing.T) {
 	key := func(name string) string { return strings.ReplaceAll(strings.ToLower(name), `\`, "/") }
 	target := Target{Node: Node{Name: "N1"}, Document: Document{Key: key(`Sales\Opp`)}}
@@ -204,7 +204,7 @@ func TestWithin(t *testing.T) {
 	}
 }
 
-// FuzzCheck: no text makes the language panic, and one that is stored can be asked.
+// FuzzCheck checks that no input causes a panic, and that an accepted rule can be evaluated.
 func FuzzCheck(f *testing.F) {
 	for _, s := range []string{"node.is_central == false", "1..10", "{", "len(filter(node.tags, # == 'a')) > 0", "user.name matches '('", "let x = 1; x == 1"} {
 		f.Add("App_*", s)

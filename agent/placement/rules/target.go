@@ -7,8 +7,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Target is what a condition sees: an engine and the request that a session would be opened for, or a node and the
-// task that it would run. What does not belong to the one is empty. The names are those of the tags.
+// Target holds the variables of a condition: either an engine and the request that opens a session, or a node and a task. Fields
+// that do not apply are empty. Conditions use the names in the struct tags.
 type Target struct {
 	Node     Node     `expr:"node"`
 	Engine   Engine   `expr:"engine"`
@@ -29,28 +29,28 @@ type Node struct {
 	Weight      int      `expr:"weight"`
 	Priority    int      `expr:"priority"`
 	CPU         float64  `expr:"cpu"`          // in use, 0 to 1
-	MemoryFree  int      `expr:"memory_free"`  // bytes; 0 with memory_total 0: unknown
+	MemoryFree  int      `expr:"memory_free"`  // bytes; unknown if memory_total is 0
 	MemoryTotal int      `expr:"memory_total"` // bytes
 }
 
-// Engine is the engine itself; empty for a task that needs none.
+// Engine describes the candidate engine. It is empty for a task that needs no engine.
 type Engine struct {
 	ID            string `expr:"id"` // NODE-ID/NAME
 	Name          string `expr:"name"`
 	Sessions      int    `expr:"sessions"`
 	MaxSessions   int    `expr:"max_sessions"` // 0: no limit
 	HoldsDocument bool   `expr:"holds_document"`
-	Local         bool   `expr:"local"` // beside the door that the user came to
+	Local         bool   `expr:"local"` // on the same node as the door that received the request
 }
 
-// Document is what the request asks for, or the task reloads.
+// Document is the document that the request opens or the task reloads.
 type Document struct {
 	Key string `expr:"key"` // "" when there is none
 }
 
-// User is who asks.
+// User is the user who sent the request.
 type User struct {
-	Name string `expr:"name"` // "" when nobody is known
+	Name string `expr:"name"` // empty if the user is anonymous
 }
 
 // Client is where the request comes from.
@@ -63,7 +63,7 @@ type Request struct {
 	Path string `expr:"path"`
 }
 
-// Task is what would be run.
+// Task is the task to be placed.
 type Task struct {
 	Name   string   `expr:"name"`
 	Labels []string `expr:"labels"`
@@ -75,11 +75,11 @@ func within(params ...any) (any, error) {
 	address, network := params[0].(string), params[1].(string)
 	p, err := netip.ParsePrefix(network)
 	if err != nil {
-		return false, fmt.Errorf("within: %q is no network such as 10.0.0.0/8", network)
+		return false, fmt.Errorf("within: %q is not a network such as 10.0.0.0/8", network)
 	}
 	a, err := netip.ParseAddr(address)
 	if err != nil {
-		return false, nil // nobody's address lies in no network
+		return false, nil // a missing or invalid address is in no network
 	}
 	return fsm.Unmap(p).Contains(a.Unmap()), nil
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// until is everything that happened, numbered, and at last that it is now.
+// until iterates over all events with their indexes, followed by an empty event at time now.
 func (h History) until(now time.Duration) iter.Seq2[int, *Event] {
 	return func(yield func(int, *Event) bool) {
 		for i := range h {
@@ -18,20 +18,20 @@ func (h History) until(now time.Duration) iter.Seq2[int, *Event] {
 	}
 }
 
-// bond ties a named or document seat to a user.
+// bond is the state of a user's named or document seat.
 type bond struct {
 	held     bool
-	open     []int  // sessions on it
-	machine  string // of the last one that came
+	open     []int  // sessions on the seat
+	machine  string // machine of the most recent session
 	used     bool
 	last     time.Duration // when the last session ended
 	released bool
 	gone     bool // its document was deleted
-	over     bool // somebody else may have it from free on
+	over     bool // in quarantine: other users can have the seat from the time in free
 	free     time.Duration
 }
 
-// bond follows one seat through the whole history.
+// bond computes the state of one seat by replaying the whole history.
 func (h History) bond(kind, user, document string, now time.Duration) bond {
 	var b bond
 	for i, e := range h.until(now) {
@@ -66,7 +66,7 @@ func (h History) bond(kind, user, document string, now time.Duration) bond {
 	return b
 }
 
-// quarantine is how long a seat stays with its user from now on.
+// quarantine returns how much longer a released seat stays reserved for its user.
 func (h History) quarantine(kind string, b bond, now time.Duration) time.Duration {
 	switch {
 	case b.gone, !b.used:
@@ -79,10 +79,10 @@ func (h History) quarantine(kind string, b bond, now time.Duration) time.Duratio
 	return 0
 }
 
-// owner is a user who may have a seat: a named one, without a document, or one for a document.
+// owner identifies the holder of a seat. document is empty for a named seat.
 type owner struct{ user, document string }
 
-// owners are those who have a seat of a kind, of all that were ever given one.
+// owners returns the current holders of seats of a kind.
 func (h History) owners(kind string, now time.Duration) []owner {
 	var all []owner
 	for i := range h {
@@ -110,7 +110,7 @@ type chair struct {
 	again   bool // an earlier session has used it
 }
 
-// client is who takes the same session seat again: a user, or a machine when nobody is known.
+// client identifies who may reuse a session seat: a user, or a machine if the user is anonymous.
 type client struct{ user, machine string }
 
 func clientOf(e *Event) client {
@@ -120,7 +120,7 @@ func clientOf(e *Event) client {
 	return client{machine: e.Machine}
 }
 
-// chairs are the session seats that are taken: each for 15 minutes at least.
+// chairs returns the session seats that are taken. Each stays taken for at least 15 minutes.
 func (h History) chairs(now time.Duration) []chair {
 	var all []chair
 	for _, e := range h.until(now) {
@@ -138,7 +138,7 @@ func (h History) chairs(now time.Duration) []chair {
 				if !c.empty && c.session == e.Session {
 					all[n].empty = true
 					if e.Do == Unused && !c.again {
-						all[n].since = e.At - 15*minute // over at once
+						all[n].since = e.At - 15*minute // makes the seat free immediately
 					}
 				}
 			}
@@ -147,18 +147,18 @@ func (h History) chairs(now time.Duration) []chair {
 	return slices.DeleteFunc(all, func(c chair) bool { return c.empty && now >= c.since+15*minute })
 }
 
-// chair is the number of one that a client has left too early; -1 when there is none.
+// chair returns the index of a session seat that the client left within its first 15 minutes, or -1.
 func (h History) chair(who client, now time.Duration) int {
 	return slices.IndexFunc(h.chairs(now), func(c chair) bool { return c.empty && c.client == who })
 }
 
-// pass is one that was taken.
+// pass is a usage pass that was taken.
 type pass struct {
 	at      time.Duration
 	session int
 }
 
-// passes are all that were ever taken, but for those of sessions that never began.
+// passes returns all usage passes ever taken, except those of sessions that never began.
 func (h History) passes() []pass {
 	var all []pass
 	for i := range h {
@@ -167,7 +167,7 @@ func (h History) passes() []pass {
 			all = append(all, pass{e.At, e.Session})
 		case e.Do == Unused && h[:i].seat(e.Session) == Usage:
 			for n, p := range slices.Backward(all) {
-				if p.session == e.Session { // the last one: it paid for nothing
+				if p.session == e.Session { // refund the session's latest pass
 					all = slices.Delete(all, n, n+1)
 					break
 				}
@@ -177,7 +177,7 @@ func (h History) passes() []pass {
 	return all
 }
 
-// Taken is how many seats of a kind are taken: those that are held for somebody count, too.
+// Taken returns the number of seats of a kind that are in use or reserved.
 func (h History) Taken(kind string, now time.Duration) int {
 	switch kind {
 	case Named, Document:
@@ -194,7 +194,7 @@ func (h History) Taken(kind string, now time.Duration) int {
 	return n
 }
 
-// Owned is how many of a kind the license grants.
+// Owned returns the number of seats of a kind that the license grants.
 func (h History) Owned(kind string, now time.Duration) int {
 	license := h.last(License)
 	n := 0
@@ -207,8 +207,8 @@ func (h History) Owned(kind string, now time.Duration) int {
 	return n
 }
 
-// Room is how many more seats of a kind may be taken. Tokens pay for what is taken beyond the seats of
-// a kind: one for a named seat, one for ten passes.
+// Room returns how many more seats of a kind can be taken. License tokens pay for seats beyond the owned ones: one token buys a
+// named seat or ten passes.
 func (h History) Room(kind string, now time.Duration) int {
 	room := h.Owned(kind, now) - h.Taken(kind, now)
 	tokens := h.Owned(Token, now)

@@ -1,8 +1,8 @@
-// Package seatoracle says who gets which seat, for tests that compare it with fsm. It is as naive as
-// it can be: it remembers nothing but what happened, and reads all of that again for every question.
-// It imports nothing of usher, so that it cannot share a mistake with what it checks.
+// Package seatoracle is a reference implementation of seat allocation, which tests compare with fsm. It is deliberately naive: it
+// stores only the list of events and replays it for every query. It imports no usher package, so that it cannot share a bug with
+// the code that it checks.
 //
-// The rules are in the comment at the top of fsm/seat.go.
+// The rules are described at the top of fsm/seat.go.
 package seatoracle
 
 import (
@@ -16,21 +16,21 @@ const (
 	day    = 24 * time.Hour
 )
 
-// What can happen.
+// The types of events.
 const (
 	Take    = "take"    // a session asks for a seat
 	Renew   = "renew"   // a session stays longer than its pass lasts
 	Leave   = "leave"   // a session ends
-	Unused  = "unused"  // a session ends that never began
+	Unused  = "unused"  // a session ends without having reached an engine
 	Assign  = "assign"  // a user is given a seat
 	Release = "release" // a seat is taken from its user
 	Delete  = "delete"  // a document is deleted
-	License = "license" // another license counts from now on
-	Setting = "setting" // other settings count from now on
+	License = "license" // the license changes
+	Setting = "setting" // the settings change
 )
 
-// Kinds of seats, and answers: a session gets a seat of a kind, needs none, or is refused. Everything
-// else that is carried out is answered by Done.
+// The kinds of seats and the results of events. The result of a seat request is a kind of seat, Needless or Refused. Any other
+// successful event has the result Done.
 const (
 	Named    = "named"
 	Document = "document"
@@ -44,25 +44,25 @@ const (
 	Refused  = "refused"
 )
 
-// Event is something that happened or is asked for.
+// Event is a request or a change, together with its result.
 type Event struct {
-	At       time.Duration // since the beginning
+	At       time.Duration // time since the start of the history
 	Do       string
 	Session  int
 	Kind     string // of the seat that is assigned or released
-	User     string // "" when nobody is known
+	User     string // empty if the user is anonymous
 	Document string
 	Machine  string
 
-	Terms []Term        // of a license; without any it counts no seats
-	None  bool          // the license was taken back
-	Until time.Duration // the license as a whole ends; 0: never
+	Terms []Term        // the license's terms; without any, seats are unlimited
+	None  bool          // the license was removed
+	Until time.Duration // when the whole license expires; 0 for never
 
-	Bind       string // who comes without a seat gets one for good: both, document, named or none
+	Bind       string // which seats are assigned automatically: both, document, named or none
 	OneMachine bool   // the sessions on a named seat come from one machine at a time
-	Required   bool   // without a license no session opens
+	Required   bool   // sessions cannot open without a license
 
-	Answer string // what became of it
+	Answer string // the result
 	Repeat bool   // the session had its seat already
 }
 
@@ -71,14 +71,14 @@ type Term struct {
 	Kind  string
 	Count int
 	From  time.Duration
-	Until time.Duration // exclusive; 0: for ever
+	Until time.Duration // exclusive; 0 for no end
 }
 
 // History is everything that happened, in order.
 type History []Event
 
-// Tell returns the history with one more event, whose answer it works out. Time never goes back: what
-// is said to have happened earlier than the last event happened together with it.
+// Tell computes the result of an event and returns the history with the event appended. Time never goes backward: an event dated
+// before the previous one gets the previous one's time.
 func (h History) Tell(e Event) History {
 	if n := len(h); n > 0 {
 		e.At = max(e.At, h[n-1].At)
@@ -111,7 +111,7 @@ func (h History) answer(e Event) string {
 	return Done
 }
 
-// take is the order of taking: what the user has, named, document, session, usage.
+// take picks a seat in this order: one that the user already has, named, document, session, usage.
 func (h History) take(e Event) string {
 	if had := h.seat(e.Session); had != "" {
 		return had
@@ -137,13 +137,13 @@ func (h History) take(e Event) string {
 	return Refused
 }
 
-// seats is whether a license counts any.
+// seats reports whether the license limits seats.
 func (e Event) seats() bool {
 	return slices.ContainsFunc(e.Terms, func(t Term) bool { return t.Kind != Nodes })
 }
 
-// closed is whether nobody gets a seat, whatever is free: there is no license and must be one, or
-// nothing in it is valid now.
+// closed reports whether all seat requests are rejected, because a required license is missing or no part of the license is valid
+// now.
 func (h History) closed(now time.Duration) bool {
 	license := h.last(License)
 	if license.None {
@@ -153,7 +153,7 @@ func (h History) closed(now time.Duration) bool {
 	return license.Until != 0 && now >= license.Until || len(license.Terms) > 0 && !valid
 }
 
-// own is the seat that a user has, or gets for good; "" for none.
+// own returns the kind of seat that the user has or is assigned now, or "" if there is none.
 func (h History) own(e, set Event) string {
 	named, document := h.bond(Named, e.User, "", e.At), bond{}
 	if e.Document != "" {
@@ -178,7 +178,7 @@ func (h History) own(e, set Event) string {
 	return Named
 }
 
-// renew takes the next pass, no earlier than a minute before the last one is over.
+// renew takes the next usage pass, at most one minute before the current one expires.
 func (h History) renew(e Event) string {
 	switch h.seat(e.Session) {
 	case "":
@@ -207,7 +207,7 @@ func (h History) renew(e Event) string {
 	return Usage
 }
 
-// seat is the kind of seat that a session has; "" when it has none.
+// seat returns the kind of a session's seat, or "" if it has none.
 func (h History) seat(session int) string {
 	for i := range slices.Backward(h) {
 		e := &h[i]
@@ -224,7 +224,7 @@ func (h History) seat(session int) string {
 	return ""
 }
 
-// last is the license or the settings that count.
+// last returns the latest License or Setting event, or the defaults.
 func (h History) last(what string) Event {
 	for i := range slices.Backward(h) {
 		if h[i].Do == what {

@@ -9,77 +9,165 @@ import (
 // All nodes must agree on the definitions of settings. During a rolling upgrade, only some nodes know a new setting, range or
 // default. Each feature level therefore has its own list, and commands use the list of the cluster's level.
 
-// laterSpecs are the settings that a feature level added, or changed: such a line takes the place of the older
-// one. A released level stays as it is.
+// laterSpecs lists the settings that each feature level added or changed. An entry replaces any older one with the same key. Only
+// the help texts of a released level may change. Each new setting also needs a constant in setting_keys.go.
 var laterSpecs = map[uint32][]Spec{
 	6: {
-		{"document.ignore_case", TypeBool, "false", 0, 0, nil, "names of documents that differ in upper and lower case alone, or in \\ and /, are one document: for engines on Windows, such as QlikView"},
-		{"door.identity_headers", TypeList, "*", 0, 2 * kib, nil, "headers that tell engines who the user is, and that door.trusted_networks may send beside user.header; *: all that they send, also what users wrote; from elsewhere engines get none"},
-		{"door.websocket_origins", TypeList, "*", 0, 2 * kib, nil, "hosts whose pages may open WebSockets, beside the door's own: app.example.com, *.example.com; *: all"},
-		{"door.keep_alive_timeout", TypeDuration, "75s", sec, hr, nil, "an idle connection of a user is closed after this long; one of a proxy in door.trusted_networks after 11m at the earliest, so that the proxy closes it first"},
-		{"door.answer_idle_timeout", TypeDuration, "0s", 0, 168 * hr, nil, "an engine that pauses for this long within an answer ends the request; 0s: it may pause for as long as its user waits"},
+		{"document.ignore_case", TypeBool, "false", 0, 0, nil,
+			"Treat document names as equal if they differ only in case or in \\ and /. Use this for engines on Windows, such as " +
+				"QlikView."},
+		{"door.identity_headers", TypeList, "*", 0, 2 * kib, nil,
+			"Identity headers, in addition to user.header, that are passed to engines from door.trusted_networks. * passes all of " +
+				"them, even those that a user forged. They are never passed from other networks."},
+		{"door.websocket_origins", TypeList, "*", 0, 2 * kib, nil,
+			"Other hosts whose pages may open WebSockets, such as app.example.com or *.example.com. The door's own host always may. " +
+				"* allows all."},
+		{"door.keep_alive_timeout", TypeDuration, "75s", sec, hr, nil,
+			"How long an idle user connection stays open. Connections from door.trusted_networks stay open for at least 11m, so that " +
+				"the proxy closes them first."},
+		{"door.answer_idle_timeout", TypeDuration, "0s", 0, 168 * hr, nil,
+			"How long an engine may stall in the middle of a response before the request is aborted. 0s means no limit."},
 	},
 	8: {
-		{"engine.health_probe", TypeText, "", 0, 512, nil, "how engines are probed, in place of engine.health in the configuration of their nodes: tcp, or [METHOD] PATH [STATUS] [host=HOST]; empty: as it says"},
-		{"engine.identity", TypeEnum, "none", 0, 0, []string{"none", "grafana", "grafana-jwt", "headers", "qliksense", "qlikview", "shiny"}, "what tells engines who the user is: the header that a product reads, those in engine.identity_headers, or none of usher's; nobody else can send it then"},
-		{"engine.identity_certificate", TypeInt, "1", 1, 1_000_000, nil, "with engine.identity qliksense: the number of the certificate that engines hold, and whose key signs"},
-		{"engine.identity_domains", TypeList, "", 0, 2 * kib, nil, "what {domain} in engine.identity_name is for users of a domain: corp.example=CORP; others keep theirs"},
-		{"engine.identity_headers", TypeList, "", 0, 512, nil, "with engine.identity headers: those that hold the user's name"},
-		{"engine.identity_name", TypeText, "", 0, 256, nil, "what engines call a user, from {user}, as the door knows the name, or its parts {domain} and {name}; empty: {user}, and for qliksense {domain}\\{name}"},
+		{"engine.health_probe", TypeText, "", 0, 512, nil,
+			"Health probe for engines: tcp, or [METHOD] PATH [STATUS] [host=HOST]. If set, it overrides engine.health in the nodes' " +
+				"configuration."},
+		{"engine.identity", TypeEnum, "none", 0, 0, []string{"none", "grafana", "grafana-jwt", "headers", "qliksense", "qlikview", "shiny"},
+			"How the user's identity is passed to engines: in the header that the named product expects, in engine.identity_headers " +
+				"(headers), or not at all (none). Only usher can send the selected headers."},
+		{"engine.identity_certificate", TypeInt, "1", 1, 1_000_000, nil,
+			"If engine.identity is qliksense, the number of the certificate that is installed on the engines. Its key signs the " +
+				"user's identity."},
+		{"engine.identity_domains", TypeList, "", 0, 2 * kib, nil,
+			"Replacements for {domain} in engine.identity_name, such as corp.example=CORP. Other domains are unchanged."},
+		{"engine.identity_headers", TypeList, "", 0, 512, nil,
+			"Headers in which engines receive the user name, if engine.identity is headers."},
+		{"engine.identity_name", TypeText, "", 0, 256, nil,
+			"Template for the user name that engines receive. {user} is the full name, and {domain} and {name} are its parts. Empty " +
+				"means {user}, or {domain}\\{name} for qliksense."},
 	},
 	9: {
-		{"audit.access_keep", TypeDuration, "2160h", 0, 87600 * hr, nil, "how long nodes keep who signed in, opened documents or was refused; 0s: they keep nothing of it"},
-		{"audit.access_size", TypeSize, "1073741824", 8 * 1024 * kib, tib, nil, "space for that on each node; a day gets an eighth of it, and the oldest days go first"},
-		{"door.allow_networks", TypeNetworks, "", 0, 2 * kib, nil, "networks from which users may come; others get 403, also at the pages of sign-in; empty: all"},
-		{"door.compress", TypeBool, "false", 0, 0, nil, "send browsers by gzip what engines send uncompressed: text, scripts and data from 1 KiB on; read about BREACH in the manual first"},
-		{"door.engine_cookies", TypeEnum, "kept", 0, 0, []string{"kept", "secure", "lax", "strict", "none", "partitioned"}, "cookies of engines: as they set them, or over TLS with Secure, and the others with that SameSite; partitioned: none, and kept for each site whose pages frame this one"},
-		{"door.hsts_subdomains", TypeBool, "false", 0, 0, nil, "with door.hsts: browsers come by TLS only to all names below the host, too"},
-		{"door.http2", TypeBool, "true", 0, 0, nil, "browsers may speak HTTP/2 where the door speaks TLS; false: HTTP/1.1 alone"},
-		{"door.methods", TypeList, "", 0, 256, nil, "methods that users may send to engines, such as GET,POST; with GET also HEAD; others get 405; empty: all"},
-		{"door.public_port", TypeInt, "0", 0, 65535, nil, "port at which users find the door by TLS, where a port forwarding is before it: door.redirect sends them there; 0: 443, or that of the door"},
-		{"door.rate_burst", TypeInt, "200", 1, 1_000_000, nil, "with door.rate_limit: requests that a user may send at once; a page can be dozens"},
-		{"door.rate_limit", TypeInt, "0", 0, 10_000_000, nil, "requests a minute of one user, or of one address where no user is known, at each door; further ones get 429; 0: no limit"},
-		{"door.rewrite_redirects", TypeBool, "false", 0, 0, nil, "redirects to an engine's own address, or from https to http, lead to the same path at the user's host; cookies for the engine's host are kept for that, too"},
-		{"door.strip_prefix", TypeBool, "false", 0, 0, nil, "for applications at a path of a host: engines get addresses without it, and X-Forwarded-Prefix; redirects and cookies get it back"},
-		{"portal.at_root", TypeBool, "false", 0, 0, nil, "with portal.enabled: / leads to the portal, too, and not to an engine"},
-		{"portal.document_address", TypeText, "", 0, 512, nil, "where documents open, such as /QvAJAXZfc/opendoc.htm?document={document}; empty: where the first of door.document_patterns has them"},
-		{"portal.enabled", TypeBool, "false", 0, 0, nil, "users find the documents that they may open at door.own_path, such as /usher/"},
-		{"portal.libraries", TypeList, "", 0, 2 * kib, nil, "files of libraries that are documents, such as documents/*.csv,apps/*.qvw; a document's name is its path, without .csv"},
-		{"sign_in.access", TypeEnum, "signed-in", 0, 0, []string{"signed-in", "open", AccessGranted}, "who may come to engines: with user.source sign-in all signed-in users, or open to everybody; granted: only those whom grants name, however they are known"},
-		{"sign_in.consoles", TypeList, "", 0, 2 * kib, nil, "addresses of consoles that have their users sign in at sign_in.url, such as https://bi1.example.com:14748"},
-		{"sign_in.frames", TypeList, "", 0, 2 * kib, nil, "with user.source sign-in: sites whose pages may show the application in a frame, in which users can sign in, such as https://intranet.example.com; others cannot frame it then"},
-		{"sign_in.hosts", TypeList, "", 0, 2 * kib, nil, "further names of the application default at which users sign in and stay, such as reports.example.com; at others they go to sign_in.url; those of other applications need not be named"},
-		{"sign_in.jwt", TypeBool, "false", 0, 0, nil, "with user.source sign-in: programs may come with a signed token in Authorization, as user.jwt_* describe it; user.jwt_issuer and user.jwt_audience must be set"},
-		{"sign_in.life", TypeDuration, "12h", 5 * minute, int64(LongestSignIn), nil, "a user is signed out this long after the provider has vouched for them last"},
-		{"sign_in.provider", TypeText, "", 0, 63, nil, "with user.source sign-in: the provider that signs users in"},
-		{"sign_in.recheck", TypeDuration, "1h", minute, int64(LongestSignIn), nil, "after this long the next page that a user opens passes by the provider, which may sign them out or give them other groups"},
-		{"sign_in.roles", TypeList, "", 0, 2 * kib, nil, "who may operate the cluster with the company's account, and how far: group:bi-admins=admin,user:eve@corp.example=viewer; empty: nobody"},
-		{"sign_in.strict", TypeBool, "false", 0, 0, nil, "ten minutes after sign_in.recheck a sign-in ends for which the provider has not vouched again, with its WebSockets, also while the provider is away"},
-		{"sign_in.url", TypeText, "", 0, 256, nil, "with user.source sign-in: the address to which the provider sends users back, of all hosts, such as https://bi.example.com"},
-		{"site.colour", TypeText, "", 0, 7, nil, "colour of the site on usher's own pages, such as 1a6b8c; empty: none"},
-		{"site.logo", TypePicture, "", 0, 32 * kib, nil, "logo of the site on these pages: usher setting set site.logo --file logo.png; empty: none"},
-		{"site.notice", TypeText, "", 0, kib, nil, "words of the site on these pages, in its own language, such as whom to call; empty: none"},
-		{"site.title", TypeText, "", 0, 128, nil, "name of the site on these pages; empty: none"},
-		{"user.forward_groups_header", TypeText, "Remote-Groups", 0, 64, nil, "with user.source forward-auth: the header of the service's answer that names the user's groups; empty: none does"},
-		{"user.forward_groups_separator", TypeText, ",", 1, 1, nil, "with user.source forward-auth: the character between these groups"},
-		{"user.forward_headers", TypeList, "", 0, kib, nil, "with user.source forward-auth: headers of the service's answer that engines get, such as Remote-User,Remote-Email; nobody else can send them"},
-		{"user.forward_hosts", TypeList, "", 0, 2 * kib, nil, "with user.source forward-auth: the names of the application default, such as bi.example.com; at others it lets nobody in, because the service would judge by another site's rules"},
-		{"user.forward_timeout", TypeDuration, "5s", sec / 10, minute, nil, "with user.source forward-auth: how long the service may take; after that the user gets 503"},
-		{"user.forward_url", TypeText, "", 0, 512, nil, "with user.source forward-auth: the service that is asked about each request, such as https://auth.example.com/api/authz/forward-auth"},
-		{"user.forward_user_header", TypeText, "Remote-User", 1, 64, nil, "with user.source forward-auth: the header of the service's answer that names the user"},
-		{"user.source", TypeEnum, "none", 0, 0, []string{"none", "header", "jwt", "sign-in", "forward-auth"}, "how the user of a request is known: not at all, by a header of a trusted network, by a signed token (JWT), because the door has them sign in, or by a service that the door asks"},
+		{"audit.access_keep", TypeDuration, "2160h", 0, 87600 * hr, nil,
+			"How long nodes keep records of sign-ins, opened documents and denied access. 0s keeps no records."},
+		{"audit.access_size", TypeSize, "1073741824", 8 * 1024 * kib, tib, nil,
+			"Disk space for access records on each node. One day may use an eighth of it, and the oldest days are deleted first."},
+		{"door.allow_networks", TypeNetworks, "", 0, 2 * kib, nil,
+			"Networks from which users may connect. Others get status 403, even on the sign-in pages. Empty allows all."},
+		{"door.compress", TypeBool, "false", 0, 0, nil,
+			"Compress text, scripts and data of 1 KiB or more with gzip, unless the engine already has. Read about the BREACH attack " +
+				"in the manual first."},
+		{"door.engine_cookies", TypeEnum, "kept", 0, 0, []string{"kept", "secure", "lax", "strict", "none", "partitioned"},
+			"How cookies from engines are changed over TLS: kept leaves them unchanged; secure adds Secure; lax, strict and none " +
+				"also set SameSite; partitioned is like none, with separate cookies for each site that embeds this one in a frame."},
+		{"door.hsts_subdomains", TypeBool, "false", 0, 0, nil, "Extend door.hsts to all subdomains of the host."},
+		{"door.http2", TypeBool, "true", 0, 0, nil, "Offer HTTP/2 to browsers on TLS connections. If false, only HTTP/1.1 is used."},
+		{"door.methods", TypeList, "", 0, 256, nil,
+			"HTTP methods that users may send to engines, such as GET,POST. GET includes HEAD. Other methods get status 405. Empty " +
+				"allows all."},
+		{"door.public_port", TypeInt, "0", 0, 65535, nil,
+			"HTTPS port to which door.redirect sends users. Set it if the door is behind port forwarding. 0 means 443 or the door's " +
+				"own port."},
+		{"door.rate_burst", TypeInt, "200", 1, 1_000_000, nil,
+			"Number of requests that a user may send in a burst under door.rate_limit. One page can need dozens."},
+		{"door.rate_limit", TypeInt, "0", 0, 10_000_000, nil,
+			"Maximum requests per minute at each door for one user, or for one address if the user is anonymous. Further requests " +
+				"get status 429. 0 means no limit."},
+		{"door.rewrite_redirects", TypeBool, "false", 0, 0, nil,
+			"Rewrite redirects that point to an engine's own address, or from https to http, to the same path on the host that the " +
+				"user requested. Cookies for the engine's host are also changed to that host."},
+		{"door.strip_prefix", TypeBool, "false", 0, 0, nil,
+			"For an application served under a path, remove that path from requests and send it in X-Forwarded-Prefix. It is added " +
+				"back to redirects and cookies."},
+		{"portal.at_root", TypeBool, "false", 0, 0, nil,
+			"Send requests for / to the portal instead of an engine. Requires portal.enabled. Other applications do not inherit this " +
+				"setting."},
+		{"portal.document_address", TypeText, "", 0, 512, nil,
+			"URL template for the portal's document links, such as /QvAJAXZfc/opendoc.htm?document={document}. Empty uses the first " +
+				"suitable pattern in door.document_patterns."},
+		{"portal.enabled", TypeBool, "false", 0, 0, nil,
+			"Serve a portal at door.own_path, such as /usher/, that lists the documents that each user may open."},
+		{"portal.libraries", TypeList, "", 0, 2 * kib, nil,
+			"Library files that the portal lists as documents, such as documents/*.csv,apps/*.qvw. A document's name is its path in " +
+				"the library, without .csv."},
+		{"sign_in.access", TypeEnum, "signed-in", 0, 0, []string{"signed-in", "open", AccessGranted},
+			"Who may reach the engines. If user.source is sign-in, signed-in admits all signed-in users, and open admits everyone. " +
+				"With any user.source, granted admits only the users that grants name."},
+		{"sign_in.consoles", TypeList, "", 0, 2 * kib, nil,
+			"URLs of the consoles whose users sign in through sign_in.url, such as https://bi1.example.com:14748."},
+		{"sign_in.frames", TypeList, "", 0, 2 * kib, nil,
+			"Sites that may embed the application in a frame in which users can sign in, such as https://intranet.example.com. If " +
+				"set, other sites cannot embed it. Applies if user.source is sign-in."},
+		{"sign_in.hosts", TypeList, "", 0, 2 * kib, nil,
+			"Additional host names of the default application on which users can sign in, such as reports.example.com. On unlisted " +
+				"hosts, users are sent to sign_in.url. Hosts of other applications need not be listed."},
+		{"sign_in.jwt", TypeBool, "false", 0, 0, nil,
+			"If user.source is sign-in, also accept a JWT in the Authorization header, for programs. The user.jwt_* settings apply, " +
+				"and user.jwt_issuer and user.jwt_audience must be set."},
+		{"sign_in.life", TypeDuration, "12h", 5 * minute, int64(LongestSignIn), nil,
+			"A user is signed out this long after the identity provider last confirmed their sign-in."},
+		{"sign_in.provider", TypeText, "", 0, 63, nil, "Name of the identity provider to use if user.source is sign-in."},
+		{"sign_in.recheck", TypeDuration, "1h", minute, int64(LongestSignIn), nil,
+			"After this long, a user's next page load checks the sign-in with the identity provider again, which may sign them out " +
+				"or change their groups."},
+		{"sign_in.roles", TypeList, "", 0, 2 * kib, nil,
+			"Administrative roles for users and groups from the identity provider, such as " +
+				"group:bi-admins=admin,user:eve@corp.example=viewer. Empty assigns no roles."},
+		{"sign_in.strict", TypeBool, "false", 0, 0, nil,
+			"End a sign-in and its WebSockets if the identity provider has not confirmed it within ten minutes after " +
+				"sign_in.recheck, even if the provider is unreachable."},
+		{"sign_in.url", TypeText, "", 0, 256, nil,
+			"Public URL to which the identity provider redirects users of all hosts after sign-in, such as https://bi.example.com. " +
+				"Required if user.source is sign-in."},
+		{"site.colour", TypeText, "", 0, 7, nil, "Optional color for usher's own pages, in hexadecimal, such as 1a6b8c."},
+		{"site.logo", TypePicture, "", 0, 32 * kib, nil,
+			"Optional logo on usher's own pages. Set it with: usher setting set site.logo --file logo.png."},
+		{"site.notice", TypeText, "", 0, kib, nil, "Optional text on usher's own pages, such as a support contact. It is not translated."},
+		{"site.title", TypeText, "", 0, 128, nil, "Optional site name on usher's own pages."},
+		{"user.forward_groups_header", TypeText, "Remote-Groups", 0, 64, nil,
+			"Header in the forward-auth service's response that lists the user's groups. Empty means no groups."},
+		{"user.forward_groups_separator", TypeText, ",", 1, 1, nil, "Character that separates the groups in user.forward_groups_header."},
+		{"user.forward_headers", TypeList, "", 0, kib, nil,
+			"Headers of the forward-auth service's response that are passed to engines, such as Remote-User,Remote-Email. Clients " +
+				"cannot send these headers themselves."},
+		{"user.forward_hosts", TypeList, "", 0, 2 * kib, nil,
+			"Host names of the default application if user.source is forward-auth, such as bi.example.com. Requests for other hosts " +
+				"are rejected, because the service would apply another site's rules to them."},
+		{"user.forward_timeout", TypeDuration, "5s", sec / 10, minute, nil,
+			"How long to wait for the forward-auth service before the user gets status 503."},
+		{"user.forward_url", TypeText, "", 0, 512, nil,
+			"URL of the service that authorizes each request if user.source is forward-auth, such as " +
+				"https://auth.example.com/api/authz/forward-auth."},
+		{"user.forward_user_header", TypeText, "Remote-User", 1, 64, nil,
+			"Header in the forward-auth service's response that contains the user name."},
+		{"user.source", TypeEnum, "none", 0, 0, []string{"none", "header", "jwt", "sign-in", "forward-auth"},
+			"How users are identified: not at all (none), by a header from a trusted proxy (header), by a signed token (jwt), by " +
+				"signing in at the door (sign-in), or by an external service (forward-auth)."},
 	},
 	10: {
-		{"egress.proxy", TypeText, "", 0, 512, nil, "HTTP proxy for the URLs that tasks call, identity providers and key sets, such as http://proxy.example.com:3128 or http://USER@proxy.example.com:3128; empty: none"},
-		{"egress.proxy_bypass", TypeList, "", 0, 2 * kib, nil, "domains and networks that are reached without egress.proxy, such as corp.example,10.0.0.0/8; loopback always is"},
-		{"egress.proxy_password", TypeSecret, "", 0, MaxSecretBytes, nil, "password of the user in egress.proxy"},
-		{"engine.cores", TypeInt, "0", 0, 4096, nil, "number of cores that an engine can use, for the driver process; 0: automatic"},
-		{"engine.documents_metric", TypeText, "", 0, 512, nil, "with engine.driver metrics: the metric and the label that name the loaded documents, such as document_bytes by name; empty: none"},
-		{"engine.driver", TypeEnum, "auto", 0, 0, []string{"auto", "usher", "process", "metrics"}, "source of an engine's load: usher's load call, the CPU time of its processes, or its Prometheus page; auto: the load call if it reports a load, otherwise the processes of a local engine"},
-		{"engine.load_metric", TypeText, "", 0, 512, nil, "with engine.driver metrics: a selector and its value at full load, such as requests_in_flight / 200; counters are converted to rates per second"},
-		{"engine.metrics_path", TypeText, "/metrics", 1, 512, nil, "with engine.driver metrics: the path of the Prometheus page on the engine"},
-		{"placement.memory_reserve", TypeInt, "10", 0, 100, nil, "percent of a machine's memory that should stay free; below it, its engines are saturated and get new sessions only if no other engine takes them; 0: no reserve"},
-		{SettingClosed, TypeList, "", 0, 2 * kib, nil, "patterns of engines that no user reaches until an application claims them; usher adds those that a protected application loses"},
+		{"egress.proxy", TypeText, "", 0, 512, nil,
+			"HTTP proxy for requests to task URLs, identity providers and JWK sets, such as http://proxy.example.com:3128 or " +
+				"http://USER@proxy.example.com:3128. Empty sets no proxy."},
+		{"egress.proxy_bypass", TypeList, "", 0, 2 * kib, nil,
+			"Domains and networks that bypass egress.proxy, such as corp.example,10.0.0.0/8. Loopback addresses always do."},
+		{"egress.proxy_password", TypeSecret, "", 0, MaxSecretBytes, nil, "Password of the user in egress.proxy."},
+		{"engine.cores", TypeInt, "0", 0, 4096, nil,
+			"Number of cores that an engine can use, for measuring its load with the process driver. 0 means automatic."},
+		{"engine.documents_metric", TypeText, "", 0, 512, nil,
+			"Optional metric and label that list the loaded documents if engine.driver is metrics, such as document_bytes by name."},
+		{"engine.driver", TypeEnum, "auto", 0, 0, []string{"auto", "usher", "process", "metrics"},
+			"How an engine's load is measured: by usher's load call (usher), the CPU time of its processes (process), or its " +
+				"Prometheus page (metrics). With auto, the load call is used if it reports a load, and otherwise the processes of a " +
+				"local engine."},
+		{"engine.load_metric", TypeText, "", 0, 512, nil,
+			"Metric selector and its value at full load if engine.driver is metrics, such as requests_in_flight / 200. Counters are " +
+				"converted to rates per second."},
+		{"engine.metrics_path", TypeText, "/metrics", 1, 512, nil, "Path of the engine's Prometheus page, if engine.driver is metrics."},
+		{"placement.memory_reserve", TypeInt, "10", 0, 100, nil,
+			"Percentage of a machine's memory that should stay free. With less free memory, its engines count as saturated and get " +
+				"new sessions only as a last resort. 0 disables the reserve."},
+		{"engine.closed", TypeList, "", 0, 2 * kib, nil,
+			"Patterns of engines that users cannot reach until an application claims them. When an application with restricted " +
+				"access loses engines, usher adds them here."},
 	},
 }
 

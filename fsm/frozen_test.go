@@ -115,7 +115,7 @@ func TestOneLevelIsUnreleased(t *testing.T) {
 }
 
 // TestReleasedRejectionsStay checks that the source still contains the code and text of every released rejection. The
-// golden logs cannot provoke all of them. A new wording needs a second call of refuse, for the unreleased level only.
+// golden logs cannot provoke all of them. To improve the wording of a rejection, add to plainPhrases.
 func TestReleasedRejectionsStay(t *testing.T) {
 	got := rejections(t)
 	if *update {
@@ -144,11 +144,26 @@ func TestReleasedRejectionsStay(t *testing.T) {
 // rejections returns one line for each distinct code and format that the package passes to refuse, in sorted order.
 func rejections(t *testing.T) []string {
 	t.Helper()
-	names, err := filepath.Glob("*.go")
+	var lines []string
+	for _, call := range sourceNodes[*ast.CallExpr](t, "*.go") {
+		if types.ExprString(call.Fun) != "refuse" {
+			continue
+		}
+		if format, ok := call.Args[1].(*ast.BasicLit); ok {
+			lines = append(lines, types.ExprString(call.Args[0])+" "+format.Value+"\n")
+		}
+	}
+	slices.Sort(lines)
+	return slices.Compact(lines)
+}
+
+// sourceNodes returns all syntax nodes of type N in the non-test files that match pattern.
+func sourceNodes[N ast.Node](t *testing.T, pattern string) (nodes []N) {
+	t.Helper()
+	names, err := filepath.Glob(pattern)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var lines []string
 	for _, name := range names {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
@@ -158,15 +173,40 @@ func rejections(t *testing.T) []string {
 			t.Fatal(err)
 		}
 		for node := range ast.Preorder(file) {
-			call, ok := node.(*ast.CallExpr)
-			if !ok || types.ExprString(call.Fun) != "refuse" {
-				continue
-			}
-			if format, ok := call.Args[1].(*ast.BasicLit); ok {
-				lines = append(lines, types.ExprString(call.Args[0])+" "+format.Value+"\n")
+			if n, ok := node.(N); ok {
+				nodes = append(nodes, n)
 			}
 		}
 	}
-	slices.Sort(lines)
-	return slices.Compact(lines)
+	return nodes
+}
+
+// TestPlainPhrases checks that each replaced phrase occurs in a message, and that no other phrase interferes with it.
+func TestPlainPhrases(t *testing.T) {
+	literals := func(pattern string) string {
+		var all strings.Builder
+		for _, literal := range sourceNodes[*ast.BasicLit](t, pattern) {
+			all.WriteString(literal.Value)
+		}
+		return all.String()
+	}
+	source, table := literals("*.go"), literals("wording.go")
+	for pair := range slices.Chunk(plainPhrases, 2) {
+		if strings.Count(source, pair[0]) == strings.Count(table, pair[0]) {
+			t.Errorf("no message contains %q", pair[0])
+		}
+		for _, text := range pair {
+			if got := Reword(text); got != pair[1] {
+				t.Errorf("Reword(%q) = %q, want %q", text, got, pair[1])
+			}
+		}
+	}
+}
+
+// TestRewordingIsOnlyForDisplay checks that a result keeps the released text, while its error has the plain one.
+func TestRewordingIsOnlyForDisplay(t *testing.T) {
+	res := ready(t).do(&SweepFiles{})
+	if res.Message != "there is nothing that nobody needs" || res.Err().Error() != "there is nothing to clean up" {
+		t.Errorf("stored %q, displayed %q", res.Message, res.Err())
+	}
 }

@@ -21,8 +21,8 @@ type SeatRequest struct {
 
 // SeatRefusal explains to a user why their session gets no seat.
 type SeatRefusal struct {
-	Text string
-	Free Stamp // the next known time at which a seat becomes free; 0 if unknown
+	Text string // pass it through Reword for display
+	Free Stamp  // the next known time at which a seat becomes free; 0 if unknown
 }
 
 // seatAllocator decides which seat a session gets, without changing the state. Commands store its decisions, and doors query it in

@@ -74,7 +74,7 @@ const triggerForms = "write cron EXPRESSION, every DURATION, once TIME, continuo
 func ParseTrigger(text string) (Trigger, error) {
 	g, err := parseTrigger(words(text))
 	if err != nil {
-		return Trigger{}, fmt.Errorf("trigger %q: %w", clip(text, 128), err)
+		return Trigger{}, fmt.Errorf("trigger %q: %s", clip(text, 128), Reword(err.Error()))
 	}
 	return g, nil
 }

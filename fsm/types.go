@@ -104,7 +104,7 @@ type Proposal struct {
 type Result struct {
 	Revision uint64 // the revision assigned to the command
 	Code     Code   // empty on success
-	Message  string // human-readable reason for a rejection
+	Message  string // reason for a rejection, as hashed and stored; see Reword
 	Repeated bool   // this ID had been applied before; nothing was done now
 }
 
@@ -138,11 +138,12 @@ const (
 // Error is the rejection of a command. It is deterministic: the same command gets the same error until the state changes.
 type Error struct {
 	Code     Code
-	Message  string
+	Message  string // as hashed and stored; display the result of Error instead
 	Revision uint64
 }
 
-func (e *Error) Error() string { return e.Message }
+// Error returns the message in its wording for display.
+func (e *Error) Error() string { return Reword(e.Message) }
 
 // IsCode reports whether err is a rejection with the given code.
 func IsCode(err error, c Code) bool {

@@ -207,7 +207,7 @@ func (a *Allocator) refusalIn(v fsm.View, s Session) *fsm.SeatRefusal {
 func (a *Allocator) now() fsm.Stamp { return fsm.StampOf(a.cfg.Now()) }
 
 func (a *Allocator) refusal(text string, why *fsm.SeatRefusal) error {
-	r := &Refusal{Text: text}
+	r := &Refusal{Text: fsm.Reword(text)}
 	if why != nil && why.Free > a.now() {
 		r.Free = time.Duration(why.Free - a.now())
 	}

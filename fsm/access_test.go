@@ -87,9 +87,9 @@ func TestReplaceCA(t *testing.T) {
 	r.refused(CodeState, &ReplaceCA{})
 	r.refused(CodeConflict, put(CATrust, 1, []byte("ca"), []byte("new")))
 	r.refused(CodeInvalid, put(CATrust, row()))
-	unsealed := put(CATrust, row(), []byte("ca"))
-	unsealed.Keys[0].KeyID = 9
-	r.refused(CodeInvalid, unsealed)
+	dropSettingSecret := put(CATrust, row(), []byte("ca"))
+	dropSettingSecret.Keys[0].KeyID = 9
+	r.refused(CodeInvalid, dropSettingSecret)
 	r.must(put(CATrust, row(), []byte("ca"), []byte("new")))
 	v := r.f.View()
 	if len(v.Cluster().Roots) != 2 || string(v.Secret("ca-key").Sealed) != "trust" || v.Authority().Phase != CATrust {
@@ -221,7 +221,7 @@ func TestAuditTellsOfLicenses(t *testing.T) {
 func TestAuditTellsNoLapse(t *testing.T) {
 	r := ready(t)
 	r.license(Term{Kind: SeatNamed, Count: 1})
-	r.sits(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
 	r.leaves(1)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
 	r.after(24 * time.Hour)

@@ -51,13 +51,13 @@ func (t *Task) auditFields() []auditField {
 		{"document", t.Document}, {"engine", t.Engine}, {"tag", t.Tag}, {"cron", t.Cron}, {"every", spanText(t.Every)}, {"zone", t.Zone},
 		{"start", stampText(t.Start)}, {"attempts", strconv.Itoa(t.Attempts)}, {"timeout", spanText(t.Timeout)}, {"catch_up", spanText(t.CatchUp)},
 		{"paused", strconv.FormatBool(t.Paused)}, {"reason", t.Reason}, {"overlap", string(t.Overlap)}, {"missed", string(t.Missed)},
-		{"triggers", joined(t.Triggers, func(g Trigger) string { return g.String() })}, {"work", t.special()}, {"spread", string(t.Spread)},
+		{"triggers", joined(t.Triggers, func(g Trigger) string { return g.String() })}, {"work", t.nonDefaultWork()}, {"spread", string(t.Spread)},
 		{"priority", strconv.Itoa(t.Priority)}, {"labels", strings.Join(t.Labels, ",")}, {"not_while", joined(t.NotWhile, Window.String)},
 	}
 }
 
-// special describes the task's action, or returns "" for the default action of reloading a document.
-func (t *Task) special() string {
+// nonDefaultWork describes the task's action, or returns "" for the default action of reloading a document.
+func (t *Task) nonDefaultWork() string {
 	if t.Action == ActionReload {
 		return ""
 	}

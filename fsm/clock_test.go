@@ -103,21 +103,21 @@ func TestSeatsAfterAWrongClock(t *testing.T) {
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 2})
 	right := r.now
 	r.after(365 * 24 * time.Hour)
-	r.sits(SeatNamed, 1, "ann", "")
-	r.sits(SeatSession, 2, "", "")
-	r.sits(SeatUsage, 3, "", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatSession, 2, "", "")
+	r.wantSeat(SeatUsage, 3, "", "")
 	r.must(&LeaseSeats{Node: nodeID(1), Usage: 1, For: time.Hour})
 	r.leaves(1, 2, 3)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
 	r.must(&SetClock{To: StampOf(right)})
 	r.now = right
 	r.after(sessionMinimum)
-	r.sits(SeatSession, 4, "cid", "")
+	r.wantSeat(SeatSession, 4, "cid", "")
 	r.after(maxSeatLease)
-	r.sits(SeatNamed, 5, "ben", "")
-	r.sits(SeatUsage, 6, "", "") // the one that was leased
+	r.wantSeat(SeatNamed, 5, "ben", "")
+	r.wantSeat(SeatUsage, 6, "", "") // the one that was leased
 	r.after(passWindow)
-	r.sits(SeatUsage, 7, "", "")
+	r.wantSeat(SeatUsage, 7, "", "")
 }
 
 // TestNotesByAWrongClock checks that timestamps written while the clock was a year ahead do not stay in the future after it is

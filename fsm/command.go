@@ -15,9 +15,9 @@ type Command interface {
 	kind() Kind
 	// apply validates the command and then writes. If it returns a rejection, it must not have written anything.
 	apply(t *tx) *Error
-	// about returns the command's target and a description for the audit log, without secrets. Both are stored in the state, so
+	// auditSummary returns the command's target and a description for the audit log, without secrets. Both are stored in the state, so
 	// their wording must not change at a released feature level.
-	about() (target, detail string)
+	auditSummary() (target, detail string)
 }
 
 // Kind identifies a command type on disk and on the wire. Numbers are never changed or reused.

@@ -14,7 +14,7 @@ type PutApplication struct {
 }
 
 func (*PutApplication) kind() Kind { return KindPutApplication }
-func (c *PutApplication) about() (string, string) {
+func (c *PutApplication) auditSummary() (string, string) {
 	a := &c.Application
 	return a.Name, clip(fmt.Sprintf("hosts %s, engines %s", strings.Join(a.Hosts, ","), strings.Join(a.Engines, ",")), 256)
 }
@@ -185,8 +185,8 @@ type RemoveApplication struct {
 	If   Match
 }
 
-func (*RemoveApplication) kind() Kind                { return KindRemoveApplication }
-func (c *RemoveApplication) about() (string, string) { return c.Name, "" }
+func (*RemoveApplication) kind() Kind                       { return KindRemoveApplication }
+func (c *RemoveApplication) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *RemoveApplication) apply(t *tx) *Error {
 	old := get[*Application](t.txn, tableApplications, c.Name)

@@ -39,8 +39,8 @@ func (t *tx) revokeJoinTokens() {
 // ReplaceCA starts the replacement of the cluster's CA.
 type ReplaceCA struct{}
 
-func (*ReplaceCA) kind() Kind              { return KindReplaceCA }
-func (*ReplaceCA) about() (string, string) { return "ca", "" }
+func (*ReplaceCA) kind() Kind                     { return KindReplaceCA }
+func (*ReplaceCA) auditSummary() (string, string) { return "ca", "" }
 
 func (*ReplaceCA) apply(t *tx) *Error {
 	old := get[*Authority](t.txn, tableAuthority, tableAuthority)
@@ -66,8 +66,8 @@ type PutAuthority struct {
 	If     Match    // condition on the Authority row
 }
 
-func (*PutAuthority) kind() Kind                { return KindPutAuthority }
-func (c *PutAuthority) about() (string, string) { return "ca", string(c.Phase) }
+func (*PutAuthority) kind() Kind                       { return KindPutAuthority }
+func (c *PutAuthority) auditSummary() (string, string) { return "ca", string(c.Phase) }
 
 func (c *PutAuthority) apply(t *tx) *Error {
 	old, cluster := get[*Authority](t.txn, tableAuthority, tableAuthority), t.cluster()
@@ -114,8 +114,8 @@ type ReportCredential struct {
 	Until  Stamp
 }
 
-func (*ReportCredential) kind() Kind                { return KindReportCredential }
-func (c *ReportCredential) about() (string, string) { return string(c.ID), "" }
+func (*ReportCredential) kind() Kind                       { return KindReportCredential }
+func (c *ReportCredential) auditSummary() (string, string) { return string(c.ID), "" }
 
 // Sender implements NodeCommand.
 func (c *ReportCredential) Sender() string { return string(c.ID) }

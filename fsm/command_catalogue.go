@@ -15,7 +15,7 @@ type PutCatalogueEntry struct {
 }
 
 func (*PutCatalogueEntry) kind() Kind { return KindPutCatalogueEntry }
-func (c *PutCatalogueEntry) about() (string, string) {
+func (c *PutCatalogueEntry) auditSummary() (string, string) {
 	return clip(c.Entry.Document, 2*MaxNameBytes), clip(c.Entry.Title, maxTitleBytes)
 }
 
@@ -38,7 +38,7 @@ func (c *PutCatalogueEntry) apply(t *tx) *Error {
 		return err
 	}
 	if old == nil || !c.KeepPicture && len(row.Picture) > 0 {
-		if err := t.roomInCatalogue(&row, old == nil); err != nil {
+		if err := t.checkCatalogueLimits(&row, old == nil); err != nil {
 			return err
 		}
 	}
@@ -47,8 +47,8 @@ func (c *PutCatalogueEntry) apply(t *tx) *Error {
 	return nil
 }
 
-// roomInCatalogue rejects a row that would exceed the limit on entries or on total image size.
-func (t *tx) roomInCatalogue(row *CatalogueEntry, isNew bool) *Error {
+// checkCatalogueLimits rejects a row that would exceed the limit on entries or on total image size.
+func (t *tx) checkCatalogueLimits(row *CatalogueEntry, isNew bool) *Error {
 	rows, pictures := 0, len(row.Picture)
 	for _, other := range catalogueIn(t.txn) {
 		if rows++; other.Document != row.Document {
@@ -108,7 +108,7 @@ type RemoveCatalogueEntry struct {
 }
 
 func (*RemoveCatalogueEntry) kind() Kind { return KindRemoveCatalogueEntry }
-func (c *RemoveCatalogueEntry) about() (string, string) {
+func (c *RemoveCatalogueEntry) auditSummary() (string, string) {
 	return clip(c.Document, 2*MaxNameBytes), ""
 }
 

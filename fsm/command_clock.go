@@ -14,7 +14,7 @@ type SetClock struct{ To Stamp }
 
 func (*SetClock) kind() Kind { return KindSetClock }
 
-func (c *SetClock) about() (string, string) {
+func (c *SetClock) auditSummary() (string, string) {
 	return "cluster", "to " + c.To.Time().Format(time.RFC3339Nano)
 }
 
@@ -36,7 +36,7 @@ func (c *SetClock) apply(t *tx) *Error {
 		t.redateSilences(c.To)
 	}
 	t.restartWaits(c.To)
-	t.noteLeap(c.To)
+	t.recordJump(c.To)
 	t.clock = c.To
 	return nil
 }
@@ -65,7 +65,7 @@ func (t *tx) endExpired(to Stamp) {
 // not run again.
 func (t *tx) reopenSchedules(to Stamp) {
 	for _, task := range all[*Task](t.txn, tableTasks) {
-		task = t.redateMet(task, to)
+		task = t.capSuccessTimes(task, to)
 		if task.Cursor <= to {
 			continue
 		}
@@ -91,8 +91,8 @@ func (t *tx) reopenSchedules(to Stamp) {
 	}
 }
 
-// redateMet caps the upstream success times recorded in a task's triggers at the new time.
-func (t *tx) redateMet(task *Task, to Stamp) *Task {
+// capSuccessTimes caps the upstream success times recorded in a task's triggers at the new time.
+func (t *tx) capSuccessTimes(task *Task, to Stamp) *Task {
 	for i := range task.Triggers {
 		met := slices.Clone(task.Triggers[i].Met)
 		for j := range met {
@@ -143,7 +143,7 @@ func (v View) ClockSet() uint64 {
 	return 0
 }
 
-func (t *tx) noteLeap(to Stamp) {
+func (t *tx) recordJump(to Stamp) {
 	var row Clock
 	old := get[*Clock](t.txn, tableClock, tableClock)
 	if old != nil {

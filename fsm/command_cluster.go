@@ -19,8 +19,8 @@ type InitCluster struct {
 	Secrets        []Secret
 }
 
-func (*InitCluster) kind() Kind                { return KindInitCluster }
-func (c *InitCluster) about() (string, string) { return c.Name, "uuid " + c.UUID }
+func (*InitCluster) kind() Kind                       { return KindInitCluster }
+func (c *InitCluster) auditSummary() (string, string) { return c.Name, "uuid " + c.UUID }
 
 func (c *InitCluster) apply(t *tx) *Error {
 	if t.cluster() != nil {
@@ -55,8 +55,8 @@ func (c *InitCluster) apply(t *tx) *Error {
 // RenameCluster changes the cluster's name but not its UUID.
 type RenameCluster struct{ Name string }
 
-func (*RenameCluster) kind() Kind                { return KindRenameCluster }
-func (c *RenameCluster) about() (string, string) { return "cluster", "name " + c.Name }
+func (*RenameCluster) kind() Kind                       { return KindRenameCluster }
+func (c *RenameCluster) auditSummary() (string, string) { return "cluster", "name " + c.Name }
 
 func (c *RenameCluster) apply(t *tx) *Error {
 	if err := checkName("cluster name", c.Name); err != nil {
@@ -76,7 +76,7 @@ func (c *RenameCluster) apply(t *tx) *Error {
 type RaiseFeatureLevel struct{ To uint32 }
 
 func (*RaiseFeatureLevel) kind() Kind { return KindRaiseFeatureLevel }
-func (c *RaiseFeatureLevel) about() (string, string) {
+func (c *RaiseFeatureLevel) auditSummary() (string, string) {
 	return "cluster", fmt.Sprintf("to %d", c.To)
 }
 

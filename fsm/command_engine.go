@@ -60,7 +60,7 @@ type SetEngine struct {
 }
 
 func (*SetEngine) kind() Kind { return KindSetEngine }
-func (c *SetEngine) about() (string, string) {
+func (c *SetEngine) auditSummary() (string, string) {
 	if c.State == "" {
 		return string(c.ID), fmt.Sprintf("weight %d", c.Weight)
 	}

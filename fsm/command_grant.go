@@ -16,7 +16,7 @@ type PutGrant struct {
 }
 
 func (*PutGrant) kind() Kind { return KindPutGrant }
-func (c *PutGrant) about() (string, string) {
+func (c *PutGrant) auditSummary() (string, string) {
 	g := &c.Grant
 	return g.Name, clip(fmt.Sprintf("application %s, %s, to %s", cmp.Or(g.Application, DefaultApplication), g.what(), strings.Join(g.To, ",")), 256)
 }
@@ -51,7 +51,7 @@ func (c *PutGrant) apply(t *tx) *Error {
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
 	t.put(tableGrants, &row)
 	if first {
-		t.closeToOthers(row.Application)
+		t.restrictToGrants(row.Application)
 	}
 	return nil
 }
@@ -88,9 +88,9 @@ func (g *Grant) check() *Error {
 	return nil
 }
 
-// closeToOthers restricts an application to the users that its grants name. For the default application this changes the cluster's
+// restrictToGrants restricts an application to the users that its grants name. For the default application this changes the cluster's
 // setting, so applications that inherit the setting get an override that preserves their access.
-func (t *tx) closeToOthers(application string) {
+func (t *tx) restrictToGrants(application string) {
 	if application != DefaultApplication {
 		t.setAccess(get[*Application](t.txn, tableApplications, application), AccessGranted)
 		return
@@ -133,8 +133,8 @@ type RemoveGrant struct {
 	If   Match
 }
 
-func (*RemoveGrant) kind() Kind                { return KindRemoveGrant }
-func (c *RemoveGrant) about() (string, string) { return c.Name, "" }
+func (*RemoveGrant) kind() Kind                       { return KindRemoveGrant }
+func (c *RemoveGrant) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *RemoveGrant) apply(t *tx) *Error {
 	old := get[*Grant](t.txn, tableGrants, c.Name)

@@ -13,7 +13,7 @@ type CreateJoinToken struct {
 
 func (*CreateJoinToken) kind() Kind { return KindCreateJoinToken }
 
-func (c *CreateJoinToken) about() (string, string) {
+func (c *CreateJoinToken) auditSummary() (string, string) {
 	d := fmt.Sprintf("uses %d, expires %s", c.Uses, c.Expires.Time().Format("2006-01-02T15:04:05Z07:00"))
 	if c.Replace != "" {
 		d += ", replaces " + c.Replace
@@ -42,7 +42,7 @@ func (c *CreateJoinToken) apply(t *tx) *Error {
 			return refuse(CodeNotFound, "there is no node named %q to replace", clip(c.Replace, 64))
 		}
 	}
-	if err := t.roomForJoinToken(); err != nil {
+	if err := t.makeRoomForJoinToken(); err != nil {
 		return err
 	}
 	t.put(tableJoinTokens, &JoinToken{
@@ -52,9 +52,9 @@ func (c *CreateJoinToken) apply(t *tx) *Error {
 	return nil
 }
 
-// roomForJoinToken deletes one unusable join token if the table is full. It picks the token that expired or was revoked first.
+// makeRoomForJoinToken deletes one unusable join token if the table is full. It picks the token that expired or was revoked first.
 // Failing that, it picks the oldest used-up token; those go last because their machines may still retry a join.
-func (t *tx) roomForJoinToken() *Error {
+func (t *tx) makeRoomForJoinToken() *Error {
 	if count(t.txn, tableJoinTokens) < MaxTokens {
 		return nil
 	}
@@ -86,7 +86,7 @@ type RevokeJoinToken struct{ ID string }
 
 func (*RevokeJoinToken) kind() Kind { return KindRevokeJoinToken }
 
-func (c *RevokeJoinToken) about() (string, string) { return c.ID, "" }
+func (c *RevokeJoinToken) auditSummary() (string, string) { return c.ID, "" }
 
 func (c *RevokeJoinToken) apply(t *tx) *Error {
 	old := get[*JoinToken](t.txn, tableJoinTokens, c.ID)

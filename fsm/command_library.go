@@ -25,7 +25,7 @@ type PutLibrary struct {
 }
 
 func (*PutLibrary) kind() Kind { return KindPutLibrary }
-func (c *PutLibrary) about() (string, string) {
+func (c *PutLibrary) auditSummary() (string, string) {
 	return c.Name, fmt.Sprintf("copies %d, at least %d", c.Copies, c.Least)
 }
 
@@ -85,8 +85,8 @@ type RemoveLibrary struct {
 	If   Match
 }
 
-func (*RemoveLibrary) kind() Kind                { return KindRemoveLibrary }
-func (c *RemoveLibrary) about() (string, string) { return c.Name, "" }
+func (*RemoveLibrary) kind() Kind                       { return KindRemoveLibrary }
+func (c *RemoveLibrary) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *RemoveLibrary) apply(t *tx) *Error {
 	old := get[*Library](t.txn, tableLibraries, c.Name)
@@ -96,7 +96,7 @@ func (c *RemoveLibrary) apply(t *tx) *Error {
 	if err := match(c.If, old.Meta, "library "+c.Name); err != nil {
 		return err
 	}
-	for _, row := range carriersOf(t.txn, old.ID()) {
+	for _, row := range replicasOf(t.txn, old.ID()) {
 		t.del(tableCarriers, row)
 	}
 	t.del(tableLibraries, old)
@@ -118,14 +118,14 @@ type ReportCarrier struct {
 	Problem  string
 }
 
-func (*ReportCarrier) kind() Kind                { return KindReportCarrier }
-func (c *ReportCarrier) about() (string, string) { return string(c.Node), c.Folder }
+func (*ReportCarrier) kind() Kind                       { return KindReportCarrier }
+func (c *ReportCarrier) auditSummary() (string, string) { return string(c.Node), c.Folder }
 
 // Sender implements NodeCommand.
 func (c *ReportCarrier) Sender() string { return string(c.Node) }
 
 func (c *ReportCarrier) apply(t *tx) *Error {
-	old := get[*Carrier](t.txn, tableCarriers, carrierKey(c.Library, c.Node))
+	old := get[*Carrier](t.txn, tableCarriers, replicaKey(c.Library, c.Node))
 	if len(c.Disk) == 0 {
 		if old != nil {
 			t.del(tableCarriers, old)
@@ -175,7 +175,7 @@ type CleanFiles struct {
 }
 
 func (*CleanFiles) kind() Kind { return KindCleanFiles }
-func (c *CleanFiles) about() (string, string) {
+func (c *CleanFiles) auditSummary() (string, string) {
 	return c.Library, fmt.Sprintf("versions of %d files from before %s", len(c.Paths), stampText(c.Before))
 }
 
@@ -234,8 +234,8 @@ type SweepFiles struct{}
 
 const sweepSize = 2_000
 
-func (*SweepFiles) kind() Kind                { return KindSweepFiles }
-func (c *SweepFiles) about() (string, string) { return "", "" }
+func (*SweepFiles) kind() Kind                       { return KindSweepFiles }
+func (c *SweepFiles) auditSummary() (string, string) { return "", "" }
 
 func (c *SweepFiles) apply(t *tx) *Error {
 	parts, files := expiredParts(t.txn, t.now), first(sweepSize, orphans(t.txn))
@@ -296,8 +296,8 @@ func librariesWithFiles(txn *memdb.Txn) (ids []uint64) {
 	}
 }
 
-// dropCarriers deletes the rows of a node's library replicas.
-func (t *tx) dropCarriers(node peer.ID) {
+// dropReplicas deletes the rows of a node's library replicas.
+func (t *tx) dropReplicas(node peer.ID) {
 	for _, row := range all[*Carrier](t.txn, tableCarriers) {
 		if row.Node == node {
 			t.del(tableCarriers, row)

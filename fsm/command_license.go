@@ -29,7 +29,7 @@ type ApplyLicense struct {
 }
 
 func (*ApplyLicense) kind() Kind { return KindApplyLicense }
-func (c *ApplyLicense) about() (string, string) {
+func (c *ApplyLicense) auditSummary() (string, string) {
 	if c.Text == "" {
 		return "license", "none"
 	}
@@ -160,7 +160,7 @@ type ReportTwin struct {
 }
 
 func (*ReportTwin) kind() Kind { return KindReportTwin }
-func (c *ReportTwin) about() (string, string) {
+func (c *ReportTwin) auditSummary() (string, string) {
 	return clip(c.Name, MaxNameBytes), clip(c.Cluster, MaxNameBytes)
 }
 

@@ -24,7 +24,7 @@ type KeyWrap struct {
 }
 
 func (*AdmitNode) kind() Kind { return KindAdmitNode }
-func (c *AdmitNode) about() (string, string) {
+func (c *AdmitNode) auditSummary() (string, string) {
 	return c.Node.Name, fmt.Sprintf("id %s, address %s, join token %s", c.Node.ID, c.Node.Addr, c.TokenID)
 }
 
@@ -34,7 +34,7 @@ func (c *AdmitNode) apply(t *tx) *Error {
 	}
 	tok := get[*JoinToken](t.txn, tableJoinTokens, c.TokenID)
 	known := get[*Node](t.txn, tableNodes, string(c.Node.ID))
-	again := repeats(tok, known, c.Node.KeyHash)
+	again := isJoinRetry(tok, known, c.Node.KeyHash)
 	if err := usable(tok, c.TokenID, again, t.now); err != nil {
 		return err
 	}
@@ -72,18 +72,18 @@ func (c *AdmitNode) apply(t *tx) *Error {
 }
 
 // rejoined returns the row for a member that joins again. It keeps the values that operators have set.
-func rejoined(known, asked *Node, rev uint64) Node {
+func rejoined(known, joining *Node, rev uint64) Node {
 	row := *known
 	row.Modified = rev
-	row.Name, row.Addr, row.Door = asked.Name, asked.Addr, asked.Door
-	row.SealKey, row.FeatureLevel, row.Version = asked.SealKey, asked.FeatureLevel, asked.Version
-	row.Boot, row.Nonce, row.Engines = asked.Boot, asked.Nonce, asked.Engines
+	row.Name, row.Addr, row.Door = joining.Name, joining.Addr, joining.Door
+	row.SealKey, row.FeatureLevel, row.Version = joining.SealKey, joining.FeatureLevel, joining.Version
+	row.Boot, row.Nonce, row.Engines = joining.Boot, joining.Nonce, joining.Engines
 	return row
 }
 
-// repeats reports whether a join is a retry after a lost response: the same node, key and token as before. The node must still be a
+// isJoinRetry reports whether a join is a retry after a lost response: the same node, key and token as before. The node must still be a
 // member. Otherwise a removed node could return with its old token, or a machine could use the token for a second ID.
-func repeats(tok *JoinToken, known *Node, keyHash []byte) bool {
+func isJoinRetry(tok *JoinToken, known *Node, keyHash []byte) bool {
 	return tok != nil && known != nil && bytes.Equal(known.KeyHash, keyHash) && usedBy(tok, keyHash)
 }
 
@@ -107,7 +107,7 @@ func usable(tok *JoinToken, id string, again bool, now Stamp) *Error {
 // CheckJoinToken returns the error, if any, with which AdmitNode would reject the token.
 func (v View) CheckJoinToken(id string, node peer.ID, keyHash []byte, now Stamp) error {
 	tok := v.JoinToken(id)
-	if err := usable(tok, id, repeats(tok, v.Node(node), keyHash), now); err != nil {
+	if err := usable(tok, id, isJoinRetry(tok, v.Node(node), keyHash), now); err != nil {
 		return err
 	}
 	return nil
@@ -126,8 +126,8 @@ type ReportNode struct {
 	PublicName   string // from the node's configuration; if empty, the value set by operators is kept
 }
 
-func (*ReportNode) kind() Kind                { return KindReportNode }
-func (c *ReportNode) about() (string, string) { return string(c.ID), "address " + c.Addr }
+func (*ReportNode) kind() Kind                       { return KindReportNode }
+func (c *ReportNode) auditSummary() (string, string) { return string(c.ID), "address " + c.Addr }
 
 // Sender implements NodeCommand.
 func (c *ReportNode) Sender() string { return string(c.ID) }
@@ -151,7 +151,7 @@ func (c *ReportNode) apply(t *tx) *Error {
 	if err := checkNode(&row); err != nil {
 		return err
 	}
-	if row.Serves() && len(old.Engines) == 0 && t.nodeFits(&row, nil) != nil { // the node has engines for the first time
+	if row.Serves() && len(old.Engines) == 0 && t.checkNodeLimit(&row, nil) != nil { // the node has engines for the first time
 		row.State, row.StateReason = peer.StateStandby, ReasonLicense
 	}
 	t.put(tableNodes, &row)
@@ -169,7 +169,7 @@ type UpdateNode struct {
 }
 
 func (*UpdateNode) kind() Kind { return KindUpdateNode }
-func (c *UpdateNode) about() (string, string) {
+func (c *UpdateNode) auditSummary() (string, string) {
 	var d []string
 	if c.Weight != nil {
 		d = append(d, fmt.Sprintf("weight %d", *c.Weight))
@@ -224,8 +224,8 @@ type SetNodeState struct {
 	Reason string
 }
 
-func (*SetNodeState) kind() Kind                { return KindSetNodeState }
-func (c *SetNodeState) about() (string, string) { return string(c.ID), string(c.State) }
+func (*SetNodeState) kind() Kind                       { return KindSetNodeState }
+func (c *SetNodeState) auditSummary() (string, string) { return string(c.ID), string(c.State) }
 
 func (c *SetNodeState) apply(t *tx) *Error {
 	if !c.State.Valid() {
@@ -245,7 +245,7 @@ func (c *SetNodeState) apply(t *tx) *Error {
 		return err
 	}
 	if c.State == peer.StateActive && old.State != peer.StateActive {
-		if err := t.nodeFits(old, nil); err != nil {
+		if err := t.checkNodeLimit(old, nil); err != nil {
 			return err
 		}
 	}
@@ -259,8 +259,8 @@ func (c *SetNodeState) apply(t *tx) *Error {
 // RemoveNode removes a node from the cluster permanently.
 type RemoveNode struct{ ID peer.ID }
 
-func (*RemoveNode) kind() Kind                { return KindRemoveNode }
-func (c *RemoveNode) about() (string, string) { return string(c.ID), "" }
+func (*RemoveNode) kind() Kind                       { return KindRemoveNode }
+func (c *RemoveNode) auditSummary() (string, string) { return string(c.ID), "" }
 
 func (c *RemoveNode) apply(t *tx) *Error {
 	old := get[*Node](t.txn, tableNodes, string(c.ID))
@@ -287,7 +287,7 @@ func (t *tx) removeNode(n *Node) {
 	t.del(tableNodes, n)
 	t.endDrain(n.ID)
 	t.dropEngines(n.ID)
-	t.dropCarriers(n.ID)
+	t.dropReplicas(n.ID)
 	if c := get[*Credential](t.txn, tableCredentials, string(n.ID)); c != nil {
 		t.del(tableCredentials, c)
 	}
@@ -347,7 +347,7 @@ const (
 
 func (*OfferWork) kind() Kind { return KindOfferWork }
 
-func (c *OfferWork) about() (string, string) { return string(c.ID), "" }
+func (c *OfferWork) auditSummary() (string, string) { return string(c.ID), "" }
 
 // Sender implements NodeCommand.
 func (c *OfferWork) Sender() string { return string(c.ID) }

@@ -20,7 +20,7 @@ type DrainNode struct {
 }
 
 func (*DrainNode) kind() Kind { return KindDrainNode }
-func (c *DrainNode) about() (string, string) {
+func (c *DrainNode) auditSummary() (string, string) {
 	return string(c.ID), fmt.Sprintf("%s, then %s", peer.StateDraining, clip(string(c.Then), 32))
 }
 
@@ -43,8 +43,8 @@ type EndDrain struct {
 	Drain uint64
 }
 
-func (*EndDrain) kind() Kind                { return KindEndDrain }
-func (c *EndDrain) about() (string, string) { return string(c.ID), "no session is left" }
+func (*EndDrain) kind() Kind                       { return KindEndDrain }
+func (c *EndDrain) auditSummary() (string, string) { return string(c.ID), "no session is left" }
 
 // Sender implements NodeCommand.
 func (c *EndDrain) Sender() string { return string(c.ID) }

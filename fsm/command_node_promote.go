@@ -20,7 +20,7 @@ type PromoteNode struct {
 }
 
 func (*PromoteNode) kind() Kind { return KindPromoteNode }
-func (c *PromoteNode) about() (string, string) {
+func (c *PromoteNode) auditSummary() (string, string) {
 	return string(c.ID), "instead of " + string(c.Instead)
 }
 
@@ -41,7 +41,7 @@ func (c *PromoteNode) apply(t *tx) *Error {
 			return refuse(CodeConflict, "node %s is %s already", place.Name, place.State)
 		}
 	}
-	if err := t.nodeFits(node, place); err != nil {
+	if err := t.checkNodeLimit(node, place); err != nil {
 		return err
 	}
 	if place != nil {
@@ -71,9 +71,9 @@ func (t *tx) setState(old *Node, to peer.State, reason string) {
 	t.endDrain(row.ID)
 }
 
-// nodeFits returns an error if activating n would exceed the license's node limit. leaves is a node that is deactivated at the same
+// checkNodeLimit returns an error if activating n would exceed the license's node limit. leaves is a node that is deactivated at the same
 // time, or nil.
-func (t *tx) nodeFits(n, leaves *Node) *Error {
+func (t *tx) checkNodeLimit(n, leaves *Node) *Error {
 	l := licenseOf(t.txn)
 	if l == nil || len(n.Engines) == 0 { // a node without engines does not count
 		return nil

@@ -38,7 +38,7 @@ type OccurrenceID struct {
 	Due  Stamp
 }
 
-func (o OccurrenceID) about() (string, string) {
+func (o OccurrenceID) auditSummary() (string, string) {
 	return o.Task, "due " + o.Due.Time().Format(time.RFC3339Nano)
 }
 

@@ -19,7 +19,7 @@ type StageFiles struct {
 }
 
 func (*StageFiles) kind() Kind { return KindStageFiles }
-func (c *StageFiles) about() (string, string) {
+func (c *StageFiles) auditSummary() (string, string) {
 	return string(c.Node), fmt.Sprintf("%d files", len(c.Changes))
 }
 
@@ -27,7 +27,7 @@ func (c *StageFiles) about() (string, string) {
 func (c *StageFiles) Sender() string { return string(c.Node) }
 
 func (c *StageFiles) apply(t *tx) *Error {
-	if get[*Carrier](t.txn, tableCarriers, carrierKey(c.Library, c.Node)) == nil {
+	if get[*Carrier](t.txn, tableCarriers, replicaKey(c.Library, c.Node)) == nil {
 		return refuse(CodeState, "the node does not carry the library")
 	}
 	if c.Publication == (PublicationID{}) || len(c.Changes) == 0 {
@@ -88,8 +88,8 @@ type UnstageFiles struct {
 	Publication PublicationID
 }
 
-func (*UnstageFiles) kind() Kind                { return KindUnstageFiles }
-func (c *UnstageFiles) about() (string, string) { return string(c.Node), "" }
+func (*UnstageFiles) kind() Kind                       { return KindUnstageFiles }
+func (c *UnstageFiles) auditSummary() (string, string) { return string(c.Node), "" }
 
 // Sender implements NodeCommand.
 func (c *UnstageFiles) Sender() string { return string(c.Node) }
@@ -124,7 +124,7 @@ type PublishFiles struct {
 }
 
 func (*PublishFiles) kind() Kind { return KindPublishFiles }
-func (c *PublishFiles) about() (string, string) {
+func (c *PublishFiles) auditSummary() (string, string) {
 	return c.Library, fmt.Sprintf("%d files on %d disks", c.Files, len(c.Disks))
 }
 
@@ -145,7 +145,7 @@ type PublishFound struct {
 }
 
 func (*PublishFound) kind() Kind { return KindPublishFound }
-func (c *PublishFound) about() (string, string) {
+func (c *PublishFound) auditSummary() (string, string) {
 	return string(c.Node), fmt.Sprintf("%d files on %d disks", c.Files, len(c.Disks))
 }
 
@@ -224,12 +224,12 @@ func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
 }
 
 func (t *tx) checkDisks(l *Library, disks []uint64) *Error {
-	carriers, good := carriersOf(t.txn, l.ID()), 0
+	replicas, good := replicasOf(t.txn, l.ID()), 0
 	for i, d := range disks {
 		if slices.Contains(disks[:i], d) {
 			return refuse(CodeInvalid, "disk %d is named twice", d)
 		}
-		if slices.ContainsFunc(carriers, func(c *Carrier) bool { return c.Number == d }) {
+		if slices.ContainsFunc(replicas, func(c *Carrier) bool { return c.Number == d }) {
 			good++
 		}
 	}
@@ -246,17 +246,17 @@ func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 		c := &changes[i]
 		key := FoldPath(c.Path)
 		old := get[*File](t.txn, tableFiles, fileKey(l.ID(), c.Path))
-		was, there := old.Present()
+		was, exists := old.Present()
 		before := after[key]
 		if before != nil && (!before.Deleted || c.Deleted) {
 			return refuse(CodeInvalid, "%s is changed twice", c.Path)
 		}
 		after[key] = c
 		if before == nil {
-			if err := checkReplaced(c, old, there); err != nil {
+			if err := checkReplaced(c, old, exists); err != nil {
 				return err
 			}
-			if there {
+			if exists {
 				l.Files--
 				l.Bytes -= was.Size
 			}
@@ -277,28 +277,28 @@ func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
 			}
 		}
 	}
-	return t.checkRoom(l)
+	return t.checkLibraryLimits(l)
 }
 
 // checkReplaced checks that the existing file is the one that the publisher expects to replace.
-func checkReplaced(c *FileChange, old *File, there bool) *Error {
+func checkReplaced(c *FileChange, old *File, exists bool) *Error {
 	switch {
-	case there && old.Path != c.Path:
+	case exists && old.Path != c.Path:
 		return refuse(CodeExists, "%s is there as %s: Windows takes both for one file", c.Path, old.Path)
-	case c.Deleted && !there:
+	case c.Deleted && !exists:
 		return refuse(CodeNotFound, "there is no file %s", c.Path)
 	case c.If == 0:
 		return nil
 	}
 	var m Meta
-	if there {
+	if exists {
 		m = old.Meta
 	}
 	return match(c.If, m, c.Path)
 }
 
-// checkRoom enforces the file limit and the quota. A change that reduces usage is always accepted.
-func (t *tx) checkRoom(l *Library) *Error {
+// checkLibraryLimits enforces the file limit and the quota. A change that reduces usage is always accepted.
+func (t *tx) checkLibraryLimits(l *Library) *Error {
 	old, rows := get[*Library](t.txn, tableLibraries, l.Name), l.Rows
 	for other := range each[*Library](t.txn, tableLibraries) {
 		if other.ID() != l.ID() {
@@ -360,8 +360,8 @@ func otherSpelling(path, as string) *Error {
 
 // stays reports whether the file exists and the publication does not change it. Changed files are checked separately.
 func (f *folderCheck) stays(row *File) bool {
-	_, there := row.Present()
-	return there && f.after[FoldPath(row.Path)] == nil
+	_, exists := row.Present()
+	return exists && f.after[FoldPath(row.Path)] == nil
 }
 
 // firstBelow returns a file in the folder that the publication does not change, or nil.
@@ -412,6 +412,6 @@ func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fe
 			l.Cleaned = t.rev
 		}
 	}
-	row.Packed = packVersions(kept(all))
+	row.Packed = packVersions(retainedVersions(all))
 	t.put(tableFiles, row)
 }

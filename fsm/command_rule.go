@@ -22,7 +22,7 @@ type PutRule struct {
 }
 
 func (*PutRule) kind() Kind { return KindPutRule }
-func (c *PutRule) about() (string, string) {
+func (c *PutRule) auditSummary() (string, string) {
 	action := ""
 	if c.Rule.Action != RuleOpen { // older nodes know only RuleOpen, and must write the same audit text for it
 		action = fmt.Sprintf("action %s, ", c.Rule.Action)
@@ -85,8 +85,8 @@ type RemoveRule struct {
 	If   Match
 }
 
-func (*RemoveRule) kind() Kind                { return KindRemoveRule }
-func (c *RemoveRule) about() (string, string) { return c.Name, "" }
+func (*RemoveRule) kind() Kind                       { return KindRemoveRule }
+func (c *RemoveRule) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *RemoveRule) apply(t *tx) *Error {
 	old := get[*Rule](t.txn, tableRules, c.Name)

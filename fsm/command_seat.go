@@ -30,7 +30,7 @@ func (t *tx) expireSeats() *seatAllocator {
 func (t *tx) deleteExpired(count SeatCount, over []any) {
 	ended := false
 	for _, row := range over {
-		count.forget(row)
+		count.evictOccurrence(row)
 		switch r := row.(type) {
 		case *HeldSeat:
 			t.del(tableHeldSeats, r)
@@ -75,8 +75,8 @@ type TakeSeat struct {
 	Machine  string
 }
 
-func (*TakeSeat) kind() Kind                { return KindTakeSeat }
-func (c *TakeSeat) about() (string, string) { return string(c.Node), "" }
+func (*TakeSeat) kind() Kind                       { return KindTakeSeat }
+func (c *TakeSeat) auditSummary() (string, string) { return string(c.Node), "" }
 
 // Sender implements NodeCommand.
 func (c *TakeSeat) Sender() string { return string(c.Node) }
@@ -176,8 +176,8 @@ type RenewPass struct {
 	Node    peer.ID
 }
 
-func (*RenewPass) kind() Kind                { return KindRenewPass }
-func (c *RenewPass) about() (string, string) { return string(c.Node), "" }
+func (*RenewPass) kind() Kind                       { return KindRenewPass }
+func (c *RenewPass) auditSummary() (string, string) { return string(c.Node), "" }
 
 // Sender implements NodeCommand.
 func (c *RenewPass) Sender() string { return string(c.Node) }
@@ -234,8 +234,8 @@ type SeatAt struct {
 	Engine  string
 }
 
-func (*MoveSeats) kind() Kind                { return KindMoveSeats }
-func (c *MoveSeats) about() (string, string) { return string(c.Node), fmt.Sprint(len(c.Seats)) }
+func (*MoveSeats) kind() Kind                       { return KindMoveSeats }
+func (c *MoveSeats) auditSummary() (string, string) { return string(c.Node), fmt.Sprint(len(c.Seats)) }
 
 // Sender implements NodeCommand.
 func (c *MoveSeats) Sender() string { return string(c.Node) }
@@ -275,8 +275,10 @@ type LeaveSeats struct {
 	Unused   bool // the sessions never reached an engine
 }
 
-func (*LeaveSeats) kind() Kind                { return KindLeaveSeats }
-func (c *LeaveSeats) about() (string, string) { return string(c.Node), fmt.Sprint(len(c.Sessions)) }
+func (*LeaveSeats) kind() Kind { return KindLeaveSeats }
+func (c *LeaveSeats) auditSummary() (string, string) {
+	return string(c.Node), fmt.Sprint(len(c.Sessions))
+}
 
 // Sender implements NodeCommand.
 func (c *LeaveSeats) Sender() string { return string(c.Node) }
@@ -313,16 +315,16 @@ func (t *tx) leave(s *Seat, unused bool) {
 		}
 		t.put(tableHeldSeats, &HeldSeat{Meta: t.fresh(), Free: free, Since: s.Since, Client: s.client(), Session: s.Session})
 	case SeatUsage:
-		if p := get[*Pass](t.txn, tablePasses, s.Pass); unused && p != nil && !t.paysForOthers(p, s) {
+		if p := get[*Pass](t.txn, tablePasses, s.Pass); unused && p != nil && !t.passIsShared(p, s) {
 			t.del(tablePasses, p)
 			t.addCount(SeatUsage, -1)
 		}
 	}
 }
 
-// paysForOthers reports whether the usage pass was taken by, or is in use by, a session other than s. Below feature level 6,
+// passIsShared reports whether the usage pass was taken by, or is in use by, a session other than s. Below feature level 6,
 // sessions never share a pass.
-func (t *tx) paysForOthers(p *Pass, s *Seat) bool {
+func (t *tx) passIsShared(p *Pass, s *Seat) bool {
 	switch {
 	case t.cluster().FeatureLevel < levelClock:
 		return false

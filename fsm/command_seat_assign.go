@@ -11,8 +11,8 @@ type AssignSeat struct {
 	Document string // only for document seats
 }
 
-func (*AssignSeat) kind() Kind                { return KindAssignSeat }
-func (c *AssignSeat) about() (string, string) { return seatTarget(c.Kind, c.User, c.Document) }
+func (*AssignSeat) kind() Kind                       { return KindAssignSeat }
+func (c *AssignSeat) auditSummary() (string, string) { return seatTarget(c.Kind, c.User, c.Document) }
 
 func seatTarget(k SeatKind, user, document string) (target, detail string) {
 	if document == "" {
@@ -22,7 +22,7 @@ func seatTarget(k SeatKind, user, document string) (target, detail string) {
 }
 
 func (c *AssignSeat) apply(t *tx) *Error {
-	if err := checkBound(c.Kind, c.User, c.Document); err != nil {
+	if err := checkAssignment(c.Kind, c.User, c.Document); err != nil {
 		return err
 	}
 	s := t.expireSeats()
@@ -47,7 +47,7 @@ func (c *AssignSeat) apply(t *tx) *Error {
 	return nil
 }
 
-func checkBound(k SeatKind, user, document string) *Error {
+func checkAssignment(k SeatKind, user, document string) *Error {
 	switch {
 	case k != SeatNamed && k != SeatDocument:
 		return refuse(CodeInvalid, "%q seats belong to nobody: use %s or %s", clip(string(k), 32), SeatNamed, SeatDocument)
@@ -68,11 +68,11 @@ type ReleaseSeat struct {
 	If       Match
 }
 
-func (*ReleaseSeat) kind() Kind                { return KindReleaseSeat }
-func (c *ReleaseSeat) about() (string, string) { return seatTarget(c.Kind, c.User, c.Document) }
+func (*ReleaseSeat) kind() Kind                       { return KindReleaseSeat }
+func (c *ReleaseSeat) auditSummary() (string, string) { return seatTarget(c.Kind, c.User, c.Document) }
 
 func (c *ReleaseSeat) apply(t *tx) *Error {
-	if err := checkBound(c.Kind, c.User, c.Document); err != nil {
+	if err := checkAssignment(c.Kind, c.User, c.Document); err != nil {
 		return err
 	}
 	a := t.expireSeats().assignment(c.Kind, c.User, c.Document)
@@ -104,8 +104,8 @@ func (t *tx) release(old *Assignment) {
 // FreeDocument frees all seats for a deleted document, without quarantine. Open sessions keep their seats until they end.
 type FreeDocument struct{ Document string }
 
-func (*FreeDocument) kind() Kind                { return KindFreeDocument }
-func (c *FreeDocument) about() (string, string) { return clip(c.Document, MaxNameBytes), "" }
+func (*FreeDocument) kind() Kind                       { return KindFreeDocument }
+func (c *FreeDocument) auditSummary() (string, string) { return clip(c.Document, MaxNameBytes), "" }
 
 func (c *FreeDocument) apply(t *tx) *Error {
 	if c.Document == "" {

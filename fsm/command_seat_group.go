@@ -12,7 +12,7 @@ type PutSeatGroup struct {
 }
 
 func (*PutSeatGroup) kind() Kind { return KindPutSeatGroup }
-func (c *PutSeatGroup) about() (string, string) {
+func (c *PutSeatGroup) auditSummary() (string, string) {
 	if c.Seats {
 		return clip(c.Group, 2*MaxNameBytes), "seats"
 	}
@@ -52,7 +52,7 @@ type SeatMember struct {
 }
 
 func (*SeatMember) kind() Kind { return KindSeatMember }
-func (c *SeatMember) about() (string, string) {
+func (c *SeatMember) auditSummary() (string, string) {
 	return clip(c.User, 256), clip(c.Group, 2*MaxNameBytes)
 }
 
@@ -60,7 +60,7 @@ func (c *SeatMember) about() (string, string) {
 func (c *SeatMember) Sender() string { return string(c.Node) }
 
 func (c *SeatMember) apply(t *tx) *Error {
-	if err := checkBound(SeatNamed, c.User, ""); err != nil {
+	if err := checkAssignment(SeatNamed, c.User, ""); err != nil {
 		return err
 	}
 	s := t.expireSeats()

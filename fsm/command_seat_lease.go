@@ -20,7 +20,7 @@ type LeaseSeats struct {
 
 func (*LeaseSeats) kind() Kind { return KindLeaseSeats }
 
-func (c *LeaseSeats) about() (string, string) { return string(c.Node), "" }
+func (c *LeaseSeats) auditSummary() (string, string) { return string(c.Node), "" }
 
 // Sender implements NodeCommand.
 func (c *LeaseSeats) Sender() string { return string(c.Node) }

@@ -16,7 +16,7 @@ type MergeSeats struct {
 
 func (*MergeSeats) kind() Kind { return KindMergeSeats }
 
-func (c *MergeSeats) about() (string, string) {
+func (c *MergeSeats) auditSummary() (string, string) {
 	return "", fmt.Sprintf("%d users, %d documents", len(c.Users), len(c.Documents))
 }
 
@@ -30,7 +30,7 @@ func (c *MergeSeats) apply(t *tx) *Error {
 		}
 	}
 	t.expireSeats()
-	r := respelling{ValuesOf(c.Users), ValuesOf(c.Documents)}
+	r := renames{ValuesOf(c.Users), ValuesOf(c.Documents)}
 	t.mergeAssignments(r)
 	for _, old := range all[*Seat](t.txn, tableSeats) {
 		if user, document, changed := r.of(old.User, old.Document); changed {
@@ -57,10 +57,10 @@ func (c *MergeSeats) apply(t *tx) *Error {
 	return nil
 }
 
-// respelling maps old names to new ones.
-type respelling struct{ users, documents map[string]string }
+// renames maps old names to new ones.
+type renames struct{ users, documents map[string]string }
 
-func (r respelling) of(user, document string) (newUser, newDocument string, changed bool) {
+func (r renames) of(user, document string) (newUser, newDocument string, changed bool) {
 	newUser, newDocument = user, document
 	if to, ok := r.users[user]; ok {
 		newUser = to
@@ -73,7 +73,7 @@ func (r respelling) of(user, document string) (newUser, newDocument string, chan
 
 // mergeAssignments renames and merges assignments. It deletes all affected rows first, because one row's new key may be another's
 // old key.
-func (t *tx) mergeAssignments(r respelling) {
+func (t *tx) mergeAssignments(r renames) {
 	var moving []Assignment
 	for _, old := range all[*Assignment](t.txn, tableAssignments) {
 		if user, document, changed := r.of(old.User, old.Document); changed {
@@ -84,8 +84,8 @@ func (t *tx) mergeAssignments(r respelling) {
 		}
 	}
 	for _, row := range moving {
-		if there := get[*Assignment](t.txn, tableAssignments, assignmentKey(row.Kind, row.User, row.Document)); there != nil {
-			row = there.with(row)
+		if existing := get[*Assignment](t.txn, tableAssignments, assignmentKey(row.Kind, row.User, row.Document)); existing != nil {
+			row = existing.mergedWith(row)
 			row.Modified = t.rev
 			t.addCount(row.Kind, -1)
 		}
@@ -93,9 +93,9 @@ func (t *tx) mergeAssignments(r respelling) {
 	}
 }
 
-// with merges two seats of the same holder in the user's favor. The result is released only if both seats were, and it becomes free
+// mergedWith merges two seats of the same holder in the user's favor. The result is released only if both seats were, and it becomes free
 // at the later of the two times.
-func (a *Assignment) with(b Assignment) Assignment {
+func (a *Assignment) mergedWith(b Assignment) Assignment {
 	out, other := *a, b
 	if out.Released != 0 && other.Released == 0 {
 		out, other = other, out

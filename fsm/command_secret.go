@@ -14,8 +14,8 @@ type PutSecret struct {
 	If     Match
 }
 
-func (*PutSecret) kind() Kind                { return KindPutSecret }
-func (c *PutSecret) about() (string, string) { return c.Name, "" }
+func (*PutSecret) kind() Kind                       { return KindPutSecret }
+func (c *PutSecret) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *PutSecret) apply(t *tx) *Error {
 	if c.Name == "" || len(c.Name) > MaxNameBytes || len(c.Sealed) == 0 {
@@ -46,8 +46,8 @@ type RemoveSecret struct {
 	If   Match
 }
 
-func (*RemoveSecret) kind() Kind                { return KindRemoveSecret }
-func (c *RemoveSecret) about() (string, string) { return c.Name, "" }
+func (*RemoveSecret) kind() Kind                       { return KindRemoveSecret }
+func (c *RemoveSecret) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *RemoveSecret) apply(t *tx) *Error {
 	old := get[*Secret](t.txn, tableSecrets, c.Name)
@@ -67,8 +67,8 @@ type PutDataKey struct {
 	Wraps []Wrap
 }
 
-func (*PutDataKey) kind() Kind                { return KindPutDataKey }
-func (c *PutDataKey) about() (string, string) { return fmt.Sprint(c.KeyID), "" }
+func (*PutDataKey) kind() Kind                       { return KindPutDataKey }
+func (c *PutDataKey) auditSummary() (string, string) { return fmt.Sprint(c.KeyID), "" }
 
 func (c *PutDataKey) apply(t *tx) *Error {
 	if c.KeyID == 0 || len(c.Wraps) == 0 {
@@ -101,8 +101,8 @@ func (t *tx) putWrap(keyID uint64, w Wrap) {
 // RemoveDataKey deletes a data key that no secret uses anymore.
 type RemoveDataKey struct{ KeyID uint64 }
 
-func (*RemoveDataKey) kind() Kind                { return KindRemoveDataKey }
-func (c *RemoveDataKey) about() (string, string) { return fmt.Sprint(c.KeyID), "" }
+func (*RemoveDataKey) kind() Kind                       { return KindRemoveDataKey }
+func (c *RemoveDataKey) auditSummary() (string, string) { return fmt.Sprint(c.KeyID), "" }
 
 func (c *RemoveDataKey) apply(t *tx) *Error {
 	old := get[*DataKey](t.txn, tableDataKeys, c.KeyID)
@@ -136,9 +136,9 @@ type SealSetting struct {
 	If     Match
 }
 
-func (*SealSetting) kind() Kind                { return KindSealSetting }
-func (c *SealSetting) about() (string, string) { return c.Key, SealedValue }
-func (c *SealSetting) level() uint32           { return levelOf(c.Key, "") }
+func (*SealSetting) kind() Kind                       { return KindSealSetting }
+func (c *SealSetting) auditSummary() (string, string) { return c.Key, SealedValue }
+func (c *SealSetting) level() uint32                  { return levelOf(c.Key, "") }
 
 func (c *SealSetting) apply(t *tx) *Error {
 	spec, ok := t.settings().find(c.Key)
@@ -174,8 +174,8 @@ func (t *tx) forgetSecret(name string) {
 	}
 }
 
-// unsealed deletes the sealed value of a setting that was unset.
-func (t *tx) unsealed(key string) {
+// dropSettingSecret deletes the sealed value of a setting that was unset.
+func (t *tx) dropSettingSecret(key string) {
 	t.forgetSecret(SettingSecret(key))
 }
 
@@ -195,8 +195,8 @@ type SealTaskSecret struct {
 	If     Match
 }
 
-func (*SealTaskSecret) kind() Kind                { return KindSealTaskSecret }
-func (c *SealTaskSecret) about() (string, string) { return c.Name, SealedValue }
+func (*SealTaskSecret) kind() Kind                       { return KindSealTaskSecret }
+func (c *SealTaskSecret) auditSummary() (string, string) { return c.Name, SealedValue }
 
 func (c *SealTaskSecret) apply(t *tx) *Error {
 	if err := checkName("name of a secret", c.Name); err != nil {
@@ -228,8 +228,8 @@ type ForgetTaskSecret struct {
 	If   Match
 }
 
-func (*ForgetTaskSecret) kind() Kind                { return KindForgetTaskSecret }
-func (c *ForgetTaskSecret) about() (string, string) { return c.Name, "" }
+func (*ForgetTaskSecret) kind() Kind                       { return KindForgetTaskSecret }
+func (c *ForgetTaskSecret) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *ForgetTaskSecret) apply(t *tx) *Error {
 	old := get[*Secret](t.txn, tableSecrets, TaskSecret(c.Name))

@@ -17,7 +17,7 @@ type MoveSession struct {
 
 func (*MoveSession) kind() Kind { return KindMoveSession }
 
-func (c *MoveSession) about() (string, string) {
+func (c *MoveSession) auditSummary() (string, string) {
 	who := ""
 	if c.User != "" {
 		who = "of " + clip(c.User, maxUserBytes) + " "

@@ -12,9 +12,9 @@ type SetSetting struct {
 	If    Match
 }
 
-func (*SetSetting) kind() Kind                { return KindSetSetting }
-func (c *SetSetting) about() (string, string) { return c.Key, clip(c.Value, 256) }
-func (c *SetSetting) level() uint32           { return levelOf(c.Key, c.Value) }
+func (*SetSetting) kind() Kind                       { return KindSetSetting }
+func (c *SetSetting) auditSummary() (string, string) { return c.Key, clip(c.Value, 256) }
+func (c *SetSetting) level() uint32                  { return levelOf(c.Key, c.Value) }
 
 func (c *SetSetting) apply(t *tx) *Error {
 	old := get[*Setting](t.txn, tableSettings, c.Key)
@@ -35,9 +35,9 @@ type UnsetSetting struct {
 	If  Match
 }
 
-func (*UnsetSetting) kind() Kind                { return KindUnsetSetting }
-func (c *UnsetSetting) about() (string, string) { return c.Key, "default" }
-func (c *UnsetSetting) level() uint32           { return levelOf(c.Key, "") }
+func (*UnsetSetting) kind() Kind                       { return KindUnsetSetting }
+func (c *UnsetSetting) auditSummary() (string, string) { return c.Key, "default" }
+func (c *UnsetSetting) level() uint32                  { return levelOf(c.Key, "") }
 
 func (c *UnsetSetting) apply(t *tx) *Error {
 	if _, ok := t.settings().find(c.Key); !ok {
@@ -51,7 +51,7 @@ func (c *UnsetSetting) apply(t *tx) *Error {
 		return nil // unset already
 	}
 	t.del(tableSettings, old)
-	t.unsealed(c.Key)
+	t.dropSettingSecret(c.Key)
 	return nil
 }
 
@@ -62,7 +62,7 @@ type ImportSettings struct {
 }
 
 func (*ImportSettings) kind() Kind { return KindImportSettings }
-func (c *ImportSettings) about() (string, string) {
+func (c *ImportSettings) auditSummary() (string, string) {
 	keys := make([]string, len(c.Pairs))
 	for i, p := range c.Pairs {
 		keys[i] = p.Key

@@ -27,7 +27,7 @@ type PutProvider struct {
 }
 
 func (*PutProvider) kind() Kind { return KindPutProvider }
-func (c *PutProvider) about() (string, string) {
+func (c *PutProvider) auditSummary() (string, string) {
 	return c.Provider.Name, clip(fmt.Sprintf("%s, allows %s", c.Provider.where(), strings.Join(c.Provider.Allow, ",")), 256)
 }
 
@@ -68,7 +68,7 @@ func (c *PutProvider) apply(t *tx) *Error {
 		return err
 	}
 	row.Since = t.rev
-	if old != nil && old.admitsLike(&row) {
+	if old != nil && old.admitsSameUsers(&row) {
 		row.Since = old.Since
 	}
 	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
@@ -84,15 +84,15 @@ func (c *PutProvider) apply(t *tx) *Error {
 	return nil
 }
 
-// admitsLike reports whether both providers admit the same users under the same names.
-func (p *Provider) admitsLike(o *Provider) bool {
+// admitsSameUsers reports whether both providers admit the same users under the same names.
+func (p *Provider) admitsSameUsers(o *Provider) bool {
 	return p.Kind == o.Kind && p.Issuer == o.Issuer && p.ClientID == o.ClientID && p.NameClaim == o.NameClaim && p.GroupsClaim == o.GroupsClaim && slices.Equal(p.Allow, o.Allow) &&
-		p.Directory.hasUsersOf(&o.Directory) && p.Metadata.URL == o.Metadata.URL
+		p.Directory.findsSameUsers(&o.Directory) && p.Metadata.URL == o.Metadata.URL
 }
 
-// hasUsersOf reports whether both configurations find the same users. LDAP servers may be added or removed, as long as at least one
+// findsSameUsers reports whether both configurations find the same users. LDAP servers may be added or removed, as long as at least one
 // stays the same.
-func (d *Directory) hasUsersOf(o *Directory) bool {
+func (d *Directory) findsSameUsers(o *Directory) bool {
 	return d.Base == o.Base && d.Filter == o.Filter &&
 		(len(d.URLs) == 0 || slices.ContainsFunc(d.URLs, func(u string) bool { return slices.Contains(o.URLs, u) }))
 }
@@ -115,8 +115,8 @@ func (p *Provider) check() *Error {
 		}
 	case p.Kind == ProviderLDAP:
 		switch {
-		case len(d.URLs) == 0 || len(d.URLs) > maxServers || slices.ContainsFunc(d.URLs, func(s string) bool { return !line(s, maxIssuerBytes) }):
-			return refuse(CodeInvalid, "provider %s: a directory has 1 to %d addresses of at most %d bytes", p.Name, maxServers, maxIssuerBytes)
+		case len(d.URLs) == 0 || len(d.URLs) > maxLDAPServers || slices.ContainsFunc(d.URLs, func(s string) bool { return !line(s, maxIssuerBytes) }):
+			return refuse(CodeInvalid, "provider %s: a directory has 1 to %d addresses of at most %d bytes", p.Name, maxLDAPServers, maxIssuerBytes)
 		case slices.ContainsFunc([]string{d.BindName, d.Base, d.Filter, p.NameClaim}, func(s string) bool { return s != "" && !line(s, maxIssuerBytes) }) || len(d.CA) > maxCABytes:
 			return refuse(CodeInvalid, "provider %s: names, base and filter have at most %d bytes, and its CA %d", p.Name, maxIssuerBytes, maxCABytes)
 		case p.Issuer+p.ClientID+p.GroupsClaim != "" || len(p.Scopes) > 0:
@@ -177,8 +177,8 @@ type RemoveProvider struct {
 	If   Match
 }
 
-func (*RemoveProvider) kind() Kind                { return KindRemoveProvider }
-func (c *RemoveProvider) about() (string, string) { return c.Name, "" }
+func (*RemoveProvider) kind() Kind                       { return KindRemoveProvider }
+func (c *RemoveProvider) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *RemoveProvider) apply(t *tx) *Error {
 	old := get[*Provider](t.txn, tableProviders, c.Name)
@@ -200,8 +200,8 @@ func (c *RemoveProvider) apply(t *tx) *Error {
 // SignOutUser ends all sign-ins of a user.
 type SignOutUser struct{ User string }
 
-func (*SignOutUser) kind() Kind                { return KindSignOutUser }
-func (c *SignOutUser) about() (string, string) { return clip(c.User, 256), "" }
+func (*SignOutUser) kind() Kind                       { return KindSignOutUser }
+func (c *SignOutUser) auditSummary() (string, string) { return clip(c.User, 256), "" }
 
 func (c *SignOutUser) apply(t *tx) *Error { return t.signOut(c.User, 0) }
 
@@ -212,8 +212,8 @@ type EndPass struct {
 	Pass uint64
 }
 
-func (*EndPass) kind() Kind                { return KindEndPass }
-func (c *EndPass) about() (string, string) { return clip(c.User, 256), "" }
+func (*EndPass) kind() Kind                       { return KindEndPass }
+func (c *EndPass) auditSummary() (string, string) { return clip(c.User, 256), "" }
 
 // Sender implements NodeCommand.
 func (c *EndPass) Sender() string { return string(c.Node) }
@@ -231,8 +231,8 @@ type LogOut struct {
 	Of   uint64  // see Logout
 }
 
-func (*LogOut) kind() Kind                { return KindLogOut }
-func (c *LogOut) about() (string, string) { return fmt.Sprintf("%016x", c.Of), "" }
+func (*LogOut) kind() Kind                       { return KindLogOut }
+func (c *LogOut) auditSummary() (string, string) { return fmt.Sprintf("%016x", c.Of), "" }
 
 // Sender implements NodeCommand.
 func (c *LogOut) Sender() string { return string(c.Node) }

@@ -24,7 +24,7 @@ type SilenceWarning struct {
 }
 
 func (*SilenceWarning) kind() Kind { return KindSilenceWarning }
-func (c *SilenceWarning) about() (string, string) {
+func (c *SilenceWarning) auditSummary() (string, string) {
 	switch {
 	case c.End:
 		return clip(c.Warning, maxWarningID), "end"
@@ -86,7 +86,7 @@ func (t *tx) makeRoomForSilence() *Error {
 type TestAlarm struct{ Until Stamp } // 0 ends the test
 
 func (*TestAlarm) kind() Kind { return KindTestAlarm }
-func (c *TestAlarm) about() (string, string) {
+func (c *TestAlarm) auditSummary() (string, string) {
 	if c.Until == 0 {
 		return "cluster", "end"
 	}

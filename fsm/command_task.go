@@ -23,7 +23,7 @@ type PutTask struct {
 }
 
 func (*PutTask) kind() Kind { return KindPutTask }
-func (c *PutTask) about() (string, string) {
+func (c *PutTask) auditSummary() (string, string) {
 	return c.Task.Name, clip(c.Task.Work()+", "+c.Task.When(), 256)
 }
 
@@ -136,8 +136,8 @@ type RemoveTask struct {
 	If   Match
 }
 
-func (*RemoveTask) kind() Kind                { return KindRemoveTask }
-func (c *RemoveTask) about() (string, string) { return c.Name, "" }
+func (*RemoveTask) kind() Kind                       { return KindRemoveTask }
+func (c *RemoveTask) auditSummary() (string, string) { return c.Name, "" }
 
 func (c *RemoveTask) apply(t *tx) *Error {
 	old := get[*Task](t.txn, tableTasks, c.Name)
@@ -171,7 +171,7 @@ type PauseTask struct {
 }
 
 func (*PauseTask) kind() Kind { return KindPauseTask }
-func (c *PauseTask) about() (string, string) {
+func (c *PauseTask) auditSummary() (string, string) {
 	if c.Paused {
 		return c.Name, clip("paused: "+c.Reason, 256)
 	}
@@ -208,7 +208,7 @@ type RequestRun struct {
 }
 
 func (*RequestRun) kind() Kind { return KindRequestRun }
-func (c *RequestRun) about() (string, string) {
+func (c *RequestRun) auditSummary() (string, string) {
 	if c.External {
 		return c.Task, "from outside"
 	}
@@ -293,7 +293,7 @@ type RequestRunAt struct {
 }
 
 func (*RequestRunAt) kind() Kind { return KindRequestRunAt }
-func (c *RequestRunAt) about() (string, string) {
+func (c *RequestRunAt) auditSummary() (string, string) {
 	return c.Task, clip(fmt.Sprintf("by hand, on node %s", c.Only.Node), 256)
 }
 

@@ -84,7 +84,7 @@ type PutWritingTask struct {
 }
 
 func (*PutWritingTask) kind() Kind { return KindPutWritingTask }
-func (c *PutWritingTask) about() (string, string) {
+func (c *PutWritingTask) auditSummary() (string, string) {
 	return c.Task.Name, clip(c.Task.Work()+", "+c.Task.When()+", writes "+strings.Join(c.Writes, ", "), 256)
 }
 
@@ -137,7 +137,7 @@ type PublishRun struct {
 }
 
 func (*PublishRun) kind() Kind { return KindPublishRun }
-func (c *PublishRun) about() (string, string) {
+func (c *PublishRun) auditSummary() (string, string) {
 	files := 0
 	for _, f := range c.Files {
 		files += f.Files

@@ -19,7 +19,7 @@ type CreateToken struct {
 }
 
 func (*CreateToken) kind() Kind { return KindCreateToken }
-func (c *CreateToken) about() (string, string) {
+func (c *CreateToken) auditSummary() (string, string) {
 	return c.ID, fmt.Sprintf("name %s, role %s", c.Name, c.Role)
 }
 
@@ -52,8 +52,8 @@ func (c *CreateToken) apply(t *tx) *Error {
 // RevokeToken revokes an API token immediately.
 type RevokeToken struct{ ID string }
 
-func (*RevokeToken) kind() Kind                { return KindRevokeToken }
-func (c *RevokeToken) about() (string, string) { return c.ID, "" }
+func (*RevokeToken) kind() Kind                       { return KindRevokeToken }
+func (c *RevokeToken) auditSummary() (string, string) { return c.ID, "" }
 
 func (c *RevokeToken) apply(t *tx) *Error {
 	old := get[*Token](t.txn, tableTokens, c.ID)
@@ -106,7 +106,7 @@ func (c *IssueToken) level() uint32 {
 
 func (*IssueToken) kind() Kind { return KindIssueToken }
 
-func (c *IssueToken) about() (string, string) {
+func (c *IssueToken) auditSummary() (string, string) {
 	if c.Replaces != "" {
 		return c.ID, fmt.Sprintf("replaces %s within %s", c.Replaces, shortDuration(c.Overlap))
 	}
@@ -144,10 +144,10 @@ func (c *IssueToken) apply(t *tx) *Error {
 	if old != nil {
 		row.Name, row.Role, row.Documents, row.Tags, row.Tasks = old.Name, old.Role, old.Documents, old.Tags, old.Tasks
 	}
-	if err := t.checkGrant(row); err != nil {
+	if err := t.checkTokenScope(row); err != nil {
 		return err
 	}
-	if err := t.roomForToken(); err != nil {
+	if err := t.makeRoomForToken(); err != nil {
 		return err
 	}
 	t.put(tableTokens, row)
@@ -183,7 +183,7 @@ func (c *IssueToken) replaced(t *tx) (*Token, *Error) {
 
 func (t *Token) usable(now Stamp) bool { return t.Revoked == 0 && (t.Expires == 0 || now < t.Expires) }
 
-func (t *tx) checkGrant(k *Token) *Error {
+func (t *tx) checkTokenScope(k *Token) *Error {
 	if err := checkName("token name", k.Name); err != nil {
 		return err
 	}
@@ -209,8 +209,8 @@ func (t *tx) checkGrant(k *Token) *Error {
 	return nil
 }
 
-// roomForToken makes room in a full table by deleting the token that expired or was revoked first.
-func (t *tx) roomForToken() *Error {
+// makeRoomForToken makes room in a full table by deleting the token that expired or was revoked first.
+func (t *tx) makeRoomForToken() *Error {
 	if count(t.txn, tableTokens) < MaxTokens {
 		return nil
 	}
@@ -250,7 +250,7 @@ type Use struct {
 
 func (*NoteUses) kind() Kind { return KindNoteUses }
 
-func (c *NoteUses) about() (string, string) { return string(c.Node), "" }
+func (c *NoteUses) auditSummary() (string, string) { return string(c.Node), "" }
 
 // Sender implements NodeCommand.
 func (c *NoteUses) Sender() string { return string(c.Node) }
@@ -280,7 +280,7 @@ type SignOut struct{ ID string }
 
 func (*SignOut) kind() Kind { return KindSignOut }
 
-func (c *SignOut) about() (string, string) { return c.ID, "" }
+func (c *SignOut) auditSummary() (string, string) { return c.ID, "" }
 
 func (c *SignOut) apply(t *tx) *Error {
 	old := get[*Token](t.txn, tableTokens, c.ID)

@@ -15,8 +15,8 @@ type Acknowledge struct {
 	Note    string
 }
 
-func (*Acknowledge) kind() Kind                { return KindAcknowledge }
-func (c *Acknowledge) about() (string, string) { return c.Warning, clip(c.Note, maxWarningNote) }
+func (*Acknowledge) kind() Kind                       { return KindAcknowledge }
+func (c *Acknowledge) auditSummary() (string, string) { return c.Warning, clip(c.Note, maxWarningNote) }
 
 func (c *Acknowledge) apply(t *tx) *Error {
 	switch {
@@ -25,42 +25,42 @@ func (c *Acknowledge) apply(t *tx) *Error {
 	case len(c.Note) > maxWarningNote || !utf8.ValidString(c.Note):
 		return refuse(CodeInvalid, "a note is UTF-8 of at most %d bytes", maxWarningNote)
 	}
-	old := get[*Acknowledgement](t.txn, tableSeen, c.Warning)
+	old := get[*Acknowledgement](t.txn, tableAcknowledgements, c.Warning)
 	var m Meta
 	if old != nil {
 		m = old.Meta
-	} else if count(t.txn, tableSeen) >= maxAcknowledgements {
+	} else if count(t.txn, tableAcknowledgements) >= maxAcknowledgements {
 		t.forgetOldestAcknowledgement()
 	}
-	t.put(tableSeen, &Acknowledgement{Meta: t.changed(m), Warning: c.Warning, By: t.actor.String(), At: t.now, Note: c.Note})
+	t.put(tableAcknowledgements, &Acknowledgement{Meta: t.changed(m), Warning: c.Warning, By: t.actor.String(), At: t.now, Note: c.Note})
 	return nil
 }
 
 func (t *tx) forgetOldestAcknowledgement() {
 	var oldest *Acknowledgement
-	for a := range each[*Acknowledgement](t.txn, tableSeen) {
+	for a := range each[*Acknowledgement](t.txn, tableAcknowledgements) {
 		if oldest == nil || a.Modified < oldest.Modified {
 			oldest = a
 		}
 	}
-	t.del(tableSeen, oldest)
+	t.del(tableAcknowledgements, oldest)
 }
 
 // redateAcknowledgements caps the times of acknowledgements when the clock is set back. An acknowledgement dated in the future
 // would hide every recurrence until then.
 func (t *tx) redateAcknowledgements(to Stamp) {
-	for _, old := range all[*Acknowledgement](t.txn, tableSeen) {
+	for _, old := range all[*Acknowledgement](t.txn, tableAcknowledgements) {
 		if old.At > to {
 			row := *old
 			row.Modified, row.At = t.rev, to
-			t.put(tableSeen, &row)
+			t.put(tableAcknowledgements, &row)
 		}
 	}
 }
 
 // Acknowledged returns the acknowledgement of a warning that began at since, or nil if it has not been acknowledged since then.
 func (v View) Acknowledged(warning string, since Stamp) *Acknowledgement {
-	if a := get[*Acknowledgement](v.txn, tableSeen, warning); a != nil && a.At >= since {
+	if a := get[*Acknowledgement](v.txn, tableAcknowledgements, warning); a != nil && a.At >= since {
 		return a
 	}
 	return nil

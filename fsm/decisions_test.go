@@ -64,7 +64,7 @@ func decisions(level uint32) string {
 		{"patterns that a task writes", maxWrites}, {"libraries of a run", maxRunLibraries},
 		{"applications", MaxApplications}, {"hosts of an application", maxApplicationHosts}, {"headers of an application", maxApplicationFields},
 		{"bytes of a header", maxHeaderBytes}, {"bytes of a maintenance", maxNoticeBytes},
-		{"providers", MaxProviders}, {"users who signed out", MaxSignOuts}, {"sign-outs of a user", maxSignOuts}, {"who may come in", maxAllowed}, {"scopes", maxScopes}, {"servers of a directory", maxServers}, {"users", MaxUsers}, {"groups of a user", maxUserGroups},
+		{"providers", MaxProviders}, {"users who signed out", MaxSignOuts}, {"sign-outs of a user", maxSignOuts}, {"who may come in", maxAllowed}, {"scopes", maxScopes}, {"servers of a directory", maxLDAPServers}, {"users", MaxUsers}, {"groups of a user", maxUserGroups},
 		{"bytes of an issuer", maxIssuerBytes}, {"longest sign-in", LongestSignIn},
 		{"grants", MaxGrants}, {"who is granted something", maxGranted}, {"bytes of a grant", maxGrantBytes},
 		{"catalogue entries", MaxCatalogue}, {"bytes of a picture", MaxPictureBytes}, {"bytes of all pictures", maxPictures}, {"bytes of a title", maxTitleBytes}, {"bytes of a category", maxCategoryBytes}, {"bytes about a document", maxAboutBytes},

@@ -135,7 +135,7 @@ func (f *FSM) audit(t *tx, c Command, err *Error) {
 		return
 	}
 	row := &Audit{Revision: t.rev, At: t.now, Actor: t.actor.String(), Via: t.actor.Via, Action: c.kind().String()}
-	row.Target, row.Detail = c.about()
+	row.Target, row.Detail = c.auditSummary()
 	row.Target = clip(row.Target, MaxNameBytes)
 	if err != nil {
 		row.Code = err.Code

@@ -14,7 +14,7 @@ func (t *tx) trimHistory(task string) {
 	if keep := t.settingInt("scheduler.history"); *t.ended > keep { // otherwise no single task can be over the limit
 		ended := slices.DeleteFunc(occurrencesOf(t.txn, task), func(o *Occurrence) bool { return !o.State.Terminal() })
 		for i := range min(len(ended)-keep, maxTrim) { // oldest first
-			t.forget(ended[i])
+			t.evictOccurrence(ended[i])
 		}
 	}
 	over := *t.ended - t.settingInt("scheduler.history_total")
@@ -33,13 +33,13 @@ func (t *tx) trimHistory(task string) {
 		if i >= over && o.Ended >= old {
 			break
 		}
-		t.forget(o)
+		t.evictOccurrence(o)
 	}
 }
 
-// forget evicts an occurrence to the archive files. It keeps one that belongs to a spread run still in progress, because the run's
+// evictOccurrence evicts an occurrence to the archive files. It keeps one that belongs to a spread run still in progress, because the run's
 // outcome depends on all of its occurrences.
-func (t *tx) forget(o *Occurrence) {
+func (t *tx) evictOccurrence(o *Occurrence) {
 	if o.Of != 0 && slices.ContainsFunc(openOf(t.txn, o.Task), func(other *Occurrence) bool { return other.Of == o.Of }) {
 		return
 	}

@@ -10,7 +10,7 @@ import (
 // For each change of a decision, send the command before toLevel, where the result must be that of level 9, and again
 // after it.
 func TestLevel10(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-10"))
+	r := newRecorder(t, filepath.Join("testdata", "level-10"))
 	r.next = 1 << 36 // beyond the command IDs of level 9
 	r.restore("../level-9/end.snapshot.gz")
 	r.now = r.f.View().At()

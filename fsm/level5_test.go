@@ -14,7 +14,7 @@ import (
 
 // TestLevel5 regenerates the log of feature level 5, to check that commands are still encoded the same way.
 func TestLevel5(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-5"))
+	r := newRecorder(t, filepath.Join("testdata", "level-5"))
 	r.beforeTheCluster()
 	r.levels()
 	r.nodes()
@@ -65,7 +65,7 @@ func firstCommand(now Stamp) *InitCluster {
 	}
 }
 
-func (r *trail) beforeTheCluster() {
+func (r *recorder) beforeTheCluster() {
 	r.no(&RenameCluster{Name: "x"}, &RaiseFeatureLevel{To: 2}, &PutAuthority{Phase: CATrust})
 	for _, change := range []func(*Node){
 		func(n *Node) { n.ID = "short" }, func(n *Node) { n.Name = "N 1" }, func(n *Node) { n.Class = "other" },
@@ -82,7 +82,7 @@ func (r *trail) beforeTheCluster() {
 }
 
 // levels raises the feature level from 1 to 5, which changes what the audit log records.
-func (r *trail) levels() {
+func (r *recorder) levels() {
 	r.ok(
 		&RenameCluster{Name: "prod"}, &SetSetting{Key: "door.show_node", Value: "true"},
 		&CreateToken{ID: "old1", Name: "old", Hash: make([]byte, 32), Role: RoleOperator}, &PutSecret{Name: "cookie", KeyID: 1, Sealed: []byte("c")},
@@ -109,7 +109,7 @@ func altered[T any](p *T, change func(*T)) *T {
 	return &v
 }
 
-func (r *trail) nodes() {
+func (r *recorder) nodes() {
 	admit := func(i int) *AdmitNode {
 		return &AdmitNode{TokenID: "join", Node: with(node(i), func(n *Node) { n.FeatureLevel = 5 }), Wraps: []KeyWrap{{1, Wrap{nodeID(i), []byte("w")}}}}
 	}
@@ -160,7 +160,7 @@ func (r *trail) nodes() {
 }
 
 // settings sets each setting to an invalid value and to its default.
-func (r *trail) settings() {
+func (r *recorder) settings() {
 	var defaults []Pair
 	for _, s := range settingsAt(5) {
 		r.no(&SetSetting{Key: s.Key, Value: "\x01"})
@@ -186,7 +186,7 @@ func (r *trail) settings() {
 	r.ok(&SealSetting{Key: "user.jwt_secret", KeyID: 1, Sealed: []byte("x")}, &ImportSettings{Pairs: defaults}, &ImportSettings{Pairs: []Pair{{"log.level", "info"}}, Reset: true}, &UnsetSetting{Key: "user.jwt_secret"})
 }
 
-func (r *trail) tokens() {
+func (r *recorder) tokens() {
 	now, hash := StampOf(r.now), make([]byte, 32)
 	r.ok(&CreateToken{ID: "view", Name: "view", Hash: hash, Role: RoleViewer, Expires: now.Add(time.Hour)})
 	r.no(
@@ -210,7 +210,7 @@ func (r *trail) tokens() {
 	r.ok(&RevokeToken{ID: "view"}, &RevokeToken{ID: "view"}, &NoteUses{Node: nodeID(1), Uses: []Use{{"last", now, "192.0.2.7"}, {"none", now, ""}, {"last", now - 1, ""}}})
 }
 
-func (r *trail) secrets() {
+func (r *recorder) secrets() {
 	r.ok(&PutDataKey{KeyID: 2, Wraps: []Wrap{{nodeID(2), []byte("b")}, {nodeID(1), []byte("a")}}}, &PutDataKey{KeyID: 2, Wraps: []Wrap{{nodeID(2), []byte("c")}}}, &PutSecret{Name: "x", KeyID: 2, Sealed: []byte("x")})
 	r.no(
 		&PutDataKey{KeyID: 3}, &PutDataKey{KeyID: 3, Wraps: []Wrap{{Node: nodeID(9)}}}, &PutSecret{}, &PutSecret{Name: "x", KeyID: 9, Sealed: []byte("x")}, &PutSecret{Name: "x", KeyID: 2, Sealed: []byte("x"), If: 1},
@@ -225,7 +225,7 @@ func (r *trail) secrets() {
 	)
 }
 
-func (r *trail) authority() {
+func (r *recorder) authority() {
 	r.ok(&ReplaceCA{})
 	at := Match(r.f.View().Authority().Modified)
 	r.no(
@@ -241,7 +241,7 @@ func (r *trail) authority() {
 	r.no(&ReportCredential{ID: nodeID(9)}, &ReportCredential{ID: nodeID(1)}, &ReportCredential{ID: nodeID(1), Issuer: sum, Trusts: [][]byte{nil}})
 }
 
-func (r *trail) rules() {
+func (r *recorder) rules() {
 	rule := Rule{Name: "gpu", Resource: "App_*", Condition: `node.name = "n1"`, Priority: 3, Comment: "c"}
 	run := with(rule, func(r *Rule) { r.Name, r.Action = "run", RuleRun })
 	at := r.ok(&PutRule{Rule: rule}).Revision
@@ -256,7 +256,7 @@ func (r *trail) rules() {
 	r.ok(&RemoveRule{Name: "run"})
 }
 
-func (r *trail) tasks() {
+func (r *recorder) tasks() {
 	plain := Task{Name: "plain", Document: "sales", Cron: "0 2 * * *", Zone: "Europe/Vienna", Attempts: 3, Timeout: time.Minute, CatchUp: time.Hour}
 	call := Task{
 		Name: "call", Action: ActionHTTP, Call: Call{Method: "POST", URL: "https://example.com/", Header: []Pair{{"Authorization", "Bearer ${secret:hook}"}}, Body: "b", Status: []int{200}},
@@ -287,7 +287,7 @@ func (r *trail) tasks() {
 	r.ok(&PauseTask{Name: "plain"}, &RequestRun{Task: "plain"}, &RemoveTask{Name: "plain"}, &RemoveTask{Name: "program"})
 }
 
-func (r *trail) triggers() {
+func (r *recorder) triggers() {
 	bad := func(g ...Trigger) *PutTask {
 		return &PutTask{Task: with(task("t"), func(t *Task) { t.Triggers = g })}
 	}
@@ -302,7 +302,7 @@ func (r *trail) triggers() {
 }
 
 // runs exercises the life cycle of occurrences.
-func (r *trail) runs() {
+func (r *recorder) runs() {
 	r.ok(&PutTask{Task: with(task("run"), func(t *Task) { t.Every, t.Attempts = time.Second, 2 })})
 	r.after(10 * time.Second)
 	due := func(ago time.Duration) OccurrenceID { return OccurrenceID{"run", StampOf(r.now.Add(-ago))} }
@@ -348,7 +348,7 @@ func (r *trail) runs() {
 }
 
 // chains exercises dependent tasks and spread tasks.
-func (r *trail) chains() {
+func (r *recorder) chains() {
 	r.ok(&SetSetting{Key: "scheduler.history", Value: "1000"}, &PutTask{Task: with(task("a", "external", "continuous 1m"), func(t *Task) { t.Spread = SpreadInTurn })})
 	values := func(p ...Pair) *RequestRun { return &RequestRun{Task: "a", External: true, Values: p} }
 	r.no(
@@ -395,7 +395,7 @@ func license(until Stamp, terms ...Term) *ApplyLicense {
 	return &ApplyLicense{Text: "synthetic", Serial: "1234", Terms: terms, Until: until, KeyID: 1, Sealed: []byte("s")}
 }
 
-func (r *trail) licenses() {
+func (r *recorder) licenses() {
 	r.no(&AssignSeat{Kind: SeatNamed, User: "ann"}, &ReportTwin{License: 1}, &ApplyLicense{}, &ApplyLicense{Terms: []Term{{Kind: SeatNamed}}})
 	r.no(
 		&ApplyLicense{Text: "t"}, license(0, Term{Kind: "chair"}), license(0, Term{Kind: SeatNamed, Count: -1}), license(0, Term{Kind: SeatNamed, From: 2, Until: 1}),
@@ -410,7 +410,7 @@ func (r *trail) licenses() {
 	r.ok(&ApplyLicense{})
 }
 
-func (r *trail) seats() {
+func (r *recorder) seats() {
 	r.ok(license(0, Term{Kind: SeatNamed, Count: 2}, Term{Kind: SeatDocument, Count: 1}, Term{Kind: SeatSession, Count: 2}, Term{Kind: SeatUsage, Count: 2}, Term{Kind: CountNodes, Count: 9}))
 	r.ok(take(1, "ann", "sales"), take(1, "ann", "sales"), take(2, "ann", "stock"), take(3, "ben", "sales"), take(4, "cat", "sales"), take(5, "cat", "stock"), take(6, "dan", ""), take(7, "eve", ""), take(10, "", ""))
 	r.no(
@@ -444,7 +444,7 @@ func (r *trail) seats() {
 }
 
 // noSeats records the messages for users who get no seat.
-func (r *trail) noSeats() {
+func (r *recorder) noSeats() {
 	now := StampOf(r.now)
 	r.ok(&ApplyLicense{}, &SetSetting{Key: "license.required", Value: "true"})
 	r.no(take(30, "", ""), &RenewPass{Session: sessionID(24), Node: nodeID(1)})
@@ -465,7 +465,7 @@ func (r *trail) noSeats() {
 	}
 }
 
-func (r *trail) twins() {
+func (r *recorder) twins() {
 	r.ok(license(0, Term{Kind: SeatSession, Count: 99}))
 	number := r.f.View().License().Number
 	now := r.f.View().now
@@ -479,7 +479,7 @@ func (r *trail) twins() {
 
 // full returns the snapshot of a cluster that is at all its limits and has been recovered once after losing its quorum.
 func full(t *testing.T) []byte {
-	r := newTrail(t, "")
+	r := newRecorder(t, "")
 	first := firstCommand(StampOf(r.now))
 	first.Node.FeatureLevel = 5
 	first.JoinToken.Uses = 2 * MaxNodes
@@ -514,7 +514,7 @@ func full(t *testing.T) []byte {
 }
 
 // limits exceeds each limit by one, and then sends the commands that make room.
-func (r *trail) limits() {
+func (r *recorder) limits() {
 	later, hash := StampOf(r.now.Add(time.Hour)), make([]byte, 32)
 	late := r.item(&RenameCluster{Name: "late"})
 	late.Known = 1

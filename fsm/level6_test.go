@@ -10,7 +10,7 @@ import (
 
 // TestLevel6 continues from the end of the log of level 5.
 func TestLevel6(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-6"))
+	r := newRecorder(t, filepath.Join("testdata", "level-6"))
 	r.next = 1 << 32 // beyond the commands of level 5
 	r.restore("../level-5/end.snapshot.gz")
 	r.now = r.f.View().At()
@@ -28,7 +28,7 @@ func TestLevel6(t *testing.T) {
 }
 
 // clock sets the state's time forward and back.
-func (r *trail) clock() {
+func (r *recorder) clock() {
 	r.no(&SetClock{To: 1})
 	r.no(&SetClock{To: StampOf(r.now)})
 	begin := r.now
@@ -42,13 +42,13 @@ func (r *trail) clock() {
 }
 
 // warnings acknowledges a warning twice, and sends invalid acknowledgements.
-func (r *trail) warnings() {
+func (r *recorder) warnings() {
 	r.ok(&Acknowledge{Warning: "task_failed/load"}, &Acknowledge{Warning: "task_failed/load", Note: "the source was down"})
 	r.no(&Acknowledge{}, &Acknowledge{Warning: long}, &Acknowledge{Warning: "w", Note: long}, &Acknowledge{Warning: "\xff"})
 }
 
 // names exercises free-form task names.
-func (r *trail) names() {
+func (r *recorder) names() {
 	task := Task{Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}
 	named := func(name string) *PutTask { return &PutTask{Task: with(task, func(t *Task) { t.Name = name })} }
 	r.ok(named("Sales Reload"), named("job_test"), named("Müller"), named("a/b @ 7"), &RequestRun{Task: "Sales Reload"})
@@ -56,7 +56,7 @@ func (r *trail) names() {
 }
 
 // keys repeats a command with an Idempotency-Key.
-func (r *trail) keys() {
+func (r *recorder) keys() {
 	it := r.item(&RenameCluster{Name: "keyed"})
 	it.Known |= WithKey
 	entry, err := EncodeEntry(Entry{Now: StampOf(r.now), Items: []Item{it, it}})
@@ -67,14 +67,14 @@ func (r *trail) keys() {
 }
 
 // passes takes seats and usage passes that license tokens pay for.
-func (r *trail) passes() {
+func (r *recorder) passes() {
 	r.ok(license(0, Term{Kind: CountTokens, Count: 1000}), &SetSetting{Key: "license.assign", Value: "named"}, take(101, "kim", ""))
 	r.ok(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(101)}}, &ReleaseSeat{Kind: SeatNamed, User: "kim"}, &SetSetting{Key: "license.assign", Value: "none"})
 	r.ok(take(102, "lee", ""), take(103, "lee", ""), &LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(102)}, Unused: true})
 }
 
 // spellings merges seats whose user and document names now normalize to the same name.
-func (r *trail) spellings() {
+func (r *recorder) spellings() {
 	counts := []Term{{Kind: SeatNamed, Count: 9}, {Kind: SeatDocument, Count: 9}, {Kind: SeatSession, Count: 9}, {Kind: SeatUsage, Count: 9}}
 	r.ok(license(0, counts...), &SetSetting{Key: "license.assign", Value: "none"}, take(110, "Zoe", "Sales"), take(111, "zoe", "sales"), &LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(110)}})
 	r.ok(&SetSetting{Key: "license.assign", Value: "both"}, take(112, "Zoe", ""), take(113, "zoe", ""), &AssignSeat{Kind: SeatDocument, User: "zoe", Document: "Sales"}, &AssignSeat{Kind: SeatDocument, User: "zoe", Document: "sales"})
@@ -83,7 +83,7 @@ func (r *trail) spellings() {
 }
 
 // toLevel upgrades all nodes and raises the cluster's feature level.
-func (r *trail) toLevel(level uint32) {
+func (r *recorder) toLevel(level uint32) {
 	r.no(&RaiseFeatureLevel{To: level})
 	by := r.actor
 	for _, n := range r.f.View().Nodes() {
@@ -99,7 +99,7 @@ func (r *trail) toLevel(level uint32) {
 
 // laterSettings tries each setting that a level added or changed. Until the cluster reaches that level, the results
 // must be those of the level before.
-func (r *trail) laterSettings(level uint32) {
+func (r *recorder) laterSettings(level uint32) {
 	for _, s := range laterSpecs[level] {
 		r.no(&SetSetting{Key: s.Key, Value: "\x01"})
 		if s.Type != TypeSecret {

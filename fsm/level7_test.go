@@ -10,7 +10,7 @@ import (
 
 // TestLevel7 continues from the end of the log of level 6.
 func TestLevel7(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-7"))
+	r := newRecorder(t, filepath.Join("testdata", "level-7"))
 	r.next = 1 << 33 // beyond the commands of level 6
 	r.restore("../level-6/end.snapshot.gz")
 	r.now = r.f.View().At()
@@ -28,7 +28,7 @@ func TestLevel7(t *testing.T) {
 
 func diskID(b byte) []byte { return []byte(strings.Repeat(string(rune(b)), 16)) }
 
-func (r *trail) libraries() {
+func (r *recorder) libraries() {
 	r.ok(
 		&PutLibrary{Name: "documents", Copies: 2, Least: 1, Quota: 1 << 20, Ignore: []string{"*.pgo"}},
 		&PutLibrary{Name: "static", Copies: 1, Least: 1, Nodes: []string{"fast"}},
@@ -57,20 +57,20 @@ func put(path string, size int64) FileChange {
 }
 
 // publication stages changes on node 1 and returns the command that publishes them.
-func (r *trail) publication(id byte, changes ...FileChange) *PublishFiles {
+func (r *recorder) publication(id byte, changes ...FileChange) *PublishFiles {
 	l := r.f.View().Library("documents").ID()
 	r.ok(&StageFiles{Node: nodeID(1), Publication: PublicationID{id}, Library: l, Changes: changes})
 	return &PublishFiles{Library: "documents", Publication: Publication{ID: PublicationID{id}, Files: len(changes), Disks: r.disks(l)}}
 }
 
-func (r *trail) disks(library uint64) (out []uint64) {
+func (r *recorder) disks(library uint64) (out []uint64) {
 	for _, c := range r.f.View().Carriers(library) {
 		out = append(out, c.Number)
 	}
 	return out
 }
 
-func (r *trail) publications() {
+func (r *recorder) publications() {
 	l := r.f.View().Library("documents").ID()
 	deleted := func(path string) FileChange { return FileChange{Path: path, Deleted: true} }
 	r.ok(r.publication(1, put("a/b.csv", 10), put("c.csv", 11)))
@@ -112,7 +112,7 @@ func with2(c *PublishFiles, change func(*PublishFiles)) *PublishFiles {
 	return &out
 }
 
-func (r *trail) cleaning() {
+func (r *recorder) cleaning() {
 	r.no(&CleanFiles{Library: "none"})
 	r.ok(r.publication(30, FileChange{Path: "C.csv", Deleted: true}))
 	r.now = r.now.Add(time.Hour)
@@ -129,7 +129,7 @@ func (r *trail) cleaning() {
 }
 
 // restored republishes versions that a node has but a recovered state lacks.
-func (r *trail) restored() {
+func (r *recorder) restored() {
 	r.ok(&ReportCarrier{Node: nodeID(1), Library: r.f.View().Library("documents").ID(), Disk: diskID('5'), Folder: "/srv/usher/documents"})
 	last := r.f.View().Revision()
 	if _, err := r.f.RecoverAlone(nodeID(1), StampOf(r.now), Actor{}); err != nil {

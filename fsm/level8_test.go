@@ -7,7 +7,7 @@ import (
 
 // TestLevel8 continues from the end of the log of level 7.
 func TestLevel8(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-8"))
+	r := newRecorder(t, filepath.Join("testdata", "level-8"))
 	r.next = 1 << 34 // beyond the commands of level 7
 	r.restore("../level-7/end.snapshot.gz")
 	r.now = r.f.View().At()
@@ -21,7 +21,7 @@ func TestLevel8(t *testing.T) {
 	r.compare()
 }
 
-func (r *trail) applications() {
+func (r *recorder) applications() {
 	grafana := Application{Name: "grafana", Hosts: []string{"Grafana.example", "*.grafana.example"}, Engines: []string{"grafana*"}}
 	put := func(change func(*Application)) *PutApplication {
 		return &PutApplication{Application: with(grafana, change)}

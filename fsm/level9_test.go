@@ -12,7 +12,7 @@ import (
 
 // TestLevel9 continues from the end of the log of level 8.
 func TestLevel9(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-9"))
+	r := newRecorder(t, filepath.Join("testdata", "level-9"))
 	r.next = 1 << 35 // beyond the commands of level 8
 	r.restore("../level-8/end.snapshot.gz")
 	r.now = r.f.View().At()
@@ -29,7 +29,7 @@ func TestLevel9(t *testing.T) {
 	r.compare()
 }
 
-func (r *trail) signIns() {
+func (r *recorder) signIns() {
 	corp := Provider{Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"group:b", "group:a", "group:b"}}
 	put := func(change func(*Provider)) *PutProvider { return &PutProvider{Provider: with(corp, change)} }
 	key := r.f.View().DataKeys()[0].ID
@@ -98,7 +98,7 @@ func (r *trail) signIns() {
 	)
 }
 
-func (r *trail) userTokens() {
+func (r *recorder) userTokens() {
 	token := UserToken{Hash: make([]byte, 32), User: "night", Groups: []string{"b", "a", "b"}, Application: DefaultApplication, Expires: StampOf(r.now.Add(24 * time.Hour))}
 	create := func(id string, change func(*UserToken)) *CreateUserToken {
 		k := with(token, change)
@@ -123,7 +123,7 @@ func (r *trail) userTokens() {
 	}
 }
 
-func (r *trail) grants() {
+func (r *recorder) grants() {
 	put := func(name, application, document, path string, to ...string) *PutGrant {
 		return &PutGrant{Grant: Grant{Name: name, Application: application, Document: document, Path: path, To: to}}
 	}
@@ -145,7 +145,7 @@ func (r *trail) grants() {
 	r.ok(&RemoveGrant{Name: "all"}, &RemoveApplication{Name: "wiki"}, &RemoveGrant{Name: "finance"})
 }
 
-func (r *trail) silences() {
+func (r *recorder) silences() {
 	in := func(d time.Duration) Stamp { return StampOf(r.now.Add(d)) }
 	r.ok(
 		&SilenceWarning{Warning: "node_failed/n1"}, &SilenceWarning{Warning: "node_failed/n1", Until: in(24 * time.Hour), Reason: "it moves"},
@@ -159,7 +159,7 @@ func (r *trail) silences() {
 }
 
 // engines drains and weights individual engines, runs tasks on chosen nodes, and reads a log.
-func (r *trail) engines() {
+func (r *recorder) engines() {
 	nodes := slices.DeleteFunc(r.f.View().Nodes(), func(n *Node) bool { return len(n.Engines) == 0 })
 	n := nodes[len(nodes)-1]
 	id := peer.MakeEngineID(n.ID, n.Engines[0])
@@ -190,7 +190,7 @@ func (r *trail) engines() {
 }
 
 // seatGroups gives seats to members of groups, and takes them back.
-func (r *trail) seatGroups() {
+func (r *recorder) seatGroups() {
 	taken := r.f.View().SeatCount(StampOf(r.now)).Named
 	r.ok(
 		&ApplyLicense{Text: "two seats", Terms: []Term{{Kind: SeatNamed, Count: taken + 2}}, KeyID: r.f.View().DataKeys()[0].ID, Sealed: []byte("s")},
@@ -203,7 +203,7 @@ func (r *trail) seatGroups() {
 }
 
 // catalogue exercises catalogue entries and their images.
-func (r *trail) catalogue() {
+func (r *recorder) catalogue() {
 	png := append([]byte("\x89PNG\r\n\x1a\n"), 1, 2, 3)
 	put := func(e CatalogueEntry) *PutCatalogueEntry { return &PutCatalogueEntry{Entry: e} }
 	r.ok(

@@ -30,8 +30,8 @@ import (
 // The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
 // new kinds of commands and changed decisions to TestLevel10.
 
-// trail is a state that records its entries and results in the format of log.golden.
-type trail struct {
+// recorder is a state that records its entries and results in the format of log.golden.
+type recorder struct {
 	*replica
 	dir   string
 	actor Actor
@@ -40,12 +40,12 @@ type trail struct {
 	files map[string][]byte
 }
 
-func newTrail(t *testing.T, dir string) *trail {
-	return &trail{replica: newReplica(t), dir: dir, actor: Actor{Kind: ActorToken, ID: "admin"}, files: map[string][]byte{}}
+func newRecorder(t *testing.T, dir string) *recorder {
+	return &recorder{replica: newReplica(t), dir: dir, actor: Actor{Kind: ActorToken, ID: "admin"}, files: map[string][]byte{}}
 }
 
 // enter applies an entry and records the results.
-func (r *trail) enter(entry []byte) []Result {
+func (r *recorder) enter(entry []byte) []Result {
 	r.t.Helper()
 	results, err := r.f.Apply(entry)
 	if err != nil {
@@ -74,7 +74,7 @@ func (r *trail) enter(entry []byte) []Result {
 }
 
 // try applies one command in its own entry.
-func (r *trail) try(c Command) Result {
+func (r *recorder) try(c Command) Result {
 	r.t.Helper()
 	it := r.item(c)
 	it.Actor = r.actor
@@ -86,7 +86,7 @@ func (r *trail) try(c Command) Result {
 	return r.enter(entry)[0]
 }
 
-func (r *trail) ok(commands ...Command) Result {
+func (r *recorder) ok(commands ...Command) Result {
 	r.t.Helper()
 	var last Result
 	for _, c := range commands {
@@ -97,7 +97,7 @@ func (r *trail) ok(commands ...Command) Result {
 	return last
 }
 
-func (r *trail) no(commands ...Command) {
+func (r *recorder) no(commands ...Command) {
 	r.t.Helper()
 	for _, c := range commands {
 		if res := r.try(c); res.Code == "" {
@@ -107,7 +107,7 @@ func (r *trail) no(commands ...Command) {
 }
 
 // restore continues with the state of a snapshot.
-func (r *trail) restore(file string) {
+func (r *recorder) restore(file string) {
 	r.t.Helper()
 	b, ok := r.files[file]
 	if !ok {
@@ -122,7 +122,7 @@ func (r *trail) restore(file string) {
 }
 
 // snapshot saves the current state in r.files.
-func (r *trail) snapshot(file string) {
+func (r *recorder) snapshot(file string) {
 	r.t.Helper()
 	s, err := r.f.Snapshot()
 	if err != nil {
@@ -137,7 +137,7 @@ func (r *trail) snapshot(file string) {
 }
 
 // replay executes the steps of a log.
-func (r *trail) replay(log string) {
+func (r *recorder) replay(log string) {
 	r.t.Helper()
 	for line := range strings.Lines(log) {
 		line = strings.TrimSuffix(line, "\n")
@@ -156,7 +156,7 @@ func (r *trail) replay(log string) {
 }
 
 // compare checks the recorded results and snapshots against the golden files.
-func (r *trail) compare() {
+func (r *recorder) compare() {
 	r.t.Helper()
 	golden, path := r.golden(), filepath.Join(r.dir, "log.golden")
 	want, got := bufio.NewScanner(strings.NewReader(golden)), bufio.NewScanner(strings.NewReader(r.said.String()))
@@ -185,7 +185,7 @@ func (r *trail) compare() {
 	}
 }
 
-func (r *trail) golden() string {
+func (r *recorder) golden() string {
 	b, err := os.ReadFile(filepath.Join(r.dir, "log.golden"))
 	if errors.Is(err, fs.ErrNotExist) {
 		r.t.Fatalf("%v: a new feature level needs a log, written with -update by a test of its own: see the top of level_test.go", err)
@@ -197,7 +197,7 @@ func (r *trail) golden() string {
 }
 
 // keep writes the log and its snapshots.
-func (r *trail) keep() {
+func (r *recorder) keep() {
 	if r.t.Failed() {
 		return
 	}
@@ -240,7 +240,7 @@ func TestReleasedLogs(t *testing.T) {
 		t.Fatalf("no logs: %v", err)
 	}
 	for _, dir := range dirs {
-		r := newTrail(t, filepath.Dir(dir))
+		r := newRecorder(t, filepath.Dir(dir))
 		r.replay(r.golden())
 		r.compare()
 	}
@@ -250,7 +250,7 @@ func TestReleasedLogs(t *testing.T) {
 func TestReleasedLogsHaveEveryKind(t *testing.T) {
 	seen := map[string]bool{}
 	for level := 5; level <= FeatureLevel; level++ { // the log of level 5 covers the earlier levels
-		r := &trail{replica: &replica{t: t}, dir: filepath.Join("testdata", fmt.Sprint("level-", level))}
+		r := &recorder{replica: &replica{t: t}, dir: filepath.Join("testdata", fmt.Sprint("level-", level))}
 		for line := range strings.Lines(r.golden()) {
 			if words := strings.Fields(line); len(words) > 2 && words[0] == "<" {
 				seen[fmt.Sprint(words[2], len(words) > 3)] = true

@@ -125,7 +125,7 @@ func PackWarnings(all []CarrierWarning) string {
 	}
 	out, room := warningsHeader, (maxProblemBytes-len(warningsHeader))/len(all)-1
 	for _, w := range all {
-		line := plain(w.Code + " " + w.Text)
+		line := printable(w.Code + " " + w.Text)
 		out += strings.ToValidUTF8(line[:min(len(line), room)], "") + "\n"
 	}
 	return out
@@ -257,14 +257,14 @@ func hasPrefix(key, begin []byte) bool {
 }
 
 // Carriers returns the replicas of a library, sorted by node ID.
-func (v View) Carriers(library uint64) []*Carrier { return carriersOf(v.txn, library) }
+func (v View) Carriers(library uint64) []*Carrier { return replicasOf(v.txn, library) }
 
 // Carrier returns the status of a node's replica of a library, or nil.
 func (v View) Carrier(library uint64, node peer.ID) *Carrier {
-	return get[*Carrier](v.txn, tableCarriers, carrierKey(library, node))
+	return get[*Carrier](v.txn, tableCarriers, replicaKey(library, node))
 }
 
-func carriersOf(txn *memdb.Txn, library uint64) []*Carrier {
+func replicasOf(txn *memdb.Txn, library uint64) []*Carrier {
 	return collect(scan[*Carrier](txn, tableCarriers, indexID+"_prefix", bigEndian(library)))
 }
 
@@ -288,7 +288,7 @@ func fileKey(library uint64, path string) []byte {
 	return append(bigEndian(library), FoldPath(path)...)
 }
 
-func carrierKey(library uint64, node peer.ID) []byte { return append(bigEndian(library), node...) }
+func replicaKey(library uint64, node peer.ID) []byte { return append(bigEndian(library), node...) }
 
 func stagedKey(id PublicationID, part int) []byte { return append(id[:], bigEndian(uint64(part))...) }
 
@@ -310,9 +310,9 @@ const (
 	pastDays   = 3
 )
 
-// kept returns the versions to retain, newest first: the current one, the two before it, and the last version from each of up to
+// retainedVersions returns the versions to retain, newest first: the current one, the two before it, and the last version from each of up to
 // three earlier days.
-func kept(all []Version) []Version {
+func retainedVersions(all []Version) []Version {
 	if len(all) <= 1+newestPast {
 		return all
 	}

@@ -18,7 +18,7 @@ func CheckPath(path string) error {
 
 func checkPath(path string) *Error {
 	bad := func(why string) *Error {
-		return refuse(CodeInvalid, "\"%s\" cannot be a file's path: %s", plain(clip(path, 128)), why)
+		return refuse(CodeInvalid, "\"%s\" cannot be a file's path: %s", printable(clip(path, 128)), why)
 	}
 	switch {
 	case path == "" || len(path) > MaxPathBytes:
@@ -43,9 +43,9 @@ func checkPath(path string) *Error {
 	return nil
 }
 
-// plain replaces control characters and invalid UTF-8 with "?". It is used instead of %q, whose output depends on the Go version's
+// printable replaces control characters and invalid UTF-8 with "?". It is used instead of %q, whose output depends on the Go version's
 // Unicode tables, because rejections are hashed.
-func plain(s string) string {
+func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {
 			return '?'

@@ -37,7 +37,7 @@ func TestKeptVersions(t *testing.T) {
 	}
 	all := []Version{at(9, 5), at(9, 4), at(9, 3), at(9, 2), at(8, 9), at(8, 8), at(6, 1), at(5, 3), at(5, 2), at(4, 1)}
 	want := []Version{at(9, 5), at(9, 4), at(9, 3), at(8, 9), at(6, 1), at(5, 3)}
-	if diff := cmp.Diff(want, kept(all)); diff != "" {
+	if diff := cmp.Diff(want, retainedVersions(all)); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/ushercluster/usher/fsm/internal/seatoracle"
 )
 
-// drawn generates the random history for a seed.
-func drawn(seed uint64) seatoracle.History {
-	d := drawing{Rand: rand.New(rand.NewPCG(seed, 0)), past: make(seatoracle.History, 0, 60)}
+// randomHistory generates the random history for a seed.
+func randomHistory(seed uint64) seatoracle.History {
+	d := generator{Rand: rand.New(rand.NewPCG(seed, 0)), past: make(seatoracle.History, 0, 60)}
 	d.add(d.license())
 	for range 19 + d.IntN(41) {
 		d.add(d.event())
@@ -17,18 +17,18 @@ func drawn(seed uint64) seatoracle.History {
 	return d.past
 }
 
-type drawing struct {
+type generator struct {
 	*rand.Rand
 	past seatoracle.History
 	now  time.Duration
 }
 
-func (d *drawing) add(e seatoracle.Event) { d.past = append(d.past, e) }
+func (d *generator) add(e seatoracle.Event) { d.past = append(d.past, e) }
 
-func pick[T any](d *drawing, of ...T) T { return of[d.IntN(len(of))] }
+func pick[T any](d *generator, of ...T) T { return of[d.IntN(len(of))] }
 
 // edge returns a time near a boundary of the seat rules, measured from an earlier event.
-func (d *drawing) edge() time.Duration {
+func (d *generator) edge() time.Duration {
 	const day = 24 * time.Hour
 	var from time.Duration
 	if n := len(d.past); n > 0 {
@@ -39,7 +39,7 @@ func (d *drawing) edge() time.Duration {
 }
 
 // step returns the time of the next event: either soon, or near a boundary.
-func (d *drawing) step() time.Duration {
+func (d *generator) step() time.Duration {
 	switch d.IntN(8) {
 	case 0, 1, 2:
 	case 3, 4:
@@ -53,7 +53,7 @@ func (d *drawing) step() time.Duration {
 	return d.now
 }
 
-func (d *drawing) license() seatoracle.Event {
+func (d *generator) license() seatoracle.Event {
 	e := seatoracle.Event{At: d.step(), Do: seatoracle.License}
 	if d.IntN(12) == 0 {
 		e.None = true
@@ -75,7 +75,7 @@ func (d *drawing) license() seatoracle.Event {
 	return e
 }
 
-func (d *drawing) event() seatoracle.Event {
+func (d *generator) event() seatoracle.Event {
 	e := seatoracle.Event{At: d.step(), Session: 1 + d.IntN(8), User: pick(d, "ann", "ben", "cat")}
 	switch n := d.IntN(100); {
 	case n < 45:

@@ -31,12 +31,12 @@ func TestSeatsAgreeWithTheOracle(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // all allocations are short-lived, and collection would otherwise take half the time
 	from, seen := newReplica(t).init(), map[string]int{}
 	for seed := *fromSeed; seed < *fromSeed+uint64(n); seed++ {
-		h := drawn(seed)
+		h := randomHistory(seed)
 		if difference(from, h, seen) == "" {
 			continue
 		}
-		h = smallest(from, h)
-		t.Fatalf("seed %d: %s\nall that it takes:\n%s", seed, difference(from, h, nil), told(h))
+		h = shrink(from, h)
+		t.Fatalf("seed %d: %s\nall that it takes:\n%s", seed, difference(from, h, nil), formatHistory(h))
 	}
 	for _, what := range []string{
 		"take named", "take document", "take session", "take usage", "take needs none", "take refused", "renew usage", "renew refused",
@@ -97,8 +97,8 @@ func (r *replica) stage() *stage {
 
 func (s *stage) view() View { return View{txn: s.txn, rev: s.f.rev, now: s.f.now} }
 
-// asks applies a command as an agent, so that it is not audited.
-func (s *stage) asks(c Command) Result {
+// applyAsAgent applies a command as an agent, so that it is not audited.
+func (s *stage) applyAsAgent(c Command) Result {
 	it := Item{Known: s.f.rev, Actor: Actor{Kind: ActorNode, ID: string(nodeID(1))}}
 	s.next++
 	binary.BigEndian.PutUint64(it.ID[:], s.next)
@@ -128,7 +128,7 @@ func (s *stage) answer(e seatoracle.Event) string {
 	case seatoracle.Setting:
 		return s.set(e)
 	}
-	if res := s.asks(c); res.Code != "" {
+	if res := s.applyAsAgent(c); res.Code != "" {
 		return seatoracle.Refused
 	}
 	if e.Do != seatoracle.Take {
@@ -146,7 +146,7 @@ func (s *stage) set(e seatoracle.Event) string {
 		{Key: "license.one_machine", Value: fmt.Sprint(e.OneMachine)},
 		{Key: "license.required", Value: fmt.Sprint(e.Required)},
 	} {
-		if res := s.asks(c); res.Code != "" {
+		if res := s.applyAsAgent(c); res.Code != "" {
 			return res.Message
 		}
 	}
@@ -167,12 +167,12 @@ func (s *stage) applied(e seatoracle.Event) string {
 	for _, term := range e.Terms {
 		c.Terms = append(c.Terms, Term{Kind: SeatKind(term.Kind), Count: term.Count, From: stamp(term.From), Until: stamp(term.Until)})
 	}
-	s.asks(c) // removing a nonexistent license is rejected, which is harmless
+	s.applyAsAgent(c) // removing a nonexistent license is rejected, which is harmless
 	return seatoracle.Done
 }
 
-// smallest shrinks a failing history by removing steps for as long as it still fails.
-func smallest(from *replica, h seatoracle.History) seatoracle.History {
+// shrink shrinks a failing history by removing steps for as long as it still fails.
+func shrink(from *replica, h seatoracle.History) seatoracle.History {
 	for again := true; again; {
 		again = false
 		for i := len(h) - 1; i >= 0; i-- {
@@ -184,7 +184,7 @@ func smallest(from *replica, h seatoracle.History) seatoracle.History {
 	return h
 }
 
-func told(h seatoracle.History) string {
+func formatHistory(h seatoracle.History) string {
 	var b strings.Builder
 	for i, e := range h {
 		fmt.Fprintf(&b, "%3d  %s\n", i+1, line(e))

@@ -69,8 +69,8 @@ func TestRefound(t *testing.T) {
 	r.must(&SealSetting{Key: "user.jwt_secret", KeyID: 1, Sealed: []byte("s")})
 	r.must(&ReplaceCA{})
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatSession, Count: 2})
-	r.sits(SeatNamed, 1, "ann", "")
-	r.sits(SeatSession, 2, "", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatSession, 2, "", "")
 	r.must(&LeaseSeats{Node: nodeID(1), Session: 1, For: time.Hour})
 	before := r.f.View().Revision()
 	first := &InitCluster{

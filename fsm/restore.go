@@ -44,7 +44,7 @@ func ReadCache(r io.Reader) (View, error) {
 func read(src io.Reader) (*FSM, error) {
 	in := &rowReader{
 		r: bufio.NewReaderSize(src, 64<<10), sum: sha256.New(),
-		dec: codec.NewDecoderBytes([]byte{0}, msgpack), known: shared{},
+		dec: codec.NewDecoderBytes([]byte{0}, msgpack), known: interner{},
 	}
 	head := in.bytes(len(snapshotMagic) + 1 + 8 + 8)
 	if in.err != nil || !bytes.HasPrefix(head, []byte(snapshotMagic)) {
@@ -127,7 +127,7 @@ type rowReader struct {
 	err   error
 	buf   []byte // reused by each read
 	dec   *codec.Decoder
-	known shared
+	known interner
 }
 
 func (r *rowReader) row(t *table) (any, error) {
@@ -138,7 +138,7 @@ func (r *rowReader) row(t *table) (any, error) {
 	if err := unpackWith(r.dec, b, row); err != nil {
 		return nil, err
 	}
-	r.known.share(row)
+	r.known.internRow(row)
 	return row, nil
 }
 
@@ -219,39 +219,39 @@ func (r *rowReader) memory() *resultMemory {
 	return m
 }
 
-// shared interns strings that occur in many rows.
-type shared map[string]string
+// interner interns strings that occur in many rows.
+type interner map[string]string
 
-// maxShared limits the number of interned strings. Further strings are not interned.
-const maxShared = 1 << 16
+// maxInterned limits the number of interned strings. Further strings are not interned.
+const maxInterned = 1 << 16
 
-// share interns the repetitive strings in rows of large tables.
-func (s shared) share(row any) {
+// internRow interns the repetitive strings in rows of large tables.
+func (s interner) internRow(row any) {
 	switch r := row.(type) {
 	case *Occurrence:
-		use(s, &r.Task, &r.Engine)
-		use(s, &r.State)
-		use(s, &r.Node)
+		intern(s, &r.Task, &r.Engine)
+		intern(s, &r.State)
+		intern(s, &r.Node)
 	case *Audit:
-		use(s, &r.Actor, &r.Action, &r.Target, &r.Detail, &r.From)
+		intern(s, &r.Actor, &r.Action, &r.Target, &r.Detail, &r.From)
 		for i := range r.Changes {
-			use(s, &r.Changes[i].Field, &r.Changes[i].Before, &r.Changes[i].After)
+			intern(s, &r.Changes[i].Field, &r.Changes[i].Before, &r.Changes[i].After)
 		}
-		use(s, &r.Via)
-		use(s, &r.Code)
+		intern(s, &r.Via)
+		intern(s, &r.Code)
 	case *Token:
-		use(s, &r.By)
-		use(s, &r.Role)
+		intern(s, &r.By)
+		intern(s, &r.Role)
 	}
 }
 
-func use[T string | OccurrenceState | peer.ID | Code | Role](s shared, texts ...*T) {
+func intern[T string | OccurrenceState | peer.ID | Code | Role](s interner, texts ...*T) {
 	for _, t := range texts {
 		if *t == "" {
 			continue
 		}
 		one, ok := s[string(*t)]
-		if !ok && len(s) < maxShared {
+		if !ok && len(s) < maxInterned {
 			one = string(*t)
 			s[one] = one
 		}

@@ -74,7 +74,7 @@ func TestRuleActions(t *testing.T) {
 		if got := LevelOf(put); got != c.level {
 			t.Errorf("%q needs level %d, want %d", c.action, got, c.level)
 		}
-		if _, got := put.about(); got != c.detail {
+		if _, got := put.auditSummary(); got != c.detail {
 			t.Errorf("the audit says %q, want %q", got, c.detail)
 		}
 	}

@@ -12,38 +12,38 @@ import (
 // Tables of the state. The order of tables() is the order in snapshots and in the
 // hash.
 const (
-	tableCluster     = "cluster"
-	tableSettings    = "settings"
-	tableNodes       = "nodes"
-	tableRemoved     = "removed"
-	tableJoinTokens  = "join_tokens"
-	tableTokens      = "tokens"
-	tableDataKeys    = "data_keys"
-	tableSecrets     = "secrets"
-	tableTasks       = "tasks"
-	tableOccurrences = "occurrences"
-	tableAudit       = "audit"
-	tableRules       = "rules"
-	tableDrains      = "drains"
-	tableUses        = "token_uses"
-	tableAuthority   = "authority"
-	tableCredentials = "credentials"
-	tableLicense     = "license"
-	tableTwins       = "license_twins"
-	tableSeatCount   = "seat_count"
-	tableAssignments = "assignments"
-	tableSeats       = "seats"
-	tableHeldSeats   = "held_seats"
-	tablePasses      = "passes"
-	tableSeatLeases  = "seat_leases"
-	tableClock       = "clock"
-	tableSeen        = "acknowledgements"
-	tableKeyed       = "keyed_results"
-	tableLibraries   = "libraries"
-	tableFiles       = "files"
-	tableCarriers    = "carriers"
-	tableStaged      = "staged_files"
-	tableTaskFiles   = "task_files"
+	tableCluster          = "cluster"
+	tableSettings         = "settings"
+	tableNodes            = "nodes"
+	tableRemoved          = "removed"
+	tableJoinTokens       = "join_tokens"
+	tableTokens           = "tokens"
+	tableDataKeys         = "data_keys"
+	tableSecrets          = "secrets"
+	tableTasks            = "tasks"
+	tableOccurrences      = "occurrences"
+	tableAudit            = "audit"
+	tableRules            = "rules"
+	tableDrains           = "drains"
+	tableUses             = "token_uses"
+	tableAuthority        = "authority"
+	tableCredentials      = "credentials"
+	tableLicense          = "license"
+	tableTwins            = "license_twins"
+	tableSeatCount        = "seat_count"
+	tableAssignments      = "assignments"
+	tableSeats            = "seats"
+	tableHeldSeats        = "held_seats"
+	tablePasses           = "passes"
+	tableSeatLeases       = "seat_leases"
+	tableClock            = "clock"
+	tableAcknowledgements = "acknowledgements"
+	tableKeyed            = "keyed_results"
+	tableLibraries        = "libraries"
+	tableFiles            = "files"
+	tableCarriers         = "carriers"
+	tableStaged           = "staged_files"
+	tableTaskFiles        = "task_files"
 
 	tableApplications = "applications"
 
@@ -138,7 +138,7 @@ func tables() []table {
 			"Seats that nodes may hand out without a quorum"},
 		{tableClock, 25, func() any { return new(Clock) }, func(any) []byte { return []byte(tableClock) }, false, 0,
 			"How far the state's clock has jumped (one row)"},
-		{tableSeen, 26, func() any { return new(Acknowledgement) }, func(r any) []byte { return []byte(r.(*Acknowledgement).Warning) }, true, 0,
+		{tableAcknowledgements, 26, func() any { return new(Acknowledgement) }, func(r any) []byte { return []byte(r.(*Acknowledgement).Warning) }, true, 0,
 			"Acknowledged warnings"},
 		{tableKeyed, 27, func() any { return new(KeyedResult) }, func(r any) []byte { return bigEndian(r.(*KeyedResult).Number) }, false, 0,
 			"Results of commands with an `Idempotency-Key`"},
@@ -146,7 +146,7 @@ func tables() []table {
 			"Replicated folders"},
 		{tableFiles, 29, func() any { return new(File) }, func(r any) []byte { f := r.(*File); return fileKey(f.Library, f.Path) }, false, InFiles,
 			"Library files, each with its current version and up to five past ones"},
-		{tableCarriers, 30, func() any { return new(Carrier) }, func(r any) []byte { c := r.(*Carrier); return carrierKey(c.Library, c.Node) }, false, InLibraries,
+		{tableCarriers, 30, func() any { return new(Carrier) }, func(r any) []byte { c := r.(*Carrier); return replicaKey(c.Library, c.Node) }, false, InLibraries,
 			"The progress of each library replica"},
 		{tableStaged, 31, func() any { return new(Staged) }, func(r any) []byte { s := r.(*Staged); return stagedKey(s.Publication, s.Part) }, false, 0,
 			"File changes whose content is still being replicated"},

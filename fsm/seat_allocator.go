@@ -44,7 +44,7 @@ func seatAllocatorAt(txn *memdb.Txn, now Stamp) *seatAllocator {
 		s.count = *c
 	}
 	for row := range expiredSeats(txn, now, s.count.LeaseEnds) {
-		s.count.forget(row)
+		s.count.evictOccurrence(row)
 	}
 	return s
 }
@@ -166,7 +166,7 @@ func (s *seatAllocator) invalid() *SeatRefusal {
 		return &SeatRefusal{Text: "The license of this cluster has ended."}
 	case LicenseEarly:
 		begins := s.license.Begins(s.now)
-		return &SeatRefusal{Text: "The license of this cluster is not valid yet. It begins " + soon(begins, s.now) + ".", Free: begins}
+		return &SeatRefusal{Text: "The license of this cluster is not valid yet. It begins " + relativeTime(begins, s.now) + ".", Free: begins}
 	}
 	return nil
 }
@@ -284,9 +284,9 @@ func (s *seatAllocator) allTaken(q SeatRequest) *SeatRefusal {
 	r := &SeatRefusal{Text: "All seats of the license that you could have are taken: " + strings.Join(taken, ", ") + ".", Free: s.nextFree(q)}
 	switch {
 	case r.Free != 0 && s.owned.Session > 0:
-		r.Text += " One is free when somebody leaves, or " + soon(r.Free, s.now) + "."
+		r.Text += " One is free when somebody leaves, or " + relativeTime(r.Free, s.now) + "."
 	case r.Free != 0:
-		r.Text += " One may be free " + soon(r.Free, s.now) + "."
+		r.Text += " One may be free " + relativeTime(r.Free, s.now) + "."
 	case s.owned.Session > 0:
 		r.Text += " One is free when somebody leaves."
 	}
@@ -323,8 +323,8 @@ func (s *seatAllocator) nextFree(q SeatRequest) Stamp {
 	return next
 }
 
-// soon formats a future time relative to now, such as "in 3 hours", because the user's time zone is unknown.
-func soon(at, now Stamp) string {
+// relativeTime formats a future time relative to now, such as "in 3 hours", because the user's time zone is unknown.
+func relativeTime(at, now Stamp) string {
 	d := time.Duration(at - now)
 	for _, unit := range []struct {
 		of   time.Duration

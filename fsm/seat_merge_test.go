@@ -13,11 +13,11 @@ import (
 func TestMergeSeats(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatDocument, Count: 3}, Term{Kind: SeatSession, Count: 2})
-	r.sits(SeatDocument, 1, "ada", `Sales\Opp.qvw`)
-	r.sits(SeatDocument, 2, "ada", "sales/opp.qvw")
-	r.sits(SeatDocument, 3, " ada", "Sales/Opp.qvw")
-	r.sits(SeatSession, 4, "ben", "Sales/Opp.qvw")
-	r.sits(SeatSession, 5, "Ben", "")
+	r.wantSeat(SeatDocument, 1, "ada", `Sales\Opp.qvw`)
+	r.wantSeat(SeatDocument, 2, "ada", "sales/opp.qvw")
+	r.wantSeat(SeatDocument, 3, " ada", "Sales/Opp.qvw")
+	r.wantSeat(SeatSession, 4, "ben", "Sales/Opp.qvw")
+	r.wantSeat(SeatSession, 5, "Ben", "")
 	r.leaves(2, 5)
 	users := []Pair{{" ada", "ada"}, {"Ben", "ben"}}
 	documents := []Pair{{`Sales\Opp.qvw`, "sales/opp.qvw"}, {"Sales/Opp.qvw", "sales/opp.qvw"}}
@@ -33,10 +33,10 @@ func TestMergeSeats(t *testing.T) {
 			t.Errorf("a session's seat is of %q for %q", s.User, s.Document)
 		}
 	}
-	r.sits(SeatDocument, 6, "cat", "stock") // two seats are free again
-	r.sits(SeatDocument, 7, "dan", "stock")
-	r.sits(SeatSession, 8, "ben", "") // the one that Ben left a minute ago
-	r.sits("", 9, "eve", "")
+	r.wantSeat(SeatDocument, 6, "cat", "stock") // two seats are free again
+	r.wantSeat(SeatDocument, 7, "dan", "stock")
+	r.wantSeat(SeatSession, 8, "ben", "") // the one that Ben left a minute ago
+	r.wantSeat("", 9, "eve", "")
 	r.leaves(1, 3)
 	if a := r.f.View().Assignment(SeatDocument, "ada", "sales/opp.qvw"); a == nil || a.Open != 0 {
 		t.Errorf("when all have left, the seat is %+v", a)
@@ -51,7 +51,7 @@ func TestMergeSeats(t *testing.T) {
 func TestSeatsThatChangeNames(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 3})
-	r.sits(SeatNamed, 1, "a", "")
+	r.wantSeat(SeatNamed, 1, "a", "")
 	r.must(&AssignSeat{Kind: SeatNamed, User: "b"})
 	r.must(&MergeSeats{Users: []Pair{{"a", "b"}, {"b", "a"}}})
 	r.counts()
@@ -81,7 +81,7 @@ func TestOneSeatForTwo(t *testing.T) {
 			Assignment{Released: 3 * day, Open: 1, Machine: "m2"},
 		},
 	} {
-		for _, got := range []Assignment{c.a.with(c.b), c.b.with(c.a)} {
+		for _, got := range []Assignment{c.a.mergedWith(c.b), c.b.with(c.a)} {
 			want := c.want
 			if c.a.Open > 0 && c.b.Open > 0 {
 				want.Machine = got.Machine // either machine is acceptable

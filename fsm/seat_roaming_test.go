@@ -9,7 +9,7 @@ func TestNamedSeatRoamsFromLevel10(t *testing.T) {
 		first.Node.FeatureLevel = level
 		r.must(first)
 		r.license(Term{Kind: SeatNamed, Count: 1})
-		r.sits(SeatNamed, 1, "ann", "")
+		r.wantSeat(SeatNamed, 1, "ann", "")
 		r.must(altered(take(1, "ann", ""), func(c *TakeSeat) { c.Machine = "10.0.0.10" }))
 		v := r.f.View()
 		if seat, a := v.Seat(sessionID(1)), v.Assignment(SeatNamed, "ann", ""); seat.Machine != want || a.Machine != want || a.Open != 1 {

@@ -28,8 +28,8 @@ func take(session int, user, document string) *TakeSeat {
 	return &TakeSeat{Session: sessionID(session), Node: nodeID(1), Engine: "builtin", User: user, Document: document, Machine: "10.0.0.9"}
 }
 
-// sits requests a seat for a session and checks its kind. An empty want expects no seat.
-func (r *replica) sits(want SeatKind, session int, user, document string) {
+// wantSeat requests a seat for a session and checks its kind. An empty want expects no seat.
+func (r *replica) wantSeat(want SeatKind, session int, user, document string) {
 	r.t.Helper()
 	res := r.do(take(session, user, document))
 	switch seat := r.f.View().Seat(sessionID(session)); {
@@ -85,22 +85,22 @@ func (r *replica) after(d time.Duration) { r.now = r.now.Add(d) }
 func TestOrderOfSeats(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 1})
-	r.sits(SeatNamed, 1, "ann", "sales")
-	r.sits(SeatNamed, 2, "ann", "stock")
-	r.sits(SeatDocument, 3, "ben", "sales")
-	r.sits(SeatDocument, 4, "ben", "sales")
-	r.sits(SeatSession, 5, "ben", "stock") // another document takes another seat
-	r.sits(SeatUsage, 6, "", "")
-	r.sits("", 7, "", "")
-	r.sits("", 8, "cat", "sales")
-	r.sits(SeatNamed, 9, "ann", "")
+	r.wantSeat(SeatNamed, 1, "ann", "sales")
+	r.wantSeat(SeatNamed, 2, "ann", "stock")
+	r.wantSeat(SeatDocument, 3, "ben", "sales")
+	r.wantSeat(SeatDocument, 4, "ben", "sales")
+	r.wantSeat(SeatSession, 5, "ben", "stock") // another document takes another seat
+	r.wantSeat(SeatUsage, 6, "", "")
+	r.wantSeat("", 7, "", "")
+	r.wantSeat("", 8, "cat", "sales")
+	r.wantSeat(SeatNamed, 9, "ann", "")
 	same(t, r.f, restored(t, r.f))
 }
 
 func TestNamedSeat(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1})
-	r.sits(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
 	elsewhere := take(2, "ann", "")
 	elsewhere.Machine = "10.0.0.10"
 	r.refused(CodeSeat, elsewhere)
@@ -113,45 +113,45 @@ func TestNamedSeat(t *testing.T) {
 	r.after(23 * time.Hour)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
 	r.after(24*time.Hour - time.Second)
-	r.sits("", 3, "ben", "")
+	r.wantSeat("", 3, "ben", "")
 	r.after(time.Second)
-	r.sits(SeatNamed, 3, "ben", "")
+	r.wantSeat(SeatNamed, 3, "ben", "")
 	r.leaves(3)
 
 	r.after(24 * time.Hour) // not used in the day before
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ben"})
-	r.sits(SeatNamed, 4, "cat", "")
+	r.wantSeat(SeatNamed, 4, "cat", "")
 
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "cat"}) // in use, so its quarantine starts when the session ends
 	r.refused(CodeState, &ReleaseSeat{Kind: SeatNamed, User: "cat"})
 	r.after(48 * time.Hour)
-	r.sits("", 5, "ann", "")
+	r.wantSeat("", 5, "ann", "")
 	r.leaves(4)
 	r.after(24*time.Hour - 1)
-	r.sits("", 5, "ann", "")
-	r.sits(SeatNamed, 6, "cat", "") // it is still hers
+	r.wantSeat("", 5, "ann", "")
+	r.wantSeat(SeatNamed, 6, "cat", "") // it is still hers
 	r.after(time.Hour)
-	r.sits("", 5, "ann", "")
+	r.wantSeat("", 5, "ann", "")
 }
 
 func TestDocumentSeat(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatDocument, Count: 2})
 	r.must(&AssignSeat{Kind: SeatDocument, User: "ann", Document: "sales"})
-	r.sits(SeatDocument, 1, "ann", "sales")
-	r.sits(SeatDocument, 2, "ann", "stock")
-	r.sits("", 3, "ben", "sales")
+	r.wantSeat(SeatDocument, 1, "ann", "sales")
+	r.wantSeat(SeatDocument, 2, "ann", "stock")
+	r.wantSeat("", 3, "ben", "sales")
 	r.leaves(1)
 	r.must(&ReleaseSeat{Kind: SeatDocument, User: "ann", Document: "sales"})
 	r.after(7*24*time.Hour - 1)
-	r.sits("", 3, "ben", "sales")
+	r.wantSeat("", 3, "ben", "sales")
 	r.after(1)
-	r.sits(SeatDocument, 3, "ben", "sales")
+	r.wantSeat(SeatDocument, 3, "ben", "sales")
 
 	r.must(&FreeDocument{Document: "stock"}) // session 2 is still there
-	r.sits("", 4, "cat", "sales")
+	r.wantSeat("", 4, "cat", "sales")
 	r.leaves(2)
-	r.sits(SeatDocument, 4, "cat", "sales")
+	r.wantSeat(SeatDocument, 4, "cat", "sales")
 	r.leaves(3, 4)
 	r.must(&FreeDocument{Document: "sales"})
 	if n := r.f.View().Rows()[tableAssignments]; n != 0 {
@@ -163,23 +163,23 @@ func TestDocumentSeat(t *testing.T) {
 func TestSessionSeat(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 1})
-	r.sits(SeatSession, 1, "ann", "")
-	r.sits(SeatSession, 1, "ann", "") // a repeat
+	r.wantSeat(SeatSession, 1, "ann", "")
+	r.wantSeat(SeatSession, 1, "ann", "") // a repeat
 	r.after(time.Minute)
 	r.leaves(1)
-	r.sits("", 2, "ben", "")
-	r.sits(SeatSession, 3, "ann", "") // reuses the same seat
+	r.wantSeat("", 2, "ben", "")
+	r.wantSeat(SeatSession, 3, "ann", "") // reuses the same seat
 	r.leaves(3)
 	r.after(14*time.Minute - 1)
-	r.sits("", 2, "ben", "")
+	r.wantSeat("", 2, "ben", "")
 	r.after(1)
-	r.sits(SeatSession, 2, "ben", "")
+	r.wantSeat(SeatSession, 2, "ben", "")
 	r.after(time.Hour)
-	r.sits("", 4, "ann", "")
+	r.wantSeat("", 4, "ann", "")
 	r.leaves(2)
-	r.sits(SeatSession, 4, "ann", "")
+	r.wantSeat(SeatSession, 4, "ann", "")
 	r.must(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(4)}, Unused: true})
-	r.sits(SeatSession, 5, "ben", "")
+	r.wantSeat(SeatSession, 5, "ben", "")
 }
 
 // TestSessionSeatsAtOneTime checks that two held seats stay distinct if they have the same session ID and become free at the same
@@ -192,14 +192,14 @@ func TestSessionSeatsAtOneTime(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := newReplica(t).init()
 			r.license(Term{Kind: SeatSession, Count: 2})
-			r.sits(SeatSession, 1, c.first, "")
+			r.wantSeat(SeatSession, 1, c.first, "")
 			r.leaves(1)
-			r.sits(SeatSession, 1, c.second, "")
+			r.wantSeat(SeatSession, 1, c.second, "")
 			r.leaves(1)
-			r.sits("", 2, "cat", "")
+			r.wantSeat("", 2, "cat", "")
 			r.after(15 * time.Minute)
-			r.sits(SeatSession, 2, "cat", "")
-			r.sits(SeatSession, 3, "dan", "")
+			r.wantSeat(SeatSession, 2, "cat", "")
+			r.wantSeat(SeatSession, 3, "dan", "")
 		})
 	}
 }
@@ -207,7 +207,7 @@ func TestSessionSeatsAtOneTime(t *testing.T) {
 func TestUsagePass(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatUsage, Count: 2})
-	r.sits(SeatUsage, 1, "ann", "sales")
+	r.wantSeat(SeatUsage, 1, "ann", "sales")
 	renew := &RenewPass{Node: nodeID(1), Session: sessionID(1)}
 	r.after(30 * time.Minute)
 	r.must(renew) // too early: it costs nothing
@@ -220,12 +220,12 @@ func TestUsagePass(t *testing.T) {
 	r.after(time.Hour)
 	r.refused(CodeSeat, renew)
 	r.leaves(1)
-	r.sits("", 2, "ben", "")
+	r.wantSeat("", 2, "ben", "")
 	r.after(28*24*time.Hour - 2*time.Hour - 1)
-	r.sits("", 2, "ben", "")
+	r.wantSeat("", 2, "ben", "")
 	r.after(1)
-	r.sits(SeatUsage, 2, "ben", "")
-	r.sits("", 3, "cat", "")
+	r.wantSeat(SeatUsage, 2, "ben", "")
+	r.wantSeat("", 3, "cat", "")
 }
 
 // TestPassOfALicenseThatIsGone checks that a session continues without a new usage pass once seats are no longer required.
@@ -236,7 +236,7 @@ func TestPassOfALicenseThatIsGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t).init()
 			r.license(Term{Kind: SeatUsage, Count: 1})
-			r.sits(SeatUsage, 1, "", "")
+			r.wantSeat(SeatUsage, 1, "", "")
 			r.must(next)
 			r.after(time.Hour)
 			r.must(&RenewPass{Node: nodeID(1), Session: sessionID(1)})
@@ -248,19 +248,19 @@ func TestPassOfALicenseThatIsGone(t *testing.T) {
 func TestTokens(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: CountTokens, Count: 2})
-	r.sits(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
 	r.must(&SetSetting{Key: "license.assign", Value: "none"})
 	for i := range 10 {
-		r.sits(SeatUsage, 10+i, "", "")
+		r.wantSeat(SeatUsage, 10+i, "", "")
 	}
-	r.sits("", 30, "", "")
+	r.wantSeat("", 30, "", "")
 	r.refused(CodeSeat, &AssignSeat{Kind: SeatNamed, User: "ben"})
 	r.leaves(1)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
 	r.after(7*24*time.Hour - 1)
-	r.sits("", 30, "", "")
+	r.wantSeat("", 30, "", "")
 	r.after(1)
-	r.sits(SeatUsage, 30, "", "")
+	r.wantSeat(SeatUsage, 30, "", "")
 }
 
 // TestPassesOfTokens checks Qlik Sense's rules for seats and passes paid with license tokens, from feature level 6 on.
@@ -268,13 +268,13 @@ func TestPassesOfTokens(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(6)
 	r.license(Term{Kind: CountTokens, Count: 1})
-	r.sits(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
 	r.leaves(1)
 	r.after(3 * 24 * time.Hour)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
 	r.must(&SetSetting{Key: "license.assign", Value: "none"})
 	r.after(4*24*time.Hour - 1) // seven days after she used it
-	r.sits("", 2, "ben", "")
+	r.wantSeat("", 2, "ben", "")
 	r.after(1)
 
 	taken := func(want int) {
@@ -283,15 +283,15 @@ func TestPassesOfTokens(t *testing.T) {
 			t.Errorf("%d passes are taken, want %d", got, want)
 		}
 	}
-	r.sits(SeatUsage, 2, "ben", "")
+	r.wantSeat(SeatUsage, 2, "ben", "")
 	r.leaves(2)
 	r.after(59 * time.Minute)
-	r.sits(SeatUsage, 3, "ben", "")
+	r.wantSeat(SeatUsage, 3, "ben", "")
 	taken(1)
-	r.sits(SeatUsage, 4, "cat", "")
+	r.wantSeat(SeatUsage, 4, "cat", "")
 	taken(2)
 	r.after(time.Minute) // his hour is over
-	r.sits(SeatUsage, 5, "ben", "")
+	r.wantSeat(SeatUsage, 5, "ben", "")
 	taken(3)
 	r.must(&RenewPass{Session: sessionID(3), Node: nodeID(1)}) // shares the new pass
 	taken(3)
@@ -308,10 +308,10 @@ func TestUnusedSeat(t *testing.T) {
 		t.Run(string(c.kind), func(t *testing.T) {
 			r := newReplica(t).init()
 			r.license(Term{Kind: c.kind, Count: 1})
-			r.sits(c.kind, 1, "ann", c.document)
+			r.wantSeat(c.kind, 1, "ann", c.document)
 			r.must(&LeaveSeats{Node: nodeID(1), Sessions: []SessionID{sessionID(1)}, Unused: true})
 			r.must(&ReleaseSeat{Kind: c.kind, User: "ann", Document: c.document})
-			r.sits(c.kind, 2, "ben", c.document)
+			r.wantSeat(c.kind, 2, "ben", c.document)
 		})
 	}
 }
@@ -320,18 +320,18 @@ func TestUnusedSeat(t *testing.T) {
 func TestSmallerLicense(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 2}, Term{Kind: SeatSession, Count: 3})
-	r.sits(SeatNamed, 1, "ann", "")
-	r.sits(SeatNamed, 2, "ben", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatNamed, 2, "ben", "")
 	for i := range 3 {
-		r.sits(SeatSession, 3+i, "", "")
+		r.wantSeat(SeatSession, 3+i, "", "")
 	}
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatSession, Count: 1})
-	r.sits(SeatNamed, 6, "ben", "")
+	r.wantSeat(SeatNamed, 6, "ben", "")
 	r.after(time.Hour)
 	r.leaves(3, 4)
-	r.sits("", 7, "", "")
+	r.wantSeat("", 7, "", "")
 	r.leaves(5)
-	r.sits(SeatSession, 7, "", "")
+	r.wantSeat(SeatSession, 7, "", "")
 }
 
 func TestLicenseInTime(t *testing.T) {
@@ -339,17 +339,17 @@ func TestLicenseInTime(t *testing.T) {
 	at := func(d time.Duration) Stamp { return StampOf(r.now.Add(d)) }
 	r.needsNone(1) // without a license, seats are unlimited
 	r.must(&SetSetting{Key: "license.required", Value: "true"})
-	r.sits("", 1, "ann", "")
+	r.wantSeat("", 1, "ann", "")
 	r.license(Term{Kind: CountNodes, Count: 1})
 	r.needsNone(1)
 	r.license(Term{Kind: SeatSession, Count: 5, From: at(time.Hour), Until: at(2 * time.Hour)})
-	r.sits("", 1, "", "")
+	r.wantSeat("", 1, "", "")
 	r.after(time.Hour)
-	r.sits(SeatSession, 1, "", "")
+	r.wantSeat(SeatSession, 1, "", "")
 	r.after(time.Hour)
-	r.sits("", 2, "", "")
+	r.wantSeat("", 2, "", "")
 	r.after(-time.Hour) // setting the clock back does not revive the license
-	r.sits("", 2, "", "")
+	r.wantSeat("", 2, "", "")
 	r.must(&ApplyLicense{})
 	r.must(&SetSetting{Key: "license.required", Value: "false"})
 	r.needsNone(3)
@@ -407,8 +407,8 @@ func (r *replica) needsNone(session int) {
 func TestRefusalKnowsOfReleasedSeats(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatDocument, Count: 1})
-	r.sits(SeatNamed, 1, "ann", "")
-	r.sits(SeatDocument, 2, "ben", "sales")
+	r.wantSeat(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatDocument, 2, "ben", "sales")
 	r.leaves(1)
 	r.leaves(2)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
@@ -436,7 +436,7 @@ func TestLeasedSeats(t *testing.T) {
 	other := func(n int) *TakeSeat { c := take(n, "", ""); c.Node = nodeID(2); return c }
 	r.must(other(1))
 	r.refused(CodeSeat, other(2))
-	r.sits(SeatSession, 3, "", "") // from its own lease
+	r.wantSeat(SeatSession, 3, "", "") // from its own lease
 	r.refused(CodeSeat, &LeaseSeats{Node: nodeID(1), Session: 2, For: 10 * time.Minute})
 	r.after(10*time.Minute - 1)
 	r.refused(CodeSeat, other(2))
@@ -448,7 +448,7 @@ func TestLeasedSeats(t *testing.T) {
 func TestRefusalSaysWhenASeatIsFree(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatSession, Count: 1})
-	r.sits(SeatSession, 1, "ann", "")
+	r.wantSeat(SeatSession, 1, "ann", "")
 	r.after(3 * time.Minute)
 	r.leaves(1)
 	res := r.do(take(2, "ben", ""))
@@ -562,21 +562,21 @@ func TestTwins(t *testing.T) {
 	r.must(younger)
 	r.after(time.Hour)
 	r.must(younger)
-	r.sits(SeatSession, 1, "", "")
+	r.wantSeat(SeatSession, 1, "", "")
 	r.must(older)
 	r.after(10*time.Minute - 1)
 	r.must(older)
-	r.sits(SeatSession, 2, "", "")
+	r.wantSeat(SeatSession, 2, "", "")
 	r.after(1)
-	r.sits("", 3, "", "")
-	r.sits(SeatSession, 2, "", "") // a session keeps its existing seat
+	r.wantSeat("", 3, "", "")
+	r.wantSeat(SeatSession, 2, "", "") // a session keeps its existing seat
 	r.must(&SetSetting{Key: "license.duplicate", Value: "warn"})
-	r.sits(SeatSession, 3, "", "")
+	r.wantSeat(SeatSession, 3, "", "")
 	r.must(&SetSetting{Key: "license.duplicate", Value: "enforce"})
 	gone := *older
 	gone.Gone = true
 	r.must(&gone)
-	r.sits(SeatSession, 4, "", "")
+	r.wantSeat(SeatSession, 4, "", "")
 	if twins := r.f.View().Twins(StampOf(r.now)); len(twins) != 1 || twins[0].Name != "new" {
 		t.Errorf("twins: %+v", twins)
 	}
@@ -592,10 +592,10 @@ func TestTwinsEndNoSession(t *testing.T) {
 	r := newReplica(t).init()
 	r.license(Term{Kind: SeatUsage, Count: 9})
 	r.must(&SetSetting{Key: "license.duplicate", Value: "enforce"})
-	r.sits(SeatUsage, 1, "", "")
+	r.wantSeat(SeatUsage, 1, "", "")
 	r.must(&ReportTwin{Node: string(nodeID(1)), License: 1, Cluster: "a", Name: "old", Born: 1})
 	r.after(time.Hour)
-	r.sits("", 2, "", "")
+	r.wantSeat("", 2, "", "")
 	r.must(&RenewPass{Node: nodeID(1), Session: sessionID(1)})
 	if n := r.f.View().Rows()[tablePasses]; n != 2 {
 		t.Errorf("%d passes for two hours", n)

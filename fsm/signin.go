@@ -15,7 +15,7 @@ const (
 	maxAllowed     = 64
 	maxScopes      = 16
 	maxIssuerBytes = 512
-	maxServers     = 8 // LDAP servers per provider
+	maxLDAPServers = 8 // LDAP servers per provider
 	maxCABytes     = 32 << 10
 	maxMetadata    = 32 << 10
 

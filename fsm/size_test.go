@@ -137,14 +137,14 @@ func TestRestoredRowsAreTheirOwn(t *testing.T) {
 	}
 }
 
-// door is a writer that blocks until its open channel is closed.
-type door struct {
+// gatedWriter is a writer that blocks until its open channel is closed.
+type gatedWriter struct {
 	io.Writer
 	reached chan struct{} // closed at the first write
 	open    chan struct{}
 }
 
-func (d *door) Write(b []byte) (int, error) {
+func (d *gatedWriter) Write(b []byte) (int, error) {
 	select {
 	case <-d.reached:
 	default:
@@ -166,7 +166,7 @@ func TestSnapshotBesideWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	var buf bytes.Buffer
-	d := &door{Writer: &buf, reached: make(chan struct{}), open: make(chan struct{})}
+	d := &gatedWriter{Writer: &buf, reached: make(chan struct{}), open: make(chan struct{})}
 	done := make(chan error, 1)
 	go func() {
 		_, err := s.WriteTo(d)

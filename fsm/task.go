@@ -18,7 +18,7 @@ func (t *Task) When() string {
 		out = append(out, "every "+shortDuration(t.Every))
 	}
 	for i := range t.Triggers {
-		out = append(out, t.Triggers[i].plain())
+		out = append(out, t.Triggers[i].unquoted())
 	}
 	return strings.Join(out, "; ")
 }
@@ -159,7 +159,7 @@ func checkLists(k *Task) *Error {
 	continuous := 0
 	for i := range k.Triggers {
 		if err := k.Triggers[i].check(); err != nil {
-			return refuse(CodeInvalid, "task %s: trigger %s: %s", k.Name, clip(k.Triggers[i].plain(), 128), err)
+			return refuse(CodeInvalid, "task %s: trigger %s: %s", k.Name, clip(k.Triggers[i].unquoted(), 128), err)
 		}
 		if k.Triggers[i].Kind == TriggerContinuous {
 			continuous++

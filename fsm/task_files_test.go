@@ -6,7 +6,7 @@ import (
 )
 
 // writingTasks exercises tasks that write files, and runs that publish them.
-func (r *trail) writingTasks() {
+func (r *recorder) writingTasks() {
 	task := Task{Name: "sales", Document: "sales.qvw", Every: time.Hour, Attempts: 2, Timeout: time.Minute, CatchUp: time.Minute}
 	writes := func(files ...string) *PutWritingTask { return &PutWritingTask{Task: task, Writes: files} }
 	everywhere := writes("documents/a")
@@ -47,7 +47,7 @@ func (r *trail) writingTasks() {
 }
 
 // startedRun starts a run of a task on node 1, and returns a partly filled command that ends it.
-func (r *trail) startedRun(task string) PublishRun {
+func (r *recorder) startedRun(task string) PublishRun {
 	r.ok(&RequestRun{Task: task})
 	open := r.f.View().OpenOf(task)
 	id := open[len(open)-1].ID()

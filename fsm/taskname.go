@@ -19,7 +19,7 @@ func checkTaskName(s string) *Error {
 		return refuse(CodeInvalid, "task name %q: use 1 to %d bytes", clip(s, 64), MaxNameBytes)
 	case !utf8.ValidString(s):
 		return refuse(CodeInvalid, "task name %q: it is not UTF-8", clip(s, 64))
-	case strings.ContainsFunc(s, unseen) || strings.Contains(s, `"`):
+	case strings.ContainsFunc(s, isInvisible) || strings.Contains(s, `"`):
 		return refuse(CodeInvalid, "task name %q: leave out quotation marks, line breaks and characters that cannot be seen", clip(s, 64))
 	case strings.TrimFunc(s, isSpace) != s || s[0] == '-' || s[0] == '.':
 		return refuse(CodeInvalid, "task name %q: begin with a letter or digit, and leave out spaces around it", clip(s, 64))
@@ -27,9 +27,9 @@ func checkTaskName(s string) *Error {
 	return nil
 }
 
-// unseen reports whether r is invisible or changes how other characters are displayed. The list must never be updated for newer
+// isInvisible reports whether r is invisible or changes how other characters are displayed. The list must never be updated for newer
 // Unicode versions, because all nodes must agree.
-func unseen(r rune) bool {
+func isInvisible(r rune) bool {
 	return r < 0x20 || 0x7f <= r && r < 0xa0 || r == 0xad || r == 0x200b || r == 0x200e || r == 0x200f || 0x2028 <= r && r <= 0x202e || 0x2060 <= r && r <= 0x206f || r == 0xfeff
 }
 

@@ -168,8 +168,8 @@ func parseEnd(words []string) (OccurrenceState, error) {
 // String returns the text form that ParseTrigger accepts.
 func (g *Trigger) String() string { return g.text(quoteWords(g.Tasks)) }
 
-// plain returns the text used in rejections and the audit log. It does not quote task names, to match nodes below feature level 6.
-func (g *Trigger) plain() string { return g.text(g.Tasks) }
+// unquoted returns the text used in rejections and the audit log. It does not quote task names, to match nodes below feature level 6.
+func (g *Trigger) unquoted() string { return g.text(g.Tasks) }
 
 func (g *Trigger) text(tasks []string) string {
 	words := []string{string(g.Kind)}

@@ -95,7 +95,7 @@ func (t *tx) recordChange(table string, row any, gone bool) {
 
 // withoutChanges runs change without listing its changes in the audit.
 func (t *tx) withoutChanges(change func()) {
-	defer func(tells bool) { t.recordsChanges = tells }(t.recordsChanges)
+	defer func(previous bool) { t.recordsChanges = previous }(t.recordsChanges)
 	t.recordsChanges = false
 	change()
 }

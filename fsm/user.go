@@ -36,7 +36,7 @@ type PutUser struct {
 }
 
 func (*PutUser) kind() Kind { return KindPutUser }
-func (c *PutUser) about() (string, string) {
+func (c *PutUser) auditSummary() (string, string) {
 	return clip(c.User.Name, 256), clip("groups "+strings.Join(c.User.Groups, ","), 256)
 }
 
@@ -98,8 +98,8 @@ type RemoveUser struct {
 	If   Match
 }
 
-func (*RemoveUser) kind() Kind                { return KindRemoveUser }
-func (c *RemoveUser) about() (string, string) { return clip(c.Name, 256), "" }
+func (*RemoveUser) kind() Kind                       { return KindRemoveUser }
+func (c *RemoveUser) auditSummary() (string, string) { return clip(c.Name, 256), "" }
 
 func (c *RemoveUser) apply(t *tx) *Error {
 	old := get[*User](t.txn, tableUsers, c.Name)

@@ -40,7 +40,7 @@ type CreateUserToken struct {
 }
 
 func (*CreateUserToken) kind() Kind { return KindCreateUserToken }
-func (c *CreateUserToken) about() (string, string) {
+func (c *CreateUserToken) auditSummary() (string, string) {
 	k := &c.Token
 	return clip(k.ID, 32), clip(fmt.Sprintf("user %s, application %s, groups %s", k.User, k.Application, strings.Join(k.Groups, ",")), 256)
 }
@@ -87,8 +87,8 @@ func (t *tx) makeRoomForUserToken() *Error {
 // RevokeUserToken revokes a user token immediately.
 type RevokeUserToken struct{ ID string }
 
-func (*RevokeUserToken) kind() Kind                { return KindRevokeUserToken }
-func (c *RevokeUserToken) about() (string, string) { return clip(c.ID, 32), "" }
+func (*RevokeUserToken) kind() Kind                       { return KindRevokeUserToken }
+func (c *RevokeUserToken) auditSummary() (string, string) { return clip(c.ID, 32), "" }
 
 func (c *RevokeUserToken) apply(t *tx) *Error {
 	if get[*UserToken](t.txn, tableUserTokens, c.ID) == nil {

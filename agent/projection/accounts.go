@@ -28,8 +28,8 @@ var (
 	_ door.FaultReporter = (*accounts)(nil)
 )
 
-// ownUser is the prefix of local users' subjects. The subjects of directory users never start with it.
-const ownUser = "own:"
+// localPrefix is the prefix of local users' subjects. The subjects of directory users never start with it.
+const localPrefix = "own:"
 
 // openAccounts returns the accounts of a local or LDAP provider.
 func (p *Projection) openAccounts(v fsm.View, row *fsm.Provider) (*accounts, error) {
@@ -68,9 +68,9 @@ func (p *Projection) tickets() door.Tickets {
 	return nil
 }
 
-// ownUserOf returns the local user that a typed name refers to, or nil.
-func ownUserOf(v fsm.View, typed string) *fsm.User {
-	name, err := namedBy(v)(typed)
+// findLocalUser returns the local user that a typed name refers to, or nil.
+func findLocalUser(v fsm.View, typed string) *fsm.User {
+	name, err := nameNormalizer(v)(typed)
 	if err != nil {
 		return nil
 	}
@@ -87,13 +87,13 @@ func (a *accounts) Fault() string {
 
 // SignIn implements door.Accounts.
 func (a *accounts) SignIn(ctx context.Context, name, password string, try func(subject string) error) (*account.User, error) {
-	row := ownUserOf(a.p.View(), name)
+	row := findLocalUser(a.p.View(), name)
 	if row == nil && a.directory != nil {
 		return a.unlessLocal(a.directory.SignIn(ctx, name, password, try))
 	}
 	subject, hash := account.Nobody(name), ""
 	if row != nil {
-		subject, hash = ownUser+row.Name, row.Hash
+		subject, hash = localPrefix+row.Name, row.Hash
 	}
 	if err := try(subject); err != nil {
 		return nil, err
@@ -131,7 +131,7 @@ func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error
 	} else if errors.As(err, &refused) {
 		name = refused.User
 	}
-	if ownUserOf(a.p.View(), name) != nil {
+	if findLocalUser(a.p.View(), name) != nil {
 		return nil, account.Fail(account.NotAllowed, "the directory's user %.256q cannot sign in because a local user has that name: remove one of them", name)
 	}
 	return u, err
@@ -139,7 +139,7 @@ func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error
 
 // Again implements door.Accounts.
 func (a *accounts) Again(ctx context.Context, subject string) (*account.User, error) {
-	name, own := strings.CutPrefix(subject, ownUser)
+	name, own := strings.CutPrefix(subject, localPrefix)
 	switch {
 	case !own && a.directory != nil:
 		return a.unlessLocal(a.directory.Again(ctx, subject))
@@ -152,26 +152,26 @@ func (a *accounts) Again(ctx context.Context, subject string) (*account.User, er
 }
 
 func userOf(row *fsm.User) *account.User {
-	return &account.User{Subject: ownUser + row.Name, Name: row.Name, Groups: row.Groups, By: account.Everybody, Claims: map[string]string{"preferred_username": row.Name}}
+	return &account.User{Subject: localPrefix + row.Name, Name: row.Name, Groups: row.Groups, By: account.Everybody, Claims: map[string]string{"preferred_username": row.Name}}
 }
 
-// tryOwn implements TryDirectory for local users.
-func (p *Projection) tryOwn(ctx context.Context, v fsm.View, user, password string, tell func(format string, args ...any)) error {
-	tell("local users: %d", len(v.Users()))
+// tryLocal implements TryDirectory for local users.
+func (p *Projection) tryLocal(ctx context.Context, v fsm.View, user, password string, report func(format string, args ...any)) error {
+	report("local users: %d", len(v.Users()))
 	if user == "" {
 		return nil
 	}
-	row := ownUserOf(v, user)
+	row := findLocalUser(v, user)
 	if row == nil {
 		return fmt.Errorf("%.256q is not a local user", user)
 	}
-	tell("%s is a local user with these groups: %s", row.Name, cmp.Or(strings.Join(row.Groups, ", "), "none"))
+	report("%s is a local user with these groups: %s", row.Name, cmp.Or(strings.Join(row.Groups, ", "), "none"))
 	if password == "" {
 		return nil
 	}
 	if right, err := p.passwords.Check(ctx, row.Hash, password); err != nil || !right {
 		return cmp.Or(err, errors.New("the password is wrong"))
 	}
-	tell("the password is correct")
+	report("the password is correct")
 	return nil
 }

@@ -140,7 +140,7 @@ func TestUsersOfApplications(t *testing.T) {
 		for _, w := range UserWarnings(v) {
 			audience = w.Next
 		}
-		problem := unknownUsers(v, c.keys)
+		problem := identificationProblem(v, c.keys)
 		if !strings.HasPrefix(problem, c.problem) || !strings.HasPrefix(audience, c.audience) || (problem == "") != (c.problem == "") || (audience == "") != (c.audience == "") {
 			t.Errorf("%s: %q, %q", c.name, problem, audience)
 		}

@@ -46,14 +46,14 @@ func (p *Projection) openDirectory(v fsm.View, row *fsm.Provider) (*ldap.Directo
 
 // TryDirectory tests an LDAP, local or SAML provider and reports each step through the callback. If user is not empty, it looks up
 // that user, and if password is not empty, it also checks the password.
-func (p *Projection) TryDirectory(ctx context.Context, provider, user, password string, tell func(format string, args ...any)) error {
+func (p *Projection) TryDirectory(ctx context.Context, provider, user, password string, report func(format string, args ...any)) error {
 	v := p.View()
 	row := v.Provider(provider)
 	switch {
 	case row != nil && row.Kind == fsm.ProviderLocal:
-		return p.tryOwn(ctx, v, user, password, tell)
+		return p.tryLocal(ctx, v, user, password, report)
 	case row != nil && row.Kind == fsm.ProviderSAML:
-		return p.trySAML(ctx, v, row, user, tell)
+		return p.trySAML(ctx, v, row, user, report)
 	case row == nil || row.Kind != fsm.ProviderLDAP:
 		return fmt.Errorf("there is no LDAP provider %.64q", provider)
 	}
@@ -61,27 +61,27 @@ func (p *Projection) TryDirectory(ctx context.Context, provider, user, password 
 	if err != nil {
 		return err
 	}
-	if ownUserOf(v, user) != nil {
-		tell("a local user has the name %s and signs in instead of the directory's user", user)
+	if findLocalUser(v, user) != nil {
+		report("a local user has the name %s and signs in instead of the directory's user", user)
 	}
-	if err := d.Try(ctx, user, password, tell); err != nil {
+	if err := d.Try(ctx, user, password, report); err != nil {
 		return err
 	}
-	return p.tryKeytab(ctx, v, row, d, tell)
+	return p.tryKeytab(ctx, v, row, d, report)
 }
 
 // tryKeytab checks whether the keytab can decrypt the Kerberos tickets that browsers will send.
-func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provider, d *ldap.Directory, tell func(format string, args ...any)) error {
+func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provider, d *ldap.Directory, report func(format string, args ...any)) error {
 	keys, err := p.keytab(v, row)
 	if err != nil || len(keys) == 0 {
 		return err
 	}
 	for i := range keys {
-		tell("the keytab contains %s", &keys[i])
+		report("the keytab contains %s", &keys[i])
 	}
 	u, err := url.Parse(v.Text(signInURL))
 	if err != nil || u.Hostname() == "" {
-		tell("browsers request tickets for HTTP/ followed by the host in %s, which is not set yet", signInURL)
+		report("browsers request tickets for HTTP/ followed by the host in %s, which is not set yet", signInURL)
 		return nil
 	}
 	name := "HTTP/" + u.Hostname()
@@ -100,8 +100,8 @@ func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provide
 	case a.Types != 0 && a.Types&ldap.AES == 0 && keys.OnlyAES():
 		return fmt.Errorf("the domain encrypts tickets for %s with RC4; enable AES for the account by setting msDS-SupportedEncryptionTypes to 24", a.DN)
 	case a.Types == 0 && keys.OnlyAES():
-		tell("%s does not enable AES explicitly, so some domains encrypt its tickets with RC4; set its msDS-SupportedEncryptionTypes to 24", a.DN)
+		report("%s does not enable AES explicitly, so some domains encrypt its tickets with RC4; set its msDS-SupportedEncryptionTypes to 24", a.DN)
 	}
-	tell("browsers request tickets for %s, which belongs to %s", name, a.DN)
+	report("browsers request tickets for %s, which belongs to %s", name, a.DN)
 	return nil
 }

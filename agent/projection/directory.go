@@ -98,7 +98,7 @@ func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *d
 		for _, e := range p.Load.Engines {
 			d.Engines = append(d.Engines, candidateOf(n, p, e, self))
 			if wish := wishes[peer.MakeEngineID(n.ID, e.Name)]; wish != nil {
-				applyWish(d, &d.Engines[len(d.Engines)-1], wish)
+				applyOverride(d, &d.Engines[len(d.Engines)-1], wish)
 			}
 			d.Documents[peer.MakeEngineID(n.ID, e.Name)] = owners.of(e.Name).DocumentKeys(e.Documents)
 		}
@@ -106,8 +106,8 @@ func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *d
 	return d
 }
 
-// applyWish applies an operator's weight and drain state for one engine to its candidate.
-func applyWish(d *door.Directory, c *placement.Candidate, w *fsm.EngineWish) {
+// applyOverride applies an operator's weight and drain state for one engine to its candidate.
+func applyOverride(d *door.Directory, c *placement.Candidate, w *fsm.EngineWish) {
 	c.Weight = max(c.Weight*w.Weight/peer.DefaultWeight, 1)
 	if w.State != peer.StateDraining || c.State != peer.StateActive {
 		return

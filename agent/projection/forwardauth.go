@@ -17,11 +17,11 @@ const (
 	forwardHosts = "user.forward_hosts"
 )
 
-// asksService reports whether the settings in v enable forward auth.
-func asksService(v fsm.View) bool { return v.Text("user.source") == "forward-auth" }
+// usesForwardAuth reports whether the settings in v enable forward auth.
+func usesForwardAuth(v fsm.View) bool { return v.Text("user.source") == "forward-auth" }
 
-// userService returns the door settings for the forward-auth service configured in v.
-func (p *Projection) userService(v fsm.View) door.UserSettings {
+// forwardAuthSettings returns the door settings for the forward-auth service configured in v.
+func (p *Projection) forwardAuthSettings(v fsm.View) door.UserSettings {
 	names := user.New(user.Config{IgnoreCase: v.Bool("user.ignore_case")}, nil, p.Now)
 	s := forwardauth.New(forwardauth.Config{
 		URL: v.Text(forwardURL), User: v.Text("user.forward_user_header"), Groups: v.Text("user.forward_groups_header"),
@@ -34,10 +34,10 @@ func (p *Projection) userService(v fsm.View) door.UserSettings {
 	return door.UserService(s, lowerAll(v.List(forwardHosts)))
 }
 
-// unaskedService returns why an application that uses forward auth rejects all users, or "" if its configuration is complete.
-func unaskedService(own ownView) string {
+// forwardAuthProblem returns why an application that uses forward auth rejects all users, or "" if its configuration is complete.
+func forwardAuthProblem(own appView) string {
 	switch {
-	case !asksService(own.View):
+	case !usesForwardAuth(own.View):
 	case own.Text(forwardURL) == "":
 		return "user.source" + own.of + " is forward-auth, but " + forwardURL + " is not set, so all users are rejected"
 	case own.of == "" && len(own.List(forwardHosts)) == 0:
@@ -46,8 +46,8 @@ func unaskedService(own ownView) string {
 	return ""
 }
 
-// checkServiceSetting validates the syntax of the forward-auth settings. It ignores other keys.
-func checkServiceSetting(key, value string) error {
+// checkForwardAuthSetting validates the syntax of the forward-auth settings. It ignores other keys.
+func checkForwardAuthSetting(key, value string) error {
 	if value == "" {
 		return nil
 	}
@@ -57,19 +57,19 @@ func checkServiceSetting(key, value string) error {
 	case forwardHosts:
 		return checkUserSetting(signInHosts, value)
 	case "user.forward_user_header", "user.forward_groups_header":
-		return checkServiceField(value)
+		return checkForwardAuthHeader(value)
 	case "user.forward_headers":
 		var errs []error
 		for name := range strings.SplitSeq(value, ",") {
-			errs = append(errs, checkServiceField(name))
+			errs = append(errs, checkForwardAuthHeader(name))
 		}
 		return errors.Join(errs...)
 	}
 	return nil
 }
 
-// checkServiceField returns an error if a forward-auth service may not use the header to describe users.
-func checkServiceField(name string) error {
+// checkForwardAuthHeader returns an error if a forward-auth service may not use the header to describe users.
+func checkForwardAuthHeader(name string) error {
 	lower := strings.ToLower(name)
 	if slices.Contains([]string{"set-cookie", "content-encoding", "x-forwarded-prefix"}, lower) || strings.HasPrefix(lower, "sec-websocket-") || strings.HasPrefix(lower, "proxy-") {
 		return fmt.Errorf("the header %s is reserved; use another one", name)

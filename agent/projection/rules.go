@@ -120,12 +120,12 @@ func newRules(all []rules.Rule, names document.Names) *rules.Set {
 }
 
 // BrokenRules returns warnings about rules that this version cannot compile. It omits the warnings in its argument.
-func (p *Projection) BrokenRules(told []string) []string {
+func (p *Projection) BrokenRules(reported []string) []string {
 	var out []string
 	sets := p.rules.Load()
 	for what, set := range map[string]*rules.Set{"engine": sets.open, "node": sets.run} {
 		for name, err := range set.Broken() {
-			if text := brokenRule(name, what, err); !slices.Contains(told, text) {
+			if text := brokenRule(name, what, err); !slices.Contains(reported, text) {
 				out = append(out, text)
 			}
 		}
@@ -141,15 +141,15 @@ func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTest
 	}
 	names := document.NamesIn(p.View())
 	t.Document = names.Key(t.Document)
-	asked := func(resource string) rules.Ruling {
+	rulingFor := func(resource string) rules.Ruling {
 		return newRules([]rules.Rule{{Name: "tested", Resource: names.Key(resource), Condition: t.Condition}}, names).For(t.Document)
 	}
-	fits = asked(t.Resource).Any()
+	fits = rulingFor(t.Resource).Any()
 	dir := p.directory.Load()
 	if dir == nil {
 		return fits, nil
 	}
-	ruling := asked("*")
+	ruling := rulingFor("*")
 	q := door.FilterRequest{Document: t.Document, User: t.User, Client: t.Client, Path: t.Path}
 	central := p.leader()
 	for i := range dir.Engines {

@@ -70,7 +70,7 @@ func (p *Projection) ProviderMetadata(ctx context.Context, name string) (api.Pro
 }
 
 // trySAML implements TryDirectory for a SAML provider by describing its metadata.
-func (p *Projection) trySAML(ctx context.Context, v fsm.View, row *fsm.Provider, user string, tell func(format string, args ...any)) error {
+func (p *Projection) trySAML(ctx context.Context, v fsm.View, row *fsm.Provider, user string, report func(format string, args ...any)) error {
 	callback := callbackIn(v)
 	if user != "" {
 		return errors.New("a SAML provider cannot look up users; only LDAP and local providers can")
@@ -82,9 +82,9 @@ func (p *Projection) trySAML(ctx context.Context, v fsm.View, row *fsm.Provider,
 	if err != nil {
 		return err
 	}
-	if err := s.Describe(ctx, tell); err != nil {
+	if err := s.Describe(ctx, report); err != nil {
 		return err
 	}
-	tell("register this cluster with the provider as %s; run usher provider metadata %s for the other details", s.EntityID(callback), row.Name)
+	report("register this cluster with the provider as %s; run usher provider metadata %s for the other details", s.EntityID(callback), row.Name)
 	return nil
 }

@@ -36,8 +36,8 @@ func (p *Projection) allSettings(v fsm.View) (*door.Settings, error) {
 	set.SignIn = p.signInSettings(v, nil)
 	set.Gate = p.gateSettings(v, set.SignIn)
 	set.Grants = p.grantsOf(v, nil)
-	if asksService(v) {
-		set.User = p.userService(v)
+	if usesForwardAuth(v) {
+		set.User = p.forwardAuthSettings(v)
 	}
 	var others []*door.Settings
 	for _, a := range all {
@@ -59,8 +59,8 @@ func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.
 		return nil, err
 	}
 	set.User.Identify, set.SignIn = p.newIdentifier(v).Name, p.signInSettings(v, a)
-	if asksService(v) {
-		set.User = p.userService(v)
+	if usesForwardAuth(v) {
+		set.User = p.forwardAuthSettings(v)
 	}
 	set.Assertion, set.Grants = p.assertionSettings(v, a.Name), p.grantsOf(v, a)
 	set.Application = door.ApplicationSettings{
@@ -277,7 +277,7 @@ func validateSetting(key, value string) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(checkUserSetting(key, canon), checkServiceSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon)); err != nil {
+	if err := cmp.Or(checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon)); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {
@@ -380,7 +380,7 @@ func (p *Projection) ValidateApplication(a *fsm.Application) error {
 	}
 	for _, f := range slices.Concat(a.Request, a.Answer) {
 		name := strings.ToLower(f.Key)
-		if slices.Contains(fieldsOfOthers(), name) || slices.Contains([]string{"date", "set-cookie", "strict-transport-security"}, name) ||
+		if slices.Contains(reservedHeaders(), name) || slices.Contains([]string{"date", "set-cookie", "strict-transport-security"}, name) ||
 			strings.HasPrefix(name, "x-usher-") || strings.HasPrefix(name, "sec-websocket-") || strings.HasPrefix(name, "proxy-") {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is reserved for HTTP or for usher and cannot be changed", f.Key)}
 		}

@@ -36,7 +36,7 @@ func (p *Projection) applyProvider(v fsm.View, all []*fsm.Provider) {
 		p.inputs.opened, p.inputs.provider, p.inputs.accounts = row, nil, nil
 		p.watched.Store(nil)
 		if row != nil {
-			if err := p.openEither(v, row); err != nil {
+			if err := p.openActiveProvider(v, row); err != nil {
 				p.Log.Warn().Err(err).Msg("cannot decrypt an identity provider's secret yet")
 				p.inputs.applied = false // try again at the next change of the state
 			}
@@ -53,11 +53,11 @@ func (p *Projection) applyProvider(v fsm.View, all []*fsm.Provider) {
 // canSignIn reports whether an identity provider is configured and ready.
 func (p *Projection) canSignIn() bool { return p.inputs.provider != nil || p.inputs.accounts != nil }
 
-// openEither creates the client for the active identity provider, whatever its kind.
-func (p *Projection) openEither(v fsm.View, row *fsm.Provider) error {
+// openActiveProvider creates the client for the active identity provider, whatever its kind.
+func (p *Projection) openActiveProvider(v fsm.View, row *fsm.Provider) error {
 	switch row.Kind {
 	case fsm.ProviderOIDC:
-		provider, err := p.openProvider(v, row)
+		provider, err := p.openOIDC(v, row)
 		if err == nil {
 			p.inputs.provider = provider
 		}
@@ -77,8 +77,8 @@ func (p *Projection) openEither(v fsm.View, row *fsm.Provider) error {
 	return err
 }
 
-// openProvider returns a client for an OpenID Connect provider. It decrypts the client secret.
-func (p *Projection) openProvider(v fsm.View, row *fsm.Provider) (*oidc.Provider, error) {
+// openOIDC returns a client for an OpenID Connect provider. It decrypts the client secret.
+func (p *Projection) openOIDC(v fsm.View, row *fsm.Provider) (*oidc.Provider, error) {
 	secret, err := p.providerSecret(v, row)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (p *Projection) gateSettings(v fsm.View, own *door.SignInSettings) *door.Si
 	return own
 }
 
-func namedBy(v fsm.View) func(string) (string, error) {
+func nameNormalizer(v fsm.View) func(string) (string, error) {
 	ignoreCase := v.Bool("user.ignore_case")
 	return func(name string) (string, error) {
 		name = user.Canonical(name, ignoreCase)
@@ -141,7 +141,7 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 	p.inputs.signOutsAt = at
 	name := v.Text(signInProvider)
 	row, tokens := v.Provider(name), v.UserTokens()
-	signed := slices.ContainsFunc(ownViews(v), func(own ownView) bool { return wantsSignedTokens(own.View) })
+	signed := slices.ContainsFunc(appViews(v), func(own appView) bool { return wantsSignedTokens(own.View) })
 	// sign-in was never used, so the door can skip the check
 	if len(v.Providers())+len(tokens) == 0 && !signed && p.signOuts.Load() == nil {
 		return
@@ -217,7 +217,7 @@ func (p *Projection) TryProvider(ctx context.Context, name string) (callback str
 	if row == nil {
 		return callback, fmt.Errorf("there is no provider %.64q", name)
 	}
-	provider, err := p.openProvider(v, row)
+	provider, err := p.openOIDC(v, row)
 	if err != nil {
 		return callback, err
 	}

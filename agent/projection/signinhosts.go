@@ -20,8 +20,8 @@ func hasOwnSignIn(a *fsm.Application) bool {
 	return a != nil && slices.ContainsFunc(a.Settings, func(s fsm.Pair) bool { return s.Key == signInURL && s.Value != "" })
 }
 
-// furtherHosts returns the application's hosts whose users are redirected through sign_in.url to sign in.
-func furtherHosts(v fsm.View, a *fsm.Application) []string {
+// extraHosts returns the application's hosts whose users are redirected through sign_in.url to sign in.
+func extraHosts(v fsm.View, a *fsm.Application) []string {
 	switch {
 	case a == nil:
 		return lowerAll(v.List(signInHosts))
@@ -107,7 +107,7 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 func (p *Projection) signInNotice(v fsm.View, row *fsm.Provider) string {
 	used, lost := false, false
 	var unsafe []string
-	look := func(v fsm.View, a *fsm.Application) {
+	inspect := func(v fsm.View, a *fsm.Application) {
 		if !signsIn(v) {
 			return
 		}
@@ -119,9 +119,9 @@ func (p *Projection) signInNotice(v fsm.View, row *fsm.Provider) string {
 			}
 		}
 	}
-	look(v, nil)
+	inspect(v, nil)
 	for _, a := range v.Applications() {
-		look(v.For(a), a)
+		inspect(v.For(a), a)
 	}
 	switch {
 	case !used:
@@ -151,7 +151,7 @@ func (p *Projection) newSignIn(v fsm.View, a *fsm.Application) *door.SignInSetti
 func signInOf(v fsm.View, a *fsm.Application) *door.SignInSettings {
 	frames, _ := door.ParseFrames(v.List(signInFrames)) // validated by checkFramesSetting; an invalid value lists no sites
 	return &door.SignInSettings{
-		Name: v.Text(signInProvider), URL: strings.TrimSuffix(v.Text(signInURL), "/"), Hosts: furtherHosts(v, a), Frames: frames,
-		Open: v.Access(a) == "open", Life: v.Duration("sign_in.life"), Recheck: v.Duration("sign_in.recheck"), Strict: v.Bool("sign_in.strict"), Named: namedBy(v),
+		Name: v.Text(signInProvider), URL: strings.TrimSuffix(v.Text(signInURL), "/"), Hosts: extraHosts(v, a), Frames: frames,
+		Open: v.Access(a) == "open", Life: v.Duration("sign_in.life"), Recheck: v.Duration("sign_in.recheck"), Strict: v.Bool("sign_in.strict"), Named: nameNormalizer(v),
 	}
 }

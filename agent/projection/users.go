@@ -48,8 +48,8 @@ func keySource(v fsm.View) string {
 // applyUser applies the settings that determine how users are identified.
 func (p *Projection) applyUser(v fsm.View) {
 	place := keySource(v)
-	sharedSecret := p.shareSecret(v)
-	if why := unknownUsers(v, place != "" || sharedSecret); why != "" {
+	sharedSecret := p.applyJWTSecret(v)
+	if why := identificationProblem(v, place != "" || sharedSecret); why != "" {
 		p.Notices.Keep(noticeUsers, why, p.Now())
 	} else {
 		p.Notices.Clear(noticeUsers)
@@ -70,33 +70,33 @@ func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 	}, p.userKeys, p.Now)
 }
 
-// ownView is a view with one application's settings.
-type ownView struct {
+// appView is a view with one application's settings.
+type appView struct {
 	fsm.View
 	of string // " of application NAME" for messages; empty for the default application
 }
 
-// ownViews returns a view for each application, starting with the default one.
-func ownViews(v fsm.View) []ownView {
-	out := []ownView{{v, ""}}
+// appViews returns a view for each application, starting with the default one.
+func appViews(v fsm.View) []appView {
+	out := []appView{{v, ""}}
 	for _, a := range v.Applications() {
-		out = append(out, ownView{v.For(a), " of application " + a.Name})
+		out = append(out, appView{v.For(a), " of application " + a.Name})
 	}
 	return out
 }
 
 // usesTokens reports whether any application accepts JWTs.
 func usesTokens(v fsm.View) bool {
-	return slices.ContainsFunc(ownViews(v), func(own ownView) bool { return readsTokens(own.View) })
+	return slices.ContainsFunc(appViews(v), func(own appView) bool { return readsTokens(own.View) })
 }
 
 // readsTokens reports whether the application whose view is v accepts JWTs.
 func readsTokens(v fsm.View) bool { return v.Text("user.source") == "jwt" || takesSignedTokens(v) }
 
-// unknownUsers describes the first application that is configured to identify users but cannot, or returns "". keys reports whether
+// identificationProblem describes the first application that is configured to identify users but cannot, or returns "". keys reports whether
 // JWT keys are configured.
-func unknownUsers(v fsm.View, keys bool) string {
-	for _, own := range ownViews(v) {
+func identificationProblem(v fsm.View, keys bool) string {
+	for _, own := range appViews(v) {
 		switch source := own.Text("user.source"); {
 		case source == "jwt" && !keys:
 			return "user.source" + own.of + " is jwt, but neither user.jwt_keys nor user.jwt_secret is set, so every token is rejected"
@@ -105,7 +105,7 @@ func unknownUsers(v fsm.View, keys bool) string {
 		case source == "header" && len(own.List("door.trusted_networks")) == 0:
 			return "user.source" + own.of + " is header, but door.trusted_networks is empty, so the header is ignored and all users are anonymous"
 		}
-		if why := unaskedService(own); why != "" {
+		if why := forwardAuthProblem(own); why != "" {
 			return why
 		}
 	}
@@ -130,7 +130,7 @@ func UserWarnings(v fsm.View) []Warning {
 			"set door.identity_headers to the headers that your proxies set themselves, or to * if they remove all others",
 		})
 	}
-	for _, own := range ownViews(v) {
+	for _, own := range appViews(v) {
 		if own.Text("user.source") == "jwt" && own.Text("user.jwt_audience") == "" { // RFC 7519 4.1.3
 			out = append(out, Warning{
 				noticeAudience, "users' tokens are accepted even if they were issued for a different application", "set user.jwt_audience" + own.of + " to the aud claim of your tokens",
@@ -161,8 +161,8 @@ func identityHeaders(list []string) door.IdentitySettings {
 	return s
 }
 
-// shareSecret passes user.jwt_secret to the JWT key store, and reports whether the setting is set.
-func (p *Projection) shareSecret(v fsm.View) bool {
+// applyJWTSecret passes user.jwt_secret to the JWT key store, and reports whether the setting is set.
+func (p *Projection) applyJWTSecret(v fsm.View) bool {
 	var secret []byte
 	isSet := v.Text(userSecret) != ""
 	if isSet {
@@ -198,7 +198,7 @@ func checkUserSetting(key, value string) error {
 		if !httpguts.ValidHeaderFieldName(value) || strings.Contains(value, "_") {
 			return fmt.Errorf("%.64q is not a valid header name, or contains an underscore; headers with underscores are removed from requests", value)
 		}
-		if slices.Contains(fieldsOfOthers(), strings.ToLower(value)) || strings.HasPrefix(strings.ToLower(value), "x-usher-") {
+		if slices.Contains(reservedHeaders(), strings.ToLower(value)) || strings.HasPrefix(strings.ToLower(value), "x-usher-") {
 			return fmt.Errorf("the header %s is reserved; use another one", value)
 		}
 		if key == "user.header" && strings.EqualFold(value, "Authorization") {
@@ -213,7 +213,7 @@ func checkUserSetting(key, value string) error {
 			if name != "" && name != "*" && !httpguts.ValidHeaderFieldName(name) {
 				return fmt.Errorf("%.64q is not a valid header name", name)
 			}
-			if slices.Contains(fieldsOfOthers(), strings.ToLower(name)) || strings.EqualFold(name, "Authorization") {
+			if slices.Contains(reservedHeaders(), strings.ToLower(name)) || strings.EqualFold(name, "Authorization") {
 				return fmt.Errorf("the header %s is reserved and cannot identify a user", name)
 			}
 		}
@@ -255,9 +255,9 @@ func checkUserSetting(key, value string) error {
 	return nil
 }
 
-// fieldsOfOthers returns the headers that cannot identify a user, because they are used for framing, routing or connection
+// reservedHeaders returns the headers that cannot identify a user, because they are used for framing, routing or connection
 // management.
-func fieldsOfOthers() []string {
+func reservedHeaders() []string {
 	return []string{
 		"host", "cookie", "connection", "content-length", "content-type", "transfer-encoding", "te", "trailer", "upgrade", "expect",
 		"keep-alive", "proxy-connection", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "x-real-ip", "forwarded", "x-request-id",

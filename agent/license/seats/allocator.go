@@ -136,10 +136,10 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 	}
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
-	asked := machineOf(v, s)
-	err := a.cfg.Apply(ctx, a.takeCommand(s, asked))
+	machine := machineOf(v, s)
+	err := a.cfg.Apply(ctx, a.takeCommand(s, machine))
 	// another session has just moved the seat to a new address
-	if now := machineOf(a.cfg.View(), s); fsm.IsCode(err, fsm.CodeSeat) && now != asked {
+	if now := machineOf(a.cfg.View(), s); fsm.IsCode(err, fsm.CodeSeat) && now != machine {
 		err = a.cfg.Apply(ctx, a.takeCommand(s, now))
 	}
 	var refused *fsm.Error

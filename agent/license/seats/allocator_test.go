@@ -27,17 +27,17 @@ const (
 
 // testCluster is a real state, without Raft, and nodes with lists of sessions.
 type testCluster struct {
-	t      *testing.T
-	mu     sync.Mutex
-	state  *fsm.FSM
-	next   uint64
-	cutOff bool
-	silent bool // the cluster does not respond, but no node has noticed yet
-	mute   bool // commands are applied, but the responses are lost
-	asked  int  // commands that arrived
+	t        *testing.T
+	mu       sync.Mutex
+	state    *fsm.FSM
+	next     uint64
+	cutOff   bool
+	silent   bool // the cluster does not respond, but no node has noticed yet
+	mute     bool // commands are applied, but the responses are lost
+	commands int  // commands that arrived
 
-	patience time.Duration // how long a command waits for a response
-	doors    map[peer.ID]*testNode
+	timeout time.Duration // how long a command waits for a response
+	doors   map[peer.ID]*testNode
 }
 
 // testNode is a node with its allocator.
@@ -89,7 +89,7 @@ func (h *testCluster) apply(c fsm.Command) error {
 		return err
 	}
 	h.next++
-	h.asked++
+	h.commands++
 	it := fsm.Item{Known: h.state.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(self)}, Command: b}
 	binary.BigEndian.PutUint64(it.ID[:], h.next)
 	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(time.Now()), Items: []fsm.Item{it}})
@@ -108,7 +108,7 @@ func (h *testCluster) apply(c fsm.Command) error {
 
 // wait simulates a request to a cluster that does not respond.
 func (h *testCluster) wait(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, h.patience)
+	ctx, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
 	<-ctx.Done()
 	return errAway
@@ -433,10 +433,10 @@ func TestPassesOfALicenseThatIsGone(t *testing.T) {
 		a.mustOpen(1, "ann")
 		time.Sleep(checkInterval / 2) // between two checks
 		h.must(&fsm.ApplyLicense{})
-		before := h.asked
+		before := h.commands
 		a.keepActive(2 * time.Hour)
-		if len(a.open) != 1 || h.asked != before {
-			t.Errorf("%d sessions after two hours without a license, and %d commands", len(a.open), h.asked-before)
+		if len(a.open) != 1 || h.commands != before {
+			t.Errorf("%d sessions after two hours without a license, and %d commands", len(a.open), h.commands-before)
 		}
 	})
 }
@@ -467,15 +467,15 @@ func TestNewLicenseEndsNoSession(t *testing.T) {
 func TestRefusalsCostNoWrites(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
-		before := h.asked
+		before := h.commands
 		for i := range 100 {
 			b.mustRefuse(2+i, "ben")
 			if err := b.openSession(2+i, "ben", true); err == nil { // with the cookie of a session that ended long ago
 				t.Error("a session without a seat is let in")
 			}
 		}
-		if h.asked != before {
-			t.Errorf("%d commands for 200 refusals", h.asked-before)
+		if h.commands != before {
+			t.Errorf("%d commands for 200 refusals", h.commands-before)
 		}
 	})
 }
@@ -484,13 +484,13 @@ func TestRefusalsCostNoWrites(t *testing.T) {
 func TestCheckTakesNoSeat(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		s := Session{ID: id(1), Engine: "e", User: "ann", Machine: "10.0.0.9"}
-		before := h.asked
+		before := h.commands
 		for range 3 {
 			if err := a.Check(t.Context(), s); err != nil {
 				t.Errorf("a seat is free: %v", err)
 			}
 		}
-		if h.asked != before {
+		if h.commands != before {
 			t.Error("a question cost the cluster a command")
 		}
 		a.mustOpen(1, "ann")
@@ -575,7 +575,7 @@ func TestReconcileIsBounded(t *testing.T) {
 		}
 		a.shutdown()
 		time.Sleep(fsm.PassLife)
-		h.patience = 3 * time.Second
+		h.timeout = 3 * time.Second
 		h.disconnect(true)
 		began := time.Now()
 		a.reconcile(h.t.Context())

@@ -10,10 +10,10 @@ import (
 // lease tracks the seats that the node may hand out while it cannot reach a quorum. Their number is in the state. The lease's
 // duration is measured locally, from before it was requested, so that clocks do not have to agree.
 type lease struct {
-	asked time.Time
-	until time.Time
-	limit int                    // maximum number of seats, because the view may be behind
-	used  map[fsm.SessionID]bool // sessions with leased seats that the state does not know yet
+	requested time.Time
+	until     time.Time
+	limit     int                    // maximum number of seats, because the view may be behind
+	used      map[fsm.SessionID]bool // sessions with leased seats that the state does not know yet
 }
 
 // offlineRetry is the retry delay suggested to users while there is no quorum.
@@ -89,7 +89,7 @@ func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
 	}
 	now := a.cfg.Now()
 	short := session <= 0 && want.Session < own.Session || usage <= 0 && want.Usage < own.Usage
-	if due := now.Sub(a.lease.asked) >= min(leaseRenew, grace/leaseRenewal); !due && !short {
+	if due := now.Sub(a.lease.requested) >= min(leaseRenew, grace/leaseRenewal); !due && !short {
 		return nil
 	}
 	until, most := now.Add(grace), want.Session+want.Usage
@@ -106,7 +106,7 @@ func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.lease.asked, a.lease.until, a.lease.limit = now, until, most
+	a.lease.requested, a.lease.until, a.lease.limit = now, until, most
 	return nil
 }
 

@@ -18,8 +18,8 @@ func (h History) until(now time.Duration) iter.Seq2[int, *Event] {
 	}
 }
 
-// bond is the state of a user's named or document seat.
-type bond struct {
+// assignment is the state of a user's named or document seat.
+type assignment struct {
 	held     bool
 	open     []int  // sessions on the seat
 	machine  string // machine of the most recent session
@@ -31,12 +31,12 @@ type bond struct {
 	free     time.Duration
 }
 
-// bond computes the state of one seat by replaying the whole history.
-func (h History) bond(kind, user, document string, now time.Duration) bond {
-	var b bond
+// assignment computes the state of one seat by replaying the whole history.
+func (h History) assignment(kind, user, document string, now time.Duration) assignment {
+	var b assignment
 	for i, e := range h.until(now) {
 		if b.over && e.At >= b.free {
-			b = bond{}
+			b = assignment{}
 		}
 		mine := e.User == user && (kind == Named || e.Document == document)
 		switch {
@@ -67,7 +67,7 @@ func (h History) bond(kind, user, document string, now time.Duration) bond {
 }
 
 // quarantine returns how much longer a released seat stays reserved for its user.
-func (h History) quarantine(kind string, b bond, now time.Duration) time.Duration {
+func (h History) quarantine(kind string, b assignment, now time.Duration) time.Duration {
 	switch {
 	case b.gone, !b.used:
 		return 0
@@ -98,11 +98,11 @@ func (h History) owners(kind string, now time.Duration) []owner {
 			all = append(all, o)
 		}
 	}
-	return slices.DeleteFunc(all, func(o owner) bool { return !h.bond(kind, o.user, o.document, now).held })
+	return slices.DeleteFunc(all, func(o owner) bool { return !h.assignment(kind, o.user, o.document, now).held })
 }
 
-// chair is a session seat that is taken.
-type chair struct {
+// sessionSeat is a session seat that is taken.
+type sessionSeat struct {
 	client  client
 	since   time.Duration
 	empty   bool
@@ -120,16 +120,16 @@ func clientOf(e *Event) client {
 	return client{machine: e.Machine}
 }
 
-// chairs returns the session seats that are taken. Each stays taken for at least 15 minutes.
-func (h History) chairs(now time.Duration) []chair {
-	var all []chair
+// sessionSeats returns the session seats that are taken. Each stays taken for at least 15 minutes.
+func (h History) sessionSeats(now time.Duration) []sessionSeat {
+	var all []sessionSeat
 	for _, e := range h.until(now) {
-		all = slices.DeleteFunc(all, func(c chair) bool { return c.empty && e.At >= c.since+15*minute })
+		all = slices.DeleteFunc(all, func(c sessionSeat) bool { return c.empty && e.At >= c.since+15*minute })
 		switch {
 		case e.Do == Take && e.Answer == Session && !e.Repeat:
-			n := slices.IndexFunc(all, func(c chair) bool { return c.empty && c.client == clientOf(e) })
+			n := slices.IndexFunc(all, func(c sessionSeat) bool { return c.empty && c.client == clientOf(e) })
 			if n < 0 {
-				all = append(all, chair{client: clientOf(e), since: e.At, session: e.Session})
+				all = append(all, sessionSeat{client: clientOf(e), since: e.At, session: e.Session})
 				continue
 			}
 			all[n].empty, all[n].session, all[n].again = false, e.Session, true
@@ -144,12 +144,12 @@ func (h History) chairs(now time.Duration) []chair {
 			}
 		}
 	}
-	return slices.DeleteFunc(all, func(c chair) bool { return c.empty && now >= c.since+15*minute })
+	return slices.DeleteFunc(all, func(c sessionSeat) bool { return c.empty && now >= c.since+15*minute })
 }
 
-// chair returns the index of a session seat that the client left within its first 15 minutes, or -1.
-func (h History) chair(who client, now time.Duration) int {
-	return slices.IndexFunc(h.chairs(now), func(c chair) bool { return c.empty && c.client == who })
+// sessionSeat returns the index of a session seat that the client left within its first 15 minutes, or -1.
+func (h History) sessionSeat(who client, now time.Duration) int {
+	return slices.IndexFunc(h.sessionSeats(now), func(c sessionSeat) bool { return c.empty && c.client == who })
 }
 
 // pass is a usage pass that was taken.
@@ -183,7 +183,7 @@ func (h History) Taken(kind string, now time.Duration) int {
 	case Named, Document:
 		return len(h.owners(kind, now))
 	case Session:
-		return len(h.chairs(now))
+		return len(h.sessionSeats(now))
 	}
 	n := 0
 	for _, p := range h.passes() {

@@ -95,12 +95,12 @@ func (h History) answer(e Event) string {
 	case Renew:
 		return h.renew(e)
 	case Assign:
-		b := h.bond(e.Kind, e.User, e.Document, e.At)
+		b := h.assignment(e.Kind, e.User, e.Document, e.At)
 		if h.last(License).None || b.held && !b.released || !b.held && h.Room(e.Kind, e.At) <= 0 {
 			return Refused
 		}
 	case Release:
-		if b := h.bond(e.Kind, e.User, e.Document, e.At); !b.held || b.released {
+		if b := h.assignment(e.Kind, e.User, e.Document, e.At); !b.held || b.released {
 			return Refused
 		}
 	case Delete:
@@ -128,7 +128,7 @@ func (h History) take(e Event) string {
 			return kind
 		}
 	}
-	if h.chair(clientOf(&e), e.At) >= 0 || h.Room(Session, e.At) > 0 {
+	if h.sessionSeat(clientOf(&e), e.At) >= 0 || h.Room(Session, e.At) > 0 {
 		return Session
 	}
 	if h.Room(Usage, e.At) > 0 {
@@ -155,9 +155,9 @@ func (h History) closed(now time.Duration) bool {
 
 // own returns the kind of seat that the user has or is assigned now, or "" if there is none.
 func (h History) own(e, set Event) string {
-	named, document := h.bond(Named, e.User, "", e.At), bond{}
+	named, document := h.assignment(Named, e.User, "", e.At), assignment{}
 	if e.Document != "" {
-		document = h.bond(Document, e.User, e.Document, e.At)
+		document = h.assignment(Document, e.User, e.Document, e.At)
 	}
 	mayNamed := set.Bind == "both" || set.Bind == Named
 	mayDocument := e.Document != "" && !document.gone && (set.Bind == "both" || set.Bind == Document)

@@ -146,10 +146,10 @@ func TestSealedSetting(t *testing.T) {
 	seal := func() { r.must(&SealSetting{Key: key, KeyID: 1, Sealed: []byte("s")}) }
 	held := func() bool {
 		v := r.f.View()
-		if (v.Secret(SettingSecret(key)) != nil) != (v.Text(key) == SealedValue) {
-			t.Errorf("setting %q, secret %v", v.Text(key), v.Secret(SettingSecret(key)))
+		if (v.Secret(SettingSecret(key)) != nil) != (TextKey(key).In(v) == SealedValue) {
+			t.Errorf("setting %q, secret %v", TextKey(key).In(v), v.Secret(SettingSecret(key)))
 		}
-		return v.Text(key) == SealedValue
+		return TextKey(key).In(v) == SealedValue
 	}
 	if seal(); !held() {
 		t.Error("it is not set")

@@ -58,7 +58,7 @@ func (v View) Applications() []*Application { return applicationsIn(v.txn) }
 func applicationsIn(txn *memdb.Txn) []*Application { return all[*Application](txn, tableApplications) }
 
 // SettingClosed is the key of the setting that lists patterns of engines that no user may reach.
-const SettingClosed = "engine.closed"
+const SettingClosed = string(EngineClosed)
 
 // ClosedEngines is the application name under which Owners lists closed engines. It is not a valid name for a real application.
 const ClosedEngines = "(closed)"
@@ -67,7 +67,7 @@ const ClosedEngines = "(closed)"
 // nobody, and it loses an engine to any application whose pattern is at least as specific.
 func (v View) Owners() []*Application {
 	all := v.Applications()
-	if closed := v.List(SettingClosed); len(closed) > 0 {
+	if closed := EngineClosed.In(v); len(closed) > 0 {
 		all = append(all, &Application{
 			Name: ClosedEngines, Engines: closed, Maintenance: "Closed", Settings: []Pair{{signInAccess, AccessGranted}, {"user.source", "none"}},
 		})

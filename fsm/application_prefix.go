@@ -8,7 +8,7 @@ import (
 // Prefixes returns the paths below which the engines of an application receive requests, without the final slash: "/wiki"
 // for the host bi.example/wiki/, and "" for a whole host or a stripped prefix. a is nil for the default application.
 func (v View) Prefixes(a *Application) []string {
-	if a == nil || v.For(a).Bool("door.strip_prefix") {
+	if a == nil || DoorStripPrefix.In(v.For(a)) {
 		return []string{""}
 	}
 	return PrefixesOf(a.Hosts)
@@ -45,7 +45,7 @@ func CutPrefix(path, prefix string) (string, bool) {
 func (v View) DocumentPatterns(a *Application) []string {
 	var out []string
 	prefixes := v.Prefixes(a)
-	for _, pattern := range v.For(a).List("door.document_patterns") {
+	for _, pattern := range DoorDocumentPatterns.In(v.For(a)) {
 		for _, prefix := range prefixes {
 			full := pattern
 			if _, has := CutPrefix(pattern, prefix); !has && pattern[0] == '/' {
@@ -62,10 +62,10 @@ func (v View) DocumentPatterns(a *Application) []string {
 // HealthProbe returns engine.health_probe for the engines of an application. The path of the application's own probe gets
 // its prefix unless it already begins with it. The cluster's probe is meant for all engines, and stays as it is.
 func (v View) HealthProbe(a *Application) string {
-	probe, prefixes := v.For(a).Text("engine.health_probe"), v.Prefixes(a)
+	probe, prefixes := EngineHealthProbe.In(v.For(a)), v.Prefixes(a)
 	words := strings.Fields(probe)
 	at := slices.IndexFunc(words, func(word string) bool { return word[0] == '/' })
-	if at < 0 || !a.HasSetting("engine.health_probe") {
+	if at < 0 || !a.HasSetting(string(EngineHealthProbe)) {
 		return probe
 	}
 	for _, prefix := range prefixes {

@@ -55,7 +55,7 @@ func TestSettingsOfAnApplication(t *testing.T) {
 		{v, "session.max_life", 2 * time.Hour}, {own, "session.max_life", time.Hour}, {own, "session.idle_timeout", 10 * time.Minute},
 		{own, "door.head_timeout", 5 * time.Minute}, {own.For(nil), "session.max_life", 2 * time.Hour},
 	} {
-		if got := c.v.Duration(c.key); got != c.want {
+		if got := DurationKey(c.key).In(c.v); got != c.want {
 			t.Errorf("%s is %s, want %s", c.key, got, c.want)
 		}
 	}

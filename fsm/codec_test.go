@@ -237,8 +237,8 @@ func TestOlderSnapshotsStillRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := f.View()
-	if v.Revision() != 3 || v.Text("session.scope") != "document" || v.Token("admin") == nil || v.Token("admin").Scoped() {
-		t.Errorf("revision %d, scope %s, tokens %+v", v.Revision(), v.Text("session.scope"), v.Tokens())
+	if v.Revision() != 3 || SessionScope.In(v) != "document" || v.Token("admin") == nil || v.Token("admin").Scoped() {
+		t.Errorf("revision %d, scope %s, tokens %+v", v.Revision(), SessionScope.In(v), v.Tokens())
 	}
 }
 

@@ -95,7 +95,7 @@ func (t *tx) restrictToGrants(application string) {
 		t.setAccess(get[*Application](t.txn, tableApplications, application), AccessGranted)
 		return
 	}
-	former := settingText(t.txn, signInAccess)
+	former := SignInAccess.In(viewOf(t.txn))
 	if former == AccessGranted {
 		return
 	}

@@ -218,7 +218,7 @@ func (v View) YieldsFrom(twin *LicenseTwin) Stamp { return yieldsFrom(v.txn, twi
 
 func yieldsFrom(txn *memdb.Txn, twin *LicenseTwin) Stamp {
 	own := get[*Cluster](txn, tableCluster, tableCluster)
-	if own == nil || !twin.Before(own) || settingText(txn, "license.duplicate") != "enforce" {
+	if own == nil || !twin.Before(own) || LicenseDuplicate.In(viewOf(txn)) != "enforce" {
 		return 0
 	}
 	return twin.First.Add(TwinGrace)

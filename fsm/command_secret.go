@@ -168,15 +168,9 @@ func (t *tx) putSecret(name string, keyID uint64, sealed []byte) {
 	t.put(tableSecrets, &Secret{Meta: t.changed(m), Name: name, KeyID: keyID, Sealed: sealed, At: t.now})
 }
 
-func (t *tx) forgetSecret(name string) {
-	if s := get[*Secret](t.txn, tableSecrets, name); s != nil {
-		t.del(tableSecrets, s)
-	}
-}
-
 // dropSettingSecret deletes the sealed value of a setting that was unset.
 func (t *tx) dropSettingSecret(key string) {
-	t.forgetSecret(SettingSecret(key))
+	t.dropSecret(SettingSecret(key))
 }
 
 // TaskSecret returns the name under which a task secret is stored.

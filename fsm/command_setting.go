@@ -123,4 +123,4 @@ func metaOf(s *Setting) Meta {
 
 // IsState reports whether a setting records a temporary state of the cluster instead of its configuration. Exports, imports
 // and restores into a running cluster leave such settings alone.
-func IsState(key string) bool { return key == "scheduler.pause" || key == SettingClosed }
+func IsState(key string) bool { return key == string(SchedulerPause) || key == SettingClosed }

@@ -11,7 +11,7 @@ import (
 )
 
 // signInProvider is the setting that names the provider in use.
-const signInProvider = "sign_in.provider"
+const signInProvider = string(SignInProvider)
 
 // PutProvider creates or updates an identity provider. The node that received the request has sealed the secret under the name
 // ProviderSecret(Name), and the Kerberos keytab under ProviderKeytab(Name). If either is empty, the stored one is kept.
@@ -79,7 +79,7 @@ func (c *PutProvider) apply(t *tx) *Error {
 	if len(c.Keytab) > 0 {
 		t.putSecret(ProviderKeytab(row.Name), c.KeytabKeyID, c.Keytab)
 	} else if c.NoKeytab || row.Kind != ProviderLDAP {
-		t.forgetSecret(ProviderKeytab(row.Name))
+		t.dropSecret(ProviderKeytab(row.Name))
 	}
 	return nil
 }
@@ -188,12 +188,12 @@ func (c *RemoveProvider) apply(t *tx) *Error {
 	if err := match(c.If, old.Meta, "provider "+c.Name); err != nil {
 		return err
 	}
-	if settingText(t.txn, signInProvider) == c.Name {
+	if SignInProvider.In(viewOf(t.txn)) == c.Name {
 		return refuse(CodeState, "provider %s signs users in: unset %s first", c.Name, signInProvider)
 	}
 	t.del(tableProviders, old)
-	t.forgetSecret(ProviderSecret(c.Name))
-	t.forgetSecret(ProviderKeytab(c.Name))
+	t.dropSecret(ProviderSecret(c.Name))
+	t.dropSecret(ProviderKeytab(c.Name))
 	return nil
 }
 

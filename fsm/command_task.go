@@ -279,7 +279,7 @@ func (c *RequestRun) check(t *tx, task *Task) *Error {
 	if !slices.ContainsFunc(task.Triggers, func(g Trigger) bool { return g.Kind == TriggerExternal && task.isActive(&g, t.now) }) {
 		return refuse(CodeState, "task %s has no external trigger that is in force", task.Name)
 	}
-	if paused := settingText(t.txn, "scheduler.pause"); task.Paused || paused != "" {
+	if paused := SchedulerPause.In(viewOf(t.txn)); task.Paused || paused != "" {
 		return refuse(CodeState, "task %s is paused: %s", task.Name, clip(task.Reason+paused, 256))
 	}
 	return nil

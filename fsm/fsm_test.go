@@ -126,7 +126,7 @@ func TestRepeatedCommand(t *testing.T) {
 	if !again.Repeated || again.Revision != first.Revision {
 		t.Fatalf("repeat: %+v, want the first result %+v", again, first)
 	}
-	if got := r.f.View().Text("session.scope"); got != "browser" {
+	if got := SessionScope.In(r.f.View()); got != "browser" {
 		t.Fatalf("the repeat was carried out again: scope is %q", got)
 	}
 	twice := r.item(&SetSetting{Key: "session.scope", Value: "wrong"})
@@ -260,7 +260,7 @@ func TestCacheHoldsWhatDoorsNeed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !v.Cached() || v.Revision() != r.f.View().Revision() || v.Text("session.scope") != "document" ||
+	if !v.Cached() || v.Revision() != r.f.View().Revision() || SessionScope.In(v) != "document" ||
 		v.Node(nodeID(1)) == nil || v.Secret("ca-key") == nil || v.Cluster() == nil {
 		t.Fatalf("the cache lacks something")
 	}

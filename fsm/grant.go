@@ -10,7 +10,7 @@ const (
 )
 
 // signInAccess is the setting that says who may come to an application.
-const signInAccess = "sign_in.access"
+const signInAccess = string(SignInAccess)
 
 // AccessGranted is the value of sign_in.access that admits only users named in grants.
 const AccessGranted = "granted"
@@ -46,7 +46,7 @@ func grantsIn(txn *memdb.Txn) []*Grant { return all[*Grant](txn, tableGrants) }
 // Access returns the effective sign_in.access of an application, which is nil for the default one. Applications inherit the
 // cluster's value, except that an inherited AccessGranted becomes ToSignedIn, because grants apply to only one application.
 func (v View) Access(a *Application) string {
-	access := v.For(a).Text(signInAccess)
+	access := SignInAccess.In(v.For(a))
 	if a == nil || access != AccessGranted {
 		return access
 	}

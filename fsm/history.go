@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"slices"
-	"time"
 )
 
 // maxTrim limits how many occurrences one command evicts at a time after a history limit was lowered.
@@ -11,15 +10,15 @@ const maxTrim = 100
 // trimHistory evicts the oldest occurrences of a task beyond scheduler.history, and of all tasks beyond
 // scheduler.history_total and scheduler.history_age.
 func (t *tx) trimHistory(task string) {
-	if keep := t.settingInt("scheduler.history"); *t.ended > keep { // otherwise no single task can be over the limit
+	if keep := int(SchedulerHistory.In(viewOf(t.txn))); *t.ended > keep { // otherwise no single task can be over the limit
 		ended := slices.DeleteFunc(occurrencesOf(t.txn, task), func(o *Occurrence) bool { return !o.State.Terminal() })
 		for i := range min(len(ended)-keep, maxTrim) { // oldest first
 			t.evictOccurrence(ended[i])
 		}
 	}
-	over := *t.ended - t.settingInt("scheduler.history_total")
+	over := *t.ended - int(SchedulerHistoryTotal.In(viewOf(t.txn)))
 	old := Stamp(0)
-	if age, err := time.ParseDuration(settingText(t.txn, "scheduler.history_age")); err == nil && age > 0 {
+	if age := SchedulerHistoryAge.In(viewOf(t.txn)); age > 0 {
 		old = t.before(age)
 	}
 	if over <= 0 && old == 0 {

@@ -30,7 +30,7 @@ func TestPictures(t *testing.T) {
 	r.upgrade(levelSignIn)
 	r.must(&SetSetting{Key: key, Value: largest})
 	r.must(&PutApplication{Application: Application{Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []Pair{{key, largest}}}})
-	if got := r.f.View().Text(key); got != largest {
+	if got := TextKey(key).In(r.f.View()); got != largest {
 		t.Errorf("stored: %.60q", got)
 	}
 	r.must(&SetSetting{Key: key, Value: address("png", 4)})

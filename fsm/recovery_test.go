@@ -37,7 +37,7 @@ func TestSurvive(t *testing.T) {
 	if d := cmp.Diff([]Wrap{{Node: nodeID(2), Sealed: []byte("w")}}, v.DataKeys()[0].Wraps); d != "" {
 		t.Error(d)
 	}
-	if v.Text("door.show_node") != "true" {
+	if !DoorShowNode.In(v) {
 		t.Error("a setting is lost")
 	}
 	var last *Audit

@@ -156,7 +156,7 @@ func (s *seatAllocator) closed() *SeatRefusal {
 // invalid returns why the license grants nothing now, not even renewals for open sessions, or nil.
 func (s *seatAllocator) invalid() *SeatRefusal {
 	if s.license == nil {
-		if settingText(s.txn, "license.required") == "true" {
+		if LicenseRequired.In(viewOf(s.txn)) {
 			return &SeatRefusal{Text: "No license has been applied to this cluster."}
 		}
 		return nil
@@ -203,7 +203,7 @@ func (s *seatAllocator) chooseAssigned(q SeatRequest) (choice, *SeatRefusal) {
 
 // assigns reports whether the setting license.assign gives a new user a seat of this kind.
 func (s *seatAllocator) assigns(k SeatKind, q SeatRequest) bool {
-	setting := settingText(s.txn, "license.assign")
+	setting := LicenseAssign.In(viewOf(s.txn))
 	return q.User != "" && (k == SeatNamed || q.Document != "") && (setting == "both" || setting == string(k))
 }
 
@@ -212,7 +212,7 @@ func (s *seatAllocator) useAssignment(a *Assignment, q SeatRequest) (choice, *Se
 	switch {
 	case a.Open >= MaxAssignmentSessions:
 		return choice{}, &SeatRefusal{Text: fmt.Sprintf("You have %d sessions already. End some of them first.", a.Open)}
-	case a.Kind == SeatNamed && a.Open > 0 && a.Machine != q.Machine && settingText(s.txn, "license.one_machine") == "true":
+	case a.Kind == SeatNamed && a.Open > 0 && a.Machine != q.Machine && LicenseOneMachine.In(viewOf(s.txn)):
 		return choice{}, &SeatRefusal{Text: "Your seat is in use on another machine. End your sessions there first."}
 	}
 	return choice{kind: a.Kind, holder: a}, nil
@@ -363,11 +363,11 @@ func (v View) NewcomersRefused(now Stamp) string {
 			return ""
 		}
 	}
-	if v.Text("user.source") == "none" {
+	if UserSource.In(v) == "none" {
 		return "the remaining license seats require identified users, but user.source is none"
 	}
 	for _, k := range []SeatKind{SeatNamed, SeatDocument} {
-		if assigns := v.Text("license.assign"); s.owned.room(k, &s.count) > 0 && (assigns == "both" || assigns == string(k)) {
+		if assigns := LicenseAssign.In(v); s.owned.room(k, &s.count) > 0 && (assigns == "both" || assigns == string(k)) {
 			return ""
 		}
 	}
@@ -377,5 +377,5 @@ func (v View) NewcomersRefused(now Stamp) string {
 // SeatsLimited reports whether sessions need seats.
 func (v View) SeatsLimited() bool {
 	l := v.License()
-	return l == nil && v.Bool("license.required") || l != nil && l.Owned(v.now).Seats
+	return l == nil && LicenseRequired.In(v) || l != nil && l.Owned(v.now).Seats
 }

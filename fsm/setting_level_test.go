@@ -1,6 +1,31 @@
 package fsm
 
-import "testing"
+import (
+	"go/ast"
+	"go/types"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// TestSettingKeys checks that the key constants match the schema, and that each has the right type.
+func TestSettingKeys(t *testing.T) {
+	keyTypes := map[Type]string{
+		TypeBool: "BoolKey", TypeInt: "IntKey", TypeSize: "IntKey", TypeDuration: "DurationKey", TypeList: "ListKey",
+		TypeNetworks: "NetworksKey", TypeEnum: "TextKey", TypeText: "TextKey", TypeSecret: "TextKey", TypePicture: "TextKey",
+	}
+	want, got := map[string]string{}, map[string]string{}
+	for _, spec := range Schema() {
+		want[spec.Key] = keyTypes[spec.Type]
+	}
+	for _, constant := range sourceNodes[*ast.ValueSpec](t, "setting_keys.go") {
+		got[strings.Trim(types.ExprString(constant.Values[0]), `"`)] += types.ExprString(constant.Type)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("setting_keys.go does not match the schema (-want +got):\n%s", diff)
+	}
+}
 
 // TestSettingsOfALevel checks that a level can add and change settings without affecting the lists of earlier levels.
 func TestSettingsOfALevel(t *testing.T) {

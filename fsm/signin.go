@@ -118,7 +118,7 @@ func (v View) LoggedOut(at uint64, of ...uint64) bool {
 // cookie IDs under which the sign-in may have been revoked.
 func (v View) SignInEnded(provider, user string, at uint64, passes ...uint64) bool {
 	row := v.Provider(provider)
-	if row == nil || at < row.Since || v.Text(signInProvider) != provider {
+	if row == nil || at < row.Since || SignInProvider.In(v) != provider {
 		return true
 	}
 	if set := v.SettingRow(signInProvider); set != nil && at < set.Modified {

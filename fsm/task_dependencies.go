@@ -117,7 +117,7 @@ func (t *tx) startDependent(task *Task, cause Cause, by string) {
 	o := t.newUnscheduled(task.Name, t.now)
 	o.Cause, o.By = cause, clip(by, 2*MaxNameBytes)
 	why := ""
-	switch paused := settingText(t.txn, "scheduler.pause"); {
+	switch paused := SchedulerPause.In(viewOf(t.txn)); {
 	case task.Paused:
 		why = "the task is paused"
 	case paused != "":

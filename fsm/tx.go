@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"strconv"
 	"strings"
 
 	"github.com/hashicorp/go-memdb"
@@ -118,37 +117,15 @@ func (t *tx) occurrence(task string, due Stamp) *Occurrence {
 // settingsOf returns the settings that exist at the cluster's feature level.
 func settingsOf(txn *memdb.Txn) settingList { return settingsAt(levelIn(txn)) }
 
+// viewOf returns a partial view of a transaction, which is only good for reading settings.
+func viewOf(txn *memdb.Txn) View { return View{txn: txn} }
+
 // levelIn returns the cluster's feature level, or 0 if there is no cluster yet.
 func levelIn(txn *memdb.Txn) uint32 {
 	if c := get[*Cluster](txn, tableCluster, "cluster"); c != nil {
 		return c.FeatureLevel
 	}
 	return 0
-}
-
-// settingText returns the cluster's effective value of a setting in canonical form. A setting that is newer than the cluster's
-// feature level has its default. It panics if the key is unknown.
-func settingText(txn *memdb.Txn, key string) string {
-	if row := get[*Setting](txn, tableSettings, key); row != nil {
-		return row.Value
-	}
-	s, ok := settingsOf(txn).find(key)
-	if !ok {
-		if s, ok = SchemaOf(key); !ok {
-			panic("unknown setting " + key)
-		}
-	}
-	return s.Default
-}
-
-// settingInt is the value in force of an integer setting.
-func (t *tx) settingInt(key string) int {
-	v := settingText(t.txn, key)
-	n, err := strconv.Atoi(v)
-	if err != nil {
-		panic("setting " + key + " is no integer: " + v)
-	}
-	return n
 }
 
 // match checks a compare-and-set condition; a zero Meta means that there is no row.

@@ -113,7 +113,7 @@ func (c *RemoveUser) apply(t *tx) *Error {
 		return err
 	}
 	t.del(tableUsers, old)
-	ignoreCase := settingText(t.txn, "user.ignore_case") == "true" // a token may predate this setting and have a mixed-case name
+	ignoreCase := UserIgnoreCase.In(viewOf(t.txn)) // a token may predate this setting and have a mixed-case name
 	t.revokeUserTokens(func(k *UserToken) bool { return k.User == c.Name || ignoreCase && strings.ToLower(k.User) == c.Name })
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"iter"
 	"net/netip"
-	"strconv"
 	"strings"
 	"time"
 
@@ -208,39 +207,6 @@ func (v View) SettingRow(key string) *Setting {
 // SettingRows returns the rows of all settings that are set.
 func (v View) SettingRows() []*Setting { return all[*Setting](v.txn, tableSettings) }
 
-// Text is the value in force of a setting, in canonical text. A key that the
-// schema does not know is a defect of the caller and panics.
-func (v View) Text(key string) string {
-	if value, ok := ownSetting(v.own, key); ok {
-		return value
-	}
-	return settingText(v.txn, key)
-}
-
-// Bool is a setting of type bool.
-func (v View) Bool(key string) bool { return v.Text(key) == "true" }
-
-// Int is a setting of type int or size.
-func (v View) Int(key string) int64 {
-	n, err := strconv.ParseInt(v.Text(key), 10, 64)
-	if err != nil {
-		panic(err)
-	}
-	return n
-}
-
-// Duration is a setting of type duration.
-func (v View) Duration(key string) time.Duration {
-	d, err := time.ParseDuration(v.Text(key))
-	if err != nil {
-		panic(err)
-	}
-	return d
-}
-
-// Networks is a setting of type networks.
-func (v View) Networks(key string) []netip.Prefix { return Networks(v.Text(key)) }
-
 // Networks parses the canonical value of a setting of type networks. It panics on invalid input.
 func Networks(canonical string) []netip.Prefix {
 	var out []netip.Prefix
@@ -258,6 +224,3 @@ func Unmap(p netip.Prefix) netip.Prefix {
 	}
 	return p
 }
-
-// List is a setting of type list or networks.
-func (v View) List(key string) []string { return splitList(v.Text(key)) }

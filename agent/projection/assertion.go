@@ -51,7 +51,7 @@ func assertionProblem(v fsm.View, application string) string {
 	switch {
 	case err != nil:
 		return err.Error()
-	case len(c.Headers) > 0 && v.Text("user.source") == "none":
+	case len(c.Headers) > 0 && fsm.UserSource.In(v) == "none":
 		return "user.source is none, so all users are anonymous"
 	}
 	return ""
@@ -81,18 +81,18 @@ func assertionWarning(v fsm.View) []Warning {
 func checkAssertionSetting(key, value string) error {
 	list := strings.FieldsFunc(value, func(r rune) bool { return r == ',' })
 	switch key {
-	case "engine.identity_headers":
+	case string(fsm.EngineIdentityHeaders):
 		for _, name := range list {
-			if err := checkUserSetting("user.header", name); err != nil {
+			if err := checkUserSetting(string(fsm.UserHeader), name); err != nil {
 				return err
 			}
 		}
-	case "engine.identity_name":
+	case string(fsm.EngineIdentityName):
 		if value != "" {
 			_, err := assertion.ParseNaming(value, nil)
 			return err
 		}
-	case "engine.identity_domains":
+	case string(fsm.EngineIdentityDomains):
 		_, err := assertion.ParseNaming("{user}", list)
 		return err
 	}

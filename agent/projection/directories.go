@@ -79,7 +79,7 @@ func (p *Projection) tryKeytab(ctx context.Context, v fsm.View, row *fsm.Provide
 	for i := range keys {
 		report("the keytab contains %s", &keys[i])
 	}
-	u, err := url.Parse(v.Text(signInURL))
+	u, err := url.Parse(fsm.SignInURL.In(v))
 	if err != nil || u.Hostname() == "" {
 		report("browsers request tickets for HTTP/ followed by the host in %s, which is not set yet", signInURL)
 		return nil

@@ -41,12 +41,12 @@ func checkProxySetting(key, value string) (err error) {
 
 // proxyIn reads the egress proxy settings and decrypts the password.
 func (p *Projection) proxyIn(v fsm.View) egress.Proxy {
-	u, err := egress.ParseProxy(v.Text(egress.ProxySetting))
+	u, err := egress.ParseProxy(fsm.EgressProxy.In(v))
 	if u == nil {
 		return egress.Proxy{Err: err}
 	}
-	bypass, err := egress.ParseBypass(v.List(egress.BypassSetting))
-	if u.User != nil && v.Text(egress.PasswordSetting) != "" {
+	bypass, err := egress.ParseBypass(fsm.EgressProxyBypass.In(v))
+	if u.User != nil && fsm.EgressProxyPassword.In(v) != "" {
 		password, sealed := p.vault.Secret(v, fsm.SettingSecret(egress.PasswordSetting))
 		if sealed != nil {
 			err = fmt.Errorf("open %s: %w", egress.PasswordSetting, sealed)
@@ -61,7 +61,7 @@ func (p *Projection) proxyIn(v fsm.View) egress.Proxy {
 // address does not stop the agent from starting, because the setting that could allow it is stored in the cluster. Instead, the
 // engine is unhealthy and the node's status explains why.
 func (p *Projection) applyEgress(v fsm.View) {
-	networks := append([]netip.Prefix{}, v.Networks(egress.Setting)...) // never nil, because nil means "not read yet" below
+	networks := append([]netip.Prefix{}, fsm.EgressAllowNetworks.In(v)...) // never nil, because nil means "not read yet" below
 	if p.egress.UseProxy(p.proxyIn(v)) {
 		p.userKeys.Reload()
 	}

@@ -13,34 +13,34 @@ import (
 )
 
 const (
-	forwardURL   = "user.forward_url"
-	forwardHosts = "user.forward_hosts"
+	forwardURL   = string(fsm.UserForwardURL)
+	forwardHosts = string(fsm.UserForwardHosts)
 )
 
 // usesForwardAuth reports whether the settings in v enable forward auth.
-func usesForwardAuth(v fsm.View) bool { return v.Text("user.source") == "forward-auth" }
+func usesForwardAuth(v fsm.View) bool { return fsm.UserSource.In(v) == "forward-auth" }
 
 // forwardAuthSettings returns the door settings for the forward-auth service configured in v.
 func (p *Projection) forwardAuthSettings(v fsm.View) door.UserSettings {
-	names := user.New(user.Config{IgnoreCase: v.Bool("user.ignore_case")}, nil, p.Now)
+	names := user.New(user.Config{IgnoreCase: fsm.UserIgnoreCase.In(v)}, nil, p.Now)
 	s := forwardauth.New(forwardauth.Config{
-		URL: v.Text(forwardURL), User: v.Text("user.forward_user_header"), Groups: v.Text("user.forward_groups_header"),
-		Separator: v.Text("user.forward_groups_separator"), Copy: v.List("user.forward_headers"), Timeout: v.Duration("user.forward_timeout"),
+		URL: fsm.UserForwardURL.In(v), User: fsm.UserForwardUserHeader.In(v), Groups: fsm.UserForwardGroupsHeader.In(v),
+		Separator: fsm.UserForwardGroupsSeparator.In(v), Copy: fsm.UserForwardHeaders.In(v), Timeout: fsm.UserForwardTimeout.In(v),
 		Name: func(value string) (string, error) {
 			name, _, err := names.Name(value)
 			return name, err
 		},
 	}, p.services)
-	return door.UserService(s, lowerAll(v.List(forwardHosts)))
+	return door.UserService(s, lowerAll(fsm.UserForwardHosts.In(v)))
 }
 
 // forwardAuthProblem returns why an application that uses forward auth rejects all users, or "" if its configuration is complete.
 func forwardAuthProblem(own appView) string {
 	switch {
 	case !usesForwardAuth(own.View):
-	case own.Text(forwardURL) == "":
+	case fsm.UserForwardURL.In(own.View) == "":
 		return "user.source" + own.of + " is forward-auth, but " + forwardURL + " is not set, so all users are rejected"
-	case own.of == "" && len(own.List(forwardHosts)) == 0:
+	case own.of == "" && len(fsm.UserForwardHosts.In(own.View)) == 0:
 		return "user.source is forward-auth, but " + forwardHosts + " is empty, so the default application rejects all users"
 	}
 	return ""
@@ -56,9 +56,9 @@ func checkForwardAuthSetting(key, value string) error {
 		return forwardauth.CheckURL(value)
 	case forwardHosts:
 		return checkUserSetting(signInHosts, value)
-	case "user.forward_user_header", "user.forward_groups_header":
+	case string(fsm.UserForwardUserHeader), string(fsm.UserForwardGroupsHeader):
 		return checkForwardAuthHeader(value)
-	case "user.forward_headers":
+	case string(fsm.UserForwardHeaders):
 		var errs []error
 		for name := range strings.SplitSeq(value, ",") {
 			errs = append(errs, checkForwardAuthHeader(name))
@@ -74,5 +74,5 @@ func checkForwardAuthHeader(name string) error {
 	if slices.Contains([]string{"set-cookie", "content-encoding", "x-forwarded-prefix"}, lower) || strings.HasPrefix(lower, "sec-websocket-") || strings.HasPrefix(lower, "proxy-") {
 		return fmt.Errorf("the header %s is reserved; use another one", name)
 	}
-	return checkUserSetting("user.jwt_header", name) // this setting's rules also allow Authorization
+	return checkUserSetting(string(fsm.UserJWTHeader), name) // this setting's rules also allow Authorization
 }

@@ -23,7 +23,10 @@ type grantInputs struct {
 
 // readGrants updates the cached grants if their inputs have changed.
 func (p *Projection) readGrants(v fsm.View) {
-	now := grantInputs{rows: v.Grants(), names: document.NamesIn(v), ignoreCase: v.Bool("user.ignore_case"), operators: v.Text(grant.SettingRoles), seats: v.SeatGroups()}
+	now := grantInputs{
+		rows: v.Grants(), names: document.NamesIn(v), ignoreCase: fsm.UserIgnoreCase.In(v),
+		operators: fsm.TextKey(fsm.SignInRoles).In(v), seats: v.SeatGroups(),
+	}
 	if old := &p.inputs.grants; old.application != nil && slices.Equal(old.rows, now.rows) && old.names == now.names && old.ignoreCase == now.ignoreCase {
 		if old.operators != now.operators || !slices.Equal(old.seats, now.seats) { // the compiled sets are still valid
 			old.operators, old.seats, old.groups = now.operators, now.seats, now.groupsNamed()

@@ -24,10 +24,9 @@ import (
 
 // Settings of the portal.
 const (
-	portalEnabled   = "portal.enabled"
-	portalAtRoot    = "portal.at_root"
-	portalAddress   = "portal.document_address"
-	portalLibraries = "portal.libraries"
+	portalAtRoot    = string(fsm.PortalAtRoot)
+	portalAddress   = string(fsm.PortalDocumentAddress)
+	portalLibraries = string(fsm.PortalLibraries)
 )
 
 // portalTables are the tables from which the portal's document lists are built.
@@ -49,10 +48,10 @@ type portalLists struct {
 //
 // Applications do not inherit portal.at_root, because many of them have their only page at /.
 func portalSettings(v fsm.View, a *fsm.Application) *door.PortalSettings {
-	if !v.Bool(portalEnabled) {
+	if !fsm.PortalEnabled.In(v) {
 		return nil
 	}
-	return &door.PortalSettings{AtRoot: v.Bool(portalAtRoot) && (a == nil || a.HasSetting(portalAtRoot))}
+	return &door.PortalSettings{AtRoot: fsm.PortalAtRoot.In(v) && (a == nil || a.HasSetting(portalAtRoot))}
 }
 
 // PortalDocuments returns the documents in an application's portal; "" is the default application. It returns nil until the node
@@ -107,8 +106,8 @@ func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
 	}
 	applications := append([]*fsm.Application{nil}, v.Owners()...)
 	for _, a := range applications { // libraries come first, because they have the names in their original spelling
-		for _, name := range libraryDocuments(v, v.For(a).List(portalLibraries)) {
-			if v.For(a).Bool(portalEnabled) {
+		for _, name := range libraryDocuments(v, fsm.PortalLibraries.In(v.For(a))) {
+			if fsm.PortalEnabled.In(v.For(a)) {
 				find(names.Key(a.DocumentKey(name)), name)
 			}
 		}
@@ -141,7 +140,8 @@ func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
 		if a != nil {
 			name = a.Name
 		}
-		if address, err := documentAddress(own.Text(portalAddress), own.List("door.document_patterns")); err == nil && own.Bool(portalEnabled) {
+		address, err := documentAddress(fsm.PortalDocumentAddress.In(own), fsm.DoorDocumentPatterns.In(own))
+		if err == nil && fsm.PortalEnabled.In(own) {
 			out[name] = portal.NewList(withAddresses(of[a], address, names))
 		}
 	}

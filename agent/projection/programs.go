@@ -19,15 +19,15 @@ import (
 // takesSignedTokens reports whether programs may authenticate with a JWT to an application that requires sign-in. Issuer and
 // audience are required. Without them, any token signed with the keys would be accepted, even one meant for another service.
 func takesSignedTokens(v fsm.View) bool {
-	return wantsSignedTokens(v) && v.Text("user.jwt_issuer") != "" && v.Text("user.jwt_audience") != ""
+	return wantsSignedTokens(v) && fsm.UserJWTIssuer.In(v) != "" && fsm.UserJWTAudience.In(v) != ""
 }
 
-func wantsSignedTokens(v fsm.View) bool { return signsIn(v) && v.Bool("sign_in.jwt") }
+func wantsSignedTokens(v fsm.View) bool { return signsIn(v) && fsm.SignInJWT.In(v) }
 
 // programsOf returns the function that authenticates programs' tokens for an application (nil for the default one). v must be the
 // application's view.
 func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
-	application, ignoreCase := fsm.DefaultApplication, v.Bool("user.ignore_case")
+	application, ignoreCase := fsm.DefaultApplication, fsm.UserIgnoreCase.In(v)
 	if a != nil {
 		application = a.Name
 	}

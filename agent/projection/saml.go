@@ -42,11 +42,11 @@ func validateSAML(row *fsm.Provider) error {
 
 // callbackIn returns the URL to which identity providers redirect users, or "" if sign_in.url is not set.
 func callbackIn(v fsm.View) string {
-	at := strings.TrimSuffix(v.Text(signInURL), "/")
+	at := strings.TrimSuffix(fsm.SignInURL.In(v), "/")
 	if at == "" {
 		return ""
 	}
-	return at + v.Text("door.own_path") + "sign-in/callback"
+	return at + fsm.DoorOwnPath.In(v) + "sign-in/callback"
 }
 
 var errNoURL = fmt.Errorf("there is no sign-in address; set %s to a URL such as https://bi.example.com", signInURL)

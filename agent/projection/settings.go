@@ -64,7 +64,8 @@ func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.
 	}
 	set.Assertion, set.Grants = p.assertionSettings(v, a.Name), p.grantsOf(v, a)
 	set.Application = door.ApplicationSettings{
-		Name: a.Name, Hosts: a.Hosts, StripPrefix: v.Bool("door.strip_prefix"), Maintenance: a.Maintenance, Request: headerChanges(a.Request), Answer: headerChanges(a.Answer),
+		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), Maintenance: a.Maintenance,
+		Request: headerChanges(a.Request), Answer: headerChanges(a.Answer),
 	}
 	return set, nil
 }
@@ -79,71 +80,72 @@ func headerChanges(fields []fsm.Pair) []door.HeaderChange {
 
 // doorSettings reads the settings that the door uses. a is nil for the default application, and v must be a's view.
 func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
-	strategy, err := placement.ParseStrategy(v.Text("placement.strategy"))
+	strategy, err := placement.ParseStrategy(fsm.PlacementStrategy.In(v))
 	if err != nil {
 		return nil, err
 	}
 	s := &door.Settings{
-		User: userField(v), Identity: identityHeaders(v.List(identityHeadersKey)), Portal: portalSettings(v, a), Rewrite: rewriteSettings(v),
+		User: userField(v), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
+		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v),
 		Session: door.SessionSettings{
-			Scope:            door.Scope(v.Text("session.scope")),
-			IdleTimeout:      v.Duration("session.idle_timeout"),
-			MaxLife:          v.Duration("session.max_life"),
-			SameSite:         sameSite(v.Text("session.same_site")),
-			ClientKeyHeader:  v.Text("door.client_key_header"),
-			ClientKeyQuery:   v.Text("door.client_key_query"),
-			ClientKeyAddress: v.Bool("door.client_key_address"),
+			Scope:            door.Scope(fsm.SessionScope.In(v)),
+			IdleTimeout:      fsm.SessionIdleTimeout.In(v),
+			MaxLife:          fsm.SessionMaxLife.In(v),
+			SameSite:         sameSite(fsm.SessionSameSite.In(v)),
+			ClientKeyHeader:  fsm.DoorClientKeyHeader.In(v),
+			ClientKeyQuery:   fsm.DoorClientKeyQuery.In(v),
+			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),
 			Names:            document.NamesIn(v),
 		},
 		Place: door.PlaceSettings{
 			Strategy:             strategy,
-			AskTimeout:           v.Duration("placement.ask_timeout"),
-			FailAfter:            v.Duration("engine.fail_after"),
-			NodeFailAfter:        v.Duration("node.fail_after"),
-			MaxSessionsPerEngine: int(v.Int("engine.max_sessions")),
-			SlowStart:            v.Duration("placement.slow_start"),
-			MemoryReserve:        int(v.Int("placement.memory_reserve")),
+			AskTimeout:           fsm.PlacementAskTimeout.In(v),
+			FailAfter:            fsm.EngineFailAfter.In(v),
+			NodeFailAfter:        fsm.NodeFailAfter.In(v),
+			MaxSessionsPerEngine: int(fsm.EngineMaxSessions.In(v)),
+			SlowStart:            fsm.PlacementSlowStart.In(v),
+			MemoryReserve:        int(fsm.PlacementMemoryReserve.In(v)),
 			Circuit: circuit.Settings{
-				Failures: int(v.Int("engine.circuit_failures")), Pause: v.Duration("engine.circuit_pause"),
+				Failures: int(fsm.EngineCircuitFailures.In(v)), Pause: fsm.EngineCircuitPause.In(v),
 			},
 		},
 		Traffic: door.TrafficSettings{
-			HeadTimeout:              v.Duration("door.head_timeout"),
-			AnswerIdle:               v.Duration("door.answer_idle_timeout"),
-			BodyIdle:                 v.Duration("door.body_idle_timeout"),
-			KeepAlive:                v.Duration("door.keep_alive_timeout"),
-			MaxBodyBytes:             v.Int("door.max_body_bytes"),
-			MaxConnections:           int(v.Int("door.max_connections")),
-			MaxConnectionsPerAddress: int(v.Int("door.max_connections_per_address")),
-			WebSocketPing:            v.Duration("door.websocket_ping"),
-			WebSocketIdle:            v.Duration("door.websocket_idle"),
-			WebSocketIdleWarning:     v.Duration("door.websocket_idle_warning"),
+			HeadTimeout:              fsm.DoorHeadTimeout.In(v),
+			AnswerIdle:               fsm.DoorAnswerIdleTimeout.In(v),
+			BodyIdle:                 fsm.DoorBodyIdleTimeout.In(v),
+			KeepAlive:                fsm.DoorKeepAliveTimeout.In(v),
+			MaxBodyBytes:             fsm.DoorMaxBodyBytes.In(v),
+			MaxConnections:           int(fsm.DoorMaxConnections.In(v)),
+			MaxConnectionsPerAddress: int(fsm.DoorMaxConnectionsPerAddress.In(v)),
+			WebSocketPing:            fsm.DoorWebSocketPing.In(v),
+			WebSocketIdle:            fsm.DoorWebSocketIdle.In(v),
+			WebSocketIdleWarning:     fsm.DoorWebSocketIdleWarning.In(v),
 		},
 		Look:           branding.In(v),
-		OwnPath:        v.Text("door.own_path"),
-		HSTS:           v.Duration("door.hsts"),
-		Compress:       v.Bool("door.compress"),
-		HTTP2:          v.Bool("door.http2"),
-		HSTSSubdomains: v.Bool("door.hsts_subdomains"),
-		PublicPort:     int(v.Int("door.public_port")),
-		Guard:          door.NewGuard(v.List("door.methods"), int(v.Int("door.rate_limit")), int(v.Int("door.rate_burst"))),
-		ShowNode:       v.Bool("door.show_node"),
-		AccessLog:      door.Access(v.Text("door.access_log")),
-		AccessFormat:   door.AccessFormat(v.Text("door.access_log_format")),
-		AccessSample:   int(v.Int("door.access_log_sample")),
-		ShutdownDelay:  v.Duration("door.shutdown_delay"),
-		ShutdownGrace:  v.Duration("door.shutdown_grace"),
+		OwnPath:        fsm.DoorOwnPath.In(v),
+		HSTS:           fsm.DoorHSTS.In(v),
+		Compress:       fsm.DoorCompress.In(v),
+		HTTP2:          fsm.DoorHTTP2.In(v),
+		HSTSSubdomains: fsm.DoorHSTSSubdomains.In(v),
+		PublicPort:     int(fsm.DoorPublicPort.In(v)),
+		Guard:          door.NewGuard(fsm.DoorMethods.In(v), int(fsm.DoorRateLimit.In(v)), int(fsm.DoorRateBurst.In(v))),
+		ShowNode:       fsm.DoorShowNode.In(v),
+		AccessLog:      door.Access(fsm.DoorAccessLog.In(v)),
+		AccessFormat:   door.AccessFormat(fsm.DoorAccessLogFormat.In(v)),
+		AccessSample:   int(fsm.DoorAccessLogSample.In(v)),
+		ShutdownDelay:  fsm.DoorShutdownDelay.In(v),
+		ShutdownGrace:  fsm.DoorShutdownGrace.In(v),
 	}
 	if strategy.Needs().Document { // one browser's documents may be on different engines
 		s.Session.Scope = door.ScopeDocument
 	}
-	if s.Session.IdleByDocument, err = limitsOf(v, a, "session.idle_timeout_by_document", s.Session.Names); err != nil {
+	if s.Session.IdleByDocument, err = limitsOf(v, a, fsm.SessionIdleTimeoutByDocument, s.Session.Names); err != nil {
 		return nil, err
 	}
-	if s.Session.LifeByDocument, err = limitsOf(v, a, "session.max_life_by_document", s.Session.Names); err != nil {
+	if s.Session.LifeByDocument, err = limitsOf(v, a, fsm.SessionMaxLifeByDocument, s.Session.Names); err != nil {
 		return nil, err
 	}
-	for _, name := range v.List("door.access_log_redact") {
+	for _, name := range fsm.DoorAccessLogRedact.In(v) {
 		s.Redact = append(s.Redact, strings.ToLower(name))
 	}
 	for _, text := range v.DocumentPatterns(a) {
@@ -153,21 +155,21 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 		}
 		s.Session.Documents = append(s.Session.Documents, p.In(s.Session.Names))
 	}
-	if s.WebSocketOrigins, err = door.ParseOrigins(v.List("door.websocket_origins")); err != nil {
+	if s.WebSocketOrigins, err = door.ParseOrigins(fsm.DoorWebSocketOrigins.In(v)); err != nil {
 		return nil, fmt.Errorf("setting door.websocket_origins: %w", err)
 	}
-	s.TrustedNetworks, s.AllowNetworks = v.Networks("door.trusted_networks"), v.Networks("door.allow_networks")
+	s.TrustedNetworks, s.AllowNetworks = fsm.DoorTrustedNetworks.In(v), fsm.DoorAllowNetworks.In(v)
 	return s, nil
 }
 
 // limitsOf reads a list of per-document limits. The cluster's list refers to an application's documents as NAME:DOCUMENT. In the
 // application's own list, the NAME: prefix is optional.
-func limitsOf(v fsm.View, a *fsm.Application, key string, names document.Names) ([]door.DocumentLimit, error) {
+func limitsOf(v fsm.View, a *fsm.Application, key fsm.ListKey, names document.Names) ([]door.DocumentLimit, error) {
 	before := ""
-	if a != nil && slices.ContainsFunc(a.Settings, func(p fsm.Pair) bool { return p.Key == key }) {
+	if a.HasSetting(string(key)) {
 		before = a.DocumentKey("")
 	}
-	return documentLimits(key, v.List(key), names, before)
+	return documentLimits(string(key), key.In(v), names, before)
 }
 
 // documentLimits parses PATTERN=DURATION entries. Durations have the same range as the corresponding setting for all documents.
@@ -206,20 +208,20 @@ func validOwnPath(p string) bool {
 
 // userField returns the header or cookie that identifies the user of a request.
 func userField(v fsm.View) door.UserSettings {
-	switch source, cookie := v.Text("user.source"), v.Text("user.jwt_cookie"); {
+	switch source, cookie := fsm.UserSource.In(v), fsm.UserJWTCookie.In(v); {
 	case source == "header":
-		return door.UserHeader(v.Text("user.header"), true)
+		return door.UserHeader(fsm.UserHeader.In(v), true)
 	case source == "jwt" && cookie != "":
 		return door.UserCookie(cookie)
 	case source == "jwt":
-		return door.UserHeader(v.Text("user.jwt_header"), false)
+		return door.UserHeader(fsm.UserJWTHeader.In(v), false)
 	}
 	return door.UserSettings{}
 }
 
 // rewriteSettings returns how engines' responses are rewritten, or nil if they are not.
 func rewriteSettings(v fsm.View) *door.RewriteSettings {
-	s := door.RewriteSettings{Redirects: v.Bool("door.rewrite_redirects"), Cookies: door.CookieForm(v.Text("door.engine_cookies"))}
+	s := door.RewriteSettings{Redirects: fsm.DoorRewriteRedirects.In(v), Cookies: door.CookieForm(fsm.DoorEngineCookies.In(v))}
 	if s.Cookies == door.CookiesKept && !s.Redirects {
 		return nil
 	}
@@ -238,18 +240,18 @@ func sameSite(s string) http.SameSite {
 
 func engineTiming(v fsm.View) engine.Timing {
 	return engine.Timing{
-		Interval:      v.Duration("engine.health_interval"),
-		Timeout:       v.Duration("engine.health_timeout"),
-		FailThreshold: int(v.Int("engine.health_failures")),
-		PassThreshold: int(v.Int("engine.health_passes")),
-		FailAfter:     v.Duration("engine.fail_after"),
+		Interval:      fsm.EngineHealthInterval.In(v),
+		Timeout:       fsm.EngineHealthTimeout.In(v),
+		FailThreshold: int(fsm.EngineHealthFailures.In(v)),
+		PassThreshold: int(fsm.EngineHealthPasses.In(v)),
+		FailAfter:     fsm.EngineFailAfter.In(v),
 	}
 }
 
 func engineDriver(v fsm.View) engine.DriverSettings {
 	return engine.DriverSettings{
-		Driver: v.Text("engine.driver"), Cores: int(v.Int("engine.cores")),
-		MetricsPath: v.Text("engine.metrics_path"), LoadMetric: v.Text("engine.load_metric"), DocumentsMetric: v.Text("engine.documents_metric"),
+		Driver: fsm.EngineDriver.In(v), Cores: int(fsm.EngineCores.In(v)),
+		MetricsPath: fsm.EngineMetricsPath.In(v), LoadMetric: fsm.EngineLoadMetric.In(v), DocumentsMetric: fsm.EngineDocumentsMetric.In(v),
 	}
 }
 
@@ -257,11 +259,11 @@ func engineDriver(v fsm.View) engine.DriverSettings {
 func checkDriverSetting(key, canon string) (err error) {
 	switch {
 	case canon == "":
-	case key == "engine.load_metric":
+	case key == string(fsm.EngineLoadMetric):
 		_, err = engine.ParseLoadMetric(canon)
-	case key == "engine.documents_metric":
+	case key == string(fsm.EngineDocumentsMetric):
 		_, err = engine.ParseDocumentsMetric(canon)
-	case key == "engine.metrics_path":
+	case key == string(fsm.EngineMetricsPath):
 		err = engine.CheckMetricsPath(canon)
 	}
 	return err
@@ -281,12 +283,12 @@ func validateSetting(key, value string) error {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {
-	case "door.websocket_origins":
+	case string(fsm.DoorWebSocketOrigins):
 		if _, err := door.ParseOrigins(strings.FieldsFunc(canon, func(r rune) bool { return r == ',' })); err != nil {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 		}
 		return nil
-	case "session.idle_timeout_by_document", "session.max_life_by_document":
+	case string(fsm.SessionIdleTimeoutByDocument), string(fsm.SessionMaxLifeByDocument):
 		if canon == "" {
 			return nil
 		}
@@ -294,12 +296,12 @@ func validateSetting(key, value string) error {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: err.Error()}
 		}
 		return nil
-	case "door.methods":
+	case string(fsm.DoorMethods):
 		if strings.Trim(canon, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-,") != "" {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %.64q: methods must be uppercase, such as GET,POST", key, canon)}
 		}
 		return nil
-	case "engine.health_probe":
+	case string(fsm.EngineHealthProbe):
 		if canon == "" {
 			return nil
 		}
@@ -307,19 +309,19 @@ func validateSetting(key, value string) error {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 		}
 		return nil
-	case "door.own_path":
+	case string(fsm.DoorOwnPath):
 		if !validOwnPath(canon) {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf(
 				"setting %s: %.64q: use one path segment between slashes, such as /usher/; it may contain a-z, 0-9 and .-_~, and "+
 					"must not be /.well-known/", key, canon)}
 		}
 		return nil
-	case "license.aliases", "license.trusted_keys":
+	case string(fsm.LicenseAliases), string(fsm.LicenseTrustedKeys):
 		if err := checkLicenseSetting(key, canon); err != nil {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 		}
 		return nil
-	case "door.document_patterns":
+	case string(fsm.DoorDocumentPatterns):
 	default:
 		return nil
 	}
@@ -389,7 +391,7 @@ func (p *Projection) ValidateApplication(a *fsm.Application) error {
 }
 
 // allowNetworks is the setting that says from where the cluster port hears connections.
-const allowNetworks = "cluster.allow_networks"
+const allowNetworks = string(fsm.ClusterAllowNetworks)
 
 const noticeSettings = "settings"
 
@@ -401,7 +403,7 @@ func (p *Projection) applySettings(v fsm.View) {
 		return
 	}
 	p.inputs.settings, p.inputs.applications, p.inputs.applied = rows, applications, true
-	p.port.Allow(v.Networks(allowNetworks))
+	p.port.Allow(fsm.ClusterAllowNetworks.In(v))
 	p.applyEgress(v)
 	p.applyUser(v) // must be done before the door starts reading a new header or cookie
 	p.applyProvider(v, providers)
@@ -420,7 +422,7 @@ func (p *Projection) applySettings(v fsm.View) {
 		}
 	}
 	// The log level that the agent was started with applies unless log.level is set for the cluster.
-	if row := v.SettingRow("log.level"); row != nil && p.level != nil {
+	if row := v.SettingRow(string(fsm.LogLevel)); row != nil && p.level != nil {
 		if l, err := logs.ParseLevel(row.Value); err == nil {
 			p.level.Set(l)
 		}
@@ -435,7 +437,7 @@ func checkLicenseSetting(key, canon string) error {
 		return nil
 	}
 	list := strings.Split(canon, ",")
-	if key == "license.aliases" {
+	if key == string(fsm.LicenseAliases) {
 		_, err := license.ParseAliases(list)
 		return err
 	}
@@ -457,8 +459,8 @@ func LongestSession(v fsm.View) time.Duration {
 }
 
 func longestSession(v fsm.View) time.Duration {
-	longest := v.Duration("session.max_life")
-	own, err := documentLimits("session.max_life_by_document", v.List("session.max_life_by_document"), document.Names{}, "")
+	longest := fsm.SessionMaxLife.In(v)
+	own, err := documentLimits(string(fsm.SessionMaxLifeByDocument), fsm.SessionMaxLifeByDocument.In(v), document.Names{}, "")
 	if err != nil {
 		return longest
 	}

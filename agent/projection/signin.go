@@ -21,17 +21,17 @@ import (
 const (
 	noticeSignIn = "sign-in"
 
-	signInURL      = "sign_in.url"
-	signInProvider = "sign_in.provider"
+	signInURL      = string(fsm.SignInURL)
+	signInProvider = string(fsm.SignInProvider)
 )
 
 // signsIn reports whether the settings in v make users sign in at the door.
-func signsIn(v fsm.View) bool { return v.Text("user.source") == "sign-in" }
+func signsIn(v fsm.View) bool { return fsm.UserSource.In(v) == "sign-in" }
 
 // applyProvider recreates the identity provider's client if its row has changed. Otherwise it keeps the client and its cached
 // metadata.
 func (p *Projection) applyProvider(v fsm.View, all []*fsm.Provider) {
-	row := v.Provider(v.Text(signInProvider))
+	row := v.Provider(fsm.SignInProvider.In(v))
 	if row != p.inputs.opened || !p.canSignIn() {
 		p.inputs.opened, p.inputs.provider, p.inputs.accounts = row, nil, nil
 		p.watched.Store(nil)
@@ -111,7 +111,7 @@ func (p *Projection) signInSettings(v fsm.View, a *fsm.Application) *door.SignIn
 // gateSettings returns the sign-in settings of the host to which the provider redirects users, or nil if there is no such host. own
 // holds the default application's sign-in settings, if any.
 func (p *Projection) gateSettings(v fsm.View, own *door.SignInSettings) *door.SignInSettings {
-	if v.Text(signInURL) == "" || !p.canSignIn() {
+	if fsm.SignInURL.In(v) == "" || !p.canSignIn() {
 		return nil
 	}
 	if own == nil {
@@ -122,7 +122,7 @@ func (p *Projection) gateSettings(v fsm.View, own *door.SignInSettings) *door.Si
 }
 
 func nameNormalizer(v fsm.View) func(string) (string, error) {
-	ignoreCase := v.Bool("user.ignore_case")
+	ignoreCase := fsm.UserIgnoreCase.In(v)
 	return func(name string) (string, error) {
 		name = user.Canonical(name, ignoreCase)
 		return name, user.CheckName(name)
@@ -139,7 +139,7 @@ func (p *Projection) refreshSignOuts(v fsm.View) {
 		return
 	}
 	p.inputs.signOutsAt = at
-	name := v.Text(signInProvider)
+	name := fsm.SignInProvider.In(v)
 	row, tokens := v.Provider(name), v.UserTokens()
 	signed := slices.ContainsFunc(appViews(v), func(own appView) bool { return wantsSignedTokens(own.View) })
 	// sign-in was never used, so the door can skip the check

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	signInHosts    = "sign_in.hosts"
-	signInConsoles = "sign_in.consoles"
-	signInFrames   = "sign_in.frames"
+	signInHosts    = string(fsm.SignInHosts)
+	signInConsoles = string(fsm.SignInConsoles)
+	signInFrames   = string(fsm.SignInFrames)
 )
 
 // hasOwnSignIn reports whether an application has its own sign_in.url, which is registered with the provider.
@@ -24,7 +24,7 @@ func hasOwnSignIn(a *fsm.Application) bool {
 func extraHosts(v fsm.View, a *fsm.Application) []string {
 	switch {
 	case a == nil:
-		return lowerAll(v.List(signInHosts))
+		return lowerAll(fsm.SignInHosts.In(v))
 	case hasOwnSignIn(a):
 		return nil
 	}
@@ -33,7 +33,7 @@ func extraHosts(v fsm.View, a *fsm.Application) []string {
 
 // consoles returns the addresses in sign_in.consoles, in lowercase and without a trailing slash.
 func consoles(v fsm.View) []string {
-	list := lowerAll(v.List(signInConsoles))
+	list := lowerAll(fsm.SignInConsoles.In(v))
 	for i, address := range list {
 		list[i] = strings.TrimSuffix(address, "/")
 	}
@@ -97,7 +97,7 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 	if signsIn(v) && s.Frames != nil && strings.HasPrefix(s.URL, "http:") {
 		out = append(out, fmt.Sprintf("users cannot sign in inside a frame (%s): %s is %s, but browsers keep cookies in frames only over https", signInFrames, signInURL, s.URL))
 	}
-	if signsIn(v) && strings.HasPrefix(s.URL, "https:") && p.certificate == nil && len(v.Networks("door.trusted_networks")) == 0 {
+	if signsIn(v) && strings.HasPrefix(s.URL, "https:") && p.certificate == nil && len(fsm.DoorTrustedNetworks.In(v)) == 0 {
 		out = append(out, "this node's door does not serve https (--door-cert), and door.trusted_networks lists no proxy that could serve it instead")
 	}
 	return out
@@ -149,9 +149,10 @@ func (p *Projection) newSignIn(v fsm.View, a *fsm.Application) *door.SignInSetti
 // signInOf returns the part of the sign-in settings that depends only on the state. It is safe to call from admin API handlers at
 // any time.
 func signInOf(v fsm.View, a *fsm.Application) *door.SignInSettings {
-	frames, _ := door.ParseFrames(v.List(signInFrames)) // validated by checkFramesSetting; an invalid value lists no sites
+	frames, _ := door.ParseFrames(fsm.SignInFrames.In(v)) // validated by checkFramesSetting; an invalid value lists no sites
 	return &door.SignInSettings{
-		Name: v.Text(signInProvider), URL: strings.TrimSuffix(v.Text(signInURL), "/"), Hosts: extraHosts(v, a), Frames: frames,
-		Open: v.Access(a) == "open", Life: v.Duration("sign_in.life"), Recheck: v.Duration("sign_in.recheck"), Strict: v.Bool("sign_in.strict"), Named: nameNormalizer(v),
+		Name: fsm.SignInProvider.In(v), URL: strings.TrimSuffix(fsm.SignInURL.In(v), "/"), Hosts: extraHosts(v, a), Frames: frames,
+		Open: v.Access(a) == "open", Life: fsm.SignInLife.In(v), Recheck: fsm.SignInRecheck.In(v),
+		Strict: fsm.SignInStrict.In(v), Named: nameNormalizer(v),
 	}
 }

@@ -20,9 +20,9 @@ const (
 	noticeIdentity = "identity headers"
 	noticeAudience = "token audience"
 
-	identityHeadersKey = "door.identity_headers"
+	identityHeadersKey = string(fsm.DoorIdentityHeaders)
 
-	userSecret = "user.jwt_secret" //nolint:gosec // the setting's name
+	userSecret = string(fsm.UserJWTSecret)
 )
 
 // newUserKeys returns the store of keys that verify users' JWTs.
@@ -42,7 +42,7 @@ func keySource(v fsm.View) string {
 	if !usesTokens(v) {
 		return ""
 	}
-	return v.Text("user.jwt_keys")
+	return fsm.UserJWTKeys.In(v)
 }
 
 // applyUser applies the settings that determine how users are identified.
@@ -65,8 +65,8 @@ func (p *Projection) applyUser(v fsm.View) {
 // newIdentifier returns an Identifier configured by the settings in v. All applications share the same keys.
 func (p *Projection) newIdentifier(v fsm.View) *user.Identifier {
 	return user.New(user.Config{
-		Token: readsTokens(v), Algorithms: v.List("user.jwt_algorithms"), Claim: v.Text("user.jwt_claim"),
-		Audience: v.Text("user.jwt_audience"), Issuer: v.Text("user.jwt_issuer"), IgnoreCase: v.Bool("user.ignore_case"),
+		Token: readsTokens(v), Algorithms: fsm.UserJWTAlgorithms.In(v), Claim: fsm.UserJWTClaim.In(v),
+		Audience: fsm.UserJWTAudience.In(v), Issuer: fsm.UserJWTIssuer.In(v), IgnoreCase: fsm.UserIgnoreCase.In(v),
 	}, p.userKeys, p.Now)
 }
 
@@ -91,18 +91,18 @@ func usesTokens(v fsm.View) bool {
 }
 
 // readsTokens reports whether the application whose view is v accepts JWTs.
-func readsTokens(v fsm.View) bool { return v.Text("user.source") == "jwt" || takesSignedTokens(v) }
+func readsTokens(v fsm.View) bool { return fsm.UserSource.In(v) == "jwt" || takesSignedTokens(v) }
 
 // identificationProblem describes the first application that is configured to identify users but cannot, or returns "". keys reports whether
 // JWT keys are configured.
 func identificationProblem(v fsm.View, keys bool) string {
 	for _, own := range appViews(v) {
-		switch source := own.Text("user.source"); {
+		switch source := fsm.UserSource.In(own.View); {
 		case source == "jwt" && !keys:
 			return "user.source" + own.of + " is jwt, but neither user.jwt_keys nor user.jwt_secret is set, so every token is rejected"
 		case wantsSignedTokens(own.View) && (!keys || !takesSignedTokens(own.View)):
 			return "sign_in.jwt" + own.of + " is true, but user.jwt_keys, user.jwt_issuer or user.jwt_audience is not set, so programs cannot authenticate with a JWT"
-		case source == "header" && len(own.List("door.trusted_networks")) == 0:
+		case source == "header" && len(fsm.DoorTrustedNetworks.In(own.View)) == 0:
 			return "user.source" + own.of + " is header, but door.trusted_networks is empty, so the header is ignored and all users are anonymous"
 		}
 		if why := forwardAuthProblem(own); why != "" {
@@ -122,7 +122,7 @@ type Warning struct {
 // UserWarnings returns warnings about how doors and engines determine a user's identity.
 func UserWarnings(v fsm.View) []Warning {
 	var out []Warning
-	if v.SettingRow(identityHeadersKey) == nil && len(v.List("door.trusted_networks")) > 0 { // the cluster is older than the setting
+	if v.SettingRow(identityHeadersKey) == nil && len(fsm.DoorTrustedNetworks.In(v)) > 0 { // the cluster predates the setting
 		out = append(out, Warning{
 			noticeIdentity,
 			"all identity headers from door.trusted_networks, such as Remote-User, reach the engines, even if a user forged one and " +
@@ -131,7 +131,7 @@ func UserWarnings(v fsm.View) []Warning {
 		})
 	}
 	for _, own := range appViews(v) {
-		if own.Text("user.source") == "jwt" && own.Text("user.jwt_audience") == "" { // RFC 7519 4.1.3
+		if fsm.UserSource.In(own.View) == "jwt" && fsm.UserJWTAudience.In(own.View) == "" { // RFC 7519 4.1.3
 			out = append(out, Warning{
 				noticeAudience, "users' tokens are accepted even if they were issued for a different application", "set user.jwt_audience" + own.of + " to the aud claim of your tokens",
 			})
@@ -164,7 +164,7 @@ func identityHeaders(list []string) door.IdentitySettings {
 // applyJWTSecret passes user.jwt_secret to the JWT key store, and reports whether the setting is set.
 func (p *Projection) applyJWTSecret(v fsm.View) bool {
 	var secret []byte
-	isSet := v.Text(userSecret) != ""
+	isSet := fsm.UserJWTSecret.In(v) != ""
 	if isSet {
 		var err error
 		if secret, err = p.vault.Secret(v, fsm.SettingSecret(userSecret)); err != nil {
@@ -194,17 +194,17 @@ func checkUserSetting(key, value string) error {
 	switch key {
 	case userSecret:
 		return user.CheckSecret([]byte(value))
-	case "user.header", "user.jwt_header":
+	case string(fsm.UserHeader), string(fsm.UserJWTHeader):
 		if !httpguts.ValidHeaderFieldName(value) || strings.Contains(value, "_") {
 			return fmt.Errorf("%.64q is not a valid header name, or contains an underscore; headers with underscores are removed from requests", value)
 		}
 		if slices.Contains(reservedHeaders(), strings.ToLower(value)) || strings.HasPrefix(strings.ToLower(value), "x-usher-") {
 			return fmt.Errorf("the header %s is reserved; use another one", value)
 		}
-		if key == "user.header" && strings.EqualFold(value, "Authorization") {
+		if key == string(fsm.UserHeader) && strings.EqualFold(value, "Authorization") {
 			return errors.New("the Authorization header comes from users and cannot be trusted; use another header, or set user.source to jwt")
 		}
-	case "door.client_key_header": // an unusable name would otherwise be accepted and never identify a client
+	case string(fsm.DoorClientKeyHeader): // an unusable name would otherwise be accepted and never identify a client
 		if value != "" && !httpguts.ValidHeaderFieldName(value) || strings.EqualFold(value, "Host") {
 			return fmt.Errorf("%.64q is not a header name that can identify a client", value)
 		}
@@ -217,11 +217,11 @@ func checkUserSetting(key, value string) error {
 				return fmt.Errorf("the header %s is reserved and cannot identify a user", name)
 			}
 		}
-	case "user.jwt_cookie":
+	case string(fsm.UserJWTCookie):
 		if value != "" && !httpguts.ValidHeaderFieldName(value) {
 			return fmt.Errorf("%.64q is not a valid cookie name", value)
 		}
-	case "user.jwt_claim":
+	case string(fsm.UserJWTClaim):
 		if value == "" {
 			return errors.New("specify the claim that contains the user name, such as sub")
 		}
@@ -241,11 +241,11 @@ func checkUserSetting(key, value string) error {
 				return fmt.Errorf("%.64q is not a valid host; use a name such as reports.example.com or *.example.com, without https:// or a port", host)
 			}
 		}
-	case "user.jwt_keys":
+	case string(fsm.UserJWTKeys):
 		if value != "" {
 			return user.CheckSource(value)
 		}
-	case "user.jwt_algorithms":
+	case string(fsm.UserJWTAlgorithms):
 		for a := range strings.SplitSeq(value, ",") {
 			if !slices.Contains([]string{user.ES256, user.EdDSA, user.HS256, user.RS256}, a) {
 				return fmt.Errorf("%.16q is not a supported algorithm; use ES256, EdDSA, HS256 or RS256, separated by commas", a)

@@ -74,7 +74,7 @@ const (
 // renewLease leases seats for use without a quorum, if license.grace is set. The node takes 1/(n+1) of the free seats, where n is
 // the number of serving nodes, so that about half of them stay unleased. It gives seats back when few are left.
 func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
-	own, grace := fsm.SeatLease{}, v.Duration("license.grace")
+	own, grace := fsm.SeatLease{}, fsm.LicenseGrace.In(v)
 	if row := v.SeatLease(a.cfg.Self); row != nil {
 		own = *row
 	}

@@ -160,7 +160,7 @@ func (a *Allocator) reconcile(ctx context.Context) {
 			since = now
 		}
 		own := v.For(fsm.OwnerOf(applications, seat.Engine))
-		if now.Sub(since) >= own.Duration("session.idle_timeout") || !v.TakesSeats(seat.Engine) {
+		if now.Sub(since) >= fsm.SessionIdleTimeout.In(own) || !v.TakesSeats(seat.Engine) {
 			a.SessionEnded(seat.Session, false)
 		}
 		empty[seat.Session] = since

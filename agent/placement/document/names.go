@@ -17,7 +17,7 @@ type Names struct {
 }
 
 // NamesIn returns the normalization configured for a cluster.
-func NamesIn(v fsm.View) Names { return Names{IgnoreCase: v.Bool("document.ignore_case")} }
+func NamesIn(v fsm.View) Names { return Names{IgnoreCase: fsm.DocumentIgnoreCase.In(v)} }
 
 // Key returns the canonical form of a document name or pattern, as used by sessions, seats, rules, limits and load reports. All
 // names from external input must go through Key. Only engines receive names as they were typed.

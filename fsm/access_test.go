@@ -289,3 +289,111 @@ func (r *replica) upgrade(level uint32) {
 	}
 	r.must(&RaiseFeatureLevel{To: level})
 }
+
+// TestRoles checks Role.Includes against an explicit table.
+func TestRoles(t *testing.T) {
+	may := map[Role][]Role{
+		RoleViewer:    {RoleViewer},
+		RoleRunner:    {RoleViewer, RoleRunner},
+		RoleOperator:  {RoleViewer, RoleRunner, RoleOperator},
+		RoleScheduler: {RoleViewer, RoleRunner, RoleScheduler},
+		RoleLicense:   {RoleViewer, RoleLicense},
+		RoleAdmin:     Roles(),
+		"":            {},
+		"root":        {},
+	}
+	for role, needs := range may {
+		for _, need := range append(Roles(), "") {
+			want := false
+			for _, n := range needs {
+				want = want || n == need
+			}
+			if got := role.Includes(need); got != want {
+				t.Errorf("may %q do what needs %q: %v", role, need, got)
+			}
+		}
+	}
+}
+
+func TestReplacingTheCARevokesJoinTokens(t *testing.T) {
+	for _, level := range []uint32{9, 10} {
+		r := newReplica(t)
+		first := node(1)
+		first.FeatureLevel = level
+		r.must(&InitCluster{UUID: "u", Name: "c", Root: []byte("old"), Node: first, DataKey: DataKey{ID: 1}})
+		create := func(id string) {
+			r.must(&CreateJoinToken{ID: id, Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(time.Hour))})
+		}
+		step := func(phase CAPhase, roots ...[]byte) {
+			r.must(&PutAuthority{Phase: phase, Roots: roots, If: Match(r.f.View().Authority().Modified)})
+		}
+		expect := func(id string, revoked bool) {
+			t.Helper()
+			if got := r.f.View().JoinToken(id).Revoked != 0; got != (revoked && level == 10) {
+				t.Errorf("level %d: token %s is revoked: %v", level, id, got)
+			}
+		}
+		create("before")
+		r.must(&ReplaceCA{})
+		expect("before", true)
+		create("during")
+		step(CATrust, []byte("old"), []byte("new"))
+		expect("during", false) // it may be needed to replace a node for which this phase waits
+		step(CAIssue, []byte("new"), []byte("old"))
+		expect("during", true)
+		create("after")
+		step(CARetire, []byte("new"))
+		step(CADone, []byte("new"))
+		expect("after", false)
+	}
+}
+
+// TestRemovedUserLosesTokens checks that removing a user also revokes mixed-case tokens that predate user.ignore_case and now act
+// as that user.
+func TestRemovedUserLosesTokens(t *testing.T) {
+	for ignoreCase, want := range map[string]bool{"true": true, "false": false} {
+		r := newReplica(t).init()
+		r.upgrade(levelSignIn)
+		r.must(&CreateUserToken{Token: UserToken{ID: "aaaa", Hash: make([]byte, 32), User: "Ada", Application: DefaultApplication, Expires: StampOf(r.now.Add(time.Hour))}})
+		r.must(&SetSetting{Key: "user.ignore_case", Value: ignoreCase})
+		r.must(&PutUser{User: User{Name: "ada", Hash: "$argon2id$"}})
+		r.must(&RemoveUser{Name: "ada"})
+		if revoked := r.f.View().UserToken("aaaa").Revoked != 0; revoked != want {
+			t.Errorf("user.ignore_case is %s: revoked is %v", ignoreCase, revoked)
+		}
+	}
+}
+
+// TestFirstGrantCloses checks that an application's first grant restricts only that application, and that it never reopens
+// automatically.
+func TestFirstGrantCloses(t *testing.T) {
+	for _, former := range []string{"signed-in", "open"} {
+		r := newReplica(t).init()
+		r.upgrade(levelSignIn)
+		access := func(when, standard, wiki string) {
+			t.Helper()
+			v := r.f.View()
+			if got := v.Access(nil); got != standard {
+				t.Errorf("%s before, %s: the default application is %s, want %s", former, when, got, standard)
+			}
+			if got := v.Access(v.Application("wiki")); got != wiki {
+				t.Errorf("%s before, %s: the other one is %s, want %s", former, when, got, wiki)
+			}
+		}
+		grant := func(name, application string) *PutGrant {
+			return &PutGrant{Grant: Grant{Name: name, Application: application, Document: "*", To: []string{ToSignedIn}}}
+		}
+		r.must(&SetSetting{Key: "sign_in.access", Value: former})
+		r.must(&PutApplication{Application: Application{Name: "wiki", Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}})
+		access("without grants", former, former)
+		r.must(grant("a", ""))
+		access("the first grant", AccessGranted, former)
+		r.must(grant("b", "wiki"))
+		access("one of the other", AccessGranted, AccessGranted)
+		r.must(&SetSetting{Key: "sign_in.access", Value: former})
+		r.must(grant("c", ""))
+		access("a second one", former, AccessGranted)
+		r.must(&RemoveGrant{Name: "b"})
+		access("the last is removed", former, AccessGranted)
+	}
+}

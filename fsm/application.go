@@ -1,9 +1,11 @@
 package fsm
 
 import (
+	"fmt"
 	"path"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/hashicorp/go-memdb"
 )
@@ -138,41 +140,6 @@ func (v View) TakesSeats(engine string) bool {
 	return a == nil || a.Seats
 }
 
-// applicationSettings lists the settings that an application can override, by the feature level that first allowed it. The lists of
-// released levels must not change.
-var applicationSettings = map[uint32][]string{
-	levelApplications: {
-		"door.answer_idle_timeout", "door.body_idle_timeout", "door.client_key_address", "door.client_key_header", "door.client_key_query",
-		"door.document_patterns", "door.head_timeout", "door.max_body_bytes", "door.websocket_idle", "door.websocket_idle_warning",
-		"door.websocket_origins", "door.websocket_ping",
-		"engine.fail_after", "engine.health_failures", "engine.health_interval", "engine.health_passes", "engine.health_probe",
-		"engine.health_timeout", "engine.identity", "engine.identity_certificate", "engine.identity_domains", "engine.identity_headers",
-		"engine.identity_name", "engine.max_sessions",
-		"placement.ask_timeout", "placement.memory_reserve", "placement.slow_start", "placement.strategy",
-		"session.idle_timeout", "session.idle_timeout_by_document", "session.max_life", "session.max_life_by_document",
-		"session.same_site", "session.scope",
-		"user.header", "user.jwt_algorithms", "user.jwt_audience", "user.jwt_claim", "user.jwt_cookie", "user.jwt_header",
-		"user.jwt_issuer", "user.source",
-	},
-	levelSignIn: {
-		"door.allow_networks", "door.compress", "door.engine_cookies", "door.hsts", "door.hsts_subdomains", "door.http2", "door.methods", "door.public_port",
-		"door.rate_burst", "door.rate_limit", "door.rewrite_redirects", "door.strip_prefix", "portal.at_root", "portal.document_address", "portal.enabled", "portal.libraries", "sign_in.access", "sign_in.frames", "sign_in.jwt", "sign_in.strict", "sign_in.url",
-		"site.colour", "site.logo", "site.notice", "site.title",
-		"user.forward_groups_header", "user.forward_groups_separator", "user.forward_headers", "user.forward_timeout", "user.forward_url", "user.forward_user_header",
-	},
-	10: {"engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path"},
-}
-
-// applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.
-func applicationSettingLevel(key string) (uint32, bool) {
-	for level, keys := range applicationSettings {
-		if slices.Contains(keys, key) {
-			return level, true
-		}
-	}
-	return 0, false
-}
-
 // ownSetting looks up a key in an application's sorted overrides.
 func ownSetting(own []Pair, key string) (string, bool) {
 	i, ok := slices.BinarySearchFunc(own, key, func(p Pair, key string) int { return strings.Compare(p.Key, key) })
@@ -181,3 +148,284 @@ func ownSetting(own []Pair, key string) (string, bool) {
 	}
 	return own[i].Value, true
 }
+
+// Prefixes returns the paths below which the engines of an application receive requests, without the final slash: "/wiki"
+// for the host bi.example/wiki/, and "" for a whole host or a stripped prefix. a is nil for the default application.
+func (v View) Prefixes(a *Application) []string {
+	if a == nil || DoorStripPrefix.In(v.For(a)) {
+		return []string{""}
+	}
+	return PrefixesOf(a.Hosts)
+}
+
+// PrefixesOf returns the distinct paths of some hosts, sorted and without the final slash.
+func PrefixesOf(hosts []string) []string {
+	out := make([]string, len(hosts))
+	for i, host := range hosts {
+		if at := strings.IndexByte(host, '/'); at >= 0 {
+			out[i] = strings.TrimSuffix(host[at:], "/")
+		}
+	}
+	return sortedUnique(out)
+}
+
+// CutPrefix returns what follows a prefix in a path or a pattern of paths, and reports whether it begins with that prefix.
+// Case is ignored, and the segment * matches any segment.
+func CutPrefix(path, prefix string) (string, bool) {
+	rest := path
+	for _, want := range strings.Split(prefix, "/")[1:] {
+		tail, ok := strings.CutPrefix(rest, "/")
+		segment := tail[:strings.IndexAny(tail+"/", "/?")]
+		if !ok || segment != "*" && !strings.EqualFold(segment, want) {
+			return path, false
+		}
+		rest = tail[len(segment):]
+	}
+	return rest, true
+}
+
+// DocumentPatterns returns door.document_patterns as the door applies them to an application: a pattern of paths gets the
+// application's prefix unless it already begins with it.
+func (v View) DocumentPatterns(a *Application) []string {
+	var out []string
+	prefixes := v.Prefixes(a)
+	for _, pattern := range DoorDocumentPatterns.In(v.For(a)) {
+		for _, prefix := range prefixes {
+			full := pattern
+			if _, has := CutPrefix(pattern, prefix); !has && pattern[0] == '/' {
+				full = prefix + pattern
+			}
+			if !slices.Contains(out, full) {
+				out = append(out, full)
+			}
+		}
+	}
+	return out
+}
+
+// HealthProbe returns engine.health_probe for the engines of an application. The path of the application's own probe gets
+// its prefix unless it already begins with it. The cluster's probe is meant for all engines, and stays as it is.
+func (v View) HealthProbe(a *Application) string {
+	probe, prefixes := EngineHealthProbe.In(v.For(a)), v.Prefixes(a)
+	words := strings.Fields(probe)
+	at := slices.IndexFunc(words, func(word string) bool { return word[0] == '/' })
+	if at < 0 || !a.HasSetting(string(EngineHealthProbe)) {
+		return probe
+	}
+	for _, prefix := range prefixes {
+		if _, has := CutPrefix(words[at], prefix); has {
+			return probe
+		}
+	}
+	words[at] = prefixes[0] + words[at]
+	return strings.Join(words, " ")
+}
+
+// PutApplication creates or updates an application.
+type PutApplication struct {
+	Application Application // Meta, By and At are ignored
+	If          Match
+}
+
+func (*PutApplication) kind() Kind { return KindPutApplication }
+func (c *PutApplication) auditSummary() (string, string) {
+	a := &c.Application
+	return a.Name, clip(fmt.Sprintf("hosts %s, engines %s", strings.Join(a.Hosts, ","), strings.Join(a.Engines, ",")), 256)
+}
+
+// level returns the lowest feature level that supports all of the application's settings and hosts.
+func (c *PutApplication) level() uint32 {
+	level := uint32(0)
+	for _, p := range c.Application.Settings {
+		from, _ := applicationSettingLevel(p.Key)
+		level = max(level, from, levelOf(p.Key, p.Value))
+	}
+	if slices.ContainsFunc(c.Application.Hosts, func(host string) bool { return strings.Contains(host, "/") }) {
+		level = max(level, levelSignIn)
+	}
+	return level
+}
+
+func (c *PutApplication) apply(t *tx) *Error {
+	row := c.Application
+	if err := row.normalize(levelIn(t.txn)); err != nil {
+		return err
+	}
+	old := get[*Application](t.txn, tableApplications, row.Name)
+	var m Meta
+	if old != nil {
+		m = old.Meta
+	} else if count(t.txn, tableApplications) >= MaxApplications {
+		return refuse(CodeLimit, "there are %d applications, the limit", MaxApplications)
+	}
+	if err := match(c.If, m, "application "+row.Name); err != nil {
+		return err
+	}
+	for _, other := range applicationsIn(t.txn) {
+		if other.Name == row.Name {
+			continue
+		}
+		if host, ok := common(row.Hosts, other.Hosts); ok {
+			return refuse(CodeExists, "host %s belongs to application %s", host, other.Name)
+		}
+		if pattern, ok := common(row.Engines, other.Engines); ok {
+			return refuse(CodeExists, "the engines %s belong to application %s", pattern, other.Name)
+		}
+	}
+	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
+	t.put(tableApplications, &row)
+	return nil
+}
+
+func common(a, b []string) (string, bool) {
+	i := slices.IndexFunc(a, func(s string) bool { return slices.Contains(b, s) })
+	if i < 0 {
+		return "", false
+	}
+	return a[i], true
+}
+
+// normalize validates the row and converts it to its stored form.
+func (a *Application) normalize(level uint32) *Error {
+	if err := checkName("application name", a.Name); err != nil {
+		return err
+	}
+	switch {
+	case a.Name == DefaultApplication:
+		return refuse(CodeInvalid, "%s is the application that has what no other one claims: use usher setting for it, or another name", DefaultApplication)
+	case len(a.Hosts) == 0 || len(a.Hosts) > maxApplicationHosts:
+		return refuse(CodeInvalid, "application %s: name 1 to %d hosts", a.Name, maxApplicationHosts)
+	case len(a.Engines) == 0 || len(a.Engines) > maxPatterns:
+		return refuse(CodeInvalid, "application %s: name its engines by 1 to %d patterns", a.Name, maxPatterns)
+	case len(a.Maintenance) > maxNoticeBytes || !utf8.ValidString(a.Maintenance):
+		return refuse(CodeInvalid, "application %s: a maintenance text is UTF-8 of at most %d bytes", a.Name, maxNoticeBytes)
+	}
+	for _, host := range a.Hosts {
+		name, path, below := strings.Cut(host, "/")
+		if below && (level < levelSignIn || !validPrefix(path)) {
+			return refuse(CodeInvalid, "%q: a path begins and ends with '/', and has words of letters, digits and -._~ between, such as /wiki/", clip("/"+path, 64))
+		}
+		if !ValidHost(name) {
+			return refuse(CodeInvalid, "%q is no host: write a name such as app.example.com or *.example.com, without a port, and in the form xn--... if it has other letters", clip(host, 64))
+		}
+	}
+	for _, p := range a.Engines {
+		if p == "" || len(p) > MaxNameBytes || strings.Trim(p, "abcdefghijklmnopqrstuvwxyz0123456789-.*?") != "" {
+			return refuse(CodeInvalid, "%q is no pattern of engines' names: use a-z, 0-9, '-', '.', * and ?", clip(p, 64))
+		}
+	}
+	for _, fields := range [][]Pair{a.Request, a.Answer} {
+		if err := checkHeaders(fields); err != nil {
+			return err
+		}
+	}
+	hosts := make([]string, len(a.Hosts))
+	for i, host := range a.Hosts {
+		name, path, below := strings.Cut(host, "/")
+		if hosts[i] = strings.ToLower(name); below {
+			hosts[i] += "/" + path
+		}
+	}
+	a.Hosts, a.Engines = sortedUnique(hosts), sortedUnique(a.Engines)
+	return a.normalizeSettings(level)
+}
+
+func (a *Application) normalizeSettings(level uint32) *Error {
+	known := settingsAt(level)
+	out := make([]Pair, 0, len(a.Settings))
+	for _, p := range a.Settings {
+		canon, err := known.canonical(p.Key, p.Value)
+		from, possible := applicationSettingLevel(p.Key)
+		switch {
+		case err != nil:
+			return err
+		case !possible || from > max(level, levelApplications): // applications do not exist below levelApplications
+			return refuse(CodeInvalid, "setting %s is the same for all applications: use usher setting set", p.Key)
+		}
+		out = append(out, Pair{p.Key, canon})
+	}
+	slices.SortFunc(out, func(a, b Pair) int { return strings.Compare(a.Key, b.Key) })
+	for i := 1; i < len(out); i++ {
+		if out[i].Key == out[i-1].Key {
+			return refuse(CodeInvalid, "setting %q is named twice", out[i].Key)
+		}
+	}
+	a.Settings = out
+	return nil
+}
+
+// validPrefix accepts a sequence of simple path segments, each ending in a slash. It rejects anything that engines could interpret
+// in different ways.
+func validPrefix(path string) bool {
+	if len(path) > 128 || !strings.HasSuffix(path, "/") {
+		return false
+	}
+	for word := range strings.SplitSeq(strings.TrimSuffix(path, "/"), "/") {
+		if word == "" || word[0] == '.' || strings.Trim(word, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~") != "" {
+			return false
+		}
+	}
+	return true
+}
+
+// ValidHost reports whether s is a host name, optionally preceded by "*.". Uppercase letters are allowed.
+func ValidHost(s string) bool {
+	name := strings.TrimPrefix(s, "*.")
+	return name != "" && len(name) <= 253 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._") == "" &&
+		name[0] != '.' && name[len(name)-1] != '.' && !strings.Contains(name, "..")
+}
+
+func checkHeaders(fields []Pair) *Error {
+	if len(fields) > maxApplicationFields {
+		return refuse(CodeInvalid, "an application changes at most %d headers in each direction", maxApplicationFields)
+	}
+	for i, f := range fields {
+		switch {
+		case f.Key == "" || len(f.Key) > MaxNameBytes || strings.Trim(f.Key, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") != "":
+			return refuse(CodeInvalid, "%q is no name of a header: use letters, digits and '-'", clip(f.Key, 64))
+		case len(f.Value) > maxHeaderBytes || !utf8.ValidString(f.Value) || f.Value != strings.TrimSpace(f.Value) ||
+			strings.ContainsFunc(f.Value, func(r rune) bool { return r < ' ' || r == 0x7f }):
+			return refuse(CodeInvalid, "header %s: the value is one line of at most %d bytes, without spaces around it", f.Key, maxHeaderBytes)
+		case slices.ContainsFunc(fields[:i], func(other Pair) bool { return strings.EqualFold(other.Key, f.Key) }):
+			return refuse(CodeInvalid, "header %s is named twice", f.Key)
+		}
+	}
+	return nil
+}
+
+// RemoveApplication deletes an application and its grants. Its hosts and engines return to the default application.
+type RemoveApplication struct {
+	Name string
+	If   Match
+}
+
+func (*RemoveApplication) kind() Kind                       { return KindRemoveApplication }
+func (c *RemoveApplication) auditSummary() (string, string) { return c.Name, "" }
+
+func (c *RemoveApplication) apply(t *tx) *Error {
+	old := get[*Application](t.txn, tableApplications, c.Name)
+	if old == nil {
+		return refuse(CodeNotFound, "there is no application %q", clip(c.Name, 64))
+	}
+	if err := match(c.If, old.Meta, "application "+c.Name); err != nil {
+		return err
+	}
+	t.del(tableApplications, old)
+	t.revokeUserTokens(func(k *UserToken) bool { return k.Application == c.Name })
+	for _, g := range grantsIn(t.txn) {
+		if g.Application == c.Name {
+			t.del(tableGrants, g)
+		}
+	}
+	return nil
+}
+
+func (a *Application) auditFields() []auditField {
+	pairs := func(all []Pair) string { return joined(all, func(p Pair) string { return p.Key + "=" + p.Value }) }
+	return []auditField{
+		{"hosts", strings.Join(a.Hosts, ",")}, {"engines", strings.Join(a.Engines, ",")}, {"maintenance", strings.Join(strings.Fields(a.Maintenance), " ")}, {"seats", fmt.Sprint(a.Seats)},
+		{"request_headers", pairs(a.Request)}, {"answer_headers", pairs(a.Answer)}, {"settings", joined(a.Settings, func(p Pair) string { return p.Key + "=" + settingAuditText(p.Key, p.Value) })},
+	}
+}
+
+var _ auditedRow = (*Application)(nil)

@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -108,4 +110,43 @@ func TestLaterSettingOfAnApplication(t *testing.T) {
 	if err := c.Application.normalize(FeatureLevel + 1); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestPatternsAndProbesFollowThePrefix(t *testing.T) {
+	v := New(Options{}).View()
+	for _, c := range []struct{ hosts, strip, patterns, probe, wantPatterns, wantProbe string }{
+		{"a", "false", "/d/{document}", "/api 200", "/d/{document}", "/api 200"},
+		{"a/wiki/", "false", "/d/{document},?d={document},D: {document}", "HEAD /api 200", "/wiki/d/{document},?d={document},D: {document}", "HEAD /wiki/api 200"},
+		{"a/wiki/", "true", "/d/{document}", "/api 200", "/d/{document}", "/api 200"},
+		{"a/wiki/", "false", "/wiki/d/{document},/*/e/{document}", "/wiki?x=1", "/wiki/d/{document},/*/e/{document}", "/wiki?x=1"},
+		{"a/wiki/", "false", "/wikis/{document},/{document}", "tcp", "/wiki/wikis/{document},/wiki/{document}", "tcp"},
+		{"a/x/y/", "false", "/x/{document}", "/", "/x/y/x/{document}", "/x/y/"},
+		{"a,b/wiki/", "false", "/d/{document}", "/api", "/d/{document},/wiki/d/{document}", "/api"},
+	} {
+		a := &Application{Hosts: strings.Split(c.hosts, ","), Settings: []Pair{{"door.document_patterns", c.patterns}, {"door.strip_prefix", c.strip}, {"engine.health_probe", c.probe}}}
+		if patterns, probe := strings.Join(v.DocumentPatterns(a), ","), v.HealthProbe(a); patterns != c.wantPatterns || probe != c.wantProbe {
+			t.Errorf("%+v: got %q and %q", c, patterns, probe)
+		}
+	}
+}
+
+// TestPicturesOfTheCatalogue checks the limit on the total size of images, which every node keeps in memory. A replaced image does
+// not count.
+func TestPicturesOfTheCatalogue(t *testing.T) {
+	r := newReplica(t).init()
+	r.upgrade(levelPortal)
+	picture := make([]byte, MaxPictureBytes)
+	copy(picture, "\xff\xd8\xff")
+	put := func(i int) *PutCatalogueEntry {
+		return &PutCatalogueEntry{Entry: CatalogueEntry{Document: fmt.Sprint(i), Picture: picture}}
+	}
+	const most = maxPictures / MaxPictureBytes
+	for i := range most {
+		r.must(put(i))
+	}
+	r.must(put(0))
+	r.refused(CodeLimit, put(most))
+	r.must(&PutCatalogueEntry{Entry: CatalogueEntry{Document: fmt.Sprint(most)}})
+	r.must(&PutCatalogueEntry{Entry: CatalogueEntry{Document: "0"}})
+	r.must(put(most))
 }

@@ -1,12 +1,16 @@
 package fsm
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-memdb"
+	"github.com/hashicorp/raft"
 )
 
 // FSM holds the state and applies Raft entries to it. One goroutine at a time applies entries. View is safe to call from any
@@ -176,3 +180,109 @@ func (f *FSM) publish() {
 // ErrNoState means that a view holds no cluster: nothing has been restored or
 // replicated yet.
 var ErrNoState = errors.New("this node has no cluster state yet")
+
+// Raft adapts an FSM to hashicorp/raft. The response to each log entry is a []Result, or an error if the FSM has halted.
+type Raft struct{ FSM *FSM }
+
+var (
+	_ raft.BatchingFSM = Raft{}
+	_ raft.FSM         = Raft{}
+)
+
+// Apply implements raft.FSM.
+func (r Raft) Apply(l *raft.Log) any { return r.ApplyBatch([]*raft.Log{l})[0] }
+
+// ApplyBatch implements raft.BatchingFSM. It ignores Raft's configuration entries.
+func (r Raft) ApplyBatch(logs []*raft.Log) []any {
+	out := make([]any, len(logs))
+	for i, l := range logs {
+		if l.Type != raft.LogCommand {
+			continue
+		}
+		results, err := r.FSM.Apply(l.Data)
+		if err != nil {
+			out[i] = err
+			continue
+		}
+		out[i] = results
+	}
+	return out
+}
+
+// Snapshot implements raft.FSM.
+func (r Raft) Snapshot() (raft.FSMSnapshot, error) {
+	s, err := r.FSM.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	return raftSnapshot{s}, nil
+}
+
+// Restore implements raft.FSM.
+func (r Raft) Restore(rc io.ReadCloser) error {
+	defer rc.Close()
+	return r.FSM.Restore(rc)
+}
+
+type raftSnapshot struct{ s *Snapshot }
+
+// Persist implements raft.FSMSnapshot.
+func (s raftSnapshot) Persist(sink raft.SnapshotSink) error {
+	if _, err := s.s.WriteTo(sink); err != nil {
+		_ = sink.Cancel() // the write error is more informative
+		return err
+	}
+	if err := sink.Close(); err != nil {
+		return fmt.Errorf("close snapshot: %w", err)
+	}
+	return nil
+}
+
+// Release implements raft.FSMSnapshot; nothing is held.
+func (raftSnapshot) Release() {}
+
+// Nodes that applied the same commands must have the same state, and they check this automatically. They compare the checksum of
+// the hash chain at each revision that they report to each other. Once an hour they also compare a checksum of all rows. It is
+// taken after the first entry of each hour of the state's clock, which is the same entry on every node.
+
+// Sum is a checksum of a state. Zero means unknown.
+type Sum uint64
+
+func sumOf(hash []byte) Sum { return max(1, Sum(binary.BigEndian.Uint64(hash))) }
+
+// recentSums is a ring of the chain checksums of the most recently published views.
+type recentSums [1 << 12]atomic.Pointer[revisionSum]
+
+type revisionSum struct {
+	revision uint64
+	sum      Sum
+}
+
+func (s *recentSums) add(revision uint64, sum Sum) {
+	s[revision%uint64(len(s))].Store(&revisionSum{revision, sum})
+}
+
+// ChainSum returns the checksum of all commands and results up to a revision. It returns zero if the revision is too old or was not
+// the last one of its Raft entry.
+func (f *FSM) ChainSum(revision uint64) Sum {
+	if r := f.sums[revision%uint64(len(f.sums))].Load(); r != nil && r.revision == revision {
+		return r.sum
+	}
+	return 0
+}
+
+// ChainSum returns the checksum of all commands and results that led to the view.
+func (v View) ChainSum() Sum { return sumOf(v.chain[:]) }
+
+// TakeHourly returns the state as it was after the first entry of the latest hour. It returns each such view only once.
+func (f *FSM) TakeHourly() (View, bool) {
+	if v := f.hourly.Swap(nil); v != nil { // drop the reference, so that old rows do not stay in memory for an hour
+		return *v, true
+	}
+	return View{}, false
+}
+
+// WholeSum returns a checksum of the hash chain and all rows. It reads the whole state.
+func (v View) WholeSum() Sum { return sumOf(v.hash()) }
+
+func (s Stamp) hour() int64 { return int64(s) / int64(time.Hour) }

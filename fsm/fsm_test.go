@@ -338,3 +338,181 @@ func TestStampsDoNotWrap(t *testing.T) {
 		t.Fatalf("the year 1 is stamped %d, after 1970", s)
 	}
 }
+
+// TestReplicasAgree applies the same entries to several replicas at different wall-clock times, and compares them after each entry.
+// Some commands have several errors, because the choice of which error to report is part of the state.
+func TestReplicasAgree(t *testing.T) {
+	lead := newReplica(t)
+	others := make([]*FSM, 16)
+	for i := range others {
+		others[i] = New(Options{})
+	}
+	apply := func(items ...Item) {
+		t.Helper()
+		b, err := EncodeEntry(Entry{Now: StampOf(lead.now), Items: items})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range append([]*FSM{lead.f}, others...) {
+			if _, err := f.Apply(b); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i, f := range others {
+			if a, b := lead.f.View().Hash(), f.View().Hash(); a != b {
+				t.Fatalf("revision %d: replica %d has %.8s, the first %.8s", lead.f.View().Revision(), i, b, a)
+			}
+		}
+	}
+	first := newReplica(t).init() // used only to encode the command
+	apply(first.item(&InitCluster{
+		UUID: "u", Name: "c", Root: []byte("ca"), Node: node(1),
+		JoinToken: JoinToken{ID: "join", Uses: 9, Hash: make([]byte, 32), Expires: StampOf(lead.now.Add(time.Hour))},
+		Token:     Token{ID: "admin", Name: "admin", Role: RoleAdmin, Hash: make([]byte, 32)},
+		DataKey:   DataKey{ID: 1, Wraps: []Wrap{{Node: nodeID(1), Sealed: []byte("w")}}},
+	}))
+	for i := range 4 {
+		apply(lead.item(&AdmitNode{TokenID: "join", Node: node(i + 2), Wraps: []KeyWrap{{KeyID: 1, Wrap: Wrap{Node: nodeID(i + 2)}}}}))
+	}
+	wrong := []Pair{{"session.scope", "a"}, {"door.show_node", "b"}, {"log.level", "c"}, {"no.such", "d"}, {"raft.snapshot_rate", "e"}}
+	good := []Pair{{"session.scope", "document"}, {"door.show_node", "true"}, {"log.level", "debug"}}
+	for range 4 {
+		apply(lead.item(&ImportSettings{Pairs: wrong}), lead.item(&ImportSettings{Pairs: good, Reset: true}))
+		apply(lead.item(&ImportSettings{Pairs: good[:1], Reset: true}))
+	}
+	tags := []string{"x", "y", "x", "w"}
+	apply(lead.item(&UpdateNode{ID: nodeID(2), Tags: &tags}), lead.item(&RemoveNode{ID: nodeID(3)}), lead.item(&RemoveNode{ID: nodeID(3)}))
+	task := Task{Name: "t", Document: "sales", Every: time.Second, Attempts: 2, Timeout: time.Minute, CatchUp: time.Minute}
+	apply(lead.item(&PutTask{Task: task}), lead.item(&SetSetting{Key: "scheduler.history", Value: "3"}))
+	for range 6 {
+		lead.now = lead.now.Add(10 * time.Second)
+		due := OccurrenceID{Task: "t", Due: StampOf(lead.now.Add(-time.Second))}
+		claim := lead.item(&ClaimOccurrence{OccurrenceID: due, Attempt: 1, Node: nodeID(1), Engine: "builtin"})
+		apply(claim, lead.item(&SkipOccurrence{OccurrenceID: due, State: OccurrenceMissed}))
+		fence := lead.f.View().Occurrence(due).Fence
+		apply(claim, lead.item(&StartOccurrence{OccurrenceID: due, Fence: fence, Node: nodeID(1)}))
+		apply(lead.item(&FinishOccurrence{OccurrenceID: due, Fence: fence, Node: nodeID(1), Succeeded: true}))
+	}
+	if n := len(lead.f.View().Occurrences("t")); n != 3 {
+		t.Errorf("%d occurrences are kept: this test sees less than it should", n)
+	}
+}
+
+// TestHourlyState checks that two replicas capture their hourly view at the same revision.
+func TestHourlyState(t *testing.T) {
+	a, b := newReplica(t), newReplica(t)
+	var taken []uint64
+	for i := range 50 {
+		for _, r := range []*replica{a, b} {
+			r.now = r.now.Add(7 * time.Minute)
+			r.do(&RenameCluster{Name: "x"})
+		}
+		v, ok := a.f.TakeHourly()
+		w, too := b.f.TakeHourly()
+		if ok != too || ok && (v.Revision() != w.Revision() || v.WholeSum() != w.WholeSum()) {
+			t.Fatalf("after %d commands one has %v at %d, the other %v at %d", i+1, ok, v.Revision(), too, w.Revision())
+		}
+		if ok {
+			taken = append(taken, v.Revision())
+		}
+	}
+	if len(taken) < 5 || len(taken) > 7 { // 350 minutes
+		t.Errorf("taken at %v", taken)
+	}
+}
+
+func TestChainSum(t *testing.T) {
+	r := newReplica(t)
+	r.do(&RenameCluster{Name: "x"})
+	first := r.f.View()
+	r.do(&RenameCluster{Name: "y"})
+	if got := r.f.ChainSum(1); got == 0 || got != first.ChainSum() || got == r.f.ChainSum(2) || r.f.ChainSum(3) != 0 {
+		t.Errorf("the sums are %x, %x and %x", r.f.ChainSum(1), r.f.ChainSum(2), r.f.ChainSum(3))
+	}
+	for range len(r.f.sums) {
+		r.do(&RenameCluster{Name: "x"})
+	}
+	if got := r.f.ChainSum(1); got != 0 {
+		t.Errorf("a revision long ago has the sum %x", got)
+	}
+}
+
+// TestKeysOutlastTheMemory retries commands with an Idempotency-Key after the result memory has forgotten them.
+func TestKeysOutlastTheMemory(t *testing.T) {
+	r := newReplica(t).init()
+	r.upgrade(6)
+	keyed := func(c Command) Item {
+		it := r.item(c)
+		it.Known |= WithKey
+		return it
+	}
+	done, refused := keyed(&RenameCluster{Name: "first"}), keyed(&RemoveTask{Name: "none"})
+	first := r.apply(done, refused)
+	r.must(&RenameCluster{Name: "second"})
+	for n := 0; n <= MemorySize; n += MaxEntryItems {
+		var items []Item
+		for range MaxEntryItems {
+			it := r.item(&RemoveTask{Name: "none"})
+			it.Actor = Actor{}
+			items = append(items, it)
+		}
+		r.apply(items...)
+	}
+	done.Known, refused.Known = r.f.View().Revision()|WithKey, r.f.View().Revision()|WithKey // as the API server sets it
+	for i, again := range r.apply(done, refused) {
+		if want := first[i]; !again.Repeated || again.Revision != want.Revision || again.Code != want.Code || again.Message != want.Message {
+			t.Errorf("repeated: %+v, want %+v", again, want)
+		}
+	}
+	if name := r.f.View().Cluster().Name; name != "second" {
+		t.Errorf("it was carried out again: the cluster is called %s", name)
+	}
+}
+
+func TestTouched(t *testing.T) {
+	r := newReplica(t).init()
+	r.must(&PutTask{Task: Task{Name: "t", Document: "d", Every: 1 << 40, Attempts: 1, Timeout: 1 << 36, CatchUp: 1 << 36}})
+	before := r.f.View()
+	set := r.must(&SetSetting{Key: "door.show_node", Value: "true"}).Revision
+	v := r.f.View()
+	if got := v.LastChange(InSettings); got != set {
+		t.Errorf("settings %d, want %d", got, set)
+	}
+	if got := v.LastChange(InTokens | InTasks); got != before.LastChange(InTokens|InTasks) || got == set {
+		t.Errorf("tokens and tasks %d: they have not changed", got)
+	}
+	if got := v.LastChange(InTasks | InSettings | InAudit); got != set {
+		t.Errorf("a set of them %d, want %d", got, set)
+	}
+	if before.LastChange(InSettings) >= set {
+		t.Error("a view has changed")
+	}
+	unset := r.must(&UnsetSetting{Key: "door.show_node"}).Revision
+	if got := r.f.View().LastChange(InSettings); got != unset {
+		t.Errorf("a row that was removed: %d, want %d", got, unset)
+	}
+	run := r.must(&RequestRun{Task: "t"}).Revision
+	if v := r.f.View(); v.LastChange(InOccurrences) != run || v.LastChange(InTasks) == run {
+		t.Errorf("a run at %d: occurrences %d, tasks %d", run, v.LastChange(InOccurrences), v.LastChange(InTasks))
+	}
+	r.refused(CodeNotFound, &SetSetting{Key: "door.show_node", Value: "true", If: 1 << 40})
+	if v := r.f.View(); v.LastChange(InSettings) != unset || v.LastChange(Everything) != v.Revision() || v.LastChange(InAudit) != v.Revision() {
+		t.Errorf("refused at %d: settings %d, everything %d", v.Revision(), v.LastChange(InSettings), v.LastChange(Everything))
+	}
+	// What happened before a snapshot is forgotten, so everything may have changed.
+	s, err := r.f.Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var buf bytes.Buffer
+	if _, err := s.WriteTo(&buf); err != nil {
+		t.Fatal(err)
+	}
+	g := New(Options{})
+	if err := g.Restore(&buf); err != nil {
+		t.Fatal(err)
+	}
+	if v := g.View(); v.LastChange(InTasks) != v.Revision() {
+		t.Errorf("restored: tasks %d, want %d", v.LastChange(InTasks), v.Revision())
+	}
+}

@@ -1,6 +1,15 @@
 package fsm
 
-import "github.com/hashicorp/go-memdb"
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/hashicorp/go-memdb"
+)
 
 // Limits on grants.
 const (
@@ -54,4 +63,143 @@ func (v View) Access(a *Application) string {
 		return access
 	}
 	return ToSignedIn
+}
+
+// PutGrant creates or updates a grant. An application's first grant restricts it to the users that its grants name.
+type PutGrant struct {
+	Grant Grant // Meta, By and At are ignored; Application "" is the default one
+	If    Match
+}
+
+func (*PutGrant) kind() Kind { return KindPutGrant }
+func (c *PutGrant) auditSummary() (string, string) {
+	g := &c.Grant
+	return g.Name, clip(fmt.Sprintf("application %s, %s, to %s", cmp.Or(g.Application, DefaultApplication), g.what(), strings.Join(g.To, ",")), 256)
+}
+
+func (g *Grant) what() string {
+	if g.Document != "" {
+		return "document " + g.Document
+	}
+	return "path " + g.Path
+}
+
+func (c *PutGrant) apply(t *tx) *Error {
+	row := c.Grant
+	row.Application = cmp.Or(row.Application, DefaultApplication)
+	if err := row.check(); err != nil {
+		return err
+	}
+	if row.Application != DefaultApplication && get[*Application](t.txn, tableApplications, row.Application) == nil {
+		return refuse(CodeNotFound, "there is no application %q", clip(row.Application, 64))
+	}
+	old := get[*Grant](t.txn, tableGrants, row.Name)
+	var m Meta
+	if old != nil {
+		m = old.Meta
+	} else if count(t.txn, tableGrants) >= MaxGrants {
+		return refuse(CodeLimit, "there are %d grants, the limit: patterns and groups need fewer", MaxGrants)
+	}
+	if err := match(c.If, m, "grant "+row.Name); err != nil {
+		return err
+	}
+	first := !slices.ContainsFunc(grantsIn(t.txn), func(g *Grant) bool { return g.Application == row.Application })
+	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
+	t.put(tableGrants, &row)
+	if first {
+		t.restrictToGrants(row.Application)
+	}
+	return nil
+}
+
+// encodedCharacter matches a percent-encoded character.
+var encodedCharacter = regexp.MustCompile(`%(u[0-9A-Fa-f]{2})?[0-9A-Fa-f]{2}`)
+
+func (g *Grant) check() *Error {
+	if err := checkName("name of a grant", g.Name); err != nil {
+		return err
+	}
+	line := func(s string) bool {
+		return s != "" && len(s) <= maxGrantBytes && utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f })
+	}
+	switch {
+	case (g.Document == "") == (g.Path == ""):
+		return refuse(CodeInvalid, "grant %s: name either documents or paths", g.Name)
+	case !line(g.Document + g.Path):
+		return refuse(CodeInvalid, "grant %s: a pattern is one line of 1 to %d bytes, such as Finance*", g.Name, maxGrantBytes)
+	case g.Path != "" && (g.Path[0] != '/' || strings.Contains(g.Path, "//") || strings.ContainsAny(g.Path, `;\`)):
+		return refuse(CodeInvalid, "grant %s: %q: a path begins with a slash, such as /reports/*, and has no //, ; or \\", g.Name, clip(g.Path, 64))
+	case encodedCharacter.MatchString(g.Document + g.Path): // the door rejects such names, so the grant would protect nothing
+		return refuse(CodeInvalid, "grant %s: %q: write names as they read, and not as browsers encode them: a space in place of %%20", g.Name, clip(g.Document+g.Path, 64))
+	case len(g.To) == 0 || len(g.To) > maxGranted:
+		return refuse(CodeInvalid, "grant %s: say to whom, by 1 to %d entries", g.Name, maxGranted)
+	}
+	for _, to := range g.To {
+		kind, name, _ := strings.Cut(to, ":")
+		if to != ToSignedIn && to != ToAnyone && (kind != "user" && kind != "group" || strings.TrimSpace(name) == "" || !line(to)) {
+			return refuse(CodeInvalid, "grant %s: %q names nobody: write user:NAME, group:NAME, signed-in or anyone", g.Name, clip(to, 64))
+		}
+	}
+	g.To = sortedUnique(g.To)
+	return nil
+}
+
+// restrictToGrants restricts an application to the users that its grants name. For the default application this changes the cluster's
+// setting, so applications that inherit the setting get an override that preserves their access.
+func (t *tx) restrictToGrants(application string) {
+	if application != DefaultApplication {
+		t.setAccess(get[*Application](t.txn, tableApplications, application), AccessGranted)
+		return
+	}
+	former := SignInAccess.In(viewOf(t.txn))
+	if former == AccessGranted {
+		return
+	}
+	for _, a := range applicationsIn(t.txn) {
+		// Access maps an inherited "granted" to ToSignedIn anyway
+		if _, own := ownSetting(a.Settings, signInAccess); !own && former != ToSignedIn {
+			t.setAccess(a, former)
+		}
+	}
+	t.putSetting(get[*Setting](t.txn, tableSettings, signInAccess), signInAccess, AccessGranted)
+}
+
+// setAccess overrides sign_in.access for an application.
+func (t *tx) setAccess(a *Application, access string) {
+	if own, _ := ownSetting(a.Settings, signInAccess); own == access {
+		return
+	}
+	row := *a
+	row.Settings = slices.DeleteFunc(slices.Clone(a.Settings), func(p Pair) bool { return p.Key == signInAccess })
+	row.Settings = append(row.Settings, Pair{signInAccess, access})
+	slices.SortFunc(row.Settings, func(a, b Pair) int { return strings.Compare(a.Key, b.Key) })
+	row.Meta, row.By, row.At = t.changed(a.Meta), t.actor.String(), t.now
+	t.put(tableApplications, &row)
+}
+
+func (g *Grant) auditFields() []auditField {
+	return []auditField{{"application", g.Application}, {"document", g.Document}, {"path", g.Path}, {"to", strings.Join(g.To, ",")}}
+}
+
+var _ auditedRow = (*Grant)(nil)
+
+// RemoveGrant deletes a grant. The application stays restricted to the users that the remaining grants name.
+type RemoveGrant struct {
+	Name string
+	If   Match
+}
+
+func (*RemoveGrant) kind() Kind                       { return KindRemoveGrant }
+func (c *RemoveGrant) auditSummary() (string, string) { return c.Name, "" }
+
+func (c *RemoveGrant) apply(t *tx) *Error {
+	old := get[*Grant](t.txn, tableGrants, c.Name)
+	if old == nil {
+		return refuse(CodeNotFound, "there is no grant %q", clip(c.Name, 64))
+	}
+	if err := match(c.If, old.Meta, "grant "+c.Name); err != nil {
+		return err
+	}
+	t.del(tableGrants, old)
+	return nil
 }

@@ -1,6 +1,10 @@
 package fsm
 
 import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 )
@@ -135,4 +139,182 @@ func TestOverlapAllow(t *testing.T) {
 	r.refused(CodeInvalid, &PutTask{Task: task})
 	task.Overlap, task.Missed = OverlapSkip, "perhaps"
 	r.refused(CodeInvalid, &PutTask{Task: task})
+}
+
+// TestRunsFoundByIndexes checks index lookups against a scan of all occurrences.
+func TestRunsFoundByIndexes(t *testing.T) {
+	f := New(Options{})
+	txn := f.db.Txn(true)
+	random := rand.New(rand.NewPCG(1, 2))
+	states := []OccurrenceState{OccurrencePending, OccurrenceStarted, OccurrenceSucceeded, OccurrenceFailed, OccurrenceLost, OccurrenceMissed, OccurrenceSkipped, OccurrenceCancelled}
+	names := []string{"a", "ab", "b", "gone"}
+	for _, name := range names[:3] {
+		if err := txn.Insert(tableTasks, &Task{Name: name}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := range 60 {
+		o := &Occurrence{Task: names[random.IntN(4)], Due: Stamp(i + 1), State: states[random.IntN(len(states))]}
+		if o.State.Terminal() {
+			o.Ended = o.Due.Add(time.Duration(random.IntN(20)))
+		}
+		if err := txn.Insert(tableOccurrences, o); err != nil {
+			t.Fatal(err)
+		}
+	}
+	txn.Commit()
+	v := View{txn: f.db.Txn(false)}
+	var failed []*Occurrence
+	for _, name := range names {
+		all := v.Occurrences(name)
+		back := slices.Collect(v.LatestOccurrences(name))
+		slices.Reverse(back)
+		if !slices.Equal(all, back) || v.LastOccurrence(name) != all[len(all)-1] {
+			t.Errorf("%s: %d occurrences forwards, %d backwards", name, len(all), len(back))
+		}
+		runs := slices.DeleteFunc(all, func(o *Occurrence) bool {
+			return !o.State.Terminal() || o.State == OccurrenceSkipped || o.State == OccurrenceCancelled
+		})
+		last := runs[len(runs)-1]
+		if v.LastRun(name) != last {
+			t.Errorf("%s: the last run is %+v, not %+v", name, v.LastRun(name), last)
+		}
+		if last.State != OccurrenceSucceeded && name != "gone" {
+			failed = append(failed, last)
+		}
+	}
+	if got := v.FailedRuns(); !slices.Equal(got, failed) || len(got) == 0 {
+		t.Errorf("%d failed runs, not %d", len(got), len(failed))
+	}
+	n := 0
+	for o := range v.EndedSince(Stamp(30).Time()) {
+		if n++; o.Ended < 30 {
+			t.Errorf("one ended at %d", o.Ended)
+		}
+	}
+	if want := len(slices.DeleteFunc(all[*Occurrence](v.txn, tableOccurrences), func(o *Occurrence) bool { return o.Ended < 30 })); n != want {
+		t.Errorf("%d have ended since, not %d", n, want)
+	}
+}
+
+// TestTasksAreThoseOfTheView checks that the cached task list equals the table, regardless of which views were read before and how
+// much has changed.
+func TestTasksAreThoseOfTheView(t *testing.T) {
+	r, random := newReplica(t).init(), rand.New(rand.NewPCG(3, 4))
+	var views []View
+	check := func(v View) {
+		t.Helper()
+		got := v.Tasks()
+		if want := all[*Task](v.txn, tableTasks); !slices.Equal(got, want) {
+			t.Fatalf("revision %d: %d tasks that are not the %d of the tree", v.Revision(), len(got), len(want))
+		}
+		clear(got) // the caller may modify the slice
+	}
+	var saved bytes.Buffer
+	for round, changes := range []int{1, 1, 3, 0, 40, maxTaskChanges - 1, 2, 2 * maxTaskChanges, 1, 7, 7} {
+		for range changes {
+			switch name := fmt.Sprint("t", random.IntN(30)); random.IntN(4) {
+			case 0:
+				r.do(&RemoveTask{Name: name})
+			case 1:
+				r.do(&PauseTask{Name: name, Paused: random.IntN(2) == 0})
+			default:
+				changed := task(name)
+				changed.Document, changed.Every = fmt.Sprint("d", random.Int()), time.Hour
+				r.put(changed)
+			}
+		}
+		switch round {
+		case 4:
+			s, err := r.f.Snapshot()
+			if err == nil {
+				_, err = s.WriteTo(&saved)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		case 9:
+			if err := r.f.Restore(&saved); err != nil {
+				t.Fatal(err)
+			}
+		}
+		views = append(views, r.f.View())
+		check(views[round])
+		check(views[random.IntN(len(views))])
+	}
+}
+
+// replicaAtLevel returns a cluster of one node at a feature level.
+func replicaAtLevel(t *testing.T, level uint32) *replica {
+	r, n := newReplica(t), node(1)
+	n.FeatureLevel = level
+	r.must(&InitCluster{
+		UUID: "u", Name: "c", Root: []byte("ca"), Node: n,
+		JoinToken: JoinToken{ID: "join", Uses: 1, Hash: make([]byte, 32)},
+		Token:     Token{ID: "admin", Name: "admin", Role: RoleAdmin, Hash: make([]byte, 32)},
+		DataKey:   DataKey{ID: 1, Wraps: []Wrap{{Node: n.ID, Sealed: []byte("w")}}},
+	})
+	return r
+}
+
+func TestChangedScheduleAppliesFromNow(t *testing.T) {
+	changes := []struct {
+		name   string
+		change func(*Task)
+		from   uint32 // the level from which the change restarts the schedule; 0 for never
+	}{
+		{"quiet time removed", func(k *Task) { k.NotWhile = nil }, 10},
+		{"quiet time shortened", func(k *Task) { k.NotWhile = []Window{{Cron: "0 0 * * *", For: time.Hour}} }, 10},
+		{"quiet time moved", func(k *Task) { k.NotWhile = []Window{{Cron: "0 12 * * *", For: 6 * time.Hour}} }, 10},
+		{"times", func(k *Task) { k.Cron = "30 * * * *" }, 1},
+		{"zone", func(k *Task) { k.Zone = "Asia/Tokyo" }, 1},
+		{"attempts", func(k *Task) { k.Attempts = 2 }, 0},
+	}
+	for _, level := range []uint32{9, 10} {
+		for _, tt := range changes {
+			r, k := replicaAtLevel(t, level), task("t")
+			k.Cron, k.NotWhile = "0 * * * *", []Window{{Cron: "0 0 * * *", For: 6 * time.Hour}}
+			r.put(k)
+			want := r.f.View().Task("t").Cursor
+			r.now = r.now.Add(3 * time.Hour)
+			tt.change(&k)
+			r.put(k)
+			if tt.from != 0 && level >= tt.from {
+				want = StampOf(r.f.View().At())
+			}
+			if got := r.f.View().Task("t").Cursor; got != want {
+				t.Errorf("level %d, %s: due times count from %s, want %s", level, tt.name, got.Time(), want.Time())
+			}
+		}
+	}
+}
+
+func TestAllOfForgetsSuccessAfterFailure(t *testing.T) {
+	for _, level := range []uint32{9, 10} {
+		for _, missed := range []bool{false, true} {
+			r := replicaAtLevel(t, level)
+			r.put(task("x", "external"))
+			r.put(task("y", "external"))
+			r.put(task("sum", "all-of x y within 1h"))
+			r.put(task("any", "after x any"))
+			run := func(name string, ok bool) {
+				r.must(&RequestRun{Task: name})
+				r.work(name, ok)
+			}
+			run("x", true)
+			if missed {
+				r.must(&RequestRun{Task: "x"})
+				r.must(&SkipOccurrence{OccurrenceID: r.f.View().OpenOf("x")[0].ID(), State: OccurrenceMissed})
+				r.want("any", "pending after")
+			} else {
+				run("x", false)
+			}
+			run("y", true)
+			if level == 10 {
+				r.want("sum")
+				run("x", true)
+			}
+			r.want("sum", "pending all-of")
+		}
+	}
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/hashicorp/go-memdb"
 )
 
+// Rows are encoded as arrays in field order: fields are only ever appended.
+// A row that has been stored is never changed; commands store a changed copy.
+
 // Tables of the state. The order of tables() is the order in snapshots and in the
 // hash.
 const (

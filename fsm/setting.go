@@ -58,156 +58,6 @@ const (
 	hr     = 60 * minute
 )
 
-// specs defines the settings of feature level 5, sorted by key. Only their help texts may change. New settings and all other
-// changes go in laterSpecs.
-var specs = []Spec{
-	{"api.allow_networks", TypeNetworks, "", 0, 2 * kib, nil,
-		"Networks that may connect to the admin API over TCP, in addition to the node itself. Other connections are closed. Empty " +
-			"allows all."},
-	{"cluster.allow_networks", TypeNetworks, "", 0, 2 * kib, nil, "Networks that may connect to the cluster port. Empty allows all."},
-	{"door.access_log", TypeEnum, "off", 0, 0, []string{"off", "errors", "sampled", "all"},
-		"Which requests are logged: none (off), failed requests (errors), failed requests and one in every door.access_log_sample " +
-			"(sampled), or all."},
-	{"door.access_log_format", TypeEnum, "json", 0, 0, []string{"json", "combined"},
-		"Format of the access log: json writes to the agent's log, and combined writes the usual web server format to standard " +
-			"output."},
-	{"door.access_log_redact", TypeList, "access_token,api_key,apikey,code,id_token,key,password,qlikticket,refresh_token,secret,sig,signature,ticket,token", 0, 2 * kib, nil,
-		"Query parameters whose values are left out of the combined access log. Case is ignored."},
-	{"door.access_log_sample", TypeInt, "100", 1, 1_000_000, nil, "If door.access_log is sampled, one in this many requests is logged."},
-	{"door.body_idle_timeout", TypeDuration, "30s", sec, hr, nil,
-		"How long a client may stall while sending a request body or reading a response before the request is aborted."},
-	{"door.client_key_address", TypeBool, "false", 0, 0, nil,
-		"Identify sessions by IP address for clients that send neither a cookie nor a client key. All users behind one NAT or " +
-			"untrusted proxy then share a session, including browsers."},
-	{"door.client_key_header", TypeText, "", 0, 64, nil,
-		"Request header that identifies the session of a client without cookies. Empty disables this."},
-	{"door.client_key_query", TypeText, "", 0, 64, nil,
-		"Query parameter that identifies the session of a client without cookies if the header in door.client_key_header is missing. " +
-			"Empty disables this."},
-	{"door.document_patterns", TypeList, "/doc/{document}", 0, 2 * kib, nil,
-		"Where to find the document name in a request. Patterns are tried in order, and have the form /path/{document}, " +
-			"?query={document} or Header: {document}."},
-	{"door.head_timeout", TypeDuration, "5m", sec, hr, nil,
-		"How long an engine may take to start its response, or may stall while reading the request."},
-	{"door.hsts", TypeDuration, "0s", 0, 17520 * hr, nil,
-		"How long browsers are told to use only HTTPS (Strict-Transport-Security). 0s omits the header."},
-	{"door.max_body_bytes", TypeSize, "0", 0, tib, nil, "Maximum size of a request body. 0 means no limit."},
-	{"door.max_connections", TypeInt, "0", 0, 10_000_000, nil,
-		"Maximum number of user connections per door. Further connections get status 503, or are closed without a response if they " +
-			"use TLS. 0 allows as many as the file descriptor limit does."},
-	{"door.max_connections_per_address", TypeInt, "0", 0, 10_000_000, nil,
-		"Maximum number of connections from one IP address per door, except from trusted networks. Further connections get status " +
-			"429, or are closed without a response if they use TLS. 0 means no limit."},
-	{"door.own_path", TypeText, "/usher/", 3, 64, nil,
-		"Path prefix of the door's own pages, such as status and leave. Engines cannot be reached under this path."},
-	{"door.show_node", TypeBool, "false", 0, 0, nil,
-		"Add the response header X-Usher-Node, which names the node whose engine served the request."},
-	{"door.shutdown_delay", TypeDuration, "0s", 0, 5 * minute, nil,
-		"How long a stopping door keeps serving after its status page starts returning 503, so that load balancers can react."},
-	{"door.shutdown_grace", TypeDuration, "0s", 0, hr, nil,
-		"How long a stopping node waits for its sessions to end. It stops waiting 10s before its stop.timeout. With 0s, it does not " +
-			"wait, and the sessions move to other nodes."},
-	{"door.trusted_networks", TypeNetworks, "", 0, 2 * kib, nil, "Networks of proxies whose X-Forwarded-* headers are trusted."},
-	{"door.websocket_idle", TypeDuration, "0s", 0, 168 * hr, nil,
-		"Close a WebSocket after the user has sent nothing for this long. 0s means never."},
-	{"door.websocket_idle_warning", TypeDuration, "0s", 0, hr, nil,
-		"Log and count an idle WebSocket this long before door.websocket_idle closes it. 0s disables this."},
-	{"door.websocket_ping", TypeDuration, "20s", sec, 10 * minute, nil,
-		"Interval between pings on users' WebSockets. A connection is closed if it is silent for three intervals and at least one " +
-			"minute."},
-	{"egress.allow_networks", TypeNetworks, "", 0, 2 * kib, nil,
-		"Link-local and cloud metadata networks that usher may connect to, for example to reach engines or JWT keys. Such addresses " +
-			"are otherwise blocked."},
-	{"engine.circuit_failures", TypeInt, "5", 0, 1000, nil,
-		"An engine gets no new sessions after it fails to respond to this many consecutive requests from more than one session. 0 " +
-			"disables this circuit breaker."},
-	{"engine.circuit_pause", TypeDuration, "5s", 100 * ms, 10 * minute, nil,
-		"How long the circuit breaker waits before one request tries the engine again. The pause doubles after each failure, up to " +
-			"one minute."},
-	{"engine.fail_after", TypeDuration, "5s", 0, 5 * minute, nil,
-		"How long an engine must be dead before its sessions move to another engine."},
-	{"engine.health_failures", TypeInt, "3", 1, 100, nil, "Number of consecutive failed health probes after which an engine is unhealthy."},
-	{"engine.health_interval", TypeDuration, "2s", 100 * ms, 5 * minute, nil, "Interval between health probes."},
-	{"engine.health_passes", TypeInt, "2", 1, 100, nil,
-		"Number of consecutive successful health probes after which an engine is healthy again."},
-	{"engine.health_timeout", TypeDuration, "2s", 50 * ms, minute, nil, "Timeout of a health probe."},
-	{"engine.max_sessions", TypeInt, "0", 0, 1_000_000, nil, "Maximum number of sessions per engine. 0 means no limit."},
-	{"license.aliases", TypeList, "", 0, 2 * kib, nil,
-		"Additional tags to recognize in license files, as TAG=KIND. KIND is named, document, session, usage, token or nodes. This " +
-			"affects only licenses that are applied afterward."},
-	{"license.assign", TypeEnum, "both", 0, 0, []string{"both", "document", "named", "none"},
-		"Which kinds of seats are assigned automatically and permanently to identified users who have none, while such seats are " +
-			"free."},
-	{"license.auto_return", TypeBool, "false", 0, 0, nil,
-		"Let a lost node that returns take over again from the standby node that replaced it. Nodes are ranked by priority, then by " +
-			"name."},
-	{"license.duplicate", TypeEnum, "warn", 0, 0, []string{"warn", "enforce"},
-		"What happens if another cluster has the same license: warn shows a warning, and enforce also blocks new sessions in the " +
-			"newer cluster after ten minutes."},
-	{"license.grace", TypeDuration, "0s", 0, 24 * hr, nil,
-		"How long a node without a quorum may hand out the session and usage seats that it has reserved for this case. With 0s, " +
-			"nodes reserve no seats."},
-	{"license.one_machine", TypeBool, "true", 0, 0, nil, "Allow a named seat to be used from only one address at a time."},
-	{"license.peers", TypeList, "", 0, 2 * kib, nil, "Cluster ports (host:port) of other clusters to check for the same license."},
-	{"license.required", TypeBool, "false", 0, 0, nil, "Reject new sessions if no license is applied."},
-	{"license.trusted_keys", TypeList, "", 0, 2 * kib, nil,
-		"Public keys that may sign licenses, as printed by usher license keygen. If any are set, only licenses signed with one of " +
-			"them can be applied."},
-	{"log.level", TypeEnum, "info", 0, 0, []string{"debug", "info", "warn", "error"}, "Minimum level of the messages that all agents log."},
-	{"node.fail_after", TypeDuration, "1200ms", 400 * ms, minute, nil,
-		"How long a node must be unreachable, from both the user's door and another node, before its sessions move."},
-	{"placement.ask_timeout", TypeDuration, "50ms", ms, 5 * sec, nil,
-		"How long a door waits for the current load of the two candidate engines when it places a session."},
-	{"placement.memory_reserve", TypeInt, "10", 0, 100, nil, ""}, // redefined in laterSpecs
-	{"placement.slow_start", TypeDuration, "30s", 0, hr, nil,
-		"Time over which a newly started engine ramps up from a tenth to its full share of new sessions. 0s disables slow start."},
-	{"placement.strategy", TypeEnum, "least-loaded", 0, 0, []string{"least-loaded", "loaded-document", "random", "round-robin", "sessions", "user"},
-		"How an engine is chosen for a new session. With loaded-document, session.scope is always document."},
-	{"raft.snapshot_rate", TypeSize, "67108864", 64 * kib, 10 * gib, nil,
-		"Maximum bytes per second at which a node writes, sends or receives state snapshots. Restoring at startup is not limited."},
-	{"scheduler.history", TypeInt, "1000", 1, 100_000, nil,
-		"Number of finished runs kept per task. Older runs move to archive files on every node."},
-	{"scheduler.history_age", TypeDuration, "0s", 0, 87600 * hr, nil,
-		"Finished runs older than this move to the archive files. 0s means no age limit."},
-	{"scheduler.history_total", TypeInt, "50000", 1, 1_000_000, nil, "Number of finished runs kept across all tasks."},
-	{"scheduler.parallel", TypeInt, "0", 0, 1024, nil,
-		"Maximum number of tasks that run on one node at a time. 0 means the number of cores minus two, but at least one."},
-	{"scheduler.pause", TypeText, "", 0, 256, nil,
-		"Set this to a reason to pause all task schedules. Runs that fall due during the pause are not made up later."},
-	{"scheduler.queue_limit", TypeDuration, "30m", minute, 720 * hr, nil,
-		"How long a run may wait while all eligible nodes are busy before it is recorded as missed."},
-	{"session.idle_timeout", TypeDuration, "30m", sec, 168 * hr, nil, "A session ends after this much inactivity."},
-	{"session.idle_timeout_by_document", TypeList, "", 0, 2 * kib, nil,
-		"Overrides of session.idle_timeout, as PATTERN=DURATION with * and ?, such as Kiosk*=5m. The first pattern that matches a " +
-			"document applies. A session with several documents gets the longest timeout."},
-	{"session.max_life", TypeDuration, "24h", sec, 720 * hr, nil, "Maximum lifetime of a session, even if it is active."},
-	{"session.max_life_by_document", TypeList, "", 0, 2 * kib, nil,
-		"Overrides of session.max_life, as PATTERN=DURATION. They work like session.idle_timeout_by_document."},
-	{"session.same_site", TypeEnum, "lax", 0, 0, []string{"lax", "strict", "none"}, "SameSite attribute of the session cookie."},
-	{"session.scope", TypeEnum, "browser", 0, 0, []string{"browser", "document"},
-		"Whether a browser uses one engine for all documents (browser) or one per document (document). With document, the engines' " +
-			"HttpOnly cookies are kept separate."},
-	{"snapshot.interval", TypeDuration, "24h", 0, 720 * hr, nil,
-		"How often each node saves a snapshot of the state in its data directory. 0s means never."},
-	{"snapshot.keep", TypeInt, "7", 1, 1000, nil, "Number of automatic snapshots that each node keeps."},
-	{"user.header", TypeText, "X-Forwarded-User", 1, 64, nil,
-		"Request header in which a trusted proxy sends the user name, if user.source is header."},
-	{"user.ignore_case", TypeBool, "false", 0, 0, nil,
-		"Ignore case in user names and convert them to lowercase. Use this for Windows domains."},
-	{"user.jwt_algorithms", TypeList, "ES256,EdDSA,RS256", 1, 64, nil,
-		"Accepted JWT signature algorithms: any of ES256, EdDSA, HS256 and RS256."},
-	{"user.jwt_audience", TypeText, "", 0, 256, nil, "Required audience (aud) of JWTs. Empty accepts any audience."},
-	{"user.jwt_claim", TypeText, "sub", 1, 64, nil, "JWT claim that contains the user name."},
-	{"user.jwt_cookie", TypeText, "", 0, 64, nil, "Cookie that contains the JWT. If set, it is used instead of user.jwt_header."},
-	{"user.jwt_header", TypeText, "Authorization", 1, 64, nil, "Request header that contains the JWT, with or without the prefix Bearer."},
-	{"user.jwt_issuer", TypeText, "", 0, 256, nil, "Required issuer (iss) of JWTs. Empty accepts any issuer whose key is known."},
-	{"user.jwt_keys", TypeText, "", 0, 512, nil,
-		"Location of the keys that verify JWTs: the path of a PEM or JWK set file on every node, or the https URL of a JWK set."},
-	{"user.jwt_secret", TypeSecret, "", 0, MaxSecretBytes, nil,
-		"Shared secret that verifies JWTs signed with HS256, as an alternative to a key file."},
-	{"user.source", TypeEnum, "none", 0, 0, []string{"none", "header", "jwt"}, ""}, // redefined in laterSpecs
-}
-
 // Canonical validates a value and returns its stored form. The error is an *Error that states the allowed range. It uses this
 // binary's feature level; a cluster that is being upgraded may accept less (see LevelOf).
 func Canonical(key, value string) (string, error) {
@@ -360,4 +210,297 @@ func shortDuration(d time.Duration) string {
 		s = s[:len(s)-2]
 	}
 	return s
+}
+
+// All nodes must agree on the definitions of settings. During a rolling upgrade, only some nodes know a new setting, range or
+// default. Each feature level therefore has its own list, and commands use the list of the cluster's level.
+
+// settingList holds the settings of one feature level, sorted by key.
+type settingList []Spec
+
+// settingLists holds the list of each feature level, indexed by level.
+var settingLists = func() []settingList {
+	lists := []settingList{specs}
+	for level := uint32(1); level <= FeatureLevel; level++ {
+		lists = append(lists, lists[level-1].with(laterSpecs[level]))
+	}
+	return lists
+}()
+
+// settingsAt returns the settings of a feature level. For an unknown level it returns the newest list, but a cluster never reaches
+// a level that one of its nodes does not support.
+func settingsAt(level uint32) settingList { return settingLists[min(level, FeatureLevel)] }
+
+func (l settingList) with(changes []Spec) settingList {
+	if len(changes) == 0 {
+		return l
+	}
+	out := slices.Clone(l)
+	for _, s := range changes {
+		i, ok := out.index(s.Key)
+		if ok {
+			out[i] = s
+		} else {
+			out = slices.Insert(out, i, s)
+		}
+	}
+	return out
+}
+
+func (l settingList) index(key string) (int, bool) {
+	return slices.BinarySearchFunc(l, key, func(s Spec, k string) int { return strings.Compare(s.Key, k) })
+}
+
+func (l settingList) find(key string) (Spec, bool) {
+	if i, ok := l.index(key); ok {
+		return l[i], true
+	}
+	return Spec{}, false
+}
+
+// canonical validates a value and returns its stored form.
+func (l settingList) canonical(key, value string) (string, *Error) {
+	spec, ok := l.find(key)
+	if !ok {
+		return "", l.unknown(key)
+	}
+	if len(value) > MaxCommandBytes/4 && spec.Type != TypePicture {
+		return "", refuse(CodeInvalid, "setting %s: the value is far too long", key)
+	}
+	if spec.Type == TypeSecret {
+		return "", refuse(CodeInvalid, "setting %s is a secret: set it alone, with usher setting set %s --file FILE", key, key)
+	}
+	out, err := spec.canonical(strings.TrimSpace(value))
+	if err != nil {
+		return "", refuse(CodeInvalid, "setting %s: %q is not %s", key, clip(value, 64), spec.Range())
+	}
+	return out, nil
+}
+
+// levelOf returns the feature level required to set a value: the lowest level from which all later levels treat the value
+// identically. If value is empty, only the key is considered.
+func levelOf(key, value string) uint32 {
+	level := uint32(FeatureLevel)
+	for ; level > 1; level-- {
+		now, known := settingsAt(level).find(key)
+		before, knew := settingsAt(level - 1).find(key)
+		if known != knew || now.Type != before.Type {
+			return level
+		}
+		if value == "" || !known || known && now.Type == TypeSecret {
+			continue
+		}
+		is, err := now.canonical(strings.TrimSpace(value))
+		was, errBefore := before.canonical(strings.TrimSpace(value))
+		if is != was || (err == nil) != (errBefore == nil) {
+			return level
+		}
+	}
+	return level
+}
+
+func (l settingList) unknown(key string) *Error {
+	msg := fmt.Sprintf("there is no setting %q", clip(key, 64))
+	if near := l.nearest(key); near != "" {
+		msg += fmt.Sprintf(": did you mean %s?", near)
+	}
+	return refuse(CodeNotFound, "%s", msg)
+}
+
+// nearest returns the known key that is most similar to a mistyped one, or "".
+func (l settingList) nearest(key string) string {
+	best, dist := "", 4
+	for _, s := range l {
+		if strings.HasSuffix(s.Key, "."+key) {
+			return s.Key
+		}
+		if d := distance(key, s.Key); d < dist {
+			best, dist = s.Key, d
+		}
+	}
+	return best
+}
+
+// distance returns the Levenshtein distance between two short strings.
+func distance(a, b string) int {
+	if len(a) > 64 {
+		return len(a)
+	}
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		prev := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			cost := 1
+			if a[i] == b[j] {
+				cost = 0
+			}
+			next := prev + cost
+			for _, d := range []int{row[j] + 1, row[j+1] + 1} {
+				if d < next {
+					next = d
+				}
+			}
+			prev, row[j+1] = row[j+1], next
+		}
+	}
+	return row[len(b)]
+}
+
+// Setting is a value that an operator has set; see Schema for the defaults.
+type Setting struct {
+	Meta
+	Key   string
+	Value string // canonical text
+	By    string // the actor that wrote the row
+	At    Stamp
+}
+
+// SettingRow returns the row of a setting, or nil if the setting is not set.
+func (v View) SettingRow(key string) *Setting {
+	return get[*Setting](v.txn, tableSettings, key)
+}
+
+// SettingRows returns the rows of all settings that are set.
+func (v View) SettingRows() []*Setting { return all[*Setting](v.txn, tableSettings) }
+
+// SetSetting gives a setting a value.
+type SetSetting struct {
+	Key   string
+	Value string // any accepted spelling; stored in canonical form
+	If    Match
+}
+
+func (*SetSetting) kind() Kind                       { return KindSetSetting }
+func (c *SetSetting) auditSummary() (string, string) { return c.Key, clip(c.Value, 256) }
+func (c *SetSetting) level() uint32                  { return levelOf(c.Key, c.Value) }
+
+func (c *SetSetting) apply(t *tx) *Error {
+	old := get[*Setting](t.txn, tableSettings, c.Key)
+	if err := match(c.If, metaOf(old), "setting "+c.Key); err != nil {
+		return err
+	}
+	canon, err := t.settings().canonical(c.Key, c.Value)
+	if err != nil {
+		return err
+	}
+	t.putSetting(old, c.Key, canon)
+	return nil
+}
+
+// UnsetSetting resets a setting to its default.
+type UnsetSetting struct {
+	Key string
+	If  Match
+}
+
+func (*UnsetSetting) kind() Kind                       { return KindUnsetSetting }
+func (c *UnsetSetting) auditSummary() (string, string) { return c.Key, "default" }
+func (c *UnsetSetting) level() uint32                  { return levelOf(c.Key, "") }
+
+func (c *UnsetSetting) apply(t *tx) *Error {
+	if _, ok := t.settings().find(c.Key); !ok {
+		return t.settings().unknown(c.Key)
+	}
+	old := get[*Setting](t.txn, tableSettings, c.Key)
+	if err := match(c.If, metaOf(old), "setting "+c.Key); err != nil {
+		return err
+	}
+	if old == nil {
+		return nil // unset already
+	}
+	t.del(tableSettings, old)
+	t.dropSettingSecret(c.Key)
+	return nil
+}
+
+// ImportSettings sets several settings atomically.
+type ImportSettings struct {
+	Pairs []Pair
+	Reset bool // reset all other settings, except secrets, to their defaults
+}
+
+func (*ImportSettings) kind() Kind { return KindImportSettings }
+func (c *ImportSettings) auditSummary() (string, string) {
+	keys := make([]string, len(c.Pairs))
+	for i, p := range c.Pairs {
+		keys[i] = p.Key
+	}
+	return "settings", clip(fmt.Sprintf("%d: %s", len(keys), strings.Join(keys, ",")), 256)
+}
+
+func (c *ImportSettings) level() uint32 {
+	level := uint32(1)
+	for _, p := range c.Pairs {
+		level = max(level, levelOf(p.Key, p.Value))
+	}
+	return level
+}
+
+func (c *ImportSettings) apply(t *tx) *Error {
+	canon := make(map[string]string, len(c.Pairs))
+	for _, p := range c.Pairs {
+		v, err := t.settings().canonical(p.Key, p.Value)
+		if err != nil {
+			return err
+		}
+		if _, twice := canon[p.Key]; twice {
+			return refuse(CodeInvalid, "setting %q is named twice", p.Key)
+		}
+		canon[p.Key] = v
+	}
+	if c.Reset {
+		for _, s := range all[*Setting](t.txn, tableSettings) {
+			if _, named := canon[s.Key]; !named && s.Value != SealedValue { // an import cannot contain secrets
+				t.del(tableSettings, s)
+			}
+		}
+	}
+	for _, p := range c.Pairs { // the given order, never map order
+		old := get[*Setting](t.txn, tableSettings, p.Key)
+		if old == nil || old.Value != canon[p.Key] {
+			t.putSetting(old, p.Key, canon[p.Key])
+		}
+	}
+	return nil
+}
+
+// settings returns the settings that exist at the cluster's feature level.
+func (t *tx) settings() settingList { return settingsOf(t.txn) }
+
+func (t *tx) putSetting(old *Setting, key, value string) {
+	row := &Setting{Meta: t.changed(metaOf(old)), Key: key, Value: value, By: t.actor.String(), At: t.now}
+	t.put(tableSettings, row)
+}
+
+func metaOf(s *Setting) Meta {
+	if s == nil {
+		return Meta{}
+	}
+	return s.Meta
+}
+
+// IsState reports whether a setting records a temporary state of the cluster instead of its configuration. Exports, imports
+// and restores into a running cluster leave such settings alone.
+func IsState(key string) bool { return key == string(SchedulerPause) || key == SettingClosed }
+
+// Networks parses the canonical value of a setting of type networks. It panics on invalid input.
+func Networks(canonical string) []netip.Prefix {
+	var out []netip.Prefix
+	for _, text := range splitList(canonical) {
+		out = append(out, Unmap(netip.MustParsePrefix(text)))
+	}
+	return out
+}
+
+// Unmap converts an IPv4-mapped IPv6 network, such as ::ffff:10.0.0.0/104, to IPv4. Addresses are compared in IPv4 form, and netip
+// never matches an IPv4 address against an IPv6 prefix.
+func Unmap(p netip.Prefix) netip.Prefix {
+	if p.Addr().Is4In6() && p.Bits() >= 96 {
+		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+	}
+	return p
 }

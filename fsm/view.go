@@ -4,13 +4,10 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"iter"
-	"net/netip"
-	"strings"
+	"math/bits"
 	"time"
 
 	"github.com/hashicorp/go-memdb"
-
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // View is the state at one revision: immutable, safe for concurrent use and to
@@ -94,9 +91,6 @@ func (v View) Rows() map[string]int {
 	return out
 }
 
-// Cluster returns the cluster's row, or nil if there is no state yet.
-func (v View) Cluster() *Cluster { return get[*Cluster](v.txn, tableCluster, "cluster") }
-
 // TrimActor drops the caller's address if some node may be too old to decode it.
 func (v View) TrimActor(a Actor) Actor {
 	if c := v.Cluster(); a.From != "" && (c == nil || c.FeatureLevel < levelAccess) {
@@ -105,122 +99,89 @@ func (v View) TrimActor(a Actor) Actor {
 	return a
 }
 
-// Node returns a node, or nil.
-func (v View) Node(id peer.ID) *Node { return get[*Node](v.txn, tableNodes, string(id)) }
+// Tables is a set of tables of the state.
+type Tables uint32
 
-// Nodes returns all members, sorted by ID.
-func (v View) Nodes() []*Node { return all[*Node](v.txn, tableNodes) }
+// The tables that readers can watch for changes.
+const (
+	InCluster Tables = 1 << iota
+	InSettings
+	InNodes
+	InJoinTokens
+	InTokens
+	InTasks
+	InOccurrences
+	InAudit
+	InRules
+	InAuthority // includes the nodes' credentials
+	InLicense
+	InSeats // sessions' seats and users' assignments
+	InLibraries
+	InFiles
+	InApplications
+	InSignIns
+	InGrants
+	InCatalogue
 
-// FindNode returns the node with the given name, ID, or unique ID prefix of at least four characters, or nil.
-func (v View) FindNode(s string) *Node {
-	if n := v.Node(peer.ID(s)); n != nil {
-		return n
+	nrTables = iota
+	// Everything stands for the whole state. Every command counts as a change, even a rejected one.
+	Everything = ^Tables(0)
+)
+
+// lastChanges holds the revision of the last change for each bit of Tables. It is not replicated: a restore sets all entries to the
+// snapshot's revision.
+type lastChanges [nrTables]uint64
+
+func (t *lastChanges) set(table string, rev uint64) {
+	if set := tableSets[table]; set != 0 {
+		t[bits.TrailingZeros32(uint32(set))] = rev
 	}
-	raw, err := v.txn.First(tableNodes, indexName, strings.ToLower(s))
-	if err != nil {
-		panic(err)
+}
+
+func allChangedAt(rev uint64) lastChanges {
+	var t lastChanges
+	for i := range t {
+		t[i] = rev
 	}
-	if n, ok := raw.(*Node); ok {
-		return n
+	return t
+}
+
+// LastChange returns the latest revision that created, changed or deleted a row in the given tables. For Everything, it returns the
+// view's revision. After a restore it returns at least the snapshot's revision, which may be later than the real change.
+func (v View) LastChange(set Tables) uint64 {
+	if set == Everything {
+		return v.rev
 	}
-	var found *Node
-	for _, n := range v.Nodes() {
-		if len(s) >= 4 && strings.HasPrefix(string(n.ID), s) {
-			if found != nil {
-				return nil
+	var last uint64
+	for i, rev := range v.lastChanges {
+		if set&(1<<i) != 0 {
+			last = max(last, rev)
+		}
+	}
+	return last
+}
+
+func (m Meta) changedAt() uint64 { return m.Modified }
+
+// Preview returns the state as it would be after some commands, or the first rejection. It changes nothing. The result
+// holds only the tables that decide who may reach an engine, so the commands must not depend on any others.
+func (v View) Preview(commands ...Command) (View, error) {
+	f := New(Options{})
+	txn := f.db.Txn(true)
+	defer txn.Abort()
+	for _, table := range []string{tableCluster, tableSettings, tableNodes, tableApplications, tableGrants, tableRules, tableProviders, tableUsers} {
+		for row := range each[any](v.txn, table) {
+			if err := txn.Insert(table, row); err != nil {
+				return View{}, err
 			}
-			found = n
 		}
 	}
-	return found
-}
-
-// Removed reports whether the node was removed from the cluster.
-func (v View) Removed(id peer.ID) bool {
-	return get[*Removed](v.txn, tableRemoved, string(id)) != nil
-}
-
-// RemovedNodes returns all nodes that were removed.
-func (v View) RemovedNodes() []*Removed { return all[*Removed](v.txn, tableRemoved) }
-
-// JoinToken returns a join token, or nil.
-func (v View) JoinToken(id string) *JoinToken {
-	return get[*JoinToken](v.txn, tableJoinTokens, id)
-}
-
-// JoinTokens returns all join tokens.
-func (v View) JoinTokens() []*JoinToken { return all[*JoinToken](v.txn, tableJoinTokens) }
-
-// Token returns an API token, or nil.
-func (v View) Token(id string) *Token { return get[*Token](v.txn, tableTokens, id) }
-
-// Tokens returns all API tokens.
-func (v View) Tokens() []*Token { return all[*Token](v.txn, tableTokens) }
-
-// TokenUse returns the last use of a token, or nil if none is recorded.
-func (v View) TokenUse(id string) *TokenUse { return get[*TokenUse](v.txn, tableUses, id) }
-
-// Authority returns the progress of the latest CA replacement, or nil if there has been none.
-func (v View) Authority() *Authority {
-	return get[*Authority](v.txn, tableAuthority, tableAuthority)
-}
-
-// Credential returns the certificate details that a node last reported, or nil.
-func (v View) Credential(id peer.ID) *Credential {
-	return get[*Credential](v.txn, tableCredentials, string(id))
-}
-
-// DataKeys returns all data keys, oldest first.
-func (v View) DataKeys() []*DataKey { return all[*DataKey](v.txn, tableDataKeys) }
-
-// Secret returns a sealed secret, or nil.
-func (v View) Secret(name string) *Secret { return get[*Secret](v.txn, tableSecrets, name) }
-
-// Secrets returns the sealed secrets whose names start with prefix.
-func (v View) Secrets(prefix string) []*Secret {
-	var out []*Secret
-	for s := range each[*Secret](v.txn, tableSecrets) {
-		if strings.HasPrefix(s.Name, prefix) {
-			out = append(out, s)
+	for _, c := range commands {
+		if err := c.apply(&tx{txn: txn, rev: v.rev + 1, now: v.now, last: &f.last}); err != nil {
+			return View{}, err
 		}
 	}
-	return out
-}
-
-// Rule returns a rule, or nil.
-func (v View) Rule(name string) *Rule { return get[*Rule](v.txn, tableRules, name) }
-
-// Rules returns all rules, sorted by name.
-func (v View) Rules() []*Rule { return all[*Rule](v.txn, tableRules) }
-
-// Audit iterates over the audit rows at or after a revision, oldest first.
-func (v View) Audit(from uint64) iter.Seq[*Audit] { return v.log.from(from) }
-
-// AuditBefore iterates over the audit rows before a revision, newest first.
-func (v View) AuditBefore(rev uint64) iter.Seq[*Audit] { return v.log.before(rev) }
-
-// SettingRow returns the row of a setting, or nil if the setting is not set.
-func (v View) SettingRow(key string) *Setting {
-	return get[*Setting](v.txn, tableSettings, key)
-}
-
-// SettingRows returns the rows of all settings that are set.
-func (v View) SettingRows() []*Setting { return all[*Setting](v.txn, tableSettings) }
-
-// Networks parses the canonical value of a setting of type networks. It panics on invalid input.
-func Networks(canonical string) []netip.Prefix {
-	var out []netip.Prefix
-	for _, text := range splitList(canonical) {
-		out = append(out, Unmap(netip.MustParsePrefix(text)))
-	}
-	return out
-}
-
-// Unmap converts an IPv4-mapped IPv6 network, such as ::ffff:10.0.0.0/104, to IPv4. Addresses are compared in IPv4 form, and netip
-// never matches an IPv4 address against an IPv6 prefix.
-func Unmap(p netip.Prefix) netip.Prefix {
-	if p.Addr().Is4In6() && p.Bits() >= 96 {
-		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
-	}
-	return p
+	txn.Commit()
+	f.publish()
+	return f.View(), nil
 }

@@ -1,8 +1,10 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -122,4 +124,124 @@ func Better(s Strategy, a, b Answer) bool {
 // Score is the number by which strategy s ranks c; lower is better. It includes unreported sessions.
 func Score(s Strategy, c *Candidate) int64 {
 	return s.Score(c.Load.Sessions+c.Unreported, c.Load, c.Weight)
+}
+
+// Most strategies sample a few engines by weight and rank the sample.
+
+// sampleSize is how many engines are drawn before they are ranked. With more, more doors choose the
+// same two, because all use the same old reports; with two, reports would have no effect at all
+// (simulation_test.go).
+const sampleSize = 3
+
+// maxSample is the largest sample, which LoadedDocument uses.
+const maxSample = 5
+
+// chooseRanked draws sampleSize engines and returns the two best of them.
+func chooseRanked(s Strategy, cs []Candidate, rng *rand.Rand) (first, second int) {
+	drawn := sample(cs, sampleSize, rng)
+	slices.SortStableFunc(drawn, func(a, b int) int { return compareScores(s, &cs[a], &cs[b]) })
+	return drawn[0], drawn[1]
+}
+
+// powerOfTwo draws two engines by weight and returns the index of the one with the lower known load.
+func powerOfTwo(s Strategy, cs []Candidate, rng *rand.Rand) int {
+	drawn := sample(cs, 2, rng)
+	switch {
+	case len(drawn) == 0:
+		return -1
+	case len(drawn) == 2 && compareScores(s, &cs[drawn[1]], &cs[drawn[0]]) < 0:
+		return drawn[1]
+	}
+	return drawn[0]
+}
+
+// compareScores ranks two candidates; among equals, one that has the document in memory comes first.
+func compareScores(s Strategy, a, b *Candidate) int {
+	return cmp.Or(cmp.Compare(Score(s, a), Score(s, b)), compareBools(b.HoldsDocument, a.HoldsDocument))
+}
+
+// betterScore reports whether b's answer has the lower score.
+func betterScore(s Strategy, a, b Answer) bool {
+	return s.Score(b.Load.Sessions+b.Unreported, b.Load, b.Weight) < s.Score(a.Load.Sessions+a.Unreported, a.Load, a.Weight)
+}
+
+// byScore orders engines for display.
+func byScore(s Strategy, a, b *Candidate) int {
+	return cmp.Or(cmp.Compare(Score(s, a), Score(s, b)), cmp.Compare(a.Engine, b.Engine))
+}
+
+// sample draws up to n indexes of cs without replacement, by weight and in the
+// order drawn: the smallest of exponential variates with the weights as rates
+// (Efraimidis and Spirakis 2006, "Weighted random sampling with a reservoir").
+func sample(cs []Candidate, n int, rng *rand.Rand) []int {
+	type draw struct {
+		key   float64
+		index int
+	}
+	var best [maxSample]draw // sorted by key
+	n = min(n, len(cs), maxSample)
+	for i := range cs {
+		d := draw{rng.ExpFloat64() / float64(weightOf(cs[i].Weight)), i}
+		have := min(i, n)
+		at := have
+		for at > 0 && best[at-1].key > d.key {
+			at--
+		}
+		if at == n {
+			continue
+		}
+		copy(best[at+1:min(have+1, n)], best[at:have])
+		best[at] = d
+	}
+	out := make([]int, n)
+	for i := range out {
+		out[i] = best[i].index
+	}
+	return out
+}
+
+// Explanation is the evaluation of one engine for a request.
+type Explanation struct {
+	Engine   peer.EngineID
+	NodeName string
+	Eligible bool
+	Reason   Reason // why the engine cannot take the session
+	Sessions int    // including those that this door opened since the report
+	Weight   int
+	Usage    peer.Usage
+	Spare    int   // 1000 minus the load
+	Score    int64 // lower is better
+	Loaded   bool  // has the document in memory, and memory to spare
+}
+
+// Explain lists every engine: first the eligible ones, best first, then the others with the reason. excluded returns why the
+// caller rules an engine out, or "". The actual choice is random, so the first engine is only the most likely one.
+func Explain(s Strategy, cs []Candidate, excluded func(*Candidate) Reason) []Explanation {
+	var eligible []Candidate
+	var in, out []Explanation
+	all := BaselineOf(cs)
+	for _, c := range cs {
+		if reason := cmp.Or(excluded(&c), ineligible(c, Request{})); reason != "" {
+			c.Load.Baseline = all
+			out = append(out, explanation(s, &c, reason))
+		} else {
+			eligible = append(eligible, c)
+		}
+	}
+	for _, tier := range Tiers(s, eligible) {
+		slices.SortStableFunc(tier, func(a, b Candidate) int { return s.Compare(&a, &b) })
+		for i := range tier {
+			in = append(in, explanation(s, &tier[i], ""))
+		}
+	}
+	slices.SortFunc(out, func(a, b Explanation) int { return cmp.Compare(a.Engine, b.Engine) })
+	return append(in, out...)
+}
+
+func explanation(s Strategy, c *Candidate, reason Reason) Explanation {
+	return Explanation{
+		Engine: c.Engine, NodeName: c.NodeName, Eligible: reason == "", Reason: reason, Sessions: c.Load.Sessions + c.Unreported,
+		Weight: int(weightOf(c.Weight)), Usage: c.Load.Usage, Score: Score(s, c), Loaded: c.Loaded,
+		Spare: 1000 - max(c.Load.Usage.Permille(), c.Load.CPUPermille, c.Load.Permille), // older agents report no usage
+	}
 }

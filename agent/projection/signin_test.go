@@ -1,9 +1,16 @@
 package projection
 
 import (
+	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -144,5 +151,85 @@ func TestSignOutsOfTheState(t *testing.T) {
 		&fsm.SetSetting{Key: "log.level", Value: "warn"}, &fsm.SetSetting{Key: "log.level", Value: "info"}, &fsm.UnsetSetting{Key: signInProvider}, &fsm.RemoveProvider{Name: "corp"})
 	if p.refreshSignOuts(v); !p.SignOuts().Ended(1, "ada", v.Revision()-1) {
 		t.Error("users of a provider that is gone are signed in")
+	}
+}
+
+// TestLocalNamesAreNotForTheDirectory: however it is spelled, a directory's user never gets the name of a local user. The error
+// does not name that user either, or the door would take their groups away.
+func TestLocalNamesAreNotForTheDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := ldaptest.New(t,
+			&ldaptest.Entry{Attrs: map[string][]string{"defaultNamingContext": {"dc=corp,dc=example"}, "supportedCapabilities": {"1.2.840.113556.1.4.800"}}},
+			&ldaptest.Entry{DN: "cn=night,dc=corp,dc=example", Password: "pass", Attrs: map[string][]string{
+				"samaccountname": {"night"}, "userprincipalname": {"night@corp.example"}, "objectcategory": {"person"}, "objectclass": {"user"},
+			}},
+		)
+		w := newWorld(t, 0)
+		with := func(allow string) *accounts {
+			return &accounts{p: w.start(w.View()), directory: must(ldap.New(ldap.Config{
+				URLs: []string{"ldap://localhost"}, Allow: []string{allow}, Dial: server.Dial, Now: time.Now,
+			}))}
+		}
+		anyTry := func(string) error { return nil }
+		before, err := with(account.Everybody).SignIn(t.Context(), "Night", "pass", anyTry)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.mustApply(&fsm.PutUser{User: fsm.User{Name: "night", Hash: "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$c3Vtc3Vtc3Vtc3Vt"}})
+		refused := func(what string, u *account.User, err error) {
+			t.Helper()
+			var e *account.Error
+			if u != nil || !errors.As(err, &e) || e.Kind != account.NotAllowed || e.User != "" || !strings.Contains(e.Text, "local user") {
+				t.Errorf("%s: %+v, %v", what, u, err)
+			}
+		}
+		for _, allow := range []string{account.Everybody, "group:finance"} {
+			for _, typed := range []string{"Night", `CORP\night`, "night@corp.example"} {
+				u, err := with(allow).SignIn(t.Context(), typed, "pass", anyTry)
+				refused(typed, u, err)
+			}
+			u, err := with(allow).Again(t.Context(), before.Subject)
+			refused("the recheck of an earlier sign-in", u, err)
+		}
+	})
+}
+
+// TestGrantsInForce checks that grants apply if access is "granted", and that compiled sets are reused while their inputs are
+// unchanged.
+func TestGrantsInForce(t *testing.T) {
+	commands := []fsm.Command{
+		&fsm.SetSetting{Key: "document.ignore_case", Value: "true"}, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"},
+		&fsm.PutApplication{Application: fsm.Application{Name: "wiki", Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}},
+		&fsm.PutGrant{Grant: fsm.Grant{Name: "f", Document: `Finance\*`, To: []string{"user:ADA", "group:Board"}}},
+	}
+	p := testProjection()
+	settings := func() (standard, wiki *grant.Set) {
+		t.Helper()
+		v := viewWith(t, commands...)
+		set, err := p.allSettings(v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return set.Grants, p.grantsOf(v, v.Application("wiki"))
+	}
+	standard, wiki := settings()
+	if standard == nil || wiki != nil {
+		t.Fatalf("%v, %v", standard, wiki)
+	}
+	if a := standard.Holder("ada", nil).Judge(&grant.Request{Documents: [][]byte{[]byte("finance/2026")}}); a.By != "f" {
+		t.Errorf("%+v", a)
+	}
+	if !p.inputs.grants.groups["board"] {
+		t.Error("the group is not known")
+	}
+	v := viewWith(t, commands...)
+	p.readGrants(v)
+	first := p.grantsOf(v, nil)
+	if p.readGrants(v); p.grantsOf(v, nil) != first {
+		t.Error("they are made anew without a change")
+	}
+	commands = append(commands, &fsm.SetSetting{Key: "sign_in.access", Value: "open"})
+	if standard, _ = settings(); standard != nil {
+		t.Error("they count though access is open")
 	}
 }

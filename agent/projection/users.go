@@ -1,6 +1,9 @@
 package projection
 
 import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,8 +12,11 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/ushercluster/usher/agent/auth/forwardauth"
+	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -262,4 +268,138 @@ func reservedHeaders() []string {
 		"host", "cookie", "connection", "content-length", "content-type", "transfer-encoding", "te", "trailer", "upgrade", "expect",
 		"keep-alive", "proxy-connection", "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "x-real-ip", "forwarded", "x-request-id",
 	}
+}
+
+const (
+	forwardURL   = string(fsm.UserForwardURL)
+	forwardHosts = string(fsm.UserForwardHosts)
+)
+
+// usesForwardAuth reports whether the settings in v enable forward auth.
+func usesForwardAuth(v fsm.View) bool { return fsm.UserSource.In(v) == "forward-auth" }
+
+// forwardAuthSettings returns the door settings for the forward-auth service configured in v.
+func (p *Projection) forwardAuthSettings(v fsm.View) door.UserSettings {
+	names := user.New(user.Config{IgnoreCase: fsm.UserIgnoreCase.In(v)}, nil, p.Now)
+	s := forwardauth.New(forwardauth.Config{
+		URL: fsm.UserForwardURL.In(v), User: fsm.UserForwardUserHeader.In(v), Groups: fsm.UserForwardGroupsHeader.In(v),
+		Separator: fsm.UserForwardGroupsSeparator.In(v), Copy: fsm.UserForwardHeaders.In(v), Timeout: fsm.UserForwardTimeout.In(v),
+		Name: func(value string) (string, error) {
+			name, _, err := names.Name(value)
+			return name, err
+		},
+	}, p.services)
+	return door.UserService(s, lowerAll(fsm.UserForwardHosts.In(v)))
+}
+
+// forwardAuthProblem returns why an application that uses forward auth rejects all users, or "" if its configuration is complete.
+func forwardAuthProblem(own appView) string {
+	switch {
+	case !usesForwardAuth(own.View):
+	case fsm.UserForwardURL.In(own.View) == "":
+		return "user.source" + own.of + " is forward-auth, but " + forwardURL + " is not set, so all users are rejected"
+	case own.of == "" && len(fsm.UserForwardHosts.In(own.View)) == 0:
+		return "user.source is forward-auth, but " + forwardHosts + " is empty, so the default application rejects all users"
+	}
+	return ""
+}
+
+// checkForwardAuthSetting validates the syntax of the forward-auth settings. It ignores other keys.
+func checkForwardAuthSetting(key, value string) error {
+	if value == "" {
+		return nil
+	}
+	switch key {
+	case forwardURL:
+		return forwardauth.CheckURL(value)
+	case forwardHosts:
+		return checkUserSetting(signInHosts, value)
+	case string(fsm.UserForwardUserHeader), string(fsm.UserForwardGroupsHeader):
+		return checkForwardAuthHeader(value)
+	case string(fsm.UserForwardHeaders):
+		var errs []error
+		for name := range strings.SplitSeq(value, ",") {
+			errs = append(errs, checkForwardAuthHeader(name))
+		}
+		return errors.Join(errs...)
+	}
+	return nil
+}
+
+// checkForwardAuthHeader returns an error if a forward-auth service may not use the header to describe users.
+func checkForwardAuthHeader(name string) error {
+	lower := strings.ToLower(name)
+	if slices.Contains([]string{"set-cookie", "content-encoding", "x-forwarded-prefix"}, lower) || strings.HasPrefix(lower, "sec-websocket-") || strings.HasPrefix(lower, "proxy-") {
+		return fmt.Errorf("the header %s is reserved; use another one", name)
+	}
+	return checkUserSetting(string(fsm.UserJWTHeader), name) // this setting's rules also allow Authorization
+}
+
+// takesSignedTokens reports whether programs may authenticate with a JWT to an application that requires sign-in. Issuer and
+// audience are required. Without them, any token signed with the keys would be accepted, even one meant for another service.
+func takesSignedTokens(v fsm.View) bool {
+	return wantsSignedTokens(v) && fsm.UserJWTIssuer.In(v) != "" && fsm.UserJWTAudience.In(v) != ""
+}
+
+func wantsSignedTokens(v fsm.View) bool { return signsIn(v) && fsm.SignInJWT.In(v) }
+
+// programsOf returns the function that authenticates programs' tokens for an application (nil for the default one). v must be the
+// application's view.
+func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
+	application, ignoreCase := fsm.DefaultApplication, fsm.UserIgnoreCase.In(v)
+	if a != nil {
+		application = a.Name
+	}
+	var signed *user.Identifier
+	if takesSignedTokens(v) {
+		signed = p.newIdentifier(v)
+	}
+	return func(token string) (*door.Program, error) {
+		if signed != nil && strings.Count(token, ".") == 2 {
+			return signedProgram(signed, token)
+		}
+		k, err := checkUserToken(p.View(), token, application, p.Now())
+		if err != nil {
+			return nil, err
+		}
+		out := &door.Program{ID: tokenNumber(k), User: user.Canonical(k.User, ignoreCase), Until: k.Expires.Time()}
+		for _, g := range k.Groups {
+			out.Groups = append(out.Groups, grant.Group(g))
+		}
+		return out, nil
+	}
+}
+
+// checkUserToken returns the row of a user token if the token is valid for the application.
+func checkUserToken(v fsm.View, token, application string, now time.Time) (*fsm.UserToken, error) {
+	id, hash, err := pki.ParseUserToken(token)
+	if err != nil {
+		return nil, err
+	}
+	switch k := v.UserToken(id); {
+	case k == nil || subtle.ConstantTimeCompare(k.Hash, hash[:]) != 1:
+		return nil, errors.New("it is unknown to this cluster")
+	case k.Revoked != 0:
+		return nil, errors.New("it was revoked")
+	case !now.Before(k.Expires.Time()):
+		return nil, errors.New("it has expired")
+	case k.Application != application:
+		return nil, fmt.Errorf("it is for application %s, not %s", k.Application, application)
+	default:
+		return k, nil
+	}
+}
+
+// tokenNumber returns the number that identifies a user token in place of a sign-in cookie ID.
+func tokenNumber(k *fsm.UserToken) uint64 { return binary.BigEndian.Uint64(k.Hash) | 1 }
+
+// signedProgram authenticates a program by its JWT. The ID depends only on the user name, so the program keeps its session when it
+// gets a new token.
+func signedProgram(by *user.Identifier, token string) (*door.Program, error) {
+	name, until, err := by.Name("Bearer " + token)
+	if err != nil {
+		return nil, err
+	}
+	sum := sha256.Sum256([]byte(name))
+	return &door.Program{ID: binary.BigEndian.Uint64(sum[:]) | 1, User: name, Until: until}, nil
 }

@@ -1,0 +1,526 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// StageFiles stores one part of a publication. Staged changes are visible only to the library's replicas. Sending a part again
+// extends the life of the whole publication by StagedFor.
+type StageFiles struct {
+	Node        peer.ID // the publisher, which must have a replica
+	Publication PublicationID
+	Library     uint64
+	Part        int // 0, 1, 2 ...
+	Changes     []FileChange
+}
+
+func (*StageFiles) kind() Kind { return KindStageFiles }
+func (c *StageFiles) auditSummary() (string, string) {
+	return string(c.Node), fmt.Sprintf("%d files", len(c.Changes))
+}
+
+// Sender implements NodeCommand.
+func (c *StageFiles) Sender() string { return string(c.Node) }
+
+func (c *StageFiles) apply(t *tx) *Error {
+	if get[*Carrier](t.txn, tableCarriers, replicaKey(c.Library, c.Node)) == nil {
+		return refuse(CodeState, "the node does not carry the library")
+	}
+	if c.Publication == (PublicationID{}) || len(c.Changes) == 0 {
+		return refuse(CodeInvalid, "a part of a publication has an ID and changes")
+	}
+	for i := range c.Changes {
+		if err := c.Changes[i].check(); err != nil {
+			return err
+		}
+	}
+	parts, files := stagedOf(t.txn, c.Publication), len(c.Changes)
+	for _, p := range parts {
+		if p.Library != c.Library || p.Node != c.Node {
+			return refuse(CodeExists, "the publication is another's")
+		}
+		if p.Part != c.Part {
+			files += len(p.Changes)
+		}
+	}
+	if c.Part < 0 || c.Part > len(parts) {
+		return refuse(CodeInvalid, "part %d of a publication comes after %d", c.Part, len(parts))
+	}
+	if files > MaxPublished {
+		return refuse(CodeLimit, "%d changes cannot take effect together: at most %d", files, MaxPublished)
+	}
+	if c.Part == len(parts) && count(t.txn, tableStaged) >= maxStagedParts {
+		return refuse(CodeLimit, "too many publications are on their way: try again later")
+	}
+	t.put(tableStaged, &Staged{Meta: t.fresh(), Publication: c.Publication, Part: c.Part, Library: c.Library, Node: c.Node, Until: t.now.Add(StagedFor), Changes: c.Changes})
+	for _, p := range parts {
+		if p.Part != c.Part {
+			row := *p
+			row.Until = t.now.Add(StagedFor)
+			t.put(tableStaged, &row)
+		}
+	}
+	return nil
+}
+
+func (c *FileChange) check() *Error {
+	if err := checkPath(c.Path); err != nil {
+		return err
+	}
+	switch {
+	case c.Deleted && (c.Content != Content{} || c.Size != 0 || c.Executable):
+		return refuse(CodeInvalid, "%s: a deletion has no content", clip(c.Path, 128))
+	case !c.Deleted && c.Content == Content{}:
+		return refuse(CodeInvalid, "%s: the content is missing", clip(c.Path, 128))
+	case c.Size < 0:
+		return refuse(CodeInvalid, "%s: its size is negative", clip(c.Path, 128))
+	}
+	return nil
+}
+
+// UnstageFiles abandons a staged publication.
+type UnstageFiles struct {
+	Node        peer.ID
+	Publication PublicationID
+}
+
+func (*UnstageFiles) kind() Kind                       { return KindUnstageFiles }
+func (c *UnstageFiles) auditSummary() (string, string) { return string(c.Node), "" }
+
+// Sender implements NodeCommand.
+func (c *UnstageFiles) Sender() string { return string(c.Node) }
+
+func (c *UnstageFiles) apply(t *tx) *Error {
+	parts := stagedOf(t.txn, c.Publication)
+	if len(parts) == 0 {
+		return refuse(CodeExpired, "the publication took effect, or was given up")
+	}
+	for _, p := range parts {
+		if p.Node != c.Node {
+			return refuse(CodeInvalid, "the publication is another's")
+		}
+	}
+	for _, p := range parts {
+		t.del(tableStaged, p)
+	}
+	return nil
+}
+
+// Publication identifies a set of staged changes that take effect together.
+type Publication struct {
+	ID    PublicationID
+	Files int      // how many changes were staged
+	Disks []uint64 // Carrier.Number of each disk that has the content, the publisher's first
+}
+
+// PublishFiles commits a publication requested by a person or a program.
+type PublishFiles struct {
+	Library string
+	Publication
+}
+
+func (*PublishFiles) kind() Kind { return KindPublishFiles }
+func (c *PublishFiles) auditSummary() (string, string) {
+	return c.Library, fmt.Sprintf("%d files on %d disks", c.Files, len(c.Disks))
+}
+
+func (c *PublishFiles) apply(t *tx) *Error {
+	l := get[*Library](t.txn, tableLibraries, c.Library)
+	if l == nil {
+		return noLibrary(c.Library)
+	}
+	return t.publish(l, c.Publication)
+}
+
+// PublishFound commits changes that a node found in its folder. These are versions missing from a restored state or, in ModeFolder,
+// files that users wrote there.
+type PublishFound struct {
+	Node    peer.ID
+	Library uint64
+	Publication
+}
+
+func (*PublishFound) kind() Kind { return KindPublishFound }
+func (c *PublishFound) auditSummary() (string, string) {
+	return string(c.Node), fmt.Sprintf("%d files on %d disks", c.Files, len(c.Disks))
+}
+
+// Sender implements NodeCommand.
+func (c *PublishFound) Sender() string { return string(c.Node) }
+
+func (c *PublishFound) apply(t *tx) *Error {
+	l := libraryByID(t.txn, c.Library)
+	if l == nil {
+		return refuse(CodeNotFound, "the library was removed")
+	}
+	for _, p := range stagedOf(t.txn, c.ID) {
+		for i := range p.Changes {
+			if was := p.Changes[i].Was; was == 0 && l.Mode == ModeFolder {
+				continue
+			} else if was <= l.Until || was >= l.Restored {
+				return refuse(CodeInvalid, "%s: the cluster never had that version", clip(p.Changes[i].Path, 128))
+			}
+		}
+	}
+	return t.publish(l, c.Publication)
+}
+
+// publish checks all changes of a publication, and then writes them.
+func (t *tx) publish(l *Library, p Publication) *Error {
+	checked, err := t.checkPublication(l, p)
+	if err != nil {
+		return err
+	}
+	t.putPublication(checked, t.actor.String(), 0)
+	return nil
+}
+
+// checkedPublication is a publication that has passed validation.
+type checkedPublication struct {
+	library *Library // the row as it will be after the publication
+	parts   []*Staged
+	changes []FileChange
+	disks   []uint64
+}
+
+func (t *tx) checkPublication(l *Library, p Publication) (checkedPublication, *Error) {
+	var none checkedPublication
+	parts := stagedOf(t.txn, p.ID)
+	var changes []FileChange
+	for _, part := range parts {
+		if part.Library != l.ID() {
+			return none, refuse(CodeInvalid, "the publication is for another library")
+		}
+		changes = append(changes, part.Changes...)
+	}
+	if len(changes) == 0 || len(changes) != p.Files {
+		return none, refuse(CodeExpired, "of %d changes %d are left: the publication was given up, or took effect", p.Files, len(changes))
+	}
+	if err := t.checkDisks(l, p.Disks); err != nil {
+		return none, err
+	}
+	sortChanges(changes)
+	next := *l
+	next.Latest = t.rev
+	if err := t.checkChanges(&next, changes); err != nil {
+		return none, err
+	}
+	return checkedPublication{&next, parts, changes, p.Disks}, nil
+}
+
+// putPublication writes a validated publication. fence is the fencing token of the run that produced it, or 0.
+func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
+	for i := range p.changes {
+		t.putVersion(p.library, &p.changes[i], p.disks, by, fence)
+	}
+	for _, part := range p.parts {
+		t.del(tableStaged, part)
+	}
+	t.withoutChanges(func() { t.put(tableLibraries, p.library) })
+}
+
+func (t *tx) checkDisks(l *Library, disks []uint64) *Error {
+	replicas, good := replicasOf(t.txn, l.ID()), 0
+	for i, d := range disks {
+		if slices.Contains(disks[:i], d) {
+			return refuse(CodeInvalid, "disk %d is named twice", d)
+		}
+		if slices.ContainsFunc(replicas, func(c *Carrier) bool { return c.Number == d }) {
+			good++
+		}
+	}
+	if good < l.Least || good < len(disks) || good > MaxCopies {
+		return refuse(CodeState, "%d disks of the library have the bytes, of %d that said so; it needs %d", good, len(disks), l.Least)
+	}
+	return nil
+}
+
+// checkChanges returns an error for the first invalid change. It also updates the totals in l.
+func (t *tx) checkChanges(l *Library, changes []FileChange) *Error {
+	after := map[string]*FileChange{} // by folded path
+	for i := range changes {
+		c := &changes[i]
+		key := FoldPath(c.Path)
+		old := get[*File](t.txn, tableFiles, fileKey(l.ID(), c.Path))
+		was, exists := old.Present()
+		before := after[key]
+		if before != nil && (!before.Deleted || c.Deleted) {
+			return refuse(CodeInvalid, "%s is changed twice", c.Path)
+		}
+		after[key] = c
+		if before == nil {
+			if err := checkReplaced(c, old, exists); err != nil {
+				return err
+			}
+			if exists {
+				l.Files--
+				l.Bytes -= was.Size
+			}
+			if old == nil {
+				l.Rows++
+			}
+		}
+		if !c.Deleted {
+			l.Files++
+			l.Bytes += c.Size
+		}
+	}
+	folders := folderCheck{t: t, l: l, after: after, spelled: map[string]string{}, below: map[string]*File{}}
+	for i := range changes {
+		if !changes[i].Deleted {
+			if err := folders.check(changes[i].Path); err != nil {
+				return err
+			}
+		}
+	}
+	return t.checkLibraryLimits(l)
+}
+
+// checkReplaced checks that the existing file is the one that the publisher expects to replace.
+func checkReplaced(c *FileChange, old *File, exists bool) *Error {
+	switch {
+	case exists && old.Path != c.Path:
+		return refuse(CodeExists, "%s is there as %s: Windows takes both for one file", c.Path, old.Path)
+	case c.Deleted && !exists:
+		return refuse(CodeNotFound, "there is no file %s", c.Path)
+	case c.If == 0:
+		return nil
+	}
+	var m Meta
+	if exists {
+		m = old.Meta
+	}
+	return match(c.If, m, c.Path)
+}
+
+// checkLibraryLimits enforces the file limit and the quota. A change that reduces usage is always accepted.
+func (t *tx) checkLibraryLimits(l *Library) *Error {
+	old, rows := get[*Library](t.txn, tableLibraries, l.Name), l.Rows
+	for other := range each[*Library](t.txn, tableLibraries) {
+		if other.ID() != l.ID() {
+			rows += other.Rows
+		}
+	}
+	if rows > MaxFiles && l.Rows > old.Rows {
+		return refuse(CodeLimit, "libraries have at most %d files together, with deleted ones whose past versions are kept: usher library clean", MaxFiles)
+	}
+	if l.Quota > 0 && l.Bytes > l.Quota && l.Bytes > old.Bytes {
+		return refuse(CodeLimit, "library %s would have %d bytes, and its quota is %d", l.Name, l.Bytes, l.Quota)
+	}
+	return nil
+}
+
+// folderCheck rejects a file path if one of its parents is a file, if the path is an existing folder, or if a parent folder exists
+// with different capitalization.
+type folderCheck struct {
+	t       *tx
+	l       *Library
+	after   map[string]*FileChange // the publication's changes, by case-folded path
+	spelled map[string]string      // folders of the new files, by case-folded path
+	below   map[string]*File       // cached results of firstBelow
+}
+
+func (f *folderCheck) check(path string) *Error {
+	for i := strings.LastIndexByte(path, '/'); i > 0; i = strings.LastIndexByte(path[:i], '/') {
+		folder := path[:i]
+		key := FoldPath(folder)
+		if as, ok := f.spelled[key]; ok {
+			if as == folder {
+				break // this folder and its parents have been checked
+			}
+			return otherSpelling(path, as)
+		}
+		f.spelled[key] = folder
+		if c := f.after[key]; c != nil && !c.Deleted {
+			return belowFile(path, c.Path)
+		} else if is := get[*File](f.t.txn, tableFiles, fileKey(f.l.ID(), folder)); is != nil && f.stays(is) {
+			return belowFile(path, is.Path)
+		}
+		if in := f.firstBelow(key); in != nil && !sameFolders(in.Path, path, strings.Count(folder, "/")+1) {
+			return otherSpelling(path, in.Path)
+		}
+	}
+	if in := f.firstBelow(FoldPath(path)); in != nil {
+		return refuse(CodeExists, "%s is a folder: %s is in it", path, in.Path)
+	}
+	return nil
+}
+
+func belowFile(path, file string) *Error {
+	return refuse(CodeExists, "%s cannot be below %s, which is a file", path, file)
+}
+
+func otherSpelling(path, as string) *Error {
+	return refuse(CodeExists, "a folder of %s is there in another spelling, as in %s: Windows takes both for one", path, as)
+}
+
+// stays reports whether the file exists and the publication does not change it. Changed files are checked separately.
+func (f *folderCheck) stays(row *File) bool {
+	_, exists := row.Present()
+	return exists && f.after[FoldPath(row.Path)] == nil
+}
+
+// firstBelow returns a file in the folder that the publication does not change, or nil.
+func (f *folderCheck) firstBelow(folder string) *File {
+	if in, ok := f.below[folder]; ok {
+		return in
+	}
+	var found *File
+	for row := range scan[*File](f.t.txn, tableFiles, indexID+"_prefix", append(bigEndian(f.l.ID()), folder+"/"...)) {
+		if f.stays(row) {
+			found = row
+			break
+		}
+	}
+	f.below[folder] = found
+	return found
+}
+
+// sameFolders reports whether the first n segments of two paths are identical, including case.
+func sameFolders(a, b string, n int) bool {
+	for range n {
+		x, restA, _ := strings.Cut(a, "/")
+		y, restB, _ := strings.Cut(b, "/")
+		if x != y {
+			return false
+		}
+		a, b = restA, restB
+	}
+	return true
+}
+
+// putVersion writes a validated change.
+func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fence uint64) {
+	v := Version{
+		Revision: t.rev, Deleted: c.Deleted, Executable: c.Executable, Content: c.Content, Size: c.Size, Changed: c.Changed,
+		At: t.now, By: by, Fence: fence, Disks: disks, Was: c.Was,
+	}
+	row := &File{Meta: t.fresh(), Library: l.ID(), Path: c.Path}
+	all := []Version{v}
+	if old := get[*File](t.txn, tableFiles, fileKey(l.ID(), c.Path)); old != nil {
+		past := old.Versions()
+		if past[0].Revision == t.rev { // the same publication deleted the file to change its capitalization
+			past = past[1:]
+		}
+		all = append(all, past...)
+		row.Meta = t.changed(old.Meta)
+		if old.Path != c.Path { // replicas that missed the deletion will find no row with the old capitalization
+			l.Cleaned = t.rev
+		}
+	}
+	row.Packed = packVersions(retainedVersions(all))
+	t.put(tableFiles, row)
+}
+
+// Libraries have many files with several versions each, so a file's versions are packed into one byte slice. Each is:
+//
+//	flags(1) revision(uvarint) [content(32) size(uvarint) changed(varint)] at(varint) by(bytes)
+//	[fence(uvarint)] [was(uvarint)] disks(count, uvarints)
+const (
+	versionDeleted = 1 << iota
+	versionExecutable
+	versionFenced
+	versionAgain
+)
+
+func packVersions(all []Version) []byte {
+	var b []byte
+	for i := range all {
+		b = all[i].append(b)
+	}
+	return b
+}
+
+func (v *Version) append(b []byte) []byte {
+	flags := byte(0)
+	note := func(flag byte, set bool) {
+		if set {
+			flags |= flag
+		}
+	}
+	note(versionDeleted, v.Deleted)
+	note(versionExecutable, v.Executable)
+	note(versionFenced, v.Fence != 0)
+	note(versionAgain, v.Was != 0)
+	b = binary.AppendUvarint(append(b, flags), v.Revision)
+	if !v.Deleted {
+		b = append(b, v.Content[:]...)
+		b = binary.AppendUvarint(b, uint64(v.Size))
+		b = binary.AppendVarint(b, int64(v.Changed))
+	}
+	b = binary.AppendVarint(b, int64(v.At))
+	b = appendBytes(b, []byte(v.By))
+	if v.Fence != 0 {
+		b = binary.AppendUvarint(b, v.Fence)
+	}
+	if v.Was != 0 {
+		b = binary.AppendUvarint(b, v.Was)
+	}
+	b = binary.AppendUvarint(b, uint64(len(v.Disks)))
+	for _, d := range v.Disks {
+		b = binary.AppendUvarint(b, d)
+	}
+	return b
+}
+
+func (r *reader) varint() int64 {
+	v, n := binary.Varint(r.b)
+	if n <= 0 {
+		r.b, r.bad = nil, true
+		return 0
+	}
+	r.b = r.b[n:]
+	return v
+}
+
+func (r *reader) version() (v Version) {
+	flags := r.take(1)
+	if len(flags) == 0 {
+		return Version{}
+	}
+	v.Revision = r.uvarint()
+	v.Deleted, v.Executable = flags[0]&versionDeleted != 0, flags[0]&versionExecutable != 0
+	if !v.Deleted {
+		copy(v.Content[:], r.take(len(v.Content)))
+		v.Size, v.Changed = int64(r.uvarint()), Stamp(r.varint())
+	}
+	v.At, v.By = Stamp(r.varint()), string(r.bytes())
+	if flags[0]&versionFenced != 0 {
+		v.Fence = r.uvarint()
+	}
+	if flags[0]&versionAgain != 0 {
+		v.Was = r.uvarint()
+	}
+	for n := r.uvarint(); n > 0 && !r.bad; n-- {
+		v.Disks = append(v.Disks, r.uvarint())
+	}
+	return v
+}
+
+func unpackVersions(b []byte) []Version {
+	r := reader{b: b}
+	var out []Version
+	for len(r.b) > 0 {
+		out = append(out, r.version())
+	}
+	if r.bad {
+		// cannot happen: this package packed them, and snapshots have a checksum
+		panic(fmt.Sprintf("versions of a file are malformed: %x", b))
+	}
+	return out
+}
+
+// unpackFirst decodes only the first version.
+func unpackFirst(b []byte) Version {
+	r := reader{b: b}
+	v := r.version()
+	if r.bad || len(b) == 0 {
+		panic(fmt.Sprintf("a version of a file is malformed: %x", b))
+	}
+	return v
+}

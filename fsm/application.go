@@ -65,8 +65,9 @@ const SettingClosed = string(EngineClosed)
 // ClosedEngines is the application name under which Owners lists closed engines. It is not a valid name for a real application.
 const ClosedEngines = "(closed)"
 
-// Owners returns the applications for OwnerOf. If engines are closed, the last one stands for them: it has no hosts and admits
-// nobody, and it loses an engine to any application whose pattern is at least as specific.
+// Owners returns the list of applications to pass to OwnerOf. If engine.closed is set, the list ends with a pseudo-application that
+// owns the closed engines. It has no hosts and admits no users. A real application takes an engine from it if its pattern is at
+// least as specific.
 func (v View) Owners() []*Application {
 	all := v.Applications()
 	if closed := EngineClosed.In(v); len(closed) > 0 {

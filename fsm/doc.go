@@ -15,5 +15,5 @@
 // Every command gets the next revision, even if it is rejected. Each row records the revisions that created and last modified it.
 // ETags, watch indexes and fencing tokens are revisions rather than Raft indexes, because many commands share one Raft entry.
 //
-// Only raft.go imports the Raft library.
+// Only the adapter type Raft depends on the Raft library.
 package fsm

@@ -36,8 +36,8 @@ func (s LeastLoaded) Compare(a, b *Candidate) int { return byScore(s, a, b) }
 
 // The constants of the score, chosen with the model in waiting_test.go. A load of 1 is an engine that is busy all the time.
 const (
-	// queueFactor is the load of each waiting request beyond the first. It is small because queues come and go quickly, but it
-	// is all that tells engines apart that serve many requests at once and are therefore always busy.
+	// queueFactor is the load added by each waiting request beyond the first. It is small because queues are short-lived. It is
+	// still needed, because it is the only way to distinguish engines that serve many requests at once and are always busy.
 	queueFactor = 0.1
 	// lookAhead is the number of further sessions with which engines are compared. It keeps users away from a slow engine
 	// while that happens to be idle.

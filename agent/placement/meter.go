@@ -71,8 +71,8 @@ func (m *Meter) Waited(since, now int64) {
 	m.lastBusy = max(m.lastBusy, now)
 }
 
-// Resumed records that a session is in use again after a pause. The pauses add up to the number of active sessions, which the
-// session table cannot tell, because it keeps the sessions of users who have left until they expire.
+// Resumed records that a session is in use again after a pause. The sum of the pauses per unit of time estimates the number of
+// active sessions. The session table cannot provide that number, because it keeps abandoned sessions until they expire.
 func (m *Meter) Resumed(pause time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

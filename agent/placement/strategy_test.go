@@ -126,8 +126,8 @@ func TestLoadedDocument(t *testing.T) {
 	}
 }
 
-// TestNoHerdToTheMostMemory: fifty doors that have the same second-old report, in which one
-// engine has the most memory, do not all send their first documents there.
+// TestNoHerdToTheMostMemory checks that fifty doors with the same stale report do not all pick the engine with the most free
+// memory.
 func TestNoHerdToTheMostMemory(t *testing.T) {
 	const engines, doors = 20, 50
 	rng := rand.New(rand.NewPCG(3, 4))

@@ -154,8 +154,8 @@ func TestSignOutsOfTheState(t *testing.T) {
 	}
 }
 
-// TestLocalNamesAreNotForTheDirectory: however it is spelled, a directory's user never gets the name of a local user. The error
-// does not name that user either, or the door would take their groups away.
+// TestLocalNamesAreNotForTheDirectory checks that an LDAP user never gets a local user's name, however it is spelled. The error
+// must not carry that name either, or the door would remove the local user's groups.
 func TestLocalNamesAreNotForTheDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := ldaptest.New(t,

@@ -566,8 +566,8 @@ func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 	})
 }
 
-// TestReconcileIsBounded: if the cluster is lost while many sessions need a new pass, the node does
-// not wait for each of them.
+// TestReconcileIsBounded checks that a node does not wait for one timeout per session if the cluster becomes unreachable while many
+// usage passes are due for renewal.
 func TestReconcileIsBounded(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 900}}, func(h *testCluster, a, b *testNode) {
 		for i := range 100 {

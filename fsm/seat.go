@@ -276,7 +276,7 @@ func (t *tx) expireSeats() *seatAllocator {
 func (t *tx) deleteExpired(count SeatCount, over []any) {
 	ended := false
 	for _, row := range over {
-		count.evictOccurrence(row)
+		count.forget(row)
 		switch r := row.(type) {
 		case *HeldSeat:
 			t.del(tableHeldSeats, r)

@@ -44,7 +44,7 @@ func seatAllocatorAt(txn *memdb.Txn, now Stamp) *seatAllocator {
 		s.count = *c
 	}
 	for row := range expiredSeats(txn, now, s.count.LeaseEnds) {
-		s.count.evictOccurrence(row)
+		s.count.forget(row)
 	}
 	return s
 }

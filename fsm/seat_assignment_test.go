@@ -194,7 +194,7 @@ func TestOneSeatForTwo(t *testing.T) {
 			Assignment{Released: 3 * day, Open: 1, Machine: "m2"},
 		},
 	} {
-		for _, got := range []Assignment{c.a.mergedWith(c.b), c.b.with(c.a)} {
+		for _, got := range []Assignment{c.a.mergedWith(c.b), c.b.mergedWith(c.a)} {
 			want := c.want
 			if c.a.Open > 0 && c.b.Open > 0 {
 				want.Machine = got.Machine // either machine is acceptable

@@ -511,7 +511,7 @@ func TestALicenseWithoutSeatsEnds(t *testing.T) {
 		})
 		a.mustOpen(1, "ann")
 		time.Sleep(10 * time.Minute)
-		if r := a.mustRefuse(2, "ben"); !strings.Contains(r.Text, "has ended") {
+		if r := a.mustRefuse(2, "ben"); !strings.Contains(r.Text, "has expired") {
 			t.Errorf("refusal %q", r.Text)
 		}
 		if err := b.openSession(1, "ann", true); err != nil {
@@ -533,7 +533,7 @@ func TestALicenseEndsWithoutTheCluster(t *testing.T) {
 		time.Sleep(time.Minute)
 		a.mustOpen(1, "")
 		time.Sleep(5 * time.Minute)
-		if r := a.mustRefuse(2, ""); !strings.Contains(r.Text, "has ended") {
+		if r := a.mustRefuse(2, ""); !strings.Contains(r.Text, "has expired") {
 			t.Errorf("refusal %q", r.Text)
 		}
 	})

@@ -15,7 +15,7 @@ var specs = []Spec{
 		"Which requests are logged: none (off), failed requests (errors), failed requests and one in every door.access_log_sample " +
 			"(sampled), or all."},
 	{"door.access_log_format", TypeEnum, "json", 0, 0, []string{"json", "combined"},
-		"Format of the access log: json writes to the agent's log, and combined writes the usual web server format to standard " +
+		"Format of the access log: 'json' writes to the agent's log, and 'combined' writes the usual web server format to standard " +
 			"output."},
 	{"door.access_log_redact", TypeList, "access_token,api_key,apikey,code,id_token,key,password,qlikticket,refresh_token,secret,sig,signature,ticket,token", 0, 2 * kib, nil,
 		"Query parameters whose values are left out of the combined access log. Case is ignored."},
@@ -88,7 +88,7 @@ var specs = []Spec{
 		"Let a lost node that returns take over again from the standby node that replaced it. Nodes are ranked by priority, then by " +
 			"name."},
 	{"license.duplicate", TypeEnum, "warn", 0, 0, []string{"warn", "enforce"},
-		"What happens if another cluster has the same license: warn shows a warning, and enforce also blocks new sessions in the " +
+		"What happens if another cluster has the same license: 'warn' shows a warning, and 'enforce' also blocks new sessions in the " +
 			"newer cluster after ten minutes."},
 	{"license.grace", TypeDuration, "0s", 0, 24 * hr, nil,
 		"How long a node without a quorum may hand out the session and usage seats that it has reserved for this case. With 0s, " +
@@ -131,7 +131,7 @@ var specs = []Spec{
 		"Overrides of session.max_life, as PATTERN=DURATION. They work like session.idle_timeout_by_document."},
 	{"session.same_site", TypeEnum, "lax", 0, 0, []string{"lax", "strict", "none"}, "SameSite attribute of the session cookie."},
 	{"session.scope", TypeEnum, "browser", 0, 0, []string{"browser", "document"},
-		"Whether a browser uses one engine for all documents (browser) or one per document (document). With document, the engines' " +
+		"Whether a browser uses one engine for all documents (browser) or one per document (document). With 'document', the engines' " +
 			"HttpOnly cookies are kept separate."},
 	{"snapshot.interval", TypeDuration, "24h", 0, 720 * hr, nil,
 		"How often each node saves a snapshot of the state in its data directory. 0s means never."},
@@ -202,8 +202,8 @@ var laterSpecs = map[uint32][]Spec{
 			"Compress text, scripts and data of 1 KiB or more with gzip, unless the engine already has. Read about the BREACH attack " +
 				"in the manual first."},
 		{"door.engine_cookies", TypeEnum, "kept", 0, 0, []string{"kept", "secure", "lax", "strict", "none", "partitioned"},
-			"How cookies from engines are changed over TLS: kept leaves them unchanged; secure adds Secure; lax, strict and none " +
-				"also set SameSite; partitioned is like none, with separate cookies for each site that embeds this one in a frame."},
+			"How cookies from engines are changed over TLS: 'kept' leaves them unchanged; 'secure' adds Secure; 'lax', 'strict' and none " +
+				"also set SameSite; 'partitioned' is like 'none', with separate cookies for each site that embeds this one in a frame."},
 		{"door.hsts_subdomains", TypeBool, "false", 0, 0, nil, "Extend door.hsts to all subdomains of the host."},
 		{"door.http2", TypeBool, "true", 0, 0, nil, "Offer HTTP/2 to browsers on TLS connections. If false, only HTTP/1.1 is used."},
 		{"door.methods", TypeList, "", 0, 256, nil,
@@ -235,8 +235,8 @@ var laterSpecs = map[uint32][]Spec{
 			"Library files that the portal lists as documents, such as documents/*.csv,apps/*.qvw. A document's name is its path in " +
 				"the library, without .csv."},
 		{"sign_in.access", TypeEnum, "signed-in", 0, 0, []string{"signed-in", "open", AccessGranted},
-			"Who may reach the engines. If user.source is sign-in, signed-in admits all signed-in users, and open admits everyone. " +
-				"With any user.source, granted admits only the users that grants name."},
+			"Who may reach the engines. If user.source is sign-in, 'signed-in' admits all signed-in users, and 'open' admits everyone. " +
+				"With any user.source, 'granted' admits only the users that grants name."},
 		{"sign_in.consoles", TypeList, "", 0, 2 * kib, nil,
 			"URLs of the consoles whose users sign in through sign_in.url, such as https://bi1.example.com:14748."},
 		{"sign_in.frames", TypeList, "", 0, 2 * kib, nil,
@@ -301,7 +301,7 @@ var laterSpecs = map[uint32][]Spec{
 			"Optional metric and label that list the loaded documents if engine.driver is metrics, such as document_bytes by name."},
 		{"engine.driver", TypeEnum, "auto", 0, 0, []string{"auto", "usher", "process", "metrics"},
 			"How an engine's load is measured: by usher's load call (usher), the CPU time of its processes (process), or its " +
-				"Prometheus page (metrics). With auto, the load call is used if it reports a load, and otherwise the processes of a " +
+				"Prometheus page (metrics). With 'auto', the load call is used if it reports a load, and otherwise the processes of a " +
 				"local engine."},
 		{"engine.load_metric", TypeText, "", 0, 512, nil,
 			"Metric selector and its value at full load if engine.driver is metrics, such as requests_in_flight / 200. Counters are " +

@@ -49,9 +49,11 @@ func TestSignInAtFurtherHosts(t *testing.T) {
 		{"by way of the cluster's address", cluster, []string{"wiki.example"}, nil, cluster, 1, "", ""},
 		{"at an address of its own", cluster, []string{"wiki.example"}, []fsm.Pair{{Key: signInURL, Value: own}}, own, 0, "", ""},
 		{"nobody has one", "", []string{"wiki.example"}, nil, "", 1, signInURL + " is not set", ""},
-		{"without https", "http://localhost:8080", []string{"wiki.example"}, nil, "http://localhost:8080", 1, "users cannot sign in at wiki.example:", "users cannot sign in at wiki.example:"},
+		{"without https", "http://localhost:8080", []string{"wiki.example"}, nil, "http://localhost:8080", 1,
+			"users cannot sign in at wiki.example;", "users cannot sign in at wiki.example:"},
 		{"on this machine", "http://localhost:8080", []string{"wiki.localhost"}, nil, "http://localhost:8080", 1, "", "refuse wiki.localhost"},
-		{"from elsewhere to this machine", cluster, []string{"wiki.localhost"}, nil, cluster, 1, "users cannot sign in at wiki.localhost:", "users cannot sign in at wiki.localhost:"},
+		{"from elsewhere to this machine", cluster, []string{"wiki.localhost"}, nil, cluster, 1,
+			"users cannot sign in at wiki.localhost;", "users cannot sign in at wiki.localhost:"},
 		{"without a certificate", cluster, []string{"wiki.other"}, nil, cluster, 1, "", "refuse wiki.other"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

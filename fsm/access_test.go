@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// ready is a cluster at the newest feature level.
+// ready returns a cluster at the newest feature level.
 func ready(t *testing.T) *replica {
 	r := newReplica(t)
 	n := node(1)
@@ -65,7 +65,7 @@ func TestNoteUses(t *testing.T) {
 	r := ready(t)
 	now := StampOf(r.now)
 	r.must(&NoteUses{Node: nodeID(1), Uses: []Use{{"admin", now - 5, "192.0.2.1"}, {"gone", now, ""}}})
-	r.must(&NoteUses{Node: nodeID(2), Uses: []Use{{"admin", now - 9, "192.0.2.2"}}}) // older: another node was slower to tell
+	r.must(&NoteUses{Node: nodeID(2), Uses: []Use{{"admin", now - 9, "192.0.2.2"}}}) // an older use, which another node reported late
 	v := r.f.View()
 	if got := v.TokenUse("admin"); got.At != now-5 || got.From != "192.0.2.1" || got.Via != nodeID(1) || v.TokenUse("gone") != nil {
 		t.Errorf("uses: %+v, %+v", got, v.TokenUse("gone"))
@@ -87,9 +87,9 @@ func TestReplaceCA(t *testing.T) {
 	r.refused(CodeState, &ReplaceCA{})
 	r.refused(CodeConflict, put(CATrust, 1, []byte("ca"), []byte("new")))
 	r.refused(CodeInvalid, put(CATrust, row()))
-	unsealed := put(CATrust, row(), []byte("ca"))
-	unsealed.Keys[0].KeyID = 9
-	r.refused(CodeInvalid, unsealed)
+	dropSettingSecret := put(CATrust, row(), []byte("ca"))
+	dropSettingSecret.Keys[0].KeyID = 9
+	r.refused(CodeInvalid, dropSettingSecret)
 	r.must(put(CATrust, row(), []byte("ca"), []byte("new")))
 	v := r.f.View()
 	if len(v.Cluster().Roots) != 2 || string(v.Secret("ca-key").Sealed) != "trust" || v.Authority().Phase != CATrust {
@@ -113,7 +113,7 @@ func TestReplaceDataKey(t *testing.T) {
 	r := ready(t)
 	r.refused(CodeState, &RemoveDataKey{KeyID: 1})
 	r.must(&PutDataKey{KeyID: 2, Wraps: []Wrap{{Node: nodeID(1), Sealed: []byte("w2")}}})
-	r.refused(CodeState, &RemoveDataKey{KeyID: 1}) // the CA's key is under it
+	r.refused(CodeState, &RemoveDataKey{KeyID: 1}) // it still encrypts the CA's key
 	made := r.f.View().Secret("ca-key").At
 	r.now = r.now.Add(time.Minute)
 	r.must(&PutSecret{Name: "ca-key", KeyID: 2, Sealed: []byte("again")})
@@ -127,7 +127,7 @@ func TestReplaceDataKey(t *testing.T) {
 	}
 }
 
-// TestSchemaIsSorted: a setting that stands out of order is not found.
+// TestSchemaIsSorted checks that the binary search finds every setting.
 func TestSchemaIsSorted(t *testing.T) {
 	for _, s := range Schema() {
 		if _, ok := SchemaOf(s.Key); !ok {
@@ -146,10 +146,10 @@ func TestSealedSetting(t *testing.T) {
 	seal := func() { r.must(&SealSetting{Key: key, KeyID: 1, Sealed: []byte("s")}) }
 	held := func() bool {
 		v := r.f.View()
-		if (v.Secret(SettingSecret(key)) != nil) != (v.Text(key) == SealedValue) {
-			t.Errorf("setting %q, secret %v", v.Text(key), v.Secret(SettingSecret(key)))
+		if (v.Secret(SettingSecret(key)) != nil) != (TextKey(key).In(v) == SealedValue) {
+			t.Errorf("setting %q, secret %v", TextKey(key).In(v), v.Secret(SettingSecret(key)))
 		}
-		return v.Text(key) == SealedValue
+		return TextKey(key).In(v) == SealedValue
 	}
 	if seal(); !held() {
 		t.Error("it is not set")
@@ -217,11 +217,11 @@ func TestAuditTellsOfLicenses(t *testing.T) {
 	}
 }
 
-// TestAuditTellsNoLapse: seats whose time is over come back with the next command, whoever's it is.
+// TestAuditTellsNoLapse checks that the audit log does not attribute expired seats to the command that happens to free them.
 func TestAuditTellsNoLapse(t *testing.T) {
 	r := ready(t)
 	r.license(Term{Kind: SeatNamed, Count: 1})
-	r.sits(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
 	r.leaves(1)
 	r.must(&ReleaseSeat{Kind: SeatNamed, User: "ann"})
 	r.after(24 * time.Hour)
@@ -234,7 +234,8 @@ func TestAuditTellsNoLapse(t *testing.T) {
 	}
 }
 
-// TestOldLevelsTellNoChanges: servers that do not know them must keep the same rows.
+// TestOldLevelsTellNoChanges checks that audit rows list no changes at old feature levels, so that older nodes store identical
+// rows.
 func TestOldLevelsTellNoChanges(t *testing.T) {
 	r := newReplica(t).init()
 	it := r.item(&SetSetting{Key: "log.level", Value: "warn"})
@@ -250,14 +251,14 @@ func TestOldLevelsTellNoChanges(t *testing.T) {
 	}
 }
 
-// TestJoinTokensMakeRoom: those that let nobody in do not count towards the limit, from feature level 6 on.
+// TestJoinTokensMakeRoom checks that unusable join tokens do not count toward the limit, from feature level 6 on.
 func TestJoinTokensMakeRoom(t *testing.T) {
 	r := newReplica(t).init()
 	create := func(id string, life time.Duration) *CreateJoinToken {
 		return &CreateJoinToken{ID: id, Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(life))}
 	}
 	var items []Item
-	for i := range MaxTokens - 1 { // there is one
+	for i := range MaxTokens - 1 { // one token exists already
 		life := time.Hour
 		if i == 7 {
 			life = time.Minute
@@ -280,11 +281,119 @@ func TestJoinTokensMakeRoom(t *testing.T) {
 	}
 }
 
-// upgrade is what happens once all servers know a level.
+// upgrade has all nodes report a feature level, and raises the cluster to it.
 func (r *replica) upgrade(level uint32) {
 	r.t.Helper()
 	for _, n := range r.f.View().Nodes() {
 		r.must(&ReportNode{ID: n.ID, Addr: n.Addr, FeatureLevel: level, Boot: n.Boot + 1, Nonce: []byte("n")})
 	}
 	r.must(&RaiseFeatureLevel{To: level})
+}
+
+// TestRoles checks Role.Includes against an explicit table.
+func TestRoles(t *testing.T) {
+	may := map[Role][]Role{
+		RoleViewer:    {RoleViewer},
+		RoleRunner:    {RoleViewer, RoleRunner},
+		RoleOperator:  {RoleViewer, RoleRunner, RoleOperator},
+		RoleScheduler: {RoleViewer, RoleRunner, RoleScheduler},
+		RoleLicense:   {RoleViewer, RoleLicense},
+		RoleAdmin:     Roles(),
+		"":            {},
+		"root":        {},
+	}
+	for role, needs := range may {
+		for _, need := range append(Roles(), "") {
+			want := false
+			for _, n := range needs {
+				want = want || n == need
+			}
+			if got := role.Includes(need); got != want {
+				t.Errorf("may %q do what needs %q: %v", role, need, got)
+			}
+		}
+	}
+}
+
+func TestReplacingTheCARevokesJoinTokens(t *testing.T) {
+	for _, level := range []uint32{9, 10} {
+		r := newReplica(t)
+		first := node(1)
+		first.FeatureLevel = level
+		r.must(&InitCluster{UUID: "u", Name: "c", Root: []byte("old"), Node: first, DataKey: DataKey{ID: 1}})
+		create := func(id string) {
+			r.must(&CreateJoinToken{ID: id, Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(time.Hour))})
+		}
+		step := func(phase CAPhase, roots ...[]byte) {
+			r.must(&PutAuthority{Phase: phase, Roots: roots, If: Match(r.f.View().Authority().Modified)})
+		}
+		expect := func(id string, revoked bool) {
+			t.Helper()
+			if got := r.f.View().JoinToken(id).Revoked != 0; got != (revoked && level == 10) {
+				t.Errorf("level %d: token %s is revoked: %v", level, id, got)
+			}
+		}
+		create("before")
+		r.must(&ReplaceCA{})
+		expect("before", true)
+		create("during")
+		step(CATrust, []byte("old"), []byte("new"))
+		expect("during", false) // it may be needed to replace a node for which this phase waits
+		step(CAIssue, []byte("new"), []byte("old"))
+		expect("during", true)
+		create("after")
+		step(CARetire, []byte("new"))
+		step(CADone, []byte("new"))
+		expect("after", false)
+	}
+}
+
+// TestRemovedUserLosesTokens checks that removing a user also revokes mixed-case tokens that predate user.ignore_case and now act
+// as that user.
+func TestRemovedUserLosesTokens(t *testing.T) {
+	for ignoreCase, want := range map[string]bool{"true": true, "false": false} {
+		r := newReplica(t).init()
+		r.upgrade(levelSignIn)
+		r.must(&CreateUserToken{Token: UserToken{ID: "aaaa", Hash: make([]byte, 32), User: "Ada", Application: DefaultApplication, Expires: StampOf(r.now.Add(time.Hour))}})
+		r.must(&SetSetting{Key: "user.ignore_case", Value: ignoreCase})
+		r.must(&PutUser{User: User{Name: "ada", Hash: "$argon2id$"}})
+		r.must(&RemoveUser{Name: "ada"})
+		if revoked := r.f.View().UserToken("aaaa").Revoked != 0; revoked != want {
+			t.Errorf("user.ignore_case is %s: revoked is %v", ignoreCase, revoked)
+		}
+	}
+}
+
+// TestFirstGrantCloses checks that an application's first grant restricts only that application, and that it never reopens
+// automatically.
+func TestFirstGrantCloses(t *testing.T) {
+	for _, former := range []string{"signed-in", "open"} {
+		r := newReplica(t).init()
+		r.upgrade(levelSignIn)
+		access := func(when, standard, wiki string) {
+			t.Helper()
+			v := r.f.View()
+			if got := v.Access(nil); got != standard {
+				t.Errorf("%s before, %s: the default application is %s, want %s", former, when, got, standard)
+			}
+			if got := v.Access(v.Application("wiki")); got != wiki {
+				t.Errorf("%s before, %s: the other one is %s, want %s", former, when, got, wiki)
+			}
+		}
+		grant := func(name, application string) *PutGrant {
+			return &PutGrant{Grant: Grant{Name: name, Application: application, Document: "*", To: []string{ToSignedIn}}}
+		}
+		r.must(&SetSetting{Key: "sign_in.access", Value: former})
+		r.must(&PutApplication{Application: Application{Name: "wiki", Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}})
+		access("without grants", former, former)
+		r.must(grant("a", ""))
+		access("the first grant", AccessGranted, former)
+		r.must(grant("b", "wiki"))
+		access("one of the other", AccessGranted, AccessGranted)
+		r.must(&SetSetting{Key: "sign_in.access", Value: former})
+		r.must(grant("c", ""))
+		access("a second one", former, AccessGranted)
+		r.must(&RemoveGrant{Name: "b"})
+		access("the last is removed", former, AccessGranted)
+	}
 }

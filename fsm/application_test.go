@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -39,7 +41,7 @@ func TestOwnerOf(t *testing.T) {
 	}
 }
 
-// TestSettingsOfAnApplication: what it does not have of its own is the cluster's.
+// TestSettingsOfAnApplication checks that an application inherits the settings that it does not override.
 func TestSettingsOfAnApplication(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.idle_timeout", Value: "10m"})
@@ -55,13 +57,13 @@ func TestSettingsOfAnApplication(t *testing.T) {
 		{v, "session.max_life", 2 * time.Hour}, {own, "session.max_life", time.Hour}, {own, "session.idle_timeout", 10 * time.Minute},
 		{own, "door.head_timeout", 5 * time.Minute}, {own.For(nil), "session.max_life", 2 * time.Hour},
 	} {
-		if got := c.v.Duration(c.key); got != c.want {
+		if got := DurationKey(c.key).In(c.v); got != c.want {
 			t.Errorf("%s is %s, want %s", c.key, got, c.want)
 		}
 	}
 }
 
-// TestApplicationsAtPaths: several may share a host, and none has a path that engines could read in two ways.
+// TestApplicationsAtPaths checks that applications can share a host, and that ambiguous paths are rejected.
 func TestApplicationsAtPaths(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(levelSignIn)
@@ -93,7 +95,7 @@ func TestApplicationSettingsExist(t *testing.T) {
 	}
 }
 
-// TestLaterSettingOfAnApplication: servers that know it decide like those that do not, until the cluster's level says that all do.
+// TestLaterSettingOfAnApplication checks that a newly overridable setting is rejected until the cluster reaches its feature level.
 func TestLaterSettingOfAnApplication(t *testing.T) {
 	const key = "scheduler.parallel"
 	applicationSettings[FeatureLevel+1] = []string{key}
@@ -108,4 +110,43 @@ func TestLaterSettingOfAnApplication(t *testing.T) {
 	if err := c.Application.normalize(FeatureLevel + 1); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestPatternsAndProbesFollowThePrefix(t *testing.T) {
+	v := New(Options{}).View()
+	for _, c := range []struct{ hosts, strip, patterns, probe, wantPatterns, wantProbe string }{
+		{"a", "false", "/d/{document}", "/api 200", "/d/{document}", "/api 200"},
+		{"a/wiki/", "false", "/d/{document},?d={document},D: {document}", "HEAD /api 200", "/wiki/d/{document},?d={document},D: {document}", "HEAD /wiki/api 200"},
+		{"a/wiki/", "true", "/d/{document}", "/api 200", "/d/{document}", "/api 200"},
+		{"a/wiki/", "false", "/wiki/d/{document},/*/e/{document}", "/wiki?x=1", "/wiki/d/{document},/*/e/{document}", "/wiki?x=1"},
+		{"a/wiki/", "false", "/wikis/{document},/{document}", "tcp", "/wiki/wikis/{document},/wiki/{document}", "tcp"},
+		{"a/x/y/", "false", "/x/{document}", "/", "/x/y/x/{document}", "/x/y/"},
+		{"a,b/wiki/", "false", "/d/{document}", "/api", "/d/{document},/wiki/d/{document}", "/api"},
+	} {
+		a := &Application{Hosts: strings.Split(c.hosts, ","), Settings: []Pair{{"door.document_patterns", c.patterns}, {"door.strip_prefix", c.strip}, {"engine.health_probe", c.probe}}}
+		if patterns, probe := strings.Join(v.DocumentPatterns(a), ","), v.HealthProbe(a); patterns != c.wantPatterns || probe != c.wantProbe {
+			t.Errorf("%+v: got %q and %q", c, patterns, probe)
+		}
+	}
+}
+
+// TestPicturesOfTheCatalogue checks the limit on the total size of images, which every node keeps in memory. A replaced image does
+// not count.
+func TestPicturesOfTheCatalogue(t *testing.T) {
+	r := newReplica(t).init()
+	r.upgrade(levelPortal)
+	picture := make([]byte, MaxPictureBytes)
+	copy(picture, "\xff\xd8\xff")
+	put := func(i int) *PutCatalogueEntry {
+		return &PutCatalogueEntry{Entry: CatalogueEntry{Document: fmt.Sprint(i), Picture: picture}}
+	}
+	const most = maxPictures / MaxPictureBytes
+	for i := range most {
+		r.must(put(i))
+	}
+	r.must(put(0))
+	r.refused(CodeLimit, put(most))
+	r.must(&PutCatalogueEntry{Entry: CatalogueEntry{Document: fmt.Sprint(most)}})
+	r.must(&PutCatalogueEntry{Entry: CatalogueEntry{Document: "0"}})
+	r.must(put(most))
 }

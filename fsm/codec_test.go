@@ -22,7 +22,7 @@ var update = flag.Bool("update", false, "rewrite the golden files that are not r
 
 func ptr[T any](v T) *T { return &v }
 
-// samples is one command of every kind with every field set.
+// samples returns one command of every kind, with every field set.
 func samples() []Command {
 	n := node(1)
 	n.Meta, n.Door, n.State, n.StateUntil, n.StateReason = Meta{1, 2}, "10.0.0.1:8080", peer.StateDraining, 3, "why"
@@ -237,8 +237,8 @@ func TestOlderSnapshotsStillRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := f.View()
-	if v.Revision() != 3 || v.Text("session.scope") != "document" || v.Token("admin") == nil || v.Token("admin").Scoped() {
-		t.Errorf("revision %d, scope %s, tokens %+v", v.Revision(), v.Text("session.scope"), v.Tokens())
+	if v.Revision() != 3 || SessionScope.In(v) != "document" || v.Token("admin") == nil || v.Token("admin").Scoped() {
+		t.Errorf("revision %d, scope %s, tokens %+v", v.Revision(), SessionScope.In(v), v.Tokens())
 	}
 }
 
@@ -264,7 +264,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, err := Encode(c)
 		if err != nil {
-			return // decoded from a shorter form than ours, and too large in ours
+			return // the input was more compact than our encoding, which exceeds the limit
 		}
 		back, err := Decode(again)
 		if err != nil {

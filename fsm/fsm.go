@@ -1,42 +1,46 @@
 package fsm
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-memdb"
+	"github.com/hashicorp/raft"
 )
 
-// FSM holds the state and applies entries to it. Entries are applied by one
-// goroutine at a time (Raft's); View may be called by any, at any time.
+// FSM holds the state and applies Raft entries to it. One goroutine at a time applies entries. View is safe to call from any
+// goroutine at any time.
 type FSM struct {
-	mu   sync.Mutex // held while an entry is applied or the memory is copied
+	mu   sync.Mutex // held while applying an entry or copying mem
 	db   *memdb.MemDB
 	mem  *resultMemory
 	rev  uint64
-	now  Stamp // of the last entry; goes back by SetClock alone
+	now  Stamp // timestamp of the last entry; only SetClock moves it back
 	log  journal
 	last lastChanges
 	halt error
 
-	ended int // occurrences in the state that are terminal
+	ended int // number of terminal occurrences in the state
 	tasks taskList
 
 	view    atomic.Pointer[View]
 	hourly  atomic.Pointer[View]
 	sums    recentSums
-	newer   chan struct{} // of the current view
+	newer   chan struct{} // the current view's Newer channel
 	onEvict func([]Evicted)
 	onHalt  func(error)
 }
 
-// Options are what the outside wants to be told. Both functions are called while
-// an entry is applied: they must be quick and must not call the FSM.
+// Options holds the FSM's callbacks. They run while an entry is being applied, so they must return quickly and must not call the
+// FSM.
 type Options struct {
-	OnEvict func([]Evicted) // rows that leave the state by a bound, in order, before there is a view without them
-	OnHalt  func(error)     // once: the FSM met something it must not skip, and stands still
+	OnEvict func([]Evicted) // receives rows evicted by a limit, in order, before a view without them is published
+	OnHalt  func(error)     // called once if the FSM halts on an entry that it cannot decode
 }
 
 // New returns an empty state at revision 0.
@@ -53,9 +57,8 @@ func New(o Options) *FSM {
 // View returns the state as it is now: immutable, cheap, safe to keep and to share.
 func (f *FSM) View() View { return *f.view.Load() }
 
-// Apply applies one encoded entry. It returns a result for each command in it. An
-// error means that the entry could not be understood: the FSM then stands still
-// for ever (OnHalt), because skipping it would let replicas differ.
+// Apply applies one encoded entry and returns a result for each of its commands. If the entry cannot be decoded, Apply returns an
+// error and the FSM halts permanently (see Options.OnHalt), because skipping the entry would make nodes diverge.
 func (f *FSM) Apply(data []byte) ([]Result, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,14 +89,14 @@ func (f *FSM) Apply(data []byte) ([]Result, error) {
 	if len(evicted) > 0 && f.onEvict != nil {
 		f.onEvict(evicted)
 	}
-	f.publish() // what a view lacks has been handed over
+	f.publish() // after onEvict, so that rows missing from the view have already been handed over
 	if f.now.hour() != before.hour() {
 		f.hourly.Store(f.view.Load())
 	}
 	return out, nil
 }
 
-// applyOne applies one command, or recalls its result.
+// applyOne applies one command. If the command was applied before, it returns the remembered result instead.
 func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command) (Result, []Evicted) {
 	if r, ok := f.mem.recall(it.ID); ok {
 		return r, nil
@@ -136,7 +139,7 @@ func (f *FSM) audit(t *tx, c Command, err *Error) {
 		return
 	}
 	row := &Audit{Revision: t.rev, At: t.now, Actor: t.actor.String(), Via: t.actor.Via, Action: c.kind().String()}
-	row.Target, row.Detail = c.about()
+	row.Target, row.Detail = c.auditSummary()
 	row.Target = clip(row.Target, MaxNameBytes)
 	if err != nil {
 		row.Code = err.Code
@@ -161,8 +164,7 @@ func (f *FSM) stop(err error) error {
 	return f.halt
 }
 
-// publish makes the present state the current view and wakes those who wait for
-// a newer one.
+// publish makes the state available as a new view and wakes the goroutines that wait on View.Newer.
 func (f *FSM) publish() {
 	old := f.newer
 	f.newer = make(chan struct{})
@@ -178,3 +180,109 @@ func (f *FSM) publish() {
 // ErrNoState means that a view holds no cluster: nothing has been restored or
 // replicated yet.
 var ErrNoState = errors.New("this node has no cluster state yet")
+
+// Raft adapts an FSM to hashicorp/raft. The response to each log entry is a []Result, or an error if the FSM has halted.
+type Raft struct{ FSM *FSM }
+
+var (
+	_ raft.BatchingFSM = Raft{}
+	_ raft.FSM         = Raft{}
+)
+
+// Apply implements raft.FSM.
+func (r Raft) Apply(l *raft.Log) any { return r.ApplyBatch([]*raft.Log{l})[0] }
+
+// ApplyBatch implements raft.BatchingFSM. It ignores Raft's configuration entries.
+func (r Raft) ApplyBatch(logs []*raft.Log) []any {
+	out := make([]any, len(logs))
+	for i, l := range logs {
+		if l.Type != raft.LogCommand {
+			continue
+		}
+		results, err := r.FSM.Apply(l.Data)
+		if err != nil {
+			out[i] = err
+			continue
+		}
+		out[i] = results
+	}
+	return out
+}
+
+// Snapshot implements raft.FSM.
+func (r Raft) Snapshot() (raft.FSMSnapshot, error) {
+	s, err := r.FSM.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	return raftSnapshot{s}, nil
+}
+
+// Restore implements raft.FSM.
+func (r Raft) Restore(rc io.ReadCloser) error {
+	defer rc.Close()
+	return r.FSM.Restore(rc)
+}
+
+type raftSnapshot struct{ s *Snapshot }
+
+// Persist implements raft.FSMSnapshot.
+func (s raftSnapshot) Persist(sink raft.SnapshotSink) error {
+	if _, err := s.s.WriteTo(sink); err != nil {
+		_ = sink.Cancel() // the write error is more informative
+		return err
+	}
+	if err := sink.Close(); err != nil {
+		return fmt.Errorf("close snapshot: %w", err)
+	}
+	return nil
+}
+
+// Release implements raft.FSMSnapshot; nothing is held.
+func (raftSnapshot) Release() {}
+
+// Nodes that applied the same commands must have the same state, and they check this automatically. They compare the checksum of
+// the hash chain at each revision that they report to each other. Once an hour they also compare a checksum of all rows. It is
+// taken after the first entry of each hour of the state's clock, which is the same entry on every node.
+
+// Sum is a checksum of a state. Zero means unknown.
+type Sum uint64
+
+func sumOf(hash []byte) Sum { return max(1, Sum(binary.BigEndian.Uint64(hash))) }
+
+// recentSums is a ring of the chain checksums of the most recently published views.
+type recentSums [1 << 12]atomic.Pointer[revisionSum]
+
+type revisionSum struct {
+	revision uint64
+	sum      Sum
+}
+
+func (s *recentSums) add(revision uint64, sum Sum) {
+	s[revision%uint64(len(s))].Store(&revisionSum{revision, sum})
+}
+
+// ChainSum returns the checksum of all commands and results up to a revision. It returns zero if the revision is too old or was not
+// the last one of its Raft entry.
+func (f *FSM) ChainSum(revision uint64) Sum {
+	if r := f.sums[revision%uint64(len(f.sums))].Load(); r != nil && r.revision == revision {
+		return r.sum
+	}
+	return 0
+}
+
+// ChainSum returns the checksum of all commands and results that led to the view.
+func (v View) ChainSum() Sum { return sumOf(v.chain[:]) }
+
+// TakeHourly returns the state as it was after the first entry of the latest hour. It returns each such view only once.
+func (f *FSM) TakeHourly() (View, bool) {
+	if v := f.hourly.Swap(nil); v != nil { // drop the reference, so that old rows do not stay in memory for an hour
+		return *v, true
+	}
+	return View{}, false
+}
+
+// WholeSum returns a checksum of the hash chain and all rows. It reads the whole state.
+func (v View) WholeSum() Sum { return sumOf(v.hash()) }
+
+func (s Stamp) hour() int64 { return int64(s) / int64(time.Hour) }

@@ -12,9 +12,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLevel5 writes the log of feature level 5 once more: commands are encoded as they were then.
+// TestLevel5 regenerates the log of feature level 5, to check that commands are still encoded the same way.
 func TestLevel5(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-5"))
+	r := newRecorder(t, filepath.Join("testdata", "level-5"))
 	r.beforeTheCluster()
 	r.levels()
 	r.nodes()
@@ -54,7 +54,7 @@ func many(n int) []string {
 
 var long = strings.Repeat("x", 1000)
 
-// firstCommand is the one that makes the cluster, at level 1.
+// firstCommand returns the command that creates the cluster at level 1.
 func firstCommand(now Stamp) *InitCluster {
 	return &InitCluster{
 		UUID: "00000000-0000-4000-8000-000000000001", Name: "c", Root: []byte("ca"), RecoveryPublic: []byte("r"), Node: node(1),
@@ -65,7 +65,7 @@ func firstCommand(now Stamp) *InitCluster {
 	}
 }
 
-func (r *trail) beforeTheCluster() {
+func (r *recorder) beforeTheCluster() {
 	r.no(&RenameCluster{Name: "x"}, &RaiseFeatureLevel{To: 2}, &PutAuthority{Phase: CATrust})
 	for _, change := range []func(*Node){
 		func(n *Node) { n.ID = "short" }, func(n *Node) { n.Name = "N 1" }, func(n *Node) { n.Class = "other" },
@@ -81,8 +81,8 @@ func (r *trail) beforeTheCluster() {
 	r.no(firstCommand(StampOf(r.now)))
 }
 
-// levels goes from level 1 to 5. What is audited depends on it.
-func (r *trail) levels() {
+// levels raises the feature level from 1 to 5, which changes what the audit log records.
+func (r *recorder) levels() {
 	r.ok(
 		&RenameCluster{Name: "prod"}, &SetSetting{Key: "door.show_node", Value: "true"},
 		&CreateToken{ID: "old1", Name: "old", Hash: make([]byte, 32), Role: RoleOperator}, &PutSecret{Name: "cookie", KeyID: 1, Sealed: []byte("c")},
@@ -103,13 +103,13 @@ func (r *trail) levels() {
 	}
 }
 
-// altered returns a changed copy of what a pointer stands for.
+// altered returns a pointer to a modified copy of *p.
 func altered[T any](p *T, change func(*T)) *T {
 	v := with(*p, change)
 	return &v
 }
 
-func (r *trail) nodes() {
+func (r *recorder) nodes() {
 	admit := func(i int) *AdmitNode {
 		return &AdmitNode{TokenID: "join", Node: with(node(i), func(n *Node) { n.FeatureLevel = 5 }), Wraps: []KeyWrap{{1, Wrap{nodeID(i), []byte("w")}}}}
 	}
@@ -159,8 +159,8 @@ func (r *trail) nodes() {
 	r.ok(&SetNodeState{ID: nodeID(3), State: peer.StateActive})
 }
 
-// settings gives each one a value that is none, and its default.
-func (r *trail) settings() {
+// settings sets each setting to an invalid value and to its default.
+func (r *recorder) settings() {
 	var defaults []Pair
 	for _, s := range settingsAt(5) {
 		r.no(&SetSetting{Key: s.Key, Value: "\x01"})
@@ -186,7 +186,7 @@ func (r *trail) settings() {
 	r.ok(&SealSetting{Key: "user.jwt_secret", KeyID: 1, Sealed: []byte("x")}, &ImportSettings{Pairs: defaults}, &ImportSettings{Pairs: []Pair{{"log.level", "info"}}, Reset: true}, &UnsetSetting{Key: "user.jwt_secret"})
 }
 
-func (r *trail) tokens() {
+func (r *recorder) tokens() {
 	now, hash := StampOf(r.now), make([]byte, 32)
 	r.ok(&CreateToken{ID: "view", Name: "view", Hash: hash, Role: RoleViewer, Expires: now.Add(time.Hour)})
 	r.no(
@@ -210,7 +210,7 @@ func (r *trail) tokens() {
 	r.ok(&RevokeToken{ID: "view"}, &RevokeToken{ID: "view"}, &NoteUses{Node: nodeID(1), Uses: []Use{{"last", now, "192.0.2.7"}, {"none", now, ""}, {"last", now - 1, ""}}})
 }
 
-func (r *trail) secrets() {
+func (r *recorder) secrets() {
 	r.ok(&PutDataKey{KeyID: 2, Wraps: []Wrap{{nodeID(2), []byte("b")}, {nodeID(1), []byte("a")}}}, &PutDataKey{KeyID: 2, Wraps: []Wrap{{nodeID(2), []byte("c")}}}, &PutSecret{Name: "x", KeyID: 2, Sealed: []byte("x")})
 	r.no(
 		&PutDataKey{KeyID: 3}, &PutDataKey{KeyID: 3, Wraps: []Wrap{{Node: nodeID(9)}}}, &PutSecret{}, &PutSecret{Name: "x", KeyID: 9, Sealed: []byte("x")}, &PutSecret{Name: "x", KeyID: 2, Sealed: []byte("x"), If: 1},
@@ -225,7 +225,7 @@ func (r *trail) secrets() {
 	)
 }
 
-func (r *trail) authority() {
+func (r *recorder) authority() {
 	r.ok(&ReplaceCA{})
 	at := Match(r.f.View().Authority().Modified)
 	r.no(
@@ -241,7 +241,7 @@ func (r *trail) authority() {
 	r.no(&ReportCredential{ID: nodeID(9)}, &ReportCredential{ID: nodeID(1)}, &ReportCredential{ID: nodeID(1), Issuer: sum, Trusts: [][]byte{nil}})
 }
 
-func (r *trail) rules() {
+func (r *recorder) rules() {
 	rule := Rule{Name: "gpu", Resource: "App_*", Condition: `node.name = "n1"`, Priority: 3, Comment: "c"}
 	run := with(rule, func(r *Rule) { r.Name, r.Action = "run", RuleRun })
 	at := r.ok(&PutRule{Rule: rule}).Revision
@@ -256,7 +256,7 @@ func (r *trail) rules() {
 	r.ok(&RemoveRule{Name: "run"})
 }
 
-func (r *trail) tasks() {
+func (r *recorder) tasks() {
 	plain := Task{Name: "plain", Document: "sales", Cron: "0 2 * * *", Zone: "Europe/Vienna", Attempts: 3, Timeout: time.Minute, CatchUp: time.Hour}
 	call := Task{
 		Name: "call", Action: ActionHTTP, Call: Call{Method: "POST", URL: "https://example.com/", Header: []Pair{{"Authorization", "Bearer ${secret:hook}"}}, Body: "b", Status: []int{200}},
@@ -287,7 +287,7 @@ func (r *trail) tasks() {
 	r.ok(&PauseTask{Name: "plain"}, &RequestRun{Task: "plain"}, &RemoveTask{Name: "plain"}, &RemoveTask{Name: "program"})
 }
 
-func (r *trail) triggers() {
+func (r *recorder) triggers() {
 	bad := func(g ...Trigger) *PutTask {
 		return &PutTask{Task: with(task("t"), func(t *Task) { t.Triggers = g })}
 	}
@@ -301,8 +301,8 @@ func (r *trail) triggers() {
 	)
 }
 
-// runs goes through the life of occurrences.
-func (r *trail) runs() {
+// runs exercises the life cycle of occurrences.
+func (r *recorder) runs() {
 	r.ok(&PutTask{Task: with(task("run"), func(t *Task) { t.Every, t.Attempts = time.Second, 2 })})
 	r.after(10 * time.Second)
 	due := func(ago time.Duration) OccurrenceID { return OccurrenceID{"run", StampOf(r.now.Add(-ago))} }
@@ -328,7 +328,7 @@ func (r *trail) runs() {
 	r.after(LeaseLost)
 	r.ok(&LoseOccurrence{OccurrenceID: id, Fence: fence, Reason: "node n1 was lost"}, &SkipOccurrence{OccurrenceID: due(5 * time.Second), State: OccurrenceSkipped, Reason: "busy"})
 
-	by := func() OccurrenceID { // one that was asked for by hand
+	by := func() OccurrenceID { // requests a manual run
 		r.ok(&RequestRun{Task: "run"})
 		open := r.f.View().OpenOf("run")
 		return open[len(open)-1].ID()
@@ -347,8 +347,8 @@ func (r *trail) runs() {
 	r.ok(&SetSetting{Key: "scheduler.history", Value: "2"}, &RemoveTask{Name: "run"})
 }
 
-// chains has tasks that start each other, and run on all places.
-func (r *trail) chains() {
+// chains exercises dependent tasks and spread tasks.
+func (r *recorder) chains() {
 	r.ok(&SetSetting{Key: "scheduler.history", Value: "1000"}, &PutTask{Task: with(task("a", "external", "continuous 1m"), func(t *Task) { t.Spread = SpreadInTurn })})
 	values := func(p ...Pair) *RequestRun { return &RequestRun{Task: "a", External: true, Values: p} }
 	r.no(
@@ -375,7 +375,7 @@ func (r *trail) chains() {
 		}
 	}
 	run()
-	run() // what it starts has not begun
+	run() // the dependent run has not started yet
 	r.ok(&PauseTask{Name: "b", Paused: true, Reason: "r"}, &PauseTask{Name: "a", Paused: true, Reason: "r"})
 	r.no(values())
 	r.ok(&PauseTask{Name: "a"})
@@ -395,7 +395,7 @@ func license(until Stamp, terms ...Term) *ApplyLicense {
 	return &ApplyLicense{Text: "synthetic", Serial: "1234", Terms: terms, Until: until, KeyID: 1, Sealed: []byte("s")}
 }
 
-func (r *trail) licenses() {
+func (r *recorder) licenses() {
 	r.no(&AssignSeat{Kind: SeatNamed, User: "ann"}, &ReportTwin{License: 1}, &ApplyLicense{}, &ApplyLicense{Terms: []Term{{Kind: SeatNamed}}})
 	r.no(
 		&ApplyLicense{Text: "t"}, license(0, Term{Kind: "chair"}), license(0, Term{Kind: SeatNamed, Count: -1}), license(0, Term{Kind: SeatNamed, From: 2, Until: 1}),
@@ -405,11 +405,12 @@ func (r *trail) licenses() {
 	r.no(&SetNodeState{ID: nodeID(5), State: peer.StateActive}, &PromoteNode{ID: nodeID(5)})
 	witness := node(7)
 	witness.Engines = nil
-	r.ok(&AdmitNode{TokenID: "join", Node: witness}, &ReportNode{ID: nodeID(7), Addr: "a:1", Boot: 1, Engines: []string{"e"}}) // the license has no room
+	// exceeds the license's node limit
+	r.ok(&AdmitNode{TokenID: "join", Node: witness}, &ReportNode{ID: nodeID(7), Addr: "a:1", Boot: 1, Engines: []string{"e"}})
 	r.ok(&ApplyLicense{})
 }
 
-func (r *trail) seats() {
+func (r *recorder) seats() {
 	r.ok(license(0, Term{Kind: SeatNamed, Count: 2}, Term{Kind: SeatDocument, Count: 1}, Term{Kind: SeatSession, Count: 2}, Term{Kind: SeatUsage, Count: 2}, Term{Kind: CountNodes, Count: 9}))
 	r.ok(take(1, "ann", "sales"), take(1, "ann", "sales"), take(2, "ann", "stock"), take(3, "ben", "sales"), take(4, "cat", "sales"), take(5, "cat", "stock"), take(6, "dan", ""), take(7, "eve", ""), take(10, "", ""))
 	r.no(
@@ -442,8 +443,8 @@ func (r *trail) seats() {
 	r.after(2 * time.Hour)
 }
 
-// noSeats collects what is said to users who get none.
-func (r *trail) noSeats() {
+// noSeats records the messages for users who get no seat.
+func (r *recorder) noSeats() {
 	now := StampOf(r.now)
 	r.ok(&ApplyLicense{}, &SetSetting{Key: "license.required", Value: "true"})
 	r.no(take(30, "", ""), &RenewPass{Session: sessionID(24), Node: nodeID(1)})
@@ -454,7 +455,7 @@ func (r *trail) noSeats() {
 		license(0, Term{Kind: SeatDocument, Count: 1}, Term{Kind: SeatSession, Count: 1}, Term{Kind: SeatUsage, Count: 1}, Term{Kind: CountTokens, Count: 2}),
 	} {
 		r.ok(l)
-		for i := range 24 { // until there is none
+		for i := range 24 { // until no seat is left
 			if r.try(take(40+i, "", "")).Code != "" {
 				break
 			}
@@ -464,7 +465,7 @@ func (r *trail) noSeats() {
 	}
 }
 
-func (r *trail) twins() {
+func (r *recorder) twins() {
 	r.ok(license(0, Term{Kind: SeatSession, Count: 99}))
 	number := r.f.View().License().Number
 	now := r.f.View().now
@@ -476,9 +477,9 @@ func (r *trail) twins() {
 	r.ok(altered(twin, func(c *ReportTwin) { c.Gone = true }), altered(twin, func(c *ReportTwin) { c.Cluster, c.Born = "younger", now }), take(81, "", ""))
 }
 
-// full is the state of a cluster that has as much of everything as it may have, and that lost its majority once.
+// full returns the snapshot of a cluster that is at all its limits and has been recovered once after losing its quorum.
 func full(t *testing.T) []byte {
-	r := newTrail(t, "")
+	r := newRecorder(t, "")
 	first := firstCommand(StampOf(r.now))
 	first.Node.FeatureLevel = 5
 	first.JoinToken.Uses = 2 * MaxNodes
@@ -512,8 +513,8 @@ func full(t *testing.T) []byte {
 	return r.files[""]
 }
 
-// limits tries one more of everything, and then what makes room.
-func (r *trail) limits() {
+// limits exceeds each limit by one, and then sends the commands that make room.
+func (r *recorder) limits() {
 	later, hash := StampOf(r.now.Add(time.Hour)), make([]byte, 32)
 	late := r.item(&RenameCluster{Name: "late"})
 	late.Known = 1

@@ -3,14 +3,15 @@ package fsm
 import (
 	"bytes"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-// TestLevel7 goes on where the log of level 6 ends.
+// TestLevel7 continues from the end of the log of level 6.
 func TestLevel7(t *testing.T) {
-	r := newTrail(t, filepath.Join("testdata", "level-7"))
+	r := newRecorder(t, filepath.Join("testdata", "level-7"))
 	r.next = 1 << 33 // beyond the commands of level 6
 	r.restore("../level-6/end.snapshot.gz")
 	r.now = r.f.View().At()
@@ -28,7 +29,7 @@ func TestLevel7(t *testing.T) {
 
 func diskID(b byte) []byte { return []byte(strings.Repeat(string(rune(b)), 16)) }
 
-func (r *trail) libraries() {
+func (r *recorder) libraries() {
 	r.ok(
 		&PutLibrary{Name: "documents", Copies: 2, Least: 1, Quota: 1 << 20, Ignore: []string{"*.pgo"}},
 		&PutLibrary{Name: "static", Copies: 1, Least: 1, Nodes: []string{"fast"}},
@@ -56,21 +57,21 @@ func put(path string, size int64) FileChange {
 	return FileChange{Path: path, Content: Content{byte(size), 1}, Size: size, Changed: 1}
 }
 
-// publish stages changes on node 1 and proposes them.
-func (r *trail) publication(id byte, changes ...FileChange) *PublishFiles {
+// publication stages changes on node 1 and returns the command that publishes them.
+func (r *recorder) publication(id byte, changes ...FileChange) *PublishFiles {
 	l := r.f.View().Library("documents").ID()
 	r.ok(&StageFiles{Node: nodeID(1), Publication: PublicationID{id}, Library: l, Changes: changes})
 	return &PublishFiles{Library: "documents", Publication: Publication{ID: PublicationID{id}, Files: len(changes), Disks: r.disks(l)}}
 }
 
-func (r *trail) disks(library uint64) (out []uint64) {
+func (r *recorder) disks(library uint64) (out []uint64) {
 	for _, c := range r.f.View().Carriers(library) {
 		out = append(out, c.Number)
 	}
 	return out
 }
 
-func (r *trail) publications() {
+func (r *recorder) publications() {
 	l := r.f.View().Library("documents").ID()
 	deleted := func(path string) FileChange { return FileChange{Path: path, Deleted: true} }
 	r.ok(r.publication(1, put("a/b.csv", 10), put("c.csv", 11)))
@@ -100,7 +101,7 @@ func (r *trail) publications() {
 	)
 	r.ok(good)
 	r.no(good)
-	for i := range 9 { // more than are kept
+	for i := range 9 { // more versions than are retained
 		r.now = r.now.Add(9 * time.Hour)
 		r.ok(r.publication(byte(10+i), put("d.csv", int64(20+i))))
 	}
@@ -112,7 +113,7 @@ func with2(c *PublishFiles, change func(*PublishFiles)) *PublishFiles {
 	return &out
 }
 
-func (r *trail) cleaning() {
+func (r *recorder) cleaning() {
 	r.no(&CleanFiles{Library: "none"})
 	r.ok(r.publication(30, FileChange{Path: "C.csv", Deleted: true}))
 	r.now = r.now.Add(time.Hour)
@@ -128,8 +129,8 @@ func (r *trail) cleaning() {
 	r.no(&SweepFiles{})
 }
 
-// restored publishes again what a node has and a recovered state lacks.
-func (r *trail) restored() {
+// restored republishes versions that a node has but a recovered state lacks.
+func (r *recorder) restored() {
 	r.ok(&ReportCarrier{Node: nodeID(1), Library: r.f.View().Library("documents").ID(), Disk: diskID('5'), Folder: "/srv/usher/documents"})
 	last := r.f.View().Revision()
 	if _, err := r.f.RecoverAlone(nodeID(1), StampOf(r.now), Actor{}); err != nil {
@@ -153,4 +154,55 @@ func (r *trail) restored() {
 	}
 	r.no(found(40, last), found(41, 0), found(42, r.f.View().Revision()+1))
 	r.ok(found(43, last+3))
+}
+
+// writingTasks exercises tasks that write files, and runs that publish them.
+func (r *recorder) writingTasks() {
+	task := Task{Name: "sales", Document: "sales.qvw", Every: time.Hour, Attempts: 2, Timeout: time.Minute, CatchUp: time.Minute}
+	writes := func(files ...string) *PutWritingTask { return &PutWritingTask{Task: task, Writes: files} }
+	everywhere := writes("documents/a")
+	everywhere.Task.Spread = SpreadAtOnce
+	r.no(
+		writes("documents"), writes("documents/"), writes("/a"), writes("Documents/a"), writes("documents//a"), writes("documents/a\n"), writes("documents/\xff"), writes("none/a"),
+		writes(slices.Repeat([]string{"documents/a"}, maxWrites+1)...), everywhere, &PutWritingTask{Task: Task{Name: "x"}, Writes: []string{"documents/a"}},
+	)
+	r.ok(writes("documents/sales*", "documents/qvd/*"), &PutTask{Task: with(task, func(t *Task) {
+		t.Name, t.Every, t.Triggers = "report", 0, []Trigger{{Kind: TriggerAfter, Tasks: []string{"sales"}}}
+	})})
+
+	publish, l := r.startedRun("sales"), r.f.View().Library("documents").ID()
+	good := r.publication(50, put("sales.qvw", 5), put("qvd/eu.qvd", 6)).Publication
+	files := func(change func(*PublishRun)) *PublishRun {
+		out := publish
+		out.Rows, out.Took, out.Output, out.Files = 7, time.Second, "read", []RunFiles{{Library: l, Publication: good}}
+		change(&out)
+		return &out
+	}
+	r.no(
+		files(func(c *PublishRun) { c.Fence++ }), files(func(c *PublishRun) { c.Node = nodeID(2) }), files(func(c *PublishRun) { c.Task = "none" }),
+		files(func(c *PublishRun) { c.Files = nil }), files(func(c *PublishRun) { c.Files[0].Library = 1 }), files(func(c *PublishRun) { c.Files = append(c.Files, c.Files[0]) }),
+		files(func(c *PublishRun) { c.Files[0].Disks = nil }), files(func(c *PublishRun) { c.Files[0].Publication.Files++ }),
+		files(func(c *PublishRun) { c.Files = make([]RunFiles, maxRunLibraries+1) }),
+	)
+	r.ok(files(func(*PublishRun) {}))
+	r.no(files(func(*PublishRun) {})) // the run has ended
+
+	// A run cannot publish after it has ended, or after its task has become a spread task.
+	late := r.startedRun("sales")
+	late.Files = []RunFiles{{Library: l, Publication: r.publication(51, put("sales.qvw", 8)).Publication}}
+	r.ok(&PutTask{Task: with(task, func(t *Task) { t.Spread = SpreadInTurn })})
+	r.no(&late)
+	r.ok(&PutTask{Task: task}, &FinishOccurrence{OccurrenceID: late.OccurrenceID, Fence: late.Fence, Node: late.Node, Error: "e", Permanent: true})
+	r.no(&late)
+	r.ok(&RemoveTask{Name: "report"}, &RemoveTask{Name: "sales"})
+}
+
+// startedRun starts a run of a task on node 1, and returns a partly filled command that ends it.
+func (r *recorder) startedRun(task string) PublishRun {
+	r.ok(&RequestRun{Task: task})
+	open := r.f.View().OpenOf(task)
+	id := open[len(open)-1].ID()
+	claim := r.ok(&ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: nodeID(1), Engine: "builtin"})
+	r.ok(&StartOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: nodeID(1)})
+	return PublishRun{OccurrenceID: id, Fence: claim.Revision, Node: nodeID(1)}
 }

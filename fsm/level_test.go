@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// testdata/level-N records what servers decide at feature level N. Every later version must decide exactly the same,
-// because old and new servers share a cluster during an upgrade, and even the text of a rejection is part of the hash
+// testdata/level-N records what nodes decide at feature level N. Every later version must decide exactly the same,
+// because old and new nodes share a cluster during an upgrade, and even the text of a rejection is part of the hash
 // chain. log.golden is a log with its results:
 //
 //	> entry                       as Raft delivers it, in hexadecimal
@@ -30,22 +30,22 @@ import (
 // The files of released levels are frozen (see frozen_test.go). -update rewrites only those of the unreleased level. Add
 // new kinds of commands and changed decisions to TestLevel10.
 
-// trail is a state that writes down what becomes of it, as in log.golden.
-type trail struct {
+// recorder is a state that records its entries and results in the format of log.golden.
+type recorder struct {
 	*replica
 	dir   string
 	actor Actor
 	said  strings.Builder
-	large bool // the state is large: its rows are summed up in the snapshot at the end alone
+	large bool // the state is large, so its rows are hashed only in the final snapshot
 	files map[string][]byte
 }
 
-func newTrail(t *testing.T, dir string) *trail {
-	return &trail{replica: newReplica(t), dir: dir, actor: Actor{Kind: ActorToken, ID: "admin"}, files: map[string][]byte{}}
+func newRecorder(t *testing.T, dir string) *recorder {
+	return &recorder{replica: newReplica(t), dir: dir, actor: Actor{Kind: ActorToken, ID: "admin"}, files: map[string][]byte{}}
 }
 
-// enter applies an entry and writes down what became of it.
-func (r *trail) enter(entry []byte) []Result {
+// enter applies an entry and records the results.
+func (r *recorder) enter(entry []byte) []Result {
 	r.t.Helper()
 	results, err := r.f.Apply(entry)
 	if err != nil {
@@ -73,8 +73,8 @@ func (r *trail) enter(entry []byte) []Result {
 	return results
 }
 
-// try applies each command in an entry of its own.
-func (r *trail) try(c Command) Result {
+// try applies one command in its own entry.
+func (r *recorder) try(c Command) Result {
 	r.t.Helper()
 	it := r.item(c)
 	it.Actor = r.actor
@@ -86,7 +86,7 @@ func (r *trail) try(c Command) Result {
 	return r.enter(entry)[0]
 }
 
-func (r *trail) ok(commands ...Command) Result {
+func (r *recorder) ok(commands ...Command) Result {
 	r.t.Helper()
 	var last Result
 	for _, c := range commands {
@@ -97,7 +97,7 @@ func (r *trail) ok(commands ...Command) Result {
 	return last
 }
 
-func (r *trail) no(commands ...Command) {
+func (r *recorder) no(commands ...Command) {
 	r.t.Helper()
 	for _, c := range commands {
 		if res := r.try(c); res.Code == "" {
@@ -106,8 +106,8 @@ func (r *trail) no(commands ...Command) {
 	}
 }
 
-// restore goes on with the state of a snapshot.
-func (r *trail) restore(file string) {
+// restore continues with the state of a snapshot.
+func (r *recorder) restore(file string) {
 	r.t.Helper()
 	b, ok := r.files[file]
 	if !ok {
@@ -121,8 +121,8 @@ func (r *trail) restore(file string) {
 	fmt.Fprintf(&r.said, "restore %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
 }
 
-// snapshot writes the state as it is into files.
-func (r *trail) snapshot(file string) {
+// snapshot saves the current state in r.files.
+func (r *recorder) snapshot(file string) {
 	r.t.Helper()
 	s, err := r.f.Snapshot()
 	if err != nil {
@@ -136,8 +136,8 @@ func (r *trail) snapshot(file string) {
 	fmt.Fprintf(&r.said, "snapshot %s\n= %x %s\n", file, r.f.View().chain, r.f.View().Hash())
 }
 
-// replay does what a log says.
-func (r *trail) replay(log string) {
+// replay executes the steps of a log.
+func (r *recorder) replay(log string) {
 	r.t.Helper()
 	for line := range strings.Lines(log) {
 		line = strings.TrimSuffix(line, "\n")
@@ -156,15 +156,15 @@ func (r *trail) replay(log string) {
 }
 
 // compare checks the recorded results and snapshots against the golden files.
-func (r *trail) compare() {
+func (r *recorder) compare() {
 	r.t.Helper()
 	golden, path := r.golden(), filepath.Join(r.dir, "log.golden")
 	want, got := bufio.NewScanner(strings.NewReader(golden)), bufio.NewScanner(strings.NewReader(r.said.String()))
 	want.Buffer(nil, 1<<20)
 	got.Buffer(nil, 1<<20)
-	last := "" // result
+	last := "" // the latest result line
 	for n := 1; want.Scan(); n++ {
-		if !got.Scan() || got.Text() != want.Text() { // what follows differs as well, by the chain
+		if !got.Scan() || got.Text() != want.Text() { // stop here: the hash chain makes all later lines differ
 			problem := "the result differs"
 			if strings.HasPrefix(want.Text(), ">") {
 				problem = "the test sends a different command"
@@ -185,7 +185,7 @@ func (r *trail) compare() {
 	}
 }
 
-func (r *trail) golden() string {
+func (r *recorder) golden() string {
 	b, err := os.ReadFile(filepath.Join(r.dir, "log.golden"))
 	if errors.Is(err, fs.ErrNotExist) {
 		r.t.Fatalf("%v: a new feature level needs a log, written with -update by a test of its own: see the top of level_test.go", err)
@@ -197,7 +197,7 @@ func (r *trail) golden() string {
 }
 
 // keep writes the log and its snapshots.
-func (r *trail) keep() {
+func (r *recorder) keep() {
 	if r.t.Failed() {
 		return
 	}
@@ -240,17 +240,17 @@ func TestReleasedLogs(t *testing.T) {
 		t.Fatalf("no logs: %v", err)
 	}
 	for _, dir := range dirs {
-		r := newTrail(t, filepath.Dir(dir))
+		r := newRecorder(t, filepath.Dir(dir))
 		r.replay(r.golden())
 		r.compare()
 	}
 }
 
-// TestReleasedLogsHaveEveryKind wants a command of every kind that was carried out, and one that was refused.
+// TestReleasedLogsHaveEveryKind checks that the logs contain a successful and a rejected command of every kind.
 func TestReleasedLogsHaveEveryKind(t *testing.T) {
 	seen := map[string]bool{}
-	for level := 5; level <= FeatureLevel; level++ { // what there was before is in that of level 5
-		r := &trail{replica: &replica{t: t}, dir: filepath.Join("testdata", fmt.Sprint("level-", level))}
+	for level := 5; level <= FeatureLevel; level++ { // the log of level 5 covers the earlier levels
+		r := &recorder{replica: &replica{t: t}, dir: filepath.Join("testdata", fmt.Sprint("level-", level))}
 		for line := range strings.Lines(r.golden()) {
 			if words := strings.Fields(line); len(words) > 2 && words[0] == "<" {
 				seen[fmt.Sprint(words[2], len(words) > 3)] = true

@@ -2,136 +2,138 @@ package fsm
 
 import (
 	"cmp"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/hashicorp/go-memdb"
 
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A library is a folder of files that the nodes which carry it keep equal. The state has one row per path; the bytes
-// travel between agents by their content, and are on disks before a version is committed:
+// A library is a folder that is replicated across nodes. The state has one row per path. Agents exchange file contents directly,
+// addressed by hash, and store them on disk before a version is committed:
 //
-//	StageFiles ...  ->  carriers fetch the bytes  ->  PublishFiles, which names the disks that have them
+//	StageFiles ... -> replicas fetch the content -> PublishFiles, which lists the disks that have it
 //
-// Nobody sees staged changes. A publication takes effect whole or not at all.
+// Users never see staged changes, and a publication is atomic.
 
-// Bounds of libraries.
+// Limits on libraries.
 const (
 	MaxLibraries    = 64
-	MaxFiles        = 100_000 // in all libraries, deleted ones with past versions included
-	MaxPublished    = 10_000  // changes that take effect together
-	MaxCopies       = 16      // that a publication can wait for
+	MaxFiles        = 100_000 // across all libraries, including deleted files that still have past versions
+	MaxPublished    = 10_000  // changes per publication
+	MaxCopies       = 16      // copies that a publication can wait for
 	MaxPathBytes    = 1_024
 	maxPathDepth    = 64
-	maxStagedParts  = 1_000 // in all
+	maxStagedParts  = 1_000 // across all publications
 	maxFolderBytes  = 4 << 10
 	maxProblemBytes = 512
 	maxPatterns     = 32
 
-	// StagedFor is how long staged changes wait for their publisher to be heard of.
+	// StagedFor is how long staged changes are kept unless their publisher renews them.
 	StagedFor = time.Hour
 )
 
-// Content names the bytes of a file: see package content. The zero Content names none.
+// Content is the hash that identifies a file's bytes; see package content. The zero value means no content.
 type Content [32]byte
 
-// How files of a library change.
+// The modes of a library, which determine how its files can change.
 const (
-	ModePublish = "publish" // by usher and by runs of tasks alone
-	ModeFolder  = "folder"  // also by whoever writes to a folder of it
+	ModePublish = "publish" // only through usher and through task runs
+	ModeFolder  = "folder"  // also by writing directly to a replica's folder
 )
 
-// Library is a named folder. Its ID is Created: a later library of the same name is another one.
+// Library is a named, replicated folder. Its ID is Created, so a later library with the same name is distinct.
 type Library struct {
 	Meta
 	Name   string
 	Mode   string
-	Copies int      // disks that a publication waits for
-	Least  int      // disks without which there is none
-	Quota  int64    // bytes of the present versions; 0: no limit
-	Nodes  []string // tags of the nodes that carry it; none: all that have an engine
-	Ignore []string // patterns of paths that it never takes
-	By     string   // actor
+	Copies int      // number of copies that a publication waits for
+	Least  int      // minimum number of copies for a publication to succeed
+	Quota  int64    // maximum total bytes of the current versions; 0 for no limit
+	Nodes  []string // tags of the nodes that have replicas; empty means all nodes with an engine
+	Ignore []string // patterns of paths to exclude
+	By     string   // the actor that wrote the row
 	At     Stamp
 
-	// What follows changes with the files, and leaves Modified alone.
+	// The fields below change with the library's files, without updating Modified.
 	Rows    int    // paths, deleted ones included
-	Files   int    // present
-	Bytes   int64  // of the present versions
+	Files   int    // existing files
+	Bytes   int64  // total size of the current versions
 	Latest  uint64 // revision of the latest publication
-	Cleaned uint64 // revision at which rows of deleted files were removed last
+	Cleaned uint64 // latest revision that removed rows of deleted files
 
-	// When the state was restored from a backup, or by usher recover, folders may hold versions that it lacks: those with
-	// revisions behind Until and before Restored. Their carriers publish them again.
+	// After a restore from a backup, or after usher recover, folders may hold versions that the state lacks. Their revisions are
+	// greater than Until and less than Restored. The replicas publish them again.
 	Restored uint64
 	Until    uint64
 }
 
-// ID tells the library from others that had or will have its name.
+// ID returns a number that distinguishes the library from earlier and later ones with the same name.
 func (l *Library) ID() uint64 { return l.Created }
 
-// File is a path of a library with its versions. Modified is the revision of the present one.
+// File is a path in a library, with its versions. Modified is the revision of the current version.
 type File struct {
 	Meta
 	Library uint64
 	Path    string
-	Packed  []byte // versions, the present one first: see Versions
+	Packed  []byte // encoded versions, newest first; see Versions
 }
 
-// Version is what a file was from a revision on.
+// Version is one version of a file.
 type Version struct {
 	Revision   uint64
-	Deleted    bool // there was no file
+	Deleted    bool // this version records a deletion
 	Executable bool
 	Content    Content
 	Size       int64
-	Changed    Stamp    // the file's own time
-	At         Stamp    // of the publication
-	By         string   // actor
-	Fence      uint64   // of the run that wrote it; 0: none did
-	Disks      []uint64 // that had it when it was published, the publisher's first: Carrier.Number
-	Was        uint64   // revision before a restore, for what was published again: see Library.Restored
+	Changed    Stamp    // the file's modification time
+	At         Stamp    // time of publication
+	By         string   // the actor that wrote the row
+	Fence      uint64   // fencing token of the run that wrote the version, or 0
+	Disks      []uint64 // Carrier.Number of each disk that had the content at publication, the publisher's first
+	Was        uint64   // the original revision, if republished after a restore; see Library.Restored
 }
 
-// Carrier is a node with a copy of a library, as it says itself.
+// Carrier is the status of one node's replica of a library, as reported by that node.
 type Carrier struct {
 	Meta
 	Library  uint64
 	Node     peer.ID
-	Disk     []byte // drawn when the folder was made: it tells one disk from another
-	Number   uint64 // of the disk, in versions: the revision at which it was reported first
+	Disk     []byte // random ID generated when the folder was created
+	Number   uint64 // the disk's short ID in Version.Disks: the revision of its first report
 	Folder   string // path on the node
-	Complete uint64 // every version up to this revision is in place
-	Missing  int    // files that are not
+	Complete uint64 // the replica has all versions up to this revision
+	Missing  int    // number of files that the replica still lacks
 	Problem  string // read it with Stopped and Warnings
 	At       Stamp
 }
 
-// CarrierWarning is something that needs attention in a copy that is otherwise kept up to date.
+// CarrierWarning is a problem that needs attention but does not stop a replica from being updated.
 type CarrierWarning struct{ Code, Text string }
 
 // warningsHeader begins a Carrier.Problem that holds warnings, one "CODE TEXT" on each line.
 const warningsHeader = "warnings:\n"
 
-// PackWarnings returns the Problem with which a copy reports warnings, shortening their texts to fit. Agents below feature
-// level 10 would take it for the reason why the copy has stopped.
+// PackWarnings encodes warnings for Carrier.Problem, truncating their texts to fit. Agents below feature level 10 would misread the
+// result as the reason why the replica has stopped.
 func PackWarnings(all []CarrierWarning) string {
 	if len(all) == 0 {
 		return ""
 	}
 	out, room := warningsHeader, (maxProblemBytes-len(warningsHeader))/len(all)-1
 	for _, w := range all {
-		line := plain(w.Code + " " + w.Text)
+		line := printable(w.Code + " " + w.Text)
 		out += strings.ToValidUTF8(line[:min(len(line), room)], "") + "\n"
 	}
 	return out
 }
 
-// Stopped returns why the copy is not kept up to date, or "" if it is.
+// Stopped returns why the replica is not being updated, or "" if it is.
 func (c *Carrier) Stopped() string {
 	if strings.HasPrefix(c.Problem, warningsHeader) {
 		return ""
@@ -139,7 +141,7 @@ func (c *Carrier) Stopped() string {
 	return c.Problem
 }
 
-// Warnings returns what the copy has reported with PackWarnings.
+// Warnings returns the warnings that the replica has reported with PackWarnings.
 func (c *Carrier) Warnings() (out []CarrierWarning) {
 	if lines, ok := strings.CutPrefix(c.Problem, warningsHeader); ok {
 		for line := range strings.Lines(lines) {
@@ -158,11 +160,11 @@ type FileChange struct {
 	Content    Content
 	Size       int64
 	Changed    Stamp
-	If         Match  // the file's row before
+	If         Match  // condition on the file's existing row
 	Was        uint64 // see Version
 }
 
-// PublicationID is drawn by the publisher.
+// PublicationID is a random ID that the publisher generates.
 type PublicationID [16]byte
 
 // Staged is a part of a publication that has not taken effect.
@@ -179,7 +181,7 @@ type Staged struct {
 // Library returns a library by name, or nil.
 func (v View) Library(name string) *Library { return get[*Library](v.txn, tableLibraries, name) }
 
-// Libraries are all libraries, sorted by name.
+// Libraries returns all libraries, sorted by name.
 func (v View) Libraries() []*Library { return all[*Library](v.txn, tableLibraries) }
 
 // LibraryByID returns a library, or nil when it was removed.
@@ -203,22 +205,23 @@ func (v View) File(library uint64, path string) *File {
 	return f
 }
 
-// FileInAnyCase returns the row of a path however its letters are written, or nil.
+// FileInAnyCase is like File but ignores case.
 func (v View) FileInAnyCase(library uint64, path string) *File {
 	return get[*File](v.txn, tableFiles, fileKey(library, path))
 }
 
-// FilesBelow goes through the paths of a library that begin with prefix in any case, in the order of their folded
-// spelling, from the one behind after on.
+// FilesBelow iterates over a library's files whose paths start with prefix, ignoring case, in the order of their case-folded paths.
+// If after is not empty, iteration starts after that path.
 func (v View) FilesBelow(library uint64, prefix, after string) iter.Seq[*File] {
 	from := fileKey(library, prefix)
 	if after != "" {
-		from = append(fileKey(library, after), 0) // behind the key itself
+		from = append(fileKey(library, after), 0) // skip the key itself
 	}
 	return func(yield func(*File) bool) {
 		begin := fileKey(library, prefix)
 		for f := range v.filesFrom(indexID, from) {
-			below := f.Library == library && strings.HasPrefix(f.Path, prefix) || hasPrefix(fileKey(f.Library, f.Path), begin) // to fold takes long
+			// case folding is slow, so the exact prefix is tried first
+			below := f.Library == library && strings.HasPrefix(f.Path, prefix) || hasPrefix(fileKey(f.Library, f.Path), begin)
 			if !below || !yield(f) {
 				return
 			}
@@ -226,7 +229,7 @@ func (v View) FilesBelow(library uint64, prefix, after string) iter.Seq[*File] {
 	}
 }
 
-// FilesSince goes through those whose present version is newer than a revision, oldest first.
+// FilesSince iterates over the files whose current version is newer than revision, oldest first.
 func (v View) FilesSince(library, revision uint64) iter.Seq[*File] {
 	return func(yield func(*File) bool) {
 		for f := range v.filesFrom(indexChanged, append(bigEndian(library), bigEndian(revision+1)...)) {
@@ -255,19 +258,19 @@ func hasPrefix(key, begin []byte) bool {
 	return len(key) >= len(begin) && string(key[:len(begin)]) == string(begin)
 }
 
-// Carriers are the nodes that carry a library, sorted by ID.
-func (v View) Carriers(library uint64) []*Carrier { return carriersOf(v.txn, library) }
+// Carriers returns the replicas of a library, sorted by node ID.
+func (v View) Carriers(library uint64) []*Carrier { return replicasOf(v.txn, library) }
 
-// Carrier is what a node says of its copy of a library, or nil.
+// Carrier returns the status of a node's replica of a library, or nil.
 func (v View) Carrier(library uint64, node peer.ID) *Carrier {
-	return get[*Carrier](v.txn, tableCarriers, carrierKey(library, node))
+	return get[*Carrier](v.txn, tableCarriers, replicaKey(library, node))
 }
 
-func carriersOf(txn *memdb.Txn, library uint64) []*Carrier {
+func replicasOf(txn *memdb.Txn, library uint64) []*Carrier {
 	return collect(scan[*Carrier](txn, tableCarriers, indexID+"_prefix", bigEndian(library)))
 }
 
-// StagedChanges are the changes of a publication that has not taken effect, in order; none when it has, or was given up.
+// StagedChanges returns the changes of a staged publication in order, or nil if it was committed or abandoned.
 func (v View) StagedChanges(id PublicationID) []FileChange {
 	var out []FileChange
 	for _, s := range stagedOf(v.txn, id) {
@@ -276,7 +279,7 @@ func (v View) StagedChanges(id PublicationID) []FileChange {
 	return out
 }
 
-// StagedParts goes through all that is staged.
+// StagedParts iterates over the parts of all staged publications.
 func (v View) StagedParts() iter.Seq[*Staged] { return each[*Staged](v.txn, tableStaged) }
 
 func stagedOf(txn *memdb.Txn, id PublicationID) []*Staged {
@@ -287,11 +290,11 @@ func fileKey(library uint64, path string) []byte {
 	return append(bigEndian(library), FoldPath(path)...)
 }
 
-func carrierKey(library uint64, node peer.ID) []byte { return append(bigEndian(library), node...) }
+func replicaKey(library uint64, node peer.ID) []byte { return append(bigEndian(library), node...) }
 
 func stagedKey(id PublicationID, part int) []byte { return append(id[:], bigEndian(uint64(part))...) }
 
-// Present is the present version; false if there is no such file, or it was deleted.
+// Present returns the current version. It returns false if f is nil or the file was deleted.
 func (f *File) Present() (Version, bool) {
 	if f == nil {
 		return Version{}, false
@@ -300,18 +303,18 @@ func (f *File) Present() (Version, bool) {
 	return v, !v.Deleted
 }
 
-// Versions are the present version and the past ones that are kept, newest first.
+// Versions returns the current version and the retained past versions, newest first.
 func (f *File) Versions() []Version { return unpackVersions(f.Packed) }
 
-// pastDays is how many days before the newest past versions keep their last one.
+// Retention of past versions; see the function below.
 const (
 	newestPast = 2
 	pastDays   = 3
 )
 
-// kept are the versions that stay of a file's, newest first: the present one, the two before it, and the last of each
-// of the three days before these that have one.
-func kept(all []Version) []Version {
+// retainedVersions returns the versions to retain, newest first: the current one, the two before it, and the last version from each of up to
+// three earlier days.
+func retainedVersions(all []Version) []Version {
 	if len(all) <= 1+newestPast {
 		return all
 	}
@@ -326,8 +329,8 @@ func kept(all []Version) []Version {
 	return out
 }
 
-// sortChanges puts deletions first, so that a file can make room for a folder of its name, and for itself under another
-// spelling.
+// sortChanges puts deletions first, so that a file can be replaced by a folder with the same name, or by a file whose name differs
+// only in case.
 func sortChanges(changes []FileChange) {
 	slices.SortStableFunc(changes, func(a, b FileChange) int {
 		if a.Deleted != b.Deleted {
@@ -339,3 +342,330 @@ func sortChanges(changes []FileChange) {
 		return cmp.Compare(a.Path, b.Path)
 	})
 }
+
+// PutLibrary creates or updates a library.
+type PutLibrary struct {
+	Name   string
+	Mode   string // "": ModePublish
+	Copies int
+	Least  int
+	Quota  int64
+	Nodes  []string
+	Ignore []string
+	If     Match
+}
+
+func (*PutLibrary) kind() Kind { return KindPutLibrary }
+func (c *PutLibrary) auditSummary() (string, string) {
+	return c.Name, fmt.Sprintf("copies %d, at least %d", c.Copies, c.Least)
+}
+
+func (c *PutLibrary) check() *Error {
+	if err := checkName("library name", c.Name); err != nil {
+		return err
+	}
+	switch {
+	case c.Mode != "" && c.Mode != ModePublish && c.Mode != ModeFolder:
+		return refuse(CodeInvalid, "a library has no mode %q: use %s or %s", clip(c.Mode, 32), ModePublish, ModeFolder)
+	case c.Copies < 1 || c.Copies > MaxCopies:
+		return refuse(CodeInvalid, "a publication can wait for 1 to %d copies", MaxCopies)
+	case c.Least < 1 || c.Least > c.Copies:
+		return refuse(CodeInvalid, "at least 1 copy is needed, and no more than the %d that a publication waits for", c.Copies)
+	case c.Quota < 0:
+		return refuse(CodeInvalid, "a quota cannot be negative")
+	case len(c.Nodes) > maxPatterns || len(c.Ignore) > maxPatterns:
+		return refuse(CodeInvalid, "a library has at most %d tags of nodes and %d patterns", maxPatterns, maxPatterns)
+	}
+	for _, tag := range c.Nodes {
+		if !peer.ValidName(tag) {
+			return refuse(CodeInvalid, "%q cannot be a tag: use a-z, 0-9, '-' and '.'", clip(tag, 64))
+		}
+	}
+	for _, p := range c.Ignore {
+		if p == "" || len(p) > 2*MaxNameBytes || !utf8.ValidString(p) || strings.ContainsFunc(p, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+			return refuse(CodeInvalid, "%q is no pattern of paths: use 1 to %d printable bytes with * and ?", clip(p, 64), 2*MaxNameBytes)
+		}
+	}
+	return nil
+}
+
+func (c *PutLibrary) apply(t *tx) *Error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	old := get[*Library](t.txn, tableLibraries, c.Name)
+	row := Library{By: t.actor.String(), At: t.now}
+	if old != nil {
+		row = *old
+	} else if count(t.txn, tableLibraries) >= MaxLibraries {
+		return refuse(CodeLimit, "there are %d libraries, the limit", MaxLibraries)
+	}
+	if err := match(c.If, row.Meta, "library "+c.Name); err != nil {
+		return err
+	}
+	row.Meta, row.Name, row.Copies, row.Least, row.Quota = t.changed(row.Meta), c.Name, c.Copies, c.Least, c.Quota
+	row.Mode = cmp.Or(c.Mode, ModePublish)
+	row.Nodes, row.Ignore = sortedUnique(c.Nodes), sortedUnique(c.Ignore)
+	t.put(tableLibraries, &row)
+	return nil
+}
+
+// RemoveLibrary deletes a library. Its folders stay on disk but are no longer managed. SweepFiles later deletes its file rows.
+type RemoveLibrary struct {
+	Name string
+	If   Match
+}
+
+func (*RemoveLibrary) kind() Kind                       { return KindRemoveLibrary }
+func (c *RemoveLibrary) auditSummary() (string, string) { return c.Name, "" }
+
+func (c *RemoveLibrary) apply(t *tx) *Error {
+	old := get[*Library](t.txn, tableLibraries, c.Name)
+	if old == nil {
+		return noLibrary(c.Name)
+	}
+	if err := match(c.If, old.Meta, "library "+c.Name); err != nil {
+		return err
+	}
+	for _, row := range replicasOf(t.txn, old.ID()) {
+		t.del(tableCarriers, row)
+	}
+	t.del(tableLibraries, old)
+	return nil
+}
+
+func noLibrary(name string) *Error {
+	return refuse(CodeNotFound, "there is no library %q", clip(name, 64))
+}
+
+// ReportCarrier records the progress of a node's replica of a library. An empty Disk means that the node no longer has one.
+type ReportCarrier struct {
+	Node     peer.ID
+	Library  uint64
+	Disk     []byte
+	Folder   string
+	Complete uint64
+	Missing  int
+	Problem  string
+}
+
+func (*ReportCarrier) kind() Kind                       { return KindReportCarrier }
+func (c *ReportCarrier) auditSummary() (string, string) { return string(c.Node), c.Folder }
+
+// Sender implements NodeCommand.
+func (c *ReportCarrier) Sender() string { return string(c.Node) }
+
+func (c *ReportCarrier) apply(t *tx) *Error {
+	old := get[*Carrier](t.txn, tableCarriers, replicaKey(c.Library, c.Node))
+	if len(c.Disk) == 0 {
+		if old != nil {
+			t.del(tableCarriers, old)
+		}
+		return nil
+	}
+	switch {
+	case get[*Node](t.txn, tableNodes, string(c.Node)) == nil:
+		return refuse(CodeRemoved, "node %s is no member", clip(string(c.Node), 32))
+	case libraryByID(t.txn, c.Library) == nil:
+		return refuse(CodeNotFound, "the library was removed")
+	case len(c.Disk) != 16 || c.Folder == "" || len(c.Folder) > maxFolderBytes || !utf8.ValidString(c.Folder) || len(c.Problem) > maxProblemBytes || !utf8.ValidString(c.Problem) || c.Missing < 0:
+		return refuse(CodeInvalid, "the report of a library's folder is malformed")
+	}
+	for other := range each[*Carrier](t.txn, tableCarriers) {
+		if string(other.Disk) == string(c.Disk) && (other.Library != c.Library || other.Node != c.Node) {
+			return refuse(CodeExists, "the folder %s is that of node %s already: machines cannot share one, nor have a copy of one", c.Folder, t.nodeName(other.Node))
+		}
+	}
+	row := &Carrier{
+		Meta: t.fresh(), Library: c.Library, Node: c.Node, Disk: c.Disk, Number: t.rev, Folder: c.Folder,
+		Complete: c.Complete, Missing: c.Missing, Problem: c.Problem, At: t.now,
+	}
+	if old != nil {
+		row.Meta = t.changed(old.Meta)
+		if string(old.Disk) == string(c.Disk) {
+			row.Number = old.Number
+		}
+	}
+	t.put(tableCarriers, row)
+	return nil
+}
+
+func (t *tx) nodeName(id peer.ID) string {
+	if n := get[*Node](t.txn, tableNodes, string(id)); n != nil {
+		return n.Name
+	}
+	return string(id)
+}
+
+// CleanFiles deletes the versions of the given paths that were superseded before a given time, and the rows of deleted files that
+// have no versions left. The proposer selects the paths, so that the command does not have to scan all files.
+type CleanFiles struct {
+	Library string
+	Paths   []string
+	Before  Stamp
+}
+
+func (*CleanFiles) kind() Kind { return KindCleanFiles }
+func (c *CleanFiles) auditSummary() (string, string) {
+	return c.Library, fmt.Sprintf("versions of %d files from before %s", len(c.Paths), stampText(c.Before))
+}
+
+func (c *CleanFiles) apply(t *tx) *Error {
+	l := get[*Library](t.txn, tableLibraries, c.Library)
+	if l == nil {
+		return noLibrary(c.Library)
+	}
+	if len(c.Paths) > MaxPublished {
+		return refuse(CodeInvalid, "%d files at once: at most %d", len(c.Paths), MaxPublished)
+	}
+	next := *l
+	t.withoutChanges(func() {
+		for _, path := range c.Paths {
+			old := get[*File](t.txn, tableFiles, fileKey(l.ID(), path))
+			if old == nil {
+				continue
+			}
+			all := old.Versions()
+			stay := CleanVersions(all, c.Before)
+			switch {
+			case len(stay) == len(all):
+			case len(stay) == 0:
+				t.del(tableFiles, old)
+				next.Rows--
+				next.Cleaned = t.rev
+			default:
+				row := *old
+				row.Packed = packVersions(stay)
+				t.put(tableFiles, &row)
+			}
+		}
+	})
+	t.put(tableLibraries, &next)
+	return nil
+}
+
+// CleanVersions returns a file's versions without those that were superseded before the given time. It returns nil if the file was
+// deleted before that time.
+func CleanVersions(all []Version, before Stamp) []Version {
+	for i := 1; i < len(all); i++ {
+		if all[i-1].At < before { // all[i-1] superseded all[i]
+			all = all[:i]
+			break
+		}
+	}
+	if len(all) == 1 && all[0].Deleted && all[0].At < before {
+		return nil
+	}
+	return all
+}
+
+// SweepFiles deletes staged changes that their publisher has not renewed within StagedFor, and up to sweepSize file rows of removed
+// libraries.
+type SweepFiles struct{}
+
+const sweepSize = 2_000
+
+func (*SweepFiles) kind() Kind                       { return KindSweepFiles }
+func (c *SweepFiles) auditSummary() (string, string) { return "", "" }
+
+func (c *SweepFiles) apply(t *tx) *Error {
+	parts, files := expiredParts(t.txn, t.now), first(sweepSize, orphans(t.txn))
+	if len(parts)+len(files) == 0 {
+		return refuse(CodeState, "there is nothing that nobody needs")
+	}
+	for _, s := range parts {
+		t.del(tableStaged, s)
+	}
+	for _, f := range files {
+		t.del(tableFiles, f)
+	}
+	return nil
+}
+
+// NeedsSweep reports whether SweepFiles has something to do.
+func (v View) NeedsSweep(now Stamp) bool {
+	return len(expiredParts(v.txn, now)) > 0 || len(first(1, orphans(v.txn))) > 0
+}
+
+func expiredParts(txn *memdb.Txn, now Stamp) []*Staged {
+	return slices.DeleteFunc(all[*Staged](txn, tableStaged), func(s *Staged) bool { return now < s.Until })
+}
+
+// orphans iterates over the files of removed libraries.
+func orphans(txn *memdb.Txn) func(yield func(*File) bool) {
+	return func(yield func(*File) bool) {
+		known := map[uint64]bool{}
+		for l := range each[*Library](txn, tableLibraries) {
+			known[l.ID()] = true
+		}
+		for _, id := range librariesWithFiles(txn) {
+			if known[id] {
+				continue
+			}
+			for f := range scan[*File](txn, tableFiles, indexID+"_prefix", bigEndian(id)) {
+				if !yield(f) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// librariesWithFiles returns the distinct library IDs in the files table. It reads only one row per library.
+func librariesWithFiles(txn *memdb.Txn) (ids []uint64) {
+	for from := uint64(0); ; {
+		it, err := txn.LowerBound(tableFiles, indexID, bigEndian(from))
+		if err != nil {
+			panic(err)
+		}
+		f, ok := it.Next().(*File)
+		if !ok {
+			return ids
+		}
+		ids = append(ids, f.Library)
+		from = f.Library + 1
+	}
+}
+
+// dropReplicas deletes the rows of a node's library replicas.
+func (t *tx) dropReplicas(node peer.ID) {
+	for _, row := range all[*Carrier](t.txn, tableCarriers) {
+		if row.Node == node {
+			t.del(tableCarriers, row)
+		}
+	}
+}
+
+// noteRestore records in each library that the state was restored to revision until, so its folders may hold newer versions than
+// the state does.
+func (t *tx) noteRestore(until uint64) {
+	for _, l := range all[*Library](t.txn, tableLibraries) {
+		row := *l
+		row.Restored, row.Until = t.rev, until
+		t.put(tableLibraries, &row)
+	}
+	for _, s := range all[*Staged](t.txn, tableStaged) {
+		t.del(tableStaged, s)
+	}
+}
+
+func (l *Library) auditFields() []auditField {
+	return []auditField{
+		{"mode", l.Mode}, {"copies", fmt.Sprint(l.Copies)}, {"least", fmt.Sprint(l.Least)}, {"quota", fmt.Sprint(l.Quota)},
+		{"nodes", strings.Join(l.Nodes, ",")}, {"ignore", strings.Join(l.Ignore, ",")},
+	}
+}
+
+// auditFields uses the path as the field name, because one command changes many files.
+func (f *File) auditFields() []auditField {
+	v, ok := f.Present()
+	if !ok {
+		return []auditField{{f.Path, ""}}
+	}
+	return []auditField{{f.Path, fmt.Sprintf("%d bytes, %x", v.Size, v.Content[:8])}}
+}
+
+var (
+	_ auditedRow = (*Library)(nil)
+	_ auditedRow = (*File)(nil)
+)

@@ -9,11 +9,12 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/ushercluster/usher/agent/base/testtier"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 func TestVersionsArePacked(t *testing.T) {
@@ -37,7 +38,7 @@ func TestKeptVersions(t *testing.T) {
 	}
 	all := []Version{at(9, 5), at(9, 4), at(9, 3), at(9, 2), at(8, 9), at(8, 8), at(6, 1), at(5, 3), at(5, 2), at(4, 1)}
 	want := []Version{at(9, 5), at(9, 4), at(9, 3), at(8, 9), at(6, 1), at(5, 3)}
-	if diff := cmp.Diff(want, kept(all)); diff != "" {
+	if diff := cmp.Diff(want, retainedVersions(all)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -53,7 +54,7 @@ func TestFoldPath(t *testing.T) {
 	if FoldPath("a") == FoldPath("ä") {
 		t.Error("a is ä")
 	}
-	for r := rune(0); r < 0x600; r++ { // where Unicode adds nothing any more
+	for r := rune(0); r < 0x600; r++ { // a range that new Unicode versions no longer change
 		least := r
 		for o := unicode.SimpleFold(r); o != r; o = unicode.SimpleFold(o) {
 			least = min(least, o)
@@ -119,7 +120,7 @@ func TestPublications(t *testing.T) {
 	}
 }
 
-// fitsAnyDisk reports whether paths can be files on a system that does not tell case apart.
+// fitsAnyDisk reports whether the paths can coexist on a case-insensitive file system.
 func fitsAnyDisk(files map[string]int64) bool {
 	spelled, isFile := map[string]string{}, map[string]bool{}
 	for path := range files {
@@ -192,4 +193,20 @@ func heapInUse() int64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
+}
+
+// FuzzCarrierWarnings checks that any text fits into a report and cannot forge or hide a warning.
+func FuzzCarrierWarnings(f *testing.F) {
+	for _, text := range []string{"", "two words", "a\nforged line", "M\xe4rz", strings.Repeat("ä", 600), warningsHeader + " \n"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		(&Carrier{Problem: text}).Warnings()
+		c := &Carrier{Problem: PackWarnings([]CarrierWarning{{"first", text}, {"second", text}, {"third", "short"}})}
+		got := c.Warnings()
+		if len(c.Problem) > maxProblemBytes || !utf8.ValidString(c.Problem) || c.Stopped() != "" ||
+			len(got) != 3 || got[0].Code != "first" || got[2] != (CarrierWarning{"third", "short"}) {
+			t.Errorf("%q is read as %q", c.Problem, got)
+		}
+	})
 }

@@ -1,31 +1,33 @@
 package fsm
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-memdb"
 )
 
-// SeatKind is a kind of seats, or something else that a license counts.
+// SeatKind is a kind of seat, or another quantity that a license limits.
 type SeatKind string
 
-// Kinds of seats, in the order in which a session takes them, and what else is counted.
+// The kinds of seats, in the order in which a session tries them, followed by the other licensed quantities.
 const (
 	SeatNamed    SeatKind = "named"    // bound to a user
 	SeatDocument SeatKind = "document" // bound to a user and a document
 	SeatSession  SeatKind = "session"  // held by a session
-	SeatUsage    SeatKind = "usage"    // a pass: one session for an hour
+	SeatUsage    SeatKind = "usage"    // a usage pass, which covers one session for an hour
 
 	CountNodes  SeatKind = "nodes"
 	CountTokens SeatKind = "token" // each is worth a named seat or ten passes, as in Qlik Sense
 )
 
-// SeatKinds are the kinds of seats, in the order in which a session takes them.
+// SeatKinds returns the kinds of seats in the order in which a session tries them.
 func SeatKinds() []SeatKind { return []SeatKind{SeatNamed, SeatDocument, SeatSession, SeatUsage} }
 
-// Counted is a number of what a license counts, in words.
+// Counted formats a quantity, such as "2 named seats".
 func (k SeatKind) Counted(n int) string {
 	one, many := string(k)+" seat", string(k)+" seats"
 	switch k {
@@ -42,36 +44,36 @@ func (k SeatKind) Counted(n int) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-// License is one that was applied. The one with the highest number counts; one without text
-// says that the one before was taken back.
+// License is a license that was applied. The row with the highest Number is in effect. A row without Text records that the previous
+// license was removed.
 type License struct {
 	Meta
 	Number uint64
 	Text   string // the file, as it was read
-	Serial string // as the operator gave it; nobody checked it
-	Signer string // public key that signed the file; "" for a plain one
+	Serial string // as entered by the operator; not verified
+	Signer string // public key that signed the file; empty if unsigned
 	Terms  []Term
-	Until  Stamp // the license as a whole ends; 0: never
+	Until  Stamp // when the whole license expires; 0 for never
 	By     string
 	At     Stamp
 }
 
-// Term is a number that a license grants.
+// Term is a quantity that a license grants for a period.
 type Term struct {
 	Kind  SeatKind
 	Count int
-	From  Stamp // 0: since ever
-	Until Stamp // exclusive; 0: for ever
+	From  Stamp // 0 for no start date
+	Until Stamp // exclusive; 0 for no end
 }
 
 // Owned is what a license grants at one moment.
 type Owned struct {
-	// Seats says that the license counts seats; one that counts none limits none.
+	// Seats reports whether the license has any terms for seats. If it has none, seats are unlimited.
 	Seats                                   bool
 	Named, Document, Session, Usage, Tokens int
 }
 
-// Owned is what the license grants at a moment.
+// Owned returns what the license grants at the given time.
 func (l *License) Owned(at Stamp) Owned {
 	var o Owned
 	for _, t := range l.Terms {
@@ -98,7 +100,7 @@ func (l *License) Owned(at Stamp) Owned {
 	return o
 }
 
-// Of is the number of seats of a kind, without what tokens buy.
+// Of returns the number of seats of a kind, excluding those that license tokens can buy.
 func (o Owned) Of(k SeatKind) int {
 	switch k {
 	case SeatNamed:
@@ -118,7 +120,7 @@ func (o Owned) Of(k SeatKind) int {
 // passesPerToken is how many usage passes a token is worth.
 const passesPerToken = 10
 
-// room is how many more seats of a kind may be taken where c are.
+// room implements Room without copying c.
 func (o Owned) room(k SeatKind, c *SeatCount) int {
 	switch k {
 	case SeatNamed:
@@ -135,32 +137,32 @@ func (o Owned) room(k SeatKind, c *SeatCount) int {
 	return 0
 }
 
-// Room is how many more seats of a kind may be taken where c are; negative when the license has fewer.
+// Room returns how many more seats of a kind can be taken, given the usage in c. It is negative if usage exceeds the license.
 func (o Owned) Room(k SeatKind, c SeatCount) int { return o.room(k, &c) }
 
-// TokensTaken are those that pay for seats beyond the owned ones.
+// TokensTaken returns the number of license tokens spent on seats beyond the owned ones.
 func (o Owned) TokensTaken(c SeatCount) int {
 	return tokensFor(c.Named, o.Named, 1) + tokensFor(c.Usage+c.LeasedUsage, o.Usage, passesPerToken)
 }
 
-// tokensFor is how many tokens pay for the seats that are taken beyond those owned.
+// tokensFor returns the number of tokens needed for the seats taken beyond the owned ones. each is the number of seats per token.
 func tokensFor(taken, owned, each int) int { return (max(taken-owned, 0) + each - 1) / each }
 
-// Valid reports whether the term holds at a moment, whatever the license as a whole does.
+// Valid reports whether the term applies at the given time, ignoring the expiry of the license as a whole.
 func (t *Term) Valid(at Stamp) bool { return at >= t.From && (t.Until == 0 || at < t.Until) }
 
 // Valid reports whether the license as a whole has not ended.
 func (l *License) Valid(at Stamp) bool { return l.Until == 0 || at < l.Until }
 
-// Nodes is how many nodes with engines may be active: one, where the license does not say or says none. One
-// that has ended or has not begun moves no node: its limit is what it was last, or will be first.
+// Nodes returns how many nodes with engines may be active. The minimum and the default is one. If no term is valid at the given
+// time, the term nearest in time applies, so that an expired or future license does not deactivate nodes.
 func (l *License) Nodes(at Stamp) int {
 	limit, best := 1, Stamp(-1)
 	for _, t := range l.Terms {
 		if t.Kind != CountNodes {
 			continue
 		}
-		var off Stamp // how far from being valid
+		var off Stamp // distance in time from the term's period
 		switch {
 		case at < t.From:
 			off = t.From - at
@@ -174,7 +176,7 @@ func (l *License) Nodes(at Stamp) int {
 	return limit
 }
 
-// Ends is when something that the license grants now ends next, and not as much of it follows; 0: never.
+// Ends returns when the next currently valid part of the license expires without an equal or larger successor, or 0 for never.
 func (l *License) Ends(at Stamp) Stamp {
 	if !l.Valid(at) {
 		return 0
@@ -188,19 +190,19 @@ func (l *License) Ends(at Stamp) Stamp {
 	return next
 }
 
-// EndOf is when a term ends and no other one goes on that grants at least as many; 0: never.
+// EndOf returns when a term expires, extended by any following terms that grant at least as much. It returns 0 for never.
 func (l *License) EndOf(t Term) Stamp {
 	for t.Until != 0 {
 		i := slices.IndexFunc(l.Terms, func(n Term) bool { return n.Kind == t.Kind && n.Count >= t.Count && n.Valid(t.Until) })
 		if i < 0 {
 			break
 		}
-		t.Until = l.Terms[i].Until // it is later: that term holds when this one has ended
+		t.Until = l.Terms[i].Until // always later, because that term is still valid when t expires
 	}
 	return t.Until
 }
 
-// Begins is when the license begins to grant anything; 0 when it does, did, or never will.
+// Begins returns when the license's first term starts. It returns 0 if a term has already started or there are no terms.
 func (l *License) Begins(at Stamp) Stamp {
 	var first Stamp
 	for _, t := range l.Terms {
@@ -214,22 +216,22 @@ func (l *License) Begins(at Stamp) Stamp {
 	return first
 }
 
-// Standing is what a license is worth at a moment.
+// Standing is the validity status of a license.
 type Standing string
 
-// Standings.
+// The values of Standing.
 const (
 	LicenseNone    Standing = "none"
 	LicenseValid   Standing = "valid"
-	LicenseEnding  Standing = "ending" // something in it ends within LicenseWarning
+	LicenseEnding  Standing = "ending" // part of the license expires within LicenseWarning
 	LicenseExpired Standing = "expired"
 	LicenseEarly   Standing = "not_yet_valid"
 )
 
-// LicenseWarning is how long before something ends operators are told.
+// LicenseWarning is how far in advance operators are warned of an expiry.
 const LicenseWarning = 30 * 24 * time.Hour
 
-// Standing is what the license is worth; of none, which is nil, LicenseNone.
+// Standing returns the license's status at the given time. It returns LicenseNone if l is nil.
 func (l *License) Standing(at Stamp) Standing {
 	switch {
 	case l == nil:
@@ -254,7 +256,7 @@ func anyValid(terms []Term, at Stamp) bool {
 	return false
 }
 
-// licenseOf is the license that counts, nil when there is none.
+// licenseOf returns the current license, or nil.
 func licenseOf(txn *memdb.Txn) *License {
 	raw, err := txn.Last(tableLicense, indexID)
 	if err != nil {
@@ -266,9 +268,233 @@ func licenseOf(txn *memdb.Txn) *License {
 	return nil
 }
 
-// License is the license that counts, nil when there is none.
+// License returns the current license, or nil.
 func (v View) License() *License { return licenseOf(v.txn) }
 
-// Licenses are those that were applied, the oldest first; one without text says that there was none
-// from then on.
+// Licenses returns the license history, oldest first. A row without Text records a removal.
 func (v View) Licenses() []*License { return all[*License](v.txn, tableLicense) }
+
+// LicenseSecret is the name of the secret that holds the confidential values supplied with the license.
+const LicenseSecret = "license"
+
+// MaxLicenseTerms is the maximum number of terms in a license.
+const MaxLicenseTerms = 64
+
+// ApplyLicense replaces the license, or removes it if Text is empty. The proposer parses the file and puts the result in the
+// command, because different versions of usher might parse it differently.
+type ApplyLicense struct {
+	Text   string
+	Serial string
+	Signer string
+	Terms  []Term
+	Until  Stamp
+	KeyID  uint64 // the data key that encrypts Sealed
+	Sealed []byte // see LicenseSecret; empty if Text is empty
+	If     Match  // condition on the previous license row
+}
+
+func (*ApplyLicense) kind() Kind { return KindApplyLicense }
+func (c *ApplyLicense) auditSummary() (string, string) {
+	if c.Text == "" {
+		return "license", "none"
+	}
+	terms := make([]string, len(c.Terms))
+	for i, t := range c.Terms {
+		terms[i] = fmt.Sprintf("%s %d", t.Kind, t.Count)
+	}
+	return "license", clip(strings.Join(terms, ", "), 256)
+}
+
+func (c *ApplyLicense) apply(t *tx) *Error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	all := all[*License](t.txn, tableLicense)
+	row := &License{Meta: t.fresh(), Number: 1, Text: c.Text, Serial: c.Serial, Signer: c.Signer, Terms: c.Terms, Until: c.Until, By: t.actor.String(), At: t.now}
+	var last Meta
+	if n := len(all); n > 0 {
+		row.Number, last = all[n-1].Number+1, all[n-1].Meta
+	}
+	if err := match(c.If, last, "the license"); err != nil {
+		return err
+	}
+	old := licenseOf(t.txn)
+	if c.Text == "" {
+		if old == nil {
+			return refuse(CodeNotFound, "there is no license")
+		}
+		t.dropSecret(LicenseSecret)
+	} else {
+		if get[*DataKey](t.txn, tableDataKeys, c.KeyID) == nil {
+			return refuse(CodeConflict, "data key %d was replaced meanwhile: try again", c.KeyID)
+		}
+		t.putSecret(LicenseSecret, c.KeyID, c.Sealed)
+	}
+	t.withoutChanges(func() {
+		if len(all) >= maxLicenses {
+			t.del(tableLicense, all[0])
+		}
+		t.put(tableLicense, row)
+	})
+	t.recordLicense(old, row)
+	for _, twin := range collect(each[*LicenseTwin](t.txn, tableTwins)) {
+		t.del(tableTwins, twin)
+	}
+	return nil
+}
+
+// recordLicense adds the difference from the former license, nil for none, to the audit. recordChange cannot do it,
+// because each license has a row of its own.
+func (t *tx) recordLicense(old, row *License) {
+	switch {
+	case !t.recordsChanges:
+	case old == nil:
+		t.addChanges(nil, row)
+	default:
+		t.addChanges(old, row)
+	}
+}
+
+func (c *ApplyLicense) check() *Error {
+	if c.Text == "" {
+		if len(c.Terms)+len(c.Sealed) > 0 {
+			return refuse(CodeInvalid, "no license has no terms")
+		}
+		return nil
+	}
+	if len(c.Serial) > MaxNameBytes || len(c.Signer) > MaxNameBytes || len(c.Terms) > MaxLicenseTerms || len(c.Sealed) == 0 || len(c.Sealed) > MaxSecretBytes {
+		return refuse(CodeInvalid, "the license has too many terms, or its serial is longer than %d bytes", MaxNameBytes)
+	}
+	for _, term := range c.Terms {
+		switch term.Kind {
+		case SeatNamed, SeatDocument, SeatSession, SeatUsage, CountNodes, CountTokens:
+		default:
+			return refuse(CodeInvalid, "a license does not count %q", clip(string(term.Kind), 32))
+		}
+		if term.Count < 0 || term.Count > maxCount || term.Until != 0 && term.Until <= term.From {
+			return refuse(CodeInvalid, "%s %d from %d to %d makes no sense", term.Kind, term.Count, term.From, term.Until)
+		}
+	}
+	return nil
+}
+
+// maxCount is the maximum Count of a term.
+const maxCount = 10_000_000
+
+func (t *tx) dropSecret(name string) {
+	if s := get[*Secret](t.txn, tableSecrets, name); s != nil {
+		t.del(tableSecrets, s)
+	}
+}
+
+// LicenseTwin is another cluster that has proved that it holds the same license.
+type LicenseTwin struct {
+	Meta
+	Cluster string // UUID
+	Name    string
+	Born    Stamp
+	First   Stamp // time of the first proof
+	Last    Stamp // time of the latest proof
+	// Authority is the SHA-256 of the other cluster's CA certificate. It authenticates that cluster when it reports that it no
+	// longer has the license.
+	Authority []byte
+}
+
+// Before reports whether the other cluster is the older one, so that ours yields to it.
+func (w *LicenseTwin) Before(own *Cluster) bool {
+	return w.Born < own.Born || w.Born == own.Born && w.Cluster < own.UUID
+}
+
+const (
+	maxTwins = 100
+	// twinMemory is how long a proof stays valid unless it is repeated.
+	twinMemory = 24 * time.Hour
+	// TwinGrace is how long two clusters may share a license before license.duplicate is enforced.
+	TwinGrace = 10 * time.Minute
+)
+
+// ReportTwin records that another cluster has proved that it holds our license or, if Gone is set, that it no longer does.
+type ReportTwin struct {
+	Node      string
+	License   uint64 // License.Number of our license that the report refers to
+	Cluster   string
+	Name      string
+	Born      Stamp
+	Gone      bool
+	Authority []byte // see LicenseTwin
+}
+
+func (*ReportTwin) kind() Kind { return KindReportTwin }
+func (c *ReportTwin) auditSummary() (string, string) {
+	return clip(c.Name, MaxNameBytes), clip(c.Cluster, MaxNameBytes)
+}
+
+// Sender implements NodeCommand.
+func (c *ReportTwin) Sender() string { return c.Node }
+
+func (c *ReportTwin) apply(t *tx) *Error {
+	l := licenseOf(t.txn)
+	if l == nil || l.Number != c.License {
+		return refuse(CodeConflict, "license %d is not in force any more", c.License)
+	}
+	if c.Cluster == "" || len(c.Cluster) > MaxNameBytes || len(c.Name) > MaxNameBytes || len(c.Authority) > sha256.Size || c.Cluster == t.cluster().UUID {
+		return refuse(CodeInvalid, "%q is no other cluster", clip(c.Cluster, 64))
+	}
+	old := get[*LicenseTwin](t.txn, tableTwins, c.Cluster)
+	if c.Gone {
+		if old != nil {
+			t.del(tableTwins, old)
+		}
+		return nil
+	}
+	for _, twin := range collect(each[*LicenseTwin](t.txn, tableTwins)) {
+		if twin != old && t.now >= twin.Last.Add(twinMemory) {
+			t.del(tableTwins, twin)
+		}
+	}
+	row := &LicenseTwin{Cluster: c.Cluster, Name: c.Name, Born: c.Born, First: t.now, Last: t.now, Authority: c.Authority}
+	if old != nil {
+		row.Meta = old.Meta
+		if t.now < old.Last.Add(twinMemory) {
+			row.First = old.First
+		}
+	} else if count(t.txn, tableTwins) >= maxTwins {
+		return refuse(CodeLimit, "%d other clusters have this license: the list is full", maxTwins)
+	}
+	row.Meta = t.changed(row.Meta)
+	t.put(tableTwins, row)
+	return nil
+}
+
+// Twins returns the other clusters that have recently proved that they hold the same license.
+func (v View) Twins(now Stamp) []*LicenseTwin {
+	var out []*LicenseTwin
+	for twin := range each[*LicenseTwin](v.txn, tableTwins) {
+		if max(now, v.now) < twin.Last.Add(twinMemory) {
+			out = append(out, twin)
+		}
+	}
+	return out
+}
+
+// YieldsFrom returns when this cluster stops opening sessions because twin has the same license: TwinGrace after the first proof.
+// It returns 0 (never) unless license.duplicate is "enforce" and the other cluster is older.
+func (v View) YieldsFrom(twin *LicenseTwin) Stamp { return yieldsFrom(v.txn, twin) }
+
+func yieldsFrom(txn *memdb.Txn, twin *LicenseTwin) Stamp {
+	own := get[*Cluster](txn, tableCluster, tableCluster)
+	if own == nil || !twin.Before(own) || LicenseDuplicate.In(viewOf(txn)) != "enforce" {
+		return 0
+	}
+	return twin.First.Add(TwinGrace)
+}
+
+// yields returns the cluster whose use of our license currently blocks new sessions here, or nil.
+func (s *seatAllocator) yields() *LicenseTwin {
+	for twin := range each[*LicenseTwin](s.txn, tableTwins) {
+		if from := yieldsFrom(s.txn, twin); from != 0 && s.now >= from && s.now < twin.Last.Add(twinMemory) {
+			return twin
+		}
+	}
+	return nil
+}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -28,15 +29,15 @@ func TestSeatsAgreeWithTheOracle(t *testing.T) {
 	if testtier.Race {
 		n = (n + 9) / 10
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // all is garbage soon: half of the time would go into finding that out
+	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // all allocations are short-lived, and collection would otherwise take half the time
 	from, seen := newReplica(t).init(), map[string]int{}
 	for seed := *fromSeed; seed < *fromSeed+uint64(n); seed++ {
-		h := drawn(seed)
+		h := randomHistory(seed)
 		if difference(from, h, seen) == "" {
 			continue
 		}
-		h = smallest(from, h)
-		t.Fatalf("seed %d: %s\nall that it takes:\n%s", seed, difference(from, h, nil), told(h))
+		h = shrink(from, h)
+		t.Fatalf("seed %d: %s\nall that it takes:\n%s", seed, difference(from, h, nil), formatHistory(h))
 	}
 	for _, what := range []string{
 		"take named", "take document", "take session", "take usage", "take needs none", "take refused", "renew usage", "renew refused",
@@ -48,8 +49,7 @@ func TestSeatsAgreeWithTheOracle(t *testing.T) {
 	}
 }
 
-// difference plays a history and says what differs first; "" when nothing does. It counts in seen
-// what happened.
+// difference replays a history and describes the first difference from the oracle, or returns "". It counts the outcomes in seen.
 func difference(from *replica, h seatoracle.History, seen map[string]int) string {
 	on := from.stage()
 	past := make(seatoracle.History, 0, len(h))
@@ -81,9 +81,8 @@ func difference(from *replica, h seatoracle.History, seen map[string]int) string
 	return ""
 }
 
-// stage is where a history is played: a copy of a replica's state that nobody else sees. All of it
-// is one transaction, as the commands of one entry are; to encode, commit and publish each of them
-// would take twice as long, and is tried elsewhere.
+// stage is a private copy of a replica's state on which a history is replayed. It uses a single transaction, like the commands of
+// one entry. Encoding, committing and publishing each command would take twice as long, and other tests cover that.
 type stage struct {
 	f     *FSM
 	txn   *memdb.Txn
@@ -99,8 +98,8 @@ func (r *replica) stage() *stage {
 
 func (s *stage) view() View { return View{txn: s.txn, rev: s.f.rev, now: s.f.now} }
 
-// asks applies a command of an agent, which leaves no trace in the audit.
-func (s *stage) asks(c Command) Result {
+// applyAsAgent applies a command as an agent, so that it is not audited.
+func (s *stage) applyAsAgent(c Command) Result {
 	it := Item{Known: s.f.rev, Actor: Actor{Kind: ActorNode, ID: string(nodeID(1))}}
 	s.next++
 	binary.BigEndian.PutUint64(it.ID[:], s.next)
@@ -108,7 +107,7 @@ func (s *stage) asks(c Command) Result {
 	return res
 }
 
-// answer carries out an event and says what became of it in the oracle's words.
+// answer applies an event and returns its result in the oracle's terms.
 func (s *stage) answer(e seatoracle.Event) string {
 	var c Command
 	session := sessionID(e.Session)
@@ -130,7 +129,7 @@ func (s *stage) answer(e seatoracle.Event) string {
 	case seatoracle.Setting:
 		return s.set(e)
 	}
-	if res := s.asks(c); res.Code != "" {
+	if res := s.applyAsAgent(c); res.Code != "" {
 		return seatoracle.Refused
 	}
 	if e.Do != seatoracle.Take {
@@ -148,7 +147,7 @@ func (s *stage) set(e seatoracle.Event) string {
 		{Key: "license.one_machine", Value: fmt.Sprint(e.OneMachine)},
 		{Key: "license.required", Value: fmt.Sprint(e.Required)},
 	} {
-		if res := s.asks(c); res.Code != "" {
+		if res := s.applyAsAgent(c); res.Code != "" {
 			return res.Message
 		}
 	}
@@ -169,12 +168,12 @@ func (s *stage) applied(e seatoracle.Event) string {
 	for _, term := range e.Terms {
 		c.Terms = append(c.Terms, Term{Kind: SeatKind(term.Kind), Count: term.Count, From: stamp(term.From), Until: stamp(term.Until)})
 	}
-	s.asks(c) // to take back a license that is not there is refused, and changes nothing
+	s.applyAsAgent(c) // removing a nonexistent license is rejected, which is harmless
 	return seatoracle.Done
 }
 
-// smallest leaves out steps for as long as something differs.
-func smallest(from *replica, h seatoracle.History) seatoracle.History {
+// shrink shrinks a failing history by removing steps for as long as it still fails.
+func shrink(from *replica, h seatoracle.History) seatoracle.History {
 	for again := true; again; {
 		again = false
 		for i := len(h) - 1; i >= 0; i-- {
@@ -186,7 +185,7 @@ func smallest(from *replica, h seatoracle.History) seatoracle.History {
 	return h
 }
 
-func told(h seatoracle.History) string {
+func formatHistory(h seatoracle.History) string {
 	var b strings.Builder
 	for i, e := range h {
 		fmt.Fprintf(&b, "%3d  %s\n", i+1, line(e))
@@ -206,4 +205,97 @@ func line(e seatoracle.Event) string {
 		return fmt.Sprintf("%v %s session=%d", e.At, e.Do, e.Session)
 	}
 	return fmt.Sprintf("%v %s %s user=%q document=%q", e.At, e.Do, e.Kind, e.User, e.Document)
+}
+
+// randomHistory generates the random history for a seed.
+func randomHistory(seed uint64) seatoracle.History {
+	d := generator{Rand: rand.New(rand.NewPCG(seed, 0)), past: make(seatoracle.History, 0, 60)}
+	d.add(d.license())
+	for range 19 + d.IntN(41) {
+		d.add(d.event())
+	}
+	return d.past
+}
+
+type generator struct {
+	*rand.Rand
+	past seatoracle.History
+	now  time.Duration
+}
+
+func (d *generator) add(e seatoracle.Event) { d.past = append(d.past, e) }
+
+func pick[T any](d *generator, of ...T) T { return of[d.IntN(len(of))] }
+
+// edge returns a time near a boundary of the seat rules, measured from an earlier event.
+func (d *generator) edge() time.Duration {
+	const day = 24 * time.Hour
+	var from time.Duration
+	if n := len(d.past); n > 0 {
+		from = d.past[n-1-d.IntN(min(n, 4))].At
+	}
+	rule := pick(d, 15*time.Minute, 15*time.Minute, 59*time.Minute, time.Hour, time.Hour, day, day, 7*day, 28*day)
+	return from + rule + pick(d, -time.Second, -1, 0, 0, 1, time.Second)
+}
+
+// step returns the time of the next event: either soon, or near a boundary.
+func (d *generator) step() time.Duration {
+	switch d.IntN(8) {
+	case 0, 1, 2:
+	case 3, 4:
+		d.now += time.Duration(d.IntN(int(10 * time.Minute)))
+	default:
+		d.now = max(d.now, d.edge())
+	}
+	if d.IntN(50) == 0 { // a new leader whose clock is behind
+		return max(d.now-time.Hour, 0)
+	}
+	return d.now
+}
+
+func (d *generator) license() seatoracle.Event {
+	e := seatoracle.Event{At: d.step(), Do: seatoracle.License}
+	if d.IntN(12) == 0 {
+		e.None = true
+		return e
+	}
+	for range 1 + d.IntN(4) {
+		term := seatoracle.Term{Count: d.IntN(4), Kind: pick(d, seatoracle.Named, seatoracle.Document, seatoracle.Session, seatoracle.Usage, seatoracle.Token, seatoracle.Nodes)}
+		if d.IntN(6) == 0 {
+			term.From = d.edge()
+		}
+		if d.IntN(6) == 0 {
+			term.Until = max(term.From, d.edge()) + 1
+		}
+		e.Terms = append(e.Terms, term)
+	}
+	if d.IntN(12) == 0 {
+		e.Until = d.edge()
+	}
+	return e
+}
+
+func (d *generator) event() seatoracle.Event {
+	e := seatoracle.Event{At: d.step(), Session: 1 + d.IntN(8), User: pick(d, "ann", "ben", "cat")}
+	switch n := d.IntN(100); {
+	case n < 45:
+		e.Do, e.Machine = seatoracle.Take, pick(d, "here", "here", "there")
+		e.User, e.Document = pick(d, e.User, e.User, ""), pick(d, "", "sales", "stock")
+	case n < 55:
+		e.Do = seatoracle.Renew
+	case n < 75:
+		e.Do = pick(d, seatoracle.Leave, seatoracle.Leave, seatoracle.Leave, seatoracle.Unused)
+	case n < 90:
+		e.Do, e.Kind = pick(d, seatoracle.Assign, seatoracle.Release, seatoracle.Release), pick(d, seatoracle.Named, seatoracle.Document)
+		if e.Kind == seatoracle.Document {
+			e.Document = pick(d, "sales", "stock")
+		}
+	case n < 92:
+		e.Do, e.Document = seatoracle.Delete, pick(d, "sales", "stock")
+	case n < 96:
+		return d.license()
+	default:
+		return seatoracle.Event{At: e.At, Do: seatoracle.Setting, Bind: pick(d, "both", "document", "named", "none"), OneMachine: d.IntN(2) == 0, Required: d.IntN(2) == 0}
+	}
+	return e
 }

@@ -37,7 +37,7 @@ func TestSurvive(t *testing.T) {
 	if d := cmp.Diff([]Wrap{{Node: nodeID(2), Sealed: []byte("w")}}, v.DataKeys()[0].Wraps); d != "" {
 		t.Error(d)
 	}
-	if v.Text("door.show_node") != "true" {
+	if !DoorShowNode.In(v) {
 		t.Error("a setting is lost")
 	}
 	var last *Audit
@@ -47,7 +47,7 @@ func TestSurvive(t *testing.T) {
 	if last == nil || last.Action != "cluster.recover" || last.Actor != "local:root" {
 		t.Errorf("audit: %+v", last)
 	}
-	// What was on its way to the cluster that was must not be carried out now.
+	// A command that was in flight before the recovery must not be applied now.
 	if res := r.apply(old)[0]; res.Code != CodeExpired {
 		t.Errorf("a command from before: %+v", res)
 	}
@@ -69,8 +69,8 @@ func TestRefound(t *testing.T) {
 	r.must(&SealSetting{Key: "user.jwt_secret", KeyID: 1, Sealed: []byte("s")})
 	r.must(&ReplaceCA{})
 	r.license(Term{Kind: SeatNamed, Count: 1}, Term{Kind: SeatSession, Count: 2})
-	r.sits(SeatNamed, 1, "ann", "")
-	r.sits(SeatSession, 2, "", "")
+	r.wantSeat(SeatNamed, 1, "ann", "")
+	r.wantSeat(SeatSession, 2, "", "")
 	r.must(&LeaseSeats{Node: nodeID(1), Session: 1, For: time.Hour})
 	before := r.f.View().Revision()
 	first := &InitCluster{

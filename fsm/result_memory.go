@@ -4,20 +4,19 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"maps"
+
+	"github.com/hashicorp/go-memdb"
 )
 
-// resultMemory remembers the IDs and results of the last MemorySize commands. Because
-// every command takes exactly one revision, the slot of a revision needs no key of
-// its own: 16 bytes a command and an index, and nothing more for a command that
-// was carried out.
+// resultMemory remembers the IDs and results of the last MemorySize commands, to detect retries. Every command takes exactly one
+// revision, so the revision determines its slot. A successful command costs only 16 bytes and an index entry.
 //
-// chain is a hash over all commands ever applied and their results. It stands for
-// the memory in the hash of the state, and tells replicas apart for ever once they
-// differed in one command.
+// chain is a running hash of all commands ever applied and their results. It represents the result memory in the state's hash. Once
+// two nodes disagree about one command, their chains differ permanently.
 type resultMemory struct {
 	ids     []CommandID          // a ring: revision r is at (r-1) % MemorySize
-	index   map[CommandID]uint64 // revision
-	refused map[uint64]outcome   // by revision; absent means carried out
+	index   map[CommandID]uint64 // the revision of each command
+	refused map[uint64]outcome   // by revision; successful commands have no entry
 	chain   [32]byte
 }
 
@@ -79,8 +78,7 @@ func link(prev [32]byte, id CommandID, rev uint64, o outcome) [32]byte {
 	return sha256.Sum256(b)
 }
 
-// clone copies the memory for a snapshot: about 2 MB when it is full, without the
-// index, which a restore makes anew.
+// clone copies the memory for a snapshot, which takes about 2 MB when full. It omits the index, which a restore rebuilds.
 func (m *resultMemory) clone() *resultMemory {
 	return &resultMemory{
 		ids:     append([]CommandID(nil), m.ids...),
@@ -89,7 +87,7 @@ func (m *resultMemory) clone() *resultMemory {
 	}
 }
 
-// reindex makes the index of a restored memory; current is the state's revision.
+// reindex rebuilds the index after a restore. current is the state's revision.
 func (m *resultMemory) reindex(current uint64) {
 	m.index = make(map[CommandID]uint64, len(m.ids))
 	oldest := uint64(1)
@@ -97,8 +95,69 @@ func (m *resultMemory) reindex(current uint64) {
 		oldest = current - MemorySize + 1
 	}
 	for rev := oldest; rev <= current && len(m.ids) > 0; rev++ {
-		if id := m.ids[(rev-1)%MemorySize]; id != (CommandID{}) { // no command: see skip
+		if id := m.ids[(rev-1)%MemorySize]; id != (CommandID{}) { // a zero ID marks a skipped revision
 			m.index[id] = rev
+		}
+	}
+}
+
+// A client may retry a request with an Idempotency-Key much later than an agent retries a command, and it does not say when it
+// first tried. The results of such commands therefore have their own table, where agents' commands cannot evict them.
+
+// WithKey is a flag bit in Item.Known. It means that the command's ID is derived from an Idempotency-Key.
+const WithKey uint64 = 1 << 63
+
+// LevelKeys is the feature level that introduced WithKey.
+const LevelKeys = levelClock
+
+// MaxKeyed is how many commands with a key are remembered.
+const MaxKeyed = 1 << 16
+
+// KeyedResult is the result of a command with an Idempotency-Key. Created is the command's revision.
+type KeyedResult struct {
+	Meta
+	Number  uint64 // sequence number
+	ID      CommandID
+	Code    Code
+	Message string
+}
+
+// remembersKeys reports whether the cluster's feature level supports idempotency keys.
+func remembersKeys(txn *memdb.Txn) bool {
+	c := get[*Cluster](txn, tableCluster, "cluster")
+	return c != nil && c.FeatureLevel >= LevelKeys
+}
+
+// recallKeyed returns the result of an earlier command with the same key.
+func recallKeyed(txn *memdb.Txn, id CommandID) (Result, bool) {
+	raw, err := txn.First(tableKeyed, indexCommand, id[:])
+	if err != nil {
+		panic(err) // only a bug in the schema can cause this
+	}
+	row, ok := raw.(*KeyedResult)
+	if !ok {
+		return Result{}, false
+	}
+	return Result{Revision: row.Created, Code: row.Code, Message: row.Message, Repeated: true}, true
+}
+
+// rememberKeyed stores a result, and deletes the oldest one if the table is full.
+func (t *tx) rememberKeyed(id CommandID, result *Error) {
+	row := &KeyedResult{Meta: t.fresh(), Number: 1, ID: id}
+	if result != nil {
+		row.Code, row.Message = result.Code, result.Message
+	}
+	last, err := t.txn.Last(tableKeyed, indexID+"_prefix", []byte(nil))
+	if err != nil {
+		panic(err) // only a bug in the schema can cause this
+	}
+	if last, ok := last.(*KeyedResult); ok {
+		row.Number = last.Number + 1
+	}
+	t.put(tableKeyed, row)
+	for _, oldest := range first(1, each[*KeyedResult](t.txn, tableKeyed)) {
+		if oldest.Number+MaxKeyed <= row.Number {
+			t.del(tableKeyed, oldest)
 		}
 	}
 }

@@ -23,22 +23,22 @@ const (
 	TypeText     Type = "text"
 	TypeList     Type = "list"     // comma-separated
 	TypeNetworks Type = "networks" // comma-separated CIDRs
-	TypeSecret   Type = "secret"   // stored sealed, and shown to nobody
-	TypePicture  Type = "picture"  // a data: address in base64, or nothing
+	TypeSecret   Type = "secret"   // stored encrypted and never displayed
+	TypePicture  Type = "picture"  // a base64 data: URL, or empty
 )
 
-// MaxSecretBytes bounds the value of a setting of type secret.
+// MaxSecretBytes is the maximum size of a secret setting's value.
 const MaxSecretBytes = 4 << 10
 
-// Spec describes one setting. Min and Max bound int, size and duration
-// (nanoseconds); for text, list and picture Max bounds the bytes.
+// Spec describes one setting. For int, size and duration (in nanoseconds), Min and Max limit the value. For text, list and picture,
+// Max limits the size in bytes.
 type Spec struct {
 	Key     string
 	Type    Type
-	Default string // canonical
+	Default string // in canonical form
 	Min     int64
 	Max     int64
-	Values  []string // of an enum
+	Values  []string // the allowed values of an enum
 	Help    string   // one line
 }
 
@@ -58,87 +58,8 @@ const (
 	hr     = 60 * minute
 )
 
-// specs are the settings of feature level 5. They stay as they are: a setting that is new, or is changed
-// in anything but its help, has its line in laterSpecs.
-var specs = []Spec{
-	{"api.allow_networks", TypeNetworks, "", 0, 2 * kib, nil, "networks from which the admin API may be asked over TCP, beside the node itself; the connections of others are closed; empty: all"},
-	{"cluster.allow_networks", TypeNetworks, "", 0, 2 * kib, nil, "networks from which the cluster port hears connections; empty: all"},
-	{"door.access_log", TypeEnum, "off", 0, 0, []string{"off", "errors", "sampled", "all"}, "log a line for requests: those that failed, these and one in door.access_log_sample, or all"},
-	{"door.access_log_format", TypeEnum, "json", 0, 0, []string{"json", "combined"}, "form of these lines: json among the agent's own log, or combined, as web servers write it, on standard output"},
-	{"door.access_log_redact", TypeList, "access_token,api_key,apikey,code,id_token,key,password,qlikticket,refresh_token,secret,sig,signature,ticket,token", 0, 2 * kib, nil, "query parameters whose values are not written into combined lines, in any case"},
-	{"door.access_log_sample", TypeInt, "100", 1, 1_000_000, nil, "with door.access_log sampled: of so many requests one has a line"},
-	{"door.body_idle_timeout", TypeDuration, "30s", sec, hr, nil, "a client that for this long neither sends of its body nor takes of the answer ends the request"},
-	{"door.client_key_address", TypeBool, "false", 0, 0, nil, "the address stands for the session of clients without cookies and key: everybody behind one NAT or untrusted proxy shares a session, browsers too"},
-	{"door.client_key_header", TypeText, "", 0, 64, nil, "request header that stands for the session of clients without cookies; empty: none"},
-	{"door.client_key_query", TypeText, "", 0, 64, nil, "query parameter that does the same where the header is missing; empty: none"},
-	{"door.document_patterns", TypeList, "/doc/{document}", 0, 2 * kib, nil, "where a request names its document, in order: /path/{document}, ?query={document}, Header: {document}"},
-	{"door.head_timeout", TypeDuration, "5m", sec, hr, nil, "how long an engine may take to begin its answer, or to go on reading the request"},
-	{"door.hsts", TypeDuration, "0s", 0, 17520 * hr, nil, "tell browsers for this long to come by TLS only; 0s: say nothing"},
-	{"door.max_body_bytes", TypeSize, "0", 0, tib, nil, "largest request body; 0: no limit"},
-	{"door.max_connections", TypeInt, "0", 0, 10_000_000, nil, "connections of users at each door; further ones get 503, or over TLS are closed without an answer; 0: as many as file descriptors allow"},
-	{"door.max_connections_per_address", TypeInt, "0", 0, 10_000_000, nil, "connections of one address at each door, trusted networks excepted; further ones get 429, or over TLS are closed without an answer; 0: no limit"},
-	{"door.own_path", TypeText, "/usher/", 3, 64, nil, "path below which the door's own pages are, status and leave; what engines have there cannot be reached"},
-	{"door.show_node", TypeBool, "false", 0, 0, nil, "name the node whose engine answered in the header X-Usher-Node"},
-	{"door.shutdown_delay", TypeDuration, "0s", 0, 5 * minute, nil, "time between the status page saying 503 and the door closing, for load balancers"},
-	{"door.shutdown_grace", TypeDuration, "0s", 0, hr, nil, "how long a node that stops waits for its sessions to end, at most until 10s before its stop.timeout; 0s: not at all, they move"},
-	{"door.trusted_networks", TypeNetworks, "", 0, 2 * kib, nil, "networks whose X-Forwarded-* headers are believed"},
-	{"door.websocket_idle", TypeDuration, "0s", 0, 168 * hr, nil, "end a WebSocket on which the user was silent for this long; 0s: never"},
-	{"door.websocket_idle_warning", TypeDuration, "0s", 0, hr, nil, "tell of it in the log, and count it, this long before door.websocket_idle ends a WebSocket; 0s: do not"},
-	{"door.websocket_ping", TypeDuration, "20s", sec, 10 * minute, nil, "interval of pings to users' WebSockets; one that is silent for three of them, and at least a minute, is ended"},
-	{"egress.allow_networks", TypeNetworks, "", 0, 2 * kib, nil, "networks in which engines and keys of users may be although they are link-local or a cloud's metadata service"},
-	{"engine.circuit_failures", TypeInt, "5", 0, 1000, nil, "requests in a row, of more than one session, that an engine does not answer, after which no new session goes there; 0: any number"},
-	{"engine.circuit_pause", TypeDuration, "5s", 100 * ms, 10 * minute, nil, "after so long one request tries the engine again; twice as long after each that fails, up to a minute"},
-	{"engine.fail_after", TypeDuration, "5s", 0, 5 * minute, nil, "sessions of a dead engine move to another after this long"},
-	{"engine.health_failures", TypeInt, "3", 1, 100, nil, "failed probes in a row that make an engine unhealthy"},
-	{"engine.health_interval", TypeDuration, "2s", 100 * ms, 5 * minute, nil, "interval of health probes"},
-	{"engine.health_passes", TypeInt, "2", 1, 100, nil, "good probes in a row that make an engine healthy again"},
-	{"engine.health_timeout", TypeDuration, "2s", 50 * ms, minute, nil, "how long a health probe may take"},
-	{"engine.max_sessions", TypeInt, "0", 0, 1_000_000, nil, "most sessions on one engine; 0: no limit"},
-	{"license.aliases", TypeList, "", 0, 2 * kib, nil, "tags of license files that count something, beside the known ones: TAG=KIND with named, document, session, usage, token or nodes; for files that are applied afterwards"},
-	{"license.assign", TypeEnum, "both", 0, 0, []string{"both", "document", "named", "none"}, "seats that a known user who comes without one gets for good, while some are free"},
-	{"license.auto_return", TypeBool, "false", 0, 0, nil, "a node that was lost and comes back takes its place again from the one that stood in; the order is by priority, then by name"},
-	{"license.duplicate", TypeEnum, "warn", 0, 0, []string{"warn", "enforce"}, "when another cluster has the same license: warn, or open no new sessions in the younger one after ten minutes"},
-	{"license.grace", TypeDuration, "0s", 0, 24 * hr, nil, "how long a node that reaches no majority gives out the session and usage seats that it keeps for that; 0s: not at all, and it keeps none"},
-	{"license.one_machine", TypeBool, "true", 0, 0, nil, "the sessions on a named seat come from one address at a time"},
-	{"license.peers", TypeList, "", 0, 2 * kib, nil, "cluster ports of other clusters, host:port, that are asked whether they have the same license"},
-	{"license.required", TypeBool, "false", 0, 0, nil, "without a license no session opens"},
-	{"license.trusted_keys", TypeList, "", 0, 2 * kib, nil, "public keys of those who may sign licenses, as usher license keygen prints them; where there is one, no other license is applied"},
-	{"log.level", TypeEnum, "info", 0, 0, []string{"debug", "info", "warn", "error"}, "least important lines that every agent logs"},
-	{"node.fail_after", TypeDuration, "1200ms", 400 * ms, minute, nil, "sessions of a node that answers neither the door that they use nor another node move after this long"},
-	{"placement.ask_timeout", TypeDuration, "50ms", ms, 5 * sec, nil, "how long a door waits for the two engines that it asks"},
-	{"placement.memory_reserve", TypeInt, "10", 0, 100, nil, "with placement.strategy loaded-document: percent of a machine's memory that must stay free for it to take more sessions of a document that it holds"},
-	{"placement.slow_start", TypeDuration, "30s", 0, hr, nil, "until an engine that has come up gets its whole share of new sessions, from a tenth on; 0s: at once"},
-	{"placement.strategy", TypeEnum, "least-loaded", 0, 0, []string{"least-loaded", "loaded-document", "random", "round-robin", "sessions", "user"}, "how an engine is chosen for a new session; loaded-document makes session.scope document"},
-	{"raft.snapshot_rate", TypeSize, "67108864", 64 * kib, 10 * gib, nil, "most bytes a second at which a node writes, sends or receives snapshots of the state; a restore at start is not limited"},
-	{"scheduler.history", TypeInt, "1000", 1, 100_000, nil, "ended occurrences kept for each task; older ones go to files on every server"},
-	{"scheduler.history_age", TypeDuration, "0s", 0, 87600 * hr, nil, "ended occurrences that are older go to the files, too; 0s: none does for its age"},
-	{"scheduler.history_total", TypeInt, "50000", 1, 1_000_000, nil, "ended occurrences kept of all tasks together"},
-	{"scheduler.parallel", TypeInt, "0", 0, 1024, nil, "most tasks that run on one node at a time; 0: two less than it has cores, but one"},
-	{"scheduler.pause", TypeText, "", 0, 256, nil, "while this says why, no task runs by its schedule; times that pass are not made up for"},
-	{"scheduler.queue_limit", TypeDuration, "30m", minute, 720 * hr, nil, "how long a run may wait because all nodes that may run it are busy; then it is recorded as missed"},
-	{"session.idle_timeout", TypeDuration, "30m", sec, 168 * hr, nil, "a session that was not used for this long ends"},
-	{"session.idle_timeout_by_document", TypeList, "", 0, 2 * kib, nil, "the same for some documents: PATTERN=DURATION with * and ?, such as Kiosk*=5m; the first that fits counts, and of a session's documents the longest"},
-	{"session.max_life", TypeDuration, "24h", sec, 720 * hr, nil, "a session ends this long after it began"},
-	{"session.max_life_by_document", TypeList, "", 0, 2 * kib, nil, "the same for some documents: PATTERN=DURATION, as in session.idle_timeout_by_document"},
-	{"session.same_site", TypeEnum, "lax", 0, 0, []string{"lax", "strict", "none"}, "SameSite attribute of the session cookie"},
-	{"session.scope", TypeEnum, "browser", 0, 0, []string{"browser", "document"}, "one engine for all of a browser's documents, or one for each document (engines' HttpOnly cookies are then kept apart)"},
-	{"snapshot.interval", TypeDuration, "24h", 0, 720 * hr, nil, "how often every server saves a snapshot of the state below its data directory; 0s: never"},
-	{"snapshot.keep", TypeInt, "7", 1, 1000, nil, "snapshots that a server keeps of those that it saved by itself"},
-	{"user.header", TypeText, "X-Forwarded-User", 1, 64, nil, "with user.source header: the request header in which a trusted network names the user"},
-	{"user.ignore_case", TypeBool, "false", 0, 0, nil, "names of users that differ in upper and lower case alone are one user, whose name is in lower case then: for Windows domains"},
-	{"user.jwt_algorithms", TypeList, "ES256,EdDSA,RS256", 1, 64, nil, "algorithms that tokens may be signed with: ES256, EdDSA, HS256, RS256"},
-	{"user.jwt_audience", TypeText, "", 0, 256, nil, "whom tokens must be for (aud); empty: anybody"},
-	{"user.jwt_claim", TypeText, "sub", 1, 64, nil, "claim of a token that names the user"},
-	{"user.jwt_cookie", TypeText, "", 0, 64, nil, "cookie that holds the token, in place of user.jwt_header"},
-	{"user.jwt_header", TypeText, "Authorization", 1, 64, nil, "request header that holds the token, behind Bearer or alone"},
-	{"user.jwt_issuer", TypeText, "", 0, 256, nil, "whom tokens must be from (iss); empty: anybody whose key is known"},
-	{"user.jwt_keys", TypeText, "", 0, 512, nil, "where the keys are that check tokens: the path of a file on every node, as PEM or JWK set, or the https address of a JWK set"},
-	{"user.jwt_secret", TypeSecret, "", 0, MaxSecretBytes, nil, "shared secret of tokens that are signed by HS256, in place of a file of keys"},
-	{"user.source", TypeEnum, "none", 0, 0, []string{"none", "header", "jwt"}, "how the user of a request is known: not at all, by a header of a trusted network, or by a signed token (JWT)"},
-}
-
-// Canonical checks a value and returns the form in which it is stored. The error
-// is an *Error with the allowed range. While a cluster is upgraded it may know less: LevelOf.
+// Canonical validates a value and returns its stored form. The error is an *Error that states the allowed range. It uses this
+// binary's feature level; a cluster that is being upgraded may accept less (see LevelOf).
 func Canonical(key, value string) (string, error) {
 	s, err := settingsAt(FeatureLevel).canonical(key, value)
 	if err != nil {
@@ -147,7 +68,7 @@ func Canonical(key, value string) (string, error) {
 	return s, nil
 }
 
-// Range says in words what the setting accepts.
+// Range describes the values that the setting accepts. The text is part of hashed rejections.
 func (s Spec) Range() string {
 	switch s.Type {
 	case TypeBool:
@@ -234,7 +155,7 @@ func canonicalNetworks(v string, limit int64) (string, error) {
 	return s, nil
 }
 
-// canonicalPicture checks the form alone: whether the bytes are such a picture, agents judge before they propose it.
+// canonicalPicture checks only the syntax of the data: URL. Agents validate the image itself before they propose the command.
 func canonicalPicture(v string, limit int64) (string, error) {
 	if v == "" {
 		return "", nil
@@ -289,4 +210,297 @@ func shortDuration(d time.Duration) string {
 		s = s[:len(s)-2]
 	}
 	return s
+}
+
+// All nodes must agree on the definitions of settings. During a rolling upgrade, only some nodes know a new setting, range or
+// default. Each feature level therefore has its own list, and commands use the list of the cluster's level.
+
+// settingList holds the settings of one feature level, sorted by key.
+type settingList []Spec
+
+// settingLists holds the list of each feature level, indexed by level.
+var settingLists = func() []settingList {
+	lists := []settingList{specs}
+	for level := uint32(1); level <= FeatureLevel; level++ {
+		lists = append(lists, lists[level-1].with(laterSpecs[level]))
+	}
+	return lists
+}()
+
+// settingsAt returns the settings of a feature level. For an unknown level it returns the newest list, but a cluster never reaches
+// a level that one of its nodes does not support.
+func settingsAt(level uint32) settingList { return settingLists[min(level, FeatureLevel)] }
+
+func (l settingList) with(changes []Spec) settingList {
+	if len(changes) == 0 {
+		return l
+	}
+	out := slices.Clone(l)
+	for _, s := range changes {
+		i, ok := out.index(s.Key)
+		if ok {
+			out[i] = s
+		} else {
+			out = slices.Insert(out, i, s)
+		}
+	}
+	return out
+}
+
+func (l settingList) index(key string) (int, bool) {
+	return slices.BinarySearchFunc(l, key, func(s Spec, k string) int { return strings.Compare(s.Key, k) })
+}
+
+func (l settingList) find(key string) (Spec, bool) {
+	if i, ok := l.index(key); ok {
+		return l[i], true
+	}
+	return Spec{}, false
+}
+
+// canonical validates a value and returns its stored form.
+func (l settingList) canonical(key, value string) (string, *Error) {
+	spec, ok := l.find(key)
+	if !ok {
+		return "", l.unknown(key)
+	}
+	if len(value) > MaxCommandBytes/4 && spec.Type != TypePicture {
+		return "", refuse(CodeInvalid, "setting %s: the value is far too long", key)
+	}
+	if spec.Type == TypeSecret {
+		return "", refuse(CodeInvalid, "setting %s is a secret: set it alone, with usher setting set %s --file FILE", key, key)
+	}
+	out, err := spec.canonical(strings.TrimSpace(value))
+	if err != nil {
+		return "", refuse(CodeInvalid, "setting %s: %q is not %s", key, clip(value, 64), spec.Range())
+	}
+	return out, nil
+}
+
+// levelOf returns the feature level required to set a value: the lowest level from which all later levels treat the value
+// identically. If value is empty, only the key is considered.
+func levelOf(key, value string) uint32 {
+	level := uint32(FeatureLevel)
+	for ; level > 1; level-- {
+		now, known := settingsAt(level).find(key)
+		before, knew := settingsAt(level - 1).find(key)
+		if known != knew || now.Type != before.Type {
+			return level
+		}
+		if value == "" || !known || known && now.Type == TypeSecret {
+			continue
+		}
+		is, err := now.canonical(strings.TrimSpace(value))
+		was, errBefore := before.canonical(strings.TrimSpace(value))
+		if is != was || (err == nil) != (errBefore == nil) {
+			return level
+		}
+	}
+	return level
+}
+
+func (l settingList) unknown(key string) *Error {
+	msg := fmt.Sprintf("there is no setting %q", clip(key, 64))
+	if near := l.nearest(key); near != "" {
+		msg += fmt.Sprintf(": did you mean %s?", near)
+	}
+	return refuse(CodeNotFound, "%s", msg)
+}
+
+// nearest returns the known key that is most similar to a mistyped one, or "".
+func (l settingList) nearest(key string) string {
+	best, dist := "", 4
+	for _, s := range l {
+		if strings.HasSuffix(s.Key, "."+key) {
+			return s.Key
+		}
+		if d := distance(key, s.Key); d < dist {
+			best, dist = s.Key, d
+		}
+	}
+	return best
+}
+
+// distance returns the Levenshtein distance between two short strings.
+func distance(a, b string) int {
+	if len(a) > 64 {
+		return len(a)
+	}
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		prev := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			cost := 1
+			if a[i] == b[j] {
+				cost = 0
+			}
+			next := prev + cost
+			for _, d := range []int{row[j] + 1, row[j+1] + 1} {
+				if d < next {
+					next = d
+				}
+			}
+			prev, row[j+1] = row[j+1], next
+		}
+	}
+	return row[len(b)]
+}
+
+// Setting is a value that an operator has set; see Schema for the defaults.
+type Setting struct {
+	Meta
+	Key   string
+	Value string // canonical text
+	By    string // the actor that wrote the row
+	At    Stamp
+}
+
+// SettingRow returns the row of a setting, or nil if the setting is not set.
+func (v View) SettingRow(key string) *Setting {
+	return get[*Setting](v.txn, tableSettings, key)
+}
+
+// SettingRows returns the rows of all settings that are set.
+func (v View) SettingRows() []*Setting { return all[*Setting](v.txn, tableSettings) }
+
+// SetSetting gives a setting a value.
+type SetSetting struct {
+	Key   string
+	Value string // any accepted spelling; stored in canonical form
+	If    Match
+}
+
+func (*SetSetting) kind() Kind                       { return KindSetSetting }
+func (c *SetSetting) auditSummary() (string, string) { return c.Key, clip(c.Value, 256) }
+func (c *SetSetting) level() uint32                  { return levelOf(c.Key, c.Value) }
+
+func (c *SetSetting) apply(t *tx) *Error {
+	old := get[*Setting](t.txn, tableSettings, c.Key)
+	if err := match(c.If, metaOf(old), "setting "+c.Key); err != nil {
+		return err
+	}
+	canon, err := t.settings().canonical(c.Key, c.Value)
+	if err != nil {
+		return err
+	}
+	t.putSetting(old, c.Key, canon)
+	return nil
+}
+
+// UnsetSetting resets a setting to its default.
+type UnsetSetting struct {
+	Key string
+	If  Match
+}
+
+func (*UnsetSetting) kind() Kind                       { return KindUnsetSetting }
+func (c *UnsetSetting) auditSummary() (string, string) { return c.Key, "default" }
+func (c *UnsetSetting) level() uint32                  { return levelOf(c.Key, "") }
+
+func (c *UnsetSetting) apply(t *tx) *Error {
+	if _, ok := t.settings().find(c.Key); !ok {
+		return t.settings().unknown(c.Key)
+	}
+	old := get[*Setting](t.txn, tableSettings, c.Key)
+	if err := match(c.If, metaOf(old), "setting "+c.Key); err != nil {
+		return err
+	}
+	if old == nil {
+		return nil // unset already
+	}
+	t.del(tableSettings, old)
+	t.dropSettingSecret(c.Key)
+	return nil
+}
+
+// ImportSettings sets several settings atomically.
+type ImportSettings struct {
+	Pairs []Pair
+	Reset bool // reset all other settings, except secrets, to their defaults
+}
+
+func (*ImportSettings) kind() Kind { return KindImportSettings }
+func (c *ImportSettings) auditSummary() (string, string) {
+	keys := make([]string, len(c.Pairs))
+	for i, p := range c.Pairs {
+		keys[i] = p.Key
+	}
+	return "settings", clip(fmt.Sprintf("%d: %s", len(keys), strings.Join(keys, ",")), 256)
+}
+
+func (c *ImportSettings) level() uint32 {
+	level := uint32(1)
+	for _, p := range c.Pairs {
+		level = max(level, levelOf(p.Key, p.Value))
+	}
+	return level
+}
+
+func (c *ImportSettings) apply(t *tx) *Error {
+	canon := make(map[string]string, len(c.Pairs))
+	for _, p := range c.Pairs {
+		v, err := t.settings().canonical(p.Key, p.Value)
+		if err != nil {
+			return err
+		}
+		if _, twice := canon[p.Key]; twice {
+			return refuse(CodeInvalid, "setting %q is named twice", p.Key)
+		}
+		canon[p.Key] = v
+	}
+	if c.Reset {
+		for _, s := range all[*Setting](t.txn, tableSettings) {
+			if _, named := canon[s.Key]; !named && s.Value != SealedValue { // an import cannot contain secrets
+				t.del(tableSettings, s)
+			}
+		}
+	}
+	for _, p := range c.Pairs { // the given order, never map order
+		old := get[*Setting](t.txn, tableSettings, p.Key)
+		if old == nil || old.Value != canon[p.Key] {
+			t.putSetting(old, p.Key, canon[p.Key])
+		}
+	}
+	return nil
+}
+
+// settings returns the settings that exist at the cluster's feature level.
+func (t *tx) settings() settingList { return settingsOf(t.txn) }
+
+func (t *tx) putSetting(old *Setting, key, value string) {
+	row := &Setting{Meta: t.changed(metaOf(old)), Key: key, Value: value, By: t.actor.String(), At: t.now}
+	t.put(tableSettings, row)
+}
+
+func metaOf(s *Setting) Meta {
+	if s == nil {
+		return Meta{}
+	}
+	return s.Meta
+}
+
+// IsState reports whether a setting records a temporary state of the cluster instead of its configuration. Exports, imports
+// and restores into a running cluster leave such settings alone.
+func IsState(key string) bool { return key == string(SchedulerPause) || key == SettingClosed }
+
+// Networks parses the canonical value of a setting of type networks. It panics on invalid input.
+func Networks(canonical string) []netip.Prefix {
+	var out []netip.Prefix
+	for _, text := range splitList(canonical) {
+		out = append(out, Unmap(netip.MustParsePrefix(text)))
+	}
+	return out
+}
+
+// Unmap converts an IPv4-mapped IPv6 network, such as ::ffff:10.0.0.0/104, to IPv4. Addresses are compared in IPv4 form, and netip
+// never matches an IPv4 address against an IPv6 prefix.
+func Unmap(p netip.Prefix) netip.Prefix {
+	if p.Addr().Is4In6() && p.Bits() >= 96 {
+		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+	}
+	return p
 }

@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"flag"
 	"fmt"
@@ -19,11 +20,11 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// The rows that can be many are ended occurrences (scheduler.history for each of
-// MaxTasks tasks), audit rows (MaxAudit) and tokens (MaxTokens).
+// The tables that can grow large hold ended occurrences (scheduler.history for each of MaxTasks tasks), audit rows (MaxAudit) and
+// tokens (MaxTokens).
 
-// rowsFor makes as many rows as asked for, by table: a tenth each of audit rows and
-// tokens up to their bounds, the rest ended occurrences shared among tasks.
+// rowsFor generates the given number of rows. Audit rows and tokens are a tenth each, up to their limits. The rest are ended
+// occurrences, spread over tasks.
 func rowsFor(rows int, put func(table string, row any)) {
 	now := StampOf(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
 	tokens, audit := min(MaxTokens, rows/10), min(MaxAudit, rows/10)
@@ -64,7 +65,7 @@ func (f *FSM) fill(t testing.TB, rows int) {
 	txn.Commit()
 }
 
-// filled is a state of that many rows with a full memory of commands.
+// filled returns a state with the given number of rows and a full result memory.
 func filled(t testing.TB, rows int) *FSM {
 	t.Helper()
 	f := New(Options{})
@@ -126,8 +127,7 @@ func TestRestoreOfManyRows(t *testing.T) {
 	}
 }
 
-// TestRestoredRowsAreTheirOwn holds that rows share no memory with the reader: one
-// that is read later would change them.
+// TestRestoredRowsAreTheirOwn checks that restored rows do not alias the reader's buffer, which later rows overwrite.
 func TestRestoredRowsAreTheirOwn(t *testing.T) {
 	f, g := filled(t, 1000), New(Options{})
 	if err := g.Restore(bytes.NewBuffer(snapshotOf(t, f))); err != nil {
@@ -138,14 +138,14 @@ func TestRestoredRowsAreTheirOwn(t *testing.T) {
 	}
 }
 
-// door lets writes through when it is opened.
-type door struct {
+// gatedWriter is a writer that blocks until its open channel is closed.
+type gatedWriter struct {
 	io.Writer
 	reached chan struct{} // closed at the first write
 	open    chan struct{}
 }
 
-func (d *door) Write(b []byte) (int, error) {
+func (d *gatedWriter) Write(b []byte) (int, error) {
 	select {
 	case <-d.reached:
 	default:
@@ -155,8 +155,8 @@ func (d *door) Write(b []byte) (int, error) {
 	return d.Writer.Write(b)
 }
 
-// TestSnapshotBesideWrites stops a snapshot in the middle and goes on writing; what
-// it writes in the end is the state at its beginning.
+// TestSnapshotBesideWrites pauses a snapshot halfway and applies more commands. The snapshot must contain the state from when it
+// started.
 func TestSnapshotBesideWrites(t *testing.T) {
 	r := newReplica(t)
 	r.f = filled(t, testtier.Size(2_000, 20_000))
@@ -167,7 +167,7 @@ func TestSnapshotBesideWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	var buf bytes.Buffer
-	d := &door{Writer: &buf, reached: make(chan struct{}), open: make(chan struct{})}
+	d := &gatedWriter{Writer: &buf, reached: make(chan struct{}), open: make(chan struct{})}
 	done := make(chan error, 1)
 	go func() {
 		_, err := s.WriteTo(d)
@@ -192,8 +192,8 @@ func TestSnapshotBesideWrites(t *testing.T) {
 	}
 }
 
-// TestSnapshotTakesNoTime holds that writes wait for a snapshot as long as it takes to
-// copy the memory of commands, however many rows there are.
+// TestSnapshotTakesNoTime checks that a snapshot blocks writes only while it copies the result memory, regardless of the number of
+// rows.
 func TestSnapshotTakesNoTime(t *testing.T) {
 	rows := testtier.Size(10_000, 100_000)
 	few, many := filled(t, 100), filled(t, rows)
@@ -264,8 +264,8 @@ const (
 	memoryGoal  = 1500 << 20
 )
 
-// BenchmarkStateFile is scripts/bench.sh state. The state is made by one process and
-// restored by another, so that the second one's memory is that of a restore.
+// BenchmarkStateFile implements "scripts/bench.sh state". One process writes the state and another restores it, so that the second
+// one's memory use reflects only the restore.
 func BenchmarkStateFile(b *testing.B) {
 	switch _, err := os.Stat(*stateFile); {
 	case *stateFile == "":
@@ -323,8 +323,8 @@ func readStateFile(b *testing.B) {
 	}
 }
 
-// peakMemory is the most that was resident, proc_pid_status(5), or what Go took from
-// the system where there is no such file.
+// peakMemory returns the peak resident memory from proc_pid_status(5). If that file is missing, it returns the memory that Go
+// obtained from the system.
 func peakMemory(b *testing.B) int64 {
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -343,4 +343,92 @@ func peakMemory(b *testing.B) int64 {
 	}
 	b.Fatal("no VmHWM in /proc/self/status")
 	return 0
+}
+
+// applier applies entries with many commands, as Raft does.
+type applier struct {
+	b    *testing.B
+	f    *FSM
+	next uint64
+}
+
+func newApplier(b *testing.B, level uint32) *applier {
+	a := &applier{b: b, f: New(Options{})}
+	n := node(1)
+	n.FeatureLevel = level
+	a.apply(&InitCluster{UUID: "u", Name: "c", Node: n, DataKey: DataKey{ID: 1}})
+	return a
+}
+
+func (a *applier) apply(cmds ...Command) {
+	items := make([]Item, len(cmds))
+	for i, c := range cmds {
+		text, err := Encode(c)
+		if err != nil {
+			a.b.Fatal(err)
+		}
+		a.next++
+		items[i] = Item{Known: a.f.View().Revision(), Actor: Actor{Kind: ActorToken, ID: "admin"}, Command: text}
+		if _, ok := c.(*TakeSeat); ok {
+			items[i].Actor = Actor{Kind: ActorNode, ID: string(nodeID(1))}
+		}
+		binary.BigEndian.PutUint64(items[i].ID[:], a.next)
+	}
+	entry, err := EncodeEntry(Entry{Now: 1, Items: items})
+	if err != nil {
+		a.b.Fatal(err)
+	}
+	results, err := a.f.Apply(entry)
+	if err != nil {
+		a.b.Fatal(err)
+	}
+	for _, r := range results {
+		if r.Code != "" {
+			a.b.Fatal(r.Err())
+		}
+	}
+}
+
+// perCommand reports the time per command, given n commands per entry.
+func perCommand(b *testing.B, n int) {
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*n), "ns/command")
+}
+
+// BenchmarkApply applies audited entries of 64 settings each, with and without the change tracking of feature level 3.
+func BenchmarkApply(b *testing.B) {
+	for name, level := range map[string]uint32{"changes told": FeatureLevel, "without": 1} {
+		b.Run(name, func(b *testing.B) {
+			a := newApplier(b, level)
+			cmds := make([]Command, 64)
+			for i := range cmds {
+				cmds[i] = &SetSetting{Key: "session.max_life", Value: []string{"23h", "24h"}[i%2]}
+			}
+			for b.Loop() {
+				a.apply(cmds...)
+			}
+			perCommand(b, len(cmds))
+		})
+	}
+}
+
+// BenchmarkTakeSeat gives seats to sessions of new users, 64 in an entry.
+func BenchmarkTakeSeat(b *testing.B) {
+	for _, k := range []SeatKind{"", SeatNamed, SeatSession} {
+		b.Run("kind="+string(k), func(b *testing.B) {
+			a := newApplier(b, FeatureLevel)
+			if k != "" {
+				a.apply(&ApplyLicense{Text: "synthetic", Terms: []Term{{Kind: k, Count: 10_000_000}}, KeyID: 1, Sealed: []byte("s")})
+			}
+			n := 0
+			cmds := make([]Command, 64)
+			for b.Loop() {
+				for i := range cmds {
+					n++
+					cmds[i] = &TakeSeat{Session: sessionID(n), Node: nodeID(1), Engine: "builtin", User: fmt.Sprintf("user-%d", n), Machine: "10.0.0.9"}
+				}
+				a.apply(cmds...)
+			}
+			perCommand(b, len(cmds))
+		})
+	}
 }

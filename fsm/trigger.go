@@ -5,21 +5,25 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Trigger makes a task run, beside its own Cron or Every and independently of its other triggers.
-// Its text, as people write it, is what ParseTrigger reads.
+// Trigger starts a task, in addition to the task's Cron or Every and independently of its other triggers. See ParseTrigger for its
+// text form.
 type Trigger struct {
 	Kind  TriggerKind
 	Off   bool
-	Start Stamp           // nothing before it; what TriggerOnce names; the origin of TriggerEvery. Zero: the task's Start
-	End   Stamp           // nothing from then on; zero: no end
-	Cron  string          // TriggerCron, by the clocks of the task's Zone
+	Start Stamp           // when the trigger becomes active; the time of TriggerOnce; the origin of TriggerEvery. Zero means Task.Start
+	End   Stamp           // when the trigger becomes inactive; zero for never
+	Cron  string          // for TriggerCron, in the task's Zone
 	Every time.Duration   // interval of TriggerEvery, pause of TriggerContinuous, span of TriggerAllOf
 	Tasks []string        // TriggerAfter: one; TriggerAllOf: at least two
 	On    OccurrenceState // TriggerAfter: succeeded or failed; "" for either
 
-	// Met belongs to the state: when each of the Tasks of TriggerAllOf succeeded last since it fired.
+	// Met is maintained by the state machine. For TriggerAllOf, it holds the latest success time of each of Tasks since the trigger
+	// last fired.
 	Met []Stamp
 }
 
@@ -31,13 +35,13 @@ const (
 	TriggerCron       TriggerKind = "cron"
 	TriggerEvery      TriggerKind = "every"
 	TriggerOnce       TriggerKind = "once"
-	TriggerContinuous TriggerKind = "continuous" // the end of the task's own run, and a pause
+	TriggerContinuous TriggerKind = "continuous" // a pause after the task's own previous run
 	TriggerAfter      TriggerKind = "after"      // the end of another task's run
 	TriggerAllOf      TriggerKind = "all-of"     // success of several tasks within a span
-	TriggerExternal   TriggerKind = "external"   // a call from outside
+	TriggerExternal   TriggerKind = "external"   // a request from another system
 )
 
-// Timed reports whether the trigger names times.
+// Timed reports whether the trigger is time-based.
 func (g *Trigger) Timed() bool {
 	return g.Kind == TriggerCron || g.Kind == TriggerEvery || g.Kind == TriggerOnce
 }
@@ -49,32 +53,31 @@ func (t *Task) isActive(g *Trigger, now Stamp) bool {
 
 const (
 	maxTriggers = 32
-	maxUpstream = 32 // tasks of one trigger
+	maxUpstream = 32 // tasks per trigger
 
-	// defaultPause is that of a continuous task for which none is named.
+	// defaultPause is the default pause between runs of a continuous task.
 	defaultPause = time.Second
 )
 
-// triggerForms says what ParseTrigger reads.
+// triggerForms describes the syntax of triggers in error messages.
 const triggerForms = "write cron EXPRESSION, every DURATION, once TIME, continuous [DURATION], after TASK [succeeded|failed|any], " +
 	"all-of TASK TASK... within DURATION, or external; and behind it, as needed: from TIME, until TIME, off"
 
-// ParseTrigger reads a trigger as people write it, with names of several words in quotation marks:
+// ParseTrigger parses the text form of a trigger. Task names that contain spaces must be quoted.
 //
 //	cron 30 2 * * 1-5
 //	every 1h
 //	once 2030-01-31T06:00:00Z
-//	continuous 30s                     again, 30 s after its run has ended (1s if nothing is said)
-//	after load [succeeded|failed|any]  succeeded if nothing is said
+//	continuous 30s                      runs again 30s after each run ends (default 1s)
+//	after load [succeeded|failed|any]   the default is succeeded
 //	all-of load clean within 2h
 //	external
 //
-// Each may be followed by "from TIME", "until TIME" and "off", in this order. What a cron expression
-// means is not looked at.
+// Each form may be followed by "from TIME", "until TIME" and "off", in this order. Cron expressions are not validated.
 func ParseTrigger(text string) (Trigger, error) {
 	g, err := parseTrigger(words(text))
 	if err != nil {
-		return Trigger{}, fmt.Errorf("trigger %q: %w", clip(text, 128), err)
+		return Trigger{}, fmt.Errorf("trigger %q: %s", clip(text, 128), Reword(err.Error()))
 	}
 	return g, nil
 }
@@ -114,7 +117,7 @@ func parseTrigger(words []string) (Trigger, error) {
 	return g, err
 }
 
-// conditions takes what may follow each trigger off the end of its words.
+// conditions parses the trailing "from", "until" and "off" clauses into g and returns the remaining words.
 func (g *Trigger) conditions(words []string) ([]string, error) {
 	if n := len(words); n > 1 && words[n-1] == "off" {
 		g.Off, words = true, words[:n-1]
@@ -165,11 +168,11 @@ func parseEnd(words []string) (OccurrenceState, error) {
 	return "", fmt.Errorf("%q: a run has succeeded, failed, or any", clip(words[0], 64))
 }
 
-// String is the text that ParseTrigger reads.
+// String returns the text form that ParseTrigger accepts.
 func (g *Trigger) String() string { return g.text(quoteWords(g.Tasks)) }
 
-// plain is the text for refusals and the audit. Names stand in it as they are, as servers below feature level 6 write them.
-func (g *Trigger) plain() string { return g.text(g.Tasks) }
+// unquoted returns the text used in rejections and the audit log. It does not quote task names, to match nodes below feature level 6.
+func (g *Trigger) unquoted() string { return g.text(g.Tasks) }
 
 func (g *Trigger) text(tasks []string) string {
 	words := []string{string(g.Kind)}
@@ -204,7 +207,7 @@ func (g *Trigger) text(tasks []string) string {
 
 func timeText(s Stamp) string { return s.Time().Format(time.RFC3339Nano) }
 
-// check reports what no state could hold, whoever made the trigger.
+// check validates the trigger independently of the state. The trigger need not have come from ParseTrigger.
 func (g *Trigger) check() error {
 	least, most, tasks := time.Duration(0), time.Duration(0), 0
 	switch g.Kind {
@@ -245,10 +248,9 @@ func (g *Trigger) check() error {
 	return nil
 }
 
-// Window is a time in which a task does not run, again and again: it begins by a cron expression and
-// lasts For.
+// Window is a recurring period in which a task does not run. It starts according to Cron and lasts For.
 type Window struct {
-	Cron string // by the clocks of the task's Zone
+	Cron string // in the task's Zone
 	For  time.Duration
 }
 
@@ -257,7 +259,7 @@ const (
 	maxWindow  = 31 * 24 * time.Hour
 )
 
-// ParseWindow reads a window as people write it: "0 22 * * sat for 6h".
+// ParseWindow parses a window such as "0 22 * * sat for 6h".
 func ParseWindow(text string) (Window, error) {
 	words := strings.Fields(text)
 	n := len(words)
@@ -271,7 +273,7 @@ func ParseWindow(text string) (Window, error) {
 	return Window{Cron: strings.Join(words[:n-2], " "), For: d}, nil
 }
 
-// String is the text that ParseWindow reads.
+// String returns the text form that ParseWindow accepts.
 func (w Window) String() string { return w.Cron + " for " + shortDuration(w.For) }
 
 func (w Window) check() error {
@@ -279,4 +281,84 @@ func (w Window) check() error {
 		return fmt.Errorf("window %q: it needs a cron expression, and lasts 1m to %s", clip(w.String(), 128), shortDuration(maxWindow))
 	}
 	return nil
+}
+
+// From feature level 6 on, task names are free-form. Below that level they follow the rules for node names.
+
+// checkTaskName accepts a name of one line that can be typed, read and put in quotes.
+func checkTaskName(s string) *Error {
+	if peer.ValidName(s) {
+		return nil
+	}
+	switch {
+	case s == "" || len(s) > MaxNameBytes:
+		return refuse(CodeInvalid, "task name %q: use 1 to %d bytes", clip(s, 64), MaxNameBytes)
+	case !utf8.ValidString(s):
+		return refuse(CodeInvalid, "task name %q: it is not UTF-8", clip(s, 64))
+	case strings.ContainsFunc(s, isInvisible) || strings.Contains(s, `"`):
+		return refuse(CodeInvalid, "task name %q: leave out quotation marks, line breaks and characters that cannot be seen", clip(s, 64))
+	case strings.TrimFunc(s, isSpace) != s || s[0] == '-' || s[0] == '.':
+		return refuse(CodeInvalid, "task name %q: begin with a letter or digit, and leave out spaces around it", clip(s, 64))
+	}
+	return nil
+}
+
+// isInvisible reports whether r is invisible or changes how other characters are displayed. The list must never be updated for newer
+// Unicode versions, because all nodes must agree.
+func isInvisible(r rune) bool {
+	return r < 0x20 || 0x7f <= r && r < 0xa0 || r == 0xad || r == 0x200b || r == 0x200e || r == 0x200f || 0x2028 <= r && r <= 0x202e || 0x2060 <= r && r <= 0x206f || r == 0xfeff
+}
+
+// isSpace reports whether a character is white space. This list must not follow a newer Unicode either.
+func isSpace(r rune) bool {
+	return '\t' <= r && r <= '\r' || r == ' ' || r == 0x85 || r == 0xa0 || r == 0x1680 || 0x2000 <= r && r <= 0x200a ||
+		r == 0x2028 || r == 0x2029 || r == 0x202f || r == 0x205f || r == 0x3000
+}
+
+// words splits text at white space, except inside quotation marks.
+func words(text string) []string {
+	var out []string
+	for {
+		text = strings.TrimLeftFunc(text, isSpace)
+		if text == "" {
+			return out
+		}
+		word, rest := quoted(text)
+		if word == "" {
+			end := strings.IndexFunc(text, isSpace)
+			if end < 0 {
+				end = len(text)
+			}
+			word, rest = text[:end], text[end:]
+		}
+		out, text = append(out, word), rest
+	}
+}
+
+// quoted returns the quoted word at the start of text, or "" if there is none. The closing quotation mark must be followed by white
+// space or the end of the text.
+func quoted(text string) (word, rest string) {
+	if text[0] != '"' {
+		return "", ""
+	}
+	for i := 1; i < len(text); i++ {
+		if text[i] != '"' {
+			continue
+		}
+		if next, _ := utf8.DecodeRuneInString(text[i+1:]); i+1 == len(text) || isSpace(next) {
+			return text[1:i], text[i+1:]
+		}
+	}
+	return "", ""
+}
+
+// quoteWords quotes the names that contain white space, so that words can parse them.
+func quoteWords(names []string) []string {
+	out := make([]string, len(names))
+	for i, s := range names {
+		if out[i] = s; strings.ContainsFunc(s, isSpace) {
+			out[i] = `"` + s + `"`
+		}
+	}
+	return out
 }

@@ -29,18 +29,18 @@ func TestParseTrigger(t *testing.T) {
 		"external from 2030-01-31T06:00:00.5Z":                          "external from 2030-01-31T06:00:00.5Z",
 		"external off":                                                  "external off",
 
-		"":                          "it says nothing",
+		"":                          "it is empty",
 		"off":                       "write cron EXPRESSION",
 		"cron":                      "write cron EXPRESSION",
 		"sometimes":                 "write cron EXPRESSION",
-		"every day":                 `"day" is no duration`,
-		"every -1h":                 `"-1h" is no duration`,
-		"once tomorrow":             `"tomorrow" is no time`,
-		"once 1066-10-14T06:00:00Z": "is no time",
-		"after load often":          `"often": a run has`,
+		"every day":                 `"day" is not a duration`,
+		"every -1h":                 `"-1h" is not a duration`,
+		"once tomorrow":             `"tomorrow" is not a time`,
+		"once 1066-10-14T06:00:00Z": "is not a time",
+		"after load often":          `"often": the result must be`,
 		"all-of a within 2h":        "write cron EXPRESSION",
 		"all-of a b":                "write cron EXPRESSION",
-		"external from monday":      `"monday" is no time`,
+		"external from monday":      `"monday" is not a time`,
 		"once 2030-01-31T06:00:00Z from 2029-01-31T06:00:00Z": "write cron EXPRESSION",
 	} {
 		g, err := ParseTrigger(text)
@@ -77,7 +77,7 @@ func TestParseWindow(t *testing.T) {
 	}
 }
 
-// FuzzParseTrigger: what is printed is read as the same again.
+// FuzzParseTrigger checks that a trigger survives a round trip through String.
 func FuzzParseTrigger(f *testing.F) {
 	for _, s := range []string{"cron * * * * * off", "all-of a b within 1h from 2030-01-01T00:00:00Z", "after a any", `after "a b" any`, `after "a" b"`, "continuous 5s until 2030-01-01T00:00:00Z", "once 2030-01-01T00:00:00Z"} {
 		f.Add(s)
@@ -94,7 +94,7 @@ func FuzzParseTrigger(f *testing.F) {
 	})
 }
 
-// TestTriggerInRefusals: servers of feature level 5 write names as they are, and all must write the same.
+// TestTriggerInRefusals checks that rejections do not quote task names in triggers, to match nodes at feature level 5.
 func TestTriggerInRefusals(t *testing.T) {
 	r := newReplica(t).init()
 	r.upgrade(5)

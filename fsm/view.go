@@ -4,14 +4,10 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"iter"
-	"net/netip"
-	"strconv"
-	"strings"
+	"math/bits"
 	"time"
 
 	"github.com/hashicorp/go-memdb"
-
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // View is the state at one revision: immutable, safe for concurrent use and to
@@ -24,7 +20,7 @@ type View struct {
 	chain  [32]byte
 	newer  <-chan struct{}
 	cached bool
-	own    []Pair // settings in place of the cluster's: see For
+	own    []Pair // an application's setting overrides; see For
 
 	lastChanges *lastChanges
 	tasks       taskList
@@ -33,24 +29,24 @@ type View struct {
 // Revision counts the commands that led to this state.
 func (v View) Revision() uint64 { return v.rev }
 
-// At is the leaders' clock at the last command.
+// At returns the state's time, which is the leader's timestamp on the last command.
 func (v View) At() time.Time { return v.now.Time() }
 
 // Cached reports whether the view was read from state.cache and holds a part of
 // the tables only.
 func (v View) Cached() bool { return v.cached }
 
-// WithNewer is the view with another signal for when it is outdated: a cached view
-// is outdated by the live state.
+// WithNewer returns a copy of the view with a different Newer channel. This lets a cached view signal when the live state
+// supersedes it.
 func (v View) WithNewer(newer <-chan struct{}) View {
 	v.newer = newer
 	return v
 }
 
-// Newer is closed when a newer view has been published.
+// Newer returns a channel that is closed when a newer view is published.
 func (v View) Newer() <-chan struct{} { return v.newer }
 
-// Hash is equal on two replicas that applied the same commands.
+// Hash returns a hash of the whole state. It is equal on nodes that applied the same commands.
 func (v View) Hash() string { return hex.EncodeToString(v.hash()) }
 
 func (v View) hash() []byte {
@@ -68,7 +64,7 @@ func (v View) hash() []byte {
 	return h.Sum(nil)
 }
 
-// rows are those of a table, in the order of their keys.
+// rows iterates over a table in key order.
 func (v View) rows(t table) iter.Seq[any] {
 	if t.key != nil {
 		return each[any](v.txn, t.name)
@@ -95,10 +91,7 @@ func (v View) Rows() map[string]int {
 	return out
 }
 
-// Cluster is the cluster's row; nil when there is no state yet.
-func (v View) Cluster() *Cluster { return get[*Cluster](v.txn, tableCluster, "cluster") }
-
-// TrimActor drops the caller's address while some server of the cluster may be too old to decode it.
+// TrimActor drops the caller's address if some node may be too old to decode it.
 func (v View) TrimActor(a Actor) Actor {
 	if c := v.Cluster(); a.From != "" && (c == nil || c.FeatureLevel < levelAccess) {
 		a.From = ""
@@ -106,160 +99,89 @@ func (v View) TrimActor(a Actor) Actor {
 	return a
 }
 
-// Node returns a node, or nil.
-func (v View) Node(id peer.ID) *Node { return get[*Node](v.txn, tableNodes, string(id)) }
+// Tables is a set of tables of the state.
+type Tables uint32
 
-// Nodes are all members, sorted by ID.
-func (v View) Nodes() []*Node { return all[*Node](v.txn, tableNodes) }
+// The tables that readers can watch for changes.
+const (
+	InCluster Tables = 1 << iota
+	InSettings
+	InNodes
+	InJoinTokens
+	InTokens
+	InTasks
+	InOccurrences
+	InAudit
+	InRules
+	InAuthority // includes the nodes' credentials
+	InLicense
+	InSeats // sessions' seats and users' assignments
+	InLibraries
+	InFiles
+	InApplications
+	InSignIns
+	InGrants
+	InCatalogue
 
-// FindNode returns the node with the given name, ID, or unambiguous beginning of
-// an ID of at least four characters; nil when there is none.
-func (v View) FindNode(s string) *Node {
-	if n := v.Node(peer.ID(s)); n != nil {
-		return n
+	nrTables = iota
+	// Everything stands for the whole state. Every command counts as a change, even a rejected one.
+	Everything = ^Tables(0)
+)
+
+// lastChanges holds the revision of the last change for each bit of Tables. It is not replicated: a restore sets all entries to the
+// snapshot's revision.
+type lastChanges [nrTables]uint64
+
+func (t *lastChanges) set(table string, rev uint64) {
+	if set := tableSets[table]; set != 0 {
+		t[bits.TrailingZeros32(uint32(set))] = rev
 	}
-	raw, err := v.txn.First(tableNodes, indexName, strings.ToLower(s))
-	if err != nil {
-		panic(err)
+}
+
+func allChangedAt(rev uint64) lastChanges {
+	var t lastChanges
+	for i := range t {
+		t[i] = rev
 	}
-	if n, ok := raw.(*Node); ok {
-		return n
+	return t
+}
+
+// LastChange returns the latest revision that created, changed or deleted a row in the given tables. For Everything, it returns the
+// view's revision. After a restore it returns at least the snapshot's revision, which may be later than the real change.
+func (v View) LastChange(set Tables) uint64 {
+	if set == Everything {
+		return v.rev
 	}
-	var found *Node
-	for _, n := range v.Nodes() {
-		if len(s) >= 4 && strings.HasPrefix(string(n.ID), s) {
-			if found != nil {
-				return nil
+	var last uint64
+	for i, rev := range v.lastChanges {
+		if set&(1<<i) != 0 {
+			last = max(last, rev)
+		}
+	}
+	return last
+}
+
+func (m Meta) changedAt() uint64 { return m.Modified }
+
+// Preview returns the state as it would be after some commands, or the first rejection. It changes nothing. The result
+// holds only the tables that decide who may reach an engine, so the commands must not depend on any others.
+func (v View) Preview(commands ...Command) (View, error) {
+	f := New(Options{})
+	txn := f.db.Txn(true)
+	defer txn.Abort()
+	for _, table := range []string{tableCluster, tableSettings, tableNodes, tableApplications, tableGrants, tableRules, tableProviders, tableUsers} {
+		for row := range each[any](v.txn, table) {
+			if err := txn.Insert(table, row); err != nil {
+				return View{}, err
 			}
-			found = n
 		}
 	}
-	return found
-}
-
-// Removed reports whether the node was removed from the cluster.
-func (v View) Removed(id peer.ID) bool {
-	return get[*Removed](v.txn, tableRemoved, string(id)) != nil
-}
-
-// RemovedNodes lists what was removed.
-func (v View) RemovedNodes() []*Removed { return all[*Removed](v.txn, tableRemoved) }
-
-// JoinToken returns a join token, or nil.
-func (v View) JoinToken(id string) *JoinToken {
-	return get[*JoinToken](v.txn, tableJoinTokens, id)
-}
-
-// JoinTokens are all join tokens.
-func (v View) JoinTokens() []*JoinToken { return all[*JoinToken](v.txn, tableJoinTokens) }
-
-// Token returns an API token, or nil.
-func (v View) Token(id string) *Token { return get[*Token](v.txn, tableTokens, id) }
-
-// Tokens are all API tokens.
-func (v View) Tokens() []*Token { return all[*Token](v.txn, tableTokens) }
-
-// TokenUse is when a token was last used; nil when that is not known.
-func (v View) TokenUse(id string) *TokenUse { return get[*TokenUse](v.txn, tableUses, id) }
-
-// Authority says how far a replacement of the CA is; nil when there was none.
-func (v View) Authority() *Authority {
-	return get[*Authority](v.txn, tableAuthority, tableAuthority)
-}
-
-// Credential is what a node last said that it presents and trusts, or nil.
-func (v View) Credential(id peer.ID) *Credential {
-	return get[*Credential](v.txn, tableCredentials, string(id))
-}
-
-// DataKeys are all data keys, the newest last.
-func (v View) DataKeys() []*DataKey { return all[*DataKey](v.txn, tableDataKeys) }
-
-// Secret returns a sealed secret, or nil.
-func (v View) Secret(name string) *Secret { return get[*Secret](v.txn, tableSecrets, name) }
-
-// Secrets are all sealed secrets whose names begin with prefix.
-func (v View) Secrets(prefix string) []*Secret {
-	var out []*Secret
-	for s := range each[*Secret](v.txn, tableSecrets) {
-		if strings.HasPrefix(s.Name, prefix) {
-			out = append(out, s)
+	for _, c := range commands {
+		if err := c.apply(&tx{txn: txn, rev: v.rev + 1, now: v.now, last: &f.last}); err != nil {
+			return View{}, err
 		}
 	}
-	return out
+	txn.Commit()
+	f.publish()
+	return f.View(), nil
 }
-
-// Rule returns a rule, or nil.
-func (v View) Rule(name string) *Rule { return get[*Rule](v.txn, tableRules, name) }
-
-// Rules are all rules, sorted by name.
-func (v View) Rules() []*Rule { return all[*Rule](v.txn, tableRules) }
-
-// Audit goes through the audit rows, oldest first, from a revision on.
-func (v View) Audit(from uint64) iter.Seq[*Audit] { return v.log.from(from) }
-
-// AuditBefore goes through the audit rows below a revision, newest first.
-func (v View) AuditBefore(rev uint64) iter.Seq[*Audit] { return v.log.before(rev) }
-
-// SettingRow is the row of a setting that an operator set; nil means default.
-func (v View) SettingRow(key string) *Setting {
-	return get[*Setting](v.txn, tableSettings, key)
-}
-
-// SettingRows are all settings that operators set.
-func (v View) SettingRows() []*Setting { return all[*Setting](v.txn, tableSettings) }
-
-// Text is the value in force of a setting, in canonical text. A key that the
-// schema does not know is a defect of the caller and panics.
-func (v View) Text(key string) string {
-	if value, ok := ownSetting(v.own, key); ok {
-		return value
-	}
-	return settingText(v.txn, key)
-}
-
-// Bool is a setting of type bool.
-func (v View) Bool(key string) bool { return v.Text(key) == "true" }
-
-// Int is a setting of type int or size.
-func (v View) Int(key string) int64 {
-	n, err := strconv.ParseInt(v.Text(key), 10, 64)
-	if err != nil {
-		panic(err)
-	}
-	return n
-}
-
-// Duration is a setting of type duration.
-func (v View) Duration(key string) time.Duration {
-	d, err := time.ParseDuration(v.Text(key))
-	if err != nil {
-		panic(err)
-	}
-	return d
-}
-
-// Networks is a setting of type networks.
-func (v View) Networks(key string) []netip.Prefix { return Networks(v.Text(key)) }
-
-// Networks reads the canonical text of a setting of type networks. Any other is a defect of the
-// caller and panics.
-func Networks(canonical string) []netip.Prefix {
-	var out []netip.Prefix
-	for _, text := range splitList(canonical) {
-		out = append(out, Unmap(netip.MustParsePrefix(text)))
-	}
-	return out
-}
-
-// Unmap is a network of IPv4 as such where it was written in IPv6 (::ffff:10.0.0.0/104): addresses are compared in
-// that form, and netip finds none of IPv4 in a network of IPv6.
-func Unmap(p netip.Prefix) netip.Prefix {
-	if p.Addr().Is4In6() && p.Bits() >= 96 {
-		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
-	}
-	return p
-}
-
-// List is a setting of type list or networks.
-func (v View) List(key string) []string { return splitList(v.Text(key)) }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,7 +20,7 @@ const (
 	Named    Kind = "named"    // seats of one user each
 	Document Kind = "document" // seats of one user on one document
 	Session  Kind = "session"  // seats of one session at a time
-	Usage    Kind = "usage"    // sessions of an hour in 28 days
+	Usage    Kind = "usage"    // one-hour sessions per 28 days
 	Token    Kind = "token"    // Qlik Sense: each buys one named seat or ten usage seats
 )
 
@@ -29,7 +30,7 @@ func kinds() []Kind { return []Kind{Nodes, Named, Document, Session, Usage, Toke
 type Term struct {
 	Tag   string // of its line
 	Kind  Kind
-	Count int       // AnyNumber of Nodes: as many as there are
+	Count int       // for Nodes, AnyNumber means unlimited
 	From  time.Time // zero: no beginning
 	Until time.Time // exclusive; zero: no end
 }
@@ -40,7 +41,7 @@ const MaxCount = 10_000_000
 // AnyNumber is the count of a term that sets no limit.
 const AnyNumber = MaxCount
 
-// Tags of the vendor that usher looks at beside those that count something.
+// Vendor tags and values that need special handling.
 const (
 	tagProductLevel = "PRODUCTLEVEL"
 	levelSense      = "50" // Qlik Sense, whose licenses count users or tokens, and no nodes
@@ -99,7 +100,7 @@ func (f *File) Terms(aliases map[string]Kind) ([]Term, error) {
 	return terms, nil
 }
 
-// kinds says what the tags of this file count.
+// kinds maps each tag to the quantity that it grants in this file.
 func (f *File) kinds(aliases map[string]Kind) map[string]Kind {
 	known := Defaults()
 	maps.Copy(known, aliases)
@@ -116,7 +117,7 @@ func (l Line) is(tag, value string) bool {
 
 func (l Line) ignoresTokens() bool { return l.is(tagIgnoreTokens, "YES") }
 
-// anyNodes is the term of a product that may run on any number of nodes; none for other products.
+// anyNodes returns a term for unlimited nodes if the licensed product has no node limit, and nil otherwise.
 func (f *File) anyNodes() []Term {
 	for _, l := range f.Lines {
 		if l.is(tagProductLevel, levelSense) {
@@ -144,8 +145,8 @@ func parseCount(value string) (int, error) {
 	return int(n), nil //nolint:gosec // at most MaxCount
 }
 
-// overlaps reports whether two lines of one kind count for the same time and must not. Professional
-// and analyzer users are different people, so their numbers add up.
+// overlaps reports whether two lines of the same kind conflict because their periods overlap. Professional and analyzer users are
+// different people, so their counts add up and do not conflict.
 func (l Line) overlaps(o Line) bool {
 	if l.Tag != o.Tag && forUsers(l.Tag) && forUsers(o.Tag) {
 		return false
@@ -192,4 +193,67 @@ func kindList() string {
 		names = append(names, string(k))
 	}
 	return strings.Join(names, ", ")
+}
+
+// Accept returns the terms of a file that is applied at the given time. It is stricter than Terms, which must keep reading
+// whatever earlier releases accepted: it refuses attributes that share a line, because their dates would be overlooked, and it
+// holds back all terms until the start that TIMELIMIT names.
+func (f *File) Accept(aliases map[string]Kind, at time.Time) ([]Term, error) {
+	known := f.kinds(aliases)
+	var errs Errors
+	for _, l := range f.Lines {
+		if tag := hiddenTag(l.Raw, known); tag != "" {
+			errs = errs.with(l.Number, "it holds several attributes, such as %s: were line breaks lost when it was copied? Put each attribute on its own line", tag)
+		}
+	}
+	if len(errs) > 0 {
+		return nil, errs
+	}
+	terms, err := f.Terms(aliases)
+	i := slices.IndexFunc(f.Lines, func(l Line) bool { return l.Tag == tagTimeLimit })
+	if err != nil || i < 0 || !f.Lines[i].From.After(at) {
+		return terms, err
+	}
+	return notBefore(terms, f.Lines[i])
+}
+
+// notBefore delays terms until the start of a TIMELIMIT line.
+func notBefore(terms []Term, limit Line) ([]Term, error) {
+	if len(terms) == 0 { // only a term can have a start date, so add one that grants the default of one node
+		terms = []Term{{Tag: limit.Tag, Kind: Nodes, Count: 1}}
+	}
+	for i := range terms {
+		t := &terms[i]
+		if !t.Until.IsZero() && !t.Until.After(limit.From) {
+			return nil, Errors{}.with(limit.Number, "%s ends before the license begins: correct the dates, or leave that attribute out", t.Tag)
+		}
+		if t.From.Before(limit.From) {
+			t.From = limit.From
+		}
+	}
+	return terms, nil
+}
+
+var (
+	// wordBeforeSemicolon matches what may be an attribute's name, without digits that precede it.
+	wordBeforeSemicolon = regexp.MustCompile(`([A-Za-z_][A-Za-z0-9_]*)[ \t]*;`)
+	// serialAtEnd matches the end of a serial number.
+	serialAtEnd = regexp.MustCompile(`[0-9]{4}$`)
+)
+
+// hiddenTag returns an attribute that has an effect but does not begin its line, or "" if there is none. A remark may mention a
+// product such as PROFESSIONAL, and a value may name one, so those count only after a serial number or another attribute.
+func hiddenTag(line string, known map[string]Kind) string {
+	for _, m := range wordBeforeSemicolon.FindAllStringSubmatchIndex(line, -1) {
+		before, word := strings.TrimSpace(line[:m[2]]), line[m[2]:m[3]]
+		switch columns := strings.Count(before, ";"); {
+		case strings.Trim(before, "#/") == "": // the line's own attribute, or one that is commented out
+		case strings.EqualFold(word, tagTimeLimit):
+			return tagTimeLimit
+		case known[word] == "" && word != tagProductLevel, columns == 1 && strings.HasSuffix(before, ";"):
+		case columns > 0, serialAtEnd.MatchString(before):
+			return word
+		}
+	}
+	return ""
 }

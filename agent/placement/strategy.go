@@ -1,45 +1,47 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Strategy decides which engine takes a new session. All choose engines, not nodes, and respect weights.
+// Strategy decides which engine takes a new session. Every strategy chooses engines rather than nodes, and respects weights.
 //
-// Each is one type in a file of its own and a line in strategies. A new one also needs its name among the
-// values of the setting placement.strategy, from the feature level on that says that every server knows it.
+// To add one, implement this interface, list the type in strategies, and add its name to the values of the setting
+// placement.strategy at the unreleased feature level.
 type Strategy interface {
 	// Name is the value of the setting placement.strategy.
 	Name() string
-	// Needs are what a session must tell for the strategy; LeastLoaded takes the others.
+	// Needs returns the information that the strategy requires. Sessions that lack it are placed by LeastLoaded.
 	Needs() Needs
 	// Score is the number that the strategy ranks by; lower is better.
 	Score(sessions int, l Load, weight int) int64
 	// Choose returns the indexes in cs of the preferred engine and of a second one to ask as well. cs has two
 	// or more candidates, all eligible, each engine once. st belongs to the door, and is locked.
 	Choose(cs []Candidate, rng *rand.Rand, st *State) (first, second int)
-	// Guess chooses when no engine answered, and must not change the strategy. cs may be empty: -1.
+	// Guess picks an engine if none responded. It must not change the strategy's state. It returns -1 if cs is empty.
 	Guess(cs []Candidate, rng *rand.Rand) int
-	// Better reports whether the second engine's answer beats the preferred one's; both said yes.
+	// Better reports whether the second engine's response beats the preferred engine's. Both engines have accepted the session.
 	Better(preferred, second Answer) bool
-	// Compare orders engines for people, the best first.
+	// Compare orders engines for display, best first.
 	Compare(a, b *Candidate) int
 }
 
-// strategies are all that there are. The first is the default.
+// strategies returns all strategies. The first is the default.
 func strategies() []Strategy {
 	return []Strategy{LeastLoaded{}, LoadedDocument{}, Random{}, RoundRobin{}, Sessions{}, User{}}
 }
 
-// Needs are what a strategy goes by, beside the engines.
+// Needs lists the inputs that a strategy uses in addition to the candidates.
 type Needs struct {
-	User     bool // sessions of one user go to one engine, wherever the others go
+	User     bool // all sessions of a user go to the same engine
 	Document bool // each document has a session of its own
-	Usage    bool // the measured load counts, and saturated engines are a last resort
+	Usage    bool // measured load is used, and saturated engines are a last resort
 }
 
 // State is what a door remembers for the strategies. The zero value is ready. It is not safe for
@@ -64,8 +66,8 @@ func ParseStrategy(name string) (Strategy, error) {
 	return nil, fmt.Errorf("strategy %q: use %s or %s", name, strings.Join(names[:last], ", "), names[last])
 }
 
-// For returns the strategy for one session: the default instead of one that needs a user or a
-// document that the session does not have.
+// For returns the strategy to use for one session. This is s, or the default if s needs a user or a document that the session
+// lacks.
 func For(s Strategy, user, document string) Strategy {
 	if n := s.Needs(); n.User && user == "" || n.Document && document == "" {
 		return LeastLoaded{}
@@ -85,12 +87,12 @@ func Choose(s Strategy, cs []Candidate, rng *rand.Rand, st *State) (first, secon
 	return s.Choose(cs, rng, st)
 }
 
-// Answer is the response of an engine's owner to a door that asks it to take a session. Reservations for other doors
-// count towards OK, but not in Load.
+// Answer is a node's response when a door asks whether one of its engines can take a session. Reservations for other doors are
+// considered for OK, but are not included in Load.
 type Answer struct {
 	Engine peer.EngineID
 	OK     bool
-	Reason Reason // why not
+	Reason Reason // why the engine cannot take the session
 	Load   Load
 	Weight int
 	// Unreported counts the sessions that the door has placed on the engine and that Load does not include.
@@ -122,4 +124,124 @@ func Better(s Strategy, a, b Answer) bool {
 // Score is the number by which strategy s ranks c; lower is better. It includes unreported sessions.
 func Score(s Strategy, c *Candidate) int64 {
 	return s.Score(c.Load.Sessions+c.Unreported, c.Load, c.Weight)
+}
+
+// Most strategies sample a few engines by weight and rank the sample.
+
+// sampleSize is how many engines are drawn before they are ranked. With more, more doors choose the
+// same two, because all use the same old reports; with two, reports would have no effect at all
+// (simulation_test.go).
+const sampleSize = 3
+
+// maxSample is the largest sample, which LoadedDocument uses.
+const maxSample = 5
+
+// chooseRanked draws sampleSize engines and returns the two best of them.
+func chooseRanked(s Strategy, cs []Candidate, rng *rand.Rand) (first, second int) {
+	drawn := sample(cs, sampleSize, rng)
+	slices.SortStableFunc(drawn, func(a, b int) int { return compareScores(s, &cs[a], &cs[b]) })
+	return drawn[0], drawn[1]
+}
+
+// powerOfTwo draws two engines by weight and returns the index of the one with the lower known load.
+func powerOfTwo(s Strategy, cs []Candidate, rng *rand.Rand) int {
+	drawn := sample(cs, 2, rng)
+	switch {
+	case len(drawn) == 0:
+		return -1
+	case len(drawn) == 2 && compareScores(s, &cs[drawn[1]], &cs[drawn[0]]) < 0:
+		return drawn[1]
+	}
+	return drawn[0]
+}
+
+// compareScores ranks two candidates; among equals, one that has the document in memory comes first.
+func compareScores(s Strategy, a, b *Candidate) int {
+	return cmp.Or(cmp.Compare(Score(s, a), Score(s, b)), compareBools(b.HoldsDocument, a.HoldsDocument))
+}
+
+// betterScore reports whether b's answer has the lower score.
+func betterScore(s Strategy, a, b Answer) bool {
+	return s.Score(b.Load.Sessions+b.Unreported, b.Load, b.Weight) < s.Score(a.Load.Sessions+a.Unreported, a.Load, a.Weight)
+}
+
+// byScore orders engines for display.
+func byScore(s Strategy, a, b *Candidate) int {
+	return cmp.Or(cmp.Compare(Score(s, a), Score(s, b)), cmp.Compare(a.Engine, b.Engine))
+}
+
+// sample draws up to n indexes of cs without replacement, by weight and in the
+// order drawn: the smallest of exponential variates with the weights as rates
+// (Efraimidis and Spirakis 2006, "Weighted random sampling with a reservoir").
+func sample(cs []Candidate, n int, rng *rand.Rand) []int {
+	type draw struct {
+		key   float64
+		index int
+	}
+	var best [maxSample]draw // sorted by key
+	n = min(n, len(cs), maxSample)
+	for i := range cs {
+		d := draw{rng.ExpFloat64() / float64(weightOf(cs[i].Weight)), i}
+		have := min(i, n)
+		at := have
+		for at > 0 && best[at-1].key > d.key {
+			at--
+		}
+		if at == n {
+			continue
+		}
+		copy(best[at+1:min(have+1, n)], best[at:have])
+		best[at] = d
+	}
+	out := make([]int, n)
+	for i := range out {
+		out[i] = best[i].index
+	}
+	return out
+}
+
+// Explanation is the evaluation of one engine for a request.
+type Explanation struct {
+	Engine   peer.EngineID
+	NodeName string
+	Eligible bool
+	Reason   Reason // why the engine cannot take the session
+	Sessions int    // including those that this door opened since the report
+	Weight   int
+	Usage    peer.Usage
+	Spare    int   // 1000 minus the load
+	Score    int64 // lower is better
+	Loaded   bool  // has the document in memory, and memory to spare
+}
+
+// Explain lists every engine: first the eligible ones, best first, then the others with the reason. excluded returns why the
+// caller rules an engine out, or "". The actual choice is random, so the first engine is only the most likely one.
+func Explain(s Strategy, cs []Candidate, excluded func(*Candidate) Reason) []Explanation {
+	var eligible []Candidate
+	var in, out []Explanation
+	all := BaselineOf(cs)
+	for _, c := range cs {
+		if reason := cmp.Or(excluded(&c), ineligible(c, Request{})); reason != "" {
+			c.Load.Baseline = all
+			out = append(out, explanation(s, &c, reason))
+		} else {
+			eligible = append(eligible, c)
+		}
+	}
+	for _, tier := range Tiers(s, eligible) {
+		slices.SortStableFunc(tier, func(a, b Candidate) int { return s.Compare(&a, &b) })
+		for i := range tier {
+			in = append(in, explanation(s, &tier[i], ""))
+		}
+	}
+	slices.SortFunc(out, func(a, b Explanation) int { return cmp.Compare(a.Engine, b.Engine) })
+	return append(in, out...)
+}
+
+func explanation(s Strategy, c *Candidate, reason Reason) Explanation {
+	return Explanation{
+		Engine: c.Engine, NodeName: c.NodeName, Eligible: reason == "", Reason: reason, Sessions: c.Load.Sessions + c.Unreported,
+		Weight: int(weightOf(c.Weight)), Usage: c.Load.Usage, Score: Score(s, c), Loaded: c.Loaded,
+		Spare: 1000 - max(c.Load.Usage.Permille(), c.Load.CPUPermille, c.Load.Permille), // older agents report no usage
+	}
 }

@@ -1,19 +1,21 @@
-// Package projection derives from the replicated state and gossip what the door, the engines' probes and the
-// scheduler read on every request: the directory of engines, settings and rules. It does so again whenever
-// either has changed, so that no request has to ask Raft or gossip.
+// Package projection turns the replicated state and gossip into the data that the door, the health probes and the scheduler read:
+// the directory of engines, the settings and the rules. It rebuilds this data after every change, so that no request has to query
+// Raft or gossip.
 //
-//	state ---+--> directory (nodes, engines, their load), settings, keys of cookies, rules, users' keys
-//	gossip --+         |
-//	                   +--> door, engines, scheduler: read without a lock
+//	state ---+--> directory (nodes, engines, load), settings, cookie keys, rules, JWT keys
+//	gossip --+        |
+//	                  +--> door, engines, scheduler: read without a lock
 //
-// What makes values of settings also judges them before they are proposed: ValidateSetting, ValidateApplication,
-// ValidateProvider.
+// Because this package interprets settings, it also validates them before they are proposed. See ValidateSetting,
+// ValidateApplication and ValidateProvider.
 package projection
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,6 +34,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/vault"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -44,27 +47,28 @@ type Gossip interface {
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
 
-// Config is what a Projection is made from, and what it keeps up to date.
+// Config holds the sources of a Projection and the components that it keeps up to date.
 type Config struct {
 	Node     *node.Node
 	Gossip   Gossip
-	Leader   func() peer.ID // the central node; "" is none
+	Leader   func() peer.ID // returns "" if there is no leader
 	Port     *transport.Port
 	Egress   *egress.Guard
 	Vault    *vault.Vault
 	Ring     *vault.Ring
 	PassRing *vault.Ring
 	Engines  []*engine.Engine
-	Level    *logs.Level // follows the setting log.level; nil: it does not
-	// Certificate reports whether the door has one for a host, or for all below *.example.com. Nil: it speaks no TLS.
+	Level    *logs.Level // optional; kept in sync with the setting log.level
+	// Certificate reports whether the door has a certificate for a host, which may be a wildcard such as *.example.com. It is nil
+	// if the door does not serve TLS.
 	Certificate func(host string) bool
-	Passwords   *password.Hasher // of the cluster's own users
+	Passwords   *password.Hasher // for local users
 	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
 	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
 	AwaitBoot uint64
 }
 
-// Projection holds what was derived last. It is safe for concurrent use.
+// Projection holds the most recently derived data. It is safe for concurrent use.
 type Projection struct {
 	*node.Node
 	gossip     Gossip
@@ -78,7 +82,7 @@ type Projection struct {
 	level      *logs.Level
 	startLevel zerolog.Level
 	userKeys   *user.KeyStore
-	services   *http.Transport // to those that doors ask about requests
+	services   *http.Transport // for requests to forward-auth services
 
 	certificate func(host string) bool // Config.Certificate
 	passwords   *password.Hasher
@@ -89,9 +93,9 @@ type Projection struct {
 	identifier atomic.Pointer[user.Identifier]
 	signOuts   atomic.Pointer[pass.SignOuts]
 
-	assertionKeys atomic.Pointer[assertion.Keys] // nil before there are any
+	assertionKeys atomic.Pointer[assertion.Keys] // nil until keys exist
 
-	watched atomic.Pointer[ldap.Directory] // of the provider in use; nil for other kinds
+	watched atomic.Pointer[ldap.Directory] // nil unless the active provider is LDAP
 
 	portals portalLists
 
@@ -99,11 +103,11 @@ type Projection struct {
 	current   atomic.Bool   // the directory and settings are up to date
 	opened    chan struct{} // closed when current is set
 
-	inputs inputs // Run's own, from the first refresh on
+	inputs inputs // after the first refresh, only Run uses this
 }
 
-// inputs are what settings and rules were last derived from, to see whether anything has changed. Rows of
-// the state are immutable, so comparing pointers is enough.
+// inputs records what the settings and rules were last derived from, to detect changes. Rows of the state are immutable, so
+// comparing pointers is enough.
 type inputs struct {
 	settings []*fsm.Setting
 
@@ -112,19 +116,19 @@ type inputs struct {
 	owners       *owners
 	providers    []*fsm.Provider
 	opened       *fsm.Provider // the row from which provider or accounts was built
-	provider     door.Provider // in use; nil: there is none
-	accounts     door.Accounts // in its place; nil: nobody types a password
-	signOutsAt   uint64        // the revision that signOuts are of
+	provider     door.Provider // the active OIDC or SAML provider, or nil
+	accounts     door.Accounts // the active LDAP or local provider, or nil
+	signOutsAt   uint64        // the revision from which signOuts was built
 	grants       grantInputs
 
-	applied bool                        // settings were applied at all
-	since   map[peer.EngineID]time.Time // engines have been healthy; see sinceHealthy
-	rules   []*fsm.Rule                 // nil: none were read yet
-	names   document.Names              // by which they were compiled
-	egress  []netip.Prefix              // exceptions in force; nil: none were read yet
+	applied bool                        // false forces the settings to be applied again
+	since   map[peer.EngineID]time.Time // when each engine became healthy; see sinceHealthy
+	rules   []*fsm.Rule                 // nil until first read
+	names   document.Names              // the name normalization with which the rules were compiled
+	egress  []netip.Prefix              // networks that the egress guard allows; nil until first read
 }
 
-// New makes it from the state as the node has it.
+// New returns a Projection built from the node's current state.
 func New(c Config) *Projection {
 	p := &Projection{
 		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault, ring: c.Ring, passRing: c.PassRing,
@@ -134,14 +138,14 @@ func New(c Config) *Projection {
 	if c.Level != nil {
 		p.startLevel = c.Level.Get()
 	}
-	p.settings.Store(door.ClosedSettings()) // they stay if the cluster's settings cannot be used
+	p.settings.Store(door.ClosedSettings()) // the door stays closed if the cluster's settings are unusable
 	p.rules.Store(compileRules(nil, document.Names{}))
 	p.userKeys, p.services = p.newUserKeys(), forwardauth.Tune(guardedTransport(p.egress))
 	p.refresh(p.View())
 	return p
 }
 
-// Directory is where sessions may go; nil before there is a state.
+// Directory returns the nodes and engines that sessions can be placed on, or nil until the node has a state.
 func (p *Projection) Directory() *door.Directory {
 	if !p.current.Load() {
 		return nil
@@ -149,7 +153,7 @@ func (p *Projection) Directory() *door.Directory {
 	return p.directory.Load()
 }
 
-// Settings are the door's.
+// Settings returns the door's current settings.
 func (p *Projection) Settings() *door.Settings {
 	if !p.current.Load() {
 		return door.ClosedSettings()
@@ -160,12 +164,186 @@ func (p *Projection) Settings() *door.Settings {
 // Opened is closed once the door has a directory and settings. See Config.AwaitBoot.
 func (p *Projection) Opened() <-chan struct{} { return p.opened }
 
-// RunKeys reloads the keys that check users' tokens and watches the LDAP directory until ctx ends. Then it closes the connections
-// to services that name users.
+// RunKeys reloads the keys that verify users' JWTs and watches the LDAP directory until ctx ends. Then it closes the connections to
+// forward-auth services.
 func (p *Projection) RunKeys(ctx context.Context) error {
 	defer p.services.CloseIdleConnections()
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	watcher.Go(func() { p.watchDirectory(ctx) })
 	return p.userKeys.Run(ctx)
+}
+
+// Run pauses between refreshes, so that changes in quick succession are handled by a single refresh.
+const (
+	directoryPause = 10 * time.Millisecond
+	longestPause   = 50 * time.Millisecond
+)
+
+// pauseAfter returns the pause to use once a burst of changes has lasted for the given time. The pause grows, because rebuilding
+// settings that are immediately outdated would otherwise cost a twelfth as much as the writes themselves.
+func pauseAfter(burst time.Duration) time.Duration {
+	return min(max(burst/10, directoryPause), longestPause)
+}
+
+// Run rebuilds the door's directory and settings whenever the state or gossip changes, until ctx ends. Requests therefore never
+// have to query Raft or gossip.
+func (p *Projection) Run(ctx context.Context) error {
+	changed, stop := p.gossip.Subscribe()
+	defer stop()
+	for burst := time.Now(); ; {
+		v := p.View()
+		p.refresh(v)
+		rest := time.Now()
+		select {
+		case <-v.Newer():
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+		if time.Since(rest) > directoryPause {
+			burst = time.Now()
+			continue
+		}
+		select {
+		case <-time.After(pauseAfter(time.Since(burst))):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (p *Projection) refresh(v fsm.View) {
+	if v.Cluster() == nil {
+		return
+	}
+	p.refreshSignOuts(v) // must come first, so that a changed provider never accepts older sign-in cookies
+	p.applySettings(v)
+	p.ring.Refresh(v, p.Now())
+	p.refreshAssertionKeys(v)
+	p.passRing.Refresh(v, p.Now())
+	p.refreshRules(v)
+	d := directoryOf(v, p.gossip.Peers(), p.Self, p.inputs.owners)
+	p.inputs.since = sinceHealthy(d.Engines, p.inputs.since, p.Now())
+	p.directory.Store(d)
+	if self := v.Node(p.Self); (p.awaitBoot == 0 || self != nil && self.Boot >= p.awaitBoot) && !p.current.Swap(true) {
+		close(p.opened)
+	}
+}
+
+// directoryOf combines the configured nodes in the state with their live status from gossip.
+func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *door.Directory {
+	d := &door.Directory{Nodes: map[peer.ID]door.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(), FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached()}
+	wishes := map[peer.EngineID]*fsm.EngineWish{}
+	for _, w := range v.EngineWishes() {
+		wishes[w.ID] = w
+	}
+	for _, n := range v.Nodes() {
+		i, known := slices.BinarySearchFunc(peers, n.ID, func(p peer.Peer, id peer.ID) int {
+			switch {
+			case p.ID < id:
+				return -1
+			case p.ID > id:
+				return 1
+			}
+			return 0
+		})
+		p := peer.Peer{ID: n.ID, Addr: n.Addr, Status: peer.StatusUnknown}
+		if known {
+			p = peers[i]
+		}
+		if n.ID == self {
+			p.Status = peer.StatusAlive
+		}
+		d.Nodes[n.ID] = door.NodeInfo{
+			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Reported: p.Load.Received,
+		}
+		for _, e := range p.Load.Engines {
+			d.Engines = append(d.Engines, candidateOf(n, p, e, self))
+			if wish := wishes[peer.MakeEngineID(n.ID, e.Name)]; wish != nil {
+				applyOverride(d, &d.Engines[len(d.Engines)-1], wish)
+			}
+			d.Documents[peer.MakeEngineID(n.ID, e.Name)] = owners.of(e.Name).DocumentKeys(e.Documents)
+		}
+	}
+	return d
+}
+
+// applyOverride applies an operator's weight and drain state for one engine to its candidate.
+func applyOverride(d *door.Directory, c *placement.Candidate, w *fsm.EngineWish) {
+	c.Weight = max(c.Weight*w.Weight/peer.DefaultWeight, 1)
+	if w.State != peer.StateDraining || c.State != peer.StateActive {
+		return
+	}
+	c.State = peer.StateDraining
+	if d.Draining == nil {
+		d.Draining = map[peer.EngineID]bool{}
+	}
+	d.Draining[w.ID] = true
+}
+
+func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID) placement.Candidate {
+	return placement.Candidate{
+		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
+		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, Tags: n.Tags,
+		Load: placement.Load{
+			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
+			MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes,
+		},
+	}
+}
+
+// sinceHealthy sets Candidate.Since, for slow start, to the time since which this node has continuously seen the engine healthy.
+// before is the result of the previous call.
+func sinceHealthy(cs []placement.Candidate, before map[peer.EngineID]time.Time, now time.Time) map[peer.EngineID]time.Time {
+	after := make(map[peer.EngineID]time.Time, len(cs))
+	for i := range cs {
+		if cs[i].Health != peer.Healthy || cs[i].Status != peer.StatusAlive && cs[i].Status != peer.StatusSuspect {
+			continue
+		}
+		since, known := before[cs[i].Engine]
+		if !known {
+			since = now
+		}
+		cs[i].Since, after[cs[i].Engine] = since, since
+	}
+	return after
+}
+
+// owners maps engine names to their applications. The door looks this up for every request, so each name is matched against the
+// patterns on first use and then cached. This also covers nodes that join later.
+type owners struct {
+	applications []*fsm.Application
+	mu           sync.Mutex
+	known        atomic.Pointer[map[string]*fsm.Application] // by engine name; copy-on-write
+}
+
+func newOwners(all []*fsm.Application) *owners {
+	o := &owners{applications: all}
+	o.known.Store(&map[string]*fsm.Application{})
+	return o
+}
+
+// of returns the application that owns an engine, or nil for the default application.
+func (o *owners) of(engine string) *fsm.Application {
+	if len(o.applications) == 0 {
+		return nil
+	}
+	if a, ok := (*o.known.Load())[engine]; ok {
+		return a
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	known, a := maps.Clone(*o.known.Load()), fsm.OwnerOf(o.applications, engine)
+	known[engine] = a
+	o.known.Store(&known)
+	return a
+}
+
+// name returns the name of the application that owns an engine, or "" for the default application.
+func (o *owners) name(engine string) string {
+	if a := o.of(engine); a != nil {
+		return a.Name
+	}
+	return ""
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// ruleSets are the rules in force, by what they are about.
+// ruleSets holds the compiled rules for each kind of placement.
 type ruleSets struct {
 	open *rules.Set // engines that take new sessions
 	run  *rules.Set // nodes that run tasks
@@ -50,22 +50,22 @@ func (p *Projection) Names(document string) []string {
 	return p.rules.Load().open.For(document).Names()
 }
 
-// Refused implements door.Rules. Status tells of it for a while.
+// Refused implements door.Rules. It adds a temporary notice to the node's status.
 func (p *Projection) Refused(by string, r door.FilterRequest) {
-	document := "a request that names no document"
+	document := "a request without a document"
 	if r.Document != "" {
 		document = fmt.Sprintf("document %.64q", r.Document)
 	}
 	p.Notices.Set("rule "+by+" refused", fmt.Sprintf(
-		"rule %s leaves no engine for %s: new sessions are refused; usher route explain shows why", by, document), p.Now())
+		"rule %s allows no engine for %s, so new sessions are rejected; run usher route explain for details", by, document), p.Now())
 }
 
-// brokenRule says that a rule allows no engine or no node, and why.
+// brokenRule returns the warning for a rule that cannot be evaluated. what is "engine" or "node".
 func brokenRule(name, what string, err error) string {
 	return fmt.Sprintf("rule %s cannot be evaluated and allows no %s: %v", name, what, err)
 }
 
-// targetOf is what the condition of a rule sees of an engine.
+// targetOf returns the variables that a rule's condition can use for a request and an engine.
 func targetOf(r door.FilterRequest, c *placement.Candidate, central peer.ID) rules.Target {
 	return rules.Target{
 		Node: rules.Node{
@@ -104,7 +104,7 @@ func compileRules(rows []*fsm.Rule, names document.Names) *ruleSets {
 	by := map[fsm.RuleAction][]rules.Rule{}
 	for _, r := range rows {
 		resource := r.Resource
-		if r.Action == fsm.RuleOpen { // else it is for names of tasks
+		if r.Action == fsm.RuleOpen { // other rules match task names, which are not normalized
 			resource = names.Key(resource)
 		}
 		by[r.Action] = append(by[r.Action], rules.Rule{Name: r.Name, Resource: resource, Condition: r.Condition, Priority: r.Priority})
@@ -119,13 +119,13 @@ func newRules(all []rules.Rule, names document.Names) *rules.Set {
 	return rules.NewByKeys(all, names.Key)
 }
 
-// BrokenRules are warnings about the rules that this version cannot compile, but for those that told has already.
-func (p *Projection) BrokenRules(told []string) []string {
+// BrokenRules returns warnings about rules that this version cannot compile. It omits the warnings in its argument.
+func (p *Projection) BrokenRules(reported []string) []string {
 	var out []string
 	sets := p.rules.Load()
 	for what, set := range map[string]*rules.Set{"engine": sets.open, "node": sets.run} {
 		for name, err := range set.Broken() {
-			if text := brokenRule(name, what, err); !slices.Contains(told, text) {
+			if text := brokenRule(name, what, err); !slices.Contains(reported, text) {
 				out = append(out, text)
 			}
 		}
@@ -134,22 +134,22 @@ func (p *Projection) BrokenRules(told []string) []string {
 	return out
 }
 
-// TestRule tries a rule on the engines or nodes that there are.
+// TestRule evaluates a rule against the cluster's current engines or nodes. It also reports whether the rule's pattern matches.
 func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTestEngine) {
 	if t.Action == api.RuleRuns {
 		return p.testTaskRule(t)
 	}
 	names := document.NamesIn(p.View())
 	t.Document = names.Key(t.Document)
-	asked := func(resource string) rules.Ruling {
+	rulingFor := func(resource string) rules.Ruling {
 		return newRules([]rules.Rule{{Name: "tested", Resource: names.Key(resource), Condition: t.Condition}}, names).For(t.Document)
 	}
-	fits = asked(t.Resource).Any()
+	fits = rulingFor(t.Resource).Any()
 	dir := p.directory.Load()
 	if dir == nil {
 		return fits, nil
 	}
-	ruling := asked("*")
+	ruling := rulingFor("*")
 	q := door.FilterRequest{Document: t.Document, User: t.User, Client: t.Client, Path: t.Path}
 	central := p.leader()
 	for i := range dir.Engines {
@@ -162,4 +162,106 @@ func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTest
 		engines = append(engines, e)
 	}
 	return fits, engines
+}
+
+// TaskRules returns a function that evaluates the rules for running tasks, or nil if there are no such rules.
+func (p *Projection) TaskRules() func(*fsm.Task, *fsm.Node, peer.Load, string) string {
+	if p.rules.Load().run.Empty() {
+		return nil
+	}
+	return p.taskAllowed
+}
+
+// taskAllowed returns the name of the rule that forbids running a task on a node and engine, or "" if none does. load is the node's
+// latest report, and engine is empty if the task needs none. A rule that cannot be evaluated blocks its tasks everywhere, and adds
+// a notice to the node's status. It is safe for concurrent use.
+func (p *Projection) taskAllowed(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string {
+	ruling := p.rules.Load().run.For(t.Name)
+	if !ruling.Any() {
+		return ""
+	}
+	by, err := ruling.Allows(p.taskTarget(t, n, load, engine))
+	if err != nil {
+		p.Notices.Set("rule "+by, brokenRule(by, "node", err), p.Now())
+	}
+	return by
+}
+
+// taskTarget returns the variables that a rule's condition can use for a task, node and engine.
+func (p *Projection) taskTarget(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) rules.Target {
+	e, _ := load.Engine(engine)
+	e.Name = engine
+	c := candidateOf(n, peer.Peer{ID: n.ID, Load: load}, e, "")
+	own := p.settings.Load().OfEngine(engine)
+	c.MaxSessions = own.Place.MaxSessionsPerEngine
+	key := own.Session.Names.Key(t.Document)
+	if key != "" {
+		_, c.HoldsDocument = slices.BinarySearch(e.Documents, key)
+		key = own.Application.DocumentKey(key)
+	}
+	out := targetOf(door.FilterRequest{Document: key}, &c, p.leader())
+	if engine == "" {
+		out.Engine = rules.Engine{}
+	}
+	out.Task = rules.Task{Name: t.Name, Labels: t.Labels}
+	return out
+}
+
+// testTaskRule implements TestRule for task rules. It uses the stored task, if there is one, but t.Document overrides its document.
+func (p *Projection) testTaskRule(t api.RuleTest) (fits bool, places []api.RuleTestEngine) {
+	v := p.View()
+	task := fsm.Task{Name: t.Task}
+	if row := v.Task(t.Task); row != nil {
+		task = *row
+	}
+	if t.Document != "" {
+		task.Document = t.Document
+	}
+	loads := map[peer.ID]peer.Load{}
+	for _, p := range p.gossip.Peers() {
+		loads[p.ID] = p.Load
+	}
+	fits, ruling := testedRuling(t, p.rules.Load().run, document.NamesIn(v))
+	for _, n := range v.Nodes() {
+		for _, engine := range enginesFor(&task, loads[n.ID], v.Owners()) {
+			by, err := ruling.Allows(p.taskTarget(&task, n, loads[n.ID], engine))
+			p := api.RuleTestEngine{Node: api.Ref{ID: n.ID}, Allowed: by == ""}
+			if engine != "" {
+				p.Engine = peer.MakeEngineID(n.ID, engine)
+			}
+			if t.InForce() {
+				p.Rule = by
+			}
+			if err != nil {
+				p.Error = err.Error()
+			}
+			places = append(places, p)
+		}
+	}
+	return fits, places
+}
+
+// testedRuling returns the rules to evaluate in a test, and whether they match the task. These are either the stored rules or the
+// rule given in t, which is evaluated even if its pattern does not match.
+func testedRuling(t api.RuleTest, inForce *rules.Set, names document.Names) (fits bool, r rules.Ruling) {
+	if t.InForce() {
+		r = inForce.For(t.Task)
+		return r.Any(), r
+	}
+	one := newRules([]rules.Rule{{Name: "tested", Resource: "*", Condition: t.Condition}}, names)
+	return rules.Matches(t.Resource, t.Task), one.For(t.Task)
+}
+
+// enginesFor returns the engines of a node that a task may use. For a task that needs no engine, it returns one empty name.
+func enginesFor(t *fsm.Task, load peer.Load, applications []*fsm.Application) []string {
+	if t.Document == "" {
+		return []string{""}
+	}
+	var out []string
+	for _, e := range load.Engines {
+		if t.Engine == "" && fsm.OwnerOf(applications, e.Name) == nil || t.Engine == e.Name {
+			out = append(out, e.Name)
+		}
+	}
+	return out
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// allSettings are the door's settings of the default application, with those of the others.
+// allSettings returns the door settings of the default application, with those of all other applications attached.
 func (p *Projection) allSettings(v fsm.View) (*door.Settings, error) {
 	all := v.Owners()
 	p.inputs.owners = newOwners(all)
@@ -36,8 +36,8 @@ func (p *Projection) allSettings(v fsm.View) (*door.Settings, error) {
 	set.SignIn = p.signInSettings(v, nil)
 	set.Gate = p.gateSettings(v, set.SignIn)
 	set.Grants = p.grantsOf(v, nil)
-	if asksService(v) {
-		set.User = p.userService(v)
+	if usesForwardAuth(v) {
+		set.User = p.forwardAuthSettings(v)
 	}
 	var others []*door.Settings
 	for _, a := range all {
@@ -52,19 +52,20 @@ func (p *Projection) allSettings(v fsm.View) (*door.Settings, error) {
 	return set, nil
 }
 
-// applicationSettings are those of one that is stored. v has its settings.
+// applicationSettings returns the door settings of an application other than the default one. v must be the application's view.
 func (p *Projection) applicationSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	set, err := doorSettings(v, a)
 	if err != nil {
 		return nil, err
 	}
 	set.User.Identify, set.SignIn = p.newIdentifier(v).Name, p.signInSettings(v, a)
-	if asksService(v) {
-		set.User = p.userService(v)
+	if usesForwardAuth(v) {
+		set.User = p.forwardAuthSettings(v)
 	}
 	set.Assertion, set.Grants = p.assertionSettings(v, a.Name), p.grantsOf(v, a)
 	set.Application = door.ApplicationSettings{
-		Name: a.Name, Hosts: a.Hosts, StripPrefix: v.Bool("door.strip_prefix"), Maintenance: a.Maintenance, Request: headerChanges(a.Request), Answer: headerChanges(a.Answer),
+		Name: a.Name, Hosts: a.Hosts, StripPrefix: fsm.DoorStripPrefix.In(v), Maintenance: a.Maintenance,
+		Request: headerChanges(a.Request), Answer: headerChanges(a.Answer),
 	}
 	return set, nil
 }
@@ -77,74 +78,74 @@ func headerChanges(fields []fsm.Pair) []door.HeaderChange {
 	return out
 }
 
-// doorSettings reads the door's part of the replicated settings. v has those of the application, which is nil for the
-// default one.
+// doorSettings reads the settings that the door uses. a is nil for the default application, and v must be a's view.
 func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
-	strategy, err := placement.ParseStrategy(v.Text("placement.strategy"))
+	strategy, err := placement.ParseStrategy(fsm.PlacementStrategy.In(v))
 	if err != nil {
 		return nil, err
 	}
 	s := &door.Settings{
-		User: userField(v), Identity: identityHeaders(v.List(identityHeadersKey)), Portal: portalSettings(v, a), Rewrite: rewriteSettings(v),
+		User: userField(v), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
+		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v),
 		Session: door.SessionSettings{
-			Scope:            door.Scope(v.Text("session.scope")),
-			IdleTimeout:      v.Duration("session.idle_timeout"),
-			MaxLife:          v.Duration("session.max_life"),
-			SameSite:         sameSite(v.Text("session.same_site")),
-			ClientKeyHeader:  v.Text("door.client_key_header"),
-			ClientKeyQuery:   v.Text("door.client_key_query"),
-			ClientKeyAddress: v.Bool("door.client_key_address"),
+			Scope:            door.Scope(fsm.SessionScope.In(v)),
+			IdleTimeout:      fsm.SessionIdleTimeout.In(v),
+			MaxLife:          fsm.SessionMaxLife.In(v),
+			SameSite:         sameSite(fsm.SessionSameSite.In(v)),
+			ClientKeyHeader:  fsm.DoorClientKeyHeader.In(v),
+			ClientKeyQuery:   fsm.DoorClientKeyQuery.In(v),
+			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),
 			Names:            document.NamesIn(v),
 		},
 		Place: door.PlaceSettings{
 			Strategy:             strategy,
-			AskTimeout:           v.Duration("placement.ask_timeout"),
-			FailAfter:            v.Duration("engine.fail_after"),
-			NodeFailAfter:        v.Duration("node.fail_after"),
-			MaxSessionsPerEngine: int(v.Int("engine.max_sessions")),
-			SlowStart:            v.Duration("placement.slow_start"),
-			MemoryReserve:        int(v.Int("placement.memory_reserve")),
+			AskTimeout:           fsm.PlacementAskTimeout.In(v),
+			FailAfter:            fsm.EngineFailAfter.In(v),
+			NodeFailAfter:        fsm.NodeFailAfter.In(v),
+			MaxSessionsPerEngine: int(fsm.EngineMaxSessions.In(v)),
+			SlowStart:            fsm.PlacementSlowStart.In(v),
+			MemoryReserve:        int(fsm.PlacementMemoryReserve.In(v)),
 			Circuit: circuit.Settings{
-				Failures: int(v.Int("engine.circuit_failures")), Pause: v.Duration("engine.circuit_pause"),
+				Failures: int(fsm.EngineCircuitFailures.In(v)), Pause: fsm.EngineCircuitPause.In(v),
 			},
 		},
 		Traffic: door.TrafficSettings{
-			HeadTimeout:              v.Duration("door.head_timeout"),
-			AnswerIdle:               v.Duration("door.answer_idle_timeout"),
-			BodyIdle:                 v.Duration("door.body_idle_timeout"),
-			KeepAlive:                v.Duration("door.keep_alive_timeout"),
-			MaxBodyBytes:             v.Int("door.max_body_bytes"),
-			MaxConnections:           int(v.Int("door.max_connections")),
-			MaxConnectionsPerAddress: int(v.Int("door.max_connections_per_address")),
-			WebSocketPing:            v.Duration("door.websocket_ping"),
-			WebSocketIdle:            v.Duration("door.websocket_idle"),
-			WebSocketIdleWarning:     v.Duration("door.websocket_idle_warning"),
+			HeadTimeout:              fsm.DoorHeadTimeout.In(v),
+			AnswerIdle:               fsm.DoorAnswerIdleTimeout.In(v),
+			BodyIdle:                 fsm.DoorBodyIdleTimeout.In(v),
+			KeepAlive:                fsm.DoorKeepAliveTimeout.In(v),
+			MaxBodyBytes:             fsm.DoorMaxBodyBytes.In(v),
+			MaxConnections:           int(fsm.DoorMaxConnections.In(v)),
+			MaxConnectionsPerAddress: int(fsm.DoorMaxConnectionsPerAddress.In(v)),
+			WebSocketPing:            fsm.DoorWebSocketPing.In(v),
+			WebSocketIdle:            fsm.DoorWebSocketIdle.In(v),
+			WebSocketIdleWarning:     fsm.DoorWebSocketIdleWarning.In(v),
 		},
 		Look:           branding.In(v),
-		OwnPath:        v.Text("door.own_path"),
-		HSTS:           v.Duration("door.hsts"),
-		Compress:       v.Bool("door.compress"),
-		HTTP2:          v.Bool("door.http2"),
-		HSTSSubdomains: v.Bool("door.hsts_subdomains"),
-		PublicPort:     int(v.Int("door.public_port")),
-		Guard:          door.NewGuard(v.List("door.methods"), int(v.Int("door.rate_limit")), int(v.Int("door.rate_burst"))),
-		ShowNode:       v.Bool("door.show_node"),
-		AccessLog:      door.Access(v.Text("door.access_log")),
-		AccessFormat:   door.AccessFormat(v.Text("door.access_log_format")),
-		AccessSample:   int(v.Int("door.access_log_sample")),
-		ShutdownDelay:  v.Duration("door.shutdown_delay"),
-		ShutdownGrace:  v.Duration("door.shutdown_grace"),
+		OwnPath:        fsm.DoorOwnPath.In(v),
+		HSTS:           fsm.DoorHSTS.In(v),
+		Compress:       fsm.DoorCompress.In(v),
+		HTTP2:          fsm.DoorHTTP2.In(v),
+		HSTSSubdomains: fsm.DoorHSTSSubdomains.In(v),
+		PublicPort:     int(fsm.DoorPublicPort.In(v)),
+		Guard:          door.NewGuard(fsm.DoorMethods.In(v), int(fsm.DoorRateLimit.In(v)), int(fsm.DoorRateBurst.In(v))),
+		ShowNode:       fsm.DoorShowNode.In(v),
+		AccessLog:      door.Access(fsm.DoorAccessLog.In(v)),
+		AccessFormat:   door.AccessFormat(fsm.DoorAccessLogFormat.In(v)),
+		AccessSample:   int(fsm.DoorAccessLogSample.In(v)),
+		ShutdownDelay:  fsm.DoorShutdownDelay.In(v),
+		ShutdownGrace:  fsm.DoorShutdownGrace.In(v),
 	}
-	if strategy.Needs().Document { // two documents of a browser may be on two engines
+	if strategy.Needs().Document { // one browser's documents may be on different engines
 		s.Session.Scope = door.ScopeDocument
 	}
-	if s.Session.IdleByDocument, err = limitsOf(v, a, "session.idle_timeout_by_document", s.Session.Names); err != nil {
+	if s.Session.IdleByDocument, err = limitsOf(v, a, fsm.SessionIdleTimeoutByDocument, s.Session.Names); err != nil {
 		return nil, err
 	}
-	if s.Session.LifeByDocument, err = limitsOf(v, a, "session.max_life_by_document", s.Session.Names); err != nil {
+	if s.Session.LifeByDocument, err = limitsOf(v, a, fsm.SessionMaxLifeByDocument, s.Session.Names); err != nil {
 		return nil, err
 	}
-	for _, name := range v.List("door.access_log_redact") {
+	for _, name := range fsm.DoorAccessLogRedact.In(v) {
 		s.Redact = append(s.Redact, strings.ToLower(name))
 	}
 	for _, text := range v.DocumentPatterns(a) {
@@ -154,40 +155,40 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 		}
 		s.Session.Documents = append(s.Session.Documents, p.In(s.Session.Names))
 	}
-	if s.WebSocketOrigins, err = door.ParseOrigins(v.List("door.websocket_origins")); err != nil {
+	if s.WebSocketOrigins, err = door.ParseOrigins(fsm.DoorWebSocketOrigins.In(v)); err != nil {
 		return nil, fmt.Errorf("setting door.websocket_origins: %w", err)
 	}
-	s.TrustedNetworks, s.AllowNetworks = v.Networks("door.trusted_networks"), v.Networks("door.allow_networks")
+	s.TrustedNetworks, s.AllowNetworks = fsm.DoorTrustedNetworks.In(v), fsm.DoorAllowNetworks.In(v)
 	return s, nil
 }
 
-// limitsOf reads a list of limits by document. In the cluster's an application's documents are NAME:DOCUMENT, in its own
-// they need no NAME.
-func limitsOf(v fsm.View, a *fsm.Application, key string, names document.Names) ([]door.DocumentLimit, error) {
+// limitsOf reads a list of per-document limits. The cluster's list refers to an application's documents as NAME:DOCUMENT. In the
+// application's own list, the NAME: prefix is optional.
+func limitsOf(v fsm.View, a *fsm.Application, key fsm.ListKey, names document.Names) ([]door.DocumentLimit, error) {
 	before := ""
-	if a != nil && slices.ContainsFunc(a.Settings, func(p fsm.Pair) bool { return p.Key == key }) {
+	if a.HasSetting(string(key)) {
 		before = a.DocumentKey("")
 	}
-	return documentLimits(key, v.List(key), names, before)
+	return documentLimits(string(key), key.In(v), names, before)
 }
 
-// documentLimits reads PATTERN=DURATION; the range is that of the setting for all documents. before is what the patterns
-// leave out of the documents' keys.
+// documentLimits parses PATTERN=DURATION entries. Durations have the same range as the corresponding setting for all documents.
+// before is a prefix of document keys that the patterns may omit.
 func documentLimits(key string, list []string, names document.Names, before string) ([]door.DocumentLimit, error) {
 	spec, _ := fsm.SchemaOf(strings.TrimSuffix(key, "_by_document"))
 	var out []door.DocumentLimit
 	for _, text := range list {
 		at := strings.LastIndexByte(text, '=')
 		if at <= 0 {
-			return nil, fmt.Errorf("setting %s: %.64q is no limit: write PATTERN=DURATION, such as Kiosk*=5m", key, text)
+			return nil, fmt.Errorf("setting %s: %.64q is not valid; use PATTERN=DURATION, such as Kiosk*=5m", key, text)
 		}
 		pattern, value := strings.TrimSpace(text[:at]), strings.TrimSpace(text[at+1:])
 		d, err := time.ParseDuration(value)
 		if err != nil || int64(d) < spec.Min || int64(d) > spec.Max || pattern == "" || len(pattern) > rules.MaxResource {
-			return nil, fmt.Errorf("setting %s: %.64q: the pattern has 1 to %d bytes, and the limit is %s", key, text, rules.MaxResource, spec.Range())
+			return nil, fmt.Errorf("setting %s: %.64q: the pattern must have 1 to %d bytes, and the limit must be %s", key, text, rules.MaxResource, spec.Range())
 		}
 		pattern = strings.TrimPrefix(names.Key(pattern), before)
-		fits := func(document string) bool { // which may be older than the setting
+		fits := func(document string) bool { // normalizes the key again, because it may predate document.ignore_case
 			return rules.Matches(pattern, strings.TrimPrefix(names.Key(document), before))
 		}
 		out = append(out, door.DocumentLimit{Fits: fits, Limit: d})
@@ -195,8 +196,8 @@ func documentLimits(key string, list []string, names document.Names, before stri
 	return out, nil
 }
 
-// validOwnPath reports whether the door's own pages may be there. Lower case only: engines
-// that fold paths must not have them at another spelling.
+// validOwnPath reports whether p is valid for door.own_path. Only lowercase is allowed, so that a case-insensitive engine cannot
+// serve the same path under another spelling.
 func validOwnPath(p string) bool {
 	if len(p) < 3 || p[0] != '/' || p[len(p)-1] != '/' {
 		return false
@@ -205,22 +206,22 @@ func validOwnPath(p string) bool {
 	return word != "." && word != ".." && word != ".well-known" && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz0123456789.-_~") == ""
 }
 
-// userField is the field that tells who is asking.
+// userField returns the header or cookie that identifies the user of a request.
 func userField(v fsm.View) door.UserSettings {
-	switch source, cookie := v.Text("user.source"), v.Text("user.jwt_cookie"); {
+	switch source, cookie := fsm.UserSource.In(v), fsm.UserJWTCookie.In(v); {
 	case source == "header":
-		return door.UserHeader(v.Text("user.header"), true)
+		return door.UserHeader(fsm.UserHeader.In(v), true)
 	case source == "jwt" && cookie != "":
 		return door.UserCookie(cookie)
 	case source == "jwt":
-		return door.UserHeader(v.Text("user.jwt_header"), false)
+		return door.UserHeader(fsm.UserJWTHeader.In(v), false)
 	}
 	return door.UserSettings{}
 }
 
-// rewriteSettings are nil where answers of engines stay as they are.
+// rewriteSettings returns how engines' responses are rewritten, or nil if they are not.
 func rewriteSettings(v fsm.View) *door.RewriteSettings {
-	s := door.RewriteSettings{Redirects: v.Bool("door.rewrite_redirects"), Cookies: door.CookieForm(v.Text("door.engine_cookies"))}
+	s := door.RewriteSettings{Redirects: fsm.DoorRewriteRedirects.In(v), Cookies: door.CookieForm(fsm.DoorEngineCookies.In(v))}
 	if s.Cookies == door.CookiesKept && !s.Redirects {
 		return nil
 	}
@@ -239,18 +240,18 @@ func sameSite(s string) http.SameSite {
 
 func engineTiming(v fsm.View) engine.Timing {
 	return engine.Timing{
-		Interval:      v.Duration("engine.health_interval"),
-		Timeout:       v.Duration("engine.health_timeout"),
-		FailThreshold: int(v.Int("engine.health_failures")),
-		PassThreshold: int(v.Int("engine.health_passes")),
-		FailAfter:     v.Duration("engine.fail_after"),
+		Interval:      fsm.EngineHealthInterval.In(v),
+		Timeout:       fsm.EngineHealthTimeout.In(v),
+		FailThreshold: int(fsm.EngineHealthFailures.In(v)),
+		PassThreshold: int(fsm.EngineHealthPasses.In(v)),
+		FailAfter:     fsm.EngineFailAfter.In(v),
 	}
 }
 
 func engineDriver(v fsm.View) engine.DriverSettings {
 	return engine.DriverSettings{
-		Driver: v.Text("engine.driver"), Cores: int(v.Int("engine.cores")),
-		MetricsPath: v.Text("engine.metrics_path"), LoadMetric: v.Text("engine.load_metric"), DocumentsMetric: v.Text("engine.documents_metric"),
+		Driver: fsm.EngineDriver.In(v), Cores: int(fsm.EngineCores.In(v)),
+		MetricsPath: fsm.EngineMetricsPath.In(v), LoadMetric: fsm.EngineLoadMetric.In(v), DocumentsMetric: fsm.EngineDocumentsMetric.In(v),
 	}
 }
 
@@ -258,18 +259,18 @@ func engineDriver(v fsm.View) engine.DriverSettings {
 func checkDriverSetting(key, canon string) (err error) {
 	switch {
 	case canon == "":
-	case key == "engine.load_metric":
+	case key == string(fsm.EngineLoadMetric):
 		_, err = engine.ParseLoadMetric(canon)
-	case key == "engine.documents_metric":
+	case key == string(fsm.EngineDocumentsMetric):
 		_, err = engine.ParseDocumentsMetric(canon)
-	case key == "engine.metrics_path":
+	case key == string(fsm.EngineMetricsPath):
 		err = engine.CheckMetricsPath(canon)
 	}
 	return err
 }
 
-// validateSetting checks what the schema cannot: the form of patterns. Settings are
-// checked before they are proposed, so that a typing mistake never reaches a door.
+// validateSetting checks a value against the schema, and checks syntax that the schema does not cover, such as patterns. Settings
+// are validated before they are proposed, so that a typo never reaches a door.
 func validateSetting(key, value string) error {
 	canon, err := value, error(nil)
 	if spec, _ := fsm.SchemaOf(key); spec.Type != fsm.TypeSecret {
@@ -278,16 +279,16 @@ func validateSetting(key, value string) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(checkUserSetting(key, canon), checkServiceSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon)); err != nil {
+	if err := cmp.Or(checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon)); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {
-	case "door.websocket_origins":
+	case string(fsm.DoorWebSocketOrigins):
 		if _, err := door.ParseOrigins(strings.FieldsFunc(canon, func(r rune) bool { return r == ',' })); err != nil {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 		}
 		return nil
-	case "session.idle_timeout_by_document", "session.max_life_by_document":
+	case string(fsm.SessionIdleTimeoutByDocument), string(fsm.SessionMaxLifeByDocument):
 		if canon == "" {
 			return nil
 		}
@@ -295,12 +296,12 @@ func validateSetting(key, value string) error {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: err.Error()}
 		}
 		return nil
-	case "door.methods":
+	case string(fsm.DoorMethods):
 		if strings.Trim(canon, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-,") != "" {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %.64q: write methods in capitals, such as GET,POST", key, canon)}
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %.64q: methods must be uppercase, such as GET,POST", key, canon)}
 		}
 		return nil
-	case "engine.health_probe":
+	case string(fsm.EngineHealthProbe):
 		if canon == "" {
 			return nil
 		}
@@ -308,18 +309,19 @@ func validateSetting(key, value string) error {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 		}
 		return nil
-	case "door.own_path":
+	case string(fsm.DoorOwnPath):
 		if !validOwnPath(canon) {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf(
-				"setting %s: %.64q: use one word between slashes, such as /usher/, of a-z, 0-9 and .-_~, and not /.well-known/", key, canon)}
+				"setting %s: %.64q: use one path segment between slashes, such as /usher/; it may contain a-z, 0-9 and .-_~, and "+
+					"must not be /.well-known/", key, canon)}
 		}
 		return nil
-	case "license.aliases", "license.trusted_keys":
+	case string(fsm.LicenseAliases), string(fsm.LicenseTrustedKeys):
 		if err := checkLicenseSetting(key, canon); err != nil {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 		}
 		return nil
-	case "door.document_patterns":
+	case string(fsm.DoorDocumentPatterns):
 	default:
 		return nil
 	}
@@ -334,7 +336,8 @@ func validateSetting(key, value string) error {
 	return nil
 }
 
-// ValidateSetting checks also what depends on the cluster: nobody shuts its own nodes out.
+// ValidateSetting validates a setting's value, including checks that depend on the state. For example, it rejects a
+// cluster.allow_networks that would lock out one of the cluster's nodes.
 func (p *Projection) ValidateSetting(key, value string) error {
 	if err := validateSetting(key, value); err != nil {
 		return err
@@ -354,13 +357,14 @@ func (p *Projection) ValidateSetting(key, value string) error {
 		addr, err := netip.ParseAddrPort(n.Addr)
 		if err == nil && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(addr.Addr().Unmap()) }) {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf(
-				"setting %s: node %s is at %s, which is in none of these networks: add its network, or it would be shut out", key, n.Name, addr.Addr())}
+				"setting %s: node %s would be locked out, because its address %s is not in these networks; add its network", key, n.Name, addr.Addr())}
 		}
 	}
 	return nil
 }
 
-// ValidateApplication checks what the state cannot: its settings, and that no header is changed that usher writes itself.
+// ValidateApplication performs the checks that package fsm cannot. It validates the application's settings, and rejects overrides
+// of headers that usher sets itself.
 func (p *Projection) ValidateApplication(a *fsm.Application) error {
 	for _, s := range a.Settings {
 		if err := p.ValidateSetting(s.Key, s.Value); err != nil {
@@ -373,26 +377,25 @@ func (p *Projection) ValidateApplication(a *fsm.Application) error {
 	}
 	for _, f := range a.Request {
 		if slices.ContainsFunc(c.Headers, func(name string) bool { return strings.EqualFold(name, f.Key) }) {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s tells engines who the user is, because of engine.identity: it cannot have a value of its own", f.Key)}
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("cannot override header %s, because engine.identity uses it to pass the user's identity to engines", f.Key)}
 		}
 	}
 	for _, f := range slices.Concat(a.Request, a.Answer) {
 		name := strings.ToLower(f.Key)
-		if slices.Contains(fieldsOfOthers(), name) || slices.Contains([]string{"date", "set-cookie", "strict-transport-security"}, name) ||
+		if slices.Contains(reservedHeaders(), name) || slices.Contains([]string{"date", "set-cookie", "strict-transport-security"}, name) ||
 			strings.HasPrefix(name, "x-usher-") || strings.HasPrefix(name, "sec-websocket-") || strings.HasPrefix(name, "proxy-") {
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is of the connection or of usher itself, and cannot be changed", f.Key)}
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("header %s is reserved for HTTP or for usher and cannot be changed", f.Key)}
 		}
 	}
 	return nil
 }
 
 // allowNetworks is the setting that says from where the cluster port hears connections.
-const allowNetworks = "cluster.allow_networks"
+const allowNetworks = string(fsm.ClusterAllowNetworks)
 
 const noticeSettings = "settings"
 
-// applySettings makes the present settings felt: in the door at its next request,
-// in the engines' probes, in the log.
+// applySettings applies changed settings to the door (from its next request), the engines' health probes and the log level.
 func (p *Projection) applySettings(v fsm.View) {
 	rows, applications, providers := v.SettingRows(), v.Applications(), v.Providers()
 	if p.inputs.applied && slices.Equal(rows, p.inputs.settings) && slices.Equal(applications, p.inputs.applications) && slices.Equal(providers, p.inputs.providers) &&
@@ -400,13 +403,13 @@ func (p *Projection) applySettings(v fsm.View) {
 		return
 	}
 	p.inputs.settings, p.inputs.applications, p.inputs.applied = rows, applications, true
-	p.port.Allow(v.Networks(allowNetworks))
+	p.port.Allow(fsm.ClusterAllowNetworks.In(v))
 	p.applyEgress(v)
-	p.applyUser(v) // before the door asks by the new field
+	p.applyUser(v) // must be done before the door starts reading a new header or cookie
 	p.applyProvider(v, providers)
 	if s, err := p.allSettings(v); err != nil {
-		p.Log.Error().Err(err).Msg("settings cannot be used; the former ones stay in force")
-		p.Notices.Keep(noticeSettings, "this node cannot use the settings and keeps its former ones, or refuses all users after a restart: "+err.Error(), p.Now())
+		p.Log.Error().Err(err).Msg("cannot apply the settings; the previous ones stay in effect")
+		p.Notices.Keep(noticeSettings, "this node cannot apply the current settings; it keeps the previous ones, but rejects all users after a restart: "+err.Error(), p.Now())
 	} else {
 		p.Notices.Clear(noticeSettings)
 		p.settings.Store(s)
@@ -415,12 +418,11 @@ func (p *Projection) applySettings(v fsm.View) {
 		owner := fsm.OwnerOf(applications, e.Name())
 		e.SetDriver(engineDriver(v.For(owner)))
 		if err := errors.Join(e.SetTiming(engineTiming(v.For(owner))), e.SetProbe(v.HealthProbe(owner))); err != nil {
-			p.Log.Error().Err(err).Str(logs.Engine, e.Name()).Msg("settings of an engine's health cannot be used")
+			p.Log.Error().Err(err).Str(logs.Engine, e.Name()).Msg("cannot apply an engine's health check settings")
 		}
 	}
-	// The level that this agent was started with holds until an operator says
-	// otherwise for the whole cluster.
-	if row := v.SettingRow("log.level"); row != nil && p.level != nil {
+	// The log level that the agent was started with applies unless log.level is set for the cluster.
+	if row := v.SettingRow(string(fsm.LogLevel)); row != nil && p.level != nil {
 		if l, err := logs.ParseLevel(row.Value); err == nil {
 			p.level.Set(l)
 		}
@@ -429,13 +431,13 @@ func (p *Projection) applySettings(v fsm.View) {
 	}
 }
 
-// checkLicenseSetting checks a list that license files are read by.
+// checkLicenseSetting validates license.aliases or license.trusted_keys.
 func checkLicenseSetting(key, canon string) error {
 	if canon == "" {
 		return nil
 	}
 	list := strings.Split(canon, ",")
-	if key == "license.aliases" {
+	if key == string(fsm.LicenseAliases) {
 		_, err := license.ParseAliases(list)
 		return err
 	}
@@ -447,7 +449,7 @@ func checkLicenseSetting(key, canon string) error {
 	return nil
 }
 
-// LongestSession is how long any session may last.
+// LongestSession returns the maximum session lifetime across all applications and documents.
 func LongestSession(v fsm.View) time.Duration {
 	longest := longestSession(v)
 	for _, a := range v.Applications() {
@@ -457,8 +459,8 @@ func LongestSession(v fsm.View) time.Duration {
 }
 
 func longestSession(v fsm.View) time.Duration {
-	longest := v.Duration("session.max_life")
-	own, err := documentLimits("session.max_life_by_document", v.List("session.max_life_by_document"), document.Names{}, "")
+	longest := fsm.SessionMaxLife.In(v)
+	own, err := documentLimits(string(fsm.SessionMaxLifeByDocument), fsm.SessionMaxLifeByDocument.In(v), document.Names{}, "")
 	if err != nil {
 		return longest
 	}

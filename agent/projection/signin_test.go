@@ -1,9 +1,16 @@
 package projection
 
 import (
+	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -26,15 +33,15 @@ func TestSignInSettings(t *testing.T) {
 
 var corp = &fsm.PutProvider{Provider: fsm.Provider{Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}}
 
-// TestSignInAtFurtherHosts: what an application has in place of the cluster's address, it has alone; and what cannot be reached
-// safely, or has no certificate, is told.
+// TestSignInAtFurtherHosts checks that an application's own sign_in.url applies only to it, and that hosts without HTTPS or a
+// certificate are reported.
 func TestSignInAtFurtherHosts(t *testing.T) {
 	const own, cluster = "https://wiki.example", "https://bi.example"
 	for _, c := range []struct {
 		name, url string
 		hosts     []string
 		own       []fsm.Pair
-		want      string // where the provider sends its users back to
+		want      string // the sign-in URL to which the provider redirects
 		further   int
 		notice    string
 		problems  string
@@ -42,9 +49,11 @@ func TestSignInAtFurtherHosts(t *testing.T) {
 		{"by way of the cluster's address", cluster, []string{"wiki.example"}, nil, cluster, 1, "", ""},
 		{"at an address of its own", cluster, []string{"wiki.example"}, []fsm.Pair{{Key: signInURL, Value: own}}, own, 0, "", ""},
 		{"nobody has one", "", []string{"wiki.example"}, nil, "", 1, signInURL + " is not set", ""},
-		{"without https", "http://localhost:8080", []string{"wiki.example"}, nil, "http://localhost:8080", 1, "nobody can sign in at wiki.example:", "nobody can sign in at wiki.example:"},
+		{"without https", "http://localhost:8080", []string{"wiki.example"}, nil, "http://localhost:8080", 1,
+			"users cannot sign in at wiki.example;", "users cannot sign in at wiki.example:"},
 		{"on this machine", "http://localhost:8080", []string{"wiki.localhost"}, nil, "http://localhost:8080", 1, "", "refuse wiki.localhost"},
-		{"from elsewhere to this machine", cluster, []string{"wiki.localhost"}, nil, cluster, 1, "nobody can sign in at wiki.localhost:", "nobody can sign in at wiki.localhost:"},
+		{"from elsewhere to this machine", cluster, []string{"wiki.localhost"}, nil, cluster, 1,
+			"users cannot sign in at wiki.localhost;", "users cannot sign in at wiki.localhost:"},
 		{"without a certificate", cluster, []string{"wiki.other"}, nil, cluster, 1, "", "refuse wiki.other"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -70,7 +79,8 @@ func TestSignInAtFurtherHosts(t *testing.T) {
 	}
 }
 
-// TestGate: the host in sign_in.url signs users of others and of consoles in, also where the default application has none.
+// TestGate checks that the host in sign_in.url handles sign-in for other applications and consoles, even if the default application
+// does not use sign-in.
 func TestGate(t *testing.T) {
 	v := viewWith(t, corp, &fsm.SetSetting{Key: signInProvider, Value: "corp"}, &fsm.SetSetting{Key: signInURL, Value: "https://bi.example"},
 		&fsm.SetSetting{Key: signInConsoles, Value: "https://BI1.example:14748/"}, &fsm.SetSetting{Key: signInHosts, Value: "Reports.example"},
@@ -112,7 +122,7 @@ func TestCheckSignInURL(t *testing.T) {
 	}
 }
 
-// TestSignOutsOfTheState: a sign-in ends with its pass, its user, and what its provider rests on.
+// TestSignOutsOfTheState checks that a sign-in ends if its cookie is revoked, its user is signed out, or its provider changes.
 func TestSignOutsOfTheState(t *testing.T) {
 	corp := fsm.Provider{Name: "corp", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}
 	p := testProjection()
@@ -143,5 +153,85 @@ func TestSignOutsOfTheState(t *testing.T) {
 		&fsm.SetSetting{Key: "log.level", Value: "warn"}, &fsm.SetSetting{Key: "log.level", Value: "info"}, &fsm.UnsetSetting{Key: signInProvider}, &fsm.RemoveProvider{Name: "corp"})
 	if p.refreshSignOuts(v); !p.SignOuts().Ended(1, "ada", v.Revision()-1) {
 		t.Error("users of a provider that is gone are signed in")
+	}
+}
+
+// TestLocalNamesAreNotForTheDirectory checks that an LDAP user never gets a local user's name, however it is spelled. The error
+// must not carry that name either, or the door would remove the local user's groups.
+func TestLocalNamesAreNotForTheDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := ldaptest.New(t,
+			&ldaptest.Entry{Attrs: map[string][]string{"defaultNamingContext": {"dc=corp,dc=example"}, "supportedCapabilities": {"1.2.840.113556.1.4.800"}}},
+			&ldaptest.Entry{DN: "cn=night,dc=corp,dc=example", Password: "pass", Attrs: map[string][]string{
+				"samaccountname": {"night"}, "userprincipalname": {"night@corp.example"}, "objectcategory": {"person"}, "objectclass": {"user"},
+			}},
+		)
+		w := newWorld(t, 0)
+		with := func(allow string) *accounts {
+			return &accounts{p: w.start(w.View()), directory: must(ldap.New(ldap.Config{
+				URLs: []string{"ldap://localhost"}, Allow: []string{allow}, Dial: server.Dial, Now: time.Now,
+			}))}
+		}
+		anyTry := func(string) error { return nil }
+		before, err := with(account.Everybody).SignIn(t.Context(), "Night", "pass", anyTry)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.mustApply(&fsm.PutUser{User: fsm.User{Name: "night", Hash: "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$c3Vtc3Vtc3Vtc3Vt"}})
+		refused := func(what string, u *account.User, err error) {
+			t.Helper()
+			var e *account.Error
+			if u != nil || !errors.As(err, &e) || e.Kind != account.NotAllowed || e.User != "" || !strings.Contains(e.Text, "local user") {
+				t.Errorf("%s: %+v, %v", what, u, err)
+			}
+		}
+		for _, allow := range []string{account.Everybody, "group:finance"} {
+			for _, typed := range []string{"Night", `CORP\night`, "night@corp.example"} {
+				u, err := with(allow).SignIn(t.Context(), typed, "pass", anyTry)
+				refused(typed, u, err)
+			}
+			u, err := with(allow).Again(t.Context(), before.Subject)
+			refused("the recheck of an earlier sign-in", u, err)
+		}
+	})
+}
+
+// TestGrantsInForce checks that grants apply if access is "granted", and that compiled sets are reused while their inputs are
+// unchanged.
+func TestGrantsInForce(t *testing.T) {
+	commands := []fsm.Command{
+		&fsm.SetSetting{Key: "document.ignore_case", Value: "true"}, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"},
+		&fsm.PutApplication{Application: fsm.Application{Name: "wiki", Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}},
+		&fsm.PutGrant{Grant: fsm.Grant{Name: "f", Document: `Finance\*`, To: []string{"user:ADA", "group:Board"}}},
+	}
+	p := testProjection()
+	settings := func() (standard, wiki *grant.Set) {
+		t.Helper()
+		v := viewWith(t, commands...)
+		set, err := p.allSettings(v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return set.Grants, p.grantsOf(v, v.Application("wiki"))
+	}
+	standard, wiki := settings()
+	if standard == nil || wiki != nil {
+		t.Fatalf("%v, %v", standard, wiki)
+	}
+	if a := standard.Holder("ada", nil).Judge(&grant.Request{Documents: [][]byte{[]byte("finance/2026")}}); a.By != "f" {
+		t.Errorf("%+v", a)
+	}
+	if !p.inputs.grants.groups["board"] {
+		t.Error("the group is not known")
+	}
+	v := viewWith(t, commands...)
+	p.readGrants(v)
+	first := p.grantsOf(v, nil)
+	if p.readGrants(v); p.grantsOf(v, nil) != first {
+		t.Error("they are made anew without a change")
+	}
+	commands = append(commands, &fsm.SetSetting{Key: "sign_in.access", Value: "open"})
+	if standard, _ = settings(); standard != nil {
+		t.Error("they count though access is open")
 	}
 }

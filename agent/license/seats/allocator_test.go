@@ -27,17 +27,17 @@ const (
 
 // testCluster is a real state, without Raft, and nodes with lists of sessions.
 type testCluster struct {
-	t      *testing.T
-	mu     sync.Mutex
-	state  *fsm.FSM
-	next   uint64
-	cutOff bool
-	silent bool // no answers, which no node has noticed yet
-	mute   bool // commands are applied, but the answers are lost
-	asked  int  // commands that arrived
+	t        *testing.T
+	mu       sync.Mutex
+	state    *fsm.FSM
+	next     uint64
+	cutOff   bool
+	silent   bool // the cluster does not respond, but no node has noticed yet
+	mute     bool // commands are applied, but the responses are lost
+	commands int  // commands that arrived
 
-	patience time.Duration // of a command without an answer
-	doors    map[peer.ID]*testNode
+	timeout time.Duration // how long a command waits for a response
+	doors   map[peer.ID]*testNode
 }
 
 // testNode is a node with its allocator.
@@ -89,7 +89,7 @@ func (h *testCluster) apply(c fsm.Command) error {
 		return err
 	}
 	h.next++
-	h.asked++
+	h.commands++
 	it := fsm.Item{Known: h.state.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(self)}, Command: b}
 	binary.BigEndian.PutUint64(it.ID[:], h.next)
 	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(time.Now()), Items: []fsm.Item{it}})
@@ -106,9 +106,9 @@ func (h *testCluster) apply(c fsm.Command) error {
 	return res[0].Err()
 }
 
-// wait is a request to a cluster that does not answer.
+// wait simulates a request to a cluster that does not respond.
 func (h *testCluster) wait(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, h.patience)
+	ctx, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
 	<-ctx.Done()
 	return errAway
@@ -253,7 +253,7 @@ func (h *testCluster) wantSeats(seats, why string) {
 
 func sessionSeats(n int) []fsm.Term { return []fsm.Term{{Kind: fsm.SeatSession, Count: n}} }
 
-// The reports of two moves may overtake each other, and a node that was cut off may speak for a session that has left it.
+// TestASeatGoesWhereItsSessionIsUsed covers move reports that arrive out of order, and stale reports from a node that was cut off.
 func TestASeatGoesWhereItsSessionIsUsed(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		b.mustOpen(1, "ann")
@@ -289,7 +289,7 @@ func TestASeatFollowsItsSession(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:1,3", "after a move")
-		a.SessionEnded(id(1), false) // too late: it is elsewhere
+		a.SessionEnded(id(1), false) // too late: the session has moved
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:1,3", "after the old node gave it up")
 		b.end(id(1))
@@ -303,8 +303,7 @@ func TestASeatFollowsItsSession(t *testing.T) {
 	})
 }
 
-// TestASessionMovesToANodeThatIsBehind: by what that node sees all seats are others', and by the state one is the
-// session's.
+// TestASessionMovesToANodeThatIsBehind moves a session that has a seat to a node whose stale view shows all seats taken by others.
 func TestASessionMovesToANodeThatIsBehind(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
@@ -321,7 +320,7 @@ func TestASessionMovesToANodeThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestASessionMovesWhileTheClusterIsLost: the node has not noticed yet that nobody answers.
+// TestASessionMovesWhileTheClusterIsLost moves a session to a node that has not yet noticed that the cluster is unreachable.
 func TestASessionMovesWhileTheClusterIsLost(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		h.mu.Lock()
@@ -334,8 +333,8 @@ func TestASessionMovesWhileTheClusterIsLost(t *testing.T) {
 	})
 }
 
-// TestSeatsComeBackWithTheEngine: sessions of an application that takes no seats hold none from before either, though they are
-// open; and seats without a session wait for as long as those of their application are idle.
+// TestSeatsComeBackWithTheEngine checks that open sessions release their seats if their engine moves to an application that needs
+// none. Seats without a session are kept for their application's idle timeout.
 func TestSeatsComeBackWithTheEngine(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, _ *testNode) {
 		a.mustOpen(1, "ann")
@@ -368,7 +367,7 @@ func TestASeatWithoutASessionComesBack(t *testing.T) {
 		h.wantSeats("a:1,2 b:3", "before session.idle_timeout")
 		a.keepActive(2 * time.Minute)
 		h.wantSeats("a:2 b:3", "after it")
-		// A session whose first request never reached an engine holds no seat for a quarter of an hour.
+		// A session that never reached an engine does not hold its seat for the usual 15 minutes.
 		a.mustOpen(4, "dan")
 		a.lose(id(4))
 		a.SessionEnded(id(4), true)
@@ -377,13 +376,13 @@ func TestASeatWithoutASessionComesBack(t *testing.T) {
 	})
 }
 
-// TestTwoFirstRequestsOfASession: it has its ID from the client, and one of the two goes away while it waits
-// for the seat that the other one got.
+// TestTwoFirstRequestsOfASession covers two requests that open the same session, whose ID comes from the client. One is canceled
+// while it waits for the seat that the other has received.
 func TestTwoFirstRequestsOfASession(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		time.Sleep(checkInterval / 2)
-		h.disconnect(true) // to the second one an outcome that is not known is the same
+		h.disconnect(true) // the same applies if the second request's outcome is unknown
 		a.mustRefuse(1, "ann")
 		h.disconnect(false)
 		time.Sleep(checkInterval / 4)
@@ -428,22 +427,21 @@ func TestPassesOfSessions(t *testing.T) {
 	})
 }
 
-// TestPassesOfALicenseThatIsGone: who is in on a pass stays, and costs no writes.
+// TestPassesOfALicenseThatIsGone checks that a session on a usage pass continues without writes after the license is removed.
 func TestPassesOfALicenseThatIsGone(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 2}}, func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
-		time.Sleep(checkInterval / 2) // between two looks
+		time.Sleep(checkInterval / 2) // between two checks
 		h.must(&fsm.ApplyLicense{})
-		before := h.asked
+		before := h.commands
 		a.keepActive(2 * time.Hour)
-		if len(a.open) != 1 || h.asked != before {
-			t.Errorf("%d sessions after two hours without a license, and %d commands", len(a.open), h.asked-before)
+		if len(a.open) != 1 || h.commands != before {
+			t.Errorf("%d sessions after two hours without a license, and %d commands", len(a.open), h.commands-before)
 		}
 	})
 }
 
-// TestNewLicenseEndsNoSession: a license that comes later ends no session, and gives seats to those that
-// are in use.
+// TestNewLicenseEndsNoSession checks that applying a license ends no open session, and that active sessions get seats.
 func TestNewLicenseEndsNoSession(t *testing.T) {
 	runWithCluster(t, nil, func(h *testCluster, a, b *testNode) {
 		for i := range 5 {
@@ -465,34 +463,34 @@ func TestNewLicenseEndsNoSession(t *testing.T) {
 	})
 }
 
-// TestRefusalsCostNoWrites: those who try again and again are turned away without asking the cluster.
+// TestRefusalsCostNoWrites checks that users who keep retrying are rejected without a request to the cluster.
 func TestRefusalsCostNoWrites(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
-		before := h.asked
+		before := h.commands
 		for i := range 100 {
 			b.mustRefuse(2+i, "ben")
 			if err := b.openSession(2+i, "ben", true); err == nil { // with the cookie of a session that ended long ago
 				t.Error("a session without a seat is let in")
 			}
 		}
-		if h.asked != before {
-			t.Errorf("%d commands for 200 refusals", h.asked-before)
+		if h.commands != before {
+			t.Errorf("%d commands for 200 refusals", h.commands-before)
 		}
 	})
 }
 
-// TestCheckTakesNoSeat: it says what Admit would, as far as this node knows.
+// TestCheckTakesNoSeat checks that Check predicts the result of Admit from the local view, without taking a seat.
 func TestCheckTakesNoSeat(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		s := Session{ID: id(1), Engine: "e", User: "ann", Machine: "10.0.0.9"}
-		before := h.asked
+		before := h.commands
 		for range 3 {
 			if err := a.Check(t.Context(), s); err != nil {
 				t.Errorf("a seat is free: %v", err)
 			}
 		}
-		if h.asked != before {
+		if h.commands != before {
 			t.Error("a question cost the cluster a command")
 		}
 		a.mustOpen(1, "ann")
@@ -503,7 +501,8 @@ func TestCheckTakesNoSeat(t *testing.T) {
 	})
 }
 
-// TestALicenseWithoutSeatsEnds: no session opens then, though none needs a seat. Those that are open may move.
+// TestALicenseWithoutSeatsEnds checks that an expired license blocks new sessions even if it does not limit seats. Open sessions
+// can still move.
 func TestALicenseWithoutSeatsEnds(t *testing.T) {
 	runWithCluster(t, []fsm.Term{}, func(h *testCluster, a, b *testNode) {
 		h.must(&fsm.ApplyLicense{
@@ -512,7 +511,7 @@ func TestALicenseWithoutSeatsEnds(t *testing.T) {
 		})
 		a.mustOpen(1, "ann")
 		time.Sleep(10 * time.Minute)
-		if r := a.mustRefuse(2, "ben"); !strings.Contains(r.Text, "has ended") {
+		if r := a.mustRefuse(2, "ben"); !strings.Contains(r.Text, "has expired") {
 			t.Errorf("refusal %q", r.Text)
 		}
 		if err := b.openSession(1, "ann", true); err != nil {
@@ -534,14 +533,14 @@ func TestALicenseEndsWithoutTheCluster(t *testing.T) {
 		time.Sleep(time.Minute)
 		a.mustOpen(1, "")
 		time.Sleep(5 * time.Minute)
-		if r := a.mustRefuse(2, ""); !strings.Contains(r.Text, "has ended") {
+		if r := a.mustRefuse(2, ""); !strings.Contains(r.Text, "has expired") {
 			t.Errorf("refusal %q", r.Text)
 		}
 	})
 }
 
-// TestLeasedSeatsStayWithTheirSessions: what a node has given out while it was cut off goes to nobody else
-// until its sessions have seats of their own, or end. Those whose users pause ask for none.
+// TestLeasedSeatsStayWithTheirSessions checks that leased seats handed out during a partition stay reserved until their sessions
+// get regular seats or end. Idle sessions do not request regular seats.
 func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
 		h.must(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
@@ -560,15 +559,15 @@ func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 		if n := len(a.open) + len(b.open); n != 12 {
 			t.Errorf("%d sessions are open on 12 seats", n)
 		}
-		a.keepActive(time.Minute) // the others are back from their pause
+		a.keepActive(time.Minute) // the idle sessions become active again
 		if n := strings.Count(h.seats(), ","); n != 10 {
 			t.Errorf("seats at %s, want 12", h.seats())
 		}
 	})
 }
 
-// TestReconcileIsBounded: if the cluster is lost while many sessions need a new pass, the node does
-// not wait for each of them.
+// TestReconcileIsBounded checks that a node does not wait for one timeout per session if the cluster becomes unreachable while many
+// usage passes are due for renewal.
 func TestReconcileIsBounded(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 900}}, func(h *testCluster, a, b *testNode) {
 		for i := range 100 {
@@ -576,7 +575,7 @@ func TestReconcileIsBounded(t *testing.T) {
 		}
 		a.shutdown()
 		time.Sleep(fsm.PassLife)
-		h.patience = 3 * time.Second
+		h.timeout = 3 * time.Second
 		h.disconnect(true)
 		began := time.Now()
 		a.reconcile(h.t.Context())
@@ -586,8 +585,8 @@ func TestReconcileIsBounded(t *testing.T) {
 	})
 }
 
-// TestReducedLeaseWithoutAnswer: a node returns leased seats and is cut off before the answer. Its
-// view still has them.
+// TestReducedLeaseWithoutAnswer covers a node that gives back leased seats and is cut off before the response, so that its view
+// still shows them.
 func TestReducedLeaseWithoutAnswer(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
 		set := func(what *bool, to bool) { h.mu.Lock(); defer h.mu.Unlock(); *what = to }
@@ -650,6 +649,36 @@ func TestWithoutTheCluster(t *testing.T) {
 		a.keepActive(time.Minute)
 		if n := strings.Count(h.seats(), ","); n != 2+leased {
 			t.Errorf("seats at %s, want one for each of the %d who were let in", h.seats(), leased)
+		}
+	})
+}
+
+func TestSameMachine(t *testing.T) {
+	for pair, want := range map[[2]string]bool{
+		{"192.0.2.1", "192.0.2.1"}: true, {"192.0.2.1", "192.0.2.2"}: false, {"2001:db8::1", "192.0.2.1"}: false, {"2001:db8::1", ""}: false,
+		{"2001:db8::1", "2001:db8::a:b:c:d"}: true, {"2001:db8::1", "2001:db8:0:1::1"}: false,
+		{"64:ff9b::c000:201", "64:ff9b::c000:202"}: false, {"64:ff9b:1::c000:201", "64:ff9b:1::c000:202"}: false,
+	} {
+		if got := sameMachine(pair[0], pair[1]); got != want {
+			t.Errorf("%q: %v", pair, got)
+		}
+	}
+}
+
+func TestSeatRestsWhileTwoNodesHoldASocket(t *testing.T) {
+	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatSession, Count: 1}}, func(h *testCluster, a, b *testNode) {
+		a.mustOpen(1, "ann")
+		h.mu.Lock()
+		s := a.open[id(1)]
+		s.Busy = true
+		a.open[s.ID], b.open[s.ID] = s, s
+		h.mu.Unlock()
+		before := h.state.View().Seat(s.ID).Modified
+		time.Sleep(time.Minute)
+		settled := h.state.View().Seat(s.ID).Modified
+		time.Sleep(10 * time.Minute)
+		if now := h.state.View().Seat(s.ID).Modified; settled == before || now != settled {
+			t.Errorf("the seat was changed at revision %d, then at %d, and last at %d", before, settled, now)
 		}
 	})
 }

@@ -60,10 +60,10 @@ func TestCheck(t *testing.T) {
 		{"network", "*", "within(client.address, '10.0.0.0/8')", 0, 0, ""},
 		{"memory", "*", "node.memory_free > 4 * 1024 * 1024 * 1024", 0, 0, ""},
 		{"user", "*", `user.name endsWith "@example.com" or document.key == "Demo"`, 0, 0, ""},
-		{"no documents", "", "true", 0, 0, "name the documents"},
-		{"long pattern", strings.Repeat("a", MaxResource+1), "true", 0, 0, "too many"},
+		{"no documents", "", "true", 0, 0, "specify a pattern"},
+		{"long pattern", strings.Repeat("a", MaxResource+1), "true", 0, 0, "too long"},
 		{"empty", "*", " ", 0, 0, "it is empty"},
-		{"long", "*", strings.Repeat(" ", MaxCondition) + "true", 0, 0, "too many"},
+		{"long", "*", strings.Repeat(" ", MaxCondition) + "true", 0, 0, "too long"},
 		{"typing mistake", "*", "node.is_centrl == false", 1, 6, "is_centrl"},
 		{"second line", "*", "true &&\n  nod.name == 'a'", 2, 3, "nod"},
 		{"unclosed", "*", "('a' in node.tags", 1, 17, ""},
@@ -71,7 +71,7 @@ func TestCheck(t *testing.T) {
 		{"wrong type", "*", "node.name > 3", 1, 11, "mismatch"},
 		{"the clock", "*", "now().Hour() > 18", 1, 1, "now"},
 		{"fails on a plain node", "*", "node.tags[0] == 'fast'", 1, 10, "without tags"},
-		{"no network", "*", "within(client.address, '10.0.0.0')", 1, 1, "no network"},
+		{"no network", "*", "within(client.address, '10.0.0.0')", 1, 1, "not a network"},
 		{"too large", "*", strings.Repeat("node.weight > 1 && ", 200) + "true", 0, 0, "node"},
 		{"too long a loop", "*", "len(filter(1..100000000, # > 5)) > 3", 1, 0, "memory"},
 	} {
@@ -104,7 +104,7 @@ func TestMarked(t *testing.T) {
 	}
 }
 
-// TestPriority: the lowest number that fits decides, and rules of one number together.
+// TestPriority checks that the matching rules with the lowest number apply, and that they apply together.
 func TestPriority(t *testing.T) {
 	s := New([]Rule{
 		{"not-central", "*", "!node.is_central", 100},
@@ -139,7 +139,7 @@ func TestPriority(t *testing.T) {
 	}
 }
 
-// TestBroken: what cannot be compiled or evaluated allows nothing, and says why.
+// TestBroken checks that a rule that cannot be compiled or evaluated allows nothing and reports its error.
 func TestBroken(t *testing.T) {
 	s := New([]Rule{{"newer", "a", "node.moon == 1", 1}, {"fails", "b", "node.tags[2] == 'x'", 1}, {"good", "c", "true", 1}})
 	if got := s.Broken(); len(got) != 1 || got["newer"] == nil {
@@ -156,7 +156,7 @@ func TestBroken(t *testing.T) {
 	}
 }
 
-// TestTasks: a condition sees the task that would be run; where there is none it is empty.
+// TestTasks checks that a condition can refer to the task, and that the task is empty if there is none.
 func TestTasks(t *testing.T) {
 	s := New([]Rule{{"heavy", "*", "'heavy' in task.labels && task.name startsWith 'n'", 1}})
 	for _, c := range []struct {
@@ -177,7 +177,7 @@ func TestTasks(t *testing.T) {
 	}
 }
 
-// TestNamesInConditions: what document.key is compared with is a name, and is read as names are.
+// TestNamesInConditions checks that literals compared with document.key are normalized like document names.
 func TestNamesInConditions(t *testing.T) {
 	key := func(name string) string { return strings.ReplaceAll(strings.ToLower(name), `\`, "/") }
 	target := Target{Node: Node{Name: "N1"}, Document: Document{Key: key(`Sales\Opp`)}}
@@ -204,7 +204,7 @@ func TestWithin(t *testing.T) {
 	}
 }
 
-// FuzzCheck: no text makes the language panic, and one that is stored can be asked.
+// FuzzCheck checks that no input causes a panic, and that an accepted rule can be evaluated.
 func FuzzCheck(f *testing.F) {
 	for _, s := range []string{"node.is_central == false", "1..10", "{", "len(filter(node.tags, # == 'a')) > 0", "user.name matches '('", "let x = 1; x == 1"} {
 		f.Add("App_*", s)
@@ -240,6 +240,36 @@ func TestNetworkInEitherForm(t *testing.T) {
 			if got, err := within(address, network); got != want || err != nil {
 				t.Errorf("%s in %s: %v, %v", address, network, got, err)
 			}
+		}
+	}
+}
+
+func TestOverlap(t *testing.T) {
+	for _, test := range []struct {
+		a, b string
+		want bool
+	}{
+		{"", "", true},
+		{"", "*", true},
+		{"", "?", false},
+		{"a", "a", true},
+		{"a", "b", false},
+		{"a", "ab", false},
+		{"a?", "?b", true},
+		{"a*", "*b", true},
+		{"a*", "b*", false},
+		{"a*c", "ab*", true},
+		{"*a", "*b", false},
+		{"a*b", "a", false},
+		{"documents/qvd/*", "documents/*.qvd", true},
+		{"documents/qvd/*", "documents/sales.qvd", false},
+		{"documents/sales*", "documents/sales.qvw", true},
+		{"*a*b*c*", "b?a", false},
+		{"*a*b*c*", "abc", true},
+		{"**", "x?", true},
+	} {
+		if Overlap(test.a, test.b) != test.want || Overlap(test.b, test.a) != test.want {
+			t.Errorf("%q and %q: want %v", test.a, test.b, test.want)
 		}
 	}
 }

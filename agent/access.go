@@ -9,9 +9,9 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-// accessConfig is how a node keeps who opened what.
+// accessConfig configures the node's access audit log, which records who opened which document.
 func accessConfig(n *node.Node, dataDir string) audit.Config {
-	const about = "who opened what"
+	const about = "access audit log"
 	return audit.Config{
 		Dir: filepath.Join(dataDir, datadir.Access),
 		Limits: func() audit.Limits {

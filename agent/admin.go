@@ -28,7 +28,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// apiHosts are the names by which the admin API's TCP listener may be called.
+// apiHosts returns the host names that the admin API accepts on its TCP listener.
 func apiHosts(cfg config.Config, advertise string) []string {
 	out := append([]string{}, cfg.API.Names...)
 	for _, addr := range []string{cfg.API.Listen, advertise} {
@@ -39,7 +39,7 @@ func apiHosts(cfg config.Config, advertise string) []string {
 	return out
 }
 
-// socketUser says who calls on the socket, and what they may do.
+// socketUser returns the function that determines the name and role of a caller on the admin socket.
 func (a *Agent) socketUser() func(net.Conn) (string, fsm.Role, error) {
 	if a.opts.SocketUser != nil {
 		return a.opts.SocketUser
@@ -48,10 +48,10 @@ func (a *Agent) socketUser() func(net.Conn) (string, fsm.Role, error) {
 	return func(c net.Conn) (string, fsm.Role, error) { return admin.SystemUser(c, group) }
 }
 
-// serveAdmin answers operators, and other agents on the cluster port, until ctx ends.
+// serveAdmin serves the admin API to operators, and to other agents on the cluster port, until ctx ends.
 func serveAdmin(ctx context.Context, s *admin.Server, l listeners, port *transport.Port) error {
 	g := newGroup(ctx)
-	g.Go("calls of other nodes", func(ctx context.Context) error {
+	g.Go("calls from other nodes", func(ctx context.Context) error {
 		return s.ServePeers(ctx, port.Listen(transport.ProtoAPI), func(c net.Conn) (peer.ID, peer.Class, bool) {
 			id, ok := transport.PeerOf(c)
 			return id.ID, id.Class, ok
@@ -70,8 +70,7 @@ func serveAdmin(ctx context.Context, s *admin.Server, l listeners, port *transpo
 	return g.stop()
 }
 
-// debugPages are what the agent shows of itself to whoever looks into it. ring has the last lines of its
-// log; nil: nothing has.
+// debugPages returns the data sources of the debug endpoints. ring holds the latest log lines and may be nil.
 func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Examiner, nodes *dialer) admin.Debug {
 	out := admin.Debug{
 		Diagnose: e.Examine,
@@ -88,12 +87,11 @@ func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Ex
 
 const (
 	socketDirMode = 0o750
-	socketMode    = 0o660 // who may connect is checked again by the peer's user
+	socketMode    = 0o660 // the caller's user ID is also checked on every connection
 )
 
-// openSocket opens the operators' socket, for the members of a group, too, if the configuration names
-// one. What an agent that was killed left behind is removed; a socket that somebody answers on is
-// another agent's.
+// openSocket opens the admin socket and shares it with the configured group, if any. It removes a stale socket that a killed agent
+// left behind. If the existing socket accepts connections, another agent owns it and openSocket fails.
 func openSocket(ctx context.Context, nw transport.Network, cfg config.API, log zerolog.Logger) (ln net.Listener, group int, err error) {
 	path := cfg.Socket
 	if c, err := nw.DialContext(ctx, "unix", path); err == nil {
@@ -113,7 +111,7 @@ func openSocket(ctx context.Context, nw transport.Network, cfg config.API, log z
 			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: %s is a file, not a socket: choose another path with --socket", path))
 		}
 		if err := os.Remove(path); err != nil {
-			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: remove the one left behind: %w", err))
+			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: remove the stale socket: %w", err))
 		}
 	}
 	if ln, err = nw.Listen(ctx, "unix", path); err != nil {
@@ -133,7 +131,7 @@ func shareAdminSocket(cfg config.API, group int, madeDir bool, log zerolog.Logge
 			return config.Permanent(err)
 		}
 		if !reached {
-			log.Warn().Str(logs.Path, path).Str("group", cfg.SocketGroup).Msg("the group cannot come to the admin socket: let others pass through its directory (mode 0751)")
+			log.Warn().Str(logs.Path, path).Str("group", cfg.SocketGroup).Msg("the group cannot reach the admin socket: give other users search permission on its directory (mode 0751)")
 		}
 	}
 	if err := os.Chmod(path, socketMode); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -142,7 +140,7 @@ func shareAdminSocket(cfg config.API, group int, madeDir bool, log zerolog.Logge
 	return nil
 }
 
-// licenseFacts are what doctor says of the license; nil where there is none and none is needed.
+// licenseFacts returns the license status for usher doctor, or nil if the cluster has no license and needs none.
 func licenseFacts(v fsm.View, now time.Time) *doctor.License {
 	l, warnings := v.License(), slices.Concat(admin.LicenseWarnings(v, now), admin.DuplicateLicenseWarnings(v, now))
 	if l == nil && len(warnings) == 0 {

@@ -36,19 +36,18 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// Options are what surrounds an agent. The zero Options are a node of a real
-// machine that logs nothing.
+// Options describe an agent's environment. The zero value uses the real machine and logs nothing.
 type Options struct {
-	Network   transport.Network // nil: the system's
-	Now       func() time.Time  // nil: time.Now
+	Network   transport.Network // nil means the system's network
+	Now       func() time.Time  // nil means time.Now
 	Log       zerolog.Logger
-	Level     *logs.Level // follows the setting log.level; nil: it does not
-	Names     *logs.Names // of nodes, in what Log writes; nil: their IDs stay
-	Ring      *logs.Ring  // that Log writes to as well, for usher debug; nil: none
-	LogDrops  *logs.Drops // counts lines that Log and AccessOut could not write; nil: none are dropped
+	Level     *logs.Level // if not nil, the agent keeps it equal to the log.level setting
+	Names     *logs.Names // if not nil, replaces node IDs with node names in the output of Log
+	Ring      *logs.Ring  // holds the latest lines written to Log, for usher debug; may be nil
+	LogDrops  *logs.Drops // counts the lines that Log and AccessOut could not write; nil if they never drop any
 	Version   string
-	AccessOut io.Writer      // of access logs in the combined form; nil: they go to Log
-	Machine   func() Machine // nil: this machine's load
+	AccessOut io.Writer      // receives access logs in the combined format; if nil, they go to Log
+	Machine   func() Machine // measures the machine's load; nil uses the real machine
 	// Processes is where the CPU time of engines is read. If it is nil, an agent on the system's network reads this
 	// machine's processes, and any other agent reads none.
 	Processes process.System
@@ -56,14 +55,13 @@ type Options struct {
 	Interfaces func() ([]config.Interface, error)
 	// Interrupted reports whether New should stop waiting for an address. It may be nil.
 	Interrupted func() bool
-	// SocketUser says who calls on the admin socket, and what they may do; nil asks the operating
-	// system.
+	// SocketUser returns the name and role of a caller on the admin socket. If it is nil, the operating system is queried.
 	SocketUser func(net.Conn) (name string, role fsm.Role, err error)
 	// ReloadDelay slows reloads of the built-in engine, for demonstrations and tests.
 	ReloadDelay func(document string) time.Duration
-	// NoDetection is consensus.Config.NoDetection, for the laboratory.
+	// NoDetection sets consensus.Config.NoDetection. It is for lab experiments.
 	NoDetection bool
-	// LogBudget is consensus.Config.LogBudget, for the laboratory.
+	// LogBudget sets consensus.Config.LogBudget. It is for lab experiments.
 	LogBudget int64
 }
 
@@ -85,57 +83,57 @@ func (o *Options) defaults() {
 	}
 }
 
-// Agent is one node. New opens what the node owns, Run builds its parts and works until told to stop.
+// Agent runs one node. New opens the node's files and listeners; Run builds its components and runs them until it is stopped.
 type Agent struct {
 	cfg      config.Config
 	opts     Options
 	registry *prometheus.Registry
 	node     *node.Node
 
-	// What New opened.
-	own         pki.Node // as it was at the start: see certificate
+	// New opens the following resources.
+	own         pki.Node // the identity at startup; the certificate field tracks renewals
 	vault       *vault.Vault
-	guard       *rollbackGuard // has the stores
+	guard       *rollbackGuard // owns the Raft stores
 	archive     *archive
 	creds       *transport.Credentials
 	certificate *nodeCertificate
 	port        *transport.Port
-	advertise   string // this node's address, as others dial it
+	advertise   string // the address at which other nodes dial this one
 	nodes       *dialer
 	calls       *rpc.Client
-	egress      *egress.Guard // for what people configure
+	egress      *egress.Guard // guards connections to addresses that operators configure
 	listeners   listeners
 	engines     *localEngines
 	runner      *run.Runner
 
-	running  atomic.Pointer[running] // what Run built; nil before
+	running  atomic.Pointer[running] // nil until Run has built the components
 	teardown teardown
 	ready    chan struct{}
 	stopping chan struct{} // closed when Run begins to stop
 }
 
-// listeners are for users and operators.
+// listeners holds the listeners that serve users and operators.
 type listeners struct {
 	door      net.Listener
-	redirect  net.Listener // nil: off
-	doorCerts *certs.Store // nil: there are none
-	api       net.Listener // nil: off
-	apiCerts  *certs.Store // nil: in cleartext
-	socket    net.Listener // nil: off
-	group     int          // of operators on the socket; admin.NoGroup for none
+	redirect  net.Listener // nil if disabled
+	doorCerts *certs.Store // nil if no certificate files are configured
+	api       net.Listener // nil if disabled
+	apiCerts  *certs.Store // nil if the API is served without TLS
+	socket    net.Listener // nil if disabled
+	group     int          // ID of the group that may use the socket, or admin.NoGroup
 }
 
-// Addrs are where the agent is reached.
+// Addrs are the addresses at which the agent can be reached.
 type Addrs struct {
-	Cluster   string // bound
-	Advertise string // as others dial it
+	Cluster   string // the address that the cluster port is bound to
+	Advertise string // the address that other nodes dial
 	Door      string
-	API       string // "" is off
-	Socket    string // "" is off
+	API       string // empty if disabled
+	Socket    string // empty if disabled
 }
 
-// New opens what the node owns and binds its listeners. It starts nothing, and on
-// an error leaves nothing behind. It waits up to 30 s for addresses that the machine does not have yet.
+// New opens the node's files and binds its listeners, but starts no work. If it fails, it closes everything it has opened. It waits
+// up to 30 s for addresses that the machine does not have yet.
 func New(cfg config.Config, o Options) (*Agent, error) {
 	o.defaults()
 	a := &Agent{cfg: cfg, opts: o, registry: prometheus.NewRegistry(), ready: make(chan struct{}), stopping: make(chan struct{})}
@@ -146,7 +144,7 @@ func New(cfg config.Config, o Options) (*Agent, error) {
 	return a, nil
 }
 
-// open is one straight line: what comes later gets what came before, and is closed first.
+// open opens the node's resources in dependency order. They are closed in reverse order.
 func (a *Agent) open(ctx context.Context) error {
 	cfg, o := a.cfg, a.opts
 
@@ -161,10 +159,10 @@ func (a *Agent) open(ctx context.Context) error {
 	}
 	a.teardown.push("data directory", lock.Close)
 	if err := datadir.RemoveUnfinished(cfg.DataDir); err != nil {
-		o.Log.Warn().Err(err).Msg("what a crash left in the data directory cannot be removed")
+		o.Log.Warn().Err(err).Msg("cannot remove temporary files that a crash left in the data directory")
 	}
 	if a.own, err = dir.Load(); errors.Is(err, pki.ErrNoIdentity) {
-		err = fmt.Errorf("%w in %s: make a cluster with usher init, or join one with usher agent --join ADDRESS", err, cfg.DataDir)
+		err = fmt.Errorf("%w in %s: create a cluster with usher init, or join one with usher agent --join ADDRESS", err, cfg.DataDir)
 	}
 	if err != nil {
 		return config.Permanent(err)
@@ -189,7 +187,7 @@ func (a *Agent) open(ctx context.Context) error {
 	}
 	guard := &rollbackGuard{dataDir: cfg.DataDir, stores: stores}
 	a.guard = guard
-	a.teardown.push("raft stores", func() error { return guard.stores.Close() }) // which may be others by then
+	a.teardown.push("raft stores", func() error { return guard.stores.Close() }) // the guard may have replaced the stores
 	if guard.boot, err = stores.LastBoot(); err != nil {
 		return err
 	}
@@ -206,7 +204,7 @@ func (a *Agent) open(ctx context.Context) error {
 	n := node.New(self, cached, o.Now, log)
 	a.node, guard.Node = n, n
 	if o.Names != nil {
-		o.Names.Use(func(id string) string { // the others', too
+		o.Names.Use(func(id string) string { // now the names of other nodes are known too
 			if row := n.View().Node(peer.ID(id)); row != nil {
 				return row.Name
 			}
@@ -269,7 +267,7 @@ func (a *Agent) open(ctx context.Context) error {
 	return nil
 }
 
-// listen binds the door, its redirect, the admin API and its socket.
+// listen binds the listeners of the door, the HTTP redirect, the admin API and the admin socket.
 func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
 	cfg, l := a.cfg, &a.listeners
 	forAPI := func(addr string) (net.Listener, error) { return a.opts.Network.Listen(ctx, "tcp", addr) }
@@ -329,7 +327,7 @@ func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
 	return nil
 }
 
-// closeOnce closes a listener that whoever served it may have closed.
+// closeOnce returns a function that closes ln and ignores the error if its server has closed it already.
 func closeOnce(ln net.Listener) func() error {
 	return func() error {
 		if err := ln.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
@@ -339,10 +337,10 @@ func closeOnce(ln net.Listener) func() error {
 	}
 }
 
-// ID is the node's ID.
+// ID returns the node's ID.
 func (a *Agent) ID() peer.ID { return a.node.Self }
 
-// Addrs are the addresses that New bound.
+// Addrs returns the addresses that New bound.
 func (a *Agent) Addrs() Addrs {
 	out := Addrs{Cluster: a.port.Addr().String(), Advertise: a.advertise}
 	for _, l := range []struct {
@@ -356,15 +354,14 @@ func (a *Agent) Addrs() Addrs {
 	return out
 }
 
-// Ready is closed once the node has live state, knows a leader and has reported
-// itself.
+// Ready returns a channel that is closed once the node has live state, knows a leader and has reported its start to the cluster.
 func (a *Agent) Ready() <-chan struct{} { return a.ready }
 
-// Stopping is closed when Run begins to stop, for whatever reason. With a disk that hangs
-// it may not come to its end.
+// Stopping returns a channel that is closed when Run begins to shut down, for any reason. If the disk hangs, the shutdown may never
+// finish.
 func (a *Agent) Stopping() <-chan struct{} { return a.stopping }
 
-// Status is what Raft knows of itself; zero before Run.
+// Status returns this node's Raft status, which is empty before Run is called.
 func (a *Agent) Status() consensus.Status {
 	if r := a.running.Load(); r != nil {
 		return r.store.Status()
@@ -372,7 +369,7 @@ func (a *Agent) Status() consensus.Status {
 	return consensus.Status{LastContact: -1}
 }
 
-// View is the state as this node has it now.
+// View returns this node's current view of the replicated state.
 func (a *Agent) View() fsm.View { return a.node.View() }
 
 // Directory returns the nodes and engines that the door knows now, or nil if it has no state yet. The door's settings,
@@ -384,5 +381,5 @@ func (a *Agent) Directory() *door.Directory {
 	return nil
 }
 
-// Close gives back what New opened. It is needed only when Run is not called.
+// Close releases the resources that New opened. It is needed only if Run is not called.
 func (a *Agent) Close() error { return a.teardown.unwind(nil) }

@@ -19,31 +19,29 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Audit rows and ended occurrences that the state has no more room for go to files on
-// every server, one JSON object a line. Eviction is deterministic, so
-// every server writes the same.
+// Limits of the archive files.
 const (
 	archiveBytes     = 16 << 20
-	archiveKeep      = 8 // files, the present one included
+	archiveKeep      = 8 // number of files, including the current one
 	archiveReadFirst = 64 << 10
-	archiveReadMax   = 4 << 20 // of the end of a file is looked at; a row is far smaller
+	archiveReadMax   = 4 << 20 // bytes searched at the end of a file; a row is far smaller
 )
 
-// archive writes evicted rows in the background: the FSM must not wait for it.
+// archive writes evicted rows in the background, because the state machine must not wait for the disk.
 type archive struct {
 	path string
-	last uint64 // revision up to which rows have been written before this start
+	last uint64 // revision of the last row that was archived before the agent started
 
-	reading sync.RWMutex // held for reading by who reads the files: they keep their names then
-	writing sync.Mutex   // held while rows go from the queue to the file
+	reading sync.RWMutex // read-locked while the files are being read, which prevents their rotation
+	writing sync.Mutex   // held while rows move from the queue to the file
 	mu      sync.Mutex
 	queue   []fsm.Evicted
 	wake    chan struct{}
 }
 
-// archivedRow is one line of a file.
+// archivedRow is one line of an archive file.
 type archivedRow struct {
-	Evicted    uint64          `json:"evicted"` // revision of the command that pushed it out
+	Evicted    uint64          `json:"evicted"` // revision of the command that evicted the row
 	Audit      *fsm.Audit      `json:"audit,omitempty"`
 	Occurrence *fsm.Occurrence `json:"occurrence,omitempty"`
 }
@@ -56,7 +54,7 @@ func openArchive(dataDir string) (*archive, error) {
 	a := &archive{path: filepath.Join(dir, "evicted.jsonl"), wake: make(chan struct{}, 1)}
 	var err error
 	if a.last, err = repairArchive(a.path); err == nil && a.last == 0 {
-		a.last, err = repairArchive(a.rotated(1)) // the present file was just begun
+		a.last, err = repairArchive(a.rotated(1)) // the files may have just been rotated
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open archive: %w", err)
@@ -64,10 +62,9 @@ func openArchive(dataDir string) (*archive, error) {
 	return a, nil
 }
 
-// repairArchive returns the revision in the last whole row of a file, and cuts off what
-// follows the last whole line: the next row must not be glued to half of one. After a
-// restart Raft replays its log, and what was archived then must not be archived again.
-// It reads no more than archiveReadMax from the end; 0 if there is no row in that.
+// repairArchive truncates an incomplete last line, so that the next row starts on a line of its own. It returns the revision of the
+// last complete row, which prevents duplicates when Raft replays its log after a restart. It reads at most archiveReadMax bytes
+// from the end of the file, and returns 0 if they contain no row.
 func repairArchive(path string) (uint64, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -88,9 +85,8 @@ func repairArchive(path string) (uint64, error) {
 	return last, err
 }
 
-// lastArchived reads the end of a file: the revision of the last row, and where a torn
-// line begins, or -1 when the file ends well. It looks at more and more until it finds
-// a row.
+// lastArchived returns the revision of a file's last row and the offset of its incomplete last line, or -1 if there is no such
+// line. It reads increasingly large parts of the file's end until it finds a row.
 func lastArchived(f io.ReaderAt, size int64) (last uint64, torn int64, err error) {
 	for n := int64(archiveReadFirst); ; n *= 4 {
 		n = min(n, size, archiveReadMax)
@@ -103,15 +99,15 @@ func lastArchived(f io.ReaderAt, size int64) (last uint64, torn int64, err error
 			continue
 		}
 		torn = size - n + int64(whole)
-		if torn == size || whole == 0 && n < size { // a line of 4 MiB is not ours to cut
+		if torn == size || whole == 0 && n < size { // the archive never writes a 4 MiB line, so leave it alone
 			torn = -1
 		}
 		return last, torn, nil
 	}
 }
 
-// lastRow finds the last row in the end of a file, and how many bytes are in whole
-// lines. If the file does not begin with b, the first line may be half of one.
+// lastRow returns the revision of the last row in b, the tail of a file, and the offset after b's last newline. Unless fromStart is
+// true, the first line of b may be incomplete and is ignored.
 func lastRow(b []byte, fromStart bool) (last uint64, whole int, found bool) {
 	whole = bytes.LastIndexByte(b, '\n') + 1
 	for rest := b[:whole]; len(rest) > 0; {
@@ -143,7 +139,7 @@ func (a *archive) add(rows []fsm.Evicted) {
 	}
 }
 
-// run writes what is queued until ctx ends, and the rest then.
+// run writes queued rows until ctx ends, and then writes the remaining ones.
 func (a *archive) run(ctx context.Context) error {
 	for {
 		var ended bool
@@ -207,8 +203,8 @@ func (a *archive) rotate() error {
 
 func (a *archive) rotated(i int) string { return fmt.Sprintf("%s.%d", a.path, i) }
 
-// audit gives the archived audit rows of revisions from one to below another to each, oldest
-// first. It may be called at any time: what is queued counts as archived.
+// audit calls each for the archived audit rows with from <= revision < below, oldest first. It may be called at any time, and
+// includes rows that are queued but not yet written.
 func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
 	a.reading.RLock()
 	defer a.reading.RUnlock()
@@ -229,7 +225,7 @@ func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
 			return err
 		}
 	}
-	for _, r := range queued { // some may have been written meanwhile
+	for _, r := range queued { // rows that were written in the meantime are skipped by their revision
 		if err := give(r.Audit); err != nil {
 			return err
 		}
@@ -237,7 +233,7 @@ func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
 	return nil
 }
 
-// queued are the rows that are in no file yet.
+// queued returns the rows that have not been written yet.
 func (a *archive) queued() []fsm.Evicted {
 	a.writing.Lock()
 	defer a.writing.Unlock()
@@ -246,8 +242,7 @@ func (a *archive) queued() []fsm.Evicted {
 	return slices.Clone(a.queue)
 }
 
-// auditIn gives the audit rows of one file. Lines that are none are left out, as when the
-// archive looks for its end.
+// auditIn passes the audit rows of one file to a callback. Like lastRow, it skips malformed lines.
 func auditIn(path string, give func(*fsm.Audit) error) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {

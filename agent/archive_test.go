@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// rowsOf are lines as the archive writes them, of some revisions.
+// rowsOf returns one archive line for each revision.
 func rowsOf(revisions ...uint64) string {
 	var b strings.Builder
 	for _, r := range revisions {
@@ -27,7 +27,7 @@ func rowsOf(revisions ...uint64) string {
 	return b.String()
 }
 
-// counted is a file in memory that counts what is read of it.
+// counted is an in-memory file that counts the bytes read from it.
 type counted struct {
 	*bytes.Reader
 	read int
@@ -46,8 +46,8 @@ func TestLastArchived(t *testing.T) {
 		name string
 		file string
 		last uint64
-		torn int // bytes at the end that go
-		read int // at most; 0: the whole file may be
+		torn int // bytes to be truncated at the end
+		read int // maximum bytes read; 0 allows the whole file
 	}{
 		{"empty", "", 0, 0, 0},
 		{"one row", rowsOf(4), 4, 0, 0},
@@ -80,7 +80,7 @@ func TestLastArchived(t *testing.T) {
 	}
 }
 
-// TestArchiveGoesOnAfterATornRow writes behind what a crash left.
+// TestArchiveGoesOnAfterATornRow appends to a file whose last line a crash left incomplete.
 func TestArchiveGoesOnAfterATornRow(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, datadir.Archive, "evicted.jsonl")
@@ -96,7 +96,7 @@ func TestArchiveGoesOnAfterATornRow(t *testing.T) {
 	}
 }
 
-// TestArchiveKnowsItsEndAfterARotation: the present file may have no row yet.
+// TestArchiveKnowsItsEndAfterARotation checks that the last revision is found when the current file has no rows yet.
 func TestArchiveKnowsItsEndAfterARotation(t *testing.T) {
 	dir := t.TempDir()
 	archiveAgain(t, dir, 1, 2)
@@ -110,7 +110,7 @@ func TestArchiveKnowsItsEndAfterARotation(t *testing.T) {
 	}
 }
 
-// archiveAgain starts on the directory and replays some revisions.
+// archiveAgain reopens the archive in dir and replays the given revisions.
 func archiveAgain(t *testing.T, dir string, revisions ...uint64) {
 	t.Helper()
 	a, err := openArchive(dir)
@@ -127,7 +127,7 @@ func archiveAgain(t *testing.T, dir string, revisions ...uint64) {
 	}
 }
 
-// TestArchiveIsReadWhole in all files and in what is queued, whatever else is in them.
+// TestArchiveIsReadWhole checks that audit rows are read from all files and the queue, and that other lines are skipped.
 func TestArchiveIsReadWhole(t *testing.T) {
 	dir := t.TempDir()
 	a, err := openArchive(dir)
@@ -161,7 +161,8 @@ func TestArchiveIsReadWhole(t *testing.T) {
 	}
 }
 
-// TestArchiveKeepsNamesWhileItIsRead: some systems cannot rename what is open.
+// TestArchiveKeepsNamesWhileItIsRead checks that files are not rotated during a read, because some systems cannot rename open
+// files.
 func TestArchiveKeepsNamesWhileItIsRead(t *testing.T) {
 	a, err := openArchive(t.TempDir())
 	if err != nil {
@@ -170,7 +171,7 @@ func TestArchiveKeepsNamesWhileItIsRead(t *testing.T) {
 	if err := os.WriteFile(a.path, []byte(rowsOf(1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Truncate(a.path, archiveBytes); err != nil { // with a hole at its end
+	if err := os.Truncate(a.path, archiveBytes); err != nil { // grow it as a sparse file
 		t.Fatal(err)
 	}
 	write := func() (rotated bool) {

@@ -29,7 +29,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// backend is the agent as the admin API sees it.
+// backend implements admin.Backend, through which the admin API accesses the agent's components.
 type backend struct {
 	*node.Node
 	store      *consensus.Store
@@ -47,7 +47,7 @@ type backend struct {
 	addrs      Addrs
 	version    string
 	started    time.Time
-	apiCerts   *certs.Store // nil: there are none
+	apiCerts   *certs.Store // nil if the API is served without TLS
 }
 
 var _ admin.Backend = (*backend)(nil)
@@ -104,7 +104,7 @@ func (b *backend) Local() rpc.Local {
 			Name: e.Name(), URL: e.Config().URL.String(), Health: st.Health, Since: st.Since, Error: st.Err, Documents: []string{},
 		}
 		if c := b.door.Circuit(e.Name()); c.State != circuit.Closed {
-			le.Error = "its circuit is " + string(c.State) + ": it did not answer several requests in a row"
+			le.Error = "its circuit is " + string(c.State) + ": it did not respond to several requests in a row"
 			if c.State == circuit.Open && le.Health == peer.Healthy {
 				le.Health = peer.Unhealthy
 			}
@@ -120,7 +120,7 @@ func (b *backend) Local() rpc.Local {
 	return out
 }
 
-// wrongClocks are warnings about the clocks of voters that are off the cluster's time, by how far ahead they are.
+// wrongClocks returns a warning for each voter whose clock differs from the cluster's time. ahead holds the differences.
 func wrongClocks(v fsm.View, ahead map[peer.ID]time.Duration) []string {
 	var out []string
 	for _, n := range v.Nodes() {
@@ -129,7 +129,7 @@ func wrongClocks(v fsm.View, ahead map[peer.ID]time.Duration) []string {
 			off, direction = -off, "behind"
 		}
 		if off != 0 {
-			out = append(out, fmt.Sprintf("the clock of %s is %s %s the cluster's time, which does not go by it: set that clock, best by NTP", n.Name, off, direction))
+			out = append(out, fmt.Sprintf("the clock of %s is %s %s the cluster's time, so the cluster ignores it: set that clock, preferably with NTP", n.Name, off, direction))
 		}
 	}
 	return out
@@ -152,7 +152,7 @@ func (b *backend) Sessions(f rpc.SessionFilter) []api.Session {
 	return out
 }
 
-// describeSession adds what costs too much for all sessions: why it is here, and its seat.
+// describeSession adds the details that are too expensive for session lists: the placement reason and the seat.
 func (b *backend) describeSession(s *api.Session) {
 	id, err := door.ParseSessionID(s.ID)
 	if err != nil {
@@ -167,7 +167,7 @@ func (b *backend) describeSession(s *api.Session) {
 	}
 }
 
-// turnedAway are those whom this node's door turned away.
+// turnedAway returns the users to whom this node's door denied a session.
 func (b *backend) turnedAway() []api.TurnedAway {
 	var out []api.TurnedAway
 	for _, t := range b.door.TurnedAway() {
@@ -208,26 +208,26 @@ func (b *backend) MoveSession(ctx context.Context, id string, m rpc.SessionMove)
 	return out, err
 }
 
-// RemoveNode refuses to remove a node when the voters that stay would be no
-// majority of themselves: the cluster would be stuck at once.
+// RemoveNode removes a node. Unless force is set, it refuses if the remaining voters would have no quorum, because the cluster
+// could then accept no changes.
 func (b *backend) RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (fsm.Result, error) {
 	cmd, ok := p.Command.(*fsm.RemoveNode)
 	if !ok {
 		return fsm.Result{}, fmt.Errorf("remove node: command %T", p.Command)
 	}
-	if _, err := b.store.Read(ctx); err != nil { // without a majority the list of voters may be old
+	if _, err := b.store.Read(ctx); err != nil { // without a quorum, the list of voters may be stale
 		return fsm.Result{}, err
 	}
 	if !force {
 		if why := b.central.WhyNeeded(ctx, cmd.ID); why != "" {
-			return fsm.Result{}, &fsm.Error{Code: fsm.CodeState, Message: why + "; --force does it all the same"}
+			return fsm.Result{}, &fsm.Error{Code: fsm.CodeState, Message: why + "; use --force to remove it anyway"}
 		}
 	}
 	return b.store.Apply(ctx, p)
 }
 
-// Admit answers for a node that passed a join request on. The joiner's own address
-// is not known here; the one that it advertises is dialled all the same.
+// Admit handles a join request that another node forwarded. The joining machine's source address is unknown here, but the dial-back
+// check of its advertised address is still made.
 func (b *backend) Admit(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError) {
 	if !b.store.Status().IsLeader {
 		return pki.JoinAnswer{}, joinError(consensus.ErrNotLeader)
@@ -239,7 +239,7 @@ func (b *backend) DialBack(ctx context.Context, addr string, nonce []byte) error
 	return pki.CheckDialBack(ctx, b.joins.network, addr, nonce)
 }
 
-// viaAddr stands for the address of a joiner that another node spoke to.
+// viaAddr stands in for the source address of a forwarded join request. It names the forwarding node.
 type viaAddr peer.ID
 
 func (v viaAddr) Network() string { return "usher" }
@@ -247,8 +247,7 @@ func (v viaAddr) String() string  { return "via " + string(v) }
 
 var _ net.Addr = viaAddr("")
 
-// Forget takes a node that was rolled back out of Raft; the autopilot adds it again
-// as one without a vote.
+// Forget removes a rolled-back node from Raft. The autopilot then adds it again as a non-voter.
 func (b *backend) Forget(ctx context.Context, id peer.ID) error {
 	st := b.store.Status()
 	if !st.IsLeader {
@@ -261,8 +260,8 @@ func (b *backend) Forget(ctx context.Context, id peer.ID) error {
 	return b.store.Remove(ctx, id)
 }
 
-// Count is this node's own count of its sessions, with the revision of the door's directory. The directory is
-// read first: a session that is opened too late to be counted was placed by that directory or a newer one.
+// Count returns the number of sessions on this node and the revision of the door's directory. The directory is read first, so any
+// session that opens too late to be counted was placed using that revision or a newer one.
 func (b *backend) Count() api.Count {
 	var out api.Count
 	if d := b.projection.Directory(); d != nil {

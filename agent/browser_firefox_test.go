@@ -27,7 +27,7 @@ type firefox struct {
 	tab  string
 }
 
-// startFirefox starts one for which the hosts are this machine.
+// startFirefox starts a Firefox that resolves the given hosts to this machine.
 func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 	t.Helper()
 	profile := t.TempDir()
@@ -49,7 +49,7 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 		if f.conn == nil || wsjson.Write(ctx, f.conn, map[string]any{"id": 0, "method": "browser.close", "params": struct{}{}}) != nil {
 			cancel()
 		}
-		_ = cmd.Wait() // how it ended says nothing
+		_ = cmd.Wait() // the exit status does not matter
 		cancel()
 	})
 	if err != nil {
@@ -67,7 +67,7 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 		}
 	}
 	go func() {
-		for lines.Scan() { // or it would wait for somebody to read
+		for lines.Scan() { // drain the output, or Firefox would block
 		}
 	}()
 	var tab struct{ Context string }
@@ -79,7 +79,7 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 	return f
 }
 
-// do returns false when Firefox refuses, as it does while a page takes the place of another.
+// do sends a command. It returns false if Firefox rejects it, which happens during navigation.
 func (f *firefox) do(method string, in, out any) bool {
 	f.t.Helper()
 	f.last++
@@ -130,7 +130,7 @@ func (f *firefox) pages() []firefoxPage {
 
 func (f *firefox) inFrame(script string) string { return f.eval(f.frame(), script) }
 
-// pressButton does so with the mouse: a script's click opens no window.
+// pressButton clicks the frame's button with the mouse, because a scripted click may not open a window.
 func (f *firefox) pressButton() {
 	f.t.Helper()
 	var found struct{ Nodes []struct{ SharedID string } }
@@ -144,7 +144,7 @@ func (f *firefox) pressButton() {
 	f.do("input.performActions", map[string]any{"context": frame, "actions": []map[string]any{{"type": "pointer", "id": "mouse", "actions": steps}}}, &struct{}{})
 }
 
-// frame is "" while there is none.
+// frame returns the frame's context ID, or "" if there is no frame yet.
 func (f *firefox) frame() string {
 	for _, p := range f.pages() {
 		if p.Context == f.tab && len(p.Children) > 0 {

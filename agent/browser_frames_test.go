@@ -25,17 +25,17 @@ import (
 	"github.com/ushercluster/usher/scripts/devtools"
 )
 
-// framingBrowser is a tab whose page has one frame. Scripts give what they come to as JSON; "" while
-// there is no page to run them in.
+// framingBrowser is a browser tab whose page has one frame. The script methods return their result as JSON, or "" if there is no
+// page to run in yet.
 type framingBrowser interface {
 	visit(address string)
 	inPage(script string) string
 	inFrame(script string) string
-	pressButton() // of the frame
+	pressButton() // clicks the button in the frame
 	hasWindow(title string) bool
 }
 
-// The hosts. The last one is of the dashboard's own site, to which browsers send the pass of the window.
+// The test's host names. The last one is same-site with the dashboard, so browsers send the top-level sign-in cookie in its frames.
 const (
 	boardHost     = "bi.example"
 	intranetHost  = "intranet.example"
@@ -43,7 +43,7 @@ const (
 	neighbourHost = "neighbour.bi.example"
 )
 
-// framedBoard is a dashboard behind a door, and the sites that would like to show it.
+// framedBoard is a dashboard behind a door, together with the sites that try to embed it.
 type framedBoard struct {
 	t        *testing.T
 	url      string
@@ -59,7 +59,7 @@ func (f *framedBoard) engine() http.Handler {
 		w.Header().Set("Content-Type", "text/html")
 		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("X-Frame-Options", "deny") // as Grafana does
-		// By the inner frame any page can tell whether this one shows.
+		// The inner frame lets any embedding page detect whether this page was displayed.
 		fmt.Fprintf(w, `<!doctype html><title>board</title><p>Board of %s<p id=session>%s</p><iframe></iframe>
 			<form method=post action=/upload enctype=multipart/form-data><input type=file name=file></form><a href=/usher/sign-out>out</a>`,
 			r.Header.Get("X-Forwarded-User"), r.Header.Get("X-Usher-Session"))
@@ -70,7 +70,7 @@ func (f *framedBoard) engine() http.Handler {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		n, _ := io.Copy(io.Discard, file) // the count tells
+		n, _ := io.Copy(io.Discard, file) // an error shows up as a wrong count
 		w.Header().Set("Content-Type", "text/html")
 		fmt.Fprintf(w, "%d bytes of %s in %s", n, r.Header.Get("X-Forwarded-User"), r.Header.Get("X-Usher-Session"))
 	})
@@ -83,7 +83,7 @@ func (f *framedBoard) engine() http.Handler {
 	return mux
 }
 
-// newFramedBoard returns what makes Chromium believe door and sites, too.
+// newFramedBoard also returns the flag that makes Chromium trust the certificates of the door and the sites.
 func newFramedBoard(t *testing.T, named string) (f *framedBoard, trust string) {
 	f = &framedBoard{t: t, named: named}
 	engine := httptest.NewServer(f.engine())
@@ -129,7 +129,7 @@ func (b *browsed) untilOpen(t *testing.T) {
 	})
 }
 
-// waitUntil asks until something holds that does not tell when it does.
+// waitUntil polls until a condition holds.
 func waitUntil(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	tick, over := time.NewTicker(20*time.Millisecond), time.After(2*time.Minute)
@@ -143,7 +143,7 @@ func waitUntil(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-// show opens the page of a site with the dashboard's path in a frame that has these attributes.
+// show opens a page on host that embeds the dashboard's path in a frame with the given attributes.
 func (f *framedBoard) show(b framingBrowser, host, path, with string) {
 	f.t.Helper()
 	address := "https://" + net.JoinHostPort(host, f.sitePort) + "/?" + url.Values{"path": {path}, "with": {with}}.Encode()
@@ -153,7 +153,7 @@ func (f *framedBoard) show(b framingBrowser, host, path, with string) {
 	})
 }
 
-// reads waits until the frame says something.
+// reads waits until the frame contains text.
 func (f *framedBoard) reads(b framingBrowser, text string) {
 	f.t.Helper()
 	says := ""
@@ -169,10 +169,10 @@ func (f *framedBoard) reads(b framingBrowser, text string) {
 }
 
 const (
-	// Made in the page, because nobody is there to choose a file.
+	// The script creates the file, because there is no user to choose one.
 	uploadFile = `{ const files = new DataTransfer(); files.items.add(new File([new Uint8Array(3 << 20)], "sales.csv"));
 		document.forms[0].file.files = files.files; document.forms[0].submit() }`
-	// All that a page can cause at another site, and waits until it is answered.
+	// This script sends every kind of cross-site request that a page can cause, and waits for the responses.
 	forgeRequests = `(to => Promise.all([
 		fetch(to, {method: "POST", mode: "no-cors", credentials: "include", body: "x"}).catch(() => {}),
 		new Promise(done => { const e = new Image(); e.onload = e.onerror = done; e.src = to }),
@@ -187,7 +187,7 @@ const (
 	]).then(() => true))(%q)`
 )
 
-// try is what a person does with it.
+// try uses the embedded dashboard as a user would.
 func (f *framedBoard) try(b framingBrowser) {
 	t := f.t
 	f.show(b, f.named, "/", `sandbox="allow-scripts allow-same-origin"`)
@@ -237,7 +237,8 @@ func (f *framedBoard) try(b framingBrowser) {
 	f.signInCutOff(b)
 }
 
-// signInCutOff: the provider's page takes the window away from the frame (Cross-Origin-Opener-Policy), and the user does as the frame says.
+// signInCutOff signs in when the provider's Cross-Origin-Opener-Policy disconnects the popup from the frame. The user follows the
+// frame's instructions.
 func (f *framedBoard) signInCutOff(b framingBrowser) {
 	f.provider.Lock()
 	if f.provider.Logins != 1 {
@@ -258,7 +259,7 @@ func (f *framedBoard) signInCutOff(b framingBrowser) {
 	f.reads(b, "Board of ben")
 }
 
-// chromiumTab is a framingBrowser. Frames are in the process of their page: see devtools.Start.
+// chromiumTab is a framingBrowser. Frames run in the same process as their page; see devtools.Start.
 type chromiumTab struct {
 	c   *browser.Browser
 	tab *browser.Tab
@@ -280,8 +281,8 @@ func (c chromiumTab) hasWindow(title string) bool {
 	return slices.ContainsFunc(all.TargetInfos, func(t struct{ Title string }) bool { return t.Title == title })
 }
 
-// TestBrowserInAFrame: a dashboard in another site's frame signs in, keeps its session and uploads, in a browser that keeps no cookies
-// of third parties. No other site shows it, and none speaks for its user.
+// TestBrowserInAFrame checks that a dashboard embedded in another site can sign in, keep its session and upload files while the
+// browser blocks third-party cookies. Unauthorized sites can neither embed it nor send requests as its user.
 func TestBrowserInAFrame(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	for _, named := range []string{intranetHost, neighbourHost} {

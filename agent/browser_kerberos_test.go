@@ -17,22 +17,22 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// startDomain runs MIT's domain controller for CORP.EXAMPLE, in which the test's programs are signed in as ada. It returns the keytab
-// of a service with several names.
+// startDomain runs an MIT Kerberos KDC for CORP.EXAMPLE, with the test's programs signed in as ada. It returns a keytab for the
+// given service names.
 func startDomain(t *testing.T, services ...string) []byte {
 	t.Helper()
 	programs := map[string]string{}
 	for _, name := range []string{"kdb5_util", "kadmin.local", "krb5kdc", "kinit", "curl"} {
 		path, err := exec.LookPath(name)
 		if err != nil {
-			path = "/usr/sbin/" + name // which is on few people's PATH
+			path = "/usr/sbin/" + name // often missing from PATH
 		}
 		if _, err := os.Stat(path); err != nil {
 			t.Skipf("NOT TESTED: there is no %s on PATH; Debian has it in krb5-kdc, krb5-admin-server, krb5-user and curl", name)
 		}
 		programs[name] = path
 	}
-	ln, err := net.Listen("tcp", "127.0.0.1:0") // the controller cannot say which port it has got
+	ln, err := net.Listen("tcp", "127.0.0.1:0") // find a free port, because the KDC cannot report the one that it chose
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,12 +112,12 @@ kdc = FILE:DIR/log
 	return b
 }
 
-// TestBrowserHasATicket: in a domain, Chromium and curl are signed in without a question. Outside of it the form takes a password, and
-// no window of the browser's own asks for one.
+// TestBrowserHasATicket checks that Chromium and curl sign in without a prompt inside a Kerberos domain. Outside it, the password
+// form appears, and the browser's own password dialog does not.
 func TestBrowserHasATicket(t *testing.T) {
 	testtier.E2E(t, "needs Chromium, curl and the MIT Kerberos server")
 	const host = "bi.example"
-	keytab := startDomain(t, "HTTP/"+host, "HTTP/127.0.0.1") // Chromium takes the address for the host's name, because it does not look for it
+	keytab := startDomain(t, "HTTP/"+host, "HTTP/127.0.0.1") // Chromium skips the DNS lookup and so uses the address as the host's name
 	people := ldaptest.New(t,
 		&ldaptest.Entry{Attrs: map[string][]string{"namingContexts": {"dc=corp,dc=example"}}},
 		&ldaptest.Entry{DN: "uid=ada,dc=corp,dc=example", Password: "secret", Attrs: map[string][]string{"uid": {"ada"}, "entryuuid": {"1"}}},

@@ -8,7 +8,8 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// TestPortalInBrowser: somebody finds a document, marks it, opens it, and ends the session, at a desk and on a phone, and without script.
+// TestPortalInBrowser finds a document, bookmarks it, opens it and ends the session, at desktop and phone sizes and without
+// JavaScript.
 func TestPortalInBrowser(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c, b := browser.Start(t), newBrowsed(t)
@@ -29,7 +30,7 @@ func TestPortalInBrowser(t *testing.T) {
 	}
 	url := "http://" + b.Addrs().Door + "/usher/"
 	p := c.Open("about:blank")
-	for p.Eval("document.querySelectorAll('.cards li').length") != "3" { // the door learns of its settings in a moment
+	for p.Eval("document.querySelectorAll('.cards li').length") != "3" { // the door receives its settings asynchronously
 		p.Visit(url)
 	}
 	look(t, p, url)
@@ -47,7 +48,7 @@ func TestPortalInBrowser(t *testing.T) {
 	p.Eval("document.querySelector('.rows button').click()")
 	p.Until("document.querySelector('main')?.textContent.includes('You have no open session.')")
 
-	p.Do("Emulation.setScriptExecutionDisabled", map[string]any{"value": true}, nil) // for the page's own
+	p.Do("Emulation.setScriptExecutionDisabled", map[string]any{"value": true}, nil) // disables only the page's own scripts
 	p.Show(390, 800, "light")
 	p.Visit(url + "?all=1")
 	p.Click("#search", 1)

@@ -32,18 +32,18 @@ import (
 
 // site is an application as users see it.
 type site struct {
-	name string // of the application; "" for the default one
+	name string // the application's name; "" for the default application
 	host string
 	page string
-	live string // script that opens what the page keeps open
-	url  string // of the host, with the door's port
+	live string // script that opens the page's long-lived connections
+	url  string // the host's URL, with the door's port
 	tab  *browser.Tab
 }
 
-// ended is the condition that everything which the page keeps open has come to its end.
+// ended is a JavaScript condition that is true once all of the page's long-lived connections have closed.
 const ended = "live.socketEnded && (!live.events || live.eventsEnded)"
 
-// open signs in on the way if need be, and has the page keep a WebSocket and an event stream.
+// open visits the site, signing in if necessary, and makes the page keep a WebSocket and an event stream open.
 func (s *site) open(c *browser.Browser) {
 	c.T.Helper()
 	s.tab = c.Open("about:blank")
@@ -54,7 +54,7 @@ func (s *site) open(c *browser.Browser) {
 	s.tab.Until("live.socket.readyState === 1 && (!live.events || live.events.readyState === 1)")
 }
 
-// signOut returns when the user left, by the browser's clock.
+// signOut signs the user out and returns the time at which that happened, by the browser's clock.
 func (s *site) signOut(c *browser.Browser) string {
 	c.T.Helper()
 	p := c.Open("about:blank")
@@ -92,7 +92,7 @@ func newLiveEngine(t *testing.T, name string) string {
 		<-r.Context().Done()
 	})
 	mux.HandleFunc("GET /socket", func(w http.ResponseWriter, r *http.Request) {
-		c, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // the door has looked at the origin
+		c, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true}) // the door has checked the origin
 		if err != nil {
 			return
 		}
@@ -103,7 +103,7 @@ func newLiveEngine(t *testing.T, name string) string {
 	return s.URL
 }
 
-// newSitesCertificate writes a certificate for the hosts and its key to files. trust makes Chromium believe it.
+// newSitesCertificate writes a certificate for the hosts and its key to files. trust is the flag that makes Chromium accept it.
 func newSitesCertificate(t *testing.T, hosts ...string) (cert, key, trust string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -134,7 +134,7 @@ func newSitesCertificate(t *testing.T, hosts ...string) (cert, key, trust string
 	return cert, key, devtools.Trust(made)
 }
 
-// TestBrowserSignsIn: a person signs in, works with three applications, and signs out.
+// TestBrowserSignsIn signs a user in, uses three applications, and signs out.
 func TestBrowserSignsIn(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	sites := signInSites()
@@ -189,7 +189,7 @@ func TestBrowserSignsIn(t *testing.T) {
 	}
 }
 
-// signUsersIn makes the applications, which the group finance may use.
+// signUsersIn configures sign-in and creates the applications, with access for the group finance.
 func (b *browsed) signUsersIn(t *testing.T, p *oidctest.Provider, sites []*site) {
 	t.Helper()
 	ctx := t.Context()
@@ -218,7 +218,7 @@ func (b *browsed) set(t *testing.T, settings [][2]string) {
 	}
 }
 
-// untilClosed waits until the door leads browsers to the provider.
+// untilClosed waits until the door redirects browsers to the identity provider.
 func (b *browsed) untilClosed(t *testing.T, s *site) {
 	t.Helper()
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{ServerName: s.host, InsecureSkipVerify: true}}, // the browser checks the certificate
@@ -240,7 +240,8 @@ func (b *browsed) untilClosed(t *testing.T, s *site) {
 	}
 }
 
-// TestBrowserSignsInBySAML: the provider's page posts its answer from another site, so that the browser sends no cookies along.
+// TestBrowserSignsInBySAML checks a sign-in in which the provider posts its response cross-site, so the browser sends no cookies
+// with it.
 func TestBrowserSignsInBySAML(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	s := signInSites()[0]

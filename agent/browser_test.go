@@ -23,15 +23,15 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// browsed is an agent on this machine's loopback, for real browsers.
+// browsed is an agent that listens on loopback, so that real browsers can reach it.
 type browsed struct {
 	*Agent
 	api   *api.Client
 	url   string
-	token string // of an administrator
+	token string // an administrator's token
 }
 
-// evil does harm wherever it is taken for more than text.
+// evil is an XSS payload that changes the page's title if it is not escaped.
 const evil = `<img src=x onerror="document.title='owned'"><script>document.title='owned'</script>`
 
 func newBrowsed(t *testing.T, change ...func(*config.Config)) *browsed {
@@ -84,7 +84,7 @@ func newBrowsed(t *testing.T, change ...func(*config.Config)) *browsed {
 	return b
 }
 
-// signIn does what a person does, by the keyboard.
+// signIn signs in to the console with the keyboard, as a user would.
 func (b *browsed) signIn(c *browser.Browser) *browser.Tab {
 	p := c.Open(b.url + "/")
 	p.Until(`location.pathname === '/console/enter' && document.activeElement.id === 'token'`)
@@ -94,7 +94,7 @@ func (b *browsed) signIn(c *browser.Browser) *browser.Tab {
 	return p
 }
 
-// look opens a page of the console, wide and dark, then narrow and light, and says what is wrong with it.
+// look opens a console page, first wide and dark and then narrow and light, and reports any problems with it.
 func look(t *testing.T, p *browser.Tab, url string) {
 	t.Helper()
 	p.Visit(url)
@@ -107,7 +107,7 @@ func look(t *testing.T, p *browser.Tab, url string) {
 	}
 }
 
-// obeys reports violations of the console's policy since the page was opened.
+// obeys reports violations of the console's content security policy since the page was opened.
 func obeys(t *testing.T, p *browser.Tab) {
 	t.Helper()
 	for _, wrong := range p.Violations() {
@@ -115,8 +115,7 @@ func obeys(t *testing.T, p *browser.Tab) {
 	}
 }
 
-// hostile puts the text wherever people can write one that the console shows, and returns in which
-// views it then is.
+// hostile stores the XSS payload in every user-supplied field that the console displays, and returns the views that show it.
 func (b *browsed) hostile(t *testing.T) []string {
 	t.Helper()
 	ctx := t.Context()
@@ -134,7 +133,7 @@ func (b *browsed) hostile(t *testing.T) []string {
 	if _, err := b.api.PutRule(ctx, "rule", api.RuleSpec{Resource: "*", Condition: "true", Comment: evil}); err != nil {
 		t.Fatal(err)
 	}
-	for !b.visit(t, evil) { // the door learns of its settings a moment after the API has said that they are set
+	for !b.visit(t, evil) { // the door receives settings shortly after the API has acknowledged them
 		runtime.Gosched()
 	}
 	if _, err := b.api.Drain(ctx, "n1", api.StateChange{Reason: evil}); err != nil {
@@ -143,7 +142,7 @@ func (b *browsed) hostile(t *testing.T) []string {
 	return []string{"nodes", "nodes/n1", "sessions", "documents", "tasks", "tasks/reload", "audit"}
 }
 
-// visit opens a session at the door, and reports whether it is that user's.
+// visit opens a session at the door, and reports whether the session belongs to user.
 func (b *browsed) visit(t *testing.T, user string) bool {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+b.Addrs().Door+"/", http.NoBody)
@@ -163,7 +162,7 @@ func (b *browsed) visit(t *testing.T, user string) bool {
 	return len(known.Items) > 0
 }
 
-// TestBrowsers drives a real one against a real agent, in some ten seconds.
+// TestBrowsers drives a real browser against a real agent. It takes about ten seconds.
 func TestBrowsers(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c := browser.Start(t)
@@ -232,7 +231,7 @@ func TestBrowsers(t *testing.T) {
 		p.Until("location.pathname === '/console/tasks'")
 	})
 
-	step("a link elsewhere", func(t *testing.T) { // such as one in an alarm
+	step("a link elsewhere", func(t *testing.T) { // for example, a link in an alert
 		q := c.Open(strings.Replace(elsewhere.URL, "127.0.0.1", "evil.example", 1) + "/")
 		q.Eval(fmt.Sprintf("{ const a = document.createElement('a'); a.href = %q; document.body.append(a); a.click() }", b.url+"/console/nodes"))
 		q.Until("document.querySelector('h1')?.textContent === 'Nodes'")

@@ -20,32 +20,31 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// Every server can open the CA's key, which is sealed in the state, so a node signs its own
-// certificates and needs nobody for it: a cluster that was off for longer than they last comes
-// up by itself. The state keeps others from using that: a removed node stays out
-// whatever it presents, and a member's key is known (see transport.Credentials).
+// Every Raft member can decrypt the CA's key, which is stored in the replicated state, so a node signs its own certificates without
+// contacting any other. A cluster that was switched off until its certificates expired therefore recovers automatically. The state
+// prevents abuse of this: a removed node is rejected whatever certificate it presents, and each member's public key is pinned (see
+// transport.Credentials).
 
 const (
-	certificateEvery  = time.Minute            // between looks at the clock
-	certificatePause  = 100 * time.Millisecond // between looks at the state
+	certificateEvery  = time.Minute            // interval between expiry checks
+	certificatePause  = 100 * time.Millisecond // minimum interval between checks after state changes
 	noticeCertificate = "certificate"
 )
 
-// nodeCertificate is this node's certificate and the CAs that it trusts, kept as the state wants
-// them. It belongs to one goroutine.
+// nodeCertificate keeps this node's certificate and trusted CAs in line with the replicated state. Only one goroutine may use it.
 type nodeCertificate struct {
 	*node.Node
 	dir   *pki.Dir
 	vault *vault.Vault
 	creds *transport.Credentials
-	ready <-chan struct{} // from then on the state is at least as new as the certificate
+	ready <-chan struct{} // once closed, the state is at least as new as the certificate
 
 	own          pki.Node
 	renewalPoint float64      // see pki.RenewalDue
-	ends         atomic.Int64 // of the certificate, in seconds of Unix time; read by anybody
+	ends         atomic.Int64 // the certificate's expiry in Unix seconds; any goroutine may read it
 }
 
-// apply makes new connections use a node's certificate.
+// apply makes new connections use the certificate of n.
 func (c *nodeCertificate) apply(n pki.Node) error {
 	if err := c.creds.Set(n.TLSCertificate(), n.Roots); err != nil {
 		return err
@@ -59,8 +58,7 @@ func (c *nodeCertificate) apply(n pki.Node) error {
 	return nil
 }
 
-// open uses the certificate, and renews it first where it is due: with one that has ended nobody
-// could be asked for anything.
+// open installs the certificate, after renewing it if necessary: other nodes would reject an expired one.
 func (c *nodeCertificate) open(registry prometheus.Registerer) error {
 	c.renewalPoint = rand.Float64()
 	if v := c.View(); v.Cluster() != nil && !v.Removed(c.Self) {
@@ -68,16 +66,16 @@ func (c *nodeCertificate) open(registry prometheus.Registerer) error {
 			c.warnNotRenewed(err)
 		}
 	} else if leaf, err := c.own.Leaf(); err == nil && c.Now().After(leaf.NotAfter) {
-		c.warnNotRenewed(errors.New("the copy of the state is missing"))
+		c.warnNotRenewed(errors.New("the cached state is missing"))
 	}
 	registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_agent_certificate_end_timestamp_seconds", Help: "When this node's certificate ends, as Unix time; it is renewed long before.",
+		Name: "usher_agent_certificate_end_timestamp_seconds", Help: "Expiry of this node's certificate, in Unix seconds. The certificate is renewed long before then.",
 	}, func() float64 { return float64(c.ends.Load()) }))
 	return c.apply(c.own)
 }
 
-// renewBefore replaces a certificate that is due, as long as this node's state may be old: the CA
-// is the one that it has, and what it trusts stays.
+// renewBefore renews a certificate that is due while this node's state may still be stale. It keeps the issuing CA and the set of
+// trusted CAs unchanged.
 func (c *nodeCertificate) renewBefore(v fsm.View) error {
 	due, err := c.due(v)
 	if err != nil || !due {
@@ -88,13 +86,13 @@ func (c *nodeCertificate) renewBefore(v fsm.View) error {
 		roots[i] = r.Raw
 	}
 	if !c.own.IssuedBy(v.Cluster().Roots[0]) {
-		return errors.New("the copy of the state is of another time than the certificate")
+		return errors.New("the cached state has a different CA than the one that issued the certificate")
 	}
 	return c.renew(v, roots)
 }
 
-// due reports whether the certificate is to be replaced because of the time. A clock that is behind
-// the cluster's says nothing: it will be set, and a certificate by it would have ended then.
+// due reports whether it is time to renew the certificate. It returns false if the local clock is well behind the cluster's,
+// because a certificate dated by that clock could be expired as soon as the clock is corrected.
 func (c *nodeCertificate) due(v fsm.View) (bool, error) {
 	leaf, err := c.own.Leaf()
 	if err != nil {
@@ -104,8 +102,7 @@ func (c *nodeCertificate) due(v fsm.View) (bool, error) {
 	return !now.Before(v.At().Add(-time.Hour)) && pki.RenewalDue(leaf, c.renewalPoint, now), nil
 }
 
-// renew signs a new certificate, saves it and uses it for connections from now on. Those that
-// are open stay.
+// renew signs a new certificate, saves it and uses it for new connections. Existing connections stay open.
 func (c *nodeCertificate) renew(v fsm.View, roots [][]byte) error {
 	ca, err := c.vault.CA(v)
 	if err != nil {
@@ -125,16 +122,16 @@ func (c *nodeCertificate) renew(v fsm.View, roots [][]byte) error {
 	return nil
 }
 
-// warnNotRenewed reports that the certificate was not renewed, and what to do once it has ended.
+// warnNotRenewed reports that the renewal failed. If the certificate has expired, it also says how to recover.
 func (c *nodeCertificate) warnNotRenewed(err error) {
 	leaf, broken := c.own.Leaf()
 	if broken != nil {
-		return // the agent does not start
+		return // this error prevents the agent from starting anyway
 	}
-	text := fmt.Sprintf("this node's certificate ends at %s and cannot be renewed: %v", leaf.NotAfter.Format(time.RFC3339), err)
+	text := fmt.Sprintf("this node's certificate expires at %s and cannot be renewed: %v", leaf.NotAfter.Format(time.RFC3339), err)
 	if c.Now().After(leaf.NotAfter) {
-		text = fmt.Sprintf("this node's certificate ended at %s, so no other node talks to it, and it cannot be renewed: %v; "+
-			"stop the agent, run usher leave --purge, and join again with a new token", leaf.NotAfter.Format(time.RFC3339), err)
+		text = fmt.Sprintf("this node's certificate expired at %s, so other nodes reject it, and it cannot be renewed: %v; stop the "+
+			"agent, run usher leave --purge, and join again with a new token", leaf.NotAfter.Format(time.RFC3339), err)
 	}
 	if c.Notices.Age(noticeCertificate, c.Now()) == 0 {
 		c.Log.Error().Msg(text)
@@ -142,7 +139,7 @@ func (c *nodeCertificate) warnNotRenewed(err error) {
 	c.Notices.Keep(noticeCertificate, text, c.Now())
 }
 
-// run keeps the certificate as the state wants it until ctx ends.
+// run renews the certificate whenever it is due or the cluster's CAs change, until ctx ends.
 func (c *nodeCertificate) run(ctx context.Context) error {
 	for {
 		v := c.View()
@@ -155,7 +152,7 @@ func (c *nodeCertificate) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		select { // let a burst of changes pass
+		select { // handle a burst of changes in one iteration
 		case <-time.After(certificatePause):
 		case <-ctx.Done():
 			return nil
@@ -186,7 +183,7 @@ func (c *nodeCertificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 	return nil
 }
 
-// report tells the cluster what this node presents and trusts, unless it knows.
+// report records this node's certificate and trusted CAs in the replicated state, unless they are recorded already.
 func (c *nodeCertificate) report(ctx context.Context, v fsm.View) {
 	if v.Cluster().FeatureLevel < fsm.KindReportCredential.Level() {
 		return

@@ -14,8 +14,8 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// TestAdministratorsBrowser has a real browser sign in at a console whose door is another site for it: localhost and 127.0.0.1 are two. So
-// it shows that cookies go where they have to, and then gives a terminal its user's rights.
+// TestAdministratorsBrowser signs in to the console through a door on a different site (localhost versus 127.0.0.1), which checks
+// that a real browser sends the necessary cookies. It then authorizes a terminal as that user.
 func TestAdministratorsBrowser(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	b := newBrowsed(t)
@@ -39,7 +39,8 @@ func TestAdministratorsBrowser(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for !doorSignsIn(t, "http://"+b.Addrs().Door+"/usher/sign-in", "localhost:"+port) { // the door takes its settings, and there is a key for passes
+	// wait for the door's settings and the sign-in cookie key
+	for !doorSignsIn(t, "http://"+b.Addrs().Door+"/usher/sign-in", "localhost:"+port) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	p := browser.Start(t).Open("about:blank")
@@ -54,7 +55,7 @@ func TestAdministratorsBrowser(t *testing.T) {
 	p.Until("document.getElementById('token')")
 }
 
-// doorSignsIn reports whether a door sends who wants to sign in to the provider.
+// doorSignsIn reports whether the door redirects a sign-in request to the identity provider.
 func doorSignsIn(t *testing.T, address, host string) bool {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, address, http.NoBody)

@@ -18,21 +18,20 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// dialer reaches other nodes by their IDs, and knows which of them can be reached. It is safe for
-// concurrent use.
+// dialer connects to other nodes by ID and tracks which of them are reachable. It is safe for concurrent use.
 type dialer struct {
 	*node.Node
 	network   transport.Network
 	port      *transport.Port
 	advertise string   // this node's address
-	join      []string // the operator's contacts
+	join      []string // addresses given with --join
 
 	gossip      atomic.Pointer[membership.Membership]
 	failedDials sync.Map // peer.ID -> time.Time of the last dial that failed
 	failing     sync.Map // peer.ID -> consensus.FailedDials; see failuresOf
 }
 
-// Peer implements autopilot.Nodes. This node itself is alive.
+// Peer implements autopilot.Nodes. It always reports this node as alive.
 func (d *dialer) Peer(id peer.ID) peer.Peer {
 	p := peer.Peer{ID: id, Status: peer.StatusUnknown}
 	if m := d.gossip.Load(); m != nil {
@@ -51,14 +50,13 @@ func (d *dialer) dialerFor(proto transport.Proto) func(context.Context, peer.ID)
 	return func(ctx context.Context, id peer.ID) (net.Conn, error) { return d.dial(ctx, id, proto) }
 }
 
-// maxAddressTimeout bounds one address of several, so that a black hole does not use up the
-// time that the right one needs.
+// maxAddressTimeout limits the time spent on one of several addresses, so that an address that silently drops packets leaves time
+// to try the others.
 const maxAddressTimeout = 2 * time.Second
 
-// Addresses are where a node may be reached, the likeliest first: gossip's newest
-// sighting, then the node table (live or from state.cache), then the contacts that
-// the operator gave. The certificate decides whether it is the right node, so a
-// wrong address costs a try and nothing else.
+// Addresses returns the addresses at which a node may be reachable, the most likely first: the latest one from gossip, the one in
+// the node table (live or from state.cache), and those given with --join. The certificate identifies the node, so a wrong address
+// only costs a failed attempt.
 func (d *dialer) Addresses(id peer.ID) []string {
 	var out []string
 	add := func(addr string) {
@@ -80,7 +78,7 @@ func (d *dialer) Addresses(id peer.ID) []string {
 	return out
 }
 
-// dial reaches a node of the cluster by its ID.
+// dial connects to the node with the given ID, trying each of its addresses in turn.
 func (d *dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (net.Conn, error) {
 	addrs := d.Addresses(id)
 	if len(addrs) == 0 {
@@ -104,15 +102,15 @@ func (d *dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 			break
 		}
 	}
-	// A caller that has left says nothing of the node, nor does the refusal of a trunk by an older version.
+	// Neither a canceled dial nor an older version's refusal of a trunk means that the node is unreachable.
 	if !errors.Is(ctx.Err(), context.Canceled) && proto != transport.ProtoTrunk {
 		d.failedDials.Store(id, d.Now())
 	}
 	return nil, fmt.Errorf("dial node %s: %w", id, errors.Join(errs...))
 }
 
-// addressTimeout is how long the next of several addresses may take: a fair part of what is
-// left of ctx, and never more than maxAddressTimeout.
+// addressTimeout returns the timeout for the next of the remaining addresses: an equal share of the time until ctx's deadline, up
+// to maxAddressTimeout.
 func addressTimeout(ctx context.Context, left int) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		return min(maxAddressTimeout, time.Until(end)/time.Duration(left))
@@ -120,9 +118,8 @@ func addressTimeout(ctx context.Context, left int) time.Duration {
 	return maxAddressTimeout
 }
 
-// Refused implements autopilot.Nodes. It reports whether a node's host is there and its cluster port closed: the
-// process has ended. The address is the one at which it was seen last, because an older
-// one may be refused by anybody.
+// Refused implements autopilot.Nodes. It reports whether the node's host refuses connections to the cluster port, which means that
+// the agent has exited. It tries only the latest address, because an older one may now belong to another machine.
 func (d *dialer) Refused(ctx context.Context, id peer.ID) bool {
 	addrs := d.Addresses(id)
 	if len(addrs) == 0 {
@@ -136,11 +133,11 @@ func (d *dialer) Refused(ctx context.Context, id peer.ID) bool {
 	return false
 }
 
-// failedDialFor is how long a failed dial outweighs what gossip says.
+// failedDialFor is how long a node is considered unreachable after a failed dial, even if gossip reports it as alive.
 const failedDialFor = 10 * time.Second
 
-// Reachable implements autopilot.Nodes: a node can be reached if gossip says so, unless a dial has
-// failed since. It is for what people are told.
+// Reachable implements autopilot.Nodes. It reports whether gossip considers the node alive and no dial to it has failed recently.
+// The result is an estimate, intended for messages to operators.
 func (d *dialer) Reachable(id peer.ID) bool {
 	if t, ok := d.failedDials.Load(id); ok && d.Now().Sub(t.(time.Time)) < failedDialFor {
 		return false
@@ -148,8 +145,8 @@ func (d *dialer) Reachable(id peer.ID) bool {
 	return d.Peer(id).Status == peer.StatusAlive
 }
 
-// dialGossip reaches a node at the address that gossip gives, and at no other: gossip itself finds out where
-// nodes are. An empty ID accepts any node of the cluster.
+// dialGossip connects to a node at addr only, because gossip discovers addresses itself. An empty ID accepts any node of the
+// cluster.
 func (d *dialer) dialGossip(ctx context.Context, to peer.ID, addr string, stream bool) (net.Conn, error) {
 	proto := transport.ProtoGossip
 	if stream {
@@ -168,15 +165,15 @@ func (d *dialer) dialGossip(ctx context.Context, to peer.ID, addr string, stream
 	return c, err
 }
 
-// failuresOf returns gossip's failed dials to a node since the last dial of any kind that succeeded.
+// failuresOf returns when gossip's dials to a node first and last failed since the last successful dial of any kind.
 func (d *dialer) failuresOf(id peer.ID) consensus.FailedDials {
 	stored, _ := d.failing.Load(id)
 	f, _ := stored.(consensus.FailedDials)
 	return f
 }
 
-// contacts are the addresses that gossip joins while they are no live members: all
-// nodes of the table, and what the operator gave.
+// contacts returns the addresses that gossip keeps trying to join unless they belong to live members: those of all other nodes in
+// the node table, and those given with --join.
 func (d *dialer) contacts() []string {
 	var out []string
 	for _, n := range d.View().Nodes() {
@@ -192,11 +189,11 @@ func (d *dialer) contacts() []string {
 	return out
 }
 
-// freshTimeout bounds CheckReachable: whoever examines a node that is too busy wants to hear so, and soon.
+// freshTimeout limits CheckReachable, so that diagnosing an overloaded node yields a result quickly.
 const freshTimeout = 1500 * time.Millisecond
 
-// CheckReachable makes a new connection to another node, whose certificate must be right, and closes it. where
-// is the address that worked.
+// CheckReachable opens a new connection to another node, verifies its certificate and closes the connection. It returns the address
+// that worked.
 func (d *dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, freshTimeout)
 	defer cancel()
@@ -208,7 +205,7 @@ func (d *dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, 
 	return c.RemoteAddr().String(), nil
 }
 
-// remoteID says who is at the other end of a connection of the cluster port.
+// remoteID returns the ID of the node at the other end of a cluster port connection.
 func remoteID(c net.Conn) (peer.ID, bool) {
 	id, ok := transport.PeerOf(c)
 	return id.ID, ok

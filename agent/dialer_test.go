@@ -14,9 +14,9 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// TestWhichFailedDialsCount: people are told that a node cannot be reached only if a failed dial says something of that node.
+// TestWhichFailedDialsCount checks that a node is reported as unreachable only after failures that are evidence about that node.
 func TestWhichFailedDialsCount(t *testing.T) {
-	const self peer.ID = "aaaaaaaaaaaaaaaa" // alive without any gossip
+	const self peer.ID = "aaaaaaaaaaaaaaaa" // the local node counts as alive without gossip
 	host := memnet.New().Host("a", "10.0.0.1")
 	port, err := transport.Open(t.Context(), transport.Config{Network: host, Addr: ":14747", Credentials: transport.NewCredentials(nil, nil), Log: zerolog.Nop()})
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package agent is the composition root: it builds every part of an usher node,
-// owns every goroutine, and tears all down in reverse.
+// Package agent is the composition root of an usher node. It builds the components, owns their goroutines, and closes them in
+// reverse order.
 //
 //	 users            operators            other agents
 //	   |                  |                      |
@@ -9,7 +9,6 @@
 //	engines      \        |                        membership
 //	              scheduler (worker everywhere, leader on the central node)
 //
-// Parts never know each other: what they need of one another is an interface that
-// the consumer declares and this package satisfies. It alone reads the wall clock
-// for them (Options.Now), and all sockets come from Options.Network.
+// No component refers back to the agent. Each declares its dependencies, and this package supplies them. That includes the wall
+// clock (Options.Now) and all sockets (Options.Network).
 package agent

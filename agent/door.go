@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// doorParts are what the door needs of the parts that are built before it.
+// doorParts are the components that the door depends on.
 type doorParts struct {
 	tls                  *doorTLS
 	projected            *projection.Projection
@@ -67,8 +67,7 @@ func (a *Agent) doorConfig(p doorParts) door.Config {
 	}
 }
 
-// maxOpenFiles is how many files and connections this process may have open; 0 is any
-// number, or not known.
+// maxOpenFiles returns the process's limit on open files and connections, or 0 if it is unlimited or unknown.
 func maxOpenFiles() int {
 	f := probe.Files()
 	if f.Err != nil || f.Limit > math.MaxInt32 {

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/vault"
 )
 
-// openDoorCertificates reads the certificates of the door; nil where it has none.
+// openDoorCertificates loads the door's certificate files. It returns nil if none are configured.
 func openDoorCertificates(cfg config.Door, n *node.Node) (*certs.Store, error) {
 	if len(cfg.TLSCerts) == 0 {
 		return nil, nil //nolint:nilnil // see above
@@ -37,23 +37,23 @@ func openDoorCertificates(cfg config.Door, n *node.Node) (*certs.Store, error) {
 
 func doorCertificateGauge(s *certs.Store) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_door_certificate_end_timestamp_seconds", Help: "When the first of the door's certificate files ends, as Unix time; 0 if it has none.",
+		Name: "usher_door_certificate_end_timestamp_seconds", Help: "Earliest expiry among the door's certificate files, in Unix seconds; 0 if it has none.",
 	}, func() float64 { return float64(max(s.Ends().Unix(), 0)) })
 }
 
-// doorTLS is how the door speaks to users.
+// doorTLS provides the TLS configuration for users' connections to the door.
 type doorTLS struct {
 	*node.Node
 	cfg       config.Door
-	certs     *certs.Store // of the configuration; nil: there are none
+	certs     *certs.Store // the configured certificate files; nil if there are none
 	vault     *vault.Vault
 	advertise string // this node's address
 }
 
-// ownCertLife is how long a certificate lasts that the cluster's CA signs for a door.
+// ownCertLife is the lifetime of a door certificate signed by the cluster's CA.
 const ownCertLife = 30 * 24 * time.Hour
 
-// config is for the door; nil is in cleartext.
+// config returns the door's TLS configuration, or nil if the door serves plain HTTP.
 func (d *doorTLS) config() *tls.Config {
 	var get func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	switch {
@@ -68,7 +68,8 @@ func (d *doorTLS) config() *tls.Config {
 	return &tls.Config{GetCertificate: get, MinVersion: tls.VersionTLS12, CipherSuites: doorSuites(), Time: d.Now}
 }
 
-// covers is projection.Config.Certificate. Of its own the cluster signs one for each name.
+// covers returns a function that reports whether the door has a certificate for a host, or nil without TLS. With the cluster's
+// internal CA, every host counts as covered. See projection.Config.Certificate.
 func (d *doorTLS) covers() func(host string) bool {
 	switch {
 	case d.cfg.TLS == config.DoorTLSInternal:
@@ -79,7 +80,7 @@ func (d *doorTLS) covers() func(host string) bool {
 	return nil
 }
 
-// doorSuites are what a door offers with TLS 1.2: Go's own list without CBC. TLS 1.3 has none.
+// doorSuites returns the door's TLS 1.2 cipher suites: Go's defaults without the CBC suites. TLS 1.3 has no CBC suites.
 func doorSuites() []uint16 {
 	return []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
@@ -88,7 +89,7 @@ func doorSuites() []uint16 {
 	}
 }
 
-// signer returns the certificate of the CA that signs, which usher ca rotate replaces.
+// signer returns the certificate of the current signing CA, which changes after usher ca rotate.
 func (d *doorTLS) signer() []byte {
 	if c := d.View().Cluster(); c != nil && len(c.Roots) > 0 {
 		return c.Roots[0]
@@ -96,7 +97,7 @@ func (d *doorTLS) signer() []byte {
 	return nil
 }
 
-// issue has the cluster's CA sign a certificate for this door.
+// issue signs a certificate for this door with the cluster's CA.
 func (d *doorTLS) issue(pub *ecdsa.PublicKey) ([][]byte, error) {
 	ca, err := d.vault.CA(d.View())
 	if err != nil {
@@ -109,8 +110,7 @@ func (d *doorTLS) issue(pub *ecdsa.PublicKey) ([][]byte, error) {
 	return [][]byte{leaf, ca.CertDER()}, nil
 }
 
-// addresses are those by which users may come that are known here: of the door, of the
-// node, and the public one.
+// addresses returns the known IP addresses at which users may reach the door: the public, listen and advertised addresses.
 func (d *doorTLS) addresses() []netip.Addr {
 	var out []netip.Addr
 	hosts := []string{d.cfg.PublicName}

@@ -14,15 +14,14 @@ import (
 
 const drainEvery = time.Second
 
-// drainer ends the sessions of this node when it drains.
+// drainer completes drains of this node.
 type drainer struct {
 	*node.Node
 	door      *door.Door
 	directory func() *door.Directory
 }
 
-// run brings a drain of this node to its end: its deadline, and what follows the last
-// session.
+// run enforces the deadline of a drain and reports when a drain is complete, until ctx ends.
 func (d *drainer) run(ctx context.Context) error {
 	for {
 		d.endDrain()
@@ -35,12 +34,11 @@ func (d *drainer) run(ctx context.Context) error {
 	}
 }
 
-// drainAnswer bounds the wait for the cluster to take note of a drain's end.
+// drainAnswer limits the wait for the cluster to commit the end of a drain.
 const drainAnswer = 5 * time.Second
 
-// reportDrained tells the cluster that this node's last session and run have ended, where the cluster
-// has to do something then. Only the node itself can know; it is said again at the next look
-// if it was not heard.
+// reportDrained notifies the cluster that this node's last session and task run have ended, if the drain has a follow-up action.
+// Only the node itself knows when that is. A failed report is retried at the next check.
 func (d *drainer) reportDrained(ctx context.Context) {
 	v := d.View()
 	n, drain, dir := v.Node(d.Self), v.Drain(d.Self), d.directory()
@@ -57,14 +55,14 @@ func (d *drainer) reportDrained(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainAnswer)
 	defer cancel()
 	if _, err := d.Propose(ctx, &fsm.EndDrain{ID: d.Self, Drain: drain.Created}); err != nil {
-		d.Log.Debug().Err(err).Msg("cannot tell yet that the node is drained")
+		d.Log.Debug().Err(err).Msg("cannot report yet that the node is drained")
 		return
 	}
-	d.Log.Info().Str("state", string(drain.Then)).Msg("the last session has gone; the drain is over")
+	d.Log.Info().Str("state", string(drain.Then)).Msg("the last session has ended; the drain is complete")
 }
 
-// endDrain ends this node's sessions when its drain's deadline has passed: their
-// next requests open sessions elsewhere.
+// endDrain closes this node's sessions once the drain's deadline has passed. Their users' next requests open sessions on other
+// nodes.
 func (d *drainer) endDrain() {
 	n := d.View().Node(d.Self)
 	if n == nil || n.State != peer.StateDraining || n.StateUntil == 0 || d.Now().Before(n.StateUntil.Time()) {

@@ -23,18 +23,14 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// A license is for one cluster. The central node asks the clusters that license.peers names whether
-// they have the same one, and every agent asks where it was told to join, if another cluster is there.
-// Both sides prove it (see pki.CompareLicenses); whoever has seen a proof tells its cluster.
-
 const (
-	compareEvery   = 45 * time.Second // between rounds, and up to compareSpread more, so that clusters do not ask in step
+	compareEvery   = 45 * time.Second // interval between rounds; up to compareSpread is added as jitter
 	compareSpread  = 30 * time.Second
-	compareTimeout = 15 * time.Second // for one address
-	maxComparisons = 8                // at once
+	compareTimeout = 15 * time.Second // per address
+	maxComparisons = 8                // concurrent comparisons
 )
 
-// duplicateLicense finds out whether other clusters have the license of this one.
+// duplicateLicense detects other clusters that use this cluster's license.
 type duplicateLicense struct {
 	*node.Node
 	store     *consensus.Store
@@ -42,11 +38,11 @@ type duplicateLicense struct {
 	creds     *transport.Credentials
 	egress    *egress.Guard
 	advertise string   // this node's address
-	join      []string // where it was told to join
+	join      []string // addresses given with --join
 	claims    claimLog
 }
 
-// run asks, and warns, until ctx ends.
+// run periodically compares licenses and logs duplicates, until ctx ends.
 func (d *duplicateLicense) run(ctx context.Context) error {
 	warned := map[string]bool{}
 	for {
@@ -71,7 +67,7 @@ func (d *duplicateLicense) askAll(ctx context.Context) {
 	}
 	ours, err := d.ownLicense()
 	if err != nil {
-		d.Log.Debug().Err(err).Msg("the license cannot be compared with other clusters' now")
+		d.Log.Debug().Err(err).Msg("cannot compare the license with other clusters now")
 		return
 	}
 	slots := make(chan struct{}, maxComparisons)
@@ -86,8 +82,7 @@ func (d *duplicateLicense) askAll(ctx context.Context) {
 	asking.Wait()
 }
 
-// addressesToAsk are the peers, and the addresses that this agent was told to join, without those of this
-// cluster's nodes.
+// addressesToAsk returns peers and the --join addresses, excluding the addresses of this cluster's own nodes.
 func (d *duplicateLicense) addressesToAsk(view fsm.View, peers []string) []string {
 	own := []string{d.advertise}
 	for _, n := range view.Nodes() {
@@ -115,8 +110,8 @@ func (d *duplicateLicense) ask(ctx context.Context, addr string, ours pki.Licens
 	d.recordResult(ctx, ours, other, verdict)
 }
 
-// ownLicense is what this node can say of the cluster's license. An error means that it cannot tell: a node that
-// hears of no central node may have an old license.
+// ownLicense returns this cluster's side of a license comparison. It fails if the node knows no leader, because its copy of the
+// license may then be stale.
 func (d *duplicateLicense) ownLicense() (pki.License, error) {
 	view, now := d.View(), d.Now()
 	cluster := view.Cluster()
@@ -159,7 +154,7 @@ func duplicateOf(view fsm.View, cluster string, now time.Time) *fsm.LicenseTwin 
 	return nil
 }
 
-// recordResult tells the cluster what another has proved, if that is new.
+// recordResult records the result of a comparison in the replicated state, if it adds new information.
 func (d *duplicateLicense) recordResult(ctx context.Context, ours pki.License, other pki.ClusterClaim, v pki.Verdict) {
 	now := d.Now()
 	log := d.Log.With().Str("cluster", other.Cluster).Str("cluster_name", other.Name).Logger()
@@ -175,16 +170,17 @@ func (d *duplicateLicense) recordResult(ctx context.Context, ours pki.License, o
 	}
 	cmd.Node, cmd.License = string(d.Self), ours.Number
 	if _, err := d.Propose(ctx, cmd); err != nil {
-		log.Debug().Err(err).Msg("what another cluster proved of its license was not recorded, and is tried again")
+		log.Debug().Err(err).Msg("cannot record the result of the license comparison; will retry")
 	}
 }
 
-// warn logs who has the same license, once, and again when this cluster opens no more sessions because of it.
+// warn logs each cluster that has the same license: once when it is found, and again when this cluster starts refusing new sessions
+// because of it.
 func (d *duplicateLicense) warn(warned map[string]bool) {
 	view, now := d.View(), d.Now()
 	for cluster := range warned {
 		if duplicateOf(view, cluster, now) == nil {
-			d.Log.Info().Str("cluster", cluster).Msg("another cluster has no longer the same license")
+			d.Log.Info().Str("cluster", cluster).Msg("another cluster no longer has the same license")
 			delete(warned, cluster)
 		}
 	}
@@ -201,12 +197,13 @@ func (d *duplicateLicense) warn(warned map[string]bool) {
 }
 
 const (
-	proofRepeat = 10 * time.Minute // after which a proof is reported again
-	claimRepeat = time.Hour        // after which a claim without proof is logged again
-	maxClaims   = 100              // logged in that time
+	proofRepeat = 10 * time.Minute // interval at which an unchanged proof is reported again
+	claimRepeat = time.Hour        // interval at which an unproved claim is logged again
+	maxClaims   = 100              // claims logged per claimRepeat
 )
 
-// duplicateReport is what to report of another cluster; nil: nothing new. known is what the state has of it.
+// duplicateReport returns the command that records the result of a comparison, or nil if there is nothing new. known is the state's
+// existing row for the other cluster, if any.
 func duplicateReport(known *fsm.LicenseTwin, other pki.ClusterClaim, v pki.Verdict, now time.Time) *fsm.ReportTwin {
 	r := &fsm.ReportTwin{Cluster: other.Cluster, Name: other.Name, Born: fsm.Stamp(other.Created), Authority: other.Authority}
 	switch {
@@ -221,13 +218,13 @@ func duplicateReport(known *fsm.LicenseTwin, other pki.ClusterClaim, v pki.Verdi
 	return r
 }
 
-// claimLog remembers whose claims were logged. The zero value is ready; it is safe for concurrent use.
+// claimLog rate-limits the logging of unproved claims. The zero value is ready to use and safe for concurrent use.
 type claimLog struct {
 	mu     sync.Mutex
 	logged map[string]time.Time // by cluster
 }
 
-// shouldLog reports whether a cluster's claim is logged now.
+// shouldLog reports whether a cluster's claim should be logged now, and if so records the time.
 func (c *claimLog) shouldLog(cluster string, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,18 +26,17 @@ import (
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// engineOptions are what engines are made with.
+// engineOptions are the dependencies of the local engines.
 type engineOptions struct {
 	node       *node.Node
 	network    transport.Network
-	dial       func(ctx context.Context, network, addr string) (net.Conn, error) // to engines
-	delay      func(document string) time.Duration                               // of the built-in engine's reloads
+	dial       func(ctx context.Context, network, addr string) (net.Conn, error) // connects to engines
+	delay      func(document string) time.Duration                               // slows the built-in engine's reloads
 	registerer prometheus.Registerer
 	processes  process.System
 }
 
-// localEngines are the engines of this node: those that it forwards to, and the built-in one if it
-// runs that itself.
+// localEngines holds this node's engines: the external ones that it forwards to, and any built-in ones that it runs itself.
 type localEngines struct {
 	engines  []*engine.Engine
 	builtins []*builtinServer
@@ -49,7 +48,7 @@ type builtinServer struct {
 	http   *http.Server
 }
 
-// openEngines makes the engines of the configuration. Nothing is probed yet.
+// openEngines creates the configured engines. It does not start their health checks.
 func openEngines(ctx context.Context, cfg config.Config, o engineOptions) (*localEngines, error) {
 	l := &localEngines{}
 	if !cfg.HasEngines() {
@@ -85,35 +84,35 @@ func openEngines(ctx context.Context, cfg config.Config, o engineOptions) (*loca
 	return l, nil
 }
 
-// maxCAFile bounds what is read of --engine-ca.
+// maxCAFile limits how many bytes are read from the --engine-ca file.
 const maxCAFile = 4 << 20
 
-// engineRoots are the authorities that may have signed an engine's certificate: those of the
-// machine and of a file; nil is the machine's.
+// engineRoots returns the CAs trusted for engine certificates: the system's and those in file. If file is empty, it returns nil,
+// which selects the system's CAs.
 func engineRoots(file string) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil //nolint:nilnil // see above
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, fmt.Errorf("authorities of the engines (--engine-ca): %w", err)
+		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, maxCAFile))
 	if err != nil {
-		return nil, fmt.Errorf("authorities of the engines (--engine-ca): %w", err)
+		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
 	}
 	pool, err := x509.SystemCertPool()
-	if err != nil { // a machine without any
+	if err != nil { // the machine has no system CAs
 		pool = x509.NewCertPool()
 	}
 	if !pool.AppendCertsFromPEM(b) {
-		return nil, fmt.Errorf("authorities of the engines (--engine-ca): %s holds no certificate in PEM form", file)
+		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %s contains no certificate in PEM format", file)
 	}
 	return pool, nil
 }
 
-// engineConfigs reads the engines of the configuration, each with its probe.
+// engineConfigs parses the configured engines and their health checks.
 func engineConfigs(cfg config.Config) ([]engine.Config, error) {
 	var all []engine.Config
 	var names []string
@@ -167,11 +166,11 @@ func openBuiltin(ctx context.Context, cfg config.Config, o engineOptions, name s
 	}}, nil
 }
 
-// run probes the engines and serves the built-in one until ctx ends.
+// run starts, in g, the engines' health checks and change notifications and the built-in engines.
 func (l *localEngines) run(g *group) {
 	for _, s := range l.builtins {
 		g.Go("built-in engine", func(ctx context.Context) error {
-			defer context.AfterFunc(ctx, func() { _ = s.close() })() // Close says it again
+			defer context.AfterFunc(ctx, func() { _ = s.close() })() // localEngines.Close reports the error
 			if err := s.http.Serve(rawio.Tolerant(s.ln)); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
@@ -184,14 +183,14 @@ func (l *localEngines) run(g *group) {
 	}
 }
 
-// filesChanged tells the engines which files of a library have changed. It does not wait for them.
+// filesChanged notifies the engines of changed files in a library. It does not wait for them.
 func (l *localEngines) filesChanged(library, folder string, paths []string) {
 	for _, e := range l.engines {
 		e.FilesChanged(engine.FilesChanged{Library: library, Folder: folder, Paths: paths})
 	}
 }
 
-// Close ends the built-in engine; requests in it are cut.
+// Close stops the built-in engines and aborts their requests in progress.
 func (l *localEngines) Close() error {
 	var errs []error
 	for _, s := range l.builtins {
@@ -208,7 +207,7 @@ func (s *builtinServer) close() error {
 	return err
 }
 
-// names are those of the engines, sorted.
+// names returns the engines' names, sorted.
 func (l *localEngines) names() []string {
 	out := make([]string, len(l.engines))
 	for i, e := range l.engines {

@@ -14,12 +14,13 @@ import (
 )
 
 const (
-	// maxAskedForDay is how many nodes an agent asks for their day when it has started: some may have just started, too.
+	// maxAskedForDay is how many nodes a starting agent queries for the last day's statistics. One is not enough, because that node
+	// may have just restarted too.
 	maxAskedForDay = 3
 	dayAnswer      = 5 * time.Second
 )
 
-// keepFigures makes the keeper of this node's figures.
+// keepFigures creates the component that collects this node's statistics.
 func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *stats.Keeper {
 	return stats.NewKeeper(stats.Config{
 		Self: n.Self, Now: n.Now, Peers: gossip.Peers,
@@ -37,7 +38,8 @@ func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client)
 					continue
 				}
 				ctx, cancel := context.WithTimeout(ctx, dayAnswer)
-				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil { // older ones do not know the question
+				// older versions do not support this call
+				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil {
 					out = append(out, f)
 				}
 				cancel()
@@ -47,9 +49,10 @@ func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client)
 	})
 }
 
-// countRuns counts the runs of tasks on a node, or on all for "", and the tasks whose last run failed in the minute that began then.
+// countRuns counts the running tasks, and the tasks whose last run failed in the minute starting at began. It counts those on the
+// given node, or on all nodes if on is empty.
 func countRuns(v fsm.View, on peer.ID, began time.Time) stats.Runs {
-	if v.Cached() { // it has no tasks
+	if v.Cached() { // the cached state contains no tasks
 		return stats.Runs{Running: api.Unknown, Failed: api.Unknown}
 	}
 	var out stats.Runs

@@ -21,10 +21,10 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// maxClockSkew is how far a joining machine's clock may be off.
+// maxClockSkew is how far a joining machine's clock may differ from the cluster's time.
 const maxClockSkew = 30 * time.Second
 
-// joinHandler lets machines into the cluster.
+// joinHandler admits new nodes to the cluster.
 type joinHandler struct {
 	*node.Node
 	network transport.Network
@@ -34,9 +34,8 @@ type joinHandler struct {
 	central *autopilot.Central
 }
 
-// admit decides on a join request, at the central node; every other server passes
-// the request on to it. Everything that can be refused is refused before the token
-// is used, and the certificate is signed after the commit.
+// admit decides a join request if this node is the leader, and otherwise forwards it to the leader. All checks run before the token
+// is consumed, and the certificate is signed only after the node has been committed.
 func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.Addr) (pki.JoinAnswer, *pki.JoinError) {
 	if !j.store.Status().IsLeader {
 		return j.forward(ctx, r)
@@ -51,7 +50,7 @@ func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.A
 	}
 	asked := r.Name
 	if replaced := view.JoinToken(r.TokenID).Replace; replaced != "" {
-		r.Name = strings.ToLower(replaced) // the state replaces a node only by one of the same name
+		r.Name = strings.ToLower(replaced) // a replacement must have the name of the node that it replaces
 	}
 	warning := pki.CheckDialBack(ctx, j.network, r.Advertise, r.Nonce)
 	answer, err := j.letIn(ctx, view, r)
@@ -68,17 +67,17 @@ func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.A
 	return answer, nil
 }
 
-// checkJoin refuses what no commit is needed for. now is the cluster's time, whatever this node's clock shows.
+// checkJoin makes the checks that need no Raft commit. now is the cluster's time, not the local clock's.
 func (j *joinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time) *pki.JoinError {
 	tok := view.JoinToken(r.TokenID)
 	if tok == nil || !r.MatchHash(tok.Hash) {
-		return &pki.JoinError{Code: pki.JoinBadToken, Message: "the join token is not known to this cluster", Next: "make a new one with: usher join-token create"}
+		return &pki.JoinError{Code: pki.JoinBadToken, Message: "the join token is not known to this cluster", Next: "create a new one with: usher join-token create"}
 	}
 	hash, err := r.KeyHash()
 	if err != nil {
 		return &pki.JoinError{Code: pki.JoinBadRequest, Message: err.Error()}
 	}
-	if n := view.Node(r.NodeID); n != nil && !bytes.Equal(n.SealKey, r.SealKey) { // the request's signature does not cover it
+	if n := view.Node(r.NodeID); n != nil && !bytes.Equal(n.SealKey, r.SealKey) { // the request's signature does not cover SealKey
 		return &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("node ID %s is taken by another key", r.NodeID), Next: "delete this machine's data directory and join again"}
 	}
 	if err := view.CheckJoinToken(r.TokenID, r.NodeID, hash[:], fsm.StampOf(now)); err != nil {
@@ -87,27 +86,27 @@ func (j *joinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time)
 	if off := now.Sub(r.Time).Abs(); off > maxClockSkew {
 		return &pki.JoinError{
 			Code:    pki.JoinClockSkew,
-			Message: fmt.Sprintf("this machine's clock is %s off the cluster's (at most %s is allowed)", off.Round(time.Second), maxClockSkew),
-			Next:    "set the clock, best by NTP, and join again",
+			Message: fmt.Sprintf("this machine's clock differs from the cluster's by %s (at most %s is allowed)", off.Round(time.Second), maxClockSkew),
+			Next:    "set the clock, preferably with NTP, and join again",
 		}
 	}
 	if level := view.Cluster().FeatureLevel; r.FeatureLevel < level {
 		return &pki.JoinError{
 			Code:    pki.JoinUpgrade,
-			Message: fmt.Sprintf("the cluster is at feature level %d, this usher knows %d", level, r.FeatureLevel),
+			Message: fmt.Sprintf("the cluster is at feature level %d, but this usher supports only level %d", level, r.FeatureLevel),
 			Next:    "install the cluster's version of usher on this machine",
 		}
 	}
 	return nil
 }
 
-// letIn commits the node and signs its certificate.
+// letIn adds the node to the replicated state and signs its certificate.
 func (j *joinHandler) letIn(ctx context.Context, view fsm.View, r pki.JoinRequest) (pki.JoinAnswer, error) {
 	hash, err := r.KeyHash()
 	if err != nil {
 		return pki.JoinAnswer{}, err
 	}
-	var wraps []fsm.KeyWrap // an edge stands where it can be attacked, and opens no secrets
+	var wraps []fsm.KeyWrap // edge nodes get no data keys, because they are exposed to attacks
 	if r.Class == peer.ClassServer {
 		if wraps, err = j.vault.WrapsFor(view, r.NodeID, r.SealKey); err != nil {
 			return pki.JoinAnswer{}, err
@@ -125,14 +124,14 @@ func (j *joinHandler) letIn(ctx context.Context, view fsm.View, r pki.JoinReques
 		},
 	}
 	if why := j.central.WhyNeeded(ctx, consensus.RemovedBy(view, cmd)); why != "" {
-		return pki.JoinAnswer{}, &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why), Next: "join under another name, by a token without --replace, and remove the old node then"}
+		return pki.JoinAnswer{}, &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why), Next: "join under another name, using a token created without --replace, and then remove the old node"}
 	}
 	if _, err = j.Propose(ctx, cmd); err != nil {
 		return pki.JoinAnswer{}, err
 	}
 	if r.Class == peer.ClassServer {
 		if err := j.store.AddNonvoter(ctx, r.NodeID); err != nil {
-			// The autopilot does it at its next look.
+			// The autopilot will add the node at its next check.
 			j.Log.Warn().Err(err).Str(logs.Peer, string(r.NodeID)).Msg("cannot add the new node to raft yet")
 		}
 	}
@@ -158,7 +157,7 @@ func (j *joinHandler) joinAnswer(r pki.JoinRequest, leaf, ca []byte) pki.JoinAns
 	return out
 }
 
-// forward passes a join request to the central node.
+// forward sends a join request to the leader.
 func (j *joinHandler) forward(ctx context.Context, r pki.JoinRequest) (pki.JoinAnswer, *pki.JoinError) {
 	leader := j.store.Status().Leader
 	if leader == "" || leader == j.Self {
@@ -175,15 +174,15 @@ func (j *joinHandler) forward(ctx context.Context, r pki.JoinRequest) (pki.JoinA
 	return answer, nil
 }
 
-// joinError turns an error into what the joining machine is told.
+// joinError converts err into the error that is sent to the joining machine.
 func joinError(err error) *pki.JoinError {
 	var refused *pki.JoinError
 	code := pki.JoinInternal
 	switch {
 	case errors.As(err, &refused):
 		return refused
-	case errors.Is(err, consensus.ErrDenied): // an agent's own command that came to another one
-		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the central role has just moved", Next: "it is tried again by itself"}
+	case errors.Is(err, consensus.ErrDenied): // a command that only the leader may propose was forwarded to a new leader
+		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the central role has just moved", Next: "the join is retried automatically"}
 	case fsm.IsCode(err, fsm.CodeExpired):
 		code = pki.JoinExpired
 	case fsm.IsCode(err, fsm.CodeExhausted):
@@ -200,7 +199,7 @@ func joinError(err error) *pki.JoinError {
 		code = pki.JoinBadToken
 	case errors.Is(err, consensus.ErrNoQuorum), errors.Is(err, consensus.ErrUnknown),
 		errors.Is(err, consensus.ErrNotLeader), errors.Is(err, context.DeadlineExceeded):
-		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the cluster has no quorum now: " + err.Error(), Next: "it is tried again by itself"}
+		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the cluster has no quorum now: " + err.Error(), Next: "the join is retried automatically"}
 	}
 	return &pki.JoinError{Code: code, Message: err.Error()}
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestCheckJoin asks to be let in with one thing wrong at a time.
+// TestCheckJoin sends join requests that each have one defect.
 func TestCheckJoin(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	drawn := bytes.Repeat([]byte{7}, 64) // where the token takes its ID and its secret from
+	drawn := bytes.Repeat([]byte{7}, 64) // the "random" source of the token's ID and secret
 	token, err := pki.NewJoinToken(bytes.NewReader(drawn), [32]byte{})
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func TestCheckJoin(t *testing.T) {
 		name   string
 		change func(*pki.JoinRequest)
 		at     time.Time
-		code   pki.JoinCode // "": it may join
+		code   pki.JoinCode // empty if the join is allowed
 	}{
 		{"as it should be", func(*pki.JoinRequest) {}, now, ""},
 		{"another secret", func(r *pki.JoinRequest) { r.Secret = make([]byte, 20) }, now, pki.JoinBadToken},
@@ -71,7 +71,7 @@ func TestCheckJoin(t *testing.T) {
 	}
 }
 
-// joinView is a cluster with a join token.
+// joinView returns the state of a cluster that has the given join token.
 func joinView(t *testing.T, now time.Time, token fsm.JoinToken) fsm.View {
 	t.Helper()
 	f := fsm.New(fsm.Options{})

@@ -16,10 +16,11 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// SharedLibraryDir is where the packages make room for libraries: engines may read there, whoever they run as.
+// SharedLibraryDir is the directory that the installation packages create for libraries. Engines can read it whichever user they
+// run as.
 const SharedLibraryDir = "/srv/usher"
 
-// libraryFolder is the folder of a library on this node, which may not be there yet.
+// libraryFolder returns the path of a library's folder on this node. The folder may not exist yet.
 func libraryFolder(cfg config.Config, library string) string {
 	dir, own := cfg.LibraryFolders()[library]
 	if !own {
@@ -31,7 +32,7 @@ func libraryFolder(cfg config.Config, library string) string {
 	return dir
 }
 
-// libraryDir is the directory of the folders of libraries.
+// libraryDir returns the parent directory of the library folders.
 func libraryDir(cfg config.Config) string {
 	if cfg.Library.Dir != "" {
 		return cfg.Library.Dir
@@ -42,7 +43,7 @@ func libraryDir(cfg config.Config) string {
 	return filepath.Join(cfg.DataDir, datadir.Libraries)
 }
 
-// documentsInUse are the documents that engines anywhere in the cluster say they hold.
+// documentsInUse returns the documents that engines anywhere in the cluster report as loaded.
 func documentsInUse(peers []peer.Peer) (out []string) {
 	for _, p := range peers {
 		for _, e := range p.Load.Engines {
@@ -52,7 +53,7 @@ func documentsInUse(peers []peer.Peer) (out []string) {
 	return out
 }
 
-// runFiles prepares this node's copies of libraries for a task's run.
+// runFiles returns a function that prepares this node's library replicas for a task run.
 func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (scheduler.FileChanges, error) {
 	return func(ctx context.Context, j scheduler.Job) (scheduler.FileChanges, error) {
 		if j.Action == fsm.ActionHTTP {
@@ -60,7 +61,7 @@ func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (sc
 		}
 		run, err := files.BeginRun(ctx, library.RunConfig{Task: j.Task, Fence: j.Fence, Writes: j.Files.Writes, Reads: j.Files.Reads})
 		if run == nil || err != nil {
-			return nil, err // not a nil *library.Run
+			return nil, err // avoid a non-nil interface that holds a nil *library.Run
 		}
 		return run, nil
 	}

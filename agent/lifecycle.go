@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// group owns goroutines: the first that fails ends them all, and stop waits for every one.
+// group owns a set of goroutines. The first one to fail cancels all the others, and stop waits for them all.
 type group struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -20,7 +20,7 @@ func newGroup(ctx context.Context) *group {
 	return g
 }
 
-// Go runs f until it returns. A nil return before the group has ended is fine.
+// Go runs f in a new goroutine. If f returns nil, the rest of the group keeps running.
 func (g *group) Go(name string, f func(context.Context) error) {
 	g.wg.Go(func() {
 		if err := f(g.ctx); err != nil && !errors.Is(err, context.Canceled) {
@@ -29,7 +29,7 @@ func (g *group) Go(name string, f func(context.Context) error) {
 	})
 }
 
-// stop ends the group and waits for it; it returns what failed, if anything did.
+// stop cancels the group, waits for its goroutines and returns the first failure, if any.
 func (g *group) stop() error {
 	g.cancel(nil)
 	g.wg.Wait()
@@ -39,7 +39,7 @@ func (g *group) stop() error {
 	return nil
 }
 
-// teardown is a last-in-first-out list of named steps to tear down what was built.
+// teardown is a stack of named cleanup steps.
 type teardown struct{ steps []step }
 
 type step struct {

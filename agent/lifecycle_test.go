@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestCauseIsSaidOnce: what ended a group is not said again when the group is stopped.
+// TestCauseIsSaidOnce checks that the error that ended a group is not reported again during teardown.
 func TestCauseIsSaidOnce(t *testing.T) {
 	failed, other := errors.New("failed"), errors.New("cannot be closed")
 	g := newGroup(t.Context())

@@ -26,32 +26,32 @@ import (
 
 const loadEvery = time.Second
 
-// loadReporter tells the other nodes how loaded this one is.
+// loadReporter publishes this node's load to the other nodes.
 type loadReporter struct {
 	door    *door.Door
 	engines []*engine.Engine
 	gossip  *membership.Membership
 	machine func() Machine
-	refused func() string // why the door lets no new user in
+	refused func() string // returns why the door refuses all new users, or ""
 	view    func() fsm.View
 	now     func() time.Time
 	minute  stats.Meter
-	gauges  []placement.Gauge // one for each of engines
+	gauges  []placement.Gauge // parallel to engines
 
 	unreachable func() []peer.ID // see consensus.Store.Unreachable
-	certs       *certs.Store     // of the door; nil: there are none
+	certs       *certs.Store     // the door's certificate files; nil if there are none
 
-	changed chan struct{} // an engine's health did; has room for one
+	changed chan struct{} // signals a change in an engine's health; capacity 1
 	last    atomic.Pointer[peer.Load]
 }
 
-// run reports once a second, and at once when an engine's health changed.
+// run publishes a report every second, and immediately when an engine's health changes.
 func (r *loadReporter) run(ctx context.Context) error {
 	t := time.NewTicker(loadEvery)
 	defer t.Stop()
 	var seq uint64
 	r.gauges = make([]placement.Gauge, len(r.engines))
-	m := Machine{Cores: runtime.GOMAXPROCS(0)} // within a container's limits
+	m := Machine{Cores: runtime.GOMAXPROCS(0)} // GOMAXPROCS respects a container's CPU limit
 	for {
 		seq++
 		m = m.smooth(r.machine(), seq)
@@ -82,7 +82,7 @@ func (r *loadReporter) watch(ctx context.Context, e *engine.Engine) error {
 	}
 }
 
-// report gathers what the door counts, what the engines say of themselves, and the machine.
+// report combines the door's counters, the engines' own reports and the machine's load.
 func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 	l := peer.Load{Refuses: r.refused(), Seq: seq, CPUPermille: m.CPUPermille, MemFreeBytes: m.MemFreeBytes, MemTotalBytes: m.MemTotalBytes}
 	l.Minute = r.minute.Minute(r.now(), r.door.Answered, r.door.Users)
@@ -92,11 +92,11 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 	names, applications := document.NamesIn(v), v.Applications()
 	for i := range l.Engines {
 		e := &l.Engines[i]
-		if a := fsm.OwnerOf(applications, e.Name); a != nil { // reports have documents as engines call them
+		if a := fsm.OwnerOf(applications, e.Name); a != nil { // reports name documents without the application prefix
 			for i, key := range e.Documents {
 				e.Documents[i] = strings.TrimPrefix(key, a.DocumentKey(""))
 			}
-			slices.Sort(e.Documents) // some may be from before the application was there
+			slices.Sort(e.Documents) // documents opened before the application existed have no prefix, so duplicates are possible
 			e.Documents = slices.Compact(e.Documents)
 		}
 		for k, local := range r.engines {
@@ -106,14 +106,14 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			st := local.Status()
 			if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
 				e.Documents = keys
-				if st.Report.Driver != engine.DriverProcess { // the portal trusts the documents of engines that have a Permille
+				if st.Report.Driver != engine.DriverProcess { // the portal trusts the document list of any engine that reports a Permille
 					e.Permille = st.Report.Permille()
 				}
 			}
 			reserve := int(v.For(fsm.OwnerOf(applications, e.Name)).Int("placement.memory_reserve"))
 			e.Usage = r.gauges[k].Assess(signalsOf(e.Usage.Work, st, m, reserve), r.now())
 		}
-		if names.IgnoreCase { // engines say names as they know them
+		if names.IgnoreCase { // engines report names in their original case
 			e.Documents = names.Keys(e.Documents)
 		}
 	}
@@ -171,21 +171,21 @@ type Machine struct {
 	cpu float64 // the average before rounding; a rounded one would stop moving long before it reaches the load
 }
 
-// cpuReports is how many reports the CPU is averaged over: a session lasts for an
-// hour, so what counts is the last minute and not the last second.
+// cpuReports is the number of reports over which CPU usage is averaged. A session may last an hour, so the last minute matters more
+// for its placement than the last second.
 const cpuReports = 60
 
-// smooth is the machine's load with the CPU averaged; n counts the reports from 1.
+// smooth returns now with its CPU usage replaced by a moving average. n is the number of the report, starting at 1.
 func (m Machine) smooth(now Machine, n uint64) Machine {
 	now.cpu = m.cpu + (float64(now.CPUPermille)-m.cpu)/float64(min(n, cpuReports))
 	now.CPUPermille = int(now.cpu + 0.5)
 	return now
 }
 
-// systemLoad reads the machine's load. What cannot be read stays zero, which
-// placement takes as unknown: a hardened service may not see /proc.
+// systemLoad measures the machine's load. A hardened service may have no access to /proc, so values that cannot be read stay zero,
+// which placement treats as unknown.
 func systemLoad() Machine {
-	m := Machine{Cores: runtime.GOMAXPROCS(0)} // within a container's limits
+	m := Machine{Cores: runtime.GOMAXPROCS(0)} // GOMAXPROCS respects a container's CPU limit
 	if p, err := cpu.Percent(0, false); err == nil && len(p) == 1 {
 		m.CPUPermille = min(max(int(p[0]*10), 0), 1000)
 	}

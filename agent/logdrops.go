@@ -7,7 +7,8 @@ import (
 	"github.com/ushercluster/usher/agent/node"
 )
 
-// reportLogDrops shows dropped log lines in the metrics and in the status, because the log itself cannot. drops may be nil.
+// reportLogDrops reports dropped log lines in the metrics and the node's status, since they cannot be reported in the log. drops
+// may be nil.
 func reportLogDrops(registry prometheus.Registerer, n *node.Node, drops *logs.Drops) {
 	if drops == nil {
 		drops = new(logs.Drops)

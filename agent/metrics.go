@@ -11,20 +11,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// licenseMetrics show the license and its seats as this node's state has them, counted when somebody
-// looks.
+// licenseMetrics exports the license and its seats from this node's state. The values are computed at each scrape.
 type licenseMetrics struct{ *node.Node }
 
 func licenseDescs() (standing, end, owned, taken, active, limit *prometheus.Desc) {
 	one := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc("usher_license_"+name, help, labels, nil)
 	}
-	return one("standing", "1 for what the license is: none, valid, ending (something in it ends within 30 days), expired or not_yet_valid.", "standing"),
-		one("end_timestamp_seconds", "When something that the license grants now ends next, in Unix seconds; 0: never, or there is no license."),
-		one("seats_owned", "Seats that the license has; 0 everywhere: it limits none.", "kind"),
-		one("seats_taken", "Seats that are taken, with those in quarantine and those that nodes keep.", "kind"),
-		one("nodes_active", "Nodes with engines that take sessions."),
-		one("nodes_limit", "Nodes that the license allows to be active; 0: any number.")
+	return one("standing", "1 for the license's current status: none, valid, ending (part of it expires within 30 days), expired or not_yet_valid.", "standing"),
+		one("end_timestamp_seconds", "Next expiry of anything that the license currently grants, in Unix seconds; 0 if nothing expires or there is no license."),
+		one("seats_owned", "Seats that the license grants; 0 for all kinds if it does not limit seats.", "kind"),
+		one("seats_taken", "Seats in use, including quarantined seats and seats that nodes hold in reserve.", "kind"),
+		one("nodes_active", "Nodes with engines that accept sessions."),
+		one("nodes_limit", "Number of active nodes that the license allows; 0 if unlimited.")
 }
 
 // Describe implements prometheus.Collector.
@@ -79,16 +78,16 @@ func countMissing(nodes []*fsm.Node, peers []peer.Peer) int {
 	return n
 }
 
-// registerGauges counts what this node alone can tell of the cluster.
+// registerGauges registers the cluster-wide gauges that this node computes from its own view.
 func registerGauges(registry prometheus.Registerer, n *node.Node, gossip *membership.Membership) {
 	registry.MustRegister(
-		// Gossip's own counts do not say how many are away: they hold removed nodes for a day, and lose those that are
-		// away for longer.
+		// Gossip's own counts cannot show how many nodes are missing: they include removed nodes for a day, and omit nodes that
+		// have been down for longer than that.
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "usher_agent_missing_nodes", Help: "Nodes of the cluster that this one does not see: failed, stopped, never heard of, or unreachable for the central node.",
+			Name: "usher_agent_missing_nodes", Help: "Cluster nodes that are missing from this node's view: failed, stopped, never seen, or unreachable from the central node.",
 		}, func() float64 { return float64(countMissing(n.View().Nodes(), gossip.Peers())) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "usher_agent_alarm_test", Help: "1 while somebody tests whether people are told of alarms, by usher warning test.",
+			Name: "usher_agent_alarm_test", Help: "1 while a test alert started by usher warning test is active.",
 		}, func() float64 {
 			if n.View().AlarmTest(fsm.StampOf(n.Now())) == nil {
 				return 0

@@ -69,7 +69,7 @@ func TestMetricsPage(t *testing.T) {
 	}
 }
 
-// newNode creates a cluster of one node with the built-in engine, on a machine in memory.
+// newNode creates a one-node cluster with the built-in engine on an in-memory network.
 func newNode(t *testing.T) (config.Config, Options) {
 	t.Helper()
 	dir := t.TempDir()
@@ -96,7 +96,7 @@ func newNode(t *testing.T) (config.Config, Options) {
 	}
 }
 
-// withAgent calls f with an agent that runs, leads and has the built-in engine.
+// withAgent calls f with a running agent that is the leader and has the built-in engine.
 func withAgent(t *testing.T, f func(*Agent)) {
 	t.Helper()
 	cfg, o := newNode(t)
@@ -127,13 +127,11 @@ func runAgent(t *testing.T, cfg config.Config, o Options, f func(*Agent)) {
 	}
 }
 
-// families lists what is registered in live, sorted by name.
+// families lists the metrics registered in live, sorted by name.
 //
-// A vector shows itself in Gather only once it has a child, and most failures
-// have not happened here. So the collectors themselves are asked for: to register
-// a descriptor again is refused by naming the collector that holds it, and that
-// one can be given a child. Collectors of several descriptors cannot be had in
-// this way and must show all of them by themselves.
+// Gather omits a vector until it has a child, and most failure counters have none in this test. To get at such a vector, families
+// registers its descriptor again: the resulting error contains the existing collector, to which a child can then be added. This
+// does not work for collectors with several descriptors, which must always emit all of their metrics.
 func families(t *testing.T, live *prometheus.Registry) []family {
 	t.Helper()
 	live.Unregister(collectors.NewGoCollector())
@@ -163,13 +161,13 @@ func families(t *testing.T, live *prometheus.Registry) []family {
 	return both
 }
 
-// described is a collector that only says what it would collect.
+// described is a collector that has a descriptor but collects nothing.
 type described struct{ desc *prometheus.Desc }
 
 func (d described) Describe(ch chan<- *prometheus.Desc) { ch <- d.desc }
 func (described) Collect(chan<- prometheus.Metric)      {}
 
-// addChild gives a vector a child, whatever its labels are.
+// addChild adds a child to a vector with any number of labels.
 func addChild(t *testing.T, c prometheus.Collector) {
 	t.Helper()
 	var try func(values ...string) error
@@ -209,7 +207,7 @@ func gather(t *testing.T, reg *prometheus.Registry) []family {
 	return out
 }
 
-// parts are the sections of the page: the word after "usher_" in a metric's name.
+// parts returns the descriptions of the page's sections, keyed by the word after "usher_" in a metric's name.
 func parts() map[string]string {
 	return map[string]string{
 		"agent":      "The agent itself: the snapshots that it saves, the nodes that it misses.",
@@ -293,7 +291,7 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestLicenseMetrics looks at the numbers with and without a license, and at what doctor says.
+// TestLicenseMetrics checks the metrics and the doctor's report with and without a license.
 func TestLicenseMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		withAgent(t, func(a *Agent) {
@@ -349,7 +347,7 @@ func TestLicenseMetrics(t *testing.T) {
 	})
 }
 
-// numbers are the values of the license's metrics, by name and label.
+// numbers returns the values of the license metrics, by name and label.
 func numbers(t *testing.T, reg *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	all, err := reg.Gather()

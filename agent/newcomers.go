@@ -10,16 +10,16 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// newcomers knows whether somebody without a session would get one at this node's door.
+// newcomers determines whether this node's door would open a session for a new user.
 type newcomers struct {
 	*node.Node
 	door  *door.Door
-	certs *certs.Store // nil: there are none
+	certs *certs.Store // the door's certificate files; nil if there are none
 }
 
 func (n newcomers) gauge() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_agent_new_users_refused", Help: "1 while this node's door would let in nobody who has no session, be it to one application: usher status says why.",
+		Name: "usher_agent_new_users_refused", Help: "1 while this node's door refuses all new sessions for at least one application; usher status shows why.",
 	}, func() float64 {
 		if n.refused() != "" {
 			return 1
@@ -28,11 +28,11 @@ func (n newcomers) gauge() prometheus.Collector {
 	})
 }
 
-// refused says why nobody would; "" when somebody may.
+// refused returns the reason why all new users are refused, or "" if some may be admitted.
 func (n newcomers) refused() string {
 	if n.certs != nil {
 		if ended := n.certs.Ended(); !ended.IsZero() {
-			return "the door's certificate ended " + ended.UTC().Format("2006-01-02 15:04Z")
+			return "the door's certificate expired at " + ended.UTC().Format("2006-01-02 15:04Z")
 		}
 	}
 	if why := n.door.Refuses(); why != "" {

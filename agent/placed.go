@@ -8,31 +8,31 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// placedOf says in words why a session came to its engine.
+// placedOf explains why a session was placed on its engine.
 func placedOf(s door.SessionInfo) *api.Placed {
 	c := s.Choice
 	out := &api.Placed{Engines: c.Engines}
-	among := fmt.Sprintf("of the %d engines that took new sessions then", c.Engines)
+	among := fmt.Sprintf("of the %d engines that accepted new sessions at the time", c.Engines)
 	switch {
 	case s.Moved != nil && s.Moved.Why == door.MovedOnRequest:
 		out.Code, out.Reason = api.PlacedRequested, "an operator moved it here"
 	case s.Moved != nil || c.Moved:
-		out.Code, out.Reason = api.PlacedMoved, "the engine that it was on before was gone, or took it no longer"
+		out.Code, out.Reason = api.PlacedMoved, "its previous engine was unavailable or no longer accepted it"
 	case c.Adopted:
-		out.Code, out.Reason = api.PlacedReturned, "it was there already when this agent started"
+		out.Code, out.Reason = api.PlacedReturned, "it was already on this engine when the agent started"
 	case c.Keyed:
-		out.Code, out.Reason = api.PlacedKey, "the key that the client sends leads to this engine"
+		out.Code, out.Reason = api.PlacedKey, "the key that the client sends maps to this engine"
 	case c.Engines <= 1:
-		out.Code, out.Reason = api.PlacedOnly, "no other engine took new sessions then"
+		out.Code, out.Reason = api.PlacedOnly, "no other engine accepted new sessions at the time"
 	case c.ByDocument:
-		out.Code, out.Reason = api.PlacedDocument, fmt.Sprintf("it was the best of those that had the document in memory, which were %d %s", c.Holders, among)
+		out.Code, out.Reason = api.PlacedDocument, fmt.Sprintf("it was the best engine that had the document in memory (%d %s)", c.Holders, among)
 	default:
 		out.Code, out.Reason = api.PlacedBest, "placement.strategy chose it as the best "+among
 	}
 	return out
 }
 
-// seatOf is the seat of a session; nil: it needs none.
+// seatOf returns a session's seat, or nil if it needs none.
 func seatOf(v fsm.View, id fsm.SessionID) *api.SessionSeat {
 	seat := v.Seat(id)
 	if seat == nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// A node that was removed while it was off, or cut off, learns it from no log entry:
-// nobody speaks to it any more. While it hears of no leader it therefore asks.
-
-// removal deals with removed nodes: this one, and others.
+// removal detects that this node was removed from the cluster, and disconnects other nodes that were removed.
+//
+// A node that was removed while it was down or partitioned never receives the log entry, because no node replicates to it any more.
+// So while a node knows no leader, it asks the others whether it was removed.
 type removal struct {
 	*node.Node
 	store *consensus.Store
@@ -27,30 +27,30 @@ type removal struct {
 }
 
 const (
-	removalPause   = 3 * time.Second  // without a leader, and between questions
-	removalTimeout = 2 * time.Second  // for one address
-	removalAnswers = 2                // are enough for one time: each costs a handshake, and all agents ask
-	disownedEvery  = 15 * time.Second // with a leader: of servers that are away
+	removalPause   = 3 * time.Second  // interval between queries while there is no leader
+	removalTimeout = 2 * time.Second  // per address
+	removalAnswers = 2                // responses needed per round; each costs a handshake, and all agents query
+	disownedEvery  = 15 * time.Second // interval between queries to missing nodes while there is a leader
 	burstPause     = 10 * time.Millisecond
-	mayAskFor      = 5 * time.Second // a node that is removed while it runs asks once and stops
+	mayAskFor      = 5 * time.Second // a removed node normally queries once and exits; warn if it continues for longer
 )
 
-// answerRemoved answers a node that asks whether it was removed. One that keeps asking still runs,
-// maybe with others that were removed.
+// answerRemoved reports whether the querying node was removed. If a removed node keeps querying, it raises a warning: that node is
+// still running, possibly together with other removed nodes.
 func (r *removal) answerRemoved(id peer.ID) bool {
 	if !r.View().Removed(id) {
 		return false
 	}
 	about, text, now := "removed "+string(id), "", r.Now()
 	if r.Notices.Age(about, now) > mayAskFor {
-		text = fmt.Sprintf("a machine that was removed runs on (node ID %s), maybe in another cluster: usher leave --purge there ends that", id)
+		text = fmt.Sprintf("a removed node is still running (node ID %s), possibly in a separate cluster: run usher leave --purge on that machine", id)
 	}
 	r.Notices.Set(about, text, now)
 	return true
 }
 
-// askIfRemoved asks while no leader is known, and returns ErrRemoved when a member says that this
-// node was removed. While a leader is known, that member is in another cluster: see warnIfDisowned.
+// askIfRemoved queries other nodes while no leader is known, and returns ErrRemoved if one reports that this node was removed. If
+// such a report arrives while a leader is known, the cluster has split; see warnIfDisowned.
 func (r *removal) askIfRemoved(ctx context.Context) error {
 	for asked := r.Now(); ; {
 		select {
@@ -70,8 +70,8 @@ func (r *removal) askIfRemoved(ctx context.Context) error {
 	}
 }
 
-// warnIfDisowned asks the servers that gossip does not reach whether they have removed this node. That is so after
-// usher recover on one of them, which makes a second cluster.
+// warnIfDisowned asks the nodes that are missing from gossip whether they have removed this node, and warns if so. That happens
+// when usher recover is run on one of them, which creates a second cluster.
 func (r *removal) warnIfDisowned(ctx context.Context) {
 	alive := map[peer.ID]bool{r.Self: true}
 	for _, p := range r.nodes.gossip.Load().Peers() {
@@ -82,14 +82,15 @@ func (r *removal) warnIfDisowned(ctx context.Context) {
 			continue
 		}
 		if removed, err := r.ask(ctx, n.Addr); err == nil && removed {
-			r.Log.Error().Str(logs.Peer, string(n.ID)).Str(logs.NodeName, n.Name).Msg("a server goes on in a cluster of its own and has removed this node")
-			r.Notices.Set("disowned "+string(n.ID), fmt.Sprintf("there are two clusters: %s goes on in one of its own and has removed this node, "+
-				"as usher recover does; decide for one, and stop the agents of the other and run usher leave --purge on its machines", n.Name), r.Now())
+			r.Log.Error().Str(logs.Peer, string(n.ID)).Str(logs.NodeName, n.Name).Msg("another node has formed a separate cluster and removed this node")
+			r.Notices.Set("disowned "+string(n.ID), fmt.Sprintf("there are two clusters: %s has formed its own and removed this "+
+				"node, as usher recover does; choose the cluster to keep, then stop the other cluster's agents and run usher "+
+				"leave --purge on its machines", n.Name), r.Now())
 		}
 	}
 }
 
-// wasRemoved asks a few nodes whether this one was removed, others each time, until one says yes.
+// wasRemoved queries a few randomly chosen nodes, and reports whether any of them says that this node was removed.
 func (r *removal) wasRemoved(ctx context.Context) bool {
 	contacts := r.nodes.contacts()
 	rand.Shuffle(len(contacts), func(i, j int) { contacts[i], contacts[j] = contacts[j], contacts[i] })
@@ -123,9 +124,8 @@ func (r *removal) ask(ctx context.Context, addr string) (bool, error) {
 	return pki.AskRemoved(ctx, conn, r.Self)
 }
 
-// closeConnections closes this node's connections with removed nodes; new ones are refused in the
-// handshake. A removed node has a moment to learn of it first, so that it stops
-// instead of asking for ever.
+// closeConnections closes this node's connections to removed nodes; the handshake already rejects new ones. It first waits briefly,
+// so that a removed node can learn of its removal and exit instead of retrying forever.
 func (r *removal) closeConnections(ctx context.Context) error {
 	closed := map[peer.ID]bool{}
 	for {
@@ -149,14 +149,14 @@ func (r *removal) closeConnections(ctx context.Context) error {
 					r.Log.Debug().Str(logs.Peer, string(id)).Msg("connections with a removed node closed")
 				}
 			}
-			continue // the view is older than the wait
+			continue // the view may have changed during the wait
 		}
 		select {
 		case <-v.Newer():
 		case <-ctx.Done():
 			return nil
 		}
-		select { // let a burst of changes pass
+		select { // handle a burst of changes in one iteration
 		case <-time.After(burstPause):
 		case <-ctx.Done():
 			return nil

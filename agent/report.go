@@ -12,8 +12,8 @@ import (
 
 const reportRetry = time.Second
 
-// reportStart tells the cluster of this start: address, version, engines. Until that was acknowledged
-// it is tried again, for a node that comes back alone has nobody to tell. Then it calls ready.
+// reportStart records this start (address, version and engines) in the replicated state and then calls ready. It retries until the
+// command is committed, because a node may start while the cluster has no quorum.
 func reportStart(ctx context.Context, n *node.Node, store *consensus.Store, start *fsm.ReportNode, ready func()) error {
 	report := func() error {
 		res, err := n.Propose(ctx, start)
@@ -46,13 +46,13 @@ func reportStart(ctx context.Context, n *node.Node, store *consensus.Store, star
 }
 
 const (
-	usesEvery  = 5 * time.Minute // at most so often, and only if the state is that far behind
+	usesEvery  = 5 * time.Minute // minimum interval between reports, and minimum lag of a recorded use that is worth updating
 	usesCheck  = time.Minute
 	usesAnswer = 5 * time.Second
 )
 
-// reportUses tells the cluster which API tokens came to this node, and when last. What was
-// not reported when the node stops is lost.
+// reportUses periodically records when each API token was last used on this node. Uses that have not been reported when the node
+// stops are lost.
 func reportUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Duration) []fsm.Use) error {
 	t := time.NewTicker(usesCheck)
 	defer t.Stop()
@@ -82,7 +82,7 @@ func sendUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Dura
 	ctx, cancel := context.WithTimeout(ctx, usesAnswer)
 	defer cancel()
 	if _, err := n.Propose(ctx, &fsm.NoteUses{Node: n.Self, Uses: uses}); err != nil {
-		n.Log.Debug().Err(err).Msg("cannot tell yet which tokens were used")
+		n.Log.Debug().Err(err).Msg("cannot report token usage yet")
 		return false
 	}
 	return true

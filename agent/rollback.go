@@ -21,36 +21,33 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A virtual machine that was reset to an old snapshot brings back an old Raft log
-// and vote. It would vote twice in one term and lose what it had acknowledged, so
-// it must not speak as the voter that it was. Each start is therefore counted and
-// marked by a nonce, here and in the node table, and before Raft is opened the other
-// members are asked what they know. A mismatch: the central node takes the vote
-// away, the old log is set aside, and this node follows the cluster anew. state.cache
-// is asked too: it shows when raft/ alone went back, or is gone, although nobody answers.
+// A virtual machine that is reset to an old snapshot comes back with an old Raft log and vote. It could vote twice in one term and
+// has lost entries that it acknowledged, so it must not act as a voter. To detect this, each start gets a number and a nonce, which
+// are stored both locally and in the node table. Before Raft is opened, the other nodes are queried for their record. On a
+// mismatch, the leader removes this node from Raft, the old log is moved aside, and the node replicates the state again from
+// scratch. state.cache is checked too: it reveals that raft/ alone was rolled back or deleted, even if no other node responds.
 //
-// A damaged log is another matter: disk.Open refuses it, and a person decides.
+// A corrupt log is handled differently: disk.Open rejects it, and an operator decides what to do.
 
 const (
-	rollbackAskTimeout = time.Second // for the members' answers, all at once
+	rollbackAskTimeout = time.Second // for querying all other nodes in parallel
 	giveUpVoteTimeout  = 15 * time.Second
 )
 
-// ErrRolledBack means that the cluster knows a later start of this node than its data
-// directory does. The next start sets the old state aside and follows the cluster anew.
+// ErrRolledBack means that the cluster has recorded a later start of this node than its data directory has. At the next start, the
+// node moves its old state aside and replicates the state from the cluster.
 var ErrRolledBack = errors.New("this data directory was rolled back")
 
-// rollbackGuard keeps a node whose data directory was rolled back from speaking as the voter that it
-// was.
+// rollbackGuard prevents a node whose data directory was rolled back from acting as a voter.
 type rollbackGuard struct {
 	*node.Node
 	dataDir string
 	calls   *rpc.Client
-	stores  *disk.Stores // other ones after check, when the old ones were set aside
-	boot    disk.Boot    // the last start that the stores know
+	stores  *disk.Stores // replaced by empty stores after a rollback
+	boot    disk.Boot    // the last start recorded in the stores
 }
 
-// check asks the other members, before Raft is opened, and counts this start.
+// check detects and handles a rollback, and then records this start. It must be called before Raft is opened.
 func (g *rollbackGuard) check(ctx context.Context) error {
 	if err := g.compareBoots(ctx); err != nil {
 		return err
@@ -59,7 +56,7 @@ func (g *rollbackGuard) check(ctx context.Context) error {
 	if _, err := rand.Read(next.Nonce); err != nil {
 		return err
 	}
-	if err := g.stores.SetBoot(next); err != nil { // before anybody is told of it
+	if err := g.stores.SetBoot(next); err != nil { // must be durable before any other node learns of it
 		return err
 	}
 	g.boot = next
@@ -78,11 +75,12 @@ func (g *rollbackGuard) compareBoots(ctx context.Context) error {
 		return g.explainAlone(record)
 	}
 	g.Log.Error().Uint64("recorded_start", record.Number).Uint64("own_start", g.boot.Number).
-		Msg("the data directory was rolled back; its state is set aside and this node follows the cluster anew")
+		Msg("the data directory was rolled back; moving its state aside and replicating the state from the cluster")
 	tctx, cancel := context.WithTimeout(ctx, giveUpVoteTimeout)
 	defer cancel()
 	if err := g.giveUpVote(tctx, from); err != nil {
-		return fmt.Errorf("%w, and there is no majority without it that could take its vote: start the other servers; if there is only one, run usher recover there: %w", ErrRolledBack, err)
+		return fmt.Errorf("%w, and the other nodes have no quorum to remove this node's vote: start the other voters; if there is "+
+			"only one, run usher recover there: %w", ErrRolledBack, err)
 	}
 	if err := g.setStateAside(); err != nil {
 		return err
@@ -91,8 +89,8 @@ func (g *rollbackGuard) compareBoots(ctx context.Context) error {
 	return nil
 }
 
-// rememberedBoot is the last start of this node that its own state.cache knows. It is
-// later than that of the stable store only when raft/ was rolled back or taken away.
+// rememberedBoot returns this node's last start according to state.cache. That is later than the stable store's record only if
+// raft/ was rolled back or deleted.
 func (g *rollbackGuard) rememberedBoot() disk.Boot {
 	n := g.View().Node(g.Self)
 	if n == nil {
@@ -101,31 +99,29 @@ func (g *rollbackGuard) rememberedBoot() disk.Boot {
 	return disk.Boot{Number: n.Boot, Nonce: n.Nonce}
 }
 
-// explainAlone is the error of a node that was rolled back and reaches no other: it must not go on, because it
-// might vote a second time in one term. nil: it was not rolled back.
+// explainAlone returns the error for a rolled-back node that cannot reach any other node. Such a node must not continue, because it
+// might vote twice in one term. It returns nil if the mismatch turns out not to be a rollback.
 func (g *rollbackGuard) explainAlone(record disk.Boot) error {
-	err := fmt.Errorf("%s knows start %d of this node, and %s knows start %d",
+	err := fmt.Errorf("%s records start %d of this node, but %s records start %d",
 		datadir.Cache, record.Number, datadir.Raft, g.boot.Number)
 	for _, n := range g.View().Nodes() {
 		if n.ID != g.Self {
-			return fmt.Errorf("%w: %w; no other node answers, so start one of them", ErrRolledBack, err)
+			return fmt.Errorf("%w: %w; no other node responds, so start one of them", ErrRolledBack, err)
 		}
 	}
 	if record.Number == g.boot.Number {
-		// Earlier versions counted a start in two writes, the nonce before the number, and a
-		// crash came between them. Had raft/ gone back, its number would be lower: this is
-		// looked at before a start is counted.
+		// Earlier versions recorded a start in two writes, first the nonce and then the number, so a crash between them causes this
+		// mismatch. After a real rollback the number in raft/ would be lower, because this check runs before it is incremented.
 		return nil
 	}
-	err = fmt.Errorf("%w: %w; there is no other node to follow, so put a whole copy of the data directory back", setup.ErrDamaged, err)
+	err = fmt.Errorf("%w: %w; there is no other node to replicate from, so restore a complete copy of the data directory", setup.ErrDamaged, err)
 	if g.boot.Number > 0 {
-		err = fmt.Errorf("%w, or remove %s to go on with the older state", err, filepath.Join(g.dataDir, datadir.Cache))
+		err = fmt.Errorf("%w, or remove %s to continue with the older state", err, filepath.Join(g.dataDir, datadir.Cache))
 	}
 	return config.Permanent(err)
 }
 
-// recordedBoot is the newest start of this node that any member knows, and who
-// knew it.
+// recordedBoot returns the latest start of this node that any other node has recorded, and that node's ID.
 func (g *rollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 	ctx, cancel := context.WithTimeout(ctx, rollbackAskTimeout)
 	defer cancel()
@@ -154,7 +150,7 @@ func (g *rollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 	return newest, from
 }
 
-// giveUpVote asks until a central node has taken this node out of Raft.
+// giveUpVote requests this node's removal from Raft, and retries until the leader has done so or ctx ends.
 func (g *rollbackGuard) giveUpVote(ctx context.Context, via peer.ID) error {
 	for {
 		err := g.calls.RemoveFromRaft(ctx, via, "")
@@ -171,8 +167,7 @@ func (g *rollbackGuard) giveUpVote(ctx context.Context, via peer.ID) error {
 
 const retryVote = 250 * time.Millisecond
 
-// setStateAside moves the old log and cache out of the way, for whoever wants to
-// look at them, and opens empty stores.
+// setStateAside renames the old log and cache, which keeps them for inspection, and opens empty stores.
 func (g *rollbackGuard) setStateAside() error {
 	if err := g.stores.Close(); err != nil {
 		return err

@@ -23,8 +23,8 @@ const (
 	otherID = peer.ID("oooooooooooooooo")
 )
 
-// remembering is the guard of an agent before Raft is opened: it knows of its own start and of
-// other nodes from state.cache, and reaches none of them.
+// remembering returns a guard as it is before Raft is opened. Its state.cache records the start known and the other nodes, none of
+// which is reachable.
 func remembering(t *testing.T, known uint64, others ...peer.ID) *rollbackGuard {
 	t.Helper()
 	f := fsm.New(fsm.Options{})

@@ -25,11 +25,11 @@ func newScrubber(cfg config.Config, v fsm.View) *scrub.Scrubber {
 	return scrub.New(literals...)
 }
 
-// maxSecret bounds what is read of a secret file.
+// maxSecret limits how many bytes are read from a secret file.
 const maxSecret = 64 << 10
 
-// SecretsOf are the contents of the files that hold a node's secrets, as far as they are
-// there and this user may read them: for a scrub.Scrubber, and for nothing else.
+// SecretsOf returns the contents of a node's secret files, skipping those that are missing or unreadable. The result must be used
+// only to build a scrub.Scrubber.
 func SecretsOf(cfg config.Config) [][]byte {
 	paths := append([]string{cfg.Engine.SecretFile, cfg.API.TLSKey, cfg.Cluster.JoinTokenFile}, cfg.Door.TLSKeys...)
 	paths = append(paths, datadir.Secrets(cfg.DataDir)...)
@@ -44,7 +44,7 @@ func SecretsOf(cfg config.Config) [][]byte {
 
 func readSecret(path string) ([]byte, error) {
 	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() { // "" and "-" are none, a pipe would wait
+	if err != nil || !info.Mode().IsRegular() { // "" and "-" are not files, and reading a pipe would block
 		return nil, os.ErrNotExist
 	}
 	f, err := os.Open(path)

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// admitSession asks for a seat on the door's behalf, if sessions of the application take any.
+// admitSession requests a seat for a session that the door is opening, if its application uses seats.
 func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o door.Opening) error {
 	if !v.TakesSeats(o.Engine.Name()) {
 		return nil
@@ -37,7 +37,7 @@ func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o
 	return err
 }
 
-// seatMember gives or takes the seat that groups bring, if that changes.
+// seatMember assigns or revokes a user's group-based seat if the user's group membership requires a change.
 func seatMember(ctx context.Context, n *node.Node, m door.Membership) error {
 	v := n.View()
 	c := v.SeatChange(m.User, m.In)
@@ -52,7 +52,7 @@ func seatMember(ctx context.Context, n *node.Node, m door.Membership) error {
 	return err
 }
 
-// seatedSessions are the door's sessions, by which seats are counted.
+// seatedSessions returns the door's sessions that use seats.
 func seatedSessions(d *door.Door, v fsm.View) []seats.Session {
 	var out []seats.Session
 	names := document.NamesIn(v)
@@ -64,8 +64,8 @@ func seatedSessions(d *door.Door, v fsm.View) []seats.Session {
 	return out
 }
 
-// lostSince is since when a node has been lost, as far as this agent can know: not before it started, nor before
-// the node joined.
+// lostSince reports whether a node is down, and since when. The time is never earlier than this agent's start or the time when the
+// node joined.
 func lostSince(v fsm.View, p peer.Peer, started time.Time) (time.Time, bool) {
 	if p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect {
 		return time.Time{}, false

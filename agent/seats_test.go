@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestLostSince: gossip may hear of a new node later than the state. It has not been lost since this agent
-// started, for then its seats would be given back at once.
+// TestLostSince covers a new node that is in the state before gossip knows it. It must not count as lost since this agent started,
+// or its seats would be reclaimed immediately.
 func TestLostSince(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		withAgent(t, func(a *Agent) {

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/agent/admin"
 )
 
-// groupNumber looks up the group of --socket-group, by its name or number. From then on only
-// the number counts: who is a member, the kernel says.
+// groupNumber resolves the name or number in --socket-group to a group ID. Only the ID is used afterwards; the kernel reports each
+// caller's groups.
 func groupNumber(name string) (int, error) {
 	if name == "" {
 		return admin.NoGroup, nil
@@ -30,8 +30,8 @@ func groupNumber(name string) (int, error) {
 	return int(id), nil
 }
 
-// shareSocket gives the socket's file to the group, and its directory when the agent has just
-// made it. reached says whether the group's members can come to the socket.
+// shareSocket changes the group of the socket file, and also of its directory if the agent has just created it. reached reports
+// whether the directory's permissions let the group's members reach the socket.
 func shareSocket(path string, group int, madeDir bool) (reached bool, err error) {
 	dir := filepath.Dir(path)
 	files := []string{path}
@@ -40,12 +40,12 @@ func shareSocket(path string, group int, madeDir bool) (reached bool, err error)
 	}
 	for _, file := range files {
 		if err := os.Chown(file, -1, group); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return false, fmt.Errorf("give the admin socket to the group: %w: the agent's own user must be a member of it", err)
+			return false, fmt.Errorf("change the group of the admin socket: %w: the agent's own user must be a member of that group", err)
 		}
 	}
 	if madeDir {
-		if err := os.Chmod(dir, socketDirMode); err != nil { // the umask has kept the group out
-			return false, fmt.Errorf("let the group through the admin socket's directory: %w", err)
+		if err := os.Chmod(dir, socketDirMode); err != nil { // the umask may have removed the group's permissions
+			return false, fmt.Errorf("give the group access to the admin socket's directory: %w", err)
 		}
 	}
 	st, err := os.Stat(dir)

@@ -8,10 +8,10 @@ import (
 	"github.com/ushercluster/usher/agent/admin"
 )
 
-// groupNumber knows no groups: only Linux says to which ones a caller belongs.
+// groupNumber rejects any group, because only Linux reports the groups of a socket's caller.
 func groupNumber(name string) (int, error) {
 	if name != "" {
-		return 0, errors.New("--socket-group works on Linux alone: leave it out")
+		return 0, errors.New("--socket-group is supported only on Linux: remove it")
 	}
 	return admin.NoGroup, nil
 }

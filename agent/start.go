@@ -21,7 +21,7 @@ const addressWait = 30 * time.Second
 type addressWaiter struct {
 	log         zerolog.Logger
 	interrupted func() bool   // may be nil
-	waited      time.Duration // by all steps together
+	waited      time.Duration // total for all steps
 }
 
 // retry calls step until it no longer fails for a missing address, or the time is up. last is true for the final call.

@@ -27,10 +27,10 @@ func TestStartAfterAChangeOfTheMachine(t *testing.T) {
 			if _, err := New(cfg, o); err == nil || errors.Is(err, config.ErrPermanent) {
 				t.Errorf("while another process has the data directory: %v", err)
 			}
-			time.Sleep(12 * time.Second) // the cache is written
+			time.Sleep(12 * time.Second) // wait until the cache is written
 		})
 
-		// expect starts the agent. An empty address means an error after which a supervisor tries again.
+		// expect starts the agent. An empty address means that the start must fail with a retryable error.
 		expect := func(what string, cfg config.Config, address string, after time.Duration) {
 			t.Helper()
 			began, got := time.Now(), ""
@@ -93,7 +93,7 @@ func TestClusterOfALaterVersion(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		_, _ = a.node.Propose(t.Context(), &fsm.RaiseFeatureLevel{To: fsm.FeatureLevel + 1}) // the agent may stop before it answers
+		_, _ = a.node.Propose(t.Context(), &fsm.RaiseFeatureLevel{To: fsm.FeatureLevel + 1}) // the agent may stop before it responds
 		refuses := func(what string, err error) {
 			t.Helper()
 			if !errors.Is(err, config.ErrPermanent) || !strings.Contains(err.Error(), "feature level") {

@@ -7,14 +7,14 @@ import (
 	"github.com/ushercluster/usher/agent/door"
 )
 
-// Bounds of stopping in order.
+// Time limits for a graceful shutdown.
 const (
-	stopTimeout = 30 * time.Second // of the door, unless the configuration says otherwise
+	stopTimeout = 30 * time.Second // default limit for the door's shutdown
 	leaveBound  = 2 * time.Second
-	runsEnd     = 8 * time.Second // for runs to end: a program gets 5 s before it is killed
+	runsEnd     = 8 * time.Second // for task runs to end; a program gets 5 s before it is killed
 )
 
-// leaveInOrder lets users and runs finish and gives the central role away.
+// leaveInOrder lets requests and task runs finish, transfers leadership and leaves gossip.
 func (a *Agent) leaveInOrder(r *running, work *group) {
 	log := a.node.Log
 	limit := a.cfg.Stop.Timeout
@@ -24,7 +24,7 @@ func (a *Agent) leaveInOrder(r *running, work *group) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if err := r.door.Shutdown(ctx); err != nil {
-		log.Warn().Err(err).Msg("some requests were cut")
+		log.Warn().Err(err).Msg("some requests were aborted")
 	}
 	if r.store.Status().IsLeader {
 		ctx, cancel := context.WithTimeout(context.Background(), leaveBound)
@@ -39,13 +39,12 @@ func (a *Agent) leaveInOrder(r *running, work *group) {
 	ctx, cancel = context.WithTimeout(context.Background(), leaveBound)
 	defer cancel()
 	if err := r.gossip.Leave(ctx); err != nil {
-		log.Debug().Err(err).Msg("the others were not told that this node stops")
+		log.Debug().Err(err).Msg("cannot notify the other nodes that this node is stopping")
 	}
 }
 
-// leaveAtOnce is for a node that cannot write any more, or must not: the others shall
-// notice at once, and its users go elsewhere. What is to be closed may hang with the disk,
-// for as long as that does.
+// leaveAtOnce stops a node that can no longer write, or must not. It closes the cluster port and the door first, so that other
+// nodes notice immediately and users go elsewhere. Closing the rest may block for as long as the disk hangs.
 func (a *Agent) leaveAtOnce(front *door.Door, work *group) {
 	if err := a.port.Close(); err != nil {
 		a.node.Log.Warn().Err(err).Msg("the cluster port was not closed")

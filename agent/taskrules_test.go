@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// withRules is an agent that has compiled rules, which nobody has checked.
+// withRules calls f with an agent that has compiled the given rules without validating them.
 func withRules(t *testing.T, all []fsm.Rule, f func(*testing.T, *Agent)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,7 +30,7 @@ func withRules(t *testing.T, all []fsm.Rule, f func(*testing.T, *Agent)) {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(time.Second) // in the bubble: the rules are compiled
+			time.Sleep(time.Second) // fake time: wait until the rules are compiled
 			f(t, a)
 		})
 	})
@@ -87,7 +87,7 @@ func TestTaskAllowed(t *testing.T) {
 	})
 }
 
-// TestDoorIgnoresTaskRules: a rule for tasks leaves sessions alone, also where a document is called like a task.
+// TestDoorIgnoresTaskRules checks that task rules do not affect sessions, even if a document has the same name as a task.
 func TestDoorIgnoresTaskRules(t *testing.T) {
 	all := []fsm.Rule{runRule("nobody", "*", "false"), runRule("newer", "*", "node.moon == 1"), {Name: "closed", Resource: "closed", Condition: "false", Priority: 100}}
 	withRules(t, all, func(t *testing.T, a *Agent) {

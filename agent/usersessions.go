@@ -9,7 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// sessionsOf asks another node for sessions of a user, for the page on which users end their own.
+// sessionsOf returns a function that queries another node for a user's sessions. It serves the portal page on which users end their
+// own sessions.
 func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQuery) ([]door.SessionInfo, error) {
 	return func(ctx context.Context, node peer.ID, q door.SessionQuery) ([]door.SessionInfo, error) {
 		f := rpc.SessionFilter{User: q.User}
@@ -23,7 +24,7 @@ func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQu
 		var out []door.SessionInfo
 		for _, s := range found.Items {
 			id, err := door.ParseSessionID(s.ID)
-			if err != nil || q.User == "" && id != q.ID { // an older node does not search
+			if err != nil || q.User == "" && id != q.ID { // older versions ignore the Search filter
 				continue
 			}
 			out = append(out, door.SessionInfo{ID: id, Engine: s.Engine, Created: s.Created, LastSeen: s.LastSeen, Documents: s.Documents, User: s.User})

@@ -1,6 +1,5 @@
-// Package node is what the parts of an agent have in common: the node's ID, its copy of the replicated
-// state, a way to propose commands, its clock, its log, and the notices that its status shows. Parts get
-// a Node, never the agent.
+// Package node holds what all components of an agent share: the node's ID, its view of the replicated state, a way to propose
+// commands, its clock, its logger and the warnings in its status. Components receive a Node, never the agent.
 package node
 
 import (
@@ -14,13 +13,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// State is the replicated state: consensus.Store is one.
+// State gives access to the replicated state. consensus.Store implements it.
 type State interface {
 	View() fsm.View
 	Apply(context.Context, fsm.Proposal) (fsm.Result, error)
 }
 
-// Node is this node. It is safe for concurrent use.
+// Node represents the local node. It is safe for concurrent use.
 type Node struct {
 	Self    peer.ID
 	Log     zerolog.Logger
@@ -31,15 +30,15 @@ type Node struct {
 	state  atomic.Pointer[State]
 }
 
-// New makes a node that shows the cached state until UseState gives it the live one.
+// New returns a Node whose View is cached until UseState is called.
 func New(self peer.ID, cached fsm.View, now func() time.Time, log zerolog.Logger) *Node {
 	return &Node{Self: self, Log: log, Now: now, Notices: new(Notices), cached: cached}
 }
 
-// UseState makes the node show the live state, and propose to it.
+// UseState connects View and Propose to the live state.
 func (n *Node) UseState(s State) { n.state.Store(&s) }
 
-// View is the state as this node has it: live once Raft runs, the cached one before.
+// View returns this node's live state once Raft is running, and the cached state until then.
 func (n *Node) View() fsm.View {
 	if s := n.state.Load(); s != nil {
 		return (*s).View()
@@ -47,7 +46,7 @@ func (n *Node) View() fsm.View {
 	return n.cached
 }
 
-// Propose applies a command in this node's name. Before UseState it fails with fsm.ErrNoState.
+// Propose applies a command with this node as the actor. Before UseState, it fails with fsm.ErrNoState.
 func (n *Node) Propose(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	s := n.state.Load()
 	if s == nil {
@@ -56,7 +55,7 @@ func (n *Node) Propose(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	return (*s).Apply(ctx, fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(n.Self), Via: n.Self}, Command: c})
 }
 
-// Name is the node's name in the state.
+// Name returns the node's name in the replicated state, or its short ID if the state does not list it.
 func (n *Node) Name() string {
 	if row := n.View().Node(n.Self); row != nil {
 		return row.Name

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// noticeLife is how long a notice by Set is shown.
+// noticeLife is how long Set shows a notice.
 const noticeLife = time.Minute
 
-// Notices are warnings in this node's status, about what only this node can see. Each has a key, about, and
-// replaces an earlier one with the same key. The zero value is ready; it is safe for concurrent use.
+// Notices holds the warnings in this node's status about conditions that only this node can detect. The about parameter is a
+// notice's key, and a notice replaces an earlier one with the same key. The zero value is ready to use and safe for concurrent use.
 type Notices struct {
 	mu sync.Mutex
-	m  map[string]notice // by what they are about
+	m  map[string]notice // by key
 }
 
 type notice struct {
@@ -22,13 +22,12 @@ type notice struct {
 	since, until time.Time
 }
 
-// Set shows a notice for a minute. Calling it again extends that. With an empty text it shows nothing, and
-// only counts for Age.
+// Set shows a notice for one minute from now. A notice with an empty text is not shown, but Age still tracks it.
 func (n *Notices) Set(about, text string, now time.Time) {
 	n.put(about, text, now, now.Add(noticeLife))
 }
 
-// Keep shows a notice until Clear.
+// Keep shows a notice until Clear is called.
 func (n *Notices) Keep(about, text string, now time.Time) { n.put(about, text, now, time.Time{}) }
 
 func (n *Notices) put(about, text string, now, until time.Time) {
@@ -51,7 +50,7 @@ func (n *Notices) Clear(about string) {
 	delete(n.m, about)
 }
 
-// Age is for how long there has been a notice about something without a break; 0 when there is none.
+// Age returns how long a notice has been active without interruption, or 0 if it is not active.
 func (n *Notices) Age(about string, now time.Time) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -63,7 +62,7 @@ func (n *Notices) Age(about string, now time.Time) time.Duration {
 
 func (n notice) stands(now time.Time) bool { return n.until.IsZero() || now.Before(n.until) }
 
-// List are the texts of those that stand, in a fixed order.
+// List returns the texts of the active notices, sorted by key.
 func (n *Notices) List(now time.Time) []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

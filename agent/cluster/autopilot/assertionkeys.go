@@ -11,9 +11,10 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// planAssertionKeys says what the keys that sign for engines need: a new one of that name, or that one goes. Those that
-// engines read at doors are replaced like those of cookies; see planCookieKeys. Of those whose certificate engines hold there
-// is always the next one, and the one before, should an operator go back.
+// planAssertionKeys returns the next change to the keys that sign user assertions for engines: the name of a key to add, or a key
+// to remove. The keys in ring, which engines fetch from doors, rotate like cookie keys; see planCookieKeys. For certified keys,
+// whose certificates are installed in engines, it always keeps the next key ready, and keeps the previous one in case an operator
+// switches back.
 func planAssertionKeys(needs assertion.Needs, ring, certified []vault.CookieKey, now fsm.Stamp, removedAt uint64) (add string, remove *vault.CookieKey) {
 	name := func(prefix string, number uint64) string { return fmt.Sprintf("%s%04d", prefix, number) }
 	switch {
@@ -22,7 +23,7 @@ func planAssertionKeys(needs assertion.Needs, ring, certified []vault.CookieKey,
 	case !needs.Ring && len(ring) > 0:
 		return "", &ring[0]
 	case needs.Ring:
-		more, old := planCookieKeys(ring, now, 2*time.Hour, removedAt) // tokens hold for minutes; what engines have read, for an hour or so
+		more, old := planCookieKeys(ring, now, 2*time.Hour, removedAt) // tokens last minutes; engines cache keys for about an hour
 		if more {
 			return name(vault.AssertionKeyPrefix, ring[len(ring)-1].Number+1), nil
 		}
@@ -43,7 +44,7 @@ func planAssertionKeys(needs assertion.Needs, ring, certified []vault.CookieKey,
 	return "", nil
 }
 
-// keepAssertionKeys makes, replaces and removes the keys that sign for engines.
+// keepAssertionKeys creates, rotates and removes the keys that sign user assertions for engines.
 func (a *Autopilot) keepAssertionKeys(ctx context.Context, view fsm.View) (bool, error) {
 	removedAt := uint64(0)
 	for _, r := range view.RemovedNodes() {
@@ -68,7 +69,7 @@ func (a *Autopilot) keepAssertionKeys(ctx context.Context, view fsm.View) (bool,
 	}
 	_, err = a.Propose(ctx, &fsm.PutSecret{Name: row.Name, KeyID: row.KeyID, Sealed: row.Sealed, If: fsm.Absent})
 	if err == nil {
-		a.Log.Info().Str("key", row.Name).Msg("a new key that signs who users are, for engines")
+		a.Log.Info().Str("key", row.Name).Msg("created a new key for signing user assertions for engines")
 	}
 	return true, err
 }

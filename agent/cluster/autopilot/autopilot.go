@@ -1,15 +1,13 @@
-// Package autopilot keeps the cluster itself in order, on the central node: nodes on standby, voters, keys.
+// Package autopilot runs on the leader and maintains the cluster's standby nodes, voters and keys.
 //
-// Nodes on standby take the place of lost ones, Raft's servers follow the node table, voters follow the
-// policy, every server has its copy of the data keys, the feature level rises when all servers know it,
-// seats that have one holder by now are merged, what nobody needs of libraries is removed, and keys are replaced:
-// of cookies, sign-ins and signatures for engines before they are old, of secrets when a server was removed, and the CA when
-// somebody asked for it.
+// It activates standby nodes to replace lost ones, keeps Raft's membership in line with the node table, chooses voters, gives every
+// Raft member a copy of the data keys, and raises the feature level once all members support it. It merges seats that now have the
+// same holder and removes unused library data. It also rotates keys: cookie, sign-in and assertion keys on a schedule, data keys
+// after a node is removed, and the CA on request.
 //
-//	every 500 ms: state, gossip, Raft --> the first step that is due --> one command or one change of Raft
+//	every 500 ms: state, gossip, Raft --> the first step that is due --> one command or one Raft membership change
 //
-// Only one step is taken at a time, so that each starts from what is true now; the next central node
-// can continue after any of them.
+// It takes one step at a time, each based on the current state, so a new leader can resume after any step.
 package autopilot
 
 import (
@@ -30,35 +28,35 @@ import (
 
 const (
 	stepEvery = 500 * time.Millisecond
-	// A server is caught up when it stayed within this many entries for this long.
+	// A node has caught up when its log has stayed within caughtUpLag entries of the leader's for caughtUpHold.
 	caughtUpLag  = 100
 	caughtUpHold = 2 * time.Second
 	askTimeout   = time.Second
 	voterGrace   = time.Minute
-	// RemovalGrace is how long a node that was removed has to learn of it, so that it stops instead
-	// of asking for ever.
+	// RemovalGrace is how long a removed node stays connected, so that it can learn of its removal and exit instead of retrying
+	// forever.
 	RemovalGrace = 1500 * time.Millisecond
 )
 
-// Nodes is what is known of other nodes without asking them.
+// Nodes provides the status of other nodes without calling their agents.
 type Nodes interface {
-	Peer(peer.ID) peer.Peer                // as gossip has it, with the last load report
-	Reachable(peer.ID) bool                // alive, and no dial has failed lately
-	Refused(context.Context, peer.ID) bool // its machine answers, and no agent listens there
+	Peer(peer.ID) peer.Peer                // gossip's view of the node, with its last load report
+	Reachable(peer.ID) bool                // alive, and no dial has failed recently
+	Refused(context.Context, peer.ID) bool // its machine is up, but no agent is listening
 }
 
-// Config is what Run needs.
+// Config holds the dependencies of Run.
 type Config struct {
 	Node    *node.Node
 	Store   *consensus.Store
 	Vault   *vault.Vault
 	Nodes   Nodes
-	Started time.Time // of this agent
-	// LongestSession is how long any session may last: so long a cookie's key must open.
+	Started time.Time // when this agent started
+	// LongestSession returns the maximum session lifetime. A retired cookie key must be kept for that long.
 	LongestSession func(fsm.View) time.Duration
 }
 
-// Autopilot is the work of one term.
+// Autopilot holds the autopilot's state for one leadership term.
 type Autopilot struct {
 	*node.Node
 	store          *consensus.Store
@@ -67,13 +65,13 @@ type Autopilot struct {
 	started        time.Time
 	longestSession func(fsm.View) time.Duration
 
-	caughtUpSince map[peer.ID]time.Time // since when a non-voter has been within caughtUpLag
-	removedSince  map[peer.ID]time.Time // since when a removed node has been seen in Raft
-	drainingSince map[peer.ID]time.Time // since when a node is known to drain
-	refusingSince map[peer.ID]time.Time // since when a node's machine refuses connections
+	caughtUpSince map[peer.ID]time.Time // when each non-voter came within caughtUpLag
+	removedSince  map[peer.ID]time.Time // when each removed node was first found to be still in Raft
+	drainingSince map[peer.ID]time.Time // when each node was first seen draining
+	refusingSince map[peer.ID]time.Time // when each node's machine began to refuse connections
 
-	seatsSeen   time.Time // when mergeSeats looked last
-	seatsMerged uint64    // the revision at which it found nothing to do
+	seatsSeen   time.Time // when mergeSeats last checked
+	seatsMerged uint64    // the revision at which mergeSeats last found nothing to do
 }
 
 func newAutopilot(c Config) *Autopilot {
@@ -83,12 +81,12 @@ func newAutopilot(c Config) *Autopilot {
 	}
 }
 
-// Run keeps the cluster in order until ctx, the term of this central node, ends.
+// Run maintains the cluster until ctx ends, which happens when this node loses leadership.
 func Run(ctx context.Context, c Config) error {
 	a := newAutopilot(c)
 	for {
 		if err := a.takeStep(ctx); err != nil && ctx.Err() == nil {
-			a.Log.Warn().Err(err).Msg("keeping the cluster in order failed and is tried again")
+			a.Log.Warn().Err(err).Msg("cluster maintenance failed; will retry")
 		}
 		select {
 		case <-cadence.Next(stepEvery):
@@ -113,8 +111,8 @@ func (a *Autopilot) takeStep(ctx context.Context) error {
 	return nil
 }
 
-// dropRemoved takes servers out of Raft that are no longer in the node table. They have no
-// vote by then, as a rule; a leader that was removed all the same hands its role over.
+// dropRemoved removes Raft members that are no longer in the node table. They have normally been demoted already. If the leader
+// itself was removed, it transfers leadership.
 func (a *Autopilot) dropRemoved(ctx context.Context, view fsm.View) (bool, error) {
 	st := a.store.Status()
 	for _, id := range slices.Concat(st.Voters, st.Nonvoters) {
@@ -136,8 +134,7 @@ func (a *Autopilot) dropRemoved(ctx context.Context, view fsm.View) (bool, error
 	return false, nil
 }
 
-// graceIsOver gives a removed node that is alive the time to learn of it over its open
-// connections, so that it stops instead of asking for ever.
+// graceIsOver reports whether a removed node is down or has had RemovalGrace to learn of its removal.
 func (a *Autopilot) graceIsOver(id peer.ID) bool {
 	since, ok := a.removedSince[id]
 	if !ok {
@@ -147,7 +144,7 @@ func (a *Autopilot) graceIsOver(id peer.ID) bool {
 	return !a.alive(id) || a.Now().Sub(since) >= RemovalGrace
 }
 
-// addServers lets servers of the node table follow the log.
+// addServers adds a node that is in the node table but not yet in Raft as a non-voter.
 func (a *Autopilot) addServers(ctx context.Context, view fsm.View) (bool, error) {
 	st := a.store.Status()
 	for _, n := range view.Nodes() {
@@ -160,7 +157,7 @@ func (a *Autopilot) addServers(ctx context.Context, view fsm.View) (bool, error)
 	return false, nil
 }
 
-// moveVoters takes one step towards the voters that the policy wants.
+// moveVoters promotes or demotes one node to approach the set of voters that placement.Voters selects.
 func (a *Autopilot) moveVoters(ctx context.Context, view fsm.View) (bool, error) {
 	st := a.store.Status()
 	var servers []placement.Server
@@ -197,10 +194,9 @@ func (a *Autopilot) alive(id peer.ID) bool {
 	return status == peer.StatusAlive || status == peer.StatusSuspect
 }
 
-// isLost reports whether a voter may lose its vote. Gossip alone never decides that:
-// it is out of date when nodes come and go quickly, and a leader that believed it could take
-// the votes of servers that follow it. A voter is lost when gossip has not seen it
-// for voterGrace and it does not answer a call either.
+// isLost reports whether a voter may be demoted: gossip has not seen it for voterGrace, and it does not respond to a direct call
+// either. Gossip alone is not enough, because it lags when nodes restart quickly, and the leader could then demote healthy
+// followers.
 func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 	since := a.nodes.Peer(id).Since
 	if since.Before(a.started) {
@@ -215,7 +211,7 @@ func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 	return err != nil
 }
 
-// caughtUp asks a server how far its log is, and remembers since when it was close.
+// caughtUp queries a node's log position and reports whether it has stayed close to last for caughtUpHold.
 func (a *Autopilot) caughtUp(ctx context.Context, id peer.ID, last uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -230,7 +226,7 @@ func (a *Autopilot) caughtUp(ctx context.Context, id peer.ID, last uint64) bool 
 	return a.Now().Sub(a.caughtUpSince[id]) >= caughtUpHold
 }
 
-// raiseLevel allows newer commands once every server knows them.
+// raiseLevel raises the feature level, which enables newer commands, once every Raft member supports it.
 func (a *Autopilot) raiseLevel(ctx context.Context, view fsm.View) (bool, error) {
 	level := uint32(fsm.FeatureLevel)
 	for _, n := range view.Nodes() {

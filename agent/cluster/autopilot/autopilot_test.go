@@ -20,8 +20,8 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// voters are stores on a memory network, in fake time. The first has made the cluster, and
-// leads; all are in its node table.
+// voters is a cluster of stores on an in-memory network, in fake time. The first store created the cluster and is its leader. All
+// are in the node table.
 type voters struct {
 	net    *memnet.Net
 	hosts  map[peer.ID]*memnet.Host
@@ -116,8 +116,8 @@ func (v *voters) remote(c net.Conn) (peer.ID, bool) {
 	return "", false
 }
 
-// TestGossipAloneTakesNoVote has gossip see nobody for minutes, while every voter follows
-// its leader. A leader that believed it would go on with a majority of one.
+// TestGossipAloneTakesNoVote makes gossip see no nodes for minutes while all voters keep following the leader. A leader that
+// trusted gossip would demote them all.
 func TestGossipAloneTakesNoVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVoters(t, 3)
@@ -150,7 +150,7 @@ func TestGossipAloneTakesNoVote(t *testing.T) {
 	})
 }
 
-// unseen is gossip that sees nobody.
+// unseen implements Nodes for a gossip layer that sees no nodes.
 type unseen struct{}
 
 func (unseen) Peer(id peer.ID) peer.Peer             { return peer.Peer{ID: id, Status: peer.StatusUnknown} }

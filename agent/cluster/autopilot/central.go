@@ -12,16 +12,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Central moves the central role.
+// Central transfers the central role (Raft leadership) between nodes.
 type Central struct {
 	Node  *node.Node
 	Store *consensus.Store
 	Nodes Nodes
-	Ask   func(ctx context.Context, leader, to peer.ID) error // the leader, to hand its role over
+	Ask   func(ctx context.Context, leader, to peer.ID) error // asks the leader to transfer leadership
 }
 
-// Move moves the central role to a voter; "" is the voter with the lowest ID that can be reached, other than
-// this node and the present leader.
+// Move transfers leadership to the given voter. If to is empty, it picks the reachable voter with the lowest ID, other than this
+// node and the current leader.
 func (c *Central) Move(ctx context.Context, to peer.ID) error {
 	st, err := c.Store.AwaitLeader(ctx)
 	if err != nil {
@@ -34,11 +34,11 @@ func (c *Central) Move(ctx context.Context, to peer.ID) error {
 			}
 		}
 		if to == "" && !st.IsLeader && slices.Contains(st.Voters, c.Node.Self) {
-			to = c.Node.Self // last, for this node may be about to stop
+			to = c.Node.Self // last resort, because this node may be about to stop
 		}
 	}
 	switch {
-	case to == "" && len(st.Voters) > 2: // this node leads for the rest of its lease, and reaches nobody
+	case to == "" && len(st.Voters) > 2: // this node reaches no other voter, and leads only until its lease expires
 		return &consensus.QuorumError{Reachable: 1, Voters: len(st.Voters)}
 	case to == "":
 		return errors.New("no other live voter can take the central role")
@@ -52,24 +52,26 @@ func (c *Central) Move(ctx context.Context, to peer.ID) error {
 	return c.Store.Handover(ctx, to)
 }
 
-// WhyNeeded says why the cluster could not go on without a node; "" when it could.
+// WhyNeeded returns the reason why the cluster cannot continue without a node, or "" if it can.
 func (c *Central) WhyNeeded(ctx context.Context, id peer.ID) string {
 	st := c.Store.Status()
 	if !slices.Contains(st.Voters, id) {
 		return ""
 	}
 	stay := slices.DeleteFunc(st.Voters, func(v peer.ID) bool {
-		return v == id || c.Node.View().Node(v) == nil // the second: removed, on its way out of Raft
+		return v == id || c.Node.View().Node(v) == nil // also skip removed nodes that are still in Raft
 	})
 	voters, alive := len(stay), c.Store.Answering(ctx, stay)
 	others := slices.ContainsFunc(c.Node.View().Nodes(), func(n *fsm.Node) bool { return n.ID != id && isServer(n) })
 	switch {
 	case voters == 0 && others:
-		return "this is the only server with a vote, and without it nothing could be changed any more: wait until usher status shows another voter, some seconds after it has joined"
+		return "this is the only voter, and without it the cluster could not accept changes: wait until usher status shows another " +
+			"voter, which takes a few seconds after a node joins"
 	case voters == 0:
-		return "this is the last server: without it there is no cluster, and settings, tasks and tokens are gone"
+		return "this is the last node: removing it would destroy the cluster, including its settings, tasks and tokens"
 	case alive <= voters/2:
-		return fmt.Sprintf("without this node only %d of %d voters would be alive, no majority, and nothing could be changed any more: bring the others up first, or remove those that are lost", alive, voters)
+		return fmt.Sprintf("without this node only %d of %d voters would be alive, so the cluster would lose its quorum and could "+
+			"not accept changes: first start the other voters, or remove those that are lost", alive, voters)
 	}
 	return ""
 }

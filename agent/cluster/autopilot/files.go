@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// sweepFiles removes publications that were given up, and the files of removed libraries, a part at a time.
+// sweepFiles removes abandoned publications and the files of deleted libraries, one batch at a time.
 func (a *Autopilot) sweepFiles(ctx context.Context, view fsm.View) (bool, error) {
 	if !view.NeedsSweep(fsm.StampOf(a.store.Now())) {
 		return false, nil

@@ -43,7 +43,7 @@ func (a *Autopilot) replaceCA(ctx context.Context, view fsm.View) (bool, error) 
 	return true, nil
 }
 
-// makeCA adds a new CA that is trusted and does not sign yet.
+// makeCA adds a new CA that is trusted but does not sign yet.
 func (a *Autopilot) makeCA(view fsm.View, cmd *fsm.PutAuthority) error {
 	cluster := view.Cluster()
 	ca, err := pki.NewCA(cluster.UUID, cluster.Name, a.store.Now())
@@ -58,10 +58,10 @@ func (a *Autopilot) makeCA(view fsm.View, cmd *fsm.PutAuthority) error {
 	return nil
 }
 
-// promoteCA has the new CA sign from now on. The old one's key is forgotten.
+// promoteCA makes the new CA the signing CA and discards the old CA's key.
 func (a *Autopilot) promoteCA(view fsm.View, cmd *fsm.PutAuthority) error {
 	if len(cmd.Roots) != 2 {
-		return fmt.Errorf("%d CAs are trusted, and there should be two", len(cmd.Roots))
+		return fmt.Errorf("%d CAs are trusted, but two were expected", len(cmd.Roots))
 	}
 	plain, err := a.vault.Secret(view, vault.NextCAKey)
 	if err != nil {
@@ -77,13 +77,13 @@ func (a *Autopilot) promoteCA(view fsm.View, cmd *fsm.PutAuthority) error {
 
 // dataKeyStep is the next step of replacing a data key: at most one field is set.
 type dataKeyStep struct {
-	make   bool        // make a new key, because a server was removed that knows the others
-	reseal *fsm.Secret // seal this secret under the newest key
-	remove uint64      // delete this key, under which nothing is sealed any more
+	make   bool        // create a new key, because a removed node knows the existing ones
+	reseal *fsm.Secret // re-encrypt this secret with the newest key
+	remove uint64      // delete this key, which no secret uses any more
 }
 
-// planDataKeys decides from the data keys, the newest last. A server that was removed has
-// seen what was sealed; it must not be able to open what will be.
+// planDataKeys returns the next step of data key rotation. keys is ordered oldest first. A removed node has seen the existing
+// secrets, but must not be able to decrypt future ones.
 func planDataKeys(keys []*fsm.DataKey, secrets []*fsm.Secret, removed []*fsm.Removed) dataKeyStep {
 	if len(keys) == 0 {
 		return dataKeyStep{}
@@ -105,7 +105,7 @@ func planDataKeys(keys []*fsm.DataKey, secrets []*fsm.Secret, removed []*fsm.Rem
 	return dataKeyStep{}
 }
 
-// replaceDataKey takes one step of replacing the data key, or of sealing under it.
+// replaceDataKey takes one step of rotating the data key and re-encrypting the secrets.
 func (a *Autopilot) replaceDataKey(ctx context.Context, view fsm.View) (bool, error) {
 	if view.Cluster().FeatureLevel < fsm.KindRemoveDataKey.Level() {
 		return false, nil
@@ -124,7 +124,7 @@ func (a *Autopilot) replaceDataKey(ctx context.Context, view fsm.View) (bool, er
 			return false, err
 		}
 		cmd = &fsm.PutDataKey{KeyID: id, Wraps: wraps}
-		a.Log.Info().Uint64("key", id).Msg("a server was removed: the secrets are sealed under a new key")
+		a.Log.Info().Uint64("key", id).Msg("a node was removed: re-encrypting the secrets with a new key")
 	case step.reseal != nil:
 		plain, err := a.vault.OpenRow(view, step.reseal)
 		if err != nil {
@@ -145,21 +145,21 @@ func (a *Autopilot) replaceDataKey(ctx context.Context, view fsm.View) (bool, er
 }
 
 const (
-	// cookieKeyLife is how long a key seals cookies before another one takes its place.
+	// cookieKeyLife is how long a key encrypts new cookies before it is replaced.
 	cookieKeyLife = 7 * 24 * time.Hour
-	// maxCookieKeys bounds the ring, whatever the clocks do.
+	// maxCookieKeys limits the size of the key ring even if clocks jump.
 	maxCookieKeys = 64
 
 	cookieKeyBytes = 32
 )
 
-// planCookieKeys says what the ring needs: another key, also when a server was removed after the newest
-// one was made, at revision removedAt, or that the oldest one goes. It goes when no session can have
-// a cookie of it any more: longest after the next one began to seal.
+// planCookieKeys returns the next change to a key ring. A key is added when the newest one is older than cookieKeyLife or predates
+// removedAt, the revision of the last node removal. The oldest key is removed once no session can still use it, that is, when its
+// successor has been in use for the duration longest.
 func planCookieKeys(keys []vault.CookieKey, now fsm.Stamp, longest time.Duration, removedAt uint64) (add bool, remove *vault.CookieKey) {
 	switch {
 	case len(keys) == 0:
-		return false, nil // the cluster's first command brings one
+		return false, nil // the cluster's first command creates the first key
 	case len(keys) > 1 && keys[1].Made.Add(vault.CookieKeyDelay+longest+vault.CookieKeyDelay) <= now:
 		return false, &keys[0]
 	case (keys[len(keys)-1].Made.Add(cookieKeyLife) <= now || keys[len(keys)-1].Born < removedAt) && len(keys) < maxCookieKeys:
@@ -168,7 +168,7 @@ func planCookieKeys(keys []vault.CookieKey, now fsm.Stamp, longest time.Duration
 	return false, nil
 }
 
-// rotateCookieKeys replaces the keys of cookies.
+// rotateCookieKeys rotates the keys of session cookies.
 func (a *Autopilot) rotateCookieKeys(ctx context.Context, view fsm.View) (bool, error) {
 	keys := vault.CookieKeys(view.Secrets(vault.CookieKeyPrefix))
 	add, remove := planCookieKeys(keys, fsm.StampOf(a.store.Now()), a.longestSession(view), lastRemoval(view))
@@ -182,8 +182,8 @@ func (a *Autopilot) rotateCookieKeys(ctx context.Context, view fsm.View) (bool, 
 	return true, a.addKey(ctx, view, vault.CookieKeyPrefix, keys)
 }
 
-// planPassKeys says what the keys need that seal who is signed in: another one, or that the oldest goes. removedAt is when a
-// server was removed last. It knows the keys from before, and could sign in as anybody, so these go at once; their users sign
+// planPassKeys returns the next change to the keys of sign-in cookies. removedAt is the revision of the last node removal. The
+// removed node knows all older keys and could impersonate any user, so those keys are removed immediately and their users must sign
 // in again.
 func planPassKeys(keys []vault.CookieKey, now fsm.Stamp, removedAt uint64) (add bool, remove *vault.CookieKey) {
 	switch {
@@ -195,15 +195,14 @@ func planPassKeys(keys []vault.CookieKey, now fsm.Stamp, removedAt uint64) (add 
 	return planCookieKeys(keys, now, fsm.LongestSignIn, 0)
 }
 
-// rotatePassKeys replaces the keys of those who are signed in. It comes before secrets are sealed anew, which takes its time
-// when there are many.
+// rotatePassKeys rotates the keys of sign-in cookies. It runs before the secrets are re-encrypted, which is slow if there are many.
 func (a *Autopilot) rotatePassKeys(ctx context.Context, view fsm.View) (bool, error) {
 	if len(view.Providers()) == 0 {
 		return false, nil
 	}
 	removedAt, dataKeys := lastRemoval(view), view.DataKeys()
 	if len(dataKeys) == 0 || dataKeys[len(dataKeys)-1].Created < removedAt {
-		return false, nil // the removed server could open what is sealed now: see replaceDataKey
+		return false, nil // wait for replaceDataKey: the removed node still knows the current data key
 	}
 	keys := vault.CookieKeys(view.Secrets(vault.PassKeyPrefix))
 	add, remove := planPassKeys(keys, fsm.StampOf(a.store.Now()), removedAt)
@@ -217,7 +216,7 @@ func (a *Autopilot) rotatePassKeys(ctx context.Context, view fsm.View) (bool, er
 	return true, a.addKey(ctx, view, vault.PassKeyPrefix, keys)
 }
 
-// lastRemoval is the revision at which a server was removed last.
+// lastRemoval returns the revision of the most recent node removal.
 func lastRemoval(view fsm.View) uint64 {
 	last := uint64(0)
 	for _, r := range view.RemovedNodes() {
@@ -226,11 +225,11 @@ func lastRemoval(view fsm.View) uint64 {
 	return last
 }
 
-// addKey adds a key to a ring.
+// addKey generates a key and adds it to the key ring with the given name prefix.
 func (a *Autopilot) addKey(ctx context.Context, view fsm.View, prefix string, ring []vault.CookieKey) error {
 	plain := make([]byte, cookieKeyBytes)
 	if _, err := rand.Read(plain); err != nil {
-		return fmt.Errorf("draw a key for cookies: %w", err)
+		return fmt.Errorf("generate a cookie key: %w", err)
 	}
 	number := uint64(1)
 	if len(ring) > 0 {
@@ -243,11 +242,11 @@ func (a *Autopilot) addKey(ctx context.Context, view fsm.View, prefix string, ri
 	if _, err = a.Propose(ctx, &fsm.PutSecret{Name: row.Name, KeyID: row.KeyID, Sealed: row.Sealed, If: fsm.Absent}); err != nil {
 		return err
 	}
-	a.Log.Info().Str("key", row.Name).Msg("a new key for cookies; it seals in an hour, unless it is the only one")
+	a.Log.Info().Str("key", row.Name).Msg("created a new cookie key; it takes effect in an hour, or immediately if it is the only one")
 	return nil
 }
 
-// copyDataKeys gives servers the data keys that they lack.
+// copyDataKeys finds a Raft member that lacks a data key and wraps that key for it.
 func (a *Autopilot) copyDataKeys(ctx context.Context, view fsm.View) (bool, error) {
 	for _, k := range view.DataKeys() {
 		for _, n := range view.Nodes() {

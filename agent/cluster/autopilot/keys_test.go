@@ -84,7 +84,7 @@ func TestPlanCookieKeys(t *testing.T) {
 		name   string
 		keys   []vault.CookieKey
 		add    bool
-		remove uint64 // 0: none
+		remove uint64 // 0 if no key is removed
 		seals  uint64
 	}{
 		{"none", nil, false, 0, 0},
@@ -128,7 +128,7 @@ func TestPlanCookieKeys(t *testing.T) {
 	}
 }
 
-// TestKeysInOrder: the ring is read by number, and what is no number is none of it.
+// TestKeysInOrder checks that keys are sorted by number and that names without a number are ignored.
 func TestKeysInOrder(t *testing.T) {
 	got := vault.CookieKeys([]*fsm.Secret{{Name: "cookie-key/0010"}, {Name: "cookie-key/0002"}, {Name: "cookie-key/x"}})
 	if len(got) != 2 || got[0].Number != 2 || got[1].Number != 10 {

@@ -10,12 +10,12 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// mergeEvery is how often seats are looked through, if any has changed. One may be taken by an old spelling for as long
-// as some door has the old settings.
+// mergeEvery is the minimum interval between scans of the seats. Scans repeat after every change, because a door that still has the
+// old settings may take a seat under an old spelling.
 const mergeEvery = 10 * time.Second
 
-// mergeSeats has seats merged that belong to one user, or are for one document, under several spellings: from before a
-// change of user.ignore_case or document.ignore_case, or from a version that knew names by more spellings.
+// mergeSeats merges seats whose user or document names are different spellings of the same name. Such seats date from before a
+// change of user.ignore_case or document.ignore_case, or from a version that normalized names less strictly.
 func (a *Autopilot) mergeSeats(ctx context.Context, view fsm.View) (bool, error) {
 	changed := view.LastChange(fsm.InSeats | fsm.InSettings)
 	if view.Cluster().FeatureLevel < fsm.KindMergeSeats.Level() || changed <= a.seatsMerged || a.Now().Sub(a.seatsSeen) < mergeEvery {
@@ -30,15 +30,16 @@ func (a *Autopilot) mergeSeats(ctx context.Context, view fsm.View) (bool, error)
 	a.Log.Info().Int("users", len(cmd.Users)).Int("documents", len(cmd.Documents)).Msg("merging seats that were taken under another spelling")
 	_, err := a.Propose(ctx, cmd)
 	if err == nil {
-		a.seatsSeen = time.Time{} // there may be more
+		a.seatsSeen = time.Time{} // scan again immediately, because one command may not have covered all names
 	}
 	return true, err
 }
 
-// maxMergedBytes bounds the names of one command.
+// maxMergedBytes limits the total size of the names in one command.
 const maxMergedBytes = fsm.MaxCommandBytes / 4
 
-// oldSpellings are the names in seats that would be others now, as many as one command takes; nil for none.
+// oldSpellings returns a command that renames the seat holders and documents whose names are no longer canonical, or nil if there
+// are none. It includes as many names as fit in one command.
 func oldSpellings(v fsm.View) *fsm.MergeSeats {
 	ignoreCase, names := v.Bool("user.ignore_case"), document.NamesIn(v)
 	cmd, size := &fsm.MergeSeats{}, 0

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestOldSpellings: names are told from their present spelling by the settings in force.
+// TestOldSpellings checks that the current settings determine which names are no longer canonical.
 func TestOldSpellings(t *testing.T) {
 	f, last := fsm.New(fsm.Options{}), byte(0)
 	do := func(commands ...fsm.Command) {

@@ -13,30 +13,28 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The central node keeps as many nodes active as there should be: those on standby take the place of
-// nodes that are lost or drained, and a license bounds how many there are. Who it should be, package
-// placement decides; here is what it has to know of each node.
+// The leader keeps the right number of nodes active: standby nodes replace lost or drained ones, up to the license's node limit.
+// Package placement chooses the nodes; this file collects its input and applies its decisions.
 
 const (
-	// A node that was stopped in order keeps its place for this long: it is restarted, for an upgrade
-	// as a rule, and the others serve meanwhile. With its place it would lose its role for good, and
-	// a rolling upgrade would move sessions twice. One that crashed says nothing, and has been missed
-	// for a while when gossip gives it up.
+	// restartGrace is how long a gracefully stopped node stays active. It is usually restarting for an upgrade, and the other nodes
+	// serve users in the meantime. Replacing it would leave it on standby permanently, and a rolling upgrade would move sessions
+	// twice. A crashed node gets no grace period, because gossip has already waited before declaring it failed.
 	restartGrace = 30 * time.Second
-	// A node has to be up for this long before it takes its place back from another that stood in: users of
-	// that one have to change sooner or later, and not for a node that crashes again.
+	// returnGrace is how long a node must be up before it displaces the node that replaced it. That forces the substitute's users
+	// to move eventually, which is not worthwhile for a node that crashes again.
 	returnGrace = 10 * time.Second
-	// For this long after a drain has begun a report without sessions proves nothing: a door that does
-	// not know of the drain yet may open one.
+	// drainReported is how long after the start of a drain a report of zero sessions is ignored, because a door that has not
+	// learned of the drain yet may still open a session.
 	drainReported = 2 * time.Second // two load reports
-	// A machine that is there and has closed the cluster port for this long has no agent that runs. Gossip
-	// takes six seconds to be sure of that; systemd starts one that crashed again after one.
+	// refusesFor is how long a machine must refuse connections to the cluster port before its agent is considered lost. Gossip
+	// needs six seconds to detect this, and systemd restarts a crashed agent after one.
 	refusesFor = 2500 * time.Millisecond
-	// How long a node may take to answer.
+	// answerTimeout is how long a node may take to respond to a probe.
 	answerTimeout = 500 * time.Millisecond
 )
 
-// fillFromStandby takes one step towards the nodes that should be active.
+// fillFromStandby makes the next change, if any, to the set of active nodes.
 func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, error) {
 	var nodes []placement.EngineNode
 	now := a.Now()
@@ -58,8 +56,8 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		return false, nil
 	}
 	_, err := a.Propose(ctx, standbyCommand(change))
-	if refused := (*fsm.Error)(nil); errors.As(err, &refused) { // somebody was faster, or a server is too old
-		a.Log.Debug().Err(err).Msg("the nodes that take sessions stay as they are")
+	if refused := (*fsm.Error)(nil); errors.As(err, &refused) { // a concurrent change won, or a node's version is too old
+		a.Log.Debug().Err(err).Msg("the set of active nodes was not changed")
 		return false, nil
 	}
 	if err == nil {
@@ -68,8 +66,9 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 	return true, err
 }
 
-// nextStandbyChange is placement.NextStandbyChange, except that nodes that answer keep their place. They are asked
-// one by one, and none twice: that one node was wrongly taken for lost keeps nobody from taking the place of another.
+// nextStandbyChange is like placement.NextStandbyChange, but never deactivates a supposedly lost node for which alive returns true.
+// It then looks for another change, so one false alarm does not block the replacement of another node. Each node is probed at most
+// once.
 func nextStandbyChange(nodes []placement.EngineNode, limit int, autoReturn bool, alive func(peer.ID) bool) (placement.StandbyChange, bool) {
 	for {
 		change, ok := placement.NextStandbyChange(nodes, limit, autoReturn)
@@ -81,7 +80,7 @@ func nextStandbyChange(nodes []placement.EngineNode, limit int, autoReturn bool,
 	}
 }
 
-// standbyCommand is the command that makes a change.
+// standbyCommand returns the command that applies c.
 func standbyCommand(c placement.StandbyChange) fsm.Command {
 	switch {
 	case c.Activate != "":
@@ -106,8 +105,8 @@ func (a *Autopilot) logStandbyChange(view fsm.View, c placement.StandbyChange) {
 	}
 }
 
-// engineNodeOf is what placement has to know of a node, as gossip has it. A node is not lost while it is only suspected,
-// nor because an agent that has just started has not seen it yet.
+// engineNodeOf converts a node's row and gossip status into input for placement. A node does not count as lost if it is only
+// suspected, or if this agent has just started and has not seen it yet.
 func engineNodeOf(n *fsm.Node, p peer.Peer, started, now time.Time) placement.EngineNode {
 	out := placement.EngineNode{ID: n.ID, Name: n.Name, Priority: n.Priority, State: n.State, Waits: n.Waits(), Reason: n.StateReason}
 	switch p.Status {
@@ -127,8 +126,8 @@ func engineNodeOf(n *fsm.Node, p peer.Peer, started, now time.Time) placement.En
 	return out
 }
 
-// drained reports whether a node that somebody drains has no session or run left, or no time for them. One
-// that is on standby afterwards by that wish says itself when it is.
+// drained reports whether a draining node has no sessions or task runs left, or has passed its deadline. It returns false for a
+// drain with a follow-up state, because the node itself reports the end of such a drain.
 func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Time) bool {
 	if n.State != peer.StateDraining || view.Drain(n.ID) != nil {
 		delete(a.drainingSince, n.ID)
@@ -150,8 +149,8 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 	return l.Received.Sub(since) >= drainReported && len(view.RunsOn(n.ID)) == 0
 }
 
-// probeUnreachable finds nodes that gossip takes for alive and that refuse connections: no agent runs there any
-// more. Only those are tried that could not be reached lately.
+// probeUnreachable finds nodes that gossip considers alive but that refuse connections, which means that their agent has exited. It
+// probes only nodes to which a dial failed recently.
 func (a *Autopilot) probeUnreachable(ctx context.Context, view fsm.View) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -180,10 +179,10 @@ func (a *Autopilot) probeUnreachable(ctx context.Context, view fsm.View) {
 	}
 }
 
-// answers reports whether a node that gossip takes for lost answers a call all the same: gossip is out of date when
-// nodes come and go quickly.
+// answers reports whether a node that gossip considers lost still responds to a direct call. Gossip lags when nodes restart
+// quickly.
 func (a *Autopilot) answers(ctx context.Context, id peer.ID) bool {
-	if _, closed := a.refusingSince[id]; closed || a.alive(id) { // it has drained, or was asked
+	if _, closed := a.refusingSince[id]; closed || a.alive(id) { // it was probed already, or is being deactivated because it has drained
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)

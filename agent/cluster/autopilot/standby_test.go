@@ -10,8 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestEngineNodeOf has the central node look at another one: by what it knows of it, may another take its
-// place, and may it take the place of another?
+// TestEngineNodeOf checks when the leader considers a node replaceable, and when it considers it ready to replace another.
 func TestEngineNodeOf(t *testing.T) {
 	const healthy, dead = peer.Healthy, peer.Dead
 	now := time.Unix(1_900_000_000, 0)
@@ -52,7 +51,7 @@ func TestEngineNodeOf(t *testing.T) {
 	}
 }
 
-// TestNextStandbyChange: gossip takes a node for lost that answers. Another one is lost indeed.
+// TestNextStandbyChange has two nodes that gossip considers lost, one of which still responds.
 func TestNextStandbyChange(t *testing.T) {
 	active := placement.EngineNode{State: peer.StateActive, Lost: true}
 	a, b, c := active, active, placement.EngineNode{ID: "c", Name: "c", State: peer.StateStandby, Ready: true}

@@ -21,7 +21,7 @@ func testHeader() Header {
 	}
 }
 
-// flip is a seal that a test can look through.
+// flip is a trivially reversible stand-in for encrypting the file key.
 func flip(b []byte) ([]byte, error) {
 	out := bytes.Clone(b)
 	for i := range out {
@@ -91,8 +91,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestEveryChange changes each byte, and cuts at each place: nothing of it goes through,
-// with the key and without.
+// TestEveryChange modifies each byte and truncates at each offset. Every such file must be rejected, with and without the key.
 func TestEveryChange(t *testing.T) {
 	content := bytes.Repeat([]byte("state "), 20)
 	b := file(t, content)
@@ -114,8 +113,7 @@ func TestEveryChange(t *testing.T) {
 	refused("more behind it", append(bytes.Clone(b), 0))
 }
 
-// TestChunks takes chunks away, repeats and swaps them and puts the sum right: the seal
-// tells.
+// TestChunks removes, repeats and swaps chunks, and then fixes the checksum. Decryption must still detect the change.
 func TestChunks(t *testing.T) {
 	content := make([]byte, 4*chunkSize)
 	b := file(t, content)

@@ -1,19 +1,17 @@
-// Package backup is the form in which a cluster's state leaves the cluster: a file that
-// only the holder of the recovery key can read, and that anybody can check.
+// Package backup implements the file format for backups of the cluster's state. Only the holder of the recovery key can read a
+// file, but anyone can check it for corruption.
 //
 //	"USHERSNP" version(1)
-//	header   length(4) JSON             in the clear: of which cluster, as of when
-//	key      length(2) sealed           the file's key, sealed to the recovery key
-//	chunks   { length(4) ciphertext }   64 KiB of content each, the last one less
-//	sum      SHA-256 of all before it
+//	header   length(4) JSON             unencrypted: which cluster, and when
+//	key      length(2) sealed           the file key, encrypted to the recovery key
+//	chunks   { length(4) ciphertext }   64 KiB of content each; the last may be shorter
+//	sum      SHA-256 of all preceding bytes
 //
-// Numbers are big-endian. Each file has a key of its own. Chunks are encrypted with
-// AES-256-GCM under it; the nonce is the chunk's number and whether it is the last, so that
-// none can be left out, repeated, moved or cut off (the STREAM construction of Hoang,
-// Reyhanitabar, Rogaway and Vizár, CRYPTO 2015), and everything before the chunks is
-// authenticated with each of them. The sum tells damage apart without a key; it proves
-// nothing about who wrote the file, and neither does the seal: whoever knows the recovery
-// key's public half can write one.
+// Numbers are big-endian. Each file has its own key, which encrypts the chunks with AES-256-GCM. The nonce consists of the chunk's
+// number and a last-chunk flag, so chunks cannot be omitted, repeated, reordered or truncated (the STREAM construction of Hoang,
+// Reyhanitabar, Rogaway and Vizár, CRYPTO 2015). Each chunk also authenticates everything before the first chunk. The checksum
+// detects corruption without a key. Neither it nor the encryption proves who wrote the file: anyone who knows the public half of
+// the recovery key can write one.
 //
-// What the content is the package does not know. It has no state and no I/O of its own.
+// The package treats the content as opaque bytes. It has no global state and opens no files.
 package backup

@@ -12,9 +12,8 @@ import (
 	"io"
 )
 
-// Reader reads a file: its header at once, its content after Unlock. It belongs to one
-// goroutine, and reads from its source no more than it needs, and nothing of any length
-// that the file claims before it is there.
+// Reader reads a snapshot file. The header is available immediately, and the content after Unlock. It reads incrementally and
+// bounds every length that the file declares. It is not safe for concurrent use.
 type Reader struct {
 	from   *bufio.Reader
 	sum    hash.Hash
@@ -23,13 +22,12 @@ type Reader struct {
 	sealed []byte
 
 	seal  *sealer
-	chunk []byte // ciphertext of the last one that was read
-	plain []byte // of it, not handed out yet
+	chunk []byte // ciphertext of the current chunk
+	plain []byte // plaintext of the current chunk that Read has not returned yet
 	ended bool
 }
 
-// NewReader reads what is in the clear. Errors: ErrNoSnapshot, ErrNewer, ErrDamaged, or
-// the source's.
+// NewReader reads the unencrypted part of a file. It fails with ErrNoSnapshot, ErrNewer, ErrDamaged or the source's error.
 func NewReader(from io.Reader) (*Reader, error) {
 	r := &Reader{from: bufio.NewReaderSize(from, chunkSize), sum: sha256.New()}
 	mark, err := r.take(len(magic) + 1)
@@ -56,11 +54,10 @@ func NewReader(from io.Reader) (*Reader, error) {
 	return r, nil
 }
 
-// Header is what the file says of itself. Nothing vouches for it before the content has
-// been read to its end.
+// Header returns the file's header. Do not trust it until the content has been read to the end.
 func (r *Reader) Header() Header { return r.header }
 
-// Unlock opens the file's key, by the inverse of what NewWriter was given.
+// Unlock decrypts the file key with open, which must be the inverse of the seal function given to NewWriter.
 func (r *Reader) Unlock(open func(sealed []byte) ([]byte, error)) error {
 	key, err := open(r.sealed)
 	if err != nil {
@@ -73,8 +70,8 @@ func (r *Reader) Unlock(open func(sealed []byte) ([]byte, error)) error {
 	return err
 }
 
-// Read implements io.Reader. What it returns is authentic, and io.EOF means that it was
-// all. It fails with ErrDamaged otherwise.
+// Read implements io.Reader. It returns only authenticated data, and returns io.EOF only if the content was complete. Otherwise it
+// fails with ErrDamaged.
 func (r *Reader) Read(b []byte) (int, error) {
 	if r.seal == nil {
 		return 0, errors.New("read snapshot: it is locked")
@@ -92,15 +89,15 @@ func (r *Reader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Verify reads the rest without opening it and compares the sum. It is for whoever has no
-// key; nothing can be read after it.
+// Verify reads the rest of the file without decrypting it and verifies the checksum. It needs no key. The content cannot be read
+// afterwards.
 func (r *Reader) Verify() error {
 	const sum = sha256.Size
 	for {
 		b, err := r.from.Peek(sum + 1)
 		if errors.Is(err, io.EOF) {
 			if len(b) != sum || !bytes.Equal(b, r.sum.Sum(nil)) {
-				return fmt.Errorf("%w: it is cut off, or its check sum is wrong", ErrDamaged)
+				return fmt.Errorf("%w: it is truncated, or its checksum is wrong", ErrDamaged)
 			}
 			return nil
 		}
@@ -108,13 +105,13 @@ func (r *Reader) Verify() error {
 			return fmt.Errorf("read snapshot: %w", err)
 		}
 		n := max(1, r.from.Buffered()-sum)
-		b, _ = r.from.Peek(n) // they are there
+		b, _ = r.from.Peek(n) // cannot fail: the bytes are buffered
 		r.sum.Write(b)
 		_, _ = r.from.Discard(n)
 	}
 }
 
-// next opens a chunk; behind the last one stand the sum and the end.
+// next decrypts the next chunk. A chunk is the last one if only the checksum follows it.
 func (r *Reader) next() error {
 	size, err := r.number(4)
 	if err != nil {
@@ -136,12 +133,12 @@ func (r *Reader) next() error {
 		return fmt.Errorf("%w: a chunk was changed, or some are missing", ErrDamaged)
 	}
 	if r.ended && !bytes.Equal(behind, r.sum.Sum(nil)) {
-		return fmt.Errorf("%w: its check sum is wrong", ErrDamaged)
+		return fmt.Errorf("%w: its checksum is wrong", ErrDamaged)
 	}
 	return nil
 }
 
-// field is a number of so many bytes and as many bytes as it says.
+// field reads a length prefix of width bytes and then that many bytes of data.
 func (r *Reader) field(width, most int) ([]byte, error) {
 	n, err := r.number(width)
 	if err != nil {
@@ -163,11 +160,11 @@ func (r *Reader) number(width int) (uint64, error) {
 	return binary.BigEndian.Uint64(n[:]), nil
 }
 
-// take is the next n bytes. Before the file is unlocked they belong to the prelude.
+// take reads the next n bytes. Until the file is unlocked, it also appends them to the prelude.
 func (r *Reader) take(n int) ([]byte, error) {
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r.from, b); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, fmt.Errorf("%w: it is cut off", ErrDamaged)
+		return nil, fmt.Errorf("%w: it is truncated", ErrDamaged)
 	} else if err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}

@@ -8,22 +8,22 @@ import (
 	"io"
 )
 
-// Writer writes a file. Close ends it: without that it does not open. It belongs to one
-// goroutine. After an error it is of no more use.
+// Writer writes a snapshot file, which is unreadable until Close has been called. A Writer is not safe for concurrent use and must
+// not be used after an error.
 type Writer struct {
 	to    io.Writer
 	sum   hash.Hash
 	seal  *sealer
-	plain []byte // of the chunk that fills
+	plain []byte // plaintext of the chunk being filled
 	out   []byte
 }
 
-// NewWriter begins a file. It draws the file's key from random, a cryptographic source,
-// and stores it as seal returns it.
+// NewWriter starts a file. It reads the file key from random, which must be cryptographically secure, and stores the key as
+// encrypted by seal.
 func NewWriter(to io.Writer, h Header, random io.Reader, seal func(key []byte) ([]byte, error)) (*Writer, error) {
 	key := make([]byte, fileKey)
 	if _, err := io.ReadFull(random, key); err != nil {
-		return nil, fmt.Errorf("draw the snapshot's key: %w", err)
+		return nil, fmt.Errorf("generate the snapshot's key: %w", err)
 	}
 	sealed, err := seal(key)
 	if err != nil {
@@ -45,7 +45,7 @@ func NewWriter(to io.Writer, h Header, random io.Reader, seal func(key []byte) (
 func (w *Writer) Write(b []byte) (int, error) {
 	n := 0
 	for n < len(b) {
-		if len(w.plain) == chunkSize { // more is coming, so it is not the last
+		if len(w.plain) == chunkSize { // more data follows, so this is not the last chunk
 			if err := w.chunk(false); err != nil {
 				return n, err
 			}
@@ -57,7 +57,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// Close writes the last chunk and the sum. It does not close what is below.
+// Close writes the last chunk and the checksum. It does not close the underlying writer.
 func (w *Writer) Close() error {
 	if err := w.chunk(true); err != nil {
 		return err

@@ -14,28 +14,28 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// All servers come to the same state, or usher has a defect, or a machine's memory has. They find out by
-// themselves: each says in its pulse what stands for its state, and compares what the others say.
+// All nodes reach the same state unless usher has a bug or a machine's memory is faulty. To detect a divergence, each node sends
+// checksums of its state in its pulse, and compares them with the other nodes' at this interval.
 
 const compareEvery = time.Second
 
-// Difference is a server whose state is not the same as this one's at the same revision.
+// Difference identifies a node whose state differs from this node's at the same revision.
 type Difference struct {
 	Node     peer.ID
-	Revision uint64 // at which it was seen first
+	Revision uint64 // the revision at which the difference was first seen
 }
 
-// agreement is what this server knows of it. Safe for concurrent use; its zero value is ready.
+// agreement tracks which nodes' states differ from this node's. The zero value is ready to use and safe for concurrent use.
 type agreement struct {
 	mu    sync.Mutex
 	whole pulse.Whole
 	found map[peer.ID]found
 }
 
-// found are the revisions at which a server's state was first seen to differ; zero: it does not.
+// found holds the revisions at which a node's chain checksum and whole-state checksum first differed, or zero if they match.
 type found struct{ chain, whole uint64 }
 
-// Differing are the servers whose state differs from this one's, in a fixed order.
+// Differing returns the nodes whose state differs from this node's, sorted by ID.
 func (s *Store) Differing() []Difference {
 	a := &s.agreement
 	a.mu.Lock()
@@ -49,7 +49,7 @@ func (s *Store) Differing() []Difference {
 	return out
 }
 
-// compareStates compares until the store closes.
+// compareStates periodically compares state checksums with the other nodes until the store closes.
 func (s *Store) compareStates() {
 	for {
 		select {
@@ -67,12 +67,12 @@ func (s *Store) compareStates() {
 			}
 		}
 		for _, d := range s.agreement.compare(said, s.cfg.FSM.ChainSum) {
-			s.log.Error().Str(logs.Peer, string(d.Node)).Uint64(logs.Revision, d.Revision).Msg("the replicated state differs from another server's")
+			s.log.Error().Str(logs.Peer, string(d.Node)).Uint64(logs.Revision, d.Revision).Msg("the replicated state differs from another node's")
 		}
 	}
 }
 
-// show has the pulse say what the whole state is.
+// show sets the whole-state checksum that the pulse sends.
 func (a *agreement) show(w pulse.Whole) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -85,8 +85,8 @@ func (a *agreement) shown() pulse.Whole {
 	return a.whole
 }
 
-// compare takes what the other servers said last, and returns those that have begun to differ. A server of which
-// nothing can be said now stays as it was judged: one that differs is mended by another state alone.
+// compare checks the latest checksums of the other nodes and returns the nodes that newly differ. If a node cannot be compared now,
+// its previous result stands, because only replacing its state can fix a divergence.
 func (a *agreement) compare(said map[peer.ID]pulse.State, chain func(revision uint64) fsm.Sum) []Difference {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -110,7 +110,7 @@ func (a *agreement) compare(said map[peer.ID]pulse.State, chain func(revision ui
 	return out
 }
 
-// since is the first revision with a difference.
+// since returns the first revision at which a checksum differed, or 0 if it matches now.
 func since(before, revision uint64, same bool) uint64 {
 	if same {
 		return 0
@@ -118,5 +118,5 @@ func since(before, revision uint64, same bool) uint64 {
 	return cmp.Or(before, revision)
 }
 
-// chainSum is the part that a pulse has room for.
+// chainSum returns the upper half of s, which is all that fits in a pulse frame.
 func chainSum(s fsm.Sum) uint32 { return uint32(s >> 32) }

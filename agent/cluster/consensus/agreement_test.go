@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestServersNoticeThatTheyDiffer has one server apply a command that no other has.
+// TestServersNoticeThatTheyDiffer makes one node apply a command that the others do not.
 func TestServersNoticeThatTheyDiffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -32,7 +32,7 @@ func TestServersNoticeThatTheyDiffer(t *testing.T) {
 		}
 		odd, third := c.others(l)[0], c.others(l)[1]
 		cmd, _ := fsm.Encode(&fsm.RenameCluster{Name: "other"})
-		for m, command := range map[*member]fsm.CommandID{l: {8}, third: {8}, odd: {9}} { // all stay at one revision
+		for m, command := range map[*member]fsm.CommandID{l: {8}, third: {8}, odd: {9}} { // keeps all nodes at the same revision
 			entry, _ := fsm.EncodeEntry(fsm.Entry{Items: []fsm.Item{{ID: command, Known: m.store.View().Revision(), Command: cmd}}})
 			if _, err := m.fsm.Apply(entry); err != nil {
 				t.Fatal(err)
@@ -59,7 +59,7 @@ func TestAgreement(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		said pulse.State
-		want uint64 // revision of the difference; 0: none
+		want uint64 // revision of the difference; 0 if there is none
 	}{
 		{"an older version says nothing", pulse.State{Revision: 5}, 0},
 		{"the same", pulse.State{Revision: 5, Chain: chainSum(a), Whole: whole}, 0},

@@ -13,10 +13,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Bounds of retrying.
+// Limits for retries.
 const (
-	applyTimeout   = 10 * time.Second // a command is tried this long at most
-	leaderlessWait = 3 * time.Second  // and this long without any leader
+	applyTimeout   = 10 * time.Second // total time for which a command is retried
+	leaderlessWait = 3 * time.Second  // time for which it is retried while there is no leader
 	barrierTimeout = 5 * time.Second
 	retryFirst     = 20 * time.Millisecond
 	retryMax       = 250 * time.Millisecond
@@ -28,18 +28,18 @@ type NotSentError struct{ Err error }
 func (e *NotSentError) Error() string { return "not sent: " + e.Err.Error() }
 func (e *NotSentError) Unwrap() error { return e.Err }
 
-// errMoving means that nothing may be added to the log while the central role moves.
+// errMoving means that nothing may be appended to the log, because leadership is being transferred.
 var errMoving = errors.New("the central role is being moved")
 
-// ErrNotLeader means that the node that was asked does not lead.
+// ErrNotLeader means that the node that received the request is not the leader.
 var ErrNotLeader = errors.New("not the leader")
 
-// Apply applies a command to the cluster's state and returns its result. It may be called on
-// any node. It tries for at most ten seconds, always with the
-// same command ID, so that the command is applied once at most. Errors: *fsm.Error
-// when the state refused it, ErrNoQuorum, ErrBusy, ErrDenied, ErrClosed, ErrUnknown (also
-// joined with one of the others when an earlier try had been sent), or the context's.
-// Without ErrUnknown, ErrNoQuorum, ErrBusy and ErrDenied say that nothing was done.
+// Apply applies a command to the cluster's state and returns its result. It may be called on any node. It retries for up to ten
+// seconds with the same command ID, so the command is applied at most once.
+//
+// The error is a *fsm.Error if the state machine rejected the command, or else ErrNoQuorum, ErrBusy, ErrDenied, ErrClosed,
+// ErrUnknown or the context's error. If an earlier attempt may have reached a leader, ErrUnknown is joined with the last error.
+// ErrNoQuorum, ErrBusy and ErrDenied without ErrUnknown mean that the command was not applied.
 func (s *Store) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	if err := s.prepare(&p); err != nil {
 		return fsm.Result{}, err
@@ -49,12 +49,12 @@ func (s *Store) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	return s.retry(ctx, p)
 }
 
-// prepare fills in what a first try needs.
+// prepare fills in the proposal's ID and known revision, and checks that the cluster's feature level allows the command.
 func (s *Store) prepare(p *fsm.Proposal) error {
 	v := s.View()
 	if p.ID == (fsm.CommandID{}) {
 		if _, err := rand.Read(p.ID[:]); err != nil {
-			return fmt.Errorf("draw command id: %w", err)
+			return fmt.Errorf("generate command id: %w", err)
 		}
 	}
 	if p.Known == 0 {
@@ -63,7 +63,7 @@ func (s *Store) prepare(p *fsm.Proposal) error {
 	kind := fsm.KindOf(p.Command)
 	if c := v.Cluster(); c != nil && fsm.LevelOf(p.Command) > c.FeatureLevel {
 		return &fsm.Error{Code: fsm.CodeFeature, Message: fmt.Sprintf(
-			"%s needs feature level %d, the cluster is at %d: upgrade usher on every server first", kind, fsm.LevelOf(p.Command), c.FeatureLevel)}
+			"%s needs feature level %d, but the cluster is at %d: upgrade usher on every node first", kind, fsm.LevelOf(p.Command), c.FeatureLevel)}
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (s *Store) retry(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 			if err == nil {
 				return r, r.Err()
 			}
-			leaderless = time.Now() // now: the try may have taken long
+			leaderless = time.Now() // set after the attempt, which may have been slow
 			if final(err) {
 				return fsm.Result{}, orUnknown(err, sent)
 			}
@@ -95,14 +95,14 @@ func (s *Store) retry(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	}
 }
 
-// final reports whether trying again cannot help.
+// final reports whether err is one that a retry cannot fix.
 func final(err error) bool {
 	var refused *fsm.Error
 	return errors.As(err, &refused) || errors.Is(err, ErrDenied) || errors.Is(err, ErrClosed) || errors.Is(err, ErrBusy)
 }
 
-// orUnknown adds ErrUnknown to the last error if an earlier try was sent, which may have been
-// applied. Only a refusal by the state itself rules that out, because it knows the command by its ID.
+// orUnknown adds ErrUnknown to err if an earlier attempt was sent, because that attempt may have been applied. Only a rejection by
+// the state machine rules this out, since it recognizes repeated commands by their ID.
 func orUnknown(err error, sent bool) error {
 	var refused *fsm.Error
 	if !sent || errors.As(err, &refused) {
@@ -129,8 +129,9 @@ func (s *Store) tryOnce(ctx context.Context, leader peer.ID, p fsm.Proposal) (fs
 	return s.cfg.Forward.Apply(ctx, leader, p)
 }
 
-// awaitOtherLeader waits until ctx ends, or another than that one leads for a moment. A leader whose machine is gone
-// answers nothing: the next one is asked what became of a command. One that lives still answers in that moment.
+// awaitOtherLeader returns when ctx ends, or shortly after a different node has become leader. A leader whose machine is down never
+// responds, so the command must be retried at its successor. The short delay lets a former leader that is still alive respond
+// first.
 func (s *Store) awaitOtherLeader(ctx context.Context, than peer.ID) {
 	for {
 		changed := s.leaderChanged.listen()
@@ -146,11 +147,11 @@ func (s *Store) awaitOtherLeader(ctx context.Context, than peer.ID) {
 	}
 }
 
-// giveUpError says why a command was not acknowledged in time.
+// giveUpError returns the error for a command that was not acknowledged in time.
 func (s *Store) giveUpError(ctx context.Context, sent bool, last error) error {
 	var err error
-	// Without a leader for long, and without a try, it is no quorum, even if one has been
-	// found since the last look.
+	// If the wait for a leader expired and nothing was sent, report a lost quorum, even if a leader has appeared since the last
+	// check.
 	if s.Leader() == "" || !sent && ctx.Err() == nil {
 		st := s.Status()
 		err = &QuorumError{Reachable: s.reachable(st), Voters: len(st.Voters)}
@@ -167,7 +168,7 @@ func (s *Store) giveUpError(ctx context.Context, sent bool, last error) error {
 	return err
 }
 
-// proposeError says of a proposal that failed what is known of it.
+// proposeError wraps the error of a failed proposal to show whether the command may have been applied.
 func proposeError(err error) error {
 	var left *abandonedError
 	switch {
@@ -181,9 +182,9 @@ func proposeError(err error) error {
 
 func isNotLeader(err error) bool { return errors.Is(err, raft.ErrNotLeader) }
 
-// beginEntry begins a call that adds an entry to the log, and waits while a planned move holds such calls
-// back. Handover first sets holds and then waits for the calls under way; so the call must be counted
-// before holds is read, or both could miss each other.
+// beginEntry registers a call that appends to the log, and waits while a leadership transfer blocks such calls. Handover first
+// increments holds and then waits for the calls in progress. The call must therefore be registered before holds is read, or each
+// side could miss the other.
 func (s *Store) beginEntry(ctx context.Context) error {
 	for {
 		released := s.released.listen()
@@ -218,13 +219,13 @@ func untilDeadline(ctx context.Context) time.Duration {
 	return applyTimeout
 }
 
-// Leader is who leads as far as this node knows; "" is nobody.
+// Leader returns the current leader, or "" if this node knows of none.
 func (s *Store) Leader() peer.ID {
 	_, id := s.raft.LeaderWithID()
 	return peer.ID(id)
 }
 
-// reachable is how many voters gossip sees alive, this node included. It is for messages only.
+// reachable returns the number of voters that gossip considers alive, including this node. It is used only in messages.
 func (s *Store) reachable(st Status) int {
 	if s.cfg.Reachable != nil {
 		n := 0
@@ -238,25 +239,24 @@ func (s *Store) reachable(st Status) int {
 	return 1
 }
 
-// ErrNoQuorum means that no leader could be reached in time: either a majority of
-// voters is away, or this node is cut off from it. A write that fails with it may
-// be tried again later with the same command ID.
+// ErrNoQuorum means that no leader could be reached in time: either a majority of the voters is down, or this node is partitioned
+// from it. The write may be retried later with the same command ID.
 var ErrNoQuorum = errors.New("no quorum")
 
-// ErrUnknown means that a command was sent and its outcome is not known: it may or
-// may not have been applied. A repeat with the same command ID finds out.
+// ErrUnknown means that a command was sent, but may or may not have been applied. Retrying with the same command ID reveals the
+// outcome.
 var ErrUnknown = errors.New("outcome unknown")
 
 // ErrClosed means that the store is shut down.
 var ErrClosed = errors.New("store closed")
 
-// QuorumError is ErrNoQuorum with what is known, for people.
+// QuorumError is ErrNoQuorum with details for operators.
 type QuorumError struct {
 	Reachable, Voters int
 }
 
 func (e *QuorumError) Error() string {
-	text := fmt.Sprintf("no quorum: %d of %d servers reachable", e.Reachable, e.Voters)
+	text := fmt.Sprintf("no quorum: %d of %d voters reachable", e.Reachable, e.Voters)
 	if e.Reachable > e.Voters/2 {
 		text += ", but this node has no contact with a central node"
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// slowForwarder fails its first try after a while, with certainty.
+// slowForwarder fails its first attempt after a delay, without having sent the command.
 type slowForwarder struct {
 	forwarder
 	takes time.Duration
@@ -26,7 +26,7 @@ func (f slowForwarder) Apply(ctx context.Context, to peer.ID, p fsm.Proposal) (f
 	return f.forwarder.Apply(ctx, to, p)
 }
 
-// TestATryThatTakesLong: the time that a try takes is none without a leader.
+// TestATryThatTakesLong checks that the duration of an attempt does not count as time without a leader.
 func TestATryThatTakesLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -40,8 +40,8 @@ func TestATryThatTakesLong(t *testing.T) {
 	})
 }
 
-// TestGivingUpIsAnError: also when a leader is found between the last look and the end,
-// and nothing was tried.
+// TestGivingUpIsAnError checks that giving up returns an error even if nothing was attempted and a leader appears after the last
+// check.
 func TestGivingUpIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -54,8 +54,7 @@ func TestGivingUpIsAnError(t *testing.T) {
 	})
 }
 
-// brokenForwarder loses the answer of its first try, which may have arrived, and ends each
-// further one with err.
+// brokenForwarder loses the response to its first attempt, which may have been applied, and fails all later attempts with err.
 type brokenForwarder struct {
 	forwarder
 	err   error
@@ -72,8 +71,8 @@ func (f brokenForwarder) Apply(ctx context.Context, to peer.ID, p fsm.Proposal) 
 	return fsm.Result{}, errors.New("the connection broke")
 }
 
-// TestARefusalAfterALostAnswer: a leader that does not take the repeat says nothing of what
-// became of the first try. Only the state does.
+// TestARefusalAfterALostAnswer checks that the outcome stays unknown if the leader rejects a retry. Only a rejection by the state
+// machine proves that the first attempt was not applied.
 func TestARefusalAfterALostAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -95,8 +94,8 @@ func TestARefusalAfterALostAnswer(t *testing.T) {
 	})
 }
 
-// TestNewerCommandsWaitForTheFeatureLevel: a server that does not know a command stops when it
-// finds it in the log, so none gets there before every server has said that it knows it.
+// TestNewerCommandsWaitForTheFeatureLevel checks that a command enters the log only once every node supports it, because a node
+// stops if it finds an unknown command.
 func TestNewerCommandsWaitForTheFeatureLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -144,8 +143,7 @@ func TestRepeatFindsTheFirstResult(t *testing.T) {
 	})
 }
 
-// TestWriteNeedsAMajority writes at a leader at the very moment in which it is cut off and
-// does not know it yet.
+// TestWriteNeedsAMajority writes on a leader that has just been partitioned and has not noticed yet.
 func TestWriteNeedsAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)

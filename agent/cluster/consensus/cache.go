@@ -17,18 +17,16 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Raft replays its log only up to the commit index that a leader tells it, so
-// before there is a leader there is no live state. state.cache holds what doors,
-// handshakes and address look-ups need until then.
+// Raft replays its log only up to the commit index that it learns from a leader, so a node has no live state until there is a
+// leader. state.cache holds the state that doors, handshakes and address lookups need until then.
 
 const (
-	cacheInterval = 10 * time.Second // between two that differ in what can wait
-	cacheSoon     = time.Second      // and in what doors need
+	cacheInterval = 10 * time.Second // minimum interval between writes for changes that are not urgent
+	cacheSoon     = time.Second      // minimum interval between writes for changes that doors need
 	cacheFirst    = 250 * time.Millisecond
 )
 
-// CachedView reads state.cache, for what an agent needs before Raft is opened; false
-// when there is none that can be read.
+// CachedView reads state.cache, which the agent needs before Raft is opened. It returns false if there is no readable cache.
 func CachedView(path string, log zerolog.Logger) (fsm.View, bool) {
 	if v := readCache(path, log); v != nil {
 		return *v, true
@@ -48,8 +46,8 @@ func (s *Store) bootIn(v fsm.View) uint64 {
 	return 0
 }
 
-// readCache returns the cached view, or nil. A damaged cache is no fault: it is set
-// aside for whoever wants to look, and the live state will come.
+// readCache returns the cached view, or nil. A corrupt cache is not an error, because the live state will replace it; the file is
+// renamed and kept for inspection.
 func readCache(path string, log zerolog.Logger) *fsm.View {
 	if path == "" {
 		return nil
@@ -65,13 +63,13 @@ func readCache(path string, log zerolog.Logger) *fsm.View {
 		}
 	}
 	log.Warn().Err(err).Str(logs.Path, path).Msg("state cache cannot be read and is set aside")
-	_ = durable.Move(path, filepath.Join(filepath.Dir(path), datadir.DamagedCache)) // if not, the next write replaces it
+	_ = durable.Move(path, filepath.Join(filepath.Dir(path), datadir.DamagedCache)) // on failure, the next write replaces it
 	return nil
 }
 
-// doorRows tells whether the rows that doors and handshakes need have changed.
+// doorRows is a fingerprint of the rows that doors and handshakes need. It changes when they do.
 type doorRows struct {
-	settings, nodes, secrets int // how many rows: a deletion leaves no other trace
+	settings, nodes, secrets int // row counts, because a deletion leaves no other trace
 	modified                 uint64
 }
 
@@ -90,10 +88,9 @@ func doorRowsOf(v fsm.View) doorRows {
 	return b
 }
 
-// keepCache writes the cache a second after something that doors need has changed, for
-// all else at most every ten seconds, and once more at the end. The first time it writes as
-// soon as there is a state: a node that joined and is killed at once must know the others
-// when it comes back.
+// keepCache writes the cache a second after a change that doors need, at most every ten seconds for other changes, and once more at
+// shutdown. The first write happens as soon as there is any state, so that a node that is killed right after joining still knows
+// the other nodes when it restarts.
 func (s *Store) keepCache() {
 	for v := s.cfg.FSM.View(); v.Cluster() == nil; v = s.cfg.FSM.View() {
 		select {
@@ -104,11 +101,11 @@ func (s *Store) keepCache() {
 	}
 	var (
 		written uint64    // the revision that is in the file
-		known   doorRows  // when it was tried last
-		at      time.Time // that was
+		known   doorRows  // fingerprint at the last write attempt
+		at      time.Time // time of the last write attempt
 		took    time.Duration
 	)
-	for wait, ended := cacheFirst, false; !ended; wait = max(cacheSoon, 20*took) { // a large one not all the time
+	for wait, ended := cacheFirst, false; !ended; wait = max(cacheSoon, 20*took) { // write a large cache less often
 		t := time.NewTimer(wait)
 		select {
 		case <-t.C:
@@ -120,7 +117,7 @@ func (s *Store) keepCache() {
 		now := doorRowsOf(v)
 		old := s.cached != nil && v.Revision() < s.cached.Revision()
 		if boot := s.bootIn(v); !s.HadCache() && boot > 0 && boot < s.cfg.Pulse.Boot {
-			old = true // the next start would take this replayed state for current
+			old = true // the next start would mistake this replayed state for the current one
 		}
 		if v.Cluster() != nil && !old && v.Revision() != written && (ended || now != known || time.Since(at) >= cacheInterval) {
 			at = time.Now()
@@ -134,9 +131,9 @@ func (s *Store) keepCache() {
 		if ended || v.Revision() != written {
 			continue
 		}
-		select { // nothing to look at until then
+		select { // the cache is current, so wait for a change
 		case <-v.Newer():
-		case <-s.stop: // one more look
+		case <-s.stop: // run the loop once more
 		}
 	}
 }

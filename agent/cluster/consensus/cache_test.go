@@ -10,8 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestCacheFollowsWhatDoorsGoBy looks into the file while the node lives: a power cut asks
-// nobody to write it once more.
+// TestCacheFollowsWhatDoorsGoBy reads the cache file while the node is running, because a power failure skips the final write.
 func TestCacheFollowsWhatDoorsGoBy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -80,7 +79,7 @@ func TestCacheServesBeforeThereIsALeader(t *testing.T) {
 	})
 }
 
-// A node that is restarted while it replays history must not take the cache of that history for current.
+// A node that restarts while it is replaying history must not mistake the cache from that replay for the current state.
 func TestCacheFromAReplayIsNotCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)

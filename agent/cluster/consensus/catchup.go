@@ -13,48 +13,46 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 )
 
-// A server that begins with nothing learns its cluster's configurations one after the
-// other, with the entries. Until it has the one that made it a member, an older one is in
-// force with it: for the server that once made the cluster, that is the one in which it
-// was the only voter. If it has lost its disk and the leader falls silent in this moment,
-// it would elect itself, and acknowledge what no one else ever hears of. Two that lost
-// their disks could do the same together.
+// A node that starts with an empty log learns the cluster's configurations one by one as it replays the entries. Until it reaches
+// the one that made it a member, it uses an older one. For the node that created the cluster, that is the configuration in which it
+// was the only voter. If that node has lost its disk and the leader fails at this moment, it would elect itself and acknowledge
+// writes that no other node ever receives. Two nodes that lost their disks could do the same together.
 //
-// So such a server catches up first: it takes part in no election until it has what its leader had
-// when the leader first spoke to it, and that is committed. The leader spoke to it because it is a
-// member in the leader's own configuration. (Ongaro's thesis, 4.2.1, has new servers without a vote in
-// the others' configuration; that is not enough when the new server's own is older.)
+// Such a node therefore catches up first: it takes no part in elections until it has all the entries that the leader had when it
+// first made contact, and they are committed. The leader made contact because its own configuration lists the node as a member.
+// (Section 4.2.1 of Ongaro's thesis makes new members non-voters in the other members' configuration. That is not enough when the
+// new member's own configuration is older.)
 //
-// The stable store keeps that across restarts.
+// The stable store preserves the catch-up status across restarts.
 
-// catchUpTimeout is the election timeout of a server that catches up: it never passes.
+// catchUpTimeout is the election timeout while a node catches up. It is so long that it never expires.
 const catchUpTimeout = 1000 * time.Hour
 
-var keyCatchUp = []byte("usher/novice") // as earlier versions wrote it
+var keyCatchUp = []byte("usher/novice") // the name that released versions use
 
-// caughtUp is the value of keyCatchUp for a server that has caught up. Before, the value is term
-// and target, eight bytes each.
+// caughtUp is the value of keyCatchUp once a node has caught up. Until then, the value holds the term and the target index, eight
+// bytes each.
 var caughtUp = []byte{0}
 
-// errCatchingUp means that a server has not yet learned who the members are.
-var errCatchingUp = errors.New("this server is still learning who the members of the cluster are")
+// errCatchingUp means that a node has not learned the cluster's current membership yet.
+var errCatchingUp = errors.New("this node is still learning who the members of the cluster are")
 
-// catchUp keeps a server that began with nothing out of elections until it has caught up. All but
-// active is used by the transport's pump alone.
+// catchUp keeps a node that started with an empty log out of elections until it has caught up. Except for active, its fields are
+// used only by the transport's pump goroutine.
 type catchUp struct {
 	stable raft.StableStore
-	done   func() // called once, when it has caught up
+	done   func() // called once, when the node has caught up
 
 	active       atomic.Bool
-	term, target uint64 // the leader's term, and the end of its log when it first spoke in it
+	term, target uint64 // the leader's term, and its last log index at its first request in that term
 }
 
-// openCatchUp finds out whether this server has yet to catch up.
+// openCatchUp determines whether this node still has to catch up.
 func openCatchUp(s *disk.Stores, stable raft.StableStore) (*catchUp, error) {
 	c := &catchUp{stable: stable}
 	has, err := s.HasState()
 	if err != nil {
-		return nil, fmt.Errorf("look for a state: %w", err)
+		return nil, fmt.Errorf("check for existing state: %w", err)
 	}
 	if !has {
 		c.active.Store(true)
@@ -72,17 +70,17 @@ func openCatchUp(s *disk.Stores, stable raft.StableStore) (*catchUp, error) {
 	return c, nil
 }
 
-// save records that this server has yet to catch up, and with what.
+// save records that this node still has to catch up, and its target.
 func (c *catchUp) save() error {
 	b := binary.BigEndian.AppendUint64(nil, c.term)
 	if err := c.stable.Set(keyCatchUp, binary.BigEndian.AppendUint64(b, c.target)); err != nil {
-		return fmt.Errorf("record that this server has no state: %w", err)
+		return fmt.Errorf("record that this node is catching up: %w", err)
 	}
 	return nil
 }
 
-// beforeAppend looks at a request of a leader's before Raft does: the first one in a term tells
-// how far the leader is. An error means that Raft must not answer it.
+// beforeAppend inspects a leader's request before Raft does. The first request of a term sets the target index. If it returns an
+// error, the request must not be passed to Raft.
 func (c *catchUp) beforeAppend(req *raft.AppendEntriesRequest) error {
 	end := req.PrevLogEntry + uint64(len(req.Entries))
 	if !c.active.Load() || end == 0 || req.Term <= c.term {
@@ -92,13 +90,13 @@ func (c *catchUp) beforeAppend(req *raft.AppendEntriesRequest) error {
 	return c.save()
 }
 
-// afterAppend looks at Raft's answer to it.
+// afterAppend inspects Raft's response, and ends the catch-up once the target is committed.
 func (c *catchUp) afterAppend(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if !c.active.Load() || !resp.Success || c.target == 0 || req.Term != c.term || req.LeaderCommitIndex < c.target {
 		return nil
 	}
 	if err := c.stable.Set(keyCatchUp, caughtUp); err != nil {
-		return fmt.Errorf("record that this server has a state: %w", err)
+		return fmt.Errorf("record that this node has caught up: %w", err)
 	}
 	c.active.Store(false)
 	c.done()

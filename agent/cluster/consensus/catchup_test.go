@@ -21,7 +21,7 @@ func TestCatchUpEnds(t *testing.T) {
 	type step struct {
 		req   *raft.AppendEntriesRequest
 		fails bool
-		still bool // catching up afterwards
+		still bool // whether the node is still catching up afterwards
 	}
 	for name, steps := range map[string][]step{
 		"heartbeats tell nothing":         {{req: request(3, 0, 0, 0), still: true}},
@@ -53,7 +53,7 @@ func TestCatchUpEnds(t *testing.T) {
 				if n.active.Load() != s.still {
 					t.Errorf("after step %d: catching up %v, want %v", i, n.active.Load(), s.still)
 				}
-				// It is the same after a start.
+				// The status survives a restart.
 				if err := db.SetUint64([]byte("CurrentTerm"), s.req.Term); err != nil {
 					t.Fatal(err)
 				}
@@ -69,8 +69,7 @@ func TestCatchUpEnds(t *testing.T) {
 	}
 }
 
-// The server that made the cluster, with an empty disk, gets the first part of the log:
-// that says that it is the only voter.
+// The node that created the cluster restarts with an empty disk and receives the start of the log, in which it is the only voter.
 func TestNoElectionWhileCatchingUp(t *testing.T) {
 	for _, fresh := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -103,7 +102,7 @@ func TestNoElectionWhileCatchingUp(t *testing.T) {
 	}
 }
 
-// One that lost its disk is a full member again when it has caught up.
+// A node that lost its disk becomes a full member again once it has caught up.
 func TestLostDiskCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)

@@ -13,27 +13,27 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The leader's clock becomes the state's time, if it goes on as time does. docs/adr/0031 says what is done when it does
-// not.
+// The leader's wall clock provides the state's time as long as it advances normally. docs/adr/0031 describes how clock jumps are
+// handled.
 const (
-	clockTolerance = 2 * time.Second  // clocks that differ by less agree
-	clockUnfit     = 30 * time.Second // so far off, the central role is given up before the first command
-	clockBelieved  = time.Minute      // for so long a lone clock has to go on after a leap
-	clockFresh     = 5 * time.Second  // a pulse that is older says nothing of its clock
-	clockInterval  = time.Second      // pulses bring no news more often
+	clockTolerance = 2 * time.Second  // clocks that differ by no more than this agree
+	clockUnfit     = 30 * time.Second // a new leader whose clock is off by more than this steps down
+	clockBelieved  = time.Minute      // without other voters, a clock jump is trusted after this long
+	clockFresh     = 5 * time.Second  // clock readings from older pulses are ignored
+	clockInterval  = time.Second      // matches the interval between pulses
 )
 
-// clocks is what a server knows of the time. Clocks are given by how far they are ahead of the state's time, as elapsed
-// time continues it.
+// clocks holds the clock readings that a node knows. Each is an offset from the extrapolated time, which is the state's time plus
+// the monotonic time that has elapsed since.
 type clocks struct {
 	own    time.Duration
-	others []time.Duration // of the other living servers
-	steady bool            // this server has stamped before; otherwise more time may have passed than it knows
-	since  time.Duration   // for how long the own clock has been where it is
+	others []time.Duration // offsets of the other live voters
+	steady bool            // the extrapolated time is reliable; otherwise more time may have passed than this node knows
+	since  time.Duration   // time since the local clock last jumped
 }
 
-// chooseTime is how far ahead of the state's time, as elapsed time continues it, the time is. With more than
-// clockTolerance it has leapt.
+// chooseTime returns the best estimate of the true time, as an offset from the extrapolated time. An offset beyond clockTolerance
+// means that the time has jumped.
 func chooseTime(c clocks) time.Duration {
 	if group := c.majority(); len(c.others) > 0 && group != nil {
 		if slices.Contains(group, c.own) {
@@ -62,7 +62,7 @@ func chooseTime(c clocks) time.Duration {
 
 func (c clocks) all() []time.Duration { return append([]time.Duration{c.own}, c.others...) }
 
-// majority are the clocks that agree, sorted, if they are more than half of all; else nil.
+// majority returns the sorted offsets of the clocks that agree, or nil if they are not more than half of all clocks.
 func (c clocks) majority() []time.Duration {
 	all := c.all()
 	if group := mostAgreeing(all); 2*len(group) > len(all) {
@@ -71,7 +71,7 @@ func (c clocks) majority() []time.Duration {
 	return nil
 }
 
-// mostAgreeing is the largest set of clocks that agree, sorted.
+// mostAgreeing returns the largest set of offsets that are within clockTolerance of each other, sorted.
 func mostAgreeing(all []time.Duration) []time.Duration {
 	all = slices.Sorted(slices.Values(all))
 	var most []time.Duration
@@ -86,19 +86,19 @@ func mostAgreeing(all []time.Duration) []time.Duration {
 	return most
 }
 
-// timekeeper continues the state's time by elapsed time. Its zero value is ready; it is safe for concurrent use.
+// timekeeper extrapolates the state's time using the monotonic clock. The zero value is ready to use and safe for concurrent use.
 type timekeeper struct {
 	mu     sync.Mutex
-	at     time.Time // the state's time, or one that has been settled since
-	seen   time.Time // when it was that, by the monotonic clock
-	steady bool      // it was that then; otherwise, as when a log is read again, it had been
+	at     time.Time // the state's time, or a time that was chosen more recently
+	seen   time.Time // monotonic time at which at was recorded
+	steady bool      // at was current when it was recorded; false, for example, during log replay
 
-	first, firstWall time.Time     // the first look, by the monotonic clock and by the own one
-	leapt            time.Duration // by how much more the own clock has gone on since
-	since            time.Time     // when it was first seen to be that, by the monotonic clock
+	first, firstWall time.Time     // monotonic and wall time of the first reading
+	leapt            time.Duration // how much further the wall clock has advanced since then than the monotonic clock
+	since            time.Time     // monotonic time at which the last jump was noticed
 }
 
-// follow notes the state's time behind an entry that another server made, or that is read again.
+// follow records the state's time after applying an entry that came from another node or from log replay.
 func (k *timekeeper) follow(at, wall time.Time) {
 	k.settle(at, time.Now(), wall.Round(0).Sub(at).Abs() <= clockTolerance)
 }
@@ -109,7 +109,7 @@ func (k *timekeeper) settle(at, seen time.Time, steady bool) {
 	k.at, k.seen, k.steady = at, seen, steady
 }
 
-// continued is the state's time as elapsed time continues it, and what that says of the own clock.
+// continued returns the extrapolated time and the local clock's offset from it.
 func (k *timekeeper) continued(wall, now time.Time) (time.Time, clocks) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -126,16 +126,16 @@ func (k *timekeeper) continued(wall, now time.Time) (time.Time, clocks) {
 	return at, clocks{own: wall.Round(0).Sub(at), steady: k.steady, since: now.Sub(k.since)}
 }
 
-// clockCache keeps how far other clocks are ahead of ours, because there may be many entries a second. It is safe for
-// concurrent use; its zero value is ready.
+// clockCache caches the offsets of other nodes' clocks from ours, because many entries may be stamped each second. The zero value
+// is ready to use and safe for concurrent use.
 type clockCache struct {
 	mu     sync.Mutex
 	others map[peer.ID]time.Duration
 	at     time.Time
 }
 
-// get gives them as they are now, as look measured them within the last clockInterval. If our own clock was set in
-// between, they have changed by as much.
+// get returns the current offsets, measuring them again at most once per clockInterval. If the local clock was set since the
+// measurement, the offsets are adjusted by that amount.
 func (l *clockCache) get(now time.Time, look func() map[peer.ID]time.Duration) map[peer.ID]time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -150,7 +150,7 @@ func (l *clockCache) get(now time.Time, look func() map[peer.ID]time.Duration) m
 	return out
 }
 
-// otherClocks are how far the clocks of the other living voters are ahead of ours.
+// otherClocks returns how far the clocks of the other live voters are ahead of ours.
 func (s *Store) otherClocks() map[peer.ID]time.Duration {
 	out := map[peer.ID]time.Duration{}
 	now := s.cfg.Now()
@@ -162,32 +162,31 @@ func (s *Store) otherClocks() map[peer.ID]time.Duration {
 	return out
 }
 
-// aheadNow is how far the clock that a pulse showed is ahead of ours now. That is not
-// what it was then if our own clock was set in between: the time that has passed is
-// taken from the monotonic clock, if now has it.
+// aheadNow returns how far the clock reported in b is ahead of ours now. This differs from b.Ahead if our clock has been set since
+// then, which is detected if now has a monotonic reading.
 func aheadNow(b pulse.Beat, now time.Time) time.Duration {
 	return aheadAfter(b.Ahead, now.Sub(b.Received), now.Round(0).Sub(b.Received.Round(0)))
 }
 
-// aheadAfter is what became of an offset while some time passed, by our wall clock another.
+// aheadAfter returns an offset as it is after the duration passed has really elapsed, while our wall clock advanced by byWall.
 func aheadAfter(ahead, passed, byWall time.Duration) time.Duration { return ahead + passed - byWall }
 
-// followTime goes on from the time of the present state, unless this node makes it.
+// followTime restarts the extrapolation from the current state's time, unless this node is the leader and so sets that time.
 func (s *Store) followTime() {
 	if t := s.term.now(); t.ctx == nil || !t.isReady() {
 		s.time.follow(s.cfg.FSM.View().At(), s.cfg.Now())
 	}
 }
 
-// timeNow is a look at all clocks.
+// timeNow is one reading of all clocks.
 type timeNow struct {
-	seen      time.Time // when, by the monotonic clock
-	continued time.Time // the state's time, as elapsed time continues it
-	time      time.Time // the time
+	seen      time.Time // monotonic time of the reading
+	continued time.Time // the extrapolated time
+	time      time.Time // the best estimate of the true time
 	clocks    clocks
 }
 
-// leapt reports whether more time has passed than the monotonic clock says, or less.
+// leapt reports whether the time has jumped forward or backward relative to the monotonic clock.
 func (n timeNow) leapt() bool { return n.time.Sub(n.continued).Abs() > clockTolerance }
 
 func (s *Store) readClocks() timeNow {
@@ -199,8 +198,8 @@ func (s *Store) readClocks() timeNow {
 	return timeNow{now, at, at.Add(chooseTime(c)), c}
 }
 
-// stamped is the time that an entry gets now. Leaps are commands, as soon as all servers know them; but a server that
-// has just started does not know how long it was off.
+// stamped returns the timestamp for a new entry. Once all nodes support SetClock, the time jumps only through that command. The
+// exception is a forward jump on a node that has just started, because it cannot know how long it was down.
 func (s *Store) stamped(n timeNow) time.Time {
 	if n.leapt() && s.setsClock() && (n.clocks.steady || n.time.Before(n.continued)) {
 		return n.continued
@@ -208,16 +207,16 @@ func (s *Store) stamped(n timeNow) time.Time {
 	return n.time
 }
 
-// setsClock reports whether all servers know how to set the state's clock.
+// setsClock reports whether the cluster's feature level allows the SetClock command.
 func (s *Store) setsClock() bool {
 	c := s.View().Cluster()
 	return c != nil && c.FeatureLevel >= fsm.KindSetClock.Level()
 }
 
-// Now is the time. The leader's work is due by it, whatever its own clock shows.
+// Now returns the cluster's time. The leader schedules its work by this time, whatever its own clock shows.
 func (s *Store) Now() time.Time { return s.stamped(s.readClocks()) }
 
-// stamp is the time of an entry that is made now.
+// stamp returns the timestamp for an entry that is being created, and updates the extrapolation if necessary.
 func (s *Store) stamp() fsm.Stamp {
 	n := s.readClocks()
 	at := s.stamped(n)
@@ -227,7 +226,7 @@ func (s *Store) stamp() fsm.Stamp {
 	return fsm.StampOf(at)
 }
 
-// keepTime sets the state's clock whenever it is needed, while a term lasts.
+// keepTime corrects the state's clock whenever necessary, until the term ends.
 func (s *Store) keepTime(t term) {
 	for t.ctx.Err() == nil {
 		s.setClock(t.ctx)
@@ -238,19 +237,19 @@ func (s *Store) keepTime(t term) {
 	}
 }
 
-// setClock sets the state's clock if the others have leapt, or if it is ahead of them.
+// setClock sets the state's clock if the nodes' clocks have jumped, or if the state's clock is ahead of them.
 func (s *Store) setClock(ctx context.Context) {
 	n, state := s.readClocks(), s.View().At()
 	ahead := state.Sub(n.time) > clockTolerance
 	if n.clocks.steady && !ahead && !n.leapt() && n.clocks.majority() != nil {
-		s.time.settle(n.time, n.seen, true) // wall clocks and the monotonic one drift apart: that must not add up to a leap
+		s.time.settle(n.time, n.seen, true) // keep the drift between wall and monotonic clocks from adding up to a jump
 		return
 	}
 	if !s.setsClock() || !ahead && !(n.leapt() && n.clocks.steady) {
 		return
 	}
-	s.log.Warn().Time("from", state).Time("to", n.time).Msg("the servers' clocks have leapt, or the cluster's was ahead of them: it is set")
-	if ahead { // an entry with the old time behind the command would undo it
+	s.log.Warn().Time("from", state).Time("to", n.time).Msg("setting the cluster's clock, because the voters' clocks have jumped or the cluster's clock was ahead of them")
+	if ahead { // otherwise the next entry would carry the old time and undo the command
 		s.time.settle(n.time, n.seen, true)
 	}
 	_, err := s.Apply(ctx, fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(s.cfg.Self), Via: s.cfg.Self}, Command: &fsm.SetClock{To: fsm.StampOf(n.time)}})
@@ -258,11 +257,11 @@ func (s *Store) setClock(ctx context.Context) {
 	case err == nil:
 		s.time.settle(n.time, n.seen, true)
 	case ctx.Err() == nil:
-		s.log.Warn().Err(err).Msg("the cluster's clock is not set yet")
+		s.log.Warn().Err(err).Msg("cannot set the cluster's clock yet")
 	}
 }
 
-// WrongClocks are the voters whose clocks are off, and how far ahead each is.
+// WrongClocks returns the voters whose clocks differ from the cluster's time, and how far ahead each is.
 func (s *Store) WrongClocks() map[peer.ID]time.Duration {
 	n := s.readClocks()
 	off := n.continued.Add(n.clocks.own).Sub(n.time)
@@ -276,19 +275,19 @@ func (s *Store) WrongClocks() map[peer.ID]time.Duration {
 	return all
 }
 
-// stepDownForClock hands a term over to another voter if our clock is far off. When nobody takes it, the role stays, and
-// the time is that of the others.
+// stepDownForClock transfers leadership to another voter if the local clock is far off. If no voter takes over, this node stays
+// leader and uses the other voters' time.
 func (s *Store) stepDownForClock(t term) {
 	wrong := s.WrongClocks()
 	off, ok := wrong[s.cfg.Self]
 	if !ok || off.Abs() <= clockUnfit {
 		return
 	}
-	s.log.Error().Dur("offset", off).Msg("this node's clock is far off; the central role is given up: set the clock, best by NTP")
+	s.log.Error().Dur("offset", off).Msg("this node's clock is far off, so it is giving up the central role: set the clock, preferably with NTP")
 	defer s.holdProposals()()
 	for _, id := range s.votersByLog() {
 		if wrong[id].Abs() > clockUnfit {
-			continue // it would give the role back
+			continue // that voter would step down too
 		}
 		ctx, cancel := context.WithTimeout(t.ctx, handoverTimeout)
 		err := s.transferTerm(ctx, t, id)
@@ -300,7 +299,7 @@ func (s *Store) stepDownForClock(t term) {
 	}
 }
 
-// votersByLog are the other voters that the pulse reaches, the longest log first.
+// votersByLog returns the other voters that have a pulse connection, longest log first.
 func (s *Store) votersByLog() []peer.ID {
 	var out []peer.ID
 	for _, id := range s.voters() {

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestChooseTime is the table of docs/adr/0031. Clocks are ahead of the state's time, as it goes on by elapsed time.
+// TestChooseTime checks the table in docs/adr/0031. Clocks are given as offsets from the extrapolated time.
 func TestChooseTime(t *testing.T) {
 	s, m, h := time.Second, time.Minute, time.Hour
 	steady, started := true, false
@@ -53,7 +53,7 @@ func TestChooseTime(t *testing.T) {
 	}
 }
 
-// TestAheadAfter holds another clock against ours, which may have been set meanwhile.
+// TestAheadAfter checks another clock's offset after our own clock may have been set.
 func TestAheadAfter(t *testing.T) {
 	s := time.Second
 	for _, c := range []struct {
@@ -80,7 +80,7 @@ func TestAheadAfter(t *testing.T) {
 	}
 }
 
-// TestOffsetIsKept looks at the voters' clocks once a beat, however many entries there are.
+// TestOffsetIsKept checks that the voters' clocks are read once per pulse interval, however many entries there are.
 func TestOffsetIsKept(t *testing.T) {
 	s := time.Second
 	looks, found := 0, 3*s
@@ -117,7 +117,7 @@ func TestOffsetIsKept(t *testing.T) {
 	}
 }
 
-// stampedBy writes a row at a member and gives the time that it was stamped with.
+// stampedBy writes a row on a member and returns the row's timestamp.
 func stampedBy(t *testing.T, m *member, name string) time.Time {
 	t.Helper()
 	if _, err := m.store.Propose(t.Context(), put(name)); err != nil {
@@ -135,7 +135,7 @@ func TestLeaderWithAClockThatIsOff(t *testing.T) {
 				l := c.leader("")
 				time.Sleep(2 * time.Second)
 				before := stampedBy(t, l, "before")
-				l.ahead.Store(int64(off)) // a clock that is set while it leads
+				l.ahead.Store(int64(off)) // set the clock while the node is leader
 				time.Sleep(2 * time.Second)
 				if d := time.Since(stampedBy(t, l, "row")); d.Abs() > clockTolerance {
 					t.Errorf("stamped %v ago", d)
@@ -151,7 +151,8 @@ func TestLeaderWithAClockThatIsOff(t *testing.T) {
 	}
 }
 
-// TestSmallOffsetsAreLeftAlone keeps a leader's own clock, but never goes back.
+// TestSmallOffsetsAreLeftAlone checks that a leader with a small offset uses its own clock, but that the state's time never goes
+// backward.
 func TestSmallOffsetsAreLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -171,7 +172,7 @@ func TestSmallOffsetsAreLeftAlone(t *testing.T) {
 	})
 }
 
-// TestNobodyKnowsTheTime goes on by elapsed time when one of two known clocks leaps.
+// TestNobodyKnowsTheTime checks that the extrapolated time is used when one of only two known clocks jumps.
 func TestNobodyKnowsTheTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
@@ -191,9 +192,8 @@ func TestNobodyKnowsTheTime(t *testing.T) {
 	})
 }
 
-// TestClockThatIsFarOffGivesTheRoleUp elects nodes whose clocks are forty seconds off:
-// one of three, and two of five, which must not hand the role to each other. That takes
-// their own term and the next, and some round trips of 2 ms.
+// TestClockThatIsFarOffGivesTheRoleUp elects nodes whose clocks are 40 s off: one of three, and two of five, which must not pass
+// leadership to each other. Stepping down may take one extra term and a few 2 ms round trips.
 func TestClockThatIsFarOffGivesTheRoleUp(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestClockThatIsFarOffGivesTheRoleUp(t *testing.T) {
 			defer c.stopAll()
 			c.net.SetDelay(time.Millisecond)
 			time.Sleep(2 * time.Second)
-			l := c.nodes[c.ids[n-1]] // the others come first when one is chosen
+			l := c.nodes[c.ids[n-1]] // the other nodes are preferred as successors
 			if old := c.leader(""); old != l {
 				if err := old.store.Handover(t.Context(), l.id); err != nil {
 					t.Fatal(err)
@@ -243,8 +243,8 @@ func TestClockThatIsFarOffGivesTheRoleUp(t *testing.T) {
 	}
 }
 
-// TestClocksThatDrift: on Windows and macOS the monotonic clock is not corrected as the wall clock is, so that they drift apart.
-// That is no leap, however long it goes on.
+// TestClocksThatDrift checks that slow drift never counts as a jump. On Windows and macOS, the monotonic clock is not corrected
+// like the wall clock, so the two drift apart.
 func TestClocksThatDrift(t *testing.T) {
 	for _, n := range []int{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
@@ -266,7 +266,7 @@ func TestClocksThatDrift(t *testing.T) {
 	}
 }
 
-// TestOneClockThatDrifts: while two disagree, neither is followed.
+// TestOneClockThatDrifts checks that neither of two clocks is followed while they disagree.
 func TestOneClockThatDrifts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 2)

@@ -8,17 +8,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft takes a snapshot, and drops the log before it, when some thousands of entries have
-// come since the last one; it looks every few minutes. But an entry may hold 256 KiB, and
-// a busy leader writes many of them. So bytes are counted as well: after logBudget of
-// them, or as many as the last snapshot has if that is more, there is a snapshot at once.
-// A quarter of that stays in the log before it, for followers that are behind.
+// Raft checks every few minutes whether some thousands of entries have accumulated, and then takes a snapshot and truncates the
+// log. But an entry may hold 256 KiB, and a busy leader writes many. So the store also counts bytes, and takes a snapshot as soon
+// as the log has grown by logBudget or by the size of the last snapshot, whichever is larger. A quarter of that amount stays in the
+// log for followers that lag.
 const (
 	logBudget   = 64 << 20
 	trailingMax = 10_240 // entries
 	trailingMin = 64
-	// A failed snapshot is tried again with an entry that comes this much later, twice as much each
-	// time, up to the second.
+	// A failed snapshot is retried at the first append after a delay, which doubles from snapshotRetryFirst up to snapshotRetryMax.
 	snapshotRetryFirst, snapshotRetryMax = 100 * time.Millisecond, 30 * time.Second
 )
 
@@ -26,7 +24,7 @@ const (
 type logGrowth struct {
 	bytes, entries atomic.Int64
 	budget         atomic.Int64
-	full           chan struct{} // has room for the one signal
+	full           chan struct{} // signals that the budget is used up; capacity 1
 }
 
 func newLogGrowth(budget int64) *logGrowth {
@@ -45,24 +43,24 @@ func (g *logGrowth) add(ls []*raft.Log) {
 	if g.bytes.Add(int64(n)) >= g.budget.Load() {
 		select {
 		case g.full <- struct{}{}:
-		default: // signalled already
+		default: // already signaled
 		}
 	}
 }
 
-// addBack counts again what a failed snapshot did not compact.
+// addBack restores the counters after a failed snapshot.
 func (g *logGrowth) addBack(bytes, entries int64) {
 	g.bytes.Add(bytes)
 	g.entries.Add(entries)
 }
 
-// trailing is how many entries stay before a snapshot: room bytes of them, as entries
-// were lately.
+// trailing returns how many entries to keep in the log after a snapshot so that they take about room bytes, based on the average
+// size of recent entries.
 func trailing(room, bytes, entries int64) uint64 {
 	return uint64(min(max(room*entries/max(bytes, 1), trailingMin), trailingMax))
 }
 
-// compact takes snapshots until the store closes.
+// compact takes a snapshot whenever the log exceeds its budget, until the store closes.
 func (s *Store) compact() {
 	again := snapshotRetryFirst
 	for {
@@ -90,23 +88,23 @@ func (s *Store) compact() {
 	}
 }
 
-// keepTrailing says how many entries before a snapshot stay.
+// keepTrailing sets how many entries stay in the log after a snapshot.
 func (s *Store) keepTrailing(entries uint64) {
 	s.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = entries })
 }
 
-// reloadRaftConfig changes what Raft lets change while it runs.
+// reloadRaftConfig changes the settings that Raft can reload at run time.
 func (s *Store) reloadRaftConfig(change func(*raft.ReloadableConfig)) {
 	s.config.Lock()
 	defer s.config.Unlock()
 	rc := s.raft.ReloadableConfig()
 	change(&rc)
 	if err := s.raft.ReloadConfig(rc); err != nil {
-		s.log.Error().Err(err).Msg("raft takes no new settings") // a defect: ours are in bounds
+		s.log.Error().Err(err).Msg("raft rejected the new settings") // a bug, because our values are always valid
 	}
 }
 
-// newestSnapshot is what is said of the newest one; zero when there is none.
+// newestSnapshot returns the metadata of the newest snapshot, or the zero value if there is none.
 func (s *Store) newestSnapshot() raft.SnapshotMeta {
 	list, err := s.cfg.Stores.Snapshots.List()
 	if err != nil || len(list) == 0 {
@@ -115,7 +113,7 @@ func (s *Store) newestSnapshot() raft.SnapshotMeta {
 	return *list[0]
 }
 
-// Snapshot makes Raft write a snapshot and give its log back now.
+// Snapshot makes Raft write a snapshot and truncate its log now.
 func (s *Store) Snapshot() error {
 	err := s.raft.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {

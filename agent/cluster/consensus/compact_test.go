@@ -34,7 +34,7 @@ func TestLogGrowth(t *testing.T) {
 		t.Fatal("full after 99 bytes of 100")
 	default:
 	}
-	for range 3 { // nobody has to look
+	for range 3 { // add must not block if the signal is not received
 		a.add([]*raft.Log{{Data: make([]byte, 1)}})
 	}
 	<-a.full
@@ -43,8 +43,8 @@ func TestLogGrowth(t *testing.T) {
 	}
 }
 
-// TestLogIsBounded writes without end: no node's log grows with it, and a follower that
-// was away comes back all the same.
+// TestLogIsBounded checks that no node's log keeps growing under continuous writes, and that a follower that was down can still
+// catch up.
 func TestLogIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -75,7 +75,7 @@ func TestLogIsBounded(t *testing.T) {
 				if err != nil || err2 != nil {
 					t.Fatal(err, err2)
 				}
-				// What came since the last snapshot, and what trails it.
+				// The log holds the entries since the last snapshot plus the trailing ones before it.
 				if held, most := int64(last-first+1)*size, int64(budget+trailingMin*size+budget/2); held > most {
 					t.Errorf("%s holds %d KiB of log, bound %d", m.id, held>>10, most>>10)
 				}

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// following reports the leader that this node, a voter, follows, and its term.
+// following returns the current leader and term. ok is false unless this node is a voter that follows a leader.
 func (s *Store) following() (leader peer.ID, term uint64, ok bool) {
 	term = s.raft.CurrentTerm()
 	leader = s.Leader()
@@ -20,17 +20,17 @@ func (s *Store) following() (leader peer.ID, term uint64, ok bool) {
 	return leader, term, ok
 }
 
-// crashStated takes another server's statement that a leader has crashed.
+// crashStated passes another node's report of a crashed leader to the detector.
 func (s *Store) crashStated(from, leader peer.ID, term uint64, at pulse.State) {
 	s.crash.Heard(from, crash.Statement{Leader: leader, Term: term, LogEnd: disk.Position{Index: at.LastIndex, Term: at.LastTerm}})
 }
 
-// voteRequested is told when a candidate asks for this server's vote.
+// voteRequested is called when a candidate requests this node's vote.
 func (s *Store) voteRequested(req *raft.RequestVoteRequest) {
 	s.crash.VoteRequested(peer.ID(req.ID), req.Term, disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
 }
 
-// crashNode is the Store as the detection of crashes sees it.
+// crashNode adapts a Store to crash.Node.
 type crashNode struct{ s *Store }
 
 // Following implements crash.Node.
@@ -64,7 +64,7 @@ func (n crashNode) Announce(leader peer.ID, term uint64) disk.Position {
 	return disk.Position{Index: at.LastIndex, Term: at.LastTerm}
 }
 
-// Succeeded implements crash.Node: another leads, or the same was elected anew.
+// Succeeded implements crash.Node. It is also true if the same leader was reelected in a later term.
 func (n crashNode) Succeeded(leader peer.ID, term uint64) bool {
 	now := n.s.Leader()
 	return n.s.raft.State() == raft.Leader || now != "" && (now != leader || n.s.raft.CurrentTerm() > term)
@@ -73,7 +73,7 @@ func (n crashNode) Succeeded(leader peer.ID, term uint64) bool {
 // Stand implements crash.Node.
 func (n crashNode) Stand(ctx context.Context) error {
 	if n.s.raft.State() == raft.Candidate {
-		return nil // Raft would not answer before the election ends
+		return nil // Raft would not respond until the election ends
 	}
 	return n.s.trans.stand(ctx, raft.ServerID(n.s.cfg.Self))
 }

@@ -17,17 +17,17 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// elections sees the votes that are asked for by who stands at once: term and time.
+// elections records the term and time of vote requests from candidates that did not wait for an election timeout.
 type elections struct {
 	mu    sync.Mutex
 	terms []uint64
 	at    []time.Time
-	stood []string // each candidate in each term, by both
-	// planned are terms that do not count.
+	stood []string // one element per candidate and term
+	// planned lists the terms that are not counted.
 	planned []uint64
 }
 
-// during keeps what do brings about out of the count: it is a planned move.
+// during runs do, a planned leadership transfer, and excludes its elections from the count.
 func (e *elections) during(do func()) {
 	e.mu.Lock()
 	n := len(e.at)
@@ -39,7 +39,7 @@ func (e *elections) during(do func()) {
 	e.terms = e.terms[:n]
 }
 
-// watch looks at what one member is asked. It ends with the member's Raft.
+// watch records the vote requests that a member receives, until its Raft shuts down.
 func (e *elections) watch(m *member) {
 	m.store.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		if req, ok := o.Data.(raft.RequestVoteRequest); ok && req.LeadershipTransfer {
@@ -73,7 +73,7 @@ func killUnderLoad(t *testing.T, n int) {
 	began := time.Now()
 	var crashing sync.WaitGroup
 	crashing.Go(func() { c.crash(l.id) })
-	const settle = 5 * time.Millisecond // what was on its way back from the leader arrives
+	const settle = 5 * time.Millisecond // lets the old leader's responses in flight arrive
 	took := w.next(began.Add(settle)) + settle
 	t.Logf("%d nodes: the next write was acknowledged %v after the kill", n, took)
 	if most := 60 * time.Millisecond; took > most {
@@ -81,13 +81,12 @@ func killUnderLoad(t *testing.T, n int) {
 	}
 	time.Sleep(underLoad(3 * time.Second))
 	w.stop()
-	crashing.Wait() // Until then, the group still takes the crashed member for the leader.
+	crashing.Wait() // until then, the group still considers the crashed member the leader
 	w.end()
 	c.agree()
 }
 
-// TestOneVoterAloneBringsNoElection resets a follower's connections again and again, and
-// lets it believe that the leader's port refuses.
+// TestOneVoterAloneBringsNoElection repeatedly resets one follower's connections and makes the leader's port appear closed to it.
 func TestOneVoterAloneBringsNoElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -112,11 +111,11 @@ func TestOneVoterAloneBringsNoElection(t *testing.T) {
 	})
 }
 
-// soonestTimeout is how soon followers may miss a leader: their timeout runs from its last heartbeat.
+// soonestTimeout is the earliest time after a failure at which followers may time out, since they count from the last heartbeat.
 const soonestTimeout = DefaultElection * 6 / 10
 
-// TestLeaderThatHangsIsLeftToTheTimeouts cuts it off without a word: its connections stay
-// open. Then it resets them, and its port still accepts.
+// TestLeaderThatHangsIsLeftToTheTimeouts first partitions the leader silently, with its connections left open. It then resets them
+// while the port still accepts new ones.
 func TestLeaderThatHangsIsLeftToTheTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -192,8 +191,7 @@ func TestNonVoterTakesNoPart(t *testing.T) {
 	})
 }
 
-// TestTheNextInRankStandsIfTheFirstDoesNot kills the leader, and makes the one with the
-// best claim stand where nobody hears it.
+// TestTheNextInRankStandsIfTheFirstDoesNot kills the leader and drops the vote requests of the first-ranked voter.
 func TestTheNextInRankStandsIfTheFirstDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
@@ -201,7 +199,7 @@ func TestTheNextInRankStandsIfTheFirstDoesNot(t *testing.T) {
 		c.net.SetDelay(time.Millisecond)
 		l := c.leader("")
 		time.Sleep(2 * time.Second)
-		first := c.others(l)[0] // the logs are the same, its ID is the lowest
+		first := c.others(l)[0] // ranked first: the logs are equal, and its ID is the lowest
 		c.muteRaft(first.id)
 		began := time.Now()
 		go c.crash(l.id)
@@ -214,8 +212,8 @@ func TestTheNextInRankStandsIfTheFirstDoesNot(t *testing.T) {
 	})
 }
 
-// TestSecondInRank tells a follower what a majority says of a leader that is silent: it
-// waits for the first, and gives way if that one stands.
+// TestSecondInRank gives the second-ranked follower a majority of crash statements. It must wait for the first-ranked one, and
+// yield if that one starts an election.
 func TestSecondInRank(t *testing.T) {
 	const rankDelay = 100 * time.Millisecond
 	for _, firstStands := range []bool{true, false} {
@@ -253,8 +251,7 @@ func TestSecondInRank(t *testing.T) {
 	}
 }
 
-// TestLeadersThatCrashAgainAndAgain has two of five machines that die whenever they
-// lead, under load, and that get the central role again and again.
+// TestLeadersThatCrashAgainAndAgain runs five nodes under load. Two of them are repeatedly made leader and crash each time.
 func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
@@ -276,7 +273,7 @@ func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 			for !slices.Contains(sick, l) {
 				e.during(func() {
-					_ = l.store.Handover(t.Context(), sick[kills%2].id) // or it leads by now
+					_ = l.store.Handover(t.Context(), sick[kills%2].id) // may fail if that node is leader already
 					l = c.leader("")
 					time.Sleep(200 * time.Millisecond)
 				})
@@ -292,7 +289,7 @@ func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
 			t.Error("too few of them: this test sees nothing")
 		}
 		for i := range e.at[1:] {
-			// A split vote has a second term, of the same election.
+			// A split vote needs a second term, which counts as the same election.
 			if d := e.at[i+1].Sub(e.at[i]); d < 10*time.Second && d > 300*time.Millisecond {
 				t.Errorf("two elections by detection within %v", d)
 			}
@@ -301,8 +298,8 @@ func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
 	})
 }
 
-// TestRestartThatNobodySawRefuse restarts a leader so quickly that its port always
-// accepts: its new boot number tells.
+// TestRestartThatNobodySawRefuse restarts a leader so quickly that its port never refuses a connection. Its new boot number must
+// reveal the crash.
 func TestRestartThatNobodySawRefuse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -328,8 +325,8 @@ func TestRestartThatNobodySawRefuse(t *testing.T) {
 	})
 }
 
-// killed crashes the leader of five nodes and returns the elections by detection that
-// followed. prepare is told who will be left.
+// killed crashes the leader of five nodes and returns the elections that crash detection started. prepare is called beforehand with
+// the nodes that will survive.
 func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e *elections, took time.Duration) {
 	c := newGroup(t, 5)
 	defer c.stopAll()
@@ -354,8 +351,8 @@ func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e 
 	return e, took
 }
 
-// TestElectionOnSlowDisks has disks that the first needs 90 ms to write to before it
-// asks, or that the others need 150 ms to write to before they answer.
+// TestElectionOnSlowDisks uses disks on which the candidate needs 90 ms before it requests votes, or the voters need 150 ms before
+// they respond.
 func TestElectionOnSlowDisks(t *testing.T) {
 	for _, takes := range [][2]time.Duration{{30 * time.Millisecond, 30 * time.Millisecond}, {5 * time.Millisecond, 50 * time.Millisecond}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -372,15 +369,15 @@ func TestElectionOnSlowDisks(t *testing.T) {
 	}
 }
 
-// TestLateStatement has the one with the best claim speak after the others have agreed
-// without it: while they wait for it, and when they no longer do.
+// TestLateStatement delays the best candidate's statement until the others have a majority. It arrives either while they still wait
+// for it, or later.
 func TestLateStatement(t *testing.T) {
 	const most = 60 * time.Millisecond
 	for _, late := range []time.Duration{2 * time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			e, took := killed(t, func(_ *group, l *member, left []*member) {
-				left[0].refused = func(to peer.ID) bool { // twice
-					time.Sleep(2*time.Millisecond + late/2) // the others take 2 ms, there and back
+				left[0].refused = func(to peer.ID) bool { // called twice
+					time.Sleep(2*time.Millisecond + late/2) // the others need a 2 ms round trip
 					return to == l.id
 				}
 			})
@@ -391,8 +388,7 @@ func TestLateStatement(t *testing.T) {
 	}
 }
 
-// TestFirstThatLosesIsFollowed makes the first in rank one whose log is shorter than it
-// was thought to be: the others' logs have grown since they spoke.
+// TestFirstThatLosesIsFollowed makes the first-ranked voter lose, because the other logs have grown since the statements were made.
 func TestFirstThatLosesIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -403,7 +399,7 @@ func TestFirstThatLosesIsFollowed(t *testing.T) {
 		first, second := c.others(l)[0], c.others(l)[1]
 		c.muteRaft(first.id)
 		w := c.write(1, []*member{l}, time.Second)
-		time.Sleep(20 * time.Millisecond) // second has an entry that first has not
+		time.Sleep(20 * time.Millisecond) // second now has an entry that first lacks
 		c.unmute(first.id)
 		c.muteRaft(l.id)
 		term := second.store.raft.CurrentTerm()
@@ -422,8 +418,7 @@ func TestFirstThatLosesIsFollowed(t *testing.T) {
 	})
 }
 
-// TestSplitVotesAreFollowed has two of four survivors stand at once, each with half of
-// the votes.
+// TestSplitVotesAreFollowed makes two of four survivors start an election at the same time and get two votes each.
 func TestSplitVotesAreFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
@@ -442,7 +437,7 @@ func TestSplitVotesAreFollowed(t *testing.T) {
 		c.net.Cut(c.hosts[left[1].id], c.hosts[left[2].id])
 		began := time.Now()
 		c.stand(left[1])
-		for _, m := range left { // the first of them stands
+		for _, m := range left { // the first of them starts an election
 			for _, other := range left {
 				if m != left[1] {
 					m.store.crashStated(other.id, l.id, term, other.store.pulseState())
@@ -465,8 +460,7 @@ func TestSplitVotesAreFollowed(t *testing.T) {
 	})
 }
 
-// TestElectedAgainBeforeItsStartWasSeen restarts a leader and elects it again, before
-// the pulse shows anybody its boot number.
+// TestElectedAgainBeforeItsStartWasSeen restarts a leader and reelects it before any node has seen its new boot number.
 func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -502,7 +496,7 @@ func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
 	})
 }
 
-// TestWhoeverLeadsCrashes kills the leader of five as soon as there is one, under load.
+// TestWhoeverLeadsCrashes runs five nodes under load and kills each leader as soon as it is elected.
 func TestWhoeverLeadsCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
@@ -530,20 +524,19 @@ func TestWhoeverLeadsCrashes(t *testing.T) {
 		w.end()
 		c.agree()
 		t.Logf("%d kills, %d elections by detection, the others by timeouts", kills, len(e.at))
-		// One that has just started has not spoken yet, and is never a majority.
+		// A restarted node is not damped, but is never a majority on its own.
 		if kills < testtier.Size(6, 15) || len(e.at) < 1 {
 			t.Fatal("too few of them: this test sees nothing")
 		}
-		// Two may come soon after each other: those that were started since the first are not damped.
+		// Two elections may be close together, because nodes that restarted after the first are not damped.
 		if most := 3 * int(1+time.Since(began)/crash.Damping); len(e.at) > most {
 			t.Errorf("%d elections by detection, want %d at most", len(e.at), most)
 		}
 	})
 }
 
-// TestFirstInRankWithAnOlderLog has the log of the second grow after both have said how
-// far they were. The first stands and loses, and the second does not take that for an
-// election that is over.
+// TestFirstInRankWithAnOlderLog grows the second-ranked voter's log after both have made their statements. The first starts an
+// election and loses, and the second must then start its own.
 func TestFirstInRankWithAnOlderLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -580,15 +573,15 @@ func TestFirstInRankWithAnOlderLog(t *testing.T) {
 	})
 }
 
-// TestWithoutDetectionACrashIsLeftToTheTimeouts: nobody asks for an election early, and
-// there is one all the same.
+// TestWithoutDetectionACrashIsLeftToTheTimeouts checks that with NoDetection no election starts early, but a new leader is still
+// elected.
 func TestWithoutDetectionACrashIsLeftToTheTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
 		var e elections
 		for _, m := range c.nodes {
-			m.store.cfg.NoDetection = true // nobody looks at it before something ends
+			m.store.cfg.NoDetection = true // no race: it is read only when a connection ends
 			e.watch(m)
 		}
 		began := time.Now()

@@ -19,10 +19,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// failSyncs makes every call that brings a file's data to the disk fail with EIO, in this
-// process and for good. Whatever calls none of them does not notice.
+// failSyncs permanently makes all sync system calls of this process fail with EIO. Code that never syncs is unaffected.
 func failSyncs() error {
-	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0}} // the call's number
+	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0}} // load the system call number
 	for _, call := range []uint32{unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_SYNCFS, unix.SYS_MSYNC} {
 		filter = append(filter,
 			unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: call, Jf: 1},
@@ -43,8 +42,8 @@ func failSyncs() error {
 	return nil
 }
 
-// TestWritesReachTheDisk takes the way to the disk away, in a process of its own: what is
-// promised to be on the disk must then fail. A store that does not sync would go on.
+// TestWritesReachTheDisk makes syncs fail in a child process, and checks that durable writes then fail too. A store that did not
+// sync would succeed.
 func TestWritesReachTheDisk(t *testing.T) {
 	const child = "USHER_TEST_FAIL_SYNCS"
 	if os.Getenv(child) == "" {
@@ -79,7 +78,7 @@ func TestWritesReachTheDisk(t *testing.T) {
 		_, err = initial.WriteTo(sink)
 		return errors.Join(err, sink.Close())
 	}
-	begun, err := disk.Open(t.TempDir(), zerolog.Nop()) // the first entry of a segment is synced in another way than the others
+	begun, err := disk.Open(t.TempDir(), zerolog.Nop()) // a segment's first entry is synced differently from later ones
 	if err == nil {
 		err = begun.Logs.StoreLog(&raft.Log{Index: 1, Term: 1})
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// onDisk is the mark as the next start would read it.
+// onDisk returns the mark as the next start would read it.
 func onDisk(t *testing.T, dir string) disk.Position {
 	t.Helper()
 	at, err := disk.MarkIn(dir)
@@ -59,8 +59,8 @@ func TestMarkFollowsTheLog(t *testing.T) {
 	})
 }
 
-// TestSnapshotTakesTheLogsPlace: a follower that installed a leader's snapshot has no
-// log. The next mark is the snapshot's.
+// TestSnapshotTakesTheLogsPlace checks that the mark points to the snapshot after a follower has installed one and has an empty
+// log.
 func TestSnapshotTakesTheLogsPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -77,8 +77,8 @@ func TestSnapshotTakesTheLogsPlace(t *testing.T) {
 	})
 }
 
-// TestAFollowerThatLostItsTailDoesNotStart is the whole of it: acknowledged entries
-// are cut from the log of a node that was stopped in order.
+// TestAFollowerThatLostItsTailDoesNotStart tests the mark end to end, by truncating acknowledged entries from the log of a stopped
+// node.
 func TestAFollowerThatLostItsTailDoesNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -108,8 +108,8 @@ func TestAFollowerThatLostItsTailDoesNotStart(t *testing.T) {
 	})
 }
 
-// TestASurvivorGoesOn takes one of three servers whose others are lost: all that had come
-// to its log is there, committed or not, and it leads alone.
+// TestASurvivorGoesOn recovers one of three nodes after the others are lost. It must keep all entries in its log, committed or not,
+// and become the only leader.
 func TestASurvivorGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -170,7 +170,7 @@ func TestASurvivorGoesOn(t *testing.T) {
 			t.Error(err)
 		}
 		c.stop(survivor.id)
-		c.start(survivor.id) // its log and its mark are in order
+		c.start(survivor.id) // its log and its mark must be consistent
 		c.within(time.Second, "it leads again", func() bool { return survivor.store.Status().IsLeader })
 		if got := survivor.store.View().Text("session.scope"); got != "browser" {
 			t.Errorf("after a restart: %q", got)
@@ -178,8 +178,8 @@ func TestASurvivorGoesOn(t *testing.T) {
 	})
 }
 
-// TestASurvivorHasWhatWasNotCommitted: an entry that reached one server's log alone may have
-// been on its way to be acknowledged.
+// TestASurvivorHasWhatWasNotCommitted checks that recovery applies an entry that is only in the survivor's log, since it might have
+// been acknowledged.
 func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -187,7 +187,7 @@ func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 		c.net.Isolate(c.hosts[l.id])
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
-		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // nobody can acknowledge it
+		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // it cannot be committed
 		c.stop(l.id)
 		stores, err := disk.Open(filepath.Join(l.dir, "raft"), zerolog.Nop())
 		if err != nil {
@@ -204,9 +204,8 @@ func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 	})
 }
 
-// TestLeaderWithAHangingDiskIsReplaced lets the leader's disk hang under a write: another
-// one leads long before the process ends, and when the disk answers again there is one
-// leader still.
+// TestLeaderWithAHangingDiskIsReplaced hangs the leader's disk during a write. Another node must take over long before the watchdog
+// stops the process, and there must still be only one leader when the disk recovers.
 func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -240,13 +239,12 @@ func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 	})
 }
 
-// secret is a command with 48 KiB.
+// secret returns a 48 KiB command.
 func secret(i int) fsm.Proposal {
 	return fsm.Proposal{Command: &fsm.PutSecret{Name: fmt.Sprint(i), KeyID: 1, Sealed: bytes.Repeat([]byte{byte(i)}, 48<<10)}}
 }
 
-// TestInstallIsLimitedOnce sends a node a snapshot that it receives slowly, and then
-// restores at once.
+// TestInstallIsLimitedOnce checks that a snapshot is received at the limited rate, but then restored at full speed.
 func TestInstallIsLimitedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		commands := []fsm.Proposal{set("raft.snapshot_rate", "64KiB")}
@@ -255,7 +253,7 @@ func TestInstallIsLimitedOnce(t *testing.T) {
 		}
 		r := newReceiver(t, commands...)
 		defer r.close()
-		if !r.install(3, disk.Position{Index: 50, Term: 3}) { // and with it the setting
+		if !r.install(3, disk.Position{Index: 50, Term: 3}) { // this snapshot contains the rate setting
 			t.Fatal("refused")
 		}
 		began := time.Now()
@@ -268,8 +266,7 @@ func TestInstallIsLimitedOnce(t *testing.T) {
 	})
 }
 
-// TestTheStoreKeepsTheRate lets a node make a snapshot slowly, stops it in the middle of
-// another, and starts it from the first.
+// TestTheStoreKeepsTheRate takes one rate-limited snapshot, stops the node during a second one, and restarts it from the first.
 func TestTheStoreKeepsTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 1)

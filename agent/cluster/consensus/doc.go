@@ -1,15 +1,13 @@
-// Package consensus keeps the replicated state of the cluster: hashicorp/raft over
-// the cluster port, with the FSM of package fsm.
+// Package consensus replicates the cluster's state. It runs hashicorp/raft over the cluster port, with the state machine of package
+// fsm.
 //
-//	Apply --- leader here? --> stamp --> Raft log --> FSM --> result
+//	Apply --- leader here? --> timestamp --> Raft log --> FSM --> result
 //	   \___ leader elsewhere: forwarded with the same command ID ___/
 //
-// Raft's server IDs and addresses are both node IDs; whoever dials resolves them,
-// so that addresses may change. A command keeps its ID over every retry, so an
-// outcome that was unknown (a leader lost in between) is found out by asking again.
+// Raft's server IDs and addresses are both node IDs. The dialer resolves them, so network addresses may change. A command keeps its
+// ID across retries, so if the leader fails and the outcome is unknown, a retry reveals it.
 //
-// It works around known faults of hashicorp/raft, each with a test or an assertion: heartbeats
-// go through Raft's main loop (raft#695), our transport keeps PreVote, the log store stays
-// monotonic behind its watchdog, and a failed or hanging disk ends the process. DESIGN.md has
-// the protocols and what they promise.
+// The package works around known bugs in hashicorp/raft, each with a test or an assertion: heartbeats go through Raft's main loop
+// (raft#695), our transport preserves PreVote, the log store stays monotonic behind its watchdog, and a failed or hanging disk
+// stops the process. DESIGN.md describes the protocols and their guarantees.
 package consensus

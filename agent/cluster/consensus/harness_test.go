@@ -29,7 +29,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// group is some stores on a memory network, with forwarding by direct calls.
+// group is a cluster of stores on an in-memory network. Commands are forwarded by direct calls.
 type group struct {
 	t     *testing.T
 	net   *memnet.Net
@@ -38,9 +38,9 @@ type group struct {
 	ids   []peer.ID
 	mu    sync.Mutex
 	open  []dialled
-	// budget is LogBudget of nodes that are started from now on.
+	// budget is the LogBudget of nodes that are started from now on.
 	budget int64
-	lines  io.Writer // gets the log lines of nodes that are started from now on; nil: nobody
+	lines  io.Writer // if not nil, receives the log lines of nodes that are started from now on
 }
 
 type member struct {
@@ -52,20 +52,20 @@ type member struct {
 	ln      *tracked
 	pulseLn net.Listener
 	boot    uint64
-	ahead   atomic.Int64 // of its wall clock
+	ahead   atomic.Int64 // offset of its wall clock
 	fatal   atomic.Pointer[error]
-	live    atomic.Pointer[Store] // store, for other goroutines; nil while it is stopped
-	dead    atomic.Bool           // it reaches nobody: its process is gone
-	slow    atomic.Int64          // what a write to its log takes longer
-	slowly  atomic.Int64          // what one of its term or vote does
-	lives   atomic.Int64          // writes to its stable store that still reach the disk; set at each start
-	noPulse atomic.Bool           // the pulse's connections from and to it fail; Raft's go on
-	noRaft  atomic.Bool           // Raft's connections from and to it fail; the pulse's go on
-	// refused answers in place of the network what the pulse's Refused asks; nil: the network.
+	live    atomic.Pointer[Store] // a copy of store for other goroutines; nil while stopped
+	dead    atomic.Bool           // it has crashed, so its dials fail
+	slow    atomic.Int64          // extra latency of log writes
+	slowly  atomic.Int64          // extra latency of term and vote writes
+	lives   atomic.Int64          // stable store writes left until a simulated crash; reset at each start
+	noPulse atomic.Bool           // its pulse connections fail, but Raft's work
+	noRaft  atomic.Bool           // its Raft connections fail, but the pulse's work
+	// refused, if not nil, replaces the network probe of Pulse.Refused.
 	refused func(to peer.ID) bool
 }
 
-// tracked is a listener whose accepted connections can be closed, as the port's are.
+// tracked is a listener that closes its accepted connections when it is closed, like the cluster port.
 type tracked struct {
 	net.Listener
 	conns  chan net.Conn
@@ -75,7 +75,7 @@ type tracked struct {
 func (l *tracked) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err == nil {
-		if l.conns <- c; l.closed.Load() { // meanwhile, and Close may have missed it: Raft would read it for ever
+		if l.conns <- c; l.closed.Load() { // Close may have missed c, and Raft would read it forever
 			c.Close()
 		}
 	}
@@ -91,7 +91,7 @@ func id(i int) peer.ID { return peer.ID(fmt.Sprintf("aaaaaaaaaaaaaaa%c", 'a'+i))
 
 func newTrio(t *testing.T) *group { return newGroup(t, 3) }
 
-// newGroup starts n voters, the first of which has made the cluster.
+// newGroup starts n voters. The first one creates the cluster.
 func newGroup(t *testing.T, n int) *group {
 	c := &group{t: t, net: memnet.New(), hosts: map[peer.ID]*memnet.Host{}, nodes: map[peer.ID]*member{}}
 	for i := 1; i <= n; i++ {
@@ -109,8 +109,8 @@ func newGroup(t *testing.T, n int) *group {
 			t.Fatal(err)
 		}
 	}
-	// raft refuses the vote of a candidate that it does not find in its own latest
-	// configuration, and servers that catch up do not stand, so a cut right here could leave no leader possible.
+	// Wait until all nodes are up to date. Raft rejects candidates that are not in the voter's latest configuration, and nodes that
+	// are catching up do not campaign, so an earlier partition could make an election impossible.
 	for _, i := range c.ids {
 		s := c.nodes[i].store
 		for len(s.Status().Voters) < n || s.Status().LastIndex < l.store.Status().LastIndex || s.trans.catchUp.active.Load() {
@@ -120,8 +120,7 @@ func newGroup(t *testing.T, n int) *group {
 	return c
 }
 
-// settled starts n voters, 1 ms from each other, that have heard each other's pulse, and
-// gives their leader.
+// settled starts n voters with 1 ms of latency, waits for their pulse connections, and returns the group and its leader.
 func settled(t *testing.T, n int) (*group, *member) {
 	c := newGroup(t, n)
 	c.net.SetDelay(time.Millisecond)
@@ -206,7 +205,7 @@ func (c *group) start(i peer.ID) {
 	m.live.Store(m.store)
 }
 
-// remote tells who dialled.
+// remote returns the ID of the node that dialed conn.
 func (c *group) remote(conn net.Conn) (peer.ID, bool) {
 	host, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
 	for id, h := range c.hosts {
@@ -248,7 +247,7 @@ func (c *group) stopAll() {
 	}
 }
 
-// others are the members that run, but l.
+// others returns the running members except l.
 func (c *group) others(l *member) []*member {
 	var out []*member
 	for _, i := range c.ids {
@@ -259,7 +258,7 @@ func (c *group) others(l *member) []*member {
 	return out
 }
 
-// stand makes a member stand for election at once.
+// stand makes a member start an election immediately.
 func (c *group) stand(m *member) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
@@ -269,7 +268,7 @@ func (c *group) stand(m *member) {
 	}
 }
 
-// within waits until what is so, for d at most.
+// within waits up to d for a condition, and fails the test otherwise.
 func (c *group) within(d time.Duration, what string, so func() bool) {
 	c.t.Helper()
 	for began := time.Now(); !so(); time.Sleep(time.Millisecond) {
@@ -287,7 +286,7 @@ func (c *group) agree() {
 		c.t.Fatal(err)
 	}
 	for _, m := range c.others(l) {
-		// Not at once: writers may have left entries under way.
+		// Poll, because entries may still be in flight.
 		for range 100 {
 			if m.fsm.View().Revision() == l.fsm.View().Revision() && m.fsm.View().Hash() == l.fsm.View().Hash() {
 				break
@@ -304,7 +303,7 @@ func (c *group) agree() {
 	}
 }
 
-// leader waits for one that is not skip.
+// leader waits for a leader other than skip.
 func (c *group) leader(skip peer.ID) *member {
 	c.t.Helper()
 	for range 200 {
@@ -326,7 +325,7 @@ type forwarder struct {
 }
 
 func (f forwarder) reach(ctx context.Context, to peer.ID) (*Store, error) {
-	// A port where nobody listens tells as well whether the host is reached.
+	// Dialing a closed port shows whether the host is reachable.
 	if _, err := f.c.dial(ctx, f.me, to, ":1"); !errors.Is(err, syscall.ECONNREFUSED) {
 		return nil, &NotSentError{err}
 	}
@@ -407,7 +406,7 @@ func (l slowLog) StoreLogs(logs []*raft.Log) error {
 	return l.LogStore.StoreLogs(logs)
 }
 
-// slowStable is where Raft keeps its term and vote, on a slow disk.
+// slowStable is a stable store on a slow disk.
 type slowStable struct {
 	raft.StableStore
 	takes *atomic.Int64
@@ -423,11 +422,10 @@ func (s slowStable) SetUint64(k []byte, v uint64) error {
 	return s.StableStore.SetUint64(k, v)
 }
 
-// dying is a stable store whose process ends between two writes: what it would have
-// written after that never reaches the disk, and nobody learns of it.
+// dying is a stable store that simulates a crash between two writes by silently dropping all later ones.
 type dying struct {
 	raft.StableStore
-	left *atomic.Int64 // writes until then
+	left *atomic.Int64 // writes left until the crash
 }
 
 func (d dying) write(f func() error) error {
@@ -458,7 +456,7 @@ func (c *group) dial(ctx context.Context, from, to peer.ID, port string) (net.Co
 	return conn, err
 }
 
-// dialled is a connection between two members, at the end that dialled.
+// dialled is the dialing end of a connection between two members.
 type dialled struct {
 	net.Conn
 	from, to peer.ID
@@ -467,8 +465,8 @@ type dialled struct {
 
 const pulsePort = ":14746"
 
-// breakOff ends the connections between a node and those others, or all if none is
-// named; its ports go on to accept.
+// breakOff closes the connections between a node and the given others, or all others if none is given. New connections are still
+// accepted.
 func (c *group) breakOff(i peer.ID, others ...peer.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -482,8 +480,7 @@ func (c *group) breakOff(i peer.ID, others ...peer.ID) {
 	})
 }
 
-// muteRaft ends Raft's connections from and to a node until unmute, and leaves the
-// pulse's alone.
+// muteRaft blocks a node's Raft connections until unmute is called. Its pulse connections keep working.
 func (c *group) muteRaft(i peer.ID) {
 	c.nodes[i].noRaft.Store(true)
 	for _, other := range c.ids {
@@ -494,8 +491,7 @@ func (c *group) muteRaft(i peer.ID) {
 	}
 }
 
-// cutPulse ends the pulse's connections from and to a node until cut is false again, and
-// leaves Raft's alone.
+// cutPulse blocks or unblocks a node's pulse connections. Its Raft connections keep working.
 func (c *group) cutPulse(i peer.ID, cut bool) {
 	c.nodes[i].noPulse.Store(cut)
 	c.mu.Lock()
@@ -509,7 +505,7 @@ func (c *group) cutPulse(i peer.ID, cut bool) {
 
 func (c *group) unmute(i peer.ID) { c.nodes[i].noRaft.Store(false) }
 
-// crash ends a node as a kill does: its connections are reset and its ports refuse.
+// crash simulates killing a node: its connections are reset, and its ports refuse new ones.
 func (c *group) crash(i peer.ID) {
 	c.t.Helper()
 	m := c.nodes[i]
@@ -520,7 +516,7 @@ func (c *group) crash(i peer.ID) {
 	c.stop(i)
 }
 
-// put writes a row of its own.
+// put returns a proposal that writes a row with the given name.
 func put(name string) fsm.Proposal { return putIf(name, "x", 0) }
 
 func putIf(name, value string, cond fsm.Match) fsm.Proposal {
@@ -530,7 +526,7 @@ func putIf(name, value string, cond fsm.Match) fsm.Proposal {
 		Command: &fsm.PutSecret{Name: name, KeyID: 1, Sealed: []byte(value), If: cond}}
 }
 
-// load is writers that each write one row after the other, and what they were told.
+// load is a set of writers, each of which writes rows in sequence, and their results.
 type load struct {
 	c    *group
 	stop context.CancelFunc
@@ -538,15 +534,15 @@ type load struct {
 
 	mu    sync.Mutex
 	acked []string
-	at    []time.Time // of each acknowledgement
-	lost  []error     // writes of an unknown outcome, or refused
+	at    []time.Time // time of each acknowledgment
+	lost  []error     // errors of writes that were rejected or have an unknown outcome
 }
 
 // underLoad returns how long a test lets busy writers run: d in the slow tier, and a tenth of it otherwise. Every write
 // is synced to a real disk, so writes are what these tests spend their time on.
 func underLoad(d time.Duration) time.Duration { return testtier.Size(d/10, d) }
 
-// write starts n writers, which take turns at the given nodes and rest between writes.
+// write starts n writers, spread over the given nodes, that pause for rest between writes.
 func (c *group) write(n int, at []*member, rest time.Duration) *load {
 	ctx, stop := context.WithCancel(c.t.Context())
 	w := &load{c: c, stop: stop}
@@ -577,8 +573,7 @@ func (w *load) one(ctx context.Context, s *Store, name string) {
 	}
 }
 
-// next is how long after since the first write was acknowledged that was begun or
-// under way then.
+// next waits for the first acknowledgment after since, and returns how much later it came.
 func (w *load) next(since time.Time) time.Duration {
 	w.c.t.Helper()
 	for range 20_000 {
@@ -595,7 +590,7 @@ func (w *load) next(since time.Time) time.Duration {
 	return 0
 }
 
-// gap is the longest time without an acknowledgement since a moment.
+// gap returns the longest interval without an acknowledgment after since.
 func (w *load) gap(since time.Time) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -609,7 +604,7 @@ func (w *load) gap(since time.Time) time.Duration {
 	return most
 }
 
-// end stops the writers, and looks that what was acknowledged is there.
+// end stops the writers and checks that all acknowledged writes are in the state.
 func (w *load) end() {
 	w.c.t.Helper()
 	w.stop()

@@ -8,29 +8,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// heartbeats paces those of a leader. Raft would send one to each follower every 0.1 to 0.2 election timeouts, each at a moment
-// of its own, which was half of what an idle leader costs. Here all go together, every 0.4.
+// heartbeats paces a leader's heartbeats. Raft would send one to each follower every 0.1 to 0.2 election timeouts, at unrelated
+// times, which accounts for half of an idle leader's cost. Instead, all are sent together on a common beat, every 0.4 election
+// timeouts.
 type heartbeats struct {
-	origin time.Time // of the beat
+	origin time.Time // time of the first beat
 	every  time.Duration
 
-	answered sync.Map      // raft.ServerID: time.Time of the last answer
-	beat     atomic.Int64  // how many were over when the last heartbeat was sent
-	beating  chan struct{} // the first heartbeat of a beat is being sent; has room for one
+	answered sync.Map      // raft.ServerID -> time.Time of its last response
+	beat     atomic.Int64  // number of the beat on which the last heartbeat was sent
+	beating  chan struct{} // signals that the first heartbeat of a beat is being sent; capacity 1
 }
 
 func newHeartbeats(election time.Duration) *heartbeats {
 	return &heartbeats{origin: time.Now(), every: election * 2 / 5, beating: make(chan struct{}, 1)}
 }
 
-// lastAnswer is zero for a server that has given none.
+// lastAnswer returns when a follower last responded to a heartbeat, or the zero time if it never has.
 func (h *heartbeats) lastAnswer(id raft.ServerID) time.Time {
 	at, _ := h.answered.Load(id)
 	last, _ := at.(time.Time)
 	return last
 }
 
-// due is the first beat after the server's last answer: one that does not answer is tried again at Raft's own pace.
+// due returns the first beat after the follower's last response. For an unresponsive follower that is in the past, so it is retried
+// at Raft's own pace.
 func (h *heartbeats) due(id raft.ServerID) time.Time {
 	last := h.lastAnswer(id)
 	if last.IsZero() {
@@ -39,7 +41,7 @@ func (h *heartbeats) due(id raft.ServerID) time.Time {
 	return last.Add(h.every - last.Sub(h.origin)%h.every)
 }
 
-// lastBeatWithin is how long it takes until the last beat within that time; all of it if there is none.
+// lastBeatWithin returns the time until the last beat within the next d, or d if there is no such beat.
 func (h *heartbeats) lastBeatWithin(d time.Duration, now time.Time) time.Duration {
 	if left := d - now.Add(d).Sub(h.origin)%h.every; left > 0 {
 		return left
@@ -47,12 +49,14 @@ func (h *heartbeats) lastBeatWithin(d time.Duration, now time.Time) time.Duratio
 	return d
 }
 
-// untilRepeat has a repeat go with a heartbeat, when the process is awake anyway.
+// untilRepeat returns how long to delay a redundant AppendEntries request so that it coincides with a heartbeat, when the process
+// is awake anyway.
 func (s *Store) untilRepeat() time.Duration {
 	return s.heartbeats.lastBeatWithin(repeatAfter, time.Now())
 }
 
-// awaitHeartbeat holds one back until it is due. It returns false if the term ends first: the heartbeat would put the next election off.
+// awaitHeartbeat delays a heartbeat until it is due. It returns false if the term ends first, because sending the heartbeat would
+// then postpone the next election.
 func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
 	h := s.heartbeats
 	if t, left := s.term.now(), time.Until(h.due(id)); t.ctx != nil && left > 0 && (!waitFor(s.life, t.ctx.Done(), left) || t.ctx.Err() != nil) {
@@ -67,16 +71,16 @@ func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
 	return true
 }
 
-// heartbeatAnswered is told when a server has answered a heartbeat.
+// heartbeatAnswered is called when a follower has responded to a heartbeat.
 func (s *Store) heartbeatAnswered(id raft.ServerID) { s.heartbeats.answered.Store(id, time.Now()) }
 
-// recallHeartbeats has Raft ask for the next heartbeats before the last ones are answered. It would set a timer for each follower
-// else, which wakes the process even if it was stopped meanwhile.
+// recallHeartbeats makes Raft queue the next heartbeats before the current ones have completed. Otherwise Raft would set a timer
+// for each follower, and a timer wakes the process even if it is stopped before it fires.
 func (s *Store) recallHeartbeats(t term) {
 	for {
 		select {
 		case <-s.heartbeats.beating:
-			s.raft.VerifyLeader() // its outcome is of no interest
+			s.raft.VerifyLeader() // called only because it triggers heartbeats
 		case <-t.ctx.Done():
 			return
 		case <-s.life.Done():

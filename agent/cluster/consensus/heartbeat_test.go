@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestPaceOfHeartbeats: a leader's are seldom, yet twice within a timeout, and go to all followers together.
+// TestPaceOfHeartbeats checks that heartbeats are sent to all followers together, infrequently but at least twice per timeout.
 func TestPaceOfHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -23,7 +23,7 @@ func TestPaceOfHeartbeats(t *testing.T) {
 			synctest.Wait()
 			at, other := l.store.heartbeats.lastAnswer(raft.ServerID(followers[0])), l.store.heartbeats.lastAnswer(raft.ServerID(followers[1]))
 			if time.Since(at) < election/20 || time.Since(other) < election/20 {
-				continue // one may be on its way
+				continue // a heartbeat may be in flight
 			}
 			if gap := at.Sub(last); !last.IsZero() && gap != 0 && (gap-election*2/5).Abs() > election/20 {
 				t.Fatalf("%v between two heartbeats, with a timeout of %v", gap, election)
@@ -56,7 +56,7 @@ func TestRepeatsGoWithHeartbeats(t *testing.T) {
 		{400 * ms, 0, 960 * ms},
 		{400 * ms, 70 * ms, 890 * ms},
 		{400 * ms, 120 * ms, 1000 * ms},
-		{5000 * ms, 70 * ms, 1000 * ms}, // none comes so soon
+		{5000 * ms, 70 * ms, 1000 * ms}, // no heartbeat is due that soon
 		{5000 * ms, 1500 * ms, 500 * ms},
 	} {
 		h := newHeartbeats(c.election)
@@ -66,7 +66,8 @@ func TestRepeatsGoWithHeartbeats(t *testing.T) {
 	}
 }
 
-// TestRefusedHeartbeatDeposesNobody: such an answer may be to a heartbeat of an earlier term, which a cut has kept on its way.
+// TestRefusedHeartbeatDeposesNobody checks that a rejected heartbeat does not depose the leader. The rejection may belong to an
+// earlier term and have been delayed by a partition.
 func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -80,7 +81,8 @@ func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 	})
 }
 
-// TestFormerLeaderFallsSilent: whoever has lost its lease must not keep the others from electing.
+// TestFormerLeaderFallsSilent checks that a leader that has lost its lease stops sending heartbeats, which would delay the
+// election.
 func TestFormerLeaderFallsSilent(t *testing.T) {
 	for i := 0; i < 10; i += testtier.Size(4, 1) {
 		synctest.Test(t, func(t *testing.T) {

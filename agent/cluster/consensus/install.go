@@ -10,24 +10,19 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 )
 
-// Behind an installed snapshot hashicorp/raft 1.7.3 goes astray in three ways.
+// After installing a snapshot, hashicorp/raft 1.7.3 has three bugs:
 //
-//   - It looks for the last entry of the snapshot in the log alone, where it is not. So
-//     entries that follow the snapshot are refused, unless the log ends there: those
-//     that are sent again because the answer was lost, and those that should replace
-//     entries of a leader that was deposed.
-//   - It then is sent the snapshot again, and installing it drops the entries that
-//     follow, though they may have been acknowledged.
-//   - Installing empties the log, but Raft's memory of the log's end stays. If that was
-//     later than the snapshot's, it goes on to believe in it (raft#697), refuses what
-//     follows the snapshot, and stands for election with entries that it does not have.
+//   - It looks for the snapshot's last entry only in the log, which does not contain it. Unless the log ends there, it therefore
+//     rejects the entries that follow the snapshot: those resent after a lost response, and those that should replace a deposed
+//     leader's entries.
+//   - The leader then sends the snapshot again, and installing it deletes the entries that follow it, even acknowledged ones.
+//   - Installing a snapshot empties the log but does not reset Raft's cached last index. If that index is beyond the snapshot,
+//     Raft keeps using it (raft#697), rejects the entries that follow the snapshot, and campaigns with entries that it does not have.
 //
-// So some requests are checked, and changed, before Raft sees them, while it does nothing else
-// that came from the network.
+// Some requests are therefore checked and rewritten before Raft sees them, while Raft is handling no other network request.
 
-// limitCommit keeps a request from committing more than it holds (Ongaro's thesis, figure
-// 3.1: the index of the last new entry). Raft commits up to the end of its own log, and what is
-// there need not be the leader's.
+// limitCommit caps a request's commit index at its last entry (Ongaro's thesis, figure 3.1: "index of last new entry").
+// hashicorp/raft would commit up to the end of its own log, which may differ from the leader's.
 func limitCommit(req *raft.AppendEntriesRequest) {
 	last := req.PrevLogEntry
 	if n := len(req.Entries); n > 0 {
@@ -36,16 +31,15 @@ func limitCommit(req *raft.AppendEntriesRequest) {
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, last)
 }
 
-// skipKnownEntries moves a request that begins at the end of our snapshot past the entries that
-// are in our log. What it then says is as true of the leader's log as before, and Raft
-// checks it as any other.
+// skipKnownEntries rewrites a request that starts at the end of our snapshot so that it starts after the entries that our log
+// already has. The new request still describes the leader's log correctly, and Raft checks it as usual.
 func (s *Store) skipKnownEntries(req *raft.AppendEntriesRequest) {
 	if len(req.Entries) == 0 || req.PrevLogEntry == 0 {
 		return
 	}
 	before := disk.Position{Index: req.PrevLogEntry, Term: req.PrevLogTerm}
 	if s.diskLog.EndsAt(before) || s.diskLog.Has(before.Index, before.Term) {
-		return // as nearly always
+		return // the common case
 	}
 	if first := req.Entries[0]; !s.diskLog.Has(first.Index, first.Term) {
 		s.allowConflict(req)
@@ -60,20 +54,18 @@ func (s *Store) skipKnownEntries(req *raft.AppendEntriesRequest) {
 	}
 }
 
-// allowConflict lets a request through that begins at the end of our snapshot, and whose
-// first entry is another one than ours. A request that names no entry before its own is
-// not refused, and we have found in the snapshot the one that it names. Raft then cuts
-// our entries off, as always. What is in a snapshot is committed, so the request stays
-// right whatever happens before Raft looks at it.
+// allowConflict handles a request that starts at the end of our snapshot and whose first entry conflicts with ours. Having matched
+// the request's previous entry against the snapshot, it clears that field, so that Raft accepts the request and truncates our
+// conflicting entries as usual. A snapshot holds only committed entries, so the match stays valid whatever happens before Raft
+// handles the request.
 func (s *Store) allowConflict(req *raft.AppendEntriesRequest) {
 	if snap, ok := s.snapshotEnd(); ok && snap == (disk.Position{Index: req.PrevLogEntry, Term: req.PrevLogTerm}) {
 		req.PrevLogEntry, req.PrevLogTerm = 0, 0
 	}
 }
 
-// snapshotEnd is where our newest snapshot ends, and false when the log does not go on
-// from there: then it is of a leader that was deposed, and was to be dropped when the
-// process ended.
+// snapshotEnd returns the position of our newest snapshot. It returns false if there is none, or if the log does not continue from
+// it. Such a log came from a deposed leader and was about to be deleted when the process ended.
 func (s *Store) snapshotEnd() (disk.Position, bool) {
 	snaps, err := s.cfg.Stores.Snapshots.List()
 	if err != nil || len(snaps) == 0 {
@@ -84,9 +76,8 @@ func (s *Store) snapshotEnd() (disk.Position, bool) {
 	return end, err == nil && (first == 0 || first == end.Index+1 || s.diskLog.Has(end.Index, end.Term))
 }
 
-// obsoleteSnapshot reports whether a snapshot ends at an entry that our log holds or goes on
-// from, or before that: Raft keeps what follows then (Ongaro's thesis, figure 5.3, rule
-// 6). An older one than ours may come late, on a connection that was given up.
+// obsoleteSnapshot reports whether our log and snapshot already cover an incoming snapshot. If so, the entries that follow it must
+// be kept (Ongaro's thesis, figure 5.3, rule 6). A snapshot older than ours can arrive late on an abandoned connection.
 func (s *Store) obsoleteSnapshot(req *raft.InstallSnapshotRequest) (term uint64, yes bool) {
 	term = s.raft.CurrentTerm()
 	if req.Term != term || s.raft.LastIndex() <= req.LastLogIndex {
@@ -99,15 +90,14 @@ func (s *Store) obsoleteSnapshot(req *raft.InstallSnapshotRequest) (term uint64,
 	return term, ok && (snap.Index > req.LastLogIndex || snap == disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
 }
 
-// hasIndex reports whether Raft knows of an entry of this index or a later one.
+// hasIndex reports whether Raft's last index is at least index.
 func (s *Store) hasIndex(index uint64) bool { return s.raft.LastIndex() >= index }
 
-// diskHangs reports whether this server's disk hangs.
+// diskHangs reports whether this node's disk hangs.
 func (s *Store) diskHangs() bool { return s.diskLog.Hangs() }
 
-// resetLogEnd makes Raft take the end of a snapshot that it has installed for the end of its
-// log. All that changes this is an entry that is stored, so it is given the snapshot's
-// last entry to store, which changes nothing in the log: see logOverlay.
+// resetLogEnd sets Raft's cached last index to the end of the snapshot that it has just installed. Raft updates that index only
+// when it stores an entry, so it is sent the snapshot's last entry; logOverlay keeps this from changing the real log.
 func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, ask func(command any) raft.RPCResponse) {
 	s.overlay.entry.Store(&disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
 	defer s.overlay.entry.Store(nil)
@@ -119,15 +109,15 @@ func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, ask func(command a
 	if ok && r.Success || errors.Is(resp.Error, raft.ErrTransportShutdown) || errors.Is(resp.Error, raft.ErrRaftShutdown) {
 		return
 	}
-	// After a restart Raft knows the true end. If it went on, it could lead with a log that has a gap.
-	s.cfg.Fatal(fmt.Errorf("install snapshot of entry %d: raft goes on to believe in entry %d, which is gone: %w",
+	// A restart corrects the index. If Raft continued, it could become leader with a gap in its log.
+	s.cfg.Fatal(fmt.Errorf("install snapshot of entry %d: raft still reports the deleted entry %d as its last: %w",
 		req.LastLogIndex, s.raft.LastIndex(), errors.Join(resp.Error, errLogEndKept)))
 }
 
-var errLogEndKept = errors.New("the end of its log was not set back")
+var errLogEndKept = errors.New("the end of its log was not reset")
 
-// logOverlay stands between Raft and its log. While entry is set, it seems to be in the log with
-// another term, and storing it and deleting what follows changes nothing.
+// logOverlay sits between Raft and its log. While entry is set, that index appears to be in the log with a different term, and
+// storing it or deleting from it has no effect.
 type logOverlay struct {
 	raft.LogStore
 	entry atomic.Pointer[disk.Position]
@@ -135,7 +125,7 @@ type logOverlay struct {
 
 var _ raft.MonotonicLogStore = (*logOverlay)(nil)
 
-// IsMonotonic implements raft.MonotonicLogStore for the store below.
+// IsMonotonic implements raft.MonotonicLogStore by delegating to the underlying store.
 func (o *logOverlay) IsMonotonic() bool {
 	m, ok := o.LogStore.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()

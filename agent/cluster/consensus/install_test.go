@@ -16,19 +16,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// receiver is a follower whose leader is the test.
+// receiver is a follower for which the test plays the leader.
 type receiver struct {
 	t    *testing.T
 	c    *group
 	m    *member
 	from peer.ID
 	send *raft.NetworkTransport
-	snap []byte // the state of a snapshot
+	snap []byte // the content of the snapshots that the test sends
 	conf raft.Configuration
 }
 
-// newReceiver starts a server that has nothing yet. The member whose leader's word the
-// test takes does not run. The snapshot has what some commands have made.
+// newReceiver starts a node with empty stores. The member that the test impersonates as leader is not running. The snapshot
+// contains the effects of the given commands.
 func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 	c := newTrio(t)
 	l := c.leader("")
@@ -57,7 +57,7 @@ func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 	c.stopAll()
 	r.m.dir = t.TempDir()
 	c.start(r.m.id)
-	r.m.store.trans.catchUp.active.Store(false) // it has been a member for long, but for its disk
+	r.m.store.trans.catchUp.active.Store(false) // treat it as an established member despite its empty disk
 	host := c.hosts[l.id]
 	ln, err := host.Listen(t.Context(), "tcp", ":999")
 	if err != nil {
@@ -69,7 +69,7 @@ func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 	return r
 }
 
-// newFollower has taken a snapshot and the four entries after it.
+// newFollower returns a receiver that has installed a snapshot and the four entries after it.
 func newFollower(t *testing.T) *receiver {
 	r := newReceiver(t)
 	r.follow(disk.Position{Index: 50, Term: 3}, 3)
@@ -93,7 +93,7 @@ func (r *receiver) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(r.from), Addr: []byte(r.from)}
 }
 
-// run are entries of one term, from one index on.
+// run returns n entries of one term, starting at index from.
 func run(term, from uint64, n int) []*raft.Log {
 	var out []*raft.Log
 	for i := range n {
@@ -108,7 +108,7 @@ func (r *receiver) entries(term uint64, prev disk.Position, logs ...*raft.Log) b
 	return r.commit(term, prev.Index, prev, logs...)
 }
 
-// commit is entries, of a leader that has committed that far.
+// commit is like entries, with the given leader commit index.
 func (r *receiver) commit(term, committed uint64, prev disk.Position, logs ...*raft.Log) bool {
 	r.t.Helper()
 	req := &raft.AppendEntriesRequest{RPCHeader: r.header(), Term: term,
@@ -139,7 +139,7 @@ func (r *receiver) installFrom(term uint64, last disk.Position, data io.Reader) 
 	return resp.Success
 }
 
-// holds looks at the log: where it begins and ends, and the terms of its entries.
+// holds checks the log's first and last index and the terms of its entries.
 func (r *receiver) holds(first, last uint64, terms ...uint64) {
 	r.t.Helper()
 	f, _ := r.m.store.diskLog.FirstIndex()
@@ -195,7 +195,7 @@ func TestSnapshotThatHoldsNothingNew(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		term        uint64
-		end         disk.Position // of the second snapshot
+		end         disk.Position // the end of the second snapshot
 		first, last uint64
 	}{
 		{"the same again", 3, disk.Position{Index: 50, Term: 3}, 51, 54},
@@ -225,13 +225,12 @@ func TestSnapshotThatHoldsNothingNew(t *testing.T) {
 	}
 }
 
-// TestSenderOfASnapshotThatStalls leaves a snapshot that holds nothing new half sent:
-// others are heard all the same.
+// TestSenderOfASnapshotThatStalls checks that other requests are handled while the transfer of an obsolete snapshot is stalled.
 func TestSenderOfASnapshotThatStalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFollower(t)
 		defer r.close()
-		const part = 400 << 10 // more than the sender keeps before it sends
+		const part = 400 << 10 // more than the sender buffers
 		stall, resume := io.Pipe()
 		done := make(chan error, 1)
 		go func() {
@@ -258,8 +257,7 @@ func TestSenderOfASnapshotThatStalls(t *testing.T) {
 	})
 }
 
-// TestOlderSnapshotComesLate has a snapshot that was overtaken by a newer one, with
-// nothing after it yet.
+// TestOlderSnapshotComesLate sends an old snapshot after a newer one that no entries follow yet.
 func TestOlderSnapshotComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
@@ -276,8 +274,8 @@ func TestOlderSnapshotComesLate(t *testing.T) {
 	})
 }
 
-// TestSnapshotWhileEntriesAreStored sends a snapshot of the middle of what a slow disk is
-// about to have stored: it is judged by what the log holds then.
+// TestSnapshotWhileEntriesAreStored sends a snapshot that ends among the entries being written to a slow disk. It must be checked
+// against the log as it is after that write.
 func TestSnapshotWhileEntriesAreStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
@@ -297,8 +295,8 @@ func TestSnapshotWhileEntriesAreStored(t *testing.T) {
 	})
 }
 
-// TestRequestCommitsWhatItSpeaksOf has a leader that has committed more than it sends in
-// one request: what else this log holds need not be the leader's.
+// TestRequestCommitsWhatItSpeaksOf sends a commit index beyond the request's entries. The follower must not commit the rest of its
+// own log, which may differ from the leader's.
 func TestRequestCommitsWhatItSpeaksOf(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -324,8 +322,7 @@ func TestRequestCommitsWhatItSpeaksOf(t *testing.T) {
 	}
 }
 
-// TestSnapshotInPlaceOfEntries installs a snapshot over entries of a leader that was
-// deposed, which may reach beyond it.
+// TestSnapshotInPlaceOfEntries installs a snapshot over a deposed leader's entries, which may extend beyond the snapshot.
 func TestSnapshotInPlaceOfEntries(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -346,7 +343,7 @@ func TestSnapshotInPlaceOfEntries(t *testing.T) {
 	}
 }
 
-// replaced installs a snapshot, and sees that Raft goes on from its end.
+// replaced installs a snapshot and checks that Raft continues from its end.
 func (r *receiver) replaced(term uint64, end disk.Position) {
 	r.t.Helper()
 	if !r.install(term, end) {
@@ -368,8 +365,7 @@ func (r *receiver) replaced(term uint64, end disk.Position) {
 	}
 }
 
-// TestSnapshotOverALogThatWasNotDropped starts as after a crash between keeping a
-// snapshot and dropping the entries that it takes the place of.
+// TestSnapshotOverALogThatWasNotDropped simulates a crash between storing a snapshot and deleting the entries that it replaces.
 func TestSnapshotOverALogThatWasNotDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
@@ -387,8 +383,8 @@ func TestSnapshotOverALogThatWasNotDropped(t *testing.T) {
 		}
 		r.c.stop(r.m.id)
 		r.c.start(r.m.id)
-		r.send.CloseStreams()   // to the one that was stopped
-		time.Sleep(time.Second) // snapshots are named by the millisecond
+		r.send.CloseStreams()   // drop the connections to the stopped node
+		time.Sleep(time.Second) // snapshot names contain the time in milliseconds
 		r.holds(51, 54, 5, 5, 5, 5)
 		if r.entries(6, disk.Position{Index: 52, Term: 4}, run(6, 53, 1)...) {
 			t.Fatal("entries were put behind others than the snapshot's")
@@ -397,8 +393,8 @@ func TestSnapshotOverALogThatWasNotDropped(t *testing.T) {
 	})
 }
 
-// TestStandingWaitsForTheTrueEnd asks a follower to stand while it installs a snapshot in
-// place of entries: it must not stand with those.
+// TestStandingWaitsForTheTrueEnd asks a follower to start an election while a snapshot is replacing its entries. It must not
+// campaign with the old entries.
 func TestStandingWaitsForTheTrueEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
@@ -430,7 +426,7 @@ func TestStandingWaitsForTheTrueEnd(t *testing.T) {
 	})
 }
 
-// TestLogEndThatStaysEndsTheProcess has Raft keep an end of the log that is gone.
+// TestLogEndThatStaysEndsTheProcess checks that it is fatal if Raft keeps a last index that no longer exists.
 func TestLogEndThatStaysEndsTheProcess(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -455,8 +451,8 @@ func TestLogEndThatStaysEndsTheProcess(t *testing.T) {
 	}
 }
 
-// TestLeadsAfterASnapshotInPlaceOfEntries elects a node whose log a snapshot has cut
-// short: its first entry must follow the snapshot. Behind a hole Raft panics.
+// TestLeadsAfterASnapshotInPlaceOfEntries elects a node whose log a snapshot has replaced. Its first entry must directly follow the
+// snapshot, because Raft panics on a gap.
 func TestLeadsAfterASnapshotInPlaceOfEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
@@ -468,7 +464,7 @@ func TestLeadsAfterASnapshotInPlaceOfEntries(t *testing.T) {
 		}
 		r.c.stand(r.m)
 		r.c.within(time.Second, "it leads", func() bool { return r.m.store.Status().IsLeader })
-		if _, err := r.m.store.ReadHere(t.Context()); err != nil { // the barrier of its term is committed
+		if _, err := r.m.store.ReadHere(t.Context()); err != nil { // waits until the term's barrier is committed
 			t.Fatal(err)
 		}
 		if f, _ := r.m.store.diskLog.FirstIndex(); f != 53 {

@@ -16,9 +16,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// terms turns Raft's notifications of leadership into contexts. Raft's own LeaderCh
-// keeps only the last change; this keeps each: a term that was won and lost between
-// two looks has still cancelled its context.
+// terms turns Raft's leadership notifications into contexts. Raft's own LeaderCh keeps only the latest change, whereas here every
+// lost term cancels its context, even if it was won and lost between two checks.
 type terms struct {
 	mu      sync.Mutex
 	present term
@@ -26,11 +25,11 @@ type terms struct {
 	changed broadcast
 }
 
-// term is a term that this node leads.
+// term is a Raft term in which this node is the leader.
 type term struct {
-	ctx    context.Context // ends with it; nil when this node does not lead
+	ctx    context.Context // canceled when leadership is lost; nil if this node is not the leader
 	number uint64
-	ready  chan struct{} // closed when everything of earlier terms has been applied here
+	ready  chan struct{} // closed when all entries of earlier terms have been applied locally
 }
 
 func (t term) isReady() bool {
@@ -42,7 +41,7 @@ func (t term) isReady() bool {
 	}
 }
 
-// set begins a term, or with leads false ends it.
+// set ends the current term, if any, and begins a new one if leads is true.
 func (t *terms) set(leads bool, number uint64) term {
 	t.mu.Lock()
 	if t.cancel != nil {
@@ -65,8 +64,8 @@ func (t *terms) now() term {
 	return t.present
 }
 
-// leading is the term that this node leads, once Raft's word of it has come through;
-// ErrNotLeader when it does not lead.
+// leading returns the term in which this node is leader, waiting for Raft's notification if necessary. It returns ErrNotLeader on
+// any other node.
 func (s *Store) leading(ctx context.Context) (term, error) {
 	for {
 		changed := s.term.changed.listen()
@@ -104,9 +103,9 @@ func (s *Store) watchLeadership(notify <-chan bool) {
 				s.wg.Go(func() { s.beginTerm(t) })
 				s.wg.Go(func() { s.recallHeartbeats(t) })
 			} else {
-				s.trans.repeats.news.wake() // Raft sends heartbeats for as long as one is held back
+				s.trans.repeats.news.wake() // release delayed requests, because Raft keeps sending heartbeats while one is pending
 			}
-			s.released.wake() // whoever was held back checks again
+			s.released.wake() // blocked proposals check again
 		case <-s.stop:
 			s.term.set(false, 0)
 			return
@@ -114,8 +113,8 @@ func (s *Store) watchLeadership(notify <-chan bool) {
 	}
 }
 
-// beginTerm makes a term ready: the role is given up if this node's clock is far off, and
-// everything of earlier terms is applied.
+// beginTerm prepares a new term. It steps down if this node's clock is far off, and otherwise waits until all entries of earlier
+// terms are applied.
 func (s *Store) beginTerm(t term) {
 	s.stepDownForClock(t)
 	for t.ctx.Err() == nil {
@@ -128,7 +127,7 @@ func (s *Store) beginTerm(t term) {
 			return barrier
 		})
 		if err == nil {
-			if at, ok := barrier.(raft.IndexFuture); ok { // it is
+			if at, ok := barrier.(raft.IndexFuture); ok { // always true
 				s.applied.advance(at.Index())
 			}
 			s.setClock(t.ctx)
@@ -143,10 +142,9 @@ func (s *Store) beginTerm(t term) {
 	}
 }
 
-// Lead calls fn every time this node wins leadership, after everything of earlier
-// terms has been applied here. fn's context is cancelled when leadership is lost;
-// the next term's fn begins only after this one returned. An error of fn is logged
-// and fn is called again while the term lasts. Lead returns when ctx ends.
+// Lead calls fn each time this node becomes leader, once all entries of earlier terms have been applied locally. fn's context is
+// canceled when leadership is lost, and calls never overlap. If fn fails, the error is logged and fn is called again while the term
+// lasts. Lead returns when ctx ends.
 func (s *Store) Lead(ctx context.Context, fn func(ctx context.Context, term uint64) error) error {
 	for ctx.Err() == nil {
 		changed := s.term.changed.listen()
@@ -181,9 +179,9 @@ func (s *Store) serveTerm(ctx context.Context, t term, fn func(context.Context, 
 	}
 }
 
-// watchLeader wakes the listeners of leaderChanged when another leader is known, or none.
+// watchLeader signals leaderChanged whenever the leader changes or is lost.
 func (s *Store) watchLeader() {
-	seen := make(chan raft.Observation, 16) // what does not fit needs no second wake
+	seen := make(chan raft.Observation, 16) // overflow is harmless, because a wakeup is then pending
 	o := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
@@ -201,12 +199,10 @@ func (s *Store) watchLeader() {
 	}
 }
 
-// Handover is a planned move of leadership to another voter. It holds new proposals
-// back, waits until the pulse shows the end of our log at the chosen voter, asks it to
-// stand, and resumes if nobody deposed us within an election timeout.
+// Handover transfers leadership to another voter. It blocks new proposals, waits until that voter has our entire log, and asks it
+// to start an election. If this node is still leader after an election timeout, it resumes and returns an error.
 //
-// raft's own LeadershipTransfer is not used: it can leave the cluster without a
-// leader for long (raft#696).
+// Raft's own LeadershipTransfer is not used, because it can leave the cluster without a leader for a long time (raft#696).
 func (s *Store) Handover(ctx context.Context, to peer.ID) error {
 	t, err := s.leading(ctx)
 	if err != nil {
@@ -215,15 +211,15 @@ func (s *Store) Handover(ctx context.Context, to peer.ID) error {
 	defer s.holdProposals()()
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	for s.raftCalls.count() > 0 { // else the log would grow while the chosen node catches up
+	for s.raftCalls.count() > 0 { // otherwise the log would grow while the chosen node catches up
 		if !pause(ctx, time.Millisecond) {
-			return fmt.Errorf("move central role: entries are still under way: %w", ctx.Err())
+			return fmt.Errorf("move central role: entries are still in flight: %w", ctx.Err())
 		}
 	}
 	return s.transferTerm(ctx, t, to)
 }
 
-// holdProposals keeps proposals and changes of the voters back until release is called.
+// holdProposals blocks proposals and membership changes until release is called.
 func (s *Store) holdProposals() (release func()) {
 	s.holds.Add(1)
 	return func() {
@@ -232,14 +228,14 @@ func (s *Store) holdProposals() (release func()) {
 	}
 }
 
-// transferTerm gives a term's leadership to another voter, while the log does not grow.
+// transferTerm transfers leadership to another voter. The caller must have blocked proposals.
 func (s *Store) transferTerm(ctx context.Context, t term, to peer.ID) error {
 	var end disk.Position
 	for {
-		end = s.logEnd() // each time: a term that has just begun has yet to write its first entry
+		end = s.logEnd() // read each time, because a new term may not have written its first entry yet
 		at, err := s.pulse.Ask(ctx, to)
 		if err != nil {
-			return fmt.Errorf("move central role: ask how far the chosen node is: %w", err)
+			return fmt.Errorf("move central role: query the chosen node's progress: %w", err)
 		}
 		if end.Term == t.number && at.LastTerm == end.Term && at.LastIndex >= end.Index {
 			break
@@ -257,7 +253,7 @@ func (s *Store) transferTerm(ctx context.Context, t term, to peer.ID) error {
 	case <-t.ctx.Done():
 		return nil
 	case <-limit.C:
-		return errors.New("move central role: the chosen node did not win its election; this one goes on")
+		return errors.New("move central role: the chosen node did not win its election; this node remains the central node")
 	case <-ctx.Done():
 		return fmt.Errorf("move central role: wait for the election: %w", ctx.Err())
 	}
@@ -265,9 +261,9 @@ func (s *Store) transferTerm(ctx context.Context, t term, to peer.ID) error {
 
 const handoverTimeout = time.Second
 
-// standWhenAsked stands for election because a server asked for it: only the leader that this node
-// follows may, in its own term, when nothing of its log is missing here. A leader that
-// has just won may be faster than the word of its victory.
+// standWhenAsked starts an election at another node's request. It does so only if the request comes from the current leader in the
+// current term and this node has the leader's entire log. It waits briefly if no leader is known, because a new leader's request
+// may arrive before its first heartbeat.
 func (s *Store) standWhenAsked(from peer.ID, term, index uint64) {
 	s.spawn(func() {
 		ctx, cancel := s.whileOpen(s.cfg.Election)
@@ -279,18 +275,18 @@ func (s *Store) standWhenAsked(from peer.ID, term, index uint64) {
 				break
 			}
 			if leader != "" || now > term || !waitFor(ctx, changed, s.cfg.Election) {
-				s.log.Warn().Str(logs.Peer, string(from)).Uint64(logs.Term, term).Msg("asked to stand for election, and does not")
+				s.log.Warn().Str(logs.Peer, string(from)).Uint64(logs.Term, term).Msg("ignoring a request to start an election")
 				return
 			}
 		}
 		if err := s.trans.stand(ctx, raft.ServerID(s.cfg.Self)); err != nil {
-			s.log.Warn().Err(err).Msg("cannot stand for election")
+			s.log.Warn().Err(err).Msg("cannot start an election")
 		}
 	})
 }
 
-// stepDown hands the central role to any other voter that stays, those first that are reached. It
-// never returns nil: ErrNotLeader when that is done.
+// stepDown transfers leadership to any other voter that is not being removed, preferring reachable ones. It never returns nil: on
+// success it returns ErrNotLeader.
 func (s *Store) stepDown(ctx context.Context) error {
 	if s.raft.State() != raft.Leader {
 		return ErrNotLeader

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestMovesUnderLoad moves the central role back and forth under 32 writers.
+// TestMovesUnderLoad transfers leadership back and forth while 32 writers are running.
 func TestMovesUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -46,8 +46,7 @@ func TestMovesUnderLoad(t *testing.T) {
 	})
 }
 
-// TestMoveWaitsForAVoterThatIsBehind lets the chosen one have its entries only while
-// the move is under way.
+// TestMoveWaitsForAVoterThatIsBehind lets the chosen voter catch up only after the transfer has begun.
 func TestMoveWaitsForAVoterThatIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -76,8 +75,8 @@ func TestMoveWaitsForAVoterThatIsBehind(t *testing.T) {
 	})
 }
 
-// TestMoveToAVoterThatIsCutOff fails, and the leader goes on: what it held back in the
-// meantime is acknowledged, and so is a change of the voters that came then.
+// TestMoveToAVoterThatIsCutOff checks that the leader resumes after a failed transfer, and commits the writes and the membership
+// change that it blocked in the meantime.
 func TestMoveToAVoterThatIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 4)
@@ -118,8 +117,8 @@ func TestMoveToAVoterThatIsCutOff(t *testing.T) {
 	})
 }
 
-// TestMoveInATermThatHasJustBegun hands a term over as soon as it is won, on a slow disk:
-// its first entry is yet to be written then, and a voter that lacks it might not win.
+// TestMoveInATermThatHasJustBegun transfers leadership right after an election, on a slow disk. The term's first entry is not
+// written yet, and a voter that lacks it might lose.
 func TestMoveInATermThatHasJustBegun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -146,8 +145,7 @@ func TestMoveInATermThatHasJustBegun(t *testing.T) {
 	})
 }
 
-// TestMoveToOneThatDoesNotStand ends after an election timeout, not with the time that
-// the whole may take.
+// TestMoveToOneThatDoesNotStand checks that the transfer fails after an election timeout rather than after its overall timeout.
 func TestMoveToOneThatDoesNotStand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -171,7 +169,7 @@ func TestMoveToOneThatDoesNotStand(t *testing.T) {
 	})
 }
 
-// TestStandWhenAskedRefuses asks a node to stand in ways in which it must not.
+// TestStandWhenAskedRefuses sends requests to start an election that a node must ignore.
 func TestStandWhenAskedRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 4)
@@ -210,7 +208,7 @@ func TestStandWhenAskedRefuses(t *testing.T) {
 	})
 }
 
-// TestMoveEndsWithItsCaller leaves a move that waits.
+// TestMoveEndsWithItsCaller cancels a leadership transfer that is waiting.
 func TestMoveEndsWithItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)

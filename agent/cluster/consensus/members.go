@@ -17,21 +17,21 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The node table and Raft's voters are changed by different entries. A server that the table has
-// lost ends at once, and the others refuse its connections. If it were a voter still, its vote would
-// be needed and never come: of two, the one that stays could neither be elected nor commit the change
-// that takes the other's vote away. So whoever is removed has lost its vote before:
+// The node table and Raft's membership are changed by separate log entries. A node that is removed from the table exits
+// immediately, and the others reject its connections. If it were still a voter, the cluster could wait forever for its vote: with
+// two voters, the remaining one could neither be elected nor commit the other's demotion. So a node is always demoted before it is
+// removed:
 //
-//	RemoveNode n1, or AdmitNode in its place
+//	RemoveNode n1, or an AdmitNode that replaces it
 //	       |
-//	leader n1: hands its role to n2, and does not propose it
-//	leader n2: takes n1's vote; n1 follows on, so that it hears of its removal
+//	leader n1: transfers leadership to n2 instead of proposing the command
+//	leader n2: demotes n1, which keeps replicating and so learns of its removal
 //	       |
 //	       +-- proposes the command
 //
-// Every way to take a vote away leads through removeVoter, and every removal through ProposeAll.
+// Every demotion goes through removeVoter, and every removal through ProposeAll.
 
-// AddVoter makes a server a voter, unless it is being removed. Only the leader can.
+// AddVoter makes a node a voter, unless it is being removed. It must be called on the leader.
 func (s *Store) AddVoter(ctx context.Context, id peer.ID) error {
 	release, err := s.lockVoters(ctx)
 	if err != nil {
@@ -39,39 +39,38 @@ func (s *Store) AddVoter(ctx context.Context, id peer.ID) error {
 	}
 	defer release()
 	if s.isRemoved(id) {
-		return fmt.Errorf("add voter: node %s leaves the cluster", id)
+		return fmt.Errorf("add voter: node %s is leaving the cluster", id)
 	}
 	return s.changeConfiguration(ctx, "add voter", func(t time.Duration) raft.IndexFuture {
 		return s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, t)
 	})
 }
 
-// AddNonvoter lets a server follow the log without a vote. Only the leader can.
+// AddNonvoter adds a node to Raft as a non-voter. It must be called on the leader.
 func (s *Store) AddNonvoter(ctx context.Context, id peer.ID) error {
 	return s.changeConfiguration(ctx, "add non-voter", func(t time.Duration) raft.IndexFuture {
 		return s.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, t)
 	})
 }
 
-// Demote takes a server's vote. Only the leader can, and not its own: asked for that it hands its
-// role over and fails with ErrNotLeader. ErrNoMajority means that the others could not go on, and
-// that nothing was changed.
+// Demote makes a voter a non-voter. It must be called on the leader. If id is the leader itself, it transfers leadership and fails
+// with ErrNotLeader. If the remaining voters would have no quorum, it changes nothing and fails with ErrNoMajority.
 func (s *Store) Demote(ctx context.Context, id peer.ID) error {
 	return s.removeVoter(ctx, id, "demote voter", func(t time.Duration) raft.IndexFuture {
 		return s.raft.DemoteVoter(raft.ServerID(id), 0, t)
 	})
 }
 
-// Remove takes a server out of Raft's configuration, as Demote takes its vote.
+// Remove removes a node from Raft's configuration. The same rules apply as for Demote.
 func (s *Store) Remove(ctx context.Context, id peer.ID) error {
-	return s.removeVoter(ctx, id, "remove server", func(t time.Duration) raft.IndexFuture {
+	return s.removeVoter(ctx, id, "remove raft member", func(t time.Duration) raft.IndexFuture {
 		return s.raft.RemoveServer(raft.ServerID(id), 0, t)
 	})
 }
 
-// changeConfiguration makes a change of Raft's configuration.
+// changeConfiguration submits a change to Raft's configuration and waits for it.
 func (s *Store) changeConfiguration(ctx context.Context, what string, ask func(timeout time.Duration) raft.IndexFuture) error {
-	switch err := s.beginEntry(ctx); { // it is an entry too, which a planned move holds back
+	switch err := s.beginEntry(ctx); { // the change is a log entry, so a leadership transfer blocks it too
 	case errors.Is(err, ErrNotLeader):
 		return ErrNotLeader
 	case err != nil:
@@ -90,11 +89,11 @@ func (s *Store) changeConfiguration(ctx context.Context, what string, ask func(t
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-// ErrNoMajority means that of the voters that would stay no majority is reached.
-var ErrNoMajority = errors.New("the voters that stay would be no majority")
+// ErrNoMajority means that too few of the remaining voters are reachable to form a quorum.
+var ErrNoMajority = errors.New("the remaining voters would have no quorum")
 
-// RemovedBy is the node that a command would remove from the node table: that of RemoveNode, or the one that
-// AdmitNode replaces; "" when there is none.
+// RemovedBy returns the node that cmd would remove from the node table: the target of a RemoveNode, or the node that an AdmitNode
+// replaces. It returns "" for any other command.
 func RemovedBy(v fsm.View, cmd fsm.Command) peer.ID {
 	switch c := cmd.(type) {
 	case *fsm.RemoveNode:
@@ -113,31 +112,31 @@ func RemovedBy(v fsm.View, cmd fsm.Command) peer.ID {
 	return ""
 }
 
-// takeVote sees to it that a node has no vote, and gets none, when the state removes it. Where no
-// majority would be left it keeps its vote: somebody insists, and the others may come back.
+// takeVote demotes a node that is about to be removed, and prevents its promotion. If no quorum would remain, the node keeps its
+// vote and the removal proceeds: the operator has forced it, and the other voters may return.
 func (s *Store) takeVote(ctx context.Context, id peer.ID) error {
 	s.removing.Store(id, s.raft.CurrentTerm())
 	release, err := s.lockVoters(ctx)
 	if err != nil {
 		return err
 	}
-	release() // whoever was making it a voter has done so, and the next one sees that it leaves
+	release() // any promotion in progress has finished, and later ones will see the removal
 	st := s.Status()
 	if !st.IsLeader || !slices.Contains(st.Voters, id) || len(st.Voters) == 1 {
-		return nil // the proposal itself says whether this node leads
+		return nil // if this node is not the leader, the proposal will report that
 	}
 	err = s.Demote(ctx, id)
 	switch {
 	case errors.Is(err, ErrNoMajority) && id != s.cfg.Self:
-		s.log.Warn().Str(logs.Peer, string(id)).Msg("a voter is removed, and those that stay are no majority")
+		s.log.Warn().Str(logs.Peer, string(id)).Msg("removing a voter although the remaining voters have no quorum")
 		return nil
-	case errors.Is(err, ErrUnknown): // of the vote, not of the command
+	case errors.Is(err, ErrUnknown): // only the demotion's outcome is unknown; the command was not sent
 		return ctx.Err()
 	}
 	return err
 }
 
-// endRemoval ends what takeVote began, unless the command may still be applied in this term.
+// endRemoval lifts takeVote's ban on promoting the node, unless the command may still be applied in this term.
 func (s *Store) endRemoval(id peer.ID, outcome error) {
 	if id != "" && !errors.Is(outcome, ErrUnknown) {
 		s.removing.Delete(id)
@@ -150,10 +149,9 @@ func (s *Store) isRemoved(id peer.ID) bool {
 	return ok && term == s.raft.CurrentTerm() || s.View().Removed(id)
 }
 
-// removeVoter makes a change that takes a server's vote, if it has one. It fails with ErrNoMajority,
-// and changes nothing, when the others could not go on. A leader never takes its own vote: the entry
-// that does may be in its log alone, which no longer counts, and be longer than that of those
-// whose votes do. It hands its role over, and the error is ErrNotLeader then.
+// removeVoter makes a configuration change that ends a node's vote, if it has one. If the remaining voters would have no quorum, it
+// changes nothing and fails with ErrNoMajority. A leader never demotes itself, because the entry might reach only its own log; the
+// longest log would then belong to a node that cannot be elected. Instead it transfers leadership and returns ErrNotLeader.
 func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, ask func(timeout time.Duration) raft.IndexFuture) error {
 	if id == s.cfg.Self {
 		return fmt.Errorf("%s: %w", what, s.stepDown(ctx))
@@ -165,17 +163,17 @@ func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, ask fu
 	defer release()
 	for began := time.Now(); ; {
 		reached, stay := s.remainingVoters(id)
-		if reached > stay/2 || s.raft.State() != raft.Leader { // changeConfiguration says the latter
+		if reached > stay/2 || s.raft.State() != raft.Leader { // changeConfiguration reports lost leadership
 			break
 		}
-		if time.Since(began) >= s.cfg.Election || !pause(ctx, retryFirst) { // a connection may be a moment old
-			return fmt.Errorf("%s: %w: %d of %d are reached", what, ErrNoMajority, reached, stay)
+		if time.Since(began) >= s.cfg.Election || !pause(ctx, retryFirst) { // retry, because a connection may still be opening
+			return fmt.Errorf("%s: %w: %d of %d are reachable", what, ErrNoMajority, reached, stay)
 		}
 	}
 	return s.changeConfiguration(ctx, what, ask)
 }
 
-// remainingVoters counts the voters but one, and how many of them this leader reaches.
+// remainingVoters returns how many voters other than id are reachable from this leader, and their total number.
 func (s *Store) remainingVoters(id peer.ID) (reached, stay int) {
 	for _, v := range s.Status().Voters {
 		if v == id {
@@ -189,8 +187,8 @@ func (s *Store) remainingVoters(id peer.ID) (reached, stay int) {
 	return reached, stay
 }
 
-// Answering counts the servers that answer now, this one included. Gossip knows of a loss seconds later. One that does
-// not answer is asked again for an election timeout: its connection may be a moment old.
+// Answering returns how many of the given nodes respond right now; this node always counts. Gossip would notice a failure only
+// seconds later. Unresponsive nodes are retried for one election timeout, because their connections may still be opening.
 func (s *Store) Answering(ctx context.Context, ids []peer.ID) int {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Election)
 	defer cancel()
@@ -213,7 +211,7 @@ func (s *Store) Answering(ctx context.Context, ids []peer.ID) int {
 	return int(answer.Load())
 }
 
-// lockVoters lets one change of the voters be decided and made at a time, until it is released.
+// lockVoters serializes changes to the set of voters. The lock is held until release is called.
 func (s *Store) lockVoters(ctx context.Context) (release func(), err error) {
 	select {
 	case s.votersLock <- struct{}{}:

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestVotesTakenAway takes votes at one, two and three voters, by both ways that there are.
+// TestVotesTakenAway tests Demote and Remove with one, two and three voters.
 func TestVotesTakenAway(t *testing.T) {
 	type way = func(*Store, peer.ID) error
 	ways := map[string]way{
@@ -21,8 +21,8 @@ func TestVotesTakenAway(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		voters int
-		own    bool // the leader's vote, not another's
-		cut    bool // another one is away
+		own    bool // the target is the leader itself
+		cut    bool // another voter is unreachable
 		want   error
 		stay   int
 	}{
@@ -67,7 +67,7 @@ func TestVotesTakenAway(t *testing.T) {
 	}
 }
 
-// TestVoteThatIsNeededStays: with one of three away, the second one's vote is not taken.
+// TestVoteThatIsNeededStays checks that a voter is not demoted while another of the three is unreachable.
 func TestVoteThatIsNeededStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -88,8 +88,8 @@ func TestVoteThatIsNeededStays(t *testing.T) {
 	})
 }
 
-// TestRemovedNodeGetsNoVote: whoever decided on an older state makes no voter of a node that was
-// removed, or of one that is about to be; one that the state keeps may get its vote back.
+// TestRemovedNodeGetsNoVote checks that a caller with a stale view cannot promote a node that has been or is being removed. If the
+// removal is rejected, the node may be promoted again.
 func TestRemovedNodeGetsNoVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 2)

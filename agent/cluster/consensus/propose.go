@@ -15,29 +15,28 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The leader packs waiting commands into one Raft entry, up to what an entry may hold, and
-// has two entries under way: while one is on its way to the disks, the next fills. A
-// command never waits for others to fill its entry.
+// The leader batches queued commands into Raft entries, up to an entry's size limit, and keeps two entries in flight: the next one
+// fills while the previous one is being written. A command never waits for its batch to fill.
 //
 //	Propose --> queue --> batch --> entry --> raft.Apply --> []Result
-//	              |                   |                        |
-//	           full: ErrBusy    stamped here          one for each command
+//	              |                   |                         |
+//	        full: ErrBusy      timestamped here         one for each command
 const (
 	queueLength     = 4096 // commands
 	entriesInFlight = 2
 )
 
-// ErrBusy means that more commands wait for the leader than it takes.
+// ErrBusy means that the leader's command queue is full.
 var ErrBusy = errors.New("too many commands are waiting")
 
-// pendingCommand is one command on its way into an entry.
+// pendingCommand is a command that is queued or in flight.
 type pendingCommand struct {
 	item    fsm.Item
 	state   atomic.Int32 // commandQueued, commandClaimed ...
-	out     Outcome      // to be read when it is answered
+	out     Outcome      // valid once state is commandAnswered
 	group   *commandGroup
-	removes peer.ID // the node that it removes
-	awaited bool    // all servers are told at once when it is committed
+	removes peer.ID // the node that the command removes, if any
+	awaited bool    // notify all followers as soon as the command is committed
 }
 
 const (
@@ -47,19 +46,19 @@ const (
 	commandAnswered
 )
 
-// Outcome is what became of one command.
+// Outcome is the result or error of one command.
 type Outcome struct {
 	Result fsm.Result
 	Err    error
 }
 
-// claim takes a command for an entry, withdraw takes it back: one of the two succeeds.
+// claim takes a queued command for an entry, and withdraw cancels it. Only one of the two can succeed.
 func (c *pendingCommand) claim() bool { return c.state.CompareAndSwap(commandQueued, commandClaimed) }
 func (c *pendingCommand) withdraw() bool {
 	return c.state.CompareAndSwap(commandQueued, commandWithdrawn)
 }
 
-// answer is called once, by whoever claimed the command or could not queue it.
+// answer sets the command's outcome. It is called once, by the goroutine that claimed the command or failed to queue it.
 func (c *pendingCommand) answer(o Outcome) {
 	c.out = o
 	c.state.Store(commandAnswered)
@@ -68,25 +67,24 @@ func (c *pendingCommand) answer(o Outcome) {
 	}
 }
 
-// commandGroup is the commands of one ProposeAll.
+// commandGroup tracks the commands of one ProposeAll call.
 type commandGroup struct {
 	unanswered atomic.Int32
-	done       chan struct{} // closed when all are answered
+	done       chan struct{} // closed when every command has an outcome
 }
 
-// Propose proposes a command here, and only here: it fails with ErrNotLeader (as a
-// NotSentError) when this node does not lead. It returns when ctx ends, with
-// ErrUnknown if the command may still be applied.
+// Propose proposes a command on this node and never forwards it. If this node is not the leader, it fails with ErrNotLeader wrapped
+// in a NotSentError. If ctx ends first and the command may still be applied, it fails with ErrUnknown.
 func (s *Store) Propose(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	o := s.ProposeAll(ctx, []fsm.Proposal{p})[0]
 	return o.Result, o.Err
 }
 
-// ProposeAll is Propose for several commands at once. They stand next to each other in
-// the queue and have nothing else in common. It returns when each has its outcome.
+// ProposeAll is like Propose for several commands. They are queued together but succeed or fail independently. It returns when each
+// has an outcome.
 func (s *Store) ProposeAll(ctx context.Context, ps []fsm.Proposal) []Outcome {
 	if len(ps) == 0 {
-		return nil // nobody would ever answer
+		return nil // group.done would never be closed
 	}
 	began := time.Now()
 	commands, group := make([]pendingCommand, len(ps)), &commandGroup{done: make(chan struct{})}
@@ -107,7 +105,7 @@ func (s *Store) ProposeAll(ctx context.Context, ps []fsm.Proposal) []Outcome {
 	return out
 }
 
-// enqueue puts a command into the queue, or answers why it cannot be there.
+// enqueue queues a command, or sets its outcome to the reason why it cannot be queued.
 func (s *Store) enqueue(ctx context.Context, c *pendingCommand, p *fsm.Proposal) {
 	cmd, err := fsm.Encode(p.Command)
 	if err != nil {
@@ -135,7 +133,7 @@ func (s *Store) enqueue(ctx context.Context, c *pendingCommand, p *fsm.Proposal)
 	}
 }
 
-// outcome is what the caller is told of a command, once it waits no longer.
+// outcome returns a command's outcome once the caller has stopped waiting. A command that is still queued is withdrawn.
 func (s *Store) outcome(ctx context.Context, c *pendingCommand, began time.Time) Outcome {
 	if c.withdraw() {
 		s.raftCalls.endCall()
@@ -151,7 +149,7 @@ func (s *Store) outcome(ctx context.Context, c *pendingCommand, began time.Time)
 	return c.out
 }
 
-// complete answers a command that was claimed.
+// complete sets the outcome of a claimed command.
 func (s *Store) complete(c *pendingCommand, o Outcome) {
 	if o.Err != nil {
 		s.metrics.proposals.WithLabelValues("failed").Inc()
@@ -191,14 +189,14 @@ func (s *Store) packEntries() {
 	}
 }
 
-// size is what a command adds to an entry, or a little more: ID, revision and lengths
-// take 40 bytes at most.
+// size returns an upper bound on the bytes that the command adds to an entry. Its ID, revision and length prefixes take at most 40
+// bytes.
 func (c *pendingCommand) size() int {
 	return 40 + len(c.item.Actor.ID) + len(c.item.Actor.Via) + len(c.item.Actor.From) + len(c.item.Command)
 }
 
-// takeBatch takes first and what is queued behind it, as much as an entry holds. Withdrawn
-// commands are left out; next is one that did not fit.
+// takeBatch claims first and as many queued commands as fit in one entry, skipping withdrawn ones. next is a dequeued command that
+// did not fit, or nil.
 func takeBatch(first *pendingCommand, queue <-chan *pendingCommand) (batch []*pendingCommand, next *pendingCommand) {
 	size := 0
 	for c := first; ; {
@@ -220,8 +218,8 @@ func takeBatch(first *pendingCommand, queue <-chan *pendingCommand) (batch []*pe
 	}
 }
 
-// sendEntry sends an entry and answers its commands when it has been applied. done is
-// called then.
+// sendEntry submits a batch to Raft as one entry. When the entry has been applied or has failed, it calls done and sets the
+// commands' outcomes.
 func (s *Store) sendEntry(batch []*pendingCommand, done func()) {
 	items := make([]fsm.Item, len(batch))
 	for i, c := range batch {
@@ -239,10 +237,10 @@ func (s *Store) sendEntry(batch []*pendingCommand, done func()) {
 	term := s.raft.CurrentTerm()
 	s.trans.repeats.beginEntry()
 	f := s.raft.Apply(entry, applyTimeout)
-	go func() { // ends with the future, which Close waits for
+	go func() { // ends when the future resolves; Close waits for that
 		results, err := applied(f, len(batch))
 		s.trans.repeats.endEntry()
-		if err == nil && s.raft.CurrentTerm() == term { // then the entry is of this term
+		if err == nil && s.raft.CurrentTerm() == term { // so the entry belongs to this term
 			s.committed.Store(&disk.Position{Index: f.Index(), Term: term})
 			if slices.ContainsFunc(batch, func(c *pendingCommand) bool { return c.awaited }) {
 				s.pushCommitToAll()
@@ -273,11 +271,11 @@ func applied(f raft.ApplyFuture, n int) ([]fsm.Result, error) {
 	case error:
 		return nil, fmt.Errorf("apply: %w", out)
 	default:
-		return nil, fmt.Errorf("apply: unexpected answer %T", out)
+		return nil, fmt.Errorf("apply: unexpected response %T", out)
 	}
 }
 
-// refuseQueued refuses first and what is still queued when the store stops.
+// refuseQueued fails first and all queued commands with ErrClosed.
 func (s *Store) refuseQueued(first *pendingCommand) {
 	for c := first; ; {
 		if c != nil && c.claim() {

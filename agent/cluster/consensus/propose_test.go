@@ -12,14 +12,14 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// answer is what one Propose of a test returned.
+// answer holds the results of one call of Propose.
 type answer struct {
 	fsm.Result
 	err error
 	at  time.Time
 }
 
-// propose begins a proposal and returns when it is queued, or under way.
+// propose starts a proposal and returns once it is queued or in flight.
 func propose(ctx context.Context, s *Store, p fsm.Proposal) <-chan answer {
 	out := make(chan answer, 1)
 	go func() {
@@ -30,8 +30,7 @@ func propose(ctx context.Context, s *Store, p fsm.Proposal) <-chan answer {
 	return out
 }
 
-// fillSlots puts both entries under way that may be: what is proposed next waits, and
-// travels together.
+// fillSlots occupies both slots for entries in flight, so that the next proposals wait and are batched together.
 func fillSlots(t *testing.T, s *Store) []<-chan answer {
 	t.Helper()
 	var out []<-chan answer
@@ -84,8 +83,8 @@ func TestManyWritesTravelInFewEntries(t *testing.T) {
 	})
 }
 
-// TestCommandsOfOneEntryAreTheirOwn packs two writes that compare and set the same row,
-// a command that comes twice, one that is malformed, and a good one.
+// TestCommandsOfOneEntryAreTheirOwn batches two compare-and-set writes to the same row, a duplicated command, a malformed one and a
+// valid one.
 func TestCommandsOfOneEntryAreTheirOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -145,7 +144,7 @@ func TestCommandsOfOneEntryAreTheirOwn(t *testing.T) {
 	})
 }
 
-// TestWithdrawn leaves with a command that waits, and with one that is under way.
+// TestWithdrawn cancels one command that is queued and one that is in flight.
 func TestWithdrawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -182,8 +181,8 @@ func TestWithdrawn(t *testing.T) {
 	})
 }
 
-// TestFullQueue fills the queue of a leader that reaches one of four: there is no
-// majority, but somebody to forward.
+// TestFullQueue fills the queue of a leader that reaches one of its four followers. It has no quorum, but that follower can forward
+// commands.
 func TestFullQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
@@ -197,7 +196,7 @@ func TestFullQueue(t *testing.T) {
 		began := time.Now()
 		fillSlots(t, l.store)
 		done := make(chan error, queueLength+1)
-		for i := range queueLength + 1 { // and one that has left the queue and waits for a slot
+		for i := range queueLength + 1 { // the extra command has left the queue and waits for a slot
 			go func() {
 				_, err := l.store.Propose(t.Context(), put(fmt.Sprintf("q%d", i)))
 				done <- err
@@ -295,10 +294,10 @@ func TestTakeBatch(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name      string
-		sizes     []int // of what waits; a negative one was withdrawn
+		sizes     []int // sizes of the queued commands; a negative size marks a withdrawn one
 		want      int   // commands in the entry
-		next      int   // place of the one that did not fit; -1: none
-		remaining int   // in the queue
+		next      int   // index of the command that did not fit, or -1
+		remaining int   // commands left in the queue
 	}{
 		{"alone", []int{10}, 1, -1, 0},
 		{"together", many(7, 10), 7, -1, 0},
@@ -343,12 +342,12 @@ func pendingCommands(sizes []int) []*pendingCommand {
 	return out
 }
 
-// FuzzTakeBatch packs commands of any sizes and actors: each goes into one entry, in order,
-// and each entry can be encoded and read back.
+// FuzzTakeBatch batches commands with arbitrary sizes and actors. Each must go into exactly one entry, in order, and each entry
+// must survive encoding and decoding.
 func FuzzTakeBatch(f *testing.F) {
 	f.Add([]byte{1, 2, 3})
 	f.Add([]byte{255, 255, 255, 255, 255, 0, 128})
-	f.Add(bytes.Repeat([]byte{15}, 80)) // more of actors than of commands
+	f.Add(bytes.Repeat([]byte{15}, 80)) // the actors take more space than the commands
 	f.Fuzz(func(t *testing.T, in []byte) {
 		if len(in) == 0 || len(in) > 2000 {
 			return
@@ -426,8 +425,7 @@ func TestProposeAll(t *testing.T) {
 	})
 }
 
-// TestProposeAllWhoseCallerLeaves has a part that is under way and a part that waits when its
-// caller leaves.
+// TestProposeAllWhoseCallerLeaves cancels a call while some of its commands are in flight and others are queued.
 func TestProposeAllWhoseCallerLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)

@@ -14,15 +14,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The pulse (package pulse) reports Raft's progress to the other servers, and tells Raft which of them can be
-// reached.
+// The pulse (package pulse) reports Raft's progress to the other members and tracks which of them are reachable.
 
 const (
-	serversEvery  = time.Second // how often the pulse is told to look who the servers are
+	serversEvery  = time.Second // how often the pulse reloads the list of members
 	redialFirst   = 500 * time.Millisecond
 	redialMost    = 4 * time.Second
 	redialTimeout = time.Second
-	heartbeatLook = 50 * time.Millisecond // whether one was answered, at first
+	heartbeatLook = 50 * time.Millisecond // initial interval between checks for a heartbeat response
 )
 
 func (s *Store) newPulse() *pulse.Hub {
@@ -34,8 +33,8 @@ func (s *Store) newPulse() *pulse.Hub {
 	})
 }
 
-// keepPulse runs the pulse, and tells it to look at the servers now and then: a snapshot
-// may have brought others.
+// keepPulse runs the pulse and makes it reload the list of members periodically, because installing a snapshot can change that
+// list.
 func (s *Store) keepPulse() {
 	s.wg.Go(func() {
 		for {
@@ -52,7 +51,7 @@ func (s *Store) keepPulse() {
 	}
 }
 
-// otherServers are the servers of Raft's configuration but this one.
+// otherServers returns all members of Raft's configuration except this node.
 func (s *Store) otherServers() []peer.ID {
 	var out []peer.ID
 	for _, srv := range s.servers() {
@@ -63,8 +62,8 @@ func (s *Store) otherServers() []peer.ID {
 	return out
 }
 
-// pulseNeeded are the servers that this one needs a pulse with: elections, reads and the clock are up to the voters,
-// and the leader sends entries to everybody. So servers that only follow have one connection each.
+// pulseNeeded returns the members to which this node needs a pulse connection. Voters need each other for elections, reads and
+// clock checks, and the leader needs every member for replication. A non-voter therefore needs only the leader.
 func (s *Store) pulseNeeded() []peer.ID {
 	return pulseNeeds(s.cfg.Self, s.Leader(), s.servers())
 }
@@ -82,8 +81,8 @@ func pulseNeeds(self, leader peer.ID, servers []raft.Server) []peer.ID {
 	return out
 }
 
-// pulseState is how far this server is. The log's end is taken first: an answer must not
-// show a term that is older than the log that it shows.
+// pulseState returns this node's progress. It reads the log position before the term, so that a response never shows a term older
+// than its log.
 func (s *Store) pulseState() pulse.State {
 	end, v := s.logEnd(), s.cfg.FSM.View()
 	return pulse.State{
@@ -92,7 +91,7 @@ func (s *Store) pulseState() pulse.State {
 	}
 }
 
-// logEnd is the last entry of the log, or of the snapshot if that is later.
+// logEnd returns the position of the log's last entry, or of the snapshot if that is later.
 func (s *Store) logEnd() disk.Position {
 	end, err := s.diskLog.Last(s.behind.written(s.raft.LastIndex()))
 	if err != nil {
@@ -101,9 +100,9 @@ func (s *Store) logEnd() disk.Position {
 	return end
 }
 
-// awaitReachable holds entries back for a server that is away, while this node leads the same
-// term. A server that has yet to learn who its peers are has no pulse, but answers heartbeats, or can at least be
-// dialled; that costs a handshake, and is tried less and less often.
+// awaitReachable delays replication to an unreachable node until it is reachable or the term ends. A node that has not learned its
+// peers yet has no pulse connection, so a heartbeat response or a successful dial also counts. Dials cost a handshake, so they back
+// off.
 func (s *Store) awaitReachable(id raft.ServerID) {
 	t := s.term.now()
 	if t.ctx == nil {
@@ -143,21 +142,21 @@ func (s *Store) canDial(ctx context.Context, id peer.ID) bool {
 	return true
 }
 
-// connected is told when the pulse reaches a server. If it was lost before, what was sent to it on
-// older connections may hang in retransmissions, though the network works again.
+// connected is called when a pulse connection opens. If the node was unreachable before, it closes Raft's old connections to it,
+// which may be stuck in TCP retransmission although the network has recovered.
 func (s *Store) connected(id peer.ID) {
 	if _, lost := s.lost.LoadAndDelete(id); lost {
 		s.spawn(func() { s.stream.hangUp(id) })
 	}
 }
 
-// disconnected is told when the pulse's connection to a server ends.
+// disconnected is called when the pulse connection to a node ends.
 func (s *Store) disconnected(id peer.ID) {
 	s.lost.Store(id, true)
 	s.crash.Disconnected(id)
 }
 
-// Progress asks a server for the index of the last entry of its log.
+// Progress queries a node for the index of its last log entry.
 func (s *Store) Progress(ctx context.Context, id peer.ID) (uint64, error) {
 	at, err := s.pulse.Ask(ctx, id)
 	return at.LastIndex, err

@@ -12,16 +12,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestAFollowerThatReturns is cut off under writes, and has all of them two seconds after
-// the cut has healed, however long it was away and whoever leads then.
+// TestAFollowerThatReturns partitions a follower during writes. It must have all of them two seconds after the partition heals,
+// however long it lasted and whichever node is leader.
 func TestAFollowerThatReturns(t *testing.T) {
 	every := testtier.Size(time.Second, 100*time.Millisecond)
 	for _, c := range []struct {
 		name  string
 		away  time.Duration
-		every time.Duration // a write
+		every time.Duration // interval between writes
 		moves bool          // the leader changes meanwhile
-		fails bool          // Raft's dials fail at once; else they hang
+		fails bool          // Raft's dials fail immediately instead of hanging
 	}{
 		{"after 75 seconds", 75 * time.Second, every, false, false},
 		{"after 75 seconds of errors", 75 * time.Second, every, false, true},
@@ -68,8 +68,8 @@ func cutOffAndReturn(t *testing.T, away, every time.Duration, moves, fails bool)
 	c.agree()
 }
 
-// TestConnectionsAreHungUpAfterALossOnly looks at Raft's connections when the pulse says
-// that a server is reached.
+// TestConnectionsAreHungUpAfterALossOnly checks that a new pulse connection closes Raft's connections only if the node was
+// unreachable before.
 func TestConnectionsAreHungUpAfterALossOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -120,7 +120,7 @@ func TestConnectionsAreHungUpAfterALossOnly(t *testing.T) {
 	})
 }
 
-// TestPulseNeeds: of five servers a, b and c vote.
+// TestPulseNeeds uses five nodes, of which a, b and c are voters.
 func TestPulseNeeds(t *testing.T) {
 	var servers []raft.Server
 	for i, id := range []raft.ServerID{"a", "b", "c", "d", "e"} {

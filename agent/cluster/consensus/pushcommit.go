@@ -11,20 +11,18 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// A follower learns what has been committed with the next entries, or within 50 to
-// 100 ms when there are none. A node that forwarded a write waits for that, to answer
-// from its own state. So the leader tells it at once, in a request of Raft's own that
-// holds no entry: it is as true as any other that this leader could send, and a
-// follower that lacks the entry, or is in a later term, refuses it. All servers are told
-// of commands that they act upon.
+// A follower normally learns the commit index with the next entries, or after 50 to 100 ms if there are none. A node that forwarded
+// a write waits for that, because it responds from its own state. So the leader notifies it immediately with an empty AppendEntries
+// request. That is an ordinary, valid Raft request, which a follower rejects if it lacks the entry or has a later term. For
+// commands that every node must act on, all followers are notified.
 
-// commitPushes limits the requests under way to one for each server. Its zero value is ready.
+// commitPushes allows only one commit notification in flight per follower. The zero value is ready to use.
 type commitPushes struct {
 	mu   sync.Mutex
-	busy map[peer.ID]bool // true: send once more after the present request
+	busy map[peer.ID]bool // has a key while a request is in flight; true if another must follow
 }
 
-// beginPush reports whether the caller is to send; otherwise whoever is sending sends again.
+// beginPush reports whether the caller should send. If a send is in progress, it schedules another one and returns false.
 func (p *commitPushes) beginPush(id peer.ID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,15 +50,15 @@ func (p *commitPushes) pushAgain(id peer.ID) bool {
 	return more
 }
 
-// A follower that lacks the entry was not among those that made it count, and gets it within
-// moments: it is told again then, at first after pushRetryFirst, then after twice as long each time.
+// A follower that lacks the entry was not part of the majority that committed it, and will receive it shortly. The notification is
+// retried after a delay that doubles from pushRetryFirst up to pushRetryMax.
 const (
 	pushRetryFirst = time.Millisecond
 	pushRetryMax   = 32 * time.Millisecond
 )
 
-// isAwaited reports whether other servers have to know of a command at once: it revokes somebody's rights, or limits
-// everybody's, or files wait for it.
+// isAwaited reports whether all nodes must learn of cmd immediately, because it revokes or restricts access or because file
+// replication waits for it.
 func isAwaited(cmd fsm.Command) bool {
 	switch c := cmd.(type) {
 	case *fsm.RevokeToken, *fsm.SignOut, *fsm.RevokeJoinToken, *fsm.ApplyLicense,
@@ -81,7 +79,7 @@ func (s *Store) pushCommitToAll() {
 	}
 }
 
-// PushCommit tells a follower what this leader has committed. It does not wait.
+// PushCommit sends this leader's commit index to a follower. It does not block.
 func (s *Store) PushCommit(id peer.ID) {
 	if id == s.cfg.Self || !s.commitPushes.beginPush(id) {
 		return
@@ -114,7 +112,7 @@ func (s *Store) sendCommit(id peer.ID) (lacks bool) {
 		Term:      end.Term, PrevLogEntry: end.Index, PrevLogTerm: end.Term, LeaderCommitIndex: end.Index,
 	}, &resp)
 	if err != nil {
-		s.log.Debug().Err(err).Msg("a follower was not told what is committed")
+		s.log.Debug().Err(err).Msg("cannot send the commit index to a follower")
 		return false
 	}
 	return !resp.Success && resp.Term <= end.Term

@@ -8,14 +8,14 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestAwaitedCommands sees to it that every server has a command that others act upon after a round or two on the network,
-// and not only with the next entry.
+// TestAwaitedCommands checks that every node applies an urgent command within one or two round trips, without waiting for the next
+// entry.
 func TestAwaitedCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
 		for _, cmd := range []fsm.Command{&fsm.PublishFiles{Library: "documents"}, &fsm.RevokeToken{ID: "t"}} {
-			time.Sleep(time.Second) // nothing else is under way
+			time.Sleep(time.Second) // wait until nothing is in flight
 			r, err := l.store.Propose(t.Context(), fsm.Proposal{Command: cmd})
 			if err != nil {
 				t.Fatal(err)

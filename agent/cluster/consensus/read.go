@@ -12,29 +12,26 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Reads that wait for the same confirmation share it, but only one that began after
-// they arrived: what was confirmed before says nothing about writes that were
-// acknowledged since.
+// rounds lets concurrent reads share a leadership confirmation, running one round at a time. A read may join only a round that
+// starts after it arrived, because an earlier round says nothing about writes that were acknowledged since. The zero value is ready
+// to use.
 //
 //	read --> next ----+          +-> next ...
-//	read --> next ----+-> round -+-> their answers
-//
-// rounds runs one round at a time. Its zero value is ready.
+//	read --> next ----+-> round -+-> their results
 type rounds struct {
 	mu      sync.Mutex
-	next    *round // for readers that have arrived since the present one began
+	next    *round // shared by the readers that arrived after the current round started
 	running bool
 }
 
 type round struct {
 	done     chan struct{}
-	revision uint64 // what a reader has to see
+	revision uint64 // the revision that the reads must reflect
 	err      error
 }
 
-// join waits for a round that begins from now on. confirm is called by at most one
-// goroutine at a time, with a context that the readers' do not end, because others
-// may share the round.
+// join waits for the result of a round that starts after the call. At most one goroutine calls confirm at a time. Canceling ctx
+// does not cancel the round, because other readers may share it.
 func (r *rounds) join(ctx context.Context, spawn func(func()) bool, confirm func() (uint64, error)) (uint64, error) {
 	r.mu.Lock()
 	if r.next == nil {
@@ -57,7 +54,7 @@ func (r *rounds) join(ctx context.Context, spawn func(func()) bool, confirm func
 	}
 }
 
-// run confirms rounds until nobody waits for another.
+// run executes rounds until no reader is waiting.
 func (r *rounds) run(confirm func() (uint64, error)) {
 	for {
 		r.mu.Lock()
@@ -74,11 +71,10 @@ func (r *rounds) run(confirm func() (uint64, error)) {
 	}
 }
 
-// Read returns a view that holds everything that was acknowledged before the call
-// began, on whichever node. It writes nothing: a majority of voters is asked whether
-// the leader still leads, and reads that wait share the question.
+// Read returns a view that contains every write that any node acknowledged before the call. It writes nothing to the log. Instead,
+// a majority of the voters confirms the leader, and concurrent reads share that confirmation.
 func (s *Store) Read(ctx context.Context) (fsm.View, error) {
-	// As nearly always on the leader: a round ends by itself, and needs no timer.
+	// Fast path on the leader: a round has its own timeout, so no timer is needed here.
 	if t := s.term.now(); t.ctx != nil && t.isReady() {
 		if v, err := s.ReadHere(ctx); err == nil {
 			return v, nil
@@ -115,16 +111,17 @@ func (s *Store) readFrom(ctx context.Context, leader peer.ID) (fsm.View, error) 
 		return s.pulse.ReadIndex(ctx, s.Leader())
 	})
 	if err != nil {
-		return fsm.View{}, fmt.Errorf("ask the leader: %w", err)
+		return fsm.View{}, fmt.Errorf("query the leader: %w", err)
 	}
 	return s.AwaitRevision(ctx, rev)
 }
 
-// ReadHere is a linearizable read at the leader; ErrNotLeader elsewhere. The view is
-// taken when (a) everything of earlier terms has been applied here, (b) a majority of
-// voters has said, after the call began, that it knows of no later term, (c) this
-// node still leads the same term, and (d) everything that was committed when the call began
-// has been applied here: a follower may have been faster and may have shown it.
+// ReadHere performs a linearizable read on the leader, and returns ErrNotLeader on any other node. It takes the view once:
+//
+//   - all entries of earlier terms have been applied locally;
+//   - a majority of the voters has confirmed, after the call began, that it knows of no later term;
+//   - this node is still leader in the same term; and
+//   - all entries committed before the call have been applied locally, since a faster follower may have exposed them already.
 func (s *Store) ReadHere(ctx context.Context) (fsm.View, error) {
 	if _, err := s.confirmHere(ctx); err != nil {
 		return fsm.View{}, err
@@ -132,7 +129,7 @@ func (s *Store) ReadHere(ctx context.Context) (fsm.View, error) {
 	return s.cfg.FSM.View(), nil
 }
 
-// confirmHere joins a round of the leader and gives the revision that it confirmed.
+// confirmHere joins a confirmation round on the leader and returns the confirmed revision.
 func (s *Store) confirmHere(ctx context.Context) (uint64, error) {
 	t, err := s.leading(ctx)
 	if err != nil {
@@ -148,7 +145,7 @@ func (s *Store) confirmHere(ctx context.Context) (uint64, error) {
 	return s.confirms.join(ctx, s.spawn, s.confirm)
 }
 
-// confirm is one round at the leader.
+// confirm runs one confirmation round on the leader.
 func (s *Store) confirm() (uint64, error) {
 	t := s.term.now()
 	if t.ctx == nil || !t.isReady() {

@@ -11,9 +11,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestDeposedLeaderDoesNotAnswer elects another leader while the old one hears nothing
-// of Raft, and still has the pulse: a write is acknowledged elsewhere, and the old
-// leader's reads, which went well until then, fail.
+// TestDeposedLeaderDoesNotAnswer elects a new leader while the old one has pulse connections but no Raft connections. Once the new
+// leader has acknowledged a write, reads on the old one must fail.
 func TestDeposedLeaderDoesNotAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -33,7 +32,7 @@ func TestDeposedLeaderDoesNotAnswer(t *testing.T) {
 		if _, err := next.store.Propose(t.Context(), putIf("row", "new", 0)); err != nil {
 			t.Fatal(err)
 		}
-		for old.store.Status().IsLeader { // it does not know
+		for old.store.Status().IsLeader { // it does not know that it was deposed
 			v, err := old.store.ReadHere(t.Context())
 			if err == nil {
 				t.Fatalf("the deposed leader shows %q", v.Secret("row").Sealed)
@@ -50,8 +49,8 @@ func TestDeposedLeaderDoesNotAnswer(t *testing.T) {
 	})
 }
 
-// TestNewLeaderWaitsForItsBarrier lets one win that has an acknowledged write in its
-// log, and has not applied it: nobody told it that it is committed.
+// TestNewLeaderWaitsForItsBarrier elects a node that has an acknowledged write in its log but has not applied it, because it never
+// learned of the commit.
 func TestNewLeaderWaitsForItsBarrier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -64,7 +63,7 @@ func TestNewLeaderWaitsForItsBarrier(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.muteRaft(old.id)
-		if next.store.Status().LastIndex < third.store.Status().LastIndex { // a write waits for one of them only
+		if next.store.Status().LastIndex < third.store.Status().LastIndex { // the write needed only one of them
 			next, third = third, next
 		}
 		c.stand(next)
@@ -73,7 +72,7 @@ func TestNewLeaderWaitsForItsBarrier(t *testing.T) {
 		if next.store.View().Secret("row") != nil {
 			t.Fatal("it has been applied already: this test sees nothing")
 		}
-		if _, err := next.store.confirm(); !errors.Is(err, ErrNotLeader) { // as for a reader of an earlier term
+		if _, err := next.store.confirm(); !errors.Is(err, ErrNotLeader) { // as called for a reader that arrived in an earlier term
 			t.Fatalf("a round before the barrier: %v", err)
 		}
 		read := make(chan fsm.View, 1)
@@ -98,7 +97,7 @@ func TestNewLeaderWaitsForItsBarrier(t *testing.T) {
 	})
 }
 
-// TestReadsDoNotJoinARunningRound looks at rounds alone.
+// TestReadsDoNotJoinARunningRound tests the rounds type in isolation.
 func TestReadsDoNotJoinARunningRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r rounds
@@ -159,15 +158,15 @@ func TestReadsDoNotJoinARunningRound(t *testing.T) {
 	})
 }
 
-// TestReadsDoNotGoBack lets the leader's state lag behind that of a follower, which has shown
-// a write already: reads that come later, on whichever node, show it too.
+// TestReadsDoNotGoBack makes the leader's state lag behind a follower that has already exposed a write. Later reads on any node
+// must include that write.
 func TestReadsDoNotGoBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		l := c.leader("")
 		time.Sleep(time.Second)
-		const lag = time.Second // raft tells followers what is committed within a tenth of that
+		const lag = time.Second // followers learn of a commit within a tenth of this
 		hold := func() { time.Sleep(lag) }
 		l.store.applied.hold.Store(&hold)
 		began := time.Now()
@@ -195,8 +194,7 @@ func TestReadsDoNotGoBack(t *testing.T) {
 	})
 }
 
-// TestReadsSeeWhatWasAcknowledged reads at every node, right after each write, and
-// writes nothing by it.
+// TestReadsSeeWhatWasAcknowledged reads on every node right after each write, and checks that reads add nothing to the log.
 func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -208,7 +206,7 @@ func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
 		reads, ended := 0, make(chan int)
 		for _, i := range c.ids {
 			for range 8 {
-				go func() { // under load of reads that mind nothing
+				go func() { // background reads whose results are not checked
 					n := 0
 					for ctx.Err() == nil {
 						if _, err := c.nodes[i].store.Read(t.Context()); err != nil {
@@ -246,8 +244,7 @@ func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
 	})
 }
 
-// TestFollowerWaitsForItsState reads at a follower whose log has stood still, but
-// whose pulse goes on.
+// TestFollowerWaitsForItsState reads on a follower whose replication is stalled while its pulse still works.
 func TestFollowerWaitsForItsState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -274,8 +271,7 @@ func TestFollowerWaitsForItsState(t *testing.T) {
 	})
 }
 
-// TestReadNeedsAMajority reads at a leader at the very moment in which it is cut
-// off and does not know it yet.
+// TestReadNeedsAMajority reads on a leader that has just been partitioned and has not noticed yet.
 func TestReadNeedsAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)

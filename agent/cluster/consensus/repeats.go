@@ -8,28 +8,28 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// repeatAfter is how long a follower goes without hearing again what it knows, at most.
+// repeatAfter is the longest time for which a redundant AppendEntries request is delayed.
 const repeatAfter = time.Second
 
-// repeats holds back what Raft tells each follower every 50 to 100 ms though nothing is new: which entry is the last, and
-// what is committed. Heartbeats go on beside that. A request that is held back keeps Raft from sending that follower
-// entries, so whoever is about to make one says so, and none is held back until it is applied: the follower is asked while
-// the leader writes the entry to its disk. Its zero value is ready.
+// repeats delays the redundant AppendEntries requests that Raft sends to each follower every 50 to 100 ms, which only repeat the
+// last index and the commit index. Heartbeats are unaffected. A delayed request also blocks new entries for that follower, so
+// proposers call beginEntry, and nothing is delayed until their entry is applied. The pending request then completes while the
+// leader writes the entry to its disk. The zero value is ready to use.
 type repeats struct {
 	mu      sync.Mutex
-	entries int // that are about to be made, or are not applied yet
+	entries int // entries that are being proposed or are not applied yet
 	told    map[raft.ServerID]knowledge
 	news    broadcast
 }
 
-// knowledge is what a follower has by a request that holds no entry.
+// knowledge is the information in an AppendEntries request without entries.
 type knowledge struct{ term, last, committed uint64 }
 
 func knowledgeOf(req *raft.AppendEntriesRequest) knowledge {
 	return knowledge{req.Term, req.PrevLogEntry, req.LeaderCommitIndex}
 }
 
-// beginEntry is called before Raft is asked for an entry, and endEntry after it was applied or has failed.
+// beginEntry must be called before an entry is submitted to Raft, and endEntry after it was applied or has failed.
 func (r *repeats) beginEntry() {
 	r.mu.Lock()
 	r.entries++
@@ -46,7 +46,7 @@ func (r *repeats) endEntry() {
 	r.entries--
 }
 
-// await waits while the follower knows what the request says, for as long as longest says at most.
+// await delays req if it contains nothing new for the follower, until there is a new entry or longest() has elapsed.
 func (r *repeats) await(id raft.ServerID, req *raft.AppendEntriesRequest, longest func() time.Duration) {
 	news := r.news.listen()
 	r.mu.Lock()
@@ -57,7 +57,7 @@ func (r *repeats) await(id raft.ServerID, req *raft.AppendEntriesRequest, longes
 	}
 }
 
-// answered notes what a follower knows now: after a failure, or entries, that has to be said again.
+// answered records what a follower has acknowledged. After a failure or a request with entries, the next request is not delayed.
 func (r *repeats) answered(id raft.ServerID, req *raft.AppendEntriesRequest, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

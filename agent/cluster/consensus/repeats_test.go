@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestRepeatsAreHeldBack follows requests to one follower: what it knows waits, all else does not.
+// TestRepeatsAreHeldBack checks that only requests with nothing new for the follower are delayed.
 func TestRepeatsAreHeldBack(t *testing.T) {
 	request := func(last, committed uint64, entries int) *raft.AppendEntriesRequest {
 		return &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: last, LeaderCommitIndex: committed, Entries: make([]*raft.Log, entries)}
@@ -48,7 +48,7 @@ func TestRepeatsAreHeldBack(t *testing.T) {
 	})
 }
 
-// TestWritesOfAnIdleLeader sees to it that an entry is not kept waiting by a request that was held back.
+// TestWritesOfAnIdleLeader checks that a delayed redundant request does not delay a new entry.
 func TestWritesOfAnIdleLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)

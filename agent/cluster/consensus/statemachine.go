@@ -12,12 +12,11 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// stateMachine is what Raft applies entries to. It also reports changes of Raft's configuration, and
-// how far it is.
+// stateMachine wraps the FSM for Raft. It also reports configuration changes and tracks the applied index.
 type stateMachine struct {
 	fsm.Raft
 	reconfigured func()
-	moved        func() // the state is another one
+	moved        func() // called after the state has changed
 	applied      *appliedIndex
 }
 
@@ -37,13 +36,13 @@ func (m stateMachine) ApplyBatch(entries []*raft.Log) []any {
 	return out
 }
 
-// appliedIndex is the index of Raft's log up to which everything has been applied to the state.
-// raft's AppliedIndex counts what was handed over. Barriers, and the entries that begin a term,
-// reach no state machine: whoever waited for a barrier advances it. Its zero value is ready.
+// appliedIndex is the log index up to which all entries have been applied to the state. Raft's AppliedIndex is not enough, because
+// it includes entries that are only queued for the FSM. Barriers and a term's initial no-op never reach the FSM, so the code that
+// waits for a barrier advances the index. The zero value is ready to use.
 type appliedIndex struct {
 	index atomic.Uint64
 	moved broadcast
-	hold  atomic.Pointer[func()] // tests let the state lag behind
+	hold  atomic.Pointer[func()] // lets tests delay the state machine
 }
 
 func (p *appliedIndex) advance(index uint64) {
@@ -57,7 +56,7 @@ func (p *appliedIndex) advance(index uint64) {
 
 // wait returns when everything up to an index has been applied.
 func (p *appliedIndex) wait(ctx context.Context, index uint64) error {
-	for p.index.Load() < index { // nearly never
+	for p.index.Load() < index { // rarely true
 		moved := p.moved.listen()
 		if p.index.Load() >= index {
 			return nil

@@ -22,14 +22,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Forwarder reaches the leader from another node. A NotSentError means that the
-// leader certainly did not get the command.
+// Forwarder sends commands from a follower to the leader. A NotSentError means that the leader certainly did not receive the
+// command.
 type Forwarder interface {
-	// Apply proposes at the leader, which authenticates the caller anew.
+	// Apply proposes a command on the leader, which authenticates the caller again.
 	Apply(ctx context.Context, leader peer.ID, p fsm.Proposal) (fsm.Result, error)
 }
 
-// Config is what Open needs.
+// Config holds the parameters of Open.
 type Config struct {
 	Self     peer.ID
 	Stores   *disk.Stores
@@ -38,41 +38,40 @@ type Config struct {
 	Listener net.Listener
 	Dial     func(ctx context.Context, to peer.ID) (net.Conn, error)
 	Forward  Forwarder
-	// Reachable says whether gossip sees a node alive, for messages; nil: unknown.
+	// Reachable reports whether gossip considers a node alive. It is used only for messages and may be nil.
 	Reachable func(peer.ID) bool
-	// Election is Raft's heartbeat, election and lease timeout in one.
+	// Election is used as Raft's heartbeat, election and leader lease timeout.
 	Election time.Duration
-	// LogBudget is after how many bytes of log there is a snapshot at once; 0: 64 MiB.
+	// LogBudget is the log growth in bytes that triggers a snapshot. Zero means 64 MiB.
 	LogBudget int64
-	// NoDetection leaves a leader whose process has died to Raft's timeouts, so that they can
-	// be measured alone. It has to be the same on all nodes; only laboratories want it.
+	// NoDetection disables crash detection, so that failover by Raft's timeouts alone can be measured. It must be the same on all
+	// nodes, and is only for lab experiments.
 	NoDetection bool
-	Now         func() time.Time // nil: time.Now
+	Now         func() time.Time // nil means time.Now
 	Fatal       func(error)      // called once, from any goroutine, when the process must end
-	Log         zerolog.Logger   // of the agent: the components raft and pulse are named here
+	Log         zerolog.Logger   // the agent's logger; Open derives the raft and pulse loggers from it
 	Registerer  prometheus.Registerer
 	Pulse       Pulse
 }
 
-// Pulse is what the servers' pulse needs (package pulse).
+// Pulse configures the connections of package pulse.
 type Pulse struct {
 	Boot     uint64
 	Listener net.Listener
 	Remote   func(net.Conn) (peer.ID, bool)
 	Dial     func(ctx context.Context, to peer.ID) (net.Conn, error)
-	// Refused reports whether a server's host is there and nobody listens on its
-	// port: its process is gone. nil: elections wait for Raft's timeouts.
+	// Refused reports whether a node's host is up but refuses connections, which means that its process has exited. If it is nil,
+	// elections wait for Raft's timeouts.
 	Refused func(ctx context.Context, to peer.ID) bool
 }
 
-// cachedEntries are the last entries of the log that are kept in memory, 320 KiB each at
-// most.
+// cachedEntries is the number of recent log entries kept in memory. Each takes at most 320 KiB.
 const cachedEntries = 128
 
-// DefaultElection is the election timeout when nothing else is said.
+// DefaultElection is the default election timeout.
 const DefaultElection = 400 * time.Millisecond
 
-// Store is the replicated state as this node sees it. Safe for concurrent use.
+// Store is this node's replica of the cluster's state. It is safe for concurrent use.
 type Store struct {
 	cfg       Config
 	raft      *raft.Raft
@@ -88,38 +87,38 @@ type Store struct {
 	cached    *fsm.View // from state.cache; nil when there was none
 
 	term          terms
-	config        sync.Mutex   // orders changes of Raft's configuration
-	leaderChanged broadcast    // another leader is known, or none
-	holds         atomic.Int64 // planned moves and wrong clocks that hold proposals back
+	config        sync.Mutex   // serializes reloadRaftConfig
+	leaderChanged broadcast    // the leader has changed or was lost
+	holds         atomic.Int64 // number of leadership transfers that are blocking proposals
 	released      broadcast    // holds, or leadership, has changed
-	raftCalls     callCount    // calls to Raft that are under way
+	raftCalls     callCount    // calls to Raft in progress
 	background    callCount    // other work that Close waits for
 	queue         chan *pendingCommand
-	// committed is the last entry of commands that was applied here as the leader.
+	// committed is the last command entry that this node applied as leader.
 	committed    atomic.Pointer[disk.Position]
 	commitPushes commitPushes
 	clock        clockCache
 	time         timekeeper
-	reads        rounds // on a follower: questions to the leader, for Read
-	confirms     rounds // on the leader: questions to the voters
+	reads        rounds // on a follower: read index queries to the leader
+	confirms     rounds // on the leader: leadership confirmations
 	applied      appliedIndex
 	pulse        *pulse.Hub
-	lost         sync.Map // peer.ID of servers whose pulse ended
+	lost         sync.Map // set of peer.IDs whose pulse connection has ended
 	heartbeats   *heartbeats
 	watched      watchedServers
 	crash        *crash.Detector
 	agreement    agreement
-	votersLock   chan struct{}   // held by whoever changes the voters
-	removing     sync.Map        // peer.ID of nodes that are being removed, and the term in which that began
-	life         context.Context // ends with stop
+	votersLock   chan struct{}   // held while the set of voters is being changed
+	removing     sync.Map        // peer.ID of a node being removed -> the term in which the removal began
+	life         context.Context // canceled when Close is called
 	end          context.CancelFunc
 	stop         chan struct{}
 	wg           sync.WaitGroup
 	closed       sync.Once
 }
 
-// Open opens Raft on the given stores and starts it. Without state in the stores
-// the node waits to be added by a leader. The stores stay the caller's to close.
+// Open starts Raft on the given stores. If they are empty, the node waits for a leader to add it. The caller remains responsible
+// for closing the stores.
 func Open(cfg Config) (*Store, error) {
 	if cfg.Election <= 0 {
 		cfg.Election = DefaultElection
@@ -192,7 +191,7 @@ func (s *Store) openRaft(notify chan<- bool) error {
 		rc.HeartbeatTimeout, rc.ElectionTimeout = catchUpTimeout, catchUpTimeout
 	}
 	s.snapshots = disk.LimitSnapshots(s.cfg.Stores.Snapshots, s.life.Done(), func() int64 { return s.cfg.FSM.View().Int("raft.snapshot_rate") })
-	// What was just written is sent to the followers and applied: not from the disk.
+	// Serve recent entries from memory when they are replicated and applied.
 	cache, err := raft.NewLogCache(cachedEntries, s.behind)
 	if err != nil {
 		return fmt.Errorf("open raft: %w", err)
@@ -210,31 +209,30 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	return nil
 }
 
-// standAsOnlyVoter lets the only voter of a cluster stand for election at once: there is nobody
-// whose heartbeat it could wait for.
+// standAsOnlyVoter makes a cluster's only voter start an election immediately, since there is no other leader to wait for.
 func (s *Store) standAsOnlyVoter() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Election)
 	defer cancel()
 	if err := s.trans.stand(ctx, raft.ServerID(s.cfg.Self)); err != nil {
-		s.log.Debug().Err(err).Msg("cannot stand at once; the election timeout will do")
+		s.log.Debug().Err(err).Msg("cannot start an election now; waiting for the election timeout")
 	}
 }
 
-// Close stops Raft and what belongs to the store. The listener's connections must
-// have been closed before, because Raft reads them without a deadline.
+// Close stops Raft and the store's goroutines. The listener's connections must be closed first, because Raft reads from them
+// without a deadline.
 func (s *Store) Close() error {
 	var err error
 	s.closed.Do(func() {
 		s.end()
 		s.drainCalls(&s.raftCalls)
 		s.drainCalls(&s.background)
-		s.trans.repeats.beginEntry() // Raft waits for its requests
+		s.trans.repeats.beginEntry() // release delayed requests, which Shutdown waits for
 		err = s.raft.Shutdown().Error()
-		_ = s.behind.await() // Fatal was told of an error
+		_ = s.behind.await() // any error was already passed to Fatal
 		close(s.stop)
 		s.wg.Wait()
 		if merr := s.cfg.Stores.UpdateMark(); merr != nil {
-			s.log.Warn().Err(merr).Msg("the end of the log is not recorded")
+			s.log.Warn().Err(merr).Msg("cannot record the end of the log")
 		}
 		err = errors.Join(err, s.trans.Close())
 		<-s.trans.done
@@ -243,8 +241,8 @@ func (s *Store) Close() error {
 	return err
 }
 
-// View is the state as this node has it now: stale by up to a replication delay,
-// and from state.cache while the live state is older than that.
+// View returns this node's current state, which may be stale by the replication delay. It returns the view from state.cache as long
+// as that is newer than the live state.
 func (s *Store) View() fsm.View {
 	v := s.cfg.FSM.View()
 	if s.cached != nil && v.Revision() < s.cached.Revision() {
@@ -253,7 +251,7 @@ func (s *Store) View() fsm.View {
 	return v
 }
 
-// Status is what Raft knows of itself.
+// Status is this node's Raft status.
 type Status struct {
 	Leader       peer.ID // "" when none is known
 	IsLeader     bool
@@ -264,17 +262,16 @@ type Status struct {
 	AppliedIndex uint64
 	Voters       []peer.ID
 	Nonvoters    []peer.ID
-	LastContact  time.Duration // since the leader was heard of; -1 for never
+	LastContact  time.Duration // time since the last contact with a leader; -1 if there was none
 }
 
-// LogEnd is the index and the term of the newest entry that this server has, acknowledged
-// or not.
+// LogEnd returns the index and term of this node's newest log entry, whether or not it is committed.
 func (s *Store) LogEnd() (index, term uint64) {
 	end := s.logEnd()
 	return end.Index, end.Term
 }
 
-// Quorum reports whether a leader is known and was heard of lately.
+// Quorum reports whether this node has had recent contact with a leader.
 func (s Status) Quorum() bool { return s.Leader != "" }
 
 // Status reads Raft's counters. It never blocks on the network.
@@ -301,8 +298,7 @@ func (s *Store) Status() Status {
 	return st
 }
 
-// AwaitLeader waits until a leader is known, as long as writes do: ErrNoQuorum after
-// that.
+// AwaitLeader waits until a leader is known. Like a write, it gives up with ErrNoQuorum after leaderlessWait.
 func (s *Store) AwaitLeader(ctx context.Context) (Status, error) {
 	for began := time.Now(); ; {
 		if st := s.Status(); st.Leader != "" {
@@ -334,13 +330,13 @@ func stateName(s raft.RaftState) string {
 	return "shutdown"
 }
 
-// once makes a function that may be called from anywhere run one time.
+// once returns a function that calls f at most once. It is safe for concurrent use.
 func once(f func(error)) func(error) {
 	var o sync.Once
 	return func(err error) { o.Do(func() { f(err) }) }
 }
 
-// VotesWith reports whether both this server and another one vote.
+// VotesWith reports whether both this node and other are voters.
 func (s *Store) VotesWith(other peer.ID) bool {
 	voters := s.voters()
 	return slices.Contains(voters, s.cfg.Self) && slices.Contains(voters, other)

@@ -15,16 +15,15 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Raft does what the highest term says, whoever says it. The port asks for a certificate
-// once, when a connection is made: so a server that was removed since, or that was never
-// added to Raft, could depose the leader. Here each request is held against what this
-// server knows of its sender now.
+// Raft obeys the highest term, no matter who sends it, and the cluster port checks certificates only when a connection opens. A
+// node that was removed since then, or was never added to Raft, could therefore depose the leader. To prevent this, the sender of
+// each request is checked against the current membership.
 
-// acceptsSender reports whether Raft is to see what a server says whose certificate is good.
+// acceptsSender reports whether requests from an authenticated node may be passed to Raft.
 //
-// A removed server that is a member still may be the leader that gives its role away. One
-// that is not known may have been added, and elected, while this server was away: it is
-// accepted unless this server leads, or follows another leader.
+// A removed node that is still a Raft member is accepted, because it may be a leader that is transferring leadership. An unknown
+// node may have been added and elected while this node was down, so it is accepted unless this node is the leader or follows a
+// different one.
 func (s *Store) acceptsSender(from peer.ID) bool {
 	if slices.ContainsFunc(s.servers(), func(srv raft.Server) bool { return srv.ID == raft.ServerID(from) }) {
 		return true
@@ -32,19 +31,19 @@ func (s *Store) acceptsSender(from peer.ID) bool {
 	if !s.View().Removed(from) && (s.Leader() == from || !s.hasLeader()) {
 		return true
 	}
-	s.log.Debug().Str(logs.Peer, string(from)).Msg("a server that is no member speaks to raft, and is not heard")
+	s.log.Debug().Str(logs.Peer, string(from)).Msg("ignoring a raft request from a node that is not a member")
 	return false
 }
 
-// hasLeader reports whether this server leads, or has heard its leader within an election timeout.
+// hasLeader reports whether this node is the leader or has had contact with one within an election timeout.
 func (s *Store) hasLeader() bool {
 	return s.raft.State() == raft.Leader || s.Leader() != "" && time.Since(s.raft.LastContact()) < s.cfg.Election
 }
 
-// senderFilter ends a connection when what it brings is from a server that is not accepted.
+// senderFilter ends a connection when data arrives from a node that is not accepted.
 type senderFilter struct {
 	remote  func(net.Conn) (peer.ID, bool)
-	accepts atomic.Pointer[func(peer.ID) bool] // nil until Raft runs: all are accepted
+	accepts atomic.Pointer[func(peer.ID) bool] // nil until Raft runs, which accepts all senders
 }
 
 func (f *senderFilter) filter(c net.Conn) net.Conn {
@@ -60,8 +59,8 @@ type filteredConn struct {
 	accepted func() bool
 }
 
-// Read implements net.Conn. It checks the sender when something has come, which may be long
-// after it began to wait. For Raft the connection of one that is not accepted has ended.
+// Read implements net.Conn. It checks the sender after data has arrived, because the read may have blocked for a long time. If the
+// sender is not accepted, it returns io.EOF.
 func (c *filteredConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 && !c.accepted() {
@@ -70,12 +69,12 @@ func (c *filteredConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// stream lets Raft listen and dial by node ID. It knows its connections, because those
-// to a server that was away may hang until a timeout of the kernel's.
+// stream lets Raft listen and dial by node ID. It tracks its outgoing connections so that they can be closed, because those to a
+// node that was unreachable may hang until a kernel timeout.
 type stream struct {
 	net.Listener
 	dial    func(ctx context.Context, to peer.ID) (net.Conn, error)
-	senders *senderFilter // nil: all are accepted
+	senders *senderFilter // if nil, all senders are accepted
 
 	mu    sync.Mutex
 	conns map[peer.ID]map[*streamConn]bool
@@ -109,7 +108,7 @@ func (s *stream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, e
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	raw, err := s.dial(ctx, peer.ID(to))
-	if err != nil { // whatever it was, for Raft the peer is away
+	if err != nil { // report every cause to Raft as an unreachable peer
 		return nil, &net.OpError{Op: "dial", Net: "raft", Err: err}
 	}
 	c := &streamConn{raw, peer.ID(to), s}
@@ -125,7 +124,7 @@ func (s *stream) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, e
 	return c, nil
 }
 
-// hangUp closes the connections to a server; Raft dials anew.
+// hangUp closes the connections to a node, which makes Raft dial again.
 func (s *stream) hangUp(id peer.ID) {
 	s.mu.Lock()
 	conns := s.conns[id]

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestAnUnknownLeaderIsAccepted has a server come back after all others were replaced: those
-// that lead now are in no configuration that it has.
+// TestAnUnknownLeaderIsAccepted brings a node back after all others were replaced, so the current leader is not in its
+// configuration.
 func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 	for name, away := range map[string]struct{ begin, end func(*group, *member) }{
 		"it was off":     {func(c *group, m *member) { c.stop(m.id) }, func(c *group, m *member) { c.start(m.id) }},
@@ -49,7 +49,7 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 				if err := l.store.Handover(t.Context(), first.id); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := first.store.Apply(t.Context(), put("first")); err != nil { // its term has begun
+				if _, err := first.store.Apply(t.Context(), put("first")); err != nil { // wait until its term has begun
 					t.Fatal(err)
 				}
 				for _, old := range []peer.ID{l.id, other.id} {
@@ -70,8 +70,8 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 	}
 }
 
-// TestWhichSendersAreAccepted asks with a leader and without: then only a removed server is known for one
-// that cannot lead.
+// TestWhichSendersAreAccepted checks senders with and without a leader. Without one, only removed nodes are rejected, since any
+// other node might be the leader.
 func TestWhichSendersAreAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -114,7 +114,8 @@ func TestWhichSendersAreAccepted(t *testing.T) {
 	})
 }
 
-// TestDialErrorsAreOfTheNetwork lets the logger tell a peer that is away from a fault.
+// TestDialErrorsAreOfTheNetwork checks that dial errors are network errors, by which the logger distinguishes an unreachable peer
+// from a fault.
 func TestDialErrorsAreOfTheNetwork(t *testing.T) {
 	errNoRoute := errors.New("no address is known")
 	s := stream{dial: func(context.Context, peer.ID) (net.Conn, error) { return nil, errNoRoute }}

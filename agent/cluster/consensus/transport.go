@@ -26,31 +26,31 @@ type transport struct {
 	catchUp   *catchUp
 	log       *writeBehind
 	repeats   repeats
-	exclusive chan struct{} // held by what no election may interrupt
+	exclusive chan struct{} // held during operations that an election must not interrupt
 }
 
-// localServer is what the transport has to know of this server.
+// localServer is the part of the Store that the transport uses.
 type localServer interface {
-	// voteRequested is told when a candidate asks for this server's vote.
+	// voteRequested is called when a candidate requests this node's vote.
 	voteRequested(*raft.RequestVoteRequest)
-	// awaitReachable waits while a server is known to be away, and the sender's term lasts.
+	// awaitReachable blocks while a node is unreachable and this node remains leader.
 	awaitReachable(raft.ServerID)
-	// awaitHeartbeat waits until the next one is due; false: it is not to be sent any more.
+	// awaitHeartbeat blocks until the next heartbeat is due. It returns false if the heartbeat must not be sent.
 	awaitHeartbeat(raft.ServerID) bool
-	// untilRepeat is how long a request may be held back that says nothing new.
+	// untilRepeat returns how long a redundant request may be delayed.
 	untilRepeat() time.Duration
-	// heartbeatAnswered is told when a server has answered a heartbeat.
+	// heartbeatAnswered is called when a follower has responded to a heartbeat.
 	heartbeatAnswered(raft.ServerID)
-	// diskHangs reports whether this server's disk hangs.
+	// diskHangs reports whether this node's disk hangs.
 	diskHangs() bool
-	// skipKnownEntries moves a request past entries that this server has.
+	// skipKnownEntries rewrites a request to start after the entries that this node already has.
 	skipKnownEntries(*raft.AppendEntriesRequest)
-	// obsoleteSnapshot reports whether a snapshot holds nothing new, and our term.
+	// obsoleteSnapshot returns our term and reports whether a snapshot contains nothing new.
 	obsoleteSnapshot(*raft.InstallSnapshotRequest) (term uint64, yes bool)
-	// hasIndex reports whether Raft knows of an entry of this index or a later one.
+	// hasIndex reports whether Raft's last index is at least index.
 	hasIndex(index uint64) bool
-	// resetLogEnd makes Raft forget what came after a snapshot that it has installed. ask
-	// hands it a request and waits for the answer.
+	// resetLogEnd makes Raft forget the entries beyond a snapshot that it has installed. The callback passes a request to Raft and
+	// returns the response.
 	resetLogEnd(req *raft.InstallSnapshotRequest, ask func(command any) raft.RPCResponse)
 }
 
@@ -60,22 +60,22 @@ var (
 	_ raft.WithClose   = (*transport)(nil)
 )
 
-// errDiskHangs means that this server's disk does not answer.
+// errDiskHangs means that this node's disk is not responding.
 var errDiskHangs = errors.New("the disk hangs")
 
-// errTimeoutNow answers a TimeoutNow from the network.
-var errTimeoutNow = errors.New("an election is not started from outside")
+// errTimeoutNow is the response to a TimeoutNow request from the network.
+var errTimeoutNow = errors.New("other nodes may not start an election on this node")
 
 const (
 	rpcTimeout = 10 * time.Second
 	maxPool    = 3
 )
 
-// newTransport listens; Raft gets nothing before start.
+// newTransport starts listening. No request reaches Raft until start is called.
 func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local localServer, entries *writeBehind) *transport {
 	nt := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: stream, MaxPool: maxPool, Timeout: rpcTimeout, Logger: log,
-		MaxRPCsInFlight: 1, // no pipeline: it can stand still for ever (raft#612)
+		MaxRPCsInFlight: 1, // disables pipelining, which can deadlock (raft#612)
 	})
 	return &transport{
 		NetworkTransport: nt, self: raft.ServerAddress(self), consumer: make(chan raft.RPC), done: make(chan struct{}),
@@ -83,24 +83,22 @@ func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local
 	}
 }
 
-// LocalAddr implements raft.Transport. It is the node's ID, never where the node
-// listens: Raft keeps the address of the candidate it has voted for, and takes whoever
-// asks from the same address in the same term for the same candidate. "[::]:14747" is
-// everybody's, and one voter would help two leaders into one term.
+// LocalAddr implements raft.Transport. It returns the node's ID, never its listen address. Raft identifies the candidate that it
+// voted for by address, and every node may listen on "[::]:14747", so one voter could otherwise elect two leaders in one term.
 func (t *transport) LocalAddr() raft.ServerAddress { return t.self }
 
-// start begins to hand the network's RPCs to Raft, until stop.
+// start begins passing incoming RPCs to Raft, until stop is closed.
 func (t *transport) start(stop <-chan struct{}) { go t.pump(stop) }
 
-// pump hands on what intercept leaves, one request after the other, as Raft does: what a
-// request is checked against must not change until Raft has answered.
+// pump passes the requests that intercept does not handle to Raft, one at a time. The state against which a request was checked
+// must not change until Raft has responded.
 func (t *transport) pump(stop <-chan struct{}) {
 	defer close(t.done)
 	defer t.wg.Wait()
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if err := t.log.await(); err != nil { // it is checked against the disk
+			if err := t.log.await(); err != nil { // the request is checked against the log on disk
 				rpc.Respond(nil, err)
 			} else if !t.intercept(rpc) {
 				t.deliver(rpc, stop)
@@ -111,7 +109,7 @@ func (t *transport) pump(stop <-chan struct{}) {
 	}
 }
 
-// deliver has Raft answer a request.
+// deliver passes a request to Raft and sends Raft's response.
 func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
 	var resp raft.RPCResponse
 	if req, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok && t.local.hasIndex(req.LastLogIndex) {
@@ -119,7 +117,7 @@ func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
 	} else {
 		resp = t.askRaft(rpc, stop)
 	}
-	if err := t.log.await(); err != nil { // it may have led until this request
+	if err := t.log.await(); err != nil { // this node may have been leader until this request
 		resp = raft.RPCResponse{Error: err}
 	}
 	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && resp.Error == nil {
@@ -128,8 +126,8 @@ func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
 	rpc.Respond(resp.Response, resp.Error)
 }
 
-// installOverLog has Raft install a snapshot in place of entries, and forget those before it
-// could stand for election with them.
+// installOverLog makes Raft install a snapshot that replaces existing entries, and forget those entries before it can start an
+// election based on them.
 func (t *transport) installOverLog(rpc raft.RPC, req *raft.InstallSnapshotRequest, stop <-chan struct{}) raft.RPCResponse {
 	select {
 	case t.exclusive <- struct{}{}:
@@ -144,7 +142,7 @@ func (t *transport) installOverLog(rpc raft.RPC, req *raft.InstallSnapshotReques
 	return resp
 }
 
-// askRaft hands Raft a request and waits for the answer. When stop is closed, Raft has ended.
+// askRaft passes a request to Raft and waits for the response. stop is closed once Raft has shut down.
 func (t *transport) askRaft(rpc raft.RPC, stop <-chan struct{}) raft.RPCResponse {
 	answer := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answer
@@ -161,8 +159,8 @@ func (t *transport) askRaft(rpc raft.RPC, stop <-chan struct{}) raft.RPCResponse
 	}
 }
 
-// intercept answers what Raft is not to see. A TimeoutNow is refused: only we ourselves
-// may ask us to stand for election.
+// intercept inspects a request before Raft does, and reports whether it has responded in Raft's place. It rejects TimeoutNow,
+// because only this node may make itself start an election.
 func (t *transport) intercept(rpc raft.RPC) bool {
 	switch req := rpc.Command.(type) {
 	case *raft.TimeoutNowRequest:
@@ -182,8 +180,8 @@ func (t *transport) intercept(rpc raft.RPC) bool {
 		if !yes {
 			return false
 		}
-		t.wg.Go(func() { // a sender that stalls must not keep the others' requests from Raft
-			_, err := io.Copy(io.Discard, rpc.Reader) // else the connection would be out of step
+		t.wg.Go(func() { // a stalled sender must not block other requests
+			_, err := io.Copy(io.Discard, rpc.Reader) // consume the snapshot so that the next request can be parsed
 			rpc.Respond(&raft.InstallSnapshotResponse{
 				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term, Success: true,
 			}, err)
@@ -193,14 +191,13 @@ func (t *transport) intercept(rpc raft.RPC) bool {
 	return false
 }
 
-// AppendEntries implements raft.Transport. Entries for a server that is away wait here
-// until it is reached: Raft's own waits between failures grow to ten seconds, and a
-// server that comes back would be kept waiting. Heartbeats are sent in any case,
-// but by a leader whose disk hangs: the others are to elect one that can write.
+// AppendEntries implements raft.Transport. Entries for an unreachable node wait here until it is reachable, because Raft's own
+// backoff grows to ten seconds and would delay a node that returns. Heartbeats are always sent, unless the leader's disk hangs: the
+// others should then elect a leader that can write.
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 	if heartbeat && !t.local.awaitHeartbeat(id) {
-		return raft.ErrTransportShutdown // which is not logged
+		return raft.ErrTransportShutdown // this error is not logged
 	}
 	if t.local.diskHangs() {
 		return errDiskHangs
@@ -213,18 +210,18 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 	err := t.NetworkTransport.AppendEntries(id, to, req, resp)
 	t.repeats.answered(id, req, err == nil && resp.Success)
 	if n := len(req.Entries); n > 0 && err == nil {
-		return t.log.awaitIndex(req.Entries[n-1].Index) // Raft would take this answer and its own word for a majority
+		return t.log.awaitIndex(req.Entries[n-1].Index) // otherwise Raft could commit entries that are not on our disk yet
 	}
 	return err
 }
 
 func (t *transport) heartbeat(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.NetworkTransport.AppendEntries(id, to, req, resp); err != nil {
-		t.repeats.answered(id, req, false) // it may have been restarted
+		t.repeats.answered(id, req, false) // the follower may have restarted
 		return err
 	}
-	// Only VerifyLeader reads this, and the late refusal of an earlier term's heartbeat would make it depose the leader of a later one.
-	// Of a newer term Raft learns by the requests beside heartbeats.
+	// Only VerifyLeader reads Success, and a late rejection of an earlier term's heartbeat would make it depose the leader of a
+	// later term. Raft still learns of newer terms from the responses to other requests.
 	resp.Success = true
 	t.local.heartbeatAnswered(id)
 	return nil
@@ -239,11 +236,11 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req
 // Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.consumer }
 
-// SetHeartbeatHandler implements raft.Transport and does nothing: heartbeats that
-// are handled beside the main loop can make nodes diverge (raft#695).
+// SetHeartbeatHandler implements raft.Transport and does nothing, because handling heartbeats outside the main loop can make nodes
+// diverge (raft#695).
 func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// stand asks our own Raft to stand for election at once.
+// stand makes the local Raft start an election immediately.
 func (t *transport) stand(ctx context.Context, self raft.ServerID) error {
 	if t.catchUp.active.Load() {
 		return errCatchingUp
@@ -280,7 +277,8 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req 
 	return t.canvass(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
 }
 
-// canvass asks for a vote, but not for a server whose disk hangs: Raft goes on beside such a write, and would lead again.
+// canvass sends a vote request unless this node's disk hangs. Raft keeps running during a hung background write, and could
+// otherwise become leader again.
 func (t *transport) canvass(ask func() error) error {
 	if t.local.diskHangs() {
 		return errDiskHangs
@@ -288,13 +286,12 @@ func (t *transport) canvass(ask func() error) error {
 	return withFreshConn(ask)
 }
 
-// staleWithin is how soon a call over a connection that is gone fails.
+// staleWithin is the time within which a call on a dead connection fails.
 const staleWithin = 500 * time.Millisecond
 
-// withFreshConn asks until it was over a connection that is not one of those kept from
-// earlier elections and terms. Raft keeps a few for each server, does not see that they
-// ended, and counts a question that got no answer as a vote refused; asked twice, a
-// voter says the same. A leader that found one with each heartbeat would lose its lease.
+// withFreshConn retries a call until it has used up the pooled connections from earlier terms. Raft pools a few per node without
+// noticing when they die, and counts a failed vote request as a rejection. A leader that hit a dead connection with each heartbeat
+// would lose its lease. Retrying is safe, because a voter responds to a repeated request in the same way.
 func withFreshConn(ask func() error) error {
 	began := time.Now()
 	for used := 0; ; used++ {

@@ -17,8 +17,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// TestNoPipeline holds that Raft is told to send one request after the other: its pipeline
-// can stand still for ever (raft#612).
+// TestNoPipeline checks that Raft's pipelining is disabled, because it can deadlock (raft#612).
 func TestNoPipeline(t *testing.T) {
 	ln, err := memnet.New().Host("a", "10.0.0.1").Listen(t.Context(), "tcp", ":14747")
 	if err != nil {
@@ -31,9 +30,8 @@ func TestNoPipeline(t *testing.T) {
 	}
 }
 
-// TestVotesOverConnectionsThatAreGone has a follower with a connection to the other one
-// that is older than that one's process, as they remain from an election that was lost.
-// It is the first to stand when the leader crashes.
+// TestVotesOverConnectionsThatAreGone gives a follower a pooled connection to a peer that has restarted since, as remains after a
+// lost election. That follower is the first candidate when the leader crashes.
 func TestVotesOverConnectionsThatAreGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -61,7 +59,7 @@ func TestVotesOverConnectionsThatAreGone(t *testing.T) {
 		}
 		time.Sleep(underLoad(3 * time.Second))
 		w.stop()
-		crashing.Wait() // Until then, the group still takes the crashed member for the leader.
+		crashing.Wait() // until then, the group still considers the crashed member the leader
 		w.end()
 	})
 }
@@ -92,8 +90,7 @@ func TestTimeoutNowFromTheNetworkIsRefused(t *testing.T) {
 	})
 }
 
-// TestHeartbeatsGoThroughTheMainLoop keeps raft#695 closed: no handler may take
-// heartbeats beside Raft's main loop.
+// TestHeartbeatsGoThroughTheMainLoop guards against raft#695: heartbeats must not be handled outside Raft's main loop.
 func TestHeartbeatsGoThroughTheMainLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -110,8 +107,7 @@ func TestHeartbeatsGoThroughTheMainLoop(t *testing.T) {
 	})
 }
 
-// TestAPeerThatIsAwayIsNoError cuts two nodes off from each other for long. Nobody has
-// to act for that, and few lines tell it.
+// TestAPeerThatIsAwayIsNoError partitions two nodes for a long time. That must produce few log lines, and none at error level.
 func TestAPeerThatIsAwayIsNoError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -140,7 +136,8 @@ func TestAPeerThatIsAwayIsNoError(t *testing.T) {
 	})
 }
 
-// TestLeaderOutlivesItsConnections: a firewall resets all that Raft keeps, and the next heartbeat finds a new one.
+// TestLeaderOutlivesItsConnections resets all of Raft's pooled connections, as a firewall might. The next heartbeat must open a new
+// one.
 func TestLeaderOutlivesItsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -148,7 +145,7 @@ func TestLeaderOutlivesItsConnections(t *testing.T) {
 		term := l.store.Status().Term
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}
 		for range 10 {
-			var atOnce sync.WaitGroup // each takes a connection of its own, which is kept
+			var atOnce sync.WaitGroup // concurrent calls fill the connection pool
 			for _, m := range slices.Repeat(c.others(l), maxPool) {
 				atOnce.Go(func() {
 					beat := &raft.AppendEntriesRequest{RPCHeader: header, Term: term}

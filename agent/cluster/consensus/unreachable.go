@@ -10,30 +10,31 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// unreachableAfter is the shortest time without an answer to heartbeats after which a server is reported.
+// unreachableAfter is the minimum time for which a node must ignore heartbeats before it is reported as unreachable.
 const unreachableAfter = 3 * time.Second
 
-// dialsCountFor is how long a failed dial says something about a server that nobody has dialed since.
+// dialsCountFor is how long a failed dial remains evidence that a node is unreachable.
 const dialsCountFor = 30 * time.Second
 
 // FailedDials is an unbroken series of failed dials to one node. It is zero if the last dial succeeded.
 type FailedDials struct{ First, Last time.Time }
 
-// persistent reports whether dials have kept failing for limit since a given time, and recently.
+// persistent reports whether dials have kept failing for at least limit, counting only the time after since, and the last failure
+// was recent.
 func (f FailedDials) persistent(since, now time.Time, limit time.Duration) bool {
 	return min(f.Last.Sub(f.First), f.Last.Sub(since)) >= limit && now.Sub(f.Last) < dialsCountFor
 }
 
-// watchedServers remembers when this node first looked at each server in a term, so that a new one has time to answer.
+// watchedServers records when this node first checked each member in the current term, so that a new member has time to respond.
 type watchedServers struct {
 	mu    sync.Mutex
 	term  uint64
 	since map[peer.ID]time.Time
 }
 
-// Unreachable returns the servers that this node needs and cannot reach. For the leader those are the ones that do not answer
-// its heartbeats, voters first. For a follower it is a leader that sends heartbeats but cannot be dialed. Call it regularly:
-// a server's silence counts from the first call in a term at the earliest.
+// Unreachable returns the members that this node needs but cannot reach. On the leader, those are the members that do not respond
+// to heartbeats, voters first. On a follower, it is a leader that sends heartbeats but cannot be dialed. Call it regularly, because
+// a member's silence is counted only from the first call in each term.
 func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
 	st := s.Status()
 	var needed []peer.ID

@@ -19,7 +19,7 @@ func (r *receiver) votes(candidate peer.ID, term uint64, end disk.Position) bool
 	req := &raft.RequestVoteRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(candidate), Addr: []byte(candidate)},
 		Term:      term, LastLogIndex: end.Index, LastLogTerm: end.Term,
-		LeadershipTransfer: true, // else it would be held against the leader that the follower has
+		LeadershipTransfer: true, // otherwise the follower would refuse because it has a leader
 	}
 	var resp raft.RequestVoteResponse
 	if err := withFreshConn(func() error {
@@ -40,9 +40,8 @@ func (r *receiver) candidates() (one, other peer.ID) {
 	return one, r.from
 }
 
-// TestVoteAndCrash ends a voter's process before each of the writes that a vote takes. In
-// the same term then comes a candidate that has had its vote before, and now lacks entries
-// that the voter has acknowledged.
+// TestVoteAndCrash crashes a voter before each of the writes of a vote. In the same term, it then gets a request from a candidate
+// that it voted for earlier and that now lacks entries that the voter has acknowledged.
 func TestVoteAndCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFollower(t)
@@ -68,7 +67,7 @@ func TestVoteAndCrash(t *testing.T) {
 	})
 }
 
-// TestHalfAVoteOfAnEarlierVersion starts on what a crash of an earlier version left.
+// TestHalfAVoteOfAnEarlierVersion starts from a half-written vote left by a crash of an earlier version.
 func TestHalfAVoteOfAnEarlierVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFollower(t)
@@ -94,8 +93,8 @@ func TestHalfAVoteOfAnEarlierVersion(t *testing.T) {
 	})
 }
 
-// TestVotersVoteOnce asks a voter for its vote by two candidates in one term. What tells
-// them apart is the address that Raft gives, which must not be where they listen.
+// TestVotersVoteOnce requests a vote for two candidates in one term. Raft distinguishes them by their transport address, which must
+// therefore not be their listen address.
 func TestVotersVoteOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)

@@ -8,17 +8,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// callCount counts what was asked of Raft and is not answered yet. Raft's futures cannot
-// be given up, so each is waited for by a goroutine of its own, and whoever asked may
-// leave before. The goroutine ends with the future: when the entry is applied, when
-// leadership is lost, or when Raft shuts down.
+// callCount counts calls in progress. Raft's futures cannot be canceled, so each is awaited by its own goroutine, which lets the
+// caller return early. That goroutine ends when the entry is applied, leadership is lost or Raft shuts down.
 type callCount struct {
 	mu     sync.Mutex
 	n      int
 	closed bool
 }
 
-// beginCall counts one more call, unless the store closes.
+// beginCall registers a call. It returns false if the store is closing.
 func (c *callCount) beginCall() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -47,14 +45,14 @@ func (c *callCount) count() int {
 	return c.n
 }
 
-// abandonedError means that the caller left while Raft was still at work.
+// abandonedError means that the caller stopped waiting while Raft was still processing the call.
 type abandonedError struct{ err error }
 
-func (e *abandonedError) Error() string { return "not waited for: " + e.err.Error() }
+func (e *abandonedError) Error() string { return "stopped waiting: " + e.err.Error() }
 func (e *abandonedError) Unwrap() error { return e.err }
 
-// await asks Raft and waits for the answer, or until ctx ends: a *abandonedError then.
-// It counts as one call until the future ends. The caller has called beginCall.
+// await makes a call to Raft and waits for its future. If ctx ends first, it returns an *abandonedError. The caller must have
+// called beginCall; await ends that call when the future resolves.
 func (s *Store) await(ctx context.Context, ask func() raft.Future) error {
 	answer := make(chan error, 1)
 	go func() {
@@ -71,22 +69,21 @@ func (s *Store) await(ctx context.Context, ask func() raft.Future) error {
 	}
 }
 
-// drainCalls lets no more calls begin, and waits for those that are under way while
-// Raft can still answer them: a leader without a majority gives up, and answers,
-// within an election timeout.
+// drainCalls rejects new calls and waits, for a limited time, for those in progress. A leader without a quorum steps down and fails
+// them within an election timeout.
 func (s *Store) drainCalls(c *callCount) {
 	c.close()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*s.cfg.Election)
 	defer cancel()
 	for c.count() > 0 {
 		if !pause(ctx, time.Millisecond) {
-			s.log.Debug().Msg("closing with calls under way")
+			s.log.Debug().Msg("closing with calls in progress")
 			return
 		}
 	}
 }
 
-// spawn runs a short piece of work that Close waits for; false when the store closes.
+// spawn runs a short function in a goroutine that Close waits for. It returns false if the store is closing.
 func (s *Store) spawn(work func()) bool {
 	if !s.background.beginCall() {
 		return false
@@ -98,7 +95,7 @@ func (s *Store) spawn(work func()) bool {
 	return true
 }
 
-// broadcast wakes everybody who waits for a change. Listen first, then check, then wait.
+// broadcast wakes all goroutines that wait for a change. To avoid missing one, call listen, then check the condition, then wait.
 type broadcast struct {
 	mu sync.Mutex
 	ch chan struct{}
@@ -122,8 +119,7 @@ func (b *broadcast) wake() {
 	}
 }
 
-// waitFor waits until changed is closed, or d is over, or ctx ends. It reports whether
-// ctx still lives.
+// waitFor blocks until changed is closed, d has elapsed or ctx ends. It returns false if ctx has ended.
 func waitFor(ctx context.Context, changed <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -137,7 +133,7 @@ func waitFor(ctx context.Context, changed <-chan struct{}, d time.Duration) bool
 	}
 }
 
-// pause waits, or less if ctx ends. It reports whether ctx still lives.
+// pause sleeps for d. It returns false if ctx ends first.
 func pause(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -149,7 +145,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// whileOpen is a context that ends with the store, or after d.
+// whileOpen returns a context that ends after d or when the store closes.
 func (s *Store) whileOpen(d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.life, d)
 }

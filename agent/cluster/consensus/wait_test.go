@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestCallersMayLeave cuts a leader off and asks it at once, before it knows: nobody
-// confirms, and whoever asked leaves when it wants to.
+// TestCallersMayLeave calls a leader that has just been partitioned and has not noticed yet. The calls cannot complete, and must
+// return when their context ends.
 func TestCallersMayLeave(t *testing.T) {
 	both := []error{context.Canceled, context.DeadlineExceeded}
 	for _, call := range []struct {
@@ -26,7 +26,7 @@ func TestCallersMayLeave(t *testing.T) {
 		}, true, both},
 		{"read", func(ctx context.Context, s *Store) error { _, err := s.ReadHere(ctx); return err }, false, both},
 		{"change the voters", func(ctx context.Context, s *Store) error { return s.AddVoter(ctx, id(1)) }, true,
-			both[:1]}, // a second one is not even begun while the first is under way
+			both[:1]}, // a second call does not start while the first is in progress
 	} {
 		t.Run(call.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestCallersMayLeave(t *testing.T) {
 				if l.store.raftCalls.count()+l.store.background.count() == 0 {
 					t.Error("the calls are not counted while Raft is at work on them")
 				}
-				time.Sleep(2 * time.Second) // it knows by now, and has answered
+				time.Sleep(2 * time.Second) // by now it has stepped down and failed the calls
 				if n := l.store.raftCalls.count() + l.store.background.count(); n != 0 {
 					t.Errorf("%d calls are still under way", n)
 				}
@@ -64,7 +64,7 @@ func TestCallersMayLeave(t *testing.T) {
 	}
 }
 
-// TestCloseWithACallUnderWay leaves no goroutine behind, or the bubble says so.
+// TestCloseWithACallUnderWay checks that Close leaks no goroutine; synctest would report one.
 func TestCloseWithACallUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)

@@ -10,33 +10,33 @@ import (
 )
 
 // writeBehind lets a leader send commands to its followers while it writes them to its own disk (Ongaro's thesis, 10.2.1).
-// hashicorp/raft does one after the other, so that a write waits for two disks in a row:
+// hashicorp/raft does these steps in sequence, so each write would wait for two disks in a row:
 //
-//	there   leader's disk ──► followers' disks ──► committed
-//	here    leader's disk ─────┬─► committed
-//	        followers' disks ──┘
+//	without   leader's disk ──► followers' disks ──► committed
+//	with      leader's disk ─────┬─► committed
+//	          followers' disks ──┘
 //
-// Raft is told at once that the entries are stored, and counts this server for them. That commits nothing while another voter
-// has to agree, and the transport keeps from Raft and from other servers whatever would build on it until the write has ended:
-// a follower's answer for those entries, and every answer of this server.
+// StoreLogs returns immediately, so Raft counts this node as having stored the entries. That alone commits nothing as long as
+// another voter has to agree. Until the write has finished, the transport withholds everything that would rely on it: followers'
+// acknowledgments of those entries, and all of this node's responses to other nodes.
 //
-// One write is under way at most, and whatever else Raft asks of the log waits for it. The cache above has the entries meanwhile.
+// At most one write is in progress, and other log operations wait for it. In the meantime, the log cache serves the entries.
 type writeBehind struct {
 	below *disk.Log
-	leads func() bool // this server leads, and is not the only voter
+	leads func() bool // this node is the leader and is not the only voter
 	last  atomic.Pointer[pendingWrite]
 }
 
-// pendingWrite is one of entries from first on.
+// pendingWrite is a background write of the entries starting at index first.
 type pendingWrite struct {
 	first uint64
 	done  chan struct{}
-	err   error // to be read after done
+	err   error // valid once done is closed
 }
 
 var _ raft.MonotonicLogStore = (*writeBehind)(nil)
 
-// await returns when all entries that Raft has stored are on the disk. After an error nothing is known of them.
+// await blocks until all entries that Raft has stored are on disk. After an error, their state is unknown.
 func (w *writeBehind) await() error {
 	if p := w.last.Load(); p != nil {
 		<-p.done
@@ -45,7 +45,7 @@ func (w *writeBehind) await() error {
 	return nil
 }
 
-// awaitIndex is await for those up to an index.
+// awaitIndex is like await, but only for the entries up to index.
 func (w *writeBehind) awaitIndex(index uint64) error {
 	if p := w.last.Load(); p != nil && p.first <= index {
 		<-p.done
@@ -54,7 +54,7 @@ func (w *writeBehind) awaitIndex(index uint64) error {
 	return nil
 }
 
-// written is an index, or the last one before those that are being written.
+// written returns index, capped at the last entry before the write in progress.
 func (w *writeBehind) written(index uint64) uint64 {
 	p := w.last.Load()
 	if p == nil {
@@ -73,13 +73,13 @@ func (w *writeBehind) StoreLogs(ls []*raft.Log) error {
 	if err := w.await(); err != nil {
 		return err
 	}
-	// Other entries change who counts, or begin a term.
+	// Write other entry types synchronously, because they change the set of voters or begin a term.
 	if len(ls) == 0 || slices.ContainsFunc(ls, func(l *raft.Log) bool { return l.Type != raft.LogCommand }) || !w.leads() {
 		return w.below.StoreLogs(ls)
 	}
 	p := &pendingWrite{first: ls[0].Index, done: make(chan struct{})}
 	w.last.Store(p)
-	go func() { // Close awaits it
+	go func() { // Store.Close waits for this goroutine
 		defer close(p.done)
 		p.err = w.below.StoreLogs(ls)
 	}()
@@ -121,10 +121,10 @@ func (w *writeBehind) LastIndex() (uint64, error) {
 	return w.below.LastIndex()
 }
 
-// IsMonotonic implements raft.MonotonicLogStore for the store below.
+// IsMonotonic implements raft.MonotonicLogStore by delegating to the underlying store.
 func (w *writeBehind) IsMonotonic() bool { return w.below.IsMonotonic() }
 
-// leadsOthers reports whether this server leads and cannot commit alone.
+// leadsOthers reports whether this node is the leader and needs another voter to commit.
 func (s *Store) leadsOthers() bool {
 	return s.raft.State() == raft.Leader && slices.ContainsFunc(s.raft.GetConfiguration().Configuration().Servers, func(v raft.Server) bool {
 		return v.Suffrage == raft.Voter && v.ID != raft.ServerID(s.cfg.Self)

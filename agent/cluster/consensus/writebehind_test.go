@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestDisksOfAWrite: a write waits for the leader's disk and a follower's, side by side.
+// TestDisksOfAWrite checks that a write waits for the leader's disk and a follower's disk in parallel.
 func TestDisksOfAWrite(t *testing.T) {
 	const slow = 100 * time.Millisecond
 	for _, tt := range []struct {
@@ -42,7 +42,8 @@ func TestDisksOfAWrite(t *testing.T) {
 	}
 }
 
-// TestDeposedLeaderVouchesForWhatIsWritten: the next leader counts it for an entry only when that is on its disk.
+// TestDeposedLeaderVouchesForWhatIsWritten checks that a deposed leader acknowledges an entry to its successor only once the entry
+// is on its disk.
 func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -51,7 +52,7 @@ func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			_, _ = l.store.Propose(t.Context(), set("session.scope", "document")) // it may learn of the outcome or not
+			_, _ = l.store.Propose(t.Context(), set("session.scope", "document")) // the outcome may or may not be known
 		}()
 		time.Sleep(20 * time.Millisecond)
 		next, st := c.others(l)[0], l.store.Status()
@@ -70,14 +71,15 @@ func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
 	})
 }
 
-// TestHangingDiskStandsForNothing: the others reach no majority without it, and it gets none of theirs.
+// TestHangingDiskStandsForNothing checks that a node whose disk hangs is not reelected, even if the others have no quorum without
+// it.
 func TestHangingDiskStandsForNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 2)
 		defer c.stopAll()
 		term := l.store.Status().Term
 		l.slow.Store(int64(8 * time.Second))
-		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }() // it loses its role meanwhile
+		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }() // it loses leadership during the call
 		time.Sleep(7 * time.Second)
 		if st := l.store.Status(); st.IsLeader || st.Term != term {
 			t.Errorf("it leads: %t, in term %d after %d", st.IsLeader, st.Term, term)

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// maxNodes bounds what other nodes can make us remember.
+// maxNodes limits how many nodes we track, so that peers cannot exhaust our memory.
 const maxNodes = 4096
 
 var (
@@ -46,8 +46,7 @@ func (b *addressBook) admit(id peer.ID, boot uint64, addr string) error {
 	return nil
 }
 
-// addr is the address of a node, "" when unknown. It reports false for a boot that has
-// been superseded.
+// addr returns the address of a node, or "" if it is unknown. The second result is false if a later boot has superseded boot.
 func (b *addressBook) addr(id peer.ID, boot uint64) (string, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

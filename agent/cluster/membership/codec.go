@@ -16,8 +16,7 @@ import (
 // errMalformed is wrapped by every error about invalid bytes from other nodes.
 var errMalformed = errors.New("malformed")
 
-// decoder reads a message from the front of b. The first error sticks, and what
-// is read after it is zero.
+// decoder consumes a message from the front of b. It keeps the first error, after which all reads return zero values.
 type decoder struct {
 	b   []byte
 	err error
@@ -70,7 +69,7 @@ func (d *decoder) int(field string, lowest, highest int64) int {
 	return int(v)
 }
 
-// string reads a length and as many bytes, at most limit.
+// string reads a length-prefixed string of at most limit bytes.
 func (d *decoder) string(field string, limit int) string {
 	n := d.uint(field, uint64(limit))
 	return string(d.next(field, int(n)))
@@ -81,8 +80,8 @@ func appendString(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-// metaVersion is the layout that this code writes. A later one only appends
-// fields, so that any version can be read up to what the reader knows.
+// metaVersion is the version of the metadata layout that this code writes. Later versions may only append fields, so older readers
+// can decode the fields that they know.
 const metaVersion = 1
 
 // The parts of the metadata together stay below memberlist's limit of 512 bytes,
@@ -141,8 +140,7 @@ func decodeMeta(b []byte) (meta, error) {
 	return m, nil
 }
 
-// printable shortens s to at most limit bytes without splitting a character, and
-// replaces what could disturb a terminal.
+// printable shortens s to at most limit bytes without splitting a character, and replaces unprintable characters with '?'.
 func printable(s string, limit int) string {
 	s = strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) {
@@ -159,7 +157,7 @@ func printable(s string, limit int) string {
 	return s[:limit]
 }
 
-// nodeName is how memberlist knows one boot of one node: "NODE-ID.BOOT".
+// nodeName returns the memberlist name for one boot (start) of a node: "NODE-ID.BOOT".
 func nodeName(id peer.ID, boot uint64) string {
 	return string(id) + "." + strconv.FormatUint(boot, 10)
 }
@@ -179,7 +177,7 @@ func parseName(name string) (id peer.ID, boot uint64, ok bool) {
 // maxFrame bounds one packet on a connection.
 const maxFrame = 64 << 10
 
-// frameHeader is the length before each packet, big-endian.
+// frameHeader is the size of the big-endian length prefix of each packet.
 const frameHeader = 4
 
 // appendFrame adds a packet of 1 to maxFrame bytes to b.
@@ -188,8 +186,8 @@ func appendFrame(b, packet []byte) []byte {
 	return append(b, packet...)
 }
 
-// readFrame reads one packet into memory of its own: memberlist keeps parts of it.
-// A connection that ends between packets gives io.EOF.
+// readFrame reads one packet into a new buffer, because memberlist retains parts of it. It returns io.EOF if the connection ends
+// between packets.
 func readFrame(r io.Reader) ([]byte, error) {
 	var head [frameHeader]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {

@@ -16,16 +16,16 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config is what Open needs. Contacts, Now and Registerer may be nil.
+// Config holds the parameters of Open. Contacts, Now and Registerer may be nil.
 type Config struct {
 	Self    peer.ID
-	Boot    uint64 // counts the starts of this node; the highest wins
-	Name    string // shown to people; shortened to 63 bytes
-	Version string // of this binary; shortened to 64 bytes
+	Boot    uint64 // the number of this start of the node; a higher one supersedes lower ones
+	Name    string // display name; shortened to 63 bytes
+	Version string // version of this binary; shortened to 64 bytes
 	Class   peer.Class
 
-	// Advertise is the host:port where others reach us. The host is an IP address or
-	// a DNS name, which the dialling node resolves.
+	// Advertise is the host:port at which other nodes reach us. The host is an IP address or a DNS name, which the dialing node
+	// resolves.
 	Advertise string
 
 	// Packets and Streams accept connections that are already authenticated. Open
@@ -37,16 +37,14 @@ type Config struct {
 	// resolves names and respects ctx.
 	Dial func(ctx context.Context, to peer.ID, addr string, stream bool) (net.Conn, error)
 
-	// Contacts are addresses to join while they are not alive members. It is called
-	// every 15 s and must not block.
+	// Contacts returns addresses to join unless they belong to live members. It is called about once a second and must not block.
 	Contacts func() []string
 
-	// PeerOf returns the authenticated identity of a connection's other end. It is
-	// called for connections from Packets and Streams, and for those that Dial returned;
-	// it may not know the latter.
+	// PeerOf returns the authenticated identity of a connection's other end. It is called for connections from Packets and Streams,
+	// and for those that Dial returned. It may return false for the latter.
 	PeerOf func(net.Conn) (peer.ID, bool)
 
-	Now        func() time.Time // stamps Since and Received; nil is time.Now
+	Now        func() time.Time // the clock for Peer.Since and Load.Received; nil means time.Now
 	Log        zerolog.Logger
 	Registerer prometheus.Registerer
 }
@@ -74,7 +72,7 @@ func (c *Config) check() error {
 	return nil
 }
 
-// splitAddr reads a host:port that others can dial.
+// splitAddr parses a host:port and checks that other nodes can dial it.
 func splitAddr(addr string) (host string, port int, err error) {
 	host, text, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -88,13 +86,13 @@ func splitAddr(addr string) (host string, port int, err error) {
 		return "", 0, fmt.Errorf("the host must have 1 to %d characters", maxHost)
 	}
 	if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
-		return "", 0, errors.New("give the address that others dial, not the one for all interfaces")
+		return "", 0, errors.New("give the address that other nodes dial, not a wildcard address")
 	}
 	return host, int(p), nil
 }
 
-// advertisedAddr is the address in memberlist's form. A discard-only address
-// (RFC 6666) stands for a DNS name, which travels in the node's metadata.
+// advertisedAddr converts addr to the IP and port that memberlist needs. For a DNS name, which is sent in the node's metadata
+// instead, it returns a placeholder from the discard-only range (RFC 6666).
 func advertisedAddr(addr string) (ip net.IP, port int, err error) {
 	host, port, err := splitAddr(addr)
 	if err != nil {
@@ -115,8 +113,7 @@ func placeholder() net.IP { return net.IP{0x01, 0x00, 15: 0x01} } // 100::1
 // messages that its compound header can count.
 const packetSize = 8 << 10
 
-// memberlistConfig is memberlist's configuration: its defaults for a local network, except
-// where there is a reason.
+// memberlistConfig returns memberlist's LAN defaults with usher's changes.
 func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 	mc := memberlist.DefaultLANConfig()
 	mc.Name = nodeName(c.Self, c.Boot)
@@ -129,19 +126,19 @@ func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 	mc.RequireNodeNames = true
 	// Packets already travel on streams, so a fallback ping over a stream adds nothing.
 	mc.DisableTcpPings = true
-	// Half of the probe interval: enough for a first packet that needs a TCP and a TLS
-	// handshake, and leaves as much again for the indirect probes.
+	// Half of the probe interval is enough for a first packet that needs TCP and TLS handshakes, and leaves the other half for
+	// indirect probes.
 	mc.ProbeTimeout = ProbeTimeout
 	mc.ProbeInterval = time.Second
 	mc.PushPullInterval = 15 * time.Second
 	mc.GossipToTheDeadTime = 30 * time.Second
 	mc.TCPTimeout = streamTimeout
 	mc.UDPBufferSize = packetSize
-	mc.EnableCompression = false // LZW would cost more than the bytes
+	mc.EnableCompression = false // LZW would cost more than it saves
 	return mc
 }
 
-// localMeta is this node's own metadata.
+// localMeta returns this node's metadata.
 func localMeta(c Config) meta {
 	m := meta{Name: c.Name, Version: c.Version, Class: c.Class}
 	if host, _, _ := net.SplitHostPort(c.Advertise); net.ParseIP(host) == nil {

@@ -46,7 +46,7 @@ var (
 
 // NodeMeta implements memberlist.Delegate.
 func (d *delegate) NodeMeta(limit int) []byte {
-	if len(d.meta) > limit { // maxMeta is far below; memberlist panics above
+	if len(d.meta) > limit { // cannot happen given maxMeta, but memberlist would panic
 		return nil
 	}
 	return d.meta
@@ -136,9 +136,8 @@ func parseNode(n *memberlist.Node) (peer.ID, uint64, meta, error) {
 	return id, boot, m, nil
 }
 
-// memberlistLogger is a logger for memberlist. Operators learn of peers from
-// logTransition; memberlist's own lines only help to debug the protocol, and its debug
-// lines, one for each stream, are dropped.
+// memberlistLogger returns a logger that writes memberlist's lines at debug level. They are useful only for debugging the protocol;
+// logTransition logs what operators need. memberlist's own debug lines, one per stream, are dropped.
 func memberlistLogger(l zerolog.Logger) *log.Logger {
 	return log.New(levelStripper{logs.Std(l, zerolog.DebugLevel).Writer()}, "", 0)
 }

@@ -21,5 +21,5 @@
 // highest boot wins, and a lower one is not admitted again.
 //
 // Everything here is a hint. Gossip never changes Raft's voters, never counts
-// seats and never authorises.
+// seats and never authorizes.
 package membership

@@ -52,12 +52,12 @@ func TestQuickRestartReplacesOldBoot(t *testing.T) {
 		c.nodes[2].kill()
 		c.nodes[2].boot = 7
 		c.nodes[2].start()
-		synctest.Wait() // no time passes: it has joined one of them, the other hears of it
+		synctest.Wait() // without time passing, it joins at least one of them
 		if !c.agree([]*node{c.nodes[0], c.nodes[2]}) && !c.agree([]*node{c.nodes[1], c.nodes[2]}) {
 			t.Errorf("the new boot is not alive at once: %v", c.nodes[0].describe())
 		}
 		c.within(time.Second, "new boot alive everywhere", func() bool { return c.agree(c.nodes) })
-		for range 600 { // the old name fails meanwhile, which must not show
+		for range 600 { // the old boot is declared failed during this time, which must not be visible
 			time.Sleep(100 * time.Millisecond)
 			if !c.agree(c.nodes) {
 				t.Fatalf("%v", c.nodes[0].describe())
@@ -106,7 +106,7 @@ func TestLeftIsNotFailed(t *testing.T) {
 		c.within(time.Second, "left everywhere", func() bool {
 			return c.nodes[0].status(leaver) == peer.StatusLeft && c.nodes[1].status(leaver) == peer.StatusLeft
 		})
-		time.Sleep(2 * time.Minute) // memberlist forgets, we do not
+		time.Sleep(2 * time.Minute) // memberlist forgets the node, but Peers must not
 		if got := c.nodes[0].status(leaver); got != peer.StatusLeft {
 			t.Errorf("after two minutes: %s", got)
 		}
@@ -189,8 +189,7 @@ func TestForgottenAfterADay(t *testing.T) {
 	})
 }
 
-// Connections that lose everything are replaced before their node is declared failed, without the
-// help of a third node.
+// Connections that drop all data are replaced before their node is declared failed, without the help of a third node.
 func TestHungConnectionsAreReplaced(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
@@ -221,7 +220,7 @@ func TestBlackHoleStopsNobody(t *testing.T) {
 				t.Fatalf("%v", c.nodes[0].describe())
 			}
 		}
-		late := c.add() // joins past the dead contact
+		late := c.add() // must join despite the dead contact
 		late.start()
 		c.within(2*time.Second, "joined", func() bool { return c.agree(append(slices.Clone(rest), late)) })
 	})

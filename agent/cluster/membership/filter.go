@@ -11,15 +11,15 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// memberlist 0.6.0 trusts its peers too much. It panics on a short list of protocol versions, decompresses without a
-// limit, and allocates whatever length a user message on a stream claims. usher sends none of these, so memberlist
-// receives only what usher does send.
+// memberlist 0.6.0 trusts its peers too much. It panics on a short list of protocol versions, decompresses without a limit, and
+// allocates whatever length a user message on a stream claims. usher never sends such messages, so the filters below pass on only
+// the kinds of message that it does send.
 
 // isPlainPacket reports whether a packet consists only of uncompressed messages that hold no other messages.
 func isPlainPacket(packet []byte) bool {
 	messages, body := messagesIn(packet), withoutChecksum(packet)
 	if len(messages) == 0 || body[0] == typeCompound && len(messages) != int(body[1]) {
-		return false // memberlist would go on reading where messagesIn has stopped
+		return false // memberlist would read beyond the point where messagesIn stopped
 	}
 	return !slices.ContainsFunc(messages, func(m []byte) bool {
 		switch m[0] {

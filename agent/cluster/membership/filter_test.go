@@ -43,7 +43,7 @@ func nodeWithVersions(id peer.ID, n int) map[string]any {
 	return map[string]any{"Name": name, "Node": name, "Addr": []byte{10, 0, 0, 9}, "Port": 1, "Incarnation": 1, "Vsn": []byte{1, 5, 2, 0, 0, 0}[:n]}
 }
 
-// TestStreamsCarryOnlyStates sends what makes memberlist 0.6.0 panic or allocate without a limit.
+// TestStreamsCarryOnlyStates sends messages that would make memberlist 0.6.0 panic or allocate without a limit.
 func TestStreamsCarryOnlyStates(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		nd, other := c.nodes[0], c.nodes[1]

@@ -44,9 +44,9 @@ type node struct {
 	m         *Membership
 	stopRun   context.CancelFunc
 	ran       sync.WaitGroup
-	joins     atomic.Int32 // connections to whoever is at an address
-	ahead     atomic.Int64 // of the bubble's clock
-	hung      sync.Map     // connections that swallow what is written
+	joins     atomic.Int32 // number of dials made by address only, without a node ID
+	ahead     atomic.Int64 // offset from synctest's clock
+	hung      sync.Map     // connections that hang can make drop all writes
 }
 
 const (
@@ -54,13 +54,13 @@ const (
 	streamPort = "14748"
 )
 
-// bubble runs fn with n running nodes, each of which has all addresses as
-// contacts, and stops what is left.
+// bubble calls fn in a synctest bubble with n running nodes, each of which has all the others as contacts. It stops the nodes
+// afterwards.
 func bubble(t *testing.T, n int, fn func(t *testing.T, c *cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		defer c.stop() // after a Fatal too, or the bubble hides its message
+		defer c.stop() // also after Fatal, or synctest's leak panic would hide the message
 		for range n {
 			c.add()
 		}
@@ -73,8 +73,7 @@ func bubble(t *testing.T, n int, fn func(t *testing.T, c *cluster)) {
 
 func newCluster(t *testing.T) *cluster { return &cluster{t: t, net: memnet.New()} }
 
-// stop stops every node and checks that no connection is left. That no goroutine
-// is left is checked by the bubble.
+// stop stops every node and checks for leaked connections. synctest checks for leaked goroutines.
 func (c *cluster) stop() {
 	c.t.Helper()
 	for _, nd := range c.nodes {
@@ -86,7 +85,7 @@ func (c *cluster) stop() {
 	time.Sleep(ProbeTimeout)
 }
 
-// add makes a machine that knows those before it and is known to them.
+// add creates a machine, and makes it and the existing machines contacts of each other.
 func (c *cluster) add() *node {
 	i := len(c.nodes) + 1
 	id, err := peer.NewID(rand.Reader)
@@ -110,7 +109,7 @@ func (c *cluster) add() *node {
 func (nd *node) known() []string {
 	nd.c.mu.Lock()
 	defer nd.c.mu.Unlock()
-	return nd.contacts // replaced, never changed
+	return nd.contacts // safe to share: the slice is replaced, never modified
 }
 
 func (nd *node) config() Config {
@@ -140,7 +139,7 @@ func (nd *node) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	nd.m, nd.stopRun = m, cancel
 	nd.ran.Go(func() {
-		if err := m.Run(ctx); err != nil && !errors.Is(err, ErrClosed) { // closed before it began
+		if err := m.Run(ctx); err != nil && !errors.Is(err, ErrClosed) { // ErrClosed: closed before Run began
 			nd.c.t.Errorf("run: %v", err)
 		}
 	})
@@ -227,7 +226,7 @@ func (c *cluster) peerOf(conn net.Conn) (peer.ID, bool) {
 	return "", false
 }
 
-// status is the status of other in nd's list.
+// status returns the status of other as seen by nd.
 func (nd *node) status(other *node) peer.Status {
 	p, ok := nd.m.Peer(other.id)
 	if !ok {

@@ -17,10 +17,10 @@ import (
 
 // Limits on connections from other nodes.
 const (
-	packetIdleTimeout = 90 * time.Second // longer than the dialling side's idleTimeout
-	packetsPerPeer    = 4                // connections for packets; one is normal
-	maxStreams        = 64               // at the same time, from all
-	maxStreamBytes    = 16 << 20         // read from one stream
+	packetIdleTimeout = 90 * time.Second // longer than the dialing side's idleTimeout
+	packetsPerPeer    = 4                // packet connections per peer; one is normal
+	maxStreams        = 64               // concurrent streams from all peers
+	maxStreamBytes    = 16 << 20         // bytes read from one stream
 	acceptRetryDelay  = 100 * time.Millisecond
 )
 
@@ -36,8 +36,8 @@ type inbound struct {
 
 	mu          sync.Mutex
 	open        map[net.Conn]bool      // accepted and not yet closed
-	byPeer      map[peer.ID][]net.Conn // for packets, the oldest first
-	streamCount int                    // open now, of at most maxStreams
+	byPeer      map[peer.ID][]net.Conn // packet connections, oldest first
+	streamCount int                    // open streams; at most maxStreams
 }
 
 // accept runs handle for each connection of ln, until ln is closed.
@@ -50,7 +50,7 @@ func (in *inbound) accept(ln net.Listener, handle func(net.Conn, peer.ID)) {
 			}
 			in.log.Warn().Err(err).Msg("accept failed")
 			select {
-			case <-time.After(acceptRetryDelay): // such as: out of file descriptors
+			case <-time.After(acceptRetryDelay): // for example, out of file descriptors
 				continue
 			case <-in.done:
 				return
@@ -70,7 +70,7 @@ func (in *inbound) accept(ln net.Listener, handle func(net.Conn, peer.ID)) {
 	}
 }
 
-// track registers a connection for close. It reports false when already closed.
+// track registers a connection so that close will close it. It returns false after shutdown has begun.
 func (in *inbound) track(conn net.Conn) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -116,7 +116,7 @@ func (in *inbound) servePackets(conn net.Conn, id peer.ID) {
 	})
 }
 
-// readPackets passes packets on until the connection ends or idles for too long.
+// readPackets passes packets to memberlist until the connection ends or is idle for too long.
 func (in *inbound) readPackets(conn net.Conn) error {
 	r := bufio.NewReader(conn)
 	for {

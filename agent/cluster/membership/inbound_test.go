@@ -71,7 +71,7 @@ func TestInboundEvictsOldest(t *testing.T) {
 		for range packetsPerPeer + 2 {
 			conns = append(conns, nd.dialAs(t, other, packetPort))
 		}
-		conns = append(conns, nd.dialAs(t, third, packetPort)) // of no concern
+		conns = append(conns, nd.dialAs(t, third, packetPort)) // another peer's connection is unaffected
 		for i, conn := range conns {
 			if got, want := ended(conn, time.Millisecond), i < 2; got != want {
 				t.Errorf("connection %d: ended %v", i, got)
@@ -101,7 +101,7 @@ func TestInboundBoundsStreams(t *testing.T) {
 		if ended(conns[0], time.Millisecond) {
 			t.Error("the first stream was ended")
 		}
-		time.Sleep(streamTimeout) // memberlist gives them up
+		time.Sleep(streamTimeout) // memberlist times the streams out
 		another := nd.dialAs(t, other, streamPort)
 		if ended(another, time.Millisecond) {
 			t.Error("no stream is taken after the others have ended")

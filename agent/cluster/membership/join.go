@@ -19,35 +19,33 @@ const (
 	joinInterval         = 15 * time.Second
 	contactCheckInterval = time.Second            // between checks for new contacts
 	joinTimeout          = 5 * time.Second        // for one contact: dial and state exchange
-	maxConcurrentJoins   = 4                      // the first that succeeds brings most of the others
-	maxSuspectSyncs      = 8                      // at the same time
-	refuteDelay          = 500 * time.Millisecond // time for a suspect to hear of it and to object
+	maxConcurrentJoins   = 4                      // the first successful join discovers most other nodes
+	maxSuspectSyncs      = 8                      // concurrent state exchanges with suspect peers
+	refuteDelay          = 500 * time.Millisecond // time for a suspect node to learn of the suspicion and refute it
 )
 
 // joiner exchanges state with nodes that gossip does not reach.
 //
-// It keeps retrying contacts that are not alive members: memberlist forgets dead nodes
-// after 30 s, and then the two sides of a healed partition do not know each other. It
-// also syncs once with a peer that becomes suspect: a node refutes a suspicion only a
-// few times, and if those messages are lost in a hung connection, nobody asks again.
+// It keeps retrying contacts that are not live members, because memberlist forgets dead nodes after 30 s, and the two sides of a
+// healed partition would then not know each other. It also syncs once with a peer that becomes suspect, because a node sends its
+// refutation only a few times, and those messages may be lost on a hung connection.
 type joiner struct {
 	m            *Membership
 	wg           sync.WaitGroup
 	suspectSlots chan struct{} // one element for each sync in progress
 
 	mu          sync.Mutex
-	idByContact map[string]peer.ID // authenticated identity
-	reached     int                // in this round
-	isolated    bool               // the last round found nobody, and that was logged
+	idByContact map[string]peer.ID // the authenticated identity found at each address
+	reached     int                // contacts reached in this round
+	isolated    bool               // the last round reached no node, and that was logged
 }
 
 func newJoiner(m *Membership) *joiner {
 	return &joiner{m: m, idByContact: make(map[string]peer.ID), suspectSlots: make(chan struct{}, maxSuspectSyncs)}
 }
 
-// run tries at once, every 15 s, and within a second when there are contacts that
-// no round has tried (an agent that starts without a node table learns it from Raft a
-// moment later) or while no other member is known.
+// run starts a round of joins immediately and then every 15 s. It starts one within a second while no other member is known, or
+// when a new contact appears. The latter happens when an agent starts without a node table and then receives it from Raft.
 func (j *joiner) run(ctx context.Context) {
 	tried := j.round(ctx)
 	for rest := joinInterval; ; {
@@ -62,7 +60,7 @@ func (j *joiner) run(ctx context.Context) {
 	}
 }
 
-// isIsolated reports whether the last round found nobody.
+// isIsolated reports whether the last round reached no node.
 func (j *joiner) isIsolated() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -77,25 +75,24 @@ func (j *joiner) hasNewContact(tried []string) bool {
 	})
 }
 
-// round joins every contact that is not a member, waits for all, and returns the
-// contacts that it saw, sorted.
+// round tries to join every contact that is not a member, and waits for all attempts. It returns all contacts, sorted.
 func (j *joiner) round(ctx context.Context) []string {
 	contacts := slices.Clone(j.m.cfg.Contacts())
 	slices.Sort(contacts)
 	contacts = slices.Compact(contacts)
 	j.startRound(contacts)
 	due := slices.DeleteFunc(slices.Clone(contacts), j.isMember)
-	// When all start together, not all shall ask the same.
+	// Shuffle, so that nodes that start together do not all contact the same node first.
 	rand.Shuffle(len(due), func(a, b int) { due[a], due[b] = due[b], due[a] })
 
 	slots := make(chan struct{}, maxConcurrentJoins)
 	var wg sync.WaitGroup
 	for _, contact := range due {
-		slots <- struct{}{} // no one holds a slot for longer than joinTimeout
+		slots <- struct{}{} // each slot is released within joinTimeout
 		wg.Go(func() {
 			defer func() { <-slots }()
 			var err error
-			if !j.isMember(contact) { // an earlier join may have brought it
+			if !j.isMember(contact) { // an earlier join may have discovered it
 				err = j.join(ctx, contact)
 			}
 			if err == nil {
@@ -115,7 +112,7 @@ func (j *joiner) round(ctx context.Context) []string {
 	return contacts
 }
 
-// startRound forgets contacts that are not asked for any more.
+// startRound resets the round's counter and forgets addresses that are no longer contacts.
 func (j *joiner) startRound(contacts []string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -189,8 +186,8 @@ func (j *joiner) exchangeState(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// syncSuspect exchanges state with a peer that has become suspect. It does not wait;
-// when many are suspect at once, the network is at fault and it skips some.
+// syncSuspect exchanges state in the background with a peer that has become suspect. If many peers are suspect at once, the network
+// is probably at fault, and some are skipped.
 func (j *joiner) syncSuspect(ctx context.Context, t transition) {
 	p := t.is
 	if p.Status != peer.StatusSuspect {
@@ -218,7 +215,7 @@ func (j *joiner) syncSuspect(ctx context.Context, t transition) {
 	})
 }
 
-// stillSuspect gives a peer time to refute the suspicion.
+// stillSuspect gives a peer time to refute the suspicion, and reports whether it is still suspect afterwards.
 func (j *joiner) stillSuspect(ctx context.Context, p peer.Peer) bool {
 	delay := time.NewTimer(refuteDelay)
 	defer delay.Stop()
@@ -231,7 +228,7 @@ func (j *joiner) stillSuspect(ctx context.Context, p peer.Peer) bool {
 	return now.Boot == p.Boot && now.Status == peer.StatusSuspect
 }
 
-// warnIfIsolated logs once when nobody answers, because an operator may have to act.
+// warnIfIsolated logs one warning when no node responds, because an operator may have to act.
 func (j *joiner) warnIfIsolated(tried int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -239,7 +236,8 @@ func (j *joiner) warnIfIsolated(tried int) {
 		return p.ID != j.m.cfg.Self && isMember(p)
 	})
 	if isolated && !j.isolated {
-		j.m.log.Warn().Int("contacts", tried).Msg("no contact answers and no member is known, trying on; if their addresses have changed, restart with --join and a new address")
+		j.m.log.Warn().Int("contacts", tried).Msg("no contact responds and no member is known; will retry; if their addresses have " +
+			"changed, restart with --join and a new address")
 	}
 	j.isolated = isolated
 }

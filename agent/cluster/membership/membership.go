@@ -17,10 +17,10 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// How often Peers takes up new loads, and changes that memberlist does not report.
+// Intervals at which Peers picks up new load reports and the changes for which memberlist has no callback.
 const (
 	refreshInterval = 200 * time.Millisecond
-	restingInterval = time.Second // while memberlist tells of no state, and reports have no news
+	restingInterval = time.Second // used while no node's status or engines are changing
 )
 
 // How long leaving may take when the caller sets no deadline.
@@ -32,7 +32,7 @@ const (
 // fieldBoot is the log field of a peer's boot.
 const fieldBoot = "boot"
 
-// ErrClosed is returned by what is called after Close.
+// ErrClosed is returned by methods that are called after Close.
 var ErrClosed = errors.New("membership is closed")
 
 // Membership is this node's gossip member. Its methods are safe for concurrent
@@ -50,14 +50,14 @@ type Membership struct {
 	alive      atomic.Int64  // members that are not failed or left
 	refreshNow chan struct{} // memberlist reported a change
 	subs       subscribers
-	stirred    atomic.Int64 // when memberlist last told of a state, in Unix nanoseconds
-	queried    queried      // Run's own
+	stirred    atomic.Int64 // when memberlist last gossiped or reported a status change, in Unix nanoseconds
+	queried    queried      // used only by Run
 
 	life lifetime
 }
 
-// Open starts answering other members, but knows none yet: Run joins them. On an
-// error everything is closed, including the listeners.
+// Open starts responding to other members, but does not contact any until Run is called. If it fails, it closes everything,
+// including the listeners.
 func Open(cfg Config) (_ *Membership, err error) {
 	if err := cfg.check(); err != nil {
 		for _, ln := range []net.Listener{cfg.Packets, cfg.Streams} {
@@ -86,7 +86,7 @@ func Open(cfg Config) (_ *Membership, err error) {
 	return m, nil
 }
 
-// selfPeer is our own entry until memberlist has been queried.
+// selfPeer returns the entry that represents this node until memberlist has been queried.
 func (m *Membership) selfPeer() peer.Peer {
 	own := localMeta(m.cfg)
 	return peer.Peer{ID: m.cfg.Self, Boot: m.cfg.Boot, Name: printable(own.Name, maxNodeName), Addr: m.cfg.Advertise,
@@ -115,7 +115,7 @@ func (m *Membership) Run(ctx context.Context) error {
 	}
 }
 
-// awaitRefresh waits until one is due; false when ctx has ended.
+// awaitRefresh waits until the next refresh is due. It returns false if ctx has ended.
 func (m *Membership) awaitRefresh(ctx context.Context) bool {
 	due, news := cadence.Next(restingInterval), m.reports.news
 	if m.isStirred() {
@@ -135,13 +135,12 @@ func (m *Membership) awaitRefresh(ctx context.Context) bool {
 	}
 }
 
-// refresh publishes a changed list and returns the peers whose
-// boot or status changed.
+// refresh rebuilds the list of peers and publishes it if it has changed. It returns the peers whose boot or status changed.
 func (m *Membership) refresh(ctx context.Context) []transition {
 	seen, err := m.states(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
-			m.log.Warn().Err(err).Msg("gossip gave no answer")
+			m.log.Warn().Err(err).Msg("cannot query the gossip state")
 		}
 		return nil
 	}
@@ -191,18 +190,16 @@ func (m *Membership) logTransition(t transition) {
 		Uint64(fieldBoot, t.is.Boot).Msg(msg)
 }
 
-// Peers lists every node that gossip has known within the last 24 hours, including
-// this one, sorted by ID, with the highest boot of each. The list is shared: do not
-// modify it. What its loads say of engines and refusals is up to 0.2 s older than the newest
-// report, the rest up to a second.
+// Peers returns every node that gossip has known within the last 24 hours, including this one, sorted by ID and with the highest
+// boot of each. The caller must not modify the list. Its engine and refusal data lags the newest load report by up to 0.2 s, and
+// the other load data by up to a second.
 func (m *Membership) Peers() []peer.Peer { return *m.peers.Load() }
 
 // Peer looks one node up in Peers.
 func (m *Membership) Peer(id peer.ID) (peer.Peer, bool) { return findPeer(m.Peers(), id) }
 
-// Subscribe returns a channel that receives a value after Peers has changed, loads
-// included, until cancel is called; several changes may be one value. Each listener needs
-// a channel of its own. It is never closed.
+// Subscribe returns a channel that receives a value whenever Peers changes, including its loads, until cancel is called. Several
+// changes may be coalesced into one value. Each listener needs its own channel. The channel is never closed.
 func (m *Membership) Subscribe() (changed <-chan struct{}, cancel func()) { return m.subs.add() }
 
 // Report gossips our newest load as often as the budget of 20 KB/s per node allows:
@@ -244,17 +241,17 @@ func (m *Membership) Close() error {
 	})
 }
 
-// placeholderAddr is an address that memberlist can parse and that is never dialled.
+// placeholderAddr returns an address that memberlist can parse and that is never dialed.
 func (m *Membership) placeholderAddr() string {
 	return net.JoinHostPort(placeholder().String(), "1")
 }
 
-var errRunning = errors.New("membership runs already")
+var errRunning = errors.New("membership is already running")
 
-// lifetime orders Run, Leave and Close: one Run at a time, Close once and after Run
-// has ended, no Leave after Close.
+// lifetime coordinates Run, Leave and Close. Only one Run may be active, Close takes effect once and waits for Run to end, and
+// Leave fails after Close.
 type lifetime struct {
-	ctx    context.Context // ends with close
+	ctx    context.Context // canceled by close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	leave  sync.Mutex // held while leaving and closing

@@ -61,7 +61,7 @@ func TestAdvertisedByName(t *testing.T) {
 			nd := c.add()
 			nd.advertise = nd.host.Name() + ":" + packetPort
 		}
-		for _, nd := range c.nodes { // a ring of names
+		for _, nd := range c.nodes { // all contacts are DNS names
 			nd.contacts = []string{c.nodes[0].advertise}
 			nd.start()
 		}
@@ -117,13 +117,13 @@ func TestContactByName(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
 		first, second := c.add(), c.add()
-		first.contacts = []string{"node-1:" + packetPort} // ourselves, under a name
+		first.contacts = []string{"node-1:" + packetPort} // its own DNS name
 		second.contacts = []string{"nobody:" + packetPort, "node-1:" + packetPort, second.advertise}
 		first.start()
 		second.start()
 		c.settle(time.Second)
 		time.Sleep(5 * joinInterval)
-		for _, nd := range c.nodes { // who is behind a name is remembered
+		for _, nd := range c.nodes { // the node behind each name is remembered
 			if n := nd.joins.Load(); n != 1 {
 				t.Errorf("%s dialled contacts %d times", nd.host.Name(), n)
 			}
@@ -207,7 +207,7 @@ func TestOpenRefuses(t *testing.T) {
 				if err == nil || !strings.Contains(err.Error(), tc.want) {
 					t.Errorf("got %v, %v; want an error with %q", m, err, tc.want)
 				}
-				for _, port := range []string{packetPort, streamPort} { // closed again
+				for _, port := range []string{packetPort, streamPort} { // Open must have closed the listeners
 					ln, err := nd.host.Listen(t.Context(), "tcp", ":"+port)
 					if err != nil {
 						t.Fatal(err)

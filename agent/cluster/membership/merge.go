@@ -41,7 +41,8 @@ func merge(last, seen []peer.Peer, loads func(peer.ID, uint64) peer.Load, now ti
 	})
 }
 
-// smoothedStatus is the status that we report for a peer when gossip reports is.
+// smoothedStatus returns the status to publish for a peer, given gossip's current one. It keeps a failed peer suspect for
+// minSuspicion.
 func smoothedStatus(old peer.Peer, is peer.Status, now time.Time) peer.Status {
 	fresh := old.Status == peer.StatusAlive || old.Status == peer.StatusSuspect && now.Sub(old.Since) < minSuspicion
 	if is == peer.StatusFailed && fresh {
@@ -50,7 +51,7 @@ func smoothedStatus(old peer.Peer, is peer.Status, now time.Time) peer.Status {
 	return is
 }
 
-// markMissing returns last with every peer failed that had not left.
+// markMissing returns a copy of last in which every peer that has not left is marked as failed.
 func markMissing(last []peer.Peer) []peer.Peer {
 	faded := slices.Clone(last)
 	for i := range faded {
@@ -80,7 +81,7 @@ func findPeer(peers []peer.Peer, id peer.ID) (peer.Peer, bool) {
 	return peers[i], true
 }
 
-// equalPeers compares two lists. A boot and a sequence number identify a load.
+// equalPeers reports whether two lists are equal. Loads are compared only by boot and sequence number.
 func equalPeers(a, b []peer.Peer) bool {
 	return slices.EqualFunc(a, b, func(x, y peer.Peer) bool {
 		return x.ID == y.ID && x.Boot == y.Boot && x.Status == y.Status && x.Since.Equal(y.Since) &&
@@ -93,7 +94,7 @@ type transition struct {
 	was, is peer.Peer // was is zero for a new peer
 }
 
-// transitions compares two lists.
+// transitions returns the peers whose boot or status differs between last and next.
 func transitions(last, next []peer.Peer) []transition {
 	var changes []transition
 	for _, p := range next {

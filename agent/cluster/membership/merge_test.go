@@ -13,7 +13,7 @@ import (
 func TestMerge(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	before := now.Add(-time.Hour)
-	// p is a peer in few letters.
+	// p is shorthand for constructing a peer.
 	p := func(id string, boot uint64, s peer.Status, since time.Time) peer.Peer {
 		return peer.Peer{ID: peer.ID(id), Boot: boot, Status: s, Since: since}
 	}
@@ -80,7 +80,7 @@ func TestTransitions(t *testing.T) {
 		name     string
 		was, is  peer.Peer
 		changed  bool
-		newStart bool // of its connection
+		newStart bool // whether its connection must be replaced
 	}{
 		{"none", a, a, false, false},
 		{"first", peer.Peer{}, a, true, false},

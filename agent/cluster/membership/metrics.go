@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// metrics are the package's figures. Labels are from closed sets.
+// metrics holds the package's Prometheus metrics. Every label has a fixed set of values.
 type metrics struct {
 	registerer prometheus.Registerer
 
@@ -28,9 +28,9 @@ const (
 	directionIn, directionOut = "in", "out"
 
 	droppedAddress = "address"    // no address is known
-	droppedQueue   = "queue_full" // more than the peer's queue holds
-	droppedBackoff = "backoff"    // the peer could not be dialled a moment ago
-	droppedDial    = "dial"       // waited for a dial that failed
+	droppedQueue   = "queue_full" // the peer's queue is full
+	droppedBackoff = "backoff"    // a recent dial to the peer failed
+	droppedDial    = "dial"       // the dial for this packet failed
 	droppedWrite   = "write"      // the connection broke
 
 	dialPackets, dialStream, dialJoin = "packets", "stream", "join"
@@ -48,14 +48,14 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		registerer: r,
 		members: prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "usher", Subsystem: "membership", Name: "members",
-			Help: "Nodes that gossip knows, this one included, by what it says of them."}, []string{"status"}),
+			Help: "Nodes known to gossip, including this one, by status."}, []string{"status"}),
 		packets:         vec("packets_total", "Gossip packets received from and written to connections.", "direction"),
 		packetBytes:     vec("packet_bytes_total", "Bytes of gossip packets, without framing and TLS.", "direction"),
 		dropped:         vec("packets_dropped_total", "Gossip packets that were not sent.", "reason"),
 		dialsFailed:     vec("dials_failed_total", "Connections to other nodes that could not be made.", "kind"),
-		reportsSent:     counter("reports_sent_total", "Load reports of this node that were handed to gossip."),
-		reportsReceived: counter("reports_received_total", "Load reports of other nodes that brought news."),
-		reportsRejected: counter("reports_rejected_total", "Load reports of other nodes that could not be read."),
+		reportsSent:     counter("reports_sent_total", "Load reports that this node queued for gossip."),
+		reportsReceived: counter("reports_received_total", "New load reports received from other nodes."),
+		reportsRejected: counter("reports_rejected_total", "Load reports from other nodes that could not be decoded."),
 	}
 	if r == nil {
 		return m, nil

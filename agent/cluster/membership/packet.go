@@ -13,10 +13,10 @@ const (
 	typeSuspect      = 3
 	typeAlive        = 4
 	typeDead         = 5
-	typeCompound     = 7 // a count, a length of two bytes for each part, the parts
+	typeCompound     = 7 // followed by a count, a two-byte length for each part, and the parts
 	typeUser         = 8
 	typeNack         = 11
-	typeChecked      = 12 // a check sum of four bytes, then another packet
+	typeChecked      = 12 // followed by a four-byte checksum and another packet
 )
 
 func withoutChecksum(packet []byte) []byte {
@@ -26,7 +26,7 @@ func withoutChecksum(packet []byte) []byte {
 	return packet
 }
 
-// messagesIn takes a packet of memberlist apart, as far as it is whole. Each message begins with its type.
+// messagesIn splits a memberlist packet into its messages, stopping at the first malformed one. Each message begins with its type.
 func messagesIn(packet []byte) [][]byte {
 	packet = withoutChecksum(packet)
 	switch {

@@ -29,7 +29,7 @@ func TestTellsOfStates(t *testing.T) {
 	}
 }
 
-// Of a suspicion memberlist tells no delegate, and it is not asked all the time.
+// A suspicion must be noticed quickly, although memberlist has no callback for it and is not queried constantly.
 func TestSuspicionIsSeenSoon(t *testing.T) {
 	for _, n := range []int{2, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

@@ -11,31 +11,30 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// memberlist's Shutdown does not wait for a probe in progress: its goroutine stays
-// until the ack is overdue, up to eight seconds when the node has been unhealthy. So we
-// record the pings that were sent, and Shutdown answers them itself.
+// memberlist's Shutdown does not wait for a probe in progress, whose goroutine keeps running until the ack times out. That takes up
+// to eight seconds if the node has been unhealthy. So the transport records the pings that it sends, and acknowledges them itself
+// at shutdown.
 
 // longestProbe is when memberlist gives up on a ping: ProbeInterval times
 // AwarenessMaxMultiplier.
 const longestProbe = 8 * time.Second
 
-// ProbeTimeout is how long a ping waits for its answer. A goroutine of memberlist outlives Close by so long, doing nothing, if
-// another node has asked for a ping in that very moment.
+// ProbeTimeout is how long a ping waits for its ack. If another node requests an indirect ping just as Close is called, an idle
+// memberlist goroutine outlives Close by this long.
 const ProbeTimeout = 500 * time.Millisecond
 
 // sequence is the part of a ping and of an ack that matters here.
 type sequence struct{ SeqNo uint32 }
 
-// pings are those that may be unanswered: our own probes, one at a time, and those
-// that others asked of us.
+// pings tracks the pings that may still await an ack: our own probes, one at a time, and indirect pings that other nodes requested.
 type pings struct {
 	mu     sync.Mutex
 	sent   map[uint32]time.Time
 	closed bool
 }
 
-// note records a ping that is about to be sent. It reports false after close: then
-// nothing may be sent, and memberlist gives up its probe at once.
+// note records an outgoing packet if it is a ping. After close it returns false; the packet must then not be sent, which makes
+// memberlist abandon its probe immediately.
 func (p *pings) note(packet []byte) bool {
 	seq, isPing := pingIn(packet)
 	p.mu.Lock()
@@ -59,7 +58,7 @@ func (p *pings) note(packet []byte) bool {
 	return true
 }
 
-// close ends the sending and returns an answer to each ping.
+// close stops further sends and returns a fabricated ack for each recorded ping.
 func (p *pings) close() ([]*memberlist.Packet, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,7 +75,7 @@ func (p *pings) close() ([]*memberlist.Packet, error) {
 	return acks, nil
 }
 
-// pingIn finds the number of the ping that a packet begins with.
+// pingIn returns the sequence number of the ping at the start of a packet, if there is one.
 func pingIn(packet []byte) (seq uint32, ok bool) {
 	all := messagesIn(packet)
 	if len(all) == 0 || all[0][0] != typePing {

@@ -15,7 +15,7 @@ import (
 
 // Limits and timing of outgoing packets.
 const (
-	maxSenders         = 1024             // nodes with a queue at the same time
+	maxSenders         = 1024             // nodes that may have a queue at the same time
 	queueLength        = 64               // packets waiting for one node
 	idleTimeout        = 60 * time.Second // until an unused connection is closed
 	packetDialTimeout  = 3 * time.Second
@@ -34,7 +34,7 @@ type pool struct {
 	metrics *metrics
 	log     zerolog.Logger
 
-	ctx    context.Context // ends with close
+	ctx    context.Context // canceled by close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // the senders' goroutines
 
@@ -100,7 +100,7 @@ func (p *pool) reconnect(id peer.ID) {
 		}
 		select {
 		case t.reconnect <- struct{}{}:
-		default: // one is pending
+		default: // a reconnect is already pending
 		}
 	}
 }
@@ -114,7 +114,7 @@ func (p *pool) flush(ctx context.Context) {
 		select {
 		case t.queue <- item{flushed: done}:
 			pending = append(pending, done)
-		default: // a full queue is a hung connection; not worth waiting for
+		default: // a full queue means a hung connection, which is not worth waiting for
 		}
 	}
 	p.mu.Unlock()
@@ -132,7 +132,7 @@ func (p *pool) flush(ctx context.Context) {
 // close ends every connection and waits for the goroutines.
 func (p *pool) close() {
 	p.mu.Lock()
-	p.cancel() // under mu: no sender is added afterwards
+	p.cancel() // holding mu ensures that no sender is added afterwards
 	p.mu.Unlock()
 	p.wg.Wait()
 }
@@ -150,7 +150,7 @@ type sender struct {
 	queue     chan item
 	reconnect chan struct{}
 
-	// Owned by run.
+	// Only the run goroutine uses the fields below.
 	conn    net.Conn
 	opened  time.Time
 	broken  chan struct{} // closed when the other side has ended conn
@@ -169,7 +169,7 @@ func newSender(p *pool, to endpoint) *sender {
 	return &sender{pool: p, to: to, queue: make(chan item, queueLength), reconnect: make(chan struct{}, 1)}
 }
 
-// run sends until nothing has been sent for a while, or the pool closes.
+// run sends queued packets until the sender has been idle for idleTimeout or the pool closes.
 func (s *sender) run() {
 	defer s.disconnect()
 	idle := time.NewTimer(idleTimeout)
@@ -199,7 +199,7 @@ func (s *sender) run() {
 	}
 }
 
-// send writes an item, and what else waits, as one write.
+// send writes first and any other queued items in a single write.
 func (s *sender) send(first item) {
 	items := []item{first}
 	size := len(first.packet)
@@ -228,7 +228,7 @@ func (s *sender) send(first item) {
 	}
 }
 
-// write returns why the packets were lost, "" when they were not.
+// write sends the items' packets. It returns the reason why they were dropped, or "" on success.
 func (s *sender) write(items []item) (lost string) {
 	s.frames = s.frames[:0]
 	for _, it := range items {
@@ -267,8 +267,8 @@ func (s *sender) write(items []item) (lost string) {
 	return ""
 }
 
-// connect dials, and watches for the end of the connection: nothing is ever sent
-// back on it, so that whatever comes ends it.
+// connect dials the node and watches for the end of the connection. The other side never sends on it, so any completed read means
+// that the connection is broken.
 func (s *sender) connect() error {
 	ctx, cancel := context.WithTimeout(s.pool.ctx, packetDialTimeout)
 	defer cancel()
@@ -295,7 +295,7 @@ func (s *sender) disconnect() {
 	s.conn, s.broken = nil, nil
 }
 
-// backOff drops packets for a while, longer each time in a row.
+// backOff starts a period in which packets are dropped instead of dialing. The period doubles each time, up to maxBackoff.
 func (s *sender) backOff() {
 	s.backoff = min(max(2*s.backoff, minBackoff), maxBackoff)
 	s.retryAt = time.Now().Add(s.backoff)

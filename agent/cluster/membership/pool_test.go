@@ -167,7 +167,7 @@ func TestPoolBacksOff(t *testing.T) {
 			t.Error("nothing was dropped")
 		}
 		b.listen(t)
-		b.pool.reconnect(b.to.id) // gossip says that it is back
+		b.pool.reconnect(b.to.id) // as when gossip reports that the node is back
 		synctest.Wait()
 		b.send(t, "back")
 		conn := b.accept(t)
@@ -205,7 +205,7 @@ func TestPoolNoticesClosedConnection(t *testing.T) {
 		b.send(t, "two") // not lost in the old connection
 		conn = b.accept(t)
 		wantPacket(t, conn, "two")
-		conn.Close() // at once: as good as refused
+		conn.Close() // an immediate close counts as a refusal
 		synctest.Wait()
 		b.send(t, "three")
 		synctest.Wait()
@@ -218,7 +218,7 @@ func TestPoolNoticesClosedConnection(t *testing.T) {
 func TestPoolGivesUpOnStalledReader(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		packet := strings.Repeat("x", maxFrame)
-		for range 17 { // a window of 1 MiB, and more
+		for range 17 { // more than the connection's 1 MiB window
 			b.send(t, packet)
 		}
 		conn := b.accept(t)

@@ -16,11 +16,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// reportVersion is the layout that this code writes. A later one only appends
-// fields after the last engine.
+// reportVersion is the version of the report layout that this code writes. Later versions may only append fields after the last
+// engine.
 const reportVersion = 1
 
-// Limits of a report. Writers cut, readers refuse.
+// Limits of a report. Senders truncate reports to fit, and receivers reject those that exceed a limit.
 const (
 	maxReport       = 4 << 10
 	maxEngines      = 16
@@ -28,17 +28,17 @@ const (
 	maxDocumentName = 128
 	maxRefusal      = 256
 	maxAnswerTime   = 1 << 20 // in units of minuteUnit
-	maxUnixTime     = 1 << 38 // beyond the year 9999, the last of X.509
+	maxUnixTime     = 1 << 38 // later than the year 9999, the maximum in X.509
 )
 
-// minuteUnit is how exactly answer times travel.
+// minuteUnit is the resolution of response times in a report.
 const minuteUnit = 100 * time.Microsecond
 
-// report is a node's load as it travels.
+// report is a node's load as it is gossiped.
 type report struct {
 	ID   peer.ID
 	Boot uint64
-	Load peer.Load // Received does not travel
+	Load peer.Load // Received is not transmitted
 }
 
 // newer reports whether r supersedes an earlier report of the same node.
@@ -49,12 +49,12 @@ func (r report) newer(old report) bool {
 	return r.Load.Seq > old.Load.Seq
 }
 
-// hasNews reports whether r says something of engines or refusals that an earlier report of the same node did not.
+// hasNews reports whether r differs from the node's earlier report in its boot, engines or refusal.
 func (r report) hasNews(old report) bool {
 	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameNews)
 }
 
-// sameNews ignores the averages in Usage, which drift even while an engine is idle.
+// sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle.
 func sameNews(a, b peer.EngineLoad) bool {
 	a.Usage, b.Usage = peer.Usage{Saturated: a.Usage.Saturated}, peer.Usage{Saturated: b.Usage.Saturated}
 	return reflect.DeepEqual(a, b)
@@ -62,8 +62,7 @@ func sameNews(a, b peer.EngineLoad) bool {
 
 var healthCodes = []peer.Health{0: "", 1: peer.Healthy, 2: peer.Unhealthy, 3: peer.Dead, busyCode: peer.Unhealthy}
 
-// busyCode is the health of an engine that is unhealthy because it is busy. Versions that do not know it take
-// it for unhealthy.
+// busyCode encodes the health of an engine that is unhealthy because it is busy. Older versions decode it as plain unhealthy.
 const busyCode = 4
 
 func healthCode(e peer.EngineLoad) byte {
@@ -73,7 +72,7 @@ func healthCode(e peer.EngineLoad) byte {
 	return byte(max(0, slices.Index(healthCodes, e.Health)))
 }
 
-// encodeReport writes r, whose load has been through fit.
+// encodeReport encodes r, which must be a result of fit.
 func encodeReport(r report) []byte {
 	b := make([]byte, 0, 128)
 	b = append(b, reportVersion)
@@ -154,7 +153,7 @@ func decodeReport(b []byte) (report, error) {
 		r.Load.Minute = peer.Minute{
 			Requests: int(d.uint("requests in a minute", math.MaxInt32)), Failures: int(d.uint("failures in a minute", math.MaxInt32)),
 			Users: int(d.uint("users", math.MaxInt32)),
-			Half:  time.Duration(d.uint("time of half", maxAnswerTime)) * minuteUnit, Most: time.Duration(d.uint("time of most", maxAnswerTime)) * minuteUnit,
+			Half:  time.Duration(d.uint("median response time", maxAnswerTime)) * minuteUnit, Most: time.Duration(d.uint("tail response time", maxAnswerTime)) * minuteUnit,
 		}
 	}
 	if d.err == nil && len(d.b) > 0 {
@@ -172,7 +171,7 @@ func decodeReport(b []byte) (report, error) {
 }
 
 func decodeAlarms(d *decoder, l *peer.Load) {
-	if ends := d.uint("end of the certificate", maxUnixTime); ends > 0 {
+	if ends := d.uint("certificate expiry", maxUnixTime); ends > 0 {
 		l.CertificateEnds = time.Unix(int64(ends), 0).UTC()
 	}
 	for range d.uint("unreachable count", peer.MaxUnreachable) {
@@ -189,8 +188,7 @@ func decodeEngine(d *decoder) peer.EngineLoad {
 	if !peer.ValidName(e.Name) {
 		d.fail("engine name")
 	}
-	// A health that a later version invented is at least not a reason to send
-	// sessions there.
+	// Treat an unknown health code from a later version as unhealthy, so that the engine gets no new sessions.
 	e.Health = peer.Unhealthy
 	if code := d.byte("health"); int(code) < len(healthCodes) {
 		e.Health, e.Busy = healthCodes[code], code == busyCode
@@ -208,8 +206,8 @@ func decodeEngine(d *decoder) peer.EngineLoad {
 	return e
 }
 
-// fit returns a copy of l that a report can carry: sorted, within the limits, and
-// with as many documents per engine as there is room for.
+// fit returns a copy of r that can be encoded: sorted, within the limits, and with as many documents per engine as fit in
+// maxReport.
 func fit(r report) report {
 	l := &r.Load
 	l.CPUPermille = clamp(l.CPUPermille, 0, 1000)
@@ -247,7 +245,7 @@ func fitMinute(m peer.Minute) peer.Minute {
 	}
 }
 
-// withDocuments is r with at most room documents for each engine.
+// withDocuments returns a copy of r with at most room documents per engine.
 func withDocuments(r report, room int) report {
 	r.Load.Engines = slices.Clone(r.Load.Engines)
 	for i := range r.Load.Engines {
@@ -256,15 +254,15 @@ func withDocuments(r report, room int) report {
 	return r
 }
 
-// documents sorts a copy of names. One that is too long is left out: cut short it
-// would name another document.
+// documents returns a sorted copy of names. Names that are too long are omitted, because a truncated name could refer to another
+// document.
 func documents(names []string) []string {
 	names = slices.DeleteFunc(slices.Clone(names), func(s string) bool { return s == "" || len(s) > maxDocumentName })
 	slices.Sort(names)
 	return truncate(slices.Compact(names), peer.MaxDocuments)
 }
 
-// truncate keeps at most the first n elements, nil for none.
+// truncate returns at most the first n elements of s, or nil if there are none.
 func truncate[E any](s []E, n int) []E {
 	if n = min(n, len(s)); n == 0 {
 		return nil
@@ -274,25 +272,24 @@ func truncate[E any](s []E, n int) []E {
 
 func clamp(v, lowest, highest int) int { return min(max(v, lowest), highest) }
 
-// The budget of load reports. Each node passes each report on to a few others, so
-// the traffic of a node grows with the number of nodes: a report of size bytes
-// from each of n nodes every interval costs each of them
+// The bandwidth budget of load reports. Each node forwards each report to a few others, so a node's traffic grows with the cluster.
+// If each of n nodes sends a report of size bytes every interval, each node transmits
 //
 //	n * reportMult * ceil(log10(n+1)) * size / interval
 //
-// bytes a second, which must not exceed reportBudget. With the smallest
-// report that is one a second up to 43 nodes.
+// bytes per second, which must not exceed reportBudget. With the smallest report, that allows one report per second for up to 43
+// nodes.
 const (
-	reportBudget      = 20_000 // bytes a second sent by a node
-	reportMult        = 3      // transmissions of a report by each node, times the logarithm
+	reportBudget      = 20_000 // bytes per second that a node may send
+	reportMult        = 3      // memberlist's retransmit multiplier
 	smallestReport    = 76
 	minReportInterval = time.Second
 )
 
-// maxLocalState bounds the reports that travel in one push/pull.
+// maxLocalState limits the total size of the reports in one push/pull exchange.
 const maxLocalState = 4 << 20
 
-// localStateVersion begins the reports in a push/pull.
+// localStateVersion is the version byte that precedes the reports in a push/pull exchange.
 const localStateVersion = 1
 
 // reportInterval is how long a node waits between two reports of size bytes in a cluster of
@@ -303,25 +300,24 @@ func reportInterval(n, size int) time.Duration {
 	return max(minReportInterval, time.Duration(seconds*float64(time.Second)))
 }
 
-// reports keeps the newest load report of every node and spreads ours. It is safe
-// for concurrent use, and nothing in it waits.
+// reports keeps the newest load report of every node and gossips ours. It is safe for concurrent use and never blocks.
 type reports struct {
 	self    peer.ID
 	boot    uint64
 	now     func() time.Time
-	nodes   func() int // alive, this one included
+	nodes   func() int // returns the number of live nodes, including this one
 	metrics *metrics
 	queue   memberlist.TransmitLimitedQueue
-	news    chan struct{} // a report had some; has room for one
+	news    chan struct{} // signals a report for which hasNews is true; capacity 1
 
 	mu       sync.Mutex
 	byNode   map[peer.ID]storedReport
 	seq      uint64
 	nextSend time.Time // when our next report may go out
-	unsent   bool      // our newest report waits for that
+	unsent   bool      // our newest report is waiting for nextSend
 }
 
-// storedReport is a report with the bytes that it came in.
+// storedReport is a report together with its encoding.
 type storedReport struct {
 	report
 	raw []byte
@@ -345,7 +341,7 @@ func (r *reports) publish(l peer.Load) {
 	r.unsent = true
 }
 
-// keep is called with the lock held.
+// keep stores a node's newest report. The caller holds mu.
 func (r *reports) keep(newest storedReport) {
 	if newest.hasNews(r.byNode[newest.ID].report) {
 		signal(r.news)
@@ -353,13 +349,13 @@ func (r *reports) keep(newest storedReport) {
 	r.byNode[newest.ID] = newest
 }
 
-// broadcasts gives memberlist what to put into a packet, at most limit bytes.
+// broadcasts returns at most limit bytes of reports for memberlist to add to a packet.
 func (r *reports) broadcasts(overhead, limit int) [][]byte {
 	r.queueOwn()
 	return r.queue.GetBroadcasts(overhead, limit)
 }
 
-// queueOwn queues our newest report when its time has come.
+// queueOwn queues our newest report if it is due.
 func (r *reports) queueOwn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -369,8 +365,8 @@ func (r *reports) queueOwn() {
 	}
 	own := r.byNode[r.self]
 	wait := reportInterval(r.nodes(), len(own.raw))
-	// Counted from when it was due, so that the coarse ticks on which we are asked
-	// do not lower the rate; but lost time is not made up for.
+	// Count the interval from when the report was due, so that memberlist's coarse polling does not lower the rate. But do not try
+	// to catch up after a long delay.
 	if late := now.Sub(r.nextSend); late > minReportInterval {
 		r.nextSend = now
 	}
@@ -388,7 +384,7 @@ func (r *reports) receive(raw []byte) {
 	}
 }
 
-// store stores a report that is newer than what is known of its node.
+// store decodes a report and keeps it if it is newer than the stored one from the same node.
 func (r *reports) store(raw []byte) (id peer.ID, news bool) {
 	got, err := decodeReport(raw)
 	if err != nil {
@@ -410,8 +406,7 @@ func (r *reports) store(raw []byte) (id peer.ID, news bool) {
 	return got.ID, true
 }
 
-// localState is everything we know, for a push/pull: a version, then each report behind
-// its length.
+// localState encodes all known reports for a push/pull exchange: a version byte, then each report with a length prefix.
 func (r *reports) localState() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -448,7 +443,7 @@ func (r *reports) mergeState(b []byte) {
 	}
 }
 
-// load is the newest load of one boot of a node, zero when there is none.
+// load returns the newest load of one boot of a node, or the zero value if there is none.
 func (r *reports) load(id peer.ID, boot uint64) peer.Load {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -458,8 +453,8 @@ func (r *reports) load(id peer.ID, boot uint64) peer.Load {
 	return peer.Load{}
 }
 
-// prune forgets reports of nodes that are not in peers, once they are older than a
-// node needs to become known.
+// prune deletes the reports of nodes that are not in peers. It spares recent reports, because their node may not have been
+// discovered yet.
 func (r *reports) prune(peers []peer.Peer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 // Every node reports once a second, and no node ever sees a load that is more than three seconds
 // old.
 func TestLoadReachesAll(t *testing.T) {
-	const allowed = 3 // seconds, and reports
+	const allowed = 3 // maximum age, in seconds and in reports
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
@@ -49,7 +49,7 @@ func TestLoadReachesAll(t *testing.T) {
 	}
 }
 
-// In a cluster at rest, what placement goes by is taken up as soon as ever, and the rest within a second.
+// In a quiet cluster, changes that affect placement are picked up at the fast refresh interval, and others within a second.
 func TestNewsOfReportsAreTakenUpSoon(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
@@ -96,7 +96,7 @@ func TestTrafficIsBounded(t *testing.T) {
 		for i, nd := range c.nodes {
 			rate := (sum(nd) - before[i]) / seconds
 			t.Logf("%s sent %d bytes a second", nd.host.Name(), rate)
-			if rate > reportBudget*5/4 { // probes and membership come on top
+			if rate > reportBudget*5/4 { // allow for probes and membership messages
 				t.Errorf("%s sent %d bytes a second", nd.host.Name(), rate)
 			}
 		}
@@ -186,7 +186,7 @@ func TestReportGolden(t *testing.T) {
 	}
 }
 
-// A busy engine is unhealthy in a way of its own, which is a code that older versions take for unhealthy.
+// A busy engine has its own health code, which older versions decode as unhealthy.
 func TestReportBusy(t *testing.T) {
 	r := sample()
 	r.Load.Engines = []peer.EngineLoad{
@@ -201,7 +201,7 @@ func TestReportBusy(t *testing.T) {
 	}
 }
 
-// Why a door lets nobody in stands behind everything that older versions read.
+// The door's refusal reason is encoded after all fields that older versions read.
 func TestReportRefuses(t *testing.T) {
 	r := sample()
 	before := encodeReport(r)
@@ -219,7 +219,7 @@ func TestReportRefuses(t *testing.T) {
 	}
 }
 
-// What a node counted stands behind why it refuses, which is empty as a rule.
+// The per-minute statistics are encoded after the refusal reason, which is usually empty.
 func TestReportMinute(t *testing.T) {
 	r := sample()
 	before := encodeReport(r)
@@ -238,7 +238,7 @@ func TestReportMinute(t *testing.T) {
 	}
 }
 
-// Alarms come last, where older versions stop reading.
+// Alarms are encoded after the point where older versions stop reading.
 func TestReportWithAlarms(t *testing.T) {
 	ends := time.Date(2031, 1, 2, 3, 4, 5, 0, time.UTC)
 	for _, l := range []peer.Load{{CertificateEnds: ends}, {Unreachable: []peer.ID{"aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"}}} {

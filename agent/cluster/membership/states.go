@@ -41,19 +41,20 @@ type nodeState struct {
 	State memberlist.NodeStateType
 }
 
-// queried is what memberlist said when it was asked last.
+// queried caches the result of the last query to memberlist.
 type queried struct {
 	peers []peer.Peer
 	at    time.Time
 }
 
-// queryAnyway bounds how late a change is noticed that memberlist had nobody to tell of.
+// queryAnyway is the longest interval between queries. It catches changes that memberlist does not gossip because it has no peer to
+// send them to.
 const queryAnyway = 2 * time.Second
 
-// stirredFor is how long memberlist is asked at each refresh after it told of a state: one change brings others.
+// stirredFor is how long memberlist is queried at every refresh after a status change, because more changes tend to follow.
 const stirredFor = 10 * time.Second
 
-// stir notes that memberlist has told of a state. The first time in a while, it is asked at once.
+// stir records that a node's status may have changed. After a quiet period, it also triggers an immediate refresh.
 func (m *Membership) stir() {
 	now := time.Now()
 	if now.Sub(time.Unix(0, m.stirred.Swap(now.UnixNano()))) > stirredFor {
@@ -65,9 +66,11 @@ func (m *Membership) isStirred() bool {
 	return time.Since(time.Unix(0, m.stirred.Load())) <= stirredFor
 }
 
-// states are the nodes as memberlist has them. It gossips each change, so while it sends none it need not be asked.
+// states returns memberlist's view of the nodes. memberlist gossips every change, so the cached result is reused while it gossips
+// none.
 func (m *Membership) states(ctx context.Context) ([]peer.Peer, error) {
-	if !m.isStirred() && time.Since(m.queried.at) < queryAnyway-restingInterval/2 { // the next refresh would be too late
+	// leave a margin, because the next refresh is up to restingInterval away
+	if !m.isStirred() && time.Since(m.queried.at) < queryAnyway-restingInterval/2 {
 		return m.queried.peers, nil
 	}
 	m.queried = queried{}
@@ -108,7 +111,7 @@ func (t *transport) queryStates(ctx context.Context) ([]nodeState, error) {
 func newStateQuery() (*stateQuery, error) {
 	request := bytes.NewBuffer([]byte{pushPull})
 	if err := codec.NewEncoder(request, new(codec.MsgpackHandle)).Encode(pushPullHeader{}); err != nil {
-		return nil, fmt.Errorf("encode question: %w", err)
+		return nil, fmt.Errorf("encode query: %w", err)
 	}
 	return &stateQuery{in: request, done: make(chan struct{})}, nil
 }
@@ -116,7 +119,7 @@ func newStateQuery() (*stateQuery, error) {
 // decodeStates reads the response to a stateQuery.
 func decodeStates(answer []byte) ([]nodeState, error) {
 	if len(answer) == 0 || answer[0] != pushPull {
-		return nil, errors.New("memberlist gave no states")
+		return nil, errors.New("memberlist returned no states")
 	}
 	d := codec.NewDecoder(bytes.NewReader(answer[1:]), new(codec.MsgpackHandle))
 	var head pushPullHeader
@@ -135,14 +138,14 @@ func decodeStates(answer []byte) ([]nodeState, error) {
 	return states, nil
 }
 
-// peersFromStates are the states that make sense, in the vocabulary of package peer.
+// peersFromStates converts memberlist's node states to peers, skipping malformed ones.
 func peersFromStates(states []nodeState) []peer.Peer {
 	seen := make([]peer.Peer, 0, len(states))
 	for _, s := range states {
 		id, boot, ok := parseName(s.Name)
 		m, err := decodeMeta(s.Meta)
 		if !ok || err != nil {
-			continue // the alive delegate has refused it
+			continue // NotifyAlive rejects such nodes
 		}
 		p := peer.Peer{ID: id, Boot: boot, Name: m.Name, Version: m.Version, Class: m.Class,
 			Addr: addrOf(s.Addr, s.Port, m), Status: statusOf(s.State)}
@@ -151,7 +154,7 @@ func peersFromStates(states []nodeState) []peer.Peer {
 	return seen
 }
 
-// addrOf is the address to dial: the node's DNS name if it has one, or its IP address.
+// addrOf returns the address to dial: the node's DNS name if it has one, or else its IP address.
 func addrOf(ip net.IP, port uint16, m meta) string {
 	if m.Addr != "" {
 		return m.Addr
@@ -171,8 +174,8 @@ func statusOf(s memberlist.NodeStateType) peer.Status {
 	return peer.StatusFailed
 }
 
-// stateQuery is the connection in memory: memberlist reads in, writes out and closes
-// it. out may be read when done is closed.
+// stateQuery is an in-memory connection. memberlist reads the request from in, writes its response to out, and closes the
+// connection. out may be read once done is closed.
 type stateQuery struct {
 	in   *bytes.Buffer
 	out  bytes.Buffer

@@ -30,17 +30,17 @@ type transport struct {
 	pool      *pool
 	in        *inbound
 	pings     pings
-	stir      func() // tells that a node's state may have changed
+	stir      func() // called when a node's status may have changed
 	packets   chan *memberlist.Packet
 	streams   chan net.Conn
 
-	ctx    context.Context // ends with Shutdown
+	ctx    context.Context // canceled by Shutdown
 	cancel context.CancelFunc
 	accept sync.WaitGroup
 
 	mu     sync.Mutex
-	joins  map[string]net.Conn // dialled by join, by the name that memberlist will ask for
-	joined int                 // names used so far
+	joins  map[string]net.Conn // streams that the joiner has dialed, by the name that memberlist will dial
+	joined int                 // counter for generating those names
 }
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
@@ -71,7 +71,7 @@ func openTransport(cfg Config, b *addressBook, m *metrics, stir func()) *transpo
 // goroutine has ended when it returns.
 func (t *transport) Shutdown() error {
 	t.in.mu.Lock()
-	t.cancel() // under the lock of inbound.track, which adds no connection afterwards
+	t.cancel() // holding the lock ensures that inbound.track adds no connection afterwards
 	t.in.mu.Unlock()
 	err := errors.Join(t.answerPings(), closeAll(t.cfg.Packets, t.cfg.Streams))
 	t.accept.Wait()
@@ -80,8 +80,8 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-// resolve returns the node that memberlist means and its address.
-// superseded means that a later boot of the node is known.
+// resolve converts a memberlist address to a node ID and a dialable address. superseded is true if a later boot of the node is
+// known.
 func (t *transport) resolve(a memberlist.Address) (to endpoint, superseded bool, err error) {
 	id, boot, ok := parseName(a.Name)
 	if !ok {
@@ -98,9 +98,8 @@ func (t *transport) resolve(a memberlist.Address) (to endpoint, superseded bool,
 	return endpoint{id, addr}, !current, nil
 }
 
-// WriteToAddress implements memberlist.NodeAwareTransport. It never waits. What
-// cannot be sent is dropped without an error: an error would end memberlist's
-// probe without its being counted against the node.
+// WriteToAddress implements memberlist.NodeAwareTransport. It never blocks. Packets that cannot be sent are dropped silently,
+// because an error would make memberlist abort its probe without counting it as a failure of the node.
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	if !t.pings.note(b) {
 		return time.Time{}, net.ErrClosed
@@ -113,7 +112,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	case err != nil, len(b) == 0, len(b) > maxFrame:
 		t.metrics.drop(droppedAddress, 1)
 		return time.Now(), nil
-	case superseded: // nobody is there any more, and its successor would wonder
+	case superseded: // that process is gone, and its successor does not expect the packet
 		return time.Now(), nil
 	}
 	return time.Now(), t.pool.send(to, bytes.Clone(b)) // memberlist keeps b
@@ -138,7 +137,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return t.boundedStream(conn)
 }
 
-// boundedStream limits a stream that we opened, and closes it at Shutdown.
+// boundedStream wraps an outgoing stream so that its input is limited and checked, and so that Shutdown closes it.
 func (t *transport) boundedStream(conn net.Conn) (net.Conn, error) {
 	if !t.in.track(conn) {
 		conn.Close()
@@ -147,8 +146,8 @@ func (t *transport) boundedStream(conn net.Conn) (net.Conn, error) {
 	return &checkedStream{Conn: newStream(conn, func() error { return t.in.closeConn(conn) })}, nil
 }
 
-// registerJoin keeps a stream to an address until memberlist dials the name that is
-// returned. memberlist would resolve DNS names itself, and ignore deadlines.
+// registerJoin stores an open stream and returns a name under which memberlist can "dial" it. If memberlist were given the real
+// address, it would resolve DNS names itself and ignore deadlines.
 func (t *transport) registerJoin(conn net.Conn) (name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -182,5 +181,5 @@ func (t *transport) StreamCh() <-chan net.Conn { return t.streams }
 // address has a name.
 func (t *transport) WriteTo([]byte, string) (time.Time, error) { return time.Time{}, errNoAddress }
 
-// DialTimeout implements memberlist.Transport. It is not called either.
+// DialTimeout implements memberlist.Transport. Like WriteTo, it is never called.
 func (t *transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNoAddress }

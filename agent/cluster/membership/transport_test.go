@@ -27,8 +27,8 @@ func TestResolveNodeNames(t *testing.T) {
 		}
 		for _, tc := range []struct {
 			name, node, addr string
-			want             endpoint // zero: nothing is sent
-			dropped          int      // counted
+			want             endpoint // zero if nothing is sent
+			dropped          int      // expected increase of the drop counter
 		}{
 			{"known", nodeName(someID, 5), nowhere, endpoint{someID, "there.example:1"}, 0},
 			{"a later start than known", nodeName(someID, 6), "10.0.0.7:1", endpoint{someID, "there.example:1"}, 0},

@@ -16,13 +16,13 @@ const (
 	lastingFlag   = 0x80
 )
 
-// signalCodes may only grow. A signal of a later version is read as peer.SignalReport.
+// signalCodes maps wire codes to signals, and may only be appended to. An unknown code is decoded as peer.SignalReport.
 var signalCodes = []peer.Signal{
 	0: "", 1: peer.SignalRequests, 2: peer.SignalProbe, 3: peer.SignalProcess, 4: peer.SignalMetrics, 5: peer.SignalReport,
 	6: peer.SignalCPU, 7: peer.SignalMemory,
 }
 
-// appendUsage writes a usage that has been through fitUsage.
+// appendUsage encodes u, which must be a result of fitUsage.
 func appendUsage(b []byte, u peer.Usage) []byte {
 	if !u.Measured() {
 		return append(b, 0)

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Accesses are who signed in, opened documents or was refused at a node.
+// Accesses searches a node's access audit log, which records sign-ins, opened documents and denials.
 func (c *Client) Accesses(ctx context.Context, node peer.ID, q audit.Query) (api.FoundAccesses, error) {
 	values := url.Values{"kind": {string(q.Kind)}, "user": {q.User}, "document": {q.Document}, "limit": {strconv.Itoa(q.Most)}}
 	for name, at := range map[string]time.Time{"since": q.Since, "before": q.Before} {

@@ -14,34 +14,33 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Commands for the same leader travel together: whoever finds no call under way starts
-// one, and what arrives meanwhile waits and becomes the next batch. So an entry of the leader's
-// log holds many of them. When no call has started for a while, the one under way has met
-// something slow, and another starts for those who wait.
+// Commands for the same leader are batched. If no call is in progress, a command starts one; commands that arrive in the meantime
+// form the next batch, so one log entry can hold many of them. If no call has started for CallPatience, the current one is slow,
+// and another starts in parallel for the waiting commands.
 //
 //	Apply --> queue -----> batch: POST /v1/internal/apply --> outcomes
 //	Apply --> queue --/
 
 var _ consensus.Forwarder = (*Client)(nil)
 
-// Calls with commands to one leader.
+// Limits on the calls that forward commands to one leader.
 const (
-	MaxCalls     = 4                     // at once
-	CallPatience = 10 * time.Millisecond // after which another may start
+	MaxCalls     = 4                     // concurrent calls
+	CallPatience = 10 * time.Millisecond // delay after which a parallel call may start
 )
 
-// queue is what waits for one leader.
+// queue holds the commands that wait to be forwarded to one leader.
 type queue struct {
 	waiting []*pending
 	calls   int
 	last    time.Time // when the last call started
-	watched bool      // startAnother is going to look
+	watched bool      // a call of startAnother is scheduled
 }
 
-// pending is one command that waits for its call, and then for its outcome.
+// pending is a command that is waiting to be sent or waiting for its outcome.
 type pending struct {
 	item ApplyItem
-	done chan outcome // has room for the one
+	done chan outcome // capacity 1
 }
 
 type outcome struct {
@@ -51,8 +50,7 @@ type outcome struct {
 
 type credentialKey struct{}
 
-// WithCredential carries a caller's token to Client.Apply, which sends it to the
-// leader; "" is none.
+// WithCredential attaches the caller's token to ctx, so that Client.Apply can send it to the leader. The token may be empty.
 func WithCredential(ctx context.Context, token string) context.Context {
 	return context.WithValue(ctx, credentialKey{}, token)
 }
@@ -62,11 +60,11 @@ func credential(ctx context.Context) string {
 	return token
 }
 
-// Apply implements consensus.Forwarder: it proposes at the leader, which checks
-// the caller anew, by the token in ctx or else by the proposal's actor. Errors: a
-// *consensus.NotSentError when nothing was done; one that wraps
-// consensus.ErrDenied, and an *api.Problem, when the caller was refused; any other
-// when the outcome is not known. A refusal by the state is in the result.
+// Apply implements consensus.Forwarder. It proposes a command on the leader, which authorizes the caller again, using the token in
+// ctx or else the proposal's actor.
+//
+// The error is a *consensus.NotSentError if nothing was done, and wraps consensus.ErrDenied and an *api.Problem if the caller was
+// denied. After any other error the outcome is unknown. A rejection by the state machine is reported in the result.
 func (c *Client) Apply(ctx context.Context, leader peer.ID, p fsm.Proposal) (fsm.Result, error) {
 	cmd, err := fsm.Encode(p.Command)
 	if err != nil {
@@ -88,11 +86,11 @@ func (c *Client) Apply(ctx context.Context, leader peer.ID, p fsm.Proposal) (fsm
 		if c.withdraw(leader, w) {
 			return fsm.Result{}, &consensus.NotSentError{Err: ctx.Err()}
 		}
-		return fsm.Result{}, fmt.Errorf("wait for the leader's answer: %w", ctx.Err())
+		return fsm.Result{}, fmt.Errorf("wait for the leader's response: %w", ctx.Err())
 	}
 }
 
-// Waiting is how many commands wait for a call to the leader, and how many calls are under way.
+// Waiting returns the number of commands queued for a leader and the number of calls in progress.
 func (c *Client) Waiting(leader peer.ID) (commands, calls int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,20 +120,20 @@ func (c *Client) enqueue(leader peer.ID, w *pending) error {
 	return nil
 }
 
-// startCall begins a call. The caller holds c.mu, as for watchCalls.
+// startCall starts a goroutine that sends batches. The caller holds c.mu.
 func (c *Client) startCall(leader peer.ID, l *queue) {
 	l.calls++
 	l.last = time.Now()
 	c.wg.Go(func() { c.sendAll(leader, l) })
 }
 
-// watchCalls, with f locked, looks whether another call is needed, until none is.
+// watchCalls schedules a check of whether a parallel call is needed. The caller holds c.mu.
 func (c *Client) watchCalls(leader peer.ID, l *queue) {
 	l.watched = true
 	time.AfterFunc(CallPatience-time.Since(l.last), func() { c.startAnother(leader, l) })
 }
 
-// startAnother starts another call when those who wait have seen none start.
+// startAnother starts a parallel call if commands are waiting and no call has started for CallPatience.
 func (c *Client) startAnother(leader peer.ID, l *queue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -151,7 +149,7 @@ func (c *Client) startAnother(leader peer.ID, l *queue) {
 	}
 }
 
-// withdraw takes a command back that has not been sent.
+// withdraw removes a command from the queue. It returns false if the command has been sent already.
 func (c *Client) withdraw(leader peer.ID, w *pending) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -167,7 +165,7 @@ func (c *Client) withdraw(leader peer.ID, w *pending) bool {
 	return true
 }
 
-// sendAll sends what waits until nothing does, or others do it.
+// sendAll sends batches until the queue is empty or a faster goroutine has taken over.
 func (c *Client) sendAll(leader peer.ID, l *queue) {
 	for first := true; ; first = false {
 		batch := c.nextBatch(leader, l, first)
@@ -183,19 +181,19 @@ func (c *Client) sendAll(leader peer.ID, l *queue) {
 	}
 }
 
-// report tells each command its outcome.
+// report delivers each command's outcome to its caller.
 func report(batch []*pending, out []outcome) {
 	for i, o := range out {
 		batch[i].done <- o
 	}
 }
 
-// showWait is how long outcomes wait for this node's state. It comes right behind the
-// answer; if it does not, callers wait for it themselves.
+// showWait is how long outcomes are held back until the local state reflects them. The commit normally arrives just after the
+// response; if it takes longer, the callers wait for it themselves.
 const showWait = 50 * time.Millisecond
 
-// reportWhenShown hands outcomes out when this node shows them, while the next call is under way:
-// one waits, and not each of those who are about to look.
+// reportWhenShown delivers outcomes once the local state reflects them, without delaying the next call. One goroutine then waits
+// for the state on behalf of all the callers.
 func (c *Client) reportWhenShown(batch []*pending, out []outcome) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -223,7 +221,7 @@ func (c *Client) reportWhenShown(batch []*pending, out []outcome) {
 	})
 }
 
-// shows reports whether this node's state has all that came of a call.
+// shows reports whether the local state has reached the revisions of all outcomes.
 func (c *Client) shows(out []outcome) bool {
 	if c.view == nil {
 		return true
@@ -235,13 +233,13 @@ func (c *Client) shows(out []outcome) bool {
 	return c.view().Revision() >= last
 }
 
-// nextBatch takes the next batch; when there is none, the call is over.
+// nextBatch removes and returns the next batch. An empty batch means that the calling goroutine must end.
 func (c *Client) nextBatch(leader peer.ID, l *queue, first bool) []*pending {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n, bytes := 0, 0
 	if !first && l.calls > 1 && time.Since(l.last) < CallPatience {
-		l.calls-- // it was slow; the others are not
+		l.calls-- // this call was slow, and the other goroutines are keeping up
 		if len(l.waiting) > 0 && !l.watched {
 			c.watchCalls(leader, l)
 		}
@@ -288,7 +286,7 @@ func (c *Client) sendBatch(leader peer.ID, batch []*pending) []outcome {
 	return out
 }
 
-// denied marks the other agent's refusal of a whole call as final.
+// denied wraps the other agent's rejection of a whole call in consensus.ErrDenied, so that it is not retried.
 func denied(err error) error {
 	var p *api.Problem
 	if errors.As(err, &p) && p.Status < http.StatusInternalServerError {
@@ -314,16 +312,16 @@ func outcomeOf(r ApplyResult) outcome {
 // ApplyRequest carries commands to the leader, at most fsm.MaxEntryItems.
 type ApplyRequest struct{ Items []ApplyItem }
 
-// ApplyItem is one command with what the leader checks it by: the token of whoever
-// asked, or else the actor that the sender vouches for.
+// ApplyItem is one command with the credentials by which the leader authorizes it: the caller's token, or else an actor that the
+// sending node vouches for.
 type ApplyItem struct {
 	ID      fsm.CommandID
 	Known   uint64
 	Kind    string // token, user, local or node
 	Token   string
 	Actor   string
-	Command []byte // fsm.Encode
-	From    string // the address that a token came from; a hint, as the sender says it
+	Command []byte // encoded by fsm.Encode
+	From    string // the token's client address as claimed by the sender; informational only
 }
 
 // Kinds of an ApplyItem.
@@ -354,7 +352,7 @@ type ApplyAnswer struct {
 	Items []ApplyResult
 }
 
-// ApplyResult is a fsm.Result, or why there is none.
+// ApplyResult holds either the fields of a fsm.Result or the Problem that prevented one.
 type ApplyResult struct {
 	Revision uint64
 	Code     fsm.Code

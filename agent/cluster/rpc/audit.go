@@ -13,20 +13,20 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// AuditSum is what a server's audit rows of some revisions come to.
+// AuditSum is a digest of a node's audit rows in a range of revisions.
 type AuditSum struct {
 	api.Meta
 	fsm.AuditDigest
-	Level uint32 // rows of another feature level may have other fields
+	Level uint32 // the feature level; rows may have different fields at different levels
 }
 
-// SumAudit asks a server for the sum of its audit rows between two revisions.
+// SumAudit returns the digest of a node's audit rows between two revisions.
 func (c *Client) SumAudit(ctx context.Context, node peer.ID, from, to uint64) (AuditSum, error) {
 	q := url.Values{"from": {strconv.FormatUint(from, 10)}, "to": {strconv.FormatUint(to, 10)}}
 	var out AuditSum
 	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/audit?"+q.Encode(), nil, &out)
 	if not := (*consensus.NotSentError)(nil); errors.As(err, &not) {
-		err = not.Err // nothing depends on whether it was
+		err = not.Err // for a read, it does not matter whether the call was sent
 	}
 	return out, err
 }

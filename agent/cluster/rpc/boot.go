@@ -8,9 +8,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Boot is the last start of a node that the node table knows: its number and the
-// nonce drawn at it, zero when the node has never reported itself; and where the log of
-// whoever answers ends.
+// Boot holds the number and nonce of the calling node's last start according to the responding node's table; both are zero if it
+// has never reported a start. LastIndex and LastTerm are the end of the responding node's log.
 type Boot struct {
 	api.Meta
 	Number    uint64 `json:"number"`
@@ -19,7 +18,7 @@ type Boot struct {
 	LastTerm  uint64 `json:"last_term"`
 }
 
-// Boot asks a node what start of ours it knows.
+// Boot queries another node for its record of this node's last start.
 func (c *Client) Boot(ctx context.Context, node peer.ID) (Boot, error) {
 	var out Boot
 	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/boot", nil, &out)

@@ -8,25 +8,25 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// MoveCentral asks the leader to hand its role to the voter to, or to any.
+// MoveCentral asks the leader to transfer leadership to the given voter, or to any voter if to is empty.
 func (c *Client) MoveCentral(ctx context.Context, leader, to peer.ID) error {
 	return c.Call(ctx, leader, http.MethodPost, "/v1/internal/move", MoveRequest{To: to, Token: credential(ctx)}, new(api.Nothing))
 }
 
-// MoveRequest asks the leader to hand its role over.
+// MoveRequest asks the leader to transfer leadership.
 type MoveRequest struct {
 	To    peer.ID `json:"to"`
-	Token string  `json:"token,omitempty"` // of whoever asked; absent: the sender vouches
+	Token string  `json:"token,omitempty"` // the caller's token; if empty, the sending node vouches for the request
 }
 
-// ForgetRequest names whom to take out of Raft; For is set by a node that passes
-// the request on to the leader.
+// ForgetRequest asks for the sender to be removed from Raft. A node that forwards the request to the leader sets For to the
+// original sender.
 type ForgetRequest struct {
 	For peer.ID `json:"for,omitempty"`
 }
 
-// RemoveFromRaft asks a node, which passes it on to the leader, to remove a server from Raft's configuration; ""
-// is this node itself. The server stays a member of the cluster, and the autopilot adds it again without a vote.
+// RemoveFromRaft asks the leader, through node, to remove id from Raft's configuration. An empty id means this node. The removed
+// node stays in the node table, and the autopilot adds it again as a non-voter.
 func (c *Client) RemoveFromRaft(ctx context.Context, node, id peer.ID) error {
 	return c.Call(ctx, node, http.MethodPost, "/v1/internal/forget", ForgetRequest{For: id}, new(api.Nothing))
 }

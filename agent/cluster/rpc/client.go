@@ -19,15 +19,14 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Client calls the internal routes of other agents over connections of ALPN
-// usher/api/1. It satisfies consensus.Forwarder: commands that wait for the same
-// leader travel together (apply.go). It is safe for concurrent use.
+// Client calls the internal routes of other agents over connections with the ALPN protocol usher/api/1. It implements
+// consensus.Forwarder and batches commands for the same leader; see apply.go. It is safe for concurrent use.
 type Client struct {
 	pools  *upstream.Pools[peer.ID]
 	view   func() fsm.View
-	ctx    context.Context // ends with Close
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // calls with commands
+	wg     sync.WaitGroup // goroutines that forward commands
 
 	mu     sync.Mutex
 	closed bool
@@ -37,30 +36,30 @@ type Client struct {
 // Limits of calls.
 const (
 	DialTimeout  = 5 * time.Second
-	applyTimeout = 10 * time.Second // of a call with commands
+	applyTimeout = 10 * time.Second // for one batch of forwarded commands
 	peerIdle     = time.Minute
 	shortAnswer  = 64 << 10
 )
 
-// NewClient makes a Client over dial, which must return a connection whose
-// other end has proved to be the node. view is this node's state; commands are told
-// their outcome when it shows them, as a rule; nil: at once. Close it.
+// NewClient returns a Client, which the caller must close. dial must return a connection on which the node has been authenticated.
+// view returns the local state: Apply normally returns only once that state reflects the command. If view is nil, Apply does not
+// wait.
 func NewClient(dial func(context.Context, peer.ID) (net.Conn, error), view func() fsm.View) *Client {
 	buffers := new(upstream.Buffers)
 	c := &Client{view: view, queues: map[peer.ID]*queue{}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	// Not net/http's: it keeps two goroutines and two buffers for each idle connection, and a node may ask a thousand others.
+	// net/http's pool would keep two goroutines and two buffers per idle connection, and a node may call a thousand others.
 	c.pools = upstream.NewPools(func(node peer.ID) upstream.Config {
 		return upstream.Config{
 			Dial:        func(ctx context.Context) (net.Conn, error) { return dial(ctx, node) },
-			DialTimeout: DialTimeout, IdleTimeout: peerIdle, MaxIdle: MaxCalls, HeadTimeout: -1, // the caller's context has the limit
+			DialTimeout: DialTimeout, IdleTimeout: peerIdle, MaxIdle: MaxCalls, HeadTimeout: -1, // the caller's context sets the deadline
 			Buffers: buffers, AnyByte: true, KeepsIdle: true,
 		}
 	})
 	return c
 }
 
-// Close ends every call and connection, and waits for what the Client started.
+// Close aborts all calls, closes all connections and waits for the Client's goroutines.
 func (c *Client) Close() {
 	c.mu.Lock()
 	c.closed = true
@@ -72,8 +71,8 @@ func (c *Client) Close() {
 
 var errClosed = errors.New("the client is closed")
 
-// Call makes one call. A *consensus.NotSentError means that the other agent
-// certainly did nothing; an *api.Problem is its refusal.
+// Call sends one request to a node and decodes the response into out. A *consensus.NotSentError means that the other agent
+// certainly did nothing, and an *api.Problem that it rejected the request.
 func (c *Client) Call(ctx context.Context, node peer.ID, method, path string, in any, out api.Answer) error {
 	body, contentType, err := bodyOf(in)
 	if err != nil {
@@ -97,7 +96,7 @@ func (c *Client) Call(ctx context.Context, node peer.ID, method, path string, in
 	return readAnswerOf(resp, node, out)
 }
 
-// bodyOf encodes what a call sends; nil is nothing.
+// bodyOf encodes a request body. A nil value means no body.
 func bodyOf(in any) (body []byte, contentType string, err error) {
 	switch in := in.(type) {
 	case nil:
@@ -110,7 +109,7 @@ func bodyOf(in any) (body []byte, contentType string, err error) {
 	}
 }
 
-// readBody reads a short body of a known length, as most are, into a buffer that fits.
+// readBody reads a response body. In the common case of a short body of known length, it allocates exactly that much.
 func readBody(resp *upstream.Response) ([]byte, error) {
 	if n := resp.ContentLength; n > 0 && n <= shortAnswer {
 		b := make([]byte, n)
@@ -123,7 +122,7 @@ func readBody(resp *upstream.Response) ([]byte, error) {
 func readAnswerOf(resp *upstream.Response, node peer.ID, out api.Answer) error {
 	b, err := readBody(resp)
 	if err != nil {
-		return fmt.Errorf("call node %s: read answer: %w", node, err)
+		return fmt.Errorf("call node %s: read response: %w", node, err)
 	}
 	if resp.Status < 300 {
 		if w, ok := out.(Body); ok {
@@ -132,7 +131,7 @@ func readAnswerOf(resp *upstream.Response, node peer.ID, out api.Answer) error {
 			err = json.Unmarshal(b, out)
 		}
 		if err != nil {
-			return fmt.Errorf("call node %s: read answer: %w", node, err)
+			return fmt.Errorf("call node %s: read response: %w", node, err)
 		}
 		if rev, err := strconv.ParseUint(resp.Header.Get(api.HeaderIndex), 10, 64); err == nil {
 			out.Metadata().Revision = rev
@@ -141,7 +140,7 @@ func readAnswerOf(resp *upstream.Response, node peer.ID, out api.Answer) error {
 	}
 	p := problemIn(b)
 	if p == nil {
-		return fmt.Errorf("call node %s: it answered %d %s", node, resp.Status, resp.Reason)
+		return fmt.Errorf("call node %s: it responded with %d %s", node, resp.Status, resp.Reason)
 	}
 	if p.Code == api.CodeNotLeader {
 		return &consensus.NotSentError{Err: fmt.Errorf("call node %s: %w", node, consensus.ErrNotLeader)}

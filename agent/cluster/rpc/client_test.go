@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// callRig is a Client and a leader that a test plays.
+// callRig is a Client whose leader is played by the test.
 type callRig struct {
 	*testing.T
 	f     *Client
@@ -58,7 +58,7 @@ func (r *callRig) accept(play func(c net.Conn, in *bufio.Reader)) {
 	}()
 }
 
-// answer reads a call and gives each of its commands a revision.
+// answer reads a call and responds with a revision for each command.
 func (r *callRig) answer(c net.Conn, in *bufio.Reader) bool {
 	req, err := http.ReadRequest(in)
 	if err != nil {
@@ -110,7 +110,7 @@ func TestCallsShareAConnection(t *testing.T) {
 		if r.dials != 1 {
 			t.Errorf("%d connections for three calls", r.dials)
 		}
-		// Nobody needs it any more: the leader may be another node.
+		// The idle connection is closed, since another node may have become leader.
 		if at := <-ended; at.Sub(began) != peerIdle {
 			t.Errorf("it is closed after %v", at.Sub(began))
 		}
@@ -122,19 +122,19 @@ func TestCallsShareAConnection(t *testing.T) {
 	})
 }
 
-// TestCallAfterAConnectionEnded a connection that ended while nobody used it costs nothing.
+// TestCallAfterAConnectionEnded checks that a call succeeds after the idle connection was closed by the other side.
 func TestCallAfterAConnectionEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newCallRig(t)
 		r.accept(func(c net.Conn, in *bufio.Reader) { r.answer(c, in) })
 		r.applied()
-		synctest.Wait() // it is closed
+		synctest.Wait() // wait until it is closed
 		r.accept(func(c net.Conn, in *bufio.Reader) { r.answer(c, in) })
 		r.applied()
 	})
 }
 
-// TestCallOutcomes tells what was certainly not sent from what may have been done.
+// TestCallOutcomes checks that errors distinguish calls that were certainly not sent from those that may have been applied.
 func TestCallOutcomes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		play    func(c net.Conn, in *bufio.Reader)

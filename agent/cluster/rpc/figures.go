@@ -10,15 +10,15 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// FiguresQuery says which figures a node is asked for; its zero value is all that it has of the cluster.
+// FiguresQuery selects statistics. The zero value selects all cluster-wide statistics that the node has.
 type FiguresQuery struct {
-	Own   bool // the node's own, not the cluster's
+	Own   bool // return the node's own statistics instead of the cluster's
 	Since time.Time
 	Step  time.Duration
-	Nodes bool // with the sessions of each node
+	Nodes bool // include each node's session counts
 }
 
-// Figures are what a node has of the last day.
+// Figures returns a node's statistics for the last day.
 func (c *Client) Figures(ctx context.Context, node peer.ID, q FiguresQuery) (api.Figures, error) {
 	values := url.Values{}
 	if q.Own {

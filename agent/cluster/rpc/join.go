@@ -11,8 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Join passes a machine's request to join on to the leader. A refusal is an
-// *pki.JoinError.
+// Join forwards a join request to the leader. If the leader rejects it, the error is a *pki.JoinError.
 func (c *Client) Join(ctx context.Context, leader peer.ID, r pki.JoinRequest) (pki.JoinAnswer, error) {
 	var out JoinAnswer
 	switch err := c.Call(ctx, leader, http.MethodPost, "/v1/internal/join", JoinRequest{r}, &out); {
@@ -21,13 +20,12 @@ func (c *Client) Join(ctx context.Context, leader peer.ID, r pki.JoinRequest) (p
 	case out.Error != nil:
 		return pki.JoinAnswer{}, out.Error
 	case out.Answer == nil:
-		return pki.JoinAnswer{}, fmt.Errorf("call node %s: the answer is empty", leader)
+		return pki.JoinAnswer{}, fmt.Errorf("call node %s: the response is empty", leader)
 	}
 	return *out.Answer, nil
 }
 
-// DialBack lets another node try whether a joining machine answers at addr with the
-// proof of its nonce.
+// DialBack asks another node to check that a joining machine is reachable at addr and proves that it knows nonce.
 func (c *Client) DialBack(ctx context.Context, node peer.ID, addr string, nonce []byte) error {
 	var out DialBackAnswer
 	if err := c.Call(ctx, node, http.MethodPost, "/v1/internal/dialback", DialBackRequest{addr, nonce}, &out); err != nil {
@@ -39,26 +37,26 @@ func (c *Client) DialBack(ctx context.Context, node peer.ID, addr string, nonce 
 	return nil
 }
 
-// JoinRequest passes on what a machine that joins has asked for.
+// JoinRequest is a join request that is forwarded to the leader.
 type JoinRequest struct {
 	Request pki.JoinRequest `json:"request"`
 }
 
-// JoinAnswer has exactly one of the two.
+// JoinAnswer is the response to a JoinRequest. Exactly one of Answer and Error is set.
 type JoinAnswer struct {
 	api.Meta
 	Answer *pki.JoinAnswer `json:"answer,omitempty"`
 	Error  *pki.JoinError  `json:"error,omitempty"`
 }
 
-// DialBackRequest asks a node to try the address of a machine that joins.
+// DialBackRequest asks a node to check the address of a joining machine.
 type DialBackRequest struct {
 	Addr  string `json:"addr"`
 	Nonce []byte `json:"nonce"`
 }
 
-// DialBackAnswer says how that went.
+// DialBackAnswer is the response to a DialBackRequest.
 type DialBackAnswer struct {
 	api.Meta
-	Error string `json:"error,omitempty"` // "" when the machine answered
+	Error string `json:"error,omitempty"` // empty on success
 }

@@ -17,17 +17,17 @@ type ClockAnswer struct {
 	Now time.Time `json:"now"`
 }
 
-// ReachAnswer says how a fresh connection to the caller went.
+// ReachAnswer is the result of a node's attempt to open a new connection to the caller.
 type ReachAnswer struct {
 	api.Meta
-	Error string `json:"error,omitempty"` // "" when it stood
+	Error string `json:"error,omitempty"` // empty on success
 }
 
-// clockTries is how often a clock is asked for; the quickest answer says most.
+// clockTries is how many times a clock is queried. The fastest response gives the most accurate result.
 const clockTries = 3
 
-// Clock is how far a node's wall clock is ahead of ours, by the midpoint of a question
-// (as in NTP, RFC 5905), and by how much that may be wrong.
+// Clock returns how far a node's wall clock is ahead of ours, and the maximum error of that estimate. Like NTP (RFC 5905), it
+// compares the node's time with the midpoint of the round trip.
 func (c *Client) Clock(ctx context.Context, node peer.ID, now func() time.Time) (ahead, within time.Duration, err error) {
 	found := false
 	for range clockTries {
@@ -49,8 +49,7 @@ func (c *Client) Clock(ctx context.Context, node peer.ID, now func() time.Time) 
 	return 0, 0, err
 }
 
-// Reach asks a node to make a fresh connection to this one. back is how that went; err
-// is why there is no answer.
+// Reach asks a node to open a new connection to this one. back is the error of that attempt, and err the error of the call itself.
 func (c *Client) Reach(ctx context.Context, node peer.ID) (back, err error) {
 	var out ReachAnswer
 	if err := c.Call(ctx, node, http.MethodPost, "/v1/internal/reach", nil, &out); err != nil {
@@ -62,8 +61,7 @@ func (c *Client) Reach(ctx context.Context, node peer.ID) (back, err error) {
 	return nil, nil
 }
 
-// Local is what a node alone knows of itself; also the answer to
-// GET /v1/internal/local.
+// Local is the status that only a node itself knows. It is the response to GET /v1/internal/local.
 type Local struct {
 	api.Meta
 	Version  string        `json:"version"`
@@ -71,16 +69,16 @@ type Local struct {
 	Door     string        `json:"door"`
 	API      string        `json:"api"`
 	Engines  []LocalEngine `json:"engines"`
-	Warnings []string      `json:"warnings"` // sentences for an operator
+	Warnings []string      `json:"warnings"` // messages for operators
 
-	Refuses   string     `json:"refuses,omitempty"`   // why the door lets no new user in
-	Differing []peer.ID  `json:"differing,omitempty"` // servers whose replicated state is not this one's
+	Refuses   string     `json:"refuses,omitempty"`   // why the door refuses all new users
+	Differing []peer.ID  `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
 	Count     *api.Count `json:"count,omitempty"`
 
-	SignIn *account.Attempt `json:"sign_in,omitempty"` // the last response of the provider in use
+	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider
 }
 
-// LocalEngine is an engine as the agent beside it knows it.
+// LocalEngine is the status of an engine as seen by its own node.
 type LocalEngine struct {
 	Name         string      `json:"name"`
 	URL          string      `json:"url"`
@@ -89,11 +87,11 @@ type LocalEngine struct {
 	Error        string      `json:"error,omitempty"`
 	Sessions     int         `json:"sessions"`
 	InFlight     int         `json:"in_flight"`
-	LoadPermille *int        `json:"load_permille"` // null: the engine reports none
+	LoadPermille *int        `json:"load_permille"` // null if the engine reports no load
 	Documents    []string    `json:"documents"`
 }
 
-// Local is what a node knows of itself.
+// Local returns a node's local status.
 func (c *Client) Local(ctx context.Context, node peer.ID) (Local, error) {
 	var out Local
 	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/local", nil, &out)

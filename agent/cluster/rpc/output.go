@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Output reads what an attempt printed on another node.
+// Output reads the output of a task attempt that ran on another node.
 func (c *Client) Output(ctx context.Context, node peer.ID, fence uint64, from int64) (api.OutputPage, error) {
 	q := url.Values{"fence": {strconv.FormatUint(fence, 10)}, "from": {strconv.FormatInt(from, 10)}}
 	var out api.OutputPage

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// CloseSession ends a session of a node's engines; false when it is not there.
+// CloseSession ends a session on a node. It returns false if the node has no such session.
 func (c *Client) CloseSession(ctx context.Context, node peer.ID, id string) (bool, error) {
 	err := c.Call(ctx, node, http.MethodDelete, "/v1/internal/sessions/"+url.PathEscape(id), nil, new(api.Nothing))
 	var p *api.Problem
@@ -21,7 +21,7 @@ func (c *Client) CloseSession(ctx context.Context, node peer.ID, id string) (boo
 	return err == nil, err
 }
 
-// Sessions is a page of the sessions beside a node, at most limit of them behind the cursor.
+// Sessions returns up to limit of a node's sessions, starting after cursor.
 func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, limit int, cursor string) (api.List[api.Session], error) {
 	values := url.Values{"limit": {strconv.Itoa(limit)}}
 	for key, v := range map[string]string{"engine": of.Engine, "document": of.Document, "user": of.User, "search": of.Search, "sort": of.Sort, "before": of.Before, "cursor": cursor} {
@@ -34,24 +34,24 @@ func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, l
 	return out, err
 }
 
-// SessionFilter narrows the sessions of a node; empty fields match all.
+// SessionFilter selects sessions on a node. Empty fields match all sessions.
 type SessionFilter struct {
-	Engine   string // name
+	Engine   string // the engine's name
 	Document string
 	User     string
 
-	// Older nodes ignore these, and leave out the totals.
+	// Older versions ignore the following fields and return no totals.
 	Search, Sort string // as in the API
-	Before       string // a cursor: rows from there on are counted, and left out
+	Before       string // a cursor; rows from there on are counted but not returned
 }
 
-// SessionMove moves a session away from a node's engine. Choose only says where to, and closes nothing.
+// SessionMove is a request to move a session to another engine. If Choose is set, it only selects the target and closes nothing.
 type SessionMove struct {
-	Among  []peer.EngineID `json:"among,omitempty"` // to one of these; empty: to any other engine
+	Among  []peer.EngineID `json:"among,omitempty"` // the allowed targets; if empty, any other engine
 	Choose bool            `json:"choose,omitempty"`
 }
 
-// SessionMoved is where the session goes, and what it had open.
+// SessionMoved holds a moved session's target engine and the numbers of WebSockets and requests that it had open.
 type SessionMoved struct {
 	api.Meta
 	To         peer.EngineID `json:"to"`
@@ -59,7 +59,7 @@ type SessionMoved struct {
 	Requests   int           `json:"requests"`
 }
 
-// MoveSession asks the node that has the session.
+// MoveSession asks the node that owns a session to move it.
 func (c *Client) MoveSession(ctx context.Context, node peer.ID, id string, m SessionMove) (SessionMoved, error) {
 	var out SessionMoved
 	err := c.Call(ctx, node, http.MethodPost, "/v1/internal/sessions/"+url.PathEscape(id)+"/move", m, &out)

@@ -9,16 +9,16 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// encodeProblem is a problem as JSON; nil for none.
+// encodeProblem returns p as JSON, or nil if p is nil.
 func encodeProblem(p *api.Problem) []byte {
 	if p == nil {
 		return nil
 	}
-	b, _ := json.Marshal(p) // texts and numbers can be encoded
+	b, _ := json.Marshal(p) // cannot fail for strings and numbers
 	return b
 }
 
-// problemIn reads a problem from JSON; nil when there is none.
+// problemIn decodes a problem from JSON. It returns nil if b does not hold one.
 func problemIn(b []byte) *api.Problem {
 	p := new(api.Problem)
 	if err := json.Unmarshal(b, p); err != nil || p.Code == "" {
@@ -30,7 +30,7 @@ func problemIn(b []byte) *api.Problem {
 // WireType is the media type of forwarded commands and their results. They are many and small, so they have a
 // binary form and not JSON:
 //
-//	request, answer = { record }
+//	body            = { record }
 //	record          = length(uvarint) fields
 //	item's fields   = id(16) known(uvarint) kind token actor command from    texts as length(uvarint) bytes
 //	result's fields = flags(1) revision(uvarint) code message problem   problem is JSON
@@ -38,10 +38,10 @@ func problemIn(b []byte) *api.Problem {
 // A later version may add fields at the end of a record, which an older one ignores.
 const WireType = "application/vnd.usher.commands"
 
-// Body is the body of a request or an answer in the form of WireType.
+// Body is a request or response body in the WireType format.
 type Body interface {
 	AppendWire(b []byte) []byte
-	ReadWire(b []byte) error // may keep parts of b
+	ReadWire(b []byte) error // may retain parts of b
 }
 
 var (
@@ -49,7 +49,7 @@ var (
 	_ Body = (*ApplyAnswer)(nil)
 )
 
-var errWire = errors.New("the commands are cut off or malformed")
+var errWire = errors.New("the commands are truncated or malformed")
 
 const wireRepeated = 1 << 0
 
@@ -77,7 +77,7 @@ func (r *ApplyRequest) ReadWire(b []byte) error {
 			ID: fsm.CommandID(in.take(len(fsm.CommandID{}))), Known: in.uvarint(),
 			Kind: string(in.text()), Token: string(in.text()), Actor: string(in.text()), Command: in.text(),
 		}
-		if len(in.rest) > 0 { // older versions end here
+		if len(in.rest) > 0 { // older versions do not send this field
 			it.From = string(in.text())
 		}
 		r.Items = append(r.Items, it)
@@ -117,9 +117,9 @@ func (a *ApplyAnswer) ReadWire(b []byte) error {
 	})
 }
 
-// appendRecord puts the length before what fields appends.
+// appendRecord appends a record: a length prefix followed by the bytes that fields appends.
 func appendRecord(b []byte, fields func([]byte) []byte) []byte {
-	const room = 4 // a uvarint of 28 bits, always written in full
+	const room = 4 // a 28-bit uvarint, always padded to four bytes
 	at := len(b)
 	b = fields(append(b, 0, 0, 0, 0))
 	n := len(b) - at - room
@@ -136,7 +136,7 @@ func appendText[T ~string | ~[]byte](b []byte, text T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
 }
 
-// readRecords gives each record to read; more of them than an entry holds are an error.
+// readRecords calls read for each record. It fails if there are more than fsm.MaxEntryItems.
 func readRecords(b []byte, read func(*wireReader)) error {
 	in := wireReader{rest: b}
 	for n := 0; len(in.rest) > 0; n++ {
@@ -151,7 +151,7 @@ func readRecords(b []byte, read func(*wireReader)) error {
 	return nil
 }
 
-// wireReader reads until the first defect, and zeros from there on.
+// wireReader decodes fields. After the first error, it sets bad and returns zero values.
 type wireReader struct {
 	rest []byte
 	bad  bool
@@ -167,7 +167,7 @@ func (r *wireReader) uvarint() uint64 {
 	return v
 }
 
-// take is the next n bytes.
+// take consumes and returns the next n bytes.
 func (r *wireReader) take(n int) []byte {
 	if n > len(r.rest) {
 		r.bad, r.rest = true, nil

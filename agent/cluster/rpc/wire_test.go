@@ -38,13 +38,13 @@ func TestWire(t *testing.T) {
 	if err := gotOut.ReadWire(out.AppendWire(nil)); err != nil {
 		t.Fatal(err)
 	}
-	out.Items[2].Problem.RetryAfter = 0 // which is a header's
+	out.Items[2].Problem.RetryAfter = 0 // RetryAfter is sent in a header, not in the body
 	if d := cmp.Diff(out, gotOut); d != "" {
 		t.Error(d)
 	}
 }
 
-// TestWireOfALaterVersion has a record that is longer than we know.
+// TestWireOfALaterVersion decodes a record with unknown trailing fields.
 func TestWireOfALaterVersion(t *testing.T) {
 	one := someCommands().Items[:1]
 	b := (&ApplyRequest{Items: one}).AppendWire(nil)
@@ -55,7 +55,7 @@ func TestWireOfALaterVersion(t *testing.T) {
 	}
 }
 
-// TestWireOfAnEarlierVersion has an item that ends with its command.
+// TestWireOfAnEarlierVersion decodes an item that has no From field.
 func TestWireOfAnEarlierVersion(t *testing.T) {
 	one := someCommands().Items[:1]
 	one[0].From = ""

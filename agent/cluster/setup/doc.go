@@ -1,9 +1,9 @@
-// Package setup makes a node, or makes one anew, while no agent runs on its data directory.
+// Package setup creates or recovers a node's data directory while no agent is running on it.
 //
-//	Init     a new cluster, with this machine as its first node
-//	Join     this machine becomes a node of a cluster
-//	Restore  a new cluster that goes on with what a snapshot holds
-//	Recover  a cluster of this server alone, when most of the others are lost for good
+//	Init      creates a cluster with this machine as its first node
+//	Join      adds this machine to an existing cluster
+//	Restore   creates a cluster from a snapshot
+//	Recover   makes this node a one-node cluster after most voters are permanently lost
 //
-// Each writes what makes a node of the machine at the very end: a try that was cut short is repeated.
+// Each operation takes effect only with its last write, so an interrupted attempt can simply be repeated.
 package setup

@@ -27,8 +27,8 @@ const (
 	firstJoinTTL  = 24 * time.Hour
 )
 
-// InitResult is what a new cluster's founder must know. The tokens and the recovery
-// key exist nowhere else in the clear.
+// InitResult holds what the operator who created a cluster needs to know. It has the only plaintext copy of the tokens and the
+// recovery key.
 type InitResult struct {
 	ClusterID   string
 	ClusterName string
@@ -41,23 +41,22 @@ type InitResult struct {
 	JoinUses    int
 	JoinExpires time.Time
 	RecoveryKey string
-	ConsoleLink string    // signs a browser in once, within LinkLifetime; "": there is no console
-	Libraries   []Library // restored ones that have files: of these a snapshot lists the names, and has no bytes
+	ConsoleLink string    // single-use sign-in link, valid for LinkLifetime; empty if there is no console
+	Libraries   []Library // restored libraries that had files; a snapshot holds their names but not their contents
 
 	Held []scheduler.Repeat // tasks that a restore has paused
 }
 
-// Library is what a snapshot knows of a library's files.
+// Library summarizes the files that a snapshot lists for a library.
 type Library struct {
 	Name  string `json:"name"`
 	Files int    `json:"files"`
 	Bytes int64  `json:"bytes"`
 }
 
-// Init makes a cluster with this machine as its first node: CA, certificate, sealed
-// secrets, first tokens, all written as the initial state, so that the first start
-// needs nothing more. It refuses where a node exists. A try that was cut short
-// leaves no identity, and the next one begins anew.
+// Init creates a cluster with this machine as its first node. It writes the CA, the node's certificate, the encrypted secrets and
+// the first tokens, so the agent can start without further steps. It fails if the data directory already belongs to a node. An
+// interrupted attempt leaves no identity, and the next one starts from scratch.
 func Init(_ context.Context, cfg config.Config, clusterName string, now func() time.Time) (InitResult, error) {
 	if !peer.ValidName(clusterName) {
 		return InitResult{}, config.Permanent(fmt.Errorf("cluster name %q: use 1 to 63 characters of a-z, 0-9, '-' and '.'", clusterName))
@@ -104,7 +103,7 @@ func (f *newCluster) result(dataDir string, now time.Time) InitResult {
 	}
 }
 
-// newCluster is everything that is drawn when a cluster is made.
+// newCluster holds the IDs, keys and tokens that are generated for a new cluster.
 type newCluster struct {
 	uuid     string
 	name     string
@@ -117,8 +116,8 @@ type newCluster struct {
 	join     pki.JoinToken
 	node     fsm.Node
 
-	recoveryPublic []byte // of recovery, or of an older cluster's
-	tokenName      string // of admin
+	recoveryPublic []byte // public half of recovery, or of the old cluster's recovery key after a restore
+	tokenName      string // name of the admin token
 }
 
 func drawCluster(dir *pki.Dir, name string, now time.Time) (*newCluster, error) {
@@ -169,7 +168,7 @@ func drawCluster(dir *pki.Dir, name string, now time.Time) (*newCluster, error) 
 	return f, nil
 }
 
-// command is the first command of the cluster.
+// command returns the cluster's first command.
 func (f *newCluster) command(now time.Time) (*fsm.InitCluster, error) {
 	wrapped, err := pki.Wrap(f.pending.SealKey.Public(), f.dataKey, vault.WrapInfo(1))
 	if err != nil {
@@ -200,11 +199,11 @@ func (f *newCluster) command(now time.Time) (*fsm.InitCluster, error) {
 	}, nil
 }
 
-// write puts the initial state and then the identity on disk. The identity comes
-// last: without it there is no node, whatever else is there.
+// write saves the initial state and then the identity. The identity comes last, because the directory does not count as a node
+// until it exists.
 func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) error {
 	raftDir := filepath.Join(dataDir, datadir.Raft)
-	if err := os.RemoveAll(raftDir); err != nil { // of a try that was cut short
+	if err := os.RemoveAll(raftDir); err != nil { // left over from an interrupted attempt
 		return fmt.Errorf("clear %s: %w", raftDir, err)
 	}
 	stores, err := disk.Open(raftDir, zerolog.Nop())
@@ -217,8 +216,8 @@ func (f *newCluster) write(dataDir string, dir *pki.Dir, state *fsm.Snapshot) er
 	return dir.Save(f.identity)
 }
 
-// firstSettings are what a new cluster begins with where the default is for clusters that are older than the
-// setting: nobody relies yet on what is less safe.
+// firstSettings returns the settings that a new cluster gets instead of their defaults. Those defaults are less secure, and exist
+// only for compatibility with clusters that predate the settings.
 func firstSettings() *fsm.ImportSettings {
 	return &fsm.ImportSettings{Pairs: []fsm.Pair{{Key: "door.identity_headers"}, {Key: "door.websocket_origins"}}}
 }

@@ -16,11 +16,10 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// JoinOptions is what joining needs beside the configuration. Token is the join
-// token's text; the rest may be left out.
+// JoinOptions holds the parameters of Join. Only Token, the text of the join token, is required.
 type JoinOptions struct {
 	Token    string
-	Network  transport.Network // nil: the system's
+	Network  transport.Network // nil means the system's network
 	Now      func() time.Time
 	Version  string
 	Log      zerolog.Logger
@@ -43,9 +42,8 @@ func HasIdentity(dataDir string) (bool, error) {
 	}
 }
 
-// Join makes this machine a node of the cluster that the token names. It tries the
-// addresses of the configuration until one lets it in, and writes the identity at
-// the very end; a try that was cut short repeats the same request.
+// Join adds this machine to the cluster that the token identifies. It tries the configured addresses until one admits it, and saves
+// the identity last. After an interruption, the next attempt sends the same request again.
 func Join(ctx context.Context, cfg config.Config, o JoinOptions) (pki.JoinAnswer, error) {
 	o = o.withDefaults()
 	token, err := pki.ParseJoinToken(o.Token)

@@ -17,17 +17,17 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-// LinkLifetime is for how long the first link to the console is good.
+// LinkLifetime is how long the first console sign-in link is valid.
 const LinkLifetime = time.Hour
 
-// Link signs a browser in once, as the cluster's founder.
+// Link is the single-use link that signs the cluster's creator in to the console.
 type Link struct {
-	Hash  [sha256.Size]byte // of its code
+	Hash  [sha256.Size]byte // hash of the link's secret code
 	Until time.Time
 }
 
-// drawLink makes the first link to the console, and leaves what opens it in the data directory: there is no agent yet that
-// could make one. It is "" where browsers on this machine will find no console.
+// drawLink generates the first console sign-in link and saves its hash in the data directory, because no agent is running yet to
+// issue one. It returns "" if the console has no known address on this machine.
 func drawLink(cfg config.Config, now time.Time) (string, error) {
 	console := cfg.ConsoleURL(cfg.API.Listen)
 	if console == "" || strings.HasSuffix(console, ":0") {
@@ -46,7 +46,7 @@ func drawLink(cfg config.Config, now time.Time) (string, error) {
 	return console + "/console/link/" + code, nil
 }
 
-// TakeLink takes the first link over from the data directory, where there is one.
+// TakeLink reads the first console link from the data directory and deletes its file. It returns the zero Link if there is none.
 func TakeLink(dataDir string) (Link, error) {
 	path := filepath.Join(dataDir, datadir.ConsoleLink)
 	text, err := os.ReadFile(path)
@@ -54,7 +54,7 @@ func TakeLink(dataDir string) (Link, error) {
 		return Link{}, nil
 	}
 	if err = errors.Join(err, os.Remove(path)); err != nil {
-		return Link{}, fmt.Errorf("take over the link to the console: %w", err)
+		return Link{}, fmt.Errorf("load the link to the console: %w", err)
 	}
 	var l Link
 	hash, until, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
@@ -63,7 +63,7 @@ func TakeLink(dataDir string) (Link, error) {
 		l.Until, err = time.Parse(time.RFC3339, until)
 	}
 	if err != nil || l.Until.IsZero() {
-		return Link{}, fmt.Errorf("take over the link to the console: %s was damaged", path)
+		return Link{}, fmt.Errorf("load the link to the console: %s was damaged", path)
 	}
 	return l, nil
 }

@@ -26,72 +26,67 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// RecoverOptions are what Recover needs beside the configuration.
+// RecoverOptions holds the parameters of Recover.
 type RecoverOptions struct {
-	Network transport.Network // nil: the system's
-	Now     func() time.Time  // nil: time.Now
-	By      string            // user who asked, for the audit
-	// Ignore are servers, by name or ID, that are not counted even if something answers
-	// at their address.
+	Network transport.Network // nil means the system's network
+	Now     func() time.Time  // nil means time.Now
+	By      string            // the requesting user, for the audit log
+	// Ignore lists nodes, by name or ID, that are treated as lost even if something responds at their address.
 	Ignore []string
-	// Confirm is asked before anything is changed; its error ends it.
+	// Confirm is called before anything is changed. If it returns an error, the recovery is aborted.
 	Confirm func(Recovery) error
 }
 
-// Recovery is what a survivor knows, and what becomes of it.
+// Recovery describes a surviving node's state and the result of recovering it.
 type Recovery struct {
-	Cluster   string // its name
-	Node      string // this one, by name
+	Cluster   string // the cluster's name
+	Node      string // this node's name
 	Revision  uint64
-	AsOf      time.Time // of the last command that came here
+	AsOf      time.Time // time of the last command that this node received
 	LastIndex uint64
 	LastTerm  uint64
 	Voters    int
 	Others    []OtherServer
-	// Backup is the directory where the state goes as it was found.
+	// Backup is the directory to which the original state is moved.
 	Backup string
-	// Finished means that an earlier recovery had been cut short between its last two
-	// steps, and that this one took them.
+	// Finished means that this call only completed an earlier recovery that was interrupted before its last step.
 	Finished bool
 }
 
-// OtherServer is what was found of another server of the cluster.
+// OtherServer is the result of probing another node of the cluster.
 type OtherServer struct {
 	ID       peer.ID
 	Name     string
 	Addr     string
 	Voter    bool
-	Answers  bool   // something listens at its address, and it is not ignored
-	Revision uint64 // that it has, when it proved who it is
-	// Where its log ends, when it proved who it is; entries behind Revision may have been
-	// acknowledged.
+	Answers  bool   // something is listening at its address, and the node is not ignored
+	Revision uint64 // its state's revision, if it could be authenticated
+	// The end of its log, if it could be authenticated. Entries beyond Revision may have been acknowledged.
 	LastIndex, LastTerm uint64
-	Error               string // otherwise
+	Error               string // why it could not be queried
 
 	disowns bool // its cluster has removed this node
 }
 
-// ErrNoOther means that a server to ignore is not among the others.
-var ErrNoOther = errors.New("no other server is called so")
+// ErrNoOther means that a name in RecoverOptions.Ignore matches no other node.
+var ErrNoOther = errors.New("no other node has this name")
 
-// ErrQuorumAnswers means that the cluster is not lost.
-var ErrQuorumAnswers = config.Permanent(errors.New("a majority of the cluster's voters answers without this node"))
+// ErrQuorumAnswers means that the other voters still form a quorum, so no recovery is needed.
+var ErrQuorumAnswers = config.Permanent(errors.New("a majority of the cluster's voters is responding without this node"))
 
-// ErrNewerSurvivor means that another server that answers has more of the state.
+// ErrNewerSurvivor means that another responding node has a newer state.
 var ErrNewerSurvivor = config.Permanent(errors.New("another survivor has a newer state"))
 
-// ErrDisowned means that another server goes on without this one.
-var ErrDisowned = config.Permanent(errors.New("the cluster goes on elsewhere, and has removed this node"))
+// ErrDisowned means that another node has removed this one and continues without it.
+var ErrDisowned = config.Permanent(errors.New("the cluster continues on other nodes and has removed this one"))
 
 const recoverAsk = 3 * time.Second
 
-// Recover makes this node, whose agent is stopped, a cluster of one, with all that its
-// disk holds of the state. Every other node is removed for good. The directory as it was
-// found stays as a backup. A try that was cut short is finished by the next.
+// Recover turns this node into a one-node cluster with all the state on its disk. The agent must be stopped. Every other node is
+// permanently removed, and the original state is kept as a backup. If an attempt is interrupted, the next one completes it.
 //
-// It refuses with ErrQuorumAnswers while enough other voters answer to go on without it,
-// with ErrNewerSurvivor while one answers that would lose less, and with ErrDisowned when one
-// was recovered already.
+// It fails with ErrQuorumAnswers if the other responding voters form a quorum, with ErrNewerSurvivor if a responding node has a
+// newer state, and with ErrDisowned if another node has been recovered already.
 func Recover(ctx context.Context, cfg config.Config, o RecoverOptions) (Recovery, error) {
 	if o.Network == nil {
 		o.Network = transport.System{}
@@ -99,7 +94,7 @@ func Recover(ctx context.Context, cfg config.Config, o RecoverOptions) (Recovery
 	if o.Now == nil {
 		o.Now = time.Now
 	}
-	if _, err := os.Stat(cfg.DataDir); err != nil { // OpenDir would make it
+	if _, err := os.Stat(cfg.DataDir); err != nil { // OpenDir would create it
 		return Recovery{}, config.Permanent(fmt.Errorf("recover: %w", err))
 	}
 	dir, err := pki.OpenDir(cfg.DataDir)
@@ -141,7 +136,7 @@ func Recover(ctx context.Context, cfg config.Config, o RecoverOptions) (Recovery
 		case other.disowns:
 			return r, fmt.Errorf("%w: %s says so", ErrDisowned, other.Name)
 		case other.newerThan(r):
-			return r, fmt.Errorf("%w: the log of %s ends at index %d of term %d, this node's at %d of %d",
+			return r, fmt.Errorf("%w: the log of %s ends at index %d of term %d, this node's at index %d of term %d",
 				ErrNewerSurvivor, other.Name, other.LastIndex, other.LastTerm, r.LastIndex, r.LastTerm)
 		}
 	}
@@ -164,12 +159,13 @@ func readSurvivor(dataDir string) (disk.Survivor, error) {
 	return s, errors.Join(err, stores.Close())
 }
 
-// describe says what a survivor knows.
+// describe summarizes a survivor's state.
 func describe(s disk.Survivor, self peer.ID) (Recovery, error) {
 	v := s.State.View()
 	own := v.Node(self)
 	if v.Cluster() == nil || own == nil {
-		return Recovery{}, errors.New("the state on this disk does not know this node: it never came to be a member; recover on another server, or restore a snapshot")
+		return Recovery{}, errors.New("the state on this disk does not include this node, which never finished joining; recover on " +
+			"another node, or restore a snapshot")
 	}
 	r := Recovery{
 		Cluster: v.Cluster().Name, Node: own.Name, Revision: v.Revision(), AsOf: v.At(),
@@ -183,13 +179,13 @@ func describe(s disk.Survivor, self peer.ID) (Recovery, error) {
 	return r, nil
 }
 
-// newerThan compares as Raft does (its paper, 5.4.1): of two logs the one with the later term
-// at its end has all that was acknowledged, and of two with the same the longer one.
+// newerThan compares logs as Raft does (section 5.4.1 of the Raft paper): the log whose last entry has the later term is newer, and
+// for equal terms the longer log is. A higher revision also counts as newer.
 func (s *OtherServer) newerThan(r Recovery) bool {
 	return s.LastTerm > r.LastTerm || s.LastTerm == r.LastTerm && s.LastIndex > r.LastIndex || s.Revision > r.Revision
 }
 
-// checkNames refuses names that no other server has: a mistyped one would count as answering.
+// checkNames rejects names that match no other node, because a typo would leave the intended node unignored.
 func (r *Recovery) checkNames(names []string) error {
 	for _, name := range names {
 		if !slices.ContainsFunc(r.Others, func(s OtherServer) bool { return name == s.Name || name == string(s.ID) }) {
@@ -209,7 +205,7 @@ func (r *Recovery) answering() int {
 	return n
 }
 
-// askOthers finds out who of the others is there.
+// askOthers probes the other nodes and records the results in r.Others.
 func (r *Recovery) askOthers(ctx context.Context, node pki.Node, s disk.Survivor, o RecoverOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, recoverAsk)
 	defer cancel()
@@ -219,7 +215,7 @@ func (r *Recovery) askOthers(ctx context.Context, node pki.Node, s disk.Survivor
 	}
 	port, err := transport.Open(ctx, transport.Config{Network: o.Network, Addr: "127.0.0.1:0", Credentials: creds, Log: zerolog.Nop()})
 	if err != nil {
-		return fmt.Errorf("ask the other servers: %w", err)
+		return fmt.Errorf("query the other nodes: %w", err)
 	}
 	defer port.Close()
 	ask := rpc.NewClient(func(ctx context.Context, id peer.ID) (net.Conn, error) {
@@ -239,8 +235,8 @@ func (r *Recovery) askOthers(ctx context.Context, node pki.Node, s disk.Survivor
 	return nil
 }
 
-// ask asks one server. Whoever listens at its address counts as the server, even if it
-// does not prove it: our own certificate may be too old to ask.
+// ask probes one node. Anything that listens at the node's address counts as that node, even without authentication, because the
+// handshake may fail only because our own certificate has expired.
 func (s *OtherServer) ask(ctx context.Context, ask *rpc.Client, nw transport.Network, port *transport.Port, self peer.ID) {
 	b, err := ask.Boot(ctx, s.ID)
 	if err == nil {
@@ -249,7 +245,7 @@ func (s *OtherServer) ask(ctx context.Context, ask *rpc.Client, nw transport.Net
 	}
 	c, refused := nw.DialContext(ctx, "tcp", s.Addr)
 	if refused != nil {
-		s.Error = refused.Error() // says it in fewer words
+		s.Error = refused.Error() // shorter than the error of the call
 		return
 	}
 	c.Close()
@@ -263,11 +259,11 @@ func (s *OtherServer) ask(ctx context.Context, ask *rpc.Client, nw transport.Net
 	}
 }
 
-// replaceState writes the new state to a directory of its own, moves the old one to the backup, and then
-// renames the new one to its place. There is a whole state on the disk at any moment.
+// replaceState writes the new state to a separate directory, moves the old state to the backup, and then renames the new one into
+// place. The disk holds a complete state at all times.
 func (r *Recovery) replaceState(dataDir string, self peer.ID, s disk.Survivor) error {
 	next := filepath.Join(dataDir, datadir.Recovered)
-	if err := os.RemoveAll(next); err != nil { // of a try that was cut short
+	if err := os.RemoveAll(next); err != nil { // left over from an interrupted attempt
 		return fmt.Errorf("recover: %w", err)
 	}
 	stores, err := disk.Open(next, zerolog.Nop())
@@ -293,7 +289,7 @@ func (r *Recovery) replaceState(dataDir string, self peer.ID, s disk.Survivor) e
 	return err
 }
 
-// backupName is a directory that is not there yet.
+// backupName returns an unused path for the backup directory.
 func backupName(dataDir string, now time.Time) string {
 	name := filepath.Join(dataDir, datadir.BeforeRecovery+now.UTC().Format("20060102T150405"))
 	for n, path := 2, name; ; n++ {
@@ -304,7 +300,7 @@ func backupName(dataDir string, now time.Time) string {
 	}
 }
 
-// moveInto moves a file that may not be there.
+// moveInto moves path into dir. It does nothing if path does not exist.
 func moveInto(dir, path string) error {
 	err := durable.Rename(path, filepath.Join(dir, filepath.Base(path)))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -313,8 +309,7 @@ func moveInto(dir, path string) error {
 	return err
 }
 
-// finishRecovery lets a recovered state take the place of the old one, if that has left
-// it already. There is no moment without one of the two.
+// finishRecovery renames the recovered state into place if the old state has already been moved away. It reports whether it did.
 func finishRecovery(dataDir string) (done bool, err error) {
 	if unfinished, err := RecoveryUnfinished(dataDir); !unfinished || err != nil {
 		return false, err
@@ -325,7 +320,7 @@ func finishRecovery(dataDir string) (done bool, err error) {
 	return true, nil
 }
 
-// RecoveryUnfinished reports whether a recovery was cut short right before its end.
+// RecoveryUnfinished reports whether a recovery was interrupted just before its last step.
 func RecoveryUnfinished(dataDir string) (bool, error) {
 	_, err := os.Stat(filepath.Join(dataDir, datadir.Raft))
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -15,20 +15,18 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// RestoreOptions are what Restore needs beside the configuration.
+// RestoreOptions holds the parameters of Restore.
 type RestoreOptions struct {
-	From        io.Reader // a snapshot
+	From        io.Reader // the snapshot file
 	Key         pki.RecoveryKey
-	ClusterName string // "" is the snapshot's
-	By          string // user who asked, for the audit
+	ClusterName string // if empty, the name in the snapshot
+	By          string // the requesting user, for the audit log
 	Now         func() time.Time
 }
 
-// Restore makes a cluster, with this machine as its first node, that goes on with the
-// settings, tasks, tokens, secrets and history of a snapshot. It is another cluster than
-// the one of the snapshot, with a UUID and a CA of its own: machines of the old one that
-// come back find no way into it, and its machines none into the old one. The recovery key
-// stays. It refuses where a node exists; a try that was cut short leaves no identity.
+// Restore creates a cluster, with this machine as its first node, from the settings, tasks, tokens, secrets and history in a
+// snapshot. The cluster gets a new UUID and CA, so nodes of the old and the new cluster cannot connect to each other. The recovery
+// key stays the same. Restore fails if the data directory already belongs to a node; an interrupted attempt leaves no identity.
 func Restore(_ context.Context, cfg config.Config, o RestoreOptions) (InitResult, error) {
 	dir, lock, err := openEmptyDir(cfg)
 	if err != nil {
@@ -71,7 +69,7 @@ func Restore(_ context.Context, cfg config.Config, o RestoreOptions) (InitResult
 	}
 	r := f.result(cfg.DataDir, now)
 	r.ConsoleLink, r.Held = link, held
-	r.RecoveryKey = "" // the one that was given
+	r.RecoveryKey = "" // the existing recovery key stays valid
 	for _, l := range s.State.View().Libraries() {
 		if l.Files > 0 {
 			r.Libraries = append(r.Libraries, Library{l.Name, l.Files, l.Bytes})
@@ -80,7 +78,7 @@ func Restore(_ context.Context, cfg config.Config, o RestoreOptions) (InitResult
 	return r, nil
 }
 
-// stateFrom is the initial state of the new cluster, made from a snapshot of the old one. The held tasks are paused.
+// stateFrom builds the new cluster's initial state from a snapshot of the old one, and pauses the tasks in held.
 func (f *newCluster) stateFrom(s *snapshot.Snapshot, by string, now time.Time, held []scheduler.Repeat) (*fsm.Snapshot, error) {
 	cmd, err := f.command(now)
 	if err != nil {
@@ -90,7 +88,7 @@ func (f *newCluster) stateFrom(s *snapshot.Snapshot, by string, now time.Time, h
 	if err != nil {
 		return nil, err
 	}
-	cmd.Secrets = onePerName(append(kept, cmd.Secrets...)) // cookie keys of old go before the new one
+	cmd.Secrets = onePerName(append(kept, cmd.Secrets...)) // the old cookie keys take precedence over the new one
 	actor := fsm.Actor{Kind: fsm.ActorLocal, ID: by, Via: f.node.ID}
 	var pause []string
 	for _, r := range held {
@@ -102,7 +100,7 @@ func (f *newCluster) stateFrom(s *snapshot.Snapshot, by string, now time.Time, h
 	return s.State.Snapshot()
 }
 
-// onePerName keeps the first of each name.
+// onePerName returns the first secret with each name.
 func onePerName(all []fsm.Secret) []fsm.Secret {
 	var out []fsm.Secret
 	seen := map[string]bool{}
@@ -115,7 +113,7 @@ func onePerName(all []fsm.Secret) []fsm.Secret {
 	return out
 }
 
-// openEmptyDir takes a data directory in which no node is.
+// openEmptyDir opens and locks the data directory. It fails if the directory already belongs to a node.
 func openEmptyDir(cfg config.Config) (*pki.Dir, io.Closer, error) {
 	dir, err := pki.OpenDir(cfg.DataDir)
 	if err != nil {

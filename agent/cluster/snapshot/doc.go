@@ -1,3 +1,3 @@
-// Package snapshot saves the whole replicated state with its secrets, sealed to the recovery key, and
-// opens what was saved. Package backup is the form of the file.
+// Package snapshot saves and loads backups of the entire replicated state, including its secrets, encrypted to the recovery key.
+// Package backup defines the file format.
 package snapshot

@@ -18,15 +18,14 @@ import (
 	"github.com/ushercluster/usher/agent/node"
 )
 
-// Every server saves a snapshot by itself, so that each disk holds some, and whichever
-// survives is enough. The setting snapshot.interval says how often, snapshot.keep how many
-// of its own a server keeps. They are small, and only the recovery key opens them.
+// Every node saves snapshots automatically, so any one surviving disk is enough for a restore. snapshot.interval sets how often,
+// and snapshot.keep how many each node keeps. The files are small, and only the recovery key can decrypt them.
 const (
 	suffix      = ".usher-snapshot"
 	timeFormat  = "20060102T150405Z"
-	retryWait   = 10 * time.Minute // after a failure, or the interval if that is less
-	firstWait   = time.Minute      // after the start, so that a new node has state
-	confirmTime = 5 * time.Second  // for a majority to say that the state is the newest
+	retryWait   = 10 * time.Minute // delay after a failure, capped at snapshot.interval
+	firstWait   = time.Minute      // delay after startup, so that a new node has received the state
+	confirmTime = 5 * time.Second  // time for a quorum to confirm that the state is current
 	partSuffix  = ".part"
 )
 
@@ -40,21 +39,21 @@ type Saver struct {
 	failed  prometheus.Counter
 }
 
-// NewSaver makes a Saver to a directory. confirm asks a majority whether the state is the newest.
+// NewSaver returns a Saver that writes to dir. confirm checks with a quorum that the local state is current.
 func NewSaver(source Source, dir string, confirm func(context.Context) error, registry prometheus.Registerer) *Saver {
 	s := &Saver{Node: source.Node, source: source, confirm: confirm, dir: dir,
 		newest: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "usher_agent_snapshot_timestamp_seconds", Help: "When this server last saved a snapshot by itself; 0 before the first.",
+			Name: "usher_agent_snapshot_timestamp_seconds", Help: "Time of this node's last automatic snapshot, in Unix seconds; 0 before the first.",
 		}),
 		failed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "usher_agent_snapshot_failures_total", Help: "Snapshots that this server could not save by itself.",
+			Name: "usher_agent_snapshot_failures_total", Help: "Automatic snapshots that this node failed to save.",
 		}),
 	}
 	registry.MustRegister(s.newest, s.failed)
 	return s
 }
 
-// Run saves when it is time until ctx ends.
+// Run saves a snapshot whenever one is due, until ctx ends.
 func (s *Saver) Run(ctx context.Context) error {
 	wait := firstWait
 	for {
@@ -69,8 +68,7 @@ func (s *Saver) Run(ctx context.Context) error {
 	}
 }
 
-// lookEvery is how often a Saver looks whether it is time: the interval may have been
-// changed.
+// lookEvery is how often a Saver checks whether a snapshot is due, since snapshot.interval may change at any time.
 const lookEvery = time.Minute
 
 // saveIfDue saves a snapshot if the last one is older than the interval. It returns when to check again.
@@ -101,7 +99,7 @@ func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
 	return min(interval, lookEvery)
 }
 
-// setNotice has the node's status show that snapshots cannot be saved, until one can.
+// setNotice shows a failed save in the node's status, or clears that warning if err is nil.
 func (s *Saver) setNotice(err error) {
 	const about = "snapshots"
 	if err == nil {
@@ -111,8 +109,8 @@ func (s *Saver) setNotice(err error) {
 	s.Notices.Keep(about, fmt.Sprintf("this node cannot save snapshots to %s: %v", s.dir, err), s.Now())
 }
 
-// newestBefore is when the newest file was saved, without those of a clock that was ahead;
-// zero for none.
+// newestBefore returns the time of the newest file, or the zero time if there is none. It ignores files dated after now, which were
+// saved while the clock was ahead.
 func newestBefore(files []savedFile, now time.Time) time.Time {
 	var at time.Time
 	for _, f := range files {
@@ -123,14 +121,13 @@ func newestBefore(files []savedFile, now time.Time) time.Time {
 	return at
 }
 
-// savedFile is a snapshot of this server's own.
+// savedFile is a snapshot file that this node saved.
 type savedFile struct {
 	path string
 	at   time.Time
 }
 
-// files are those of this node, the oldest first. Names of others in the same directory
-// are left alone.
+// files returns this node's snapshot files, oldest first. It ignores other nodes' files in the same directory.
 func (s *Saver) files() ([]savedFile, error) {
 	entries, err := os.ReadDir(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -154,24 +151,24 @@ func (s *Saver) files() ([]savedFile, error) {
 	return out, nil
 }
 
-// Saved lists what this server holds, the oldest first.
+// Saved lists this node's snapshots, oldest first.
 func (s *Saver) Saved() ([]api.SavedSnapshot, error) {
 	files, err := s.files()
 	out := make([]api.SavedSnapshot, 0, len(files))
 	for _, f := range files {
 		info, err := os.Stat(f.path)
 		if err != nil {
-			continue // an old one was removed meanwhile
+			continue // the file was just pruned
 		}
 		out = append(out, api.SavedSnapshot{Name: filepath.Base(f.path), At: f.at, Size: info.Size()})
 	}
 	return out, err
 }
 
-// prefix is what the names of this node's files begin with.
+// prefix returns the prefix of this node's file names.
 func (s *Saver) prefix() string { return s.Self.Short() + "-" }
 
-// save writes one; it has its name when it is whole and on the disk.
+// save writes a snapshot. The file gets its final name only once it is complete and synced.
 func (s *Saver) save(ctx context.Context) error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return fmt.Errorf("save snapshot: %w", err)
@@ -218,8 +215,8 @@ func (s *Saver) sweep() error {
 	return nil
 }
 
-// prune removes the oldest, so that keep stay. Those that a clock which was ahead has named
-// count as the oldest: when they are from nobody knows.
+// prune removes the oldest snapshots until keep remain. Files dated in the future count as the oldest, because their real age is
+// unknown.
 func (s *Saver) prune(keep int) error {
 	files, err := s.files()
 	if err != nil {

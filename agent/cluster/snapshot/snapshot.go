@@ -16,33 +16,33 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// The content of a snapshot's file is the data keys, which on the servers' disks exist
-// wrapped for each server only, and the state:
+// A snapshot file contains the data keys, followed by the state:
 //
 //	length(4) JSON of keyRing, fsm.Snapshot
 //
-// With both, whoever holds the recovery key can open every secret without any server.
+// The state itself holds the data keys only in wrapped form, for each node. Including them here lets the holder of the recovery key
+// decrypt every secret without any node.
 
-// snapshotSeal is what a file's key is sealed to the recovery key for.
+// snapshotSeal is the purpose label with which a file key is encrypted to the recovery key.
 const snapshotSeal = "snapshot"
 
 const maxKeyRing = 1 << 20
 
-// keyRing is the data keys by number.
+// keyRing holds the data keys by ID.
 type keyRing struct {
 	Keys map[uint64][]byte `json:"keys"`
 }
 
-// Source is what snapshots are made from.
+// Source provides the data for snapshots.
 type Source struct {
 	Node    *node.Node
 	FSM     *fsm.FSM
 	Vault   *vault.Vault
-	Version string // of usher
+	Version string // usher's version
 }
 
-// Write writes the state as this node has it, with its keys, sealed to the recovery
-// key. confirmed says that a majority has confirmed that it is the newest.
+// Write writes this node's current state and the data keys, encrypted to the recovery key. confirmed records whether a quorum has
+// confirmed that the state is current.
 func (s Source) Write(w io.Writer, confirmed bool) error {
 	fail := func(err error) error { return fmt.Errorf("write snapshot: %w", err) }
 	state, err := s.FSM.Snapshot()
@@ -84,7 +84,7 @@ func (s Source) Write(w io.Writer, confirmed bool) error {
 	return nil
 }
 
-// ringOf is the beginning of a snapshot's content.
+// ringOf encodes the data keys, with which a snapshot's content begins.
 func ringOf(keys map[uint64]pki.DataKey) ([]byte, error) {
 	r := keyRing{Keys: map[uint64][]byte{}}
 	for id, dk := range keys {
@@ -97,22 +97,22 @@ func ringOf(keys map[uint64]pki.DataKey) ([]byte, error) {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(text))), text...), nil
 }
 
-// Snapshot is what a file holds, opened with the recovery key.
+// Snapshot is the decrypted content of a snapshot file.
 type Snapshot struct {
 	Header backup.Header
 	State  *fsm.FSM
 	keys   map[uint64]pki.DataKey
 }
 
-// Errors of a snapshot: see also those of package backup.
+// Errors returned by Open, in addition to those of package backup.
 var (
-	// ErrRecoveryKey means that the recovery key is not the one of the snapshot's cluster.
-	ErrRecoveryKey = errors.New("the recovery key does not open this snapshot: it is another cluster's")
-	// ErrTooNew means that this usher does not know all that the snapshot may hold.
-	ErrTooNew = errors.New("the snapshot is of a cluster with a newer feature level: upgrade usher first")
+	// ErrRecoveryKey means that the recovery key belongs to a different cluster than the snapshot.
+	ErrRecoveryKey = errors.New("the recovery key does not open this snapshot: it belongs to another cluster")
+	// ErrTooNew means that the snapshot has a higher feature level than this version supports.
+	ErrTooNew = errors.New("the snapshot is from a cluster with a newer feature level: upgrade usher first")
 )
 
-// Open reads a snapshot to its end.
+// Open reads and decrypts an entire snapshot.
 func Open(from io.Reader, key pki.RecoveryKey) (*Snapshot, error) {
 	r, err := backup.NewReader(from)
 	if err != nil {
@@ -134,7 +134,7 @@ func Open(from io.Reader, key pki.RecoveryKey) (*Snapshot, error) {
 	if err := s.State.Restore(r); err != nil {
 		return nil, err
 	}
-	if _, err := io.Copy(io.Discard, r); err != nil { // its end vouches for all of it
+	if _, err := io.Copy(io.Discard, r); err != nil { // only the last chunk proves that the file is complete
 		return nil, err
 	}
 	return s, nil
@@ -166,8 +166,8 @@ func (s *Snapshot) readKeys(r io.Reader) error {
 	return nil
 }
 
-// Secrets are the state's, sealed anew, without those that a new cluster has of its own: the key of the CA, and those of users
-// who are signed in, with which the old cluster's servers could sign in as anybody.
+// Secrets returns the snapshot's secrets, re-encrypted with dk. It omits those that a new cluster must generate itself: the CA's
+// key, and the keys of sign-in cookies, with which the old cluster's nodes could impersonate any user.
 func (s *Snapshot) Secrets(dk pki.DataKey, keyID uint64) ([]fsm.Secret, error) {
 	var out []fsm.Secret
 	for _, row := range s.State.View().Secrets("") {
@@ -191,7 +191,7 @@ func (s *Snapshot) Secrets(dk pki.DataKey, keyID uint64) ([]fsm.Secret, error) {
 	return out, nil
 }
 
-// damaged says of what is read from a snapshot that it is none, unless the reader did.
+// damaged wraps err in backup.ErrDamaged, unless it is wrapped already.
 func damaged(err error) error {
 	if errors.Is(err, backup.ErrDamaged) {
 		return err

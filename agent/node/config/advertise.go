@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// Interface is a network interface, as far as Advertise needs it.
+// Interface holds the properties of a network interface that Advertise needs.
 type Interface struct {
 	Name     string
 	Up       bool
 	Loopback bool
-	Addrs    []netip.Prefix // with the network's length
+	Addrs    []netip.Prefix // addresses with their prefix lengths
 }
 
 // Interfaces lists the machine's network interfaces.
@@ -45,8 +45,8 @@ func Interfaces() ([]Interface, error) {
 // this one, and the operator has to choose it.
 var ErrAdvertise = errors.New("no address to advertise")
 
-// ErrNoAddressYet is wrapped as well if the address may still come, as it does with a slow DHCP server.
-var ErrNoAddressYet = errors.New("the address is not there yet")
+// ErrNoAddressYet is also wrapped if the address may still appear, for example from a slow DHCP server.
+var ErrNoAddressYet = errors.New("the address is not available yet")
 
 // notYetError adds ErrNoAddressYet to an error without changing its text.
 type notYetError struct{ error }
@@ -56,7 +56,7 @@ func (e notYetError) Unwrap() []error { return []error{e.error, ErrNoAddressYet}
 // Previous is the address that a node advertised when it last ran. It is the zero value for a new node.
 type Previous struct {
 	Addr netip.Addr
-	// GivenUp means that the node has waited for Addr in vain, and may move to another network.
+	// GivenUp means that the wait for Addr has timed out, so the node may move to another network.
 	GivenUp bool
 }
 
@@ -66,8 +66,8 @@ func PreviousAt(hostPort string) Previous {
 	return Previous{Addr: a.Addr()}
 }
 
-// AdvertiseAddr is Advertise for a configuration whose cluster port listens on bind (with the
-// actual port). If bind names an address, even loopback, that is the default.
+// AdvertiseAddr calls Advertise for a cluster port that listens on bind, which must include the actual port. If spec is empty and
+// bind has a specific address, even a loopback address, that address is used.
 func AdvertiseAddr(spec, bind string, ifaces []Interface, prev Previous) (string, error) {
 	host, port, err := net.SplitHostPort(bind)
 	if err != nil {
@@ -168,7 +168,7 @@ func parseAdvertise(spec string) (advertiseSpec, error) {
 	case err != nil && (len(host) > 15 || strings.ContainsAny(host, " \t\r\n")):
 		return s, fmt.Errorf("%q is not an address, interface or network: host names are not accepted, because their addresses may change", truncate(host))
 	case err != nil:
-		s.iface = host // "" is the empty spec
+		s.iface = host // empty if the spec is empty
 	case ip.IsUnspecified():
 		return s, fmt.Errorf("%s means all addresses: other nodes cannot connect to it", ip)
 	case ip.IsMulticast():
@@ -205,15 +205,15 @@ func (s advertiseSpec) candidates(ifaces []Interface) []candidate {
 	if s.iface == "" {
 		return out
 	}
-	// A named interface usually has addresses of both families.
+	// A named interface usually has both IPv4 and IPv6 addresses. Prefer IPv4.
 	if v4 := slices.DeleteFunc(slices.Clone(out), func(c candidate) bool { return !c.addr.Is4() }); len(v4) > 0 {
 		return v4
 	}
 	return out
 }
 
-// accepts reports whether addr of interface i may be advertised. Link-local
-// addresses need a zone and cannot be dialled by others without one.
+// accepts reports whether addr of interface i may be advertised. Link-local addresses may not, because other nodes cannot dial them
+// without a zone.
 func (s advertiseSpec) accepts(i Interface, addr netip.Addr) bool {
 	switch {
 	case s.network.IsValid():
@@ -252,8 +252,8 @@ func (s advertiseSpec) choiceError(found []candidate, ifaces []Interface) error 
 	return fmt.Errorf("%w: %s: choose one with%s", ErrAdvertise, text, b.String())
 }
 
-// AdvertisedAddr is the address at which other nodes reach this one, whose cluster port listens on
-// bound. It is for a node that has no previous address.
+// AdvertisedAddr returns the address at which other nodes reach this one, given that its cluster port listens on bound. It is for a
+// node that has no previous address.
 func (c Config) AdvertisedAddr(bound string) (string, error) {
 	return c.AdvertisedAddrAfter(Previous{}, bound, Interfaces)
 }
@@ -262,14 +262,14 @@ func (c Config) AdvertisedAddr(bound string) (string, error) {
 func (c Config) AdvertisedAddrAfter(prev Previous, bound string, list func() ([]Interface, error)) (string, error) {
 	ifaces, unlisted := list()
 	addr, err := AdvertiseAddr(c.Cluster.Advertise, bound, ifaces, prev)
-	if err != nil && unlisted != nil { // an address that was named needs no list
+	if err != nil && unlisted != nil { // a failure to list interfaces does not matter for an explicit address
 		return "", unlisted
 	}
 	return addr, err
 }
 
-// DoorAddr is the address at which machines on the network of a node's advertised address reach its
-// door.
+// DoorAddr returns the address at which other machines reach a node's door. If the door listens on all interfaces, it uses the host
+// of the advertised address.
 func DoorAddr(advertise, listen string) string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {

@@ -31,7 +31,7 @@ func TestAdvertise(t *testing.T) {
 	tests := []struct {
 		name, spec, bind string
 		ifaces           []string
-		want             string // or the error's text
+		want             string // the address, or the error's text if bad is set
 		bad              bool
 	}{
 		{name: "the only one", ifaces: one, want: "10.0.0.5:14747"},

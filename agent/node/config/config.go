@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Config is the configuration of one agent. It is a plain value: copy it, do not change its slices.
+// Config is the configuration of one agent. It may be copied, but its slices must not be modified.
 type Config struct {
-	DataDir string // holds identity, Raft log and caches; made with mode 0700
-	// SnapshotDir is where this node saves snapshots; "" is snapshots in the data directory.
+	DataDir string // holds the identity, Raft log and caches; created with mode 0700
+	// SnapshotDir is where this node saves snapshots. If it is empty, they go to snapshots/ in the data directory.
 	SnapshotDir string
 
 	Node    Node
@@ -16,8 +16,8 @@ type Config struct {
 	Door    Door
 	API     API
 
-	// Engines are the node's engines: "URL", "NAME=URL", "builtin", "NAME=builtin"; or only
-	// "none", or nothing. See HasEngines.
+	// Engines lists the node's engines as "URL", "NAME=URL", "builtin" or "NAME=builtin". For a node without engines, it is empty
+	// or holds only "none". See HasEngines.
 	Engines []string
 	Engine  Engine
 
@@ -33,13 +33,13 @@ type Config struct {
 
 // Node identifies this node.
 type Node struct {
-	Name string // see peer.ValidName; used when the node joins; later the cluster changes it
+	Name string // see peer.ValidName; used only when the node joins, after which the cluster's record applies
 }
 
-// Cluster configures the port between nodes, and joining.
+// Cluster configures the cluster port and how the node joins.
 type Cluster struct {
 	Bind          string   // host:port of the cluster port
-	Advertise     string   // what Advertise takes: address, interface or CIDR, with an optional port
+	Advertise     string   // an address, interface or CIDR network, with an optional port; see Advertise
 	Join          []string // host[:port] of members
 	JoinTokenFile string   // "-" is standard input
 
@@ -47,7 +47,7 @@ type Cluster struct {
 	ElectionTimeout time.Duration
 }
 
-// DoorTLSInternal uses a door certificate of the cluster's CA.
+// DoorTLSInternal is the value of Door.TLS that selects a certificate signed by the cluster's CA.
 const DoorTLSInternal = "internal"
 
 // Door configures the port for users.
@@ -55,40 +55,39 @@ type Door struct {
 	Listen     string // host:port
 	PublicName string // the host name that users use for this door; "" for none
 
-	TLS      string   // DoorTLSInternal for a certificate of the cluster's CA, or ""
-	TLSCerts []string // PEM files, the leaf first; none: no TLS, unless TLS is set
+	TLS      string   // DoorTLSInternal or ""
+	TLSCerts []string // PEM files, leaf first; if there are none and TLS is empty, the door serves plain HTTP
 	TLSKeys  []string // PEM files, in the same order
 	Redirect string   // host:port that redirects from HTTP to HTTPS; "" for none
 
-	ProxyProtocol bool // users only come through trusted proxies that send PROXY headers
+	ProxyProtocol bool // accept users only through trusted proxies that send PROXY headers
 }
 
 // API configures the admin API.
 type API struct {
 	Listen string // host:port; "" opens no TCP listener
 	Socket string // path of the Unix socket; "" opens none
-	// SocketGroup is the group whose members are operators on the socket: a name or number; ""
-	// for none.
+	// SocketGroup is the name or ID of the group whose members get the operator role on the socket. It may be empty.
 	SocketGroup string
-	TLSCert     string   // PEM file, the leaf first; needed beyond loopback
+	TLSCert     string   // PEM file, leaf first; required unless Listen is a loopback address
 	TLSKey      string   // PEM file
 	Names       []string // Host names accepted besides loopback and this node's addresses
 }
 
-// Engine is what all engines of this node share.
+// Engine holds the configuration that this node's engines share.
 type Engine struct {
 	Health     string   // "/path?query" of an HTTP probe, or "tcp"
-	Probes     []string // in place of Health, in full: see engine.ParseProbes
+	Probes     []string // detailed health checks that override Health; see engine.ParseProbes
 	Processes  []string // processes or systemd units of engines: see engine.ParseProcesses
-	CA         string   // PEM file of authorities that sign the engines' certificates, beside the machine's own
+	CA         string   // PEM file of CAs for engine certificates, in addition to the system's
 	SecretFile string   // secret for the engine API; "" sends none
 	Documents  string   // directory of the built-in engine's *.csv files, or "library:NAME"
 }
 
-// Library configures where copies of libraries are.
+// Library configures where library replicas are stored.
 type Library struct {
-	Dir     string   // has one folder for each library, by its name; "" is /srv/usher if it exists, else libraries in the data directory
-	Folders []string // "NAME=/PATH" of libraries that are elsewhere, and that this node carries in any case
+	Dir     string   // holds one folder per library; the default is /srv/usher if it exists, or else libraries/ in the data directory
+	Folders []string // "NAME=/PATH" for libraries stored outside Dir; this node always replicates them
 }
 
 // Log configures the log, which always goes to standard error.
@@ -99,10 +98,10 @@ type Log struct {
 
 // Stop configures the shutdown.
 type Stop struct {
-	Timeout time.Duration // for running requests to end
+	Timeout time.Duration // how long requests in progress may take to finish
 }
 
-// NoEngine is the value for a node without engines, which only stores and forwards.
+// NoEngine is the value of Engines for a node without engines, which only stores state and forwards requests.
 const NoEngine = "none"
 
 // HasEngines reports whether the node has any engine.
@@ -120,7 +119,7 @@ func (c Config) HasBuiltin() bool {
 	return false
 }
 
-// DocumentsLibrary is the library whose folder has the built-in engine's documents, if it is one.
+// DocumentsLibrary returns the library that holds the built-in engine's documents. ok is false if they are in a plain directory.
 func (c Config) DocumentsLibrary() (name string, ok bool) {
 	return strings.CutPrefix(c.Engine.Documents, "library:")
 }

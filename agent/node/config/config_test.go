@@ -206,7 +206,7 @@ func TestPrint(t *testing.T) {
 	}
 }
 
-// Print and Load are inverse.
+// Load must read back what Print writes.
 func TestPrintLoadsBack(t *testing.T) {
 	flags := map[string][]string{}
 	for _, f := range Fields() {
@@ -315,7 +315,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%v\nprinted:\n%s", err, &b)
 		}
-		// Masked passwords do not come back.
+		// Masked passwords do not survive the round trip.
 		if back, _, err := Merge(l2, Defaults(Facts{})); err != nil || !strings.Contains(string(text), "://") && !cmp.Equal(c, back) {
 			t.Fatalf("%v\nprinted:\n%s\n%s", err, &b, cmp.Diff(c, back))
 		}

@@ -2,7 +2,8 @@ package config
 
 import "net"
 
-// ConsoleURL is where browsers on this machine find the console when the admin API listens on an address; "" for nowhere.
+// ConsoleURL returns the console's base URL for browsers on this machine, given the admin API's listen address. It returns "" if
+// the API has no TCP listener.
 func (c Config) ConsoleURL(listen string) string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -14,7 +15,7 @@ func (c Config) ConsoleURL(listen string) string {
 	if c.API.TLSCert == "" {
 		return "http://" + net.JoinHostPort(host, port)
 	}
-	if len(c.API.Names) > 0 { // which the certificate has, rather than an address
+	if len(c.API.Names) > 0 { // the certificate is more likely to cover a name than an address
 		host = c.API.Names[0]
 	}
 	return "https://" + net.JoinHostPort(host, port)

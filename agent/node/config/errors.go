@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// Problem is one problem of a configuration.
+// Problem is one error in a configuration.
 type Problem struct {
 	Key   string // Field.Key, or "" for the file as a whole
 	Where Origin // where the value came from; "" for a default
@@ -17,7 +17,7 @@ type Problem struct {
 	Next  string // the next step for the operator
 }
 
-// Error is one line without the next step.
+// Error returns the problem as one line, without the next step.
 func (p Problem) Error() string {
 	var b strings.Builder
 	if p.Where != "" {
@@ -30,10 +30,10 @@ func (p Problem) Error() string {
 	return b.String()
 }
 
-// Problems are all problems, in the order of Fields.
+// Problems lists all errors in a configuration, in the order of Fields.
 type Problems []Problem
 
-// Error is two lines for each problem: what, and the next step.
+// Error returns two lines for each problem: what is wrong, and the next step.
 func (p Problems) Error() string {
 	var b strings.Builder
 	for i, one := range p {
@@ -48,7 +48,7 @@ func (p Problems) Error() string {
 	return b.String()
 }
 
-// Locate returns p with missing places filled in from origins.
+// Locate returns a copy of p with empty Where fields filled in from origins.
 func (p Problems) Locate(origins Origins) Problems {
 	out := make(Problems, len(p))
 	for i, one := range p {
@@ -68,7 +68,7 @@ func (p Problems) errOrNil() error {
 	return p
 }
 
-// Closest is the word that was probably meant, or "" if none is similar. If several are equally
+// Closest returns the element of words that word is probably a misspelling of, or "" if none is similar. If several are equally
 // close, the first wins.
 func Closest(word string, words []string) string {
 	best, distance := "", min(4, len(word)/3+1)
@@ -84,7 +84,7 @@ func Closest(word string, words []string) string {
 func suggestion(key string) string {
 	var words []string
 	for _, f := range Fields() {
-		if f.Flag == strings.ReplaceAll(key, "_", "-") { // the flag's name instead of the key's
+		if f.Flag == strings.ReplaceAll(key, "_", "-") { // the user wrote the flag's name instead of the key's
 			return suggestKey(f.Key)
 		}
 		words = append(words, f.Key)
@@ -101,13 +101,13 @@ func suggestion(key string) string {
 
 func suggestKey(key string) string {
 	if section, name, nested := strings.Cut(key, "."); nested {
-		return fmt.Sprintf("did you mean %s, below %s?", name, section)
+		return fmt.Sprintf("did you mean %s, in section %s?", name, section)
 	}
 	return fmt.Sprintf("did you mean %s?", key)
 }
 
-// editDistance counts the letters that were left out, added, mistaken or typed in the wrong order (optimal string
-// alignment), up to limit.
+// editDistance returns the number of deletions, insertions, substitutions and transpositions between a and b (optimal string
+// alignment distance), capped at limit.
 func editDistance(a, b string, limit int) int {
 	if len(a)-len(b) >= limit || len(b)-len(a) >= limit {
 		return limit
@@ -136,8 +136,8 @@ func editDistance(a, b string, limit int) int {
 	return min(rows[len(a)][len(b)], limit)
 }
 
-// ErrPermanent marks errors that a restart will not fix: a supervisor should not try again before
-// somebody has changed something.
+// ErrPermanent marks errors that a restart will not fix. A supervisor should not restart the agent until an operator has
+// intervened.
 var ErrPermanent = errors.New("permanent configuration error")
 
 type permanentError struct{ error }
@@ -146,8 +146,8 @@ func (e permanentError) Unwrap() error { return e.error }
 
 func (e permanentError) Is(target error) bool { return target == ErrPermanent }
 
-// Permanent marks an error that a restart will not fix. It leaves the error unmarked if its cause may go away without
-// a person, whichever step has failed: a supervisor that gave up then would keep the node down.
+// Permanent marks an error that a restart will not fix. It leaves the error unmarked if its cause may be transient, because a
+// supervisor that gave up in that case would keep the node down unnecessarily.
 func Permanent(err error) error {
 	if err == nil || mayHeal(err) {
 		return err
@@ -166,7 +166,7 @@ func NotPermanent(err error) error {
 func mayHeal(err error) bool {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	return IsAddressMissing(err) || slices.Contains([]syscall.Errno{
-		syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EDQUOT, // the machine is short of something
+		syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EDQUOT, // resource exhaustion
 		syscall.ESTALE, syscall.ETIMEDOUT, syscall.EHOSTDOWN, syscall.ENOTCONN, // a network file system is unreachable
 	}, errno)
 }
@@ -191,5 +191,5 @@ func ListenError(what, addr, flag string, err error) error {
 	if _, port, _ := net.SplitHostPort(addr); port == "14747" {
 		hint = " (QlikView Server uses 14747 too)"
 	}
-	return fmt.Errorf("open %s: %s is in use by another program%s: stop that, or choose another with %s: %w", what, addr, hint, flag, err)
+	return fmt.Errorf("open %s: %s is in use by another program%s: stop that program, or choose another address with %s: %w", what, addr, hint, flag, err)
 }

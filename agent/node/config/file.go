@@ -37,7 +37,7 @@ func ReadFile(path string) (Layer, error) {
 func Load(path string, text []byte) (Layer, error) {
 	l := &loader{path: path, layer: Layer{}}
 	if len(text) > MaxFileBytes {
-		l.add(0, "", "is it the right file?", "it has over %d bytes", MaxFileBytes)
+		l.add(0, "", "is it the right file?", "the file is larger than %d bytes", MaxFileBytes)
 		return nil, l.problems
 	}
 	root, err := yamlfile.Read(text)
@@ -165,7 +165,7 @@ func (c Config) Print(w io.Writer, origins Origins) error {
 		value := f.node(c)
 		comment := value
 		if value.Kind == yaml.SequenceNode && len(value.Content) > 0 {
-			comment = value.Content[0] // after an empty line the comment would be lost
+			comment = value.Content[0] // a comment on the sequence itself would be lost
 		}
 		if origin != "" {
 			comment.LineComment = "from " + string(origin)
@@ -184,7 +184,7 @@ func (c Config) Print(w io.Writer, origins Origins) error {
 	return nil
 }
 
-// node is the field's value in the file.
+// node returns the field's value as a YAML node.
 func (f Field) node(c Config) *yaml.Node {
 	if !f.Multiple {
 		v := last(f.texts(c))

@@ -16,7 +16,7 @@ type Origin string
 
 // Value is one field's value in one source.
 type Value struct {
-	Texts  []string // one, unless the field takes many
+	Texts  []string // one element, unless Field.Multiple is set
 	Origin Origin
 }
 
@@ -29,9 +29,8 @@ type Origins map[string]Origin
 // Off disables a listener or a socket.
 const Off = "off"
 
-// Merge combines layers, the strongest first, and parses the values. A list comes completely from
-// the strongest layer that has it. The error is Problems, with values of the wrong type; Validate
-// checks the rest.
+// Merge combines layers, given in order of decreasing precedence, and parses the values. Lists are not merged: the first layer that
+// has one supplies all of it. Values of the wrong type are reported as Problems; Validate checks everything else.
 func Merge(layers ...Layer) (Config, Origins, error) {
 	var c Config
 	var problems Problems
@@ -115,7 +114,7 @@ const (
 	SystemRuntimeDir = "/run/usher"
 )
 
-// Facts are the facts about the machine that the defaults depend on.
+// Facts describes the properties of the machine that the defaults depend on.
 type Facts struct {
 	Windows    bool
 	Root       bool   // runs as the superuser of a Unix system
@@ -125,8 +124,7 @@ type Facts struct {
 	RuntimeDir string // given by the service manager ($RUNTIME_DIRECTORY), or ""
 }
 
-// Defaults is the weakest layer. An empty api.socket stands for one in the data
-// directory.
+// Defaults returns the layer with the lowest precedence. An empty api.socket means a socket in the data directory.
 func Defaults(f Facts) Layer {
 	texts := map[string]string{
 		"node.name":                NodeName(f.Hostname),

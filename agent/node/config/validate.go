@@ -17,9 +17,8 @@ import (
 // maxSocketPath fits sockaddr_un on every system: 104 bytes on darwin, with the terminating zero.
 const maxSocketPath = 103
 
-// Validate checks everything that can be checked without access to the machine. The error is
-// Problems, with all problems; Locate adds the places. The URLs of engines are checked when they
-// are opened.
+// Validate makes all checks that need no access to the machine, and returns every failure as Problems. Problems.Locate adds where
+// each value came from. Engine URLs are checked later, when the engines are opened.
 func (c Config) Validate() error {
 	v := &validator{}
 	v.node(c)
@@ -42,13 +41,13 @@ func (v *validator) add(key, next, what string, args ...any) {
 
 func (v *validator) node(c Config) {
 	if c.DataDir == "" {
-		v.add("data_dir", "give --data-dir DIR", "there is no data directory")
+		v.add("data_dir", "give --data-dir DIR", "no data directory is configured")
 	}
 	switch {
 	case c.Node.Name == "":
-		v.add("node.name", "give --name NAME", "the machine's name cannot be used")
+		v.add("node.name", "give --name NAME", "the machine's host name cannot be used as a node name")
 	case !peer.ValidName(c.Node.Name):
-		v.add("node.name", "use 1 to 63 of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", "%q is not a valid name", truncate(c.Node.Name))
+		v.add("node.name", "use 1 to 63 characters from a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", "%q is not a valid name", truncate(c.Node.Name))
 	}
 }
 
@@ -61,7 +60,7 @@ func (v *validator) cluster(c Cluster) {
 	}
 	for _, j := range c.Join {
 		if !validContact(j) {
-			v.add("cluster.join", "give HOST or HOST:PORT of a member, the port by default "+DefaultClusterPort, "%q is not a valid address", truncate(j))
+			v.add("cluster.join", "give HOST or HOST:PORT of a cluster node; the default port is "+DefaultClusterPort, "%q is not a valid address", truncate(j))
 		}
 	}
 	if c.ElectionTimeout < 50*time.Millisecond || c.ElectionTimeout > time.Minute {
@@ -86,9 +85,9 @@ func (v *validator) doorTLS(d Door) {
 	case len(d.TLSCerts) != len(d.TLSKeys):
 		v.add("door.tls_cert", "give one --door-key for each --door-cert, in the same order", "there are %d certificates and %d keys", len(d.TLSCerts), len(d.TLSKeys))
 	case slices.Contains(d.TLSCerts, "") || slices.Contains(d.TLSKeys, ""):
-		v.add("door.tls_cert", "give the name of a PEM file", "the name of a file is empty")
+		v.add("door.tls_cert", "give the name of a PEM file", "a file name is empty")
 	case d.Redirect != "" && len(d.TLSCerts) == 0 && d.TLS == "":
-		v.add("door.redirect", "give --door-cert and --door-key or --door-tls internal, or leave --door-redirect out", "there is no TLS to send users to")
+		v.add("door.redirect", "give --door-cert and --door-key or --door-tls internal, or leave --door-redirect out", "the door has no TLS to redirect users to")
 	}
 	if d.Redirect != "" {
 		v.listen("door.redirect", d.Redirect)
@@ -97,16 +96,16 @@ func (v *validator) doorTLS(d Door) {
 
 func (v *validator) api(a API) {
 	if a.Listen == "" && a.Socket == "" {
-		v.add("api.socket", "leave one of --api and --socket on", "the admin API has neither a socket nor a port")
+		v.add("api.socket", "enable --api or --socket", "the admin API has neither a socket nor a port")
 	}
 	if a.SocketGroup != "" && a.Socket == "" {
-		v.add("api.socket_group", "leave it out, or leave --socket on", "there is no socket for the group")
+		v.add("api.socket_group", "remove --socket-group, or enable --socket", "a socket group is set, but the socket is disabled")
 	}
 	if len(a.Socket) > maxSocketPath {
 		v.add("api.socket", "give a shorter path with --socket, or --socket off", "the path has %d bytes, and the maximum is %d", len(a.Socket), maxSocketPath)
 	}
 	if (a.TLSCert == "") != (a.TLSKey == "") {
-		v.add("api.tls_cert", "give both --api-cert and --api-key, or neither", "a certificate needs its key, and a key its certificate")
+		v.add("api.tls_cert", "give both --api-cert and --api-key, or neither", "a certificate and its key must be given together")
 	}
 	if a.Listen != "" && v.listen("api.listen", a.Listen) && a.TLSCert == "" && a.TLSKey == "" && !isLoopback(a.Listen) {
 		v.add("api.listen", "give --api-cert and --api-key, or listen on 127.0.0.1", "%s can be reached from other machines, and tokens must not be sent unencrypted", a.Listen)
@@ -134,7 +133,7 @@ func (v *validator) ports(c Config) {
 
 func (v *validator) engines(c Config) {
 	if len(c.Engines) > 1 && slices.Contains(c.Engines, NoEngine) {
-		v.add("engines", "give either none or engines", "%q cannot be combined with engines", NoEngine)
+		v.add("engines", "give either \"none\" or a list of engines", "%q cannot be combined with engines", NoEngine)
 	}
 	if slices.Contains(c.Engines, "") {
 		v.add("engines", "give a URL such as http://127.0.0.1:3838", "the URL of an engine is empty")
@@ -159,27 +158,27 @@ func (v *validator) programs(all []string) {
 		name, command, _ := strings.Cut(p, "=")
 		path, _, _ := strings.Cut(strings.TrimLeft(command, " "), " ")
 		if !peer.ValidName(name) || !filepath.IsAbs(path) {
-			v.add("programs", "write NAME=/PATH ARGUMENT ..., such as nightly=/usr/local/bin/nightly --full", "%q is not a named program", truncate(p))
+			v.add("programs", "write NAME=/PATH ARGUMENT ..., such as nightly=/usr/local/bin/nightly --full", "%q is not a name followed by an absolute path", truncate(p))
 		}
 	}
 }
 
 func (v *validator) library(l Library) {
 	if l.Dir != "" && !filepath.IsAbs(l.Dir) {
-		v.add("library.dir", "give the whole path, such as /srv/usher", "%q is a relative path", truncate(l.Dir))
+		v.add("library.dir", "give an absolute path, such as /srv/usher", "%q is a relative path", truncate(l.Dir))
 	}
 	for i, f := range l.Folders {
 		name, dir, _ := strings.Cut(f, "=")
 		if !peer.ValidName(name) || !filepath.IsAbs(dir) {
-			v.add("library.folders", "write NAME=/PATH, such as documents=/data/documents", "%q is not the folder of a library", truncate(f))
+			v.add("library.folders", "write NAME=/PATH, such as documents=/data/documents", "%q is not a library name followed by an absolute path", truncate(f))
 		}
 		if slices.ContainsFunc(l.Folders[:i], func(o string) bool { return strings.HasPrefix(o, name+"=") || strings.HasSuffix(o, "="+dir) }) {
-			v.add("library.folders", "give each library one folder of its own", "%q names a library or a folder for the second time", truncate(f))
+			v.add("library.folders", "give each library one folder of its own", "%q repeats a library or a folder", truncate(f))
 		}
 	}
 }
 
-// LibraryFolders are the folders that are elsewhere, by library.
+// LibraryFolders returns the folders in Library.Folders by library name.
 func (c Config) LibraryFolders() map[string]string {
 	out := map[string]string{}
 	for _, f := range c.Library.Folders {
@@ -215,7 +214,7 @@ func (v *validator) listen(key, addr string) bool {
 	case portErr != nil:
 		v.add(key, "use a port from 1 to 65535", "%q has no valid port", truncate(addr))
 	case host != "" && host != "localhost" && !validIP(host):
-		v.add(key, "listen on an address of this machine, or leave the host out for all of them", "%q is a name, not an address", truncate(host))
+		v.add(key, "give an IP address of this machine, or omit the host to listen on all addresses", "%q is a name, not an address", truncate(host))
 	default:
 		return true
 	}

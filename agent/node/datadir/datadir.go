@@ -1,6 +1,5 @@
-// Package datadir is the list of what a node keeps in its data directory. Whoever opens a file
-// there takes its name from here; usher leave --purge, usher doctor, usher debug and the manual's
-// table go by the list, so that none of them forgets one.
+// Package datadir lists the files in a node's data directory. Code that opens a file there takes its name from this package. usher
+// leave --purge, usher doctor, usher debug and the table in the manual all use the same list, so none of them can miss a file.
 package datadir
 
 import (
@@ -15,12 +14,12 @@ import (
 const (
 	NodeID       = "node.id"        // text
 	NodeKey      = "node.key"       // PEM, PKCS #8
-	Certificate  = "node.crt"       // PEM: leaf, then CA; its presence is the identity
+	Certificate  = "node.crt"       // PEM: leaf, then CA; the directory belongs to a node if this file exists
 	Authorities  = "ca.pem"         // PEM: the CAs that the node trusts
 	SealKey      = "seal.key"       // PEM, PKCS #8
-	Pending      = "join.pending"   // JSON: what a join asks for
+	Pending      = "join.pending"   // JSON: the token ID and start time of a join in progress
 	Raft         = "raft"           // log, vote and Raft's snapshots
-	Recovered    = "raft.recovered" // what usher recover has made, until it takes the place of Raft
+	Recovered    = "raft.recovered" // the state written by usher recover, until it is renamed to Raft
 	Cache        = "state.cache"
 	DamagedCache = Cache + ".damaged"
 	Archive      = "archive"
@@ -34,54 +33,54 @@ const (
 	Lock         = "LOCK"
 	Socket       = "usher.sock"
 
-	// Beginnings of names; what follows is a time or a number.
+	// Name prefixes, which are followed by a time or a number.
 	CacheTemp      = "." + Cache + "-"
 	BeforeRecovery = "before-recovery-"
-	RolledBack     = ".rolled-back-" // after Raft and Cache
+	RolledBack     = ".rolled-back-" // appended to Raft or Cache
 )
 
-// Entry is a file or directory of an agent's.
+// Entry describes a file or directory that an agent creates.
 type Entry struct {
-	Name   string // '*' at its end stands for any text
-	Holds  string // for the manual
-	Lost   string // what to do when it is lost, for the manual
-	Secret bool   // nobody else may read it, and no debug bundle holds its content
-	Stays  bool   // usher leave --purge leaves it: people keep it for its content, or others wait at it
+	Name   string // a trailing '*' matches any text
+	Holds  string // description of the contents, for the manual
+	Lost   string // the effect of losing it, or what to do, for the manual
+	Secret bool   // only the owner may read it, and debug bundles omit its content
+	Stays  bool   // usher leave --purge keeps it, because it has valuable data or other processes lock it
 }
 
-// Entries are all that an agent keeps in its data directory.
+// Entries returns everything that an agent keeps in its data directory.
 func Entries() []Entry {
-	const replace, nothing = "[replace the node](nodes.md#replace)", "nothing; remove it when you no longer need it"
+	const replace, nothing = "[replace the node](nodes.md#replace)", "no effect; remove it when you no longer need it"
 	return []Entry{
 		{Name: NodeID, Holds: "this node's ID", Lost: replace},
-		{Name: NodeKey, Holds: "the key of its certificate", Lost: replace, Secret: true},
-		{Name: Certificate, Holds: "its certificate", Lost: replace},
-		{Name: Authorities, Holds: "the cluster's certificate authority, without its key", Lost: replace},
-		{Name: SealKey, Holds: "the key that opens the cluster's sealed secrets on this node", Lost: replace, Secret: true},
-		{Name: Raft, Holds: "log, snapshots, vote", Lost: replace},
+		{Name: NodeKey, Holds: "the private key of this node's certificate", Lost: replace, Secret: true},
+		{Name: Certificate, Holds: "this node's certificate", Lost: replace},
+		{Name: Authorities, Holds: "the certificate of the cluster's CA, without its key", Lost: replace},
+		{Name: SealKey, Holds: "the key with which this node decrypts the cluster's secrets", Lost: replace, Secret: true},
+		{Name: Raft, Holds: "Raft's log, snapshots and vote", Lost: replace},
 		{Name: Pending, Holds: "a join in progress", Lost: "create another join token", Secret: true},
-		{Name: Cache, Holds: "what the door serves from until there is a leader", Lost: "the door responds with 503 until the node has caught up; it is written again"},
-		{Name: Archive, Holds: "rows that left the bounded history, one JSON object a line", Lost: "those rows are gone"},
-		{Name: Access, Holds: "who [signed in, opened documents or was refused](access.md#who-opened-what) at this node, a file a day", Lost: "that part of the record is gone"},
-		{Name: Outputs, Holds: "what task runs printed", Lost: "that output is gone"},
-		{Name: Snapshots, Holds: "this server's [backups](backup.md), unless `--snapshot-dir` names another place", Lost: "older states are gone", Stays: true},
-		{Name: Libraries, Holds: "this node's copies of [libraries](libraries.md), if `/srv/usher` does not exist and `--library-dir` names no other place", Lost: "nothing that other nodes carry, too", Stays: true},
-		{Name: LibraryDisks, Holds: "which folders of libraries this node has", Lost: "nothing; it is written again"},
-		{Name: AdminToken, Holds: "the first admin token, on the first node only", Lost: "`sudo usher token create NAME --role admin` on any node", Secret: true},
-		{Name: ConsoleLink, Holds: "what opens the link to the console that `usher init` printed, until the first start", Lost: "`sudo usher console` prints another link", Secret: true},
-		{Name: BeforeRecovery + "*", Holds: "the state as `usher recover` found it", Lost: nothing, Stays: true},
+		{Name: Cache, Holds: "a copy of the state, which the door uses until there is a central node", Lost: "the door responds with 503 until the node has caught up; the file is then written again"},
+		{Name: Archive, Holds: "audit rows and task runs that no longer fit in the replicated history, one JSON object per line", Lost: "those rows are gone"},
+		{Name: Access, Holds: "the log of [sign-ins, opened documents and denials](access.md#who-opened-what) on this node, one file per day", Lost: "this node's part of the log is gone"},
+		{Name: Outputs, Holds: "the output of task runs", Lost: "that output is gone"},
+		{Name: Snapshots, Holds: "this node's automatic [backups](backup.md), unless `--snapshot-dir` is set", Lost: "those backups are gone", Stays: true},
+		{Name: Libraries, Holds: "this node's replicas of [libraries](libraries.md), unless `/srv/usher` exists or `--library-dir` is set", Lost: "only files without a replica on another node are gone", Stays: true},
+		{Name: LibraryDisks, Holds: "the list of this node's library folders", Lost: "no effect; it is written again"},
+		{Name: AdminToken, Holds: "the first admin token, on the first node only", Lost: "run `sudo usher token create NAME --role admin` on any node", Secret: true},
+		{Name: ConsoleLink, Holds: "the hash of the console link that `usher init` printed, until the first start", Lost: "`sudo usher console` prints another link", Secret: true},
+		{Name: BeforeRecovery + "*", Holds: "the state from before `usher recover`", Lost: nothing, Stays: true},
 		{Name: Recovered, Holds: "an interrupted recovery, which `usher recover` completes",
-			Lost: "nothing if `raft` exists; otherwise restore `raft` from `before-recovery-*` and recover again"},
-		{Name: Raft + RolledBack + "*", Holds: "what a [machine that was reset](runbook.md#a-machine-was-reset) set aside", Lost: nothing},
-		{Name: Cache + RolledBack + "*", Holds: "likewise", Lost: nothing},
+			Lost: "no effect if `raft` exists; otherwise restore `raft` from `before-recovery-*` and recover again"},
+		{Name: Raft + RolledBack + "*", Holds: "the old Raft state of a [machine that was reset](runbook.md#a-machine-was-reset)", Lost: nothing},
+		{Name: Cache + RolledBack + "*", Holds: "the old `state.cache` of such a machine", Lost: nothing},
 		{Name: DamagedCache, Holds: "an unreadable `state.cache` that was set aside", Lost: nothing},
-		{Name: CacheTemp + "*", Holds: "a `state.cache` that is being written", Lost: "nothing; what a crash left is removed at the next start"},
-		{Name: Lock, Holds: "keeps a second agent out", Lost: "nothing; it is created at each start", Stays: true},
-		{Name: Socket, Holds: "the admin API's socket, if nothing else is configured", Lost: "nothing; it is created at each start"},
+		{Name: CacheTemp + "*", Holds: "a `state.cache` that is being written", Lost: "no effect; a file left by a crash is removed at the next start"},
+		{Name: Lock, Holds: "the lock that prevents a second agent from using the directory", Lost: "no effect; it is created at each start", Stays: true},
+		{Name: Socket, Holds: "the admin API's socket, unless another path is configured", Lost: "no effect; it is created at each start"},
 	}
 }
 
-// Of is the entry that a file or directory belongs to; false for what is not an agent's.
+// Of returns the entry that matches a file name. It returns false for files that an agent does not create.
 func Of(name string) (Entry, bool) {
 	all := Entries()
 	i := slices.IndexFunc(all, func(e Entry) bool {
@@ -94,8 +93,7 @@ func Of(name string) (Entry, bool) {
 	return all[i], true
 }
 
-// RemoveUnfinished removes what a crash left of files that were being written. Only who holds the directory's lock may call
-// it.
+// RemoveUnfinished removes temporary files that a crash left behind. The caller must hold the directory's lock.
 func RemoveUnfinished(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -113,7 +111,7 @@ func RemoveUnfinished(dir string) error {
 	return err
 }
 
-// Secrets are the paths of the files that hold secrets.
+// Secrets returns the paths of the files in dir that hold secrets.
 func Secrets(dir string) []string {
 	var out []string
 	for _, e := range Entries() {
@@ -124,7 +122,7 @@ func Secrets(dir string) []string {
 	return out
 }
 
-// Table is the list as the manual shows it, in Markdown.
+// Table returns the list as the Markdown table that appears in the manual.
 func Table() string {
 	var b strings.Builder
 	b.WriteString("| file | what | if it is lost |\n|---|---|---|\n")

@@ -30,7 +30,7 @@ func TestRemoveUnfinished(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Mkdir(filepath.Join(dir, "raft.tmp"), 0o700); err != nil { // somebody's copy
+	if err := os.Mkdir(filepath.Join(dir, "raft.tmp"), 0o700); err != nil { // an operator's copy, which must be kept
 		t.Fatal(err)
 	}
 	if err := RemoveUnfinished(dir); err != nil {
@@ -49,7 +49,7 @@ func TestRemoveUnfinished(t *testing.T) {
 	}
 }
 
-// TestManual holds the manual's table to the list.
+// TestManual checks that the table in the manual matches Entries.
 func TestManual(t *testing.T) {
 	const page, begin, end = "../../../docs/install.md", "<!-- data directory: go test ./agent/node/datadir -update -->\n", "<!-- end -->"
 	b, err := os.ReadFile(page)

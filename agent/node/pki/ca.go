@@ -45,18 +45,18 @@ type CA struct {
 // name the cluster's initial name.
 func NewCA(cluster, name string, now time.Time) (*CA, error) {
 	if !validUUID(cluster) {
-		return nil, fmt.Errorf("make ca: cluster %q is not a lower-case UUID", cluster)
+		return nil, fmt.Errorf("create ca: cluster %q is not a lower-case UUID", cluster)
 	}
 	if !peer.ValidName(name) {
-		return nil, fmt.Errorf("make ca: cluster name %q: use 1 to 63 characters of a-z, 0-9, '-' and '.'", name)
+		return nil, fmt.Errorf("create ca: cluster name %q: use 1 to 63 characters of a-z, 0-9, '-' and '.'", name)
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make ca key: %w", err)
+		return nil, fmt.Errorf("generate ca key: %w", err)
 	}
 	serial, err := newSerial()
 	if err != nil {
-		return nil, fmt.Errorf("make ca: %w", err)
+		return nil, fmt.Errorf("create ca: %w", err)
 	}
 	template := &x509.Certificate{
 		SerialNumber:                serial,
@@ -96,31 +96,30 @@ func ParseCA(certDER, keyDER []byte) (*CA, error) {
 		return nil, fmt.Errorf("parse ca key: %w", err)
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return nil, errors.New("parse ca: the key is not the one of the certificate")
+		return nil, errors.New("parse ca: the key does not match the certificate")
 	}
 	return &CA{cert: cert, key: key, keyDER: slices.Clone(keyDER)}, nil
 }
 
-// CertDER is the CA's certificate. The caller must not modify it.
+// CertDER returns the CA's certificate. The caller must not modify it.
 func (c *CA) CertDER() []byte { return c.cert.Raw }
 
-// KeyDER is the CA's private key in PKCS #8. Outside a process's memory it exists only encrypted
-// under a DataKey. The caller must not modify it.
+// KeyDER returns the CA's private key in PKCS #8. The key must be encrypted with a DataKey before it leaves the process. The caller
+// must not modify it.
 func (c *CA) KeyDER() []byte { return c.keyDER }
 
-// Cluster is the UUID of the cluster that the CA certifies for.
+// Cluster returns the UUID of the CA's cluster.
 func (c *CA) Cluster() string { return strings.TrimPrefix(c.cert.Subject.CommonName, caNamePrefix) }
 
-// Fingerprint is the SHA-256 of the CA's certificate, which join tokens contain.
+// Fingerprint returns the SHA-256 of the CA's certificate. Join tokens contain it.
 func (c *CA) Fingerprint() [32]byte { return sha256.Sum256(c.cert.Raw) }
 
-// Format implements fmt.Formatter without the key.
+// Format implements fmt.Formatter. It never prints the key.
 func (c *CA) Format(f fmt.State, _ rune) { redact(f, "CA "+c.Cluster()) }
 
-// Issue signs a node certificate for the public key of a certificate request
-// (PKCS #10, DER). It uses nothing else of the request: names come from id. The certificate is
-// valid from an hour before now, for life, and never outlives the CA. Issue returns the leaf; the
-// chain to present is the leaf, then CertDER.
+// Issue signs a node certificate for the public key in a certificate request (PKCS #10, DER). It ignores the rest of the request
+// and takes the names from id. The certificate is valid from an hour before now until now+life, but never outlives the CA. Issue
+// returns the leaf; the full chain is the leaf followed by CertDER.
 func (c *CA) Issue(csrDER []byte, id transport.Identity, now time.Time, life time.Duration) ([]byte, error) {
 	return c.issue(csrDER, id, now, now, life)
 }
@@ -162,21 +161,20 @@ func (c *CA) issue(csrDER []byte, id transport.Identity, since, now time.Time, l
 
 // DoorSubject is the subject of a door's certificate.
 type DoorSubject struct {
-	Node      string // its name; "" when it has none
+	Node      string // the node's name; may be empty
 	Addresses []netip.Addr
 }
 
-// IssueDoor signs a certificate for a door's HTTPS, for users and load balancers that trust the
-// CA: for the addresses, door.CLUSTER.usher and NODE.door.CLUSTER.usher, because the CA can
-// certify no other names. It contains no node identity, so no node accepts it as a
-// node certificate. It is valid as long as a certificate by Issue.
+// IssueDoor signs an HTTPS certificate for a door whose users or load balancers trust the CA. It covers the given IP addresses,
+// door.CLUSTER.usher and NODE.door.CLUSTER.usher; the CA's name constraints allow no other domain. It contains no node identity, so
+// it cannot be used as a node certificate. Its validity period is computed as in Issue.
 func (c *CA) IssueDoor(pub *ecdsa.PublicKey, of DoorSubject, now time.Time, life time.Duration) ([]byte, error) {
 	if life <= 0 || !now.Before(c.cert.NotAfter) {
-		return nil, fmt.Errorf("issue certificate of a door: for %s from %s, by a ca until %s", life, now.Format(time.RFC3339), c.cert.NotAfter.Format(time.RFC3339))
+		return nil, fmt.Errorf("issue door certificate: cannot be valid for %s from %s with a ca that expires at %s", life, now.Format(time.RFC3339), c.cert.NotAfter.Format(time.RFC3339))
 	}
 	serial, err := newSerial()
 	if err != nil {
-		return nil, fmt.Errorf("issue certificate of a door: %w", err)
+		return nil, fmt.Errorf("issue door certificate: %w", err)
 	}
 	until := now.Add(life)
 	if until.After(c.cert.NotAfter) {
@@ -201,7 +199,7 @@ func (c *CA) IssueDoor(pub *ecdsa.PublicKey, of DoorSubject, now time.Time, life
 	}
 	leaf, err := x509.CreateCertificate(rand.Reader, template, c.cert, pub, c.key)
 	if err != nil {
-		return nil, fmt.Errorf("sign certificate of a door: %w", err)
+		return nil, fmt.Errorf("sign door certificate: %w", err)
 	}
 	return leaf, nil
 }
@@ -209,13 +207,13 @@ func (c *CA) IssueDoor(pub *ecdsa.PublicKey, of DoorSubject, now time.Time, life
 func (c *CA) mayIssue(id transport.Identity, now time.Time, life time.Duration) error {
 	switch {
 	case id.Cluster != c.Cluster():
-		return fmt.Errorf("cluster %q is not the ca's, %s", id.Cluster, c.Cluster())
+		return fmt.Errorf("cluster %q is not the ca's cluster, %s", id.Cluster, c.Cluster())
 	case !id.ID.Valid():
 		return fmt.Errorf("node id %q is malformed", id.ID)
 	case id.Class != peer.ClassServer && id.Class != peer.ClassEdge:
 		return fmt.Errorf("node class %q is unknown", id.Class)
 	case life <= 0:
-		return fmt.Errorf("a life of %s is no time", life)
+		return fmt.Errorf("the lifetime %s is not positive", life)
 	case !now.Before(c.cert.NotAfter):
 		return fmt.Errorf("the ca expired at %s", c.cert.NotAfter.Format(time.RFC3339))
 	}
@@ -231,7 +229,7 @@ func caCluster(cert *x509.Certificate) (string, error) {
 	return cluster, nil
 }
 
-// caName is the cluster's initial name.
+// caName returns the cluster's name at the time when the CA was created.
 func caName(cert *x509.Certificate) string {
 	if len(cert.Subject.Organization) == 0 {
 		return ""
@@ -244,7 +242,7 @@ func newSerial() (*big.Int, error) {
 	var b [16]byte
 	for bytes.Equal(b[:], make([]byte, len(b))) {
 		if _, err := rand.Read(b[:]); err != nil {
-			return nil, fmt.Errorf("draw serial: %w", err)
+			return nil, fmt.Errorf("generate serial: %w", err)
 		}
 	}
 	return new(big.Int).SetBytes(b[:]), nil
@@ -256,7 +254,7 @@ func newCSR(key crypto.Signer, id peer.ID) ([]byte, error) {
 	template := &x509.CertificateRequest{Subject: pkix.Name{CommonName: string(id)}}
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key)
 	if err != nil {
-		return nil, fmt.Errorf("make certificate request: %w", err)
+		return nil, fmt.Errorf("create certificate request: %w", err)
 	}
 	return der, nil
 }
@@ -266,7 +264,7 @@ func newCSR(key crypto.Signer, id peer.ID) ([]byte, error) {
 // sender.
 func csrKey(der []byte) (*ecdsa.PublicKey, error) {
 	if len(der) > MaxCSRBytes {
-		return nil, fmt.Errorf("certificate request of %d bytes: at most %d", len(der), MaxCSRBytes)
+		return nil, fmt.Errorf("the certificate request has %d bytes, but at most %d are allowed", len(der), MaxCSRBytes)
 	}
 	csr, err := x509.ParseCertificateRequest(der)
 	if err != nil {
@@ -282,8 +280,8 @@ func csrKey(der []byte) (*ecdsa.PublicKey, error) {
 	return pub, nil
 }
 
-// keyHash is the SHA-256 of a public key's SubjectPublicKeyInfo. It identifies a machine's
-// requests, and the uses of a token are counted by it.
+// keyHash returns the SHA-256 of a public key's SubjectPublicKeyInfo. It identifies a joining machine, so repeated requests with
+// the same key count as one use of a token.
 func keyHash(pub crypto.PublicKey) ([32]byte, error) {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
@@ -310,7 +308,7 @@ func parseKey(der []byte) (*ecdsa.PrivateKey, error) {
 func NewUUID(random io.Reader) (string, error) {
 	var b [16]byte
 	if _, err := io.ReadFull(random, b[:]); err != nil {
-		return "", fmt.Errorf("draw uuid: %w", err)
+		return "", fmt.Errorf("generate uuid: %w", err)
 	}
 	b[6] = b[6]&0x0f | 0x40
 	b[8] = b[8]&0x3f | 0x80

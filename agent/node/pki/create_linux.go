@@ -10,21 +10,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CreateAsOwner makes every file that this process creates from now on belong to the owner of a data directory, if the
-// process is root's and the directory is not: so that no file of root is left for the agent's own user, even if the
-// process is killed. Root keeps all its rights, and programs that it starts are root's. It does nothing for a directory
-// that does not exist. errors.ErrUnsupported: this binary was built with cgo, which has threads of its own.
+// CreateAsOwner makes all files that this process creates from now on belong to the owner of the data directory, if the process
+// runs as root. The agent's own user then never finds root-owned files there, even if this process is killed. The process keeps
+// root's privileges, and programs that it starts still run as root.
+//
+// It does nothing if the directory does not exist. It returns errors.ErrUnsupported in a binary built with cgo, whose threads Go
+// cannot change.
 func CreateAsOwner(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil || os.Geteuid() != 0 {
-		return nil //nolint:nilerr // whoever opens the directory reports it
+		return nil //nolint:nilerr // OpenDir reports the error
 	}
 	owner, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return nil
 	}
-	// The kernel has an identity for files alone: setfsuid(2). Changing it takes away the rights over other users' files,
-	// which are then raised again: capabilities(7).
+	// Linux has a separate user ID for file access; see setfsuid(2). Changing it drops the capabilities for accessing other users'
+	// files, so they are restored afterwards; see capabilities(7).
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var rights [2]unix.CapUserData
 	if err := unix.Capget(&header, &rights[0]); err != nil {
@@ -37,7 +39,7 @@ func CreateAsOwner(dir string) error {
 	}
 	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&header)), uintptr(unsafe.Pointer(&rights[0])), 0)
 	if errno != 0 {
-		return fmt.Errorf("keep root's rights: %w", errno)
+		return fmt.Errorf("restore root's capabilities: %w", errno)
 	}
 	return nil
 }

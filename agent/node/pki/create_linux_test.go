@@ -21,7 +21,7 @@ func TestCreateAsOwner(t *testing.T) {
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip("built with cgo")
 	}
-	t.Cleanup(func() { // root's own directory makes it root's again
+	t.Cleanup(func() { // a root-owned directory switches the file owner back to root
 		if err := CreateAsOwner(own); err != nil {
 			t.Error(err)
 		}
@@ -29,7 +29,7 @@ func TestCreateAsOwner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := make(chan error) // by whichever thread
+	made := make(chan error) // the change must apply to every thread
 	go func() { made <- os.Mkdir(filepath.Join(theirs, "raft"), 0o700) }()
 	if err := <-made; err != nil {
 		t.Fatal(err)

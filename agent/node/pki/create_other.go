@@ -4,5 +4,5 @@ package pki
 
 import "errors"
 
-// CreateAsOwner is for systems that know an identity for files alone.
+// CreateAsOwner returns errors.ErrUnsupported, because only Linux has a separate user ID for file access.
 func CreateAsOwner(string) error { return errors.ErrUnsupported }

@@ -14,9 +14,8 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// DialBack answers on the cluster port while this machine asks to join. The member
-// that lets it in dials the advertised address and compares the answer, so that an
-// address which leads to another machine, or nowhere, is noticed at once.
+// DialBack listens on the cluster port while this machine is joining. The admitting node dials the advertised address and checks
+// the response, which immediately reveals an address that is unreachable or belongs to another machine.
 type DialBack struct {
 	ln    net.Listener
 	Nonce []byte
@@ -25,7 +24,7 @@ type DialBack struct {
 
 const dialBackTimeout = 2 * time.Second
 
-// AnswerDialBack listens on bind until Close.
+// AnswerDialBack listens on bind and responds to dial-back checks until Close is called.
 func AnswerDialBack(ctx context.Context, nw transport.Network, bind string) (*DialBack, error) {
 	d := &DialBack{Nonce: make([]byte, 16)}
 	if _, err := rand.Read(d.Nonce); err != nil {
@@ -42,17 +41,17 @@ func AnswerDialBack(ctx context.Context, nw transport.Network, bind string) (*Di
 				return
 			}
 			_ = c.SetDeadline(time.Now().Add(dialBackTimeout))
-			_, _ = io.WriteString(c, dialBackProof(d.Nonce)) // whoever dialled sees it or does not
+			_, _ = io.WriteString(c, dialBackProof(d.Nonce)) // the dialing node reports any failure
 			c.Close()
 		}
 	})
 	return d, nil
 }
 
-// Addr is where it listens.
+// Addr returns the listener's address.
 func (d *DialBack) Addr() string { return d.ln.Addr().String() }
 
-// Close gives the port back, for the agent to bind.
+// Close releases the port, so that the agent can bind it.
 func (d *DialBack) Close() error {
 	err := d.ln.Close()
 	d.wg.Wait()
@@ -64,20 +63,20 @@ func dialBackProof(nonce []byte) string {
 	return hex.EncodeToString(sum[:]) + "\n"
 }
 
-// CheckDialBack dials an address that a joining machine advertises.
+// CheckDialBack dials a joining machine's advertised address and checks that the listener there knows nonce.
 func CheckDialBack(ctx context.Context, nw transport.Network, addr string, nonce []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, dialBackTimeout)
 	defer cancel()
 	c, err := nw.DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return fmt.Errorf("dialling back %s failed: %w", addr, err)
+		return fmt.Errorf("dialing back %s failed: %w", addr, err)
 	}
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(dialBackTimeout))
 	want := dialBackProof(nonce)
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(c, got); err != nil || string(got) != want {
-		return fmt.Errorf("dialling back %s reached another machine or service", addr)
+		return fmt.Errorf("dialing back %s reached another machine or service", addr)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func OpenDir(path string) (*Dir, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := makeDir(path); err != nil {
-			return nil, fmt.Errorf("make data directory: %w", err)
+			return nil, fmt.Errorf("create data directory: %w", err)
 		}
 	case err != nil:
 		return nil, fmt.Errorf("open data directory: %w", err)
@@ -86,7 +86,7 @@ func restrictEmptyDir(path string, mode fs.FileMode) error {
 	return nil
 }
 
-// Path is the directory's path as it was given.
+// Path returns the path that was passed to OpenDir.
 func (d *Dir) Path() string { return d.path }
 
 func (d *Dir) file(name string) string { return filepath.Join(d.path, name) }
@@ -115,7 +115,7 @@ func (d *Dir) Load() (Node, error) {
 	}
 	n, err := p.Node(chain, roots)
 	if err != nil {
-		return Node{}, fmt.Errorf("load node files: %w", &FileError{d.file(datadir.Certificate), fmt.Errorf("it does not belong to the files beside it: %w", err)})
+		return Node{}, fmt.Errorf("load node files: %w", &FileError{d.file(datadir.Certificate), fmt.Errorf("it does not match the other node files: %w", err)})
 	}
 	return n, nil
 }
@@ -240,17 +240,16 @@ func parseID(text []byte) (peer.ID, error) {
 	return id, nil
 }
 
-// pendingFile is join.pending.
+// pendingFile is the content of join.pending.
 type pendingFile struct {
 	Version int       `json:"version"`
 	TokenID string    `json:"token_id"`
 	Since   time.Time `json:"since"`
 }
 
-// Prepare creates the node's ID and keys, or loads those of an earlier attempt, so that every
-// attempt sends the same request and uses the token only once, however often an answer is lost.
-// tokenID is the join token that will be used, "" for a new cluster. Everything is on disk when
-// Prepare returns. If there is an identity, it returns ErrHasIdentity.
+// Prepare creates the node's ID and keys, or loads those of an earlier attempt. Every attempt therefore sends the same request and
+// consumes the token only once, even if responses are lost. tokenID identifies the join token, and is empty for a new cluster. All
+// files are durable when Prepare returns. If the directory already has an identity, it returns ErrHasIdentity.
 func (d *Dir) Prepare(tokenID string, now time.Time) (Pending, error) {
 	_, err := readFile(d.path, datadir.Certificate, false)
 	if err == nil {
@@ -327,7 +326,7 @@ func generateID() ([]byte, error) {
 func generateKey() ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("draw node key: %w", err)
+		return nil, fmt.Errorf("generate node key: %w", err)
 	}
 	return pemPrivate(crypto.Signer(key))
 }

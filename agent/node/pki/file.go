@@ -20,15 +20,15 @@ import (
 // maxFileBytes bounds a node file. The largest, ca.pem, takes about 1 KiB a CA.
 const maxFileBytes = 64 << 10
 
-// FileError is a node file that is missing, damaged, or does not fit the others. Its text names the file and says
-// what to do.
+// FileError reports a node file that is missing, damaged or inconsistent with the others. Its text names the file and says what to
+// do.
 type FileError struct {
 	Path string
 	Err  error
 }
 
 func (e *FileError) Error() string {
-	return fmt.Sprintf("%s: %s: restore it from a backup or, if other servers hold the cluster, clear this one with usher leave --purge and join again", e.Path, e.Err)
+	return fmt.Sprintf("%s: %s: restore it from a backup or, if the cluster has other nodes, clear this one with usher leave --purge and join again", e.Path, e.Err)
 }
 
 // Unwrap returns the cause.
@@ -43,7 +43,7 @@ type ModeError struct {
 }
 
 func (e *ModeError) Error() string {
-	return fmt.Sprintf("%s has mode %04o, so others may use what is secret in it: run: chmod %o %s", e.Path, e.Mode, e.Want, e.Path)
+	return fmt.Sprintf("%s has mode %04o, so other users can access its secrets: run: chmod %o %s", e.Path, e.Mode, e.Want, e.Path)
 }
 
 // writeFile replaces dir/name atomically: the file has its old content or its new one, and the
@@ -104,9 +104,8 @@ func secretExposed(path string, m fs.FileMode) bool {
 	return err != nil || !heldBySystemd(target, m)
 }
 
-// heldBySystemd reports whether a file is a systemd credential. Since version 254 an access list
-// lets the service's user read it; the mode shows that as 0440, but nobody else has access: systemd
-// issue 29435.
+// heldBySystemd reports whether a file is a systemd credential. Since systemd 254, an ACL lets the service's user read such a file.
+// Its mode then appears as 0440, although no other user has access (systemd issue 29435).
 func heldBySystemd(path string, m fs.FileMode) bool {
 	return m.Perm() == 0o440 && strings.HasPrefix(path, credentialsDir)
 }
@@ -115,11 +114,12 @@ func heldBySystemd(path string, m fs.FileMode) bool {
 // each service that only the service can enter.
 const credentialsDir = "/run/credentials/"
 
-// missingFileError is the error for a node file that must exist. The target of a dangling link
-// need not be lost.
+// missingFileError returns the error for a required node file that is missing. A dangling symlink gets its own message, because its
+// target may be a systemd credential, which exists only while the service runs.
 func missingFileError(path string) error {
 	if target, err := os.Readlink(path); err == nil {
-		return fmt.Errorf("%s leads to %s, and nothing is there: if systemd holds the file, it does so while the service runs: docs/certificates.md, Keys that systemd holds, has how to put it back", path, target)
+		return fmt.Errorf("%s is a link to %s, which does not exist: a systemd credential exists only while the service runs; see "+
+			"docs/certificates.md for how to put the file back", path, target)
 	}
 	return &FileError{path, errors.New("it is missing")}
 }
@@ -146,7 +146,7 @@ func readFile(dir, name string, secret bool) ([]byte, error) {
 		return nil, err
 	}
 	if len(b) > maxFileBytes {
-		return nil, &FileError{path, fmt.Errorf("it is over %d bytes", maxFileBytes)}
+		return nil, &FileError{path, fmt.Errorf("it is larger than %d bytes", maxFileBytes)}
 	}
 	return b, nil
 }
@@ -183,12 +183,12 @@ func parsePEM(text []byte, blockType string) ([][]byte, error) {
 			break
 		}
 		if block.Type != blockType {
-			return nil, fmt.Errorf("it holds a PEM block %q where %q belongs", block.Type, blockType)
+			return nil, fmt.Errorf("it contains a PEM block %q instead of %q", block.Type, blockType)
 		}
 		out, text = append(out, block.Bytes), rest
 	}
 	if len(out) == 0 || len(bytes.TrimSpace(text)) > 0 {
-		return nil, fmt.Errorf("it is not a whole PEM file of type %q", blockType)
+		return nil, fmt.Errorf("it is not a complete PEM file of type %q", blockType)
 	}
 	return out, nil
 }

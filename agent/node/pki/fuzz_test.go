@@ -29,8 +29,7 @@ func FuzzParseAPIToken(f *testing.F) {
 	})
 }
 
-// checkTokenParse: what is accepted prints as it was read, what is refused says why
-// in one of four ways.
+// checkTokenParse checks that an accepted token prints as it was read, and that a rejected one has one of the four token errors.
 func checkTokenParse(t *testing.T, text, reveal, id string, err error) {
 	if err == nil {
 		if reveal != strings.TrimSpace(text) || !validTokenID(id) {

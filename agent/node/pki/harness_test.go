@@ -59,7 +59,7 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// stream is a random source that always gives the same: SHA-256 of a counter.
+// stream returns a deterministic "random" source: the SHA-256 of a counter.
 func stream(seed byte) io.Reader { return &streamReader{seed: seed} }
 
 type streamReader struct {
@@ -122,7 +122,7 @@ func testNode(t testing.TB, ca *CA, p Pending, class peer.Class, now time.Time) 
 	return n
 }
 
-// port is what the cluster port does for joins: TLS 1.3, this ALPN, no tickets.
+// port returns the cluster port's TLS configuration for joins: TLS 1.3, the given ALPN protocol and no session tickets.
 func port(chain [][]byte, n Node, proto string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{proto}, SessionTicketsDisabled: true,
@@ -130,7 +130,7 @@ func port(chain [][]byte, n Node, proto string) *tls.Config {
 	}
 }
 
-// cluster is one server that admits nodes, and records them.
+// cluster is a fake one-node cluster that admits nodes and records their requests.
 type cluster struct {
 	t     *testing.T
 	ca    *CA
@@ -140,7 +140,7 @@ type cluster struct {
 	mu      sync.Mutex
 	seen    []JoinRequest
 	keys    map[[32]byte]int // requests by public key
-	refuse  []*JoinError     // the next answers
+	refuse  []*JoinError     // errors with which to reject the next requests
 	distort func(*JoinAnswer)
 }
 
@@ -196,7 +196,7 @@ func (c *cluster) admit(_ context.Context, r JoinRequest, _ net.Addr) (JoinAnswe
 	return a, nil
 }
 
-// serve answers joins on a host until the test ends.
+// serve handles joins on a host until the test ends.
 func (c *cluster) serve(ctx context.Context, h *memnet.Host, wg *sync.WaitGroup) {
 	c.t.Helper()
 	raw, err := h.Listen(ctx, "tcp", ":"+transport.DefaultPort)
@@ -211,7 +211,7 @@ func (c *cluster) serve(ctx context.Context, h *memnet.Host, wg *sync.WaitGroup)
 	})
 }
 
-// joinTest is a joiner and a network, in a bubble.
+// joinTest is a joining machine and its network, in a synctest bubble.
 type joinTest struct {
 	t        *testing.T
 	ctx      context.Context
@@ -225,7 +225,7 @@ type joinTest struct {
 
 	mu      sync.Mutex
 	sent    bytes.Buffer // everything that the joiner put on the wire
-	secrets [][]byte     // of the tokens that it joined with
+	secrets [][]byte     // the secrets of the tokens that it used
 }
 
 func testJoin(t *testing.T, test func(t *testing.T, l *joinTest)) {
@@ -251,7 +251,7 @@ func testJoin(t *testing.T, test func(t *testing.T, l *joinTest)) {
 
 // containsSecret reports whether b contains the secret, raw or in a common encoding.
 func containsSecret(b, secret []byte) bool {
-	for skip := range 3 { // base64 of it differs by what stands before it
+	for skip := range 3 { // its base64 encoding depends on its offset
 		text := base64.RawStdEncoding.EncodeToString(append(make([]byte, skip), secret...))
 		text = text[(skip*8+5)/6 : len(text)-1]
 		url := strings.NewReplacer("+", "-", "/", "_").Replace(text)
@@ -300,7 +300,7 @@ func (l *joinTest) config(token JoinToken, addrs ...string) JoinConfig {
 	}
 }
 
-// impostor takes the server's port for one connection, then the cluster has it.
+// impostor handles the first connection to the cluster port, and then lets the real cluster serve that port.
 func impostor(l *joinTest, handle func(net.Conn), then *cluster) {
 	ln, err := l.server.Listen(l.ctx, "tcp", ":"+transport.DefaultPort)
 	if err != nil {

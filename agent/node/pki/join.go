@@ -27,7 +27,7 @@ type JoinRequest struct {
 	NodeID       peer.ID    `json:"node_id"`
 	Name         string     `json:"name"`
 	Class        peer.Class `json:"class"`
-	CSR          []byte     `json:"csr"`      // PKCS #10, DER; its signature holds
+	CSR          []byte     `json:"csr"`      // PKCS #10, DER; ServeJoins has verified its signature
 	SealKey      []byte     `json:"seal_key"` // public half
 	Advertise    string     `json:"advertise"`
 	Door         string     `json:"door"` // "" when the node has none
@@ -42,8 +42,8 @@ type JoinRequest struct {
 // whose secret the request contains.
 func (r JoinRequest) MatchHash(hash []byte) bool { return matchSecret(joinPrefix, r.Secret, hash) }
 
-// KeyHash is the SHA-256 of the public key in the CSR (SubjectPublicKeyInfo). The uses of a token
-// are counted by it.
+// KeyHash returns the SHA-256 of the public key in the CSR (SubjectPublicKeyInfo). Requests with the same key count as one use of a
+// token.
 func (r JoinRequest) KeyHash() ([32]byte, error) {
 	pub, err := csrKey(r.CSR)
 	if err != nil {
@@ -52,21 +52,20 @@ func (r JoinRequest) KeyHash() ([32]byte, error) {
 	return keyHash(pub)
 }
 
-// Format implements fmt.Formatter without the secret. The JSON encoding does contain it: that is
-// what is sent.
+// Format implements fmt.Formatter and omits the secret. The JSON encoding does include it, because that is the wire format.
 func (r JoinRequest) Format(f fmt.State, _ rune) {
 	redact(f, fmt.Sprintf("JoinRequest of node %q (%q) on token %q", r.NodeID, r.Name, r.TokenID))
 }
 
-// JoinAnswer is the answer to a machine that was admitted.
+// JoinAnswer is the response to a successful join request.
 type JoinAnswer struct {
 	ClusterID   string   `json:"cluster_id"`
-	ClusterName string   `json:"cluster_name"` // the current one
+	ClusterName string   `json:"cluster_name"` // the cluster's current name
 	Chain       [][]byte `json:"chain"`        // DER: leaf, CA
 	Roots       [][]byte `json:"roots"`        // DER: CAs to trust
 	NodeName    string   `json:"node_name"`
-	Contacts    []string `json:"contacts"`           // host:port of servers; at most maxContacts are sent
-	Warnings    []string `json:"warnings,omitempty"` // for people
+	Contacts    []string `json:"contacts"`           // host:port of other nodes; at most maxContacts are sent
+	Warnings    []string `json:"warnings,omitempty"` // messages for the operator
 }
 
 // JoinCode is the reason why a join was refused.
@@ -88,7 +87,7 @@ const (
 	JoinInternal     JoinCode = "internal"
 )
 
-// JoinError is a refusal by the cluster.
+// JoinError is the cluster's rejection of a join request.
 type JoinError struct {
 	Code    JoinCode `json:"code"`
 	Message string   `json:"message"`        // what is wrong
@@ -107,7 +106,7 @@ func (e *JoinError) Error() string {
 // that an operator sees them.
 func (e *JoinError) Temporary() bool { return e.Code == JoinNoQuorum || e.Code == JoinInternal }
 
-// joinReply is the answer frame: exactly one of the two.
+// joinReply is the response frame. Exactly one of its fields is set.
 type joinReply struct {
 	Answer *JoinAnswer `json:"answer,omitempty"`
 	Error  *JoinError  `json:"error,omitempty"`
@@ -173,7 +172,7 @@ func (r JoinRequest) check() *JoinError {
 	if r.Version != JoinVersion {
 		return &JoinError{
 			Code:    JoinUpgrade,
-			Message: fmt.Sprintf("the joiner speaks version %d of the join exchange, this server version %d", r.Version, JoinVersion),
+			Message: fmt.Sprintf("the joining machine uses version %d of the join protocol, but this node uses version %d", r.Version, JoinVersion),
 			Next:    "run the same version of usher on both",
 		}
 	}
@@ -181,7 +180,7 @@ func (r JoinRequest) check() *JoinError {
 		return &JoinError{
 			Code:    JoinBadToken,
 			Message: "the request carries no well-formed join token",
-			Next:    "make a new one with: usher join-token create",
+			Next:    "create a new one with: usher join-token create",
 		}
 	}
 	if err := r.checkNode(); err != nil {
@@ -204,7 +203,7 @@ func badRequest(err error) *JoinError {
 func (r JoinRequest) checkNode() error {
 	switch {
 	case !r.NodeID.Valid():
-		return fmt.Errorf("node id %.40q is not one", r.NodeID)
+		return fmt.Errorf("node id %.40q is malformed", r.NodeID)
 	case !peer.ValidName(r.Name):
 		return fmt.Errorf("node name %.80q: use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", r.Name)
 	case r.Class != peer.ClassServer && r.Class != peer.ClassEdge:
@@ -226,11 +225,11 @@ func (r JoinRequest) checkNode() error {
 func (r JoinRequest) checkFacts() error {
 	switch {
 	case len(r.SealKey) != sealKeyLen:
-		return fmt.Errorf("seal key of %d bytes: it has %d", len(r.SealKey), sealKeyLen)
+		return fmt.Errorf("the seal key has %d bytes instead of %d", len(r.SealKey), sealKeyLen)
 	case len(r.Nonce) > maxNonceBytes:
-		return fmt.Errorf("nonce of %d bytes: at most %d", len(r.Nonce), maxNonceBytes)
+		return fmt.Errorf("the nonce has %d bytes, but at most %d are allowed", len(r.Nonce), maxNonceBytes)
 	case r.Time.IsZero():
-		return fmt.Errorf("it does not say what the joiner's clock shows")
+		return fmt.Errorf("the time of the joining machine's clock is missing")
 	case !printable(r.UsherVersion, maxVersionBytes):
 		return fmt.Errorf("usher version %.80q: at most %d printable characters", r.UsherVersion, maxVersionBytes)
 	}
@@ -258,7 +257,7 @@ func checkAddr(addr string) error {
 		return checkHost(host)
 	}
 	if ip.IsUnspecified() || ip.IsMulticast() {
-		return fmt.Errorf("nobody can dial %s: advertise the address that the other nodes reach this one by", ip)
+		return fmt.Errorf("other nodes cannot dial %s: advertise the address at which they reach this one", ip)
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func TestFramesGolden(t *testing.T) {
 	if err := readFrame(&frame, &r); err != nil {
 		t.Fatal(err)
 	}
-	// cmp.Diff would print by Format, which hides differences.
+	// cmp.Diff would print the values with Format, which hides differences.
 	if !cmp.Equal(goldenRequest(t), r) {
 		t.Error("the request does not survive a round trip")
 	}

@@ -28,27 +28,25 @@ const (
 	maxJoinBackoff = 15 * time.Second
 )
 
-// JoinConfig is what Join needs. Dial, Lookup, Addrs, Token and Pending are
-// required.
+// JoinConfig holds the parameters of Join. Dial, Lookup, Addrs, Token and Pending are required.
 type JoinConfig struct {
 	Dial    func(ctx context.Context, addr string) (net.Conn, error) // raw TCP to IP:port
 	Lookup  func(ctx context.Context, host string) ([]string, error)
-	Addrs   []string // host or host:port of servers; the port is 14747 if left out
+	Addrs   []string // host or host:port of cluster nodes; the default port is 14747
 	Token   JoinToken
 	Pending Pending // made by Dir.Prepare with the token's ID
 	// Request needs Name, Class, Advertise, Door, Boot, Nonce, FeatureLevel and UsherVersion. Join
 	// fills in the rest.
 	Request  JoinRequest
-	Now      func() time.Time // nil is time.Now
+	Now      func() time.Time // nil means time.Now
 	Log      zerolog.Logger
 	Progress func(line string) // receives progress messages for the user; may be nil
 }
 
-// Join tries the servers at Addrs in turn until one admits this machine. It resolves names again in
-// each round, and waits between rounds, from 1 s doubling to 15 s. It returns an error when ctx
-// ends, when the cluster refuses permanently (a JoinError), when an address belongs to another
-// cluster (ErrOtherCluster), or when the answer is invalid (ErrBadAnswer). The caller saves the
-// Node; until then, joining again with the same Pending gives the same node.
+// Join tries the nodes at Addrs in turn until one admits this machine. It resolves names again in each round, and the delay between
+// rounds doubles from 1 s to 15 s. It fails when ctx ends, the cluster rejects the request permanently (a JoinError), an address
+// belongs to another cluster (ErrOtherCluster), or the response is invalid (ErrBadAnswer). The caller must save the Node; until
+// then, joining again with the same Pending yields the same node.
 func Join(ctx context.Context, cfg JoinConfig) (Node, JoinAnswer, error) {
 	j, err := newJoiner(cfg)
 	if err != nil {
@@ -70,11 +68,11 @@ func Join(ctx context.Context, cfg JoinConfig) (Node, JoinAnswer, error) {
 	}
 }
 
-// joiner is one call of Join.
+// joiner holds the state of one call of Join.
 type joiner struct {
 	cfg      JoinConfig
 	targets  []target
-	request  JoinRequest // without the time
+	request  JoinRequest // Time is set again for each attempt
 	reported map[string]bool
 }
 
@@ -97,7 +95,7 @@ func newJoiner(cfg JoinConfig) (*joiner, error) {
 		j.targets = append(j.targets, t)
 	}
 	if len(j.targets) == 0 {
-		return nil, errors.New("there is no address to join: name at least one server of the cluster")
+		return nil, errors.New("there is no address to join: name at least one node of the cluster")
 	}
 	csr, err := cfg.Pending.CSR()
 	if err != nil {
@@ -166,8 +164,8 @@ func isPermanent(err error) bool {
 	return errors.Is(err, ErrOtherCluster) || errors.Is(err, ErrBadAnswer)
 }
 
-// joinBackoff is the wait after a round, counted from 0: it doubles, with a jitter of up to half of
-// it, so that machines that started together spread out. random is uniform.
+// joinBackoff returns the delay after a round, counted from 0. It doubles with each round and is reduced by a jitter of up to half,
+// so that machines that started together spread out. random must be uniformly distributed.
 func joinBackoff(round int, random uint64) time.Duration {
 	d := maxJoinBackoff
 	if round < 4 {
@@ -190,23 +188,23 @@ func sleep(ctx context.Context, d time.Duration) error {
 
 // Errors of a join.
 var (
-	// ErrOtherCluster: the server's CA is not the token's.
+	// ErrOtherCluster means that the contacted node's CA does not match the token.
 	ErrOtherCluster = errors.New("this address belongs to another cluster")
-	// ErrNotClusterPort: the address is not a cluster port.
-	ErrNotClusterPort = errors.New("no usher cluster port answers there")
-	// ErrBadAnswer: a server of the right cluster sent an invalid answer.
-	ErrBadAnswer = errors.New("the cluster's answer is not valid")
+	// ErrNotClusterPort means that the address is not an usher cluster port.
+	ErrNotClusterPort = errors.New("this address is not an usher cluster port")
+	// ErrBadAnswer means that a node of the right cluster sent an invalid response.
+	ErrBadAnswer = errors.New("the cluster's response is not valid")
 )
 
 const (
-	joinDialTimeout = 5 * time.Second // with the TLS handshake
-	// joinReplyTimeout outlasts the server's own deadlines.
+	joinDialTimeout = 5 * time.Second // including the TLS handshake
+	// joinReplyTimeout covers all of the responding node's own deadlines.
 	joinReplyTimeout = joinReadTimeout + joinAnswerTimeout + joinWriteTimeout
 	maxChain         = 4
 	maxRoots         = 8
 )
 
-// joinServer sends the request to one server.
+// joinServer sends the request to one node.
 func (j *joiner) joinServer(ctx context.Context, addr string) (Node, JoinAnswer, error) {
 	conn, ca, err := j.dial(ctx, addr)
 	if err != nil {
@@ -224,7 +222,7 @@ func (j *joiner) joinServer(ctx context.Context, addr string) (Node, JoinAnswer,
 	var reply joinReply
 	if err := readFrame(conn, &reply); err != nil {
 		if errors.Is(err, io.EOF) {
-			err = errors.New("the server closed the connection without an answer")
+			err = errors.New("the node closed the connection without a response")
 		}
 		return Node{}, JoinAnswer{}, err
 	}
@@ -241,8 +239,7 @@ func (j *joiner) joinServer(ctx context.Context, addr string) (Node, JoinAnswer,
 	return node, *reply.Answer, nil
 }
 
-// dial returns a connection to a server that has proved that it belongs to the token's cluster, and
-// that cluster's CA.
+// dial connects to a node and verifies that it belongs to the token's cluster. It also returns that cluster's CA.
 func (j *joiner) dial(ctx context.Context, addr string) (net.Conn, *x509.Certificate, error) {
 	var ca *x509.Certificate
 	conn, err := dialServer(ctx, j.cfg.Dial, addr, func(cs tls.ConnectionState) (err error) {
@@ -255,7 +252,7 @@ func (j *joiner) dial(ctx context.Context, addr string) (net.Conn, *x509.Certifi
 	return conn, ca, nil
 }
 
-// dialServer returns a connection for joins to a server that verify accepts.
+// dialServer opens a TLS connection for the join protocol, and checks the other side with verify.
 func dialServer(ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string, verify func(tls.ConnectionState) error) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinDialTimeout)
 	defer cancel()
@@ -287,9 +284,8 @@ func explainHandshake(err error) error {
 	return fmt.Errorf("TLS handshake: %w", err)
 }
 
-// verifyServer checks the server's chain against the token: it must contain the CA whose SHA-256 is
-// in the token, and exactly this CA must have signed the leaf, which must be a server's. It returns
-// the CA.
+// verifyServer checks the TLS server's chain against the token and returns the CA. The chain must contain the CA whose SHA-256 is
+// in the token, that CA must have signed the leaf, and the leaf must have the class peer.ClassServer.
 func verifyServer(cs tls.ConnectionState, fingerprint [32]byte, now time.Time) (*x509.Certificate, error) {
 	if cs.NegotiatedProtocol != string(transport.ProtoJoin) || len(cs.PeerCertificates) == 0 {
 		return nil, ErrNotClusterPort
@@ -308,7 +304,7 @@ func verifyServer(cs tls.ConnectionState, fingerprint [32]byte, now time.Time) (
 		return nil, err
 	}
 	if id.Class != peer.ClassServer {
-		return nil, fmt.Errorf("node %s is of class %s, and only servers answer joins", id.ID.Short(), id.Class)
+		return nil, fmt.Errorf("node %s has class %s, and only nodes of class \"server\" accept joins", id.ID.Short(), id.Class)
 	}
 	return chain[i], nil
 }
@@ -317,13 +313,14 @@ func verifyServer(cs tls.ConnectionState, fingerprint [32]byte, now time.Time) (
 // presents the right CA but has no certificate by it.
 func explainVerify(err error, leaf *x509.Certificate, now time.Time) error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return fmt.Errorf("the server's certificate is valid from %s to %s and this machine's clock shows %s: set the clock, or renew that certificate: %w",
+		return fmt.Errorf("the other node's certificate is valid from %s to %s, but this machine's clock shows %s: set the clock, or "+
+			"renew that certificate: %w",
 			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339), now.UTC().Format(time.RFC3339), err)
 	}
-	return fmt.Errorf("%w: it shows the token's CA, but has no certificate by it: %w", ErrOtherCluster, err)
+	return fmt.Errorf("%w: it presents the token's CA, but has no certificate issued by it: %w", ErrOtherCluster, err)
 }
 
-// verifyAnswer returns the node if the answer matches the request and the token's CA.
+// verifyAnswer checks a response against the request and the token's CA, and returns the resulting node.
 func verifyAnswer(p Pending, r JoinRequest, ca *x509.Certificate, a JoinAnswer) (Node, error) {
 	if len(a.Chain) > maxChain || len(a.Roots) > maxRoots {
 		return Node{}, fmt.Errorf("%d certificates and %d CAs", len(a.Chain), len(a.Roots))
@@ -337,21 +334,21 @@ func verifyAnswer(p Pending, r JoinRequest, ca *x509.Certificate, a JoinAnswer) 
 	}
 	switch last := a.Chain[len(a.Chain)-1]; {
 	case !bytes.Equal(last, ca.Raw):
-		return Node{}, fmt.Errorf("the certificate is by a CA that is not the token's (SHA-256 %x)", sha256.Sum256(last))
+		return Node{}, fmt.Errorf("the certificate was issued by a CA that is not the token's (SHA-256 %x)", sha256.Sum256(last))
 	case n.Identity.Class != r.Class:
-		return Node{}, fmt.Errorf("the certificate is for class %s, and %s was asked for", n.Identity.Class, r.Class)
+		return Node{}, fmt.Errorf("the certificate is for class %s, but %s was requested", n.Identity.Class, r.Class)
 	case n.Identity.Cluster != a.ClusterID:
-		return Node{}, fmt.Errorf("the certificate is of cluster %s, the answer of %.80q", n.Identity.Cluster, a.ClusterID)
+		return Node{}, fmt.Errorf("the certificate belongs to cluster %s, but the response names cluster %.80q", n.Identity.Cluster, a.ClusterID)
 	}
 	return n, nil
 }
 
 const (
 	lookupTimeout  = 5 * time.Second
-	maxLookupAddrs = 16 // of one name
+	maxLookupAddrs = 16 // addresses tried per host name
 )
 
-// target is a server to join: a host, which is resolved each time, and a port.
+// target is the address of a node to join through. Its host is resolved again for each attempt.
 type target struct{ host, port string }
 
 func (t target) String() string { return net.JoinHostPort(t.host, t.port) }

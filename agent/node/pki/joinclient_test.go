@@ -49,7 +49,7 @@ func TestJoin(t *testing.T) {
 	})
 }
 
-// The answer is lost, and the process crashes and restarts with the same key.
+// The response is lost, and the process crashes and restarts with the same key.
 func TestJoinLostAnswer(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		c := newCluster(t, testCluster, "paris")
@@ -181,7 +181,7 @@ func TestJoinRetries(t *testing.T) {
 	}
 }
 
-// One server of two is dead, and the other one moves while we try.
+// One of two nodes is down, and the other changes its address during the join.
 func TestJoinManyAddresses(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		c := newCluster(t, testCluster, "paris")
@@ -283,7 +283,7 @@ func TestJoinBackoff(t *testing.T) {
 	}
 }
 
-// Only a server with a certificate by the token's CA ever sees the secret.
+// The secret is sent only to a node whose certificate was issued by the token's CA.
 func TestSecretIsNotSentToOtherClusters(t *testing.T) {
 	cases := []struct {
 		name string
@@ -319,8 +319,8 @@ func TestSecretIsNotSentToOtherClusters(t *testing.T) {
 	}
 }
 
-// joinAgainst joins with our token where cfg answers, once, and counts what the
-// joiner sent inside of TLS.
+// joinAgainst tries to join with our token at a TLS server that uses cfg for one connection. It returns how many bytes of
+// application data the joiner sent.
 func joinAgainst(l *joinTest, ours *cluster, cfg *tls.Config) (sent int64, err error) {
 	impostor(l, func(conn net.Conn) {
 		sent, _ = io.Copy(io.Discard, tls.Server(conn, cfg))
@@ -339,7 +339,7 @@ func TestSecretsShow(t *testing.T) {
 	for i := range r.Secret {
 		r.Secret[i] = byte(200 + i*i)
 	}
-	for _, name := range []string{"", "n", "no"} { // moves what follows
+	for _, name := range []string{"", "n", "no"} { // shifts the offset of the secret
 		frame.Reset()
 		if err := writeFrame(&frame, r); err != nil {
 			t.Fatal(err)
@@ -355,7 +355,7 @@ func TestSecretsShow(t *testing.T) {
 	}
 }
 
-// These are refused too, but a retry may succeed.
+// These peers are rejected too, but the errors are temporary.
 func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 	t.Run("an edge", func(t *testing.T) {
 		testJoin(t, func(t *testing.T, l *joinTest) {
@@ -384,7 +384,7 @@ func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 			c.serve(l.ctx, l.server, &l.wg)
 			cfg := l.config(c.token, "alpha")
 			start := time.Now()
-			cfg.Now = func() time.Time { // NTP sets it after a while
+			cfg.Now = func() time.Time { // NTP corrects the clock after a while
 				if time.Since(start) < 10*time.Second {
 					return time.Unix(0, 0)
 				}

@@ -18,8 +18,8 @@ const (
 	joinReadTimeout   = 10 * time.Second
 	joinAnswerTimeout = 20 * time.Second
 	joinWriteTimeout  = 5 * time.Second
-	maxJoins          = 16 // at once
-	maxContacts       = 64 // gossip tells the rest
+	maxJoins          = 16 // concurrent joins
+	maxContacts       = 64 // the new node discovers the rest by gossip
 )
 
 // Admit decides on a well-formed join request: it checks the token, admits the node by
@@ -28,21 +28,20 @@ const (
 // goroutines call it concurrently.
 type Admit func(ctx context.Context, r JoinRequest, remote net.Addr) (JoinAnswer, *JoinError)
 
-// JoinHandler holds the decisions of ServeJoins. Its functions must be safe for concurrent use.
+// JoinHandler holds the callbacks of ServeJoins. They must be safe for concurrent use.
 type JoinHandler struct {
 	Admit   Admit
-	Removed func(id peer.ID) bool // as far as this server knows
+	Removed func(id peer.ID) bool // reports whether the local state lists the node as removed
 	// License returns this cluster's license for comparisons; an error means that it is not
 	// available now. If License is nil, licenses are not compared.
 	License func() (License, error)
-	// OnCompared receives the outcome, after the other cluster has. It must return when ctx ends.
+	// OnCompared is called with the outcome after the response has been sent to the other cluster. It must return when ctx ends.
 	OnCompared func(ctx context.Context, ours License, other ClusterClaim, v Verdict)
 }
 
-// ServeJoins serves joins, AskRemoved and CompareLicenses on ln, whose connections use TLS with the
-// cluster port's certificate, until ctx ends; then it closes ln and its connections, waits for them
-// and returns nil. It returns an error if ln fails before. A client that sends no valid frame gets no
-// answer.
+// ServeJoins handles Join, AskRemoved and CompareLicenses requests on ln, whose connections must use TLS with the cluster port's
+// certificate. When ctx ends, it closes ln and all connections, waits for their handlers and returns nil. It returns an error if ln
+// fails first. A client that sends no valid frame gets no response.
 func ServeJoins(ctx context.Context, ln net.Listener, handler JoinHandler, log zerolog.Logger) error {
 	s := joinServer{handler: handler, log: log}
 	defer s.work.Wait()
@@ -74,8 +73,7 @@ func ServeJoins(ctx context.Context, ln net.Listener, handler JoinHandler, log z
 	}
 }
 
-// closeOnDone closes c when ctx ends. The function that it returns cancels that, or waits for it, so
-// that no close is running afterwards.
+// closeOnDone closes c when ctx ends. The returned function cancels this, or waits for a Close that has already started.
 func closeOnDone(ctx context.Context, c io.Closer) (release func()) {
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
@@ -96,7 +94,7 @@ type joinServer struct {
 	work     sync.WaitGroup
 }
 
-// serve answers one connection.
+// serve handles one connection.
 func (s *joinServer) serve(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	defer closeOnDone(ctx, conn)()
@@ -105,7 +103,7 @@ func (s *joinServer) serve(ctx context.Context, conn net.Conn) {
 	var o firstFrame
 	_ = conn.SetDeadline(time.Now().Add(joinReadTimeout))
 	if err := readFrame(conn, &o); err != nil {
-		log.Debug().Err(err).Msg("no join request came")
+		log.Debug().Err(err).Msg("no join request was received")
 		return
 	}
 	if o.CheckRemoved.Valid() {
@@ -118,7 +116,7 @@ func (s *joinServer) serve(ctx context.Context, conn net.Conn) {
 	}
 	r := o.JoinRequest
 	if bad := r.check(); bad != nil {
-		// Anybody can cause this, so do not log anything from r.
+		// The sender is not authenticated, so do not add fields of r to the log.
 		log.Debug().Str(logs.Status, string(bad.Code)).Err(bad).Msg("join request is malformed")
 		s.reply(conn, joinReply{Error: bad}, log)
 		return
@@ -133,7 +131,7 @@ func (s *joinServer) serve(ctx context.Context, conn net.Conn) {
 	s.reply(conn, reply, log)
 }
 
-// admit calls the handler, within the time that the joiner waits.
+// admit calls the handler with a deadline that expires before the joining machine gives up.
 func (s *joinServer) admit(ctx context.Context, r JoinRequest, remote net.Addr) joinReply {
 	ctx, cancel := context.WithTimeout(ctx, joinAnswerTimeout)
 	defer cancel()
@@ -145,12 +143,11 @@ func (s *joinServer) admit(ctx context.Context, r JoinRequest, remote net.Addr) 
 	return joinReply{Answer: &answer}
 }
 
-// reply sends an answer. If it is lost, the joiner repeats the request with the same key and gets
-// the same answer.
+// reply sends a response. If it is lost, the joining machine repeats its request with the same key and is admitted again.
 func (s *joinServer) reply(conn net.Conn, reply any, log zerolog.Logger) {
 	_ = conn.SetDeadline(time.Now().Add(joinWriteTimeout))
 	if err := writeFrame(conn, reply); err != nil {
-		log.Warn().Err(err).Msg("join answer was not sent")
+		log.Warn().Err(err).Msg("cannot send the join response")
 	}
 }
 
@@ -166,7 +163,7 @@ type noAddr struct{}
 
 func (noAddr) String() string { return "" }
 
-// firstFrame is any first frame of a join connection.
+// firstFrame is the union of the requests that can start a join connection.
 type firstFrame struct {
 	removedRequest
 	licenseFrame

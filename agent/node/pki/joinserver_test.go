@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// dialServer opens a join connection without any of the checks.
+// dialServer opens a join connection without verifying the other side.
 func (l *joinTest) dialServer() *tls.Conn {
 	l.t.Helper()
 	raw, err := l.joiner.DialContext(l.ctx, "tcp", "10.0.0.1:"+transport.DefaultPort)
@@ -95,7 +95,7 @@ func TestServerCutsContacts(t *testing.T) {
 	})
 }
 
-// serveWith runs ServeJoins on the test's server with another admit.
+// serveWith runs ServeJoins with the given Admit function.
 func (l *joinTest) serveWith(ctx context.Context, admit Admit) (net.Listener, <-chan error) {
 	l.t.Helper()
 	c := newCluster(l.t, testCluster, "paris")
@@ -294,7 +294,7 @@ func TestAskRemoved(t *testing.T) {
 	})
 }
 
-// What answers may be anything.
+// AskRemoved must fail on any invalid response.
 func TestAskRemovedNeedsAnAnswer(t *testing.T) {
 	for name, answer := range map[string]string{
 		"nothing":             "",

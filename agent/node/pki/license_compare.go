@@ -41,35 +41,36 @@ import (
 // License is what a cluster needs to compare its license with that of others. It is immutable.
 type License struct {
 	Number      uint64 // for OnCompared; it is not sent
-	Key         []byte // license.ProofKey; nil: there is no license
+	Key         []byte // license.ProofKey; nil if there is no license
 	Cluster     string // UUID
-	Name        string // of the cluster
-	Created     int64  // when the cluster was founded, in nanoseconds of Unix time
+	Name        string // the cluster's name
+	Created     int64  // when the cluster was created, in Unix nanoseconds
 	Certificate tls.Certificate
-	Now         time.Time // by which certificates are judged
-	// KnownAuthority returns the Authority of a cluster that has proved that it has this license; nil: it has not.
+	Now         time.Time // the time at which certificates are verified
+	// KnownAuthority returns the Authority of a cluster that has proved earlier that it has this license, or nil for any other
+	// cluster.
 	KnownAuthority func(cluster string) []byte
 }
 
-// ClusterClaim is what a cluster claims about itself. Its certificate shows the same to anybody.
+// ClusterClaim is what a cluster claims about itself. It is not secret: its certificate reveals the same information.
 type ClusterClaim struct {
 	Cluster   string `json:"cluster"` // UUID
 	Name      string `json:"name"`
-	Created   int64  `json:"born"`      // nanoseconds of Unix time
+	Created   int64  `json:"born"`      // Unix nanoseconds
 	Authority []byte `json:"authority"` // SHA-256 of the CA's certificate
 }
 
 // Verdict is the outcome of a comparison.
 type Verdict int
 
-// Verdicts. With LicenseUnproved the other cluster's claim is worthless.
+// The possible verdicts. With LicenseUnproved, the other cluster's claim must not be trusted.
 const (
-	LicenseUnproved Verdict = iota // it has not proved that it has our license
-	LicenseProved                  // it has
-	LicenseGone                    // it had, and has no longer
+	LicenseUnproved Verdict = iota // the other cluster has not proved that it has our license
+	LicenseProved                  // it has proved that it has our license
+	LicenseGone                    // it had our license, but no longer does
 )
 
-// String is the verdict's name in logs.
+// String returns the verdict's name for logs.
 func (v Verdict) String() string {
 	return [...]string{"unproved", "proved", "gone"}[v]
 }
@@ -80,7 +81,7 @@ type licenseHello struct {
 	Claim ClusterClaim `json:"claim"`
 }
 
-// licenseFrame is the third possible first frame of a join connection.
+// licenseFrame is the first frame of a license comparison.
 type licenseFrame struct {
 	License *licenseHello `json:"twin,omitempty"`
 }
@@ -89,7 +90,7 @@ type licenseFrame struct {
 type licenseProof struct {
 	Proof     []byte   `json:"proof,omitempty"`
 	Chain     [][]byte `json:"chain,omitempty"`     // DER: leaf, CA
-	Signature []byte   `json:"signature,omitempty"` // by the leaf's key
+	Signature []byte   `json:"signature,omitempty"` // made with the leaf's key
 }
 
 const (
@@ -97,7 +98,7 @@ const (
 	bindingLen      = 32
 	licenseLabel    = "usher license twin 1"
 
-	// Purposes of a MAC or signature, so that none can be reflected to its author.
+	// Each MAC or signature includes its purpose, so that it cannot be replayed to its author.
 	callerProves   = "caller proves"
 	callerSigns    = "caller signs"
 	answererProves = "answerer proves"
@@ -110,7 +111,7 @@ func (l *License) hello() (*licenseHello, error) {
 	}
 	h := &licenseHello{Nonce: make([]byte, licenseNonceLen)}
 	if _, err := rand.Read(h.Nonce); err != nil {
-		return nil, fmt.Errorf("draw nonce: %w", err)
+		return nil, fmt.Errorf("generate nonce: %w", err)
 	}
 	chain := l.Certificate.Certificate
 	authority := sha256.Sum256(chain[len(chain)-1])
@@ -122,7 +123,7 @@ func (l *License) hello() (*licenseHello, error) {
 func (h *licenseHello) check() error {
 	c := &h.Claim
 	if len(h.Nonce) != licenseNonceLen || len(c.Authority) != sha256.Size || !validUUID(c.Cluster) || !peer.ValidName(c.Name) || c.Created <= 0 {
-		return fmt.Errorf("%w: no claim of a cluster", errFrame)
+		return fmt.Errorf("%w: the cluster's claim is malformed", errFrame)
 	}
 	return nil
 }
@@ -133,7 +134,7 @@ type transcript struct {
 	caller, answerer licenseHello
 }
 
-// message is the input of a MAC or signature: every part after its length.
+// message returns the input of a MAC or signature. Each part has a length prefix.
 func (t *transcript) message(what string) []byte {
 	var out []byte
 	add := func(part []byte) {
@@ -153,25 +154,24 @@ func (t *transcript) message(what string) []byte {
 	return out
 }
 
-// mac is the MAC under a license's key. Without a license it uses a random key and takes the same
-// time, so that nobody learns whether there is a license.
+// mac returns the transcript's MAC under a license's key. Without a license, it uses a random key and takes the same time, so that
+// the other side cannot tell whether there is one.
 func (t *transcript) mac(key []byte, what string) []byte {
 	if len(key) == 0 {
 		key = make([]byte, sha256.Size)
-		_, _ = rand.Read(key) // never fails, says its documentation
+		_, _ = rand.Read(key) // documented never to fail
 	}
 	m := hmac.New(sha256.New, key)
 	m.Write(t.message(what))
 	return m.Sum(nil)
 }
 
-// callerProof is the caller's proof, with a signature that authenticates it even if its license has
-// changed.
+// callerProof returns the caller's proof. It includes a signature that authenticates the caller even if its license has changed.
 func (t *transcript) callerProof(l *License) (licenseProof, error) {
 	p := licenseProof{Proof: t.mac(l.Key, callerProves), Chain: l.Certificate.Certificate}
 	key, ok := l.Certificate.PrivateKey.(crypto.Signer)
 	if !ok {
-		return licenseProof{}, errors.New("the certificate has no key that signs")
+		return licenseProof{}, errors.New("the certificate has no signing key")
 	}
 	sum := sha256.Sum256(t.message(callerSigns))
 	var err error
@@ -179,8 +179,7 @@ func (t *transcript) callerProof(l *License) (licenseProof, error) {
 	return p, err
 }
 
-// verifyCaller is the answerer's verdict on the caller's proof. For an unknown caller it computes
-// only a MAC.
+// verifyCaller checks the caller's proof. For an unknown caller, it computes only a MAC and verifies no certificates.
 func (t *transcript) verifyCaller(l *License, p licenseProof) Verdict {
 	if hmac.Equal(p.Proof, t.mac(l.Key, callerProves)) {
 		return LicenseProved
@@ -204,7 +203,7 @@ func (t *transcript) verifyCaller(l *License, p licenseProof) Verdict {
 	return LicenseGone
 }
 
-// verifyAnswerer is the caller's verdict on the answerer's proof; chain is the answerer's in TLS.
+// verifyAnswerer checks the answerer's proof. chain is the answerer's TLS certificate chain.
 func (t *transcript) verifyAnswerer(l *License, p licenseProof, chain []*x509.Certificate) Verdict {
 	if hmac.Equal(p.Proof, t.mac(l.Key, answererProves)) {
 		return LicenseProved
@@ -221,8 +220,8 @@ func matchesAuthority(der, known []byte) bool {
 	return bytes.Equal(sum[:], known)
 }
 
-// isServerOf reports whether the chain, leaf first, belongs to a server of the cluster and ends in the
-// cluster's known CA.
+// isServerOf reports whether the chain, leaf first, belongs to a peer.ClassServer node of the cluster and ends in the cluster's
+// known CA.
 func isServerOf(chain []*x509.Certificate, cluster string, known []byte, now time.Time) bool {
 	if len(chain) != 2 || !matchesAuthority(chain[1].Raw, known) || verifyLeaf(chain[0], chain[1], now) != nil {
 		return false
@@ -232,22 +231,21 @@ func isServerOf(chain []*x509.Certificate, cluster string, known []byte, now tim
 }
 
 var (
-	// ErrOwnCluster means that the server belongs to the caller's own cluster.
+	// ErrOwnCluster means that the contacted node belongs to the caller's own cluster.
 	ErrOwnCluster = errors.New("this address belongs to this cluster")
-	// ErrNotCompared means that the server is older, or cannot compare now. It may have the license or
-	// not.
-	ErrNotCompared = errors.New("the server does not compare licenses now")
+	// ErrNotCompared means that the contacted node runs an older version or cannot compare licenses now. It may or may not have the
+	// license.
+	ErrNotCompared = errors.New("the other node cannot compare licenses now")
 )
 
-// CompareLicenses compares this cluster's license with that of the server at addr, host:port, to which
-// dial opens a raw connection. It returns when ctx ends, or after some 15 seconds. An error says nothing
-// about the other's license.
+// CompareLicenses compares this cluster's license with that of the node at addr (host:port). dial must open a plain TCP connection.
+// The call ends with ctx, or after about 15 seconds. An error implies nothing about the other cluster's license.
 func CompareLicenses(ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string, l License) (ClusterClaim, Verdict, error) {
 	conn, err := dialServer(ctx, dial, addr, func(cs tls.ConnectionState) error {
 		if cs.NegotiatedProtocol != string(transport.ProtoJoin) || len(cs.PeerCertificates) == 0 {
 			return ErrNotClusterPort
 		}
-		// The proof authenticates the server. A certificate that claims our own cluster ends it here.
+		// The proof will authenticate the other side. Stop here if its certificate names our own cluster.
 		if id, err := transport.IdentityOf(cs.PeerCertificates[0]); err != nil || id.Cluster == l.Cluster {
 			return errors.Join(err, ErrOwnCluster)
 		}
@@ -270,7 +268,7 @@ func requestComparison(conn *tls.Conn, l *License) (ClusterClaim, Verdict, error
 	if err := writeFrame(conn, licenseFrame{ours}); err != nil {
 		return ClusterClaim{}, LicenseUnproved, err
 	}
-	var theirs licenseFrame // an older server sends a refused join instead
+	var theirs licenseFrame // an older version responds with a join error instead
 	if err := readFrame(conn, &theirs); err != nil {
 		return ClusterClaim{}, LicenseUnproved, fmt.Errorf("%w: %w", ErrNotCompared, err)
 	}
@@ -295,14 +293,14 @@ func requestComparison(conn *tls.Conn, l *License) (ClusterClaim, Verdict, error
 	return theirs.License.Claim, talk.verifyAnswerer(l, answer, conn.ConnectionState().PeerCertificates), nil
 }
 
-// channelBinding is unique to a TLS connection (tls-exporter, RFC 9266).
+// channelBinding returns a value that is unique to a TLS connection (tls-exporter, RFC 9266).
 func channelBinding(conn net.Conn) ([]byte, error) {
 	if c, ok := conn.(*transport.Conn); ok {
 		conn = c.NetConn()
 	}
 	c, ok := conn.(*tls.Conn)
 	if !ok {
-		return nil, fmt.Errorf("compare licenses: %T is no TLS connection", conn)
+		return nil, fmt.Errorf("compare licenses: %T is not a TLS connection", conn)
 	}
 	cs := c.ConnectionState()
 	binding, err := cs.ExportKeyingMaterial("EXPORTER-Channel-Binding", nil, bindingLen)
@@ -312,12 +310,12 @@ func channelBinding(conn net.Conn) ([]byte, error) {
 	return binding, nil
 }
 
-// compareLicenses handles a comparison. A caller without a proof cannot tell from the missing answer
-// whether this cluster has a license.
+// compareLicenses responds to a comparison request. A caller without a valid proof gets no proof back, and so cannot tell whether
+// this cluster has a license.
 func (s *joinServer) compareLicenses(ctx context.Context, conn net.Conn, hello licenseHello, log zerolog.Logger) {
 	from := addrOf(conn).String()
 	if s.handler.License == nil || s.failures.exceeded(from, time.Now()) {
-		log.Debug().Msg("question about the license is not answered")
+		log.Debug().Msg("ignoring a request to compare licenses")
 		return
 	}
 	l, err := s.handler.License()
@@ -363,7 +361,7 @@ func answerComparison(conn net.Conn, l *License, hello licenseHello) (Verdict, e
 	if verdict == LicenseProved {
 		answer.Proof = talk.mac(l.Key, answererProves)
 	}
-	// If it is lost, the caller tries again.
+	// If the response is lost, the caller tries again.
 	return verdict, writeFrame(conn, answer)
 }
 
@@ -373,8 +371,8 @@ const (
 	maxFailureNetworks   = 4096
 )
 
-// failureLimiter counts failed proofs by network. It starts again every minute, and when its table is
-// full. The zero value is ready; it is safe for concurrent use.
+// failureLimiter counts failed proofs per source network. The counts are reset every minute and when the table is full. The zero
+// value is ready to use and safe for concurrent use.
 type failureLimiter struct {
 	mu    sync.Mutex
 	since time.Time
@@ -397,13 +395,13 @@ func (t *failureLimiter) record(from string, now time.Time) {
 	t.count[networkOf(from)]++
 }
 
-// networkOf is the network from which one machine can choose its address: a /64 in IPv6.
+// networkOf returns the range of addresses that one machine can choose from: a single IPv4 address or an IPv6 /64.
 func networkOf(from string) netip.Prefix {
 	ap, err := netip.ParseAddrPort(from)
 	if err != nil {
 		return netip.Prefix{}
 	}
 	a := ap.Addr().Unmap().WithZone("")
-	p, _ := a.Prefix(min(a.BitLen(), 64)) // the length fits
+	p, _ := a.Prefix(min(a.BitLen(), 64)) // cannot fail: the length is valid
 	return p
 }

@@ -19,13 +19,13 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// licensee is a cluster with a license; known are those that have proved to have it too.
+// licensee is a cluster with a license. known holds the clusters that have proved that they have the same one.
 type licensee struct {
 	ca    *CA
 	node  Node
 	key   []byte
 	known map[string][]byte
-	err   error // why it cannot tell
+	err   error // if set, the license is unavailable with this error
 
 	heard chan Verdict
 }
@@ -54,7 +54,7 @@ func (h *licensee) knows(cluster string, ca *CA) {
 	h.known[cluster] = sum[:]
 }
 
-// serveComparisons lets h answer comparisons on a port of the test's server.
+// serveComparisons makes h respond to comparisons on the given port.
 func (l *joinTest) serveComparisons(h *licensee, at string) {
 	l.t.Helper()
 	raw, err := l.server.Listen(l.ctx, "tcp", ":"+at)
@@ -124,14 +124,14 @@ func TestCompareLicenses(t *testing.T) {
 	}
 }
 
-// TestCannotTell: what is no answer says nothing about a license.
+// TestCannotTell checks that a failed comparison yields an error rather than a verdict.
 func TestCannotTell(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		ours, theirs := newLicensee(t, testCluster, "paris", "a"), newLicensee(t, otherCluster, "rome", "a")
 		theirs.err = errors.New("no key")
 		l.serveComparisons(theirs, "1")
 		older := newCluster(t, otherCluster, "rome")
-		older.serve(l.ctx, l.server, &l.wg) // does not know licenses
+		older.serve(l.ctx, l.server, &l.wg) // does not support comparisons
 		own := newLicensee(t, testCluster, "paris", "a")
 		l.serveComparisons(own, "2")
 		for port, want := range map[string]error{"1": ErrNotCompared, transport.DefaultPort: ErrNotCompared, "2": ErrOwnCluster} {
@@ -140,7 +140,7 @@ func TestCannotTell(t *testing.T) {
 			}
 		}
 	})
-	// The answer of a server that took the question for a join.
+	// The response of an older version, which mistakes the request for a join.
 	var frame bytes.Buffer
 	if err := writeFrame(&frame, joinReply{Error: JoinRequest{}.check()}); err != nil {
 		t.Fatal(err)
@@ -151,8 +151,8 @@ func TestCannotTell(t *testing.T) {
 	}
 }
 
-// TestStrangersLearnNoLicense: whoever proves nothing sees the same whether there is a license or not, and
-// may not try for long.
+// TestStrangersLearnNoLicense checks that a caller without a valid proof gets the same response with and without a license, and is
+// rate-limited.
 func TestStrangersLearnNoLicense(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		stranger := newLicensee(t, testCluster, "paris", "guessed")
@@ -178,7 +178,7 @@ func TestStrangersLearnNoLicense(t *testing.T) {
 	})
 }
 
-// overhear runs the exchange without a license, and returns the final answer.
+// overhear runs the exchange without a license, and returns the final response.
 func (l *joinTest) overhear(h *licensee, port string) string {
 	l.t.Helper()
 	raw, err := l.joiner.DialContext(l.ctx, "tcp", "10.0.0.1:"+port)
@@ -196,7 +196,7 @@ func (l *joinTest) overhear(h *licensee, port string) string {
 	if err := errors.Join(writeFrame(conn, licenseFrame{ours}), readFrame(conn, &theirs)); err != nil {
 		l.t.Fatal(err)
 	}
-	// What the answerer said is thrown back at it, and anything else that is at hand.
+	// Build a forged proof from the answerer's own messages and other public data.
 	talk := transcript{caller: *ours, answerer: *theirs.License}
 	if talk.binding, err = channelBinding(conn); err != nil {
 		l.t.Fatal(err)
@@ -209,12 +209,12 @@ func (l *joinTest) overhear(h *licensee, port string) string {
 	return string(answer)
 }
 
-// TestRelayProvesNothing: somebody between two clusters with the same license hands every frame on. Each has a
-// connection with him, and none with the other.
+// TestRelayProvesNothing puts a relay between two clusters with the same license. It forwards every frame between two separate TLS
+// connections, which must invalidate the proofs.
 func TestRelayProvesNothing(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		ours, theirs := newLicensee(t, testCluster, "paris", "a"), newLicensee(t, otherCluster, "rome", "a")
-		ours.knows(otherCluster, theirs.ca) // nor does he make one forget the other
+		ours.knows(otherCluster, theirs.ca) // the relay must not cause LicenseGone either
 		theirs.knows(testCluster, ours.ca)
 		l.serveComparisons(theirs, "1")
 		relay := newLicensee(t, otherCluster, "rome", "")
@@ -250,7 +250,7 @@ func TestRelayProvesNothing(t *testing.T) {
 	})
 }
 
-// TestProofCoversAll: a proof is for one direction, connection and pair of claims.
+// TestProofCoversAll checks that a proof is bound to its direction, its connection and both claims.
 func TestProofCoversAll(t *testing.T) {
 	talk := func() *transcript {
 		hello := func(b byte) licenseHello {
@@ -290,8 +290,8 @@ func TestProofCoversAll(t *testing.T) {
 	}
 }
 
-// TestLicenseGoneNeedsTheKey: certificates are for everybody to see. Who only shows those of a cluster does not make others
-// forget that it has the license.
+// TestLicenseGoneNeedsTheKey checks that presenting a cluster's public certificates without the private key does not cause
+// LicenseGone.
 func TestLicenseGoneNeedsTheKey(t *testing.T) {
 	paris, rome := newLicensee(t, testCluster, "paris", "b"), newLicensee(t, otherCluster, "rome", "a")
 	rome.knows(testCluster, paris.ca)
@@ -348,7 +348,7 @@ func TestFailureLimiter(t *testing.T) {
 	}
 }
 
-// FuzzLicenseFrames: whatever a stranger sends, it proves nothing, and what passes the check survives a round trip.
+// FuzzLicenseFrames checks that arbitrary input never proves a license, and that valid frames survive a round trip.
 func FuzzLicenseFrames(f *testing.F) {
 	ca := testCA(f, otherCluster, "rome", testTime())
 	node := testNode(f, ca, testPending(f, testID), peer.ClassServer, testTime())

@@ -14,7 +14,7 @@ import (
 // LockedError means that another agent uses the data directory.
 type LockedError struct {
 	Path string
-	PID  int // of the holder; 0 when it could not be read
+	PID  int // the process that holds the lock; 0 if unknown
 }
 
 func (e *LockedError) Error() string {
@@ -22,7 +22,7 @@ func (e *LockedError) Error() string {
 	if e.PID > 0 {
 		who = fmt.Sprintf("process %d", e.PID)
 	}
-	return fmt.Sprintf("%s is held by %s: one agent runs per data directory: stop that one, or name another directory", e.Path, who)
+	return fmt.Sprintf("%s is held by %s: only one agent can use a data directory: stop that one, or choose another directory", e.Path, who)
 }
 
 // errLockHeld is what tryLock returns when another process holds the lock.

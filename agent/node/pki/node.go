@@ -20,15 +20,15 @@ import (
 // slices never change.
 type Node struct {
 	Identity    transport.Identity
-	ClusterName string // the initial one, from the CA's certificate
+	ClusterName string // the name recorded in the CA's certificate
 	Key         crypto.Signer
 	Chain       [][]byte            // DER: the leaf first, the CA last
 	Roots       []*x509.Certificate // trusted CAs, including the last of Chain
 	SealKey     SealKey
 }
 
-// TLSCertificate is the certificate for the cluster port: leaf and CA, so that a joiner can
-// compare the CA with its token.
+// TLSCertificate returns the certificate chain for the cluster port. It includes the CA, so that a joining machine can compare it
+// with its token.
 func (n Node) TLSCertificate() tls.Certificate {
 	leaf, err := n.Leaf()
 	if err != nil {
@@ -37,7 +37,7 @@ func (n Node) TLSCertificate() tls.Certificate {
 	return tls.Certificate{Certificate: n.Chain, PrivateKey: n.Key, Leaf: leaf}
 }
 
-// Leaf is the node's own certificate.
+// Leaf returns the node's own certificate.
 func (n Node) Leaf() (*x509.Certificate, error) {
 	if len(n.Chain) == 0 {
 		return nil, errors.New("the certificate chain is empty")
@@ -58,7 +58,7 @@ func (n Node) Pending() Pending {
 	return Pending{ID: n.Identity.ID, Key: n.Key, SealKey: n.SealKey}
 }
 
-// Format implements fmt.Formatter without the keys.
+// Format implements fmt.Formatter. It never prints the keys.
 func (n Node) Format(f fmt.State, _ rune) { redact(f, "Node "+n.Identity.URI().String()) }
 
 // Pending is a node without a certificate. It is on disk before the first request, so that every
@@ -68,7 +68,7 @@ type Pending struct {
 	Key     crypto.Signer
 	SealKey SealKey
 	TokenID string    // the join token to use; "" for the first node of a cluster
-	Since   time.Time // of the first preparation with that token
+	Since   time.Time // time of the first attempt with that token
 }
 
 // CSR is a certificate request for the key (PKCS #10, DER).
@@ -77,12 +77,12 @@ func (p Pending) CSR() ([]byte, error) { return newCSR(p.Key, p.ID) }
 // KeyHash is the SHA-256 of the public key (SubjectPublicKeyInfo).
 func (p Pending) KeyHash() ([32]byte, error) { return keyHash(p.Key.Public()) }
 
-// Format implements fmt.Formatter without the keys.
+// Format implements fmt.Formatter. It never prints the keys.
 func (p Pending) Format(f fmt.State, _ rune) { redact(f, "Pending "+string(p.ID)) }
 
-// Node combines p with the cluster's answer: chain is the leaf, then the CA; roots are the CAs to
-// trust; all in DER. It refuses a certificate for another key or ID, and one that no CA in roots
-// signed. It does not check validity periods.
+// Node combines p with the certificates that the cluster issued. chain is the leaf followed by the CA, and roots are the CAs to
+// trust, all in DER. It rejects a certificate for another key or ID, and one that no CA in roots signed. It does not check validity
+// periods.
 func (p Pending) Node(chain, roots [][]byte) (Node, error) {
 	n := Node{Key: p.Key, SealKey: p.SealKey, Chain: slices.Clone(chain)}
 	for _, der := range roots {
@@ -139,7 +139,7 @@ func (n Node) check() (*x509.Certificate, error) {
 		if cluster, err := caCluster(root); err != nil {
 			return nil, err
 		} else if cluster != id.Cluster {
-			return nil, fmt.Errorf("a trusted CA is of cluster %s, the node of %s", cluster, id.Cluster)
+			return nil, fmt.Errorf("a trusted CA belongs to cluster %s, but the node to cluster %s", cluster, id.Cluster)
 		}
 	}
 	// Any time within the leaf's validity will do: an expired node must still be able to identify
@@ -173,7 +173,7 @@ func verifyLeaf(leaf, ca *x509.Certificate, now time.Time) error {
 		return err
 	}
 	if id.Cluster != cluster {
-		return fmt.Errorf("verify node certificate: it is of cluster %s, its CA of %s", id.Cluster, cluster)
+		return fmt.Errorf("verify node certificate: it belongs to cluster %s, but its CA to cluster %s", id.Cluster, cluster)
 	}
 	return nil
 }
@@ -181,10 +181,10 @@ func verifyLeaf(leaf, ca *x509.Certificate, now time.Time) error {
 // CertificateLife is how long a node's certificate is valid.
 const CertificateLife = 30 * 24 * time.Hour
 
-// RenewalDue reports whether a certificate should be replaced: when between half and a fifth of its
-// life is left, depending on share, a number from 0 to 1 that differs from node to node, so that
-// they do not all renew at once. One that expires later than any new certificate would was issued
-// with a wrong clock, or by an older version, and is due too.
+// RenewalDue reports whether a certificate should be renewed. That is the case when its remaining lifetime falls below a threshold
+// between a half and a fifth of the total. share, from 0 to 1, selects the threshold, and should differ between nodes so that they
+// do not all renew at once. A certificate that expires later than a new one would is also due, because it was issued with a wrong
+// clock or by an older version.
 func RenewalDue(leaf *x509.Certificate, share float64, now time.Time) bool {
 	life := min(leaf.NotAfter.Sub(leaf.NotBefore)-backdate, CertificateLife)
 	left := leaf.NotAfter.Sub(now)

@@ -17,7 +17,7 @@ func TestRenewalDue(t *testing.T) {
 		age, life  time.Duration
 		share      float64
 		due        bool
-		madeBefore time.Duration // the cluster's clock, which began its time, was behind by that
+		madeBefore time.Duration // how far the cluster's clock, which sets NotBefore, was behind
 	}{
 		{"new", 0, CertificateLife, 0, false, 0},
 		{"the first of all", 15 * day, CertificateLife, 0, true, 0},
@@ -77,8 +77,8 @@ func TestRenew(t *testing.T) {
 	}
 }
 
-// TestKeysElsewhere: keys may be links to where a service manager puts what it has decrypted, which
-// nobody can write to.
+// TestKeysElsewhere checks that key files may be symlinks into the read-only directory where a service manager puts decrypted
+// credentials.
 func TestKeysElsewhere(t *testing.T) {
 	d, ca, n := newClusterDir(t)
 	elsewhere := t.TempDir()
@@ -91,7 +91,7 @@ func TestKeysElsewhere(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := os.Symlink(to, d.file(name)); err != nil {
-			t.Skip(err) // Windows, without the right to make links
+			t.Skip(err) // Windows without the privilege to create symlinks
 		}
 	}
 	d, err := OpenDir(d.Path())

@@ -4,7 +4,7 @@ package pki
 
 import "io/fs"
 
-// ChownToOwner does nothing: it is for systems where root may write in another user's directory.
+// ChownToOwner does nothing. It is needed only on Unix, where root may leave files in another user's directory.
 func ChownToOwner(string) error { return nil }
 
 // othersHaveAccess is always false: access does not depend on mode bits here, and the

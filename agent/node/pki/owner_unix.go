@@ -36,7 +36,7 @@ func ChownToOwner(dir string) error {
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("give files to the data directory's owner: %w", err)
+		return fmt.Errorf("change the owner of files in the data directory: %w", err)
 	}
 	return nil
 }

@@ -12,21 +12,20 @@ import (
 // Errors of ParseRecoveryKey.
 var (
 	ErrRecoveryForm     = errors.New("not a recovery key")
-	ErrRecoveryCheckSum = errors.New("the recovery key's check sum is wrong")
+	ErrRecoveryCheckSum = errors.New("the recovery key's checksum is wrong")
 )
 
 const (
 	recoverySeedLen  = 32
-	recoverySumLen   = 5 // fills 12 groups of 5 exactly
+	recoverySumLen   = 5 // makes the encoded key exactly 12 groups of 5 characters
 	recoveryGroup    = 5
 	recoveryChars    = 60
 	recoveryGroups   = recoveryChars / recoveryGroup
 	recoveryMaxInput = 1 << 10
 )
 
-// RecoveryKey decrypts snapshots when no server is left that could. It is printed once, when the
-// cluster is created; its public half stays in the state. It is immutable. The zero RecoveryKey
-// decrypts nothing.
+// RecoveryKey decrypts snapshots, even when no node of the cluster is left. It is printed once, when the cluster is created; only
+// its public half is stored. It is immutable. The zero RecoveryKey decrypts nothing.
 type RecoveryKey struct {
 	seed hidden
 	key  SealKey
@@ -36,7 +35,7 @@ type RecoveryKey struct {
 func NewRecoveryKey(random io.Reader) (RecoveryKey, error) {
 	seed := make([]byte, recoverySeedLen)
 	if _, err := io.ReadFull(random, seed); err != nil {
-		return RecoveryKey{}, fmt.Errorf("draw recovery key: %w", err)
+		return RecoveryKey{}, fmt.Errorf("generate recovery key: %w", err)
 	}
 	return recoveryKeyFrom(seed)
 }
@@ -44,7 +43,7 @@ func NewRecoveryKey(random io.Reader) (RecoveryKey, error) {
 func recoveryKeyFrom(seed []byte) (RecoveryKey, error) {
 	key, err := sealKeyFrom(seed)
 	if err != nil {
-		return RecoveryKey{}, fmt.Errorf("make recovery key: %w", err)
+		return RecoveryKey{}, fmt.Errorf("create recovery key: %w", err)
 	}
 	return RecoveryKey{seed: hide(seed), key: key}, nil
 }
@@ -62,10 +61,9 @@ func ParseRecoveryKey(text string) (RecoveryKey, error) {
 		return RecoveryKey{}, fmt.Errorf("%w: it cannot be decoded", ErrRecoveryForm)
 	}
 	seed, sum := raw[:recoverySeedLen], raw[recoverySeedLen:]
-	// The second half refuses spare bits in the last character, which base32
-	// would ignore.
+	// Comparing the re-encoded text rejects nonzero padding bits in the last character, which the decoder ignores.
 	if !bytes.Equal(sum, recoverySum(seed)) || base32Lower().EncodeToString(raw) != chars {
-		return RecoveryKey{}, fmt.Errorf("%w: at least one character differs: compare it with the print", ErrRecoveryCheckSum)
+		return RecoveryKey{}, fmt.Errorf("%w: at least one character differs: compare it with the original", ErrRecoveryCheckSum)
 	}
 	return recoveryKeyFrom(seed)
 }
@@ -82,7 +80,7 @@ func recoveryText(text string) (string, error) {
 		Replace(strings.ToLower(text))
 	for i, c := range clean {
 		if (c < 'a' || c > 'z') && (c < '2' || c > '7') {
-			return "", fmt.Errorf("%w: %q in group %d never occurs in one", ErrRecoveryForm, c, i/recoveryGroup+1)
+			return "", fmt.Errorf("%w: %q in group %d is not a valid character", ErrRecoveryForm, c, i/recoveryGroup+1)
 		}
 	}
 	if len(clean) != recoveryChars {
@@ -91,8 +89,7 @@ func recoveryText(text string) (string, error) {
 	return clean, nil
 }
 
-// Reveal returns the printable key: 12 groups of 5 characters, separated by dashes, with a check sum at
-// the end.
+// Reveal returns the printable key: 12 groups of 5 characters, separated by dashes and ending in a checksum.
 func (k RecoveryKey) Reveal() string {
 	if k.seed == nil {
 		return ""
@@ -106,10 +103,10 @@ func (k RecoveryKey) Reveal() string {
 	return strings.Join(groups, "-")
 }
 
-// Format implements fmt.Formatter without the key.
+// Format implements fmt.Formatter. It never prints the key.
 func (k RecoveryKey) Format(f fmt.State, _ rune) { redact(f, "RecoveryKey") }
 
-// Public is the half that stays in the state, 32 bytes; nil for the zero key.
+// Public returns the 32-byte public key, which is stored in the state, or nil for the zero key.
 func (k RecoveryKey) Public() []byte { return k.key.Public() }
 
 // SealTo encrypts plain for the holder of the recovery key with the given public half (HPKE, RFC 9180).

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrSealed means that decryption failed: wrong key, wrong name or purpose, or modified data.
-var ErrSealed = errors.New("sealed value does not open with this key")
+var ErrSealed = errors.New("the value cannot be decrypted with this key")
 
 // DataKey is the key that encrypts secrets in the replicated state. It is unencrypted only in memory; on
 // disk it is always wrapped.
@@ -21,17 +21,17 @@ type DataKey [32]byte
 func NewDataKey(random io.Reader) (DataKey, error) {
 	var dk DataKey
 	if _, err := io.ReadFull(random, dk[:]); err != nil {
-		return DataKey{}, fmt.Errorf("draw data key: %w", err)
+		return DataKey{}, fmt.Errorf("generate data key: %w", err)
 	}
 	return dk, nil
 }
 
-// Format implements fmt.Formatter without the key.
+// Format implements fmt.Formatter. It never prints the key.
 func (dk DataKey) Format(f fmt.State, _ rune) { redact(f, "DataKey") }
 
 // MarshalText implements encoding.TextMarshaler and always fails: only Wrap may export a data key.
 func (dk DataKey) MarshalText() ([]byte, error) {
-	return nil, errors.New("a data key is not to be encoded: wrap it")
+	return nil, errors.New("a data key must not be encoded: wrap it")
 }
 
 // Seal encrypts plain with AES-256-GCM under a fresh 96-bit nonce from random and returns nonce ||
@@ -44,7 +44,7 @@ func (dk DataKey) Seal(random io.Reader, name string, plain []byte) ([]byte, err
 	}
 	nonce := make([]byte, aead.NonceSize(), aead.NonceSize()+len(plain)+aead.Overhead())
 	if _, err := io.ReadFull(random, nonce); err != nil {
-		return nil, fmt.Errorf("seal %s: draw nonce: %w", name, err)
+		return nil, fmt.Errorf("seal %s: generate nonce: %w", name, err)
 	}
 	return aead.Seal(nonce, nonce, plain, []byte(name)), nil
 }
@@ -68,7 +68,7 @@ func (dk DataKey) Open(name string, sealed []byte) ([]byte, error) {
 
 func (dk DataKey) aead() (cipher.AEAD, error) {
 	if dk == (DataKey{}) {
-		return nil, errors.New("the data key is zero: it was never drawn or unwrapped")
+		return nil, errors.New("the data key is zero: it was never generated or unwrapped")
 	}
 	block, err := aes.NewCipher(dk[:])
 	if err != nil {
@@ -77,15 +77,14 @@ func (dk DataKey) aead() (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// SealKey is a server's own X25519 key, for which data keys are wrapped. It is immutable. The zero SealKey
-// decrypts nothing.
-type SealKey struct{ secret func() *ecdh.PrivateKey } // a function, as in hidden
+// SealKey is a node's own X25519 key, for which data keys are wrapped. It is immutable. The zero SealKey decrypts nothing.
+type SealKey struct{ secret func() *ecdh.PrivateKey } // a closure keeps the key out of fmt's output; see hidden
 
 func sealKeyOf(key *ecdh.PrivateKey) SealKey {
 	return SealKey{func() *ecdh.PrivateKey { return key }}
 }
 
-// key is nil in the zero SealKey.
+// key returns the private key, or nil for the zero SealKey.
 func (k SealKey) key() *ecdh.PrivateKey {
 	if k.secret == nil {
 		return nil
@@ -97,7 +96,7 @@ func (k SealKey) key() *ecdh.PrivateKey {
 func NewSealKey(random io.Reader) (SealKey, error) {
 	seed := make([]byte, 32)
 	if _, err := io.ReadFull(random, seed); err != nil {
-		return SealKey{}, fmt.Errorf("draw seal key: %w", err)
+		return SealKey{}, fmt.Errorf("generate seal key: %w", err)
 	}
 	return sealKeyFrom(seed)
 }
@@ -105,12 +104,12 @@ func NewSealKey(random io.Reader) (SealKey, error) {
 func sealKeyFrom(seed []byte) (SealKey, error) {
 	key, err := ecdh.X25519().NewPrivateKey(seed)
 	if err != nil {
-		return SealKey{}, fmt.Errorf("make seal key: %w", err)
+		return SealKey{}, fmt.Errorf("create seal key: %w", err)
 	}
 	return sealKeyOf(key), nil
 }
 
-// Public is the public half, 32 bytes; nil for the zero SealKey.
+// Public returns the 32-byte public key, or nil for the zero SealKey.
 func (k SealKey) Public() []byte {
 	if key := k.key(); key != nil {
 		return key.PublicKey().Bytes()
@@ -118,7 +117,7 @@ func (k SealKey) Public() []byte {
 	return nil
 }
 
-// Format implements fmt.Formatter without the key.
+// Format implements fmt.Formatter. It never prints the key.
 func (k SealKey) Format(f fmt.State, _ rune) { redact(f, "SealKey") }
 
 // Wrap encrypts a data key for the SealKey with the given public half. info is the purpose of the copy and

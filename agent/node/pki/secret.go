@@ -16,10 +16,11 @@ const MaxSecretBytes = 4 << 10
 // ErrNoSecret means that neither a file nor the environment contains a secret.
 var ErrNoSecret = errors.New("no secret was given")
 
-// ReadSecret reads a secret from a place that process lists do not show: from file, if it is given ("-" is
-// stdin), or else from value, which the caller took from the environment. It trims white space and a byte
-// order mark, and accepts at most MaxSecretBytes of UTF-8, or the same as UTF-16. Reading stdin or a pipe blocks until the writer closes it. There is deliberately
-// no way to pass a secret as an argument.
+// ReadSecret reads a secret from file if that is given ("-" means stdin), or else from value, which the caller took from the
+// environment. There is deliberately no way to pass a secret as an argument, because process lists would show it.
+//
+// It accepts UTF-8 or UTF-16 that decodes to at most MaxSecretBytes, and trims white space and a byte order mark. Reading stdin or
+// a pipe blocks until the writer closes it.
 func ReadSecret(file, value string, stdin io.Reader) (string, error) {
 	if file == "" {
 		if strings.TrimSpace(value) == "" {
@@ -44,7 +45,7 @@ func readSecret(r io.Reader, from string) (string, error) {
 		return "", fmt.Errorf("read secret from %s: %w", from, err)
 	}
 	text, err := charset.Decode(b)
-	if len(text) > MaxSecretBytes || len(b) > 2*MaxSecretBytes+2 { // UTF-16 has two bytes for each, and a mark
+	if len(text) > MaxSecretBytes || len(b) > 2*MaxSecretBytes+2 { // UTF-16: two bytes per character, plus a BOM
 		return "", fmt.Errorf("read secret from %s: over %d bytes: is it the right file?", from, MaxSecretBytes)
 	}
 	if err != nil {

@@ -41,7 +41,7 @@ type JoinToken struct {
 func NewJoinToken(random io.Reader, fingerprint [32]byte) (JoinToken, error) {
 	id, secret, err := generateToken(random, joinSecretLen)
 	if err != nil {
-		return JoinToken{}, fmt.Errorf("make join token: %w", err)
+		return JoinToken{}, fmt.Errorf("create join token: %w", err)
 	}
 	return JoinToken{id: id, secret: secret, ca: fingerprint}, nil
 }
@@ -56,7 +56,7 @@ func ParseJoinToken(text string) (JoinToken, error) {
 	return JoinToken{id: id, secret: hide(body[:joinSecretLen]), ca: [32]byte(body[joinSecretLen:])}, nil
 }
 
-// ID names the token; it is no secret.
+// ID returns the token's identifier, which is not secret.
 func (t JoinToken) ID() string { return t.id }
 
 // Fingerprint is the SHA-256 of the CA certificate of the token's cluster.
@@ -79,7 +79,7 @@ func (t JoinToken) Reveal() string {
 	return joinKind().encode(t.id, append(append([]byte(nil), t.secret.bytes()...), t.ca[:]...))
 }
 
-// String is the token without its secret.
+// String returns the token without its secret.
 func (t JoinToken) String() string { return joinPrefix + t.id + "_..." }
 
 // Format implements fmt.Formatter: every verb prints String.
@@ -96,7 +96,7 @@ type APIToken struct {
 func NewAPIToken(random io.Reader) (APIToken, error) {
 	id, secret, err := generateToken(random, apiSecretLen)
 	if err != nil {
-		return APIToken{}, fmt.Errorf("make api token: %w", err)
+		return APIToken{}, fmt.Errorf("create api token: %w", err)
 	}
 	return APIToken{id: id, secret: secret}, nil
 }
@@ -110,7 +110,7 @@ func ParseAPIToken(text string) (APIToken, error) {
 	return APIToken{id: id, secret: hide(body)}, nil
 }
 
-// ID names the token; it is no secret.
+// ID returns the token's identifier, which is not secret.
 func (t APIToken) ID() string { return t.id }
 
 // Hash is what the cluster stores: a domain-separated SHA-256 of the secret. A plain hash is enough, because
@@ -130,23 +130,23 @@ func (t APIToken) Reveal() string {
 	return apiKind().encode(t.id, t.secret.bytes())
 }
 
-// String is the token without its secret.
+// String returns the token without its secret.
 func (t APIToken) String() string { return apiPrefix + t.id + "_..." }
 
 // Format implements fmt.Formatter: every verb prints String.
 func (t APIToken) Format(f fmt.State, _ rune) { redact(f, t.String()) }
 
-// NewUserToken returns a token by which a program comes to the door in a user's name, and what the cluster stores of it. random
-// must be a cryptographic source.
+// NewUserToken generates a token with which a program accesses the door on behalf of a user. It returns the token's text, and the
+// ID and hash that the cluster stores. random must be a cryptographic source.
 func NewUserToken(random io.Reader) (text, id string, hash [32]byte, err error) {
 	id, secret, err := generateToken(random, apiSecretLen)
 	if err != nil {
-		return "", "", hash, fmt.Errorf("make a user's token: %w", err)
+		return "", "", hash, fmt.Errorf("create a user's token: %w", err)
 	}
 	return userKind().encode(id, secret.bytes()), id, hashSecret(userPrefix, secret.bytes()), nil
 }
 
-// ParseUserToken returns what the cluster stores of the text that NewUserToken has made. Its errors are those of ParseAPIToken.
+// ParseUserToken returns the ID and hash of a token from NewUserToken. Its errors are those of ParseAPIToken.
 func ParseUserToken(text string) (id string, hash [32]byte, err error) {
 	id, secret, err := userKind().parse(text)
 	if err != nil {
@@ -162,7 +162,7 @@ func generateToken(random io.Reader, secretLen int) (string, hidden, error) {
 	}
 	secret := make([]byte, secretLen)
 	if _, err := io.ReadFull(random, secret); err != nil {
-		return "", nil, fmt.Errorf("draw secret: %w", err)
+		return "", nil, fmt.Errorf("generate secret: %w", err)
 	}
 	return id, hide(secret), nil
 }
@@ -181,7 +181,7 @@ var (
 	ErrTokenKind      = errors.New("not the right kind of token")
 	ErrTokenTruncated = errors.New("the token is truncated")
 	ErrTokenForm      = errors.New("the token is malformed")
-	ErrTokenCheckSum  = errors.New("the token's check sum is wrong")
+	ErrTokenCheckSum  = errors.New("the token's checksum is wrong")
 )
 
 const (
@@ -198,13 +198,13 @@ const (
 
 // tokenKind is the format of one kind of token:
 //
-//	PREFIX_ID_PAYLOAD    payload = base32(body || check sum)
+//	PREFIX_ID_PAYLOAD    payload = base32(body || checksum)
 //
-// The check sum covers the prefix, the ID and the body. It distinguishes a copying error from a token that the
-// cluster does not know, and is no protection against anything else.
+// The checksum covers the prefix, the ID and the body. It only distinguishes a copying error from a token that the cluster does not
+// know, and provides no security.
 type tokenKind struct {
-	name   string // with its article
-	prefix string // with its underscore
+	name   string // for messages, including "a" or "an"
+	prefix string // including the underscore
 	body   int    // bytes
 }
 
@@ -224,7 +224,7 @@ func (k tokenKind) encode(id string, body []byte) string {
 	return head + base32Lower().EncodeToString(payload)
 }
 
-// parse is strict: every token has exactly one text, except for white space around it.
+// parse decodes a token. Apart from surrounding white space, it accepts only the canonical encoding.
 func (k tokenKind) parse(text string) (id string, body []byte, err error) {
 	text = strings.TrimSpace(text)
 	if err := k.checkForm(text); err != nil {
@@ -237,8 +237,7 @@ func (k tokenKind) parse(text string) (id string, body []byte, err error) {
 		return "", nil, fmt.Errorf("%w: %s is %sID_PAYLOAD in the characters a-z and 2-7: copy it again", ErrTokenForm, k.name, k.prefix)
 	}
 	body, sum := payload[:k.body], payload[k.body:]
-	// The second half refuses spare bits in the last character, which base32
-	// would ignore.
+	// Comparing the re-encoded text rejects nonzero padding bits in the last character, which the decoder ignores.
 	if !bytes.Equal(sum, checkSum(head, body)) || k.encode(id, body) != text {
 		return "", nil, fmt.Errorf("%w: at least one character of it was changed: copy it again", ErrTokenCheckSum)
 	}
@@ -280,7 +279,7 @@ func checkSum(head string, body []byte) []byte {
 func newTokenID(random io.Reader) (string, error) {
 	var b [tokenIDLen * 5 / 8]byte
 	if _, err := io.ReadFull(random, b[:]); err != nil {
-		return "", fmt.Errorf("draw token id: %w", err)
+		return "", fmt.Errorf("generate token id: %w", err)
 	}
 	return base32Lower().EncodeToString(b[:]), nil
 }

@@ -100,7 +100,7 @@ func TestParseTokens(t *testing.T) {
 	}
 }
 
-// Every other spelling of the last character decodes to the same bytes in base32.
+// Several values of the last character decode to the same bytes in base32. Only the canonical one is accepted.
 func TestOneTextPerToken(t *testing.T) {
 	j, _ := testTokens(t)
 	text, accepted := j.Reveal(), 0
@@ -252,7 +252,7 @@ func TestReadSecret(t *testing.T) {
 	}
 }
 
-// endlessReader gives up after 1 MiB for the sake of a test that fails.
+// endlessReader simulates endless input. It stops after 1 MiB, so that a failing test still ends.
 type endlessReader struct{ given int }
 
 func (r *endlessReader) Read(p []byte) (int, error) {

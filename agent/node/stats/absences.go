@@ -11,20 +11,22 @@ import (
 )
 
 const (
-	// maxEnded are kept, the longest: a node that is cut off for a moment sees a thousand others go.
+	// maxEnded is how many ended absences are kept, longest first. A limit is needed because a briefly partitioned node may see a
+	// thousand others fail.
 	maxEnded = 200
-	// meetWithin is how long gossip may take to meet a node, when this one has started or that one has joined.
+	// meetWithin is how long gossip may take to discover a node after this node has started or that one has joined.
 	meetWithin = 30 * time.Second
 )
 
-// Absences are the times of the last day in which gossip had given nodes up. The zero value is ready, and safe for concurrent use.
+// Absences records the periods in the last day during which gossip considered a node down. The zero value is ready to use and safe
+// for concurrent use.
 type Absences struct {
 	mu    sync.Mutex
-	all   []api.Absence         // by when they began
-	unmet map[peer.ID]time.Time // members of which gossip knows nothing, since when
+	all   []api.Absence         // sorted by start time
+	unmet map[peer.ID]time.Time // members that gossip has not discovered, and since when
 }
 
-// Note takes what gossip says now of the cluster's members. An absence ends when its node is back, or no member any more.
+// Note updates the absences from gossip's current view of the members. An absence ends when its node returns or is removed.
 func (a *Absences) Note(members []api.Ref, gossip []peer.Peer, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -60,13 +62,13 @@ func (a *Absences) Note(members []api.Ref, gossip []peer.Peer, now time.Time) {
 	a.tidy(now)
 }
 
-// end is no earlier than the beginning, which may be by another node's clock.
+// end closes absence i. The end is never before the start, which may come from another node's clock.
 func (a *Absences) end(i int, at time.Time) {
 	a.all[i].Until = slices.MaxFunc([]time.Time{at, a.all[i].From}, time.Time.Compare)
 }
 
-// Fill takes over what others saw before this node started, its own absence too. It believes the one that saw the fewest: who was
-// cut off saw all the others go.
+// Fill imports the absences that other nodes recorded before this node started, including its own. It uses the shortest nonempty
+// list, because a node that was partitioned has recorded all the others as absent.
 func (a *Absences) Fill(others []api.Figures, now time.Time) {
 	var theirs []api.Absence
 	for _, f := range others {
@@ -90,14 +92,14 @@ func (a *Absences) Fill(others []api.Figures, now time.Time) {
 	a.tidy(now)
 }
 
-// Stopped reports whether a node is away because it was stopped.
+// Stopped reports whether a node is currently absent after a graceful shutdown.
 func (a *Absences) Stopped(id peer.ID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.ContainsFunc(a.all, func(x api.Absence) bool { return x.Node.ID == id && x.Stopped && x.Until.IsZero() })
 }
 
-// Since are those that had not ended by then.
+// Since returns the absences that had not ended before t.
 func (a *Absences) Since(t time.Time) []api.Absence {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -18,7 +18,7 @@ func seenSince(id peer.ID, status peer.Status, minute int) peer.Peer {
 	return peer.Peer{ID: id, Status: status, Since: minuteAt(minute)}
 }
 
-// absence lasts for an until of 0.
+// absence returns an absence between two minutes. If until is 0, it has not ended.
 func absence(id peer.ID, from, until int) api.Absence {
 	x := api.Absence{Node: api.Ref{ID: id}, From: minuteAt(from)}
 	if until > 0 {

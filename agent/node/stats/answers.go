@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// steps is how many lengths of an answer are told apart: up to 0.3 ms in equal ones, and from there on four for each
+// steps is the number of buckets in the response time histogram. They have equal widths up to 0.3 ms, and then there are four per
 // doubling, up to 69 s.
 const steps = 76
 
-// unit is the shift from nanoseconds to the shortest step, 65.5 µs.
+// unit is the shift that converts nanoseconds to the width of the smallest bucket, 65.5 µs.
 const unit = 16
 
-// Answers counts requests by how long their answers took. It is safe for concurrent use: a request costs one atomic addition.
+// Answers is a histogram of response times. It is safe for concurrent use, and counting a request costs one atomic addition.
 type Answers struct{ count [steps]atomic.Uint64 }
 
 // Count adds a request.
 func (a *Answers) Count(took time.Duration) { a.count[stepOf(took)].Add(1) }
 
-// Times are the counts at one moment.
+// Times returns a snapshot of the counts.
 func (a *Answers) Times() Times {
 	var t Times
 	for i := range a.count {
@@ -37,7 +37,7 @@ func stepOf(took time.Duration) int {
 	return min(4*doublings+int(n>>doublings), steps-1)
 }
 
-// begins is the shortest time of a step.
+// begins returns the lower bound of a bucket.
 func begins(step int) time.Duration {
 	if step < 4 {
 		return time.Duration(step) << unit
@@ -45,10 +45,10 @@ func begins(step int) time.Duration {
 	return time.Duration(4+step%4) << (step/4 - 1 + unit)
 }
 
-// Times are numbers of requests, by how long their answers took.
+// Times holds the number of requests in each response time bucket.
 type Times [steps]uint64
 
-// Total is the number of all requests.
+// Total returns the total number of requests.
 func (t Times) Total() uint64 {
 	var n uint64
 	for _, c := range t {
@@ -57,7 +57,7 @@ func (t Times) Total() uint64 {
 	return n
 }
 
-// since is what has come after before.
+// since returns the counts that were added after the snapshot before.
 func (t Times) since(before Times) Times {
 	for i := range t {
 		t[i] -= before[i]
@@ -65,7 +65,7 @@ func (t Times) since(before Times) Times {
 	return t
 }
 
-// within is the time in which a share of the requests, in percent, were answered; 0 without any.
+// within returns the given percentile of the response times, or 0 if there are no requests.
 func (t Times) within(percent uint64) time.Duration {
 	total := t.Total()
 	rest := (total*percent + 99) / 100

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Each time is in the step that begins before it, and the steps are at most a quarter of the time wide.
+// Each duration falls into the bucket that contains it, and that bucket's width is at most a quarter of the duration.
 func TestSteps(t *testing.T) {
 	for d := time.Microsecond; d < time.Minute; d = d*21/20 + 1 {
 		s := stepOf(d)

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// The series of a day, in the order of columns.
+// The indexes of the series in Values, in the same order as in the columns function.
 const (
 	sessions = iota
 	users
@@ -23,28 +23,28 @@ const (
 	series
 )
 
-// unknown is a value that nobody knows.
+// unknown marks a missing value.
 const unknown = api.Unknown
 
-// Values are those of one minute.
+// Values holds one minute's value of each series.
 type Values [series]int32
 
-// minutes is how many a day keeps.
+// minutes is the number of minutes that a Day holds.
 const minutes = 24 * 60
 
-// Day has the values of the last 24 hours, in 70 KB. It is safe for concurrent use.
+// Day holds the values of the last 24 hours, in 70 KB. It is safe for concurrent use.
 type Day struct {
 	mu    sync.Mutex
 	slots [minutes]slot
 }
 
-// slot belongs to one minute of each day.
+// slot is an element of a Day's ring buffer, reused every 24 hours.
 type slot struct {
-	minute int32 // since 1970
+	minute int32 // minutes since the Unix epoch
 	values Values
 }
 
-// Put stores the values of the minute in which t is.
+// Put stores the values of the minute that contains t.
 func (d *Day) Put(t time.Time, v Values) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -52,9 +52,9 @@ func (d *Day) Put(t time.Time, v Values) {
 	d.slots[m%minutes] = slot{int32(m), v}
 }
 
-// Fill takes over the minutes of another node's day that this one lacks.
+// Fill copies the minutes that d lacks from another node's statistics.
 func (d *Day) Fill(f api.Figures) {
-	if f.Step.D() != time.Minute || f.From.Unix() < 0 || f.From.Year() > 4000 { // of a node with a clock of its own
+	if f.Step.D() != time.Minute || f.From.Unix() < 0 || f.From.Year() > 4000 { // the other node's clock may be far off
 		return
 	}
 	d.mu.Lock()
@@ -74,13 +74,13 @@ func (d *Day) Fill(f api.Figures) {
 	}
 }
 
-// Figures are the values from since on, but no more than a day, up to the last minute that is known before now. With a step
-// of several minutes, what is counted is summed up; of the nodes the lowest number stands for the step, of all else the highest.
+// Figures returns up to a day of values, from since to the last recorded minute before now. If step spans several minutes, each
+// step holds the sum of the counters, the minimum of the live nodes, and the maximum of all other series.
 func (d *Day) Figures(since, now time.Time, step time.Duration) api.Figures {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	end := minuteOf(now) // exclusive
-	for range 2 {        // the last minute is summed up a moment after its end
+	for range 2 {        // the latest minute may not have been recorded yet
 		if int64(d.slots[(end-1)%minutes].minute) != end-1 {
 			end--
 		}
@@ -102,7 +102,7 @@ func (d *Day) Figures(since, now time.Time, step time.Duration) api.Figures {
 	return out
 }
 
-// merged are the values of several minutes as one.
+// merged aggregates size minutes, starting at first.
 func (d *Day) merged(first, size int64) Values {
 	var out Values
 	for s := range out {
@@ -130,7 +130,7 @@ func (d *Day) merged(first, size int64) Values {
 	return out
 }
 
-// columns are the series of f, in the order of Values.
+// columns returns pointers to the series of f, in the order of Values.
 func columns(f *api.Figures) [series]*[]int {
 	return [series]*[]int{
 		&f.Sessions, &f.Users, &f.Requests, &f.Failures, &f.AnswerP50, &f.AnswerP95, &f.CPU, &f.Memory, &f.Running, &f.Failed, &f.Nodes,

@@ -11,7 +11,7 @@ import (
 
 var ten = time.Date(2030, 1, 2, 10, 0, 0, 0, time.UTC)
 
-// at is so many minutes after ten.
+// at returns the given number of minutes after 10:00.
 func at(minute int) time.Time { return ten.Add(time.Duration(minute) * time.Minute) }
 
 func TestDay(t *testing.T) {
@@ -20,7 +20,7 @@ func TestDay(t *testing.T) {
 		t.Errorf("a day takes %d bytes", size)
 	}
 	for m := range 10 {
-		if m != 4 { // the agent was away
+		if m != 4 { // the agent was down in minute 4
 			d.Put(at(m), Values{sessions: int32(m), requests: 10, nodesAlive: int32(3 - m%2)})
 		}
 	}
@@ -46,7 +46,7 @@ func TestDay(t *testing.T) {
 	}
 }
 
-// What another node knows fills the gaps, and replaces nothing.
+// Another node's statistics fill gaps but replace nothing.
 func TestFill(t *testing.T) {
 	var other, d Day
 	for m := range 6 {
@@ -55,7 +55,7 @@ func TestFill(t *testing.T) {
 		}
 	}
 	d.Put(at(4), Values{sessions: 7, nodesAlive: 1})
-	d.Put(at(2-24*60), Values{sessions: 9, nodesAlive: 1}) // yesterday's stands where today's goes
+	d.Put(at(2-24*60), Values{sessions: 9, nodesAlive: 1}) // yesterday's value occupies today's slot
 	d.Fill(other.Figures(at(0), at(6), 0))
 	if got := d.Figures(at(0), at(6), 0).Sessions; !slices.Equal(got, []int{5, -1, 5, 5, 7, 5}) {
 		t.Errorf("%v sessions", got)

@@ -11,42 +11,43 @@ import (
 
 const (
 	lookEvery = 5 * time.Second
-	// settled is how long after a minute its reports have arrived. In clusters of hundreds of nodes some have not: then the
-	// minute before stands for it.
+	// settled is how long to wait after the end of a minute for its reports. In clusters of hundreds of nodes some arrive later,
+	// and those nodes' previous minute is used instead.
 	settled = 10 * time.Second
 )
 
-// Config is what a Keeper needs of others.
+// Config holds the dependencies of a Keeper.
 type Config struct {
 	Self  peer.ID
 	Now   func() time.Time
 	Peers func() []peer.Peer
-	// Members are the nodes that the state has.
+	// Members returns the nodes in the replicated state.
 	Members func() []api.Ref
-	// Runs counts the runs of tasks on a node, or on all for "", and those that failed in the minute that began then.
+	// Runs counts the running tasks and those that failed in the minute starting at began, on one node or, if node is empty, on
+	// all.
 	Runs func(node peer.ID, began time.Time) Runs
-	// Others asks a few nodes for the cluster's day; none when nobody has answered.
+	// Others fetches the cluster's statistics from a few other nodes. The result is empty if none responds.
 	Others func(context.Context) []api.Figures
 }
 
-// Keeper sums up the load reports.
+// Keeper aggregates load reports into the last day's statistics.
 type Keeper struct {
 	Cluster, Own *Day
 	Nodes        NodeDays
 	Absences     Absences
 
 	cfg    Config
-	minute int64 // that goes on
-	lowest int32 // nodes alive in it
-	before int32 // nodes alive in the one before
-	done   int64 // the last minute that is in the days
-	filled bool  // from others
+	minute int64 // the current minute
+	lowest int32 // lowest number of live nodes in the current minute
+	before int32 // lowest number of live nodes in the previous minute
+	done   int64 // the last minute that was recorded
+	filled bool  // the history has been copied from other nodes
 }
 
-// NewKeeper makes one with empty days.
+// NewKeeper returns a Keeper without any history.
 func NewKeeper(cfg Config) *Keeper { return &Keeper{Cluster: new(Day), Own: new(Day), cfg: cfg} }
 
-// Run keeps both days until ctx ends.
+// Run records the statistics until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	t := time.NewTicker(lookEvery)
 	defer t.Stop()
@@ -69,14 +70,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// look notes which nodes are alive, and sums up the minute before once all have told of it.
+// look records which nodes are alive, and aggregates the previous minute once its reports have had time to arrive.
 func (k *Keeper) look(now time.Time) {
 	nodes, minute := k.cfg.Peers(), minuteOf(now)
-	if members := k.cfg.Members(); len(members) > 0 { // else there is no state yet
+	if members := k.cfg.Members(); len(members) > 0 { // the list is empty until there is state
 		k.Absences.Note(members, nodes, now)
 	}
 	if k.minute != minute {
-		if k.before = k.lowest; k.minute != minute-1 { // the agent has just started, or stood still
+		if k.before = k.lowest; k.minute != minute-1 { // the agent has just started or was suspended
 			k.done = minute - 1
 		}
 		k.minute, k.lowest = minute, -1

@@ -7,20 +7,22 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Count is what a door has counted since it began.
+// Count holds a door's counters since it started.
 type Count struct {
 	Answers  Times
 	Failures uint64
 }
 
-// Meter makes minutes of a door's counts. Its zero value is ready; it is used from one goroutine.
+// Meter turns a door's cumulative counters into per-minute values. The zero value is ready to use. It is not safe for concurrent
+// use.
 type Meter struct {
 	minute int64
 	before Count
 	last   peer.Minute
 }
 
-// Minute is the last whole minute, of which users says at its end how many there were. It is to be asked every few seconds.
+// Minute returns the values of the last complete minute. It calls count and users once when a minute ends, so it must be called
+// every few seconds.
 func (m *Meter) Minute(now time.Time, count func() Count, users func() int) peer.Minute {
 	minute := minuteOf(now)
 	if m.minute == 0 {

@@ -8,8 +8,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// NodeDays has the sessions of each node in the last 24 hours, the most of every ten minutes: enough for a small chart beside
-// its name. Its zero value is ready and safe for concurrent use.
+// NodeDays holds each node's peak session count per ten minutes over the last 24 hours, which is enough for a small chart next to
+// the node's name. The zero value is ready to use and safe for concurrent use.
 type NodeDays struct {
 	mu sync.Mutex
 	of map[peer.ID]*nodeDay
@@ -20,12 +20,12 @@ const (
 	stepsOfNode = int64(24 * time.Hour / stepOfNode)
 )
 
-// nodeDay has a place for each step of a day.
-type nodeDay [stepsOfNode]struct{ step, most int32 } // step: since 1970
+// nodeDay is a ring buffer with one element for each ten minutes of a day.
+type nodeDay [stepsOfNode]struct{ step, most int32 } // step counts ten-minute periods since the Unix epoch
 
 func tenMinutesOf(t time.Time) int64 { return t.Unix() / int64(stepOfNode/time.Second) }
 
-// Put notes what all nodes say of themselves at a time, and forgets those that are gone.
+// Put records the session counts that the nodes report at time t, and forgets nodes that are no longer listed.
 func (d *NodeDays) Put(t time.Time, nodes []peer.Peer) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -43,7 +43,7 @@ func (d *NodeDays) Put(t time.Time, nodes []peer.Peer) {
 		for _, e := range n.Load.Engines {
 			sessions += e.Sessions
 		}
-		day.put(tenMinutesOf(t), int32(sessions)) //nolint:gosec // a node has not so many
+		day.put(tenMinutesOf(t), int32(sessions)) //nolint:gosec // session counts fit in an int32
 	}
 }
 
@@ -55,7 +55,7 @@ func (d *nodeDay) put(step int64, sessions int32) {
 	at.most = max(at.most, sessions)
 }
 
-// Of are the values of a node up to now, the oldest first, and Unknown where nothing is; nil if that is everywhere.
+// Of returns a node's values up to now, oldest first, with api.Unknown for gaps. It returns nil if there are no values at all.
 func (d *NodeDays) Of(id peer.ID, now time.Time) []int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -76,7 +76,7 @@ func (d *NodeDays) Of(id peer.ID, now time.Time) []int {
 	return out
 }
 
-// All are the values of all nodes.
+// All returns the values of all nodes.
 func (d *NodeDays) All(now time.Time) map[peer.ID][]int {
 	d.mu.Lock()
 	var all []peer.ID
@@ -93,7 +93,7 @@ func (d *NodeDays) All(now time.Time) map[peer.ID][]int {
 	return out
 }
 
-// Fill takes over what another node has just said with All, to within a step.
+// Fill fills gaps with the result of another node's All. The imported values may be shifted by one step.
 func (d *NodeDays) Fill(all map[peer.ID][]int, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -7,13 +7,13 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Runs counts runs of tasks.
+// Runs holds counts of task runs.
 type Runs struct {
-	Running int // now
-	Failed  int // in the minute
+	Running int // currently running
+	Failed  int // failed during the minute
 }
 
-// Sum makes a minute of what nodes say of themselves. Nodes that are lost say nothing.
+// Sum aggregates the nodes' latest load reports into one minute's values. It ignores nodes that are down.
 func Sum(nodes []peer.Peer, r Runs) Values {
 	var v Values
 	var cpu, reports int
@@ -25,7 +25,7 @@ func Sum(nodes []peer.Peer, r Runs) Values {
 		v[nodesAlive]++
 		l := n.Load
 		if l.Seq == 0 {
-			continue // it has not said anything yet
+			continue // the node has sent no report yet
 		}
 		for _, e := range l.Engines {
 			v[sessions] += int32(e.Sessions)
@@ -48,13 +48,14 @@ func Sum(nodes []peer.Peer, r Runs) Values {
 	return v
 }
 
-// milliseconds rounds up: an answer takes some time.
+// milliseconds converts d, rounding up so that a fast response does not appear as zero.
 func milliseconds(d time.Duration) int32 {
 	return int32(min((d+time.Millisecond-1)/time.Millisecond, math.MaxInt32))
 }
 
-// within is the time in which a share of all nodes' requests were answered. Of each node two points are known, and between
-// and beyond them the share is taken to grow with the logarithm of the time. Of one node the answer is its own.
+// within estimates a quantile of the response times across all nodes. Each node reports only its median and 95th percentile, so its
+// distribution is interpolated and extrapolated linearly in the logarithm of the time. For a single node, the result is the value
+// that it reported.
 func within(nodes []peer.Peer, share float64) time.Duration {
 	low, high, total := math.Inf(1), 0.0, 0.0
 	for _, n := range nodes {
@@ -69,7 +70,7 @@ func within(nodes []peer.Peer, share float64) time.Duration {
 	if total == 0 {
 		return 0
 	}
-	for high-low > float64(time.Millisecond)/10 { // the time is between those of the quickest and of the slowest node
+	for high-low > float64(time.Millisecond)/10 { // bisect between the values of the fastest and the slowest node
 		middle, done := (low+high)/2, 0.0
 		for _, n := range nodes {
 			if counts(n) {
@@ -89,7 +90,7 @@ func counts(n peer.Peer) bool {
 	return (n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect) && n.Load.Minute.Requests > 0
 }
 
-// answered is the share of a node's requests that were answered after so many nanoseconds.
+// answered estimates the fraction of a node's requests that completed within the given number of nanoseconds.
 func answered(m peer.Minute, after float64) float64 {
 	half, most := max(float64(m.Half), 1), max(float64(m.Most), 1)
 	if most <= half {

@@ -39,7 +39,7 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// node is one that has reported.
+// node returns a peer that has sent a load report.
 func node(s peer.Status, sessions, cpu int, m peer.Minute) peer.Peer {
 	return peer.Peer{Status: s, Load: peer.Load{
 		Seq: 1, CPUPermille: cpu, MemFreeBytes: 6 << 30, MemTotalBytes: 8 << 30, Minute: m,

@@ -12,18 +12,18 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 )
 
-// ConsolePasses seals what browsers hold that have signed in to the admin API. Its keys are made from
-// those of session cookies (HKDF, RFC 5869), in a domain of their own: every node has them, they
-// are replaced every week, and none of the one sort opens anything of the other.
+// ConsolePasses encrypts the sign-in cookies of the console and admin API. Its keys are derived from the session cookie keys with
+// HKDF (RFC 5869) and a separate label. Every node therefore has them and they rotate weekly, but neither kind of key can decrypt
+// the other kind of cookie.
 //
-//	number of the key (8 bytes) | nonce (12) | AES-256-GCM
+//	key number (8 bytes) | nonce (12) | AES-256-GCM
 type ConsolePasses struct {
-	Keys func() []cookie.Key // the first one seals
+	Keys func() []cookie.Key // the first key encrypts; all of them decrypt
 }
 
 const consoleDomain = "usher admin API: browsers that have signed in" //nolint:gosec // a label
 
-var errConsolePass = errors.New("sealed by none of the cluster's keys")
+var errConsolePass = errors.New("not encrypted with any of the cluster's keys")
 
 func consoleCipher(k cookie.Key) (cipher.AEAD, error) {
 	key, err := hkdf.Key(sha256.New, k.Key[:], nil, consoleDomain, 32)
@@ -41,11 +41,11 @@ func consoleCipher(k cookie.Key) (cipher.AEAD, error) {
 func (p ConsolePasses) Seal(plain []byte) ([]byte, error) {
 	ring := p.Keys()
 	if len(ring) == 0 {
-		return nil, errors.New("seal a browser's pass: this node has no key for cookies yet")
+		return nil, errors.New("encrypt the console's sign-in cookie: this node has no cookie key yet")
 	}
 	aead, err := consoleCipher(ring[0])
 	if err != nil {
-		return nil, fmt.Errorf("seal a browser's pass: %w", err)
+		return nil, fmt.Errorf("encrypt the console's sign-in cookie: %w", err)
 	}
 	number := binary.BigEndian.AppendUint64(nil, ring[0].ID)
 	return aead.Seal(number, nil, plain, number), nil

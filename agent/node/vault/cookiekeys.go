@@ -15,21 +15,20 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// CookieKeyDelay is the time between making a key and sealing cookies with it. Until then it only opens them.
-// By the end every door has the key; a door without it could not open the cookie, and the user would lose the
-// session.
+// CookieKeyDelay is how long a new key is used only for decryption before it starts to encrypt cookies. The delay lets the key
+// reach every door; a door without it could not read the cookie, and the user would lose the session.
 const CookieKeyDelay = time.Hour
 
-// CookieKey is a key of the ring as the state has it.
+// CookieKey is the metadata of a key in the replicated state.
 type CookieKey struct {
 	Number uint64
 	Name   string
 	Made   fsm.Stamp
-	Born   uint64    // revision at which it was made
-	At     fsm.Match // the row's own
+	Born   uint64    // revision at which the key was created
+	At     fsm.Match // matches the row's current revision
 }
 
-// CookieKeys are those among the secrets, by number: all of one prefix.
+// CookieKeys returns the metadata of the numbered keys in rows, sorted by number. All rows must have the same name prefix.
 func CookieKeys(rows []*fsm.Secret) []CookieKey {
 	var out []CookieKey
 	for _, r := range rows {
@@ -42,8 +41,8 @@ func CookieKeys(rows []*fsm.Secret) []CookieKey {
 	return out
 }
 
-// SealingKey is the number of the key that seals cookies: the newest that is older than CookieKeyDelay, or
-// else the oldest.
+// SealingKey returns the number of the key that encrypts new cookies: the newest key that is older than CookieKeyDelay, or else the
+// oldest key.
 func SealingKey(keys []CookieKey, now fsm.Stamp) uint64 {
 	for _, k := range slices.Backward(keys) {
 		if k.Made.Add(CookieKeyDelay) <= now {
@@ -56,27 +55,25 @@ func SealingKey(keys []CookieKey, now fsm.Stamp) uint64 {
 	return keys[0].Number
 }
 
-// Ring is the keys of cookies as this server can open them. Refresh belongs to one goroutine, Keys
-// to anybody.
+// Ring holds the decrypted cookie keys. Only one goroutine may call Refresh; any goroutine may call Keys.
 type Ring struct {
 	vault  *Vault
-	prefix string // of their names
+	prefix string // name prefix of the keys' secrets
 	log    zerolog.Logger
 	keys   atomic.Pointer[[]cookie.Key]
 
-	// What keys was made from. Rows of the state never change, a new one takes their place: the
-	// same pointers are the same content.
+	// The inputs from which keys was built. Rows of the state are immutable, so equal pointers mean equal contents.
 	rows     []*fsm.Secret
 	dataKeys []*fsm.DataKey
 	seals    uint64
 }
 
-// NewRing makes a ring without keys, for those whose names have a prefix.
+// NewRing returns an empty ring for the keys whose names start with prefix.
 func NewRing(v *Vault, prefix string, log zerolog.Logger) *Ring {
 	return &Ring{vault: v, prefix: prefix, log: log}
 }
 
-// Keys are those of the last Refresh, the one that seals first; none before it.
+// Keys returns the keys as of the last Refresh, with the encrypting key first. It returns nil before the first Refresh.
 func (r *Ring) Keys() []cookie.Key {
 	if k := r.keys.Load(); k != nil {
 		return *k
@@ -84,7 +81,7 @@ func (r *Ring) Keys() []cookie.Key {
 	return nil
 }
 
-// Refresh opens the cookie keys of the state, if they have changed.
+// Refresh decrypts the keys in v again if they have changed.
 func (r *Ring) Refresh(v fsm.View, now time.Time) {
 	rows, dataKeys := v.Secrets(r.prefix), v.DataKeys()
 	seals := SealingKey(CookieKeys(rows), fsm.StampOf(now))
@@ -95,8 +92,8 @@ func (r *Ring) Refresh(v fsm.View, now time.Time) {
 	var ring []cookie.Key
 	for _, k := range CookieKeys(rows) {
 		plain, err := r.vault.OpenRow(v, v.Secret(k.Name))
-		if errors.Is(err, errNoCopy) { // of a node that has just joined; the next change brings it
-			r.log.Info().Str("secret", k.Name).Msg("cookie key is not for this node yet")
+		if errors.Is(err, errNoCopy) { // this node has just joined, and will receive its data key shortly
+			r.log.Info().Str("secret", k.Name).Msg("this node cannot decrypt the cookie key yet")
 			continue
 		}
 		if err != nil || len(plain) != 32 {
@@ -106,7 +103,7 @@ func (r *Ring) Refresh(v fsm.View, now time.Time) {
 		ring = append(ring, cookie.Key{ID: k.Number, Key: [32]byte(plain)})
 	}
 	slices.SortFunc(ring, func(x, y cookie.Key) int {
-		if (x.ID == seals) != (y.ID == seals) { // the first seals
+		if (x.ID == seals) != (y.ID == seals) { // the encrypting key comes first
 			if x.ID == seals {
 				return -1
 			}

@@ -1,9 +1,9 @@
-// Package vault opens and makes the sealed secrets of the replicated state, with this server's own
-// key: the CA's key, the keys of cookies, secrets of settings and tasks.
+// Package vault encrypts (seals) and decrypts (opens) the secrets in the replicated state, using this node's own key. The secrets
+// include the CA's key, the cookie keys, and the secrets of settings and tasks.
 //
-//	seal.key (on disk) --unwraps--> data keys --open--> secrets
+//	seal.key (on disk) --unwraps--> data keys --decrypt--> secrets
 //
-// Every server has its own copy of each data key, wrapped for it by another one.
+// Every Raft member has its own copy of each data key, which another node has wrapped for it.
 package vault
 
 import (
@@ -18,22 +18,22 @@ import (
 )
 
 // errNoCopy means that the central node has not wrapped a data key for this node.
-var errNoCopy = errors.New("no copy of it for this node")
+var errNoCopy = errors.New("this node has no copy of it")
 
 // Names of the sealed secrets.
 const (
 	CAKey           = "ca-key"
-	NextCAKey       = "ca-key/next" // until it signs
-	CookieKeyPrefix = "cookie-key/" // and a number of four digits; the highest seals
-	PassKeyPrefix   = "pass-key/"   // likewise, of users who are signed in
+	NextCAKey       = "ca-key/next" // the new CA's key during a rotation, until it starts signing
+	CookieKeyPrefix = "cookie-key/" // keys of session cookies; followed by a four-digit number
+	PassKeyPrefix   = "pass-key/"   // keys of sign-in cookies; numbered in the same way
 
-	// Keys that sign who users are, with numbers likewise: see package assertion.
-	AssertionKeyPrefix         = "assertion-key/"         // engines read the public part at a door
-	AssertionCertificatePrefix = "assertion-certificate/" // engines hold its certificate
+	// Keys that sign user assertions for engines, numbered in the same way. See package assertion.
+	AssertionKeyPrefix         = "assertion-key/"         // engines fetch the public key from a door
+	AssertionCertificatePrefix = "assertion-certificate/" // the key's certificate is installed in engines
 )
 
-// Vault opens the sealed secrets of the replicated state with this server's own
-// key. Opened data keys stay in memory. Safe for concurrent use.
+// Vault decrypts the secrets in the replicated state with this node's own key. It caches unwrapped data keys in memory, and is safe
+// for concurrent use.
 type Vault struct {
 	self peer.ID
 	key  pki.SealKey
@@ -41,15 +41,15 @@ type Vault struct {
 	open map[uint64]pki.DataKey
 }
 
-// New makes the vault of a server that has the key.
+// New returns the vault of the node self, whose seal key is key.
 func New(self peer.ID, key pki.SealKey) *Vault {
 	return &Vault{self: self, key: key, open: map[uint64]pki.DataKey{}}
 }
 
-// WrapInfo is the info (HPKE, RFC 9180) with which a data key is wrapped: a copy opens only as the key of its number.
+// WrapInfo returns the HPKE info string (RFC 9180) for wrapping a data key. It binds the wrapped copy to the key's ID.
 func WrapInfo(keyID uint64) string { return fmt.Sprintf("usher data-key %d", keyID) }
 
-// dataKey opens this node's copy of a data key.
+// dataKey unwraps this node's copy of a data key.
 func (v *Vault) dataKey(row *fsm.DataKey) (pki.DataKey, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -70,7 +70,7 @@ func (v *Vault) dataKey(row *fsm.DataKey) (pki.DataKey, error) {
 	return pki.DataKey{}, fmt.Errorf("open data key %d: %w", row.ID, errNoCopy)
 }
 
-// Secret opens the secret of a name.
+// Secret decrypts the secret with the given name.
 func (v *Vault) Secret(view fsm.View, name string) ([]byte, error) {
 	row := view.Secret(name)
 	if row == nil {
@@ -79,7 +79,7 @@ func (v *Vault) Secret(view fsm.View, name string) ([]byte, error) {
 	return v.OpenRow(view, row)
 }
 
-// OpenRow opens one secret.
+// OpenRow decrypts one secret.
 func (v *Vault) OpenRow(view fsm.View, row *fsm.Secret) ([]byte, error) {
 	for _, k := range view.DataKeys() {
 		if k.ID != row.KeyID {
@@ -98,7 +98,7 @@ func (v *Vault) OpenRow(view fsm.View, row *fsm.Secret) ([]byte, error) {
 	return nil, fmt.Errorf("open secret %s: data key %d is not in the state", row.Name, row.KeyID)
 }
 
-// WrapsFor copies every data key for another server.
+// WrapsFor wraps every data key for another node.
 func (v *Vault) WrapsFor(view fsm.View, node peer.ID, sealKey []byte) ([]fsm.KeyWrap, error) {
 	var out []fsm.KeyWrap
 	for _, k := range view.DataKeys() {
@@ -115,7 +115,7 @@ func (v *Vault) WrapsFor(view fsm.View, node peer.ID, sealKey []byte) ([]fsm.Key
 	return out, nil
 }
 
-// CA opens the cluster's signing key.
+// CA returns the cluster's signing CA, with its key decrypted.
 func (v *Vault) CA(view fsm.View) (*pki.CA, error) {
 	cluster := view.Cluster()
 	if cluster == nil || len(cluster.Roots) == 0 {
@@ -128,7 +128,7 @@ func (v *Vault) CA(view fsm.View) (*pki.CA, error) {
 	return pki.ParseCA(cluster.Roots[0], key)
 }
 
-// Seal makes the row of a secret under the newest data key.
+// Seal encrypts a secret with the newest data key and returns its row.
 func (v *Vault) Seal(view fsm.View, name string, plain []byte) (fsm.Secret, error) {
 	keys := view.DataKeys()
 	if len(keys) == 0 {
@@ -142,7 +142,7 @@ func (v *Vault) Seal(view fsm.View, name string, plain []byte) (fsm.Secret, erro
 	return Seal(dk, newest.ID, name, plain)
 }
 
-// DataKeys opens all data keys, by number.
+// DataKeys unwraps all data keys and returns them by ID.
 func (v *Vault) DataKeys(view fsm.View) (map[uint64]pki.DataKey, error) {
 	out := map[uint64]pki.DataKey{}
 	for _, k := range view.DataKeys() {
@@ -155,7 +155,7 @@ func (v *Vault) DataKeys(view fsm.View) (map[uint64]pki.DataKey, error) {
 	return out, nil
 }
 
-// Seal makes the row of a secret under a data key.
+// Seal encrypts a secret with dk and returns its row.
 func Seal(dk pki.DataKey, keyID uint64, name string, plain []byte) (fsm.Secret, error) {
 	sealed, err := dk.Seal(rand.Reader, name, plain)
 	if err != nil {
@@ -164,7 +164,7 @@ func Seal(dk pki.DataKey, keyID uint64, name string, plain []byte) (fsm.Secret, 
 	return fsm.Secret{Name: name, KeyID: keyID, Sealed: sealed}, nil
 }
 
-// WrapForServers copies a data key for every server of the cluster.
+// WrapForServers wraps a data key for every node of class peer.ClassServer.
 func WrapForServers(view fsm.View, id uint64, dk pki.DataKey) ([]fsm.Wrap, error) {
 	var out []fsm.Wrap
 	for _, n := range view.Nodes() {

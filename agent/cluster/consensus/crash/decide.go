@@ -10,40 +10,39 @@ import (
 )
 
 const (
-	// Damping is how long a voter makes no second statement, so that a machine that crashes again
-	// and again does not keep the cluster voting.
+	// Damping is the minimum interval between a voter's crash statements. It keeps a machine that crashes repeatedly from causing
+	// constant elections.
 	Damping        = 10 * time.Second
 	statementValid = 5 * time.Second
 )
 
-// Two that stand for election at once split the votes, and one that stands while another has just
-// won deposes it: either costs more than waiting. So
+// Two simultaneous candidates split the vote, and a late candidate deposes the one that has just won. Both cost more time than
+// waiting, so:
 //
-//   - ranks are taken when all whom the pulse reaches have made a statement, or statementWait after
-//     a majority has;
-//   - whoever is asked for a vote begins to wait anew, and longer if it can give it;
-//   - nobody stands while another leads.
+//   - voters are ranked once all reachable voters have made a statement, or statementWait after a majority has;
+//   - a voter that receives a vote request restarts its wait, and waits longer if it can grant the vote;
+//   - no voter starts an election while there is a new leader.
 const (
 	statementWait = 20 * time.Millisecond
-	// rankDelay is what a candidate may take until it asks: it writes its term and its
-	// own vote to the disk before, three times in all.
+	// rankDelay is the time that a candidate may need before it requests votes. It first stores its term and its own vote, which
+	// takes three disk writes.
 	rankDelay = 100 * time.Millisecond
-	// voteDelay is what the voters may take, who write as much, and the winner to tell.
+	// voteDelay is the time that the voters may need for the same writes, and the winner to announce itself.
 	voteDelay = 150 * time.Millisecond
-	// lossDelay is between those who stand after a candidate that has likely lost.
+	// lossDelay separates the voters that start an election after a candidate has probably lost.
 	lossDelay = 50 * time.Millisecond
 )
 
-// Statement is what a voter says: the process that led a term has ended.
+// Statement is a voter's report that the process of a term's leader has exited.
 type Statement struct {
 	Leader peer.ID
 	Term   uint64
-	LogEnd disk.Position // of the voter's own log
+	LogEnd disk.Position // the end of the reporting voter's log
 
 	heard time.Time
 }
 
-// tally is what is known of a leader that may have crashed.
+// tally holds the evidence about a leader that may have crashed.
 type tally struct {
 	self, leader peer.ID
 	term         uint64
@@ -53,10 +52,9 @@ type tally struct {
 	now          time.Time
 }
 
-// rank says whether a majority of the voters has stated that the leader has crashed, self among
-// them, and the rank of self among all who have, by (last log term, last index, ID). complete
-// means that nobody else is likely to: whoever is reached has made a statement, so that the ranks
-// are the same everywhere.
+// rank returns self's position among the voters that have reported the leader's crash, ordered by newest log and then by ID.
+// majority reports whether they form a majority that includes self. complete reports whether every reachable voter has made a
+// statement, so that all of them compute the same ranks.
 func (t tally) rank() (rank int, complete, majority bool) {
 	var agree []peer.ID
 	complete = true
@@ -83,13 +81,13 @@ func (t tally) rank() (rank int, complete, majority bool) {
 type voteRequest struct {
 	term      uint64
 	candidate peer.ID
-	logEnd    disk.Position // the candidate's
-	contested bool          // another candidate asked in the same term
+	logEnd    disk.Position // the end of the candidate's log
+	contested bool          // another candidate requested a vote in the same term
 }
 
-// backoff is how long a node of a rank waits before it stands, after a candidate has asked for its vote. The wait is
-// short when that candidate has likely lost: its log ends before ours, so it does not get our vote, or another
-// one stands in the same term.
+// backoff returns how long a node of the given rank waits before starting an election after it has received a vote request. The
+// wait is short if that candidate has probably lost, because its log is too old to get our vote or because it has a rival in the
+// same term.
 func backoff(req voteRequest, own disk.Position, rank int) time.Duration {
 	if req.contested || own.Compare(req.logEnd) > 0 {
 		return time.Duration(max(rank, 1)) * lossDelay
@@ -97,8 +95,7 @@ func backoff(req voteRequest, own disk.Position, rank int) time.Duration {
 	return voteDelay + time.Duration(rank)*rankDelay
 }
 
-// latestRequest returns which of two requests counts, the one of the higher term. fresh is false when req is
-// of an earlier term and changes nothing.
+// latestRequest returns the request with the higher term. fresh is false if req has an earlier term and is ignored.
 func latestRequest(last, req voteRequest) (latest voteRequest, fresh bool) {
 	switch {
 	case req.term < last.term:

@@ -39,7 +39,7 @@ func TestRank(t *testing.T) {
 		self   peer.ID
 		voters []peer.ID
 		said   map[peer.ID]Statement
-		lost   []peer.ID // the pulse does not reach them
+		lost   []peer.ID // voters without a pulse connection
 		rank   int
 		all    bool
 		ok     bool
@@ -78,8 +78,7 @@ func TestRank(t *testing.T) {
 	}
 }
 
-// TestRanksAreTheSameEverywhere has each of four survivors rank itself when it has heard
-// all: no two may take themselves for the same.
+// TestRanksAreTheSameEverywhere checks that four survivors with the same statements compute distinct ranks for themselves.
 func TestRanksAreTheSameEverywhere(t *testing.T) {
 	now := time.Unix(1000, 0)
 	r := rand.New(rand.NewPCG(1, 2))

@@ -18,60 +18,58 @@ const (
 	probeTimeout = 500 * time.Millisecond
 )
 
-// Node is this server as Raft and the network know it. Its methods are safe for concurrent use.
+// Node gives a Detector access to this node's Raft state and network. Its methods must be safe for concurrent use.
 type Node interface {
-	// Following is the leader that this node, a voter, follows, and its term.
+	// Following returns the current leader and term. ok is false unless this node is a voter that follows a leader.
 	Following() (leader peer.ID, term uint64, ok bool)
-	// Term is Raft's current term.
+	// Term returns Raft's current term.
 	Term() uint64
 	Voters() []peer.ID
-	// Reaches reports whether a server answers.
+	// Reaches reports whether a node is reachable.
 	Reaches(peer.ID) bool
 	LogEnd() disk.Position
-	// Refuses reports whether a server's host is there and nobody listens on its port.
+	// Refuses reports whether a node's host is up but refuses connections to the cluster port.
 	Refuses(ctx context.Context, id peer.ID) bool
-	// Announce tells all servers that the leader of a term has crashed, with the end of our log,
-	// which it returns.
+	// Announce notifies all nodes that the leader of a term has crashed. It returns the end of our log as sent in the notification.
 	Announce(leader peer.ID, term uint64) disk.Position
-	// Succeeded reports whether somebody leads in place of the leader of a term.
+	// Succeeded reports whether a leader has been elected since the given leader and term.
 	Succeeded(leader peer.ID, term uint64) bool
-	// Stand makes Raft stand for election now, unless it does already.
+	// Stand makes Raft start an election now, unless it is a candidate already.
 	Stand(ctx context.Context) error
 }
 
-// Config is what New needs.
+// Config holds the parameters of New.
 type Config struct {
 	Self peer.ID
 	Node Node
-	// Election is Raft's election timeout. An election that we asked for is left to Raft's
-	// timeouts after it.
+	// Election is Raft's election timeout. After that long, the detector leaves the election to Raft's own timeouts.
 	Election time.Duration
 	Context  context.Context   // ends when the node closes
-	Go       func(func()) bool // runs short work that the node waits for when it closes; false: it closes
+	Go       func(func()) bool // starts a short goroutine that the node waits for on close; returns false if it is closing
 	Log      zerolog.Logger
 }
 
-// Detector keeps the statements of the voters, makes our own, and stands for election when it is
-// our turn. Safe for concurrent use.
+// Detector collects the voters' statements, makes this node's own, and starts an election when it is this node's turn. It is safe
+// for concurrent use.
 type Detector struct {
 	cfg Config
 
 	mu         sync.Mutex
-	changed    chan struct{} // closed, and made anew, when a statement or a vote request has come
+	changed    chan struct{} // closed and replaced when a statement or a vote request arrives
 	statements map[peer.ID]Statement
-	stated     time.Time // when this node has last made a statement
-	agreed     time.Time // when a majority had last agreed
+	stated     time.Time // when this node last made a statement
+	agreed     time.Time // when a majority last agreed
 	probing    bool
-	request    voteRequest        // the last one of the highest term
-	lostIn     map[peer.ID]uint64 // Raft's term when the connection to a server last ended
+	request    voteRequest        // the vote request with the highest term
+	lostIn     map[peer.ID]uint64 // Raft's term when the connection to each node last ended
 }
 
-// New makes a Detector. It needs no Close: what it starts ends with Config.Context.
+// New returns a Detector. It needs no Close, because its goroutines end with Config.Context.
 func New(cfg Config) *Detector {
 	return &Detector{cfg: cfg, changed: make(chan struct{}), statements: map[peer.ID]Statement{}, lostIn: map[peer.ID]uint64{}}
 }
 
-// Disconnected hears that the connection to a server has ended.
+// Disconnected must be called when the connection to a node ends. If that node is the leader, it probes the leader's port.
 func (d *Detector) Disconnected(id peer.ID) {
 	d.mu.Lock()
 	d.lostIn[id] = d.cfg.Node.Term()
@@ -90,8 +88,8 @@ func (d *Detector) Disconnected(id peer.ID) {
 	}
 }
 
-// Restarted hears that a server's process is a new one. If the connection to the former
-// one had ended before the present term, it is the new one that was elected.
+// Restarted must be called when a node turns out to have restarted. A restarted leader counts as crashed, unless the connection to
+// its old process ended before the current term: in that case the new process was elected.
 func (d *Detector) Restarted(id peer.ID) {
 	leader, term, ok := d.cfg.Node.Following()
 	d.mu.Lock()
@@ -103,7 +101,7 @@ func (d *Detector) Restarted(id peer.ID) {
 	}
 }
 
-// Heard takes a server's statement.
+// Heard records a node's statement.
 func (d *Detector) Heard(from peer.ID, st Statement) {
 	st.heard = time.Now()
 	d.mu.Lock()
@@ -113,7 +111,7 @@ func (d *Detector) Heard(from peer.ID, st Statement) {
 	d.standIfAgreed(st.Leader, st.Term)
 }
 
-// VoteRequested hears that a candidate asks for our vote; logEnd is the end of its log.
+// VoteRequested must be called when a candidate requests our vote. logEnd is the end of the candidate's log.
 func (d *Detector) VoteRequested(candidate peer.ID, term uint64, logEnd disk.Position) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -124,7 +122,7 @@ func (d *Detector) VoteRequested(candidate peer.ID, term uint64, logEnd disk.Pos
 	}
 }
 
-// notify wakes whoever waits for something new. The caller holds mu.
+// notify wakes the goroutines that wait on changed. The caller holds mu.
 func (d *Detector) notify() {
 	close(d.changed)
 	d.changed = make(chan struct{})
@@ -136,8 +134,8 @@ func (d *Detector) damped(now time.Time) bool {
 	return !d.stated.IsZero() && now.Sub(d.stated) < Damping
 }
 
-// beginProbe reports whether a leader's port is to be tried: not while it is, and not if no
-// statement could follow.
+// beginProbe reports whether the leader's port should be probed. It returns false if a probe is in progress or Damping forbids
+// another statement.
 func (d *Detector) beginProbe(now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,8 +152,8 @@ func (d *Detector) endProbe() {
 	d.probing = false
 }
 
-// refusedTwice dials a server until it was refused twice in a row, a few times at most:
-// of a process that is ending, some connections may go before the listener does.
+// refusedTwice dials a node up to maxProbes times and reports whether two consecutive dials were refused. Several attempts are
+// needed because an exiting process may close its connections before its listener.
 func (d *Detector) refusedTwice(id peer.ID) bool {
 	refusals := 0
 	for try := range maxProbes {
@@ -177,7 +175,7 @@ func (d *Detector) refusedTwice(id peer.ID) bool {
 	return false
 }
 
-// makeStatement says that the leader of a term has crashed, unless we have made a statement lately.
+// makeStatement announces that the leader of a term has crashed, unless this node has made a statement within Damping.
 func (d *Detector) makeStatement(leader peer.ID, term uint64) {
 	now := time.Now()
 	d.mu.Lock()
@@ -190,11 +188,11 @@ func (d *Detector) makeStatement(leader peer.ID, term uint64) {
 		return
 	}
 	d.cfg.Log.Info().Str(logs.Peer, string(leader)).Uint64(logs.Term, term).Msg("the central node's process is gone")
-	end := d.cfg.Node.Announce(leader, term) // the others rank us by this end of our log, and so do we
+	end := d.cfg.Node.Announce(leader, term) // rank this node by the same log position as the others do
 	d.Heard(d.cfg.Self, Statement{Leader: leader, Term: term, LogEnd: end})
 }
 
-// standIfAgreed begins to stand for election if a majority agrees, at most once within Damping.
+// standIfAgreed starts a campaign if a majority agrees that the leader has crashed, at most once per Damping.
 func (d *Detector) standIfAgreed(leader peer.ID, term uint64) {
 	if d.cfg.Node.Term() != term || !d.agree(leader, term) {
 		return
@@ -220,8 +218,7 @@ func (d *Detector) agree(leader peer.ID, term uint64) bool {
 	return majority
 }
 
-// tally collects what rank needs to know about a leader. Its statements are those of d, so the caller of rank
-// holds mu.
+// tally collects the input for rank. The result shares d.statements, so the caller must hold mu when it calls rank.
 func (d *Detector) tally(leader peer.ID, term uint64) tally {
 	n := d.cfg.Node
 	return tally{self: d.cfg.Self, leader: leader, term: term, voters: n.Voters(), reached: n.Reaches, statements: d.statements, now: time.Now()}
@@ -245,9 +242,8 @@ func (d *Detector) awaitRank(leader peer.ID, term uint64) (rank int, ok bool) {
 	}
 }
 
-// campaign stands for election when it is this node's turn, and once more after each
-// candidate that fails, until somebody leads. After an election timeout it leaves that
-// to Raft's timeouts.
+// campaign starts an election when it is this node's turn, and again after each failed candidate, until there is a leader. After
+// one election timeout it leaves further attempts to Raft.
 func (d *Detector) campaign(leader peer.ID, term uint64, rank int) {
 	ctx, cancel := context.WithTimeout(d.cfg.Context, d.cfg.Election)
 	defer cancel()
@@ -267,10 +263,10 @@ func (d *Detector) campaign(leader peer.ID, term uint64, rank int) {
 		if !stood && !time.Now().Before(due) {
 			stood = true
 			if err := d.cfg.Node.Stand(ctx); err != nil {
-				d.cfg.Log.Debug().Err(err).Msg("cannot stand for election")
+				d.cfg.Log.Debug().Err(err).Msg("cannot start an election")
 			}
 		}
-		pause := d.cfg.Election // for the next candidate
+		pause := d.cfg.Election // wait for the next candidate
 		if !stood {
 			pause = time.Until(due)
 		}
@@ -278,8 +274,7 @@ func (d *Detector) campaign(leader peer.ID, term uint64, rank int) {
 	}
 }
 
-// wait returns when changed is closed, after a time, or when ctx ends. It reports whether ctx
-// still lives.
+// wait blocks until changed is closed, d has elapsed or ctx ends. It returns false if ctx has ended.
 func wait(ctx context.Context, changed <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

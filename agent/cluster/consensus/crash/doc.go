@@ -1,19 +1,17 @@
-// Package crash notices that the leader's process has ended, and asks for an election at once.
+// Package crash detects that the leader's process has exited and starts an election immediately.
 //
-// A process that has died leaves a host that refuses connections, and the others need not wait
-// for a timeout to know:
+// When a process dies, its host refuses connections, so the other voters need not wait for a timeout:
 //
-//	leader's connection ends here --> its port refuses twice in a row --+
-//	leader's process shows a newer boot number -------------------------+--> statement, to all servers
+//	connection to the leader ends --> its port refuses twice in a row --+
+//	the leader reports a newer boot number -----------------------------+--> statement to all nodes
 //	                                                                               |
-//	statements of a majority of the voters, mine among them <----------------------+
+//	statements from a majority of the voters, including this one <-----------------+
 //	   |
-//	   `--> rank by the end of the log: the first stands at once, the others in turn
+//	   `--> rank by log position: the first starts an election now, the others in turn
 //
-// One voter alone never brings an election about: it may be the one that is cut off. A leader that
-// hangs, or whose host is gone, refuses nothing and is left to Raft's timeouts. Safety is Raft's
-// alone: this only asks for an election early.
+// A single voter never triggers an election, because it may be the one that is partitioned. A leader that hangs, or whose host is
+// down, refuses no connections and is left to Raft's timeouts. Safety depends only on Raft: this package just starts elections
+// early.
 //
-// A Detector hears what happens, and acts through its Node. What it decides, it decides in the pure
-// functions of decide.go.
+// A Detector receives events and acts through its Node. Its decisions are the pure functions in decide.go.
 package crash

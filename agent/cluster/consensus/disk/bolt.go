@@ -12,17 +12,15 @@ import (
 	"os"
 )
 
-// bbolt maps its file into memory and trusts it: a damaged page ends the process by
-// a panic in a goroutine of its own or by a fault, at the start or at any later
-// moment. So each of its files is read as plain bytes first, and opened only if every
-// page that can be reached is sound. The layout is that of bbolt's file format
-// version 2: pages with a header of 16 bytes, two of them meta pages that take turns,
-// and B+ trees of branch and leaf pages.
+// bbolt maps its file into memory and trusts the contents, so a corrupt page can crash the process at any time, through a memory
+// fault or a panic in one of bbolt's goroutines. Each bbolt file is therefore first parsed as plain bytes, and opened only if every
+// reachable page is valid. These constants describe version 2 of bbolt's format: pages with a 16-byte header, two meta pages that
+// are written alternately, and B+ trees of branch and leaf pages.
 
 const (
 	boltMagic      = 0xED0CDAED
 	boltVersion    = 2
-	boltHeader     = 16 // of a page, and the size of each element
+	boltHeader     = 16 // size of a page header, and also of an element
 	boltMeta       = 64
 	boltNoFreelist = math.MaxUint64
 	boltBranch     = 0x01
@@ -30,13 +28,13 @@ const (
 	boltFreelist   = 0x10
 	boltMinPage    = 1 << 10
 	boltMaxPage    = 1 << 16
-	boltMaxFile    = 64 << 20 // our files hold a few keys
+	boltMaxFile    = 64 << 20 // our files hold only a few keys
 )
 
-// buckets are what a bbolt file holds.
+// buckets holds the values of a bbolt file by bucket and key.
 type buckets map[string]map[string][]byte
 
-// readBolt reads a file of bbolt's; nil when there is none.
+// readBolt validates a bbolt file and returns its contents, or nil if it does not exist.
 func readBolt(path string) (buckets, error) {
 	st, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -64,15 +62,15 @@ func readBolt(path string) (buckets, error) {
 	return out, nil
 }
 
-// boltFile is a file while it is looked through.
+// boltFile holds a bbolt file during validation.
 type boltFile struct {
 	data  []byte
-	page  uint64 // bytes a page
+	page  uint64 // page size in bytes
 	end   uint64 // the first page that is not in use
 	taken map[uint64]bool
 }
 
-// parseBolt checks every page that bbolt could follow, and returns what is there.
+// parseBolt validates every page that bbolt could reach, and returns the file's contents.
 func parseBolt(b []byte) (buckets, error) {
 	if len(b) > boltMaxFile {
 		return nil, fmt.Errorf("larger than %d bytes", boltMaxFile)
@@ -83,18 +81,18 @@ func parseBolt(b []byte) (buckets, error) {
 	}
 	f := &boltFile{data: b, page: uint64(m.pageSize), end: m.end, taken: map[uint64]bool{}}
 	if f.end > uint64(len(b))/f.page {
-		return nil, fmt.Errorf("cut short: %d pages of %d bytes are in use, the file has %d bytes", f.end, f.page, len(b))
+		return nil, fmt.Errorf("truncated: %d pages of %d bytes are in use, but the file has %d bytes", f.end, f.page, len(b))
 	}
 	out := buckets{}
 	err = f.tree(m.root, span{}, func(flags uint32, name, val []byte) error {
 		if flags != 1 {
-			return fmt.Errorf("%q is no bucket", name)
+			return fmt.Errorf("%q is not a bucket", name)
 		}
 		keys := map[string][]byte{}
 		out[string(name)] = keys
 		return f.bucket(val, func(flags uint32, k, v []byte) error {
 			if flags != 0 {
-				return fmt.Errorf("a bucket inside of bucket %q", name)
+				return fmt.Errorf("unexpected nested bucket in bucket %q", name)
 			}
 			keys[string(k)] = v
 			return nil
@@ -112,8 +110,8 @@ type boltMetaPage struct {
 	transaction         uint64
 }
 
-// newestMeta wants both meta pages whole. bbolt would go back to the older one, and
-// that forgets a transaction: maybe a vote.
+// newestMeta returns the newer meta page, and requires both to be intact. bbolt would fall back to the older one and so lose a
+// transaction, which might be a vote.
 func newestMeta(b []byte) (boltMetaPage, error) {
 	first, err := metaAt(b, 0)
 	if err != nil {
@@ -132,51 +130,51 @@ func newestMeta(b []byte) (boltMetaPage, error) {
 	if first.transaction == second.transaction+1 {
 		return first, nil
 	}
-	return first, fmt.Errorf("the meta pages are of transactions %d and %d", first.transaction, second.transaction)
+	return first, fmt.Errorf("the meta pages belong to transactions %d and %d, which are not consecutive", first.transaction, second.transaction)
 }
 
 func metaAt(b []byte, off uint64) (boltMetaPage, error) {
 	var m boltMetaPage
 	if uint64(len(b)) < off+boltHeader+boltMeta {
-		return m, fmt.Errorf("cut short after %d bytes", len(b))
+		return m, fmt.Errorf("truncated after %d bytes", len(b))
 	}
 	p := b[off+boltHeader:][:boltMeta]
 	u32, u64 := binary.NativeEndian.Uint32, binary.NativeEndian.Uint64
 	if u32(p) != boltMagic || u32(p[4:]) != boltVersion {
-		return m, errors.New("not a page of this format")
+		return m, errors.New("unknown page format")
 	}
 	h := fnv.New64a()
 	h.Write(p[:56])
 	if h.Sum64() != u64(p[56:]) {
-		return m, errors.New("its check sum is wrong")
+		return m, errors.New("its checksum is wrong")
 	}
 	m = boltMetaPage{pageSize: u32(p[8:]), root: u64(p[16:]), freelist: u64(p[32:]), end: u64(p[40:]), transaction: u64(p[48:])}
 	if m.pageSize < boltMinPage || m.pageSize > boltMaxPage || m.pageSize&(m.pageSize-1) != 0 {
-		return m, fmt.Errorf("pages of %d bytes", m.pageSize)
+		return m, fmt.Errorf("invalid page size of %d bytes", m.pageSize)
 	}
 	return m, nil
 }
 
-// node is one page with those that it flows over into.
+// node is a page together with its overflow pages.
 type node struct {
 	flags uint16
 	count int
-	data  []byte // with the header
+	data  []byte // including the header
 }
 
 func parseNode(b []byte) node {
 	return node{binary.NativeEndian.Uint16(b[8:]), int(binary.NativeEndian.Uint16(b[10:])), b}
 }
 
-// readNode returns a page that nothing has pointed to yet.
+// readNode returns a page and marks it as used. It fails if the page was referenced before.
 func (f *boltFile) readNode(id uint64) (node, error) {
 	if id < 2 || id >= f.end {
-		return node{}, fmt.Errorf("page %d of %d", id, f.end)
+		return node{}, fmt.Errorf("page %d is out of range (%d pages)", id, f.end)
 	}
 	b := f.data[id*f.page:]
 	more := uint64(binary.NativeEndian.Uint32(b[12:]))
 	if binary.NativeEndian.Uint64(b) != id || more >= f.end-id {
-		return node{}, fmt.Errorf("page %d has the header of another", id)
+		return node{}, fmt.Errorf("page %d has the header of another page", id)
 	}
 	for i := id; i <= id+more; i++ {
 		if f.taken[i] {
@@ -187,12 +185,12 @@ func (f *boltFile) readNode(id uint64) (node, error) {
 	return parseNode(b[:(1+more)*f.page]), nil
 }
 
-// span is a range of keys: from low, and below high unless that is nil.
+// span is the key range [low, high). A nil high means that there is no upper bound.
 type span struct{ low, high []byte }
 
 type visit func(flags uint32, key, val []byte) error
 
-// tree walks one B+ tree. Recursion ends because no page is taken twice.
+// tree walks one B+ tree. The recursion terminates because readNode rejects a page that is referenced twice.
 func (f *boltFile) tree(id uint64, keys span, see visit) error {
 	n, err := f.readNode(id)
 	if err != nil {
@@ -205,7 +203,7 @@ func (f *boltFile) tree(id uint64, keys span, see visit) error {
 		return nil
 	}
 	if n.flags != boltBranch || n.count == 0 {
-		return fmt.Errorf("page %d: not a page of a tree", id)
+		return fmt.Errorf("page %d: not a branch or leaf page", id)
 	}
 	children := make([]uint64, n.count)
 	first := make([][]byte, n.count, n.count+1)
@@ -233,7 +231,7 @@ func (f *boltFile) tree(id uint64, keys span, see visit) error {
 	return nil
 }
 
-// leaf sees each element in order.
+// leaf visits the elements of a leaf page in order.
 func (n node) leaf(keys span, see visit) error {
 	for i := range n.count {
 		e, err := n.element(i)
@@ -250,7 +248,7 @@ func (n node) leaf(keys span, see visit) error {
 		if err := keys.admit(key); err != nil {
 			return err
 		}
-		keys.low = append(bytes.Clone(key), 0) // the least key after it
+		keys.low = append(bytes.Clone(key), 0) // the smallest key that may follow
 		if err := see(u32(e), key, val); err != nil {
 			return err
 		}
@@ -266,11 +264,11 @@ func (n node) element(i int) ([]byte, error) {
 	return n.data[off : off+boltHeader], nil
 }
 
-// cut returns what element i points to; pos counts from the element itself.
+// cut returns the data that element i points to. pos is relative to the element.
 func (n node) cut(i int, pos, size uint64) ([]byte, error) {
 	from := uint64(boltHeader*(i+1)) + pos
 	if from < uint64(boltHeader*(n.count+1)) || from+size > uint64(len(n.data)) {
-		return nil, fmt.Errorf("element %d lies outside", i)
+		return nil, fmt.Errorf("element %d points outside its page", i)
 	}
 	return n.data[from : from+size], nil
 }
@@ -282,25 +280,25 @@ func (s span) admit(key []byte) error {
 	return nil
 }
 
-// bucket walks a bucket: a tree of its own, or one page within the value.
+// bucket walks a bucket, which is either a separate tree or a single page stored inline in val.
 func (f *boltFile) bucket(val []byte, see visit) error {
 	if len(val) < boltHeader {
-		return errors.New("a bucket without a head")
+		return errors.New("a bucket has no header")
 	}
 	if root := binary.NativeEndian.Uint64(val); root != 0 {
 		return f.tree(root, span{}, see)
 	}
 	if len(val) < 2*boltHeader {
-		return errors.New("a bucket without a page")
+		return errors.New("a bucket has no page")
 	}
 	n := parseNode(val[boltHeader:])
 	if n.flags != boltLeaf {
-		return errors.New("a bucket with a page of another kind")
+		return errors.New("a bucket's inline page is not a leaf")
 	}
 	return n.leaf(span{}, see)
 }
 
-// free checks the list of free pages: what is in use must not be given out again.
+// free checks that the list of free pages contains no page that is in use.
 func (f *boltFile) free(id uint64) error {
 	n, err := f.readNode(id)
 	if err != nil {

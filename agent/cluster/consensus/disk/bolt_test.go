@@ -20,9 +20,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// TestDamagedDatabasesAreErrors damages both bbolt files in many ways. Either the
-// damage lies where nothing is kept, and all is as before, or it is a *DamageError
-// that names the file. A panic in bbolt's goroutine would end the test's process.
+// TestDamagedDatabasesAreErrors corrupts both bbolt files in many ways. Each corruption must either hit unused space and have no
+// effect, or cause a *DamageError that names the file. A panic in one of bbolt's goroutines would crash the test.
 func TestDamagedDatabasesAreErrors(t *testing.T) {
 	whole := written(t)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -53,7 +52,7 @@ func TestDamagedDatabasesAreErrors(t *testing.T) {
 				}
 			}
 		}
-		if refused < 9 { // two meta pages and one leaf at the least
+		if refused < 9 { // at least two meta pages and one leaf
 			t.Errorf("%s: only %d of the damaged files were refused", name, refused)
 		}
 		for _, n := range []int{0, 1, 15, 79, 80, 4096, 4200, 8191, 8192, 12288, 16383} {
@@ -61,7 +60,7 @@ func TestDamagedDatabasesAreErrors(t *testing.T) {
 				t.Errorf("%s: cut to %d bytes of %d it was opened", name, n, len(good))
 			}
 		}
-		for range 120 { // single bits, where something is kept
+		for range 120 { // flip single bits in bytes that hold data
 			b := bytes.Clone(good)
 			i := random.IntN(len(b))
 			for b[i] == 0 {
@@ -75,7 +74,7 @@ func TestDamagedDatabasesAreErrors(t *testing.T) {
 	}
 }
 
-// opensTheSame reports false for a *DamageError.
+// opensTheSame checks that the stores open with unchanged contents. It returns false if they fail with a *DamageError.
 func opensTheSame(t *testing.T, dir, what string) bool {
 	t.Helper()
 	s, err := open(dir, zerolog.Nop(), smallSegment)
@@ -115,7 +114,7 @@ func TestDatabaseThatIsNoFile(t *testing.T) {
 	}
 }
 
-// TestGuardedMakesPanicsErrors is the second line: what the look before did not see.
+// TestGuardedMakesPanicsErrors tests the fallback for corruption that the validation misses.
 func TestGuardedMakesPanicsErrors(t *testing.T) {
 	err := panicsAsErrors("file", func() error { panic("assertion failed") })
 	var d *DamageError
@@ -144,9 +143,8 @@ func TestValuesCarryACheckSum(t *testing.T) {
 	}
 }
 
-// FuzzParseBolt holds the promise that what is found sound can be opened. It changes
-// bytes of a whole file at two places and, when told to, puts the check sums of the
-// meta pages right again.
+// FuzzParseBolt checks that bbolt can open every file that passes validation. It modifies a valid file in two places, and
+// optionally fixes the checksums of the meta pages.
 func FuzzParseBolt(f *testing.F) {
 	dir := written(f)
 	var whole [][]byte
@@ -211,8 +209,7 @@ func FuzzParseBolt(f *testing.F) {
 	})
 }
 
-// TestParseLargeTree reads a tree with branches and with values over several pages,
-// and does not take it with keys out of order.
+// TestParseLargeTree parses a tree with branch pages and multi-page values, and checks that keys out of order are rejected.
 func TestParseLargeTree(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true})
@@ -243,7 +240,7 @@ func TestParseLargeTree(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatal(diff)
 	}
-	for n := 0; ; n++ { // the same key stands in leaves and in branches
+	for n := 0; ; n++ { // a key may occur in both a leaf and a branch
 		at := bytes.Index(file, []byte("key-00"))
 		if at < 0 {
 			if n < 1000 {
@@ -251,7 +248,7 @@ func TestParseLargeTree(t *testing.T) {
 			}
 			break
 		}
-		file[at] = 'K' // not found again
+		file[at] = 'K' // so that the search moves on
 		if n%8 != 0 {
 			continue
 		}

@@ -12,9 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What a start checks before Raft is opened. The three parts of raft/ are made in
-// the order wal, snapshots, stable.db, and none is ever taken away, so with stable.db
-// the others must be there, and without it nothing may be in them.
+// The three parts of raft/ are created in the order wal, snapshots, stable.db, and are never deleted. So if stable.db exists, the
+// other two must exist; if it does not, they must be empty. This is checked before Raft is opened.
 
 const (
 	stableFile   = "stable.db"
@@ -22,13 +21,13 @@ const (
 	snapshotsDir = "snapshots"
 )
 
-// contents is what the files below raft/ hold.
+// contents summarizes the files in raft/.
 type contents struct {
 	dir          string
 	stable       stableValues
 	log          logFiles
 	highestNamed uint64   // the highest index in the name of a snapshot's directory
-	snapshot     Position // the end of the newest readable snapshot; zero: there is none
+	snapshot     Position // the end of the newest readable snapshot; zero if there is none
 }
 
 // inspect reads all files and changes none.
@@ -45,8 +44,8 @@ func inspect(dir string) (contents, error) {
 	return l, err
 }
 
-// namedSnapshots reads the names of the snapshots, term-index-time: they tell what
-// there was even when the files in them are gone.
+// namedSnapshots returns the highest index in the names of the snapshot directories (term-index-time). The names show which
+// snapshots existed even if their files are gone.
 func namedSnapshots(dir string) (highest uint64, err error) {
 	all, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,7 +66,7 @@ func namedSnapshots(dir string) (highest uint64, err error) {
 	return highest, nil
 }
 
-// newestReadable is the newest snapshot whose check sum is right. Raft takes the same.
+// newestReadable returns the position of the newest snapshot with a valid checksum, which is the one that Raft restores.
 func newestReadable(snaps raft.SnapshotStore) (Position, error) {
 	list, err := snaps.List()
 	if err != nil {
@@ -76,7 +75,7 @@ func newestReadable(snaps raft.SnapshotStore) (Position, error) {
 	for _, m := range list {
 		_, r, err := snaps.Open(m.ID)
 		if err != nil {
-			continue // the store has logged it
+			continue // the snapshot store has logged the error
 		}
 		return Position{m.Index, m.Term}, r.Close()
 	}
@@ -90,7 +89,7 @@ func (c contents) check() error {
 	some := c.log.last > 0 || c.highestNamed > 0
 	switch {
 	case !c.stable.exists && some:
-		return damaged(stable, "is missing: the term and the vote are forgotten")
+		return damaged(stable, "is missing: the term and the vote are lost")
 	case !c.stable.exists:
 		return nil
 	case !c.log.exists:
@@ -114,7 +113,7 @@ func (c contents) check() error {
 	return nil
 }
 
-// checkOpened checks what can be seen only once the log is open.
+// checkOpened makes the checks that require the log to be open.
 func (c contents) checkOpened(logs raft.LogStore) error {
 	wal := filepath.Join(c.dir, walDirName)
 	last, err := logs.LastIndex()
@@ -142,18 +141,16 @@ func (c contents) checkOpened(logs raft.LogStore) error {
 		return damaged(wal, "entry %d cannot be read: %v", m.Index, err)
 	}
 	if e.Term != m.Term {
-		return damaged(wal, "is another log: entry %d is of term %d, not %d", m.Index, e.Term, m.Term)
+		return damaged(wal, "is a different log: entry %d has term %d, not %d", m.Index, e.Term, m.Term)
 	}
 	return nil
 }
 
-// DamageError means that the files below raft/ are not what this node left there: a
-// file is gone, cut short or unreadable, or the log ends before what was durably
-// promised. A node that voted all the same might vote twice in one term, or help to
-// elect a leader that lacks what was acknowledged; so it is not to be opened. Nothing
-// on the disk was changed.
+// DamageError means that the files in raft/ are not as this node left them: a file is missing, truncated or unreadable, or the log
+// lacks entries that were durably written. The stores must not be opened, because the node might vote twice in one term or help
+// elect a leader that lacks acknowledged writes. Nothing on disk was changed.
 type DamageError struct {
-	Path string // the file or directory that shows it
+	Path string // the damaged file or directory
 	What string // what is wrong with it
 }
 
@@ -163,9 +160,8 @@ func damaged(path, what string, args ...any) *DamageError {
 	return &DamageError{Path: path, What: fmt.Sprintf(what, args...)}
 }
 
-// panicsAsErrors opens a library's file. The files are looked through before, so a panic or
-// a fault in its memory map is not expected; if there is one, it is an error that
-// names the file, not the end of the process.
+// panicsAsErrors calls open, which opens a file with a third-party package, and converts a panic or memory fault into an error that
+// names the file. Neither is expected, because the files were validated beforehand.
 func panicsAsErrors(path string, open func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

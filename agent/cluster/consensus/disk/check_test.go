@@ -21,12 +21,12 @@ import (
 
 const (
 	smallSegment = 16 << 10
-	lastEntry    = 61 // of the directories that written makes
+	lastEntry    = 61 // in the directories that written creates
 	perBatch     = 3
 )
 
-// written makes the directory of a node that was stopped in order: a snapshot of entry
-// 1, a log from 2 to lastEntry in several segments, term 3 and a vote in it.
+// written creates the Raft directory of a node that was shut down cleanly: a snapshot of entry 1, a log from 2 to lastEntry in
+// several segments, and a vote in the current term, 3.
 func written(t testing.TB) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "raft")
@@ -72,7 +72,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// segments are the files of the log in order; the last one is the tail.
+// segments returns the log's files in order. The last one is the tail.
 func segments(t testing.TB, dir string) []string {
 	t.Helper()
 	all, err := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
@@ -99,7 +99,7 @@ func edit(t testing.TB, path string, f func(b []byte) []byte) {
 
 func cut(n int) func([]byte) []byte { return func(b []byte) []byte { return b[:min(n, len(b))] } }
 
-// zeroed clears a range; to the end when to is 0.
+// zeroed returns an edit that zeroes a range of bytes, or everything after from if to is 0.
 func zeroed(from, to int) func([]byte) []byte {
 	return func(b []byte) []byte {
 		if to == 0 {
@@ -110,8 +110,7 @@ func zeroed(from, to int) func([]byte) []byte {
 	}
 }
 
-// oneMoreBatch appends two entries behind the mark and returns where they lie in the
-// last segment.
+// oneMoreBatch appends two entries after the mark and returns their byte range in the last segment.
 func oneMoreBatch(t testing.TB, dir string) (from, to int) {
 	t.Helper()
 	used := func() int {
@@ -230,8 +229,7 @@ func TestDamageIsRefused(t *testing.T) {
 	}
 }
 
-// TestWhatACrashLeavesIsNoDamage keeps the checks from refusing a node that was only
-// killed.
+// TestWhatACrashLeavesIsNoDamage checks that the files of a node that was merely killed are accepted.
 func TestWhatACrashLeavesIsNoDamage(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -275,8 +273,8 @@ func TestWhatACrashLeavesIsNoDamage(t *testing.T) {
 	}
 }
 
-// TestCrashBetweenSealAndRotation ends the process when the last segment is full and
-// wal-meta.db does not say so yet. raft-wal itself refuses every entry after that.
+// TestCrashBetweenSealAndRotation simulates a crash after the last segment has filled up but before wal-meta.db records that.
+// Without a repair, raft-wal would reject all further entries.
 func TestCrashBetweenSealAndRotation(t *testing.T) {
 	dir := written(t)
 	meta := filepath.Join(dir, "wal", metadb.FileName)
@@ -298,8 +296,7 @@ func TestCrashBetweenSealAndRotation(t *testing.T) {
 	must(t, s.Logs.GetLog(last, &l))
 }
 
-// TestSealThatWasTornOff: the batch that was to seal the segment is there but for its end, as
-// after a power cut, or where the disk had no room for all of it.
+// TestSealThatWasTornOff truncates the batch that seals a segment, as a power failure or a full disk would.
 func TestSealThatWasTornOff(t *testing.T) {
 	dir := written(t)
 	meta := filepath.Join(dir, "wal", metadb.FileName)
@@ -320,7 +317,7 @@ func TestSealThatWasTornOff(t *testing.T) {
 	}
 	edit(t, sealed, zeroed(int(whole.end)-frameHeader, int(whole.end)))
 
-	for range 2 { // what is written then is there at the next start
+	for range 2 { // entries written after the repair must survive a restart
 		s := reopened(t, dir)
 		got, err := s.Logs.LastIndex()
 		if got != last-1 || err != nil {
@@ -331,8 +328,8 @@ func TestSealThatWasTornOff(t *testing.T) {
 	}
 }
 
-// TestSegmentThatIsMadeAndHasNoSize: the process ended between the two. It must get its
-// full size, or the next start would take it for one that was cut short.
+// TestSegmentThatIsMadeAndHasNoSize simulates a crash between creating a segment and preallocating it. The segment must get its
+// full size, or the next start would consider it truncated.
 func TestSegmentThatIsMadeAndHasNoSize(t *testing.T) {
 	dir := written(t)
 	last := untilRotated(t, dir, func() {})
@@ -357,8 +354,7 @@ func untilRotated(t *testing.T, dir string, before func()) uint64 {
 	return last
 }
 
-// waitRotated makes raft-wal finish what it does in the background: a truncation
-// waits for it, even one of entries that are not there.
+// waitRotated waits for raft-wal's background rotation. Any truncation waits for it, even one that deletes nothing.
 func waitRotated(s *Stores, last uint64) error { return s.Logs.DeleteRange(last+1, last+1) }
 
 func TestLogBehindTheSnapshotIsDropped(t *testing.T) {

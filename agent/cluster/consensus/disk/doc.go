@@ -1,10 +1,9 @@
-// Package disk is where Raft keeps its log, its snapshots, its term and vote, and how far all of
-// that can be trusted after a crash.
+// Package disk stores Raft's log, snapshots, term and vote, and verifies them after a crash.
 //
-//	raft/wal/        the log: hashicorp/raft-wal, behind a guard that ends the process on a bad disk
-//	raft/snapshots/  the state, at a rate that leaves the disk to others
-//	raft/stable.db   term and vote, this node's starts, and a mark of how far the log has come
+//	raft/wal/         the log: hashicorp/raft-wal, with a watchdog that stops the process if the disk fails
+//	raft/snapshots/   the state, written at a limited rate so that other writes are not starved
+//	raft/stable.db    term and vote, this node's last start, and a mark of how far the log has reached
 //
-// Open looks through all of it first, and refuses what this node cannot have left there: whoever
-// votes without what it promised may vote twice, or help a leader that lacks what was acknowledged.
+// Open validates all files first, and rejects any state that this node could not have left behind. A voter that has lost data might
+// vote twice, or help elect a leader that lacks acknowledged writes.
 package disk

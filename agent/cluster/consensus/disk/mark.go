@@ -12,11 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Nothing in a log shows that its end is gone. So stable.db holds a mark: an entry
-// that was durably in this node's log (or in its snapshot). It is written beside the
-// appends, never in them: soon after the start, then whenever the log has moved for
-// markEvery or by markEntries, and at the end of a clean stop. A log that ends before
-// its mark has lost entries that this node acknowledged.
+// A log alone cannot show that its tail was lost. stable.db therefore holds a mark: the position of an entry that was durably in
+// this node's log or snapshot. A log that ends before the mark has lost entries that this node acknowledged. The mark is written in
+// the background, never as part of an append: shortly after startup, then every markEvery or markEntries entries if the log has
+// grown, and at a clean shutdown.
 
 const (
 	markFirst   = 250 * time.Millisecond
@@ -24,7 +23,7 @@ const (
 	markEntries = 1024
 )
 
-// Position names an entry of the log by index and term; the zero Position is none.
+// Position identifies a log entry by index and term. The zero value identifies no entry.
 type Position struct{ Index, Term uint64 }
 
 func (m Position) bytes() []byte {
@@ -33,18 +32,18 @@ func (m Position) bytes() []byte {
 
 func parseMark(b []byte) (Position, error) {
 	if len(b) != 16 {
-		return Position{}, fmt.Errorf("a mark of %d bytes", len(b))
+		return Position{}, fmt.Errorf("the log end mark has an invalid size of %d bytes", len(b))
 	}
 	return Position{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}, nil
 }
 
-// marker keeps the mark. Safe for concurrent use.
+// marker maintains the mark of the log's end. It is safe for concurrent use.
 type marker struct {
 	stores *Stores
 	wake   chan struct{} // the log grew by markEntries
-	next   atomic.Uint64 // index from which on the log wants a new mark
+	next   atomic.Uint64 // the index at which the next mark is due
 
-	mu  sync.Mutex // held over a look at the log and the write that follows from it
+	mu  sync.Mutex // held from reading the log's end until the mark is written
 	now Position
 }
 
@@ -76,15 +75,15 @@ func (m *marker) update() error {
 	return m.set(end)
 }
 
-// truncate runs a truncation of the log. If the mark is among the deleted entries, it is moved
-// back before: otherwise a crash in between would look like damage.
+// truncate runs a truncation of the log. If the mark is among the deleted entries, it first moves the mark back; otherwise a crash
+// between the two steps would look like corruption.
 func (m *marker) truncate(from, to uint64, truncate func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if from <= m.now.Index && m.now.Index <= to {
 		before := Position{}
 		if from > 0 {
-			before.Index = from - 1 // of an unknown term
+			before.Index = from - 1 // the term is unknown
 		}
 		if err := m.set(before); err != nil {
 			return err
@@ -105,7 +104,7 @@ func (m *marker) set(to Position) error {
 	return nil
 }
 
-// LogEnd is the last entry of the log, or that of the snapshot when the log is empty.
+// LogEnd returns the position of the log's last entry, or of the newest snapshot if the log is empty.
 func (s *Stores) LogEnd() (Position, error) {
 	last, err := s.Logs.LastIndex()
 	if err != nil {
@@ -146,12 +145,12 @@ func (s *Stores) KeepMark(stop <-chan struct{}) error {
 // UpdateMark moves the mark to where the log ends now.
 func (s *Stores) UpdateMark() error { return s.marker.update() }
 
-// Compare orders ends of logs as Raft does for votes.
+// Compare orders log positions by term and then by index, as Raft does when it votes.
 func (m Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(m.Term, o.Term), cmp.Compare(m.Index, o.Index))
 }
 
-// MarkIn reads the mark in a directory of stores, also while a process has them open. It is for tests.
+// MarkIn reads the mark from the stores in dir, even while a process has them open. It is for tests.
 func MarkIn(dir string) (Position, error) {
 	f, err := readStable(filepath.Join(dir, stableFile))
 	return f.mark, err

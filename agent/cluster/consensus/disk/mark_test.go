@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestMarkIsWokenByManyEntries: a burst does not wait for the clock.
+// TestMarkIsWokenByManyEntries checks that a burst of entries updates the mark without waiting for the timer.
 func TestMarkIsWokenByManyEntries(t *testing.T) {
 	s := reopened(t, filepath.Join(t.TempDir(), "raft"))
 	defer s.Close()
@@ -39,8 +39,8 @@ func TestMarkIsWokenByManyEntries(t *testing.T) {
 	}
 }
 
-// TestTruncationTakesTheMarkBackFirst: a follower gives entries up that a new leader
-// does not have. If it is killed right then, its log ends before the old mark.
+// TestTruncationTakesTheMarkBackFirst covers a follower that deletes entries that a new leader lacks. If it were killed just then
+// without moving the mark first, its log would end before the mark.
 func TestTruncationTakesTheMarkBackFirst(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -73,7 +73,7 @@ func TestTruncationTakesTheMarkBackFirst(t *testing.T) {
 	}
 }
 
-// mustMark is MarkIn.
+// mustMark calls MarkIn and fails the test on an error.
 func mustMark(t *testing.T, dir string) Position {
 	t.Helper()
 	at, err := MarkIn(dir)

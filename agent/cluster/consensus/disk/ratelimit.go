@@ -9,16 +9,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// LimitedSnapshots is a snapshot store that spares disk and network: what is written to its
-// snapshots (made here or received) and read from them (sent) passes one token bucket. A
-// restore is not limited: the node is of no use before its end, see Unlimit.
+// LimitedSnapshots is a snapshot store that limits disk and network usage. All snapshot writes (taken locally or received) and
+// reads (sent to others) share one token bucket. Restores are not limited, because the node is unusable until they finish; see
+// Unlimit.
 type LimitedSnapshots struct {
 	raft.SnapshotStore
 	bucket *tokenBucket
 }
 
-// LimitSnapshots limits store to rate bytes a second, which is asked for each piece and every
-// rateEvery, so that a change is felt at once. When done is closed, reads and writes fail.
+// LimitSnapshots limits store to rate() bytes per second. rate is called for each chunk and every rateEvery while waiting, so
+// changes take effect immediately. Once done is closed, reads and writes fail.
 func LimitSnapshots(store raft.SnapshotStore, done <-chan struct{}, rate func() int64) *LimitedSnapshots {
 	return &LimitedSnapshots{store, &tokenBucket{rate: rate, done: done, at: time.Now()}}
 }
@@ -41,12 +41,11 @@ func (l *LimitedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 	return meta, &limitedReader{r, l.bucket}, nil
 }
 
-// Rate is the rate in force, for the metrics.
+// Rate returns the current limit in bytes per second.
 func (l *LimitedSnapshots) Rate() int64 { return l.bucket.rate() }
 
-// Unlimit takes the limit from a reader that Raft hands to FSM.Restore. Raft opens
-// snapshots for restoring and for sending in the same way, but restores alone come
-// there, inside a reader that counts.
+// Unlimit removes the rate limit from the reader that Raft passes to FSM.Restore. It cannot be done in Open, because Raft opens
+// snapshots in the same way for restoring and for sending. Raft wraps the reader to count bytes, so Unlimit unwraps it first.
 func Unlimit(r io.ReadCloser) {
 	for {
 		if slow, ok := r.(*limitedReader); ok {
@@ -62,15 +61,15 @@ func Unlimit(r io.ReadCloser) {
 }
 
 const (
-	maxPiece  = 64 << 10               // bounds what passes at once
-	rateEvery = 100 * time.Millisecond // how often a piece that waits looks at the rate
+	maxPiece  = 64 << 10               // the largest chunk that is read or written at once
+	rateEvery = 100 * time.Millisecond // how often a waiting chunk checks whether the rate has changed
 )
 
-// ErrClosed is what reads and writes of a snapshot fail with when the store closes.
-var ErrClosed = errors.New("the store closes")
+// ErrClosed is returned by snapshot reads and writes when the store is closing.
+var ErrClosed = errors.New("the store is closing")
 
-// ErrOvertaken says that a snapshot is not needed any more.
-var ErrOvertaken = errors.New("a later snapshot was kept meanwhile")
+// ErrOvertaken means that a snapshot is no longer needed, because a newer one exists.
+var ErrOvertaken = errors.New("a newer snapshot was stored in the meantime")
 
 type limitedSink struct {
 	raft.SnapshotSink
@@ -79,9 +78,8 @@ type limitedSink struct {
 	index  uint64
 }
 
-// Close implements raft.SnapshotSink. It refuses a snapshot that took so long that a later
-// one, the leader's, was installed meanwhile: Raft would take the older one's index for the
-// end of what it has, and give its vote by that.
+// Close implements raft.SnapshotSink. It discards the snapshot if a newer one from the leader was installed while it was being
+// written. Raft would otherwise treat the older index as the end of its data, and vote accordingly.
 func (s *limitedSink) Close() error {
 	list, err := s.store.List()
 	if err == nil && len(list) > 0 && list[0].Index > s.index {
@@ -110,7 +108,7 @@ func (s *limitedSink) Write(b []byte) (int, error) {
 
 type limitedReader struct {
 	io.ReadCloser
-	bucket *tokenBucket // nil: no limit
+	bucket *tokenBucket // nil if unlimited
 }
 
 func (r *limitedReader) Read(b []byte) (int, error) {
@@ -126,10 +124,10 @@ func (r *limitedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// tokenBucket limits a rate. It is kept as the debt of those who took from it. Idle time is worth a tenth of a
-// second. It is safe for concurrent use.
+// tokenBucket limits a byte rate by tracking the bytes taken in advance as debt. While idle, it builds up credit for at most a
+// tenth of a second. It is safe for concurrent use.
 type tokenBucket struct {
-	rate func() int64 // bytes a second
+	rate func() int64 // bytes per second
 	done <-chan struct{}
 
 	mu   sync.Mutex
@@ -137,7 +135,7 @@ type tokenBucket struct {
 	at   time.Time // when debt was last reduced
 }
 
-// spend returns when n more bytes may pass. It fails when the store closes.
+// spend blocks until n more bytes may pass. It fails if the store closes.
 func (b *tokenBucket) spend(n int) error {
 	for wait := b.addDebt(n); wait > 0; wait = b.addDebt(0) {
 		t := time.NewTimer(min(wait, rateEvery))
@@ -151,7 +149,7 @@ func (b *tokenBucket) spend(n int) error {
 	return nil
 }
 
-// addDebt adds n to the debt, and says how long paying it takes.
+// addDebt adds n bytes to the debt and returns how long it will take to pay the debt off.
 func (b *tokenBucket) addDebt(n int) time.Duration {
 	rate := float64(max(b.rate(), 1))
 	b.mu.Lock()

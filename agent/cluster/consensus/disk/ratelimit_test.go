@@ -16,7 +16,7 @@ import (
 
 const mib = 1 << 20
 
-// slowStore is a limited store in memory and what changes it.
+// slowStore is an in-memory snapshot store with an adjustable rate limit.
 type slowStore struct {
 	*LimitedSnapshots
 	rate atomic.Int64
@@ -69,7 +69,7 @@ func read(t *testing.T, r io.Reader, want int) time.Duration {
 	return time.Since(began)
 }
 
-// about allows for a tenth of a second that was saved up before.
+// about compares two durations, allowing for the tenth of a second of credit that the bucket may hold.
 func about(got, want time.Duration) bool {
 	return got >= want-150*time.Millisecond && got <= want+50*time.Millisecond
 }
@@ -83,7 +83,7 @@ func TestSnapshotsKeepTheRate(t *testing.T) {
 		if took := read(t, s.open(t), 8*mib); !about(took, 4*time.Second) {
 			t.Errorf("8 MiB at 2 MiB/s sent in %v", took)
 		}
-		time.Sleep(time.Hour) // idle time is not saved up
+		time.Sleep(time.Hour) // a long idle time earns no extra credit
 		began := time.Now()
 		var both sync.WaitGroup
 		both.Go(func() { read(t, s.open(t), 8*mib) })
@@ -95,7 +95,7 @@ func TestSnapshotsKeepTheRate(t *testing.T) {
 	})
 }
 
-// TestSnapshotRateChangesAtOnce changes the rate while a piece of 64 KiB waits.
+// TestSnapshotRateChangesAtOnce changes the rate while a 64 KiB chunk is waiting.
 func TestSnapshotRateChangesAtOnce(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -145,7 +145,7 @@ func TestClosingEndsSlowSnapshots(t *testing.T) {
 	})
 }
 
-// restored is an FSM that lifts the limit as the store's does, or does not.
+// restored is an FSM whose Restore optionally calls Unlimit, as the real one does.
 type restored struct {
 	raft.MockFSM
 	unlimit bool
@@ -161,8 +161,8 @@ func (f *restored) Restore(r io.ReadCloser) (err error) {
 	return err
 }
 
-// TestRestoreIsNotLimited starts Raft on a snapshot, as it is done after a restart: what
-// Raft hands to Restore must be a reader whose limit can be found.
+// TestRestoreIsNotLimited starts Raft from a snapshot, as after a restart, and checks that Unlimit can unwrap the reader that Raft
+// passes to Restore.
 func TestRestoreIsNotLimited(t *testing.T) {
 	for _, free := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -193,8 +193,8 @@ func TestRestoreIsNotLimited(t *testing.T) {
 	}
 }
 
-// TestOvertakenSnapshot lets a later snapshot end before an earlier one, as when a
-// follower that writes its own is sent the leader's.
+// TestOvertakenSnapshot finishes a newer snapshot before an older one, as happens when a follower receives the leader's snapshot
+// while writing its own.
 func TestOvertakenSnapshot(t *testing.T) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(t.TempDir(), 2, nil)
 	if err != nil {
@@ -224,7 +224,7 @@ func TestOvertakenSnapshot(t *testing.T) {
 	if err != nil || len(list) != 1 || list[0].Index != 20 {
 		t.Errorf("kept: %v, %v", list, err)
 	}
-	for made := time.Now().UnixMilli(); time.Now().UnixMilli() == made; { // names are by the millisecond
+	for made := time.Now().UnixMilli(); time.Now().UnixMilli() == made; { // snapshot names contain the time in milliseconds
 		runtime.Gosched()
 	}
 	if err := create(20).Close(); err != nil {

@@ -17,9 +17,9 @@ import (
 // ErrNoValue is the error of a stable store for a key without a value. hashicorp/raft compares its text.
 var ErrNoValue = boltdb.ErrKeyNotFound
 
-// stableDB is stable.db, where Raft keeps its term and vote, and a server its starts and the end of its log. Each write
-// is a transaction of its own and is on the disk when the call returns. Each value ends in a checksum, because bbolt
-// has none for values, and a wrong term or vote is worse than none.
+// stableDB is stable.db, which holds Raft's term and vote, the node's last start and the mark of its log's end. Each write is a
+// separate transaction and is durable when the call returns. Each value ends in a checksum, because bbolt has none for values, and
+// a wrong term or vote is worse than a missing one.
 type stableDB struct{ db *boltdb.BoltStore }
 
 const checksumSize = 4
@@ -53,7 +53,7 @@ func (s stableDB) GetUint64(key []byte) (uint64, error) {
 // Close closes the file.
 func (s stableDB) Close() error { return s.db.Close() }
 
-// checksum covers the key too, so that values cannot change places.
+// checksum covers the key as well as the value, so that swapped values are detected.
 func checksum(key, val []byte) uint32 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return crc32.Update(crc32.Checksum(key, table), table, val)
@@ -66,7 +66,7 @@ func withChecksum(key, val []byte) []byte {
 func verifyChecksum(key, b []byte) ([]byte, error) {
 	n := len(b) - checksumSize
 	if n < 0 || binary.BigEndian.Uint32(b[n:]) != checksum(key, b[:n]) {
-		return nil, fmt.Errorf("the value of %q has a wrong check sum", key)
+		return nil, fmt.Errorf("the value of %q has a wrong checksum", key)
 	}
 	return b[:n:n], nil
 }
@@ -78,7 +78,7 @@ func parseUint64(key, b []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(b), nil
 }
 
-// stableValues are the values of stable.db that a start checks.
+// stableValues are the values in stable.db that are checked at startup.
 type stableValues struct {
 	exists   bool
 	term     uint64
@@ -86,7 +86,7 @@ type stableValues struct {
 	mark     Position
 }
 
-// The buckets of raft-boltdb: for values, and for a log that is elsewhere.
+// raft-boltdb requires two buckets. Its log bucket is unused, because the log is stored in raft-wal.
 const (
 	stableBucket = "conf"
 	unusedBucket = "logs"
@@ -130,7 +130,7 @@ func (v *stableValues) set(key string, val []byte) (err error) {
 	return err
 }
 
-// openStable opens stable.db, or makes it.
+// openStable opens stable.db, creating it if necessary.
 func openStable(path string) (s stableDB, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		if err := makeBolt(path, stableBucket, unusedBucket); err != nil {
@@ -154,14 +154,14 @@ func boltOptions() *bbolt.Options {
 // later current term, and it rejects requests from earlier terms. Only Raft's main loop uses a VoteStore.
 type VoteStore struct {
 	raft.StableStore
-	term uint64 // of the vote that is being written
-	own  bool   // the stored vote was given since the start
+	term uint64 // term of the vote that is being written
+	own  bool   // the stored vote was cast by this process
 }
 
-// NewVoteStore makes the store that Raft gets.
+// NewVoteStore wraps s in a VoteStore.
 func NewVoteStore(s raft.StableStore) *VoteStore { return &VoteStore{StableStore: s} }
 
-// nobody stands for a candidate that does not exist: no node has this address.
+// nobody is a candidate address that matches no node.
 var nobody = []byte{0}
 
 // SetUint64 implements raft.StableStore.
@@ -188,9 +188,9 @@ func (v *VoteStore) Set(key, val []byte) error {
 	return nil
 }
 
-// Get implements raft.StableStore. A vote from before the start may have been written by an earlier
-// version, which a crash could leave half written, and nothing shows that. So it counts as given to nobody: no
-// candidate gets this vote again, and one that repeats its request gets a vote in the next term.
+// Get implements raft.StableStore. A vote stored before this process started may come from an earlier version, which a crash could
+// leave half written without any sign. Such a vote is therefore reported as cast for a nonexistent candidate. No candidate gets a
+// vote in that term, and one that repeats its request gets it in the next term.
 func (v *VoteStore) Get(key []byte) ([]byte, error) {
 	val, err := v.StableStore.Get(key)
 	if err == nil && !v.own && bytes.Equal(key, keyVoteCand) {

@@ -9,7 +9,7 @@ import (
 	boltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// earlier opens a file as versions did that had raft-boltdb's store.
+// earlier opens a file with the plain raft-boltdb store, as earlier versions did.
 func earlier(t *testing.T, path string) *boltdb.BoltStore {
 	t.Helper()
 	db, err := boltdb.NewBoltStore(path)
@@ -17,7 +17,7 @@ func earlier(t *testing.T, path string) *boltdb.BoltStore {
 	return db
 }
 
-// TestStartThatIsHalfCounted ends the process before each write that counts a start. What is left must not look like a
+// TestStartThatIsHalfCounted simulates a crash before each of the writes that record a start. The result must not look like a
 // rollback to nodes that know the previous start.
 func TestStartThatIsHalfCounted(t *testing.T) {
 	for writes, want := range []Boot{{7, []byte("nonce")}, {8, []byte("nonce")}, {8, []byte("next")}} {
@@ -36,8 +36,8 @@ func TestStartThatIsHalfCounted(t *testing.T) {
 	}
 }
 
-// TestVoteThatIsHalfWritten ends the process before each write of a vote. The new term must never be stored beside the
-// previous candidate.
+// TestVoteThatIsHalfWritten simulates a crash before each write of a vote. The new term must never be stored with the previous
+// candidate.
 func TestVoteThatIsHalfWritten(t *testing.T) {
 	type vote struct {
 		term      uint64
@@ -64,8 +64,8 @@ func TestVoteThatIsHalfWritten(t *testing.T) {
 	}
 }
 
-// TestEarlierVersionsReadStableDB writes the same with raft-boltdb's store and with ours,
-// and opens each file with the other.
+// TestEarlierVersionsReadStableDB writes the same values with raft-boltdb's store and with ours, and opens each file with the other
+// store.
 func TestEarlierVersionsReadStableDB(t *testing.T) {
 	ours, theirs := filepath.Join(t.TempDir(), "ours"), filepath.Join(t.TempDir(), "theirs")
 	db, err := openStable(ours)
@@ -102,8 +102,7 @@ func TestEarlierVersionsReadStableDB(t *testing.T) {
 	}
 }
 
-// dying is a stable store whose process ends after some writes: others never reach the disk, and
-// nobody learns of it.
+// dying is a stable store that simulates a crash: after a number of writes, it silently drops all others.
 type dying struct {
 	raft.StableStore
 	left int

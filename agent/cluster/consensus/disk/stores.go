@@ -30,9 +30,8 @@ const (
 	keepSnapshots = 2
 )
 
-// Open opens or makes the stores below dir: stable.db (term, vote, and this
-// node's own values), wal (the log), snapshots. Before that it looks through all of
-// them: a *DamageError when something that this node had promised is not there.
+// Open opens or creates the stores in dir: stable.db (term, vote and this node's own values), wal (the log) and snapshots. It
+// validates them first, and returns a *DamageError if data that this node had durably written is missing.
 func Open(dir string, log zerolog.Logger) (*Stores, error) {
 	return open(dir, log, walSegment)
 }
@@ -74,8 +73,7 @@ func open(dir string, log zerolog.Logger, segment int) (*Stores, error) {
 	return s, nil
 }
 
-// removeUnfinished removes the snapshots that a crash cut short. Raft never looks at them again, and they are as large as
-// the state.
+// removeUnfinished removes snapshots that a crash interrupted. Raft never cleans them up, and each can be as large as the state.
 func removeUnfinished(dir string) error {
 	unfinished, err := filepath.Glob(filepath.Join(dir, "*.tmp"))
 	for _, path := range unfinished {
@@ -84,8 +82,8 @@ func removeUnfinished(dir string) error {
 	return err
 }
 
-// New makes Stores of parts that were opened elsewhere and have no files to look
-// through, such as disks in memory. Close is nil.
+// New assembles Stores from parts that are already open and have no files to validate, such as in-memory stores. The result's Close
+// is nil.
 func New(logs raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore) *Stores {
 	s := &Stores{Logs: logs, Stable: stable, Snapshots: snapshots}
 	s.marker = newMarker(s, Position{})
@@ -98,17 +96,16 @@ func (s *Stores) HasState() (bool, error) {
 }
 
 var (
-	keyTerm     = []byte("CurrentTerm")  // raft's own key
-	keyVoteTerm = []byte("LastVoteTerm") // and this
-	keyVoteCand = []byte("LastVoteCand") // and this
+	keyTerm     = []byte("CurrentTerm")  // defined by hashicorp/raft
+	keyVoteTerm = []byte("LastVoteTerm") // defined by hashicorp/raft
+	keyVoteCand = []byte("LastVoteCand") // defined by hashicorp/raft
 	keyBoot     = []byte("usher/boot")
 	keyNonce    = []byte("usher/nonce")
 	keyMark     = []byte("usher/log-end")
 )
 
-// Bootstrap writes the initial state of a new cluster of which self is the only
-// voter, as a snapshot, so that it is there before the first leader. It refuses
-// where state exists.
+// Bootstrap writes the initial state of a new cluster in which self is the only voter. The state is written as a snapshot, so it is
+// available before the first election. Bootstrap fails if the stores already hold state.
 func (s *Stores) Bootstrap(self string, initial *fsm.Snapshot) error {
 	return s.writeInitialState(self, initial, Position{Index: 1, Term: 1})
 }
@@ -128,7 +125,7 @@ func (s *Stores) writeInitialState(self string, initial *fsm.Snapshot, at Positi
 	conf := raft.Configuration{Servers: []raft.Server{{
 		Suffrage: raft.Voter, ID: raft.ServerID(self), Address: raft.ServerAddress(self),
 	}}}
-	_, mem := raft.NewInmemTransport("") // the store only wants one to encode old peer lists
+	_, mem := raft.NewInmemTransport("") // Create needs a transport only to encode legacy peer lists
 	defer mem.Close()
 	sink, err := s.Snapshots.Create(1, at.Index, at.Term, conf, at.Index, mem)
 	if err != nil {
@@ -146,15 +143,14 @@ func (s *Stores) writeInitialState(self string, initial *fsm.Snapshot, at Positi
 	return nil
 }
 
-// Boot is one start of this node: its number, and a nonce drawn at that start. A
-// node table that knows a later start, or the same with another nonce, shows that
-// this data directory was rolled back.
+// Boot identifies one start of this node by a sequence number and a random nonce. If the node table records a later start, or the
+// same number with another nonce, the data directory was rolled back.
 type Boot struct {
 	Number uint64
 	Nonce  []byte
 }
 
-// LastBoot is the start before this one; its number is zero when there was none.
+// LastBoot returns the most recently recorded start. Its number is zero if there was none.
 func (s *Stores) LastBoot() (Boot, error) {
 	n, err := s.Get(keyBoot)
 	if err != nil || len(n) != 8 {
@@ -177,13 +173,12 @@ func (s *Stores) SetBoot(b Boot) error {
 	return nil
 }
 
-// RolledBack reports whether a record of this node in the node table is newer than
-// what its own stable store knows.
+// RolledBack reports whether the start recorded in the node table is later than b, or has b's number but another nonce.
 func (b Boot) RolledBack(recorded uint64, nonce []byte) bool {
 	return recorded > b.Number || recorded == b.Number && recorded > 0 && !bytes.Equal(nonce, b.Nonce)
 }
 
-// Get reads a value from the stable store; nil when there is none.
+// Get reads a value from the stable store. It returns nil if the key does not exist.
 func (s *Stores) Get(key []byte) ([]byte, error) {
 	v, err := s.Stable.Get(key)
 	if errors.Is(err, ErrNoValue) {

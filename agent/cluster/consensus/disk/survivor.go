@@ -11,20 +11,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Survivor is what one server's stores hold of a cluster whose other servers may be lost.
+// Survivor is the data that one node's stores hold, read in order to recover a cluster whose other nodes may be lost.
 type Survivor struct {
-	// State has all entries of the log applied, those too of which the server never
-	// learned whether they were committed: what was acknowledged is among them, if it
-	// came here at all.
+	// State has all log entries applied, including those that the node never saw committed. It therefore contains every
+	// acknowledged write that reached this node.
 	State     *fsm.FSM
-	LastIndex uint64 // of Raft's log
-	LastTerm  uint64 // of the entry there
-	Term      uint64 // newest that the server has seen
+	LastIndex uint64 // index of the last log entry
+	LastTerm  uint64 // term of that entry
+	Term      uint64 // the highest term that the node has seen
 	Voters    []peer.ID
 	Boot      Boot
 }
 
-// ReadSurvivor reads the stores while no agent runs. It changes nothing.
+// ReadSurvivor reads the stores without changing them. The agent must not be running.
 func (s *Stores) ReadSurvivor() (Survivor, error) {
 	out := Survivor{State: fsm.New(fsm.Options{})}
 	fail := func(err error) (Survivor, error) { return Survivor{}, fmt.Errorf("read raft stores: %w", err) }
@@ -33,7 +32,7 @@ func (s *Stores) ReadSurvivor() (Survivor, error) {
 		return fail(err)
 	}
 	if !has {
-		return fail(errors.New("there is no state: this server has never been part of a cluster's log"))
+		return fail(errors.New("there is no state: this node has never received a cluster's log"))
 	}
 	if err := s.restoreInto(&out); err != nil {
 		return fail(err)
@@ -51,7 +50,7 @@ func (s *Stores) ReadSurvivor() (Survivor, error) {
 	return out, nil
 }
 
-// restoreInto begins with the newest snapshot that can be read.
+// restoreInto restores the newest readable snapshot into out.
 func (s *Stores) restoreInto(out *Survivor) error {
 	list, err := s.Snapshots.List()
 	if err != nil {
@@ -68,10 +67,10 @@ func (s *Stores) restoreInto(out *Survivor) error {
 			return nil
 		}
 	}
-	return err // of the oldest; nil when there is none
+	return err // the oldest snapshot's error, or nil if there are no snapshots
 }
 
-// replayInto applies the log behind the snapshot.
+// replayInto applies the log entries that follow the snapshot.
 func (s *Stores) replayInto(out *Survivor) error {
 	first, err := s.Logs.FirstIndex()
 	if err != nil {
@@ -115,8 +114,8 @@ func votersOf(c raft.Configuration) []peer.ID {
 	return out
 }
 
-// BootstrapFrom writes what survived into empty stores, as the state of a cluster of which self is
-// the only voter. Indexes and terms continue.
+// BootstrapFrom writes a survivor's state into empty stores, for a cluster in which self is the only voter. Indexes and terms
+// continue from the survivor's.
 func (s *Stores) BootstrapFrom(self peer.ID, from Survivor) error {
 	state, err := from.State.Snapshot()
 	if err != nil {

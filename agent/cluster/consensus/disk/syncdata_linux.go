@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncData brings to the disk what was written to a file and all that is needed to read it, such as its size, but not when that
-// was (fdatasync(2)). The time alone would cost another write to the disk.
+// syncData flushes a file's data and the metadata needed to read it, such as its size, with fdatasync(2). It skips the modification
+// time, which would cost an extra disk write.
 func syncData(f *os.File) error {
 	raw, err := f.SyscallConn()
 	if err != nil {

@@ -4,5 +4,5 @@ package disk
 
 import "os"
 
-// syncData brings to the disk what was written to a file.
+// syncData flushes a file's data to disk.
 func syncData(f *os.File) error { return f.Sync() }

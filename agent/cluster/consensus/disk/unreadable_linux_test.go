@@ -27,8 +27,7 @@ func TestUnreadableIsNoDamage(t *testing.T) {
 	}
 }
 
-// obeyModes takes the right away from root to read whatever it likes. Capabilities are by thread:
-// this one ends with the test.
+// obeyModes drops root's capability to ignore file permissions. Capabilities are per thread, and this thread ends with the test.
 func obeyModes(t *testing.T) {
 	t.Helper()
 	runtime.LockOSThread()

@@ -26,18 +26,17 @@ import (
 	"github.com/ushercluster/usher/agent/base/durable"
 )
 
-// logFiles is what the files of the log say without being opened for writing.
+// logFiles is the result of a read-only scan of the log's files.
 type logFiles struct {
-	exists      bool // there is a wal-meta.db
+	exists      bool // wal-meta.db exists
 	first, last uint64
-	// What a crash left half done, and repair finishes.
-	unsealed *types.PersistentState // the last segment is full, and wal-meta.db is to say so
-	empty    string                 // a last segment that was made and never written
-	torn     *tornEnd               // a batch that was not written to its end
+	// Operations that a crash interrupted. repair completes them.
+	unsealed *types.PersistentState // the state to write if the last segment is full but wal-meta.db does not say so
+	empty    string                 // path of a last segment that was created but never written
+	torn     *tornEnd               // a partially written batch
 }
 
-// readLog looks through the log in dir: wal-meta.db, every segment that it lists, and
-// whether they join up.
+// readLog validates the log in dir: wal-meta.db, every segment that it lists, and that the segments are contiguous.
 func readLog(dir string) (logFiles, error) {
 	path := filepath.Join(dir, metadb.FileName)
 	b, err := readBolt(path)
@@ -66,23 +65,22 @@ func readLog(dir string) (logFiles, error) {
 	return out, nil
 }
 
-// noSegments refuses segments without the file that lists them: raft-wal would
-// delete them.
+// noSegments returns an error if dir has segments although wal-meta.db is missing, because raft-wal would delete them.
 func noSegments(dir, meta string) error {
 	found, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err != nil || len(found) == 0 {
 		return err
 	}
-	return damaged(meta, "is missing, and %d segments of the log are there", len(found))
+	return damaged(meta, "is missing, although %d log segments exist", len(found))
 }
 
-// add looks through one more segment.
+// add validates the next segment.
 func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state types.PersistentState) error {
 	meta := filepath.Join(dir, metadb.FileName)
 	sealed := !info.SealTime.IsZero()
 	if info.BaseIndex == 0 || info.MinIndex < info.BaseIndex || info.ID >= state.NextSegmentID ||
 		info.Codec != (&wal.BinaryCodec{}).ID() || sealed == tail || sealed && info.MaxIndex < info.MinIndex {
-		return damaged(meta, "is damaged: segment %d is described impossibly", info.ID)
+		return damaged(meta, "is damaged: segment %d has invalid metadata", info.ID)
 	}
 	if l.last > 0 && info.BaseIndex != l.last+1 {
 		return damaged(meta, "is damaged: entries %d to %d are in no segment", l.last+1, info.BaseIndex-1)
@@ -90,7 +88,7 @@ func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state type
 	path := filepath.Join(dir, segment.FileName(info))
 	s, size, err := scanFile(path, info)
 	if tail && errors.Is(err, fs.ErrNotExist) {
-		return nil // not made yet when the power went; raft-wal makes it
+		return nil // a crash came before the file was created; raft-wal will create it
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return damaged(path, "is missing: it holds entries %d to %d", info.MinIndex, info.MaxIndex)
@@ -100,7 +98,7 @@ func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state type
 	}
 	if sealed {
 		if s.entries < info.MaxIndex-info.BaseIndex+1 || s.index != info.IndexStart {
-			return damaged(path, "is cut short or damaged: %d entries of %d are whole", s.entries, info.MaxIndex-info.BaseIndex+1)
+			return damaged(path, "is truncated or damaged: %d of %d entries are intact", s.entries, info.MaxIndex-info.BaseIndex+1)
 		}
 		l.extend(info.MinIndex, info.MaxIndex)
 		return nil
@@ -116,8 +114,8 @@ func (l *logFiles) addTail(path string, info types.SegmentInfo, s segmentScan, s
 		}
 		return nil
 	}
-	if size < full { // segments are made at their full size
-		return damaged(path, "is cut short: %d bytes of %d are left", size, full)
+	if size < full { // segments are preallocated at their full size
+		return damaged(path, "is truncated: %d of %d bytes are left", size, full)
 	}
 	last := info.BaseIndex + s.entries - 1
 	if last >= info.MinIndex {
@@ -132,15 +130,15 @@ func (l *logFiles) addTail(path string, info types.SegmentInfo, s segmentScan, s
 	return nil
 }
 
-// tornEnd is what stands behind the last whole batch of the last segment: zeros, or what a
-// crash or a full disk left of another batch, which nobody was told of. If that was to seal the
-// segment, raft-wal takes it for sealed when it opens, and refuses every further entry.
+// tornEnd is the region after the last complete batch of the last segment. It holds zeros, or part of a batch that a crash or a
+// full disk interrupted and that was never acknowledged. If that batch was meant to seal the segment, raft-wal would treat the
+// segment as sealed and reject all further entries.
 type tornEnd struct {
 	path     string
 	from, to int64
 }
 
-// erase makes it zeros. Nothing is written where nothing is torn.
+// erase overwrites the region with zeros. It writes nothing if the region is all zeros already.
 func (t tornEnd) erase() error {
 	f, err := os.OpenFile(t.path, os.O_RDWR, 0)
 	if err != nil {
@@ -181,9 +179,8 @@ func scanFile(path string, info types.SegmentInfo) (segmentScan, int64, error) {
 	return s, st.Size(), nil
 }
 
-// rotated is the state after the last segment was full: what raft-wal was about to
-// write when the process ended. It does not catch up on that itself, and then refuses
-// every further entry.
+// rotated returns the metadata that raft-wal was about to write when the process ended just after the last segment filled up.
+// raft-wal does not complete the rotation itself, and would reject all further entries.
 func rotated(state types.PersistentState, last, index uint64) *types.PersistentState {
 	n := len(state.Segments)
 	segments := append([]types.SegmentInfo(nil), state.Segments...)
@@ -198,16 +195,16 @@ func rotated(state types.PersistentState, last, index uint64) *types.PersistentS
 	}
 }
 
-// repair finishes what a crash interrupted. No step takes an entry away.
+// repair completes the operations that a crash interrupted. It never removes an entry.
 func (l *logFiles) repair(dir string) error {
-	if l.empty != "" { // else it would never get its full size, by which a cut is seen
+	if l.empty != "" { // recreate it at full size, because truncation is detected by size
 		if err := durable.Remove(l.empty); err != nil {
 			return err
 		}
 	}
 	if l.torn != nil {
 		if err := l.torn.erase(); err != nil {
-			return fmt.Errorf("erase what was not written to its end: %w", err)
+			return fmt.Errorf("erase a partially written batch: %w", err)
 		}
 	}
 	if l.unsealed == nil {
@@ -222,8 +219,7 @@ func (l *logFiles) repair(dir string) error {
 	})
 }
 
-// openLog opens a log that was found good. What raft-wal then sees must be what was
-// seen before.
+// openLog repairs and opens a validated log, and checks that raft-wal sees the same entries as the scan did.
 func (c contents) openLog(dir string, size int, log hclog.Logger) (*wal.WAL, error) {
 	if err := c.log.repair(dir); err != nil {
 		return nil, err
@@ -240,8 +236,8 @@ func (c contents) openLog(dir string, size int, log hclog.Logger) (*wal.WAL, err
 	}
 	err = c.checkOpened(w)
 	if err == nil && c.log.last > 0 && c.log.last < c.snapshot.Index {
-		// A leader's snapshot was installed, and the process ended before Raft dropped
-		// the log. The next entry would not follow on it.
+		// A snapshot from the leader was installed, but the process ended before Raft deleted the old log. The next entry would
+		// leave a gap.
 		err = w.DeleteRange(c.log.first, c.log.last)
 	}
 	if err != nil {
@@ -261,25 +257,25 @@ const (
 	commitsTried  = 16
 )
 
-// segmentScan is what a segment holds in whole batches.
+// segmentScan describes the complete batches of a segment.
 type segmentScan struct {
 	entries uint64
-	index   uint64 // where its index begins; 0: it has none, so it is not sealed
-	end     int64  // of the last whole batch; 0: there is none
+	index   uint64 // offset of the segment's index; 0 if the segment is not sealed
+	end     int64  // offset after the last complete batch; 0 if there is none
 }
 
-// errLaterBatch means that a whole batch follows one that is not: the latter was
-// acknowledged, for a batch is synced before the next is begun.
-var errLaterBatch = errors.New("a batch in the middle is damaged, and whole ones follow it")
+// errLaterBatch means that an intact batch follows a corrupt one. The corrupt one must have been acknowledged, because each batch
+// is synced before the next begins.
+var errLaterBatch = errors.New("a batch in the middle is damaged, and intact ones follow it")
 
-// scanSegment reads a segment of size bytes through.
+// scanSegment reads and validates a segment of size bytes.
 func scanSegment(r io.ReaderAt, size int64, info types.SegmentInfo) (segmentScan, error) {
 	s, header, err := wholeBatches(r, size)
 	if err != nil {
 		return s, err
 	}
 	if s.end > 0 && !header.of(info) {
-		return s, errors.New("the header is that of another segment")
+		return s, errors.New("the header belongs to another segment")
 	}
 	from := max(s.end, segmentHeader)
 	later, err := laterBatch(r, from, size)
@@ -289,7 +285,7 @@ func scanSegment(r io.ReaderAt, size int64, info types.SegmentInfo) (segmentScan
 	return s, err
 }
 
-// headerBytes are the head of a segment.
+// headerBytes is the header of a segment.
 type headerBytes [segmentHeader]byte
 
 func (h headerBytes) of(i types.SegmentInfo) bool {
@@ -297,7 +293,7 @@ func (h headerBytes) of(i types.SegmentInfo) bool {
 	return u64(h[:]) == segmentMagic && u64(h[8:]) == i.BaseIndex && u64(h[16:]) == i.ID && u64(h[24:]) == i.Codec
 }
 
-// wholeBatches counts the entries up to the first batch that is not whole.
+// wholeBatches counts the entries up to the first incomplete or corrupt batch.
 func wholeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error) {
 	var s segmentScan
 	var header headerBytes
@@ -307,7 +303,7 @@ func wholeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error) {
 		return s, header, err
 	}
 	sum.Write(header[:])
-	now := s // with what the present batch adds
+	now := s // s plus the current batch
 	for off := int64(segmentHeader); ; {
 		var h [frameHeader]byte
 		if n, err := io.ReadFull(in, h[:]); n < frameHeader {
@@ -350,9 +346,9 @@ func ignoreEOF(_ int, err error) error {
 	return err
 }
 
-// laterBatch looks for a whole batch after from, where the frames cannot be followed
-// any more: two commit frames between which the check sum of the second is right.
-// What was left of one batch that was cut short has at most one commit frame.
+// laterBatch searches for an intact batch after the offset from, where the frames can no longer be parsed in sequence. It looks for
+// two commit frames of which the second has the checksum of the data between them. The remains of a single interrupted batch
+// contain at most one commit frame.
 func laterBatch(r io.ReaderAt, from, size int64) (bool, error) {
 	used, err := lastByte(r, from, size)
 	if err != nil || used <= from {
@@ -362,7 +358,7 @@ func laterBatch(r io.ReaderAt, from, size int64) (bool, error) {
 	if _, err := r.ReadAt(b, from); err != nil && !errors.Is(err, io.EOF) {
 		return false, err
 	}
-	var commits []int // of the last frames that look like one
+	var commits []int // offsets of the most recent possible commit frames
 	table := crc32.MakeTable(crc32.Castagnoli)
 	for i := 0; i+frameHeader <= len(b); i += frameHeader {
 		if binary.LittleEndian.Uint32(b[i:]) != frameCommit {
@@ -381,7 +377,7 @@ func laterBatch(r io.ReaderAt, from, size int64) (bool, error) {
 	return false, nil
 }
 
-// lastByte returns where the zeros begin to which the file was preallocated.
+// lastByte returns the offset at which the file's trailing preallocated zeros begin, rounded up to a frame boundary.
 func lastByte(r io.ReaderAt, from, size int64) (int64, error) {
 	used := from
 	buf, zeros := make([]byte, scanBuffer), make([]byte, scanBuffer)

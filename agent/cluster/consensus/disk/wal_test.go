@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// aSegment builds a segment by its format: a header, then batches of entries.
+// aSegment encodes a segment: a header followed by batches of entries.
 func aSegment(info types.SegmentInfo, batches ...[]string) []byte {
 	b := make([]byte, segmentHeader)
 	for i, v := range []uint64{segmentMagic, info.BaseIndex, info.ID, info.Codec} {
@@ -65,8 +65,7 @@ func TestScanSegment(t *testing.T) {
 	}
 }
 
-// FuzzScanSegment: no input makes the scan fail in another way than by an error, and
-// what it counts is there.
+// FuzzScanSegment checks that the scan never panics and counts only entries that exist.
 func FuzzScanSegment(f *testing.F) {
 	info := types.SegmentInfo{BaseIndex: 5, ID: 2, Codec: 1}
 	f.Add(aSegment(info, []string{"one", "two"}, []string{"three"}), 50, byte(1))

@@ -15,8 +15,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/durable"
 )
 
-// walFiles are the files of the log as raft-wal has them, but for the directory: raft-wal syncs it itself, which Windows
-// refuses (hashicorp/raft-wal#42). And a write waits for no more than it needs: see syncData.
+// walFiles is raft-wal's file system with two changes. It avoids raft-wal's own directory sync, which fails on Windows
+// (hashicorp/raft-wal#42), and it syncs no more metadata than necessary; see syncData.
 type walFiles struct{ *walfs.FS }
 
 // Create implements types.VFS.
@@ -27,7 +27,7 @@ func (w walFiles) Create(dir, name string, size uint64) (types.WritableFile, err
 	}
 	made, ok := f.(*walfs.File)
 	if !ok {
-		return nil, errors.Join(errors.New("raft-wal makes files of another kind"), f.Close())
+		return nil, errors.Join(errors.New("raft-wal created a file of an unexpected type"), f.Close())
 	}
 	return &segmentFile{File: &made.File, dir: dir}, nil
 }
@@ -49,7 +49,7 @@ func (walFiles) Delete(dir, name string) error {
 	return durable.SyncDir(dir)
 }
 
-// segmentFile is synced whole, and with its directory, when it is synced for the first time: before that nothing in it counts.
+// segmentFile is a log segment whose first Sync also flushes its metadata and directory. Nothing in it is acknowledged before then.
 type segmentFile struct {
 	*os.File
 	dir   string
@@ -71,7 +71,7 @@ func (s *segmentFile) Sync() error {
 	return nil
 }
 
-// makeMeta makes the file that lists the segments, if it is missing. raft-wal would do it, and sync the directory.
+// makeMeta creates wal-meta.db if it is missing. If raft-wal created it, it would sync the directory, which fails on Windows.
 func makeMeta(dir string) error {
 	path := filepath.Join(dir, metadb.FileName)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -80,8 +80,8 @@ func makeMeta(dir string) error {
 	return makeBolt(path, metadb.MetaBucket, metadb.StableBucket)
 }
 
-// makeBolt makes a file of bbolt's with empty buckets. It appears whole or not at all: bbolt takes a file of no bytes for a
-// new one, and we must not.
+// makeBolt atomically creates a bbolt file with empty buckets. A crash must not leave an empty file, because our validation treats
+// that as corruption, whereas bbolt treats it as a new database.
 func makeBolt(path string, buckets ...string) error {
 	fresh := path + ".new"
 	if err := os.RemoveAll(fresh); err != nil {

@@ -13,57 +13,55 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 )
 
-// Bounds of the watchdog. A leader whose disk hangs keeps its followers waiting
-// (raft#503): after diskSlow it is silent, so that another one leads, and after diskHung
-// its process ends.
+// Time limits of the disk watchdog. A leader whose disk hangs keeps its followers waiting (raft#503). After diskSlow it stops
+// sending heartbeats, so that another leader is elected, and after diskHung its process exits.
 const (
 	diskSlow = time.Second
 	diskHung = 10 * time.Second
 )
 
-// Log guards a log store: it warns of slow writes, ends the process on hanging
-// ones and on any error. After a failed fsync nothing is known of what is on the
-// disk, so a write is never tried again.
+// Log wraps a log store with a watchdog. It warns about slow writes, and stops the process if a write hangs or any operation fails.
+// Writes are never retried, because the disk's contents are unknown after a failed fsync.
 type Log struct {
 	raft.LogStore
 	stores  *Stores
-	written func([]*raft.Log) // is told what was
+	written func([]*raft.Log) // called with the entries of each successful write
 	log     zerolog.Logger
 	fatal   func(error)
-	end     atomic.Pointer[Position]  // of the log; nil: not known
-	began   atomic.Pointer[time.Time] // of the write of entries that is under way; nil: none is
+	end     atomic.Pointer[Position]  // the end of the log; nil if unknown
+	began   atomic.Pointer[time.Time] // start of the append in progress; nil if there is none
 }
 
 var _ raft.MonotonicLogStore = (*Log)(nil)
 
-// NewLog guards the log of some stores. written is told of all entries that are on the disk,
-// fatal of what the process must not go on after.
+// NewLog wraps the log of s. It calls written with all entries once they are durable, and fatal with any error after which the
+// process must exit.
 func NewLog(s *Stores, written func([]*raft.Log), log zerolog.Logger, fatal func(error)) *Log {
 	return &Log{LogStore: s.Logs, stores: s, written: written, log: log, fatal: fatal}
 }
 
-// EndsAt reports whether the log is known to end at an entry.
+// EndsAt reports whether at is known to be the log's last entry.
 func (w *Log) EndsAt(at Position) bool {
 	end := w.end.Load()
 	return end != nil && *end == at
 }
 
-// Last is the last entry of the log, or of the snapshot if that is later. Raft knows of one with the
-// index known, or of none.
+// Last returns the position of the log's last entry, or of the snapshot if that is later. known is the last index according to
+// Raft, or 0; a cached position before it is read again from disk.
 func (w *Log) Last(known uint64) (Position, error) {
 	before := w.end.Load()
 	if before != nil && before.Index >= known {
 		return *before, nil
 	}
-	end, err := w.stores.LogEnd() // after a start, or a snapshot from the leader
+	end, err := w.stores.LogEnd() // needed after startup or after installing a snapshot
 	if err != nil {
 		return Position{}, err
 	}
-	w.end.CompareAndSwap(before, &end) // the log may have moved meanwhile, and been cut
+	w.end.CompareAndSwap(before, &end) // do not overwrite the result of a concurrent append or truncation
 	return end, nil
 }
 
-// IsMonotonic implements raft.MonotonicLogStore for the store below.
+// IsMonotonic implements raft.MonotonicLogStore by delegating to the underlying store.
 func (w *Log) IsMonotonic() bool {
 	m, ok := w.LogStore.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
@@ -87,8 +85,8 @@ func (w *Log) StoreLogs(ls []*raft.Log) error {
 	return err
 }
 
-// Hangs reports whether entries wait for the disk for so long that this server is no good
-// leader. Raft's heartbeats would go on all the same, for they write nothing.
+// Hangs reports whether an append has been blocked for so long that this node should not be leader. Raft would not notice, because
+// heartbeats do not touch the disk.
 func (w *Log) Hangs() bool {
 	began := w.began.Load()
 	return began != nil && time.Since(*began) > diskSlow
@@ -104,7 +102,7 @@ func (w *Log) DeleteRange(from, to uint64) error {
 	})
 }
 
-// GetLog implements raft.LogStore. An entry that is not there is no fault.
+// GetLog implements raft.LogStore. A missing entry is not a fatal error.
 func (w *Log) GetLog(i uint64, l *raft.Log) error {
 	err := w.LogStore.GetLog(i, l)
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
@@ -134,8 +132,8 @@ func (w *Log) guard(what string, f func() error) error {
 	return nil
 }
 
-// countdown gives an operation its time in steps, so that a time in which the process stood
-// still, as on a machine that was suspended, counts as one of them.
+// countdown times an operation in steps of diskSlow. A long pause of the whole process, as on a suspended machine, then counts as
+// only one step.
 type countdown struct {
 	w    *Log
 	what string
@@ -177,13 +175,13 @@ func (c *countdown) stop() {
 	c.t.Stop()
 }
 
-// stable guards the stable store (term and vote) the same way.
+// stable wraps the stable store (term and vote) and treats write errors as fatal.
 type stable struct {
 	raft.StableStore
 	fatal func(error)
 }
 
-// GuardStable guards a stable store. fatal is told of what the process must not go on after.
+// GuardStable wraps s so that fatal is called when a write fails. The process must then exit.
 func GuardStable(s raft.StableStore, fatal func(error)) raft.StableStore { return &stable{s, fatal} }
 
 func (s *stable) Set(k, v []byte) error              { return s.check(s.StableStore.Set(k, v)) }

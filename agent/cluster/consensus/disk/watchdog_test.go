@@ -40,7 +40,7 @@ func TestHangingDiskEndsTheProcess(t *testing.T) {
 	})
 }
 
-// TestStableErrorEndsTheProcess fails to write what a voter must not forget.
+// TestStableErrorEndsTheProcess makes writes of the term and vote fail.
 func TestStableErrorEndsTheProcess(t *testing.T) {
 	bad := errors.New("bad disk")
 	for _, c := range []struct {

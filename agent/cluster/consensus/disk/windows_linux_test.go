@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/durable"
 )
 
-// A directory that may not be read cannot be opened, and so not be synced: as on Windows.
+// An unreadable directory cannot be opened and therefore cannot be synced, which simulates Windows.
 func TestLogWhereDirectoriesCannotBeSynced(t *testing.T) {
 	obeyModes(t)
 	t.Cleanup(durable.LikeWindows())

@@ -141,7 +141,7 @@ func TestSilenceEndsAConnection(t *testing.T) {
 	}
 }
 
-// A server that goes on talking, and does not read.
+// The peer keeps sending but never reads.
 func TestWriteThatHangsEndsTheConnection(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -149,7 +149,7 @@ func TestWriteThatHangsEndsTheConnection(t *testing.T) {
 		w := b.accept()
 		defer w.ticking()()
 		out := a.hub.links[b.id].outbox
-		for len(out) == 0 { // until the connection takes no more
+		for len(out) == 0 { // until the connection's buffer is full
 			_ = a.hub.Stand(b.id, 1, 1)
 			if synctest.Wait(); len(a.hub.links) == 0 {
 				l.Fatal("the outbox was full before")
@@ -204,7 +204,7 @@ func TestRestartIsNoticedAtOnce(t *testing.T) {
 				l.startAll()
 				s, other := l.servers[restarted], l.servers[1-restarted]
 				time.Sleep(time.Minute)
-				l.net.Reset(s.host) // a crash; what is left of its hub is only a shell
+				l.net.Reset(s.host) // simulate a crash before stopping the hub
 				s.stop()
 				synctest.Wait()
 				other.alive("")
@@ -222,8 +222,7 @@ func TestRestartIsNoticedAtOnce(t *testing.T) {
 	}
 }
 
-// A frame that was read already when its connection was replaced, or its server
-// removed, must not overwrite what is known.
+// A frame that was read just before its connection was replaced or its node removed must not overwrite newer information.
 func TestLateFrameIsNotKept(t *testing.T) {
 	h := New(Config{})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -236,7 +235,7 @@ func TestLateFrameIsNotKept(t *testing.T) {
 	}
 }
 
-// TestFullOutboxDropsFrames has a server pause: it loses frames, and not its connection.
+// TestFullOutboxDropsFrames checks that a peer that pauses loses frames but keeps its connection.
 func TestFullOutboxDropsFrames(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -247,7 +246,7 @@ func TestFullOutboxDropsFrames(t *testing.T) {
 		sent := 0
 		for ; sent < 100000 && a.hub.Stand(b.id, 1, 1) == nil; sent++ {
 			if sent%outboxLength == 0 {
-				synctest.Wait() // the writer writes what the connection takes
+				synctest.Wait() // let the writer fill the connection's buffer
 			}
 		}
 		l.took(began, 0)
@@ -256,7 +255,7 @@ func TestFullOutboxDropsFrames(t *testing.T) {
 		}
 		time.Sleep(writingFor - 100*time.Millisecond)
 		a.alive("b")
-		go func() { _, _ = io.Copy(io.Discard, w) }() // it reads again
+		go func() { _, _ = io.Copy(io.Discard, w) }() // the peer resumes reading
 		time.Sleep(time.Minute)
 		a.heard("up b")
 		if err := a.hub.Stand(b.id, 1, 1); err != nil {
@@ -266,7 +265,7 @@ func TestFullOutboxDropsFrames(t *testing.T) {
 	})
 }
 
-// TestAnswersWaitForRoom asks much at once and then reads the answers.
+// TestAnswersWaitForRoom sends many queries before it reads any response.
 func TestAnswersWaitForRoom(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		const n = 20 * outboxLength
@@ -296,7 +295,7 @@ func TestAnswersWaitForRoom(t *testing.T) {
 	})
 }
 
-// TestAskerThatDoesNotRead asks much, and never reads an answer.
+// TestAskerThatDoesNotRead sends many queries and never reads a response.
 func TestAskerThatDoesNotRead(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -325,7 +324,7 @@ func TestBurstIsSent(t *testing.T) {
 		b.mu.Lock()
 		got := len(b.events)
 		b.mu.Unlock()
-		if got != 1+outboxLength { // "up a" before
+		if got != 1+outboxLength { // plus the initial "up a"
 			l.Errorf("b was told %d things", got)
 		}
 	})
@@ -335,11 +334,10 @@ func TestRedialPace(t *testing.T) {
 	cases := map[string]struct {
 		away               func(l *lab, b *server)
 		first, firstMost   int32 // dials in the first second
-		minute, minuteMost int32 // dials in a minute after it
+		minute, minuteMost int32 // dials in the following minute
 	}{
 		"refused": {func(_ *lab, b *server) { b.ln.Close() }, 4, 7, 60, 120},
-		// Each of ours takes a second and begins anew, so that the next one after a heal is
-		// not behind a retransmission that has backed off.
+		// Each dial times out after a second and starts afresh, so recovery is not delayed by TCP's retransmission backoff.
 		"black hole": {func(l *lab, b *server) { l.net.Isolate(b.host) }, 1, 1, 30, 45},
 	}
 	for name, tc := range cases {

@@ -1,36 +1,30 @@
-// Package pulse exchanges heartbeats between the servers of a cluster: on one connection between each
-// two of them, small frames say how far each is: Raft's term, the end of its log, the revision of its
-// state, its wall clock. Servers without a vote need one to the leader only, and have no more of their own accord.
+// Package pulse exchanges heartbeats between the Raft members of a cluster. Each pair of voters shares one connection, on which
+// small frames report each side's Raft term, log position, state revision and wall clock. A non-voter needs a connection only to
+// the leader, and opens no others.
 //
-//	beat, once a second -------------------------->
+//	beat, once a second --------------------------->
 //	ask(nonce) ------------------------------------>
-//	<------------------------------- answer(nonce)      at once
+//	<--------------------------------- answer(nonce)   immediately
 //	read(nonce) ----------------------------------->
-//	<-------------------- revision(nonce) or refused    when it is confirmed
-//	crashed(leader, term) ------------------------->    "it refuses me"
-//	stand(term, index) ---------------------------->    "stand for election"
+//	<-------------------- revision(nonce) or refused   once leadership is confirmed
+//	crashed(leader, term) ------------------------->   "the leader refuses my connections"
+//	stand(term, index) ---------------------------->   "start an election"
 //
-// What the frames are used for is decided by package consensus: a linearizable read asks a majority
-// (ConfirmLeadership), promotions and planned moves look at the end of a log (Latest, Ask), the
-// clock guard at the clocks, replication waits for a node to live (AwaitUp), and crash
-// detection counts statements (Config.Crashed).
+// Package consensus uses the frames as follows. A linearizable read queries a majority (ConfirmLeadership). Promotions and
+// leadership transfers check a node's log position (Latest, Ask). The clock guard compares the clocks, replication waits for a node
+// to be reachable (AwaitUp), and crash detection counts statements (Config.Crashed).
 //
-// The server with the lower ID dials, and a server counts as reached from its first
-// frame on. A connection on which nothing was heard for three and a half seconds counts
-// as lost and is dialled anew, at first after a tenth of a second, then every second.
+// The node with the lower ID dials. A node counts as reachable from its first frame. A connection that is silent for 3.5 seconds is
+// closed and redialed, after a delay that grows from 100 ms to one second.
 //
-// Frames are not kept. Behind what TCP takes, 256 of them (24 KiB) wait for a server that
-// does not read; further ones are dropped, and whoever sends one is told so at once. The
-// connection stays: thousands of questions a second fill that while a server pauses for
-// a fraction of one, which is no reason to close its pulse and, after it, Raft's
-// connections. A server that takes no byte for two seconds is closed. Answers are never
-// dropped: the newest question is the one that somebody still waits for, so a server
-// that has fallen behind with its answers reads no more until they are out.
+// Delivery is not guaranteed. If a node does not read, 256 frames (24 KiB) are queued in addition to TCP's buffers; further frames
+// are dropped, and the sender is notified immediately. The connection stays open, because thousands of queries per second can fill
+// the queue during a brief pause, which is no reason to close the pulse connection and, with it, Raft's connections. It is closed
+// only if the node accepts no data for two seconds. Responses are never dropped, because the newest query is the one that a caller
+// still waits for. Instead, a node that falls behind with its responses stops reading until they are sent.
 //
-// Whoever waits for an answer is told when its connection ends, and needs a deadline for one
-// that hangs.
+// A caller that waits for a response is notified if the connection ends, but needs a deadline in case it hangs.
 //
-// The nonce round is the read index of Ongaro's thesis, section 6.4, with the answer's
-// term in place of a heartbeat's success, because hashicorp/raft's VerifyLeader takes
-// answers that were sent before the read began.
+// The nonce round implements the read index of Ongaro's thesis, section 6.4. It uses the term in the response instead of a
+// successful heartbeat, because hashicorp/raft's VerifyLeader accepts responses that were sent before the read began.
 package pulse

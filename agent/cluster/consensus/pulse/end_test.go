@@ -16,8 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Whatever goes on, Run ends when it is told to, and leaves nothing: stop and run
-// look at that.
+// Run must end when it is canceled, at any moment, and leak nothing. The stop and run helpers check that.
 func TestRunEndsAtAnyMoment(t *testing.T) {
 	for ms := range 40 {
 		t.Run(fmt.Sprint(ms), func(t *testing.T) {
@@ -59,7 +58,7 @@ func TestRunEndsAtAnyMoment(t *testing.T) {
 					if err := <-s.done; err != nil {
 						l.Error(err)
 					}
-					s.done <- nil // for stop
+					s.done <- nil // stop expects this value
 				}
 				l.took(began, 0)
 				wg.Wait()
@@ -76,7 +75,7 @@ func ended(h *Hub) bool {
 
 func TestEndFreesWhoeverAsks(t *testing.T) {
 	run(t, 3, func(l *lab) {
-		a, others := l.played() // and never answer
+		a, others := l.played() // the other nodes never respond
 		h := a.hub
 		asks := map[string]func() error{
 			"Round":     func() error { return h.ConfirmLeadership(l.Context(), ids("abc"), 7) },
@@ -114,7 +113,7 @@ func TestEndFreesWhoeverAsks(t *testing.T) {
 	})
 }
 
-// slowConn is a connection whose last write, or goodbye, takes its time.
+// slowConn is a connection whose Write or Close is slow.
 type slowConn struct {
 	net.Conn
 	write, close time.Duration
@@ -153,7 +152,7 @@ func TestRunWaitsForItsConnections(t *testing.T) {
 	}
 }
 
-// TLS says goodbye when it closes, to a peer that may hang: nobody else waits for it.
+// Closing TLS writes to a peer that may hang. That must not block anything else.
 func TestSlowCloseHoldsNobodyUp(t *testing.T) {
 	run(t, 3, func(l *lab) {
 		a, b, c := l.servers[0], l.servers[1], l.servers[2]
@@ -175,8 +174,7 @@ func TestSlowCloseHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-// A connection whose first frame comes when the hub has ended, or its server is
-// removed, is none.
+// A connection is rejected if its first frame arrives after the hub has ended or its node was removed.
 func TestAdmitAfterTheEnd(t *testing.T) {
 	for name, end := range map[string]func(h *Hub, cancel func()){
 		"of the hub":        func(h *Hub, _ func()) { h.release() },
@@ -207,7 +205,7 @@ func TestRunClosesTheListener(t *testing.T) {
 	errBroken := errors.New("broken")
 	for name, tc := range map[string]struct {
 		err, want error
-		end       bool // by the context
+		end       bool // whether to cancel the context
 	}{
 		"the context ends":   {nil, nil, true},
 		"closed by another":  {net.ErrClosed, nil, false},
@@ -268,8 +266,8 @@ func TestStats(t *testing.T) {
 	})
 }
 
-// TestAllocations keeps a frame free of garbage, and a question at what it needs: two
-// closures, its struct, its channel and a slice or two.
+// TestAllocations checks that handling a frame allocates nothing, and that a query allocates only two closures, its struct, its
+// channel and a slice or two.
 func TestAllocations(t *testing.T) {
 	h := New(Config{Self: nodeID('a'), Now: time.Now, State: func() State { return State{Term: 1} }, Peers: func() []peer.ID { return nil }})
 	l := &link{peer: nodeID('b'), outbox: make(chan frame, 1), hangUp: func() {}}

@@ -30,7 +30,7 @@ func TestUpAndDownOncePerEpisode(t *testing.T) {
 	})
 }
 
-// A connection that comes while Down is being told must not be told before it.
+// If a connection opens while Down is running, Up must wait for Down to return.
 func TestUpWaitsForDown(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -40,7 +40,7 @@ func TestUpWaitsForDown(t *testing.T) {
 			once.Do(func() {
 				_, _ = next.Write((&frame{kind: kindBeat}).append(nil))
 			})
-			for range 10000 { // a lock that is waited for keeps a bubble from idling: no sleep
+			for range 10000 { // sleeping would deadlock: a goroutine blocked on a mutex stops synctest's clock
 				runtime.Gosched()
 			}
 			b.note("down")
@@ -56,8 +56,7 @@ func TestUpWaitsForDown(t *testing.T) {
 	})
 }
 
-// A TLS client is connected before the other side has judged it, so a dial says
-// nothing yet.
+// A successful dial proves nothing, because a TLS client is connected before the other side has verified it.
 func TestSilentServerIsNotUp(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -199,8 +198,8 @@ func TestAwaitUp(t *testing.T) {
 	})
 }
 
-// The functions of Config take locks of their caller, who may hold them while
-// asking the hub: so the hub must hold none when it calls them.
+// The hub must hold no lock while it calls the functions in Config, because they may take locks that are also held during calls to
+// the hub.
 func TestCallbacksMayCallTheHub(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]

@@ -25,9 +25,9 @@ import (
 //	    60     8  argument: a term
 //	    68     8  argument: an index or revision
 //	    76    16  argument: a node ID, or zero
-//	    92     4  chain          first half of the sum at the sender's revision, or zero
+//	    92     4  chain          upper half of the chain checksum at the sender's revision, or zero
 //
-// A beat has no argument, and in its place the sum of the whole state at offset 60, and its revision at 68.
+// A beat has no arguments. Instead it carries the checksum of the whole state at offset 60, and that state's revision at 68.
 const (
 	frameSize    = 96
 	frameVersion = 1
@@ -37,28 +37,28 @@ const (
 type kind byte
 
 const (
-	kindLost     kind = 0 // never sent: stands for the answer of a connection that ended
+	kindLost     kind = 0 // never sent; stands in for the response if the connection ends
 	kindBeat     kind = 1 // only the sender's state
-	kindAsk      kind = 2 // answer at once
+	kindAsk      kind = 2 // requests an immediate kindAnswer
 	kindAnswer   kind = 3
-	kindRead     kind = 4 // what revision does a linearizable read have to show?
-	kindRevision kind = 5 // arg index: the revision
+	kindRead     kind = 4 // requests the revision that a linearizable read must reflect
+	kindRevision kind = 5 // response to kindRead; argIndex is the revision
 	kindRefused  kind = 6 // the read was not confirmed
-	kindCrashed  kind = 7 // arg node refuses connections, arg term is the one it led
-	kindStand    kind = 8 // stand for election, if the term is still arg term and your log reaches arg index
+	kindCrashed  kind = 7 // argNode, the leader of argTerm, refuses connections
+	kindStand    kind = 8 // start an election if the term is still argTerm and the log has reached argIndex
 )
 
-// State is how far a server is.
+// State describes a node's replication progress.
 type State struct {
 	Term      uint64
-	LastTerm  uint64 // of the last entry of the log, or of the snapshot if that is later
+	LastTerm  uint64 // term of the last log entry, or of the snapshot if that is later
 	LastIndex uint64
 	Revision  uint64
-	Chain     uint32 // stands for all commands up to the revision; zero: not told
+	Chain     uint32 // checksum of all commands up to Revision; zero if not reported
 	Whole     Whole
 }
 
-// Whole stands for the whole state at a revision. Only beats have it.
+// Whole is a checksum of the entire state at a revision. Only beat frames carry it.
 type Whole struct{ Revision, Sum uint64 }
 
 type frame struct {
@@ -91,9 +91,8 @@ func (f *frame) append(b []byte) []byte {
 
 var errFrame = errors.New("malformed pulse frame")
 
-// parse reads a frame of another server. A later version may send a kind that is
-// unknown here, which the caller passes over, an argument that its kind had no use for,
-// and something in place of the zeros: none of it is an error.
+// parse decodes a frame. For compatibility with later versions, it accepts unknown kinds (which the caller ignores), arguments that
+// a kind does not use, and nonzero reserved bytes.
 func (f *frame) parse(b []byte) error {
 	if len(b) != frameSize {
 		return fmt.Errorf("%w: %d bytes", errFrame, len(b))
@@ -123,10 +122,10 @@ func (f *frame) parse(b []byte) error {
 	return nil
 }
 
-// Beat is what another server said last, in a frame of whatever kind.
+// Beat is the information in the latest frame of any kind from another node.
 type Beat struct {
 	State
-	Boot     uint64        // its start, counted
+	Boot     uint64        // the number of the node's current start
 	Received time.Time     // by our clock
-	Ahead    time.Duration // its wall clock less ours when the frame came: too low by the time that took
+	Ahead    time.Duration // its wall clock minus ours on receipt; too low by the network latency
 }

@@ -16,7 +16,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// every is one frame of every kind, no number in it twice.
+// every returns one frame of each kind, with a distinct value in each field.
 func every() []frame {
 	base := frame{
 		State: State{Term: 0x0102, LastTerm: 0x0304, LastIndex: 0x0506, Revision: 0x0708},
@@ -64,7 +64,7 @@ func TestFrameBytes(t *testing.T) {
 func TestFrameRoundTrip(t *testing.T) {
 	for _, want := range every() {
 		b := want.append([]byte("before"))
-		got := frame{kind: 99, argNode: "stale", nonce: 99} // what an earlier frame left behind
+		got := frame{kind: 99, argNode: "stale", nonce: 99} // leftovers from an earlier frame
 		if err := got.parse(b[len("before"):]); err != nil {
 			t.Errorf("kind %d: %v", want.kind, err)
 		}
@@ -126,7 +126,7 @@ func FuzzFrame(f *testing.F) {
 		if fr.parse(b) != nil {
 			return
 		}
-		want := bytes.Clone(b) // without what parse passes over
+		want := bytes.Clone(b) // without the reserved bytes, which parse ignores
 		clear(want[2:4])
 		if got := fr.append(nil); !bytes.Equal(got, want) {
 			t.Errorf("read  %x\nwrote %x", want, got)

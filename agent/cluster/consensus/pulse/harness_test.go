@@ -21,8 +21,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// lab is a network of servers named a, b, c ... at 10.0.0.1, .2, .3 ...; each has a
-// hub that the test starts, or is played by the test.
+// lab is a network of nodes named a, b, c ... at 10.0.0.1, .2, .3 ... Each either runs a hub or is played by the test.
 type lab struct {
 	*testing.T
 	net     *memnet.Net
@@ -34,9 +33,9 @@ type server struct {
 	id   peer.ID
 	host *memnet.Host
 	ln   net.Listener
-	cfg  Config // for start
+	cfg  Config // used by start
 	hub  *Hub
-	end  context.CancelFunc // of Run
+	end  context.CancelFunc // cancels Run
 	done chan error
 
 	facts atomic.Pointer[State]
@@ -49,7 +48,7 @@ type server struct {
 
 const addr = ":14747"
 
-// The promises of doc.go, written again: a test by the constants would follow them.
+// These repeat the values in doc.go, so that the tests notice if the package's constants change.
 const (
 	second     = time.Second
 	silentFor  = 3500 * time.Millisecond
@@ -59,7 +58,7 @@ const (
 
 func nodeID(c byte) peer.ID { return peer.ID(strings.Repeat(string(c), 16)) }
 
-// run makes a lab of n servers in a bubble. Afterwards nothing must be left.
+// run calls body with a lab of n nodes in a synctest bubble, and then checks for leaks.
 func run(t *testing.T, n int, body func(l *lab)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -70,7 +69,7 @@ func run(t *testing.T, n int, body func(l *lab)) {
 		for _, s := range l.servers {
 			s.setPeers(l.others(s)...)
 		}
-		defer l.clean() // also when body gives up
+		defer l.clean() // even if body fails the test
 		body(l)
 	})
 }
@@ -124,7 +123,7 @@ func (l *lab) remote(c net.Conn) (peer.ID, bool) {
 	return "", false
 }
 
-// startAll starts a hub on every server and waits until they stand still.
+// startAll starts a hub on every node and waits until they are idle.
 func (l *lab) startAll() {
 	for _, s := range l.servers {
 		s.start()
@@ -150,7 +149,7 @@ func (s *server) start() {
 	go func() { done <- hub.Run(ctx) }()
 }
 
-// stop ends the hub and looks at what it leaves behind.
+// stop ends the hub and checks for leaks.
 func (s *server) stop() {
 	s.lab.Helper()
 	if s.hub == nil {
@@ -192,7 +191,7 @@ func (s *server) setPeers(ids ...peer.ID) {
 	s.peers = ids
 }
 
-// change sets the peers and says so.
+// change sets the peers and notifies the hub.
 func (s *server) change(ids ...peer.ID) {
 	s.setPeers(ids...)
 	s.hub.PeersChanged()
@@ -205,7 +204,7 @@ func (s *server) note(format string, args ...any) {
 	s.events = append(s.events, fmt.Sprintf(format, args...))
 }
 
-// heard compares what the callbacks were told since the last time, in order.
+// heard checks the sequence of callbacks since the previous call.
 func (s *server) heard(want ...string) {
 	s.lab.Helper()
 	s.mu.Lock()
@@ -216,7 +215,7 @@ func (s *server) heard(want ...string) {
 	s.events = nil
 }
 
-// alive checks which servers s is connected to.
+// alive checks which nodes s is connected to.
 func (s *server) alive(want string) {
 	s.lab.Helper()
 	var got []byte
@@ -230,7 +229,7 @@ func (s *server) alive(want string) {
 	}
 }
 
-// soon is a context for what must end within d.
+// soon returns a context that times out after d.
 func (l *lab) soon(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(l.Context(), d)
 	l.Cleanup(cancel)
@@ -245,13 +244,13 @@ func (l *lab) took(began time.Time, want time.Duration) {
 	}
 }
 
-// wire is an end of a connection that the test plays.
+// wire is the test's end of a connection.
 type wire struct {
 	*testing.T
 	net.Conn
 }
 
-// accept takes a connection that a hub dials, and says hello.
+// accept accepts a connection from a hub and sends a first frame.
 func (s *server) accept() wire {
 	s.lab.Helper()
 	c, err := s.ln.Accept()
@@ -264,7 +263,7 @@ func (s *server) accept() wire {
 	return w
 }
 
-// call dials a hub and says nothing.
+// call dials a hub without sending anything.
 func (s *server) call(to *server) wire {
 	s.lab.Helper()
 	c, err := s.dial(s.lab.Context(), to.id)
@@ -287,7 +286,7 @@ func (w wire) send(frames ...frame) {
 	synctest.Wait()
 }
 
-// next reads frames until one of a kind.
+// next reads frames until it finds one of the given kinds.
 func (w wire) next(kinds ...kind) frame {
 	w.Helper()
 	var b [frameSize]byte
@@ -305,7 +304,7 @@ func (w wire) next(kinds ...kind) frame {
 	}
 }
 
-// none reads what has come, which must hold no frame of the kind.
+// none reads the frames that have arrived, and fails if one has kind k.
 func (w wire) none(k kind) {
 	w.Helper()
 	if err := w.SetReadDeadline(time.Now().Add(time.Nanosecond)); err != nil {
@@ -331,7 +330,7 @@ func (w wire) none(k kind) {
 	}
 }
 
-// over reads to the end of the connection, and gives the time that took.
+// over reads until the connection ends, and returns how long that took.
 func (w wire) over() time.Duration {
 	w.Helper()
 	began := time.Now()
@@ -340,11 +339,11 @@ func (w wire) over() time.Duration {
 		w.Error(err)
 	}
 	w.Close()
-	synctest.Wait() // the hub closes first, and tells of it then
+	synctest.Wait() // the hub calls Down only after closing
 	return time.Since(began)
 }
 
-// ticking sends a beat every second, so that the connection lives, until stop.
+// ticking keeps the connection alive with a beat every second, until stop is called.
 func (w wire) ticking() (stop func()) {
 	ctx, cancel := context.WithCancel(w.Context())
 	var wg sync.WaitGroup

@@ -17,78 +17,78 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// How the connections are kept.
+// Timeouts and limits of pulse connections.
 const (
 	beatEvery    = time.Second
-	silence      = 3500 * time.Millisecond // without a frame a connection counts as lost
+	silence      = 3500 * time.Millisecond // a connection is lost after this long without a frame
 	writeTimeout = 2 * time.Second
-	dialTimeout  = time.Second // shorter than TCP's second try: each of ours begins anew
+	dialTimeout  = time.Second // a new dial is faster than waiting for TCP's retransmissions
 	redialFirst  = 100 * time.Millisecond
 	redialMost   = time.Second
 	outboxLength = 256 // frames
-	maxReads     = 32  // confirmations for other servers at once; they share theirs already
+	maxReads     = 32  // concurrent read confirmations for other nodes, each of which batches its own reads
 	readTimeout  = 5 * time.Second
 )
 
-// Config is what New needs. The functions are called from several goroutines and may
-// call the hub. Only Dial and Read may block: those that are told of a frame hold up
-// its connection, Up and Down hold up every connection that begins or ends. State is
-// called for each frame, and must read Raft's term as it is then, not a copy of it: an
-// answer that says less than a vote already given would make a stale read linearizable.
+// Config holds the parameters of New. Its functions are called from several goroutines and may call the hub. Only Dial and Read may
+// block: a callback for a frame stalls that frame's connection, and Up and Down stall every connection that opens or closes.
+//
+// State is called for each frame and must return Raft's current term, not a cached copy. If a response showed a lower term than a
+// vote that the node has already cast, a stale read would be accepted as linearizable.
 type Config struct {
 	Self     peer.ID
 	Boot     uint64
 	Listener net.Listener                   // closed when Run returns
-	Remote   func(net.Conn) (peer.ID, bool) // who is at the other end
+	Remote   func(net.Conn) (peer.ID, bool) // identifies the node at the other end
 	Dial     func(ctx context.Context, to peer.ID) (net.Conn, error)
-	// Peers are the other servers; it is looked at again every time PeersChanged is called.
+	// Peers returns the other Raft members. It is called again after each call of PeersChanged.
 	Peers func() []peer.ID
-	// Needed are those of them that a connection is kept to, as Peers is looked at; nil: all. With the others there is
-	// one if they want it.
+	// Needed returns the peers to which this node keeps a connection, and is called whenever Peers is. If it is nil, all peers are
+	// needed. Other peers may still connect.
 	Needed func() []peer.ID
 	State  func() State
-	Now    func() time.Time // wall clock; nil: time.Now
+	Now    func() time.Time // the wall clock; nil means time.Now
 
-	// Read confirms a linearizable read here, at the leader, and gives the revision
-	// that it has to show. It may block until ctx ends. Nil: refused.
+	// Read confirms a linearizable read on the leader and returns the revision that the read must reflect. It may block until ctx
+	// ends. If it is nil, all reads are refused.
 	Read func(ctx context.Context) (revision uint64, err error)
-	// Crashed is told that from was refused by leader, which led term.
+	// Crashed is called when the node from reports that the leader of term refuses its connections.
 	Crashed func(from, leader peer.ID, term uint64, at State)
-	// Stand is told that from wants us to stand for election.
+	// Stand is called when the node from asks this node to start an election.
 	Stand func(from peer.ID, term, index uint64)
-	// Up and Down are told that a server is reached, and that it no longer is; of each server
-	// in turn. A connection that takes another's place says neither.
+	// Up and Down are called, alternately for each node, when it becomes reachable and unreachable. Neither is called when one
+	// connection replaces another.
 	Up   func(peer.ID)
 	Down func(peer.ID)
-	// Restarted is told that a server's frames are from a later start of its process.
+	// Restarted is called when a node's frames show a higher boot number than before.
 	Restarted func(peer.ID)
 
 	Log        zerolog.Logger
-	Registerer prometheus.Registerer // nil: not registered
+	Registerer prometheus.Registerer // if nil, no metrics are registered
 }
 
-// Hub holds the connections. Safe for concurrent use.
+// Hub manages a node's pulse connections. It is safe for concurrent use.
 type Hub struct {
 	cfg          Config
 	log          zerolog.Logger
 	metrics      *metrics
 	peersChanged chan struct{} // Peers may have changed
-	reads        chan struct{} // slots of confirmations for others
+	reads        chan struct{} // semaphore for read confirmations
 
 	lastAnswered lastAnswered
 
-	eventOrder sync.Mutex // Up and Down come in the order of what they tell; taken before mu
+	eventOrder sync.Mutex // keeps calls of Up and Down in order; locked before mu
 
 	// No function of Config is called while mu is held.
 	mu      sync.Mutex
 	links   map[peer.ID]*link           // open connections
-	beats   map[peer.ID]Beat            // what was heard last, also of servers that are down
+	beats   map[peer.ID]Beat            // the latest frame from each node, even if it is down
 	waiting map[uint64]*question        // by nonce
-	up      map[peer.ID][]chan struct{} // who waits for a server
+	up      map[peer.ID][]chan struct{} // waiters registered by AwaitUp
 	ended   bool
 }
 
-// New makes a hub; nothing happens before Run.
+// New returns a hub, which does nothing until Run is called.
 func New(cfg Config) *Hub {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -103,7 +103,7 @@ func New(cfg Config) *Hub {
 	}
 }
 
-// PeersChanged says that Peers gives another answer.
+// PeersChanged notifies the hub that the result of Config.Peers may have changed.
 func (h *Hub) PeersChanged() {
 	select {
 	case h.peersChanged <- struct{}{}:
@@ -111,8 +111,7 @@ func (h *Hub) PeersChanged() {
 	}
 }
 
-// Run keeps the connections until ctx ends; then it closes them, and what waits on
-// the hub gets an error.
+// Run maintains the connections until ctx ends. It then closes them, and pending calls fail.
 func (h *Hub) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -141,7 +140,7 @@ func (h *Hub) Run(ctx context.Context) error {
 	}
 }
 
-// release ends all waiting on the hub.
+// release wakes all goroutines that are waiting on the hub.
 func (h *Hub) release() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -158,10 +157,10 @@ func (h *Hub) release() {
 	}
 }
 
-// dialAll keeps a goroutine for each needed server whose ID is higher than ours.
+// dialAll runs one dialing goroutine for each needed node whose ID is higher than ours.
 func (h *Hub) dialAll(ctx context.Context, wg *sync.WaitGroup) {
 	stops := map[peer.ID]context.CancelFunc{}
-	done := make(chan peer.ID) // of a goroutine that ends
+	done := make(chan peer.ID) // receives a node's ID when its goroutine ends
 	for {
 		peers := h.cfg.Peers()
 		for id, stop := range stops {
@@ -186,7 +185,7 @@ func (h *Hub) dialAll(ctx context.Context, wg *sync.WaitGroup) {
 		}
 		select {
 		case <-h.peersChanged:
-		case id := <-done: // it may be needed again by now
+		case id := <-done: // the node may be needed again by now
 			stops[id]()
 			delete(stops, id)
 		case <-ctx.Done():
@@ -198,7 +197,7 @@ func (h *Hub) dialAll(ctx context.Context, wg *sync.WaitGroup) {
 	}
 }
 
-// forgetOthers drops what is known of all servers that are no longer peers.
+// forgetOthers drops the state, connections and waiters of nodes that are no longer peers.
 func (h *Hub) forgetOthers(peers []peer.ID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -222,8 +221,8 @@ func (h *Hub) forgetOthers(peers []peer.ID) {
 	}
 }
 
-// keepConnected dials a server for as long as ctx lives and the server is needed. A connection that stands stays: it
-// costs little, and the next leader finds it.
+// keepConnected redials a node until ctx ends or the node is no longer needed. An established connection stays open regardless,
+// because it is cheap and may be useful after the next election.
 func (h *Hub) keepConnected(ctx context.Context, wg *sync.WaitGroup, id peer.ID) {
 	wait := redialFirst
 	for ctx.Err() == nil && slices.Contains(h.cfg.Needed(), id) {
@@ -239,20 +238,20 @@ func (h *Hub) keepConnected(ctx context.Context, wg *sync.WaitGroup, id peer.ID)
 		if spoke {
 			wait = redialFirst
 		}
-		// Half of it at random, so that a cluster that starts does not knock in step.
+		// Add jitter, so that the nodes of a starting cluster do not all dial at once.
 		t := time.NewTimer(wait/2 + rand.N(wait/2))
 		select {
 		case <-t.C:
 		case <-ctx.Done():
 			t.Stop()
 		}
-		if !spoke { // also when it took the connection and closed it: it does not know us
+		if !spoke { // includes a node that accepted and closed the connection because it does not know us
 			wait = min(2*wait, redialMost)
 		}
 	}
 }
 
-// Latest is what a server said last; false when it has never spoken.
+// Latest returns the latest information from a node, or false if it has never sent a frame.
 func (h *Hub) Latest(id peer.ID) (Beat, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -260,17 +259,16 @@ func (h *Hub) Latest(id peer.ID) (Beat, bool) {
 	return b, ok
 }
 
-// Alive reports whether the connection to a server is open now.
+// Alive reports whether there is an open connection to a node.
 func (h *Hub) Alive(id peer.ID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.links[id] != nil
 }
 
-// AwaitUp returns a channel that is closed when the server is reached, when it is
-// none any more, or when the hub ends, so whoever is woken looks again; nil when
-// there is nothing to wait for, because one of these is so already. Whoever stops
-// waiting calls cancel, which may be called at any time and more than once.
+// AwaitUp returns a channel that is closed when the node becomes reachable, stops being a peer, or the hub ends; the caller must
+// check which. The channel is nil if one of these is true already. A caller that stops waiting must call cancel, which may be
+// called at any time and more than once.
 func (h *Hub) AwaitUp(id peer.ID) (up <-chan struct{}, cancel func()) {
 	none := func() {}
 	ch := make(chan struct{})
@@ -282,7 +280,7 @@ func (h *Hub) AwaitUp(id peer.ID) (up <-chan struct{}, cancel func()) {
 	h.up[id] = append(h.up[id], ch)
 	h.mu.Unlock()
 	cancel = func() { h.stopWaiting(id, ch) }
-	// Only now that forgetOthers can find ch: so a server that is removed is noticed here or there.
+	// Check this after registering ch, so that either this check or forgetOthers notices a concurrent removal.
 	if !slices.Contains(h.cfg.Peers(), id) {
 		cancel()
 		return nil, none
@@ -304,8 +302,8 @@ func (h *Hub) stopWaiting(id peer.ID, ch chan struct{}) {
 	h.up[id] = list
 }
 
-// AnnounceCrash tells every server that the leader of a term refuses us. It returns what it told
-// of ourselves with that.
+// AnnounceCrash notifies all connected nodes that the leader of a term refuses our connections. It returns this node's state as
+// sent in the notification.
 func (h *Hub) AnnounceCrash(leader peer.ID, term uint64) State {
 	f := h.frame(kindCrashed)
 	f.argNode, f.argTerm = leader, term
@@ -317,7 +315,7 @@ func (h *Hub) AnnounceCrash(leader peer.ID, term uint64) State {
 	return f.State
 }
 
-// Stand asks a server to stand for election. Whether it did is seen by its votes.
+// Stand asks a node to start an election. There is no response other than its vote requests.
 func (h *Hub) Stand(id peer.ID, term, index uint64) error {
 	f := h.frame(kindStand)
 	f.argTerm, f.argIndex = term, index
@@ -337,7 +335,7 @@ type metrics struct {
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	s := &metrics{
-		links:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "usher_pulse_connections", Help: "Open pulse connections to other servers."}),
+		links:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "usher_pulse_connections", Help: "Open pulse connections to other nodes."}),
 		sent:     prometheus.NewCounter(prometheus.CounterOpts{Name: "usher_pulse_frames_sent_total", Help: "Pulse frames sent."}),
 		received: prometheus.NewCounter(prometheus.CounterOpts{Name: "usher_pulse_frames_received_total", Help: "Pulse frames received."}),
 	}

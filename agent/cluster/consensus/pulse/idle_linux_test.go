@@ -24,8 +24,7 @@ import (
 // idleTime is set by scripts/bench.sh pulse --idle.
 var idleTime = flag.Duration("idle", 30*time.Second, "how long BenchmarkGoalIdleCost measures")
 
-// idleGoal is what a node of five may spend on the pulse while nothing happens: a share
-// of one core.
+// idleGoal is the fraction of one core that a node in an idle five-node cluster may spend on the pulse.
 const idleGoal = 0.002
 
 // BenchmarkGoalIdleCost runs five hubs over TLS on loopback and measures the CPU time of the whole
@@ -63,7 +62,7 @@ func BenchmarkGoalIdleCost(b *testing.B) {
 			},
 			Dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
 				own := conf.Clone()
-				own.ServerName = string(id) // tells who dials
+				own.ServerName = string(id) // identifies the dialing node
 				return (&tls.Dialer{Config: own}).DialContext(ctx, "tcp", addrs[to])
 			},
 		})
@@ -105,7 +104,7 @@ func BenchmarkGoalIdleCost(b *testing.B) {
 	}
 }
 
-// processorTime is getrusage(2), user and system.
+// processorTime returns the process's user and system CPU time.
 func processorTime(b *testing.B) time.Duration {
 	var u unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
@@ -128,7 +127,7 @@ func selfSigned(b *testing.B) *tls.Config {
 		b.Fatal(err)
 	}
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, // what is checked costs at the start alone
+		MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, // verification would add cost only at startup
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
 	}
 }

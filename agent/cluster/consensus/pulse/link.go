@@ -20,14 +20,14 @@ type link struct {
 	peer   peer.ID
 	conn   net.Conn
 	outbox chan frame
-	// hangUp ends the link and never waits: conn is closed in a goroutine of its own,
-	// because TLS says goodbye to a peer that may hang.
+	// hangUp ends the link without blocking. conn is closed in a separate goroutine, because closing TLS writes to a peer that may
+	// hang.
 	hangUp context.CancelFunc
-	spoke  bool // it is, or was, in Hub.links; only its reader looks at this
+	spoke  bool // the link is or was in Hub.links; used only by its reading goroutine
 }
 
-// send queues a frame and never waits: with a full outbox it drops the frame. Whether
-// the connection hangs is for the writer's deadline to say.
+// send queues a frame without blocking. If the outbox is full, it drops the frame and returns false. Only the write deadline
+// decides whether the connection hangs.
 func (l *link) send(f frame) bool {
 	select {
 	case l.outbox <- f:
@@ -37,8 +37,8 @@ func (l *link) send(f frame) bool {
 	}
 }
 
-// answer queues a frame that answers one of the peer's, and waits for room: who asks
-// faster than we write is read more slowly.
+// answer queues a response, and blocks while the outbox is full. This slows down a peer that sends queries faster than we can
+// respond.
 func (l *link) answer(ctx context.Context, f frame) {
 	select {
 	case l.outbox <- f:
@@ -46,8 +46,7 @@ func (l *link) answer(ctx context.Context, f frame) {
 	}
 }
 
-// serve works on a connection until it ends, and reports whether the server at its
-// other end ever spoke.
+// serve handles a connection until it ends, and reports whether the peer sent any frame.
 func (h *Hub) serve(ctx context.Context, wg *sync.WaitGroup, id peer.ID, c net.Conn) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	l := &link{peer: id, conn: c, outbox: make(chan frame, outboxLength), hangUp: cancel}
@@ -67,9 +66,9 @@ func (h *Hub) serve(ctx context.Context, wg *sync.WaitGroup, id peer.ID, c net.C
 	return l.spoke
 }
 
-// admit makes l the connection of its server, in place of an older one. It takes the
-// first frame for that, not the dial: a client's handshake in TLS 1.3 ends before the
-// other side has judged its certificate, let alone looked whether it knows us.
+// admit makes l the current connection to its node, replacing any older one. It is called on the first frame rather than after the
+// dial, because a TLS 1.3 client finishes its handshake before the other side has verified its certificate or recognized it as a
+// peer.
 func (h *Hub) admit(ctx context.Context, l *link) error {
 	h.eventOrder.Lock()
 	defer h.eventOrder.Unlock()
@@ -96,7 +95,7 @@ func (h *Hub) admit(ctx context.Context, l *link) error {
 	return nil
 }
 
-// drop undoes admit, and lets those go who wait for an answer on this connection.
+// drop undoes admit, and wakes the callers that wait for a response on this connection.
 func (h *Hub) drop(l *link) {
 	h.eventOrder.Lock()
 	defer h.eventOrder.Unlock()
@@ -115,8 +114,7 @@ func (h *Hub) drop(l *link) {
 	}
 }
 
-// write sends a beat once a second and what is queued at once, what waits together
-// in one write.
+// write sends a beat every second and queued frames immediately. Frames that are queued together are sent in one write.
 func (h *Hub) write(ctx context.Context, l *link) {
 	defer l.hangUp()
 	beat := cadence.Next(beatEvery)
@@ -124,7 +122,7 @@ func (h *Hub) write(ctx context.Context, l *link) {
 	next := h.frame(kindBeat)
 	for {
 		buf = next.append(buf[:0])
-		n := 1 + len(l.outbox) // what is there now; nobody else takes from it
+		n := 1 + len(l.outbox) // receiving these cannot block, because only this goroutine reads the outbox
 		for range n - 1 {
 			next = <-l.outbox
 			buf = next.append(buf)
@@ -146,7 +144,7 @@ func (h *Hub) write(ctx context.Context, l *link) {
 	}
 }
 
-// read handles frames until the connection ends or brings none for too long.
+// read handles frames until the connection ends or is silent for too long.
 func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 	in := bufio.NewReaderSize(l.conn, 8*frameSize)
 	var b [frameSize]byte
@@ -169,7 +167,7 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 			if err := h.admit(ctx, l); err != nil {
 				return err
 			}
-			// Changed may have looked over the connections just before this one was among them.
+			// The peer may have been removed just before this link was registered, in which case forgetOthers missed it.
 			if !slices.Contains(h.cfg.Peers(), l.peer) {
 				return errStranger
 			}
@@ -180,10 +178,9 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 	return ctx.Err()
 }
 
-var errStranger = errors.New("not a server of this cluster any more")
+var errStranger = errors.New("no longer a member of this cluster")
 
-// record keeps what a frame says of its sender, unless the connection was replaced or
-// its server removed meanwhile.
+// record stores the sender's state from a frame, unless the connection has been replaced or its node removed.
 func (h *Hub) record(ctx context.Context, l *link, f *frame) {
 	now := h.cfg.Now()
 	beat := Beat{State: f.State, Boot: f.boot, Received: now, Ahead: time.Unix(0, f.clock).Sub(now)}
@@ -205,7 +202,7 @@ func (h *Hub) record(ctx context.Context, l *link, f *frame) {
 func (h *Hub) handle(ctx context.Context, wg *sync.WaitGroup, l *link, f *frame) {
 	switch f.kind {
 	case kindAsk:
-		a := h.frame(kindAnswer) // our term now, after the question came
+		a := h.frame(kindAnswer) // reads our term after the query has arrived
 		a.nonce = f.nonce
 		l.answer(ctx, a)
 	case kindAnswer, kindRevision, kindRefused:
@@ -223,7 +220,7 @@ func (h *Hub) handle(ctx context.Context, wg *sync.WaitGroup, l *link, f *frame)
 	}
 }
 
-// confirm answers another server's read.
+// confirm responds to another node's read request.
 func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce uint64) {
 	refuse := func() {
 		f := h.frame(kindRefused)
@@ -255,7 +252,7 @@ func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce ui
 	})
 }
 
-// frame is one of ours, about now.
+// frame returns a frame of kind k with this node's current state.
 func (h *Hub) frame(k kind) frame {
 	return frame{kind: k, State: h.cfg.State(), boot: h.cfg.Boot, clock: h.cfg.Now().UnixNano()}
 }

@@ -24,7 +24,7 @@ func TestChanged(t *testing.T) {
 		c.alive("")
 
 		a.change(b.id, c.id)
-		b.setPeers(a.id, c.id) // does not say so
+		b.setPeers(a.id, c.id) // without notifying the hub
 		a.alive("bc")
 		time.Sleep(5 * time.Second)
 		b.alive("a")
@@ -39,8 +39,8 @@ func TestChanged(t *testing.T) {
 		if got, ok := a.hub.Latest(c.id); ok {
 			l.Errorf("a still knows of c: %+v", got)
 		}
-		c.change(b.id) // which is dialled
-		b.change(a.id) // which dials
+		c.change(b.id) // on the accepting side
+		b.change(a.id) // on the dialing side
 		dials := b.dials.Load()
 		time.Sleep(time.Minute)
 		a.alive("b")
@@ -61,7 +61,7 @@ func TestRemovedServerThatDialsIsClosed(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()
-		b.change() // a dials b, and was not told
+		b.change() // a does not know of this and keeps dialing b
 		b.alive("")
 		dials := a.dials.Load()
 		time.Sleep(time.Minute)
@@ -101,7 +101,7 @@ func TestStrangersAreClosed(t *testing.T) {
 	})
 }
 
-// A server may be removed between the accept and its first frame.
+// A node may be removed between accepting its connection and receiving its first frame.
 func TestRemovedBeforeItSpoke(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]

@@ -13,24 +13,24 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Why a question got no good answer.
+// Errors returned by queries.
 var (
-	// ErrDown means that there is no connection to the server that was asked, or no more.
-	ErrDown = errors.New("server is not reached")
-	// ErrDeposed means that a server is in a higher term than the one asked about.
-	ErrDeposed = errors.New("a server is in a higher term")
+	// ErrDown means that there is no connection to the queried node, or that the connection ended.
+	ErrDown = errors.New("node is unreachable")
+	// ErrDeposed means that a node has a higher term than the one being confirmed.
+	ErrDeposed = errors.New("a node is in a higher term")
 	// ErrRefused means that the leader did not confirm a read.
 	ErrRefused = errors.New("the leader did not confirm the read")
 	// ErrEnded means that the hub has ended.
 	ErrEnded = errors.New("pulse ended")
 )
 
-// question is a frame with a nonce that was sent to some servers and waits for their answers. Hub.mu guards its
-// fields, but whoever asked receives from answers without it.
+// question is a query that was sent to some nodes and awaits their responses. Hub.mu guards its fields, but the caller receives
+// from answers without holding it.
 type question struct {
 	frame
-	asked   []*link    // those that have not answered yet
-	answers chan reply // never blocks: one place for each of asked; closed when the hub ends
+	asked   []*link    // links that have not responded yet
+	answers chan reply // buffered for one response per link, so sends never block; closed when the hub ends
 }
 
 type reply struct {
@@ -38,17 +38,17 @@ type reply struct {
 	frame
 }
 
-// answer takes the one answer of a connection on which the question went out.
+// answer accepts the first response from each link on which the query was sent.
 func (q *question) answer(l *link, f *frame) {
 	i := slices.Index(q.asked, l)
 	if i < 0 {
-		return // it was not asked, or has answered
+		return // the link was not queried, or has responded already
 	}
 	q.asked = slices.Delete(q.asked, i, i+1)
 	q.answers <- reply{l.peer, *f}
 }
 
-// fits reports whether a frame of kind k answers the question.
+// fits reports whether a frame of kind k is a valid response to the query.
 func (q *question) fits(k kind) bool {
 	if q.kind == kindRead {
 		return k == kindRevision || k == kindRefused
@@ -56,8 +56,8 @@ func (q *question) fits(k kind) bool {
 	return k == kindAnswer
 }
 
-// askServers sends a question of a kind to some servers, and says how many it asked; room is how
-// many may be asked in all. The caller has to call forgetQuestion.
+// askServers sends a query of kind k to the given nodes and returns to how many it was sent. room is the maximum number of
+// recipients, including those added by askMore. The caller must call forgetQuestion.
 func (h *Hub) askServers(k kind, to []peer.ID, room int) (q *question, asked int, err error) {
 	f := h.frame(k)
 	q = &question{frame: f, asked: make([]*link, 0, room), answers: make(chan reply, room)}
@@ -73,7 +73,7 @@ func (h *Hub) askServers(k kind, to []peer.ID, room int) (q *question, asked int
 	return q, h.send(q, to), nil
 }
 
-// askMore sends the same question to further servers.
+// askMore sends the same query to more nodes.
 func (h *Hub) askMore(q *question, to []peer.ID) (asked int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -102,24 +102,24 @@ func (h *Hub) forgetQuestion(q *question) {
 func (h *Hub) answered(l *link, f *frame) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if q := h.waiting[f.nonce]; q != nil && q.fits(f.kind) { // else it is too late
+	if q := h.waiting[f.nonce]; q != nil && q.fits(f.kind) { // late responses are ignored
 		q.answer(l, f)
 	}
 }
 
-// hedge is how long a round waits for the servers that it asked first before it asks the rest.
+// hedge is how long a round waits for the first voters before it also queries the rest.
 const hedge = 5 * time.Millisecond
 
-// ConfirmLeadership asks voters of the leader of term, which we are, whether they know of a higher
-// term. It returns nil when a majority of all of them, ourselves counted if we are one,
-// said after the call began that they do not: until the call began, nobody else can
-// have been elected. As many as are needed are asked at first, those that have answered
-// the last round before all, and the rest when one of them cannot answer or takes long.
-// It fails with ErrDeposed; with ErrDown as soon as too few are reached, or are left to
-// answer; with ErrEnded; or with ctx's error.
+// ConfirmLeadership checks that this node is still the leader of term. It returns nil if a majority of voters, counting this node
+// if it is one, respond after the call began that they know of no higher term. No other leader can then have been elected before
+// the call.
+//
+// It first queries just enough voters, preferring those that responded in the last round, and queries the rest if one is
+// unreachable or slow. It fails with ErrDeposed, with ErrDown as soon as a majority is impossible, with ErrEnded, or with ctx's
+// error.
 func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint64) error {
-	if own := h.cfg.State().Term; own > term { // our own answer; we may have voted for another
-		return fmt.Errorf("%w: we are in %d, and led %d", ErrDeposed, own, term)
+	if own := h.cfg.State().Term; own > term { // this node may have voted for another candidate
+		return fmt.Errorf("%w: this node is in term %d, and was leader in term %d", ErrDeposed, own, term)
 	}
 	r := roundTally{need: len(voters)/2 + 1, term: term, of: len(voters), notAsked: make([]peer.ID, 0, len(voters))}
 	for _, id := range voters {
@@ -127,7 +127,7 @@ func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint
 			r.confirmed = 1
 			continue
 		}
-		if !slices.Contains(r.notAsked, id) { // nobody votes twice
+		if !slices.Contains(r.notAsked, id) { // count each voter only once
 			r.notAsked = append(r.notAsked, id)
 		}
 	}
@@ -150,7 +150,7 @@ func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint
 			r.unanswered += h.askMore(q, r.nextToAsk(len(r.notAsked)))
 		}
 		if r.confirmed+r.unanswered < r.need {
-			return fmt.Errorf("%w: %d of %d voters can answer", ErrDown, r.confirmed+r.unanswered, r.of)
+			return fmt.Errorf("%w: %d of %d voters can respond", ErrDown, r.confirmed+r.unanswered, r.of)
 		}
 		select {
 		case a, ok := <-q.answers:
@@ -163,24 +163,24 @@ func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint
 		case <-late.C:
 			r.unanswered += h.askMore(q, r.nextToAsk(len(r.notAsked)))
 		case <-ctx.Done():
-			return fmt.Errorf("%d of %d voters answered: %w", r.confirmed, r.of, ctx.Err())
+			return fmt.Errorf("%d of %d voters responded: %w", r.confirmed, r.of, ctx.Err())
 		}
 	}
 	h.lastAnswered.set(r.confirmedBy)
 	return nil
 }
 
-// roundTally counts the answers of one round.
+// roundTally counts the responses in one round.
 type roundTally struct {
 	term        uint64
 	need, of    int
-	confirmed   int // how many have confirmed the term, ourselves counted
-	unanswered  int // how many were asked and have not answered
+	confirmed   int // voters that have confirmed the term, including this node
+	unanswered  int // voters that were queried and have not responded
 	notAsked    []peer.ID
 	confirmedBy []peer.ID
 }
 
-// nextToAsk are the next n to ask.
+// nextToAsk removes and returns up to n voters that have not been queried yet.
 func (t *roundTally) nextToAsk(n int) []peer.ID {
 	n = min(n, len(t.notAsked))
 	out := t.notAsked[:n]
@@ -193,7 +193,7 @@ func (t *roundTally) count(a reply) error {
 	switch {
 	case a.kind == kindLost:
 	case a.Term > t.term:
-		return fmt.Errorf("%w: %s is in %d, we led %d", ErrDeposed, a.from, a.Term, t.term)
+		return fmt.Errorf("%w: %s is in term %d, and this node was leader in term %d", ErrDeposed, a.from, a.Term, t.term)
 	default:
 		t.confirmed++
 		t.confirmedBy = append(t.confirmedBy, a.from)
@@ -201,7 +201,7 @@ func (t *roundTally) count(a reply) error {
 	return nil
 }
 
-// lastAnswered is the servers that answered the last round. Its zero value is ready.
+// lastAnswered holds the voters that responded in the last round. The zero value is ready to use.
 type lastAnswered struct{ ids atomic.Pointer[[]peer.ID] }
 
 func (l *lastAnswered) set(ids []peer.ID) {
@@ -211,7 +211,7 @@ func (l *lastAnswered) set(ids []peer.ID) {
 	}
 }
 
-// sortFirst sorts the servers of the last round to the front, and keeps the order otherwise.
+// sortFirst moves the voters that responded in the last round to the front of ids. The sort is stable.
 func (l *lastAnswered) sortFirst(ids []peer.ID) {
 	if last := l.ids.Load(); last != nil {
 		slices.SortStableFunc(ids, func(a, b peer.ID) int {
@@ -227,16 +227,14 @@ func after(last []peer.ID, id peer.ID) int {
 	return 1
 }
 
-// Ask makes one server say how far it is now. It fails with ErrDown at once when the
-// server is not reached, or its connection ends before the answer came; with ErrEnded;
-// or with ctx's error.
+// Ask queries a node for its current state. It fails immediately with ErrDown if the node is unreachable or its connection ends
+// before the response. It can also fail with ErrEnded or ctx's error.
 func (h *Hub) Ask(ctx context.Context, id peer.ID) (State, error) {
 	r, err := h.askOne(ctx, kindAsk, id)
 	return r.State, err
 }
 
-// ReadIndex asks the leader for the revision that a linearizable read has to show. It
-// fails as Ask does, and with ErrRefused.
+// ReadIndex queries the leader for the revision that a linearizable read must reflect. It fails like Ask, or with ErrRefused.
 func (h *Hub) ReadIndex(ctx context.Context, leader peer.ID) (revision uint64, err error) {
 	r, err := h.askOne(ctx, kindRead, leader)
 	if err != nil {

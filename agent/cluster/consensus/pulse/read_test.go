@@ -83,8 +83,7 @@ func TestReadIndexTakesNoOtherAnswer(t *testing.T) {
 	})
 }
 
-// A forwarded read must not wait for the deadline when the leader dies: the next
-// leader is there within 30 ms.
+// A forwarded read must fail as soon as the leader dies, rather than at its deadline, because a new leader is elected within 30 ms.
 func TestReadIndexOfALeaderThatDies(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -136,7 +135,7 @@ func TestReadIndexTooManyAtOnce(t *testing.T) {
 	})
 }
 
-// Nobody is there any more to hear what is confirmed for a connection that ended.
+// A read confirmation is canceled when the connection that requested it ends.
 func TestReadEndsWithItsConnection(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -171,7 +170,7 @@ func TestAskTellsWhatIsSoNow(t *testing.T) {
 		l.startAll()
 		time.Sleep(second / 2)
 		want := State{Term: 9, LastTerm: 8, LastIndex: 7, Revision: 6}
-		b.facts.Store(&want) // no beat before the answer
+		b.facts.Store(&want) // no beat is sent before the response
 		began := time.Now()
 		got, err := a.hub.Ask(l.soon(time.Second), b.id)
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// ids are the node IDs of some letters.
+// ids returns the node ID for each letter.
 func ids(letters string) (list []peer.ID) {
 	for i := range len(letters) {
 		list = append(list, nodeID(letters[i]))
@@ -19,14 +19,14 @@ func ids(letters string) (list []peer.ID) {
 	return list
 }
 
-const way = 5 * time.Millisecond // from one server to another
+const way = 5 * time.Millisecond // one-way latency between nodes
 
 func TestRound(t *testing.T) {
 	cases := []struct {
 		name   string
-		n      int    // servers; a asks
-		down   string // those that are off from the start
-		hang   string // those that cannot be reached any more when the round begins
+		n      int    // number of nodes; a runs the round
+		down   string // nodes that are down from the start
+		hang   string // nodes that become unreachable when the round begins
 		terms  map[byte]uint64
 		voters string
 		want   error
@@ -78,7 +78,7 @@ func TestRound(t *testing.T) {
 						l.net.Isolate(s.host)
 					}
 					if term := tc.terms[s.id[0]]; term != 0 {
-						s.setTerm(term) // no beat has told of it
+						s.setTerm(term) // no beat has reported this term yet
 					}
 				}
 				began := time.Now()
@@ -104,7 +104,7 @@ func in(letters string, s *server) bool {
 	return false
 }
 
-// played starts a hub on a with the other servers played by the test.
+// played starts a hub on node a, and returns the connections on which the test plays the other nodes.
 func (l *lab) played() (a *server, others []wire) {
 	a = l.servers[0]
 	a.setTerm(7)
@@ -115,7 +115,7 @@ func (l *lab) played() (a *server, others []wire) {
 	return a, others
 }
 
-// round starts a round on the servers of a lab whose answers the test gives.
+// round starts ConfirmLeadership with voters whose responses the test supplies.
 func (s *server) round(voters string) (result func() error) {
 	done := make(chan error, 1)
 	ctx := s.lab.soon(time.Second)
@@ -168,7 +168,7 @@ func TestRoundCountsEachVoterOnce(t *testing.T) {
 		a, others := l.played()
 		result := a.round("abcde")
 		q := others[0].next(kindAsk)
-		for range 10 { // more than there is room for answers
+		for range 10 { // more responses than the channel can buffer
 			others[0].send(answer(q))
 		}
 		if err := result(); err != errOpen {
@@ -187,7 +187,7 @@ func TestRoundCountsOnlyThoseItAsked(t *testing.T) {
 		a, others := l.played()
 		result := a.round("abc")
 		q := others[0].next(kindAsk)
-		others[2].send(answer(q)) // d does not vote, and knows the nonce
+		others[2].send(answer(q)) // d knows the nonce but is not a voter
 		if err := result(); err != errOpen {
 			l.Fatalf("d was counted: %v", err)
 		}
@@ -197,7 +197,7 @@ func TestRoundCountsOnlyThoseItAsked(t *testing.T) {
 		if err := result(); err != errOpen {
 			l.Fatalf("d deposed us: %v", err)
 		}
-		others[1].send(answer(q)) // c votes, but was not asked yet
+		others[1].send(answer(q)) // c is a voter but has not been queried yet
 		if err := result(); err != errOpen {
 			l.Fatalf("c was counted: %v", err)
 		}
@@ -209,8 +209,8 @@ func TestRoundCountsOnlyThoseItAsked(t *testing.T) {
 	})
 }
 
-// TestRoundAsksAsManyAsItNeeds holds that a round asks those who have answered the last
-// one, and the others only when these take long or are lost.
+// TestRoundAsksAsManyAsItNeeds checks that a round queries the voters that responded last time, and the others only if those are
+// slow or lost.
 func TestRoundAsksAsManyAsItNeeds(t *testing.T) {
 	run(t, 3, func(l *lab) {
 		a, others := l.played()
@@ -226,10 +226,10 @@ func TestRoundAsksAsManyAsItNeeds(t *testing.T) {
 		if err := result(); err != nil {
 			l.Fatal(err)
 		}
-		result = a.round("abc") // c was quicker
+		result = a.round("abc") // c responded first in the last round
 		q = c.next(kindAsk)
 		b.none(kindAsk)
-		c.Close() // and is lost now
+		c.Close() // now c is lost
 		b.send(answer(b.next(kindAsk)))
 		if err := result(); err != nil {
 			l.Fatal(err)
@@ -279,8 +279,7 @@ func TestRoundGivesUpWhenTooFewAreLeft(t *testing.T) {
 	})
 }
 
-// The answer to a question that went out on a connection that was replaced cannot
-// come on the new one.
+// A query fails if its connection is replaced, because the response cannot arrive on the new one.
 func TestAskFailsWhenItsConnectionIsReplaced(t *testing.T) {
 	run(t, 2, func(l *lab) {
 		a, b := l.servers[0], l.servers[1]
@@ -305,7 +304,7 @@ func TestAskFailsWhenItsConnectionIsReplaced(t *testing.T) {
 	})
 }
 
-// Whoever asks at the same time gets the answer to its own question.
+// Concurrent callers each get the response to their own query.
 func TestRoundsAtOnce(t *testing.T) {
 	run(t, 3, func(l *lab) {
 		l.net.SetDelay(way)

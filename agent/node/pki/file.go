@@ -118,8 +118,8 @@ const credentialsDir = "/run/credentials/"
 // target may be a systemd credential, which exists only while the service runs.
 func missingFileError(path string) error {
 	if target, err := os.Readlink(path); err == nil {
-		return fmt.Errorf("%s is a link to %s, which does not exist: a systemd credential exists only while the service runs; see "+
-			"docs/certificates.md for how to put the file back", path, target)
+		return fmt.Errorf("%s is a link to %s, which does not exist: a systemd credential exists only while the service runs; to put "+
+			"the file back, see docs/certificates.md, Keys that systemd holds", path, target)
 	}
 	return &FileError{path, errors.New("it is missing")}
 }

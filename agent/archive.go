@@ -209,7 +209,7 @@ func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
 	a.reading.RLock()
 	defer a.reading.RUnlock()
 	queued := a.queued()
-	give := func(row *fsm.Audit) error {
+	emit := func(row *fsm.Audit) error {
 		if row == nil || row.Revision < from || row.Revision >= below {
 			return nil
 		}
@@ -221,12 +221,12 @@ func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
 		if i > 0 {
 			path = a.rotated(i)
 		}
-		if err := auditIn(path, give); err != nil {
+		if err := auditIn(path, emit); err != nil {
 			return err
 		}
 	}
 	for _, r := range queued { // rows that were written in the meantime are skipped by their revision
-		if err := give(r.Audit); err != nil {
+		if err := emit(r.Audit); err != nil {
 			return err
 		}
 	}
@@ -243,7 +243,7 @@ func (a *archive) queued() []fsm.Evicted {
 }
 
 // auditIn passes the audit rows of one file to a callback. Like lastRow, it skips malformed lines.
-func auditIn(path string, give func(*fsm.Audit) error) error {
+func auditIn(path string, emit func(*fsm.Audit) error) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -261,7 +261,7 @@ func auditIn(path string, give func(*fsm.Audit) error) error {
 		if json.Unmarshal(lines.Bytes(), &l) != nil {
 			continue
 		}
-		if err := give(l.Audit); err != nil {
+		if err := emit(l.Audit); err != nil {
 			return err
 		}
 	}

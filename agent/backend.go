@@ -81,10 +81,10 @@ func (b *backend) Raft() admin.RaftStatus {
 }
 
 func (b *backend) Local() rpc.Local {
-	told := slices.Concat(b.Notices.List(b.Now()), wrongClocks(b.View(), b.store.WrongClocks()))
+	reported := slices.Concat(b.Notices.List(b.Now()), wrongClocks(b.View(), b.store.WrongClocks()))
 	out := rpc.Local{
 		Version: b.version, Started: b.started, Door: b.addrs.Door, API: b.addrs.API,
-		Engines: []rpc.LocalEngine{}, Warnings: slices.Concat(told, b.projection.BrokenRules(told), admin.DuplicateLicenseWarnings(b.View(), b.Now())),
+		Engines: []rpc.LocalEngine{}, Warnings: slices.Concat(reported, b.projection.BrokenRules(reported), admin.DuplicateLicenseWarnings(b.View(), b.Now())),
 	}
 	if ends := b.apiCerts.EndsSoon(); !ends.IsZero() {
 		out.Warnings = append(out.Warnings, "the certificate of this node's admin API is valid only until "+ends.UTC().Format("2006-01-02 15:04Z")+": replace its files")

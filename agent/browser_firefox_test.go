@@ -171,5 +171,5 @@ func TestFirefoxInAFrame(t *testing.T) {
 		t.Skip("by hand: scripts/firefox.sh runs it")
 	}
 	f, _ := newFramedBoard(t, intranetHost)
-	f.try(startFirefox(t, program, boardHost, intranetHost, strangerHost, neighbourHost))
+	f.try(startFirefox(t, program, boardHost, intranetHost, strangerHost, neighborHost))
 }

@@ -37,10 +37,10 @@ type framingBrowser interface {
 
 // The test's host names. The last one is same-site with the dashboard, so browsers send the top-level sign-in cookie in its frames.
 const (
-	boardHost     = "bi.example"
-	intranetHost  = "intranet.example"
-	strangerHost  = "stranger.example"
-	neighbourHost = "neighbour.bi.example"
+	boardHost    = "bi.example"
+	intranetHost = "intranet.example"
+	strangerHost = "stranger.example"
+	neighborHost = "neighbour.bi.example"
 )
 
 // framedBoard is a dashboard behind a door, together with the sites that try to embed it.
@@ -94,7 +94,7 @@ func newFramedBoard(t *testing.T, named string) (f *framedBoard, trust string) {
 	}))
 	t.Cleanup(sites.Close)
 	cert, key, door := newSitesCertificate(t, boardHost)
-	b := newBrowsed(t, func(cfg *config.Config) {
+	b := startAgent(t, func(cfg *config.Config) {
 		cfg.Door.TLSCerts, cfg.Door.TLSKeys, cfg.Engines = []string{cert}, []string{key}, []string{"board=" + engine.URL}
 	})
 	_, port, _ := net.SplitHostPort(b.Addrs().Door)
@@ -115,7 +115,7 @@ func newFramedBoard(t *testing.T, named string) (f *framedBoard, trust string) {
 }
 
 // untilOpen waits until the door has an engine for users.
-func (b *browsed) untilOpen(t *testing.T) {
+func (b *testAgent) untilOpen(t *testing.T) {
 	t.Helper()
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}} // the browser checks the certificate
 	defer client.CloseIdleConnections()
@@ -220,7 +220,7 @@ func (f *framedBoard) try(b framingBrowser) {
 	if n := f.forged.Load(); n != 0 {
 		t.Errorf("pages of other sites have sent %d requests in the user's name", n)
 	}
-	for _, host := range []string{intranetHost, strangerHost, neighbourHost} {
+	for _, host := range []string{intranetHost, strangerHost, neighborHost} {
 		if f.show(b, host, "/", ""); (b.inPage("frames[0].length") == "1") != (host == f.named) {
 			t.Errorf("%s shows the dashboard, or does not", host)
 		}
@@ -285,7 +285,7 @@ func (c chromiumTab) hasWindow(title string) bool {
 // browser blocks third-party cookies. Unauthorized sites can neither embed it nor send requests as its user.
 func TestBrowserInAFrame(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
-	for _, named := range []string{intranetHost, neighbourHost} {
+	for _, named := range []string{intranetHost, neighborHost} {
 		t.Run(named, func(t *testing.T) {
 			f, trust := newFramedBoard(t, named)
 			c := browser.Start(t, trust, "--test-third-party-cookie-phaseout")

@@ -137,7 +137,7 @@ func TestBrowserHasATicket(t *testing.T) {
 		}
 	}()
 	cert, key, trust := newSitesCertificate(t, host)
-	b := newBrowsed(t, func(cfg *config.Config) { cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key} })
+	b := startAgent(t, func(cfg *config.Config) { cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key} })
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 // JavaScript.
 func TestPortalInBrowser(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
-	c, b := browser.Start(t), newBrowsed(t)
+	c, b := browser.Start(t), startAgent(t)
 	for document, spec := range map[string]api.CatalogueSpec{
 		"sales": {Title: "Sales today", Text: "What was sold since midnight", Category: "Business"}, "people": {Category: "Business"}, "evil": {Title: evil, Text: evil, Category: evil},
 	} {
@@ -33,8 +33,8 @@ func TestPortalInBrowser(t *testing.T) {
 	for p.Eval("document.querySelectorAll('.cards li').length") != "3" { // the door receives its settings asynchronously
 		p.Visit(url)
 	}
-	look(t, p, url)
-	look(t, p, url+"?search=sales")
+	checkPage(t, p, url)
+	checkPage(t, p, url+"?search=sales")
 	if got := p.Eval("document.querySelector('html').dataset.zone === Intl.DateTimeFormat().resolvedOptions().timeZone"); got != "true" {
 		t.Error("times are not in the browser's zone")
 	}
@@ -42,9 +42,9 @@ func TestPortalInBrowser(t *testing.T) {
 	p.Until("document.querySelector('.star')?.getAttribute('aria-pressed') === 'true' && document.querySelector('#search').value === 'sales'")
 	p.Eval("document.querySelector('h3 a').click()")
 	p.Until("location.pathname === '/doc/sales'")
-	look(t, p, url)
+	checkPage(t, p, url)
 	p.Until("document.querySelector('#favourites') && document.querySelector('#recents')")
-	look(t, p, url+"sessions")
+	checkPage(t, p, url+"sessions")
 	p.Eval("document.querySelector('.rows button').click()")
 	p.Until("document.querySelector('main')?.textContent.includes('You have no open session.')")
 

@@ -140,7 +140,7 @@ func TestBrowserSignsIn(t *testing.T) {
 	sites := signInSites()
 	cert, key, trust := newSitesCertificate(t, sites[0].host, sites[1].host, sites[2].host)
 	c := browser.Start(t, trust)
-	b := newBrowsed(t, func(cfg *config.Config) {
+	b := startAgent(t, func(cfg *config.Config) {
 		cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key}
 		for _, s := range sites[1:] {
 			cfg.Engines = append(cfg.Engines, s.name+"="+newLiveEngine(t, s.name))
@@ -190,7 +190,7 @@ func TestBrowserSignsIn(t *testing.T) {
 }
 
 // signUsersIn configures sign-in and creates the applications, with access for the group finance.
-func (b *browsed) signUsersIn(t *testing.T, p *oidctest.Provider, sites []*site) {
+func (b *testAgent) signUsersIn(t *testing.T, p *oidctest.Provider, sites []*site) {
 	t.Helper()
 	ctx := t.Context()
 	spec := api.ProviderSpec{Issuer: p.Issuer, ClientID: p.ClientID, Allow: []string{"group:finance"}}
@@ -209,7 +209,7 @@ func (b *browsed) signUsersIn(t *testing.T, p *oidctest.Provider, sites []*site)
 	})
 }
 
-func (b *browsed) set(t *testing.T, settings [][2]string) {
+func (b *testAgent) set(t *testing.T, settings [][2]string) {
 	t.Helper()
 	for _, s := range settings {
 		if _, err := b.api.SetSetting(t.Context(), s[0], s[1]); err != nil {
@@ -219,7 +219,7 @@ func (b *browsed) set(t *testing.T, settings [][2]string) {
 }
 
 // untilClosed waits until the door redirects browsers to the identity provider.
-func (b *browsed) untilClosed(t *testing.T, s *site) {
+func (b *testAgent) untilClosed(t *testing.T, s *site) {
 	t.Helper()
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{ServerName: s.host, InsecureSkipVerify: true}}, // the browser checks the certificate
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -247,7 +247,7 @@ func TestBrowserSignsInBySAML(t *testing.T) {
 	s := signInSites()[0]
 	cert, key, trust := newSitesCertificate(t, s.host)
 	c := browser.Start(t, trust)
-	b := newBrowsed(t, func(cfg *config.Config) { cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key} })
+	b := startAgent(t, func(cfg *config.Config) { cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key} })
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
 	if err != nil {
 		t.Fatal(err)

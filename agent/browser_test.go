@@ -23,8 +23,8 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// browsed is an agent that listens on loopback, so that real browsers can reach it.
-type browsed struct {
+// testAgent is an agent that listens on loopback, so that real browsers can reach it.
+type testAgent struct {
 	*Agent
 	api   *api.Client
 	url   string
@@ -34,7 +34,7 @@ type browsed struct {
 // evil is an XSS payload that changes the page's title if it is not escaped.
 const evil = `<img src=x onerror="document.title='owned'"><script>document.title='owned'</script>`
 
-func newBrowsed(t *testing.T, change ...func(*config.Config)) *browsed {
+func startAgent(t *testing.T, change ...func(*config.Config)) *testAgent {
 	t.Helper()
 	dir := t.TempDir()
 	cfg := config.Config{
@@ -71,7 +71,7 @@ func newBrowsed(t *testing.T, change ...func(*config.Config)) *browsed {
 	case <-time.After(time.Minute):
 		t.Fatal("the agent is not ready after a minute")
 	}
-	b := &browsed{Agent: a, url: "http://" + a.Addrs().API}
+	b := &testAgent{Agent: a, url: "http://" + a.Addrs().API}
 	if b.api, err = api.NewClient(api.ClientConfig{Address: b.url, Token: first.AdminToken}); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func newBrowsed(t *testing.T, change ...func(*config.Config)) *browsed {
 }
 
 // signIn signs in to the console with the keyboard, as a user would.
-func (b *browsed) signIn(c *browser.Browser) *browser.Tab {
+func (b *testAgent) signIn(c *browser.Browser) *browser.Tab {
 	p := c.Open(b.url + "/")
 	p.Until(`location.pathname === '/console/enter' && document.activeElement.id === 'token'`)
 	p.Write(b.token)
@@ -94,8 +94,8 @@ func (b *browsed) signIn(c *browser.Browser) *browser.Tab {
 	return p
 }
 
-// look opens a console page, first wide and dark and then narrow and light, and reports any problems with it.
-func look(t *testing.T, p *browser.Tab, url string) {
+// checkPage opens a console page, first wide and dark and then narrow and light, and reports any problems with it.
+func checkPage(t *testing.T, p *browser.Tab, url string) {
 	t.Helper()
 	p.Visit(url)
 	p.Until("document.querySelector('h1')")
@@ -107,8 +107,8 @@ func look(t *testing.T, p *browser.Tab, url string) {
 	}
 }
 
-// obeys reports violations of the console's content security policy since the page was opened.
-func obeys(t *testing.T, p *browser.Tab) {
+// checkCSP reports violations of the console's content security policy since the page was opened.
+func checkCSP(t *testing.T, p *browser.Tab) {
 	t.Helper()
 	for _, wrong := range p.Violations() {
 		t.Error(wrong)
@@ -116,7 +116,7 @@ func obeys(t *testing.T, p *browser.Tab) {
 }
 
 // hostile stores the XSS payload in every user-supplied field that the console displays, and returns the views that show it.
-func (b *browsed) hostile(t *testing.T) []string {
+func (b *testAgent) hostile(t *testing.T) []string {
 	t.Helper()
 	ctx := t.Context()
 	for key, value := range map[string]string{"user.source": "header", "door.trusted_networks": "127.0.0.0/8", "door.document_patterns": "?doc={document}"} {
@@ -143,7 +143,7 @@ func (b *browsed) hostile(t *testing.T) []string {
 }
 
 // visit opens a session at the door, and reports whether the session belongs to user.
-func (b *browsed) visit(t *testing.T, user string) bool {
+func (b *testAgent) visit(t *testing.T, user string) bool {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+b.Addrs().Door+"/", http.NoBody)
 	if err != nil {
@@ -166,7 +166,7 @@ func (b *browsed) visit(t *testing.T, user string) bool {
 func TestBrowsers(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	c := browser.Start(t)
-	b := newBrowsed(t)
+	b := startAgent(t)
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		fmt.Fprint(w, "<!doctype html><title>elsewhere</title>")
@@ -180,7 +180,7 @@ func TestBrowsers(t *testing.T) {
 	step("pages are for everybody, and texts stay texts", func(t *testing.T) {
 		with := b.hostile(t)
 		for _, page := range []string{"", "nodes", "nodes/n1", "nodes/n1/activate", "sessions", "documents", "tasks", "tasks/reload", "tasks/reload/run", "tasks/reload/edit", "import-tasks", "settings?open=log.level", "audit", "alarms", "license", "people", "applications", "libraries", "rules", "route", "access", "safety", "new-task", "new-rule", "enter"} {
-			look(t, p, b.url+"/console/"+page)
+			checkPage(t, p, b.url+"/console/"+page)
 			if slices.Contains(with, page) && p.Eval("document.body.textContent.includes('onerror=')") != "true" {
 				t.Errorf("%s does not show what somebody wrote", page)
 			}
@@ -209,7 +209,7 @@ func TestBrowsers(t *testing.T) {
 		p.Until("document.querySelector('dialog[open] .main')")
 		p.Eval("document.querySelector('dialog .main').click()")
 		p.Until("document.querySelector('.steps')?.textContent.includes('Succeeded')")
-		obeys(t, p)
+		checkCSP(t, p)
 	})
 
 	step("a refresh takes neither focus nor input", func(t *testing.T) {
@@ -321,6 +321,6 @@ func TestBrowsers(t *testing.T) {
 		p.Until("document.querySelector('main').textContent.includes('late')")
 		p.Visit(b.url + "/console/sessions")
 		p.Until("document.querySelector('main').textContent.includes('Nobody is there')")
-		obeys(t, p)
+		checkCSP(t, p)
 	})
 }

@@ -62,7 +62,7 @@ func (c *nodeCertificate) apply(n pki.Node) error {
 func (c *nodeCertificate) open(registry prometheus.Registerer) error {
 	c.renewalPoint = rand.Float64()
 	if v := c.View(); v.Cluster() != nil && !v.Removed(c.Self) {
-		if err := c.renewBefore(v); err != nil {
+		if err := c.renewFromCache(v); err != nil {
 			c.warnNotRenewed(err)
 		}
 	} else if leaf, err := c.own.Leaf(); err == nil && c.Now().After(leaf.NotAfter) {
@@ -74,9 +74,9 @@ func (c *nodeCertificate) open(registry prometheus.Registerer) error {
 	return c.apply(c.own)
 }
 
-// renewBefore renews a certificate that is due while this node's state may still be stale. It keeps the issuing CA and the set of
+// renewFromCache renews a certificate that is due while this node's state may still be stale. It keeps the issuing CA and the set of
 // trusted CAs unchanged.
-func (c *nodeCertificate) renewBefore(v fsm.View) error {
+func (c *nodeCertificate) renewFromCache(v fsm.View) error {
 	due, err := c.due(v)
 	if err != nil || !due {
 		return err
@@ -167,7 +167,7 @@ func (c *nodeCertificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 	select {
 	case <-c.ready:
 	default:
-		return c.renewBefore(v)
+		return c.renewFromCache(v)
 	}
 	due, err := c.due(v)
 	if err != nil {

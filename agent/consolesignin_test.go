@@ -18,7 +18,7 @@ import (
 // that a real browser sends the necessary cookies. It then authorizes a terminal as that user.
 func TestAdministratorsBrowser(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
-	b := newBrowsed(t)
+	b := startAgent(t)
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
 	if err != nil {
 		t.Fatal(err)

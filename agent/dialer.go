@@ -189,13 +189,13 @@ func (d *dialer) contacts() []string {
 	return out
 }
 
-// freshTimeout limits CheckReachable, so that diagnosing an overloaded node yields a result quickly.
-const freshTimeout = 1500 * time.Millisecond
+// checkTimeout limits CheckReachable, so that diagnosing an overloaded node yields a result quickly.
+const checkTimeout = 1500 * time.Millisecond
 
 // CheckReachable opens a new connection to another node, verifies its certificate and closes the connection. It returns the address
 // that worked.
 func (d *dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, freshTimeout)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	c, err := d.dial(ctx, id, transport.ProtoAPI)
 	if err != nil {

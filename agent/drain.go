@@ -24,7 +24,7 @@ type drainer struct {
 // run enforces the deadline of a drain and reports when a drain is complete, until ctx ends.
 func (d *drainer) run(ctx context.Context) error {
 	for {
-		d.endDrain()
+		d.enforceDeadline()
 		d.reportDrained(ctx)
 		select {
 		case <-cadence.Next(drainEvery):
@@ -34,8 +34,8 @@ func (d *drainer) run(ctx context.Context) error {
 	}
 }
 
-// drainAnswer limits the wait for the cluster to commit the end of a drain.
-const drainAnswer = 5 * time.Second
+// drainReportTimeout limits the wait for the cluster to commit the end of a drain.
+const drainReportTimeout = 5 * time.Second
 
 // reportDrained notifies the cluster that this node's last session and task run have ended, if the drain has a follow-up action.
 // Only the node itself knows when that is. A failed report is retried at the next check.
@@ -52,7 +52,7 @@ func (d *drainer) reportDrained(ctx context.Context) {
 	case len(v.RunsOn(d.Self)) > 0 && (n.StateUntil == 0 || d.Now().Before(n.StateUntil.Time())):
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, drainAnswer)
+	ctx, cancel := context.WithTimeout(ctx, drainReportTimeout)
 	defer cancel()
 	if _, err := d.Propose(ctx, &fsm.EndDrain{ID: d.Self, Drain: drain.Created}); err != nil {
 		d.Log.Debug().Err(err).Msg("cannot report yet that the node is drained")
@@ -61,9 +61,9 @@ func (d *drainer) reportDrained(ctx context.Context) {
 	d.Log.Info().Str("state", string(drain.Then)).Msg("the last session has ended; the drain is complete")
 }
 
-// endDrain closes this node's sessions once the drain's deadline has passed. Their users' next requests open sessions on other
+// enforceDeadline closes this node's sessions once the drain's deadline has passed. Their users' next requests open sessions on other
 // nodes.
-func (d *drainer) endDrain() {
+func (d *drainer) enforceDeadline() {
 	n := d.View().Node(d.Self)
 	if n == nil || n.State != peer.StateDraining || n.StateUntil == 0 || d.Now().Before(n.StateUntil.Time()) {
 		return

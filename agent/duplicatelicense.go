@@ -51,17 +51,17 @@ func (d *duplicateLicense) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		d.askAll(ctx)
+		d.compareAll(ctx)
 		d.warn(warned)
 	}
 }
 
-func (d *duplicateLicense) askAll(ctx context.Context) {
+func (d *duplicateLicense) compareAll(ctx context.Context) {
 	var peers []string
 	if d.store.Status().IsLeader {
 		peers = d.View().List("license.peers")
 	}
-	addrs := d.addressesToAsk(d.View(), peers)
+	addrs := d.addressesToCompare(d.View(), peers)
 	if len(addrs) == 0 {
 		return
 	}
@@ -71,19 +71,19 @@ func (d *duplicateLicense) askAll(ctx context.Context) {
 		return
 	}
 	slots := make(chan struct{}, maxComparisons)
-	var asking sync.WaitGroup
+	var comparisons sync.WaitGroup
 	for _, addr := range addrs {
 		slots <- struct{}{}
-		asking.Go(func() {
+		comparisons.Go(func() {
 			defer func() { <-slots }()
-			d.ask(ctx, addr, ours)
+			d.compare(ctx, addr, ours)
 		})
 	}
-	asking.Wait()
+	comparisons.Wait()
 }
 
-// addressesToAsk returns peers and the --join addresses, excluding the addresses of this cluster's own nodes.
-func (d *duplicateLicense) addressesToAsk(view fsm.View, peers []string) []string {
+// addressesToCompare returns peers and the --join addresses, excluding the addresses of this cluster's own nodes.
+func (d *duplicateLicense) addressesToCompare(view fsm.View, peers []string) []string {
 	own := []string{d.advertise}
 	for _, n := range view.Nodes() {
 		own = append(own, n.Addr)
@@ -97,7 +97,7 @@ func (d *duplicateLicense) addressesToAsk(view fsm.View, peers []string) []strin
 	return out
 }
 
-func (d *duplicateLicense) ask(ctx context.Context, addr string, ours pki.License) {
+func (d *duplicateLicense) compare(ctx context.Context, addr string, ours pki.License) {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	other, verdict, err := pki.CompareLicenses(ctx, func(ctx context.Context, addr string) (net.Conn, error) {

@@ -19,19 +19,19 @@ func TestTwinReport(t *testing.T) {
 	}
 	renamed, otherCA := seen(0), seen(0)
 	renamed.Name, otherCA.Authority = "paris", []byte{2}
-	told := &fsm.ReportTwin{Cluster: "c", Name: "rome", Born: 7, Authority: []byte{1}}
-	gone := *told
+	reported := &fsm.ReportTwin{Cluster: "c", Name: "rome", Born: 7, Authority: []byte{1}}
+	gone := *reported
 	gone.Gone = true
 	for name, c := range map[string]struct {
 		known *fsm.LicenseTwin
 		v     pki.Verdict
 		want  *fsm.ReportTwin
 	}{
-		"for the first time":      {nil, pki.LicenseProved, told},
+		"for the first time":      {nil, pki.LicenseProved, reported},
 		"again":                   {seen(proofRepeat - 1), pki.LicenseProved, nil},
-		"again after a while":     {seen(proofRepeat), pki.LicenseProved, told},
-		"under a new name":        {renamed, pki.LicenseProved, told},
-		"with a new CA":           {otherCA, pki.LicenseProved, told},
+		"again after a while":     {seen(proofRepeat), pki.LicenseProved, reported},
+		"under a new name":        {renamed, pki.LicenseProved, reported},
+		"with a new CA":           {otherCA, pki.LicenseProved, reported},
 		"gone":                    {seen(0), pki.LicenseGone, &gone},
 		"gone already":            {nil, pki.LicenseGone, nil},
 		"not proved":              {nil, pki.LicenseUnproved, nil},
@@ -64,7 +64,7 @@ func TestClaimsAreLoggedOnce(t *testing.T) {
 
 func TestStrangers(t *testing.T) {
 	d := &duplicateLicense{advertise: "10.0.0.1:14747", join: []string{"10.0.0.1", "10.0.0.7", "other.example"}}
-	got := d.addressesToAsk(fsm.New(fsm.Options{}).View(), []string{"10.0.0.7:14747", "10.0.0.8:1"})
+	got := d.addressesToCompare(fsm.New(fsm.Options{}).View(), []string{"10.0.0.7:14747", "10.0.0.8:1"})
 	if diff := cmp.Diff([]string{"10.0.0.7:14747", "10.0.0.8:1", "other.example:14747"}, got); diff != "" {
 		t.Error(diff)
 	}

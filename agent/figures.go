@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// maxAskedForDay is how many nodes a starting agent queries for the last day's statistics. One is not enough, because that node
+	// maxStatsSources is how many nodes a starting agent queries for the last day's statistics. One is not enough, because that node
 	// may have just restarted too.
-	maxAskedForDay = 3
-	dayAnswer      = 5 * time.Second
+	maxStatsSources = 3
+	statsTimeout    = 5 * time.Second
 )
 
-// keepFigures creates the component that collects this node's statistics.
-func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *stats.Keeper {
+// newStatsKeeper creates the component that collects this node's statistics.
+func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *stats.Keeper {
 	return stats.NewKeeper(stats.Config{
 		Self: n.Self, Now: n.Now, Peers: gossip.Peers,
 		Members: func() (out []api.Ref) {
@@ -34,10 +34,10 @@ func keepFigures(n *node.Node, gossip *membership.Membership, calls *rpc.Client)
 		Others: func(ctx context.Context) []api.Figures {
 			var out []api.Figures
 			for _, p := range gossip.Peers() {
-				if p.ID == n.Self || p.Status != peer.StatusAlive || len(out) == maxAskedForDay {
+				if p.ID == n.Self || p.Status != peer.StatusAlive || len(out) == maxStatsSources {
 					continue
 				}
-				ctx, cancel := context.WithTimeout(ctx, dayAnswer)
+				ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 				// older versions do not support this call
 				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil {
 					out = append(out, f)

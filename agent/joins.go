@@ -48,17 +48,17 @@ func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.A
 		j.Log.Warn().Str(logs.Addr, remote.String()).Str("token", r.TokenID).Str("code", string(refused.Code)).Msg("join refused")
 		return pki.JoinAnswer{}, refused
 	}
-	asked := r.Name
+	requested := r.Name
 	if replaced := view.JoinToken(r.TokenID).Replace; replaced != "" {
 		r.Name = strings.ToLower(replaced) // a replacement must have the name of the node that it replaces
 	}
 	warning := pki.CheckDialBack(ctx, j.network, r.Advertise, r.Nonce)
-	answer, err := j.letIn(ctx, view, r)
+	answer, err := j.commitNode(ctx, view, r)
 	if err != nil {
 		return pki.JoinAnswer{}, joinError(err)
 	}
-	if r.Name != asked {
-		answer.Warnings = append(answer.Warnings, fmt.Sprintf("the join token replaces %s, so this node has that name instead of %s", r.Name, asked))
+	if r.Name != requested {
+		answer.Warnings = append(answer.Warnings, fmt.Sprintf("the join token replaces %s, so this node has that name instead of %s", r.Name, requested))
 	}
 	if warning != nil {
 		answer.Warnings = append(answer.Warnings, warning.Error()+": the other nodes will not reach this one; give the right address with --advertise")
@@ -100,8 +100,8 @@ func (j *joinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time)
 	return nil
 }
 
-// letIn adds the node to the replicated state and signs its certificate.
-func (j *joinHandler) letIn(ctx context.Context, view fsm.View, r pki.JoinRequest) (pki.JoinAnswer, error) {
+// commitNode adds the node to the replicated state and signs its certificate.
+func (j *joinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinRequest) (pki.JoinAnswer, error) {
 	hash, err := r.KeyHash()
 	if err != nil {
 		return pki.JoinAnswer{}, err

@@ -27,32 +27,32 @@ type removal struct {
 }
 
 const (
-	removalPause   = 3 * time.Second  // interval between queries while there is no leader
-	removalTimeout = 2 * time.Second  // per address
-	removalAnswers = 2                // responses needed per round; each costs a handshake, and all agents query
-	disownedEvery  = 15 * time.Second // interval between queries to missing nodes while there is a leader
-	burstPause     = 10 * time.Millisecond
-	mayAskFor      = 5 * time.Second // a removed node normally queries once and exits; warn if it continues for longer
+	removalPause      = 3 * time.Second  // interval between queries while there is no leader
+	removalTimeout    = 2 * time.Second  // per address
+	removalResponses  = 2                // responses needed per round; each costs a handshake, and all agents query
+	splitCheckEvery   = 15 * time.Second // interval between queries to missing nodes while there is a leader
+	burstPause        = 10 * time.Millisecond
+	stillRunningAfter = 5 * time.Second // a removed node normally queries once and exits; warn if it continues for longer
 )
 
-// answerRemoved reports whether the querying node was removed. If a removed node keeps querying, it raises a warning: that node is
+// handleRemovedQuery reports whether the querying node was removed. If a removed node keeps querying, it raises a warning: that node is
 // still running, possibly together with other removed nodes.
-func (r *removal) answerRemoved(id peer.ID) bool {
+func (r *removal) handleRemovedQuery(id peer.ID) bool {
 	if !r.View().Removed(id) {
 		return false
 	}
 	about, text, now := "removed "+string(id), "", r.Now()
-	if r.Notices.Age(about, now) > mayAskFor {
+	if r.Notices.Age(about, now) > stillRunningAfter {
 		text = fmt.Sprintf("a removed node is still running (node ID %s), possibly in a separate cluster: run usher leave --purge on that machine", id)
 	}
 	r.Notices.Set(about, text, now)
 	return true
 }
 
-// askIfRemoved queries other nodes while no leader is known, and returns ErrRemoved if one reports that this node was removed. If
-// such a report arrives while a leader is known, the cluster has split; see warnIfDisowned.
-func (r *removal) askIfRemoved(ctx context.Context) error {
-	for asked := r.Now(); ; {
+// watchOwnRemoval queries other nodes while no leader is known, and returns ErrRemoved if one reports that this node was removed. If
+// such a report arrives while a leader is known, the cluster has split; see warnIfSplit.
+func (r *removal) watchOwnRemoval(ctx context.Context) error {
+	for lastCheck := r.Now(); ; {
 		select {
 		case <-time.After(removalPause):
 		case <-ctx.Done():
@@ -63,16 +63,16 @@ func (r *removal) askIfRemoved(ctx context.Context) error {
 			if r.wasRemoved(ctx) {
 				return ErrRemoved
 			}
-		case now.Sub(asked) >= disownedEvery:
-			asked = now
-			r.warnIfDisowned(ctx)
+		case now.Sub(lastCheck) >= splitCheckEvery:
+			lastCheck = now
+			r.warnIfSplit(ctx)
 		}
 	}
 }
 
-// warnIfDisowned asks the nodes that are missing from gossip whether they have removed this node, and warns if so. That happens
+// warnIfSplit asks the nodes that are missing from gossip whether they have removed this node, and warns if so. That happens
 // when usher recover is run on one of them, which creates a second cluster.
-func (r *removal) warnIfDisowned(ctx context.Context) {
+func (r *removal) warnIfSplit(ctx context.Context) {
 	alive := map[peer.ID]bool{r.Self: true}
 	for _, p := range r.nodes.gossip.Load().Peers() {
 		alive[p.ID] = p.Status == peer.StatusAlive
@@ -81,7 +81,7 @@ func (r *removal) warnIfDisowned(ctx context.Context) {
 		if n.Class != peer.ClassServer || alive[n.ID] {
 			continue
 		}
-		if removed, err := r.ask(ctx, n.Addr); err == nil && removed {
+		if removed, err := r.query(ctx, n.Addr); err == nil && removed {
 			r.Log.Error().Str(logs.Peer, string(n.ID)).Str(logs.NodeName, n.Name).Msg("another node has formed a separate cluster and removed this node")
 			r.Notices.Set("disowned "+string(n.ID), fmt.Sprintf("there are two clusters: %s has formed its own and removed this "+
 				"node, as usher recover does; choose the cluster to keep, then stop the other cluster's agents and run usher "+
@@ -94,12 +94,12 @@ func (r *removal) warnIfDisowned(ctx context.Context) {
 func (r *removal) wasRemoved(ctx context.Context) bool {
 	contacts := r.nodes.contacts()
 	rand.Shuffle(len(contacts), func(i, j int) { contacts[i], contacts[j] = contacts[j], contacts[i] })
-	answers := 0
+	responses := 0
 	for _, addr := range contacts {
-		if answers == removalAnswers {
+		if responses == removalResponses {
 			break
 		}
-		removed, err := r.ask(ctx, addr)
+		removed, err := r.query(ctx, addr)
 		if removed {
 			r.Log.Error().Str(logs.Addr, addr).Msg("a member says that this node was removed from the cluster")
 			return true
@@ -108,12 +108,12 @@ func (r *removal) wasRemoved(ctx context.Context) bool {
 			r.Log.Debug().Err(err).Str(logs.Addr, addr).Msg("cannot ask whether this node was removed")
 			continue
 		}
-		answers++
+		responses++
 	}
 	return false
 }
 
-func (r *removal) ask(ctx context.Context, addr string) (bool, error) {
+func (r *removal) query(ctx context.Context, addr string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	conn, err := r.port.Dial(ctx, transport.Target{Addr: addr}, transport.ProtoJoin)

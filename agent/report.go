@@ -46,9 +46,9 @@ func reportStart(ctx context.Context, n *node.Node, store *consensus.Store, star
 }
 
 const (
-	usesEvery  = 5 * time.Minute // minimum interval between reports, and minimum lag of a recorded use that is worth updating
-	usesCheck  = time.Minute
-	usesAnswer = 5 * time.Second
+	usesEvery   = 5 * time.Minute // minimum interval between reports, and minimum lag of a recorded use that is worth updating
+	usesCheck   = time.Minute
+	usesTimeout = 5 * time.Second
 )
 
 // reportUses periodically records when each API token was last used on this node. Uses that have not been reported when the node
@@ -79,7 +79,7 @@ func sendUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Dura
 	if len(uses) == 0 {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, usesAnswer)
+	ctx, cancel := context.WithTimeout(ctx, usesTimeout)
 	defer cancel()
 	if _, err := n.Propose(ctx, &fsm.NoteUses{Node: n.Self, Uses: uses}); err != nil {
 		n.Log.Debug().Err(err).Msg("cannot report token usage yet")

@@ -30,8 +30,8 @@ import (
 // A corrupt log is handled differently: disk.Open rejects it, and an operator decides what to do.
 
 const (
-	rollbackAskTimeout = time.Second // for querying all other nodes in parallel
-	giveUpVoteTimeout  = 15 * time.Second
+	rollbackQueryTimeout = time.Second // for querying all other nodes in parallel
+	giveUpVoteTimeout    = 15 * time.Second
 )
 
 // ErrRolledBack means that the cluster has recorded a later start of this node than its data directory has. At the next start, the
@@ -65,14 +65,14 @@ func (g *rollbackGuard) check(ctx context.Context) error {
 
 func (g *rollbackGuard) compareBoots(ctx context.Context) error {
 	record, from := g.recordedBoot(ctx)
-	if own := g.rememberedBoot(); own.Number > record.Number {
+	if own := g.cachedBoot(); own.Number > record.Number {
 		record = own
 	}
 	if !g.boot.RolledBack(record.Number, record.Nonce) {
 		return nil
 	}
 	if from == "" {
-		return g.explainAlone(record)
+		return g.isolatedError(record)
 	}
 	g.Log.Error().Uint64("recorded_start", record.Number).Uint64("own_start", g.boot.Number).
 		Msg("the data directory was rolled back; moving its state aside and replicating the state from the cluster")
@@ -89,9 +89,9 @@ func (g *rollbackGuard) compareBoots(ctx context.Context) error {
 	return nil
 }
 
-// rememberedBoot returns this node's last start according to state.cache. That is later than the stable store's record only if
+// cachedBoot returns this node's last start according to state.cache. That is later than the stable store's record only if
 // raft/ was rolled back or deleted.
-func (g *rollbackGuard) rememberedBoot() disk.Boot {
+func (g *rollbackGuard) cachedBoot() disk.Boot {
 	n := g.View().Node(g.Self)
 	if n == nil {
 		return disk.Boot{}
@@ -99,9 +99,9 @@ func (g *rollbackGuard) rememberedBoot() disk.Boot {
 	return disk.Boot{Number: n.Boot, Nonce: n.Nonce}
 }
 
-// explainAlone returns the error for a rolled-back node that cannot reach any other node. Such a node must not continue, because it
+// isolatedError returns the error for a rolled-back node that cannot reach any other node. Such a node must not continue, because it
 // might vote twice in one term. It returns nil if the mismatch turns out not to be a rollback.
-func (g *rollbackGuard) explainAlone(record disk.Boot) error {
+func (g *rollbackGuard) isolatedError(record disk.Boot) error {
 	err := fmt.Errorf("%s records start %d of this node, but %s records start %d",
 		datadir.Cache, record.Number, datadir.Raft, g.boot.Number)
 	for _, n := range g.View().Nodes() {
@@ -123,7 +123,7 @@ func (g *rollbackGuard) explainAlone(record disk.Boot) error {
 
 // recordedBoot returns the latest start of this node that any other node has recorded, and that node's ID.
 func (g *rollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
-	ctx, cancel := context.WithTimeout(ctx, rollbackAskTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rollbackQueryTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var newest disk.Boot

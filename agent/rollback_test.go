@@ -23,9 +23,9 @@ const (
 	otherID = peer.ID("oooooooooooooooo")
 )
 
-// remembering returns a guard as it is before Raft is opened. Its state.cache records the start known and the other nodes, none of
+// newGuard returns a guard as it is before Raft is opened. Its state.cache records the start known and the other nodes, none of
 // which is reachable.
-func remembering(t *testing.T, known uint64, others ...peer.ID) *rollbackGuard {
+func newGuard(t *testing.T, known uint64, others ...peer.ID) *rollbackGuard {
 	t.Helper()
 	f := fsm.New(fsm.Options{})
 	row := func(id peer.ID) fsm.Node {
@@ -74,7 +74,7 @@ func TestOwnCacheShowsARollback(t *testing.T) {
 		{"gone, and nobody answers", disk.Boot{}, []peer.ID{otherID}, ErrRolledBack, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g := remembering(t, 5, c.others...)
+			g := newGuard(t, 5, c.others...)
 			g.boot = c.boot
 			err := g.compareBoots(t.Context())
 			if !errors.Is(err, c.want) || errors.Is(err, config.ErrPermanent) != c.permanent {

@@ -9,13 +9,13 @@ import (
 
 // Time limits for a graceful shutdown.
 const (
-	stopTimeout = 30 * time.Second // default limit for the door's shutdown
-	leaveBound  = 2 * time.Second
-	runsEnd     = 8 * time.Second // for task runs to end; a program gets 5 s before it is killed
+	stopTimeout    = 30 * time.Second // default limit for the door's shutdown
+	leaveTimeout   = 2 * time.Second
+	runStopTimeout = 8 * time.Second // for task runs to end; a program gets 5 s before it is killed
 )
 
-// leaveInOrder lets requests and task runs finish, transfers leadership and leaves gossip.
-func (a *Agent) leaveInOrder(r *running, work *group) {
+// stopGracefully lets requests and task runs finish, transfers leadership and leaves gossip.
+func (a *Agent) stopGracefully(r *running, work *group) {
 	log := a.node.Log
 	limit := a.cfg.Stop.Timeout
 	if limit <= 0 {
@@ -27,7 +27,7 @@ func (a *Agent) leaveInOrder(r *running, work *group) {
 		log.Warn().Err(err).Msg("some requests were aborted")
 	}
 	if r.store.Status().IsLeader {
-		ctx, cancel := context.WithTimeout(context.Background(), leaveBound)
+		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 		if err := r.central.Move(ctx, ""); err != nil {
 			log.Info().Err(err).Msg("the central role was not handed over")
 		}
@@ -36,16 +36,16 @@ func (a *Agent) leaveInOrder(r *running, work *group) {
 	if err := work.stop(); err != nil {
 		log.Warn().Err(err).Msg("work ended with an error")
 	}
-	ctx, cancel = context.WithTimeout(context.Background(), leaveBound)
+	ctx, cancel = context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	if err := r.gossip.Leave(ctx); err != nil {
 		log.Debug().Err(err).Msg("cannot notify the other nodes that this node is stopping")
 	}
 }
 
-// leaveAtOnce stops a node that can no longer write, or must not. It closes the cluster port and the door first, so that other
+// stopImmediately stops a node that can no longer write, or must not. It closes the cluster port and the door first, so that other
 // nodes notice immediately and users go elsewhere. Closing the rest may block for as long as the disk hangs.
-func (a *Agent) leaveAtOnce(front *door.Door, work *group) {
+func (a *Agent) stopImmediately(front *door.Door, work *group) {
 	if err := a.port.Close(); err != nil {
 		a.node.Log.Warn().Err(err).Msg("the cluster port was not closed")
 	}

@@ -75,14 +75,14 @@ func TestTaskAllowed(t *testing.T) {
 				t.Errorf("%s: kept away by %q, want %q", c.name, got, c.want)
 			}
 		}
-		told := 0
+		reported := 0
 		for _, w := range a.running.Load().backend.Local().Warnings {
 			if strings.Contains(w, "rule newer cannot be evaluated and allows no node") {
-				told++
+				reported++
 			}
 		}
-		if told != 1 {
-			t.Errorf("status tells of the broken rule %d times", told)
+		if reported != 1 {
+			t.Errorf("status tells of the broken rule %d times", reported)
 		}
 	})
 }

@@ -37,7 +37,7 @@ func (n *Notices) put(about, text string, now, until time.Time) {
 		n.m = map[string]notice{}
 	}
 	since := now
-	if old, ok := n.m[about]; ok && old.stands(now) {
+	if old, ok := n.m[about]; ok && old.active(now) {
 		since = old.since
 	}
 	n.m[about] = notice{text, since, until}
@@ -54,13 +54,13 @@ func (n *Notices) Clear(about string) {
 func (n *Notices) Age(about string, now time.Time) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if old, ok := n.m[about]; ok && old.stands(now) {
+	if old, ok := n.m[about]; ok && old.active(now) {
 		return now.Sub(old.since)
 	}
 	return 0
 }
 
-func (n notice) stands(now time.Time) bool { return n.until.IsZero() || now.Before(n.until) }
+func (n notice) active(now time.Time) bool { return n.until.IsZero() || now.Before(n.until) }
 
 // List returns the texts of the active notices, sorted by key.
 func (n *Notices) List(now time.Time) []string {
@@ -69,7 +69,7 @@ func (n *Notices) List(now time.Time) []string {
 	out := []string{}
 	for _, about := range slices.Sorted(maps.Keys(n.m)) {
 		switch m := n.m[about]; {
-		case !m.stands(now):
+		case !m.active(now):
 			delete(n.m, about)
 		case m.text != "":
 			out = append(out, m.text)

@@ -31,7 +31,7 @@ const (
 	// A node has caught up when its log has stayed within caughtUpLag entries of the leader's for caughtUpHold.
 	caughtUpLag  = 100
 	caughtUpHold = 2 * time.Second
-	askTimeout   = time.Second
+	queryTimeout = time.Second
 	voterGrace   = time.Minute
 	// RemovalGrace is how long a removed node stays connected, so that it can learn of its removal and exit instead of retrying
 	// forever.
@@ -70,8 +70,8 @@ type Autopilot struct {
 	drainingSince map[peer.ID]time.Time // when each node was first seen draining
 	refusingSince map[peer.ID]time.Time // when each node's machine began to refuse connections
 
-	seatsSeen   time.Time // when mergeSeats last checked
-	seatsMerged uint64    // the revision at which mergeSeats last found nothing to do
+	seatsChecked time.Time // when mergeSeats last checked
+	seatsMerged  uint64    // the revision at which mergeSeats last found nothing to do
 }
 
 func newAutopilot(c Config) *Autopilot {
@@ -102,7 +102,7 @@ func (a *Autopilot) takeStep(ctx context.Context) error {
 		return nil
 	}
 	for _, step := range []func(context.Context, fsm.View) (bool, error){
-		a.fillFromStandby, a.dropRemoved, a.addServers, a.moveVoters, a.copyDataKeys, a.raiseLevel, a.rotatePassKeys, a.replaceDataKey, a.rotateCookieKeys, a.keepAssertionKeys, a.replaceCA, a.mergeSeats, a.sweepFiles,
+		a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel, a.rotatePassKeys, a.replaceDataKey, a.rotateCookieKeys, a.keepAssertionKeys, a.replaceCA, a.mergeSeats, a.sweepFiles,
 	} {
 		if done, err := step(ctx, view); done || err != nil {
 			return err
@@ -144,8 +144,8 @@ func (a *Autopilot) graceIsOver(id peer.ID) bool {
 	return !a.alive(id) || a.Now().Sub(since) >= RemovalGrace
 }
 
-// addServers adds a node that is in the node table but not yet in Raft as a non-voter.
-func (a *Autopilot) addServers(ctx context.Context, view fsm.View) (bool, error) {
+// addMembers adds a node that is in the node table but not yet in Raft as a non-voter.
+func (a *Autopilot) addMembers(ctx context.Context, view fsm.View) (bool, error) {
 	st := a.store.Status()
 	for _, n := range view.Nodes() {
 		known := slices.Contains(st.Voters, n.ID) || slices.Contains(st.Nonvoters, n.ID)
@@ -205,7 +205,7 @@ func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 	if a.alive(id) || a.Now().Sub(since) < voterGrace {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	_, err := a.store.Progress(ctx, id)
 	return err != nil
@@ -213,7 +213,7 @@ func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 
 // caughtUp queries a node's log position and reports whether it has stayed close to last for caughtUpHold.
 func (a *Autopilot) caughtUp(ctx context.Context, id peer.ID, last uint64) bool {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	index, err := a.store.Progress(ctx, id)
 	if err != nil || index+caughtUpLag < last {

@@ -123,7 +123,7 @@ func TestGossipAloneTakesNoVote(t *testing.T) {
 		v := newVoters(t, 3)
 		n := node.New(voterID(0), fsm.View{}, time.Now, zerolog.Nop())
 		a := newAutopilot(Config{Node: n, Store: v.stores[0], Nodes: unseen{}, Started: time.Now()})
-		look := func() (changed bool) {
+		collect := func() (changed bool) {
 			t.Helper()
 			changed, err := a.moveVoters(t.Context(), a.store.View())
 			if err != nil {
@@ -132,7 +132,7 @@ func TestGossipAloneTakesNoVote(t *testing.T) {
 			return changed
 		}
 		for began := time.Now(); time.Since(began) < 2*voterGrace; time.Sleep(stepEvery) {
-			if look() || len(a.store.Status().Voters) != 3 {
+			if collect() || len(a.store.Status().Voters) != 3 {
 				t.Fatalf("after %v: voters %v", time.Since(began), a.store.Status().Voters)
 			}
 		}
@@ -144,7 +144,7 @@ func TestGossipAloneTakesNoVote(t *testing.T) {
 		if !a.isLost(t.Context(), voterID(2)) {
 			t.Error("a voter that neither gossip nor a call has found for long counts as there")
 		}
-		if look() || len(a.store.Status().Voters) != 3 {
+		if collect() || len(a.store.Status().Voters) != 3 {
 			t.Errorf("one of three is away: voters %v", a.store.Status().Voters)
 		}
 	})

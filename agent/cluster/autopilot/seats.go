@@ -18,10 +18,10 @@ const mergeEvery = 10 * time.Second
 // change of user.ignore_case or document.ignore_case, or from a version that normalized names less strictly.
 func (a *Autopilot) mergeSeats(ctx context.Context, view fsm.View) (bool, error) {
 	changed := view.LastChange(fsm.InSeats | fsm.InSettings)
-	if view.Cluster().FeatureLevel < fsm.KindMergeSeats.Level() || changed <= a.seatsMerged || a.Now().Sub(a.seatsSeen) < mergeEvery {
+	if view.Cluster().FeatureLevel < fsm.KindMergeSeats.Level() || changed <= a.seatsMerged || a.Now().Sub(a.seatsChecked) < mergeEvery {
 		return false, nil
 	}
-	a.seatsSeen = a.Now()
+	a.seatsChecked = a.Now()
 	cmd := oldSpellings(view)
 	if cmd == nil {
 		a.seatsMerged = changed
@@ -30,7 +30,7 @@ func (a *Autopilot) mergeSeats(ctx context.Context, view fsm.View) (bool, error)
 	a.Log.Info().Int("users", len(cmd.Users)).Int("documents", len(cmd.Documents)).Msg("merging seats that were taken under another spelling")
 	_, err := a.Propose(ctx, cmd)
 	if err == nil {
-		a.seatsSeen = time.Time{} // scan again immediately, because one command may not have covered all names
+		a.seatsChecked = time.Time{} // scan again immediately, because one command may not have covered all names
 	}
 	return true, err
 }
@@ -51,18 +51,18 @@ func oldSpellings(v fsm.View) *fsm.MergeSeats {
 		size += len(was) + len(is)
 		*to = append(*to, fsm.Pair{Key: was, Value: is})
 	}
-	look := func(holder, name string) {
+	collect := func(holder, name string) {
 		add(&cmd.Users, holder, user.Canonical(holder, ignoreCase))
 		add(&cmd.Documents, name, names.Key(name))
 	}
 	for s := range v.Assignments() {
-		look(s.User, s.Document)
+		collect(s.User, s.Document)
 	}
 	for s := range v.Seats() {
-		look(s.User, s.Document)
+		collect(s.User, s.Document)
 	}
 	for p := range v.Passes() {
-		look(p.User, p.Document)
+		collect(p.User, p.Document)
 	}
 	if len(cmd.Users)+len(cmd.Documents) == 0 {
 		return nil

@@ -36,19 +36,19 @@ func TestOldSpellings(t *testing.T) {
 	}
 	do(&fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ada", Document: `Sales\Opp.qvw`}, &fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ben", Document: `Sales\Opp.qvw`})
 
-	look := func(want *fsm.MergeSeats) {
+	collect := func(want *fsm.MergeSeats) {
 		t.Helper()
 		if diff := cmp.Diff(want, oldSpellings(f.View())); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}
-	look(&fsm.MergeSeats{Users: []fsm.Pair{{Key: " Ada", Value: "Ada"}, {Key: "Zoe\u0308", Value: "Zoë"}}})
+	collect(&fsm.MergeSeats{Users: []fsm.Pair{{Key: " Ada", Value: "Ada"}, {Key: "Zoe\u0308", Value: "Zoë"}}})
 	do(&fsm.SetSetting{Key: "user.ignore_case", Value: "true"}, &fsm.SetSetting{Key: "document.ignore_case", Value: "true"})
 	want := &fsm.MergeSeats{
 		Users:     []fsm.Pair{{Key: " Ada", Value: "ada"}, {Key: "Zoe\u0308", Value: "zoë"}},
 		Documents: []fsm.Pair{{Key: `Sales\Opp.qvw`, Value: "sales/opp.qvw"}},
 	}
-	look(want)
+	collect(want)
 	do(want)
-	look(nil)
+	collect(nil)
 }

@@ -30,8 +30,8 @@ const (
 	// refusesFor is how long a machine must refuse connections to the cluster port before its agent is considered lost. Gossip
 	// needs six seconds to detect this, and systemd restarts a crashed agent after one.
 	refusesFor = 2500 * time.Millisecond
-	// answerTimeout is how long a node may take to respond to a probe.
-	answerTimeout = 500 * time.Millisecond
+	// probeTimeout is how long a node may take to respond to a probe.
+	probeTimeout = 500 * time.Millisecond
 )
 
 // fillFromStandby makes the next change, if any, to the set of active nodes.
@@ -51,7 +51,7 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		node.Drained = a.drained(view, n, p.Load, now)
 		nodes = append(nodes, node)
 	}
-	change, ok := nextStandbyChange(nodes, view.NodeLimit(fsm.StampOf(a.store.Now())), view.Bool("license.auto_return"), func(id peer.ID) bool { return a.answers(ctx, id) })
+	change, ok := nextStandbyChange(nodes, view.NodeLimit(fsm.StampOf(a.store.Now())), view.Bool("license.auto_return"), func(id peer.ID) bool { return a.responds(ctx, id) })
 	if !ok {
 		return false, nil
 	}
@@ -152,7 +152,7 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 // probeUnreachable finds nodes that gossip considers alive but that refuse connections, which means that their agent has exited. It
 // probes only nodes to which a dial failed recently.
 func (a *Autopilot) probeUnreachable(ctx context.Context, view fsm.View) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var (
 		wg      sync.WaitGroup
@@ -179,13 +179,13 @@ func (a *Autopilot) probeUnreachable(ctx context.Context, view fsm.View) {
 	}
 }
 
-// answers reports whether a node that gossip considers lost still responds to a direct call. Gossip lags when nodes restart
+// responds reports whether a node that gossip considers lost still responds to a direct call. Gossip lags when nodes restart
 // quickly.
-func (a *Autopilot) answers(ctx context.Context, id peer.ID) bool {
+func (a *Autopilot) responds(ctx context.Context, id peer.ID) bool {
 	if _, closed := a.refusingSince[id]; closed || a.alive(id) { // it was probed already, or is being deactivated because it has drained
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, err := a.store.Progress(ctx, id)
 	return err == nil

@@ -27,13 +27,13 @@ type Difference struct {
 
 // agreement tracks which nodes' states differ from this node's. The zero value is ready to use and safe for concurrent use.
 type agreement struct {
-	mu    sync.Mutex
-	whole pulse.Whole
-	found map[peer.ID]found
+	mu         sync.Mutex
+	whole      pulse.Whole
+	divergence map[peer.ID]divergence
 }
 
-// found holds the revisions at which a node's chain checksum and whole-state checksum first differed, or zero if they match.
-type found struct{ chain, whole uint64 }
+// divergence holds the revisions at which a node's chain checksum and whole-state checksum first differed, or zero if they match.
+type divergence struct{ chain, whole uint64 }
 
 // Differing returns the nodes whose state differs from this node's, sorted by ID.
 func (s *Store) Differing() []Difference {
@@ -41,8 +41,8 @@ func (s *Store) Differing() []Difference {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var out []Difference
-	for _, id := range slices.Sorted(maps.Keys(a.found)) {
-		if f := a.found[id]; f != (found{}) {
+	for _, id := range slices.Sorted(maps.Keys(a.divergence)) {
+		if f := a.divergence[id]; f != (divergence{}) {
 			out = append(out, Difference{id, cmp.Or(f.chain, f.whole)})
 		}
 	}
@@ -58,28 +58,28 @@ func (s *Store) compareStates() {
 			return
 		}
 		if v, ok := s.cfg.FSM.TakeHourly(); ok {
-			s.agreement.show(pulse.Whole{Revision: v.Revision(), Sum: uint64(v.WholeSum())})
+			s.agreement.setWhole(pulse.Whole{Revision: v.Revision(), Sum: uint64(v.WholeSum())})
 		}
-		said := map[peer.ID]pulse.State{}
-		for _, id := range s.otherServers() {
+		reported := map[peer.ID]pulse.State{}
+		for _, id := range s.otherMembers() {
 			if b, ok := s.pulse.Latest(id); ok {
-				said[id] = b.State
+				reported[id] = b.State
 			}
 		}
-		for _, d := range s.agreement.compare(said, s.cfg.FSM.ChainSum) {
+		for _, d := range s.agreement.compare(reported, s.cfg.FSM.ChainSum) {
 			s.log.Error().Str(logs.Peer, string(d.Node)).Uint64(logs.Revision, d.Revision).Msg("the replicated state differs from another node's")
 		}
 	}
 }
 
-// show sets the whole-state checksum that the pulse sends.
-func (a *agreement) show(w pulse.Whole) {
+// setWhole sets the whole-state checksum that the pulse sends.
+func (a *agreement) setWhole(w pulse.Whole) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.whole = w
 }
 
-func (a *agreement) shown() pulse.Whole {
+func (a *agreement) wholeSum() pulse.Whole {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.whole
@@ -87,31 +87,31 @@ func (a *agreement) shown() pulse.Whole {
 
 // compare checks the latest checksums of the other nodes and returns the nodes that newly differ. If a node cannot be compared now,
 // its previous result stands, because only replacing its state can fix a divergence.
-func (a *agreement) compare(said map[peer.ID]pulse.State, chain func(revision uint64) fsm.Sum) []Difference {
+func (a *agreement) compare(reported map[peer.ID]pulse.State, chain func(revision uint64) fsm.Sum) []Difference {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var out []Difference
-	next := map[peer.ID]found{}
-	for _, id := range slices.Sorted(maps.Keys(said)) {
-		at, before := said[id], a.found[id]
+	next := map[peer.ID]divergence{}
+	for _, id := range slices.Sorted(maps.Keys(reported)) {
+		at, before := reported[id], a.divergence[id]
 		now := before
 		if own := chainSum(chain(at.Revision)); own != 0 && at.Chain != 0 {
-			now.chain = since(before.chain, at.Revision, own == at.Chain)
+			now.chain = firstDivergence(before.chain, at.Revision, own == at.Chain)
 		}
 		if a.whole.Revision != 0 && at.Whole.Revision == a.whole.Revision {
-			now.whole = since(before.whole, at.Whole.Revision, at.Whole.Sum == a.whole.Sum)
+			now.whole = firstDivergence(before.whole, at.Whole.Revision, at.Whole.Sum == a.whole.Sum)
 		}
-		if before == (found{}) && now != before {
+		if before == (divergence{}) && now != before {
 			out = append(out, Difference{id, cmp.Or(now.chain, now.whole)})
 		}
 		next[id] = now
 	}
-	a.found = next
+	a.divergence = next
 	return out
 }
 
-// since returns the first revision at which a checksum differed, or 0 if it matches now.
-func since(before, revision uint64, same bool) uint64 {
+// firstDivergence returns the first revision at which a checksum differed, or 0 if it matches now.
+func firstDivergence(before, revision uint64, same bool) uint64 {
 	if same {
 		return 0
 	}

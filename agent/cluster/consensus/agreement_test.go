@@ -55,7 +55,7 @@ func TestAgreement(t *testing.T) {
 	chain := func(revision uint64) fsm.Sum { return map[uint64]fsm.Sum{5: a, 6: a, 7: a}[revision] }
 	other, whole := id(2), pulse.Whole{Revision: 4, Sum: 1}
 	var own agreement
-	own.show(whole)
+	own.setWhole(whole)
 	for _, c := range []struct {
 		name string
 		said pulse.State
@@ -72,7 +72,7 @@ func TestAgreement(t *testing.T) {
 		{"rows of the next hour, which we have not reached", pulse.State{Revision: 7, Chain: chainSum(a), Whole: pulse.Whole{Revision: 8, Sum: 2}}, 4},
 		{"the same rows", pulse.State{Revision: 7, Chain: chainSum(a), Whole: whole}, 0},
 	} {
-		before := own.found[other]
+		before := own.divergence[other]
 		news := own.compare(map[peer.ID]pulse.State{other: c.said}, chain)
 		var want []Difference
 		if before == (found{}) && c.want != 0 {
@@ -81,7 +81,7 @@ func TestAgreement(t *testing.T) {
 		if diff := cmp.Diff(want, news); diff != "" {
 			t.Errorf("%s: news (-want +got):\n%s", c.name, diff)
 		}
-		if got := max(own.found[other].chain, own.found[other].whole); got != c.want {
+		if got := max(own.divergence[other].chain, own.divergence[other].whole); got != c.want {
 			t.Errorf("%s: since %d, want %d", c.name, got, c.want)
 		}
 	}

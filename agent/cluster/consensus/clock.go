@@ -16,11 +16,11 @@ import (
 // The leader's wall clock provides the state's time as long as it advances normally. docs/adr/0031 describes how clock jumps are
 // handled.
 const (
-	clockTolerance = 2 * time.Second  // clocks that differ by no more than this agree
-	clockUnfit     = 30 * time.Second // a new leader whose clock is off by more than this steps down
-	clockBelieved  = time.Minute      // without other voters, a clock jump is trusted after this long
-	clockFresh     = 5 * time.Second  // clock readings from older pulses are ignored
-	clockInterval  = time.Second      // matches the interval between pulses
+	clockTolerance  = 2 * time.Second  // clocks that differ by no more than this agree
+	clockStepDown   = 30 * time.Second // a new leader whose clock is off by more than this steps down
+	clockTrustAfter = time.Minute      // without other voters, a clock jump is trusted after this long
+	clockFresh      = 5 * time.Second  // clock readings from older pulses are ignored
+	clockInterval   = time.Second      // matches the interval between pulses
 )
 
 // clocks holds the clock readings that a node knows. Each is an offset from the extrapolated time, which is the state's time plus
@@ -51,7 +51,7 @@ func chooseTime(c clocks) time.Duration {
 			least, found = d, true
 		}
 	}
-	if len(all) == 1 && c.since >= clockBelieved {
+	if len(all) == 1 && c.since >= clockTrustAfter {
 		return c.own
 	}
 	if c.steady {
@@ -94,7 +94,7 @@ type timekeeper struct {
 	steady bool      // at was current when it was recorded; false, for example, during log replay
 
 	first, firstWall time.Time     // monotonic and wall time of the first reading
-	leapt            time.Duration // how much further the wall clock has advanced since then than the monotonic clock
+	jumped           time.Duration // how much further the wall clock has advanced since then than the monotonic clock
 	since            time.Time     // monotonic time at which the last jump was noticed
 }
 
@@ -109,8 +109,8 @@ func (k *timekeeper) settle(at, seen time.Time, steady bool) {
 	k.at, k.seen, k.steady = at, seen, steady
 }
 
-// continued returns the extrapolated time and the local clock's offset from it.
-func (k *timekeeper) continued(wall, now time.Time) (time.Time, clocks) {
+// extrapolated returns the extrapolated time and the local clock's offset from it.
+func (k *timekeeper) extrapolated(wall, now time.Time) (time.Time, clocks) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.at.IsZero() { // there is no state yet
@@ -120,8 +120,8 @@ func (k *timekeeper) continued(wall, now time.Time) (time.Time, clocks) {
 	if k.since.IsZero() {
 		k.first, k.firstWall, k.since = now, wall.Round(0), now
 	}
-	if leapt := wall.Round(0).Sub(k.firstWall) - now.Sub(k.first); (leapt - k.leapt).Abs() > clockTolerance {
-		k.leapt, k.since = leapt, now
+	if jumped := wall.Round(0).Sub(k.firstWall) - now.Sub(k.first); (jumped - k.jumped).Abs() > clockTolerance {
+		k.jumped, k.since = jumped, now
 	}
 	return at, clocks{own: wall.Round(0).Sub(at), steady: k.steady, since: now.Sub(k.since)}
 }
@@ -136,12 +136,12 @@ type clockCache struct {
 
 // get returns the current offsets, measuring them again at most once per clockInterval. If the local clock was set since the
 // measurement, the offsets are adjusted by that amount.
-func (l *clockCache) get(now time.Time, look func() map[peer.ID]time.Duration) map[peer.ID]time.Duration {
+func (l *clockCache) get(now time.Time, measure func() map[peer.ID]time.Duration) map[peer.ID]time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	passed := now.Sub(l.at)
 	if l.at.IsZero() || passed < 0 || passed >= clockInterval {
-		l.others, l.at, passed = look(), now, 0
+		l.others, l.at, passed = measure(), now, 0
 	}
 	out := make(map[peer.ID]time.Duration, len(l.others))
 	for id, ahead := range l.others {
@@ -178,31 +178,31 @@ func (s *Store) followTime() {
 	}
 }
 
-// timeNow is one reading of all clocks.
-type timeNow struct {
-	seen      time.Time // monotonic time of the reading
-	continued time.Time // the extrapolated time
-	time      time.Time // the best estimate of the true time
-	clocks    clocks
+// clockReading is one reading of all clocks.
+type clockReading struct {
+	seen         time.Time // monotonic time of the reading
+	extrapolated time.Time // the extrapolated time
+	time         time.Time // the best estimate of the true time
+	clocks       clocks
 }
 
-// leapt reports whether the time has jumped forward or backward relative to the monotonic clock.
-func (n timeNow) leapt() bool { return n.time.Sub(n.continued).Abs() > clockTolerance }
+// jumped reports whether the time has jumped forward or backward relative to the monotonic clock.
+func (n clockReading) jumped() bool { return n.time.Sub(n.extrapolated).Abs() > clockTolerance }
 
-func (s *Store) readClocks() timeNow {
+func (s *Store) readClocks() clockReading {
 	now, wall := time.Now(), s.cfg.Now()
-	at, c := s.time.continued(wall, now)
+	at, c := s.time.extrapolated(wall, now)
 	for _, ahead := range s.clock.get(wall, s.otherClocks) {
 		c.others = append(c.others, c.own+ahead)
 	}
-	return timeNow{now, at, at.Add(chooseTime(c)), c}
+	return clockReading{now, at, at.Add(chooseTime(c)), c}
 }
 
 // stamped returns the timestamp for a new entry. Once all nodes support SetClock, the time jumps only through that command. The
 // exception is a forward jump on a node that has just started, because it cannot know how long it was down.
-func (s *Store) stamped(n timeNow) time.Time {
-	if n.leapt() && s.setsClock() && (n.clocks.steady || n.time.Before(n.continued)) {
-		return n.continued
+func (s *Store) stamped(n clockReading) time.Time {
+	if n.jumped() && s.setsClock() && (n.clocks.steady || n.time.Before(n.extrapolated)) {
+		return n.extrapolated
 	}
 	return n.time
 }
@@ -220,7 +220,7 @@ func (s *Store) Now() time.Time { return s.stamped(s.readClocks()) }
 func (s *Store) stamp() fsm.Stamp {
 	n := s.readClocks()
 	at := s.stamped(n)
-	if !n.clocks.steady || !at.Equal(n.continued) && n.leapt() {
+	if !n.clocks.steady || !at.Equal(n.extrapolated) && n.jumped() {
 		s.time.settle(at, n.seen, true)
 	}
 	return fsm.StampOf(at)
@@ -241,11 +241,11 @@ func (s *Store) keepTime(t term) {
 func (s *Store) setClock(ctx context.Context) {
 	n, state := s.readClocks(), s.View().At()
 	ahead := state.Sub(n.time) > clockTolerance
-	if n.clocks.steady && !ahead && !n.leapt() && n.clocks.majority() != nil {
+	if n.clocks.steady && !ahead && !n.jumped() && n.clocks.majority() != nil {
 		s.time.settle(n.time, n.seen, true) // keep the drift between wall and monotonic clocks from adding up to a jump
 		return
 	}
-	if !s.setsClock() || !ahead && !(n.leapt() && n.clocks.steady) {
+	if !s.setsClock() || !ahead && !(n.jumped() && n.clocks.steady) {
 		return
 	}
 	s.log.Warn().Time("from", state).Time("to", n.time).Msg("setting the cluster's clock, because the voters' clocks have jumped or the cluster's clock was ahead of them")
@@ -264,7 +264,7 @@ func (s *Store) setClock(ctx context.Context) {
 // WrongClocks returns the voters whose clocks differ from the cluster's time, and how far ahead each is.
 func (s *Store) WrongClocks() map[peer.ID]time.Duration {
 	n := s.readClocks()
-	off := n.continued.Add(n.clocks.own).Sub(n.time)
+	off := n.extrapolated.Add(n.clocks.own).Sub(n.time)
 	all := s.clock.get(s.cfg.Now(), s.otherClocks)
 	all[s.cfg.Self] = 0
 	for id, ahead := range all {
@@ -280,13 +280,13 @@ func (s *Store) WrongClocks() map[peer.ID]time.Duration {
 func (s *Store) stepDownForClock(t term) {
 	wrong := s.WrongClocks()
 	off, ok := wrong[s.cfg.Self]
-	if !ok || off.Abs() <= clockUnfit {
+	if !ok || off.Abs() <= clockStepDown {
 		return
 	}
 	s.log.Error().Dur("offset", off).Msg("this node's clock is far off, so it is giving up the central role: set the clock, preferably with NTP")
 	defer s.holdProposals()()
 	for _, id := range s.votersByLog() {
-		if wrong[id].Abs() > clockUnfit {
+		if wrong[id].Abs() > clockStepDown {
 			continue // that voter would step down too
 		}
 		ctx, cancel := context.WithTimeout(t.ctx, handoverTimeout)

@@ -259,8 +259,8 @@ func TestClocksThatDrift(t *testing.T) {
 				}
 			}
 			time.Sleep(2 * time.Second)
-			if now := l.store.readClocks(); now.leapt() {
-				t.Errorf("of %d servers: a leap of %v", n, now.time.Sub(now.continued))
+			if now := l.store.readClocks(); now.jumped() {
+				t.Errorf("of %d servers: a leap of %v", n, now.time.Sub(now.extrapolated))
 			}
 		})
 	}

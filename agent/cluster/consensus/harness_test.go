@@ -37,7 +37,7 @@ type group struct {
 	nodes map[peer.ID]*member
 	ids   []peer.ID
 	mu    sync.Mutex
-	open  []dialled
+	open  []dialed
 	// budget is the LogBudget of nodes that are started from now on.
 	budget int64
 	lines  io.Writer // if not nil, receives the log lines of nodes that are started from now on
@@ -451,13 +451,13 @@ func (c *group) dial(ctx context.Context, from, to peer.ID, port string) (net.Co
 	if err == nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.open = append(c.open, dialled{conn, from, to, port == pulsePort})
+		c.open = append(c.open, dialed{conn, from, to, port == pulsePort})
 	}
 	return conn, err
 }
 
-// dialled is the dialing end of a connection between two members.
-type dialled struct {
+// dialed is the dialing end of a connection between two members.
+type dialed struct {
 	net.Conn
 	from, to peer.ID
 	pulse    bool
@@ -471,7 +471,7 @@ func (c *group) breakOff(i peer.ID, others ...peer.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	with := func(id peer.ID) bool { return len(others) == 0 || slices.Contains(others, id) }
-	c.open = slices.DeleteFunc(c.open, func(d dialled) bool {
+	c.open = slices.DeleteFunc(c.open, func(d dialed) bool {
 		ours := d.from == i && with(d.to) || d.to == i && with(d.from)
 		if ours {
 			d.Close()

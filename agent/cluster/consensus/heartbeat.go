@@ -24,8 +24,8 @@ func newHeartbeats(election time.Duration) *heartbeats {
 	return &heartbeats{origin: time.Now(), every: election * 2 / 5, beating: make(chan struct{}, 1)}
 }
 
-// lastAnswer returns when a follower last responded to a heartbeat, or the zero time if it never has.
-func (h *heartbeats) lastAnswer(id raft.ServerID) time.Time {
+// lastResponse returns when a follower last responded to a heartbeat, or the zero time if it never has.
+func (h *heartbeats) lastResponse(id raft.ServerID) time.Time {
 	at, _ := h.answered.Load(id)
 	last, _ := at.(time.Time)
 	return last
@@ -34,7 +34,7 @@ func (h *heartbeats) lastAnswer(id raft.ServerID) time.Time {
 // due returns the first beat after the follower's last response. For an unresponsive follower that is in the past, so it is retried
 // at Raft's own pace.
 func (h *heartbeats) due(id raft.ServerID) time.Time {
-	last := h.lastAnswer(id)
+	last := h.lastResponse(id)
 	if last.IsZero() {
 		return h.origin
 	}
@@ -74,9 +74,9 @@ func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
 // heartbeatAnswered is called when a follower has responded to a heartbeat.
 func (s *Store) heartbeatAnswered(id raft.ServerID) { s.heartbeats.answered.Store(id, time.Now()) }
 
-// recallHeartbeats makes Raft queue the next heartbeats before the current ones have completed. Otherwise Raft would set a timer
+// prefetchHeartbeats makes Raft queue the next heartbeats before the current ones have completed. Otherwise Raft would set a timer
 // for each follower, and a timer wakes the process even if it is stopped before it fires.
-func (s *Store) recallHeartbeats(t term) {
+func (s *Store) prefetchHeartbeats(t term) {
 	for {
 		select {
 		case <-s.heartbeats.beating:
@@ -90,5 +90,5 @@ func (s *Store) recallHeartbeats(t term) {
 }
 
 func (s *Store) answersHeartbeats(id raft.ServerID) bool {
-	return time.Since(s.heartbeats.lastAnswer(id)) < s.cfg.Election
+	return time.Since(s.heartbeats.lastResponse(id)) < s.cfg.Election
 }

@@ -15,13 +15,13 @@ func TestPaceOfHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
-		followers, election := l.store.otherServers(), l.store.cfg.Election
+		followers, election := l.store.otherMembers(), l.store.cfg.Election
 		time.Sleep(election)
 		var last time.Time
 		for range 4000 {
 			time.Sleep(election / 200)
 			synctest.Wait()
-			at, other := l.store.heartbeats.lastAnswer(raft.ServerID(followers[0])), l.store.heartbeats.lastAnswer(raft.ServerID(followers[1]))
+			at, other := l.store.heartbeats.lastResponse(raft.ServerID(followers[0])), l.store.heartbeats.lastResponse(raft.ServerID(followers[1]))
 			if time.Since(at) < election/20 || time.Since(other) < election/20 {
 				continue // a heartbeat may be in flight
 			}
@@ -72,7 +72,7 @@ func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
-		follower := l.store.otherServers()[0]
+		follower := l.store.otherMembers()[0]
 		old := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}}
 		var resp raft.AppendEntriesResponse
 		if err := l.store.trans.AppendEntries(raft.ServerID(follower), raft.ServerAddress(follower), &old, &resp); err != nil || !resp.Success || resp.Term <= old.Term {
@@ -98,7 +98,7 @@ func TestFormerLeaderFallsSilent(t *testing.T) {
 			}
 			ended := time.Now()
 			time.Sleep(repeatAfter)
-			if late := l.store.heartbeats.lastAnswer(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
+			if late := l.store.heartbeats.lastResponse(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
 				t.Errorf("a heartbeat was answered %v after the term", late)
 			}
 		})

@@ -98,10 +98,10 @@ func (s *Store) diskHangs() bool { return s.diskLog.Hangs() }
 
 // resetLogEnd sets Raft's cached last index to the end of the snapshot that it has just installed. Raft updates that index only
 // when it stores an entry, so it is sent the snapshot's last entry; logOverlay keeps this from changing the real log.
-func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, ask func(command any) raft.RPCResponse) {
+func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, call func(command any) raft.RPCResponse) {
 	s.overlay.entry.Store(&disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
 	defer s.overlay.entry.Store(nil)
-	resp := ask(&raft.AppendEntriesRequest{
+	resp := call(&raft.AppendEntriesRequest{
 		RPCHeader: req.RPCHeader, Term: req.Term,
 		Entries: []*raft.Log{{Index: req.LastLogIndex, Term: req.LastLogTerm, Type: raft.LogNoop}},
 	})

@@ -101,7 +101,7 @@ func (s *Store) watchLeadership(notify <-chan bool) {
 			t := s.term.set(leads, number)
 			if leads {
 				s.wg.Go(func() { s.beginTerm(t) })
-				s.wg.Go(func() { s.recallHeartbeats(t) })
+				s.wg.Go(func() { s.prefetchHeartbeats(t) })
 			} else {
 				s.trans.repeats.news.wake() // release delayed requests, because Raft keeps sending heartbeats while one is pending
 			}
@@ -261,10 +261,10 @@ func (s *Store) transferTerm(ctx context.Context, t term, to peer.ID) error {
 
 const handoverTimeout = time.Second
 
-// standWhenAsked starts an election at another node's request. It does so only if the request comes from the current leader in the
+// standOnRequest starts an election at another node's request. It does so only if the request comes from the current leader in the
 // current term and this node has the leader's entire log. It waits briefly if no leader is known, because a new leader's request
 // may arrive before its first heartbeat.
-func (s *Store) standWhenAsked(from peer.ID, term, index uint64) {
+func (s *Store) standOnRequest(from peer.ID, term, index uint64) {
 	s.spawn(func() {
 		ctx, cancel := s.whileOpen(s.cfg.Election)
 		defer cancel()

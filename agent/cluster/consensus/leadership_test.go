@@ -194,7 +194,7 @@ func TestStandWhenAskedRefuses(t *testing.T) {
 			{"it has no vote", none, l.id, st.Term, st.LastIndex},
 			{"the leader itself", l, l.id, st.Term, st.LastIndex},
 		} {
-			ask.who.store.standWhenAsked(ask.from, ask.term, ask.index)
+			ask.who.store.standOnRequest(ask.from, ask.term, ask.index)
 			time.Sleep(600 * time.Millisecond)
 			if now := l.store.Status(); now.Term != st.Term || !now.IsLeader {
 				t.Fatalf("%s: term %d became %d", ask.name, st.Term, now.Term)
@@ -203,7 +203,7 @@ func TestStandWhenAskedRefuses(t *testing.T) {
 				t.Fatalf("%s: it is in term %d", ask.name, n)
 			}
 		}
-		voter.store.standWhenAsked(l.id, st.Term, st.LastIndex)
+		voter.store.standOnRequest(l.id, st.Term, st.LastIndex)
 		c.within(100*time.Millisecond, "it leads when all is well", func() bool { return voter.store.Status().IsLeader })
 	})
 }

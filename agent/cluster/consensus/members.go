@@ -69,14 +69,14 @@ func (s *Store) Remove(ctx context.Context, id peer.ID) error {
 }
 
 // changeConfiguration submits a change to Raft's configuration and waits for it.
-func (s *Store) changeConfiguration(ctx context.Context, what string, ask func(timeout time.Duration) raft.IndexFuture) error {
+func (s *Store) changeConfiguration(ctx context.Context, what string, call func(timeout time.Duration) raft.IndexFuture) error {
 	switch err := s.beginEntry(ctx); { // the change is a log entry, so a leadership transfer blocks it too
 	case errors.Is(err, ErrNotLeader):
 		return ErrNotLeader
 	case err != nil:
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	err := s.await(ctx, func() raft.Future { return ask(untilDeadline(ctx)) })
+	err := s.await(ctx, func() raft.Future { return call(untilDeadline(ctx)) })
 	var left *abandonedError
 	switch {
 	case err == nil:
@@ -112,9 +112,9 @@ func RemovedBy(v fsm.View, cmd fsm.Command) peer.ID {
 	return ""
 }
 
-// takeVote demotes a node that is about to be removed, and prevents its promotion. If no quorum would remain, the node keeps its
+// demoteForRemoval demotes a node that is about to be removed, and prevents its promotion. If no quorum would remain, the node keeps its
 // vote and the removal proceeds: the operator has forced it, and the other voters may return.
-func (s *Store) takeVote(ctx context.Context, id peer.ID) error {
+func (s *Store) demoteForRemoval(ctx context.Context, id peer.ID) error {
 	s.removing.Store(id, s.raft.CurrentTerm())
 	release, err := s.lockVoters(ctx)
 	if err != nil {
@@ -136,7 +136,7 @@ func (s *Store) takeVote(ctx context.Context, id peer.ID) error {
 	return err
 }
 
-// endRemoval lifts takeVote's ban on promoting the node, unless the command may still be applied in this term.
+// endRemoval lifts demoteForRemoval's ban on promoting the node, unless the command may still be applied in this term.
 func (s *Store) endRemoval(id peer.ID, outcome error) {
 	if id != "" && !errors.Is(outcome, ErrUnknown) {
 		s.removing.Delete(id)
@@ -152,7 +152,7 @@ func (s *Store) isRemoved(id peer.ID) bool {
 // removeVoter makes a configuration change that ends a node's vote, if it has one. If the remaining voters would have no quorum, it
 // changes nothing and fails with ErrNoMajority. A leader never demotes itself, because the entry might reach only its own log; the
 // longest log would then belong to a node that cannot be elected. Instead it transfers leadership and returns ErrNotLeader.
-func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, ask func(timeout time.Duration) raft.IndexFuture) error {
+func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, call func(timeout time.Duration) raft.IndexFuture) error {
 	if id == s.cfg.Self {
 		return fmt.Errorf("%s: %w", what, s.stepDown(ctx))
 	}
@@ -170,7 +170,7 @@ func (s *Store) removeVoter(ctx context.Context, id peer.ID, what string, ask fu
 			return fmt.Errorf("%s: %w: %d of %d are reachable", what, ErrNoMajority, reached, stay)
 		}
 	}
-	return s.changeConfiguration(ctx, what, ask)
+	return s.changeConfiguration(ctx, what, call)
 }
 
 // remainingVoters returns how many voters other than id are reachable from this leader, and their total number.

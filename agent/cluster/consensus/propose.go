@@ -36,7 +36,7 @@ type pendingCommand struct {
 	out     Outcome      // valid once state is commandAnswered
 	group   *commandGroup
 	removes peer.ID // the node that the command removes, if any
-	awaited bool    // notify all followers as soon as the command is committed
+	urgent  bool    // notify all followers as soon as the command is committed
 }
 
 const (
@@ -113,7 +113,7 @@ func (s *Store) enqueue(ctx context.Context, c *pendingCommand, p *fsm.Proposal)
 		return
 	}
 	if c.removes = RemovedBy(s.View(), p.Command); c.removes != "" {
-		if err := s.takeVote(ctx, c.removes); err != nil {
+		if err := s.demoteForRemoval(ctx, c.removes); err != nil {
 			c.answer(Outcome{Err: &NotSentError{err}})
 			return
 		}
@@ -122,7 +122,7 @@ func (s *Store) enqueue(ctx context.Context, c *pendingCommand, p *fsm.Proposal)
 		c.answer(Outcome{Err: &NotSentError{err}})
 		return
 	}
-	c.awaited = isAwaited(p.Command)
+	c.urgent = isUrgent(p.Command)
 	c.item = fsm.Item{ID: p.ID, Known: p.Known, Actor: s.View().TrimActor(p.Actor), Command: cmd}
 	select {
 	case s.queue <- c:
@@ -242,7 +242,7 @@ func (s *Store) sendEntry(batch []*pendingCommand, done func()) {
 		s.trans.repeats.endEntry()
 		if err == nil && s.raft.CurrentTerm() == term { // so the entry belongs to this term
 			s.committed.Store(&disk.Position{Index: f.Index(), Term: term})
-			if slices.ContainsFunc(batch, func(c *pendingCommand) bool { return c.awaited }) {
+			if slices.ContainsFunc(batch, func(c *pendingCommand) bool { return c.urgent }) {
 				s.pushCommitToAll()
 			}
 		}

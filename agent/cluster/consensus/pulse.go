@@ -17,18 +17,18 @@ import (
 // The pulse (package pulse) reports Raft's progress to the other members and tracks which of them are reachable.
 
 const (
-	serversEvery  = time.Second // how often the pulse reloads the list of members
+	membersEvery  = time.Second // how often the pulse reloads the list of members
 	redialFirst   = 500 * time.Millisecond
-	redialMost    = 4 * time.Second
+	redialMax     = 4 * time.Second
 	redialTimeout = time.Second
-	heartbeatLook = 50 * time.Millisecond // initial interval between checks for a heartbeat response
+	heartbeatPoll = 50 * time.Millisecond // initial interval between checks for a heartbeat response
 )
 
 func (s *Store) newPulse() *pulse.Hub {
 	return pulse.New(pulse.Config{
 		Self: s.cfg.Self, Boot: s.cfg.Pulse.Boot, Listener: s.cfg.Pulse.Listener, Remote: s.cfg.Pulse.Remote, Dial: s.cfg.Pulse.Dial,
-		Peers: s.otherServers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
-		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standWhenAsked, Up: s.connected, Down: s.disconnected, Restarted: s.crash.Restarted,
+		Peers: s.otherMembers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
+		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standOnRequest, Up: s.connected, Down: s.disconnected, Restarted: s.crash.Restarted,
 		Log: logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
 	})
 }
@@ -39,7 +39,7 @@ func (s *Store) keepPulse() {
 	s.wg.Go(func() {
 		for {
 			select {
-			case <-cadence.Next(serversEvery):
+			case <-cadence.Next(membersEvery):
 				s.pulse.PeersChanged()
 			case <-s.stop:
 				return
@@ -51,8 +51,8 @@ func (s *Store) keepPulse() {
 	}
 }
 
-// otherServers returns all members of Raft's configuration except this node.
-func (s *Store) otherServers() []peer.ID {
+// otherMembers returns all members of Raft's configuration except this node.
+func (s *Store) otherMembers() []peer.ID {
 	var out []peer.ID
 	for _, srv := range s.servers() {
 		if id := peer.ID(srv.ID); id != s.cfg.Self {
@@ -87,7 +87,7 @@ func (s *Store) pulseState() pulse.State {
 	end, v := s.logEnd(), s.cfg.FSM.View()
 	return pulse.State{
 		Term: s.raft.CurrentTerm(), LastTerm: end.Term, LastIndex: end.Index,
-		Revision: v.Revision(), Chain: chainSum(v.ChainSum()), Whole: s.agreement.shown(),
+		Revision: v.Revision(), Chain: chainSum(v.ChainSum()), Whole: s.agreement.wholeSum(),
 	}
 }
 
@@ -112,7 +112,7 @@ func (s *Store) awaitReachable(id raft.ServerID) {
 	defer end()
 	defer context.AfterFunc(s.life, end)()
 	redial, pause := time.Now().Add(redialFirst), redialFirst
-	for look := heartbeatLook; ctx.Err() == nil; look = min(2*look, redialFirst) {
+	for poll := heartbeatPoll; ctx.Err() == nil; poll = min(2*poll, redialFirst) {
 		up, cancel := s.pulse.AwaitUp(peer.ID(id))
 		if up == nil || s.answersHeartbeats(id) {
 			cancel()
@@ -123,10 +123,10 @@ func (s *Store) awaitReachable(id raft.ServerID) {
 				cancel()
 				return
 			}
-			pause = min(2*pause, redialMost)
+			pause = min(2*pause, redialMax)
 			redial = time.Now().Add(pause)
 		}
-		waitFor(ctx, up, look)
+		waitFor(ctx, up, poll)
 		cancel()
 	}
 }

@@ -57,9 +57,9 @@ const (
 	pushRetryMax   = 32 * time.Millisecond
 )
 
-// isAwaited reports whether all nodes must learn of cmd immediately, because it revokes or restricts access or because file
+// isUrgent reports whether all nodes must learn of cmd immediately, because it revokes or restricts access or because file
 // replication waits for it.
-func isAwaited(cmd fsm.Command) bool {
+func isUrgent(cmd fsm.Command) bool {
 	switch c := cmd.(type) {
 	case *fsm.RevokeToken, *fsm.SignOut, *fsm.RevokeJoinToken, *fsm.ApplyLicense,
 		*fsm.SignOutUser, *fsm.EndPass, *fsm.LogOut, *fsm.CreateUserToken, *fsm.RevokeUserToken, *fsm.PutProvider, *fsm.UnsetSetting, *fsm.ImportSettings,
@@ -74,7 +74,7 @@ func isAwaited(cmd fsm.Command) bool {
 }
 
 func (s *Store) pushCommitToAll() {
-	for _, id := range s.otherServers() {
+	for _, id := range s.otherMembers() {
 		s.PushCommit(id)
 	}
 }

@@ -16,17 +16,17 @@ const repeatAfter = time.Second
 // proposers call beginEntry, and nothing is delayed until their entry is applied. The pending request then completes while the
 // leader writes the entry to its disk. The zero value is ready to use.
 type repeats struct {
-	mu      sync.Mutex
-	entries int // entries that are being proposed or are not applied yet
-	told    map[raft.ServerID]knowledge
-	news    broadcast
+	mu           sync.Mutex
+	entries      int // entries that are being proposed or are not applied yet
+	acknowledged map[raft.ServerID]followerState
+	news         broadcast
 }
 
-// knowledge is the information in an AppendEntries request without entries.
-type knowledge struct{ term, last, committed uint64 }
+// followerState is the information in an AppendEntries request without entries.
+type followerState struct{ term, last, committed uint64 }
 
-func knowledgeOf(req *raft.AppendEntriesRequest) knowledge {
-	return knowledge{req.Term, req.PrevLogEntry, req.LeaderCommitIndex}
+func followerStateOf(req *raft.AppendEntriesRequest) followerState {
+	return followerState{req.Term, req.PrevLogEntry, req.LeaderCommitIndex}
 }
 
 // beginEntry must be called before an entry is submitted to Raft, and endEntry after it was applied or has failed.
@@ -50,7 +50,7 @@ func (r *repeats) endEntry() {
 func (r *repeats) await(id raft.ServerID, req *raft.AppendEntriesRequest, longest func() time.Duration) {
 	news := r.news.listen()
 	r.mu.Lock()
-	known := len(req.Entries) == 0 && r.entries == 0 && r.told[id] == knowledgeOf(req)
+	known := len(req.Entries) == 0 && r.entries == 0 && r.acknowledged[id] == followerStateOf(req)
 	r.mu.Unlock()
 	if known {
 		waitFor(context.Background(), news, longest())
@@ -62,11 +62,11 @@ func (r *repeats) answered(id raft.ServerID, req *raft.AppendEntriesRequest, ok 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !ok || len(req.Entries) > 0 {
-		delete(r.told, id)
+		delete(r.acknowledged, id)
 		return
 	}
-	if r.told == nil {
-		r.told = map[raft.ServerID]knowledge{}
+	if r.acknowledged == nil {
+		r.acknowledged = map[raft.ServerID]followerState{}
 	}
-	r.told[id] = knowledgeOf(req)
+	r.acknowledged[id] = followerStateOf(req)
 }

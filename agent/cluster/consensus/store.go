@@ -105,7 +105,7 @@ type Store struct {
 	pulse        *pulse.Hub
 	lost         sync.Map // set of peer.IDs whose pulse connection has ended
 	heartbeats   *heartbeats
-	watched      watchedServers
+	watched      watchedMembers
 	crash        *crash.Detector
 	agreement    agreement
 	votersLock   chan struct{}   // held while the set of voters is being changed

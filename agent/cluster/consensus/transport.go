@@ -22,15 +22,15 @@ type transport struct {
 	consumer  chan raft.RPC
 	done      chan struct{} // closed when the pump has ended
 	wg        sync.WaitGroup
-	local     localServer
+	local     localNode
 	catchUp   *catchUp
 	log       *writeBehind
 	repeats   repeats
 	exclusive chan struct{} // held during operations that an election must not interrupt
 }
 
-// localServer is the part of the Store that the transport uses.
-type localServer interface {
+// localNode is the part of the Store that the transport uses.
+type localNode interface {
 	// voteRequested is called when a candidate requests this node's vote.
 	voteRequested(*raft.RequestVoteRequest)
 	// awaitReachable blocks while a node is unreachable and this node remains leader.
@@ -51,7 +51,7 @@ type localServer interface {
 	hasIndex(index uint64) bool
 	// resetLogEnd makes Raft forget the entries beyond a snapshot that it has installed. The callback passes a request to Raft and
 	// returns the response.
-	resetLogEnd(req *raft.InstallSnapshotRequest, ask func(command any) raft.RPCResponse)
+	resetLogEnd(req *raft.InstallSnapshotRequest, call func(command any) raft.RPCResponse)
 }
 
 var (
@@ -72,7 +72,7 @@ const (
 )
 
 // newTransport starts listening. No request reaches Raft until start is called.
-func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local localServer, entries *writeBehind) *transport {
+func newTransport(self peer.ID, stream raft.StreamLayer, log hclog.Logger, local localNode, entries *writeBehind) *transport {
 	nt := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: stream, MaxPool: maxPool, Timeout: rpcTimeout, Logger: log,
 		MaxRPCsInFlight: 1, // disables pipelining, which can deadlock (raft#612)
@@ -115,7 +115,7 @@ func (t *transport) deliver(rpc raft.RPC, stop <-chan struct{}) {
 	if req, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok && t.local.hasIndex(req.LastLogIndex) {
 		resp = t.installOverLog(rpc, req, stop)
 	} else {
-		resp = t.askRaft(rpc, stop)
+		resp = t.callRaft(rpc, stop)
 	}
 	if err := t.log.await(); err != nil { // this node may have been leader until this request
 		resp = raft.RPCResponse{Error: err}
@@ -135,15 +135,15 @@ func (t *transport) installOverLog(rpc raft.RPC, req *raft.InstallSnapshotReques
 	case <-stop:
 		return raft.RPCResponse{Error: raft.ErrTransportShutdown}
 	}
-	resp := t.askRaft(rpc, stop)
+	resp := t.callRaft(rpc, stop)
 	if r, ok := resp.Response.(*raft.InstallSnapshotResponse); ok && r.Success && resp.Error == nil {
-		t.local.resetLogEnd(req, func(command any) raft.RPCResponse { return t.askRaft(raft.RPC{Command: command}, stop) })
+		t.local.resetLogEnd(req, func(command any) raft.RPCResponse { return t.callRaft(raft.RPC{Command: command}, stop) })
 	}
 	return resp
 }
 
-// askRaft passes a request to Raft and waits for the response. stop is closed once Raft has shut down.
-func (t *transport) askRaft(rpc raft.RPC, stop <-chan struct{}) raft.RPCResponse {
+// callRaft passes a request to Raft and waits for the response. stop is closed once Raft has shut down.
+func (t *transport) callRaft(rpc raft.RPC, stop <-chan struct{}) raft.RPCResponse {
 	answer := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answer
 	select {
@@ -269,21 +269,21 @@ func (t *transport) stand(ctx context.Context, self raft.ServerID) error {
 
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.canvass(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
+	return t.requestVote(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return t.canvass(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
+	return t.requestVote(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
 }
 
-// canvass sends a vote request unless this node's disk hangs. Raft keeps running during a hung background write, and could
+// requestVote sends a vote request unless this node's disk hangs. Raft keeps running during a hung background write, and could
 // otherwise become leader again.
-func (t *transport) canvass(ask func() error) error {
+func (t *transport) requestVote(call func() error) error {
 	if t.local.diskHangs() {
 		return errDiskHangs
 	}
-	return withFreshConn(ask)
+	return withFreshConn(call)
 }
 
 // staleWithin is the time within which a call on a dead connection fails.
@@ -292,10 +292,10 @@ const staleWithin = 500 * time.Millisecond
 // withFreshConn retries a call until it has used up the pooled connections from earlier terms. Raft pools a few per node without
 // noticing when they die, and counts a failed vote request as a rejection. A leader that hit a dead connection with each heartbeat
 // would lose its lease. Retrying is safe, because a voter responds to a repeated request in the same way.
-func withFreshConn(ask func() error) error {
+func withFreshConn(call func() error) error {
 	began := time.Now()
 	for used := 0; ; used++ {
-		err := ask()
+		err := call()
 		if err == nil || used == maxPool || isDial(err) || time.Since(began) > staleWithin {
 			return err
 		}

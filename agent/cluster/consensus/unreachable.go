@@ -25,8 +25,8 @@ func (f FailedDials) persistent(since, now time.Time, limit time.Duration) bool 
 	return min(f.Last.Sub(f.First), f.Last.Sub(since)) >= limit && now.Sub(f.Last) < dialsCountFor
 }
 
-// watchedServers records when this node first checked each member in the current term, so that a new member has time to respond.
-type watchedServers struct {
+// watchedMembers records when this node first checked each member in the current term, so that a new member has time to respond.
+type watchedMembers struct {
 	mu    sync.Mutex
 	term  uint64
 	since map[peer.ID]time.Time
@@ -59,7 +59,7 @@ func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
 			since = now
 		}
 		w.since[id] = since
-		silent := st.IsLeader && now.Sub(since) >= limit && now.Sub(s.heartbeats.lastAnswer(raft.ServerID(id))) >= limit
+		silent := st.IsLeader && now.Sub(since) >= limit && now.Sub(s.heartbeats.lastResponse(raft.ServerID(id))) >= limit
 		if id != s.cfg.Self && (silent || !st.IsLeader && dials(id).persistent(since, now, limit)) {
 			out = append(out, id)
 		}

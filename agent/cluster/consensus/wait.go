@@ -53,13 +53,13 @@ func (e *abandonedError) Unwrap() error { return e.err }
 
 // await makes a call to Raft and waits for its future. If ctx ends first, it returns an *abandonedError. The caller must have
 // called beginCall; await ends that call when the future resolves.
-func (s *Store) await(ctx context.Context, ask func() raft.Future) error {
+func (s *Store) await(ctx context.Context, call func() raft.Future) error {
 	answer := make(chan error, 1)
 	go func() {
 		defer s.raftCalls.endCall()
 		s.trans.repeats.beginEntry()
 		defer s.trans.repeats.endEntry()
-		answer <- ask().Error()
+		answer <- call().Error()
 	}()
 	select {
 	case err := <-answer:

@@ -20,7 +20,7 @@ import (
 // Intervals at which Peers picks up new load reports and the changes for which memberlist has no callback.
 const (
 	refreshInterval = 200 * time.Millisecond
-	restingInterval = time.Second // used while no node's status or engines are changing
+	idleInterval    = time.Second // used while no node's status or engines are changing
 )
 
 // How long leaving may take when the caller sets no deadline.
@@ -46,12 +46,12 @@ type Membership struct {
 	reports   *reports
 	metrics   *metrics
 
-	peers      atomic.Pointer[[]peer.Peer]
-	alive      atomic.Int64  // members that are not failed or left
-	refreshNow chan struct{} // memberlist reported a change
-	subs       subscribers
-	stirred    atomic.Int64 // when memberlist last gossiped or reported a status change, in Unix nanoseconds
-	queried    queried      // used only by Run
+	peers        atomic.Pointer[[]peer.Peer]
+	alive        atomic.Int64  // members that are not failed or left
+	refreshNow   chan struct{} // memberlist reported a change
+	subs         subscribers
+	lastActivity atomic.Int64 // when memberlist last gossiped or reported a status change, in Unix nanoseconds
+	queried      queried      // used only by Run
 
 	life lifetime
 }
@@ -75,10 +75,10 @@ func Open(cfg Config) (_ *Membership, err error) {
 	m.life.init()
 	m.reports = newReports(cfg, func() int { return int(m.alive.Load()) }, metrics)
 	m.publish([]peer.Peer{m.selfPeer()})
-	m.transport = openTransport(cfg, m.addresses, metrics, m.stir)
+	m.transport = openTransport(cfg, m.addresses, metrics, m.noteActivity)
 	d := &delegate{
 		self: cfg.Self, boot: cfg.Boot, meta: encodeMeta(localMeta(cfg)), addresses: m.addresses, reports: m.reports,
-		onChange: func() { m.stir(); signal(m.refreshNow) }, now: cfg.Now, log: cfg.Log,
+		onChange: func() { m.noteActivity(); signal(m.refreshNow) }, now: cfg.Now, log: cfg.Log,
 	}
 	if m.list, err = memberlist.Create(memberlistConfig(cfg, m.transport, d)); err != nil {
 		return nil, fmt.Errorf("open membership: %w", errors.Join(err, m.transport.Shutdown(), metrics.Close()))
@@ -117,8 +117,8 @@ func (m *Membership) Run(ctx context.Context) error {
 
 // awaitRefresh waits until the next refresh is due. It returns false if ctx has ended.
 func (m *Membership) awaitRefresh(ctx context.Context) bool {
-	due, news := cadence.Next(restingInterval), m.reports.news
-	if m.isStirred() {
+	due, news := cadence.Next(idleInterval), m.reports.news
+	if m.isActive() {
 		due, news = cadence.Next(refreshInterval), nil
 	}
 	for {

@@ -47,8 +47,8 @@ func messagesIn(packet []byte) [][]byte {
 	return all
 }
 
-// tellsOfStates reports whether a packet says that a node is alive, suspect or dead.
-func tellsOfStates(packet []byte) bool {
+// hasStatusChange reports whether a packet says that a node is alive, suspect or dead.
+func hasStatusChange(packet []byte) bool {
 	return slices.ContainsFunc(messagesIn(packet), func(m []byte) bool {
 		return m[0] == typeSuspect || m[0] == typeAlive || m[0] == typeDead
 	})

@@ -23,7 +23,7 @@ func TestTellsOfStates(t *testing.T) {
 		"an empty part":    {[]byte{typeCompound, 1, 0, 0}, false},
 		"without lengths":  {[]byte{typeCompound, 255, typeDead}, false},
 	} {
-		if got := tellsOfStates(c.packet); got != c.want {
+		if got := hasStatusChange(c.packet); got != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

@@ -27,7 +27,7 @@ const (
 	maxEngineName   = 63
 	maxDocumentName = 128
 	maxRefusal      = 256
-	maxAnswerTime   = 1 << 20 // in units of minuteUnit
+	maxResponseTime = 1 << 20 // in units of minuteUnit
 	maxUnixTime     = 1 << 38 // later than the year 9999, the maximum in X.509
 )
 
@@ -153,7 +153,7 @@ func decodeReport(b []byte) (report, error) {
 		r.Load.Minute = peer.Minute{
 			Requests: int(d.uint("requests in a minute", math.MaxInt32)), Failures: int(d.uint("failures in a minute", math.MaxInt32)),
 			Users: int(d.uint("users", math.MaxInt32)),
-			Half:  time.Duration(d.uint("median response time", maxAnswerTime)) * minuteUnit, Most: time.Duration(d.uint("tail response time", maxAnswerTime)) * minuteUnit,
+			Half:  time.Duration(d.uint("median response time", maxResponseTime)) * minuteUnit, Most: time.Duration(d.uint("tail response time", maxResponseTime)) * minuteUnit,
 		}
 	}
 	if d.err == nil && len(d.b) > 0 {
@@ -237,7 +237,7 @@ func fit(r report) report {
 
 func fitMinute(m peer.Minute) peer.Minute {
 	exact := func(d time.Duration) time.Duration {
-		return (min(max(d, 0), (maxAnswerTime-1)*minuteUnit) + minuteUnit - 1) / minuteUnit * minuteUnit
+		return (min(max(d, 0), (maxResponseTime-1)*minuteUnit) + minuteUnit - 1) / minuteUnit * minuteUnit
 	}
 	return peer.Minute{
 		Requests: clamp(m.Requests, 0, math.MaxInt32), Failures: clamp(m.Failures, 0, math.MaxInt32), Users: clamp(m.Users, 0, math.MaxInt32),

@@ -65,7 +65,7 @@ func TestNewsOfReportsAreTakenUpSoon(t *testing.T) {
 			case 1:
 				l.Refuses += "!"
 			case 2:
-				longest = restingInterval
+				longest = idleInterval
 			}
 			from.m.Report(l)
 			for _, nd := range []*node{from, to} {

@@ -47,30 +47,30 @@ type queried struct {
 	at    time.Time
 }
 
-// queryAnyway is the longest interval between queries. It catches changes that memberlist does not gossip because it has no peer to
+// maxQueryInterval is the longest interval between queries. It catches changes that memberlist does not gossip because it has no peer to
 // send them to.
-const queryAnyway = 2 * time.Second
+const maxQueryInterval = 2 * time.Second
 
-// stirredFor is how long memberlist is queried at every refresh after a status change, because more changes tend to follow.
-const stirredFor = 10 * time.Second
+// activeFor is how long memberlist is queried at every refresh after a status change, because more changes tend to follow.
+const activeFor = 10 * time.Second
 
-// stir records that a node's status may have changed. After a quiet period, it also triggers an immediate refresh.
-func (m *Membership) stir() {
+// noteActivity records that a node's status may have changed. After a quiet period, it also triggers an immediate refresh.
+func (m *Membership) noteActivity() {
 	now := time.Now()
-	if now.Sub(time.Unix(0, m.stirred.Swap(now.UnixNano()))) > stirredFor {
+	if now.Sub(time.Unix(0, m.lastActivity.Swap(now.UnixNano()))) > activeFor {
 		signal(m.refreshNow)
 	}
 }
 
-func (m *Membership) isStirred() bool {
-	return time.Since(time.Unix(0, m.stirred.Load())) <= stirredFor
+func (m *Membership) isActive() bool {
+	return time.Since(time.Unix(0, m.lastActivity.Load())) <= activeFor
 }
 
 // states returns memberlist's view of the nodes. memberlist gossips every change, so the cached result is reused while it gossips
 // none.
 func (m *Membership) states(ctx context.Context) ([]peer.Peer, error) {
-	// leave a margin, because the next refresh is up to restingInterval away
-	if !m.isStirred() && time.Since(m.queried.at) < queryAnyway-restingInterval/2 {
+	// leave a margin, because the next refresh is up to idleInterval away
+	if !m.isActive() && time.Since(m.queried.at) < maxQueryInterval-idleInterval/2 {
 		return m.queried.peers, nil
 	}
 	m.queried = queried{}

@@ -173,8 +173,8 @@ func (c *Client) sendAll(leader peer.ID, l *queue) {
 			return
 		}
 		out := c.sendBatch(leader, batch)
-		if !c.shows(out) {
-			c.reportWhenShown(batch, out)
+		if !c.isApplied(out) {
+			c.reportWhenApplied(batch, out)
 			continue
 		}
 		report(batch, out)
@@ -188,13 +188,13 @@ func report(batch []*pending, out []outcome) {
 	}
 }
 
-// showWait is how long outcomes are held back until the local state reflects them. The commit normally arrives just after the
+// applyWait is how long outcomes are held back until the local state reflects them. The commit normally arrives just after the
 // response; if it takes longer, the callers wait for it themselves.
-const showWait = 50 * time.Millisecond
+const applyWait = 50 * time.Millisecond
 
-// reportWhenShown delivers outcomes once the local state reflects them, without delaying the next call. One goroutine then waits
+// reportWhenApplied delivers outcomes once the local state reflects them, without delaying the next call. One goroutine then waits
 // for the state on behalf of all the callers.
-func (c *Client) reportWhenShown(batch []*pending, out []outcome) {
+func (c *Client) reportWhenApplied(batch []*pending, out []outcome) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -202,11 +202,11 @@ func (c *Client) reportWhenShown(batch []*pending, out []outcome) {
 		return
 	}
 	c.wg.Go(func() {
-		end := time.NewTimer(showWait)
+		end := time.NewTimer(applyWait)
 		defer end.Stop()
 		for {
 			newer := c.view().Newer()
-			if c.shows(out) {
+			if c.isApplied(out) {
 				break
 			}
 			select {
@@ -221,8 +221,8 @@ func (c *Client) reportWhenShown(batch []*pending, out []outcome) {
 	})
 }
 
-// shows reports whether the local state has reached the revisions of all outcomes.
-func (c *Client) shows(out []outcome) bool {
+// isApplied reports whether the local state has reached the revisions of all outcomes.
+func (c *Client) isApplied(out []outcome) bool {
 	if c.view == nil {
 		return true
 	}

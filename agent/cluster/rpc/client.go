@@ -35,10 +35,10 @@ type Client struct {
 
 // Limits of calls.
 const (
-	DialTimeout  = 5 * time.Second
-	applyTimeout = 10 * time.Second // for one batch of forwarded commands
-	peerIdle     = time.Minute
-	shortAnswer  = 64 << 10
+	DialTimeout   = 5 * time.Second
+	applyTimeout  = 10 * time.Second // for one batch of forwarded commands
+	peerIdle      = time.Minute
+	shortResponse = 64 << 10
 )
 
 // NewClient returns a Client, which the caller must close. dial must return a connection on which the node has been authenticated.
@@ -93,7 +93,7 @@ func (c *Client) Call(ctx context.Context, node peer.ID, method, path string, in
 		return fmt.Errorf("call node %s: %w", node, err)
 	}
 	defer resp.Body.Close()
-	return readAnswerOf(resp, node, out)
+	return readResponse(resp, node, out)
 }
 
 // bodyOf encodes a request body. A nil value means no body.
@@ -111,7 +111,7 @@ func bodyOf(in any) (body []byte, contentType string, err error) {
 
 // readBody reads a response body. In the common case of a short body of known length, it allocates exactly that much.
 func readBody(resp *upstream.Response) ([]byte, error) {
-	if n := resp.ContentLength; n > 0 && n <= shortAnswer {
+	if n := resp.ContentLength; n > 0 && n <= shortResponse {
 		b := make([]byte, n)
 		_, err := io.ReadFull(resp.Body, b)
 		return b, err
@@ -119,7 +119,7 @@ func readBody(resp *upstream.Response) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(resp.Body, api.MaxAnswer))
 }
 
-func readAnswerOf(resp *upstream.Response, node peer.ID, out api.Answer) error {
+func readResponse(resp *upstream.Response, node peer.ID, out api.Answer) error {
 	b, err := readBody(resp)
 	if err != nil {
 		return fmt.Errorf("call node %s: read response: %w", node, err)

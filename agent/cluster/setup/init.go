@@ -70,7 +70,7 @@ func Init(_ context.Context, cfg config.Config, clusterName string, now func() t
 		return InitResult{}, err
 	}
 	defer lock.Close()
-	f, err := drawCluster(dir, clusterName, now())
+	f, err := generateCluster(dir, clusterName, now())
 	if err != nil {
 		return InitResult{}, fmt.Errorf("init: %w", err)
 	}
@@ -83,7 +83,7 @@ func Init(_ context.Context, cfg config.Config, clusterName string, now func() t
 	if err != nil {
 		return InitResult{}, fmt.Errorf("init: %w", err)
 	}
-	link, err := drawLink(cfg, now())
+	link, err := generateLink(cfg, now())
 	if err != nil {
 		return InitResult{}, fmt.Errorf("init: %w", err)
 	}
@@ -120,7 +120,7 @@ type newCluster struct {
 	tokenName      string // name of the admin token
 }
 
-func drawCluster(dir *pki.Dir, name string, now time.Time) (*newCluster, error) {
+func generateCluster(dir *pki.Dir, name string, now time.Time) (*newCluster, error) {
 	f := &newCluster{name: name, tokenName: "first-admin"}
 	var err error
 	if f.pending, err = dir.Prepare("", now); err != nil {

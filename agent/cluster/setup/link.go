@@ -26,9 +26,9 @@ type Link struct {
 	Until time.Time
 }
 
-// drawLink generates the first console sign-in link and saves its hash in the data directory, because no agent is running yet to
+// generateLink generates the first console sign-in link and saves its hash in the data directory, because no agent is running yet to
 // issue one. It returns "" if the console has no known address on this machine.
-func drawLink(cfg config.Config, now time.Time) (string, error) {
+func generateLink(cfg config.Config, now time.Time) (string, error) {
 	console := cfg.ConsoleURL(cfg.API.Listen)
 	if console == "" || strings.HasSuffix(console, ":0") {
 		return "", nil

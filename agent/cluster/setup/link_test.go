@@ -14,7 +14,7 @@ import (
 
 func TestFirstLink(t *testing.T) {
 	cfg, now := config.Config{DataDir: t.TempDir(), API: config.API{Listen: "127.0.0.1:14748"}}, time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
-	link, err := drawLink(cfg, now)
+	link, err := generateLink(cfg, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func TestFirstLink(t *testing.T) {
 	}
 	for _, listen := range []string{"", "127.0.0.1:0"} {
 		cfg.API.Listen = listen
-		if link, err := drawLink(cfg, now); link != "" || err != nil {
+		if link, err := generateLink(cfg, now); link != "" || err != nil {
 			t.Errorf("%q: %s, %v", listen, link, err)
 		}
 	}

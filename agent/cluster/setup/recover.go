@@ -65,7 +65,7 @@ type OtherServer struct {
 	LastIndex, LastTerm uint64
 	Error               string // why it could not be queried
 
-	disowns bool // its cluster has removed this node
+	removedUs bool // its cluster has removed this node
 }
 
 // ErrNoOther means that a name in RecoverOptions.Ignore matches no other node.
@@ -80,7 +80,7 @@ var ErrNewerSurvivor = config.Permanent(errors.New("another survivor has a newer
 // ErrDisowned means that another node has removed this one and continues without it.
 var ErrDisowned = config.Permanent(errors.New("the cluster continues on other nodes and has removed this one"))
 
-const recoverAsk = 3 * time.Second
+const probeTimeout = 3 * time.Second
 
 // Recover turns this node into a one-node cluster with all the state on its disk. The agent must be stopped. Every other node is
 // permanently removed, and the original state is kept as a backup. If an attempt is interrupted, the next one completes it.
@@ -125,7 +125,7 @@ func Recover(ctx context.Context, cfg config.Config, o RecoverOptions) (Recovery
 		return r, config.Permanent(err)
 	}
 	r.Backup = backupName(cfg.DataDir, o.Now())
-	if err := r.askOthers(ctx, node, survivor, o); err != nil {
+	if err := r.probeOthers(ctx, node, survivor, o); err != nil {
 		return r, err
 	}
 	if r.answering() > r.Voters/2 {
@@ -133,7 +133,7 @@ func Recover(ctx context.Context, cfg config.Config, o RecoverOptions) (Recovery
 	}
 	for _, other := range r.Others {
 		switch {
-		case other.disowns:
+		case other.removedUs:
 			return r, fmt.Errorf("%w: %s says so", ErrDisowned, other.Name)
 		case other.newerThan(r):
 			return r, fmt.Errorf("%w: the log of %s ends at index %d of term %d, this node's at index %d of term %d",
@@ -205,9 +205,9 @@ func (r *Recovery) answering() int {
 	return n
 }
 
-// askOthers probes the other nodes and records the results in r.Others.
-func (r *Recovery) askOthers(ctx context.Context, node pki.Node, s disk.Survivor, o RecoverOptions) error {
-	ctx, cancel := context.WithTimeout(ctx, recoverAsk)
+// probeOthers probes the other nodes and records the results in r.Others.
+func (r *Recovery) probeOthers(ctx context.Context, node pki.Node, s disk.Survivor, o RecoverOptions) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	creds := transport.NewCredentials(s.State.View().Removed, o.Now)
 	if err := creds.Set(node.TLSCertificate(), node.Roots); err != nil {
@@ -218,10 +218,10 @@ func (r *Recovery) askOthers(ctx context.Context, node pki.Node, s disk.Survivor
 		return fmt.Errorf("query the other nodes: %w", err)
 	}
 	defer port.Close()
-	ask := rpc.NewClient(func(ctx context.Context, id peer.ID) (net.Conn, error) {
+	client := rpc.NewClient(func(ctx context.Context, id peer.ID) (net.Conn, error) {
 		return port.Dial(ctx, transport.Target{ID: id, Addr: s.State.View().Node(id).Addr}, transport.ProtoAPI)
 	}, nil)
-	defer ask.Close()
+	defer client.Close()
 	var wg sync.WaitGroup
 	for i := range r.Others {
 		other := &r.Others[i]
@@ -229,16 +229,16 @@ func (r *Recovery) askOthers(ctx context.Context, node pki.Node, s disk.Survivor
 			other.Error = "ignored"
 			continue
 		}
-		wg.Go(func() { other.ask(ctx, ask, o.Network, port, node.Identity.ID) })
+		wg.Go(func() { other.probe(ctx, client, o.Network, port, node.Identity.ID) })
 	}
 	wg.Wait()
 	return nil
 }
 
-// ask probes one node. Anything that listens at the node's address counts as that node, even without authentication, because the
+// probe checks one node. Anything that listens at the node's address counts as that node, even without authentication, because the
 // handshake may fail only because our own certificate has expired.
-func (s *OtherServer) ask(ctx context.Context, ask *rpc.Client, nw transport.Network, port *transport.Port, self peer.ID) {
-	b, err := ask.Boot(ctx, s.ID)
+func (s *OtherServer) probe(ctx context.Context, client *rpc.Client, nw transport.Network, port *transport.Port, self peer.ID) {
+	b, err := client.Boot(ctx, s.ID)
 	if err == nil {
 		s.Answers, s.Revision, s.LastIndex, s.LastTerm = true, b.Revision, b.LastIndex, b.LastTerm
 		return
@@ -254,7 +254,7 @@ func (s *OtherServer) ask(ctx context.Context, ask *rpc.Client, nw transport.Net
 		return
 	}
 	defer c.Close()
-	if s.disowns, err = pki.AskRemoved(ctx, c, self); err == nil && s.disowns {
+	if s.removedUs, err = pki.AskRemoved(ctx, c, self); err == nil && s.removedUs {
 		s.Error = "it says that this node was removed"
 	}
 }

@@ -49,7 +49,7 @@ func Restore(_ context.Context, cfg config.Config, o RestoreOptions) (InitResult
 		o.ClusterName = old.Name
 	}
 	now := o.Now()
-	f, err := drawCluster(dir, o.ClusterName, now)
+	f, err := generateCluster(dir, o.ClusterName, now)
 	if err != nil {
 		return InitResult{}, fmt.Errorf("restore: %w", err)
 	}
@@ -60,7 +60,7 @@ func Restore(_ context.Context, cfg config.Config, o RestoreOptions) (InitResult
 	if err != nil {
 		return InitResult{}, fmt.Errorf("restore: %w", err)
 	}
-	link, err := drawLink(cfg, now)
+	link, err := generateLink(cfg, now)
 	if err != nil {
 		return InitResult{}, fmt.Errorf("restore: %w", err)
 	}

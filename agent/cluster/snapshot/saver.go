@@ -68,20 +68,20 @@ func (s *Saver) Run(ctx context.Context) error {
 	}
 }
 
-// lookEvery is how often a Saver checks whether a snapshot is due, since snapshot.interval may change at any time.
-const lookEvery = time.Minute
+// checkEvery is how often a Saver checks whether a snapshot is due, since snapshot.interval may change at any time.
+const checkEvery = time.Minute
 
 // saveIfDue saves a snapshot if the last one is older than the interval. It returns when to check again.
 func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
 	interval := s.View().Duration("snapshot.interval")
 	if interval == 0 || s.View().Cached() || s.View().Cluster() == nil {
-		return lookEvery
+		return checkEvery
 	}
 	files, err := s.files()
 	if last := newestBefore(files, s.Now()); err == nil && !last.IsZero() {
 		s.newest.Set(float64(last.Unix()))
 		if left := last.Add(interval).Sub(s.Now()); left > 0 && left <= interval {
-			return min(left, lookEvery)
+			return min(left, checkEvery)
 		}
 	}
 	if err == nil {
@@ -96,7 +96,7 @@ func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
 		s.Log.Error().Err(err).Str("directory", s.dir).Msg("cannot save a snapshot")
 		return min(retryWait, interval)
 	}
-	return min(interval, lookEvery)
+	return min(interval, checkEvery)
 }
 
 // setNotice shows a failed save in the node's status, or clears that warning if err is nil.

@@ -149,7 +149,7 @@ func (e permanentError) Is(target error) bool { return target == ErrPermanent }
 // Permanent marks an error that a restart will not fix. It leaves the error unmarked if its cause may be transient, because a
 // supervisor that gave up in that case would keep the node down unnecessarily.
 func Permanent(err error) error {
-	if err == nil || mayHeal(err) {
+	if err == nil || isTransient(err) {
 		return err
 	}
 	return permanentError{err}
@@ -163,7 +163,7 @@ func NotPermanent(err error) error {
 	return err
 }
 
-func mayHeal(err error) bool {
+func isTransient(err error) bool {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	return IsAddressMissing(err) || slices.Contains([]syscall.Errno{
 		syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.EDQUOT, // resource exhaustion

@@ -300,11 +300,11 @@ func (d *Dir) savePending(p Pending) (Pending, error) {
 }
 
 // loadOrCreate reads a file, or creates it with a generated value.
-func loadOrCreate[T any](d *Dir, name string, parse func([]byte) (T, error), draw func() ([]byte, error)) (T, error) {
+func loadOrCreate[T any](d *Dir, name string, parse func([]byte) (T, error), generate func() ([]byte, error)) (T, error) {
 	var zero T
 	text, err := readFile(d.path, name, name != datadir.NodeID)
 	if errors.Is(err, fs.ErrNotExist) {
-		if text, err = draw(); err == nil {
+		if text, err = generate(); err == nil {
 			err = writeFile(d.path, name, text)
 		}
 	}

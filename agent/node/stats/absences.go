@@ -14,23 +14,23 @@ const (
 	// maxEnded is how many ended absences are kept, longest first. A limit is needed because a briefly partitioned node may see a
 	// thousand others fail.
 	maxEnded = 200
-	// meetWithin is how long gossip may take to discover a node after this node has started or that one has joined.
-	meetWithin = 30 * time.Second
+	// discoverWithin is how long gossip may take to discover a node after this node has started or that one has joined.
+	discoverWithin = 30 * time.Second
 )
 
 // Absences records the periods in the last day during which gossip considered a node down. The zero value is ready to use and safe
 // for concurrent use.
 type Absences struct {
-	mu    sync.Mutex
-	all   []api.Absence         // sorted by start time
-	unmet map[peer.ID]time.Time // members that gossip has not discovered, and since when
+	mu           sync.Mutex
+	all          []api.Absence         // sorted by start time
+	undiscovered map[peer.ID]time.Time // members that gossip has not discovered, and since when
 }
 
 // Note updates the absences from gossip's current view of the members. An absence ends when its node returns or is removed.
 func (a *Absences) Note(members []api.Ref, gossip []peer.Peer, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	open, met, unmet := map[peer.ID]int{}, make(map[peer.ID]*peer.Peer, len(gossip)), map[peer.ID]time.Time{}
+	open, met, undiscovered := map[peer.ID]int{}, make(map[peer.ID]*peer.Peer, len(gossip)), map[peer.ID]time.Time{}
 	for i, x := range a.all {
 		if x.Until.IsZero() {
 			open[x.Node.ID] = i
@@ -44,8 +44,8 @@ func (a *Absences) Note(members []api.Ref, gossip []peer.Peer, now time.Time) {
 		delete(open, n.ID)
 		switch p := met[n.ID]; {
 		case p == nil:
-			if unmet[n.ID] = cmp.Or(a.unmet[n.ID], now); !known && now.Sub(unmet[n.ID]) >= meetWithin {
-				a.all = append(a.all, api.Absence{Node: n, From: unmet[n.ID]})
+			if undiscovered[n.ID] = cmp.Or(a.undiscovered[n.ID], now); !known && now.Sub(undiscovered[n.ID]) >= discoverWithin {
+				a.all = append(a.all, api.Absence{Node: n, From: undiscovered[n.ID]})
 			}
 		case p.Status == peer.StatusFailed, p.Status == peer.StatusLeft:
 			if !known {
@@ -58,8 +58,8 @@ func (a *Absences) Note(members []api.Ref, gossip []peer.Peer, now time.Time) {
 	for _, i := range open {
 		a.end(i, now)
 	}
-	a.unmet = unmet
-	a.tidy(now)
+	a.undiscovered = undiscovered
+	a.prune(now)
 }
 
 // end closes absence i. The end is never before the start, which may come from another node's clock.
@@ -89,7 +89,7 @@ func (a *Absences) Fill(others []api.Figures, now time.Time) {
 			a.all[same].From, a.all[same].Stopped = x.From, x.Stopped
 		}
 	}
-	a.tidy(now)
+	a.prune(now)
 }
 
 // Stopped reports whether a node is currently absent after a graceful shutdown.
@@ -106,7 +106,7 @@ func (a *Absences) Since(t time.Time) []api.Absence {
 	return slices.DeleteFunc(slices.Clone(a.all), func(x api.Absence) bool { return !lastsTo(x, t) })
 }
 
-func (a *Absences) tidy(now time.Time) {
+func (a *Absences) prune(now time.Time) {
 	var open, ended []api.Absence
 	for _, x := range a.all {
 		if x.Until.IsZero() {

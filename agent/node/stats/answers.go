@@ -37,8 +37,8 @@ func stepOf(took time.Duration) int {
 	return min(4*doublings+int(n>>doublings), steps-1)
 }
 
-// begins returns the lower bound of a bucket.
-func begins(step int) time.Duration {
+// lowerBound returns the lower bound of a bucket.
+func lowerBound(step int) time.Duration {
 	if step < 4 {
 		return time.Duration(step) << unit
 	}
@@ -65,13 +65,13 @@ func (t Times) since(before Times) Times {
 	return t
 }
 
-// within returns the given percentile of the response times, or 0 if there are no requests.
-func (t Times) within(percent uint64) time.Duration {
+// percentile returns the given percentile of the response times, or 0 if there are no requests.
+func (t Times) percentile(percent uint64) time.Duration {
 	total := t.Total()
 	rest := (total*percent + 99) / 100
 	for step, n := range t {
 		if n >= rest && n > 0 {
-			from, to := begins(step), begins(step+1)
+			from, to := lowerBound(step), lowerBound(step+1)
 			return from + time.Duration(float64(to-from)*float64(rest)/float64(n))
 		}
 		rest -= n

@@ -9,7 +9,7 @@ import (
 func TestSteps(t *testing.T) {
 	for d := time.Microsecond; d < time.Minute; d = d*21/20 + 1 {
 		s := stepOf(d)
-		if from, to := begins(s), begins(s+1); d < from || d >= to || s >= 4 && to-from > from/4 {
+		if from, to := lowerBound(s), lowerBound(s+1); d < from || d >= to || s >= 4 && to-from > from/4 {
 			t.Fatalf("%v is in step %d, from %v to %v", d, s, from, to)
 		}
 	}
@@ -25,7 +25,7 @@ func TestSteps(t *testing.T) {
 
 func TestAnswers(t *testing.T) {
 	var a Answers
-	if d := a.Times().within(95); d != 0 {
+	if d := a.Times().percentile(95); d != 0 {
 		t.Errorf("without a request %v", d)
 	}
 	for i := range 100 {
@@ -36,7 +36,7 @@ func TestAnswers(t *testing.T) {
 		t.Errorf("%d requests", times.Total())
 	}
 	for percent, want := range map[uint64]time.Duration{50: 50 * time.Millisecond, 95: 95 * time.Millisecond, 100: 100 * time.Millisecond} {
-		if got := times.within(percent); got < want*9/10 || got > want*11/10 {
+		if got := times.percentile(percent); got < want*9/10 || got > want*11/10 {
 			t.Errorf("%d %% within %v", percent, got)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	lookEvery = 5 * time.Second
+	sampleEvery = 5 * time.Second
 	// settled is how long to wait after the end of a minute for its reports. In clusters of hundreds of nodes some arrive later,
 	// and those nodes' previous minute is used instead.
 	settled = 10 * time.Second
@@ -49,7 +49,7 @@ func NewKeeper(cfg Config) *Keeper { return &Keeper{Cluster: new(Day), Own: new(
 
 // Run records the statistics until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
-	t := time.NewTicker(lookEvery)
+	t := time.NewTicker(sampleEvery)
 	defer t.Stop()
 	for {
 		select {
@@ -57,7 +57,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		k.look(k.cfg.Now())
+		k.sample(k.cfg.Now())
 		if !k.filled {
 			others := k.cfg.Others(ctx)
 			k.Absences.Fill(others, k.cfg.Now())
@@ -70,8 +70,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// look records which nodes are alive, and aggregates the previous minute once its reports have had time to arrive.
-func (k *Keeper) look(now time.Time) {
+// sample records which nodes are alive, and aggregates the previous minute once its reports have had time to arrive.
+func (k *Keeper) sample(now time.Time) {
 	nodes, minute := k.cfg.Peers(), minuteOf(now)
 	if members := k.cfg.Members(); len(members) > 0 { // the list is empty until there is state
 		k.Absences.Note(members, nodes, now)

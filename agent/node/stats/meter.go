@@ -35,7 +35,7 @@ func (m *Meter) Minute(now time.Time, count func() Count, users func() int) peer
 	took := is.Answers.since(m.before.Answers)
 	m.last = peer.Minute{
 		Requests: int(min(took.Total(), math.MaxInt32)), Failures: int(min(is.Failures-m.before.Failures, math.MaxInt32)), Users: users(),
-		Half: took.within(50), Most: took.within(95),
+		Half: took.percentile(50), Most: took.percentile(95),
 	}
 	m.minute, m.before = minute, is
 	return m.last

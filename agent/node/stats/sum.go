@@ -36,7 +36,7 @@ func Sum(nodes []peer.Peer, r Runs) Values {
 		cpu, reports = cpu+l.CPUPermille, reports+1
 		memory, free = memory+l.MemTotalBytes, free+min(l.MemFreeBytes, l.MemTotalBytes)
 	}
-	v[half], v[most] = milliseconds(within(nodes, .5)), milliseconds(within(nodes, .95))
+	v[half], v[most] = milliseconds(percentile(nodes, .5)), milliseconds(percentile(nodes, .95))
 	v[running], v[failed] = int32(r.Running), int32(r.Failed)
 	v[processor], v[memoryUsed] = unknown, unknown
 	if reports > 0 {
@@ -53,10 +53,10 @@ func milliseconds(d time.Duration) int32 {
 	return int32(min((d+time.Millisecond-1)/time.Millisecond, math.MaxInt32))
 }
 
-// within estimates a quantile of the response times across all nodes. Each node reports only its median and 95th percentile, so its
+// percentile estimates a quantile of the response times across all nodes. Each node reports only its median and 95th percentile, so its
 // distribution is interpolated and extrapolated linearly in the logarithm of the time. For a single node, the result is the value
 // that it reported.
-func within(nodes []peer.Peer, share float64) time.Duration {
+func percentile(nodes []peer.Peer, share float64) time.Duration {
 	low, high, total := math.Inf(1), 0.0, 0.0
 	for _, n := range nodes {
 		if m := n.Load.Minute; counts(n) {
@@ -74,7 +74,7 @@ func within(nodes []peer.Peer, share float64) time.Duration {
 		middle, done := (low+high)/2, 0.0
 		for _, n := range nodes {
 			if counts(n) {
-				done += float64(n.Load.Minute.Requests) * answered(n.Load.Minute, middle)
+				done += float64(n.Load.Minute.Requests) * completedShare(n.Load.Minute, middle)
 			}
 		}
 		if done < share*total {
@@ -90,8 +90,8 @@ func counts(n peer.Peer) bool {
 	return (n.Status == peer.StatusAlive || n.Status == peer.StatusSuspect) && n.Load.Minute.Requests > 0
 }
 
-// answered estimates the fraction of a node's requests that completed within the given number of nanoseconds.
-func answered(m peer.Minute, after float64) float64 {
+// completedShare estimates the fraction of a node's requests that completed within the given number of nanoseconds.
+func completedShare(m peer.Minute, after float64) float64 {
 	half, most := max(float64(m.Half), 1), max(float64(m.Most), 1)
 	if most <= half {
 		if after < half {

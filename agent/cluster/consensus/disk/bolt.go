@@ -191,13 +191,13 @@ type span struct{ low, high []byte }
 type visit func(flags uint32, key, val []byte) error
 
 // tree walks one B+ tree. The recursion terminates because readNode rejects a page that is referenced twice.
-func (f *boltFile) tree(id uint64, keys span, see visit) error {
+func (f *boltFile) tree(id uint64, keys span, fn visit) error {
 	n, err := f.readNode(id)
 	if err != nil {
 		return err
 	}
 	if n.flags == boltLeaf {
-		if err := n.leaf(keys, see); err != nil {
+		if err := n.leaf(keys, fn); err != nil {
 			return fmt.Errorf("page %d: %w", id, err)
 		}
 		return nil
@@ -224,7 +224,7 @@ func (f *boltFile) tree(id uint64, keys span, see visit) error {
 	}
 	first = append(first, keys.high)
 	for i, c := range children {
-		if err := f.tree(c, span{first[i], first[i+1]}, see); err != nil {
+		if err := f.tree(c, span{first[i], first[i+1]}, fn); err != nil {
 			return err
 		}
 	}
@@ -232,7 +232,7 @@ func (f *boltFile) tree(id uint64, keys span, see visit) error {
 }
 
 // leaf visits the elements of a leaf page in order.
-func (n node) leaf(keys span, see visit) error {
+func (n node) leaf(keys span, fn visit) error {
 	for i := range n.count {
 		e, err := n.element(i)
 		if err != nil {
@@ -249,7 +249,7 @@ func (n node) leaf(keys span, see visit) error {
 			return err
 		}
 		keys.low = append(bytes.Clone(key), 0) // the smallest key that may follow
-		if err := see(u32(e), key, val); err != nil {
+		if err := fn(u32(e), key, val); err != nil {
 			return err
 		}
 	}
@@ -281,12 +281,12 @@ func (s span) admit(key []byte) error {
 }
 
 // bucket walks a bucket, which is either a separate tree or a single page stored inline in val.
-func (f *boltFile) bucket(val []byte, see visit) error {
+func (f *boltFile) bucket(val []byte, fn visit) error {
 	if len(val) < boltHeader {
 		return errors.New("a bucket has no header")
 	}
 	if root := binary.NativeEndian.Uint64(val); root != 0 {
-		return f.tree(root, span{}, see)
+		return f.tree(root, span{}, fn)
 	}
 	if len(val) < 2*boltHeader {
 		return errors.New("a bucket has no page")
@@ -295,7 +295,7 @@ func (f *boltFile) bucket(val []byte, see visit) error {
 	if n.flags != boltLeaf {
 		return errors.New("a bucket's inline page is not a leaf")
 	}
-	return n.leaf(span{}, see)
+	return n.leaf(span{}, fn)
 }
 
 // free checks that the list of free pages contains no page that is in use.

@@ -311,7 +311,7 @@ func TestSealThatWasTornOff(t *testing.T) {
 	must(t, os.Rename(meta+".saved", meta))
 	b, err := os.ReadFile(sealed)
 	must(t, err)
-	whole, _, err := wholeBatches(bytes.NewReader(b), int64(len(b)))
+	whole, _, err := completeBatches(bytes.NewReader(b), int64(len(b)))
 	if err != nil || whole.index == 0 {
 		t.Fatalf("the segment is not sealed: %+v, %v", whole, err)
 	}

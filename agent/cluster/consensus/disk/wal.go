@@ -270,7 +270,7 @@ var errLaterBatch = errors.New("a batch in the middle is damaged, and intact one
 
 // scanSegment reads and validates a segment of size bytes.
 func scanSegment(r io.ReaderAt, size int64, info types.SegmentInfo) (segmentScan, error) {
-	s, header, err := wholeBatches(r, size)
+	s, header, err := completeBatches(r, size)
 	if err != nil {
 		return s, err
 	}
@@ -293,8 +293,8 @@ func (h headerBytes) of(i types.SegmentInfo) bool {
 	return u64(h[:]) == segmentMagic && u64(h[8:]) == i.BaseIndex && u64(h[16:]) == i.ID && u64(h[24:]) == i.Codec
 }
 
-// wholeBatches counts the entries up to the first incomplete or corrupt batch.
-func wholeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error) {
+// completeBatches counts the entries up to the first incomplete or corrupt batch.
+func completeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error) {
 	var s segmentScan
 	var header headerBytes
 	in := bufio.NewReaderSize(io.NewSectionReader(r, 0, size), scanBuffer)

@@ -186,7 +186,7 @@ func TestAdmitAfterTheEnd(t *testing.T) {
 			defer cancel()
 			end(h, cancel)
 			l := &link{peer: nodeID('b'), hangUp: cancel}
-			if err := h.admit(ctx, l); !errors.Is(err, ErrEnded) || h.Alive(l.peer) || l.spoke {
+			if err := h.admit(ctx, l); !errors.Is(err, ErrEnded) || h.Alive(l.peer) || l.established {
 				t.Errorf("admitted: %v", err)
 			}
 		})

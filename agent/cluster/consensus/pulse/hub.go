@@ -24,7 +24,7 @@ const (
 	writeTimeout = 2 * time.Second
 	dialTimeout  = time.Second // a new dial is faster than waiting for TCP's retransmissions
 	redialFirst  = 100 * time.Millisecond
-	redialMost   = time.Second
+	redialMax    = time.Second
 	outboxLength = 256 // frames
 	maxReads     = 32  // concurrent read confirmations for other nodes, each of which batches its own reads
 	readTimeout  = 5 * time.Second
@@ -83,7 +83,7 @@ type Hub struct {
 	mu      sync.Mutex
 	links   map[peer.ID]*link           // open connections
 	beats   map[peer.ID]Beat            // the latest frame from each node, even if it is down
-	waiting map[uint64]*question        // by nonce
+	waiting map[uint64]*query           // by nonce
 	up      map[peer.ID][]chan struct{} // waiters registered by AwaitUp
 	ended   bool
 }
@@ -99,7 +99,7 @@ func New(cfg Config) *Hub {
 	return &Hub{
 		cfg: cfg, log: cfg.Log, metrics: newMetrics(cfg.Registerer),
 		peersChanged: make(chan struct{}, 1), reads: make(chan struct{}, maxReads),
-		links: map[peer.ID]*link{}, beats: map[peer.ID]Beat{}, waiting: map[uint64]*question{}, up: map[peer.ID][]chan struct{}{},
+		links: map[peer.ID]*link{}, beats: map[peer.ID]Beat{}, waiting: map[uint64]*query{}, up: map[peer.ID][]chan struct{}{},
 	}
 }
 
@@ -229,13 +229,13 @@ func (h *Hub) keepConnected(ctx context.Context, wg *sync.WaitGroup, id peer.ID)
 		dctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		c, err := h.cfg.Dial(dctx, id)
 		cancel()
-		spoke := false
+		established := false
 		if err == nil {
-			spoke = h.serve(ctx, wg, id, c)
+			established = h.serve(ctx, wg, id, c)
 		} else {
 			h.log.Debug().Err(err).Str(logs.Peer, string(id)).Msg("pulse dial failed")
 		}
-		if spoke {
+		if established {
 			wait = redialFirst
 		}
 		// Add jitter, so that the nodes of a starting cluster do not all dial at once.
@@ -245,8 +245,8 @@ func (h *Hub) keepConnected(ctx context.Context, wg *sync.WaitGroup, id peer.ID)
 		case <-ctx.Done():
 			t.Stop()
 		}
-		if !spoke { // includes a node that accepted and closed the connection because it does not know us
-			wait = min(2*wait, redialMost)
+		if !established { // includes a node that accepted and closed the connection because it does not know us
+			wait = min(2*wait, redialMax)
 		}
 	}
 }

@@ -22,8 +22,8 @@ type link struct {
 	outbox chan frame
 	// hangUp ends the link without blocking. conn is closed in a separate goroutine, because closing TLS writes to a peer that may
 	// hang.
-	hangUp context.CancelFunc
-	spoke  bool // the link is or was in Hub.links; used only by its reading goroutine
+	hangUp      context.CancelFunc
+	established bool // the link is or was in Hub.links; used only by its reading goroutine
 }
 
 // send queues a frame without blocking. If the outbox is full, it drops the frame and returns false. Only the write deadline
@@ -59,11 +59,11 @@ func (h *Hub) serve(ctx context.Context, wg *sync.WaitGroup, id peer.ID, c net.C
 	err := h.read(ctx, wg, l)
 	h.log.Debug().Err(err).Str(logs.Peer, string(id)).Msg("pulse connection ended")
 	cancel()
-	if l.spoke {
+	if l.established {
 		h.drop(l)
 	}
 	own.Wait()
-	return l.spoke
+	return l.established
 }
 
 // admit makes l the current connection to its node, replacing any older one. It is called on the first frame rather than after the
@@ -87,7 +87,7 @@ func (h *Hub) admit(ctx context.Context, l *link) error {
 	}
 	delete(h.up, l.peer)
 	h.mu.Unlock()
-	l.spoke = true
+	l.established = true
 	h.metrics.links.Inc()
 	if old == nil && h.cfg.Up != nil {
 		h.cfg.Up(l.peer)
@@ -163,13 +163,13 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 			return err
 		}
 		h.metrics.received.Inc()
-		if !l.spoke {
+		if !l.established {
 			if err := h.admit(ctx, l); err != nil {
 				return err
 			}
 			// The peer may have been removed just before this link was registered, in which case forgetOthers missed it.
 			if !slices.Contains(h.cfg.Peers(), l.peer) {
-				return errStranger
+				return errNotMember
 			}
 		}
 		h.record(ctx, l, &f)
@@ -178,7 +178,7 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 	return ctx.Err()
 }
 
-var errStranger = errors.New("no longer a member of this cluster")
+var errNotMember = errors.New("no longer a member of this cluster")
 
 // record stores the sender's state from a frame, unless the connection has been replaced or its node removed.
 func (h *Hub) record(ctx context.Context, l *link, f *frame) {

@@ -25,11 +25,11 @@ var (
 	ErrEnded = errors.New("pulse ended")
 )
 
-// question is a query that was sent to some nodes and awaits their responses. Hub.mu guards its fields, but the caller receives
+// query is a frame that was sent to some nodes and awaits their responses. Hub.mu guards its fields, but the caller receives
 // from answers without holding it.
-type question struct {
+type query struct {
 	frame
-	asked   []*link    // links that have not responded yet
+	queried []*link    // links that have not responded yet
 	answers chan reply // buffered for one response per link, so sends never block; closed when the hub ends
 }
 
@@ -39,28 +39,28 @@ type reply struct {
 }
 
 // answer accepts the first response from each link on which the query was sent.
-func (q *question) answer(l *link, f *frame) {
-	i := slices.Index(q.asked, l)
+func (q *query) answer(l *link, f *frame) {
+	i := slices.Index(q.queried, l)
 	if i < 0 {
 		return // the link was not queried, or has responded already
 	}
-	q.asked = slices.Delete(q.asked, i, i+1)
+	q.queried = slices.Delete(q.queried, i, i+1)
 	q.answers <- reply{l.peer, *f}
 }
 
-// fits reports whether a frame of kind k is a valid response to the query.
-func (q *question) fits(k kind) bool {
+// accepts reports whether a frame of kind k is a valid response to the query.
+func (q *query) accepts(k kind) bool {
 	if q.kind == kindRead {
 		return k == kindRevision || k == kindRefused
 	}
 	return k == kindAnswer
 }
 
-// askServers sends a query of kind k to the given nodes and returns to how many it was sent. room is the maximum number of
-// recipients, including those added by askMore. The caller must call forgetQuestion.
-func (h *Hub) askServers(k kind, to []peer.ID, room int) (q *question, asked int, err error) {
+// startQuery sends a query of kind k to the given nodes and returns to how many it was sent. room is the maximum number of
+// recipients, including those added by extendQuery. The caller must call endQuery.
+func (h *Hub) startQuery(k kind, to []peer.ID, room int) (q *query, queried int, err error) {
 	f := h.frame(k)
-	q = &question{frame: f, asked: make([]*link, 0, room), answers: make(chan reply, room)}
+	q = &query{frame: f, queried: make([]*link, 0, room), answers: make(chan reply, room)}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.ended {
@@ -73,8 +73,8 @@ func (h *Hub) askServers(k kind, to []peer.ID, room int) (q *question, asked int
 	return q, h.send(q, to), nil
 }
 
-// askMore sends the same query to more nodes.
-func (h *Hub) askMore(q *question, to []peer.ID) (asked int) {
+// extendQuery sends the same query to more nodes.
+func (h *Hub) extendQuery(q *query, to []peer.ID) (queried int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.waiting[q.nonce] != q { // the hub has ended
@@ -83,17 +83,17 @@ func (h *Hub) askMore(q *question, to []peer.ID) (asked int) {
 	return h.send(q, to)
 }
 
-func (h *Hub) send(q *question, to []peer.ID) (asked int) {
+func (h *Hub) send(q *query, to []peer.ID) (queried int) {
 	for _, id := range to {
-		if l := h.links[id]; l != nil && !slices.Contains(q.asked, l) && l.send(q.frame) {
-			q.asked = append(q.asked, l)
-			asked++
+		if l := h.links[id]; l != nil && !slices.Contains(q.queried, l) && l.send(q.frame) {
+			q.queried = append(q.queried, l)
+			queried++
 		}
 	}
-	return asked
+	return queried
 }
 
-func (h *Hub) forgetQuestion(q *question) {
+func (h *Hub) endQuery(q *query) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.waiting, q.nonce)
@@ -102,7 +102,7 @@ func (h *Hub) forgetQuestion(q *question) {
 func (h *Hub) answered(l *link, f *frame) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if q := h.waiting[f.nonce]; q != nil && q.fits(f.kind) { // late responses are ignored
+	if q := h.waiting[f.nonce]; q != nil && q.accepts(f.kind) { // late responses are ignored
 		q.answer(l, f)
 	}
 }
@@ -121,33 +121,33 @@ func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint
 	if own := h.cfg.State().Term; own > term { // this node may have voted for another candidate
 		return fmt.Errorf("%w: this node is in term %d, and was leader in term %d", ErrDeposed, own, term)
 	}
-	r := roundTally{need: len(voters)/2 + 1, term: term, of: len(voters), notAsked: make([]peer.ID, 0, len(voters))}
+	r := roundTally{need: len(voters)/2 + 1, term: term, of: len(voters), notQueried: make([]peer.ID, 0, len(voters))}
 	for _, id := range voters {
 		if id == h.cfg.Self {
 			r.confirmed = 1
 			continue
 		}
-		if !slices.Contains(r.notAsked, id) { // count each voter only once
-			r.notAsked = append(r.notAsked, id)
+		if !slices.Contains(r.notQueried, id) { // count each voter only once
+			r.notQueried = append(r.notQueried, id)
 		}
 	}
 	if r.confirmed >= r.need {
 		return nil
 	}
-	h.lastAnswered.sortFirst(r.notAsked)
-	others := len(r.notAsked)
+	h.lastAnswered.sortFirst(r.notQueried)
+	others := len(r.notQueried)
 	r.confirmedBy = make([]peer.ID, 0, others)
-	q, open, err := h.askServers(kindAsk, r.nextToAsk(r.need-r.confirmed), others)
+	q, open, err := h.startQuery(kindAsk, r.nextToQuery(r.need-r.confirmed), others)
 	if err != nil {
 		return err
 	}
-	defer h.forgetQuestion(q)
+	defer h.endQuery(q)
 	r.unanswered = open
 	late := time.NewTimer(hedge)
 	defer late.Stop()
 	for r.confirmed < r.need {
-		if r.confirmed+r.unanswered < r.need && len(r.notAsked) > 0 {
-			r.unanswered += h.askMore(q, r.nextToAsk(len(r.notAsked)))
+		if r.confirmed+r.unanswered < r.need && len(r.notQueried) > 0 {
+			r.unanswered += h.extendQuery(q, r.nextToQuery(len(r.notQueried)))
 		}
 		if r.confirmed+r.unanswered < r.need {
 			return fmt.Errorf("%w: %d of %d voters can respond", ErrDown, r.confirmed+r.unanswered, r.of)
@@ -161,7 +161,7 @@ func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint
 				return err
 			}
 		case <-late.C:
-			r.unanswered += h.askMore(q, r.nextToAsk(len(r.notAsked)))
+			r.unanswered += h.extendQuery(q, r.nextToQuery(len(r.notQueried)))
 		case <-ctx.Done():
 			return fmt.Errorf("%d of %d voters responded: %w", r.confirmed, r.of, ctx.Err())
 		}
@@ -176,15 +176,15 @@ type roundTally struct {
 	need, of    int
 	confirmed   int // voters that have confirmed the term, including this node
 	unanswered  int // voters that were queried and have not responded
-	notAsked    []peer.ID
+	notQueried  []peer.ID
 	confirmedBy []peer.ID
 }
 
-// nextToAsk removes and returns up to n voters that have not been queried yet.
-func (t *roundTally) nextToAsk(n int) []peer.ID {
-	n = min(n, len(t.notAsked))
-	out := t.notAsked[:n]
-	t.notAsked = t.notAsked[n:]
+// nextToQuery removes and returns up to n voters that have not been queried yet.
+func (t *roundTally) nextToQuery(n int) []peer.ID {
+	n = min(n, len(t.notQueried))
+	out := t.notQueried[:n]
+	t.notQueried = t.notQueried[n:]
 	return out
 }
 
@@ -230,13 +230,13 @@ func after(last []peer.ID, id peer.ID) int {
 // Ask queries a node for its current state. It fails immediately with ErrDown if the node is unreachable or its connection ends
 // before the response. It can also fail with ErrEnded or ctx's error.
 func (h *Hub) Ask(ctx context.Context, id peer.ID) (State, error) {
-	r, err := h.askOne(ctx, kindAsk, id)
+	r, err := h.queryOne(ctx, kindAsk, id)
 	return r.State, err
 }
 
 // ReadIndex queries the leader for the revision that a linearizable read must reflect. It fails like Ask, or with ErrRefused.
 func (h *Hub) ReadIndex(ctx context.Context, leader peer.ID) (revision uint64, err error) {
-	r, err := h.askOne(ctx, kindRead, leader)
+	r, err := h.queryOne(ctx, kindRead, leader)
 	if err != nil {
 		return 0, err
 	}
@@ -246,13 +246,13 @@ func (h *Hub) ReadIndex(ctx context.Context, leader peer.ID) (revision uint64, e
 	return r.argIndex, nil
 }
 
-func (h *Hub) askOne(ctx context.Context, k kind, id peer.ID) (reply, error) {
-	q, asked, err := h.askServers(k, []peer.ID{id}, 1)
+func (h *Hub) queryOne(ctx context.Context, k kind, id peer.ID) (reply, error) {
+	q, queried, err := h.startQuery(k, []peer.ID{id}, 1)
 	if err != nil {
 		return reply{}, err
 	}
-	defer h.forgetQuestion(q)
-	if asked == 0 {
+	defer h.endQuery(q)
+	if queried == 0 {
 		return reply{}, ErrDown
 	}
 	select {

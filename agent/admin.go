@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
@@ -71,7 +72,7 @@ func serveAdmin(ctx context.Context, s *admin.Server, l listeners, port *transpo
 }
 
 // debugPages returns the data sources of the debug endpoints. ring holds the latest log lines and may be nil.
-func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Examiner, nodes *dialer) admin.Debug {
+func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Examiner, nodes *member.Dialer) admin.Debug {
 	out := admin.Debug{
 		Diagnose: e.Examine,
 		Reach:    func(ctx context.Context, id peer.ID) error { _, err := nodes.CheckReachable(ctx, id); return err },

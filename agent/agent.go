@@ -19,7 +19,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/archive"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/door"
@@ -93,13 +95,13 @@ type Agent struct {
 	// New opens the following resources.
 	own         pki.Node // the identity at startup; the certificate field tracks renewals
 	vault       *vault.Vault
-	guard       *rollbackGuard // owns the Raft stores
-	archive     *archive
+	guard       *member.RollbackGuard // owns the Raft stores
+	archive     *archive.Archive
 	creds       *transport.Credentials
-	certificate *nodeCertificate
+	certificate *member.Certificate
 	port        *transport.Port
 	advertise   string // the address at which other nodes dial this one
-	nodes       *dialer
+	nodes       *member.Dialer
 	calls       *rpc.Client
 	egress      *egress.Guard // guards connections to addresses that operators configure
 	listeners   listeners
@@ -138,7 +140,7 @@ func New(cfg config.Config, o Options) (*Agent, error) {
 	o.defaults()
 	a := &Agent{cfg: cfg, opts: o, registry: prometheus.NewRegistry(), ready: make(chan struct{}), stopping: make(chan struct{})}
 	if err := a.open(context.Background()); err != nil {
-		ranBefore := a.guard != nil && a.guard.boot.Number > 0
+		ranBefore := a.guard != nil && a.guard.Boot.Number > 0
 		return nil, errors.Join(retryable(err, ranBefore), a.teardown.unwind(nil))
 	}
 	return a, nil
@@ -185,10 +187,10 @@ func (a *Agent) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	guard := &rollbackGuard{dataDir: cfg.DataDir, stores: stores}
+	guard := &member.RollbackGuard{DataDir: cfg.DataDir, Stores: stores}
 	a.guard = guard
-	a.teardown.push("raft stores", func() error { return guard.stores.Close() }) // the guard may have replaced the stores
-	if guard.boot, err = stores.LastBoot(); err != nil {
+	a.teardown.push("raft stores", func() error { return guard.Stores.Close() }) // the guard may have replaced the stores
+	if guard.Boot, err = stores.LastBoot(); err != nil {
 		return err
 	}
 	cached, ok := consensus.CachedView(filepath.Join(cfg.DataDir, datadir.Cache), raftLog)
@@ -198,7 +200,7 @@ func (a *Agent) open(ctx context.Context) error {
 	if err := checkFeatureLevel(cached); err != nil {
 		return err
 	}
-	if a.archive, err = openArchive(cfg.DataDir); err != nil {
+	if a.archive, err = archive.Open(cfg.DataDir); err != nil {
 		return err
 	}
 	n := node.New(self, cached, o.Now, log)
@@ -221,8 +223,8 @@ func (a *Agent) open(ctx context.Context) error {
 		}
 		return nil
 	})
-	a.certificate = &nodeCertificate{Node: n, dir: dir, vault: a.vault, creds: a.creds, ready: a.ready, own: a.own}
-	if err := a.certificate.open(a.registry); err != nil {
+	a.certificate = &member.Certificate{Node: n, Dir: dir, Vault: a.vault, Credentials: a.creds, Ready: a.ready, Identity: a.own}
+	if err := a.certificate.Open(a.registry); err != nil {
 		return config.Permanent(err)
 	}
 	addresses := &addressWaiter{log: log, interrupted: o.Interrupted}
@@ -239,9 +241,9 @@ func (a *Agent) open(ctx context.Context) error {
 	if a.advertise, err = a.chooseAdvertised(addresses); err != nil {
 		return config.Permanent(err)
 	}
-	a.nodes = &dialer{Node: n, network: o.Network, port: a.port, advertise: a.advertise, join: cfg.Cluster.Join}
-	calls := rpc.NewClient(a.nodes.dialerFor(transport.ProtoAPI), n.View)
-	a.calls, guard.calls = calls, calls
+	a.nodes = &member.Dialer{Node: n, Network: o.Network, Port: a.port, Advertise: a.advertise, Join: cfg.Cluster.Join}
+	calls := rpc.NewClient(a.nodes.DialFunc(transport.ProtoAPI), n.View)
+	a.calls, guard.Calls = calls, calls
 	a.teardown.push("calls to other nodes", func() error { calls.Close(); return nil })
 
 	// Users, operators, engines, tasks.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/autopilot"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
@@ -34,14 +34,13 @@ type backend struct {
 	*node.Node
 	store      *consensus.Store
 	gossip     *membership.Membership
-	nodes      *dialer
 	central    *autopilot.Central
 	projection *projection.Projection
 	door       *door.Door
 	load       *loadReporter
 	newcomers  newcomers
 	engines    []*engine.Engine
-	joins      *joinHandler
+	joins      *member.JoinHandler
 	calls      *rpc.Client
 	snapshot   snapshot.Source
 	addrs      Addrs
@@ -226,26 +225,13 @@ func (b *backend) RemoveNode(ctx context.Context, p fsm.Proposal, force bool) (f
 	return b.store.Apply(ctx, p)
 }
 
-// Admit handles a join request that another node forwarded. The joining machine's source address is unknown here, but the dial-back
-// check of its advertised address is still made.
 func (b *backend) Admit(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError) {
-	if !b.store.Status().IsLeader {
-		return pki.JoinAnswer{}, joinError(consensus.ErrNotLeader)
-	}
-	return b.joins.admit(ctx, r, viaAddr(via))
+	return b.joins.AdmitForwarded(ctx, r, via)
 }
 
 func (b *backend) DialBack(ctx context.Context, addr string, nonce []byte) error {
-	return pki.CheckDialBack(ctx, b.joins.network, addr, nonce)
+	return pki.CheckDialBack(ctx, b.joins.Network, addr, nonce)
 }
-
-// viaAddr stands in for the source address of a forwarded join request. It names the forwarding node.
-type viaAddr peer.ID
-
-func (v viaAddr) Network() string { return "usher" }
-func (v viaAddr) String() string  { return "via " + string(v) }
-
-var _ net.Addr = viaAddr("")
 
 // Forget removes a rolled-back node from Raft. The autopilot then adds it again as a non-voter.
 func (b *backend) Forget(ctx context.Context, id peer.ID) error {

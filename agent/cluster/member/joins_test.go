@@ -1,4 +1,4 @@
-package agent
+package member
 
 import (
 	"bytes"
@@ -59,7 +59,7 @@ func TestCheckJoin(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := good
 			c.change(&r)
-			j := &joinHandler{Node: node.New(selfID, view, time.Now, zerolog.Nop())}
+			j := &JoinHandler{Node: node.New(selfID, view, time.Now, zerolog.Nop())}
 			var code pki.JoinCode
 			if refused := j.checkJoin(view, r, c.at); refused != nil {
 				code = refused.Code

@@ -1,4 +1,4 @@
-package agent
+package member
 
 import (
 	"context"
@@ -12,9 +12,9 @@ import (
 
 const reportRetry = time.Second
 
-// reportStart records this start (address, version and engines) in the replicated state and then calls ready. It retries until the
+// ReportStart records this start (address, version and engines) in the replicated state and then calls ready. It retries until the
 // command is committed, because a node may start while the cluster has no quorum.
-func reportStart(ctx context.Context, n *node.Node, store *consensus.Store, start *fsm.ReportNode, ready func()) error {
+func ReportStart(ctx context.Context, n *node.Node, store *consensus.Store, start *fsm.ReportNode, ready func()) error {
 	report := func() error {
 		res, err := n.Propose(ctx, start)
 		if err != nil {
@@ -51,9 +51,9 @@ const (
 	usesTimeout = 5 * time.Second
 )
 
-// reportUses periodically records when each API token was last used on this node. Uses that have not been reported when the node
+// ReportTokenUses periodically records when each API token was last used on this node. Uses that have not been reported when the node
 // stops are lost.
-func reportUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Duration) []fsm.Use) error {
+func ReportTokenUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Duration) []fsm.Use) error {
 	t := time.NewTicker(usesCheck)
 	defer t.Stop()
 	var reported time.Time

@@ -1,4 +1,4 @@
-package agent
+package member
 
 import (
 	"context"
@@ -25,7 +25,7 @@ const (
 
 // newGuard returns a guard as it is before Raft is opened. Its state.cache records the start known and the other nodes, none of
 // which is reachable.
-func newGuard(t *testing.T, known uint64, others ...peer.ID) *rollbackGuard {
+func newGuard(t *testing.T, known uint64, others ...peer.ID) *RollbackGuard {
 	t.Helper()
 	f := fsm.New(fsm.Options{})
 	row := func(id peer.ID) fsm.Node {
@@ -54,7 +54,7 @@ func newGuard(t *testing.T, known uint64, others ...peer.ID) *rollbackGuard {
 	}
 	calls := rpc.NewClient(func(context.Context, peer.ID) (net.Conn, error) { return nil, errors.New("unreachable") }, nil)
 	t.Cleanup(calls.Close)
-	return &rollbackGuard{Node: node.New(selfID, f.View(), time.Now, zerolog.Nop()), dataDir: t.TempDir(), calls: calls}
+	return &RollbackGuard{Node: node.New(selfID, f.View(), time.Now, zerolog.Nop()), DataDir: t.TempDir(), Calls: calls}
 }
 
 func TestOwnCacheShowsARollback(t *testing.T) {
@@ -75,7 +75,7 @@ func TestOwnCacheShowsARollback(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := newGuard(t, 5, c.others...)
-			g.boot = c.boot
+			g.Boot = c.boot
 			err := g.compareBoots(t.Context())
 			if !errors.Is(err, c.want) || errors.Is(err, config.ErrPermanent) != c.permanent {
 				t.Fatalf("%v; want %v, permanent %v", err, c.want, c.permanent)

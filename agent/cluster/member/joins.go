@@ -1,4 +1,4 @@
-package agent
+package member
 
 import (
 	"bytes"
@@ -24,27 +24,27 @@ import (
 // maxClockSkew is how far a joining machine's clock may differ from the cluster's time.
 const maxClockSkew = 30 * time.Second
 
-// joinHandler admits new nodes to the cluster.
-type joinHandler struct {
+// JoinHandler admits new nodes to the cluster.
+type JoinHandler struct {
 	*node.Node
-	network transport.Network
-	store   *consensus.Store
-	vault   *vault.Vault
-	calls   *rpc.Client
-	central *autopilot.Central
+	Network transport.Network
+	Store   *consensus.Store
+	Vault   *vault.Vault
+	Calls   *rpc.Client
+	Central *autopilot.Central
 }
 
-// admit decides a join request if this node is the leader, and otherwise forwards it to the leader. All checks run before the token
+// Admit decides a join request if this node is the leader, and otherwise forwards it to the leader. All checks run before the token
 // is consumed, and the certificate is signed only after the node has been committed.
-func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.Addr) (pki.JoinAnswer, *pki.JoinError) {
-	if !j.store.Status().IsLeader {
+func (j *JoinHandler) Admit(ctx context.Context, r pki.JoinRequest, remote net.Addr) (pki.JoinAnswer, *pki.JoinError) {
+	if !j.Store.Status().IsLeader {
 		return j.forward(ctx, r)
 	}
-	view, err := j.store.ReadHere(ctx)
+	view, err := j.Store.ReadHere(ctx)
 	if err != nil {
 		return pki.JoinAnswer{}, joinError(err)
 	}
-	if refused := j.checkJoin(view, r, j.store.Now()); refused != nil {
+	if refused := j.checkJoin(view, r, j.Store.Now()); refused != nil {
 		j.Log.Warn().Str(logs.Addr, remote.String()).Str("token", r.TokenID).Str("code", string(refused.Code)).Msg("join refused")
 		return pki.JoinAnswer{}, refused
 	}
@@ -52,7 +52,7 @@ func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.A
 	if replaced := view.JoinToken(r.TokenID).Replace; replaced != "" {
 		r.Name = strings.ToLower(replaced) // a replacement must have the name of the node that it replaces
 	}
-	warning := pki.CheckDialBack(ctx, j.network, r.Advertise, r.Nonce)
+	warning := pki.CheckDialBack(ctx, j.Network, r.Advertise, r.Nonce)
 	answer, err := j.commitNode(ctx, view, r)
 	if err != nil {
 		return pki.JoinAnswer{}, joinError(err)
@@ -67,8 +67,23 @@ func (j *joinHandler) admit(ctx context.Context, r pki.JoinRequest, remote net.A
 	return answer, nil
 }
 
+// AdmitForwarded handles a join request that another node forwarded. The joining machine's source address is unknown here, but the dial-back
+// check of its advertised address is still made.
+func (j *JoinHandler) AdmitForwarded(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError) {
+	if !j.Store.Status().IsLeader {
+		return pki.JoinAnswer{}, joinError(consensus.ErrNotLeader)
+	}
+	return j.Admit(ctx, r, viaAddr(via))
+}
+
+// viaAddr stands in for the source address of a forwarded join request. It names the forwarding node.
+type viaAddr peer.ID
+
+func (v viaAddr) Network() string { return "usher" }
+func (v viaAddr) String() string  { return "via " + string(v) }
+
 // checkJoin makes the checks that need no Raft commit. now is the cluster's time, not the local clock's.
-func (j *joinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time) *pki.JoinError {
+func (j *JoinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time) *pki.JoinError {
 	tok := view.JoinToken(r.TokenID)
 	if tok == nil || !r.MatchHash(tok.Hash) {
 		return &pki.JoinError{Code: pki.JoinBadToken, Message: "the join token is not known to this cluster", Next: "create a new one with: usher join-token create"}
@@ -101,18 +116,18 @@ func (j *joinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time)
 }
 
 // commitNode adds the node to the replicated state and signs its certificate.
-func (j *joinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinRequest) (pki.JoinAnswer, error) {
+func (j *JoinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinRequest) (pki.JoinAnswer, error) {
 	hash, err := r.KeyHash()
 	if err != nil {
 		return pki.JoinAnswer{}, err
 	}
 	var wraps []fsm.KeyWrap // edge nodes get no data keys, because they are exposed to attacks
 	if r.Class == peer.ClassServer {
-		if wraps, err = j.vault.WrapsFor(view, r.NodeID, r.SealKey); err != nil {
+		if wraps, err = j.Vault.WrapsFor(view, r.NodeID, r.SealKey); err != nil {
 			return pki.JoinAnswer{}, err
 		}
 	}
-	ca, err := j.vault.CA(view)
+	ca, err := j.Vault.CA(view)
 	if err != nil {
 		return pki.JoinAnswer{}, err
 	}
@@ -123,28 +138,28 @@ func (j *joinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinR
 			SealKey: r.SealKey, KeyHash: hash[:], FeatureLevel: r.FeatureLevel, Version: r.UsherVersion,
 		},
 	}
-	if why := j.central.WhyNeeded(ctx, consensus.RemovedBy(view, cmd)); why != "" {
+	if why := j.Central.WhyNeeded(ctx, consensus.RemovedBy(view, cmd)); why != "" {
 		return pki.JoinAnswer{}, &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why), Next: "join under another name, using a token created without --replace, and then remove the old node"}
 	}
 	if _, err = j.Propose(ctx, cmd); err != nil {
 		return pki.JoinAnswer{}, err
 	}
 	if r.Class == peer.ClassServer {
-		if err := j.store.AddNonvoter(ctx, r.NodeID); err != nil {
+		if err := j.Store.AddNonvoter(ctx, r.NodeID); err != nil {
 			// The autopilot will add the node at its next check.
 			j.Log.Warn().Err(err).Str(logs.Peer, string(r.NodeID)).Msg("cannot add the new node to raft yet")
 		}
 	}
 	id := transport.Identity{Cluster: view.Cluster().UUID, Class: r.Class, ID: r.NodeID}
-	leaf, err := ca.Issue(r.CSR, id, j.store.Now(), pki.CertificateLife)
+	leaf, err := ca.Issue(r.CSR, id, j.Store.Now(), pki.CertificateLife)
 	if err != nil {
 		return pki.JoinAnswer{}, err
 	}
 	return j.joinAnswer(r, leaf, ca.CertDER()), nil
 }
 
-func (j *joinHandler) joinAnswer(r pki.JoinRequest, leaf, ca []byte) pki.JoinAnswer {
-	view := j.store.View()
+func (j *JoinHandler) joinAnswer(r pki.JoinRequest, leaf, ca []byte) pki.JoinAnswer {
+	view := j.Store.View()
 	c := view.Cluster()
 	out := pki.JoinAnswer{
 		ClusterID: c.UUID, ClusterName: c.Name, Chain: [][]byte{leaf, ca}, Roots: c.Roots, NodeName: r.Name,
@@ -158,12 +173,12 @@ func (j *joinHandler) joinAnswer(r pki.JoinRequest, leaf, ca []byte) pki.JoinAns
 }
 
 // forward sends a join request to the leader.
-func (j *joinHandler) forward(ctx context.Context, r pki.JoinRequest) (pki.JoinAnswer, *pki.JoinError) {
-	leader := j.store.Status().Leader
+func (j *JoinHandler) forward(ctx context.Context, r pki.JoinRequest) (pki.JoinAnswer, *pki.JoinError) {
+	leader := j.Store.Status().Leader
 	if leader == "" || leader == j.Self {
 		return pki.JoinAnswer{}, joinError(consensus.ErrNoQuorum)
 	}
-	answer, err := j.calls.Join(ctx, leader, r)
+	answer, err := j.Calls.Join(ctx, leader, r)
 	var refused *pki.JoinError
 	switch {
 	case errors.As(err, &refused):

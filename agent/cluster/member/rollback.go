@@ -1,4 +1,4 @@
-package agent
+package member
 
 import (
 	"context"
@@ -38,43 +38,43 @@ const (
 // node moves its old state aside and replicates the state from the cluster.
 var ErrRolledBack = errors.New("this data directory was rolled back")
 
-// rollbackGuard prevents a node whose data directory was rolled back from acting as a voter.
-type rollbackGuard struct {
+// RollbackGuard prevents a node whose data directory was rolled back from acting as a voter.
+type RollbackGuard struct {
 	*node.Node
-	dataDir string
-	calls   *rpc.Client
-	stores  *disk.Stores // replaced by empty stores after a rollback
-	boot    disk.Boot    // the last start recorded in the stores
+	DataDir string
+	Calls   *rpc.Client
+	Stores  *disk.Stores // replaced by empty stores after a rollback
+	Boot    disk.Boot    // the last start recorded in the stores
 }
 
-// check detects and handles a rollback, and then records this start. It must be called before Raft is opened.
-func (g *rollbackGuard) check(ctx context.Context) error {
+// Check detects and handles a rollback, and then records this start. It must be called before Raft is opened.
+func (g *RollbackGuard) Check(ctx context.Context) error {
 	if err := g.compareBoots(ctx); err != nil {
 		return err
 	}
-	next := disk.Boot{Number: g.boot.Number + 1, Nonce: make([]byte, 16)}
+	next := disk.Boot{Number: g.Boot.Number + 1, Nonce: make([]byte, 16)}
 	if _, err := rand.Read(next.Nonce); err != nil {
 		return err
 	}
-	if err := g.stores.SetBoot(next); err != nil { // must be durable before any other node learns of it
+	if err := g.Stores.SetBoot(next); err != nil { // must be durable before any other node learns of it
 		return err
 	}
-	g.boot = next
+	g.Boot = next
 	return nil
 }
 
-func (g *rollbackGuard) compareBoots(ctx context.Context) error {
+func (g *RollbackGuard) compareBoots(ctx context.Context) error {
 	record, from := g.recordedBoot(ctx)
 	if own := g.cachedBoot(); own.Number > record.Number {
 		record = own
 	}
-	if !g.boot.RolledBack(record.Number, record.Nonce) {
+	if !g.Boot.RolledBack(record.Number, record.Nonce) {
 		return nil
 	}
 	if from == "" {
 		return g.isolatedError(record)
 	}
-	g.Log.Error().Uint64("recorded_start", record.Number).Uint64("own_start", g.boot.Number).
+	g.Log.Error().Uint64("recorded_start", record.Number).Uint64("own_start", g.Boot.Number).
 		Msg("the data directory was rolled back; moving its state aside and replicating the state from the cluster")
 	tctx, cancel := context.WithTimeout(ctx, giveUpVoteTimeout)
 	defer cancel()
@@ -85,13 +85,13 @@ func (g *rollbackGuard) compareBoots(ctx context.Context) error {
 	if err := g.setStateAside(); err != nil {
 		return err
 	}
-	g.boot.Number = record.Number
+	g.Boot.Number = record.Number
 	return nil
 }
 
 // cachedBoot returns this node's last start according to state.cache. That is later than the stable store's record only if
 // raft/ was rolled back or deleted.
-func (g *rollbackGuard) cachedBoot() disk.Boot {
+func (g *RollbackGuard) cachedBoot() disk.Boot {
 	n := g.View().Node(g.Self)
 	if n == nil {
 		return disk.Boot{}
@@ -101,28 +101,28 @@ func (g *rollbackGuard) cachedBoot() disk.Boot {
 
 // isolatedError returns the error for a rolled-back node that cannot reach any other node. Such a node must not continue, because it
 // might vote twice in one term. It returns nil if the mismatch turns out not to be a rollback.
-func (g *rollbackGuard) isolatedError(record disk.Boot) error {
+func (g *RollbackGuard) isolatedError(record disk.Boot) error {
 	err := fmt.Errorf("%s records start %d of this node, but %s records start %d",
-		datadir.Cache, record.Number, datadir.Raft, g.boot.Number)
+		datadir.Cache, record.Number, datadir.Raft, g.Boot.Number)
 	for _, n := range g.View().Nodes() {
 		if n.ID != g.Self {
 			return fmt.Errorf("%w: %w; no other node responds, so start one of them", ErrRolledBack, err)
 		}
 	}
-	if record.Number == g.boot.Number {
+	if record.Number == g.Boot.Number {
 		// Earlier versions recorded a start in two writes, first the nonce and then the number, so a crash between them causes this
 		// mismatch. After a real rollback the number in raft/ would be lower, because this check runs before it is incremented.
 		return nil
 	}
 	err = fmt.Errorf("%w: %w; there is no other node to replicate from, so restore a complete copy of the data directory", setup.ErrDamaged, err)
-	if g.boot.Number > 0 {
-		err = fmt.Errorf("%w, or remove %s to continue with the older state", err, filepath.Join(g.dataDir, datadir.Cache))
+	if g.Boot.Number > 0 {
+		err = fmt.Errorf("%w, or remove %s to continue with the older state", err, filepath.Join(g.DataDir, datadir.Cache))
 	}
 	return config.Permanent(err)
 }
 
 // recordedBoot returns the latest start of this node that any other node has recorded, and that node's ID.
-func (g *rollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
+func (g *RollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 	ctx, cancel := context.WithTimeout(ctx, rollbackQueryTimeout)
 	defer cancel()
 	var mu sync.Mutex
@@ -134,7 +134,7 @@ func (g *rollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 			continue
 		}
 		wg.Go(func() {
-			b, err := g.calls.Boot(ctx, n.ID)
+			b, err := g.Calls.Boot(ctx, n.ID)
 			if err != nil {
 				g.Log.Debug().Err(err).Str(logs.Peer, string(n.ID)).Msg("cannot ask about earlier starts")
 				return
@@ -151,9 +151,9 @@ func (g *rollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 }
 
 // giveUpVote requests this node's removal from Raft, and retries until the leader has done so or ctx ends.
-func (g *rollbackGuard) giveUpVote(ctx context.Context, via peer.ID) error {
+func (g *RollbackGuard) giveUpVote(ctx context.Context, via peer.ID) error {
 	for {
-		err := g.calls.RemoveFromRaft(ctx, via, "")
+		err := g.Calls.RemoveFromRaft(ctx, via, "")
 		if err == nil {
 			return nil
 		}
@@ -168,21 +168,21 @@ func (g *rollbackGuard) giveUpVote(ctx context.Context, via peer.ID) error {
 const retryVote = 250 * time.Millisecond
 
 // setStateAside renames the old log and cache, which keeps them for inspection, and opens empty stores.
-func (g *rollbackGuard) setStateAside() error {
-	if err := g.stores.Close(); err != nil {
+func (g *RollbackGuard) setStateAside() error {
+	if err := g.Stores.Close(); err != nil {
 		return err
 	}
 	suffix := datadir.RolledBack + g.Now().UTC().Format("20060102T150405")
 	for _, name := range []string{datadir.Raft, datadir.Cache} {
-		path := filepath.Join(g.dataDir, name)
+		path := filepath.Join(g.DataDir, name)
 		if err := durable.Rename(path, path+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("set old state aside: %w", err)
 		}
 	}
-	stores, err := setup.OpenStores(g.dataDir, logs.For(g.Log, "raft"))
+	stores, err := setup.OpenStores(g.DataDir, logs.For(g.Log, "raft"))
 	if err != nil {
 		return err
 	}
-	g.stores = stores
+	g.Stores = stores
 	return nil
 }

@@ -1,4 +1,4 @@
-package agent
+package licensecheck
 
 import (
 	"fmt"
@@ -63,7 +63,7 @@ func TestClaimsAreLoggedOnce(t *testing.T) {
 }
 
 func TestStrangers(t *testing.T) {
-	d := &duplicateLicense{advertise: "10.0.0.1:14747", join: []string{"10.0.0.1", "10.0.0.7", "other.example"}}
+	d := &Checker{Advertise: "10.0.0.1:14747", Join: []string{"10.0.0.1", "10.0.0.7", "other.example"}}
 	got := d.addressesToCompare(fsm.New(fsm.Options{}).View(), []string{"10.0.0.7:14747", "10.0.0.8:1"})
 	if diff := cmp.Diff([]string{"10.0.0.7:14747", "10.0.0.8:1", "other.example:14747"}, got); diff != "" {
 		t.Error(diff)

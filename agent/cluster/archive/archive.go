@@ -1,4 +1,6 @@
-package agent
+// Package archive keeps the audit rows and ended task runs that no longer fit in the replicated state. Every node appends them to
+// rotating files, one JSON object per line. Eviction is deterministic, so all nodes write the same rows.
+package archive
 
 import (
 	"bufio"
@@ -21,14 +23,14 @@ import (
 
 // Limits of the archive files.
 const (
-	archiveBytes     = 16 << 20
-	archiveKeep      = 8 // number of files, including the current one
-	archiveReadFirst = 64 << 10
-	archiveReadMax   = 4 << 20 // bytes searched at the end of a file; a row is far smaller
+	maxFileBytes   = 16 << 20
+	keepFiles      = 8 // number of files, including the current one
+	firstTailBytes = 64 << 10
+	maxTailBytes   = 4 << 20 // bytes searched at the end of a file; a row is far smaller
 )
 
-// archive writes evicted rows in the background, because the state machine must not wait for the disk.
-type archive struct {
+// Archive writes evicted rows in the background, because the state machine must not wait for the disk.
+type Archive struct {
 	path string
 	last uint64 // revision of the last row that was archived before the agent started
 
@@ -46,15 +48,16 @@ type archivedRow struct {
 	Occurrence *fsm.Occurrence `json:"occurrence,omitempty"`
 }
 
-func openArchive(dataDir string) (*archive, error) {
+// Open opens or creates the archive in a data directory. It keeps no file open, so there is nothing to close.
+func Open(dataDir string) (*Archive, error) {
 	dir := filepath.Join(dataDir, datadir.Archive)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open archive: %w", err)
 	}
-	a := &archive{path: filepath.Join(dir, "evicted.jsonl"), wake: make(chan struct{}, 1)}
+	a := &Archive{path: filepath.Join(dir, "evicted.jsonl"), wake: make(chan struct{}, 1)}
 	var err error
-	if a.last, err = repairArchive(a.path); err == nil && a.last == 0 {
-		a.last, err = repairArchive(a.rotated(1)) // the files may have just been rotated
+	if a.last, err = repair(a.path); err == nil && a.last == 0 {
+		a.last, err = repair(a.rotated(1)) // the files may have just been rotated
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open archive: %w", err)
@@ -62,10 +65,10 @@ func openArchive(dataDir string) (*archive, error) {
 	return a, nil
 }
 
-// repairArchive truncates an incomplete last line, so that the next row starts on a line of its own. It returns the revision of the
-// last complete row, which prevents duplicates when Raft replays its log after a restart. It reads at most archiveReadMax bytes
+// repair truncates an incomplete last line, so that the next row starts on a line of its own. It returns the revision of the
+// last complete row, which prevents duplicates when Raft replays its log after a restart. It reads at most maxTailBytes bytes
 // from the end of the file, and returns 0 if they contain no row.
-func repairArchive(path string) (uint64, error) {
+func repair(path string) (uint64, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
@@ -88,14 +91,14 @@ func repairArchive(path string) (uint64, error) {
 // lastArchived returns the revision of a file's last row and the offset of its incomplete last line, or -1 if there is no such
 // line. It reads increasingly large parts of the file's end until it finds a row.
 func lastArchived(f io.ReaderAt, size int64) (last uint64, torn int64, err error) {
-	for n := int64(archiveReadFirst); ; n *= 4 {
-		n = min(n, size, archiveReadMax)
+	for n := int64(firstTailBytes); ; n *= 4 {
+		n = min(n, size, maxTailBytes)
 		b := make([]byte, n)
 		if _, err := f.ReadAt(b, size-n); err != nil && !errors.Is(err, io.EOF) {
 			return 0, -1, err
 		}
 		last, whole, found := lastRow(b, n == size)
-		if !found && n < min(size, archiveReadMax) {
+		if !found && n < min(size, maxTailBytes) {
 			continue
 		}
 		torn = size - n + int64(whole)
@@ -124,8 +127,8 @@ func lastRow(b []byte, fromStart bool) (last uint64, whole int, found bool) {
 	return 0, whole, false
 }
 
-// add queues rows. It does not block.
-func (a *archive) add(rows []fsm.Evicted) {
+// Add queues rows. It does not block.
+func (a *Archive) Add(rows []fsm.Evicted) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range rows {
@@ -139,8 +142,8 @@ func (a *archive) add(rows []fsm.Evicted) {
 	}
 }
 
-// run writes queued rows until ctx ends, and then writes the remaining ones.
-func (a *archive) run(ctx context.Context) error {
+// Run writes queued rows until ctx ends, and then writes the remaining ones.
+func (a *Archive) Run(ctx context.Context) error {
 	for {
 		var ended bool
 		select {
@@ -157,7 +160,7 @@ func (a *archive) run(ctx context.Context) error {
 	}
 }
 
-func (a *archive) flush() error {
+func (a *Archive) flush() error {
 	a.writing.Lock()
 	defer a.writing.Unlock()
 	a.mu.Lock()
@@ -170,8 +173,8 @@ func (a *archive) flush() error {
 	return a.write(rows)
 }
 
-func (a *archive) write(rows []fsm.Evicted) error {
-	if st, err := os.Stat(a.path); err == nil && st.Size() >= archiveBytes && a.reading.TryLock() {
+func (a *Archive) write(rows []fsm.Evicted) error {
+	if st, err := os.Stat(a.path); err == nil && st.Size() >= maxFileBytes && a.reading.TryLock() {
 		err := a.rotate()
 		a.reading.Unlock()
 		if err != nil {
@@ -192,8 +195,8 @@ func (a *archive) write(rows []fsm.Evicted) error {
 	return errors.Join(w.Flush(), f.Close())
 }
 
-func (a *archive) rotate() error {
-	for i := archiveKeep - 1; i > 1; i-- {
+func (a *Archive) rotate() error {
+	for i := keepFiles - 1; i > 1; i-- {
 		if err := durable.Move(a.rotated(i-1), a.rotated(i)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -201,11 +204,11 @@ func (a *archive) rotate() error {
 	return durable.Move(a.path, a.rotated(1))
 }
 
-func (a *archive) rotated(i int) string { return fmt.Sprintf("%s.%d", a.path, i) }
+func (a *Archive) rotated(i int) string { return fmt.Sprintf("%s.%d", a.path, i) }
 
-// audit calls each for the archived audit rows with from <= revision < below, oldest first. It may be called at any time, and
+// Audit calls each for the archived audit rows with from <= revision < below, oldest first. It may be called at any time, and
 // includes rows that are queued but not yet written.
-func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
+func (a *Archive) Audit(from, below uint64, each func(*fsm.Audit) error) error {
 	a.reading.RLock()
 	defer a.reading.RUnlock()
 	queued := a.queued()
@@ -216,7 +219,7 @@ func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
 		from = row.Revision + 1
 		return each(row)
 	}
-	for i := archiveKeep - 1; i >= 0; i-- {
+	for i := keepFiles - 1; i >= 0; i-- {
 		path := a.path
 		if i > 0 {
 			path = a.rotated(i)
@@ -234,7 +237,7 @@ func (a *archive) audit(from, below uint64, each func(*fsm.Audit) error) error {
 }
 
 // queued returns the rows that have not been written yet.
-func (a *archive) queued() []fsm.Evicted {
+func (a *Archive) queued() []fsm.Evicted {
 	a.writing.Lock()
 	defer a.writing.Unlock()
 	a.mu.Lock()
@@ -253,7 +256,7 @@ func auditIn(path string, emit func(*fsm.Audit) error) error {
 	}
 	defer f.Close()
 	lines := bufio.NewScanner(f)
-	lines.Buffer(nil, archiveReadMax)
+	lines.Buffer(nil, maxTailBytes)
 	for lines.Scan() {
 		var l struct {
 			Audit *fsm.Audit `json:"audit"`

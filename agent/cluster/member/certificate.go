@@ -1,4 +1,4 @@
-package agent
+package member
 
 import (
 	"bytes"
@@ -31,61 +31,61 @@ const (
 	noticeCertificate = "certificate"
 )
 
-// nodeCertificate keeps this node's certificate and trusted CAs in line with the replicated state. Only one goroutine may use it.
-type nodeCertificate struct {
+// Certificate keeps this node's certificate and trusted CAs in line with the replicated state. Only one goroutine may use it.
+type Certificate struct {
 	*node.Node
-	dir   *pki.Dir
-	vault *vault.Vault
-	creds *transport.Credentials
-	ready <-chan struct{} // once closed, the state is at least as new as the certificate
+	Dir         *pki.Dir
+	Vault       *vault.Vault
+	Credentials *transport.Credentials
+	Ready       <-chan struct{} // once closed, the state is at least as new as the certificate
 
-	own          pki.Node
+	Identity     pki.Node
 	renewalPoint float64      // see pki.RenewalDue
 	ends         atomic.Int64 // the certificate's expiry in Unix seconds; any goroutine may read it
 }
 
 // apply makes new connections use the certificate of n.
-func (c *nodeCertificate) apply(n pki.Node) error {
-	if err := c.creds.Set(n.TLSCertificate(), n.Roots); err != nil {
+func (c *Certificate) apply(n pki.Node) error {
+	if err := c.Credentials.Set(n.TLSCertificate(), n.Roots); err != nil {
 		return err
 	}
 	leaf, err := n.Leaf()
 	if err != nil {
 		return err
 	}
-	c.own = n
+	c.Identity = n
 	c.ends.Store(leaf.NotAfter.Unix())
 	return nil
 }
 
-// open installs the certificate, after renewing it if necessary: other nodes would reject an expired one.
-func (c *nodeCertificate) open(registry prometheus.Registerer) error {
+// Open installs the certificate, after renewing it if necessary: other nodes would reject an expired one.
+func (c *Certificate) Open(registry prometheus.Registerer) error {
 	c.renewalPoint = rand.Float64()
 	if v := c.View(); v.Cluster() != nil && !v.Removed(c.Self) {
 		if err := c.renewFromCache(v); err != nil {
 			c.warnNotRenewed(err)
 		}
-	} else if leaf, err := c.own.Leaf(); err == nil && c.Now().After(leaf.NotAfter) {
+	} else if leaf, err := c.Identity.Leaf(); err == nil && c.Now().After(leaf.NotAfter) {
 		c.warnNotRenewed(errors.New("the cached state is missing"))
 	}
 	registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "usher_agent_certificate_end_timestamp_seconds", Help: "Expiry of this node's certificate, in Unix seconds. The certificate is renewed long before then.",
 	}, func() float64 { return float64(c.ends.Load()) }))
-	return c.apply(c.own)
+	return c.apply(c.Identity)
 }
 
 // renewFromCache renews a certificate that is due while this node's state may still be stale. It keeps the issuing CA and the set of
 // trusted CAs unchanged.
-func (c *nodeCertificate) renewFromCache(v fsm.View) error {
+func (c *Certificate) renewFromCache(v fsm.View) error {
 	due, err := c.due(v)
 	if err != nil || !due {
 		return err
 	}
-	roots := make([][]byte, len(c.own.Roots))
-	for i, r := range c.own.Roots {
+	roots := make([][]byte, len(c.Identity.Roots))
+	for i, r := range c.Identity.Roots {
 		roots[i] = r.Raw
 	}
-	if !c.own.IssuedBy(v.Cluster().Roots[0]) {
+	if !c.Identity.IssuedBy(v.Cluster().Roots[0]) {
 		return errors.New("the cached state has a different CA than the one that issued the certificate")
 	}
 	return c.renew(v, roots)
@@ -93,8 +93,8 @@ func (c *nodeCertificate) renewFromCache(v fsm.View) error {
 
 // due reports whether it is time to renew the certificate. It returns false if the local clock is well behind the cluster's,
 // because a certificate dated by that clock could be expired as soon as the clock is corrected.
-func (c *nodeCertificate) due(v fsm.View) (bool, error) {
-	leaf, err := c.own.Leaf()
+func (c *Certificate) due(v fsm.View) (bool, error) {
+	leaf, err := c.Identity.Leaf()
 	if err != nil {
 		return false, err
 	}
@@ -103,16 +103,16 @@ func (c *nodeCertificate) due(v fsm.View) (bool, error) {
 }
 
 // renew signs a new certificate, saves it and uses it for new connections. Existing connections stay open.
-func (c *nodeCertificate) renew(v fsm.View, roots [][]byte) error {
-	ca, err := c.vault.CA(v)
+func (c *Certificate) renew(v fsm.View, roots [][]byte) error {
+	ca, err := c.Vault.CA(v)
 	if err != nil {
 		return err
 	}
-	next, err := c.own.Renew(ca, roots, c.Now(), v.At())
+	next, err := c.Identity.Renew(ca, roots, c.Now(), v.At())
 	if err != nil {
 		return err
 	}
-	if err := c.dir.Save(next); err != nil {
+	if err := c.Dir.Save(next); err != nil {
 		return err
 	}
 	if err := c.apply(next); err != nil {
@@ -123,8 +123,8 @@ func (c *nodeCertificate) renew(v fsm.View, roots [][]byte) error {
 }
 
 // warnNotRenewed reports that the renewal failed. If the certificate has expired, it also says how to recover.
-func (c *nodeCertificate) warnNotRenewed(err error) {
-	leaf, broken := c.own.Leaf()
+func (c *Certificate) warnNotRenewed(err error) {
+	leaf, broken := c.Identity.Leaf()
 	if broken != nil {
 		return // this error prevents the agent from starting anyway
 	}
@@ -139,8 +139,8 @@ func (c *nodeCertificate) warnNotRenewed(err error) {
 	c.Notices.Keep(noticeCertificate, text, c.Now())
 }
 
-// run renews the certificate whenever it is due or the cluster's CAs change, until ctx ends.
-func (c *nodeCertificate) run(ctx context.Context) error {
+// Run renews the certificate whenever it is due or the cluster's CAs change, until ctx ends.
+func (c *Certificate) Run(ctx context.Context) error {
 	for {
 		v := c.View()
 		if err := c.renewIfNeeded(ctx, v); err != nil && ctx.Err() == nil {
@@ -160,12 +160,12 @@ func (c *nodeCertificate) run(ctx context.Context) error {
 	}
 }
 
-func (c *nodeCertificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
+func (c *Certificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 	if v.Cluster() == nil || v.Removed(c.Self) {
 		return nil
 	}
 	select {
-	case <-c.ready:
+	case <-c.Ready:
 	default:
 		return c.renewFromCache(v)
 	}
@@ -173,7 +173,7 @@ func (c *nodeCertificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 	if err != nil {
 		return err
 	}
-	if roots := v.Cluster().Roots; due || !c.own.IssuedBy(roots[0]) || !c.own.TrustsExactly(roots) {
+	if roots := v.Cluster().Roots; due || !c.Identity.IssuedBy(roots[0]) || !c.Identity.TrustsExactly(roots) {
 		if err := c.renew(v, roots); err != nil {
 			return err
 		}
@@ -184,17 +184,17 @@ func (c *nodeCertificate) renewIfNeeded(ctx context.Context, v fsm.View) error {
 }
 
 // report records this node's certificate and trusted CAs in the replicated state, unless they are recorded already.
-func (c *nodeCertificate) report(ctx context.Context, v fsm.View) {
+func (c *Certificate) report(ctx context.Context, v fsm.View) {
 	if v.Cluster().FeatureLevel < fsm.KindReportCredential.Level() {
 		return
 	}
-	leaf, err := c.own.Leaf()
+	leaf, err := c.Identity.Leaf()
 	if err != nil {
 		return
 	}
-	issuer := sha256.Sum256(c.own.Chain[len(c.own.Chain)-1])
+	issuer := sha256.Sum256(c.Identity.Chain[len(c.Identity.Chain)-1])
 	cmd := &fsm.ReportCredential{
-		ID: c.Self, Issuer: issuer[:], Trusts: fingerprints(c.own.Roots), From: fsm.StampOf(leaf.NotBefore), Until: fsm.StampOf(leaf.NotAfter),
+		ID: c.Self, Issuer: issuer[:], Trusts: fingerprints(c.Identity.Roots), From: fsm.StampOf(leaf.NotBefore), Until: fsm.StampOf(leaf.NotAfter),
 	}
 	if row := v.Credential(c.Self); row != nil && row.Until == cmd.Until && bytes.Equal(row.Issuer, cmd.Issuer) &&
 		bytes.Equal(bytes.Join(row.Trusts, nil), bytes.Join(cmd.Trusts, nil)) {

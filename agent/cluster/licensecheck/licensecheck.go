@@ -1,4 +1,9 @@
-package agent
+// Package licensecheck detects other clusters that use this cluster's license, which is valid for only one.
+//
+// The leader compares licenses with the clusters in license.peers, and every node does so with any --join address that belongs to
+// another cluster. Both sides prove that they have the license (see pki.CompareLicenses), and each records the other's proof in
+// its replicated state.
+package licensecheck
 
 import (
 	"bytes"
@@ -30,20 +35,20 @@ const (
 	maxComparisons = 8                // concurrent comparisons
 )
 
-// duplicateLicense detects other clusters that use this cluster's license.
-type duplicateLicense struct {
+// Checker detects other clusters that use this cluster's license.
+type Checker struct {
 	*node.Node
-	store     *consensus.Store
-	vault     *vault.Vault
-	creds     *transport.Credentials
-	egress    *egress.Guard
-	advertise string   // this node's address
-	join      []string // addresses given with --join
-	claims    claimLog
+	Store       *consensus.Store
+	Vault       *vault.Vault
+	Credentials *transport.Credentials
+	Egress      *egress.Guard
+	Advertise   string   // this node's address
+	Join        []string // addresses given with --join
+	claims      claimLog
 }
 
-// run periodically compares licenses and logs duplicates, until ctx ends.
-func (d *duplicateLicense) run(ctx context.Context) error {
+// Run periodically compares licenses and logs duplicates, until ctx ends.
+func (c *Checker) Run(ctx context.Context) error {
 	warned := map[string]bool{}
 	for {
 		select {
@@ -51,23 +56,23 @@ func (d *duplicateLicense) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		d.compareAll(ctx)
-		d.warn(warned)
+		c.compareAll(ctx)
+		c.warn(warned)
 	}
 }
 
-func (d *duplicateLicense) compareAll(ctx context.Context) {
+func (c *Checker) compareAll(ctx context.Context) {
 	var peers []string
-	if d.store.Status().IsLeader {
-		peers = d.View().List("license.peers")
+	if c.Store.Status().IsLeader {
+		peers = c.View().List("license.peers")
 	}
-	addrs := d.addressesToCompare(d.View(), peers)
+	addrs := c.addressesToCompare(c.View(), peers)
 	if len(addrs) == 0 {
 		return
 	}
-	ours, err := d.ownLicense()
+	ours, err := c.OwnLicense()
 	if err != nil {
-		d.Log.Debug().Err(err).Msg("cannot compare the license with other clusters now")
+		c.Log.Debug().Err(err).Msg("cannot compare the license with other clusters now")
 		return
 	}
 	slots := make(chan struct{}, maxComparisons)
@@ -76,20 +81,20 @@ func (d *duplicateLicense) compareAll(ctx context.Context) {
 		slots <- struct{}{}
 		comparisons.Go(func() {
 			defer func() { <-slots }()
-			d.compare(ctx, addr, ours)
+			c.compare(ctx, addr, ours)
 		})
 	}
 	comparisons.Wait()
 }
 
 // addressesToCompare returns peers and the --join addresses, excluding the addresses of this cluster's own nodes.
-func (d *duplicateLicense) addressesToCompare(view fsm.View, peers []string) []string {
-	own := []string{d.advertise}
+func (c *Checker) addressesToCompare(view fsm.View, peers []string) []string {
+	own := []string{c.Advertise}
 	for _, n := range view.Nodes() {
 		own = append(own, n.Addr)
 	}
 	var out []string
-	for _, addr := range slices.Concat(peers, d.join) {
+	for _, addr := range slices.Concat(peers, c.Join) {
 		if addr = transport.WithPort(addr); !slices.Contains(own, addr) && !slices.Contains(out, addr) {
 			out = append(out, addr)
 		}
@@ -97,32 +102,32 @@ func (d *duplicateLicense) addressesToCompare(view fsm.View, peers []string) []s
 	return out
 }
 
-func (d *duplicateLicense) compare(ctx context.Context, addr string, ours pki.License) {
+func (c *Checker) compare(ctx context.Context, addr string, ours pki.License) {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	other, verdict, err := pki.CompareLicenses(ctx, func(ctx context.Context, addr string) (net.Conn, error) {
-		return d.egress.DialContext(ctx, "tcp", addr)
+		return c.Egress.DialContext(ctx, "tcp", addr)
 	}, addr, ours)
 	if err != nil {
-		d.Log.Debug().Err(err).Str(logs.Addr, addr).Msg("licenses were not compared")
+		c.Log.Debug().Err(err).Str(logs.Addr, addr).Msg("licenses were not compared")
 		return
 	}
-	d.recordResult(ctx, ours, other, verdict)
+	c.RecordResult(ctx, ours, other, verdict)
 }
 
-// ownLicense returns this cluster's side of a license comparison. It fails if the node knows no leader, because its copy of the
+// OwnLicense returns this cluster's side of a license comparison. It fails if the node knows no leader, because its copy of the
 // license may then be stale.
-func (d *duplicateLicense) ownLicense() (pki.License, error) {
-	view, now := d.View(), d.Now()
+func (c *Checker) OwnLicense() (pki.License, error) {
+	view, now := c.View(), c.Now()
 	cluster := view.Cluster()
 	if cluster == nil {
 		return pki.License{}, fsm.ErrNoState
 	}
-	if d.store.Status().Leader == "" {
+	if c.Store.Status().Leader == "" {
 		return pki.License{}, errors.New("no central node is known")
 	}
 	out := pki.License{
-		Cluster: cluster.UUID, Name: cluster.Name, Created: int64(cluster.Born), Certificate: d.creds.Certificate(), Now: now,
+		Cluster: cluster.UUID, Name: cluster.Name, Created: int64(cluster.Born), Certificate: c.Credentials.Certificate(), Now: now,
 		KnownAuthority: func(cluster string) []byte {
 			if twin := duplicateOf(view, cluster, now); twin != nil {
 				return twin.Authority
@@ -134,7 +139,7 @@ func (d *duplicateLicense) ownLicense() (pki.License, error) {
 	if l == nil {
 		return out, nil
 	}
-	plain, err := d.vault.Secret(view, fsm.LicenseSecret)
+	plain, err := c.Vault.Secret(view, fsm.LicenseSecret)
 	if err != nil {
 		return pki.License{}, err
 	}
@@ -154,33 +159,33 @@ func duplicateOf(view fsm.View, cluster string, now time.Time) *fsm.LicenseTwin 
 	return nil
 }
 
-// recordResult records the result of a comparison in the replicated state, if it adds new information.
-func (d *duplicateLicense) recordResult(ctx context.Context, ours pki.License, other pki.ClusterClaim, v pki.Verdict) {
-	now := d.Now()
-	log := d.Log.With().Str("cluster", other.Cluster).Str("cluster_name", other.Name).Logger()
+// RecordResult records the result of a comparison in the replicated state, if it adds new information.
+func (c *Checker) RecordResult(ctx context.Context, ours pki.License, other pki.ClusterClaim, v pki.Verdict) {
+	now := c.Now()
+	log := c.Log.With().Str("cluster", other.Cluster).Str("cluster_name", other.Name).Logger()
 	if v == pki.LicenseUnproved {
-		if d.claims.shouldLog(other.Cluster, now) {
+		if c.claims.shouldLog(other.Cluster, now) {
 			log.Info().Msg("another cluster has not proved that it has the same license")
 		}
 		return
 	}
-	cmd := duplicateReport(duplicateOf(d.View(), other.Cluster, now), other, v, now)
+	cmd := duplicateReport(duplicateOf(c.View(), other.Cluster, now), other, v, now)
 	if cmd == nil {
 		return
 	}
-	cmd.Node, cmd.License = string(d.Self), ours.Number
-	if _, err := d.Propose(ctx, cmd); err != nil {
+	cmd.Node, cmd.License = string(c.Self), ours.Number
+	if _, err := c.Propose(ctx, cmd); err != nil {
 		log.Debug().Err(err).Msg("cannot record the result of the license comparison; will retry")
 	}
 }
 
 // warn logs each cluster that has the same license: once when it is found, and again when this cluster starts refusing new sessions
 // because of it.
-func (d *duplicateLicense) warn(warned map[string]bool) {
-	view, now := d.View(), d.Now()
+func (c *Checker) warn(warned map[string]bool) {
+	view, now := c.View(), c.Now()
 	for cluster := range warned {
 		if duplicateOf(view, cluster, now) == nil {
-			d.Log.Info().Str("cluster", cluster).Msg("another cluster no longer has the same license")
+			c.Log.Info().Str("cluster", cluster).Msg("another cluster no longer has the same license")
 			delete(warned, cluster)
 		}
 	}
@@ -191,7 +196,7 @@ func (d *duplicateLicense) warn(warned map[string]bool) {
 			continue
 		}
 		warned[t.Cluster] = closed
-		d.Log.Warn().Str("cluster", t.Cluster).Str("cluster_name", t.Name).Time("since", t.First.Time()).Bool("no_new_sessions", closed).
+		c.Log.Warn().Str("cluster", t.Cluster).Str("cluster_name", t.Name).Time("since", t.First.Time()).Bool("no_new_sessions", closed).
 			Msg("another cluster has the same license")
 	}
 }

@@ -1,4 +1,4 @@
-package agent
+package archive
 
 import (
 	"bytes"
@@ -57,8 +57,8 @@ func TestLastArchived(t *testing.T) {
 		{"a row without its end of line", rowsOf(1, 2) + strings.TrimSuffix(rowsOf(3), "\n"), 2, len(rowsOf(3)) - 1, 0},
 		{"nonsense in a line", rowsOf(1, 2) + "\x00\x00\x00\n", 2, 0, 0},
 		{"empty lines", rowsOf(5) + "\n\n", 5, 0, 0},
-		{"a large file", many + rowsOf(8), 8, 0, archiveReadFirst},
-		{"a large file, torn", many + rowsOf(8) + half, 8, len(half), archiveReadFirst},
+		{"a large file", many + rowsOf(8), 8, 0, firstTailBytes},
+		{"a large file, torn", many + rowsOf(8) + half, 8, len(half), firstTailBytes},
 		{"a large last row", many + rowsOf(8) + `{"evicted":9,"x":"` + strings.Repeat("y", 300<<10) + "\"}\n", 9, 0, 2 << 20},
 		{"a large torn row", many + rowsOf(8) + strings.Repeat("y", 300<<10), 8, 300 << 10, 2 << 20},
 		{"nothing of ours", strings.Repeat("y", 9<<20), 0, 0, 8 << 20},
@@ -113,16 +113,16 @@ func TestArchiveKnowsItsEndAfterARotation(t *testing.T) {
 // archiveAgain reopens the archive in dir and replays the given revisions.
 func archiveAgain(t *testing.T, dir string, revisions ...uint64) {
 	t.Helper()
-	a, err := openArchive(dir)
+	a, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, r := range revisions {
-		a.add([]fsm.Evicted{{Revision: r, Audit: &fsm.Audit{}}})
+		a.Add([]fsm.Evicted{{Revision: r, Audit: &fsm.Audit{}}})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := a.run(ctx); err != nil {
+	if err := a.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -130,7 +130,7 @@ func archiveAgain(t *testing.T, dir string, revisions ...uint64) {
 // TestArchiveIsReadWhole checks that audit rows are read from all files and the queue, and that other lines are skipped.
 func TestArchiveIsReadWhole(t *testing.T) {
 	dir := t.TempDir()
-	a, err := openArchive(dir)
+	a, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,13 +148,13 @@ func TestArchiveIsReadWhole(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a.add([]fsm.Evicted{{Revision: 107, Audit: &fsm.Audit{Revision: 7}}, {Revision: 108, Occurrence: &fsm.Occurrence{}}, {Revision: 109, Audit: &fsm.Audit{Revision: 9}}})
+	a.Add([]fsm.Evicted{{Revision: 107, Audit: &fsm.Audit{Revision: 7}}, {Revision: 108, Occurrence: &fsm.Occurrence{}}, {Revision: 109, Audit: &fsm.Audit{Revision: 9}}})
 	for _, c := range []struct {
 		from, below uint64
 		want        []uint64
 	}{{0, 99, []uint64{1, 2, 3, 4, 5, 6, 7, 9}}, {2, 9, []uint64{2, 3, 4, 5, 6, 7}}, {6, 7, []uint64{6}}, {10, 99, nil}} {
 		var got []uint64
-		err := a.audit(c.from, c.below, func(row *fsm.Audit) error { got = append(got, row.Revision); return nil })
+		err := a.Audit(c.from, c.below, func(row *fsm.Audit) error { got = append(got, row.Revision); return nil })
 		if err != nil || !slices.Equal(got, c.want) {
 			t.Errorf("from %d to below %d: %d, want %d, %v", c.from, c.below, got, c.want, err)
 		}
@@ -164,14 +164,14 @@ func TestArchiveIsReadWhole(t *testing.T) {
 // TestArchiveKeepsNamesWhileItIsRead checks that files are not rotated during a read, because some systems cannot rename open
 // files.
 func TestArchiveKeepsNamesWhileItIsRead(t *testing.T) {
-	a, err := openArchive(t.TempDir())
+	a, err := Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(a.path, []byte(rowsOf(1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Truncate(a.path, archiveBytes); err != nil { // grow it as a sparse file
+	if err := os.Truncate(a.path, maxFileBytes); err != nil { // grow it as a sparse file
 		t.Fatal(err)
 	}
 	write := func() (rotated bool) {

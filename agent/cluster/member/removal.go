@@ -1,7 +1,8 @@
-package agent
+package member
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -10,20 +11,24 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/autopilot"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
 
-// removal detects that this node was removed from the cluster, and disconnects other nodes that were removed.
+// ErrRemoved means that this node was permanently removed from the cluster.
+var ErrRemoved = config.Permanent(errors.New("this node was removed from the cluster"))
+
+// Removals detects that this node was removed from the cluster, and disconnects other nodes that were removed.
 //
 // A node that was removed while it was down or partitioned never receives the log entry, because no node replicates to it any more.
 // So while a node knows no leader, it asks the others whether it was removed.
-type removal struct {
+type Removals struct {
 	*node.Node
-	store *consensus.Store
-	port  *transport.Port
-	nodes *dialer
+	Store *consensus.Store
+	Port  *transport.Port
+	Nodes *Dialer
 }
 
 const (
@@ -35,9 +40,9 @@ const (
 	stillRunningAfter = 5 * time.Second // a removed node normally queries once and exits; warn if it continues for longer
 )
 
-// handleRemovedQuery reports whether the querying node was removed. If a removed node keeps querying, it raises a warning: that node is
+// HandleQuery reports whether the querying node was removed. If a removed node keeps querying, it raises a warning: that node is
 // still running, possibly together with other removed nodes.
-func (r *removal) handleRemovedQuery(id peer.ID) bool {
+func (r *Removals) HandleQuery(id peer.ID) bool {
 	if !r.View().Removed(id) {
 		return false
 	}
@@ -49,9 +54,9 @@ func (r *removal) handleRemovedQuery(id peer.ID) bool {
 	return true
 }
 
-// watchOwnRemoval queries other nodes while no leader is known, and returns ErrRemoved if one reports that this node was removed. If
+// WatchSelf queries other nodes while no leader is known, and returns ErrRemoved if one reports that this node was removed. If
 // such a report arrives while a leader is known, the cluster has split; see warnIfSplit.
-func (r *removal) watchOwnRemoval(ctx context.Context) error {
+func (r *Removals) WatchSelf(ctx context.Context) error {
 	for lastCheck := r.Now(); ; {
 		select {
 		case <-time.After(removalPause):
@@ -59,7 +64,7 @@ func (r *removal) watchOwnRemoval(ctx context.Context) error {
 			return nil
 		}
 		switch now := r.Now(); {
-		case r.store.Status().Leader == "":
+		case r.Store.Status().Leader == "":
 			if r.wasRemoved(ctx) {
 				return ErrRemoved
 			}
@@ -72,9 +77,9 @@ func (r *removal) watchOwnRemoval(ctx context.Context) error {
 
 // warnIfSplit asks the nodes that are missing from gossip whether they have removed this node, and warns if so. That happens
 // when usher recover is run on one of them, which creates a second cluster.
-func (r *removal) warnIfSplit(ctx context.Context) {
+func (r *Removals) warnIfSplit(ctx context.Context) {
 	alive := map[peer.ID]bool{r.Self: true}
-	for _, p := range r.nodes.gossip.Load().Peers() {
+	for _, p := range r.Nodes.gossip.Load().Peers() {
 		alive[p.ID] = p.Status == peer.StatusAlive
 	}
 	for _, n := range r.View().Nodes() {
@@ -91,8 +96,8 @@ func (r *removal) warnIfSplit(ctx context.Context) {
 }
 
 // wasRemoved queries a few randomly chosen nodes, and reports whether any of them says that this node was removed.
-func (r *removal) wasRemoved(ctx context.Context) bool {
-	contacts := r.nodes.contacts()
+func (r *Removals) wasRemoved(ctx context.Context) bool {
+	contacts := r.Nodes.Contacts()
 	rand.Shuffle(len(contacts), func(i, j int) { contacts[i], contacts[j] = contacts[j], contacts[i] })
 	responses := 0
 	for _, addr := range contacts {
@@ -113,10 +118,10 @@ func (r *removal) wasRemoved(ctx context.Context) bool {
 	return false
 }
 
-func (r *removal) query(ctx context.Context, addr string) (bool, error) {
+func (r *Removals) query(ctx context.Context, addr string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
-	conn, err := r.port.Dial(ctx, transport.Target{Addr: addr}, transport.ProtoJoin)
+	conn, err := r.Port.Dial(ctx, transport.Target{Addr: addr}, transport.ProtoJoin)
 	if err != nil {
 		return false, err
 	}
@@ -124,9 +129,9 @@ func (r *removal) query(ctx context.Context, addr string) (bool, error) {
 	return pki.AskRemoved(ctx, conn, r.Self)
 }
 
-// closeConnections closes this node's connections to removed nodes; the handshake already rejects new ones. It first waits briefly,
+// CloseConnections closes this node's connections to removed nodes; the handshake already rejects new ones. It first waits briefly,
 // so that a removed node can learn of its removal and exit instead of retrying forever.
-func (r *removal) closeConnections(ctx context.Context) error {
+func (r *Removals) CloseConnections(ctx context.Context) error {
 	closed := map[peer.ID]bool{}
 	for {
 		v := r.View()
@@ -145,7 +150,7 @@ func (r *removal) closeConnections(ctx context.Context) error {
 			for id := range due {
 				closed[id] = true
 				if id != r.Self {
-					r.port.CloseConns(id)
+					r.Port.CloseConns(id)
 					r.Log.Debug().Str(logs.Peer, string(id)).Msg("connections with a removed node closed")
 				}
 			}

@@ -1,4 +1,4 @@
-package agent
+package member
 
 import (
 	"context"
@@ -18,21 +18,24 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// dialer connects to other nodes by ID and tracks which of them are reachable. It is safe for concurrent use.
-type dialer struct {
+// Dialer connects to other nodes by ID and tracks which of them are reachable. It is safe for concurrent use.
+type Dialer struct {
 	*node.Node
-	network   transport.Network
-	port      *transport.Port
-	advertise string   // this node's address
-	join      []string // addresses given with --join
+	Network   transport.Network
+	Port      *transport.Port
+	Advertise string   // this node's address
+	Join      []string // addresses given with --join
 
 	gossip      atomic.Pointer[membership.Membership]
 	failedDials sync.Map // peer.ID -> time.Time of the last dial that failed
-	failing     sync.Map // peer.ID -> consensus.FailedDials; see failuresOf
+	failing     sync.Map // peer.ID -> consensus.FailedDials; see GossipFailures
 }
 
+// UseGossip makes d use the addresses and statuses that gossip reports. Gossip is opened after d, because it dials through d.
+func (d *Dialer) UseGossip(m *membership.Membership) { d.gossip.Store(m) }
+
 // Peer implements autopilot.Nodes. It always reports this node as alive.
-func (d *dialer) Peer(id peer.ID) peer.Peer {
+func (d *Dialer) Peer(id peer.ID) peer.Peer {
 	p := peer.Peer{ID: id, Status: peer.StatusUnknown}
 	if m := d.gossip.Load(); m != nil {
 		if known, ok := m.Peer(id); ok {
@@ -45,8 +48,8 @@ func (d *dialer) Peer(id peer.ID) peer.Peer {
 	return p
 }
 
-// dialerFor returns a function that dials nodes for one protocol.
-func (d *dialer) dialerFor(proto transport.Proto) func(context.Context, peer.ID) (net.Conn, error) {
+// DialFunc returns a function that dials nodes for one protocol.
+func (d *Dialer) DialFunc(proto transport.Proto) func(context.Context, peer.ID) (net.Conn, error) {
 	return func(ctx context.Context, id peer.ID) (net.Conn, error) { return d.dial(ctx, id, proto) }
 }
 
@@ -57,7 +60,7 @@ const maxAddressTimeout = 2 * time.Second
 // Addresses returns the addresses at which a node may be reachable, the most likely first: the latest one from gossip, the one in
 // the node table (live or from state.cache), and those given with --join. The certificate identifies the node, so a wrong address
 // only costs a failed attempt.
-func (d *dialer) Addresses(id peer.ID) []string {
+func (d *Dialer) Addresses(id peer.ID) []string {
 	var out []string
 	add := func(addr string) {
 		if addr != "" && !slices.Contains(out, addr) {
@@ -72,14 +75,14 @@ func (d *dialer) Addresses(id peer.ID) []string {
 	if n := d.View().Node(id); n != nil {
 		add(n.Addr)
 	}
-	for _, c := range d.join {
+	for _, c := range d.Join {
 		add(transport.WithPort(c))
 	}
 	return out
 }
 
 // dial connects to the node with the given ID, trying each of its addresses in turn.
-func (d *dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (net.Conn, error) {
+func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (net.Conn, error) {
 	addrs := d.Addresses(id)
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("dial node %s: no address is known", id)
@@ -90,7 +93,7 @@ func (d *dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 		if left := len(addrs) - i; left > 1 {
 			try, cancel = context.WithTimeout(ctx, addressTimeout(ctx, left))
 		}
-		c, err := d.port.Dial(try, transport.Target{ID: id, Addr: addr}, proto)
+		c, err := d.Port.Dial(try, transport.Target{ID: id, Addr: addr}, proto)
 		cancel()
 		if err == nil {
 			d.failedDials.Delete(id)
@@ -120,12 +123,12 @@ func addressTimeout(ctx context.Context, left int) time.Duration {
 
 // Refused implements autopilot.Nodes. It reports whether the node's host refuses connections to the cluster port, which means that
 // the agent has exited. It tries only the latest address, because an older one may now belong to another machine.
-func (d *dialer) Refused(ctx context.Context, id peer.ID) bool {
+func (d *Dialer) Refused(ctx context.Context, id peer.ID) bool {
 	addrs := d.Addresses(id)
 	if len(addrs) == 0 {
 		return false
 	}
-	c, err := d.network.DialContext(ctx, "tcp", addrs[0])
+	c, err := d.Network.DialContext(ctx, "tcp", addrs[0])
 	if err != nil {
 		return upstream.Refused(err)
 	}
@@ -138,25 +141,25 @@ const failedDialFor = 10 * time.Second
 
 // Reachable implements autopilot.Nodes. It reports whether gossip considers the node alive and no dial to it has failed recently.
 // The result is an estimate, intended for messages to operators.
-func (d *dialer) Reachable(id peer.ID) bool {
+func (d *Dialer) Reachable(id peer.ID) bool {
 	if t, ok := d.failedDials.Load(id); ok && d.Now().Sub(t.(time.Time)) < failedDialFor {
 		return false
 	}
 	return d.Peer(id).Status == peer.StatusAlive
 }
 
-// dialGossip connects to a node at addr only, because gossip discovers addresses itself. An empty ID accepts any node of the
+// DialGossip connects to a node at addr only, because gossip discovers addresses itself. An empty ID accepts any node of the
 // cluster.
-func (d *dialer) dialGossip(ctx context.Context, to peer.ID, addr string, stream bool) (net.Conn, error) {
+func (d *Dialer) DialGossip(ctx context.Context, to peer.ID, addr string, stream bool) (net.Conn, error) {
 	proto := transport.ProtoGossip
 	if stream {
 		proto = transport.ProtoGossipStream
 	}
-	c, err := d.port.Dial(ctx, transport.Target{ID: to, Addr: addr}, proto)
+	c, err := d.Port.Dial(ctx, transport.Target{ID: to, Addr: addr}, proto)
 	if err == nil {
 		d.failing.Delete(to)
 	} else if to != "" && !errors.Is(ctx.Err(), context.Canceled) {
-		f := d.failuresOf(to)
+		f := d.GossipFailures(to)
 		if f.Last = time.Now(); f.First.IsZero() {
 			f.First = f.Last
 		}
@@ -165,24 +168,24 @@ func (d *dialer) dialGossip(ctx context.Context, to peer.ID, addr string, stream
 	return c, err
 }
 
-// failuresOf returns when gossip's dials to a node first and last failed since the last successful dial of any kind.
-func (d *dialer) failuresOf(id peer.ID) consensus.FailedDials {
+// GossipFailures returns when gossip's dials to a node first and last failed since the last successful dial of any kind.
+func (d *Dialer) GossipFailures(id peer.ID) consensus.FailedDials {
 	stored, _ := d.failing.Load(id)
 	f, _ := stored.(consensus.FailedDials)
 	return f
 }
 
-// contacts returns the addresses that gossip keeps trying to join unless they belong to live members: those of all other nodes in
+// Contacts returns the addresses that gossip keeps trying to join unless they belong to live members: those of all other nodes in
 // the node table, and those given with --join.
-func (d *dialer) contacts() []string {
+func (d *Dialer) Contacts() []string {
 	var out []string
 	for _, n := range d.View().Nodes() {
 		if n.ID != d.Self && n.Addr != "" {
 			out = append(out, n.Addr)
 		}
 	}
-	for _, c := range d.join {
-		if c = transport.WithPort(c); c != d.advertise && !slices.Contains(out, c) {
+	for _, c := range d.Join {
+		if c = transport.WithPort(c); c != d.Advertise && !slices.Contains(out, c) {
 			out = append(out, c)
 		}
 	}
@@ -194,7 +197,7 @@ const checkTimeout = 1500 * time.Millisecond
 
 // CheckReachable opens a new connection to another node, verifies its certificate and closes the connection. It returns the address
 // that worked.
-func (d *dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, err error) {
+func (d *Dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	c, err := d.dial(ctx, id, transport.ProtoAPI)
@@ -203,10 +206,4 @@ func (d *dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, 
 	}
 	defer c.Close()
 	return c.RemoteAddr().String(), nil
-}
-
-// remoteID returns the ID of the node at the other end of a cluster port connection.
-func remoteID(c net.Conn) (peer.ID, bool) {
-	id, ok := transport.PeerOf(c)
-	return id.ID, ok
 }

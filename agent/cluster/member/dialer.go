@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,9 +27,36 @@ type Dialer struct {
 	Advertise string   // this node's address
 	Join      []string // addresses given with --join
 
-	gossip      atomic.Pointer[membership.Membership]
-	failedDials sync.Map // peer.ID -> time.Time of the last dial that failed
-	failing     sync.Map // peer.ID -> consensus.FailedDials; see GossipFailures
+	gossip   atomic.Pointer[membership.Membership]
+	mu       sync.Mutex
+	failures map[peer.ID]dialFailures
+}
+
+// dialFailures records the failed dials to one node. A successful dial by ID clears both fields. A successful gossip dial clears
+// only its own.
+type dialFailures struct {
+	byID   time.Time             // the last failed dial by ID, by the node's clock; see Reachable
+	gossip consensus.FailedDials // see GossipFailures
+}
+
+func (d *Dialer) failuresOf(id peer.ID) dialFailures {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.failures[id]
+}
+
+func (d *Dialer) updateFailures(id peer.ID, update func(*dialFailures)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f := d.failures[id]
+	if update(&f); f == (dialFailures{}) {
+		delete(d.failures, id)
+		return
+	}
+	if d.failures == nil {
+		d.failures = map[peer.ID]dialFailures{}
+	}
+	d.failures[id] = f
 }
 
 // UseGossip makes d use the addresses and statuses that gossip reports. Gossip is opened after d, because it dials through d.
@@ -96,8 +124,7 @@ func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 		c, err := d.Port.Dial(try, transport.Target{ID: id, Addr: addr}, proto)
 		cancel()
 		if err == nil {
-			d.failedDials.Delete(id)
-			d.failing.Delete(id)
+			d.updateFailures(id, func(f *dialFailures) { *f = dialFailures{} })
 			return c, nil
 		}
 		errs = append(errs, err)
@@ -107,7 +134,7 @@ func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 	}
 	// Neither a canceled dial nor an older version's refusal of a trunk means that the node is unreachable.
 	if !errors.Is(ctx.Err(), context.Canceled) && proto != transport.ProtoTrunk {
-		d.failedDials.Store(id, d.Now())
+		d.updateFailures(id, func(f *dialFailures) { f.byID = d.Now() })
 	}
 	return nil, fmt.Errorf("dial node %s: %w", id, errors.Join(errs...))
 }
@@ -142,7 +169,7 @@ const failedDialFor = 10 * time.Second
 // Reachable implements autopilot.Nodes. It reports whether gossip considers the node alive and no dial to it has failed recently.
 // The result is an estimate, intended for messages to operators.
 func (d *Dialer) Reachable(id peer.ID) bool {
-	if t, ok := d.failedDials.Load(id); ok && d.Now().Sub(t.(time.Time)) < failedDialFor {
+	if t := d.failuresOf(id).byID; !t.IsZero() && d.Now().Sub(t) < failedDialFor {
 		return false
 	}
 	return d.Peer(id).Status == peer.StatusAlive
@@ -156,24 +183,19 @@ func (d *Dialer) DialGossip(ctx context.Context, to peer.ID, addr string, stream
 		proto = transport.ProtoGossipStream
 	}
 	c, err := d.Port.Dial(ctx, transport.Target{ID: to, Addr: addr}, proto)
-	if err == nil {
-		d.failing.Delete(to)
-	} else if to != "" && !errors.Is(ctx.Err(), context.Canceled) {
-		f := d.GossipFailures(to)
-		if f.Last = time.Now(); f.First.IsZero() {
-			f.First = f.Last
+	d.updateFailures(to, func(f *dialFailures) {
+		if err == nil {
+			f.gossip = consensus.FailedDials{}
+		} else if to != "" && !errors.Is(ctx.Err(), context.Canceled) {
+			now := time.Now()
+			f.gossip = consensus.FailedDials{First: cmp.Or(f.gossip.First, now), Last: now}
 		}
-		d.failing.Store(to, f)
-	}
+	})
 	return c, err
 }
 
 // GossipFailures returns when gossip's dials to a node first and last failed since the last successful dial of any kind.
-func (d *Dialer) GossipFailures(id peer.ID) consensus.FailedDials {
-	stored, _ := d.failing.Load(id)
-	f, _ := stored.(consensus.FailedDials)
-	return f
-}
+func (d *Dialer) GossipFailures(id peer.ID) consensus.FailedDials { return d.failuresOf(id).gossip }
 
 // Contacts returns the addresses that gossip keeps trying to join unless they belong to live members: those of all other nodes in
 // the node table, and those given with --join.

@@ -2,20 +2,15 @@ package agent
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
 	"io"
 	"net"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/rs/zerolog"
 
-	"github.com/ushercluster/usher/agent/admin"
 	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/base/logs"
@@ -23,19 +18,16 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
-	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
-	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/scheduler/run"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
-	"github.com/ushercluster/usher/transport/rawio"
 )
 
 // Options describe an agent's environment. The zero value uses the real machine and logs nothing.
@@ -144,199 +136,6 @@ func New(cfg config.Config, o Options) (*Agent, error) {
 		return nil, errors.Join(retryable(err, ranBefore), a.teardown.unwind(nil))
 	}
 	return a, nil
-}
-
-// open opens the node's resources in dependency order. They are closed in reverse order.
-func (a *Agent) open(ctx context.Context) error {
-	cfg, o := a.cfg, a.opts
-
-	// Who we are.
-	dir, err := pki.OpenDir(cfg.DataDir)
-	if err != nil {
-		return config.Permanent(err)
-	}
-	lock, err := dir.Lock()
-	if err != nil {
-		return config.Permanent(err)
-	}
-	a.teardown.push("data directory", lock.Close)
-	if err := datadir.RemoveUnfinished(cfg.DataDir); err != nil {
-		o.Log.Warn().Err(err).Msg("cannot remove temporary files that a crash left in the data directory")
-	}
-	if a.own, err = dir.Load(); errors.Is(err, pki.ErrNoIdentity) {
-		err = fmt.Errorf("%w in %s: create a cluster with usher init, or join one with usher agent --join ADDRESS", err, cfg.DataDir)
-	}
-	if err != nil {
-		return config.Permanent(err)
-	}
-	self := a.own.Identity.ID
-	ownName := func(id string) string {
-		if id == string(self) {
-			return cfg.Node.Name
-		}
-		return ""
-	}
-	if o.Names != nil {
-		o.Names.Use(ownName)
-	}
-	log := o.Log.With().Str(logs.Node, string(self)).Logger()
-
-	// What we know.
-	raftLog := logs.For(log, "raft")
-	stores, err := setup.OpenStores(cfg.DataDir, raftLog)
-	if err != nil {
-		return err
-	}
-	guard := &member.RollbackGuard{DataDir: cfg.DataDir, Stores: stores}
-	a.guard = guard
-	a.teardown.push("raft stores", func() error { return guard.Stores.Close() }) // the guard may have replaced the stores
-	if guard.Boot, err = stores.LastBoot(); err != nil {
-		return err
-	}
-	cached, ok := consensus.CachedView(filepath.Join(cfg.DataDir, datadir.Cache), raftLog)
-	if !ok {
-		cached = fsm.New(fsm.Options{}).View()
-	}
-	if err := checkFeatureLevel(cached); err != nil {
-		return err
-	}
-	if a.archive, err = archive.Open(cfg.DataDir); err != nil {
-		return err
-	}
-	n := node.New(self, cached, o.Now, log)
-	a.node, guard.Node = n, n
-	if o.Names != nil {
-		o.Names.Use(func(id string) string { // now the names of other nodes are known too
-			if row := n.View().Node(peer.ID(id)); row != nil {
-				return row.Name
-			}
-			return ownName(id) // until this node has seen the cluster's state
-		})
-	}
-	a.vault = vault.New(self, a.own.SealKey)
-
-	// How we reach the others, and they us.
-	a.creds = transport.NewCredentials(func(id peer.ID) bool { return n.View().Removed(id) }, o.Now)
-	a.creds.Pin(func(id peer.ID) []byte {
-		if row := n.View().Node(id); row != nil && len(row.KeyHash) > 0 {
-			return row.KeyHash
-		}
-		return nil
-	})
-	a.certificate = &member.Certificate{Node: n, Dir: dir, Vault: a.vault, Credentials: a.creds, Ready: a.ready, Identity: a.own}
-	if err := a.certificate.Open(a.registry); err != nil {
-		return config.Permanent(err)
-	}
-	addresses := &addressWaiter{log: log, interrupted: o.Interrupted}
-	err = addresses.retry(func(bool) error {
-		a.port, err = transport.Open(ctx, transport.Config{
-			Network: o.Network, Addr: cfg.Cluster.Bind, Credentials: a.creds, Log: logs.For(log, "port"), Registerer: a.registry,
-		})
-		return err
-	})
-	if err != nil {
-		return config.Permanent(config.ListenError("cluster port", cfg.Cluster.Bind, "--bind", err))
-	}
-	a.teardown.push("cluster port", a.port.Close)
-	if a.advertise, err = a.chooseAdvertised(addresses); err != nil {
-		return config.Permanent(err)
-	}
-	a.nodes = &member.Dialer{Node: n, Network: o.Network, Port: a.port, Advertise: a.advertise, Join: cfg.Cluster.Join}
-	calls := rpc.NewClient(a.nodes.DialFunc(transport.ProtoAPI), n.View)
-	a.calls, guard.Calls = calls, calls
-	a.teardown.push("calls to other nodes", func() error { calls.Close(); return nil })
-
-	// Users, operators, engines, tasks.
-	if err := a.listen(ctx, addresses); err != nil {
-		return err
-	}
-	a.egress = egress.New(o.Network)
-	a.engines, err = openEngines(ctx, cfg, engineOptions{
-		node: n, network: o.Network, dial: a.egress.DialContext, delay: o.ReloadDelay, registerer: a.registry, processes: o.Processes,
-	})
-	if err != nil {
-		return err
-	}
-	a.teardown.push("engines", a.engines.Close)
-	a.runner, err = run.Open(run.Config{
-		Node: n, Vault: a.vault, Engines: a.engines.engines, Programs: cfg.Programs, Cores: o.Machine().Cores,
-		Calls: a.egress.Transport(nil), Outputs: filepath.Join(cfg.DataDir, datadir.Outputs),
-	})
-	if err != nil {
-		return err
-	}
-	a.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), licenseMetrics{n})
-	return nil
-}
-
-// listen binds the listeners of the door, the HTTP redirect, the admin API and the admin socket.
-func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
-	cfg, l := a.cfg, &a.listeners
-	forAPI := func(addr string) (net.Listener, error) { return a.opts.Network.Listen(ctx, "tcp", addr) }
-	forUsers := func(addr string) (net.Listener, error) {
-		ln, err := a.opts.Network.Listen(ctx, "tcp", addr)
-		if err != nil {
-			return nil, err
-		}
-		return rawio.NewListener(ln)
-	}
-	bind := func(what, addr, flag string, listen func(string) (net.Listener, error), to *net.Listener) error {
-		if addr == "" {
-			return nil
-		}
-		var ln net.Listener
-		err := addresses.retry(func(bool) (err error) {
-			ln, err = listen(addr)
-			return err
-		})
-		if err != nil {
-			return config.Permanent(config.ListenError(what, addr, flag, err))
-		}
-		*to = ln
-		a.teardown.push(what, closeOnce(ln))
-		return nil
-	}
-	var err error
-	if l.doorCerts, err = openDoorCertificates(cfg.Door, a.node); err != nil {
-		return err
-	}
-	if err := bind("door", cfg.Door.Listen, "--door", forUsers, &l.door); err != nil {
-		return err
-	}
-	if err := bind("redirect to the door", cfg.Door.Redirect, "--door-redirect", forUsers, &l.redirect); err != nil {
-		return err
-	}
-	if err := bind("admin API", cfg.API.Listen, "--api", forAPI, &l.api); err != nil {
-		return err
-	}
-	if l.api != nil && cfg.API.TLSCert != "" {
-		l.apiCerts, err = certs.Open([]certs.Files{{Cert: cfg.API.TLSCert, Key: cfg.API.TLSKey}}, a.node.Now, logs.For(a.node.Log, "admin"))
-		if err != nil {
-			return config.Permanent(fmt.Errorf("certificate of the admin API (--api-cert, --api-key): %w", err))
-		}
-		l.api = tls.NewListener(l.api, &tls.Config{
-			GetCertificate: l.apiCerts.Get, MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, Time: a.node.Now,
-		})
-	}
-	l.group = admin.NoGroup
-	if cfg.API.Socket == "" {
-		return nil
-	}
-	if l.socket, l.group, err = openSocket(ctx, a.opts.Network, cfg.API, a.node.Log); err != nil {
-		return err
-	}
-	a.teardown.push("admin socket", closeOnce(l.socket))
-	return nil
-}
-
-// closeOnce returns a function that closes ln and ignores the error if its server has closed it already.
-func closeOnce(ln net.Listener) func() error {
-	return func() error {
-		if err := ln.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
-			return err
-		}
-		return nil
-	}
 }
 
 // ID returns the node's ID.

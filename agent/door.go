@@ -6,28 +6,15 @@ import (
 	"net"
 
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
-	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door"
-	"github.com/ushercluster/usher/agent/license/seats"
-	"github.com/ushercluster/usher/agent/node/vault"
-	"github.com/ushercluster/usher/agent/projection"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
 
-// doorParts are the components that the door depends on.
-type doorParts struct {
-	tls                  *doorTLS
-	projected            *projection.Projection
-	cookieKeys, passKeys *vault.Ring
-	accesses             *audit.Log
-	seats                *seats.Allocator
-}
-
 // doorConfig connects the door to its listeners, the engines, the other doors and the replicated state.
-func (a *Agent) doorConfig(p doorParts) door.Config {
+func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 	n := a.node
 	local := make([]door.Engine, len(a.engines.engines))
 	for i, e := range a.engines.engines {
@@ -35,7 +22,7 @@ func (a *Agent) doorConfig(p doorParts) door.Config {
 	}
 	return door.Config{
 		Self: n.Self, Users: a.listeners.door, Local: local, Redirect: a.listeners.redirect,
-		TLS:           p.tls.config(),
+		TLS:           usersTLS.config(),
 		ProxyProtocol: a.cfg.Door.ProxyProtocol, Descriptors: maxOpenFiles(),
 		Peers: door.Peers{
 			Listener:  a.port.Listen(transport.ProtoSession),
@@ -44,8 +31,8 @@ func (a *Agent) doorConfig(p doorParts) door.Config {
 			Dial:      a.nodes.DialFunc(transport.ProtoSession),
 			Trunks:    a.port.Listen(transport.ProtoTrunk), DialTrunk: a.nodes.DialFunc(transport.ProtoTrunk),
 		},
-		Directory: p.projected.Directory, Settings: p.projected.Settings, Keys: p.cookieKeys.Keys, Rules: p.projected, Identify: p.projected.Identify,
-		PassKeys: p.passKeys.Keys, SignOuts: p.projected.SignOuts,
+		Directory: r.projection.Directory, Settings: r.projection.Settings, Keys: r.cookieKeys.Keys, Rules: r.projection, Identify: r.projection.Identify,
+		PassKeys: r.passKeys.Keys, SignOuts: r.projection.SignOuts,
 		SignOut: func(ctx context.Context, user string, pass uint64) error {
 			_, err := n.Propose(ctx, &fsm.EndPass{Node: n.Self, User: user, Pass: pass})
 			return err
@@ -54,13 +41,13 @@ func (a *Agent) doorConfig(p doorParts) door.Config {
 			_, err := n.Propose(ctx, &fsm.LogOut{Node: n.Self, Of: of})
 			return err
 		},
-		Portal: &door.PortalSource{Documents: p.projected.PortalDocuments, Reloads: p.projected.PortalReloads, Sessions: sessionsOf(a.calls)},
-		Record: p.accesses.Add,
+		Portal: &door.PortalSource{Documents: r.projection.PortalDocuments, Reloads: r.projection.PortalReloads, Sessions: sessionsOf(a.calls)},
+		Record: r.accesses.Add,
 		Member: func(ctx context.Context, m door.Membership) error { return seatMember(ctx, n, m) },
-		Admit:  func(ctx context.Context, o door.Opening) error { return admitSession(ctx, n.View(), p.seats, o) },
+		Admit:  func(ctx context.Context, o door.Opening) error { return admitSession(ctx, n.View(), r.seats, o) },
 		Over: func(id door.SessionID, engine peer.EngineID, unused bool) {
 			if v := n.View(); v.TakesSeats(engine.Name()) || v.Seat(fsm.SessionID(id)) != nil {
-				p.seats.SessionEnded(fsm.SessionID(id), unused)
+				r.seats.SessionEnded(fsm.SessionID(id), unused)
 			}
 		},
 		Now: n.Now, Log: logs.For(n.Log, "door"), AccessLog: logs.For(n.Log, "access"), AccessOut: a.opts.AccessOut, Registerer: a.registry,

@@ -1,0 +1,204 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/ushercluster/usher/agent/admin"
+	"github.com/ushercluster/usher/agent/admin/console"
+	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
+	"github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/auth/password"
+	"github.com/ushercluster/usher/agent/auth/saml"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/autopilot"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/licensecheck"
+	"github.com/ushercluster/usher/agent/cluster/member"
+	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/cluster/snapshot"
+	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/license/seats"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/vault"
+	"github.com/ushercluster/usher/agent/placement/rules"
+	"github.com/ushercluster/usher/agent/projection"
+	"github.com/ushercluster/usher/agent/scheduler"
+	"github.com/ushercluster/usher/agent/scheduler/run"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+// openConsensus starts Raft. fail is called if the replicated state or its disk becomes unusable.
+func (a *Agent) openConsensus(r *running, fail func(error)) (err error) {
+	n := a.node
+	r.state = fsm.New(fsm.Options{OnEvict: a.archive.Add, OnHalt: func(err error) { fail(config.Permanent(err)) }})
+	r.store, err = consensus.Open(consensus.Config{
+		Self: n.Self, Stores: a.guard.Stores, FSM: r.state, Cache: filepath.Join(a.cfg.DataDir, datadir.Cache),
+		Listener: a.port.Listen(transport.ProtoRaft), Dial: a.nodes.DialFunc(transport.ProtoRaft),
+		Forward: a.calls, Election: a.cfg.Cluster.ElectionTimeout, Now: n.Now, Fatal: fail, Reachable: a.nodes.Reachable,
+		Pulse: consensus.Pulse{
+			Boot: a.guard.Boot.Number, Listener: a.port.Listen(transport.ProtoPulse), Remote: remoteID,
+			Dial: a.nodes.DialFunc(transport.ProtoPulse), Refused: a.nodes.Refused,
+		},
+		NoDetection: a.opts.NoDetection, LogBudget: a.opts.LogBudget, Log: n.Log, Registerer: a.registry,
+	})
+	if err != nil {
+		return err
+	}
+	n.UseState(r.store)
+	a.port.PreferVoters(r.store.VotesWith)
+	a.teardown.push("consensus", func() error {
+		// Close the port first, because Raft reads from its connections without a deadline.
+		return errors.Join(a.port.Close(), r.store.Close())
+	})
+	return nil
+}
+
+// openGossip creates this node's gossip member.
+func (a *Agent) openGossip(r *running) (err error) {
+	n := a.node
+	r.gossip, err = membership.Open(membership.Config{
+		Self: n.Self, Boot: a.guard.Boot.Number, Name: n.Name(), Version: a.opts.Version, Class: a.own.Identity.Class,
+		Advertise: a.advertise, Packets: a.port.Listen(transport.ProtoGossip), Streams: a.port.Listen(transport.ProtoGossipStream),
+		Dial: a.nodes.DialGossip, Contacts: a.nodes.Contacts, PeerOf: remoteID, Now: n.Now,
+		Log: logs.For(n.Log, "gossip"), Registerer: a.registry,
+	})
+	if err != nil {
+		return fmt.Errorf("open gossip: %w", err)
+	}
+	a.nodes.UseGossip(r.gossip)
+	a.teardown.push("gossip", r.gossip.Close)
+	registerGauges(a.registry, n, r.gossip)
+	reportLogDrops(a.registry, n, a.opts.LogDrops)
+	return nil
+}
+
+// openDoor creates the door, its view of the cluster and the allocator of its sessions' seats.
+func (a *Agent) openDoor(r *running) (err error) {
+	n, ready := a.node, a.ready
+	r.cookieKeys, r.passKeys = vault.NewRing(a.vault, vault.CookieKeyPrefix, n.Log), vault.NewRing(a.vault, vault.PassKeyPrefix, n.Log)
+	usersTLS := &doorTLS{Node: n, cfg: a.cfg.Door, certs: a.listeners.doorCerts, vault: a.vault, advertise: a.advertise}
+	r.passwords = password.New(runtime.GOMAXPROCS(0)/2, rand.Reader) // leave half of the cores for requests
+	awaitBoot := a.guard.Boot.Number
+	if r.store.HadCache() {
+		awaitBoot = 0
+	}
+	r.projection = projection.New(projection.Config{
+		Node: n, Gossip: r.gossip, Leader: r.store.Leader, Port: a.port, Egress: a.egress, Vault: a.vault, Ring: r.cookieKeys,
+		PassRing: r.passKeys, Engines: a.engines.engines, Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
+		AwaitBoot: awaitBoot,
+	})
+	r.accesses = audit.New(accessConfig(n, a.cfg.DataDir))
+	r.seats = seats.New(seats.Config{
+		Self: n.Self, View: n.View, Current: func() bool { return isClosed(ready) && r.store.Status().Quorum() }, Read: r.store.Read,
+		Apply:    func(ctx context.Context, c fsm.Command) error { _, err := n.Propose(ctx, c); return err },
+		Sessions: func() []seats.Session { return seatedSessions(r.door, n.View()) },
+		Open:     func(id fsm.SessionID) bool { return r.door.HasSession(door.SessionID(id)) },
+		End:      func(id fsm.SessionID) { r.door.CloseSession(door.SessionID(id)) },
+		Now:      n.Now, Log: logs.For(n.Log, "seats"), Registerer: a.registry,
+	})
+	r.door, err = door.Open(a.doorConfig(r, usersTLS))
+	if err != nil {
+		return err
+	}
+	a.teardown.push("door", func() error { r.door.Close(); return nil })
+	return nil
+}
+
+// openScheduler creates the scheduler. changed signals changes in gossip's list of peers.
+func (a *Agent) openScheduler(r *running, changed <-chan struct{}) (err error) {
+	n := a.node
+	r.scheduler, err = scheduler.New(scheduler.Config{
+		Self: n.Self, Store: r.store, Peers: r.gossip.Peers, PeersChanged: changed, Run: a.runner.Run, Files: runFiles(r.files),
+		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs(), StopTimeout: runStopTimeout,
+		Now: r.store.Now, Log: n.Log, Registerer: a.registry,
+	})
+	return err
+}
+
+// buildBackend creates the components that report on the node and handle requests from operators and other agents.
+func (a *Agent) buildBackend(r *running) {
+	n, nodes := a.node, a.nodes
+	r.central = &autopilot.Central{Node: n, Store: r.store, Nodes: a.nodes, Ask: a.calls.MoveCentral}
+	newcomers := newcomers{Node: n, door: r.door, certs: a.listeners.doorCerts}
+	a.registry.MustRegister(newcomers.gauge(), doorCertificateGauge(a.listeners.doorCerts))
+	r.load = &loadReporter{
+		door: r.door, engines: a.engines.engines, gossip: r.gossip, machine: a.opts.Machine, refused: newcomers.refused,
+		view: n.View, now: n.Now, certs: a.listeners.doorCerts, changed: make(chan struct{}, 1),
+		unreachable: func() []peer.ID { return r.store.Unreachable(nodes.GossipFailures) },
+	}
+	a.registry.MustRegister(r.load.collectors()...)
+	r.joins = &member.JoinHandler{Node: n, Network: a.opts.Network, Store: r.store, Vault: a.vault, Calls: a.calls, Central: r.central}
+	r.stats = newStatsKeeper(n, r.gossip, a.calls)
+	source := snapshot.Source{Node: n, FSM: r.state, Vault: a.vault, Version: a.opts.Version}
+	saveDir := cmp.Or(a.cfg.SnapshotDir, filepath.Join(a.cfg.DataDir, datadir.Snapshots))
+	confirm := func(ctx context.Context) error { _, err := r.store.Read(ctx); return err }
+	r.saver = snapshot.NewSaver(source, saveDir, confirm, a.registry)
+	r.backend = &backend{
+		Node: n, store: r.store, gossip: r.gossip, central: r.central, projection: r.projection, door: r.door, load: r.load,
+		newcomers: newcomers, engines: a.engines.engines, joins: r.joins, calls: a.calls, snapshot: source, addrs: a.Addrs(),
+		version: a.opts.Version, started: r.started, apiCerts: a.listeners.apiCerts,
+	}
+	r.licenses = &licensecheck.Checker{
+		Node: n, Store: r.store, Vault: a.vault, Credentials: a.creds, Egress: a.egress, Advertise: a.advertise, Join: a.cfg.Cluster.Join,
+	}
+}
+
+// buildAdmin creates the admin API's server.
+func (a *Agent) buildAdmin(r *running) {
+	n, cfg, o, log, secrets := a.node, a.cfg, a.opts, a.node.Log, a.vault
+	gossip, projected := r.gossip, r.projection
+	exam := examiner.New(examiner.Config{
+		Node: n, Config: cfg, Identity: a.own, Network: o.Network, Advertise: a.advertise, Cluster: r.backend.addrs.Cluster,
+		Door: r.backend.addrs.Door, Store: r.store, Engines: a.engines.engines, Nodes: a.nodes, Calls: a.calls, License: licenseFacts,
+	})
+	first, err := setup.TakeLink(cfg.DataDir)
+	if err != nil {
+		log.Warn().Err(err).Msg("the first link to the console does not work")
+	}
+	r.admin = admin.New(admin.Config{
+		Backend: r.backend, Peers: a.calls, Hosts: apiHosts(cfg, a.advertise), SocketUser: a.socketUser(),
+		ValidateTask: run.Validate, ValidateSetting: projected.ValidateSetting, ValidateRule: rules.Check,
+		ValidateApplication: projected.ValidateApplication, HostProblems: projected.HostProblems,
+		ValidateProvider: projection.ValidateProvider, TryProvider: projected.TryProvider, TryDirectory: projected.TryDirectory,
+		ProviderMetadata: projected.ProviderMetadata, HashPassword: r.passwords.Hash,
+		NewProviderKey: func() ([]byte, error) { return saml.NewKey(time.Now()) },
+		Seal: func(name string, plain []byte) (keyID uint64, sealed []byte, err error) {
+			row, err := secrets.Seal(n.View(), name, plain)
+			return row.KeyID, row.Sealed, err
+		},
+		Open:    func(name string) ([]byte, error) { return secrets.Secret(n.View(), name) },
+		Output:  a.runner.Output,
+		NextDue: scheduler.NewCalendar().Next,
+		WaitReason: func(v fsm.View, t *fsm.Task, due *fsm.Occurrence) string {
+			return scheduler.WaitReason(v, gossip.Peers(), projected.TaskRules(), n.Now(), t, due)
+		},
+		TaskPlaces: func(v fsm.View, t *fsm.Task) []fsm.Place {
+			return scheduler.Places(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
+		},
+		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
+		DescribeSession: r.backend.describeSession, Debug: debugPages(cfg, n, o.Ring, exam, a.nodes), ArchivedAudit: a.archive.Audit,
+		Console: func(api http.Handler) http.Handler {
+			return console.New(console.Config{API: api, Now: n.Now, ValidateTask: run.Validate})
+		},
+		ConsoleURL: cfg.ConsoleURL(r.backend.addrs.API), FirstLink: admin.FirstLink(first),
+		ConsoleSealer: vault.ConsolePasses{Keys: r.cookieKeys.Keys},
+		UserSealer:    pass.NewSealer(r.passKeys.Keys, n.Now, rand.Reader),
+		Metrics:       promhttp.HandlerFor(a.registry, promhttp.HandlerOpts{}),
+		Now:           n.Now, Log: logs.For(log, "admin"), Registerer: a.registry,
+	})
+}

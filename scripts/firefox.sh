@@ -32,6 +32,6 @@ USHER_FIREFOX=$(command -v "${USHER_FIREFOX:-firefox-esr}") || die "no Firefox: 
 export USHER_FIREFOX
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-go test -c -o "$work/agent.test" ./agent
+go test -c -o "$work/agent.test" ./scripts/e2e
 "$USHER_FIREFOX" --version
 USHER_TESTS=e2e unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh "$work/agent.test" -test.v -test.run '^TestFirefoxInAFrame$' || exit 1

@@ -1,12 +1,18 @@
 package agent
 
 import (
+	"context"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -98,4 +104,75 @@ func registerGauges(registry prometheus.Registerer, n *node.Node, gossip *member
 			Name: "usher_agent_license_twins", Help: "Other clusters that have proved that they have the same license.",
 		}, func() float64 { return float64(len(n.View().Twins(fsm.StampOf(n.Now())))) }),
 	)
+}
+
+// reportLogDrops reports dropped log lines in the metrics and the node's status, since they cannot be reported in the log. drops
+// may be nil.
+func reportLogDrops(registry prometheus.Registerer, n *node.Node, drops *logs.Drops) {
+	if drops == nil {
+		drops = new(logs.Drops)
+	}
+	registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "usher_agent_log_lines_dropped_total", Help: "Log lines that were dropped because standard error or standard output did not accept them.",
+	}, func() float64 { return float64(drops.Count()) }))
+	drops.Notify(func() {
+		n.Notices.Set("log", "this node drops log lines, because the program that reads them has stalled or ended, or their disk is full: "+
+			"check where the agent's output goes; usher node log shows the latest lines", n.Now())
+	})
+}
+
+const (
+	// maxStatsSources is how many nodes a starting agent queries for the last day's statistics. One is not enough, because that node
+	// may have just restarted too.
+	maxStatsSources = 3
+	statsTimeout    = 5 * time.Second
+)
+
+// newStatsKeeper creates the component that collects this node's statistics.
+func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *stats.Keeper {
+	return stats.NewKeeper(stats.Config{
+		Self: n.Self, Now: n.Now, Peers: gossip.Peers,
+		Members: func() (out []api.Ref) {
+			for _, row := range n.View().Nodes() {
+				out = append(out, api.Ref{ID: row.ID, Name: row.Name})
+			}
+			return out
+		},
+		Runs: func(on peer.ID, began time.Time) stats.Runs { return countRuns(n.View(), on, began) },
+		Others: func(ctx context.Context) []api.Figures {
+			var out []api.Figures
+			for _, p := range gossip.Peers() {
+				if p.ID == n.Self || p.Status != peer.StatusAlive || len(out) == maxStatsSources {
+					continue
+				}
+				ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+				// older versions do not support this call
+				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil {
+					out = append(out, f)
+				}
+				cancel()
+			}
+			return out
+		},
+	})
+}
+
+// countRuns counts the running tasks, and the tasks whose last run failed in the minute starting at began. It counts those on the
+// given node, or on all nodes if on is empty.
+func countRuns(v fsm.View, on peer.ID, began time.Time) stats.Runs {
+	if v.Cached() { // the cached state contains no tasks
+		return stats.Runs{Running: api.Unknown, Failed: api.Unknown}
+	}
+	var out stats.Runs
+	for _, o := range v.OpenOccurrences() {
+		if o.State != fsm.OccurrencePending && (on == "" || o.Node == on) {
+			out.Running++
+		}
+	}
+	for _, o := range v.FailedRuns() {
+		if at := o.Ended.Time().Sub(began); at >= 0 && at < time.Minute && (on == "" || o.Node == on) {
+			out.Failed++
+		}
+	}
+	return out
 }

@@ -6,15 +6,18 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -156,3 +159,115 @@ type unseen struct{}
 func (unseen) Peer(id peer.ID) peer.Peer             { return peer.Peer{ID: id, Status: peer.StatusUnknown} }
 func (unseen) Reachable(peer.ID) bool                { return false }
 func (unseen) Refused(context.Context, peer.ID) bool { return false }
+
+// TestOldSpellings checks that the current settings determine which names are no longer canonical.
+func TestOldSpellings(t *testing.T) {
+	f, last := fsm.New(fsm.Options{}), byte(0)
+	do := func(commands ...fsm.Command) {
+		t.Helper()
+		for _, c := range commands {
+			b, err := fsm.Encode(c)
+			if err != nil {
+				t.Fatal(err)
+			}
+			last++
+			entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.Stamp(last), Items: []fsm.Item{{ID: fsm.CommandID{last}, Command: b}}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if res, err := f.Apply(entry); err != nil || res[0].Code != "" {
+				t.Fatalf("%T: %+v, %v", c, res, err)
+			}
+		}
+	}
+	first := &fsm.InitCluster{UUID: "u", Name: "c", Node: voterRow(0), JoinToken: fsm.JoinToken{ID: "jjjj", Uses: 9}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}}
+	first.Node.FeatureLevel = fsm.FeatureLevel
+	do(first, &fsm.ApplyLicense{Text: "t", Terms: []fsm.Term{{Kind: fsm.SeatNamed, Count: 9}, {Kind: fsm.SeatDocument, Count: 9}}, KeyID: 1, Sealed: []byte("s")})
+	for _, name := range []string{"ada", " Ada", "Zoe\u0308"} {
+		do(&fsm.AssignSeat{Kind: fsm.SeatNamed, User: name})
+	}
+	do(&fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ada", Document: `Sales\Opp.qvw`}, &fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ben", Document: `Sales\Opp.qvw`})
+
+	collect := func(want *fsm.MergeSeats) {
+		t.Helper()
+		if diff := cmp.Diff(want, oldSpellings(f.View())); diff != "" {
+			t.Errorf("(-want +got):\n%s", diff)
+		}
+	}
+	collect(&fsm.MergeSeats{Users: []fsm.Pair{{Key: " Ada", Value: "Ada"}, {Key: "Zoe\u0308", Value: "Zoë"}}})
+	do(&fsm.SetSetting{Key: "user.ignore_case", Value: "true"}, &fsm.SetSetting{Key: "document.ignore_case", Value: "true"})
+	want := &fsm.MergeSeats{
+		Users:     []fsm.Pair{{Key: " Ada", Value: "ada"}, {Key: "Zoe\u0308", Value: "zoë"}},
+		Documents: []fsm.Pair{{Key: `Sales\Opp.qvw`, Value: "sales/opp.qvw"}},
+	}
+	collect(want)
+	do(want)
+	collect(nil)
+}
+
+// TestEngineNodeOf checks when the leader considers a node replaceable, and when it considers it ready to replace another.
+func TestEngineNodeOf(t *testing.T) {
+	const healthy, dead = peer.Healthy, peer.Dead
+	now := time.Unix(1_900_000_000, 0)
+	for _, c := range []struct {
+		name    string
+		status  peer.Status
+		since   time.Duration
+		engine  peer.Health
+		started time.Duration
+		want    string
+	}{
+		{"alive", peer.StatusAlive, time.Hour, healthy, time.Hour, "able steady"},
+		{"just back", peer.StatusAlive, returnGrace - 1, healthy, time.Hour, "able"},
+		{"its engine is dead", peer.StatusAlive, time.Hour, dead, time.Hour, ""},
+		{"suspected", peer.StatusSuspect, time.Hour, healthy, time.Hour, ""},
+		{"failed", peer.StatusFailed, 0, healthy, time.Hour, "lost"},
+		{"stopped", peer.StatusLeft, restartGrace - 1, healthy, time.Hour, "away"},
+		{"stopped for long", peer.StatusLeft, restartGrace, healthy, time.Hour, "lost"},
+		{"not seen yet", peer.StatusUnknown, 0, healthy, restartGrace - 1, ""},
+		{"never seen", peer.StatusUnknown, 0, healthy, restartGrace, "lost"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := peer.Peer{Status: c.status, Since: now.Add(-c.since), Load: peer.Load{Engines: []peer.EngineLoad{{Health: dead}, {Health: c.engine}}}}
+			s := engineNodeOf(&fsm.Node{}, p, now.Add(-c.started), now)
+			got := ""
+			for _, is := range []struct {
+				word string
+				so   bool
+			}{{"lost", s.Lost}, {"away", s.Restarting}, {"able", s.Ready}, {" steady", s.Stable}} {
+				if is.so {
+					got += is.word
+				}
+			}
+			if got != c.want {
+				t.Errorf("%q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// TestNextStandbyChange has two nodes that gossip considers lost, one of which still responds.
+func TestNextStandbyChange(t *testing.T) {
+	active := placement.EngineNode{State: peer.StateActive, Lost: true}
+	a, b, c := active, active, placement.EngineNode{ID: "c", Name: "c", State: peer.StateStandby, Ready: true}
+	a.ID, a.Name, b.ID, b.Name = "a", "a", "b", "b"
+	for _, tt := range []struct {
+		name  string
+		limit int
+		lives string
+		want  placement.StandbyChange
+	}{
+		{"both are lost", 0, "", placement.StandbyChange{Activate: "c", Deactivate: "a"}},
+		{"the first lives", 0, "a", placement.StandbyChange{Activate: "c", Deactivate: "b"}},
+		{"both live", 0, "ab", placement.StandbyChange{}},
+		{"too many, and both live", 1, "ab", placement.StandbyChange{Deactivate: "b", Drain: true}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			lives := func(id peer.ID) bool { return strings.Contains(tt.lives, string(id)) }
+			got, ok := nextStandbyChange([]placement.EngineNode{a, b, c}, tt.limit, false, lives)
+			if got != tt.want || ok != (tt.want != placement.StandbyChange{}) {
+				t.Errorf("%+v, %t, want %+v", got, ok, tt.want)
+			}
+		})
+	}
+}

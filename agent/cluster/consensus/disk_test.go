@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
@@ -306,5 +308,169 @@ func TestTheStoreKeepsTheRate(t *testing.T) {
 		if took, n := time.Since(began), len(l.fsm.View().Secrets("")); took > time.Second || n < 20 {
 			t.Errorf("started in %v with %d secrets", took, n)
 		}
+	})
+}
+
+func TestTrailing(t *testing.T) {
+	for _, c := range []struct {
+		room, bytes, entries int64
+		want                 uint64
+	}{
+		{16 << 20, 64 << 20, 1000, 250},
+		{16 << 20, 64 << 20, 256, trailingMin},
+		{16 << 20, 64 << 20, 1 << 30, trailingMax},
+		{16 << 20, 0, 0, trailingMin},
+	} {
+		if got := trailing(c.room, c.bytes, c.entries); got != c.want {
+			t.Errorf("%d bytes in %d entries: %d, want %d", c.bytes, c.entries, got, c.want)
+		}
+	}
+}
+
+func TestLogGrowth(t *testing.T) {
+	a := newLogGrowth(100)
+	a.add([]*raft.Log{{Data: make([]byte, 40)}, {Data: make([]byte, 59)}})
+	select {
+	case <-a.full:
+		t.Fatal("full after 99 bytes of 100")
+	default:
+	}
+	for range 3 { // add must not block if the signal is not received
+		a.add([]*raft.Log{{Data: make([]byte, 1)}})
+	}
+	<-a.full
+	if a.bytes.Load() != 102 || a.entries.Load() != 5 {
+		t.Errorf("%d bytes in %d entries", a.bytes.Load(), a.entries.Load())
+	}
+}
+
+// TestLogIsBounded checks that no node's log keeps growing under continuous writes, and that a follower that was down can still
+// catch up.
+func TestLogIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		c.stopAll()
+		const budget, size = 256 << 10, 8 << 10
+		c.budget = budget
+		for _, i := range c.ids {
+			c.start(i)
+		}
+		l := c.leader("")
+		away := c.others(l)[0]
+		text := strings.Repeat("x", size)
+		write := func(n int) {
+			t.Helper()
+			for i := range n {
+				if _, err := l.store.Apply(t.Context(), putIf(fmt.Sprintf("key-%d", i%4), text, 0)); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		bounded := func() {
+			t.Helper()
+			time.Sleep(time.Second)
+			for _, m := range c.nodes {
+				first, err := m.stores.Logs.FirstIndex()
+				last, err2 := m.stores.Logs.LastIndex()
+				if err != nil || err2 != nil {
+					t.Fatal(err, err2)
+				}
+				// The log holds the entries since the last snapshot plus the trailing ones before it.
+				if held, most := int64(last-first+1)*size, int64(budget+trailingMin*size+budget/2); held > most {
+					t.Errorf("%s holds %d KiB of log, bound %d", m.id, held>>10, most>>10)
+				}
+			}
+		}
+		write(200)
+		bounded()
+		c.net.Isolate(c.hosts[away.id])
+		write(300)
+		c.net.HealHost(c.hosts[away.id])
+		c.within(5*time.Second, "it is back", func() bool { return away.store.View().Revision() == l.store.View().Revision() })
+		write(100)
+		bounded()
+		c.agree()
+	})
+}
+
+// TestDisksOfAWrite checks that a write waits for the leader's disk and a follower's disk in parallel.
+func TestDisksOfAWrite(t *testing.T) {
+	const slow = 100 * time.Millisecond
+	for _, tt := range []struct {
+		name              string
+		servers           int
+		leader, followers time.Duration
+	}{
+		{"all are slow", 3, slow, slow},
+		{"the leader's is", 3, slow, 0},
+		{"the followers' are", 3, 0, slow},
+		{"one of two", 2, slow, 0},
+		{"a server alone", 1, slow, 0},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, l := settled(t, tt.servers)
+				defer c.stopAll()
+				l.slow.Store(int64(tt.leader))
+				for _, m := range c.others(l) {
+					m.slow.Store(int64(tt.followers))
+				}
+				for _, value := range []string{"document", "browser"} {
+					began := time.Now()
+					_, err := l.store.Apply(t.Context(), set("session.scope", value))
+					if took := time.Since(began); err != nil || took < slow || took > slow*3/2 {
+						t.Errorf("it took %v, with disks of %v: %v", took, slow, err)
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestDeposedLeaderVouchesForWhatIsWritten checks that a deposed leader acknowledges an entry to its successor only once the entry
+// is on its disk.
+func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		l.slow.Store(int64(300 * time.Millisecond))
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			_, _ = l.store.Propose(t.Context(), set("session.scope", "document")) // the outcome may or may not be known
+		}()
+		time.Sleep(20 * time.Millisecond)
+		next, st := c.others(l)[0], l.store.Status()
+		if l.store.diskLog.Has(st.LastIndex, st.Term) || !next.store.diskLog.Has(st.LastIndex, st.Term) {
+			t.Fatal("the entry is not with the follower alone")
+		}
+		var resp raft.AppendEntriesResponse
+		must(t, next.store.trans.NetworkTransport.AppendEntries(raft.ServerID(l.id), raft.ServerAddress(l.id), &raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(next.id), Addr: []byte(next.id)},
+			Term:      st.Term + 1, PrevLogEntry: st.LastIndex, PrevLogTerm: st.Term,
+		}, &resp))
+		if written := l.store.diskLog.Has(st.LastIndex, st.Term); !resp.Success || !written {
+			t.Errorf("it says that it has the entry: %t; it is on its disk: %t", resp.Success, written)
+		}
+		<-ended
+	})
+}
+
+// TestHangingDiskStandsForNothing checks that a node whose disk hangs is not reelected, even if the others have no quorum without
+// it.
+func TestHangingDiskStandsForNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 2)
+		defer c.stopAll()
+		term := l.store.Status().Term
+		l.slow.Store(int64(8 * time.Second))
+		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }() // it loses leadership during the call
+		time.Sleep(7 * time.Second)
+		if st := l.store.Status(); st.IsLeader || st.Term != term {
+			t.Errorf("it leads: %t, in term %d after %d", st.IsLeader, st.Term, term)
+		}
+		l.slow.Store(0)
+		c.leader("")
 	})
 }

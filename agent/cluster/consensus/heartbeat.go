@@ -1,11 +1,15 @@
 package consensus
 
 import (
+	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // heartbeats paces a leader's heartbeats. Raft would send one to each follower every 0.1 to 0.2 election timeouts, at unrelated
@@ -91,4 +95,124 @@ func (s *Store) prefetchHeartbeats(t term) {
 
 func (s *Store) answersHeartbeats(id raft.ServerID) bool {
 	return time.Since(s.heartbeats.lastResponse(id)) < s.cfg.Election
+}
+
+// repeatAfter is the longest time for which a redundant AppendEntries request is delayed.
+const repeatAfter = time.Second
+
+// repeats delays the redundant AppendEntries requests that Raft sends to each follower every 50 to 100 ms, which only repeat the
+// last index and the commit index. Heartbeats are unaffected. A delayed request also blocks new entries for that follower, so
+// proposers call beginEntry, and nothing is delayed until their entry is applied. The pending request then completes while the
+// leader writes the entry to its disk. The zero value is ready to use.
+type repeats struct {
+	mu           sync.Mutex
+	entries      int // entries that are being proposed or are not applied yet
+	acknowledged map[raft.ServerID]followerState
+	news         broadcast
+}
+
+// followerState is the information in an AppendEntries request without entries.
+type followerState struct{ term, last, committed uint64 }
+
+func followerStateOf(req *raft.AppendEntriesRequest) followerState {
+	return followerState{req.Term, req.PrevLogEntry, req.LeaderCommitIndex}
+}
+
+// beginEntry must be called before an entry is submitted to Raft, and endEntry after it was applied or has failed.
+func (r *repeats) beginEntry() {
+	r.mu.Lock()
+	r.entries++
+	first := r.entries == 1
+	r.mu.Unlock()
+	if first {
+		r.news.wake()
+	}
+}
+
+func (r *repeats) endEntry() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.entries--
+}
+
+// await delays req if it contains nothing new for the follower, until there is a new entry or longest() has elapsed.
+func (r *repeats) await(id raft.ServerID, req *raft.AppendEntriesRequest, longest func() time.Duration) {
+	news := r.news.listen()
+	r.mu.Lock()
+	known := len(req.Entries) == 0 && r.entries == 0 && r.acknowledged[id] == followerStateOf(req)
+	r.mu.Unlock()
+	if known {
+		waitFor(context.Background(), news, longest())
+	}
+}
+
+// answered records what a follower has acknowledged. After a failure or a request with entries, the next request is not delayed.
+func (r *repeats) answered(id raft.ServerID, req *raft.AppendEntriesRequest, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !ok || len(req.Entries) > 0 {
+		delete(r.acknowledged, id)
+		return
+	}
+	if r.acknowledged == nil {
+		r.acknowledged = map[raft.ServerID]followerState{}
+	}
+	r.acknowledged[id] = followerStateOf(req)
+}
+
+// unreachableAfter is the minimum time for which a node must ignore heartbeats before it is reported as unreachable.
+const unreachableAfter = 3 * time.Second
+
+// dialsCountFor is how long a failed dial remains evidence that a node is unreachable.
+const dialsCountFor = 30 * time.Second
+
+// FailedDials is an unbroken series of failed dials to one node. It is zero if the last dial succeeded.
+type FailedDials struct{ First, Last time.Time }
+
+// persistent reports whether dials have kept failing for at least limit, counting only the time after since, and the last failure
+// was recent.
+func (f FailedDials) persistent(since, now time.Time, limit time.Duration) bool {
+	return min(f.Last.Sub(f.First), f.Last.Sub(since)) >= limit && now.Sub(f.Last) < dialsCountFor
+}
+
+// watchedMembers records when this node first checked each member in the current term, so that a new member has time to respond.
+type watchedMembers struct {
+	mu    sync.Mutex
+	term  uint64
+	since map[peer.ID]time.Time
+}
+
+// Unreachable returns the members that this node needs but cannot reach. On the leader, those are the members that do not respond
+// to heartbeats, voters first. On a follower, it is a leader that sends heartbeats but cannot be dialed. Call it regularly, because
+// a member's silence is counted only from the first call in each term.
+func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
+	st := s.Status()
+	var needed []peer.ID
+	if st.IsLeader {
+		needed = slices.Concat(st.Voters, st.Nonvoters)
+	} else if st.Quorum() {
+		needed = []peer.ID{st.Leader}
+	}
+	w, now := &s.watched, time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	known := w.since
+	if w.term != st.Term {
+		known = nil
+	}
+	w.term, w.since = st.Term, make(map[peer.ID]time.Time, len(known))
+	limit := max(unreachableAfter, 2*s.cfg.Election)
+	var out []peer.ID
+	for _, id := range needed {
+		since, ok := known[id]
+		if !ok {
+			since = now
+		}
+		w.since[id] = since
+		silent := st.IsLeader && now.Sub(since) >= limit && now.Sub(s.heartbeats.lastResponse(raft.ServerID(id))) >= limit
+		if id != s.cfg.Self && (silent || !st.IsLeader && dials(id).persistent(since, now, limit)) {
+			out = append(out, id)
+		}
+	}
+	return out
 }

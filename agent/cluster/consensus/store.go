@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"sync"
@@ -350,4 +351,129 @@ func (s *Store) voters() []peer.ID {
 		}
 	}
 	return out
+}
+
+// stateMachine wraps the FSM for Raft. It also reports configuration changes and tracks the applied index.
+type stateMachine struct {
+	fsm.Raft
+	reconfigured func()
+	moved        func() // called after the state has changed
+	applied      *appliedIndex
+}
+
+// ApplyBatch implements raft.BatchingFSM.
+func (m stateMachine) ApplyBatch(entries []*raft.Log) []any {
+	for _, e := range entries {
+		if e.Type == raft.LogConfiguration {
+			m.reconfigured()
+		}
+	}
+	if hold := m.applied.hold.Load(); hold != nil {
+		(*hold)()
+	}
+	out := m.Raft.ApplyBatch(entries)
+	m.moved()
+	m.applied.advance(entries[len(entries)-1].Index)
+	return out
+}
+
+// appliedIndex is the log index up to which all entries have been applied to the state. Raft's AppliedIndex is not enough, because
+// it includes entries that are only queued for the FSM. Barriers and a term's initial no-op never reach the FSM, so the code that
+// waits for a barrier advances the index. The zero value is ready to use.
+type appliedIndex struct {
+	index atomic.Uint64
+	moved broadcast
+	hold  atomic.Pointer[func()] // lets tests delay the state machine
+}
+
+func (p *appliedIndex) advance(index uint64) {
+	for old := p.index.Load(); index > old; old = p.index.Load() {
+		if p.index.CompareAndSwap(old, index) {
+			p.moved.wake()
+			return
+		}
+	}
+}
+
+// wait returns when everything up to an index has been applied.
+func (p *appliedIndex) wait(ctx context.Context, index uint64) error {
+	for p.index.Load() < index { // rarely true
+		moved := p.moved.listen()
+		if p.index.Load() >= index {
+			return nil
+		}
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return fmt.Errorf("wait until entry %d is applied: %w", index, ctx.Err())
+		}
+	}
+	return nil
+}
+
+// Restore implements raft.FSM.
+func (m stateMachine) Restore(r io.ReadCloser) error {
+	disk.Unlimit(r)
+	defer m.moved()
+	return m.Raft.Restore(r)
+}
+
+type metrics struct {
+	reg           prometheus.Registerer
+	all           []prometheus.Collector
+	proposals     *prometheus.CounterVec
+	applySeconds  prometheus.Histogram
+	entryCommands prometheus.Histogram
+	leaderChanges prometheus.Counter
+}
+
+func newMetrics(reg prometheus.Registerer, s *Store) *metrics {
+	gauge := func(name, help string, f func() float64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f)
+	}
+	st := &metrics{
+		reg: reg,
+		proposals: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "usher_raft_proposals_total", Help: "Commands proposed by this node as leader, by result.",
+		}, []string{"result"}),
+		applySeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "usher_raft_apply_seconds", Help: "Time from proposing a command to its being applied, on the leader.",
+			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 15),
+		}),
+		entryCommands: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "usher_raft_entry_commands", Help: "Commands that were packed into one Raft entry, on the leader.",
+			Buckets: prometheus.ExponentialBuckets(1, 2, 9),
+		}),
+		leaderChanges: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "usher_raft_leadership_changes_total", Help: "Times this node won or lost leadership.",
+		}),
+	}
+	st.all = []prometheus.Collector{
+		st.proposals, st.applySeconds, st.entryCommands, st.leaderChanges,
+		gauge("usher_raft_term", "Raft term.", func() float64 { return float64(s.raft.CurrentTerm()) }),
+		gauge("usher_raft_last_index", "Index of the last log entry on this node.", func() float64 { return float64(s.raft.LastIndex()) }),
+		gauge("usher_raft_commit_index", "Commit index known to this node.", func() float64 { return float64(s.raft.CommitIndex()) }),
+		gauge("usher_raft_leader", "1 while this node is the leader (the central node).", func() float64 {
+			if s.raft.State() == raft.Leader {
+				return 1
+			}
+			return 0
+		}),
+		gauge("usher_raft_snapshot_limit_bytes", "Rate limit for writing, sending and receiving snapshots, in bytes per second.", func() float64 { return float64(s.snapshots.Rate()) }),
+		gauge("usher_state_differs", "Nodes whose replicated state differs from this node's at the same revision; should always be 0.", func() float64 { return float64(len(s.Differing())) }),
+		gauge("usher_state_revision", "Revision of the replicated state on this node.", func() float64 { return float64(s.View().Revision()) }),
+	}
+	if reg != nil {
+		reg.MustRegister(st.all...)
+	}
+	return st
+}
+
+func (st *metrics) close() {
+	if st.reg == nil {
+		return
+	}
+	for _, c := range st.all {
+		st.reg.Unregister(c)
+	}
 }

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/account"
+	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -95,5 +98,137 @@ type LocalEngine struct {
 func (c *Client) Local(ctx context.Context, node peer.ID) (Local, error) {
 	var out Local
 	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/local", nil, &out)
+	return out, err
+}
+
+// Log returns the latest lines of a node's log. query is the query string of GET /v1/nodes/{id}/log.
+func (c *Client) Log(ctx context.Context, node peer.ID, query string) (api.NodeLog, error) {
+	var out api.NodeLog
+	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/log?"+query, nil, &out)
+	return out, err
+}
+
+// Doctor runs the diagnostic checks on a node.
+func (c *Client) Doctor(ctx context.Context, node peer.ID) (api.Doctor, error) {
+	var out api.Doctor
+	err := c.Call(ctx, node, http.MethodPost, "/v1/internal/doctor", nil, &out)
+	return out, err
+}
+
+// SavedSnapshots lists a node's automatic snapshots.
+func (c *Client) SavedSnapshots(ctx context.Context, node peer.ID) (api.List[api.SavedSnapshot], error) {
+	var out api.List[api.SavedSnapshot]
+	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/snapshots", nil, &out)
+	return out, err
+}
+
+// TurnedAway lists the users to whom a node's door denied a session.
+func (c *Client) TurnedAway(ctx context.Context, node peer.ID) (api.List[api.TurnedAway], error) {
+	var out api.List[api.TurnedAway]
+	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/turned-away", nil, &out)
+	return out, err
+}
+
+// Output reads the output of a task attempt that ran on another node.
+func (c *Client) Output(ctx context.Context, node peer.ID, fence uint64, from int64) (api.OutputPage, error) {
+	q := url.Values{"fence": {strconv.FormatUint(fence, 10)}, "from": {strconv.FormatInt(from, 10)}}
+	var out api.OutputPage
+	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/output?"+q.Encode(), nil, &out)
+	return out, err
+}
+
+// FiguresQuery selects statistics. The zero value selects all cluster-wide statistics that the node has.
+type FiguresQuery struct {
+	Own   bool // return the node's own statistics instead of the cluster's
+	Since time.Time
+	Step  time.Duration
+	Nodes bool // include each node's session counts
+}
+
+// Figures returns a node's statistics for the last day.
+func (c *Client) Figures(ctx context.Context, node peer.ID, q FiguresQuery) (api.Figures, error) {
+	values := url.Values{}
+	if q.Own {
+		values.Set("own", "true")
+	}
+	if q.Nodes {
+		values.Set("nodes", "true")
+	}
+	if !q.Since.IsZero() {
+		values.Set("since", q.Since.Format(time.RFC3339))
+	}
+	if q.Step > 0 {
+		values.Set("step", q.Step.String())
+	}
+	var out api.Figures
+	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/figures?"+values.Encode(), nil, &out)
+	return out, err
+}
+
+// Accesses searches a node's access audit log, which records sign-ins, opened documents and denials.
+func (c *Client) Accesses(ctx context.Context, node peer.ID, q audit.Query) (api.FoundAccesses, error) {
+	values := url.Values{"kind": {string(q.Kind)}, "user": {q.User}, "document": {q.Document}, "limit": {strconv.Itoa(q.Most)}}
+	for name, at := range map[string]time.Time{"since": q.Since, "before": q.Before} {
+		if !at.IsZero() {
+			values.Set(name, at.UTC().Format(time.RFC3339Nano))
+		}
+	}
+	var out api.FoundAccesses
+	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/access?"+values.Encode(), nil, &out)
+	return out, err
+}
+
+// CloseSession ends a session on a node. It returns false if the node has no such session.
+func (c *Client) CloseSession(ctx context.Context, node peer.ID, id string) (bool, error) {
+	err := c.Call(ctx, node, http.MethodDelete, "/v1/internal/sessions/"+url.PathEscape(id), nil, new(api.Nothing))
+	var p *api.Problem
+	if errors.As(err, &p) && p.Code == api.CodeNotFound {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Sessions returns up to limit of a node's sessions, starting after cursor.
+func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, limit int, cursor string) (api.List[api.Session], error) {
+	values := url.Values{"limit": {strconv.Itoa(limit)}}
+	for key, v := range map[string]string{"engine": of.Engine, "document": of.Document, "user": of.User, "search": of.Search, "sort": of.Sort, "before": of.Before, "cursor": cursor} {
+		if v != "" {
+			values.Set(key, v)
+		}
+	}
+	var out api.List[api.Session]
+	err := c.Call(ctx, node, http.MethodGet, "/v1/internal/sessions?"+values.Encode(), nil, &out)
+	return out, err
+}
+
+// SessionFilter selects sessions on a node. Empty fields match all sessions.
+type SessionFilter struct {
+	Engine   string // the engine's name
+	Document string
+	User     string
+
+	// Older versions ignore the following fields and return no totals.
+	Search, Sort string // as in the API
+	Before       string // a cursor; rows from there on are counted but not returned
+}
+
+// SessionMove is a request to move a session to another engine. If Choose is set, it only selects the target and closes nothing.
+type SessionMove struct {
+	Among  []peer.EngineID `json:"among,omitempty"` // the allowed targets; if empty, any other engine
+	Choose bool            `json:"choose,omitempty"`
+}
+
+// SessionMoved holds a moved session's target engine and the numbers of WebSockets and requests that it had open.
+type SessionMoved struct {
+	api.Meta
+	To         peer.EngineID `json:"to"`
+	WebSockets int           `json:"websockets"`
+	Requests   int           `json:"requests"`
+}
+
+// MoveSession asks the node that owns a session to move it.
+func (c *Client) MoveSession(ctx context.Context, node peer.ID, id string, m SessionMove) (SessionMoved, error) {
+	var out SessionMoved
+	err := c.Call(ctx, node, http.MethodPost, "/v1/internal/sessions/"+url.PathEscape(id)+"/move", m, &out)
 	return out, err
 }

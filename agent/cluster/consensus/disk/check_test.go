@@ -3,8 +3,10 @@ package disk
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/metadb"
+	"github.com/hashicorp/raft-wal/types"
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/fsm"
@@ -372,4 +375,163 @@ func TestLogBehindTheSnapshotIsDropped(t *testing.T) {
 	if first, err := s.Logs.FirstIndex(); first != 101 || err != nil {
 		t.Fatalf("the log begins at %d, %v", first, err)
 	}
+}
+
+func TestNoSurvivorInEmptyStores(t *testing.T) {
+	stores, err := Open(filepath.Join(t.TempDir(), "raft"), zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stores.Close()
+	if s, err := stores.ReadSurvivor(); err == nil {
+		t.Errorf("found %+v", s)
+	}
+	if err := stores.BootstrapFrom("x", Survivor{State: fsm.New(fsm.Options{})}); err != nil {
+		t.Errorf("empty stores refuse: %v", err)
+	}
+}
+
+// TestMarkIsWokenByManyEntries checks that a burst of entries updates the mark without waiting for the timer.
+func TestMarkIsWokenByManyEntries(t *testing.T) {
+	s := reopened(t, filepath.Join(t.TempDir(), "raft"))
+	defer s.Close()
+	w := NewLog(s, func([]*raft.Log) {}, zerolog.Nop(), func(err error) { t.Error(err) })
+	var burst []*raft.Log
+	for i := range uint64(markEntries) {
+		burst = append(burst, &raft.Log{Index: 1 + i, Term: 1})
+	}
+	must(t, w.StoreLogs(burst[:markEntries-1]))
+	if len(s.marker.wake) != 0 {
+		t.Fatal("woken too early")
+	}
+	for range 2 {
+		must(t, w.StoreLogs(burst[markEntries-1:]))
+		if len(s.marker.wake) != 1 {
+			t.Fatal("not woken")
+		}
+		burst[markEntries-1].Index++
+	}
+	must(t, s.marker.update())
+	if <-s.marker.wake; s.marker.now.Index != markEntries+1 {
+		t.Fatalf("mark %+v", s.marker.now)
+	}
+	must(t, w.StoreLogs(burst[markEntries-1:]))
+	if len(s.marker.wake) != 0 {
+		t.Fatal("woken again at once")
+	}
+}
+
+// TestTruncationTakesTheMarkBackFirst covers a follower that deletes entries that a new leader lacks. If it were killed just then
+// without moving the mark first, its log would end before the mark.
+func TestTruncationTakesTheMarkBackFirst(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		from, to uint64
+		want     uint64
+	}{
+		{"the end", 50, lastEntry, 49},
+		{"the end, as far as the mark", lastEntry, lastEntry, lastEntry - 1},
+		{"the beginning", 2, 30, lastEntry},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := written(t)
+			s := reopened(t, dir)
+			w := NewLog(s, func([]*raft.Log) {}, zerolog.Nop(), func(err error) { t.Error(err) })
+			err := s.marker.truncate(c.from, c.to, func() error {
+				if got := mustMark(t, dir).Index; got != c.want {
+					t.Errorf("mark at %d before the entries go, want %d", got, c.want)
+				}
+				return errors.New("killed")
+			})
+			if err == nil {
+				t.Fatal("the truncation's error was lost")
+			}
+			must(t, errors.Join(w.DeleteRange(c.from, c.to), s.Close()))
+			if c.from > 2 {
+				s = reopened(t, dir)
+				must(t, s.Close())
+			}
+		})
+	}
+}
+
+// mustMark calls MarkIn and fails the test on an error.
+func mustMark(t *testing.T, dir string) Position {
+	t.Helper()
+	at, err := MarkIn(dir)
+	must(t, err)
+	return at
+}
+
+// aSegment encodes a segment: a header followed by batches of entries.
+func aSegment(info types.SegmentInfo, batches ...[]string) []byte {
+	b := make([]byte, segmentHeader)
+	for i, v := range []uint64{segmentMagic, info.BaseIndex, info.ID, info.Codec} {
+		binary.LittleEndian.PutUint64(b[8*i:], v)
+	}
+	begin := 0
+	frame := func(kind byte, n uint32) {
+		b = binary.LittleEndian.AppendUint32(append(b, kind, 0, 0, 0), n)
+	}
+	for _, batch := range batches {
+		for _, e := range batch {
+			frame(frameEntry, uint32(len(e)))
+			b = append(b, e...)
+			b = append(b, make([]byte, -len(e)&7)...)
+		}
+		frame(frameCommit, crc32.Checksum(b[begin:], crc32.MakeTable(crc32.Castagnoli)))
+		begin = len(b)
+	}
+	return b
+}
+
+func TestScanSegment(t *testing.T) {
+	info := types.SegmentInfo{BaseIndex: 5, ID: 2, Codec: 1}
+	whole := aSegment(info, []string{"one", "two"}, []string{"three three"}, []string{"\x03\x00\x00\x00four"}, []string{"five"})
+	padded := append(bytes.Clone(whole), make([]byte, 200<<10)...)
+	flip := func(i int) []byte { b := bytes.Clone(padded); b[i] ^= 0x40; return b }
+	for _, c := range []struct {
+		name    string
+		b       []byte
+		info    types.SegmentInfo
+		entries uint64
+		bad     bool
+	}{
+		{"nothing", nil, info, 0, false},
+		{"half a header", whole[:20], info, 0, false},
+		{"no batch", whole[:segmentHeader], info, 0, false},
+		{"all", whole, info, 5, false},
+		{"all, preallocated", padded, info, 5, false},
+		{"without the last commit", whole[:len(whole)-8], info, 4, false},
+		{"half a commit", whole[:len(whole)-4], info, 4, false},
+		{"another segment's", padded, types.SegmentInfo{BaseIndex: 6, ID: 2, Codec: 1}, 5, true},
+		{"a flip in the last batch", flip(len(whole) - 12), info, 4, false},
+		{"a flip in the second batch", flip(segmentHeader + 16 + 16 + 8 + 10), info, 2, true},
+		{"a length in the first batch", flip(segmentHeader + 6), info, 0, true},
+		{"the header", flip(9), info, 0, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s, err := scanSegment(bytes.NewReader(c.b), int64(len(c.b)), c.info)
+			if (err != nil) != c.bad || s.entries != c.entries {
+				t.Fatalf("%d entries, %v; want %d, bad %v", s.entries, err, c.entries, c.bad)
+			}
+		})
+	}
+}
+
+// FuzzScanSegment checks that the scan never panics and counts only entries that exist.
+func FuzzScanSegment(f *testing.F) {
+	info := types.SegmentInfo{BaseIndex: 5, ID: 2, Codec: 1}
+	f.Add(aSegment(info, []string{"one", "two"}, []string{"three"}), 50, byte(1))
+	f.Add(aSegment(info), 0, byte(0))
+	f.Fuzz(func(t *testing.T, b []byte, at int, with byte) {
+		b = bytes.Clone(b)
+		if at >= 0 && at < len(b) {
+			b[at] ^= with
+		}
+		s, err := scanSegment(bytes.NewReader(b), int64(len(b)), info)
+		if err == nil && (s.end > int64(len(b)) || s.entries > uint64(len(b))/frameHeader) {
+			t.Fatalf("%+v in %d bytes", s, len(b))
+		}
+	})
 }

@@ -1,8 +1,14 @@
 package agent
 
 import (
+	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -110,5 +117,90 @@ func TestClusterOfALaterVersion(t *testing.T) {
 			err = a.Run(t.Context())
 		}
 		refuses("the next start", err)
+	})
+}
+
+// TestCauseIsSaidOnce checks that the error that ended a group is not reported again during teardown.
+func TestCauseIsSaidOnce(t *testing.T) {
+	failed, other := errors.New("failed"), errors.New("cannot be closed")
+	g := newGroup(t.Context())
+	var s teardown
+	s.push("other", func() error { return other })
+	s.push("services", g.stop)
+	g.Go("self", func(context.Context) error { return failed })
+	<-g.ctx.Done()
+	cause := context.Cause(g.ctx)
+	err := errors.Join(cause, s.unwind(cause))
+	if !errors.Is(err, failed) || !errors.Is(err, other) || strings.Count(err.Error(), failed.Error()) != 1 {
+		t.Fatalf("%v", err)
+	}
+}
+
+func TestEngineRoots(t *testing.T) {
+	s := httptest.NewTLSServer(http.NotFoundHandler())
+	defer s.Close()
+	dir := t.TempDir()
+	write := func(name string, b []byte) string {
+		file := filepath.Join(dir, name)
+		if err := os.WriteFile(file, b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	good := write("good", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
+	pool, err := engineRoots(good)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: pool, DNSName: "example.com"}); err != nil {
+		t.Errorf("its authority is not trusted: %v", err)
+	}
+	if pool, err := engineRoots(""); pool != nil || err != nil {
+		t.Errorf("none: %v, %v", pool, err)
+	}
+	for _, bad := range []string{write("empty", nil), write("garbage", []byte("x")), filepath.Join(dir, "none"), dir} {
+		if _, err := engineRoots(bad); err == nil || !strings.Contains(err.Error(), "--engine-ca") {
+			t.Errorf("%s: %v", bad, err)
+		}
+	}
+}
+
+func TestSmoothedCPUReachesItsTarget(t *testing.T) {
+	var m Machine
+	n := uint64(0)
+	for _, target := range []int{100, 1000, 0} {
+		for range 10 * cpuReports {
+			n++
+			m = m.smooth(Machine{CPUPermille: target}, n)
+		}
+		if m.CPUPermille != target {
+			t.Errorf("after ten minutes at %d permille: %d", target, m.CPUPermille)
+		}
+	}
+}
+
+// TestLostSince covers a new node that is in the state before gossip knows it. It must not count as lost since this agent started,
+// or its seats would be reclaimed immediately.
+func TestLostSince(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		withAgent(t, func(a *Agent) {
+			started := a.running.Load().backend.started
+			const other = peer.ID("aaaaaaaaaaaaaaaz")
+			time.Sleep(5 * time.Minute)
+			for _, c := range []fsm.Command{
+				&fsm.CreateJoinToken{ID: "more", Hash: make([]byte, 32), Uses: 1, Expires: fsm.StampOf(a.node.Now().Add(time.Hour))},
+				&fsm.AdmitNode{TokenID: "more", Node: fsm.Node{ID: other, Name: "n2", Class: peer.ClassEdge, Weight: 100, FeatureLevel: fsm.FeatureLevel, Addr: "10.0.0.2:14747", KeyHash: make([]byte, 32)}},
+			} {
+				if _, err := a.node.Propose(t.Context(), c); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if since, gone := lostSince(a.View(), a.nodes.Peer(other), started); gone && a.node.Now().Sub(since) > time.Minute {
+				t.Errorf("a node that joined now is gone for %v", a.node.Now().Sub(since))
+			}
+			if since, gone := lostSince(a.View(), a.nodes.Peer("aaaaaaaaaaaaaaay"), started); !gone || a.node.Now().Sub(since) < 5*time.Minute {
+				t.Errorf("a node that nobody knows: %v, %t", since, gone)
+			}
+		})
 	})
 }

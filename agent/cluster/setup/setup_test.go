@@ -1,0 +1,93 @@
+package setup
+
+import (
+	"crypto/sha256"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+)
+
+func TestFirstLink(t *testing.T) {
+	cfg, now := config.Config{DataDir: t.TempDir(), API: config.API{Listen: "127.0.0.1:14748"}}, time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+	link, err := generateLink(cfg, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	code, ok := strings.CutPrefix(link, "http://127.0.0.1:14748/console/link/")
+	if !ok || len(code) != 32 {
+		t.Errorf("the link is %s", link)
+	}
+	if got, err := TakeLink(cfg.DataDir); err != nil || got.Hash != sha256.Sum256([]byte(code)) || !got.Until.Equal(now.Add(time.Hour)) {
+		t.Errorf("%+v, %v", got, err)
+	}
+	if got, err := TakeLink(cfg.DataDir); err != nil || got != (Link{}) {
+		t.Errorf("again: %+v, %v", got, err)
+	}
+	if err := os.WriteFile(filepath.Join(cfg.DataDir, datadir.ConsoleLink), []byte("nonsense"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := TakeLink(cfg.DataDir); err == nil || got != (Link{}) {
+		t.Errorf("damaged: %+v", got)
+	}
+	for _, listen := range []string{"", "127.0.0.1:0"} {
+		cfg.API.Listen = listen
+		if link, err := generateLink(cfg, now); link != "" || err != nil {
+			t.Errorf("%q: %s, %v", listen, link, err)
+		}
+	}
+}
+
+func TestNewerThan(t *testing.T) {
+	own := Recovery{Revision: 100, LastIndex: 50, LastTerm: 3}
+	for _, tc := range []struct {
+		name  string
+		other OtherServer
+		want  bool
+	}{
+		{"the same", OtherServer{Revision: 100, LastIndex: 50, LastTerm: 3}, false},
+		{"longer, not applied yet", OtherServer{Revision: 100, LastIndex: 51, LastTerm: 3}, true},
+		{"shorter", OtherServer{Revision: 99, LastIndex: 49, LastTerm: 3}, false},
+		{"longer, of an older term", OtherServer{Revision: 90, LastIndex: 70, LastTerm: 2}, false},
+		{"shorter, of a later term", OtherServer{Revision: 90, LastIndex: 40, LastTerm: 4}, true},
+		{"an agent that does not say where its log ends", OtherServer{Revision: 101}, true},
+		{"it does not answer", OtherServer{}, false},
+	} {
+		if got := tc.other.newerThan(own); got != tc.want {
+			t.Errorf("%s: %v", tc.name, got)
+		}
+	}
+}
+
+func TestDamagedStoresArePermanent(t *testing.T) {
+	dir := t.TempDir()
+	stores, err := OpenStores(dir, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(stores.SetBoot(disk.Boot{Number: 1, Nonce: []byte("n")}), stores.Close()); err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(dir, datadir.Raft, "stable.db")
+	if err := os.WriteFile(path, []byte("nonsense"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err = OpenStores(dir, zerolog.Nop())
+	if !errors.Is(err, ErrDamaged) || !errors.Is(err, config.ErrPermanent) || !strings.Contains(err.Error(), path) {
+		t.Fatalf("%v; want a permanent error that names %s", err, path)
+	}
+	if stores, err = OpenStores(t.TempDir(), zerolog.Nop()); err != nil {
+		t.Fatal(err)
+	}
+	if err := stores.Close(); err != nil {
+		t.Fatal(err)
+	}
+}

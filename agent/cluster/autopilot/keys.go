@@ -306,12 +306,8 @@ func planAssertionKeys(needs assertion.Needs, ring, certified []vault.CookieKey,
 
 // keepAssertionKeys creates, rotates and removes the keys that sign user assertions for engines.
 func (a *Autopilot) keepAssertionKeys(ctx context.Context, view fsm.View) (bool, error) {
-	removedAt := uint64(0)
-	for _, r := range view.RemovedNodes() {
-		removedAt = max(removedAt, r.Created)
-	}
 	add, remove := planAssertionKeys(assertion.NeedsOf(view), vault.CookieKeys(view.Secrets(vault.AssertionKeyPrefix)),
-		vault.CookieKeys(view.Secrets(vault.AssertionCertificatePrefix)), fsm.StampOf(a.store.Now()), removedAt)
+		vault.CookieKeys(view.Secrets(vault.AssertionCertificatePrefix)), fsm.StampOf(a.store.Now()), lastRemoval(view))
 	switch {
 	case remove != nil:
 		_, err := a.Propose(ctx, &fsm.RemoveSecret{Name: remove.Name, If: remove.At})

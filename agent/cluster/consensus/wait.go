@@ -134,16 +134,7 @@ func waitFor(ctx context.Context, changed <-chan struct{}, d time.Duration) bool
 }
 
 // pause sleeps for d. It returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func pause(ctx context.Context, d time.Duration) bool { return waitFor(ctx, nil, d) }
 
 // whileOpen returns a context that ends after d or when the store closes.
 func (s *Store) whileOpen(d time.Duration) (context.Context, context.CancelFunc) {

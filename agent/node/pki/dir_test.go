@@ -3,6 +3,7 @@ package pki
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"io/fs"
 	"os"
@@ -448,5 +449,28 @@ func TestWriteFileLeavesNoTrace(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(dir, "f"+tempSuffix)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("left: %v", err)
+	}
+}
+
+func TestParsePEM(t *testing.T) {
+	block := string(pem.EncodeToMemory(&pem.Block{Type: pemCert, Bytes: []byte("body")}))
+	cases := []struct {
+		name, text string
+		blocks     int
+	}{
+		{"one", block, 1},
+		{"two", block + block, 2},
+		{"second cut short", block + block[:len(block)-5], 0},
+		{"trailing text", block + "x", 0},
+		{"other type", strings.ReplaceAll(block, pemCert, pemKey), 0},
+		{"empty", "", 0},
+	}
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			got, err := parsePEM([]byte(c.text), pemCert)
+			if len(got) != c.blocks || (err == nil) != (c.blocks > 0) {
+				t.Errorf("%d blocks, %v", len(got), err)
+			}
+		})
 	}
 }

@@ -1,7 +1,11 @@
 package pki
 
 import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,9 +13,11 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
 )
 
 // JoinVersion is the version of the join exchange that this package implements. Receivers ignore
@@ -280,4 +286,106 @@ func printable(s string, limit int) bool {
 		}
 	}
 	return len(s) <= limit
+}
+
+// DialBack listens on the cluster port while this machine is joining. The admitting node dials the advertised address and checks
+// the response, which immediately reveals an address that is unreachable or belongs to another machine.
+type DialBack struct {
+	ln    net.Listener
+	Nonce []byte
+	wg    sync.WaitGroup
+}
+
+const dialBackTimeout = 2 * time.Second
+
+// AnswerDialBack listens on bind and responds to dial-back checks until Close is called.
+func AnswerDialBack(ctx context.Context, nw transport.Network, bind string) (*DialBack, error) {
+	d := &DialBack{Nonce: make([]byte, 16)}
+	if _, err := rand.Read(d.Nonce); err != nil {
+		return nil, err
+	}
+	var err error
+	if d.ln, err = nw.Listen(ctx, "tcp", bind); err != nil {
+		return nil, err
+	}
+	d.wg.Go(func() {
+		for {
+			c, err := d.ln.Accept()
+			if err != nil {
+				return
+			}
+			_ = c.SetDeadline(time.Now().Add(dialBackTimeout))
+			_, _ = io.WriteString(c, dialBackProof(d.Nonce)) // the dialing node reports any failure
+			c.Close()
+		}
+	})
+	return d, nil
+}
+
+// Addr returns the listener's address.
+func (d *DialBack) Addr() string { return d.ln.Addr().String() }
+
+// Close releases the port, so that the agent can bind it.
+func (d *DialBack) Close() error {
+	err := d.ln.Close()
+	d.wg.Wait()
+	return err
+}
+
+func dialBackProof(nonce []byte) string {
+	sum := sha256.Sum256(append([]byte("usher dial-back\n"), nonce...))
+	return hex.EncodeToString(sum[:]) + "\n"
+}
+
+// CheckDialBack dials a joining machine's advertised address and checks that the listener there knows nonce.
+func CheckDialBack(ctx context.Context, nw transport.Network, addr string, nonce []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, dialBackTimeout)
+	defer cancel()
+	c, err := nw.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return fmt.Errorf("dialing back %s failed: %w", addr, err)
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(dialBackTimeout))
+	want := dialBackProof(nonce)
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(c, got); err != nil || string(got) != want {
+		return fmt.Errorf("dialing back %s reached another machine or service", addr)
+	}
+	return nil
+}
+
+// A node that was removed while it was down fails every handshake, and the TLS alert does not say why. The join protocol needs no
+// client certificate, so the node can ask there. The response is as trustworthy as the caller's check of the responder's
+// certificate. It reveals nothing to a caller that does not know a node's ID.
+
+// removedRequest is the first frame of a connection that asks whether a node was removed.
+type removedRequest struct {
+	CheckRemoved peer.ID `json:"standing"`
+}
+
+// removedReply is the response to a removedRequest.
+type removedReply struct {
+	Removed bool `json:"removed"`
+}
+
+// AskRemoved asks another node whether its state lists id as removed. conn must be a join connection on which the caller has
+// verified that node's certificate. The call is aborted when ctx ends. The caller must close conn.
+func AskRemoved(ctx context.Context, conn net.Conn, id peer.ID) (removed bool, err error) {
+	defer closeOnDone(ctx, conn)()
+	_ = conn.SetDeadline(time.Now().Add(joinReadTimeout))
+	if err := writeFrame(conn, removedRequest{id}); err != nil {
+		return false, err
+	}
+	var reply struct {
+		removedReply
+		Error *JoinError `json:"error"` // sent by a node that mistakes the request for a join
+	}
+	if err := readFrame(conn, &reply); err != nil {
+		return false, fmt.Errorf("ask whether this node was removed: %w", err)
+	}
+	if reply.Error != nil {
+		return false, errors.New("the other node does not support queries about removed nodes")
+	}
+	return reply.Removed, nil
 }

@@ -134,7 +134,8 @@ func shareAdminSocket(cfg config.API, group int, madeDir bool, log zerolog.Logge
 			return config.Permanent(err)
 		}
 		if !reached {
-			log.Warn().Str(logs.Path, path).Str("group", cfg.SocketGroup).Msg("the group cannot reach the admin socket: give other users search permission on its directory (mode 0751)")
+			log.Warn().Str(logs.Path, path).Str("group", cfg.SocketGroup).
+				Msg("the group cannot reach the admin socket: give other users search permission on its directory (mode 0751)")
 		}
 	}
 	if err := os.Chmod(path, socketMode); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -83,7 +83,8 @@ func (b *backend) Local() rpc.Local {
 	reported := slices.Concat(b.Notices.List(b.Now()), wrongClocks(b.View(), b.store.WrongClocks()))
 	out := rpc.Local{
 		Version: b.version, Started: b.started, Door: b.addrs.Door, API: b.addrs.API,
-		Engines: []rpc.LocalEngine{}, Warnings: slices.Concat(reported, b.projection.BrokenRules(reported), admin.DuplicateLicenseWarnings(b.View(), b.Now())),
+		Engines:  []rpc.LocalEngine{},
+		Warnings: slices.Concat(reported, b.projection.BrokenRules(reported), admin.DuplicateLicenseWarnings(b.View(), b.Now())),
 	}
 	if ends := b.apiCerts.EndsSoon(); !ends.IsZero() {
 		out.Warnings = append(out.Warnings, "the certificate of this node's admin API is valid only until "+ends.UTC().Format("2006-01-02 15:04Z")+": replace its files")
@@ -128,7 +129,9 @@ func wrongClocks(v fsm.View, ahead map[peer.ID]time.Duration) []string {
 			off, direction = -off, "behind"
 		}
 		if off != 0 {
-			out = append(out, fmt.Sprintf("the clock of %s is %s %s the cluster's time, so the cluster ignores it: set that clock, preferably with NTP", n.Name, off, direction))
+			out = append(out,
+				fmt.Sprintf("the clock of %s is %s %s the cluster's time, so the cluster ignores it: set that clock, preferably with NTP",
+					n.Name, off, direction))
 		}
 	}
 	return out
@@ -300,7 +303,8 @@ func placedOf(s door.SessionInfo) *api.Placed {
 	case c.Engines <= 1:
 		out.Code, out.Reason = api.PlacedOnly, "no other engine accepted new sessions at the time"
 	case c.ByDocument:
-		out.Code, out.Reason = api.PlacedDocument, fmt.Sprintf("it was the best engine that had the document in memory (%d %s)", c.Holders, among)
+		out.Code, out.Reason = api.PlacedDocument,
+			fmt.Sprintf("it was the best engine that had the document in memory (%d %s)", c.Holders, among)
 	default:
 		out.Code, out.Reason = api.PlacedBest, "placement.strategy chose it as the best "+among
 	}

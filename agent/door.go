@@ -49,7 +49,8 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 			Dial:      a.nodes.DialFunc(transport.ProtoSession),
 			Trunks:    a.port.Listen(transport.ProtoTrunk), DialTrunk: a.nodes.DialFunc(transport.ProtoTrunk),
 		},
-		Directory: r.projection.Directory, Settings: r.projection.Settings, Keys: r.cookieKeys.Keys, Rules: r.projection, Identify: r.projection.Identify,
+		Directory: r.projection.Directory, Settings: r.projection.Settings, Keys: r.cookieKeys.Keys, Rules: r.projection,
+		Identify: r.projection.Identify,
 		PassKeys: r.passKeys.Keys, SignOuts: r.projection.SignOuts,
 		SignOut: func(ctx context.Context, user string, pass uint64) error {
 			_, err := n.Propose(ctx, &fsm.EndPass{Node: n.Self, User: user, Pass: pass})
@@ -59,7 +60,8 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 			_, err := n.Propose(ctx, &fsm.LogOut{Node: n.Self, Of: of})
 			return err
 		},
-		Portal: &door.PortalSource{Documents: r.projection.PortalDocuments, Reloads: r.projection.PortalReloads, Sessions: sessionsOf(a.calls)},
+		Portal: &door.PortalSource{Documents: r.projection.PortalDocuments, Reloads: r.projection.PortalReloads,
+			Sessions: sessionsOf(a.calls)},
 		Record: r.accesses.Add,
 		Member: func(ctx context.Context, m door.Membership) error { return seatMember(ctx, n, m) },
 		Admit:  func(ctx context.Context, o door.Opening) error { return admitSession(ctx, n.View(), r.seats, o) },
@@ -143,7 +145,8 @@ func openDoorCertificates(cfg config.Door, n *node.Node) (*certs.Store, error) {
 
 func doorCertificateGauge(s *certs.Store) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_door_certificate_end_timestamp_seconds", Help: "Earliest expiry among the door's certificate files, in Unix seconds; 0 if it has none.",
+		Name: "usher_door_certificate_end_timestamp_seconds",
+		Help: "Earliest expiry among the door's certificate files, in Unix seconds; 0 if it has none.",
 	}, func() float64 { return float64(max(s.Ends().Unix(), 0)) })
 }
 

@@ -24,8 +24,11 @@ func licenseDescs() (standing, end, owned, taken, active, limit *prometheus.Desc
 	one := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc("usher_license_"+name, help, labels, nil)
 	}
-	return one("standing", "1 for the license's current status: none, valid, ending (part of it expires within 30 days), expired or not_yet_valid.", "standing"),
-		one("end_timestamp_seconds", "Next expiry of anything that the license currently grants, in Unix seconds; 0 if nothing expires or there is no license."),
+	return one("standing",
+			"1 for the license's current status: none, valid, ending (part of it expires within 30 days), expired or not_yet_valid.",
+			"standing"),
+		one("end_timestamp_seconds",
+			"Next expiry of anything that the license currently grants, in Unix seconds; 0 if nothing expires or there is no license."),
 		one("seats_owned", "Seats that the license grants; 0 for all kinds if it does not limit seats.", "kind"),
 		one("seats_taken", "Seats in use, including quarantined seats and seats that nodes hold in reserve.", "kind"),
 		one("nodes_active", "Nodes with engines that accept sessions."),
@@ -90,7 +93,9 @@ func registerGauges(registry prometheus.Registerer, n *node.Node, gossip *member
 		// Gossip's own counts cannot show how many nodes are missing: they include removed nodes for a day, and omit nodes that
 		// have been down for longer than that.
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "usher_agent_missing_nodes", Help: "Cluster nodes that are missing from this node's view: failed, stopped, never seen, or unreachable from the central node.",
+			Name: "usher_agent_missing_nodes",
+			Help: "Cluster nodes that are missing from this node's view: failed, stopped, never seen, " +
+				"or unreachable from the central node.",
 		}, func() float64 { return float64(countMissing(n.View().Nodes(), gossip.Peers())) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "usher_agent_alarm_test", Help: "1 while a test alert started by usher warning test is active.",

@@ -311,7 +311,7 @@ func retryable(err error, ranBefore bool) error {
 }
 
 // checkFeatureLevel returns a permanent error if the cluster is ahead of this binary, which would then apply commands
-// differently from the other servers.
+// differently from the other nodes.
 func checkFeatureLevel(v fsm.View) error {
 	c := v.Cluster()
 	if c == nil || c.FeatureLevel <= fsm.FeatureLevel {

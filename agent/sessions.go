@@ -95,7 +95,8 @@ type newcomers struct {
 
 func (n newcomers) gauge() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_agent_new_users_refused", Help: "1 while this node's door refuses all new sessions for at least one application; usher status shows why.",
+		Name: "usher_agent_new_users_refused",
+		Help: "1 while this node's door refuses all new sessions for at least one application; usher status shows why.",
 	}, func() float64 {
 		if n.refused() != "" {
 			return 1

@@ -148,7 +148,8 @@ func TestArchiveIsReadWhole(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a.Add([]fsm.Evicted{{Revision: 107, Audit: &fsm.Audit{Revision: 7}}, {Revision: 108, Occurrence: &fsm.Occurrence{}}, {Revision: 109, Audit: &fsm.Audit{Revision: 9}}})
+	a.Add([]fsm.Evicted{{Revision: 107, Audit: &fsm.Audit{Revision: 7}}, {Revision: 108, Occurrence: &fsm.Occurrence{}},
+		{Revision: 109, Audit: &fsm.Audit{Revision: 9}}})
 	for _, c := range []struct {
 		from, below uint64
 		want        []uint64

@@ -104,7 +104,8 @@ func (a *Autopilot) takeStep(ctx context.Context) error {
 		return nil
 	}
 	for _, step := range []func(context.Context, fsm.View) (bool, error){
-		a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel, a.rotatePassKeys, a.replaceDataKey, a.rotateCookieKeys, a.keepAssertionKeys, a.replaceCA, a.mergeSeats, a.sweepFiles,
+		a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel, a.rotatePassKeys, a.replaceDataKey,
+		a.rotateCookieKeys, a.keepAssertionKeys, a.replaceCA, a.mergeSeats, a.sweepFiles,
 	} {
 		if done, err := step(ctx, view); done || err != nil {
 			return err

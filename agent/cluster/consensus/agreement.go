@@ -67,7 +67,8 @@ func (s *Store) compareStates() {
 			}
 		}
 		for _, d := range s.agreement.compare(reported, s.cfg.FSM.ChainSum) {
-			s.log.Error().Str(logs.Peer, string(d.Node)).Uint64(logs.Revision, d.Revision).Msg("the replicated state differs from another node's")
+			s.log.Error().Str(logs.Peer, string(d.Node)).Uint64(logs.Revision, d.Revision).
+				Msg("the replicated state differs from another node's")
 		}
 	}
 }

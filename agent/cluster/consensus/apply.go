@@ -63,7 +63,8 @@ func (s *Store) prepare(p *fsm.Proposal) error {
 	kind := fsm.KindOf(p.Command)
 	if c := v.Cluster(); c != nil && fsm.LevelOf(p.Command) > c.FeatureLevel {
 		return &fsm.Error{Code: fsm.CodeFeature, Message: fmt.Sprintf(
-			"%s needs feature level %d, but the cluster is at %d: upgrade usher on every node first", kind, fsm.LevelOf(p.Command), c.FeatureLevel)}
+			"%s needs feature level %d, but the cluster is at %d: upgrade usher on every node first", kind, fsm.LevelOf(p.Command),
+			c.FeatureLevel)}
 	}
 	return nil
 }

@@ -248,7 +248,8 @@ func (s *Store) setClock(ctx context.Context) {
 	if !s.setsClock() || !ahead && !(n.jumped() && n.clocks.steady) {
 		return
 	}
-	s.log.Warn().Time("from", state).Time("to", n.time).Msg("setting the cluster's clock, because the voters' clocks have jumped or the cluster's clock was ahead of them")
+	s.log.Warn().Time("from", state).Time("to", n.time).
+		Msg("setting the cluster's clock, because the voters' clocks have jumped or the cluster's clock was ahead of them")
 	if ahead { // otherwise the next entry would carry the old time and undo the command
 		s.time.settle(n.time, n.seen, true)
 	}
@@ -283,7 +284,8 @@ func (s *Store) stepDownForClock(t term) {
 	if !ok || off.Abs() <= clockStepDown {
 		return
 	}
-	s.log.Error().Dur("offset", off).Msg("this node's clock is far off, so it is giving up the central role: set the clock, preferably with NTP")
+	s.log.Error().Dur("offset", off).
+		Msg("this node's clock is far off, so it is giving up the central role: set the clock, preferably with NTP")
 	defer s.holdProposals()()
 	for _, id := range s.votersByLog() {
 		if wrong[id].Abs() > clockStepDown {

@@ -22,7 +22,8 @@ func TestPaceOfHeartbeats(t *testing.T) {
 		for range 4000 {
 			time.Sleep(election / 200)
 			synctest.Wait()
-			at, other := l.store.heartbeats.lastResponse(raft.ServerID(followers[0])), l.store.heartbeats.lastResponse(raft.ServerID(followers[1]))
+			at, other := l.store.heartbeats.lastResponse(raft.ServerID(followers[0])),
+				l.store.heartbeats.lastResponse(raft.ServerID(followers[1]))
 			if time.Since(at) < election/20 || time.Since(other) < election/20 {
 				continue // a heartbeat may be in flight
 			}

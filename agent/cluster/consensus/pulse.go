@@ -29,8 +29,9 @@ func (s *Store) newPulse() *pulse.Hub {
 	return pulse.New(pulse.Config{
 		Self: s.cfg.Self, Boot: s.cfg.Pulse.Boot, Listener: s.cfg.Pulse.Listener, Remote: s.cfg.Pulse.Remote, Dial: s.cfg.Pulse.Dial,
 		Peers: s.otherMembers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
-		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standOnRequest, Up: s.connected, Down: s.disconnected, Restarted: s.crash.Restarted,
-		Log: logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
+		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standOnRequest, Up: s.connected, Down: s.disconnected,
+		Restarted: s.crash.Restarted,
+		Log:       logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
 	})
 }
 

@@ -459,8 +459,10 @@ func newMetrics(reg prometheus.Registerer, s *Store) *metrics {
 			}
 			return 0
 		}),
-		gauge("usher_raft_snapshot_limit_bytes", "Rate limit for writing, sending and receiving snapshots, in bytes per second.", func() float64 { return float64(s.snapshots.Rate()) }),
-		gauge("usher_state_differs", "Nodes whose replicated state differs from this node's at the same revision; should always be 0.", func() float64 { return float64(len(s.Differing())) }),
+		gauge("usher_raft_snapshot_limit_bytes", "Rate limit for writing, sending and receiving snapshots, in bytes per second.",
+			func() float64 { return float64(s.snapshots.Rate()) }),
+		gauge("usher_state_differs", "Nodes whose replicated state differs from this node's at the same revision; should always be 0.",
+			func() float64 { return float64(len(s.Differing())) }),
 		gauge("usher_state_revision", "Revision of the replicated state on this node.", func() float64 { return float64(s.View().Revision()) }),
 	}
 	if reg != nil {

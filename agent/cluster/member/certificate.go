@@ -69,7 +69,8 @@ func (c *Certificate) Open(registry prometheus.Registerer) error {
 		c.warnNotRenewed(errors.New("the cached state is missing"))
 	}
 	registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_agent_certificate_end_timestamp_seconds", Help: "Expiry of this node's certificate, in Unix seconds. The certificate is renewed long before then.",
+		Name: "usher_agent_certificate_end_timestamp_seconds",
+		Help: "Expiry of this node's certificate, in Unix seconds. The certificate is renewed long before then.",
 	}, func() float64 { return float64(c.ends.Load()) }))
 	return c.apply(c.Identity)
 }
@@ -194,7 +195,8 @@ func (c *Certificate) report(ctx context.Context, v fsm.View) {
 	}
 	issuer := sha256.Sum256(c.Identity.Chain[len(c.Identity.Chain)-1])
 	cmd := &fsm.ReportCredential{
-		ID: c.Self, Issuer: issuer[:], Trusts: fingerprints(c.Identity.Roots), From: fsm.StampOf(leaf.NotBefore), Until: fsm.StampOf(leaf.NotAfter),
+		ID: c.Self, Issuer: issuer[:], Trusts: fingerprints(c.Identity.Roots), From: fsm.StampOf(leaf.NotBefore),
+		Until: fsm.StampOf(leaf.NotAfter),
 	}
 	if row := v.Credential(c.Self); row != nil && row.Until == cmd.Until && bytes.Equal(row.Issuer, cmd.Issuer) &&
 		bytes.Equal(bytes.Join(row.Trusts, nil), bytes.Join(cmd.Trusts, nil)) {

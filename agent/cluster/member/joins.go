@@ -58,7 +58,8 @@ func (j *JoinHandler) Admit(ctx context.Context, r pki.JoinRequest, remote net.A
 		return pki.JoinAnswer{}, joinError(err)
 	}
 	if r.Name != requested {
-		answer.Warnings = append(answer.Warnings, fmt.Sprintf("the join token replaces %s, so this node has that name instead of %s", r.Name, requested))
+		answer.Warnings = append(answer.Warnings,
+			fmt.Sprintf("the join token replaces %s, so this node has that name instead of %s", r.Name, requested))
 	}
 	if warning != nil {
 		answer.Warnings = append(answer.Warnings, warning.Error()+": the other nodes will not reach this one; give the right address with --advertise")
@@ -67,8 +68,8 @@ func (j *JoinHandler) Admit(ctx context.Context, r pki.JoinRequest, remote net.A
 	return answer, nil
 }
 
-// AdmitForwarded handles a join request that another node forwarded. The joining machine's source address is unknown here, but the dial-back
-// check of its advertised address is still made.
+// AdmitForwarded handles a join request that another node forwarded. The joining machine's source address is unknown here,
+// but the dial-back check of its advertised address is still made.
 func (j *JoinHandler) AdmitForwarded(ctx context.Context, r pki.JoinRequest, via peer.ID) (pki.JoinAnswer, *pki.JoinError) {
 	if !j.Store.Status().IsLeader {
 		return pki.JoinAnswer{}, joinError(consensus.ErrNotLeader)
@@ -86,7 +87,8 @@ func (v viaAddr) String() string  { return "via " + string(v) }
 func (j *JoinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time) *pki.JoinError {
 	tok := view.JoinToken(r.TokenID)
 	if tok == nil || !r.MatchHash(tok.Hash) {
-		return &pki.JoinError{Code: pki.JoinBadToken, Message: "the join token is not known to this cluster", Next: "create a new one with: usher join-token create"}
+		return &pki.JoinError{Code: pki.JoinBadToken, Message: "the join token is not known to this cluster",
+			Next: "create a new one with: usher join-token create"}
 	}
 	hash, err := r.KeyHash()
 	if err != nil {
@@ -100,9 +102,10 @@ func (j *JoinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time)
 	}
 	if off := now.Sub(r.Time).Abs(); off > maxClockSkew {
 		return &pki.JoinError{
-			Code:    pki.JoinClockSkew,
-			Message: fmt.Sprintf("this machine's clock differs from the cluster's by %s (at most %s is allowed)", off.Round(time.Second), maxClockSkew),
-			Next:    "set the clock, preferably with NTP, and join again",
+			Code: pki.JoinClockSkew,
+			Message: fmt.Sprintf("this machine's clock differs from the cluster's by %s (at most %s is allowed)", off.Round(time.Second),
+				maxClockSkew),
+			Next: "set the clock, preferably with NTP, and join again",
 		}
 	}
 	if level := view.Cluster().FeatureLevel; r.FeatureLevel < level {
@@ -139,7 +142,9 @@ func (j *JoinHandler) commitNode(ctx context.Context, view fsm.View, r pki.JoinR
 		},
 	}
 	if why := j.Central.WhyNeeded(ctx, consensus.RemovedBy(view, cmd)); why != "" {
-		return pki.JoinAnswer{}, &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why), Next: "join under another name, using a token created without --replace, and then remove the old node"}
+		return pki.JoinAnswer{}, &pki.JoinError{Code: pki.JoinNameTaken,
+			Message: fmt.Sprintf("%s cannot be replaced now: %s", r.Name, why),
+			Next:    "join under another name, using a token created without --replace, and then remove the old node"}
 	}
 	if _, err = j.Propose(ctx, cmd); err != nil {
 		return pki.JoinAnswer{}, err
@@ -214,7 +219,8 @@ func joinError(err error) *pki.JoinError {
 		code = pki.JoinBadToken
 	case errors.Is(err, consensus.ErrNoQuorum), errors.Is(err, consensus.ErrUnknown),
 		errors.Is(err, consensus.ErrNotLeader), errors.Is(err, context.DeadlineExceeded):
-		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the cluster has no quorum now: " + err.Error(), Next: "the join is retried automatically"}
+		return &pki.JoinError{Code: pki.JoinNoQuorum, Message: "the cluster has no quorum now: " + err.Error(),
+			Next: "the join is retried automatically"}
 	}
 	return &pki.JoinError{Code: code, Message: err.Error()}
 }

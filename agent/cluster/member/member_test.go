@@ -50,7 +50,8 @@ func TestWhichFailedDialsCount(t *testing.T) {
 		"a trunk, which older nodes refuse": {t.Context(), transport.ProtoTrunk, false},
 	} {
 		now := time.Now()
-		d := &Dialer{Node: node.New(self, fsm.New(fsm.Options{}).View(), func() time.Time { return now }, zerolog.Nop()), Port: port, Join: []string{"10.0.0.2"}}
+		d := &Dialer{Node: node.New(self, fsm.New(fsm.Options{}).View(), func() time.Time { return now }, zerolog.Nop()), Port: port,
+			Join: []string{"10.0.0.2"}}
 		if _, err := d.dial(c.ctx, self, c.proto); err == nil {
 			t.Fatalf("%s: the dial did not fail", name)
 		}

@@ -48,7 +48,8 @@ func (r *Removals) HandleQuery(id peer.ID) bool {
 	}
 	about, text, now := "removed "+string(id), "", r.Now()
 	if r.Notices.Age(about, now) > stillRunningAfter {
-		text = fmt.Sprintf("a removed node is still running (node ID %s), possibly in a separate cluster: run usher leave --purge on that machine", id)
+		text = fmt.Sprintf("a removed node is still running (node ID %s), possibly in a separate cluster: "+
+			"run usher leave --purge on that machine", id)
 	}
 	r.Notices.Set(about, text, now)
 	return true
@@ -87,7 +88,8 @@ func (r *Removals) warnIfSplit(ctx context.Context) {
 			continue
 		}
 		if removed, err := r.query(ctx, n.Addr); err == nil && removed {
-			r.Log.Error().Str(logs.Peer, string(n.ID)).Str(logs.NodeName, n.Name).Msg("another node has formed a separate cluster and removed this node")
+			r.Log.Error().Str(logs.Peer, string(n.ID)).Str(logs.NodeName, n.Name).
+				Msg("another node has formed a separate cluster and removed this node")
 			r.Notices.Set("disowned "+string(n.ID), fmt.Sprintf("there are two clusters: %s has formed its own and removed this "+
 				"node, as usher recover does; choose the cluster to keep, then stop the other cluster's agents and run usher "+
 				"leave --purge on its machines", n.Name), r.Now())

@@ -116,7 +116,8 @@ func (g *RollbackGuard) isolatedError(record disk.Boot) error {
 		// mismatch. After a real rollback the number in raft/ would be lower, because this check runs before it is incremented.
 		return nil
 	}
-	err = fmt.Errorf("%w: %w; there is no other node to replicate from, so restore a complete copy of the data directory", setup.ErrDamaged, err)
+	err = fmt.Errorf("%w: %w; there is no other node to replicate from, so restore a complete copy of the data directory",
+		setup.ErrDamaged, err)
 	if g.Boot.Number > 0 {
 		err = fmt.Errorf("%w, or remove %s to continue with the older state", err, filepath.Join(g.DataDir, datadir.Cache))
 	}

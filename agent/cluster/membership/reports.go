@@ -153,7 +153,8 @@ func decodeReport(b []byte) (report, error) {
 		r.Load.Minute = peer.Minute{
 			Requests: int(d.uint("requests in a minute", math.MaxInt32)), Failures: int(d.uint("failures in a minute", math.MaxInt32)),
 			Users: int(d.uint("users", math.MaxInt32)),
-			Half:  time.Duration(d.uint("median response time", maxResponseTime)) * minuteUnit, Most: time.Duration(d.uint("tail response time", maxResponseTime)) * minuteUnit,
+			Half:  time.Duration(d.uint("median response time", maxResponseTime)) * minuteUnit,
+			Most:  time.Duration(d.uint("tail response time", maxResponseTime)) * minuteUnit,
 		}
 	}
 	if d.err == nil && len(d.b) > 0 {

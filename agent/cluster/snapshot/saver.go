@@ -43,7 +43,8 @@ type Saver struct {
 func NewSaver(source Source, dir string, confirm func(context.Context) error, registry prometheus.Registerer) *Saver {
 	s := &Saver{Node: source.Node, source: source, confirm: confirm, dir: dir,
 		newest: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "usher_agent_snapshot_timestamp_seconds", Help: "Time of this node's last automatic snapshot, in Unix seconds; 0 before the first.",
+			Name: "usher_agent_snapshot_timestamp_seconds",
+			Help: "Time of this node's last automatic snapshot, in Unix seconds; 0 before the first.",
 		}),
 		failed: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "usher_agent_snapshot_failures_total", Help: "Automatic snapshots that this node failed to save.",

@@ -191,5 +191,6 @@ func ListenError(what, addr, flag string, err error) error {
 	if _, port, _ := net.SplitHostPort(addr); port == "14747" {
 		hint = " (QlikView Server uses 14747 too)"
 	}
-	return fmt.Errorf("open %s: %s is in use by another program%s: stop that program, or choose another address with %s: %w", what, addr, hint, flag, err)
+	return fmt.Errorf("open %s: %s is in use by another program%s: stop that program, or choose another address with %s: %w", what, addr,
+		hint, flag, err)
 }

@@ -35,9 +35,11 @@ func Fields() []Field {
 
 func nodeFields() []Field {
 	return []Field{
-		{Key: "data_dir", Flag: "data-dir", Env: "USHER_DATA_DIR", Value: "DIR", Help: "directory for the node's identity, Raft log and caches",
+		{Key: "data_dir", Flag: "data-dir", Env: "USHER_DATA_DIR", Value: "DIR",
+			Help:    "directory for the node's identity, Raft log and caches",
 			pointer: func(c *Config) any { return &c.DataDir }},
-		{Key: "snapshot_dir", Flag: "snapshot-dir", Env: "USHER_SNAPSHOT_DIR", Value: "DIR", Help: "directory for the node's automatic snapshots; by default snapshots/ in the data directory",
+		{Key: "snapshot_dir", Flag: "snapshot-dir", Env: "USHER_SNAPSHOT_DIR", Value: "DIR",
+			Help:    "directory for the node's automatic snapshots; by default snapshots/ in the data directory",
 			pointer: func(c *Config) any { return &c.SnapshotDir }},
 		{Key: "node.name", Flag: "name", Env: "USHER_NAME", Value: "NAME", Help: "name of this node; by default the machine's host name",
 			pointer: func(c *Config) any { return &c.Node.Name }},
@@ -48,15 +50,18 @@ func clusterFields() []Field {
 	return []Field{
 		{Key: "cluster.bind", Flag: "bind", Env: "USHER_BIND", Value: "HOST:PORT", Help: "address of the cluster port",
 			pointer: func(c *Config) any { return &c.Cluster.Bind }},
-		{Key: "cluster.advertise", Flag: "advertise", Env: "USHER_ADVERTISE", Value: "ADDRESS", Help: "address at which other nodes " +
-			"reach the cluster port: an IP address, an interface name or a network (10.0.0.0/8), with an optional :port; by " +
-			"default the machine's only address",
+		{Key: "cluster.advertise", Flag: "advertise", Env: "USHER_ADVERTISE", Value: "ADDRESS",
+			Help: "address at which other nodes reach the cluster port: an IP address, an interface name or a network (10.0.0.0/8), " +
+				"with an optional :port; by default the machine's only address",
 			pointer: func(c *Config) any { return &c.Cluster.Advertise }},
-		{Key: "cluster.join", Flag: "join", Env: "USHER_JOIN", Value: "HOST[:PORT]", Help: "address of a node of the cluster to join; may be repeated", Multiple: true,
+		{Key: "cluster.join", Flag: "join", Env: "USHER_JOIN", Value: "HOST[:PORT]", Multiple: true,
+			Help:    "address of a node of the cluster to join; may be repeated",
 			pointer: func(c *Config) any { return &c.Cluster.Join }},
-		{Key: "cluster.join_token_file", Flag: "join-token-file", Env: "USHER_JOIN_TOKEN_FILE", Value: "FILE", Help: "file that holds the join token, - for standard input; by default USHER_JOIN_TOKEN",
+		{Key: "cluster.join_token_file", Flag: "join-token-file", Env: "USHER_JOIN_TOKEN_FILE", Value: "FILE",
+			Help:    "file that holds the join token, - for standard input; by default USHER_JOIN_TOKEN",
 			pointer: func(c *Config) any { return &c.Cluster.JoinTokenFile }},
-		{Key: "cluster.election_timeout", Flag: "election-timeout", Env: "USHER_ELECTION_TIMEOUT", Value: "DURATION", Help: "time without a heartbeat from the central node before an election; must be the same on all nodes", Hidden: true,
+		{Key: "cluster.election_timeout", Flag: "election-timeout", Env: "USHER_ELECTION_TIMEOUT", Value: "DURATION", Hidden: true,
+			Help:    "time without a heartbeat from the central node before an election; must be the same on all nodes",
 			pointer: func(c *Config) any { return &c.Cluster.ElectionTimeout }},
 	}
 }
@@ -65,56 +70,78 @@ func doorFields() []Field {
 	return []Field{
 		{Key: "door.listen", Flag: "door", Env: "USHER_DOOR", Value: "HOST:PORT", Help: "address on which the door listens for users",
 			pointer: func(c *Config) any { return &c.Door.Listen }},
-		{Key: "door.public_name", Flag: "public-name", Env: "USHER_PUBLIC_NAME", Value: "NAME", Help: "host name at which users reach this door",
+		{Key: "door.public_name", Flag: "public-name", Env: "USHER_PUBLIC_NAME", Value: "NAME",
+			Help:    "host name at which users reach this door",
 			pointer: func(c *Config) any { return &c.Door.PublicName }},
-		{Key: "door.tls", Flag: "door-tls", Env: "USHER_DOOR_TLS", Value: "internal", Help: "serve users over TLS with a certificate from the cluster's own CA (usher cluster ca prints it), instead of --door-cert",
+		{Key: "door.tls", Flag: "door-tls", Env: "USHER_DOOR_TLS", Value: "internal",
+			Help: "serve users over TLS with a certificate from the cluster's own CA (usher cluster ca prints it), " +
+				"instead of --door-cert",
 			pointer: func(c *Config) any { return &c.Door.TLS }},
-		{Key: "door.tls_cert", Flag: "door-cert", Env: "USHER_DOOR_CERT", Value: "FILE", Help: "TLS certificate of the door (PEM, leaf first); may be repeated for more host names", Multiple: true,
+		{Key: "door.tls_cert", Flag: "door-cert", Env: "USHER_DOOR_CERT", Value: "FILE", Multiple: true,
+			Help:    "TLS certificate of the door (PEM, leaf first); may be repeated for more host names",
 			pointer: func(c *Config) any { return &c.Door.TLSCerts }},
-		{Key: "door.tls_key", Flag: "door-key", Env: "USHER_DOOR_KEY", Value: "FILE", Help: "private key for --door-cert (PEM); may be repeated, in the same order", Multiple: true,
+		{Key: "door.tls_key", Flag: "door-key", Env: "USHER_DOOR_KEY", Value: "FILE", Multiple: true,
+			Help:    "private key for --door-cert (PEM); may be repeated, in the same order",
 			pointer: func(c *Config) any { return &c.Door.TLSKeys }},
-		{Key: "door.redirect", Flag: "door-redirect", Env: "USHER_DOOR_REDIRECT", Value: "HOST:PORT", Help: "address on which to redirect plain HTTP requests to the door's HTTPS address",
+		{Key: "door.redirect", Flag: "door-redirect", Env: "USHER_DOOR_REDIRECT", Value: "HOST:PORT",
+			Help:    "address on which to redirect plain HTTP requests to the door's HTTPS address",
 			pointer: func(c *Config) any { return &c.Door.Redirect }},
-		{Key: "door.proxy_protocol", Flag: "door-proxy-protocol", Env: "USHER_DOOR_PROXY_PROTOCOL", Value: "true|false", Help: "accept users only through proxies in door.trusted_networks that send PROXY protocol headers (version 1 or 2)",
+		{Key: "door.proxy_protocol", Flag: "door-proxy-protocol", Env: "USHER_DOOR_PROXY_PROTOCOL", Value: "true|false",
+			Help:    "accept users only through proxies in door.trusted_networks that send PROXY protocol headers (version 1 or 2)",
 			pointer: func(c *Config) any { return &c.Door.ProxyProtocol }},
-		{Key: "api.listen", Flag: "api", Env: "USHER_API", Value: "HOST:PORT", Help: `address of the admin API, or "off" to use only the socket; a non-loopback address requires --api-cert and --api-key`,
+		{Key: "api.listen", Flag: "api", Env: "USHER_API", Value: "HOST:PORT",
+			Help:    `address of the admin API, or "off" to use only the socket; a non-loopback address requires --api-cert and --api-key`,
 			pointer: func(c *Config) any { return &c.API.Listen }},
 		{Key: "api.socket", Flag: "socket", Env: "USHER_SOCKET", Value: "PATH", Help: `Unix socket of the admin API; "off" for none`,
 			pointer: func(c *Config) any { return &c.API.Socket }},
-		{Key: "api.socket_group", Flag: "socket-group", Env: "USHER_SOCKET_GROUP", Value: "NAME", Help: "system group whose members get the operator role on the socket; root and the agent's own user are administrators (Linux)",
+		{Key: "api.socket_group", Flag: "socket-group", Env: "USHER_SOCKET_GROUP", Value: "NAME",
+			Help: "system group whose members get the operator role on the socket; " +
+				"root and the agent's own user are administrators (Linux)",
 			pointer: func(c *Config) any { return &c.API.SocketGroup }},
 		{Key: "api.tls_cert", Flag: "api-cert", Env: "USHER_API_CERT", Value: "FILE", Help: "certificate of the admin API (PEM)",
 			pointer: func(c *Config) any { return &c.API.TLSCert }},
 		{Key: "api.tls_key", Flag: "api-key", Env: "USHER_API_KEY", Value: "FILE", Help: "private key for --api-cert (PEM)",
 			pointer: func(c *Config) any { return &c.API.TLSKey }},
-		{Key: "api.names", Flag: "api-name", Env: "USHER_API_NAME", Value: "NAME", Help: "an additional host name of the admin API; may be repeated", Multiple: true,
+		{Key: "api.names", Flag: "api-name", Env: "USHER_API_NAME", Value: "NAME", Multiple: true,
+			Help:    "an additional host name of the admin API; may be repeated",
 			pointer: func(c *Config) any { return &c.API.Names }},
 	}
 }
 
 func engineFields() []Field {
 	return []Field{
-		{Key: "engines", Flag: "engine", Env: "USHER_ENGINE", Value: "[NAME=]URL", Help: `an engine (application server) to proxy: a URL, "builtin" for the demo engine, or "none"; may be repeated`, Multiple: true,
+		{Key: "engines", Flag: "engine", Env: "USHER_ENGINE", Value: "[NAME=]URL", Multiple: true,
+			Help:    `an engine (application server) to proxy: a URL, "builtin" for the demo engine, or "none"; may be repeated`,
 			pointer: func(c *Config) any { return &c.Engines }},
-		{Key: "engine.health", Flag: "engine-health", Env: "USHER_ENGINE_HEALTH", Value: "PATH|tcp", Help: "path for health checks of engines, or tcp to only check the connection",
+		{Key: "engine.health", Flag: "engine-health", Env: "USHER_ENGINE_HEALTH", Value: "PATH|tcp",
+			Help:    "path for health checks of engines, or tcp to only check the connection",
 			pointer: func(c *Config) any { return &c.Engine.Health }},
-		{Key: "engine.probes", Flag: "engine-probe", Env: "USHER_ENGINE_PROBE", Value: "[NAME=]PROBE", Help: `health check for one engine or all, overriding --engine-health: tcp, or [METHOD] PATH [STATUS] [host=HOST], such as "HEAD /healthz 200"; may be repeated`, Multiple: true,
+		{Key: "engine.probes", Flag: "engine-probe", Env: "USHER_ENGINE_PROBE", Value: "[NAME=]PROBE", Multiple: true,
+			Help: "health check for one engine or all, overriding --engine-health: tcp, or [METHOD] PATH [STATUS] [host=HOST], " +
+				"such as \"HEAD /healthz 200\"; may be repeated",
 			pointer: func(c *Config) any { return &c.Engine.Probes }},
-		{Key: "engine.processes", Flag: "engine-process", Env: "USHER_ENGINE_PROCESS", Value: "[NAME=]PROCESS", Help: "systemd unit or program, such " +
-			"as shiny.service or QVS.exe, whose CPU time measures the load of one engine or all; needed if the agent cannot " +
-			"find the process by its port; may be repeated", Multiple: true,
+		{Key: "engine.processes", Flag: "engine-process", Env: "USHER_ENGINE_PROCESS", Value: "[NAME=]PROCESS", Multiple: true,
+			Help: "systemd unit or program, such as shiny.service or QVS.exe, whose CPU time measures the load of one engine or all; " +
+				"needed if the agent cannot find the process by its port; may be repeated",
 			pointer: func(c *Config) any { return &c.Engine.Processes }},
-		{Key: "engine.ca", Flag: "engine-ca", Env: "USHER_ENGINE_CA", Value: "FILE", Help: "CA certificates for HTTPS engines (PEM), in addition to those that the machine trusts",
+		{Key: "engine.ca", Flag: "engine-ca", Env: "USHER_ENGINE_CA", Value: "FILE",
+			Help:    "CA certificates for HTTPS engines (PEM), in addition to those that the machine trusts",
 			pointer: func(c *Config) any { return &c.Engine.CA }},
-		{Key: "engine.secret_file", Flag: "engine-secret-file", Env: "USHER_ENGINE_SECRET_FILE", Value: "FILE", Help: "file that holds the secret for the engines' load and reload calls",
+		{Key: "engine.secret_file", Flag: "engine-secret-file", Env: "USHER_ENGINE_SECRET_FILE", Value: "FILE",
+			Help:    "file that holds the secret for the engines' load and reload calls",
 			pointer: func(c *Config) any { return &c.Engine.SecretFile }},
-		{Key: "engine.documents", Flag: "documents", Env: "USHER_DOCUMENTS", Value: "DIR", Help: "directory of the built-in engine's CSV files, or library:NAME to use a library",
+		{Key: "engine.documents", Flag: "documents", Env: "USHER_DOCUMENTS", Value: "DIR",
+			Help:    "directory of the built-in engine's CSV files, or library:NAME to use a library",
 			pointer: func(c *Config) any { return &c.Engine.Documents }},
-		{Key: "programs", Flag: "program", Env: "USHER_PROGRAM", Value: "NAME=COMMAND", Help: "a program that tasks may run; may be repeated", Multiple: true,
+		{Key: "programs", Flag: "program", Env: "USHER_PROGRAM", Value: "NAME=COMMAND", Multiple: true,
+			Help:    "a program that tasks may run; may be repeated",
 			pointer: func(c *Config) any { return &c.Programs }},
-		{Key: "library.dir", Flag: "library-dir", Env: "USHER_LIBRARY_DIR", Value: "DIR", Help: "directory that holds the library folders; by default /srv/usher if it exists, or else libraries/ in the data directory",
+		{Key: "library.dir", Flag: "library-dir", Env: "USHER_LIBRARY_DIR", Value: "DIR",
+			Help: "directory that holds the library folders; by default /srv/usher if it exists, " +
+				"or else libraries/ in the data directory",
 			pointer: func(c *Config) any { return &c.Library.Dir }},
-		{Key: "library.folders", Flag: "library-folder", Env: "USHER_LIBRARY_FOLDER", Value: "NAME=DIR", Help: "folder for a library that is stored outside --library-dir; may be repeated", Multiple: true,
+		{Key: "library.folders", Flag: "library-folder", Env: "USHER_LIBRARY_FOLDER", Value: "NAME=DIR", Multiple: true,
+			Help:    "folder for a library that is stored outside --library-dir; may be repeated",
 			pointer: func(c *Config) any { return &c.Library.Folders }},
 	}
 }
@@ -123,9 +150,11 @@ func processFields() []Field {
 	return []Field{
 		{Key: "log.level", Flag: "log-level", Env: "USHER_LOG_LEVEL", Value: "LEVEL", Help: "debug, info, warn or error",
 			pointer: func(c *Config) any { return &c.Log.Level }},
-		{Key: "log.format", Flag: "log-format", Env: "USHER_LOG_FORMAT", Value: "FORMAT", Help: "json, or console for human-readable output",
+		{Key: "log.format", Flag: "log-format", Env: "USHER_LOG_FORMAT", Value: "FORMAT",
+			Help:    "json, or console for human-readable output",
 			pointer: func(c *Config) any { return &c.Log.Format }},
-		{Key: "stop.timeout", Flag: "stop-timeout", Env: "USHER_STOP_TIMEOUT", Value: "DURATION", Help: "how long requests in progress may take to finish when the agent stops",
+		{Key: "stop.timeout", Flag: "stop-timeout", Env: "USHER_STOP_TIMEOUT", Value: "DURATION",
+			Help:    "how long requests in progress may take to finish when the agent stops",
 			pointer: func(c *Config) any { return &c.Stop.Timeout }},
 	}
 }

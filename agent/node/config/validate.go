@@ -47,7 +47,8 @@ func (v *validator) node(c Config) {
 	case c.Node.Name == "":
 		v.add("node.name", "give --name NAME", "the machine's host name cannot be used as a node name")
 	case !peer.ValidName(c.Node.Name):
-		v.add("node.name", "use 1 to 63 characters from a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", "%q is not a valid name", truncate(c.Node.Name))
+		v.add("node.name", "use 1 to 63 characters from a-z, 0-9, '-' and '.', beginning and ending with a letter or digit",
+			"%q is not a valid name", truncate(c.Node.Name))
 	}
 }
 
@@ -60,7 +61,8 @@ func (v *validator) cluster(c Cluster) {
 	}
 	for _, j := range c.Join {
 		if !validContact(j) {
-			v.add("cluster.join", "give HOST or HOST:PORT of a cluster node; the default port is "+DefaultClusterPort, "%q is not a valid address", truncate(j))
+			v.add("cluster.join", "give HOST or HOST:PORT of a cluster node; the default port is "+DefaultClusterPort,
+				"%q is not a valid address", truncate(j))
 		}
 	}
 	if c.ElectionTimeout < 50*time.Millisecond || c.ElectionTimeout > time.Minute {
@@ -87,7 +89,8 @@ func (v *validator) doorTLS(d Door) {
 	case slices.Contains(d.TLSCerts, "") || slices.Contains(d.TLSKeys, ""):
 		v.add("door.tls_cert", "give the name of a PEM file", "a file name is empty")
 	case d.Redirect != "" && len(d.TLSCerts) == 0 && d.TLS == "":
-		v.add("door.redirect", "give --door-cert and --door-key or --door-tls internal, or leave --door-redirect out", "the door has no TLS to redirect users to")
+		v.add("door.redirect", "give --door-cert and --door-key or --door-tls internal, or leave --door-redirect out",
+			"the door has no TLS to redirect users to")
 	}
 	if d.Redirect != "" {
 		v.listen("door.redirect", d.Redirect)
@@ -158,7 +161,8 @@ func (v *validator) programs(all []string) {
 		name, command, _ := strings.Cut(p, "=")
 		path, _, _ := strings.Cut(strings.TrimLeft(command, " "), " ")
 		if !peer.ValidName(name) || !filepath.IsAbs(path) {
-			v.add("programs", "write NAME=/PATH ARGUMENT ..., such as nightly=/usr/local/bin/nightly --full", "%q is not a name followed by an absolute path", truncate(p))
+			v.add("programs", "write NAME=/PATH ARGUMENT ..., such as nightly=/usr/local/bin/nightly --full",
+				"%q is not a name followed by an absolute path", truncate(p))
 		}
 	}
 }
@@ -170,7 +174,8 @@ func (v *validator) library(l Library) {
 	for i, f := range l.Folders {
 		name, dir, _ := strings.Cut(f, "=")
 		if !peer.ValidName(name) || !filepath.IsAbs(dir) {
-			v.add("library.folders", "write NAME=/PATH, such as documents=/data/documents", "%q is not a library name followed by an absolute path", truncate(f))
+			v.add("library.folders", "write NAME=/PATH, such as documents=/data/documents",
+				"%q is not a library name followed by an absolute path", truncate(f))
 		}
 		if slices.ContainsFunc(l.Folders[:i], func(o string) bool { return strings.HasPrefix(o, name+"=") || strings.HasSuffix(o, "="+dir) }) {
 			v.add("library.folders", "give each library one folder of its own", "%q repeats a library or a folder", truncate(f))
@@ -214,7 +219,8 @@ func (v *validator) listen(key, addr string) bool {
 	case portErr != nil:
 		v.add(key, "use a port from 1 to 65535", "%q has no valid port", truncate(addr))
 	case host != "" && host != "localhost" && !validIP(host):
-		v.add(key, "give an IP address of this machine, or omit the host to listen on all addresses", "%q is a name, not an address", truncate(host))
+		v.add(key, "give an IP address of this machine, or omit the host to listen on all addresses", "%q is a name, not an address",
+			truncate(host))
 	default:
 		return true
 	}

@@ -170,7 +170,8 @@ type DoorSubject struct {
 // it cannot be used as a node certificate. Its validity period is computed as in Issue.
 func (c *CA) IssueDoor(pub *ecdsa.PublicKey, of DoorSubject, now time.Time, life time.Duration) ([]byte, error) {
 	if life <= 0 || !now.Before(c.cert.NotAfter) {
-		return nil, fmt.Errorf("issue door certificate: cannot be valid for %s from %s with a ca that expires at %s", life, now.Format(time.RFC3339), c.cert.NotAfter.Format(time.RFC3339))
+		return nil, fmt.Errorf("issue door certificate: cannot be valid for %s from %s with a ca that expires at %s", life,
+			now.Format(time.RFC3339), c.cert.NotAfter.Format(time.RFC3339))
 	}
 	serial, err := newSerial()
 	if err != nil {

@@ -117,7 +117,8 @@ func (d *Dir) Load() (Node, error) {
 	}
 	n, err := p.Node(chain, roots)
 	if err != nil {
-		return Node{}, fmt.Errorf("load node files: %w", &FileError{d.file(datadir.Certificate), fmt.Errorf("it does not match the other node files: %w", err)})
+		return Node{}, fmt.Errorf("load node files: %w",
+			&FileError{d.file(datadir.Certificate), fmt.Errorf("it does not match the other node files: %w", err)})
 	}
 	return n, nil
 }

@@ -28,7 +28,8 @@ type FileError struct {
 }
 
 func (e *FileError) Error() string {
-	return fmt.Sprintf("%s: %s: restore it from a backup or, if the cluster has other nodes, clear this one with usher leave --purge and join again", e.Path, e.Err)
+	return fmt.Sprintf("%s: %s: restore it from a backup or, if the cluster has other nodes, "+
+		"clear this one with usher leave --purge and join again", e.Path, e.Err)
 }
 
 // Unwrap returns the cause.

@@ -177,9 +177,10 @@ const (
 func (r JoinRequest) check() *JoinError {
 	if r.Version != JoinVersion {
 		return &JoinError{
-			Code:    JoinUpgrade,
-			Message: fmt.Sprintf("the joining machine uses version %d of the join protocol, but this node uses version %d", r.Version, JoinVersion),
-			Next:    "run the same version of usher on both",
+			Code: JoinUpgrade,
+			Message: fmt.Sprintf("the joining machine uses version %d of the join protocol, but this node uses version %d", r.Version,
+				JoinVersion),
+			Next: "run the same version of usher on both",
 		}
 	}
 	if !validTokenID(r.TokenID) || len(r.Secret) != joinSecretLen {

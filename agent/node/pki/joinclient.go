@@ -338,7 +338,8 @@ func verifyAnswer(p Pending, r JoinRequest, ca *x509.Certificate, a JoinAnswer) 
 	case n.Identity.Class != r.Class:
 		return Node{}, fmt.Errorf("the certificate is for class %s, but %s was requested", n.Identity.Class, r.Class)
 	case n.Identity.Cluster != a.ClusterID:
-		return Node{}, fmt.Errorf("the certificate belongs to cluster %s, but the response names cluster %.80q", n.Identity.Cluster, a.ClusterID)
+		return Node{}, fmt.Errorf("the certificate belongs to cluster %s, but the response names cluster %.80q", n.Identity.Cluster,
+			a.ClusterID)
 	}
 	return n, nil
 }

@@ -130,7 +130,8 @@ func newestMeta(b []byte) (boltMetaPage, error) {
 	if first.transaction == second.transaction+1 {
 		return first, nil
 	}
-	return first, fmt.Errorf("the meta pages belong to transactions %d and %d, which are not consecutive", first.transaction, second.transaction)
+	return first, fmt.Errorf("the meta pages belong to transactions %d and %d, which are not consecutive", first.transaction,
+		second.transaction)
 }
 
 func metaAt(b []byte, off uint64) (boltMetaPage, error) {

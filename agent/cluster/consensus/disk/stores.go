@@ -161,7 +161,7 @@ func (s *Stores) LastBoot() (Boot, error) {
 }
 
 // SetBoot records a start. The number is written first. A crash before the nonce then leaves a number that no other
-// node has seen, which is harmless, whereas a new nonce beside the old number would look like a rollback.
+// node has seen, which is harmless, whereas a new nonce with the old number would look like a rollback.
 func (s *Stores) SetBoot(b Boot) error {
 	err := s.Stable.SetUint64(keyBoot, b.Number)
 	if err == nil {

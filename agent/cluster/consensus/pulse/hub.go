@@ -335,7 +335,8 @@ type metrics struct {
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	s := &metrics{
-		links:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "usher_pulse_connections", Help: "Open pulse connections to other nodes."}),
+		links: prometheus.NewGauge(prometheus.GaugeOpts{Name: "usher_pulse_connections",
+			Help: "Open pulse connections to other nodes."}),
 		sent:     prometheus.NewCounter(prometheus.CounterOpts{Name: "usher_pulse_frames_sent_total", Help: "Pulse frames sent."}),
 		received: prometheus.NewCounter(prometheus.CounterOpts{Name: "usher_pulse_frames_received_total", Help: "Pulse frames received."}),
 	}

@@ -21,14 +21,17 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/scrub"
+	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
 
-// apiHosts are the names by which the admin API's TCP listener may be called.
+// apiHosts returns the host names that the admin API accepts on its TCP listener.
 func apiHosts(cfg config.Config, advertise string) []string {
 	out := append([]string{}, cfg.API.Names...)
 	for _, addr := range []string{cfg.API.Listen, advertise} {
@@ -39,7 +42,7 @@ func apiHosts(cfg config.Config, advertise string) []string {
 	return out
 }
 
-// socketUser says who calls on the socket, and what they may do.
+// socketUser returns the function that determines the name and role of a caller on the admin socket.
 func (a *Agent) socketUser() func(net.Conn) (string, fsm.Role, error) {
 	if a.opts.SocketUser != nil {
 		return a.opts.SocketUser
@@ -48,10 +51,10 @@ func (a *Agent) socketUser() func(net.Conn) (string, fsm.Role, error) {
 	return func(c net.Conn) (string, fsm.Role, error) { return admin.SystemUser(c, group) }
 }
 
-// serveAdmin answers operators, and other agents on the cluster port, until ctx ends.
+// serveAdmin serves the admin API to operators, and to other agents on the cluster port, until ctx ends.
 func serveAdmin(ctx context.Context, s *admin.Server, l listeners, port *transport.Port) error {
 	g := newGroup(ctx)
-	g.Go("calls of other nodes", func(ctx context.Context) error {
+	g.Go("calls from other nodes", func(ctx context.Context) error {
 		return s.ServePeers(ctx, port.Listen(transport.ProtoAPI), func(c net.Conn) (peer.ID, peer.Class, bool) {
 			id, ok := transport.PeerOf(c)
 			return id.ID, id.Class, ok
@@ -70,9 +73,8 @@ func serveAdmin(ctx context.Context, s *admin.Server, l listeners, port *transpo
 	return g.stop()
 }
 
-// debugPages are what the agent shows of itself to whoever looks into it. ring has the last lines of its
-// log; nil: nothing has.
-func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Examiner, nodes *dialer) admin.Debug {
+// debugPages returns the data sources of the debug endpoints. ring holds the latest log lines and may be nil.
+func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Examiner, nodes *member.Dialer) admin.Debug {
 	out := admin.Debug{
 		Diagnose: e.Examine,
 		Reach:    func(ctx context.Context, id peer.ID) error { _, err := nodes.CheckReachable(ctx, id); return err },
@@ -88,12 +90,11 @@ func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Ex
 
 const (
 	socketDirMode = 0o750
-	socketMode    = 0o660 // who may connect is checked again by the peer's user
+	socketMode    = 0o660 // the caller's user ID is also checked on every connection
 )
 
-// openSocket opens the operators' socket, for the members of a group, too, if the configuration names
-// one. What an agent that was killed left behind is removed; a socket that somebody answers on is
-// another agent's.
+// openSocket opens the admin socket and shares it with the configured group, if any. It removes a stale socket that a killed agent
+// left behind. If the existing socket accepts connections, another agent owns it and openSocket fails.
 func openSocket(ctx context.Context, nw transport.Network, cfg config.API, log zerolog.Logger) (ln net.Listener, group int, err error) {
 	path := cfg.Socket
 	if c, err := nw.DialContext(ctx, "unix", path); err == nil {
@@ -113,7 +114,7 @@ func openSocket(ctx context.Context, nw transport.Network, cfg config.API, log z
 			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: %s is a file, not a socket: choose another path with --socket", path))
 		}
 		if err := os.Remove(path); err != nil {
-			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: remove the one left behind: %w", err))
+			return nil, 0, config.Permanent(fmt.Errorf("open admin socket: remove the stale socket: %w", err))
 		}
 	}
 	if ln, err = nw.Listen(ctx, "unix", path); err != nil {
@@ -133,7 +134,8 @@ func shareAdminSocket(cfg config.API, group int, madeDir bool, log zerolog.Logge
 			return config.Permanent(err)
 		}
 		if !reached {
-			log.Warn().Str(logs.Path, path).Str("group", cfg.SocketGroup).Msg("the group cannot come to the admin socket: let others pass through its directory (mode 0751)")
+			log.Warn().Str(logs.Path, path).Str("group", cfg.SocketGroup).
+				Msg("the group cannot reach the admin socket: give other users search permission on its directory (mode 0751)")
 		}
 	}
 	if err := os.Chmod(path, socketMode); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -142,7 +144,7 @@ func shareAdminSocket(cfg config.API, group int, madeDir bool, log zerolog.Logge
 	return nil
 }
 
-// licenseFacts are what doctor says of the license; nil where there is none and none is needed.
+// licenseFacts returns the license status for usher doctor, or nil if the cluster has no license and needs none.
 func licenseFacts(v fsm.View, now time.Time) *doctor.License {
 	l, warnings := v.License(), slices.Concat(admin.LicenseWarnings(v, now), admin.DuplicateLicenseWarnings(v, now))
 	if l == nil && len(warnings) == 0 {
@@ -150,4 +152,49 @@ func licenseFacts(v fsm.View, now time.Time) *doctor.License {
 	}
 	at := fsm.StampOf(now)
 	return &doctor.License{Standing: strings.ReplaceAll(string(l.Standing(at)), "_", " "), Closed: v.SeatsClosed(at) != nil, Warnings: warnings}
+}
+
+// newScrubber returns a scrubber for the secrets in the node's files and, sealed or hashed, in its state.
+func newScrubber(cfg config.Config, v fsm.View) *scrub.Scrubber {
+	literals := SecretsOf(cfg)
+	for _, row := range v.Secrets("") {
+		literals = append(literals, row.Sealed)
+	}
+	for _, t := range v.Tokens() {
+		literals = append(literals, t.Hash)
+	}
+	for _, t := range v.JoinTokens() {
+		literals = append(literals, t.Hash)
+	}
+	return scrub.New(literals...)
+}
+
+// maxSecret limits how many bytes are read from a secret file.
+const maxSecret = 64 << 10
+
+// SecretsOf returns the contents of a node's secret files, skipping those that are missing or unreadable. The result must be used
+// only to build a scrub.Scrubber.
+func SecretsOf(cfg config.Config) [][]byte {
+	paths := append([]string{cfg.Engine.SecretFile, cfg.API.TLSKey, cfg.Cluster.JoinTokenFile}, cfg.Door.TLSKeys...)
+	paths = append(paths, datadir.Secrets(cfg.DataDir)...)
+	var out [][]byte
+	for _, path := range paths {
+		if b, err := readSecret(path); err == nil {
+			out = append(out, b)
+		}
+	}
+	return out
+}
+
+func readSecret(path string) ([]byte, error) {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() { // "" and "-" are not files, and reading a pipe would block
+		return nil, os.ErrNotExist
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, maxSecret))
 }

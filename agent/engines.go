@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -17,27 +18,32 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/engine/process"
+	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/scheduler"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/rawio"
 )
 
-// engineOptions are what engines are made with.
+// engineOptions are the dependencies of the local engines.
 type engineOptions struct {
 	node       *node.Node
 	network    transport.Network
-	dial       func(ctx context.Context, network, addr string) (net.Conn, error) // to engines
-	delay      func(document string) time.Duration                               // of the built-in engine's reloads
+	dial       func(ctx context.Context, network, addr string) (net.Conn, error) // connects to engines
+	delay      func(document string) time.Duration                               // slows the built-in engine's reloads
 	registerer prometheus.Registerer
 	processes  process.System
 }
 
-// localEngines are the engines of this node: those that it forwards to, and the built-in one if it
-// runs that itself.
+// localEngines holds this node's engines: the external ones that it forwards to, and any built-in ones that it runs itself.
 type localEngines struct {
 	engines  []*engine.Engine
 	builtins []*builtinServer
@@ -49,7 +55,7 @@ type builtinServer struct {
 	http   *http.Server
 }
 
-// openEngines makes the engines of the configuration. Nothing is probed yet.
+// openEngines creates the configured engines. It does not start their health checks.
 func openEngines(ctx context.Context, cfg config.Config, o engineOptions) (*localEngines, error) {
 	l := &localEngines{}
 	if !cfg.HasEngines() {
@@ -85,35 +91,35 @@ func openEngines(ctx context.Context, cfg config.Config, o engineOptions) (*loca
 	return l, nil
 }
 
-// maxCAFile bounds what is read of --engine-ca.
+// maxCAFile limits how many bytes are read from the --engine-ca file.
 const maxCAFile = 4 << 20
 
-// engineRoots are the authorities that may have signed an engine's certificate: those of the
-// machine and of a file; nil is the machine's.
+// engineRoots returns the CAs trusted for engine certificates: the system's and those in file. If file is empty, it returns nil,
+// which selects the system's CAs.
 func engineRoots(file string) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil //nolint:nilnil // see above
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, fmt.Errorf("authorities of the engines (--engine-ca): %w", err)
+		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, maxCAFile))
 	if err != nil {
-		return nil, fmt.Errorf("authorities of the engines (--engine-ca): %w", err)
+		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %w", err)
 	}
 	pool, err := x509.SystemCertPool()
-	if err != nil { // a machine without any
+	if err != nil { // the machine has no system CAs
 		pool = x509.NewCertPool()
 	}
 	if !pool.AppendCertsFromPEM(b) {
-		return nil, fmt.Errorf("authorities of the engines (--engine-ca): %s holds no certificate in PEM form", file)
+		return nil, fmt.Errorf("CA certificates for engines (--engine-ca): %s contains no certificate in PEM format", file)
 	}
 	return pool, nil
 }
 
-// engineConfigs reads the engines of the configuration, each with its probe.
+// engineConfigs parses the configured engines and their health checks.
 func engineConfigs(cfg config.Config) ([]engine.Config, error) {
 	var all []engine.Config
 	var names []string
@@ -167,11 +173,11 @@ func openBuiltin(ctx context.Context, cfg config.Config, o engineOptions, name s
 	}}, nil
 }
 
-// run probes the engines and serves the built-in one until ctx ends.
+// run starts, in g, the engines' health checks and change notifications and the built-in engines.
 func (l *localEngines) run(g *group) {
 	for _, s := range l.builtins {
 		g.Go("built-in engine", func(ctx context.Context) error {
-			defer context.AfterFunc(ctx, func() { _ = s.close() })() // Close says it again
+			defer context.AfterFunc(ctx, func() { _ = s.close() })() // localEngines.Close reports the error
 			if err := s.http.Serve(rawio.Tolerant(s.ln)); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
@@ -184,14 +190,14 @@ func (l *localEngines) run(g *group) {
 	}
 }
 
-// filesChanged tells the engines which files of a library have changed. It does not wait for them.
+// filesChanged notifies the engines of changed files in a library. It does not wait for them.
 func (l *localEngines) filesChanged(library, folder string, paths []string) {
 	for _, e := range l.engines {
 		e.FilesChanged(engine.FilesChanged{Library: library, Folder: folder, Paths: paths})
 	}
 }
 
-// Close ends the built-in engine; requests in it are cut.
+// Close stops the built-in engines and aborts their requests in progress.
 func (l *localEngines) Close() error {
 	var errs []error
 	for _, s := range l.builtins {
@@ -208,7 +214,7 @@ func (s *builtinServer) close() error {
 	return err
 }
 
-// names are those of the engines, sorted.
+// names returns the engines' names, sorted.
 func (l *localEngines) names() []string {
 	out := make([]string, len(l.engines))
 	for i, e := range l.engines {
@@ -216,4 +222,69 @@ func (l *localEngines) names() []string {
 	}
 	slices.Sort(out)
 	return out
+}
+
+// SharedLibraryDir is the directory that the installation packages create for libraries. Engines can read it whichever user they
+// run as.
+const SharedLibraryDir = "/srv/usher"
+
+// libraryFolder returns the path of a library's folder on this node. The folder may not exist yet.
+func libraryFolder(cfg config.Config, library string) string {
+	dir, own := cfg.LibraryFolders()[library]
+	if !own {
+		dir = filepath.Join(libraryDir(cfg), library)
+	}
+	if abs, err := filepath.Abs(dir); err == nil {
+		return abs
+	}
+	return dir
+}
+
+// libraryDir returns the parent directory of the library folders.
+func libraryDir(cfg config.Config) string {
+	if cfg.Library.Dir != "" {
+		return cfg.Library.Dir
+	}
+	if info, err := os.Stat(SharedLibraryDir); err == nil && info.IsDir() {
+		return SharedLibraryDir
+	}
+	return filepath.Join(cfg.DataDir, datadir.Libraries)
+}
+
+// documentsInUse returns the documents that engines anywhere in the cluster report as loaded.
+func documentsInUse(peers []peer.Peer) (out []string) {
+	for _, p := range peers {
+		for _, e := range p.Load.Engines {
+			out = append(out, e.Documents...)
+		}
+	}
+	return out
+}
+
+// runFiles returns a function that prepares this node's library replicas for a task run.
+func runFiles(files *library.Libraries) func(context.Context, scheduler.Job) (scheduler.FileChanges, error) {
+	return func(ctx context.Context, j scheduler.Job) (scheduler.FileChanges, error) {
+		if j.Action == fsm.ActionHTTP {
+			return nil, nil
+		}
+		run, err := files.BeginRun(ctx, library.RunConfig{Task: j.Task, Fence: j.Fence, Writes: j.Files.Writes, Reads: j.Files.Reads})
+		if run == nil || err != nil {
+			return nil, err // avoid a non-nil interface that holds a nil *library.Run
+		}
+		return run, nil
+	}
+}
+
+// libraryConfig connects the libraries to the cluster port and to the engines.
+func (a *Agent) libraryConfig(gossip *membership.Membership) library.Config {
+	cfg := a.cfg
+	return library.Config{
+		Node: a.node, Dir: libraryDir(cfg), Folders: cfg.LibraryFolders(), Memory: filepath.Join(cfg.DataDir, datadir.LibraryDisks),
+		Dial: a.nodes.DialFunc(transport.ProtoContent), Listener: a.port.Listen(transport.ProtoContent),
+		Remote:     func(c net.Conn) peer.ID { id, _ := remoteID(c); return id },
+		Alive:      func(id peer.ID) bool { return a.nodes.Peer(id).Status == peer.StatusAlive },
+		Changed:    func(name string, paths []string) { a.engines.filesChanged(name, libraryFolder(cfg, name), paths) },
+		InUse:      func() []string { return documentsInUse(gossip.Peers()) },
+		Registerer: a.registry,
+	}
 }

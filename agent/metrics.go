@@ -1,30 +1,38 @@
 package agent
 
 import (
+	"context"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// licenseMetrics show the license and its seats as this node's state has them, counted when somebody
-// looks.
+// licenseMetrics exports the license and its seats from this node's state. The values are computed at each scrape.
 type licenseMetrics struct{ *node.Node }
 
 func licenseDescs() (standing, end, owned, taken, active, limit *prometheus.Desc) {
 	one := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc("usher_license_"+name, help, labels, nil)
 	}
-	return one("standing", "1 for what the license is: none, valid, ending (something in it ends within 30 days), expired or not_yet_valid.", "standing"),
-		one("end_timestamp_seconds", "When something that the license grants now ends next, in Unix seconds; 0: never, or there is no license."),
-		one("seats_owned", "Seats that the license has; 0 everywhere: it limits none.", "kind"),
-		one("seats_taken", "Seats that are taken, with those in quarantine and those that nodes keep.", "kind"),
-		one("nodes_active", "Nodes with engines that take sessions."),
-		one("nodes_limit", "Nodes that the license allows to be active; 0: any number.")
+	return one("standing",
+			"1 for the license's current status: none, valid, ending (part of it expires within 30 days), expired or not_yet_valid.",
+			"standing"),
+		one("end_timestamp_seconds",
+			"Next expiry of anything that the license currently grants, in Unix seconds; 0 if nothing expires or there is no license."),
+		one("seats_owned", "Seats that the license grants; 0 for all kinds if it does not limit seats.", "kind"),
+		one("seats_taken", "Seats in use, including quarantined seats and seats that nodes hold in reserve.", "kind"),
+		one("nodes_active", "Nodes with engines that accept sessions."),
+		one("nodes_limit", "Number of active nodes that the license allows; 0 if unlimited.")
 }
 
 // Describe implements prometheus.Collector.
@@ -79,16 +87,18 @@ func countMissing(nodes []*fsm.Node, peers []peer.Peer) int {
 	return n
 }
 
-// registerGauges counts what this node alone can tell of the cluster.
+// registerGauges registers the cluster-wide gauges that this node computes from its own view.
 func registerGauges(registry prometheus.Registerer, n *node.Node, gossip *membership.Membership) {
 	registry.MustRegister(
-		// Gossip's own counts do not say how many are away: they hold removed nodes for a day, and lose those that are
-		// away for longer.
+		// Gossip's own counts cannot show how many nodes are missing: they include removed nodes for a day, and omit nodes that
+		// have been down for longer than that.
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "usher_agent_missing_nodes", Help: "Nodes of the cluster that this one does not see: failed, stopped, never heard of, or unreachable for the central node.",
+			Name: "usher_agent_missing_nodes",
+			Help: "Cluster nodes that are missing from this node's view: failed, stopped, never seen, " +
+				"or unreachable from the central node.",
 		}, func() float64 { return float64(countMissing(n.View().Nodes(), gossip.Peers())) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "usher_agent_alarm_test", Help: "1 while somebody tests whether people are told of alarms, by usher warning test.",
+			Name: "usher_agent_alarm_test", Help: "1 while a test alert started by usher warning test is active.",
 		}, func() float64 {
 			if n.View().AlarmTest(fsm.StampOf(n.Now())) == nil {
 				return 0
@@ -99,4 +109,75 @@ func registerGauges(registry prometheus.Registerer, n *node.Node, gossip *member
 			Name: "usher_agent_license_twins", Help: "Other clusters that have proved that they have the same license.",
 		}, func() float64 { return float64(len(n.View().Twins(fsm.StampOf(n.Now())))) }),
 	)
+}
+
+// reportLogDrops reports dropped log lines in the metrics and the node's status, since they cannot be reported in the log. drops
+// may be nil.
+func reportLogDrops(registry prometheus.Registerer, n *node.Node, drops *logs.Drops) {
+	if drops == nil {
+		drops = new(logs.Drops)
+	}
+	registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "usher_agent_log_lines_dropped_total", Help: "Log lines that were dropped because standard error or standard output did not accept them.",
+	}, func() float64 { return float64(drops.Count()) }))
+	drops.Notify(func() {
+		n.Notices.Set("log", "this node drops log lines, because the program that reads them has stalled or ended, or their disk is full: "+
+			"check where the agent's output goes; usher node log shows the latest lines", n.Now())
+	})
+}
+
+const (
+	// maxStatsSources is how many nodes a starting agent queries for the last day's statistics. One is not enough, because that node
+	// may have just restarted too.
+	maxStatsSources = 3
+	statsTimeout    = 5 * time.Second
+)
+
+// newStatsKeeper creates the component that collects this node's statistics.
+func newStatsKeeper(n *node.Node, gossip *membership.Membership, calls *rpc.Client) *stats.Keeper {
+	return stats.NewKeeper(stats.Config{
+		Self: n.Self, Now: n.Now, Peers: gossip.Peers,
+		Members: func() (out []api.Ref) {
+			for _, row := range n.View().Nodes() {
+				out = append(out, api.Ref{ID: row.ID, Name: row.Name})
+			}
+			return out
+		},
+		Runs: func(on peer.ID, began time.Time) stats.Runs { return countRuns(n.View(), on, began) },
+		Others: func(ctx context.Context) []api.Figures {
+			var out []api.Figures
+			for _, p := range gossip.Peers() {
+				if p.ID == n.Self || p.Status != peer.StatusAlive || len(out) == maxStatsSources {
+					continue
+				}
+				ctx, cancel := context.WithTimeout(ctx, statsTimeout)
+				// older versions do not support this call
+				if f, err := calls.Figures(ctx, p.ID, rpc.FiguresQuery{Nodes: true}); err == nil {
+					out = append(out, f)
+				}
+				cancel()
+			}
+			return out
+		},
+	})
+}
+
+// countRuns counts the running tasks, and the tasks whose last run failed in the minute starting at began. It counts those on the
+// given node, or on all nodes if on is empty.
+func countRuns(v fsm.View, on peer.ID, began time.Time) stats.Runs {
+	if v.Cached() { // the cached state contains no tasks
+		return stats.Runs{Running: api.Unknown, Failed: api.Unknown}
+	}
+	var out stats.Runs
+	for _, o := range v.OpenOccurrences() {
+		if o.State != fsm.OccurrencePending && (on == "" || o.Node == on) {
+			out.Running++
+		}
+	}
+	for _, o := range v.FailedRuns() {
+		if at := o.Ended.Time().Sub(began); at >= 0 && at < time.Minute && (on == "" || o.Node == on) {
+			out.Failed++
+		}
+	}
+	return out
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestServersNoticeThatTheyDiffer has one server apply a command that no other has.
+// TestServersNoticeThatTheyDiffer makes one node apply a command that the others do not.
 func TestServersNoticeThatTheyDiffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -32,7 +32,7 @@ func TestServersNoticeThatTheyDiffer(t *testing.T) {
 		}
 		odd, third := c.others(l)[0], c.others(l)[1]
 		cmd, _ := fsm.Encode(&fsm.RenameCluster{Name: "other"})
-		for m, command := range map[*member]fsm.CommandID{l: {8}, third: {8}, odd: {9}} { // all stay at one revision
+		for m, command := range map[*member]fsm.CommandID{l: {8}, third: {8}, odd: {9}} { // keeps all nodes at the same revision
 			entry, _ := fsm.EncodeEntry(fsm.Entry{Items: []fsm.Item{{ID: command, Known: m.store.View().Revision(), Command: cmd}}})
 			if _, err := m.fsm.Apply(entry); err != nil {
 				t.Fatal(err)
@@ -55,11 +55,11 @@ func TestAgreement(t *testing.T) {
 	chain := func(revision uint64) fsm.Sum { return map[uint64]fsm.Sum{5: a, 6: a, 7: a}[revision] }
 	other, whole := id(2), pulse.Whole{Revision: 4, Sum: 1}
 	var own agreement
-	own.show(whole)
+	own.setWhole(whole)
 	for _, c := range []struct {
 		name string
 		said pulse.State
-		want uint64 // revision of the difference; 0: none
+		want uint64 // revision of the difference; 0 if there is none
 	}{
 		{"an older version says nothing", pulse.State{Revision: 5}, 0},
 		{"the same", pulse.State{Revision: 5, Chain: chainSum(a), Whole: whole}, 0},
@@ -72,7 +72,7 @@ func TestAgreement(t *testing.T) {
 		{"rows of the next hour, which we have not reached", pulse.State{Revision: 7, Chain: chainSum(a), Whole: pulse.Whole{Revision: 8, Sum: 2}}, 4},
 		{"the same rows", pulse.State{Revision: 7, Chain: chainSum(a), Whole: whole}, 0},
 	} {
-		before := own.found[other]
+		before := own.divergence[other]
 		news := own.compare(map[peer.ID]pulse.State{other: c.said}, chain)
 		var want []Difference
 		if before == (found{}) && c.want != 0 {
@@ -81,7 +81,7 @@ func TestAgreement(t *testing.T) {
 		if diff := cmp.Diff(want, news); diff != "" {
 			t.Errorf("%s: news (-want +got):\n%s", c.name, diff)
 		}
-		if got := max(own.found[other].chain, own.found[other].whole); got != c.want {
+		if got := max(own.divergence[other].chain, own.divergence[other].whole); got != c.want {
 			t.Errorf("%s: since %d, want %d", c.name, got, c.want)
 		}
 	}

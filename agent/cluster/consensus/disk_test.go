@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
@@ -19,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// onDisk is the mark as the next start would read it.
+// onDisk returns the mark as the next start would read it.
 func onDisk(t *testing.T, dir string) disk.Position {
 	t.Helper()
 	at, err := disk.MarkIn(dir)
@@ -59,8 +61,8 @@ func TestMarkFollowsTheLog(t *testing.T) {
 	})
 }
 
-// TestSnapshotTakesTheLogsPlace: a follower that installed a leader's snapshot has no
-// log. The next mark is the snapshot's.
+// TestSnapshotTakesTheLogsPlace checks that the mark points to the snapshot after a follower has installed one and has an empty
+// log.
 func TestSnapshotTakesTheLogsPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -77,8 +79,8 @@ func TestSnapshotTakesTheLogsPlace(t *testing.T) {
 	})
 }
 
-// TestAFollowerThatLostItsTailDoesNotStart is the whole of it: acknowledged entries
-// are cut from the log of a node that was stopped in order.
+// TestAFollowerThatLostItsTailDoesNotStart tests the mark end to end, by truncating acknowledged entries from the log of a stopped
+// node.
 func TestAFollowerThatLostItsTailDoesNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
@@ -108,8 +110,8 @@ func TestAFollowerThatLostItsTailDoesNotStart(t *testing.T) {
 	})
 }
 
-// TestASurvivorGoesOn takes one of three servers whose others are lost: all that had come
-// to its log is there, committed or not, and it leads alone.
+// TestASurvivorGoesOn recovers one of three nodes after the others are lost. It must keep all entries in its log, committed or not,
+// and become the only leader.
 func TestASurvivorGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -170,7 +172,7 @@ func TestASurvivorGoesOn(t *testing.T) {
 			t.Error(err)
 		}
 		c.stop(survivor.id)
-		c.start(survivor.id) // its log and its mark are in order
+		c.start(survivor.id) // its log and its mark must be consistent
 		c.within(time.Second, "it leads again", func() bool { return survivor.store.Status().IsLeader })
 		if got := survivor.store.View().Text("session.scope"); got != "browser" {
 			t.Errorf("after a restart: %q", got)
@@ -178,8 +180,8 @@ func TestASurvivorGoesOn(t *testing.T) {
 	})
 }
 
-// TestASurvivorHasWhatWasNotCommitted: an entry that reached one server's log alone may have
-// been on its way to be acknowledged.
+// TestASurvivorHasWhatWasNotCommitted checks that recovery applies an entry that is only in the survivor's log, since it might have
+// been acknowledged.
 func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -187,7 +189,7 @@ func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 		c.net.Isolate(c.hosts[l.id])
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
-		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // nobody can acknowledge it
+		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // it cannot be committed
 		c.stop(l.id)
 		stores, err := disk.Open(filepath.Join(l.dir, "raft"), zerolog.Nop())
 		if err != nil {
@@ -204,9 +206,8 @@ func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 	})
 }
 
-// TestLeaderWithAHangingDiskIsReplaced lets the leader's disk hang under a write: another
-// one leads long before the process ends, and when the disk answers again there is one
-// leader still.
+// TestLeaderWithAHangingDiskIsReplaced hangs the leader's disk during a write. Another node must take over long before the watchdog
+// stops the process, and there must still be only one leader when the disk recovers.
 func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
@@ -240,13 +241,12 @@ func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 	})
 }
 
-// secret is a command with 48 KiB.
+// secret returns a 48 KiB command.
 func secret(i int) fsm.Proposal {
 	return fsm.Proposal{Command: &fsm.PutSecret{Name: fmt.Sprint(i), KeyID: 1, Sealed: bytes.Repeat([]byte{byte(i)}, 48<<10)}}
 }
 
-// TestInstallIsLimitedOnce sends a node a snapshot that it receives slowly, and then
-// restores at once.
+// TestInstallIsLimitedOnce checks that a snapshot is received at the limited rate, but then restored at full speed.
 func TestInstallIsLimitedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		commands := []fsm.Proposal{set("raft.snapshot_rate", "64KiB")}
@@ -255,7 +255,7 @@ func TestInstallIsLimitedOnce(t *testing.T) {
 		}
 		r := newReceiver(t, commands...)
 		defer r.close()
-		if !r.install(3, disk.Position{Index: 50, Term: 3}) { // and with it the setting
+		if !r.install(3, disk.Position{Index: 50, Term: 3}) { // this snapshot contains the rate setting
 			t.Fatal("refused")
 		}
 		began := time.Now()
@@ -268,8 +268,7 @@ func TestInstallIsLimitedOnce(t *testing.T) {
 	})
 }
 
-// TestTheStoreKeepsTheRate lets a node make a snapshot slowly, stops it in the middle of
-// another, and starts it from the first.
+// TestTheStoreKeepsTheRate takes one rate-limited snapshot, stops the node during a second one, and restarts it from the first.
 func TestTheStoreKeepsTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 1)
@@ -309,5 +308,169 @@ func TestTheStoreKeepsTheRate(t *testing.T) {
 		if took, n := time.Since(began), len(l.fsm.View().Secrets("")); took > time.Second || n < 20 {
 			t.Errorf("started in %v with %d secrets", took, n)
 		}
+	})
+}
+
+func TestTrailing(t *testing.T) {
+	for _, c := range []struct {
+		room, bytes, entries int64
+		want                 uint64
+	}{
+		{16 << 20, 64 << 20, 1000, 250},
+		{16 << 20, 64 << 20, 256, trailingMin},
+		{16 << 20, 64 << 20, 1 << 30, trailingMax},
+		{16 << 20, 0, 0, trailingMin},
+	} {
+		if got := trailing(c.room, c.bytes, c.entries); got != c.want {
+			t.Errorf("%d bytes in %d entries: %d, want %d", c.bytes, c.entries, got, c.want)
+		}
+	}
+}
+
+func TestLogGrowth(t *testing.T) {
+	a := newLogGrowth(100)
+	a.add([]*raft.Log{{Data: make([]byte, 40)}, {Data: make([]byte, 59)}})
+	select {
+	case <-a.full:
+		t.Fatal("full after 99 bytes of 100")
+	default:
+	}
+	for range 3 { // add must not block if the signal is not received
+		a.add([]*raft.Log{{Data: make([]byte, 1)}})
+	}
+	<-a.full
+	if a.bytes.Load() != 102 || a.entries.Load() != 5 {
+		t.Errorf("%d bytes in %d entries", a.bytes.Load(), a.entries.Load())
+	}
+}
+
+// TestLogIsBounded checks that no node's log keeps growing under continuous writes, and that a follower that was down can still
+// catch up.
+func TestLogIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTrio(t)
+		defer c.stopAll()
+		c.stopAll()
+		const budget, size = 256 << 10, 8 << 10
+		c.budget = budget
+		for _, i := range c.ids {
+			c.start(i)
+		}
+		l := c.leader("")
+		away := c.others(l)[0]
+		text := strings.Repeat("x", size)
+		write := func(n int) {
+			t.Helper()
+			for i := range n {
+				if _, err := l.store.Apply(t.Context(), putIf(fmt.Sprintf("key-%d", i%4), text, 0)); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		bounded := func() {
+			t.Helper()
+			time.Sleep(time.Second)
+			for _, m := range c.nodes {
+				first, err := m.stores.Logs.FirstIndex()
+				last, err2 := m.stores.Logs.LastIndex()
+				if err != nil || err2 != nil {
+					t.Fatal(err, err2)
+				}
+				// The log holds the entries since the last snapshot plus the trailing ones before it.
+				if held, most := int64(last-first+1)*size, int64(budget+trailingMin*size+budget/2); held > most {
+					t.Errorf("%s holds %d KiB of log, bound %d", m.id, held>>10, most>>10)
+				}
+			}
+		}
+		write(200)
+		bounded()
+		c.net.Isolate(c.hosts[away.id])
+		write(300)
+		c.net.HealHost(c.hosts[away.id])
+		c.within(5*time.Second, "it is back", func() bool { return away.store.View().Revision() == l.store.View().Revision() })
+		write(100)
+		bounded()
+		c.agree()
+	})
+}
+
+// TestDisksOfAWrite checks that a write waits for the leader's disk and a follower's disk in parallel.
+func TestDisksOfAWrite(t *testing.T) {
+	const slow = 100 * time.Millisecond
+	for _, tt := range []struct {
+		name              string
+		servers           int
+		leader, followers time.Duration
+	}{
+		{"all are slow", 3, slow, slow},
+		{"the leader's is", 3, slow, 0},
+		{"the followers' are", 3, 0, slow},
+		{"one of two", 2, slow, 0},
+		{"a server alone", 1, slow, 0},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, l := settled(t, tt.servers)
+				defer c.stopAll()
+				l.slow.Store(int64(tt.leader))
+				for _, m := range c.others(l) {
+					m.slow.Store(int64(tt.followers))
+				}
+				for _, value := range []string{"document", "browser"} {
+					began := time.Now()
+					_, err := l.store.Apply(t.Context(), set("session.scope", value))
+					if took := time.Since(began); err != nil || took < slow || took > slow*3/2 {
+						t.Errorf("it took %v, with disks of %v: %v", took, slow, err)
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestDeposedLeaderVouchesForWhatIsWritten checks that a deposed leader acknowledges an entry to its successor only once the entry
+// is on its disk.
+func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		l.slow.Store(int64(300 * time.Millisecond))
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			_, _ = l.store.Propose(t.Context(), set("session.scope", "document")) // the outcome may or may not be known
+		}()
+		time.Sleep(20 * time.Millisecond)
+		next, st := c.others(l)[0], l.store.Status()
+		if l.store.diskLog.Has(st.LastIndex, st.Term) || !next.store.diskLog.Has(st.LastIndex, st.Term) {
+			t.Fatal("the entry is not with the follower alone")
+		}
+		var resp raft.AppendEntriesResponse
+		must(t, next.store.trans.NetworkTransport.AppendEntries(raft.ServerID(l.id), raft.ServerAddress(l.id), &raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(next.id), Addr: []byte(next.id)},
+			Term:      st.Term + 1, PrevLogEntry: st.LastIndex, PrevLogTerm: st.Term,
+		}, &resp))
+		if written := l.store.diskLog.Has(st.LastIndex, st.Term); !resp.Success || !written {
+			t.Errorf("it says that it has the entry: %t; it is on its disk: %t", resp.Success, written)
+		}
+		<-ended
+	})
+}
+
+// TestHangingDiskStandsForNothing checks that a node whose disk hangs is not reelected, even if the others have no quorum without
+// it.
+func TestHangingDiskStandsForNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 2)
+		defer c.stopAll()
+		term := l.store.Status().Term
+		l.slow.Store(int64(8 * time.Second))
+		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }() // it loses leadership during the call
+		time.Sleep(7 * time.Second)
+		if st := l.store.Status(); st.IsLeader || st.Term != term {
+			t.Errorf("it leads: %t, in term %d after %d", st.IsLeader, st.Term, term)
+		}
+		l.slow.Store(0)
+		c.leader("")
 	})
 }

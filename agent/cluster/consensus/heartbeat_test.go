@@ -8,22 +8,24 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/fsm"
 )
 
-// TestPaceOfHeartbeats: a leader's are seldom, yet twice within a timeout, and go to all followers together.
+// TestPaceOfHeartbeats checks that heartbeats are sent to all followers together, infrequently but at least twice per timeout.
 func TestPaceOfHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
-		followers, election := l.store.otherServers(), l.store.cfg.Election
+		followers, election := l.store.otherMembers(), l.store.cfg.Election
 		time.Sleep(election)
 		var last time.Time
 		for range 4000 {
 			time.Sleep(election / 200)
 			synctest.Wait()
-			at, other := l.store.heartbeats.lastAnswer(raft.ServerID(followers[0])), l.store.heartbeats.lastAnswer(raft.ServerID(followers[1]))
+			at, other := l.store.heartbeats.lastResponse(raft.ServerID(followers[0])),
+				l.store.heartbeats.lastResponse(raft.ServerID(followers[1]))
 			if time.Since(at) < election/20 || time.Since(other) < election/20 {
-				continue // one may be on its way
+				continue // a heartbeat may be in flight
 			}
 			if gap := at.Sub(last); !last.IsZero() && gap != 0 && (gap-election*2/5).Abs() > election/20 {
 				t.Fatalf("%v between two heartbeats, with a timeout of %v", gap, election)
@@ -56,7 +58,7 @@ func TestRepeatsGoWithHeartbeats(t *testing.T) {
 		{400 * ms, 0, 960 * ms},
 		{400 * ms, 70 * ms, 890 * ms},
 		{400 * ms, 120 * ms, 1000 * ms},
-		{5000 * ms, 70 * ms, 1000 * ms}, // none comes so soon
+		{5000 * ms, 70 * ms, 1000 * ms}, // no heartbeat is due that soon
 		{5000 * ms, 1500 * ms, 500 * ms},
 	} {
 		h := newHeartbeats(c.election)
@@ -66,12 +68,13 @@ func TestRepeatsGoWithHeartbeats(t *testing.T) {
 	}
 }
 
-// TestRefusedHeartbeatDeposesNobody: such an answer may be to a heartbeat of an earlier term, which a cut has kept on its way.
+// TestRefusedHeartbeatDeposesNobody checks that a rejected heartbeat does not depose the leader. The rejection may belong to an
+// earlier term and have been delayed by a partition.
 func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
-		follower := l.store.otherServers()[0]
+		follower := l.store.otherMembers()[0]
 		old := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}}
 		var resp raft.AppendEntriesResponse
 		if err := l.store.trans.AppendEntries(raft.ServerID(follower), raft.ServerAddress(follower), &old, &resp); err != nil || !resp.Success || resp.Term <= old.Term {
@@ -80,7 +83,8 @@ func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
 	})
 }
 
-// TestFormerLeaderFallsSilent: whoever has lost its lease must not keep the others from electing.
+// TestFormerLeaderFallsSilent checks that a leader that has lost its lease stops sending heartbeats, which would delay the
+// election.
 func TestFormerLeaderFallsSilent(t *testing.T) {
 	for i := 0; i < 10; i += testtier.Size(4, 1) {
 		synctest.Test(t, func(t *testing.T) {
@@ -96,9 +100,65 @@ func TestFormerLeaderFallsSilent(t *testing.T) {
 			}
 			ended := time.Now()
 			time.Sleep(repeatAfter)
-			if late := l.store.heartbeats.lastAnswer(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
+			if late := l.store.heartbeats.lastResponse(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
 				t.Errorf("a heartbeat was answered %v after the term", late)
 			}
 		})
 	}
+}
+
+// TestRepeatsAreHeldBack checks that only requests with nothing new for the follower are delayed.
+func TestRepeatsAreHeldBack(t *testing.T) {
+	request := func(last, committed uint64, entries int) *raft.AppendEntriesRequest {
+		return &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: last, LeaderCommitIndex: committed, Entries: make([]*raft.Log, entries)}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var r repeats
+		for _, step := range []struct {
+			name   string
+			before func()
+			req    *raft.AppendEntriesRequest
+			fails  bool
+			waits  time.Duration
+		}{
+			{name: "the first", req: request(7, 6, 0)},
+			{name: "a later commit", req: request(7, 7, 0)},
+			{name: "the same again", req: request(7, 7, 0), waits: repeatAfter},
+			{name: "and again, and it fails", req: request(7, 7, 0), waits: repeatAfter, fails: true},
+			{name: "after a failure", req: request(7, 7, 0)},
+			{name: "an entry is on its way", before: r.beginEntry, req: request(7, 7, 0)},
+			{name: "the entry", req: request(7, 7, 1)},
+			{name: "after it", before: r.endEntry, req: request(8, 7, 0)},
+			{name: "it is committed", req: request(8, 8, 0)},
+			{name: "an entry comes meanwhile", before: func() { time.AfterFunc(10*time.Millisecond, r.beginEntry) }, req: request(8, 8, 0), waits: 10 * time.Millisecond},
+		} {
+			if step.before != nil {
+				step.before()
+			}
+			began := time.Now()
+			r.await("b", step.req, func() time.Duration { return repeatAfter })
+			if took := time.Since(began); took != step.waits {
+				t.Errorf("%s: waited %v, not %v", step.name, took, step.waits)
+			}
+			r.answered("b", step.req, !step.fails)
+		}
+	})
+}
+
+// TestWritesOfAnIdleLeader checks that a delayed redundant request does not delay a new entry.
+func TestWritesOfAnIdleLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, l := settled(t, 3)
+		defer c.stopAll()
+		for i := range 20 {
+			time.Sleep(time.Duration(i) * 37 * time.Millisecond)
+			began := time.Now()
+			if _, err := l.store.Propose(t.Context(), fsm.Proposal{Command: &fsm.RevokeToken{ID: "t"}}); err != nil {
+				t.Fatal(err)
+			}
+			if took := time.Since(began); took > 10*time.Millisecond {
+				t.Errorf("write %d took %v with 1 ms from node to node", i, took)
+			}
+		}
+	})
 }

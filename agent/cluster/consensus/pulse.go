@@ -9,38 +9,39 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus/crash"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The pulse (package pulse) reports Raft's progress to the other servers, and tells Raft which of them can be
-// reached.
+// The pulse (package pulse) reports Raft's progress to the other members and tracks which of them are reachable.
 
 const (
-	serversEvery  = time.Second // how often the pulse is told to look who the servers are
+	membersEvery  = time.Second // how often the pulse reloads the list of members
 	redialFirst   = 500 * time.Millisecond
-	redialMost    = 4 * time.Second
+	redialMax     = 4 * time.Second
 	redialTimeout = time.Second
-	heartbeatLook = 50 * time.Millisecond // whether one was answered, at first
+	heartbeatPoll = 50 * time.Millisecond // initial interval between checks for a heartbeat response
 )
 
 func (s *Store) newPulse() *pulse.Hub {
 	return pulse.New(pulse.Config{
 		Self: s.cfg.Self, Boot: s.cfg.Pulse.Boot, Listener: s.cfg.Pulse.Listener, Remote: s.cfg.Pulse.Remote, Dial: s.cfg.Pulse.Dial,
-		Peers: s.otherServers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
-		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standWhenAsked, Up: s.connected, Down: s.disconnected, Restarted: s.crash.Restarted,
-		Log: logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
+		Peers: s.otherMembers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
+		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standOnRequest, Up: s.connected, Down: s.disconnected,
+		Restarted: s.crash.Restarted,
+		Log:       logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
 	})
 }
 
-// keepPulse runs the pulse, and tells it to look at the servers now and then: a snapshot
-// may have brought others.
+// keepPulse runs the pulse and makes it reload the list of members periodically, because installing a snapshot can change that
+// list.
 func (s *Store) keepPulse() {
 	s.wg.Go(func() {
 		for {
 			select {
-			case <-cadence.Next(serversEvery):
+			case <-cadence.Next(membersEvery):
 				s.pulse.PeersChanged()
 			case <-s.stop:
 				return
@@ -52,8 +53,8 @@ func (s *Store) keepPulse() {
 	}
 }
 
-// otherServers are the servers of Raft's configuration but this one.
-func (s *Store) otherServers() []peer.ID {
+// otherMembers returns all members of Raft's configuration except this node.
+func (s *Store) otherMembers() []peer.ID {
 	var out []peer.ID
 	for _, srv := range s.servers() {
 		if id := peer.ID(srv.ID); id != s.cfg.Self {
@@ -63,8 +64,8 @@ func (s *Store) otherServers() []peer.ID {
 	return out
 }
 
-// pulseNeeded are the servers that this one needs a pulse with: elections, reads and the clock are up to the voters,
-// and the leader sends entries to everybody. So servers that only follow have one connection each.
+// pulseNeeded returns the members to which this node needs a pulse connection. Voters need each other for elections, reads and
+// clock checks, and the leader needs every member for replication. A non-voter therefore needs only the leader.
 func (s *Store) pulseNeeded() []peer.ID {
 	return pulseNeeds(s.cfg.Self, s.Leader(), s.servers())
 }
@@ -82,17 +83,17 @@ func pulseNeeds(self, leader peer.ID, servers []raft.Server) []peer.ID {
 	return out
 }
 
-// pulseState is how far this server is. The log's end is taken first: an answer must not
-// show a term that is older than the log that it shows.
+// pulseState returns this node's progress. It reads the log position before the term, so that a response never shows a term older
+// than its log.
 func (s *Store) pulseState() pulse.State {
 	end, v := s.logEnd(), s.cfg.FSM.View()
 	return pulse.State{
 		Term: s.raft.CurrentTerm(), LastTerm: end.Term, LastIndex: end.Index,
-		Revision: v.Revision(), Chain: chainSum(v.ChainSum()), Whole: s.agreement.shown(),
+		Revision: v.Revision(), Chain: chainSum(v.ChainSum()), Whole: s.agreement.wholeSum(),
 	}
 }
 
-// logEnd is the last entry of the log, or of the snapshot if that is later.
+// logEnd returns the position of the log's last entry, or of the snapshot if that is later.
 func (s *Store) logEnd() disk.Position {
 	end, err := s.diskLog.Last(s.behind.written(s.raft.LastIndex()))
 	if err != nil {
@@ -101,9 +102,9 @@ func (s *Store) logEnd() disk.Position {
 	return end
 }
 
-// awaitReachable holds entries back for a server that is away, while this node leads the same
-// term. A server that has yet to learn who its peers are has no pulse, but answers heartbeats, or can at least be
-// dialled; that costs a handshake, and is tried less and less often.
+// awaitReachable delays replication to an unreachable node until it is reachable or the term ends. A node that has not learned its
+// peers yet has no pulse connection, so a heartbeat response or a successful dial also counts. Dials cost a handshake, so they back
+// off.
 func (s *Store) awaitReachable(id raft.ServerID) {
 	t := s.term.now()
 	if t.ctx == nil {
@@ -113,7 +114,7 @@ func (s *Store) awaitReachable(id raft.ServerID) {
 	defer end()
 	defer context.AfterFunc(s.life, end)()
 	redial, pause := time.Now().Add(redialFirst), redialFirst
-	for look := heartbeatLook; ctx.Err() == nil; look = min(2*look, redialFirst) {
+	for poll := heartbeatPoll; ctx.Err() == nil; poll = min(2*poll, redialFirst) {
 		up, cancel := s.pulse.AwaitUp(peer.ID(id))
 		if up == nil || s.answersHeartbeats(id) {
 			cancel()
@@ -124,10 +125,10 @@ func (s *Store) awaitReachable(id raft.ServerID) {
 				cancel()
 				return
 			}
-			pause = min(2*pause, redialMost)
+			pause = min(2*pause, redialMax)
 			redial = time.Now().Add(pause)
 		}
-		waitFor(ctx, up, look)
+		waitFor(ctx, up, poll)
 		cancel()
 	}
 }
@@ -143,22 +144,88 @@ func (s *Store) canDial(ctx context.Context, id peer.ID) bool {
 	return true
 }
 
-// connected is told when the pulse reaches a server. If it was lost before, what was sent to it on
-// older connections may hang in retransmissions, though the network works again.
+// connected is called when a pulse connection opens. If the node was unreachable before, it closes Raft's old connections to it,
+// which may be stuck in TCP retransmission although the network has recovered.
 func (s *Store) connected(id peer.ID) {
 	if _, lost := s.lost.LoadAndDelete(id); lost {
 		s.spawn(func() { s.stream.hangUp(id) })
 	}
 }
 
-// disconnected is told when the pulse's connection to a server ends.
+// disconnected is called when the pulse connection to a node ends.
 func (s *Store) disconnected(id peer.ID) {
 	s.lost.Store(id, true)
 	s.crash.Disconnected(id)
 }
 
-// Progress asks a server for the index of the last entry of its log.
+// Progress queries a node for the index of its last log entry.
 func (s *Store) Progress(ctx context.Context, id peer.ID) (uint64, error) {
 	at, err := s.pulse.Ask(ctx, id)
 	return at.LastIndex, err
+}
+
+// following returns the current leader and term. ok is false unless this node is a voter that follows a leader.
+func (s *Store) following() (leader peer.ID, term uint64, ok bool) {
+	term = s.raft.CurrentTerm()
+	leader = s.Leader()
+	ok = leader != "" && leader != s.cfg.Self && s.raft.State() == raft.Follower && slices.Contains(s.voters(), s.cfg.Self)
+	return leader, term, ok
+}
+
+// crashStated passes another node's report of a crashed leader to the detector.
+func (s *Store) crashStated(from, leader peer.ID, term uint64, at pulse.State) {
+	s.crash.Heard(from, crash.Statement{Leader: leader, Term: term, LogEnd: disk.Position{Index: at.LastIndex, Term: at.LastTerm}})
+}
+
+// voteRequested is called when a candidate requests this node's vote.
+func (s *Store) voteRequested(req *raft.RequestVoteRequest) {
+	s.crash.VoteRequested(peer.ID(req.ID), req.Term, disk.Position{Index: req.LastLogIndex, Term: req.LastLogTerm})
+}
+
+// crashNode adapts a Store to crash.Node.
+type crashNode struct{ s *Store }
+
+// Following implements crash.Node.
+func (n crashNode) Following() (leader peer.ID, term uint64, ok bool) {
+	if n.s.cfg.NoDetection {
+		return "", 0, false
+	}
+	return n.s.following()
+}
+
+// Term implements crash.Node.
+func (n crashNode) Term() uint64 { return n.s.raft.CurrentTerm() }
+
+// Voters implements crash.Node.
+func (n crashNode) Voters() []peer.ID { return n.s.voters() }
+
+// Reaches implements crash.Node.
+func (n crashNode) Reaches(id peer.ID) bool { return n.s.pulse.Alive(id) }
+
+// LogEnd implements crash.Node.
+func (n crashNode) LogEnd() disk.Position { return n.s.logEnd() }
+
+// Refuses implements crash.Node.
+func (n crashNode) Refuses(ctx context.Context, id peer.ID) bool {
+	return n.s.cfg.Pulse.Refused != nil && n.s.cfg.Pulse.Refused(ctx, id)
+}
+
+// Announce implements crash.Node.
+func (n crashNode) Announce(leader peer.ID, term uint64) disk.Position {
+	at := n.s.pulse.AnnounceCrash(leader, term)
+	return disk.Position{Index: at.LastIndex, Term: at.LastTerm}
+}
+
+// Succeeded implements crash.Node. It is also true if the same leader was reelected in a later term.
+func (n crashNode) Succeeded(leader peer.ID, term uint64) bool {
+	now := n.s.Leader()
+	return n.s.raft.State() == raft.Leader || now != "" && (now != leader || n.s.raft.CurrentTerm() > term)
+}
+
+// Stand implements crash.Node.
+func (n crashNode) Stand(ctx context.Context) error {
+	if n.s.raft.State() == raft.Candidate {
+		return nil // Raft would not respond until the election ends
+	}
+	return n.s.trans.stand(ctx, raft.ServerID(n.s.cfg.Self))
 }

@@ -3,6 +3,7 @@ package membership
 import (
 	"bufio"
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -11,15 +12,15 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 )
 
-// memberlist 0.6.0 trusts its peers too much. It panics on a short list of protocol versions, decompresses without a
-// limit, and allocates whatever length a user message on a stream claims. usher sends none of these, so memberlist
-// receives only what usher does send.
+// memberlist 0.6.0 trusts its peers too much. It panics on a short list of protocol versions, decompresses without a limit, and
+// allocates whatever length a user message on a stream claims. usher never sends such messages, so the filters below pass on only
+// the kinds of message that it does send.
 
 // isPlainPacket reports whether a packet consists only of uncompressed messages that hold no other messages.
 func isPlainPacket(packet []byte) bool {
 	messages, body := messagesIn(packet), withoutChecksum(packet)
 	if len(messages) == 0 || body[0] == typeCompound && len(messages) != int(body[1]) {
-		return false // memberlist would go on reading where messagesIn has stopped
+		return false // memberlist would read beyond the point where messagesIn stopped
 	}
 	return !slices.ContainsFunc(messages, func(m []byte) bool {
 		switch m[0] {
@@ -79,4 +80,53 @@ func (s *checkedStream) Read(p []byte) (int, error) {
 		s.rest = io.MultiReader(&seen, s.Conn)
 	}
 	return s.rest.Read(p)
+}
+
+// Type bytes of memberlist's messages.
+const (
+	typePing         = 0
+	typeIndirectPing = 1
+	typeAck          = 2
+	typeSuspect      = 3
+	typeAlive        = 4
+	typeDead         = 5
+	typeCompound     = 7 // followed by a count, a two-byte length for each part, and the parts
+	typeUser         = 8
+	typeNack         = 11
+	typeChecked      = 12 // followed by a four-byte checksum and another packet
+)
+
+func withoutChecksum(packet []byte) []byte {
+	if len(packet) > 5 && packet[0] == typeChecked {
+		return packet[5:]
+	}
+	return packet
+}
+
+// messagesIn splits a memberlist packet into its messages, stopping at the first malformed one. Each message begins with its type.
+func messagesIn(packet []byte) [][]byte {
+	packet = withoutChecksum(packet)
+	switch {
+	case len(packet) < 2:
+		return nil
+	case packet[0] != typeCompound:
+		return [][]byte{packet}
+	}
+	head := min(2+2*int(packet[1]), len(packet))
+	var all [][]byte
+	for lengths, rest := packet[2:head], packet[head:]; len(lengths) >= 2; lengths = lengths[2:] {
+		n := int(binary.BigEndian.Uint16(lengths))
+		if n == 0 || n > len(rest) {
+			break
+		}
+		all, rest = append(all, rest[:n]), rest[n:]
+	}
+	return all
+}
+
+// hasStatusChange reports whether a packet says that a node is alive, suspect or dead.
+func hasStatusChange(packet []byte) bool {
+	return slices.ContainsFunc(messagesIn(packet), func(m []byte) bool {
+		return m[0] == typeSuspect || m[0] == typeAlive || m[0] == typeDead
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/memberlist"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -24,32 +25,32 @@ var errNoAddress = errors.New("no address is known for the node")
 // transport is memberlist's transport over connections. It resolves memberlist's
 // names to node IDs, so that Dial can verify the other side.
 type transport struct {
-	cfg       Config
-	addresses *addressBook
-	metrics   *metrics
-	pool      *pool
-	in        *inbound
-	pings     pings
-	stir      func() // tells that a node's state may have changed
-	packets   chan *memberlist.Packet
-	streams   chan net.Conn
+	cfg          Config
+	addresses    *addressBook
+	metrics      *metrics
+	pool         *pool
+	in           *inbound
+	pings        pings
+	noteActivity func() // called when a node's status may have changed
+	packets      chan *memberlist.Packet
+	streams      chan net.Conn
 
-	ctx    context.Context // ends with Shutdown
+	ctx    context.Context // canceled by Shutdown
 	cancel context.CancelFunc
 	accept sync.WaitGroup
 
 	mu     sync.Mutex
-	joins  map[string]net.Conn // dialled by join, by the name that memberlist will ask for
-	joined int                 // names used so far
+	joins  map[string]net.Conn // streams that the joiner has dialed, by the name that memberlist will dial
+	joined int                 // counter for generating those names
 }
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
 // openTransport serves the listeners, which it owns from now on.
-func openTransport(cfg Config, b *addressBook, m *metrics, stir func()) *transport {
+func openTransport(cfg Config, b *addressBook, m *metrics, noteActivity func()) *transport {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &transport{
-		cfg: cfg, addresses: b, metrics: m, stir: stir,
+		cfg: cfg, addresses: b, metrics: m, noteActivity: noteActivity,
 		packets: make(chan *memberlist.Packet),
 		streams: make(chan net.Conn),
 		ctx:     ctx, cancel: cancel,
@@ -71,7 +72,7 @@ func openTransport(cfg Config, b *addressBook, m *metrics, stir func()) *transpo
 // goroutine has ended when it returns.
 func (t *transport) Shutdown() error {
 	t.in.mu.Lock()
-	t.cancel() // under the lock of inbound.track, which adds no connection afterwards
+	t.cancel() // holding the lock ensures that inbound.track adds no connection afterwards
 	t.in.mu.Unlock()
 	err := errors.Join(t.answerPings(), closeAll(t.cfg.Packets, t.cfg.Streams))
 	t.accept.Wait()
@@ -80,8 +81,8 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-// resolve returns the node that memberlist means and its address.
-// superseded means that a later boot of the node is known.
+// resolve converts a memberlist address to a node ID and a dialable address. superseded is true if a later boot of the node is
+// known.
 func (t *transport) resolve(a memberlist.Address) (to endpoint, superseded bool, err error) {
 	id, boot, ok := parseName(a.Name)
 	if !ok {
@@ -98,22 +99,21 @@ func (t *transport) resolve(a memberlist.Address) (to endpoint, superseded bool,
 	return endpoint{id, addr}, !current, nil
 }
 
-// WriteToAddress implements memberlist.NodeAwareTransport. It never waits. What
-// cannot be sent is dropped without an error: an error would end memberlist's
-// probe without its being counted against the node.
+// WriteToAddress implements memberlist.NodeAwareTransport. It never blocks. Packets that cannot be sent are dropped silently,
+// because an error would make memberlist abort its probe without counting it as a failure of the node.
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	if !t.pings.note(b) {
 		return time.Time{}, net.ErrClosed
 	}
-	if tellsOfStates(b) {
-		t.stir()
+	if hasStatusChange(b) {
+		t.noteActivity()
 	}
 	to, superseded, err := t.resolve(a)
 	switch {
 	case err != nil, len(b) == 0, len(b) > maxFrame:
 		t.metrics.drop(droppedAddress, 1)
 		return time.Now(), nil
-	case superseded: // nobody is there any more, and its successor would wonder
+	case superseded: // that process is gone, and its successor does not expect the packet
 		return time.Now(), nil
 	}
 	return time.Now(), t.pool.send(to, bytes.Clone(b)) // memberlist keeps b
@@ -138,7 +138,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return t.boundedStream(conn)
 }
 
-// boundedStream limits a stream that we opened, and closes it at Shutdown.
+// boundedStream wraps an outgoing stream so that its input is limited and checked, and so that Shutdown closes it.
 func (t *transport) boundedStream(conn net.Conn) (net.Conn, error) {
 	if !t.in.track(conn) {
 		conn.Close()
@@ -147,8 +147,8 @@ func (t *transport) boundedStream(conn net.Conn) (net.Conn, error) {
 	return &checkedStream{Conn: newStream(conn, func() error { return t.in.closeConn(conn) })}, nil
 }
 
-// registerJoin keeps a stream to an address until memberlist dials the name that is
-// returned. memberlist would resolve DNS names itself, and ignore deadlines.
+// registerJoin stores an open stream and returns a name under which memberlist can "dial" it. If memberlist were given the real
+// address, it would resolve DNS names itself and ignore deadlines.
 func (t *transport) registerJoin(conn net.Conn) (name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -182,5 +182,97 @@ func (t *transport) StreamCh() <-chan net.Conn { return t.streams }
 // address has a name.
 func (t *transport) WriteTo([]byte, string) (time.Time, error) { return time.Time{}, errNoAddress }
 
-// DialTimeout implements memberlist.Transport. It is not called either.
+// DialTimeout implements memberlist.Transport. Like WriteTo, it is never called.
 func (t *transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNoAddress }
+
+// memberlist's Shutdown does not wait for a probe in progress, whose goroutine keeps running until the ack times out. That takes up
+// to eight seconds if the node has been unhealthy. So the transport records the pings that it sends, and acknowledges them itself
+// at shutdown.
+
+// longestProbe is when memberlist gives up on a ping: ProbeInterval times
+// AwarenessMaxMultiplier.
+const longestProbe = 8 * time.Second
+
+// ProbeTimeout is how long a ping waits for its ack. If another node requests an indirect ping just as Close is called, an idle
+// memberlist goroutine outlives Close by this long.
+const ProbeTimeout = 500 * time.Millisecond
+
+// sequence is the part of a ping and of an ack that matters here.
+type sequence struct{ SeqNo uint32 }
+
+// pings tracks the pings that may still await an ack: our own probes, one at a time, and indirect pings that other nodes requested.
+type pings struct {
+	mu     sync.Mutex
+	sent   map[uint32]time.Time
+	closed bool
+}
+
+// note records an outgoing packet if it is a ping. After close it returns false; the packet must then not be sent, which makes
+// memberlist abandon its probe immediately.
+func (p *pings) note(packet []byte) bool {
+	seq, isPing := pingIn(packet)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return false
+	}
+	if !isPing {
+		return true
+	}
+	now := time.Now()
+	for old, at := range p.sent {
+		if now.Sub(at) > longestProbe {
+			delete(p.sent, old)
+		}
+	}
+	if p.sent == nil {
+		p.sent = make(map[uint32]time.Time)
+	}
+	p.sent[seq] = now
+	return true
+}
+
+// close stops further sends and returns a fabricated ack for each recorded ping.
+func (p *pings) close() ([]*memberlist.Packet, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	var acks []*memberlist.Packet
+	for seq := range p.sent {
+		b := bytes.NewBuffer([]byte{typeAck})
+		if err := codec.NewEncoder(b, new(codec.MsgpackHandle)).Encode(sequence{seq}); err != nil {
+			return acks, fmt.Errorf("encode ack: %w", err)
+		}
+		acks = append(acks, &memberlist.Packet{Buf: b.Bytes(), From: memoryAddr{}, Timestamp: time.Now()})
+	}
+	p.sent = nil
+	return acks, nil
+}
+
+// pingIn returns the sequence number of the ping at the start of a packet, if there is one.
+func pingIn(packet []byte) (seq uint32, ok bool) {
+	all := messagesIn(packet)
+	if len(all) == 0 || all[0][0] != typePing {
+		return 0, false
+	}
+	var s sequence
+	if err := codec.NewDecoderBytes(all[0][1:], new(codec.MsgpackHandle)).Decode(&s); err != nil {
+		return 0, false
+	}
+	return s.SeqNo, true
+}
+
+// answerPings acknowledges the recorded pings while memberlist still accepts packets.
+func (t *transport) answerPings() error {
+	acks, err := t.pings.close()
+	deadline := time.NewTimer(time.Second)
+	defer deadline.Stop()
+	for _, ack := range acks {
+		select {
+		case t.packets <- ack:
+		case <-deadline.C:
+			return fmt.Errorf("answer pings: %w", net.ErrClosed)
+		}
+	}
+	return err
+}

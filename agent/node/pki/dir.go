@@ -9,9 +9,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -39,7 +41,7 @@ func OpenDir(path string) (*Dir, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := makeDir(path); err != nil {
-			return nil, fmt.Errorf("make data directory: %w", err)
+			return nil, fmt.Errorf("create data directory: %w", err)
 		}
 	case err != nil:
 		return nil, fmt.Errorf("open data directory: %w", err)
@@ -86,7 +88,7 @@ func restrictEmptyDir(path string, mode fs.FileMode) error {
 	return nil
 }
 
-// Path is the directory's path as it was given.
+// Path returns the path that was passed to OpenDir.
 func (d *Dir) Path() string { return d.path }
 
 func (d *Dir) file(name string) string { return filepath.Join(d.path, name) }
@@ -115,7 +117,8 @@ func (d *Dir) Load() (Node, error) {
 	}
 	n, err := p.Node(chain, roots)
 	if err != nil {
-		return Node{}, fmt.Errorf("load node files: %w", &FileError{d.file(datadir.Certificate), fmt.Errorf("it does not belong to the files beside it: %w", err)})
+		return Node{}, fmt.Errorf("load node files: %w",
+			&FileError{d.file(datadir.Certificate), fmt.Errorf("it does not match the other node files: %w", err)})
 	}
 	return n, nil
 }
@@ -240,17 +243,16 @@ func parseID(text []byte) (peer.ID, error) {
 	return id, nil
 }
 
-// pendingFile is join.pending.
+// pendingFile is the content of join.pending.
 type pendingFile struct {
 	Version int       `json:"version"`
 	TokenID string    `json:"token_id"`
 	Since   time.Time `json:"since"`
 }
 
-// Prepare creates the node's ID and keys, or loads those of an earlier attempt, so that every
-// attempt sends the same request and uses the token only once, however often an answer is lost.
-// tokenID is the join token that will be used, "" for a new cluster. Everything is on disk when
-// Prepare returns. If there is an identity, it returns ErrHasIdentity.
+// Prepare creates the node's ID and keys, or loads those of an earlier attempt. Every attempt therefore sends the same request and
+// consumes the token only once, even if responses are lost. tokenID identifies the join token, and is empty for a new cluster. All
+// files are durable when Prepare returns. If the directory already has an identity, it returns ErrHasIdentity.
 func (d *Dir) Prepare(tokenID string, now time.Time) (Pending, error) {
 	_, err := readFile(d.path, datadir.Certificate, false)
 	if err == nil {
@@ -301,11 +303,11 @@ func (d *Dir) savePending(p Pending) (Pending, error) {
 }
 
 // loadOrCreate reads a file, or creates it with a generated value.
-func loadOrCreate[T any](d *Dir, name string, parse func([]byte) (T, error), draw func() ([]byte, error)) (T, error) {
+func loadOrCreate[T any](d *Dir, name string, parse func([]byte) (T, error), generate func() ([]byte, error)) (T, error) {
 	var zero T
 	text, err := readFile(d.path, name, name != datadir.NodeID)
 	if errors.Is(err, fs.ErrNotExist) {
-		if text, err = draw(); err == nil {
+		if text, err = generate(); err == nil {
 			err = writeFile(d.path, name, text)
 		}
 	}
@@ -327,7 +329,7 @@ func generateID() ([]byte, error) {
 func generateKey() ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("draw node key: %w", err)
+		return nil, fmt.Errorf("generate node key: %w", err)
 	}
 	return pemPrivate(crypto.Signer(key))
 }
@@ -338,4 +340,78 @@ func generateSealKey() ([]byte, error) {
 		return nil, err
 	}
 	return pemPrivate(key.key())
+}
+
+// LockedError means that another agent uses the data directory.
+type LockedError struct {
+	Path string
+	PID  int // the process that holds the lock; 0 if unknown
+}
+
+func (e *LockedError) Error() string {
+	who := "another process"
+	if e.PID > 0 {
+		who = fmt.Sprintf("process %d", e.PID)
+	}
+	return fmt.Sprintf("%s is held by %s: only one agent can use a data directory: stop that one, or choose another directory", e.Path, who)
+}
+
+// errLockHeld is what tryLock returns when another process holds the lock.
+var errLockHeld = errors.New("held by another process")
+
+// Lock is an exclusive lock on a data directory. The operating system releases it when the process
+// ends, however it ends.
+type Lock struct{ f *os.File }
+
+// Lock takes the directory's lock, or returns a LockedError at once. The LOCK file remains: if it were
+// removed, two processes could lock two files of the same name.
+func (d *Dir) Lock() (*Lock, error) {
+	path := d.file(datadir.Lock)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("lock data directory: %w", err)
+	}
+	if err := tryLock(f); err != nil {
+		pid := readPID(f)
+		_ = f.Close()
+		if errors.Is(err, errLockHeld) {
+			return nil, fmt.Errorf("lock data directory: %w", &LockedError{path, pid})
+		}
+		return nil, fmt.Errorf("lock data directory: %s: %w", path, err)
+	}
+	l := &Lock{f}
+	if err := l.writePID(os.Getpid()); err != nil {
+		_ = l.Close()
+		return nil, fmt.Errorf("lock data directory: %w", err)
+	}
+	return l, nil
+}
+
+// Close releases the lock.
+func (l *Lock) Close() error {
+	// Closing the file releases the lock; first remove our PID.
+	if err := errors.Join(l.f.Truncate(0), l.f.Close()); err != nil {
+		return fmt.Errorf("unlock data directory: %w", err)
+	}
+	return nil
+}
+
+func (l *Lock) writePID(pid int) error {
+	if err := l.f.Truncate(0); err != nil {
+		return err
+	}
+	_, err := l.f.WriteAt([]byte(strconv.Itoa(pid)+"\n"), 0)
+	return err
+}
+
+func readPID(f *os.File) int {
+	b, err := io.ReadAll(io.NewSectionReader(f, 0, 32))
+	if err != nil {
+		return 0
+	}
+	pid, err := strconv.Atoi(strings.TrimSpace(string(b)))
+	if err != nil {
+		return 0
+	}
+	return pid
 }

@@ -1,7 +1,11 @@
 package pki
 
 import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,9 +13,11 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
 )
 
 // JoinVersion is the version of the join exchange that this package implements. Receivers ignore
@@ -27,7 +33,7 @@ type JoinRequest struct {
 	NodeID       peer.ID    `json:"node_id"`
 	Name         string     `json:"name"`
 	Class        peer.Class `json:"class"`
-	CSR          []byte     `json:"csr"`      // PKCS #10, DER; its signature holds
+	CSR          []byte     `json:"csr"`      // PKCS #10, DER; ServeJoins has verified its signature
 	SealKey      []byte     `json:"seal_key"` // public half
 	Advertise    string     `json:"advertise"`
 	Door         string     `json:"door"` // "" when the node has none
@@ -42,8 +48,8 @@ type JoinRequest struct {
 // whose secret the request contains.
 func (r JoinRequest) MatchHash(hash []byte) bool { return matchSecret(joinPrefix, r.Secret, hash) }
 
-// KeyHash is the SHA-256 of the public key in the CSR (SubjectPublicKeyInfo). The uses of a token
-// are counted by it.
+// KeyHash returns the SHA-256 of the public key in the CSR (SubjectPublicKeyInfo). Requests with the same key count as one use of a
+// token.
 func (r JoinRequest) KeyHash() ([32]byte, error) {
 	pub, err := csrKey(r.CSR)
 	if err != nil {
@@ -52,21 +58,20 @@ func (r JoinRequest) KeyHash() ([32]byte, error) {
 	return keyHash(pub)
 }
 
-// Format implements fmt.Formatter without the secret. The JSON encoding does contain it: that is
-// what is sent.
+// Format implements fmt.Formatter and omits the secret. The JSON encoding does include it, because that is the wire format.
 func (r JoinRequest) Format(f fmt.State, _ rune) {
 	redact(f, fmt.Sprintf("JoinRequest of node %q (%q) on token %q", r.NodeID, r.Name, r.TokenID))
 }
 
-// JoinAnswer is the answer to a machine that was admitted.
+// JoinAnswer is the response to a successful join request.
 type JoinAnswer struct {
 	ClusterID   string   `json:"cluster_id"`
-	ClusterName string   `json:"cluster_name"` // the current one
+	ClusterName string   `json:"cluster_name"` // the cluster's current name
 	Chain       [][]byte `json:"chain"`        // DER: leaf, CA
 	Roots       [][]byte `json:"roots"`        // DER: CAs to trust
 	NodeName    string   `json:"node_name"`
-	Contacts    []string `json:"contacts"`           // host:port of servers; at most maxContacts are sent
-	Warnings    []string `json:"warnings,omitempty"` // for people
+	Contacts    []string `json:"contacts"`           // host:port of other nodes; at most maxContacts are sent
+	Warnings    []string `json:"warnings,omitempty"` // messages for the operator
 }
 
 // JoinCode is the reason why a join was refused.
@@ -88,7 +93,7 @@ const (
 	JoinInternal     JoinCode = "internal"
 )
 
-// JoinError is a refusal by the cluster.
+// JoinError is the cluster's rejection of a join request.
 type JoinError struct {
 	Code    JoinCode `json:"code"`
 	Message string   `json:"message"`        // what is wrong
@@ -107,7 +112,7 @@ func (e *JoinError) Error() string {
 // that an operator sees them.
 func (e *JoinError) Temporary() bool { return e.Code == JoinNoQuorum || e.Code == JoinInternal }
 
-// joinReply is the answer frame: exactly one of the two.
+// joinReply is the response frame. Exactly one of its fields is set.
 type joinReply struct {
 	Answer *JoinAnswer `json:"answer,omitempty"`
 	Error  *JoinError  `json:"error,omitempty"`
@@ -172,16 +177,17 @@ const (
 func (r JoinRequest) check() *JoinError {
 	if r.Version != JoinVersion {
 		return &JoinError{
-			Code:    JoinUpgrade,
-			Message: fmt.Sprintf("the joiner speaks version %d of the join exchange, this server version %d", r.Version, JoinVersion),
-			Next:    "run the same version of usher on both",
+			Code: JoinUpgrade,
+			Message: fmt.Sprintf("the joining machine uses version %d of the join protocol, but this node uses version %d", r.Version,
+				JoinVersion),
+			Next: "run the same version of usher on both",
 		}
 	}
 	if !validTokenID(r.TokenID) || len(r.Secret) != joinSecretLen {
 		return &JoinError{
 			Code:    JoinBadToken,
 			Message: "the request carries no well-formed join token",
-			Next:    "make a new one with: usher join-token create",
+			Next:    "create a new one with: usher join-token create",
 		}
 	}
 	if err := r.checkNode(); err != nil {
@@ -204,7 +210,7 @@ func badRequest(err error) *JoinError {
 func (r JoinRequest) checkNode() error {
 	switch {
 	case !r.NodeID.Valid():
-		return fmt.Errorf("node id %.40q is not one", r.NodeID)
+		return fmt.Errorf("node id %.40q is malformed", r.NodeID)
 	case !peer.ValidName(r.Name):
 		return fmt.Errorf("node name %.80q: use 1 to 63 characters of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", r.Name)
 	case r.Class != peer.ClassServer && r.Class != peer.ClassEdge:
@@ -226,11 +232,11 @@ func (r JoinRequest) checkNode() error {
 func (r JoinRequest) checkFacts() error {
 	switch {
 	case len(r.SealKey) != sealKeyLen:
-		return fmt.Errorf("seal key of %d bytes: it has %d", len(r.SealKey), sealKeyLen)
+		return fmt.Errorf("the seal key has %d bytes instead of %d", len(r.SealKey), sealKeyLen)
 	case len(r.Nonce) > maxNonceBytes:
-		return fmt.Errorf("nonce of %d bytes: at most %d", len(r.Nonce), maxNonceBytes)
+		return fmt.Errorf("the nonce has %d bytes, but at most %d are allowed", len(r.Nonce), maxNonceBytes)
 	case r.Time.IsZero():
-		return fmt.Errorf("it does not say what the joiner's clock shows")
+		return fmt.Errorf("the time of the joining machine's clock is missing")
 	case !printable(r.UsherVersion, maxVersionBytes):
 		return fmt.Errorf("usher version %.80q: at most %d printable characters", r.UsherVersion, maxVersionBytes)
 	}
@@ -258,7 +264,7 @@ func checkAddr(addr string) error {
 		return checkHost(host)
 	}
 	if ip.IsUnspecified() || ip.IsMulticast() {
-		return fmt.Errorf("nobody can dial %s: advertise the address that the other nodes reach this one by", ip)
+		return fmt.Errorf("other nodes cannot dial %s: advertise the address at which they reach this one", ip)
 	}
 	return nil
 }
@@ -281,4 +287,106 @@ func printable(s string, limit int) bool {
 		}
 	}
 	return len(s) <= limit
+}
+
+// DialBack listens on the cluster port while this machine is joining. The admitting node dials the advertised address and checks
+// the response, which immediately reveals an address that is unreachable or belongs to another machine.
+type DialBack struct {
+	ln    net.Listener
+	Nonce []byte
+	wg    sync.WaitGroup
+}
+
+const dialBackTimeout = 2 * time.Second
+
+// AnswerDialBack listens on bind and responds to dial-back checks until Close is called.
+func AnswerDialBack(ctx context.Context, nw transport.Network, bind string) (*DialBack, error) {
+	d := &DialBack{Nonce: make([]byte, 16)}
+	if _, err := rand.Read(d.Nonce); err != nil {
+		return nil, err
+	}
+	var err error
+	if d.ln, err = nw.Listen(ctx, "tcp", bind); err != nil {
+		return nil, err
+	}
+	d.wg.Go(func() {
+		for {
+			c, err := d.ln.Accept()
+			if err != nil {
+				return
+			}
+			_ = c.SetDeadline(time.Now().Add(dialBackTimeout))
+			_, _ = io.WriteString(c, dialBackProof(d.Nonce)) // the dialing node reports any failure
+			c.Close()
+		}
+	})
+	return d, nil
+}
+
+// Addr returns the listener's address.
+func (d *DialBack) Addr() string { return d.ln.Addr().String() }
+
+// Close releases the port, so that the agent can bind it.
+func (d *DialBack) Close() error {
+	err := d.ln.Close()
+	d.wg.Wait()
+	return err
+}
+
+func dialBackProof(nonce []byte) string {
+	sum := sha256.Sum256(append([]byte("usher dial-back\n"), nonce...))
+	return hex.EncodeToString(sum[:]) + "\n"
+}
+
+// CheckDialBack dials a joining machine's advertised address and checks that the listener there knows nonce.
+func CheckDialBack(ctx context.Context, nw transport.Network, addr string, nonce []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, dialBackTimeout)
+	defer cancel()
+	c, err := nw.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return fmt.Errorf("dialing back %s failed: %w", addr, err)
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(dialBackTimeout))
+	want := dialBackProof(nonce)
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(c, got); err != nil || string(got) != want {
+		return fmt.Errorf("dialing back %s reached another machine or service", addr)
+	}
+	return nil
+}
+
+// A node that was removed while it was down fails every handshake, and the TLS alert does not say why. The join protocol needs no
+// client certificate, so the node can ask there. The response is as trustworthy as the caller's check of the responder's
+// certificate. It reveals nothing to a caller that does not know a node's ID.
+
+// removedRequest is the first frame of a connection that asks whether a node was removed.
+type removedRequest struct {
+	CheckRemoved peer.ID `json:"standing"`
+}
+
+// removedReply is the response to a removedRequest.
+type removedReply struct {
+	Removed bool `json:"removed"`
+}
+
+// AskRemoved asks another node whether its state lists id as removed. conn must be a join connection on which the caller has
+// verified that node's certificate. The call is aborted when ctx ends. The caller must close conn.
+func AskRemoved(ctx context.Context, conn net.Conn, id peer.ID) (removed bool, err error) {
+	defer closeOnDone(ctx, conn)()
+	_ = conn.SetDeadline(time.Now().Add(joinReadTimeout))
+	if err := writeFrame(conn, removedRequest{id}); err != nil {
+		return false, err
+	}
+	var reply struct {
+		removedReply
+		Error *JoinError `json:"error"` // sent by a node that mistakes the request for a join
+	}
+	if err := readFrame(conn, &reply); err != nil {
+		return false, fmt.Errorf("ask whether this node was removed: %w", err)
+	}
+	if reply.Error != nil {
+		return false, errors.New("the other node does not support queries about removed nodes")
+	}
+	return reply.Removed, nil
 }

@@ -5,9 +5,10 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// The series of a day, in the order of columns.
+// The indexes of the series in Values, in the same order as in the columns function.
 const (
 	sessions = iota
 	users
@@ -23,28 +24,28 @@ const (
 	series
 )
 
-// unknown is a value that nobody knows.
+// unknown marks a missing value.
 const unknown = api.Unknown
 
-// Values are those of one minute.
+// Values holds one minute's value of each series.
 type Values [series]int32
 
-// minutes is how many a day keeps.
+// minutes is the number of minutes that a Day holds.
 const minutes = 24 * 60
 
-// Day has the values of the last 24 hours, in 70 KB. It is safe for concurrent use.
+// Day holds the values of the last 24 hours, in 70 KB. It is safe for concurrent use.
 type Day struct {
 	mu    sync.Mutex
 	slots [minutes]slot
 }
 
-// slot belongs to one minute of each day.
+// slot is an element of a Day's ring buffer, reused every 24 hours.
 type slot struct {
-	minute int32 // since 1970
+	minute int32 // minutes since the Unix epoch
 	values Values
 }
 
-// Put stores the values of the minute in which t is.
+// Put stores the values of the minute that contains t.
 func (d *Day) Put(t time.Time, v Values) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -52,9 +53,9 @@ func (d *Day) Put(t time.Time, v Values) {
 	d.slots[m%minutes] = slot{int32(m), v}
 }
 
-// Fill takes over the minutes of another node's day that this one lacks.
+// Fill copies the minutes that d lacks from another node's statistics.
 func (d *Day) Fill(f api.Figures) {
-	if f.Step.D() != time.Minute || f.From.Unix() < 0 || f.From.Year() > 4000 { // of a node with a clock of its own
+	if f.Step.D() != time.Minute || f.From.Unix() < 0 || f.From.Year() > 4000 { // the other node's clock may be far off
 		return
 	}
 	d.mu.Lock()
@@ -74,13 +75,13 @@ func (d *Day) Fill(f api.Figures) {
 	}
 }
 
-// Figures are the values from since on, but no more than a day, up to the last minute that is known before now. With a step
-// of several minutes, what is counted is summed up; of the nodes the lowest number stands for the step, of all else the highest.
+// Figures returns up to a day of values, from since to the last recorded minute before now. If step spans several minutes, each
+// step holds the sum of the counters, the minimum of the live nodes, and the maximum of all other series.
 func (d *Day) Figures(since, now time.Time, step time.Duration) api.Figures {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	end := minuteOf(now) // exclusive
-	for range 2 {        // the last minute is summed up a moment after its end
+	for range 2 {        // the latest minute may not have been recorded yet
 		if int64(d.slots[(end-1)%minutes].minute) != end-1 {
 			end--
 		}
@@ -102,7 +103,7 @@ func (d *Day) Figures(since, now time.Time, step time.Duration) api.Figures {
 	return out
 }
 
-// merged are the values of several minutes as one.
+// merged aggregates size minutes, starting at first.
 func (d *Day) merged(first, size int64) Values {
 	var out Values
 	for s := range out {
@@ -130,9 +131,116 @@ func (d *Day) merged(first, size int64) Values {
 	return out
 }
 
-// columns are the series of f, in the order of Values.
+// columns returns pointers to the series of f, in the order of Values.
 func columns(f *api.Figures) [series]*[]int {
 	return [series]*[]int{
 		&f.Sessions, &f.Users, &f.Requests, &f.Failures, &f.AnswerP50, &f.AnswerP95, &f.CPU, &f.Memory, &f.Running, &f.Failed, &f.Nodes,
+	}
+}
+
+// NodeDays holds each node's peak session count per ten minutes over the last 24 hours, which is enough for a small chart next to
+// the node's name. The zero value is ready to use and safe for concurrent use.
+type NodeDays struct {
+	mu sync.Mutex
+	of map[peer.ID]*nodeDay
+}
+
+const (
+	stepOfNode  = 10 * time.Minute
+	stepsOfNode = int64(24 * time.Hour / stepOfNode)
+)
+
+// nodeDay is a ring buffer with one element for each ten minutes of a day.
+type nodeDay [stepsOfNode]struct{ step, most int32 } // step counts ten-minute periods since the Unix epoch
+
+func tenMinutesOf(t time.Time) int64 { return t.Unix() / int64(stepOfNode/time.Second) }
+
+// Put records the session counts that the nodes report at time t, and forgets nodes that are no longer listed.
+func (d *NodeDays) Put(t time.Time, nodes []peer.Peer) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	before := d.of
+	d.of = make(map[peer.ID]*nodeDay, len(nodes))
+	for _, n := range nodes {
+		day := before[n.ID]
+		if day == nil {
+			day = new(nodeDay)
+		}
+		if d.of[n.ID] = day; n.Status != peer.StatusAlive || n.Load.Seq == 0 {
+			continue
+		}
+		sessions := 0
+		for _, e := range n.Load.Engines {
+			sessions += e.Sessions
+		}
+		day.put(tenMinutesOf(t), int32(sessions)) //nolint:gosec // session counts fit in an int32
+	}
+}
+
+func (d *nodeDay) put(step int64, sessions int32) {
+	at := &d[step%stepsOfNode]
+	if int64(at.step) != step {
+		at.step, at.most = int32(step), 0 //nolint:gosec // it fits for 40,000 years
+	}
+	at.most = max(at.most, sessions)
+}
+
+// Of returns a node's values up to now, oldest first, with api.Unknown for gaps. It returns nil if there are no values at all.
+func (d *NodeDays) Of(id peer.ID, now time.Time) []int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	day := d.of[id]
+	if day == nil {
+		return nil
+	}
+	out, known := make([]int, stepsOfNode), false
+	for i := range out {
+		step := tenMinutesOf(now) - stepsOfNode + 1 + int64(i)
+		if out[i] = api.Unknown; int64(day[step%stepsOfNode].step) == step {
+			out[i], known = int(day[step%stepsOfNode].most), true
+		}
+	}
+	if !known {
+		return nil
+	}
+	return out
+}
+
+// All returns the values of all nodes.
+func (d *NodeDays) All(now time.Time) map[peer.ID][]int {
+	d.mu.Lock()
+	var all []peer.ID
+	for id := range d.of {
+		all = append(all, id)
+	}
+	d.mu.Unlock()
+	out := map[peer.ID][]int{}
+	for _, id := range all {
+		if values := d.Of(id, now); values != nil {
+			out[id] = values
+		}
+	}
+	return out
+}
+
+// Fill fills gaps with the result of another node's All. The imported values may be shifted by one step.
+func (d *NodeDays) Fill(all map[peer.ID][]int, now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.of == nil {
+		d.of = map[peer.ID]*nodeDay{}
+	}
+	for id, values := range all {
+		if int64(len(values)) != stepsOfNode {
+			continue
+		}
+		if d.of[id] == nil {
+			d.of[id] = new(nodeDay)
+		}
+		for i, n := range values {
+			if step := tenMinutesOf(now) - stepsOfNode + 1 + int64(i); n >= 0 && int64(d.of[id][step%stepsOfNode].step) != step {
+				d.of[id].put(step, int32(n)) //nolint:gosec // as in Put
+			}
+		}
 	}
 }

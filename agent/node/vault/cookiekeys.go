@@ -2,7 +2,13 @@ package vault
 
 import (
 	"cmp"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,21 +21,20 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// CookieKeyDelay is the time between making a key and sealing cookies with it. Until then it only opens them.
-// By the end every door has the key; a door without it could not open the cookie, and the user would lose the
-// session.
+// CookieKeyDelay is how long a new key is used only for decryption before it starts to encrypt cookies. The delay lets the key
+// reach every door; a door without it could not read the cookie, and the user would lose the session.
 const CookieKeyDelay = time.Hour
 
-// CookieKey is a key of the ring as the state has it.
+// CookieKey is the metadata of a key in the replicated state.
 type CookieKey struct {
 	Number uint64
 	Name   string
 	Made   fsm.Stamp
-	Born   uint64    // revision at which it was made
-	At     fsm.Match // the row's own
+	Born   uint64    // revision at which the key was created
+	At     fsm.Match // matches the row's current revision
 }
 
-// CookieKeys are those among the secrets, by number: all of one prefix.
+// CookieKeys returns the metadata of the numbered keys in rows, sorted by number. All rows must have the same name prefix.
 func CookieKeys(rows []*fsm.Secret) []CookieKey {
 	var out []CookieKey
 	for _, r := range rows {
@@ -42,8 +47,8 @@ func CookieKeys(rows []*fsm.Secret) []CookieKey {
 	return out
 }
 
-// SealingKey is the number of the key that seals cookies: the newest that is older than CookieKeyDelay, or
-// else the oldest.
+// SealingKey returns the number of the key that encrypts new cookies: the newest key that is older than CookieKeyDelay, or else the
+// oldest key.
 func SealingKey(keys []CookieKey, now fsm.Stamp) uint64 {
 	for _, k := range slices.Backward(keys) {
 		if k.Made.Add(CookieKeyDelay) <= now {
@@ -56,27 +61,25 @@ func SealingKey(keys []CookieKey, now fsm.Stamp) uint64 {
 	return keys[0].Number
 }
 
-// Ring is the keys of cookies as this server can open them. Refresh belongs to one goroutine, Keys
-// to anybody.
+// Ring holds the decrypted cookie keys. Only one goroutine may call Refresh; any goroutine may call Keys.
 type Ring struct {
 	vault  *Vault
-	prefix string // of their names
+	prefix string // name prefix of the keys' secrets
 	log    zerolog.Logger
 	keys   atomic.Pointer[[]cookie.Key]
 
-	// What keys was made from. Rows of the state never change, a new one takes their place: the
-	// same pointers are the same content.
+	// The inputs from which keys was built. Rows of the state are immutable, so equal pointers mean equal contents.
 	rows     []*fsm.Secret
 	dataKeys []*fsm.DataKey
 	seals    uint64
 }
 
-// NewRing makes a ring without keys, for those whose names have a prefix.
+// NewRing returns an empty ring for the keys whose names start with prefix.
 func NewRing(v *Vault, prefix string, log zerolog.Logger) *Ring {
 	return &Ring{vault: v, prefix: prefix, log: log}
 }
 
-// Keys are those of the last Refresh, the one that seals first; none before it.
+// Keys returns the keys as of the last Refresh, with the encrypting key first. It returns nil before the first Refresh.
 func (r *Ring) Keys() []cookie.Key {
 	if k := r.keys.Load(); k != nil {
 		return *k
@@ -84,7 +87,7 @@ func (r *Ring) Keys() []cookie.Key {
 	return nil
 }
 
-// Refresh opens the cookie keys of the state, if they have changed.
+// Refresh decrypts the keys in v again if they have changed.
 func (r *Ring) Refresh(v fsm.View, now time.Time) {
 	rows, dataKeys := v.Secrets(r.prefix), v.DataKeys()
 	seals := SealingKey(CookieKeys(rows), fsm.StampOf(now))
@@ -95,8 +98,8 @@ func (r *Ring) Refresh(v fsm.View, now time.Time) {
 	var ring []cookie.Key
 	for _, k := range CookieKeys(rows) {
 		plain, err := r.vault.OpenRow(v, v.Secret(k.Name))
-		if errors.Is(err, errNoCopy) { // of a node that has just joined; the next change brings it
-			r.log.Info().Str("secret", k.Name).Msg("cookie key is not for this node yet")
+		if errors.Is(err, errNoCopy) { // this node has just joined, and will receive its data key shortly
+			r.log.Info().Str("secret", k.Name).Msg("this node cannot decrypt the cookie key yet")
 			continue
 		}
 		if err != nil || len(plain) != 32 {
@@ -106,7 +109,7 @@ func (r *Ring) Refresh(v fsm.View, now time.Time) {
 		ring = append(ring, cookie.Key{ID: k.Number, Key: [32]byte(plain)})
 	}
 	slices.SortFunc(ring, func(x, y cookie.Key) int {
-		if (x.ID == seals) != (y.ID == seals) { // the first seals
+		if (x.ID == seals) != (y.ID == seals) { // the encrypting key comes first
 			if x.ID == seals {
 				return -1
 			}
@@ -115,4 +118,66 @@ func (r *Ring) Refresh(v fsm.View, now time.Time) {
 		return cmp.Compare(y.ID, x.ID)
 	})
 	r.keys.Store(&ring)
+}
+
+// ConsolePasses encrypts the sign-in cookies of the console and admin API. Its keys are derived from the session cookie keys with
+// HKDF (RFC 5869) and a separate label. Every node therefore has them and they rotate weekly, but neither kind of key can decrypt
+// the other kind of cookie.
+//
+//	key number (8 bytes) | nonce (12) | AES-256-GCM
+type ConsolePasses struct {
+	Keys func() []cookie.Key // the first key encrypts; all of them decrypt
+}
+
+const consoleDomain = "usher admin API: browsers that have signed in" //nolint:gosec // a label
+
+var errConsolePass = errors.New("not encrypted with any of the cluster's keys")
+
+func consoleCipher(k cookie.Key) (cipher.AEAD, error) {
+	key, err := hkdf.Key(sha256.New, k.Key[:], nil, consoleDomain, 32)
+	if err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(block)
+}
+
+// Seal implements admin.Sealer.
+func (p ConsolePasses) Seal(plain []byte) ([]byte, error) {
+	ring := p.Keys()
+	if len(ring) == 0 {
+		return nil, errors.New("encrypt the console's sign-in cookie: this node has no cookie key yet")
+	}
+	aead, err := consoleCipher(ring[0])
+	if err != nil {
+		return nil, fmt.Errorf("encrypt the console's sign-in cookie: %w", err)
+	}
+	number := binary.BigEndian.AppendUint64(nil, ring[0].ID)
+	return aead.Seal(number, nil, plain, number), nil
+}
+
+// Open implements admin.Sealer.
+func (p ConsolePasses) Open(sealed []byte) ([]byte, error) {
+	if len(sealed) < 8 {
+		return nil, errConsolePass
+	}
+	number, rest := sealed[:8], sealed[8:]
+	for _, k := range p.Keys() {
+		if k.ID != binary.BigEndian.Uint64(number) {
+			continue
+		}
+		aead, err := consoleCipher(k)
+		if err != nil {
+			return nil, err
+		}
+		plain, err := aead.Open(nil, nil, rest, number)
+		if err != nil {
+			return nil, errConsolePass
+		}
+		return plain, nil
+	}
+	return nil, errConsolePass
 }

@@ -3,8 +3,10 @@ package disk
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/metadb"
+	"github.com/hashicorp/raft-wal/types"
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/fsm"
@@ -21,12 +24,12 @@ import (
 
 const (
 	smallSegment = 16 << 10
-	lastEntry    = 61 // of the directories that written makes
+	lastEntry    = 61 // in the directories that written creates
 	perBatch     = 3
 )
 
-// written makes the directory of a node that was stopped in order: a snapshot of entry
-// 1, a log from 2 to lastEntry in several segments, term 3 and a vote in it.
+// written creates the Raft directory of a node that was shut down cleanly: a snapshot of entry 1, a log from 2 to lastEntry in
+// several segments, and a vote in the current term, 3.
 func written(t testing.TB) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "raft")
@@ -72,7 +75,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// segments are the files of the log in order; the last one is the tail.
+// segments returns the log's files in order. The last one is the tail.
 func segments(t testing.TB, dir string) []string {
 	t.Helper()
 	all, err := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
@@ -99,7 +102,7 @@ func edit(t testing.TB, path string, f func(b []byte) []byte) {
 
 func cut(n int) func([]byte) []byte { return func(b []byte) []byte { return b[:min(n, len(b))] } }
 
-// zeroed clears a range; to the end when to is 0.
+// zeroed returns an edit that zeroes a range of bytes, or everything after from if to is 0.
 func zeroed(from, to int) func([]byte) []byte {
 	return func(b []byte) []byte {
 		if to == 0 {
@@ -110,8 +113,7 @@ func zeroed(from, to int) func([]byte) []byte {
 	}
 }
 
-// oneMoreBatch appends two entries behind the mark and returns where they lie in the
-// last segment.
+// oneMoreBatch appends two entries after the mark and returns their byte range in the last segment.
 func oneMoreBatch(t testing.TB, dir string) (from, to int) {
 	t.Helper()
 	used := func() int {
@@ -230,8 +232,7 @@ func TestDamageIsRefused(t *testing.T) {
 	}
 }
 
-// TestWhatACrashLeavesIsNoDamage keeps the checks from refusing a node that was only
-// killed.
+// TestWhatACrashLeavesIsNoDamage checks that the files of a node that was merely killed are accepted.
 func TestWhatACrashLeavesIsNoDamage(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -275,8 +276,8 @@ func TestWhatACrashLeavesIsNoDamage(t *testing.T) {
 	}
 }
 
-// TestCrashBetweenSealAndRotation ends the process when the last segment is full and
-// wal-meta.db does not say so yet. raft-wal itself refuses every entry after that.
+// TestCrashBetweenSealAndRotation simulates a crash after the last segment has filled up but before wal-meta.db records that.
+// Without a repair, raft-wal would reject all further entries.
 func TestCrashBetweenSealAndRotation(t *testing.T) {
 	dir := written(t)
 	meta := filepath.Join(dir, "wal", metadb.FileName)
@@ -298,8 +299,7 @@ func TestCrashBetweenSealAndRotation(t *testing.T) {
 	must(t, s.Logs.GetLog(last, &l))
 }
 
-// TestSealThatWasTornOff: the batch that was to seal the segment is there but for its end, as
-// after a power cut, or where the disk had no room for all of it.
+// TestSealThatWasTornOff truncates the batch that seals a segment, as a power failure or a full disk would.
 func TestSealThatWasTornOff(t *testing.T) {
 	dir := written(t)
 	meta := filepath.Join(dir, "wal", metadb.FileName)
@@ -314,13 +314,13 @@ func TestSealThatWasTornOff(t *testing.T) {
 	must(t, os.Rename(meta+".saved", meta))
 	b, err := os.ReadFile(sealed)
 	must(t, err)
-	whole, _, err := wholeBatches(bytes.NewReader(b), int64(len(b)))
+	whole, _, err := completeBatches(bytes.NewReader(b), int64(len(b)))
 	if err != nil || whole.index == 0 {
 		t.Fatalf("the segment is not sealed: %+v, %v", whole, err)
 	}
 	edit(t, sealed, zeroed(int(whole.end)-frameHeader, int(whole.end)))
 
-	for range 2 { // what is written then is there at the next start
+	for range 2 { // entries written after the repair must survive a restart
 		s := reopened(t, dir)
 		got, err := s.Logs.LastIndex()
 		if got != last-1 || err != nil {
@@ -331,8 +331,8 @@ func TestSealThatWasTornOff(t *testing.T) {
 	}
 }
 
-// TestSegmentThatIsMadeAndHasNoSize: the process ended between the two. It must get its
-// full size, or the next start would take it for one that was cut short.
+// TestSegmentThatIsMadeAndHasNoSize simulates a crash between creating a segment and preallocating it. The segment must get its
+// full size, or the next start would consider it truncated.
 func TestSegmentThatIsMadeAndHasNoSize(t *testing.T) {
 	dir := written(t)
 	last := untilRotated(t, dir, func() {})
@@ -357,8 +357,7 @@ func untilRotated(t *testing.T, dir string, before func()) uint64 {
 	return last
 }
 
-// waitRotated makes raft-wal finish what it does in the background: a truncation
-// waits for it, even one of entries that are not there.
+// waitRotated waits for raft-wal's background rotation. Any truncation waits for it, even one that deletes nothing.
 func waitRotated(s *Stores, last uint64) error { return s.Logs.DeleteRange(last+1, last+1) }
 
 func TestLogBehindTheSnapshotIsDropped(t *testing.T) {
@@ -376,4 +375,163 @@ func TestLogBehindTheSnapshotIsDropped(t *testing.T) {
 	if first, err := s.Logs.FirstIndex(); first != 101 || err != nil {
 		t.Fatalf("the log begins at %d, %v", first, err)
 	}
+}
+
+func TestNoSurvivorInEmptyStores(t *testing.T) {
+	stores, err := Open(filepath.Join(t.TempDir(), "raft"), zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stores.Close()
+	if s, err := stores.ReadSurvivor(); err == nil {
+		t.Errorf("found %+v", s)
+	}
+	if err := stores.BootstrapFrom("x", Survivor{State: fsm.New(fsm.Options{})}); err != nil {
+		t.Errorf("empty stores refuse: %v", err)
+	}
+}
+
+// TestMarkIsWokenByManyEntries checks that a burst of entries updates the mark without waiting for the timer.
+func TestMarkIsWokenByManyEntries(t *testing.T) {
+	s := reopened(t, filepath.Join(t.TempDir(), "raft"))
+	defer s.Close()
+	w := NewLog(s, func([]*raft.Log) {}, zerolog.Nop(), func(err error) { t.Error(err) })
+	var burst []*raft.Log
+	for i := range uint64(markEntries) {
+		burst = append(burst, &raft.Log{Index: 1 + i, Term: 1})
+	}
+	must(t, w.StoreLogs(burst[:markEntries-1]))
+	if len(s.marker.wake) != 0 {
+		t.Fatal("woken too early")
+	}
+	for range 2 {
+		must(t, w.StoreLogs(burst[markEntries-1:]))
+		if len(s.marker.wake) != 1 {
+			t.Fatal("not woken")
+		}
+		burst[markEntries-1].Index++
+	}
+	must(t, s.marker.update())
+	if <-s.marker.wake; s.marker.now.Index != markEntries+1 {
+		t.Fatalf("mark %+v", s.marker.now)
+	}
+	must(t, w.StoreLogs(burst[markEntries-1:]))
+	if len(s.marker.wake) != 0 {
+		t.Fatal("woken again at once")
+	}
+}
+
+// TestTruncationTakesTheMarkBackFirst covers a follower that deletes entries that a new leader lacks. If it were killed just then
+// without moving the mark first, its log would end before the mark.
+func TestTruncationTakesTheMarkBackFirst(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		from, to uint64
+		want     uint64
+	}{
+		{"the end", 50, lastEntry, 49},
+		{"the end, as far as the mark", lastEntry, lastEntry, lastEntry - 1},
+		{"the beginning", 2, 30, lastEntry},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := written(t)
+			s := reopened(t, dir)
+			w := NewLog(s, func([]*raft.Log) {}, zerolog.Nop(), func(err error) { t.Error(err) })
+			err := s.marker.truncate(c.from, c.to, func() error {
+				if got := mustMark(t, dir).Index; got != c.want {
+					t.Errorf("mark at %d before the entries go, want %d", got, c.want)
+				}
+				return errors.New("killed")
+			})
+			if err == nil {
+				t.Fatal("the truncation's error was lost")
+			}
+			must(t, errors.Join(w.DeleteRange(c.from, c.to), s.Close()))
+			if c.from > 2 {
+				s = reopened(t, dir)
+				must(t, s.Close())
+			}
+		})
+	}
+}
+
+// mustMark calls MarkIn and fails the test on an error.
+func mustMark(t *testing.T, dir string) Position {
+	t.Helper()
+	at, err := MarkIn(dir)
+	must(t, err)
+	return at
+}
+
+// aSegment encodes a segment: a header followed by batches of entries.
+func aSegment(info types.SegmentInfo, batches ...[]string) []byte {
+	b := make([]byte, segmentHeader)
+	for i, v := range []uint64{segmentMagic, info.BaseIndex, info.ID, info.Codec} {
+		binary.LittleEndian.PutUint64(b[8*i:], v)
+	}
+	begin := 0
+	frame := func(kind byte, n uint32) {
+		b = binary.LittleEndian.AppendUint32(append(b, kind, 0, 0, 0), n)
+	}
+	for _, batch := range batches {
+		for _, e := range batch {
+			frame(frameEntry, uint32(len(e)))
+			b = append(b, e...)
+			b = append(b, make([]byte, -len(e)&7)...)
+		}
+		frame(frameCommit, crc32.Checksum(b[begin:], crc32.MakeTable(crc32.Castagnoli)))
+		begin = len(b)
+	}
+	return b
+}
+
+func TestScanSegment(t *testing.T) {
+	info := types.SegmentInfo{BaseIndex: 5, ID: 2, Codec: 1}
+	whole := aSegment(info, []string{"one", "two"}, []string{"three three"}, []string{"\x03\x00\x00\x00four"}, []string{"five"})
+	padded := append(bytes.Clone(whole), make([]byte, 200<<10)...)
+	flip := func(i int) []byte { b := bytes.Clone(padded); b[i] ^= 0x40; return b }
+	for _, c := range []struct {
+		name    string
+		b       []byte
+		info    types.SegmentInfo
+		entries uint64
+		bad     bool
+	}{
+		{"nothing", nil, info, 0, false},
+		{"half a header", whole[:20], info, 0, false},
+		{"no batch", whole[:segmentHeader], info, 0, false},
+		{"all", whole, info, 5, false},
+		{"all, preallocated", padded, info, 5, false},
+		{"without the last commit", whole[:len(whole)-8], info, 4, false},
+		{"half a commit", whole[:len(whole)-4], info, 4, false},
+		{"another segment's", padded, types.SegmentInfo{BaseIndex: 6, ID: 2, Codec: 1}, 5, true},
+		{"a flip in the last batch", flip(len(whole) - 12), info, 4, false},
+		{"a flip in the second batch", flip(segmentHeader + 16 + 16 + 8 + 10), info, 2, true},
+		{"a length in the first batch", flip(segmentHeader + 6), info, 0, true},
+		{"the header", flip(9), info, 0, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s, err := scanSegment(bytes.NewReader(c.b), int64(len(c.b)), c.info)
+			if (err != nil) != c.bad || s.entries != c.entries {
+				t.Fatalf("%d entries, %v; want %d, bad %v", s.entries, err, c.entries, c.bad)
+			}
+		})
+	}
+}
+
+// FuzzScanSegment checks that the scan never panics and counts only entries that exist.
+func FuzzScanSegment(f *testing.F) {
+	info := types.SegmentInfo{BaseIndex: 5, ID: 2, Codec: 1}
+	f.Add(aSegment(info, []string{"one", "two"}, []string{"three"}), 50, byte(1))
+	f.Add(aSegment(info), 0, byte(0))
+	f.Fuzz(func(t *testing.T, b []byte, at int, with byte) {
+		b = bytes.Clone(b)
+		if at >= 0 && at < len(b) {
+			b[at] ^= with
+		}
+		s, err := scanSegment(bytes.NewReader(b), int64(len(b)), info)
+		if err == nil && (s.end > int64(len(b)) || s.entries > uint64(len(b))/frameHeader) {
+			t.Fatalf("%+v in %d bytes", s, len(b))
+		}
+	})
 }

@@ -13,31 +13,31 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
 	wal "github.com/hashicorp/raft-wal"
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+	"go.etcd.io/bbolt"
 
 	"github.com/ushercluster/usher/agent/base/durable"
 )
 
-// logFiles is what the files of the log say without being opened for writing.
+// logFiles is the result of a read-only scan of the log's files.
 type logFiles struct {
-	exists      bool // there is a wal-meta.db
+	exists      bool // wal-meta.db exists
 	first, last uint64
-	// What a crash left half done, and repair finishes.
-	unsealed *types.PersistentState // the last segment is full, and wal-meta.db is to say so
-	empty    string                 // a last segment that was made and never written
-	torn     *tornEnd               // a batch that was not written to its end
+	// Operations that a crash interrupted. repair completes them.
+	unsealed *types.PersistentState // the state to write if the last segment is full but wal-meta.db does not say so
+	empty    string                 // path of a last segment that was created but never written
+	torn     *tornEnd               // a partially written batch
 }
 
-// readLog looks through the log in dir: wal-meta.db, every segment that it lists, and
-// whether they join up.
+// readLog validates the log in dir: wal-meta.db, every segment that it lists, and that the segments are contiguous.
 func readLog(dir string) (logFiles, error) {
 	path := filepath.Join(dir, metadb.FileName)
 	b, err := readBolt(path)
@@ -66,23 +66,22 @@ func readLog(dir string) (logFiles, error) {
 	return out, nil
 }
 
-// noSegments refuses segments without the file that lists them: raft-wal would
-// delete them.
+// noSegments returns an error if dir has segments although wal-meta.db is missing, because raft-wal would delete them.
 func noSegments(dir, meta string) error {
 	found, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err != nil || len(found) == 0 {
 		return err
 	}
-	return damaged(meta, "is missing, and %d segments of the log are there", len(found))
+	return damaged(meta, "is missing, although %d log segments exist", len(found))
 }
 
-// add looks through one more segment.
+// add validates the next segment.
 func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state types.PersistentState) error {
 	meta := filepath.Join(dir, metadb.FileName)
 	sealed := !info.SealTime.IsZero()
 	if info.BaseIndex == 0 || info.MinIndex < info.BaseIndex || info.ID >= state.NextSegmentID ||
 		info.Codec != (&wal.BinaryCodec{}).ID() || sealed == tail || sealed && info.MaxIndex < info.MinIndex {
-		return damaged(meta, "is damaged: segment %d is described impossibly", info.ID)
+		return damaged(meta, "is damaged: segment %d has invalid metadata", info.ID)
 	}
 	if l.last > 0 && info.BaseIndex != l.last+1 {
 		return damaged(meta, "is damaged: entries %d to %d are in no segment", l.last+1, info.BaseIndex-1)
@@ -90,7 +89,7 @@ func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state type
 	path := filepath.Join(dir, segment.FileName(info))
 	s, size, err := scanFile(path, info)
 	if tail && errors.Is(err, fs.ErrNotExist) {
-		return nil // not made yet when the power went; raft-wal makes it
+		return nil // a crash came before the file was created; raft-wal will create it
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return damaged(path, "is missing: it holds entries %d to %d", info.MinIndex, info.MaxIndex)
@@ -100,7 +99,7 @@ func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state type
 	}
 	if sealed {
 		if s.entries < info.MaxIndex-info.BaseIndex+1 || s.index != info.IndexStart {
-			return damaged(path, "is cut short or damaged: %d entries of %d are whole", s.entries, info.MaxIndex-info.BaseIndex+1)
+			return damaged(path, "is truncated or damaged: %d of %d entries are intact", s.entries, info.MaxIndex-info.BaseIndex+1)
 		}
 		l.extend(info.MinIndex, info.MaxIndex)
 		return nil
@@ -116,8 +115,8 @@ func (l *logFiles) addTail(path string, info types.SegmentInfo, s segmentScan, s
 		}
 		return nil
 	}
-	if size < full { // segments are made at their full size
-		return damaged(path, "is cut short: %d bytes of %d are left", size, full)
+	if size < full { // segments are preallocated at their full size
+		return damaged(path, "is truncated: %d of %d bytes are left", size, full)
 	}
 	last := info.BaseIndex + s.entries - 1
 	if last >= info.MinIndex {
@@ -132,15 +131,15 @@ func (l *logFiles) addTail(path string, info types.SegmentInfo, s segmentScan, s
 	return nil
 }
 
-// tornEnd is what stands behind the last whole batch of the last segment: zeros, or what a
-// crash or a full disk left of another batch, which nobody was told of. If that was to seal the
-// segment, raft-wal takes it for sealed when it opens, and refuses every further entry.
+// tornEnd is the region after the last complete batch of the last segment. It holds zeros, or part of a batch that a crash or a
+// full disk interrupted and that was never acknowledged. If that batch was meant to seal the segment, raft-wal would treat the
+// segment as sealed and reject all further entries.
 type tornEnd struct {
 	path     string
 	from, to int64
 }
 
-// erase makes it zeros. Nothing is written where nothing is torn.
+// erase overwrites the region with zeros. It writes nothing if the region is all zeros already.
 func (t tornEnd) erase() error {
 	f, err := os.OpenFile(t.path, os.O_RDWR, 0)
 	if err != nil {
@@ -181,9 +180,8 @@ func scanFile(path string, info types.SegmentInfo) (segmentScan, int64, error) {
 	return s, st.Size(), nil
 }
 
-// rotated is the state after the last segment was full: what raft-wal was about to
-// write when the process ended. It does not catch up on that itself, and then refuses
-// every further entry.
+// rotated returns the metadata that raft-wal was about to write when the process ended just after the last segment filled up.
+// raft-wal does not complete the rotation itself, and would reject all further entries.
 func rotated(state types.PersistentState, last, index uint64) *types.PersistentState {
 	n := len(state.Segments)
 	segments := append([]types.SegmentInfo(nil), state.Segments...)
@@ -198,16 +196,16 @@ func rotated(state types.PersistentState, last, index uint64) *types.PersistentS
 	}
 }
 
-// repair finishes what a crash interrupted. No step takes an entry away.
+// repair completes the operations that a crash interrupted. It never removes an entry.
 func (l *logFiles) repair(dir string) error {
-	if l.empty != "" { // else it would never get its full size, by which a cut is seen
+	if l.empty != "" { // recreate it at full size, because truncation is detected by size
 		if err := durable.Remove(l.empty); err != nil {
 			return err
 		}
 	}
 	if l.torn != nil {
 		if err := l.torn.erase(); err != nil {
-			return fmt.Errorf("erase what was not written to its end: %w", err)
+			return fmt.Errorf("erase a partially written batch: %w", err)
 		}
 	}
 	if l.unsealed == nil {
@@ -222,8 +220,7 @@ func (l *logFiles) repair(dir string) error {
 	})
 }
 
-// openLog opens a log that was found good. What raft-wal then sees must be what was
-// seen before.
+// openLog repairs and opens a validated log, and checks that raft-wal sees the same entries as the scan did.
 func (c contents) openLog(dir string, size int, log hclog.Logger) (*wal.WAL, error) {
 	if err := c.log.repair(dir); err != nil {
 		return nil, err
@@ -240,8 +237,8 @@ func (c contents) openLog(dir string, size int, log hclog.Logger) (*wal.WAL, err
 	}
 	err = c.checkOpened(w)
 	if err == nil && c.log.last > 0 && c.log.last < c.snapshot.Index {
-		// A leader's snapshot was installed, and the process ended before Raft dropped
-		// the log. The next entry would not follow on it.
+		// A snapshot from the leader was installed, but the process ended before Raft deleted the old log. The next entry would
+		// leave a gap.
 		err = w.DeleteRange(c.log.first, c.log.last)
 	}
 	if err != nil {
@@ -261,25 +258,25 @@ const (
 	commitsTried  = 16
 )
 
-// segmentScan is what a segment holds in whole batches.
+// segmentScan describes the complete batches of a segment.
 type segmentScan struct {
 	entries uint64
-	index   uint64 // where its index begins; 0: it has none, so it is not sealed
-	end     int64  // of the last whole batch; 0: there is none
+	index   uint64 // offset of the segment's index; 0 if the segment is not sealed
+	end     int64  // offset after the last complete batch; 0 if there is none
 }
 
-// errLaterBatch means that a whole batch follows one that is not: the latter was
-// acknowledged, for a batch is synced before the next is begun.
-var errLaterBatch = errors.New("a batch in the middle is damaged, and whole ones follow it")
+// errLaterBatch means that an intact batch follows a corrupt one. The corrupt one must have been acknowledged, because each batch
+// is synced before the next begins.
+var errLaterBatch = errors.New("a batch in the middle is damaged, and intact ones follow it")
 
-// scanSegment reads a segment of size bytes through.
+// scanSegment reads and validates a segment of size bytes.
 func scanSegment(r io.ReaderAt, size int64, info types.SegmentInfo) (segmentScan, error) {
-	s, header, err := wholeBatches(r, size)
+	s, header, err := completeBatches(r, size)
 	if err != nil {
 		return s, err
 	}
 	if s.end > 0 && !header.of(info) {
-		return s, errors.New("the header is that of another segment")
+		return s, errors.New("the header belongs to another segment")
 	}
 	from := max(s.end, segmentHeader)
 	later, err := laterBatch(r, from, size)
@@ -289,7 +286,7 @@ func scanSegment(r io.ReaderAt, size int64, info types.SegmentInfo) (segmentScan
 	return s, err
 }
 
-// headerBytes are the head of a segment.
+// headerBytes is the header of a segment.
 type headerBytes [segmentHeader]byte
 
 func (h headerBytes) of(i types.SegmentInfo) bool {
@@ -297,8 +294,8 @@ func (h headerBytes) of(i types.SegmentInfo) bool {
 	return u64(h[:]) == segmentMagic && u64(h[8:]) == i.BaseIndex && u64(h[16:]) == i.ID && u64(h[24:]) == i.Codec
 }
 
-// wholeBatches counts the entries up to the first batch that is not whole.
-func wholeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error) {
+// completeBatches counts the entries up to the first incomplete or corrupt batch.
+func completeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error) {
 	var s segmentScan
 	var header headerBytes
 	in := bufio.NewReaderSize(io.NewSectionReader(r, 0, size), scanBuffer)
@@ -307,7 +304,7 @@ func wholeBatches(r io.ReaderAt, size int64) (segmentScan, headerBytes, error) {
 		return s, header, err
 	}
 	sum.Write(header[:])
-	now := s // with what the present batch adds
+	now := s // s plus the current batch
 	for off := int64(segmentHeader); ; {
 		var h [frameHeader]byte
 		if n, err := io.ReadFull(in, h[:]); n < frameHeader {
@@ -350,9 +347,9 @@ func ignoreEOF(_ int, err error) error {
 	return err
 }
 
-// laterBatch looks for a whole batch after from, where the frames cannot be followed
-// any more: two commit frames between which the check sum of the second is right.
-// What was left of one batch that was cut short has at most one commit frame.
+// laterBatch searches for an intact batch after the offset from, where the frames can no longer be parsed in sequence. It looks for
+// two commit frames of which the second has the checksum of the data between them. The remains of a single interrupted batch
+// contain at most one commit frame.
 func laterBatch(r io.ReaderAt, from, size int64) (bool, error) {
 	used, err := lastByte(r, from, size)
 	if err != nil || used <= from {
@@ -362,7 +359,7 @@ func laterBatch(r io.ReaderAt, from, size int64) (bool, error) {
 	if _, err := r.ReadAt(b, from); err != nil && !errors.Is(err, io.EOF) {
 		return false, err
 	}
-	var commits []int // of the last frames that look like one
+	var commits []int // offsets of the most recent possible commit frames
 	table := crc32.MakeTable(crc32.Castagnoli)
 	for i := 0; i+frameHeader <= len(b); i += frameHeader {
 		if binary.LittleEndian.Uint32(b[i:]) != frameCommit {
@@ -381,7 +378,7 @@ func laterBatch(r io.ReaderAt, from, size int64) (bool, error) {
 	return false, nil
 }
 
-// lastByte returns where the zeros begin to which the file was preallocated.
+// lastByte returns the offset at which the file's trailing preallocated zeros begin, rounded up to a frame boundary.
 func lastByte(r io.ReaderAt, from, size int64) (int64, error) {
 	used := from
 	buf, zeros := make([]byte, scanBuffer), make([]byte, scanBuffer)
@@ -395,4 +392,94 @@ func lastByte(r io.ReaderAt, from, size int64) (int64, error) {
 		}
 	}
 	return min((used-from+frameHeader-1)&^(frameHeader-1)+from, size), nil
+}
+
+// walFiles is raft-wal's file system with two changes. It avoids raft-wal's own directory sync, which fails on Windows
+// (hashicorp/raft-wal#42), and it syncs no more metadata than necessary; see syncData.
+type walFiles struct{ *walfs.FS }
+
+// Create implements types.VFS.
+func (w walFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
+	f, err := w.FS.Create(dir, name, size)
+	if err != nil {
+		return nil, err
+	}
+	made, ok := f.(*walfs.File)
+	if !ok {
+		return nil, errors.Join(errors.New("raft-wal created a file of an unexpected type"), f.Close())
+	}
+	return &segmentFile{File: &made.File, dir: dir}, nil
+}
+
+// OpenWriter implements types.VFS.
+func (walFiles) OpenWriter(dir, name string) (types.WritableFile, error) {
+	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	return &segmentFile{File: f, dir: dir}, nil
+}
+
+// Delete implements types.VFS.
+func (walFiles) Delete(dir, name string) error {
+	if err := durable.Remove(filepath.Join(dir, name)); err != nil {
+		return err
+	}
+	return durable.SyncDir(dir)
+}
+
+// segmentFile is a log segment whose first Sync also flushes its metadata and directory. Nothing in it is acknowledged before then.
+type segmentFile struct {
+	*os.File
+	dir   string
+	named atomic.Bool
+}
+
+// Sync implements types.WritableFile.
+func (s *segmentFile) Sync() error {
+	if s.named.Load() {
+		return syncData(s.File)
+	}
+	if err := s.File.Sync(); err != nil {
+		return err
+	}
+	if err := durable.SyncDir(s.dir); err != nil {
+		return err
+	}
+	s.named.Store(true)
+	return nil
+}
+
+// makeMeta creates wal-meta.db if it is missing. If raft-wal created it, it would sync the directory, which fails on Windows.
+func makeMeta(dir string) error {
+	path := filepath.Join(dir, metadb.FileName)
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return makeBolt(path, metadb.MetaBucket, metadb.StableBucket)
+}
+
+// makeBolt atomically creates a bbolt file with empty buckets. A crash must not leave an empty file, because our validation treats
+// that as corruption, whereas bbolt treats it as a new database.
+func makeBolt(path string, buckets ...string) error {
+	fresh := path + ".new"
+	if err := os.RemoveAll(fresh); err != nil {
+		return err
+	}
+	db, err := bbolt.Open(fresh, 0o600, boltOptions())
+	if err != nil {
+		return err
+	}
+	err = db.Update(func(tx *bbolt.Tx) error {
+		for _, name := range buckets {
+			if _, err := tx.CreateBucket([]byte(name)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		return err
+	}
+	return durable.Rename(fresh, path)
 }

@@ -1,0 +1,206 @@
+package agent
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport/memnet"
+)
+
+// TestStartAfterAChangeOfTheMachine restarts a node that has run at 10.0.0.1.
+func TestStartAfterAChangeOfTheMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg, o := newNode(t)
+		noCertificate := cfg
+		noCertificate.Door.TLSCerts, noCertificate.Door.TLSKeys = []string{filepath.Join(t.TempDir(), "crt")}, []string{"key"}
+		if _, err := New(noCertificate, o); !errors.Is(err, config.ErrPermanent) {
+			t.Errorf("a missing file at the first start: %v", err)
+		}
+		runAgent(t, cfg, o, func(*Agent) {
+			if _, err := New(cfg, o); err == nil || errors.Is(err, config.ErrPermanent) {
+				t.Errorf("while another process has the data directory: %v", err)
+			}
+			time.Sleep(12 * time.Second) // wait until the cache is written
+		})
+
+		// expect starts the agent. An empty address means that the start must fail with a retryable error.
+		expect := func(what string, cfg config.Config, address string, after time.Duration) {
+			t.Helper()
+			began, got := time.Now(), ""
+			a, err := New(cfg, o)
+			if err == nil {
+				got, err = a.Addrs().Advertise, a.Close()
+			}
+			if took := time.Since(began).Truncate(time.Second); got != address || errors.Is(err, config.ErrPermanent) || took != after {
+				t.Errorf("%s: address %q after %v, %v", what, got, took, err)
+			}
+		}
+		expect("a file system that is not mounted", noCertificate, "", 0)
+
+		host := o.Network.(*memnet.Host)
+		host.SetIP("10.0.0.77")
+		expect("no address to bind", cfg, "", addressWait)
+		signalAt := time.Now().Add(2500 * time.Millisecond)
+		o.Interrupted = func() bool { return time.Now().After(signalAt) }
+		expect("a signal during the wait", cfg, "", 3*time.Second)
+		o.Interrupted = nil
+		time.AfterFunc(4500*time.Millisecond, func() { host.SetIP("10.0.0.1") })
+		expect("a late address to bind", cfg, "10.0.0.1:14747", 5*time.Second)
+
+		cfg.Cluster.Bind = ":14747"
+		eth0 := func(delay time.Duration, addrs ...string) {
+			up := time.Now().Add(delay)
+			o.Interfaces = func() ([]config.Interface, error) {
+				i := config.Interface{Name: "eth0", Up: !time.Now().Before(up)}
+				for _, a := range addrs {
+					i.Addrs = append(i.Addrs, netip.MustParsePrefix(a))
+				}
+				return []config.Interface{i}, nil
+			}
+		}
+		eth0(0, "10.0.0.100/32", "10.0.0.1/24")
+		expect("a floating address", cfg, "10.0.0.1:14747", 0)
+		eth0(20*time.Second, "10.0.0.1/24")
+		expect("a slow DHCP server", cfg, "10.0.0.1:14747", 20*time.Second)
+		eth0(time.Hour, "10.0.0.1/24")
+		expect("no DHCP server", cfg, "", addressWait)
+		eth0(0, "10.7.0.1/24")
+		expect("another network", cfg, "10.7.0.1:14747", addressWait)
+	})
+}
+
+// TestClusterOfALaterVersion lets the node claim a later feature level, as if a newer usher had run in its place.
+func TestClusterOfALaterVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg, o := newNode(t)
+		a, err := New(cfg, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error, 1)
+		go func() { ended <- a.Run(t.Context()) }()
+		<-a.Ready()
+		row := a.View().Node(a.ID())
+		if _, err := a.node.Propose(t.Context(), &fsm.ReportNode{
+			ID: row.ID, Addr: row.Addr, Boot: row.Boot, Nonce: row.Nonce, Engines: row.Engines, FeatureLevel: fsm.FeatureLevel + 1,
+		}); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = a.node.Propose(t.Context(), &fsm.RaiseFeatureLevel{To: fsm.FeatureLevel + 1}) // the agent may stop before it responds
+		refuses := func(what string, err error) {
+			t.Helper()
+			if !errors.Is(err, config.ErrPermanent) || !strings.Contains(err.Error(), "feature level") {
+				t.Errorf("%s: %v", what, err)
+			}
+		}
+		select {
+		case err := <-ended:
+			refuses("the running agent", err)
+		case <-time.After(time.Minute):
+			t.Fatal("the agent keeps running")
+		}
+		if a, err = New(cfg, o); err == nil { // the cache may be older than the log
+			err = a.Run(t.Context())
+		}
+		refuses("the next start", err)
+	})
+}
+
+// TestCauseIsSaidOnce checks that the error that ended a group is not reported again during teardown.
+func TestCauseIsSaidOnce(t *testing.T) {
+	failed, other := errors.New("failed"), errors.New("cannot be closed")
+	g := newGroup(t.Context())
+	var s teardown
+	s.push("other", func() error { return other })
+	s.push("services", g.stop)
+	g.Go("self", func(context.Context) error { return failed })
+	<-g.ctx.Done()
+	cause := context.Cause(g.ctx)
+	err := errors.Join(cause, s.unwind(cause))
+	if !errors.Is(err, failed) || !errors.Is(err, other) || strings.Count(err.Error(), failed.Error()) != 1 {
+		t.Fatalf("%v", err)
+	}
+}
+
+func TestEngineRoots(t *testing.T) {
+	s := httptest.NewTLSServer(http.NotFoundHandler())
+	defer s.Close()
+	dir := t.TempDir()
+	write := func(name string, b []byte) string {
+		file := filepath.Join(dir, name)
+		if err := os.WriteFile(file, b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	good := write("good", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
+	pool, err := engineRoots(good)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: pool, DNSName: "example.com"}); err != nil {
+		t.Errorf("its authority is not trusted: %v", err)
+	}
+	if pool, err := engineRoots(""); pool != nil || err != nil {
+		t.Errorf("none: %v, %v", pool, err)
+	}
+	for _, bad := range []string{write("empty", nil), write("garbage", []byte("x")), filepath.Join(dir, "none"), dir} {
+		if _, err := engineRoots(bad); err == nil || !strings.Contains(err.Error(), "--engine-ca") {
+			t.Errorf("%s: %v", bad, err)
+		}
+	}
+}
+
+func TestSmoothedCPUReachesItsTarget(t *testing.T) {
+	var m Machine
+	n := uint64(0)
+	for _, target := range []int{100, 1000, 0} {
+		for range 10 * cpuReports {
+			n++
+			m = m.smooth(Machine{CPUPermille: target}, n)
+		}
+		if m.CPUPermille != target {
+			t.Errorf("after ten minutes at %d permille: %d", target, m.CPUPermille)
+		}
+	}
+}
+
+// TestLostSince covers a new node that is in the state before gossip knows it. It must not count as lost since this agent started,
+// or its seats would be reclaimed immediately.
+func TestLostSince(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		withAgent(t, func(a *Agent) {
+			started := a.running.Load().backend.started
+			const other = peer.ID("aaaaaaaaaaaaaaaz")
+			time.Sleep(5 * time.Minute)
+			for _, c := range []fsm.Command{
+				&fsm.CreateJoinToken{ID: "more", Hash: make([]byte, 32), Uses: 1, Expires: fsm.StampOf(a.node.Now().Add(time.Hour))},
+				&fsm.AdmitNode{TokenID: "more", Node: fsm.Node{ID: other, Name: "n2", Class: peer.ClassEdge, Weight: 100, FeatureLevel: fsm.FeatureLevel, Addr: "10.0.0.2:14747", KeyHash: make([]byte, 32)}},
+			} {
+				if _, err := a.node.Propose(t.Context(), c); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if since, gone := lostSince(a.View(), a.nodes.Peer(other), started); gone && a.node.Now().Sub(since) > time.Minute {
+				t.Errorf("a node that joined now is gone for %v", a.node.Now().Sub(since))
+			}
+			if since, gone := lostSince(a.View(), a.nodes.Peer("aaaaaaaaaaaaaaay"), started); !gone || a.node.Now().Sub(since) < 5*time.Minute {
+				t.Errorf("a node that nobody knows: %v, %t", since, gone)
+			}
+		})
+	})
+}

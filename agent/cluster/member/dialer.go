@@ -1,0 +1,231 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/wire/upstream"
+	"github.com/ushercluster/usher/fsm/peer"
+	"github.com/ushercluster/usher/transport"
+)
+
+// Dialer connects to other nodes by ID and tracks which of them are reachable. It is safe for concurrent use.
+type Dialer struct {
+	*node.Node
+	Network   transport.Network
+	Port      *transport.Port
+	Advertise string   // this node's address
+	Join      []string // addresses given with --join
+
+	gossip   atomic.Pointer[membership.Membership]
+	mu       sync.Mutex
+	failures map[peer.ID]dialFailures
+}
+
+// dialFailures records the failed dials to one node. A successful dial by ID clears both fields. A successful gossip dial clears
+// only its own.
+type dialFailures struct {
+	byID   time.Time             // the last failed dial by ID, by the node's clock; see Reachable
+	gossip consensus.FailedDials // see GossipFailures
+}
+
+func (d *Dialer) failuresOf(id peer.ID) dialFailures {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.failures[id]
+}
+
+func (d *Dialer) updateFailures(id peer.ID, update func(*dialFailures)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f := d.failures[id]
+	if update(&f); f == (dialFailures{}) {
+		delete(d.failures, id)
+		return
+	}
+	if d.failures == nil {
+		d.failures = map[peer.ID]dialFailures{}
+	}
+	d.failures[id] = f
+}
+
+// UseGossip makes d use the addresses and statuses that gossip reports. Gossip is opened after d, because it dials through d.
+func (d *Dialer) UseGossip(m *membership.Membership) { d.gossip.Store(m) }
+
+// Peer implements autopilot.Nodes. It always reports this node as alive.
+func (d *Dialer) Peer(id peer.ID) peer.Peer {
+	p := peer.Peer{ID: id, Status: peer.StatusUnknown}
+	if m := d.gossip.Load(); m != nil {
+		if known, ok := m.Peer(id); ok {
+			p = known
+		}
+	}
+	if id == d.Self {
+		p.Status = peer.StatusAlive
+	}
+	return p
+}
+
+// DialFunc returns a function that dials nodes for one protocol.
+func (d *Dialer) DialFunc(proto transport.Proto) func(context.Context, peer.ID) (net.Conn, error) {
+	return func(ctx context.Context, id peer.ID) (net.Conn, error) { return d.dial(ctx, id, proto) }
+}
+
+// maxAddressTimeout limits the time spent on one of several addresses, so that an address that silently drops packets leaves time
+// to try the others.
+const maxAddressTimeout = 2 * time.Second
+
+// Addresses returns the addresses at which a node may be reachable, the most likely first: the latest one from gossip, the one in
+// the node table (live or from state.cache), and those given with --join. The certificate identifies the node, so a wrong address
+// only costs a failed attempt.
+func (d *Dialer) Addresses(id peer.ID) []string {
+	var out []string
+	add := func(addr string) {
+		if addr != "" && !slices.Contains(out, addr) {
+			out = append(out, addr)
+		}
+	}
+	if m := d.gossip.Load(); m != nil {
+		if p, ok := m.Peer(id); ok {
+			add(p.Addr)
+		}
+	}
+	if n := d.View().Node(id); n != nil {
+		add(n.Addr)
+	}
+	for _, c := range d.Join {
+		add(transport.WithPort(c))
+	}
+	return out
+}
+
+// dial connects to the node with the given ID, trying each of its addresses in turn.
+func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (net.Conn, error) {
+	addrs := d.Addresses(id)
+	if len(addrs) == 0 {
+		return nil, fmt.Errorf("dial node %s: no address is known", id)
+	}
+	var errs []error
+	for i, addr := range addrs {
+		try, cancel := ctx, context.CancelFunc(func() {})
+		if left := len(addrs) - i; left > 1 {
+			try, cancel = context.WithTimeout(ctx, addressTimeout(ctx, left))
+		}
+		c, err := d.Port.Dial(try, transport.Target{ID: id, Addr: addr}, proto)
+		cancel()
+		if err == nil {
+			d.updateFailures(id, func(f *dialFailures) { *f = dialFailures{} })
+			return c, nil
+		}
+		errs = append(errs, err)
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	// Neither a canceled dial nor an older version's refusal of a trunk means that the node is unreachable.
+	if !errors.Is(ctx.Err(), context.Canceled) && proto != transport.ProtoTrunk {
+		d.updateFailures(id, func(f *dialFailures) { f.byID = d.Now() })
+	}
+	return nil, fmt.Errorf("dial node %s: %w", id, errors.Join(errs...))
+}
+
+// addressTimeout returns the timeout for the next of the remaining addresses: an equal share of the time until ctx's deadline, up
+// to maxAddressTimeout.
+func addressTimeout(ctx context.Context, left int) time.Duration {
+	if end, ok := ctx.Deadline(); ok {
+		return min(maxAddressTimeout, time.Until(end)/time.Duration(left))
+	}
+	return maxAddressTimeout
+}
+
+// Refused implements autopilot.Nodes. It reports whether the node's host refuses connections to the cluster port, which means that
+// the agent has exited. It tries only the latest address, because an older one may now belong to another machine.
+func (d *Dialer) Refused(ctx context.Context, id peer.ID) bool {
+	addrs := d.Addresses(id)
+	if len(addrs) == 0 {
+		return false
+	}
+	c, err := d.Network.DialContext(ctx, "tcp", addrs[0])
+	if err != nil {
+		return upstream.Refused(err)
+	}
+	c.Close()
+	return false
+}
+
+// failedDialFor is how long a node is considered unreachable after a failed dial, even if gossip reports it as alive.
+const failedDialFor = 10 * time.Second
+
+// Reachable implements autopilot.Nodes. It reports whether gossip considers the node alive and no dial to it has failed recently.
+// The result is an estimate, intended for messages to operators.
+func (d *Dialer) Reachable(id peer.ID) bool {
+	if t := d.failuresOf(id).byID; !t.IsZero() && d.Now().Sub(t) < failedDialFor {
+		return false
+	}
+	return d.Peer(id).Status == peer.StatusAlive
+}
+
+// DialGossip connects to a node at addr only, because gossip discovers addresses itself. An empty ID accepts any node of the
+// cluster.
+func (d *Dialer) DialGossip(ctx context.Context, to peer.ID, addr string, stream bool) (net.Conn, error) {
+	proto := transport.ProtoGossip
+	if stream {
+		proto = transport.ProtoGossipStream
+	}
+	c, err := d.Port.Dial(ctx, transport.Target{ID: to, Addr: addr}, proto)
+	d.updateFailures(to, func(f *dialFailures) {
+		if err == nil {
+			f.gossip = consensus.FailedDials{}
+		} else if to != "" && !errors.Is(ctx.Err(), context.Canceled) {
+			now := time.Now()
+			f.gossip = consensus.FailedDials{First: cmp.Or(f.gossip.First, now), Last: now}
+		}
+	})
+	return c, err
+}
+
+// GossipFailures returns when gossip's dials to a node first and last failed since the last successful dial of any kind.
+func (d *Dialer) GossipFailures(id peer.ID) consensus.FailedDials { return d.failuresOf(id).gossip }
+
+// Contacts returns the addresses that gossip keeps trying to join unless they belong to live members: those of all other nodes in
+// the node table, and those given with --join.
+func (d *Dialer) Contacts() []string {
+	var out []string
+	for _, n := range d.View().Nodes() {
+		if n.ID != d.Self && n.Addr != "" {
+			out = append(out, n.Addr)
+		}
+	}
+	for _, c := range d.Join {
+		if c = transport.WithPort(c); c != d.Advertise && !slices.Contains(out, c) {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// checkTimeout limits CheckReachable, so that diagnosing an overloaded node yields a result quickly.
+const checkTimeout = 1500 * time.Millisecond
+
+// CheckReachable opens a new connection to another node, verifies its certificate and closes the connection. It returns the address
+// that worked.
+func (d *Dialer) CheckReachable(ctx context.Context, id peer.ID) (where string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	c, err := d.dial(ctx, id, transport.ProtoAPI)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	return c.RemoteAddr().String(), nil
+}

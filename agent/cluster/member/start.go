@@ -1,0 +1,269 @@
+package member
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// A virtual machine that is reset to an old snapshot comes back with an old Raft log and vote. It could vote twice in one term and
+// has lost entries that it acknowledged, so it must not act as a voter. To detect this, each start gets a number and a nonce, which
+// are stored both locally and in the node table. Before Raft is opened, the other nodes are queried for their record. On a
+// mismatch, the leader removes this node from Raft, the old log is moved aside, and the node replicates the state again from
+// scratch. state.cache is checked too: it reveals that raft/ alone was rolled back or deleted, even if no other node responds.
+//
+// A corrupt log is handled differently: disk.Open rejects it, and an operator decides what to do.
+
+const (
+	rollbackQueryTimeout = time.Second // for querying all other nodes in parallel
+	giveUpVoteTimeout    = 15 * time.Second
+)
+
+// ErrRolledBack means that the cluster has recorded a later start of this node than its data directory has. At the next start, the
+// node moves its old state aside and replicates the state from the cluster.
+var ErrRolledBack = errors.New("this data directory was rolled back")
+
+// RollbackGuard prevents a node whose data directory was rolled back from acting as a voter.
+type RollbackGuard struct {
+	*node.Node
+	DataDir string
+	Calls   *rpc.Client
+	Stores  *disk.Stores // replaced by empty stores after a rollback
+	Boot    disk.Boot    // the last start recorded in the stores
+}
+
+// Check detects and handles a rollback, and then records this start. It must be called before Raft is opened.
+func (g *RollbackGuard) Check(ctx context.Context) error {
+	if err := g.compareBoots(ctx); err != nil {
+		return err
+	}
+	next := disk.Boot{Number: g.Boot.Number + 1, Nonce: make([]byte, 16)}
+	if _, err := rand.Read(next.Nonce); err != nil {
+		return err
+	}
+	if err := g.Stores.SetBoot(next); err != nil { // must be durable before any other node learns of it
+		return err
+	}
+	g.Boot = next
+	return nil
+}
+
+func (g *RollbackGuard) compareBoots(ctx context.Context) error {
+	record, from := g.recordedBoot(ctx)
+	if own := g.cachedBoot(); own.Number > record.Number {
+		record = own
+	}
+	if !g.Boot.RolledBack(record.Number, record.Nonce) {
+		return nil
+	}
+	if from == "" {
+		return g.isolatedError(record)
+	}
+	g.Log.Error().Uint64("recorded_start", record.Number).Uint64("own_start", g.Boot.Number).
+		Msg("the data directory was rolled back; moving its state aside and replicating the state from the cluster")
+	tctx, cancel := context.WithTimeout(ctx, giveUpVoteTimeout)
+	defer cancel()
+	if err := g.giveUpVote(tctx, from); err != nil {
+		return fmt.Errorf("%w, and the other nodes have no quorum to remove this node's vote: start the other voters; if there is "+
+			"only one, run usher recover there: %w", ErrRolledBack, err)
+	}
+	if err := g.setStateAside(); err != nil {
+		return err
+	}
+	g.Boot.Number = record.Number
+	return nil
+}
+
+// cachedBoot returns this node's last start according to state.cache. That is later than the stable store's record only if
+// raft/ was rolled back or deleted.
+func (g *RollbackGuard) cachedBoot() disk.Boot {
+	n := g.View().Node(g.Self)
+	if n == nil {
+		return disk.Boot{}
+	}
+	return disk.Boot{Number: n.Boot, Nonce: n.Nonce}
+}
+
+// isolatedError returns the error for a rolled-back node that cannot reach any other node. Such a node must not continue, because it
+// might vote twice in one term. It returns nil if the mismatch turns out not to be a rollback.
+func (g *RollbackGuard) isolatedError(record disk.Boot) error {
+	err := fmt.Errorf("%s records start %d of this node, but %s records start %d",
+		datadir.Cache, record.Number, datadir.Raft, g.Boot.Number)
+	for _, n := range g.View().Nodes() {
+		if n.ID != g.Self {
+			return fmt.Errorf("%w: %w; no other node responds, so start one of them", ErrRolledBack, err)
+		}
+	}
+	if record.Number == g.Boot.Number {
+		// Earlier versions recorded a start in two writes, first the nonce and then the number, so a crash between them causes this
+		// mismatch. After a real rollback the number in raft/ would be lower, because this check runs before it is incremented.
+		return nil
+	}
+	err = fmt.Errorf("%w: %w; there is no other node to replicate from, so restore a complete copy of the data directory",
+		setup.ErrDamaged, err)
+	if g.Boot.Number > 0 {
+		err = fmt.Errorf("%w, or remove %s to continue with the older state", err, filepath.Join(g.DataDir, datadir.Cache))
+	}
+	return config.Permanent(err)
+}
+
+// recordedBoot returns the latest start of this node that any other node has recorded, and that node's ID.
+func (g *RollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
+	ctx, cancel := context.WithTimeout(ctx, rollbackQueryTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var newest disk.Boot
+	var from peer.ID
+	var wg sync.WaitGroup
+	for _, n := range g.View().Nodes() {
+		if n.ID == g.Self {
+			continue
+		}
+		wg.Go(func() {
+			b, err := g.Calls.Boot(ctx, n.ID)
+			if err != nil {
+				g.Log.Debug().Err(err).Str(logs.Peer, string(n.ID)).Msg("cannot ask about earlier starts")
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if b.Number >= newest.Number {
+				newest, from = disk.Boot{Number: b.Number, Nonce: b.Nonce}, n.ID
+			}
+		})
+	}
+	wg.Wait()
+	return newest, from
+}
+
+// giveUpVote requests this node's removal from Raft, and retries until the leader has done so or ctx ends.
+func (g *RollbackGuard) giveUpVote(ctx context.Context, via peer.ID) error {
+	for {
+		err := g.Calls.RemoveFromRaft(ctx, via, "")
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(retryVote):
+		case <-ctx.Done():
+			return errors.Join(ctx.Err(), err)
+		}
+	}
+}
+
+const retryVote = 250 * time.Millisecond
+
+// setStateAside renames the old log and cache, which keeps them for inspection, and opens empty stores.
+func (g *RollbackGuard) setStateAside() error {
+	if err := g.Stores.Close(); err != nil {
+		return err
+	}
+	suffix := datadir.RolledBack + g.Now().UTC().Format("20060102T150405")
+	for _, name := range []string{datadir.Raft, datadir.Cache} {
+		path := filepath.Join(g.DataDir, name)
+		if err := durable.Rename(path, path+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("set old state aside: %w", err)
+		}
+	}
+	stores, err := setup.OpenStores(g.DataDir, logs.For(g.Log, "raft"))
+	if err != nil {
+		return err
+	}
+	g.Stores = stores
+	return nil
+}
+
+const reportRetry = time.Second
+
+// ReportStart records this start (address, version and engines) in the replicated state and then calls ready. It retries until the
+// command is committed, because a node may start while the cluster has no quorum.
+func ReportStart(ctx context.Context, n *node.Node, store *consensus.Store, start *fsm.ReportNode, ready func()) error {
+	report := func() error {
+		res, err := n.Propose(ctx, start)
+		if err != nil {
+			return err
+		}
+		_, err = store.AwaitRevision(ctx, res.Revision)
+		return err
+	}
+	for {
+		err := report()
+		switch {
+		case err == nil:
+			ready()
+			return nil
+		case fsm.IsCode(err, fsm.CodeRemoved):
+			return ErrRemoved
+		case fsm.IsCode(err, fsm.CodeConflict):
+			return fmt.Errorf("%w: %w", ErrRolledBack, err)
+		case ctx.Err() != nil:
+			return nil
+		}
+		n.Log.Debug().Err(err).Msg("cannot report this start yet")
+		select {
+		case <-time.After(reportRetry):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+const (
+	usesEvery   = 5 * time.Minute // minimum interval between reports, and minimum lag of a recorded use that is worth updating
+	usesCheck   = time.Minute
+	usesTimeout = 5 * time.Second
+)
+
+// ReportTokenUses periodically records when each API token was last used on this node. Uses that have not been reported when the node
+// stops are lost.
+func ReportTokenUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Duration) []fsm.Use) error {
+	t := time.NewTicker(usesCheck)
+	defer t.Stop()
+	var reported time.Time
+	for {
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			return nil
+		}
+		if time.Since(reported) >= usesEvery && sendUses(ctx, n, usesOf) {
+			reported = time.Now()
+		}
+	}
+}
+
+// sendUses sends the report if there is anything to report, and says whether it was accepted.
+func sendUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Duration) []fsm.Use) bool {
+	v := n.View()
+	if c := v.Cluster(); c == nil || v.Cached() || c.FeatureLevel < fsm.KindNoteUses.Level() {
+		return false
+	}
+	uses := usesOf(v, usesEvery)
+	if len(uses) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, usesTimeout)
+	defer cancel()
+	if _, err := n.Propose(ctx, &fsm.NoteUses{Node: n.Self, Uses: uses}); err != nil {
+		n.Log.Debug().Err(err).Msg("cannot report token usage yet")
+		return false
+	}
+	return true
+}

@@ -1,23 +1,22 @@
-# Three Debian 12 machines with a cluster of usher on them.
+# An usher cluster on three Debian 12 machines.
 #
 #   vagrant up
 #   open http://127.0.0.1:8081/ (or 8082, 8083: each is a door to the same cluster)
 #   vagrant ssh n2 -c "sudo usher status"
 #   vagrant ssh n1      then "sudo usher console" prints a link that works on this host while that shell is open
 #
-# It needs Go 1.26 on this host: Debian 12 has an older one, so the binary is built
-# here, for the machines' architecture. Binary, scripts and join token are handed over
-# by SSH; no folder is shared, so that it makes no difference which kind of shared
-# folder the provider has.
+# This host needs Go 1.26. Debian 12 has an older version, so the binary is built here, for the guests' architecture.
+# The binary, the scripts and the join token are uploaded over SSH, so the provider does not need to support shared
+# folders.
 
 require "tempfile"
 
-Vagrant.require_version ">= 2.4.0" # the first that picks a box for the host's architecture
+Vagrant.require_version ">= 2.4.0" # the first version that picks a box for the host's architecture
 
 ENV["VAGRANT_NO_PARALLEL"] = "yes" # the first machine gives the others their tokens
 
 module Usher
-  # Never the provider's own network, in which all machines have one address.
+  # This must not be the provider's default network, in which all machines have the same address.
   NETWORK ||= "192.168.56"
   NODES ||= (1..3).to_h { |n| ["n#{n}", "#{NETWORK}.#{10 + n}"] }.freeze
   FIRST ||= NODES.keys.first
@@ -29,8 +28,8 @@ module Usher
     error_message("usher was not built: see above. Go 1.26 or later (https://go.dev/dl) must be on this host's PATH.")
   end
 
-  # HandOver brings everything that provisioning needs to a machine's inbox.
-  class HandOver < Vagrant.plugin("2", :provisioner)
+  # Upload copies everything that provisioning needs to INBOX on the guest.
+  class Upload < Vagrant.plugin("2", :provisioner)
     def provision
       machine.communicate.execute("rm -rf #{INBOX} && install -d -m 0700 #{INBOX}")
       machine.communicate.upload(build, "#{INBOX}/usher")
@@ -38,14 +37,14 @@ module Usher
         machine.communicate.upload(File.join(SOURCE, "scripts", name), "#{INBOX}/#{name}")
       end
       machine.communicate.execute("chmod 0755 #{INBOX}/*.sh")
-      hand_over_token unless machine.name.to_s == FIRST || node?
+      upload_token unless machine.name.to_s == FIRST || node?
     end
 
     private
 
     # build makes the binary for the guest and returns its path on the host.
     def build
-      architecture = ARCHITECTURES.fetch(answer(machine, "uname -m"))
+      architecture = ARCHITECTURES.fetch(output_of(machine, "uname -m"))
       target = File.join(SOURCE, "out", "usher-linux-#{architecture}")
       environment = { "GOOS" => "linux", "GOARCH" => architecture, "CGO_ENABLED" => "0" }
       command = ["go", "build", "-trimpath", "-ldflags=-s -w", "-o", target, "./cmd/usher"]
@@ -59,10 +58,9 @@ module Usher
       machine.communicate.test("sudo test -e /var/lib/usher/node.crt")
     end
 
-    # hand_over_token takes a token for one machine from the first one. It passes
-    # through this process and a file that nobody else may read; no command line
-    # has it.
-    def hand_over_token
+    # upload_token gets a single-use join token from the first machine and uploads it. The token passes only through
+    # this process and a private file, and never appears on a command line.
+    def upload_token
       token = first_token
       Tempfile.create("usher") do |file| # mode 0600
         file.write(token, "\n")
@@ -73,14 +71,14 @@ module Usher
 
     def first_token
       first = machine.env.machine(FIRST.to_sym, machine.provider_name)
-      answer(first, "sudo #{INBOX}/provision.sh token --uses 1 --ttl 15m")
+      output_of(first, "sudo #{INBOX}/provision.sh token --uses 1 --ttl 15m")
     rescue Vagrant::Errors::VagrantError
-      machine.ui.error("#{FIRST} gives no join token: bring it up first, with vagrant up #{FIRST}")
+      machine.ui.error("cannot get a join token from #{FIRST}: start it first with vagrant up #{FIRST}")
       raise
     end
 
-    # answer is what a command prints on a guest.
-    def answer(guest, command)
+    # output_of runs a command on a guest and returns its output.
+    def output_of(guest, command)
       text = +""
       guest.communicate.execute(command) { |stream, data| text << data if stream == :stdout }
       text.strip
@@ -89,7 +87,7 @@ module Usher
 
   class Plugin < Vagrant.plugin("2")
     name "usher"
-    provisioner(:usher_hand_over) { HandOver }
+    provisioner(:usher_hand_over) { Upload }
   end
 end
 

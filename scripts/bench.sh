@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measurements that are taken on demand; each compares with its goals and fails when one is missed. See --help.
+# Runs benchmarks on demand. Each one fails if it misses a goal. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/debian.sh
@@ -17,65 +17,65 @@ Usage:
       what one idle agent costs: memory, processor, size of the binary, and the time from its start until it
       knows a leader
   bench.sh control [--time DURATION] [--rounds N] [--short] [--no-etcd]
-      writes and reads of the replicated state on three agents: how many a second, how fast, for how much
-      processor time, and the same of etcd; six minutes, and four with --short, which measures only what has a goal
+      throughput, latency and CPU time of writes and reads of the replicated state on three agents, compared with
+      etcd; six minutes, or four with --short, which measures only the cases that have a goal
   bench.sh idle [--rounds N] [--time DURATION] [--tasks N] [--against BINARY]
-      processor time of the leader of three idle agents, without tasks and with ten thousand; two minutes. Machines
-      differ threefold in what it costs to wake a process: with --against another build idles beside it
+      CPU time of the leader of three idle agents, with no tasks and with ten thousand; two minutes. The cost of
+      waking a process varies threefold between machines, so --against runs another build alongside for comparison
   bench.sh failover [--kills N] [--moves N] [--nodes N,N]
-      for how long no write is acknowledged when the leader is killed, stopped, cut off, or moved as planned;
+      how long writes are unavailable when the leader is killed, stopped, cut off, or moved as planned;
       half an hour. Cutting off needs root
   bench.sh door [--rounds N] [--time DURATION] [--work NAME,...] [--connections N] [--sockets N]
-      what the front door costs beside HAProxy, nginx and Caddy: processor time of a request, memory of a WebSocket;
+      the door's CPU time per request and memory per WebSocket, compared with HAProxy, nginx and Caddy;
       half an hour on two cores
       work: get-1k, get-64k, get-10m, post-1k, post-1m, chunked, new-connection, websocket, idle-websocket,
             idle-websocket-tls, tls-handshake, tls-keep-alive, http2, linear, forwarded
   bench.sh door --against BINARY --work get-1k,forwarded --rounds 15
-      the same beside another build of usher: the ratio of each round, its median, and an interval that holds
-      the true one with 95 %, for which six rounds are needed
+      the same, compared with another build of usher: the ratio in each round, the median ratio, and its 95 %
+      confidence interval, which needs at least six rounds
   bench.sh door --signed-in --work get-1k --rounds 10
-      in the same way what it adds that users are signed in, that grants say who may open what, and that engines hear
-      who it is; the same build without all that is beside it
+      the added cost of sign-in, grants and passing the user's identity to engines, compared with the same build
+      without these features
   bench.sh placement [--seeds N] [--time DURATION] [--warm-up DURATION] [--only NAME,...] [--rate N]
       how long identical users wait behind usher and behind HAProxy's leastconn and roundrobin, with four engines and
       three doors; twenty minutes on two cores. Scenarios and seeds run at the same time, up to about --rate requests
       a second (500 for each core). A run on a machine that was too busy fails without a verdict
       scenarios: equal, slow, reload, workers, websocket
   bench.sh abuse [--only 'slow-*,ping'] [--for DURATION] [--count N]
-      what HTTP/2's floods and bombs and slow clients do to honest users and to the agent's memory; half an hour
+      how HTTP/2 floods, compression bombs and slow clients affect normal users and the agent's memory; half an hour
   bench.sh console [--nodes N] [--tasks N] [--late N] [--pages N] [--time DURATION] [--profile FILE]
-      the web console of a cluster of 1,000 nodes with 10,000 tasks and 200,000 sessions: sizes, answers, what a browser
-      does, what open pages cost, and how soon they show a change; five minutes. Chromium is the one on PATH
+      the web console with 1,000 nodes, 10,000 tasks and 200,000 sessions: page sizes, response and rendering times,
+      the cost of open pages, and how soon they show a change; five minutes. Uses chromium from PATH
   bench.sh seats [--rounds N] [--time DURATION]
-      how many new sessions a second three agents let in under a license, and what a seat adds to the first
+      how many new sessions a second three agents admit under a license, and what a seat adds to the first
       request of a session; four minutes
   bench.sh scheduler [--tasks N] [--idle DURATION] [--parallel N,N]
-      ten thousand tasks that are due at the same moment on three agents, and what they cost while none is;
+      ten thousand tasks that become due at the same moment on three agents, and their cost while none is due;
       from four minutes to fifteen
   bench.sh files [--rounds N] [--megabytes N] [--files N]
-      how long it takes until another node has the files of a library that one node has, beside rsync over ssh
+      how long it takes to replicate a library's files to another node, compared with rsync over ssh
       and syncthing; fifteen minutes
   bench.sh files --relay
-      how fast a node that lost its disk has 500 MiB again over a relay of 200 Mbit/s, documents in use first; two
+      how fast a node that lost its disk fetches 500 MiB over a 200 Mbit/s link, documents in use first; two
       minutes. It needs root, for network namespaces
   bench.sh state [--rows N]
-      for how long writes wait for a snapshot of a million rows, and how long and how much memory it takes to
+      how long writes wait for a snapshot of a million rows, and how long and how much memory it takes to
       restore it
   bench.sh waiters [--waiters N]
-      what ten thousand blocking queries and event streams take on one node, and how long writes take while all
-      are woken; 20,200 file descriptors
+      the memory of ten thousand blocking queries and event streams on one node, and the latency of writes that wake
+      them all; needs 20,200 file descriptors
   bench.sh pulse [--idle DURATION]
-      processor time of the pulse between five idle servers, over TLS
+      CPU time of the liveness pulse between five idle voters, over TLS
 
   --markdown   print Markdown (not for goals, state, waiters and pulse)
 
-Needs Go and Linux. rsync and OpenSSH are those that are installed. etcd, HAProxy, nginx and Caddy are those on PATH; else
-Debian's packages are downloaded and unpacked into ${XDG_CACHE_HOME:-~/.cache}/usher-bench, and nothing is
-installed. What cannot be had is skipped, aloud.
-Servers listen on loopback. Everything else is written below TMPDIR, which has to be on a disk.
-USHER_BINARY names a binary to measure instead of one built from this tree.
+Needs Go and Linux. rsync, OpenSSH, etcd, HAProxy, nginx and Caddy are taken from PATH. If one of the last four is
+missing, its Debian package is unpacked into ${XDG_CACHE_HOME:-~/.cache}/usher-bench; nothing is installed.
+A program that is not available is reported as skipped.
+Servers listen on loopback. All other files are written under TMPDIR, which must be on a disk.
+Set USHER_BINARY to measure an existing binary instead of building one.
 
-The figures mean something on an otherwise idle machine only.
+The results are only meaningful on an otherwise idle machine.
 Exit codes: 0 all goals reached, 1 one missed or the run failed, 2 usage.
 TEXT
 }
@@ -112,7 +112,7 @@ goals() {
   [ ${#failed[@]} = 0 ] || { printf 'bench.sh: a goal was missed or a benchmark failed in: %s\n' "${failed[*]}" >&2 && exit 1; }
 }
 
-# state runs two processes, so that the second one's memory is that of a restore.
+# state saves and restores in separate processes, so that the memory of the restore is measured on its own.
 state() {
   [ "${1:---rows}" = --rows ] || { help >&2 && exit 2; }
   CGO_ENABLED=0 go test -c -o "$work/fsm.test" ./fsm

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Lets programs that nobody here wrote use a cluster: curl, nghttp, h2load, gRPC, Firefox and Chromium, and
-# Debian's Shiny and Jupyter as its engines, with a browser's session watched while agents are
-# killed. What is expected of each is checked. See --help.
+# Tests a cluster with third-party clients (curl, nghttp, h2load, gRPC, Firefox, Chromium) and engines (Debian's Shiny
+# and Jupyter), including what happens to a browser's session when agents are killed. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/clients/cluster.sh
@@ -15,29 +14,28 @@ source scripts/clients/pages.sh
 
 help() {
   cat <<'TEXT'
-clients.sh: other people's programs against a cluster of three real agents
+clients.sh: test third-party programs against a cluster of three real agents
 
 Usage:
   clients.sh [--install] [--only PART,...]
 
-  --install  install with apt-get what is missing (as root)
-  --only     some of the parts: curl, h2, h2spec, grpc, firefox, chromium-h2, chromium, shiny, jupyter
+  --install  install missing packages with apt-get (as root)
+  --only     run only these parts: curl, h2, h2spec, grpc, firefox, chromium-h2, chromium, shiny, jupyter
 
-  part      what                                                          Debian packages
-  curl      HTTP/1.1, and WebSocket where this curl can, at three doors   curl
-  h2        HTTP/2 over TLS by curl, nghttp and h2load                    curl nghttp2-client
-  h2spec    what RFC 9113 and 7541 ask of a server, by h2spec            (go install)
-  grpc      calls that stream both ways, while their owner drains         python3-grpcio
-  firefox   requests, bodies and WebSockets over HTTP/2                   firefox-esr libnss3-tools
-  chromium-h2  the same by Chromium                                       chromium libnss3-tools
-  chromium  the built-in engine's page through a door without the session chromium
-  shiny     a browser's session at Shiny while agents are killed          chromium r-cran-shiny
-  jupyter   the same at Jupyter Notebook                                  chromium jupyter-notebook python3-ipykernel
+  part         what                                                       Debian packages
+  curl         HTTP/1.1 at three doors; WebSocket if curl supports it     curl
+  h2           HTTP/2 over TLS with curl, nghttp and h2load               curl nghttp2-client
+  h2spec       conformance with RFC 9113 and 7541                         (go install)
+  grpc         bidirectional streams while their node drains              python3-grpcio
+  firefox      requests, bodies and WebSockets over HTTP/2                firefox-esr libnss3-tools
+  chromium-h2  the same with Chromium                                     chromium libnss3-tools
+  chromium     the built-in engine's page through another node's door     chromium
+  shiny        a Shiny session in a browser while agents are killed       chromium r-cran-shiny
+  jupyter      the same with Jupyter Notebook                             chromium jupyter-notebook python3-ipykernel
 
-What is missing is skipped, aloud. Needs Go and Linux; a few minutes. All listens on loopback, at
-ports chosen by the kernel. USHER_CLIENTS_BINARY names a binary to try instead of one built from
-this tree.
-Exit codes: 0 all that ran is as it should be, 1 it is not, 2 usage.
+Parts whose programs are missing are reported as skipped. Needs Go and Linux, and takes a few minutes. Everything
+listens on free loopback ports. Set USHER_CLIENTS_BINARY to test an existing binary instead of building one.
+Exit codes: 0 all parts that ran passed, 1 a part failed, 2 usage error.
 TEXT
 }
 
@@ -46,7 +44,7 @@ usage_error() {
   exit 2
 }
 
-# need PACKAGE:PROGRAM-OR-FILE...: is all of it here? If not it is installed, or said.
+# need PACKAGE:PROGRAM-OR-FILE... fails and reports a skip if a package is missing. With --install it installs it first.
 need() {
   local pair missing=()
   for pair in "$@"; do present "${pair#*:}" || missing+=("${pair%%:*}"); done
@@ -55,31 +53,31 @@ need() {
     missing=()
     for pair in "$@"; do present "${pair#*:}" || missing+=("${pair%%:*}"); done
   fi
-  [ ${#missing[@]} = 0 ] || skip "$part: not here: ${missing[*]}; apt-get install --no-install-recommends ${missing[*]}"
+  [ ${#missing[@]} = 0 ] || skip "$part: not installed: ${missing[*]}; apt-get install --no-install-recommends ${missing[*]}"
 }
 
 present() { [ -e "$1" ] || command -v "$1" >/dev/null; }
 
-# skip WHY: says it, and fails so that the caller can leave.
+# skip REASON reports a skip. It fails, so that the caller can return.
 skip() {
   printf 'SKIPPED  %s\n' "$1"
   return 1
 }
 
 failures=0
-# check WHAT CONDITION...: the words of the condition are a command.
+# check DESCRIPTION COMMAND... runs the command and reports whether it succeeded.
 check() {
   if "${@:2}"; then
     printf 'ok       %s\n' "$1"
   else
     printf 'FAILED   %s\n' "$1"
-    printf '         it was: %s\n' "${*:2}"
+    printf '         condition: %s\n' "${*:2}"
     [ "$browser_runs" = no ] || note "the browser said: $answer"
     failures=$((failures + 1))
   fi
 }
 
-# note TEXT: what was seen, where nothing is expected of it.
+# note TEXT prints an observation that is not checked.
 note() { printf '         %s\n' "$1"; }
 
 millis() { date +%s%3N; }
@@ -102,7 +100,7 @@ done
 for part in ${only//,/ }; do
   case $part in
     curl | h2 | h2spec | grpc | firefox | chromium-h2 | chromium | shiny | jupyter) ;;
-    *) usage_error "there is no part $part" ;;
+    *) usage_error "unknown part $part" ;;
   esac
 done
 

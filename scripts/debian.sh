@@ -1,11 +1,11 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # its callers read and set variables
-# Programs of Debian's packages, for scripts that source this. Nothing is installed.
+# Functions that provide programs from Debian packages without installing them. Other scripts source this file.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/usher-bench
 
-# find_debian PROGRAM PACKAGE LIBRARY...: sets found to the program on PATH, else to that of Debian's package,
-# unpacked below the cache beside those libraries that are not installed, where libraries then leads. Where it
-# cannot be had it is skipped, aloud.
+# find_debian PROGRAM PACKAGE LIBRARY... sets $found to the program's path. If it is not on PATH, its package and any
+# missing libraries are unpacked into the cache, and the library directories are added to $libraries. If that fails, it
+# reports a skip and returns 1.
 find_debian() {
   local program=$1 own=$cache/$1 package missing=("$2") new
   found=$(PATH=$PATH:/usr/sbin command -v "$program") && return
@@ -17,10 +17,10 @@ find_debian() {
     new=$(mktemp -d "$cache/$program.XXXXXX")
     if ! unpack_debian "$new" "${missing[@]}"; then
       rm -rf "$new"
-      printf 'SKIPPED: %s is not on PATH, and its package could not be had; see above why\n' "$program" >&2
+      printf 'SKIPPED: %s is not on PATH, and its package could not be fetched; see the error above\n' "$program" >&2
       return 1
     fi
-    mv "$new" "$own" # whole, or not there
+    mv "$new" "$own" # atomic, so a partly unpacked package is never used
   fi
   found=$(PATH=$own/usr/sbin:$own/usr/bin command -v "$program")
   for package in "$own"/usr/lib/*-linux-*; do
@@ -41,8 +41,8 @@ unpack_debian() {
   done
 }
 
-# build_usher FLAG...: sets binary to one built from this tree as releases are, below work, and tree to what it was
-# built from. USHER_BINARY names another one.
+# build_usher FLAG... builds usher into $work with the release flags, unless USHER_BINARY names a binary. It sets
+# $binary to the path, and $tree to a description of the source.
 build_usher() {
   binary=${USHER_BINARY:-}
   tree="the binary $(basename "${binary:-none}")"

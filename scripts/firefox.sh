@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Does an application work in another site's frame in Firefox? See --help.
+# Tests in Firefox that an application works in another site's frame. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,10 +10,10 @@ firefox.sh: sign in within another site's frame, in Firefox
 Usage:
   firefox.sh          with Debian's firefox-esr, or the program that USHER_FIREFOX names
 
-Runs TestFirefoxInAFrame of agent, which does in Firefox what TestBrowserInAFrame does in Chromium. It has a network
-of its own, in which there is nothing but loopback. Half a minute on two idle cores.
+Runs TestFirefoxInAFrame in ./agent, the Firefox version of TestBrowserInAFrame, in a network namespace that has only
+loopback. Takes half a minute on two idle cores.
 
-Exit codes: 0 all is well, 1 not, 2 the command line is wrong.
+Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
 }
 

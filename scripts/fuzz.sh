@@ -1,30 +1,29 @@
 #!/usr/bin/env bash
-# Fuzzing: our readers of HTTP/1.x against net/http's (whatever we accept, net/http must read
-# the same), or all parsers of the project.
+# Fuzzes usher's HTTP/1.x parsers against net/http, which must parse everything that usher accepts in the same way. With
+# --all, it fuzzes every parser in the project.
 #
-#   ./scripts/fuzz.sh                              requests, chunks and answers: a minute together
-#   ./scripts/fuzz.sh --for 8h                     for as long as that together
-#   ./scripts/fuzz.sh --all --for 2h               every target that there is
+#   ./scripts/fuzz.sh                              requests, chunks and responses: a minute in total
+#   ./scripts/fuzz.sh --for 8h                     eight hours in total
+#   ./scripts/fuzz.sh --all --for 2h               every fuzz target
 #   ./scripts/fuzz.sh --for 10m agent/wire/http1 FuzzRequest
 #
-# It looks for what nobody knows yet, so it is run by hand: a finding must not stop a change that
-# has nothing to do with it. An input that fails is kept below the package's testdata/fuzz, where the
-# tests find it from then on: commit it with what mends it. What was learned of interesting inputs stays in
-# Go's cache (go clean -fuzzcache). Exit codes: 0 nothing was found; 1 something was; 2 usage.
+# Fuzzing is run manually, because a newly found bug must not block an unrelated change. A failing input is saved in the
+# package's testdata/fuzz, where the tests pick it up; commit it with the fix. The generated corpus stays in Go's cache
+# (go clean -fuzzcache). Exit codes: 0 no failure found, 1 a failure found, 2 usage error.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-die() { printf 'fuzz.sh: %s\nnext: see the head of scripts/fuzz.sh\n' "$1" >&2; exit 2; }
+die() { printf 'fuzz.sh: %s\nnext: see the comment at the top of scripts/fuzz.sh\n' "$1" >&2; exit 2; }
 
-# seconds of 90, 90s, 15m, 2h
+# seconds DURATION converts 90, 90s, 15m or 2h to seconds.
 seconds() {
   local n=${1%[smh]}
-  [[ $n =~ ^0*[1-9][0-9]*$ ]] || die "--for $1 is no time such as 90s, 15m or 8h"
+  [[ $n =~ ^0*[1-9][0-9]*$ ]] || die "--for $1 is not a duration such as 90s, 15m or 8h"
   case $1 in *h) printf '%d' $((n * 3600)) ;; *m) printf '%d' $((n * 60)) ;; *) printf '%d' "$n" ;; esac
 }
 
-# differential are the targets that compare with net/http.
-# shellcheck disable=SC2317 # called by way of $targets, as is one
+# differential prints the targets that compare usher with net/http.
+# shellcheck disable=SC2317 # called through $targets
 differential() {
   cat <<'TARGETS'
 agent/wire/http1 FuzzRequest
@@ -44,7 +43,7 @@ while [ $# -gt 0 ]; do
   case $1 in
     --for) [ $# -ge 2 ] || die "--for needs a value"; lasts=$(seconds "$2"); shift 2 ;;
     --all) targets=every; shift ;;
-    -*) die "there is no $1" ;;
+    -*) die "unknown flag $1" ;;
     *)
       [ $# -eq 2 ] || die "a target is a package's directory and a function: agent/wire/http1 FuzzRequest"
       pair="$1 $2"

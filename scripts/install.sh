@@ -12,42 +12,42 @@ install.sh: install usher on this machine
 Usage:
   install.sh BINARY [options]         install this binary
   install.sh --build [options]        build it from the checkout first (needs Go)
-  install.sh --uninstall [--purge]    take it away again
+  install.sh --uninstall [--purge]    remove usher
 
-It makes the user and group usher, the directories, the systemd unit and, when
-there is none yet, /etc/usher/usher.yaml. It starts nothing: that is the work of
-provision.sh. Run it again to install another binary; what is right already stays
-as it is.
+The script creates the user and group usher, the directories, the systemd unit
+and, if it does not exist, /etc/usher/usher.yaml. It does not start the agent;
+use provision.sh for that. To upgrade, run it again with the new binary. It only
+changes what is out of date.
 
-The configuration (each has the meaning of the same flag of usher agent):
-  --name NAME            this node's name; by default the machine's
-  --bind HOST:PORT       where the cluster port listens
+Configuration (same meaning as the flags of usher agent):
+  --name NAME            this node's name (default: the host name)
+  --bind HOST:PORT       listen address of the cluster port
   --advertise ADDRESS    how other nodes reach it: address, interface or network
-  --door HOST:PORT       where users arrive
+  --door HOST:PORT       listen address for users' requests
   --public-name NAME     the name by which users reach this door
-  --api HOST:PORT        where the admin API listens; off for the socket alone
-  --engine [NAME=]URL    what to front: a URL, builtin or none; may be repeated
-  --documents DIR        the built-in engine's CSV files
-  --demo-documents       put two generated documents there, if it is empty
+  --api HOST:PORT        listen address of the admin API, or off for socket only
+  --engine [NAME=]URL    application server: a URL, builtin or none; may be repeated
+  --documents DIR        directory of the built-in engine's CSV files
+  --demo-documents       write two sample documents to that directory if it is empty
 
-The service:
-  --low-ports            it may listen below 1024; a --door there implies this
+Service:
+  --low-ports            allow ports below 1024; implied if --door uses one
 
-Where:
-  --root DIR             install below DIR, for images and tests; no systemd
-  --user NAME            an existing user that the agent runs as, instead of usher
+Location and user:
+  --root DIR             install under DIR, for images and tests; no systemd
+  --user NAME            run the agent as this existing user instead of usher
 
 Removing:
   --uninstall            stop the agent; remove the binary and the unit
-  --purge                remove configuration, data, log and the user too; files of
-                         libraries stay
-  --yes                  do not ask
+  --purge                also remove the configuration, data, log and user;
+                         library files are kept
+  --yes                  do not ask for confirmation
 
 Packages:
-  --packaged             a Debian or RPM package has the binary and the unit: only make
-                         the rest, or with --uninstall only stop the agent
+  --packaged             leave the binary and the unit to a Debian or RPM package;
+                         with --uninstall, only stop and disable the agent
 
-Exit codes: 0 done, 1 failed, 2 the command line is wrong.
+Exit codes: 0 success, 1 failure, 2 usage error.
 TEXT
 }
 
@@ -73,9 +73,9 @@ parse() {
         option "$1" "$2"
         shift
         ;;
-      -*) usage_error "there is no flag $1" ;;
+      -*) usage_error "unknown flag $1" ;;
       *)
-        [ -z "$source_binary" ] || usage_error "$1 is one argument too many"
+        [ -z "$source_binary" ] || usage_error "unexpected argument $1"
         source_binary=$1
         ;;
     esac
@@ -102,40 +102,41 @@ option() {
   configured=yes
 }
 
-check_line() {
+check_arguments() {
   if [ "$mode" = uninstall ]; then
     if [ "$build" = yes ] || [ -n "$source_binary" ] || [ "$configured" = yes ]; then
       usage_error "--uninstall takes only --purge, --yes and --root"
     fi
     return
   fi
-  [ "$purge" = no ] || usage_error "--purge goes with --uninstall"
+  [ "$purge" = no ] || usage_error "--purge requires --uninstall"
   if [ "$packaged" = yes ]; then
-    [ "$build$source_binary" = no ] || usage_error "--packaged installs no binary"
+    [ "$build$source_binary" = no ] || usage_error "--packaged cannot be combined with a binary or --build"
   elif [ "$build" = yes ]; then
-    [ -z "$source_binary" ] || usage_error "give either a binary or --build"
+    [ -z "$source_binary" ] || usage_error "specify either a binary or --build, not both"
   else
-    [ -n "$source_binary" ] || usage_error "give the binary to install, or --build"
+    [ -n "$source_binary" ] || usage_error "specify the binary to install, or --build"
   fi
   [ "$demo_documents" = no ] || [ -n "$documents" ] || usage_error "--demo-documents needs --documents DIR"
 }
 
 build_binary() {
-  command -v go >/dev/null || die "there is no Go to build with" "install Go 1.26 or later (https://go.dev/dl), or give a finished binary"
+  command -v go >/dev/null || die "cannot build usher: Go is not on PATH" "install Go 1.26 or later (https://go.dev/dl), or specify a prebuilt binary"
   source_binary=$work/usher
   say "building"
   (cd "$here/.." && CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o "$source_binary" ./cmd/usher)
 }
 
 check_binary() {
-  [ -f "$source_binary" ] || die "there is no file $source_binary" "give the path of the usher binary, or --build"
+  [ -f "$source_binary" ] || die "file $source_binary not found" "specify the path of the usher binary, or --build"
   cp "$source_binary" "$work/candidate"
   chmod 0755 "$work/candidate"
   "$work/candidate" version >/dev/null 2>&1 ||
-    die "$source_binary does not run here ($(uname -s) $(uname -m))" "give a binary that was built for this machine"
+    die "$source_binary does not run on this machine ($(uname -s) $(uname -m))" "use a binary that was built for this machine"
 }
 
-# make_work creates the scratch directory. The new binary is tried there, which a temporary directory mounted noexec forbids.
+# make_work creates the scratch directory. The new binary is test-run there, so if the temporary directory is mounted
+# noexec, the scratch directory goes next to the installed binary instead.
 make_work() {
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
@@ -148,11 +149,11 @@ make_work() {
 
 make_user() {
   if getent passwd "$user" >/dev/null; then return; fi
-  [ "$user" = usher ] || die "there is no user $user" "make it first, or leave --user out"
-  [ -z "$root" ] || die "below --root no user is made, and there is no user usher here" "name an existing one with --user"
+  [ "$user" = usher ] || die "user $user does not exist" "create it first, or omit --user"
+  [ -z "$root" ] || die "user usher does not exist, and no user is created with --root" "specify an existing user with --user"
   if ! getent group usher >/dev/null; then groupadd --system usher; fi
   useradd --system --gid usher --home-dir "$data" --no-create-home --shell /usr/sbin/nologin --comment 'usher agent' usher
-  say "made the user usher"
+  say "created the user usher"
 }
 
 make_directories() {
@@ -163,16 +164,16 @@ make_directories() {
   own_data
 }
 
-# make_room makes the directory for the folders of libraries. One that is there stays as it is.
-make_room() {
+# make_library_root creates the parent directory of the library folders, unless it exists.
+make_library_root() {
   [ ! -e "$libraries" ] || return 0
   make_directory "${libraries%/*}"
   "$binary" library prepare "$libraries" --group "$(id -g "$user")" ||
     say "libraries will be in $data, where other users' engines cannot read them"
 }
 
-# put SOURCE TARGET MODE: at once or not at all, and not when it is there already.
-# A program that runs keeps its old file.
+# put SOURCE TARGET MODE replaces TARGET atomically, so a running program keeps its old file. It returns 1 and does
+# nothing if TARGET already has that content and mode.
 put() {
   if cmp -s "$1" "$2" && [ "$(stat -c %a "$2")" = "$3" ]; then return 1; fi
   install -m "$3" "$1" "$2.new"
@@ -180,19 +181,19 @@ put() {
   say "installed $2"
 }
 
-# quoted VALUE: a YAML text.
+# quoted VALUE prints VALUE as a YAML string.
 quoted() { printf "'%s'" "${1//\'/\'\'}"; }
 
-# entry INDENT KEY VALUE: nothing for an empty value.
+# entry INDENT KEY VALUE prints a YAML entry, unless VALUE is empty.
 entry() { if [ -n "$3" ]; then printf '%s%s: %s\n' "$1" "$2" "$(quoted "$3")"; fi; }
 
-# section KEY ENTRIES
+# section KEY ENTRIES prints a YAML section, unless ENTRIES is empty.
 section() { if [ -n "$2" ]; then printf '%s:\n%s\n' "$1" "$2"; fi; }
 
 print_config() {
   local engine
-  echo '# Settings of this node. What the whole cluster agrees on is changed with usher setting.'
-  echo '# Every flag of usher agent may stand here: see usher agent --help and --print-config.'
+  echo '# Configuration of this node. Change cluster-wide settings with usher setting.'
+  echo '# Every flag of usher agent can be set here: see usher agent --help and --print-config.'
   entry '' data_dir "$data"
   section node "$(entry '  ' name "$name")"
   section cluster "$(entry '  ' bind "$bind" && entry '  ' advertise "$advertise")"
@@ -207,18 +208,18 @@ print_config() {
 
 write_config() {
   if [ -e "$config" ]; then
-    [ "$configured" = no ] || say "$config is there already: kept as it is, the flags for it change nothing"
+    [ "$configured" = no ] || say "$config already exists and was kept; the configuration flags were ignored"
     return
   fi
   local candidate=$work/usher.yaml
   print_config >"$candidate"
-  "$binary" validate "$candidate" >/dev/null || die "the flags make no valid configuration" "correct them and repeat; $config was not written"
+  "$binary" validate "$candidate" >/dev/null || die "the flags produce an invalid configuration" "correct them and try again; $config was not written"
   install -m 0640 -o root -g "$(id -g "$user")" "$candidate" "$config.new"
   mv -f "$config.new" "$config"
   say "wrote $config"
 }
 
-# demo_csv KIND: the same bytes on every machine.
+# demo_csv KIND prints a sample document, which is identical on every machine.
 demo_csv() {
   awk -v kind="$1" 'BEGIN {
     split("north east south west", region, " "); split("desk lamp chair shelf", item, " ")
@@ -244,7 +245,7 @@ write_documents() {
     demo_csv "$kind" >"$work/$kind.csv"
     install "${file[@]}" "$work/$kind.csv" "$documents/$kind.csv"
   done
-  say "wrote demonstration documents to $documents"
+  say "wrote sample documents to $documents"
 }
 
 # allow_low_ports reports whether it changed anything.
@@ -266,31 +267,31 @@ install_unit() {
   if put "$source" "$unit" 644; then changed=yes; fi
   if allow_low_ports; then changed=yes; fi
   if [ "$changed" = yes ] && systemd_here; then systemctl daemon-reload; fi
-  systemd_here || say "systemd is not in charge here: the unit waits for a start with it, provision.sh starts the agent without"
+  systemd_here || say "systemd does not manage this installation, so the unit is unused; provision.sh starts the agent directly"
 }
 
-# complete_package does what the files of a package cannot: the package's own scripts call it.
+# complete_package does the setup that a package cannot ship as files. The package's post-install script runs it.
 complete_package() {
   make_user
   make_directories
-  make_room
+  make_library_root
   write_config
   write_documents
   allow_low_ports || true
   if systemd_here; then systemctl daemon-reload; fi
   if [ -e "$unit" ]; then
     say "$unit takes precedence over the package's unit"
-    printf 'next: remove it, unless it is your own, and systemctl daemon-reload\n' >&2
+    printf 'next: unless you customized that file, remove it and run systemctl daemon-reload\n' >&2
   fi
   if agent_runs; then
     restart_later
   elif ! has_identity; then
-    printf 'next: see %s, then usher init on the first machine, or usher join on the others; systemctl enable --now usher\n' "$config" >&2
+    printf 'next: review %s, run usher init on the first machine or usher join on the others, then systemctl enable --now usher\n' "$config" >&2
   fi
 }
 
 restart_later() {
-  say "the agent still runs the binary from before"
+  say "the agent is still running the previous binary"
   printf 'next: systemctl restart usher.service, one node at a time\n' >&2
 }
 
@@ -301,43 +302,43 @@ install_all() {
   make_user
   make_directories
   if put "$work/candidate" "$binary" 755; then changed=yes; fi
-  make_room
+  make_library_root
   write_config
   write_documents
   install_unit
   if [ "$changed" = yes ] && agent_runs; then
     restart_later
   elif ! has_identity; then
-    printf 'next: %s first on the first machine, join on the others\n' "$here/provision.sh" >&2
+    printf 'next: run "%s first" on the first machine, and "provision.sh join" on the others\n' "$here/provision.sh" >&2
   fi
 }
 
 confirm_purge() {
   if [ "$purge" = no ] || [ "$yes" = yes ]; then return; fi
-  [ -t 0 ] || die "--purge removes this node's data for good, and there is no terminal to ask" "repeat with --yes" 2
+  [ -t 0 ] || die "--purge permanently removes this node's data, and there is no terminal to confirm on" "run it again with --yes" 2
   local answer
-  read -r -p "Remove $config_dir and $data for good? [y/N] " answer
+  read -r -p "Remove $config_dir and $data permanently? [y/N] " answer
   case $answer in y | Y | yes) ;; *) die "nothing was removed" ;; esac
 }
 
 uninstall() {
   confirm_purge
-  if has_identity; then say "the cluster goes on listing this node until usher node remove"; fi
+  if has_identity; then say "the cluster will keep listing this node until you run usher node remove"; fi
   if unit_here; then systemctl --quiet disable usher.service; fi
   stop_agent
   [ "$packaged" = no ] || return 0
   rm -f "$binary" "$unit" "$unit.d/low-ports.conf" "$pid_file"
-  rmdir "$unit.d" 2>/dev/null || true # other files there are somebody else's
+  rmdir "$unit.d" 2>/dev/null || true # keeps drop-in files that this script did not create
   if systemd_here; then systemctl daemon-reload; fi
   if [ "$purge" = yes ]; then
     rm -rf "$config_dir" "$data" "$run" "$log"
-    rmdir "$libraries" 2>/dev/null || [ ! -e "$libraries" ] || say "the files of libraries stay in $libraries"
+    rmdir "$libraries" 2>/dev/null || [ ! -e "$libraries" ] || say "library files were kept in $libraries"
     remove_user
   fi
   say "removed"
 }
 
-# remove_user removes the user that make_user made, no other.
+# remove_user removes the user usher, but only if make_user created it.
 remove_user() {
   if [ -z "$root" ] && [ "$(getent passwd usher | cut -d: -f5)" = 'usher agent' ]; then userdel usher; fi
 }
@@ -345,7 +346,7 @@ remove_user() {
 main() {
   defaults
   parse "$@"
-  check_line
+  check_arguments
   need_root
   layout "$root_dir"
   if [ "$packaged" = no ] && [ -e "$root/usr/share/usher/install.sh" ]; then

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# The fault laboratory: real agents in network namespaces, clients that work on them, and
-# faults of every sort; then a check of every operation against what usher promises. Needs root
-# and Linux, and leaves nothing behind.
+# The fault laboratory runs real agents in network namespaces, injects faults while clients use them, and then checks
+# every recorded operation against usher's guarantees. It needs root and Linux, and cleans up after itself.
 #
 #   ./scripts/lab.sh smoke
 #   ./scripts/lab.sh nightly
@@ -23,68 +22,66 @@ Usage:
   lab.sh burst | rolling [--users N] [--install] | demo [--users N] [--walk DURATION] | addresses
   lab.sh overload [--nodes N] [--runs N] [--patience DURATION]
 
-SIZE is smoke (one cluster, under a minute), nightly (under 40 minutes) or release (hours;
-goes on where it was interrupted, unless one of the next six flags says what to run).
+SIZE is smoke (one cluster, under a minute), nightly (under 40 minutes) or release (hours). An interrupted release
+series resumes where it stopped, unless one of the next six flags is given.
 
-  --seed N      seed of the first run; with it there is one run unless --runs says more
-  --runs N      clusters, one after the other
+  --seed N      seed of the first run; implies a single run unless --runs is given
+  --runs N      number of runs, each on a new cluster
   --faults A,B  only these faults
   --nodes N     nodes of each cluster, 3 to 9
   --steps N     steps of each run
   --sessions N  sessions at the doors
   --keep        keep logs and history of runs that pass, too
-  --fresh       do not go on where a series of the size release was interrupted
+  --fresh       start an interrupted release series from the beginning
   --markdown    print the report as Markdown
   --out DIR     where logs and history are kept (default out/lab)
   --list        list the faults and the sizes
   --sweep       remove what killed runs left behind
 
-nights goes through docs/runbook.md instead: disks lost, a disk full, a clock wrong, a wrong
-change, each with the commands of its page, and checks that what was acknowledged before is
-there after, or that a command had said it would not be: under five minutes. Beside --seed,
---keep, --markdown and --out:
+nights rehearses the incidents in docs/runbook.md (lost disks, a full disk, a wrong clock, a mistaken change) with the
+runbook's own commands. Every acknowledged change must survive, unless a command announced its loss. It takes under five
+minutes, and accepts --seed, --keep, --markdown, --out and:
 
-  --nights A,B  only these nights
-  --list        list the nights
+  --nights A,B  only these incidents
+  --list        list the incidents
 
-A night that fails leaves logs, what commands printed, and the raft directories in
+A failed rehearsal leaves the logs, the commands' output and the raft directories in
 out/lab/nights-SEED/NIGHT.
 
-detection measures the write outage when the leader is killed, hangs, falls silent, or its disk
-hangs, for several election timeouts, with the detection of crashes and without; how often slow
-agents are taken for lost; and leaders that crash again and again. About half an hour.
+detection measures the write outage when the leader is killed, hangs, is cut off, or has a hanging disk, for several
+election timeouts, with and without crash detection. It also counts needless elections among slow agents, and tests
+leaders that crash repeatedly. It takes about half an hour.
 
-  --repeats N   losses of each kind on each cluster (default 3)
-  --stretch D   for how long false alarms are waited for, and leaders crash (default 1m)
+  --repeats N   leader failures of each kind on each cluster (default 3)
+  --stretch D   duration of each false alarm and crash loop test (default 1m)
   --timeouts    election timeouts (default 250ms,500ms,1s)
   --parts A,B   only these of alarms,losses,loops
 
-sessions measures what 2,000 sessions notice when one node of three is killed, falls silent or is
-stopped, each on a cluster of its own, and when two of three are killed. A quarter of an hour.
+sessions measures the effect on 2,000 sessions when one of three nodes is killed, cut off or stopped, and when two are
+killed. Each case gets a new cluster. It takes a quarter of an hour.
 
   --sessions N  sessions at the doors (default 2000), every fifth with a WebSocket
-  --every D     between two requests of a session, and two messages (default 1s)
-  --stretch D   for how long there is no quorum (default 10m)
+  --every D     interval between a session's requests, and between its WebSocket messages (default 1s)
+  --stretch D   time without a quorum (default 10m)
   --losses A,B  only these of killed,black-holed,stopped,no-quorum
 
-Both take --seed, --keep, --markdown and --out as well. They compare with goals and fail
-when one is missed; the figures mean something on an otherwise idle machine only.
+Both also accept --seed, --keep, --markdown and --out, and fail if they miss a goal. Their results are only meaningful
+on an otherwise idle machine.
 
 The others need no root; their agents are on loopback:
 
   burst      5,000 new users within ten seconds at five doors: how evenly they are placed. Half a minute
   rolling    three agents are restarted one after the other under 2,000 users behind HAProxy: no request may
-             fail. Half a minute. --install downloads Debian's HAProxy, if there is none, and installs nothing
-  demo       what the tour shows of usher demo, with kill -9. Two minutes
+             fail. Half a minute. --install downloads Debian's HAProxy into a cache if it is missing
+  demo       checks the steps of docs/tour.md against usher demo, including kill -9. Two minutes
   addresses  all nodes start again with each other's addresses, then with new ones. Ten seconds
   overload   30 agents, far more than there are cores, join together; a third is killed and comes back; all are killed
-             and start together, then one by one. All must be well within a minute each time, and answer on their
+             and start together, then one by one. All must be healthy within a minute each time, and answer on their
              sockets within two seconds meanwhile. Ten such runs, up to half an hour. Needs 4 GB of memory
 
-Each run that fails leaves its logs, its history and the verdicts in out/lab/SEED, and its
-line says how to repeat it. Work goes on below TMPDIR, which has to be on a disk.
-USHER_BINARY names a binary, built with the tag lab, to break instead of one built from this
-tree.
+A failed run leaves its logs, history and check results in out/lab/SEED, and prints the command that repeats it. Working
+files go under TMPDIR, which must be on a disk. Set USHER_BINARY to test an existing binary, built with the tag lab,
+instead of building one.
 
 Exit codes: 0 all runs passed, or SKIPPED where root, Linux or a tool is missing; 1 one failed;
 2 usage.
@@ -118,7 +115,7 @@ main() {
   fi
   ulimit -n "$(ulimit -Hn)"
   build_usher -tags lab
-  # A signal is the program's: it ends what it began, and then we end.
+  # Signals are forwarded to the program, which cleans up before this script exits.
   trap ':' INT TERM HUP
   "$work/lab" "$name" --binary "$binary" --tree "$tree" "${with[@]}" "$@" &
   lab=$!
@@ -132,7 +129,7 @@ main() {
   return "$code"
 }
 
-# clean removes what even a panic or kill -9 of the program leaves behind.
+# clean removes the run's leftovers, even if the program panicked or was killed.
 clean() {
   if [ "$(id -u)" -eq 0 ] && [ -x "$work/lab" ]; then "$work/lab" --sweep || true; fi
   rm -rf "$work"

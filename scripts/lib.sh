@@ -1,7 +1,6 @@
 # shellcheck shell=bash
-# What install.sh and provision.sh share: where things lie, and how an agent is
-# started, asked and stopped with and without systemd. Sourced, never run; whoever
-# sources it sets user, the name that the agent runs as.
+# Shared by install.sh and provision.sh: file locations, and functions that start, query and stop an agent with or
+# without systemd. A script that sources this file must set $user to the account that the agent runs as.
 # shellcheck disable=SC2034,SC2154
 
 say() { printf '%s: %s\n' "${0##*/}" "$*" >&2; }
@@ -15,13 +14,13 @@ die() {
 
 usage_error() { die "$1" "see ${0##*/} --help" 2; }
 
-# need_value FLAG VALUES-LEFT: a flag that stands last has no value.
+# need_value FLAG ARGUMENTS-LEFT exits with a usage error if no value follows the flag.
 need_value() { [ "$2" -ge 2 ] || usage_error "$1 needs a value"; }
 
-# make_directory DIR...: with the usual mode; one that is there is left alone.
+# make_directory DIR... creates missing directories with mode 0755.
 make_directory() { (umask 022 && mkdir -p "$@"); }
 
-# layout ROOT: every path lies below ROOT, which is empty on a real machine.
+# layout ROOT sets the path variables. ROOT is their prefix, and is empty for a normal installation.
 layout() {
   root=${1%/}
   case $root in
@@ -40,19 +39,19 @@ layout() {
   log=$root/var/log/usher.log
 }
 
-# systemd_here: a unit can be started. Not below a root of our own, and not in a
-# container whose first process is something else.
+# systemd_here reports whether systemd can start the unit. It cannot with --root, or in a container that does not run
+# systemd.
 systemd_here() { [ -z "$root" ] && [ -d /run/systemd/system ] && command -v systemctl >/dev/null; }
 
-# unit_here: systemd knows the unit, be it install.sh's or a package's.
+# unit_here reports whether systemd knows the unit, from either install.sh or a package.
 unit_here() { systemd_here && systemctl cat usher.service >/dev/null 2>&1; }
 
 need_root() {
-  [ "$(id -u)" -eq 0 ] || die "this changes the system and needs root" "repeat it with sudo"
+  [ "$(id -u)" -eq 0 ] || die "this script changes the system and must run as root" "run it again with sudo"
 }
 
-# as_user COMMAND...: with the agent's rights and none of the caller's environment.
-# Each program in the chain replaces itself by the next.
+# as_user COMMAND... runs the command as the agent's user, with a clean environment. Each program in the chain execs the
+# next, so the process ID stays the same.
 as_user() {
   local words=(env -i PATH="$PATH" LANG=C.UTF-8)
   if [ "$user" != root ]; then
@@ -61,8 +60,8 @@ as_user() {
   exec "${words[@]}" "$@"
 }
 
-# own_data gives the data directory to the agent's user, as StateDirectory= of the unit does: with all that is in it if it
-# was somebody else's.
+# own_data makes the agent's user the owner of the data directory, like StateDirectory= in the unit. If the owner
+# changes, the directory's contents change owner too.
 own_data() {
   local owner
   owner=$(stat -c %u "$data" 2>/dev/null) || owner=''
@@ -72,8 +71,8 @@ own_data() {
 
 has_identity() { [ -e "$data/node.crt" ]; }
 
-# running_pid prints the process that start_beside started, if it still runs. The
-# number alone may belong to another process by now.
+# running_pid prints the ID of the process that start_background started, if it is still running. It checks the executable,
+# because the ID may have been reused.
 running_pid() {
   local pid
   [ -s "$pid_file" ] || return 1
@@ -95,14 +94,14 @@ agent_runs() {
 start_agent() {
   if systemd_here; then
     systemctl --quiet enable usher.service
-    systemctl start usher.service || die "the service does not start" "see journalctl -u usher.service -n 50"
+    systemctl start usher.service || die "the service failed to start" "see journalctl -u usher.service -n 50"
   elif ! agent_runs; then
-    start_beside
+    start_background
   fi
 }
 
-# start_beside runs the agent as a process of its own, for machines without systemd.
-start_beside() {
+# start_background starts the agent in the background, on machines without systemd.
+start_background() {
   local pid n
   install -d -m 0750 -o "$user" -g "$(id -g "$user")" "$run"
   make_directory "${log%/*}"
@@ -110,7 +109,7 @@ start_beside() {
   (as_user setsid "$binary" agent --config "$config") >>"$log" 2>&1 </dev/null &
   pid=$!
   printf '%s\n' "$pid" >"$pid_file"
-  for ((n = 0; n < 100; n++)); do # until the chain of programs has come to the agent
+  for ((n = 0; n < 100; n++)); do # wait until the process has exec'd the agent
     if running_pid >/dev/null; then return; fi
     [ -d "/proc/$pid" ] || break
     sleep 0.05
@@ -120,10 +119,10 @@ start_beside() {
 
 agent_ended() {
   tail -n 5 "$log" >&2 || true
-  die "the agent has ended" "see $log"
+  die "the agent has exited" "see $log"
 }
 
-# stop_agent lets requests end. It waits for as long as the unit would.
+# stop_agent stops the agent gracefully, with the same timeout as the unit.
 stop_agent() {
   if systemd_here; then
     if unit_here; then systemctl stop usher.service; fi
@@ -139,14 +138,14 @@ stop_agent() {
   die "the agent (process $pid) did not stop within 90 s" "see $log"
 }
 
-# ask COMMAND...: this machine's own agent.
-ask() { "$binary" --address "unix:$socket" "$@"; }
+# local_usher COMMAND... runs an usher command against the local agent.
+local_usher() { "$binary" --address "unix:$socket" "$@"; }
 
-# number KEY and truth KEY read one value of indented JSON on standard input.
+# number KEY and is_true KEY read one value of indented JSON on standard input.
 number() { sed -n "s/^ *\"$1\": \([0-9][0-9]*\),\{0,1\}\$/\1/p" | head -n 1; }
-truth() { grep -q "^ *\"$1\": true,\{0,1\}\$"; }
+is_true() { grep -q "^ *\"$1\": true,\{0,1\}\$"; }
 
-# voters_of NODES: how many servers vote, by the cluster's policy.
+# voters_of NODES prints the number of voters in a cluster of that size.
 voters_of() {
   if [ "$1" -ge 5 ]; then
     echo 5
@@ -157,23 +156,23 @@ voters_of() {
   fi
 }
 
-# gathered NODES: the agent here says that so many nodes are alive and may vote.
-gathered() {
+# has_nodes NODES reports whether the local agent sees a quorum, at least NODES live nodes, and the voters for that size.
+has_nodes() {
   local state alive voters
-  state=$(ask --timeout 2s --output json status 2>/dev/null) || return 1
+  state=$(local_usher --timeout 2s --output json status 2>/dev/null) || return 1
   alive=$(number nodes_alive <<<"$state")
   voters=$(number voters <<<"$state")
-  truth quorum <<<"$state" && [ "${alive:-0}" -ge "$1" ] && [ "${voters:-0}" -ge "$(voters_of "$1")" ]
+  is_true quorum <<<"$state" && [ "${alive:-0}" -ge "$1" ] && [ "${voters:-0}" -ge "$(voters_of "$1")" ]
 }
 
-# wait_gathered NODES SECONDS
-wait_gathered() {
+# wait_for_nodes NODES SECONDS
+wait_for_nodes() {
   local until=$((SECONDS + $2))
-  until gathered "$1"; do
+  until has_nodes "$1"; do
     if ! systemd_here && ! agent_runs; then agent_ended; fi
     if [ "$SECONDS" -ge "$until" ]; then
-      ask status >&2 || true
-      die "there are not $1 nodes with a quorum after $2 s" "see the log: $(log_hint)"
+      local_usher status >&2 || true
+      die "the cluster did not reach $1 live nodes and a quorum within $2 s" "see the log: $(log_hint)"
     fi
     sleep 0.2
   done

@@ -9,27 +9,26 @@ mutants.sh: seeded bugs, each with the test that has to notice it
 
 Usage:
   mutants.sh [--only 'door-*,NAME'] [--within DURATION] [--verbose]   try them
-  mutants.sh --check                                                  do they still fit the code? a second
+  mutants.sh --check                                                  check that the patches apply (a second)
   mutants.sh --list
 
-A bug is scripts/mutants/AREA-WHAT.patch: a patch that git can apply, and on top of it
+A bug is scripts/mutants/AREA-WHAT.patch: a git patch that starts with this header:
 
   Bug: what is broken, in one line
   Promise: which promise that breaks
   Test: PACKAGE TEST
 
 The test must be in the default tier, pass without the patch and fail with it. Anything else is a failure:
-  SURVIVED                        it passes with the bug, too: the test is what is missing
+  SURVIVED                        the test passes despite the bug: improve the test
   DOES NOT APPLY, DOES NOT BUILD  the code has changed: break the new code in the same way
-  NO SUCH TEST, FAILS ANYWAY      it was renamed or skipped, or fails without the bug
-  HUNG, CRASHED                   it ended without a word, so nobody would know why
+  NO SUCH TEST, FAILS ANYWAY      the test was renamed or skipped, or fails without the bug
+  HUNG, CRASHED                   the test ended without reporting what is wrong
 
-To add one, break the code as somebody could by mistake, git diff -- FILE into the patch, and
-take the change back. Keep them few: each guards a promise of docs/reliability.md or
-docs/security.md, and goes with it.
+To add a bug, make a plausible mistake in the code, save git diff -- FILE as the patch, and revert the change. Keep the
+set small: each bug guards a promise in docs/reliability.md or docs/security.md, and is removed with that promise.
 
-The work is done in a copy of the tree, with what is not committed, so nothing else is disturbed.
---within bounds the whole; bugs that there is no time for are SKIPPED, aloud, others each time.
+The script works in a copy of the tree that includes uncommitted changes. --within limits the total time. Bugs that do
+not fit are reported as SKIPPED, and differ from run to run.
 Exit codes: 0 all that were tried are caught, 1 one is not, 2 usage.
 TEXT
 }

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# A cluster of three in network namespaces on this one machine, made by the same
-# install.sh and provision.sh as a real one: gather, kill the central node, go on
-# writing, bring it back, provision again, stop. Needs root, Linux and iproute2;
-# leaves nothing behind. Under a minute.
+# Tests install.sh and provision.sh with three nodes in network namespaces. It forms a cluster, provisions it again,
+# kills the central node, keeps writing, restarts that node, and stops. It needs root, Linux and iproute2, takes under a
+# minute, and cleans up after itself.
 #
 #   ./scripts/netns.sh           with a binary built from this checkout
 #   ./scripts/netns.sh BINARY    with this one
@@ -10,7 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 checkout=$PWD
 
-# Only inside the namespaces, so that it cannot meet an address of this machine.
+# This network exists only inside the namespaces, so it cannot conflict with the host's addresses.
 net=10.47.47
 nodes=(1 2 3)
 
@@ -34,7 +33,7 @@ check_here() {
   ip netns add "$tag-probe" 2>/dev/null || skip "the kernel or the container allows none"
   probe_links || {
     ip netns delete "$tag-probe"
-    skip "the kernel knows no bridge or no veth"
+    skip "the kernel lacks bridge or veth support"
   }
   ip netns delete "$tag-probe"
 }
@@ -43,14 +42,14 @@ probe_links() {
   ip -n "$tag-probe" link add bridge type bridge 2>/dev/null && ip -n "$tag-probe" link add uplink type veth peer name port1 2>/dev/null
 }
 
-# root N is where node N has everything, and ns N its network.
+# root N prints the installation directory of node N, and ns N its network namespace.
 root() { printf '%s/n%s' "$dir" "$1"; }
 ns() { printf '%s-n%s' "$tag" "$1"; }
 usher() { "$(root "$1")/usr/bin/usher" --address "unix:$(root "$1")/run/usher/usher.sock" "${@:2}"; }
 provision() { ip netns exec "$(ns "$1")" "$checkout/scripts/provision.sh" --root "$(root "$1")" --user nobody "${@:2}"; }
 
-# agent_pid N prints the agent's process while it runs and is ours: its program lies
-# in our own directory.
+# agent_pid N prints the agent's process ID if it is running. It checks the executable's path, in case the ID was
+# reused.
 agent_pid() {
   local pid
   pid=$(cat "$(root "$1")/run/usher/usher.pid" 2>/dev/null) || return 1
@@ -111,7 +110,7 @@ provision_nodes() {
   for n in "${nodes[@]}"; do provision "$n" wait 3; done
 }
 
-# fingerprint is everything that provisioning again must leave as it is.
+# fingerprint prints everything that a second provisioning must not change.
 fingerprint() {
   local n
   for n in "${nodes[@]}"; do
@@ -124,12 +123,12 @@ fingerprint() {
 
 central() { usher "$1" --output json central show | sed -n 's/.*"name": "n\([0-9]\)".*/\1/p'; }
 
-# write N VALUE [TIMEOUT]: a setting that nothing here depends on.
+# write N VALUE [TIMEOUT] changes a setting that does not affect this test, through node N.
 write() { usher "$1" --timeout "${3:-10s}" setting set engine.max_sessions "$2" >/dev/null 2>&1; }
 
 milliseconds() { date +%s%3N; }
 
-# kill_central kills the central node and writes on through another one.
+# kill_central kills the central node and checks that writes through another node still succeed.
 kill_central() {
   local victim witness pid began took value
   victim=$(central 1)

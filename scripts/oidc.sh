@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Can users sign in and out at a provider by OpenID Connect that others have written? See --help.
+# Tests sign-in and sign-out with a third-party OpenID Connect provider. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source-path=SCRIPTDIR source=debian.sh
@@ -14,11 +14,11 @@ Usage:
 
 Runs oidc-provider 8, which Debian's Node.js can run, and a demonstration of three agents on loopback.
 scripts/oidc/package-lock.json pins its version and those of its dependencies.
-Ada signs in with two browsers, Ben is refused, and when she signs out of the provider in one browser,
-its back channel ends that one at every door.
-A minute on two idle cores. USHER_BINARY names a binary to try instead of one built from this tree.
+Ada signs in with two browsers, and Ben is refused. When Ada signs out at the provider in one browser, back-channel
+logout must sign that browser out at every door. Takes a minute on two idle cores. Set USHER_BINARY to test an existing
+binary instead of building one.
 
-Exit codes: 0 all is well, 1 not, 2 the command line is wrong.
+Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
 }
 
@@ -40,7 +40,7 @@ has_line() { [ "$(wc -l <"$1")" -gt 0 ]; }
 
 start_cluster() {
   build_usher -tags ''
-  export TMPDIR=$work # other demonstrations are none of ours
+  export TMPDIR=$work # keeps "demo env" from finding other running demos
   : >"$work/demo.json"
   "$binary" demo --output json >"$work/demo.json" 2>"$work/demo.log" &
   started+=($!)
@@ -81,7 +81,7 @@ JS
   issuer=$(grep '^http://' "$work/provider.out")
 }
 
-# browse BROWSER ARGUMENT...: goes wherever it leads, and sets status and at. The page is in a file.
+# browse BROWSER ARGUMENT... follows redirects, sets $status and $at (the final URL), and saves the page in $work/page.
 browse() {
   local said
   said=$(curl -sSL --noproxy '*' --max-time 30 -b "$work/$1.jar" -c "$work/$1.jar" -H 'Accept: text/html' -o "$work/page" -w '%{http_code} %{url_effective}' "${@:2}")
@@ -91,7 +91,7 @@ browse() {
 # sign_in BROWSER USER STATUS: fills in the provider's two forms.
 sign_in() {
   browse "$1" "$site/?from=$1"
-  [[ $at = "$issuer"/* ]] || die "$2 is not led to the provider, and gets $status at $at"
+  [[ $at = "$issuer"/* ]] || die "$2 is not redirected to the provider, and gets $status at $at"
   browse "$1" "$at" -d "prompt=login&login=$2&password=any"
   browse "$1" "$at" -d prompt=consent
   [ "$status" = "$3" ] || die "$2 gets $status at $at, and not $3"
@@ -102,7 +102,8 @@ sign_out_of_provider() {
   browse "$1" "$issuer/session/end/confirm" -d "logout=yes&xsrf=$(sed -n 's/.*name="xsrf" value="\([^"]*\)".*/\1/p' "$work/page")"
 }
 
-# doors_say BROWSER STATUS [ARGUMENT...]: to a script of its page, unless curl is told otherwise.
+# doors_say BROWSER STATUS [ARGUMENT...] reports whether every door responds with STATUS. Without further curl
+# arguments, the request looks like one from a script, not a page load.
 doors_say() {
   local door
   for door in "${doors[@]}"; do
@@ -120,7 +121,8 @@ run() {
   "$binary" provider test corp
   "$binary" setting set sign_in.provider corp >/dev/null
   "$binary" setting set user.source sign-in >/dev/null
-  # The central node makes the key of passes a moment after the first provider is added. Until then doors say "try again".
+  # The central node creates the key for sign-in cookies shortly after the first provider is added. Until then, doors
+  # tell users to try again.
   within 30 'the doors lead to the provider' doors_say nobody 303 -H 'Accept: text/html'
 
   sign_in desk ada 200

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Can a release be installed as its documentation says? See --help.
+# Tests that a release installs as documented. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,13 +10,12 @@ packages.sh: install, upgrade and remove the packages of a release
 Usage:
   packages.sh [EARLIER LATER]         as root
 
-Takes what release.sh put into these two directories, or builds the last commit and a later one. In a fresh
-Debian, made by debootstrap, it installs the first .deb, makes a cluster with two commands, installs the later
-package over it, removes it and purges it; then it tries the .rpm packages and the archive. Configuration and
-data have to stay. Debian's files are kept in the user's cache for the next time. A minute on two idle cores
-where everything is compiled.
+EARLIER and LATER are output directories of release.sh. Without them, the script builds the last commit and an empty
+commit on top of it. In a fresh Debian from debootstrap, it installs the earlier .deb, creates a cluster, upgrades to
+the later package, and removes and purges it. Then it tests the .rpm packages and the archive. Configuration and data
+must survive. The Debian image is kept in the user's cache. Takes a minute on two idle cores with a warm build cache.
 
-Exit codes: 0 all is well, or skipped; 1 not; 2 the command line is wrong.
+Exit codes: 0 passed or skipped, 1 failed, 2 usage error.
 TEXT
 }
 
@@ -27,7 +26,7 @@ die() {
 
 step() { printf -- '-- %s (%d s so far)\n' "$*" "$SECONDS"; }
 
-# debian prints a root of Debian's smallest set of packages, as an archive. It is made once.
+# debian prints the path of a cached archive of a minimal Debian system, creating it if necessary.
 debian() {
   local suite=bookworm cache=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/usher-ci
   local file=$cache/debian-$suite.tar
@@ -44,7 +43,7 @@ debian() {
   printf '%s\n' "$file"
 }
 
-# release NAME: the packages of the checkout $work/tree, in $work/NAME.
+# release NAME builds the packages of the checkout $work/tree into $work/root/NAME.
 release() {
   "$work/tree/scripts/release.sh" --target "linux/$(dpkg --print-architecture)" --out "$work/root/$1" >/dev/null
 }
@@ -59,9 +58,9 @@ build() {
   release later
 }
 
-# On the machine. Without systemd provision.sh takes the place of systemctl.
+# in_root COMMAND... runs the command in the Debian chroot. It has no systemd, so provision.sh replaces systemctl.
 in_root() { chroot "$work/root" env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"; }
-# The umask is the unit's.
+# start uses the same umask as the unit.
 start() { in_root sh -c 'umask 077 && exec /usr/share/usher/provision.sh start' && in_root /usr/share/usher/provision.sh wait 1; }
 
 # expect WHAT COMMAND...
@@ -74,8 +73,8 @@ expect() {
   }
 }
 
-# says NAME: the installed binary is the one of that release.
-says() {
+# check_version NAME checks that the installed binary belongs to that release.
+check_version() {
   expect "usher version is that of the $1 release" \
     cmp <(in_root usher version) <("$work/root/$1/usher-linux-$(dpkg --print-architecture)" version)
 }
@@ -86,9 +85,9 @@ kept() {
   expect "files of libraries stay" grep -q '^mine' "$work/root/srv/usher/documents/a.txt"
 }
 
-# shared: engines of other users can read what is in a library.
+# shared checks that an engine that runs as another user can read a library's files.
 shared() {
-  expect "room for libraries" test "$(in_root stat -c '%a %U %G' /srv/usher)" = '2770 root usher'
+  expect "the library directory" test "$(in_root stat -c '%a %U %G' /srv/usher)" = '2770 root usher'
   expect "a library" in_root usher library add documents
   expect "a file in it" in_root sh -c 'echo mine | usher file put - documents/a.txt'
   expect "an engine's user" in_root useradd --system --groups usher engine
@@ -110,7 +109,7 @@ inside() {
   echo 'engine: {documents: "library:documents"}' >>"$work/root/etc/usher/usher.yaml"
   expect "usher init" in_root usher init
   expect "the start" start
-  says earlier
+  check_version earlier
   expect "a setting" in_root usher setting set log.level warn
   shared
   echo '# mine' >>"$work/root/etc/usher/usher.yaml"
@@ -121,7 +120,7 @@ inside() {
   expect "the agent runs on" in_root usher status
   expect "the restart" in_root /usr/share/usher/provision.sh stop
   expect "the restart" start
-  says later
+  check_version later
   kept
   expect "the setting stays" grep -q warn <(in_root usher setting get log.level)
 
@@ -139,15 +138,15 @@ inside() {
   step "the RPM package and the archive"
   if command -v rpm >/dev/null; then
     expect "rpm -i" rpm --root "$work/root" --nodeps -i "$work"/root/earlier/*.rpm
-    says earlier
+    check_version earlier
     expect "rpm -U" rpm --root "$work/root" --nodeps -U "$work"/root/later/*.rpm
-    says later
+    check_version later
     expect "rpm -e" rpm --root "$work/root" --nodeps -e usher
   else
-    printf 'SKIPPED: rpm is not installed: nobody tried the RPM package\n'
+    printf 'SKIPPED: rpm is not installed: the RPM package was not tested\n'
   fi
   expect "the archive" in_root sh -c 'tar -xzf /later/*.tar.gz -C /root && cd /root/usher && ./scripts/install.sh ./usher'
-  says later
+  check_version later
   step "done"
 }
 
@@ -163,7 +162,7 @@ main() {
   [ $# -eq 0 ] || [ $# -eq 2 ] || die "give two directories, or none: see --help" 2
   [ "$(id -u)" -eq 0 ] || die "this needs root"
   if ! command -v debootstrap >/dev/null; then
-    printf 'SKIPPED: debootstrap is not installed: nobody tried the packages\n'
+    printf 'SKIPPED: debootstrap is not installed: the packages were not tested\n'
     return
   fi
   work=$(mktemp -d)

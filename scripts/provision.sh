@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes a cluster of machines on which install.sh has run. See --help.
+# Forms a cluster from machines on which install.sh has run. See --help.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source-path=SCRIPTDIR source=lib.sh
@@ -7,39 +7,39 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 
 help() {
   cat <<'TEXT'
-provision.sh: make a cluster of installed machines
+provision.sh: form a cluster from machines on which usher is installed
 
 Usage:
   provision.sh first [--token-out FILE]            on the first machine
   provision.sh token                               on a node: print a join token
   provision.sh join HOST[:PORT]... --token-file FILE    on every other machine
-  provision.sh wait NODES                          until so many nodes are there
-  provision.sh start | stop                        the agent of this machine
+  provision.sh wait NODES                          wait for this many live nodes
+  provision.sh start | stop                        start or stop the local agent
 
-first makes the cluster, starts the agent and writes a join token for the others;
-what usher init shows only once goes to a file for root alone. join joins and
-starts. Both wait until usher status shows the node with a quorum. What is done
-already is left alone, so that each may run again.
+"first" creates the cluster, starts the agent and writes a join token for the
+other machines. It saves the secrets from usher init in a file that only root
+can read. "join" joins the cluster and starts the agent. Both wait for a quorum.
+They skip steps that are already done, so it is safe to run them again.
 
 Options:
-  --token-out FILE      first: where the join token goes (mode 0600). It replaces
+  --token-out FILE      first: file for the join token (mode 0600). It replaces
                         the one that usher init writes to the secrets file,
                         which otherwise stays valid for 24 hours
   --token-file FILE     join: file with the join token, - for standard input
   --uses N              machines that may join with the token (default 10 for
                         first, 1 for token)
-  --ttl DURATION        until the token expires (default 1h)
-  --cluster-name NAME   first: what the cluster is called (default usher)
-  --secrets-out FILE    first: where admin token and recovery key go
+  --ttl DURATION        lifetime of the token (default 1h)
+  --cluster-name NAME   first: name of the cluster (default usher)
+  --secrets-out FILE    first: file for the admin token and recovery key
                         (default /root/usher-init.json, mode 0600)
-  --nodes N             first, join: wait for so many nodes (default 1 and 2)
-  --timeout SECONDS     for all waiting (default 60)
-  --root DIR            what install.sh was given
-  --user NAME           what install.sh was given
+  --nodes N             first, join: wait for this many nodes (default 1 and 2)
+  --timeout SECONDS     time limit for each wait (default 60)
+  --root DIR            the same value as for install.sh
+  --user NAME           the same value as for install.sh
 
-The address to advertise stands in the configuration: see install.sh --advertise.
+The address to advertise comes from the configuration: see install.sh --advertise.
 
-Exit codes: 0 done, 1 failed, 2 the command line is wrong.
+Exit codes: 0 success, 1 failure, 2 usage error.
 TEXT
 }
 
@@ -57,7 +57,7 @@ parse() {
         option "$1" "$2"
         shift
         ;;
-      -*) usage_error "there is no flag $1" ;;
+      -*) usage_error "unknown flag $1" ;;
       *) if [ -z "$command" ]; then command=$1; else arguments+=("$1"); fi ;;
     esac
     shift
@@ -79,56 +79,56 @@ option() {
   esac
 }
 
-# positive WHAT TEXT prints a number from 1 to 9999.
+# positive NAME VALUE prints VALUE if it is a number from 1 to 9999, and otherwise exits with a usage error.
 positive() {
-  [[ $2 =~ ^[1-9][0-9]{0,3}$ ]] || usage_error "$1: $2 is no number"
+  [[ $2 =~ ^[1-9][0-9]{0,3}$ ]] || usage_error "$1: $2 is not a number from 1 to 9999"
   printf '%s\n' "$2"
 }
 
 arguments_wanted() {
   [ "${#arguments[@]}" -ge "$1" ] || usage_error "$command needs $3"
-  [ "$2" -lt 0 ] || [ "${#arguments[@]}" -le "$2" ] || usage_error "${arguments[$2]} is one argument too many"
+  [ "$2" -lt 0 ] || [ "${#arguments[@]}" -le "$2" ] || usage_error "unexpected argument ${arguments[$2]}"
 }
 
 need_installed() {
   if [ ! -x "$binary" ] || [ ! -e "$config" ]; then die "usher is not installed here" "run install.sh first"; fi
-  getent passwd "$user" >/dev/null || die "there is no user $user" "run install.sh first, or name the user with --user"
+  getent passwd "$user" >/dev/null || die "user $user does not exist" "run install.sh first, or name the user with --user"
 }
 
 first() {
   arguments_wanted 0 0
   if has_identity; then
-    say "there is a node in $data already"
+    say "$data already holds a node; keeping it"
   else
     make_cluster
   fi
   start_agent
-  wait_gathered "${nodes:-1}" "$timeout"
+  wait_for_nodes "${nodes:-1}" "$timeout"
   if [ -n "$token_out" ] && [ ! -s "$token_out" ]; then
     (umask 077 && print_token "${uses:-10}" >"$token_out.new")
     mv -f "$token_out.new" "$token_out"
-    say "the join token for the others is in $token_out"
-    if [ -n "$init_token_id" ]; then ask join-token revoke "$init_token_id" >/dev/null; fi
+    say "the join token for the other machines is in $token_out"
+    if [ -n "$init_token_id" ]; then local_usher join-token revoke "$init_token_id" >/dev/null; fi
   fi
 }
 
-# make_cluster keeps what init prints from terminals and logs.
+# make_cluster runs usher init and saves its output in a private file, so that the secrets reach no terminal or log.
 make_cluster() {
   local out=${secrets_out:-$root/root/usher-init.json}
   [ ! -s "$out" ] || die "$out holds the secrets of another cluster" "move it to a safe place, or choose another file with --secrets-out"
   own_data
-  mkdir -p "$(dirname "$out")" # a bare name has no directory of its own
+  mkdir -p "$(dirname "$out")" # dirname also handles a file name without a slash
   (umask 077 && as_user "$binary" init --config "$config" --cluster-name "$cluster_name" --output json >"$out.new") ||
     rm -f "$out.new"
-  [ -s "$out.new" ] || die "no cluster was made"
+  [ -s "$out.new" ] || die "could not create the cluster; see the error above"
   mv -f "$out.new" "$out"
   init_token_id=$(sed -n 's/^ *"join_token": "ushj_\([^_]*\)_.*/\1/p' "$out")
-  say "made a cluster; its admin token and recovery key are in $out"
+  say "created a cluster; its admin token and recovery key are in $out"
   [ -n "$token_out" ] || say "the join token in that file is valid for 24 hours: see usher join-token list"
   printf 'next: move that file off this machine, to a safe place\n' >&2
 }
 
-print_token() { ask join-token create --quiet --uses "$1" --ttl "$ttl"; }
+print_token() { local_usher join-token create --quiet --uses "$1" --ttl "$ttl"; }
 
 token() {
   arguments_wanted 0 0
@@ -138,27 +138,27 @@ token() {
 join() {
   arguments_wanted 1 -1 "the address of a node"
   if has_identity; then
-    say "there is a node in $data already"
+    say "$data already holds a node; keeping it"
   else
     [ -n "$token_file" ] || usage_error "join needs --token-file"
     join_cluster
   fi
   start_agent
-  wait_gathered "${nodes:-2}" "$timeout"
+  wait_for_nodes "${nodes:-2}" "$timeout"
 }
 
-# join_cluster hands the token over by standard input: the agent's user need not
-# be able to read the file, and no process list shows it.
+# join_cluster passes the token on standard input. The agent's user therefore needs no access to the file, and the token
+# does not appear in the process list.
 join_cluster() {
   if [ "$token_file" != - ]; then
-    [ -r "$token_file" ] || die "there is no token file $token_file" "make one on a node with provision.sh token"
+    [ -r "$token_file" ] || die "cannot read the token file $token_file" "create one on a node with provision.sh token"
     exec <"$token_file"
   fi
   own_data
   local answer
   answer=$(as_user timeout --foreground --kill-after=5 "$timeout" "$binary" join --config "$config" --join-token-file - "${arguments[@]}") ||
     die "this machine did not join" "see above; the cluster port of ${arguments[0]} must be reachable from here"
-  # The answer goes on with how to start the agent, which happens here anyway.
+  # Omit the instructions for starting the agent, because this script starts it.
   grep -e ' is a node of ' -e '^warning: ' <<<"$answer" >&2 || true
 }
 
@@ -168,16 +168,16 @@ main() {
   need_root
   layout "$root_dir"
   case $command in
-    '') usage_error "give a command" ;;
+    '') usage_error "missing command" ;;
     first | token | join | wait | start | stop) need_installed ;;
-    *) usage_error "there is no command $command" ;;
+    *) usage_error "unknown command $command" ;;
   esac
   case $command in
     first | token | join) "$command" ;;
     wait)
       arguments_wanted 1 1 "the number of nodes"
       nodes=$(positive NODES "${arguments[0]}")
-      wait_gathered "$nodes" "$timeout"
+      wait_for_nodes "$nodes" "$timeout"
       ;;
     start) arguments_wanted 0 0 && start_agent ;;
     stop) arguments_wanted 0 0 && stop_agent ;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Other people's proxies in front of the doors, with their usual configurations. See --help.
+# Tests third-party proxies in front of the doors, with their usual configurations. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source-path=SCRIPTDIR source=debian.sh
@@ -12,17 +12,18 @@ proxies.sh: one user behind nginx, HAProxy, Caddy and Traefik
 Usage:
   proxies.sh [--pause DURATION]
 
-Each proxy ends TLS in front of three doors, first as its own manual has it (scripts/proxies/manual), then as in
-docs/proxies.md. Through each one user does all this, and it has to be one session at one engine: pages, a WebSocket,
-20 MB up, 20 MB down, an event stream, and, with the page's configuration, a sign-in by POST from another site.
+Each proxy terminates TLS in front of three doors, configured first as in its own manual (scripts/proxies/manual) and
+then as in docs/proxies.md. One user loads pages, opens a WebSocket, uploads and downloads 20 MB, and reads an event
+stream. With the second configuration, the user also signs in by a POST from another site. All requests must belong to
+one session on one engine.
 
-  --pause DURATION  between two events, such as 40s; for each proxy twice. From 50s on the manuals' configurations
-                    of HAProxy and nginx end the stream, and so fail
+  --pause DURATION  pause between two events of the stream, such as 40s; applies twice per proxy. At 50s or more,
+                    the configurations from the HAProxy and nginx manuals close the stream and fail
 
-nginx, haproxy and caddy are packages of Debian; what is missing is skipped, aloud. Without a program traefik another
-one takes its place and sends what Traefik sends. All listens on loopback, at free ports, and nothing is installed.
-USHER_BINARY names a binary to try instead of one built from this tree.
-Exit codes: 0 all is as it should be, 1 it is not, 2 usage.
+nginx, haproxy and caddy are Debian packages; missing ones are reported as skipped. If traefik is not on PATH, a
+stand-in sends the same requests. Everything listens on free loopback ports, and nothing is installed. Set USHER_BINARY
+to test an existing binary instead of building one.
+Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
 }
 
@@ -40,6 +41,6 @@ CGO_ENABLED=0 go build -trimpath -o "$work/proxies" ./scripts/proxies
 mkdir "$work/run"
 PATH=$PATH:/usr/sbin "$work/proxies" --binary "$binary" --dir "$work/run" "$@" &
 program=$!
-trap 'kill "$program" 2>/dev/null || true' INT TERM # it ends what it has started, and then we end
+trap 'kill "$program" 2>/dev/null || true' INT TERM # the program stops its children before this script exits
 while code=0 && { wait "$program" || code=$?; } && kill -0 "$program" 2>/dev/null; do :; done
 exit "$code"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds what a release consists of. See --help.
+# Builds the files of a release. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,21 +10,21 @@ release.sh: build a release
 Usage:
   release.sh [VERSION] [--out DIR] [--target OS/ARCH]
 
-Builds the last commit, without whatever is not committed, and puts into DIR (dist):
-  usher-OS-ARCH     a static binary for each platform, or for the one --target alone
+Builds the last commit, ignoring uncommitted changes, and writes to DIR (default dist):
+  usher-OS-ARCH     a static binary for each platform, or only for --target
 and for Linux:
   usher_VERSION_ARCH.deb, usher-VERSION.ARCH.rpm    packages
   usher-linux-ARCH.tar.gz                           the binary with the scripts that install it, and the unit
 and for all:
-  usher.cdx.json    what is linked into them, with licences: an SBOM, CycloneDX 1.6
-  SHA256SUMS        the sums of all these
+  usher.cdx.json    the linked modules and their licenses: an SBOM, CycloneDX 1.6
+  SHA256SUMS        checksums of all these files
 
-VERSION is v1.2.3 or v1.2.3-rc.1, and is what `usher version` says. A tag of this name has to
-be at the last commit, or nowhere. Without VERSION it is the commit's pseudo-version.
+VERSION has the form v1.2.3 or v1.2.3-rc.1, and is what `usher version` prints. If a tag of that name exists, it must
+point to the last commit. The default is the commit's pseudo-version.
 
-The same commit, VERSION and Go are meant to give the same bytes anywhere; reproducible.sh compares two
-places on one machine. Which Go it was stands in the SBOM: GOTOOLCHAIN=go1.26.8 release.sh takes that one.
-Exit codes: 0 done, 1 failed, 2 the command line is wrong.
+The same commit, VERSION and Go version should produce identical files anywhere; reproducible.sh checks this on one
+machine. The SBOM records the Go version. To select one, run for example GOTOOLCHAIN=go1.26.8 release.sh.
+Exit codes: 0 success, 1 failure, 2 usage error.
 TEXT
 }
 
@@ -46,7 +46,7 @@ parse() {
         ;;
       *)
         [[ -z $version && $1 =~ ^v[0-9]+\.[0-9]+\.[0-9]+(-[0-9A-Za-z.-]+)?$ ]] ||
-          die "$1 is no version such as v1.2.3" "see release.sh --help" 2
+          die "$1 is not a version such as v1.2.3" "see release.sh --help" 2
         version=$1
         ;;
     esac
@@ -54,22 +54,22 @@ parse() {
   done
 }
 
-# checkout puts the last commit into $work/tree, a repository of its own: the go command takes the
-# version from a tag there, and nothing that lies about here gets into a binary.
+# checkout copies the last commit into a new repository, $work/tree. The go command takes the version from a tag there,
+# and no uncommitted file can end up in a binary.
 checkout() {
   local commit tagged
   commit=$(git rev-parse HEAD)
   tagged=$(git rev-parse --quiet --verify "refs/tags/$version^{commit}") || tagged=$commit
-  [ "$tagged" = "$commit" ] || die "$version is another commit than this one" "git checkout $version, or choose another version"
-  [ -z "$(git status --porcelain)" ] || printf 'release.sh: what is not committed is left out\n' >&2
+  [ "$tagged" = "$commit" ] || die "the tag $version points to a different commit" "git checkout $version, or choose another version"
+  [ -z "$(git status --porcelain)" ] || printf 'release.sh: uncommitted changes are not included\n' >&2
   git init --quiet "$work/tree"
   git -C "$work/tree" fetch --quiet --no-tags --depth 1 "$PWD" "$commit"
   git -C "$work/tree" -c advice.detachedHead=false checkout --quiet "$commit"
   [ -z "$version" ] || git -C "$work/tree" update-ref "refs/tags/$version" "$commit"
 }
 
-# same_everywhere takes away what the go command would read from this machine's settings and write
-# into a binary. The modules come first, because the way to them is among these settings.
+# same_everywhere resets the local Go settings that would affect the binary. It downloads the modules first, because the
+# module proxy is one of those settings.
 same_everywhere() {
   go mod download
   go -C scripts/package mod download
@@ -86,8 +86,8 @@ build() {
   GOOS=${1%/*} GOARCH=${1#*/} go build -trimpath -buildvcs=true -ldflags='-s -w' -o "$to" ./cmd/usher
 }
 
-# stage puts what a package holds beside the binary into $work/stage/usher. Any binary prints the completions, so the
-# machine's own does.
+# stage copies a package's files, except the binary, into $work/stage/usher. Shell completions are the same on every
+# platform, so a native build generates them.
 stage() {
   local to=$work/stage/usher shell
   mkdir -p "$to/completions"
@@ -100,13 +100,13 @@ stage() {
   go -C scripts/package build -trimpath -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
 }
 
-# pack ARCH: the archive and the packages of a binary for Linux.
+# pack ARCH builds the archive and the packages for a Linux binary.
 pack() {
   local to=$work/stage/usher kind version
   [ -d "$to" ] || stage
   cp "$work/out/usher-linux-$1" "$to/usher"
   "$work/release" archive -time "$time" "$to" >"$work/packages/usher-linux-$1.tar.gz"
-  # As the binary says it, whatever the version is called here.
+  # Read the version from the binary, because VERSION may not have been given.
   version=$(go version -m "$to/usher" | awk '$1 == "mod" { print $3 }')
   cp -R scripts/package "$to/scripts"
   find "$to" -exec touch -d "@$time" {} +

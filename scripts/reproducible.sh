@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Does the same commit give the same release twice? See --help.
+# Tests that building the same commit twice produces identical releases. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,10 +12,10 @@ Usage:
 
 Two checkouts in two places run release.sh for one platform (linux/amd64). The second has another
 HOME, another path to the modules, and a build cache of its own:
-  without --quick   an empty one. Nothing of the first build can be in the second. Minutes.
-  --quick           one that holds the packages of others, compiled, but none of usher's own. It
-                    shows that our code and the linking repeat themselves, and takes Go's word for
-                    the rest. Half a minute, if the first build finds a filled cache.
+  without --quick   an empty cache, so nothing from the first build is reused. Takes minutes.
+  --quick           a cache that holds only compiled dependencies. This checks that compiling and
+                    linking usher's own code is reproducible, and trusts Go for the rest. Takes
+                    half a minute if the first build has a warm cache.
 
 Exit codes: 0 the sums are the same, 1 they differ, or a build failed, 2 the command line is wrong.
 TEXT
@@ -40,25 +40,25 @@ parse() {
   done
 }
 
-# checkout DIR: the last commit, as anybody would have it.
+# checkout DIR creates a clean checkout of the last commit.
 checkout() {
   git init --quiet "$1"
   git -C "$1" fetch --quiet --no-tags --depth 1 "$PWD" "$(git rev-parse HEAD)"
   git -C "$1" -c advice.detachedHead=false checkout --quiet FETCH_HEAD
 }
 
-# packages prints where Go's cache keeps those packages, compiled, that are not usher's.
+# packages prints the paths of the compiled dependencies in Go's build cache.
 packages() {
   GOFLAGS=-mod=readonly CGO_ENABLED=0 GOAMD64=v1 GOARM64=v8.0 "$@" \
     go list -trimpath -deps -export -f '{{if not (and .Module .Module.Main)}}{{.Export}}{{end}}' ./cmd/usher ./scripts/release
-  # What makes the packages is the machine's own, and none of it is usher's.
+  # nfpm is built for the host platform, and contains no usher code.
   GOFLAGS=-mod=readonly CGO_ENABLED=0 GOAMD64=v1 GOARM64=v8.0 \
     go -C scripts/package list -trimpath -deps -export -f '{{.Export}}' github.com/goreleaser/nfpm/v2/cmd/nfpm
 }
 
-# lend CACHE: the index of Go's own cache, and of its contents what packages prints. What the go
-# command does not find there it builds, so a mistake here costs time and hides nothing.
-lend() {
+# seed_cache CACHE fills CACHE with the index of Go's build cache and the compiled dependencies. Go rebuilds whatever is
+# missing, so an omission only costs time.
+seed_cache() {
   local from
   from=$(go env GOCACHE)
   mkdir -p "$1"
@@ -78,7 +78,7 @@ main() {
   checkout "$work/one"
   checkout "$second/two"
   "$work/one/scripts/release.sh" --target "$target" --out "$work/first" >/dev/null
-  [ "$quick" = no ] || lend "$second/cache"
+  [ "$quick" = no ] || seed_cache "$second/cache"
   modules=$(go env GOMODCACHE)
   ln -s "$modules" "$second/modules"
   HOME=$second/home TMPDIR=$second/tmp GOCACHE=$second/cache GOMODCACHE=$second/modules \

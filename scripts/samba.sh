@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Can users of Active Directory sign in? See --help.
+# Tests that Active Directory users can sign in. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,11 +10,11 @@ samba.sh: sign users in with a domain controller
 Usage:
   samba.sh            as root on Debian
 
-Installs Samba over a copy of this machine's files, which ends with the script, makes a domain in a network of its
-own, and runs TestSamba of agent/auth/ldap there. A minute on two idle cores. USHER_DEBS names a directory in which
-the packages stay for the next time.
+Installs Samba into a temporary overlay of this machine's file system, creates a domain in a separate network namespace,
+and runs TestSamba in agent/auth/ldap against it. Takes a minute on two idle cores. Set USHER_DEBS to a directory to
+cache the downloaded packages.
 
-Exit codes: 0 all is well, 1 not, 2 the command line is wrong.
+Exit codes: 0 passed, 1 failed, 2 usage error.
 TEXT
 }
 
@@ -23,7 +23,7 @@ die() {
   exit "${2:-1}"
 }
 
-# outside gets packages and test, and makes the network.
+# outside downloads the packages, builds the test, and enters new namespaces.
 outside() {
   [ "$(id -u)" -eq 0 ] || die "needs root"
   work=$(mktemp -d)
@@ -52,10 +52,10 @@ inside() {
   chroot "$work/root" /bin/bash /samba/samba.sh --controller
 }
 
-# controller makes the domain corp.example, and runs the test beside it.
+# controller creates the domain corp.example and runs the test against it.
 controller() {
   cd /samba
-  printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d # nothing starts by itself
+  printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d # keeps the packages from starting services
   chmod +x /usr/sbin/policy-rc.d
   DEBIAN_FRONTEND=noninteractive dpkg -i ./*.deb >dpkg.log 2>&1 || die "$(tail -n 5 dpkg.log)"
   rm -f /etc/samba/smb.conf
@@ -84,7 +84,7 @@ controller() {
   samba-tool group add news --group-type=Distribution >/dev/null
   samba-tool group addmembers news ada >/dev/null
 
-  # An account for tickets, sealed by AES.
+  # Create a service account whose Kerberos tickets are encrypted with AES.
   samba-tool user create web 'Passw0rd!y' >/dev/null
   samba-tool spn add HTTP/bi.corp.example web
   /usr/bin/python3 - <<'PYTHON'

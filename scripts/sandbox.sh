@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Does every option of the agent work under the system-call filter of the unit? See --help.
+# Tests that every agent option works under the systemd unit's system call filter. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source-path=SCRIPTDIR source=debian.sh
@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 
 help() {
   cat <<'TEXT'
-sandbox.sh: run the agent with every option as the unit confines it
+sandbox.sh: run the agent with every option under the restrictions of the systemd unit
 
 Usage:
   sandbox.sh          as root; USHER_BINARY names a binary, otherwise one is built
@@ -38,7 +38,8 @@ calls_of() {
   done < <(systemd-analyze syscall-filter "$1")
 }
 
-# refused prints what the unit does not allow: the first line allows, a later one allows more or, after ~, less.
+# refused prints the system calls that the unit denies. Each SystemCallFilter= line adds to the allowed set, or removes
+# from it if the line starts with ~.
 refused() {
   local line word
   : >"$work/allowed"
@@ -62,11 +63,12 @@ refused() {
 # of_unit NAME prints a setting of the unit.
 of_unit() { sed -n "s/^$1=//p" scripts/usher.service | tail -n 1; }
 
-# confined COMMAND...: as the unit would run it. strace itself only reads the list: ? skips what it does not know.
+# confined COMMAND... runs the command with the unit's restrictions. The ? before each name in $filter makes strace
+# ignore system calls that it does not know.
 confined() {
   local all
   all=-all$(of_unit CapabilityBoundingSet | tr 'A-Z ' 'a-z\n' | sed 's/^cap_/,+/' | tr -d '\n')
-  # ProtectSystem=strict: what is mounted is read-only, but for the agent's own directories and ReadWritePaths=.
+  # As with ProtectSystem=strict, all mounts are read-only except the agent's directories and ReadWritePaths=.
   # shellcheck disable=SC2016 # for the inner shell
   exec unshare --mount --propagation private bash -euc '
     for dir in $1; do mount --bind "$dir" "$dir"; done
@@ -100,15 +102,15 @@ try() {
   save "$name" || die "an engine of another user cannot save to a library with the options of $name"
   kill "$(<"$data/LOCK")" # the agent, not strace
   wait "$pid" || true
-  # SYSCALL (TIMES) of what was asked for in vain, and done without.
+  # List the denied system calls that the agent attempted but did not need, with their counts.
   awk -v name="$name" '{ n[$2 ~ /^[a-z0-9_]+\(/ ? substr($2, 1, index($2, "(") - 1) : "other"]++ }
     END { printf "%s: works", name; for (c in n) printf ", without %s (%d)", c, n[c]; print "" }' "$work/run/trace"
 }
 
-# engine SCRIPT ARGUMENT...: as an engine of another user, who is a member of the group.
+# engine SCRIPT ARGUMENT... runs the script as an engine would: as another user in the agent's group.
 engine() { setpriv --reuid daemon --regid daemon --groups "$group" --bounding-set=-all --inh-caps=-all sh -euc "$1" sh "${@:2}"; }
 
-# share NAME: an engine of another user reads what is put into a library, and writes there.
+# share NAME checks that an engine that runs as another user can read and write a library's files.
 share() {
   local library file=$work/srv/usher/shared/$1/a.txt
   for library in shared other; do ask library show "$library" >/dev/null 2>&1 || ask library add "$library" >/dev/null || return 1; done
@@ -118,7 +120,7 @@ share() {
   engine 'grep -q of "$1" "$2" && echo more >>"$1"' "$file" "$work/srv/other/a.txt" && grep -q more "$file"
 }
 
-# has PATH TEXT: waits until the library of mode folder has it.
+# has PATH TEXT waits until the file PATH in the library "saved" contains TEXT.
 has() {
   local n
   for ((n = 0; n < 600; n++)); do
@@ -130,8 +132,8 @@ has() {
   return 1
 }
 
-# save NAME: in a library of mode folder the engine saves over a file of the cluster's, and makes some; the cluster has them
-# when they are closed, not before, and replaces them.
+# save NAME lets an engine overwrite and create files in a library with mode folder. The cluster must publish them only
+# after they are closed, and must be able to replace them later.
 save() {
   local dir=$work/srv/usher/saved/$1 writer
   ask library show saved >/dev/null 2>&1 || ask library add saved --mode folder >/dev/null || return 1
@@ -143,7 +145,7 @@ save() {
   engine 'grep -q of "$1/a.txt"; echo more >>"$1/a.txt"; mkdir "$1/new"; echo mine >"$1/new/b.txt"' "$dir" || return 1
   has "$1/a.txt" more && has "$1/new/b.txt" mine || return 1
   if ask file get "saved/$1/open.txt" - >/dev/null 2>&1; then
-    printf 'a file was taken that somebody still writes\n' >&2
+    printf 'a file was published while it was still open for writing\n' >&2
     return 1
   fi
   touch "$work/run/close-$1"
@@ -195,7 +197,7 @@ inside() {
     --api :14748 --api-cert "$work/cert.pem" --api-key "$work/key.pem" --api-name bi.example \
     --engine "app=https://127.0.0.1:9" --engine-probe 'app=HEAD /healthz 200' --engine-process app=app.service \
     --engine-ca "$data/ca.pem" --engine-secret-file "$work/secret"
-  # What the help lists and nothing above has tried.
+  # Fail if the help lists an option that was not tested above.
   if "$binary" agent --help | grep -oE '^  --[a-z-]+' | tr -d ' ' | sort -u | grep -vxF -e --print-config -f "$work/tried"; then
     die "these options were not tried: add them"
   fi
@@ -205,7 +207,7 @@ main() {
   case ${1:-} in
     -h | --help) help && exit 0 ;;
     '' | --inside) ;;
-    *) die "there is no argument $1: see --help" 2 ;;
+    *) die "unknown argument $1: see --help" 2 ;;
   esac
   if [ "${1:-}" = --inside ]; then
     work=$2 binary=$2/usher

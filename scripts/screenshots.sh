@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Takes the pictures of the console and the portal in docs/pictures anew, from a demonstration of this tree. It needs Go,
-# Linux and Chromium, and takes two minutes.
+# Retakes the screenshots of the console and the portal in docs/pictures, using a demo built from this tree. It needs
+# Go, Linux and Chromium, and takes two minutes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(mktemp -d)

@@ -1,26 +1,24 @@
 #!/usr/bin/env bash
-# Simulations in fake time, by seeds: the replicated state alone (raft), whole clusters
-# (cluster), or the seats of licenses (seats). What is broken and what is checked stands in
-# agent/clustertest/sim/doc.go.
+# Runs seeded simulations in fake time: of the replicated state alone (raft), whole clusters (cluster), or license seats
+# (seats). agent/clustertest/sim/doc.go describes the faults and the checks.
 #
 #   ./scripts/sim.sh                                both: 10,000 seeds of raft, 300 of cluster
 #   ./scripts/sim.sh raft --seeds 1000 --from 5000  seeds 5000 to 5999
 #   ./scripts/sim.sh cluster --seeds 20 --for 30s   with 30 s of faults each
-#   ./scripts/sim.sh raft --seed 4711               one seed, with what happened; --repeat 20
+#   ./scripts/sim.sh raft --seed 4711               one seed, with its event log; --repeat 20
 #                                                   for a failure that needs a race, --log for
 #                                                   the nodes' log lines, too
 #   ./scripts/sim.sh seats                          2 million seats given out and taken back, in
 #                                                   one cluster; --operations 200000 --seeds 10
 #                                                   for as many in ten
 #
-# A seed has 10 minutes of faults (raft) or 2 (cluster) in the clock of the cluster unless
-# --for says else. Progress is printed; failing seeds are printed with how to replay them,
-# and their output is kept below out/sim. Exit code 1 if any seed failed. --jobs says how
-# many run at a time, one for each processor if nothing is said.
+# Each seed injects faults for 10 simulated minutes (raft) or 2 (cluster), unless --for is given. For a failing seed,
+# the script prints a replay command and keeps the output in out/sim. The exit code is 1 if any seed failed. --jobs sets
+# the number of parallel processes; the default is one per CPU.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-die() { printf 'sim.sh: %s\nnext: see the head of scripts/sim.sh\n' "$1" >&2; exit 2; }
+die() { printf 'sim.sh: %s\nnext: see the comment at the top of scripts/sim.sh\n' "$1" >&2; exit 2; }
 
 what=both seeds='' from=1 lasts='' jobs='' seed='' repeat=1 log=false operations=2000000
 case ${1:-} in raft | cluster | seats) what=$1; shift ;; esac
@@ -28,7 +26,7 @@ while [ $# -gt 0 ]; do
   case $1 in
     --log) log=true; shift; continue ;;
     --seeds | --from | --for | --jobs | --seed | --repeat | --operations) [ $# -ge 2 ] || die "$1 needs a value" ;;
-    *) die "there is no $1" ;;
+    *) die "unknown argument $1" ;;
   esac
   case $1 in
     --seeds) seeds=$2 ;;
@@ -42,22 +40,22 @@ while [ $# -gt 0 ]; do
   shift 2
 done
 for n in "$from" "${seeds:-1}" "${jobs:-1}" "${seed:-1}" "$repeat" "$operations"; do
-  [[ $n =~ ^[1-9][0-9]*$ ]] || die "$n is no number from 1"
+  [[ $n =~ ^[1-9][0-9]*$ ]] || die "$n is not a positive integer"
 done
-if [ "$what" = both ] && [ -n "$seed$seeds" ]; then die "say raft, cluster or seats"; fi
+if [ "$what" = both ] && [ -n "$seed$seeds" ]; then die "--seed and --seeds need a simulation: raft, cluster or seats"; fi
 
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 export CGO_ENABLED=0
 go test -c -o "$tmp/sim" ./agent/clustertest/sim
 jobs=${jobs:-$(getconf _NPROCESSORS_ONLN)}
-if [ -d /dev/shm ] && [ -w /dev/shm ]; then # agents sync their files; nobody cuts the power here
+if [ -d /dev/shm ] && [ -w /dev/shm ]; then # makes fsync cheap; the files need not survive a power cut
   TMPDIR=$(mktemp -d /dev/shm/usher-sim.XXXXXX)
   export TMPDIR
   trap 'rm -rf "$tmp" "$TMPDIR"' EXIT
 fi
 
-# run KIND FROM COUNT TIMEOUT [FLAG...]: the seeds in one process.
+# run KIND FROM COUNT TIMEOUT [FLAG...] runs the seeds in one process.
 run() {
   local test=TestRaft
   case $1 in cluster) test=TestCluster ;; seats) test=TestSeats ;; esac
@@ -84,7 +82,7 @@ chunk() {
   rm -f "$out"
 }
 
-# many KIND COUNT SIZE: all seeds, SIZE in a process, with progress.
+# many KIND COUNT SIZE runs COUNT seeds, SIZE per process, and prints progress.
 many() {
   local kind=$1 count=$2 size=$3 s n done=0 failed=() began=$SECONDS verdict told=$SECONDS
   while read -r verdict s; do

@@ -1,29 +1,28 @@
 #!/usr/bin/env bash
-# Long runs in fake time, by seeds. What is broken and what is checked stands at the test:
-# agent/scheduler/soak_test.go.
+# Runs long, seeded tests in fake time. agent/scheduler/soak_test.go describes the faults and the checks.
 #
 #   ./scripts/soak.sh scheduler                       1,000 tasks and 100,000 occurrences: two to
 #                                                     four minutes on one core
 #   ./scripts/soak.sh scheduler --occurrences 10000   as many as in the slow test tier
 #   ./scripts/soak.sh scheduler --seeds 5 --seed 11   seeds 11 to 15, one after the other
 #
-# Progress is printed, then the figures of each seed. The output of a seed that fails is kept
-# below out/soak. The seed decides what is broken when, and not in which order things happen
-# that happen at the same time: a failure may need a few tries. Exit code 1 if any seed failed.
+# The script prints progress and each seed's statistics, and keeps the output of a failing seed in out/soak. The seed
+# determines the faults and their times, but not the order of simultaneous events, so reproducing a failure may take a
+# few tries. The exit code is 1 if any seed failed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-die() { printf 'soak.sh: %s\nnext: see the head of scripts/soak.sh\n' "$1" >&2; exit 2; }
+die() { printf 'soak.sh: %s\nnext: see the comment at the top of scripts/soak.sh\n' "$1" >&2; exit 2; }
 
-[ "${1:-}" = scheduler ] || die "say what: scheduler"
+[ "${1:-}" = scheduler ] || die "the first argument must be scheduler"
 shift
 occurrences=100000 seeds=1 seed=1
 while [ $# -gt 0 ]; do
   case $1 in
     --occurrences | --seeds | --seed) [ $# -ge 2 ] || die "$1 needs a value" ;;
-    *) die "there is no $1" ;;
+    *) die "unknown argument $1" ;;
   esac
-  [[ $2 =~ ^[1-9][0-9]*$ ]] || die "$1 $2: use a number from 1"
+  [[ $2 =~ ^[1-9][0-9]*$ ]] || die "$1 $2: use a positive integer"
   case $1 in
     --occurrences) occurrences=$2 ;;
     --seeds) seeds=$2 ;;

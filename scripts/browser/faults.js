@@ -1,4 +1,4 @@
-// What is wrong with the page for who sees, hears or touches it: WCAG 2.2, as far as a script can tell.
+// Lists the page's accessibility problems: the violations of WCAG 2.2 that a script can detect.
 (() => {
   const found = [];
   const say = (e, what) => found.push(`${e.tagName.toLowerCase()}${e.className && typeof e.className === 'string' ? '.' + e.className.replaceAll(' ', '.') : ''} "${(e.textContent || '').trim().slice(0, 30)}": ${what}`);

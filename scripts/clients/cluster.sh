@@ -5,8 +5,8 @@
 
 agents=() engines=() doors=() ports=() engine_ports=() agent_flags=() cluster='' clusters=0
 
-# start_cluster SCHEME FLAG...: three nodes, n1 to n3, whose engines are started by `engine N`
-# on the ports engine_ports[N] unless that is "builtin".
+# start_cluster SCHEME FLAG... starts the nodes n1 to n3. Unless $engine is "builtin", the function engine_$engine
+# starts the engine of node N on the port engine_ports[N].
 start_cluster() {
   local scheme=$1 n free
   shift
@@ -26,17 +26,17 @@ start_cluster() {
     start_engine "$n"
     start_agent "$n"
   done
-  wait_whole
-  on 1 setting set door.show_node true >/dev/null # X-Usher-Node in answers
+  wait_healthy
+  on 1 setting set door.show_node true >/dev/null # adds X-Usher-Node to responses
   wait_shown "$scheme://${doors[3]}/"
 }
 
-# wait_shown URL: the setting has come to that door.
+# wait_shown URL waits until the door at URL applies door.show_node.
 wait_shown() {
   local until=$((SECONDS + 30))
   until curl -sk -m 5 -o /dev/null -D "$cluster/head" "$1" && grep -qi '^x-usher-node' "$cluster/head"; do
     if [ "$SECONDS" -ge "$until" ]; then
-      printf 'clients.sh: after 30 s %s does not name the node; its head:\n%s\n' "$1" "$(cat "$cluster/head")" >&2
+      printf 'clients.sh: after 30 s %s does not name the node; response headers:\n%s\n' "$1" "$(cat "$cluster/head")" >&2
       exit 1
     fi
     sleep 0.1
@@ -61,16 +61,16 @@ start_agent() {
   agents[n]=$!
 }
 
-# on NODE COMMAND...
+# on NODE COMMAND... runs an usher command against that node.
 on() { USHER_ADDRESS=unix:$cluster/n$1.sock "$usher" "${@:2}"; }
 
-# wait_whole: every node sees three nodes and three healthy engines.
-wait_whole() {
+# wait_healthy waits until every node sees three live nodes and three healthy engines.
+wait_healthy() {
   local n until=$((SECONDS + 90)) said
   for n in 1 2 3; do
     until said=$(on "$n" status 2>&1) && [[ $said == *"3 of 3 alive"* && $said == *"3 of 3 healthy"* ]]; do
       if [ "$SECONDS" -ge "$until" ]; then
-        printf 'clients.sh: the cluster is not whole after 90 s; n%s says:\n%s\n' "$n" "$said" >&2
+        printf 'clients.sh: the cluster is not healthy after 90 s; n%s says:\n%s\n' "$n" "$said" >&2
         tail -n 5 "$cluster"/*.log >&2
         exit 1
       fi
@@ -79,7 +79,7 @@ wait_whole() {
   done
 }
 
-# end SIGNAL PID: and waits for it.
+# end SIGNAL PID signals the process and waits for it to exit.
 end() {
   kill "-$1" "$2" 2>/dev/null || true
   wait "$2" 2>/dev/null || true
@@ -108,5 +108,5 @@ finish() {
   rm -rf "$work"
 }
 
-# number_of NODE-NAME: n2 is 2.
+# number_of NODE-NAME prints the node's number: 2 for n2.
 number_of() { printf '%s' "${1#n}"; }

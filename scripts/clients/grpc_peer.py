@@ -1,7 +1,7 @@
 """A service and its clients with gRPC's own library, for clients.sh. Messages are plain bytes.
 
     grpc_peer.py serve NAME PORT
-    grpc_peer.py call CA DOOR DOOR DOOR    prints what it sees; the command in DRAIN drains the node that is added to it
+    grpc_peer.py call CA DOOR DOOR DOOR    prints results; runs "$DRAIN NODE" to drain a node
 """
 import os
 import queue
@@ -41,7 +41,7 @@ class Talk:
         self.call = door.stream_stream("/chat.Chat/Talk")(iter(self.out.get, None), metadata=[("x-client", key)], timeout=90)
 
     def say(self, message):
-        """Returns who has answered with the same."""
+        """Sends a message and returns the name of the engine that echoed it."""
         self.out.put(message)
         name, _, echo = next(self.call).partition(b" ")
         return name.decode() if echo == message else "garbled"

@@ -4,7 +4,7 @@
 
 engine_echo() { exec "$work/clients" engine "n$1" "$2"; }
 
-# fetch FLAG... URL: body to $cluster/body, head to $cluster/head, what went on to $cluster/trace.
+# fetch FLAG... URL writes the body to $cluster/body, the headers to $cluster/head, and curl's trace to $cluster/trace.
 fetch() {
   rm -f "$cluster/head" "$cluster/body"
   : >"$cluster/head"
@@ -12,10 +12,10 @@ fetch() {
     printf 'curl: exit code %s\n' $? >"$cluster/body"
 }
 
-# owner: the node whose engine has answered.
+# owner prints the node whose engine sent the last response.
 owner() { sed -n 's/^[Xx]-[Uu]sher-[Nn]ode: *\([a-z0-9]*\).*/\1/p' "$cluster/head" | tail -n 1; }
 
-# status: of the last answer; an interim 100 stands before it.
+# status prints the final status of the last response, ignoring an interim 100.
 status() { sed -n 's/^HTTP\/[0-9.]* \([0-9]*\).*/\1/p' "$cluster/head" | tail -n 1; }
 
 sum_of() { sha256sum "$1" | cut -d ' ' -f 1; }
@@ -24,7 +24,7 @@ body_has() { grep -q -- "$1" "$cluster/body"; }
 
 trace_has() { grep -q -- "$1" "$cluster/trace"; }
 
-# through_all_doors SCHEME FLAG...: one jar, one engine.
+# through_all_doors SCHEME FLAG... checks that one cookie jar leads to the same engine at every door.
 through_all_doors() {
   local scheme=$1 first n
   fetch "${@:2}" "$scheme://${doors[1]}/"
@@ -53,7 +53,7 @@ part_curl() {
   check "POST with Expect: the door says 100" trace_has '^< HTTP/1.1 100'
   check "and the body arrives whole" body_has "engine=$first method=POST bytes=3000000 length=3000000 sha256=$length"
   fetch --data-binary "@$cluster/data" -H 'Transfer-Encoding: chunked' -H 'Expect:' "$url/"
-  check "chunked POST, a length that nobody knows before" body_has "engine=$first method=POST bytes=3000000 length=-1 sha256=$length"
+  check "chunked POST of unknown length" body_has "engine=$first method=POST bytes=3000000 length=-1 sha256=$length"
   fetch -T - "$url/upload" <"$cluster/data"
   check "PUT from standard input, chunked" body_has "engine=$first method=PUT bytes=3000000 length=-1 sha256=$length"
   fetch -I "$url/"
@@ -74,7 +74,7 @@ websocket_by_curl() {
   fetch -N --http1.1 -H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Version: 13' \
     -H 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==' "http://$url"
   check "the handshake of a WebSocket by hand: 101, RFC 6455's own Sec-WebSocket-Accept" grep -qi '^sec-websocket-accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=' "$cluster/head"
-  check "and the engine's greeting behind it" grep -qa "hello from $1" "$cluster/body"
+  check "and the engine's greeting follows" grep -qa "hello from $1" "$cluster/body"
   if curl --version | grep '^Protocols:' | grep -qw ws; then
     fetch "ws://$url"
     check "curl's own ws://" grep -qa "hello from $1" "$cluster/body"
@@ -112,7 +112,7 @@ part_h2() {
   done
 }
 
-# part_h2spec takes h2spec from PATH, or has Go install it.
+# part_h2spec uses h2spec from PATH, or installs it with Go.
 part_h2spec() {
   local h2spec n failed
   h2spec=$(command -v h2spec) || {

@@ -2,12 +2,12 @@
 # Browsers and gRPC's own library over HTTP/2, at three doors. Sourced by clients.sh.
 # shellcheck disable=SC2154
 
-# try_page BROWSER...: the command opens try.html, which goes from door to door and tells the engine what it sees.
+# try_page BROWSER... opens try.html in the browser. The page visits each door and posts its results to the engine.
 try_page() {
   local n until=$((SECONDS + 180)) said
   local want='protocol=h2 many=300 upload=true download=8388608 cancelled=200 websocket=h2,true,1000 page=refused'
   HOME=$cluster "$@" "https://${doors[1]}/try#${doors[2]},${doors[3]}" >"$cluster/browser.log" 2>&1 &
-  engines[0]=$! # it ends with them
+  engines[0]=$! # so that stop_cluster stops the browser too
   until grep -qs "^said ${doors[3]} " "$cluster"/engine?.log || [ "$SECONDS" -ge "$until" ]; do sleep 0.2; done
   for n in 1 2 3; do
     said=$(sed -n "s/^said ${doors[n]} //p" "$cluster"/engine?.log)
@@ -21,7 +21,7 @@ start_secure() {
   on 1 cluster ca >"$cluster/ca.pem"
 }
 
-# trust DIRECTORY: makes a store of certificates with the cluster's CA.
+# trust DIRECTORY creates a certificate store that trusts the cluster's CA.
 trust() {
   mkdir -p "$1"
   certutil -N -d "sql:$1" --empty-password
@@ -34,7 +34,7 @@ part_firefox() {
   engine=echo
   start_secure
   trust "$cluster/profile"
-  printf 'user_pref("%s", %s);\n' network.dns.disabled true network.proxy.type 0 >"$cluster/profile/user.js" # it calls nobody else
+  printf 'user_pref("%s", %s);\n' network.dns.disabled true network.proxy.type 0 >"$cluster/profile/user.js" # keeps Firefox from contacting other hosts
   try_page firefox-esr --headless --no-remote --profile "$cluster/profile"
 }
 

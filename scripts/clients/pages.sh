@@ -9,7 +9,7 @@ open_browser() {
   mkdir "$work/profile"
   coproc BROWSER { exec "$work/clients" --chromium chromium --profile "$work/profile" 2>"$work/browser.log"; }
   browser_pid=$BROWSER_PID
-  exec {browser_in}>&"${BROWSER[1]}" {browser_out}<&"${BROWSER[0]}" # a coprocess's own do not reach subshells
+  exec {browser_in}>&"${BROWSER[1]}" {browser_out}<&"${BROWSER[0]}" # subshells do not inherit a coprocess's descriptors
   browser_runs=yes
   if ! browser ask 1+1 || [ "$answer" != 2 ]; then
     check "Chromium starts and calculates 1+1 ($answer, $(tail -n 1 "$work/browser.log"))" false
@@ -18,7 +18,7 @@ open_browser() {
   fi
 }
 
-# browser COMMAND...: answer is what the driver says.
+# browser COMMAND... sends a command to the browser driver and stores its reply in $answer.
 browser() {
   answer='the browser is gone'
   printf '%s\n' "$*" >&"$browser_in" || return 1
@@ -29,19 +29,19 @@ browser() {
   esac
 }
 
-# page JS: prints what the page says.
+# page JS evaluates the expression in the page and prints the result.
 page() {
   browser ask "$1" || true
   printf '%s' "$answer"
 }
 
-# sees SECONDS JS: the page comes to say something that is neither empty nor false.
+# sees SECONDS JS waits until the expression is neither empty nor false.
 sees() { browser until "$1" "$2"; }
 
 close_browser() {
   [ "$browser_runs" = yes ] || return 0
   browser_runs=no
-  printf 'quit\n' >&"$browser_in" || true # an end of file would not do: agents have inherited this descriptor
+  printf 'quit\n' >&"$browser_in" || true # closing the pipe is not enough: the agents inherited it
   wait "$browser_pid" 2>/dev/null || true
   exec {browser_in}>&- {browser_out}<&-
   rm -rf "$work/profile"
@@ -49,10 +49,10 @@ close_browser() {
 
 text_of() { printf 'document.querySelector("%s")?.textContent' "$1"; }
 
-# who_answers: the node of the page's engine.
+# who_answers prints the node whose engine serves the page.
 who_answers() { page 'fetch("/",{cache:"no-store"}).then(r => r.headers.get("X-Usher-Node"))'; }
 
-# other A B: the node that is neither.
+# other A B prints the numbers of the nodes other than A and B.
 other() {
   local n
   for n in 1 2 3; do if [ "$n" != "$1" ] && [ "$n" != "$2" ]; then printf '%s' "$n"; fi; done
@@ -79,7 +79,7 @@ part_chromium() {
   sees 10 'document.querySelector("#rows").textContent == "2" && document.querySelector("td[data-sum=amount]").textContent' || true
   check "a selection by the WebSocket: the page says 2 rows and their sum, $answer" [ "$answer" = 5 ]
   browser open "http://app.test:${doors[own]#*:}/doc/sales" || true
-  check "opened anew at the door of n$own: the selection is still there" sees 10 'document.querySelector("#rows").textContent == "2"'
+  check "opened again at the door of n$own: the selection is still there" sees 10 'document.querySelector("#rows").textContent == "2"'
   note "the page: $(page "$seat")"
 
   browser open about:blank || true
@@ -90,7 +90,7 @@ part_chromium() {
   note "the page: $(page "$seat")"
 }
 
-# open_session PATH: through a door that does not own the session. Sets own, door, bystander.
+# open_session PATH opens the page through a door that does not own the session. It sets own, door and bystander.
 open_session() {
   browser listen || true
   address=app.test:${answer#*:}
@@ -109,10 +109,10 @@ open_session() {
   note "n$bystander is a bystander; the browser knows one address, a balancer's, which passes TCP on to n$door"
 }
 
-# back N: the agent that was killed starts again, and all is as before.
+# back N restarts a killed agent and waits until the cluster is healthy.
 back() {
   start_agent "$1"
-  wait_whole
+  wait_healthy
 }
 
 engine_shiny() {
@@ -165,7 +165,7 @@ part_shiny() {
   browser open "http://$address/" || true
   check "reloaded at the same address: a page, connected" sees 20 "$shiny_lives"
   note "after $(($(millis) - began)) ms, now on $(who_answers); process, session, process's total: $(page "$shiny_says")"
-  check "another R process, which knows nothing of before" new_shiny "$process"
+  check "another R process, with fresh counters" new_shiny "$process"
 }
 
 new_shiny() {
@@ -174,7 +174,7 @@ new_shiny() {
   [ "${now%% *}" != "$1" ] && [ "${now#* }" = "0 0" ]
 }
 
-# still SECONDS JS: true now and in each of the seconds that follow.
+# still SECONDS JS checks once a second that the expression stays true.
 still() {
   local n
   for ((n = 0; n <= $1; n++)); do
@@ -238,7 +238,7 @@ part_jupyter() {
   if sees 15 "$jupyter_lives"; then note "it connects again by itself"; else note "within 15 s it does not connect again: the kernel is gone"; fi
   note "the page shows: $(page 'document.querySelector(".modal-dialog")?.innerText || document.querySelector("#notification_kernel")?.innerText')"
   browser open "http://$address$path" || true
-  check "loaded anew, without a login: a page with a kernel" sees 60 "$jupyter_lives"
+  check "reloaded, without a login: a page with a kernel" sees 60 "$jupyter_lives"
   note "now on $(who_answers)"
   check "a new kernel, which does not know x: $(python "print(globals().get('x'))")" [ "$(python "print(globals().get('x'))")" = None ]
 }

@@ -1,13 +1,13 @@
-# The Debian and RPM packages, as nfpm reads it (https://nfpm.goreleaser.com/docs/configuration/). release.sh sets the
-# variables, and runs it where the files lie that are named here.
+# The nfpm configuration for the Debian and RPM packages (https://nfpm.goreleaser.com/docs/configuration/). release.sh
+# sets the variables and runs nfpm in the directory that holds the source files.
 name: usher
 arch: ${ARCH}
 version: ${VERSION}
 maintainer: The usher authors <usher@localhost>
 description: |
-  Takes users to the application server that holds their session.
-  An agent beside every stateful, session-based application server. The agents
-  form a cluster, and each is a front door for all of them.
+  Routes users to the application server that holds their session.
+  An agent runs next to each stateful application server. The agents form a
+  cluster, and each one is a reverse proxy for all the servers.
 homepage: https://github.com/ushercluster/usher
 license: Apache-2.0
 section: net
@@ -28,8 +28,8 @@ contents:
   - {src: completions/zsh, dst: /usr/share/zsh/vendor-completions/_usher, file_info: {mode: 0644}, packager: deb}
   - {src: completions/zsh, dst: /usr/share/zsh/site-functions/_usher, file_info: {mode: 0644}, packager: rpm}
 
-# The user, the directories and the configuration are made by install.sh, as without a package, and belong to none: an
-# upgrade changes nothing there, a removal leaves them.
+# install.sh creates the user, the directories and the configuration. The package does not own them, so upgrading or
+# removing it leaves them unchanged.
 scripts:
   postinstall: scripts/package/after-install.sh
   preremove: scripts/package/before-remove.sh

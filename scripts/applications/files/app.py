@@ -1,5 +1,5 @@
-# Shiny for Python: a counter that lives as long as the page's WebSocket, and one that lives as long as the process. /headers
-# says what came with a request, and /events is a stream that does not end.
+# Shiny for Python: one counter lives as long as the page's WebSocket, another as long as the process. /headers returns
+# the request's headers, and /events is an endless event stream.
 import asyncio
 import os
 
@@ -10,7 +10,7 @@ from starlette.routing import Route
 total = 0
 
 page = ui.page_fluid(
-    # A browser asks for an icon at a time of its own, and a request that comes while the agent is down moves the session.
+    # Browsers fetch the icon at an unpredictable time, and a request while the agent is down would move the session.
     ui.head_content(ui.tags.link(rel="icon", href="data:,")),
     ui.input_action_button("add", "Add"),
     ui.p("process: ", ui.output_text("process", inline=True)),

@@ -1,4 +1,4 @@
-# An extension of Jupyter Server: /headers says what came with a request.
+# A Jupyter Server extension: /headers returns the request's headers.
 from tornado.web import RequestHandler
 
 

@@ -90,7 +90,7 @@ func accessConfig(n *node.Node, dataDir string) audit.Config {
 		Dir: filepath.Join(dataDir, datadir.Access),
 		Limits: func() audit.Limits {
 			v := n.View()
-			return audit.Limits{Keep: v.Duration("audit.access_keep"), Size: v.Int("audit.access_size")}
+			return audit.Limits{Keep: fsm.AuditAccessKeep.In(v), Size: fsm.AuditAccessSize.In(v)}
 		},
 		Now: n.Now, Log: logs.For(n.Log, "access record"),
 		Notice: func(text string) {

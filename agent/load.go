@@ -110,7 +110,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 					e.Permille = st.Report.Permille()
 				}
 			}
-			reserve := int(v.For(fsm.OwnerOf(applications, e.Name)).Int("placement.memory_reserve"))
+			reserve := int(fsm.PlacementMemoryReserve.In(v.For(fsm.OwnerOf(applications, e.Name))))
 			e.Usage = r.gauges[k].Assess(signalsOf(e.Usage.Work, st, m, reserve), r.now())
 		}
 		if names.IgnoreCase { // engines report names in their original case

@@ -362,7 +362,7 @@ func testSignOutWithoutRole(t *testing.T) {
 	k := newCompany(t)
 	ada := k.signIn(n1)
 	copied := &jar{k, map[string]string{cookie.Console: ada.cookies[cookie.Console]}}
-	roles := k.tr.FSM.View().Text(grant.SettingRoles)
+	roles := fsm.TextKey(fsm.SignInRoles).In(k.tr.FSM.View())
 	k.tr.Must(t, &fsm.SetSetting{Key: grant.SettingRoles, Value: "group:others=admin"})
 	ada.want(200, n1, "DELETE", "/v1/sign-in", "")
 	k.tr.Must(t, &fsm.SetSetting{Key: grant.SettingRoles, Value: roles})

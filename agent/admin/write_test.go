@@ -50,7 +50,7 @@ func testCompareAndSet(t *testing.T) {
 	}
 	for i, c := range cases {
 		runStep(t, c.name, func(t *testing.T) {
-			before := r.tr.FSM.View().Text("log.level")
+			before := fsm.LogLevel.In(r.tr.FSM.View())
 			got := set([]string{"warn", "error"}[i%2], c.header)
 			if got.status != c.status {
 				t.Fatalf("%d, want %d: %s", got.status, c.status, got.body)
@@ -61,7 +61,7 @@ func testCompareAndSet(t *testing.T) {
 			if p := got.problem(t); p.Code != c.code || p.Next == "" && c.code == api.CodePrecondition {
 				t.Errorf("%s", got.body)
 			}
-			if now := r.tr.FSM.View().Text("log.level"); now != before {
+			if now := fsm.LogLevel.In(r.tr.FSM.View()); now != before {
 				t.Errorf("the setting is %s now", now)
 			}
 		})
@@ -300,7 +300,7 @@ func TestWriteWaitsForItsNode(t *testing.T) {
 		}
 		done := write("debug")
 		time.Sleep(rest.CatchUpTimeout - time.Second)
-		if r.tr.FSM.View().Text("log.level") != "debug" || b.View().Text("log.level") == "debug" {
+		if fsm.LogLevel.In(r.tr.FSM.View()) != "debug" || fsm.LogLevel.In(b.View()) == "debug" {
 			t.Fatal("it is not written, or the node does not lag: this test sees nothing")
 		}
 		select {

@@ -34,7 +34,7 @@ func set(t *testing.T, n *Node, key, value string) {
 	}
 }
 
-func text(n *Node, key string) string { return n.Agent.View().Text(key) }
+func text(n *Node, key string) string { return fsm.TextKey(key).In(n.Agent.View()) }
 
 func TestThreeNodesElectWriteIsolateHeal(t *testing.T) {
 	t.Parallel()

@@ -168,7 +168,7 @@ func (c *Cluster) meddle(m meddler, nodes []*Node) (hurt bool) {
 	for range 20 {
 		for _, n := range nodes {
 			st := n.Agent.Status()
-			hurt = hurt || st.Term != before.Term || st.Leader != before.Leader || n.Agent.View().Text("session.scope") == "document"
+			hurt = hurt || st.Term != before.Term || st.Leader != before.Leader || fsm.SessionScope.In(n.Agent.View()) == "document"
 		}
 		time.Sleep(100 * time.Millisecond)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/node/vault"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // TestAllDisksLost saves a snapshot through any node, loses every machine, and restores it
@@ -95,8 +96,8 @@ func TestAllDisksLost(t *testing.T) {
 		}
 		c.WaitVoters(3)
 		v := m.Agent.View()
-		if v.Text("session.scope") != "document" || v.Task("nightly") == nil || v.Revision() <= revision {
-			t.Errorf("scope %q, task %v, revision %d after %d", v.Text("session.scope"), v.Task("nightly"), v.Revision(), revision)
+		if fsm.SessionScope.In(v) != "document" || v.Task("nightly") == nil || v.Revision() <= revision {
+			t.Errorf("scope %q, task %v, revision %d after %d", fsm.SessionScope.In(v), v.Task("nightly"), v.Revision(), revision)
 		}
 		if len(v.Nodes()) != 3 || v.Cluster().UUID == "" {
 			t.Errorf("%d nodes", len(v.Nodes()))
@@ -172,8 +173,8 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 		survivor.WaitReady()
 		c.Eventually(5*time.Second, "a central node", func() bool { return survivor.Agent.Status().IsLeader })
 		v := survivor.Agent.View()
-		if v.Text("session.scope") != "document" || len(v.Nodes()) != 1 || len(v.RemovedNodes()) != 2 || v.Revision() <= r.Revision {
-			t.Errorf("scope %q, %d nodes, %d removed, revision %d after %d", v.Text("session.scope"), len(v.Nodes()), len(v.RemovedNodes()), v.Revision(), r.Revision)
+		if fsm.SessionScope.In(v) != "document" || len(v.Nodes()) != 1 || len(v.RemovedNodes()) != 2 || v.Revision() <= r.Revision {
+			t.Errorf("scope %q, %d nodes, %d removed, revision %d after %d", fsm.SessionScope.In(v), len(v.Nodes()), len(v.RemovedNodes()), v.Revision(), r.Revision)
 		}
 		if _, err := survivor.API().SetSetting(t.Context(), "session.scope", "browser"); err != nil {
 			t.Fatal(err)
@@ -183,7 +184,7 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 		if err := c.Node(1).Ended(); err == nil || !strings.Contains(err.Error(), "removed") {
 			t.Logf("the old machine: %v", err)
 		}
-		if got := survivor.Agent.View().Text("session.scope"); got != "browser" {
+		if got := fsm.SessionScope.In(survivor.Agent.View()); got != "browser" {
 			t.Errorf("session.scope is %q", got)
 		}
 		token, err := survivor.API().CreateJoinToken(t.Context(), api.JoinTokenSpec{})
@@ -312,7 +313,7 @@ func TestSnapshotsByTheClock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s.Header.Unconfirmed || time.Since(s.Header.Taken) > 8*time.Minute || s.State.View().Text("snapshot.keep") != "3" {
+		if s.Header.Unconfirmed || time.Since(s.Header.Taken) > 8*time.Minute || fsm.TextKey(fsm.SnapshotKeep).In(s.State.View()) != "3" {
 			t.Errorf("the newest: %+v", s.Header)
 		}
 		if _, err := n.API().SetSetting(t.Context(), "snapshot.interval", "0s"); err != nil {

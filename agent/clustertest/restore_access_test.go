@@ -41,7 +41,7 @@ func TestRestoreKeepsWhoGetsIn(t *testing.T) {
 			t.Errorf("%d providers and %d grants", len(v.Providers()), len(v.Grants()))
 		}
 		for key, want := range map[string]string{"user.jwt_secret": fsm.SealedValue, "egress.proxy_password": fsm.SealedValue, fsm.SettingClosed: "old*"} {
-			if got := v.Text(key); got != want {
+			if got := fsm.TextKey(key).In(v); got != want {
 				t.Errorf("%s is %q, want %q", key, got, want)
 			}
 		}

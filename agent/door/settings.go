@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Scope says what one session covers.
@@ -130,18 +131,25 @@ type TrafficSettings struct {
 func DefaultSettings() *Settings {
 	return &Settings{
 		Session: SessionSettings{
-			Scope: ScopeBrowser, IdleTimeout: 30 * time.Minute, MaxLife: 24 * time.Hour, SameSite: http.SameSiteLaxMode,
+			Scope: ScopeBrowser, IdleTimeout: fsm.SessionIdleTimeout.Default(),
+			MaxLife:   fsm.SessionMaxLife.Default(),
+			SameSite:  http.SameSiteLaxMode,
 			Documents: []Pattern{{kind: inPath, segments: []string{"doc", ""}, at: 1}},
 		},
 		Place: balancer.Settings{
-			Strategy: placement.LeastLoaded{}, AskTimeout: 50 * time.Millisecond, FailAfter: 5 * time.Second,
-			NodeFailAfter: 1200 * time.Millisecond, Circuit: circuit.Settings{Failures: 5, Pause: 5 * time.Second},
+			Strategy: placement.LeastLoaded{}, AskTimeout: fsm.PlacementAskTimeout.Default(),
+			FailAfter:     fsm.EngineFailAfter.Default(),
+			NodeFailAfter: fsm.NodeFailAfter.Default(),
+			Circuit:       circuit.Settings{Failures: int(fsm.EngineCircuitFailures.Default()), Pause: fsm.EngineCircuitPause.Default()},
 		},
 		Traffic: TrafficSettings{
-			HeadTimeout: 5 * time.Minute, KeepAlive: keepAlive, BodyIdle: 30 * time.Second, WebSocketPing: 20 * time.Second,
+			HeadTimeout:   fsm.DoorHeadTimeout.Default(),
+			KeepAlive:     fsm.DoorKeepAliveTimeout.Default(),
+			BodyIdle:      fsm.DoorBodyIdleTimeout.Default(),
+			WebSocketPing: fsm.DoorWebSocketPing.Default(),
 		},
 		Identity: IdentitySettings{Trusted: true}, WebSocketOrigins: OriginSettings{any: true},
-		AccessLog: AccessOff, AccessSample: 100, OwnPath: ownPath, HTTP2: true,
+		AccessLog: AccessOff, AccessSample: int(fsm.DoorAccessLogSample.Default()), OwnPath: ownPath, HTTP2: true,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -212,11 +213,11 @@ type Timing struct {
 // DefaultTiming is used where Options leave Timing zero.
 func DefaultTiming() Timing {
 	return Timing{
-		Interval:      2 * time.Second,
-		Timeout:       2 * time.Second,
-		FailThreshold: 3,
-		PassThreshold: 2,
-		FailAfter:     5 * time.Second,
+		Interval:      fsm.EngineHealthInterval.Default(),
+		Timeout:       fsm.EngineHealthTimeout.Default(),
+		FailThreshold: int(fsm.EngineHealthFailures.Default()),
+		PassThreshold: int(fsm.EngineHealthPasses.Default()),
+		FailAfter:     fsm.EngineFailAfter.Default(),
 	}
 }
 

@@ -159,8 +159,8 @@ func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 		Ended:    func(task string) time.Time { return lastEnd(view.Occurrences(task)) },
 		Cancels:  view.Cluster() != nil && view.Cluster().FeatureLevel >= fsm.KindCancelOccurrence.Level(),
 		Now:      now,
-		Queue:    view.Duration("scheduler.queue_limit"),
-		Parallel: int(view.Int("scheduler.parallel")), Paused: paused, PausedAt: pausedAt, Names: document.NamesIn(view), Files: fileInputOf(view),
+		Queue:    fsm.SchedulerQueueLimit.In(view),
+		Parallel: int(fsm.SchedulerParallel.In(view)), Paused: paused, PausedAt: pausedAt, Names: document.NamesIn(view), Files: fileInputOf(view),
 		Applications: view.Owners(), Wishes: view.EngineWishes(),
 		Busy: map[string]bool{}, Claiming: map[peer.ID]int{},
 	}

@@ -88,7 +88,7 @@ func (w *worker) waitForJobs(end context.CancelFunc) error {
 func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 	mine := view.RunsOn(w.cfg.Self)
 	slices.SortFunc(mine, func(a, b *fsm.Occurrence) int { return cmp.Compare(a.Fence, b.Fence) })
-	free := Slots(int(view.Int("scheduler.parallel")), &fsm.Node{Slots: w.cfg.Slots}) - w.forgetEnded(mine)
+	free := Slots(int(fsm.SchedulerParallel.In(view)), &fsm.Node{Slots: w.cfg.Slots}) - w.forgetEnded(mine)
 	for _, o := range mine {
 		if j := w.jobs[o.Fence]; j != nil {
 			if o.Cancel != "" {

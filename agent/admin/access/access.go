@@ -113,7 +113,7 @@ func grantWarnings(v fsm.View, g *fsm.Grant) []string {
 		out = append(out, why)
 	}
 	toGroups := slices.ContainsFunc(g.To, func(to string) bool { return strings.HasPrefix(to, fsm.ToGroup) })
-	switch source := v.For(a).Text("user.source"); {
+	switch source := fsm.UserSource.In(v.For(a)); {
 	case source == "none" && !slices.Equal(g.To, []string{fsm.ToAnyone}):
 		out = append(out,
 			fmt.Sprintf("application %s has no sign-in, because its user.source is none: only grants to anyone give access", g.Application))

@@ -65,7 +65,7 @@ func providerIn(v fsm.View, name string) (api.Provider, error) {
 func providerOf(v fsm.View, p *fsm.Provider) api.Provider {
 	out := api.Provider{
 		Row: rest.RowOf(p.Meta), Name: p.Name, By: p.By, At: p.At.Time(), HasSecret: v.Secret(fsm.ProviderSecret(p.Name)) != nil,
-		HasKeytab: v.Secret(fsm.ProviderKeytab(p.Name)) != nil, InUse: v.Text("sign_in.provider") == p.Name,
+		HasKeytab: v.Secret(fsm.ProviderKeytab(p.Name)) != nil, InUse: fsm.SignInProvider.In(v) == p.Name,
 		ProviderSpec: api.ProviderSpec{
 			Issuer: p.Issuer, ClientID: p.ClientID, Allow: p.Allow, Scopes: p.Scopes, NameClaim: p.NameClaim, GroupsClaim: p.GroupsClaim,
 			Kind: p.Kind, URLs: p.Directory.URLs, BindName: p.Directory.BindName, BaseDN: p.Directory.Base, Filter: p.Directory.Filter,
@@ -77,8 +77,8 @@ func providerOf(v fsm.View, p *fsm.Provider) api.Provider {
 		out.Warnings = oidc.ScopeWarnings(oidc.Config{Scopes: p.Scopes, NameClaim: p.NameClaim, Allow: p.Allow})
 	}
 	out.NoGroupsClaim = hasOwnPage(p.Kind) && p.GroupsClaim == ""
-	if at := v.Text("sign_in.url"); at != "" && hasOwnPage(p.Kind) {
-		out.Callback = strings.TrimSuffix(at, "/") + v.Text("door.own_path") + "sign-in/callback"
+	if at := fsm.SignInURL.In(v); at != "" && hasOwnPage(p.Kind) {
+		out.Callback = strings.TrimSuffix(at, "/") + fsm.DoorOwnPath.In(v) + "sign-in/callback"
 	}
 	return out
 }

@@ -178,7 +178,7 @@ func exported(v fsm.View, all bool) api.Settings {
 	out := api.Settings{Settings: map[string]string{}}
 	for _, s := range fsm.Schema() {
 		if s.Type != fsm.TypeSecret && !fsm.IsState(s.Key) && (all || v.SettingRow(s.Key) != nil) {
-			out.Settings[s.Key] = v.Text(s.Key)
+			out.Settings[s.Key] = fsm.TextKey(s.Key).In(v)
 		}
 	}
 	return out
@@ -262,7 +262,7 @@ func touchesSetting(a *fsm.Audit, key string) bool {
 
 func settingOf(v fsm.View, spec fsm.Spec) api.Setting {
 	s := api.Setting{
-		Key: spec.Key, Value: v.Text(spec.Key), Source: api.SourceDefault, Default: spec.Default,
+		Key: spec.Key, Value: fsm.TextKey(spec.Key).In(v), Source: api.SourceDefault, Default: spec.Default,
 		Type: string(spec.Type), Accepts: spec.Range(), Values: spec.Values, Help: spec.Help,
 	}
 	if row := v.SettingRow(spec.Key); row != nil {

@@ -52,7 +52,7 @@ func licenseOf(v fsm.View, l *fsm.License, now time.Time) api.License {
 		}
 	}
 	if l == nil {
-		out.Limited = v.Bool("license.required")
+		out.Limited = fsm.LicenseRequired.In(v)
 		return out
 	}
 	out.Begins, out.Ends, out.Until = l.Begins(at).Time(), l.Ends(at).Time(), l.Until.Time()
@@ -104,7 +104,7 @@ func readAgain(v fsm.View, l *fsm.License) ([]license.Term, bool) {
 	if err != nil {
 		return nil, false // Another version of usher stored the file.
 	}
-	aliases, err := license.ParseAliases(v.List("license.aliases"))
+	aliases, err := license.ParseAliases(fsm.LicenseAliases.In(v))
 	if err != nil {
 		return nil, false
 	}
@@ -136,7 +136,7 @@ func unknownLines(v fsm.View, l *fsm.License) []string {
 	if err != nil {
 		return out // Another version of usher stored the file.
 	}
-	aliases, _ := license.ParseAliases(v.List("license.aliases")) // A malformed setting yields no aliases.
+	aliases, _ := license.ParseAliases(fsm.LicenseAliases.In(v)) // A malformed setting yields no aliases.
 	for _, line := range f.Unused(aliases) {
 		out = append(out, line.Raw)
 	}
@@ -207,7 +207,7 @@ func Warnings(v fsm.View, now time.Time) []string {
 	at, l := fsm.StampOf(now), v.License()
 	out := []string{}
 	if l == nil {
-		if v.Bool("license.required") {
+		if fsm.LicenseRequired.In(v) {
 			out = append(out, "there is no license, so no session can be opened (license.required): usher license apply FILE")
 		}
 		return out
@@ -303,7 +303,7 @@ func nodesOverLimitText(s overview.State, limit int) string {
 // unusableSeatsText returns a warning if all seats of a license require identified users but the doors do not identify users.
 // Otherwise it returns "".
 func unusableSeatsText(v fsm.View, o fsm.Owned) string {
-	if o.Named+o.Document == 0 || o.Session+o.Usage+o.Tokens > 0 || v.Text("user.source") != "none" {
+	if o.Named+o.Document == 0 || o.Session+o.Usage+o.Tokens > 0 || fsm.UserSource.In(v) != "none" {
 		return ""
 	}
 	return "the license only has seats for identified users, but the doors do not identify users: no new session can be opened until " +

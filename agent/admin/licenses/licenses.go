@@ -89,10 +89,10 @@ func parseLicense(v fsm.View, in api.LicenseSpec, now time.Time) (parsedLicense,
 	if err != nil {
 		return parsedLicense{}, malformedLicense(err)
 	}
-	if err := checkSigner(v.List("license.trusted_keys"), f.Signer); err != nil {
+	if err := checkSigner(fsm.LicenseTrustedKeys.In(v), f.Signer); err != nil {
 		return parsedLicense{}, err
 	}
-	aliases, err := license.ParseAliases(v.List("license.aliases"))
+	aliases, err := license.ParseAliases(fsm.LicenseAliases.In(v))
 	if err != nil {
 		return parsedLicense{}, rest.Invalid("setting license.aliases: "+err.Error(), "correct the setting, then apply the license again")
 	}

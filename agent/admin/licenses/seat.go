@@ -285,7 +285,7 @@ func putSeatGroup(c *rest.Call, _ api.Nothing) (api.SeatGroup, error) {
 func seatGroupWarnings(v fsm.View) []string {
 	var out []string
 	signIn := func(v fsm.View) bool {
-		return slices.Contains([]string{"sign-in", "forward-auth"}, v.Text("user.source"))
+		return slices.Contains([]string{"sign-in", "forward-auth"}, fsm.UserSource.In(v))
 	}
 	if !signIn(v) && !slices.ContainsFunc(v.Applications(), func(a *fsm.Application) bool { return signIn(v.For(a)) }) {
 		out = append(out, "the groups of users are unknown, because user.source is not sign-in or forward-auth")
@@ -293,7 +293,7 @@ func seatGroupWarnings(v fsm.View) []string {
 	if l := v.License(); l == nil || l.Owned(fsm.StampOf(v.At())).Named+l.Owned(fsm.StampOf(v.At())).Tokens == 0 {
 		out = append(out, "the license has no named seats")
 	}
-	if assign := v.Text("license.assign"); assign == "both" || assign == string(fsm.SeatNamed) {
+	if assign := fsm.LicenseAssign.In(v); assign == "both" || assign == string(fsm.SeatNamed) {
 		out = append(out,
 			fmt.Sprintf("users outside the group also get named seats while some are free, because license.assign is %s", assign))
 	}

@@ -114,9 +114,9 @@ func (c *Call) stateProblem(e *fsm.Error) *api.Problem {
 	// If the caller expected the row to be absent, "not found" refers to something else.
 	absent := e.Code == fsm.CodeNotFound && c.Request.Method == http.MethodPut && c.Condition.Match != fsm.Absent
 	if c.Condition.Given && (e.Code == fsm.CodeConflict || absent) {
-		return NewProblem(http.StatusPreconditionFailed, api.CodePrecondition, e.Message, "read it again, then repeat the change")
+		return NewProblem(http.StatusPreconditionFailed, api.CodePrecondition, e.Error(), "read it again, then repeat the change")
 	}
-	return NewProblem(status, api.Code(e.Code), e.Message, next)
+	return NewProblem(status, api.Code(e.Code), e.Error(), next)
 }
 
 // quorumDetail describes the loss of quorum, without the errors of the individual attempts.

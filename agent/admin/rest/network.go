@@ -28,7 +28,7 @@ func (s *Server) networkAllowed(remote string) bool {
 	v := s.cfg.Backend.View()
 	a, at := s.allowedNetworks.Load(), v.LastChange(fsm.InSettings)
 	if a == nil || a.revision != at {
-		a = &allowedNetworks{at, v.Networks(allowNetworksKey)}
+		a = &allowedNetworks{at, fsm.APIAllowNetworks.In(v)}
 		s.allowedNetworks.Store(a)
 	}
 	return addressAllowed(a.networks, remote)

@@ -59,7 +59,7 @@ func (c *Call) readContext() (context.Context, context.CancelFunc) {
 
 // CanonicalUser normalizes a user name in the same way as the doors.
 func CanonicalUser(v fsm.View, name string) string {
-	return user.Canonical(name, v.Bool("user.ignore_case"))
+	return user.Canonical(name, fsm.UserIgnoreCase.In(v))
 }
 
 // DocumentKey normalizes a document name to the key under which the cluster knows it.

@@ -241,7 +241,7 @@ func (c *Call) guardAccess(cmd fsm.Command) error {
 	}
 	var closing fsm.Command
 	if patterns := grant.PatternsToClose(before, after, application); len(patterns) > 0 {
-		patterns = append(patterns, before.List(fsm.SettingClosed)...)
+		patterns = append(patterns, fsm.EngineClosed.In(before)...)
 		slices.Sort(patterns)
 		set := &fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Join(slices.Compact(patterns), ","), If: fsm.Absent}
 		if row := before.SettingRow(fsm.SettingClosed); row != nil {

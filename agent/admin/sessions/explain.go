@@ -181,12 +181,12 @@ func limitEngines(r *api.Route, limit int) {
 // explainNetworks adds the allowed client networks to r. If the client is outside all of them, it changes the verdict to a refusal.
 func explainNetworks(r *api.Route, v fsm.View) {
 	own := v.For(v.Application(r.Application))
-	r.Networks = own.List("door.allow_networks")
+	r.Networks = fsm.ListKey(fsm.DoorAllowNetworks).In(own)
 	if len(r.Networks) == 0 || r.Client == "" {
 		return
 	}
 	a, err := netip.ParseAddr(r.Client)
-	if err == nil && slices.ContainsFunc(own.Networks("door.allow_networks"),
+	if err == nil && slices.ContainsFunc(fsm.DoorAllowNetworks.In(own),
 		func(p netip.Prefix) bool { return p.Contains(a.Unmap().WithZone("")) }) {
 		return
 	}

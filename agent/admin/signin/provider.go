@@ -15,7 +15,6 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/cookie"
-	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -39,10 +38,10 @@ const (
 
 // consoleAddress returns the entry of sign_in.consoles that matches the request's host, or "" if users cannot sign in there.
 func consoleAddress(c *rest.Call, v fsm.View) string {
-	if c.Origin != rest.OriginTCP || v.Text("sign_in.provider") == "" || v.Text("sign_in.url") == "" || v.Text(grant.SettingRoles) == "" {
+	if c.Origin != rest.OriginTCP || fsm.SignInProvider.In(v) == "" || fsm.SignInURL.In(v) == "" || fsm.TextKey(fsm.SignInRoles).In(v) == "" {
 		return ""
 	}
-	for _, address := range v.List("sign_in.consoles") {
+	for _, address := range fsm.SignInConsoles.In(v) {
 		address = strings.ToLower(strings.TrimSuffix(address, "/"))
 		if _, host, _ := strings.Cut(address, "://"); host == strings.ToLower(c.Request.Host) {
 			return address
@@ -58,7 +57,7 @@ func signInOffer(c *rest.Call) (api.SignInOffer, error) {
 	if consoleAddress(c, v) == "" {
 		return api.SignInOffer{}, nil
 	}
-	return api.SignInOffer{Provider: v.Text("sign_in.provider")}, nil
+	return api.SignInOffer{Provider: fsm.SignInProvider.In(v)}, nil
 }
 
 func (h *Service) beginUserSignIn(c *rest.Call) {
@@ -100,7 +99,7 @@ func (h *Service) redirectToDoor(c *rest.Call, to string, tries byte) {
 	k.Name = strings.Replace(k.Name, cookieName, secretCookieName, 1)
 	k.Value, k.SameSite, k.MaxAge = base64.RawURLEncoding.EncodeToString(secret), http.SameSiteLaxMode, int(secretLife/time.Second)
 	http.SetCookie(c.Writer, k)
-	redirect(c, strings.TrimSuffix(v.Text("sign_in.url"), "/")+v.Text("door.own_path")+pass.AskPath+text)
+	redirect(c, strings.TrimSuffix(fsm.SignInURL.In(v), "/")+fsm.DoorOwnPath.In(v)+pass.AskPath+text)
 }
 
 // signInSecret returns the secret of the browser's sign-in in progress, or nil if there is none.

@@ -101,10 +101,10 @@ func (p *userCookie) check(v fsm.View, text string, now time.Time) (who rest.Cal
 // ends returns when the user must sign in again regardless of activity, so that the provider confirms the user's groups.
 func (p *userCookie) ends(v fsm.View) time.Time {
 	ends := p.signedIn.Add(CookieLifetime)
-	if life := p.End(v.Duration("sign_in.life")); life.Before(ends) {
+	if life := p.End(fsm.SignInLife.In(v)); life.Before(ends) {
 		ends = life
 	}
-	if fresh := p.At.Add(v.Duration("sign_in.recheck")); !p.terminal && fresh.Before(ends) {
+	if fresh := p.At.Add(fsm.SignInRecheck.In(v)); !p.terminal && fresh.Before(ends) {
 		return fresh
 	}
 	return ends
@@ -125,7 +125,7 @@ func (p *userCookie) Recheck(who rest.Caller, v fsm.View, now time.Time) error {
 // roleOf returns the user's role and the entry of sign_in.roles that grants it. The most powerful matching role wins, and the first
 // entry wins a tie. If no entry matches, the role is "".
 func roleOf(v fsm.View, p *pass.Pass) (role fsm.Role, by string) {
-	all, _ := grant.Operators(v.Text(grant.SettingRoles))
+	all, _ := grant.Operators(fsm.TextKey(fsm.SignInRoles).In(v))
 	for _, o := range all {
 		matches := o.IsGroup && p.In(o.Name) || !o.IsGroup && rest.CanonicalUser(v, o.Name) == p.Name
 		if matches && (o.Provider == "" || o.Provider == p.Provider) && rank(o.Role) > rank(role) {
@@ -191,7 +191,7 @@ func (h *Service) grantTerminal(c *rest.Call, in api.TerminalRequest) (api.Termi
 // to 4,096 characters.
 func onlyNamedGroups(v fsm.View, p *pass.Pass) *pass.Pass {
 	short, named := *p, []string(nil)
-	all, _ := grant.Operators(v.Text(grant.SettingRoles))
+	all, _ := grant.Operators(fsm.TextKey(fsm.SignInRoles).In(v))
 	for _, o := range all {
 		if o.IsGroup && p.In(o.Name) {
 			named = append(named, o.Name)

@@ -175,7 +175,7 @@ func (h *handlers) taskFinder(c *rest.Call, v fsm.View, failures failures) rest.
 			open[o.Task] = taskWaiting
 		}
 	}
-	allPaused, now := v.Text("scheduler.pause") != "", c.Now()
+	allPaused, now := fsm.SchedulerPause.In(v) != "", c.Now()
 	states := func(t *taskRow, in func(string)) {
 		if state := open[t.Name]; state != "" {
 			in(state)

@@ -229,7 +229,7 @@ func requestedRun(c *rest.Call, cmd fsm.Command, task string) (api.Occurrence, e
 
 // nextDue returns the next n due times of a task, or none while it is paused.
 func (h *handlers) nextDue(c *rest.Call, v fsm.View, t *fsm.Task, n int) []time.Time {
-	if t.Paused || v.Text("scheduler.pause") != "" {
+	if t.Paused || fsm.SchedulerPause.In(v) != "" {
 		return nil
 	}
 	return h.dueTimes(t, c.Now(), n)
@@ -259,7 +259,7 @@ func (h *handlers) taskOf(c *rest.Call, v fsm.View, t *fsm.Task, n int, failures
 	if err := h.ValidateTask(*t); err != nil {
 		out.Error = err.Error()
 	}
-	if all := v.Text("scheduler.pause"); all != "" && !t.Paused {
+	if all := fsm.SchedulerPause.In(v); all != "" && !t.Paused {
 		out.Reason = "all tasks are paused: " + all
 	}
 	out.Next = rest.NonNil(h.nextDue(c, v, t, n))

@@ -43,7 +43,7 @@ func (a *Index) Warnings(s overview.State) []api.Warning {
 		}
 		out = append(out, w)
 	}
-	if why := s.View.Text("scheduler.pause"); why != "" {
+	if why := fsm.SchedulerPause.In(s.View); why != "" {
 		out = append(out, overview.ClusterWarning(api.WarnSchedulePaused, "usher task resume --all resumes them",
 			"all scheduled runs are paused: %s", why)...)
 	}

@@ -83,18 +83,18 @@ type Config struct {
 // In returns the Config of an application, whose settings v must contain (see fsm.View.For). On error no identity is passed, but
 // Headers is still set so that users cannot forge those headers.
 func In(v fsm.View, application string) (Config, error) {
-	kind := v.Text("engine.identity")
+	kind := fsm.EngineIdentity.In(v)
 	p, ok := products()[kind]
 	if !ok {
 		return Config{}, nil
 	}
-	c := Config{Headers: p.headers, product: p, audience: application, certificate: uint64(v.Int("engine.identity_certificate"))}
+	c := Config{Headers: p.headers, product: p, audience: application, certificate: uint64(fsm.EngineIdentityCertificate.In(v))}
 	if kind == ownHeaders {
-		if c.Headers = v.List("engine.identity_headers"); len(c.Headers) == 0 {
+		if c.Headers = fsm.EngineIdentityHeaders.In(v); len(c.Headers) == 0 {
 			return c, errors.New("engine.identity is set to headers, but engine.identity_headers is empty")
 		}
 	}
-	template := v.Text("engine.identity_name")
+	template := fsm.EngineIdentityName.In(v)
 	if template == "" {
 		template = p.naming
 	}
@@ -102,7 +102,7 @@ func In(v fsm.View, application string) (Config, error) {
 		return c, fmt.Errorf(`engine.identity_name %q has no user directory, which %s requires: use a template such as CORP\{name}`,
 			template, kind)
 	}
-	naming, err := ParseNaming(template, v.List("engine.identity_domains"))
+	naming, err := ParseNaming(template, fsm.EngineIdentityDomains.In(v))
 	if err != nil {
 		return c, fmt.Errorf("user name for engines: %w", err)
 	}
@@ -126,9 +126,9 @@ type Needs struct {
 func NeedsOf(v fsm.View) Needs {
 	var n Needs
 	add := func(v fsm.View) {
-		switch p := products()[v.Text("engine.identity")]; {
+		switch p := products()[fsm.EngineIdentity.In(v)]; {
 		case p.holds:
-			n.Certificates = append(n.Certificates, uint64(v.Int("engine.identity_certificate")))
+			n.Certificates = append(n.Certificates, uint64(fsm.EngineIdentityCertificate.In(v)))
 		case p.token != nil:
 			n.Ring = true
 		}

@@ -40,7 +40,7 @@ func (p policy) granted() bool { return p.Access(p.app) == fsm.AccessGranted }
 
 // needsUser reports whether requests without a known user are refused.
 func (p policy) needsUser() bool {
-	source := p.Text(settingSource)
+	source := fsm.UserSource.In(p.View)
 	return source == "forward-auth" || source == "sign-in" && p.Access(p.app) != "open" || source != "none" && p.granted()
 }
 
@@ -64,11 +64,11 @@ func clusterLimits() []limit {
 func applicationLimits() []limit {
 	source := func(names ...string) func(policy) bool {
 		return func(p policy) bool {
-			return slices.Contains(names, p.Text(settingSource)) && (p.needsUser() || len(p.rules()) > 0)
+			return slices.Contains(names, fsm.UserSource.In(p.View)) && (p.needsUser() || len(p.rules()) > 0)
 		}
 	}
-	tokens := func(p policy) bool { return source("jwt")(p) || source("sign-in")(p) && p.Bool("sign_in.jwt") }
-	asserts := func(p policy) bool { return p.Text("engine.identity") != "none" }
+	tokens := func(p policy) bool { return source("jwt")(p) || source("sign-in")(p) && fsm.SignInJWT.In(p.View) }
+	asserts := func(p policy) bool { return fsm.EngineIdentity.In(p.View) != "none" }
 	differs := func(before, after []string) bool { return !slices.Equal(before, after) }
 	replaced := func(before, after []string) bool { return len(before) > 0 && gains(before, after) }
 	loses := func(before, after []string) bool { return gains(after, before) }
@@ -80,8 +80,8 @@ func applicationLimits() []limit {
 		{"door.methods", func(before, after []string) bool { return len(before) > 0 && (len(after) == 0 || gains(before, after)) }, nil},
 		{"door.websocket_origins", gainsUnlessAll, nil},
 		// The users of a proxy that is no longer trusted all have the proxy's address, which may be an allowed one.
-		{"door.trusted_networks", differs, func(p policy) bool { return p.Text("door.allow_networks") != "" }},
-		{"door.trusted_networks", gains, func(p policy) bool { return p.Text("door.allow_networks") == "" && source("header")(p) }},
+		{"door.trusted_networks", differs, func(p policy) bool { return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) != "" }},
+		{"door.trusted_networks", gains, func(p policy) bool { return fsm.TextKey(fsm.DoorAllowNetworks).In(p.View) == "" && source("header")(p) }},
 		{"user.header", differs, source("header")},
 		{"user.ignore_case", becomes("true"), policy.granted},
 		{"document.ignore_case", differs, policy.granted},
@@ -148,8 +148,8 @@ func Widened(before, after fsm.View) []api.Widening {
 func loosened(limits []limit, before, after policy) []api.Widening {
 	var out []api.Widening
 	for _, l := range limits {
-		if (l.applies == nil || l.applies(before)) && l.wider(before.List(l.key), after.List(l.key)) {
-			out = append(out, changed(l.key, before.Text(l.key), after.Text(l.key), "can admit requests that are refused now"))
+		if (l.applies == nil || l.applies(before)) && l.wider(fsm.ListKey(l.key).In(before.View), fsm.ListKey(l.key).In(after.View)) {
+			out = append(out, changed(l.key, fsm.TextKey(l.key).In(before.View), fsm.TextKey(l.key).In(after.View), "can admit requests that are refused now"))
 		}
 	}
 	return out
@@ -165,7 +165,7 @@ func (p policy) widenedBy(next policy) []api.Widening {
 		return nil // The new application admits no one.
 	}
 	out := loosened(applicationLimits(), p, next)
-	source, nextSource := p.Text(settingSource), next.Text(settingSource)
+	source, nextSource := fsm.UserSource.In(p.View), fsm.UserSource.In(next.View)
 	switch {
 	case source != nextSource && !p.needsUser() && (p.granted() && len(next.grants) > 0 || len(p.rules()) > 0):
 		out = append(out, changed(settingSource, source, nextSource, "changes whom grants and rules admit"))
@@ -283,7 +283,7 @@ func handedOver(before, after fsm.View, engine string) (api.Widening, bool) {
 		return api.Widening{}, false
 	case from.name == fsm.ClosedEngines:
 		text := fmt.Sprintf("engine %s is closed, and opens to the users of application %s", engine, to.name)
-		return api.Widening{Setting: fsm.SettingClosed, Text: text, Named: before.Text(fsm.SettingClosed) == after.Text(fsm.SettingClosed)}, true
+		return api.Widening{Setting: fsm.SettingClosed, Text: text, Named: fsm.TextKey(fsm.EngineClosed).In(before) == fsm.TextKey(fsm.EngineClosed).In(after)}, true
 	}
 	var reasons []string
 	for _, w := range from.widenedBy(to) {
@@ -352,11 +352,11 @@ func liftedRules(before, after fsm.View) []api.Widening {
 
 // freedNames finds removed local users whose grants or role would pass to the directory's user of the same name.
 func freedNames(before, after fsm.View) []api.Widening {
-	if p := after.Provider(after.Text(settingProvider)); p == nil || p.Kind != fsm.ProviderLDAP {
+	if p := after.Provider(fsm.SignInProvider.In(after)); p == nil || p.Kind != fsm.ProviderLDAP {
 		return nil
 	}
 	var out []api.Widening
-	operators, _ := Operators(after.Text(SettingRoles))
+	operators, _ := Operators(fsm.TextKey(fsm.SignInRoles).In(after))
 	for _, u := range before.Users() {
 		namesUser := func(to string) bool { return strings.EqualFold(to, fsm.ToUser+u.Name) }
 		if after.User(u.Name) == nil && (slices.ContainsFunc(after.Grants(), func(g *fsm.Grant) bool { return slices.ContainsFunc(g.To, namesUser) }) ||

@@ -284,7 +284,7 @@ const maxMergedBytes = fsm.MaxCommandBytes / 4
 // oldSpellings returns a command that renames the seat holders and documents whose names are no longer canonical, or nil if there
 // are none. It includes as many names as fit in one command.
 func oldSpellings(v fsm.View) *fsm.MergeSeats {
-	ignoreCase, names := v.Bool("user.ignore_case"), document.NamesIn(v)
+	ignoreCase, names := fsm.UserIgnoreCase.In(v), document.NamesIn(v)
 	cmd, size := &fsm.MergeSeats{}, 0
 	add := func(to *[]fsm.Pair, was, is string) {
 		full := len(cmd.Users)+len(cmd.Documents) == fsm.MaxSeatItems || size > maxMergedBytes

@@ -51,7 +51,7 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 		node.Drained = a.drained(view, n, p.Load, now)
 		nodes = append(nodes, node)
 	}
-	change, ok := nextStandbyChange(nodes, view.NodeLimit(fsm.StampOf(a.store.Now())), view.Bool("license.auto_return"),
+	change, ok := nextStandbyChange(nodes, view.NodeLimit(fsm.StampOf(a.store.Now())), fsm.LicenseAutoReturn.In(view),
 		func(id peer.ID) bool { return a.responds(ctx, id) })
 	if !ok {
 		return false, nil

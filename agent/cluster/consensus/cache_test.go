@@ -31,7 +31,7 @@ func TestCacheFollowsWhatDoorsGoBy(t *testing.T) {
 		for _, scope := range []string{"document", "browser", "document"} {
 			apply(set("session.scope", scope))
 			time.Sleep(cacheSoon + cacheFirst)
-			if got := cached().Text("session.scope"); got != scope {
+			if got := fsm.SessionScope.In(cached()); got != scope {
 				t.Fatalf("scope %q a second after it became %q", got, scope)
 			}
 		}
@@ -59,8 +59,8 @@ func TestCacheServesBeforeThereIsALeader(t *testing.T) {
 		c.stopAll()
 		c.start(c.ids[2])
 		v := c.nodes[c.ids[2]].store.View()
-		if !v.Cached() || v.Text("session.scope") != "document" {
-			t.Fatalf("cached %v, scope %q: want the cached state before there is a leader", v.Cached(), v.Text("session.scope"))
+		if !v.Cached() || fsm.SessionScope.In(v) != "document" {
+			t.Fatalf("cached %v, scope %q: want the cached state before there is a leader", v.Cached(), fsm.SessionScope.In(v))
 		}
 		newer := v.Newer()
 		c.start(c.ids[0])

@@ -174,7 +174,7 @@ func TestASurvivorGoesOn(t *testing.T) {
 		c.stop(survivor.id)
 		c.start(survivor.id) // its log and its mark must be consistent
 		c.within(time.Second, "it leads again", func() bool { return survivor.store.Status().IsLeader })
-		if got := survivor.store.View().Text("session.scope"); got != "browser" {
+		if got := fsm.SessionScope.In(survivor.store.View()); got != "browser" {
 			t.Errorf("after a restart: %q", got)
 		}
 	})
@@ -200,7 +200,7 @@ func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.State.View().Text("session.scope"); got != "document" {
+		if got := fsm.SessionScope.In(s.State.View()); got != "document" {
 			t.Errorf("session.scope is %q", got)
 		}
 	})

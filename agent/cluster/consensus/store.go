@@ -191,7 +191,7 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	if s.trans.catchUp.active.Load() {
 		rc.HeartbeatTimeout, rc.ElectionTimeout = catchUpTimeout, catchUpTimeout
 	}
-	s.snapshots = disk.LimitSnapshots(s.cfg.Stores.Snapshots, s.life.Done(), func() int64 { return s.cfg.FSM.View().Int("raft.snapshot_rate") })
+	s.snapshots = disk.LimitSnapshots(s.cfg.Stores.Snapshots, s.life.Done(), func() int64 { return fsm.RaftSnapshotRate.In(s.cfg.FSM.View()) })
 	// Serve recent entries from memory when they are replicated and applied.
 	cache, err := raft.NewLogCache(cachedEntries, s.behind)
 	if err != nil {

@@ -25,7 +25,7 @@ func TestElectWriteIsolateHeal(t *testing.T) {
 			t.Fatal("write through a follower:", err)
 		}
 		v, err := l.store.Read(t.Context())
-		if err != nil || v.Text("session.scope") != "document" {
+		if err != nil || fsm.SessionScope.In(v) != "document" {
 			t.Fatal("linearizable read at the leader:", err)
 		}
 		c.net.Isolate(c.hosts[l.id])
@@ -45,14 +45,14 @@ func TestElectWriteIsolateHeal(t *testing.T) {
 		if _, err := l.store.Read(t.Context()); !errors.Is(err, ErrNoQuorum) {
 			t.Fatalf("read at the isolated old leader: %v, want no quorum", err)
 		}
-		if got := l.store.View().Text("session.scope"); got != "document" {
+		if got := fsm.SessionScope.In(l.store.View()); got != "document" {
 			t.Fatalf("stale view shows %q, want what was there", got)
 		}
 		c.net.HealAll()
 		time.Sleep(15 * time.Second)
 		v, err = l.store.Read(t.Context())
-		if err != nil || v.Text("session.scope") != "browser" {
-			t.Fatalf("after healing: %v, scope %q", err, v.Text("session.scope"))
+		if err != nil || fsm.SessionScope.In(v) != "browser" {
+			t.Fatalf("after healing: %v, scope %q", err, fsm.SessionScope.In(v))
 		}
 		time.Sleep(time.Second)
 		for _, i := range c.ids {

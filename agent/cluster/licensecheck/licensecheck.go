@@ -64,7 +64,7 @@ func (c *Checker) Run(ctx context.Context) error {
 func (c *Checker) compareAll(ctx context.Context) {
 	var peers []string
 	if c.Store.Status().IsLeader {
-		peers = c.View().List("license.peers")
+		peers = fsm.LicensePeers.In(c.View())
 	}
 	addrs := c.addressesToCompare(c.View(), peers)
 	if len(addrs) == 0 {

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/node"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Every node saves snapshots automatically, so any one surviving disk is enough for a restore. snapshot.interval sets how often,
@@ -74,7 +75,7 @@ const checkEvery = time.Minute
 
 // saveIfDue saves a snapshot if the last one is older than the interval. It returns when to check again.
 func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
-	interval := s.View().Duration("snapshot.interval")
+	interval := fsm.SnapshotInterval.In(s.View())
 	if interval == 0 || s.View().Cached() || s.View().Cluster() == nil {
 		return checkEvery
 	}
@@ -89,7 +90,7 @@ func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
 		err = s.save(ctx)
 	}
 	if err == nil {
-		err = s.prune(int(s.View().Int("snapshot.keep")))
+		err = s.prune(int(fsm.SnapshotKeep.In(s.View())))
 	}
 	s.setNotice(err)
 	if err != nil {

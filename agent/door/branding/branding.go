@@ -35,11 +35,11 @@ type Look struct {
 
 // In returns the branding defined by the settings in v. Use fsm.View.For to get an application's settings.
 func In(v fsm.View) Look {
-	l := Look{Title: v.Text(Title), Notice: v.Text(Notice)}
-	if c := v.Text(Colour); c != "" && checkColor(c) == nil { // check again, because it is inserted into a style sheet
+	l := Look{Title: fsm.SiteTitle.In(v), Notice: fsm.SiteNotice.In(v)}
+	if c := fsm.SiteColour.In(v); c != "" && checkColor(c) == nil { // check again, because it is inserted into a style sheet
 		l.Colour = "#" + strings.TrimPrefix(c, "#")
 	}
-	if logo := v.Text(Logo); strings.HasPrefix(logo, "data:image/") {
+	if logo := fsm.SiteLogo.In(v); strings.HasPrefix(logo, "data:image/") {
 		l.Logo = template.URL(logo) //nolint:gosec // the setting accepts only base64 data: URLs
 	}
 	return l

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Config says how a Pool reaches its destination. Only Dial is needed.
@@ -46,8 +48,8 @@ func (c Config) withDefaults() Config {
 	}
 	orDuration(&c.DialTimeout, 5*time.Second)
 	orDuration(&c.IdleTimeout, time.Minute)
-	orDuration(&c.HeadTimeout, 300*time.Second)
-	orDuration(&c.BodyIdle, 30*time.Second)
+	orDuration(&c.HeadTimeout, fsm.DoorHeadTimeout.Default())
+	orDuration(&c.BodyIdle, fsm.DoorBodyIdleTimeout.Default())
 	if c.MaxIdle == 0 {
 		c.MaxIdle = 4096
 	}

@@ -1,4 +1,4 @@
-# golangci-lint v2. Who may import whom stands in agent/arrows_test.go alone.
+# golangci-lint v2. The import rules are in agent/arrows_test.go.
 version: "2"
 
 linters:
@@ -11,7 +11,7 @@ linters:
     - unparam
   settings:
     errcheck:
-      exclude-functions: # what fails here fails again, and louder, at the next use
+      exclude-functions: # if these fail, the next read or write reports it
         - (net.Conn).SetDeadline
         - (net.Conn).SetReadDeadline
         - (net.Conn).SetWriteDeadline
@@ -21,7 +21,7 @@ linters:
       asserts: true
       comparison: true
     gosec:
-      includes: # not G404: math/rand is for placement and for spreading out in time
+      includes: # not G404: math/rand is for placement and for jitter
         - G101 # secrets in the source
         - G102 # listening on all interfaces by accident
         - G106 # SSH without host keys
@@ -59,13 +59,13 @@ linters:
       - path: _test\.go
         linters: [bodyclose, errcheck, errorlint, gosec, revive, unparam]
       - path: agent/door/|agent/wire/|agent/engine/client\.go
-        linters: [bodyclose] # answers are handed on, and closed by whoever reads them
+        linters: [bodyclose] # responses are passed on, and their reader closes them
       - path: agent/base/locale/german
         linters: [gosec]
-        text: G101 # texts speak of passwords
+        text: G101 # these texts mention passwords
       - path: agent/node/pki/joinclient\.go
         linters: [gosec]
-        text: G402 # joining verifies the chain by itself, against the CA that the token names; clusters that compare licenses prove who they are
+        text: G402 # a join verifies the chain against the token's CA, and the license check has its own proof
       - path: agent/node/pki/dir\.go
         linters: [gosec]
         text: G302 # it is a directory

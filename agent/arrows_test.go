@@ -38,18 +38,22 @@ func folderOf(name string) string {
 	return parts[0]
 }
 
-// plain import the standard library alone, and of ours what lies below them.
+// plain lists the packages that may not import third-party modules.
 var plain = []string{
-	"agent/api", "fsm/peer", "fsm/internal/seatoracle", "agent/wire/http1", "agent/wire/proxyproto", "agent/wire/wiretest", "agent/cluster/backup",
-	"agent/base/durable", "agent/base/egress", "agent/scheduler/output", "cmd/usher/internal/migrate/qlikview", "cmd/usher/internal/migrate/qliksense", "agent/library/content",
+	"agent/api", "agent/base/durable", "agent/base/egress", "agent/cluster/backup", "agent/library/content", "agent/scheduler/output",
+	"agent/wire/http1", "agent/wire/proxyproto", "agent/wire/wiretest", "fsm/peer", "fsm/internal/seatoracle",
+	"cmd/usher/internal/migrate/qlikview", "cmd/usher/internal/migrate/qliksense",
 }
 
-// forTests are packages that only tests import, and who else may.
+// forTests maps each package that is meant for tests to the other packages or folders that may import it.
 var forTests = map[string][]string{
-	"transport/memnet": {"agent/clustertest"}, "agent/wire/wiretest": nil, "agent/base/testtier": nil, "fsm/internal/seatoracle": nil, "agent/auth/oidc/oidctest": {"cmd"}, "agent/auth/ldap/ldaptest": nil, "agent/auth/kerberos/kerberostest": nil, "agent/auth/saml/samltest": nil,
+	"transport/memnet": {"agent/clustertest"}, "agent/auth/oidc/oidctest": {"cmd/usher/internal/demo"},
+	"agent/auth/ldap/ldaptest": nil, "agent/auth/kerberos/kerberostest": nil, "agent/auth/saml/samltest": nil,
+	"agent/wire/wiretest": nil, "agent/base/testtier": nil, "fsm/internal/seatoracle": nil,
+	"agent/admin/internal/statetest": nil, "cmd/usher/internal/command/commandtest": nil,
 }
 
-// confined are libraries that one package alone may import.
+// confined maps a library to the only packages or folders that may import it.
 var confined = map[string][]string{
 	"github.com/hashicorp/memberlist":           {"agent/cluster/membership"},
 	"github.com/hashicorp/raft":                 {"agent/cluster/consensus", "agent/cluster/consensus/disk", "fsm"},
@@ -69,8 +73,8 @@ var confined = map[string][]string{
 	"github.com/russellhaering/goxmldsig":       {"agent/auth/saml", "agent/auth/saml/samltest"},
 }
 
-// unseen is what replicated code must not see: every server has to come to the same state.
-var unseen = []string{"math/rand", "math/rand/v2", "crypto/rand", "os", "net", "net/http"}
+// nondeterministic lists imports that could make replicas reach different states.
+var nondeterministic = []string{"math/rand", "math/rand/v2", "crypto/rand", "os", "net", "net/http"}
 
 func TestImportArrows(t *testing.T) {
 	layer := map[string]int{}
@@ -94,7 +98,7 @@ func TestImportArrows(t *testing.T) {
 			if users, ok := confined[imp]; ok && !slices.Contains(users, name) && !slices.Contains(users, folder) {
 				t.Errorf("%s imports %s, which belongs to %v alone", name, imp, users)
 			}
-			if (name == "fsm" || name == "fsm/peer") && slices.Contains(unseen, imp) {
+			if (name == "fsm" || name == "fsm/peer") && slices.Contains(nondeterministic, imp) {
 				t.Errorf("%s imports %s: replicas would differ", name, imp)
 			}
 			to, ours := strings.CutPrefix(imp, module)
@@ -131,8 +135,7 @@ func TestArchitectureDescribesEveryFolder(t *testing.T) {
 	}
 }
 
-// TestNoModuleIsReplaced: with a replace, go install and whoever imports a package would build
-// something else than we do, and go.sum would not vouch for it.
+// TestNoModuleIsReplaced checks that go install and other modules build the same code that we test.
 func TestNoModuleIsReplaced(t *testing.T) {
 	out, err := exec.Command("go", "mod", "edit", "-json").Output()
 	if err != nil {

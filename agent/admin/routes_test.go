@@ -499,3 +499,23 @@ func routes() []rest.Route {
 func allRoutes() []rest.Route {
 	return slices.DeleteFunc(slices.Clone(New(Config{}).Routes()), func(r rest.Route) bool { return !r.Public() && !r.Internal })
 }
+
+// TestIfMatchAnyOnEveryPut checks that If-Match: * accepts an existing resource on every PUT route that takes conditions.
+func TestIfMatchAnyOnEveryPut(t *testing.T) {
+	for _, rt := range allRoutes() {
+		if rt.Method != http.MethodPut || rt.Kind == fsm.KindPutSeatGroup {
+			continue
+		}
+		runInBubble(t, rt.Pattern, func(t *testing.T) {
+			r := newTestCluster(t)
+			r.seedLibrary()
+			q := r.sampleRequest(rt)
+			q.body = strings.Replace(q.body, `"password": "x"`, `"password": "long enough to be accepted"`, 1)
+			for _, q.header = range []map[string]string{nil, {"If-Match": "*"}} {
+				if got := r.admin(q); got.status >= http.StatusMultipleChoices {
+					t.Fatalf("with headers %v: %d %s", q.header, got.status, got.body)
+				}
+			}
+		})
+	}
+}

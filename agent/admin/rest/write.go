@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -76,6 +78,38 @@ func (c *Call) requireRow() error {
 	case fsm.KindSealTaskSecret:
 		if row := v.Secret(fsm.TaskSecret(name)); row != nil {
 			found = row.Meta
+		}
+	case fsm.KindPutApplication:
+		if row := v.Application(name); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPutGrant:
+		if row := v.Grant(name); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPutProvider:
+		if row := v.Provider(name); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPutLibrary:
+		if row := v.Library(name); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPutUser:
+		if row := v.User(CanonicalUser(v, c.Request.PathValue("user"))); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPutCatalogueEntry:
+		if row := v.CatalogueEntry(DocumentKey(v, c.Request.PathValue("document"))); row != nil {
+			found = row.Meta
+		}
+	case fsm.KindPublishFiles:
+		path := norm.NFC.String(c.Request.PathValue("path"))
+		if library := v.Library(name); library != nil && c.Caller.Scope.IncludesFile(name, path) {
+			row := v.File(library.ID(), path)
+			if _, ok := row.Present(); ok {
+				found = row.Meta
+			}
 		}
 	case fsm.KindApplyLicense:
 		_, found = LastLicenseChange(v)

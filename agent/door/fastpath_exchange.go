@@ -185,11 +185,8 @@ func refuses(resp *http1.Response) bool {
 // refused hands a request that the owner has refused to the slow path.
 func (x *fastPath) refused(w *upstream.BorrowedConn, resp *http1.Response) bool {
 	h := http.Header{}
-	for _, name := range [...]string{"x-usher-refused", "x-usher-dead-for", "x-usher-shut-for", "x-usher-seat", "x-usher-seat-free",
-		"x-usher-moved-to"} {
-		if v, ok := resp.Get(name); ok {
-			h.Set(name, string(v))
-		}
+	for i := range resp.Len() {
+		h.Add(string(resp.Name(i)), string(resp.Value(i)))
 	}
 	f := refusalOf(&upstream.Response{Status: resp.Status, Header: h})
 	keep := resp.KeepAlive && w.Reader().BodyDone() && len(w.Reader().Buffered()) == 0

@@ -179,6 +179,24 @@ func TestNoSeatSaysWhy(t *testing.T) {
 	}
 }
 
+// TestUnreachableClusterIsNoLicenseProblem checks the status for a session that a restarted owner cannot get a seat for.
+func TestUnreachableClusterIsNoLicenseProblem(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		b, owner := s.bound()
+		defer b.leaveConnections()
+		s.kill(owner)
+		s.mu.Lock()
+		s.admit = func(context.Context, session.Opening) error { return &session.NoSeat{Text: "No quorum.", Away: true} }
+		s.mu.Unlock()
+		s.start(owner)
+		for i := range 3 { // the first request leaves a pooled connection, so the others take the fast path
+			if a := b.get(s.nodes[0], "/"); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "No quorum.") {
+				s.t.Errorf("request %d: %d %s", i, a.status, a.body)
+			}
+		}
+	})
+}
+
 func noSeatFor(t *testing.T, s *site, why *session.NoSeat, status int, heading string) {
 	s.mu.Lock()
 	s.admit = func(context.Context, session.Opening) error { return fmt.Errorf("inside: %w", why) }

@@ -44,6 +44,9 @@ const (
 	lookAhead = 8
 	// minSessionCost spreads a burst of users whose cost is not known yet.
 	minSessionCost = 0.01
+	// maxSurcharge limits the factor by which minSessionCost rises for an engine with more than its share of the sessions. The
+	// surcharge keeps a long burst even although busy times fluctuate. The limit lets a real difference in load prevail.
+	maxSurcharge = 1.5
 	// lightLoad is the load below which requests do not wait, so that differences are noise.
 	lightLoad = 0.1
 	// fairShareCost is the score of an engine that has exactly its share of the sessions.
@@ -60,12 +63,13 @@ const (
 // does not attract every user.
 func leastLoadedScore(sessions int, l Load, weight int) int64 {
 	share := float64(weightOf(weight)) / DefaultWeight
-	crowding := (float64(sessions+1)/share + fewSessions) / (l.Baseline.Sessions + fewSessions)
-	score := fairShareCost * math.Pow(crowding, 4)
+	crowding := math.Pow((float64(sessions+1)/share+fewSessions)/(l.Baseline.Sessions+fewSessions), 4)
+	score := fairShareCost * crowding
 	if u := l.Usage; !l.Baseline.Unmeasured {
 		requests := fraction(u.Busy) + queueFactor*fraction(u.Queue)/share
 		cost, fresh := fraction(u.SessionCost), fraction(u.Fresh)+float64(sessions-l.Sessions)
-		allowance := lookAhead*cost + fresh*max(cost, l.Baseline.SessionCost, minSessionCost)/share
+		assumed := minSessionCost * min(max(crowding, 1), maxSurcharge)
+		allowance := lookAhead*cost + fresh*max(cost, l.Baseline.SessionCost, assumed)/share
 		score += math.Pow(max(0, math.Hypot(requests, fraction(u.Pressure))+allowance-lightLoad), 2)
 	}
 	return int64(min(math.Round(score*1e6), 1<<53))

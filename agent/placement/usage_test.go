@@ -139,6 +139,8 @@ func TestShares(t *testing.T) {
 		{"idle engines share evenly", LeastLoaded{}, idle, idle, 30, true, 10, 10},
 		{"a burst does not all land on the idle engine", LeastLoaded{}, idle, busy, 100, false, 40, 70},
 		{"an engine that fails at once looks idle, but does not get everybody", LeastLoaded{}, idle, busy, 900, true, 450, 750},
+		{"a large burst stays even although busy times differ", LeastLoaded{}, idle,
+			func(c *Candidate) { c.Load.Usage.Busy = 400 }, 600, false, 200, 212},
 		{"a small weight is used from the start", LeastLoaded{}, func(c *Candidate) { c.Weight = 10 }, idle, 42, true, 2, 2},
 		{"a small weight holds under load", LeastLoaded{}, func(c *Candidate) { c.Weight = 10 }, busy, 1000, true, 48, 125},
 		{"a CPU spike does not empty a node", LeastLoaded{}, func(c *Candidate) { c.Load.Usage.Pressure = 170 }, idle, 300, true, 90, 100},

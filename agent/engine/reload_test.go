@@ -218,7 +218,7 @@ func TestReloadWithProgress(t *testing.T) {
 		"a malformed document":          {stream: []string{lines(`{"status":422,"code":"malformed_document","error":"3 fields","line":7,"column":2}`)}, err: &ReloadError{Code: CodeMalformed, Line: 7, Column: 2}, says: "3 fields"},
 		"taken over":                    {stream: []string{lines(`{"progress":"a"}`, `{"status":409,"code":"stale_fence","detail":"12 is known"}`)}, said: "a\n", err: &ReloadError{Code: CodeStaleFence, Permanent: true}, says: "12 is known"},
 		"a status alone":                {stream: []string{lines(`{"status":500}`)}, err: &ReloadError{Code: CodeFailed}, says: "returned status 500"},
-		"a problem without a status":  {stream: []string{lines(`{"error":{"text":"oh"}}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "without a status"},
+		"a problem without a status":    {stream: []string{lines(`{"error":{"text":"oh"}}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "without a status"},
 		"a status that cannot be":       {stream: []string{lines(`{"status":7}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "status 7"},
 		"a status that is not a number": {stream: []string{lines(`{"status":"422"}`)}, err: &ReloadError{Code: CodeBadAnswer}, says: "cannot be read"},
 	}

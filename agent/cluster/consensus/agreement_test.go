@@ -75,7 +75,7 @@ func TestAgreement(t *testing.T) {
 		before := own.divergence[other]
 		news := own.compare(map[peer.ID]pulse.State{other: c.said}, chain)
 		var want []Difference
-		if before == (found{}) && c.want != 0 {
+		if before == (divergence{}) && c.want != 0 {
 			want = []Difference{{other, c.want}}
 		}
 		if diff := cmp.Diff(want, news); diff != "" {

@@ -221,7 +221,7 @@ func TestIssueRefuses(t *testing.T) {
 		{"another cluster", good, with(func(i *transport.Identity) { i.Cluster = otherCluster }), year, "not the ca's"},
 		{"malformed id", good, with(func(i *transport.Identity) { i.ID = "x" }), year, "malformed"},
 		{"unknown class", good, with(func(i *transport.Identity) { i.Class = "king" }), year, "unknown"},
-		{"no time", good, id, 0, "no time"},
+		{"no time", good, id, 0, "not positive"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

@@ -226,7 +226,7 @@ func TestLoadDamaged(t *testing.T) {
 		{"id malformed", datadir.NodeID, []byte("me"), "not a node ID"},
 		{"another ca", datadir.Authorities, pemCerts([][]byte{ca.CertDER()}), "not trusted"},
 		{"foreign ca", datadir.Authorities, pemCerts([][]byte{foreign.CertDER()}), "not trusted"},
-		{"too large", datadir.Authorities, make([]byte, maxFileBytes+1), "over"},
+		{"too large", datadir.Authorities, make([]byte, maxFileBytes+1), "larger than"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -387,7 +387,7 @@ func TestModes(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := d.Load()
-		if _, damaged := errors.AsType[*FileError](err); err == nil || damaged || !strings.Contains(err.Error(), "leads to /none") {
+		if _, damaged := errors.AsType[*FileError](err); err == nil || damaged || !strings.Contains(err.Error(), "link to /none") {
 			t.Errorf("%v", err)
 		}
 	})

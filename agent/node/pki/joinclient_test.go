@@ -362,7 +362,7 @@ func TestSecretIsNotSentToUnverifiedServers(t *testing.T) {
 			ours := newCluster(t, testCluster, "paris")
 			edge := testNode(t, ours.ca, testPending(t, testID), peer.ClassEdge, time.Now())
 			got, err := joinAgainst(l, ours, port(edge.Chain, edge, string(transport.ProtoJoin)))
-			if err == nil || !strings.Contains(err.Error(), "only servers") || got > 0 {
+			if err == nil || !strings.Contains(err.Error(), `only nodes of class "server"`) || got > 0 {
 				t.Errorf("%d bytes sent, %v", got, err)
 			}
 		})

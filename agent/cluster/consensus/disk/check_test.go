@@ -160,15 +160,15 @@ func TestDamageIsRefused(t *testing.T) {
 		says string
 	}{
 		{"the log is gone", func(t *testing.T, dir string) { remove(t, wal(dir)) }, "wal: is missing"},
-		{"wal-meta.db is gone", func(t *testing.T, dir string) { remove(t, meta(dir)) }, "wal-meta.db: is missing, and"},
+		{"wal-meta.db is gone", func(t *testing.T, dir string) { remove(t, meta(dir)) }, "wal-meta.db: is missing, although"},
 		{"a sealed segment is gone", func(t *testing.T, dir string) { remove(t, segments(t, dir)[1]) }, "is missing: it holds entries"},
 		{"the last segment is gone", func(t *testing.T, dir string) { remove(t, tailOf(t, dir)) }, "had entry 61"},
 		{"the last segment is empty", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), cut(0)) }, "had entry 61"},
-		{"the last segment is cut in its entries", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), cut(4000)) }, "is cut short: 4000 bytes"},
-		{"the last segment is cut behind them", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), cut(smallSegment-1)) }, "is cut short"},
-		{"a sealed segment is cut", func(t *testing.T, dir string) { edit(t, segments(t, dir)[0], cut(9000)) }, "cut short or damaged"},
+		{"the last segment is cut in its entries", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), cut(4000)) }, "is truncated: 4000 of"},
+		{"the last segment is cut behind them", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), cut(smallSegment-1)) }, "is truncated:"},
+		{"a sealed segment is cut", func(t *testing.T, dir string) { edit(t, segments(t, dir)[0], cut(9000)) }, "truncated or damaged"},
 		{"the last batch is zeros", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), zeroed(3000, 0)) }, "had entry 61"},
-		{"a batch in the middle is zeros", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), zeroed(200, 300)) }, "whole ones follow"},
+		{"a batch in the middle is zeros", func(t *testing.T, dir string) { edit(t, tailOf(t, dir), zeroed(200, 300)) }, "intact ones follow"},
 		{"one bit of a sealed segment", func(t *testing.T, dir string) {
 			edit(t, segments(t, dir)[1], func(b []byte) []byte { b[5000] ^= 1; return b })
 		}, "is damaged after entry"},
@@ -176,7 +176,7 @@ func TestDamageIsRefused(t *testing.T) {
 			other, err := os.ReadFile(segments(t, dir)[1])
 			must(t, err)
 			must(t, os.WriteFile(segments(t, dir)[2], other, 0o600))
-		}, "header is that of another"},
+		}, "header belongs to another"},
 		{"a segment is a directory", func(t *testing.T, dir string) {
 			path := segments(t, dir)[0]
 			remove(t, path)
@@ -210,7 +210,7 @@ func TestDamageIsRefused(t *testing.T) {
 			must(t, errors.Join(s.Logs.StoreLogs(entries(2, 70, 1)), waitRotated(s, 71), s.Close()))
 			remove(t, wal(dir))
 			must(t, os.Rename(wal(other), wal(dir)))
-		}, "entry 61 is of term 1, not 2"},
+		}, "entry 61 has term 1, not 2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := written(t)

@@ -1,7 +1,7 @@
 //go:build unix
 
-// Command applications has two people use three applications through the doors of three agents: the built-in engine, Jupyter and
-// Shiny, each at a host of its own. They sign in at a provider, one of them with Chromium. See scripts/applications.sh.
+// Command applications tests the built-in engine, Jupyter and Shiny behind the doors of three agents, each under its own host name.
+// Two users sign in at an identity provider, one of them with Chromium. See scripts/applications.sh.
 package main
 
 import (
@@ -21,7 +21,7 @@ import (
 
 const (
 	nodes      = 3
-	stepWithin = 3 * time.Minute // on a machine that has other work, too
+	stepWithin = 3 * time.Minute // allows for a busy machine
 )
 
 func main() {
@@ -36,7 +36,7 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("applications", flag.ContinueOnError)
 	binary := flags.String("binary", "", "usher")
-	dir := flags.String("dir", "", "for all files")
+	dir := flags.String("dir", "", "working directory")
 	onlyPlacement := flags.Bool("placement", false, "run the placement trial instead")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -48,7 +48,7 @@ func run(ctx context.Context, args []string) error {
 	return t.run(ctx, *binary)
 }
 
-// trial is a cluster with its applications, and who uses them.
+// trial holds the cluster, its applications and the test user.
 type trial struct {
 	dir      string
 	cert     cluster.Certificate
@@ -56,15 +56,15 @@ type trial struct {
 	balancer *cluster.Balancer // the one address that users know
 	provider *cluster.Provider
 	jupyter  *server   // nil where it is not installed
-	shiny    []*server // one at each node but the first; none where it is not installed
+	shiny    []*server // one for each node except the first; empty if Shiny is not installed
 	ada      *person
 }
 
-// run stops at the first thing that is not as it should be: what follows would only say so again.
+// run runs the steps. It stops at the first failure, because the later steps would fail for the same reason.
 func (t *trial) run(ctx context.Context, binary string) (err error) {
 	program := devtools.Find()
 	if program == "" {
-		fmt.Println("SKIPPED: chromium is not here: apt-get install --no-install-recommends chromium")
+		fmt.Println("SKIPPED: chromium is not installed: apt-get install --no-install-recommends chromium")
 		return nil
 	}
 	defer func() { err = errors.Join(err, t.stopServers()) }()
@@ -84,14 +84,14 @@ func (t *trial) run(ctx context.Context, binary string) (err error) {
 		said, err := s.do(ctx)
 		if err != nil {
 			fmt.Printf("FAILED   %s: %v\n", s.name, err)
-			return errors.New("not everything is as it should be")
+			return errors.New("a step failed")
 		}
 		fmt.Printf("ok       %s%s (%.1f s)\n", s.name, said, time.Since(begun).Seconds())
 	}
 	return nil
 }
 
-// step is one thing that people see. What it says stands behind its name.
+// step is one check. The text that do returns is printed after its name.
 type step struct {
 	name string
 	do   func(context.Context) (said string, err error)
@@ -104,13 +104,13 @@ func (t *trial) steps() []step {
 	}
 	if len(t.shiny) > 0 {
 		all = append(all, step{"Shiny answers a click", t.click}, step{"Shiny, after its page's door was restarted", t.restartDoor},
-			step{"Shiny, after the agent beside it was restarted", t.restartAgent})
+			step{"Shiny, after its agent was restarted", t.restartAgent})
 	}
-	return append(all, step{"Ben gets no document that is Ada's, however he writes it", t.refuse}, step{"applications hear no name that a user made up", t.forge},
-		step{"Ada signs out at one host, and everything ends", t.signOut})
+	return append(all, step{"Ben cannot open Ada's documents with any spelling of their URLs", t.refuse}, step{"applications receive no forged user name", t.forge},
+		step{"Ada signs out at one host, and all her connections close", t.signOut})
 }
 
-// open makes the cluster with its applications, as docs/applications.md has them.
+// open starts the cluster and configures its applications as the manual describes.
 func (t *trial) open(ctx context.Context, binary string) (err error) {
 	if t.cert, err = cluster.NewCertificate(t.dir, hosts...); err != nil {
 		return err
@@ -157,7 +157,7 @@ func (t *trial) open(ctx context.Context, binary string) (err error) {
 	return t.cluster.Whole(ctx, stepWithin)
 }
 
-// commands are what an administrator types.
+// commands returns the usher commands that configure the applications.
 func (t *trial) commands() [][]string {
 	all := [][]string{
 		{"setting", "set", "node.fail_after", "1m"}, // agents share the processors with a browser and the applications
@@ -176,10 +176,10 @@ func (t *trial) commands() [][]string {
 	return all
 }
 
-// lead says through which door users come from now on.
+// lead makes the load balancer send new connections to the given door.
 func (t *trial) lead(door int) { t.balancer.Lead(t.cluster.Agents[door].Door) }
 
-// sessions are those of a user, on all nodes.
+// sessions returns a user's sessions on all nodes.
 func (t *trial) sessions(ctx context.Context, user string) ([]api.Session, error) {
 	list, err := t.cluster.Agents[0].Client.Sessions(ctx, api.SessionFilter{User: user})
 	if err == nil && len(list.Missing) > 0 {

@@ -17,7 +17,8 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// spellings are addresses of a document that only Ada may open, below the path of its application.
+// spellings returns different spellings of the URL of the document name in folder. Some also mention granted, a document that the
+// user may open.
 func spellings(folder, name, granted string) []string {
 	first := fmt.Sprintf("%%%02x", name[0])
 	return []string{
@@ -27,7 +28,7 @@ func spellings(folder, name, granted string) []string {
 	}
 }
 
-// ask sends a request as it is written, over a connection of its own, and reads the head of the answer.
+// ask sends a GET request verbatim on a new connection, and reads the response headers.
 func (t *trial) ask(ctx context.Context, door, host, target, fields string) (*http.Response, *tls.Conn, error) {
 	trust, err := t.trust("http/1.1")
 	if err != nil {
@@ -51,10 +52,10 @@ func (t *trial) ask(ctx context.Context, door, host, target, fields string) (*ht
 	return resp, c, nil
 }
 
-// upgrade asks for a WebSocket.
+// upgrade holds the headers of a WebSocket handshake.
 const upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
 
-// document is one that Ada may open, and Ben may not.
+// document names a document that only Ada may open (name), and one that Ben may open too (granted).
 type document struct{ host, folder, name, granted string }
 
 func (t *trial) documents() []document {
@@ -65,7 +66,7 @@ func (t *trial) documents() []document {
 	return all
 }
 
-// refuse has Ben sign in and try all spellings at all doors, in three ways.
+// refuse signs Ben in and checks that every door rejects every spelling, over HTTP/1.1, HTTP/2 and WebSocket.
 func (t *trial) refuse(ctx context.Context) (string, error) {
 	t.provider.Lock()
 	t.provider.User = map[string]any{"sub": "2", "preferred_username": "ben", "groups": []string{"sales"}}
@@ -97,7 +98,7 @@ func (t *trial) refuseAt(ctx context.Context, door string, ben *http.Client, d d
 	if err != nil {
 		return 0, err
 	}
-	if status, err := get(ctx, ben, at); err != nil || status != http.StatusOK { // he signs in on the way
+	if status, err := get(ctx, ben, at); err != nil || status != http.StatusOK { // the redirects sign him in
 		return 0, errors.Join(err, fmt.Errorf("%s, which Ben may open, is answered %d", at, status))
 	}
 	var pairs []string
@@ -117,7 +118,7 @@ func (t *trial) refuseAt(ctx context.Context, door string, ben *http.Client, d d
 			}
 		}
 		path, query, _ := strings.Cut(target, "?")
-		if strings.HasPrefix(path, "//") { // Go's client does not send it
+		if strings.HasPrefix(path, "//") { // Go's client cannot send such a path
 			path = "/." + path[1:]
 		}
 		resp, err := ben.Do((&http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: at.Scheme, Host: at.Host, Opaque: path, RawQuery: query}, Header: http.Header{
@@ -150,7 +151,7 @@ func get(ctx context.Context, user *http.Client, at *url.URL) (int, error) {
 	return resp.StatusCode, err
 }
 
-// refused is nil for an answer of the door that says why.
+// refused returns nil if the door rejected the request as not granted or as ambiguous.
 func refused(target string, resp *http.Response) error {
 	code := resp.Header.Get("X-Usher-Error")
 	if resp.StatusCode == http.StatusForbidden && code == "not_granted" || resp.StatusCode == http.StatusBadRequest && code == "two_ways" {
@@ -159,11 +160,11 @@ func refused(target string, resp *http.Response) error {
 	return fmt.Errorf("%s, which Ben may not open, is answered %s %s", target, resp.Status, code)
 }
 
-// madeUp are fields by which people may say that they are somebody else.
+// madeUp holds headers with which a client might try to impersonate another user.
 const madeUp = "X-Forwarded-User: mallory\r\nX_Forwarded_User: mallory\r\nx-forwarded-user: mallory\r\nShiny-Server-Credentials: {\"user\":\"mallory\"}\r\nShiny_Server_Credentials: mallory\r\n" +
 	"Remote-User: mallory\r\nX-Remote-User: mallory\r\nX-WEBAUTH-USER: mallory\r\nQVUSER: mallory\r\nX-Auth-Request-User: mallory\r\nX-Usher-User: mallory\r\nX-Forwarded-Email: mallory\r\n"
 
-// forge has Ada claim to be Mallory, at each door.
+// forge checks at each door that Ada cannot impersonate Mallory.
 func (t *trial) forge(ctx context.Context) (string, error) {
 	pages := map[string]string{builtin: "/doc/sales"}
 	if t.jupyter != nil {
@@ -192,13 +193,13 @@ func (t *trial) forge(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// open are connections that Ada has beside those of her pages.
+// open tracks the connections that are opened with Ada's cookies outside her browser.
 type open struct {
 	count int
 	ended chan time.Time
 }
 
-// keepOpen has Ada's browser, as far as doors can tell, open a WebSocket at the built-in engine and a stream at Shiny, by each door.
+// keepOpen uses Ada's cookies to open a WebSocket to the built-in engine and an event stream to Shiny through each door.
 func (t *trial) keepOpen(ctx context.Context) (*open, error) {
 	o := &open{ended: make(chan time.Time, 2*nodes)}
 	for _, a := range t.cluster.Agents {

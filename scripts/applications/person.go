@@ -20,13 +20,13 @@ import (
 	"github.com/ushercluster/usher/scripts/devtools"
 )
 
-// person is Ada, at a browser with a page of each application.
+// person is Ada's browser, with one tab for each application.
 type person struct {
 	browser *devtools.Browser
 	tabs    map[string]*devtools.Tab // by host
 }
 
-// watch notes when the WebSockets of a page began and ended.
+// watch is a script that records when a page's WebSockets open and close.
 const watch = `window.live = [];
 window.WebSocket = class extends WebSocket {
 	constructor(...all) {
@@ -54,7 +54,7 @@ func (t *trial) newPerson(ctx context.Context, program string) (*person, error) 
 	return &person{b, map[string]*devtools.Tab{}}, nil
 }
 
-// open shows a page in the tab of its host, and waits until it is as it should be.
+// open loads url in the host's tab and waits until the JavaScript condition is true.
 func (p *person) open(host, url, condition string) error {
 	tab := p.tabs[host]
 	if tab == nil {
@@ -70,8 +70,8 @@ func (p *person) open(host, url, condition string) error {
 	if err := tab.Go(url); err != nil {
 		return err
 	}
-	// A door says 503 while a node restarts, or has no processor time. Pages do not ask again
-	// for what they lack, so people load them anew.
+	// A door returns 503 while a node restarts or is starved of CPU. Pages do not retry failed resources, so reload the page as a
+	// user would.
 	again := time.Now().Add(stepWithin)
 	for time.Now().Before(again) {
 		err := tab.Until(stepWithin, "("+condition+") || ("+lacks+")")
@@ -85,10 +85,10 @@ func (p *person) open(host, url, condition string) error {
 			return err
 		}
 	}
-	return p.shows(host, errors.New("the page never came whole"))
+	return p.shows(host, errors.New("the page never loaded completely"))
 }
 
-// lacks is the condition that a part of a page, or all of it, was answered 503.
+// lacks is a JavaScript condition that is true if the page or one of its resources got a 503.
 const lacks = `[...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")].some(e => e.responseStatus === 503)`
 
 // sees waits for a condition in a page.
@@ -96,7 +96,7 @@ func (p *person) sees(host, condition string) error {
 	return p.shows(host, p.tabs[host].Until(stepWithin, condition))
 }
 
-// shows adds to an error what the page shows.
+// shows adds the page's URL, text and failed resources to err.
 func (p *person) shows(host string, err error) error {
 	if err == nil {
 		return nil
@@ -105,7 +105,7 @@ func (p *person) shows(host string, err error) error {
 	return fmt.Errorf("%w; the page shows %s", err, text)
 }
 
-// Conditions of pages.
+// JavaScript expressions that inspect the applications' pages.
 const (
 	builtinLives = `document.querySelector("#state")?.textContent.includes("kept in this engine")`
 	jupyterLives = `window.jupyterapp?.shell.currentWidget?.sessionContext?.session?.kernel?.connectionStatus === "connected"`
@@ -114,7 +114,7 @@ const (
 	shinySays    = `["#process", "#own", "#all"].map(s => document.querySelector(s).textContent).join(" ")`
 )
 
-// signIn has Ada open each application by another door.
+// signIn opens each application as Ada through a different door, and checks that she signs in only once.
 func (t *trial) signIn(context.Context) (string, error) {
 	t.provider.Lock()
 	t.provider.User = map[string]any{"sub": "1", "preferred_username": "ada", "groups": []string{"finance"}}
@@ -151,7 +151,7 @@ func (t *trial) runCell(context.Context) (string, error) {
 	return "", t.ada.sees(jupyter, `document.querySelector(".jp-OutputArea-output")?.textContent.includes("six times seven is 42")`)
 }
 
-// shinySays is what the page of Shiny shows: the process, the clicks of its session and those of the process.
+// shinySays reads the process ID and the click counts of the session and the process from Shiny's page.
 func (t *trial) shinySays() (process, clicks string, err error) {
 	said, err := t.ada.tabs[shiny].Eval(shinySays)
 	process, clicks, _ = strings.Cut(strings.Trim(said, `"`), " ")
@@ -165,7 +165,7 @@ func (t *trial) click(context.Context) (string, error) {
 	return "", t.ada.sees(shiny, shinySays+`.endsWith(" 1 1")`)
 }
 
-// shinyNode is where Ada's process of Shiny is.
+// shinyNode returns the index of the node that has Ada's Shiny session.
 func (t *trial) shinyNode(ctx context.Context) (int, error) {
 	all, err := t.sessions(ctx, "ada")
 	if err != nil {
@@ -178,7 +178,7 @@ func (t *trial) shinyNode(ctx context.Context) (int, error) {
 			}
 		}
 	}
-	return 0, errors.New("no session at Shiny is that of Ada")
+	return 0, errors.New("found no Shiny session for Ada")
 }
 
 func (t *trial) restartDoor(ctx context.Context) (string, error) {
@@ -197,10 +197,11 @@ func (t *trial) restartAgent(ctx context.Context) (string, error) {
 	return t.restart(ctx, own, (own+1)%nodes, (own+1)%nodes)
 }
 
-// restart has Ada look at Shiny by one door while a node restarts, and load the page again by a door that is up.
+// restart restarts node while Ada uses Shiny through door. It reloads the page through the door then, and checks that she reaches
+// the same process.
 func (t *trial) restart(ctx context.Context, node, door, then int) (string, error) {
 	t.lead(door)
-	t.balancer.Cut() // browsers keep a connection of HTTP/2 for all that they ask for, WebSockets too
+	t.balancer.Cut() // otherwise the browser reuses its HTTP/2 connection, even for WebSockets
 	if err := t.ada.open(shiny, t.url(shiny, "/"), shinyLives); err != nil {
 		return "", err
 	}
@@ -220,7 +221,7 @@ func (t *trial) restart(ctx context.Context, node, door, then int) (string, erro
 	if err := agent.Start(); err != nil {
 		return "", err
 	}
-	if node == door { // else there is nobody to ask before the agent is back
+	if node == door { // otherwise Shiny is unreachable until its agent is back
 		t.lead(then)
 	} else if err := t.awaitShiny(ctx, node, then); err != nil {
 		return "", err
@@ -238,14 +239,14 @@ func (t *trial) restart(ctx context.Context, node, door, then int) (string, erro
 	return fmt.Sprintf(": gray %.1f s after the agent was told to stop, then the same process", gray.Seconds()), t.cluster.Whole(ctx, stepWithin)
 }
 
-// awaitShiny waits until a door would send users to Shiny at a node. One that has given the node up by itself learns later than
-// gossip that it is back, and moves sessions until then.
+// awaitShiny waits until door would route users to the Shiny on node. A door that detected the node's failure itself notices its
+// return later than gossip does, and moves sessions until then.
 func (t *trial) awaitShiny(ctx context.Context, node, door int) error {
 	if err := t.cluster.Whole(ctx, stepWithin); err != nil {
 		return err
 	}
 	name := t.cluster.Agents[node].Name
-	return cluster.Until(ctx, stepWithin, "the door takes "+name+" for present", func(ctx context.Context) error {
+	return cluster.Until(ctx, stepWithin, "the door considers "+name+" reachable", func(ctx context.Context) error {
 		r, err := t.cluster.Agents[door].Client.ExplainRoute(ctx, api.RouteQuery{User: "ada", Document: "shiny:any"}, "")
 		if err == nil && !slices.ContainsFunc(r.Engines, func(e api.RouteEngine) bool {
 			return e.Node.Name == name && e.Engine.Name() == "shiny" && e.Verdict != api.RouteOut
@@ -256,7 +257,7 @@ func (t *trial) awaitShiny(ctx context.Context, node, door int) error {
 	})
 }
 
-// cookies are those that Ada's browser sends to a host.
+// cookies returns the Cookie header that Ada's browser would send to url.
 func (p *person) cookies(url string) (string, error) {
 	var all struct {
 		Cookies []struct{ Name, Value string }
@@ -274,7 +275,8 @@ func (p *person) cookies(url string) (string, error) {
 	return strings.Join(out, "; "), nil
 }
 
-// signOut has Ada leave by Jupyter's host, or the first one, while the pages are open, and a WebSocket and a stream at each door.
+// signOut signs Ada out at one host (Jupyter's, if it is installed), and checks that her sessions, WebSockets and event streams end
+// at all hosts and doors.
 func (t *trial) signOut(ctx context.Context) (string, error) {
 	others, err := t.keepOpen(ctx)
 	if err != nil {
@@ -300,23 +302,23 @@ func (t *trial) signOut(ctx context.Context) (string, error) {
 		select {
 		case at := <-others.ended:
 			if at.Sub(said) > 2*time.Second {
-				return "", fmt.Errorf("something ended %s after she was signed out", at.Sub(said))
+				return "", fmt.Errorf("a connection stayed open for %s after she signed out", at.Sub(said))
 			}
 		case <-time.After(stepWithin):
-			return "", errors.New("a WebSocket or a stream at a door goes on")
+			return "", errors.New("a WebSocket or event stream is still open")
 		}
 	}
 	for host, tab := range t.ada.tabs {
-		// How soon was measured above: when a tab hears of it is the browser's business.
+		// The time limit was checked above. How soon a tab notices depends on the browser.
 		if err := tab.Until(stepWithin, fmt.Sprintf("live.filter(s => s.began < %d).every(s => s.ended)", begun.UnixMilli())); err != nil {
 			all, _ := tab.Eval("JSON.stringify(live)")
-			return "", fmt.Errorf("a WebSocket of %s goes on after %d: %s", host, said.UnixMilli(), all)
+			return "", fmt.Errorf("a WebSocket of %s is still open after %d: %s", host, said.UnixMilli(), all)
 		}
 		if got, err := tab.Eval(`fetch("/").then(a => a.status)`); err != nil || got != "401" {
 			return "", errors.Join(err, fmt.Errorf("a script of %s still gets %s", host, got))
 		}
 	}
-	time.Sleep(time.Until(said.Add(2 * time.Second))) // what is promised
+	time.Sleep(time.Until(said.Add(2 * time.Second))) // the documented time limit
 	left, err := t.sessions(ctx, "ada")
 	if err == nil && len(left) > 0 {
 		err = fmt.Errorf("%d of her sessions are left", len(left))
@@ -324,7 +326,7 @@ func (t *trial) signOut(ctx context.Context) (string, error) {
 	return fmt.Sprintf(": also %d WebSockets and streams at three doors", others.count), err
 }
 
-// trust is the configuration of clients that ask any host.
+// trust returns a client TLS configuration that trusts the doors and has no fixed server name.
 func (t *trial) trust(protocols ...string) (*tls.Config, error) {
 	config, err := cluster.Trusting(t.cert.Cert, protocols...)
 	if err == nil {

@@ -23,7 +23,7 @@ import (
 
 const (
 	newUsers     = 40
-	servedWithin = 10 * time.Second // A user who waits longer is taken to be at a process that computes.
+	servedWithin = 10 * time.Second // A user who waits longer is assumed to have reached a blocked process.
 	waiting      = "still waiting"
 )
 
@@ -34,10 +34,10 @@ type placement struct {
 
 	readers sync.WaitGroup
 	mu      sync.Mutex
-	sockets map[string]*websocket.Conn // of the latest user of each engine
+	sockets map[string]*websocket.Conn // each engine's most recent WebSocket
 }
 
-// runPlacement runs all steps even after one has failed, because each shows something else.
+// runPlacement runs the placement trial. It continues after a failed step, because the steps test different things.
 func (t *trial) runPlacement(ctx context.Context, binary string) (err error) {
 	if !here("shiny") {
 		return nil

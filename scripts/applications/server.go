@@ -30,14 +30,14 @@ var hosts = []string{builtin, jupyter, shiny}
 //go:embed files
 var files embed.FS
 
-// server is somebody else's program beside an agent.
+// server is a third-party engine process.
 type server struct {
 	*cluster.Process
 	url  string
-	path string // that is answered as soon as it serves
+	path string // the path of its readiness check
 }
 
-// startServers starts what is on PATH, and says what is not.
+// startServers starts the applications that are on PATH, and reports the others as skipped.
 func (t *trial) startServers(ctx context.Context) error {
 	if err := os.CopyFS(t.dir, files); err != nil {
 		return err
@@ -123,7 +123,7 @@ func (t *trial) servers() []*server {
 	return all
 }
 
-// stopServers has Jupyter end its kernels. Shiny has nothing to end.
+// stopServers kills Shiny, and stops Jupyter gracefully so that it shuts down its kernels.
 func (t *trial) stopServers() (err error) {
 	for _, s := range t.shiny {
 		err = errors.Join(err, s.Kill(context.Background()))
@@ -134,7 +134,7 @@ func (t *trial) stopServers() (err error) {
 	return err
 }
 
-// writeDocuments makes two for the built-in engine.
+// writeDocuments writes two documents for the built-in engine and returns their directory.
 func (t *trial) writeDocuments() (dir string, err error) {
 	dir = filepath.Join(t.dir, "documents")
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -148,7 +148,7 @@ func (t *trial) writeDocuments() (dir string, err error) {
 	return dir, nil
 }
 
-// url is an address as users type it.
+// url returns the public URL of path at host.
 func (t *trial) url(host, path string) string {
 	_, port, _ := strings.Cut(t.balancer.Address(), ":")
 	return "https://" + net.JoinHostPort(host, port) + path

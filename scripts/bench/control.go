@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	warmUp     = 300 * time.Millisecond // before each measurement; it does not count
-	askTimeout = 20 * time.Second       // of one request: longer than an agent tries
+	warmUp     = 300 * time.Millisecond // unmeasured time before each measurement
+	askTimeout = 20 * time.Second       // per request; longer than an agent keeps retrying
 )
 
-// kind is what is asked.
+// kind is a type of operation.
 type kind int
 
 const (
 	put   kind = iota
 	get        // linearizable
-	stale      // what the node has; etcd calls it serializable
+	stale      // a local read, which etcd calls serializable
 )
 
 // scenario is one measurement.
@@ -36,13 +36,13 @@ type scenario struct {
 	name     string
 	kind     kind
 	workers  int
-	follower bool // through a follower, else through the leader
+	follower bool // send requests to a follower instead of the leader
 }
 
 var (
 	oneWriter    = scenario{"writes, 1 writer", put, 1, false}
 	manyWriters  = scenario{"writes, 64 writers", put, 64, false}
-	followWrites = scenario{"writes, 64 writers, through a follower", put, 64, true} // right beside what it is compared with
+	followWrites = scenario{"writes, 64 writers, through a follower", put, 64, true} // runs next to manyWriters, which it is compared with
 	linearizable = scenario{"linearizable reads, 64 readers", get, 64, false}
 
 	scenarios = []scenario{
@@ -51,8 +51,8 @@ var (
 	}
 )
 
-// inTurn is the order of the scenarios in a round. Those two that are compared with each
-// other change places each time, for a machine is not equally fast all the time.
+// inTurn returns the order of the scenarios in a round. The two that are compared with each other swap places every round, because
+// a machine's speed varies over time.
 func inTurn(round int) []scenario {
 	order := slices.Clone(scenarios)
 	if i := slices.Index(order, followWrites); round%2 == 1 {
@@ -64,11 +64,11 @@ func inTurn(round int) []scenario {
 // store is a running system under measurement.
 type store interface {
 	measure(ctx context.Context, what scenario, d time.Duration) (sample, error)
-	verify(ctx context.Context) error // everything acknowledged is there, everywhere
+	verify(ctx context.Context) error // checks that every node has every acknowledged write
 }
 
-// control measures what writes and reads of the replicated state cost, on three agents, and beside them on three
-// members of etcd. Rounds alternate, each on fresh clusters; the ratio of medians counts.
+// control benchmarks writes and reads of the replicated state on three agents, and on three etcd members for comparison. The
+// systems alternate, with fresh clusters in each round. The goals apply to the ratio of the medians.
 func control(ctx context.Context, args []string, out, progress io.Writer) error {
 	var d time.Duration
 	var rounds int
@@ -76,9 +76,9 @@ func control(ctx context.Context, args []string, out, progress io.Writer) error 
 	var short bool
 	r, err := report.Parse(ctx, "control", args, out, progress, func(f *flag.FlagSet) {
 		f.DurationVar(&d, "time", 3*time.Second, "how long each measurement takes")
-		f.IntVar(&rounds, "rounds", 5, "how often everything is measured")
+		f.IntVar(&rounds, "rounds", 5, "number of rounds")
 		f.BoolVar(&short, "short", false, "measure only what has a goal")
-		f.StringVar(&binary, "etcd", "", "the etcd binary to measure beside it; none: skipped")
+		f.StringVar(&binary, "etcd", "", "etcd binary to compare with; skipped if empty")
 	})
 	if err != nil {
 		return err
@@ -145,7 +145,7 @@ func controlTable(found map[string]samples) report.Table {
 	return t
 }
 
-// controlGoals compare with etcd and with ourselves.
+// controlGoals compares usher with etcd, and writes through a follower with writes through the leader.
 func controlGoals(usher, etcd samples) []report.Goal {
 	against := func(name string, what scenario, of func(sample) float64, limit float64, atLeast bool) report.Goal {
 		g := report.Goal{Name: name, Limit: limit, AtLeast: atLeast, Unit: " x", Note: "of etcd's"}
@@ -166,7 +166,7 @@ func controlGoals(usher, etcd samples) []report.Goal {
 	}
 }
 
-// agents is a cluster of ours, and everything that was written to it.
+// agents is an usher cluster together with a record of all writes to it.
 type agents struct {
 	*cluster.Cluster
 	seq    atomic.Int64
@@ -202,7 +202,7 @@ func (u *agents) measure(ctx context.Context, what scenario, d time.Duration) (s
 	return s, err
 }
 
-// verify holds the agents' state against each other and against the writes.
+// verify checks that the agents agree with each other and have all recorded writes.
 func (u *agents) verify(ctx context.Context) error {
 	final, revision, err := u.Finals(ctx)
 	if err != nil {
@@ -214,7 +214,7 @@ func (u *agents) verify(ctx context.Context) error {
 	return cluster.Lost(u.writes, final)
 }
 
-// settler writes or reads settings, one key after the other, and checks every answer.
+// settler writes or reads settings, cycling through the keys, and checks every response.
 type settler struct {
 	u      *agents
 	kind   kind
@@ -235,7 +235,7 @@ func (s *settler) ask() error {
 			w.Version, err = cluster.CheckSetting(a, k)
 		}
 		if err == nil && w.Version == 0 {
-			err = fmt.Errorf("a write was answered without what it changed: %s", a.Body)
+			err = fmt.Errorf("the response to a write has no revision: %s", a.Body)
 		}
 		s.writes = append(s.writes, w)
 		return err
@@ -245,7 +245,7 @@ func (s *settler) ask() error {
 	}
 	a, err := s.conn.Ask("GET", path, "")
 	if err == nil && a.Stale != (s.kind == stale) {
-		err = errors.New("a read was answered as one of the other kind")
+		err = errors.New("the response's stale flag does not match the kind of read")
 	}
 	if err == nil {
 		_, err = cluster.CheckSetting(a, k)

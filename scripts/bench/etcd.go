@@ -19,37 +19,37 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// etcd is three members, set as comparably to ours as they can be: TLS between the members, clients in the
-// clear who show a token, which etcd gives them for a password. Everything else is as it comes.
+// etcd is a three-member etcd cluster, configured to match usher as closely as possible: members use TLS, and clients connect in
+// cleartext with a token that they obtained with a password. All other options have their defaults.
 //
-// It is spoken to by gRPC, as its own client does: HTTP/2, on which a message of protobuf goes behind five
-// bytes. The few messages that are needed are written by hand, so that usher does not depend on etcd.
+// The benchmark uses gRPC, like etcd's own client: each protobuf message is sent over HTTP/2 with a five-byte prefix. The few
+// messages it needs are encoded by hand, so that usher does not depend on etcd.
 type etcd struct {
 	members []*cluster.Process
-	clients []string // host:port of each
+	clients []string // each member's client address
 	token   string
 	seq     atomic.Int64
 }
 
 const (
 	etcdMembers = 3
-	etcdConns   = 16 // more workers share them
+	etcdConns   = 16 // if there are more workers, they share these connections
 	valueBytes  = 122
 )
 
 func etcdVersion(ctx context.Context, binary string) string {
 	if binary == "" {
-		return "SKIPPED: etcd is not here to compare with"
+		return "SKIPPED: the comparison with etcd, which is not available"
 	}
 	out, err := exec.CommandContext(ctx, binary, "--version").Output()
 	if err != nil {
-		return "etcd does not say its version: " + err.Error()
+		return "cannot get etcd's version: " + err.Error()
 	}
 	first, _, _ := strings.Cut(string(out), "\n")
-	return fmt.Sprintf("%s; its values have %d bytes, as long as a command of usher is in the log", first, valueBytes)
+	return fmt.Sprintf("%s; its values have %d bytes, the size of an usher command in the log", first, valueBytes)
 }
 
-// onEtcd makes a cluster below dir that has a leader and asks for tokens, and ends it.
+// onEtcd starts an etcd cluster under dir with authentication enabled, calls do, and stops the cluster.
 func onEtcd(ctx context.Context, binary, dir string, do func(store) error) (err error) {
 	ports, err := cluster.FreePorts(ctx, 2*etcdMembers)
 	if err != nil {
@@ -79,13 +79,13 @@ func onEtcd(ctx context.Context, binary, dir string, do func(store) error) (err 
 		e.members = append(e.members, m)
 	}
 	if err := e.setUp(ctx); err != nil {
-		return fmt.Errorf("set etcd up: %w; the last words of its first member:\n%s", err, e.members[0].Words())
+		return fmt.Errorf("set up etcd: %w; end of the first member's log:\n%s", err, e.members[0].Words())
 	}
 	return do(e)
 }
 
-// setUp makes the user that writes, who is no superuser, so that its rights are looked up as an operator's
-// are with us, and switches authentication on.
+// setUp creates the benchmark's user and enables authentication. The user is not a superuser, so etcd checks its permissions, as
+// usher does for an operator.
 func (e *etcd) setUp(ctx context.Context) error {
 	c := newGRPC(e.clients[0], "")
 	defer c.Close()
@@ -95,7 +95,7 @@ func (e *etcd) setUp(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	const root, writer, password = "root", "writer", "measured" // of a cluster on loopback that lives for minutes
+	const root, writer, password = "root", "writer", "measured" // only for a short-lived cluster on loopback
 	for _, step := range []struct {
 		method  string
 		message []byte
@@ -117,7 +117,7 @@ func (e *etcd) setUp(ctx context.Context) error {
 	return nil
 }
 
-// leader is the position of the member that leads.
+// leader returns the index of the leading member.
 func (e *etcd) leader(ctx context.Context) (int, error) {
 	at, leads := map[uint64]int{}, uint64(0)
 	for i, address := range e.clients {
@@ -161,10 +161,10 @@ func (e *etcd) measure(ctx context.Context, what scenario, d time.Duration) (sam
 	})
 }
 
-// verify leaves etcd's own promises to etcd.
+// verify does nothing, because the benchmark does not test etcd's correctness.
 func (e *etcd) verify(context.Context) error { return nil }
 
-// keyClient writes or reads keys, and checks every answer.
+// keyClient writes or reads etcd keys, and checks every response.
 type keyClient struct {
 	ctx  context.Context
 	e    *etcd
@@ -224,7 +224,7 @@ func (c *grpc) call(ctx context.Context, method string, message []byte) ([]byte,
 	defer resp.Body.Close()
 	reply, err := io.ReadAll(resp.Body)
 	status, why := resp.Trailer.Get("Grpc-Status"), resp.Trailer.Get("Grpc-Message")
-	if status == "" { // an answer without a message has both in its head
+	if status == "" { // a response without a message has both in its headers
 		status, why = resp.Header.Get("Grpc-Status"), resp.Header.Get("Grpc-Message")
 	}
 	if err != nil || status != "0" || len(reply) < 5 {
@@ -233,8 +233,8 @@ func (c *grpc) call(ctx context.Context, method string, message []byte) ([]byte,
 	return reply[5:], nil
 }
 
-// message is the fields of a message of protobuf, from the first on: strings, messages and numbers. What is
-// "" or 0 is left out.
+// message encodes a protobuf message from strings, nested messages and integers, numbered from 1. Empty strings and zeros are
+// omitted.
 func message(fields ...any) []byte {
 	var out []byte
 	for i, f := range fields {
@@ -255,7 +255,8 @@ func message(fields ...any) []byte {
 	return out
 }
 
-// field is the last of a message with that number: a number, or text. What is not there is empty.
+// field returns the last occurrence of a field in a protobuf message, as an integer or as bytes. A missing field yields zero
+// values.
 func field(message []byte, number int) (value uint64, text []byte) {
 	for len(message) > 0 {
 		tag, n := binary.Uvarint(message)

@@ -22,13 +22,13 @@ const (
 	losingWriters = 16
 	movingWriters = 32
 
-	settle = 500 * time.Millisecond // from the writers' leaving the leader to its loss
-	// Detection of a crash is damped: not twice within 10 s.
+	settle = 500 * time.Millisecond // pause between moving the writers off the leader and failing it
+	// Crash detection does not trigger twice within 10 s.
 	damped = 11 * time.Second
-	whole  = time.Minute // at most, until all are there again
+	whole  = time.Minute // time limit for the cluster to recover
 )
 
-// series is one way in which the leadership is lost or moved, and for how long no write was acknowledged.
+// series holds the write outages measured for one kind of leader failure or move.
 type series struct {
 	what  string
 	nodes int
@@ -42,21 +42,21 @@ const (
 	moved   = "planned move"
 )
 
-// failing is a measurement of one cluster after the other.
+// failing collects the failover results of all clusters.
 type failing struct {
 	*report.Run
 	found                          []series
 	acknowledged, unknown, unmoved int
 }
 
-// failover measures for how long nobody's write is acknowledged when the leader is lost, or the leadership is
-// moved as an operator moves it. Writers use the other nodes, and go to the next one at once when a try fails.
-// At the end every key must hold what was acknowledged last, or something later.
+// failover measures how long writes are unavailable when the leader fails, or when an operator moves the leadership. Writers use
+// the other nodes, and switch to the next node as soon as an attempt fails. At the end, every key must hold its last acknowledged
+// value or a later one.
 func failover(ctx context.Context, args []string, out, progress io.Writer) error {
 	var kills, moves int
 	var sizes string
 	r, err := report.Parse(ctx, "failover", args, out, progress, func(f *flag.FlagSet) {
-		f.IntVar(&kills, "kills", 40, "how often the leader is killed; an eighth as often it is stopped and cut off")
+		f.IntVar(&kills, "kills", 40, "number of times the leader is killed; it is stopped and cut off an eighth as often")
 		f.IntVar(&moves, "moves", 40, "how often the leadership is moved")
 		f.StringVar(&sizes, "nodes", "3,5", "sizes of the clusters")
 	})
@@ -89,9 +89,9 @@ func failover(ctx context.Context, args []string, out, progress io.Writer) error
 		}
 	}
 	facts := []string{
-		fmt.Sprintf("%d writers while leaders are lost, %d while the leadership moves; a try is given up after %s and made at another node", losingWriters, movingWriters, cluster.TryTimeout),
+		fmt.Sprintf("%d writers during leader failures, %d during planned moves; an attempt times out after %s and is retried at another node", losingWriters, movingWriters, cluster.TryTimeout),
 		fmt.Sprintf("acknowledged: %d writes, none was lost; outcome unknown: %d", m.acknowledged, m.unknown),
-		fmt.Sprintf("planned moves that the chosen node did not win, so that the old leader went on: %d; their gaps are among the figures", m.unmoved),
+		fmt.Sprintf("planned moves in which the chosen node lost the election and the old leader stayed: %d; the results include them", m.unmoved),
 	}
 	if missing != "" {
 		facts = append(facts, "SKIPPED: black holes: "+missing)
@@ -100,18 +100,20 @@ func failover(ctx context.Context, args []string, out, progress io.Writer) error
 	return r.Finish(facts, []report.Table{table}, goals...)
 }
 
-// holes puts the leader behind a black hole, on a cluster in network namespaces.
+// holes measures failover when the leader's network is disconnected, on a cluster in network namespaces.
 func (m *failing) holes(ctx context.Context, n, times int) (err error) {
 	w, err := world.Open(ctx, world.Config{Binary: m.Binary, Nodes: n})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, w.Close()) }()
-	cut := func(i int) (time.Time, error) { err := w.Nodes[i].Plug(ctx, false); return time.Now(), err } // it takes a moment
+	// disconnecting takes a moment, so the time is read afterwards
+	cut := func(i int) (time.Time, error) { err := w.Nodes[i].Plug(ctx, false); return time.Now(), err }
 	return m.lose(ctx, w.Cluster, cutOff, times, cut, func(i int) error { return w.Nodes[i].Plug(ctx, true) })
 }
 
-// lose takes the leader away again and again, while all write through the others. away says when it was lost.
+// lose repeatedly fails the leader while the writers use the other nodes. away causes the failure and returns its time; back undoes
+// it.
 func (m *failing) lose(ctx context.Context, c *cluster.Cluster, what string, times int, away func(i int) (time.Time, error), back func(i int) error) error {
 	return m.series(ctx, c, what, times, losingWriters, func(w *cluster.Writers) (time.Duration, error) {
 		leader, err := c.Leader(ctx)
@@ -124,7 +126,7 @@ func (m *failing) lose(ctx context.Context, c *cluster.Cluster, what string, tim
 			return 0, err
 		}
 		if now, err := c.Leader(ctx); err != nil || now != leader {
-			return 0, fmt.Errorf("the leadership went from %d to %d by itself (%w)", leader, now, err)
+			return 0, fmt.Errorf("the leadership moved unexpectedly from %d to %d (%w)", leader, now, err)
 		}
 		at, err := away(leader)
 		if err != nil {
@@ -135,7 +137,7 @@ func (m *failing) lose(ctx context.Context, c *cluster.Cluster, what string, tim
 			return 0, err
 		}
 		if _, err := c.Leader(ctx, leader); err != nil {
-			return 0, fmt.Errorf("nobody took over: %w", err)
+			return 0, fmt.Errorf("no node took over: %w", err)
 		}
 		w.Pause(true)
 		if err := back(leader); err != nil {
@@ -148,7 +150,7 @@ func (m *failing) lose(ctx context.Context, c *cluster.Cluster, what string, tim
 	})
 }
 
-// move moves the leadership while all write through all.
+// move measures planned leadership moves while the writers use all nodes.
 func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error {
 	return m.series(ctx, c, moved, times, movingWriters, func(w *cluster.Writers) (time.Duration, error) {
 		leader, err := c.Leader(ctx)
@@ -162,7 +164,7 @@ func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error
 		_, err = c.Agents[leader].Client.MoveCentral(ctx, "")
 		var refused *api.Problem
 		if errors.As(err, &refused) && refused.Code == api.CodeConflict {
-			m.unmoved++ // the old leader goes on, and has held writes back all the same
+			m.unmoved++ // the old leader stays, but it still delayed writes
 		} else if err != nil {
 			return 0, fmt.Errorf("move: %w", err)
 		}
@@ -173,7 +175,7 @@ func (m *failing) move(ctx context.Context, c *cluster.Cluster, times int) error
 	})
 }
 
-// series does one thing several times under writers, and looks for lost writes at its end.
+// series calls once the given number of times under a write load, and then checks for lost writes.
 func (m *failing) series(ctx context.Context, c *cluster.Cluster, what string, times, writers int, once func(*cluster.Writers) (time.Duration, error)) error {
 	s := series{what: what, nodes: len(c.Agents)}
 	w := c.NewWriters()

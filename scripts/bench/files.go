@@ -27,34 +27,33 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// transfer is what one way to bring files to another machine took.
+// transfer is the elapsed time and CPU time of copying files to another node.
 type transfer struct{ took, cpu time.Duration }
 
-// fileWork is what is brought there.
+// fileWork describes a set of files to transfer.
 type fileWork struct {
 	name        string
 	count, size int
-	goal        float64 // of rsync's time, at most
-	cpu         float64 // of its processor time; 0: none
+	goal        float64 // maximum time, as a fraction of rsync's
+	cpu         float64 // maximum CPU time, as a fraction of rsync's; 0 for no goal
 }
 
 const library = "bench"
 
-// files measures how long it takes until another node has the files that one node has, durable and in place, beside
-// rsync over ssh in the same minutes: one large file, and many small ones. And how long a small file takes from the moment
-// at which it is asked for until every folder shows it.
+// files measures how long it takes to replicate one large file, and many small ones, durably into another node's folder, compared
+// with rsync over ssh. It also measures the time from publishing a small file until it appears in every folder.
 func files(ctx context.Context, args []string, out, progress io.Writer) error {
 	var rsync, sshd, other string
 	var rounds, large, many int
 	var relay bool
 	r, err := report.Parse(ctx, "files", args, out, progress, func(f *flag.FlagSet) {
-		f.IntVar(&rounds, "rounds", 3, "how often everything is measured")
-		f.IntVar(&large, "megabytes", 1024, "of the large file")
+		f.IntVar(&rounds, "rounds", 3, "number of rounds")
+		f.IntVar(&large, "megabytes", 1024, "size of the large file")
 		f.IntVar(&many, "files", 10_000, "of 20 KiB")
-		f.StringVar(&rsync, "rsync", "", "the program; none: it is left out")
-		f.StringVar(&sshd, "sshd", "", "the program")
-		f.StringVar(&other, "syncthing", "", "the program; none: it is left out")
-		f.BoolVar(&relay, "relay", false, "a node that lost its disk gets 500 MiB back over a slow line, and nothing else is measured")
+		f.StringVar(&rsync, "rsync", "", "path of the program; skipped if empty")
+		f.StringVar(&sshd, "sshd", "", "path of the program")
+		f.StringVar(&other, "syncthing", "", "path of the program; skipped if empty")
+		f.BoolVar(&relay, "relay", false, "measure only how fast a node that lost its disk fetches 500 MiB over a slow link")
 	})
 	if err != nil {
 		return err
@@ -136,13 +135,13 @@ func medians(all []transfer) (took, cpu float64) {
 	return report.Median(a), report.Median(b)
 }
 
-// fileBench has a cluster of two, and an ssh server.
+// fileBench holds a two-node cluster and an SSH server.
 type fileBench struct {
 	c           *cluster.Cluster
 	dir         string
 	rsync, sshd string
 	port        string
-	made        string // a directory that the server needs, and that was not there
+	made        string // a directory that was created for sshd and must be removed
 	server      *exec.Cmd
 	folders     []string
 }
@@ -160,16 +159,16 @@ func makeLibrary(ctx context.Context, c *cluster.Cluster) (folders []string, err
 	if _, err := client.PutLibrary(ctx, library, api.LibrarySpec{Copies: &all, Least: &all}); err != nil {
 		return nil, err
 	}
-	err = cluster.Until(ctx, 30*time.Second, "all nodes carry the library", func(ctx context.Context) error {
+	err = cluster.Until(ctx, 30*time.Second, "all nodes have a replica of the library", func(ctx context.Context) error {
 		l, err := client.Library(ctx, library)
 		folders = nil
 		for _, c := range l.Carriers {
-			if c.Folder != "" { // else it will have one
+			if c.Folder != "" { // empty until the node has created its folder
 				folders = append(folders, c.Folder)
 			}
 		}
 		if err == nil && len(folders) != all {
-			err = fmt.Errorf("%d do", len(folders))
+			err = fmt.Errorf("only %d have one", len(folders))
 		}
 		return err
 	})
@@ -225,7 +224,7 @@ func (b *fileBench) close() {
 
 func (b *fileBench) path(name string) string { return filepath.Join(b.dir, name) }
 
-// make writes the files, with bytes that nothing compresses.
+// make writes the source files with incompressible content.
 func (b *fileBench) make(w fileWork) error {
 	dir := b.path("source")
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
@@ -245,11 +244,11 @@ func (b *fileBench) make(w fileWork) error {
 			return err
 		}
 	}
-	syscall.Sync() // what was written before costs neither of them
+	syscall.Sync() // so that flushing them is not part of any measurement
 	return nil
 }
 
-// publish measures from the moment at which the first node has all bytes, as after a reload.
+// publish measures replication by usher. The clock starts when the first node has all the data, as it would after a reload.
 func (b *fileBench) publish(ctx context.Context, w fileWork) (transfer, error) {
 	client := b.c.Agents[0].Client
 	var changes []api.FileChange
@@ -286,10 +285,10 @@ func (b *fileBench) publish(ctx context.Context, w fileWork) (transfer, error) {
 	return transfer{took, after - before}, err
 }
 
-// everywhere waits until both folders show new files.
+// everywhere waits until the files appear in both folders.
 func (b *fileBench) everywhere(ctx context.Context, all ...api.FileChange) error {
 	for _, dir := range b.folders {
-		for _, c := range slices.Backward(all) { // the last one comes last
+		for _, c := range slices.Backward(all) { // start with the file that arrives last
 			for {
 				if info, err := os.Stat(filepath.Join(dir, c.Path)); err == nil && info.Size() == c.Size {
 					break
@@ -303,7 +302,7 @@ func (b *fileBench) everywhere(ctx context.Context, all ...api.FileChange) error
 	return nil
 }
 
-// copy does the same with rsync over ssh.
+// copy measures the transfer with rsync over ssh.
 func (b *fileBench) copy(ctx context.Context) (transfer, error) {
 	me, err := user.Current()
 	if err != nil {
@@ -329,7 +328,7 @@ func (b *fileBench) copy(ctx context.Context) (transfer, error) {
 	return transfer{took, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime() + after - before}, err
 }
 
-// synchronise does the same with two servers of syncthing, which are there for this alone.
+// synchronise measures the transfer between two new Syncthing instances.
 func (b *fileBench) synchronise(ctx context.Context, program string) (transfer, error) {
 	dir := b.path("syncthing")
 	s, err := startSyncthing(ctx, program, dir)
@@ -363,7 +362,7 @@ func (b *fileBench) visible(ctx context.Context) (took []float64, err error) {
 	return took, nil
 }
 
-// childrenOf waits for the end of a process's children, and is the processor time that they and theirs took.
+// childrenOf waits until the children of pid have exited, and returns the CPU time that they and their descendants used.
 func childrenOf(ctx context.Context, pid int) (time.Duration, error) {
 	err := cluster.Until(ctx, 10*time.Second, "the server of rsync has ended", func(context.Context) error {
 		left, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
@@ -379,7 +378,7 @@ func childrenOf(ctx context.Context, pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	_, rest, _ := strings.Cut(string(text), ") ") // behind the name
+	_, rest, _ := strings.Cut(string(text), ") ") // skip the program name
 	fields := strings.Fields(rest)
 	const userOfChildren, ticks = 13, 100
 	var sum time.Duration

@@ -30,7 +30,7 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 	}
 	binary, err := os.Stat(r.Binary)
 	if err != nil {
-		return fmt.Errorf("look at the binary: %w", err)
+		return fmt.Errorf("stat the binary: %w", err)
 	}
 	var took []float64
 	var processor, resident float64
@@ -67,7 +67,7 @@ func footprint(ctx context.Context, args []string, out, progress io.Writer) erro
 	)
 }
 
-// restart is how long it takes from the start of the process until it knows a leader.
+// restart restarts the agent and returns the time from its start until it knows a leader.
 func restart(ctx context.Context, a *cluster.Agent) (time.Duration, error) {
 	if err := a.Stop(ctx); err != nil {
 		return 0, err

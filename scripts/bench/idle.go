@@ -17,16 +17,16 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// idleCluster measures the leader of three agents with an engine each while nobody asks anything of them: without tasks, and with
-// thousands of which none is due. The mean of the rounds counts: what is done now and then costs, too.
+// idleCluster measures the leader's CPU use in an idle cluster of three agents with one engine each: first without tasks, then with
+// thousands that are not due. It uses the mean of the rounds, so that occasional work is included.
 func idleCluster(ctx context.Context, args []string, out, progress io.Writer) error {
 	var tasks, rounds int
 	var d time.Duration
 	var against string
 	r, err := report.Parse(ctx, "idle", args, out, progress, func(f *flag.FlagSet) {
 		f.IntVar(&tasks, "tasks", 10_000, "how many tasks there are, at most 10000")
-		f.IntVar(&rounds, "rounds", 5, "how often everything is measured")
-		f.StringVar(&against, "against", "", "another usher binary, which idles beside it")
+		f.IntVar(&rounds, "rounds", 5, "number of rounds")
+		f.StringVar(&against, "against", "", "another usher binary to measure at the same time")
 		f.DurationVar(&d, "time", 10*time.Second, "how long each measurement takes")
 	})
 	if err != nil {
@@ -61,7 +61,7 @@ func idleCluster(ctx context.Context, args []string, out, progress io.Writer) er
 	return r.Finish([]string{fmt.Sprintf("3 nodes; %d rounds of %s", rounds, d)}, []report.Table{t}, goals...)
 }
 
-// forming is for how long a new cluster is not idle: it gives out votes and keys, and looks closely at who has joined.
+// forming is how long a new cluster stays busy promoting voters, distributing keys and monitoring new members.
 const forming = 15 * time.Second
 
 // idling is the percentage of a core that a leader takes in each round, without tasks and with them.
@@ -87,7 +87,7 @@ func idlingOf(ctx context.Context, r *report.Run, binary string, tasks, rounds i
 	return out, err
 }
 
-// restInRounds is the percentage of a core that the central node takes in each round, once it has settled.
+// restInRounds waits for settle, and then returns the central node's CPU use in each round, in percent of a core.
 func (p *planner) restInRounds(ctx context.Context, settle time.Duration, rounds int, d time.Duration) ([]float64, error) {
 	central := []int{p.Agents[p.at].PID()}
 	from, err := markAfter(ctx, settle, central)

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Command bench measures usher on this machine and compares with goals: one program with a measurement a
-// file, or a package where it is large. See scripts/bench.sh --help.
+// Command bench measures usher on this machine and checks the results against goals. Each benchmark is one file, or a package if it
+// is large. See scripts/bench.sh --help.
 package main
 
 import (
@@ -29,7 +29,7 @@ import (
 
 func main() {
 	if len(os.Args) == 4 && !strings.HasPrefix(os.Args[2], "-") {
-		// A copy that a measurement has started: signals end it at once.
+		// This is a child process of a benchmark. It installs no handler, so signals end it immediately.
 		os.Exit(report.Code(os.Stderr, "bench", run(context.Background(), os.Args[1:], os.Stdout, os.Stderr)))
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -48,7 +48,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 			return measure(ctx, args[1:], out, progress)
 		}
 	}
-	return fmt.Errorf("%w: say what is to be measured", report.ErrUsage)
+	return fmt.Errorf("%w: specify a benchmark", report.ErrUsage)
 }
 
 // inDirectory calls f with a new directory on a disk, and removes it.
@@ -80,12 +80,12 @@ func onCluster(ctx context.Context, cfg cluster.Config, f func(*cluster.Cluster)
 	})
 }
 
-// sample is what a load found.
+// sample is the result of one load measurement.
 type sample struct {
-	rate          float64 // answers a second
+	rate          float64 // responses per second
 	p50, p95, p99 time.Duration
-	servers       time.Duration // processor time of all servers, for each answer
-	client        time.Duration // ours, for each
+	servers       time.Duration // CPU time of all measured processes, per response
+	client        time.Duration // CPU time of this process, per response
 }
 
 func (s sample) String() string {
@@ -93,14 +93,14 @@ func (s sample) String() string {
 		report.Milliseconds(s.p50), report.Milliseconds(s.p95), report.Milliseconds(s.p99), s.servers.Microseconds(), s.client.Microseconds())
 }
 
-// asker makes one request after the other, over connections of its own.
+// asker is a client that sends one request at a time on its own connections.
 type asker interface {
 	ask() error
 	Close()
 }
 
-// load has workers ask, each the next request when the last is answered, and looks at what was answered in the
-// time that counts. An error ends it.
+// load runs workers that each send requests back to back, and summarizes the responses received during d, after the warm-up. It
+// stops at the first error.
 func load(ctx context.Context, workers int, warmUp, d time.Duration, pids []int, open func(worker int) asker) (sample, error) {
 	type answer struct {
 		at   time.Time
@@ -140,7 +140,7 @@ func load(ctx context.Context, workers int, warmUp, d time.Duration, pids []int,
 		}
 	}
 	if len(took) == 0 {
-		return sample{}, fmt.Errorf("nothing was answered within %s", d)
+		return sample{}, fmt.Errorf("no response within %s", d)
 	}
 	slices.Sort(took)
 	n := time.Duration(len(took))
@@ -150,7 +150,7 @@ func load(ctx context.Context, workers int, warmUp, d time.Duration, pids []int,
 	}, nil
 }
 
-// mark is a moment with the processor time taken until then.
+// mark is a snapshot of the CPU times.
 type mark struct {
 	at              time.Time
 	servers, client time.Duration
@@ -168,10 +168,10 @@ func markAfter(ctx context.Context, d time.Duration, pids []int) (m mark, err er
 	return m, err
 }
 
-// samples are those of all rounds, by what was measured.
+// samples holds the results of all rounds, by scenario.
 type samples map[string][]sample
 
-// median of one figure over the rounds; zero if there were none.
+// median returns the median of one metric over the rounds, or zero if there were none.
 func (s samples) median(what string, of func(sample) float64) float64 {
 	var all []float64
 	for _, one := range s[what] {
@@ -180,7 +180,7 @@ func (s samples) median(what string, of func(sample) float64) float64 {
 	return report.Median(all)
 }
 
-// Figures of a sample; latencies are in milliseconds, processor time in microseconds.
+// These functions extract one metric from a sample. Latencies are in milliseconds, and CPU time is in microseconds.
 func rate(s sample) float64       { return s.rate }
 func half(s sample) float64       { return report.Milliseconds(s.p50) }
 func most95(s sample) float64     { return report.Milliseconds(s.p95) }
@@ -188,7 +188,7 @@ func tail(s sample) float64       { return report.Milliseconds(s.p99) }
 func each(s sample) float64       { return float64(s.servers) / float64(time.Microsecond) }
 func clientEach(s sample) float64 { return float64(s.client) / float64(time.Microsecond) }
 
-// spread is a row of the median, the least and the most.
+// spread returns a table row with the median, minimum and maximum.
 func spread(name, format string, all []float64) []string {
 	out := []string{name}
 	for _, f := range []float64{report.Median(all), slices.Min(all), slices.Max(all)} {

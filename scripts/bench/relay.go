@@ -19,16 +19,16 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// What a node that lost its disk fetches, and over which line.
+// The link speed and the files that the node must fetch after losing its disk.
 const (
 	relayRate  = 200 // Mbit/s
 	relayFiles = 25
-	relayBytes = 20 << 20 // of each
+	relayBytes = 20 << 20 // per file
 	usedFile   = world.Document + ".qvw"
 )
 
-// relayed measures how fast a node that lost its disk has a library again when the other one sends through a relay of 200
-// Mbit/s, and whether the document that somebody has open comes first. It was published first, and is the last one otherwise.
+// relayed measures how fast a node that lost its disk fetches a library over a 200 Mbit/s link, and checks that the document in use
+// arrives first. That document was published first, so without priority it would arrive last.
 func relayed(ctx context.Context, r *report.Run) (err error) {
 	if why := world.Missing(); why != "" {
 		return errors.New(why)
@@ -70,8 +70,8 @@ func relayed(ctx context.Context, r *report.Run) (err error) {
 		report.Goal{Name: "files before the document in use", Value: float64(before)})
 }
 
-// replaceDisk gives the second node an empty folder, and says so as an operator does. It returns how long it took until all
-// files were there, and how many were before the document in use.
+// replaceDisk empties the second node's folder and confirms the new disk as an operator would. It returns the time until all files
+// were back, and how many arrived before the document in use.
 func replaceDisk(ctx context.Context, w *world.World, names []string) (took time.Duration, before int, err error) {
 	node := w.Nodes[1]
 	dir := filepath.Join(node.Libraries(), library)

@@ -22,25 +22,25 @@ import (
 )
 
 const (
-	documents  = 1000           // tasks that run at the same time have different ones
-	planters   = 64             // at once, of tasks and of settings
-	far        = 24 * time.Hour // until tasks are due that are not to run, and from one run to the next
+	documents  = 1000           // enough that concurrent tasks reload different documents
+	planters   = 64             // number of concurrent writers of tasks and settings
+	far        = 24 * time.Hour // the tasks' interval, and the delay of those that must not run
 	idleSettle = 3 * time.Second
-	stall      = time.Minute // without an end of any run: something is wrong
+	stall      = time.Minute // the benchmark fails if no run ends for this long
 )
 
-// scheduled is what one cluster has shown.
+// scheduled holds the results for one cluster.
 type scheduled struct {
 	parallel   int
-	writes     float64 // of settings, a second
+	writes     float64 // setting writes per second
 	bare, idle resting // before there was a task, and with all of them
 	late       []time.Duration
 	took       time.Duration // from the due time until the last run ended
 	central    time.Duration // processor time of the central node meanwhile
-	memory     float64       // of it, at most
+	memory     float64       // the central node's peak memory
 }
 
-// resting is an idle cluster's central node.
+// resting holds the CPU use and memory of an idle central node.
 type resting struct{ percent, memory float64 }
 
 // scheduler measures thousands of tasks: how fast three agents run them when all are due at the same moment,
@@ -121,14 +121,14 @@ func (p *planner) measure(ctx context.Context, tasks int, idle time.Duration) (e
 		return err
 	}
 	if now, err := p.Leader(ctx); err != nil || now != p.at {
-		return errors.Join(errors.New("another node became the central one meanwhile: figures of two are none"), err)
+		return errors.Join(errors.New("the central node changed during the measurement, so the results are invalid"), err)
 	}
 	return nil
 }
 
 func document(i int) string { return fmt.Sprintf("document-%d", i%documents) }
 
-// rest measures the central node while nobody asks anything of it.
+// rest measures the idle central node for d.
 func (p *planner) rest(ctx context.Context, d time.Duration) (r resting, err error) {
 	central := []int{p.Agents[p.at].PID()}
 	from, err := markAfter(ctx, idleSettle, central)
@@ -144,7 +144,7 @@ func (p *planner) rest(ctx context.Context, d time.Duration) (r resting, err err
 	return r, err
 }
 
-// plant makes so many tasks, or changes them, that are due at a time and a day later again.
+// plant creates or updates the tasks, so that they run at due and then daily.
 func (p *planner) plant(ctx context.Context, tasks int, due time.Time) error {
 	var next atomic.Int64
 	errs := make(chan error, planters)
@@ -170,8 +170,8 @@ func (p *planner) plant(ctx context.Context, tasks int, due time.Time) error {
 	return err
 }
 
-// burst lets all tasks come due at one moment, and waits until each has run, by the agents' own counters: to
-// list the runs would be work for the central node.
+// burst makes all tasks due at the same moment and waits until each has run. It watches the agents' metrics, because listing the
+// runs would load the central node.
 func (p *planner) burst(ctx context.Context, tasks int) error {
 	due := time.Now().Add(10*time.Second + time.Duration(tasks)*2*time.Millisecond).Truncate(time.Second)
 	if err := p.plant(ctx, tasks, due); err != nil {
@@ -236,9 +236,9 @@ func (p *planner) history(ctx context.Context, tasks int, due time.Time) error {
 	return nil
 }
 
-// schedulerFigures compare what is written for runs with what the same cluster writes when it does nothing
-// else: a run takes three commands, as it is given to a node, started and ended. It needs the reload, too, so
-// it cannot be all of that; but nodes that wait for the central one to decide miss the goal.
+// schedulerFigures builds the report. Its goal compares the rate of scheduler commands (claim, start and finish for each run) with
+// the cluster's plain write throughput. Runs also spend time reloading, so they cannot match that throughput, but the goal is
+// missed if nodes have to wait for the central node's decisions.
 func schedulerFigures(found []scheduled, tasks int) ([]report.Table, []report.Goal) {
 	due := report.Table{Left: 1, Head: []string{"all due at once", "runs a second", "late p50", "late p99", "late most", "central CPU µs each", "central MiB", "settings written a second"}}
 	idle := report.Table{Left: 1, Head: []string{"idle", "central CPU", "central MiB"}}
@@ -261,7 +261,7 @@ func schedulerFigures(found []scheduled, tasks int) ([]report.Table, []report.Go
 	return []report.Table{due, idle}, goals
 }
 
-// memory reads a size that /proc/PID/status has, in bytes: VmRSS is what is resident, VmHWM the most that was.
+// memory returns a size from /proc/PID/status in bytes. VmRSS is the current resident memory, and VmHWM its peak.
 func memory(pid int, name string) (float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {

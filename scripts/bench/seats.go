@@ -16,10 +16,10 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// license is what a cluster is measured with. It has seats for everybody who comes.
+// license is a license to benchmark. It has enough seats for all users.
 type license struct {
 	name string
-	kind string // of the seats; "": there is no license
+	kind string // the kind of seat; empty for no license
 	line string
 }
 
@@ -29,30 +29,31 @@ var licenses = []license{
 	{name: unlicensed}, {"named seats", "named", "NAMED_CALS;10000000\n"}, {"session seats", "session", "SESSION_CALS;10000000\n"},
 }
 
-// Users at once. One alone shows what a seat adds to a request, most how many sessions can open a second.
+// Numbers of concurrent users. A single user shows the latency that a seat adds; the largest number shows the maximum rate of new
+// sessions.
 const (
 	alone = 1
 	most  = 256
 )
 
-// seats measures what the seats of a license cost: how many new sessions a second three agents let in, and
-// what a seat adds to the first request of a session, beside what the disk can do in the same minutes. Each
-// user has another name and no cookie. At the end as many seats have to be taken as users came.
+// seats measures the cost of license seats on three agents: the rate of new sessions, and the latency added to a session's first
+// request. The disk's sync rate is measured for comparison. Each user has a unique name and no cookie, and at the end there must be
+// one taken seat per user.
 func seats(ctx context.Context, args []string, out, progress io.Writer) error {
 	var d time.Duration
 	var rounds int
 	r, err := report.Parse(ctx, "seats", args, out, progress, func(f *flag.FlagSet) {
 		f.DurationVar(&d, "time", 3*time.Second, "how long each measurement takes")
-		f.IntVar(&rounds, "rounds", 3, "how often everything is measured")
+		f.IntVar(&rounds, "rounds", 3, "number of rounds")
 	})
 	if err != nil {
 		return err
 	}
-	found := samples{} // by seatsOf
+	found := samples{} // keyed by seatsOf
 	var syncs, writes []float64
 	for round := range rounds {
 		order := slices.Clone(licenses)
-		if round%2 == 1 { // a machine is not equally fast all the time
+		if round%2 == 1 { // alternate the order, because the machine's speed varies
 			slices.Reverse(order)
 		}
 		for _, l := range order {
@@ -83,7 +84,7 @@ func seats(ctx context.Context, args []string, out, progress io.Writer) error {
 
 func seatsOf(l license, users int) string { return l.name + " " + strconv.Itoa(users) }
 
-// writeTime is the median latency of writing a setting, in milliseconds, through one agent after the other.
+// writeTime returns the median latency of writing a setting, in milliseconds, using the agents in turn.
 func writeTime(ctx context.Context, c *cluster.Cluster) (float64, error) {
 	var took []time.Duration
 	for n := range 300 {
@@ -96,7 +97,7 @@ func writeTime(ctx context.Context, c *cluster.Cluster) (float64, error) {
 	return report.Milliseconds(report.Median(took)), nil
 }
 
-// visit lets one crowd after the other come, and counts the seats.
+// visit measures each number of concurrent users, and then checks the number of taken seats.
 func visit(ctx context.Context, c *cluster.Cluster, l license, d time.Duration, found func(users int, s sample)) error {
 	text := ""
 	if l.kind != "" {
@@ -107,7 +108,7 @@ func visit(ctx context.Context, c *cluster.Cluster, l license, d time.Duration, 
 	}
 	var came atomic.Int64
 	for _, users := range []int{alone, 8, most} {
-		// Agents open connections to each other for so many users, so the warm-up is long.
+		// The warm-up is long, because the agents must first open enough connections to each other.
 		s, err := load(ctx, users, 1500*time.Millisecond, d, c.PIDs(), func(place int) asker {
 			v := &visitor{came: &came, turn: place}
 			for _, a := range c.Agents {
@@ -135,8 +136,8 @@ func visit(ctx context.Context, c *cluster.Cluster, l license, d time.Duration, 
 	return fmt.Errorf("%d users came, and the seats are %+v", came.Load(), now.Seats)
 }
 
-// visitor is one place in a crowd. Its users take turns at the doors, over connections that stay open, as
-// those of a proxy in front do.
+// visitor is a load worker that sends each request as a new user. It cycles through the doors on keep-alive connections, as a front
+// proxy would.
 type visitor struct {
 	came  *atomic.Int64
 	doors []*cluster.Conn
@@ -158,9 +159,9 @@ func (v *visitor) Close() {
 	}
 }
 
-// seatsGoals compare many seats with what the disk can do, and one seat with another write that all agents
-// agree on. Written one by one, there would be 0.1 new sessions for each fdatasync, which misses the first
-// goal. A seat that needed two commands, one after the other, would miss the second.
+// seatsGoals compares the rate of new sessions with the disk's sync rate, and a seat's latency with that of another replicated
+// write. Without batching there would be 0.1 new sessions per fdatasync, which misses the first goal. A seat that needed two
+// sequential commands would miss the second.
 func seatsGoals(found samples, syncs, writes []float64) []report.Goal {
 	var goals []report.Goal
 	for _, l := range licenses[1:] {

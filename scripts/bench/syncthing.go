@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// syncthing is two of its servers on loopback that keep a folder equal, and speak to nobody else.
+// syncthing is a pair of Syncthing instances on loopback that synchronize one folder and contact no other host.
 type syncthing struct {
 	program string
 	servers []syncServer
@@ -31,7 +31,7 @@ type syncServer struct {
 
 const syncKey = "bench"
 
-// startSyncthing makes two servers below dir.
+// startSyncthing starts two instances under dir.
 func startSyncthing(ctx context.Context, program, dir string) (_ *syncthing, err error) {
 	s := &syncthing{program: program}
 	defer func() {
@@ -64,7 +64,7 @@ func startSyncthing(ctx context.Context, program, dir string) (_ *syncthing, err
 			return nil, err
 		}
 	}
-	return s, cluster.Until(ctx, 30*time.Second, "the two of syncthing know each other", func(ctx context.Context) error {
+	return s, cluster.Until(ctx, 30*time.Second, "Syncthing responds", func(ctx context.Context) error {
 		return s.servers[0].ask(ctx, http.MethodGet, "/rest/db/completion?folder=f&device="+s.servers[1].id)
 	})
 }
@@ -86,11 +86,11 @@ func (s *syncthing) start(ctx context.Context, one *syncServer) error {
 		return err
 	}
 	one.cmd = exec.CommandContext(ctx, s.program, "--home="+one.home, "--no-browser", "--no-restart")
-	one.cmd.Env = append(os.Environ(), "STNOUPGRADE=1", "STMONITORED=yes") // one process each
+	one.cmd.Env = append(os.Environ(), "STNOUPGRADE=1", "STMONITORED=yes") // disables the monitor process
 	return one.cmd.Start()
 }
 
-// ask sends a request to the API, and waits for its answer.
+// ask calls the instance's REST API and returns an error unless the status is 200.
 func (s *syncServer) ask(ctx context.Context, method, path string) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+s.gui+path, nil)
 	if err != nil {
@@ -117,7 +117,8 @@ func (s *syncthing) close() {
 	}
 }
 
-// carry measures from the moment at which the first one is told to look, with all files in its folder.
+// carry moves the files into the first instance's folder, triggers a scan, and measures from then until the second instance has
+// them all.
 func (s *syncthing) carry(ctx context.Context, source string) (transfer, error) {
 	from, to := s.servers[0], s.servers[1]
 	all, err := os.ReadDir(source)
@@ -141,7 +142,7 @@ func (s *syncthing) carry(ctx context.Context, source string) (transfer, error) 
 	for _, e := range all {
 		for {
 			if _, err := os.Stat(filepath.Join(to.folder, e.Name())); err == nil {
-				break // it gets its name when it is whole
+				break // a file gets its final name only when it is complete
 			} else if !errors.Is(err, os.ErrNotExist) {
 				return transfer{}, err
 			}
@@ -155,7 +156,7 @@ func (s *syncthing) carry(ctx context.Context, source string) (transfer, error) 
 	if err != nil {
 		return transfer{}, err
 	}
-	for _, e := range all { // room for the next round
+	for _, e := range all { // free the space for the next round
 		err = errors.Join(err, os.Remove(filepath.Join(from.folder, e.Name())))
 	}
 	return transfer{took, after - before}, err

@@ -1,5 +1,5 @@
-// Package browser has tests, measurements and pictures look at pages in Chromium, which package devtools drives. What fails
-// ends the test.
+// Package browser lets tests, benchmarks and the screenshot tool use pages in Chromium. It wraps package devtools, and turns every
+// error into a test failure.
 package browser
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/scripts/devtools"
 )
 
-// T is what a browser is for: a test, or a program by way of Do.
+// T is the part of testing.T that this package needs. Programs get one from Do.
 type T interface {
 	Helper()
 	Context() context.Context
@@ -20,22 +20,22 @@ type T interface {
 	Fatalf(format string, args ...any) // does not return
 }
 
-// Browser is a running browser. It belongs to one goroutine.
+// Browser is a running browser. It is not safe for concurrent use.
 type Browser struct {
-	T T // who is told of failures; subtests take it over
+	T T // receives failures; subtests replace it
 	*devtools.Browser
 }
 
 // deadline bounds a browser's life.
 const deadline = 10 * time.Minute
 
-// Start starts a browser. A test is skipped where there is none. more are flags.
+// Start starts Chromium with the additional flags in more. If Chromium is not installed, it skips the test.
 func Start(t T, more ...string) *Browser {
 	t.Helper()
 	path := devtools.Find()
 	if path == "" {
 		if test, ok := t.(interface{ Skip(args ...any) }); ok {
-			test.Skip("chromium is not installed: nobody tries what browsers do with console and door")
+			test.Skip("chromium is not installed")
 		}
 		t.Fatalf("chromium is not installed")
 	}
@@ -67,7 +67,7 @@ func (b *Browser) Open(url string) *Tab {
 	return p
 }
 
-// Do runs f for a program in place of a test: what fails ends it and is returned.
+// Do runs f outside a test. A call to Fatalf ends f and becomes the returned error.
 func Do(ctx context.Context, f func(T)) (err error) {
 	p := &program{ctx: ctx}
 	defer func() {

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/scripts/devtools"
 )
 
-// Tab is one page. What it cannot do fails its browser's test.
+// Tab is a browser tab. Its methods fail the test on error.
 type Tab struct {
 	b    *Browser
 	page *devtools.Tab
@@ -27,26 +27,26 @@ func (p *Tab) Close() {
 	p.b.must(p.page.Close())
 }
 
-// Visit goes to another page and waits until it is there.
+// Visit navigates to url and waits until the page has loaded.
 func (p *Tab) Visit(url string) {
 	p.b.T.Helper()
 	p.b.must(p.page.Go(url))
 	p.Until(fmt.Sprintf("location.href.startsWith(%q)", url))
 }
 
-// Write types a text where the focus is.
+// Write types text into the focused element.
 func (p *Tab) Write(text string) {
 	p.b.T.Helper()
 	p.b.must(p.page.Write(text))
 }
 
-// Press presses a key and lets go of it.
+// Press presses and releases a key.
 func (p *Tab) Press(key string) {
 	p.b.T.Helper()
 	p.b.must(p.page.Press(key))
 }
 
-// Click clicks in the middle of an element, several times if count says so.
+// Click clicks the center of an element count times.
 func (p *Tab) Click(selector string, count int) {
 	p.b.T.Helper()
 	var at []float64
@@ -61,7 +61,7 @@ func (p *Tab) Click(selector string, count int) {
 	}
 }
 
-// Eval runs a script in the page, as if somebody had clicked, and returns what it comes to, as JSON.
+// Eval runs a script in the page as a user gesture, and returns the result as JSON.
 func (p *Tab) Eval(script string) string {
 	p.b.T.Helper()
 	got, err := p.page.Eval(script)
@@ -69,7 +69,7 @@ func (p *Tab) Eval(script string) string {
 	return got
 }
 
-// EvalInFrame is Eval in the first frame of the page; "" while that has no page.
+// EvalInFrame is like Eval, but runs in the page's first frame. It returns "" if the frame has no document.
 func (p *Tab) EvalInFrame(script string) string {
 	p.b.T.Helper()
 	got, err := p.page.EvalInFrame(script)
@@ -77,13 +77,13 @@ func (p *Tab) EvalInFrame(script string) string {
 	return got
 }
 
-// Until asks until a condition holds.
+// Until waits until the JavaScript condition is true.
 func (p *Tab) Until(condition string) {
 	p.b.T.Helper()
 	p.b.must(p.page.Until(deadline, condition))
 }
 
-// Show gives the tab a width and the system a theme, light or dark.
+// Show sets the viewport size and the preferred color scheme, "light" or "dark".
 func (p *Tab) Show(width, height int, theme string) {
 	p.b.T.Helper()
 	p.Do("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false}, nil)
@@ -93,8 +93,8 @@ func (p *Tab) Show(width, height int, theme string) {
 //go:embed faults.js
 var faults string
 
-// Faults says what is wrong with the page for those who see, hear or touch it, wide and narrow, light and dark, and how it has
-// violated its policy; "" for nothing.
+// Faults returns the page's accessibility problems in wide and narrow windows and in both themes, followed by its content security
+// policy violations. It returns "" if there are none.
 func (p *Tab) Faults() string {
 	p.b.T.Helper()
 	var found []string
@@ -113,7 +113,7 @@ func (p *Tab) Faults() string {
 	return strings.Join(append(found, p.Violations()...), "\n")
 }
 
-// Violations are those of the page's policy since it was opened.
+// Violations returns the content security policy violations since the page was loaded.
 func (p *Tab) Violations() []string {
 	p.b.T.Helper()
 	var all []string

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/scripts/devtools"
 )
 
-// browser is one with one page.
+// browser is a Chromium instance with a single tab.
 type browser struct {
 	*devtools.Browser
 	page *devtools.Tab
@@ -22,7 +22,7 @@ func startBrowser(ctx context.Context, program, profile string) (*browser, error
 		return nil, err
 	}
 	page, err := b.Open()
-	if err == nil { // a page that asks before it is left, as Jupyter's does, would block the navigation
+	if err == nil { // a beforeunload prompt, such as Jupyter's, would block navigation
 		err = page.Before(`addEventListener("beforeunload", e => e.stopImmediatePropagation(), true)`)
 	}
 	if err != nil {
@@ -32,7 +32,7 @@ func startBrowser(ctx context.Context, program, profile string) (*browser, error
 	return &browser{b, page}, nil
 }
 
-// open leaves the page before without asking it, and returns when the new one is complete.
+// open navigates to url without a confirmation prompt, and waits until the page has loaded.
 func (b *browser) open(url string) error {
 	var went struct{ ErrorText string }
 	if err := b.page.Do("Page.navigate", map[string]any{"url": url}, &went); err != nil {
@@ -45,7 +45,7 @@ func (b *browser) open(url string) error {
 	return err
 }
 
-// ask evaluates an expression in the page. A string is answered as it is, anything else as JSON.
+// ask evaluates an expression in the page. It returns a string result unchanged, and any other as JSON.
 func (b *browser) ask(js string) (string, error) {
 	said, err := b.page.Eval(js)
 	var text string

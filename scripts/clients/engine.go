@@ -19,23 +19,24 @@ import (
 //go:embed try.html
 var tryPage string
 
-// serveTry has a page with which a browser tries HTTP/2, and what that asks for. What it has seen is printed.
+// serveTry registers the page that tests a browser's HTTP/2 support, and the endpoints that it calls. The results that the page
+// posts are printed.
 func serveTry(mux *http.ServeMux) {
 	mux.HandleFunc("/try", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, tryPage) })
 	mux.HandleFunc("/large", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 8<<20)) })
 	mux.HandleFunc("/said", func(_ http.ResponseWriter, r *http.Request) {
-		said, _ := io.ReadAll(io.LimitReader(r.Body, 4<<10)) // what is missing fails a check
+		said, _ := io.ReadAll(io.LimitReader(r.Body, 4<<10)) // a truncated result fails the script's check
 		fmt.Printf("said %s\n", said)
 	})
 	mux.HandleFunc("/echo", func(w http.ResponseWriter, r *http.Request) {
 		c, err := websocket.Accept(w, r, nil)
 		if err != nil {
-			return // answered
+			return // Accept has sent an error response
 		}
 		defer c.CloseNow()
 		c.SetReadLimit(2 << 20)
 		kind, message := websocket.MessageText, []byte("http/1.1")
-		if r.Header.Get("Sec-WebSocket-Key") == "dXNoZXIgc2F5cyBoZWxsbw==" { // the door's: there is none in HTTP/2
+		if r.Header.Get("Sec-WebSocket-Key") == "dXNoZXIgc2F5cyBoZWxsbw==" { // the door supplies this key, because HTTP/2 has none
 			message = []byte("h2")
 		}
 		for err == nil && c.Write(r.Context(), kind, message) == nil {
@@ -44,8 +45,8 @@ func serveTry(mux *http.ServeMux) {
 	})
 }
 
-// serveEngine answers every request with a line that says who answers and what has come, and at
-// /ws greets by a WebSocket and says goodbye.
+// serveEngine responds to every request with its own name and a summary of the request. At /ws it sends a greeting on a WebSocket
+// and closes it.
 func serveEngine(ctx context.Context, name, address string) error {
 	var requests atomic.Int64
 	mux := http.NewServeMux()
@@ -62,7 +63,7 @@ func serveEngine(ctx context.Context, name, address string) error {
 	mux.HandleFunc("/ws", func(w http.ResponseWriter, r *http.Request) {
 		c, err := websocket.Accept(w, r, nil)
 		if err != nil {
-			return // answered
+			return // Accept has sent an error response
 		}
 		defer c.CloseNow()
 		if c.Write(r.Context(), websocket.MessageText, []byte("hello from "+name)) == nil {

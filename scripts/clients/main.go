@@ -1,19 +1,16 @@
 //go:build unix
 
-// Command clients is what scripts/clients.sh needs beside other people's programs: it starts
-// Chromium and speaks the Chrome DevTools Protocol to it, and stands in for a balancer with one
-// address. It takes commands on standard input, one a line, and answers each with one line, "ok
-// VALUE" or "failed WHY":
+// Command clients is the helper program of scripts/clients.sh. It controls Chromium through the DevTools protocol, and acts as a
+// TCP load balancer. It reads one command per line from standard input, and replies to each with "ok VALUE" or "failed REASON":
 //
-//	open URL           load a page, and wait until it is complete
-//	ask JS             value of an expression; a promise is waited for
-//	until SECONDS JS   ask until the value is neither empty nor false, and say it
-//	listen             open the balancer; its address
-//	lead HOST:PORT     where the balancer leads new connections from now on
-//	quit               end, as at the end of the input
+//	open URL          load a page and wait until it is complete
+//	ask JS            evaluate an expression, awaiting a promise
+//	until SECONDS JS  wait until the value is neither empty nor false, and print it
+//	listen            start the load balancer and print its address
+//	lead HOST:PORT    send the load balancer's new connections to this address
+//	quit              exit, as at the end of the input
 //
-// `clients ports N` prints ports that the kernel had free, and `clients engine NAME PORT` is an
-// engine that says what it was sent.
+// `clients ports N` prints N free ports, and `clients engine NAME PORT` runs an engine that describes the requests it receives.
 package main
 
 import (
@@ -51,7 +48,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	flags := flag.NewFlagSet("clients", flag.ContinueOnError)
 	program := flags.String("chromium", "chromium", "the browser")
-	profile := flags.String("profile", "", "an empty directory for it")
+	profile := flags.String("profile", "", "an empty directory for the browser's profile")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -65,8 +62,7 @@ func run(ctx context.Context, args []string) error {
 	return d.serve(ctx, os.Stdin, os.Stdout)
 }
 
-// ports prints free ports. They are given back before anybody has them: what starts on one
-// may find it taken, and says so.
+// ports prints free ports. They are released before they are used, so another process may take one first.
 func ports(count string) error {
 	n, err := strconv.Atoi(count)
 	if err != nil || n < 1 || n > 100 {
@@ -77,7 +73,7 @@ func ports(count string) error {
 		if err != nil {
 			return fmt.Errorf("listen: %w", err)
 		}
-		defer l.Close() // all at the end, so that they differ
+		defer l.Close() // closed only at the end, so that the ports differ
 		fmt.Println(l.Addr().(*net.TCPAddr).Port)
 	}
 	return nil
@@ -128,7 +124,7 @@ func (d *driver) do(ctx context.Context, line string) (string, error) {
 		d.balancer.Lead(rest)
 		return "", nil
 	default:
-		return "", fmt.Errorf("there is no command %q", verb)
+		return "", fmt.Errorf("unknown command %q", verb)
 	}
 }
 
@@ -138,7 +134,7 @@ func (d *driver) until(ctx context.Context, rest string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("until wants seconds first: %w", err)
 	}
-	over := time.After(time.Duration(seconds * float64(time.Second))) // not a context: one that ends closes the connection
+	over := time.After(time.Duration(seconds * float64(time.Second))) // not a context, whose expiry would close the DevTools connection
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -147,7 +143,7 @@ func (d *driver) until(ctx context.Context, rest string) (string, error) {
 		case err == nil && value != "" && value != "false" && value != "null":
 			return value, nil
 		case err != nil:
-			value = err.Error() // such as a page that is being replaced
+			value = err.Error() // for example during a navigation
 		}
 		select {
 		case <-tick.C:

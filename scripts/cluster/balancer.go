@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Balancer passes TCP connections on, to one door at a time, as a balancer does that looks at
-// connections only. It knows no cookies. Connections that exist stay where they lead.
+// Balancer is a TCP load balancer that sends all new connections to one selected door. It does not read cookies, and never moves
+// existing connections.
 type Balancer struct {
 	listener net.Listener
 	work     sync.WaitGroup
@@ -21,7 +21,7 @@ type Balancer struct {
 	conns map[net.Conn]bool // nil once closed
 }
 
-// OpenBalancer has it listen on loopback. It leads nowhere yet.
+// OpenBalancer starts a Balancer on loopback. Call Lead to select a door.
 func OpenBalancer() (*Balancer, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -32,31 +32,31 @@ func OpenBalancer() (*Balancer, error) {
 	return b, nil
 }
 
-// Address is where it listens.
+// Address returns the balancer's listen address.
 func (b *Balancer) Address() string { return b.listener.Addr().String() }
 
-// Lead says where new connections go from now on.
+// Lead selects the door for new connections.
 func (b *Balancer) Lead(door string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.door = door
 }
 
-// Cut ends all connections that exist.
+// Cut closes all existing connections.
 func (b *Balancer) Cut() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.cut()
 }
 
-// cut is called with the lock held.
+// cut closes all connections. The caller must hold b.mu.
 func (b *Balancer) cut() {
 	for c := range b.conns {
 		_ = c.Close()
 	}
 }
 
-// Close ends it with all connections. nil is closed.
+// Close stops the balancer and closes its connections. It does nothing if b is nil.
 func (b *Balancer) Close() {
 	if b == nil {
 		return
@@ -79,7 +79,7 @@ func (b *Balancer) accept() {
 	}
 }
 
-// keep says where to lead a connection and remembers both ends for close.
+// keep registers c so that Close can close it, and returns the selected door. ok is false if the balancer is closed.
 func (b *Balancer) keep(c net.Conn) (door string, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -97,7 +97,7 @@ func (b *Balancer) drop(c net.Conn) {
 	delete(b.conns, c)
 }
 
-// pass ends when either side has ended: both ends of a connection go together.
+// pass relays a connection until either side closes, and then closes the other.
 func (b *Balancer) pass(user net.Conn) {
 	defer b.drop(user)
 	address, ok := b.keep(user)

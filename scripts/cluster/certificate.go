@@ -19,13 +19,13 @@ import (
 	"time"
 )
 
-// ServerName is in certificates of doors, and users ask for it.
+// ServerName is the host name in the doors' test certificates.
 const ServerName = "door.test"
 
-// Certificate is a door's: files of the certificate, which is its own authority, of its key, and of both.
+// Certificate holds the paths of a door's self-signed certificate, its key, and a file with both.
 type Certificate struct{ Cert, Key, Both string }
 
-// NewCertificate makes one, for further hosts, too.
+// NewCertificate writes a certificate for ServerName and the hosts in more to dir.
 func NewCertificate(dir string, more ...string) (Certificate, error) {
 	c := Certificate{filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"), filepath.Join(dir, "both.pem")}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -50,7 +50,7 @@ func NewCertificate(dir string, more ...string) (Certificate, error) {
 	return c, errors.Join(os.WriteFile(c.Cert, cert, 0o644), os.WriteFile(c.Key, hidden, 0o600), os.WriteFile(c.Both, slices.Concat(cert, hidden), 0o600))
 }
 
-// Trusting is the configuration of a client that trusts the certificate in a file.
+// Trusting returns a client TLS configuration that trusts the certificate in certFile.
 func Trusting(certFile string, protocols ...string) (*tls.Config, error) {
 	text, err := os.ReadFile(certFile)
 	if err != nil {

@@ -1,11 +1,9 @@
 //go:build unix
 
-// Package cluster starts, stops, kills and asks real agents of usher, for everything that measures or
-// breaks whole clusters: on loopback, or where its caller has places for them. It has writers, too,
-// that know what was acknowledged, and can tell whether anything of that is lost.
+// Package cluster starts, stops, kills and queries real usher agents, for benchmarks and fault tests. Agents run on loopback or at
+// addresses that the caller provides. The package also has writers that record acknowledged writes and detect lost ones.
 //
-// Every process that it starts, it ends; every file lies below a directory that its caller gives and
-// removes.
+// Closing a cluster stops all its processes. All files are under a directory that the caller provides and removes.
 package cluster
 
 import (
@@ -26,29 +24,28 @@ import (
 
 const (
 	startWithin = 2 * time.Minute // a guard against a cluster or node that never starts
-	askWithin   = 2 * time.Second // of one question to an agent
+	askWithin   = 2 * time.Second // timeout of one request to an agent
 )
 
-// Config says what agents are like.
+// Config configures a cluster's agents.
 type Config struct {
 	Binary string
-	Dir    string // below which everything lies
+	Dir    string // parent directory of all files
 	Nodes  int
-	// Engines are the URLs of each agent's engine, or "builtin", or several of these with spaces between; agents beyond
-	// them have none.
+	// Engines has one entry per agent: a space-separated list of engine URLs or "builtin". Agents without an entry have no engine.
 	Engines []string
-	Flags   []string // of all agents beside those that every one needs
+	Flags   []string // additional flags for every agent
 	Env     []string // NAME=VALUE
-	// Libraries has each agent keep libraries in Agent.Libraries. Else all on a machine may have them in one place.
+	// Libraries gives each agent its own library directory, Agent.Libraries. Otherwise the agents may share the machine's default.
 	Libraries bool
 }
 
-// Place is where an agent is. Its ports are host:port.
+// Place holds an agent's addresses, each as host:port.
 type Place struct {
 	Addr  string   // of the cluster port
 	Door  string   // where users arrive
-	API   string   // "off": the socket is all
-	Enter []string // words before a command that bring it there
+	API   string   // "off" to use only the Unix socket
+	Enter []string // command prefix that enters the agent's network namespace
 }
 
 // Agent is one node of usher.
@@ -63,7 +60,7 @@ type Agent struct {
 	engines int
 }
 
-// NewAgent is one that does not run yet.
+// NewAgent creates an agent without starting it.
 func NewAgent(cfg Config, name, engine string, at Place) (*Agent, error) {
 	a := &Agent{Place: at, binary: cfg.Binary, top: filepath.Join(cfg.Dir, name), Socket: filepath.Join(cfg.Dir, name+".sock")}
 	if err := os.MkdirAll(a.top, 0o700); err != nil {
@@ -86,21 +83,21 @@ func NewAgent(cfg Config, name, engine string, at Place) (*Agent, error) {
 	return a, err
 }
 
-// Top is the directory that holds everything of the agent that outlives it.
+// Top returns the directory that holds the agent's persistent files.
 func (a *Agent) Top() string { return a.top }
 
-// Data is the data directory.
+// Data returns the data directory.
 func (a *Agent) Data() string { return filepath.Join(a.top, "data") }
 
-// Libraries has the folders of libraries: see Config.
+// Libraries returns the parent directory of the agent's library folders. See Config.Libraries.
 func (a *Agent) Libraries() string { return filepath.Join(a.top, "libraries") }
 
-// Own are the arguments by which commands without an agent know this node.
+// Own returns the flags that identify this node to offline commands such as usher init.
 func (a *Agent) Own() []string {
 	return []string{"--data-dir", a.Data(), "--name", a.Name, "--bind", a.Addr, "--advertise", a.Addr}
 }
 
-// Become makes the agent another build of usher from its next start on.
+// Become switches the agent to another binary, effective at its next start.
 func (a *Agent) Become(binary string) {
 	a.binary, a.Args[len(a.Enter)] = binary, binary
 }
@@ -114,14 +111,14 @@ func (a *Agent) JoinAnew(token string, through ...*Agent) {
 	a.Next([]string{"USHER_JOIN_TOKEN=" + token, "USHER_JOIN=" + strings.Join(at, ",")}, nil)
 }
 
-// Answer is what a command printed and how it ended.
+// Answer holds a command's output and exit code.
 type Answer struct {
-	Line     string // as it was typed
+	Line     string // the command line
 	Out, Err string
 	Status   int // exit code
 }
 
-// Usher runs a command of usher beside the agent, and returns when it has ended, with whatever code.
+// Usher runs an usher command against the agent and waits for it. A non-zero exit code is not an error.
 func (a *Agent) Usher(ctx context.Context, args ...string) (Answer, error) {
 	line := slices.Concat(a.Enter, []string{a.binary}, args)
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
@@ -136,13 +133,13 @@ func (a *Agent) Usher(ctx context.Context, args ...string) (Answer, error) {
 	return Answer{"usher " + strings.Join(args, " "), out.String(), errs.String(), cmd.ProcessState.ExitCode()}, ctx.Err()
 }
 
-// Cluster is agents that know each other. Token and the others are what usher init printed.
+// Cluster is a set of agents, with the secrets that usher init printed.
 type Cluster struct {
 	Agents                        []*Agent
 	Token, JoinToken, RecoveryKey string
 }
 
-// Open makes a cluster on loopback and returns when all is well.
+// Open starts a cluster on loopback and waits until it is healthy.
 func Open(ctx context.Context, cfg Config) (*Cluster, error) {
 	c, err := New(ctx, cfg)
 	if err != nil {
@@ -154,7 +151,7 @@ func Open(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// New are agents on loopback that do not run, and make no cluster yet.
+// New creates agents on loopback without starting or joining them.
 func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	ports, err := FreePorts(ctx, 3*cfg.Nodes)
 	if err != nil {
@@ -175,7 +172,7 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// Gather makes a cluster of the agents and returns when all is well.
+// Gather joins the agents into a cluster and waits until it is healthy.
 func (c *Cluster) Gather(ctx context.Context) error {
 	if err := c.Join(ctx); err != nil {
 		return err
@@ -186,8 +183,8 @@ func (c *Cluster) Gather(ctx context.Context) error {
 // tokenUses is how many nodes the join token of usher init lets in.
 const tokenUses = 10
 
-// Join makes a cluster of the agents as an operator does: init on the first, then the others join, all at once,
-// with the token that init printed, or with another one if they are too many for that. It does not wait for them.
+// Join forms the cluster as an operator would: it runs usher init on the first agent, and starts the others together with the join
+// token. If they exceed that token's uses, it creates another. It does not wait for them to join.
 func (c *Cluster) Join(ctx context.Context) error {
 	first := c.Agents[0]
 	made, err := first.Usher(ctx, append([]string{"init", "--output", "json"}, first.Own()...)...)
@@ -235,7 +232,7 @@ func (c *Cluster) Alive(ctx context.Context, limit time.Duration) error {
 			cancel()
 			switch {
 			case err != nil:
-				return fmt.Errorf("%s: %w; its last words: %s", a.Name, err, a.Words())
+				return fmt.Errorf("%s: %w; end of its log: %s", a.Name, err, a.Words())
 			case !s.Quorum:
 				return fmt.Errorf("%s has no quorum", a.Name)
 			case s.Counts.NodesAlive != len(c.Agents):
@@ -247,7 +244,7 @@ func (c *Cluster) Alive(ctx context.Context, limit time.Duration) error {
 	})
 }
 
-// votersOf is the cluster's policy: the largest odd number, at most five, and two of two.
+// votersOf returns the number of voters for a cluster size: the largest odd number up to five, except that two nodes both vote.
 func votersOf(nodes int) int {
 	if nodes <= 2 {
 		return nodes
@@ -255,14 +252,14 @@ func votersOf(nodes int) int {
 	return min(5, nodes-(nodes+1)%2)
 }
 
-// Whole waits until every agent says that everything is there, and all agree on the central node and have
-// caught up with the state that it had at first.
+// Whole waits until the cluster is healthy: every agent sees all voters and engines, all agree on the central node, and all have
+// reached the highest revision that the first successful poll found.
 func (c *Cluster) Whole(ctx context.Context, limit time.Duration) error {
 	engines, want := 0, uint64(0)
 	for _, a := range c.Agents {
 		engines += a.engines
 	}
-	return Until(ctx, limit, "the cluster is whole", func(ctx context.Context) error {
+	return Until(ctx, limit, "the cluster is healthy", func(ctx context.Context) error {
 		var behind error
 		most := want
 		for _, a := range c.Agents {
@@ -276,25 +273,25 @@ func (c *Cluster) Whole(ctx context.Context, limit time.Duration) error {
 		}
 		if want == 0 {
 			want = most
-			return errors.New("they have only just come")
+			return errors.New("the agents have only just become healthy")
 		}
 		_, err := c.agreed(ctx)
 		return errors.Join(behind, err)
 	})
 }
 
-// well is nil when the agent says that all are there with their engines.
+// well returns the agent's revision, or an error unless it sees a quorum, all voters and all engines.
 func (c *Cluster) well(ctx context.Context, a *Agent, engines int) (index uint64, err error) {
 	voters := votersOf(len(c.Agents))
 	if !a.Running() {
-		return 0, fmt.Errorf("%s does not run; its last words: %s", a.Name, a.Words())
+		return 0, fmt.Errorf("%s is not running; end of its log: %s", a.Name, a.Words())
 	}
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
 	s, err := a.Client.Status(ctx, api.Stale())
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("%s: %w; its last words: %s", a.Name, err, a.Words())
+		return 0, fmt.Errorf("%s: %w; end of its log: %s", a.Name, err, a.Words())
 	case !s.Quorum:
 		return 0, fmt.Errorf("%s has no quorum", a.Name)
 	case s.Servers.Voters != voters, s.Servers.Reachable != s.Servers.Voters:
@@ -314,7 +311,7 @@ func (c *Cluster) find(name string) int {
 	return slices.IndexFunc(c.Agents, func(a *Agent) bool { return a.Name == name })
 }
 
-// Leader is the position of the central node, which all agents that run and are not in except agree on.
+// Leader waits until the running agents, other than those in except, agree on a central node among them, and returns its index.
 func (c *Cluster) Leader(ctx context.Context, except ...int) (at int, err error) {
 	err = Until(ctx, startWithin, "the agents agree on a central node", func(ctx context.Context) (err error) {
 		at, err = c.agreed(ctx, except...)
@@ -355,7 +352,7 @@ func (c *Cluster) agreed(ctx context.Context, except ...int) (int, error) {
 	return found, nil
 }
 
-// PIDs of the agents that run.
+// PIDs returns the process IDs of the running agents.
 func (c *Cluster) PIDs() []int {
 	var out []int
 	for _, a := range c.Agents {
@@ -366,7 +363,7 @@ func (c *Cluster) PIDs() []int {
 	return out
 }
 
-// Close ends all agents. Their directories stay.
+// Close stops all agents and keeps their directories.
 func (c *Cluster) Close() error {
 	errs := make(chan error, len(c.Agents))
 	for _, a := range c.Agents {
@@ -380,8 +377,8 @@ func (c *Cluster) Close() error {
 	return err
 }
 
-// Finals are what the written keys hold on all agents alike, and the revision of that. Nobody may write
-// meanwhile.
+// Finals waits until all agents show the same settings, and returns the values of the written keys and the revision. All writers
+// must be stopped.
 func (c *Cluster) Finals(ctx context.Context) (final []Final, revision uint64, err error) {
 	var all api.List[api.Setting]
 	err = Until(ctx, startWithin, "all agents show the same settings", func(ctx context.Context) error {
@@ -418,8 +415,8 @@ func (c *Cluster) Finals(ctx context.Context) (final []Final, revision uint64, e
 	return final, all.Revision, nil
 }
 
-// KnowUsers makes doors believe the header X-Forwarded-User of whoever comes over loopback, and applies
-// a license, "" for none. It returns when every agent knows both.
+// KnowUsers makes the doors trust X-Forwarded-User from loopback, and applies license unless it is empty. It waits until every
+// agent has both changes.
 func (c *Cluster) KnowUsers(ctx context.Context, license string) error {
 	client := c.Agents[0].Client
 	for _, s := range [][2]string{{"user.source", "header"}, {"door.trusted_networks", "127.0.0.0/8"}} {
@@ -435,8 +432,8 @@ func (c *Cluster) KnowUsers(ctx context.Context, license string) error {
 	return c.Whole(ctx, startWithin)
 }
 
-// Conn is a cheap connection to the agent's admin API: over TCP with a token, or where it does not
-// listen there over the socket.
+// Conn returns a lightweight connection to the agent's admin API. It uses TCP and the token, or the Unix socket if the TCP listener
+// is off.
 func (a *Agent) Conn(token string, timeout time.Duration) *Conn {
 	if a.API == "off" {
 		return NewConn(a.Socket, "", timeout)

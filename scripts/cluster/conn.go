@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// maxAnswer bounds the body of an answer.
+// maxAnswer limits the size of a response body.
 const maxAnswer = 1 << 20
 
-// Reply is what the admin API answered. Body is valid until the next exchange.
+// Reply is a response from the admin API. Body is valid until the next request.
 type Reply struct {
 	Status int
 	Index  uint64 // X-Usher-Index: the revision that it shows
@@ -25,9 +25,8 @@ type Reply struct {
 	Body   []byte
 }
 
-// Conn is one kept connection to an admin API, for one goroutine. It does what
-// net/http's client does at a fraction of the processor time, which belongs to
-// whoever is being measured.
+// Conn is a keep-alive connection to an admin API. It uses much less CPU than net/http's client, which leaves more for the
+// processes being measured. It is not safe for concurrent use.
 type Conn struct {
 	addr    string
 	host    string
@@ -38,8 +37,8 @@ type Conn struct {
 	body    []byte
 }
 
-// NewConn makes a connection to host:port or to the path of a socket, at the first
-// exchange. The timeout is for one exchange, and a token is shown unless it is "".
+// NewConn returns a Conn for addr, which is host:port or a socket path. It connects on first use. timeout applies to each request,
+// and token is sent unless it is empty.
 func NewConn(addr, token string, timeout time.Duration) *Conn {
 	c := &Conn{addr: addr, host: addr, token: token, timeout: timeout, r: bufio.NewReaderSize(nil, 8<<10)}
 	if strings.HasPrefix(addr, "/") {
@@ -48,8 +47,8 @@ func NewConn(addr, token string, timeout time.Duration) *Conn {
 	return c
 }
 
-// Ask sends a request, with further lines of its head, and reads the answer. After an error the
-// connection is closed, the outcome is unknown, and the next exchange connects anew.
+// Ask sends a request with the additional header lines in head, and reads the response. After an error, the request's outcome is
+// unknown, and the next call reconnects.
 func (c *Conn) Ask(method, path, body string, head ...string) (Reply, error) {
 	b := fmt.Appendf(nil, "%s %s HTTP/1.1\r\nHost: %s\r\n", method, path, c.host)
 	if c.token != "" {
@@ -92,7 +91,7 @@ func (c *Conn) exchange(request []byte) (Reply, error) {
 	return a, err
 }
 
-// Close ends the connection; it may be used again.
+// Close closes the connection. A later request reopens it.
 func (c *Conn) Close() {
 	if c.c != nil {
 		c.c.Close()
@@ -100,9 +99,8 @@ func (c *Conn) Close() {
 	}
 }
 
-// readAnswer reads the part of HTTP/1.1 (RFC 9112) that the admin API answers with:
-// a status line, a head, and a body of known length, for which it takes buf if that
-// is large enough.
+// readAnswer parses the subset of HTTP/1.1 (RFC 9112) that the admin API sends: a status line, headers, and a body of known length.
+// It reuses buf for the body if it is large enough.
 func readAnswer(r *bufio.Reader, buf []byte) (Reply, error) {
 	a := Reply{Body: buf[:0]}
 	line, err := readLine(r)
@@ -147,7 +145,7 @@ func readAnswer(r *bufio.Reader, buf []byte) (Reply, error) {
 	}
 	a.Body = a.Body[:length]
 	if _, err := io.ReadFull(r, a.Body); err != nil {
-		return a, fmt.Errorf("read the answer: %w", err)
+		return a, fmt.Errorf("read the response: %w", err)
 	}
 	return a, nil
 }
@@ -160,7 +158,7 @@ func readLine(r *bufio.Reader) ([]byte, error) {
 		return nil, errLongLine
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the answer: %w", err)
+		return nil, fmt.Errorf("read the response: %w", err)
 	}
 	return bytes.TrimSuffix(line[:len(line)-1], []byte("\r")), nil
 }

@@ -21,60 +21,59 @@ import (
 
 const (
 	stopWithin  = time.Minute // a guard against a process that never stops
-	againAfter  = time.Second // as the systemd unit has it
-	exitForGood = 78          // starting again does not help
+	againAfter  = time.Second // the restart delay of the systemd unit
+	exitForGood = 78          // exit code for errors that a restart cannot fix
 )
 
-// Process is a program that can be started again after its end. It is safe for concurrent use,
-// but one at a time may start or end it.
+// Process is a restartable child process. It is safe for concurrent use, but only one goroutine at a time may start or stop it.
 type Process struct {
-	Name string   // for people
-	Args []string // the program, and what is behind it
-	Env  []string // on top of ours, of which what configures usher, etcd or Go programs is kept away
+	Name string   // used in messages
+	Args []string // the program and its arguments
+	Env  []string // added to the environment from plainEnv
 	Log  string   // what it prints is appended to this file
-	// Again starts one that ends by itself again, as systemd does it.
+	// Again restarts the process if it exits unexpectedly, as systemd would.
 	Again bool
-	// Born is called with the ID of each new process; nil: it is not.
+	// Born, if set, is called with the ID of each new process.
 	Born func(pid int) error
 
 	mu      sync.Mutex
-	cmd     *exec.Cmd     // nil: it does not run
+	cmd     *exec.Cmd     // nil if not running
 	ended   chan struct{} // closed when cmd was reaped
 	wanted  bool
-	due     *time.Timer // of a start that comes by itself; nil: there was none
-	next    [2][]string // environment and arguments of the next start alone
+	due     *time.Timer // timer of the automatic restart, if any
+	next    [2][]string // extra environment and arguments for the next start only
 	excused int
 	deaths  []Death
 }
 
-// Death is an end that nobody asked for.
+// Death records an exit that was not requested.
 type Death struct {
 	Node    string
 	At      time.Time
-	Code    int // -1: by a signal
+	Code    int // -1 if killed by a signal
 	Words   string
-	Excused bool // by a fault that makes agents end
+	Excused bool // an injected fault allowed the exit
 }
 
-// Next makes the next start, and only that, have more environment and arguments.
+// Next adds environment variables and arguments for the next start only.
 func (p *Process) Next(env, args []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.next = [2][]string{env, args}
 }
 
-// Start starts it; it must not be running.
+// Start starts the process, which must not be running.
 func (p *Process) Start() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cmd != nil {
-		return fmt.Errorf("start %s: it runs", p.Name)
+		return fmt.Errorf("start %s: already running", p.Name)
 	}
 	p.wanted = true
 	return p.spawn()
 }
 
-// StartAt is Start for a server: it returns when an address takes connections. After an error the process does not run.
+// StartAt starts the process and waits until address accepts connections. On error, it stops the process.
 func (p *Process) StartAt(ctx context.Context, address string) error {
 	if err := p.Start(); err != nil {
 		return err
@@ -87,22 +86,22 @@ func (p *Process) StartAt(ctx context.Context, address string) error {
 		return err
 	})
 	if err != nil {
-		return errors.Join(fmt.Errorf("%w; its last words:\n%s", err, p.Words()), p.Stop(ctx))
+		return errors.Join(fmt.Errorf("%w; end of its log:\n%s", err, p.Words()), p.Stop(ctx))
 	}
 	return nil
 }
 
-// spawn is called with the lock held.
+// spawn launches the process. The caller must hold p.mu.
 func (p *Process) spawn() error {
 	out, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("open log of %s: %w", p.Name, err)
 	}
-	defer out.Close() // the child has its own
+	defer out.Close() // the child has its own descriptor
 	args := append(p.Args[1:len(p.Args):len(p.Args)], p.next[1]...)
 	cmd := exec.Command(p.Args[0], args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(append(plainEnv(), p.Env...), p.next[0]...), out, out
-	// A Ctrl-C is ours: we end what we started, in order.
+	// Use a separate process group, so that Ctrl-C reaches only this program, which stops its children in order.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
@@ -115,7 +114,7 @@ func (p *Process) spawn() error {
 	return nil
 }
 
-// plainEnv keeps settings of the shell that we were started from away.
+// plainEnv returns the environment without the variables that configure usher, etcd or Go programs.
 func plainEnv() []string {
 	var out []string
 	for _, kv := range os.Environ() {
@@ -126,9 +125,9 @@ func plainEnv() []string {
 	return out
 }
 
-// reap ends with the process.
+// reap waits for the process to exit. It records an unexpected exit and, if enabled, schedules a restart.
 func (p *Process) reap(cmd *exec.Cmd, ended chan<- struct{}) {
-	_ = cmd.Wait() // how it ended is in its state
+	_ = cmd.Wait() // the exit status is in cmd.ProcessState
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(ended)
@@ -154,7 +153,7 @@ func (p *Process) again() {
 	}
 }
 
-// Words are the last lines that it printed, or the first ones of its panic.
+// Words returns the last lines of the process's log, or the start of its panic message.
 func (p *Process) Words() string {
 	text, err := os.ReadFile(p.Log)
 	if err != nil {
@@ -167,7 +166,7 @@ func (p *Process) Words() string {
 	return strings.Join(lines[max(0, len(lines)-6):], "\n")
 }
 
-// Excuse says that it may end by itself from now on; the returned function takes that back.
+// Excuse marks exits as expected until the returned function is called.
 func (p *Process) Excuse() func() {
 	add := func(n int) {
 		p.mu.Lock()
@@ -178,14 +177,14 @@ func (p *Process) Excuse() func() {
 	return sync.OnceFunc(func() { add(-1) })
 }
 
-// Deaths are the ends so far that nobody asked for.
+// Deaths returns the unrequested exits so far.
 func (p *Process) Deaths() []Death {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return append([]Death(nil), p.deaths...)
 }
 
-// PID of the process; 0: it does not run.
+// PID returns the process ID, or 0 if the process is not running.
 func (p *Process) PID() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -202,7 +201,7 @@ func (p *Process) Running() bool { return p.PID() != 0 }
 func (p *Process) Signal(s syscall.Signal) error {
 	pid := p.PID()
 	if pid == 0 {
-		return fmt.Errorf("signal %s: it does not run", p.Name)
+		return fmt.Errorf("signal %s: not running", p.Name)
 	}
 	if err := syscall.Kill(pid, s); err != nil {
 		return fmt.Errorf("signal %s: %w", p.Name, err)
@@ -210,10 +209,10 @@ func (p *Process) Signal(s syscall.Signal) error {
 	return nil
 }
 
-// Kill is kill -9. It is no error if it does not run.
+// Kill sends SIGKILL and waits for the exit. It does nothing if the process is not running.
 func (p *Process) Kill(ctx context.Context) error { return p.end(ctx, syscall.SIGKILL) }
 
-// Stop ends it as a service manager does, with force in the end. It is no error if it does not run.
+// Stop sends SIGTERM and waits for the exit, killing the process after a timeout. It does nothing if the process is not running.
 func (p *Process) Stop(ctx context.Context) error { return p.end(ctx, syscall.SIGTERM) }
 
 func (p *Process) end(ctx context.Context, s syscall.Signal) error {
@@ -228,7 +227,7 @@ func (p *Process) end(ctx context.Context, s syscall.Signal) error {
 		return nil
 	}
 	_ = cmd.Process.Signal(s)
-	_ = cmd.Process.Signal(syscall.SIGCONT) // it may have been stopped by us
+	_ = cmd.Process.Signal(syscall.SIGCONT) // in case it was paused with SIGSTOP
 	select {
 	case <-ended:
 		return nil
@@ -239,18 +238,18 @@ func (p *Process) end(ctx context.Context, s syscall.Signal) error {
 	select {
 	case <-ended:
 	case <-time.After(stopWithin):
-		return fmt.Errorf("%s does not end, not even when killed", p.Name)
+		return fmt.Errorf("%s did not exit after SIGKILL", p.Name)
 	}
 	return errors.Join(ctx.Err(), fmt.Errorf("%s did not stop within %s and was killed", p.Name, stopWithin))
 }
 
-// Processor is the processor time, user's and system's, that the processes have taken so far.
+// Processor returns the total user and system CPU time that the processes have used.
 func Processor(ctx context.Context, pids ...int) (time.Duration, error) {
 	var sum float64
 	for _, pid := range pids {
 		p, err := process.NewProcessWithContext(ctx, int32(pid))
 		if err != nil {
-			return 0, fmt.Errorf("look at process %d: %w", pid, err)
+			return 0, fmt.Errorf("inspect process %d: %w", pid, err)
 		}
 		t, err := p.TimesWithContext(ctx)
 		if err != nil {
@@ -261,18 +260,18 @@ func Processor(ctx context.Context, pids ...int) (time.Duration, error) {
 	return time.Duration(sum * float64(time.Second)), nil
 }
 
-// Ports that systems do not give to outgoing connections (Linux does from 32768 on): one of those may be
-// taken before the process that it is for listens.
+// These ports are below the ephemeral range (from 32768 on Linux). An ephemeral port could be taken by an outgoing connection
+// before the intended process listens on it.
 const firstPort, lastPort = 20_000, 32_767
 
-// Ports are tried in turn, from one chosen by chance: one that is handed out looks free until its process has started, and
-// while that restarts.
+// Ports are allocated sequentially from a random start, so that none is returned twice. An allocated port still looks free until
+// its process starts, and during restarts.
 var (
 	portOffset = rand.Int64N(lastPort - firstPort + 1)
 	portsTried atomic.Int64
 )
 
-// FreePorts are addresses on loopback that nobody listens on now, and that no other caller has got lately.
+// FreePorts returns n loopback addresses that are unused and were not returned recently.
 func FreePorts(ctx context.Context, n int) ([]string, error) {
 	var out []string
 	var last error
@@ -286,13 +285,13 @@ func FreePorts(ctx context.Context, n int) ([]string, error) {
 			last = err
 			continue
 		}
-		_ = ln.Close() // nobody has connected
+		_ = ln.Close() // there are no connections to lose
 		out = append(out, addr)
 	}
 	return nil, fmt.Errorf("find a free port: %w", last)
 }
 
-// Until tries every 20 ms until there is no error, at most for the time; then the last one is in the error.
+// Until calls try every 20 ms until it succeeds or limit has passed. On timeout, it wraps the last error.
 func Until(ctx context.Context, limit time.Duration, what string, try func(context.Context) error) error {
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -303,18 +302,18 @@ func Until(ctx context.Context, limit time.Duration, what string, try func(conte
 			return nil
 		}
 		if last == nil || bounded.Err() == nil {
-			last = err // not the one that the end of our patience made
+			last = err // prefer an error that the timeout itself did not cause
 		}
 		if Sleep(bounded, 20*time.Millisecond) != nil {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			return fmt.Errorf("waited %s, in vain, until %s: %w", limit, what, last)
+			return fmt.Errorf("timed out after %s waiting until %s: %w", limit, what, last)
 		}
 	}
 }
 
-// Sleep ends early, with an error, when ctx does.
+// Sleep waits for d. If ctx ends first, it returns ctx.Err().
 func Sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// settings are durations that nothing depends on while no user is there, with a
-// base from which microseconds are counted: values that are all different, in range
-// and in their canonical form.
+// settings lists the duration settings that the writers use, which have no effect on a cluster without users. Adding microseconds
+// to base yields unique values that are in range and in canonical form.
 var settings = [...]struct {
 	key  string
 	base time.Duration
@@ -28,10 +27,10 @@ var settings = [...]struct {
 // Keys is how many keys are written.
 const Keys = len(settings)
 
-// Setting is the name of key k, and Value the text of its seq-th value.
+// Setting returns the name of key k.
 func Setting(k int) string { return settings[k].key }
 
-// Value is the value of key k that stands for seq, 1 to 100,000,000.
+// Value encodes seq, from 1 to 100,000,000, as a value for key k.
 func Value(k int, seq int64) string {
 	return (settings[k].base + time.Duration(seq)*time.Microsecond).String()
 }
@@ -45,9 +44,8 @@ func SeqOf(k int, value string) (int64, error) {
 	return int64((d - settings[k].base) / time.Microsecond), nil
 }
 
-// CheckSetting reads the row in an answer about key k: the revision that last
-// changed it. It does not decode all of it, because that would cost the client more
-// than the answer cost the agent.
+// CheckSetting validates a response about key k and returns the revision that last changed the key. It avoids full JSON decoding,
+// which would cost the client more than the response cost the agent.
 func CheckSetting(a Reply, k int) (version uint64, err error) {
 	if a.Status != 200 {
 		return 0, &StatusError{Status: a.Status, Body: string(a.Body[:min(len(a.Body), 300)])}
@@ -83,7 +81,7 @@ func field(body []byte, name string, end byte) (string, bool) {
 	return string(rest[:i]), true
 }
 
-// StatusError is an answer that is not 200.
+// StatusError is a response with a status other than 200.
 type StatusError struct {
 	Status int
 	Body   string
@@ -91,12 +89,12 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return fmt.Sprintf("answered %d: %s", e.Status, e.Body) }
 
-// Write is one try at writing one key. Times are nanoseconds of one clock.
+// Write is one attempt to write a key. Its times are in nanoseconds on a common clock.
 type Write struct {
 	Key     int
-	Seq     int64  // what was written; no two writes have the same
+	Seq     int64  // the written value, unique among all writes
 	Began   int64  // before it was sent
-	Ended   int64  // after it was acknowledged; zero: nobody knows whether it was done
+	Ended   int64  // time of the acknowledgment; zero if the outcome is unknown
 	Version uint64 // at least this version of the key was acknowledged
 }
 
@@ -106,18 +104,16 @@ type Final struct {
 	Version uint64
 }
 
-// Lost reports the first acknowledged write that the end of its key shows to be
-// lost, as an error; keys that were never written are not looked at. final[k] belongs
-// to key k.
+// Lost returns an error if the final values show that an acknowledged write was lost. final[k] belongs to key k. Keys that were
+// never written are ignored.
 //
-// An atomic register may end with a write v only if no other acknowledged write began
-// after v was acknowledged. A write of which nobody knows the outcome may take
-// effect at any time after it began, so it may always be the last one. The versions
-// tell the same a second time, independently of clocks.
+// An atomic register may end with a write v only if no other acknowledged write began after v was acknowledged. A write with an
+// unknown outcome may take effect at any time after it began, so it may always be the last one. Comparing versions checks the same
+// property without relying on clocks.
 func Lost(writes []Write, final []Final) error {
-	last := make([]*Write, len(final))   // of the acknowledged, the one that began last
+	last := make([]*Write, len(final))   // the acknowledged write that began last
 	holds := make([]*Write, len(final))  // the write that the key ended with
-	newest := make([]*Write, len(final)) // acknowledged with the highest version
+	newest := make([]*Write, len(final)) // the acknowledged write with the highest version
 	tried := make([]bool, len(final))
 	for i := range writes {
 		w := &writes[i]

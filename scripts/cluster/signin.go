@@ -17,14 +17,14 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 )
 
-// Provider is where a cluster's users sign in, on loopback. Whoever comes is the one in its field User.
+// Provider is a fake identity provider on loopback. It signs every visitor in as the user in its User field.
 type Provider struct {
 	*oidctest.Provider
 	server *http.Server
 }
 
-// SignUsersIn opens a provider and has users of all doors sign in there, who come to address. Doors learn of it in a
-// moment. Its caller closes the provider.
+// SignUsersIn starts a provider and requires sign-in at all doors, with address as sign_in.url. The doors apply the change shortly
+// afterwards. The caller must close the provider.
 func (c *Cluster) SignUsersIn(ctx context.Context, address string) (*Provider, error) {
 	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -48,11 +48,11 @@ func (c *Cluster) SignUsersIn(ctx context.Context, address string) (*Provider, e
 	return p, nil
 }
 
-// Close ends the provider. Who is signed in stays so.
+// Close stops the provider. Signed-in users are unaffected.
 func (p *Provider) Close() error { return p.server.Close() }
 
-// NewUser is a client as a browser is one: it keeps cookies and goes where it is sent. What is not on loopback by its name it
-// looks for at that door. trust is for TLS; nil: there is none.
+// NewUser returns a client that keeps cookies and follows redirects, like a browser. It connects to door for every host that is not
+// an IP address. trust is the TLS configuration, or nil without TLS.
 func NewUser(door string, trust *tls.Config) (*http.Client, error) {
 	jar, err := cookiejar.New(nil)
 	if err != nil {

@@ -11,18 +11,17 @@ import (
 	"time"
 )
 
-// Writers write settings all the time, each one after the other, and keep every try. A try
-// that fails is followed at once by one at the next agent: what they see of an outage is as
-// fine as the time for a try, TryTimeout unless Patience says else. All methods are safe for concurrent use, but Start and Stop are one
-// caller's, in turn.
+// Writers is a group of workers that write settings continuously and record every attempt. A worker whose attempt fails switches to
+// the next agent at once, so outages are measured with the resolution of the attempt timeout (TryTimeout, unless Patience changes
+// it). All methods except Start and Stop are safe for concurrent use.
 type Writers struct {
 	agents []*Agent
 	token  string
 	seq    atomic.Int64
-	skip   atomic.Int64 // the position that is avoided; -1: none
+	skip   atomic.Int64 // index of the agent to avoid, or -1
 	paused atomic.Bool
-	limit  atomic.Int64  // nanoseconds for one try
-	stop   chan struct{} // closed: the writers end; nil: there are none
+	limit  atomic.Int64  // timeout of an attempt, in nanoseconds
+	stop   chan struct{} // closed to stop the workers; nil if none are running
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex
@@ -30,13 +29,13 @@ type Writers struct {
 	unknown int
 }
 
-// TryTimeout bounds one try of a writer.
+// TryTimeout is the default timeout of a write attempt.
 const TryTimeout = 100 * time.Millisecond
 
-// LateWrites is how long a try that its writer gave up may still take effect.
+// LateWrites is how long an abandoned write may still take effect.
 const LateWrites = 2 * time.Second
 
-// NewWriters makes writers that use all of the agents. Nothing happens yet.
+// NewWriters returns writers that use all agents. Call Start to begin writing.
 func (c *Cluster) NewWriters() *Writers {
 	w := &Writers{agents: c.Agents, token: c.Token}
 	w.skip.Store(-1)
@@ -44,16 +43,16 @@ func (c *Cluster) NewWriters() *Writers {
 	return w
 }
 
-// Avoid lets the writers leave out one position; -1: none.
+// Avoid makes the writers skip the agent with index i. Pass -1 to use all agents.
 func (w *Writers) Avoid(i int) { w.skip.Store(int64(i)) }
 
-// Patience bounds tries that begin from now on.
+// Patience sets the timeout of future attempts.
 func (w *Writers) Patience(d time.Duration) { w.limit.Store(int64(d)) }
 
-// Pause lets the writers rest, or go on.
+// Pause pauses or resumes the writers.
 func (w *Writers) Pause(on bool) { w.paused.Store(on) }
 
-// Start begins to write with so many workers.
+// Start starts the given number of workers.
 func (w *Writers) Start(workers int) {
 	w.stop = make(chan struct{})
 	w.paused.Store(false)
@@ -120,8 +119,8 @@ func (w *Writers) try(c *Conn) bool {
 	return err == nil
 }
 
-// Recovered waits until a write that began after the time is acknowledged, at most so long,
-// and a second more.
+// Recovered waits up to within for the acknowledgment of a write that began after the given time. One second later, it returns the
+// span since that time.
 func (w *Writers) Recovered(ctx context.Context, after time.Time, within time.Duration) (Span, error) {
 	from := after.UnixNano()
 	if err := Until(ctx, within, "a write is acknowledged again", func(context.Context) error {
@@ -150,7 +149,7 @@ func (w *Writers) began(after int64) bool {
 	return false
 }
 
-// Since is what was acknowledged from then until now.
+// Since returns the acknowledgments from then until now.
 func (w *Writers) Since(then time.Time) Span {
 	from := then.UnixNano()
 	s := Span{From: from, To: time.Now().UnixNano()}
@@ -169,23 +168,22 @@ func (w *Writers) Since(then time.Time) Span {
 	return s
 }
 
-// Writes are all tries so far, and how many of them have an unknown outcome.
+// Writes returns all attempts so far, and how many have an unknown outcome.
 func (w *Writers) Writes() (all []Write, unknown int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.writes[:len(w.writes):len(w.writes)], w.unknown
 }
 
-// Span is a time and the acknowledgements in it, in nanoseconds of one clock.
+// Span is a period and the times of the acknowledgments within it, in nanoseconds on a common clock.
 type Span struct {
 	From, To int64
 	Acks     []int64
 	Fresh    int64 // the first acknowledgement of a write that began after From; 0: none
 }
 
-// Outage is the time from the span's begin to the first acknowledgement of a write that
-// began after it: right after a loss some answers are still on their way, and they are
-// no sign of recovery.
+// Outage returns the time from the span's start to the first acknowledgment of a write that began within it. Earlier writes are
+// ignored, because responses that were in flight at the failure do not show recovery.
 func (s Span) Outage() time.Duration {
 	if s.Fresh == 0 {
 		return time.Duration(s.To - s.From)
@@ -193,7 +191,7 @@ func (s Span) Outage() time.Duration {
 	return time.Duration(s.Fresh - s.From)
 }
 
-// Gap is the longest time without an acknowledgement; both ends of the span count as such.
+// Gap returns the longest period within the span without an acknowledgment.
 func (s Span) Gap() time.Duration {
 	longest, last := int64(0), s.From
 	for _, at := range append(slices.Sorted(slices.Values(s.Acks)), s.To) {

@@ -1,5 +1,4 @@
-// Package devtools drives Chromium without a window, by the DevTools protocol, for everything that wants to know what
-// real browsers do with usher. It belongs to one goroutine.
+// Package devtools drives headless Chromium through the DevTools protocol. Its types are not safe for concurrent use.
 package devtools
 
 import (
@@ -20,7 +19,7 @@ import (
 	"github.com/coder/websocket/wsjson"
 )
 
-// Browser has pages, each a Tab.
+// Browser is a running Chromium process.
 type Browser struct {
 	ctx    context.Context
 	cmd    *exec.Cmd
@@ -30,7 +29,7 @@ type Browser struct {
 	tabs   map[string]*Tab // by session
 }
 
-// Find is the program on PATH; "" for none.
+// Find returns the path of Chromium or Chrome, or "" if neither is on PATH.
 func Find() string {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
@@ -40,27 +39,27 @@ func Find() string {
 	return ""
 }
 
-// Trust makes a browser believe a server that has this certificate.
+// Trust returns a flag that makes the browser trust cert.
 func Trust(cert *x509.Certificate) string {
 	hash := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
 	return "--ignore-certificate-errors-spki-list=" + base64.StdEncoding.EncodeToString(hash[:])
 }
 
-// Start starts a browser for which every name below example and test leads to this machine. It asks for English pages,
-// unless more has another --accept-lang. profile is a directory that its caller removes. The browser ends with ctx, or by Close.
+// Start starts a browser that resolves *.example and *.test to loopback. It requests English pages unless more has another
+// --accept-lang. The caller must remove the profile directory. The browser runs until ctx ends or Close is called.
 func Start(ctx context.Context, program, profile string, more ...string) (*Browser, error) {
 	args := append([]string{
 		"--headless=new", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--disable-site-isolation-trials",
 		"--disable-background-networking", "--disable-component-update", "--disable-sync", "--accept-lang=en-US",
 		"--user-data-dir=" + profile, "--host-resolver-rules=MAP *.example 127.0.0.1, MAP *.test 127.0.0.1", "--remote-debugging-port=0",
 	}, more...)
-	if os.Geteuid() == 0 { // for whom it starts in no other way
+	if os.Geteuid() == 0 { // as root, Chromium starts only without its sandbox
 		args = append(args, "--no-sandbox")
 	}
 	b := &Browser{tabs: map[string]*Tab{}}
 	b.ctx, b.cancel = context.WithCancel(ctx)
 	b.cmd = exec.CommandContext(b.ctx, program, append(args, "about:blank")...)
-	b.cmd.WaitDelay = 10 * time.Second // for children that keep its standard error
+	b.cmd.WaitDelay = 10 * time.Second // in case child processes keep its standard error open
 	said, err := b.cmd.StderrPipe()
 	if err != nil {
 		return nil, errors.Join(err, b.Close())
@@ -76,13 +75,13 @@ func Start(ctx context.Context, program, profile string, more ...string) (*Brows
 			}
 			b.conn.SetReadLimit(16 << 20)
 			go func() {
-				for lines.Scan() { // or it would wait for somebody to read
+				for lines.Scan() { // drain the pipe, or Chromium would block
 				}
 			}()
 			return b, nil
 		}
 	}
-	return nil, errors.Join(errors.New("chromium ended, or did not say where its DevTools listen"), lines.Err(), b.Close())
+	return nil, errors.Join(errors.New("chromium exited or did not print its DevTools address"), lines.Err(), b.Close())
 }
 
 // Close ends the browser.
@@ -94,13 +93,13 @@ func (b *Browser) Close() error {
 	if b.conn == nil || wsjson.Write(b.ctx, b.conn, map[string]any{"id": 0, "method": "Browser.close"}) != nil {
 		b.cancel()
 	}
-	_ = b.cmd.Wait() // how it ended says nothing
+	_ = b.cmd.Wait() // the exit status is irrelevant
 	return nil
 }
 
 var errRefused = errors.New("chromium refuses")
 
-// Do calls a method of the protocol that is for the browser as a whole.
+// Do calls a browser-level method of the DevTools protocol.
 func (b *Browser) Do(method string, in, out any) error { return b.do("", method, in, out) }
 
 func (b *Browser) do(session, method string, in, out any) error {
@@ -131,7 +130,7 @@ func (b *Browser) do(session, method string, in, out any) error {
 				tab.hear(answer.event)
 			}
 			continue
-		case answer.Error != nil && strings.Contains(answer.Error.Message, "navigated or closed"): // while the script ran, or by it
+		case answer.Error != nil && strings.Contains(answer.Error.Message, "navigated or closed"): // the page was left while the script ran
 			return nil
 		case answer.Error != nil:
 			return fmt.Errorf("%s: %w: %s", method, errRefused, answer.Error.Message)

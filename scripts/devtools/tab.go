@@ -11,11 +11,11 @@ import (
 type Tab struct {
 	b       *Browser
 	session string
-	frame   string // the outermost
-	leaving bool   // another page is asked for, and has not taken this one's place yet
+	frame   string // ID of the top-level frame
+	leaving bool   // a navigation has started but has not replaced the page yet
 }
 
-// event is what the browser tells unasked, as far as it is about frames.
+// event holds the frame-related fields of a DevTools event.
 type event struct {
 	SessionID string
 	Method    string
@@ -26,7 +26,7 @@ type event struct {
 	}
 }
 
-// hear follows the tab from page to page.
+// hear updates the tab's navigation state from an event.
 func (t *Tab) hear(e event) {
 	if e.Params.FrameID != t.frame && e.Params.Frame.ID != t.frame {
 		return
@@ -34,12 +34,12 @@ func (t *Tab) hear(e event) {
 	switch e.Method {
 	case "Page.frameRequestedNavigation":
 		t.leaving = t.leaving || e.Params.Disposition == "currentTab"
-	case "Page.frameNavigated", "Page.navigatedWithinDocument", "Page.frameStoppedLoading": // the last one if nothing came of it
+	case "Page.frameNavigated", "Page.navigatedWithinDocument", "Page.frameStoppedLoading": // the last event covers a canceled navigation
 		t.leaving = false
 	}
 }
 
-// Open makes a page that shows nothing yet.
+// Open opens a blank tab.
 func (b *Browser) Open() (*Tab, error) {
 	var target struct{ TargetID string }
 	if err := b.Do("Target.createTarget", map[string]any{"url": "about:blank"}, &target); err != nil {
@@ -54,28 +54,28 @@ func (b *Browser) Open() (*Tab, error) {
 	return t, t.Do("Page.enable", nil, nil)
 }
 
-// Do calls a method of the protocol that is for a page.
+// Do calls a page-level method of the DevTools protocol.
 func (t *Tab) Do(method string, in, out any) error { return t.b.do(t.session, method, in, out) }
 
 // Close closes the page.
 func (t *Tab) Close() error { return t.Do("Page.close", nil, nil) }
 
-// Before has a script run in each page before its own ones.
+// Before registers a script that runs in each new document before the page's own scripts.
 func (t *Tab) Before(script string) error {
 	return t.Do("Page.addScriptToEvaluateOnNewDocument", map[string]any{"source": script}, nil)
 }
 
-// Go leaves for another page, and does not wait for it.
+// Go navigates to url without waiting for the page to load.
 func (t *Tab) Go(url string) error {
 	return t.Do("Page.navigate", map[string]any{"url": url}, nil)
 }
 
-// Write types a text where the focus is.
+// Write types text into the focused element.
 func (t *Tab) Write(text string) error {
 	return t.Do("Input.insertText", map[string]any{"text": text}, nil)
 }
 
-// Press presses a key and lets go of it.
+// Press presses and releases a key.
 func (t *Tab) Press(key string) error {
 	codes := map[string]int{"Enter": 13, "Escape": 27, "ArrowLeft": 37, "ArrowUp": 38, "/": 191}
 	for _, event := range []string{"keyDown", "keyUp"} {
@@ -90,12 +90,12 @@ func (t *Tab) Press(key string) error {
 	return nil
 }
 
-// Eval runs a script in the page and returns what it comes to, as JSON. A promise is waited for. It may do what takes a
-// click, such as copying.
+// Eval runs a script in the page and returns its result as JSON, awaiting a promise. The script runs as a user gesture, so it may,
+// for example, use the clipboard.
 func (t *Tab) Eval(script string) (string, error) { return t.eval(script, map[string]any{}) }
 
-// EvalInFrame is Eval in the first frame of the page, beside the frame's own scripts. It is "" while there is no such frame, or its page
-// gives way to another.
+// EvalInFrame is like Eval, but runs in the page's first frame, isolated from the frame's own scripts. It returns "" if there is no
+// frame or the frame is navigating.
 func (t *Tab) EvalInFrame(script string) (string, error) {
 	var page struct {
 		FrameTree struct {
@@ -135,8 +135,8 @@ func (t *Tab) eval(script string, in map[string]any) (string, error) {
 	return string(out.Result.Value), nil
 }
 
-// Until asks until a condition holds, at most for the time. Only a page that is loaded whole, and is not being left, can meet
-// it: what the caller does next must find the page that it has waited for, with its scripts.
+// Until waits up to limit for a JavaScript condition. The page must also be fully loaded and not navigating away, so that the
+// caller's next action finds that page and its scripts.
 func (t *Tab) Until(limit time.Duration, condition string) error {
 	over := time.NewTimer(limit)
 	defer over.Stop()

@@ -31,7 +31,7 @@ func main() {
 	cancel()
 	switch {
 	case err == nil, errors.Is(err, flag.ErrHelp):
-	case errors.Is(err, errFailed): // all is said
+	case errors.Is(err, errFailed): // the failures have been printed
 		os.Exit(1)
 	default:
 		fmt.Fprintln(os.Stderr, "gotest: "+err.Error())
@@ -44,19 +44,19 @@ var (
 	errNoTests = errors.New("no test ran: check the pattern, the packages and USHER_TESTS")
 )
 
-// detectorTries is how often a package is run while the race detector itself breaks.
+// detectorTries is the maximum number of runs of a package in which the race detector itself crashes.
 const detectorTries = 3
 
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("gotest", flag.ContinueOnError)
 	race := flags.Bool("race", false, "run under the race detector")
 	only := flags.String("run", "", "only the tests that match")
-	shakes := flags.Int("shake", 0, "so many times, with goroutines in ever other orders")
+	shakes := flags.Int("shake", 0, "run each test this many times with randomized goroutine scheduling")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	if *race && *shakes > 0 {
-		return errors.New("say -race or -shake, not both")
+		return errors.New("use either -race or -shake, not both")
 	}
 	packages := flags.Args()
 	if len(packages) == 0 {
@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if *shakes > 0 {
 		dir, err := os.MkdirTemp("", "gotest")
 		if err != nil {
-			return fmt.Errorf("make room for the overlay: %w", err)
+			return fmt.Errorf("create the overlay directory: %w", err)
 		}
 		defer os.RemoveAll(dir)
 		overlay, err := writeOverlay(ctx, dir)
@@ -111,7 +111,7 @@ func (t *tally) testUnderRace(ctx context.Context, how, packages []string) error
 	return nil
 }
 
-// test runs packages once. That tests failed is no error: the tally has it.
+// test runs the packages once. Test failures are recorded in the tally, not returned as an error.
 func (t *tally) test(ctx context.Context, env string, how, packages []string) error {
 	t.broken = nil
 	args := append([]string{"test", "-json", "-vet=off", "-timeout=30m"}, how...)
@@ -132,7 +132,7 @@ func (t *tally) test(ctx context.Context, env string, how, packages []string) er
 	case ctx.Err() != nil:
 		return errors.New("interrupted")
 	case readErr != nil:
-		return fmt.Errorf("read what go test says: %w", readErr)
+		return fmt.Errorf("read the output of go test: %w", readErr)
 	case errors.As(err, &exit) && len(t.failed)+len(t.broken) > 0:
 		return nil
 	case err != nil:

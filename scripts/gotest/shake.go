@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// A test that counts on which of two goroutines comes first fails once in hundreds of runs, when the system takes a thread away at
-// the wrong moment. To shake tests is to build them with a runtime that does so all the time. Go's own files stay as they are: the
-// changes are an overlay.
+// A test that depends on the order of two goroutines fails once in hundreds of runs, when the OS preempts a thread at the wrong
+// moment. Shaking builds the tests with a runtime that yields constantly. The changes are applied as a build overlay, so the Go
+// installation is not modified.
 
 // hook is the file that is added to package runtime.
 //
@@ -24,7 +24,7 @@ var hook []byte
 // syncHook is the file that is added to package sync.
 const syncHook = "package sync\n\nfunc shake() // in package runtime\n"
 
-// yields are where goroutines meet: the first statement that each of these functions gets.
+// yields lists the synchronization functions to patch, and the statement to insert at the start of each.
 var yields = []struct{ file, function, statement string }{
 	{"runtime/proc.go", "func newproc(", "defer shake()"},
 	{"runtime/chan.go", "func chansend(", "defer shake()"},
@@ -35,7 +35,7 @@ var yields = []struct{ file, function, statement string }{
 	{"sync/mutex.go", "func (m *Mutex) Unlock(", "defer shake()"},
 }
 
-// writeOverlay writes the changed files to dir, and returns the path of what go's flag -overlay takes.
+// writeOverlay writes the patched files to dir, and returns the path to pass to go's -overlay flag.
 func writeOverlay(ctx context.Context, dir string) (string, error) {
 	root, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 	if err != nil {
@@ -51,7 +51,7 @@ func writeOverlay(ctx context.Context, dir string) (string, error) {
 			}
 		}
 		if files[y.file] = prepend(text, y.function, y.statement); files[y.file] == nil {
-			return "", fmt.Errorf("%s of this Go has no %q: fit yields in scripts/gotest/shake.go to it", y.file, y.function)
+			return "", fmt.Errorf("%s in this Go version has no %q: update yields in scripts/gotest/shake.go", y.file, y.function)
 		}
 	}
 	var overlay struct{ Replace map[string]string }

@@ -15,26 +15,26 @@ import (
 type event struct {
 	Action  string
 	Package string
-	Test    string // "" for what is about the package
+	Test    string // empty for package-level events
 	Output  string
 }
 
-// tally is what became of each test, over all runs. Keys are a package and a test.
+// tally holds each test's result over all runs. Its maps are keyed by package and test name.
 type tally struct {
 	out      io.Writer
-	forgives bool // a package in which the race detector itself broke is put into broken
+	forgives bool // if set, a package whose race detector crashed goes to broken instead of failed
 
 	passed  map[string]bool
-	failed  map[string]string // and the first message: a long report may stand behind it
-	skipped map[string]string // and why
+	failed  map[string]string // the value is the first message of what may be a long report
+	skipped map[string]string // the value is the reason
 	broken  []string
 
 	open map[string]*attempt // packages whose tests run
 }
 
-// attempt is one package in one run. Test "" is the package itself.
+// attempt collects the results of one run of a package. The test name "" stands for the package itself.
 type attempt struct {
-	said  []event           // what was printed, but for the steps of tests
+	said  []event           // the output, without the "===" progress lines
 	ended map[string]string // how each test has ended
 	first map[string]string // its first message
 	last  map[string]string // its last line so far
@@ -69,7 +69,7 @@ func (t *tally) take(e event) {
 		a.keep(e)
 	case "pass", "fail", "skip":
 		if e.Test != "" {
-			if a.ended[e.Test] != "fail" { // in an earlier one of several runs
+			if a.ended[e.Test] != "fail" { // keep a failure from an earlier repetition
 				a.ended[e.Test] = e.Action
 			}
 			return
@@ -92,10 +92,10 @@ func (a *attempt) keep(e event) {
 	}
 }
 
-// message is how the testing package begins what a test says.
+// message matches the file and line prefix of a test's log message.
 var message = regexp.MustCompile(`^\S+\.go:\d+: `)
 
-// output is what was printed, but for tests that passed.
+// output returns all output except that of passed tests.
 func (a *attempt) output() string {
 	var b strings.Builder
 	for _, e := range a.said {
@@ -106,7 +106,7 @@ func (a *attempt) output() string {
 	return b.String()
 }
 
-// end counts the tests of a package.
+// end records the results of a package that has finished.
 func (t *tally) end(e event, a *attempt) {
 	if e.Action == "fail" {
 		fmt.Fprint(t.out, a.output())
@@ -118,7 +118,7 @@ func (t *tally) end(e event, a *attempt) {
 			t.failed[e.Package] = ""
 		}
 	} else if len(a.ended) > 0 {
-		fmt.Fprintln(t.out, a.last[""]) // ok, its name and the time
+		fmt.Fprintln(t.out, a.last[""]) // the package's "ok" line
 	}
 	for test, how := range a.ended {
 		key := e.Package + " " + test
@@ -133,9 +133,8 @@ func (t *tally) end(e event, a *attempt) {
 	}
 }
 
-// detectorBroke tells the race detector's own crash from a failure: no test has failed then. Go code
-// that breaks says "panic", and is not meant. The cause is a fault of Go's with tests in fake time,
-// which testdata/detector shows by itself; where that passes, this can go.
+// detectorBroke reports whether output shows a crash of the race detector itself, rather than a test failure or a panic. The crash
+// is a Go bug with tests in fake time, which testdata/detector reproduces. Once that test passes, this workaround can be removed.
 func detectorBroke(output string) bool {
 	crash := regexp.MustCompile(`(?m)^SIGSEGV: segmentation violation|^ThreadSanitizer: CHECK failed`)
 	failure := regexp.MustCompile(`(?m)--- FAIL|DATA RACE|^panic:`)
@@ -158,7 +157,7 @@ func (t *tally) report() error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.failed)) {
 		fmt.Fprintf(t.out, "FAILED: %s\n", strings.TrimSuffix(key+": "+t.failed[key], ": "))
-		delete(t.passed, key) // in another run
+		delete(t.passed, key) // it may have passed in another run
 	}
 	fmt.Fprintf(t.out, "%d passed, %d failed\n", len(t.passed), len(t.failed))
 	if len(t.failed) > 0 {

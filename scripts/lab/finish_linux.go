@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// finish ends the load, collects what there is to know, and judges.
+// finish stops the load, collects the final state, and checks the history.
 func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 	stop, cancel := context.WithTimeout(ctx, stopWithin)
 	defer cancel()
@@ -54,7 +54,7 @@ func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 	return r.judge(in)
 }
 
-// judge keeps the report beside the history, and what it was made from.
+// judge checks the history, and saves the report and its input in the run's directory.
 func (r *runner) judge(in history.Input) error {
 	report := history.Check(in)
 	for _, v := range report.Failed() {
@@ -84,8 +84,8 @@ func (r *runner) judge(in history.Input) error {
 	return nil
 }
 
-// stored stops the agents and reads what is on their disks: that must be what they
-// said, and the same everywhere.
+// stored stops the agents and reads their state from disk. It checks that each has the revision that it reported, and records the
+// state hashes for comparison.
 func (r *runner) stored(ctx context.Context, nodes []history.NodeState) error {
 	all, at, err := r.w.Stored(ctx)
 	if err != nil {
@@ -116,14 +116,14 @@ func (r *runner) leaders() ([]history.Leader, error) {
 	return out, nil
 }
 
-// deaths are agents that ended by themselves without a fault that makes them.
+// deaths fails the run if an agent exited without a fault that allows it.
 func (r *runner) deaths() {
 	for _, n := range r.w.Nodes {
 		for _, d := range n.Deaths() {
 			if d.Excused {
 				continue
 			}
-			r.result.fail("deaths", fmt.Sprintf("%s ended by itself with %d at %s: %s", d.Node, d.Code, d.At.Format(time.TimeOnly), d.Words))
+			r.result.fail("deaths", fmt.Sprintf("%s exited unexpectedly with code %d at %s: %s", d.Node, d.Code, d.At.Format(time.TimeOnly), d.Words))
 		}
 	}
 }

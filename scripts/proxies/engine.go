@@ -72,7 +72,7 @@ func (e *engine) upload(w http.ResponseWriter, r *http.Request) {
 func (e *engine) socket(w http.ResponseWriter, r *http.Request) {
 	c, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true})
 	if err != nil {
-		return // answered
+		return // Accept has sent an error response
 	}
 	defer c.CloseNow()
 	if _, _, err := c.Read(r.Context()); err != nil {

@@ -45,7 +45,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	flags := flag.NewFlagSet("proxies", flag.ContinueOnError)
 	binary := flags.String("binary", "", "usher")
-	dir := flags.String("dir", "", "for all files")
+	dir := flags.String("dir", "", "working directory")
 	pause := flags.Duration("pause", 0, "between two events of a stream")
 	if err := flags.Parse(args); err != nil {
 		return err

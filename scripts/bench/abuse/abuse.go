@@ -1,28 +1,26 @@
 //go:build linux
 
-// Package abuse shows that those who abuse the door do not harm those who use it.
+// Package abuse measures how abusive clients affect the door's honest users.
 //
-// For each kind of abuse it starts an agent of its own, with the built-in engine, and honest
-// users who ask at a fixed rate, whether they are answered or not: a request's latency counts
-// from when it should have been sent, so that a stall is seen by all requests that it delays.
-// The honest users, the abusers and what takes processor time for the control are copies of
-// this program, each a process:
+// For each kind of abuse it starts a new agent with the built-in engine. Honest users send requests on a fixed schedule, regardless
+// of the responses. Latency is measured from the time a request was due, so a stall shows in every request that it delays. The
+// honest users, the abusers and the control's CPU burner are child processes of this program:
 //
 //	honest users --.
 //	               +--> agent (door, built-in engine)
-//	abusers     ---'
+//	abusers -------'
 //
-//	phases:  warm-up | alone | abuse | after | control
+//	phases: warm-up | alone | abuse | after | control
 //
-// What is fair: abusers have machines of their own, these have not. In the control a process
-// does nothing but take as much processor time as the abusers took, so that what the abuse
-// does to the agent is told from what it takes of the machine. The 99th percentile during the
-// abuse is compared with the larger one of alone and control.
+// Unlike real attackers, these abusers share the agent's machine. To separate that effect, the control phase runs a process that
+// only burns as much CPU time as the abusers used. The 99th percentile during the abuse is compared with the larger of those in the
+// alone and control phases.
 //
-// A crowd is judged while all of it is there, before an engine whose answers cost nothing; its coming and going are told beside that.
+// A crowd, which is an abuse by many connections, uses an engine with precomputed responses. It is evaluated while all its
+// connections are open; ramp-up and ramp-down are reported separately.
 //
-// Limits: twice the 99th percentile; 200 MiB of resident memory above that of before; no
-// honest request fails. An abuse that did not take place fails, too.
+// A run fails if the 99th percentile more than doubles, resident memory grows by more than 200 MiB, an honest request fails, or the
+// abuse did not actually take place.
 package abuse
 
 import (
@@ -40,19 +38,20 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// options are what the driver and its experiments are told.
+// options configures the driver and its experiments.
 type options struct {
 	usher    string        // binary
-	time     time.Duration // of a phase
+	time     time.Duration // duration of each phase
 	warmUp   time.Duration
 	count    int     // slow clients, or starved streams
-	users    int     // honest ones
-	rate     float64 // of their requests a second, all together
-	cpu      float64 // of one core that abusers may take
+	users    int     // number of honest users
+	rate     float64 // total honest requests per second
+	cpu      float64 // fraction of one core that the abusers may use
 	strength float64 // multiplies the rates of abuse
 }
 
-// Run is the command, or one of the copies that it starts: honest TASK, abusers TASK, burner TASK, engine ADDRESS.
+// Run runs the benchmark, or one of its child processes if args is "honest TASK", "abusers TASK", "burner TASK" or "engine
+// ADDRESS".
 func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	if len(args) == 2 {
 		switch args[0] {
@@ -70,14 +69,14 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	var only string
 	var err error
 	d.Run, err = report.Parse(ctx, "abuse", args, out, progress, func(f *flag.FlagSet) {
-		f.StringVar(&only, "only", "*", "the kinds of abuse, by name, where * stands for anything, with commas between")
+		f.StringVar(&only, "only", "*", "comma-separated kinds of abuse; * is a wildcard")
 		f.DurationVar(&d.time, "for", 20*time.Second, "how long each phase takes")
-		f.DurationVar(&d.warmUp, "warm-up", 3*time.Second, "what comes before them and does not count")
-		f.IntVar(&d.count, "count", 1000, "slow clients; starved streams")
+		f.DurationVar(&d.warmUp, "warm-up", 3*time.Second, "unmeasured time before the first phase")
+		f.IntVar(&d.count, "count", 1000, "number of slow clients or starved streams")
 		f.IntVar(&d.users, "users", 50, "honest users, each with a connection and a session")
-		f.Float64Var(&d.rate, "rate", 500, "their requests a second, all together")
-		f.Float64Var(&d.cpu, "cpu", 0.25, "the part of one core that abusers may take")
-		f.Float64Var(&d.strength, "strength", 1, "multiplies how often a second abusers do what they do")
+		f.Float64Var(&d.rate, "rate", 500, "total honest requests per second")
+		f.Float64Var(&d.cpu, "cpu", 0.25, "fraction of one core that the abusers may use")
+		f.Float64Var(&d.strength, "strength", 1, "multiplier for the rate of abuse")
 	})
 	if err != nil {
 		return err
@@ -97,14 +96,14 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 		return err
 	}
 	return d.Finish([]string{
-		"one agent for each kind of abuse; built-in engine, for a crowd one with fixed answers",
+		"one agent for each kind of abuse; the built-in engine, or one with fixed responses for a crowd",
 		fmt.Sprintf("%d honest users, %.0f requests a second, sent when they are due; phases of %s", d.users, d.rate, d.time),
-		fmt.Sprintf("abusers take at most %.0f %% of one core; the control takes what they took", 100*d.cpu),
-		"ratio: the 99th percentile during the abuse by the larger one of alone and control",
+		fmt.Sprintf("abusers use at most %.0f %% of one core; the control burns the same CPU time", 100*d.cpu),
+		"ratio: the 99th percentile during the abuse, divided by the larger of alone and control",
 	}, tables(all), goals(all)...)
 }
 
-// choose is the kinds that one of the patterns between commas matches.
+// choose returns the kinds that match one of the comma-separated patterns.
 func choose(only string) ([]kind, error) {
 	var out []kind
 	for _, k := range kinds {

@@ -12,19 +12,18 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// pipelined is how many large answers a slow reader asks for at once: more than the kernels
-// keep of what is not read.
+// pipelined is the number of large responses that a slow reader requests at once, enough to fill the socket buffers.
 const pipelined = 3
 
-// announced is the length of bodies that do not come: one that the door reads whole before
-// it asks the engine.
+// announced is the Content-Length of bodies that never arrive in full. It is small enough that the door buffers the body before it
+// contacts the engine.
 const announced = 60000
 
 func (a *abusers) head(method, path, more string) string {
 	return method + " " + path + " HTTP/1.1\r\nHost: " + cluster.ServerName + "\r\nCookie: " + a.cookie + "\r\n" + more
 }
 
-// abuseH1 is one slow client.
+// abuseH1 runs one slow HTTP/1.1 client.
 func (a *abusers) abuseH1(ctx context.Context, c net.Conn) error {
 	a.did(1)
 	a.tally.did(1)
@@ -40,7 +39,7 @@ func (a *abusers) abuseH1(ctx context.Context, c net.Conn) error {
 	}
 }
 
-// drip sends a beginning, then a byte at a time, until the door has enough.
+// drip sends beginning and then one byte at a time, until the door closes the connection.
 func (a *abusers) drip(ctx context.Context, c net.Conn, beginning string) error {
 	answer := make(chan error, 1)
 	go func() { answer <- a.answer(c) }()
@@ -55,13 +54,13 @@ func (a *abusers) drip(ctx context.Context, c net.Conn, beginning string) error 
 			_, err = io.WriteString(c, "x")
 		}
 	}
-	if cause := <-answer; cause != nil { // it ends with the connection, which ctx closes
+	if cause := <-answer; cause != nil { // the reader returns when ctx closes the connection
 		return cause
 	}
 	return err
 }
 
-// answer reads what the door says, to the end of the connection.
+// answer reads the door's response until the connection closes, and records its status.
 func (a *abusers) answer(c net.Conn) error {
 	b, err := io.ReadAll(io.LimitReader(c, 1<<20))
 	if status, ok := bytes.CutPrefix(b, []byte("HTTP/1.1 ")); ok && len(status) > 3 {
@@ -74,7 +73,7 @@ func (a *abusers) answer(c net.Conn) error {
 	return err
 }
 
-// sip asks for much and takes little of it.
+// sip requests large responses and reads them very slowly.
 func (a *abusers) sip(ctx context.Context, c net.Conn) error {
 	one := a.head("GET", largePath, "\r\n")
 	sent := make(chan error, 1)

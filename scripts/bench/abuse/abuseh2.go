@@ -17,25 +17,25 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// abuserH2 is a connection of HTTP/2. Its writer is the abuse, its reader counts answers.
+// abuserH2 is an abusive HTTP/2 connection. Its writer carries out the abuse, and its reader counts responses.
 type abuserH2 struct {
 	*abusers
 	net.Conn
 	wire *wire
-	slow bool // opens its windows byte by byte
+	slow bool // opens its flow-control windows one byte at a time
 
 	mu   sync.Mutex
 	open map[uint32]bool // streams that are held
-	free chan struct{}   // one of them has ended; capacity 1
+	free chan struct{}   // signals that a held stream has ended; capacity 1
 }
 
-// So many requests go at once, and are taken back so much later: the door has begun with them.
+// The rapid reset attack sends rapid requests at once, and resets them after rapidWait, when the door has started on them.
 const (
 	rapid     = 20
 	rapidWait = 5 * time.Millisecond
 )
 
-// abuseH2 begins the connection and does what the kind does.
+// abuseH2 starts an HTTP/2 connection and carries out the abuse on it.
 func (a *abusers) abuseH2(ctx context.Context, c net.Conn) error {
 	h := &abuserH2{abusers: a, Conn: c, wire: newWire(), open: map[uint32]bool{}, free: make(chan struct{}, 1)}
 	defer h.forgetAll()
@@ -59,14 +59,14 @@ func (a *abusers) abuseH2(ctx context.Context, c net.Conn) error {
 		ended <- h.read(own)
 	}()
 	err := h.write(own)
-	_ = c.SetReadDeadline(time.Now().Add(time.Second)) // for what the door has said already
+	_ = c.SetReadDeadline(time.Now().Add(time.Second)) // lets the reader drain frames that were already sent
 	if said := <-ended; errors.As(said, new(endError)) || err == nil || errors.Is(err, context.Canceled) {
 		return said
 	}
 	return err
 }
 
-// write does what the kind does until that fails.
+// write sends the abusive frames until a write fails.
 func (h *abuserH2) write(ctx context.Context) error {
 	if err := h.send(); err != nil {
 		return err
@@ -98,17 +98,17 @@ func (h *abuserH2) post() target {
 	return target{Method: "POST", Path: "/doc/sales", Cookie: h.cookie, Length: announced}
 }
 
-// send writes what was prepared.
+// send writes the buffered frames.
 func (h *abuserH2) send() error {
 	_ = h.SetWriteDeadline(time.Now().Add(patience))
 	_, err := h.Write(h.wire.take())
 	if ne := net.Error(nil); errors.As(err, &ne) && ne.Timeout() {
-		return endError("not read from any more")
+		return endError("the door stopped reading")
 	}
 	return err
 }
 
-// flood does the same again and again, so often a write.
+// flood calls act until an error occurs, and writes the frames after every batch calls.
 func (h *abuserH2) flood(ctx context.Context, batch int, act func(stream uint32)) error {
 	for stream := uint32(1); ; {
 		if err := h.governor.take(ctx, batch); err != nil {
@@ -126,7 +126,7 @@ func (h *abuserH2) flood(ctx context.Context, batch int, act func(stream uint32)
 	}
 }
 
-// takeBack asks and takes back.
+// takeBack repeatedly sends requests and resets them.
 func (h *abuserH2) takeBack(ctx context.Context) error {
 	for stream := uint32(1); ; stream += 2 * rapid {
 		if err := h.governor.take(ctx, rapid); err != nil {
@@ -152,8 +152,7 @@ func (h *abuserH2) takeBack(ctx context.Context) error {
 	}
 }
 
-// hold keeps streams open, and opens others for those that the door ends. Each second it does
-// for each what keeps it alive.
+// hold keeps streams open and replaces those that the door closes. Once a second it sends just enough to keep them alive.
 func (h *abuserH2) hold(ctx context.Context) error {
 	tick := time.NewTicker(dribble)
 	defer tick.Stop()
@@ -182,7 +181,7 @@ func (h *abuserH2) hold(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-h.free:
-			if err := cluster.Sleep(ctx, 10*time.Millisecond); err != nil { // one that is refused at once is not tried at once
+			if err := cluster.Sleep(ctx, 10*time.Millisecond); err != nil { // avoids a busy loop if streams are refused
 				return err
 			}
 		case <-tick.C:
@@ -193,7 +192,7 @@ func (h *abuserH2) hold(ctx context.Context) error {
 	}
 }
 
-// dripAll is a byte for each stream that is held.
+// dripAll advances each held stream by one byte.
 func (h *abuserH2) dripAll() error {
 	h.mu.Lock()
 	for stream := range h.open {
@@ -206,7 +205,7 @@ func (h *abuserH2) dripAll() error {
 	}
 	h.mu.Unlock()
 	if h.Kind.Name == "window-zero" {
-		h.wire.ping() // so that the door has not to ask whether anybody is there
+		h.wire.ping() // keeps the door from probing the connection as idle
 	}
 	return h.send()
 }
@@ -235,7 +234,7 @@ func (h *abuserH2) forget(stream uint32) {
 	h.tally.hold(-1)
 	select {
 	case h.free <- struct{}{}:
-	default: // it is known
+	default: // a signal is already pending
 	}
 }
 
@@ -247,8 +246,7 @@ func (h *abuserH2) forgetAll() {
 	h.tally.hold(-n)
 }
 
-// read counts the door's answers. It returns an endError when the door says why it ends the
-// connection.
+// read counts the door's responses. It returns an endError if the door sent a GOAWAY before the connection ended.
 func (h *abuserH2) read(ctx context.Context) error {
 	if h.Kind.Name == "ping-deaf" {
 		<-ctx.Done()
@@ -286,11 +284,11 @@ func (h *abuserH2) read(ctx context.Context) error {
 	}
 }
 
-// status is what the head of an answer says.
+// status returns the status code in a response's header block.
 func status(fields *hpack.Decoder, block []byte) string {
 	all, err := fields.DecodeFull(block)
 	if err != nil || len(all) == 0 || all[0].Name != ":status" {
-		return fmt.Sprintf("an answer that is none (%v)", err)
+		return fmt.Sprintf("malformed response (%v)", err)
 	}
 	return all[0].Value
 }

@@ -23,21 +23,21 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// abuseTask is what the process of abusers is told.
+// abuseTask configures the abusers' process.
 type abuseTask struct {
 	Kind     kind
 	Address  string
-	Cert     string // file; "": without TLS
+	Cert     string // path of the certificate; empty for no TLS
 	Count    int
 	CPU      float64
 	Strength float64
 }
 
-// largePath is answered with some 100 KiB.
+// largePath returns a response of about 100 KiB.
 const largePath = "/doc/sales/api/query?limit=400"
 
-// ownAddress is where abusers come from, the first of them: not from that of honest users, which the door would
-// take them for. All of 127.0.0.0/8 is this machine.
+// ownAddress returns the abusers' nth source address in the loopback range. It differs from the honest users' address, so that the
+// door can tell them apart.
 func ownAddress(n int) net.IP { return net.IPv4(127, 0, 0, byte(2+n)) } //nolint:gosec // there are few
 
 // Pauses of abusers.
@@ -45,22 +45,22 @@ const (
 	dribble = time.Second            // between the bytes of slow clients
 	again   = 200 * time.Millisecond // before a connection that was ended is opened again
 
-	beginWithin = time.Minute // all of them
+	beginWithin = time.Minute // time limit for all abusers to start
 )
 
-// abusers are all of a process.
+// abusers holds the state that all abusive connections of the process share.
 type abusers struct {
 	abuseTask
-	tally    tally // zero is ready
+	tally    tally // the zero value is ready to use
 	governor *governor
-	tls      *tls.Config // nil: without
+	tls      *tls.Config // nil for no TLS
 	cookie   string
 	dialled  atomic.Int64
-	attempts atomic.Int64  // connections that were not taken, and acts
-	there    chan struct{} // closed when there were enough of them that all have begun
+	attempts atomic.Int64  // counts abusive actions and refused connections
+	there    chan struct{} // closed once attempts shows that all abusers have started
 }
 
-// did counts acts, or attempts.
+// did counts n abusive actions or refused connections.
 func (a *abusers) did(n int) {
 	all := int64(a.Kind.all(a.Count))
 	if now := a.attempts.Add(int64(n)); now >= all && now-int64(n) < all {
@@ -68,8 +68,8 @@ func (a *abusers) did(n int) {
 	}
 }
 
-// beAbusers abuses until in ends. It prints a line once all connections were tried, and the
-// outcome at the end.
+// beAbusers runs the abusers until in is closed. It prints one line once all connections have been attempted, and the outcome at
+// the end.
 func beAbusers(text string, in io.Reader, out io.Writer) error {
 	a := &abusers{there: make(chan struct{})}
 	if err := json.Unmarshal([]byte(text), &a.abuseTask); err != nil {
@@ -109,13 +109,13 @@ func beAbusers(text string, in io.Reader, out io.Writer) error {
 	if err := w.Flush(); err != nil {
 		cancel()
 		running.Wait()
-		return fmt.Errorf("say that all are there: %w", err)
+		return fmt.Errorf("report that the abusers have started: %w", err)
 	}
 	running.Wait()
 	return json.NewEncoder(out).Encode(a.tally.outcome())
 }
 
-// login opens the one session of all abusers: to open sessions is another abuse.
+// login opens one session that all abusers share, because opening many sessions would be a different kind of abuse.
 func (a *abusers) login(ctx context.Context) error {
 	way := &http.Transport{DisableKeepAlives: true}
 	scheme := "http://"
@@ -142,12 +142,12 @@ func (a *abusers) login(ctx context.Context) error {
 	return nil
 }
 
-// again keeps one connection, which is opened again when it is ended.
+// again keeps one abusive connection open, reconnecting whenever it is closed.
 func (a *abusers) again(ctx context.Context) {
 	for ctx.Err() == nil {
 		n := 0
 		if a.Kind.Hold && a.Kind.Many == 1 || a.Kind.Crowd {
-			n = 1 // the connections are the abuse, and as many a second as that may be
+			n = 1 // connecting is itself the abuse, so the rate limit applies to it
 		}
 		if a.governor.take(ctx, n) != nil {
 			return
@@ -186,9 +186,8 @@ func (a *abusers) connect(ctx context.Context) (net.Conn, error) {
 	return tc, nil
 }
 
-// narrow makes the kernels at both ends keep little of what is not read: a small window, and
-// segments as they are beyond one machine. On loopback they are so large that megabytes would
-// have to be asked for before the door notices anything, which would be another abuse.
+// narrow shrinks the socket buffers at both ends by setting a small receive window and a realistic segment size. With loopback's
+// defaults, a client would have to request megabytes before the door's writes block, which would be a different kind of abuse.
 func narrow(_, _ string, c syscall.RawConn) error {
 	var err error
 	cerr := c.Control(func(fd uintptr) {
@@ -200,7 +199,7 @@ func narrow(_, _ string, c syscall.RawConn) error {
 	return errors.Join(cerr, err)
 }
 
-// abuse is what is done with one connection, which it closes. It says how that ended.
+// abuse carries out the abuse on c, closes it, and returns a description of how the connection ended.
 func (a *abusers) abuse(ctx context.Context, c net.Conn) string {
 	defer c.Close()
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
@@ -217,7 +216,7 @@ func (a *abusers) abuse(ctx context.Context, c net.Conn) string {
 	return howEnded(err)
 }
 
-// endError is an end that says more than the connection's.
+// endError gives a more specific reason for the end of a connection than the network error does.
 type endError string
 
 func (e endError) Error() string { return string(e) }

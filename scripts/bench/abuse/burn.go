@@ -14,14 +14,14 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// slice is how often what takes processor time does so: abusers are woken as often.
+// slice is the interval at which the CPU burner wakes up, which is about as often as the abusers do.
 const slice = 5 * time.Millisecond
 
-// burn takes a part of a core until in ends, and does nothing else.
+// burn uses the fraction of a core given in text until in is closed.
 func burn(text string, in io.Reader) error {
 	share, err := strconv.ParseFloat(text, 64)
 	if err != nil {
-		return fmt.Errorf("read the part of a core: %w", err)
+		return fmt.Errorf("parse the CPU share: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -34,16 +34,16 @@ func burn(text string, in io.Reader) error {
 		for ownTime() < until {
 		}
 		wait := spared(time.Since(began), ownTime(), share)
-		_ = cluster.Sleep(ctx, max(wait, time.Millisecond)) // the loop sees why
+		_ = cluster.Sleep(ctx, max(wait, time.Millisecond)) // the loop condition checks ctx
 	}
 	return nil
 }
 
-// ownTime is the processor time of this process so far.
+// ownTime returns the CPU time that this process has used.
 func ownTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &ts); err != nil {
-		return 0 // the clock is always there
+		return 0 // this clock always exists
 	}
 	return time.Duration(ts.Nano())
 }

@@ -16,11 +16,10 @@ import (
 	"time"
 )
 
-// childWithin bounds what a child takes to answer, and to end.
+// childWithin is the time limit for a child to respond or exit.
 const childWithin = 90 * time.Second
 
-// child is a copy of this program in another role. It ends with its standard input, so that
-// it does not outlive the driver.
+// child is a process of this program in another role. It exits when its standard input closes, so it cannot outlive the driver.
 type child struct {
 	cmd   *exec.Cmd
 	in    io.WriteCloser
@@ -28,7 +27,7 @@ type child struct {
 	words strings.Builder
 }
 
-// start makes one that is killed when ctx ends. Its task is given as JSON.
+// start starts a child and passes it task as JSON. The child is killed when ctx ends.
 func start(ctx context.Context, role string, task any) (*child, error) {
 	text, err := json.Marshal(task)
 	if err != nil {
@@ -41,7 +40,7 @@ func start(ctx context.Context, role string, task any) (*child, error) {
 	c := &child{cmd: exec.CommandContext(ctx, self, "abuse", role, string(text))}
 	c.cmd.Stderr = &c.words
 	c.cmd.WaitDelay = time.Second
-	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a Ctrl-C is the driver's
+	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // only the driver receives Ctrl-C
 	if c.in, err = c.cmd.StdinPipe(); err != nil {
 		return nil, fmt.Errorf("make a pipe: %w", err)
 	}
@@ -58,7 +57,7 @@ func start(ctx context.Context, role string, task any) (*child, error) {
 
 func (c *child) pid() int { return c.cmd.Process.Pid }
 
-// line is the next one that it prints.
+// line reads the child's next line of output.
 func (c *child) line() (string, error) {
 	late := time.AfterFunc(childWithin, func() { _ = c.cmd.Process.Kill() })
 	defer late.Stop()
@@ -69,7 +68,7 @@ func (c *child) line() (string, error) {
 	return s, nil
 }
 
-// ask has it print what became of the phase.
+// ask reads the child's results since the previous call into out.
 func (c *child) ask(out any) error {
 	if _, err := io.WriteString(c.in, "mark\n"); err != nil {
 		return fmt.Errorf("ask a child: %w", err)
@@ -83,12 +82,12 @@ func (c *child) read(out any) error {
 		return err
 	}
 	if err := json.Unmarshal([]byte(s), out); err != nil {
-		return fmt.Errorf("read what a child found: %w", err)
+		return fmt.Errorf("decode a child's results: %w", err)
 	}
 	return nil
 }
 
-// end lets it end. With out, it says something at its end.
+// end stops the child and waits for it. If out is not nil, it receives the child's final report.
 func (c *child) end(out any) error {
 	err := c.in.Close()
 	if out != nil && err == nil {

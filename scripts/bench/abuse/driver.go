@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// driver goes through the kinds of abuse.
+// driver runs one experiment for each kind of abuse.
 type driver struct {
 	*report.Run
 	options
@@ -27,7 +27,7 @@ type driver struct {
 	door  cluster.Certificate
 }
 
-// all measures each kind on an agent of its own.
+// all measures each kind on a new agent.
 func (d *driver) all(ctx context.Context) ([]result, error) {
 	var err error
 	if d.door, err = cluster.NewCertificate(d.dir); err != nil {
@@ -49,7 +49,7 @@ func (d *driver) all(ctx context.Context) ([]result, error) {
 	return out, nil
 }
 
-// makeDocument writes a document of which 400 rows are some 100 KiB.
+// makeDocument writes a document in which 400 rows take about 100 KiB.
 func makeDocument(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return fmt.Errorf("make a directory: %w", err)
@@ -65,8 +65,8 @@ func makeDocument(dir string) error {
 	return nil
 }
 
-// engine starts the built-in engine, or for a crowd that of beEngine, in a process of its own: what its answers take is not
-// the agent's memory.
+// engine starts the built-in engine, or beEngine for a crowd. It is a separate process, so that its memory is not attributed to the
+// agent.
 func (d *driver) engine(ctx context.Context, k kind, dir string) (*cluster.Process, string, error) {
 	free, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
@@ -84,7 +84,7 @@ func (d *driver) engine(ctx context.Context, k kind, dir string) (*cluster.Proce
 	return p, free[0], p.StartAt(ctx, free[0])
 }
 
-// one measures one kind.
+// one measures one kind of abuse.
 func (d *driver) one(ctx context.Context, k kind) (r result, err error) {
 	dir, err := os.MkdirTemp(d.dir, k.Name+"-")
 	if err != nil {
@@ -117,7 +117,7 @@ func (d *driver) one(ctx context.Context, k kind) (r result, err error) {
 	}
 	r, err = x.run(ctx)
 	if err = errors.Join(err, honest.end(nil)); err != nil {
-		return r, fmt.Errorf("%w; the agent's last words:\n%s", err, u.Agents[0].Words())
+		return r, fmt.Errorf("%w; end of the agent's log:\n%s", err, u.Agents[0].Words())
 	}
 	return r, nil
 }
@@ -133,7 +133,7 @@ type experiment struct {
 
 func (x *experiment) run(ctx context.Context) (result, error) {
 	r := result{Kind: x.kind, Needed: x.kind.needed(x.count)}
-	if err := x.honest.ask(&latencies{}); err != nil { // sessions are open
+	if err := x.honest.ask(&latencies{}); err != nil { // waits until the sessions are open
 		return r, err
 	}
 	rest := func() error { return cluster.Sleep(ctx, x.time) }
@@ -155,7 +155,7 @@ func (x *experiment) run(ctx context.Context) (result, error) {
 	return r, nil
 }
 
-// phase does something while honest users go on, and tells how they fared.
+// phase calls do and records in p the honest users' latencies, the CPU use and the agent's memory during the call.
 func (x *experiment) phase(ctx context.Context, p *phase, do func() error) error {
 	watched, stop := context.WithCancel(ctx)
 	var watching sync.WaitGroup
@@ -178,7 +178,7 @@ func (x *experiment) phase(ctx context.Context, p *phase, do func() error) error
 	return x.honest.ask(&p.Latencies)
 }
 
-// watch is the most resident memory of the agent until ctx ends.
+// watch samples the agent's resident memory until ctx ends, and returns the peak.
 func (x *experiment) watch(ctx context.Context) (most uint64) {
 	for {
 		if p, err := process.NewProcess(int32(x.agent.PID())); err == nil {
@@ -192,7 +192,7 @@ func (x *experiment) watch(ctx context.Context) (most uint64) {
 	}
 }
 
-// abused is the time of the abuse: until all abusers have begun, and then a phase.
+// abused starts the abusers, waits until all have begun, and lets them run for one phase.
 func (x *experiment) abused(ctx context.Context, r *result) error {
 	abusers, err := start(ctx, "abusers", x.abuse)
 	if err != nil {
@@ -216,7 +216,7 @@ func (x *experiment) abused(ctx context.Context, r *result) error {
 	return errors.Join(err, err2, abusers.end(&r.Outcome))
 }
 
-// burnt has a process take what the abusers took.
+// burnt runs the control phase, in which a process burns the given share of a core.
 func (x *experiment) burnt(ctx context.Context, share float64) error {
 	burner, err := start(ctx, "burner", max(share, 0.001))
 	if err != nil {

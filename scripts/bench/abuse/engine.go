@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// beEngine serves answers that are made already, as long as those of the built-in engine. That one would take more of the
-// machine for a crowd's requests than the door does, and honest users would wait for it, not for the door.
+// beEngine serves precomputed responses of the same sizes as the built-in engine's. Under a crowd, the built-in engine would use
+// more CPU than the door, and the benchmark would measure the engine instead.
 func beEngine(ctx context.Context, address string) error {
 	large := bytes.Repeat([]byte("note "), 22<<10)
 	s := &http.Server{Addr: address, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -8,22 +8,21 @@ import (
 	"time"
 )
 
-// behind is how much of what was not done in time is made up for.
+// behind limits how much lost time the governor makes up for with a burst.
 const behind = 50 * time.Millisecond
 
-// governor bounds what all abusers do together: acts a second, and the part of a core that
-// their process takes.
+// governor limits the abusers' total actions per second and their share of a core.
 type governor struct {
 	rate  float64
 	share float64
-	cpu   func() time.Duration // of this process so far
+	cpu   func() time.Duration // returns the process's CPU time so far
 	began time.Time
 
 	mu   sync.Mutex
-	next time.Time // when the next act may be done
+	next time.Time // earliest time of the next action
 }
 
-// take waits until n more acts may be done; it returns an error when ctx ends first.
+// take waits until n more actions are allowed. It returns an error if ctx ends first.
 func (g *governor) take(ctx context.Context, n int) error {
 	now := time.Now()
 	g.mu.Lock()
@@ -43,7 +42,7 @@ func (g *governor) take(ctx context.Context, n int) error {
 	}
 }
 
-// schedule is called with the lock held.
+// schedule reserves n actions and returns the time at which they may start. The caller must hold g.mu.
 func (g *governor) schedule(now time.Time, n int) time.Time {
 	if late := now.Add(-behind); g.next.Before(late) {
 		g.next = late
@@ -53,7 +52,7 @@ func (g *governor) schedule(now time.Time, n int) time.Time {
 	return at
 }
 
-// spared is how long a process has to rest until it took no more than its share.
+// spared returns how long a process must sleep to bring its average CPU use down to share.
 func spared(elapsed, cpu time.Duration, share float64) time.Duration {
 	return max(0, time.Duration(float64(cpu)/share)-elapsed)
 }

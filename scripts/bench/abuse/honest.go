@@ -19,19 +19,19 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// honestTask is what the process of honest users is told.
+// honestTask configures the honest users' process.
 type honestTask struct {
 	Address string
-	Cert    string // file; "": without TLS
+	Cert    string // path of the certificate; empty for no TLS
 	Users   int
 	Rate    float64
 }
 
-// patience is after how long a request is given up.
+// patience is the timeout of a request.
 const patience = 10 * time.Second
 
-// beHonest has users ask until in ends. For each line of it, it prints what became of the
-// requests that were due since the one before, as JSON.
+// beHonest runs the honest users until in is closed. For each line read from in, it prints as JSON the latencies of the requests
+// that were due since the previous line.
 func beHonest(text string, in io.Reader, out io.Writer) error {
 	var t honestTask
 	if err := json.Unmarshal([]byte(text), &t); err != nil {
@@ -69,12 +69,12 @@ func beHonest(text string, in io.Reader, out io.Writer) error {
 	return lines.Err()
 }
 
-// collect waits until all that was due is done.
+// collect waits for the requests that were due between from and to, and returns their latencies.
 func collect(ctx context.Context, users []*user, from, to time.Duration) (latencies, error) {
 	err := cluster.Until(ctx, 6*patience, "the requests that were due are done", func(context.Context) error {
 		for _, u := range users {
 			if time.Duration(u.at.Load()) < to {
-				return errors.New("they are not")
+				return errors.New("requests are still pending")
 			}
 		}
 		return nil
@@ -89,24 +89,24 @@ func collect(ctx context.Context, users []*user, from, to time.Duration) (latenc
 	return within(all, from, to), nil
 }
 
-// user is one with a connection and a session.
+// user is an honest user with one connection and one session.
 type user struct {
 	client *http.Client
 	url    string
-	at     atomic.Int64 // when the request is due that it makes or waits for, since the beginning
+	at     atomic.Int64 // due time of the current or next request, relative to the start
 
 	mu      sync.Mutex
 	samples []sample
 }
 
-// newUser opens the session.
+// newUser creates a user and opens its session.
 func newUser(ctx context.Context, t honestTask, i int) (*user, error) {
 	jar, err := cookiejar.New(nil)
 	if err != nil {
 		return nil, err
 	}
 	way := &http.Transport{MaxConnsPerHost: 1, MaxIdleConnsPerHost: 1, Protocols: new(http.Protocols)}
-	way.Protocols.SetHTTP1(t.Cert == "" || i%2 == 0) // half of them each, where there is TLS
+	way.Protocols.SetHTTP1(t.Cert == "" || i%2 == 0) // with TLS, half of the users speak HTTP/2
 	way.Protocols.SetHTTP2(t.Cert != "" && i%2 == 1)
 	scheme := "http"
 	if t.Cert != "" {
@@ -116,7 +116,7 @@ func newUser(ctx context.Context, t honestTask, i int) (*user, error) {
 		}
 	}
 	u := &user{client: &http.Client{Jar: jar, Transport: way, Timeout: patience}, url: scheme + "://" + t.Address + "/doc/sales/api/query?limit=5"}
-	// An agent that has just begun does not know yet that its engine is well.
+	// Retry, because a newly started agent does not know yet that its engine is healthy.
 	return u, cluster.Until(ctx, patience, "the door answers", func(ctx context.Context) error {
 		_, err := u.ask(ctx)
 		return err
@@ -148,7 +148,7 @@ func (u *user) run(ctx context.Context, began time.Time, due func(n int) time.Du
 	}
 }
 
-// ask makes a request. opened says that a session was opened for it.
+// ask sends one request and reports whether it opened a new session.
 func (u *user) ask(ctx context.Context) (opened bool, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, u.url, nil)
 	if err != nil {
@@ -171,7 +171,7 @@ func (u *user) ask(ctx context.Context) (opened bool, err error) {
 	return opened, nil
 }
 
-// samplesBefore takes those that were due before to.
+// samplesBefore removes and returns the samples that were due before to.
 func (u *user) samplesBefore(to time.Duration) []sample {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -5,48 +5,48 @@ package abuse
 // kind is a kind of abuse.
 type kind struct {
 	Name string
-	What string // for people
-	TLS  bool   // the door speaks it
+	What string // description for the report
+	TLS  bool   // whether the door uses TLS
 	H2   bool
-	Many int     // how much of --count each connection does; 0: the kind has a few connections
-	Rate float64 // of what is counted as an act, a second, all connections together
-	Act  string  // what that is
-	Hold bool    // it is an abuse while it is held, not by how often it is done
-	From int     // how many addresses they come from; 0: one
+	Many int     // each connection's share of --count; if 0, the constant few sets the number of connections
+	Rate float64 // actions per second over all connections
+	Act  string  // the unit of Rate, such as "frames"
+	Hold bool    // the abuse consists of holding resources, not of a high rate
+	From int     // number of source addresses; 0 means one
 
-	Crowd bool // --count is of connections, each with Many streams; it has limits of its own
+	Crowd bool // --count counts connections, each with Many streams; separate limits apply
 }
 
-// few is how many connections a flood comes by.
+// few is the number of connections that a flood uses.
 const few = 20
 
-// streamsEach is how many streams a connection of HTTP/2 opens: the door allows no more.
+// streamsEach is the number of streams per HTTP/2 connection, which is the door's limit.
 const streamsEach = 100
 
-// kinds are those that there are. What is held is begun with so slowly that the beginning is no
-// flood of large answers or handshakes.
+// kinds lists all kinds of abuse. Those that hold resources ramp up slowly, so that their start is not itself a flood of large
+// responses or handshakes.
 var kinds = [...]kind{
-	{Name: "rapid-reset", What: "requests that are taken back when the door has begun", TLS: true, H2: true, Rate: 2000, Act: "resets"},
-	{Name: "continuation", What: "heads that never end, in CONTINUATION frames", TLS: true, H2: true, Rate: 20000, Act: "frames"},
-	{Name: "header-bomb", What: "heads of 200 KiB", TLS: true, H2: true, Rate: 200, Act: "heads"},
-	{Name: "hpack-bomb", What: "heads of 16 KiB that unpack to 60 MiB", TLS: true, H2: true, Rate: 500, Act: "heads"},
+	{Name: "rapid-reset", What: "requests that are reset once the door has started on them", TLS: true, H2: true, Rate: 2000, Act: "resets"},
+	{Name: "continuation", What: "endless headers in CONTINUATION frames", TLS: true, H2: true, Rate: 20000, Act: "frames"},
+	{Name: "header-bomb", What: "200 KiB of headers", TLS: true, H2: true, Rate: 200, Act: "heads"},
+	{Name: "hpack-bomb", What: "16 KiB of headers that decompress to 60 MiB", TLS: true, H2: true, Rate: 500, Act: "heads"},
 	{Name: "ping", What: "PING frames", TLS: true, H2: true, Rate: 20000, Act: "frames"},
-	{Name: "ping-deaf", What: "PING frames, the answers not read", TLS: true, H2: true, Rate: 20000, Act: "frames"},
+	{Name: "ping-deaf", What: "PING frames whose replies are never read", TLS: true, H2: true, Rate: 20000, Act: "frames"},
 	{Name: "settings", What: "SETTINGS frames", TLS: true, H2: true, Rate: 20000, Act: "frames"},
 	{Name: "empty-data", What: "DATA frames without data", TLS: true, H2: true, Rate: 20000, Act: "frames"},
-	{Name: "window-zero", What: "large answers asked for with no window", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
-	{Name: "window-tiny", What: "the same with a byte at a time", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
+	{Name: "window-zero", What: "requests for large responses with a zero window", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
+	{Name: "window-tiny", What: "large responses read one byte at a time", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
 	{Name: "many-streams", What: "ten streams in each connection, and every other connection reads a byte at a time", TLS: true, H2: true, Many: 10, Rate: 400, Act: "streams", Hold: true, From: 50, Crowd: true},
 	{Name: "slow-body-h2", What: "bodies of a byte a second, many in a connection", TLS: true, H2: true, Many: streamsEach, Rate: 200, Act: "streams", Hold: true},
-	{Name: "slow-head", What: "heads of a byte a second", Many: 1, Rate: 100, Act: "connections", Hold: true},
+	{Name: "slow-head", What: "headers sent at one byte a second", Many: 1, Rate: 100, Act: "connections", Hold: true},
 	{Name: "slow-body", What: "bodies of a byte a second", Many: 1, Rate: 100, Act: "connections", Hold: true},
-	{Name: "slow-reader", What: "large answers read slowly", Many: 1, Rate: 100, Act: "connections", Hold: true},
+	{Name: "slow-reader", What: "large responses read slowly", Many: 1, Rate: 100, Act: "connections", Hold: true},
 	{Name: "slow-head-tls", What: "as slow-head", TLS: true, Many: 1, Rate: 100, Act: "connections", Hold: true},
 	{Name: "slow-body-tls", What: "as slow-body", TLS: true, Many: 1, Rate: 100, Act: "connections", Hold: true},
 	{Name: "slow-reader-tls", What: "as slow-reader", TLS: true, Many: 1, Rate: 100, Act: "connections", Hold: true},
 }
 
-// connections is how many the abusers keep.
+// connections returns the number of connections that the abusers keep open.
 func (k kind) connections(count int) int {
 	switch {
 	case k.Many == 0:
@@ -57,7 +57,7 @@ func (k kind) connections(count int) int {
 	return max(1, count/k.Many)
 }
 
-// each is how many streams a connection holds open.
+// each returns the number of streams that each connection holds open.
 func (k kind) each(count int) int {
 	if k.Crowd {
 		return k.Many
@@ -65,8 +65,8 @@ func (k kind) each(count int) int {
 	return max(1, min(k.Many, count))
 }
 
-// all is what must have been done so that all have begun.
+// all returns the number of actions after which all abusers are considered to have started.
 func (k kind) all(count int) int { return k.connections(count) * k.each(count) }
 
-// needed is what must have been done or tried so that the figures say something.
+// needed returns the minimum number of actions or attempts for the results to be meaningful.
 func (k kind) needed(count int) int { return max(1, k.all(count)*9/10) }

@@ -11,24 +11,23 @@ import (
 
 // sample is one honest request.
 type sample struct {
-	due  time.Duration // since the beginning
-	took time.Duration // from when it was due
-	fail string        // why it failed; "" when it did not
+	due  time.Duration // relative to the start
+	took time.Duration // measured from the due time
+	fail string        // the error; empty on success
 }
 
-// latencies are the honest requests of a phase. A failed one took as long as it took until
-// it failed.
+// latencies summarizes the honest requests of a phase. A failed request's latency is the time until it failed.
 type latencies struct {
 	Requests int
 	Failed   int
-	Failure  string // the first one
+	Failure  string // the first error
 	P50      time.Duration
 	P99      time.Duration
 	P999     time.Duration
 	Max      time.Duration
 }
 
-// within sums up those that were due from one mark, inclusive, to the next one, exclusive.
+// within summarizes the samples that were due in the interval [from, to).
 func within(all []sample, from, to time.Duration) latencies {
 	var l latencies
 	var took []time.Duration
@@ -51,7 +50,7 @@ func within(all []sample, from, to time.Duration) latencies {
 	return l
 }
 
-// due is when the n-th request of a user falls due: users come one after the other, evenly.
+// due returns the time at which a user's nth request is due. The users take turns at even intervals.
 func due(n, user, users int, rate float64) time.Duration {
 	return time.Duration((float64(n)*float64(users) + float64(user)) / rate * float64(time.Second))
 }

@@ -10,45 +10,44 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Limits of what an abuse may do.
+// Limits on the latency ratio and the memory growth that an abuse may cause.
 const (
 	mostRatio  = 2
 	mostGrowth = 200 // MiB
 
 	mostRatioOfCrowd  = 1.5
-	mostGrowthOfCrowd = 768 // the door holds 4,096 streams beyond one a connection
+	mostGrowthOfCrowd = 768 // the door allows one stream per connection, plus 4,096 more
 )
 
-// phase is what honest users and the agent did for a time.
+// phase holds the measurements of one phase of an experiment.
 type phase struct {
 	Latencies latencies
-	RSS       uint64  // the most that was seen
+	RSS       uint64  // the agent's peak
 	AgentCPU  float64 // in cores
-	HonestCPU float64 // of the process of honest users
+	HonestCPU float64 // in cores, for the honest users' process
 }
 
-// result is one kind of abuse.
+// result holds the measurements for one kind of abuse.
 type result struct {
 	Kind      kind
 	Alone     phase
 	During    phase
 	After     phase
 	Control   phase
-	Coming    latencies     // of a crowd, while it opens its connections
-	Staying   latencies     // and while all are there; During has only their end then
-	Begun     time.Duration // until all abusers had begun
-	Lasted    time.Duration // with that
+	Coming    latencies     // crowds only: while the connections are being opened
+	Staying   latencies     // crowds only: while all are open; During then covers only the ramp-down
+	Begun     time.Duration // time until all abusers had started
+	Lasted    time.Duration // total duration, including Begun
 	AbuserCPU float64       // in cores
 	Outcome   outcome
-	Needed    int // acts
+	Needed    int // minimum number of actions
 }
 
-// baseline is what the abuse is compared with: what is worse, the honest users alone or
-// beside a process that takes the processor time of the abusers. The smaller one would
-// charge the agent with what it has not done.
+// baseline returns the 99th percentile that the abuse is compared with: the larger of the alone and control phases. Using the
+// smaller one would blame the agent for delays that it did not cause.
 func (r result) baseline() time.Duration { return max(r.Alone.Latencies.P99, r.Control.Latencies.P99) }
 
-// abused is how honest users fared in the time that is judged.
+// abused returns the honest users' latencies during the period to which the limits apply.
 func (r result) abused() latencies {
 	if r.Kind.Crowd {
 		return r.Staying
@@ -56,16 +55,15 @@ func (r result) abused() latencies {
 	return r.During.Latencies
 }
 
-// all is how they fared, time by time.
+// all returns the honest users' latencies for every period.
 func (r result) all() []latencies {
 	return []latencies{r.Alone.Latencies, r.Coming, r.Staying, r.During.Latencies, r.After.Latencies, r.Control.Latencies}
 }
 
-// ratio is how much the 99th percentile rose; infinite or no number without a baseline, both
-// of which break the limit.
+// ratio returns the factor by which the 99th percentile rose. Without a baseline it is +Inf or NaN, both of which fail the limit.
 func (r result) ratio() float64 { return float64(r.abused().P99) / float64(r.baseline()) }
 
-// growth is the memory in MiB that came with the abuse, and stayed or went.
+// growth returns by how many MiB the agent's peak memory rose during or after the abuse.
 func (r result) growth() float64 {
 	most := max(r.During.RSS, r.After.RSS)
 	return (float64(most) - float64(r.Alone.RSS)) / (1 << 20)
@@ -78,7 +76,7 @@ func (r result) failed() (n int) {
 	return n
 }
 
-// goals are the limits of one kind.
+// goals compares the result with its limits.
 func (r result) goals() []report.Goal {
 	first := ""
 	for _, l := range r.all() {
@@ -88,7 +86,7 @@ func (r result) goals() []report.Goal {
 	note := fmt.Sprintf("%s, before %s", ms(r.abused().P99), ms(r.baseline()))
 	if r.Kind.Crowd {
 		ratio, growth = mostRatioOfCrowd, mostGrowthOfCrowd
-		note += fmt.Sprintf("; while the crowd comes %s, when it goes %s", ms(r.Coming.P99), ms(max(r.During.Latencies.P99, r.After.Latencies.P99)))
+		note += fmt.Sprintf("; %s during ramp-up, %s during ramp-down", ms(r.Coming.P99), ms(max(r.During.Latencies.P99, r.After.Latencies.P99)))
 	}
 	return []report.Goal{
 		{Name: r.Kind.Name + ": 99th percentile", Value: r.ratio(), Limit: ratio, Unit: "×", Note: note},
@@ -98,7 +96,7 @@ func (r result) goals() []report.Goal {
 	}
 }
 
-// perSecond is how often the abusers did what they do.
+// perSecond returns the rate of abusive actions.
 func (r result) perSecond() float64 { return float64(r.Outcome.Acts) / max(r.Lasted.Seconds(), 0.001) }
 
 func (r result) line() string {
@@ -117,10 +115,10 @@ func goals(all []result) []report.Goal {
 	return out
 }
 
-// tables are what honest users noticed, and what became of the abusers.
+// tables returns one table with the honest users' latencies and one with the abusers' outcomes.
 func tables(all []result) []report.Table {
 	users := report.Table{Left: 1, Head: []string{"abuse", "p99 alone", "abused", "after", "control", "ratio", "p50 alone", "abused", "longest", "requests", "failed", "MiB", "grew"}}
-	done := report.Table{Left: 1, Head: []string{"abuse", "done", "a second", "most held", "abusers' cores", "agent's cores", "alone", "what became of them"}}
+	done := report.Table{Left: 1, Head: []string{"abuse", "done", "a second", "most held", "abusers' cores", "agent's cores", "alone", "outcome"}}
 	for _, r := range all {
 		d := r.abused()
 		users.Rows = append(users.Rows, []string{

@@ -12,21 +12,21 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// held is how connections end that the abusers themselves close when all is over.
+// held describes connections that stayed open until the abusers closed them at the end of the run.
 const held = "held to the end"
 
-// outcome is what became of the abusers.
+// outcome records what happened to the abusers' connections and requests.
 type outcome struct {
 	Acts    int
-	Most    int            // connections or streams at the same time
-	Opened  int            // all that were opened, again and again
-	Refused int            // could not be opened
-	Failure string         // the first one of those
-	Answers map[string]int // to streams and requests: status, RST with its code
-	Ends    []end          // of connections
+	Most    int            // peak number of connections or streams held
+	Opened  int            // total connections opened, including reconnects
+	Refused int            // connections that could not be opened
+	Failure string         // the first connection error
+	Answers map[string]int // responses by status or RST code
+	Ends    []end          // how the connections ended
 }
 
-// end is how connections ended, and after how long.
+// end counts the connections that ended in one way, and summarizes their lifetimes.
 type end struct {
 	How     string
 	Times   int
@@ -34,7 +34,7 @@ type end struct {
 	Longest time.Duration
 }
 
-// tally counts while it goes on. The zero value is ready.
+// tally accumulates an outcome during a run. The zero value is ready to use.
 type tally struct {
 	mu      sync.Mutex
 	o       outcome
@@ -48,7 +48,7 @@ func (t *tally) did(n int) {
 	t.o.Acts += n
 }
 
-// hold counts what is held open, up or down.
+// hold adds n, which may be negative, to the number of held connections or streams.
 func (t *tally) hold(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -88,7 +88,7 @@ func (t *tally) ended(how string, after time.Duration) {
 	t.lives[how] = append(t.lives[how], after)
 }
 
-// outcome is the sum, the most frequent end first.
+// outcome returns the totals, with the most frequent end first.
 func (t *tally) outcome() outcome {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -107,14 +107,14 @@ func (t *tally) outcome() outcome {
 	return out
 }
 
-// line says it in a cell.
+// line formats the outcome for a table cell.
 func (o outcome) line() string {
 	var out []string
 	for _, e := range o.Ends {
 		out = append(out, fmt.Sprintf("%d %s after %s", e.Times, e.How, e.Median.Round(10*time.Millisecond)))
 	}
 	if o.Refused > 0 {
-		out = append(out, fmt.Sprintf("%d not taken", o.Refused))
+		out = append(out, fmt.Sprintf("%d refused", o.Refused))
 	}
 	var answers []string
 	for how, n := range o.Answers {

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// wire writes what a client of HTTP/2 sends, as it should be or not. Nothing can fail: it is
-// written to memory, and frames that the RFC forbids are allowed.
+// wire builds an HTTP/2 client's frames, including invalid ones. Its methods cannot fail, because they write to memory and allow
+// frames that the RFC forbids.
 type wire struct {
 	out    bytes.Buffer
 	frames *http2.Framer
@@ -30,28 +30,27 @@ func newWire() *wire {
 	return w
 }
 
-// take is what was written since the last time. It is good until more is written.
+// take returns the bytes written since the previous call. They are valid until the next write.
 func (w *wire) take() []byte {
 	b := w.out.Bytes()
 	w.out.Reset()
 	return b
 }
 
-// begin is the preface of a connection (RFC 9113 3.4), with a window that takes all answers
-// of the connection together.
+// begin writes the connection preface (RFC 9113 3.4), with a connection window large enough for all responses.
 func (w *wire) begin(settings ...http2.Setting) {
 	w.out.WriteString(http2.ClientPreface)
 	_ = w.frames.WriteSettings(settings...)
 	_ = w.frames.WriteWindowUpdate(0, 1<<30)
 }
 
-// target is what is asked for.
+// target describes a request.
 type target struct {
 	Method, Path, Cookie string
-	Length               int // of the body that is announced; 0: there is none
+	Length               int // Content-Length; 0 for no body
 }
 
-// head is the block of a request's head.
+// head returns the HPACK-encoded headers of a request.
 func (w *wire) head(t target) []byte {
 	w.block.Reset()
 	w.field(":method", t.Method)
@@ -69,10 +68,10 @@ func (w *wire) head(t target) []byte {
 }
 
 func (w *wire) field(name, value string) {
-	_ = w.fields.WriteField(hpack.HeaderField{Name: name, Value: value}) // to memory
+	_ = w.fields.WriteField(hpack.HeaderField{Name: name, Value: value}) // writing to memory cannot fail
 }
 
-// request is one whose body, if there is one, follows.
+// request writes a request's HEADERS frame. The caller sends the body, if there is one.
 func (w *wire) request(stream uint32, t target) {
 	w.headers(stream, w.head(t), t.Length == 0, true)
 }
@@ -81,26 +80,26 @@ func (w *wire) headers(stream uint32, block []byte, last, whole bool) {
 	_ = w.frames.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block, EndStream: last, EndHeaders: whole})
 }
 
-// reset takes a request back (CVE-2023-44487).
+// reset cancels a stream (CVE-2023-44487).
 func (w *wire) reset(stream uint32) { _ = w.frames.WriteRSTStream(stream, http2.ErrCodeCancel) }
 
-// endless is a head that goes on in CONTINUATION frames (CVE-2023-45288).
+// endless starts a header block that must be continued in CONTINUATION frames (CVE-2023-45288).
 func (w *wire) endless(stream uint32, t target) { w.headers(stream, w.head(t), true, false) }
 
-// further is such a frame, with one small field of its own.
+// further writes a CONTINUATION frame with one small header.
 func (w *wire) further(stream uint32) {
 	w.block.Reset()
-	_ = w.fields.WriteField(hpack.HeaderField{Name: "x-a", Value: "b", Sensitive: true}) // not in the table: each is as long
+	_ = w.fields.WriteField(hpack.HeaderField{Name: "x-a", Value: "b", Sensitive: true}) // never indexed, so all frames have the same size
 	_ = w.frames.WriteContinuation(stream, false, w.block.Bytes())
 }
 
-// fragment is how much of a head is in a frame: every server takes it (RFC 9113 4.2).
+// fragment is the number of header bytes per frame, a size that every server must accept (RFC 9113 4.2).
 const fragment = 16 << 10
 
-// large is a request with so many bytes of fields.
+// large writes a request with size bytes of headers.
 func (w *wire) large(stream uint32, t target, size int) {
 	w.head(t)
-	value := strings.Repeat("~", 1000) // Huffman's code makes it longer, so that it goes as it is
+	value := strings.Repeat("~", 1000) // Huffman coding would lengthen this, so it is sent literally
 	for i := 0; w.block.Len() < size; i++ {
 		w.field("x-large-"+strconv.Itoa(i), value)
 	}
@@ -113,17 +112,17 @@ func (w *wire) large(stream uint32, t target, size int) {
 	}
 }
 
-// bombed is how large a field of a bomb is: it has to fit into the table of 4,096 bytes,
-// where each takes 32 more (RFC 7541 4.1).
+// bombed is the size of the header in an HPACK bomb. With 32 bytes of overhead, it must fit in the dynamic table of 4,096 bytes
+// (RFC 7541 4.1).
 const bombed = 3900
 
-// bomb is a request whose head names one large field of the table again and again
-// (CVE-2016-6581). The encoder's table keeps it, so that later ones are a byte each as well.
+// bomb writes a request that refers to one large entry of the dynamic table many times (CVE-2016-6581). The entry stays in the
+// encoder's table, so each reference in later requests also takes one byte.
 func (w *wire) bomb(stream uint32, t target) {
 	w.head(t)
 	w.field("x-bomb", strings.Repeat("~", bombed))
 	for w.block.Len() < fragment-1 {
-		w.block.WriteByte(0x80 | firstDynamic) // RFC 7541 6.1: the newest of the dynamic table
+		w.block.WriteByte(0x80 | firstDynamic) // RFC 7541 6.1: the newest entry of the dynamic table
 	}
 	w.headers(stream, w.block.Bytes(), true, true)
 }
@@ -133,15 +132,15 @@ const firstDynamic = 62
 
 func (w *wire) ping() { _ = w.frames.WritePing(false, [8]byte{'a', 'b', 'u', 's', 'e'}) }
 
-// settings changes the windows of all streams there and back.
+// settings writes a SETTINGS frame that toggles the window size of all streams between two values.
 func (w *wire) settings(n int) {
 	_ = w.frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: uint32(1<<16 + n%2)})
 }
 
-// data is so many bytes of a body, or none.
+// data writes a DATA frame of n bytes, which may be zero.
 func (w *wire) data(stream uint32, n int) {
 	_ = w.frames.WriteData(stream, false, bytes.Repeat([]byte{'x'}, n))
 }
 
-// grant lets so many bytes of a stream's answer come.
+// grant opens a stream's flow-control window by n bytes.
 func (w *wire) grant(stream uint32, n int) { _ = w.frames.WriteWindowUpdate(stream, uint32(n)) }

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// visitor is a browser without a window, script or style: it fetches pages and follows them as the script does.
+// visitor simulates a browser: it fetches console pages and polls them for updates as the console's script does.
 type visitor struct {
 	http *http.Client
 	root string // http://host:port/console/
@@ -40,7 +40,7 @@ func signIn(root, token string) (*visitor, error) {
 	return v, nil
 }
 
-// get returns a page. has are the parts that the visitor has; nil: it asks for the whole page.
+// get fetches a page. has maps the parts that the visitor already has to their versions; if it is nil, get requests the whole page.
 func (v *visitor) get(ctx context.Context, page string, has map[string]string, header ...string) ([]byte, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, v.root+page, http.NoBody)
 	if err != nil {
@@ -70,7 +70,7 @@ func (v *visitor) get(ctx context.Context, page string, has map[string]string, h
 
 var partOf = regexp.MustCompile(`data-part="([^"]*)" data-version="([^"]*)"`)
 
-// follow keeps a page open until ctx ends, and hands on all that it gets.
+// follow polls a page for updates until ctx ends, and passes each response to got.
 func (v *visitor) follow(ctx context.Context, page string, got func([]byte)) error {
 	body, err := v.get(ctx, page, nil)
 	has := map[string]string{}
@@ -86,7 +86,7 @@ func (v *visitor) follow(ctx context.Context, page string, got func([]byte)) err
 	return err
 }
 
-// open keeps pages open while f runs, once all of them are there.
+// open loads the pages, calls f, and keeps polling them until f returns.
 func (v *visitor) open(ctx context.Context, pages []string, got func(int, []byte), f func() error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var all, there sync.WaitGroup
@@ -110,10 +110,10 @@ func (v *visitor) open(ctx context.Context, pages []string, got func(int, []byte
 	return err
 }
 
-// cost is the share of a core that this process takes while the pages are open, in percent.
+// cost returns this process's CPU use, in percent of a core, while the pages are open.
 func (v *visitor) cost(ctx context.Context, d time.Duration, pages ...string) (percent float64, err error) {
 	err = v.open(ctx, pages, func(int, []byte) {}, func() error {
-		wait(ctx, time.Second) // they have just been opened
+		wait(ctx, time.Second) // excludes the cost of opening the pages
 		from, began := processor(), time.Now()
 		wait(ctx, d)
 		percent = 100 * (processor() - from).Seconds() / time.Since(began).Seconds()
@@ -122,7 +122,7 @@ func (v *visitor) cost(ctx context.Context, d time.Duration, pages ...string) (p
 	return percent, err
 }
 
-// visible is how long it takes until a change is on all pages.
+// visible calls change and returns how long it takes for text to appear on all pages.
 func (v *visitor) visible(ctx context.Context, pages []string, text string, change func() error) (took time.Duration, err error) {
 	seen := make(chan int, 1000)
 	err = v.open(ctx, pages, func(i int, b []byte) {
@@ -161,7 +161,7 @@ func wait(ctx context.Context, d time.Duration) {
 	}
 }
 
-// processor is the time that this process has taken.
+// processor returns the CPU time that this process has used.
 func processor() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

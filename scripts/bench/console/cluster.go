@@ -21,15 +21,15 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// large is the state of a large cluster and what gossip says of it. Its first node is the one that shows the console.
+// large is a fake admin backend with the state and gossip of a large cluster. Its first node serves the console.
 type large struct {
-	admin.Backend // what the console does not ask for is not there
+	admin.Backend // nil; only the methods that the console calls are implemented
 	fsm           *fsm.FSM
-	mu            sync.Mutex // held by who changes the state
-	now           fsm.Stamp  // of the last command
+	mu            sync.Mutex // serializes changes to the state
+	now           fsm.Stamp  // timestamp of the last command
 	ids           []peer.ID
 	peers         atomic.Pointer[[]peer.Peer]
-	token         string // of an administrator
+	token         string // an admin token
 }
 
 func nodeName(i int) string { return fmt.Sprintf("node-%04d", i) }
@@ -101,7 +101,7 @@ func newLarge(nodes, tasks int) (*large, error) {
 
 const libraryName = "documents"
 
-// addLibrary makes one with so many files, in a hundred folders.
+// addLibrary creates a library with the given number of files, spread over a hundred folders.
 func (c *large) addLibrary(files int) error {
 	if err := c.apply(&fsm.PutLibrary{Name: libraryName, Copies: 1, Least: 1}); err != nil {
 		return err
@@ -173,7 +173,7 @@ func (c *large) apply(all ...fsm.Command) error {
 	return nil
 }
 
-// Apply is for the row in the audit that says who has read a log.
+// Apply is needed because reading a log writes an audit row.
 func (c *large) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
 	err := c.apply(p.Command)
 	return fsm.Result{Revision: c.View().Revision()}, err
@@ -202,7 +202,7 @@ func (c *large) Local() rpc.Local {
 	return rpc.Local{Version: "1.0.0", Warnings: []string{}, Engines: []rpc.LocalEngine{{Name: "builtin", Health: peer.Healthy, Sessions: rowsOfNode}}}
 }
 
-// Peers have another load every second. As with gossip, who asks gets a list that is there.
+// Peers returns the nodes, whose load changes every second. As with real gossip, callers share a precomputed list.
 func (c *large) Peers() []peer.Peer {
 	now := time.Now()
 	if last := c.peers.Load(); last != nil && now.Sub((*last)[0].Load.Received) < time.Second {

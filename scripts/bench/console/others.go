@@ -30,7 +30,7 @@ import (
 // rowsOfNode is how many sessions each node has.
 const rowsOfNode = 200
 
-// sessionsOf makes the sessions of a node, those that were seen last first.
+// sessionsOf generates a node's sessions, most recently seen first.
 func sessionsOf(node peer.ID) []api.Session {
 	r := rand.New(rand.NewPCG(1, uint64(node[0])<<16|uint64(node[1])<<8|uint64(node[2]))) //nolint:gosec // the same each time
 	now, out := time.Now(), make([]api.Session, 0, rowsOfNode)
@@ -44,14 +44,16 @@ func sessionsOf(node peer.ID) []api.Session {
 	return out
 }
 
-// others answers for all other nodes, on loopback. The first few of them are late: they take longer than anybody waits.
+// others is a loopback server that responds on behalf of all other nodes. The first few nodes are late: they never respond before
+// the caller's timeout.
 type others struct {
 	late map[string]bool
 	rows map[string][]json.RawMessage
-	seen map[string][]time.Time // when each of them was
+	seen map[string][]time.Time // the last-seen time of each row
 }
 
-// startOthers has a copy of this program serve them. They stand for other machines: what they take is not the node's, and comes second.
+// startOthers serves the other nodes from a low-priority child process. They represent other machines, so their CPU time must not
+// be attributed to this node.
 func startOthers(ctx context.Context, dir string, nodes, late int) (p *cluster.Process, address string, err error) {
 	ports, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
@@ -65,7 +67,8 @@ func startOthers(ctx context.Context, dir string, nodes, late int) (p *cluster.P
 	return p, ports[0], p.StartAt(ctx, ports[0])
 }
 
-// serveOthers is that copy. task is the address, how many nodes there are, and how many of them are late.
+// serveOthers is the child process of startOthers. task holds the listen address, the number of nodes, and the number of late
+// nodes.
 func serveOthers(ctx context.Context, task string) error {
 	var address string
 	var nodes, late int
@@ -92,7 +95,7 @@ func serveOthers(ctx context.Context, task string) error {
 	return nil
 }
 
-// serve answers for the node that the request names as its host.
+// serve responds as the node that the request's Host header names.
 func (o *others) serve(w http.ResponseWriter, r *http.Request) {
 	if o.late[r.Host] {
 		<-r.Context().Done()
@@ -125,11 +128,11 @@ func (o *others) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(out) // whoever asked may have gone
+	_ = json.NewEncoder(w).Encode(out) // the caller may have disconnected
 }
 
-// lastSeenIn reads how far back sessions are wanted, where those that were seen last come first. The cursor then begins with
-// that time in nanoseconds, all bits but the first turned over.
+// lastSeenIn extracts the earliest wanted last-seen time from a query that is sorted by "-seen". Its cursor begins with that time
+// in nanoseconds, with all bits except the first inverted.
 func lastSeenIn(q url.Values) (time.Time, bool) {
 	key, err := base64.RawURLEncoding.DecodeString(q.Get("before"))
 	if err != nil || len(key) < 8 || q.Get("sort") != "-seen" {
@@ -138,7 +141,7 @@ func lastSeenIn(q url.Values) (time.Time, bool) {
 	return time.Unix(0, int64(binary.BigEndian.Uint64(key)^math.MaxInt64)), true //nolint:gosec // the bits of an int64
 }
 
-// clientOf calls the other nodes.
+// clientOf returns an RPC client that reaches every node at address.
 func clientOf(address string, view func() fsm.View) *rpc.Client {
 	return rpc.NewClient(func(ctx context.Context, _ peer.ID) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)

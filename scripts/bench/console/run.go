@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package console measures the web console of a large cluster: a real admin API and its pages, over a state and over other
-// nodes that are made up.
+// Package console benchmarks the web console of a large cluster. It runs the real admin API and pages on a generated state, with
+// simulated peers.
 package console
 
 import (
@@ -39,7 +39,7 @@ type options struct {
 	profile                           string
 }
 
-// Run measures the console and compares with the goals of its design; or is the copy that it starts: others TASK.
+// Run runs the benchmark and checks its goals. If args is "others TASK", it runs the child process instead.
 func Run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	if len(args) == 2 && args[0] == "others" {
 		return serveOthers(ctx, args[1])
@@ -51,8 +51,8 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		f.IntVar(&o.late, "late", 50, "nodes that do not answer in time")
 		f.IntVar(&o.pages, "pages", 50, "pages that are open at once")
 		f.IntVar(&o.rounds, "rounds", 9, "how often each page is fetched")
-		f.DurationVar(&o.time, "time", time.Minute, "for how long open pages are measured; gathered lists are renewed every 10 s")
-		f.StringVar(&o.profile, "profile", "", "write a processor profile of the answers to this file")
+		f.DurationVar(&o.time, "time", time.Minute, "how long open pages are measured; cluster-wide lists are refreshed every 10 s")
+		f.StringVar(&o.profile, "profile", "", "write a CPU profile of the page requests to this file")
 	})
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	return r.Finish([]string{fmt.Sprintf("%d nodes, of which %d are late; %d tasks; %d sessions", o.nodes, o.late, o.tasks, o.nodes*rowsOfNode)}, nil, goals...)
 }
 
-// busyMinute are figures that differ from step to step, so that home has all its lanes at their full size.
+// busyMinute returns statistics that vary over time, so that every chart on the home page has its full size.
 func busyMinute(t time.Time, nodes int) stats.Values {
 	var out stats.Values
 	for i := range out {
@@ -114,7 +114,7 @@ func busyMinute(t time.Time, nodes int) stats.Values {
 	return out
 }
 
-// fullLog has as many lines as a node keeps.
+// fullLog returns a fake log with the maximum number of lines that a node keeps.
 func fullLog() func() ([][]byte, uint64) {
 	lines := make([][]byte, logs.RingLines)
 	for i := range lines {
@@ -124,7 +124,7 @@ func fullLog() func() ([][]byte, uint64) {
 	return func() ([][]byte, uint64) { return lines, 0 }
 }
 
-// open seals nothing: everybody here is a friend.
+// open is a sealer that does not encrypt.
 type open struct{}
 
 func (open) Seal(b []byte) ([]byte, error) { return b, nil }
@@ -149,10 +149,10 @@ func measure(ctx context.Context, r *report.Run, o options, c *large, v *visitor
 		return nil, err
 	}
 	add(answers...)
-	r.Say("asking Chromium")
+	r.Say("measuring in Chromium")
 	err = browser.Do(ctx, func(t browser.T) { add(inBrowser(t, v.root, c.token)...) })
 	if err != nil {
-		r.Say("SKIPPED: what a browser does: %v", err)
+		r.Say("SKIPPED: the browser measurements: %v", err)
 	}
 	r.Say("following %d pages", o.pages)
 	homes, all := make([]string, o.pages), make([]string, o.pages)
@@ -186,11 +186,11 @@ func measure(ctx context.Context, r *report.Run, o options, c *large, v *visitor
 		}
 		slowest = max(slowest, took)
 	}
-	add(report.Goal{Name: "a change is on all of them", Value: slowest.Seconds(), Limit: 1, Unit: " s", Note: "slowest of 5"})
+	add(report.Goal{Name: "time until all pages show a change", Value: slowest.Seconds(), Limit: 1, Unit: " s", Note: "slowest of 5"})
 	return goals, nil
 }
 
-// sizes are those of home, and of what each browser loads once.
+// sizes measures the home page and the static files that each browser loads once.
 func sizes(ctx context.Context, v *visitor) ([]report.Goal, error) {
 	whole, err := v.get(ctx, "", nil)
 	if err != nil {
@@ -209,7 +209,8 @@ func sizes(ctx context.Context, v *visitor) ([]report.Goal, error) {
 	}, err
 }
 
-// answers is how long it takes to fetch each page. A task changes before each, or requests of one second would share their work.
+// answers measures the response time of each page. It changes a task before each request, because requests within the same second
+// would otherwise share one rendering.
 func answers(ctx context.Context, o options, c *large, v *visitor) ([]report.Goal, error) {
 	if o.profile != "" {
 		f, err := os.Create(o.profile)
@@ -240,13 +241,13 @@ func answers(ctx context.Context, o options, c *large, v *visitor) ([]report.Goa
 			}
 			took = append(took, time.Since(began))
 		}
-		out = append(out, report.Goal{Name: "answer of /console/" + page, Value: report.Milliseconds(report.Median(took)), Limit: 30, Unit: " ms", Note: fmt.Sprintf("median of %d; it takes %.0f ms of a core", o.rounds, report.Milliseconds(processor()-from)/float64(o.rounds))})
+		out = append(out, report.Goal{Name: "response time of /console/" + page, Value: report.Milliseconds(report.Median(took)), Limit: 30, Unit: " ms", Note: fmt.Sprintf("median of %d; it takes %.0f ms of a core", o.rounds, report.Milliseconds(processor()-from)/float64(o.rounds))})
 	}
 	return out, nil
 }
 
-// inBrowser is what home costs a browser that comes from another page of the console, beside the least that a page can cost, and
-// beside a new tab, whose process has yet to load its fonts.
+// inBrowser measures what the home page costs a browser that navigates from another console page. For comparison, it also measures
+// a trivial page, and a new tab, whose process still has to load its fonts.
 func inBrowser(t browser.T, root, token string) []report.Goal {
 	b := browser.Start(t)
 	p := b.Open(root + "enter")
@@ -266,12 +267,12 @@ func inBrowser(t browser.T, root, token string) []report.Goal {
 		return report.Goal{Name: name, Value: report.Median(home), Limit: 100, Unit: " ms", Note: note}
 	}
 	return []report.Goal{
-		goal("processor time until home stands", home.busy, least.busy, fresh.busy),
-		goal("first paint after the answer has begun", home.paint, least.paint, fresh.paint),
+		goal("CPU time to render the home page", home.busy, least.busy, fresh.busy),
+		goal("first paint after the response starts", home.paint, least.paint, fresh.paint),
 	}
 }
 
-// visits are what an address has cost, in milliseconds.
+// visits holds the CPU time and first-paint time of each page load, in milliseconds.
 type visits struct{ busy, paint []float64 }
 
 func (v *visits) add(t browser.T, p *browser.Tab, address string) {
@@ -289,7 +290,7 @@ func (v *visits) add(t browser.T, p *browser.Tab, address string) {
 	v.paint = append(v.paint, at)
 }
 
-// taskTime is the processor time that a tab's main thread has taken, in milliseconds.
+// taskTime returns the CPU time that a tab's main thread has used, in milliseconds.
 func taskTime(p *browser.Tab) float64 {
 	var out struct {
 		Metrics []struct {

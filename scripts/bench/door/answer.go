@@ -10,32 +10,31 @@ import (
 	"strings"
 )
 
-// answer reads one HTTP/1.1 answer from pieces as they come. It is frugal instead of
-// strict: it believes the proxy's framing and checks that the length is the expected one.
-// The zero value is ready, and reset makes it ready again.
+// answer parses one HTTP/1.1 response incrementally. It is cheap rather than strict: it trusts the proxy's framing, and checks only
+// the status and the length. The zero value is ready to use; call reset to reuse it.
 type answer struct {
 	status  int
-	close   bool // the connection ends with it
+	close   bool // the connection closes after this response
 	done    bool
 	got     int    // bytes of the body so far
-	head    []byte // while it is not whole
+	head    []byte // buffers an incomplete header section
 	inBody  bool
 	chunked bool
-	left    int // bytes of the body, or of the chunk and its CRLF, that are missing
+	left    int // bytes remaining in the body, or in the chunk and its CRLF
 	last    bool
-	line    []byte // a line of the chunked framing that is not whole
+	line    []byte // buffers an incomplete line of chunk framing
 }
 
 var (
-	errNoAnswer = errors.New("this is no HTTP/1.1 answer with a known length")
-	errSurplus  = errors.New("more came than the answer holds")
+	errNoAnswer = errors.New("not an HTTP/1.1 response with a known length")
+	errSurplus  = errors.New("unexpected data after the response")
 )
 
 func (a *answer) reset() {
 	*a = answer{head: a.head[:0], line: a.line[:0]}
 }
 
-// missing is how many bytes of the body can be taken without a look at them.
+// missing returns how many body bytes can be skipped without parsing.
 func (a *answer) missing() int {
 	if !a.inBody || a.chunked {
 		return 0
@@ -43,14 +42,14 @@ func (a *answer) missing() int {
 	return a.left
 }
 
-// skip counts n bytes of the body that nobody looked at; n is at most missing.
+// skip accounts for n body bytes that were discarded. n must not exceed missing.
 func (a *answer) skip(n int) {
 	a.got += n
 	a.left -= n
 	a.done = a.left == 0
 }
 
-// feed takes a piece. What comes after the answer's end is an error.
+// feed parses the next bytes. Data after the end of the response is an error.
 func (a *answer) feed(p []byte) error {
 	if !a.inBody {
 		rest, err := a.readHead(p)
@@ -132,7 +131,7 @@ func fieldIs(line []byte, name string) bool {
 	return len(line) >= len(name) && line[0]|0x20 == name[0] && strings.EqualFold(string(line[:len(name)]), name)
 }
 
-// readChunks goes through SIZE CRLF DATA CRLF, until the chunk of no bytes and CRLF.
+// readChunks parses chunks (SIZE CRLF DATA CRLF) up to the empty chunk and the final CRLF.
 func (a *answer) readChunks(p []byte) error {
 	for len(p) > 0 {
 		if a.done {
@@ -175,7 +174,7 @@ func (a *answer) chunkLine(line []byte) error {
 	return nil
 }
 
-// check says whether it is a 200 with so many bytes.
+// check returns an error unless the response is a 200 with a body of size bytes.
 func (a *answer) check(size int) error {
 	if a.status != 200 || a.got != size {
 		return fmt.Errorf("answered %d with %d bytes instead of 200 with %d", a.status, a.got, size)

@@ -11,9 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// asking is requests over connections of which each sends the next one when the last is
-// answered; or, if fewer requests than connections are to be on their way, over those that
-// have been silent for longest.
+// asking generates HTTP/1.1 load. Each connection sends its next request when it has received a response. If there are more
+// connections than requests in flight, the connection that has been idle longest goes next.
 type asking struct {
 	*loop
 	t      *task
@@ -24,7 +23,7 @@ type asking struct {
 	moved  int // bytes of bodies, both ways
 }
 
-// ask measures requests.
+// ask runs a workload of cleartext requests.
 func (t *task) ask() error {
 	l, err := openLoop()
 	if err != nil {
@@ -55,7 +54,8 @@ func (a *asking) next() error {
 	}
 }
 
-// progress is requests so far. Of long ones there are few in a window: their bytes count.
+// progress returns the number of requests so far. Only a few large requests fit in a turn, so they are counted fractionally, by
+// bytes.
 func (a *asking) progress() float64 {
 	if a.t.large() {
 		return float64(a.moved) / float64(a.t.Body+a.t.Size)
@@ -63,7 +63,7 @@ func (a *asking) progress() float64 {
 	return float64(a.done)
 }
 
-// measure runs the loop in turns.
+// measure runs the event loop whenever the driver gives this load a turn.
 func (l *loop) measure(t *task, progress func() float64) error {
 	debug.SetGCPercent(-1) // the loop makes no garbage
 	return t.inTurns(func(d time.Duration) error {
@@ -72,19 +72,19 @@ func (l *loop) measure(t *task, progress func() float64) error {
 	}, progress)
 }
 
-// asker is one connection.
+// asker is one client connection.
 type asker struct {
 	a       *asking
 	fd      int
-	head    []byte // of every request
-	out     []byte // what is still to be sent of the head
-	bodyOut []byte // and of the body
+	head    []byte // the header section, the same for every request
+	out     []byte // unsent part of the header section
+	bodyOut []byte // unsent part of the body
 	answer  answer
-	busy    bool // an answer is missing
-	ending  bool // the answer has come, the connection's end has not
+	busy    bool // waiting for a response
+	ending  bool // response received; waiting for the connection to close
 }
 
-// open makes a user with a session.
+// open adds a connection and opens a session on it.
 func (a *asking) open() error {
 	s, err := dial(a.t.Address)
 	if err != nil {
@@ -95,7 +95,7 @@ func (a *asking) open() error {
 		return errors.Join(err, s.Close())
 	}
 	c := &asker{a: a, fd: int(s), head: a.t.requestHead(a.t.Path, cookie)}
-	if a.t.Kind == connections { // the first of them is there already
+	if a.t.Kind == connections { // the first request reuses this connection
 		c.head = a.t.requestHead(a.t.Path, cookie, "Connection: close")
 	}
 	a.askers = append(a.askers, c)
@@ -142,8 +142,8 @@ func (c *asker) flush() error {
 	return nil
 }
 
-// ready sends, and reads until there is nothing more: less than was asked for means that
-// there is none, and that there will be another edge.
+// ready writes pending data and reads until the socket is drained. A short read means that it is drained, and that new data will
+// trigger another event.
 func (c *asker) ready() error {
 	if err := c.flush(); err != nil {
 		return err
@@ -157,7 +157,7 @@ func (c *asker) ready() error {
 			c.a.drop(c.fd)
 			return c.again()
 		case err != nil:
-			return fmt.Errorf("read an answer: %w", err)
+			return fmt.Errorf("read a response: %w", err)
 		case n == 0:
 			return fmt.Errorf("the proxy closed a connection after %d requests, before it answered", c.a.done)
 		case c.ending:
@@ -174,7 +174,7 @@ func (c *asker) ready() error {
 	}
 }
 
-// read takes a piece; bytes of a body that is under way are not copied.
+// read reads once from the socket. Body bytes are discarded without copying where possible.
 func (c *asker) read() (n, room int, err error) {
 	before := c.answer.got
 	if room = min(c.answer.missing(), mib); room > 0 {

@@ -16,17 +16,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// backend is the engine behind every proxy. It answers /bytes/N with N bytes,
-// /chunked/N with N bytes in 16 chunks, /echo with a WebSocket that echoes, /user with the
-// name that the door tells, and anything else with a line; also below the path of a document.
-// Each answer is made once and written in one piece where the kernel takes it.
+// backend is the engine behind every proxy. /bytes/N returns N bytes, /chunked/N returns N bytes in 16 chunks, /echo is an echoing
+// WebSocket, /user returns the user name that the door sent, and any other path returns one line. The same paths work under
+// documentPath. Each response is built once, and sent in a single write if the socket accepts it.
 type backend struct {
 	*loop
 	listener int
 	answers  map[string][]byte // by path
 }
 
-// serveBackend listens at the address until the driver is gone.
+// serveBackend serves at address until the driver process exits.
 func serveBackend(address string) error {
 	runtime.LockOSThread()
 	l, err := openLoop()
@@ -54,7 +53,7 @@ func serveBackend(address string) error {
 	return b.run(func(time.Time) (bool, error) { return os.Getppid() != driver, nil })
 }
 
-// ready accepts.
+// ready accepts pending connections.
 func (b *backend) ready() error {
 	for {
 		fd, _, err := unix.Accept4(b.listener, unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC)
@@ -76,18 +75,18 @@ func (b *backend) ready() error {
 	}
 }
 
-// served is a connection of a proxy.
+// served is a connection from a proxy.
 type served struct {
 	b      *backend
 	fd     int
-	in     []byte // the beginning of something that is not whole
-	drain  int    // bytes of the request's body that are missing
+	in     []byte // buffers an incomplete request or frame
+	drain  int    // bytes of the request body still to be read
 	out    []byte // what is still to be written
-	next   []byte // the answer, when the body has come
-	socket bool   // frames instead of requests
+	next   []byte // the response to send once the body has arrived
+	socket bool   // upgraded to a WebSocket
 }
 
-// ready serves until there is nothing more. A proxy may close whenever it likes.
+// ready serves the connection until it would block. A proxy may close it at any time, which is not an error.
 func (s *served) ready() error {
 	if !s.flush() {
 		s.b.drop(s.fd)
@@ -102,14 +101,14 @@ func (s *served) ready() error {
 			s.b.drop(s.fd)
 			return nil
 		}
-		if n < 64<<10 { // no more is there now; there will be another edge
+		if n < 64<<10 { // drained; new data will trigger another event
 			return nil
 		}
 	}
 	return nil
 }
 
-// read takes what is there and prepares the answer.
+// read consumes the available data and prepares the response.
 func (s *served) read() (int, error) {
 	if s.drain > 0 {
 		n, err := discard(s.fd, s.b.buf, s.drain)
@@ -117,7 +116,7 @@ func (s *served) read() (int, error) {
 			return n, err
 		}
 		s.took(n)
-		return max(n, 64<<10), nil // the body's end may come right behind
+		return max(n, 64<<10), nil // makes the caller read again, because the rest of the body may follow
 	}
 	n, err := unix.Read(s.fd, s.b.buf)
 	if err != nil || n <= 0 {
@@ -138,7 +137,7 @@ func (s *served) read() (int, error) {
 	return n, err
 }
 
-// took counts n bytes of the body in.
+// took accounts for n bytes of the request body, and queues the response after the last one.
 func (s *served) took(n int) {
 	if s.drain -= n; s.drain == 0 {
 		s.out, s.next = s.next, nil
@@ -159,9 +158,9 @@ func (s *served) flush() bool {
 	return true
 }
 
-var errRequest = errors.New("this is no request that a proxy would send here")
+var errRequest = errors.New("unexpected request from the proxy")
 
-// request reads a head and what there is of the body; rest is a head that is not whole.
+// request parses a request's headers and as much of its body as p holds. If the headers are incomplete, it returns them as rest.
 func (s *served) request(p []byte) (rest []byte, err error) {
 	end := bytes.Index(p, []byte("\r\n\r\n"))
 	if end < 0 {
@@ -183,7 +182,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 				return nil, errRequest
 			}
 		case fieldIs(line, "transfer-encoding:"):
-			s.drain = 1 << 40 // until the chunk of no bytes, below
+			s.drain = 1 << 40 // marks a chunked body, which is rejected below
 		case fieldIs(line, "sec-websocket-key:"):
 			key = bytes.TrimSpace(line[len("sec-websocket-key:"):])
 		case fieldIs(line, userField+":"):
@@ -191,7 +190,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 		}
 	}
 	if s.drain == 1<<40 {
-		return nil, errRequest // our users send lengths; no proxy here changes that
+		return nil, errRequest // the load sends Content-Length, and none of the proxies changes that
 	}
 	if key != nil {
 		s.socket, s.out = true, accepted(string(key))
@@ -210,7 +209,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 	return nil, nil
 }
 
-// answer is made at the first request for the path.
+// answer returns the response for path, building it on first use.
 func (b *backend) answer(path []byte) []byte {
 	if made, ok := b.answers[string(path)]; ok {
 		return made
@@ -235,7 +234,7 @@ func (b *backend) answer(path []byte) []byte {
 	return made
 }
 
-// frames echoes; rest is a frame that is not whole.
+// frames echoes the WebSocket frames in p, and returns any incomplete frame as rest.
 func (s *served) frames(p []byte) (rest []byte, err error) {
 	for {
 		f, n, err := nextFrame(p)

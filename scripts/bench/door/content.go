@@ -9,8 +9,8 @@ import (
 	"iter"
 )
 
-// pattern are n bytes that repeat every 61, a number that no buffer's size is a multiple
-// of: what is lost or comes twice shows.
+// pattern returns n bytes that repeat with a period of 61. No buffer size is a multiple of 61, so lost or duplicated data is
+// detected.
 func pattern(n int) []byte {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ012345678"
 	out := make([]byte, n)
@@ -20,7 +20,7 @@ func pattern(n int) []byte {
 	return out
 }
 
-// chunksOf are n parts of p of about the same length; none is empty.
+// chunksOf splits p into at most n non-empty parts of about equal length.
 func chunksOf(p []byte, n int) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		size := (len(p) + n - 1) / n
@@ -34,7 +34,7 @@ func chunksOf(p []byte, n int) iter.Seq[[]byte] {
 	}
 }
 
-// accepted is the answer that opens a WebSocket (RFC 6455 4.2.2).
+// accepted returns the response that completes a WebSocket handshake (RFC 6455 4.2.2).
 func accepted(key string) []byte {
 	sum := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
 	return []byte("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: " +
@@ -49,7 +49,7 @@ const (
 	pongFrame  = 0x8a
 )
 
-var errFrame = errors.New("this is no WebSocket frame that anybody here would send")
+var errFrame = errors.New("unexpected WebSocket frame")
 
 // frame is a WebSocket frame of at most 125 bytes.
 type frame struct {
@@ -57,8 +57,7 @@ type frame struct {
 	payload []byte
 }
 
-// nextFrame reads one from the beginning of p, unmasks it in place, and says how long it
-// was; 0: it is not whole.
+// nextFrame parses the frame at the start of p and unmasks it in place. size is its encoded length, or 0 if it is incomplete.
 func nextFrame(p []byte) (f frame, size int, err error) {
 	if len(p) < 2 {
 		return f, 0, nil
@@ -83,7 +82,7 @@ func nextFrame(p []byte) (f frame, size int, err error) {
 	return f, at + n, nil
 }
 
-// appendFrame appends a frame; that of a client is masked.
+// appendFrame appends a frame to out. Clients must set masked.
 func appendFrame(out []byte, first byte, payload []byte, masked bool) []byte {
 	if !masked {
 		return append(append(out, first, byte(len(payload))), payload...)

@@ -1,17 +1,17 @@
 //go:build linux
 
-// Package door measures what the front door costs beside HAProxy, nginx and Caddy on the same machine in the same
-// minutes, beside another build of usher, or what signing in and grants add to it.
+// Package door benchmarks the door. It compares usher with HAProxy, nginx and Caddy, with another build of usher, or with itself
+// when sign-in and grants are enabled.
 //
-// It is three programs in one. The driver starts everything and judges; load and backend are copies of it. The
-// proxy under test has core 0 for itself, load and backend share core 1:
+// The program has three roles. The driver starts all processes and evaluates the results; the load generator and the backend are
+// its children. The proxy under test has core 0 to itself, and the load and the backend share core 1:
 //
 //	load (core 1) --> proxy under test (core 0) --> backend (core 1)
-//	  |                  ^
-//	  '-- the proxy's processor clock, at both ends of the window
+//	  |                     ^
+//	  '-- reads the proxy's CPU clock before and after each turn
 //
-// All proxies are alive together and take short turns, there and back, because a shared machine is a quarter faster in
-// one second than in the next. They are compared round by round. Any answer but the expected one ends the run.
+// A shared machine's speed can vary by a quarter from one second to the next. So all proxies run at the same time, take short turns
+// in alternating order, and are compared round by round. Any unexpected response aborts the run.
 package door
 
 import (
@@ -33,12 +33,12 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// driver starts proxies and has them loaded.
+// driver starts the proxies and their load generators.
 type driver struct {
 	*report.Run
 	proxies     []proxy
-	identity    bool // their engines are told who they are
-	signedIn    bool // compare users who are signed in with others
+	identity    bool // pass the user's name to the engine
+	signedIn    bool // compare signed-in users with anonymous ones
 	paired      bool // two ushers are compared, and no other proxies
 	works       []work
 	rounds      int
@@ -46,16 +46,16 @@ type driver struct {
 	warmUp      time.Duration
 	connections int
 	sockets     int
-	libraries   string // directories of shared libraries that other proxies need beside the system's
+	libraries   string // additional shared library directories for the other proxies
 
 	dir         string
-	descriptors int    // that a process may have open
+	descriptors int    // file descriptor limit per process
 	engine      string // address of the backend
 	certificate cluster.Certificate
 	results     results
 }
 
-// Run is the command, or one of the copies that it starts: backend ADDRESS, load TASK.
+// Run runs the benchmark, or one of its child processes if args is "backend ADDRESS" or "load TASK".
 func Run(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	if len(args) == 2 && args[0] == "backend" {
 		return serveBackend(args[1])
@@ -67,18 +67,18 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	var chosen, against string
 	programs := map[string]*string{}
 	d.Run, err = report.Parse(ctx, "door", args, out, progress, func(f *flag.FlagSet) {
-		f.StringVar(&against, "against", "", "another usher binary: compare with it alone")
+		f.StringVar(&against, "against", "", "compare only with this usher binary")
 		f.BoolVar(&d.signedIn, "signed-in", false, "compare users who are signed in, and have grants, with others")
 		f.BoolVar(&d.identity, "identity", false, "with --signed-in: engines are also told who the user is, in a header")
-		f.StringVar(&chosen, "work", "", "what is measured, by name; all if there is none")
-		f.IntVar(&d.rounds, "rounds", 5, "how often everything is measured")
+		f.StringVar(&chosen, "work", "", "comma-separated workloads (default: all)")
+		f.IntVar(&d.rounds, "rounds", 5, "number of rounds")
 		f.DurationVar(&d.time, "time", 3*time.Second, "how long each measurement takes")
-		f.DurationVar(&d.warmUp, "warm-up", time.Second, "what comes before it and does not count")
-		f.IntVar(&d.connections, "connections", 64, "connections, and WebSocket messages on their way")
-		f.IntVar(&d.sockets, "sockets", 2000, "WebSockets that exchange messages; four times as many are idle ones")
+		f.DurationVar(&d.warmUp, "warm-up", time.Second, "unmeasured time before each measurement")
+		f.IntVar(&d.connections, "connections", 64, "number of connections, and of WebSocket messages in flight")
+		f.IntVar(&d.sockets, "sockets", 2000, "number of active WebSockets; the idle workload opens four times as many")
 		f.StringVar(&d.libraries, "libraries", "", "directories of shared libraries for other proxies")
 		for _, name := range peerNames {
-			programs[name] = f.String(name, "", "the "+name+" binary to measure beside it; none: skipped")
+			programs[name] = f.String(name, "", "the "+name+" binary to compare with; skipped if empty")
 		}
 	})
 	if err != nil {
@@ -94,7 +94,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	d.proxies = []proxy{{name: usherName, binary: d.Binary}}
 	switch {
 	case against != "" && d.signedIn:
-		return fmt.Errorf("%w: --against and --signed-in are two comparisons", report.ErrUsage)
+		return fmt.Errorf("%w: --against and --signed-in cannot be combined", report.ErrUsage)
 	case against != "":
 		d.proxies = append(d.proxies, proxy{name: oldName, binary: against})
 	case d.signedIn:
@@ -111,7 +111,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 		return fmt.Errorf("make a directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
-	if err := os.Chmod(d.dir, 0o755); err != nil { // proxies may give up the rights of root
+	if err := os.Chmod(d.dir, 0o755); err != nil { // proxies may drop root privileges
 		return fmt.Errorf("open the directory to others: %w", err)
 	}
 	if err := d.measure(ctx); err != nil {
@@ -123,7 +123,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) (err error
 	return d.Finish(d.facts(ctx), d.tables(), d.goals()...)
 }
 
-// measure goes through the rounds.
+// measure runs all rounds.
 func (d *driver) measure(ctx context.Context) (err error) {
 	if runtime.NumCPU() <= loadCore {
 		return errors.New("the proxy and its load need a core each: measure on a machine with two")
@@ -159,8 +159,8 @@ func (d *driver) measure(ctx context.Context) (err error) {
 	return nil
 }
 
-// proxiesFor are those that a work is measured on. What takes several agents is held against one that does it alone, and
-// against as many of HAProxy.
+// proxiesFor returns the proxies to measure for a workload. A workload with several agents is compared with a single agent, and
+// with an equally long chain of HAProxy instances.
 func (d *driver) proxiesFor(w work) []proxy {
 	if w.ours && !d.paired {
 		chained := slices.DeleteFunc(slices.Clone(d.proxies), func(p proxy) bool { return p.name != haproxyName })
@@ -169,7 +169,7 @@ func (d *driver) proxiesFor(w work) []proxy {
 	return slices.Clone(d.proxies)
 }
 
-// stage measures works on proxies that live for them alone.
+// stage starts fresh proxies, measures the workloads on them, and stops them.
 func (d *driver) stage(ctx context.Context, proxies []proxy, works []work) (err error) {
 	targets := make([]target, len(proxies))
 	for i, p := range proxies {
@@ -194,7 +194,7 @@ func (d *driver) stage(ctx context.Context, proxies []proxy, works []work) (err 
 	return nil
 }
 
-// work measures one on each proxy.
+// work measures one workload on each proxy.
 func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []target) error {
 	tasks, turns := make([]task, len(proxies)), 0
 	for i, p := range proxies {
@@ -205,11 +205,11 @@ func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []ta
 	}
 	samples, err := inTurns(ctx, tasks, turns)
 	if err == nil && slices.ContainsFunc(samples, func(s sample) bool { return s.Requests <= 0 }) {
-		err = errors.New("a proxy has answered nothing")
+		err = errors.New("a proxy completed no requests")
 	}
 	if err != nil {
 		for i, p := range proxies {
-			err = fmt.Errorf("%w\nthe last words of %s:\n%s", err, p.name, targets[i].words())
+			err = fmt.Errorf("%w\nend of the log of %s:\n%s", err, p.name, targets[i].words())
 		}
 		return err
 	}
@@ -221,10 +221,11 @@ func (d *driver) work(ctx context.Context, w work, proxies []proxy, targets []ta
 	return nil
 }
 
-// users is how many connections a proxy can serve: each takes another one to the engine, which has those of all.
+// users returns how many client connections per proxy the descriptor limit allows. Each needs a second connection to the backend,
+// which holds those of all proxies.
 func (d *driver) users() int { return (d.descriptors - 800) / max(2, len(d.proxies)) }
 
-// task says how a work loads a proxy.
+// task returns the load generator's configuration for one workload and proxy.
 func (d *driver) task(w work, p proxy, t target) task {
 	out := task{
 		Kind: w.kind, Path: w.path, Body: w.body, Size: w.size, TLS: w.stage.TLS, Roots: d.certificate.Cert,
@@ -240,7 +241,7 @@ func (d *driver) task(w work, p proxy, t target) task {
 		out.User = userName
 	}
 	if p.name == nginxName {
-		out.Cookie = "srv=c0ffee" // its open source has no sessions: it hashes a cookie, which somebody else has to set
+		out.Cookie = "srv=c0ffee" // open source nginx sets no sticky cookie; it hashes one that the client supplies
 	}
 	if w.many > 0 {
 		out.Connections = min(w.many, d.users())
@@ -254,7 +255,7 @@ func (d *driver) task(w work, p proxy, t target) task {
 		out.Sockets = min(d.sockets, d.users())
 	case w.kind == idle && !w.stage.TLS:
 		out.Sockets = min(4*d.sockets, d.users()-firstSockets)
-	case w.kind == idle: // each is so large that fewer do
+	case w.kind == idle: // TLS sockets use more memory, so fewer are enough
 		out.Sockets = min(d.sockets, d.users()-firstSockets)
 	}
 	return out
@@ -275,12 +276,12 @@ func (d *driver) startBackend(ctx context.Context) (*cluster.Process, error) {
 	}
 	d.engine = ports[0]
 	if err := d.answers(ctx, d.engine, false); err != nil {
-		return nil, errors.Join(fmt.Errorf("%w; the backend's last words:\n%s", err, p.Words()), p.Stop(ctx))
+		return nil, errors.Join(fmt.Errorf("%w; end of the backend's log:\n%s", err, p.Words()), p.Stop(ctx))
 	}
 	return p, nil
 }
 
-// facts stand above the figures.
+// facts returns the description of the setup that is printed above the results.
 func (d *driver) facts(ctx context.Context) []string {
 	var versions []string
 	for _, p := range d.proxies {
@@ -288,9 +289,9 @@ func (d *driver) facts(ctx context.Context) []string {
 	}
 	return []string{
 		strings.Join(versions, ", "),
-		fmt.Sprintf("%d rounds of %s a measurement after %s of warm-up, in turns of %s; %d connections, as many messages on their way", d.rounds, d.time, d.warmUp, shortTurn, d.connections),
-		fmt.Sprintf("at most %d descriptors a process: %d users of a proxy", d.descriptors, d.users()),
-		fmt.Sprintf("the most that others took of the proxy's core in a window: %.0f %%", 100*d.results.disturbed()),
+		fmt.Sprintf("%d rounds of %s per measurement after %s of warm-up, in turns of %s; %d connections or messages in flight", d.rounds, d.time, d.warmUp, shortTurn, d.connections),
+		fmt.Sprintf("at most %d descriptors per process, which allows %d users per proxy", d.descriptors, d.users()),
+		fmt.Sprintf("peak use of the proxy's core by other processes: %.0f %%", 100*d.results.disturbed()),
 	}
 }
 

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// h2 is a client's connection on which one request follows the other.
+// h2 is an HTTP/2 client connection that sends one request at a time.
 type h2 struct {
 	frames *http2.Framer
-	out    bytes.Buffer // what is to be written at once
+	out    bytes.Buffer // collects frames for a single write
 	conn   io.Writer
 	heads  *hpack.Encoder
 	block  bytes.Buffer
@@ -25,9 +25,9 @@ type h2 struct {
 
 const mostWindow = 1<<31 - 1
 
-var errH2 = errors.New("the proxy's HTTP/2 is not understood")
+var errH2 = errors.New("unexpected HTTP/2 data from the proxy")
 
-// openH2 begins a connection. Its window and those of streams are as large as they can be.
+// openH2 starts an HTTP/2 connection with the largest possible connection and stream windows.
 func openH2(conn io.ReadWriter) (*h2, error) {
 	c := &h2{conn: conn, stream: 1, answer: hpack.NewDecoder(4096, nil)}
 	c.frames, c.heads = http2.NewFramer(&c.out, conn), hpack.NewEncoder(&c.block)
@@ -44,11 +44,10 @@ func (c *h2) flush() error {
 	return err
 }
 
-// ask sends a request and reads its answer: how many bytes it holds. away means that the proxy wants no further
-// request here.
+// ask sends a request and returns the size of the response body. away reports that the proxy sent GOAWAY.
 func (c *h2) ask(fields []hpack.HeaderField) (got int, away bool, err error) {
 	c.block.Reset()
-	for _, f := range fields { // from the second request on they are all in the table
+	for _, f := range fields { // after the first request, all are in the HPACK table
 		if err := c.heads.WriteField(f); err != nil {
 			return 0, false, err
 		}
@@ -68,7 +67,7 @@ func (c *h2) ask(fields []hpack.HeaderField) (got int, away bool, err error) {
 		case *http2.HeadersFrame:
 			head, err := c.answer.DecodeFull(f.HeaderBlockFragment())
 			if err != nil || len(head) == 0 || head[0].Value != "200" {
-				return 0, false, fmt.Errorf("the answer's status is not 200: %w", errors.Join(err, errH2))
+				return 0, false, fmt.Errorf("the response status is not 200: %w", errors.Join(err, errH2))
 			}
 			ended = f.StreamEnded()
 		case *http2.DataFrame:

@@ -8,17 +8,16 @@ import (
 	"time"
 )
 
-// firstSockets are opened before the memory is read, so that what a proxy needs once does
-// not count: pools, and the room that a collected heap has between two collections.
+// firstSockets is the number of WebSockets that are opened before the baseline memory is read. This excludes one-time costs, such
+// as pools and the garbage collector's headroom.
 const firstSockets = 1000
 
-// idle measures the memory that WebSockets take while nobody says anything. What the
-// kernel keeps for their descriptors is not in it.
+// idle measures the proxy's memory per idle WebSocket, excluding kernel memory.
 func (t *task) idle() (s sample, err error) {
 	var all []io.Closer
 	defer func() {
 		for _, c := range all {
-			_ = c.Close() // the process ends right behind
+			_ = c.Close() // the process is about to exit
 		}
 	}()
 	open := func(n int) error {

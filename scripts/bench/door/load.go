@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// task is what the driver tells the load's process to do, as JSON.
+// task is the load generator's configuration, which the driver passes as JSON.
 type task struct {
 	Kind        kind
 	Path        string
@@ -26,18 +26,18 @@ type task struct {
 	Roots       string // file of the proxy's certificate
 	Address     string // of the proxy
 	PIDs        []int
-	Host        string // that users ask for
-	Cookie      string // that every user sends
-	User        string // as whom the engine has to know them; "": as nobody
+	Host        string // the Host header
+	Cookie      string // sent by every user
+	User        string // the name that the engine must receive; empty if none
 	Connections int
-	Flying      int // requests or messages that are on their way at a time
-	Sockets     int // of kinds that have WebSockets
+	Flying      int // requests or messages in flight
+	Sockets     int // number of WebSockets, for workloads that use them
 	WarmUp      time.Duration
 	Turn        time.Duration
-	Time        time.Duration // for which idle WebSockets are held
+	Time        time.Duration // how long idle WebSockets are held
 
 	in  io.Reader // from the driver
-	out io.Writer // to it
+	out io.Writer // to the driver
 }
 
 // runLoad does what the task says and prints samples as JSON.
@@ -48,7 +48,7 @@ func runLoad(text string, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("read the task: %w", err)
 	}
 	if err := t.verify(); err != nil {
-		return fmt.Errorf("look at the first answer: %w", err)
+		return fmt.Errorf("verify the first response: %w", err)
 	}
 	switch {
 	case t.Kind == idle:
@@ -65,10 +65,10 @@ func runLoad(text string, in io.Reader, out io.Writer) error {
 	return t.ask()
 }
 
-// large reports whether requests are so long that parts of them count.
+// large reports whether the requests are so large that partial ones count toward progress.
 func (t *task) large() bool { return t.Body+t.Size >= mib }
 
-// requestHead is one as browsers send it, about.
+// requestHead returns a header section similar to a browser's.
 func (t *task) requestHead(path, cookie string, more ...string) []byte {
 	var b bytes.Buffer
 	method := "GET"
@@ -88,7 +88,7 @@ func (t *task) requestHead(path, cookie string, more ...string) []byte {
 	return b.Bytes()
 }
 
-// exchange asks once over a connection that is not part of a loop.
+// exchange sends one request on a blocking connection and reads the response.
 func exchange(s io.ReadWriter, request []byte) (*http.Response, []byte, error) {
 	if _, err := s.Write(request); err != nil {
 		return nil, nil, fmt.Errorf("send: %w", err)
@@ -96,7 +96,7 @@ func exchange(s io.ReadWriter, request []byte) (*http.Response, []byte, error) {
 	r := bufio.NewReaderSize(s, 1<<10)
 	resp, err := http.ReadResponse(r, nil)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the answer: %w", err)
+		return nil, nil, fmt.Errorf("read the response: %w", err)
 	}
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		return resp, nil, nil
@@ -111,7 +111,7 @@ func exchange(s io.ReadWriter, request []byte) (*http.Response, []byte, error) {
 	return resp, body, nil
 }
 
-// introduce is a user's first request: it returns the cookies that he has from then on.
+// introduce sends a user's first request, and returns the cookies for later requests.
 func (t *task) introduce(s io.ReadWriter) (string, error) {
 	resp, body, err := exchange(s, t.requestHead("/", t.Cookie))
 	if err != nil {
@@ -143,7 +143,8 @@ func (t *task) upgrade(s io.ReadWriter, cookie string) error {
 	return nil
 }
 
-// verify compares one answer with the engine's byte by byte; later ones are counted. The engine has to know a user who is signed in.
+// verify checks one response byte by byte; later responses are checked only for their length. If t.User is set, it also checks that
+// the engine received that name.
 func (t *task) verify() (err error) {
 	if t.Size == 0 {
 		return nil
@@ -195,9 +196,9 @@ func connectTLS(address string, config *tls.Config) (*tls.Conn, error) {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
 	c := tls.Client(nc, config)
-	_ = nc.SetDeadline(time.Now().Add(giveUp)) // of the handshake; who stays longer takes it away
+	_ = nc.SetDeadline(time.Now().Add(giveUp)) // for the handshake; callers that keep the connection clear it
 	if err := c.Handshake(); err != nil {
-		return nil, errors.Join(fmt.Errorf("shake hands: %w", err), nc.Close())
+		return nil, errors.Join(fmt.Errorf("TLS handshake: %w", err), nc.Close())
 	}
 	if got := c.ConnectionState().NegotiatedProtocol; got != config.NextProtos[0] && got != "" {
 		return nil, errors.Join(fmt.Errorf("the proxy speaks %q instead of %q", got, config.NextProtos[0]), nc.Close())

@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handler is a descriptor that a loop watches, edge-triggered: ready reads and writes
-// until the kernel has no more. Its error ends the loop.
+// handler handles one descriptor of a loop. Events are edge-triggered, so ready must read and write until it would block. An error
+// ends the loop.
 type handler interface{ ready() error }
 
-// loop is epoll without Go's scheduler in between: load and backend share a core, and
-// what they save is throughput that the proxy can show. It belongs to one goroutine.
+// loop is an epoll event loop that bypasses Go's scheduler. The load and the backend share a core, so the less CPU they use, the
+// harder they can drive the proxy. It is not safe for concurrent use.
 type loop struct {
 	fd       int
 	handlers []handler // by descriptor
-	buf      []byte    // of whoever is ready
+	buf      []byte    // read buffer shared by all handlers
 }
 
 func openLoop() (*loop, error) {
@@ -33,7 +33,7 @@ func openLoop() (*loop, error) {
 	return &loop{fd: fd, buf: make([]byte, 256<<10)}, nil
 }
 
-// add takes a descriptor over.
+// add takes ownership of fd and starts watching it.
 func (l *loop) add(fd int, h handler) error {
 	if err := unix.SetNonblock(fd, true); err != nil {
 		return fmt.Errorf("make a socket non-blocking: %w", err)
@@ -58,7 +58,7 @@ func (l *loop) drop(fd int) {
 	_ = unix.Close(fd)
 }
 
-// run serves what is ready, and asks after each batch whether it is over.
+// run handles events until over, which is called after each batch, returns true.
 func (l *loop) run(over func(now time.Time) (bool, error)) error {
 	events := make([]unix.EpollEvent, 512)
 	for {
@@ -67,8 +67,7 @@ func (l *loop) run(over func(now time.Time) (bool, error)) error {
 			return fmt.Errorf("wait for sockets: %w", err)
 		}
 		for _, ev := range events[:max(n, 0)] {
-			// A descriptor that was closed in this batch may have a new owner already; a
-			// look too many costs nothing.
+			// A descriptor that was closed earlier in this batch may have been reused. A spurious call to ready is harmless.
 			if h := l.handlers[ev.Fd]; h != nil {
 				if err := h.ready(); err != nil {
 					return err
@@ -81,10 +80,10 @@ func (l *loop) run(over func(now time.Time) (bool, error)) error {
 	}
 }
 
-// socket is a blocking TCP connection; it becomes part of a loop when it is prepared.
+// socket is a blocking TCP connection, used for setup before it is added to a loop.
 type socket int
 
-// giveUp bounds what is done with a blocking socket.
+// giveUp is the timeout for operations on a blocking socket.
 const giveUp = 20 * time.Second
 
 func dial(address string) (socket, error) {
@@ -103,7 +102,7 @@ func dial(address string) (socket, error) {
 		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &limit),
 	)
 	if err == nil {
-		// On loopback the kernel shakes hands at once, whatever the proxy does.
+		// On loopback, the kernel completes the handshake immediately, even if the proxy is busy.
 		err = unix.Connect(fd, &unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()})
 	}
 	if err != nil {
@@ -115,7 +114,7 @@ func dial(address string) (socket, error) {
 
 func (s socket) Read(p []byte) (int, error) {
 	n, err := unix.Read(int(s), p)
-	for errors.Is(err, unix.EINTR) { // a call with a time limit is not begun again by the kernel
+	for errors.Is(err, unix.EINTR) { // the kernel does not restart calls that have a timeout
 		n, err = unix.Read(int(s), p)
 	}
 	switch {
@@ -141,7 +140,7 @@ func (s socket) Write(p []byte) (int, error) {
 
 func (s socket) Close() error { return unix.Close(int(s)) }
 
-// discard takes up to n bytes that nobody will look at, without copying them.
+// discard drops up to n received bytes without copying them.
 func discard(fd int, buf []byte, n int) (int, error) {
 	got, _, errno := unix.Syscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(pointer(buf)), uintptr(n), unix.MSG_TRUNC, 0, 0)
 	if errno != 0 {

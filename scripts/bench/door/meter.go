@@ -13,13 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Cores: the proxy has one for itself.
+// The proxy has one core to itself; the load and the backend share the other.
 const (
 	proxyCore = 0
 	loadCore  = 1
 )
 
-// mark is a moment with all that was counted until then.
+// mark is a snapshot of the counters.
 type mark struct {
 	at          time.Time
 	cpu         time.Duration
@@ -27,7 +27,7 @@ type mark struct {
 	done        float64 // requests
 }
 
-// takeMark looks at the processes of a proxy.
+// takeMark reads the CPU times of the proxy's processes and of both cores.
 func takeMark(pids []int, done float64) (mark, error) {
 	m := mark{done: done}
 	for _, pid := range pids {
@@ -48,7 +48,7 @@ func takeMark(pids []int, done float64) (mark, error) {
 	return m, errors.Join(err, err2)
 }
 
-// between is what happened from one mark to another.
+// between returns the difference between two marks.
 func between(from, to mark) sample {
 	return sample{
 		Requests: to.done - from.done, Window: to.at.Sub(from.at), CPU: to.cpu - from.cpu,
@@ -56,7 +56,8 @@ func between(from, to mark) sample {
 	}
 }
 
-// processorTime reads the clock of a process, as clock_getcpuclockid(3) names it: /proc counts in steps of an eighth of a turn.
+// processorTime reads a process's CPU clock, using the ID that clock_getcpuclockid(3) would return. /proc is too coarse: its
+// resolution is an eighth of a turn.
 func processorTime(pid int) (time.Duration, error) {
 	var t unix.Timespec
 	err := unix.ClockGettime(int32(^pid<<3|2), &t) //nolint:gosec // IDs have 22 bits
@@ -71,7 +72,7 @@ func readParent(pid int) (int, error) {
 	return parseParent(text)
 }
 
-// withChildren adds the processes below these: some proxies have workers.
+// withChildren returns pids and their descendants, because some proxies have worker processes.
 func withChildren(pids []int) []int {
 	parents := map[int]int{}
 	entries, err := os.ReadDir("/proc")
@@ -95,7 +96,7 @@ func withChildren(pids []int) []int {
 	return out
 }
 
-// resident is the memory of the proxy in bytes.
+// resident returns the total resident memory of pids and their descendants, in bytes.
 func resident(pids []int) (int64, error) {
 	var sum int64
 	for _, pid := range withChildren(pids) {

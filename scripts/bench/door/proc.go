@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// tick is the unit of times in /proc; the kernel shows all of them in hundredths.
+// tick is the unit of CPU times in /proc.
 const tick = 10 * time.Millisecond
 
-var errProc = errors.New("the kernel shows something that is not understood")
+var errProc = errors.New("unexpected format in /proc")
 
 // parseParent reads /proc/PID/stat. The second field is the program's name in parentheses
 // and may hold blanks and parentheses itself.
@@ -27,12 +27,11 @@ func parseParent(text []byte) (int, error) {
 	return strconv.Atoi(fields[1])
 }
 
-// coreTime is the time of a core so far.
+// coreTime holds a core's cumulative busy and total time.
 type coreTime struct{ busy, all time.Duration }
 
-// parseCore reads the line of one core in /proc/stat. Time that waited for a disk was
-// idle; guests are counted among the user's. What the machine below took for others
-// (steal) was not ours to use, so that it counts as busy.
+// parseCore parses one core's line in /proc/stat. I/O wait counts as idle, and guest time is already included in user time. Steal
+// time was not available to this machine, so it counts as busy.
 func parseCore(text []byte, core int) (t coreTime, err error) {
 	name := fmt.Sprintf("cpu%d", core)
 	for line := range strings.Lines(string(text)) {
@@ -56,7 +55,7 @@ func parseCore(text []byte, core int) (t coreTime, err error) {
 	return t, fmt.Errorf("read the times of core %d: %w", core, errProc)
 }
 
-// taken is the part of a core that was busy since then.
+// taken returns the fraction of time that the core has been busy since the earlier reading.
 func (t coreTime) taken(since coreTime) float64 {
 	if t.all == since.all {
 		return 0
@@ -76,7 +75,7 @@ func parseRSS(text []byte) (int64, error) {
 	return 0, fmt.Errorf("read the memory of a process: %w", errProc)
 }
 
-// family is pid and all processes below it, given the parent of each.
+// family returns pid and its descendants, given each process's parent.
 func family(pid int, parents map[int]int) []int {
 	out := []int{pid}
 	for i := 0; i < len(out); i++ {

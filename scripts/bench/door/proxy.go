@@ -32,7 +32,7 @@ const (
 	usherName   = "usher"
 	oldName     = "old"       // another build of usher
 	signedName  = "signed-in" // usher whose users are signed in, and have been granted what they open
-	aloneName   = "alone"     // one agent where a work has several
+	aloneName   = "alone"     // a single agent, as the baseline for a workload with several
 	haproxyName = "haproxy"
 	nginxName   = "nginx"
 	caddyName   = "caddy"
@@ -40,7 +40,7 @@ const (
 
 var peerNames = [...]string{haproxyName, nginxName, caddyName}
 
-// proxy is one under test.
+// proxy identifies a proxy under test.
 type proxy struct{ name, binary string }
 
 func (p proxy) ours() bool { return !slices.Contains(peerNames[:], p.name) }
@@ -53,14 +53,14 @@ func namesOf(all []proxy) string {
 	return strings.Join(out, ", ")
 }
 
-// target is a proxy that serves.
+// target is a running proxy.
 type target struct {
 	address string
 	pids    []int
 	words   func() string
 	close   func() error
-	cluster *cluster.Cluster // of usher
-	cookie  string           // of every user
+	cluster *cluster.Cluster // nil for other proxies than usher
+	cookie  string           // sent by every user
 }
 
 func (d *driver) version(ctx context.Context, p proxy) string {
@@ -73,9 +73,9 @@ func (d *driver) version(ctx context.Context, p proxy) string {
 	}
 	cmd := exec.CommandContext(ctx, p.binary, args...)
 	cmd.Env = append(os.Environ(), "LD_LIBRARY_PATH="+d.libraries)
-	out, _ := cmd.CombinedOutput() // nginx says it on standard error
+	out, _ := cmd.CombinedOutput() // nginx prints its version on standard error
 	line, _, _ := strings.Cut(string(out), "\n")
-	line, _, _ = strings.Cut(line, " - ") // HAProxy's home page
+	line, _, _ = strings.Cut(line, " - ") // drops the URL that HAProxy appends
 	return p.name + ": " + line
 }
 
@@ -99,13 +99,13 @@ func (d *driver) open(ctx context.Context, p proxy, s stage, dir string) (t targ
 		t.cookie, err = d.signIn(ctx, t, s)
 	}
 	if err != nil {
-		return t, errors.Join(fmt.Errorf("%w; its last words:\n%s", err, t.words()), t.close())
+		return t, errors.Join(fmt.Errorf("%w; end of its log:\n%s", err, t.words()), t.close())
 	}
 	return t, nil
 }
 
-// openUsher starts one agent beside the engine, or two of which users come to the other
-// one. The whole door is on, limits of connections as well.
+// openUsher starts one agent with the engine. If the stage has two agents, users connect to the second, which forwards to the
+// first. No feature of the door is disabled, not even connection limits.
 func (d *driver) openUsher(ctx context.Context, p proxy, s stage, dir string) (t target, err error) {
 	cfg := cluster.Config{Binary: p.binary, Dir: dir, Nodes: s.Agents, Engines: []string{"bench=http://" + d.engine}}
 	if p.name == aloneName {
@@ -126,7 +126,8 @@ func (d *driver) openUsher(ctx context.Context, p proxy, s stage, dir string) (t
 	return target{address: last.Door, pids: c.PIDs(), close: c.Close, words: last.Words, cluster: c}, nil
 }
 
-// openTwoPeers starts one of the others twice, as two agents stand: users come to the first, which speaks TLS to the second.
+// openTwoPeers chains two instances of a third-party proxy, like two agents: users connect to the first, which speaks TLS to the
+// second.
 func (d *driver) openTwoPeers(ctx context.Context, p proxy, dir string) (target, error) {
 	second := filepath.Join(dir, "second")
 	if err := os.Mkdir(second, 0o755); err != nil {
@@ -146,7 +147,7 @@ func (d *driver) openTwoPeers(ctx context.Context, p proxy, dir string) (target,
 	}, nil
 }
 
-// openPeer starts one of the others, in front of the engine or of another one.
+// openPeer starts a third-party proxy that forwards to next, which is the engine or another proxy.
 func (d *driver) openPeer(ctx context.Context, p proxy, s stage, dir, next string) (t target, err error) {
 	ports, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
@@ -187,7 +188,7 @@ func (d *driver) openPeer(ctx context.Context, p proxy, s stage, dir, next strin
 	return target{address: ports[0], pids: []int{one.PID()}, words: one.Words, close: func() error { return one.Stop(context.Background()) }}, nil
 }
 
-// answers waits until an address serves.
+// answers waits until the server at address responds.
 func (d *driver) answers(ctx context.Context, address string, secret bool) error {
 	config, err := cluster.Trusting(d.certificate.Cert)
 	if err != nil {
@@ -216,8 +217,8 @@ func (d *driver) answers(ctx context.Context, address string, secret bool) error
 	})
 }
 
-// tlsConfig has no session cache: every handshake is a whole one. All proxies agree on
-// the same key exchange, which not all would by themselves.
+// tlsConfig returns a client configuration without a session cache, so that every handshake is a full one. It fixes the key
+// exchange, because the proxies' defaults differ.
 func (t *task) tlsConfig(protocol string) (*tls.Config, error) {
 	config, err := cluster.Trusting(t.Roots, protocol)
 	if err == nil {

@@ -12,24 +12,22 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// busy is how much of the load's core may be taken before throughput says more about the
-// load than about the proxy.
+// busy is the utilization of the load's core above which the load generator, not the proxy, limits throughput.
 const busy = 0.9
 
-// sample is what one measurement found. Its JSON goes from the load's process to the
-// driver.
+// sample is the result of one measurement. The load generator sends it to the driver as JSON.
 type sample struct {
-	Requests  float64       // in the window, or WebSockets that were opened
-	Window    time.Duration // what was measured
+	Requests  float64       // requests completed, or WebSockets opened
+	Window    time.Duration // duration of the measurement
 	CPU       time.Duration // of all processes of the proxy
-	LoadCore  float64       // part of the load's core that was taken, by whomever
-	ProxyCore float64       // the same of the proxy's core
-	Bytes     float64       // by which the proxy's memory grew
+	LoadCore  float64       // utilization of the load's core, by all processes
+	ProxyCore float64       // utilization of the proxy's core, by all processes
+	Bytes     float64       // growth of the proxy's memory
 }
 
-// with is one measurement that was taken in two parts.
+// with combines two samples into one.
 func (s sample) with(o sample) sample {
-	share := 1.0 // of o in all that was measured
+	share := 1.0 // o's fraction of the combined duration
 	if all := s.Window + o.Window; all > 0 {
 		share = o.Window.Seconds() / all.Seconds()
 	}
@@ -39,7 +37,7 @@ func (s sample) with(o sample) sample {
 	}
 }
 
-// others is the part of the proxy's core that somebody else took.
+// others returns the fraction of the proxy's core that other processes used.
 func (s sample) others() float64 {
 	if s.Window == 0 { // memory was measured
 		return 0
@@ -47,7 +45,7 @@ func (s sample) others() float64 {
 	return max(0, s.ProxyCore-s.CPU.Seconds()/s.Window.Seconds())
 }
 
-// throughput is a lower bound where the load's core had no more to give.
+// throughput formats the request rate. It is marked as a lower bound if the load's core was saturated.
 func (s sample) throughput() string {
 	switch {
 	case s.Window == 0:
@@ -58,7 +56,7 @@ func (s sample) throughput() string {
 	return fmt.Sprintf("%.0f", s.Requests/s.Window.Seconds())
 }
 
-// figure is what is compared: processor time of a request in microseconds, or bytes of a WebSocket.
+// figure returns the value by which proxies are compared: CPU microseconds per request, or bytes per WebSocket.
 func (w work) figure(s sample) float64 {
 	if w.memory() {
 		return s.Bytes / s.Requests
@@ -80,7 +78,7 @@ func (r results) add(proxy, work string, s sample) {
 	r[[2]string{proxy, work}] = append(r[[2]string{proxy, work}], s)
 }
 
-// figures of each round, in their order.
+// figures returns a proxy's result for a workload in each round.
 func (r results) figures(proxy string, w work) []float64 {
 	var out []float64
 	for _, s := range r[[2]string{proxy, w.name}] {
@@ -89,7 +87,7 @@ func (r results) figures(proxy string, w work) []float64 {
 	return out
 }
 
-// disturbed is the most that others took of the proxy's core in a window.
+// disturbed returns the largest fraction of the proxy's core that other processes used in any sample.
 func (r results) disturbed() (most float64) {
 	for _, all := range r {
 		for _, s := range all {
@@ -99,7 +97,7 @@ func (r results) disturbed() (most float64) {
 	return most
 }
 
-// tables show the medians, with all rounds.
+// tables returns a table of the medians and each round's result.
 func (d *driver) tables() []report.Table {
 	t := report.Table{Left: 2, Head: []string{"work", "proxy", "each", "", "spread", "usher / it", "a second", "all rounds"}}
 	for _, w := range d.works {
@@ -127,16 +125,16 @@ func (d *driver) tables() []report.Table {
 	return []report.Table{t}
 }
 
-// spread is how far the least and the most lie from the median.
+// spread formats how far the minimum and maximum are from the median, in percent.
 func spread(all []float64) string {
 	median := report.Median(all)
 	return fmt.Sprintf("%+.0f to %+.0f %%", 100*(slices.Min(all)/median-1), 100*(slices.Max(all)/median-1))
 }
 
-// near is by how much a figure may lie above its goal: a quiet machine gives no better ones.
+// near is the factor by which a result may exceed its goal. Even a quiet machine cannot measure more precisely.
 const near = 1.03
 
-// wanted are how much usher may cost for a work, as a part of what the others cost. It may cost no more than Caddy for any.
+// wanted lists usher's maximum cost for each workload, as a multiple of HAProxy's and nginx's. It must never cost more than Caddy.
 var wanted = []struct {
 	work           string
 	haproxy, nginx float64
@@ -146,13 +144,13 @@ var wanted = []struct {
 	{"tls-handshake", 0.8, 0.95}, {"tls-keep-alive", 0.92, 0.95}, {"http2", 1.15, 1.15},
 }
 
-// goals are those of the works that were chosen.
+// goals returns the goals of the selected workloads.
 func (d *driver) goals() []report.Goal {
 	var out []report.Goal
 	add := func(name string, limit float64, ours, theirs []float64) {
 		g := report.Goal{Name: name, Limit: near * limit, Unit: " x", Skipped: "not measured"}
 		if all := ratios(ours, theirs); len(all) > 0 {
-			g.Value, g.Skipped, g.Note = report.Median(all), "", fmt.Sprintf("%g, and 3 %% of it; rounds %.2f to %.2f", limit, slices.Min(all), slices.Max(all))
+			g.Value, g.Skipped, g.Note = report.Median(all), "", fmt.Sprintf("%g with 3 %% tolerance; rounds %.2f to %.2f", limit, slices.Min(all), slices.Max(all))
 		}
 		out = append(out, g)
 	}
@@ -175,7 +173,7 @@ func (d *driver) goals() []report.Goal {
 	return out
 }
 
-// ratios hold figures against others round by round: what disturbs a round disturbs both.
+// ratios divides ours by theirs round by round, which cancels noise that affects both.
 func ratios(ours, theirs []float64) (out []float64) {
 	for i := range min(len(ours), len(theirs)) {
 		out = append(out, ours[i]/theirs[i])
@@ -183,17 +181,17 @@ func ratios(ours, theirs []float64) (out []float64) {
 	return out
 }
 
-// goalsOfPair are what signing in and grants may add.
+// goalsOfPair returns the goal for the overhead of sign-in and grants.
 func (d *driver) goalsOfPair() []report.Goal {
 	if !d.signedIn || !slices.ContainsFunc(d.works, func(w work) bool { return w.name == getName }) {
 		return nil
 	}
 	get := work{name: getName}
 	all := ratios(d.results.figures(signedName, get), d.results.figures(usherName, get))
-	return []report.Goal{{Name: getName + " signed in against not", Limit: 1.03, Unit: " x", Value: report.Median(all)}}
+	return []report.Goal{{Name: getName + " signed in against anonymous", Limit: 1.03, Unit: " x", Value: report.Median(all)}}
 }
 
-// compared shows two that took turns.
+// compared returns the table for a comparison of two usher instances.
 func (d *driver) compared() report.Table {
 	one, other := d.proxies[0].name, d.proxies[1].name
 	t := report.Table{Left: 1, Head: []string{"work", "each", one, other, one + " / " + other, "95 % interval", "all rounds"}}
@@ -215,11 +213,11 @@ func (d *driver) compared() report.Table {
 	return t
 }
 
-// interval holds the true median of such values with at least 95 %, however they are distributed: each value
-// lies above it as often as below, so that the number below is binomial. ok is false of fewer than six.
+// interval returns a distribution-free confidence interval of at least 95 % for the median. Each value is equally likely to be
+// above or below the true median, so the number below it is binomial. ok is false if there are fewer than six values.
 func interval(values []float64) (low, high float64, ok bool) {
 	sorted, n := slices.Sorted(slices.Values(values)), float64(len(values))
-	outside, next := 0.0, math.Pow(0.5, n) // the chance that so few are below, and that it is one more
+	outside, next := 0.0, math.Pow(0.5, n) // the probabilities that fewer than k, and exactly k, values are below the median
 	k := 0
 	for ; k < len(sorted)/2 && 2*(outside+next) <= 0.05; k++ {
 		outside += next

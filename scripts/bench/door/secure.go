@@ -15,14 +15,14 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// securing is requests over TLS: a goroutine for each user, because crypto/tls blocks.
+// securing generates load over TLS. It uses one goroutine per user, because crypto/tls blocks.
 type securing struct {
 	t       *task
 	config  *tls.Config
 	done    atomic.Int64
 	over    atomic.Bool
 	mu      sync.Mutex
-	failure error // the first one before it was over
+	failure error // the first error during the run
 }
 
 // secure measures requests over TLS.
@@ -48,7 +48,7 @@ func (t *task) secure() (err error) {
 	return cmp.Or(all.failure, err)
 }
 
-// work lets the users go on for a time.
+// work lets the users run for d.
 func (all *securing) work(d time.Duration) error {
 	if time.Sleep(d); all.over.Load() {
 		return errors.New("a user has failed")
@@ -56,7 +56,7 @@ func (all *securing) work(d time.Duration) error {
 	return nil
 }
 
-// fail ends everything at the first error.
+// fail records the first error and stops all users.
 func (all *securing) fail(err error) {
 	if err == nil || all.over.Swap(true) {
 		return
@@ -77,8 +77,7 @@ func (all *securing) user() (c *tls.Conn, cookie string, err error) {
 	return c, cookie, c.SetDeadline(time.Time{})
 }
 
-// keepAlive asks again and again over one connection, and over another one when the proxy
-// wants that.
+// keepAlive sends requests on one connection, and reconnects whenever the proxy closes it.
 func (all *securing) keepAlive() error {
 	c, cookie, err := all.user()
 	if err != nil {
@@ -99,7 +98,7 @@ func (all *securing) keepAlive() error {
 	}
 }
 
-// kept asks until the proxy says that it closes, or it is over.
+// kept sends requests on c until the proxy announces that it will close, or the run ends.
 func (all *securing) kept(c io.ReadWriter, request, buf []byte) error {
 	var a answer
 	for !all.over.Load() && !a.close {
@@ -114,13 +113,13 @@ func (all *securing) kept(c io.ReadWriter, request, buf []byte) error {
 	return nil
 }
 
-// handshakes asks once over each connection.
+// handshakes sends each request on a new connection.
 func (all *securing) handshakes() error {
 	c, cookie, err := all.user()
 	if err != nil {
 		return err
 	}
-	_ = c.Close() // its session goes on
+	_ = c.Close() // the session stays valid
 	request := all.t.requestHead(all.t.Path, cookie, "Connection: close")
 	buf := make([]byte, 16<<10)
 	var a answer
@@ -136,7 +135,7 @@ func (all *securing) handshakes() error {
 			return errors.Join(err, c.Close())
 		}
 		all.done.Add(1)
-		_, _ = c.Read(buf) // the proxy closes first, so that the next connection finds a port
+		_, _ = c.Read(buf) // let the proxy close first, so that the client does not run out of ports
 		_ = c.Close()
 	}
 	return nil
@@ -155,14 +154,13 @@ func askOver(c io.ReadWriter, request, buf []byte, a *answer) error {
 			}
 		}
 		if err != nil && !a.done {
-			return fmt.Errorf("read an answer: %w", err)
+			return fmt.Errorf("read a response: %w", err)
 		}
 	}
 	return nil
 }
 
-// multiplexed asks again and again over one HTTP/2 connection, and over another one when
-// the proxy wants that.
+// multiplexed sends requests on one HTTP/2 connection, and reconnects after a GOAWAY.
 func (all *securing) multiplexed() error {
 	cookie, err := all.cookieH1()
 	if err != nil {
@@ -213,7 +211,7 @@ func (all *securing) oneH2(fields []hpack.HeaderField) error {
 	return nil
 }
 
-// cookieH1 opens the session over HTTP/1.1; it holds for HTTP/2 as well.
+// cookieH1 opens a session over HTTP/1.1 and returns its cookie, which is also valid for HTTP/2.
 func (all *securing) cookieH1() (string, error) {
 	config := all.config.Clone()
 	config.NextProtos = []string{"http/1.1"}

@@ -19,10 +19,10 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// userName is that of all users who are signed in.
+// userName is the name that all signed-in users share.
 const userName = "ada"
 
-// signInHost is a name at which a door signs users in: in cleartext only at this machine.
+// signInHost returns the host name for signing in. Without TLS, the door allows sign-in only on localhost.
 func signInHost(s stage) string {
 	if s.TLS {
 		return cluster.ServerName
@@ -30,7 +30,7 @@ func signInHost(s stage) string {
 	return "localhost"
 }
 
-// signIn closes a door to all but members of one group, and signs one in by the door's own pages. It returns their cookie.
+// signIn restricts the door to one group, signs a member in through the door's pages, and returns the sign-in cookie.
 func (d *driver) signIn(ctx context.Context, t target, s stage) (pass string, err error) {
 	_, port, err := net.SplitHostPort(t.address)
 	if err != nil {
@@ -69,7 +69,7 @@ func (d *driver) signIn(ctx context.Context, t target, s stage) (pass string, er
 	return pass, err
 }
 
-// passOf signs a user in and finds out that the door is closed to others.
+// passOf checks that the door rejects anonymous requests, signs a user in, and returns the sign-in cookie.
 func (d *driver) passOf(ctx context.Context, door string, trust *tls.Config, at url.URL) (pass string, err error) {
 	user, err := cluster.NewUser(door, trust)
 	if err != nil {
@@ -92,15 +92,15 @@ func (d *driver) passOf(ctx context.Context, door string, trust *tls.Config, at 
 		return resp.StatusCode, string(body), err
 	}
 	if status, _, err := ask("*/*"); err != nil || status != http.StatusUnauthorized {
-		return "", errors.Join(err, fmt.Errorf("who is not signed in gets %d instead of 401", status))
+		return "", errors.Join(err, fmt.Errorf("an anonymous request got %d instead of 401", status))
 	}
 	if status, who, err := ask("text/html"); err != nil || status != http.StatusOK || d.identity && who != userName {
-		return "", errors.Join(err, fmt.Errorf("who signs in gets %d: %s", status, who))
+		return "", errors.Join(err, fmt.Errorf("signing in returned %d: %s", status, who))
 	}
 	for _, c := range user.Jar.Cookies(&at) {
 		if strings.Contains(c.Name, cookie.Pass) {
 			return c.Name + "=" + c.Value, nil
 		}
 	}
-	return "", errors.New("the door gave no pass")
+	return "", errors.New("the door set no sign-in cookie")
 }

@@ -10,8 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// talking is messages over WebSockets. A few are on their way at a time; the sockets take
-// turns.
+// talking generates WebSocket load. A few messages are in flight at a time, and the sockets take turns.
 type talking struct {
 	*loop
 	message, echo []byte
@@ -24,11 +23,11 @@ type talking struct {
 type talker struct {
 	all  *talking
 	fd   int
-	in   []byte // the beginning of a frame
-	busy bool   // an echo is missing
+	in   []byte // buffers an incomplete frame
+	busy bool   // waiting for an echo
 }
 
-// talk measures messages.
+// talk runs a workload of WebSocket messages.
 func (t *task) talk() error {
 	l, err := openLoop()
 	if err != nil {
@@ -64,8 +63,8 @@ func (t *task) talk() error {
 	return l.measure(t, func() float64 { return float64(all.done) })
 }
 
-// next lets the socket speak that has been silent for longest. There are more sockets
-// than messages on their way.
+// next sends a message on the socket that has been idle longest. One is always idle, because there are more sockets than messages
+// in flight.
 func (all *talking) next() error {
 	for {
 		one := all.talkers[all.turn]
@@ -77,7 +76,7 @@ func (all *talking) next() error {
 	}
 }
 
-// send writes a frame; so little always fits.
+// send writes a frame, which is small enough to always fit in the socket buffer.
 func (o *talker) send(p []byte) error {
 	n, err := unix.Write(o.fd, p)
 	if err != nil || n < len(p) {
@@ -113,7 +112,7 @@ func (o *talker) heard() error {
 	return o.all.next()
 }
 
-// frames are what came in pieces, or is no echo.
+// frames handles buffered input: frames that arrived in pieces, and frames other than echoes.
 func (o *talker) frames() error {
 	for {
 		f, n, err := nextFrame(o.in)

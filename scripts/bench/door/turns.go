@@ -17,24 +17,25 @@ import (
 	"time"
 )
 
-// Each proxy has a load of its own, which keeps its connections and sessions, and stands still while it is another one's turn:
+// Each proxy has its own load generator, which keeps its connections and sessions but is suspended during other proxies' turns:
 //
-//	driver                  load
-//	starts it               connects and warms up
-//	stops it          <--   a sample, empty unless memory is measured
-//	wakes it, a byte  -->   gets going, and measures for a turn
-//	stops it          <--   a sample
-//	closes its input  -->   ends
+//	driver                     load
+//	starts it                  connects and warms up
+//	suspends it           <--  a sample, empty unless memory is measured
+//	resumes it, one byte  -->  ramps up, and measures for one turn
+//	suspends it           <--  a sample
+//	closes its input      -->  exits
 
-// How long a turn is. Large bodies fill the sockets' buffers anew each time.
+// Durations of a turn. Large bodies need longer turns, because they must refill the socket buffers each time.
 const (
 	shortTurn = 80 * time.Millisecond
 	longTurn  = 500 * time.Millisecond
 )
 
-// inTurns is the load's side. work loads the proxy for a time, and progress is the requests so far.
+// inTurns is the load generator's side of the protocol. work loads the proxy for a duration, and progress returns the number of
+// requests so far.
 func (t *task) inTurns(work func(time.Duration) error, progress func() float64) error {
-	for progress() < float64(3*t.Connections) { // until then sessions are opened, and engines dialled
+	for progress() < float64(3*t.Connections) { // wait until the sessions and the connections to the engine are open
 		if err := work(shortTurn); err != nil {
 			return err
 		}
@@ -72,16 +73,16 @@ func (t *task) inTurns(work func(time.Duration) error, progress func() float64) 
 	return nil
 }
 
-// load is the driver's side.
+// load is the driver's handle for a load generator.
 type load struct {
 	cmd     *exec.Cmd
 	in      io.WriteCloser
 	samples *json.Decoder
 	words   bytes.Buffer
-	sum     sample // of its turns
+	sum     sample // total over all turns
 }
 
-// startLoad returns when the load is ready, and stands still.
+// startLoad starts a load generator, and returns once it is warmed up and suspended.
 func startLoad(ctx context.Context, t task) (*load, error) {
 	text, err := json.Marshal(t)
 	if err != nil {
@@ -110,7 +111,7 @@ func startLoad(ctx context.Context, t task) (*load, error) {
 	return l, nil
 }
 
-// turn has it measure once.
+// turn resumes the load generator for one turn.
 func (l *load) turn() error {
 	if err := l.cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		return fmt.Errorf("wake the load: %w", err)
@@ -124,15 +125,15 @@ func (l *load) turn() error {
 func (l *load) takeSample() error {
 	var s sample
 	if err := l.samples.Decode(&s); err != nil {
-		return fmt.Errorf("read what the load found: %w", err)
+		return fmt.Errorf("read the load generator's sample: %w", err)
 	}
 	l.sum = l.sum.with(s)
 	return l.cmd.Process.Signal(syscall.SIGSTOP)
 }
 
-// end says why the load has failed, if it has.
+// end stops the load generator and returns its error, if any.
 func (l *load) end() error {
-	_ = l.in.Close() // both fail where it has ended by itself
+	_ = l.in.Close() // this and the next call fail if it has already exited
 	_ = l.cmd.Process.Signal(syscall.SIGCONT)
 	if err := l.cmd.Wait(); err != nil {
 		return fmt.Errorf("the load: %w: %s", err, strings.TrimSpace(l.words.String()))
@@ -140,7 +141,7 @@ func (l *load) end() error {
 	return nil
 }
 
-// inTurns measures some proxies, there and back, and returns the sum of each.
+// inTurns runs the tasks in turns, in alternating order, and returns each one's total.
 func inTurns(ctx context.Context, tasks []task, turns int) (sums []sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(tasks))*(2*(tasks[0].WarmUp+time.Duration(turns)*tasks[0].Turn)+2*time.Minute))
 	defer cancel()

@@ -9,37 +9,37 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// kind is how a work loads a proxy.
+// kind is the type of traffic in a workload.
 type kind string
 
 const (
-	requests    kind = "requests"    // one after the other over kept connections
-	connections kind = "connections" // each over a connection of its own
+	requests    kind = "requests"    // sequential requests on keep-alive connections
+	connections kind = "connections" // a new connection for each request
 	messages    kind = "messages"    // echoed over WebSockets
-	idle        kind = "idle"        // WebSockets that say nothing
+	idle        kind = "idle"        // idle WebSockets
 	overH2      kind = "http2"       // requests, one after the other on each connection
 )
 
-// stage is which proxy a work meets. Works of one stage meet the same process, one after
-// the other; those that measure memory meet a new one.
+// stage is the proxy setup that a workload needs. Workloads with equal stages run one after another against the same process. Those
+// that measure memory get a new process.
 type stage struct {
 	TLS    bool
-	Agents int    // of usher
-	Own    string // of whom it is, if not everybody's
+	Agents int    // number of usher agents
+	Own    string // if set, only workloads with the same value share the process
 }
 
-// work is one measurement.
+// work is one workload.
 type work struct {
 	name  string
-	group string // by which it is asked for beside its name; "" is none
+	group string // optional name that selects several workloads at once
 	kind  kind
 	path  string
 	body  int // bytes of the request's body
-	size  int // bytes of the answer's body
+	size  int // bytes of the response's body
 	stage stage
-	many  int  // connections, instead of those of the command line
-	few   bool // of them have a request on its way
-	ours  bool // it takes several agents: see proxiesFor
+	many  int  // overrides the number of connections from the command line
+	few   bool // only a few of the connections have a request in flight
+	ours  bool // uses several agents; see proxiesFor
 }
 
 const (
@@ -50,16 +50,16 @@ const (
 	linearGroup  = "linear"
 	fewName      = "linear-64"
 	manyName     = "linear-4000"
-	quietName    = "linear-4000-quiet" // as many connections, as few at work
+	quietName    = "linear-4000-quiet" // many connections, but few active at a time
 	getName      = "get-1k"
 	forwardName  = "forwarded"
 
-	documentPath = "/doc/sales" // before the path of a work, where grants say who may open what
+	documentPath = "/doc/sales" // path prefix that is used when grants are enabled
 	userPath     = "/user"
-	userField    = "x-forwarded-user" // by which the engine learns who it is
+	userField    = "x-forwarded-user" // the header that gives the engine the user's name
 )
 
-// works are in the order in which they are measured and shown.
+// works lists the workloads in the order in which they are measured and reported.
 var works = [...]work{
 	{name: getName, kind: requests, path: "/bytes/1024", size: kib, stage: plain},
 	{name: "get-64k", kind: requests, path: "/bytes/65536", size: 64 * kib, stage: plain},
@@ -80,17 +80,17 @@ var works = [...]work{
 	{name: forwardName, kind: requests, path: "/bytes/1024", size: kib, stage: stage{Agents: 2}, ours: true},
 }
 
-// Stages that several works share.
+// Stages that several workloads share.
 var (
 	plain  = stage{Agents: 1}
 	secret = stage{TLS: true, Agents: 1}
 	linear = stage{Agents: 1, Own: "linear"}
 )
 
-// memory reports whether a work measures bytes instead of processor time.
+// memory reports whether the workload measures memory instead of CPU time.
 func (w work) memory() bool { return w.kind == idle }
 
-// chooseWorks are those with the names, in the usual order; all if there are none.
+// chooseWorks returns the named workloads in their standard order, or all if names is empty.
 func chooseWorks(names []string) ([]work, error) {
 	if len(names) == 0 {
 		return works[:], nil
@@ -103,13 +103,13 @@ func chooseWorks(names []string) ([]work, error) {
 	}
 	for _, name := range names {
 		if !slices.ContainsFunc(works[:], func(w work) bool { return w.name == name || w.group == name }) {
-			return nil, fmt.Errorf("%w: there is no work called %q", report.ErrUsage, name)
+			return nil, fmt.Errorf("%w: unknown workload %q", report.ErrUsage, name)
 		}
 	}
 	return out, nil
 }
 
-// stagesOf groups works by the stage, in the order in which stages come first.
+// stagesOf groups workloads by stage, in order of first appearance.
 func stagesOf(all []work) [][]work {
 	var out [][]work
 	at := map[stage]int{}

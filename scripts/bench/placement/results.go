@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	tie        = 2 * time.Millisecond // the difference that counts as none at the floor
+	tie        = 2 * time.Millisecond // tolerance when both balancers are at the minimum possible wait
 	floorRange = 5 * time.Millisecond // what proxies and timers may add to a service time
 
 	// Beyond these limits the machine, not the balancer, may have caused the waits.

@@ -15,29 +15,29 @@ import (
 const (
 	quotaPercent = 50 // of one core, for each agent
 	slowSync     = 100 * time.Millisecond
-	alarmWriters = 96              // more than elsewhere, so that a quota is used up
+	alarmWriters = 96              // enough to exhaust the CPU quota
 	slowTry      = 3 * time.Second // for a write to slow disks
 )
 
-// What is wrong while false alarms are waited for.
+// The conditions under which false alarms are counted.
 const (
 	underQuota = "quota"
 	slowDisks  = "slow disks"
 )
 
-// alarm is what a stretch of time under writers has seen in which nothing was lost.
+// alarm holds the results of a period of write load in which no node failed.
 type alarm struct {
 	how
 	what      string
 	lasted    time.Duration
-	elections int    // in which somebody won
-	terms     uint64 // with those in which nobody did
+	elections int    // elections that produced a leader
+	terms     uint64 // all new terms, including those without a leader
 	acked     int
-	gap       time.Duration // the longest without an acknowledged write
-	bites     string        // how it is known that something was wrong
+	gap       time.Duration // the longest time without an acknowledged write
+	bites     string        // evidence that the slowdown took effect
 }
 
-// falseAlarms counts elections while nothing is lost and everything is slow.
+// falseAlarms counts elections while all nodes are slow but none has failed.
 func (c *stage) falseAlarms(ctx context.Context) error {
 	for _, s := range []struct {
 		what  string
@@ -69,7 +69,7 @@ func (c *stage) falseAlarms(ctx context.Context) error {
 	return nil
 }
 
-// watch lets the stretch go by.
+// watch observes the cluster for the --stretch duration.
 func (c *stage) watch(ctx context.Context) (alarm, error) {
 	before, err := c.term(ctx)
 	if err != nil {
@@ -88,7 +88,7 @@ func (c *stage) watch(ctx context.Context) (alarm, error) {
 	return alarm{lasted: time.Since(began), elections: e.All, terms: after - before, acked: len(span.Acks), gap: span.Gap()}, err
 }
 
-// work changes the writers; all nodes are written to.
+// work restarts the load on all nodes, with the given number of writers and timeout.
 func (c *stage) work(writers int, patience time.Duration) {
 	c.load.Stop()
 	c.load.Avoid(-1)
@@ -96,7 +96,7 @@ func (c *stage) work(writers int, patience time.Duration) {
 	c.load.Start(writers)
 }
 
-// term is the highest that a node knows.
+// term returns the highest Raft term among the nodes.
 func (c *stage) term(ctx context.Context) (highest uint64, err error) {
 	err = cluster.Until(ctx, 30*time.Second, "all nodes say their term", func(ctx context.Context) error {
 		for _, n := range c.w.Nodes {
@@ -120,11 +120,11 @@ func (c *stage) quotas(context.Context) (func() (string, error), error) {
 		for i := range before {
 			times = append(times, fmt.Sprint(after[i]-before[i]))
 		}
-		return "had to wait for it, each agent: " + strings.Join(times, ", ") + " times", err
+		return "the agents were throttled " + strings.Join(times, ", ") + " times", err
 	}, err
 }
 
-// throttled sets all quotas, and says how often each had to wait until then.
+// throttled sets every agent's CPU quota, and returns how often each has been throttled so far.
 func (c *stage) throttled(percent int) ([]int, error) {
 	out := make([]int, len(c.w.Nodes))
 	for i, n := range c.w.Nodes {
@@ -139,7 +139,7 @@ func (c *stage) throttled(percent int) ([]int, error) {
 	return out, nil
 }
 
-// slow makes the syncs of all agents wait.
+// slow delays every agent's disk syncs.
 func (c *stage) slow(ctx context.Context) (func() (string, error), error) {
 	var faults []fault.Fault
 	end := func() (string, error) {

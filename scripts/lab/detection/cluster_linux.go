@@ -16,31 +16,31 @@ import (
 const (
 	writers         = 8
 	defaultElection = 400 * time.Millisecond
-	settle          = 500 * time.Millisecond // from the writers' leaving a leader to its loss
+	settle          = 500 * time.Millisecond // pause between moving the writers off the leader and failing it
 	wholeWithin     = 90 * time.Second
 	healWithin      = time.Minute
 	finishWithin    = 2 * time.Minute
 )
 
-// clusterConfig says what a cluster is like.
+// clusterConfig describes a cluster to measure.
 type clusterConfig struct {
 	how
 	nodes int
-	disks bool   // of their own
-	named string // what makes it differ from others of the same kind
+	disks bool   // give each node its own disk
+	named string // suffix that distinguishes otherwise equal configurations
 }
 
 func (c clusterConfig) String() string {
 	return fmt.Sprintf("%d-nodes-%s-detection-%s%s", c.nodes, c.Election, onOff(c.Detects), c.named)
 }
 
-// stage is a world under writers.
+// stage is a laboratory cluster under write load.
 type stage struct {
 	m     *measurement
 	cfg   clusterConfig
 	w     *world.World
 	load  *cluster.Writers
-	began time.Time // of the last loss after which detection may be damped
+	began time.Time // time of the last failure that may have suppressed crash detection
 	drawn uint64
 }
 
@@ -62,7 +62,7 @@ func (c *stage) close() error {
 	return c.w.Close()
 }
 
-// env is for one fault, of a victim or, nil, of all; nobody asks who is lost.
+// env returns the environment for a fault on victim, or on all nodes if victim is nil. Losses are not recorded.
 func (c *stage) env(name string, victim *world.Node) fault.Env {
 	c.drawn++
 	role := plan.Leader
@@ -76,14 +76,14 @@ func (c *stage) env(name string, victim *world.Node) fault.Env {
 	}
 }
 
-// heal ends a fault, also when the measurement is being interrupted.
+// heal removes a fault, even if ctx has been canceled.
 func heal(ctx context.Context, f fault.Fault) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healWithin)
 	defer cancel()
 	return f.Heal(ctx)
 }
 
-// lines of all logs that tell of leaders.
+// lines returns the leadership events from all nodes' logs.
 func (c *stage) lines() ([]world.Line, error) {
 	var all []world.Line
 	for _, n := range c.w.Nodes {
@@ -101,7 +101,7 @@ func (c *stage) elections(after time.Time) (elections, error) {
 	return electionsOf(lines, c.cfg.nodes, after), err
 }
 
-// finish ends the writers and looks on every node for what was acknowledged.
+// finish stops the writers and checks that every node has all acknowledged writes.
 func (c *stage) finish(ctx context.Context) error {
 	c.load.Stop()
 	if err := cluster.Sleep(ctx, cluster.LateWrites); err != nil {
@@ -124,7 +124,7 @@ func (c *stage) finish(ctx context.Context) error {
 	for _, n := range c.w.Nodes {
 		for _, d := range n.Deaths() {
 			if !d.Excused {
-				c.m.fail("%s: %s ended by itself with %d: %s", c.cfg, d.Node, d.Code, d.Words)
+				c.m.fail("%s: %s exited unexpectedly with code %d: %s", c.cfg, d.Node, d.Code, d.Words)
 			}
 		}
 	}

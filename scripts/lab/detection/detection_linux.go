@@ -1,7 +1,6 @@
-// Package detection measures in the laboratory's world what the time until a lost leader is
-// noticed costs, and what it saves: for how long no write is acknowledged, by election timeout,
-// with the detection of crashes and without, by how the leader is lost; how often a leader that
-// is merely slow is taken for lost; and what becomes of leaders that crash again and again.
+// Package detection measures the trade-offs of leader failure detection in the laboratory. It measures the write outage for each
+// kind of failure and election timeout, with and without crash detection. It also counts how often a slow leader is needlessly
+// replaced, and tests leaders that crash repeatedly.
 package detection
 
 import (
@@ -19,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Name is the word on the command line.
+// Name is the name of the subcommand.
 const Name = "detection"
 
 // Parts of the measurement, in their order.
@@ -35,7 +34,7 @@ type options struct {
 	trial.Run
 	timeouts []time.Duration
 	repeats  int
-	stretch  time.Duration // of false alarms and crash loops
+	stretch  time.Duration // duration of each false alarm and crash loop test
 	parts    []string
 }
 
@@ -44,9 +43,9 @@ func parse(ctx context.Context, args []string, out, progress io.Writer) (options
 	var timeouts, only string
 	var err error
 	o.Run, err = trial.Parse(ctx, "lab "+Name, args, out, progress, func(f *flag.FlagSet) {
-		f.StringVar(&timeouts, "timeouts", "250ms,400ms,500ms,1s", "election timeouts, the agents' default among them or not")
-		f.IntVar(&o.repeats, "repeats", 3, "how often each sort of loss happens to each cluster")
-		f.DurationVar(&o.stretch, "stretch", time.Minute, "for how long false alarms are waited for, and leaders crash")
+		f.StringVar(&timeouts, "timeouts", "250ms,400ms,500ms,1s", "comma-separated election timeouts")
+		f.IntVar(&o.repeats, "repeats", 3, "number of failures of each kind per cluster")
+		f.DurationVar(&o.stretch, "stretch", time.Minute, "duration of each false alarm and crash loop test")
 		f.StringVar(&only, "parts", strings.Join(parts(), ","), "only these parts")
 	})
 	if err != nil {
@@ -73,7 +72,7 @@ func parse(ctx context.Context, args []string, out, progress io.Writer) (options
 
 func (o options) has(part string) bool { return slices.Contains(o.parts, part) }
 
-// how is what is compared: an election timeout, with or without detection.
+// how is one configuration under comparison: an election timeout, with or without crash detection.
 type how struct {
 	Election time.Duration
 	Detects  bool
@@ -90,7 +89,7 @@ func onOff(on bool) string {
 	return "off"
 }
 
-// measurement is all that is measured.
+// measurement collects all results.
 type measurement struct {
 	options
 
@@ -99,7 +98,7 @@ type measurement struct {
 	loops   []crashes
 	acked   int
 	unknown int
-	wrong   []string // what must not be
+	wrong   []string // violated guarantees
 	skipped []string
 }
 
@@ -158,7 +157,7 @@ func (m *measurement) all(ctx context.Context) error {
 	return nil
 }
 
-// on makes a cluster, lets do measure on it, and looks for lost writes.
+// on starts a cluster, calls do, and checks for lost writes.
 func (m *measurement) on(ctx context.Context, cfg clusterConfig, do func(*stage) error) (err error) {
 	dir, err := m.Place(cfg.String())
 	if err != nil {

@@ -7,16 +7,16 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// damping is how long who has taken part in an election by detection does not again.
+// damping is the minimum time between two elections that a node triggers through crash detection.
 const damping = 10 * time.Second
 
-// elections are what logs tell of who led, and of who said that leaders were gone.
+// elections summarizes the leadership events in the logs.
 type elections struct {
-	All      int         // terms that somebody led
-	Detected []time.Time // when a majority had agreed that the leader of a term was gone, in order
+	All      int         // number of terms that had a leader
+	Detected []time.Time // sorted times at which a majority reported a leader as crashed
 }
 
-// electionsOf counts those after a time. Of the same term a majority agrees once.
+// electionsOf counts the elections after the given time. Each term's crash is counted once.
 func electionsOf(lines []world.Line, voters int, after time.Time) elections {
 	lines = slices.Clone(lines)
 	slices.SortStableFunc(lines, func(a, b world.Line) int { return a.At.Compare(b.At) })
@@ -41,7 +41,7 @@ func electionsOf(lines []world.Line, voters int, after time.Time) elections {
 	return e
 }
 
-// mostWithin is how many of the times, which are in order, lie within one span of length d.
+// mostWithin returns the largest number of the sorted times that fall within any window of length d.
 func mostWithin(times []time.Time, d time.Duration) int {
 	most := 0
 	for i, first := range times {

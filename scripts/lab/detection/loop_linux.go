@@ -11,26 +11,25 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// crashes is what leaders that crash again and again have brought about.
+// crashes holds the results of a crash loop.
 type crashes struct {
 	what     string
 	nodes    int
 	kills    int
-	all      int // elections that somebody won
-	detected int // by detection
-	most     int // of those, within 10 s
+	all      int // elections that produced a leader
+	detected int // elections triggered by crash detection
+	most     int // the most such elections within 10 s
 	acked    int
-	gap      time.Duration // the longest without an acknowledged write
+	gap      time.Duration // the longest time without an acknowledged write
 }
 
-// crashLoop kills whoever leads, or always the one that led first, and starts it again at
-// once.
+// crashLoop repeatedly kills and restarts the current leader, or the initial leader if same is set.
 func (c *stage) crashLoop(ctx context.Context, same bool) error {
 	leader, err := c.ready(ctx)
 	if err != nil {
 		return err
 	}
-	r := crashes{what: "whoever leads", nodes: c.cfg.nodes}
+	r := crashes{what: "the current leader", nodes: c.cfg.nodes}
 	var victim *world.Node
 	if same {
 		r.what, victim = "always the same one", leader
@@ -38,7 +37,7 @@ func (c *stage) crashLoop(ctx context.Context, same bool) error {
 		c.load.Avoid(-1)
 	}
 	e := c.env("crash-loop", victim)
-	e.Lost = func(*world.Node, history.LossKind) { r.kills++ } // by one goroutine, that Heal waits for
+	e.Lost = func(*world.Node, history.LossKind) { r.kills++ } // no race: one goroutine calls it, and Heal waits for that goroutine
 	f, err := fault.Open(e)
 	if err != nil {
 		return err
@@ -64,7 +63,7 @@ func (c *stage) crashLoop(ctx context.Context, same bool) error {
 	return nil
 }
 
-// during lets a fault last for the stretch.
+// during injects a fault for the --stretch duration.
 func (c *stage) during(ctx context.Context, f fault.Fault) error {
 	err := f.Healthy(ctx)
 	if err == nil {

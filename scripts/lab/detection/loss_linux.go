@@ -14,11 +14,11 @@ import (
 
 // lossKind is a way of losing a leader.
 type lossKind struct {
-	name string // for people
+	name string // shown in the report
 	open func(fault.Env) (fault.Fault, error)
-	// slow: bringing it about takes a moment, and only after that is the leader lost.
+	// slow means that injection takes a moment, so the outage is measured from its end.
 	slow bool
-	// ends: the process ends, so that the detection of crashes is damped afterwards.
+	// ends means that the process exits, which suppresses crash detection for a while.
 	ends bool
 }
 
@@ -37,18 +37,18 @@ func lossKinds() []lossKind {
 	}
 }
 
-// outage is what became of writes when leaders were lost in one way.
+// outage holds the write outages for one kind of leader failure.
 type outage struct {
 	how
 	what  string
 	took  []time.Duration
-	never int // times in which none was acknowledged within patience
+	never int // number of runs in which writes did not resume within patience
 }
 
-// patience is how long a cluster has to take writes again.
+// patience is the time limit for writes to resume.
 const patience = 30 * time.Second
 
-// losses loses the leader in each way, several times.
+// losses measures each kind of leader failure several times.
 func (c *stage) losses(ctx context.Context) error {
 	for _, k := range lossKinds() {
 		o := outage{how: c.cfg.how, what: k.name}
@@ -76,11 +76,10 @@ func (o outage) last(err error) string {
 	return milliseconds(o.took[len(o.took)-1]) + " ms"
 }
 
-// errNever is no error of the laboratory: it is what was measured.
+// errNever is a measurement result, not a failure of the laboratory.
 var errNever = fmt.Errorf("no write was acknowledged within %s", patience)
 
-// lose takes the leader away while all write through the others, and measures. It returns
-// when the cluster is whole again.
+// lose fails the leader while the writers use the other nodes, and returns the write outage once the cluster has recovered.
 func (c *stage) lose(ctx context.Context, k lossKind) (took time.Duration, err error) {
 	if k.ends && c.cfg.Detects {
 		if err := cluster.Sleep(ctx, time.Until(c.began.Add(damping+time.Second))); err != nil {
@@ -100,7 +99,7 @@ func (c *stage) lose(ctx context.Context, k lossKind) (took time.Duration, err e
 	}
 	defer func() {
 		if e := c.mend(ctx, f); e != nil {
-			err = fmt.Errorf("afterwards: %w", e) // it is worse than that no write was acknowledged
+			err = fmt.Errorf("afterwards: %w", e) // takes precedence over errNever
 		}
 	}()
 	at := time.Now()
@@ -114,7 +113,7 @@ func (c *stage) lose(ctx context.Context, k lossKind) (took time.Duration, err e
 		at = time.Now()
 	}
 	if err := f.Bites(ctx); err != nil {
-		return 0, fmt.Errorf("it does not bite: %w", err)
+		return 0, fmt.Errorf("the fault had no effect: %w", err)
 	}
 	span, err := c.load.Recovered(ctx, at, patience)
 	if err != nil {
@@ -129,7 +128,7 @@ func (c *stage) lose(ctx context.Context, k lossKind) (took time.Duration, err e
 	return span.Outage(), nil
 }
 
-// ready waits until all is well, and lets the writers go around the leader.
+// ready waits until the cluster is healthy, moves the writers off the leader, and returns the leader.
 func (c *stage) ready(ctx context.Context) (*world.Node, error) {
 	if err := c.w.Whole(ctx, wholeWithin); err != nil {
 		return nil, err
@@ -144,12 +143,12 @@ func (c *stage) ready(ctx context.Context) (*world.Node, error) {
 		return nil, err
 	}
 	if now, err := c.w.Leader(ctx); err != nil || now != leader {
-		return nil, fmt.Errorf("the leadership left %s by itself (%w)", leader.Name, err)
+		return nil, fmt.Errorf("%s lost the leadership unexpectedly (%w)", leader.Name, err)
 	}
 	return leader, nil
 }
 
-// mend takes the fault away, while nobody writes: who was away catches up.
+// mend pauses the writers, removes the fault, and waits for the failed node to catch up.
 func (c *stage) mend(ctx context.Context, f fault.Fault) error {
 	c.load.Pause(true)
 	if err := heal(ctx, f); err != nil {

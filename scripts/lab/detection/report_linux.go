@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// tables are the one of recovery, then those with details.
+// tables returns the recovery table, followed by the detail tables.
 func (m *measurement) tables() []report.Table {
 	var out []report.Table
 	if len(m.outages)+len(m.alarms) > 0 {
@@ -25,7 +25,7 @@ func (m *measurement) tables() []report.Table {
 	return out
 }
 
-// recoveryTable has a line for each setting.
+// recoveryTable returns a table with one row per configuration.
 func (m *measurement) recoveryTable() report.Table {
 	t := report.Table{Left: 2, Head: []string{"election timeout", "crash detection"}}
 	for _, k := range lossKinds() {
@@ -66,7 +66,7 @@ func (m *measurement) electionsUnder(h how, what string) string {
 	return "-"
 }
 
-// cell is median and worst.
+// cell formats the median and the longest outage.
 func (o outage) cell() string {
 	var parts []string
 	if len(o.took) > 0 {
@@ -102,7 +102,7 @@ func (m *measurement) loopTable() report.Table {
 	return t
 }
 
-// facts are what the figures depend on.
+// facts describes the conditions of the measurement.
 func (m *measurement) facts() []string {
 	lines := []string{
 		fmt.Sprintf("%d writers, at the nodes that are not lost; a try is given up after %s and made at another node; from the loss to the first acknowledged write that began after it: median / worst of %d", writers, cluster.TryTimeout, m.repeats),
@@ -123,7 +123,7 @@ func (m *measurement) facts() []string {
 	return lines
 }
 
-// goals are about the agents' default.
+// goals returns the goals. The outage goals apply only to the default configuration.
 func (m *measurement) goals() []report.Goal {
 	var out []report.Goal
 	for _, o := range m.outages {

@@ -28,8 +28,8 @@ func TestGoals(t *testing.T) {
 		"none ever ended":      {measurement{outages: []outage{{byDefault, "black-holed", nil, 3}}}, []string{"leader black-holed, 400ms, median", "leader black-holed, 400ms, worst"}},
 		"others have no goal":  {measurement{outages: []outage{{how{defaultElection, false}, "killed", times(2000), 0}, {how{time.Second, true}, "killed", times(2000), 0}}}, nil},
 		"nor have hung disks":  {measurement{outages: []outage{{byDefault, "hung disk", times(20000), 0}}}, nil},
-		"detection is damped":  {measurement{loops: []crashes{{what: "whoever leads", most: 1}}}, nil},
-		"it is not":            {measurement{loops: []crashes{{what: "whoever leads", most: 2}}}, []string{"elections by detection"}},
+		"detection is damped":  {measurement{loops: []crashes{{what: "the current leader", most: 1}}}, nil},
+		"it is not":            {measurement{loops: []crashes{{what: "the current leader", most: 2}}}, []string{"elections by detection"}},
 		"a lost write":         {measurement{wrong: []string{"it is gone"}}, []string{"promises"}},
 	} {
 		t.Run(name, func(t *testing.T) {

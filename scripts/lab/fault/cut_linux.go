@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// side is which way packets are lost, as the victim sees it.
+// side is the direction in which packets are dropped, from the victim's point of view.
 type side int
 
 const (
@@ -21,13 +21,13 @@ const (
 	both    side = inward | outward
 )
 
-// cut drops packets between the victim and some other nodes, on arrival. Whoever sends
-// notices nothing, and clients are not touched.
+// cut drops packets between the victim and some other nodes. They are dropped on arrival, so the sender gets no error. Clients are
+// unaffected.
 type cut struct {
 	Env
 	side side
-	from []*world.Node // on the other side
-	what string        // a statement of nftables: drop
+	from []*world.Node // the nodes on the other side of the cut
+	what string        // the nftables statement, "drop" by default
 	as   history.LossKind
 	on   map[*world.Node]bool
 }
@@ -36,7 +36,7 @@ func newCut(e Env, s side) *cut {
 	return &cut{Env: e, side: s, from: e.others(), what: "drop", as: history.LossCut, on: map[*world.Node]bool{}}
 }
 
-// newBridge cuts the victim off from one other node; further ones reach both.
+// newBridge cuts the link between the victim and one other node. The remaining nodes still reach both.
 func newBridge(e Env) Fault {
 	c := newCut(e, both)
 	c.from = []*world.Node{c.from[e.Rand.IntN(len(c.from)-len(e.Taken))]}
@@ -88,7 +88,7 @@ func addresses(nodes []*world.Node) string {
 	return strings.Join(out, ", ")
 }
 
-// Bites sends datagrams, because those show one direction.
+// Bites probes with UDP, which tests each direction separately.
 func (f *cut) Bites(context.Context) error {
 	for _, way := range []struct {
 		lost     bool
@@ -125,7 +125,7 @@ func (f *loss) Inject(ctx context.Context) error {
 	return f.cut.Inject(ctx)
 }
 
-// Bites: of 200 datagrams 40 are lost, and with a likelihood of 0.99999 15 to 70.
+// Bites sends 200 datagrams and expects about 40 to be lost. The number is between 15 and 70 with probability 0.99999.
 func (f *loss) Bites(context.Context) error {
 	const sent = 200
 	arrived, err := datagrams(f.Victim, f.from[0], sent)
@@ -167,7 +167,7 @@ func newFlapping(e Env) Fault {
 	return f
 }
 
-// Bites looks while the link is cut for the first time; then it begins to flap.
+// Bites checks the first cut, and then starts the flapping.
 func (f *flapping) Bites(ctx context.Context) error {
 	if err := f.cut.Bites(ctx); err != nil {
 		return err
@@ -195,13 +195,12 @@ func (f *flapping) Heal(ctx context.Context) error {
 	return errors.Join(f.loop.end(), f.cut.Heal(ctx))
 }
 
-// silence drops what the victim sends to the other nodes, and all that it is sent, by
-// clients too. It is the hardest sort of black hole: the network goes on to say that the
-// host is there.
+// silence drops everything that the victim sends to other nodes, and everything that it receives, even from clients. It is the
+// hardest black hole to detect, because the network never reports the host as unreachable.
 type silence struct{ cut }
 
-// Silence is like the fault black-hole, by rules in place of a cable: nothing ever hears from
-// the network that the host is gone.
+// Silence is like the black-hole fault, but uses firewall rules instead of disconnecting the link, so senders never get a "host
+// unreachable" error.
 func Silence(e Env) Fault { return &silence{*newCut(e, both)} }
 
 func (f *silence) Inject(ctx context.Context) error {
@@ -221,7 +220,7 @@ func (f *silence) Bites(ctx context.Context) error {
 	return f.cut.Bites(ctx)
 }
 
-// blackHole takes the cable out: clients do not reach the node either.
+// blackHole disconnects the node's link, so that clients cannot reach it either.
 type blackHole struct {
 	Env
 	out bool

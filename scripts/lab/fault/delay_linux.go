@@ -10,9 +10,8 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// delay leads the victim's connections to and from the others through a relay that keeps
-// everything for a while. Connections that exist are reset first: address translation
-// takes new ones alone.
+// delay routes the victim's connections with other nodes through a relay that adds latency. Existing connections are reset, because
+// NAT applies only to new ones.
 type delay struct {
 	Env
 	relay *relay
@@ -29,7 +28,7 @@ func (f *delay) Healthy(ctx context.Context) error {
 }
 
 func (f *delay) Inject(ctx context.Context) (err error) {
-	f.Lost(f.Victim, history.LossShaky) // connections break at the begin and at the end
+	f.Lost(f.Victim, history.LossShaky) // connections break when the fault starts and when it ends
 	if f.relay, err = openRelay(f.Victim, f.between(20*time.Millisecond, 200*time.Millisecond)); err != nil {
 		return err
 	}
@@ -51,10 +50,10 @@ ip saddr { %s } tcp dport 14747 redirect to :%d
 	return f.breakOld(ctx)
 }
 
-// breakOld resets the connections of before.
+// breakOld resets the connections that existed before the relay.
 func (f *delay) breakOld(ctx context.Context) error {
 	c := newCut(f.Env, both)
-	c.Use.Pick++ // a table of its own
+	c.Use.Pick++ // selects a separate nftables table
 	c.what = "meta l4proto tcp tcp flags & (rst | syn) == 0 reject with tcp reset"
 	err := c.apply(ctx)
 	sleep(ctx, 300*time.Millisecond)
@@ -70,10 +69,8 @@ func (f *delay) Bites(ctx context.Context) error {
 	})
 }
 
-// Heal ends what the relay carries, and takes the rules away only after that: without them
-// the ends of those connections would not be translated, and nobody would hear of them.
-// The relay takes connections for as long, and ends them at once: one that is refused would
-// look like a crash.
+// Heal closes the relayed connections before it removes the NAT rules, because the peers would otherwise never see them close.
+// Meanwhile the relay accepts new connections and closes them at once, because a refused connection would look like a crash.
 func (f *delay) Heal(ctx context.Context) error {
 	if !f.on {
 		return nil

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// diskWell is what a small sync takes at most on a disk that is well, on a busy machine.
+// diskWell is the longest that a small sync may take on a healthy disk of a busy machine.
 const diskWell = time.Second
 
 func diskHealthy(n *world.Node) error {
@@ -28,14 +28,14 @@ func diskHealthy(n *world.Node) error {
 	return err
 }
 
-// slowDisk lets each of the agent's syncs wait.
+// slowDisk delays each of the agent's syncs.
 type slowDisk struct {
 	Env
-	wait   time.Duration // 0: it is drawn
+	wait   time.Duration // 0 selects a random delay
 	tracer *tracer
 }
 
-// Slow is the fault slow-disk with a wait that is not drawn.
+// Slow returns the slow-disk fault with a fixed delay.
 func Slow(e Env, wait time.Duration) Fault { return &slowDisk{Env: e, wait: wait} }
 
 func (f *slowDisk) Healthy(ctx context.Context) error {
@@ -68,12 +68,12 @@ func (f *slowDisk) Heal(context.Context) error {
 	return nil
 }
 
-// hangingDisk lets the disk stand still. An agent may end itself over that.
+// hangingDisk freezes the disk. The agent is allowed to exit as a result.
 type hangingDisk struct {
 	Env
 	frozen bool
 	since  time.Time
-	deaths int // so far, and how often it has given up
+	deaths int // exits before the fault; stops likewise counts the logged decisions to stop
 	stops  int
 	probe  chan error
 	pardon func()
@@ -84,7 +84,7 @@ func (f *hangingDisk) Healthy(context.Context) error { return diskHealthy(f.Vict
 func (f *hangingDisk) Inject(context.Context) error {
 	kind := history.LossUnknown
 	if f.Use.Length+time.Second >= givesUpAfter { // healing takes a moment
-		kind = history.LossRestarted // its door goes on until then, and what is under way then ends with it
+		kind = history.LossRestarted // its door serves until the agent exits, which aborts requests in progress
 	}
 	f.Lost(f.Victim, kind)
 	before, err := f.Victim.Lines(world.Stops)
@@ -111,7 +111,7 @@ func (f *hangingDisk) Bites(context.Context) error {
 	}
 }
 
-// Heal waits for an agent that has given up. It could not go before the disk went on.
+// Heal thaws the disk and, if the agent has decided to stop, waits for it. It cannot exit while the disk is frozen.
 func (f *hangingDisk) Heal(ctx context.Context) error {
 	if !f.frozen {
 		return nil
@@ -131,9 +131,9 @@ func (f *hangingDisk) Heal(ctx context.Context) error {
 
 // Times of an agent whose disk hangs.
 const (
-	givesUpAfter = 9 * time.Second // it does after 10 s, which are counted in steps
-	saysWithin   = time.Second     // that it has given up, once the disk goes on
-	endsWithin   = 8 * time.Second // it stops in order, for which it has five seconds
+	givesUpAfter = 9 * time.Second // the agent gives up after 10 s, but measures that time coarsely
+	saysWithin   = time.Second     // time to log that decision once the disk is thawed
+	endsWithin   = 8 * time.Second // a graceful stop may take five seconds
 )
 
 // ended waits until the agent has ended, if it has given up.
@@ -146,19 +146,18 @@ func (f *hangingDisk) ended(ctx context.Context) error {
 	if lines, err := f.Victim.Lines(world.Stops); err != nil || len(lines) == f.stops {
 		return err
 	}
-	return cluster.Until(ctx, endsWithin, f.Victim.Name+" has ended over its disk", func(context.Context) error {
+	return cluster.Until(ctx, endsWithin, f.Victim.Name+" has exited because of its disk", func(context.Context) error {
 		if len(f.Victim.Deaths()) == f.deaths {
-			return errors.New("it goes on")
+			return errors.New("it is still running")
 		}
 		return nil
 	})
 }
 
-// unsyncedLead is how many lines are written before the power goes, so that their writer is
-// sure to run when it does.
+// unsyncedLead is the number of lines written before the power cut, which ensures that the background writer is running by then.
 const unsyncedLead = 20
 
-// powerCut loses what was not synced, of one node or of all at once.
+// powerCut kills one node, or all at once, and discards their unsynced data.
 type powerCut struct {
 	Env
 	nodes   []*world.Node
@@ -180,8 +179,8 @@ func (f *powerCut) Inject(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("write what is to be lost: %w", err)
 		}
-		// The agent syncs its whole file system now and then, which takes along what was written so far. So the last line is
-		// written right before the cut, and for the case that this thread is held up between the two, another writes too.
+		// The agent occasionally syncs its whole file system, which includes this file. So write the last line immediately before
+		// the cut. A second goroutine keeps writing in case this one is delayed in between.
 		writing, stop := context.WithCancel(ctx)
 		defer stop()
 		var written atomic.Int64
@@ -220,7 +219,7 @@ func (f *powerCut) Inject(ctx context.Context) error {
 
 func (f *powerCut) unsynced(n *world.Node) string { return filepath.Join(n.Top(), "unsynced") }
 
-// Bites looks for the end of what was written and not synced.
+// Bites checks that some unsynced data was lost.
 func (f *powerCut) Bites(ctx context.Context) error {
 	for _, n := range f.nodes {
 		info, err := os.Stat(f.unsynced(n))
@@ -238,7 +237,7 @@ func (f *powerCut) Heal(context.Context) error {
 	return startAll(f.nodes...)
 }
 
-// fullDisk leaves no room on the disk.
+// fullDisk fills the node's disk.
 type fullDisk struct {
 	Env
 	pardon func()
@@ -277,8 +276,7 @@ func (f *fullDisk) Heal(context.Context) error {
 	return nil
 }
 
-// failingFsync answers the agent's syncs with EIO. The agent has to end over that, because
-// nothing is known of what is on the disk then.
+// failingFsync makes the agent's syncs fail with EIO. The agent must exit, because the disk's contents are then unknown.
 type failingFsync struct {
 	Env
 	tracer *tracer
@@ -301,9 +299,9 @@ func (f *failingFsync) Inject(context.Context) (err error) {
 	return err
 }
 
-// Bites waits for a sync that failed and for the agent's end.
+// Bites waits until a sync has failed and the agent has exited.
 func (f *failingFsync) Bites(ctx context.Context) error {
-	return cluster.Until(ctx, 15*time.Second, "the agent ends over a sync that failed", func(context.Context) error {
+	return cluster.Until(ctx, 15*time.Second, "the agent exits after a failed sync", func(context.Context) error {
 		n, err := f.tracer.hits("(INJECTED)")
 		switch {
 		case err != nil:
@@ -311,7 +309,7 @@ func (f *failingFsync) Bites(ctx context.Context) error {
 		case n == 0:
 			return errors.New("no sync has failed")
 		case len(f.Victim.Deaths()) == f.deaths:
-			return errors.New("a sync has failed, and the agent goes on")
+			return errors.New("a sync has failed, but the agent is still running")
 		}
 		return nil
 	})

@@ -1,8 +1,7 @@
-// Package fault breaks a world in one way a file: each fault can show that all is well
-// before, bring itself about, show that it bites, and heal.
+// Package fault injects faults into a laboratory cluster. Each fault checks that the cluster is healthy, injects itself, verifies
+// that it took effect, and heals.
 //
-// A fault that does not bite proves nothing about what it was to break, so that is an
-// error of the run.
+// A fault without effect tests nothing, so it fails the run.
 package fault
 
 import (
@@ -17,13 +16,13 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// Fault is one that happens once. Its methods are called in this order by one goroutine;
-// Heal also when one before has failed, and it may be called twice.
+// Fault is a single-use fault. One goroutine calls its methods in order. Heal is called even if an earlier method failed, and may
+// be called twice.
 type Fault interface {
-	// Healthy is an error unless the probe shows that the fault is not there.
+	// Healthy returns an error unless a probe confirms that the fault is absent.
 	Healthy(ctx context.Context) error
 	Inject(ctx context.Context) error
-	// Bites is an error unless the probe shows the fault. It waits for that, but not long.
+	// Bites returns an error unless a probe confirms, after a short wait at most, that the fault is in effect.
 	Bites(ctx context.Context) error
 	// Heal takes the fault away. It does not wait until the cluster has recovered.
 	Heal(ctx context.Context) error
@@ -33,21 +32,21 @@ type Fault interface {
 type Env struct {
 	World *world.World
 	Use   plan.Use
-	// Victim is on whom it falls; nil for plan.All.
+	// Victim is the affected node, or nil for plan.All.
 	Victim *world.Node
-	// Taken are those on whom another fault of the same step falls.
+	// Taken lists the victims of other faults in the same step.
 	Taken []*world.Node
 	Rand  *rand.Rand
-	// Lost tells, before anything is done to a node, what will be; Back that it has
-	// recovered. Whoever is lost when Heal returns is told of by the caller.
+	// The fault calls Lost before it disrupts a node, and Back when the node has recovered. For nodes that are still lost when Heal
+	// returns, the caller records the recovery.
 	Lost func(*world.Node, history.LossKind)
 	Back func(*world.Node)
 }
 
-// ErrSkipped is wrapped by an error that says why this machine cannot have a fault.
-var ErrSkipped = errors.New("this fault cannot be had here")
+// ErrSkipped is wrapped by errors that explain why this machine does not support a fault.
+var ErrSkipped = errors.New("this machine does not support the fault")
 
-// makers of all faults, by the names of package plan.
+// makers returns the constructors of all faults, keyed by their names in package plan.
 func makers() map[string]func(Env) Fault {
 	return map[string]func(Env) Fault{
 		"kill":              func(e Env) Fault { return &kill{Env: e} },
@@ -79,7 +78,7 @@ func makers() map[string]func(Env) Fault {
 	}
 }
 
-// Open makes the fault that e.Use names. Nothing happens yet.
+// Open creates the fault that e.Use names, without injecting it.
 func Open(e Env) (Fault, error) {
 	f, ok := makers()[e.Use.Fault]
 	if !ok {
@@ -91,14 +90,13 @@ func Open(e Env) (Fault, error) {
 	return f(e), nil
 }
 
-// others are all but the victim; those that another fault has come last, so that a probe
-// finds a partner whom nothing has happened to.
+// others returns all nodes except the victim. Victims of other faults come last, so that probes use an unaffected node.
 func (e Env) others() []*world.Node {
 	free := e.World.Others(append([]*world.Node{e.Victim}, e.Taken...)...)
 	return append(free, e.World.Others(append([]*world.Node{e.Victim}, free...)...)...)
 }
 
-// someOther is another node that runs.
+// someOther returns a random node other than the victim, preferring one that is running.
 func (e Env) someOther() *world.Node {
 	others := e.others()
 	first := e.Rand.IntN(len(others))
@@ -110,12 +108,12 @@ func (e Env) someOther() *world.Node {
 	return others[first]
 }
 
-// between draws a time.
+// between returns a random duration in [least, most).
 func (e Env) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(e.Rand.Int64N(int64(most-least)))
 }
 
-// loop does something again and again, beside, until it is ended.
+// loop is a background goroutine that runs until it is canceled.
 type loop struct {
 	cancel context.CancelFunc
 	done   chan error
@@ -129,7 +127,7 @@ func begin(ctx context.Context, f func(ctx context.Context) error) *loop {
 	return l
 }
 
-// end waits for f and returns its error; a nil loop has none.
+// end cancels the loop, waits for it, and returns its error. It returns nil if l is nil.
 func (l *loop) end() error {
 	if l == nil {
 		return nil

@@ -20,7 +20,7 @@ func (f *quota) Inject(context.Context) error {
 	return f.Victim.Quota(5 + f.Rand.IntN(16))
 }
 
-// Bites asks for more than there is.
+// Bites loads the agent until it is throttled.
 func (f *quota) Bites(ctx context.Context) error {
 	before, err := f.Victim.Throttled()
 	if err != nil {
@@ -28,11 +28,11 @@ func (f *quota) Bites(ctx context.Context) error {
 	}
 	return cluster.Until(ctx, 10*time.Second, "the quota is used up", func(ctx context.Context) error {
 		for range 50 {
-			_, _ = f.Victim.Client.Nodes(ctx, api.Stale()) // it is the work that counts
+			_, _ = f.Victim.Client.Nodes(ctx, api.Stale()) // only the load matters
 		}
 		now, err := f.Victim.Throttled()
 		if err == nil && now == before {
-			err = fmt.Errorf("%s has never waited for it", f.Victim.Name)
+			err = fmt.Errorf("%s was never throttled", f.Victim.Name)
 		}
 		return err
 	})
@@ -43,7 +43,7 @@ func (f *quota) Heal(context.Context) error { return f.Victim.Quota(0) }
 // clock sets the agent's wall clock.
 type clock struct{ Env }
 
-// steps by which clocks are wrong in practice: an NTP step, a minute, a zone, a day.
+// steps returns realistic clock errors, from an NTP step to a wrong time zone or date.
 func steps() []time.Duration {
 	return []time.Duration{3 * time.Second, 45 * time.Second, 10 * time.Minute, 2 * time.Hour, 26 * time.Hour}
 }
@@ -56,8 +56,8 @@ func (f *clock) Healthy(ctx context.Context) error {
 	return err
 }
 
-// clockOff is how far the agent's clock is ahead, by when it says that it has examined
-// itself. That takes seconds while others are away.
+// clockOff returns how far the agent's clock is ahead, using the timestamp of its doctor report. The report takes seconds if other
+// nodes are unreachable.
 func (f *clock) clockOff(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()

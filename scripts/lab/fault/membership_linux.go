@@ -13,11 +13,10 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// membership takes a node out of the cluster, by an operator or by itself, and lets a
-// fresh one join under its name.
+// membership removes a node from the cluster or makes it leave, and then joins a new node under the same name.
 type membership struct {
 	Env
-	id     string // of the node that goes
+	id     string // ID of the removed node
 	pardon func()
 }
 
@@ -45,17 +44,17 @@ func (f *membership) Inject(ctx context.Context) error {
 		err := f.someOther().Client.RemoveNode(ctx, f.Victim.Name, false)
 		var p *api.Problem
 		if errors.As(err, &p) && p.Status == 404 {
-			return nil // an answer was lost before
+			return nil // an earlier attempt succeeded, but its response was lost
 		}
 		return err
 	})
 }
 
-// Bites waits for the end of the agent, which nobody else ends, and for its row's.
+// Bites waits until the agent exits on its own, and checks that it is no longer a member.
 func (f *membership) Bites(ctx context.Context) error {
 	if err := cluster.Until(ctx, 15*time.Second, "the agent that was removed ends", func(context.Context) error {
 		if f.Victim.Running() {
-			return fmt.Errorf("%s runs", f.Victim.Name)
+			return fmt.Errorf("%s is still running", f.Victim.Name)
 		}
 		return nil
 	}); err != nil {

@@ -14,11 +14,10 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// probeWithin is how long a probe has for what takes no time when all is well.
+// probeWithin is the timeout for probes that are instantaneous on a healthy node.
 const probeWithin = time.Second
 
-// answers is an error unless the agent answers on its socket, and its door takes
-// connections from clients.
+// answers checks that the agent responds on its socket and that its door accepts connections.
 func answers(ctx context.Context, n *world.Node) error {
 	if err := asked(ctx, n); err != nil {
 		return err
@@ -45,11 +44,11 @@ func doorOpen(ctx context.Context, n *world.Node, within time.Duration) error {
 	return c.Close()
 }
 
-// gone is an error if the agent runs or its door is open.
+// gone checks that the agents have exited and their doors are closed.
 func gone(ctx context.Context, nodes ...*world.Node) error {
 	for _, n := range nodes {
 		if n.Running() {
-			return fmt.Errorf("%s runs", n.Name)
+			return fmt.Errorf("%s is still running", n.Name)
 		}
 		if doorOpen(ctx, n, probeWithin) == nil {
 			return fmt.Errorf("the door of %s is open", n.Name)
@@ -58,7 +57,7 @@ func gone(ctx context.Context, nodes ...*world.Node) error {
 	return nil
 }
 
-// running is an error unless all agents run and answer.
+// running checks that the agents are running and responsive.
 func running(ctx context.Context, nodes ...*world.Node) error {
 	for _, n := range nodes {
 		if err := answers(ctx, n); err != nil {
@@ -68,8 +67,7 @@ func running(ctx context.Context, nodes ...*world.Node) error {
 	return nil
 }
 
-// datagrams sends so many from one node's machine to another's and counts how many
-// arrive.
+// datagrams sends count UDP packets from one node to another, and returns how many arrive.
 func datagrams(from, to *world.Node, count int) (arrived int, err error) {
 	var in, out net.Conn
 	var ln net.PacketConn
@@ -89,7 +87,7 @@ func datagrams(from, to *world.Node, count int) (arrived int, err error) {
 	}
 	defer out.Close()
 	for range count {
-		_, _ = out.Write([]byte{1}) // one that is refused on the way is a lost one
+		_, _ = out.Write([]byte{1}) // a rejected packet counts as lost
 		time.Sleep(time.Millisecond)
 	}
 	if err := in.SetReadDeadline(time.Now().Add(300 * time.Millisecond)); err != nil {
@@ -103,7 +101,7 @@ func datagrams(from, to *world.Node, count int) (arrived int, err error) {
 	return arrived, nil
 }
 
-// syncTime is how long it takes to bring a small file to the node's disk.
+// syncTime measures how long it takes to write and sync a small file on the node's disk.
 func syncTime(n *world.Node) (time.Duration, error) {
 	name := filepath.Join(n.Top(), "probe")
 	began := time.Now()
@@ -121,11 +119,11 @@ func syncTime(n *world.Node) (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-// processState is the letter of /proc/PID/stat: T is stopped.
+// processState returns the state letter from /proc/PID/stat, such as T for stopped.
 func processState(pid int) (string, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return "", fmt.Errorf("look at process %d: %w", pid, err)
+		return "", fmt.Errorf("inspect process %d: %w", pid, err)
 	}
 	_, rest, _ := strings.Cut(string(text), ") ")
 	return rest[:min(1, len(rest))], nil

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// kill is SIGKILL, and a start afterwards.
+// kill kills the agent with SIGKILL, and restarts it when healed.
 type kill struct{ Env }
 
 func (f *kill) Healthy(ctx context.Context) error { return running(ctx, f.Victim) }
@@ -26,7 +26,7 @@ func (f *kill) Inject(ctx context.Context) error {
 func (f *kill) Bites(ctx context.Context) error { return gone(ctx, f.Victim) }
 func (f *kill) Heal(context.Context) error      { return startAll(f.Victim) }
 
-// killAll is SIGKILL to all at once.
+// killAll kills all agents at once.
 type killAll struct{ Env }
 
 func (f *killAll) Healthy(ctx context.Context) error { return running(ctx, f.World.Nodes...) }
@@ -41,7 +41,7 @@ func (f *killAll) Inject(ctx context.Context) error {
 func (f *killAll) Bites(ctx context.Context) error { return gone(ctx, f.World.Nodes...) }
 func (f *killAll) Heal(context.Context) error      { return startAll(f.World.Nodes...) }
 
-// startAll starts those that do not run.
+// startAll starts the nodes that are not running.
 func startAll(nodes ...*world.Node) error {
 	var err error
 	for _, n := range nodes {
@@ -62,7 +62,7 @@ func atOnce(nodes []*world.Node, f func(*world.Node) error) error {
 	return errors.Join(errs...)
 }
 
-// pause is SIGSTOP and SIGCONT.
+// pause suspends the agent with SIGSTOP, and resumes it when healed.
 type pause struct{ Env }
 
 func (f *pause) Healthy(ctx context.Context) error { return running(ctx, f.Victim) }
@@ -102,7 +102,7 @@ func (f *pause) Heal(context.Context) error {
 	return f.Victim.Signal(syscall.SIGCONT)
 }
 
-// crashLoop kills whoever leads, again and again; or the victim, if there is one.
+// crashLoop repeatedly kills and restarts the victim, or the current leader if there is no victim.
 type crashLoop struct {
 	Env
 	loop *loop
@@ -139,7 +139,7 @@ func (f *crashLoop) once(ctx context.Context) error {
 		}
 	}
 	f.Lost(leader, history.LossRestarted)
-	// A kill that has begun is brought to its end: nothing else starts the agent again.
+	// Finish the kill even if ctx is canceled, because nothing else would restart the agent.
 	if err := leader.Kill(context.WithoutCancel(ctx)); err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (f *crashLoop) Heal(context.Context) error {
 	return errors.Join(f.loop.end(), startAll(f.World.Nodes...))
 }
 
-// rollingRestart stops each in order and starts it again, the next when all are there.
+// rollingRestart gracefully restarts each node in turn, and waits for the cluster to recover in between.
 type rollingRestart struct{ Env }
 
 func (f *rollingRestart) Healthy(ctx context.Context) error { return running(ctx, f.World.Nodes...) }
@@ -189,6 +189,6 @@ func (f *rollingRestart) Inject(ctx context.Context) error {
 	return nil
 }
 
-// Bites has nothing to add: each was seen stopped.
+// Bites only checks that all nodes are running, because Inject has verified each stop.
 func (f *rollingRestart) Bites(ctx context.Context) error { return running(ctx, f.World.Nodes...) }
 func (f *rollingRestart) Heal(context.Context) error      { return startAll(f.World.Nodes...) }

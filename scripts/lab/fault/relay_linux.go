@@ -16,15 +16,14 @@ import (
 )
 
 const (
-	relayMark   = 0x75 // of the relay's own packets, which are not led to it again
+	relayMark   = 0x75 // marks the relay's own packets, so that they are not redirected again
 	relayDial   = 3 * time.Second
 	relayChunk  = 16 << 10
-	relayChunks = 256 // on their way in one direction
+	relayChunks = 256 // maximum chunks in flight in each direction
 	origDst     = 80  // SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 )
 
-// relay accepts the connections that rules lead to it, and passes on what they carry,
-// each byte after a time.
+// relay accepts the connections that NAT rules redirect to it, and forwards their data after a delay.
 type relay struct {
 	node    *world.Node
 	delay   time.Duration
@@ -94,7 +93,7 @@ func (r *relay) serve(c net.Conn) {
 		return err
 	})
 	if err != nil || !r.track(out) {
-		return // as a connection that breaks
+		return // the client sees a broken connection
 	}
 	defer out.Close()
 	var wg sync.WaitGroup
@@ -103,13 +102,13 @@ func (r *relay) serve(c net.Conn) {
 	wg.Wait()
 }
 
-// originalTo is where the connection was going before it was led here.
+// originalTo returns the connection's destination before NAT.
 func originalTo(c net.Conn) (netip.AddrPort, error) {
 	raw, err := c.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
-	var got *unix.IPv6Mreq // of the size of a struct sockaddr_in
+	var got *unix.IPv6Mreq // used only as a buffer for a struct sockaddr_in
 	var failed error
 	if err := raw.Control(func(fd uintptr) { got, failed = unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, origDst) }); err != nil {
 		return netip.AddrPort{}, err
@@ -126,7 +125,7 @@ type chunk struct {
 	data []byte
 }
 
-// pass copies one direction. Its end ends both.
+// pass copies data in one direction, and closes both connections when it is done.
 func (r *relay) pass(from, to net.Conn) {
 	queue := make(chan chunk, relayChunks)
 	var wg sync.WaitGroup
@@ -160,7 +159,7 @@ func (r *relay) pass(from, to net.Conn) {
 	from.Close()
 }
 
-// drop ends all connections, and each new one at once.
+// drop closes all connections, and makes the relay close new ones immediately.
 func (r *relay) drop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// rolledBack copies the data directory of a node that is stopped, lets the node go on for a
-// while, and puts the copy in place. The agent has to notice at its start.
+// rolledBack copies a stopped node's data directory, runs the node for a while, and then restores the old copy. The agent must
+// detect the rollback when it starts.
 type rolledBack struct {
 	Env
 	pardon func()
@@ -26,12 +26,12 @@ func (f *rolledBack) Healthy(ctx context.Context) error { return running(ctx, f.
 
 func (f *rolledBack) Inject(ctx context.Context) error {
 	f.Lost(f.Victim, history.LossRestarted)
-	f.pardon = f.Victim.Excuse() // it may end once more before it knows
+	f.pardon = f.Victim.Excuse() // it may exit once before it has recovered
 	if err := f.Victim.Stop(ctx); err != nil {
 		return err
 	}
-	// With the modes: an agent does not start on files that others may read. And onto the
-	// disk: a power cut that comes later is to lose what agents have not synced, not this.
+	// Preserve the modes, because the agent refuses files that others can read. Sync the copy, so that a later power cut loses only
+	// data that an agent failed to sync.
 	for _, args := range [][]string{{"cp", "-a", f.Victim.Data(), f.copy()}, {"sync", "--file-system", f.copy()}} {
 		if out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput(); err != nil {
 			return fmt.Errorf("copy the data directory: %s: %w: %s", args[0], err, out)
@@ -67,7 +67,7 @@ func (f *rolledBack) Bites(ctx context.Context) error {
 	})
 }
 
-// Heal removes the copy that the agent made, as an operator does at some time.
+// Heal removes the state that the agent set aside, as an operator eventually would.
 func (f *rolledBack) Heal(context.Context) error {
 	if f.pardon != nil {
 		defer f.pardon()

@@ -17,11 +17,10 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// snapshotTransfer keeps a follower away until the others have dropped from their logs
-// what it lacks: then it needs a snapshot.
+// snapshotTransfer stops a follower until the other nodes have compacted the entries that it lacks, so that it needs a snapshot.
 type snapshotTransfer struct {
 	Env
-	last  uint64 // entry that the victim has
+	last  uint64 // index of the victim's last log entry
 	began time.Time
 }
 
@@ -80,8 +79,8 @@ func longList(writer, n int, suffix string) string {
 	return strings.Join(out, ",")
 }
 
-// Bites: all others have a snapshot of after the victim went, with more between than they
-// keep in their logs before one.
+// Bites checks that every other node has taken a snapshot since the victim stopped, so far ahead that its retained log no longer
+// reaches back to the victim's.
 func (f *snapshotTransfer) Bites(context.Context) error {
 	for _, o := range f.others() {
 		index, at, err := newest(o)
@@ -95,12 +94,12 @@ func (f *snapshotTransfer) Bites(context.Context) error {
 	return nil
 }
 
-// mostTrailing is more of our entries than the log budget of a lab build holds. A snapshot that is so far ahead is the second
-// one, and the log that stays before it is too short for the victim.
+// mostTrailing exceeds the number of this fault's entries that fit in a lab build's log budget. A snapshot this far ahead is at
+// least the second one, so the retained log is too short for the victim to catch up from.
 const mostTrailing = 2500
 
-// newest is the last entry of a node's newest snapshot, and when it was made. Snapshots are
-// in directories called TERM-INDEX-MILLISECONDS.
+// newest returns the last index and the creation time of a node's newest snapshot. Snapshot directories are named
+// TERM-INDEX-MILLISECONDS.
 func newest(n *world.Node) (uint64, time.Time, error) {
 	entries, err := os.ReadDir(filepath.Join(n.Data(), "raft", "snapshots"))
 	if err != nil {

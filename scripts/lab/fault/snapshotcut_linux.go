@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// snapshotCut cuts the follower of a snapshot transfer off while the snapshot is on its way
-// to it.
+// snapshotCut cuts a follower off while it is receiving a snapshot.
 type snapshotCut struct {
 	snapshotTransfer
 	link *cut
@@ -23,7 +22,7 @@ func newSnapshotCut(e Env) Fault {
 	return &snapshotCut{snapshotTransfer: snapshotTransfer{Env: e}, link: newCut(e, both)}
 }
 
-// rateKey slows the transfer, so that there is a time to cut it in; slowRate is the least.
+// Setting rateKey to its minimum, slowRate, makes the transfer slow enough to interrupt.
 const (
 	rateKey  = "raft.snapshot_rate"
 	slowRate = "64KiB"
@@ -53,13 +52,13 @@ func (f *snapshotCut) Inject(ctx context.Context) error {
 	defer cancel()
 	for !f.arriving() {
 		if !sleep(bounded, 10*time.Millisecond) {
-			return errors.New("no snapshot is sent to the follower, or none that takes a moment")
+			return errors.New("no snapshot was sent to the follower, or the transfer was too fast to observe")
 		}
 	}
 	return f.link.Inject(ctx)
 }
 
-// set tries for a while: the leader may change meanwhile.
+// set retries a settings change, because the leader may change meanwhile.
 func (f *snapshotCut) set(ctx context.Context, change func(ctx context.Context) error) error {
 	return cluster.Until(ctx, 20*time.Second, rateKey+" is changed", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -83,8 +82,8 @@ func (f *snapshotCut) arriving() bool {
 	return false
 }
 
-// Bites: the link is cut, and the snapshot was not there before that. Then it has the fault
-// last: its length counts from the cut on, and not from the long way to it.
+// Bites checks that the link was cut before the snapshot arrived. It then waits for the fault's length, which counts from the cut
+// and excludes the long preparation.
 func (f *snapshotCut) Bites(ctx context.Context) error {
 	if err := f.link.Bites(ctx); err != nil {
 		return err

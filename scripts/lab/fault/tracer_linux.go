@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// tracer is strace on a running agent, which meddles with its syncs. It slows everything
-// else down as well, because it looks at every system call.
+// tracer attaches strace to an agent to tamper with its syncs. This also slows the agent in general, because strace intercepts
+// every system call.
 type tracer struct {
 	cmd   *exec.Cmd
 	file  string
@@ -25,24 +25,24 @@ func canTrace() error {
 	return nil
 }
 
-// openTracer begins; what is in the words of strace's -e inject=.
+// openTracer attaches to the victim. what is the action for strace's -e inject= option.
 func openTracer(e Env, what string) (*tracer, error) {
 	t := &tracer{file: filepath.Join(e.World.Dir, fmt.Sprintf("%s-%x.strace", e.Victim.Name, e.Use.Pick)), ended: make(chan struct{})}
 	t.cmd = exec.Command("strace", "-f", "-qq", "-o", t.file, "-p", fmt.Sprint(e.Victim.PID()),
 		"-e", "trace=fsync,fdatasync", "-e", "signal=none", "-e", "inject=fsync,fdatasync:"+what)
-	// A Ctrl-C is ours: strace lets go of the agent when we say so.
+	// Use a separate process group, so that Ctrl-C does not detach strace prematurely.
 	t.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := t.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start strace: %w", err)
 	}
 	go func() {
 		defer close(t.ended)
-		_ = t.cmd.Wait() // it ends with what it traces
+		_ = t.cmd.Wait() // strace also exits when the agent does
 	}()
 	return t, nil
 }
 
-// hits counts the calls that were meddled with, by the mark that strace gives them.
+// hits counts the tampered calls, which strace labels with mark.
 func (t *tracer) hits(mark string) (int, error) {
 	text, err := os.ReadFile(t.file)
 	if err != nil {
@@ -51,7 +51,7 @@ func (t *tracer) hits(mark string) (int, error) {
 	return strings.Count(string(text), mark), nil
 }
 
-// close lets go of the agent. A nil tracer has none.
+// close detaches from the agent. It does nothing if t is nil.
 func (t *tracer) close() {
 	if t == nil {
 		return

@@ -139,7 +139,7 @@ func balance(ctx context.Context, haproxy string, c *cluster.Cluster) (front str
 	}
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	if err := cluster.Until(ctx, 10*time.Second, "HAProxy answers", func(ctx context.Context) error { return get(ctx, client, "http://"+free[0]+"/") }); err != nil {
-		return "", nil, errors.Join(fmt.Errorf("%w; its last words:\n%s", err, p.Words()), p.Stop(ctx))
+		return "", nil, errors.Join(fmt.Errorf("%w; end of its log:\n%s", err, p.Words()), p.Stop(ctx))
 	}
 	return free[0], p, nil
 }

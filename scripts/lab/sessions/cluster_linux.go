@@ -160,7 +160,7 @@ func (c *stage) lose(ctx context.Context, what string) error {
 		return err
 	}
 	if err := f.Bites(ctx); err != nil {
-		return fmt.Errorf("it does not bite: %w", err)
+		return fmt.Errorf("the fault had no effect: %w", err)
 	}
 	if err := cluster.Sleep(ctx, after); err != nil {
 		return err

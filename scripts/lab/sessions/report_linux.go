@@ -55,7 +55,7 @@ func seconds(d time.Duration) string {
 	return fmt.Sprintf("%.2f s", d.Seconds())
 }
 
-// facts are what the figures depend on.
+// facts describes the conditions of the measurement.
 func (m *measurement) facts() []string {
 	return []string{
 		fmt.Sprintf("%d nodes, of which one that does not lead is lost; %d sessions, every %dth with a WebSocket; a request or message of each every %s, up to a quarter more or less", nodes, m.sessions, socketShare, m.every),

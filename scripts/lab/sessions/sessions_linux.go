@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Name is the word on the command line.
+// Name is the name of the subcommand.
 const Name = "sessions"
 
 // Losses, in their order.
@@ -70,7 +70,7 @@ type moved struct {
 	history.Moved
 }
 
-// measurement is all that is measured.
+// measurement collects all results.
 type measurement struct {
 	options
 	moved []moved

@@ -1,9 +1,121 @@
 package clustertest
 
 import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"net"
+	"net/http"
 	"runtime/debug"
+	"strconv"
+	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
 )
+
+// logged collects what agents log.
+type logged struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (l *logged) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+// Of a key that stands in a line twice, programs read one value and people the other.
+func TestLogLinesHaveNoKeyTwice(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		log := new(logged)
+		c := New(t, 3, func(n *Node) { n.Log = log })
+		l := c.WaitCentral()
+		if _, err := l.API().SetSetting(t.Context(), "log.level", "debug"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := l.API().PutTask(t.Context(), "often", api.TaskSpec{Document: "sales", Every: api.Duration(time.Minute)}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+		l.Crash()
+		c.WaitCentral(l)
+		for _, n := range c.Up() {
+			n.Stop()
+		}
+		log.mu.Lock() // what an agent has left behind may still write
+		defer log.mu.Unlock()
+		seen := map[string]bool{}
+		for line := range strings.Lines(log.text.String()) {
+			for _, key := range twice(t, line) {
+				if !seen[key] {
+					t.Errorf("%s stands twice in %s", key, line)
+				}
+				seen[key] = true
+			}
+		}
+		if log.text.Len() == 0 {
+			t.Error("nothing was logged")
+		}
+	})
+}
+
+// twice lists the keys that a JSON object has more than once.
+func twice(t *testing.T, object string) []string {
+	t.Helper()
+	d := json.NewDecoder(strings.NewReader(object))
+	if _, err := d.Token(); err != nil {
+		t.Fatalf("%v: %s", err, object)
+	}
+	var out []string
+	seen := map[string]bool{}
+	for d.More() {
+		key, err := d.Token()
+		var value json.RawMessage
+		if err == nil {
+			err = d.Decode(&value)
+		}
+		if err != nil {
+			t.Fatalf("%v: %s", err, object)
+		}
+		if name, _ := key.(string); seen[name] {
+			out = append(out, name)
+		} else {
+			seen[name] = true
+		}
+	}
+	return out
+}
+
+// metric is a gauge of the node without labels; -1 when it has no such gauge.
+func (c *Cluster) metric(n *Node, name string) float64 {
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return n.Host.DialContext(ctx, "unix", n.Config.API.Socket)
+	}}}
+	resp, err := client.Get("http://localhost/metrics")
+	if err != nil {
+		c.T.Errorf("metrics of %s: %v", n.Name, err)
+		return -1
+	}
+	defer resp.Body.Close()
+	lines := bufio.NewScanner(resp.Body)
+	for lines.Scan() {
+		if text, ok := strings.CutPrefix(lines.Text(), name+" "); ok {
+			v, err := strconv.ParseFloat(text, 64)
+			if err != nil {
+				c.T.Errorf("metric %s of %s: %v", name, n.Name, err)
+			}
+			return v
+		}
+	}
+	return -1
+}
 
 // TestMain trades memory for time: a small cluster has little live data, so the collector would run very often.
 func TestMain(m *testing.M) {

@@ -4,6 +4,7 @@ package abuse
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -12,6 +13,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -232,4 +234,168 @@ func howEnded(err error) string {
 		return "reset"
 	}
 	return fmt.Sprintf("failed (%v)", err)
+}
+
+// pipelined is the number of large responses that a slow reader requests at once, enough to fill the socket buffers.
+const pipelined = 3
+
+// announced is the Content-Length of bodies that never arrive in full. It is small enough that the door buffers the body before it
+// contacts the engine.
+const announced = 60000
+
+func (a *abusers) head(method, path, more string) string {
+	return method + " " + path + " HTTP/1.1\r\nHost: " + cluster.ServerName + "\r\nCookie: " + a.cookie + "\r\n" + more
+}
+
+// abuseH1 runs one slow HTTP/1.1 client.
+func (a *abusers) abuseH1(ctx context.Context, c net.Conn) error {
+	a.did(1)
+	a.tally.did(1)
+	a.tally.hold(1)
+	defer a.tally.hold(-1)
+	switch strings.TrimSuffix(a.Kind.Name, "-tls") {
+	case "slow-head":
+		return a.drip(ctx, c, a.head("GET", "/doc/sales", "X-Slow: "))
+	case "slow-body":
+		return a.drip(ctx, c, a.head("POST", "/doc/sales", "Content-Length: 60000\r\n\r\n"))
+	default:
+		return a.sip(ctx, c)
+	}
+}
+
+// drip sends beginning and then one byte at a time, until the door closes the connection.
+func (a *abusers) drip(ctx context.Context, c net.Conn, beginning string) error {
+	answer := make(chan error, 1)
+	go func() { answer <- a.answer(c) }()
+	_, err := io.WriteString(c, beginning)
+	for err == nil {
+		select {
+		case err = <-answer:
+			return err
+		default:
+		}
+		if err = cluster.Sleep(ctx, dribble); err == nil {
+			_, err = io.WriteString(c, "x")
+		}
+	}
+	if cause := <-answer; cause != nil { // the reader returns when ctx closes the connection
+		return cause
+	}
+	return err
+}
+
+// answer reads the door's response until the connection closes, and records its status.
+func (a *abusers) answer(c net.Conn) error {
+	b, err := io.ReadAll(io.LimitReader(c, 1<<20))
+	if status, ok := bytes.CutPrefix(b, []byte("HTTP/1.1 ")); ok && len(status) > 3 {
+		a.tally.answered(string(status[:3]))
+		return endError("answered " + string(status[:3]))
+	}
+	if err == nil {
+		err = io.EOF
+	}
+	return err
+}
+
+// sip requests large responses and reads them very slowly.
+func (a *abusers) sip(ctx context.Context, c net.Conn) error {
+	one := a.head("GET", largePath, "\r\n")
+	sent := make(chan error, 1)
+	go func() {
+		_, err := io.WriteString(c, strings.Repeat(one, pipelined))
+		sent <- err
+	}()
+	defer func() { _ = c.Close(); <-sent }()
+	b := make([]byte, 512)
+	for {
+		if _, err := c.Read(b); err != nil {
+			return err
+		}
+		if err := cluster.Sleep(ctx, dribble); err != nil {
+			return err
+		}
+	}
+}
+
+// behind limits how much lost time the governor makes up for with a burst.
+const behind = 50 * time.Millisecond
+
+// governor limits the abusers' total actions per second and their share of a core.
+type governor struct {
+	rate  float64
+	share float64
+	cpu   func() time.Duration // returns the process's CPU time so far
+	began time.Time
+
+	mu   sync.Mutex
+	next time.Time // earliest time of the next action
+}
+
+// take waits until n more actions are allowed. It returns an error if ctx ends first.
+func (g *governor) take(ctx context.Context, n int) error {
+	now := time.Now()
+	g.mu.Lock()
+	at := g.schedule(now, n)
+	g.mu.Unlock()
+	wait := max(at.Sub(now), spared(now.Sub(g.began), g.cpu(), g.share))
+	if wait <= 0 {
+		return ctx.Err()
+	}
+	t := time.NewTimer(wait)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// schedule reserves n actions and returns the time at which they may start. The caller must hold g.mu.
+func (g *governor) schedule(now time.Time, n int) time.Time {
+	if late := now.Add(-behind); g.next.Before(late) {
+		g.next = late
+	}
+	at := g.next
+	g.next = g.next.Add(time.Duration(float64(n) / g.rate * float64(time.Second)))
+	return at
+}
+
+// spared returns how long a process must sleep to bring its average CPU use down to share.
+func spared(elapsed, cpu time.Duration, share float64) time.Duration {
+	return max(0, time.Duration(float64(cpu)/share)-elapsed)
+}
+
+// slice is the interval at which the CPU burner wakes up, which is about as often as the abusers do.
+const slice = 5 * time.Millisecond
+
+// burn uses the fraction of a core given in text until in is closed.
+func burn(text string, in io.Reader) error {
+	share, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return fmt.Errorf("parse the CPU share: %w", err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		_, _ = io.Copy(io.Discard, in)
+		cancel()
+	}()
+	for began := time.Now(); ctx.Err() == nil; {
+		until := ownTime() + time.Duration(share*float64(slice))
+		for ownTime() < until {
+		}
+		wait := spared(time.Since(began), ownTime(), share)
+		_ = cluster.Sleep(ctx, max(wait, time.Millisecond)) // the loop condition checks ctx
+	}
+	return nil
+}
+
+// ownTime returns the CPU time that this process has used.
+func ownTime() time.Duration {
+	var ts unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &ts); err != nil {
+		return 0 // this clock always exists
+	}
+	return time.Duration(ts.Nano())
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/scripts/cluster"
 	"github.com/ushercluster/usher/scripts/lab/fault"
+	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
@@ -165,4 +167,123 @@ func (c *stage) slow(ctx context.Context) (func() (string, error), error) {
 		}
 	}
 	return end, nil
+}
+
+// crashes holds the results of a crash loop.
+type crashes struct {
+	what     string
+	nodes    int
+	kills    int
+	all      int // elections that produced a leader
+	detected int // elections triggered by crash detection
+	most     int // the most such elections within 10 s
+	acked    int
+	gap      time.Duration // the longest time without an acknowledged write
+}
+
+// crashLoop repeatedly kills and restarts the current leader, or the initial leader if same is set.
+func (c *stage) crashLoop(ctx context.Context, same bool) error {
+	leader, err := c.ready(ctx)
+	if err != nil {
+		return err
+	}
+	r := crashes{what: "the current leader", nodes: c.cfg.nodes}
+	var victim *world.Node
+	if same {
+		r.what, victim = "always the same one", leader
+	} else {
+		c.load.Avoid(-1)
+	}
+	e := c.env("crash-loop", victim)
+	e.Lost = func(*world.Node, history.LossKind) { r.kills++ } // no race: one goroutine calls it, and Heal waits for that goroutine
+	f, err := fault.Open(e)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	err = c.during(ctx, f)
+	if err != nil {
+		return err
+	}
+	span := c.load.Since(began)
+	c.load.Pause(true)
+	if err := c.w.Whole(ctx, wholeWithin); err != nil {
+		return err
+	}
+	found, err := c.elections(began)
+	if err != nil {
+		return err
+	}
+	r.all, r.detected, r.most = found.All, len(found.Detected), mostWithin(found.Detected, damping)
+	r.acked, r.gap = len(span.Acks), span.Gap()
+	c.m.loops = append(c.m.loops, r)
+	c.m.Say("  %s: %d kills, %d elections, %d by detection, at most %d within %s, no write for %s", r.what, r.kills, r.all, r.detected, r.most, damping, r.gap)
+	return nil
+}
+
+// during injects a fault for the --stretch duration.
+func (c *stage) during(ctx context.Context, f fault.Fault) error {
+	err := f.Healthy(ctx)
+	if err == nil {
+		err = f.Inject(ctx)
+	}
+	if err == nil {
+		err = f.Bites(ctx)
+	}
+	if err == nil {
+		err = cluster.Sleep(ctx, c.m.stretch)
+	}
+	if e := heal(ctx, f); err == nil && e != nil {
+		err = fmt.Errorf("heal: %w", e)
+	}
+	return err
+}
+
+// damping is the minimum time between two elections that a node triggers through crash detection.
+const damping = 10 * time.Second
+
+// elections summarizes the leadership events in the logs.
+type elections struct {
+	All      int         // number of terms that had a leader
+	Detected []time.Time // sorted times at which a majority reported a leader as crashed
+}
+
+// electionsOf counts the elections after the given time. Each term's crash is counted once.
+func electionsOf(lines []world.Line, voters int, after time.Time) elections {
+	lines = slices.Clone(lines)
+	slices.SortStableFunc(lines, func(a, b world.Line) int { return a.At.Compare(b.At) })
+	led, said := map[uint64]bool{}, map[uint64]map[string]bool{}
+	var e elections
+	for _, l := range lines {
+		switch {
+		case l.At.Before(after):
+		case l.Message == world.Leads && !led[l.Term]:
+			led[l.Term] = true
+			e.All++
+		case l.Message == world.Gone && !said[l.Term][l.Node]:
+			if said[l.Term] == nil {
+				said[l.Term] = map[string]bool{}
+			}
+			said[l.Term][l.Node] = true
+			if len(said[l.Term]) == voters/2+1 {
+				e.Detected = append(e.Detected, l.At)
+			}
+		}
+	}
+	return e
+}
+
+// mostWithin returns the largest number of the sorted times that fall within any window of length d.
+func mostWithin(times []time.Time, d time.Duration) int {
+	most := 0
+	for i, first := range times {
+		n := 1
+		for _, t := range times[i+1:] {
+			if t.Sub(first) < d {
+				n++
+			}
+		}
+		most = max(most, n)
+	}
+	return most
 }

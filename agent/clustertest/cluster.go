@@ -49,9 +49,9 @@ import (
 type Cluster struct {
 	T     *testing.T
 	Net   *memnet.Net
-	User  *memnet.Host // where browsers and operators sit
+	User  *memnet.Host // the host of browsers and operators
 	Token string       // of the first administrator
-	// Recovery opens snapshots.
+	// Recovery is the key that decrypts saved snapshots.
 	Recovery pki.RecoveryKey
 
 	nodes   []*Node
@@ -69,10 +69,10 @@ type Node struct {
 	Config config.Config
 	Agent  *agent.Agent                        // nil while it is down
 	Delay  func(document string) time.Duration // slows reloads; set it before Start
-	Log    io.Writer                           // gets the agent's lines, at the level of the settings; nil: nobody does
+	Log    io.Writer                           // if set, receives the agent's log at the configured level
 	Access io.Writer                           // access logs in the combined form; nil: they go to the log
 	Now    func() time.Time                    // the machine's clock; nil: the bubble's
-	Ring   *logs.Ring                          // gets them too, for the agent's own page; nil: there is none
+	Ring   *logs.Ring                          // if set, also receives the log, for the agent's log page
 	// Processes are those of the simulated machine; nil means that the agent sees none.
 	Processes process.System
 	// Unhealthy names the engines that the test breaks on purpose. Settle does not wait for them to be healthy.
@@ -83,7 +83,7 @@ type Node struct {
 	cancel context.CancelFunc
 	done   chan error
 
-	machine *memnet.Host // answers for Host while the agent is dead: see kill
+	machine *memnet.Host // stands in for Host while the agent is dead; see kill
 }
 
 // New makes a cluster of n nodes and waits until the voters are what the policy wants
@@ -97,12 +97,11 @@ func New(t *testing.T, n int, prepare ...func(*Node)) *Cluster {
 		c.log = zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Logger()
 	}
 	c.User = c.Net.Host("user", "10.9.9.9")
-	t.TempDir() // the first call decides when the directories go: after the agents have stopped
+	t.TempDir() // registers the cleanup first, so directories are removed after the agents stop
 	return c.build(n)
 }
 
-// Beside makes another cluster of n nodes, as New does, on the network of this one: the first has the machines
-// 10.0.1.1 and so on. The clusters know nothing of each other.
+// Beside creates an independent cluster of n nodes on the same network. The first such cluster's addresses start at 10.0.1.1.
 func (c *Cluster) Beside(n int, prepare ...func(*Node)) *Cluster {
 	c.T.Helper()
 	return (&Cluster{T: c.T, Net: c.Net, User: c.User, log: c.log, prepare: prepare, index: c.index + 1}).build(n)
@@ -135,7 +134,7 @@ func btoi(b bool) int {
 	return 0
 }
 
-// Add makes a machine with an engine and documents, outside of the cluster.
+// Add creates a machine with an engine and documents, without joining it to the cluster.
 func (c *Cluster) Add() *Node {
 	c.T.Helper()
 	i := len(c.nodes) + 1
@@ -190,7 +189,7 @@ func (c *Cluster) init(n *Node) {
 	n.WaitReady()
 }
 
-// JoinNode lets a machine in by the first join token and starts it.
+// JoinNode joins a machine with the cluster's join token, and starts it.
 func (c *Cluster) JoinNode(n *Node) {
 	c.T.Helper()
 	n.Config.Cluster.Join = []string{c.nodes[0].Host.IP() + ":14747"}
@@ -204,7 +203,7 @@ func (c *Cluster) JoinNode(n *Node) {
 // Node is the i-th machine, from 1.
 func (c *Cluster) Node(i int) *Node { return c.nodes[i-1] }
 
-// Up are the machines whose agents run.
+// Up returns the nodes whose agents are running.
 func (c *Cluster) Up() []*Node {
 	var out []*Node
 	for _, n := range c.nodes {
@@ -238,8 +237,7 @@ func (n *Node) Start() {
 	go func() { n.done <- a.Run(ctx) }()
 }
 
-// ring is Ring as an io.Writer. Without one it is nil, which a *logs.Ring in an interface would not
-// be.
+// ring returns Ring as an io.Writer, avoiding a non-nil interface that holds a nil pointer.
 func (n *Node) ring() io.Writer {
 	if n.Ring == nil {
 		return nil
@@ -247,7 +245,7 @@ func (n *Node) ring() io.Writer {
 	return n.Ring
 }
 
-// logger is what the agent logs to. Lines for the test follow the settings.
+// logger returns the agent's logger. If the test captures the log, its level follows the cluster's settings.
 func (n *Node) logger() (zerolog.Logger, *logs.Level) {
 	n.c.T.Helper()
 	if n.Log == nil && n.Ring == nil {
@@ -279,7 +277,7 @@ func (n *Node) WaitReady() {
 	}
 }
 
-// Stop stops the agent in order.
+// Stop stops the agent gracefully.
 func (n *Node) Stop() {
 	n.c.T.Helper()
 	if err := n.end(); err != nil {
@@ -294,13 +292,12 @@ func (n *Node) end() error {
 	return err
 }
 
-// Crash ends the agent as kill -9 does: its connections break at once, nothing
-// that it says any more is heard.
+// Crash simulates kill -9: the agent's connections break at once, and nothing that it sends afterwards is delivered.
 func (n *Node) Crash() {
 	n.c.T.Helper()
 	n.c.Net.Reset(n.Host)
 	n.c.Net.Isolate(n.Host)
-	_ = n.end() // its listeners were torn from it, so errors are to be expected
+	_ = n.end() // errors are expected, because its listeners were closed under it
 	n.c.Net.HealHost(n.Host)
 }
 
@@ -402,7 +399,7 @@ func (c *Cluster) Eventually(limit time.Duration, what string, cond func() bool)
 	}
 }
 
-// ID is the node's ID, also while it is down.
+// ID returns the node's ID.
 func (n *Node) ID() peer.ID { return n.Agent.ID() }
 
 func (c *Cluster) close() {
@@ -410,7 +407,7 @@ func (c *Cluster) close() {
 	for _, n := range c.Up() {
 		n.Stop()
 	}
-	time.Sleep(membership.ProbeTimeout) // a bubble wants all goroutines ended
+	time.Sleep(membership.ProbeTimeout) // synctest requires all goroutines to exit
 	for _, n := range c.nodes {
 		files, err := os.ReadDir(n.Config.DataDir)
 		if err != nil {
@@ -423,9 +420,9 @@ func (c *Cluster) close() {
 		}
 	}
 	if c.index > 0 {
-		return // others have connections yet
+		return // other clusters on the network still have connections
 	}
-	synctest.Wait() // far ends close when their goroutines hear of it
+	synctest.Wait() // let the remote ends notice and close
 	if left := c.Net.Left(); len(left) != 0 {
 		c.T.Errorf("connections are left open: %q", left)
 	}

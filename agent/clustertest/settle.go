@@ -128,7 +128,7 @@ func (c *Cluster) checkKeys(v fsm.View) error {
 		return errors.New("there is no key for session cookies")
 	}
 	if len(v.Providers()) > 0 {
-		// The removal of a server makes the central node replace all keys for sign-in cookies.
+		// Removing a node makes the central node replace all keys for sign-in cookies.
 		ring := keys(vault.PassKeyPrefix)
 		if len(ring) == 0 || slices.ContainsFunc(v.RemovedNodes(), func(r *fsm.Removed) bool { return ring[0].Born < r.Created }) {
 			return errors.New("there is no current key for sign-in cookies")

@@ -130,8 +130,8 @@ func (r *runner) deaths() {
 	}
 }
 
-// Connections that are not used are kept for a minute: a run that does not wait for that
-// allows for one of each session, at both ends.
+// Idle connections are kept for a minute. A run that does not wait that long allows one leftover connection per session at each
+// end.
 const (
 	leakWithin = 100 * time.Second
 	leakSoon   = 5 * time.Second
@@ -141,8 +141,7 @@ const (
 // the one that doors share.
 const pooledPerPeer = 4
 
-// keepHeld writes down what each agent's goroutines do, its connections and its open files: after a leak
-// that is the question.
+// keepHeld saves each agent's goroutine stacks, connections and open files, for diagnosing a leak.
 func (r *runner) keepHeld(ctx context.Context) error {
 	var errs error
 	for _, n := range r.w.Nodes {
@@ -165,7 +164,7 @@ func (r *runner) keepHeld(ctx context.Context) error {
 	return errs
 }
 
-// leaks waits until no agent holds more than before; the error says who does.
+// leaks waits until no agent holds more resources than before. The error names those that do.
 func (r *runner) leaks(ctx context.Context, before []world.Resources) error {
 	within, kept := leakWithin, pooledPerPeer*(len(r.w.Nodes)-1)
 	if !r.size.Long {

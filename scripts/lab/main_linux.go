@@ -33,8 +33,8 @@ import (
 )
 
 func main() {
-	// The first thread stays with this goroutine, so that no other one takes it into a
-	// namespace: the process as a whole would count as a part of that.
+	// Pin the main thread to this goroutine. If another goroutine moved that thread into a namespace, the whole process would be
+	// listed as a member of it.
 	runtime.LockOSThread()
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
@@ -42,7 +42,7 @@ func main() {
 	os.Exit(report.Code(os.Stderr, "lab", err))
 }
 
-// writeRun is what agents call for a task: see load.Config.
+// writeRun is the subcommand that agents run as a task's program. See load.Config.Program.
 const writeRun = "write-run"
 
 // scenario is a run with a command line of its own.
@@ -76,7 +76,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	})
 }
 
-// here does what needs a world, unless this machine lacks something.
+// here removes leftovers and calls do, or reports a skip if this machine cannot run the laboratory.
 func here(ctx context.Context, out, progress io.Writer, do func() error) error {
 	if missing := world.Missing(); missing != "" {
 		fmt.Fprintln(out, "SKIPPED: "+missing)
@@ -88,7 +88,7 @@ func here(ctx context.Context, out, progress io.Writer, do func() error) error {
 	return do()
 }
 
-// list shows what there is to choose from.
+// list prints the available faults and sizes.
 func list(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, k := range plan.Kinds() {
@@ -114,17 +114,17 @@ func sweep(ctx context.Context, progress io.Writer) error {
 	return err
 }
 
-// options are the command line.
+// options holds the parsed command line.
 type options struct {
 	trial.Run
 	size   plan.Size
-	seed   uint64 // of the first run; each next one has the next
+	seed   uint64 // the first run's seed, incremented for each further run
 	kinds  []plan.Kind
-	chosen bool // the kinds, by --faults
-	nodes  int  // 0: as the size has it
+	chosen bool // --faults selected the kinds
+	nodes  int  // 0 for the size's default
 	runs   int
 	fresh  bool
-	whole  bool // as the size has it: no flag says what is run
+	whole  bool // no flag overrides the size's defaults
 }
 
 func parse(ctx context.Context, args []string, out, progress io.Writer) (o options, err error) {
@@ -136,11 +136,11 @@ func parse(ctx context.Context, args []string, out, progress io.Writer) (o optio
 	var steps, sessions int
 	o.Run, err = trial.Parse(ctx, "lab", args, out, progress, func(flags *flag.FlagSet) {
 		flags.StringVar(&faults, "faults", "", "only these faults, such as kill,pause (default: those of the size)")
-		flags.IntVar(&o.nodes, "nodes", 0, "nodes of each cluster, 3 to 9 (default: as the size has it)")
-		flags.IntVar(&o.runs, "runs", 0, "clusters, one after the other; with --seed there is one unless this says more")
-		flags.IntVar(&steps, "steps", 0, "steps of each run (default: as the size has it)")
-		flags.IntVar(&sessions, "sessions", -1, "sessions at the doors (default: as the size has it)")
-		flags.BoolVar(&o.fresh, "fresh", false, "do not go on where a series of the size release was interrupted")
+		flags.IntVar(&o.nodes, "nodes", 0, "nodes per cluster, 3 to 9 (default: depends on the size)")
+		flags.IntVar(&o.runs, "runs", 0, "number of runs; the default with --seed is one")
+		flags.IntVar(&steps, "steps", 0, "steps per run (default: depends on the size)")
+		flags.IntVar(&sessions, "sessions", -1, "number of sessions (default: depends on the size)")
+		flags.BoolVar(&o.fresh, "fresh", false, "start an interrupted release series from the beginning")
 	})
 	if err != nil {
 		return o, err

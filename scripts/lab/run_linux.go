@@ -19,23 +19,23 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// Bounds of a run's parts.
+// Time limits for the phases of a run.
 const (
 	startWithin = 2 * time.Minute
 	writeWithin = 30 * time.Second // from the healing to an acknowledged write
-	wholeWithin = 90 * time.Second // and to a cluster that has everything
+	wholeWithin = 90 * time.Second // from the healing to a fully healthy cluster
 	healWithin  = 3 * time.Minute
 	stopWithin  = 2 * time.Minute
 	finalWithin = time.Minute
 )
 
-// runner is one run of the laboratory: one cluster's life.
+// runner executes one plan on one cluster.
 type runner struct {
 	plan     plan.Run
 	size     plan.Size
 	binary   string
 	dir      string // for the history, and what is kept
-	keep     bool   // logs, also when all went well
+	keep     bool   // keep the logs even if the run passes
 	progress io.Writer
 
 	w      *world.World
@@ -45,11 +45,10 @@ type runner struct {
 
 	mu     sync.Mutex
 	losses []history.Loss
-	open   map[string]int // of losses, by node
+	open   map[string]int // index in losses of each node's current loss
 }
 
-// do takes a cluster through the plan and judges it. An error is of the laboratory or of
-// usher: either way the run has failed.
+// do executes the plan and checks the results. Any error fails the run, whether usher or the laboratory caused it.
 func (r *runner) do(ctx context.Context) (err error) {
 	r.open = map[string]int{}
 	self, err := os.Executable()
@@ -103,8 +102,7 @@ func (r *runner) start(ctx context.Context) (err error) {
 	return err
 }
 
-// pace lets many sessions ask less often each, so that all together do not take the machine's
-// processors for themselves.
+// pace lowers each session's request rate as their number grows, so that the load does not saturate the machine.
 func pace(sessions int) load.Pace {
 	return load.Pace{Session: max(2*time.Second, time.Duration(sessions)*4*time.Millisecond), Message: max(time.Second, time.Duration(sessions)*2*time.Millisecond)}
 }
@@ -113,7 +111,7 @@ func (r *runner) dialEngine(ctx context.Context, node, address string) (net.Conn
 	return r.w.Find(node).Dial(ctx, address)
 }
 
-// step is one or two faults, and the way back.
+// step injects one or two faults, heals them, and waits for recovery.
 func (r *runner) step(ctx context.Context, s plan.Step) (err error) {
 	if err := r.w.Whole(ctx, wholeWithin); err != nil {
 		return err
@@ -144,7 +142,7 @@ func (r *runner) step(ctx context.Context, s plan.Step) (err error) {
 	return r.recover(ctx, s, began)
 }
 
-// prepare finds the victim, which is not one of those of the step's other faults.
+// prepare creates a fault, with a victim that is not in taken.
 func (r *runner) prepare(ctx context.Context, u plan.Use, taken []*world.Node) (fault.Fault, *world.Node, error) {
 	rng := rand.New(rand.NewPCG(r.plan.Seed, u.Pick))
 	e := fault.Env{World: r.w, Use: u, Taken: taken, Rand: rng, Lost: r.lost, Back: r.back}
@@ -172,7 +170,7 @@ func contains(nodes []*world.Node, n *world.Node) bool {
 	return false
 }
 
-// inject brings the faults about, each at its time, and lets them last.
+// inject injects each fault at its planned time, and waits out their duration.
 func (r *runner) inject(ctx context.Context, s plan.Step, faults []fault.Fault) error {
 	began := time.Now()
 	until := began
@@ -187,7 +185,7 @@ func (r *runner) inject(ctx context.Context, s plan.Step, faults []fault.Fault) 
 			return fmt.Errorf("%s: %w", u.Fault, err)
 		}
 		if err := f.Bites(ctx); err != nil {
-			return fmt.Errorf("%s does not bite: %w", u.Fault, err)
+			return fmt.Errorf("%s had no effect: %w", u.Fault, err)
 		}
 		r.result.count(u.Fault)
 		if end := at.Add(u.Length); end.After(until) {
@@ -206,8 +204,7 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// heal takes the faults away, also when the run is being interrupted: what they began
-// is theirs to end.
+// heal removes the faults even if ctx is canceled, because each must clean up after itself.
 func (r *runner) heal(ctx context.Context, s plan.Step, faults []fault.Fault) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healWithin)
 	defer cancel()
@@ -220,7 +217,7 @@ func (r *runner) heal(ctx context.Context, s plan.Step, faults []fault.Fault) er
 	return err
 }
 
-// recover waits until everything is there again, and notes how long that took.
+// recover waits until the cluster is healthy, and records how long that took.
 func (r *runner) recover(ctx context.Context, s plan.Step, began time.Time) error {
 	healed := time.Now()
 	written, err := r.w.Written(ctx, writeWithin, r.w.Nodes)
@@ -264,7 +261,7 @@ func (r *runner) lost(n *world.Node, kind history.LossKind) {
 		if r.losses[i].Kind == kind {
 			return
 		}
-		r.losses[i].Kind = history.LossUnknown // two sorts at a time
+		r.losses[i].Kind = history.LossUnknown // two different faults overlap
 		return
 	}
 	r.open[n.Name] = len(r.losses)

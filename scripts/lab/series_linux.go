@@ -59,7 +59,7 @@ type stepResult struct {
 	Whole   time.Duration `json:"whole"`   // and until all nodes had everything
 }
 
-// failure is a promise that was not kept, or a run that could not be brought to its end.
+// failure is a violated guarantee, or an error that aborted a run.
 type failure struct {
 	What string `json:"what"`
 	Why  string `json:"why"`
@@ -116,7 +116,7 @@ func (s *series) run(ctx context.Context) error {
 	return nil
 }
 
-// once is the i-th run. The error is of the laboratory itself.
+// once executes the i-th run. It returns an error only if the laboratory itself fails.
 func (s *series) once(ctx context.Context, i int) (result, error) {
 	seed := s.state.Seed + uint64(i)
 	p, err := plan.Make(seed, s.size, s.kinds, i, s.nodes, s.chosen)
@@ -145,7 +145,7 @@ func (s *series) once(ctx context.Context, i int) (result, error) {
 	return r.result, os.RemoveAll(dir)
 }
 
-// line tells what became of a run.
+// line prints a run's result.
 func (s *series) line(i int, r result, dir string) {
 	verdict := "passed"
 	if len(r.Failed) > 0 {
@@ -198,8 +198,7 @@ func short(d time.Duration) string { return d.Round(10 * time.Millisecond).Strin
 
 func (s *series) file() string { return filepath.Join(s.Dir, s.size.Name+".json") }
 
-// kept reports whether the series is one that goes on after an interruption. One that
-// repeats a run, or tries something, neither takes it up nor touches what is kept of it.
+// kept reports whether the series can be resumed. A series with custom flags neither reads nor changes the saved state.
 func (s *series) kept() bool { return s.size.Name == "release" && s.whole }
 
 // resume takes up an interrupted series of this size, if it was of the same binary.
@@ -235,7 +234,7 @@ func (s *series) save() error {
 	return writeJSON(s.file(), s.state)
 }
 
-// forget ends a series that is complete, whether its runs passed or not.
+// forget deletes the saved state of a completed series, whether or not it passed.
 func (s *series) forget() error {
 	if !s.kept() {
 		return nil
@@ -314,7 +313,7 @@ func (s *series) faultTable() report.Table {
 	return t
 }
 
-// has reports whether the step had a fault, by its words.
+// has reports whether the step's description names the fault.
 func (s stepResult) has(fault string) bool {
 	for part := range strings.SplitSeq(s.What, " with ") {
 		if name, _, _ := strings.Cut(part, " "); name == fault {

@@ -43,7 +43,7 @@ var errUsage = errors.New("wrong usage: see mutants.sh --help")
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("mutants", flag.ContinueOnError)
 	list := flags.Bool("list", false, "print the bugs and their tests")
-	check := flags.Bool("check", false, "only look whether every patch still applies and its test is there")
+	check := flags.Bool("check", false, "only check that every patch applies and its test exists")
 	only := flags.String("only", "*", "patterns of names, with commas between")
 	within := flags.Duration("within", time.Hour, "begin no further bug after this long")
 	verbose := flags.Bool("verbose", false, "print what the tests say")
@@ -105,7 +105,7 @@ func tryAll(ctx context.Context, out io.Writer, chosen []mutant, within time.Dur
 	return nil
 }
 
-// checkAll looks whether the patches fit the tree and the tests are there. Nothing is built.
+// checkAll checks that the patches apply and their tests exist, without building anything.
 func checkAll(ctx context.Context, out io.Writer, tree string, all []mutant) error {
 	wrong := 0
 	for _, m := range all {
@@ -141,12 +141,12 @@ func hasTest(tree string, m mutant) error {
 	return fmt.Errorf("%s has no test %s", m.pkg, name)
 }
 
-// mutant is one bug: a patch below a head that says what it is.
+// mutant is one seeded bug: a patch with a descriptive header.
 type mutant struct {
 	name, file   string // the file, and its name without .patch
 	bug, promise string
 	pkg          string // directory from the root of the tree
-	test         string // of package testing, with subtests behind slashes
+	test         string // the test's name, with subtests separated by slashes
 }
 
 // readMutants reads the patches of a directory whose names fit one of the patterns, sorted by name.
@@ -185,7 +185,7 @@ func readMutants(dir string, patterns []string) ([]mutant, error) {
 
 var headOf = regexp.MustCompile(`^Bug: (.+)\nPromise: (.+)\nTest: (\S+) (Test\S+)\n\ndiff --git `)
 
-// parseHead reads what stands above a patch.
+// parseHead parses the header of a patch.
 func parseHead(text string) (mutant, error) {
 	f := headOf.FindStringSubmatch(text)
 	if f == nil {

@@ -13,15 +13,15 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// verdict is what became of a bug, or of a test without one.
+// verdict is the result of running a test with or without a seeded bug.
 type verdict string
 
 const (
 	caught   verdict = "caught"
 	survived verdict = "SURVIVED"
-	// What follows shows nothing.
+	// The remaining verdicts are inconclusive.
 	hung      verdict = "HUNG"           // the test did not end
-	crashed   verdict = "CRASHED"        // it ended without a word of the test's
+	crashed   verdict = "CRASHED"        // the binary exited without reporting a test failure
 	noApply   verdict = "DOES NOT APPLY" // the code has changed
 	noBuild   verdict = "DOES NOT BUILD"
 	noTest    verdict = "NO SUCH TEST"
@@ -33,11 +33,11 @@ type trial struct {
 	tree    string
 	bin     string // for test binaries
 	timeout time.Duration
-	sound   map[string]verdict // of tests without a bug; "": well
-	words   string             // of the last command
+	sound   map[string]verdict // each test's result without a bug; "" if it passed
+	words   string             // output of the last command
 }
 
-// try shows what becomes of one bug. An error means that nothing can be said at all.
+// try applies one bug and runs its test. An error means that there is no verdict.
 func (t *trial) try(ctx context.Context, m mutant) (verdict, error) {
 	if err := apply(ctx, t.tree, m.file, "--check"); err != nil {
 		t.words = err.Error()
@@ -57,7 +57,7 @@ func (t *trial) try(ctx context.Context, m mutant) (verdict, error) {
 	return v, errors.Join(err, apply(context.WithoutCancel(ctx), t.tree, m.file, "--reverse"))
 }
 
-// healthy looks whether the test passes without a bug, once for each test. It says why not, or "".
+// healthy returns "" if the test passes without the bug, and otherwise the reason. It runs each test only once.
 func (t *trial) healthy(ctx context.Context, m mutant) (verdict, error) {
 	key := m.pkg + " " + m.test
 	if v, ok := t.sound[key]; ok {
@@ -80,8 +80,7 @@ func (t *trial) healthy(ctx context.Context, m mutant) (verdict, error) {
 	return v, err
 }
 
-// build makes a test binary. Without paths in it, what was compiled for another copy of the
-// tree can be used again.
+// build compiles a test binary. With -trimpath, the build cache is shared between copies of the tree.
 func (t *trial) build(ctx context.Context, pkg, binary string) bool {
 	_, err := output(ctx, t.tree, "go", "test", "-c", "-trimpath", "-o", binary, "./"+pkg)
 	if err != nil {
@@ -128,7 +127,7 @@ func judge(out, test string, failed bool) verdict {
 	return noTest
 }
 
-// copyTree copies the files of a tree that git knows or would take.
+// copyTree copies the tracked files of a tree, and the untracked ones that are not ignored.
 func copyTree(ctx context.Context, from, to string) error {
 	names, err := output(ctx, from, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard")
 	if err != nil {
@@ -151,8 +150,7 @@ func copyTree(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// apply changes a tree by a patch, or with "--check" looks whether it could, or with
-// "--reverse" takes the patch back.
+// apply runs git apply on tree, with optional arguments such as "--check" or "--reverse".
 func apply(ctx context.Context, tree, patch string, args ...string) error {
 	file, err := filepath.Abs(patch)
 	if err != nil {
@@ -162,14 +160,14 @@ func apply(ctx context.Context, tree, patch string, args ...string) error {
 	return err
 }
 
-// output runs a command, which is no test, and gives what it prints.
+// output runs a helper command and returns its standard output.
 func output(ctx context.Context, dir, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
 	if abs, err := filepath.Abs(dir); err == nil {
-		// A copy that lies below another repository is none of its files.
+		// Keep git from treating the copy as part of an enclosing repository.
 		cmd.Env = append(os.Environ(), "GIT_CEILING_DIRECTORIES="+filepath.Dir(abs))
 	}
 	var said strings.Builder

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command pictures takes the pictures of the console and the portal that the manual has, from a demonstration. See scripts/screenshots.sh.
+// Command pictures takes the manual's screenshots of the console and the portal from a running demo. See scripts/screenshots.sh.
 package main
 
 import (
@@ -22,12 +22,12 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// picture is a page of the console or, with a slash before it, of the door, and what is done there first.
+// picture describes one screenshot. page is a console page, or a door's page if it starts with a slash.
 type picture struct {
 	name, page    string
 	width, height int
-	do            string // script; "": nothing
-	until         string // condition
+	do            string // optional script to run first
+	until         string // JavaScript condition to wait for
 }
 
 func pictures() []picture {
@@ -57,7 +57,7 @@ func main() {
 	}
 }
 
-// demonstration is what usher demo says of itself.
+// demonstration is the JSON output of usher demo.
 type demonstration struct {
 	Console, Token string
 	Nodes          []struct{ API, Door string }
@@ -74,7 +74,7 @@ func run(ctx context.Context, usher, dir string) (err error) {
 		return err
 	}
 	defer func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // it removes its files; shells have jobs in the background ignore an interrupt
+		_ = cmd.Process.Signal(syscall.SIGTERM) // lets it clean up; background jobs of a shell ignore SIGINT
 		err = errors.Join(err, cmd.Wait())
 	}()
 	line, err := bufio.NewReader(out).ReadBytes('\n')
@@ -103,7 +103,8 @@ func run(ctx context.Context, usher, dir string) (err error) {
 				p.Eval("setTimeout(() => " + s.do + ", 0)")
 			}
 			p.Until(s.until)
-			p.Eval("document.activeElement.blur(); for (const day of document.querySelectorAll('[data-part=day]')) day.style.display = 'none'") // a new cluster has none yet
+			// a new cluster has no data for the daily chart
+			p.Eval("document.activeElement.blur(); for (const day of document.querySelectorAll('[data-part=day]')) day.style.display = 'none'")
 			if err := save(p, filepath.Join(dir, s.name+".png")); err != nil {
 				t.Fatalf("%s: %v", s.name, err)
 			}

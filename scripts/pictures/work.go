@@ -17,7 +17,7 @@ import (
 // nightly is the task whose page is shown.
 const nightly = "flights-nightly"
 
-// work has people, tasks and an administrator do what there is to see.
+// work creates the sessions, tasks and settings that the screenshots show.
 func (d *demonstration) work(ctx context.Context) error {
 	c, err := api.NewClient(api.ClientConfig{Address: d.Nodes[0].API, Token: d.Token})
 	if err != nil {
@@ -30,7 +30,7 @@ func (d *demonstration) work(ctx context.Context) error {
 	if _, err := c.SetSetting(ctx, "user.source", "header"); err != nil {
 		return err
 	}
-	if err := c.RemoveTask(ctx, "reload-sales"); err != nil { // it runs twice a minute, which nobody wants, and which fails while the machine is busy
+	if err := c.RemoveTask(ctx, "reload-sales"); err != nil { // it runs twice a minute, which is unrealistic and fails on a busy machine
 		return err
 	}
 	tasks := map[string]api.TaskSpec{

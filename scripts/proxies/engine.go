@@ -17,14 +17,14 @@ import (
 
 const size = 20 << 20 // of the upload and of the download
 
-// data is what goes up and down: nothing that compresses.
+// data returns the incompressible payload for uploads and downloads.
 func data() []byte {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(b)
 	return b
 }
 
-// engine is an application that names itself in every answer, and says what it heard of the user.
+// engine is a test application. Every response includes its name, and the scheme and host that it was told the user requested.
 type engine struct {
 	name  string
 	data  []byte
@@ -67,8 +67,8 @@ func (e *engine) upload(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, "%x", sum.Sum(nil))
 }
 
-// socket answers one message with the engine's name. Origins are the door's business: a proxy may have
-// changed the host.
+// socket replies to one message with the engine's name. It leaves origin checks to the door, because a proxy may have changed the
+// host.
 func (e *engine) socket(w http.ResponseWriter, r *http.Request) {
 	c, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true})
 	if err != nil {
@@ -83,8 +83,8 @@ func (e *engine) socket(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// events sends the second event when the user has the first: whoever keeps events back never comes to it. With the
-// query "nginx" it tells nginx not to, as applications do whose users have nginx in front.
+// events sends the second event only after the user has received the first, so a proxy that buffers events fails the test. With the
+// query "nginx", it disables nginx's buffering, as applications behind nginx do.
 func (e *engine) events(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	if r.URL.RawQuery == "nginx" {

@@ -1,8 +1,8 @@
 //go:build unix
 
-// Command proxies lets nginx, HAProxy, Caddy and Traefik end TLS in front of three doors, and one user work
-// through each: all has to be one session at one engine. Each proxy is tried twice, with the configuration of
-// its own manual and with that of docs/proxies.md. See scripts/proxies.sh.
+// Command proxies tests nginx, HAProxy, Caddy and Traefik as TLS terminators in front of three doors. All requests of one user must
+// belong to one session on one engine. Each proxy is tested with the configuration from its own manual, and with the one in
+// docs/proxies.md. See scripts/proxies.sh.
 package main
 
 import (
@@ -27,7 +27,7 @@ import (
 
 const (
 	nodes   = 3
-	standIn = "stand-in-for-traefik" // the first argument that makes this program one
+	standIn = "stand-in-for-traefik" // the argument that makes this program imitate Traefik
 )
 
 func main() {
@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string) error {
 	return t.run(ctx, *binary)
 }
 
-// trial is a cluster, and what is tried at it.
+// trial holds the cluster and the state of the proxy tests.
 type trial struct {
 	dir      string
 	pause    time.Duration
@@ -62,7 +62,7 @@ type trial struct {
 	seen     chan struct{}
 	cert     cluster.Certificate
 	cluster  *cluster.Cluster
-	commands map[string][]string // of the proxies that are here
+	commands map[string][]string // command lines of the available proxies
 	failures int
 }
 
@@ -107,7 +107,7 @@ func (t *trial) run(ctx context.Context, binary string) (err error) {
 	return ctx.Err()
 }
 
-// find sets how each proxy is started, and says which are not here.
+// find determines each proxy's command, and reports those that are not installed.
 func (t *trial) find() {
 	t.commands = map[string][]string{}
 	for _, p := range proxies {
@@ -119,7 +119,7 @@ func (t *trial) find() {
 			t.commands[p.name] = []string{os.Args[0], standIn}
 			fmt.Println("         traefik is not here: a stand-in sends what it sends")
 		default:
-			fmt.Printf("SKIPPED: %s is not here: apt-get install --no-install-recommends %s\n", p.name, p.name)
+			fmt.Printf("SKIPPED: %s is not installed: apt-get install --no-install-recommends %s\n", p.name, p.name)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func (t *trial) tryAll(ctx context.Context, how string, files map[string]string,
 	}
 }
 
-// try runs the proxy for one user, and says who served them.
+// try starts the proxy, runs one user's visit, and returns a summary.
 func (t *trial) try(ctx context.Context, p proxy, command []string, files map[string]string, trusted bool) (said string, err error) {
 	listen, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
@@ -205,8 +205,8 @@ type step struct {
 	do   func(context.Context) error
 }
 
-// visit is all that one user does. From another site they come only to doors that know of the proxy's TLS: without
-// that browsers would not keep the cookie that is for it.
+// visit runs all steps as one user. The cross-site step runs only if the doors trust the proxy and so know that it uses TLS,
+// because browsers would otherwise reject the cross-site cookie.
 func (t *trial) visit(ctx context.Context, address string, trusted bool) (string, error) {
 	before, err := t.sessions(ctx)
 	if err != nil {

@@ -13,12 +13,12 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// proxy is a program that ends TLS in front of all doors.
+// proxy describes a third-party proxy that terminates TLS in front of the doors.
 type proxy struct {
 	name  string
-	files []string // its configuration, as the page names it; the one that it is started with first
-	// start writes what stands around the configuration on a fresh installation, and returns the
-	// arguments that run the program in the foreground.
+	files []string // its configuration files as the manual names them, main file first
+	// start writes the surrounding configuration of a fresh installation, and returns the arguments that run the proxy in the
+	// foreground.
 	start func(at place, file string) ([]string, error)
 }
 
@@ -63,7 +63,7 @@ func startHAProxy(at place, file string) ([]string, error) {
 	return []string{"-db", "-f", around, "-f", file}, os.WriteFile(around, []byte(text), 0o600)
 }
 
-// startCaddy tells it ports that are free here in place of 80 and 443.
+// startCaddy configures a free port instead of 80 and 443.
 func startCaddy(at place, file string) ([]string, error) {
 	around := filepath.Join(at.dir, "ports.caddyfile")
 	host, port, err := net.SplitHostPort(at.listen)
@@ -78,7 +78,7 @@ func startTraefik(_ place, file string) ([]string, error) {
 	return []string{"--configFile=" + file}, nil
 }
 
-// page shows users the configurations that are tried here. The first line of each is a comment with its path.
+// page is the manual page whose configurations are tested. Each begins with a comment that gives its path.
 const page = "docs/proxies.md"
 
 var block = regexp.MustCompile("(?s)\n```[a-z]*\n# (/[^ \n]+)([^\n]*\n.*?)\n```\n")
@@ -96,8 +96,8 @@ func examples() (map[string]string, error) {
 	return out, nil
 }
 
-// manuals are the configurations that the proxies' own manuals have for an application with WebSockets,
-// without anything for usher's sake.
+// manuals returns the configurations that the proxies' own manuals recommend for WebSocket applications, with nothing specific to
+// usher.
 func manuals() (map[string]string, error) {
 	out := map[string]string{}
 	for _, p := range proxies {
@@ -112,7 +112,7 @@ func manuals() (map[string]string, error) {
 	return out, nil
 }
 
-// place is where a configuration is tried.
+// place holds the directory and addresses with which a configuration is tested.
 type place struct {
 	dir    string
 	listen string // host:port
@@ -120,7 +120,7 @@ type place struct {
 	cert   cluster.Certificate
 }
 
-// write brings a configuration to the place: its addresses, names and files are those of the examples.
+// write saves a configuration, with the example's addresses, names and paths replaced by the test's.
 func (at place) write(path, text string) (string, error) {
 	file := filepath.Join(at.dir, filepath.Base(path))
 	pairs := []string{

@@ -71,9 +71,8 @@ func readStrictly(file string, into any) error {
 	return nil
 }
 
-// standInForTraefik runs in place of Traefik, which Debian does not have. It sends the doors what Traefik does by
-// its documentation (EntryPoints, Forwarded Headers): Host as it came, and X-Forwarded-* and X-Real-Ip of its own
-// in place of the user's. Health is not checked.
+// standInForTraefik imitates Traefik, which Debian does not package. Following Traefik's documentation (EntryPoints, Forwarded
+// Headers), it passes Host unchanged, and replaces the client's X-Forwarded-* and X-Real-Ip headers. It does no health checks.
 func standInForTraefik(ctx context.Context, file string) error {
 	var s static
 	var d dynamic

@@ -20,18 +20,18 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// userAddress is not the proxies', so that the door can tell whose address it was told.
+// userAddress differs from the proxies' address, so the test can tell which of the two the door recorded.
 const userAddress = "127.0.0.9"
 
 const stepWithin = 20 * time.Second
 
-// user is a browser, as far as cookies go, at one proxy.
+// user is a client of one proxy that handles cookies like a browser.
 type user struct {
 	url     string
 	any, h1 *http.Client // with HTTP/2 where the proxy has it, and without
 	cookies map[string]*http.Cookie
 	engines map[string]bool // that have answered
-	askedAs map[string]bool // how engines heard that the user asked: scheme and host
+	askedAs map[string]bool // the schemes and hosts that the engines saw
 	data    []byte
 	seen    chan<- struct{}
 }
@@ -64,7 +64,7 @@ func (u *user) close() {
 	u.h1.CloseIdleConnections()
 }
 
-// cookie is the field that a browser sends; to a request that another site caused only what may go there.
+// cookie returns the Cookie header. For a cross-site request, it has only the cookies that a browser would send.
 func (u *user) cookie(crossSite bool) string {
 	var out []string
 	for _, c := range u.cookies {
@@ -75,7 +75,7 @@ func (u *user) cookie(crossSite bool) string {
 	return strings.Join(out, "; ")
 }
 
-// heard keeps the cookies of an answer, and who gave it.
+// heard stores a response's cookies, and records which engine sent it.
 func (u *user) heard(answer *http.Response) {
 	for _, c := range answer.Cookies() {
 		u.cookies[c.Name] = c
@@ -84,14 +84,14 @@ func (u *user) heard(answer *http.Response) {
 	u.askedAs[answer.Header.Get("Asked-As")] = true
 }
 
-// ask returns the answer when it is 200 and an engine's. The caller closes its body.
+// ask sends a request and returns the response, which must be a 200 from an engine. The caller closes its body.
 func (u *user) ask(ctx context.Context, method, path string, body []byte, crossSite bool) (*http.Response, error) {
 	r, err := http.NewRequestWithContext(ctx, method, u.url+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	r.Header.Set("Cookie", u.cookie(crossSite))
-	r.Header.Set("X-Forwarded-For", "192.0.2.1") // a user may write what they like
+	r.Header.Set("X-Forwarded-For", "192.0.2.1") // a forged address, which must be ignored
 	if crossSite {
 		r.Header.Set("Origin", "https://sign-in.example")
 		r.Header.Set("Sec-Fetch-Site", "cross-site")
@@ -110,7 +110,7 @@ func (u *user) ask(ctx context.Context, method, path string, body []byte, crossS
 	return answer, nil
 }
 
-// text is the whole body of an answer.
+// text sends a request and returns the response body.
 func (u *user) text(ctx context.Context, method, path string, body []byte, crossSite bool) ([]byte, error) {
 	answer, err := u.ask(ctx, method, path, body, crossSite)
 	if err != nil {
@@ -120,7 +120,7 @@ func (u *user) text(ctx context.Context, method, path string, body []byte, cross
 	return io.ReadAll(answer.Body)
 }
 
-// page is asked for more often than there are doors: each has its turn.
+// page loads the page often enough to reach every door.
 func (u *user) page(ctx context.Context) error {
 	for range nodes + 1 {
 		if _, err := u.text(ctx, http.MethodGet, "/", nil, false); err != nil {
@@ -185,7 +185,7 @@ func (u *user) events(ctx context.Context, path string) error {
 	return fmt.Errorf("the stream has ended early: %w", errors.Join(lines.Err(), io.ErrUnexpectedEOF))
 }
 
-// signIn comes by POST from another site, as after SAML.
+// signIn sends a cross-site POST, as at the end of a SAML sign-in.
 func (u *user) signIn(ctx context.Context) error {
 	_, err := u.text(ctx, http.MethodPost, "/", []byte("SAMLResponse=x"), true)
 	return err

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// archive writes a directory as a compressed tar archive, below its own name. The same files give the same bytes, whoever
-// they belong to here.
+// archive writes dir as a compressed tar archive, with its name as the top-level directory. The output is reproducible, and does
+// not depend on file ownership.
 func archive(out io.Writer, dir string, at time.Time) error {
 	packed, err := gzip.NewWriterLevel(out, gzip.BestCompression)
 	if err != nil {

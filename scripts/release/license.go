@@ -15,19 +15,19 @@ import (
 	"unicode"
 )
 
-// errUnknown means that a person has to read the licence, and to teach it to this program.
+// errUnknown means that a maintainer must review the license and add it to texts.
 var errUnknown = errors.New("unknown licence")
 
-// text is how a licence is recognised.
+// text describes how to recognize a license.
 type text struct {
 	spdx string
-	says string // words that stand once in each copy of it, and in no other licence
-	also string // more such words, if says is not enough to tell it from the next in the table
-	size int    // words of the longest copy seen, with its title and the owners' names
+	says string // a distinctive phrase that occurs once in each copy
+	also string // a second phrase, if needed to distinguish it from the next entry
+	size int    // word count of the longest known copy, including title and copyright holders
 }
 
-// texts are the licences that may be linked into usher. What they ask for is to hand on their text,
-// the NOTICE beside it, and (MPL-2.0) the source of the very files that they cover.
+// texts lists the licenses that dependencies may have. They require distributing their text, any NOTICE file, and, for MPL-2.0, the
+// source of the covered files.
 var texts = []text{
 	{spdx: "MIT", says: "permission is hereby granted free of charge to any person obtaining a copy", size: 185},
 	{spdx: "BSD-3-Clause", says: "redistribution and use in source and binary forms", also: "be used to endorse or promote products derived from", size: 245},
@@ -38,8 +38,8 @@ var texts = []text{
 	{spdx: "MPL-2.0", says: "this source code form is subject to the terms of the mozilla public license v 2 0", size: 2550},
 }
 
-// identify names the licences in a LICENSE file, as an SPDX expression. A file with many more
-// words than its licences have is unknown: it may hold a condition of its own.
+// identify returns the licenses in a LICENSE file as an SPDX expression. A file that is much longer than its licenses is rejected,
+// because it may add conditions.
 func identify(file string) (string, error) {
 	words := strings.FieldsFunc(strings.ToLower(file), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	rest, size := strings.Join(words, " "), 0
@@ -54,7 +54,7 @@ func identify(file string) (string, error) {
 		}
 		found = append(found, t.spdx)
 		size += copies * t.size
-		rest = strings.Replace(rest, t.says, "", copies) // what the next in the table may not count again
+		rest = strings.Replace(rest, t.says, "", copies) // so that the next entry does not match the same copies
 	}
 	if len(found) == 0 {
 		return "", errUnknown
@@ -65,8 +65,8 @@ func identify(file string) (string, error) {
 	return strings.Join(found, " AND "), nil
 }
 
-// licenseOf identifies the licence of the module in dir by the LICENSE file in its root. Two
-// such files are unknown: whether both hold, or one may choose, they do not say.
+// licenseOf identifies a module's license from the LICENSE file in dir. Several such files are an error, because it is unclear
+// whether all apply or they are alternatives.
 func licenseOf(dir string) (string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -92,7 +92,7 @@ func licenseOf(dir string) (string, error) {
 	return spdx, nil
 }
 
-// module is one that a binary holds code of.
+// module is a Go module that is linked into a binary.
 type module struct {
 	Path, Version string
 	Dir           string // where its source lies, in the module cache
@@ -156,7 +156,7 @@ The names are [SPDX](https://spdx.org/licenses/)'s, read from the LICENSE file i
 |---|---|---|
 `
 
-// page is docs/licenses.md.
+// page renders docs/licenses.md.
 func page(linked []module) string {
 	var b strings.Builder
 	b.WriteString(head)

@@ -38,8 +38,8 @@ func main() {
 
 var (
 	errUsage = errors.New("wrong usage")
-	// errOld means that the page is not what it would be now.
-	errOld = errors.New("the page is not what is linked now: run ./scripts/licenses.sh and commit it")
+	// errOld means that the page is out of date.
+	errOld = errors.New("the page is out of date: run ./scripts/licenses.sh and commit it")
 )
 
 // targets are the platforms that a release has binaries for, as GOOS/GOARCH.
@@ -51,7 +51,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	flags := flag.NewFlagSet("release "+args[0], flag.ContinueOnError)
 	check := flags.Bool("check", false, "licenses: compare with the page, write nothing")
-	version := flags.String("version", "", "sbom: the version that the binaries have to say")
+	version := flags.String("version", "", "sbom: the version that the binaries must report")
 	at := flags.Int64("time", 0, "archive: the time of all files, in seconds since 1970")
 	if err := flags.Parse(args[1:]); errors.Is(err, flag.ErrHelp) {
 		return err

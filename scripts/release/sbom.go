@@ -78,9 +78,8 @@ type (
 	}
 )
 
-// bill describes a release: usher consists of its binaries, and each of them of the modules
-// that are linked into it. The same binaries give the same bytes, in whichever order: the time is
-// the commit's, the serial number is made of all the rest.
+// bill returns the SBOM of a release: its binaries and the modules linked into each. The output is reproducible regardless of the
+// binaries' order, because the timestamp is the commit's and the serial number is a hash of the content.
 func bill(binaries []binary, linked []module, own string) ([]byte, error) {
 	if len(binaries) == 0 {
 		return nil, errors.New("there is no binary to describe")
@@ -119,7 +118,7 @@ func bill(binaries []binary, linked []module, own string) ([]byte, error) {
 	return b.sealed()
 }
 
-// sealed gives the bill its serial number: a UUID of version 8 (RFC 9562), whose bits are ours.
+// sealed encodes the SBOM with a serial number derived from its content, a version 8 UUID (RFC 9562).
 func (b bom) sealed() ([]byte, error) {
 	text, err := json.Marshal(b)
 	if err != nil {
@@ -142,7 +141,7 @@ func partsOf(bin binary, linked []module) ([]component, error) {
 			return nil, fmt.Errorf("%s holds %s %s, which this tree does not link: build it from this tree", bin.name, d.Path, d.Version)
 		}
 		c := library(d.Path, d.Version, linked[i].license)
-		// Not among the hashes: it is that of a list of the module's files, as go.sum has it.
+		// This is a property and not a hash of the component, because go.sum hashes a list of the module's files.
 		c.Properties = []property{{Name: "go.sum", Value: d.Sum}}
 		parts = append(parts, c)
 	}

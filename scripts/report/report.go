@@ -1,5 +1,4 @@
-// Package report makes figures of what was measured, holds them against goals, and shows both: to people, as
-// Markdown, or in a page.
+// Package report computes statistics from measurements, checks them against goals, and prints both as text or Markdown.
 package report
 
 import (
@@ -17,14 +16,14 @@ import (
 // ErrMissed means that everything was measured and a goal was not reached.
 var ErrMissed = errors.New("a goal was missed")
 
-// Goal is a number and what it has to be.
+// Goal is a measured value and its limit.
 type Goal struct {
 	Name    string
 	Value   float64
 	Limit   float64
-	AtLeast bool   // else at most
-	Unit    string // behind both numbers
-	Note    string // for people: from what the number was made
+	AtLeast bool   // Limit is a minimum instead of a maximum
+	Unit    string // suffix for Value and Limit
+	Note    string // explains how Value was obtained
 	Skipped string // why it could not be judged; "" otherwise
 }
 
@@ -36,10 +35,10 @@ func (g Goal) Verdict() string {
 	case g.AtLeast && g.Value >= g.Limit, !g.AtLeast && g.Value <= g.Limit:
 		return "reached"
 	}
-	return "MISSED" // also when the value is no number
+	return "MISSED" // including NaN
 }
 
-// Judge is ErrMissed when one of the goals was.
+// Judge returns ErrMissed if any goal was missed.
 func Judge(goals []Goal) error {
 	for _, g := range goals {
 		if g.Verdict() == "MISSED" {
@@ -65,8 +64,7 @@ func GoalTable(goals []Goal) Table {
 	return t
 }
 
-// Table is rows of cells below a head. The first Left columns stand left, the rest
-// right.
+// Table is a text table. The first Left columns are aligned left, and the rest right.
 type Table struct {
 	Head []string
 	Left int
@@ -83,7 +81,7 @@ func (t Table) Print(w io.Writer, markdown bool) {
 	}
 	if markdown {
 		for i := range widths {
-			widths[i] = max(widths[i], 3) // of the rule below the head
+			widths[i] = max(widths[i], 3) // minimum width of the Markdown separator row
 		}
 	}
 	t.line(w, t.Head, widths, markdown)
@@ -119,7 +117,7 @@ func (t Table) line(w io.Writer, cells []string, widths []int, markdown bool) {
 	fmt.Fprintln(w, strings.TrimRight(strings.Join(padded, "  "), " "))
 }
 
-// Output is where a measurement goes: to people, or as Markdown into a page.
+// Output selects a report's format: plain text or Markdown.
 type Output struct {
 	Markdown bool
 }
@@ -141,8 +139,7 @@ func (o Output) Write(w io.Writer, facts []string, tables []Table) error {
 	return err
 }
 
-// Percentile is the smallest of the sorted values that at least the part p of them
-// (0 to 1) does not exceed: the nearest rank. It is zero of nothing.
+// Percentile returns the nearest-rank percentile p, from 0 to 1, of the sorted values, or zero if there are none.
 func Percentile(sorted []time.Duration, p float64) time.Duration {
 	if len(sorted) == 0 {
 		return 0
@@ -151,8 +148,8 @@ func Percentile(sorted []time.Duration, p float64) time.Duration {
 	return sorted[min(max(rank, 1), len(sorted))-1]
 }
 
-// Median is the value in the middle, the upper one of an even number, and zero of
-// nothing. The values may come in any order and stay as they are.
+// Median returns the middle value, the upper one for an even count, or zero if there are none. It does not modify values, which
+// need not be sorted.
 func Median[T cmp.Ordered](values []T) T {
 	var none T
 	if len(values) == 0 {

@@ -22,11 +22,11 @@ import (
 // ErrUsage is wrapped by errors of the command line.
 var ErrUsage = errors.New("the command line is wrong")
 
-// Run is one measurement or trial: what every one is told, and where its report goes.
+// Run holds the common options and the output of one benchmark or trial.
 type Run struct {
 	Name     string
 	Binary   string // of usher
-	Tree     string // what that was made from
+	Tree     string // the source version of Binary
 	Output   Output
 	Progress io.Writer
 
@@ -35,7 +35,7 @@ type Run struct {
 	began time.Time
 }
 
-// Parse begins a run by its command line; own adds flags. Help goes to progress.
+// Parse parses the command line and starts a Run. own registers additional flags. Help is written to progress.
 func Parse(ctx context.Context, name string, args []string, out, progress io.Writer, own func(*flag.FlagSet)) (*Run, error) {
 	r := &Run{Name: name, Progress: progress, out: out, began: time.Now()}
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
@@ -51,17 +51,17 @@ func Parse(ctx context.Context, name string, args []string, out, progress io.Wri
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrUsage, err)
 	case flags.NArg() > 0:
-		return nil, fmt.Errorf("%w: there are words after the flags", ErrUsage)
+		return nil, fmt.Errorf("%w: unexpected arguments after the flags", ErrUsage)
 	}
 	r.where, err = Machine(ctx)
 	return r, err
 }
 
-// Say prints a line for whoever waits.
+// Say prints a progress line.
 func (r *Run) Say(format string, args ...any) { fmt.Fprintf(r.Progress, format+"\n", args...) }
 
-// Finish prints where, of what and when, then facts and tables, and holds the goals against what was measured:
-// its error is ErrMissed when one was not reached.
+// Finish prints the report: machine, version and time, followed by the facts, tables and goals. It returns ErrMissed if a goal was
+// missed.
 func (r *Run) Finish(facts []string, tables []Table, goals ...Goal) error {
 	of := fmt.Sprintf("usher %s, begun %s, took %s", r.Tree, r.began.Format("2006-01-02 15:04 MST"), time.Since(r.began).Round(time.Second))
 	if len(goals) > 0 {
@@ -90,7 +90,7 @@ func Numbers(list string, least, most int) ([]int, error) {
 // Milliseconds of a duration, for goals and tables.
 func Milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// Code prints what went wrong, and is how a program ends after it: 0, 1, or 2 for a wrong command line.
+// Code prints err and returns the exit code: 0 for success, 2 for a usage error, and 1 otherwise.
 func Code(progress io.Writer, name string, err error) int {
 	if err == nil || errors.Is(err, flag.ErrHelp) {
 		return 0
@@ -103,7 +103,7 @@ func Code(progress io.Writer, name string, err error) int {
 	return 1
 }
 
-// Machine says on what the figures were taken, and what else it did then.
+// Machine describes the hardware, the software and the current load, for a report.
 func Machine(ctx context.Context) (string, error) {
 	model := runtime.GOARCH
 	if info, err := cpu.InfoWithContext(ctx); err == nil && len(info) > 0 && info[0].ModelName != "" {
@@ -121,8 +121,7 @@ func Machine(ctx context.Context) (string, error) {
 		model, runtime.NumCPU(), runtime.GOOS, kernel, runtime.Version(), before.Load1), nil
 }
 
-// Directory makes a directory on a file system that keeps its files on a disk: what
-// is never written to one says nothing about commits.
+// Directory creates a temporary directory. It fails on an in-memory file system, where commit times would be meaningless.
 func Directory(pattern string) (string, error) {
 	dir, err := os.MkdirTemp("", pattern)
 	if err != nil {
@@ -138,8 +137,7 @@ func Directory(pattern string) (string, error) {
 	return dir, nil
 }
 
-// DiskSyncs is how often a second 4 KiB can be appended to a file in dir and be
-// brought to the disk with fdatasync, one after the other.
+// DiskSyncs measures how many sequential 4 KiB appends, each followed by fdatasync, a file in dir allows per second.
 func DiskSyncs(ctx context.Context, dir string, d time.Duration) (rate float64, err error) {
 	f, err := os.CreateTemp(dir, "sync-")
 	if err != nil {

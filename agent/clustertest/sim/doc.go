@@ -1,47 +1,38 @@
-// Package sim breaks clusters in fake time, by seeded plans, and checks what usher
-// promises. All of it is tests:
+// Package sim injects seeded faults into clusters in fake time, and checks usher's guarantees. It contains only tests:
 //
-//	TestRaft      3 or 5 stores of the replicated state on a network and disks in memory
-//	TestCluster   whole clusters of agents as they are built for production
-//	TestSeats     3 stores, and a thousand visitors who want seats of a license
+//	TestRaft     3 or 5 replicas of the state, with an in-memory network and disks
+//	TestCluster  whole clusters of production agents
+//	TestSeats    3 replicas, and a thousand visitors who compete for license seats
 //
 //	seed --> plan of faults -------> injector --> memnet, disks, nodes
 //	     `-> clients ---> operations with their outcomes ----.
 //	                      logs, commits, states, leaders ----+--> truth, checks
 //
-// The checks, all through the run and again after everything has been healed:
+// These checks run throughout, and again after all faults are healed:
 //
-//   - what was acknowledged is there, once, with the revision that was acknowledged;
-//     what was refused, or never sent, is not
-//   - a linearizable read shows everything that was acknowledged before it began, and
-//     each state that is shown is the one that the committed log makes
-//   - one leader in a term; entries of one index and term are the same everywhere; what
-//     was committed is never replaced
-//   - states of equal revision have equal hashes; their clock goes back only when it is set
-//   - a disk that lost power still holds what its node had acknowledged
-//   - after the last fault writes are acknowledged and all states become equal
-//   - files of a library that were acknowledged are in each node's folder in the end, whole
+//   - An acknowledged command is applied once, at the acknowledged revision. A rejected or unsent one is not applied.
+//   - A linearizable read includes everything acknowledged before it began, and every state that is read matches the
+//     committed log.
+//   - Each term has one leader, entries with the same index and term are identical, and committed entries are never replaced.
+//   - States with equal revisions have equal hashes, and their clock goes back only when it is set.
+//   - After a power cut, a disk still holds everything that its node acknowledged.
+//   - After the last fault, writes succeed and all states converge.
+//   - Every acknowledged library file ends up complete in each node's folder.
 //
-// And of seats, by the rows of each node's state, while months pass and licenses change:
+// Seats are checked in each node's state, while months pass and licenses change:
 //
-//   - no more are taken than the license has; a smaller one takes none away, and gives none
-//     until there is room
-//   - a session that was told that it has a seat has it, on the node that it is on, until it
-//     leaves; one that was refused, or has left, has none
-//   - when all have left and everything's time is over, nothing is left but what users have
-//     for good
+//   - No more seats are taken than the license allows. A smaller license revokes none, but grants none until there is room.
+//   - A session that was granted a seat holds it on its current node until it leaves. A rejected or departed session has none.
+//   - Once all sessions have left and all timeouts have passed, only permanently assigned seats remain.
 //
-// A seed makes the same plan and the same clients every time: which fault, when, for how
-// long, on which nodes, and what each client does next. What it does not fix is how
-// goroutines are scheduled and Raft's own dice for its timeouts, so whoever leads when a
-// fault strikes "the leader", and whether a race is lost, may differ between two runs of
-// one seed. A failure that depends on a narrow race may need some repetitions to come
-// again: -sim.repeat.
+// A seed determines the faults, their times, durations and nodes, and each client's actions. It does not determine goroutine
+// scheduling or Raft's random timeouts. So two runs of one seed may differ in which node leads and in how races end, and
+// reproducing a narrow race may need -sim.repeat.
 //
-// The default test tier runs a few short seeds, the slow tier some hundred, and scripts/sim.sh as many as it is asked for.
+// The default test tier runs a few short seeds, the slow tier a few hundred, and scripts/sim.sh any number.
 //
-// For TestSeats days do not pass: all clocks are set forward, as a day of heartbeats would take long.
+// TestSeats skips days by setting all clocks forward, because simulating a day of heartbeats would be slow.
 //
-// Not to be had in a bubble: processes that stand still while the clock goes on (SIGSTOP),
-// and real files for (a). The fault laboratory has both.
+// Fake time cannot pause a process while the clock advances (SIGSTOP), and TestRaft uses no real files. The fault laboratory covers
+// both.
 package sim

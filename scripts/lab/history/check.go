@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Check reads the history and judges the run.
+// Check reads the history file and runs all checks on it.
 func Check(in Input) Report {
 	ops, cut, err := ReadFile(in.Path)
 	h := verdict{Verdict{Name: VerdictHistory, Checked: len(ops)}}
@@ -22,8 +22,8 @@ func Check(in Input) Report {
 	return r
 }
 
-// Judge is Check on operations that were read already; it has no verdict on the file,
-// and Input.Path is not looked at. The operations are not changed.
+// Judge is like Check for operations that are already in memory. It ignores Input.Path, omits VerdictHistory, and does not modify
+// ops.
 func Judge(ops []Op, in Input) Report {
 	e := newEvidence(ops, in)
 	r := Report{Counts: map[Kind]map[Outcome]int{}}
@@ -54,7 +54,7 @@ func Judge(ops []Op, in Input) Report {
 	return r
 }
 
-// done closes a verdict.
+// done finalizes a verdict, noting if there was nothing to check.
 func (v verdict) done(in Input) Verdict {
 	v.Without = v.Checked == 0 && slices.Contains(in.Without, v.Name)
 	if v.Checked == 0 && !v.Without && v.Violations == 0 {
@@ -63,14 +63,14 @@ func (v verdict) done(in Input) Verdict {
 	return v.Verdict
 }
 
-// evidence is a run, sorted for the checks.
+// evidence is a run's history, indexed for the checks.
 type evidence struct {
 	in        Input
 	end       time.Duration    // of the last operation
-	ops       []*Op            // without marks
+	ops       []*Op            // excluding the Lost and Back markers
 	registers []*register      // by key
-	sessions  [][]*Op          // each one's requests and messages, by begin
-	sockets   map[string][]*Op // by session: the openings of its WebSockets, by begin
+	sessions  [][]*Op          // each session's requests and messages, sorted by start time
+	sockets   map[string][]*Op // each session's WebSocket handshakes, sorted by start time
 	losses    []Loss
 }
 
@@ -124,7 +124,7 @@ func (l Limits) filled() Limits {
 	return l
 }
 
-// lossesOf reads the marks.
+// lossesOf derives the node losses from the Lost and Back markers.
 func lossesOf(ops []Op) []Loss {
 	var out []Loss
 	open := map[string]int{}
@@ -143,7 +143,7 @@ func lossesOf(ops []Op) []Loss {
 	return out
 }
 
-// over is the end of a loss, of which there may be none.
+// over returns the time at which the node recovered, or maxTime if it never did.
 func (l Loss) over() time.Duration {
 	if l.Back == 0 {
 		return maxTime
@@ -151,22 +151,20 @@ func (l Loss) over() time.Duration {
 	return l.Back
 }
 
-// overlaps reports whether [begin, end] has a moment in common with the loss and the
-// time after it.
+// overlaps reports whether [begin, end] overlaps the loss, extended by the duration after.
 func (l Loss) overlaps(begin, end, after time.Duration) bool {
 	return begin <= l.over()+after && end >= l.At
 }
 
-// is reports whether a loss is of one of the kinds; an unknown one may be any, one that was
-// restarted or without power was killed, too, and a shaky one is cut.
+// is reports whether the loss has one of the kinds. An unknown loss matches any kind. A restart or power cut also counts as killed,
+// starvation as paused, and a shaky link as cut.
 func (l Loss) is(kinds ...LossKind) bool {
 	return l.Kind == LossUnknown || l.Kind == "" || slices.Contains(kinds, l.Kind) ||
 		(l.Kind == LossRestarted || l.Kind == LossPower) && slices.Contains(kinds, LossKilled) || l.Kind == LossStarved && slices.Contains(kinds, LossPaused) || l.Kind == LossShaky && slices.Contains(kinds, LossCut)
 }
 
-// beyond reports whether more nodes were lost at a time in [begin, end] than the cluster
-// survives: of three one, of five two. Nothing is promised to users then. How many there
-// are is not known where Input names none.
+// beyond reports whether more nodes were lost during [begin, end] than the cluster tolerates (one of three, two of five), in which
+// case users have no guarantees. It returns false if Input lists no nodes.
 func (e *evidence) beyond(begin, end time.Duration) bool {
 	lost := map[string]bool{}
 	for _, l := range e.losses {
@@ -178,7 +176,7 @@ func (e *evidence) beyond(begin, end time.Duration) bool {
 	return n > 0 && len(lost) > (n-1)/2
 }
 
-// String says what was tried and how it ended, for people.
+// String describes the operation and its outcome.
 func (o *Op) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s", o.Kind)
@@ -221,8 +219,8 @@ type Verdict struct {
 	Checked    int      `json:"checked"` // how many things were looked at
 	Violations int      `json:"violations"`
 	Excused    int      `json:"excused"`            // would be violations but for a fault, or cannot be decided
-	Without    bool     `json:"without,omitempty"`  // the run has no evidence, and says so
-	Evidence   []string `json:"evidence,omitempty"` // the smallest that shows the first violations
+	Without    bool     `json:"without,omitempty"`  // Input.Without declares that the run has no evidence for this check
+	Evidence   []string `json:"evidence,omitempty"` // minimal examples of the first violations
 }
 
 // Passed reports whether something was checked and nothing was wrong.

@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// library is what happened to the files of a library.
+// library is the history of a library's files.
 //
-// The state numbers each publication with a revision, and answers show it. Where the outcome of a publication is unknown, a
-// read that has shown its bytes tells the revision. So versions need not be put in order by their times.
+// Each publication has a revision, which its response includes. If a publication's outcome is unknown, a read that returned its
+// content reveals the revision. So versions are ordered by revision, not by time.
 type library struct {
 	changes  map[string][]*Op // by path: those that have taken effect, or may have
 	by       map[string]*Op   // publications by their values, refused ones too
-	revision map[*Op]uint64   // of changes, as far as it is known
+	revision map[*Op]uint64   // each change's revision, if known
 	reads    map[string][]*Op // by path: through the API
-	folders  map[string][]*Op // by node and path: without the agent
+	folders  map[string][]*Op // by node and path: reads directly from disk
 }
 
 func newLibrary(ops []*Op, nodes []NodeState) *library {
@@ -63,7 +63,7 @@ func newLibrary(ops []*Op, nodes []NodeState) *library {
 // paths are the files that a publication changes.
 func (o *Op) paths() []string { return strings.Fields(o.Key) }
 
-// sets are the files that every publication changes together, by path. Where that is not always so, a file is alone.
+// sets groups the paths that are always published together. Every other path forms a set of its own.
 func (l *library) sets() [][]string {
 	var out [][]string
 	done := map[string]bool{}
@@ -98,8 +98,8 @@ func (l *library) last(path string) *Op {
 	return last
 }
 
-// mayBeGone reports whether a deletion explains that a read which ended at a time finds no file, though a revision had been
-// there.
+// mayBeGone reports whether a deletion can explain why a read that ended at end found no file, although the file existed at
+// revision.
 func (l *library) mayBeGone(path string, revision uint64, end time.Duration) bool {
 	return slices.ContainsFunc(l.changes[path], func(o *Op) bool {
 		return o.Kind == Delete && o.Begin <= end && (l.revision[o] == 0 || l.revision[o] >= revision)
@@ -140,7 +140,7 @@ func (e *evidence) files() []verdict {
 	return []verdict{c.kept, c.returned, c.together, c.whole}
 }
 
-// end looks at what a folder has after all was healed: of each file the last acknowledged version, or one of unknown outcome.
+// end checks a node's final folder. Each file must have the last acknowledged version, or a later one whose outcome was unknown.
 func (c *filesCheck) end(n *NodeState) {
 	for _, path := range sortedKeys(c.changes) {
 		last, is := c.last(path), n.Files[path]
@@ -167,7 +167,7 @@ func (c *filesCheck) end(n *NodeState) {
 	}
 }
 
-// endTogether compares what a folder has of files that were always published together.
+// endTogether checks that files that were always published together end with the same version in a node's folder.
 func (c *filesCheck) endTogether(n *NodeState, set []string) {
 	for _, path := range set[1:] {
 		c.together.Checked++
@@ -178,10 +178,10 @@ func (c *filesCheck) endTogether(n *NodeState, set []string) {
 	}
 }
 
-// readInOrder finds reads through the API that show less than what was acknowledged or shown before they began, of any file
-// of a set.
+// readInOrder finds API reads that return an older version than one that was acknowledged or read, for any file of the set, before
+// they began.
 func (c *filesCheck) readInOrder(set []string) {
-	var reads, shown []*Op // shown tells that a revision was there when it ended
+	var reads, shown []*Op // each operation in shown proves that its revision existed when it ended
 	for _, path := range set {
 		reads = append(reads, c.reads[path]...)
 	}
@@ -225,7 +225,7 @@ func (c *filesCheck) readInOrder(set []string) {
 // was there a moment before.
 func (c *filesCheck) folderInOrder(e *evidence, reads []*Op) {
 	reads = slices.SortedStableFunc(slices.Values(reads), func(a, b *Op) int { return cmp.Compare(a.Begin, b.Begin) })
-	var least uint64 // that may be there
+	var least uint64 // the lowest revision that may still appear
 	var last *Op
 	life := 0
 	for _, o := range reads {
@@ -252,7 +252,7 @@ func (c *filesCheck) folderInOrder(e *evidence, reads []*Op) {
 	}
 }
 
-// powerCuts counts those of a node before something was read there; during says that one was not over.
+// powerCuts counts the power cuts of o's node before o. during reports whether o overlapped one.
 func (e *evidence) powerCuts(o *Op) (n int, during bool) {
 	for _, l := range e.losses {
 		if l.Node != o.Node || !l.is(LossPower) {
@@ -268,7 +268,7 @@ func (e *evidence) powerCuts(o *Op) (n int, during bool) {
 	return n, false
 }
 
-// contents looks at what was read of one file: whole, and what somebody had published there by then.
+// contents checks that each read returned the complete content of a version that had been published at that path.
 func (c *filesCheck) contents(reads []*Op) {
 	for _, o := range reads {
 		c.whole.Checked++

@@ -2,19 +2,19 @@ package history
 
 import "time"
 
-// Input is everything that Check judges. What is left empty is not judged, and its
-// verdict fails for lack of evidence unless Without names it.
+// Input is the data that Check examines. If a field is empty, its verdict fails for lack of evidence, unless Without names that
+// verdict.
 type Input struct {
 	Path string // of the file that a Recorder wrote
 
-	Nodes       []NodeState // as each answered after all was healed
+	Nodes       []NodeState // each node's final state, after all faults were healed
 	Occurrences []Occurrence
 	Schedules   []Schedule
 	Chains      []Chain
 	Counts      []Count // of the engines: see load.Load.Counts
 	Leaders     []Leader
-	// Losses are what was done to nodes. Nil: the marks in the history say it, and are
-	// taken for LossUnknown.
+	// Losses lists the faults that affected nodes. If it is nil, they are derived from the history's markers, with kind
+	// LossUnknown.
 	Losses []Loss
 
 	Limits Limits
@@ -27,20 +27,20 @@ type Input struct {
 const (
 	VerdictHistory         = "history"         // the file could be read
 	VerdictLinearizability = "linearizability" // of settings, key by key
-	VerdictRefusals        = "refusals"        // compare-and-set was refused with cause; what was refused never shows
+	VerdictRefusals        = "refusals"        // each rejected compare-and-set had a cause, and rejected writes never appear
 	VerdictAcknowledged    = "acknowledged"    // acknowledged writes are there at the end
-	VerdictStale           = "stale reads"     // labelled; true at some time; never back on one node
+	VerdictStale           = "stale reads"     // stale reads are labeled, were once true, and never go backward on a node
 	VerdictConvergence     = "convergence"     // all nodes end with the same revision and the same settings
 	VerdictHashes          = "hashes"          // and with the same hash of the whole state
-	VerdictLeaders         = "leaders"         // one a term
-	VerdictOccurrences     = "occurrences"     // each due time, each run by hand and each that another run starts has one terminal record
+	VerdictLeaders         = "leaders"         // at most one leader per term
+	VerdictOccurrences     = "occurrences"     // each scheduled, manual or triggered run has exactly one final record
 	VerdictAttempts        = "attempts"        // none started twice; the engines' counters agree
-	VerdictRequests        = "requests"        // none failed but those on the wire to a lost node
-	VerdictMoves           = "moves"           // sessions move with a loss alone, and in time
+	VerdictRequests        = "requests"        // only requests in flight to a lost node failed
+	VerdictMoves           = "moves"           // sessions move only after a node loss, and within the time limit
 	VerdictFiles           = "files"           // acknowledged versions of files are there, and in every folder at the end
 	VerdictReturned        = "old files"       // what was deleted or replaced does not come back
 	VerdictTogether        = "publications"    // files that are published together change together
-	VerdictWhole           = "file contents"   // who reads a file finds all of what somebody published there
+	VerdictWhole           = "file contents"   // every read returns a complete, published version
 )
 
 // Verdicts are the names of all verdicts, in the order of the report.
@@ -52,19 +52,19 @@ func Verdicts() []string {
 	}
 }
 
-// VerdictsOnFiles are those that a run without a library is without.
+// VerdictsOnFiles returns the verdicts that do not apply to a run without a library.
 func VerdictsOnFiles() []string {
 	return []string{VerdictFiles, VerdictReturned, VerdictTogether, VerdictWhole}
 }
 
-// NodeState is what a node knew at the end, all of one revision.
+// NodeState is a node's final state, read at a single revision.
 type NodeState struct {
 	Name     string             `json:"name"`
 	Revision uint64             `json:"revision"`
 	Hash     string             `json:"hash,omitempty"` // of the state; "" when it was not asked for
 	Settings map[string]Setting `json:"settings"`
-	// Files are those in the node's folder of the library, by path: the value names the bytes that are there, and the revision
-	// is that of the state. Deleted ones have no value. Nil: it has no folder.
+	// Files describes the node's library folder by path. Value identifies the content on disk, and is empty for a deleted file;
+	// Revision comes from the state. Files is nil if the node has no folder.
 	Files map[string]Setting `json:"files,omitempty"`
 }
 
@@ -81,9 +81,9 @@ type Occurrence struct {
 	Due      time.Time      `json:"due"`
 	Manual   bool           `json:"manual,omitempty"`
 	State    string         `json:"state"`
-	Cause    string         `json:"cause,omitempty"`    // what made it: "" is its time, or somebody by hand
+	Cause    string         `json:"cause,omitempty"`    // the trigger; empty for scheduled and manual runs
 	By       string         `json:"by,omitempty"`       // the occurrence that started it
-	Attempts []AttemptState `json:"attempts,omitempty"` // earlier ones first, the last one too
+	Attempts []AttemptState `json:"attempts,omitempty"` // all attempts, oldest first
 }
 
 // AttemptState is one attempt as the state has it.
@@ -101,16 +101,16 @@ type Schedule struct {
 	Every time.Duration `json:"every"`
 }
 
-// Chain is a task that each run of another one starts, whatever became of that.
+// Chain describes a task that is triggered by every run of the task After, regardless of its result.
 type Chain struct {
 	Task  string `json:"task"`
 	After string `json:"after"`
 }
 
-// Count is how often an engine saw an attempt begin in one of its lives.
+// Count is the number of times that one engine process started an attempt.
 type Count struct {
 	Node    string    `json:"node"`
-	Life    string    `json:"life"` // which start of the node's engine: any text
+	Life    string    `json:"life"` // opaque ID of the engine process
 	Task    string    `json:"task"`
 	Due     time.Time `json:"due"`
 	Attempt int       `json:"attempt"`
@@ -126,15 +126,15 @@ type Leader struct {
 // LossKind is how a node was lost, which decides what may fail.
 type LossKind string
 
-// Kinds of losses. A killed node's memory is gone, and without power what it had not synced, too.
-// A paused one answers nobody and loses nothing. A cut one is still reached by clients, but not by some of the other nodes. A
-// drained one gives its sessions away in order: they may move, and nothing may fail. A
-// restarted one ends in order, which takes a while, or ends several times: what is on the wire
-// to it may fail for as long as it is lost.
-// A starved one answers late, and sends something now and then: doors take twice as long to be
-// sure of it, and it may be there all the time.
-// A shaky one is cut off again and again: connections to it break for as long as that lasts.
-// An unknown loss excuses what any of them would.
+// Kinds of losses:
+//   - Killed: the node loses its memory. After a power cut, it also loses unsynced data.
+//   - Paused: the node does not respond, but loses nothing.
+//   - Cut: clients reach the node, but some other nodes do not.
+//   - Drained: its sessions may move, but no request may fail.
+//   - Restarted: the node stops gracefully, which takes a while, or exits repeatedly. Requests to it may fail throughout.
+//   - Starved: the node responds late and sporadically. Doors take twice as long to declare it failed, or never do.
+//   - Shaky: the node is cut off repeatedly, so connections to it may break throughout.
+//   - Unknown: excuses everything that any other kind would.
 const (
 	LossKilled    LossKind = "killed"
 	LossPower     LossKind = "without power"
@@ -147,8 +147,8 @@ const (
 	LossUnknown   LossKind = "unknown"
 )
 
-// Loss is one node lost. At is not later than the first effect, Back not earlier than
-// the last one: when the node had caught up and its engine was healthy again.
+// Loss is a period in which a fault affected one node. At is no later than the first effect. Back is no earlier than the last: the
+// node had caught up, and its engine was healthy.
 type Loss struct {
 	Node string        `json:"node"`
 	Kind LossKind      `json:"kind"`
@@ -156,7 +156,7 @@ type Loss struct {
 	Back time.Duration `json:"back,omitempty"` // 0: not within this run
 }
 
-// Limits of what is allowed. Zero fields get their defaults.
+// Limits holds the checks' time limits. A zero field gets the default given in its comment.
 type Limits struct {
 	Move     time.Duration `json:"move,omitempty"`      // until the session of a killed node is served again: 2 s
 	MoveHung time.Duration `json:"move_hung,omitempty"` // of a node that was paused or cut: 2 s

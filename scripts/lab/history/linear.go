@@ -11,12 +11,10 @@ import (
 // the square of that.
 const maxSegment = 512
 
-// linearizability asks porcupine about each key. A long history is cut between two rows
-// of its key: the operations up to row R, and those after it, which begin with R. That is
-// exact. In any order that explains the whole, ranks never fall, so all of the first part
-// comes before all of the second; and orders of the two parts, one after the other, explain
-// the whole if nothing of the second part had ended before something of the first began,
-// which is checked as well.
+// linearizability checks each key with porcupine. A long history is split at a version R of the key, into the operations up to R
+// and those after it, which start from R. The split is exact: ranks never decrease in a valid order, so the whole first part
+// precedes the second. Conversely, valid orders of the two parts combine into a valid whole if no operation of the second part
+// ended before one of the first began, which across checks.
 func (e *evidence) linearizability() verdict {
 	v := verdict{Verdict{Name: VerdictLinearizability}}
 	for _, g := range e.registers {
@@ -43,7 +41,7 @@ func (e *evidence) linearizability() verdict {
 	return v
 }
 
-// whyNot turns porcupine's word into evidence. Not to have decided is a violation.
+// whyNot describes a porcupine result, or returns "" if it is OK. A timeout counts as a violation.
 func whyNot(result porcupine.CheckResult, key string, from state, part []access) string {
 	switch result {
 	case porcupine.Ok:
@@ -54,8 +52,7 @@ func whyNot(result porcupine.CheckResult, key string, from state, part []access)
 	return fmt.Sprintf("%s: not decided in time: %d operations from revision %d to %d", key, len(part), part[0].rank/2, part[len(part)-1].rank/2)
 }
 
-// segments cuts between rows. Whatever belongs to the way from one row to the next stays
-// together.
+// segments splits the accesses into parts of about most operations. Accesses that belong to the same version stay together.
 func (g *register) segments(most int) [][]access {
 	var out [][]access
 	from := 0
@@ -71,12 +68,12 @@ func (g *register) segments(most int) [][]access {
 	return out
 }
 
-// rowOf is the row that the access shows or makes, or comes just before.
+// rowOf returns the revision that the access reads, writes, or immediately precedes.
 func rowOf(a access) uint64 { return (a.rank + 1) / 2 }
 
 // across finds an operation that had ended before one of an earlier part began.
 func across(parts [][]access) string {
-	var latest access // the begin of what was looked at so far
+	var latest access // the access with the latest start so far
 	for i, part := range parts {
 		for _, a := range part {
 			if i > 0 && a.end < latest.op.Begin {
@@ -92,15 +89,14 @@ func across(parts [][]access) string {
 	return ""
 }
 
-// state is what a register holds; any: what it held before the run, of which the first
-// read tells.
+// state is a register's content. If any is set, the register holds its unknown initial value, which the first read reveals.
 type state struct {
 	any   bool
 	rank  uint64
 	value string
 }
 
-// step is one operation on a register, as the state explains it or not.
+// step applies an access to a register. It reports whether the access is valid in state s, and returns the next state.
 func step(s state, a access) (bool, state) {
 	next := state{rank: a.rank, value: a.op.Value}
 	switch {
@@ -174,8 +170,7 @@ func explain(key string, from state, part []access) string {
 	return explainReads(key, from, part)
 }
 
-// explainReads looks for a read of what was not there, and for one that ended before
-// what it shows was begun.
+// explainReads looks for a read of a value that was never written, or whose write began after the read ended.
 func explainReads(key string, from state, part []access) string {
 	made := map[state]*Op{}
 	first := uint64(2 * maxRevision) // rank of the first write

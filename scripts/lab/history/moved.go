@@ -5,20 +5,19 @@ import (
 	"time"
 )
 
-// Moved is what became of all sessions when one node was lost, of whose history nothing else
-// is to be explained. A session's door is the one that it asked last before the loss.
+// Moved summarizes what happened to the sessions in a run in which exactly one node was lost. A session's door is the last one that
+// it used before the loss.
 type Moved struct {
 	Sessions int // that were answered before the loss
-	Owned    int // of the lost node
-	Moved    int // of those: answered by another one's engine since
-	Touched  int // of other nodes, at other nodes' doors, that failed once or were moved all the same
+	Owned    int // sessions that the lost node owned
+	Moved    int // those of Owned that another engine has served since
+	Touched  int // sessions with another owner and another door that failed or moved anyway
 
-	// From the loss to the first answer by another engine, in order: of sessions of the lost
-	// node whose user was at other doors all the time, and of those who were at its own, which
-	// they have to notice themselves.
+	// Sorted times from the loss until another engine first served a session of the lost node. Elsewhere covers users of other
+	// doors. AtItsDoor covers users of the lost node's door, who must first notice the failure themselves.
 	Elsewhere, AtItsDoor []time.Duration
-	// Waited is the same for all, but from each one's first try at a door that was there, or
-	// from the loss if that try was under way.
+	// Waited covers both groups, but is measured from the session's first attempt at a working door, or from the loss if that
+	// attempt was already in flight.
 	Waited []time.Duration
 
 	OnWire int // requests and messages that failed on the way to the lost node's engine
@@ -29,7 +28,7 @@ type Moved struct {
 	Opened  int // of those: in use again
 }
 
-// MovedBy looks at operations up to the end of a run, in which the loss was the only one.
+// MovedBy summarizes the operations of a run in which l was the only loss.
 func MovedBy(ops []Op, l Loss, limits Limits) Moved {
 	e := newEvidence(ops, Input{Losses: []Loss{l}, Limits: limits})
 	var m Moved
@@ -53,7 +52,7 @@ func MovedBy(ops []Op, l Loss, limits Limits) Moved {
 	return m
 }
 
-// session adds one.
+// session adds one session's operations to the summary.
 func (m *Moved) session(e *evidence, s []*Op, l Loss) {
 	first := slices.IndexFunc(s, func(o *Op) bool { return o.End >= l.At })
 	if first < 0 {
@@ -109,25 +108,25 @@ func (m *Moved) socket(since []*Op, last *Op, l Loss) {
 	}
 }
 
-// touched reports whether what a session did since shows the loss of a node that it has
-// nothing to do with. What it does at the lost door later is its own choice.
+// touched reports whether a session that was unrelated to the lost node failed or moved. Requests that it later sent to the lost
+// door are ignored.
 func touched(since []*Op, owner string, l Loss) bool {
 	return slices.ContainsFunc(since, func(o *Op) bool {
 		return o.Node != l.Node && (o.Outcome != OK || o.Value != owner)
 	})
 }
 
-// Kept is how the sessions of nodes fared that were not lost while others were.
+// Kept summarizes the sessions of a surviving node while other nodes were lost.
 type Kept struct {
-	Sessions int           // of the node at the time
-	Asked    int           // by them, at its own door
-	Failed   int           // of those
+	Sessions int           // sessions that the node owned at the start
+	Asked    int           // their requests at the node's own door
+	Failed   int           // those requests that failed
 	Last     time.Duration // when the last of those was answered
 	Left     int           // sessions that another node answered since
 	Taken    int           // sessions of lost nodes that it has answered since
 }
 
-// KeptBy looks at what the sessions of a node did since a time, at the node's own door.
+// KeptBy summarizes the requests of node's sessions at its own door after since.
 func KeptBy(ops []Op, node string, since time.Duration) Kept {
 	e := newEvidence(ops, Input{Losses: []Loss{}})
 	var k Kept

@@ -20,10 +20,8 @@ const (
 // ErrClosed means that an operation came after Close, or after the file failed.
 var ErrClosed = errors.New("history closed")
 
-// Recorder writes operations to a file, one JSON object a line in the order of their
-// ends. It is safe for concurrent use and keeps at most one buffer in memory: whoever
-// fills it waits for the file. What is in the file after a crash is whole but for its last
-// line.
+// Recorder writes operations to a file, one JSON object per line, in order of completion. It is safe for concurrent use. It has a
+// single buffer, and the call that fills it blocks while it is written. After a crash, only the file's last line can be incomplete.
 type Recorder struct {
 	began time.Time
 
@@ -31,8 +29,8 @@ type Recorder struct {
 	file    *os.File // nil after Close
 	buf     []byte
 	flushed time.Time
-	err     error // the first of the file
-	dropped int   // operations that came after it
+	err     error // the first write error
+	dropped int   // operations added after an error or Close
 }
 
 // Open makes the file, which must not exist. Times count from began.
@@ -69,7 +67,7 @@ func (r *Recorder) Add(op Op) {
 	}
 }
 
-// flush is called with the lock held.
+// flush writes the buffer to the file. The caller must hold r.mu.
 func (r *Recorder) flush() {
 	if _, err := r.file.Write(r.buf); err != nil && r.err == nil {
 		r.err = fmt.Errorf("write history: %w", err)
@@ -103,7 +101,7 @@ const (
 	maxOps    = 8 << 20 // some two gigabytes in memory
 )
 
-// LineError is a line of a history that cannot be one.
+// LineError reports an invalid line in a history file.
 type LineError struct {
 	Line int // from 1
 	Why  string
@@ -147,7 +145,7 @@ func ReadFrom(r io.Reader) (ops []Op, cut bool, err error) {
 	}
 }
 
-// decode reads one line; why is "" when it is an operation.
+// decode parses one line. If it is invalid, why gives the reason.
 func decode(line []byte) (op Op, why string) {
 	d := json.NewDecoder(bytes.NewReader(line))
 	d.DisallowUnknownFields()

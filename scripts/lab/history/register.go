@@ -8,35 +8,32 @@ import (
 	"time"
 )
 
-// register is what happened to one key.
+// register is the history of one key.
 //
-// The state numbers every change with a revision, and answers show it. So the order of the
-// writes is known, and the checks need not search for it: each operation has a rank.
+// Every change has a revision, which responses include. So the checks need not search for the order of the writes, and can give
+// each operation a rank:
 //
 //   - A write or read of revision r has rank 2r.
-//   - A write that was acknowledged when its node showed a later row r already, and whose
-//     value nobody ever saw, has rank 2r-1: just before that row. It happened somewhere
-//     before r, and may be moved there: nobody saw it, and the answer that showed r ended with
-//     it, so whatever began after it came after r. If a compare-and-set made row r from row e,
-//     nothing lies between the two, and it goes before e. A compare-and-set like that has rank
-//     2e+1, where e is the revision that it expected: nothing comes between the two.
-//   - A write of unknown outcome whose value was seen happened, with the revision that was
-//     seen, at any time after it began.
-//   - One whose value nobody saw is a ghost: whether it happened makes no difference to any
-//     read or write of others, as it may be put behind them all. Only a compare-and-set
-//     that was refused may have been refused for its sake.
+//   - An acknowledged write whose response already showed a later revision r, and whose value was never read, has rank
+//     2r-1. It happened at some point before r, and can be placed immediately before r: no read saw it, and any operation
+//     that began after its response comes after r. If r was created by a compare-and-set on revision e, nothing can lie
+//     between the two, so the write is placed before e. If the write is itself a compare-and-set on revision e, it has
+//     rank 2e+1, for the same reason.
+//   - A write with an unknown outcome whose value was read took effect with that revision, at any time after it began.
+//   - A write with an unknown outcome whose value was never read is a ghost. It can be placed after all other operations,
+//     so it affects none of them, except that it may explain a rejected compare-and-set.
 type register struct {
 	key      string
 	ranked   []access // by rank; those of a rank in the order of the history
-	stale    []*Op    // that were answered
+	stale    []*Op    // successful stale reads
 	ghosts   []*Op
 	refused  []*Op // writes and compare-and-sets
 	lastSure uint64
 	sure     []*Op             // acknowledged writes
-	odd      []*Op             // acknowledged, but with nothing that ranks them
+	odd      []*Op             // acknowledged writes that cannot be ranked
 	seen     map[string]row    // values that were shown, or acknowledged with their revision
-	written  map[string]*Op    // all that was tried
-	from     map[uint64]uint64 // row that a compare-and-set made: row that it changed
+	written  map[string]*Op    // all attempted writes, by value
+	from     map[uint64]uint64 // maps the revision that a compare-and-set created to the one it replaced
 }
 
 type row struct {
@@ -44,13 +41,13 @@ type row struct {
 	by       *Op // nil: a node's final state
 }
 
-// access is an operation on a register that happened.
+// access is a register operation that is known to have taken effect.
 type access struct {
 	op       *Op
 	rank     uint64
 	write    bool
 	expected uint64        // rank of the row that a compare-and-set changed; 0 for none
-	end      time.Duration // when it had happened
+	end      time.Duration // the latest time at which it can have taken effect
 }
 
 // forever is the end of an operation that may happen at any time.
@@ -83,8 +80,8 @@ func newRegister(key string, ops []*Op, nodes []NodeState) *register {
 	return g
 }
 
-// see keeps the lowest revision of a value: another one is a violation, which the read
-// that shows it is found by.
+// see records the lowest revision at which a value was seen. A different revision is a violation, which the check of that read
+// detects.
 func (g *register) see(value string, r row) {
 	if old, ok := g.seen[value]; !ok || r.revision < old.revision {
 		g.seen[value] = r
@@ -134,8 +131,8 @@ func (g *register) addSure(o *Op) {
 	g.ranked = append(g.ranked, g.change(o, rank, o.End))
 }
 
-// before is the row that something which came before a row, and was not seen, came before
-// at the latest without being between two rows of which one was made from the other.
+// before returns the latest revision that an unseen write preceding revision can be placed before. It steps back through a chain of
+// compare-and-sets, because no write can lie within one.
 func (g *register) before(revision uint64) uint64 {
 	for g.from[revision] != 0 {
 		revision = g.from[revision]

@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// afterKill is how long after a kill a door may still send to the dead: its connections
-// are refused at once.
+// afterKill is how long a door may keep sending to a killed node. It is short, because connections are refused immediately.
 const afterKill = 100 * time.Millisecond
 
-// requests: none fails but those that were on the wire to a lost node.
+// requests checks that the only failed requests were in flight to a lost node.
 func (e *evidence) requests() (verdict, []Failure) {
 	v := verdict{Verdict{Name: VerdictRequests}}
 	var failures []Failure
@@ -33,8 +32,8 @@ func (e *evidence) requests() (verdict, []Failure) {
 	return v, failures
 }
 
-// excuse says why a failed request was on the wire to a lost node, "" if it was not. The
-// wire leads from the user to the door, and from there to the owner.
+// excuse returns the node loss that explains a failed request, or "" if none does. A request travels from the user to a door, and
+// from there to the session's owner.
 func (e *evidence) excuse(o *Op) string {
 	for _, l := range e.losses {
 		switch {
@@ -65,8 +64,8 @@ func (e *evidence) moving(o *Op) bool {
 	})
 }
 
-// led reports whether a message's WebSocket was opened while its owner was lost: a door that
-// does not reach the owner asks a third node to pass everything on, and it stays that way.
+// led reports whether a message's WebSocket was opened while its owner was lost. A door that cannot reach the owner relays through
+// a third node, and the WebSocket keeps that route.
 func (e *evidence) led(o *Op) bool {
 	if o.Kind != Message || o.Owner == o.Node {
 		return false
@@ -82,7 +81,8 @@ func (e *evidence) led(o *Op) bool {
 	})
 }
 
-// doorLost: a cut door still serves the sessions of its own engine.
+// doorLost reports whether the loss of o's door can explain its failure. A door that is only cut off must still serve its local
+// sessions.
 func (e *evidence) doorLost(l Loss, o *Op) bool {
 	if !l.overlaps(o.Begin, o.End, e.in.Limits.Settle) {
 		return false
@@ -90,13 +90,12 @@ func (e *evidence) doorLost(l Loss, o *Op) bool {
 	return l.is(LossKilled, LossPaused) || l.is(LossCut) && o.Owner != o.Node
 }
 
-// wireLost: the request was under way at the moment of the loss, or was sent before doors
-// can have known of it.
+// wireLost reports whether o was in flight at the time of the loss, or was sent before the doors could have detected it.
 func (e *evidence) wireLost(l Loss, o *Op) bool {
 	known := afterKill
 	switch {
 	case l.Kind == LossShaky && o.Kind == Message:
-		known = l.over() - l.At + e.in.Limits.Detect // that nothing has come from it lately is found a little later
+		known = l.over() - l.At + e.in.Limits.Detect // the node's silence is detected with a delay
 	case l.Kind == LossRestarted, l.Kind == LossShaky, l.Kind == LossStarved:
 		known = l.over() - l.At
 	case l.is(LossPaused, LossCut):
@@ -105,8 +104,8 @@ func (e *evidence) wireLost(l Loss, o *Op) bool {
 	return l.is(LossKilled, LossPaused, LossCut) && o.Begin <= l.At+known && o.End >= l.At
 }
 
-// moves: a session changes its owner only if that, or the door that moved it, was lost; and
-// the session of a lost node is served again in time.
+// moves checks that a session changes its owner only if the owner or the door was lost, and that a lost node's sessions are served
+// again in time.
 func (e *evidence) moves() (verdict, []Figure) {
 	v := verdict{Verdict{Name: VerdictMoves}}
 	var took []time.Duration
@@ -163,17 +162,15 @@ func (e *evidence) mayMove(a, b *Op) bool {
 	})
 }
 
-// served measures how long a session of the lost node waited: from its first try at a
-// door that was there, or from the loss if the try was under way then, to the next answer,
-// without what it spent on tries at doors that were lost themselves, or on those that failed while
-// another node was cut off again and again. It is -1 if it had no
-// such try.
+// served returns how long a session of the lost node waited for a response, counted from its first attempt at a working door, or
+// from the loss if that attempt was in flight. It excludes attempts at lost doors, and those that failed while another node's link
+// was shaky. took is -1 if there was no such attempt, and why describes any violation.
 func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 	if l.Kind == LossDrained || l.Kind == LossRestarted {
 		return -1, ""
 	}
 	if l.Kind == LossShaky {
-		return -1, "" // it is there
+		return -1, "" // the node is still running
 	}
 	limit := e.in.Limits.Move
 	if !l.is(LossKilled) {
@@ -183,7 +180,7 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		limit *= 2
 	}
 	var first *Op
-	var elsewhere time.Duration // at lost doors
+	var elsewhere time.Duration // time spent at lost doors
 	owner := ""
 	for _, o := range s {
 		gone := false
@@ -207,14 +204,14 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 			continue
 		}
 		if gone || o.Outcome != OK && e.shakyBeside(l.Node, o.Begin, o.End) {
-			elsewhere += o.End - o.Begin // it may have moved to a node that was no better
+			elsewhere += o.End - o.Begin // it may have moved to another faulty node
 		}
 		if o.Outcome != OK {
 			continue
 		}
 		took = o.End - max(first.waiting(), l.At) - elsewhere
 		if e.shaky(o.Value, first.waiting(), o.End) {
-			limit *= 2 // its new node was no better: another wait
+			limit *= 2 // its new node was faulty too, so allow a second failover
 		}
 		if took > limit && !e.beyond(first.waiting(), o.End) {
 			why = fmt.Sprintf("session %s of %s (%s) was served again after %s: %s; then %s", o.Key, l.Node, l.Kind, took.Round(time.Millisecond), first, o)
@@ -227,19 +224,19 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 	return -1, ""
 }
 
-// shaky reports whether a node was cut off again and again at some time between.
+// shaky reports whether node had an unreliable link at any time in [begin, end].
 func (e *evidence) shaky(node string, begin, end time.Duration) bool {
 	return slices.ContainsFunc(e.losses, func(l Loss) bool {
 		return l.Node == node && l.Kind == LossShaky && l.overlaps(begin, end, 0)
 	})
 }
 
-// shakyBeside is shaky for any other node.
+// shakyBeside is like shaky, for any node other than lost.
 func (e *evidence) shakyBeside(lost string, begin, end time.Duration) bool {
 	return slices.ContainsFunc(e.losses, func(l Loss) bool { return l.Node != lost && e.shaky(l.Node, begin, end) })
 }
 
-// waiting is since when the user has waited for what became of it.
+// waiting returns the time at which the user began to wait for the operation.
 func (o *Op) waiting() time.Duration { return max(o.Begin, o.Sent) }
 
 // doorGone reports whether the door of a try was lost at its begin, or while it was under way.

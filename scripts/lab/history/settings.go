@@ -6,12 +6,11 @@ import (
 	"time"
 )
 
-// refusals: a compare-and-set is refused only if the row had changed, and what was refused
-// in any way is never seen.
+// refusals checks that a compare-and-set is rejected only if the row had changed, and that no rejected write ever becomes visible.
 //
-// The client had seen the row e that it expected. That row was changed by the end of the
-// refusal: so no later operation finds it, and the change that followed it, or a ghost,
-// had begun by then. Nothing else can be said, for revisions only rise.
+// The client had read the revision e that it expected, so e must have been replaced by the end of the rejection. No later operation
+// may see e, and the next change, or a ghost, must have begun by then. Nothing more can be concluded, because revisions only
+// increase.
 func (e *evidence) refusals() verdict {
 	v := verdict{Verdict{Name: VerdictRefusals}}
 	for _, g := range e.registers {
@@ -73,8 +72,7 @@ func (g *register) refusal(o *Op) (why string, excused bool) {
 	return fmt.Sprintf("%s: refused although nobody had changed the row: %s", g.key, o), false
 }
 
-// acknowledged: each node ends with a row that is not older than any that was
-// acknowledged, and that somebody wrote.
+// acknowledged checks that each node's final value was written by a client, and is at least as new as every acknowledged write.
 func (e *evidence) acknowledged() verdict {
 	v := verdict{Verdict{Name: VerdictAcknowledged}}
 	for _, g := range e.registers {
@@ -112,9 +110,8 @@ func (g *register) ending(n *NodeState) string {
 	return ""
 }
 
-// stale: every answer to a stale read is labelled, and no other is; it shows what
-// was true at some time before; and no node shows an earlier state than it has shown,
-// unless its agent was started anew in between.
+// stale checks that exactly the stale reads are labeled as stale, that each returns a value that was once current, and that a
+// node's reads never go backward unless its agent restarted.
 func (e *evidence) stale() verdict {
 	v := verdict{Verdict{Name: VerdictStale}}
 	perNode := map[string][]*Op{}
@@ -196,7 +193,7 @@ func (e *evidence) backwards(v *verdict, node string, reads []*Op) {
 	}
 }
 
-// falling finds two reads, one after the other, of which the second shows less.
+// falling finds two non-overlapping reads of which the later returns an older state.
 func falling(reads []*Op) (first, second *Op) {
 	begins := slices.Clone(reads)
 	slices.SortStableFunc(begins, func(a, b *Op) int { return compareTimes(a.Begin, b.Begin, 0, 0) })
@@ -217,7 +214,7 @@ func falling(reads []*Op) (first, second *Op) {
 	return nil, nil
 }
 
-// convergence: all nodes end with the same revision and settings.
+// convergence checks that all nodes end with the same revision and settings.
 func (e *evidence) convergence() verdict {
 	v := verdict{Verdict{Name: VerdictConvergence}}
 	if len(e.in.Nodes) < 2 {
@@ -242,7 +239,7 @@ func (e *evidence) convergence() verdict {
 	return v
 }
 
-// hashes: all nodes end with the same hash, and each has one.
+// hashes checks that all nodes end with the same state hash.
 func (e *evidence) hashes() verdict {
 	v := verdict{Verdict{Name: VerdictHashes}}
 	have := slices.IndexFunc(e.in.Nodes, func(n NodeState) bool { return n.Hash != "" })
@@ -258,7 +255,7 @@ func (e *evidence) hashes() verdict {
 	return v
 }
 
-// leaders: no term has two.
+// leaders checks that no term has two leaders.
 func (e *evidence) leaders() verdict {
 	v := verdict{Verdict{Name: VerdictLeaders}}
 	of := map[uint64]string{}
@@ -299,7 +296,7 @@ func (e *evidence) outages() []Outage {
 	return out
 }
 
-// figures say how much was done.
+// figures returns statistics about the size of the history.
 func (e *evidence) figures() []Figure {
 	acknowledged := map[Kind]int{}
 	clients := map[string]map[int]bool{}

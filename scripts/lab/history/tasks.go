@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// occurrences: each due time of a schedule has exactly one record, each run by hand that
-// was acknowledged too, and all of them are terminal.
+// occurrences checks that each due time and each acknowledged manual run has exactly one record, and that all records are final.
 func (e *evidence) occurrences() verdict {
 	v := verdict{Verdict{Name: VerdictOccurrences}}
 	type due struct {
@@ -39,7 +38,7 @@ func (e *evidence) occurrences() verdict {
 	return v
 }
 
-// chain looks for runs that started none, and for those that started two.
+// chain checks that each run of c.After triggered exactly one run of c.Task.
 func (e *evidence) chain(v *verdict, c Chain) {
 	started := map[string]int{}
 	for _, o := range e.in.Occurrences {
@@ -93,8 +92,7 @@ func (e *evidence) schedule(v *verdict, s Schedule) {
 	}
 }
 
-// byHand looks for runs that were asked for and are not there, and for those that nobody
-// asked for.
+// byHand checks that the records of manual runs match the clients' requests.
 func (e *evidence) byHand(v *verdict, byID map[string]*Occurrence) {
 	asked := map[string]bool{}
 	perhaps := map[string]int{}
@@ -136,9 +134,8 @@ func (t try) String() string {
 	return fmt.Sprintf("attempt %d of %s@%s", t.attempt, t.task, time.Unix(0, t.due).UTC().Format(time.RFC3339Nano))
 }
 
-// attempts: no engine, and no two engines, began an attempt twice; what an engine began the
-// state knows as started; and what succeeded an engine began, unless its counters went down
-// with it.
+// attempts checks that no attempt was started twice, that the state knows every attempt that an engine started, and that an engine
+// started every successful attempt, unless its counters were lost in a crash.
 func (e *evidence) attempts() verdict {
 	v := verdict{Verdict{Name: VerdictAttempts}}
 	started := map[try]AttemptState{}

@@ -4,5 +4,5 @@ package load
 
 import "net"
 
-// alive cannot tell here.
+// alive always returns true, because this platform cannot check.
 func alive(net.Conn) bool { return true }

@@ -9,8 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// alive is false when the other end has closed the connection while nobody looked, as a
-// browser notices before it sends a request. It does not wait.
+// alive reports, without blocking, whether an idle connection is still open. Browsers make the same check before they reuse one.
 func alive(c net.Conn) bool {
 	socket, isSocket := c.(syscall.Conn)
 	if !isSocket {
@@ -23,7 +22,7 @@ func alive(c net.Conn) bool {
 	ok := false
 	err = raw.Control(func(fd uintptr) {
 		_, _, err := unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_PEEK|unix.MSG_DONTWAIT)
-		ok = err == unix.EAGAIN // an end, a reset, or words that nobody asked for
+		ok = err == unix.EAGAIN // anything else is EOF, a reset, or unexpected data
 	})
 	return err == nil && ok
 }

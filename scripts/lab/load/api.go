@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// apiClient is a client of admin APIs: one goroutine's.
+// apiClient calls the nodes' admin APIs. It is not safe for concurrent use.
 type apiClient struct {
 	l     *Load
 	id    int
@@ -36,7 +36,7 @@ func (a *apiClient) close() {
 	}
 }
 
-// ask makes one try at a node and fills in when, where and how it ended.
+// ask sends one request to a node, and records the node, the times and the outcome in op.
 func (a *apiClient) ask(op *history.Op, node int, method, path, body string, fields ...field) answer {
 	n := a.l.cfg.Nodes[node]
 	op.Client, op.Node = a.id, n.Name
@@ -62,10 +62,9 @@ func (a *apiClient) exchange(n Node, node int, method, path, body string, fields
 	return w.do(a.l.cut, method, w.request(method, path, body, fields...))
 }
 
-// outcome is what a client may conclude from an answer of the admin API. Of its problems,
-// those that deny, find fault with the request or its precondition, busy, and no_quorum that
-// does not add that it may be done say that nothing was. All others may come after the command
-// was sent, closing too, and behind comes after it was carried out.
+// outcome classifies an admin API response. Denials, invalid requests, failed preconditions, busy, and no_quorum without a note
+// that the command may still apply all guarantee that nothing happened. Every other error leaves the outcome unknown: closing can
+// occur after the command was sent, and behind occurs after it was applied.
 func outcome(a answer, err error) (history.Outcome, string) {
 	switch {
 	case errors.Is(err, errNotSent):
@@ -95,8 +94,7 @@ type row struct {
 	Modified uint64 `json:"modified"`
 }
 
-// rowOf reads the answer of an operation that was acknowledged. If it is not about the key,
-// the outcome becomes unknown: somebody else answered.
+// rowOf decodes the response to an acknowledged operation. If it is not about op.Key, the outcome becomes unknown.
 func rowOf(op *history.Op, a answer) (row, bool) {
 	var r row
 	if op.Outcome != history.OK {
@@ -151,7 +149,7 @@ func (a *apiClient) write(key, value string, node int, expected uint64) (answere
 		a.l.record(op)
 		return true
 	}
-	// Another write came in between: the answer shows that one, which is a read.
+	// The response shows a later write by another client, so also record it as a read.
 	a.l.record(op)
 	a.l.record(history.Op{
 		Client: a.id, Kind: history.Read, Node: op.Node, Key: key, Value: r.Value, Revision: r.Modified, Index: shown,
@@ -176,8 +174,8 @@ const (
 	backoffMax = time.Second
 )
 
-// route is which node a client asks: its own until a try fails there, then the next ones, and
-// its own again after a while. Times are those of the recorder.
+// route selects a client's node. The client uses its home node until a request fails, then tries the following nodes, and returns
+// home after a while. Times come from the recorder.
 type route struct {
 	nodes, home int
 	at          int
@@ -200,8 +198,7 @@ func (r *route) next(now time.Duration) int {
 // worked notes that a try was answered.
 func (r *route) worked() { r.fails = 0 }
 
-// failed notes that a try was not answered as it should, and says how long to wait before
-// the next one, at another node.
+// failed switches to the next node after a failed attempt, and returns how long to back off.
 func (r *route) failed(now time.Duration) time.Duration {
 	if r.at == r.home {
 		r.away = now

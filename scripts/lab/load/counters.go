@@ -18,8 +18,8 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// tally remembers what engines counted, also those that have died since. An engine's URL
-// names its life: it listens on another port after each start.
+// tally accumulates the counters of all engine processes, including those that have exited. The URL identifies a process, because
+// an engine gets a new port at each start.
 type tally struct {
 	quit context.Context
 	end  context.CancelFunc
@@ -40,7 +40,7 @@ func newTally() *tally {
 	return t
 }
 
-// watch looks at the engine of a node until the tally stops.
+// watch polls a node's engine until the tally stops.
 func (t *tally) watch(l *Load, n Node) {
 	t.wg.Go(func() {
 		url := ""
@@ -77,7 +77,7 @@ func (t *tally) look(ctx context.Context, l *Load, n Node, client *http.Client, 
 	}
 	c, err := counters(ctx, client, url)
 	if err != nil {
-		return "" // it is down now, or somewhere else
+		return "" // the engine is down or has a new address
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,13 +124,13 @@ func counters(ctx context.Context, client *http.Client, url string) (builtin.Cou
 	return c, nil
 }
 
-// stop looks a last time, and ends.
+// stop polls one last time and stops the watchers.
 func (t *tally) stop() {
 	t.end()
 	t.wg.Wait()
 }
 
-// Counts is what the engines counted, of all their lives. It is complete after Stop.
+// Counts returns the attempt counters of all engine processes. It is complete after Stop.
 func (l *Load) Counts() []history.Count {
 	l.counts.mu.Lock()
 	defer l.counts.mu.Unlock()

@@ -24,7 +24,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// Library has the files that the load changes.
+// Library is the name of the library that the load uses.
 const Library = "lab"
 
 const (
@@ -37,7 +37,7 @@ func sets() [][]string {
 	return [][]string{{"one"}, {"two"}, {"in/a/folder/three"}, {"set/1", "set/2", "set/3"}}
 }
 
-// text is what a publication writes to a file: a head that names both, and a body that follows from it.
+// text returns a file's content: a first line with the path and value, and a body derived from that line.
 func text(path, value string) string {
 	head := "lab " + path + " " + value
 	r := rand.NewChaCha8(sha256.Sum256([]byte(head)))
@@ -46,8 +46,7 @@ func text(path, value string) string {
 	return head + "\n" + hex.EncodeToString(body) + "\n"
 }
 
-// valueOf is the value that a file was written with. If its bytes are not exactly those, it says so instead, and no
-// publication has that value.
+// valueOf returns the value encoded in a file's content. For damaged content, it returns a description that matches no publication.
 func valueOf(path, is string) string {
 	head, _, _ := strings.Cut(is, "\n")
 	value := head[strings.LastIndexByte(head, ' ')+1:]
@@ -57,7 +56,7 @@ func valueOf(path, is string) string {
 	return fmt.Sprintf("not whole: %d bytes that begin with %.60q", len(is), is)
 }
 
-// makeLibrary returns when every node has a copy.
+// makeLibrary creates the library and waits until every node has a replica.
 func (l *Load) makeLibrary(ctx context.Context) error {
 	if l.cfg.Publishers == 0 {
 		return nil
@@ -87,7 +86,7 @@ func (l *Load) makeLibrary(ctx context.Context) error {
 	})
 }
 
-// startFiles has somebody who changes files, who reads them at any node, and who looks into each node's folder.
+// startFiles starts the clients that publish files, read them through the API, and watch each node's folder.
 func (l *Load) startFiles() {
 	id := 2000
 	run := func(n int, f func(*apiClient)) {
@@ -132,7 +131,7 @@ func (a *apiClient) keepPublishing() {
 	}
 }
 
-// publish makes one try. A file alone has requests of its own.
+// publish makes one attempt to publish a set of files. A single file uses the simpler content endpoint.
 func (a *apiClient) publish(op *history.Op, set []string, node int) answer {
 	const at = "/v1/libraries/" + Library
 	switch {
@@ -161,7 +160,7 @@ func (a *apiClient) publish(op *history.Op, set []string, node int) answer {
 	return a.ask(op, node, http.MethodPost, at+"/changes", string(body))
 }
 
-// keepReadingFiles asks any node at any time, also one that has just failed.
+// keepReadingFiles reads files from random nodes, including ones that have just failed.
 func (a *apiClient) keepReadingFiles() {
 	all := slices.Concat(sets()...)
 	if a.l.cfg.Program != "" {
@@ -184,7 +183,7 @@ func (a *apiClient) keepReadingFiles() {
 	}
 }
 
-// watchFolder reads the files in a node's folder again and again, as an engine does, and records what is not as it was.
+// watchFolder repeatedly reads the files in a node's folder, as an engine would, and records each change.
 func (l *Load) watchFolder(id int, n Node) {
 	rng, all := l.rng(id), slices.Concat(sets()...)
 	last := map[string]string{}
@@ -244,7 +243,7 @@ func (n *Node) readFolder() (map[string]string, error) {
 	return out, err
 }
 
-// filesOf are the files in a node's folder. inPlace says that they are those of the node's state.
+// filesOf returns the files in a node's folder. inPlace reports whether they match the node's state.
 func (l *Load) filesOf(ctx context.Context, c *api.Client, n Node) (out map[string]history.Setting, inPlace bool, err error) {
 	if l.cfg.Publishers == 0 {
 		return nil, true, nil

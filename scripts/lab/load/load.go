@@ -40,11 +40,10 @@ type Node struct {
 	Token string // of an admin; may be empty on a socket
 
 	Folder string      // of Library, as this machine sees it
-	Disk   sync.Locker // held while a file in Folder is open; nil: nobody minds
+	Disk   sync.Locker // if not nil, held while a file in Folder is open
 }
 
-// Config says what load there is. Only Nodes and Rec are required; a zero count leaves
-// that sort of client out.
+// Config configures the load. Only Nodes and Rec are required. A count of zero disables that kind of client.
 type Config struct {
 	Nodes []Node
 	Seed  uint64
@@ -56,14 +55,14 @@ type Config struct {
 	Tasks     int // tasks with a schedule and runs by hand
 	Sessions  int // at the doors
 
-	Publishers  int    // of files in Library, which every node has to carry; the folders are read, too
+	Publishers  int    // clients that publish to Library, which every node must replicate; also enables folder reads
 	FileReaders int    // of those files, at any node
-	Program     string // that nodes run: a task writes files of Library with it, by WriteRun; "": none does
+	Program     string // name of the program that calls WriteRun; if empty, no task writes files
 
 	SocketShare int    // every n-th session is a WebSocket; 0: none
-	Roam        bool   // the others come to another door with each request
+	Roam        bool   // sessions without a WebSocket switch doors for each request
 	Document    string // that sessions open and tasks reload
-	Slow        string // that the first task reloads, and takes its time; "": Document
+	Slow        string // a slow document for the first task to reload; defaults to Document
 	// DialEngine connects to an engine's address (loopback) on the machine of a node, for its
 	// counters; nil uses Dial.
 	DialEngine func(ctx context.Context, node, address string) (net.Conn, error)
@@ -104,7 +103,7 @@ func (p Pace) filled() Pace {
 	return p
 }
 
-// Load is clients at work. Its methods are safe for concurrent use.
+// Load is a set of running clients. Its methods are safe for concurrent use.
 type Load struct {
 	cfg    Config
 	pace   Pace
@@ -116,17 +115,16 @@ type Load struct {
 	buffers *sync.Pool
 	sockets *http.Transport // opens WebSockets
 
-	quit chan struct{} // closed: begin nothing new
+	quit chan struct{} // closed to stop new operations
 	once sync.Once
-	cut  context.Context // ended: give up what is under way
+	cut  context.Context // canceled to abort operations in progress
 	end  context.CancelFunc
 	wg   sync.WaitGroup
 	open sync.WaitGroup // sessions that were not answered yet
 }
 
-// Start returns when all sessions are open and each kind has had an operation
-// acknowledged. When ctx ends the clients go on until Stop: it bounds the start alone. It
-// sets door.show_node and scheduler.history.
+// Start starts the clients, and waits until all sessions are open and one operation of each kind has been acknowledged. ctx limits
+// only that wait; the clients run until Stop. Start sets door.show_node and scheduler.history.
 func Start(ctx context.Context, c Config) (*Load, error) {
 	l, err := newLoad(c)
 	if err != nil {
@@ -223,24 +221,22 @@ func (l *Load) missing() []string {
 	return out
 }
 
-// Lost tells that a node was killed, paused, cut or drained, and Back that it is well
-// again: marks in the history. at is Recorder.Now.
+// Lost records in the history that a node was killed, paused, cut off or drained. at comes from Recorder.Now.
 func (l *Load) Lost(node string, at time.Duration) { l.mark(history.Lost, node, at) }
 
-// Back is the end of Lost.
+// Back records that a lost node has recovered.
 func (l *Load) Back(node string, at time.Duration) { l.mark(history.Back, node, at) }
 
 func (l *Load) mark(k history.Kind, node string, at time.Duration) {
 	l.cfg.Rec.Add(history.Op{Kind: k, Node: node, Begin: at, End: at})
 }
 
-// Stop lets what is under way come to its end, pauses the tasks, waits until none of their
-// runs is open, and ends all clients. When ctx ends first it cuts the rest off, and says
-// so. The Recorder stays open.
+// Stop finishes the operations in progress, pauses the tasks, waits for their runs, and stops all clients. If ctx ends first, it
+// aborts the rest and returns an error. It does not close the Recorder.
 func (l *Load) Stop(ctx context.Context) error {
 	l.once.Do(func() { close(l.quit) })
 	done := make(chan struct{})
-	go func() { // ends: the clients do, at the latest when cut does
+	go func() { // exits with the clients, at the latest when l.cut is canceled
 		l.wg.Wait()
 		close(done)
 	}()

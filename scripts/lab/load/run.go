@@ -18,10 +18,10 @@ import (
 // writer is the task whose runs write files of the library.
 const writer = "lab-writes"
 
-// written are its files.
+// written returns the paths that the writer task writes.
 func written() []string { return []string{"run/1", "run/2"} }
 
-// makeWriter makes the task. Its files are not looked at in folders meanwhile: a run writes them in place.
+// makeWriter creates the writer task. The folder watchers skip its files, because a run writes them in place.
 func (l *Load) makeWriter(ctx context.Context) error {
 	if l.cfg.Program == "" {
 		return nil
@@ -34,10 +34,10 @@ func (l *Load) makeWriter(ctx context.Context) error {
 	})
 }
 
-// runValue is what a run writes, by its fence.
+// runValue returns the value that the run with this fencing token writes.
 func runValue(fence string) string { return "run-" + fence }
 
-// writePause lets faults meet files that are half written.
+// writePause gives faults a chance to strike while a file is half written.
 const writePause = 50 * time.Millisecond
 
 // WriteRun is the work of a run: it writes the files in place, below the directory of a node's libraries.
@@ -65,8 +65,8 @@ func WriteRun(libraries string) error {
 	return nil
 }
 
-// recordRuns adds what runs have published to the history: what one that succeeded has written took effect with its end, and
-// nothing else ever did.
+// recordRuns adds the writer task's publications to the history. A successful run's files take effect when it ends, and no other
+// run's files may ever appear.
 func (l *Load) recordRuns(ctx context.Context) error {
 	if l.cfg.Program == "" {
 		return nil

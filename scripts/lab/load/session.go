@@ -19,7 +19,7 @@ const (
 	openAtATime  = 64     // sessions that arrive at once
 )
 
-// session is one browser: one goroutine's.
+// session simulates one browser. It is not safe for concurrent use.
 type session struct {
 	l       *Load
 	id      int
@@ -61,7 +61,7 @@ func (l *Load) startSessions() {
 	}
 }
 
-// opened tells that the session need not be waited for.
+// opened signals that Start no longer needs to wait for this session.
 func (s *session) opened() { s.began.Do(s.l.open.Done) }
 
 func (s *session) close() {
@@ -111,13 +111,13 @@ func (s *session) ask() bool {
 	op.End = s.l.cfg.Rec.Now()
 	s.judge(&op, got, err)
 	if err != nil && s.l.cut.Err() != nil {
-		return false // cut off by Stop: that says nothing
+		return false // aborted by Stop, so not recorded
 	}
 	s.l.record(op)
 	return op.Outcome == history.OK
 }
 
-// judge fills in how a request ended, and remembers what a browser would.
+// judge records a request's outcome in op, and updates the session's cookies and owner.
 func (s *session) judge(op *history.Op, got answer, err error) {
 	node := got.header.Get(nodeHeader)
 	switch {

@@ -17,13 +17,12 @@ import (
 )
 
 const (
-	maxPerKey  = 8 // clients: porcupine's search grows with those that are under way at a time
+	maxPerKey  = 8 // clients per key; porcupine's search grows with the number of concurrent operations
 	staleShare = 3 // every n-th reader reads stale
 )
 
-// keysFor is how many settings the clients share: as few as possible, so that they get in
-// each other's way. The last one is not written by those who do not compare, or where all
-// is slow no comparer would ever succeed.
+// keysFor returns the number of settings for the clients to share, as few as possible to maximize contention. Unconditional writers
+// skip the last one, or no compare-and-set would ever succeed on a slow cluster.
 func keysFor(writers, comparers, readers int) (int, error) {
 	apart := 0
 	if writers > 0 && comparers > 0 {
@@ -40,8 +39,8 @@ func keysFor(writers, comparers, readers int) (int, error) {
 // share is the most clients that one of the keys has.
 func share(clients, keys int) int { return (clients + keys - 1) / keys }
 
-// prepare makes sessions say whose engine answered, keeps all occurrences, makes the tasks,
-// and gives each setting in use its first value, so that whatever is read was written.
+// prepare enables door.show_node, raises the task history limit, and creates the library and the tasks. It also writes each setting
+// once, so that every read matches a recorded write.
 func (l *Load) prepare(ctx context.Context) error {
 	for _, s := range []struct{ key, value string }{{"door.show_node", "true"}, {"scheduler.history", "100000"}} {
 		if err := l.anywhere(ctx, "set "+s.key, func(ctx context.Context, c *api.Client) error {
@@ -74,8 +73,7 @@ func (l *Load) prepare(ctx context.Context) error {
 	return l.makeTasks(ctx)
 }
 
-// doorsSay waits until every door names the node whose engine answered: settings are felt
-// at a door a moment after the state is there.
+// doorsSay waits until every door applies door.show_node, which happens shortly after the state changes.
 func (l *Load) doorsSay(ctx context.Context) error {
 	client := &http.Client{Timeout: l.pace.Patience, Transport: &http.Transport{DisableKeepAlives: true, DialContext: l.cfg.Dial}}
 	for _, n := range l.cfg.Nodes {
@@ -104,10 +102,10 @@ func (l *Load) isNode(name string) bool {
 	return slices.ContainsFunc(l.cfg.Nodes, func(n Node) bool { return n.Name == name })
 }
 
-// value is a value of key k that nobody has written.
+// value returns a new, unique value for key k.
 func (l *Load) value(k int) string { return cluster.Value(k, l.seq.Add(1)) }
 
-// anywhere asks one node after the other until one does it.
+// anywhere calls f with each node's client in turn until it succeeds.
 func (l *Load) anywhere(ctx context.Context, what string, f func(context.Context, *api.Client) error) error {
 	var last error
 	for i := 0; ; i++ {
@@ -133,7 +131,7 @@ func (l *Load) anywhere(ctx context.Context, what string, f func(context.Context
 	}
 }
 
-// client is the typed client of a node, for what is not load.
+// client returns a regular API client for a node, for requests that are not part of the load.
 func (l *Load) client(n Node) (*api.Client, error) {
 	return api.NewClient(api.ClientConfig{Address: address(n.API), Token: n.Token, Dial: l.cfg.Dial})
 }
@@ -155,7 +153,7 @@ func (l *Load) startSettings() {
 	run(l.cfg.Readers, (*apiClient).keepReading)
 }
 
-// keepWriting writes without looking.
+// keepWriting writes a setting unconditionally until the load stops.
 func (a *apiClient) keepWriting(i int) {
 	k := i % a.l.keys
 	if a.l.cfg.Comparers > 0 {
@@ -184,8 +182,8 @@ func (a *apiClient) keepComparing(i int) {
 	}
 }
 
-// keepReading asks any node at any time, also one that has just failed: that is where a stale
-// answer would come from. Reading stale, it goes on to ask one node for a while.
+// keepReading reads from random nodes, including ones that have just failed, which are the most likely to return outdated data. A
+// stale reader stays with each node for several reads.
 func (a *apiClient) keepReading(i int) {
 	key := cluster.Setting(i % a.l.keys)
 	stale := i%staleShare == staleShare-1
@@ -200,10 +198,8 @@ func (a *apiClient) keepReading(i int) {
 	}
 }
 
-// Final asks every node for what it knows, and any for the occurrences: what
-// history.Input wants, but for the hashes. It is for the time after Stop, when all is
-// healed; it waits until all nodes show the same revision, and their folders the same files. What runs
-// have published comes into the history now.
+// Final returns the nodes' states and the occurrences for history.Input, without the hashes. Call it after Stop, once all faults
+// are healed. It waits until the nodes and their folders agree, and adds the runs' publications to the history.
 func (l *Load) Final(ctx context.Context) ([]history.NodeState, []history.Occurrence, error) {
 	nodes, err := l.settled(ctx)
 	if err != nil {
@@ -220,7 +216,7 @@ func (l *Load) Final(ctx context.Context) ([]history.NodeState, []history.Occurr
 	return nodes, slices.DeleteFunc(rows, func(o history.Occurrence) bool { return o.Task == writer }), err
 }
 
-// settled reads the nodes until they agree, or do not within the time that they have for it.
+// settled polls the nodes until they agree or Pace.Settle has passed.
 func (l *Load) settled(ctx context.Context) ([]history.NodeState, error) {
 	var last error
 	until := time.Now().Add(l.pace.Settle)
@@ -237,7 +233,7 @@ func (l *Load) settled(ctx context.Context) ([]history.NodeState, error) {
 			out = append(out, s)
 			even = even && inPlace && s.Revision == out[0].Revision
 		}
-		if even || len(out) == len(l.cfg.Nodes) && time.Now().After(until) { // they differ: for the check to say
+		if even || len(out) == len(l.cfg.Nodes) && time.Now().After(until) { // the checks report any difference
 			return out, nil
 		}
 		select {
@@ -248,7 +244,7 @@ func (l *Load) settled(ctx context.Context) ([]history.NodeState, error) {
 	}
 }
 
-// stateOf is what a node knows. inPlace says that its folder shows that.
+// stateOf returns a node's state. inPlace reports whether its folder matches that state.
 func (l *Load) stateOf(ctx context.Context, n Node) (s history.NodeState, inPlace bool, err error) {
 	c, err := l.client(n)
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 type socket struct {
 	conn     *websocket.Conn
 	door     int
-	answered time.Duration // when the last answer was there: it worked then
-	requests int64         // that the engine's session had counted
+	answered time.Duration // time of the last reply, when the socket was known to work
+	requests int64         // the engine's last request count for the session
 
 	messages chan []byte
 	broken   chan struct{} // closed: err says why
@@ -41,7 +41,7 @@ func (k *socket) listen(ctx context.Context) {
 			select {
 			case k.messages <- b:
 			default:
-				k.err = errors.New("answers to nothing")
+				k.err = errors.New("unsolicited message")
 				return
 			}
 		}
@@ -73,7 +73,7 @@ func (s *session) keepTalking() {
 	}
 }
 
-// connect opens a WebSocket at the door that is next.
+// connect opens a WebSocket at the route's current door. It returns nil on failure.
 func (s *session) connect() *socket {
 	k := &socket{door: s.route.next(s.l.cfg.Rec.Now())}
 	op := s.op(history.Message, k.door)
@@ -128,7 +128,7 @@ func (s *session) converse(k *socket) bool {
 			return false
 		case <-k.broken:
 			pause.Stop()
-			s.said(k, s.op(history.Message, k.door), "", k.err) // nobody was waiting
+			s.said(k, s.op(history.Message, k.door), "", k.err) // no message was pending
 			return s.l.cut.Err() == nil
 		}
 	}
@@ -139,7 +139,7 @@ func (s *session) said(k *socket, op history.Op, wrong string, err error) bool {
 	op.End = s.l.cfg.Rec.Now()
 	switch {
 	case err != nil && s.l.cut.Err() != nil:
-		return false // cut off by Stop: that says nothing
+		return false // aborted by Stop, so not recorded
 	case err != nil:
 		// The connection broke at some time since the last answer.
 		op.Sent, op.Begin, op.Outcome, op.Detail = op.Begin, k.answered, history.Unknown, "since the last answer: "+err.Error()
@@ -153,8 +153,7 @@ func (s *session) said(k *socket, op history.Op, wrong string, err error) bool {
 	return op.Outcome == history.OK
 }
 
-// talk asks the engine for the state of the session, which counts its requests. wrong
-// says what is not right with the answer.
+// talk queries the session's request count from the engine. If the reply is incorrect, wrong describes the problem.
 func (k *socket) talk(ctx context.Context, patience time.Duration) (wrong string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

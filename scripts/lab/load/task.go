@@ -60,7 +60,7 @@ func (l *Load) makeTasks(ctx context.Context) error {
 	return l.makeWriter(ctx)
 }
 
-// reloads is the document of the i-th task.
+// reloads returns the document that the i-th task reloads.
 func (l *Load) reloads(i int) string {
 	if i == 0 && l.cfg.Slow != "" {
 		return l.cfg.Slow
@@ -68,8 +68,8 @@ func (l *Load) reloads(i int) string {
 	return l.cfg.Document
 }
 
-// catchUp is after how long the i-th task's due times are missed: those of the last one in an
-// outage, so that what was missed has to be on record, too.
+// catchUp returns how late the i-th task may start before its due time is missed. The last task's limit is short, so that outages
+// also produce records of missed runs.
 func (l *Load) catchUp(i int) time.Duration {
 	if i > 0 && i == l.cfg.Tasks-1 {
 		return max(2*l.pace.Every, time.Second)
@@ -77,8 +77,7 @@ func (l *Load) catchUp(i int) time.Duration {
 	return 10 * time.Minute
 }
 
-// startTasks has somebody who asks for runs of each task, and somebody who looks at each
-// engine's counters.
+// startTasks starts a client that requests runs for each task, and a watcher for each engine's counters.
 func (l *Load) startTasks() {
 	if l.cfg.Tasks == 0 {
 		return
@@ -145,7 +144,7 @@ func (l *Load) finishTasks(ctx context.Context) error {
 	return l.anywhere(ctx, "wait for the end of all occurrences", func(ctx context.Context, c *api.Client) error {
 		list, err := c.Occurrences(ctx, api.OccurrenceFilter{State: "open"})
 		for _, o := range list.Items {
-			if o.State == "pending" && slices.Contains(names, o.Task) { // the pause holds it
+			if o.State == "pending" && slices.Contains(names, o.Task) { // a paused task's pending run would never end
 				_, _ = c.CancelOccurrence(ctx, o.ID, "the load ends") // this is repeated while it is open
 			}
 		}
@@ -156,7 +155,7 @@ func (l *Load) finishTasks(ctx context.Context) error {
 	})
 }
 
-// listOccurrences reads all of them, with the nodes' names.
+// listOccurrences returns all occurrences, with node names instead of IDs.
 func listOccurrences(ctx context.Context, c *api.Client) ([]history.Occurrence, error) {
 	nodes, err := c.Nodes(ctx, api.Page(1000, ""))
 	if err != nil {

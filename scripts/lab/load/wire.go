@@ -17,11 +17,11 @@ import (
 
 const maxBody = 1 << 20
 
-// wire is one kept HTTP/1.1 connection, of one goroutine.
+// wire is a keep-alive HTTP/1.1 connection. It is not safe for concurrent use.
 type wire struct {
 	network, address, host string
 	patience               time.Duration // for one exchange
-	buffers                *sync.Pool    // of *bufio.Reader, held during an exchange alone
+	buffers                *sync.Pool    // pool of *bufio.Reader; one is held only during a request
 	conn                   net.Conn      // nil: not connected
 
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
@@ -54,18 +54,18 @@ func address(api string) string {
 	return "http://" + api
 }
 
-// answer is what came back, whole.
+// answer is a complete HTTP response.
 type answer struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-// errNotSent means that there was no connection: the request cannot have been heard.
+// errNotSent means that connecting failed, so the request was certainly not received.
 var errNotSent = errors.New("not sent")
 
-// do sends a request, made with the wire's host, and reads the answer. After an error the
-// connection is closed; unless it is errNotSent, the request may have been carried out.
+// do sends a request that w.request built, and reads the response. After an error the connection is closed, and the request may
+// have taken effect unless the error is errNotSent.
 func (w *wire) do(ctx context.Context, method string, request []byte) (answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, w.patience)
 	defer cancel()
@@ -120,7 +120,7 @@ func (w *wire) close() {
 	}
 }
 
-// field is a field of a request's head; an empty value leaves it out.
+// field is a request header. It is omitted if its value is empty.
 type field struct{ name, value string }
 
 // request makes the bytes of a request.

@@ -17,14 +17,14 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Addresses stops all nodes of a cluster and starts them with each other's addresses, then with new ones of which
-// only one is told to each. No token is given again, and the cluster has to form each time.
+// Addresses restarts all nodes of a cluster with swapped addresses, and then with new addresses, of which each node is given only
+// one to join. The cluster must form each time without a new join token.
 func Addresses(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	r, err := report.Parse(ctx, "addresses", args, out, progress, func(*flag.FlagSet) {})
 	if err != nil {
 		return err
 	}
-	ports, err := cluster.FreePorts(ctx, 2) // on 127.0.0.1; the other addresses of this machine are ours alone
+	ports, err := cluster.FreePorts(ctx, 2) // checked on 127.0.0.1; nothing else uses the other loopback addresses
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package local tries whole clusters on this machine's loopback, one trial a file. They need no root.
+// Package local tests whole clusters on loopback, with one scenario per file. The scenarios do not need root.
 package local
 
 import (
@@ -24,13 +24,13 @@ const (
 	burstNodes = 5
 	burstUsers = 5000
 	within     = 10 * time.Second
-	limit      = 1.10 // of the fullest engine over the mean
-	// late is how much later than it should a user may come, and how long the 99th of 100 may wait.
-	// On a machine too busy for that doors begin to ask whether agents live, and nothing is shown.
+	limit      = 1.10 // maximum ratio of the fullest engine's sessions to the mean
+	// late limits both how far users may fall behind schedule and their 99th percentile latency. On a busier machine, doors start
+	// to suspect other agents, and the result is meaningless.
 	late = 300 * time.Millisecond
 )
 
-// onCluster calls f with agents that have the built-in engine, or those at the URLs, and ends them.
+// onCluster starts a cluster with the given engine URLs, or with built-in engines, calls f, and stops the cluster.
 func onCluster(ctx context.Context, r *report.Run, nodes int, engines []string, f func(c *cluster.Cluster) error) (err error) {
 	dir, err := os.MkdirTemp("", "usher-lab-local-")
 	if err != nil {
@@ -49,9 +49,8 @@ func onCluster(ctx context.Context, r *report.Run, nodes int, engines []string, 
 	return f(c)
 }
 
-// Burst lets 5,000 users without a cookie come to a cluster of five agents within ten seconds, evenly and at all
-// doors, and counts which engine has how many of their sessions. The fullest one must have less than 1.10 times
-// the mean, at the end and after any second but the first.
+// Burst sends 5,000 new users to five agents within ten seconds, spread evenly over time and doors. The fullest engine must have
+// less than 1.10 times the mean number of sessions, at the end and after every second except the first.
 func Burst(ctx context.Context, args []string, out, progress io.Writer) error {
 	r, err := report.Parse(ctx, "burst", args, out, progress, func(*flag.FlagSet) {})
 	if err != nil {
@@ -71,16 +70,16 @@ func Burst(ctx context.Context, args []string, out, progress io.Writer) error {
 	return o.judge()
 }
 
-// outcome is what a burst led to.
+// outcome is the result of a burst.
 type outcome struct {
 	held   []int           // sessions of each engine in the end
-	way    []float64       // the fullest engine over the mean, after each second before
+	way    []float64       // ratio of the fullest engine to the mean after each second
 	came   time.Duration   // when the last user came
-	took   []time.Duration // until each was answered, sorted
-	failed error           // why the first user was not served who was not
+	took   []time.Duration // the users' latencies, sorted
+	failed error           // the first request error
 }
 
-// burst lets the users come, each over a connection of its own, and looks each second at what the engines have.
+// burst sends each user on a new connection, and samples the engines' session counts every second.
 func burst(ctx context.Context, c *cluster.Cluster) (o outcome, err error) {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 30 * time.Second}
 	var users sync.WaitGroup
@@ -137,7 +136,7 @@ func get(ctx context.Context, client *http.Client, url string) error {
 	return nil
 }
 
-// sessions are those of each engine at this moment, by its own agent's count.
+// sessions returns each engine's current number of sessions, as counted by its agent.
 func sessions(ctx context.Context, c *cluster.Cluster) ([]int, error) {
 	held, errs := make([]int, len(c.Agents)), make([]error, len(c.Agents))
 	var asked sync.WaitGroup
@@ -163,7 +162,7 @@ func (o outcome) String() string {
 		burstUsers, o.came.Seconds(), burstNodes, o.held, fullest(o.held), o.way, report.Percentile(o.took, 0.99).Round(time.Millisecond))
 }
 
-// judge says what is wrong, nil for nothing.
+// judge returns an error if the burst missed its goals.
 func (o outcome) judge() error {
 	sum := 0
 	for _, n := range o.held {
@@ -176,15 +175,15 @@ func (o outcome) judge() error {
 		return fmt.Errorf("not all users were served, the first one: %w", o.failed)
 	case sum != burstUsers:
 		return fmt.Errorf("the engines have %d sessions, want one for each of %d users", sum, burstUsers)
-	// After the first second an engine has a hundred sessions: what comes in a tenth of a second, for
-	// which doors do not know of each other, is a tenth of them.
+	// The first sample is ignored. An engine has only a hundred sessions then, and a tenth of them arrived within the 100 ms in
+	// which doors do not know each other's placements.
 	case max(slices.Max(o.way[1:]), fullest(o.held)) >= limit:
 		return fmt.Errorf("the fullest engine must stay under %.2f times the mean", limit)
 	}
 	return nil
 }
 
-// fullest is the largest over the mean.
+// fullest returns the ratio of the largest value to the mean.
 func fullest(held []int) float64 {
 	sum := 0
 	for _, n := range held {

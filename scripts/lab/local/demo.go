@@ -27,15 +27,15 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Demo shows on a running `usher demo`, with kill -9, what the tour shows:
+// Demo checks the claims of docs/tour.md against a running `usher demo`, using kill -9:
 //
-//   - users who change the door at every request are never moved, and are spread evenly over the engines;
-//   - each agent is killed in turn, the central node as well, with WebSockets open: users are served elsewhere in
-//     time, nobody else notices, and the agent comes back by the command that the demo printed;
-//   - tasks run through all of that: each due time has one record, and engines began what the records say;
-//   - with two of three agents dead the third serves, and says plainly that it cannot write, by commands that
-//     exit with 3; all heals when they return;
-//   - a node is drained: the command ends when its last session has, and not before.
+//   - Users who switch doors with every request never move, and are spread evenly over the engines.
+//   - Each agent, including the central node, is killed while WebSockets are open. Its users are served elsewhere in time,
+//     other users are unaffected, and the command that the demo printed restarts it.
+//   - Tasks keep running: each due time has one record, and the records match what the engines started.
+//   - With two of three agents dead, the third keeps serving, and commands that need a quorum explain that and exit with 3.
+//     The cluster recovers when the others return.
+//   - The drain command returns when the node's last session has ended, and not before.
 func Demo(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	var users int
 	var walk time.Duration
@@ -69,7 +69,7 @@ func Demo(ctx context.Context, args []string, out, progress io.Writer) (err erro
 		{"users change the door at every request", func(ctx context.Context) error { return errors.Join(cluster.Sleep(ctx, walk), d.balanced(ctx)) }},
 		{"each agent is killed in turn", d.killEach},
 		{"two of three are dead", d.killTwo},
-		{"everything that was seen is judged", d.judge},
+		{"the recorded history is checked", d.judge},
 		{"a node is drained", d.drain},
 	} {
 		r.Say("== %s", act.name)
@@ -81,7 +81,7 @@ func Demo(ctx context.Context, args []string, out, progress io.Writer) (err erro
 	return nil
 }
 
-// demo is `usher demo` as a child process, with its audience.
+// demo is a running `usher demo` process and its simulated clients.
 type demo struct {
 	*report.Run
 	dir    string
@@ -101,7 +101,7 @@ type node struct {
 	API    string `json:"api"`
 	Start  string `json:"start"`
 	client *api.Client
-	again  *cluster.Process // nil: it is the demo's
+	again  *cluster.Process // the restarted agent; nil while the demo's original process runs
 }
 
 func (d *demo) start(ctx context.Context) error {
@@ -151,7 +151,7 @@ func (d *demo) stop() error {
 	return nil
 }
 
-// open lets clients and users come.
+// open starts the load.
 func (d *demo) open(ctx context.Context, users int) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -183,7 +183,7 @@ func (d *demo) balanced(ctx context.Context) error {
 	return nil
 }
 
-// kill is kill -9.
+// kill records the loss of a node and kills its agent.
 func (d *demo) kill(ctx context.Context, n *node) error {
 	d.Say("   kill -9 %s", n.Name)
 	at := d.rec.Now()
@@ -195,7 +195,7 @@ func (d *demo) kill(ctx context.Context, n *node) error {
 	return syscall.Kill(n.PID, syscall.SIGKILL)
 }
 
-// revive runs the commands that the demo printed, and waits until all is well.
+// revive restarts agents with the commands that the demo printed, and waits until the cluster is healthy.
 func (d *demo) revive(ctx context.Context, nodes ...*node) error {
 	for _, n := range nodes {
 		n.again = &cluster.Process{Name: n.Name, Args: strings.Fields(n.Start), Log: filepath.Join(d.dir, n.Name+".log")}
@@ -206,14 +206,14 @@ func (d *demo) revive(ctx context.Context, nodes ...*node) error {
 	}
 	err := cluster.Until(ctx, 30*time.Second, "all agents have caught up", func(ctx context.Context) error {
 		var most uint64
-		for _, n := range slices.Concat(d.Nodes, d.Nodes) { // the second time with what the first has shown
+		for _, n := range slices.Concat(d.Nodes, d.Nodes) { // the second pass compares each node with the highest index of the first
 			s, err := n.client.Status(ctx, api.Stale())
 			switch {
 			case err != nil:
 				return err
 			case !s.Quorum, s.Counts.EnginesHealthy != len(d.Nodes), s.Servers.Reachable != len(d.Nodes):
 				return fmt.Errorf("%s does not see all", n.Name)
-			case s.Index+100 < most: // others go on writing
+			case s.Index+100 < most: // allow some lag, because clients are still writing
 				return fmt.Errorf("%s is behind", n.Name)
 			}
 			most = max(most, s.Index)
@@ -229,7 +229,7 @@ func (d *demo) revive(ctx context.Context, nodes ...*node) error {
 	return err
 }
 
-// killEach kills every agent once, the central node last: it is a door and an owner to some users each time.
+// killEach kills every agent once, the central node last. Each victim is the door of some users and owns some sessions.
 func (d *demo) killEach(ctx context.Context) error {
 	for range d.Nodes[1:] {
 		slices.SortStableFunc(d.Nodes, func(a, b *node) int { return len(d.lossesOf(a)) - len(d.lossesOf(b)) })
@@ -277,7 +277,7 @@ func (d *demo) killOne(ctx context.Context, n *node) error {
 	return d.revive(ctx, n)
 }
 
-// killTwo leaves one of three.
+// killTwo kills two of the three agents, and checks the survivor.
 func (d *demo) killTwo(ctx context.Context) error {
 	last, dead := d.Nodes[0], d.Nodes[1:]
 	for _, n := range dead {
@@ -311,7 +311,7 @@ func (d *demo) killTwo(ctx context.Context) error {
 	return d.revive(ctx, dead...)
 }
 
-// usher is the command, pointed at a node.
+// usher returns an usher command that connects to n.
 func (d *demo) usher(ctx context.Context, n *node, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, d.Binary, args...)
 	cmd.Env = append(os.Environ(), "USHER_ADDRESS="+n.API, "USHER_TOKEN="+d.Token)
@@ -340,7 +340,7 @@ func (d *demo) refused(ctx context.Context, last *node) error {
 	return errors.Join(wrong...)
 }
 
-// judge ends the clients, and holds what they saw against what was done.
+// judge stops the clients and checks their history.
 func (d *demo) judge(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()

@@ -19,19 +19,18 @@ import (
 
 // Goals of an overloaded cluster.
 const (
-	recoverWithin = 60 * time.Second // until all is well, whatever happened
-	answerWithin  = 2 * time.Second  // of an agent on its socket, meanwhile
+	recoverWithin = 60 * time.Second // time limit for the cluster to recover from any event
+	answerWithin  = 2 * time.Second  // time limit for an agent's responses on its socket during recovery
 	goneFor       = 15 * time.Second // how long killed agents stay away
 )
 
-// Overload lets far more agents than this machine has cores for come up and die together, and fails unless the
-// cluster comes out of each by itself.
+// Overload starts and kills far more agents at once than the machine has cores. The cluster must recover automatically each time.
 func Overload(ctx context.Context, args []string, out, progress io.Writer) error {
 	nodes, runs, patience := 30, 10, 2*recoverWithin
 	r, err := report.Parse(ctx, "overload", args, out, progress, func(f *flag.FlagSet) {
 		f.IntVar(&nodes, "nodes", nodes, "agents")
 		f.IntVar(&runs, "runs", runs, "clusters, one after the other")
-		f.DurationVar(&patience, "patience", patience, "how long each of them may take before it is given up")
+		f.DurationVar(&patience, "patience", patience, "time limit for each recovery")
 	})
 	if err != nil {
 		return err
@@ -39,7 +38,7 @@ func Overload(ctx context.Context, args []string, out, progress io.Writer) error
 	if nodes < 6 || runs < 1 {
 		return fmt.Errorf("%w: --nodes is at least 6, --runs at least 1", report.ErrUsage)
 	}
-	table := report.Table{Head: []string{"run", "what", "well after", "slowest answer", "processor"}, Left: 2}
+	table := report.Table{Head: []string{"run", "what", "healthy after", "slowest response", "processor"}, Left: 2}
 	var missed error
 	for i := range runs {
 		o := overload{run: i + 1, patience: patience, say: r.Say}
@@ -55,7 +54,7 @@ func Overload(ctx context.Context, args []string, out, progress io.Writer) error
 	return errors.Join(r.Finish(nil, []report.Table{table}), missed)
 }
 
-// overload is one cluster's way through all of it.
+// overload is one run of the scenario on one cluster.
 type overload struct {
 	*cluster.Cluster
 	run      int
@@ -115,7 +114,7 @@ func (o *overload) on(ctx context.Context, binary string, nodes int) (err error)
 	return o.missed
 }
 
-// step does something to the agents and waits until those that shall be well are. A missed goal ends nothing.
+// step calls do and waits until the agents in well are healthy. A missed goal is recorded, but does not stop the run.
 func (o *overload) step(ctx context.Context, what string, do func() error, well []*cluster.Agent) error {
 	asking, stop := context.WithCancel(ctx)
 	defer stop()
@@ -136,13 +135,13 @@ func (o *overload) step(ctx context.Context, what string, do func() error, well 
 	asks.Wait()
 	after, lost := cluster.Processor(ctx, pids...)
 	err = errors.Join(err, lost)
-	o.say("run %d: %s: well after %s, the slowest answer took %s", o.run, what, took.Round(100*time.Millisecond), slowest.Round(time.Millisecond))
+	o.say("run %d: %s: healthy after %s, the slowest response took %s", o.run, what, took.Round(100*time.Millisecond), slowest.Round(time.Millisecond))
 	o.rows = append(o.rows, []string{fmt.Sprint(o.run), what, fmt.Sprintf("%.1f s", took.Seconds()), fmt.Sprintf("%d ms", slowest.Milliseconds()), fmt.Sprintf("%.0f s", (after - before).Seconds())})
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", what, err)
 	case took > recoverWithin:
-		o.missed = errors.Join(o.missed, fmt.Errorf("%w: %s: well after %s", report.ErrMissed, what, took))
+		o.missed = errors.Join(o.missed, fmt.Errorf("%w: %s: healthy after %s", report.ErrMissed, what, took))
 	}
 	if slowest > answerWithin {
 		o.missed = errors.Join(o.missed, fmt.Errorf("%w: %s: an agent answered after %s", report.ErrMissed, what, slowest))

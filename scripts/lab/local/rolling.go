@@ -30,8 +30,7 @@ const (
 	betweenPiece = 100 * time.Millisecond
 )
 
-// balancer is HAProxy as somebody would put it in front: it probes the status page, and
-// tries another door only when it could not connect to one.
+// balancer is a typical HAProxy configuration: it probes the status page, and retries at another door only if it cannot connect.
 const balancer = `global
   maxconn 8000
 defaults
@@ -144,7 +143,7 @@ func balance(ctx context.Context, haproxy string, c *cluster.Cluster) (front str
 	return free[0], p, nil
 }
 
-// echo is an engine that tells what came: its name, the method, and the bytes of the body.
+// echo is an engine that responds with its name, the request method and the body size.
 type echo struct {
 	name, at string
 	srv      *http.Server
@@ -183,7 +182,7 @@ type crowd struct {
 	first error
 }
 
-// begin opens a session for each, and has them work.
+// begin opens n sessions and starts their users.
 func (c *crowd) begin(ctx context.Context, n int) error {
 	ctx, c.cancel = context.WithCancel(ctx)
 	opened, room := make(chan error, n), make(chan struct{}, 50)
@@ -206,7 +205,7 @@ func (c *crowd) begin(ctx context.Context, n int) error {
 	return nil
 }
 
-// end sends them home.
+// end stops the users, and returns an error if any request failed.
 func (c *crowd) end() error {
 	c.cancel()
 	c.users.Wait()
@@ -216,14 +215,14 @@ func (c *crowd) end() error {
 	return nil
 }
 
-// visitor is one of them.
+// visitor is one user of a crowd.
 type visitor struct {
 	crowd  *crowd
 	cookie string
 	engine string
 }
 
-// work asks once a second.
+// work sends about one request per second until ctx ends.
 func (u *visitor) work(ctx context.Context) {
 	for n := 1; cluster.Sleep(ctx, time.Second/2+rand.N(time.Second)) == nil; n++ {
 		began := time.Now()
@@ -242,7 +241,7 @@ func (u *visitor) work(ctx context.Context) {
 	}
 }
 
-// visit makes one request, and fails unless it is answered by 200 and came whole.
+// visit sends one request, and checks that it gets a 200 and that the engine received the whole body.
 func (u *visitor) visit(ctx context.Context, n int) error {
 	method, size := http.MethodGet, 0
 	var body io.Reader = http.NoBody
@@ -286,7 +285,7 @@ func (u *visitor) visit(ctx context.Context, n int) error {
 	return nil
 }
 
-// slowBody comes in pieces.
+// slowBody is a request body that pauses between pieces.
 type slowBody struct{ given int }
 
 func (b *slowBody) Read(p []byte) (int, error) {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// visitor is a browser that comes with its cookies, to whatever door.
+// visitor simulates a browser that sends its cookies to any door.
 type visitor struct{ cookies map[string]string }
 
 // knock makes one request.
@@ -41,7 +41,7 @@ func (v *visitor) knock(ctx context.Context, n *world.Node) error {
 	return nil
 }
 
-// doors lets everybody knock at these doors, with the cookies of before.
+// doors sends a request from every visitor, with its existing cookies, spread over the given nodes.
 func (s *stage) doors(ctx context.Context, nodes ...*world.Node) error {
 	for i, v := range s.visitors {
 		if err := v.knock(ctx, nodes[i%len(nodes)]); err != nil {
@@ -51,12 +51,12 @@ func (s *stage) doors(ctx context.Context, nodes ...*world.Node) error {
 	return nil
 }
 
-// servesWithin gives doors a moment.
+// servesWithin waits up to limit for the nodes' doors to serve all visitors.
 func (s *stage) servesWithin(ctx context.Context, limit time.Duration, nodes ...*world.Node) error {
 	return cluster.Until(ctx, limit, "the doors serve", func(ctx context.Context) error { return s.doors(ctx, nodes...) })
 }
 
-// collect reads all that the ledger may be about.
+// collect reads the settings, tasks, tokens and runs that the ledger may refer to.
 func collect(ctx context.Context, c *api.Client) (found, error) {
 	f := found{aSetting: {}, aTask: {}, aToken: {}, aRun: {}}
 	settings, err := c.Settings(ctx, api.Page(1000, ""))
@@ -96,14 +96,14 @@ func each[T any](ctx context.Context, page func(context.Context, ...api.Option) 
 	}
 }
 
-// How many tokens are tried: of those that have to be good, and of the others, after some of
-// which nobody from that address is let in for a while.
+// The numbers of valid and of lost tokens to test. Few lost ones are tested, because repeated failures block the client's address
+// for a while.
 const (
 	goodTried = 12
 	badTried  = 2
 )
 
-// tokens tries API tokens: those that were acknowledged are good, those that are lost are not.
+// tokens checks that acknowledged API tokens work, and that those announced as lost do not.
 func (s *stage) tokens(ctx context.Context, n *world.Node, tries []try) error {
 	good, bad := 0, 0
 	for i := len(tries) - 1; i >= 0; i-- { // the newest first

@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// desk is what restore --over brings back: settings that were set, and tasks.
+// desk holds what restore --over restores: the explicitly set settings, and the tasks.
 type desk struct {
 	Settings map[string]string
 	Tasks    map[string]api.TaskSpec
@@ -29,8 +29,8 @@ func (s *stage) desk(ctx context.Context, n *world.Node) (desk, error) {
 	return d, errors.Join(err, each(ctx, n.Client.Tasks, func(t api.Task) { d.Tasks[t.Name] = t.TaskSpec }))
 }
 
-// wrongChange changes settings and tasks, and brings those of a snapshot back. Tokens go on
-// being made all the time.
+// wrongChange makes mistaken changes to settings and tasks, and restores them from a snapshot. Clients keep creating tokens
+// throughout.
 func wrongChange(ctx context.Context, s *stage) error {
 	s.ledger.onlyTokens()
 	n := s.w.Nodes[s.rng.IntN(3)]
@@ -76,7 +76,7 @@ func wrongChange(ctx context.Context, s *stage) error {
 		return err
 	}
 	if _, there := now.Tasks["wrong"]; !there || now.Settings["snapshot.keep"] != "3" {
-		return errors.New("nobody agreed, and it was done")
+		return errors.New("the restore was applied without confirmation")
 	}
 	if _, err := s.types(ctx, n, done, lineOver, means, "--yes"); err != nil {
 		return err
@@ -88,13 +88,13 @@ func wrongChange(ctx context.Context, s *stage) error {
 	if d := cmp.Diff(before, after); d != "" {
 		return fmt.Errorf("settings and tasks are not as they were (-before +after):\n%s", d)
 	}
-	// The value is the one of before, under a revision of its own.
+	// The setting has its old value again, but with a new revision.
 	s.ledger.add(try{Kind: aSetting, Name: cluster.Setting(firstKey), Value: before.Settings[cluster.Setting(firstKey)]})
 	s.saw("%d wrong changes were listed and taken back, no other", len(changed))
 	return nil
 }
 
-// spoil makes wrong changes, and returns their names in order.
+// spoil makes the mistaken changes and returns their sorted names.
 func (s *stage) spoil(ctx context.Context, n *world.Node, before desk) ([]string, error) {
 	names := slices.Sorted(maps.Keys(before.Tasks))
 	gone, other := names[0], names[1]

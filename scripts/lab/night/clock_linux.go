@@ -15,21 +15,20 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// clockWithin is how far the time of a command may be from when its client wrote: what the
-// leader corrects, and what is cut off.
+// clockWithin is the allowed difference between a command's timestamp and the time of its request. It covers the leader's
+// corrections and rounding.
 const clockWithin = 5 * time.Second
 
-// wrongClock sets the clock of whoever leads, and then that of another one; at
-// last it asks that one to lead.
+// wrongClock skews the leader's clock and then a follower's, and finally tries to make that follower the leader.
 func wrongClock(ctx context.Context, s *stage) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
 		return err
 	}
-	// Further ahead than an hour sessions are too old, and further back nobody would believe the
-	// certificates of a young cluster.
+	// Offsets stay under an hour. Further ahead, sessions would expire; further back, a new cluster's certificates would not be
+	// valid yet.
 	wrong := []time.Duration{time.Minute, 10 * time.Minute, 40 * time.Minute, -time.Minute, -10 * time.Minute, -40 * time.Minute}
-	first := s.rng.IntN(3) // ahead: the state's time would follow at once
+	first := s.rng.IntN(3) // a forward offset, which could otherwise advance the state's time at once
 	ahead, other := wrong[first], wrong[(first+1+s.rng.IntN(len(wrong)-1))%len(wrong)]
 	if err := s.clockOf(ctx, leader, ahead); err != nil {
 		return err
@@ -56,7 +55,7 @@ func wrongClock(ctx context.Context, s *stage) error {
 	return err
 }
 
-// clockOf sets a node's clock, sees that usher says so, and sets it right.
+// clockOf skews a node's clock, checks that usher doctor reports it, and corrects it.
 func (s *stage) clockOf(ctx context.Context, n *world.Node, ahead time.Duration) error {
 	s.lost(n, history.LossUnknown)
 	if err := n.SetClock(ahead); err != nil {
@@ -81,7 +80,7 @@ func (s *stage) clockOf(ctx context.Context, n *world.Node, ahead time.Duration)
 	return nil
 }
 
-// doesNotLead asks a node whose clock is wrong to lead.
+// doesNotLead checks that a node with a wrong clock gives up the leadership.
 func (s *stage) doesNotLead(ctx context.Context, n *world.Node, ahead time.Duration) error {
 	s.lost(n, history.LossUnknown)
 	if err := n.SetClock(ahead); err != nil {
@@ -118,8 +117,7 @@ func (s *stage) doesNotLead(ctx context.Context, n *world.Node, ahead time.Durat
 	return nil
 }
 
-// stateTime reads the times that the state gave to tokens: they never go back, and are about
-// when their clients wrote.
+// stateTime checks that the tokens' creation times never decrease, and are close to the times of their requests.
 func (s *stage) stateTime(ctx context.Context) error {
 	var rows []api.Token
 	if err := each(ctx, s.w.Nodes[0].Client.Tokens, func(t api.Token) { rows = append(rows, t) }); err != nil {

@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// allDisks loses every server, and goes on with a snapshot on other machines. One old machine
-// comes back later.
+// allDisks loses every node and restores a snapshot on new machines. One old machine returns later.
 func allDisks(ctx context.Context, s *stage) error {
 	old := s.w.Nodes
 	file := filepath.Join(s.w.Dir, "saved.usher-snapshot")
@@ -37,7 +36,7 @@ func allDisks(ctx context.Context, s *stage) error {
 	return errors.Join(s.restored(ctx, file, s.said), s.comesBack(ctx, back))
 }
 
-// restored does what the page says: the first machine, then the others.
+// restored follows the runbook: it restores the snapshot on the first machine, and joins the others.
 func (s *stage) restored(ctx context.Context, file string, before said) error {
 	key, err := s.keyFile()
 	if err != nil {
@@ -84,7 +83,7 @@ func (s *stage) restored(ctx context.Context, file string, before said) error {
 
 var adminToken = regexp.MustCompile(`(?m)^admin token +(\S+)$`)
 
-// comesBack starts a machine of the old cluster, and clears it as the page says.
+// comesBack starts a machine of the old cluster, and then wipes it as the runbook describes.
 func (s *stage) comesBack(ctx context.Context, old *world.Node) error {
 	if err := old.Start(); err != nil {
 		return err

@@ -1,12 +1,11 @@
-// Package night goes through the nights of docs/runbook.md with real agents: it brings about
-// what a page is for, does what the page says with the commands that it prints, and checks that
-// what was acknowledged before is there after, or that a command had said it would not be.
+// Package night rehearses the incidents ("nights") of docs/runbook.md with real agents. It causes each incident, runs the runbook's
+// exact commands, and checks that every acknowledged write survives, unless a command announced its loss.
 //
-//	world up, load on: settings, tasks, runs, API tokens, sessions
-//	    ledger: each write with its revision, and how it ended
-//	the night: disks lost, a disk full, a clock wrong, ...
-//	    book: only commands that the page prints
-//	    said: what the commands printed, before anything was changed
-//	after: ledger against the state and what was said; a whole cluster, equal states on the
-//	    disks, doors that serve, a write, nothing leaked
+//	start the cluster and the load: settings, tasks, runs, API tokens, sessions
+//	    ledger: each write with its revision and outcome
+//	cause the incident: lost disks, a full disk, a wrong clock, ...
+//	    book: the commands in the runbook
+//	    said: the loss that a command announced before it changed anything
+//	check: the ledger against the state and the announcement; a healthy cluster, equal
+//	    states on disk, working doors, a successful write, no leaks
 package night

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// end checks what has to be so after each night.
+// end runs the checks that apply after every incident.
 func (s *stage) end(ctx context.Context, before []world.Resources) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute)
 	defer cancel()
@@ -23,7 +23,7 @@ func (s *stage) end(ctx context.Context, before []world.Resources) error {
 		return err
 	}
 	if voters := len(s.w.Nodes); voters < 3 {
-		return fmt.Errorf("there are %d servers in the end, not three", voters)
+		return fmt.Errorf("the cluster ended with %d nodes, not three", voters)
 	}
 	for _, n := range s.w.Nodes {
 		if err := s.servesWithin(ctx, 10*time.Second, n); err != nil {
@@ -50,7 +50,7 @@ func (s *stage) end(ctx context.Context, before []world.Resources) error {
 	for _, n := range s.w.Nodes {
 		for _, d := range n.Deaths() {
 			if !d.Excused {
-				return fmt.Errorf("%s ended by itself with %d: %s", d.Node, d.Code, d.Words)
+				return fmt.Errorf("%s exited unexpectedly with code %d: %s", d.Node, d.Code, d.Words)
 			}
 		}
 	}
@@ -61,7 +61,7 @@ func (s *stage) end(ctx context.Context, before []world.Resources) error {
 	return judgeHistory(in, s.dir)
 }
 
-// acknowledged holds the ledger, and the load's writes of settings, against the state.
+// acknowledged compares the ledger and the load's setting writes with the final state.
 func (s *stage) acknowledged(ctx context.Context) error {
 	n := s.w.Nodes[s.rng.IntN(len(s.w.Nodes))]
 	is, err := collect(ctx, n.Client)
@@ -83,10 +83,10 @@ func (s *stage) acknowledged(ctx context.Context) error {
 		return errors.New("acknowledged writes: " + strings.Join(v.Wrong, "; "))
 	}
 	if v.Acknowledged < 50 {
-		return fmt.Errorf("only %d writes were acknowledged: that shows nothing", v.Acknowledged)
+		return fmt.Errorf("only %d writes were acknowledged, too few for a meaningful test", v.Acknowledged)
 	}
 	if s.mustLose && v.Lost == 0 {
-		return errors.New("nothing was lost: that shows nothing")
+		return errors.New("no write was lost, so the scenario tested nothing")
 	}
 	return s.tokens(ctx, n, tries)
 }
@@ -105,8 +105,7 @@ func (s *stage) loadWrites() ([]try, error) {
 		if o.Kind != history.Write && o.Kind != history.CompareAndSet || o.Outcome == history.Refused {
 			continue
 		}
-		// Without a revision somebody else's later write was shown: then nothing is known of where
-		// this one stands.
+		// A write has no revision if its response showed a later write. Its position in the order is then unknown.
 		out = append(out, try{
 			Kind: aSetting, Name: o.Key, Value: o.Value, Revision: o.Revision, OK: o.Outcome == history.OK && o.Revision != 0,
 			Begin: s.began.Add(o.Begin), End: s.began.Add(o.End),
@@ -115,7 +114,7 @@ func (s *stage) loadWrites() ([]try, error) {
 	return out, nil
 }
 
-// history ends the load of a cluster that lives, and reads what it has to be judged by.
+// history stops the load and collects the input for the history checks. It does nothing if the cluster did not survive.
 func (s *stage) history(ctx context.Context) ([]history.NodeState, history.Input, error) {
 	var in history.Input
 	if !s.lives {
@@ -149,7 +148,7 @@ func (s *stage) history(ctx context.Context) ([]history.NodeState, history.Input
 	return nodes, in, s.rec.Close()
 }
 
-// onDisks stops the agents: what is on their disks has to be the same, and what they said.
+// onDisks stops the agents, checks that their stored states are equal, and records the hashes in nodes.
 func (s *stage) onDisks(ctx context.Context, nodes []history.NodeState) error {
 	all, at, err := s.w.Stored(ctx)
 	if err != nil {
@@ -168,7 +167,7 @@ func (s *stage) onDisks(ctx context.Context, nodes []history.NodeState) error {
 	return nil
 }
 
-// judgeHistory is the judgement of any run of the laboratory.
+// judgeHistory runs the laboratory's standard history checks.
 func judgeHistory(in history.Input, dir string) error {
 	report := history.Check(in)
 	if err := writeJSON(filepath.Join(dir, "verdicts.json"), report); err != nil {

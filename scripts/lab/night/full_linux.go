@@ -15,11 +15,11 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// full lets what the page names as what may go take all the room on a node's disk.
+// full fills a node's disk with the kinds of files that the runbook says may be deleted.
 func full(ctx context.Context, s *stage) error {
 	victim := s.w.Nodes[s.rng.IntN(3)]
 	other := s.w.Others(victim)[0]
-	s.lost(victim, history.LossRestarted) // again and again
+	s.lost(victim, history.LossRestarted) // the agent exits repeatedly
 	pardon := victim.Excuse()
 	old := []string{
 		filepath.Join(victim.Data(), "raft.rolled-back-20260101T000000"), filepath.Join(victim.Data(), "before-recovery-20260101T000000"),
@@ -57,7 +57,7 @@ func full(ctx context.Context, s *stage) error {
 			return err
 		}
 	}
-	// systemd starts it again, and so does the world.
+	// The laboratory restarts the agent automatically, as systemd would.
 	if err := s.w.Whole(ctx, wholeWithin); err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (s *stage) doctorSays(ctx context.Context, n *world.Node, check string) err
 	return errors.Join(err, s.transcript(n, a))
 }
 
-// failsAt reports whether one of doctor's lines is a failure of the check, and goes on like that.
+// failsAt reports whether the output of usher doctor has a failure whose text starts with check.
 func failsAt(text, check string) bool {
 	for line := range strings.Lines(text) {
 		if rest, failed := strings.CutPrefix(line, "failed "); failed && strings.HasPrefix(strings.Join(apart.Split(strings.TrimSpace(rest), -1), "  "), check) {
@@ -106,8 +106,8 @@ func failsAt(text, check string) bool {
 	return false
 }
 
-// endsOver writes much, until the agent has ended twice: it goes on while the room lasts that
-// its log has taken beforehand. Its log says what the page says.
+// endsOver writes heavily until the agent has exited twice, which happens only once its preallocated log space runs out. It checks
+// that the agent logs the error that the runbook quotes.
 func (s *stage) endsOver(ctx context.Context, victim *world.Node) error {
 	const writers = 24
 	others := s.w.Others(victim)
@@ -131,20 +131,20 @@ func (s *stage) endsOver(ctx context.Context, victim *world.Node) error {
 	})
 }
 
-// stuff fills the log: a task is paused again and again, for long reasons.
+// stuff fills the Raft log by repeatedly pausing a task with a long reason.
 func stuff(ctx context.Context, n *world.Node, task string) {
 	reason := strings.Repeat("room ", 48)
 	for i := 0; ctx.Err() == nil; i++ {
 		try, cancel := context.WithTimeout(ctx, writePatient)
 		if i%100 == 0 {
-			_, _ = n.Client.PutTask(try, task, specOf(0)) // again and again: an answer may be lost
+			_, _ = n.Client.PutTask(try, task, specOf(0)) // repeated in case an earlier attempt failed
 		}
 		_, _ = n.Client.PauseTask(try, task, fmt.Sprintf("%d %s", i, reason))
 		cancel()
 	}
 }
 
-// caughtUp compares the indexes that two nodes show.
+// caughtUp waits until n has reached the current index of than.
 func (s *stage) caughtUp(ctx context.Context, n, than *world.Node) error {
 	want, err := s.indexOf(ctx, than)
 	if err != nil {

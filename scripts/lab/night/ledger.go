@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// kind is what was written.
+// kind is the type of a written object.
 type kind string
 
 const (
@@ -16,10 +16,10 @@ const (
 	aRun     kind = "run of a task"
 )
 
-// try is one write, tried once. A name is used once, but for settings.
+// try is a single write attempt. Names are unique, except those of settings.
 type try struct {
 	Kind       kind
-	Name       string // key, name, or occurrence; of a run that was not acknowledged ""
+	Name       string // key, name or occurrence ID; empty for an unacknowledged run
 	Value      string
 	Revision   uint64 // of the row, when it was acknowledged
 	OK         bool   // acknowledged; otherwise it may have happened or not
@@ -37,13 +37,13 @@ type row struct {
 	Modified uint64
 }
 
-// found is the state after the night.
+// found is the state after the incident.
 type found map[kind]map[string]row
 
-// verdict is what became of the writes.
+// verdict summarizes which writes survived.
 type verdict struct {
 	Acknowledged, Lost int
-	Wrong              []string // the smallest evidence
+	Wrong              []string // the first few violations
 }
 
 const maxWrong = 5
@@ -54,11 +54,11 @@ func (v *verdict) wrong(format string, args ...any) {
 	}
 }
 
-// stampSlack is by how much the time of a command may be before that when its client began:
-// stamps are cut to milliseconds, and what is printed to seconds.
+// stampSlack is how far a command's timestamp may precede its request, because timestamps are truncated to milliseconds and printed
+// in seconds.
 const stampSlack = time.Second + 10*time.Millisecond
 
-// judge compares what was acknowledged with what is there, and both with what was said.
+// judge compares the acknowledged writes with the final state and with the announced loss.
 func judge(tries []try, is found, s said) verdict {
 	var v verdict
 	settings := map[string][]try{}
@@ -94,7 +94,7 @@ func judge(tries []try, is found, s said) verdict {
 	return v
 }
 
-// times holds the time that was said against an acknowledged write.
+// times checks an acknowledged write against the announced time of the last surviving change.
 func (v *verdict) times(t try, s said, lost bool) {
 	if s.Revision == 0 || s.AsOf.IsZero() {
 		return
@@ -107,8 +107,7 @@ func (v *verdict) times(t try, s said, lost bool) {
 	}
 }
 
-// setting judges the row of a key: it is the last one that was acknowledged and kept, or that of
-// a later write whose outcome nobody knows.
+// setting checks that a key holds its last surviving acknowledged write, or a later write with an unknown outcome.
 func (v *verdict) setting(key string, all []try, got row, s said) {
 	var last, next *try
 	for i := range all {

@@ -16,10 +16,10 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// skipped is by how much at least revisions go on higher after a recovery.
+// skipped is the minimum jump in revisions after a recovery.
 const skipped = 1_000_000
 
-// majority loses two of three disks. The survivor is any, and has all that came to it.
+// majority loses two of three disks, and recovers from a random survivor that has every entry it received.
 func majority(ctx context.Context, s *stage) error {
 	survivor := s.w.Nodes[s.rng.IntN(3)]
 	fresh := []*world.Node{s.w.Spare[0], s.w.Others(survivor)[s.rng.IntN(2)]} // a new machine, and an old one with a new disk
@@ -36,8 +36,7 @@ func majority(ctx context.Context, s *stage) error {
 	return s.threeAgain(ctx, survivor, fresh...)
 }
 
-// majorityBehind is the same with a survivor that was cut off for a while before: much that
-// was acknowledged has never come to it.
+// majorityBehind is like majority, but the survivor was cut off beforehand and lacks many acknowledged writes.
 func majorityBehind(ctx context.Context, s *stage) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
@@ -66,8 +65,8 @@ func majorityBehind(ctx context.Context, s *stage) error {
 	return s.threeAgain(ctx, survivor, fresh...)
 }
 
-// majorityOfFive loses three of five disks. Of the two survivors one had been cut off: the
-// other one is chosen, and the command does not let anybody choose otherwise.
+// majorityOfFive loses three of five disks. One of the two survivors was cut off beforehand, and usher recover must refuse to run
+// on it.
 func majorityOfFive(ctx context.Context, s *stage) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
@@ -137,7 +136,7 @@ func (s *stage) disksLost(ctx context.Context, nodes ...*world.Node) error {
 	return errors.Join(errs...)
 }
 
-// withoutMajority is what somebody sees before the page is opened.
+// withoutMajority checks the symptoms that an operator sees before turning to the runbook.
 func (s *stage) withoutMajority(ctx context.Context, survivor *world.Node) error {
 	if err := s.status(ctx, survivor, "no quorum"); err != nil {
 		return err
@@ -165,7 +164,7 @@ func (s *stage) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
 	return strconv.ParseUint(m[1], 10, 64)
 }
 
-// theNewest chooses the survivor as the page says, and tries the wrong one.
+// theNewest identifies the newer survivor as the runbook describes, and checks that recovery from the older one is refused.
 func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	a, err := s.indexOf(ctx, newest)
 	if err != nil {
@@ -210,7 +209,8 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	return errors.Join(s.starts(old), s.starts(newest))
 }
 
-// recovers makes the survivor a cluster of one, as the page says; other is one that answers.
+// recovers turns the survivor into a single-node cluster, following the runbook. other, if not nil, is another node that is still
+// reachable.
 func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error {
 	if err := s.stops(ctx, survivor); err != nil {
 		return err
@@ -233,7 +233,7 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 		return err
 	}
 	if same, err := saidByRecover(again.Err); err != nil || same != s.said {
-		return fmt.Errorf("nobody agreed, and usher recover says something else then: %+v, %+v, %w", s.said, same, err)
+		return fmt.Errorf("an unconfirmed usher recover changed what it reports: %+v, %+v, %w", s.said, same, err)
 	}
 	if _, err := s.types(ctx, survivor, done, lineRecover, nil, append(own, "--yes")...); err != nil {
 		return err
@@ -256,7 +256,7 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 	return nil
 }
 
-// cleared clears a survivor that was not chosen.
+// cleared wipes a survivor that was not chosen.
 func (s *stage) cleared(ctx context.Context, n *world.Node) error {
 	defer n.Excuse()() // its agent is told that it was removed
 	if err := s.stops(ctx, n); err != nil {
@@ -266,7 +266,7 @@ func (s *stage) cleared(ctx context.Context, n *world.Node) error {
 	return err
 }
 
-// threeAgain lets machines join, and looks through what the page says last.
+// threeAgain joins the new machines and runs the runbook's final checks.
 func (s *stage) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*world.Node) error {
 	fresh = slices.Clone(fresh)
 	token, err := s.types(ctx, survivor, done, lineJoinToken, nil)
@@ -287,6 +287,6 @@ func (s *stage) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*
 			return err
 		}
 	}
-	s.saw("three servers again: %s, %s and %s", survivor.Name, fresh[0].Name, fresh[1].Name)
+	s.saw("three nodes again: %s, %s and %s", survivor.Name, fresh[0].Name, fresh[1].Name)
 	return nil
 }

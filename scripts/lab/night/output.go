@@ -8,11 +8,10 @@ import (
 	"time"
 )
 
-// said is what a command said would be kept: all up to a revision. The zero value means
-// that nothing is lost.
+// said is a command's announcement that only changes up to Revision survive. The zero value means that nothing is lost.
 type said struct {
 	Revision uint64
-	AsOf     time.Time // of the last change that is kept, in whole seconds, cut off
+	AsOf     time.Time // time of the last surviving change, truncated to seconds
 }
 
 var (
@@ -24,7 +23,7 @@ var (
 	joinCommand   = regexp.MustCompile(`(?m)^ *USHER_JOIN_TOKEN=(\S+) usher agent (.+)$`)
 )
 
-// saidByRecover reads what usher recover shows before it asks.
+// saidByRecover parses what usher recover prints before its confirmation prompt.
 func saidByRecover(text string) (said, error) {
 	s, err := saidAs(recoverState.FindStringSubmatch(text))
 	if err != nil {
@@ -65,8 +64,8 @@ func joining(text string) (env, args []string, err error) {
 	return []string{"USHER_JOIN_TOKEN=" + m[1]}, strings.Fields(m[2]), nil
 }
 
-// cellsOf are the rows of a table that a command printed, from behind its head, whose first
-// word is given, to the next empty line. Cells stand at least two blanks apart.
+// cellsOf parses a table in a command's output, from the heading that starts with first to the next empty line. Cells are separated
+// by at least two spaces.
 func cellsOf(text, first string) [][]string {
 	var out [][]string
 	in := false

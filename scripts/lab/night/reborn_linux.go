@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// reborn loses a node's disk, and lets its machine take its place again.
+// reborn loses a node's disk, and rejoins the machine under the same name.
 func reborn(ctx context.Context, s *stage) error {
 	victim := s.w.Nodes[s.rng.IntN(3)]
 	helper := s.w.Others(victim)[s.rng.IntN(2)]
@@ -54,7 +54,7 @@ func reborn(ctx context.Context, s *stage) error {
 	return errors.Join(s.sameNode(ctx, helper, before), s.wait(ctx, 2*time.Second))
 }
 
-// sameNode compares what the page says stays, and that the identity does not.
+// sameNode checks that the replaced node has a new ID, but keeps the properties that the runbook promises.
 func (s *stage) sameNode(ctx context.Context, at *world.Node, before api.Node) error {
 	after, err := at.Client.Node(ctx, before.Name)
 	if err != nil {

@@ -17,12 +17,12 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Name is the word behind lab.sh that asks for the nights.
+// Name is the name of the lab.sh subcommand.
 const Name = "nights"
 
 var errFailed = errors.New("a night has failed")
 
-// nights are all of them, in the order of the runbook.
+// nights returns all incidents, in the order of the runbook.
 func nights() []night {
 	return []night{
 		{name: "majority", about: "two of three disks are lost, and the survivor goes on", nodes: 3, spare: 2, do: majority},
@@ -36,17 +36,17 @@ func nights() []night {
 	}
 }
 
-// result is what became of a night.
+// result is the outcome of one rehearsal.
 type result struct {
 	Night        string        `json:"night"`
 	Took         time.Duration `json:"took"`
 	Acknowledged int           `json:"acknowledged"`
-	Lost         int           `json:"lost"` // of these, all as was said
+	Lost         int           `json:"lost"` // acknowledged writes that were lost, as announced
 	Checked      []string      `json:"checked"`
 	Failed       string        `json:"failed,omitempty"`
 }
 
-// options are the command line.
+// options holds the parsed command line.
 type options struct {
 	trial.Run
 	book   string
@@ -58,8 +58,8 @@ func parse(ctx context.Context, args []string, out, progress io.Writer) (o optio
 	var only string
 	o.Run, err = trial.Parse(ctx, "lab "+Name, args, out, progress, func(f *flag.FlagSet) {
 		f.StringVar(&only, "nights", "", "only these nights, such as reborn,full-disk")
-		f.StringVar(&o.book, "runbook", "docs/runbook.md", "the page whose commands are typed")
-		f.BoolVar(&o.list, "list", false, "list the nights, and end")
+		f.StringVar(&o.book, "runbook", "docs/runbook.md", "path of the runbook")
+		f.BoolVar(&o.list, "list", false, "list the incidents and exit")
 	})
 	if err != nil {
 		return o, err
@@ -90,7 +90,7 @@ func nightOf(name string) (night, bool) {
 	return night{}, false
 }
 
-// Run goes through the nights, one line each, and reports.
+// Run rehearses the selected incidents, printing one line for each and then a report.
 func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	o, err := parse(ctx, args, out, progress)
 	if err != nil {
@@ -133,7 +133,7 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	return nil
 }
 
-// once goes through one night. The error is an interruption, or of the laboratory.
+// once rehearses one incident. It returns an error only for an interruption or a failure of the laboratory itself.
 func (o options) once(ctx context.Context, i int, s *stage, out io.Writer) error {
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return fmt.Errorf("make the night's directory: %w", err)
@@ -159,11 +159,11 @@ func (o options) once(ctx context.Context, i int, s *stage, out io.Writer) error
 	if err := os.RemoveAll(s.dir); err != nil {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(s.dir)) // stays if another night's is in it
+	_ = os.Remove(filepath.Dir(s.dir)) // fails if it still holds another incident's files
 	return nil
 }
 
-// report is the table of the page.
+// report prints the table of results.
 func (o options) report(all []result) error {
 	t := report.Table{Head: []string{"night", "verdict", "what happened and was seen", "acknowledged before", "lost, as was said", "took"}, Left: 3}
 	for i, r := range all {

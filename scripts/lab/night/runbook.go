@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// book is the commands that a page prints: lines of its code, and code in its text.
+// book holds the commands in the runbook's code blocks and inline code.
 type book struct{ lines []string }
 
 func readBook(path string) (book, error) {
@@ -41,7 +41,7 @@ func bookOf(page string) book {
 	return b
 }
 
-// has is an error unless the page prints the line.
+// has returns an error unless the runbook contains line.
 func (b book) has(line string) error {
 	if slices.Contains(b.lines, line) {
 		return nil
@@ -49,8 +49,8 @@ func (b book) has(line string) error {
 	return fmt.Errorf("the runbook does not say %q", line)
 }
 
-// arguments are those of a line that begins with usher, without what the shell does behind
-// it. Words of the page that stand for something are replaced.
+// arguments returns the arguments of an usher command from the runbook, without shell redirections. means maps the runbook's
+// placeholders to actual values.
 func (b book) arguments(line string, means map[string]string) ([]string, error) {
 	if err := b.has(line); err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (b book) arguments(line string, means map[string]string) ([]string, error) 
 	return out, nil
 }
 
-// Lines of the runbook that are gone through, and words in them that stand for others.
+// The runbook's commands that the scenarios run, including their placeholders.
 const (
 	lineStatus      = "usher status"
 	lineStop        = "systemctl stop usher"

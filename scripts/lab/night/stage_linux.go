@@ -18,20 +18,19 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// night is one of the table.
+// night describes one incident.
 type night struct {
 	name  string
 	about string
 	nodes int
-	spare int // machines to join, or to begin anew on
-	// lives means that the cluster itself is not lost: its clients go on throughout, and their
-	// history is judged as in any run of the laboratory.
+	spare int // additional machines, for joining or restoring
+	// lives means that the cluster survives the incident. Its clients keep running, and their history gets the standard checks.
 	lives bool
-	quiet bool // nobody but the night itself changes settings and tasks
+	quiet bool // only the scenario itself changes settings and tasks
 	do    func(ctx context.Context, s *stage) error
 }
 
-// Bounds of a night's parts.
+// Time limits for the phases of a rehearsal.
 const (
 	startWithin = 2 * time.Minute
 	wholeWithin = 90 * time.Second
@@ -41,13 +40,13 @@ const (
 	giveUp      = 3 * time.Second // for clients of a cluster that is lost
 )
 
-// Load of a night, beside the ledger's.
+// The session load that runs in addition to the ledger's writers.
 const (
 	sessions = 40
 	knockers = 10 // sessions whose cookies are used again after the night
 )
 
-// stage is one night's world, and what is known of it. One goroutine goes through the night.
+// stage holds the cluster and the records of one rehearsal, which a single goroutine drives.
 type stage struct {
 	night
 	w        *world.World
@@ -66,18 +65,18 @@ type stage struct {
 	mu     sync.Mutex
 	losses []history.Loss
 	said   said
-	// mustLose: something that was acknowledged has to be lost, or the night shows nothing.
+	// mustLose means that the scenario is only meaningful if an acknowledged write is lost.
 	mustLose bool
 	alsoGood string // an API token that was printed this night
 	result   result
 }
 
-// play goes through the night. Its error is whatever went wrong.
+// play runs the rehearsal and returns any failure.
 func (s *stage) play(ctx context.Context, binary string) (err error) {
 	if s.w, err = world.Open(ctx, world.Config{Binary: binary, Nodes: s.nodes, Spare: s.spare, Disks: true, API: true}); err != nil {
 		return fmt.Errorf("make the world: %w", err)
 	}
-	defer func() { // an error of a death is kept by the caller
+	defer func() { // keep the logs of a failed rehearsal
 		if err != nil {
 			err = errors.Join(err, s.keepLogs())
 		}
@@ -143,7 +142,7 @@ func (s *stage) wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// release ends whoever still works, without waiting for what they do.
+// release stops all remaining clients without waiting for their operations.
 func (s *stage) release() {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -151,7 +150,7 @@ func (s *stage) release() {
 		s.ledger.stop()
 	}
 	if s.load != nil {
-		_ = s.load.Stop(over) // it says that it was not waited for
+		_ = s.load.Stop(over) // the error only says that operations were aborted
 	}
 }
 
@@ -160,10 +159,10 @@ func (s *stage) abandon(ctx context.Context) {
 	s.ledger.stop()
 	ctx, cancel := context.WithTimeout(ctx, giveUp)
 	defer cancel()
-	_ = s.load.Stop(ctx) // nobody is left who could say that the tasks are over
+	_ = s.load.Stop(ctx) // fails because no cluster is left to finish the tasks
 }
 
-// lost notes the loss of a node for the judgement of requests; back its end.
+// lost records the loss of a node for the history checks; back records its recovery.
 func (s *stage) lost(n *world.Node, kind history.LossKind) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,14 +183,14 @@ func (s *stage) back(n *world.Node) {
 	}
 }
 
-// saw notes what was checked, for people.
+// saw adds a passed check to the report.
 func (s *stage) saw(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	s.result.Checked = append(s.result.Checked, line)
 	fmt.Fprintf(s.progress, "  %s: %s\n", s.rec.Now().Round(100*time.Millisecond), line)
 }
 
-// keepLogs copies what agents said, and their logs of the cluster, to where it stays.
+// keepLogs saves the agents' logs and Raft directories in the result directory.
 func (s *stage) keepLogs() error {
 	var errs error
 	for _, n := range slices.Concat(s.w.Nodes, s.w.Spare) {

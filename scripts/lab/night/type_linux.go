@@ -17,13 +17,12 @@ import (
 // Exit codes of usher that the runbook counts on.
 const (
 	done      = 0
-	asks      = 2 // it would ask, and standard input is no terminal
+	asks      = 2 // confirmation is needed, but standard input is not a terminal
 	noQuorum  = 3
 	permanent = 78
 )
 
-// types runs a line of the runbook on a node's machine, and more arguments behind it. It
-// has to end with the code.
+// types runs a runbook command on a node, with more appended, and checks that it exits with want.
 func (s *stage) types(ctx context.Context, n *world.Node, want int, line string, means map[string]string, more ...string) (cluster.Answer, error) {
 	args, err := s.book.arguments(line, means)
 	if err != nil {
@@ -32,7 +31,7 @@ func (s *stage) types(ctx context.Context, n *world.Node, want int, line string,
 	return s.runs(ctx, n, want, append(args, more...)...)
 }
 
-// runs is types for what no page prints.
+// runs is like types for a command that is not in the runbook.
 func (s *stage) runs(ctx context.Context, n *world.Node, want int, args ...string) (cluster.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -59,7 +58,7 @@ func (s *stage) transcript(n *world.Node, a cluster.Answer) error {
 	return errors.Join(err, f.Close())
 }
 
-// starts is systemctl start usher.
+// starts performs the runbook's "systemctl start usher".
 func (s *stage) starts(n *world.Node) error {
 	if err := s.book.has(lineStart); err != nil {
 		return err
@@ -67,7 +66,7 @@ func (s *stage) starts(n *world.Node) error {
 	return n.Start()
 }
 
-// stops is systemctl stop usher.
+// stops performs the runbook's "systemctl stop usher".
 func (s *stage) stops(ctx context.Context, n *world.Node) error {
 	if err := s.book.has(lineStop); err != nil {
 		return err
@@ -75,8 +74,7 @@ func (s *stage) stops(ctx context.Context, n *world.Node) error {
 	return n.Stop(ctx)
 }
 
-// joins starts agents on new machines with the command that a token was printed with; members
-// are those of the cluster afterwards.
+// joins starts the fresh nodes with the join command found in printed. The cluster then consists of members and fresh.
 func (s *stage) joins(printed string, members []*world.Node, fresh ...*world.Node) error {
 	env, args, err := joining(printed)
 	if err != nil {
@@ -113,7 +111,7 @@ func (s *stage) status(ctx context.Context, n *world.Node, words ...string) erro
 	return errors.Join(err, s.transcript(n, a))
 }
 
-// keyFile holds the recovery key, as an operator has it.
+// keyFile writes the recovery key to a file and returns its path.
 func (s *stage) keyFile() (string, error) {
 	name := filepath.Join(s.w.Dir, "recovery.key")
 	return name, os.WriteFile(name, []byte(s.w.RecoveryKey+"\n"), 0o600)

@@ -15,11 +15,10 @@ const (
 	writePace    = 60 * time.Millisecond
 	writePatient = 2 * time.Second
 	byHand       = "by-hand" // the task that is asked to run
-	firstKey     = 3         // of the ledger's settings; the load has those before
+	firstKey     = 3         // index of the ledger's first setting; the load uses the earlier ones
 )
 
-// writers fill the ledger: each writes what nobody else does, one after the other, at one node
-// until that fails.
+// writers fill the ledger. Each writer writes its own objects sequentially, and stays with one node until a write fails.
 type writers struct {
 	nodes  []*world.Node
 	tokens bool // nothing but API tokens from now on
@@ -42,7 +41,7 @@ func openWriters(ctx context.Context, nodes []*world.Node) (*writers, error) {
 	return w, nil
 }
 
-// specOf is a definition that no other number has, and that is not due in this night.
+// specOf returns a task definition that is unique to n, and never due during the rehearsal.
 func specOf(n int) api.TaskSpec {
 	return api.TaskSpec{Document: world.Document, Every: api.Duration(time.Duration(24+n) * time.Hour), Start: time.Now().AddDate(1, 0, 0).Truncate(time.Hour)}
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Role says on whom a fault falls; who that is turns out when it happens.
+// Role selects a fault's victim. The actual node is determined when the fault is injected.
 type Role string
 
 // Roles.
@@ -18,31 +18,31 @@ const (
 	Leader   Role = "leader"
 	Follower Role = "follower"
 	Anybody  Role = "anybody"
-	All      Role = "all" // or the fault chooses itself
+	All      Role = "all" // all nodes, or victims that the fault selects
 )
 
 // Kind is a fault as the plan knows it. The name is the one of package fault.
 type Kind struct {
 	Name  string
 	About string
-	Roles []Role // one is drawn
-	// The fault lasts for a time between these; zero: as long as it takes.
+	Roles []Role // one is chosen at random
+	// Min and Max bound the fault's duration. If they are zero, it lasts until its work is done.
 	Min, Max time.Duration
 	Alone    bool // nothing else happens meanwhile
-	Disks    bool // needs file systems of the nodes' own
+	Disks    bool // needs a separate file system for each node
 	Long     bool // takes over ten seconds as a rule: not in the smallest size
 }
 
-// Use is one fault that happens.
+// Use is one planned injection of a fault.
 type Use struct {
 	Fault  string        `json:"fault"`
 	Role   Role          `json:"role"`
-	Pick   uint64        `json:"pick"` // seeds what else has to be drawn
+	Pick   uint64        `json:"pick"` // seeds the fault's other random choices
 	After  time.Duration `json:"after"`
 	Length time.Duration `json:"length"`
 }
 
-// String is short, for people.
+// String returns a short description.
 func (u Use) String() string {
 	s := u.Fault
 	if u.Role != All {
@@ -54,14 +54,13 @@ func (u Use) String() string {
 	return s
 }
 
-// Step is what happens between two times at which everything is well: one fault, or two
-// of which the second begins while the first lasts.
+// Step is one fault, or two overlapping faults. The cluster is healthy before and after each step.
 type Step struct {
 	Uses []Use         `json:"uses"`
 	Rest time.Duration `json:"rest"` // after the healing
 }
 
-// Lasts is for how long the i-th use does: all faults of a step are healed together.
+// Lasts returns the effective duration of the i-th fault, given that all faults of a step are healed together.
 func (s Step) Lasts(i int) time.Duration {
 	var end time.Duration
 	for _, u := range s.Uses {
@@ -70,7 +69,7 @@ func (s Step) Lasts(i int) time.Duration {
 	return end - s.Uses[i].After
 }
 
-// Run is one cluster's life.
+// Run is the plan for one cluster.
 type Run struct {
 	Seed  uint64 `json:"seed"`
 	Nodes int    `json:"nodes"`
@@ -78,15 +77,15 @@ type Run struct {
 	Steps []Step `json:"steps"`
 }
 
-// Size is how much there is to do.
+// Size is a preset for the scale of a series of runs.
 type Size struct {
 	Name  string
 	Runs  int
-	Nodes []int // of the runs, in turn
+	Nodes []int // cluster sizes, which the runs cycle through
 	Steps int   // of a run
-	Pairs int   // of a hundred steps, so many have two faults
+	Pairs int   // percentage of steps with two faults
 	Long  bool  // with the faults that take long
-	// Faults that last between their least and their greatest time last at most this.
+	// Longest caps the duration of faults that have a Min and Max.
 	Longest  time.Duration
 	Rest     time.Duration // between two steps, at most
 	Sessions int
@@ -116,9 +115,8 @@ func smoke() []string {
 	return []string{"kill", "isolate", "pause", "power-cut", "one-way", "clock", "delay", "kill-all"}
 }
 
-// Make draws a run. kinds are those that may be drawn; each comes before any comes a
-// second time. run is the number in a series, from 0; nodes 0 is what the size has for it.
-// If somebody chose the kinds, the size does not take any away.
+// Make generates a run from the given kinds, using each once before it repeats any. run is the zero-based index in the series, and
+// nodes may be 0 for the size's default. If chosen is set, the size does not filter the kinds.
 func Make(seed uint64, size Size, kinds []Kind, run, nodes int, chosen bool) (Run, error) {
 	if !chosen {
 		kinds = sized(size, kinds)
@@ -189,9 +187,8 @@ func upTo(r *rand.Rand, d time.Duration) time.Duration {
 	return time.Duration(r.Int64N(int64(d))).Round(10 * time.Millisecond)
 }
 
-// Least is how many operations a run has to have had acknowledged, of all kinds
-// together: fewer would say that it has shown nothing. It counts ten a second of the time
-// that the plan lasts, which is a fraction of what the clients do.
+// Least returns the minimum number of acknowledged operations for the run to be meaningful: ten per second of planned time, which
+// is a fraction of the clients' normal rate.
 func (r Run) Least() int {
 	var lasts time.Duration
 	for _, s := range r.Steps {
@@ -204,35 +201,35 @@ func (r Run) Least() int {
 	return int(10 * lasts.Seconds())
 }
 
-// Kinds are all faults, in the order of the list that people see.
+// Kinds returns all faults, in the order in which --list prints them.
 func Kinds() []Kind {
 	return []Kind{
-		{Name: "kill", About: "SIGKILL, and a start after the time", Roles: []Role{Leader, Follower}, Min: 50 * ms, Max: 10 * sec},
-		{Name: "pause", About: "SIGSTOP, and SIGCONT after the time", Roles: []Role{Leader, Follower}, Min: 100 * ms, Max: time.Minute},
-		{Name: "isolate", About: "the other nodes are not reached; clients are", Roles: []Role{Leader, Follower}, Min: 200 * ms, Max: 20 * sec},
-		{Name: "one-way", About: "packets from the others arrive, to them not; or the other way round", Roles: []Role{Leader, Follower}, Min: 500 * ms, Max: 20 * sec},
+		{Name: "kill", About: "SIGKILL, followed by a restart", Roles: []Role{Leader, Follower}, Min: 50 * ms, Max: 10 * sec},
+		{Name: "pause", About: "SIGSTOP, followed by SIGCONT", Roles: []Role{Leader, Follower}, Min: 100 * ms, Max: time.Minute},
+		{Name: "isolate", About: "cut off from the other nodes, but not from clients", Roles: []Role{Leader, Follower}, Min: 200 * ms, Max: 20 * sec},
+		{Name: "one-way", About: "packets to or from the other nodes are dropped, in one direction only", Roles: []Role{Leader, Follower}, Min: 500 * ms, Max: 20 * sec},
 		{Name: "bridge", About: "two nodes do not reach each other; all others reach both", Roles: []Role{Leader, Follower}, Min: 500 * ms, Max: 20 * sec},
-		{Name: "black-hole", About: "the cable is out, for clients too", Roles: []Role{Leader, Follower}, Min: 500 * ms, Max: 20 * sec},
-		{Name: "loss", About: "of the packets to and from the others a fifth is lost", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
+		{Name: "black-hole", About: "disconnected from other nodes and from clients", Roles: []Role{Leader, Follower}, Min: 500 * ms, Max: 20 * sec},
+		{Name: "loss", About: "a fifth of the packets to and from other nodes are lost", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
 		{Name: "resets", About: "connections to the others are reset now and then", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
-		{Name: "flapping", About: "cut off and not, in turn, several times a second", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
-		{Name: "delay", About: "what goes to and comes from the others takes 20 to 200 ms longer, through a relay", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
+		{Name: "flapping", About: "cut off and reconnected several times a second", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
+		{Name: "delay", About: "a relay delays traffic with other nodes by 20 to 200 ms", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
 		{Name: "slow-disk", About: "each sync waits for 30 to 300 ms", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
-		{Name: "hanging-disk", About: "the disk stands still", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec, Disks: true},
+		{Name: "hanging-disk", About: "the disk hangs", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec, Disks: true},
 		{Name: "failing-fsync", About: "fsync fails; the agent ends and is started again", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 10 * sec},
-		{Name: "full-disk", About: "there is no room; the agent ends until there is", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 10 * sec, Disks: true},
+		{Name: "full-disk", About: "the disk is full; the agent keeps exiting until there is space", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 10 * sec, Disks: true},
 		{Name: "power-cut", About: "what was not synced is lost", Roles: []Role{Leader, Follower}, Min: 50 * ms, Max: 5 * sec, Disks: true},
 		{Name: "power-cut-all", About: "the same, all at once", Roles: []Role{All}, Min: 50 * ms, Max: 3 * sec, Alone: true, Disks: true},
 		{Name: "kill-all", About: "SIGKILL to all at once", Roles: []Role{All}, Min: 50 * ms, Max: 3 * sec, Alone: true},
-		{Name: "quota", About: "a twentieth to a fifth of one core", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
+		{Name: "quota", About: "CPU is limited to 5 to 20 percent of a core", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
 		{Name: "clock", About: "the wall clock is set forward or back, by seconds to hours", Roles: []Role{Leader, Follower}, Min: 2 * sec, Max: 20 * sec},
 		{Name: "membership", About: "a node leaves or is removed, and a fresh one joins in its place", Roles: []Role{Leader, Follower}, Alone: true, Long: true},
 		{Name: "drain", About: "a node is drained, and activated again", Roles: []Role{Leader, Follower}, Min: sec, Max: 10 * sec},
-		{Name: "rolling-restart", About: "each is stopped in order and started, one after the other", Roles: []Role{All}, Alone: true, Long: true},
-		{Name: "snapshot-transfer", About: "a follower is away until the others have dropped what it lacks from the log", Roles: []Role{Follower}, Alone: true, Long: true},
+		{Name: "rolling-restart", About: "each node is restarted gracefully in turn", Roles: []Role{All}, Alone: true, Long: true},
+		{Name: "snapshot-transfer", About: "a follower is stopped until it needs a snapshot to catch up", Roles: []Role{Follower}, Alone: true, Long: true},
 		{Name: "snapshot-cut", About: "the same, and the follower is cut off while it is sent the snapshot", Roles: []Role{Follower}, Min: 500 * ms, Max: 20 * sec, Alone: true, Long: true},
 		{Name: "rolled-back", About: "an earlier copy of the data directory is put in place", Roles: []Role{Leader, Follower}, Alone: true, Long: true},
-		{Name: "crash-loop", About: "whoever leads is killed, again and again", Roles: []Role{All}, Min: 2 * sec, Max: 20 * sec, Alone: true},
+		{Name: "crash-loop", About: "the current leader is killed repeatedly", Roles: []Role{All}, Min: 2 * sec, Max: 20 * sec, Alone: true},
 	}
 }
 

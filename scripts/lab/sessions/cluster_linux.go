@@ -23,8 +23,8 @@ const (
 	nodes       = 3
 	socketShare = 5
 	startWithin = 3 * time.Minute
-	calm        = 5 * time.Second  // from the begin of all sessions to the loss
-	after       = 15 * time.Second // that is looked at
+	calm        = 5 * time.Second  // time between opening all sessions and the fault
+	after       = 15 * time.Second // observation time after the fault
 	stopWithin  = time.Minute
 	healWithin  = time.Minute
 )
@@ -39,7 +39,7 @@ type stage struct {
 	loss history.Loss
 }
 
-// once makes a cluster, lets one thing happen to it, and looks at what the users saw.
+// once starts a cluster, injects one failure, and records its effect on users.
 func (m *measurement) once(ctx context.Context, what string) (err error) {
 	dir, err := m.Place(what)
 	if err != nil {
@@ -102,7 +102,7 @@ func (c *stage) end(ctx context.Context) error {
 	return errors.Join(err, c.rec.Close())
 }
 
-// ops are all operations, after the end of the users.
+// ops stops the users and returns their operations.
 func (c *stage) ops(ctx context.Context) ([]history.Op, error) {
 	if err := c.end(ctx); err != nil {
 		return nil, err
@@ -111,7 +111,7 @@ func (c *stage) ops(ctx context.Context) ([]history.Op, error) {
 	return ops, err
 }
 
-// fault makes one of a node, whose time is noted.
+// fault creates a fault on victim that records its injection time.
 func (c *stage) fault(what string, victim *world.Node) (fault.Fault, error) {
 	e := fault.Env{
 		World: c.w, Use: plan.Use{Role: plan.Leader, Pick: c.m.Seed, Length: after}, Victim: victim, Rand: rand.New(rand.NewPCG(c.m.Seed, 0)),
@@ -132,8 +132,8 @@ func (c *stage) fault(what string, victim *world.Node) (fault.Fault, error) {
 	return fault.Open(e)
 }
 
-// lose takes away a node that does not lead: what users notice is the doors' work then, not an
-// election's. It stays away until all is known.
+// lose fails a follower, so that the results reflect the doors' failover and not an election. The node stays down until the
+// measurement is complete.
 func (c *stage) lose(ctx context.Context, what string) error {
 	leader, err := c.w.Leader(ctx)
 	if err != nil {
@@ -176,11 +176,11 @@ func (c *stage) lose(ctx context.Context, what string) error {
 	return nil
 }
 
-// kept is what a node alone has done without a quorum.
+// kept holds the results for the last node after the quorum was lost.
 type kept struct {
 	history.Kept
 	lasted time.Duration
-	until  time.Duration // the last answer, from the begin
+	until  time.Duration // time from the loss of the quorum to the last response
 }
 
 // withoutQuorum kills the leader and another node, and lets the last one go on.
@@ -200,7 +200,7 @@ func (c *stage) withoutQuorum(ctx context.Context) error {
 		}
 	}
 	since, began := c.rec.Now(), time.Now()
-	// The node has to notice before it can be said to go on without.
+	// Make sure that the node has noticed the loss of the quorum.
 	if err := cluster.Until(ctx, 10*time.Second, "the node says that there is no quorum", func(ctx context.Context) error { return hasNone(ctx, left) }); err != nil {
 		return err
 	}

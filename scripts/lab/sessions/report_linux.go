@@ -64,7 +64,7 @@ func (m *measurement) facts() []string {
 	}
 }
 
-// goalOfMoves is until when all sessions of a lost node are to be served elsewhere.
+// goalOfMoves is the time limit for all sessions of a lost node to be served elsewhere.
 const goalOfMoves = 2 * time.Second
 
 func (m *measurement) goals() []report.Goal {

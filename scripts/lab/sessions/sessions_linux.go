@@ -1,6 +1,5 @@
-// Package sessions measures in the laboratory's world what users notice of the loss of a node:
-// each loss happens once to a cluster of its own, of three nodes with two thousand sessions; and
-// two of three nodes are killed, so that there is no quorum, and the third goes on alone.
+// Package sessions measures how node failures affect users. Each kind of failure is injected once into a new three-node cluster
+// with two thousand sessions. A final case kills two nodes, so that the third must serve without a quorum.
 package sessions
 
 import (
@@ -64,7 +63,7 @@ func parse(ctx context.Context, args []string, out, progress io.Writer) (options
 	return o, nil
 }
 
-// moved is what one loss has brought about.
+// moved holds the results for one kind of failure.
 type moved struct {
 	what string
 	history.Moved

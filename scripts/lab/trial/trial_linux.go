@@ -1,5 +1,4 @@
-// Package trial is what all runs of the laboratory have in common: the command line, and where they keep what
-// is left of a run.
+// Package trial provides the flags and output directories that all laboratory runs share.
 package trial
 
 import (
@@ -14,22 +13,22 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// Run is one that was begun.
+// Run holds the common options of a laboratory run.
 type Run struct {
 	*report.Run
-	Dir  string // for what is kept
+	Dir  string // directory for logs and results
 	Seed uint64
-	Keep bool // logs, also when all went well
+	Keep bool // keep the logs even if the run passes
 }
 
-// Parse begins a run by its command line; own adds flags.
+// Parse parses the command line and starts a Run. own registers additional flags.
 func Parse(ctx context.Context, name string, args []string, out, progress io.Writer, own func(*flag.FlagSet)) (Run, error) {
 	var r Run
 	var err error
 	r.Run, err = report.Parse(ctx, name, args, out, progress, func(f *flag.FlagSet) {
-		f.StringVar(&r.Dir, "out", "out/lab", "directory for what is kept")
-		f.Uint64Var(&r.Seed, "seed", 0, "decides what is drawn (default: by the clock, or 1)")
-		f.BoolVar(&r.Keep, "keep", false, "keep logs of clusters of which nothing is wrong, too")
+		f.StringVar(&r.Dir, "out", "out/lab", "directory for logs and results")
+		f.Uint64Var(&r.Seed, "seed", 0, "random seed (default: based on the time, or 1)")
+		f.BoolVar(&r.Keep, "keep", false, "also keep the logs of runs that pass")
 		own(f)
 	})
 	return r, err

@@ -26,7 +26,7 @@ const (
 	ownerExecution = 0o700
 )
 
-// disk is a file system of a node's own, in a file.
+// disk is a node's private file system, backed by an image file.
 type disk struct {
 	image, mount string
 }
@@ -62,7 +62,7 @@ func (d *disk) attach(ctx context.Context) error {
 	return run(ctx, "mount", "-o", "loop", d.image, d.mount)
 }
 
-// detach waits for programs that an agent has left behind: they write to the disk for a moment still.
+// detach unmounts the disk. It retries, because programs that the agent started may still be writing to it.
 func (d *disk) detach(ctx context.Context) error {
 	return cluster.Until(ctx, 5*time.Second, "nobody uses the disk", func(ctx context.Context) error { return run(ctx, "umount", d.mount) })
 }
@@ -74,7 +74,7 @@ func (d *disk) cutPower() error {
 	return d.ioctl("cut the power", ext4Shutdown, uintptr(unsafe.Pointer(&flags)))
 }
 
-// freeze lets writes wait until thaw.
+// freeze blocks writes until thaw is called.
 func (d *disk) freeze() error { return d.ioctl("freeze", freezeAll, 0) }
 func (d *disk) thaw() error   { return d.ioctl("thaw", thawAll, 0) }
 

@@ -1,18 +1,16 @@
-// Package world makes what the laboratory breaks: real agents with real data directories
-// and built-in engines, each in a network of its own, and everything around them.
+// Package world builds the laboratory's clusters: real agents with data directories and built-in engines, each in its own network
+// namespace.
 //
-//	this machine's network                 a namespace for each node
-//	+--------------------+                +-------------------------------+
-//	| clients -- bridge --+-- veth -------+-- uplink  agent, engine        |
-//	|        .254         |               |   .1      rules of nftables    |
-//	+--------------------+                +-------------------------------+
-//	  sockets of the admin APIs: files      data directory: on this disk, or a
-//	                                        loop file system that can lose power
+//	this machine's network               a namespace for each node
+//	+---------------------+              +--------------------------+
+//	| clients -- bridge --+---- veth ----+-- uplink  agent, engine  |
+//	|            .254     |              |   .1      nftables rules |
+//	+---------------------+              +--------------------------+
+//	admin APIs: Unix sockets             data directory: on the host's disk, or on
+//	                                     a loop file system that can lose power
 //
-// Cuts between nodes are rules inside the nodes' namespaces, so that clients still reach a
-// node that the others do not.
+// Partitions are rules inside the nodes' namespaces, so clients can still reach a node that the others cannot.
 //
-// Everything that is made carries the tag usher-lab-PID in its name. So it is found and
-// removed whatever ended the laboratory: at the end of a run by Close, and what a killed
-// one left behind by Sweep.
+// Every resource has the tag usher-lab-PID in its name, so it can always be found and removed: by Close at the end of a run, or by
+// Sweep after the laboratory was killed.
 package world

@@ -16,18 +16,17 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// askWithin bounds one question to an agent.
+// askWithin is the timeout of one request to an agent.
 const askWithin = 2 * time.Second
 
-// Stored is the state on a node's disk: what a start from its files alone would have
-// after every entry of its log.
+// Stored is the state that results from replaying a node's snapshot and its entire log.
 type Stored struct {
 	Hashes map[uint64]string // of the last few revisions, one per entry
 	Last   uint64            // revision
 }
 
-// lastEntries is for how many entries at the end hashes are taken: logs may differ by
-// what was written while the agents were stopped one after the other.
+// lastEntries is the number of final log entries after which the state is hashed. The agents are stopped one by one, so their logs
+// may end at different entries.
 const lastEntries = 64
 
 // Replay reads the state from the node's disk. Its agent must not run.
@@ -96,7 +95,7 @@ func (w *World) Stored(ctx context.Context) (all map[string]Stored, at uint64, e
 	return all, at, nil
 }
 
-// entryAt reads an entry of a log, whose type belongs to a library that is not ours to use.
+// entryAt reads a log entry. It is generic because this package may not import the Raft library's type.
 func entryAt[T any](get func(uint64, *T) error, i uint64) (*T, error) {
 	entry := new(T)
 	return entry, get(i, entry)
@@ -148,7 +147,7 @@ func (n *Node) Settings(ctx context.Context) (api.List[api.Setting], error) {
 	return n.Client.Settings(ctx, api.Stale())
 }
 
-// Term is Raft's, as the node knows it.
+// Term returns the node's current Raft term.
 func (n *Node) Term(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()

@@ -10,13 +10,13 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// Resources are what an agent holds.
+// Resources counts an agent's file descriptors and goroutines.
 type Resources struct {
 	Node                    string
 	Descriptors, Goroutines int
 }
 
-// What an agent may hold more than before.
+// The allowed growth of an agent's resources during a run.
 const (
 	moreDescriptors = 12
 	moreGoroutines  = 30
@@ -72,8 +72,8 @@ func countGoroutines(stacks string) int {
 	return n
 }
 
-// Leaks waits until no agent holds more than was held before, and so many connections that
-// are kept for a while; the error says who does.
+// Leaks waits until no agent holds more resources than before, allowing for kept idle connections. The error names an agent that
+// does.
 func (w *World) Leaks(ctx context.Context, before []Resources, kept int, within time.Duration) error {
 	return cluster.Until(ctx, within, "nothing is held that was not before", func(ctx context.Context) error {
 		now, err := w.Resources(ctx)
@@ -84,9 +84,8 @@ func (w *World) Leaks(ctx context.Context, before []Resources, kept int, within 
 	})
 }
 
-// leaked compares the agent that holds most with the one that held most, the second with the
-// second, and so on, because whoever leads holds more, and the leaders change. Of agents that are
-// more than before the least are held against the least.
+// leaked compares agents by rank, largest with largest, because the leader holds more resources and may have changed. Additional
+// agents are compared with the smallest.
 func leaked(before, now []Resources, kept int) error {
 	for _, what := range []struct {
 		name string

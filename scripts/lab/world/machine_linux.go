@@ -16,8 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// LoseDisk kills the agent and takes its disk away with all that is on it; a new, empty
-// one is there instead.
+// LoseDisk kills the agent and replaces its disk with an empty one.
 func (n *Node) LoseDisk(ctx context.Context) error {
 	if err := n.Kill(ctx); err != nil {
 		return err
@@ -36,11 +35,11 @@ func (n *Node) LoseDisk(ctx context.Context) error {
 	return n.disk.attach(ctx)
 }
 
-// API is where an agent's admin API listens on its own machine, if the world has such.
+// API is the admin API's address inside each node's namespace, if Config.API is set.
 const API = "127.0.0.1:14748"
 
-// As is a client of the node's admin API with a token. The socket would not do: whoever may
-// open that is let in as who they are, with any token.
+// As returns a client that authenticates with token over TCP. The Unix socket would not test the token, because it identifies
+// callers by their OS user.
 func (n *Node) As(token string) (*api.Client, error) {
 	return api.NewClient(api.ClientConfig{Address: "http://" + API, Token: token, Dial: func(ctx context.Context, _, address string) (net.Conn, error) {
 		return n.Dial(ctx, address)
@@ -151,7 +150,7 @@ func (q *quota) add(pid int) error {
 	return nil
 }
 
-// throttled is how often what is in the group had to wait.
+// throttled returns how often the group has been throttled.
 func (q *quota) throttled() (int, error) {
 	text, err := os.ReadFile(filepath.Join(q.dir, "cpu.stat"))
 	if err != nil {

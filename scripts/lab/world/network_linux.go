@@ -22,11 +22,11 @@ const (
 
 const hostPart = 254 // of the bridge's address
 
-// network is the nodes' links, joined by a bridge that this machine's network has too.
+// network is a bridge in the host's namespace that connects the nodes.
 type network struct {
 	tag    string
 	bridge string
-	prefix string // of the addresses, three parts
+	prefix string // the first three octets of all addresses
 }
 
 func openNetwork(ctx context.Context, tag string, pid, nodes int) (*network, error) {
@@ -95,8 +95,8 @@ func (n *network) namespace(i int) string { return fmt.Sprintf("%s-n%d", n.tag, 
 func (n *network) port(i int) string      { return fmt.Sprintf("%sn%d", n.bridge, i+1) }
 func (n *network) address(i int) string   { return fmt.Sprintf("%s.%d", n.prefix, i+1) }
 
-// plug takes the i-th node's cable out of the bridge, or puts it back. No carrier is
-// lost and nothing is refused: packets vanish, those of clients too.
+// plug attaches the i-th node's link to the bridge, or detaches it. A detached link stays up but silently drops all packets,
+// including clients'.
 func (n *network) plug(ctx context.Context, i int, in bool) error {
 	if in {
 		return run(ctx, "ip", "link", "set", n.port(i), "master", n.bridge)
@@ -145,7 +145,7 @@ func output(ctx context.Context, input, name string, args ...string) (string, er
 	return string(out), nil
 }
 
-// throttle makes the i-th node's cable carry no more than a rate, such as 200mbit, of what the node sends.
+// throttle limits the i-th node's outgoing traffic to a rate such as 200mbit.
 func (n *network) throttle(ctx context.Context, i int, rate string) error {
 	return run(ctx, "ip", "netns", "exec", n.namespace(i), "tc", "qdisc", "replace", "dev", "uplink", "root", "tbf", "rate", rate, "burst", "256kb", "latency", "50ms")
 }

@@ -19,19 +19,19 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// Node is one agent and the machine that it believes to be on.
+// Node is an agent and its simulated machine.
 type Node struct {
 	*cluster.Agent
 	IP string
 
 	index   int
 	w       *World
-	disk    *disk        // nil: this machine's
-	mounted sync.RWMutex // held for reading while a file on the disk is open: it cannot be taken away then
+	disk    *disk        // nil if the node uses the host's disk
+	mounted sync.RWMutex // read-locked while a file is open, to prevent unmounting
 	quota   *quota       // nil: none
 }
 
-// Mounted is for whoever reads the node's files beside its agent, and has to be held while one is open.
+// Mounted returns a lock that callers must hold while they have one of the node's files open.
 func (n *Node) Mounted() sync.Locker { return n.mounted.RLocker() }
 
 // born puts each new process under the node's quota.
@@ -69,31 +69,29 @@ func (n *Node) Reaches(ctx context.Context, to *Node, within time.Duration) bool
 	return true
 }
 
-// Throttle lets the node send no more than a rate in the words of tc, such as 200mbit.
+// Throttle limits the node's outgoing traffic to a rate in tc's syntax, such as 200mbit.
 func (n *Node) Throttle(ctx context.Context, rate string) error {
 	return n.w.net.throttle(ctx, n.index, rate)
 }
 
-// Rules puts a table of nftables rules into the node's network. The text is what stands
-// inside the table; the family is inet, or ip for address translation.
+// Rules adds an nftables table with the given chains to the node's namespace. family is inet, or ip for NAT.
 func (n *Node) Rules(ctx context.Context, family, name, chains string) error {
 	_, err := output(ctx, "table "+family+" "+name+" {\n"+chains+"\n}\n", "ip", "netns", "exec", n.w.net.namespace(n.index), "nft", "-f", "-")
 	return err
 }
 
-// Unrule takes a table away.
+// Unrule deletes a table that Rules added.
 func (n *Node) Unrule(ctx context.Context, family, name string) error {
 	return run(ctx, "ip", "netns", "exec", n.w.net.namespace(n.index), "nft", "delete", "table", family, name)
 }
 
-// Plug takes the node's cable out, or puts it back. Clients do not reach a node without.
+// Plug connects or disconnects the node's link. Even clients cannot reach a disconnected node.
 func (n *Node) Plug(ctx context.Context, in bool) error { return n.w.net.plug(ctx, n.index, in) }
 
-// errNoDisk: the world was made without file systems of the nodes' own.
+// errNoDisk means that Config.Disks was not set.
 var errNoDisk = errors.New("this node has no file system of its own")
 
-// CutPower loses what the node has not synced, kills it, and brings its disk back as it
-// was then. It returns when the agent may be started.
+// CutPower discards the node's unsynced data, kills its agent, and remounts its disk. The agent can then be started again.
 func (n *Node) CutPower(ctx context.Context) error {
 	if n.disk == nil {
 		return errNoDisk
@@ -112,7 +110,7 @@ func (n *Node) CutPower(ctx context.Context) error {
 	return n.disk.attach(ctx)
 }
 
-// Freeze lets writes to the node's disk wait until Thaw.
+// Freeze blocks writes to the node's disk until Thaw is called.
 func (n *Node) Freeze() error {
 	if n.disk == nil {
 		return errNoDisk
@@ -192,7 +190,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	return err
 }
 
-// Messages of agents' logs.
+// Log messages of the agent that the laboratory looks for.
 const (
 	Leads = "this node is the central node now"  // Term: the one that it leads
 	Gone  = "the central node's process is gone" // Term: the one that it had led
@@ -207,7 +205,7 @@ type Line struct {
 	Term    uint64    `json:"term"`
 }
 
-// Lines are those of the node's log, since the world was made, that have one of the messages.
+// Lines returns all lines of the node's log that have one of the messages.
 func (n *Node) Lines(messages ...string) ([]Line, error) {
 	f, err := os.Open(n.Log)
 	if err != nil {
@@ -227,8 +225,7 @@ func (n *Node) Lines(messages ...string) ([]Line, error) {
 // maxLine bounds a line of a log.
 const maxLine = 1 << 20
 
-// linesOf leaves out what is no line of ours: the words of a crash, and an end that was torn
-// off.
+// linesOf returns the matching log lines. It skips lines that are not JSON, such as a panic or a truncated last line.
 func linesOf(r io.Reader, messages []string) ([]Line, error) {
 	var out []Line
 	s := bufio.NewScanner(r)

@@ -17,7 +17,7 @@ const tagPrefix = "usher-lab-"
 
 func tagOf(pid int) string { return tagPrefix + strconv.Itoa(pid) }
 
-// Sweep removes what laboratories left behind that do not run any more, and says what.
+// Sweep removes the resources of laboratory processes that are no longer running, and returns their names.
 func Sweep(ctx context.Context) ([]string, error) {
 	pids := map[int]bool{}
 	for _, name := range everyName() {
@@ -58,7 +58,7 @@ func everyName() []string {
 	return out
 }
 
-// Leftovers names what carries the tag of a process.
+// Leftovers lists the resources that are tagged with pid.
 func Leftovers(pid int) []string {
 	tag := tagOf(pid)
 	var out []string
@@ -82,7 +82,7 @@ func Leftovers(pid int) []string {
 	return out
 }
 
-// links are the bridge of a laboratory and the nodes' cables.
+// links returns the names of a laboratory's bridge and veth interfaces.
 func links(pid int) []string {
 	all, _ := filepath.Glob("/sys/class/net/" + bridgeOf(pid) + "n*")
 	if there(bridgeOf(pid)) {
@@ -112,7 +112,7 @@ func mounts(tag string) []string {
 	return out
 }
 
-// ports are the ends of cables at the bridge.
+// ports returns the names of the veth interfaces at the bridge.
 func ports(pid int) []string {
 	files, _ := filepath.Glob("/sys/class/net/" + bridgeOf(pid) + "n*")
 	var out []string
@@ -134,12 +134,11 @@ func loops(tag string) []string {
 	return out
 }
 
-// sweep removes everything with the tag of one process: processes, then what they stand
-// on. It returns what there was.
+// sweep kills the processes tagged with pid, and then removes their mounts, networks and files. It returns what it found.
 func sweep(ctx context.Context, pid int) ([]string, error) {
 	tag, left := tagOf(pid), Leftovers(pid)
 	for _, m := range mounts(tag) {
-		_ = ioctlDir(m, "thaw", thawAll, 0) // most are not frozen; one that is lets nothing end
+		_ = ioctlDir(m, "thaw", thawAll, 0) // usually not frozen, but a frozen disk keeps processes from exiting
 	}
 	entries, _ := os.ReadDir("/run/netns")
 	var namespaces []string
@@ -156,15 +155,13 @@ func sweep(ctx context.Context, pid int) ([]string, error) {
 		errs = errors.Join(errs, run(ctx, "umount", m))
 	}
 	for _, port := range ports(pid) {
-		// A namespace that is deleted lives on for a moment, and its cable with it: the next
-		// world could not have one of that name.
+		// A deleted namespace and its veth linger briefly, which would keep the next cluster from reusing the name.
 		errs = errors.Join(errs, run(ctx, "ip", "link", "delete", port))
 	}
 	for _, ns := range namespaces {
 		errs = errors.Join(errs, run(ctx, "ip", "netns", "delete", ns))
 	}
-	// A cable goes with its namespace, but the kernel takes its time for that, and longer
-	// while a socket of ours is in there.
+	// The kernel removes a veth with its namespace, but slowly, especially while this process has a socket there.
 	for _, l := range links(pid) {
 		if err := run(ctx, "ip", "link", "delete", l); err != nil && there(l) {
 			errs = errors.Join(errs, err)

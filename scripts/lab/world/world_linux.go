@@ -25,23 +25,23 @@ const (
 	SlowDocument = "stock" // for SlowReloads
 )
 
-// SlowReloads is an entry of Config.Env with which a reload of SlowDocument takes seconds: most
-// of the time one runs, and a fault meets it.
+// SlowReloads is an entry for Config.Env that makes reloads of SlowDocument take seconds, so that faults usually interrupt one.
 const SlowReloads = "USHER_LAB_RELOAD=" + SlowDocument + "=3s"
 
-// Config says what is made.
+// Config describes the cluster to create.
 type Config struct {
 	Binary string // of usher, built with the tag lab
 	Nodes  int
 	Spare  int      // further machines, with disks and without agents
 	Disks  bool     // each node has a file system of its own, which can lose power
-	API    bool     // the agents' admin APIs listen at API, too, where only a token lets in
+	API    bool     // also serve the admin API at the address API, where a token is required
 	Env    []string // of the agents, NAME=VALUE; USHER_... changes how they are configured
-	// Program is a command that tasks run by the name Program. Behind it comes the directory of the node's libraries.
+	// Program is the command that tasks run under the name in the constant Program. The node's library directory is appended as an
+	// argument.
 	Program string
 }
 
-// World is a cluster and what it stands on. Its nodes do not change; the agents on them do.
+// World is a cluster with its simulated machines and network. The machines are fixed, but their agents can be replaced.
 type World struct {
 	*cluster.Cluster // the agents of Nodes, in their order
 	Dir              string
@@ -56,10 +56,10 @@ type World struct {
 	over bool // the agents were ended
 }
 
-// Missing says what this machine lacks; "" is nothing.
+// Missing returns the reason why this machine cannot run the laboratory, or "" if it can.
 func Missing() string {
 	if os.Geteuid() != 0 {
-		return "that needs root"
+		return "the laboratory needs root"
 	}
 	for _, tool := range []string{"ip", "nft", "nsenter", "mkfs.ext4", "mount", "umount"} {
 		if _, err := exec.LookPath(tool); err != nil {
@@ -90,8 +90,7 @@ func noNetworks() string {
 	return why
 }
 
-// Open makes a cluster and returns when all its servers vote. One at a time may exist in
-// a process.
+// Open creates a cluster and waits until it has all its voters. A process may have only one World at a time.
 func Open(ctx context.Context, cfg Config) (*World, error) {
 	pid := os.Getpid()
 	w := &World{cfg: cfg, pid: pid, tag: tagOf(pid)}
@@ -154,7 +153,7 @@ func (w *World) clockFile(name string) string { return filepath.Join(w.Dir, name
 
 func (w *World) documents() string { return filepath.Join(w.Dir, "documents") }
 
-// nameOf tells spare machines from the first ones.
+// nameOf returns the name of the i-th machine. Spare machines have a different prefix.
 func (w *World) nameOf(i int) string {
 	if i < w.cfg.Nodes {
 		return fmt.Sprintf("n%d", i+1)
@@ -199,7 +198,7 @@ func (w *World) Close() error {
 	}))
 }
 
-// End kills all agents and lets their clients go; directories stay.
+// End kills all agents and closes their clients. It keeps their directories.
 func (w *World) End(ctx context.Context) {
 	if w.over {
 		return
@@ -209,7 +208,7 @@ func (w *World) End(ctx context.Context) {
 		if n.disk != nil {
 			_ = n.disk.thaw() // most are not frozen
 		}
-		_ = n.Kill(ctx) // sweep ends what does not end here, and says so
+		_ = n.Kill(ctx) // sweep retries, and reports any failure
 		n.Client.Close()
 	}
 }
@@ -229,8 +228,7 @@ func (w *World) Find(name string) *Node {
 	return nil
 }
 
-// Members says who is in the cluster from now on; all other machines are spare ones. No
-// other method of the world may be under way.
+// Members declares which nodes form the cluster; all others become spares. It must not run concurrently with other methods.
 func (w *World) Members(nodes ...*Node) {
 	if w.Cluster == nil {
 		w.Cluster = &cluster.Cluster{}
@@ -246,7 +244,7 @@ func (w *World) Members(nodes ...*Node) {
 	}
 }
 
-// Leader is the node that all running agents but these agree is the central one.
+// Leader returns the central node that the running agents, other than those in except, agree on.
 func (w *World) Leader(ctx context.Context, except ...*Node) (*Node, error) {
 	var but []int
 	for _, n := range except {
@@ -259,8 +257,8 @@ func (w *World) Leader(ctx context.Context, except ...*Node) (*Node, error) {
 	return w.Nodes[at], nil
 }
 
-// Written waits until a write is acknowledged by some node, and returns how long that
-// took. The write is a name for the cluster, of which nothing else here takes notice.
+// Written waits until one of the nodes acknowledges a write, and returns how long that took. No other check depends on the written
+// value.
 func (w *World) Written(ctx context.Context, limit time.Duration, nodes []*Node) (time.Duration, error) {
 	began, i := time.Now(), 0
 	err := cluster.Until(ctx, limit, "a write is acknowledged", func(ctx context.Context) error {

@@ -62,7 +62,7 @@ func (a *administrator) do(at *Node, method, address, body string) *http.Respons
 	return resp
 }
 
-// signIn follows the links from a node's console through any door and the provider back to it. It returns the last answer.
+// signIn follows the links from a node's console through any door and the provider back to it. It returns the last response.
 func (a *administrator) signIn(at, door *Node) *http.Response {
 	a.c.T.Helper()
 	address := console + "/console/sign-in"
@@ -101,7 +101,7 @@ func TestAdministratorsSignIn(t *testing.T) {
 		c := New(t, 3, func(n *Node) { n.Config.API.Listen = n.Host.IP() + ":14748" })
 		const door = "http://localhost:8080"
 		provider := oidctest.New("http://127.0.0.1:5556", "usher", "secret", door+"/usher/sign-in/callback")
-		for _, n := range c.Up() { // on each machine, as loopback is
+		for _, n := range c.Up() { // each simulated machine has its own loopback
 			ln, err := n.Host.Listen(t.Context(), "tcp", "127.0.0.1:5556")
 			if err != nil {
 				t.Fatal(err)
@@ -129,13 +129,13 @@ func TestAdministratorsSignIn(t *testing.T) {
 		}
 		ada := &administrator{c, provider, map[string]string{}}
 		if resp := ada.signIn(follower, other); resp.Header.Get("Location") != console+"/console/" {
-			b, _ := io.ReadAll(resp.Body) // from memory
+			b, _ := io.ReadAll(resp.Body) // reading from memory cannot fail
 			t.Fatalf("signing in: %s %s", resp.Status, b)
 		}
 		change := func(at *Node, want int, why string) {
 			t.Helper()
 			if resp := ada.do(at, http.MethodPut, console+"/v1/settings/log.level", `{"value": "warn"}`); resp.StatusCode != want {
-				b, _ := io.ReadAll(resp.Body) // from memory
+				b, _ := io.ReadAll(resp.Body) // reading from memory cannot fail
 				t.Errorf("%s, %s: %s %s", why, at.Name, resp.Status, b)
 			}
 		}

@@ -65,7 +65,7 @@ func TestApplications(t *testing.T) {
 		if err != nil || len(sessions.Items) != 6 || sessions.Items[0].Application != "wiki" {
 			t.Errorf("sessions: %+v, %v", sessions.Items, err)
 		}
-		c.Eventually(10*time.Second, "list with the documents of both", func() bool { // engines tell theirs from time to time
+		c.Eventually(10*time.Second, "list with the documents of both", func() bool { // engines report their documents periodically
 			documents, err := c.Node(2).API().Documents(ctx)
 			var keys []string
 			for _, d := range documents.Items {

@@ -27,7 +27,7 @@ func publicKeys(t *testing.T, n *Node, client *http.Client) string {
 	return string(b)
 }
 
-// assertionChanges are the settings of how engines learn who asks.
+// assertionChanges returns the test cases for the settings that pass a user's identity to engines.
 func assertionChanges() []change {
 	told := func(more ...string) map[string]string {
 		all := map[string]string{"user.source": "header", "door.trusted_networks": "10.9.9.0/24"}
@@ -56,7 +56,7 @@ func assertionChanges() []change {
 	}
 }
 
-// TestTokensForEngines: every door signs with the same keys, which are made when they are needed and go when they are not.
+// TestTokensForEngines checks that all doors sign with the same keys, which are created when needed and deleted afterwards.
 func TestTokensForEngines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

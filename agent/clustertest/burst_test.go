@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// land lets users arrive at three doors in one instant and counts whose engine took
-// them.
+// land sends users to three doors simultaneously, and counts their sessions by node.
 func (b *bench) land(users int, path string) map[string]int {
 	b.T.Helper()
 	var mu sync.Mutex
@@ -34,9 +33,8 @@ func (b *bench) land(users int, path string) map[string]int {
 	return on
 }
 
-// TestBurstLandsEvenly: what all doors decide in one instant none of them can know
-// before, and yet no engine gets much more than its share. Load reports come at their
-// own times, so the moments of the bursts differ.
+// TestBurstLandsEvenly checks that no engine gets much more than its share, although doors that decide simultaneously cannot know
+// each other's choices. The bursts start at different times relative to the load reports.
 func TestBurstLandsEvenly(t *testing.T) {
 	t.Parallel()
 	const users, least, most = 120, 34, 46 // a third, give or take 15 %
@@ -72,8 +70,7 @@ func TestBurstLandsEvenly(t *testing.T) {
 	})
 }
 
-// TestOneDoorFillsAllEngines: steady load that comes through one door is not kept
-// away from the engine beside it, nor kept on it.
+// TestOneDoorFillsAllEngines checks that a door under steady load neither avoids nor favors its local engine.
 func TestOneDoorFillsAllEngines(t *testing.T) {
 	t.Parallel()
 	const users = 300
@@ -107,8 +104,8 @@ func TestOneDoorFillsAllEngines(t *testing.T) {
 	})
 }
 
-// TestStatusSaysWhoGetsNoSession: whatever keeps new users out is said at every node, by its own reason, and only as
-// long as it lasts.
+// TestStatusSaysWhoGetsNoSession checks that every node reports each condition that blocks new sessions, with its reason, and only
+// while it lasts.
 func TestStatusSaysWhoGetsNoSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -34,7 +34,7 @@ func (e *everything) Write(b []byte) (int, error) {
 	return e.b.Write(b)
 }
 
-// sealedSecrets opens what the state holds sealed, as the node itself does.
+// sealedSecrets decrypts the state's secrets with the node's own key.
 func sealedSecrets(t *testing.T, n *Node) map[string][]byte {
 	t.Helper()
 	dir, err := pki.OpenDir(n.Config.DataDir)
@@ -88,8 +88,8 @@ func sendSecret(t *testing.T, c *Cluster, client *api.Client) {
 	}
 }
 
-// TestCanaries plants secrets by every way in and looks for them in all that an agent writes: Raft's
-// log, snapshots, the copy of the state, backups, logs, the debug pages and the API's answers.
+// TestCanaries plants secrets through every input, and searches for them in everything that an agent writes: the Raft log,
+// snapshots, the state cache, backups, logs, debug pages and API responses.
 func TestCanaries(t *testing.T) {
 	testtier.Slow(t, "it searches 100 MB of files and answers for secrets")
 	const engineSecret, query, bearer, open = "canary-of-the-engine-5150", "canary-in-a-query-5151", "canary-of-a-user-5152", "canary-that-is-no-secret"
@@ -136,7 +136,7 @@ func TestCanaries(t *testing.T) {
 			"the recovery key": []byte(c.Recovery.Reveal()), "the engine's secret": []byte(engineSecret), "a token in a query": []byte(query),
 			"a user's token": []byte(bearer), "a session's cookie": []byte(resp.Cookies()[0].Value),
 		}
-		time.Sleep(15 * time.Second) // copies of the state are written
+		time.Sleep(15 * time.Second) // until the state caches are written
 		for name, plain := range sealedSecrets(t, n) {
 			canaries[name] = plain
 		}
@@ -176,7 +176,7 @@ func TestCanaries(t *testing.T) {
 		places["logs"] = written.b.Bytes()
 		found := map[string]bool{}
 		for place, b := range places {
-			b = bytes.TrimRight(b, "\x00") // logs are made larger than they are
+			b = bytes.TrimRight(b, "\x00") // log segments are preallocated
 			found["open"] = found["open"] || bytes.Contains(b, []byte(open))
 			found["sent"] = found["sent"] || bytes.Contains(b, []byte("told: ***"))
 			found["sought"] = found["sought"] || place == "logs" && bytes.Contains(b, []byte("/doc/sales?access_token="))

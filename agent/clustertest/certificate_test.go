@@ -43,9 +43,8 @@ func authority(t *testing.T, n *Node) api.Authority {
 	return a
 }
 
-// load has users come and somebody write until the function that it returns is called, which
-// says what failed.
-// Each user comes to the doors of the given nodes in turn, once in every pause.
+// load runs users and a writer until stop is called, which returns the failures. Each user sends one request per pause, to each of
+// the doors in turn.
 func (c *Cluster) load(users int, pause time.Duration, doors ...*Node) (stop func() []string) {
 	ctx, cancel := context.WithCancel(c.T.Context())
 	var wg sync.WaitGroup
@@ -53,7 +52,7 @@ func (c *Cluster) load(users int, pause time.Duration, doors ...*Node) (stop fun
 	var failed []string
 	fails := func(text string) { mu.Lock(); failed = append(failed, text); mu.Unlock() }
 	for i := range users {
-		jar, _ := cookiejar.New(nil) // fails never
+		jar, _ := cookiejar.New(nil) // never fails
 		client := c.Browser()
 		client.Jar = oneName{jar}
 		wg.Go(func() {
@@ -84,8 +83,8 @@ func (c *Cluster) load(users int, pause time.Duration, doors ...*Node) (stop fun
 	return func() []string { cancel(); wg.Wait(); return failed }
 }
 
-// TestCertificatesRenewThemselves: by four fifths of their life all nodes have new ones, and
-// nobody notices.
+// TestCertificatesRenewThemselves checks that all nodes renew their certificates by four fifths of their lifetime, without a failed
+// request.
 func TestCertificatesRenewThemselves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -96,7 +95,7 @@ func TestCertificatesRenewThemselves(t *testing.T) {
 		stop := c.load(5, 200*time.Millisecond, c.nodes...)
 		for range 12 { // two months
 			clock.pass(5 * 24 * time.Hour)
-			time.Sleep(time.Second) // somebody writes, so they look often
+			time.Sleep(time.Second) // the writes make the nodes check often
 			for _, m := range authority(t, c.Node(1)).Members {
 				if left := m.Until.Sub(clock.now()); left < 5*24*time.Hour {
 					t.Errorf("the certificate of %s ends in %s", m.Node.Name, left)
@@ -114,8 +113,8 @@ func TestCertificatesRenewThemselves(t *testing.T) {
 
 func (l *later) now() time.Time { return time.Now().Add(time.Duration(l.ahead.Load())) }
 
-// TestAClusterThatWasOffForMonths comes up by itself: every server renews its own certificate from
-// the sealed CA before it talks to anybody.
+// TestAClusterThatWasOffForMonths checks that such a cluster starts unaided: each node renews its certificate from the sealed CA
+// key before it connects to others.
 func TestAClusterThatWasOffForMonths(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -123,7 +122,7 @@ func TestAClusterThatWasOffForMonths(t *testing.T) {
 		c := New(t, 3, clock.use)
 		set(t, c.Node(1), "session.scope", "document")
 		c.WaitSame()
-		time.Sleep(15 * time.Second) // the copies of the state are written
+		time.Sleep(15 * time.Second) // until the state caches are written
 		for _, n := range c.nodes {
 			n.Stop()
 		}
@@ -139,8 +138,8 @@ func TestAClusterThatWasOffForMonths(t *testing.T) {
 	})
 }
 
-// TestCertificateByAWrongClock: a machine whose clock is 25 days ahead renews its certificate, and
-// the others still take it, also when the clock has been set.
+// TestCertificateByAWrongClock checks that a certificate renewed by a node whose clock is 25 days ahead is accepted, even after the
+// clock is corrected.
 func TestCertificateByAWrongClock(t *testing.T) {
 	testtier.Slow(t, "it simulates four minutes of three nodes")
 	t.Parallel()
@@ -178,10 +177,9 @@ func TestCertificateByAWrongClock(t *testing.T) {
 	})
 }
 
-// TestKeysChangeUnderLoad: while 500 users work and somebody writes, the CA is replaced in its three
-// phases, a server is removed, so that the data key and the keys of cookies are replaced, and a week
-// passes, so that they and the certificates are renewed. No request fails, and in the end the old CA's
-// word is worth nothing.
+// TestKeysChangeUnderLoad rotates every key under a load of 500 users and a writer. It replaces the CA in its three phases, removes
+// a node to replace the data and cookie keys, and advances a week to renew keys and certificates. No request may fail, and the old
+// CA must no longer be trusted.
 func TestKeysChangeUnderLoad(t *testing.T) {
 	testtier.Slow(t, "it sends ten thousand requests")
 	t.Parallel()
@@ -192,13 +190,13 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 				n.Config.Engines = []string{config.NoEngine}
 			}
 		})
-		told := func(n int) { // by that many nodes
+		told := func(n int) { // waits until n nodes have reported their certificates
 			c.Eventually(10*time.Second, "all certificates told", func() bool { return len(authority(t, c.Node(1)).Members) == n })
 		}
 		told(4)
 		old, seen := authority(t, c.Node(1)).Roots[0], c.Node(1).Agent.View()
 		stop := c.load(500, 4*time.Second, c.nodes[:3]...)
-		time.Sleep(4 * time.Second) // all have come
+		time.Sleep(4 * time.Second) // until all users have arrived
 		if _, err := c.Node(2).API().RotateCA(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -235,7 +233,7 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 				t.Errorf("%s has a certificate by %s", m.Node.Name, m.Issuer)
 			}
 		}
-		for _, n := range c.Up() { // what is on the disks serves for a start
+		for _, n := range c.Up() { // each node must be able to start from its files
 			n.Stop()
 			n.Start()
 			n.WaitReady()
@@ -252,7 +250,7 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 	})
 }
 
-// TestTheCAWaitsForWhoIsAway: a node that is off holds the replacement up, and then follows.
+// TestTheCAWaitsForWhoIsAway checks that an offline node delays a CA rotation, and completes it when it returns.
 func TestTheCAWaitsForWhoIsAway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -273,8 +271,8 @@ func TestTheCAWaitsForWhoIsAway(t *testing.T) {
 	})
 }
 
-// TestARemovedServerLearnsNothingMore: its connections end everywhere within two seconds, and what
-// it has seen of the keys opens nothing that comes.
+// TestARemovedServerLearnsNothingMore checks that a removed node's connections close within two seconds, and that its keys cannot
+// decrypt later secrets.
 func TestARemovedServerLearnsNothingMore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -305,7 +303,7 @@ func TestARemovedServerLearnsNothingMore(t *testing.T) {
 			n.Start()
 		}
 		c.WaitCentral()
-		c.JoinNode(c.Add()) // the CA's key opens
+		c.JoinNode(c.Add()) // proves that the CA's key can still be decrypted
 	})
 }
 
@@ -381,8 +379,7 @@ func isCode(err error, code fsm.Code) bool {
 	return errors.As(err, &p) && p.Code == api.Code(code)
 }
 
-// TestRevokedEverywhere: a token that was revoked at one node is refused by all others at once, not
-// with the leader's next word to them.
+// TestRevokedEverywhere checks that all nodes reject a revoked token at once, without waiting for the leader's next message.
 func TestRevokedEverywhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -51,7 +51,7 @@ func TestTasksFollowTheStatesClock(t *testing.T) {
 // wrongClock is a machine's clock that can leap and stand still.
 type wrongClock struct {
 	ahead atomic.Int64
-	still atomic.Int64 // Unix nanoseconds; 0: it goes
+	still atomic.Int64 // the frozen time in Unix nanoseconds; 0 if the clock is running
 }
 
 func (w *wrongClock) now() time.Time {
@@ -63,9 +63,9 @@ func (w *wrongClock) now() time.Time {
 
 func (w *wrongClock) set(ahead time.Duration) { w.ahead.Store(int64(ahead)) }
 
-// TestWrongClocks has the clocks of one to three nodes leap and stand still while a task runs each minute, for half of
-// it. It costs lateness at most: after some minutes it runs each minute again, no run was lost or doubled, and the
-// cluster's time is right. The clock of the central node is a.
+// TestWrongClocks makes the clocks of one to three nodes jump and freeze while a 30-second task runs every minute. That may only
+// cause delays: after a few minutes the schedule and the cluster's time are correct, and no run was lost or duplicated. Clock a is
+// the central node's.
 func TestWrongClocks(t *testing.T) {
 	testtier.Slow(t, "it simulates hours of cluster time")
 	t.Parallel()

@@ -85,8 +85,7 @@ func TestWriteWhileTheCentralNodeVanishes(t *testing.T) {
 	})
 }
 
-// get asks a door once and returns the answer's status, the node whose engine
-// answered and the cookies that it set.
+// get sends one request to a door, and returns the status, the responding node and the cookies that were set.
 func get(t *testing.T, client *http.Client, url string, cookies ...*http.Cookie) (status int, node string, set []*http.Cookie) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
@@ -261,7 +260,7 @@ func TestJoinAndLeaveOfAFourthAndFifthNode(t *testing.T) {
 		c := New(t, 3)
 		four := c.Add()
 		c.JoinNode(four)
-		c.WaitVoters(3) // four servers are three voters
+		c.WaitVoters(3) // a cluster of four has three voters
 		five := c.Add()
 		c.JoinNode(five)
 		c.WaitVoters(5)
@@ -279,7 +278,7 @@ func TestJoinAndLeaveOfAFourthAndFifthNode(t *testing.T) {
 	})
 }
 
-// A node that was off, or cut off, while it was removed learns it all the same.
+// A node that was offline or cut off when it was removed still learns of its removal.
 func TestRemovedWhileAway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -429,7 +428,7 @@ func TestPlannedMoveOfTheCentralRole(t *testing.T) {
 				t.Fatalf("%s is central, want %s", got.Name, to.Name)
 			}
 		}
-		// Whoever is asked, whoever leads: without a name it is another one.
+		// Without a target, the role always moves to another node, whichever node receives the request.
 		for _, leads := range c.Up() {
 			for _, asked := range c.Up() {
 				if _, err := asked.API().MoveCentral(t.Context(), leads.Name); err != nil {
@@ -490,8 +489,8 @@ func TestRolledBackDataDirectoryFollowsAnew(t *testing.T) {
 	})
 }
 
-// TestVotersStayWhenNodesBlink crashes nodes and starts them at once, so that gossip
-// is behind the truth all the time. What gossip believes must not cost a voter.
+// TestVotersStayWhenNodesBlink crashes and immediately restarts nodes, so that gossip is always out of date. That must not demote a
+// voter.
 func TestVotersStayWhenNodesBlink(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

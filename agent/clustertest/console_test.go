@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestEngineDrainsAlone: an engine that is drained by itself gets no new sessions and keeps its own, also at its own node's
-// door, and each session says why it is where it is. Tasks run where somebody wants them.
+// TestEngineDrainsAlone checks that a drained engine keeps its sessions but gets no new ones, even from its local door, and that
+// each session records why it was placed. Tasks run on the requested node.
 func TestEngineDrainsAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -77,7 +77,7 @@ func TestDoctorOfAWholeCluster(t *testing.T) {
 	})
 }
 
-// From outside nothing changes, and what can be known is known.
+// Examining a node from outside its agent modifies nothing, and reports everything that can be determined.
 func TestExamineFromOutside(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -165,7 +165,7 @@ func contents(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-// Nothing that is secret leaves an agent by its pages, even where it stands in the log.
+// The debug pages reveal no secrets, even if the log contains them.
 func TestDebugPagesHoldNoSecrets(t *testing.T) {
 	testtier.SkipUnderRace(t, "its regular expressions take half a minute there")
 	const secret = "planted-engine-secret-5150"
@@ -208,7 +208,7 @@ func TestDebugPagesHoldNoSecrets(t *testing.T) {
 		}
 		for name, what := range planted {
 			if name == "password of a URL" {
-				continue // bare, nobody could know it
+				continue // without context it cannot be recognized as a secret
 			}
 			fmt.Fprintf(ring, "{\"message\":\"here is %s\"}\n", what)
 		}

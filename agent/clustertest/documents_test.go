@@ -11,9 +11,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestDocumentsInAnyCase: a user opens one document by three names, and has three sessions and three seats. When the
-// cluster learns that case does not count, they are one seat, nobody loses a session, and rules and limits see the
-// document by whatever name.
+// TestDocumentsInAnyCase opens one document under three spellings, which takes three sessions and three seats. Once names are
+// case-insensitive, they share one seat, no session is lost, and rules and limits match every spelling.
 func TestDocumentsInAnyCase(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -25,7 +24,7 @@ func TestDocumentsInAnyCase(t *testing.T) {
 		c.Settle()
 		opens := func(browser *http.Client, user, path string) (node string) {
 			t.Helper()
-			req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, c.Node(1).Door()+path, nil) // fails never
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, c.Node(1).Door()+path, nil) // never fails
 			req.Header.Set("X-Forwarded-User", user)
 			resp, err := browser.Do(req)
 			if err != nil {
@@ -39,7 +38,7 @@ func TestDocumentsInAnyCase(t *testing.T) {
 		}
 		browser := func() *http.Client {
 			b := c.Browser()
-			b.Jar, _ = cookiejar.New(nil) // fails never
+			b.Jar, _ = cookiejar.New(nil) // never fails
 			return b
 		}
 		sessions := func(f api.SessionFilter) int {

@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// drainedLater is a cluster whose second node has a session and drains for thirty seconds, to
-// be on standby then. Nobody waits for it.
+// drainedLater returns a cluster whose second node has a session and is draining for thirty seconds, followed by standby. No client
+// waits for the drain.
 func drainedLater(t *testing.T) (*Cluster, *Node, []*http.Cookie) {
 	t.Helper()
 	c := New(t, 3)
@@ -39,8 +39,7 @@ func stateOf(t *testing.T, at *Node, name string) (state, then peer.State) {
 	return n.State, n.StateThen
 }
 
-// The cluster ends a drain as it was told to, though nobody waits and the node is started
-// again meanwhile; not before the last session has gone.
+// The cluster completes a drain as requested even if no client waits for it, but not before the last session has ended.
 func TestDrainThenStandby(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -97,8 +96,7 @@ func TestDrainWaitsForTheLastResponse(t *testing.T) {
 	})
 }
 
-// A node that is restarted while it drains ends the drain when it is back: its sessions
-// are those that come back to it, and none does.
+// A node that restarts during a drain completes it afterwards, because none of its sessions returns.
 func TestDrainThenStandbyOverARestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -119,7 +117,7 @@ func TestDrainThenStandbyOverARestart(t *testing.T) {
 	})
 }
 
-// Who activates the node meanwhile has changed his mind.
+// Activating the node during the drain cancels the standby.
 func TestDrainThenStandbyIsTakenBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -29,8 +29,7 @@ func (b *bench) warns(n *Node, parts ...string) bool {
 	})
 }
 
-// egressChange: the keys of users are at an address that is dialled only if it is allowed;
-// then it refuses connections.
+// egressChange puts the JWT keys at an address that may be dialed only if the setting allows it. That address refuses connections.
 func egressChange() change {
 	return change{
 		key: egress.Setting, value: "169.254.0.0/16", with: map[string]string{"user.source": "jwt", "user.jwt_keys": "https://" + metadataIP + "/keys"},
@@ -45,8 +44,8 @@ func egressChange() change {
 	}
 }
 
-// TestEngineAtAForbiddenAddress: the agent starts and says what is wrong; nobody is asked
-// there until the cluster allows it.
+// TestEngineAtAForbiddenAddress checks that the agent starts and warns, but does not contact the engine until the cluster allows
+// its address.
 func TestEngineAtAForbiddenAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// TestEveryNodeKnowsTheDay: each node has the figures of all, also one that has just started, and tells its own.
+// TestEveryNodeKnowsTheDay checks that each node, even a newly started one, has the whole cluster's statistics and reports its own.
 func TestEveryNodeKnowsTheDay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/egress"
 )
 
-// authService runs on each machine, as loopback is. It takes a second, and believes whoever says "Authorization: NAME GROUPS".
-// It returns the count of connections.
+// authService starts a forward authentication service on each machine's loopback. It takes a second, and trusts "Authorization:
+// NAME GROUPS". It returns a counter of connections.
 func authService(t *testing.T, c *Cluster) *atomic.Int64 {
 	t.Helper()
 	var connections atomic.Int64
@@ -43,7 +43,8 @@ func authService(t *testing.T, c *Cluster) *atomic.Int64 {
 	return &connections
 }
 
-// TestForwardAuth: each of its settings is felt at every door, and grants, seats and engines go by what the service says.
+// TestForwardAuth checks that each of its settings applies at every door, and that grants, seats and engines use the service's
+// response.
 func TestForwardAuth(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -118,7 +119,7 @@ func TestForwardAuth(t *testing.T) {
 	})
 }
 
-// TestForwardAuthAtAForbiddenAddress: a service is dialled as all else is that people configure.
+// TestForwardAuthAtAForbiddenAddress checks that egress restrictions also apply to the authentication service.
 func TestForwardAuthAtAForbiddenAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

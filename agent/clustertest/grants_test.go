@@ -13,8 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestGrants: what is granted on one node counts at every door, for the groups that the provider names, and for as long as the
-// grant is there.
+// TestGrants checks that a grant added on one node applies at every door, to the provider's groups, until it is removed.
 func TestGrants(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -73,7 +72,8 @@ func TestGrants(t *testing.T) {
 	})
 }
 
-// TestWhoOpenedWhat: any node tells what users did at all doors, also after a restart, and names the nodes that it could not ask.
+// TestWhoOpenedWhat checks that any node returns the access records of all doors, even after a restart, and names the nodes that it
+// could not query.
 func TestWhoOpenedWhat(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestWhoOpenedWhat(t *testing.T) {
 		if got := list(api.AccessFilter{Document: "peo*", Since: "1h"}, 0); len(got) != 3 || got[0].Document != "people" {
 			t.Errorf("%+v", got)
 		}
-		// Page by page is the same.
+		// Paging returns the same records.
 		var again []api.Access
 		for cursor := ""; ; {
 			l, err := client.Accesses(t.Context(), api.AccessFilter{}, api.Page(1, cursor))

@@ -23,7 +23,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// Two machines ask two servers at the same moment on a token for one.
+// Two machines use a single-use token at two different nodes simultaneously.
 func TestOneUseLetsOneIn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,9 +52,8 @@ func TestOneUseLetsOneIn(t *testing.T) {
 	})
 }
 
-// Whoever has got hold of a request, by a copy of a machine's memory say, has the token's
-// secret. When that is used up, the request is good for the same machine and no other: its
-// keys are not in it.
+// A captured join request contains the token's secret. Once the token is used up, the request is valid only for the original
+// machine, whose private keys it does not contain.
 func TestCapturedJoinIsGoodForNobodyElse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

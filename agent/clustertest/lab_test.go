@@ -49,10 +49,10 @@ type lab struct {
 
 	reloads    atomic.Int64                     // done
 	reloadTime atomic.Int64                     // how long one takes, nanoseconds
-	write      func(engine.ReloadRequest) error // what one does, when its time is over; nil: nothing
+	write      func(engine.ReloadRequest) error // if set, runs at the end of each reload
 	mu         sync.Mutex
 	running    int // reloads
-	most       int // of running at once
+	most       int // peak number of concurrent reloads
 }
 
 // echo is what an engine answers.
@@ -61,7 +61,7 @@ type echo struct {
 	Header http.Header `json:"header"` // of the request
 }
 
-// newLab puts an engine beside a node that has not been started.
+// newLab creates an engine for a node that has not been started.
 func newLab(t *testing.T, n *Node) *lab {
 	t.Helper()
 	e := &lab{t: t, node: n}
@@ -135,7 +135,7 @@ func (e *lab) echo(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(echo{e.node.Name, r.Header}) // the door may have left
 }
 
-// half sends the head of an answer of twelve bytes and six of them.
+// half announces a body of twelve bytes and sends six.
 func half(w http.ResponseWriter) {
 	w.Header().Set("Content-Length", "12")
 	_, _ = io.WriteString(w, "first ") // buffered
@@ -255,20 +255,20 @@ type user struct {
 	session string // short ID; set by bench.openOwn
 }
 
-// seen is an answer as a user gets it, with what the engine tells of the request.
+// seen is the response that a user received, including the engine's echo of the request.
 type seen struct {
 	status  int
 	header  http.Header
 	cookies []*http.Cookie
 	text    string
-	err     error // the answer was not whole
+	err     error // the response was incomplete
 	echo
 }
 
 // session is the short ID of the session that the engine was told.
 func (s seen) session() string { return s.echo.Header.Get("X-Usher-Session") }
 
-// ask makes one request with pairs of header fields.
+// ask sends one request. fields holds pairs of header names and values.
 func (u user) ask(method, path, body string, fields ...string) seen {
 	req, err := http.NewRequestWithContext(u.t.Context(), method, u.door.Door()+path, strings.NewReader(body))
 	if err != nil {
@@ -287,7 +287,7 @@ func (u user) ask(method, path, body string, fields ...string) seen {
 	b, err := io.ReadAll(resp.Body)
 	s.err = err
 	s.text = string(b)
-	_ = json.Unmarshal(b, &s.echo) // pages of the door are no echoes
+	_ = json.Unmarshal(b, &s.echo) // the door's own pages are not JSON
 	return s
 }
 
@@ -315,10 +315,10 @@ func (u user) opens(origin string) bool {
 	if err == nil {
 		_ = ws.CloseNow()
 	}
-	return err == nil || resp != nil && resp.Header.Get("X-Usher-Error") == "" // the engine has a mind of its own
+	return err == nil || resp != nil && resp.Header.Get("X-Usher-Error") == "" // the engine may reject the origin itself
 }
 
-// bench is a cluster whose engines are labs.
+// bench is a cluster whose engines are of type lab.
 type bench struct {
 	*Cluster
 
@@ -330,10 +330,10 @@ type bench struct {
 	ids    map[string]peer.EngineID
 	own    map[string]user // with sessions on their door's engine
 
-	keep   map[string]bool // IDs of sessions that outlive a look
+	keep   map[string]bool // IDs of sessions that are kept between checks
 	dice   dice
 	serial atomic.Int64 // makes names
-	doing  string       // for errors; set between looks
+	doing  string       // context for error messages; set between checks
 }
 
 func newBench(t *testing.T, n int, options ...func(*Node)) *bench {
@@ -399,7 +399,7 @@ func (b *bench) keepSessions() {
 	}
 }
 
-// closeSessions ends what a look has opened.
+// closeSessions closes the sessions that a check has opened.
 func (b *bench) closeSessions() {
 	at, client := b.random()
 	for _, s := range b.sessions(b.nodes[0], api.SessionFilter{}) {
@@ -423,14 +423,13 @@ func (b *bench) engine(n *Node) api.Engine {
 
 func (b *bench) user(at *Node) user {
 	client := b.Browser()
-	client.Jar, _ = cookiejar.New(nil) // fails never
+	client.Jar, _ = cookiejar.New(nil) // never fails
 	return user{t: b.T, door: at, client: client}
 }
 
-// through is the user at another door, with the same cookies: here doors have hosts of
-// their own, where users know them under one name.
+// through returns the same user at another door. It copies the cookies, because in tests each door has its own host name.
 func (u user) through(n *Node) user {
-	from, _ := url.Parse(u.door.Door()) // fail never
+	from, _ := url.Parse(u.door.Door()) // never fails
 	to, _ := url.Parse(n.Door())
 	u.client.Jar.SetCookies(to, u.client.Jar.Cookies(from))
 	u.door = n
@@ -496,5 +495,5 @@ func (b *bench) within(limit time.Duration, what string, cond func() bool) {
 	}
 }
 
-// name is one that nobody has used.
+// name returns a unique name.
 func (b *bench) name(kind string) string { return fmt.Sprintf("%s-%d", kind, b.serial.Add(1)) }

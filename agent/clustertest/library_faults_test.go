@@ -29,9 +29,9 @@ var (
 	libraryFaults = flag.Int("library.faults", testtier.Size(2, 4), "how many faults each has")
 )
 
-// TestLibraryFaults lets people change files at any node while nodes crash, stop, are cut off, and one of them loses its
-// disk, its index, or gets back an old copy of its folder. What was acknowledged is there in the end, folders equal the
-// state, each version can be read, and nobody has ever seen bytes that nobody wrote, or an older version after a newer one.
+// TestLibraryFaults changes files through all nodes while nodes crash, stop or are cut off, and one loses its disk or index or
+// reverts to an old folder. In the end every acknowledged change exists, folders match the state, and every version is readable. No
+// reader may see unwritten data, or an older version after a newer one.
 func TestLibraryFaults(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(*librarySeeds)
@@ -55,7 +55,7 @@ const (
 type libraryRun struct {
 	*Cluster
 	rng     *rand.Rand
-	clients []*api.Client // of each node, whoever runs there
+	clients []*api.Client // one per node, valid across restarts
 	unlucky *Node         // loses what is on its disk; the others keep theirs
 
 	mu      sync.Mutex
@@ -106,7 +106,7 @@ func (r *libraryRun) wait(most int) {
 
 func (n *Node) documents() string { return filepath.Join(n.Config.Library.Dir, "documents") }
 
-// fault breaks something and mends it.
+// fault injects a random fault and heals it.
 func (r *libraryRun) fault() {
 	n, dir := r.nodes[r.rng.IntN(libraryNodes)], r.unlucky.documents()
 	what := r.rng.IntN(9)
@@ -137,10 +137,10 @@ func (r *libraryRun) fault() {
 		r.Net.Cut(n.Host, other.Host)
 		r.wait(20)
 		r.Net.Heal(n.Host, other.Host)
-	case 5: // another disk, while it runs
+	case 5: // replace the disk while the agent runs
 		must(os.Rename(dir, fmt.Sprint(dir, ".lost", time.Now().Unix())))
 		r.confirm()
-	case 6: // likewise, while it does not
+	case 6: // replace the disk while the agent is down
 		restart(r.unlucky, r.unlucky.Crash, func() { must(os.Rename(dir, fmt.Sprint(dir, ".lost", time.Now().Unix()))) })
 		r.confirm()
 	case 7:
@@ -157,7 +157,7 @@ func (r *libraryRun) fault() {
 	if what > 4 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		for key := range r.seen { // it may begin anew
+		for key := range r.seen { // this folder may legitimately go back to older versions
 			if strings.HasPrefix(key, r.unlucky.Name+" ") {
 				delete(r.seen, key)
 			}
@@ -202,7 +202,7 @@ func (r *libraryRun) change(ctx context.Context, i int, rng *rand.Rand) {
 	}
 }
 
-// draw is any change of a path, and the text that it gets.
+// draw returns a random change to path, and the resulting content.
 func (r *libraryRun) draw(at *api.Client, rng *rand.Rand, path, name string) (api.FileChange, string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -226,7 +226,7 @@ func (r *libraryRun) draw(at *api.Client, rng *rand.Rand, path, name string) (ap
 		return api.FileChange{Path: path, From: fmt.Sprintf("%s@%d", from.Path, version.Revision)}, "copy", nil
 	}
 	text := name
-	if rng.IntN(8) == 0 { // travels alone
+	if rng.IntN(8) == 0 { // large enough to be transferred separately
 		text = strings.Repeat(name, 3<<19/len(name))
 	}
 	text += "end"
@@ -353,7 +353,7 @@ func (r *libraryRun) check() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	latest := map[string]ackedChange{} // by path in small letters: one row has both
+	latest := map[string]ackedChange{} // by lowercase path, because paths that differ only in case share a row
 	for _, a := range r.acked {
 		if key := strings.ToLower(a.path); latest[key].revision < a.revision || latest[key].revision == a.revision && a.text != "" {
 			latest[key] = a

@@ -114,7 +114,8 @@ func TestLibraryAfterRestore(t *testing.T) {
 	})
 }
 
-// TestLibraryWithoutItsDisks restores the state alone. It says which bytes are missing, and they need no more than to be sent.
+// TestLibraryWithoutItsDisks restores only the state. The library must report the missing contents, and uploading them must repair
+// it.
 func TestLibraryWithoutItsDisks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -156,8 +157,8 @@ func TestLibraryWithoutItsDisks(t *testing.T) {
 	})
 }
 
-// TestLibraryAfterRecover goes on with the one server that is left, whose state is older than what the others had published.
-// A lost one that is set up anew brings its folder, and what the state lacks.
+// TestLibraryAfterRecover recovers from a survivor whose state lacks the latest publications. A lost node that rejoins with its
+// folder supplies them.
 func TestLibraryAfterRecover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

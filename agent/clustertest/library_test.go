@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// withLibrary makes a library, and waits until every node carries it.
+// withLibrary creates a library and waits until every node has a replica.
 func (c *Cluster) withLibrary(name string) {
 	c.T.Helper()
 	if _, err := c.Node(1).API().PutLibrary(c.T.Context(), name, api.LibrarySpec{}); err != nil {
@@ -173,7 +173,7 @@ func TestLibraryDiskIsNotMounted(t *testing.T) {
 	})
 }
 
-// TestLibraryInTheEngine: what becomes of a file shows in the built-in engines at once, at every door.
+// TestLibraryInTheEngine checks that the built-in engines see file changes immediately, at every door.
 func TestLibraryInTheEngine(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -234,7 +234,7 @@ func TestLibraryInTheEngine(t *testing.T) {
 	})
 }
 
-// TestEnginesLearnOfFiles: an engine is told which files have changed in the folder beside it, whichever node took them.
+// TestEnginesLearnOfFiles checks that an engine is notified of changes in its local folder, whichever node received them.
 func TestEnginesLearnOfFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -269,7 +269,8 @@ func TestEnginesLearnOfFiles(t *testing.T) {
 	})
 }
 
-// TestLibraryThatANodeCarriesNoMore: the cluster learns of it, also when the node was away, and the files stay.
+// TestLibraryThatANodeCarriesNoMore checks that the cluster notices when a node stops replicating a library, even if it was
+// offline, and that the files are kept.
 func TestLibraryThatANodeCarriesNoMore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -30,7 +30,7 @@ func (l *logged) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
-// Of a key that stands in a line twice, programs read one value and people the other.
+// A duplicate key in a log line is ambiguous: programs would read one value and people the other.
 func TestLogLinesHaveNoKeyTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

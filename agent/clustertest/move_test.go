@@ -38,7 +38,7 @@ func TestMoveASession(t *testing.T) {
 			if now.ID != s.ID || now.Engine != got.To || now.User != "ada" || now.Created.Sub(s.Created).Abs() > time.Second {
 				t.Errorf("was %+v, is %+v", s, now)
 			}
-			if i%2 == 0 { // else she is away
+			if i%2 == 0 { // otherwise she sends no request
 				ada.must(200, c.Node((i+1)%3+1))
 				if again := only(c.Node(1)); again.Engine != got.To || again.Requests != 1 {
 					t.Errorf("she came to %+v, and should to %s", again, got.To)

@@ -39,7 +39,7 @@ type step struct {
 type action string
 
 const (
-	actRemove  action = "remove" // asked at another node that lives
+	actRemove  action = "remove" // requested at another live node
 	actLeave   action = "leave"  // the same, asked at the node itself
 	actDrain   action = "drain"
 	actStandby action = "standby"
@@ -57,14 +57,14 @@ func (o order) String() string {
 	return fmt.Sprintf("%d: %s", o.nodes, strings.Join(steps, ", "))
 }
 
-// nodeIs is what an order has made of a node.
+// nodeIs is a node's state after some steps.
 type nodeIs struct{ gone, killed, drains, waits, touched bool }
 
 // next is the state after a step, and whether the step makes sense.
 func (s step) next(nodes []nodeIs) ([]nodeIs, bool) {
 	out := slices.Clone(nodes)
 	n := &out[s.node]
-	if n.gone || s.node > 1 && !out[s.node-1].touched { // nodes that nothing was done to are alike
+	if n.gone || s.node > 1 && !out[s.node-1].touched { // untouched nodes are interchangeable
 		return nil, false
 	}
 	n.touched = true
@@ -111,13 +111,13 @@ func (s step) next(nodes []nodeIs) ([]nodeIs, bool) {
 	return out, true
 }
 
-// ordersOf are all orders of so many steps.
+// ordersOf returns all valid sequences with the given number of steps.
 func ordersOf(nodes, steps int, actions ...action) []order {
 	var out []order
 	var extend func(done []step, now []nodeIs)
 	extend = func(done []step, now []nodeIs) {
 		if len(done) == steps {
-			if steps == 0 || done[steps-1].do != actReturn { // all do at the end
+			if steps == 0 || done[steps-1].do != actReturn { // all nodes return at the end anyway
 				out = append(out, order{nodes, slices.Clone(done)})
 			}
 			return
@@ -135,14 +135,14 @@ func ordersOf(nodes, steps int, actions ...action) []order {
 	return out
 }
 
-// TestOrdersOfChanges: whatever is done to the nodes of a small cluster, and in which order, ends with a cluster that
-// can be changed: at once after a removal that was not refused, and after kills when the nodes are back, or when usher
-// recover was run because they never come. The shortest order that does not is the one that fails.
+// TestOrdersOfChanges checks that every sequence of membership changes and kills leaves a small cluster writable: immediately after
+// an accepted removal, and after kills once the nodes return or usher recover has run. Shorter sequences run first, so a failure is
+// minimal.
 func TestOrdersOfChanges(t *testing.T) {
 	testtier.Slow(t, "it starts hundreds of clusters")
 	t.Parallel()
 	all := []action{actRemove, actLeave, actDrain, actStandby, actKill, actReturn}
-	votes := []action{actRemove, actLeave, actKill, actReturn} // the others take no vote
+	votes := []action{actRemove, actLeave, actKill, actReturn} // the other actions do not affect votes
 	for steps := 1; steps <= max(*orderSteps, 2); steps++ {
 		var orders []order
 		for nodes := 1; nodes <= 3; nodes++ {
@@ -214,10 +214,10 @@ func (o order) runs() []orderRun {
 	return out
 }
 
-// orderPause is long enough for gossip to give a node up.
+// orderPause is long enough for gossip to declare a node failed.
 const orderPause = 15 * time.Second
 
-// changed is a cluster that an order is done to.
+// changed is the cluster to which an order is applied.
 type changed struct {
 	*Cluster
 	all    []*Node
@@ -320,7 +320,7 @@ func (x *changed) write(when string, n *Node) {
 	}
 }
 
-// do does one step. A removal may be refused, with the way out.
+// do performs one step. A removal may be refused, but the error must say how to proceed.
 func (x *changed) do(s step) (err error) {
 	x.T.Helper()
 	n, ctx := x.all[s.node], x.T.Context()

@@ -32,7 +32,7 @@ func (v *signInBrowser) post(at *Node, form, name, password string) *http.Respon
 	for _, c := range resp.Cookies() {
 		v.cookies[c.Name] = c.Value
 	}
-	_, _ = io.Copy(io.Discard, resp.Body) // of interest is the head
+	_, _ = io.Copy(io.Discard, resp.Body) // only the headers matter
 	_ = resp.Body.Close()
 	return resp
 }
@@ -48,7 +48,7 @@ func (v *signInBrowser) form(at *Node) string {
 	return form
 }
 
-// directoryOf runs on each machine, as loopback is.
+// directoryOf starts a fake LDAP directory on each machine's loopback.
 func directoryOf(t *testing.T, c *Cluster) *ldaptest.Server {
 	t.Helper()
 	user := func(uid string) *ldaptest.Entry {
@@ -77,8 +77,8 @@ func directoryOf(t *testing.T, c *Cluster) *ldaptest.Server {
 	return s
 }
 
-// TestUsersTypePasswords: one door shows the form, another one asks the directory, and all know who it is. Of ten wrong passwords
-// over three doors the directory hears of five.
+// TestUsersTypePasswords gets the form from one door and submits it at another, after which all doors know the user. Of ten wrong
+// passwords across three doors, only five reach the directory.
 func TestUsersTypePasswords(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -128,7 +128,7 @@ func TestUsersTypePasswords(t *testing.T) {
 			}
 		}
 
-		// The cluster's own users come by the same form, also while the directory is away, and they go when they are removed.
+		// Local users sign in with the same form, even while the directory is unreachable, and are signed out when removed.
 		if _, err := client.PutUser(ctx, "night", api.UserChange{Groups: []string{"guests"}, Password: "night pass"}); err != nil {
 			t.Fatal(err)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// TestProgramsComeByTokens: a token that was made at one node counts at every door, for its application and what its groups were
-// granted, until it is revoked or expires. Signed tokens count only where the site wants them, and says whose they must be.
+// TestProgramsComeByTokens checks that a token is valid at every door, for its application and its groups' grants, until it is
+// revoked or expires. Signed tokens are accepted only where the site is configured for them.
 func TestProgramsComeByTokens(t *testing.T) {
 	t.Parallel()
 	keys := keyFile(t)

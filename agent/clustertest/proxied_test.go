@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A door that is told so serves who comes through a trusted proxy and says whose the
-// connection is, and nobody else; after a restart at once, for it remembers whom it trusts.
+// With the PROXY protocol enabled, a door serves only connections from trusted proxies that send the header. It does so immediately
+// after a restart, because the trusted networks are cached.
 func TestProxyProtocol(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

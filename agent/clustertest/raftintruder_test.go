@@ -24,8 +24,8 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// Raft believes whoever reaches it. So a certificate of the cluster alone must not do:
-// neither an edge's, nor that of a server that is no member.
+// Raft trusts anything that can connect to it. So a certificate from the cluster's CA must not be enough, whether it belongs to an
+// edge node or to a non-member.
 func TestRaftHearsMembersOnly(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -50,8 +50,7 @@ func TestRaftHearsMembersOnly(t *testing.T) {
 	}
 }
 
-// A removed server has connections from before, on which nobody asks for its certificate
-// again.
+// A removed node may still have open connections, on which its certificate is not verified again.
 func TestRaftHearsNoRemovedServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +133,7 @@ func (m meddler) knock(n *Node) error {
 	return m.RequestVote("", raft.ServerAddress(n.Config.Cluster.Bind), &raft.RequestVoteRequest{RPCHeader: header(n.ID())}, new(raft.RequestVoteResponse))
 }
 
-// header claims to be a server; what it says, nobody proves.
+// header returns an RPC header that claims the given ID. Raft does not authenticate it.
 func header(id peer.ID) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)}
 }

@@ -64,7 +64,7 @@ func TestAllDisksLost(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := c.Add()
-		m.Config.API.Listen = m.Host.IP() + ":14748" // over its socket a token is not looked at
+		m.Config.API.Listen = m.Host.IP() + ":14748" // the Unix socket ignores tokens
 		restore := func(key pki.RecoveryKey, b []byte) (setup.InitResult, error) {
 			return setup.Restore(t.Context(), m.Config, setup.RestoreOptions{From: bytes.NewReader(b), Key: key, By: "root", Now: time.Now})
 		}
@@ -101,7 +101,7 @@ func TestAllDisksLost(t *testing.T) {
 		if len(v.Nodes()) != 3 || v.Cluster().UUID == "" {
 			t.Errorf("%d nodes", len(v.Nodes()))
 		}
-		// The old cluster's servers could sign in as anybody with the keys that they know.
+		// The old cluster's nodes could impersonate any user with the keys that they know.
 		if keys := v.Secrets(vault.PassKeyPrefix); len(keys) != 1 || keys[0].Created <= v.Cluster().Created {
 			t.Errorf("%d keys for sign-ins, and the first is not the new cluster's own", len(keys))
 		}
@@ -204,8 +204,8 @@ func TestTwoOfThreeDisksLost(t *testing.T) {
 	})
 }
 
-// TestRecoverOnASecondSurvivor finds that the cluster goes on elsewhere; and where the others
-// are started all the same, both sides say that there are two.
+// TestRecoverOnASecondSurvivor checks that recover notices a cluster that was already recovered elsewhere. If the other nodes are
+// started anyway, both sides must report the split.
 func TestRecoverOnASecondSurvivor(t *testing.T) {
 	testtier.Slow(t, "two halves of a cluster dial each other for a minute")
 	t.Parallel()
@@ -278,7 +278,7 @@ func (n *Node) keepThree(t *testing.T) {
 	}
 }
 
-// TestSnapshotsByTheClock looks at what a server saves by itself.
+// TestSnapshotsByTheClock checks the snapshots that a node saves automatically.
 func TestSnapshotsByTheClock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -325,8 +325,8 @@ func TestSnapshotsByTheClock(t *testing.T) {
 	})
 }
 
-// TestSnapshotsOfAWrongClock: files that a clock which was ahead has named do not push out new
-// ones, and a directory that takes none shows in the status.
+// TestSnapshotsOfAWrongClock checks that snapshots dated in the future do not displace new ones, and that the status reports an
+// unwritable directory.
 func TestSnapshotsOfAWrongClock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -379,7 +379,7 @@ func TestSnapshotsOfAWrongClock(t *testing.T) {
 	})
 }
 
-// TestSnapshotWithoutQuorum is labelled, and refused unless it is asked for.
+// TestSnapshotWithoutQuorum checks that such a snapshot must be requested explicitly, and is labeled.
 func TestSnapshotWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -405,7 +405,7 @@ func TestSnapshotWithoutQuorum(t *testing.T) {
 	})
 }
 
-// saved are the snapshots that the node keeps of itself.
+// saved returns the paths of the node's automatic snapshots.
 func (n *Node) saved(t *testing.T) []string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(n.Config.DataDir, "snapshots", "*"))

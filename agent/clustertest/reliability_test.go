@@ -20,7 +20,7 @@ import (
 // The promises are listed in docs/reliability.md.
 
 // TestLossOfAMinority crashes the central node and as many others as the cluster can spare. Acknowledged changes are
-// still there, and new ones are accepted. After one more loss, writes fail and old answers say that they are old.
+// still there, and new ones are accepted. After one more loss, writes fail and old responses say that they are old.
 func TestLossOfAMinority(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 5} {
@@ -164,7 +164,7 @@ func TestStoppingNodeFinishesForwardedRequests(t *testing.T) {
 				if c.cutOff {
 					time.AfterFunc(3*time.Second, func() { b.Net.Isolate(stopping.Host) })
 				}
-				_ = stopping.end() // a node that is cut off cannot stop in order
+				_ = stopping.end() // a node that is cut off cannot stop gracefully
 				if s := <-response; s.status != c.want {
 					t.Errorf("got status %d (%v), want %d: %s", s.status, s.err, c.want, s.text)
 				}

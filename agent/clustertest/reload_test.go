@@ -94,7 +94,8 @@ func (w *writers) everywhere(path, text string) {
 	}
 }
 
-// TestReloadPublishes has a task write its document, others and none that it may not, and a task after it read them.
+// TestReloadPublishes checks that a task publishes its document and other permitted files, but no others, and that a dependent task
+// can read them.
 func TestReloadPublishes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

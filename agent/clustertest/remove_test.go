@@ -38,8 +38,7 @@ func TestRemoveADeadNode(t *testing.T) {
 	})
 }
 
-// Force removes a living voter although no majority stays alive. It is as the command
-// says: nothing can be changed until the other one is back.
+// Force removes a live voter even if that loses the quorum. As the command warns, writes then fail until the other node returns.
 func TestForcedRemovalWaitsForTheOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

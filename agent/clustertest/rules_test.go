@@ -24,9 +24,8 @@ func visit(t *testing.T, c *Cluster, at *Node, path string) (status int, node, c
 	return resp.StatusCode, resp.Header.Get("X-Usher-Node"), resp.Header.Get("X-Usher-Error")
 }
 
-// TestRulesSendSessionsElsewhere: a rule that is made on one node holds at every door,
-// follows the central role, and binds new sessions only; one that leaves no engine
-// refuses, and status says so.
+// TestRulesSendSessionsElsewhere checks that a rule applies at every door, follows the central role, and affects only new sessions.
+// A rule that excludes all engines rejects users, which the status reports.
 func TestRulesSendSessionsElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

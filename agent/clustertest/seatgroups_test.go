@@ -74,7 +74,7 @@ func TestSeatsOfMembers(t *testing.T) {
 	})
 }
 
-// TestSeatOfOneOfManyGroups: a pass has no room for all groups, and keeps the one that brings a seat from the moment that it does.
+// TestSeatOfOneOfManyGroups checks that a sign-in cookie that cannot hold all of a user's groups keeps the one that grants a seat.
 func TestSeatOfOneOfManyGroups(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestSeatOfOneOfManyGroups(t *testing.T) {
 		provider.Unlock()
 		v := &signInBrowser{c, map[string]string{}}
 		v.signIn(provider, "/doc/sales")
-		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1") // only now, so that the seat comes by the pass
+		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1") // applied only now, so that the seat depends on the cookie
 		c.Settle()
 		if status, code := v.ask(c.Node(1)); status != http.StatusOK {
 			t.Errorf("%d %s", status, code)

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// license applies one, as an operator does, and waits until all nodes know it.
+// license applies a license and waits until all nodes have it.
 func (c *Cluster) license(text string) {
 	c.T.Helper()
 	if _, err := c.Up()[0].API().ApplyLicense(c.T.Context(), api.LicenseSpec{Text: text, Serial: "1234", Control: "5678"}); err != nil {
@@ -27,12 +27,12 @@ func (c *Cluster) license(text string) {
 // visitor is a user with a name and a browser.
 type visitor struct {
 	c       *Cluster
-	name    string // "" for nobody that is known
+	name    string // empty for an anonymous user
 	cookies []*http.Cookie
 	page    string // the last one
 }
 
-// comes asks for a page at a door; the browser keeps its cookies. An error is the connection's.
+// comes requests a page at a door and keeps the cookies. It returns an error only if the connection fails.
 func (v *visitor) comes(at *Node) (int, error) {
 	req, err := http.NewRequestWithContext(v.c.T.Context(), http.MethodGet, at.Door()+"/doc/sales", nil)
 	if err != nil {
@@ -161,7 +161,7 @@ func TestTwentySeatsForTwoHundred(t *testing.T) {
 	})
 }
 
-// TestFirstLicenseCountsAtOnce: the moment the first license is applied, no door opens a session without a seat.
+// TestFirstLicenseCountsAtOnce checks that no door opens a session without a seat once the first license is applied.
 func TestFirstLicenseCountsAtOnce(t *testing.T) {
 	t.Parallel()
 	for at := range 3 {
@@ -202,8 +202,8 @@ func (c *Cluster) endSessionOf(user string) {
 	}
 }
 
-// TestSeatsWithoutAMajority: who has a seat of their own gets in at a node that is cut off, others do
-// as far as the node has leased seats, for as long as license.grace says.
+// TestSeatsWithoutAMajority checks that a node that is cut off admits users with their own seats, and others up to its leased
+// seats, for the duration of license.grace.
 func TestSeatsWithoutAMajority(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

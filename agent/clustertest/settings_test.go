@@ -21,19 +21,19 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// change is one setting and how a node's behaviour shows it.
+// change is a test case for one setting, with a check of its effect on a node.
 type change struct {
 	key, value string
-	with       map[string]string // other settings while this one is looked at
-	begin, end func(*bench)      // around all looks; may be nil
-	alone      bool              // looks at several nodes would disturb each other
-	own        bool              // looks need users with sessions on the node's own engine: bench.own
+	with       map[string]string // other settings that this case needs
+	begin, end func(*bench)      // optional setup and teardown
+	alone      bool              // check the nodes one at a time, because the checks would interfere
+	own        bool              // the check needs users with local sessions; see bench.own
 	// felt reports whether the node behaves as the value says. It may be called from
 	// any goroutine and take time.
 	felt func(*bench, *Node) bool
 }
 
-// elsewhere are the settings that take more than a look: these tests see what they do.
+// elsewhere maps the settings that need more than a simple check to the tests that cover them.
 var elsewhere = map[string]func(*testing.T){
 	"audit.access_keep":   TestWhoOpenedWhat,
 	"audit.access_size":   TestWhoOpenedWhat,
@@ -76,9 +76,9 @@ var elsewhere = map[string]func(*testing.T){
 	"user.forward_user_header":      TestForwardAuth,
 }
 
-// TestEverySettingIsFeltOnEveryNode changes each setting through a random node and
-// looks at what all nodes do: by default, a second after the change, and a second
-// after it was taken back. The default tier checks that every setting has a row, and tries every tenth.
+// TestEverySettingIsFeltOnEveryNode changes each setting through a random node. It checks all nodes' behavior before the change, a
+// second after it, and a second after it is reverted. The default tier verifies that every setting has a case, and runs every
+// tenth.
 func TestEverySettingIsFeltOnEveryNode(t *testing.T) {
 	t.Parallel()
 	changes := slices.Concat(
@@ -134,7 +134,7 @@ func (b *bench) try(r change) {
 	}
 }
 
-// checkNodes asks every node whether it feels the setting.
+// checkNodes checks on every node whether the setting is in effect.
 func (b *bench) checkNodes(r change, want bool, when string) {
 	b.doing = fmt.Sprintf("%s = %s %s", r.key, r.value, when)
 	if r.own {
@@ -161,7 +161,7 @@ func (b *bench) checkNodes(r change, want bool, when string) {
 	b.Settle()
 }
 
-// brandingChanges are the settings by which users know the site.
+// brandingChanges returns the test cases for the branding settings.
 func brandingChanges() []change {
 	shows := func(text string) func(*bench, *Node) bool {
 		return func(b *bench, n *Node) bool {
@@ -185,7 +185,7 @@ func sendsTooMany(b *bench, n *Node) bool {
 	return u.get("/").status == http.StatusTooManyRequests
 }
 
-// doorChanges are the settings that users of a door meet.
+// doorChanges returns the test cases for the door's settings.
 func doorChanges() []change {
 	return []change{
 		{key: "door.allow_networks", value: "192.0.2.0/24", felt: func(b *bench, n *Node) bool {
@@ -194,25 +194,25 @@ func doorChanges() []change {
 		{key: "door.access_log_sample", value: "1", with: map[string]string{"door.access_log": "sampled"}, felt: func(b *bench, n *Node) bool {
 			before := b.logs[n.Name].len()
 			b.user(n).get("/sampled")
-			time.Sleep(10 * time.Millisecond) // the line comes after the answer
+			time.Sleep(10 * time.Millisecond) // the line is logged after the response
 			return b.logs[n.Name].has(before, `"component":"access"`, `"path":"/sampled"`)
 		}},
 		{key: "door.access_log_format", value: "combined", with: map[string]string{"door.access_log": "all"}, felt: func(b *bench, n *Node) bool {
 			before := b.access[n.Name].len()
 			b.user(n).get("/combined")
-			time.Sleep(10 * time.Millisecond) // the line comes after the answer
+			time.Sleep(10 * time.Millisecond) // the line is logged after the response
 			return b.access[n.Name].has(before, `"GET /combined HTTP/1.1" 200 `)
 		}},
 		{key: "door.access_log_redact", value: "pin", with: map[string]string{"door.access_log": "all", "door.access_log_format": "combined"}, felt: func(b *bench, n *Node) bool {
 			before := b.access[n.Name].len()
 			b.user(n).get("/combined?token=1&PIN=2")
-			time.Sleep(10 * time.Millisecond) // the line comes after the answer
+			time.Sleep(10 * time.Millisecond) // the line is logged after the response
 			return b.access[n.Name].has(before, "/combined?token=1&PIN=REDACTED ")
 		}},
 		{key: "door.access_log", value: "all", felt: func(b *bench, n *Node) bool {
 			before := b.logs[n.Name].len()
 			b.user(n).get("/access")
-			time.Sleep(10 * time.Millisecond) // the line comes after the answer
+			time.Sleep(10 * time.Millisecond) // the line is logged after the response
 			return b.logs[n.Name].has(before, `"component":"access"`, `"path":"/access"`)
 		}},
 		{key: "door.rewrite_redirects", value: "true", felt: func(b *bench, n *Node) bool {
@@ -352,7 +352,7 @@ func doorChanges() []change {
 	}
 }
 
-// turnedAway reports whether one who comes while another one is there gets that status.
+// turnedAway reports whether a second user gets status while the first is connected.
 func (b *bench) turnedAway(n *Node, status int) bool {
 	ws, _ := b.user(n).dial()
 	if ws == nil {
@@ -361,7 +361,7 @@ func (b *bench) turnedAway(n *Node, status int) bool {
 	ws.CloseRead(b.T.Context())
 	defer func() {
 		_ = ws.CloseNow()
-		time.Sleep(time.Second) // it is counted out
+		time.Sleep(time.Second) // until the door has released the connection
 	}()
 	return b.user(n).get("/").status == status
 }
@@ -420,8 +420,7 @@ func sessionChanges() []change {
 	}
 }
 
-// stopsLate stops and starts the node. It reports whether the status page told
-// balancers for three seconds before the door closed.
+// stopsLate restarts the node, and reports whether its status page announced the shutdown for three seconds before the door closed.
 func (b *bench) stopsLate(n *Node) bool {
 	u := b.user(n)
 	began, told := time.Now(), time.Duration(0)
@@ -463,7 +462,7 @@ func clusterChanges() []change {
 			}
 			defer conn.Close()
 			_ = conn.SetReadDeadline(time.Now().Add(time.Second))
-			_, err = conn.Read(make([]byte, 1)) // whoever may come in is waited for
+			_, err = conn.Read(make([]byte, 1)) // an allowed connection stays open, so the read times out
 			return !errors.Is(err, os.ErrDeadlineExceeded)
 		}},
 		{key: "api.allow_networks", value: "192.0.2.0/24", felt: func(b *bench, n *Node) bool {
@@ -476,7 +475,7 @@ func clusterChanges() []change {
 		{key: "engine.circuit_failures", value: "3", alone: true, own: true, felt: func(b *bench, n *Node) bool {
 			u := b.failFour(n)
 			open := b.engine(n).Health == peer.Unhealthy
-			u.get("/") // closes it
+			u.get("/") // closes the circuit
 			return open
 		}},
 		{key: "engine.circuit_pause", value: "1s", alone: true, own: true, with: map[string]string{"engine.circuit_failures": "3"},
@@ -520,7 +519,7 @@ func clusterChanges() []change {
 		{key: "engine.health_probe", value: "/", felt: func(b *bench, n *Node) bool {
 			before := b.labs[n.Name].probes.Load()
 			time.Sleep(5 * time.Second)
-			return b.labs[n.Name].probes.Load() == before // which are for /health
+			return b.labs[n.Name].probes.Load() == before // only probes of /health are counted
 		}},
 		{key: "engine.health_timeout", value: "200ms", with: map[string]string{"engine.health_interval": "100ms"},
 			felt: func(b *bench, n *Node) bool {
@@ -533,7 +532,7 @@ func clusterChanges() []change {
 		{key: "log.level", value: "debug", felt: func(b *bench, n *Node) bool {
 			before := b.logs[n.Name].len()
 			b.user(n).get("/cut")
-			time.Sleep(10 * time.Millisecond) // the line comes after the answer
+			time.Sleep(10 * time.Millisecond) // the line is logged after the response
 			return b.logs[n.Name].has(before, `"level":"debug"`, `"component":"door"`)
 		}},
 		{key: "node.fail_after", value: "10s", alone: true, own: true, felt: (*bench).waitsForNodes},
@@ -596,8 +595,7 @@ func clusterChanges() []change {
 	}
 }
 
-// failFour lets four requests of two sessions to the node's engine go without an answer, and
-// gives one of their users.
+// failFour makes four requests of two sessions fail at the node's engine, and returns one of the users.
 func (b *bench) failFour(n *Node) user {
 	for _, other := range b.nodes {
 		if other != n {
@@ -620,7 +618,7 @@ func (b *bench) fills(n *Node) bool {
 	refused := false
 	for range 6 {
 		refused = b.user(n).get("/").status == http.StatusServiceUnavailable || refused
-		time.Sleep(100 * time.Millisecond) // places kept at the engines that were not chosen are given back
+		time.Sleep(100 * time.Millisecond) // until unused reservations are released
 	}
 	on := map[peer.EngineID]int{}
 	for _, s := range b.sessions(n, api.SessionFilter{}) {
@@ -648,13 +646,11 @@ func (b *bench) waitsForNodes(n *Node) bool {
 	return stayed
 }
 
-// oneWay is a delay at which answers to a door's questions take longer than it
-// waits for them by default.
+// oneWay is a network delay at which placement queries exceed their default timeout.
 const oneWay = 80 * time.Millisecond
 
-// waitsForAnswers reports whether opening a session takes as long as an engine
-// elsewhere needs to answer. The shortest of several counts, because the first
-// ones wait for connections, too.
+// waitsForAnswers reports whether opening a session waits for a remote engine's response. It uses the fastest of several attempts,
+// because the first ones also open connections.
 func (b *bench) waitsForAnswers(n *Node) bool {
 	shortest := time.Hour
 	for range 6 {
@@ -686,7 +682,7 @@ func (b *bench) crowdFirst() {
 	time.Sleep(2 * time.Second) // load reports
 }
 
-// task puts one that is run by hand only.
+// task creates a task that only runs manually.
 func (b *bench) task(n *Node, tag string) string {
 	name := b.name("task")
 	spec := api.TaskSpec{Document: name, Tag: tag, Every: api.Duration(24 * time.Hour), Start: time.Now().Add(24 * time.Hour)}
@@ -776,7 +772,7 @@ func (b *bench) givesUpWaiting(n *Node) bool {
 	return state == "missed"
 }
 
-// runsOneByOne has three tasks run on the node and reports whether never two did.
+// runsOneByOne runs three tasks on the node, and reports whether they never overlapped.
 func (b *bench) runsOneByOne(n *Node) bool {
 	l := b.labs[n.Name]
 	l.mostReloads()

@@ -18,9 +18,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 )
 
-// TestSignInHoldsEverywhere signs a browser in on one node and uses another, which is not the
-// central one, for reads and writes. The cookie goes to doors too, for browsers know no ports: an
-// engine must not see it.
+// TestSignInHoldsEverywhere signs in to one node's console, and then reads and writes through another, non-central node. Cookies
+// are not specific to a port, so doors receive this one too, and must hide it from engines.
 func TestSignInHoldsEverywhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,9 +51,9 @@ func TestSignInHoldsEverywhere(t *testing.T) {
 				t.Errorf("a write on %s: %s", n.Name, resp.Status)
 			}
 			u := b.user(n)
-			door, _ := url.Parse(n.Door()) // fails never
+			door, _ := url.Parse(n.Door()) // never fails
 			u.client.Jar.SetCookies(door, []*http.Cookie{cookie, {Name: "a", Value: "b"}})
-			for range 3 { // the first one opens a session, later ones take the short way
+			for range 3 { // the first request opens a session; later ones take the fast path
 				if got := u.get("/").Header.Get("Cookie"); got != "a=b" {
 					t.Errorf("the engine behind %s sees the cookies %q", n.Name, got)
 				}
@@ -67,7 +66,8 @@ func TestSignInHoldsEverywhere(t *testing.T) {
 	})
 }
 
-// TestSitesThatMayFrame: every door tells browsers the sites of the cluster, or those of the application, and what is no site is refused.
+// TestSitesThatMayFrame checks that every door sends the cluster's or the application's allowed embedding sites, and that invalid
+// sites are rejected.
 func TestSitesThatMayFrame(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -103,8 +103,8 @@ func TestSitesThatMayFrame(t *testing.T) {
 	})
 }
 
-// key is the number of the key that the browser's session cookie is sealed with: it stands
-// behind the version, see package agent/auth/cookie.
+// key returns the number of the key that sealed the browser's session cookie. It follows the version; see package
+// agent/auth/cookie.
 func (b *tab) key() uint64 {
 	b.t.Helper()
 	for _, k := range b.client.Jar.Cookies(nil) {
@@ -116,9 +116,8 @@ func (b *tab) key() uint64 {
 	return 0
 }
 
-// TestCookiesOutliveTheChangeOfKeys: a week after it was made the key of cookies is replaced;
-// a session whose cookie is sealed with the old one stays where it is, whichever door its user
-// comes to.
+// TestCookiesOutliveTheChangeOfKeys checks that after the weekly key rotation, a cookie sealed with the old key still reaches its
+// session at every door.
 func TestCookiesOutliveTheChangeOfKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -129,7 +128,7 @@ func TestCookiesOutliveTheChangeOfKeys(t *testing.T) {
 		set(t, c.Node(1), "door.show_node", "true")
 		c.Settle()
 		visit := func(at *Node) *tab {
-			jar, _ := cookiejar.New(nil) // fails never
+			jar, _ := cookiejar.New(nil) // never fails
 			b := &tab{t: t, client: c.Browser(), document: "sales"}
 			b.client.Jar = oneName{jar}
 			b.load(at)
@@ -146,12 +145,12 @@ func TestCookiesOutliveTheChangeOfKeys(t *testing.T) {
 		}
 		first := sessions()[0]
 
-		ahead.Add(int64(7*24*time.Hour + time.Minute)) // another key is made,
+		ahead.Add(int64(7*24*time.Hour + time.Minute)) // a new key is created
 		time.Sleep(5 * time.Second)
 		if k := visit(c.Node(2)).key(); k != old {
 			t.Errorf("key %d seals at once: a door may not have it yet", k)
 		}
-		ahead.Add(int64(time.Hour)) // and seals
+		ahead.Add(int64(time.Hour)) // the new key comes into use
 		time.Sleep(5 * time.Second)
 		for _, n := range c.Up() {
 			if k := visit(n).key(); k != old+1 {

@@ -36,7 +36,7 @@ const (
 type signInSite struct {
 	*Cluster
 	provider *oidctest.Provider
-	whose    sync.Mutex     // the provider's browser
+	whose    sync.Mutex     // serializes visits to the provider
 	up       [3]atomic.Bool // doors to which a balancer leads
 	dice     dice
 	cuts     atomic.Int32 // answers that were lost
@@ -86,7 +86,7 @@ func listen(t *testing.T, n *Node, addr string, h http.Handler) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
-// open has the provider at a door's machine, as loopback is, and users come to it.
+// open starts the provider on a door's loopback, and lets users reach that door.
 func (s *signInSite) open(door int) {
 	s.T.Helper()
 	listen(s.T, s.Node(door+1), "127.0.0.1:5556", s.provider)
@@ -104,7 +104,7 @@ func (s *signInSite) kill(door int) {
 	s.open(door)
 }
 
-// door is any that is up, but not that one.
+// door returns a random running door other than not.
 func (s *signInSite) door(not int) int {
 	for {
 		if i := s.dice.intN(len(s.up)); i != not && s.up[i].Load() {
@@ -118,12 +118,12 @@ type person struct {
 	s       *signInSite
 	name    string
 	cookies map[string]map[string]string // by host
-	asked   int                          // how often the provider was
-	steps   int                          // answers of doors
-	cut     int                          // the number of the one that is lost with its door; -1: none
+	asked   int                          // number of visits to the provider
+	steps   int                          // number of responses from doors
+	cut     int                          // index of the response that is lost when its door is killed, or -1
 }
 
-// get is one answer of a door. If it is cut, the browser asks once more.
+// get fetches an address from a door, and retries once if the response is lost.
 func (p *person) get(address string) (status int, body, to string, err error) {
 	at := -1
 	for range 2 {
@@ -177,7 +177,7 @@ func (p *person) once(door int, address string) (status int, body, to string, er
 	return resp.StatusCode, string(b), to, nil
 }
 
-// open goes to a page, and wherever that leads. An error is what a user should not see.
+// open loads a page and follows its redirects. It returns an error for anything that a user should not see.
 func (p *person) open(address string) error {
 	at := address
 	for range 20 {
@@ -213,8 +213,8 @@ func (s *signInSite) person(name string) *person {
 	return &person{s: s, name: name, cookies: map[string]map[string]string{}}
 }
 
-// TestConsoleAsksWhoSignedIn: a console of sign_in.consoles is told, with the user's groups, and users of the application default
-// sign in at its further names.
+// TestConsoleAsksWhoSignedIn checks that a console in sign_in.consoles receives the user's identity and groups, and that users can
+// sign in at the default application's additional hosts.
 func TestConsoleAsksWhoSignedIn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -269,9 +269,9 @@ func TestConsoleAsksWhoSignedIn(t *testing.T) {
 	})
 }
 
-// TestSignInWhileDoorsDie signs many users in at two hosts, of which the provider knows one, while a door is killed with each
-// answer of a login in its hands. Nobody sees an error page or is somebody else, and the provider is asked again only by those who
-// have lost an answer; it knows them by then, without a password.
+// TestSignInWhileDoorsDie signs many users in at two hosts, only one of which is registered with the provider, and kills a door at
+// each step of a sign-in. No user may see an error or get another's identity. Only users who lost a response revisit the provider,
+// which needs no password by then.
 func TestSignInWhileDoorsDie(t *testing.T) {
 	t.Parallel()
 	users := testtier.Size(100, 1000)

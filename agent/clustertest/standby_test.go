@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// states are those of all nodes in one line, and why they are so where the cluster decided.
+// states summarizes all nodes' states on one line, with the reason for those that the cluster chose.
 func states(at *Node) string {
 	var out []string
 	for _, n := range at.Agent.View().Nodes() {
@@ -74,8 +74,8 @@ func twoOfThree(t *testing.T) *Cluster {
 	return c
 }
 
-// vanish cuts a node off as a machine that loses its power, waits until gossip has given it up, and
-// ends it. It says how long that took, and how long the cluster took from then on to be as wanted.
+// vanish isolates a node as if it had lost power, and ends it once gossip has declared it failed. It returns the detection time,
+// and the further time until the nodes' states equal want.
 func vanish(c *Cluster, at, n *Node, want string) (lost, replaced time.Duration) {
 	c.T.Helper()
 	id, began := n.ID(), time.Now()
@@ -90,13 +90,12 @@ func vanish(c *Cluster, at, n *Node, want string) (lost, replaced time.Duration)
 	return lost, replaced
 }
 
-// kill ends a node as kill -9 does, with a machine that lives on: it refuses connections while the
-// agent comes to its end, which nobody hears of.
+// kill simulates kill -9 on a machine that stays up: the address refuses connections, while the agent shuts down in isolation.
 func kill(c *Cluster, n *Node) (end func()) {
 	c.T.Helper()
 	ip := n.Host.IP()
 	c.Net.Reset(n.Host)
-	time.Sleep(time.Millisecond) // the others hear of that, see voting
+	time.Sleep(time.Millisecond) // until the others notice; see voting
 	c.Net.Isolate(n.Host)
 	n.Host.SetIP(strings.Replace(ip, "10.0.", "10.9.", 1))
 	if n.machine == nil {

@@ -88,8 +88,8 @@ func (oneName) site() *url.URL { return &url.URL{Scheme: "http", Host: "bi.examp
 func (j oneName) Cookies(*url.URL) []*http.Cookie         { return j.CookieJar.Cookies(j.site()) }
 func (j oneName) SetCookies(_ *url.URL, c []*http.Cookie) { j.CookieJar.SetCookies(j.site(), c) }
 
-// TestTabsOnTwoEnginesKeepBothMemories: in document scope a browser's documents are on
-// different engines, whose own cookies have one name and one path.
+// TestTabsOnTwoEnginesKeepBothMemories checks that, in document scope, one browser keeps its state on two engines whose cookies
+// have the same name and path.
 func TestTabsOnTwoEnginesKeepBothMemories(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -98,7 +98,7 @@ func TestTabsOnTwoEnginesKeepBothMemories(t *testing.T) {
 		set(t, c.Node(1), "door.show_node", "true")
 		c.Settle()
 
-		jar, _ := cookiejar.New(nil) // fails never
+		jar, _ := cookiejar.New(nil) // never fails
 		client := c.Browser()
 		client.Jar = oneName{jar}
 		one := &tab{t: t, client: client, document: "sales"}

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// dials are those that agents made, by protocol; handshakes are those of them that got as far.
+// dials counts the agents' connection attempts by protocol, and those that reached the handshake.
 type dials struct{ all, handshakes map[string]int }
 
 // dialsOf asks the agents' metrics.
@@ -82,12 +82,12 @@ func (d dials) String() string {
 	return fmt.Sprintf("%d dials, %d handshakes (%s)", sum(d.all), sum(d.handshakes), strings.Join(by, ", "))
 }
 
-// scaleCounts has TestThirtyAgents count everything, in minutes rather than seconds.
+// scaleCounts enables all measurements of TestThirtyAgents, which then takes minutes.
 var scaleCounts = flag.Bool("scale", false, "count the dials of thirty agents when one dies, and when all start, too")
 
-// TestThirtyAgents counts what thirty agents do to each other, while their users go on, when machines fall silent and when
-// all start together. When each dialled whomever it missed without measure, and all asked the same few about it, eight silent
-// ones made 13,000 dials and 4,800 handshakes. The default tier runs ten agents.
+// TestThirtyAgents limits the connection attempts among thirty agents under user load, when machines go silent and when all start
+// together. Without rate limits and separate witnesses, eight silent nodes would cause 13,000 dials and 4,800 handshakes. The
+// default tier runs ten agents.
 func TestThirtyAgents(t *testing.T) {
 	t.Parallel()
 	const watched = 12 * time.Second
@@ -155,8 +155,8 @@ func sessionsOn(t *testing.T, c *Cluster, nodes []*Node) map[string][]*http.Cook
 	return nil
 }
 
-// TestLeaderlessAgentsAskFew: while nobody leads, each agent asks whether it was removed. If all asked all, a large cluster
-// would have no processor left for its election.
+// TestLeaderlessAgentsAskFew checks that an agent without a leader asks only a few peers whether it was removed. If all asked all,
+// a large cluster would have no CPU left for its election.
 func TestLeaderlessAgentsAskFew(t *testing.T) {
 	testtier.Slow(t, "it runs nine agents")
 	t.Parallel()

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
 )
 
-// TestUsersHaveTickets: users of a domain are signed in without a question. The directory says who they are, and has the last word.
-// The old key counts on beside a new one.
+// TestUsersHaveTickets checks that domain users are signed in without a prompt, that the directory has the final say on their
+// identity, and that the old key stays valid after a new one is added.
 func TestUsersHaveTickets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

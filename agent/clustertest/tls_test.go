@@ -23,8 +23,7 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// Doors with certificates of the cluster's authority serve whoever trusts it, by address
-// and by name, and after a restart without a quorum.
+// Clients that trust the cluster's CA can reach the doors by address and by name, even after a restart without a quorum.
 func TestDoorsWithCertificatesOfTheCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -67,8 +66,8 @@ func TestDoorsWithCertificatesOfTheCluster(t *testing.T) {
 	})
 }
 
-// HTTP/2 is spoken but where it is switched off, for the cluster or for an application. A browser that has a connection for
-// another host is sent to one for this.
+// HTTP/2 can be disabled for the cluster or for one application. A browser that reuses another host's connection is told to open a
+// new one.
 func TestHTTP2IsSwitchedOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -147,7 +146,7 @@ func TestPublicPort(t *testing.T) {
 	})
 }
 
-// Of the suites of TLS 1.2, the door takes those that seal a record in one step.
+// For TLS 1.2, the door accepts only AEAD cipher suites.
 func TestDoorRefusesWeakSuites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -170,7 +169,7 @@ func TestDoorRefusesWeakSuites(t *testing.T) {
 	})
 }
 
-// writeCertificate makes a certificate of its own for an address.
+// writeCertificate writes a self-signed certificate for an address.
 func writeCertificate(t *testing.T, cert, key, addr string, serial int64) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -9,8 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// A token for some documents does on every node what it is for and nothing else, and the
-// cluster learns when it was used.
+// A scoped token allows only its documents on every node, and the cluster records its last use.
 func TestTokenForSomeDocuments(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,7 +36,7 @@ func TestTokenForSomeDocuments(t *testing.T) {
 			}
 		}
 		last := time.Now()
-		time.Sleep(2 * time.Minute) // the first report needs no five
+		time.Sleep(2 * time.Minute) // the first use is reported sooner than the usual five minutes
 		got, err := c.Node(2).API().Token(ctx, made.ID)
 		if err != nil || got.LastUse == nil {
 			t.Fatalf("no last use is known: %+v, %v", got, err)

@@ -100,7 +100,7 @@ func TestTheSameLicenseTwice(t *testing.T) {
 			}
 		}
 
-		older.license(anotherLicense) // the younger one hears it from who asks
+		older.license(anotherLicense) // the younger cluster learns of it as the responder
 		older.awaitTwins(0, nil)
 		younger.awaitTwins(2*time.Minute, nil)
 		comes(younger, http.StatusOK)
@@ -108,13 +108,13 @@ func TestTheSameLicenseTwice(t *testing.T) {
 		older.license(aLicense)
 		younger.awaitTwins(2*time.Minute, older)
 		older.awaitTwins(time.Minute, younger)
-		younger.license(anotherLicense) // the older one hears it from whom it asks
+		younger.license(anotherLicense) // the older cluster learns of it as the caller
 		younger.awaitTwins(0, nil)
 		older.awaitTwins(2*time.Minute, nil)
 	})
 }
 
-// An agent that was told to join the machine of another cluster asks there too.
+// An agent also checks for a duplicate license at a join address that belongs to another cluster.
 func TestTheSameLicenseWhereAnAgentWasToJoin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -127,8 +127,7 @@ func TestTheSameLicenseWhereAnAgentWasToJoin(t *testing.T) {
 	})
 }
 
-// TestRelayedLicenses: who sits between two clusters with the same license, and is taken by each for the other,
-// makes neither believe it.
+// TestRelayedLicenses checks that a man in the middle cannot convince either of two clusters that they share a license.
 func TestRelayedLicenses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -180,7 +179,7 @@ func certificateBy(t *testing.T, ca *pki.CA) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{leaf, ca.CertDER()}, PrivateKey: p.Key}
 }
 
-// relay hands on what is said on connections to ln, one after another, and counts those on which both sides spoke.
+// relay forwards the connections to ln one at a time, and counts those on which both sides sent data.
 func relay(ln net.Listener, cert tls.Certificate, to string, dial func(context.Context, string, string) (net.Conn, error)) (n int) {
 	alpn := []string{string(transport.ProtoJoin)}
 	for {

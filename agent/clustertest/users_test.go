@@ -38,7 +38,7 @@ func (b *bench) adasToken() string {
 	return signedToken(b.T, map[string]any{"sub": "ada", "email": "ada@example.com"})
 }
 
-// signedToken holds for an hour.
+// signedToken returns a token with the given claims that is valid for an hour.
 func signedToken(t testing.TB, says map[string]any) string {
 	says["exp"] = time.Now().Add(time.Hour).Unix()
 	claims, err := json.Marshal(says)
@@ -51,7 +51,7 @@ func signedToken(t testing.TB, says map[string]any) string {
 	return input + "." + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// known is who the cluster believes asks with that field, and how it answers.
+// known sends a request with the given header, and returns the user that the cluster identified and the status.
 func (b *bench) known(n *Node, name, value string) (user string, status int) {
 	app := b.name("app")
 	s := b.user(n).get("/doc/"+app, name, value)
@@ -61,7 +61,7 @@ func (b *bench) known(n *Node, name, value string) (user string, status int) {
 	return user, s.status
 }
 
-// userChanges are the settings of who asks.
+// userChanges returns the test cases for the settings that identify users.
 func userChanges(keys string) []change {
 	jwt := map[string]string{"user.jwt_keys": keys, "user.jwt_algorithms": "HS256", "user.source": "jwt"}
 	but := func(key string) map[string]string {

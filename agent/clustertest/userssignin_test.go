@@ -41,12 +41,12 @@ func (v *signInBrowser) get(at *Node, path string, fields ...string) *http.Respo
 	for _, c := range resp.Cookies() {
 		v.cookies[c.Name] = c.Value
 	}
-	_, _ = io.Copy(io.Discard, resp.Body) // of interest is the head
+	_, _ = io.Copy(io.Discard, resp.Body) // only the headers matter
 	_ = resp.Body.Close()
 	return resp
 }
 
-// ask is get for a script.
+// ask is like get, but looks like a request from a script.
 func (v *signInBrowser) ask(at *Node) (status int, code string) {
 	v.c.T.Helper()
 	r, err := http.NewRequestWithContext(v.c.T.Context(), http.MethodGet, at.Door()+"/doc/sales", nil)
@@ -66,7 +66,7 @@ func (v *signInBrowser) ask(at *Node) (status int, code string) {
 
 const signInURL, signInIssuer = "http://localhost:8080", "http://127.0.0.1:5556"
 
-// signInProvider runs on each machine, as loopback is.
+// signInProvider starts a fake identity provider on each machine's loopback.
 func signInProvider(t *testing.T, c *Cluster) *oidctest.Provider {
 	t.Helper()
 	provider := oidctest.New(signInIssuer, "usher", "secret", signInURL+"/usher/sign-in/callback")
@@ -96,8 +96,8 @@ func (v *signInBrowser) signIn(provider http.Handler, path string) {
 	}
 }
 
-// TestUsersSignIn: one door sends a user to the provider, another one takes the answer, and all know who it is, until an
-// operator signs them out, or a server is removed that knows the keys.
+// TestUsersSignIn starts a sign-in at one door and finishes it at another. All doors then know the user, until an operator signs
+// them out or a node that knows the keys is removed.
 func TestUsersSignIn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// voting is a cluster whose nodes are a millisecond from each other and, as in production, take a
-// while to end: by then everybody knows that they were removed.
+// voting returns a cluster with 1 ms of latency whose nodes, as in production, take a while to exit, so that the others learn of a
+// removal first.
 func voting(t *testing.T, n int) (c *Cluster, central, other *Node) {
 	t.Helper()
 	c = New(t, n)
@@ -33,8 +33,7 @@ func voting(t *testing.T, n int) (c *Cluster, central, other *Node) {
 	return c, central, other
 }
 
-// goesOn checks that the nodes that are up have a quorum of their own, now and after all of them
-// were off, and that nobody else has a vote.
+// goesOn checks that the running nodes have a quorum, also after a full restart, and that no other node is a voter.
 func goesOn(c *Cluster, voters int) {
 	c.T.Helper()
 	for _, n := range c.Up() {
@@ -55,8 +54,8 @@ func goesOn(c *Cluster, voters int) {
 	c.WaitSame()
 }
 
-// TestRemovedVoterLeavesAQuorum removes the central node and another one, asked at either, as usher
-// leave is at the node that goes.
+// TestRemovedVoterLeavesAQuorum removes the central node or a follower, with the request sent to either; usher leave sends it to
+// the departing node.
 func TestRemovedVoterLeavesAQuorum(t *testing.T) {
 	t.Parallel()
 	for n := 2; n <= 3; n++ {
@@ -80,7 +79,7 @@ func TestRemovedVoterLeavesAQuorum(t *testing.T) {
 	}
 }
 
-// TestLastVoterStays: without it there is no cluster.
+// TestLastVoterStays checks that the last voter cannot be removed.
 func TestLastVoterStays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -94,8 +93,8 @@ func TestLastVoterStays(t *testing.T) {
 	})
 }
 
-// TestRemovedVoterLosesItsPower: the moment the removal is answered, the machine that was removed is
-// off, and nobody waits for a vote of it, nor for its answer when the next one is removed.
+// TestRemovedVoterLosesItsPower powers a node off as soon as its removal is acknowledged. Neither later votes nor the next removal
+// may wait for it.
 func TestRemovedVoterLosesItsPower(t *testing.T) {
 	t.Parallel()
 	for n := 2; n <= 3; n++ {
@@ -166,8 +165,7 @@ func TestReplacedVoterLeavesAQuorum(t *testing.T) {
 	}
 }
 
-// TestVotersStay has the central node do what takes its sessions, its role or its certificate, and
-// not its vote.
+// TestVotersStay checks that the central node keeps its vote when it loses its sessions, its role or its certificate.
 func TestVotersStay(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= 3; n++ {

@@ -118,7 +118,7 @@ func mean(all []float64) (sum float64) {
 	return sum
 }
 
-// footprint measures what one idle agent costs a machine: memory, processor time, the size of its binary, and
+// footprint measures what one idle agent costs a machine: memory, CPU time, the size of its binary, and
 // how long a restarted node takes until it knows a leader.
 func footprint(ctx context.Context, args []string, out, progress io.Writer) error {
 	var idle time.Duration

@@ -36,7 +36,7 @@ type scheduled struct {
 	bare, idle resting // before there was a task, and with all of them
 	late       []time.Duration
 	took       time.Duration // from the due time until the last run ended
-	central    time.Duration // processor time of the central node meanwhile
+	central    time.Duration // CPU time of the central node meanwhile
 	memory     float64       // the central node's peak memory
 }
 

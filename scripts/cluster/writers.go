@@ -179,7 +179,7 @@ func (w *Writers) Writes() (all []Write, unknown int) {
 type Span struct {
 	From, To int64
 	Acks     []int64
-	Fresh    int64 // the first acknowledgement of a write that began after From; 0: none
+	Fresh    int64 // the first acknowledgment of a write that began after From; 0: none
 }
 
 // Outage returns the time from the span's start to the first acknowledgment of a write that began within it. Earlier writes are

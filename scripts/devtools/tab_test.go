@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/scripts/browser"
 )
 
-// TestUntil: a condition that any page meets is met by the one that stays, once it is whole.
+// TestUntil checks that Until ignores a page that is being left, and waits for the next one to load.
 func TestUntil(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	asked, release := make(chan struct{}, 1), make(chan struct{})
@@ -52,7 +52,7 @@ func TestUntil(t *testing.T) {
 	} {
 		must(p.Go(s.URL))
 		must(p.Until(time.Minute, "location.pathname === '/'"))
-		// The condition is the first to leave, so that it surely runs in the page that is left.
+		// The condition itself starts the navigation, so it is sure to run in the page that is being left.
 		must(p.Until(time.Minute, "(location.pathname === '/' && !window.done && "+tt.does+", window.done = true, sessionStorage.met = location.pathname)"))
 		if got, err := p.Eval("sessionStorage.met"); err != nil || got != tt.want {
 			t.Errorf("after %s the condition was met at %s, not at %s: %v", tt.does, got, tt.want, err)

@@ -8,7 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestShake: one run in eight or so fails, so that all of 1,000 pass once in 10^50 times.
+// TestShake runs a test that fails about one time in eight when shaken. The chance that all 1,000 runs pass is below 1 in 10^50.
 func TestShake(t *testing.T) {
 	testtier.Slow(t, "it compiles the Go runtime")
 	var out strings.Builder

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// said is what go test -json prints: each line is a test (- for the package itself), what happened, and the text.
+// said builds go test -json output. Each input line has a test name (- for the package), an action and a text.
 func said(t *testing.T, pkg, lines string) string {
 	t.Helper()
 	var b strings.Builder
@@ -101,7 +101,7 @@ func TestTally(t *testing.T) {
 	}
 }
 
-// A package counts as broken by the detector only if nothing of ours failed, and not for ever.
+// A race detector crash is tolerated only if no test failed, and only a limited number of times.
 func TestCrashes(t *testing.T) {
 	for output, want := range map[string]bool{
 		"SIGSEGV: segmentation violation\nPC=0x1\n":                           true,

@@ -43,14 +43,14 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestResume: an interrupted series of a release goes on, unless it was of another tree. A run
-// that is repeated, or of chosen faults, neither takes it up nor touches it.
+// TestResume checks that an interrupted release series resumes unless the source changed. Runs with custom flags neither resume nor
+// modify it.
 func TestResume(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		args []string
 		done int  // runs that are taken up
-		left bool // the state, by a series that ends
+		left bool // whether the saved state remains after the series
 	}{
 		{"the same", []string{"--tree", "a"}, 2, false},
 		{"another tree", []string{"--tree", "b"}, 0, false},
@@ -92,7 +92,7 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// TestFailedSeriesIsForgotten: the next one does not begin with its failures.
+// TestFailedSeriesIsForgotten checks that a new series does not inherit the failures of a completed one.
 func TestFailedSeriesIsForgotten(t *testing.T) {
 	o, err := parse(t.Context(), []string{"release", "--binary", "x", "--out", t.TempDir()}, io.Discard, io.Discard)
 	if err != nil {
@@ -111,7 +111,7 @@ func TestFailedSeriesIsForgotten(t *testing.T) {
 	}
 }
 
-// TestAgain: the line of a failed run repeats it, with all that its plan depends on.
+// TestAgain checks that the command printed for a failed run includes everything that its plan depends on.
 func TestAgain(t *testing.T) {
 	o, err := parse(t.Context(), []string{"nightly", "--binary", "x", "--faults", "kill,pause", "--steps", "3", "--sessions", "9"}, io.Discard, io.Discard)
 	if err != nil {

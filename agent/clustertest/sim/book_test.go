@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// book is what visitors were told of their sessions. Safe for concurrent use.
+// book records the responses that visitors received about their sessions. It is safe for concurrent use.
 type book struct {
 	mu     sync.Mutex
 	stays  []stay
@@ -18,7 +18,7 @@ type book struct {
 	counts map[string]int
 }
 
-// stay is a session's, from its first command to its last.
+// stay is the lifetime of one session, from its first command to its last.
 type stay struct {
 	id    fsm.SessionID
 	node  peer.ID
@@ -26,7 +26,7 @@ type stay struct {
 	gone  uint64 // revision from which it has none; 0: that was not said
 }
 
-// answer is what somebody was told of a command.
+// answer is the result that a visitor received for a command.
 type answer struct {
 	revision uint64
 	command
@@ -34,7 +34,7 @@ type answer struct {
 
 func newBook() *book { return &book{here: map[int]bool{}, counts: map[string]int{}} }
 
-// come is a new session's number.
+// come registers a new session and returns its number.
 func (b *book) come(random uint64) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -109,8 +109,8 @@ func (b *book) answers() []answer {
 	return all
 }
 
-// wrong says which seats of a view are not what visitors were told. The view is older than
-// what is in the book: whatever has changed since is in doubt there, or has a later revision.
+// wrong lists the seats in v that contradict the recorded responses. v is older than the book, so entries that have changed since
+// are either marked as uncertain or have a later revision.
 func (b *book) wrong(v fsm.View) (out []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -32,7 +32,7 @@ const (
 func (c *client) work(ctx context.Context) {
 	for pause(ctx, time.Duration(c.rng.Int64N(int64(thinkTime)))) {
 		l := c.any()
-		// The dice are thrown whether the node lives or not: a plan is a plan.
+		// Draw the random numbers even if the node is down, so that a seed always yields the same sequence.
 		what, key := c.rng.IntN(100), keys()[c.rng.IntN(len(keys()))]
 		switch {
 		case l == nil:
@@ -46,7 +46,7 @@ func (c *client) work(ctx context.Context) {
 	}
 }
 
-// any is a node's process, or nil when it has none.
+// any returns a random node's process, or nil if that node is down.
 func (c *client) any() *life { return c.run.nodes[c.rng.IntN(len(c.run.nodes))].live.Load() }
 
 func (c *client) write(l *life, key string) {
@@ -73,8 +73,7 @@ func (c *client) write(l *life, key string) {
 	h.add(o)
 }
 
-// proposal writes a value that nobody else writes, half of the times on the condition that
-// the key is as this node shows it.
+// proposal returns a write of a unique value. Half of the writes are conditional on the key's current revision at this node.
 func (c *client) proposal(l *life, key string) fsm.Proposal {
 	n := c.run.values.Add(1)
 	value := strconv.FormatUint(n, 10)
@@ -116,7 +115,7 @@ func (c *client) send(o *op, p fsm.Proposal, l, other *life) {
 	wg.Wait()
 }
 
-// learn takes in one answer. Who asked a process that has died got none.
+// learn records one response. A response from a process that has since died counts as lost.
 func (o *op) learn(r fsm.Result, err error, dead bool) {
 	code, isRefusal := refusal(err)
 	switch {

@@ -230,7 +230,7 @@ func (f *fleet) central() int {
 	return -1
 }
 
-// heal ends every fault and waits until the cluster is whole.
+// heal ends every fault and waits until the cluster is healthy.
 func (f *fleet) heal() {
 	f.log("everything is healed")
 	f.Net.HealAll()
@@ -252,7 +252,7 @@ func (f *fleet) set(n *clustertest.Node, name string) error {
 	return err
 }
 
-// judge checks what the whole run has shown.
+// judge runs the final checks.
 func (f *fleet) judge() {
 	for _, u := range f.users {
 		u.settle()
@@ -279,8 +279,7 @@ func (f *fleet) judge() {
 	}
 }
 
-// judgeTasks stops the tasks, and looks whether every due time has one record, which is
-// an end.
+// judgeTasks pauses the tasks, and checks that every due time has exactly one final record.
 func (f *fleet) judgeTasks() {
 	for _, name := range taskNames() {
 		f.Eventually(time.Minute, "pause of "+name, func() bool {
@@ -324,7 +323,7 @@ func (e errorLines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// sightings hold what agents show against each other.
+// sightings checks the agents' observed states for consistency with each other.
 type sightings struct {
 	bad     func(string, ...any)
 	leaders map[uint64]string

@@ -18,26 +18,26 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 )
 
-// memoryDisk is one machine's, in memory: Raft's log, its term and vote, its snapshots. A write
-// is seen when it is durable, as with the real stores, which sync before they return.
-// What was under way when the power went is there or is not, each write as a whole.
+// memoryDisk simulates one machine's disk, with Raft's log, term, vote and snapshots. A write becomes visible when it is durable,
+// as with the real stores, which sync before they return. In a power cut, each write in progress is either fully kept or fully
+// lost.
 type memoryDisk struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
 	seen    *content
 	pending []*write
-	takes   time.Duration // a write
-	fails   bool          // the next write of the log
+	takes   time.Duration // duration of a write
+	fails   bool          // the next log write fails
 	// lazy makes a disk that lies: it says done at once, and writes a second later.
 	lazy bool
 	safe *content // of a lazy disk: what is durable
-	tail []*write // and what is not
+	tail []*write // a lazy disk's writes that are not durable yet
 
 	// truncating is told what will be removed at the end of the log.
 	truncating func(c *content, from, to uint64)
 }
 
-// write is a change that is under way.
+// write is a change that is in progress.
 type write struct {
 	do func(*content)
 	at time.Time
@@ -54,7 +54,7 @@ type content struct {
 const (
 	diskTakes = 2 * time.Millisecond
 	lazyLag   = time.Second
-	hangs     = 11 * time.Second // more than a node stands
+	hangs     = 11 * time.Second // longer than a node tolerates
 )
 
 func newDisk(rng *rand.Rand) *memoryDisk {
@@ -65,7 +65,7 @@ func (c *content) clone() *content {
 	return &content{logs: maps.Clone(c.logs), first: c.first, last: c.last, stable: maps.Clone(c.stable), snaps: slices.Clone(c.snaps)}
 }
 
-// apply writes something: it is under way while the disk takes its time.
+// apply writes something: it is in progress while the disk takes its time.
 func (d *memoryDisk) apply(do func(*content)) {
 	d.mu.Lock()
 	w := &write{do: do, at: time.Now()}
@@ -89,8 +89,8 @@ func (d *memoryDisk) apply(do func(*content)) {
 	d.pending = slices.DeleteFunc(d.pending, func(p *write) bool { return p == w })
 }
 
-// atOnce writes something in no time, for callers that hold a mutex meanwhile: the clock of
-// a bubble stands still while somebody waits for one.
+// atOnce writes without delay. It is for callers that hold a mutex, because fake time does not advance while a goroutine waits for
+// one.
 func (d *memoryDisk) atOnce(do func(*content)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -112,9 +112,8 @@ func (d *memoryDisk) flush() {
 	}
 }
 
-// crash is the disk as the next start finds it. A process that was killed leaves what it
-// has written to the kernel, a machine without power does not. The old disk lives on for
-// what is left of the old process, and nobody else sees it.
+// crash returns the disk as the next start will find it. Unsynced writes survive a killed process, but not a power cut. The old
+// process's remaining goroutines keep using the old disk, which nothing else sees.
 func (d *memoryDisk) crash(power bool) (next *memoryDisk, torn int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,7 +139,7 @@ func (d *memoryDisk) set(takes time.Duration, fails bool) {
 	d.takes, d.fails = takes, fails
 }
 
-// mend ends what would fail a write that has not come.
+// mend cancels a pending write failure.
 func (d *memoryDisk) mend() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -214,7 +213,7 @@ func (s logStore) StoreLogs(ls []*raft.Log) error {
 	if fails {
 		s.d.mu.Lock()
 		defer s.d.mu.Unlock()
-		if s.d.rng.IntN(2) == 0 { // it is on the disk all the same
+		if s.d.rng.IntN(2) == 0 { // the failed write reaches the disk anyway
 			do(s.d.seen)
 		}
 		return errDisk
@@ -372,8 +371,8 @@ func cmpUint(a, b uint64) int {
 // markKey is where a store notes an entry that was durably in its log.
 const markKey = "usher/log-end"
 
-// broken says what a node would refuse to start with: a log that ends before the mark, or
-// has another entry there, or does not reach its snapshot. "" is a good disk.
+// broken returns why a node would refuse to start from this disk, or "": the log ends before the mark, differs at the mark, or does
+// not reach the snapshot.
 func (c *content) broken() string {
 	var snap raft.SnapshotMeta
 	if len(c.snaps) > 0 {

@@ -52,7 +52,7 @@ func (f *fleet) publish(rng *rand.Rand, at int, path string) error {
 		return err
 	}
 	out, err := f.apis[at].ChangeFiles(ctx, library, []api.FileChange{{Path: path, Content: up.Content, Size: up.Size}}, nil)
-	if err != nil || agent != f.agents[at].Load() { // one that has died may have answered from its grave
+	if err != nil || agent != f.agents[at].Load() { // a response from a crashed agent does not count
 		return err
 	}
 	f.files.mu.Lock()

@@ -35,7 +35,7 @@ type op struct {
 	client     int
 	node       string
 	kind       kind
-	start, end uint64 // in the order in which things were begun and answered
+	start, end uint64 // logical times of the request and the response
 	outcome    outcome
 	revision   uint64 // of the write, or of the state that was read
 
@@ -81,9 +81,8 @@ func (h *history) count(k kind, out outcome) (n int) {
 	return n
 }
 
-// check holds what clients were told against what was committed. All commands go through
-// one log and take its revisions, so the order that linearizability asks for is known:
-// it is that of the revisions, and need not be searched for.
+// check compares the clients' results with the committed log. The revisions give the linearization order, so it need not be
+// searched for.
 func (t *truth) check(ops []op) (faults []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -127,9 +126,8 @@ func (t *truth) checkRead(o op) error {
 	return nil
 }
 
-// realTime checks that nothing is answered from before what was answered earlier: what
-// began after an answer shows its revision or a later one, and what began after a write
-// comes after it.
+// realTime checks that revisions respect real time: an operation that began after another had completed shows at least that
+// revision, and a later write gets a higher one.
 func realTime(ops []op) (faults []string) {
 	type moment struct {
 		at  uint64
@@ -163,7 +161,7 @@ func realTime(ops []op) (faults []string) {
 
 func cmdID(i byte) fsm.CommandID { return fsm.CommandID{i} }
 
-// told is a truth of three writes to s1, at revisions 2, 3 and 5; 4 was refused.
+// told returns a truth with three writes to s1, at revisions 2, 3 and 5. The command at revision 4 was rejected.
 func told(t *testing.T) *truth {
 	t.Helper()
 	tr := &truth{
@@ -186,7 +184,7 @@ func told(t *testing.T) *truth {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tr.oracle.Apply(entry); err != nil { // it only lends its revision
+	if _, err := tr.oracle.Apply(entry); err != nil { // only to advance the revision
 		t.Fatal(err)
 	}
 	return tr

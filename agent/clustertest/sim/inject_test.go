@@ -11,8 +11,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// injector strikes a cluster's network. Faults overlap: each adds to what is cut and
-// late, and takes back what it has added.
+// injector injects network faults. They may overlap: each adds its own cuts and delays, and removes only those.
 type injector struct {
 	net   *memnet.Net
 	hosts []*memnet.Host
@@ -23,10 +22,10 @@ type injector struct {
 	late map[way][]*lateness
 }
 
-// way is a direction between two hosts, by number.
+// way is a directed link between two hosts, by index.
 type way struct{ from, to int }
 
-// lateness makes segments late: a chance in a hundred, and by how much.
+// lateness delays a percentage of segments by a random duration.
 type lateness struct {
 	percent int
 	by      func(*rand.Rand) time.Duration
@@ -36,7 +35,7 @@ func newInjector(net *memnet.Net, hosts []*memnet.Host, rng *rand.Rand) *injecto
 	return &injector{net: net, hosts: hosts, rng: rng, cuts: map[way]int{}, late: map[way][]*lateness{}}
 }
 
-// cut cuts ways until the returned function is called.
+// cut cuts the links until heal is called.
 func (j *injector) cut(ways ...way) (heal func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -56,7 +55,7 @@ func (j *injector) cut(ways ...way) (heal func()) {
 	}
 }
 
-// delay makes ways late until the returned function is called.
+// delay delays the links until heal is called.
 func (j *injector) delay(by lateness, ways ...way) (heal func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -74,7 +73,7 @@ func (j *injector) delay(by lateness, ways ...way) (heal func()) {
 	}
 }
 
-// shape tells the network how late a way is. The caller holds mu.
+// shape applies a link's combined delays to the network. The caller holds mu.
 func (j *injector) shape(w way) {
 	all := slices.Clone(j.late[w])
 	if len(all) == 0 {
@@ -111,7 +110,7 @@ func upTo(ms int) lateness {
 	}}
 }
 
-// pairs are all ways between hosts that two sets of them take, in the order given.
+// pairs returns the links from every host that matches from to every host that matches to.
 func (j *injector) pairs(from, to func(int) bool) (out []way) {
 	for a := range j.hosts {
 		for b := range j.hosts {
@@ -132,7 +131,7 @@ func (j *injector) around(i int) []way {
 	return append(j.pairs(only(i), all), j.pairs(all, only(i))...)
 }
 
-// network strikes if the fault is one of the network. heal ends it.
+// network injects s if it is a network fault, and returns a function that heals it.
 func (j *injector) network(s strike, who []int) (heal func(), ours bool) {
 	switch s.what {
 	case "cut":
@@ -176,7 +175,7 @@ func (j *injector) flap(ctx context.Context, s strike, host int) {
 	}
 }
 
-// again cuts what is meant to be cut, after somebody else has healed a host.
+// again reapplies the active cuts after other code has healed a host.
 func (j *injector) again() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -214,7 +213,7 @@ func (r *run) strike(ctx context.Context, s strike) {
 		n.ahead.Store(0)
 	case "snapshot":
 		if l := n.live.Load(); l != nil {
-			_ = l.store.Snapshot() // whether it succeeds is its own affair
+			_ = l.store.Snapshot() // a failure is acceptable
 		}
 	case "move", "demote", "remove", "reborn":
 		r.change(ctx, s, who)
@@ -224,7 +223,7 @@ func (r *run) strike(ctx context.Context, s strike) {
 	r.log("%s is over", s.what)
 }
 
-// resolve finds out who of n nodes is meant: the leader may be one that is named already.
+// resolve replaces the placeholder leader in s.nodes with an actual node, allowing for a leader that is already in the list.
 func resolve(s strike, n, lead int) []int {
 	who := slices.Clone(s.nodes)
 	i := slices.Index(who, leader)
@@ -288,7 +287,7 @@ func (n *node) disks(takes time.Duration, fails bool) {
 	n.disk.set(takes, fails)
 }
 
-// doom makes the disk of a process that lives do what it must not survive.
+// doom injects a disk fault that the running process must not survive.
 func (n *node) doom(takes time.Duration, fails bool) {
 	n.turn.take()
 	defer n.turn.give()
@@ -318,7 +317,7 @@ func (r *run) up(n *node) {
 	}
 }
 
-// powerCut takes the power from machines: the others hear nothing of it.
+// powerCut cuts the machines' power. Their peers receive no connection resets.
 func (r *run) powerCut(ctx context.Context, lasts time.Duration, nodes ...*node) {
 	var heals []func()
 	for _, n := range nodes {
@@ -334,7 +333,7 @@ func (r *run) powerCut(ctx context.Context, lasts time.Duration, nodes ...*node)
 	}
 }
 
-// change is for faults of the cluster's members. One happens at a time.
+// change injects a membership fault. Only one runs at a time.
 func (r *run) change(ctx context.Context, s strike, who []int) {
 	n := r.nodes[who[0]]
 	if s.what == "move" {
@@ -381,7 +380,7 @@ func (r *run) change(ctx context.Context, s strike, who []int) {
 	} else {
 		pause(ctx, s.lasts)
 	}
-	_ = r.vote(ctx, n) // else when all is healed
+	_ = r.vote(ctx, n) // on failure, the final healing promotes it
 }
 
 // vote makes a node a voter, whoever leads.

@@ -83,10 +83,10 @@ func (j *journal) begin() {
 	j.began = time.Now()
 }
 
-// Of the faults of one run that many are told: the first is the one that matters.
+// mostFaults limits the violations reported per run, because the first is the one that matters.
 const mostFaults = 10
 
-// fail reports what must not be.
+// fail reports a violation.
 func (j *journal) fail(format string, args ...any) {
 	what := fmt.Sprintf(format, args...)
 	j.log("WRONG: %s", what)
@@ -110,7 +110,7 @@ func (j *journal) log(format string, args ...any) {
 	j.trace = append(j.trace, fmt.Sprintf("%10v  ", time.Since(j.began).Round(time.Microsecond))+fmt.Sprintf(format, args...))
 }
 
-// bit counts the faults that happened.
+// bit counts an injected fault.
 func (j *journal) bit(what string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -123,7 +123,7 @@ func (j *journal) strikes() map[string]int {
 	return maps.Clone(j.struck)
 }
 
-// report prints what happened, if somebody wants to know.
+// report prints the journal if the run failed or a single seed was requested.
 func (j *journal) report() {
 	if j.failed() || j.test.Failed() || *oneSeed != 0 {
 		j.test.Log(j.text())

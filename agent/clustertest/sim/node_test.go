@@ -35,7 +35,7 @@ type node struct {
 	votes sync.Map             // candidate, by term
 }
 
-// turn is a mutex that lets the clock of a bubble go on while somebody waits for it.
+// turn is a mutex that does not block fake time while a goroutine waits for it.
 type turn chan struct{}
 
 func newTurn() turn  { return make(turn, 1) }
@@ -50,13 +50,13 @@ type life struct {
 	disk  *memoryDisk
 	ports []*port
 	mu    sync.Mutex
-	conns []net.Conn // dialled
+	conns []net.Conn // dialed
 	shut  bool
-	dead  atomic.Bool // nobody hears it any more
+	dead  atomic.Bool // crashed; its output is discarded
 
 	doomed atomic.Bool // its disk was made to fail: it may end by itself
 
-	// Of the observer.
+	// Only the observer uses these fields.
 	revision uint64
 	at       time.Time
 	commit   uint64
@@ -147,8 +147,8 @@ func (n *node) start() error {
 	return nil
 }
 
-// truncating looks at entries that a node is about to give up. One that was committed is
-// one copy less than the majority that it was acknowledged for.
+// truncating checks entries that a node is about to delete. Deleting a committed entry could leave it on less than the majority
+// that acknowledged it.
 func (n *node) truncating(c *content, from, to uint64) {
 	snap := uint64(0)
 	if len(c.snaps) > 0 {
@@ -184,8 +184,8 @@ func (l *life) dial(at string) func(context.Context, peer.ID) (net.Conn, error) 
 	}
 }
 
-// crash ends the process at once and leaves the disk as it is then. What is left of it
-// comes to an end by itself, unheard. The caller holds turn.
+// crash kills the process and freezes its disk's contents. Its remaining goroutines exit without any visible effect. The caller
+// holds turn.
 func (n *node) crash(power bool) {
 	l := n.live.Swap(nil)
 	if l == nil {
@@ -199,7 +199,7 @@ func (n *node) crash(power bool) {
 	n.run.wg.Go(func() { l.close() })
 }
 
-// stop ends the process in order. The caller holds turn.
+// stop stops the process gracefully. The caller holds turn.
 func (n *node) stop() {
 	if l := n.live.Swap(nil); l != nil {
 		l.close()
@@ -229,7 +229,7 @@ func (l *life) close() {
 
 const closeWithin = time.Minute
 
-// watched is a node's log: the truth hears what is written to it.
+// watched is a log store that reports each write to the truth.
 type watched struct {
 	logStore
 	n *node
@@ -247,7 +247,7 @@ func (w watched) StoreLogs(ls []*raft.Log) error {
 	return w.logStore.StoreLogs(ls)
 }
 
-// voter is where a process keeps its term and vote: one vote in a term, over all starts.
+// voter is a stable store that checks that a node votes only once per term, across restarts.
 type voter struct {
 	stableStore
 	l *life
@@ -268,7 +268,7 @@ func (v voter) SetUint64(k []byte, term uint64) error {
 }
 
 // forwarder sends a command to the leader over the network. What travels is a number: the
-// command and the answer stay in memory.
+// command and the response stay in memory.
 type forwarder struct{ l *life }
 
 // call is one forwarded command.
@@ -278,7 +278,7 @@ type call struct {
 	err    error
 }
 
-// calls are those under way in a run. Safe for concurrent use.
+// calls are those in progress in a run. Safe for concurrent use.
 type calls struct {
 	mu   sync.Mutex
 	last uint64
@@ -312,7 +312,7 @@ func (f forwarder) Apply(ctx context.Context, to peer.ID, p fsm.Proposal) (fsm.R
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	// A connection that is cut says nothing for ever.
+	// Without a deadline, a cut connection would block forever.
 	c.SetDeadline(time.Now().Add(forwardTimeout))
 	one := &call{p: p}
 	i := f.l.n.run.calls.put(one)
@@ -375,7 +375,7 @@ func (r *run) node(id peer.ID) *node {
 	return r.nodes[i]
 }
 
-// remote tells who dialled.
+// remote tells who dialed.
 func (r *run) remote(c net.Conn) (peer.ID, bool) {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	for _, n := range r.nodes {

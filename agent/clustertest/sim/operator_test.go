@@ -13,10 +13,10 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// settings are what operators write, with values of their own each time.
+// settings returns the keys that operators write, each time with a unique value.
 func settings() []string { return []string{"door.max_body_bytes", "engine.max_sessions"} }
 
-// leastValue harms nobody.
+// leastValue is high enough that the written limits never take effect.
 const leastValue = 100_000
 
 // operate is an operator who uses the API of any node.
@@ -55,7 +55,7 @@ func (f *fleet) write(rng *rand.Rand, client, at int, key string) {
 		}
 		f.internal(o, err)
 		if agent == nil || agent != f.agents[at].Load() {
-			o.outcome = unknown // the process that answered is not there any more: it may have answered from its grave
+			o.outcome = unknown // the agent has crashed, so its response does not count
 		}
 		if o.outcome != unknown {
 			break
@@ -66,14 +66,14 @@ func (f *fleet) write(rng *rand.Rand, client, at int, key string) {
 	f.history.add(o)
 }
 
-// internal reports an answer that says that the agent failed.
+// internal reports a response that says that the agent failed.
 func (f *fleet) internal(o op, err error) {
 	if p := new(api.Problem); errors.As(err, &p) && p.Code == api.CodeInternal {
 		f.fail("%s: %v", o, err)
 	}
 }
 
-// told takes in an answer of the API.
+// told records the outcome of an API call.
 func (o *op) told(err error) {
 	var p *api.Problem
 	switch {
@@ -105,8 +105,7 @@ func (f *fleet) read(client, at int, key string) {
 	f.history.add(o)
 }
 
-// judgeWrites holds what operators were told against the journal of the state, which has
-// a row for each of their writes.
+// judgeWrites compares the operators' results with the audit log, which has a row for each write.
 func (f *fleet) judgeWrites(v fsm.View) (faults []string) {
 	rows := map[string][]row{}         // by key
 	revisions := map[string][]uint64{} // by key and value

@@ -16,7 +16,7 @@ type strike struct {
 	at, lasts time.Duration // since the clients began
 	what      string
 	nodes     []int // by number from 0; leader stands for whoever leads then
-	size      int   // of what: milliseconds, times, bits
+	size      int   // depending on the fault: milliseconds, a count, or a bit mask
 }
 
 // leader in strike.nodes is whoever leads when the fault strikes, or node 0.
@@ -32,12 +32,12 @@ func (s strike) String() string {
 	return fmt.Sprintf("%s %s size %d for %v", s.what, strings.Join(who, ","), s.size, s.lasts)
 }
 
-// shape is how faults of one kind are drawn.
+// shape holds the parameters for generating one kind of fault.
 type shape struct {
 	what   string
 	weight int
 	nodes  int           // how many it needs; 0: none
-	lasts  time.Duration // most; a fifth of it at least
+	lasts  time.Duration // maximum duration; the minimum is a fifth of it
 	size   func(r *rand.Rand) int
 }
 
@@ -65,9 +65,9 @@ func shapes() []shape {
 		{"power", 6, 1, 8 * time.Second, none},                      // the machine
 		{"power-all", 3, 0, 3 * time.Second, none},                  // of all machines
 		{"crash-loop", 3, 0, 0, between(2, 6)},                      // whoever leads, size times
-		{"restart", 3, 1, 2 * time.Second, none},                    // in order
+		{"restart", 3, 1, 2 * time.Second, none},                    // gracefully
 		{"slow-disk", 4, 1, 10 * time.Second, between(10, 400)},     // ms, a write
-		{"hung-disk", 1, 1, 0, none},                                // for longer than the node stands it
+		{"hung-disk", 1, 1, 0, none},                                // for longer than the node tolerates
 		{"failed-sync", 2, 1, 0, none},                              // one write of the log fails
 		{"move", 6, 2, 0, none},                                     // leadership, to the second
 		{"demote", 3, 1, 6 * time.Second, none},                     // and a voter again
@@ -115,7 +115,7 @@ func pick(r *rand.Rand, kinds []shape, total int) shape {
 	return kinds[0]
 }
 
-// dice are those of one purpose in a seed's run.
+// dice returns the random source for one purpose within a seed's run.
 func dice(seed uint64, purpose string) *rand.Rand {
 	var h uint64 = 14695981039346656037
 	for _, c := range []byte(purpose) {

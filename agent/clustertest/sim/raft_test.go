@@ -22,8 +22,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// TestRaft breaks three or five stores, which is all of the replication and none of what
-// stands on it.
+// TestRaft injects faults into three or five Raft stores. It covers all of replication, but none of the layers above it.
 func TestRaft(t *testing.T) {
 	t.Parallel()
 	seeds(t, testtier.Size(12, 200), func(t *testing.T, seed uint64) {
@@ -36,13 +35,13 @@ func TestRaft(t *testing.T) {
 	})
 }
 
-// run is one seed's.
+// run is the simulation of one seed.
 type run struct {
 	*journal
 	t      *testing.T
 	lazy   bool
-	budget int64 // of log, until a snapshot
-	hashes int   // looks from one hash to the next
+	budget int64 // log bytes between snapshots
+	hashes int   // number of observations between state hashes
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // of what ends when the nodes have been stopped
@@ -72,7 +71,7 @@ func newRun(t *testing.T, seed uint64, what string) *run {
 	return r
 }
 
-// diskDice are new ones for a disk.
+// diskDice returns a new random source for a disk.
 func (r *run) diskDice() *rand.Rand { return dice(r.seed, fmt.Sprintf("disk %d", r.values.Add(1))) }
 
 // open makes a cluster of voters.
@@ -162,7 +161,7 @@ const (
 	equalWithin = 30 * time.Second
 )
 
-// heal ends every fault and waits until the cluster is whole.
+// heal ends every fault and waits until the cluster is healthy.
 func (r *run) heal() {
 	r.log("everything is healed")
 	for _, n := range r.nodes {
@@ -246,13 +245,13 @@ func (r *run) standings() string {
 	return b.String()
 }
 
-// A run that acknowledges fewer operations than one in so many seconds shows nothing.
+// A run must acknowledge at least one operation per leastRate seconds to be meaningful.
 const leastRate = 5
 
-// judge checks what the whole run has shown.
+// judge runs the final checks.
 func (r *run) judge() {
 	if r.failed() {
-		return // what follows from it would only hide it
+		return // follow-up errors would only hide the first one
 	}
 	r.compare()
 	for _, f := range r.truth.check(r.history.ops) {
@@ -268,7 +267,7 @@ func (r *run) judge() {
 	}
 }
 
-// compare holds what all nodes show at last against the truth.
+// compare checks all nodes' final states against the truth.
 func (r *run) compare() {
 	r.unwatch()
 	r.watching.Wait()
@@ -278,7 +277,7 @@ func (r *run) compare() {
 	r.truth.end(r.nodes[0].live.Load().fsm.View().Revision())
 }
 
-// close stops the nodes and prints what happened, if somebody wants to know.
+// close stops the nodes and, if wanted, prints the journal.
 func (r *run) close() {
 	r.closing.Store(true)
 	for _, n := range r.nodes {
@@ -295,7 +294,7 @@ func (r *run) close() {
 	r.report()
 }
 
-// stuck ends the process: the bubble of a store that does not close never ends.
+// stuck panics, because a store that does not close would keep the synctest bubble alive forever.
 func (r *run) stuck(l *life) {
 	r.fail("%s does not close within %v", l.n.name, closeWithin)
 	panic(r.text())
@@ -342,8 +341,7 @@ func (r *run) leading() *life {
 	return nil
 }
 
-// ended hears that a process wants to end because of its disk or its state. The disk was
-// made to fail, or it is a defect.
+// ended handles a process's request to exit because of its disk or state. That is a bug unless a disk fault was injected.
 func (r *run) ended(l *life, why error) {
 	if l.dead.Load() {
 		return
@@ -367,7 +365,7 @@ func (r *run) ended(l *life, why error) {
 
 const (
 	lookEvery = 50 * time.Millisecond
-	hashEvery = 4 // looks
+	hashEvery = 4 // observations
 )
 
 // observe looks at all nodes until the run ends.
@@ -379,7 +377,7 @@ func (r *run) observe(ctx context.Context) {
 	}
 }
 
-// look holds what a node shows now against the truth.
+// look checks a node's current state against the truth.
 func (r *run) look(n *node, hash bool) {
 	l := n.live.Load()
 	if l == nil {
@@ -401,7 +399,7 @@ func (r *run) look(n *node, hash bool) {
 	}
 }
 
-// commits tells the truth what a process takes for committed since the last look.
+// commits reports to the truth the entries that a process has committed since the last observation.
 func (r *run) commits(l *life) {
 	commit := l.store.Status().CommitIndex
 	var terms []uint64

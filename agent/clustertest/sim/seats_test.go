@@ -23,14 +23,14 @@ const (
 	burst = 300 * time.Millisecond
 	// seatsTime is more than any run takes, in the clock of the cluster.
 	seatsTime   = 12 * time.Hour
-	seatsBudget = 1 << 20 // of log: whoever starts again applies it anew
-	seatHashes  = 100     // looks from one hash to the next: there are many rows
-	calm        = 2       // of so many faults in a plan one strikes: most of the time work goes on
+	seatsBudget = 1 << 20 // log bytes, which a restarted node must replay
+	seatHashes  = 100     // observations between state hashes, which are expensive with many rows
+	calm        = 2       // only one in this many planned faults is injected, so that most operations proceed
 	stepAfter   = 500     // revisions, from one comparison with the license to the next
 )
 
-// TestSeats gives seats out and takes them back while three stores break, licenses change and
-// months pass: never more than the license has, none for ever, and each to whom it was promised.
+// TestSeats takes and releases seats while three stores suffer faults, licenses change and months pass. The license is never
+// exceeded, no seat leaks, and every granted seat is honored.
 func TestSeats(t *testing.T) {
 	before := debug.SetGCPercent(400) // three states with their histories, and little of it garbage
 	t.Cleanup(func() { debug.SetGCPercent(before) })
@@ -46,7 +46,7 @@ func TestSeats(t *testing.T) {
 	})
 }
 
-// seatRun is one seed's.
+// seatRun is the seat simulation of one seed.
 type seatRun struct {
 	*run
 	book     *book
@@ -98,7 +98,7 @@ func (s *seatRun) admit() {
 	}
 }
 
-// licenseOf has percent of what is usual.
+// licenseOf returns a license with the given percentage of the standard seat counts.
 func licenseOf(percent int) *fsm.ApplyLicense {
 	c := &fsm.ApplyLicense{Text: "synthetic", KeyID: 1, Sealed: []byte("s")}
 	for _, t := range []fsm.Term{
@@ -166,8 +166,8 @@ func (s *seatRun) licenses(ctx context.Context) {
 	}
 }
 
-// days lets time pass: what is held for minutes comes back, then passes, then what is in
-// quarantine. To sleep for a day would cost a day's heartbeats, so all clocks are set forward.
+// days advances time, so that seats held for minutes, usage passes and quarantined seats are released. It sets all clocks forward,
+// because sleeping would simulate a day of heartbeats.
 func (s *seatRun) days(ctx context.Context) {
 	rng := dice(s.seed, "days")
 	for pause(ctx, time.Duration(1+rng.IntN(6))*time.Second) {
@@ -197,10 +197,10 @@ func (s *seatRun) audit(ctx context.Context) {
 	}
 }
 
-// check holds a node's view against itself, and against what visitors were told.
+// check verifies a node's view for internal consistency, and against the visitors' responses.
 func (s *seatRun) check(by string, v fsm.View) {
 	if v.Cluster() == nil {
-		return // it was born anew
+		return // the node restarted with an empty disk
 	}
 	for _, wrong := range append(miscounted(v), s.book.wrong(v)...) {
 		s.fail("%s at revision %d: %s", by, v.Revision(), wrong)
@@ -224,8 +224,7 @@ func (s *seatRun) answers() {
 	}
 }
 
-// empty lets all visitors leave and 29 days pass. Then nothing is left but the seats that users
-// have for good.
+// empty ends all sessions and advances 29 days. Only permanently assigned seats may remain.
 func (s *seatRun) empty() {
 	if s.failed() {
 		return
@@ -250,7 +249,7 @@ func (s *seatRun) empty() {
 	}
 }
 
-// judge checks what the whole run has shown.
+// judge runs the final checks.
 func (s *seatRun) judge() {
 	if s.failed() {
 		return

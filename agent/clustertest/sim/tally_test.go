@@ -10,7 +10,7 @@ import (
 // passCounts is how long a usage pass is taken.
 const passCounts = 28 * 24 * time.Hour
 
-// tallyOf counts the rows of what is taken in a state, without what is over by its clock.
+// tallyOf counts the taken seats in a state's rows, excluding expired ones.
 func tallyOf(v fsm.View) (c fsm.SeatCount) {
 	now := fsm.StampOf(v.At())
 	for s := range v.Seats() {
@@ -69,7 +69,7 @@ func miscounted(v fsm.View) (out []string) {
 	return out
 }
 
-// leaked is what is left in a state that should have nothing but seats that users have for good.
+// leaked lists the leftover rows in a state that should hold only permanently assigned seats.
 func leaked(v fsm.View) (out []string) {
 	rows := v.Rows()
 	for _, table := range []string{"seats", "held_seats", "passes", "seat_leases"} {
@@ -86,8 +86,8 @@ func leaked(v fsm.View) (out []string) {
 	return out
 }
 
-// limits follow the states one after the other. What is taken may grow only as far as the
-// license goes; what a smaller one does not cover any more stays, and does not grow.
+// limits checks successive states against the license. Usage may grow only up to the license; usage above a reduced license may
+// remain, but must not grow.
 type limits struct {
 	license uint64 // number
 	owned   fsm.Owned

@@ -19,9 +19,8 @@ import (
 func number(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 func parse(b []byte) uint64  { return binary.BigEndian.Uint64(b) }
 
-// truth is what the cluster has committed, put together from the logs of all nodes, and
-// replayed by a state of its own and by a model of the keys that clients use. What it is
-// told that cannot be so it reports to bad.
+// truth is the committed log, assembled from all nodes' logs. It is replayed into a reference state and into a model of the
+// clients' keys. Observations that contradict it are reported to bad.
 type truth struct {
 	mu  sync.Mutex
 	bad func(format string, args ...any)
@@ -57,7 +56,7 @@ type row struct {
 	value    string
 }
 
-// sight is a state that somebody had.
+// sight is a state observed on a node.
 type sight struct {
 	hash string
 	at   time.Time
@@ -86,8 +85,7 @@ func newTruth(initial []byte, bad func(string, ...any)) (*truth, error) {
 	return t, nil
 }
 
-// wrote hears what a node has in its log now: entries of one index and term are the same
-// everywhere, because one leader made them, once.
+// wrote records entries in a node's log, and checks that entries with the same index and term are identical everywhere.
 func (t *truth) wrote(by string, ls []*raft.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,7 +102,7 @@ func (t *truth) wrote(by string, ls []*raft.Log) {
 	}
 }
 
-// commit hears that a node takes the entry at an index for committed.
+// commit records that a node considers an entry committed.
 func (t *truth) commit(by string, index, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,14 +119,14 @@ func (t *truth) commit(by string, index, term uint64) {
 	t.advance()
 }
 
-// isCommitted reports whether an entry is.
+// isCommitted reports whether the entry is known to be committed.
 func (t *truth) isCommitted(index, term uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return index < uint64(len(t.terms)) && t.terms[index] == term
 }
 
-// leads hears that a node leads a term.
+// leads records that a node leads a term.
 func (t *truth) leads(by peer.ID, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -145,7 +143,7 @@ func (t *truth) advance() {
 	for next := t.applied + 1; next < uint64(len(t.terms)) && t.terms[next] != 0; next++ {
 		l := t.entries[position{next, t.terms[next]}]
 		if l == nil {
-			return // whoever has written it will tell
+			return // the entry has not been reported yet
 		}
 		t.applied = next
 		if l.Type != raft.LogCommand {
@@ -168,7 +166,7 @@ func (t *truth) advance() {
 	}
 }
 
-// carry records what became of a command, and holds it against the model.
+// carry records a command's result and checks it against the model.
 func (t *truth) carry(it fsm.Item, r fsm.Result) {
 	if before, ok := t.ids[it.ID]; ok {
 		if r.Revision != before {
@@ -189,7 +187,7 @@ func (t *truth) carry(it fsm.Item, r fsm.Result) {
 	}
 	key, value, cond := registerOf(cmd)
 	if key == "" {
-		return // seats are looked at by themselves
+		return // seats are checked separately
 	}
 	now := t.row(key, r.Revision)
 	want := fsm.Code("")
@@ -238,7 +236,7 @@ func (t *truth) row(key string, rev uint64) row {
 	return row{}
 }
 
-// saw hears which state a node has.
+// saw records and checks a node's state.
 func (t *truth) saw(by string, v fsm.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -86,7 +86,7 @@ func (u *user) work(ctx context.Context) {
 // door by the same engine.
 const sessionsWithin = 10 * time.Second
 
-// settle checks that it is.
+// settle checks that the session is served consistently within sessionsWithin.
 func (u *user) settle() {
 	began := time.Now()
 	for time.Since(began) < sessionsWithin {

@@ -13,8 +13,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// visitor is a user's browser and the agents that ask for it: it has some sessions, and is told
-// what becomes of each command, however often somebody has to ask.
+// visitor simulates a user's browser and the agents that act for it. It holds several sessions, and retries each command until its
+// result is known.
 type visitor struct {
 	run   *seatRun
 	i     int
@@ -43,7 +43,7 @@ func (v *visitor) work(ctx context.Context) {
 	}
 }
 
-// act does one thing, and says how many seats it was about.
+// act performs one random action and returns the number of seats involved.
 func (v *visitor) act() int {
 	what := v.rng.IntN(100)
 	switch {
@@ -87,7 +87,7 @@ func (v *visitor) ask(c fsm.Command) fsm.Result {
 	}
 }
 
-// once reports what the state said. Who asked a process that has died got no answer.
+// once proposes a command once. It returns false if the outcome is unknown, for example because the process died.
 func (v *visitor) once(l *life, p fsm.Proposal) (fsm.Result, bool) {
 	r, err := l.store.Apply(context.Background(), p)
 	if _, refused := refusal(err); err != nil && !refused || l.dead.Load() {
@@ -101,7 +101,7 @@ func (v *visitor) any() *life { return pickOne(v.rng, v.run.nodes).live.Load() }
 
 func (v *visitor) node() peer.ID { return pickOne(v.rng, v.run.nodes).id }
 
-// user is one of a few hundred; each opens some of the documents. Every fourth visit is nobody's.
+// user picks one of a few hundred users and one of that user's documents. Every fourth visit is anonymous.
 func (v *visitor) user() (user, document string) {
 	n := v.rng.IntN(users)
 	document = fmt.Sprintf("d%d", (n+v.rng.IntN(3))%documents)
@@ -198,7 +198,7 @@ func (v *visitor) renew() int {
 	return 1
 }
 
-// manage is what operators do.
+// manage performs a random operator action.
 func (v *visitor) manage() int {
 	user, document := v.user()
 	kind, what := fsm.SeatDocument, v.rng.IntN(20)

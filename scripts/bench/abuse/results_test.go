@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// TestLimits changes a result that keeps all limits, just.
+// TestLimits modifies a result that is just within all limits.
 func TestLimits(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*result)
@@ -64,7 +64,7 @@ func TestWithin(t *testing.T) {
 	}
 }
 
-// All users together ask at the rate, evenly.
+// The users' requests are evenly spaced, and add up to the total rate.
 func TestDue(t *testing.T) {
 	var last time.Duration = -2 * time.Millisecond
 	for n := range 3 {
@@ -91,7 +91,7 @@ func TestGovernor(t *testing.T) {
 		if took := time.Since(began); took < 1900*time.Millisecond || took > 2*time.Second {
 			t.Errorf("2000 acts of 1000 a second took %v", took)
 		}
-		cpu = 2 * time.Second // of a quarter of a core, for eight
+		cpu = 2 * time.Second // at a quarter of a core, this takes eight seconds
 		if err := g.take(t.Context(), 1); err != nil || time.Since(began) != 8*time.Second {
 			t.Errorf("after 2 s of processor time: %v, %v", time.Since(began), err)
 		}

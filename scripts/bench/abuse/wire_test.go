@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// seen reads frames as a server would, without a limit of heads.
+// seen parses frames as a server would, without a limit on header size.
 type seen struct {
 	t      *testing.T
 	in     bytes.Buffer
@@ -37,7 +37,7 @@ func (s *seen) next() http2.Frame {
 	return f
 }
 
-// head is all of a head, and its size with what RFC 9113 6.5.2 adds.
+// head reads a whole header block, and returns its size as RFC 9113 6.5.2 defines it.
 func (s *seen) head(stream uint32) (fields map[string]string, size, frames int) {
 	s.t.Helper()
 	f, is := s.next().(*http2.HeadersFrame)
@@ -123,7 +123,7 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// A head in CONTINUATION frames does not end, and is right as far as it goes.
+// A header block in CONTINUATION frames never ends, but is otherwise valid.
 func TestEndless(t *testing.T) {
 	w, s := newWire(), newSeen(t)
 	w.endless(1, asked)

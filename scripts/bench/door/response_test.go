@@ -87,7 +87,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// What is not looked at counts as well.
+// Skipped bytes count toward the body's length.
 func TestSkip(t *testing.T) {
 	var a answer
 	if err := a.feed([]byte("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc")); err != nil {

@@ -30,7 +30,7 @@ import (
 )
 
 // ratePerCore limits the nominal requests per second, of all sites together, that run at once. A request takes
-// about 0.9 ms of processor time in all processes together, and timers become late unless the machine is more than half idle.
+// about 0.9 ms of CPU time in all processes together, and timers become late unless the machine is more than half idle.
 const ratePerCore = 500
 
 type bench struct {
@@ -232,7 +232,7 @@ func (d *durations) percentile(p int) time.Duration {
 // conditions describe how busy the machine was.
 type conditions struct {
 	lateness time.Duration // p99 of the timers of users and engines
-	idle     float64       // share of the processor time
+	idle     float64       // share of the CPU time
 }
 
 func (c conditions) tooBusy() bool { return c.lateness > maxLateness || c.idle < minIdle }

@@ -21,7 +21,7 @@ func TestGoals(t *testing.T) {
 	byDefault := how{defaultElection, true}
 	for name, tc := range map[string]struct {
 		m      measurement
-		missed []string // begins of names
+		missed []string // prefixes of goal names
 	}{
 		"kills at their goals": {measurement{outages: []outage{{byDefault, "killed", times(60, 30, 250), 0}}}, nil},
 		"kills are slow":       {measurement{outages: []outage{{byDefault, "killed", times(61, 61, 251), 0}}}, []string{"leader killed, 400ms, median", "leader killed, 400ms, worst"}},

@@ -12,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/plan"
 )
 
-// TestEveryKindHasItsFault: what the plan draws can be made, and nothing is made that the
-// plan never draws.
+// TestEveryKindHasItsFault checks that packages plan and fault know the same faults.
 func TestEveryKindHasItsFault(t *testing.T) {
 	var planned []string
 	for _, k := range plan.Kinds() {

@@ -239,7 +239,7 @@ func (r Report) Failed() []Verdict {
 // Outage is how long no write was acknowledged around a loss.
 type Outage struct {
 	Loss
-	Longest time.Duration `json:"longest"` // between two acknowledgements, by any client
+	Longest time.Duration `json:"longest"` // between two acknowledgments, by any client
 	From    time.Duration `json:"from"`    // when that began
 }
 

@@ -15,7 +15,7 @@ func got(path, value string, rev uint64) Op {
 	return Op{Kind: FileRead, Node: "n1", Key: path, Value: value, Revision: rev, Outcome: OK}
 }
 
-// found is what lay in a folder.
+// found returns a read from a node's folder.
 func found(path, value string) Op {
 	return Op{Kind: FolderRead, Node: "n1", Key: path, Value: value, Outcome: OK}
 }
@@ -31,7 +31,7 @@ func goodFiles() []Op {
 	}
 }
 
-// folder is what a node ends with after them.
+// folder returns a node's final folder after goodFiles.
 func folder() map[string]Setting {
 	return map[string]Setting{"one": {"2", 22}, "gone": {"", 26}, "x": {"5", 30}, "y": {"5", 30}}
 }
@@ -47,7 +47,7 @@ func TestFileVerdicts(t *testing.T) {
 		add     []Op
 		change  func(*Input)
 		losses  []Loss
-		why     string // in the evidence; "" when it passes
+		why     string // expected in the evidence; empty if the check passes
 	}{
 		// What was acknowledged.
 		{name: "a folder ends with an older version", verdict: VerdictFiles, change: ends("one", "1", 22), why: `n2 ended with "1"`},

@@ -28,7 +28,7 @@ func wrote(v string, rev uint64) Op {
 	return Op{Kind: Write, Node: "n1", Key: "k", Value: v, Revision: rev, Index: rev, Outcome: OK}
 }
 
-// overtaken is a write whose answer showed a later row.
+// overtaken returns a write whose response showed a later revision.
 func overtaken(v string, later uint64) Op {
 	return Op{Kind: Write, Node: "n1", Key: "k", Value: v, Index: later, Outcome: OK}
 }
@@ -63,7 +63,7 @@ func (o Op) failed() Op {
 
 func (o Op) to(node string) Op { o.Value = node; return o }
 
-// broken is a message whose WebSocket broke while nobody waited.
+// broken returns a message whose WebSocket broke while no reply was pending.
 func broken(o Op) Op { o = o.failed().message(); o.Sent = o.End; return o }
 
 func (o Op) message() Op { o.Kind = Message; return o }
@@ -170,7 +170,7 @@ func TestVerdicts(t *testing.T) {
 		verdict string
 		add     []Op
 		change  func(*Input)
-		why     string // in the evidence; "" when it passes
+		why     string // expected in the evidence; empty if the check passes
 		excused int
 	}{
 		// Linearizability.
@@ -485,7 +485,7 @@ func TestSessions(t *testing.T) {
 	}
 }
 
-// Marks stand for losses that nobody described.
+// Without Input.Losses, the history's markers define the losses.
 func TestMarks(t *testing.T) {
 	ops, in := good()
 	in.Losses = nil
@@ -515,7 +515,7 @@ func TestOutages(t *testing.T) {
 	}
 }
 
-// chain makes the first occurrence the only run that a chain begins with, and one more for each that started one.
+// chain makes the first occurrence the only upstream run, and adds one triggered run for each entry of by.
 func chain(in *Input, by ...string) {
 	in.Occurrences[0].Task = "up"
 	in.Schedules = nil

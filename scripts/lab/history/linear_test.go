@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// world is a register that is right, and the history of clients who use it.
+// world is a correct register, with the history of its clients.
 type world struct {
 	rng    *rand.Rand
 	now    int
@@ -23,7 +23,7 @@ type world struct {
 	late   []Op // of unknown outcome, and perhaps still to happen
 }
 
-// random makes a history that has every kind of operation and can be explained.
+// random generates a linearizable history with every kind of operation.
 func random(seed uint64, n int) []Op {
 	w := &world{rng: rand.New(rand.NewPCG(seed, 1))}
 	w.put(w.next(), 0)
@@ -81,7 +81,7 @@ func (w *world) step() {
 		if w.rng.IntN(3) > 0 {
 			w.late = append(w.late, o)
 		}
-	case 5: // the answer shows the row that came after
+	case 5: // the response shows the row that came after
 		v, later := w.next(), w.next()
 		w.put(v, expected)
 		w.put(later, 0)
@@ -105,8 +105,7 @@ func (w *world) step() {
 	}
 }
 
-// A correct register is never accused, however the history is cut, and the parts say the
-// same as the whole.
+// A correct register always passes, however its history is split.
 func TestCorrectRegister(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 60) {
 		ops := random(seed, 300)
@@ -141,7 +140,7 @@ func linearizable(g *register, most int) bool {
 	return true
 }
 
-// Wherever a history is cut, the verdict is that of the whole: also when it is a bad one.
+// Splitting a history never changes the verdict, even if the history is invalid.
 func TestPartsAgreeWithTheWhole(t *testing.T) {
 	var bad uint64
 	seeds := testtier.Size[uint64](80, 400)

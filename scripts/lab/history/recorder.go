@@ -109,7 +109,7 @@ type LineError struct {
 
 func (e *LineError) Error() string { return fmt.Sprintf("history, line %d: %s", e.Line, e.Why) }
 
-// ReadFile reads a history. cut reports that the last line was not whole, as after a
+// ReadFile reads a history. cut reports that the last line was incomplete, as after a
 // crash, and was left out.
 func ReadFile(path string) (ops []Op, cut bool, err error) {
 	f, err := os.Open(path)

@@ -52,7 +52,7 @@ func TestRecorder(t *testing.T) {
 	}
 }
 
-// What the file does not take is an error at the end.
+// Close reports write errors.
 func TestRecorderFailure(t *testing.T) {
 	r, err := Open(filepath.Join(t.TempDir(), "history.jsonl"), time.Now())
 	if err != nil {
@@ -116,8 +116,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// FuzzRead: whatever is in the file, reading ends with operations that can be written and
-// read again, or an error; and judging them ends.
+// FuzzRead checks that any input yields either an error or operations that survive a round trip, and that checking them terminates.
 func FuzzRead(f *testing.F) {
 	ops, in := good()
 	var b bytes.Buffer

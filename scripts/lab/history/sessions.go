@@ -239,7 +239,7 @@ func (e *evidence) shakyBeside(lost string, begin, end time.Duration) bool {
 // waiting returns the time at which the user began to wait for the operation.
 func (o *Op) waiting() time.Duration { return max(o.Begin, o.Sent) }
 
-// doorGone reports whether the door of a try was lost at its begin, or while it was under way.
+// doorGone reports whether the door of a try was lost at its begin, or while it was in progress.
 func (e *evidence) doorGone(o *Op) bool {
 	return slices.ContainsFunc(e.losses, func(l Loss) bool { return l.Node == o.Node && e.doorLost(l, o) })
 }

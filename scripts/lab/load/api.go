@@ -87,7 +87,7 @@ func outcome(a answer, err error) (history.Outcome, string) {
 	return history.Unknown, detail
 }
 
-// row is what an answer shows of a setting.
+// row is what a response shows of a setting.
 type row struct {
 	Key      string `json:"key"`
 	Value    string `json:"value"`

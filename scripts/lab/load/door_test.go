@@ -25,7 +25,7 @@ func documents(t *testing.T) string {
 	return dir
 }
 
-// user is a door: a cookie leads to the engine that the session has.
+// user is the fake door's handler. It routes by cookie to the session's engine.
 func (n *fakeNode) user(w http.ResponseWriter, r *http.Request) {
 	owner, id, dead := n.c.place(n, r)
 	if dead {
@@ -43,7 +43,7 @@ func (n *fakeNode) user(w http.ResponseWriter, r *http.Request) {
 	p.ServeHTTP(w, r)
 }
 
-// place finds the session's engine; dead: this door is.
+// place returns the session's owner. dead reports that this door is down.
 func (c *fakeCluster) place(door *fakeNode, r *http.Request) (owner *fakeNode, id string, dead bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

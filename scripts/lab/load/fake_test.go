@@ -23,8 +23,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// fakeCluster is a cluster that is right, in memory: all its nodes show one state, and each
-// has an engine and a door.
+// fakeCluster is a correct in-memory cluster. Its nodes share one state, and each has an engine and a door.
 type fakeCluster struct {
 	mu       sync.Mutex
 	revision uint64
@@ -41,7 +40,7 @@ type fakeCluster struct {
 
 	forget   bool // seeded: an acknowledged write is not kept
 	swapAll  bool // seeded: If-Match is not looked at
-	unmarked bool // seeded: stale answers have no label
+	unmarked bool // seeded: stale responses have no label
 	twice    bool // seeded: a run starts its attempt twice
 	wander   bool // seeded: sessions move for no reason
 	lose     bool // seeded: an acknowledged publication is not kept

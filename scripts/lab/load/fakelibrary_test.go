@@ -21,7 +21,7 @@ import (
 // fakeFile is the present version of a file.
 type fakeFile struct {
 	api.File
-	text string // of a deleted one the last
+	text string // for a deleted file, its last content
 }
 
 func (n *fakeNode) libraryRoutes(mux *http.ServeMux) {

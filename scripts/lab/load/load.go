@@ -172,7 +172,7 @@ func (l *Load) start(ctx context.Context) error {
 	return l.ready(ctx)
 }
 
-// ready waits for the first acknowledgement of each kind and for all sessions.
+// ready waits for the first acknowledgment of each kind and for all sessions.
 func (l *Load) ready(ctx context.Context) error {
 	opened := make(chan struct{})
 	go func() { // ends with the sessions at the latest

@@ -29,7 +29,7 @@ type result struct {
 	ops    []history.Op
 }
 
-// run drives load until each kind has had its number of acknowledgements, with a fault in
+// run drives load until each kind has had its number of acknowledgments, with a fault in
 // between, and checks.
 func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Recorder) []history.Loss) result {
 	t.Helper()
@@ -95,7 +95,7 @@ func more(ctx context.Context, t *testing.T, l *Load, n int) {
 
 var everything = Config{Seed: 1, Writers: 3, Comparers: 2, Readers: 3, Tasks: 2, Publishers: 2, FileReaders: 2, Program: "lab", Sessions: 20, SocketShare: 5}
 
-// The load is acknowledged, recorded and right on a cluster that is.
+// On a correct cluster, the load is acknowledged and recorded, and passes all checks.
 func TestLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // The bubble also fails if a goroutine is left behind.
 		r := run(t, newCluster(t, 3), everything, nil)
@@ -193,7 +193,7 @@ func testLostNode(t *testing.T) {
 	}
 }
 
-// Clusters that are wrong are found out.
+// The checks detect each seeded bug.
 func TestSeededBugs(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
@@ -236,7 +236,7 @@ func testStartFails(t *testing.T) {
 	defer cancel()
 	var asked atomic.Int32
 	refuses := serve(t, c.host, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked.Add(1) == 2 { // the first answer has arrived
+		if asked.Add(1) == 2 { // the first response has arrived
 			cancel()
 		}
 		c.nodes[0].refuse(w, http.StatusServiceUnavailable, api.CodeNoQuorum)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestWriteRun: what a run writes is what readers take for it, also over an earlier one.
+// TestWriteRun checks that readers recognize a run's files, including those that overwrite an earlier run's.
 func TestWriteRun(t *testing.T) {
 	dir := t.TempDir()
 	for _, fence := range []string{"7", "12"} {

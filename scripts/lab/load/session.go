@@ -150,7 +150,7 @@ func (s *session) exchange(door int) (answer, error) {
 	return w.do(s.l.cut, http.MethodGet, w.request(http.MethodGet, s.path("/api/query?limit=1"), "", field{"Cookie", s.cookie()}))
 }
 
-// keep stores the cookies of an answer, as far as a door needs a browser to.
+// keep stores the cookies of a response, as far as a door needs a browser to.
 func (s *session) keep(h http.Header) {
 	for _, c := range (&http.Response{Header: h}).Cookies() {
 		if c.MaxAge < 0 {

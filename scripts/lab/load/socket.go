@@ -141,7 +141,7 @@ func (s *session) said(k *socket, op history.Op, wrong string, err error) bool {
 	case err != nil && s.l.cut.Err() != nil:
 		return false // aborted by Stop, so not recorded
 	case err != nil:
-		// The connection broke at some time since the last answer.
+		// The connection broke at some time since the last response.
 		op.Sent, op.Begin, op.Outcome, op.Detail = op.Begin, k.answered, history.Unknown, "since the last answer: "+err.Error()
 	case wrong != "":
 		op.Outcome, op.Detail = history.Unknown, wrong

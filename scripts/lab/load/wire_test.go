@@ -58,8 +58,7 @@ func recorded(t *testing.T, l *Load, path string) []history.Op {
 	return ops
 }
 
-// An answer to a write that shows another's row says two things: that the write is done, and
-// what is there.
+// If a write's response shows another client's value, it is recorded as both a write and a read.
 func TestOvertaken(t *testing.T) { synctest.Test(t, testOvertaken) }
 
 func testOvertaken(t *testing.T) {
@@ -87,7 +86,7 @@ func testOvertaken(t *testing.T) {
 	}
 }
 
-// An answer that is not about the key is nobody's acknowledgement.
+// A response about a different key is not an acknowledgment.
 func TestStrangeAnswer(t *testing.T) { synctest.Test(t, testStrangeAnswer) }
 
 func testStrangeAnswer(t *testing.T) {
@@ -107,8 +106,7 @@ func testStrangeAnswer(t *testing.T) {
 	}
 }
 
-// A try that hangs ends with the client's patience, of unknown outcome; one that cannot be
-// sent is none.
+// A request that times out has an unknown outcome. One that cannot be sent certainly has no effect.
 func TestPatience(t *testing.T) { synctest.Test(t, testPatience) }
 
 func testPatience(t *testing.T) {
@@ -139,7 +137,7 @@ func testPatience(t *testing.T) {
 	}
 }
 
-// A socket whose session began anew behind its back says so.
+// A WebSocket client reports it if the engine has lost its session.
 func TestForgottenSession(t *testing.T) { synctest.Test(t, testForgottenSession) }
 
 func testForgottenSession(t *testing.T) {

@@ -21,7 +21,7 @@ func TestBook(t *testing.T) {
 	}
 }
 
-// TestTheBookIsTheRunbook: the nights use lines of the page as it is.
+// TestTheBookIsTheRunbook checks that the runbook contains every command that the scenarios run.
 func TestTheBookIsTheRunbook(t *testing.T) {
 	b, err := readBook("../../../docs/runbook.md")
 	if err != nil {

@@ -154,7 +154,7 @@ func (s *stage) release() {
 	}
 }
 
-// abandon ends the clients of a cluster that is lost: what they have under way fails.
+// abandon ends the clients of a cluster that is lost: what they have in progress fails.
 func (s *stage) abandon(ctx context.Context) {
 	s.ledger.stop()
 	ctx, cancel := context.WithTimeout(ctx, giveUp)

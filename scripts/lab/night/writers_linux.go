@@ -52,7 +52,7 @@ func (w *writers) stop() {
 }
 
 // onlyTokens leaves settings and tasks alone from now on. It returns when no other write is
-// under way.
+// in progress.
 func (w *writers) onlyTokens() {
 	w.mu.Lock()
 	w.tokens = true

@@ -31,7 +31,7 @@ func TestLasts(t *testing.T) {
 	}
 }
 
-// TestBounds holds every plan to what its kinds and its size allow.
+// TestBounds checks that every plan stays within the limits of its faults and its size.
 func TestBounds(t *testing.T) {
 	for _, size := range Sizes() {
 		pairs := 0
@@ -116,7 +116,7 @@ func TestLeast(t *testing.T) {
 	}
 }
 
-// TestSmokeHasItsFaults: names in the short list that no kind has would go unnoticed.
+// TestSmokeHasItsFaults catches misspelled fault names in the smoke list, which would otherwise be ignored.
 func TestSmokeHasItsFaults(t *testing.T) {
 	size, _ := SizeOf("smoke")
 	if got := len(sized(size, Kinds())); got != len(smoke()) || size.Steps < len(smoke()) {

@@ -77,11 +77,11 @@ func Fill(name string) error {
 	return nil
 }
 
-// ErrNoQuota means that this machine has no controller for processor time that we may
+// ErrNoQuota means that this machine has no controller for CPU time that we may
 // use.
 var ErrNoQuota = errors.New("there is no cgroup controller for processor time here")
 
-// cgroupRoots are where control groups for processor time may be: of version 2, and
+// cgroupRoots are where control groups for CPU time may be: of version 2, and
 // of version 1.
 const (
 	cgroupTwo   = "/sys/fs/cgroup"
@@ -89,7 +89,7 @@ const (
 	quotaPeriod = 100 * time.Millisecond
 )
 
-// quota is a control group that bounds the processor time of what is in it.
+// quota is a control group that bounds the CPU time of what is in it.
 type quota struct {
 	dir string
 	two bool

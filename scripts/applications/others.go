@@ -28,8 +28,8 @@ func spellings(folder, name, granted string) []string {
 	}
 }
 
-// ask sends a GET request verbatim on a new connection, and reads the response headers.
-func (t *trial) ask(ctx context.Context, door, host, target, fields string) (*http.Response, *tls.Conn, error) {
+// sendRaw sends a GET request verbatim on a new connection, and reads the response headers.
+func (t *trial) sendRaw(ctx context.Context, door, host, target, fields string) (*http.Response, *tls.Conn, error) {
 	trust, err := t.trust("http/1.1")
 	if err != nil {
 		return nil, nil, err
@@ -108,7 +108,7 @@ func (t *trial) refuseAt(ctx context.Context, door string, ben *http.Client, d d
 	cookies := "Cookie: " + strings.Join(pairs, "; ") + "\r\n"
 	for _, target := range spellings(d.folder, d.name, d.granted) {
 		for _, fields := range []string{cookies, cookies + upgrade} {
-			resp, c, err := t.ask(ctx, door, d.host, target, fields)
+			resp, c, err := t.sendRaw(ctx, door, d.host, target, fields)
 			if err != nil {
 				return 0, err
 			}
@@ -160,8 +160,8 @@ func refused(target string, resp *http.Response) error {
 	return fmt.Errorf("%s, which Ben may not open, is answered %s %s", target, resp.Status, code)
 }
 
-// madeUp holds headers with which a client might try to impersonate another user.
-const madeUp = "X-Forwarded-User: mallory\r\nX_Forwarded_User: mallory\r\nx-forwarded-user: mallory\r\nShiny-Server-Credentials: {\"user\":\"mallory\"}\r\nShiny_Server_Credentials: mallory\r\n" +
+// forgedHeaders holds headers with which a client might try to impersonate another user.
+const forgedHeaders = "X-Forwarded-User: mallory\r\nX_Forwarded_User: mallory\r\nx-forwarded-user: mallory\r\nShiny-Server-Credentials: {\"user\":\"mallory\"}\r\nShiny_Server_Credentials: mallory\r\n" +
 	"Remote-User: mallory\r\nX-Remote-User: mallory\r\nX-WEBAUTH-USER: mallory\r\nQVUSER: mallory\r\nX-Auth-Request-User: mallory\r\nX-Usher-User: mallory\r\nX-Forwarded-Email: mallory\r\n"
 
 // forge checks at each door that Ada cannot impersonate Mallory.
@@ -179,7 +179,7 @@ func (t *trial) forge(ctx context.Context) (string, error) {
 			return "", err
 		}
 		for _, a := range t.cluster.Agents {
-			resp, c, err := t.ask(ctx, a.Door, host, page, "Cookie: "+cookies+"\r\nConnection: close\r\n"+madeUp)
+			resp, c, err := t.sendRaw(ctx, a.Door, host, page, "Cookie: "+cookies+"\r\nConnection: close\r\n"+forgedHeaders)
 			if err != nil {
 				return "", err
 			}
@@ -221,7 +221,7 @@ func (t *trial) keep(ctx context.Context, o *open, door, host, target, fields st
 	if err != nil {
 		return err
 	}
-	resp, c, err := t.ask(ctx, door, host, target, "Cookie: "+cookies+"\r\n"+fields)
+	resp, c, err := t.sendRaw(ctx, door, host, target, "Cookie: "+cookies+"\r\n"+fields)
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ type placement struct {
 
 // runPlacement runs the placement trial. It continues after a failed step, because the steps test different things.
 func (t *trial) runPlacement(ctx context.Context, binary string) (err error) {
-	if !here("shiny") {
+	if !installed("shiny") {
 		return nil
 	}
 	p := &placement{trial: t, sockets: map[string]*websocket.Conn{}}

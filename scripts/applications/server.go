@@ -43,7 +43,7 @@ func (t *trial) startServers(ctx context.Context) error {
 		return err
 	}
 	notebooks := filepath.Join(t.dir, "files", "notebooks")
-	if here("jupyter-lab") {
+	if installed("jupyter-lab") {
 		s, err := t.startServer(ctx, "jupyter", "/api", func(port string) []string {
 			return []string{"jupyter-lab", "--allow-root", "--no-browser", "--ip=127.0.0.1", "--port=" + port, "--ServerApp.port_retries=0",
 				"--ServerApp.allow_remote_access=True", "--IdentityProvider.token=", "--ServerApp.root_dir=" + notebooks,
@@ -54,7 +54,7 @@ func (t *trial) startServers(ctx context.Context) error {
 		}
 		t.jupyter = s
 	}
-	if here("shiny") {
+	if installed("shiny") {
 		for i := 1; i < nodes; i++ {
 			s, err := t.startServer(ctx, fmt.Sprintf("shiny%d", i+1), "/headers", func(port string) []string {
 				return []string{"shiny", "run", "--port", port, filepath.Join(t.dir, "files", "app.py")}
@@ -73,8 +73,8 @@ func (t *trial) startServers(ctx context.Context) error {
 	return nil
 }
 
-// here reports whether a program is on the PATH, and reports its part as skipped if it is not.
-func here(program string) bool {
+// installed reports whether a program is on the PATH, and reports its part as skipped if it is not.
+func installed(program string) bool {
 	_, err := exec.LookPath(program)
 	if err != nil {
 		fmt.Printf("SKIPPED: %s is not installed; put it or micromamba on the PATH\n", program)

@@ -193,8 +193,8 @@ func (u *agents) measure(ctx context.Context, what scenario, d time.Duration) (s
 	if what.follower {
 		at = (at + 1) % len(u.Agents)
 	}
-	s, err := load(ctx, what.workers, warmUp, d, u.PIDs(), func(worker int) asker {
-		return &settler{u: u, kind: what.kind, key: worker, conn: u.Agents[at].Conn(u.Token, askTimeout)}
+	s, err := load(ctx, what.workers, warmUp, d, u.PIDs(), func(worker int) loadClient {
+		return &settingClient{u: u, kind: what.kind, key: worker, conn: u.Agents[at].Conn(u.Token, askTimeout)}
 	})
 	if now, lerr := u.Leader(ctx); err == nil && (lerr != nil || now != led) {
 		err = errors.Join(errors.New("another node became the leader meanwhile"), lerr)
@@ -214,8 +214,8 @@ func (u *agents) verify(ctx context.Context) error {
 	return cluster.Lost(u.writes, final)
 }
 
-// settler writes or reads settings, cycling through the keys, and checks every response.
-type settler struct {
+// settingClient writes or reads settings, cycling through the keys, and checks every response.
+type settingClient struct {
 	u      *agents
 	kind   kind
 	key    int
@@ -223,7 +223,7 @@ type settler struct {
 	writes []cluster.Write
 }
 
-func (s *settler) ask() error {
+func (s *settingClient) ask() error {
 	k := s.key % cluster.Keys
 	s.key++
 	path := "/v1/settings/" + cluster.Setting(k)
@@ -253,7 +253,7 @@ func (s *settler) ask() error {
 	return err
 }
 
-func (s *settler) Close() {
+func (s *settingClient) Close() {
 	s.conn.Close()
 	s.u.mu.Lock()
 	defer s.u.mu.Unlock()

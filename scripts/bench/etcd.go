@@ -156,7 +156,7 @@ func (e *etcd) measure(ctx context.Context, what scenario, d time.Duration) (sam
 	for _, m := range e.members {
 		pids = append(pids, m.PID())
 	}
-	return load(ctx, what.workers, warmUp, d, pids, func(worker int) asker {
+	return load(ctx, what.workers, warmUp, d, pids, func(worker int) loadClient {
 		return &keyClient{ctx: ctx, e: e, kind: what.kind, c: conns[worker%len(conns)]}
 	})
 }

@@ -269,7 +269,7 @@ func (b *fileBench) publish(ctx context.Context, w fileWork) (transfer, error) {
 		return transfer{}, err
 	}
 	syscall.Sync()
-	before, err := cluster.Processor(ctx, b.c.PIDs()...)
+	before, err := cluster.CPUTime(ctx, b.c.PIDs()...)
 	if err != nil {
 		return transfer{}, err
 	}
@@ -281,7 +281,7 @@ func (b *fileBench) publish(ctx context.Context, w fileWork) (transfer, error) {
 		return transfer{}, err
 	}
 	took := time.Since(began)
-	after, err := cluster.Processor(ctx, b.c.PIDs()...)
+	after, err := cluster.CPUTime(ctx, b.c.PIDs()...)
 	return transfer{took, after - before}, err
 }
 

@@ -80,7 +80,7 @@ func idlingOf(ctx context.Context, r *report.Run, binary string, tasks, rounds i
 			return err
 		}
 		r.Say("%s with %d tasks", filepath.Base(binary), tasks)
-		if err := p.plant(ctx, tasks, time.Now().Add(far)); err != nil {
+		if err := p.putTasks(ctx, tasks, time.Now().Add(far)); err != nil {
 			return err
 		}
 		out.planted, err = p.restInRounds(ctx, idleSettle, rounds, d)

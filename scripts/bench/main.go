@@ -93,15 +93,15 @@ func (s sample) String() string {
 		report.Milliseconds(s.p50), report.Milliseconds(s.p95), report.Milliseconds(s.p99), s.servers.Microseconds(), s.client.Microseconds())
 }
 
-// asker is a client that sends one request at a time on its own connections.
-type asker interface {
+// loadClient is a client that sends one request at a time on its own connections.
+type loadClient interface {
 	ask() error
 	Close()
 }
 
 // load runs workers that each send requests back to back, and summarizes the responses received during d, after the warm-up. It
 // stops at the first error.
-func load(ctx context.Context, workers int, warmUp, d time.Duration, pids []int, open func(worker int) asker) (sample, error) {
+func load(ctx context.Context, workers int, warmUp, d time.Duration, pids []int, open func(worker int) loadClient) (sample, error) {
 	type answer struct {
 		at   time.Time
 		took time.Duration
@@ -160,10 +160,10 @@ func markAfter(ctx context.Context, d time.Duration, pids []int) (m mark, err er
 	if err := cluster.Sleep(ctx, d); err != nil {
 		return m, err
 	}
-	if m.servers, err = cluster.Processor(ctx, pids...); err != nil {
+	if m.servers, err = cluster.CPUTime(ctx, pids...); err != nil {
 		return m, err
 	}
-	m.client, err = cluster.Processor(ctx, os.Getpid())
+	m.client, err = cluster.CPUTime(ctx, os.Getpid())
 	m.at = time.Now()
 	return m, err
 }

@@ -101,8 +101,8 @@ func (p *planner) measure(ctx context.Context, tasks int, idle time.Duration) (e
 		return err
 	}
 	all := &agents{}
-	s, err := load(ctx, planters, warmUp, 2*time.Second, p.PIDs(), func(worker int) asker {
-		return &settler{u: all, kind: put, key: worker, conn: p.Agents[p.at].Conn(p.Token, askTimeout)}
+	s, err := load(ctx, planters, warmUp, 2*time.Second, p.PIDs(), func(worker int) loadClient {
+		return &settingClient{u: all, kind: put, key: worker, conn: p.Agents[p.at].Conn(p.Token, askTimeout)}
 	})
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (p *planner) measure(ctx context.Context, tasks int, idle time.Duration) (e
 	if p.bare, err = p.rest(ctx, idle); err != nil {
 		return err
 	}
-	if err := p.plant(ctx, tasks, time.Now().Add(far)); err != nil {
+	if err := p.putTasks(ctx, tasks, time.Now().Add(far)); err != nil {
 		return err
 	}
 	if p.idle, err = p.rest(ctx, idle); err != nil {
@@ -144,8 +144,8 @@ func (p *planner) rest(ctx context.Context, d time.Duration) (r resting, err err
 	return r, err
 }
 
-// plant creates or updates the tasks, so that they run at due and then daily.
-func (p *planner) plant(ctx context.Context, tasks int, due time.Time) error {
+// putTasks creates or updates the tasks, so that they run at due and then daily.
+func (p *planner) putTasks(ctx context.Context, tasks int, due time.Time) error {
 	var next atomic.Int64
 	errs := make(chan error, planters)
 	for range planters {
@@ -174,7 +174,7 @@ func (p *planner) plant(ctx context.Context, tasks int, due time.Time) error {
 // runs would load the central node.
 func (p *planner) burst(ctx context.Context, tasks int) error {
 	due := time.Now().Add(10*time.Second + time.Duration(tasks)*2*time.Millisecond).Truncate(time.Second)
-	if err := p.plant(ctx, tasks, due); err != nil {
+	if err := p.putTasks(ctx, tasks, due); err != nil {
 		return err
 	}
 	if late := time.Since(due.Add(-time.Second)); late > 0 {

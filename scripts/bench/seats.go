@@ -109,7 +109,7 @@ func visit(ctx context.Context, c *cluster.Cluster, l license, d time.Duration, 
 	var came atomic.Int64
 	for _, users := range []int{alone, 8, most} {
 		// The warm-up is long, because the agents must first open enough connections to each other.
-		s, err := load(ctx, users, 1500*time.Millisecond, d, c.PIDs(), func(place int) asker {
+		s, err := load(ctx, users, 1500*time.Millisecond, d, c.PIDs(), func(place int) loadClient {
 			v := &visitor{came: &came, turn: place}
 			for _, a := range c.Agents {
 				v.doors = append(v.doors, cluster.NewConn(a.Door, "", askTimeout))

@@ -131,7 +131,7 @@ func (s *syncthing) carry(ctx context.Context, source string) (transfer, error) 
 		}
 	}
 	pids := []int{from.cmd.Process.Pid, to.cmd.Process.Pid}
-	before, err := cluster.Processor(ctx, pids...)
+	before, err := cluster.CPUTime(ctx, pids...)
 	if err != nil {
 		return transfer{}, err
 	}
@@ -152,7 +152,7 @@ func (s *syncthing) carry(ctx context.Context, source string) (transfer, error) 
 		}
 	}
 	took := time.Since(began)
-	after, err := cluster.Processor(ctx, pids...)
+	after, err := cluster.CPUTime(ctx, pids...)
 	if err != nil {
 		return transfer{}, err
 	}

@@ -102,8 +102,8 @@ func (a *Agent) Become(binary string) {
 	a.binary, a.Args[len(a.Enter)] = binary, binary
 }
 
-// JoinAnew makes the next start join a cluster with a token; the data directory has to be empty.
-func (a *Agent) JoinAnew(token string, through ...*Agent) {
+// Rejoin makes the next start join a cluster with a token; the data directory has to be empty.
+func (a *Agent) Rejoin(token string, through ...*Agent) {
 	var at []string
 	for _, o := range through {
 		at = append(at, o.Addr)
@@ -202,7 +202,7 @@ func (c *Cluster) Join(ctx context.Context) error {
 	c.Token, c.JoinToken, c.RecoveryKey = said.AdminToken, said.JoinToken, said.RecoveryKey
 	for i, a := range c.Agents {
 		if i > 0 {
-			a.JoinAnew(c.JoinToken, first)
+			a.Rejoin(c.JoinToken, first)
 		}
 		if err := a.Start(); err != nil {
 			return err

@@ -243,8 +243,8 @@ func (p *Process) end(ctx context.Context, s syscall.Signal) error {
 	return errors.Join(ctx.Err(), fmt.Errorf("%s did not stop within %s and was killed", p.Name, stopWithin))
 }
 
-// Processor returns the total user and system CPU time that the processes have used.
-func Processor(ctx context.Context, pids ...int) (time.Duration, error) {
+// CPUTime returns the total user and system CPU time that the processes have used.
+func CPUTime(ctx context.Context, pids ...int) (time.Duration, error) {
 	var sum float64
 	for _, pid := range pids {
 		p, err := process.NewProcessWithContext(ctx, int32(pid))

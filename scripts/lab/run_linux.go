@@ -184,7 +184,7 @@ func (r *runner) inject(ctx context.Context, s plan.Step, faults []fault.Fault) 
 		if err := f.Inject(ctx); err != nil {
 			return fmt.Errorf("%s: %w", u.Fault, err)
 		}
-		if err := f.Bites(ctx); err != nil {
+		if err := f.Verify(ctx); err != nil {
 			return fmt.Errorf("%s had no effect: %w", u.Fault, err)
 		}
 		r.result.count(u.Fault)

@@ -56,11 +56,11 @@ func Run(ctx context.Context, args []string, out, progress io.Writer) error {
 	if len(args) == 2 {
 		switch args[0] {
 		case "honest":
-			return beHonest(args[1], os.Stdin, out)
+			return runHonest(args[1], os.Stdin, out)
 		case "abusers":
-			return beAbusers(args[1], os.Stdin, out)
+			return runAbusers(args[1], os.Stdin, out)
 		case "engine":
-			return beEngine(ctx, args[1])
+			return runEngine(ctx, args[1])
 		case "burner":
 			return burn(args[1], os.Stdin)
 		}

@@ -73,7 +73,7 @@ func (h *abuserH2) write(ctx context.Context) error {
 	}
 	switch h.Kind.Name {
 	case "rapid-reset":
-		return h.takeBack(ctx)
+		return h.rapidReset(ctx)
 	case "header-bomb":
 		return h.flood(ctx, 1, func(stream uint32) { h.wire.large(stream, h.get(), 200<<10) })
 	case "hpack-bomb":
@@ -126,8 +126,8 @@ func (h *abuserH2) flood(ctx context.Context, batch int, act func(stream uint32)
 	}
 }
 
-// takeBack repeatedly sends requests and resets them.
-func (h *abuserH2) takeBack(ctx context.Context) error {
+// rapidReset repeatedly sends requests and resets them.
+func (h *abuserH2) rapidReset(ctx context.Context) error {
 	for stream := uint32(1); ; stream += 2 * rapid {
 		if err := h.governor.take(ctx, rapid); err != nil {
 			return err

@@ -70,9 +70,9 @@ func (a *abusers) did(n int) {
 	}
 }
 
-// beAbusers runs the abusers until in is closed. It prints one line once all connections have been attempted, and the outcome at
+// runAbusers runs the abusers until in is closed. It prints one line once all connections have been attempted, and the outcome at
 // the end.
-func beAbusers(text string, in io.Reader, out io.Writer) error {
+func runAbusers(text string, in io.Reader, out io.Writer) error {
 	a := &abusers{there: make(chan struct{})}
 	if err := json.Unmarshal([]byte(text), &a.abuseTask); err != nil {
 		return fmt.Errorf("read the task: %w", err)
@@ -259,7 +259,7 @@ func (a *abusers) abuseH1(ctx context.Context, c net.Conn) error {
 	case "slow-body":
 		return a.drip(ctx, c, a.head("POST", "/doc/sales", "Content-Length: 60000\r\n\r\n"))
 	default:
-		return a.sip(ctx, c)
+		return a.readSlowly(ctx, c)
 	}
 }
 
@@ -297,8 +297,8 @@ func (a *abusers) answer(c net.Conn) error {
 	return err
 }
 
-// sip requests large responses and reads them very slowly.
-func (a *abusers) sip(ctx context.Context, c net.Conn) error {
+// readSlowly requests large responses and reads them very slowly.
+func (a *abusers) readSlowly(ctx context.Context, c net.Conn) error {
 	one := a.head("GET", largePath, "\r\n")
 	sent := make(chan error, 1)
 	go func() {
@@ -337,7 +337,7 @@ func (g *governor) take(ctx context.Context, n int) error {
 	g.mu.Lock()
 	at := g.schedule(now, n)
 	g.mu.Unlock()
-	wait := max(at.Sub(now), spared(now.Sub(g.began), g.cpu(), g.share))
+	wait := max(at.Sub(now), requiredPause(now.Sub(g.began), g.cpu(), g.share))
 	if wait <= 0 {
 		return ctx.Err()
 	}
@@ -361,8 +361,8 @@ func (g *governor) schedule(now time.Time, n int) time.Time {
 	return at
 }
 
-// spared returns how long a process must sleep to bring its average CPU use down to share.
-func spared(elapsed, cpu time.Duration, share float64) time.Duration {
+// requiredPause returns how long a process must sleep to bring its average CPU use down to share.
+func requiredPause(elapsed, cpu time.Duration, share float64) time.Duration {
 	return max(0, time.Duration(float64(cpu)/share)-elapsed)
 }
 
@@ -385,7 +385,7 @@ func burn(text string, in io.Reader) error {
 		until := ownTime() + time.Duration(share*float64(slice))
 		for ownTime() < until {
 		}
-		wait := spared(time.Since(began), ownTime(), share)
+		wait := requiredPause(time.Since(began), ownTime(), share)
 		_ = cluster.Sleep(ctx, max(wait, time.Millisecond)) // the loop condition checks ctx
 	}
 	return nil

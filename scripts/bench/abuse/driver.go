@@ -73,7 +73,7 @@ func makeDocument(dir string) error {
 	return nil
 }
 
-// engine starts the built-in engine, or beEngine for a crowd. It is a separate process, so that its memory is not attributed to the
+// engine starts the built-in engine, or runEngine for a crowd. It is a separate process, so that its memory is not attributed to the
 // agent.
 func (d *driver) engine(ctx context.Context, k kind, dir string) (*cluster.Process, string, error) {
 	free, err := cluster.FreePorts(ctx, 1)
@@ -153,7 +153,7 @@ func (x *experiment) run(ctx context.Context) (result, error) {
 		{&r.Alone, rest},
 		{&r.During, func() error { return x.abused(ctx, &r) }},
 		{&r.After, rest},
-		{&r.Control, func() error { return x.burnt(ctx, r.AbuserCPU) }},
+		{&r.Control, func() error { return x.runControl(ctx, r.AbuserCPU) }},
 	}
 	for _, s := range steps {
 		if err := x.phase(ctx, s.into, s.do); err != nil {
@@ -169,14 +169,14 @@ func (x *experiment) phase(ctx context.Context, p *phase, do func() error) error
 	var watching sync.WaitGroup
 	watching.Go(func() { p.RSS = x.watch(watched) })
 	began := time.Now()
-	agent, err := cluster.Processor(ctx, x.agent.PID())
-	users, err2 := cluster.Processor(ctx, x.honest.pid())
+	agent, err := cluster.CPUTime(ctx, x.agent.PID())
+	users, err2 := cluster.CPUTime(ctx, x.honest.pid())
 	if err = errors.Join(err, err2); err == nil {
 		err = do()
 	}
 	elapsed := time.Since(began)
-	agentAfter, err2 := cluster.Processor(ctx, x.agent.PID())
-	usersAfter, err3 := cluster.Processor(ctx, x.honest.pid())
+	agentAfter, err2 := cluster.CPUTime(ctx, x.agent.PID())
+	usersAfter, err3 := cluster.CPUTime(ctx, x.honest.pid())
 	p.AgentCPU, p.HonestCPU = (agentAfter-agent).Seconds()/elapsed.Seconds(), (usersAfter-users).Seconds()/elapsed.Seconds()
 	stop()
 	watching.Wait()
@@ -218,14 +218,14 @@ func (x *experiment) abused(ctx context.Context, r *result) error {
 	if err == nil && x.kind.Crowd {
 		err = x.honest.ask(&r.Staying)
 	}
-	took, err2 := cluster.Processor(ctx, abusers.pid())
+	took, err2 := cluster.CPUTime(ctx, abusers.pid())
 	r.Lasted = time.Since(began)
 	r.AbuserCPU = took.Seconds() / r.Lasted.Seconds()
 	return errors.Join(err, err2, abusers.end(&r.Outcome))
 }
 
-// burnt runs the control phase, in which a process burns the given share of a core.
-func (x *experiment) burnt(ctx context.Context, share float64) error {
+// runControl runs the control phase, in which a process burns the given share of a core.
+func (x *experiment) runControl(ctx context.Context, share float64) error {
 	burner, err := start(ctx, "burner", max(share, 0.001))
 	if err != nil {
 		return err
@@ -319,9 +319,9 @@ func (c *child) end(out any) error {
 	return nil
 }
 
-// beEngine serves precomputed responses of the same sizes as the built-in engine's. Under a crowd, the built-in engine would use
+// runEngine serves precomputed responses of the same sizes as the built-in engine's. Under a crowd, the built-in engine would use
 // more CPU than the door, and the benchmark would measure the engine instead.
-func beEngine(ctx context.Context, address string) error {
+func runEngine(ctx context.Context, address string) error {
 	large := bytes.Repeat([]byte("note "), 22<<10)
 	s := &http.Server{Addr: address, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body := large[:1500]

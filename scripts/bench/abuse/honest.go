@@ -32,9 +32,9 @@ type honestTask struct {
 // patience is the timeout of a request.
 const patience = 10 * time.Second
 
-// beHonest runs the honest users until in is closed. For each line read from in, it prints as JSON the latencies of the requests
+// runHonest runs the honest users until in is closed. For each line read from in, it prints as JSON the latencies of the requests
 // that were due since the previous line.
-func beHonest(text string, in io.Reader, out io.Writer) error {
+func runHonest(text string, in io.Reader, out io.Writer) error {
 	var t honestTask
 	if err := json.Unmarshal([]byte(text), &t); err != nil {
 		return fmt.Errorf("read the task: %w", err)

@@ -134,7 +134,7 @@ func TestTally(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
-	if line := got.line(); line != "3 closed after 2s, 1 held to the end after 1m0s, 2 not taken, 2× 408" {
+	if line := got.line(); line != "3 closed after 2s, 1 held to the end after 1m0s, 2 refused, 2× 408" {
 		t.Errorf("%q", line)
 	}
 }

@@ -203,7 +203,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 	if string(path) == userPath {
 		s.next = fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(user), user)
 	} else {
-		s.next = s.b.answer(path)
+		s.next = s.b.response(path)
 	}
 	if len(body) > s.drain {
 		return nil, errRequest
@@ -212,8 +212,8 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 	return nil, nil
 }
 
-// answer returns the response for path, building it on first use.
-func (b *backend) answer(path []byte) []byte {
+// response returns the response for path, building it on first use.
+func (b *backend) response(path []byte) []byte {
 	if made, ok := b.answers[string(path)]; ok {
 		return made
 	}

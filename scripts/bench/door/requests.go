@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// asking generates HTTP/1.1 load. Each connection sends its next request when it has received a response. If there are more
+// requestLoad generates HTTP/1.1 load. Each connection sends its next request when it has received a response. If there are more
 // connections than requests in flight, the connection that has been idle longest goes next.
-type asking struct {
+type requestLoad struct {
 	*loop
 	t      *task
 	body   []byte
-	askers []*asker
+	askers []*requestConn
 	turn   int
 	done   int
 	moved  int // bytes of bodies, both ways
@@ -29,7 +29,7 @@ func (t *task) ask() error {
 	if err != nil {
 		return err
 	}
-	a := &asking{loop: l, t: t, body: pattern(t.Body)}
+	a := &requestLoad{loop: l, t: t, body: pattern(t.Body)}
 	for range t.Connections {
 		if err := a.open(); err != nil {
 			return fmt.Errorf("open a connection: %w", err)
@@ -44,7 +44,7 @@ func (t *task) ask() error {
 }
 
 // next sends a request over the connection whose turn it is.
-func (a *asking) next() error {
+func (a *requestLoad) next() error {
 	for {
 		c := a.askers[a.turn]
 		a.turn = (a.turn + 1) % len(a.askers)
@@ -56,7 +56,7 @@ func (a *asking) next() error {
 
 // progress returns the number of requests so far. Only a few large requests fit in a turn, so they are counted fractionally, by
 // bytes.
-func (a *asking) progress() float64 {
+func (a *requestLoad) progress() float64 {
 	if a.t.large() {
 		return float64(a.moved) / float64(a.t.Body+a.t.Size)
 	}
@@ -72,20 +72,20 @@ func (l *loop) measure(t *task, progress func() float64) error {
 	}, progress)
 }
 
-// asker is one client connection.
-type asker struct {
-	a       *asking
-	fd      int
-	head    []byte // the header section, the same for every request
-	out     []byte // unsent part of the header section
-	bodyOut []byte // unsent part of the body
-	answer  answer
-	busy    bool // waiting for a response
-	ending  bool // response received; waiting for the connection to close
+// requestConn is one client connection.
+type requestConn struct {
+	a        *requestLoad
+	fd       int
+	head     []byte // the header section, the same for every request
+	out      []byte // unsent part of the header section
+	bodyOut  []byte // unsent part of the body
+	response response
+	busy     bool // waiting for a response
+	ending   bool // response received; waiting for the connection to close
 }
 
 // open adds a connection and opens a session on it.
-func (a *asking) open() error {
+func (a *requestLoad) open() error {
 	s, err := dial(a.t.Address)
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (a *asking) open() error {
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}
-	c := &asker{a: a, fd: int(s), head: a.t.requestHead(a.t.Path, cookie)}
+	c := &requestConn{a: a, fd: int(s), head: a.t.requestHead(a.t.Path, cookie)}
 	if a.t.Kind == connections { // the first request reuses this connection
 		c.head = a.t.requestHead(a.t.Path, cookie, "Connection: close")
 	}
@@ -103,7 +103,7 @@ func (a *asking) open() error {
 }
 
 // again sends the request over a new connection.
-func (c *asker) again() error {
+func (c *requestConn) again() error {
 	s, err := dial(c.a.t.Address)
 	if err != nil {
 		return err
@@ -115,13 +115,13 @@ func (c *asker) again() error {
 	return c.send()
 }
 
-func (c *asker) send() error {
+func (c *requestConn) send() error {
 	c.busy, c.ending, c.out, c.bodyOut = true, false, c.head, c.a.body
-	c.answer.reset()
+	c.response.reset()
 	return c.flush()
 }
 
-func (c *asker) flush() error {
+func (c *requestConn) flush() error {
 	for len(c.out)+len(c.bodyOut) > 0 {
 		piece := &c.out
 		if len(c.out) == 0 {
@@ -144,7 +144,7 @@ func (c *asker) flush() error {
 
 // ready writes pending data and reads until the socket is drained. A short read means that it is drained, and that new data will
 // trigger another event.
-func (c *asker) ready() error {
+func (c *requestConn) ready() error {
 	if err := c.flush(); err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (c *asker) ready() error {
 		case c.ending:
 			return errSurplus
 		}
-		if c.answer.done {
+		if c.response.done {
 			if err := c.finish(); err != nil {
 				return err
 			}
@@ -175,28 +175,28 @@ func (c *asker) ready() error {
 }
 
 // read reads once from the socket. Body bytes are discarded without copying where possible.
-func (c *asker) read() (n, room int, err error) {
-	before := c.answer.got
-	if room = min(c.answer.missing(), mib); room > 0 {
+func (c *requestConn) read() (n, room int, err error) {
+	before := c.response.got
+	if room = min(c.response.missing(), mib); room > 0 {
 		if n, err = discard(c.fd, c.a.buf, room); err == nil {
-			c.answer.skip(n)
+			c.response.skip(n)
 		}
 	} else if room = len(c.a.buf); true {
 		if n, err = unix.Read(c.fd, c.a.buf); err == nil && n > 0 && !c.ending {
-			err = c.answer.feed(c.a.buf[:n])
+			err = c.response.feed(c.a.buf[:n])
 		}
 	}
-	c.a.moved += c.answer.got - before
+	c.a.moved += c.response.got - before
 	return n, room, err
 }
 
-func (c *asker) finish() error {
-	if err := c.answer.check(c.a.t.Size); err != nil {
+func (c *requestConn) finish() error {
+	if err := c.response.check(c.a.t.Size); err != nil {
 		return err
 	}
 	c.busy = false
 	c.a.done++
-	if c.a.t.Kind == connections || c.answer.close {
+	if c.a.t.Kind == connections || c.response.close {
 		c.ending = true
 		return nil
 	}

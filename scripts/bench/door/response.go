@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// answer parses one HTTP/1.1 response incrementally. It is cheap rather than strict: it trusts the proxy's framing, and checks only
+// response parses one HTTP/1.1 response incrementally. It is cheap rather than strict: it trusts the proxy's framing, and checks only
 // the status and the length. The zero value is ready to use; call reset to reuse it.
-type answer struct {
+type response struct {
 	status  int
 	close   bool // the connection closes after this response
 	done    bool
@@ -30,12 +30,12 @@ var (
 	errSurplus  = errors.New("unexpected data after the response")
 )
 
-func (a *answer) reset() {
-	*a = answer{head: a.head[:0], line: a.line[:0]}
+func (a *response) reset() {
+	*a = response{head: a.head[:0], line: a.line[:0]}
 }
 
 // missing returns how many body bytes can be skipped without parsing.
-func (a *answer) missing() int {
+func (a *response) missing() int {
 	if !a.inBody || a.chunked {
 		return 0
 	}
@@ -43,14 +43,14 @@ func (a *answer) missing() int {
 }
 
 // skip accounts for n body bytes that were discarded. n must not exceed missing.
-func (a *answer) skip(n int) {
+func (a *response) skip(n int) {
 	a.got += n
 	a.left -= n
 	a.done = a.left == 0
 }
 
 // feed parses the next bytes. Data after the end of the response is an error.
-func (a *answer) feed(p []byte) error {
+func (a *response) feed(p []byte) error {
 	if !a.inBody {
 		rest, err := a.readHead(p)
 		if err != nil || !a.inBody {
@@ -68,7 +68,7 @@ func (a *answer) feed(p []byte) error {
 	return nil
 }
 
-func (a *answer) readHead(p []byte) (rest []byte, err error) {
+func (a *response) readHead(p []byte) (rest []byte, err error) {
 	whole := p
 	if len(a.head) > 0 {
 		a.head = append(a.head, p...)
@@ -91,7 +91,7 @@ func (a *answer) readHead(p []byte) (rest []byte, err error) {
 	return rest, nil
 }
 
-func (a *answer) parseHead(head []byte) error {
+func (a *response) parseHead(head []byte) error {
 	if len(head) < 12 || !bytes.HasPrefix(head, []byte("HTTP/1.1 ")) {
 		return errNoAnswer
 	}
@@ -132,7 +132,7 @@ func fieldIs(line []byte, name string) bool {
 }
 
 // readChunks parses chunks (SIZE CRLF DATA CRLF) up to the empty chunk and the final CRLF.
-func (a *answer) readChunks(p []byte) error {
+func (a *response) readChunks(p []byte) error {
 	for len(p) > 0 {
 		if a.done {
 			return errSurplus
@@ -157,7 +157,7 @@ func (a *answer) readChunks(p []byte) error {
 	return nil
 }
 
-func (a *answer) chunkLine(line []byte) error {
+func (a *response) chunkLine(line []byte) error {
 	if a.last {
 		a.done = len(line) == 0 // else a trailer
 		return nil
@@ -175,7 +175,7 @@ func (a *answer) chunkLine(line []byte) error {
 }
 
 // check returns an error unless the response is a 200 with a body of size bytes.
-func (a *answer) check(size int) error {
+func (a *response) check(size int) error {
 	if a.status != 200 || a.got != size {
 		return fmt.Errorf("answered %d with %d bytes instead of 200 with %d", a.status, a.got, size)
 	}

@@ -27,7 +27,7 @@ func TestAnswer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for step := 1; step <= len(tc.text); step++ {
-				var a answer
+				var a response
 				a.reset()
 				for rest := tc.text; rest != ""; {
 					n := min(step, len(rest))
@@ -61,7 +61,7 @@ func TestAnswerRefused(t *testing.T) {
 		"a chunk of negative size": ok + "Transfer-Encoding: chunked\r\n\r\n-1\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			var a answer
+			var a response
 			if err := a.feed([]byte(text)); err == nil {
 				t.Errorf("taken: done %v, %d bytes", a.done, a.got)
 			}
@@ -71,16 +71,16 @@ func TestAnswerRefused(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	for name, tc := range map[string]struct {
-		answer answer
-		right  bool
+		response response
+		right    bool
 	}{
-		"right":     {answer{status: 200, got: 5}, true},
-		"refused":   {answer{status: 429, got: 5}, false},
-		"too short": {answer{status: 200, got: 4}, false},
-		"too long":  {answer{status: 200, got: 6}, false},
+		"right":     {response{status: 200, got: 5}, true},
+		"refused":   {response{status: 429, got: 5}, false},
+		"too short": {response{status: 200, got: 4}, false},
+		"too long":  {response{status: 200, got: 6}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := tc.answer.check(5); (err == nil) != tc.right {
+			if err := tc.response.check(5); (err == nil) != tc.right {
 				t.Error(err)
 			}
 		})
@@ -89,7 +89,7 @@ func TestCheck(t *testing.T) {
 
 // Skipped bytes count toward the body's length.
 func TestSkip(t *testing.T) {
-	var a answer
+	var a response
 	if err := a.feed([]byte("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc")); err != nil {
 		t.Fatal(err)
 	}

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// securing generates load over TLS. It uses one goroutine per user, because crypto/tls blocks.
-type securing struct {
+// tlsLoad generates load over TLS. It uses one goroutine per user, because crypto/tls blocks.
+type tlsLoad struct {
 	t       *task
 	config  *tls.Config
 	done    atomic.Int64
@@ -29,14 +29,14 @@ type securing struct {
 
 // secure measures requests over TLS.
 func (t *task) secure() (err error) {
-	protocol, user := "http/1.1", (*securing).keepAlive
+	protocol, user := "http/1.1", (*tlsLoad).keepAlive
 	switch t.Kind {
 	case connections:
-		user = (*securing).handshakes
+		user = (*tlsLoad).handshakes
 	case overH2:
-		protocol, user = "h2", (*securing).multiplexed
+		protocol, user = "h2", (*tlsLoad).multiplexed
 	}
-	all := &securing{t: t}
+	all := &tlsLoad{t: t}
 	if all.config, err = t.tlsConfig(protocol); err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (t *task) secure() (err error) {
 }
 
 // work lets the users run for d.
-func (all *securing) work(d time.Duration) error {
+func (all *tlsLoad) work(d time.Duration) error {
 	if time.Sleep(d); all.over.Load() {
 		return errors.New("a user has failed")
 	}
@@ -59,7 +59,7 @@ func (all *securing) work(d time.Duration) error {
 }
 
 // fail records the first error and stops all users.
-func (all *securing) fail(err error) {
+func (all *tlsLoad) fail(err error) {
 	if err == nil || all.over.Swap(true) {
 		return
 	}
@@ -69,7 +69,7 @@ func (all *securing) fail(err error) {
 }
 
 // user opens a connection and a session on it.
-func (all *securing) user() (c *tls.Conn, cookie string, err error) {
+func (all *tlsLoad) user() (c *tls.Conn, cookie string, err error) {
 	if c, err = connectTLS(all.t.Address, all.config); err != nil {
 		return nil, "", err
 	}
@@ -80,7 +80,7 @@ func (all *securing) user() (c *tls.Conn, cookie string, err error) {
 }
 
 // keepAlive sends requests on one connection, and reconnects whenever the proxy closes it.
-func (all *securing) keepAlive() error {
+func (all *tlsLoad) keepAlive() error {
 	c, cookie, err := all.user()
 	if err != nil {
 		return err
@@ -101,8 +101,8 @@ func (all *securing) keepAlive() error {
 }
 
 // kept sends requests on c until the proxy announces that it will close, or the run ends.
-func (all *securing) kept(c io.ReadWriter, request, buf []byte) error {
-	var a answer
+func (all *tlsLoad) kept(c io.ReadWriter, request, buf []byte) error {
+	var a response
 	for !all.over.Load() && !a.close {
 		if err := askOver(c, request, buf, &a); err != nil {
 			return err
@@ -116,7 +116,7 @@ func (all *securing) kept(c io.ReadWriter, request, buf []byte) error {
 }
 
 // handshakes sends each request on a new connection.
-func (all *securing) handshakes() error {
+func (all *tlsLoad) handshakes() error {
 	c, cookie, err := all.user()
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (all *securing) handshakes() error {
 	_ = c.Close() // the session stays valid
 	request := all.t.requestHead(all.t.Path, cookie, "Connection: close")
 	buf := make([]byte, 16<<10)
-	var a answer
+	var a response
 	for !all.over.Load() {
 		c, err := connectTLS(all.t.Address, all.config)
 		if err != nil {
@@ -143,7 +143,7 @@ func (all *securing) handshakes() error {
 	return nil
 }
 
-func askOver(c io.ReadWriter, request, buf []byte, a *answer) error {
+func askOver(c io.ReadWriter, request, buf []byte, a *response) error {
 	a.reset()
 	if _, err := c.Write(request); err != nil {
 		return fmt.Errorf("send a request: %w", err)
@@ -163,7 +163,7 @@ func askOver(c io.ReadWriter, request, buf []byte, a *answer) error {
 }
 
 // multiplexed sends requests on one HTTP/2 connection, and reconnects after a GOAWAY.
-func (all *securing) multiplexed() error {
+func (all *tlsLoad) multiplexed() error {
 	cookie, err := all.cookieH1()
 	if err != nil {
 		return err
@@ -186,7 +186,7 @@ func (all *securing) multiplexed() error {
 	return nil
 }
 
-func (all *securing) oneH2(fields []hpack.HeaderField) error {
+func (all *tlsLoad) oneH2(fields []hpack.HeaderField) error {
 	conn, err := connectTLS(all.t.Address, all.config)
 	if err != nil {
 		return err
@@ -214,7 +214,7 @@ func (all *securing) oneH2(fields []hpack.HeaderField) error {
 }
 
 // cookieH1 opens a session over HTTP/1.1 and returns its cookie, which is also valid for HTTP/2.
-func (all *securing) cookieH1() (string, error) {
+func (all *tlsLoad) cookieH1() (string, error) {
 	config := all.config.Clone()
 	config.NextProtos = []string{"http/1.1"}
 	c, err := connectTLS(all.t.Address, config)
@@ -227,13 +227,13 @@ func (all *securing) cookieH1() (string, error) {
 
 // h2 is an HTTP/2 client connection that sends one request at a time.
 type h2 struct {
-	frames *http2.Framer
-	out    bytes.Buffer // collects frames for a single write
-	conn   io.Writer
-	heads  *hpack.Encoder
-	block  bytes.Buffer
-	answer *hpack.Decoder
-	stream uint32 // of the next request
+	frames   *http2.Framer
+	out      bytes.Buffer // collects frames for a single write
+	conn     io.Writer
+	heads    *hpack.Encoder
+	block    bytes.Buffer
+	response *hpack.Decoder
+	stream   uint32 // of the next request
 }
 
 const mostWindow = 1<<31 - 1
@@ -242,7 +242,7 @@ var errH2 = errors.New("unexpected HTTP/2 data from the proxy")
 
 // openH2 starts an HTTP/2 connection with the largest possible connection and stream windows.
 func openH2(conn io.ReadWriter) (*h2, error) {
-	c := &h2{conn: conn, stream: 1, answer: hpack.NewDecoder(4096, nil)}
+	c := &h2{conn: conn, stream: 1, response: hpack.NewDecoder(4096, nil)}
 	c.frames, c.heads = http2.NewFramer(&c.out, conn), hpack.NewEncoder(&c.block)
 	c.frames.SetReuseFrames()
 	c.out.WriteString(http2.ClientPreface)
@@ -278,7 +278,7 @@ func (c *h2) ask(fields []hpack.HeaderField) (got int, away bool, err error) {
 		}
 		switch f := f.(type) {
 		case *http2.HeadersFrame:
-			head, err := c.answer.DecodeFull(f.HeaderBlockFragment())
+			head, err := c.response.DecodeFull(f.HeaderBlockFragment())
 			if err != nil || len(head) == 0 || head[0].Value != "200" {
 				return 0, false, fmt.Errorf("the response status is not 200: %w", errors.Join(err, errH2))
 			}

@@ -12,18 +12,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// talking generates WebSocket load. A few messages are in flight at a time, and the sockets take turns.
-type talking struct {
+// socketLoad generates WebSocket load. A few messages are in flight at a time, and the sockets take turns.
+type socketLoad struct {
 	*loop
 	message, echo []byte
-	talkers       []*talker
+	talkers       []*socketConn
 	turn          int
 	done          int
 }
 
-// talker is one WebSocket.
-type talker struct {
-	all  *talking
+// socketConn is one WebSocket.
+type socketConn struct {
+	all  *socketLoad
 	fd   int
 	in   []byte // buffers an incomplete frame
 	busy bool   // waiting for an echo
@@ -35,7 +35,7 @@ func (t *task) talk() error {
 	if err != nil {
 		return err
 	}
-	all := &talking{
+	all := &socketLoad{
 		loop: l, message: appendFrame(nil, textFrame, pattern(messageBytes), true),
 		echo: appendFrame(nil, textFrame, pattern(messageBytes), false),
 	}
@@ -51,7 +51,7 @@ func (t *task) talk() error {
 		if err := t.upgrade(s, cookie); err != nil {
 			return err
 		}
-		one := &talker{all: all, fd: int(s)}
+		one := &socketConn{all: all, fd: int(s)}
 		all.talkers = append(all.talkers, one)
 		if err := l.add(one.fd, one); err != nil {
 			return err
@@ -67,7 +67,7 @@ func (t *task) talk() error {
 
 // next sends a message on the socket that has been idle longest. One is always idle, because there are more sockets than messages
 // in flight.
-func (all *talking) next() error {
+func (all *socketLoad) next() error {
 	for {
 		one := all.talkers[all.turn]
 		all.turn = (all.turn + 1) % len(all.talkers)
@@ -79,7 +79,7 @@ func (all *talking) next() error {
 }
 
 // send writes a frame, which is small enough to always fit in the socket buffer.
-func (o *talker) send(p []byte) error {
+func (o *socketConn) send(p []byte) error {
 	n, err := unix.Write(o.fd, p)
 	if err != nil || n < len(p) {
 		return fmt.Errorf("send a message: %d of %d bytes: %w", n, len(p), errors.Join(err, errFrame))
@@ -87,7 +87,7 @@ func (o *talker) send(p []byte) error {
 	return nil
 }
 
-func (o *talker) ready() error {
+func (o *socketConn) ready() error {
 	n, err := unix.Read(o.fd, o.all.buf)
 	switch {
 	case errors.Is(err, unix.EAGAIN):
@@ -105,7 +105,7 @@ func (o *talker) ready() error {
 	return o.frames()
 }
 
-func (o *talker) heard() error {
+func (o *socketConn) heard() error {
 	if !o.busy {
 		return errors.New("an echo came twice")
 	}
@@ -115,7 +115,7 @@ func (o *talker) heard() error {
 }
 
 // frames handles buffered input: frames that arrived in pieces, and frames other than echoes.
-func (o *talker) frames() error {
+func (o *socketConn) frames() error {
 	for {
 		f, n, err := nextFrame(o.in)
 		if err != nil || n == 0 {

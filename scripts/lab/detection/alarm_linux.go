@@ -159,7 +159,7 @@ func (c *stage) slow(ctx context.Context) (func() (string, error), error) {
 			err = f.Inject(ctx)
 		}
 		if err == nil {
-			err = f.Bites(ctx)
+			err = f.Verify(ctx)
 		}
 		if err != nil {
 			_, ended := end()
@@ -228,7 +228,7 @@ func (c *stage) during(ctx context.Context, f fault.Fault) error {
 		err = f.Inject(ctx)
 	}
 	if err == nil {
-		err = f.Bites(ctx)
+		err = f.Verify(ctx)
 	}
 	if err == nil {
 		err = cluster.Sleep(ctx, c.m.stretch)

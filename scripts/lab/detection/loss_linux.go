@@ -112,7 +112,7 @@ func (c *stage) lose(ctx context.Context, k lossKind) (took time.Duration, err e
 	if k.slow {
 		at = time.Now()
 	}
-	if err := f.Bites(ctx); err != nil {
+	if err := f.Verify(ctx); err != nil {
 		return 0, fmt.Errorf("the fault had no effect: %w", err)
 	}
 	span, err := c.load.Recovered(ctx, at, patience)

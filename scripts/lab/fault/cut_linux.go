@@ -88,8 +88,8 @@ func addresses(nodes []*world.Node) string {
 	return strings.Join(out, ", ")
 }
 
-// Bites probes with UDP, which tests each direction separately.
-func (f *cut) Bites(context.Context) error {
+// Verify probes with UDP, which tests each direction separately.
+func (f *cut) Verify(context.Context) error {
 	for _, way := range []struct {
 		lost     bool
 		from, to *world.Node
@@ -108,7 +108,7 @@ func (f *cut) Bites(context.Context) error {
 func (f *cut) Heal(ctx context.Context) error {
 	var err error
 	for n := range f.on {
-		if e := n.Unrule(ctx, "inet", f.table()); e != nil {
+		if e := n.RemoveRules(ctx, "inet", f.table()); e != nil {
 			err = errors.Join(err, e)
 			continue
 		}
@@ -125,8 +125,8 @@ func (f *loss) Inject(ctx context.Context) error {
 	return f.cut.Inject(ctx)
 }
 
-// Bites sends 200 datagrams and expects about 40 to be lost. The number is between 15 and 70 with probability 0.99999.
-func (f *loss) Bites(context.Context) error {
+// Verify sends 200 datagrams and expects about 40 to be lost. The number is between 15 and 70 with probability 0.99999.
+func (f *loss) Verify(context.Context) error {
 	const sent = 200
 	arrived, err := datagrams(f.Victim, f.from[0], sent)
 	if lost := sent - arrived; err == nil && (lost < 15 || lost > 70) {
@@ -143,7 +143,7 @@ func (f *resets) Inject(ctx context.Context) error {
 	return f.cut.Inject(ctx)
 }
 
-func (f *resets) Bites(ctx context.Context) error {
+func (f *resets) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 5*time.Second, "a connection is reset", func(ctx context.Context) error {
 		for n := range f.on {
 			hits, err := n.Hits(ctx, "inet", f.table())
@@ -167,9 +167,9 @@ func newFlapping(e Env) Fault {
 	return f
 }
 
-// Bites checks the first cut, and then starts the flapping.
-func (f *flapping) Bites(ctx context.Context) error {
-	if err := f.cut.Bites(ctx); err != nil {
+// Verify checks the first cut, and then starts the flapping.
+func (f *flapping) Verify(ctx context.Context) error {
+	if err := f.cut.Verify(ctx); err != nil {
 		return err
 	}
 	f.loop = begin(ctx, func(ctx context.Context) error {
@@ -213,11 +213,11 @@ func (f *silence) Inject(ctx context.Context) error {
 	return f.Victim.Rules(ctx, "inet", f.table(), "chain in {\ntype filter hook input priority 0\niifname != \"lo\" drop\n}")
 }
 
-func (f *silence) Bites(ctx context.Context) error {
+func (f *silence) Verify(ctx context.Context) error {
 	if doorOpen(ctx, f.Victim, 200*time.Millisecond) == nil {
 		return fmt.Errorf("clients reach the door of %s", f.Victim.Name)
 	}
-	return f.cut.Bites(ctx)
+	return f.cut.Verify(ctx)
 }
 
 // blackHole disconnects the node's link, so that clients cannot reach it either.
@@ -234,7 +234,7 @@ func (f *blackHole) Inject(ctx context.Context) error {
 	return f.Victim.Plug(ctx, false)
 }
 
-func (f *blackHole) Bites(ctx context.Context) error {
+func (f *blackHole) Verify(ctx context.Context) error {
 	if doorOpen(ctx, f.Victim, 200*time.Millisecond) == nil {
 		return fmt.Errorf("clients reach the door of %s", f.Victim.Name)
 	}

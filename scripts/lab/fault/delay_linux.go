@@ -69,7 +69,7 @@ func (f *delay) breakOld(ctx context.Context) error {
 	return errors.Join(err, c.Heal(context.WithoutCancel(ctx)))
 }
 
-func (f *delay) Bites(ctx context.Context) error {
+func (f *delay) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 5*time.Second, "the relay carries something", func(context.Context) error {
 		if f.relay.carried.Load() == 0 {
 			return errors.New("it has carried nothing")
@@ -87,7 +87,7 @@ func (f *delay) Heal(ctx context.Context) error {
 	f.on = false
 	f.relay.drop()
 	sleep(ctx, 200*time.Millisecond)
-	err := f.Victim.Unrule(ctx, "ip", f.table())
+	err := f.Victim.RemoveRules(ctx, "ip", f.table())
 	f.relay.close()
 	return err
 }

@@ -57,7 +57,7 @@ func (f *slowDisk) Inject(context.Context) (err error) {
 	return err
 }
 
-func (f *slowDisk) Bites(ctx context.Context) error {
+func (f *slowDisk) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 10*time.Second, "syncs wait", func(context.Context) error {
 		if n, err := f.tracer.hits("(DELAYED)"); err != nil || n < 3 {
 			return errors.Join(err, fmt.Errorf("%d have waited", n))
@@ -99,7 +99,7 @@ func (f *hangingDisk) Inject(context.Context) error {
 	return f.Victim.Freeze()
 }
 
-func (f *hangingDisk) Bites(context.Context) error {
+func (f *hangingDisk) Verify(context.Context) error {
 	f.probe = make(chan error, 1)
 	go func() {
 		_, err := syncTime(f.Victim)
@@ -222,8 +222,8 @@ func (f *powerCut) Inject(ctx context.Context) error {
 
 func (f *powerCut) unsynced(n *world.Node) string { return filepath.Join(n.Top(), "unsynced") }
 
-// Bites checks that some unsynced data was lost.
-func (f *powerCut) Bites(ctx context.Context) error {
+// Verify checks that some unsynced data was lost.
+func (f *powerCut) Verify(ctx context.Context) error {
 	for _, n := range f.nodes {
 		info, err := os.Stat(f.unsynced(n))
 		if err == nil && info.Size() >= f.written[n] {
@@ -256,7 +256,7 @@ func (f *fullDisk) Inject(context.Context) error {
 	return world.Fill(f.filler())
 }
 
-func (f *fullDisk) Bites(context.Context) error {
+func (f *fullDisk) Verify(context.Context) error {
 	name := filepath.Join(f.Victim.Top(), "more")
 	err := os.WriteFile(name, make([]byte, 1<<20), 0o600)
 	if removed := os.Remove(name); removed != nil && !errors.Is(removed, os.ErrNotExist) {
@@ -302,8 +302,8 @@ func (f *failingFsync) Inject(context.Context) (err error) {
 	return err
 }
 
-// Bites waits until a sync has failed and the agent has exited.
-func (f *failingFsync) Bites(ctx context.Context) error {
+// Verify waits until a sync has failed and the agent has exited.
+func (f *failingFsync) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 15*time.Second, "the agent exits after a failed sync", func(context.Context) error {
 		n, err := f.tracer.hits("(INJECTED)")
 		switch {

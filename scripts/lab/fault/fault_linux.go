@@ -22,8 +22,8 @@ type Fault interface {
 	// Healthy returns an error unless a probe confirms that the fault is absent.
 	Healthy(ctx context.Context) error
 	Inject(ctx context.Context) error
-	// Bites returns an error unless a probe confirms, after a short wait at most, that the fault is in effect.
-	Bites(ctx context.Context) error
+	// Verify returns an error unless a probe confirms, after a short wait at most, that the fault is in effect.
+	Verify(ctx context.Context) error
 	// Heal takes the fault away. It does not wait until the cluster has recovered.
 	Heal(ctx context.Context) error
 }

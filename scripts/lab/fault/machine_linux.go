@@ -20,8 +20,8 @@ func (f *quota) Inject(context.Context) error {
 	return f.Victim.Quota(5 + f.Rand.IntN(16))
 }
 
-// Bites loads the agent until it is throttled.
-func (f *quota) Bites(ctx context.Context) error {
+// Verify loads the agent until it is throttled.
+func (f *quota) Verify(ctx context.Context) error {
 	before, err := f.Victim.Throttled()
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (f *clock) Inject(context.Context) error {
 	return f.Victim.SetClock(ahead)
 }
 
-func (f *clock) Bites(ctx context.Context) error {
+func (f *clock) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 10*time.Second, "the node shows another time", func(ctx context.Context) error {
 		off, err := f.clockOff(ctx)
 		if err == nil && off.Abs() < 2*time.Second {
@@ -113,7 +113,7 @@ func (f *drain) Inject(ctx context.Context) error {
 	})
 }
 
-func (f *drain) Bites(ctx context.Context) error {
+func (f *drain) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 5*time.Second, "the node knows that it drains", func(ctx context.Context) error { return f.state(ctx, "draining") })
 }
 

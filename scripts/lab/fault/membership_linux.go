@@ -51,8 +51,8 @@ func (f *membership) Inject(ctx context.Context) error {
 	})
 }
 
-// Bites waits until the agent exits on its own, and checks that it is no longer a member.
-func (f *membership) Bites(ctx context.Context) error {
+// Verify waits until the agent exits on its own, and checks that it is no longer a member.
+func (f *membership) Verify(ctx context.Context) error {
 	if err := cluster.Until(ctx, 15*time.Second, "the agent that was removed ends", func(context.Context) error {
 		if f.Victim.Running() {
 			return fmt.Errorf("%s is still running", f.Victim.Name)
@@ -97,7 +97,7 @@ func (f *membership) Heal(ctx context.Context) error {
 	for _, n := range f.others() {
 		through = append(through, n.Agent)
 	}
-	f.Victim.JoinAnew(token.Token, through...)
+	f.Victim.Rejoin(token.Token, through...)
 	return f.Victim.Start()
 }
 
@@ -156,8 +156,8 @@ func (f *rolledBack) Inject(ctx context.Context) error {
 	return f.Victim.Start()
 }
 
-// Bites waits until the agent has set its old state aside.
-func (f *rolledBack) Bites(ctx context.Context) error {
+// Verify waits until the agent has set its old state aside.
+func (f *rolledBack) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 30*time.Second, "the agent notices", func(context.Context) error {
 		aside, err := filepath.Glob(filepath.Join(f.Victim.Data(), "raft.rolled-back-*"))
 		if err == nil && len(aside) == 0 {

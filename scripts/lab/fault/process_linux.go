@@ -23,8 +23,8 @@ func (f *kill) Inject(ctx context.Context) error {
 	return f.Victim.Kill(ctx)
 }
 
-func (f *kill) Bites(ctx context.Context) error { return gone(ctx, f.Victim) }
-func (f *kill) Heal(context.Context) error      { return startAll(f.Victim) }
+func (f *kill) Verify(ctx context.Context) error { return gone(ctx, f.Victim) }
+func (f *kill) Heal(context.Context) error       { return startAll(f.Victim) }
 
 // killAll kills all agents at once.
 type killAll struct{ Env }
@@ -38,8 +38,8 @@ func (f *killAll) Inject(ctx context.Context) error {
 	return atOnce(f.World.Nodes, func(n *world.Node) error { return n.Kill(ctx) })
 }
 
-func (f *killAll) Bites(ctx context.Context) error { return gone(ctx, f.World.Nodes...) }
-func (f *killAll) Heal(context.Context) error      { return startAll(f.World.Nodes...) }
+func (f *killAll) Verify(ctx context.Context) error { return gone(ctx, f.World.Nodes...) }
+func (f *killAll) Heal(context.Context) error       { return startAll(f.World.Nodes...) }
 
 // startAll starts the nodes that are not running.
 func startAll(nodes ...*world.Node) error {
@@ -72,8 +72,8 @@ func (f *pause) Inject(context.Context) error {
 	return f.Victim.Signal(syscall.SIGSTOP)
 }
 
-// Bites waits until the signal has arrived, which on a busy machine takes a moment.
-func (f *pause) Bites(ctx context.Context) error {
+// Verify waits until the signal has arrived, which on a busy machine takes a moment.
+func (f *pause) Verify(ctx context.Context) error {
 	pid := f.Victim.PID()
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		state, err := processState(pid)
@@ -149,7 +149,7 @@ func (f *crashLoop) once(ctx context.Context) error {
 	return leader.Start()
 }
 
-func (f *crashLoop) Bites(ctx context.Context) error {
+func (f *crashLoop) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 5*time.Second, "a leader is killed", func(context.Context) error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -189,6 +189,6 @@ func (f *rollingRestart) Inject(ctx context.Context) error {
 	return nil
 }
 
-// Bites only checks that all nodes are running, because Inject has verified each stop.
-func (f *rollingRestart) Bites(ctx context.Context) error { return running(ctx, f.World.Nodes...) }
-func (f *rollingRestart) Heal(context.Context) error      { return startAll(f.World.Nodes...) }
+// Verify only checks that all nodes are running, because Inject has verified each stop.
+func (f *rollingRestart) Verify(ctx context.Context) error { return running(ctx, f.World.Nodes...) }
+func (f *rollingRestart) Heal(context.Context) error       { return startAll(f.World.Nodes...) }

@@ -63,7 +63,7 @@ func (f *snapshotTransfer) write(ctx context.Context, i int, enough context.Canc
 		_, _ = client.ImportSettings(ctx, api.Settings{Settings: map[string]string{
 			bulkySettings[0]: longList(i, n, "=1h"), bulkySettings[1]: longList(i, n, "=24h"), bulkySettings[2]: longList(i, n, ""),
 		}}) // the next write makes up for one that is refused or lost
-		if n%20 == 0 && f.Bites(ctx) == nil {
+		if n%20 == 0 && f.Verify(ctx) == nil {
 			enough()
 		}
 	}
@@ -79,9 +79,9 @@ func longList(writer, n int, suffix string) string {
 	return strings.Join(out, ",")
 }
 
-// Bites checks that every other node has taken a snapshot since the victim stopped, so far ahead that its retained log no longer
+// Verify checks that every other node has taken a snapshot since the victim stopped, so far ahead that its retained log no longer
 // reaches back to the victim's.
-func (f *snapshotTransfer) Bites(context.Context) error {
+func (f *snapshotTransfer) Verify(context.Context) error {
 	for _, o := range f.others() {
 		index, at, err := newest(o)
 		if err != nil {
@@ -170,7 +170,7 @@ func (f *snapshotCut) Inject(ctx context.Context) error {
 	if err := f.snapshotTransfer.Inject(ctx); err != nil {
 		return err
 	}
-	if err := f.snapshotTransfer.Bites(ctx); err != nil {
+	if err := f.snapshotTransfer.Verify(ctx); err != nil {
 		return err
 	}
 	if err := f.set(ctx, func(ctx context.Context) error {
@@ -216,10 +216,10 @@ func (f *snapshotCut) arriving() bool {
 	return false
 }
 
-// Bites checks that the link was cut before the snapshot arrived. It then waits for the fault's length, which counts from the cut
+// Verify checks that the link was cut before the snapshot arrived. It then waits for the fault's length, which counts from the cut
 // and excludes the long preparation.
-func (f *snapshotCut) Bites(ctx context.Context) error {
-	if err := f.link.Bites(ctx); err != nil {
+func (f *snapshotCut) Verify(ctx context.Context) error {
+	if err := f.link.Verify(ctx); err != nil {
 		return err
 	}
 	index, _, err := newest(f.Victim)

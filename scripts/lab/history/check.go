@@ -163,9 +163,9 @@ func (l Loss) is(kinds ...LossKind) bool {
 		(l.Kind == LossRestarted || l.Kind == LossPower) && slices.Contains(kinds, LossKilled) || l.Kind == LossStarved && slices.Contains(kinds, LossPaused) || l.Kind == LossShaky && slices.Contains(kinds, LossCut)
 }
 
-// beyond reports whether more nodes were lost during [begin, end] than the cluster tolerates (one of three, two of five), in which
+// beyondTolerance reports whether more nodes were lost during [begin, end] than the cluster tolerates (one of three, two of five), in which
 // case users have no guarantees. It returns false if Input lists no nodes.
-func (e *evidence) beyond(begin, end time.Duration) bool {
+func (e *evidence) beyondTolerance(begin, end time.Duration) bool {
 	lost := map[string]bool{}
 	for _, l := range e.losses {
 		if l.Kind != LossDrained && l.overlaps(begin, end, e.in.Limits.Settle) {

@@ -47,11 +47,11 @@ func (e *evidence) excuse(o *Op) string {
 			return fmt.Sprintf("%s was lost, and it may have been moved to %s when that was %s", o.Owner, l.Node, l.Kind)
 		case l.Kind == LossDrained && o.Kind == Message && (l.Node == o.Owner || l.Node == o.Node) && l.overlaps(o.Begin, o.End, 0):
 			return fmt.Sprintf("%s was drained, and closed it", l.Node)
-		case e.led(o) && e.wireLost(l, o):
+		case e.relayed(o) && e.wireLost(l, o):
 			return fmt.Sprintf("opened while %s was not reached, it may lead through %s, which was %s", o.Owner, l.Node, l.Kind)
 		}
 	}
-	if e.beyond(o.Begin, o.End) {
+	if e.beyondTolerance(o.Begin, o.End) {
 		return "more nodes were lost than the cluster survives"
 	}
 	return ""
@@ -64,9 +64,9 @@ func (e *evidence) moving(o *Op) bool {
 	})
 }
 
-// led reports whether a message's WebSocket was opened while its owner was lost. A door that cannot reach the owner relays through
+// relayed reports whether a message's WebSocket was opened while its owner was lost. A door that cannot reach the owner relays through
 // a third node, and the WebSocket keeps that route.
-func (e *evidence) led(o *Op) bool {
+func (e *evidence) relayed(o *Op) bool {
 	if o.Kind != Message || o.Owner == o.Node {
 		return false
 	}
@@ -213,7 +213,7 @@ func (e *evidence) served(s []*Op, l Loss) (took time.Duration, why string) {
 		if e.shaky(o.Value, first.waiting(), o.End) {
 			limit *= 2 // its new node was faulty too, so allow a second failover
 		}
-		if took > limit && !e.beyond(first.waiting(), o.End) {
+		if took > limit && !e.beyondTolerance(first.waiting(), o.End) {
 			why = fmt.Sprintf("session %s of %s (%s) was served again after %s: %s; then %s", o.Key, l.Node, l.Kind, took.Round(time.Millisecond), first, o)
 		}
 		return took, why

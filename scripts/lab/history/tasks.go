@@ -34,7 +34,7 @@ func (e *evidence) occurrences() verdict {
 	for _, c := range e.in.Chains {
 		e.chain(&v, c)
 	}
-	e.byHand(&v, byID)
+	e.manualRuns(&v, byID)
 	return v
 }
 
@@ -92,8 +92,8 @@ func (e *evidence) schedule(v *verdict, s Schedule) {
 	}
 }
 
-// byHand checks that the records of manual runs match the clients' requests.
-func (e *evidence) byHand(v *verdict, byID map[string]*Occurrence) {
+// manualRuns checks that the records of manual runs match the clients' requests.
+func (e *evidence) manualRuns(v *verdict, byID map[string]*Occurrence) {
 	asked := map[string]bool{}
 	perhaps := map[string]int{}
 	for _, o := range e.ops {

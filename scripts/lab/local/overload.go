@@ -126,14 +126,14 @@ func (o *overload) step(ctx context.Context, what string, do func() error, well 
 	}
 	asks.Go(func() { slowest = slowestAnswer(asking, well) })
 	pids := (&cluster.Cluster{Agents: well}).PIDs()
-	before, err := cluster.Processor(ctx, pids...)
+	before, err := cluster.CPUTime(ctx, pids...)
 	if err == nil {
 		err = (&cluster.Cluster{Agents: well}).Alive(ctx, o.patience)
 	}
 	took := time.Since(began)
 	stop()
 	asks.Wait()
-	after, lost := cluster.Processor(ctx, pids...)
+	after, lost := cluster.CPUTime(ctx, pids...)
 	err = errors.Join(err, lost)
 	o.say("run %d: %s: healthy after %s, the slowest response took %s", o.run, what, took.Round(100*time.Millisecond), slowest.Round(time.Millisecond))
 	o.rows = append(o.rows, []string{fmt.Sprint(o.run), what, fmt.Sprintf("%.1f s", took.Seconds()), fmt.Sprintf("%d ms", slowest.Milliseconds()), fmt.Sprintf("%.0f s", (after - before).Seconds())})

@@ -15,8 +15,8 @@ import (
 // visitor simulates a browser that sends its cookies to any door.
 type visitor struct{ cookies map[string]string }
 
-// knock makes one request.
-func (v *visitor) knock(ctx context.Context, n *world.Node) error {
+// request makes one request.
+func (v *visitor) request(ctx context.Context, n *world.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Door+"/doc/"+world.Document+"/api/query?limit=1", nil)
@@ -44,7 +44,7 @@ func (v *visitor) knock(ctx context.Context, n *world.Node) error {
 // doors sends a request from every visitor, with its existing cookies, spread over the given nodes.
 func (s *stage) doors(ctx context.Context, nodes ...*world.Node) error {
 	for i, v := range s.visitors {
-		if err := v.knock(ctx, nodes[i%len(nodes)]); err != nil {
+		if err := v.request(ctx, nodes[i%len(nodes)]); err != nil {
 			return err
 		}
 	}

@@ -16,14 +16,14 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// desk holds what restore --over restores: the explicitly set settings, and the tasks.
-type desk struct {
+// restorable holds what restore --over restores: the explicitly set settings, and the tasks.
+type restorable struct {
 	Settings map[string]string
 	Tasks    map[string]api.TaskSpec
 }
 
-func (s *stage) desk(ctx context.Context, n *world.Node) (desk, error) {
-	d := desk{Tasks: map[string]api.TaskSpec{}}
+func (s *stage) restorable(ctx context.Context, n *world.Node) (restorable, error) {
+	d := restorable{Tasks: map[string]api.TaskSpec{}}
 	set, err := n.Client.ExportSettings(ctx, false)
 	d.Settings = set.Settings
 	return d, errors.Join(err, each(ctx, n.Client.Tasks, func(t api.Task) { d.Tasks[t.Name] = t.TaskSpec }))
@@ -34,7 +34,7 @@ func (s *stage) desk(ctx context.Context, n *world.Node) (desk, error) {
 func wrongChange(ctx context.Context, s *stage) error {
 	s.ledger.onlyTokens()
 	n := s.w.Nodes[s.rng.IntN(3)]
-	before, err := s.desk(ctx, n)
+	before, err := s.restorable(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -43,21 +43,21 @@ func wrongChange(ctx context.Context, s *stage) error {
 		return err
 	}
 	means := map[string]string{"FILE": filepath.Join(s.w.Dir, "saved.usher-snapshot"), "KEY": key}
-	if _, err := s.types(ctx, n, done, lineSave, means); err != nil {
+	if _, err := s.runLine(ctx, n, done, lineSave, means); err != nil {
 		return err
 	}
 	changed, err := s.spoil(ctx, n, before)
 	if err != nil {
 		return err
 	}
-	shown, err := s.types(ctx, n, done, lineHistory, nil)
+	shown, err := s.runLine(ctx, n, done, lineHistory, nil)
 	if err != nil {
 		return err
 	}
 	if !strings.Contains(shown.Out, "snapshot.keep") {
 		return fmt.Errorf("usher setting history does not show the change:\n%s", shown.Out)
 	}
-	preview, err := s.types(ctx, n, asks, lineOver, means)
+	preview, err := s.runLine(ctx, n, asks, lineOver, means)
 	if err != nil {
 		return err
 	}
@@ -71,17 +71,17 @@ func wrongChange(ctx context.Context, s *stage) error {
 	if d := cmp.Diff(changed, listed); d != "" {
 		return fmt.Errorf("it does not show what would change (-is +shown):\n%s%s", d, preview.Err)
 	}
-	now, err := s.desk(ctx, n)
+	now, err := s.restorable(ctx, n)
 	if err != nil {
 		return err
 	}
 	if _, there := now.Tasks["wrong"]; !there || now.Settings["snapshot.keep"] != "3" {
 		return errors.New("the restore was applied without confirmation")
 	}
-	if _, err := s.types(ctx, n, done, lineOver, means, "--yes"); err != nil {
+	if _, err := s.runLine(ctx, n, done, lineOver, means, "--yes"); err != nil {
 		return err
 	}
-	after, err := s.desk(ctx, s.w.Nodes[0])
+	after, err := s.restorable(ctx, s.w.Nodes[0])
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func wrongChange(ctx context.Context, s *stage) error {
 }
 
 // spoil makes the mistaken changes and returns their sorted names.
-func (s *stage) spoil(ctx context.Context, n *world.Node, before desk) ([]string, error) {
+func (s *stage) spoil(ctx context.Context, n *world.Node, before restorable) ([]string, error) {
 	names := slices.Sorted(maps.Keys(before.Tasks))
 	gone, other := names[0], names[1]
 	set := cluster.Setting(firstKey) // which the ledger has set, and the load does not read

@@ -48,7 +48,7 @@ func wrongClock(ctx context.Context, s *stage) error {
 	if err := s.stateTime(ctx); err != nil {
 		return err
 	}
-	a, err := s.types(ctx, follower, done, lineTaskHistory, map[string]string{"NAME": load.TaskName(0)})
+	a, err := s.runLine(ctx, follower, done, lineTaskHistory, map[string]string{"NAME": load.TaskName(0)})
 	if err == nil && len(cellsOf(a.Out, "DUE")) == 0 {
 		err = fmt.Errorf("usher task history shows nothing:\n%s", a.Out)
 	}

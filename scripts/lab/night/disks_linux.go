@@ -17,7 +17,7 @@ func allDisks(ctx context.Context, s *stage) error {
 	old := s.w.Nodes
 	file := filepath.Join(s.w.Dir, "saved.usher-snapshot")
 	means := map[string]string{"FILE": file}
-	saved, err := s.types(ctx, old[s.rng.IntN(3)], done, lineSave, means)
+	saved, err := s.runLine(ctx, old[s.rng.IntN(3)], done, lineSave, means)
 	if err != nil {
 		return err
 	}
@@ -44,14 +44,14 @@ func (s *stage) restored(ctx context.Context, file string, before said) error {
 	}
 	means := map[string]string{"FILE": file, "KEY": key}
 	first, rest := s.w.Spare[0], s.w.Spare[1:3]
-	shown, err := s.types(ctx, first, done, lineInspect, means)
+	shown, err := s.runLine(ctx, first, done, lineInspect, means)
 	if err != nil {
 		return err
 	}
 	if again, err := saidByInspect(shown.Out); err != nil || again != before {
 		return fmt.Errorf("the file was said to be of %+v when it was saved, and now %+v (%w)", before, again, err)
 	}
-	printed, err := s.types(ctx, first, done, lineRestore, means, first.Own()...)
+	printed, err := s.runLine(ctx, first, done, lineRestore, means, first.Own()...)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (s *stage) comesBack(ctx context.Context, old *world.Node) error {
 	if err := s.stops(ctx, old); err != nil {
 		return err
 	}
-	if _, err := s.types(ctx, old, done, linePurge, nil, "--yes", "--data-dir", old.Data()); err != nil {
+	if _, err := s.runLine(ctx, old, done, linePurge, nil, "--yes", "--data-dir", old.Data()); err != nil {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(old.Data(), "raft")); !errors.Is(err, os.ErrNotExist) {

@@ -39,7 +39,7 @@ func full(ctx context.Context, s *stage) error {
 	if err := s.doctorSays(ctx, victim, "disk space  0 B free"); err != nil {
 		return err
 	}
-	if err := s.endsOver(ctx, victim); err != nil {
+	if err := s.writeUntilExit(ctx, victim); err != nil {
 		return err
 	}
 	if _, err := s.w.Written(ctx, 10*time.Second, s.w.Others(victim)); err != nil {
@@ -106,9 +106,9 @@ func failsAt(text, check string) bool {
 	return false
 }
 
-// endsOver writes heavily until the agent has exited twice, which happens only once its preallocated log space runs out. It checks
+// writeUntilExit writes heavily until the agent has exited twice, which happens only once its preallocated log space runs out. It checks
 // that the agent logs the error that the runbook quotes.
-func (s *stage) endsOver(ctx context.Context, victim *world.Node) error {
+func (s *stage) writeUntilExit(ctx context.Context, victim *world.Node) error {
 	const writers = 24
 	others := s.w.Others(victim)
 	busy, cancel := context.WithTimeout(ctx, 2*time.Minute)

@@ -116,7 +116,7 @@ func (s *stage) cutOff(ctx context.Context, n *world.Node) (func() error, error)
 	if err := f.Inject(ctx); err != nil {
 		return nil, errors.Join(err, heal())
 	}
-	if err := f.Bites(ctx); err != nil {
+	if err := f.Verify(ctx); err != nil {
 		return nil, errors.Join(err, heal())
 	}
 	return heal, nil
@@ -153,7 +153,7 @@ func (s *stage) withoutMajority(ctx context.Context, survivor *world.Node) error
 
 // indexOf is what usher status shows of a node's state.
 func (s *stage) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
-	a, err := s.types(ctx, n, done, lineStatus, nil)
+	a, err := s.runLine(ctx, n, done, lineStatus, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -180,7 +180,7 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	if err := s.stops(ctx, old); err != nil {
 		return err
 	}
-	refused, err := s.types(ctx, old, permanent, lineRecover, nil, "--yes", "--data-dir", old.Data())
+	refused, err := s.runLine(ctx, old, permanent, lineRecover, nil, "--yes", "--data-dir", old.Data())
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	}
 	var revisions []uint64
 	for _, n := range []*world.Node{newest, old} {
-		shown, err := s.types(ctx, n, asks, lineRecover, nil, "--data-dir", n.Data())
+		shown, err := s.runLine(ctx, n, asks, lineRecover, nil, "--data-dir", n.Data())
 		if err != nil {
 			return err
 		}
@@ -216,7 +216,7 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 		return err
 	}
 	own := []string{"--data-dir", survivor.Data()}
-	before, err := s.types(ctx, survivor, asks, lineRecover, nil, own...)
+	before, err := s.runLine(ctx, survivor, asks, lineRecover, nil, own...)
 	if err != nil {
 		return err
 	}
@@ -228,14 +228,14 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 			return fmt.Errorf("usher recover says of another server %q", cells)
 		}
 	}
-	again, err := s.types(ctx, survivor, asks, lineRecover, nil, own...)
+	again, err := s.runLine(ctx, survivor, asks, lineRecover, nil, own...)
 	if err != nil {
 		return err
 	}
 	if same, err := saidByRecover(again.Err); err != nil || same != s.said {
 		return fmt.Errorf("an unconfirmed usher recover changed what it reports: %+v, %+v, %w", s.said, same, err)
 	}
-	if _, err := s.types(ctx, survivor, done, lineRecover, nil, append(own, "--yes")...); err != nil {
+	if _, err := s.runLine(ctx, survivor, done, lineRecover, nil, append(own, "--yes")...); err != nil {
 		return err
 	}
 	if err := s.starts(survivor); err != nil {
@@ -262,14 +262,14 @@ func (s *stage) cleared(ctx context.Context, n *world.Node) error {
 	if err := s.stops(ctx, n); err != nil {
 		return err
 	}
-	_, err := s.types(ctx, n, done, linePurge, nil, "--yes", "--data-dir", n.Data())
+	_, err := s.runLine(ctx, n, done, linePurge, nil, "--yes", "--data-dir", n.Data())
 	return err
 }
 
 // threeAgain joins the new machines and runs the runbook's final checks.
 func (s *stage) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*world.Node) error {
 	fresh = slices.Clone(fresh)
-	token, err := s.types(ctx, survivor, done, lineJoinToken, nil)
+	token, err := s.runLine(ctx, survivor, done, lineJoinToken, nil)
 	if err != nil {
 		return err
 	}
@@ -283,7 +283,7 @@ func (s *stage) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*
 		return err
 	}
 	for _, line := range []string{lineHistory, lineTasks} {
-		if _, err := s.types(ctx, survivor, done, line, nil); err != nil {
+		if _, err := s.runLine(ctx, survivor, done, line, nil); err != nil {
 			return err
 		}
 	}

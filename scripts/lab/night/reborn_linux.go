@@ -33,7 +33,7 @@ func reborn(ctx context.Context, s *stage) error {
 	if err := s.wait(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	printed, err := s.types(ctx, helper, done, lineReplace, map[string]string{"bi2": victim.Name})
+	printed, err := s.runLine(ctx, helper, done, lineReplace, map[string]string{"bi2": victim.Name})
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func reborn(ctx context.Context, s *stage) error {
 	if err := os.WriteFile(file, []byte(printed.Out), 0o600); err != nil {
 		return err
 	}
-	if _, err := s.types(ctx, victim, done, lineRejoin, map[string]string{"bi1": helper.Addr, "join.token": file}, victim.Own()...); err != nil {
+	if _, err := s.runLine(ctx, victim, done, lineRejoin, map[string]string{"bi1": helper.Addr, "join.token": file}, victim.Own()...); err != nil {
 		return err
 	}
 	if err := victim.Start(); err != nil {

@@ -123,7 +123,7 @@ func (s *stage) begin(ctx context.Context) (err error) {
 	for i := range knockers {
 		v := &visitor{cookies: map[string]string{}}
 		s.visitors = append(s.visitors, v)
-		if err := v.knock(start, s.w.Nodes[i%len(s.w.Nodes)]); err != nil {
+		if err := v.request(start, s.w.Nodes[i%len(s.w.Nodes)]); err != nil {
 			return err
 		}
 	}

@@ -22,8 +22,8 @@ const (
 	permanent = 78
 )
 
-// types runs a runbook command on a node, with more appended, and checks that it exits with want.
-func (s *stage) types(ctx context.Context, n *world.Node, want int, line string, means map[string]string, more ...string) (cluster.Answer, error) {
+// runLine runs a runbook command on a node, with more appended, and checks that it exits with want.
+func (s *stage) runLine(ctx context.Context, n *world.Node, want int, line string, means map[string]string, more ...string) (cluster.Answer, error) {
 	args, err := s.book.arguments(line, means)
 	if err != nil {
 		return cluster.Answer{}, err

@@ -159,7 +159,7 @@ func (c *stage) lose(ctx context.Context, what string) error {
 	if err := f.Inject(ctx); err != nil {
 		return err
 	}
-	if err := f.Bites(ctx); err != nil {
+	if err := f.Verify(ctx); err != nil {
 		return fmt.Errorf("the fault had no effect: %w", err)
 	}
 	if err := cluster.Sleep(ctx, after); err != nil {

@@ -80,8 +80,8 @@ func (n *Node) Rules(ctx context.Context, family, name, chains string) error {
 	return err
 }
 
-// Unrule deletes a table that Rules added.
-func (n *Node) Unrule(ctx context.Context, family, name string) error {
+// RemoveRules deletes a table that Rules added.
+func (n *Node) RemoveRules(ctx context.Context, family, name string) error {
 	return run(ctx, "ip", "netns", "exec", n.w.net.namespace(n.index), "nft", "delete", "table", family, name)
 }
 

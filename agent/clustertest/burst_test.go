@@ -1,7 +1,9 @@
 package clustertest
 
 import (
+	"context"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -10,8 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-// land lets users arrive at three doors in one instant and counts whose engine took
-// them.
+// land sends users to three doors simultaneously, and counts their sessions by node.
 func (b *bench) land(users int, path string) map[string]int {
 	b.T.Helper()
 	var mu sync.Mutex
@@ -32,9 +33,8 @@ func (b *bench) land(users int, path string) map[string]int {
 	return on
 }
 
-// TestBurstLandsEvenly: what all doors decide in one instant none of them can know
-// before, and yet no engine gets much more than its share. Load reports come at their
-// own times, so the moments of the bursts differ.
+// TestBurstLandsEvenly checks that no engine gets much more than its share, although doors that decide simultaneously cannot know
+// each other's choices. The bursts start at different times relative to the load reports.
 func TestBurstLandsEvenly(t *testing.T) {
 	t.Parallel()
 	const users, least, most = 120, 34, 46 // a third, give or take 15 %
@@ -70,8 +70,7 @@ func TestBurstLandsEvenly(t *testing.T) {
 	})
 }
 
-// TestOneDoorFillsAllEngines: steady load that comes through one door is not kept
-// away from the engine beside it, nor kept on it.
+// TestOneDoorFillsAllEngines checks that a door under steady load neither avoids nor favors its local engine.
 func TestOneDoorFillsAllEngines(t *testing.T) {
 	t.Parallel()
 	const users = 300
@@ -102,5 +101,55 @@ func TestOneDoorFillsAllEngines(t *testing.T) {
 			}
 		}
 		b.Net.SetDelay(0)
+	})
+}
+
+// TestStatusSaysWhoGetsNoSession checks that every node reports each condition that blocks new sessions, with its reason, and only
+// while it lasts.
+func TestStatusSaysWhoGetsNoSession(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2)
+		c.WaitSame()
+		client := c.Node(1).API()
+		all := func(change func(context.Context, string, api.StateChange, ...api.Option) (api.Node, error)) {
+			t.Helper()
+			for _, n := range c.Up() {
+				if _, err := change(t.Context(), n.Name, api.StateChange{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		expect := func(when, reason string) {
+			t.Helper()
+			c.Settle()
+			for _, n := range c.Up() {
+				s, err := n.API().Status(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				told := strings.Contains(strings.Join(s.Warnings, "\n"), "no new user gets in: ")
+				if refused := reason != ""; s.NewUsers.Admitted == refused || told != refused || refused && !strings.Contains(s.NewUsers.Refused[0].Reason, reason) {
+					t.Errorf("%s, %s says %+v and warns %q", when, n.Name, s.NewUsers, s.Warnings)
+				}
+				h, err := n.API().Health(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				if h.Status != api.HealthOK || (h.NewUsers == api.NewUsersRefused) != (reason != "") || !strings.Contains(h.Reason, reason) {
+					t.Errorf("%s, the health of %s is %+v", when, n.Name, h)
+				}
+				if got := c.metric(n, "usher_agent_new_users_refused"); (got == 1) != (reason != "") {
+					t.Errorf("%s, the metric of %s is %v", when, n.Name, got)
+				}
+			}
+		}
+		expect("at first", "")
+		all(client.Drain)
+		expect("while all nodes drain", "2 draining")
+		all(client.Activate)
+		expect("afterwards", "")
+		set(t, c.Node(1), "license.required", "true")
+		expect("without the license that is required", "No license")
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/cookiejar"
 	"strings"
 	"sync"
 	"testing"
@@ -14,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// license applies one, as an operator does, and waits until all nodes know it.
+// license applies a license and waits until all nodes have it.
 func (c *Cluster) license(text string) {
 	c.T.Helper()
 	if _, err := c.Up()[0].API().ApplyLicense(c.T.Context(), api.LicenseSpec{Text: text, Serial: "1234", Control: "5678"}); err != nil {
@@ -26,12 +27,12 @@ func (c *Cluster) license(text string) {
 // visitor is a user with a name and a browser.
 type visitor struct {
 	c       *Cluster
-	name    string // "" for nobody that is known
+	name    string // empty for an anonymous user
 	cookies []*http.Cookie
 	page    string // the last one
 }
 
-// comes asks for a page at a door; the browser keeps its cookies. An error is the connection's.
+// comes requests a page at a door and keeps the cookies. It returns an error only if the connection fails.
 func (v *visitor) comes(at *Node) (int, error) {
 	req, err := http.NewRequestWithContext(v.c.T.Context(), http.MethodGet, at.Door()+"/doc/sales", nil)
 	if err != nil {
@@ -160,7 +161,7 @@ func TestTwentySeatsForTwoHundred(t *testing.T) {
 	})
 }
 
-// TestFirstLicenseCountsAtOnce: the moment the first license is applied, no door opens a session without a seat.
+// TestFirstLicenseCountsAtOnce checks that no door opens a session without a seat once the first license is applied.
 func TestFirstLicenseCountsAtOnce(t *testing.T) {
 	t.Parallel()
 	for at := range 3 {
@@ -201,8 +202,8 @@ func (c *Cluster) endSessionOf(user string) {
 	}
 }
 
-// TestSeatsWithoutAMajority: who has a seat of their own gets in at a node that is cut off, others do
-// as far as the node has leased seats, for as long as license.grace says.
+// TestSeatsWithoutAMajority checks that a node that is cut off admits users with their own seats, and others up to its leased
+// seats, for the duration of license.grace.
 func TestSeatsWithoutAMajority(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -264,5 +265,49 @@ func TestSeatsWithoutAMajority(t *testing.T) {
 			t.Errorf("the lease of a lost node still holds: %+v", l)
 		}
 		c.Net.HealAll()
+	})
+}
+
+func TestNamedSeatFollowsItsSession(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := knownUsers(t)
+		set(t, c.Node(1), "session.scope", "document")
+		set(t, c.Node(1), "door.document_patterns", "?doc={document}")
+		c.license("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;2")
+		c.Settle()
+		browser := func() *http.Client {
+			b := c.Browser()
+			b.Jar, _ = cookiejar.New(nil)
+			return b
+		}
+		open := func(want int, b *http.Client, user, address, document string) {
+			t.Helper()
+			defer b.CloseIdleConnections()
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, c.Node(1).Door()+"/?doc="+document, nil)
+			req.Header = http.Header{"X-Forwarded-User": {user}, "X-Forwarded-For": {address}}
+			resp, err := b.Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if resp.Body.Close(); resp.StatusCode != want {
+				t.Errorf("%s opens %s from %s: status %d, want %d", user, document, address, resp.StatusCode, want)
+			}
+		}
+		laptop := browser()
+		open(http.StatusOK, laptop, "ada", "192.0.2.1", "a")
+		open(http.StatusPaymentRequired, browser(), "ada", "198.51.100.7", "a")
+		for _, document := range []string{"a", "b", "c", "d", "e"} { // some of them open on other nodes
+			open(http.StatusOK, laptop, "ada", "198.51.100.7", document)
+		}
+		time.Sleep(15 * time.Second)
+		open(http.StatusOK, browser(), "ada", "198.51.100.7", "f")
+		open(http.StatusPaymentRequired, browser(), "ada", "192.0.2.1", "g")
+
+		bens := browser()
+		open(http.StatusOK, bens, "ben", "2001:db8:0:1::1", "a")
+		open(http.StatusOK, browser(), "ben", "2001:db8:0:1::2", "b")
+		open(http.StatusPaymentRequired, browser(), "ben", "2001:db8:0:2::1", "c")
+		open(http.StatusPaymentRequired, bens, "ada", "2001:db8:0:1::1", "h") // another user's cookie proves nothing
 	})
 }

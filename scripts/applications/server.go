@@ -30,20 +30,20 @@ var hosts = []string{builtin, jupyter, shiny}
 //go:embed files
 var files embed.FS
 
-// server is somebody else's program beside an agent.
+// server is a third-party engine process.
 type server struct {
 	*cluster.Process
 	url  string
-	path string // that is answered as soon as it serves
+	path string // the path of its readiness check
 }
 
-// startServers starts what is on PATH, and says what is not.
+// startServers starts the applications that are on PATH, and reports the others as skipped.
 func (t *trial) startServers(ctx context.Context) error {
 	if err := os.CopyFS(t.dir, files); err != nil {
 		return err
 	}
 	notebooks := filepath.Join(t.dir, "files", "notebooks")
-	if here("jupyter-lab") {
+	if installed("jupyter-lab") {
 		s, err := t.startServer(ctx, "jupyter", "/api", func(port string) []string {
 			return []string{"jupyter-lab", "--allow-root", "--no-browser", "--ip=127.0.0.1", "--port=" + port, "--ServerApp.port_retries=0",
 				"--ServerApp.allow_remote_access=True", "--IdentityProvider.token=", "--ServerApp.root_dir=" + notebooks,
@@ -54,7 +54,7 @@ func (t *trial) startServers(ctx context.Context) error {
 		}
 		t.jupyter = s
 	}
-	if here("shiny") {
+	if installed("shiny") {
 		for i := 1; i < nodes; i++ {
 			s, err := t.startServer(ctx, fmt.Sprintf("shiny%d", i+1), "/headers", func(port string) []string {
 				return []string{"shiny", "run", "--port", port, filepath.Join(t.dir, "files", "app.py")}
@@ -73,8 +73,8 @@ func (t *trial) startServers(ctx context.Context) error {
 	return nil
 }
 
-// here reports whether a program is on the PATH, and reports its part as skipped if it is not.
-func here(program string) bool {
+// installed reports whether a program is on the PATH, and reports its part as skipped if it is not.
+func installed(program string) bool {
 	_, err := exec.LookPath(program)
 	if err != nil {
 		fmt.Printf("SKIPPED: %s is not installed; put it or micromamba on the PATH\n", program)
@@ -123,7 +123,7 @@ func (t *trial) servers() []*server {
 	return all
 }
 
-// stopServers has Jupyter end its kernels. Shiny has nothing to end.
+// stopServers kills Shiny, and stops Jupyter gracefully so that it shuts down its kernels.
 func (t *trial) stopServers() (err error) {
 	for _, s := range t.shiny {
 		err = errors.Join(err, s.Kill(context.Background()))
@@ -134,7 +134,7 @@ func (t *trial) stopServers() (err error) {
 	return err
 }
 
-// writeDocuments makes two for the built-in engine.
+// writeDocuments writes two documents for the built-in engine and returns their directory.
 func (t *trial) writeDocuments() (dir string, err error) {
 	dir = filepath.Join(t.dir, "documents")
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -148,7 +148,7 @@ func (t *trial) writeDocuments() (dir string, err error) {
 	return dir, nil
 }
 
-// url is an address as users type it.
+// url returns the public URL of path at host.
 func (t *trial) url(host, path string) string {
 	_, port, _ := strings.Cut(t.balancer.Address(), ":")
 	return "https://" + net.JoinHostPort(host, port) + path

@@ -8,25 +8,27 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/scripts/cluster"
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// idleCluster measures the leader of three agents with an engine each while nobody asks anything of them: without tasks, and with
-// thousands of which none is due. The mean of the rounds counts: what is done now and then costs, too.
+// idleCluster measures the leader's CPU use in an idle cluster of three agents with one engine each: first without tasks, then with
+// thousands that are not due. It uses the mean of the rounds, so that occasional work is included.
 func idleCluster(ctx context.Context, args []string, out, progress io.Writer) error {
 	var tasks, rounds int
 	var d time.Duration
 	var against string
 	r, err := report.Parse(ctx, "idle", args, out, progress, func(f *flag.FlagSet) {
 		f.IntVar(&tasks, "tasks", 10_000, "how many tasks there are, at most 10000")
-		f.IntVar(&rounds, "rounds", 5, "how often everything is measured")
-		f.StringVar(&against, "against", "", "another usher binary, which idles beside it")
+		f.IntVar(&rounds, "rounds", 5, "number of rounds")
+		f.StringVar(&against, "against", "", "another usher binary to measure at the same time")
 		f.DurationVar(&d, "time", 10*time.Second, "how long each measurement takes")
 	})
 	if err != nil {
@@ -61,7 +63,7 @@ func idleCluster(ctx context.Context, args []string, out, progress io.Writer) er
 	return r.Finish([]string{fmt.Sprintf("3 nodes; %d rounds of %s", rounds, d)}, []report.Table{t}, goals...)
 }
 
-// forming is for how long a new cluster is not idle: it gives out votes and keys, and looks closely at who has joined.
+// forming is how long a new cluster stays busy promoting voters, distributing keys and monitoring new members.
 const forming = 15 * time.Second
 
 // idling is the percentage of a core that a leader takes in each round, without tasks and with them.
@@ -78,7 +80,7 @@ func idlingOf(ctx context.Context, r *report.Run, binary string, tasks, rounds i
 			return err
 		}
 		r.Say("%s with %d tasks", filepath.Base(binary), tasks)
-		if err := p.plant(ctx, tasks, time.Now().Add(far)); err != nil {
+		if err := p.putTasks(ctx, tasks, time.Now().Add(far)); err != nil {
 			return err
 		}
 		out.planted, err = p.restInRounds(ctx, idleSettle, rounds, d)
@@ -87,7 +89,7 @@ func idlingOf(ctx context.Context, r *report.Run, binary string, tasks, rounds i
 	return out, err
 }
 
-// restInRounds is the percentage of a core that the central node takes in each round, once it has settled.
+// restInRounds waits for settle, and then returns the central node's CPU use in each round, in percent of a core.
 func (p *planner) restInRounds(ctx context.Context, settle time.Duration, rounds int, d time.Duration) ([]float64, error) {
 	central := []int{p.Agents[p.at].PID()}
 	from, err := markAfter(ctx, settle, central)
@@ -114,4 +116,74 @@ func mean(all []float64) (sum float64) {
 		sum += f / float64(len(all))
 	}
 	return sum
+}
+
+// footprint measures what one idle agent costs a machine: memory, CPU time, the size of its binary, and
+// how long a restarted node takes until it knows a leader.
+func footprint(ctx context.Context, args []string, out, progress io.Writer) error {
+	var idle time.Duration
+	var restarts int
+	r, err := report.Parse(ctx, "footprint", args, out, progress, func(f *flag.FlagSet) {
+		f.DurationVar(&idle, "idle", 20*time.Second, "how long the agent idles while it is measured")
+		f.IntVar(&restarts, "restarts", 5, "how often it is restarted")
+	})
+	if err != nil {
+		return err
+	}
+	binary, err := os.Stat(r.Binary)
+	if err != nil {
+		return fmt.Errorf("stat the binary: %w", err)
+	}
+	var took []float64
+	var processor, resident float64
+	err = onCluster(ctx, cluster.Config{Binary: r.Binary, Nodes: 1, Engines: []string{"builtin"}}, func(c *cluster.Cluster) error {
+		from, err := markAfter(ctx, 5*time.Second, c.PIDs())
+		if err != nil {
+			return err
+		}
+		to, err := markAfter(ctx, idle, c.PIDs())
+		if err != nil {
+			return err
+		}
+		processor = 100 * (to.servers - from.servers).Seconds() / to.at.Sub(from.at).Seconds()
+		if resident, err = memory(c.Agents[0].PID(), "VmRSS"); err != nil {
+			return err
+		}
+		for range restarts {
+			d, err := restart(ctx, c.Agents[0])
+			if err != nil {
+				return err
+			}
+			took = append(took, d.Seconds())
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return r.Finish(nil, nil,
+		report.Goal{Name: "memory (RSS), idle", Value: resident / 1e6, Limit: 50, Unit: " MB"},
+		report.Goal{Name: "processor, idle", Value: processor, Limit: 1, Unit: " %", Note: fmt.Sprintf("of one core, over %s", idle)},
+		report.Goal{Name: "binary", Value: float64(binary.Size()) / 1e6, Limit: 30, Unit: " MB", Note: "built with -trimpath -ldflags=\"-s -w\""},
+		report.Goal{Name: "restart until a leader is known", Value: report.Median(took), Limit: 1, Unit: " s", Note: fmt.Sprintf("median of %d", restarts)},
+	)
+}
+
+// restart restarts the agent and returns the time from its start until it knows a leader.
+func restart(ctx context.Context, a *cluster.Agent) (time.Duration, error) {
+	if err := a.Stop(ctx); err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	if err := a.Start(); err != nil {
+		return 0, err
+	}
+	err := cluster.Until(ctx, 20*time.Second, "the agent knows a leader", func(ctx context.Context) error {
+		s, err := a.Client.Status(ctx, api.Stale())
+		if err == nil && (!s.Quorum || s.Central == nil) {
+			err = errors.New("it knows none")
+		}
+		return err
+	})
+	return time.Since(began), err
 }

@@ -7,13 +7,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// finish ends the load, collects what there is to know, and judges.
+// finish stops the load, collects the final state, and checks the history.
 func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 	stop, cancel := context.WithTimeout(ctx, stopWithin)
 	defer cancel()
@@ -54,7 +56,7 @@ func (r *runner) finish(ctx context.Context, before []world.Resources) error {
 	return r.judge(in)
 }
 
-// judge keeps the report beside the history, and what it was made from.
+// judge checks the history, and saves the report and its input in the run's directory.
 func (r *runner) judge(in history.Input) error {
 	report := history.Check(in)
 	for _, v := range report.Failed() {
@@ -84,8 +86,8 @@ func (r *runner) judge(in history.Input) error {
 	return nil
 }
 
-// stored stops the agents and reads what is on their disks: that must be what they
-// said, and the same everywhere.
+// stored stops the agents and reads their state from disk. It checks that each has the revision that it reported, and records the
+// state hashes for comparison.
 func (r *runner) stored(ctx context.Context, nodes []history.NodeState) error {
 	all, at, err := r.w.Stored(ctx)
 	if err != nil {
@@ -116,14 +118,57 @@ func (r *runner) leaders() ([]history.Leader, error) {
 	return out, nil
 }
 
-// deaths are agents that ended by themselves without a fault that makes them.
+// deaths fails the run if an agent exited without a fault that allows it.
 func (r *runner) deaths() {
 	for _, n := range r.w.Nodes {
 		for _, d := range n.Deaths() {
 			if d.Excused {
 				continue
 			}
-			r.result.fail("deaths", fmt.Sprintf("%s ended by itself with %d at %s: %s", d.Node, d.Code, d.At.Format(time.TimeOnly), d.Words))
+			r.result.fail("deaths", fmt.Sprintf("%s exited unexpectedly with code %d at %s: %s", d.Node, d.Code, d.At.Format(time.TimeOnly), d.Words))
 		}
 	}
+}
+
+// Idle connections are kept for a minute. A run that does not wait that long allows one leftover connection per session at each
+// end.
+const (
+	leakWithin = 100 * time.Second
+	leakSoon   = 5 * time.Second
+)
+
+// pooledPerPeer is how many connections to each other node an agent may add under load and then keep: those of Raft's pool, and
+// the one that doors share.
+const pooledPerPeer = 4
+
+// keepHeld saves each agent's goroutine stacks, connections and open files, for diagnosing a leak.
+func (r *runner) keepHeld(ctx context.Context) error {
+	var errs error
+	for _, n := range r.w.Nodes {
+		text, err := n.Client.Debug(ctx, api.DebugGoroutines)
+		if err == nil {
+			var conns []byte
+			conns, err = n.Connections()
+			text = append(conns, text...)
+		}
+		if err == nil {
+			var files []string
+			files, err = n.OpenFiles()
+			text = append([]byte(strings.Join(files, "\n")+"\n"), text...)
+		}
+		if err == nil {
+			err = os.WriteFile(filepath.Join(r.dir, n.Name+".held"), text, 0o644)
+		}
+		errs = errors.Join(errs, err)
+	}
+	return errs
+}
+
+// leaks waits until no agent holds more resources than before. The error names those that do.
+func (r *runner) leaks(ctx context.Context, before []world.Resources) error {
+	within, kept := leakWithin, pooledPerPeer*(len(r.w.Nodes)-1)
+	if !r.size.Long {
+		within, kept = leakSoon, 2*r.size.Sessions
+	}
+	return r.w.Leaks(ctx, before, kept, within)
 }

@@ -10,6 +10,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"strings"
 	"syscall"
 	"text/tabwriter"
+	"time"
 
 	"github.com/ushercluster/usher/scripts/lab/detection"
 	"github.com/ushercluster/usher/scripts/lab/load"
@@ -25,13 +27,14 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/night"
 	"github.com/ushercluster/usher/scripts/lab/plan"
 	"github.com/ushercluster/usher/scripts/lab/sessions"
+	"github.com/ushercluster/usher/scripts/lab/trial"
 	"github.com/ushercluster/usher/scripts/lab/world"
 	"github.com/ushercluster/usher/scripts/report"
 )
 
 func main() {
-	// The first thread stays with this goroutine, so that no other one takes it into a
-	// namespace: the process as a whole would count as a part of that.
+	// Pin the main thread to this goroutine. If another goroutine moved that thread into a namespace, the whole process would be
+	// listed as a member of it.
 	runtime.LockOSThread()
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
@@ -39,7 +42,7 @@ func main() {
 	os.Exit(report.Code(os.Stderr, "lab", err))
 }
 
-// writeRun is what agents call for a task: see load.Config.
+// writeRun is the subcommand that agents run as a task's program. See load.Config.Program.
 const writeRun = "write-run"
 
 // scenario is a run with a command line of its own.
@@ -73,7 +76,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	})
 }
 
-// here does what needs a world, unless this machine lacks something.
+// here removes leftovers and calls do, or reports a skip if this machine cannot run the laboratory.
 func here(ctx context.Context, out, progress io.Writer, do func() error) error {
 	if missing := world.Missing(); missing != "" {
 		fmt.Fprintln(out, "SKIPPED: "+missing)
@@ -85,7 +88,7 @@ func here(ctx context.Context, out, progress io.Writer, do func() error) error {
 	return do()
 }
 
-// list shows what there is to choose from.
+// list prints the available faults and sizes.
 func list(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, k := range plan.Kinds() {
@@ -109,4 +112,81 @@ func sweep(ctx context.Context, progress io.Writer) error {
 		fmt.Fprintln(progress, "removed what an earlier run left behind: "+l)
 	}
 	return err
+}
+
+// options holds the parsed command line.
+type options struct {
+	trial.Run
+	size   plan.Size
+	seed   uint64 // the first run's seed, incremented for each further run
+	kinds  []plan.Kind
+	chosen bool // --faults selected the kinds
+	nodes  int  // 0 for the size's default
+	runs   int
+	fresh  bool
+	whole  bool // no flag overrides the size's defaults
+}
+
+func parse(ctx context.Context, args []string, out, progress io.Writer) (o options, err error) {
+	size := "smoke"
+	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
+		size, args = args[0], args[1:]
+	}
+	var faults string
+	var steps, sessions int
+	o.Run, err = trial.Parse(ctx, "lab", args, out, progress, func(flags *flag.FlagSet) {
+		flags.StringVar(&faults, "faults", "", "only these faults, such as kill,pause (default: those of the size)")
+		flags.IntVar(&o.nodes, "nodes", 0, "nodes per cluster, 3 to 9 (default: depends on the size)")
+		flags.IntVar(&o.runs, "runs", 0, "number of runs; the default with --seed is one")
+		flags.IntVar(&steps, "steps", 0, "steps per run (default: depends on the size)")
+		flags.IntVar(&sessions, "sessions", -1, "number of sessions (default: depends on the size)")
+		flags.BoolVar(&o.fresh, "fresh", false, "start an interrupted release series from the beginning")
+	})
+	if err != nil {
+		return o, err
+	}
+	o.seed = o.Seed
+	return o, o.complete(size, faults, steps, sessions)
+}
+
+// complete checks what was given, and fills in what was not.
+func (o *options) complete(size, faults string, steps, sessions int) error {
+	var ok bool
+	if o.size, ok = plan.SizeOf(size); !ok {
+		return fmt.Errorf("%w: there is no size %q", report.ErrUsage, size)
+	}
+	switch {
+	case o.nodes != 0 && (o.nodes < 3 || o.nodes > 9):
+		return fmt.Errorf("%w: --nodes has to be 3 to 9", report.ErrUsage)
+	case o.runs < 0 || steps < 0:
+		return fmt.Errorf("%w: --runs and --steps have to be at least 1", report.ErrUsage)
+	}
+	o.whole = o.seed == 0 && faults == "" && o.nodes == 0 && o.runs == 0 && steps == 0 && sessions < 0
+	o.kinds = plan.Kinds()
+	if faults != "" {
+		o.kinds, o.chosen = nil, true
+		for name := range strings.SplitSeq(faults, ",") {
+			k, ok := plan.KindOf(strings.TrimSpace(name))
+			if !ok {
+				return fmt.Errorf("%w: there is no fault %q", report.ErrUsage, name)
+			}
+			o.kinds = append(o.kinds, k)
+		}
+	}
+	if o.runs == 0 {
+		o.runs = o.size.Runs
+		if o.seed != 0 {
+			o.runs = 1
+		}
+	}
+	if o.seed == 0 {
+		o.seed = uint64(time.Now().Unix())
+	}
+	if steps > 0 {
+		o.size.Steps = steps
+	}
+	if sessions >= 0 {
+		o.size.Sessions = sessions
+	}
+	return nil
 }

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/scripts/lab/plan"
@@ -56,7 +59,7 @@ type stepResult struct {
 	Whole   time.Duration `json:"whole"`   // and until all nodes had everything
 }
 
-// failure is a promise that was not kept, or a run that could not be brought to its end.
+// failure is a violated guarantee, or an error that aborted a run.
 type failure struct {
 	What string `json:"what"`
 	Why  string `json:"why"`
@@ -113,7 +116,7 @@ func (s *series) run(ctx context.Context) error {
 	return nil
 }
 
-// once is the i-th run. The error is of the laboratory itself.
+// once executes the i-th run. It returns an error only if the laboratory itself fails.
 func (s *series) once(ctx context.Context, i int) (result, error) {
 	seed := s.state.Seed + uint64(i)
 	p, err := plan.Make(seed, s.size, s.kinds, i, s.nodes, s.chosen)
@@ -142,7 +145,7 @@ func (s *series) once(ctx context.Context, i int) (result, error) {
 	return r.result, os.RemoveAll(dir)
 }
 
-// line tells what became of a run.
+// line prints a run's result.
 func (s *series) line(i int, r result, dir string) {
 	verdict := "passed"
 	if len(r.Failed) > 0 {
@@ -195,8 +198,7 @@ func short(d time.Duration) string { return d.Round(10 * time.Millisecond).Strin
 
 func (s *series) file() string { return filepath.Join(s.Dir, s.size.Name+".json") }
 
-// kept reports whether the series is one that goes on after an interruption. One that
-// repeats a run, or tries something, neither takes it up nor touches what is kept of it.
+// kept reports whether the series can be resumed. A series with custom flags neither reads nor changes the saved state.
 func (s *series) kept() bool { return s.size.Name == "release" && s.whole }
 
 // resume takes up an interrupted series of this size, if it was of the same binary.
@@ -232,7 +234,7 @@ func (s *series) save() error {
 	return writeJSON(s.file(), s.state)
 }
 
-// forget ends a series that is complete, whether its runs passed or not.
+// forget deletes the saved state of a completed series, whether or not it passed.
 func (s *series) forget() error {
 	if !s.kept() {
 		return nil
@@ -255,4 +257,68 @@ func writeJSON(name string, v any) error {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil
+}
+
+// report prints what all runs together have shown.
+func (s *series) report() error {
+	facts := []string{fmt.Sprintf("size %s, begun %s", s.size.Name, s.state.Began.Format("2006-01-02 15:04 MST"))}
+	skipped := map[string]bool{}
+	for _, r := range s.state.Results {
+		for _, line := range r.Skipped {
+			skipped[line] = true
+		}
+	}
+	for _, line := range slices.Sorted(maps.Keys(skipped)) {
+		facts = append(facts, "SKIPPED: "+line)
+	}
+	return s.Finish(facts, []report.Table{s.runTable(), s.faultTable()})
+}
+
+func (s *series) runTable() report.Table {
+	t := report.Table{Head: []string{"seed", "verdict", "nodes", "steps", "acknowledged", "write after healing, median", "at most", "longest outage of writes", "took"}, Left: 2}
+	for _, r := range s.state.Results {
+		written := r.times(func(s stepResult) time.Duration { return s.Written })
+		verdict := "passed"
+		if len(r.Failed) > 0 {
+			var what []string
+			for _, f := range r.Failed {
+				what = append(what, f.What)
+			}
+			verdict = "FAILED: " + strings.Join(slices.Compact(what), ", ")
+		}
+		t.Rows = append(t.Rows, []string{fmt.Sprint(r.Seed), verdict, fmt.Sprint(r.Nodes), fmt.Sprint(len(r.Steps)), fmt.Sprint(r.Acknowledged),
+			short(report.Median(written)), short(most(written)), short(most(r.Outages)), r.Took.Round(time.Second).String()})
+	}
+	return t
+}
+
+// faultTable counts faults. Times are of steps that had the fault, alone or with another.
+func (s *series) faultTable() report.Table {
+	t := report.Table{Head: []string{"fault", "times", "write after healing, median", "at most", "whole, median", "at most"}, Left: 1}
+	for _, k := range plan.Kinds() {
+		times := 0
+		var written, whole []time.Duration
+		for _, r := range s.state.Results {
+			times += r.Faults[k.Name]
+			for _, step := range r.Steps {
+				if step.has(k.Name) {
+					written, whole = append(written, step.Written), append(whole, step.Whole)
+				}
+			}
+		}
+		if times > 0 {
+			t.Rows = append(t.Rows, []string{k.Name, fmt.Sprint(times), short(report.Median(written)), short(most(written)), short(report.Median(whole)), short(most(whole))})
+		}
+	}
+	return t
+}
+
+// has reports whether the step's description names the fault.
+func (s stepResult) has(fault string) bool {
+	for part := range strings.SplitSeq(s.What, " with ") {
+		if name, _, _ := strings.Cut(part, " "); name == fault {
+			return true
+		}
+	}
+	return false
 }

@@ -7,14 +7,18 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// proxy is a program that ends TLS in front of all doors.
+// proxy describes a third-party proxy that terminates TLS in front of the doors.
 type proxy struct {
 	name  string
-	files []string // its configuration, as the page names it; the one that it is started with first
-	// start writes what stands around the configuration on a fresh installation, and returns the
-	// arguments that run the program in the foreground.
+	files []string // its configuration files as the manual names them, main file first
+	// start writes the surrounding configuration of a fresh installation, and returns the arguments that run the proxy in the
+	// foreground.
 	start func(at place, file string) ([]string, error)
 }
 
@@ -59,7 +63,7 @@ func startHAProxy(at place, file string) ([]string, error) {
 	return []string{"-db", "-f", around, "-f", file}, os.WriteFile(around, []byte(text), 0o600)
 }
 
-// startCaddy tells it ports that are free here in place of 80 and 443.
+// startCaddy configures a free port instead of 80 and 443.
 func startCaddy(at place, file string) ([]string, error) {
 	around := filepath.Join(at.dir, "ports.caddyfile")
 	host, port, err := net.SplitHostPort(at.listen)
@@ -72,4 +76,66 @@ func startCaddy(at place, file string) ([]string, error) {
 
 func startTraefik(_ place, file string) ([]string, error) {
 	return []string{"--configFile=" + file}, nil
+}
+
+// page is the manual page whose configurations are tested. Each begins with a comment that gives its path.
+const page = "docs/proxies.md"
+
+var block = regexp.MustCompile("(?s)\n```[a-z]*\n# (/[^ \n]+)([^\n]*\n.*?)\n```\n")
+
+// examples are the configurations of the page, by path.
+func examples() (map[string]string, error) {
+	text, err := os.ReadFile(page)
+	if err != nil {
+		return nil, fmt.Errorf("read the examples: %w", err)
+	}
+	out := map[string]string{}
+	for _, m := range block.FindAllStringSubmatch(string(text), -1) {
+		out[m[1]] = "#" + m[2] + "\n"
+	}
+	return out, nil
+}
+
+// manuals returns the configurations that the proxies' own manuals recommend for WebSocket applications, with nothing specific to
+// usher.
+func manuals() (map[string]string, error) {
+	out := map[string]string{}
+	for _, p := range proxies {
+		for _, path := range p.files {
+			text, err := os.ReadFile(filepath.Join("scripts/proxies/manual", filepath.Base(path)))
+			if err != nil {
+				return nil, fmt.Errorf("read the manual's configuration: %w", err)
+			}
+			out[path] = string(text)
+		}
+	}
+	return out, nil
+}
+
+// place holds the directory and addresses with which a configuration is tested.
+type place struct {
+	dir    string
+	listen string // host:port
+	doors  []string
+	cert   cluster.Certificate
+}
+
+// write saves a configuration, with the example's addresses, names and paths replaced by the test's.
+func (at place) write(path, text string) (string, error) {
+	file := filepath.Join(at.dir, filepath.Base(path))
+	pairs := []string{
+		"/etc/haproxy/bi.example.com.pem", at.cert.Both, "/etc/ssl/bi.example.com.pem", at.cert.Cert, "/etc/ssl/bi.example.com.key", at.cert.Key,
+		"/etc/traefik/usher.yml", filepath.Join(at.dir, "usher.yml"), "bi.example.com", cluster.ServerName,
+		"listen 443", "listen " + at.listen, "bind :443", "bind " + at.listen, `address: ":443"`, fmt.Sprintf("address: %q", at.listen),
+	}
+	for i, door := range at.doors {
+		pairs = append(pairs, fmt.Sprintf("10.0.0.%d:8080", i+1), door)
+	}
+	text = strings.NewReplacer(pairs...).Replace(text)
+	for _, left := range []string{"10.0.0.", "/etc/", "example"} {
+		if i := strings.Index(text, left); i >= 0 {
+			return "", fmt.Errorf("%s names %q, which scripts/proxies cannot replace", path, strings.Fields(text[i:])[0])
+		}
+	}
+	return file, os.WriteFile(file, []byte(text), 0o600)
 }

@@ -1,28 +1,33 @@
 package main
 
 import (
+	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"unicode"
 )
 
-// errUnknown means that a person has to read the licence, and to teach it to this program.
+// errUnknown means that a maintainer must review the license and add it to texts.
 var errUnknown = errors.New("unknown licence")
 
-// text is how a licence is recognised.
+// text describes how to recognize a license.
 type text struct {
 	spdx string
-	says string // words that stand once in each copy of it, and in no other licence
-	also string // more such words, if says is not enough to tell it from the next in the table
-	size int    // words of the longest copy seen, with its title and the owners' names
+	says string // a distinctive phrase that occurs once in each copy
+	also string // a second phrase, if needed to distinguish it from the next entry
+	size int    // word count of the longest known copy, including title and copyright holders
 }
 
-// texts are the licences that may be linked into usher. What they ask for is to hand on their text,
-// the NOTICE beside it, and (MPL-2.0) the source of the very files that they cover.
+// texts lists the licenses that dependencies may have. They require distributing their text, any NOTICE file, and, for MPL-2.0, the
+// source of the covered files.
 var texts = []text{
 	{spdx: "MIT", says: "permission is hereby granted free of charge to any person obtaining a copy", size: 185},
 	{spdx: "BSD-3-Clause", says: "redistribution and use in source and binary forms", also: "be used to endorse or promote products derived from", size: 245},
@@ -33,8 +38,8 @@ var texts = []text{
 	{spdx: "MPL-2.0", says: "this source code form is subject to the terms of the mozilla public license v 2 0", size: 2550},
 }
 
-// identify names the licences in a LICENSE file, as an SPDX expression. A file with many more
-// words than its licences have is unknown: it may hold a condition of its own.
+// identify returns the licenses in a LICENSE file as an SPDX expression. A file that is much longer than its licenses is rejected,
+// because it may add conditions.
 func identify(file string) (string, error) {
 	words := strings.FieldsFunc(strings.ToLower(file), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	rest, size := strings.Join(words, " "), 0
@@ -49,7 +54,7 @@ func identify(file string) (string, error) {
 		}
 		found = append(found, t.spdx)
 		size += copies * t.size
-		rest = strings.Replace(rest, t.says, "", copies) // what the next in the table may not count again
+		rest = strings.Replace(rest, t.says, "", copies) // so that the next entry does not match the same copies
 	}
 	if len(found) == 0 {
 		return "", errUnknown
@@ -60,8 +65,8 @@ func identify(file string) (string, error) {
 	return strings.Join(found, " AND "), nil
 }
 
-// licenseOf identifies the licence of the module in dir by the LICENSE file in its root. Two
-// such files are unknown: whether both hold, or one may choose, they do not say.
+// licenseOf identifies a module's license from the LICENSE file in dir. Several such files are an error, because it is unclear
+// whether all apply or they are alternatives.
 func licenseOf(dir string) (string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -85,4 +90,78 @@ func licenseOf(dir string) (string, error) {
 		return "", fmt.Errorf("%s: %w", path, err)
 	}
 	return spdx, nil
+}
+
+// module is a Go module that is linked into a binary.
+type module struct {
+	Path, Version string
+	Dir           string // where its source lies, in the module cache
+	Main          bool
+
+	license string // an SPDX expression
+}
+
+// linkedModules lists what ./cmd/usher holds on these platforms, ordered by path, without usher
+// itself. It needs no network if the module cache is filled.
+func linkedModules(ctx context.Context, targets []string) ([]module, error) {
+	known := make(map[string]module)
+	for _, target := range targets {
+		if err := addModules(ctx, known, target); err != nil {
+			return nil, fmt.Errorf("list the modules for %s: %w", target, err)
+		}
+	}
+	var all []module
+	for _, m := range known {
+		spdx, err := licenseOf(m.Dir)
+		if err != nil {
+			return nil, fmt.Errorf("%s %s: %w", m.Path, m.Version, err)
+		}
+		m.license = spdx
+		all = append(all, m)
+	}
+	slices.SortFunc(all, func(a, b module) int { return cmp.Compare(a.Path, b.Path) })
+	return all, nil
+}
+
+func addModules(ctx context.Context, known map[string]module, target string) error {
+	system, processor, _ := strings.Cut(target, "/")
+	cmd := exec.CommandContext(ctx, "go", "list", "-deps", "-json=Module", "./cmd/usher")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+processor)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return err
+	}
+	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
+		var p struct{ Module *module }
+		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if p.Module != nil && !p.Module.Main {
+			known[p.Module.Path] = *p.Module
+		}
+	}
+}
+
+const head = `# Licences
+
+usher itself is under the [Apache License 2.0](../LICENSE). A released binary also holds code of
+Go's own library (BSD-3-Clause) and of these modules; some are in the binaries of one system only.
+The names are [SPDX](https://spdx.org/licenses/)'s, read from the LICENSE file in each module's root.
+` + "`./scripts/licenses.sh`" + ` writes this page, and refuses a licence that it does not know.
+
+| module | version | licence |
+|---|---|---|
+`
+
+// page renders docs/licenses.md.
+func page(linked []module) string {
+	var b strings.Builder
+	b.WriteString(head)
+	for _, m := range linked {
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", m.Path, m.Version, m.license)
+	}
+	return b.String()
 }

@@ -4,6 +4,7 @@ package abuse
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -12,6 +13,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,21 +25,21 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// abuseTask is what the process of abusers is told.
+// abuseTask configures the abusers' process.
 type abuseTask struct {
 	Kind     kind
 	Address  string
-	Cert     string // file; "": without TLS
+	Cert     string // path of the certificate; empty for no TLS
 	Count    int
 	CPU      float64
 	Strength float64
 }
 
-// largePath is answered with some 100 KiB.
+// largePath returns a response of about 100 KiB.
 const largePath = "/doc/sales/api/query?limit=400"
 
-// ownAddress is where abusers come from, the first of them: not from that of honest users, which the door would
-// take them for. All of 127.0.0.0/8 is this machine.
+// ownAddress returns the abusers' nth source address in the loopback range. It differs from the honest users' address, so that the
+// door can tell them apart.
 func ownAddress(n int) net.IP { return net.IPv4(127, 0, 0, byte(2+n)) } //nolint:gosec // there are few
 
 // Pauses of abusers.
@@ -45,22 +47,22 @@ const (
 	dribble = time.Second            // between the bytes of slow clients
 	again   = 200 * time.Millisecond // before a connection that was ended is opened again
 
-	beginWithin = time.Minute // all of them
+	beginWithin = time.Minute // time limit for all abusers to start
 )
 
-// abusers are all of a process.
+// abusers holds the state that all abusive connections of the process share.
 type abusers struct {
 	abuseTask
-	tally    tally // zero is ready
+	tally    tally // the zero value is ready to use
 	governor *governor
-	tls      *tls.Config // nil: without
+	tls      *tls.Config // nil for no TLS
 	cookie   string
 	dialled  atomic.Int64
-	attempts atomic.Int64  // connections that were not taken, and acts
-	there    chan struct{} // closed when there were enough of them that all have begun
+	attempts atomic.Int64  // counts abusive actions and refused connections
+	there    chan struct{} // closed once attempts shows that all abusers have started
 }
 
-// did counts acts, or attempts.
+// did counts n abusive actions or refused connections.
 func (a *abusers) did(n int) {
 	all := int64(a.Kind.all(a.Count))
 	if now := a.attempts.Add(int64(n)); now >= all && now-int64(n) < all {
@@ -68,9 +70,9 @@ func (a *abusers) did(n int) {
 	}
 }
 
-// beAbusers abuses until in ends. It prints a line once all connections were tried, and the
-// outcome at the end.
-func beAbusers(text string, in io.Reader, out io.Writer) error {
+// runAbusers runs the abusers until in is closed. It prints one line once all connections have been attempted, and the outcome at
+// the end.
+func runAbusers(text string, in io.Reader, out io.Writer) error {
 	a := &abusers{there: make(chan struct{})}
 	if err := json.Unmarshal([]byte(text), &a.abuseTask); err != nil {
 		return fmt.Errorf("read the task: %w", err)
@@ -109,13 +111,13 @@ func beAbusers(text string, in io.Reader, out io.Writer) error {
 	if err := w.Flush(); err != nil {
 		cancel()
 		running.Wait()
-		return fmt.Errorf("say that all are there: %w", err)
+		return fmt.Errorf("report that the abusers have started: %w", err)
 	}
 	running.Wait()
 	return json.NewEncoder(out).Encode(a.tally.outcome())
 }
 
-// login opens the one session of all abusers: to open sessions is another abuse.
+// login opens one session that all abusers share, because opening many sessions would be a different kind of abuse.
 func (a *abusers) login(ctx context.Context) error {
 	way := &http.Transport{DisableKeepAlives: true}
 	scheme := "http://"
@@ -142,12 +144,12 @@ func (a *abusers) login(ctx context.Context) error {
 	return nil
 }
 
-// again keeps one connection, which is opened again when it is ended.
+// again keeps one abusive connection open, reconnecting whenever it is closed.
 func (a *abusers) again(ctx context.Context) {
 	for ctx.Err() == nil {
 		n := 0
 		if a.Kind.Hold && a.Kind.Many == 1 || a.Kind.Crowd {
-			n = 1 // the connections are the abuse, and as many a second as that may be
+			n = 1 // connecting is itself the abuse, so the rate limit applies to it
 		}
 		if a.governor.take(ctx, n) != nil {
 			return
@@ -186,9 +188,8 @@ func (a *abusers) connect(ctx context.Context) (net.Conn, error) {
 	return tc, nil
 }
 
-// narrow makes the kernels at both ends keep little of what is not read: a small window, and
-// segments as they are beyond one machine. On loopback they are so large that megabytes would
-// have to be asked for before the door notices anything, which would be another abuse.
+// narrow shrinks the socket buffers at both ends by setting a small receive window and a realistic segment size. With loopback's
+// defaults, a client would have to request megabytes before the door's writes block, which would be a different kind of abuse.
 func narrow(_, _ string, c syscall.RawConn) error {
 	var err error
 	cerr := c.Control(func(fd uintptr) {
@@ -200,7 +201,7 @@ func narrow(_, _ string, c syscall.RawConn) error {
 	return errors.Join(cerr, err)
 }
 
-// abuse is what is done with one connection, which it closes. It says how that ended.
+// abuse carries out the abuse on c, closes it, and returns a description of how the connection ended.
 func (a *abusers) abuse(ctx context.Context, c net.Conn) string {
 	defer c.Close()
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
@@ -217,7 +218,7 @@ func (a *abusers) abuse(ctx context.Context, c net.Conn) string {
 	return howEnded(err)
 }
 
-// endError is an end that says more than the connection's.
+// endError gives a more specific reason for the end of a connection than the network error does.
 type endError string
 
 func (e endError) Error() string { return string(e) }
@@ -233,4 +234,168 @@ func howEnded(err error) string {
 		return "reset"
 	}
 	return fmt.Sprintf("failed (%v)", err)
+}
+
+// pipelined is the number of large responses that a slow reader requests at once, enough to fill the socket buffers.
+const pipelined = 3
+
+// announced is the Content-Length of bodies that never arrive in full. It is small enough that the door buffers the body before it
+// contacts the engine.
+const announced = 60000
+
+func (a *abusers) head(method, path, more string) string {
+	return method + " " + path + " HTTP/1.1\r\nHost: " + cluster.ServerName + "\r\nCookie: " + a.cookie + "\r\n" + more
+}
+
+// abuseH1 runs one slow HTTP/1.1 client.
+func (a *abusers) abuseH1(ctx context.Context, c net.Conn) error {
+	a.did(1)
+	a.tally.did(1)
+	a.tally.hold(1)
+	defer a.tally.hold(-1)
+	switch strings.TrimSuffix(a.Kind.Name, "-tls") {
+	case "slow-head":
+		return a.drip(ctx, c, a.head("GET", "/doc/sales", "X-Slow: "))
+	case "slow-body":
+		return a.drip(ctx, c, a.head("POST", "/doc/sales", "Content-Length: 60000\r\n\r\n"))
+	default:
+		return a.readSlowly(ctx, c)
+	}
+}
+
+// drip sends beginning and then one byte at a time, until the door closes the connection.
+func (a *abusers) drip(ctx context.Context, c net.Conn, beginning string) error {
+	answer := make(chan error, 1)
+	go func() { answer <- a.answer(c) }()
+	_, err := io.WriteString(c, beginning)
+	for err == nil {
+		select {
+		case err = <-answer:
+			return err
+		default:
+		}
+		if err = cluster.Sleep(ctx, dribble); err == nil {
+			_, err = io.WriteString(c, "x")
+		}
+	}
+	if cause := <-answer; cause != nil { // the reader returns when ctx closes the connection
+		return cause
+	}
+	return err
+}
+
+// answer reads the door's response until the connection closes, and records its status.
+func (a *abusers) answer(c net.Conn) error {
+	b, err := io.ReadAll(io.LimitReader(c, 1<<20))
+	if status, ok := bytes.CutPrefix(b, []byte("HTTP/1.1 ")); ok && len(status) > 3 {
+		a.tally.answered(string(status[:3]))
+		return endError("answered " + string(status[:3]))
+	}
+	if err == nil {
+		err = io.EOF
+	}
+	return err
+}
+
+// readSlowly requests large responses and reads them very slowly.
+func (a *abusers) readSlowly(ctx context.Context, c net.Conn) error {
+	one := a.head("GET", largePath, "\r\n")
+	sent := make(chan error, 1)
+	go func() {
+		_, err := io.WriteString(c, strings.Repeat(one, pipelined))
+		sent <- err
+	}()
+	defer func() { _ = c.Close(); <-sent }()
+	b := make([]byte, 512)
+	for {
+		if _, err := c.Read(b); err != nil {
+			return err
+		}
+		if err := cluster.Sleep(ctx, dribble); err != nil {
+			return err
+		}
+	}
+}
+
+// behind limits how much lost time the governor makes up for with a burst.
+const behind = 50 * time.Millisecond
+
+// governor limits the abusers' total actions per second and their share of a core.
+type governor struct {
+	rate  float64
+	share float64
+	cpu   func() time.Duration // returns the process's CPU time so far
+	began time.Time
+
+	mu   sync.Mutex
+	next time.Time // earliest time of the next action
+}
+
+// take waits until n more actions are allowed. It returns an error if ctx ends first.
+func (g *governor) take(ctx context.Context, n int) error {
+	now := time.Now()
+	g.mu.Lock()
+	at := g.schedule(now, n)
+	g.mu.Unlock()
+	wait := max(at.Sub(now), requiredPause(now.Sub(g.began), g.cpu(), g.share))
+	if wait <= 0 {
+		return ctx.Err()
+	}
+	t := time.NewTimer(wait)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// schedule reserves n actions and returns the time at which they may start. The caller must hold g.mu.
+func (g *governor) schedule(now time.Time, n int) time.Time {
+	if late := now.Add(-behind); g.next.Before(late) {
+		g.next = late
+	}
+	at := g.next
+	g.next = g.next.Add(time.Duration(float64(n) / g.rate * float64(time.Second)))
+	return at
+}
+
+// requiredPause returns how long a process must sleep to bring its average CPU use down to share.
+func requiredPause(elapsed, cpu time.Duration, share float64) time.Duration {
+	return max(0, time.Duration(float64(cpu)/share)-elapsed)
+}
+
+// slice is the interval at which the CPU burner wakes up, which is about as often as the abusers do.
+const slice = 5 * time.Millisecond
+
+// burn uses the fraction of a core given in text until in is closed.
+func burn(text string, in io.Reader) error {
+	share, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return fmt.Errorf("parse the CPU share: %w", err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		_, _ = io.Copy(io.Discard, in)
+		cancel()
+	}()
+	for began := time.Now(); ctx.Err() == nil; {
+		until := ownTime() + time.Duration(share*float64(slice))
+		for ownTime() < until {
+		}
+		wait := requiredPause(time.Since(began), ownTime(), share)
+		_ = cluster.Sleep(ctx, max(wait, time.Millisecond)) // the loop condition checks ctx
+	}
+	return nil
+}
+
+// ownTime returns the CPU time that this process has used.
+func ownTime() time.Duration {
+	var ts unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &ts); err != nil {
+		return 0 // this clock always exists
+	}
+	return time.Duration(ts.Nano())
 }

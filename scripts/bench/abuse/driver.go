@@ -3,13 +3,21 @@
 package abuse
 
 import (
+	"bufio"
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/shirou/gopsutil/v4/process"
@@ -18,7 +26,7 @@ import (
 	"github.com/ushercluster/usher/scripts/report"
 )
 
-// driver goes through the kinds of abuse.
+// driver runs one experiment for each kind of abuse.
 type driver struct {
 	*report.Run
 	options
@@ -27,7 +35,7 @@ type driver struct {
 	door  cluster.Certificate
 }
 
-// all measures each kind on an agent of its own.
+// all measures each kind on a new agent.
 func (d *driver) all(ctx context.Context) ([]result, error) {
 	var err error
 	if d.door, err = cluster.NewCertificate(d.dir); err != nil {
@@ -49,7 +57,7 @@ func (d *driver) all(ctx context.Context) ([]result, error) {
 	return out, nil
 }
 
-// makeDocument writes a document of which 400 rows are some 100 KiB.
+// makeDocument writes a document in which 400 rows take about 100 KiB.
 func makeDocument(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return fmt.Errorf("make a directory: %w", err)
@@ -65,8 +73,8 @@ func makeDocument(dir string) error {
 	return nil
 }
 
-// engine starts the built-in engine, or for a crowd that of beEngine, in a process of its own: what its answers take is not
-// the agent's memory.
+// engine starts the built-in engine, or runEngine for a crowd. It is a separate process, so that its memory is not attributed to the
+// agent.
 func (d *driver) engine(ctx context.Context, k kind, dir string) (*cluster.Process, string, error) {
 	free, err := cluster.FreePorts(ctx, 1)
 	if err != nil {
@@ -84,7 +92,7 @@ func (d *driver) engine(ctx context.Context, k kind, dir string) (*cluster.Proce
 	return p, free[0], p.StartAt(ctx, free[0])
 }
 
-// one measures one kind.
+// one measures one kind of abuse.
 func (d *driver) one(ctx context.Context, k kind) (r result, err error) {
 	dir, err := os.MkdirTemp(d.dir, k.Name+"-")
 	if err != nil {
@@ -117,7 +125,7 @@ func (d *driver) one(ctx context.Context, k kind) (r result, err error) {
 	}
 	r, err = x.run(ctx)
 	if err = errors.Join(err, honest.end(nil)); err != nil {
-		return r, fmt.Errorf("%w; the agent's last words:\n%s", err, u.Agents[0].Words())
+		return r, fmt.Errorf("%w; end of the agent's log:\n%s", err, u.Agents[0].Words())
 	}
 	return r, nil
 }
@@ -133,7 +141,7 @@ type experiment struct {
 
 func (x *experiment) run(ctx context.Context) (result, error) {
 	r := result{Kind: x.kind, Needed: x.kind.needed(x.count)}
-	if err := x.honest.ask(&latencies{}); err != nil { // sessions are open
+	if err := x.honest.ask(&latencies{}); err != nil { // waits until the sessions are open
 		return r, err
 	}
 	rest := func() error { return cluster.Sleep(ctx, x.time) }
@@ -145,7 +153,7 @@ func (x *experiment) run(ctx context.Context) (result, error) {
 		{&r.Alone, rest},
 		{&r.During, func() error { return x.abused(ctx, &r) }},
 		{&r.After, rest},
-		{&r.Control, func() error { return x.burnt(ctx, r.AbuserCPU) }},
+		{&r.Control, func() error { return x.runControl(ctx, r.AbuserCPU) }},
 	}
 	for _, s := range steps {
 		if err := x.phase(ctx, s.into, s.do); err != nil {
@@ -155,20 +163,20 @@ func (x *experiment) run(ctx context.Context) (result, error) {
 	return r, nil
 }
 
-// phase does something while honest users go on, and tells how they fared.
+// phase calls do and records in p the honest users' latencies, the CPU use and the agent's memory during the call.
 func (x *experiment) phase(ctx context.Context, p *phase, do func() error) error {
 	watched, stop := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() { p.RSS = x.watch(watched) })
 	began := time.Now()
-	agent, err := cluster.Processor(ctx, x.agent.PID())
-	users, err2 := cluster.Processor(ctx, x.honest.pid())
+	agent, err := cluster.CPUTime(ctx, x.agent.PID())
+	users, err2 := cluster.CPUTime(ctx, x.honest.pid())
 	if err = errors.Join(err, err2); err == nil {
 		err = do()
 	}
 	elapsed := time.Since(began)
-	agentAfter, err2 := cluster.Processor(ctx, x.agent.PID())
-	usersAfter, err3 := cluster.Processor(ctx, x.honest.pid())
+	agentAfter, err2 := cluster.CPUTime(ctx, x.agent.PID())
+	usersAfter, err3 := cluster.CPUTime(ctx, x.honest.pid())
 	p.AgentCPU, p.HonestCPU = (agentAfter-agent).Seconds()/elapsed.Seconds(), (usersAfter-users).Seconds()/elapsed.Seconds()
 	stop()
 	watching.Wait()
@@ -178,7 +186,7 @@ func (x *experiment) phase(ctx context.Context, p *phase, do func() error) error
 	return x.honest.ask(&p.Latencies)
 }
 
-// watch is the most resident memory of the agent until ctx ends.
+// watch samples the agent's resident memory until ctx ends, and returns the peak.
 func (x *experiment) watch(ctx context.Context) (most uint64) {
 	for {
 		if p, err := process.NewProcess(int32(x.agent.PID())); err == nil {
@@ -192,7 +200,7 @@ func (x *experiment) watch(ctx context.Context) (most uint64) {
 	}
 }
 
-// abused is the time of the abuse: until all abusers have begun, and then a phase.
+// abused starts the abusers, waits until all have begun, and lets them run for one phase.
 func (x *experiment) abused(ctx context.Context, r *result) error {
 	abusers, err := start(ctx, "abusers", x.abuse)
 	if err != nil {
@@ -210,17 +218,123 @@ func (x *experiment) abused(ctx context.Context, r *result) error {
 	if err == nil && x.kind.Crowd {
 		err = x.honest.ask(&r.Staying)
 	}
-	took, err2 := cluster.Processor(ctx, abusers.pid())
+	took, err2 := cluster.CPUTime(ctx, abusers.pid())
 	r.Lasted = time.Since(began)
 	r.AbuserCPU = took.Seconds() / r.Lasted.Seconds()
 	return errors.Join(err, err2, abusers.end(&r.Outcome))
 }
 
-// burnt has a process take what the abusers took.
-func (x *experiment) burnt(ctx context.Context, share float64) error {
+// runControl runs the control phase, in which a process burns the given share of a core.
+func (x *experiment) runControl(ctx context.Context, share float64) error {
 	burner, err := start(ctx, "burner", max(share, 0.001))
 	if err != nil {
 		return err
 	}
 	return errors.Join(cluster.Sleep(ctx, x.time), burner.end(nil))
+}
+
+// childWithin is the time limit for a child to respond or exit.
+const childWithin = 90 * time.Second
+
+// child is a process of this program in another role. It exits when its standard input closes, so it cannot outlive the driver.
+type child struct {
+	cmd   *exec.Cmd
+	in    io.WriteCloser
+	out   *bufio.Reader
+	words strings.Builder
+}
+
+// start starts a child and passes it task as JSON. The child is killed when ctx ends.
+func start(ctx context.Context, role string, task any) (*child, error) {
+	text, err := json.Marshal(task)
+	if err != nil {
+		return nil, fmt.Errorf("write the task: %w", err)
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("find this program: %w", err)
+	}
+	c := &child{cmd: exec.CommandContext(ctx, self, "abuse", role, string(text))}
+	c.cmd.Stderr = &c.words
+	c.cmd.WaitDelay = time.Second
+	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // only the driver receives Ctrl-C
+	if c.in, err = c.cmd.StdinPipe(); err != nil {
+		return nil, fmt.Errorf("make a pipe: %w", err)
+	}
+	out, err := c.cmd.StdoutPipe()
+	if err != nil {
+		return nil, fmt.Errorf("make a pipe: %w", err)
+	}
+	c.out = bufio.NewReader(out)
+	if err := c.cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start %s: %w", role, err)
+	}
+	return c, nil
+}
+
+func (c *child) pid() int { return c.cmd.Process.Pid }
+
+// line reads the child's next line of output.
+func (c *child) line() (string, error) {
+	late := time.AfterFunc(childWithin, func() { _ = c.cmd.Process.Kill() })
+	defer late.Stop()
+	s, err := c.out.ReadString('\n')
+	if err != nil {
+		return "", fmt.Errorf("a child ended or was too slow: %w", err)
+	}
+	return s, nil
+}
+
+// ask reads the child's results since the previous call into out.
+func (c *child) ask(out any) error {
+	if _, err := io.WriteString(c.in, "mark\n"); err != nil {
+		return fmt.Errorf("ask a child: %w", err)
+	}
+	return c.read(out)
+}
+
+func (c *child) read(out any) error {
+	s, err := c.line()
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal([]byte(s), out); err != nil {
+		return fmt.Errorf("decode a child's results: %w", err)
+	}
+	return nil
+}
+
+// end stops the child and waits for it. If out is not nil, it receives the child's final report.
+func (c *child) end(out any) error {
+	err := c.in.Close()
+	if out != nil && err == nil {
+		err = c.read(out)
+	}
+	late := time.AfterFunc(childWithin, func() { _ = c.cmd.Process.Kill() })
+	defer late.Stop()
+	_, _ = io.Copy(io.Discard, c.out)
+	if err = errors.Join(err, c.cmd.Wait()); err != nil {
+		return fmt.Errorf("%w: %s", err, strings.TrimSpace(c.words.String()))
+	}
+	return nil
+}
+
+// runEngine serves precomputed responses of the same sizes as the built-in engine's. Under a crowd, the built-in engine would use
+// more CPU than the door, and the benchmark would measure the engine instead.
+func runEngine(ctx context.Context, address string) error {
+	large := bytes.Repeat([]byte("note "), 22<<10)
+	s := &http.Server{Addr: address, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body := large[:1500]
+		if r.RequestURI == largePath {
+			body = large
+		}
+		w.Header().Set("Content-Type", "text/plain")
+		w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+		_, _ = w.Write(body) // the door may have given up
+	})}
+	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
+	if err := s.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
 }

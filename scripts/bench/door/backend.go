@@ -4,8 +4,11 @@ package door
 
 import (
 	"bytes"
+	"crypto/sha1"
+	"encoding/base64"
 	"errors"
 	"fmt"
+	"iter"
 	"net/netip"
 	"os"
 	"runtime"
@@ -16,17 +19,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// backend is the engine behind every proxy. It answers /bytes/N with N bytes,
-// /chunked/N with N bytes in 16 chunks, /echo with a WebSocket that echoes, /user with the
-// name that the door tells, and anything else with a line; also below the path of a document.
-// Each answer is made once and written in one piece where the kernel takes it.
+// backend is the engine behind every proxy. /bytes/N returns N bytes, /chunked/N returns N bytes in 16 chunks, /echo is an echoing
+// WebSocket, /user returns the user name that the door sent, and any other path returns one line. The same paths work under
+// documentPath. Each response is built once, and sent in a single write if the socket accepts it.
 type backend struct {
 	*loop
 	listener int
 	answers  map[string][]byte // by path
 }
 
-// serveBackend listens at the address until the driver is gone.
+// serveBackend serves at address until the driver process exits.
 func serveBackend(address string) error {
 	runtime.LockOSThread()
 	l, err := openLoop()
@@ -54,7 +56,7 @@ func serveBackend(address string) error {
 	return b.run(func(time.Time) (bool, error) { return os.Getppid() != driver, nil })
 }
 
-// ready accepts.
+// ready accepts pending connections.
 func (b *backend) ready() error {
 	for {
 		fd, _, err := unix.Accept4(b.listener, unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC)
@@ -76,18 +78,18 @@ func (b *backend) ready() error {
 	}
 }
 
-// served is a connection of a proxy.
+// served is a connection from a proxy.
 type served struct {
 	b      *backend
 	fd     int
-	in     []byte // the beginning of something that is not whole
-	drain  int    // bytes of the request's body that are missing
+	in     []byte // buffers an incomplete request or frame
+	drain  int    // bytes of the request body still to be read
 	out    []byte // what is still to be written
-	next   []byte // the answer, when the body has come
-	socket bool   // frames instead of requests
+	next   []byte // the response to send once the body has arrived
+	socket bool   // upgraded to a WebSocket
 }
 
-// ready serves until there is nothing more. A proxy may close whenever it likes.
+// ready serves the connection until it would block. A proxy may close it at any time, which is not an error.
 func (s *served) ready() error {
 	if !s.flush() {
 		s.b.drop(s.fd)
@@ -102,14 +104,14 @@ func (s *served) ready() error {
 			s.b.drop(s.fd)
 			return nil
 		}
-		if n < 64<<10 { // no more is there now; there will be another edge
+		if n < 64<<10 { // drained; new data will trigger another event
 			return nil
 		}
 	}
 	return nil
 }
 
-// read takes what is there and prepares the answer.
+// read consumes the available data and prepares the response.
 func (s *served) read() (int, error) {
 	if s.drain > 0 {
 		n, err := discard(s.fd, s.b.buf, s.drain)
@@ -117,7 +119,7 @@ func (s *served) read() (int, error) {
 			return n, err
 		}
 		s.took(n)
-		return max(n, 64<<10), nil // the body's end may come right behind
+		return max(n, 64<<10), nil // makes the caller read again, because the rest of the body may follow
 	}
 	n, err := unix.Read(s.fd, s.b.buf)
 	if err != nil || n <= 0 {
@@ -138,7 +140,7 @@ func (s *served) read() (int, error) {
 	return n, err
 }
 
-// took counts n bytes of the body in.
+// took accounts for n bytes of the request body, and queues the response after the last one.
 func (s *served) took(n int) {
 	if s.drain -= n; s.drain == 0 {
 		s.out, s.next = s.next, nil
@@ -159,9 +161,9 @@ func (s *served) flush() bool {
 	return true
 }
 
-var errRequest = errors.New("this is no request that a proxy would send here")
+var errRequest = errors.New("unexpected request from the proxy")
 
-// request reads a head and what there is of the body; rest is a head that is not whole.
+// request parses a request's headers and as much of its body as p holds. If the headers are incomplete, it returns them as rest.
 func (s *served) request(p []byte) (rest []byte, err error) {
 	end := bytes.Index(p, []byte("\r\n\r\n"))
 	if end < 0 {
@@ -183,7 +185,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 				return nil, errRequest
 			}
 		case fieldIs(line, "transfer-encoding:"):
-			s.drain = 1 << 40 // until the chunk of no bytes, below
+			s.drain = 1 << 40 // marks a chunked body, which is rejected below
 		case fieldIs(line, "sec-websocket-key:"):
 			key = bytes.TrimSpace(line[len("sec-websocket-key:"):])
 		case fieldIs(line, userField+":"):
@@ -191,7 +193,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 		}
 	}
 	if s.drain == 1<<40 {
-		return nil, errRequest // our users send lengths; no proxy here changes that
+		return nil, errRequest // the load sends Content-Length, and none of the proxies changes that
 	}
 	if key != nil {
 		s.socket, s.out = true, accepted(string(key))
@@ -201,7 +203,7 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 	if string(path) == userPath {
 		s.next = fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(user), user)
 	} else {
-		s.next = s.b.answer(path)
+		s.next = s.b.response(path)
 	}
 	if len(body) > s.drain {
 		return nil, errRequest
@@ -210,8 +212,8 @@ func (s *served) request(p []byte) (rest []byte, err error) {
 	return nil, nil
 }
 
-// answer is made at the first request for the path.
-func (b *backend) answer(path []byte) []byte {
+// response returns the response for path, building it on first use.
+func (b *backend) response(path []byte) []byte {
 	if made, ok := b.answers[string(path)]; ok {
 		return made
 	}
@@ -235,7 +237,7 @@ func (b *backend) answer(path []byte) []byte {
 	return made
 }
 
-// frames echoes; rest is a frame that is not whole.
+// frames echoes the WebSocket frames in p, and returns any incomplete frame as rest.
 func (s *served) frames(p []byte) (rest []byte, err error) {
 	for {
 		f, n, err := nextFrame(p)
@@ -253,4 +255,90 @@ func (s *served) frames(p []byte) (rest []byte, err error) {
 			return nil, errFrame
 		}
 	}
+}
+
+// pattern returns n bytes that repeat with a period of 61. No buffer size is a multiple of 61, so lost or duplicated data is
+// detected.
+func pattern(n int) []byte {
+	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ012345678"
+	out := make([]byte, n)
+	for i := range out {
+		out[i] = letters[i%len(letters)]
+	}
+	return out
+}
+
+// chunksOf splits p into at most n non-empty parts of about equal length.
+func chunksOf(p []byte, n int) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		size := (len(p) + n - 1) / n
+		for len(p) > 0 {
+			part := p[:min(size, len(p))]
+			p = p[len(part):]
+			if !yield(part) {
+				return
+			}
+		}
+	}
+}
+
+// accepted returns the response that completes a WebSocket handshake (RFC 6455 4.2.2).
+func accepted(key string) []byte {
+	sum := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
+	return []byte("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: " +
+		base64.StdEncoding.EncodeToString(sum[:]) + "\r\n\r\n")
+}
+
+// First bytes of frames: FIN and the opcode.
+const (
+	textFrame  = 0x81
+	closeFrame = 0x88
+	pingFrame  = 0x89
+	pongFrame  = 0x8a
+)
+
+var errFrame = errors.New("unexpected WebSocket frame")
+
+// frame is a WebSocket frame of at most 125 bytes.
+type frame struct {
+	first   byte
+	payload []byte
+}
+
+// nextFrame parses the frame at the start of p and unmasks it in place. size is its encoded length, or 0 if it is incomplete.
+func nextFrame(p []byte) (f frame, size int, err error) {
+	if len(p) < 2 {
+		return f, 0, nil
+	}
+	n, masked := int(p[1]&0x7f), p[1]&0x80 != 0
+	if n > 125 {
+		return f, 0, errFrame
+	}
+	at := 2
+	if masked {
+		at = 6
+	}
+	if len(p) < at+n {
+		return f, 0, nil
+	}
+	f = frame{first: p[0], payload: p[at : at+n]}
+	if masked {
+		for i := range f.payload {
+			f.payload[i] ^= p[2+i&3]
+		}
+	}
+	return f, at + n, nil
+}
+
+// appendFrame appends a frame to out. Clients must set masked.
+func appendFrame(out []byte, first byte, payload []byte, masked bool) []byte {
+	if !masked {
+		return append(append(out, first, byte(len(payload))), payload...)
+	}
+	mask := [4]byte{0x37, 0xfa, 0x21, 0x3d}
+	out = append(append(out, first, 0x80|byte(len(payload))), mask[:]...)
+	for i, c := range payload {
+		out = append(out, c^mask[i&3])
+	}
+	return out
 }

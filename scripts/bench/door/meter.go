@@ -3,23 +3,25 @@
 package door
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// Cores: the proxy has one for itself.
+// The proxy has one core to itself; the load and the backend share the other.
 const (
 	proxyCore = 0
 	loadCore  = 1
 )
 
-// mark is a moment with all that was counted until then.
+// mark is a snapshot of the counters.
 type mark struct {
 	at          time.Time
 	cpu         time.Duration
@@ -27,7 +29,7 @@ type mark struct {
 	done        float64 // requests
 }
 
-// takeMark looks at the processes of a proxy.
+// takeMark reads the CPU times of the proxy's processes and of both cores.
 func takeMark(pids []int, done float64) (mark, error) {
 	m := mark{done: done}
 	for _, pid := range pids {
@@ -48,7 +50,7 @@ func takeMark(pids []int, done float64) (mark, error) {
 	return m, errors.Join(err, err2)
 }
 
-// between is what happened from one mark to another.
+// between returns the difference between two marks.
 func between(from, to mark) sample {
 	return sample{
 		Requests: to.done - from.done, Window: to.at.Sub(from.at), CPU: to.cpu - from.cpu,
@@ -56,7 +58,8 @@ func between(from, to mark) sample {
 	}
 }
 
-// processorTime reads the clock of a process, as clock_getcpuclockid(3) names it: /proc counts in steps of an eighth of a turn.
+// processorTime reads a process's CPU clock, using the ID that clock_getcpuclockid(3) would return. /proc is too coarse: its
+// resolution is an eighth of a turn.
 func processorTime(pid int) (time.Duration, error) {
 	var t unix.Timespec
 	err := unix.ClockGettime(int32(^pid<<3|2), &t) //nolint:gosec // IDs have 22 bits
@@ -71,7 +74,7 @@ func readParent(pid int) (int, error) {
 	return parseParent(text)
 }
 
-// withChildren adds the processes below these: some proxies have workers.
+// withChildren returns pids and their descendants, because some proxies have worker processes.
 func withChildren(pids []int) []int {
 	parents := map[int]int{}
 	entries, err := os.ReadDir("/proc")
@@ -95,7 +98,7 @@ func withChildren(pids []int) []int {
 	return out
 }
 
-// resident is the memory of the proxy in bytes.
+// resident returns the total resident memory of pids and their descendants, in bytes.
 func resident(pids []int) (int64, error) {
 	var sum int64
 	for _, pid := range withChildren(pids) {
@@ -110,4 +113,81 @@ func resident(pids []int) (int64, error) {
 		sum += n
 	}
 	return sum, nil
+}
+
+// tick is the unit of CPU times in /proc.
+const tick = 10 * time.Millisecond
+
+var errProc = errors.New("unexpected format in /proc")
+
+// parseParent reads /proc/PID/stat. The second field is the program's name in parentheses
+// and may hold blanks and parentheses itself.
+func parseParent(text []byte) (int, error) {
+	i := bytes.LastIndexByte(text, ')')
+	fields := strings.Fields(string(text[i+1:]))
+	if i < 0 || len(fields) < 2 {
+		return 0, fmt.Errorf("read the stat of a process: %w", errProc)
+	}
+	return strconv.Atoi(fields[1])
+}
+
+// coreTime holds a core's cumulative busy and total time.
+type coreTime struct{ busy, all time.Duration }
+
+// parseCore parses one core's line in /proc/stat. I/O wait counts as idle, and guest time is already included in user time. Steal
+// time was not available to this machine, so it counts as busy.
+func parseCore(text []byte, core int) (t coreTime, err error) {
+	name := fmt.Sprintf("cpu%d", core)
+	for line := range strings.Lines(string(text)) {
+		fields := strings.Fields(line)
+		if len(fields) < 9 || fields[0] != name {
+			continue
+		}
+		for i, field := range fields[1:9] {
+			n, err := strconv.ParseInt(field, 10, 64)
+			if err != nil {
+				return t, fmt.Errorf("read the times of core %d: %w", core, err)
+			}
+			d := time.Duration(n) * tick
+			t.all += d
+			if i != 3 && i != 4 { // idle, iowait
+				t.busy += d
+			}
+		}
+		return t, nil
+	}
+	return t, fmt.Errorf("read the times of core %d: %w", core, errProc)
+}
+
+// taken returns the fraction of time that the core has been busy since the earlier reading.
+func (t coreTime) taken(since coreTime) float64 {
+	if t.all == since.all {
+		return 0
+	}
+	return float64(t.busy-since.busy) / float64(t.all-since.all)
+}
+
+// parseRSS reads the resident memory in /proc/PID/smaps_rollup, in bytes.
+func parseRSS(text []byte) (int64, error) {
+	for line := range strings.Lines(string(text)) {
+		fields := strings.Fields(line)
+		if len(fields) == 3 && fields[0] == "Rss:" && fields[2] == "kB" {
+			n, err := strconv.ParseInt(fields[1], 10, 64)
+			return n * 1024, err
+		}
+	}
+	return 0, fmt.Errorf("read the memory of a process: %w", errProc)
+}
+
+// family returns pid and its descendants, given each process's parent.
+func family(pid int, parents map[int]int) []int {
+	out := []int{pid}
+	for i := 0; i < len(out); i++ {
+		for child, parent := range parents {
+			if parent == out[i] {
+				out = append(out, child)
+			}
+		}
+	}
+	return out
 }

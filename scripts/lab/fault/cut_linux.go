@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// side is which way packets are lost, as the victim sees it.
+// side is the direction in which packets are dropped, from the victim's point of view.
 type side int
 
 const (
@@ -21,13 +21,13 @@ const (
 	both    side = inward | outward
 )
 
-// cut drops packets between the victim and some other nodes, on arrival. Whoever sends
-// notices nothing, and clients are not touched.
+// cut drops packets between the victim and some other nodes. They are dropped on arrival, so the sender gets no error. Clients are
+// unaffected.
 type cut struct {
 	Env
 	side side
-	from []*world.Node // on the other side
-	what string        // a statement of nftables: drop
+	from []*world.Node // the nodes on the other side of the cut
+	what string        // the nftables statement, "drop" by default
 	as   history.LossKind
 	on   map[*world.Node]bool
 }
@@ -36,7 +36,7 @@ func newCut(e Env, s side) *cut {
 	return &cut{Env: e, side: s, from: e.others(), what: "drop", as: history.LossCut, on: map[*world.Node]bool{}}
 }
 
-// newBridge cuts the victim off from one other node; further ones reach both.
+// newBridge cuts the link between the victim and one other node. The remaining nodes still reach both.
 func newBridge(e Env) Fault {
 	c := newCut(e, both)
 	c.from = []*world.Node{c.from[e.Rand.IntN(len(c.from)-len(e.Taken))]}
@@ -88,8 +88,8 @@ func addresses(nodes []*world.Node) string {
 	return strings.Join(out, ", ")
 }
 
-// Bites sends datagrams, because those show one direction.
-func (f *cut) Bites(context.Context) error {
+// Verify probes with UDP, which tests each direction separately.
+func (f *cut) Verify(context.Context) error {
 	for _, way := range []struct {
 		lost     bool
 		from, to *world.Node
@@ -108,7 +108,7 @@ func (f *cut) Bites(context.Context) error {
 func (f *cut) Heal(ctx context.Context) error {
 	var err error
 	for n := range f.on {
-		if e := n.Unrule(ctx, "inet", f.table()); e != nil {
+		if e := n.RemoveRules(ctx, "inet", f.table()); e != nil {
 			err = errors.Join(err, e)
 			continue
 		}
@@ -125,8 +125,8 @@ func (f *loss) Inject(ctx context.Context) error {
 	return f.cut.Inject(ctx)
 }
 
-// Bites: of 200 datagrams 40 are lost, and with a likelihood of 0.99999 15 to 70.
-func (f *loss) Bites(context.Context) error {
+// Verify sends 200 datagrams and expects about 40 to be lost. The number is between 15 and 70 with probability 0.99999.
+func (f *loss) Verify(context.Context) error {
 	const sent = 200
 	arrived, err := datagrams(f.Victim, f.from[0], sent)
 	if lost := sent - arrived; err == nil && (lost < 15 || lost > 70) {
@@ -143,7 +143,7 @@ func (f *resets) Inject(ctx context.Context) error {
 	return f.cut.Inject(ctx)
 }
 
-func (f *resets) Bites(ctx context.Context) error {
+func (f *resets) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 5*time.Second, "a connection is reset", func(ctx context.Context) error {
 		for n := range f.on {
 			hits, err := n.Hits(ctx, "inet", f.table())
@@ -167,9 +167,9 @@ func newFlapping(e Env) Fault {
 	return f
 }
 
-// Bites looks while the link is cut for the first time; then it begins to flap.
-func (f *flapping) Bites(ctx context.Context) error {
-	if err := f.cut.Bites(ctx); err != nil {
+// Verify checks the first cut, and then starts the flapping.
+func (f *flapping) Verify(ctx context.Context) error {
+	if err := f.cut.Verify(ctx); err != nil {
 		return err
 	}
 	f.loop = begin(ctx, func(ctx context.Context) error {
@@ -195,13 +195,12 @@ func (f *flapping) Heal(ctx context.Context) error {
 	return errors.Join(f.loop.end(), f.cut.Heal(ctx))
 }
 
-// silence drops what the victim sends to the other nodes, and all that it is sent, by
-// clients too. It is the hardest sort of black hole: the network goes on to say that the
-// host is there.
+// silence drops everything that the victim sends to other nodes, and everything that it receives, even from clients. It is the
+// hardest black hole to detect, because the network never reports the host as unreachable.
 type silence struct{ cut }
 
-// Silence is like the fault black-hole, by rules in place of a cable: nothing ever hears from
-// the network that the host is gone.
+// Silence is like the black-hole fault, but uses firewall rules instead of disconnecting the link, so senders never get a "host
+// unreachable" error.
 func Silence(e Env) Fault { return &silence{*newCut(e, both)} }
 
 func (f *silence) Inject(ctx context.Context) error {
@@ -214,14 +213,14 @@ func (f *silence) Inject(ctx context.Context) error {
 	return f.Victim.Rules(ctx, "inet", f.table(), "chain in {\ntype filter hook input priority 0\niifname != \"lo\" drop\n}")
 }
 
-func (f *silence) Bites(ctx context.Context) error {
+func (f *silence) Verify(ctx context.Context) error {
 	if doorOpen(ctx, f.Victim, 200*time.Millisecond) == nil {
 		return fmt.Errorf("clients reach the door of %s", f.Victim.Name)
 	}
-	return f.cut.Bites(ctx)
+	return f.cut.Verify(ctx)
 }
 
-// blackHole takes the cable out: clients do not reach the node either.
+// blackHole disconnects the node's link, so that clients cannot reach it either.
 type blackHole struct {
 	Env
 	out bool
@@ -235,7 +234,7 @@ func (f *blackHole) Inject(ctx context.Context) error {
 	return f.Victim.Plug(ctx, false)
 }
 
-func (f *blackHole) Bites(ctx context.Context) error {
+func (f *blackHole) Verify(ctx context.Context) error {
 	if doorOpen(ctx, f.Victim, 200*time.Millisecond) == nil {
 		return fmt.Errorf("clients reach the door of %s", f.Victim.Name)
 	}

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,7 +20,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// diskWell is what a small sync takes at most on a disk that is well, on a busy machine.
+// diskWell is the longest that a small sync may take on a healthy disk of a busy machine.
 const diskWell = time.Second
 
 func diskHealthy(n *world.Node) error {
@@ -28,14 +31,14 @@ func diskHealthy(n *world.Node) error {
 	return err
 }
 
-// slowDisk lets each of the agent's syncs wait.
+// slowDisk delays each of the agent's syncs.
 type slowDisk struct {
 	Env
-	wait   time.Duration // 0: it is drawn
+	wait   time.Duration // 0 selects a random delay
 	tracer *tracer
 }
 
-// Slow is the fault slow-disk with a wait that is not drawn.
+// Slow returns the slow-disk fault with a fixed delay.
 func Slow(e Env, wait time.Duration) Fault { return &slowDisk{Env: e, wait: wait} }
 
 func (f *slowDisk) Healthy(ctx context.Context) error {
@@ -54,7 +57,7 @@ func (f *slowDisk) Inject(context.Context) (err error) {
 	return err
 }
 
-func (f *slowDisk) Bites(ctx context.Context) error {
+func (f *slowDisk) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 10*time.Second, "syncs wait", func(context.Context) error {
 		if n, err := f.tracer.hits("(DELAYED)"); err != nil || n < 3 {
 			return errors.Join(err, fmt.Errorf("%d have waited", n))
@@ -68,12 +71,12 @@ func (f *slowDisk) Heal(context.Context) error {
 	return nil
 }
 
-// hangingDisk lets the disk stand still. An agent may end itself over that.
+// hangingDisk freezes the disk. The agent is allowed to exit as a result.
 type hangingDisk struct {
 	Env
 	frozen bool
 	since  time.Time
-	deaths int // so far, and how often it has given up
+	deaths int // exits before the fault; stops likewise counts the logged decisions to stop
 	stops  int
 	probe  chan error
 	pardon func()
@@ -84,7 +87,7 @@ func (f *hangingDisk) Healthy(context.Context) error { return diskHealthy(f.Vict
 func (f *hangingDisk) Inject(context.Context) error {
 	kind := history.LossUnknown
 	if f.Use.Length+time.Second >= givesUpAfter { // healing takes a moment
-		kind = history.LossRestarted // its door goes on until then, and what is under way then ends with it
+		kind = history.LossRestarted // its door serves until the agent exits, which aborts requests in progress
 	}
 	f.Lost(f.Victim, kind)
 	before, err := f.Victim.Lines(world.Stops)
@@ -96,7 +99,7 @@ func (f *hangingDisk) Inject(context.Context) error {
 	return f.Victim.Freeze()
 }
 
-func (f *hangingDisk) Bites(context.Context) error {
+func (f *hangingDisk) Verify(context.Context) error {
 	f.probe = make(chan error, 1)
 	go func() {
 		_, err := syncTime(f.Victim)
@@ -111,7 +114,7 @@ func (f *hangingDisk) Bites(context.Context) error {
 	}
 }
 
-// Heal waits for an agent that has given up. It could not go before the disk went on.
+// Heal thaws the disk and, if the agent has decided to stop, waits for it. It cannot exit while the disk is frozen.
 func (f *hangingDisk) Heal(ctx context.Context) error {
 	if !f.frozen {
 		return nil
@@ -131,9 +134,9 @@ func (f *hangingDisk) Heal(ctx context.Context) error {
 
 // Times of an agent whose disk hangs.
 const (
-	givesUpAfter = 9 * time.Second // it does after 10 s, which are counted in steps
-	saysWithin   = time.Second     // that it has given up, once the disk goes on
-	endsWithin   = 8 * time.Second // it stops in order, for which it has five seconds
+	givesUpAfter = 9 * time.Second // the agent gives up after 10 s, but measures that time coarsely
+	saysWithin   = time.Second     // time to log that decision once the disk is thawed
+	endsWithin   = 8 * time.Second // a graceful stop may take five seconds
 )
 
 // ended waits until the agent has ended, if it has given up.
@@ -146,19 +149,18 @@ func (f *hangingDisk) ended(ctx context.Context) error {
 	if lines, err := f.Victim.Lines(world.Stops); err != nil || len(lines) == f.stops {
 		return err
 	}
-	return cluster.Until(ctx, endsWithin, f.Victim.Name+" has ended over its disk", func(context.Context) error {
+	return cluster.Until(ctx, endsWithin, f.Victim.Name+" has exited because of its disk", func(context.Context) error {
 		if len(f.Victim.Deaths()) == f.deaths {
-			return errors.New("it goes on")
+			return errors.New("it is still running")
 		}
 		return nil
 	})
 }
 
-// unsyncedLead is how many lines are written before the power goes, so that their writer is
-// sure to run when it does.
+// unsyncedLead is the number of lines written before the power cut, which ensures that the background writer is running by then.
 const unsyncedLead = 20
 
-// powerCut loses what was not synced, of one node or of all at once.
+// powerCut kills one node, or all at once, and discards their unsynced data.
 type powerCut struct {
 	Env
 	nodes   []*world.Node
@@ -180,8 +182,8 @@ func (f *powerCut) Inject(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("write what is to be lost: %w", err)
 		}
-		// The agent syncs its whole file system now and then, which takes along what was written so far. So the last line is
-		// written right before the cut, and for the case that this thread is held up between the two, another writes too.
+		// The agent occasionally syncs its whole file system, which includes this file. So write the last line immediately before
+		// the cut. A second goroutine keeps writing in case this one is delayed in between.
 		writing, stop := context.WithCancel(ctx)
 		defer stop()
 		var written atomic.Int64
@@ -220,8 +222,8 @@ func (f *powerCut) Inject(ctx context.Context) error {
 
 func (f *powerCut) unsynced(n *world.Node) string { return filepath.Join(n.Top(), "unsynced") }
 
-// Bites looks for the end of what was written and not synced.
-func (f *powerCut) Bites(ctx context.Context) error {
+// Verify checks that some unsynced data was lost.
+func (f *powerCut) Verify(ctx context.Context) error {
 	for _, n := range f.nodes {
 		info, err := os.Stat(f.unsynced(n))
 		if err == nil && info.Size() >= f.written[n] {
@@ -238,7 +240,7 @@ func (f *powerCut) Heal(context.Context) error {
 	return startAll(f.nodes...)
 }
 
-// fullDisk leaves no room on the disk.
+// fullDisk fills the node's disk.
 type fullDisk struct {
 	Env
 	pardon func()
@@ -254,7 +256,7 @@ func (f *fullDisk) Inject(context.Context) error {
 	return world.Fill(f.filler())
 }
 
-func (f *fullDisk) Bites(context.Context) error {
+func (f *fullDisk) Verify(context.Context) error {
 	name := filepath.Join(f.Victim.Top(), "more")
 	err := os.WriteFile(name, make([]byte, 1<<20), 0o600)
 	if removed := os.Remove(name); removed != nil && !errors.Is(removed, os.ErrNotExist) {
@@ -277,8 +279,7 @@ func (f *fullDisk) Heal(context.Context) error {
 	return nil
 }
 
-// failingFsync answers the agent's syncs with EIO. The agent has to end over that, because
-// nothing is known of what is on the disk then.
+// failingFsync makes the agent's syncs fail with EIO. The agent must exit, because the disk's contents are then unknown.
 type failingFsync struct {
 	Env
 	tracer *tracer
@@ -301,9 +302,9 @@ func (f *failingFsync) Inject(context.Context) (err error) {
 	return err
 }
 
-// Bites waits for a sync that failed and for the agent's end.
-func (f *failingFsync) Bites(ctx context.Context) error {
-	return cluster.Until(ctx, 15*time.Second, "the agent ends over a sync that failed", func(context.Context) error {
+// Verify waits until a sync has failed and the agent has exited.
+func (f *failingFsync) Verify(ctx context.Context) error {
+	return cluster.Until(ctx, 15*time.Second, "the agent exits after a failed sync", func(context.Context) error {
 		n, err := f.tracer.hits("(INJECTED)")
 		switch {
 		case err != nil:
@@ -311,7 +312,7 @@ func (f *failingFsync) Bites(ctx context.Context) error {
 		case n == 0:
 			return errors.New("no sync has failed")
 		case len(f.Victim.Deaths()) == f.deaths:
-			return errors.New("a sync has failed, and the agent goes on")
+			return errors.New("a sync has failed, but the agent is still running")
 		}
 		return nil
 	})
@@ -323,4 +324,59 @@ func (f *failingFsync) Heal(context.Context) error {
 		f.pardon()
 	}
 	return nil
+}
+
+// tracer attaches strace to an agent to tamper with its syncs. This also slows the agent in general, because strace intercepts
+// every system call.
+type tracer struct {
+	cmd   *exec.Cmd
+	file  string
+	ended chan struct{}
+}
+
+func canTrace() error {
+	if _, err := exec.LookPath("strace"); err != nil {
+		return fmt.Errorf("%w: strace is not installed", ErrSkipped)
+	}
+	return nil
+}
+
+// openTracer attaches to the victim. what is the action for strace's -e inject= option.
+func openTracer(e Env, what string) (*tracer, error) {
+	t := &tracer{file: filepath.Join(e.World.Dir, fmt.Sprintf("%s-%x.strace", e.Victim.Name, e.Use.Pick)), ended: make(chan struct{})}
+	t.cmd = exec.Command("strace", "-f", "-qq", "-o", t.file, "-p", fmt.Sprint(e.Victim.PID()),
+		"-e", "trace=fsync,fdatasync", "-e", "signal=none", "-e", "inject=fsync,fdatasync:"+what)
+	// Use a separate process group, so that Ctrl-C does not detach strace prematurely.
+	t.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := t.cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start strace: %w", err)
+	}
+	go func() {
+		defer close(t.ended)
+		_ = t.cmd.Wait() // strace also exits when the agent does
+	}()
+	return t, nil
+}
+
+// hits counts the tampered calls, which strace labels with mark.
+func (t *tracer) hits(mark string) (int, error) {
+	text, err := os.ReadFile(t.file)
+	if err != nil {
+		return 0, fmt.Errorf("read what strace has seen: %w", err)
+	}
+	return strings.Count(string(text), mark), nil
+}
+
+// close detaches from the agent. It does nothing if t is nil.
+func (t *tracer) close() {
+	if t == nil {
+		return
+	}
+	_ = t.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+	select {
+	case <-t.ended:
+	case <-time.After(10 * time.Second):
+		_ = t.cmd.Process.Kill()
+		<-t.ended
+	}
 }

@@ -17,11 +17,10 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// snapshotTransfer keeps a follower away until the others have dropped from their logs
-// what it lacks: then it needs a snapshot.
+// snapshotTransfer stops a follower until the other nodes have compacted the entries that it lacks, so that it needs a snapshot.
 type snapshotTransfer struct {
 	Env
-	last  uint64 // entry that the victim has
+	last  uint64 // index of the victim's last log entry
 	began time.Time
 }
 
@@ -64,7 +63,7 @@ func (f *snapshotTransfer) write(ctx context.Context, i int, enough context.Canc
 		_, _ = client.ImportSettings(ctx, api.Settings{Settings: map[string]string{
 			bulkySettings[0]: longList(i, n, "=1h"), bulkySettings[1]: longList(i, n, "=24h"), bulkySettings[2]: longList(i, n, ""),
 		}}) // the next write makes up for one that is refused or lost
-		if n%20 == 0 && f.Bites(ctx) == nil {
+		if n%20 == 0 && f.Verify(ctx) == nil {
 			enough()
 		}
 	}
@@ -80,9 +79,9 @@ func longList(writer, n int, suffix string) string {
 	return strings.Join(out, ",")
 }
 
-// Bites: all others have a snapshot of after the victim went, with more between than they
-// keep in their logs before one.
-func (f *snapshotTransfer) Bites(context.Context) error {
+// Verify checks that every other node has taken a snapshot since the victim stopped, so far ahead that its retained log no longer
+// reaches back to the victim's.
+func (f *snapshotTransfer) Verify(context.Context) error {
 	for _, o := range f.others() {
 		index, at, err := newest(o)
 		if err != nil {
@@ -95,12 +94,12 @@ func (f *snapshotTransfer) Bites(context.Context) error {
 	return nil
 }
 
-// mostTrailing is more of our entries than the log budget of a lab build holds. A snapshot that is so far ahead is the second
-// one, and the log that stays before it is too short for the victim.
+// mostTrailing exceeds the number of this fault's entries that fit in a lab build's log budget. A snapshot this far ahead is at
+// least the second one, so the retained log is too short for the victim to catch up from.
 const mostTrailing = 2500
 
-// newest is the last entry of a node's newest snapshot, and when it was made. Snapshots are
-// in directories called TERM-INDEX-MILLISECONDS.
+// newest returns the last index and the creation time of a node's newest snapshot. Snapshot directories are named
+// TERM-INDEX-MILLISECONDS.
 func newest(n *world.Node) (uint64, time.Time, error) {
 	entries, err := os.ReadDir(filepath.Join(n.Data(), "raft", "snapshots"))
 	if err != nil {
@@ -145,4 +144,99 @@ func (f *snapshotTransfer) Heal(ctx context.Context) error {
 		}
 		return nil
 	}))
+}
+
+// snapshotCut cuts a follower off while it is receiving a snapshot.
+type snapshotCut struct {
+	snapshotTransfer
+	link *cut
+}
+
+func newSnapshotCut(e Env) Fault {
+	return &snapshotCut{snapshotTransfer: snapshotTransfer{Env: e}, link: newCut(e, both)}
+}
+
+// Setting rateKey to its minimum, slowRate, makes the transfer slow enough to interrupt.
+const (
+	rateKey  = "raft.snapshot_rate"
+	slowRate = "64KiB"
+)
+
+func (f *snapshotCut) Healthy(ctx context.Context) error {
+	return errors.Join(f.snapshotTransfer.Healthy(ctx), f.link.Healthy(ctx))
+}
+
+func (f *snapshotCut) Inject(ctx context.Context) error {
+	if err := f.snapshotTransfer.Inject(ctx); err != nil {
+		return err
+	}
+	if err := f.snapshotTransfer.Verify(ctx); err != nil {
+		return err
+	}
+	if err := f.set(ctx, func(ctx context.Context) error {
+		_, err := f.others()[0].Client.SetSetting(ctx, rateKey, slowRate)
+		return err
+	}); err != nil {
+		return err
+	}
+	if err := startAll(f.Victim); err != nil {
+		return err
+	}
+	bounded, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	for !f.arriving() {
+		if !sleep(bounded, 10*time.Millisecond) {
+			return errors.New("no snapshot was sent to the follower, or the transfer was too fast to observe")
+		}
+	}
+	return f.link.Inject(ctx)
+}
+
+// set retries a settings change, because the leader may change meanwhile.
+func (f *snapshotCut) set(ctx context.Context, change func(ctx context.Context) error) error {
+	return cluster.Until(ctx, 20*time.Second, rateKey+" is changed", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		return change(ctx)
+	})
+}
+
+// arriving reports whether the victim is writing a snapshot that it cannot have made itself.
+func (f *snapshotCut) arriving() bool {
+	entries, _ := os.ReadDir(filepath.Join(f.Victim.Data(), "raft", "snapshots"))
+	for _, e := range entries {
+		parts := strings.Split(e.Name(), "-")
+		if len(parts) != 3 || !strings.HasSuffix(parts[2], ".tmp") {
+			continue
+		}
+		if index, err := strconv.ParseUint(parts[1], 10, 64); err == nil && index > f.last {
+			return true
+		}
+	}
+	return false
+}
+
+// Verify checks that the link was cut before the snapshot arrived. It then waits for the fault's length, which counts from the cut
+// and excludes the long preparation.
+func (f *snapshotCut) Verify(ctx context.Context) error {
+	if err := f.link.Verify(ctx); err != nil {
+		return err
+	}
+	index, _, err := newest(f.Victim)
+	if err != nil {
+		return err
+	}
+	if index > f.last {
+		return errors.New("the snapshot arrived before the link was cut")
+	}
+	sleep(ctx, f.Use.Length)
+	return ctx.Err()
+}
+
+func (f *snapshotCut) Heal(ctx context.Context) error {
+	err := errors.Join(f.link.Heal(ctx), f.set(ctx, func(ctx context.Context) error {
+		_, err := f.others()[0].Client.UnsetSetting(ctx, rateKey)
+		return err
+	}))
+	return errors.Join(err, f.snapshotTransfer.Heal(ctx))
 }

@@ -9,12 +9,13 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
-// apiClient is a client of admin APIs: one goroutine's.
+// apiClient calls the nodes' admin APIs. It is not safe for concurrent use.
 type apiClient struct {
 	l     *Load
 	id    int
@@ -35,7 +36,7 @@ func (a *apiClient) close() {
 	}
 }
 
-// ask makes one try at a node and fills in when, where and how it ended.
+// ask sends one request to a node, and records the node, the times and the outcome in op.
 func (a *apiClient) ask(op *history.Op, node int, method, path, body string, fields ...field) answer {
 	n := a.l.cfg.Nodes[node]
 	op.Client, op.Node = a.id, n.Name
@@ -61,10 +62,9 @@ func (a *apiClient) exchange(n Node, node int, method, path, body string, fields
 	return w.do(a.l.cut, method, w.request(method, path, body, fields...))
 }
 
-// outcome is what a client may conclude from an answer of the admin API. Of its problems,
-// those that deny, find fault with the request or its precondition, busy, and no_quorum that
-// does not add that it may be done say that nothing was. All others may come after the command
-// was sent, closing too, and behind comes after it was carried out.
+// outcome classifies an admin API response. Denials, invalid requests, failed preconditions, busy, and no_quorum without a note
+// that the command may still apply all guarantee that nothing happened. Every other error leaves the outcome unknown: closing can
+// occur after the command was sent, and behind occurs after it was applied.
 func outcome(a answer, err error) (history.Outcome, string) {
 	switch {
 	case errors.Is(err, errNotSent):
@@ -87,15 +87,14 @@ func outcome(a answer, err error) (history.Outcome, string) {
 	return history.Unknown, detail
 }
 
-// row is what an answer shows of a setting.
+// row is what a response shows of a setting.
 type row struct {
 	Key      string `json:"key"`
 	Value    string `json:"value"`
 	Modified uint64 `json:"modified"`
 }
 
-// rowOf reads the answer of an operation that was acknowledged. If it is not about the key,
-// the outcome becomes unknown: somebody else answered.
+// rowOf decodes the response to an acknowledged operation. If it is not about op.Key, the outcome becomes unknown.
 func rowOf(op *history.Op, a answer) (row, bool) {
 	var r row
 	if op.Outcome != history.OK {
@@ -150,7 +149,7 @@ func (a *apiClient) write(key, value string, node int, expected uint64) (answere
 		a.l.record(op)
 		return true
 	}
-	// Another write came in between: the answer shows that one, which is a read.
+	// The response shows a later write by another client, so also record it as a read.
 	a.l.record(op)
 	a.l.record(history.Op{
 		Client: a.id, Kind: history.Read, Node: op.Node, Key: key, Value: r.Value, Revision: r.Modified, Index: shown,
@@ -167,4 +166,45 @@ func (a *apiClient) again(answered bool) bool {
 		return true
 	}
 	return a.l.sleep(a.rng, a.route.failed(a.l.cfg.Rec.Now()))
+}
+
+const (
+	homeAfter  = 2 * time.Second // a client tries its own node again
+	backoffMin = 20 * time.Millisecond
+	backoffMax = time.Second
+)
+
+// route selects a client's node. The client uses its home node until a request fails, then tries the following nodes, and returns
+// home after a while. Times come from the recorder.
+type route struct {
+	nodes, home int
+	at          int
+	away        time.Duration // when it left home
+	fails       int           // in a row
+}
+
+func newRoute(nodes, home int) route {
+	return route{nodes: nodes, home: home % nodes, at: home % nodes}
+}
+
+// next is the node to ask now.
+func (r *route) next(now time.Duration) int {
+	if r.at != r.home && now-r.away >= homeAfter {
+		r.at = r.home
+	}
+	return r.at
+}
+
+// worked notes that a try was answered.
+func (r *route) worked() { r.fails = 0 }
+
+// failed switches to the next node after a failed attempt, and returns how long to back off.
+func (r *route) failed(now time.Duration) time.Duration {
+	if r.at == r.home {
+		r.away = now
+	}
+	r.at = (r.at + 1) % r.nodes
+	pause := backoffMin << min(r.fails/r.nodes, 6)
+	r.fails++
+	return min(pause, backoffMax)
 }

@@ -16,25 +16,25 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// desk is what restore --over brings back: settings that were set, and tasks.
-type desk struct {
+// restorable holds what restore --over restores: the explicitly set settings, and the tasks.
+type restorable struct {
 	Settings map[string]string
 	Tasks    map[string]api.TaskSpec
 }
 
-func (s *stage) desk(ctx context.Context, n *world.Node) (desk, error) {
-	d := desk{Tasks: map[string]api.TaskSpec{}}
+func (s *stage) restorable(ctx context.Context, n *world.Node) (restorable, error) {
+	d := restorable{Tasks: map[string]api.TaskSpec{}}
 	set, err := n.Client.ExportSettings(ctx, false)
 	d.Settings = set.Settings
 	return d, errors.Join(err, each(ctx, n.Client.Tasks, func(t api.Task) { d.Tasks[t.Name] = t.TaskSpec }))
 }
 
-// wrongChange changes settings and tasks, and brings those of a snapshot back. Tokens go on
-// being made all the time.
+// wrongChange makes mistaken changes to settings and tasks, and restores them from a snapshot. Clients keep creating tokens
+// throughout.
 func wrongChange(ctx context.Context, s *stage) error {
 	s.ledger.onlyTokens()
 	n := s.w.Nodes[s.rng.IntN(3)]
-	before, err := s.desk(ctx, n)
+	before, err := s.restorable(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -43,21 +43,21 @@ func wrongChange(ctx context.Context, s *stage) error {
 		return err
 	}
 	means := map[string]string{"FILE": filepath.Join(s.w.Dir, "saved.usher-snapshot"), "KEY": key}
-	if _, err := s.types(ctx, n, done, lineSave, means); err != nil {
+	if _, err := s.runLine(ctx, n, done, lineSave, means); err != nil {
 		return err
 	}
 	changed, err := s.spoil(ctx, n, before)
 	if err != nil {
 		return err
 	}
-	shown, err := s.types(ctx, n, done, lineHistory, nil)
+	shown, err := s.runLine(ctx, n, done, lineHistory, nil)
 	if err != nil {
 		return err
 	}
 	if !strings.Contains(shown.Out, "snapshot.keep") {
 		return fmt.Errorf("usher setting history does not show the change:\n%s", shown.Out)
 	}
-	preview, err := s.types(ctx, n, asks, lineOver, means)
+	preview, err := s.runLine(ctx, n, asks, lineOver, means)
 	if err != nil {
 		return err
 	}
@@ -71,31 +71,31 @@ func wrongChange(ctx context.Context, s *stage) error {
 	if d := cmp.Diff(changed, listed); d != "" {
 		return fmt.Errorf("it does not show what would change (-is +shown):\n%s%s", d, preview.Err)
 	}
-	now, err := s.desk(ctx, n)
+	now, err := s.restorable(ctx, n)
 	if err != nil {
 		return err
 	}
 	if _, there := now.Tasks["wrong"]; !there || now.Settings["snapshot.keep"] != "3" {
-		return errors.New("nobody agreed, and it was done")
+		return errors.New("the restore was applied without confirmation")
 	}
-	if _, err := s.types(ctx, n, done, lineOver, means, "--yes"); err != nil {
+	if _, err := s.runLine(ctx, n, done, lineOver, means, "--yes"); err != nil {
 		return err
 	}
-	after, err := s.desk(ctx, s.w.Nodes[0])
+	after, err := s.restorable(ctx, s.w.Nodes[0])
 	if err != nil {
 		return err
 	}
 	if d := cmp.Diff(before, after); d != "" {
 		return fmt.Errorf("settings and tasks are not as they were (-before +after):\n%s", d)
 	}
-	// The value is the one of before, under a revision of its own.
+	// The setting has its old value again, but with a new revision.
 	s.ledger.add(try{Kind: aSetting, Name: cluster.Setting(firstKey), Value: before.Settings[cluster.Setting(firstKey)]})
 	s.saw("%d wrong changes were listed and taken back, no other", len(changed))
 	return nil
 }
 
-// spoil makes wrong changes, and returns their names in order.
-func (s *stage) spoil(ctx context.Context, n *world.Node, before desk) ([]string, error) {
+// spoil makes the mistaken changes and returns their sorted names.
+func (s *stage) spoil(ctx context.Context, n *world.Node, before restorable) ([]string, error) {
 	names := slices.Sorted(maps.Keys(before.Tasks))
 	gone, other := names[0], names[1]
 	set := cluster.Setting(firstKey) // which the ledger has set, and the load does not read

@@ -16,10 +16,10 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// skipped is by how much at least revisions go on higher after a recovery.
+// skipped is the minimum jump in revisions after a recovery.
 const skipped = 1_000_000
 
-// majority loses two of three disks. The survivor is any, and has all that came to it.
+// majority loses two of three disks, and recovers from a random survivor that has every entry it received.
 func majority(ctx context.Context, s *stage) error {
 	survivor := s.w.Nodes[s.rng.IntN(3)]
 	fresh := []*world.Node{s.w.Spare[0], s.w.Others(survivor)[s.rng.IntN(2)]} // a new machine, and an old one with a new disk
@@ -36,8 +36,7 @@ func majority(ctx context.Context, s *stage) error {
 	return s.threeAgain(ctx, survivor, fresh...)
 }
 
-// majorityBehind is the same with a survivor that was cut off for a while before: much that
-// was acknowledged has never come to it.
+// majorityBehind is like majority, but the survivor was cut off beforehand and lacks many acknowledged writes.
 func majorityBehind(ctx context.Context, s *stage) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
@@ -66,8 +65,8 @@ func majorityBehind(ctx context.Context, s *stage) error {
 	return s.threeAgain(ctx, survivor, fresh...)
 }
 
-// majorityOfFive loses three of five disks. Of the two survivors one had been cut off: the
-// other one is chosen, and the command does not let anybody choose otherwise.
+// majorityOfFive loses three of five disks. One of the two survivors was cut off beforehand, and usher recover must refuse to run
+// on it.
 func majorityOfFive(ctx context.Context, s *stage) error {
 	leader, err := s.w.Leader(ctx)
 	if err != nil {
@@ -117,7 +116,7 @@ func (s *stage) cutOff(ctx context.Context, n *world.Node) (func() error, error)
 	if err := f.Inject(ctx); err != nil {
 		return nil, errors.Join(err, heal())
 	}
-	if err := f.Bites(ctx); err != nil {
+	if err := f.Verify(ctx); err != nil {
 		return nil, errors.Join(err, heal())
 	}
 	return heal, nil
@@ -137,7 +136,7 @@ func (s *stage) disksLost(ctx context.Context, nodes ...*world.Node) error {
 	return errors.Join(errs...)
 }
 
-// withoutMajority is what somebody sees before the page is opened.
+// withoutMajority checks the symptoms that an operator sees before turning to the runbook.
 func (s *stage) withoutMajority(ctx context.Context, survivor *world.Node) error {
 	if err := s.status(ctx, survivor, "no quorum"); err != nil {
 		return err
@@ -154,7 +153,7 @@ func (s *stage) withoutMajority(ctx context.Context, survivor *world.Node) error
 
 // indexOf is what usher status shows of a node's state.
 func (s *stage) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
-	a, err := s.types(ctx, n, done, lineStatus, nil)
+	a, err := s.runLine(ctx, n, done, lineStatus, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -165,7 +164,7 @@ func (s *stage) indexOf(ctx context.Context, n *world.Node) (uint64, error) {
 	return strconv.ParseUint(m[1], 10, 64)
 }
 
-// theNewest chooses the survivor as the page says, and tries the wrong one.
+// theNewest identifies the newer survivor as the runbook describes, and checks that recovery from the older one is refused.
 func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	a, err := s.indexOf(ctx, newest)
 	if err != nil {
@@ -181,7 +180,7 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	if err := s.stops(ctx, old); err != nil {
 		return err
 	}
-	refused, err := s.types(ctx, old, permanent, lineRecover, nil, "--yes", "--data-dir", old.Data())
+	refused, err := s.runLine(ctx, old, permanent, lineRecover, nil, "--yes", "--data-dir", old.Data())
 	if err != nil {
 		return err
 	}
@@ -193,7 +192,7 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	}
 	var revisions []uint64
 	for _, n := range []*world.Node{newest, old} {
-		shown, err := s.types(ctx, n, asks, lineRecover, nil, "--data-dir", n.Data())
+		shown, err := s.runLine(ctx, n, asks, lineRecover, nil, "--data-dir", n.Data())
 		if err != nil {
 			return err
 		}
@@ -210,13 +209,14 @@ func (s *stage) theNewest(ctx context.Context, newest, old *world.Node) error {
 	return errors.Join(s.starts(old), s.starts(newest))
 }
 
-// recovers makes the survivor a cluster of one, as the page says; other is one that answers.
+// recovers turns the survivor into a single-node cluster, following the runbook. other, if not nil, is another node that is still
+// reachable.
 func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error {
 	if err := s.stops(ctx, survivor); err != nil {
 		return err
 	}
 	own := []string{"--data-dir", survivor.Data()}
-	before, err := s.types(ctx, survivor, asks, lineRecover, nil, own...)
+	before, err := s.runLine(ctx, survivor, asks, lineRecover, nil, own...)
 	if err != nil {
 		return err
 	}
@@ -228,14 +228,14 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 			return fmt.Errorf("usher recover says of another server %q", cells)
 		}
 	}
-	again, err := s.types(ctx, survivor, asks, lineRecover, nil, own...)
+	again, err := s.runLine(ctx, survivor, asks, lineRecover, nil, own...)
 	if err != nil {
 		return err
 	}
 	if same, err := saidByRecover(again.Err); err != nil || same != s.said {
-		return fmt.Errorf("nobody agreed, and usher recover says something else then: %+v, %+v, %w", s.said, same, err)
+		return fmt.Errorf("an unconfirmed usher recover changed what it reports: %+v, %+v, %w", s.said, same, err)
 	}
-	if _, err := s.types(ctx, survivor, done, lineRecover, nil, append(own, "--yes")...); err != nil {
+	if _, err := s.runLine(ctx, survivor, done, lineRecover, nil, append(own, "--yes")...); err != nil {
 		return err
 	}
 	if err := s.starts(survivor); err != nil {
@@ -256,20 +256,20 @@ func (s *stage) recovers(ctx context.Context, survivor, other *world.Node) error
 	return nil
 }
 
-// cleared clears a survivor that was not chosen.
+// cleared wipes a survivor that was not chosen.
 func (s *stage) cleared(ctx context.Context, n *world.Node) error {
 	defer n.Excuse()() // its agent is told that it was removed
 	if err := s.stops(ctx, n); err != nil {
 		return err
 	}
-	_, err := s.types(ctx, n, done, linePurge, nil, "--yes", "--data-dir", n.Data())
+	_, err := s.runLine(ctx, n, done, linePurge, nil, "--yes", "--data-dir", n.Data())
 	return err
 }
 
-// threeAgain lets machines join, and looks through what the page says last.
+// threeAgain joins the new machines and runs the runbook's final checks.
 func (s *stage) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*world.Node) error {
 	fresh = slices.Clone(fresh)
-	token, err := s.types(ctx, survivor, done, lineJoinToken, nil)
+	token, err := s.runLine(ctx, survivor, done, lineJoinToken, nil)
 	if err != nil {
 		return err
 	}
@@ -283,10 +283,10 @@ func (s *stage) threeAgain(ctx context.Context, survivor *world.Node, fresh ...*
 		return err
 	}
 	for _, line := range []string{lineHistory, lineTasks} {
-		if _, err := s.types(ctx, survivor, done, line, nil); err != nil {
+		if _, err := s.runLine(ctx, survivor, done, line, nil); err != nil {
 			return err
 		}
 	}
-	s.saw("three servers again: %s, %s and %s", survivor.Name, fresh[0].Name, fresh[1].Name)
+	s.saw("three nodes again: %s, %s and %s", survivor.Name, fresh[0].Name, fresh[1].Name)
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 
-// reborn loses a node's disk, and lets its machine take its place again.
+// reborn loses a node's disk, and rejoins the machine under the same name.
 func reborn(ctx context.Context, s *stage) error {
 	victim := s.w.Nodes[s.rng.IntN(3)]
 	helper := s.w.Others(victim)[s.rng.IntN(2)]
@@ -33,7 +33,7 @@ func reborn(ctx context.Context, s *stage) error {
 	if err := s.wait(ctx, 3*time.Second); err != nil {
 		return err
 	}
-	printed, err := s.types(ctx, helper, done, lineReplace, map[string]string{"bi2": victim.Name})
+	printed, err := s.runLine(ctx, helper, done, lineReplace, map[string]string{"bi2": victim.Name})
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func reborn(ctx context.Context, s *stage) error {
 	if err := os.WriteFile(file, []byte(printed.Out), 0o600); err != nil {
 		return err
 	}
-	if _, err := s.types(ctx, victim, done, lineRejoin, map[string]string{"bi1": helper.Addr, "join.token": file}, victim.Own()...); err != nil {
+	if _, err := s.runLine(ctx, victim, done, lineRejoin, map[string]string{"bi1": helper.Addr, "join.token": file}, victim.Own()...); err != nil {
 		return err
 	}
 	if err := victim.Start(); err != nil {
@@ -54,7 +54,7 @@ func reborn(ctx context.Context, s *stage) error {
 	return errors.Join(s.sameNode(ctx, helper, before), s.wait(ctx, 2*time.Second))
 }
 
-// sameNode compares what the page says stays, and that the identity does not.
+// sameNode checks that the replaced node has a new ID, but keeps the properties that the runbook promises.
 func (s *stage) sameNode(ctx context.Context, at *world.Node, before api.Node) error {
 	after, err := at.Client.Node(ctx, before.Name)
 	if err != nil {

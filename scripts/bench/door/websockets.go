@@ -6,35 +6,36 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// talking is messages over WebSockets. A few are on their way at a time; the sockets take
-// turns.
-type talking struct {
+// socketLoad generates WebSocket load. A few messages are in flight at a time, and the sockets take turns.
+type socketLoad struct {
 	*loop
 	message, echo []byte
-	talkers       []*talker
+	talkers       []*socketConn
 	turn          int
 	done          int
 }
 
-// talker is one WebSocket.
-type talker struct {
-	all  *talking
+// socketConn is one WebSocket.
+type socketConn struct {
+	all  *socketLoad
 	fd   int
-	in   []byte // the beginning of a frame
-	busy bool   // an echo is missing
+	in   []byte // buffers an incomplete frame
+	busy bool   // waiting for an echo
 }
 
-// talk measures messages.
+// talk runs a workload of WebSocket messages.
 func (t *task) talk() error {
 	l, err := openLoop()
 	if err != nil {
 		return err
 	}
-	all := &talking{
+	all := &socketLoad{
 		loop: l, message: appendFrame(nil, textFrame, pattern(messageBytes), true),
 		echo: appendFrame(nil, textFrame, pattern(messageBytes), false),
 	}
@@ -50,7 +51,7 @@ func (t *task) talk() error {
 		if err := t.upgrade(s, cookie); err != nil {
 			return err
 		}
-		one := &talker{all: all, fd: int(s)}
+		one := &socketConn{all: all, fd: int(s)}
 		all.talkers = append(all.talkers, one)
 		if err := l.add(one.fd, one); err != nil {
 			return err
@@ -64,9 +65,9 @@ func (t *task) talk() error {
 	return l.measure(t, func() float64 { return float64(all.done) })
 }
 
-// next lets the socket speak that has been silent for longest. There are more sockets
-// than messages on their way.
-func (all *talking) next() error {
+// next sends a message on the socket that has been idle longest. One is always idle, because there are more sockets than messages
+// in flight.
+func (all *socketLoad) next() error {
 	for {
 		one := all.talkers[all.turn]
 		all.turn = (all.turn + 1) % len(all.talkers)
@@ -77,8 +78,8 @@ func (all *talking) next() error {
 	}
 }
 
-// send writes a frame; so little always fits.
-func (o *talker) send(p []byte) error {
+// send writes a frame, which is small enough to always fit in the socket buffer.
+func (o *socketConn) send(p []byte) error {
 	n, err := unix.Write(o.fd, p)
 	if err != nil || n < len(p) {
 		return fmt.Errorf("send a message: %d of %d bytes: %w", n, len(p), errors.Join(err, errFrame))
@@ -86,7 +87,7 @@ func (o *talker) send(p []byte) error {
 	return nil
 }
 
-func (o *talker) ready() error {
+func (o *socketConn) ready() error {
 	n, err := unix.Read(o.fd, o.all.buf)
 	switch {
 	case errors.Is(err, unix.EAGAIN):
@@ -104,7 +105,7 @@ func (o *talker) ready() error {
 	return o.frames()
 }
 
-func (o *talker) heard() error {
+func (o *socketConn) heard() error {
 	if !o.busy {
 		return errors.New("an echo came twice")
 	}
@@ -113,8 +114,8 @@ func (o *talker) heard() error {
 	return o.all.next()
 }
 
-// frames are what came in pieces, or is no echo.
-func (o *talker) frames() error {
+// frames handles buffered input: frames that arrived in pieces, and frames other than echoes.
+func (o *socketConn) frames() error {
 	for {
 		f, n, err := nextFrame(o.in)
 		if err != nil || n == 0 {
@@ -133,4 +134,51 @@ func (o *talker) frames() error {
 		}
 		o.in = append(o.in[:0], o.in[n:]...)
 	}
+}
+
+// firstSockets is the number of WebSockets that are opened before the baseline memory is read. This excludes one-time costs, such
+// as pools and the garbage collector's headroom.
+const firstSockets = 1000
+
+// idle measures the proxy's memory per idle WebSocket, excluding kernel memory.
+func (t *task) idle() (s sample, err error) {
+	var all []io.Closer
+	defer func() {
+		for _, c := range all {
+			_ = c.Close() // the process is about to exit
+		}
+	}()
+	open := func(n int) error {
+		for range n {
+			c, err := t.connect("http/1.1")
+			if err != nil {
+				return err
+			}
+			all = append(all, c)
+			cookie, err := t.introduce(c)
+			if err != nil {
+				return fmt.Errorf("open a session: %w", err)
+			}
+			if err := t.upgrade(c, cookie); err != nil {
+				return err
+			}
+		}
+		time.Sleep(t.Time)
+		return nil
+	}
+	if err := open(firstSockets); err != nil {
+		return s, err
+	}
+	before, err := resident(t.PIDs)
+	if err != nil {
+		return s, err
+	}
+	if err := open(t.Sockets); err != nil {
+		return s, fmt.Errorf("with %d WebSockets open: %w", len(all), err)
+	}
+	after, err := resident(t.PIDs)
+	if err != nil {
+		return s, err
+	}
+	return sample{Requests: float64(t.Sockets), Bytes: float64(after - before)}, nil
 }

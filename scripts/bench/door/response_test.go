@@ -3,6 +3,7 @@
 package door
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 )
@@ -26,7 +27,7 @@ func TestAnswer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for step := 1; step <= len(tc.text); step++ {
-				var a answer
+				var a response
 				a.reset()
 				for rest := tc.text; rest != ""; {
 					n := min(step, len(rest))
@@ -60,7 +61,7 @@ func TestAnswerRefused(t *testing.T) {
 		"a chunk of negative size": ok + "Transfer-Encoding: chunked\r\n\r\n-1\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			var a answer
+			var a response
 			if err := a.feed([]byte(text)); err == nil {
 				t.Errorf("taken: done %v, %d bytes", a.done, a.got)
 			}
@@ -70,25 +71,25 @@ func TestAnswerRefused(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	for name, tc := range map[string]struct {
-		answer answer
-		right  bool
+		response response
+		right    bool
 	}{
-		"right":     {answer{status: 200, got: 5}, true},
-		"refused":   {answer{status: 429, got: 5}, false},
-		"too short": {answer{status: 200, got: 4}, false},
-		"too long":  {answer{status: 200, got: 6}, false},
+		"right":     {response{status: 200, got: 5}, true},
+		"refused":   {response{status: 429, got: 5}, false},
+		"too short": {response{status: 200, got: 4}, false},
+		"too long":  {response{status: 200, got: 6}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := tc.answer.check(5); (err == nil) != tc.right {
+			if err := tc.response.check(5); (err == nil) != tc.right {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-// What is not looked at counts as well.
+// Skipped bytes count toward the body's length.
 func TestSkip(t *testing.T) {
-	var a answer
+	var a response
 	if err := a.feed([]byte("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc")); err != nil {
 		t.Fatal(err)
 	}
@@ -102,5 +103,56 @@ func TestSkip(t *testing.T) {
 	a.skip(3)
 	if !a.done || a.got != 10 {
 		t.Errorf("done %v with %d bytes", a.done, a.got)
+	}
+}
+
+func TestFrames(t *testing.T) {
+	payload := pattern(messageBytes)
+	for name, masked := range map[string]bool{"of a client": true, "of a server": false} {
+		t.Run(name, func(t *testing.T) {
+			text := appendFrame(appendFrame(nil, textFrame, payload, masked), pingFrame, nil, masked)
+			whole := 2 + messageBytes
+			if masked {
+				whole += 4
+			}
+			for n := range whole {
+				if _, size, err := nextFrame(text[:n]); size != 0 || err != nil {
+					t.Fatalf("%d bytes of %d: taken as %d, %v", n, whole, size, err)
+				}
+			}
+			f, size, err := nextFrame(text)
+			if err != nil || size != whole || f.first != textFrame || !bytes.Equal(f.payload, payload) {
+				t.Errorf("got %d bytes, %+v, %v", size, f, err)
+			}
+			if f, size, err = nextFrame(text[whole:]); err != nil || size != len(text)-whole || f.first != pingFrame || len(f.payload) != 0 {
+				t.Errorf("the second one: %d bytes, %+v, %v", size, f, err)
+			}
+		})
+	}
+	if _, _, err := nextFrame([]byte{textFrame, 126, 1, 0}); err == nil {
+		t.Error("a long frame was taken")
+	}
+}
+
+// The example of RFC 6455 1.3.
+func TestAccepted(t *testing.T) {
+	if got := string(accepted("dGhlIHNhbXBsZSBub25jZQ==")); !strings.Contains(got, "\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n") {
+		t.Error(got)
+	}
+}
+
+func TestChunksOf(t *testing.T) {
+	for _, size := range []int{0, 1, 15, 16, 17, 16 * kib} {
+		var whole []byte
+		n := 0
+		for part := range chunksOf(pattern(size), 16) {
+			if n++; len(part) == 0 {
+				t.Errorf("%d bytes: an empty part", size)
+			}
+			whole = append(whole, part...)
+		}
+		if !bytes.Equal(whole, pattern(size)) || n > 16 || size%16 == 0 && size > 0 && n != 16 {
+			t.Errorf("%d bytes: %d in %d parts", size, len(whole), n)
+		}
 	}
 }

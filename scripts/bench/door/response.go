@@ -10,48 +10,47 @@ import (
 	"strings"
 )
 
-// answer reads one HTTP/1.1 answer from pieces as they come. It is frugal instead of
-// strict: it believes the proxy's framing and checks that the length is the expected one.
-// The zero value is ready, and reset makes it ready again.
-type answer struct {
+// response parses one HTTP/1.1 response incrementally. It is cheap rather than strict: it trusts the proxy's framing, and checks only
+// the status and the length. The zero value is ready to use; call reset to reuse it.
+type response struct {
 	status  int
-	close   bool // the connection ends with it
+	close   bool // the connection closes after this response
 	done    bool
 	got     int    // bytes of the body so far
-	head    []byte // while it is not whole
+	head    []byte // buffers an incomplete header section
 	inBody  bool
 	chunked bool
-	left    int // bytes of the body, or of the chunk and its CRLF, that are missing
+	left    int // bytes remaining in the body, or in the chunk and its CRLF
 	last    bool
-	line    []byte // a line of the chunked framing that is not whole
+	line    []byte // buffers an incomplete line of chunk framing
 }
 
 var (
-	errNoAnswer = errors.New("this is no HTTP/1.1 answer with a known length")
-	errSurplus  = errors.New("more came than the answer holds")
+	errNoAnswer = errors.New("not an HTTP/1.1 response with a known length")
+	errSurplus  = errors.New("unexpected data after the response")
 )
 
-func (a *answer) reset() {
-	*a = answer{head: a.head[:0], line: a.line[:0]}
+func (a *response) reset() {
+	*a = response{head: a.head[:0], line: a.line[:0]}
 }
 
-// missing is how many bytes of the body can be taken without a look at them.
-func (a *answer) missing() int {
+// missing returns how many body bytes can be skipped without parsing.
+func (a *response) missing() int {
 	if !a.inBody || a.chunked {
 		return 0
 	}
 	return a.left
 }
 
-// skip counts n bytes of the body that nobody looked at; n is at most missing.
-func (a *answer) skip(n int) {
+// skip accounts for n body bytes that were discarded. n must not exceed missing.
+func (a *response) skip(n int) {
 	a.got += n
 	a.left -= n
 	a.done = a.left == 0
 }
 
-// feed takes a piece. What comes after the answer's end is an error.
-func (a *answer) feed(p []byte) error {
+// feed parses the next bytes. Data after the end of the response is an error.
+func (a *response) feed(p []byte) error {
 	if !a.inBody {
 		rest, err := a.readHead(p)
 		if err != nil || !a.inBody {
@@ -69,7 +68,7 @@ func (a *answer) feed(p []byte) error {
 	return nil
 }
 
-func (a *answer) readHead(p []byte) (rest []byte, err error) {
+func (a *response) readHead(p []byte) (rest []byte, err error) {
 	whole := p
 	if len(a.head) > 0 {
 		a.head = append(a.head, p...)
@@ -92,7 +91,7 @@ func (a *answer) readHead(p []byte) (rest []byte, err error) {
 	return rest, nil
 }
 
-func (a *answer) parseHead(head []byte) error {
+func (a *response) parseHead(head []byte) error {
 	if len(head) < 12 || !bytes.HasPrefix(head, []byte("HTTP/1.1 ")) {
 		return errNoAnswer
 	}
@@ -132,8 +131,8 @@ func fieldIs(line []byte, name string) bool {
 	return len(line) >= len(name) && line[0]|0x20 == name[0] && strings.EqualFold(string(line[:len(name)]), name)
 }
 
-// readChunks goes through SIZE CRLF DATA CRLF, until the chunk of no bytes and CRLF.
-func (a *answer) readChunks(p []byte) error {
+// readChunks parses chunks (SIZE CRLF DATA CRLF) up to the empty chunk and the final CRLF.
+func (a *response) readChunks(p []byte) error {
 	for len(p) > 0 {
 		if a.done {
 			return errSurplus
@@ -158,7 +157,7 @@ func (a *answer) readChunks(p []byte) error {
 	return nil
 }
 
-func (a *answer) chunkLine(line []byte) error {
+func (a *response) chunkLine(line []byte) error {
 	if a.last {
 		a.done = len(line) == 0 // else a trailer
 		return nil
@@ -175,8 +174,8 @@ func (a *answer) chunkLine(line []byte) error {
 	return nil
 }
 
-// check says whether it is a 200 with so many bytes.
-func (a *answer) check(size int) error {
+// check returns an error unless the response is a 200 with a body of size bytes.
+func (a *response) check(size int) error {
 	if a.status != 200 || a.got != size {
 		return fmt.Errorf("answered %d with %d bytes instead of 200 with %d", a.status, a.got, size)
 	}

@@ -237,7 +237,7 @@ func TestRecoverOnASecondSurvivor(t *testing.T) {
 		c.Node(1).Start()
 		c.Node(2).Start()
 		time.Sleep(time.Minute)
-		for n, want := range map[*Node]string{c.Node(1): "there are two clusters", c.Node(2): "there are two clusters", one: "runs on"} {
+		for n, want := range map[*Node]string{c.Node(1): "there are two clusters", c.Node(2): "there are two clusters", one: "a removed node is still running"} {
 			st, err := n.API().Status(t.Context(), api.Stale())
 			if err != nil || !strings.Contains(strings.Join(st.Warnings, "\n"), want) {
 				t.Errorf("%s: %v, %q", n.Host.Name(), err, st.Warnings)

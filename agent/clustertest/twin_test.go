@@ -32,7 +32,7 @@ func twins(n *Node) (names string, warned bool) {
 	if err != nil {
 		n.c.T.Fatal(err)
 	}
-	return names, strings.Contains(strings.Join(st.Warnings, "\n"), "has the same license")
+	return names, strings.Contains(strings.Join(st.Warnings, "\n"), "has used the same license")
 }
 
 // awaitTwins waits until every node of a cluster knows of the other, or of none, and says so.

@@ -40,7 +40,7 @@ func TestConsole(t *testing.T) {
 
 	step("sign in by the link", func(t *testing.T) {
 		p.Eval("document.querySelector('form button').click()")
-		p.Until("document.querySelector('h1')?.textContent.startsWith('Users are served.')")
+		p.Until("document.querySelector('h1')?.textContent.startsWith('The cluster is serving users.')")
 		if q := b.Open(ready.Console); q.Eval("document.getElementById('token') !== null") != "true" {
 			t.Error("the link is good twice")
 		}
@@ -67,7 +67,7 @@ func TestConsole(t *testing.T) {
 		other.Until("document.querySelector('main')?.textContent.includes('node-3')")
 		p.Visit(console + "nodes/node-3")
 		ask("drain")
-		p.Until("document.querySelector('.head').textContent.includes('drained')")
+		p.Until("document.querySelector('.head').textContent.includes('It is draining')")
 		other.Until("document.querySelector('main').textContent.includes('Draining')")
 		ask("activate")
 		other.Close()

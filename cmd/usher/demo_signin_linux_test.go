@@ -122,7 +122,7 @@ func TestDemoSignIn(t *testing.T) {
 	if p := b.choose(b.ask(http.MethodGet, sales), "Ben"); p.row("user") != "ben" {
 		t.Errorf("then as Ben: %s %s", p.address, p.text)
 	}
-	if p := b.ask(http.MethodGet, finance); !strings.Contains(p.text, "You may not open this") {
+	if p := b.ask(http.MethodGet, finance); !strings.Contains(p.text, "do not have access to") {
 		t.Errorf("Ben opens %s: %s", p.address, p.text)
 	}
 	if err := k.parent.Process.Signal(os.Interrupt); err != nil {

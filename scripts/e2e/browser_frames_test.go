@@ -253,7 +253,7 @@ func (f *framedBoard) signInCutOff(b framingBrowser) {
 	f.show(b, f.named, "/", "")
 	f.reads(b, "Please sign in")
 	b.pressButton()
-	f.reads(b, "press the button once more")
+	f.reads(b, "click the button again")
 	waitUntil(f.t, "the window is signed in", func() bool { return b.hasWindow("You are signed in") })
 	b.pressButton()
 	f.reads(b, "Board of ben")

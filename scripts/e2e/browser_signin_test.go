@@ -186,7 +186,7 @@ func TestBrowserSignsIn(t *testing.T) {
 	provider.Unlock()
 	for _, s := range sites {
 		s.tab.Do("Page.navigate", map[string]any{"url": s.url + s.page}, nil)
-		s.tab.Until("document.body && document.body.textContent.includes('You may not come in')")
+		s.tab.Until("document.body && document.body.textContent.includes('Your account is not allowed to use this site')")
 	}
 }
 

@@ -265,7 +265,7 @@ func TestBrowsers(t *testing.T) {
 			q.Until("document.body && document.body.textContent.includes('cross_origin')")
 			q.Visit(origin + "/")
 			q.Eval(fmt.Sprintf(`{ const f = document.createElement('form'); f.method = 'POST'; f.action = %q; document.body.append(f); f.submit() }`, b.url+"/console/nodes/n1/drain"))
-			q.Until("document.body && document.body.textContent.includes('pages of other sites may not do this')")
+			q.Until("document.body && document.body.textContent.includes('requests from pages of other sites are not allowed')")
 			if n, err := b.api.Node(t.Context(), "n1"); err != nil || n.State != peer.StateActive {
 				t.Errorf("it has drained the node: %s, %v", n.State, err)
 			}
@@ -321,7 +321,7 @@ func TestBrowsers(t *testing.T) {
 		}
 		p.Until("document.querySelector('main').textContent.includes('late')")
 		p.Visit(b.url + "/console/sessions")
-		p.Until("document.querySelector('main').textContent.includes('Nobody is there')")
+		p.Until("document.querySelector('main').textContent.includes('No sessions. They appear here')")
 		checkCSP(t, p)
 	})
 }
@@ -364,7 +364,7 @@ func TestPortalInBrowser(t *testing.T) {
 	p.Until("document.querySelector('#favourites') && document.querySelector('#recents')")
 	checkPage(t, p, url+"sessions")
 	p.Eval("document.querySelector('.rows button').click()")
-	p.Until("document.querySelector('main')?.textContent.includes('You have no open session.')")
+	p.Until("document.querySelector('main')?.textContent.includes('You have no open sessions.')")
 
 	p.Do("Emulation.setScriptExecutionDisabled", map[string]any{"value": true}, nil) // disables only the page's own scripts
 	p.Show(390, 800, "light")

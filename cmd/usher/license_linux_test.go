@@ -163,7 +163,7 @@ func returning(ctx context.Context, t *testing.T, users []*seatUser, live []stri
 	var in []string
 	for _, a := range users {
 		switch {
-		case a.status == http.StatusPaymentRequired && strings.Contains(a.page, "seats"):
+		case a.status == http.StatusPaymentRequired && (strings.Contains(a.page, "seats") || strings.Contains(a.page, "No license seat can be assigned")):
 			continue
 		case a.status != http.StatusOK:
 			t.Errorf("%s: status %d: %s", a.name, a.status, a.page)

@@ -10,7 +10,7 @@ firefox.sh: sign in within another site's frame, in Firefox
 Usage:
   firefox.sh          with Debian's firefox-esr, or the program that USHER_FIREFOX names
 
-Runs TestFirefoxInAFrame in ./agent, the Firefox version of TestBrowserInAFrame, in a network namespace that has only
+Runs TestFirefoxInAFrame in scripts/e2e, the Firefox version of TestBrowserInAFrame, in a network namespace that has only
 loopback. Takes half a minute on two idle cores.
 
 Exit codes: 0 passed, 1 failed, 2 usage error.

@@ -54,7 +54,7 @@ leaders that crash repeatedly. It takes about half an hour.
 
   --repeats N   leader failures of each kind on each cluster (default 3)
   --stretch D   duration of each false alarm and crash loop test (default 1m)
-  --timeouts    election timeouts (default 250ms,500ms,1s)
+  --timeouts    election timeouts (default 250ms,400ms,500ms,1s)
   --parts A,B   only these of alarms,losses,loops
 
 sessions measures the effect on 2,000 sessions when one of three nodes is killed, cut off or stopped, and when two are

@@ -98,7 +98,7 @@ func (c *stage) lose(ctx context.Context, k lossKind) (took time.Duration, err e
 		return 0, err
 	}
 	defer func() {
-		if e := c.mend(ctx, f); e != nil {
+		if e := c.repair(ctx, f); e != nil {
 			err = fmt.Errorf("afterwards: %w", e) // takes precedence over errNever
 		}
 	}()
@@ -148,8 +148,8 @@ func (c *stage) ready(ctx context.Context) (*world.Node, error) {
 	return leader, nil
 }
 
-// mend pauses the writers, removes the fault, and waits for the failed node to catch up.
-func (c *stage) mend(ctx context.Context, f fault.Fault) error {
+// repair pauses the writers, removes the fault, and waits for the failed node to catch up.
+func (c *stage) repair(ctx context.Context, f fault.Fault) error {
 	c.load.Pause(true)
 	if err := heal(ctx, f); err != nil {
 		return err

@@ -311,7 +311,7 @@ func testNobodyGranted(t *testing.T) {
 	}
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	s, err := c.SetSetting(ctx, "sign_in.access", "granted")
-	if err != nil || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "nobody gets into application default") || !slices.Equal(warned(), []string{"default"}) {
+	if err != nil || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "no user can access application default") || !slices.Equal(warned(), []string{"default"}) {
 		t.Errorf("%v, %v, %v", s.Warnings, warned(), err)
 	}
 	if s, err := c.SetSetting(ctx, "site.title", "Example"); err != nil || len(s.Warnings) != 0 {

@@ -244,14 +244,14 @@ func testChangesThatAreRefused(t *testing.T) {
 		want   string
 	}{
 		{"out of the folder", api.FileChange{Path: "../passwd", Content: some}, "leads out of its folder"},
-		{"not on Windows", api.FileChange{Path: "aux.csv", Content: some}, "Windows has a device"},
+		{"not on Windows", api.FileChange{Path: "aux.csv", Content: some}, "Windows reserves that name for a device"},
 		{"nothing said", api.FileChange{Path: "a.csv"}, "specify exactly one of content, from and delete"},
 		{"two things said", api.FileChange{Path: "a.csv", Content: some, Delete: true}, "specify exactly one of content, from and delete"},
 		{"ignored", api.FileChange{Path: "a.tmp", Content: some}, "ignores the file a.tmp"},
 		{"no source", api.FileChange{Path: "a.csv", From: "b.csv"}, `there is no file "b.csv"`},
 		{"no such version", api.FileChange{Path: "a.csv", From: "2030/jan.csv@1"}, "has no version 1"},
 		{"changed since", api.FileChange{Path: "2030/jan.csv", Delete: true, Etag: "1"}, "2030/jan.csv"},
-		{"in other letters", api.FileChange{Path: "2030/JAN.csv", Content: some}, "is there as 2030/jan.csv"},
+		{"in other letters", api.FileChange{Path: "2030/JAN.csv", Content: some}, "already exists as 2030/jan.csv"},
 	}
 	c := r.client(n1, r.tok.Admin)
 	for _, tt := range tests {
@@ -301,8 +301,8 @@ func TestWhatANodeCannotDoWithFiles(t *testing.T) {
 		code       api.Code
 		says, next string
 	}{
-		{library.ErrNotHere, api.CodeNotCarrier, "no copy", "use a node that has a replica: alpha"},
-		{&folder.SpaceError{Dir: "/srv/usher/sales", Size: 2 << 20, Free: 7}, api.CodeNoSpace, "/srv/usher/sales has room for 7 bytes", ""},
+		{library.ErrNotHere, api.CodeNotCarrier, "no replica", "use a node that has a replica: alpha"},
+		{&folder.SpaceError{Dir: "/srv/usher/sales", Size: 2 << 20, Free: 7}, api.CodeNoSpace, "/srv/usher/sales has 7 bytes available", ""},
 		{library.ErrNobodyHas, api.CodeUnreachable, "", "usher file history"},
 		{library.ErrFewDisks, api.CodeUnreachable, "too few disks", "usher library status sales"},
 	}

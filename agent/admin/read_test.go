@@ -91,7 +91,7 @@ func testNoQuorumIsReported(t *testing.T) {
 	} {
 		got := r.admin(q)
 		p := got.problem(t)
-		if got.status != 503 || p.Code != api.CodeNoQuorum || p.Detail != "no quorum: 1 of 3 servers reachable" || p.Next == "" || got.header.Get("Retry-After") == "" {
+		if got.status != 503 || p.Code != api.CodeNoQuorum || p.Detail != "no quorum: 1 of 3 voters reachable" || p.Next == "" || got.header.Get("Retry-After") == "" {
 			t.Errorf("%s %s: %d %s", q.method, q.path, got.status, got.body)
 		}
 	}

@@ -128,7 +128,7 @@ func TestStatusSaysWhoGetsNoSession(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				told := strings.Contains(strings.Join(s.Warnings, "\n"), "no new user gets in: ")
+				told := strings.Contains(strings.Join(s.Warnings, "\n"), "new users are refused: ")
 				if refused := reason != ""; s.NewUsers.Admitted == refused || told != refused || refused && !strings.Contains(s.NewUsers.Refused[0].Reason, reason) {
 					t.Errorf("%s, %s says %+v and warns %q", when, n.Name, s.NewUsers, s.Warnings)
 				}

@@ -35,7 +35,7 @@ func egressChange() change {
 		key: egress.Setting, value: "169.254.0.0/16", with: map[string]string{"user.source": "jwt", "user.jwt_keys": "https://" + metadataIP + "/keys"},
 		begin: func(b *bench) { b.Net.Host("metadata", metadataIP) },
 		felt: func(b *bench, n *Node) bool {
-			tried, forbidden := b.warns(n, "users may not be known", "connection refused"), b.warns(n, "users may not be known", egress.Setting)
+			tried, forbidden := b.warns(n, "users' tokens may be rejected", "connection refused"), b.warns(n, "users' tokens may be rejected", egress.Setting)
 			if tried == forbidden {
 				b.T.Errorf("%s: tried %t, forbidden %t", n.Name, tried, forbidden)
 			}

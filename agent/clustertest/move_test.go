@@ -64,7 +64,7 @@ func TestMoveASession(t *testing.T) {
 		}
 		c.Settle()
 		var p *api.Problem
-		if _, err := c.Node(2).API().MoveSession(t.Context(), s.ID, api.SessionMove{}); !errors.As(err, &p) || p.Detail != "no other engine takes the session: 2 draining" {
+		if _, err := c.Node(2).API().MoveSession(t.Context(), s.ID, api.SessionMove{}); !errors.As(err, &p) || p.Detail != "no other engine accepts the session: 2 draining" {
 			t.Errorf("with nowhere to go: %v", err)
 		}
 		if now := only(c.Node(1)); now.Engine != s.Engine {

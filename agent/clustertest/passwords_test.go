@@ -91,7 +91,7 @@ func TestUsersTypePasswords(t *testing.T) {
 		if _, err := client.PutProvider(ctx, "corp", spec); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := client.TestProviderWith(ctx, "corp", api.ProviderTestUser{User: "ada", Password: "ada pass"}); err != nil || !got.OK || !slices.Contains(got.Steps, "the password is right") {
+		if got, err := client.TestProviderWith(ctx, "corp", api.ProviderTestUser{User: "ada", Password: "ada pass"}); err != nil || !got.OK || !slices.Contains(got.Steps, "the password is correct") {
 			t.Errorf("%+v, %v", got, err)
 		}
 		set(t, c.Node(1), "sign_in.url", signInURL)

@@ -111,7 +111,7 @@ func TestPortal(t *testing.T) {
 		}
 		must(client.PutCatalogueEntry(ctx, "sales", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Hidden: true}}))
 		c.Settle()
-		everywhere("nothing left", []string{"Hier ist kein Dokument für Sie", "Sie sind angemeldet als ada."}, append(secrets, "sales"))
+		everywhere("nothing left", []string{"Für Sie wurde noch nichts freigegeben", "Sie sind angemeldet als ada."}, append(secrets, "sales"))
 	})
 }
 

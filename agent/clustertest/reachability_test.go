@@ -95,7 +95,7 @@ func TestCentralNodeThatAcceptsNoConnections(t *testing.T) {
 		for range 10 {
 			for _, n := range c.Up() {
 				s := statusAt(t, n)
-				if w := alarmIn(s, "node_failed/"+central.Name); s.Servers.Reachable != 2 || !strings.Contains(w.Text, "is running, but does not answer") {
+				if w := alarmIn(s, "node_failed/"+central.Name); s.Servers.Reachable != 2 || !strings.Contains(w.Text, "is running, but does not respond") {
 					t.Fatalf("%s reaches %d servers and warns %q", n.Name, s.Servers.Reachable, s.Warnings)
 				}
 				if h, err := n.API().Health(t.Context()); err != nil || h.UnreachableVoters != 1 {

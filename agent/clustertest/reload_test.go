@@ -157,7 +157,7 @@ func TestReloadPublishes(t *testing.T) {
 		}
 
 		w.task("fails", api.TaskSpec{Document: "sales.qvw", Attempts: 1, Writes: []string{"documents/*"}})
-		if o := w.run("fails"); o.State != "failed" || !strings.Contains(o.Error, "answered 500") {
+		if o := w.run("fails"); o.State != "failed" || !strings.Contains(o.Error, "returned status 500") {
 			t.Errorf("%+v", o)
 		}
 		w.task("strays", api.TaskSpec{Document: "sales.qvw"})
@@ -169,7 +169,7 @@ func TestReloadPublishes(t *testing.T) {
 		}
 
 		w.task("late", api.TaskSpec{Document: "sales.qvw", Attempts: 1})
-		if o := w.run("late"); o.State != "failed" || !strings.Contains(o.Error, "sales.qvw was changed meanwhile") {
+		if o := w.run("late"); o.State != "failed" || !strings.Contains(o.Error, "sales.qvw has changed since you read it") {
 			t.Errorf("%+v", o)
 		}
 		w.everywhere("sales.qvw", "somebody's")

@@ -72,7 +72,7 @@ func TestRulesSendSessionsElsewhere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !strings.Contains(strings.Join(st.Warnings, "\n"), "rule nowhere leaves no engine") {
+		if !strings.Contains(strings.Join(st.Warnings, "\n"), "rule nowhere allows no engine") {
 			t.Errorf("warnings: %q", st.Warnings)
 		}
 		tested, err := client.TestRule(ctx, api.RuleTest{Condition: "node.name == '" + central.Name + "'"})

@@ -230,7 +230,7 @@ func TestSeatsWithoutAMajority(t *testing.T) {
 		who("ann").must(http.StatusOK, alone)
 		ben := who("ben")
 		ben.must(http.StatusServiceUnavailable, alone)
-		if !strings.Contains(ben.page, "does not reach the others") {
+		if !strings.Contains(ben.page, "cannot reach the rest of its cluster") {
 			t.Errorf("the page says %s", ben.page)
 		}
 		ben.must(http.StatusOK, others[0])

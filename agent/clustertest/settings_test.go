@@ -337,7 +337,7 @@ func doorChanges() []change {
 			ws.CloseRead(b.T.Context())
 			defer func() { _ = ws.CloseNow() }()
 			time.Sleep(3500 * time.Millisecond)
-			return b.logs[n.Name].has(before, `"message":"a WebSocket will be closed, for its user is silent"`)
+			return b.logs[n.Name].has(before, `"message":"a WebSocket will soon be closed because its user is idle"`)
 		}},
 		{key: "door.websocket_ping", value: "1s", felt: func(b *bench, n *Node) bool {
 			ws, pings := b.user(n).dial()
@@ -589,7 +589,7 @@ func clusterChanges() []change {
 			}, end: (*bench).reloadsAtOnce},
 		{key: "scheduler.pause", value: "month end", felt: func(b *bench, n *Node) bool {
 			st, err := b.apis[n.Name].Status(b.T.Context())
-			return err == nil && strings.Contains(strings.Join(st.Warnings, "\n"), "no task runs by its schedule: month end")
+			return err == nil && strings.Contains(strings.Join(st.Warnings, "\n"), "all scheduled runs are paused: month end")
 		}},
 		{key: "scheduler.parallel", value: "1", begin: (*bench).tagNodes, felt: (*bench).runsOneByOne, end: (*bench).reloadsAtOnce},
 	}

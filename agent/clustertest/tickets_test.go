@@ -26,7 +26,7 @@ func TestUsersHaveTickets(t *testing.T) {
 			return kerberostest.Keytab(t, service, realm, version, encryption)
 		}
 		set(t, c.Node(1), "sign_in.url", signInURL)
-		if _, err := client.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: spec, Keytab: file(1, kerberostest.RC4)}); err == nil || !strings.Contains(err.Error(), "weak keys alone") {
+		if _, err := client.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: spec, Keytab: file(1, kerberostest.RC4)}); err == nil || !strings.Contains(err.Error(), "only weak keys") {
 			t.Errorf("RC4: %v", err)
 		}
 		for version := range uint8(2) {
@@ -35,7 +35,7 @@ func TestUsersHaveTickets(t *testing.T) {
 				t.Fatal(p, err)
 			}
 		}
-		if got, err := client.TestProvider(ctx, "corp"); err != nil || !got.OK || !slices.Contains(got.Steps, "the keytab has HTTP/localhost@CORP.EXAMPLE, key 2, AES-256") {
+		if got, err := client.TestProvider(ctx, "corp"); err != nil || !got.OK || !slices.Contains(got.Steps, "the keytab contains HTTP/localhost@CORP.EXAMPLE, key 2, AES-256") {
 			t.Errorf("%+v, %v", got, err)
 		}
 		set(t, c.Node(1), "sign_in.provider", "corp")

@@ -222,8 +222,8 @@ func TestEngineFaultsAreTold(t *testing.T) {
 		setting            func(*Settings)
 		wait               time.Duration // how long a response takes
 	}{
-		{name: "not HTTP", answer: "HTTP/1.1 200 OK\r\nX Y: z\r\n\r\n", want: `"reason":"white space in or after a field name"`},
-		{name: "a chunk", answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", want: `"reason":"no chunk size where one should be"`},
+		{name: "not HTTP", answer: "HTTP/1.1 200 OK\r\nX Y: z\r\n\r\n", want: `"reason":"white space in or after a header name"`},
+		{name: "a chunk", answer: "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", want: `"reason":"missing chunk size"`},
 		{name: "late", want: `"setting":"door.head_timeout"`, wait: 10 * time.Second,
 			setting: func(s *Settings) { s.Traffic.HeadTimeout, s.Place.Circuit.Failures = 5*time.Second, 0 }},
 		{name: "a pause", answer: "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab", want: `"setting":"door.answer_idle_timeout"`, wait: 10 * time.Second,

@@ -85,7 +85,7 @@ func TestValidateApplication(t *testing.T) {
 		{"a bad probe", fsm.Application{Settings: []fsm.Pair{{Key: "engine.health_probe", Value: "healthz"}}}, "engine.health_probe"},
 		{"a bad pattern", fsm.Application{Settings: []fsm.Pair{{Key: "door.document_patterns", Value: "/doc/"}}}, "door.document_patterns"},
 		{"who the user is", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity", Value: "qliksense"}, {Key: "engine.identity_name", Value: `CORP\{name}`}}}, ""},
-		{"no directory", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity", Value: "qliksense"}, {Key: "engine.identity_name", Value: "{name}"}}}, "no directory"},
+		{"no directory", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity", Value: "qliksense"}, {Key: "engine.identity_name", Value: "{name}"}}}, "no user directory"},
 		{"no headers", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity", Value: "headers"}}}, "engine.identity_headers"},
 		{"a header that users send", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity_headers", Value: "X-User,Authorization"}}}, "Authorization"},
 		{"one name for all", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity_name", Value: "admin"}}}, "admin"},

@@ -319,10 +319,10 @@ func fileErrors() []errorCase {
 		{"file-not-local", []string{"file", "put", "absent.txt", "documents/"}, nothing},
 		{"file-without-name", []string{"file", "put", "-", "documents/"}, nothing},
 		{"file-no-copy-here", []string{"file", "put", "-", "documents/a.csv"}, func(a *fakeAPI) {
-			a.on("POST "+at+"/uploads", refused(421, api.CodeNotCarrier, "this node has no copy of the library", "ask a node that has one: bi-1, bi-2"))
+			a.on("POST "+at+"/uploads", refused(421, api.CodeNotCarrier, "this node has no replica of the library", "use a node that has a replica: bi-1, bi-2"))
 		}},
 		{"file-disk-full", []string{"file", "put", "-", "documents/a.csv"}, func(a *fakeAPI) {
-			a.on("POST "+at+"/uploads", refused(507, api.CodeNoSpace, "/srv/usher/documents has room for 7 bytes, and the file has 9: make room, or give the library another folder", ""))
+			a.on("POST "+at+"/uploads", refused(507, api.CodeNoSpace, "/srv/usher/documents has 7 bytes available, but the file needs 9: free some space, or move the library to another folder", ""))
 		}},
 		{"file-ignored", []string{"file", "put", "testdata/secret.txt", "documents/secret.tmp"}, nothing},
 		{"file-remove-folder", []string{"file", "remove", "documents/2030"}, nothing},
@@ -355,7 +355,7 @@ func apiErrors() []errorCase {
 			a.on("PUT /v1/tasks/nightly", refused(412, api.CodePrecondition, "it exists", ""))
 		}},
 		{"rule-mistake", []string{"rule", "add", "app", "--condition", "node.moon"}, func(a *fakeAPI) {
-			a.on("PUT /v1/rules/app", refused(422, api.CodeInvalid, "condition: line 1, column 6: unknown name", "correct it at the mark:\nnode.moon\n     ^"))
+			a.on("PUT /v1/rules/app", refused(422, api.CodeInvalid, "condition: line 1, column 6: unknown name", "correct the condition at the marked position:\nnode.moon\n     ^"))
 		}},
 		{"rule-exists", []string{"rule", "add", "app", "--condition", "true"}, func(a *fakeAPI) {
 			a.on("PUT /v1/rules/app", refused(412, api.CodePrecondition, "it exists", ""))
@@ -375,7 +375,7 @@ func apiErrors() []errorCase {
 		}},
 		{"task-followed-to-a-lost-node", []string{"task", "run", "nightly", "--follow"}, func(a *fakeAPI) {
 			a.on("GET /v1/occurrences/nightly@2030-01-02T02:30:00Z", *occurrence("started"), *occurrence("started"), *occurrence("failed"))
-			a.on("GET /v1/occurrences/nightly@2030-01-02T02:30:00Z/output", refused(502, api.CodeUnreachable, "the output is on node bi-1, which does not answer", ""))
+			a.on("GET /v1/occurrences/nightly@2030-01-02T02:30:00Z/output", refused(502, api.CodeUnreachable, "the output is on node bi-1, which does not respond", ""))
 		}},
 		{"refused-by-the-state", []string{"node", "remove", "bi-1", "--yes"}, func(a *fakeAPI) {
 			a.on("DELETE /v1/nodes/"+string(id1), refused(409, "state", "only 1 of 2 voters would be alive", ""))
@@ -402,7 +402,7 @@ func apiErrors() []errorCase {
 			a.on("POST /v1/audit/verify", v)
 		}},
 		{"session-stays", []string{"session", "move", "e8de93a0", "--yes"}, func(a *fakeAPI) {
-			a.on("POST /v1/sessions/"+sid1+"/move", refused(409, api.CodeConflict, "no other engine takes the session: 2 draining", "the session goes on where it is"))
+			a.on("POST /v1/sessions/"+sid1+"/move", refused(409, api.CodeConflict, "no other engine accepts the session: 2 draining", "the session continues on its current engine"))
 		}},
 		{"session-move-asks", []string{"session", "move", sid1}, func(*fakeAPI) {}},
 		{"node-unreachable", []string{"session", "close", sid1}, func(a *fakeAPI) {

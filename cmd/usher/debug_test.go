@@ -198,7 +198,7 @@ func TestDebugIsRefused(t *testing.T) { synctest.Test(t, testDebugIsRefused) }
 func testDebugIsRefused(t *testing.T) {
 	f, client := agentFixture(t)
 	delete(client.pages, "/v1/debug/config")
-	client.on("GET /v1/debug/config", refused(403, api.CodeDenied, "this needs the role admin", ""))
+	client.on("GET /v1/debug/config", refused(403, api.CodeDenied, "this request needs the role admin", ""))
 	dir := t.TempDir()
 	code, _, err := f.Do("debug", "--output-file", filepath.Join(dir, "b.tar.gz"))
 	if code != command.ExitDenied {
@@ -324,7 +324,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 		f := newFixture(t)
 		f.Vars["USHER_API"] = refusingAddress(t)
 		f.host.Examiner = &fakeExaminer{journal: all + "\n", facts: doctor.Facts{
-			Now: time.Now(), Offline: "no agent answers", Identity: &doctor.Identity{Err: errors.New(all)},
+			Now: time.Now(), Offline: "the agent is not responding", Identity: &doctor.Identity{Err: errors.New(all)},
 		}}
 		test(t, f)
 	})

@@ -76,7 +76,7 @@ func TestDoctorGolden(t *testing.T) {
 		{name: "well", answer: examined(api.VerdictOK, api.VerdictOK), unit: unit},
 		{name: "warnings", answer: examined(api.VerdictOK, api.VerdictWarning, api.VerdictOK, api.VerdictSkipped)},
 		{name: "failed", answer: examined(api.VerdictOK, api.VerdictWarning, api.VerdictFailed, api.VerdictFailed), code: command.ExitFailed},
-		{name: "denied", answer: refused(403, api.CodeDenied, "this needs the role operator", ""), code: command.ExitDenied},
+		{name: "denied", answer: refused(403, api.CodeDenied, "this request needs the role operator", ""), code: command.ExitDenied},
 		{name: "too-old", answer: refused(404, api.CodeNotFound, "there is nothing at /v1/doctor", ""), code: command.ExitFailed},
 		{name: "bad-configuration", answer: examined(api.VerdictOK), code: command.ExitFailed, change: func(f *fixture) { f.Vars["USHER_LOG_LEVEL"] = "loud" }},
 	} {
@@ -108,7 +108,7 @@ func TestDoctorWithoutAnAgent(t *testing.T) {
 	e := &fakeExaminer{
 		unit: &doctor.Unit{Load: "loaded", Active: "failed", Result: "exit-code", File: "enabled", Limit: 1024},
 		facts: doctor.Facts{
-			Now: commandtest.Now(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/var/lib/usher", Mode: os.ModeDir | 0o700, Holder: 4711},
+			Now: commandtest.Now(), Offline: "the agent is not responding", Dir: &doctor.Dir{Path: "/var/lib/usher", Mode: os.ModeDir | 0o700, Holder: 4711},
 			Identity: &doctor.Identity{ID: id1, Ends: commandtest.Now().Add(-time.Hour), CAEnds: commandtest.Now().Add(10_000 * time.Hour)},
 			Peers:    []doctor.Peer{{Name: "bi-2", Addrs: []string{"10.0.0.2:14747"}, Err: errors.New("connection refused")}},
 		},
@@ -165,10 +165,10 @@ func TestDoctorOfAnAgentThatHangs(t *testing.T) {
 	}
 	defer ln.Close()
 	f := newFixture(t)
-	f.host.Examiner = &fakeExaminer{facts: doctor.Facts{Now: commandtest.Now(), Offline: "no agent answers", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
+	f.host.Examiner = &fakeExaminer{facts: doctor.Facts{Now: commandtest.Now(), Offline: "the agent is not responding", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}
 	f.Vars["USHER_API"] = ln.Addr().String()
 	code, out, _ := f.Do("doctor")
-	if code != command.ExitFailed || !strings.Contains(out, "process 77 holds the data directory, and nobody answers at http://"+ln.Addr().String()) {
+	if code != command.ExitFailed || !strings.Contains(out, "process 77 has locked the data directory, but no agent responds at http://"+ln.Addr().String()) {
 		t.Errorf("exit %d: %s", code, out)
 	}
 }

@@ -380,7 +380,7 @@ func TestNamesThatALibraryCannotHave(t *testing.T) {
 	code, _, err := l.run(f, "file", "put", dir, "documents")
 	want := `usher: 4 names cannot be used in a library:
   "a:b" cannot be a file's path: Windows allows none of \ : * ? " < > | and no control characters
-  "nul.txt" cannot be a file's path: Windows has a device of that name
+  "nul.txt" cannot be a file's path: Windows reserves that name for a device
   "what?" cannot be a file's path: Windows allows none of \ : * ? " < > | and no control characters
   DIR/X and DIR/x would be the same file on Windows
 next: rename or move these files, then try again; nothing was changed

@@ -414,7 +414,7 @@ func (a *fakeAPI) fillNode() {
 		{At: commandtest.Ago(time.Hour), Kind: api.AccessOpened, User: "ada", Document: "sales", Application: "default", Client: "10.9.0.1", Session: "0102030405060708", Node: ref(id2, "bi-2")},
 	}})
 	a.on("GET /v1/turned-away", api.List[api.TurnedAway]{Items: []api.TurnedAway{
-		{User: "ada", Document: "sales", Reason: "No license seat is free for this session.", Count: 3, First: commandtest.Ago(2 * time.Hour), Last: commandtest.Ago(time.Minute), Node: ref(id1, "bi-1")},
+		{User: "ada", Document: "sales", Reason: "No license seat is available for this session.", Count: 3, First: commandtest.Ago(2 * time.Hour), Last: commandtest.Ago(time.Minute), Node: ref(id1, "bi-1")},
 	}})
 	a.on("GET /v1/seats/days", api.List[api.SeatDay]{Items: []api.SeatDay{{Day: "2030-01-02", Kind: "named", Taken: 2}, {Day: "2030-01-01", Kind: "document", Taken: 1}}})
 	engine := node1().Engines[0]
@@ -437,7 +437,7 @@ func (a *fakeAPI) fillSettings() {
 	logo := api.Setting{Key: "site.logo", Type: "picture", Value: "data:image/png;base64,iVBORw0KGgoAAAAN", Source: api.SourceCluster}
 	a.on("GET /v1/settings/site.logo", logo)
 	a.on("PUT /v1/settings/site.logo", logo)
-	a.on("PUT /v1/settings/sign_in.access", api.Setting{Key: "sign_in.access", Value: "granted", Source: api.SourceCluster, Warnings: []string{"nobody gets into application default"}})
+	a.on("PUT /v1/settings/sign_in.access", api.Setting{Key: "sign_in.access", Value: "granted", Source: api.SourceCluster, Warnings: []string{"no user can access application default"}})
 	a.on("PUT /v1/settings/scheduler.pause", api.Setting{Key: "scheduler.pause", Value: "month end"})
 	a.on("DELETE /v1/settings/scheduler.pause", api.Setting{Key: "scheduler.pause"})
 	a.on("DELETE /v1/settings/door.trusted_networks", settings().Items[1])
@@ -674,7 +674,7 @@ func (a *fakeAPI) fillLibraries() {
 	l.Carriers = []api.Carrier{l.Carriers[0], {Node: ref(id2, "bi-2")}}
 	a.on("PUT "+at, l)
 	a.on("GET "+at+"/folder", api.LibraryFolder{
-		Folder: "/srv/usher/documents", Missing: []string{"2030/rates.csv", "sales.qvw"}, Problem: "folder /srv/usher/documents: the folder has files that are not the library's; if it shall be used: usher library confirm documents",
+		Folder: "/srv/usher/documents", Missing: []string{"2030/rates.csv", "sales.qvw"}, Problem: "folder /srv/usher/documents: the folder contains files that do not belong to the library; to use the folder anyway, run usher library confirm documents",
 		Aside: []api.AsideFile{{Path: "rates.csv", Kept: ".usher/aside/1/rates.csv", At: commandtest.Ago(time.Hour), Size: 7}},
 	}, api.LibraryFolder{Folder: "/srv/usher/documents", Free: 5 << 30})
 	a.on("POST "+at+"/confirm", struct{}{})

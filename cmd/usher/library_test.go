@@ -169,9 +169,9 @@ func TestBackupKeepsWhatMayBeNeeded(t *testing.T) {
 func TestBackupIntoOtherDirectories(t *testing.T) {
 	f, l := newFixture(t), newFakeLibrary(t, map[string]string{"a.csv": "a"})
 	for says, files := range map[string]map[string]string{
-		"is no backup": {"letter.txt": "x"},
+		"is not a backup": {"letter.txt": "x"},
 		"already contains a backup of library photos": {"manifest.json": `{"library": "photos"}`},
-		"cannot be a file's path":                     {"manifest.json": `{"library": "documents", "files": [{"path": "../../x", "revision": 1}]}`},
+		"is not a valid file path":                    {"manifest.json": `{"library": "documents", "files": [{"path": "../../x", "revision": 1}]}`},
 	} {
 		dir := writeFiles(t, t.TempDir(), files)
 		if code, _, err := l.run(f, "library", "backup", "documents", dir); code != command.ExitFailed || !strings.Contains(err, says) || !cmp.Equal(readFiles(t, dir), files) {

@@ -131,7 +131,7 @@ func licenseErrors() []errorCase {
 			a.on("GET /v1/license", api.License{Standing: "none"})
 		}},
 		{"license-required", []string{"license", "show"}, func(a *fakeAPI) {
-			a.on("GET /v1/license", api.License{Standing: "none", Limited: true, Notes: []string{"there is no license, and without one no session opens"}})
+			a.on("GET /v1/license", api.License{Standing: "none", Limited: true, Notes: []string{"there is no license, so no session can be opened"}})
 		}},
 		{"license-again", []string{"license", "apply", file}, func(a *fakeAPI) { a.on("POST /v1/license/check", same) }},
 		{"license-check-again", []string{"license", "check", file}, func(a *fakeAPI) { a.on("POST /v1/license/check", same) }},
@@ -185,7 +185,7 @@ func licenseNow() api.License {
 		Unknown: []string{"PRODUCTLEVEL;10"},
 		Nodes:   api.LicenseNodes{Active: 2, Limit: 2, Standby: []api.StandbyNode{{Node: ref(id3, "bi-3"), Reason: "the license allows no more active nodes"}}},
 		Limited: true, Seats: []api.SeatUse{{Kind: "named", Owned: 25, Taken: 12, Returning: 1, Free: 13}, {Kind: "session", Owned: 5, Taken: 4, Leased: 1}},
-		Notes: []string{"a part of the license, 25 named seats, ends after 2030-01-19, in 17 days: usher license apply FILE applies the next one"},
+		Notes: []string{"a part of the license, 25 named seats, expires after 2030-01-19, in 17 days: apply a new license with usher license apply FILE"},
 	}
 }
 
@@ -221,7 +221,7 @@ func (a *fakeAPI) fillLicense() {
 	finance := api.SeatGroup{Group: "finance", Users: 12, InUse: 3, By: "token:tttttttt", At: commandtest.Ago(time.Hour)}
 	a.on("GET /v1/seats/groups", api.List[api.SeatGroup]{Items: []api.SeatGroup{{Group: "cn=board,dc=corp", By: "local:root", At: commandtest.Ago(2 * time.Hour)}, finance}})
 	a.on("DELETE /v1/seats/groups/finance", finance)
-	finance.Warnings = []string{"others get named seats, too, while some are free, because license.assign is both"}
+	finance.Warnings = []string{"users outside the group also get named seats while some are free, because license.assign is both"}
 	a.on("PUT /v1/seats/groups/finance", finance)
 	returning := seats()[1]
 	returning.State, returning.Free = api.SeatReturning, commandtest.Now().Add(24*time.Hour)

@@ -110,7 +110,7 @@ func TestAsManyTasksAsThereMayBe(t *testing.T) {
 	for existing, want := range map[string]int{"task-0": 0, "another": command.ExitFailed} {
 		fake.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{{Name: existing, TaskSpec: all.Tasks["task-0"]}}})
 		code, out, errText := f.Do("task", "import", path, "--dry-run")
-		if code != want || (want != 0) != strings.Contains(out, "a cluster has at most 10000 tasks, and others are removed last") {
+		if code != want || (want != 0) != strings.Contains(out, "a cluster can have at most 10000 tasks, and an import adds tasks before it removes any") {
 			t.Errorf("%s: exit %d, %.300s\n%.300s", existing, code, errText, out)
 		}
 	}

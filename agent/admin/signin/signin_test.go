@@ -52,15 +52,15 @@ func TestRoleOf(t *testing.T) {
 
 func TestBadRoles(t *testing.T) {
 	for text, want := range map[string]string{
-		"bi-admins=admin":        "write group:NAME=ROLE",
-		"group:=admin":           "write group:NAME=ROLE",
-		"domain:corp=admin":      "write group:NAME=ROLE",
-		"everybody=admin":        "write group:NAME=ROLE",
-		"/group:finance=admin":   "write group:NAME=ROLE",
-		"group:finance":          "write group:NAME=ROLE",
+		"bi-admins=admin":        "use group:NAME=ROLE",
+		"group:=admin":           "use group:NAME=ROLE",
+		"domain:corp=admin":      "use group:NAME=ROLE",
+		"everybody=admin":        "use group:NAME=ROLE",
+		"/group:finance=admin":   "use group:NAME=ROLE",
+		"group:finance":          "use group:NAME=ROLE",
 		"group:finance=root":     "use one of viewer, runner",
 		"group:finance=":         "use one of viewer, runner",
-		"group:a=admin,user:eve": "write group:NAME=ROLE",
+		"group:a=admin,user:eve": "use group:NAME=ROLE",
 	} {
 		if _, err := grant.Operators(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

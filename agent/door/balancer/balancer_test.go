@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/page"
@@ -182,14 +183,35 @@ func TestPresumed(t *testing.T) {
 	}
 }
 
-// failingPeers fails every call.
-type failingPeers struct{ *peers.Set }
+// stubPeers handles every call with a function.
+type stubPeers struct {
+	*peers.Set
+	call func(context.Context, *ResponseBatch) error
+}
 
-func (failingPeers) Call(context.Context, peer.ID, string, any, any) error { return io.EOF }
+func (p stubPeers) Call(ctx context.Context, _ peer.ID, _ string, _, out any) error {
+	return p.call(ctx, out.(*ResponseBatch))
+}
 
+// A node's queue is removed however its last call ends.
 func TestFailedCallLeavesNoQueue(t *testing.T) {
-	lb := New(t.Context(), Config{Peers: failingPeers{}, Go: func(f func()) bool { f(); return true }})
-	if _, err := lb.QueryNode(t.Context(), "a", Query{}); !errors.Is(err, ErrNoResponse) || len(lb.batcher.queues) != 0 {
-		t.Errorf("%v, and %d queues are left", err, len(lb.batcher.queues))
+	for _, tt := range []struct {
+		name string
+		call func(context.Context, *ResponseBatch) error
+		want error
+	}{
+		{"failure", func(context.Context, *ResponseBatch) error { return io.EOF }, ErrNoResponse},
+		{"success", func(_ context.Context, out *ResponseBatch) error { out.Answers = []queryResponse{{}}; return nil }, nil},
+		{"short response", func(context.Context, *ResponseBatch) error { return nil }, ErrNoResponse},
+		{"timeout", func(ctx context.Context, _ *ResponseBatch) error { <-ctx.Done(); return ctx.Err() }, ErrNoResponse},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				lb := New(t.Context(), Config{Peers: stubPeers{call: tt.call}, Go: func(f func()) bool { f(); return true }})
+				if _, err := lb.QueryNode(t.Context(), "a", Query{}); !errors.Is(err, tt.want) || len(lb.batcher.queues) != 0 {
+					t.Errorf("got %v and %d queues, want %v and none", err, len(lb.batcher.queues), tt.want)
+				}
+			})
+		})
 	}
 }

@@ -134,7 +134,7 @@ func TestTaskFileErrors(t *testing.T) {
 		"tasks: {a: {document: d, every: 5}}": `line 1: tasks.a.every: "5" is not a duration such as 90s or 1h30m`,
 		"tasks: {a: 5}":                       "line 1: keys and values",
 		"tasks:\n  a:":                        "line 2: task a does nothing",
-		"tasks: {a: {document: d}, a: {}}":    "a is given in line 1 already",
+		"tasks: {a: {document: d}, a: {}}":    "a is already set in line 1",
 		"tasks: {a: {document: d, every: 1h}}\n---\ntasks: {b: {document: d}}": "line 2: a second document begins here",
 		"tasks: {a: {document: d, priority: 010}}":                             "010 is 10 to some programs and 8 to others",
 	} {

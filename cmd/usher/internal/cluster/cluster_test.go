@@ -95,7 +95,7 @@ func TestSettingsOfAnotherShape(t *testing.T) {
 		"settings: {a: b}\nsetings: 1": `line 2: "setings" is not a key of an export`,
 		"[a, b]":                       "line 1: keys and values are expected here",
 		"a":                            "line 1: keys and values are expected here",
-		"settings: {}\nsettings: {}":   "line 2: settings is given in line 1 already",
+		"settings: {}\nsettings: {}":   "line 2: settings is already set in line 1",
 		"settings: {}\n---\nsettings:": "line 2: a second document begins here",
 		"settings: [a]":                "the key settings is missing",
 		"# nothing":                    "the file is empty",

@@ -143,7 +143,7 @@ func TestHowPeopleSave(t *testing.T) {
 	}
 	for file, want := range map[string]string{
 		"": "empty", " \n": "empty", "<html>": "is a web page", "id;name\n": "not JSON", "[{": "truncated", "\n[\n{},\n}": "line 4", "[1]": "not a list", `{"a": 1}`: "no virtual proxies",
-		plain[:len(plain)/2]: "truncated", "\xff\xfe[": "was cut off",
+		plain[:len(plain)/2]: "truncated", "\xff\xfe[": "is truncated",
 	} {
 		if err := new(Export).Add([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.20q: %v, want %q", file, err, want)

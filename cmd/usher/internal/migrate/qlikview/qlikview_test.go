@@ -201,7 +201,7 @@ func TestBrokenFiles(t *testing.T) {
 		{"password with a tag", in("<Password>a<canary>b</Password>"), "line 3, inside Password of line 3: this end tag has no matching start tag"},
 		{"password with an end", in("<Password>a</canary>"), "line 3, inside Password of line 3: this end tag has no matching start tag"},
 		{"latin 1", in("<Machine>M\xfcnchen</Machine>"), "line 3: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark"},
-		{"half a character", "\xff\xfe<\x00A", "the file begins as UTF-16 and is not: it was cut off or damaged: copy it again, or save it as UTF-8"},
+		{"half a character", "\xff\xfe<\x00A", "the file starts as UTF-16 but is truncated or damaged: copy it again, or save it as UTF-8"},
 		{"deep", strings.Repeat("<a>", 65), "line 1, inside a of line 1: elements are nested more than 64 deep: is it the right file?"},
 		{"many", strings.Repeat("<a/>", 20_001), "line 1: there are over 20000 elements: is it the right file?"},
 		{"large", strings.Repeat(" ", MaxSize+1), "the file is larger than 1048576 bytes: is it the right one?"},

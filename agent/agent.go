@@ -18,7 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -175,7 +175,7 @@ func (a *Agent) View() fsm.View { return a.node.View() }
 
 // Directory returns the nodes and engines that the door knows now, or nil if it has no state yet. The door's settings,
 // rules and keys are at least as new as the directory's revision. The caller must not modify the result.
-func (a *Agent) Directory() *door.Directory {
+func (a *Agent) Directory() *peers.Directory {
 	if r := a.running.Load(); r != nil {
 		return r.projection.Directory()
 	}

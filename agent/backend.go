@@ -19,7 +19,9 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -139,7 +141,7 @@ func wrongClocks(v fsm.View, ahead map[peer.ID]time.Duration) []string {
 
 func (b *backend) Sessions(f rpc.SessionFilter) []api.Session {
 	names := document.NamesIn(b.View())
-	infos := b.door.Sessions(func(s door.SessionInfo) bool {
+	infos := b.door.Sessions(func(s session.Info) bool {
 		return (f.Engine == "" || s.Engine.Name() == f.Engine) &&
 			(f.Document == "" || slices.Contains(names.Keys(s.Documents), f.Document)) && (f.User == "" || s.User == f.User)
 	})
@@ -156,7 +158,7 @@ func (b *backend) Sessions(f rpc.SessionFilter) []api.Session {
 
 // describeSession adds the details that are too expensive for session lists: the placement reason and the seat.
 func (b *backend) describeSession(s *api.Session) {
-	id, err := door.ParseSessionID(s.ID)
+	id, err := session.ParseID(s.ID)
 	if err != nil {
 		return
 	}
@@ -178,7 +180,7 @@ func (b *backend) turnedAway() []api.TurnedAway {
 	return out
 }
 
-func moveOf(d *door.Departure) *api.Move {
+func moveOf(d *session.Departure) *api.Move {
 	if d == nil {
 		return nil
 	}
@@ -186,13 +188,13 @@ func moveOf(d *door.Departure) *api.Move {
 }
 
 func (b *backend) CloseSession(id string) bool {
-	sid, err := door.ParseSessionID(id)
+	sid, err := session.ParseID(id)
 	return err == nil && b.door.CloseSession(sid)
 }
 
 // MoveSession implements admin.Backend.
 func (b *backend) MoveSession(ctx context.Context, id string, m rpc.SessionMove) (out rpc.SessionMoved, err error) {
-	sid, err := door.ParseSessionID(id)
+	sid, err := session.ParseID(id)
 	switch {
 	case err != nil:
 		return out, &admin.SessionStaysError{Text: err.Error(), Gone: true}
@@ -264,7 +266,7 @@ func (b *backend) Count() api.Count {
 
 // Explain implements admin.Backend.
 func (b *backend) Explain(host string, q api.RouteQuery) (api.RouteView, bool) {
-	e, ok := b.door.Explain(host, door.FilterRequest{Document: q.Document, User: q.User, Client: q.Client, Path: q.Path})
+	e, ok := b.door.Explain(host, balancer.FilterRequest{Document: q.Document, User: q.User, Client: q.Client, Path: q.Path})
 	if !ok {
 		return api.RouteView{}, false
 	}
@@ -287,12 +289,12 @@ func (b *backend) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTestEng
 func (b *backend) Snapshot(w io.Writer, confirmed bool) error { return b.snapshot.Write(w, confirmed) }
 
 // placedOf explains why a session was placed on its engine.
-func placedOf(s door.SessionInfo) *api.Placed {
+func placedOf(s session.Info) *api.Placed {
 	c := s.Choice
 	out := &api.Placed{Engines: c.Engines}
 	among := fmt.Sprintf("of the %d engines that accepted new sessions at the time", c.Engines)
 	switch {
-	case s.Moved != nil && s.Moved.Why == door.MovedOnRequest:
+	case s.Moved != nil && s.Moved.Why == session.MovedOnRequest:
 		out.Code, out.Reason = api.PlacedRequested, "an operator moved it here"
 	case s.Moved != nil || c.Moved:
 		out.Code, out.Reason = api.PlacedMoved, "its previous engine was unavailable or no longer accepted it"

@@ -29,6 +29,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/license/seats"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -107,8 +108,8 @@ func (a *Agent) openDoor(r *running) (err error) {
 		Self: n.Self, View: n.View, Current: func() bool { return isClosed(ready) && r.store.Status().Quorum() }, Read: r.store.Read,
 		Apply:    func(ctx context.Context, c fsm.Command) error { _, err := n.Propose(ctx, c); return err },
 		Sessions: func() []seats.Session { return seatedSessions(r.door, n.View()) },
-		Open:     func(id fsm.SessionID) bool { return r.door.HasSession(door.SessionID(id)) },
-		End:      func(id fsm.SessionID) { r.door.CloseSession(door.SessionID(id)) },
+		Open:     func(id fsm.SessionID) bool { return r.door.HasSession(session.ID(id)) },
+		End:      func(id fsm.SessionID) { r.door.CloseSession(session.ID(id)) },
 		Now:      n.Now, Log: logs.For(n.Log, "seats"), Registerer: a.registry,
 	})
 	r.door, err = door.Open(a.doorConfig(r, usersTLS))

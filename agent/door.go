@@ -21,6 +21,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -34,7 +36,7 @@ import (
 // doorConfig connects the door to its listeners, the engines, the other doors and the replicated state.
 func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 	n := a.node
-	local := make([]door.Engine, len(a.engines.engines))
+	local := make([]session.Engine, len(a.engines.engines))
 	for i, e := range a.engines.engines {
 		local[i] = e
 	}
@@ -63,9 +65,9 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 		Portal: &door.PortalSource{Documents: r.projection.PortalDocuments, Reloads: r.projection.PortalReloads,
 			Sessions: sessionsOf(a.calls)},
 		Record: r.accesses.Add,
-		Member: func(ctx context.Context, m door.Membership) error { return seatMember(ctx, n, m) },
-		Admit:  func(ctx context.Context, o door.Opening) error { return admitSession(ctx, n.View(), r.seats, o) },
-		Over: func(id door.SessionID, engine peer.EngineID, unused bool) {
+		Member: func(ctx context.Context, m signin.Membership) error { return seatMember(ctx, n, m) },
+		Admit:  func(ctx context.Context, o session.Opening) error { return admitSession(ctx, n.View(), r.seats, o) },
+		Over: func(id session.ID, engine peer.EngineID, unused bool) {
 			if v := n.View(); v.TakesSeats(engine.Name()) || v.Seat(fsm.SessionID(id)) != nil {
 				r.seats.SessionEnded(fsm.SessionID(id), unused)
 			}
@@ -105,8 +107,8 @@ func accessConfig(n *node.Node, dataDir string) audit.Config {
 
 // sessionsOf returns a function that queries another node for a user's sessions. It serves the portal page on which users end their
 // own sessions.
-func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQuery) ([]door.SessionInfo, error) {
-	return func(ctx context.Context, node peer.ID, q door.SessionQuery) ([]door.SessionInfo, error) {
+func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQuery) ([]session.Info, error) {
+	return func(ctx context.Context, node peer.ID, q door.SessionQuery) ([]session.Info, error) {
 		f := rpc.SessionFilter{User: q.User}
 		if q.User == "" {
 			f.Search = q.ID.String()
@@ -115,13 +117,13 @@ func sessionsOf(calls *rpc.Client) func(context.Context, peer.ID, door.SessionQu
 		if err != nil {
 			return nil, err
 		}
-		var out []door.SessionInfo
+		var out []session.Info
 		for _, s := range found.Items {
-			id, err := door.ParseSessionID(s.ID)
+			id, err := session.ParseID(s.ID)
 			if err != nil || q.User == "" && id != q.ID { // older versions ignore the Search filter
 				continue
 			}
-			out = append(out, door.SessionInfo{ID: id, Engine: s.Engine, Created: s.Created, LastSeen: s.LastSeen, Documents: s.Documents, User: s.User})
+			out = append(out, session.Info{ID: id, Engine: s.Engine, Created: s.Created, LastSeen: s.LastSeen, Documents: s.Documents, User: s.User})
 		}
 		return out, nil
 	}

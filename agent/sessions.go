@@ -12,6 +12,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/license/seats"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -20,7 +23,7 @@ import (
 )
 
 // admitSession requests a seat for a session that the door is opening, if its application uses seats.
-func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o door.Opening) error {
+func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o session.Opening) error {
 	if !v.TakesSeats(o.Engine.Name()) {
 		return nil
 	}
@@ -38,13 +41,13 @@ func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o
 	}
 	var none *seats.Refusal
 	if errors.As(err, &none) {
-		return &door.NoSeat{Text: none.Text, Free: none.Free, Away: none.Unreachable}
+		return &session.NoSeat{Text: none.Text, Free: none.Free, Away: none.Unreachable}
 	}
 	return err
 }
 
 // seatMember assigns or revokes a user's group-based seat if the user's group membership requires a change.
-func seatMember(ctx context.Context, n *node.Node, m door.Membership) error {
+func seatMember(ctx context.Context, n *node.Node, m signin.Membership) error {
 	v := n.View()
 	c := v.SeatChange(m.User, m.In)
 	if m.Opens {
@@ -62,7 +65,7 @@ func seatMember(ctx context.Context, n *node.Node, m door.Membership) error {
 func seatedSessions(d *door.Door, v fsm.View) []seats.Session {
 	var out []seats.Session
 	names := document.NamesIn(v)
-	for _, s := range d.Sessions(func(s door.SessionInfo) bool { return v.TakesSeats(s.Engine.Name()) }) {
+	for _, s := range d.Sessions(func(s session.Info) bool { return v.TakesSeats(s.Engine.Name()) }) {
 		one := seats.Session{ID: fsm.SessionID(s.ID), Engine: s.Engine.Name(), User: s.User, Document: names.Key(s.First), Machine: s.Client, Seen: s.LastSeen}
 		one.Busy = s.InFlight+s.WebSockets > 0
 		out = append(out, one)
@@ -127,7 +130,7 @@ const drainEvery = time.Second
 type drainer struct {
 	*node.Node
 	door      *door.Door
-	directory func() *door.Directory
+	directory func() *peers.Directory
 }
 
 // run enforces the deadline of a drain and reports when a drain is complete, until ctx ends.

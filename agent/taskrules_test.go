@@ -10,7 +10,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -102,7 +102,7 @@ func TestDoorIgnoresTaskRules(t *testing.T) {
 			{"sales", []string{}, 1, ""},
 			{"closed", []string{"closed"}, 0, "closed"},
 		} {
-			left, by := a.running.Load().projection.Narrow(door.FilterRequest{Document: c.document}, engines)
+			left, by := a.running.Load().projection.Narrow(balancer.FilterRequest{Document: c.document}, engines)
 			if names := a.running.Load().projection.Names(c.document); len(left) != c.allowed || by != c.by || !slices.Equal(names, c.rules) {
 				t.Errorf("%q: %d engines, by %q, rules %q", c.document, len(left), by, names)
 			}

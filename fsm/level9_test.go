@@ -158,7 +158,7 @@ func (r *recorder) silences() {
 	)
 }
 
-// engines drains and weights individual engines, runs tasks on chosen nodes, and reads a log.
+// engines records commands that drain and weight engines, request runs on chosen nodes, and audit session moves and log reads.
 func (r *recorder) engines() {
 	nodes := slices.DeleteFunc(r.f.View().Nodes(), func(n *Node) bool { return len(n.Engines) == 0 })
 	n := nodes[len(nodes)-1]

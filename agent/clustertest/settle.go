@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/auth/assertion"
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
@@ -150,7 +150,7 @@ func (c *Cluster) checkKeys(v fsm.View) error {
 
 // checkDoor returns an error if a door's directory is older than latest, or lacks a report received after the given
 // time or a healthy engine of a running node. The error is the predicate of a sentence about the door.
-func (c *Cluster) checkDoor(dir *door.Directory, latest fsm.View, after time.Time) error {
+func (c *Cluster) checkDoor(dir *peers.Directory, latest fsm.View, after time.Time) error {
 	switch {
 	case dir == nil || dir.Stale:
 		return errors.New("has no live state")

@@ -289,7 +289,7 @@ func (l *records) are(t *testing.T, want ...string) {
 	l.rows = nil
 }
 
-// TestOpeningsAreRecorded checks that the owner records each document once per session, on both paths.
+// TestOpeningsAreRecorded checks that the owner records each document once per session, on the fast and slow paths.
 func TestOpeningsAreRecorded(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		var told records

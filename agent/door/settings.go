@@ -85,7 +85,7 @@ type Settings struct {
 	Redact         []string      // query parameters, in lower case, whose values are not logged
 	AccessSample   int           // with AccessSampled, log one request in this many; at least 1
 	ShutdownDelay  time.Duration // how long the status page returns 503 before the listener closes
-	ShutdownGrace  time.Duration // how long sessions get to end before the listener closes; with 0 they move
+	ShutdownGrace  time.Duration // how long sessions get to end before the listener closes; 0 means do not wait
 	// TrustedNetworks contain the trusted proxies. The door accepts X-Forwarded-* headers from them and, with Config.ProxyProtocol,
 	// PROXY protocol headers.
 	TrustedNetworks []netip.Prefix

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/kerberos"
 	"github.com/ushercluster/usher/agent/auth/ldap"
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -23,9 +23,9 @@ type accounts struct {
 }
 
 var (
-	_ door.Accounts      = (*accounts)(nil)
-	_ door.Tickets       = (*accounts)(nil)
-	_ door.FaultReporter = (*accounts)(nil)
+	_ signin.Accounts      = (*accounts)(nil)
+	_ signin.Tickets       = (*accounts)(nil)
+	_ signin.FaultReporter = (*accounts)(nil)
 )
 
 // localPrefix is the prefix of local users' subjects. The subjects of directory users never start with it.
@@ -61,7 +61,7 @@ func (p *Projection) keytab(v fsm.View, row *fsm.Provider) (kerberos.Keys, error
 }
 
 // tickets returns the verifier of Kerberos tickets, or nil if Kerberos is not configured.
-func (p *Projection) tickets() door.Tickets {
+func (p *Projection) tickets() signin.Tickets {
 	if a, ok := p.inputs.accounts.(*accounts); ok && a.service != nil {
 		return a
 	}
@@ -77,7 +77,7 @@ func findLocalUser(v fsm.View, typed string) *fsm.User {
 	return v.User(name)
 }
 
-// Fault implements door.FaultReporter.
+// Fault implements signin.FaultReporter.
 func (a *accounts) Fault() string {
 	if a.directory == nil {
 		return ""
@@ -85,7 +85,7 @@ func (a *accounts) Fault() string {
 	return a.directory.Fault()
 }
 
-// SignIn implements door.Accounts.
+// SignIn implements signin.Accounts.
 func (a *accounts) SignIn(ctx context.Context, name, password string, try func(subject string) error) (*account.User, error) {
 	row := findLocalUser(a.p.View(), name)
 	if row == nil && a.directory != nil {
@@ -108,7 +108,7 @@ func (a *accounts) SignIn(ctx context.Context, name, password string, try func(s
 	return userOf(row), nil
 }
 
-// ByTicket implements door.Tickets.
+// ByTicket implements signin.Tickets.
 func (a *accounts) ByTicket(ctx context.Context, ticket []byte, once func(id string) error) (*account.User, error) {
 	t, err := a.service.Open(ticket)
 	if err != nil {
@@ -137,7 +137,7 @@ func (a *accounts) unlessLocal(u *account.User, err error) (*account.User, error
 	return u, err
 }
 
-// Again implements door.Accounts.
+// Again implements signin.Accounts.
 func (a *accounts) Again(ctx context.Context, subject string) (*account.User, error) {
 	name, own := strings.CutPrefix(subject, localPrefix)
 	switch {

@@ -29,7 +29,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -151,7 +151,7 @@ func (w *world) describe(p *Projection, withSignOuts bool) []string {
 		d.dump("portal of "+name, reflect.ValueOf(p.PortalDocuments(name)))
 	}
 	for _, document := range []string{"Sales", "sales", "Plan"} {
-		allowed, by := p.Narrow(door.FilterRequest{Document: document}, p.Directory().Engines)
+		allowed, by := p.Narrow(balancer.FilterRequest{Document: document}, p.Directory().Engines)
 		d.line("engines for "+document, fmt.Sprint(len(allowed), by))
 	}
 	d.line("notices", p.Notices.List(w.now))

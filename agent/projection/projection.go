@@ -31,6 +31,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/vault"
@@ -87,7 +89,7 @@ type Projection struct {
 	certificate func(host string) bool // Config.Certificate
 	passwords   *password.Hasher
 
-	directory  atomic.Pointer[door.Directory]
+	directory  atomic.Pointer[peers.Directory]
 	settings   atomic.Pointer[door.Settings]
 	rules      atomic.Pointer[ruleSets]
 	identifier atomic.Pointer[user.Identifier]
@@ -115,10 +117,10 @@ type inputs struct {
 	assertion    assertionInputs
 	owners       *owners
 	providers    []*fsm.Provider
-	opened       *fsm.Provider // the row from which provider or accounts was built
-	provider     door.Provider // the active OIDC or SAML provider, or nil
-	accounts     door.Accounts // the active LDAP or local provider, or nil
-	signOutsAt   uint64        // the revision from which signOuts was built
+	opened       *fsm.Provider   // the row from which provider or accounts was built
+	provider     signin.Provider // the active OIDC or SAML provider, or nil
+	accounts     signin.Accounts // the active LDAP or local provider, or nil
+	signOutsAt   uint64          // the revision from which signOuts was built
 	grants       grantInputs
 
 	applied bool                        // false forces the settings to be applied again
@@ -146,7 +148,7 @@ func New(c Config) *Projection {
 }
 
 // Directory returns the nodes and engines that sessions can be placed on, or nil until the node has a state.
-func (p *Projection) Directory() *door.Directory {
+func (p *Projection) Directory() *peers.Directory {
 	if !p.current.Load() {
 		return nil
 	}
@@ -232,8 +234,8 @@ func (p *Projection) refresh(v fsm.View) {
 }
 
 // directoryOf combines the configured nodes in the state with their live status from gossip.
-func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *door.Directory {
-	d := &door.Directory{Nodes: map[peer.ID]door.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(), FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached()}
+func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
+	d := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(), FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached()}
 	wishes := map[peer.EngineID]*fsm.EngineWish{}
 	for _, w := range v.EngineWishes() {
 		wishes[w.ID] = w
@@ -255,7 +257,7 @@ func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *d
 		if n.ID == self {
 			p.Status = peer.StatusAlive
 		}
-		d.Nodes[n.ID] = door.NodeInfo{
+		d.Nodes[n.ID] = peers.NodeInfo{
 			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Reported: p.Load.Received,
 		}
 		for _, e := range p.Load.Engines {
@@ -270,7 +272,7 @@ func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *d
 }
 
 // applyOverride applies an operator's weight and drain state for one engine to its candidate.
-func applyOverride(d *door.Directory, c *placement.Candidate, w *fsm.EngineWish) {
+func applyOverride(d *peers.Directory, c *placement.Candidate, w *fsm.EngineWish) {
 	c.Weight = max(c.Weight*w.Weight/peer.DefaultWeight, 1)
 	if w.State != peer.StateDraining || c.State != peer.StateActive {
 		return

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/placement/rules"
@@ -19,10 +19,10 @@ type ruleSets struct {
 	run  *rules.Set // nodes that run tasks
 }
 
-var _ door.Rules = (*Projection)(nil)
+var _ balancer.Rules = (*Projection)(nil)
 
-// Narrow implements door.Rules.
-func (p *Projection) Narrow(r door.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
+// Narrow implements balancer.Rules.
+func (p *Projection) Narrow(r balancer.FilterRequest, cs []placement.Candidate) ([]placement.Candidate, string) {
 	ruling := p.rules.Load().open.For(r.Document)
 	if !ruling.Any() {
 		return cs, ""
@@ -45,13 +45,13 @@ func (p *Projection) Narrow(r door.FilterRequest, cs []placement.Candidate) ([]p
 	return allowed, first
 }
 
-// Names implements door.Rules.
+// Names implements balancer.Rules.
 func (p *Projection) Names(document string) []string {
 	return p.rules.Load().open.For(document).Names()
 }
 
-// Refused implements door.Rules. It adds a temporary notice to the node's status.
-func (p *Projection) Refused(by string, r door.FilterRequest) {
+// Refused implements balancer.Rules. It adds a temporary notice to the node's status.
+func (p *Projection) Refused(by string, r balancer.FilterRequest) {
 	document := "a request without a document"
 	if r.Document != "" {
 		document = fmt.Sprintf("document %.64q", r.Document)
@@ -66,7 +66,7 @@ func brokenRule(name, what string, err error) string {
 }
 
 // targetOf returns the variables that a rule's condition can use for a request and an engine.
-func targetOf(r door.FilterRequest, c *placement.Candidate, central peer.ID) rules.Target {
+func targetOf(r balancer.FilterRequest, c *placement.Candidate, central peer.ID) rules.Target {
 	return rules.Target{
 		Node: rules.Node{
 			ID: string(c.Engine.Node()), Name: c.NodeName, IsCentral: c.Engine.Node() == central, State: string(c.State), Tags: c.Tags,
@@ -150,7 +150,7 @@ func (p *Projection) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTest
 		return fits, nil
 	}
 	ruling := rulingFor("*")
-	q := door.FilterRequest{Document: t.Document, User: t.User, Client: t.Client, Path: t.Path}
+	q := balancer.FilterRequest{Document: t.Document, User: t.User, Client: t.Client, Path: t.Path}
 	central := p.leader()
 	for i := range dir.Engines {
 		c := &dir.Engines[i]
@@ -199,7 +199,7 @@ func (p *Projection) taskTarget(t *fsm.Task, n *fsm.Node, load peer.Load, engine
 		_, c.HoldsDocument = slices.BinarySearch(e.Documents, key)
 		key = own.Application.DocumentKey(key)
 	}
-	out := targetOf(door.FilterRequest{Document: key}, &c, p.leader())
+	out := targetOf(balancer.FilterRequest{Document: key}, &c, p.leader())
 	if engine == "" {
 		out.Engine = rules.Engine{}
 	}

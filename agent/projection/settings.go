@@ -13,8 +13,10 @@ import (
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/agent/placement"
@@ -97,7 +99,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 			ClientKeyAddress: fsm.DoorClientKeyAddress.In(v),
 			Names:            document.NamesIn(v),
 		},
-		Place: door.PlaceSettings{
+		Place: balancer.Settings{
 			Strategy:             strategy,
 			AskTimeout:           fsm.PlacementAskTimeout.In(v),
 			FailAfter:            fsm.EngineFailAfter.In(v),
@@ -164,7 +166,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 
 // limitsOf reads a list of per-document limits. The cluster's list refers to an application's documents as NAME:DOCUMENT. In the
 // application's own list, the NAME: prefix is optional.
-func limitsOf(v fsm.View, a *fsm.Application, key fsm.ListKey, names document.Names) ([]door.DocumentLimit, error) {
+func limitsOf(v fsm.View, a *fsm.Application, key fsm.ListKey, names document.Names) ([]session.DocumentLimit, error) {
 	before := ""
 	if a.HasSetting(string(key)) {
 		before = a.DocumentKey("")
@@ -174,9 +176,9 @@ func limitsOf(v fsm.View, a *fsm.Application, key fsm.ListKey, names document.Na
 
 // documentLimits parses PATTERN=DURATION entries. Durations have the same range as the corresponding setting for all documents.
 // before is a prefix of document keys that the patterns may omit.
-func documentLimits(key string, list []string, names document.Names, before string) ([]door.DocumentLimit, error) {
+func documentLimits(key string, list []string, names document.Names, before string) ([]session.DocumentLimit, error) {
 	spec, _ := fsm.SchemaOf(strings.TrimSuffix(key, "_by_document"))
-	var out []door.DocumentLimit
+	var out []session.DocumentLimit
 	for _, text := range list {
 		at := strings.LastIndexByte(text, '=')
 		if at <= 0 {
@@ -191,7 +193,7 @@ func documentLimits(key string, list []string, names document.Names, before stri
 		fits := func(document string) bool { // normalizes the key again, because it may predate document.ignore_case
 			return rules.Matches(pattern, strings.TrimPrefix(names.Key(document), before))
 		}
-		out = append(out, door.DocumentLimit{Fits: fits, Limit: d})
+		out = append(out, session.DocumentLimit{Fits: fits, Limit: d})
 	}
 	return out, nil
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/auth/user"
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -103,7 +103,7 @@ func (p *Projection) providerSecret(v fsm.View, row *fsm.Provider) (string, erro
 
 // signInSettings returns the sign-in settings of an application (nil for the default one), or nil if its users do not sign in at
 // the door. v must be the application's view.
-func (p *Projection) signInSettings(v fsm.View, a *fsm.Application) *door.SignInSettings {
+func (p *Projection) signInSettings(v fsm.View, a *fsm.Application) *signin.Settings {
 	if !signsIn(v) {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (p *Projection) signInSettings(v fsm.View, a *fsm.Application) *door.SignIn
 
 // gateSettings returns the sign-in settings of the host to which the provider redirects users, or nil if there is no such host. own
 // holds the default application's sign-in settings, if any.
-func (p *Projection) gateSettings(v fsm.View, own *door.SignInSettings) *door.SignInSettings {
+func (p *Projection) gateSettings(v fsm.View, own *signin.Settings) *signin.Settings {
 	if fsm.SignInURL.In(v) == "" || !p.canSignIn() {
 		return nil
 	}

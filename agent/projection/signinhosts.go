@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -45,7 +45,7 @@ func checkFramesSetting(key, canon string) error {
 	if key != signInFrames || canon == "" {
 		return nil
 	}
-	_, err := door.ParseFrames(strings.Split(canon, ","))
+	_, err := signin.ParseFrames(strings.Split(canon, ","))
 	return err
 }
 
@@ -139,7 +139,7 @@ func (p *Projection) signInNotice(v fsm.View, row *fsm.Provider) string {
 }
 
 // newSignIn builds the sign-in settings of an application (nil for the default one). v must be the application's view.
-func (p *Projection) newSignIn(v fsm.View, a *fsm.Application) *door.SignInSettings {
+func (p *Projection) newSignIn(v fsm.View, a *fsm.Application) *signin.Settings {
 	s := signInOf(v, a)
 	s.Provider, s.Accounts, s.Tickets, s.Groups = p.inputs.provider, p.inputs.accounts, p.tickets(), p.inputs.grants.groups
 	s.Programs = p.programsOf(v, a)
@@ -148,9 +148,9 @@ func (p *Projection) newSignIn(v fsm.View, a *fsm.Application) *door.SignInSetti
 
 // signInOf returns the part of the sign-in settings that depends only on the state. It is safe to call from admin API handlers at
 // any time.
-func signInOf(v fsm.View, a *fsm.Application) *door.SignInSettings {
-	frames, _ := door.ParseFrames(fsm.SignInFrames.In(v)) // validated by checkFramesSetting; an invalid value lists no sites
-	return &door.SignInSettings{
+func signInOf(v fsm.View, a *fsm.Application) *signin.Settings {
+	frames, _ := signin.ParseFrames(fsm.SignInFrames.In(v)) // validated by checkFramesSetting; an invalid value lists no sites
+	return &signin.Settings{
 		Name: fsm.SignInProvider.In(v), URL: strings.TrimSuffix(fsm.SignInURL.In(v), "/"), Hosts: extraHosts(v, a), Frames: frames,
 		Open: v.Access(a) == "open", Life: fsm.SignInLife.In(v), Recheck: fsm.SignInRecheck.In(v),
 		Strict: fsm.SignInStrict.In(v), Named: nameNormalizer(v),

@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/user"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -345,7 +346,7 @@ func wantsSignedTokens(v fsm.View) bool { return signsIn(v) && fsm.SignInJWT.In(
 
 // programsOf returns the function that authenticates programs' tokens for an application (nil for the default one). v must be the
 // application's view.
-func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
+func (p *Projection) programsOf(v fsm.View, a *fsm.Application) signin.Programs {
 	application, ignoreCase := fsm.DefaultApplication, fsm.UserIgnoreCase.In(v)
 	if a != nil {
 		application = a.Name
@@ -354,7 +355,7 @@ func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
 	if takesSignedTokens(v) {
 		signed = p.newIdentifier(v)
 	}
-	return func(token string) (*door.Program, error) {
+	return func(token string) (*signin.Program, error) {
 		if signed != nil && strings.Count(token, ".") == 2 {
 			return signedProgram(signed, token)
 		}
@@ -362,7 +363,7 @@ func (p *Projection) programsOf(v fsm.View, a *fsm.Application) door.Programs {
 		if err != nil {
 			return nil, err
 		}
-		out := &door.Program{ID: tokenNumber(k), User: user.Canonical(k.User, ignoreCase), Until: k.Expires.Time()}
+		out := &signin.Program{ID: tokenNumber(k), User: user.Canonical(k.User, ignoreCase), Until: k.Expires.Time()}
 		for _, g := range k.Groups {
 			out.Groups = append(out.Groups, grant.Group(g))
 		}
@@ -395,11 +396,11 @@ func tokenNumber(k *fsm.UserToken) uint64 { return binary.BigEndian.Uint64(k.Has
 
 // signedProgram authenticates a program by its JWT. The ID depends only on the user name, so the program keeps its session when it
 // gets a new token.
-func signedProgram(by *user.Identifier, token string) (*door.Program, error) {
+func signedProgram(by *user.Identifier, token string) (*signin.Program, error) {
 	name, until, err := by.Name("Bearer " + token)
 	if err != nil {
 		return nil, err
 	}
 	sum := sha256.Sum256([]byte(name))
-	return &door.Program{ID: binary.BigEndian.Uint64(sum[:]) | 1, User: name, Until: until}, nil
+	return &signin.Program{ID: binary.BigEndian.Uint64(sum[:]) | 1, User: name, Until: until}, nil
 }

@@ -95,7 +95,7 @@ func (h *handlers) listAccesses(c *rest.Call) (api.List[api.Access], error) {
 			if !from.at.IsZero() {
 				q.Before = from.before(n.ID)
 			}
-			part, err := h.accessesOn(c, ctx, n.ID, q)
+			part, err := h.accessesOn(ctx, c, n.ID, q)
 			for i := range part.Items {
 				part.Items[i].Node = n
 			}
@@ -187,7 +187,7 @@ func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, nex
 	return page, next
 }
 
-func (h *handlers) accessesOn(c *rest.Call, ctx context.Context, id peer.ID, q record.Query) (api.FoundAccesses, error) {
+func (h *handlers) accessesOn(ctx context.Context, c *rest.Call, id peer.ID, q record.Query) (api.FoundAccesses, error) {
 	if id == c.Self() {
 		return h.localAccesses(q)
 	}

@@ -69,7 +69,7 @@ func (h *handlers) listSnapshots(c *rest.Call) (api.List[api.SavedSnapshot], err
 		var mu sync.Mutex
 		var failures []string
 		query := func(ctx context.Context, n api.Ref) ([]api.SavedSnapshot, error) {
-			part, err := h.snapshotsOn(c, ctx, n.ID)
+			part, err := h.snapshotsOn(ctx, c, n.ID)
 			if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInternal {
 				mu.Lock()
 				defer mu.Unlock()
@@ -90,7 +90,7 @@ func (h *handlers) listSnapshots(c *rest.Call) (api.List[api.SavedSnapshot], err
 	})
 }
 
-func (h *handlers) snapshotsOn(c *rest.Call, ctx context.Context, id peer.ID) (api.List[api.SavedSnapshot], error) {
+func (h *handlers) snapshotsOn(ctx context.Context, c *rest.Call, id peer.ID) (api.List[api.SavedSnapshot], error) {
 	if id == c.Self() {
 		return h.internalSnapshots(c, api.Nothing{})
 	}

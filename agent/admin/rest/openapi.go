@@ -20,7 +20,7 @@ func serveOpenAPI(c *Call) { c.writeJSON(http.StatusOK, "application/json", Open
 type object = map[string]any
 
 // OpenAPI returns the OpenAPI document for the public routes in table.
-func OpenAPI(table []Route) object {
+func OpenAPI(table []Route) map[string]any {
 	d := &describer{schemas: object{}, params: object{}}
 	paths := object{}
 	for _, r := range table {

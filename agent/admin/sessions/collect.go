@@ -131,7 +131,7 @@ func (h *handlers) queryNodes(c *rest.Call, v fsm.View, a *sessionResults, q ses
 	fanout.Each(enough, a.nodes, func(ctx context.Context, node api.Ref) {
 		q := q
 		q.before = a.bound()
-		part, err := h.sessionsOn(c, ctx, node.ID, q)
+		part, err := h.sessionsOn(ctx, c, node.ID, q)
 		rows := make([]rest.Keyed[*api.Session], len(part.Items))
 		for i := range part.Items {
 			s := &part.Items[i]
@@ -166,7 +166,7 @@ func nameNodes(c *rest.Call, v fsm.View, s *api.Session, node api.Ref, applicati
 	}
 }
 
-func (h *handlers) sessionsOn(c *rest.Call, ctx context.Context, id peer.ID, q sessionQuery) (api.List[api.Session], error) {
+func (h *handlers) sessionsOn(ctx context.Context, c *rest.Call, id peer.ID, q sessionQuery) (api.List[api.Session], error) {
 	if id == c.Self() {
 		q.State = "" // The collecting side applies this filter.
 		return h.localSessions(c, q), nil

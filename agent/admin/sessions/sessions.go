@@ -296,7 +296,7 @@ func (h *handlers) listTurnedAway(c *rest.Call) (api.List[api.TurnedAway], error
 	nodes := h.Overview.State(v).SessionNodes()
 	return h.turnedAway.Get(c, func(c *rest.Call, partial *fanout.Progress[api.TurnedAway]) api.List[api.TurnedAway] {
 		query := func(ctx context.Context, n api.Ref) ([]api.TurnedAway, error) {
-			part, err := h.turnedAwayOn(c, ctx, n.ID)
+			part, err := h.turnedAwayOn(ctx, c, n.ID)
 			part.Items = slices.Clone(part.Items)
 			for i := range part.Items {
 				part.Items[i].Node = n
@@ -309,7 +309,7 @@ func (h *handlers) listTurnedAway(c *rest.Call) (api.List[api.TurnedAway], error
 	})
 }
 
-func (h *handlers) turnedAwayOn(c *rest.Call, ctx context.Context, id peer.ID) (api.List[api.TurnedAway], error) {
+func (h *handlers) turnedAwayOn(ctx context.Context, c *rest.Call, id peer.ID) (api.List[api.TurnedAway], error) {
 	if id == c.Self() {
 		return h.internalTurnedAway(c, api.Nothing{})
 	}

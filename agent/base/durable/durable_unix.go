@@ -16,7 +16,7 @@ import (
 // tests set it.
 var imitated atomic.Bool
 
-// LikeWindows, which is for tests, makes this package behave as on Windows until restore is called. Renaming or removing a file
+// LikeWindows makes this package behave as on Windows, for tests, until restore is called. Renaming or removing a file
 // that this process has open fails, names with a colon are rejected, and directories are not synced. Open files are detected only
 // on Linux.
 func LikeWindows() (restore func()) {

@@ -94,8 +94,8 @@ func (m *Membership) selfPeer() peer.Peer {
 }
 
 // Run keeps Peers up to date and joins contacts that are not alive members, at
-// once and every 15 s. It returns nil when ctx ends or Close is called, and can
-// then be run again. It refuses to run twice at the same time.
+// once and every 15 s. It returns nil when ctx ends or Close is called. It can be run
+// again, but returns ErrClosed after Close. It refuses to run twice at the same time.
 func (m *Membership) Run(ctx context.Context) error {
 	ctx, end, err := m.life.startRun(ctx)
 	if err != nil {

@@ -31,7 +31,7 @@ type presetLibrary struct {
 }
 
 // temporaryFiles returns patterns for the temporary files that programs create while saving. The only lock files that they match
-// are Git's and LibreOffice's, because uv.lock, renv.lock and similar files are part of a project.
+// are those of Git, LibreOffice and Microsoft Office, because uv.lock, renv.lock and similar files are part of a project.
 func temporaryFiles() []string {
 	return []string{"*.tmp", "*.git/*.lock", "*.~lock.*#", "~$*", "*/~$*"}
 }

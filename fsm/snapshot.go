@@ -423,7 +423,7 @@ func (f *FSM) RecoverAlone(self peer.ID, now Stamp, by Actor) ([]Node, error) {
 }
 
 // ReasonRestored is the Task.Reason of tasks that a restore has paused.
-const ReasonRestored = "restored from a snapshot: it may have run since the snapshot was taken"
+const ReasonRestored = "paused after a restore: the task may have run since the snapshot was taken"
 
 // MoveToNewCluster turns a state read from a snapshot into the state of a new cluster. first initializes the new cluster and
 // contains all of its secrets. Settings, tasks with their history, API tokens and the audit log are kept. Nodes, join tokens, keys

@@ -9,6 +9,20 @@ import "strings"
 // Error.Error, because that would make the state depend on the replacements.
 func Reword(message string) string { return rewording.Replace(message) }
 
+// DisplayError returns the text to display for o.Error. It rewords only a reason that the state machine wrote, and leaves
+// users' text and programs' output unchanged. Like Reword, it must never be called by a command.
+func (o *Occurrence) DisplayError() string {
+	if o.State != OccurrenceSkipped {
+		return o.Error
+	}
+	if rest, ok := strings.CutPrefix(o.Error, "the run that "); ok {
+		if by, ok := strings.CutSuffix(rest, " started has not begun"); ok {
+			return "an earlier run, triggered by " + by + ", is still waiting to start"
+		}
+	}
+	return o.Error
+}
+
 var rewording = strings.NewReplacer(plainPhrases...)
 
 // plainPhrases holds pairs of a released phrase and its replacement. A phrase is replaced wherever it occurs, so it
@@ -37,7 +51,7 @@ var plainPhrases = []string{
 	"after a drain a node can be on standby", "the state after a drain must be standby",
 	" are: put one of them on standby", " are already active; put one of them on standby",
 	" is no engine: use", " is not a valid engine; use",
-	"token would have expired already", "token's expiry time is in the past",
+	"token would have expired already", "token's expiry must be in the future",
 	"replaces a node has exactly one use", "replaces a node must have exactly one use",
 	" has ended: make a new one", " has expired or was revoked; create a new one",
 	"another has its name, role and scope", "another inherits its name, role and scope, so leave them out",

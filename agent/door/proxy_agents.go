@@ -169,7 +169,7 @@ func serveControl[In, Out any](p *reply, f func(In) (Out, error)) {
 	body, err := io.ReadAll(http.MaxBytesReader(p.w, p.r.Body, peers.MaxCallBytes))
 	_ = p.rc.SetReadDeadline(time.Time{})
 	if err == nil && p.r.Method != http.MethodPost {
-		err = errors.New("method is not POST")
+		err = errors.New("a call from another agent must use POST")
 	}
 	if err == nil {
 		err = json.Unmarshal(body, &in)

@@ -109,13 +109,13 @@ func (c *agentClaim) readPass(v []byte) session.SignIn {
 			return session.DecodeSignIn(b)
 		}
 	}
-	c.err = errors.New("malformed sign-in in claim")
+	c.err = errors.New("the sign-in from another door is malformed")
 	return session.SignIn{}
 }
 
 func (c *agentClaim) decoded(r *request, v []byte) []byte {
 	if !wellEscaped(v) {
-		c.err = fmt.Errorf("malformed escape in claim: %q", v)
+		c.err = fmt.Errorf("session field %q from another door has a malformed escape", v)
 		return nil
 	}
 	begin := len(r.scratch)
@@ -143,13 +143,13 @@ func (c *agentClaim) claim(from peer.ID) (session.Claim, error) {
 	switch out.Open {
 	case "", session.OpenNew, session.OpenMove, session.OpenKey:
 	default:
-		return out, fmt.Errorf("unknown open mode %q in claim", out.Open)
+		return out, fmt.Errorf("session open mode %q from another door is unknown", out.Open)
 	}
 	if c.err != nil {
 		return out, c.err
 	}
 	if !peer.ValidName(out.Engine) {
-		return out, errors.New("claim names no engine")
+		return out, errors.New("the session claim from another door names no engine")
 	}
 	var err error
 	if out.Session, err = session.ParseID(string(c.session)); err != nil {
@@ -163,20 +163,20 @@ func (c *agentClaim) claim(from peer.ID) (session.Claim, error) {
 	if len(c.decided) > 0 {
 		n, err := strconv.ParseInt(string(c.decided), 10, 64)
 		if err != nil {
-			return out, fmt.Errorf("decision time in claim: %w", err)
+			return out, fmt.Errorf("session placement time from another door: %w", err)
 		}
 		out.Decided = session.Stamp(n)
 	}
 	if len(c.moves) > 0 {
 		n, err := strconv.ParseUint(string(c.moves), 10, 16)
 		if err != nil {
-			return out, fmt.Errorf("move count in claim: %w", err)
+			return out, fmt.Errorf("session move count from another door: %w", err)
 		}
 		out.Moves = uint16(n)
 	}
 	if len(c.client) > 0 {
 		if out.Client, err = netip.ParseAddr(string(c.client)); err != nil {
-			return out, fmt.Errorf("client address in claim: %w", err)
+			return out, fmt.Errorf("client address from another door: %w", err)
 		}
 	}
 	return out, nil
@@ -189,7 +189,7 @@ const maxAge = 10 * 365 * 24 * time.Hour
 func readAge(s string) (time.Duration, error) {
 	seconds, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || seconds < 0 || seconds > int64(maxAge/time.Second) {
-		return 0, fmt.Errorf("age %q in claim is not a valid number of seconds", s)
+		return 0, fmt.Errorf("session age %q from another door is not a valid number of seconds", s)
 	}
 	return time.Duration(seconds) * time.Second, nil
 }

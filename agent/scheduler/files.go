@@ -60,7 +60,7 @@ func replicationWarning(v fsm.View, files []fsm.RunFiles) string {
 	var out []string
 	for _, f := range files {
 		if l := v.LibraryByID(f.Library); l != nil && len(f.Disks) < l.Copies {
-			out = append(out, fmt.Sprintf("library %s: the new files are on %d disks yet, of %d that it wants", l.Name, len(f.Disks), l.Copies))
+			out = append(out, fmt.Sprintf("library %s: the new files are on only %d of %d disks so far", l.Name, len(f.Disks), l.Copies))
 		}
 	}
 	return strings.Join(out, "\n")

@@ -117,7 +117,7 @@ func TestRunPublishes(t *testing.T) {
 		state   fsm.OccurrenceState
 		says    string // error, or output
 	}{
-		{"published", changes{pause: 5 * time.Minute, files: make([]fsm.RunFiles, 1)}, nil, fsm.OccurrenceSucceeded, "on 1 disks yet, of 2"},
+		{"published", changes{pause: 5 * time.Minute, files: make([]fsm.RunFiles, 1)}, nil, fsm.OccurrenceSucceeded, "on only 1 of 2 disks"},
 		{"nothing changed", changes{}, nil, fsm.OccurrenceSucceeded, ""},
 		{"it changed what it may not", changes{err: permanent{errors.New("strays")}}, nil, fsm.OccurrenceFailed, "strays"},
 		{"the work failed", changes{err: errors.New("nobody publishes")}, errors.New("no source"), fsm.OccurrenceFailed, "no source"},

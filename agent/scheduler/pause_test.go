@@ -72,7 +72,7 @@ func TestWaitingRunsDoNotBeginInAPause(t *testing.T) {
 				for _, name := range held {
 					c.expect(name, fsm.OccurrencePending)
 					v := c.truth.View()
-					if why := WaitReason(v, c.peers(), nil, time.Now(), v.Task(name), v.LastOccurrence(name)); why != "it is paused" {
+					if why := WaitReason(v, c.peers(), nil, time.Now(), v.Task(name), v.LastOccurrence(name)); why != "the task is paused" {
 						t.Errorf("task %s waits because %q", name, why)
 					}
 				}

@@ -221,11 +221,11 @@ func (p *planner) expiry(o *fsm.Occurrence) (time.Time, string) {
 	status, member := p.status[o.Node]
 	switch {
 	case !member:
-		return time.Time{}, fmt.Sprintf("node %s was removed before it started", o.Node.Short())
+		return time.Time{}, fmt.Sprintf("node %s was removed before the run started", o.Node.Short())
 	case status == peer.StatusFailed || status == peer.StatusLeft:
-		return time.Time{}, fmt.Sprintf("node %s %s before it started", p.name(o.Node), status)
+		return time.Time{}, fmt.Sprintf("node %s %s before the run started", p.name(o.Node), status)
 	}
-	return o.Claimed.Add(claimTimeout).Time(), fmt.Sprintf("node %s did not start it within %s", p.name(o.Node), claimTimeout)
+	return o.Claimed.Add(claimTimeout).Time(), fmt.Sprintf("node %s did not start the run within %s", p.name(o.Node), claimTimeout)
 }
 
 // name is a node's display name.

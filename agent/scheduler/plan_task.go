@@ -123,11 +123,14 @@ func (r *taskRound) planDue(due, following time.Time) bool {
 	case late && err != nil:
 		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("%s for %s", err, limit))
 	case late:
-		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("late: it could be run only %s after its time, the task catches up to %s", r.Now.Sub(due).Round(time.Second), r.catchUp()))
+		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf(
+			"late: the run could not start until %s after it was due, and the task's catch-up limit is %s",
+			r.Now.Sub(due).Round(time.Second), r.catchUp()))
 	case older && err != nil:
 		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("%s: %s until %s was due", r.missedPolicy(), err, formatTime(following)))
 	case older:
-		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("%s: %s was due as well when it could be run", r.missedPolicy(), formatTime(following)))
+		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("%s: the next run (%s) was already due before this run could start",
+			r.missedPolicy(), formatTime(following)))
 	case err == nil:
 		if r.task.Spread != fsm.SpreadOne {
 			_ = r.assign(stamp, nil) // cannot fail, because findPlace succeeded
@@ -147,7 +150,7 @@ func (r *taskRound) planDue(due, following time.Time) bool {
 // is empty.
 func (r *taskRound) findPlace() (fsm.Place, error) {
 	if r.active != nil {
-		return fsm.Place{}, fmt.Errorf("the run asked for at %s is still %s", formatTime(r.active.Due.Time()), r.active.State)
+		return fsm.Place{}, fmt.Errorf("the run requested at %s is still %s", formatTime(r.active.Due.Time()), r.active.State)
 	}
 	if r.task.Spread != fsm.SpreadOne {
 		_, err := r.spreadPlaces()
@@ -165,12 +168,13 @@ func (r *taskRound) planOverlap(o *fsm.Occurrence, due, following time.Time, lat
 	case r.task.Overlap == fsm.OverlapSkip && !behind:
 		r.skip(stamp, fsm.OccurrenceSkipped, fmt.Sprintf("overlap: the occurrence due %s was still %s", formatTime(o.Due.Time()), o.State))
 	case !latest && !behind:
-		r.skip(stamp, fsm.OccurrenceSkipped, fmt.Sprintf("overlap: the occurrence due %s was still %s when %s was due as well", formatTime(o.Due.Time()), o.State, formatTime(following)))
+		r.skip(stamp, fsm.OccurrenceSkipped, fmt.Sprintf("overlap: the occurrence due %s was still %s when the next run became due at %s",
+			formatTime(o.Due.Time()), o.State, formatTime(following)))
 	case !r.mayWait(due.Add(r.task.CatchUp)):
 		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("overlap: the occurrence due %s was still %s for %s", formatTime(o.Due.Time()), o.State, r.task.CatchUp))
 	default:
 		if r.task.Overlap == fsm.OverlapCancel && !behind && o.Cancel == "" {
-			r.cancel(o, "the next one was due at "+formatTime(due))
+			r.cancel(o, "replaced by the next run, due at "+formatTime(due))
 		}
 		r.wakeAt(following)
 		return false
@@ -284,7 +288,8 @@ func (r *taskRound) planAttempt(o *fsm.Occurrence) bool {
 		if r.full() {
 			return true
 		}
-		r.cmds = append(r.cmds, &fsm.CancelOccurrence{OccurrenceID: o.ID(), GiveUp: true, Reason: formatTime(next) + " was due before it could be tried again"})
+		r.cmds = append(r.cmds, &fsm.CancelOccurrence{OccurrenceID: o.ID(), GiveUp: true,
+			Reason: "the next run (" + formatTime(next) + ") was due before this run could be retried"})
 		r.ended = append(r.ended, o.Due)
 		return false
 	}
@@ -362,14 +367,14 @@ func requested(o *fsm.Occurrence) bool {
 // expired while it was held.
 func (r *taskRound) obsoleteReason(o *fsm.Occurrence) string {
 	if o.Only != (fsm.Place{}) && (o.Only.Engine == "") == (r.task.Action == fsm.ActionReload) {
-		return fmt.Sprintf("the task was changed: it cannot run on node %s, engine %q, for which this was", o.Only.Node, o.Only.Engine)
+		return fmt.Sprintf("the task was changed: it cannot run on node %s, engine %q, to which this run was pinned", o.Only.Node, o.Only.Engine)
 	}
 	if o.Cause != fsm.CauseContinuous || o.Attempt > 0 {
 		return ""
 	}
 	for i := range r.task.Triggers {
 		if g := &r.task.Triggers[i]; g.Kind == fsm.TriggerContinuous && !g.Off && g.End != 0 && g.End <= fsm.StampOf(r.Now) {
-			return "it could not be run before the end of " + g.String()
+			return "the run could not start before its trigger expired: " + g.String()
 		}
 	}
 	return ""
@@ -509,9 +514,9 @@ func (r *taskRound) blockReason(other *fsm.Occurrence, held bool) string {
 	case other != nil:
 		return fmt.Sprintf("the run due %s is still %s", formatTime(other.Due.Time()), other.State)
 	case held && r.times.blocked(r.Now).After(r.Now):
-		return "it does not run until " + formatTime(r.times.blocked(r.Now))
+		return "the task is in a blackout window until " + formatTime(r.times.blocked(r.Now))
 	case held:
-		return "it is paused"
+		return "the task is paused"
 	}
 	return ""
 }

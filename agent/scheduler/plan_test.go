@@ -164,13 +164,13 @@ func TestPlanDue(t *testing.T) {
 }
 
 func TestPlanMissed(t *testing.T) {
-	latest := "run-latest: 2026-03-01T00:00:%d0Z was due as well when it could be run"
+	latest := "run-latest: the next run (2026-03-01T00:00:%d0Z) was already due before this run could start"
 	runPlans(t, []planCase{
 		{"run the latest", sceneAt(35).task("t", 0), []string{
 			"missed t@10: " + fmt.Sprintf(latest, 2), "missed t@20: " + fmt.Sprintf(latest, 3), "claim t@30 attempt 1 on a/builtin",
 		}},
 		{"too late", sceneAt(85).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 5 * time.Second }), []string{
-			"missed t@80: late: it could be run only 5s after its time, the task catches up to 5s", "look at 2m40s",
+			"missed t@80: late: the run could not start until 5s after it was due, and the task's catch-up limit is 5s", "look at 2m40s",
 		}},
 		{"in time", sceneAt(84).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 5 * time.Second }), []string{
 			"claim t@80 attempt 1 on a/builtin",
@@ -235,23 +235,23 @@ func TestPlanOpen(t *testing.T) {
 		}},
 		{"overlap with a run by hand", sceneAt(20).task("t", 10).open("t", 12, fsm.OccurrenceStarted, ran), []string{"look at 30s"}},
 		{"overlap with a run by hand for too long", sceneAt(80).task("t", 10, func(t *fsm.Task) { t.CatchUp = 5 * time.Second }).open("t", 75, fsm.OccurrenceStarted, ran), []string{
-			"missed t@20: the run asked for at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@30: the run asked for at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@40: the run asked for at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@50: the run asked for at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@60: the run asked for at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@70: the run asked for at 2026-03-01T00:01:15Z is still started for 5s", "look at 1m25s",
+			"missed t@20: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
+			"missed t@30: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
+			"missed t@40: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
+			"missed t@50: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
+			"missed t@60: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
+			"missed t@70: the run requested at 2026-03-01T00:01:15Z is still started for 5s", "look at 1m25s",
 		}},
 		{"lease holds", sceneAt(54).open("t", 10, fsm.OccurrenceStarted), []string{"look at 55s"}},
 		{"lease is over", sceneAt(55).task("t", 50).open("t", 10, fsm.OccurrenceStarted), []string{"lose t@10 fence 40: node a did not renew its lease for 45s"}},
 		{"lease of a removed task", sceneAt(55).open("t", 10, fsm.OccurrenceStarted), []string{"lose t@10 fence 40: node a did not renew its lease for 45s"}},
 		{"claim holds", sceneAt(24).open("t", 10, fsm.OccurrenceClaimed), []string{"look at 25s"}},
-		{"claim is over", sceneAt(25).open("t", 10, fsm.OccurrenceClaimed), []string{"lose t@10 fence 40: node a did not start it within 15s"}},
+		{"claim is over", sceneAt(25).open("t", 10, fsm.OccurrenceClaimed), []string{"lose t@10 fence 40: node a did not start the run within 15s"}},
 		{"claim on a failed node", sceneAt(11).with(func(in *input) { in.Peers[0].Status = peer.StatusFailed }).open("t", 10, fsm.OccurrenceClaimed), []string{
-			"lose t@10 fence 40: node a failed before it started",
+			"lose t@10 fence 40: node a failed before the run started",
 		}},
 		{"claim on a removed node", sceneAt(11).open("t", 10, fsm.OccurrenceClaimed, func(o *fsm.Occurrence) { o.Node = "z" }), []string{
-			"lose t@10 fence 40: node z was removed before it started",
+			"lose t@10 fence 40: node z was removed before the run started",
 		}},
 		{"claim on a node that gossip does not know yet", sceneAt(11).with(func(in *input) { in.Peers = nil }).open("t", 10, fsm.OccurrenceClaimed), []string{"look at 25s"}},
 		{"attempt on a failed node", sceneAt(11).with(func(in *input) { in.Peers[0].Status = peer.StatusFailed }).open("t", 10, fsm.OccurrenceStarted, onB), []string{"look at 55s"}},
@@ -407,14 +407,14 @@ func TestPlanParts(t *testing.T) {
 	busy := func(in *input) { in.Claiming = map[peer.ID]int{"a": 2, "b": 2} }
 	runPlans(t, []planCase{
 		{"for an engine, and the task needs none any more", sceneAt(12).task("t", 10, program).open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")), []string{
-			`skipped t@10: the task was changed: it cannot run on node a, engine "builtin", for which this was`, "look at 20s",
+			`skipped t@10: the task was changed: it cannot run on node a, engine "builtin", to which this run was pinned`, "look at 20s",
 		}},
 		{"for a node, and the task needs an engine now", sceneAt(12).task("t", 10, spread).open("t", 10, fsm.OccurrencePending, part(10, "a", "")), []string{
-			`skipped t@10: the task was changed: it cannot run on node a, engine "", for which this was`, "look at 20s",
+			`skipped t@10: the task was changed: it cannot run on node a, engine "", to which this run was pinned`, "look at 20s",
 		}},
 		{"cancelled with one that was given up", sceneAt(20).task("t", 10, cancels).open("t", 10, fsm.OccurrencePending, lost).open("t", 11, fsm.OccurrenceStarted, part(10, "b", "builtin")), []string{
-			"cancel t@10: 2026-03-01T00:00:20Z was due before it could be tried again",
-			"cancel t@11: the next one was due at 2026-03-01T00:00:20Z", "look at 30s",
+			"cancel t@10: the next run (2026-03-01T00:00:20Z) was due before this run could be retried",
+			"cancel t@11: replaced by the next run, due at 2026-03-01T00:00:20Z", "look at 30s",
 		}},
 		{"its node is gone", sceneAt(19).task("t", 10, spread).with(goneB).open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{"look at 20s"}},
 		{"its node is gone, and the next time has come", sceneAt(20).task("t", 10, spread).with(goneB).open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{
@@ -453,12 +453,12 @@ func TestPlanPatience(t *testing.T) {
 		{"after the run before", sceneAt(361).task("t", 0, events).with(busy).with(ended(360)).open("t", 100, fsm.OccurrencePending, made(fsm.CauseTime)), []string{"look at 7m0s"}},
 		{"due before a window", sceneAt(361).task("t", 0, daily), []string{"claim t@55 attempt 1 on a/builtin"}},
 		{"due before a window, and late is too late", sceneAt(361).task("t", 0, skips), []string{
-			"missed t@55: late: it could be run only 5m6s after its time, the task catches up to 30s", "look at 6m25s",
+			"missed t@55: late: the run could not start until 5m6s after it was due, and the task's catch-up limit is 30s", "look at 6m25s",
 		}},
 		{"continuous, and held until its end", sceneAt(30).task("t", 0, func(t *fsm.Task) {
 			t.Every, t.Triggers = 0, triggers("continuous 1s until 2026-03-01T00:00:30Z")
 		}).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)), []string{
-			"skipped t@10: it could not be run before the end of continuous 1s until 2026-03-01T00:00:30Z",
+			"skipped t@10: the run could not start before its trigger expired: continuous 1s until 2026-03-01T00:00:30Z",
 		}},
 		{"lost, and the next one was skipped", sceneAt(25).task("t", 20).
 			open("t", 10, fsm.OccurrencePending, func(o *fsm.Occurrence) {

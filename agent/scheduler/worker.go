@@ -181,13 +181,13 @@ var (
 	errStopped      = errors.New("the node was stopped")
 	errLeaseExpired = errors.New("the lease could not be renewed for " + fsm.LeaseAbort.String())
 	errLeaseLost    = errors.New("the lease was lost")
-	errTimeout      = errors.New("it took longer than the task's timeout")
+	errTimeout      = errors.New("the run took longer than the task's timeout")
 	errCanceled     = errors.New("it was cancelled")
 )
 
 const (
-	restarted = "the node restarted while it ran"
-	tooLate   = "its start was confirmed too late to launch it"
+	restarted = "the node restarted during the run"
+	tooLate   = "the run was not launched, because the cluster confirmed its start too late"
 
 	// timeoutGrace is how long a run may take to report its own timeout.
 	timeoutGrace = 10 * time.Second

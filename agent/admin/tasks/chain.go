@@ -116,7 +116,7 @@ func linkOf(c *rest.Call, v fsm.View, t *fsm.Task, step int, s failures) api.Lin
 	out := api.Link{Task: t.Name, Step: step, Paused: t.Paused, HeldBy: heldBy(c, v, t, s)}
 	if last := v.LastOccurrence(t.Name); last != nil {
 		out.State, out.At = string(last.State), cmp.Or(last.Ended, last.Due).Time()
-		out.Error, _, _ = strings.Cut(last.Error, "\n")
+		out.Error, _, _ = strings.Cut(last.DisplayError(), "\n")
 		out.Error = rest.Truncate(out.Error, 256)
 	}
 	return out

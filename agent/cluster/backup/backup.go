@@ -298,7 +298,7 @@ func (r *Reader) next() error {
 	}
 	overhead := r.seal.aead.Overhead()
 	if size < uint64(overhead) || size > uint64(chunkSize+overhead) {
-		return fmt.Errorf("%w: a chunk of %d bytes", ErrDamaged, size)
+		return fmt.Errorf("%w: a chunk has an invalid size of %d bytes", ErrDamaged, size)
 	}
 	if r.chunk, err = r.take(int(size)); err != nil {
 		return err
@@ -324,7 +324,7 @@ func (r *Reader) field(width, most int) ([]byte, error) {
 		return nil, err
 	}
 	if n > uint64(most) {
-		return nil, fmt.Errorf("%w: a field of %d bytes", ErrDamaged, n)
+		return nil, fmt.Errorf("%w: a field has an invalid size of %d bytes", ErrDamaged, n)
 	}
 	return r.take(int(n))
 }

@@ -114,7 +114,7 @@ func (s *Store) resetLogEnd(req *raft.InstallSnapshotRequest, call func(command 
 		req.LastLogIndex, s.raft.LastIndex(), errors.Join(resp.Error, errLogEndKept)))
 }
 
-var errLogEndKept = errors.New("the end of its log was not reset")
+var errLogEndKept = errors.New("raft's last log index was not reset")
 
 // logOverlay sits between Raft and its log. While entry is set, that index appears to be in the log with a different term, and
 // storing it or deleting from it has no effect.

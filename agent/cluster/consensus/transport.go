@@ -61,7 +61,7 @@ var (
 )
 
 // errDiskHangs means that this node's disk is not responding.
-var errDiskHangs = errors.New("the disk hangs")
+var errDiskHangs = errors.New("this node's disk is not responding")
 
 // errTimeoutNow is the response to a TimeoutNow request from the network.
 var errTimeoutNow = errors.New("other nodes may not start an election on this node")

@@ -76,7 +76,7 @@ func (d *delegate) NotifyLeave(*memberlist.Node) { d.onChange() }
 func (d *delegate) NotifyUpdate(*memberlist.Node) { d.onChange() }
 
 // errDuplicateNode means that another process is using our identity.
-var errDuplicateNode = errors.New("another start of this node is alive")
+var errDuplicateNode = errors.New("another agent is running with this node's identity")
 
 // NotifyAlive implements memberlist.AliveDelegate: an error keeps the node out.
 func (d *delegate) NotifyAlive(n *memberlist.Node) error {
@@ -163,7 +163,7 @@ func (u levelStripper) Write(p []byte) (int, error) {
 const maxNodes = 4096
 
 var (
-	errSuperseded   = errors.New("a later start of the node is known")
+	errSuperseded   = errors.New("the announcement is outdated: its node has restarted since")
 	errTooManyNodes = fmt.Errorf("more than %d nodes", maxNodes)
 )
 

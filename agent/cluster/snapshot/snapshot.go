@@ -149,7 +149,7 @@ func (s *Snapshot) readKeys(r io.Reader) error {
 	}
 	size := binary.BigEndian.Uint32(n[:])
 	if size > maxKeyRing {
-		return fmt.Errorf("%w: keys of %d bytes", backup.ErrDamaged, size)
+		return fmt.Errorf("%w: its keys have an invalid size of %d bytes", backup.ErrDamaged, size)
 	}
 	text := make([]byte, size)
 	if _, err := io.ReadFull(r, text); err != nil {
@@ -161,7 +161,7 @@ func (s *Snapshot) readKeys(r io.Reader) error {
 	}
 	for id, k := range ring.Keys {
 		if len(k) != len(pki.DataKey{}) {
-			return fmt.Errorf("%w: a data key of %d bytes", backup.ErrDamaged, len(k))
+			return fmt.Errorf("%w: a data key has an invalid size of %d bytes", backup.ErrDamaged, len(k))
 		}
 		s.keys[id] = pki.DataKey(k)
 	}

@@ -81,7 +81,7 @@ func newJoiner(cfg JoinConfig) (*joiner, error) {
 		return nil, errors.New("a join token and prepared keys are needed")
 	}
 	if id := cfg.Pending.TokenID; id != cfg.Token.id {
-		return nil, fmt.Errorf("the keys were prepared for join token %q, and this is %q", id, cfg.Token.id)
+		return nil, fmt.Errorf("the keys were prepared for join token %q, but token %q was given", id, cfg.Token.id)
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -323,10 +323,10 @@ func explainVerify(err error, leaf *x509.Certificate, now time.Time) error {
 // verifyAnswer checks a response against the request and the token's CA, and returns the resulting node.
 func verifyAnswer(p Pending, r JoinRequest, ca *x509.Certificate, a JoinAnswer) (Node, error) {
 	if len(a.Chain) > maxChain || len(a.Roots) > maxRoots {
-		return Node{}, fmt.Errorf("%d certificates and %d CAs", len(a.Chain), len(a.Roots))
+		return Node{}, fmt.Errorf("the join response has too many certificates (%d) or CAs (%d)", len(a.Chain), len(a.Roots))
 	}
 	if !peer.ValidName(a.NodeName) {
-		return Node{}, fmt.Errorf("node name %.80q", a.NodeName)
+		return Node{}, fmt.Errorf("the assigned node name %.80q is invalid", a.NodeName)
 	}
 	n, err := p.Node(a.Chain, a.Roots)
 	if err != nil {

@@ -107,7 +107,7 @@ const (
 // hello returns this cluster's first message with a new nonce.
 func (l *License) hello() (*licenseHello, error) {
 	if len(l.Certificate.Certificate) == 0 {
-		return nil, errors.New("there is no certificate")
+		return nil, errors.New("this node has no certificate for comparing licenses")
 	}
 	h := &licenseHello{Nonce: make([]byte, licenseNonceLen)}
 	if _, err := rand.Read(h.Nonce); err != nil {
@@ -116,14 +116,17 @@ func (l *License) hello() (*licenseHello, error) {
 	chain := l.Certificate.Certificate
 	authority := sha256.Sum256(chain[len(chain)-1])
 	h.Claim = ClusterClaim{Cluster: l.Cluster, Name: l.Name, Created: l.Created, Authority: authority[:]}
-	return h, h.check()
+	if h.check() != nil {
+		return h, fmt.Errorf("%w: this cluster's license claim is malformed", errFrame)
+	}
+	return h, nil
 }
 
 // check validates the format; afterwards the fields are safe to log.
 func (h *licenseHello) check() error {
 	c := &h.Claim
 	if len(h.Nonce) != licenseNonceLen || len(c.Authority) != sha256.Size || !validUUID(c.Cluster) || !peer.ValidName(c.Name) || c.Created <= 0 {
-		return fmt.Errorf("%w: the cluster's claim is malformed", errFrame)
+		return fmt.Errorf("%w: the other cluster's license claim is malformed", errFrame)
 	}
 	return nil
 }

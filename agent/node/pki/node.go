@@ -100,7 +100,7 @@ func (p Pending) Node(chain, roots [][]byte) (Node, error) {
 		return Node{}, err
 	}
 	if n.Identity.ID != p.ID {
-		return Node{}, fmt.Errorf("the certificate is for node %s, and this is %s", n.Identity.ID, p.ID)
+		return Node{}, fmt.Errorf("the certificate is for node %s, but this node is %s", n.Identity.ID, p.ID)
 	}
 	ca, err := n.check()
 	if err != nil {
@@ -128,7 +128,7 @@ func (n Node) check() (*x509.Certificate, error) {
 		return nil, err
 	}
 	if id != n.Identity {
-		return nil, fmt.Errorf("the certificate says %s, and the node is %s", id.URI(), n.Identity.URI())
+		return nil, fmt.Errorf("the certificate identifies %s, but this node is %s", id.URI(), n.Identity.URI())
 	}
 	last := n.Chain[len(n.Chain)-1]
 	i := slices.IndexFunc(n.Roots, func(c *x509.Certificate) bool { return bytes.Equal(c.Raw, last) })

@@ -18,7 +18,7 @@ import (
 )
 
 // errNoCopy means that the central node has not wrapped a data key for this node.
-var errNoCopy = errors.New("this node has no copy of it")
+var errNoCopy = errors.New("this node has no copy of the key")
 
 // Names of the sealed secrets.
 const (

@@ -212,7 +212,7 @@ func TestEndlessBody(t *testing.T) {
 	})
 }
 
-var errLate = errors.New("it took longer than the task's timeout")
+var errLate = errors.New("the run took longer than the task's timeout")
 
 // A slow response is streamed as it arrives, and is aborted when the context ends.
 func TestSlowServers(t *testing.T) {

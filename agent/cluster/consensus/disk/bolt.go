@@ -260,7 +260,7 @@ func (n node) leaf(keys span, fn visit) error {
 func (n node) element(i int) ([]byte, error) {
 	off := boltHeader * (i + 1)
 	if off+boltHeader > len(n.data) {
-		return nil, fmt.Errorf("%d elements do not fit", n.count)
+		return nil, fmt.Errorf("%d elements do not fit in the page", n.count)
 	}
 	return n.data[off : off+boltHeader], nil
 }

@@ -22,7 +22,7 @@ var (
 	// ErrRefused means that the leader did not confirm a read.
 	ErrRefused = errors.New("the leader did not confirm the read")
 	// ErrEnded means that the hub has ended.
-	ErrEnded = errors.New("pulse ended")
+	ErrEnded = errors.New("the pulse service has stopped")
 )
 
 // query is a frame that was sent to some nodes and awaits their responses. Hub.mu guards its fields, but the caller receives

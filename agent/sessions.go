@@ -27,17 +27,17 @@ func admitSession(ctx context.Context, v fsm.View, allocator *seats.Allocator, o
 	if !v.TakesSeats(o.Engine.Name()) {
 		return nil
 	}
-	session := seats.Session{ID: fsm.SessionID(o.Session), Engine: o.Engine.Name(), User: o.User, Document: o.Document, Machine: o.Client}
+	wanted := seats.Session{ID: fsm.SessionID(o.Session), Engine: o.Engine.Name(), User: o.User, Document: o.Document, Machine: o.Client}
 	for _, id := range o.Siblings {
-		session.Siblings = append(session.Siblings, fsm.SessionID(id))
+		wanted.Siblings = append(wanted.Siblings, fsm.SessionID(id))
 	}
 	var err error
 	switch {
-	case o.AskOnly && o.Known && v.Seat(session.ID) != nil:
+	case o.AskOnly && o.Known && v.Seat(wanted.ID) != nil:
 	case o.AskOnly:
-		err = allocator.Check(ctx, session)
+		err = allocator.Check(ctx, wanted)
 	default:
-		err = allocator.Admit(ctx, session, o.Known)
+		err = allocator.Admit(ctx, wanted, o.Known)
 	}
 	var none *seats.Refusal
 	if errors.As(err, &none) {

@@ -234,14 +234,14 @@ func (p *Projection) refresh(v fsm.View) {
 }
 
 // directoryOf combines the configured nodes in the state with their live status from gossip.
-func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
+func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) *peers.Directory {
 	d := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, Revision: v.Revision(), FeatureLevel: v.Cluster().FeatureLevel, Stale: v.Cached()}
 	wishes := map[peer.EngineID]*fsm.EngineWish{}
 	for _, w := range v.EngineWishes() {
 		wishes[w.ID] = w
 	}
 	for _, n := range v.Nodes() {
-		i, known := slices.BinarySearchFunc(peers, n.ID, func(p peer.Peer, id peer.ID) int {
+		i, known := slices.BinarySearchFunc(members, n.ID, func(p peer.Peer, id peer.ID) int {
 			switch {
 			case p.ID < id:
 				return -1
@@ -252,7 +252,7 @@ func directoryOf(v fsm.View, peers []peer.Peer, self peer.ID, owners *owners) *p
 		})
 		p := peer.Peer{ID: n.ID, Addr: n.Addr, Status: peer.StatusUnknown}
 		if known {
-			p = peers[i]
+			p = members[i]
 		}
 		if n.ID == self {
 			p.Status = peer.StatusAlive

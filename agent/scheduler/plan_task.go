@@ -363,8 +363,8 @@ func requested(o *fsm.Occurrence) bool {
 }
 
 // obsoleteReason returns why a pending occurrence can never run, or "". There are two cases. The task was changed to need an
-// engine, or to need none, so every claim for the occurrence's place would be rejected. Or the occurrence's continuous trigger
-// expired while it was held.
+// engine, or to need none, so it cannot run on the node or engine that it is pinned to. Or its continuous trigger
+// expired before the first attempt.
 func (r *taskRound) obsoleteReason(o *fsm.Occurrence) string {
 	if o.Only != (fsm.Place{}) && (o.Only.Engine == "") == (r.task.Action == fsm.ActionReload) {
 		return fmt.Sprintf("the task was changed: it cannot run on node %s, engine %q, to which this run was pinned", o.Only.Node, o.Only.Engine)

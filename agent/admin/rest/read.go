@@ -143,7 +143,7 @@ func (c *Call) parseIndex() (after uint64, wait time.Duration, err error) {
 	}
 	after, err = strconv.ParseUint(q.Get("index"), 10, 64)
 	if err != nil {
-		return 0, 0, InvalidParameter("index", q.Get("index"), "use a revision, as in "+api.HeaderIndex)
+		return 0, 0, InvalidParameter("index", q.Get("index"), "use the revision from the "+api.HeaderIndex+" response header")
 	}
 	wait = defaultWait
 	if q.Has("wait") {

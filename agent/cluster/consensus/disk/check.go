@@ -102,7 +102,7 @@ func (c contents) check() error {
 	reached := max(c.log.last, c.snapshot.Index)
 	switch {
 	case reached < c.highestNamed:
-		return damaged(snaps, "the snapshot of entry %d cannot be read, and the log ends at %d", c.highestNamed, reached)
+		return damaged(snaps, "the snapshot of entry %d cannot be read, and the readable data ends at entry %d", c.highestNamed, reached)
 	case reached < c.stable.mark.Index:
 		return damaged(wal, "ends at entry %d, but this node had entry %d on its disk", reached, c.stable.mark.Index)
 	case some && c.stable.term == 0:

@@ -203,7 +203,7 @@ func TestDamageIsRefused(t *testing.T) {
 			"none of the snapshots can be read"},
 		{"a newer snapshot is damaged", func(t *testing.T, dir string) {
 			must(t, os.MkdirAll(filepath.Join(dir, "snapshots", "2-70-1700000000000"), 0o700))
-		}, "the snapshot of entry 70 cannot be read, and the log ends at 61"},
+		}, "the snapshot of entry 70 cannot be read, and the readable data ends at entry 61"},
 		{"the log is another one", func(t *testing.T, dir string) {
 			other := filepath.Join(t.TempDir(), "raft")
 			s := reopened(t, other)

@@ -121,3 +121,16 @@ func TestSaturation(t *testing.T) {
 		}
 	})
 }
+
+func TestDeadEngineShowsNoLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t, 1)
+		n := b.Node(1)
+		b.within(time.Minute, "the engine has a load", func() bool { return b.engine(n).Usage.Signal != "" })
+		b.labs[n.Name].down()
+		b.within(time.Minute, "the engine is dead", func() bool { return b.engine(n).Health == peer.Dead })
+		if got := b.engine(n).Usage; got != (api.Usage{}) {
+			t.Errorf("a dead engine shows %+v", got)
+		}
+	})
+}

@@ -242,6 +242,9 @@ func engineLoad(e Engine) []api.Line {
 	case e.LoadErr != "":
 		seen, next, _ := strings.Cut(strings.Join(strings.Fields(e.LoadErr), " "), "; ") // drivers put their advice after a semicolon
 		return one(ok(check, "%s", seen).As(api.VerdictWarning, cmp.Or(next, "check engine.driver: docs/engine.md, Load")))
+	case e.Permille >= 1000:
+		return one(ok(check, "saturated, according to the driver %s", e.Driver).As(api.VerdictWarning,
+			"new sessions go to other engines if possible; if this lasts, add capacity or check what the engine is doing"))
 	case e.Driver != "":
 		return one(ok(check, "%d %%, from the driver %s", e.Permille/10, e.Driver))
 	}

@@ -164,6 +164,7 @@ func cases() []struct {
 			f.Engines[0] = Engine{Name: "shiny", URL: "http://127.0.0.1:3838", ProbeCommand: "curl -v --head http://127.0.0.1:3838/up"}
 		}},
 		{"engine load", func(f *Facts) { f.Engines[0].Driver, f.Engines[0].Permille = "process", 425 }},
+		{"engine saturated", func(f *Facts) { f.Engines[0].Driver, f.Engines[0].Permille = "process", 1000 }},
 		{"engine load call fails", func(f *Facts) { f.Engines[0].LoadErr = "load report: the engine answered 500" }},
 		{"engine process is hidden", func(f *Facts) { f.Engines[0].LoadErr = "the process is not visible; name its unit" }},
 		{"no engines", func(f *Facts) { f.Engines = []Engine{} }},

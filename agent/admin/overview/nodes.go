@@ -115,6 +115,9 @@ func enginesOf(s *State, n *fsm.Node, rules engineRules) []api.Engine {
 	for i := range out {
 		e := &out[i]
 		e.Documents = fsm.OwnerOf(rules.applications, e.Name).DocumentKeys(e.Documents)
+		if e.Health == peer.Dead {
+			e.Usage = api.Usage{} // The remaining signals describe only the machine.
+		}
 		wish := rules.wishes.Of(e.ID)
 		e.State, e.StateReason, e.Weight, e.Row = wish.State, wish.Reason, wish.Weight, rest.RowOf(wish.Meta)
 	}

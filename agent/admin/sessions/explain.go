@@ -18,8 +18,9 @@ import (
 
 // Reasons for excluding an engine or node that the API handles itself.
 const (
-	reasonNoEngine = "no-engine" // the node has no engine, or its report has not arrived yet
-	reasonRule     = "rule"
+	reasonNoEngine         = "no-engine" // the node has no engine, or its report has not arrived yet
+	reasonRule             = "rule"
+	reasonOtherApplication = "other-application"
 )
 
 // setVerdicts marks each engine as chosen, in or out. held is the engine that has the session
@@ -99,8 +100,13 @@ func noEngineText(r *api.Route) string {
 	if len(counts) == 0 {
 		return "no node has an engine"
 	}
+	own := len(r.Engines) - counts[reasonOtherApplication]
+	if own == 0 {
+		return "all engines belong to other applications"
+	}
+	delete(counts, reasonOtherApplication)
 	limit := slices.MaxFunc(sortedReasons(counts), func(a, b string) int { return cmp.Compare(counts[a], counts[b]) })
-	return fmt.Sprintf("no engine accepts sessions; most common reason (%d of %d engines): %s", counts[limit], len(r.Engines), limit)
+	return fmt.Sprintf("no engine accepts sessions; most common reason (%d of %d engines): %s", counts[limit], own, limit)
 }
 
 func sortedReasons(counts map[string]int) []string {

@@ -44,3 +44,15 @@ func TestRouteWithFewEngines(t *testing.T) {
 		}
 	}
 }
+
+func TestVerdictIgnoresEnginesOfOtherApplications(t *testing.T) {
+	other := api.RouteEngine{Reason: reasonOtherApplication}
+	for want, engines := range map[string][]api.RouteEngine{
+		"(1 of 1 engines): engine-dead": {other, other, {Reason: "engine-dead"}},
+		"belong to other applications":  {other},
+	} {
+		if got := noEngineText(&api.Route{Engines: engines}); !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want the ending %q", got, want)
+		}
+	}
+}

@@ -52,7 +52,7 @@ func TestEngineDrivers(t *testing.T) {
 		n.WaitReady()
 		expect("25 %, from the driver process")
 		set(t, n, "engine.cores", "1")
-		expect("100 %, from the driver process")
+		expect("saturated, according to the driver process")
 
 		for _, key := range []string{"engine.load_metric", "engine.documents_metric", "engine.metrics_path"} {
 			if _, err := n.API().SetSetting(t.Context(), key, "busy"); err == nil || !strings.Contains(err.Error(), "such as") {

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -83,8 +84,11 @@ func taskActions(p *command.Program) []*cli.Command {
 		{
 			Name: "resume", Usage: "resume one paused task or all tasks", ArgsUsage: "[NAME]",
 			Description: "With --all, tasks that were paused individually stay paused, unless usher snapshot restore paused them.",
-			Flags:       []cli.Flag{command.BoolFlag("all", "undo usher task pause --all")},
-			Action:      p.Action(command.Between(0, 1), taskResume),
+			Flags: []cli.Flag{
+				command.BoolFlag("all", "undo usher task pause --all"),
+				command.StringFlag("label", "LABEL", "resume every paused task that has this label"),
+			},
+			Action: p.Action(command.Between(0, 1), taskResume),
 		},
 		{
 			Name: "remove", Usage: "delete a task", ArgsUsage: "NAME",
@@ -354,6 +358,9 @@ func taskPause(c *command.Call) error {
 }
 
 func taskResume(c *command.Call) error {
+	if label := c.CLI.String("label"); label != "" {
+		return resumeLabeled(c, label)
+	}
 	if all, err := allTasks(c); err != nil {
 		return err
 	} else if all {
@@ -384,7 +391,7 @@ func pauseAll(c *command.Call, why string) error {
 		return c.API.SetSetting(ctx, key, why)
 	})
 	if err == nil && why == "" {
-		err = resumeHeldTasks(c)
+		_, err = resumeTasks(c, func(t api.Task) bool { return t.Reason == fsm.ReasonRestored })
 	}
 	if err != nil {
 		return err
@@ -413,17 +420,36 @@ func taskRemove(c *command.Call) error {
 	return c.Print(t, func(o *output.Printer) { o.Line("task %s is removed", t.Name) })
 }
 
-// resumeHeldTasks resumes the tasks that a restore has paused.
-func resumeHeldTasks(c *command.Call) error {
-	l, err := command.ListAll(c, command.WithOption(c.API.Tasks, api.InState("paused")))
+func resumeLabeled(c *command.Call, label string) error {
+	if c.CLI.Bool("all") || c.CLI.Args().Present() {
+		return command.Usage("omit one of them", "--label cannot be combined with --all or NAME")
+	}
+	names, err := resumeTasks(c, func(t api.Task) bool { return slices.Contains(t.Labels, label) })
 	if err != nil {
 		return err
 	}
-	for _, t := range slices.DeleteFunc(l.Items, func(t api.Task) bool { return t.Reason != fsm.ReasonRestored }) {
-		_, err := command.InvokeWith(c, c.API.ResumeTask, t.Name, api.IfMatch(t.Etag))
-		if err != nil {
-			return err
+	return c.Print(names, func(o *output.Printer) {
+		o.Line("%s with the label %s resumed", output.Plural(len(names), "task"), label)
+	})
+}
+
+// resumeTasks resumes the selected paused tasks and returns their names. Dependent tasks go first, so that none misses its trigger.
+func resumeTasks(c *command.Call, selected func(api.Task) bool) ([]string, error) {
+	l, err := command.ListAll(c, command.WithOption(c.API.Tasks, api.InState("paused")))
+	if err != nil {
+		return nil, err
+	}
+	specs, etags := map[string]api.TaskSpec{}, map[string]string{}
+	for _, t := range l.Items {
+		if selected(t) {
+			specs[t.Name], etags[t.Name] = t.TaskSpec, t.Etag
 		}
 	}
-	return nil
+	names := append([]string{}, taskspec.InOrder(specs)...)
+	for _, name := range slices.Backward(names) {
+		if _, err := command.InvokeWith(c, c.API.ResumeTask, name, api.IfMatch(etags[name])); err != nil {
+			return nil, err
+		}
+	}
+	return names, nil
 }

@@ -114,3 +114,38 @@ func TestImportSenseGolden(t *testing.T) {
 		})
 	}
 }
+
+func TestImportTasksGolden(t *testing.T) {
+	const chain, saved = "internal/migrate/testdata/chain.json", "internal/migrate/testdata/qlikview"
+	none := func(*fakeAPI) {}
+	for _, tt := range []errorCase{
+		{"preview", []string{"import", "qliksense", chain, "--engine", "sense"}, none},
+		{"no-engine", []string{"import", "qliksense", chain}, func(a *fakeAPI) { a.on("GET /v1/nodes", api.List[api.Node]{}) }},
+		{"qlikview", []string{"import", "qlikview", "--tasks", saved, "--zone", "Europe/Berlin", "--engine", "qv", "--yes"}, none},
+		{"no-zone", []string{"import", "qlikview", "--tasks", saved}, none},
+		{"resume", []string{"task", "resume", "--label", "qlik"}, none},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			f, a := newFixture(t), newFakeAPI(t)
+			importable(a)
+			for _, list := range []string{"applications", "rules", "providers"} {
+				a.on("GET /v1/"+list, api.List[api.Rule]{})
+			}
+			a.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{
+				{Name: "first", TaskSpec: api.TaskSpec{Labels: []string{"qlik"}}}, {Name: "other"},
+				{Name: "second", TaskSpec: api.TaskSpec{Labels: []string{"qlik"}, Triggers: []string{"after first"}}},
+			}})
+			for _, route := range []string{
+				"PUT /v1/tasks/Umsätze", "POST /v1/tasks/Umsätze/pause", "POST /v1/tasks/first/resume", "POST /v1/tasks/second/resume",
+			} {
+				a.on(route, task1())
+			}
+			tt.fill(a)
+			got := runCommand(t, f, a, tt.args...) + "\n" + runCommand(t, f, a, append(tt.args, "--output", "json")...)
+			if strings.Contains(got, "canary") {
+				t.Error("a password is shown or sent")
+			}
+			commandtest.Golden(t, filepath.Join("import", "tasks-"+tt.name+".txt"), got)
+		})
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qliksense"
+	"github.com/ushercluster/usher/cmd/usher/internal/migrate/tasklist"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/cmd/usher/internal/sessions"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -19,15 +20,16 @@ import (
 
 func importSenseCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
-		Name: "qliksense", Usage: "import virtual proxies and load-balancing rules exported from Qlik Sense", ArgsUsage: "FILE...",
+		Name: "qliksense", Usage: "import virtual proxies, load-balancing rules and tasks exported from Qlik Sense", ArgsUsage: "FILE...",
 		Description: "Shows what would change and what cannot be imported; --yes applies the changes. Each FILE is the repository's " +
-			"response to /qrs/virtualproxyconfig/full, /qrs/systemrule/full or /qrs/proxyservice/full. For example:\n" +
+			"response to /qrs/TYPE/full, where TYPE is virtualproxyconfig, systemrule, proxyservice, reloadtask, schemaevent or " +
+			"compositeevent. Tasks arrive paused. For example:\n" +
 			"  usher import qliksense *.json --domain bi.example.com\n" +
 			"You can run the import more than once. See docs/migration.md.",
 		Flags: []cli.Flag{
 			command.StringFlag("domain", "HOST",
 				"host name that users will visit: the default virtual proxy becomes an application at HOST, and one named "+
-					"sales at sales.HOST"), command.YesFlag(),
+					"sales at sales.HOST"), engineFlag(), command.YesFlag(),
 		},
 		Action: p.Action(command.Between(1, maxImportFiles), importSense),
 	}
@@ -39,7 +41,8 @@ const maxImportFiles = 100
 type senseResult struct {
 	DryRun  bool               `json:"dry_run"` // nothing was changed
 	Changes []qliksense.Change `json:"changes"`
-	Left    []qliksense.Left   `json:"left"` // items that need manual work or review
+	Tasks   []tasklist.Change  `json:"tasks,omitempty"`
+	Left    []tasklist.Left    `json:"left"` // items that need manual work or review
 }
 
 func importSense(c *command.Call) error {
@@ -63,9 +66,17 @@ func importSense(c *command.Call) error {
 	}
 	now.Domain = domain
 	plan := export.Plan(now)
-	out := senseResult{
-		DryRun: !c.CLI.Bool("yes"), Changes: append([]qliksense.Change{}, plan.Changes...), Left: append([]qliksense.Left{}, plan.Left...),
+	tasks, left, err := planTasks(c, export.Tasks(c.Now()))
+	if err != nil {
+		return err
 	}
+	out := senseResult{
+		DryRun: !c.CLI.Bool("yes"), Changes: append([]qliksense.Change{}, plan.Changes...), Tasks: tasks, Left: []tasklist.Left{},
+	}
+	for _, l := range plan.Left {
+		out.Left = append(out.Left, tasklist.Left(l))
+	}
+	out.Left = append(out.Left, left...)
 	if !out.DryRun {
 		for i, ch := range out.Changes {
 			if _, err := command.RequestGuarded(c, func(ctx context.Context, widen api.Option) (struct{}, error) {
@@ -74,6 +85,9 @@ func importSense(c *command.Call) error {
 				return fmt.Errorf("%d of %s applied (run the command again to continue); %s %s: %w", i,
 					output.Plural(len(out.Changes), "change"), ch.What, ch.Name, err)
 			}
+		}
+		if err := createTasks(c, tasks); err != nil {
+			return err
 		}
 	}
 	return c.Print(out, func(o *output.Printer) { printSenseResult(o, out) })
@@ -149,26 +163,31 @@ func senseChange(ctx context.Context, c *command.Call, ch qliksense.Change, wide
 }
 
 func printSenseResult(o *output.Printer, a senseResult) {
-	if len(a.Changes) == 0 {
+	var rows [][]string
+	for _, ch := range a.Changes {
+		rows = append(rows, []string{ch.What, ch.Name, ch.Now, ch.Then})
+	}
+	printPlan(o, append(rows, taskRows(a.Tasks)...), a.Left, a.DryRun, "add --yes")
+}
+
+// printPlan prints the changes and the manual steps. toApply says how to turn a dry run into a real one.
+func printPlan(o *output.Printer, changes [][]string, left []tasklist.Left, dryRun bool, toApply string) {
+	if len(changes) == 0 {
 		o.Line("nothing is left to change")
 	} else {
-		var rows [][]string
-		for _, ch := range a.Changes {
-			rows = append(rows, []string{ch.What, ch.Name, ch.Now, ch.Then})
-		}
-		o.Table([]string{"WHAT", "NAME", "NOW", "THEN"}, rows)
-		if a.DryRun {
-			o.Line("nothing was changed; add --yes to apply these changes")
+		o.Table([]string{"WHAT", "NAME", "NOW", "THEN"}, changes)
+		if dryRun {
+			o.Line("nothing was changed; %s to apply these changes", toApply)
 		} else {
-			o.Line("%s applied", output.Plural(len(a.Changes), "change"))
+			o.Line("%s applied", output.Plural(len(changes), "change"))
 		}
 	}
-	if len(a.Left) == 0 {
+	if len(left) == 0 {
 		return
 	}
 	o.Line("\nmanual steps:")
 	var rows [][]string
-	for _, l := range a.Left {
+	for _, l := range left {
 		rows = append(rows, []string{l.Of, l.What, l.Instead})
 	}
 	o.Table([]string{"OF", "WHAT", "DO"}, rows)

@@ -32,7 +32,7 @@ func Command(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "import the configuration of QlikView or Qlik Sense",
 		Subcommands: []*cli.Command{{
-			Name: "qlikview", Usage: "import a cluster's name, strategy, weights and authentication from QlikView's web server",
+			Name: "qlikview", Usage: "import a cluster's configuration from QlikView's web server, or its tasks",
 			Description: "Shows the changes and asks for confirmation. Anything that cannot be imported is listed with its line " +
 				"number and what to do instead. You can run the import again, for example after more machines have joined. See " +
 				"docs/migration.md.",
@@ -41,6 +41,8 @@ func Command(p *command.Program) *cli.Command {
 				command.StringFlag("cluster", "NAME", "which cluster to import, if the file has several"),
 				&cli.StringSliceFlag{Name: "scan", Usage: "`PATH` also list the file shares (\\\\server\\share) mentioned in this file, " +
 					"or in the scripts, logs and settings in this directory; may be repeated"},
+				command.StringFlag("tasks", "DIR", "instead of --config, import the tasks saved in this directory; they arrive paused"),
+				command.StringFlag("zone", "ZONE", "time zone of the tasks' triggers, such as Europe/Berlin"), engineFlag(),
 				command.BoolFlag("dry-run", "only show what would be changed"),
 				command.YesFlag(),
 			},
@@ -60,6 +62,9 @@ type qlikViewResult struct {
 }
 
 func importQlikView(c *command.Call) error {
+	if c.CLI.IsSet("tasks") {
+		return importQlikViewTasks(c)
+	}
 	file := c.CLI.String("config")
 	from, named, err := readQlikView(c, file)
 	if err != nil {

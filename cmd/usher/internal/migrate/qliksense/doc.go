@@ -9,6 +9,8 @@
 // are combined into one rule, because each Qlik Sense rule adds nodes, whereas each usher rule removes some. If one rule cannot be
 // translated, none is imported.
 //
+// Tasks converts /qrs/reloadtask/full, /qrs/schemaevent/full and /qrs/compositeevent/full for package tasklist.
+//
 // Field names and meanings follow the vendor's repository API reference. No text that this package returns, including errors,
 // contains a secret or the value of an unknown field.
 package qliksense

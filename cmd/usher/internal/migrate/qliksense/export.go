@@ -6,12 +6,16 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"github.com/ushercluster/usher/cmd/usher/internal/migrate/tasklist"
 )
 
 // Export holds the data from a site's export files.
 type Export struct {
 	proxies     []record
 	rules       []record
+	tasks       []record
+	events      []record // the triggers of the tasks
 	served      []record // the virtual proxies that are linked to a proxy service
 	hosts       map[string]string
 	hasServices bool // a readable list of proxy services was added
@@ -19,11 +23,7 @@ type Export struct {
 }
 
 // Left is an item that needs manual work or review.
-type Left struct {
-	Of      string `json:"of"` // what it belongs to, such as a virtual proxy
-	What    string `json:"what"`
-	Instead string `json:"instead"`
-}
+type Left tasklist.Left
 
 // Add parses a file and adds its contents to the export. After an error the export is unchanged.
 func (e *Export) Add(file []byte) error {
@@ -37,11 +37,16 @@ func (e *Export) Add(file []byte) error {
 		now.hosts[name] = host
 	}
 	now.proxies, now.rules, now.served, now.left = slices.Clip(e.proxies), slices.Clip(e.rules), slices.Clip(e.served), slices.Clip(e.left)
+	now.tasks, now.events = slices.Clip(e.tasks), slices.Clip(e.events)
 	known := len(all) == 0
 	for _, r := range all {
 		switch {
 		case r.has("resourcefilter"):
 			now.rules = append(now.rules, r)
+		case r.has("tasksessiontimeout"):
+			now.tasks = append(now.tasks, r)
+		case r.has("incrementdescription"), r.has("compositerules"):
+			now.events = append(now.events, r)
 		case r.has("sessioncookieheadername"), r.has("prefix", "authenticationmethod"):
 			now.proxies = append(now.proxies, r)
 			now.nodes(r, "loadbalancingservernodes")
@@ -57,8 +62,7 @@ func (e *Export) Add(file []byte) error {
 		known = true
 	}
 	if !known {
-		return errors.New("the file contains no virtual proxies, rules or proxies; export /qrs/virtualproxyconfig/full, " +
-			"/qrs/systemrule/full and /qrs/proxyservice/full")
+		return errors.New("the file contains no virtual proxies, rules, proxies, tasks or triggers; export the lists that end in /full")
 	}
 	*e = now
 	return nil

@@ -130,6 +130,14 @@ func (r record) records(name string) ([]record, error) {
 	return out, nil
 }
 
+// child returns the single entity in a field, or nil.
+func (r record) child(name string) record {
+	if all, err := r.records(name); err == nil && len(all) == 1 {
+		return all[0]
+	}
+	return nil
+}
+
 // parsePowerShellObject parses text of the form "name=value; name=value".
 func parsePowerShellObject(text string) record {
 	out := record{}

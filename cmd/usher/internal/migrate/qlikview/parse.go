@@ -68,17 +68,7 @@ type Left struct {
 // Parse reads a file, in UTF-8 or in UTF-16 with a byte order mark. An error names the
 // line and the reason.
 func Parse(file []byte) (Config, error) {
-	if len(file) > MaxSize {
-		return Config{}, fmt.Errorf("the file is larger than %d bytes: is it the right one?", MaxSize)
-	}
-	text, err := charset.Decode(file)
-	if err != nil {
-		return Config{}, err
-	}
-	if line := charset.FaultyLine(text); line > 0 {
-		return Config{}, fmt.Errorf("line %d: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark", line)
-	}
-	top, err := parseTree(text)
+	top, err := parseFile(file)
 	if err != nil {
 		return Config{}, err
 	}
@@ -88,6 +78,20 @@ func Parse(file []byte) (Config, error) {
 		return Config{}, fmt.Errorf("there is no %s in the file: is it the web server's config.xml?", elementCluster)
 	}
 	return c, nil
+}
+
+func parseFile(file []byte) (*element, error) {
+	if len(file) > MaxSize {
+		return nil, fmt.Errorf("the file is larger than %d bytes: is it the right one?", MaxSize)
+	}
+	text, err := charset.Decode(file)
+	if err != nil {
+		return nil, err
+	}
+	if line := charset.FaultyLine(text); line > 0 {
+		return nil, fmt.Errorf("line %d: invalid UTF-8: save the file as UTF-8 or as UTF-16 with a byte order mark", line)
+	}
+	return parseTree(text)
 }
 
 // walk searches e for clusters and authentication settings, and lists all other elements in c.Left.

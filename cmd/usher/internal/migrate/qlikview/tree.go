@@ -92,11 +92,11 @@ func (r *reader) broken() error {
 	return r.fault("invalid XML: in text, write & as &amp; and < as &lt;")
 }
 
-// fault returns an error that names the current line and the enclosing element. It never names anything inside a Password element.
+// fault returns an error that names the current line and the enclosing element. It never names anything inside a password.
 func (r *reader) fault(why string) error {
 	line, _ := r.dec.InputPos()
 	where := len(r.open) - 1
-	if i := slices.IndexFunc(r.open, func(e *element) bool { return e.name == elementPassword }); i > 0 {
+	if i := slices.IndexFunc(r.open, func(e *element) bool { return strings.HasSuffix(e.name, elementPassword) }); i > 0 {
 		where = i
 	}
 	if where == 0 {

@@ -262,7 +262,16 @@ func (c *PutApplication) apply(t *tx) *Error {
 	if err := match(c.If, m, "application "+row.Name); err != nil {
 		return err
 	}
-	for _, other := range applicationsIn(t.txn) {
+	if err := checkOverlap(t.txn, &row); err != nil && !t.deferred {
+		return err
+	}
+	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
+	t.put(tableApplications, &row)
+	return nil
+}
+
+func checkOverlap(txn *memdb.Txn, row *Application) *Error {
+	for _, other := range applicationsIn(txn) {
 		if other.Name == row.Name {
 			continue
 		}
@@ -273,8 +282,6 @@ func (c *PutApplication) apply(t *tx) *Error {
 			return refuse(CodeExists, "the engines %s belong to application %s", pattern, other.Name)
 		}
 	}
-	row.Meta, row.By, row.At = t.changed(m), t.actor.String(), t.now
-	t.put(tableApplications, &row)
 	return nil
 }
 

@@ -132,6 +132,8 @@ func samples() []Command {
 		&LogOut{Node: "n", Of: 1},
 		&PutGrant{Grant{Name: "n", Application: "a", Document: "d", Path: "p", To: []string{"t"}, By: "b", At: 1}, 2},
 		&RemoveGrant{Name: "n", If: 1},
+		&StageTransaction{Data: []byte("d")},
+		&CommitTransaction{Version: "v", Parts: [][]byte{[]byte("p")}, Data: []byte("d")},
 		&RequestRunAt{Task: "t", Values: []Pair{{"k", "v"}}, Only: Place{"n", "e"}},
 		&ReadLog{Node: "n"},
 		&MoveSession{"s", "u", "n/a", "n/b"},

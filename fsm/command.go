@@ -112,6 +112,9 @@ const (
 	KindPutUser           Kind = 86
 	KindRemoveUser        Kind = 87
 
+	KindStageTransaction  Kind = 110
+	KindCommitTransaction Kind = 111
+
 	KindPutCatalogueEntry    Kind = 90
 	KindRemoveCatalogueEntry Kind = 91
 	KindPutSeatGroup         Kind = 95
@@ -273,6 +276,9 @@ func kinds() map[Kind]info {
 		KindMoveSession:       {"session.move", levelEngines, ByOperator, RoleOperator, func() Command { return new(MoveSession) }},
 		KindSilenceWarning:    {"warning.silence", levelSilence, ByOperator, RoleOperator, func() Command { return new(SilenceWarning) }},
 		KindTestAlarm:         {"warning.test", levelSilence, ByOperator, RoleOperator, func() Command { return new(TestAlarm) }},
+
+		KindStageTransaction:  {"cluster.stage", levelTransactions, ByOperator, RoleAdmin, func() Command { return new(StageTransaction) }},
+		KindCommitTransaction: {"cluster.apply", levelTransactions, ByOperator, RoleAdmin, func() Command { return new(CommitTransaction) }},
 
 		KindPutCatalogueEntry:    {"catalogue.put", levelPortal, ByOperator, RoleOperator, func() Command { return new(PutCatalogueEntry) }},
 		KindRemoveCatalogueEntry: {"catalogue.remove", levelPortal, ByOperator, RoleOperator, func() Command { return new(RemoveCatalogueEntry) }},

@@ -82,7 +82,7 @@ func (f *FSM) Apply(data []byte) ([]Result, error) {
 	var evicted []Evicted
 	for i, c := range cmds {
 		var ev []Evicted
-		out[i], ev = f.applyOne(txn, e.Items[i], c)
+		out[i], ev = f.applyOne(txn, e.Items[i], c, false)
 		evicted = append(evicted, ev...)
 	}
 	txn.Commit()
@@ -96,8 +96,9 @@ func (f *FSM) Apply(data []byte) ([]Result, error) {
 	return out, nil
 }
 
-// applyOne applies one command. If the command was applied before, it returns the remembered result instead.
-func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command) (Result, []Evicted) {
+// applyOne applies one command. If the command was applied before, it returns the remembered result instead. deferred is
+// set for the commands of a transaction.
+func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command, deferred bool) (Result, []Evicted) {
 	if r, ok := f.mem.recall(it.ID); ok {
 		return r, nil
 	}
@@ -113,7 +114,7 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command) (Result, []Evicted) {
 			"this command was first tried at revision %d, too long ago to know whether it was carried out: read the state and decide anew", it.Known)}, nil
 	}
 	f.rev++
-	t := &tx{txn: txn, rev: f.rev, now: f.now, actor: it.Actor, last: &f.last, ended: &f.ended, tasks: &f.tasks}
+	t := &tx{txn: txn, rev: f.rev, now: f.now, actor: it.Actor, last: &f.last, ended: &f.ended, tasks: &f.tasks, deferred: deferred}
 	if t.actor.Audited() {
 		c := t.cluster()
 		t.recordsChanges = c != nil && c.FeatureLevel >= levelAccess
@@ -131,7 +132,7 @@ func (f *FSM) applyOne(txn *memdb.Txn, it Item, c Command) (Result, []Evicted) {
 	if err != nil {
 		r.Code, r.Message = err.Code, err.Message
 	}
-	return r, t.evicted
+	return r, append(t.evicted, f.applyCommitted(txn, it, t.committed)...)
 }
 
 func (f *FSM) audit(t *tx, c Command, err *Error) {

@@ -17,6 +17,7 @@ func TestLevel10(t *testing.T) {
 	r.laterSettings(10)
 	r.toLevel(10)
 	r.laterSettings(10)
+	r.transactions()
 	r.snapshot("end.snapshot.gz")
 	if *update {
 		r.keep()

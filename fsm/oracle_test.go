@@ -103,7 +103,7 @@ func (s *stage) applyAsAgent(c Command) Result {
 	it := Item{Known: s.f.rev, Actor: Actor{Kind: ActorNode, ID: string(nodeID(1))}}
 	s.next++
 	binary.BigEndian.PutUint64(it.ID[:], s.next)
-	res, _ := s.f.applyOne(s.txn, it, c)
+	res, _ := s.f.applyOne(s.txn, it, c, false)
 	return res
 }
 

@@ -58,6 +58,8 @@ const (
 	tableUserTokens = "user_tokens"
 	tableLogouts    = "logouts"
 
+	tableTransactions = "transaction_parts"
+
 	tableEngines = "engines"
 
 	tableSilences  = "silences"
@@ -179,6 +181,8 @@ func tables() []table {
 			"Titles, descriptions, categories and images of documents in the portal"},
 		{tableSeatGroups, 41, func() any { return new(SeatGroup) }, func(r any) []byte { return []byte(r.(*SeatGroup).Group) }, false, InLicense,
 			"Groups whose members get named seats"},
+		{tableTransactions, 55, func() any { return new(TransactionPart) }, func(r any) []byte { return r.(*TransactionPart).Hash }, false, 0,
+			"Parts of a large `usher cluster apply` that is not committed yet"},
 	}
 }
 

@@ -325,7 +325,7 @@ func (t *tx) putTask(is *Task, only Match, writes []string) *Error {
 	var m Meta
 	if old != nil {
 		m = old.Meta
-	} else if count(t.txn, tableTasks) >= MaxTasks {
+	} else if !t.deferred && count(t.txn, tableTasks) >= MaxTasks {
 		return refuse(CodeLimit, "there are %d tasks, the limit", MaxTasks)
 	}
 	if err := match(only, m, "task "+is.Name); err != nil {

@@ -18,6 +18,9 @@ type tx struct {
 	ended   *int  // number of terminal occurrences
 	clock   Stamp // the new time of the state if the command sets the clock; otherwise 0
 
+	deferred  bool      // the command belongs to a transaction, and skips the checks that Draft.Finish makes
+	committed []Command // the commands of the transaction that this command commits
+
 	recordsChanges bool // whether to collect changes for the audit log
 	changes        []Change
 }

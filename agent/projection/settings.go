@@ -341,10 +341,15 @@ func validateSetting(key, value string) error {
 // ValidateSetting validates a setting's value, including checks that depend on the state. For example, it rejects a
 // cluster.allow_networks that would lock out one of the cluster's nodes.
 func (p *Projection) ValidateSetting(key, value string) error {
+	return ValidateSettingIn(p.View(), key, value)
+}
+
+// ValidateSettingIn is like Projection.ValidateSetting, for any state.
+func ValidateSettingIn(v fsm.View, key, value string) error {
 	if err := validateSetting(key, value); err != nil {
 		return err
 	}
-	if name := strings.TrimSpace(value); key == signInProvider && name != "" && p.View().Provider(name) == nil {
+	if name := strings.TrimSpace(value); key == signInProvider && name != "" && v.Provider(name) == nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: there is no provider %.64q: add it with usher provider add", key, name)}
 	}
 	if key != allowNetworks {
@@ -355,7 +360,7 @@ func (p *Projection) ValidateSetting(key, value string) error {
 		return err
 	}
 	allowed := fsm.Networks(canon)
-	for _, n := range p.View().Nodes() {
+	for _, n := range v.Nodes() {
 		addr, err := netip.ParseAddrPort(n.Addr)
 		if err == nil && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(addr.Addr().Unmap()) }) {
 			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf(
@@ -368,12 +373,17 @@ func (p *Projection) ValidateSetting(key, value string) error {
 // ValidateApplication performs the checks that package fsm cannot. It validates the application's settings, and rejects overrides
 // of headers that usher sets itself.
 func (p *Projection) ValidateApplication(a *fsm.Application) error {
+	return ValidateApplicationIn(p.View(), a)
+}
+
+// ValidateApplicationIn is like Projection.ValidateApplication, for any state.
+func ValidateApplicationIn(v fsm.View, a *fsm.Application) error {
 	for _, s := range a.Settings {
-		if err := p.ValidateSetting(s.Key, s.Value); err != nil {
+		if err := ValidateSettingIn(v, s.Key, s.Value); err != nil {
 			return err
 		}
 	}
-	c, err := assertion.In(p.View().For(a), a.Name)
+	c, err := assertion.In(v.For(a), a.Name)
 	if err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: err.Error()}
 	}

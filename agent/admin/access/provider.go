@@ -66,21 +66,26 @@ func providerOf(v fsm.View, p *fsm.Provider) api.Provider {
 	out := api.Provider{
 		Row: rest.RowOf(p.Meta), Name: p.Name, By: p.By, At: p.At.Time(), HasSecret: v.Secret(fsm.ProviderSecret(p.Name)) != nil,
 		HasKeytab: v.Secret(fsm.ProviderKeytab(p.Name)) != nil, InUse: fsm.SignInProvider.In(v) == p.Name,
-		ProviderSpec: api.ProviderSpec{
-			Issuer: p.Issuer, ClientID: p.ClientID, Allow: p.Allow, Scopes: p.Scopes, NameClaim: p.NameClaim, GroupsClaim: p.GroupsClaim,
-			Kind: p.Kind, URLs: p.Directory.URLs, BindName: p.Directory.BindName, BaseDN: p.Directory.Base, Filter: p.Directory.Filter,
-			CA:          p.Directory.CA,
-			MetadataURL: p.Metadata.URL, MetadataXML: p.Metadata.Text,
-		},
+		ProviderSpec: ProviderSpec(p),
 	}
 	if p.Kind == fsm.ProviderOIDC {
 		out.Warnings = oidc.ScopeWarnings(oidc.Config{Scopes: p.Scopes, NameClaim: p.NameClaim, Allow: p.Allow})
 	}
-	out.NoGroupsClaim = hasOwnPage(p.Kind) && p.GroupsClaim == ""
 	if at := fsm.SignInURL.In(v); at != "" && hasOwnPage(p.Kind) {
 		out.Callback = strings.TrimSuffix(at, "/") + fsm.DoorOwnPath.In(v) + "sign-in/callback"
 	}
 	return out
+}
+
+// ProviderSpec returns the definition of a stored provider.
+func ProviderSpec(p *fsm.Provider) api.ProviderSpec {
+	return api.ProviderSpec{
+		Issuer: p.Issuer, ClientID: p.ClientID, Allow: p.Allow, Scopes: p.Scopes, NameClaim: p.NameClaim, GroupsClaim: p.GroupsClaim,
+		Kind: p.Kind, URLs: p.Directory.URLs, BindName: p.Directory.BindName, BaseDN: p.Directory.Base, Filter: p.Directory.Filter,
+		CA:          p.Directory.CA,
+		MetadataURL: p.Metadata.URL, MetadataXML: p.Metadata.Text,
+		NoGroupsClaim: hasOwnPage(p.Kind) && p.GroupsClaim == "",
+	}
 }
 
 // hasOwnPage reports whether providers of a kind sign users in at a page of their own and then send claims.
@@ -88,6 +93,18 @@ func hasOwnPage(kind string) bool { return kind == fsm.ProviderOIDC || kind == f
 
 func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provider, error) {
 	name := c.Request.PathValue("name")
+	cmd, err := h.ProviderCommand(c, name, in)
+	if err != nil {
+		return api.Provider{}, err
+	}
+	if _, err := c.Propose(cmd); err != nil {
+		return api.Provider{}, err
+	}
+	return providerIn(c.View, name)
+}
+
+// ProviderCommand validates a provider, seals its secrets, and returns the command that stores it.
+func (d Deps) ProviderCommand(c *rest.Call, name string, in api.ProviderChange) (*fsm.PutProvider, error) {
 	row := fsm.Provider{
 		Name: name, Kind: in.Kind, Issuer: in.Issuer, ClientID: in.ClientID, Allow: in.Allow, Scopes: in.Scopes, NameClaim: in.NameClaim,
 		GroupsClaim: in.GroupsClaim,
@@ -104,48 +121,45 @@ func (h *handlers) putProvider(c *rest.Call, in api.ProviderChange) (api.Provide
 		if !in.NoGroupsClaim {
 			row.GroupsClaim = "groups"
 		} else if slices.ContainsFunc(row.Allow, func(s string) bool { return strings.HasPrefix(s, "group:") }) {
-			return api.Provider{}, rest.Invalid(fmt.Sprintf("provider %s allows a group, but has no claim that names groups", name),
+			return nil, rest.Invalid(fmt.Sprintf("provider %s allows a group, but has no claim that names groups", name),
 				"name one with --groups-claim, or change --allow")
 		}
 	}
 	if row.Kind == fsm.ProviderLocal && len(row.Allow) == 0 {
 		row.Allow = []string{account.Everybody}
 	}
-	if err := h.ValidateProvider(&row); err != nil {
-		return api.Provider{}, rest.Invalid(err.Error(), "")
+	if err := d.ValidateProvider(&row); err != nil {
+		return nil, rest.Invalid(err.Error(), "")
 	}
 	cmd := &fsm.PutProvider{Provider: row, If: c.Condition.Match, NoKeytab: in.NoKeytab}
 	if row.Kind == fsm.ProviderSAML && in.Secret != "" {
-		return api.Provider{}, rest.Invalid("a SAML provider takes no secret, because the cluster generates a key for it", "")
+		return nil, rest.Invalid("a SAML provider takes no secret, because the cluster generates a key for it", "")
 	}
 	if row.Kind == fsm.ProviderSAML && !hasKeyFor(c, name) {
-		key, err := h.NewProviderKey()
+		key, err := d.NewProviderKey()
 		if err != nil {
-			return api.Provider{}, err
+			return nil, err
 		}
-		if cmd.KeyID, cmd.Sealed, err = h.Seal(fsm.ProviderSecret(name), key); err != nil {
-			return api.Provider{}, err
+		if cmd.KeyID, cmd.Sealed, err = d.Seal(fsm.ProviderSecret(name), key); err != nil {
+			return nil, err
 		}
 	}
 	if in.Secret != "" {
 		if len(in.Secret) > fsm.MaxSecretBytes || strings.ContainsAny(in.Secret, "\r\n\x00") {
-			return api.Provider{}, rest.Invalid(fmt.Sprintf("a provider's secret must be one line of at most %d bytes", fsm.MaxSecretBytes),
+			return nil, rest.Invalid(fmt.Sprintf("a provider's secret must be one line of at most %d bytes", fsm.MaxSecretBytes),
 				"")
 		}
 		var err error
-		if cmd.KeyID, cmd.Sealed, err = h.Seal(fsm.ProviderSecret(name), []byte(in.Secret)); err != nil {
-			return api.Provider{}, err
+		if cmd.KeyID, cmd.Sealed, err = d.Seal(fsm.ProviderSecret(name), []byte(in.Secret)); err != nil {
+			return nil, err
 		}
 	}
 	if len(in.Keytab) > 0 {
-		if err := h.sealKeytab(c, cmd, in); err != nil {
-			return api.Provider{}, err
+		if err := d.sealKeytab(c, cmd, in); err != nil {
+			return nil, err
 		}
 	}
-	if _, err := c.Propose(cmd); err != nil {
-		return api.Provider{}, err
-	}
-	return providerIn(c.View, name)
+	return cmd, nil
 }
 
 // hasKeyFor reports whether the provider already has a SAML key. The secret of another kind of provider does not qualify.
@@ -171,14 +185,14 @@ func (h *handlers) showProviderMetadata(c *rest.Call) (api.ProviderMetadata, err
 }
 
 // sealKeytab encrypts the usable keys of a keytab and adds them to cmd. The keys of the previous keytab stay valid for a while.
-func (h *handlers) sealKeytab(c *rest.Call, cmd *fsm.PutProvider, in api.ProviderChange) error {
+func (d Deps) sealKeytab(c *rest.Call, cmd *fsm.PutProvider, in api.ProviderChange) error {
 	keys, err := kerberos.ReadKeytab(in.Keytab, in.KeytabRC4)
 	if err != nil {
 		return rest.Invalid(err.Error(), "")
 	}
 	name := fsm.ProviderKeytab(cmd.Provider.Name)
 	if c.Backend().View().Secret(name) != nil && !in.NoKeytab {
-		b, err := h.Open(name)
+		b, err := d.Open(name)
 		if err != nil {
 			return err
 		}
@@ -196,7 +210,7 @@ func (h *handlers) sealKeytab(c *rest.Call, cmd *fsm.PutProvider, in api.Provide
 		return rest.Invalid(fmt.Sprintf("the keytab has too many keys for web services (%d); create one for the host of sign_in.url only",
 			len(keys)), "")
 	}
-	cmd.KeytabKeyID, cmd.Keytab, err = h.Seal(name, b)
+	cmd.KeytabKeyID, cmd.Keytab, err = d.Seal(name, b)
 	return err
 }
 

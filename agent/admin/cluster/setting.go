@@ -87,13 +87,13 @@ func showSetting(c *rest.Call) (api.Setting, error) {
 	return settingOf(v, spec), nil
 }
 
-// checkSetting runs the state machine's validation of a value, and then the checks that only the agent can make.
-func (h *handlers) checkSetting(c *rest.Call, key, value string) error {
+// CheckSetting runs the state machine's validation of a value, and then the checks that only the agent can make.
+func (d Deps) CheckSetting(c *rest.Call, key, value string) error {
 	canon, err := fsm.Canonical(key, value)
 	if err != nil {
 		return err
 	}
-	if err := h.ValidateSetting(key, canon); err != nil {
+	if err := d.ValidateSetting(key, canon); err != nil {
 		return rest.Invalid(err.Error(), "")
 	}
 	if key == grant.SettingRoles {
@@ -116,7 +116,7 @@ func (h *handlers) setSetting(c *rest.Call, in api.SettingValue) (api.Setting, e
 	if spec.Type == fsm.TypeSecret {
 		return h.sealSetting(c, spec, in.Value)
 	}
-	if err := h.checkSetting(c, spec.Key, in.Value); err != nil {
+	if err := h.CheckSetting(c, spec.Key, in.Value); err != nil {
 		return api.Setting{}, err
 	}
 	if _, err := c.Propose(&fsm.SetSetting{Key: spec.Key, Value: in.Value, If: c.Condition.Match}); err != nil {
@@ -195,7 +195,7 @@ func (h *handlers) importSettings(c *rest.Call, in api.Settings) (api.Settings, 
 				key+" is not imported, because it is runtime state rather than configuration: change it with usher setting set")
 			continue
 		}
-		if err := h.checkSetting(c, key, in.Settings[key]); err != nil {
+		if err := h.CheckSetting(c, key, in.Settings[key]); err != nil {
 			return api.Settings{}, err
 		}
 		values[key] = in.Settings[key]

@@ -235,10 +235,10 @@ func limitReplicas(l api.Library, limit int, self peer.ID) api.Library {
 	return l
 }
 
-func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
-	name := c.Request.PathValue("name")
+// LibraryCommand returns the command that stores the definition of a library.
+func LibraryCommand(name string, in api.LibrarySpec) *fsm.PutLibrary {
 	cmd := &fsm.PutLibrary{
-		Name: name, Mode: in.Mode, Copies: 2, Least: 1, Quota: in.Quota, Nodes: in.Tags, Ignore: in.Ignore, If: c.Condition.Match,
+		Name: name, Mode: in.Mode, Copies: 2, Least: 1, Quota: in.Quota, Nodes: in.Tags, Ignore: in.Ignore,
 	}
 	if in.Copies != nil {
 		cmd.Copies = *in.Copies
@@ -246,6 +246,13 @@ func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	if in.Least != nil {
 		cmd.Least = *in.Least
 	}
+	return cmd
+}
+
+func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
+	name := c.Request.PathValue("name")
+	cmd := LibraryCommand(name, in)
+	cmd.If = c.Condition.Match
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Library{}, err
 	}

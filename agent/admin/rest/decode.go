@@ -2,6 +2,7 @@ package rest
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -26,12 +27,13 @@ import (
 // decode reads the request's body into a pointer. Only other agents may send fields that this
 // version does not know.
 func (c *Call) decode(into any) error {
-	b, err := c.body(MaxBody)
+	limit := cmp.Or(c.Route.maxBody, MaxBody)
+	b, err := c.body(limit)
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
 		return NewProblem(http.StatusRequestEntityTooLarge, api.CodeTooLarge,
-			fmt.Sprintf("the request body is larger than %d bytes", MaxBody), "")
+			fmt.Sprintf("the request body is larger than %d bytes", limit), "")
 	case err != nil:
 		return Malformed("the body is incomplete", "")
 	}

@@ -21,6 +21,7 @@ type Route struct {
 	Fallback    bool        // without a quorum, the read falls back to stale data
 	conditional bool        // takes If-Match and If-None-Match
 	optional    bool        // the body may be left out
+	maxBody     int64       // size limit of the body; 0 means MaxBody
 	list        bool        // supports paging with ?limit and ?cursor
 	Columns     []string    // columns by which the list can be sorted
 	tables      fsm.Tables  // tables whose changes end a wait for ?index
@@ -63,6 +64,9 @@ func WithCondition(r *Route) { r.conditional = true }
 
 // WithOptionalBody lets clients omit the request body.
 func WithOptionalBody(r *Route) { r.optional = true }
+
+// WithMaxBody replaces MaxBody as the size limit of the request body.
+func WithMaxBody(bytes int64) Option { return func(r *Route) { r.maxBody = bytes } }
 
 // WithPages adds the parameters ?limit and ?cursor.
 func WithPages(r *Route) { r.list = true }

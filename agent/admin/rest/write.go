@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -183,6 +184,28 @@ func (c *Call) Propose(cmd fsm.Command) (fsm.Result, error) {
 	return c.AwaitApplied(r, err)
 }
 
+// ProposeTransaction applies commands atomically if the configuration is still that of the state v. widens are the ways in which
+// they widen access. Each needs the caller's consent, because a large change easily hides one.
+func (c *Call) ProposeTransaction(v fsm.View, commands []fsm.Command, widens []api.Widening) error {
+	if err := refuseWidening(widens, nil, cmp.Or(c.Request.Header.Get(api.HeaderWiden), api.WidenNever)); err != nil {
+		return err
+	}
+	stages, commit, err := fsm.NewTransaction(v.ConfigurationVersion(), commands)
+	if err != nil {
+		return err
+	}
+	for _, stage := range stages {
+		c.RestartTimeout()
+		p := fsm.Proposal{Known: v.Revision(), Actor: c.Caller.Actor(c.Self()), Command: stage} // An Idempotency-Key belongs to the commit.
+		if _, err := c.AwaitApplied(c.s.cfg.Backend.Apply(c.ContextWithCredential(), p)); err != nil {
+			return err
+		}
+	}
+	c.RestartTimeout()
+	_, err = c.Propose(commit)
+	return err
+}
+
 // ContextWithCredential returns a context that carries the caller's token or sign-in cookie to the leader.
 func (c *Call) ContextWithCredential() context.Context {
 	return rpc.WithCredential(c.BoundedContext(), c.Caller.Secret)
@@ -223,10 +246,10 @@ func LastLicenseChange(v fsm.View) (fsm.Match, fsm.Meta) {
 	return fsm.Absent, fsm.Meta{}
 }
 
-// accessKinds lists the commands that guardAccess checks. The OpenAPI document uses it.
+// accessKinds lists the commands that guardAccess or ProposeTransaction checks. The OpenAPI document uses it.
 var accessKinds = []fsm.Kind{
 	fsm.KindSetSetting, fsm.KindUnsetSetting, fsm.KindImportSettings, fsm.KindPutApplication, fsm.KindRemoveApplication,
-	fsm.KindPutGrant, fsm.KindRemoveGrant, fsm.KindPutRule, fsm.KindRemoveRule, fsm.KindRemoveUser,
+	fsm.KindPutGrant, fsm.KindRemoveGrant, fsm.KindPutRule, fsm.KindRemoveRule, fsm.KindRemoveUser, fsm.KindCommitTransaction,
 }
 
 // accessChange returns the settings and the application that a command names. ok is false if it cannot widen access.

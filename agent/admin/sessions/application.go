@@ -89,10 +89,7 @@ func applicationIn(v fsm.View, name string) (api.Application, error) {
 func applicationOf(v fsm.View, a *fsm.Application) api.Application {
 	out := api.Application{
 		Row: rest.RowOf(a.Meta), Name: a.Name, By: a.By, At: a.At.Time(), EngineIDs: []peer.EngineID{},
-		ApplicationSpec: api.ApplicationSpec{
-			Hosts: a.Hosts, Engines: a.Engines, Maintenance: a.Maintenance, Seats: a.Seats,
-			RequestHeaders: rest.MapOf(a.Request), AnswerHeaders: rest.MapOf(a.Answer), Settings: rest.MapOf(a.Settings),
-		},
+		ApplicationSpec: ApplicationSpec(a),
 	}
 	all := v.Owners()
 	for _, n := range v.Nodes() {
@@ -105,12 +102,25 @@ func applicationOf(v fsm.View, a *fsm.Application) api.Application {
 	return out
 }
 
-func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Application, error) {
-	name := c.Request.PathValue("name")
-	row := fsm.Application{
+// ApplicationSpec returns the definition of a stored application.
+func ApplicationSpec(a *fsm.Application) api.ApplicationSpec {
+	return api.ApplicationSpec{
+		Hosts: a.Hosts, Engines: a.Engines, Maintenance: a.Maintenance, Seats: a.Seats,
+		RequestHeaders: rest.MapOf(a.Request), AnswerHeaders: rest.MapOf(a.Answer), Settings: rest.MapOf(a.Settings),
+	}
+}
+
+// ApplicationRow is the reverse of ApplicationSpec.
+func ApplicationRow(name string, in api.ApplicationSpec) fsm.Application {
+	return fsm.Application{
 		Name: name, Hosts: in.Hosts, Engines: in.Engines, Maintenance: in.Maintenance, Seats: in.Seats,
 		Request: rest.PairsOf(in.RequestHeaders), Answer: rest.PairsOf(in.AnswerHeaders), Settings: rest.PairsOf(in.Settings),
 	}
+}
+
+func (h *handlers) putApplication(c *rest.Call, in api.ApplicationSpec) (api.Application, error) {
+	name := c.Request.PathValue("name")
+	row := ApplicationRow(name, in)
 	if err := h.ValidateApplication(&row); err != nil {
 		return api.Application{}, rest.Invalid(err.Error(), "")
 	}

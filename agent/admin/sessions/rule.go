@@ -66,8 +66,8 @@ func ruleOf(r *fsm.Rule) api.Rule {
 	}
 }
 
-func (h *handlers) putRule(c *rest.Call, in api.RuleSpec) (api.Rule, error) {
-	name := c.Request.PathValue("name")
+// RuleRow converts the definition of a rule to its row.
+func RuleRow(name string, in api.RuleSpec) fsm.Rule {
 	row := fsm.Rule{
 		Name: name, Action: actionOf(in.Action), Resource: in.Resource, Condition: in.Condition, Comment: in.Comment,
 		Priority: defaultRulePriority,
@@ -75,10 +75,15 @@ func (h *handlers) putRule(c *rest.Call, in api.RuleSpec) (api.Rule, error) {
 	if in.Priority != nil {
 		row.Priority = *in.Priority
 	}
+	return row
+}
+
+func (h *handlers) putRule(c *rest.Call, in api.RuleSpec) (api.Rule, error) {
+	name := c.Request.PathValue("name")
 	if err := h.checkRule(in.Resource, in.Condition); err != nil {
 		return api.Rule{}, err
 	}
-	if _, err := c.Propose(&fsm.PutRule{Rule: row, If: c.Condition.Match}); err != nil {
+	if _, err := c.Propose(&fsm.PutRule{Rule: RuleRow(name, in), If: c.Condition.Match}); err != nil {
 		return api.Rule{}, err
 	}
 	return ruleIn(c.View, name)

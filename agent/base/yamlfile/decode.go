@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,7 +18,7 @@ import (
 // unchanged if the file omits them or gives null. A single value is accepted for a list. A time without an offset is interpreted in
 // zone. at is the path of n for error messages, such as "tasks.nightly". Errors have the type *Error.
 //
-// Only the types in usher's own files are supported: structs, maps, slices, strings, integers, times, and implementations of
+// Only the types in usher's own files are supported: structs, maps, slices, strings, integers, booleans, times, and implementations of
 // encoding.TextUnmarshaler.
 func Decode(n *yaml.Node, into any, at string, zone *time.Location) error {
 	return decoder{zone}.value(n, reflect.ValueOf(into).Elem(), at)
@@ -34,7 +35,9 @@ func (d decoder) value(n *yaml.Node, into reflect.Value, at string) error {
 		into.Set(reflect.New(into.Type().Elem()))
 		return d.value(n, into.Elem(), at)
 	case reflect.Slice:
-		return d.list(n, into, at)
+		if _, text := into.Addr().Interface().(encoding.TextUnmarshaler); !text {
+			return d.list(n, into, at)
+		}
 	case reflect.Map:
 		return d.table(n, into, at)
 	case reflect.Struct:
@@ -64,7 +67,13 @@ func (d decoder) scalar(text string, into reflect.Value) (next string, err error
 	switch into.Kind() {
 	case reflect.String:
 		into.SetString(text)
-	case reflect.Int:
+	case reflect.Bool:
+		i := slices.Index([]string{"false", "true", "no", "yes", "off", "on"}, strings.ToLower(text))
+		if i < 0 {
+			return "write true or false", fmt.Errorf("%.64q is neither true nor false", text)
+		}
+		into.SetBool(i%2 == 1)
+	case reflect.Int, reflect.Int64:
 		var n int
 		n, next, err = parseInt(text)
 		into.SetInt(int64(n))
@@ -118,9 +127,10 @@ func (d decoder) fields(n *yaml.Node, into reflect.Value, at string) error {
 	if err != nil {
 		return err
 	}
+	fields := slices.DeleteFunc(reflect.VisibleFields(into.Type()), func(f reflect.StructField) bool { return f.Anonymous })
 	lines := map[int]int{} // line of each field seen so far
 	for _, p := range pairs {
-		i, known := fieldOf(into.Type(), p.Key)
+		i, known := fieldOf(fields, p.Key)
 		if i < 0 {
 			return &Error{p.Line, fmt.Sprintf("%s: %.64q is not known", at, p.Key), "use one of " + strings.Join(known, ", ")}
 		}
@@ -128,7 +138,7 @@ func (d decoder) fields(n *yaml.Node, into reflect.Value, at string) error {
 			return &Error{p.Line, fmt.Sprintf("%s.%s is already set in line %d", at, p.Key, lines[i]), "keep one of the two"}
 		}
 		lines[i] = p.Line
-		if err := d.value(p.Value, into.Field(i), at+"."+p.Key); err != nil {
+		if err := d.value(p.Value, into.FieldByIndex(fields[i].Index), at+"."+p.Key); err != nil {
 			return err
 		}
 	}
@@ -137,10 +147,10 @@ func (d decoder) fields(n *yaml.Node, into reflect.Value, at string) error {
 
 // fieldOf returns the index of the struct field with the given JSON name, ignoring case. If there is none, it returns -1 and all
 // valid names.
-func fieldOf(t reflect.Type, key string) (int, []string) {
+func fieldOf(fields []reflect.StructField, key string) (int, []string) {
 	var names []string
-	for i := range t.NumField() {
-		name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
+	for i, f := range fields {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if strings.EqualFold(name, key) {
 			return i, nil
 		}

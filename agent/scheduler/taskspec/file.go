@@ -78,7 +78,7 @@ func ParseFile(text []byte) (File, error) {
 	}
 	for _, t := range tasks {
 		var spec api.TaskSpec
-		if err := yamlfile.Decode(t.Value, &spec, "tasks."+t.Key, taskZone(t.Value)); err != nil {
+		if err := yamlfile.Decode(t.Value, &spec, "tasks."+t.Key, Zone(t.Value)); err != nil {
 			return f, err
 		}
 		if spec.Document == "" && spec.HTTP == nil && spec.Program == "" {
@@ -89,9 +89,9 @@ func ParseFile(text []byte) (File, error) {
 	return f, nil
 }
 
-// taskZone returns the time zone in which a task's times are interpreted. It falls back to UTC without an error, because malformed
+// Zone returns the time zone in which a task's times are interpreted. It falls back to UTC without an error, because malformed
 // keys and unknown zones are reported later.
-func taskZone(task *yaml.Node) *time.Location {
+func Zone(task *yaml.Node) *time.Location {
 	keys, _ := yamlfile.Pairs(task)
 	for _, k := range keys {
 		if zone, err := time.LoadLocation(k.Value.Value); strings.EqualFold(k.Key, "zone") && err == nil {

@@ -112,6 +112,11 @@ const (
 	KindPutUser           Kind = 86
 	KindRemoveUser        Kind = 87
 
+	KindPutReceiver    Kind = 120
+	KindRemoveReceiver Kind = 121
+	KindRecordAlerts   Kind = 122
+	KindRecordDelivery Kind = 123
+
 	KindStageTransaction  Kind = 110
 	KindCommitTransaction Kind = 111
 
@@ -163,6 +168,8 @@ const (
 	levelEngines = 9
 	levelSilence = 9
 	levelPortal  = 9
+
+	levelAlerts = 10
 )
 
 // Proposer specifies who may propose a kind of command.
@@ -276,6 +283,11 @@ func kinds() map[Kind]info {
 		KindMoveSession:       {"session.move", levelEngines, ByOperator, RoleOperator, func() Command { return new(MoveSession) }},
 		KindSilenceWarning:    {"warning.silence", levelSilence, ByOperator, RoleOperator, func() Command { return new(SilenceWarning) }},
 		KindTestAlarm:         {"warning.test", levelSilence, ByOperator, RoleOperator, func() Command { return new(TestAlarm) }},
+
+		KindPutReceiver:    {"receiver.put", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(PutReceiver) }},
+		KindRemoveReceiver: {"receiver.remove", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(RemoveReceiver) }},
+		KindRecordAlerts:   {"alert.record", levelAlerts, ByLeader, "", func() Command { return new(RecordAlerts) }},
+		KindRecordDelivery: {"alert.delivery", levelAlerts, ByLeader, "", func() Command { return new(RecordDelivery) }},
 
 		KindStageTransaction:  {"cluster.stage", levelTransactions, ByOperator, RoleAdmin, func() Command { return new(StageTransaction) }},
 		KindCommitTransaction: {"cluster.apply", levelTransactions, ByOperator, RoleAdmin, func() Command { return new(CommitTransaction) }},

@@ -64,6 +64,8 @@ const (
 
 	tableSilences  = "silences"
 	tableAlarmTest = "alarm_test"
+	tableReceivers = "receivers"
+	tableAlerts    = "alerts"
 	tableCatalogue = "catalogue"
 
 	tableSeatGroups = "seat_groups"
@@ -177,6 +179,10 @@ func tables() []table {
 			"Silenced warnings"},
 		{tableAlarmTest, 39, func() any { return new(AlarmTest) }, func(any) []byte { return []byte(tableAlarmTest) }, false, 0,
 			"When the test alarm ends (one row)"},
+		{tableReceivers, 61, func() any { return new(Receiver) }, func(r any) []byte { return []byte(r.(*Receiver).Name) }, true, 0,
+			"Receivers of warnings, and how far each has been notified"},
+		{tableAlerts, 62, func() any { return new(Alert) }, func(r any) []byte { return bigEndian(r.(*Alert).Began) }, false, 0,
+			"Warnings that have begun, until every receiver has been notified of their end"},
 		{tableCatalogue, 40, func() any { return new(CatalogueEntry) }, func(r any) []byte { return []byte(r.(*CatalogueEntry).Document) }, false, InCatalogue,
 			"Titles, descriptions, categories and images of documents in the portal"},
 		{tableSeatGroups, 41, func() any { return new(SeatGroup) }, func(r any) []byte { return []byte(r.(*SeatGroup).Group) }, false, InLicense,

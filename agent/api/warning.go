@@ -26,7 +26,7 @@ type Warning struct {
 
 // WarningObject is what a warning is about.
 type WarningObject struct {
-	Kind string `json:"kind"` // cluster, node, engine, task, library, application, license or token
+	Kind string `json:"kind"` // cluster, node, engine, task, library, application, receiver, license or token
 	Name string `json:"name,omitempty"`
 }
 
@@ -72,7 +72,8 @@ type AlarmTest struct {
 	Until time.Time `json:"until,omitzero"` // absent if the test has ended
 	// MetricsRead is the last scrape of that node's metrics. If it is absent, the node has not been scraped since it started, so it
 	// cannot trigger any alarm.
-	MetricsRead *TokenUse `json:"metrics_read,omitempty"`
+	MetricsRead *TokenUse  `json:"metrics_read,omitempty"`
+	Deliveries  []Delivery `json:"deliveries,omitempty"` // one for each receiver
 }
 
 // Severities.
@@ -102,6 +103,7 @@ const (
 	WarnLibraryMissing  = "library_missing"  // no reachable replica has all files
 	WarnLicense         = "license"          // the license expires soon, has expired, or is too small
 	WarnCertificateEnds = "certificate_ends" // a door's certificate expires soon or has expired
+	WarnReceiverFailing = "receiver_failing" // a receiver has not accepted its notifications for five minutes
 	WarnTokenEnds       = "token_ends"
 	WarnTest            = "test"           // a test alarm; nothing is wrong
 	WarnNobodyGranted   = "nobody_granted" // an application requires grants, but none gives any user access

@@ -1,0 +1,96 @@
+package fsm
+
+import "slices"
+
+// Alert is one episode of a warning. It is stored from its beginning until every receiver has been notified of its end.
+//
+// The beginning and the end each have a position. Positions only grow, so the table is also the queue of notifications, and one
+// number per receiver says what has been delivered.
+type Alert struct {
+	Began, Ended uint64 // positions; Ended is 0 while the alert is open
+	Key          string // at most one alert with this key is open
+	Since, Until Stamp  // Until stays 0 if a later alert with the same key has replaced this one
+
+	Warning, Code, Severity, Kind, Object, Text, Next string // as in api.Warning
+
+	Witness  string   // the name of the only node that can observe the warning; empty if the leader can
+	Told     []string // receivers that were notified of the beginning while there was no quorum
+	OnlyTold bool     // the alert does not concern the other receivers
+}
+
+// Limits on alerts.
+const (
+	MaxAlertChanges = 1 << 10 // in one command
+	maxAlerts       = 20_000
+)
+
+// Alerts returns all alerts in the order in which they began.
+func (v View) Alerts() []*Alert { return all[*Alert](v.txn, tableAlerts) }
+
+// Awaits reports whether the receiver has yet to pass the end of an alert. Alerts that ended before it was added do not concern it.
+func (r *Receiver) Awaits(a *Alert) bool {
+	return a.Ended == 0 || a.Ended > max(r.Progress.Done, r.Created*MaxAlertChanges)
+}
+
+// RecordAlerts begins and ends alerts. Repeating it has no effect.
+type RecordAlerts struct {
+	// A change with Until ends the open alert with its Key. Any other begins an alert, which replaces the open one.
+	Changes []Alert
+}
+
+func (*RecordAlerts) kind() Kind                     { return KindRecordAlerts }
+func (*RecordAlerts) auditSummary() (string, string) { return "cluster", "" }
+
+func (c *RecordAlerts) apply(t *tx) *Error {
+	if len(c.Changes) > MaxAlertChanges {
+		return refuse(CodeLimit, "a command can change at most %d alerts", MaxAlertChanges)
+	}
+	open := map[string]*Alert{}
+	for a := range each[*Alert](t.txn, tableAlerts) {
+		if a.Ended == 0 {
+			open[a.Key] = a
+		}
+	}
+	for i, change := range c.Changes {
+		position := t.rev*MaxAlertChanges + uint64(i)
+		if old := open[change.Key]; old != nil {
+			if change.Until == 0 && change.Since == old.Since && change.Severity == old.Severity {
+				continue
+			}
+			ended := *old
+			ended.Ended, ended.Until = position, change.Until
+			t.put(tableAlerts, &ended)
+			delete(open, change.Key)
+		}
+		if change.Until == 0 {
+			change.Began, change.Ended = position, 0
+			t.put(tableAlerts, &change)
+			open[change.Key] = &change
+		}
+	}
+	t.trimAlerts()
+	return nil
+}
+
+// trimAlerts deletes the alerts that no receiver awaits. If too many ended alerts remain, it drops the oldest and counts them for
+// their receivers. Open alerts need no limit, because the objects that they are about have limits.
+func (t *tx) trimAlerts() {
+	receivers := all[*Receiver](t.txn, tableReceivers)
+	var ended []*Alert
+	for _, a := range all[*Alert](t.txn, tableAlerts) {
+		if !slices.ContainsFunc(receivers, func(r *Receiver) bool { return r.Awaits(a) }) {
+			t.del(tableAlerts, a)
+		} else if a.Ended != 0 {
+			ended = append(ended, a)
+		}
+	}
+	for _, a := range ended[:max(len(ended)-maxAlerts, 0)] {
+		t.del(tableAlerts, a)
+		for _, r := range all[*Receiver](t.txn, tableReceivers) {
+			if row := *r; r.Awaits(a) {
+				row.Progress.Dropped++
+				t.put(tableReceivers, &row)
+			}
+		}
+	}
+}

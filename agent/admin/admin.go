@@ -28,6 +28,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/cluster"
+	"github.com/ushercluster/usher/agent/admin/clusterfile"
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/licenses"
 	"github.com/ushercluster/usher/agent/admin/overview"
@@ -181,6 +182,11 @@ func New(cfg Config) *Server {
 	signIns := signin.New(signin.Deps{
 		ConsoleURL: cfg.ConsoleURL, FirstLink: cfg.FirstLink, ConsoleSealer: cfg.ConsoleSealer, UserSealer: cfg.UserSealer, Rand: cfg.Rand,
 	})
+	accessDeps := access.Deps{
+		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
+		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, NewProviderKey: cfg.NewProviderKey,
+		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
+	}
 	routes := slices.Concat(
 		summary.Routes(),
 		cluster.Routes(cluster.Deps{
@@ -197,11 +203,8 @@ func New(cfg Config) *Server {
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{Files: cfg.Files}),
-		access.Routes(access.Deps{
-			Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
-			TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, NewProviderKey: cfg.NewProviderKey,
-			ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
-		}),
+		access.Routes(accessDeps),
+		clusterfile.Routes(clusterfile.Deps{Access: accessDeps, ValidateRule: cfg.ValidateRule, ValidateTask: cfg.ValidateTask}),
 		signIns.Routes(),
 	)
 	server := rest.New(rest.Config{

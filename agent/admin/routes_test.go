@@ -27,6 +27,7 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"PATCH /v1/nodes/{id}":              `{"weight": 50}`,
 		"PATCH /v1/engines/{node}/{engine}": `{"weight": 50}`,
 		"PUT /v1/settings/{key}":            `{"value": "debug"}`,
+		"POST /v1/cluster/apply":            `{"file": "c2V0dGluZ3M6IHtsb2cubGV2ZWw6IGVycm9yfQ=="}`,
 		"POST /v1/settings/import":          `{"settings": {"log.level": "warn"}}`,
 		"POST /v1/tasks/preview":            `{"document": "sales", "tag": "dmz", "every": "2h"}`,
 		"PUT /v1/tasks/{name}":              `{"document": "sales", "every": "2h", "triggers": ["external"]}`,
@@ -339,6 +340,8 @@ func accessTable() map[string]accessRule {
 		"DELETE /v1/settings/{key}":      {role: admins},
 		"GET /v1/settings/{key}/history": {role: anyone},
 		"GET /v1/settings-history":       {role: anyone},
+		"GET /v1/cluster/export":         {role: admins},
+		"POST /v1/cluster/apply":         {role: admins},
 		"GET /v1/settings/export":        {role: anyone},
 		"POST /v1/settings/import":       {role: admins},
 

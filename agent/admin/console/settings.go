@@ -44,6 +44,8 @@ func settings(v *request) (*pageModel, error) {
 		Title: v.T("Settings"), Lead: differ + v.T("Changes take effect immediately on all nodes and can be undone."),
 		Buttons: v.buttons(
 			button{Name: v.T("Rename cluster"), Href: at("rename-cluster"), Needs: "admin"},
+			button{Name: v.T("Apply cluster file"), Href: at("apply-cluster"), Needs: "admin"},
+			button{Name: v.T("Download cluster file"), Href: at("cluster.yaml"), Needs: "admin", Page: true},
 			button{Name: v.T("Import"), Href: at("import-settings"), Needs: "admin"},
 			button{Name: v.T("Download"), Href: "/v1/settings/export", Page: true},
 		), Parts: []string{"finder", "settings"}, Data: p,

@@ -263,20 +263,28 @@ func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	return libraryOf(c.View, row, aliveNodes(c)), nil
 }
 
+// CheckUnused returns a problem if a library cannot be removed because it is in use.
+func CheckUnused(v fsm.View, name string) error {
+	for _, t := range v.Tasks() {
+		files := v.TaskFiles(t.Name)
+		if v.Library(name) != nil && files != nil &&
+			slices.ContainsFunc(files.Writes, func(w string) bool { return strings.HasPrefix(w, name+"/") }) {
+			return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name),
+				"remove the task first, or change its --writes")
+		}
+	}
+	return nil
+}
+
 func removeLibrary(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
 	v, err := c.Read()
 	if err != nil {
 		return api.Nothing{}, err
 	}
 	name := c.Request.PathValue("name")
-	for _, t := range v.Tasks() {
-		files := v.TaskFiles(t.Name)
-		if v.Library(name) != nil && files != nil &&
-			slices.ContainsFunc(files.Writes, func(w string) bool { return strings.HasPrefix(w, name+"/") }) {
-			return api.Nothing{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
-				fmt.Sprintf("cannot remove library %s: task %s writes to it", name, t.Name),
-				"remove the task first, or change its --writes")
-		}
+	if err := CheckUnused(v, name); err != nil {
+		return api.Nothing{}, err
 	}
 	_, err = c.Propose(&fsm.RemoveLibrary{Name: name, If: c.Condition.Match})
 	return api.Nothing{}, err

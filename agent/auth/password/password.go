@@ -70,6 +70,12 @@ func (h *Hasher) Check(ctx context.Context, hash, password string) (bool, error)
 	return known && err == nil && subtle.ConstantTimeCompare(got, want) == 1, err
 }
 
+// CheckHash returns an error unless Check can use a hash.
+func CheckHash(hash string) error {
+	_, _, _, _, err := parse(hash)
+	return err
+}
+
 func (h *Hasher) sum(ctx context.Context, password string, salt []byte, m, t uint32, n int) ([]byte, error) {
 	select {
 	case h.cores <- struct{}{}:

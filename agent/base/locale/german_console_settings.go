@@ -3,6 +3,18 @@ package locale
 // germanConsoleSettings returns the translations for the console's pages on settings, applications, rules and the audit log.
 func germanConsoleSettings() map[string]string {
 	return map[string]string{
+		"Apply cluster file":                          "Clusterdatei anwenden",
+		"Delete what the file's sections do not list": "Löschen, was in den Abschnitten der Datei fehlt",
+		"Download cluster file":                       "Clusterdatei herunterladen",
+		"Make %s changes?":                            "%s Änderungen vornehmen?",
+		"Make 1 change?":                              "1 Änderung vornehmen?",
+		"The cluster already matches this file.":      "Der Cluster entspricht dieser Datei bereits.",
+
+		"Secrets keep their values. If the file needs new secrets, use the command below.": "Geheimnisse behalten ihre Werte. " +
+			"Wenn die Datei neue Geheimnisse braucht, verwenden Sie den Befehl unten.",
+		"The configuration was changed in the meantime. Review the changes again.": "Die Konfiguration wurde inzwischen geändert. " +
+			"Prüfen Sie die Änderungen erneut.",
+
 		"%s matching engines":                     "%s passende Engines",
 		"%s users have it open.":                  "%s Benutzer haben es geöffnet.",
 		"%s was changed, with warnings":           "%s wurde geändert, mit Warnungen",

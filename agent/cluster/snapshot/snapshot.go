@@ -168,19 +168,15 @@ func (s *Snapshot) readKeys(r io.Reader) error {
 	return nil
 }
 
-// Secrets returns the snapshot's secrets, re-encrypted with dk. It omits those that a new cluster must generate itself: the CA's
-// key, and the keys of sign-in cookies, with which the old cluster's nodes could impersonate any user.
+// Secrets returns the snapshot's secrets, re-encrypted with dk. It omits those that a new cluster must generate itself: the CAs'
+// keys, and the keys of sign-in cookies, with which the old cluster's nodes could impersonate any user.
 func (s *Snapshot) Secrets(dk pki.DataKey, keyID uint64) ([]fsm.Secret, error) {
 	var out []fsm.Secret
 	for _, row := range s.State.View().Secrets("") {
-		if row.Name == vault.CAKey || strings.HasPrefix(row.Name, vault.PassKeyPrefix) {
+		if row.Name == vault.CAKey || row.Name == vault.NextCAKey || strings.HasPrefix(row.Name, vault.PassKeyPrefix) {
 			continue
 		}
-		old, ok := s.keys[row.KeyID]
-		if !ok {
-			return nil, fmt.Errorf("secret %s is sealed with data key %d, which the snapshot does not hold", row.Name, row.KeyID)
-		}
-		plain, err := old.Open(row.Name, row.Sealed)
+		plain, err := s.OpenSecret(row)
 		if err != nil {
 			return nil, err
 		}
@@ -191,6 +187,15 @@ func (s *Snapshot) Secrets(dk pki.DataKey, keyID uint64) ([]fsm.Secret, error) {
 		out = append(out, again)
 	}
 	return out, nil
+}
+
+// OpenSecret decrypts one of the snapshot's secrets.
+func (s *Snapshot) OpenSecret(row *fsm.Secret) ([]byte, error) {
+	old, ok := s.keys[row.KeyID]
+	if !ok {
+		return nil, fmt.Errorf("secret %s is sealed with data key %d, which the snapshot does not hold", row.Name, row.KeyID)
+	}
+	return old.Open(row.Name, row.Sealed)
 }
 
 // damaged wraps err in backup.ErrDamaged, unless it is wrapped already.

@@ -25,8 +25,9 @@ func Commands(p *command.Program) []*cli.Command {
 
 func clusterCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
-		Name: "cluster", Usage: "rename the cluster, or print its CA certificates",
+		Name: "cluster", Usage: "export or apply the configuration, rename the cluster, or print its CA",
 		Subcommands: []*cli.Command{
+			exportCommand(p), applyCommand(p),
 			{
 				Name: "ca", Usage: "print the cluster's CA certificates (PEM)",
 				Description: "Install these on load balancers and other machines that must trust doors with --door-tls internal. The " +

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin/clusterfile"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
@@ -30,6 +31,10 @@ func snapshotRestoreCommand(h *machine.Host) *cli.Command {
 		recoveryKeyFlag(),
 		command.BoolFlag("foreign", "with --over: accept a snapshot of another cluster, such as the one that this cluster was restored from"),
 		command.BoolFlag("over", "restore settings and tasks in the running cluster, instead of creating a new cluster"),
+		command.BoolFlag("all", "with --over: restore everything that usher cluster export lists"),
+		command.RepeatedFlag("only", "KIND", "with --over: restore only this kind, such as grants, or one object, such as grants/sales"),
+		command.BoolFlag("dry-run", "with --all or --only: only show the difference"),
+		cluster.WidenFlag(),
 		command.YesFlag(),
 		command.StringFlag("cluster-name", "NAME", "name of the new cluster (default: the name in the snapshot)"),
 	}
@@ -40,13 +45,23 @@ func snapshotRestoreCommand(h *machine.Host) *cli.Command {
 			"if they return. All other machines must join again. The recovery key stays the same.\n\n" +
 			"With --over, a running cluster keeps its nodes, tokens, sessions and history, and gets the snapshot's settings " +
 			"and tasks. The command first shows the differences, including those that it does not restore: applications, " +
-			"grants, rules, providers, users, libraries and secrets.",
+			"grants, rules, providers, users, libraries and secrets. --all and --only restore those too, like usher cluster " +
+			"apply --prune. If --only names a single object, nothing is removed. The kinds are " +
+			strings.Join(clusterfile.Sections(), ", ") + ".",
 		Flags:  append(flags, command.ConfigFlags("data-dir", "name", "bind", "advertise")...),
 		Action: func(c *cli.Context) error { return snapshotRestore(h, c) },
 	}
 }
 
 func snapshotRestore(h *machine.Host, c *cli.Context) error {
+	switch chosen := c.Bool("all") || c.IsSet("only"); {
+	case chosen && !c.Bool("over"):
+		return command.Usage("add --over", "--all and --only restore into a running cluster")
+	case c.Bool("all") && c.IsSet("only"):
+		return command.Usage("omit one of them", "--all and --only contradict each other")
+	case !chosen && (c.Bool("dry-run") || c.Bool("widen")):
+		return command.Usage("add --over with --all or --only KIND", "--dry-run and --widen need --all or --only")
+	}
 	if c.Bool("over") && c.IsSet("cluster-name") {
 		return command.Usage("omit --cluster-name", "with --over the running cluster keeps its name")
 	}
@@ -126,6 +141,9 @@ func restoreInPlace(c *command.Call) error {
 	if err := sameCluster(c, s); err != nil {
 		return err
 	}
+	if c.CLI.Bool("all") || c.CLI.IsSet("only") {
+		return restoreKinds(c, s, c.CLI.StringSlice("only"))
+	}
 	out, settings, err := differences(c, s.State.View())
 	if err != nil {
 		return err
@@ -150,6 +168,25 @@ func restoreInPlace(c *command.Call) error {
 			o.Line("done: %s", output.Plural(len(out.Changes), "change"))
 		}
 	})
+}
+
+// restoreKinds applies an export of the snapshot. Secrets that still exist are kept, because they may have been replaced after a leak.
+func restoreKinds(c *command.Call, s *snapshot.Snapshot, only []string) error {
+	file, err := clusterfile.Export(s.State.View(), only...)
+	if err != nil {
+		return command.Usage("--all --dry-run lists what can be restored", "%s: %w", c.Arg(0), err)
+	}
+	secrets, err := clusterfile.Secrets(s.State.View(), file, s.OpenSecret)
+	if err != nil {
+		return unreadableSnapshot(c.Arg(0), err)
+	}
+	wholeKinds := !strings.Contains(strings.Join(only, ""), "/")
+	err = cluster.Apply(c, api.ClusterApply{File: file, Secrets: secrets, KeepSecrets: true, Prune: wholeKinds})
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInvalid && strings.HasPrefix(p.Detail, "line ") {
+		_, p.Detail, _ = strings.Cut(p.Detail, ": ") // The user never sees the file.
+		p.Next = "nothing was changed; use --only to add what is missing, or to leave this out"
+	}
+	return err
 }
 
 // applyChanges asks for confirmation and applies the changes. Settings are applied first and atomically, because a mix of old and
@@ -429,4 +466,5 @@ func printOmissions(o *output.Printer, all []omission) {
 	}
 	o.Line("These differ, and are not restored:")
 	o.Table([]string{"WHAT", "NAME", "WHY"}, rows)
+	o.Line("To restore more than settings and tasks, add --all or --only KIND.")
 }

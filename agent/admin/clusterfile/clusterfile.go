@@ -1,0 +1,73 @@
+// Package clusterfile serves the routes that treat the cluster's configuration as one YAML file.
+//
+//	file --parse--> entries --plan--> commands, tried on an fsm.Draft --> one transaction
+//	                                               |
+//	state ------------------compare----------------+--> the difference that the operator sees
+//
+// The difference compares two states, not the file with a state, so defaults and spellings never appear as changes, and side effects
+// always do. To add a kind of object to the file, list it in kinds.
+package clusterfile
+
+import (
+	"errors"
+	"net/http"
+
+	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/password"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// Deps holds the dependencies of this package. All are required, and admin.Config describes them.
+type Deps struct {
+	Access       access.Deps
+	ValidateRule func(resource, condition string) error
+	ValidateTask func(fsm.Task) error
+}
+
+type handlers struct {
+	Deps
+	passwords *password.Hasher // not the door's, so that a file with many users does not delay sign-ins
+}
+
+// Routes returns the routes of this package.
+func Routes(d Deps) []rest.Route {
+	h := &handlers{d, password.New(1, d.Access.Rand)}
+	return []rest.Route{
+		rest.ShowRoute("/v1/cluster/export", fsm.RoleAdmin, "Export the configuration as YAML, with references instead of secrets", export),
+		rest.WriteRoute(http.MethodPost, "/v1/cluster/apply", fsm.KindCommitTransaction,
+			"Compare the configuration with a file, and make all changes at once", h.apply, rest.WithMaxBody(api.MaxClusterFile*3/2)),
+	}
+}
+
+func export(_ *rest.Call, v fsm.View) (api.ClusterFile, error) {
+	text, err := Export(v)
+	return api.ClusterFile{YAML: string(text)}, err
+}
+
+func (h *handlers) apply(c *rest.Call, in api.ClusterApply) (api.ClusterPlan, error) {
+	v, err := c.Read()
+	if err != nil {
+		return api.ClusterPlan{}, err
+	}
+	if v.Cluster().FeatureLevel < fsm.KindCommitTransaction.Level() {
+		return api.ClusterPlan{}, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"some nodes run a version of usher that cannot apply a cluster file", "upgrade usher on every node first")
+	}
+	p := h.newPlanner(c, v, in)
+	out, err := p.plan()
+	if fault, ok := errors.AsType[*yamlfile.Error](err); ok {
+		err = rest.Invalid(fault.Error(), fault.Next)
+	}
+	switch {
+	case err != nil || in.DryRun || len(out.Changes) == 0:
+		return out, err
+	case in.Version != "" && in.Version != out.Version:
+		return out, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"the configuration was changed after it was compared, so nothing was applied", "try again to see the new difference")
+	}
+	out.Applied = true
+	return out, c.ProposeTransaction(v, p.commands, out.Widens)
+}

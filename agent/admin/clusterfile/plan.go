@@ -1,0 +1,256 @@
+package clusterfile
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// planner finds the commands that make a state match a file.
+type planner struct {
+	*handlers
+	call   *rest.Call
+	in     api.ClusterApply
+	before fsm.View
+	draft  *fsm.Draft
+
+	commands []fsm.Command
+	warnings []string
+
+	current  object              // the object that is being planned
+	replaced map[object][]string // the fields whose secrets get new values
+	used     map[string]bool     // the names of the secrets that the file refers to
+}
+
+type object struct{ section, name string }
+
+func (h *handlers) newPlanner(c *rest.Call, v fsm.View, in api.ClusterApply) *planner {
+	return &planner{handlers: h, call: c, in: in, before: v, draft: v.Draft(), replaced: map[object][]string{}, used: map[string]bool{}}
+}
+
+// plan fills p.commands and describes their effect.
+func (p *planner) plan() (api.ClusterPlan, error) {
+	sections, err := parse(p.in.File)
+	if err != nil {
+		return api.ClusterPlan{}, err
+	}
+	for _, s := range sections {
+		if err := p.planSection(s); err != nil {
+			return api.ClusterPlan{}, err
+		}
+	}
+	for _, s := range slices.Backward(sections) {
+		if err := p.finishSection(s); err != nil {
+			return api.ClusterPlan{}, err
+		}
+	}
+	if err := p.closeEngines(); err != nil {
+		return api.ClusterPlan{}, err
+	}
+	final := p.before.Draft() // p.draft has also seen the commands that were dropped.
+	if err := final.Finish(p.commands); err != nil {
+		return api.ClusterPlan{}, err
+	}
+	after := final.View()
+	p.warnOfLockouts(after)
+	p.warnOfUnusedSecrets()
+	return api.ClusterPlan{
+		Version: p.before.ConfigurationVersion(), Changes: p.changes(after), Widens: grant.Widened(p.before, after), Warnings: p.warnings,
+	}, nil
+}
+
+func (p *planner) planSection(s section) error {
+	v, byName, names := p.draft.View(), map[string]yamlfile.Pair{}, []string(nil)
+	for i, e := range s.entries {
+		if s.canonical != nil && s.get(v, e.Key) == nil { // A stored name may predate the settings that ignore case.
+			e.Key = s.canonical(v, e.Key)
+		}
+		if first, twice := byName[e.Key]; twice {
+			return p.fault(s, e, fmt.Errorf("it is already defined in line %d", first.Line))
+		}
+		s.entries[i], byName[e.Key], names = e, e, append(names, e.Key)
+	}
+	if s.order != nil {
+		names = s.order(s.entries)
+	}
+	if !s.pruneLast {
+		if err := p.prune(s); err != nil {
+			return err
+		}
+	}
+	for _, name := range names {
+		if err := p.planEntry(s, byName[name]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finishSection does what must wait until all sections have been planned. A first grant sets sign_in.access, so the entries that
+// can state that setting are planned again.
+func (p *planner) finishSection(s section) error {
+	if s.pruneLast {
+		return p.prune(s)
+	}
+	for _, e := range s.entries {
+		if s.section == "applications" {
+			v := p.draft.View()
+			if err := v.CheckOverlap(v.Application(e.Key)); err != nil {
+				return p.fault(s, e, err)
+			}
+		} else if s.section != "settings" || e.Key != signInAccess {
+			continue
+		}
+		if err := p.planEntry(s, e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// planEntry adds the commands for one entry. It drops them if they change nothing, because even then they would fill the audit log,
+// and some would sign users out.
+func (p *planner) planEntry(s section, e yamlfile.Pair) error {
+	p.current = object{s.section, e.Key}
+	was, planned := s.get(p.draft.View(), e.Key), len(p.commands)
+	if err := s.put(p, e); err != nil {
+		return p.fault(s, e, err)
+	}
+	if len(p.replaced[p.current]) == 0 && reflect.DeepEqual(was, s.get(p.draft.View(), e.Key)) {
+		p.commands = p.commands[:planned]
+	}
+	return p.call.Ctx.Err()
+}
+
+func (p *planner) prune(s section) error {
+	if !p.in.Prune {
+		return nil
+	}
+	listed := map[string]bool{}
+	for _, e := range s.entries {
+		listed[e.Key] = true
+	}
+	for _, name := range slices.Backward(s.names(p.draft.View())) {
+		if listed[name] {
+			continue
+		}
+		if err := s.remove(p, name); err != nil {
+			return &yamlfile.Error{
+				Line: s.line, What: fmt.Sprintf("cannot prune %s.%s: %s", s.section, name, p.explain(err).Detail),
+				Next: "add it to the file, or remove what depends on it",
+			}
+		}
+	}
+	return nil
+}
+
+// do tries a command on the draft, and adds it to the plan.
+func (p *planner) do(c fsm.Command) error {
+	if err := p.draft.Apply(c); err != nil {
+		return err
+	}
+	p.commands = append(p.commands, c)
+	_, err := fsm.Encode(c) // It checks the command's size.
+	return err
+}
+
+func (p *planner) warn(format string, args ...any) {
+	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
+}
+
+// explain words an error as the API does for a single object.
+func (p *planner) explain(err error) *api.Problem {
+	if rejected, ok := errors.AsType[*fsm.Error](err); ok {
+		return rest.Invalid(p.call.ProblemOf(rejected).Detail, "")
+	}
+	if problem, ok := errors.AsType[*api.Problem](err); ok {
+		return problem
+	}
+	return rest.Invalid(err.Error(), "")
+}
+
+// fault adds the line to an error about an entry.
+func (p *planner) fault(s section, e yamlfile.Pair, err error) error {
+	if located, ok := errors.AsType[*yamlfile.Error](err); ok {
+		return located
+	}
+	why := p.explain(err)
+	return &yamlfile.Error{
+		Line: cmp.Or(quotedLine(e.Value, why.Detail), e.Line), What: fmt.Sprintf("%s.%.128s: %s", s.section, e.Key, why.Detail),
+		Next: cmp.Or(why.Next, "correct the file; nothing was changed"),
+	}
+}
+
+// quotedLine returns the line of the first value below n that a message quotes, or 0.
+func quotedLine(n *yaml.Node, message string) int {
+	if n.Value != "" && strings.Contains(message, strconv.Quote(n.Value)) {
+		return n.Line
+	}
+	for _, child := range n.Content {
+		if line := quotedLine(child, message); line > 0 {
+			return line
+		}
+	}
+	return 0
+}
+
+// closeEngines closes the protected engines that applications lose, as the routes for single applications do.
+func (p *planner) closeEngines() error {
+	var patterns []string
+	for _, a := range p.before.Applications() {
+		patterns = append(patterns, grant.PatternsToClose(p.before, p.draft.View(), a.Name)...)
+	}
+	if len(patterns) == 0 {
+		return nil
+	}
+	p.warn("the engines %s lose their application, and are added to %s", strings.Join(patterns, ", "), fsm.SettingClosed)
+	return p.do(&fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Join(union(patterns, fsm.EngineClosed.In(p.before)), ",")})
+}
+
+func (p *planner) warnOfLockouts(after fsm.View) {
+	known := grant.Lockouts(p.before)
+	for _, l := range grant.Lockouts(after) {
+		if !slices.ContainsFunc(known, func(old grant.Lockout) bool { return old.Text == l.Text }) {
+			p.warn("after these changes, %s", l.Text)
+		}
+	}
+}
+
+// changes lists the differences in all kinds, including those that the file changes only indirectly.
+func (p *planner) changes(after fsm.View) []api.ClusterChange {
+	out := []api.ClusterChange{}
+	for _, k := range kinds() {
+		for _, name := range union(k.names(p.before), k.names(after)) {
+			was, is := k.get(p.before, name), k.get(after, name)
+			c := api.ClusterChange{Kind: k.section, Name: name, Action: api.ChangeUpdate, Fields: changedFields("", was, is)}
+			for _, field := range p.replaced[object{k.section, name}] {
+				c.Fields = append(c.Fields, api.FieldChange{Field: field, Before: "(secret)", After: "(new secret)"})
+			}
+			switch {
+			case was == nil:
+				c.Action = api.ChangeAdd
+				if k.section == "tasks" && after.Task(name).Start.Time().Equal(after.At()) { // It will start at the time of the commit.
+					c.Fields = slices.DeleteFunc(c.Fields, func(f api.FieldChange) bool { return f.Field == "start" })
+				}
+			case is == nil:
+				c.Action = api.ChangeRemove
+			case len(c.Fields) == 0:
+				continue
+			}
+			out = append(out, c)
+		}
+	}
+	return out
+}

@@ -1,0 +1,91 @@
+package console
+
+import (
+	"cmp"
+	"encoding/base64"
+	"net/url"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// exportCluster returns the output of usher cluster export as a download.
+func exportCluster(v *request) (*pageModel, error) {
+	f, err := v.api.ExportCluster(v.ctx())
+	return &pageModel{File: "cluster.yaml", Data: []byte(f.YAML)}, err
+}
+
+func applyClusterDialog(v *request) (*dialog, error) {
+	return &dialog{
+		Title: v.T("Apply cluster file"), Command: command("usher", "cluster", "apply", "cluster.yaml"), Do: v.T("Preview changes"),
+		Back: at("settings"), Fields: []field{
+			{
+				Name: "file", Label: v.T("File"), Kind: "file", Required: true,
+				Help: v.T("Secrets keep their values. If the file needs new secrets, use the command below."),
+			},
+			{Name: "prune", Label: v.T("Delete what the file's sections do not list"), Kind: "check"},
+		},
+	}, nil
+}
+
+// applyCluster previews an uploaded file, and applies it once the user has confirmed a preview that is still true.
+func applyCluster(v *request, form url.Values) (*pageModel, error) {
+	in := api.ClusterApply{File: []byte(form.Get("file")), Prune: form.Get("prune") != "", DryRun: true}
+	if kept, err := base64.RawURLEncoding.DecodeString(form.Get("kept")); err == nil && len(kept) > 0 {
+		in.File = kept
+	}
+	plan, err := v.api.ApplyCluster(v.ctx(), in)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(plan.Changes) == 0:
+		return nil, &fieldError{"file", v.T("The cluster already matches this file.")}
+	case form.Get("seen") != plan.Version || len(plan.Widens) > 0 && form.Get(widenField) == "":
+		return v.dialogModel(v.planDialog(plan, in.File, form)), nil
+	}
+	in.DryRun, in.Version = false, plan.Version
+	_, err = v.api.ApplyCluster(v.ctx(), in)
+	return redirectTo(at("settings")), err
+}
+
+func (v *request) planDialog(plan api.ClusterPlan, file []byte, form url.Values) *dialog {
+	q := &dialog{
+		Title: v.Count(len(plan.Changes), "Make 1 change?", "Make %s changes?"), Do: v.T("Apply cluster file"), Back: at("settings"),
+		Fields: []field{
+			{Name: "kept", Kind: "hidden", Value: base64.RawURLEncoding.EncodeToString(file)}, // As text, UTF-16 would not survive.
+			{Name: "prune", Kind: "hidden", Value: form.Get("prune")}, {Name: "seen", Kind: "hidden", Value: plan.Version},
+		},
+	}
+	if form.Has("seen") && form.Get("seen") != plan.Version {
+		q.Text = append(q.Text, v.T("The configuration was changed in the meantime. Review the changes again."))
+	}
+	for _, text := range plan.Warnings {
+		q.Text = append(q.Text, sentence(text))
+	}
+	for _, w := range plan.Widens {
+		q.Text = append(q.Text, sentence(w.Text))
+	}
+	if q.Danger = len(plan.Widens) > 0; q.Danger {
+		q.Fields = append(q.Fields, field{Name: widenField, Kind: "check", Label: v.T("Make this change although it widens access")})
+	}
+	for _, c := range plan.Changes {
+		q.Preview = append(q.Preview, v.describeClusterChange(c))
+	}
+	return q
+}
+
+func (v *request) describeClusterChange(c api.ClusterChange) string {
+	name, fields := c.Kind+"/"+c.Name, make([]string, len(c.Fields))
+	for i, f := range c.Fields {
+		if fields[i] = f.Field + " " + f.After; c.Action == api.ChangeUpdate {
+			fields[i] = v.T("%s %s, now %s", f.Field, cmp.Or(f.Before, v.T("none")), cmp.Or(f.After, v.T("none")))
+		}
+	}
+	switch c.Action {
+	case api.ChangeAdd:
+		return v.T("%s will be created", name) + ": " + strings.Join(fields, "; ")
+	case api.ChangeRemove:
+		return v.T("%s will be deleted", name)
+	}
+	return v.T("%s will be updated: %s", name, strings.Join(fields, "; "))
+}

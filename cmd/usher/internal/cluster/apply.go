@@ -1,0 +1,161 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/output"
+)
+
+const (
+	maxSecretsFile = 5 << 20
+	applyTimeout   = 10 * time.Minute // replaces the default of --timeout, because each password takes a fifth of a second
+)
+
+func exportCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "export", Usage: "print the cluster's configuration as YAML",
+		Description: "The file has the settings, applications, providers, grants, rules, libraries, tasks, catalogue, local users, " +
+			"receivers and node tags. Secrets appear only as references, such as ${secret:provider/corp}.",
+		Action: p.Action(command.Exactly(0), func(c *command.Call) error {
+			f, err := command.Invoke(c, c.API.ExportCluster)
+			if err != nil {
+				return err
+			}
+			return c.Print(f, func(o *output.Printer) { o.Write([]byte(f.YAML)) })
+		}),
+	}
+}
+
+func applyCommand(p *command.Program) *cli.Command {
+	return &cli.Command{
+		Name: "apply", Usage: "make the cluster's configuration match a file", ArgsUsage: "FILE",
+		Description: "Shows the difference, asks, and makes all changes at once. Nothing is changed if the file is invalid, or if the " +
+			"configuration changes while the command waits for your answer. FILE has the format of usher cluster export, and may " +
+			"omit sections; - reads standard input.",
+		Flags: []cli.Flag{
+			command.BoolFlag("dry-run", "only show the difference"),
+			command.BoolFlag("prune", "also remove what the file's sections do not list"),
+			command.StringFlag("secrets", "FILE", "YAML file with a line NAME: VALUE for each ${secret:NAME} to set; - reads standard input"),
+			WidenFlag(), command.YesFlag(),
+		},
+		Action: p.Action(command.Exactly(1), clusterApply),
+	}
+}
+
+// WidenFlag returns the flag with which Apply's user consents to wider access. --yes cannot mean that, because every script needs it.
+func WidenFlag() cli.Flag {
+	return command.BoolFlag("widen", "accept changes that widen access, which --yes alone refuses")
+}
+
+func clusterApply(c *command.Call) (err error) {
+	in := api.ClusterApply{Prune: c.CLI.Bool("prune")}
+	if in.Secrets, err = readSecrets(c, c.CLI.String("secrets")); err != nil {
+		return err
+	}
+	if in.File, err = c.ReadImport(c.Arg(0), api.MaxClusterFile); err != nil {
+		return err
+	}
+	err = Apply(c, in)
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeInvalid {
+		p.Detail = c.Arg(0) + ": " + p.Detail
+	}
+	return err
+}
+
+func readSecrets(c *command.Call, path string) (map[string]string, error) {
+	secrets := map[string]string{}
+	switch path {
+	case "":
+		return secrets, nil
+	case c.Arg(0):
+		return nil, command.Usage("keep the secrets in a file of their own", "FILE and --secrets are both %s", path)
+	}
+	text, err := c.ReadImport(path, maxSecretsFile)
+	if err != nil {
+		return nil, command.Failed("check the value of --secrets", "%w", err)
+	}
+	whole, err := yamlfile.Read(text)
+	if whole != nil {
+		err = yamlfile.Decode(whole, &secrets, "", time.UTC)
+	}
+	if fault, ok := errors.AsType[*yamlfile.Error](err); ok || len(secrets) == 0 { // The parser's own words may quote a secret.
+		return nil, command.Failed("write each name once, and put the values in single quotation marks",
+			"%s: line %d: NAME: 'VALUE' is expected here", path, max(1, cmp.Or(fault, &yamlfile.Error{}).Line))
+	}
+	return secrets, err
+}
+
+// Apply shows how a file differs from the cluster and, once the user agrees, makes exactly those changes. It reads the flags
+// --dry-run, --widen and --yes.
+func Apply(c *command.Call, in api.ClusterApply) error {
+	in.DryRun = true
+	plan, err := sendFile(c, "comparing", in, api.WidenNever)
+	if err != nil {
+		return err
+	}
+	if c.CLI.Bool("dry-run") || len(plan.Changes) == 0 {
+		return c.Print(plan, func(o *output.Printer) {
+			printPlan(o, plan)
+			o.Line("%s; nothing was changed", output.Plural(len(plan.Changes), "difference"))
+		})
+	}
+	preview := &output.Printer{}
+	printPlan(preview, plan)
+	fmt.Fprint(c.Stderr, preview.String())
+	question, consent := "make "+output.Plural(len(plan.Changes), "change"), api.WidenNever
+	if len(plan.Widens) > 0 {
+		if c.CLI.Bool("yes") && !c.CLI.Bool("widen") {
+			return command.Failed("if that is intended, add --widen", "these changes widen access, so nothing was changed")
+		}
+		question, consent = question+" and widen access", api.WidenAllow
+	}
+	if err := c.Confirm("%s", question); err != nil {
+		return err
+	}
+	in.DryRun, in.Version = false, plan.Version
+	if plan, err = sendFile(c, "applying", in, consent); err != nil {
+		return err
+	}
+	return c.Print(plan, func(o *output.Printer) { o.Line("done: %s", output.Plural(len(plan.Changes), "change")) })
+}
+
+func sendFile(c *command.Call, step string, in api.ClusterApply, consent string) (api.ClusterPlan, error) {
+	timeout := applyTimeout
+	if c.CLI.IsSet("timeout") {
+		timeout = c.CLI.Duration("timeout")
+	}
+	ctx, cancel := context.WithTimeout(c.Ctx, timeout)
+	defer cancel()
+	progress := c.NewProgress()
+	defer progress.Done()
+	progress.Show("%s the configuration", step)
+	return c.API.ApplyCluster(ctx, in, api.Widen(consent))
+}
+
+func printPlan(o *output.Printer, plan api.ClusterPlan) {
+	signs := map[string]string{api.ChangeAdd: "+", api.ChangeUpdate: "~", api.ChangeRemove: "-"}
+	for _, change := range plan.Changes {
+		o.Line("%s %s/%s", signs[change.Action], change.Kind, change.Name)
+		for _, f := range change.Fields {
+			value := f.Before + f.After
+			if change.Action == api.ChangeUpdate {
+				value = cmp.Or(f.Before, "(none)") + " -> " + cmp.Or(f.After, "(none)")
+			}
+			o.Line("    %s", strings.TrimPrefix(f.Field+": "+value, ": "))
+		}
+	}
+	o.Warnings(plan.Warnings)
+	for _, w := range plan.Widens {
+		o.Line("widens access: %s", w.Text)
+	}
+}

@@ -99,6 +99,8 @@ func commandLines(imports string) []commandLine {
 		{"node-remove", []string{"node", "remove", "bi-1", "--yes", "--force"}},
 		{"central-show", []string{"central", "show"}},
 		{"central-move", []string{"central", "move", "bi-3"}},
+		{"cluster-export", []string{"cluster", "export"}},
+		{"cluster-apply", []string{"cluster", "apply", imports, "--dry-run"}},
 		{"cluster-rename", []string{"cluster", "rename", "new"}},
 		{"session-list", []string{"session", "list", "--node", "bi-1", "--document", "sales", "--user", "ada"}},
 		{"session-show", []string{"session", "show", sid1}},

@@ -359,6 +359,7 @@ func (a *fakeAPI) fill() {
 	a.fillApplications()
 	a.fillProviders()
 	a.fillGrants()
+	a.fillClusterFile()
 	a.fillCatalogue()
 	a.on("GET /v1/status", statusOK())
 	a.on("GET /v1/ca", rotating("issue", ref(id2, "bi-2")), rotating("done"))

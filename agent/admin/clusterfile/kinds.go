@@ -72,7 +72,7 @@ func kinds() []kind {
 		remove: func(p *planner, name string) error { return p.do(&fsm.RemoveCatalogueEntry{Document: name}) },
 	}, {
 		section: "nodes", names: namesOf(fsm.View.Nodes, func(r *fsm.Node) string { return r.Name }),
-		get: getter(fsm.View.NodeByName, func(_ fsm.View, n *fsm.Node) any { return nodeEntry{n.Tags} }), put: putter(putNode),
+		get: getter(nodeNamed, func(_ fsm.View, n *fsm.Node) any { return nodeEntry{n.Tags} }), put: putter(putNode),
 		remove: func(*planner, string) error { return nil }, // A node that joined after the export keeps its tags.
 	}}
 }
@@ -371,11 +371,20 @@ type nodeEntry struct {
 }
 
 func putNode(p *planner, name string, in nodeEntry) error {
-	if n := p.before.NodeByName(name); n != nil {
+	if n := nodeNamed(p.before, name); n != nil {
 		return p.do(&fsm.UpdateNode{ID: n.ID, Tags: new(rest.NonNil(in.Tags))})
 	}
 	if len(in.Tags) > 0 {
 		p.warn("there is no node %.64q: apply the file again after it has joined, to give it its tags", name)
+	}
+	return nil
+}
+
+func nodeNamed(v fsm.View, name string) *fsm.Node {
+	for _, n := range v.Nodes() {
+		if n.Name == name {
+			return n
+		}
 	}
 	return nil
 }

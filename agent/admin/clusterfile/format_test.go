@@ -1,0 +1,44 @@
+package clusterfile
+
+import (
+	"errors"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ushercluster/usher/agent/base/yamlfile"
+)
+
+// FuzzFile reads any input as a file, and also checks that an export preserves it as a name and as a value.
+func FuzzFile(f *testing.F) {
+	for _, seed := range []string{"", "~", "<<", "1e3", " a\n", "a \nb\n\n", "\ta\r\n", "a\u2028b", "tasks: {a: {triggers: after a, paused: 2}}"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		sections, err := parse([]byte(text))
+		if _, located := errors.AsType[*yamlfile.Error](err); err != nil && !located {
+			t.Fatalf("an error of type %T: %[1]v", err)
+		}
+		for _, s := range sections {
+			if order := taskOrder(s.entries); len(order) != len(s.entries) {
+				t.Fatalf("%d entries are ordered as %q", len(s.entries), order)
+			}
+		}
+		if !utf8.ValidString(text) {
+			return
+		}
+		file, err := yaml.Marshal(nodeOf(map[string]any{"settings": map[string]any{text: text}}))
+		if err == nil {
+			sections, err = parse(file)
+		}
+		if err != nil {
+			t.Fatalf("%v in\n%s", err, file)
+		}
+		got, e := "", sections[0].entries[0]
+		if err := yamlfile.Decode(e.Value, &got, "", time.UTC); err != nil || got != text || e.Key != text {
+			t.Fatalf("%q became %q: %q (%v)", text, e.Key, got, err)
+		}
+	})
+}

@@ -147,6 +147,14 @@ type Published struct {
 	Nodes  []Ref  `json:"nodes"`  // the nodes that have stored the files
 	Copies int    `json:"copies"` // the desired number of replicas; if Nodes has fewer, the rest are still behind
 	At     uint64 `json:"revision"`
+
+	Open []OpenFile `json:"open,omitempty"` // files that delay the change on their nodes
+}
+
+// OpenFile is a library file that another program holds open on a Windows node.
+type OpenFile struct {
+	Node Ref    `json:"node"`
+	Path string `json:"path"`
 }
 
 // FileProgress is the progress of the replication that a change is waiting for.
@@ -192,6 +200,10 @@ type LibraryFolder struct {
 	Aside   []AsideFile `json:"aside"`   // files that were moved out of the way of library files, newest first
 	Problem string      `json:"problem,omitempty"`
 	Free    int64       `json:"free"` // free disk space in bytes
+
+	// These fields apply only to Windows.
+	Open []string `json:"open,omitempty"` // files that other programs hold open, each of which delays a change
+	Long []string `json:"long,omitempty"` // the first 1,000 files whose full paths have 260 characters or more
 
 	// The remaining fields apply only to libraries in folder mode.
 	Refused []RefusedFile `json:"refused"`        // files in the folder that cannot be added to the library

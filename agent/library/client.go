@@ -192,25 +192,25 @@ func (c *client) smallFiles(ctx context.Context, node peer.ID, library uint64, i
 	return nil
 }
 
-// offer announces a staged publication to a node and waits until the node has stored its content. It returns the node's disk
-// number.
-func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func(offerLine)) (disk uint64, err error) {
+// offer announces a staged publication to a node and waits until the node has stored its content. It returns the last line,
+// which has the node's disk number.
+func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func(offerLine)) (offerLine, error) {
 	resp, err := c.do(ctx, node, http.MethodPost, "/offer", o, nil)
 	if err != nil {
-		return 0, err
+		return offerLine{}, err
 	}
 	defer resp.Body.Close()
 	lines := json.NewDecoder(resp.Body)
 	for {
 		var line offerLine
 		if err := lines.Decode(&line); err != nil {
-			return 0, fmt.Errorf("offer files to node %s: %w", node, err)
+			return offerLine{}, fmt.Errorf("offer files to node %s: %w", node, err)
 		}
 		switch {
 		case line.Error != "":
-			return 0, &responseError{node, http.StatusOK, line.Error}
+			return offerLine{}, &responseError{node, http.StatusOK, line.Error}
 		case line.Disk != 0:
-			return line.Disk, nil
+			return line, nil
 		}
 		progress(line)
 	}

@@ -114,6 +114,9 @@ type machine struct {
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
+	simulatesLocks bool // act like Windows, where the files in locks cannot be replaced
+	locks          sync.Map
+
 	opened  []string // documents with sessions
 	changes struct { // changed paths, in order of installation
 		sync.Mutex
@@ -162,6 +165,9 @@ func (m *machine) start(state node.State) {
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+	if m.simulatesLocks {
+		m.cfg.locked = func(path string) bool { _, is := m.locks.Load(path); return is }
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel

@@ -34,6 +34,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 	if row.Latest > from || from < row.Cleaned || from == 0 {
 		f.Decide(v.Revision())
 	}
+	r.reviewDelays(f, v, from)
 	if from < row.Cleaned || from == 0 {
 		if err := r.removeUnlisted(f, v); err != nil {
 			return err
@@ -45,6 +46,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		r.putSince(ctx, f, v, from, false)
 	}
 	if arrived := r.arrived(); len(arrived) > 0 {
+		r.delayIfOpen(f, arrived...)
 		r.tryPut(f, arrived)
 	}
 	if ctx.Err() != nil {
@@ -138,11 +140,11 @@ func fileOf(row *fsm.File) folder.File {
 	}
 }
 
-// put installs versions, except those whose paths a task run may be writing.
+// put installs versions, except those that are delayed or whose paths a task run may be writing.
 func (r *replica) put(f *folder.Folder, batch []folder.File) error {
 	r.runsMu.RLock()
 	defer r.runsMu.RUnlock()
-	batch = r.withoutHeld(batch)
+	batch = r.withoutDelayed(r.withoutHeld(batch))
 	if !r.shared.Load() {
 		return r.putNow(f.Put, batch)
 	}
@@ -151,11 +153,15 @@ func (r *replica) put(f *folder.Folder, batch []folder.File) error {
 
 // putShared returns Folder.PutShared bound to this node's disk number.
 func (r *replica) putShared(f *folder.Folder) func([]folder.File) ([]folder.File, error) {
-	disk := uint64(0)
-	if c := r.libs.cfg.Node.View().Carrier(r.id, r.libs.cfg.Node.Self); c != nil {
-		disk = c.Number
-	}
+	disk := r.diskNumber()
 	return func(files []folder.File) ([]folder.File, error) { return f.PutShared(files, disk) }
+}
+
+func (r *replica) diskNumber() uint64 {
+	if c := r.libs.cfg.Node.View().Carrier(r.id, r.libs.cfg.Node.Self); c != nil {
+		return c.Number
+	}
+	return 0
 }
 
 func (r *replica) putNow(put func([]folder.File) ([]folder.File, error), batch []folder.File) error {
@@ -288,7 +294,7 @@ func (r *replica) removeUnlisted(f *folder.Folder, v fsm.View) error {
 			default:
 				deletion := folder.File{Path: file.Path, Revision: v.Revision(), Deleted: true}
 				if row := v.FileInAnyCase(r.id, file.Path); row != nil { // This disk may have published the new spelling.
-					deletion.From = fileOf(row).From
+					deletion.From, deletion.Revision = fileOf(row).From, fileOf(row).Revision
 				}
 				gone = append(gone, deletion)
 			}

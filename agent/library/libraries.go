@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -43,6 +44,8 @@ type Config struct {
 	InUse func() []string
 
 	Registerer prometheus.Registerer
+
+	locked func(path string) bool // test hook; see folder.Config.Locked
 }
 
 // Libraries manages this node's replicas. It is safe for concurrent use.
@@ -278,6 +281,8 @@ func (l *Libraries) Confirm(library string, putBack bool) error {
 type Status struct {
 	Folder  string
 	Missing []string // the first 1,000 paths that are not installed yet
+	Open    []string // files that other programs hold open, each of which delays a change
+	Long    []string // on Windows, the first 1,000 paths that are too long for many programs
 	Aside   []folder.Aside
 	Refused []Refused // files in the folder that the library rejects
 	Gone    int       // number of deleted files that await Confirm
@@ -304,7 +309,15 @@ func (l *Libraries) Status(library uint64) (Status, error) {
 	if err := r.watchProblem(); err != nil && out.Problem == "" {
 		out.Problem = err.Error()
 	}
+	if runtime.GOOS == "windows" {
+		out.Long = longPaths(l.cfg.Node.View(), library, r.dir)
+	}
 	r.mu.Lock()
+	for _, d := range r.delays {
+		out.Open = append(out.Open, d.path)
+	}
+	slices.Sort(out.Open)
+	out.Open = slices.Compact(out.Open)
 	out.Refused = r.changes.refused
 	if r.changes.gone != nil {
 		out.Gone = r.changes.gone.Gone

@@ -29,8 +29,15 @@ type Published struct {
 	Revision uint64
 	Files    int
 	Bytes    int64
-	Nodes    []peer.ID // nodes that have stored the content
-	Copies   int       // the library's desired number of replicas
+	Nodes    []peer.ID  // nodes that have stored the content
+	Copies   int        // the library's desired number of replicas
+	Open     []OpenFile // at most one for each node
+}
+
+// OpenFile is a file that another program holds open, which delays a publication on that node.
+type OpenFile struct {
+	Node peer.ID
+	Path string
 }
 
 // ErrFewDisks means that fewer disks stored the files than the library's minimum.
@@ -134,6 +141,9 @@ func (l *Libraries) Publish(ctx context.Context, library uint64, changes []fsm.F
 	if err := r.waitFor(wait, out.Revision); err != nil {
 		r.log.Warn().Err(err).Uint64("revision", out.Revision).Msg("a publication took effect but is not installed on this node yet")
 	}
+	if d := r.delayOf(out.Revision); d.path != "" {
+		out.Open = append(out.Open, OpenFile{l.cfg.Node.Self, d.path})
+	}
 	return out, nil
 }
 
@@ -178,6 +188,7 @@ type publication struct {
 	changes    []fsm.FileChange
 	wants      []want
 	bytes      int64
+	open       []OpenFile // as reported by other nodes
 	onProgress func(Progress)
 }
 
@@ -198,7 +209,7 @@ func (p *publication) run(ctx context.Context, commit Commit) (Published, error)
 		return Published{}, fmt.Errorf("%w: %d, but library %s needs %d", ErrFewDisks, len(disks), row.Name, row.Least)
 	}
 	numbers := make([]uint64, len(disks))
-	out := Published{Files: len(p.changes), Bytes: p.bytes, Copies: row.Copies}
+	out := Published{Files: len(p.changes), Bytes: p.bytes, Copies: row.Copies, Open: p.open}
 	for i, d := range disks {
 		numbers[i] = d.number
 		out.Nodes = append(out.Nodes, d.node)
@@ -264,14 +275,15 @@ func (p *publication) offerTo(ctx context.Context, o offer, node peer.ID, report
 		}
 	}
 	l := p.r.libs
-	var number uint64
+	var last offerLine
 	var err error
 	if node == l.cfg.Node.Self {
-		number, err = p.r.keep(ctx, o, node, new(progress))
+		last.Disk, err = p.r.keep(ctx, o, node, new(progress))
 	} else {
-		number, err = l.client.offer(ctx, node, o, func(line offerLine) { send(report{node: node, line: line}) })
+		last, err = l.client.offer(ctx, node, o, func(line offerLine) { send(report{node: node, line: line}) })
 	}
-	send(report{node: node, line: offerLine{Disk: number, Files: len(p.wants), Bytes: p.bytes}, err: err, ended: true})
+	last.Files, last.Bytes = len(p.wants), p.bytes
+	send(report{node: node, line: last, err: err, ended: true})
 }
 
 // collect offers the publication to all replicas and returns the disks that stored it. It waits for the desired number of replicas
@@ -305,6 +317,9 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 				stalled.Reset(stallTimeout)
 			}
 			progressOf[x.node] = x.line
+			if x.line.Open != "" {
+				p.open = append(p.open, OpenFile{x.node, x.line.Open})
+			}
 			switch {
 			case !x.ended:
 			case x.err != nil:

@@ -62,6 +62,7 @@ type guardedState struct {
 	installErr  error                  // the last error from installing a version
 	spaceErr    *folder.SpaceError     // set if the missing content does not fit on the disk
 	heldForRuns map[string]folder.File // versions that wait for the end of a run that may write their paths
+	delays      map[uint64]delay       // publications that wait for an open file, by revision
 }
 
 // loopState is the part of a replica that only the run goroutine uses, so it needs no lock.
@@ -97,7 +98,7 @@ func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 		runs: map[uint64]*runFiles{},
 		guardedState: guardedState{
 			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]folder.File{},
-			ready: map[string]int{}, retryAt: map[string]time.Time{}, heldForRuns: map[string]folder.File{},
+			ready: map[string]int{}, retryAt: map[string]time.Time{}, heldForRuns: map[string]folder.File{}, delays: map[uint64]delay{},
 		},
 		loop: loopState{recheckUntil: map[uint64]time.Time{}},
 	}
@@ -222,6 +223,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	l.mu.Unlock()
 	f, err := folder.Open(folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
+		Locked: l.cfg.locked,
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
@@ -295,6 +297,7 @@ func (r *replica) forget() {
 	clear(r.missing)
 	clear(r.ready)
 	clear(r.retryAt)
+	clear(r.delays)
 	r.installErr, r.spaceErr = nil, nil
 }
 

@@ -99,6 +99,9 @@ func (l *Libraries) waitForAll(ctx context.Context, revision uint64) error {
 				return fmt.Errorf("library %s has not reached revision %d on this node yet: %w", r.name, revision, err)
 			}
 		}
+		if err := r.awaitDelayed(ctx, revision); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -50,6 +50,7 @@ type offerLine struct {
 	Files int    `json:"files,omitempty"` // files received so far
 	Bytes int64  `json:"bytes,omitempty"`
 	Disk  uint64 `json:"disk,omitempty"` // disk number, set once all files are stored
+	Open  string `json:"open,omitempty"` // with Disk: a file that another program holds open, which delays the publication
 	Error string `json:"error,omitempty"`
 }
 
@@ -121,6 +122,7 @@ func (l *Libraries) serveContent(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer file.Close()
+	defer folder.Yield(file)()
 	w.Header().Set("Content-Type", "application/octet-stream")
 	http.ServeContent(deadlineWriter{w, http.NewResponseController(w)}, r, "", time.Time{}, file)
 }
@@ -208,7 +210,7 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 			done <- offerLine{Error: err.Error()}
 			return
 		}
-		done <- offerLine{Disk: disk}
+		done <- offerLine{Disk: disk, Open: c.firstOpen(l.cfg.Node.View().StagedChanges(o.Publication))}
 	})
 	defer keeping.Wait()
 	defer cancel()

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf16"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/library/folder"
@@ -67,7 +68,7 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	unpublished := r.changes.unpublished
 	for path := range r.retryAt {
 		if r.missing[path].Waits {
-			waiting.add(path, "a program on that node is still writing its own version")
+			waiting.add(path, r.whyWaiting(r.missing[path]))
 		}
 	}
 	r.mu.Unlock()
@@ -93,6 +94,20 @@ func (r *replica) warnings(f *folder.Folder) (out []fsm.CarrierWarning) {
 	}
 	if r.loop.aside.files > 0 {
 		out = append(out, fsm.CarrierWarning{Code: api.WarnLibrarySetAside, Text: r.loop.aside.text("set aside")})
+	}
+	return out
+}
+
+// maxWindowsPath is the length of the longest path that all Windows programs can open, in UTF-16 code units.
+const maxWindowsPath = 259
+
+// longPaths returns up to maxMissing files of a library whose paths below dir exceed maxWindowsPath.
+func longPaths(v fsm.View, library uint64, dir string) (out []string) {
+	for row := range v.FilesSince(library, 0) {
+		_, there := row.Present()
+		if there && len(out) < maxMissing && !folder.IsDirEntry(row.Path) && len(utf16.Encode([]rune(dir+"/"+row.Path))) > maxWindowsPath {
+			out = append(out, row.Path)
+		}
 	}
 	return out
 }

@@ -201,8 +201,12 @@ func (h *handlers) publish(c *rest.Call, row *fsm.Library, changes []fsm.FileCha
 	if err != nil {
 		return api.Published{}, filesProblem(c, row, err)
 	}
+	var open []api.OpenFile
+	for _, o := range out.Open {
+		open = append(open, api.OpenFile{Node: rest.RefOf(c.View, o.Node), Path: o.Path})
+	}
 	return api.Published{
-		Files: out.Files, Bytes: out.Bytes, Nodes: rest.RefsOf(c.View, out.Nodes), Copies: out.Copies, At: out.Revision,
+		Files: out.Files, Bytes: out.Bytes, Nodes: rest.RefsOf(c.View, out.Nodes), Copies: out.Copies, At: out.Revision, Open: open,
 	}, nil
 }
 

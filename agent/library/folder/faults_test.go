@@ -188,7 +188,7 @@ func TestWrittenWhileReplaced(t *testing.T) {
 	b.put("a.csv", "one", "b.csv", "two")
 	var writers []*os.File
 	for _, name := range []string{"a.csv", "b.csv"} {
-		file, err := os.OpenFile(filepath.Join(b.dir, name), os.O_WRONLY, 0)
+		file, err := b.root.OpenFile(name, os.O_WRONLY, 0) // Unlike os.OpenFile, this allows renames on Windows.
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -45,7 +45,7 @@ type File struct {
 	Changed    time.Time `json:"changed"`
 	From       uint64    `json:"-"` // number of the disk that published it
 	Taken      Stat      `json:"-"` // the file's metadata when Take copied it
-	Waits      bool      `json:"-"` // PutShared has not installed it, because a local program is writing to that path
+	Waits      bool      `json:"-"` // it is not installed, because a local program has a file open
 }
 
 // Config identifies a folder and its library.
@@ -61,6 +61,8 @@ type Config struct {
 	Adopt bool
 	Now   func() time.Time
 	Log   zerolog.Logger
+	// Locked reports whether another program keeps a file from being replaced. If it is nil, Open uses the system's check, if any.
+	Locked func(path string) bool
 
 	step  func()                                          // test hook, called before each change to the disk
 	space func(dir string) (free, total int64, err error) // test hook that replaces diskSpace
@@ -146,6 +148,9 @@ func Open(cfg Config) (_ *Folder, err error) {
 			err = errors.Join(fmt.Errorf("folder %s: %w", cfg.Dir, err), f.Close())
 		}
 	}()
+	if cfg.Locked == nil {
+		f.cfg.Locked = f.lockProbe()
+	}
 	takes, know, err := f.identify()
 	if err != nil {
 		return nil, err
@@ -154,6 +159,9 @@ func Open(cfg Config) (_ *Folder, err error) {
 		if err := root.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
+	}
+	if err := f.restrictOwn(); err != nil {
+		cfg.Log.Warn().Err(err).Msg("cannot restrict access to " + own + ", so users of the library's folder can read the versions in it")
 	}
 	// This keeps "git add" and "git clean" away from usher's files. It is optional, so a full disk is no error.
 	root.WriteFile(own+"/.gitignore", []byte("*\n"), 0o600) //nolint:errcheck // see above

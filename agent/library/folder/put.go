@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"syscall"
@@ -20,7 +21,7 @@ import (
 const MaxPut = 1_000
 
 // Put durably installs up to MaxPut versions, which must have different paths. It returns the versions that it could not install,
-// either because their content is missing or for the reason in err.
+// because their content is missing, because a program holds the old file open (Waits), or for the reason in err.
 func (f *Folder) Put(files []File) (left []File, err error) { return f.put(files, 0) }
 
 // put implements Put if disk is zero, and PutShared if it is this folder's disk number.
@@ -48,7 +49,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 			run.now = append(run.now, was)
 			continue
 		}
-		if want.Waits = disk != 0 && f.inUse(want.Path, had[i]); want.Waits {
+		if want.Waits = disk != 0 && f.inUse(want.Path, had[i]) || f.locked(want.Path); want.Waits {
 			left = append(left, want)
 			continue
 		}
@@ -149,10 +150,14 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 	var done []uint64
 	var errs []error
 	fail := func(i int, err error) {
+		todo[i].Want.Waits = isSharingViolation(err) // A program has opened the file since the check.
 		left = append(left, todo[i].Want)
 		undone := r.f.undo(r.numbers[i], todo[i])
 		if undone == nil {
 			done = append(done, r.numbers[i])
+		}
+		if undone == nil && todo[i].Want.Waits {
+			return
 		}
 		if errors.Is(err, syscall.EXDEV) {
 			err = errors.New("it is not on the same file system as the library's folder: unmount that file system, " +
@@ -320,10 +325,11 @@ func ignore(err, target error) error {
 	return err
 }
 
-// removeFolder removes name if it is an empty directory, and reports whether it did.
+// removeFolder removes name if it is an empty directory, and reports whether it did. A directory with permissions of its own stays,
+// because it would come back without them.
 func (f *Folder) removeFolder(name string) bool {
 	info, err := f.root.Lstat(name)
-	return err == nil && info.IsDir() && f.remove(name) == nil
+	return err == nil && info.IsDir() && !HasOwnAccess(filepath.Join(f.cfg.Dir, name)) && f.remove(name) == nil
 }
 
 // exchange swaps the new file at name with the file at the target path. away reports that the old file has already been dealt with,
@@ -331,6 +337,9 @@ func (f *Folder) removeFolder(name string) bool {
 func (r *putRun) exchange(name string, e exchange, is record) (away bool, err error) {
 	f := r.f
 	if err := f.makeFolders(path.Dir(e.Want.Path)); err != nil {
+		return false, err
+	}
+	if err := f.copyAccess(name, e.Want.Path); err != nil {
 		return false, err
 	}
 	f.moving.Lock()
@@ -369,7 +378,7 @@ func (r *putRun) prepare(name string, want File) (record, error) {
 	if err != nil {
 		return record{}, err
 	}
-	err = f.root.Chtimes(name, time.Time{}, want.Changed)
+	err = cmp.Or(f.mayChangeAccess(name), f.root.Chtimes(name, time.Time{}, want.Changed))
 	if errors.Is(err, fs.ErrPermission) { // The engine's user owns the file, so make a copy that the agent owns.
 		if err := f.copyContent(want.Content, name); err != nil {
 			return record{}, err
@@ -420,7 +429,11 @@ func (f *Folder) copyContent(id content.ID, name string) error {
 		return err
 	}
 	defer from.Close()
-	return f.copyFile(from, id, name)
+	defer Yield(from)()
+	if err = f.copyFile(from, id, name); errors.Is(err, fs.ErrClosed) { // Another program has claimed the source.
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	return err
 }
 
 // copyFile copies an open file to name. It fails with ErrDamaged if the bytes are not the given content.
@@ -492,6 +505,7 @@ func (f *Folder) sum(name string) (content.ID, error) {
 		return content.ID{}, err
 	}
 	defer file.Close()
+	defer Yield(file)()
 	id, _, err := content.Sum(reader{file, f})
 	return id, err
 }
@@ -501,6 +515,9 @@ func (f *Folder) sum(name string) (content.ID, error) {
 func (f *Folder) swapIn(name, to string) error {
 	if f.cfg.steps {
 		return f.swapInSteps(name, to)
+	}
+	if done, err := f.replaceLinked(name, to); done || err != nil {
+		return err
 	}
 	from := f.root.kept[path.Dir(name)].file
 	dir, err := f.root.Open(path.Dir(to)) // os.Root keeps symbolic links from escaping the folder.

@@ -54,6 +54,9 @@ func (f *Folder) undoOne(name string, e exchange) error {
 	if err != nil {
 		return err
 	}
+	if there, err := f.root.Lstat(e.Want.Path); err == nil && strings.HasSuffix(name, replaced) && os.SameFile(info, there) {
+		return f.remove(name) // replaceLinked has only made its link.
+	}
 	if info.Mode().IsRegular() && !e.Want.Deleted {
 		id, err := f.sum(name)
 		if err != nil {

@@ -161,13 +161,14 @@ func (f *Folder) Take(ctx context.Context, name string, keep func(content.ID)) (
 	}
 	from, err := f.root.Open(name)
 	if err != nil {
-		return File{}, err
+		return File{}, asChanged(name, err)
 	}
 	defer from.Close()
 	info, err := from.Stat()
 	if err != nil {
 		return File{}, err
 	}
+	defer Yield(from)()
 	before := statOf(info)
 	in, err := f.Create(before.Size)
 	if err != nil {
@@ -176,7 +177,7 @@ func (f *Folder) Take(ctx context.Context, name string, keep func(content.ID)) (
 	defer in.Close()
 	buffer := make([]byte, min(before.Size+1, bufferSize))
 	if _, err := io.CopyBuffer(struct{ io.Writer }{in}, readerUntil{ctx, io.LimitReader(from, before.Size)}, buffer); err != nil {
-		return File{}, err
+		return File{}, asChanged(name, err)
 	}
 	keep(in.Named())
 	id, size, err := in.Finish()

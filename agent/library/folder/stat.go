@@ -81,7 +81,7 @@ func (f *Folder) read(name string) (record, error) {
 	}
 	id, err := f.sum(name)
 	if err != nil {
-		return record{}, err
+		return record{}, asChanged(name, err)
 	}
 	s := statOf(before)
 	if after, err := f.root.Lstat(name); err != nil || statOf(after) != s {

@@ -15,8 +15,6 @@ func moveFile(*os.File, string, *os.File, string) error { return errors.ErrUnsup
 
 func syncSystem(string) error { return errors.ErrUnsupported }
 
-func writersOf(*os.File) Writers { return UnknownWriters }
-
 // notifier reports no events on this system, so changes are found by periodic scans alone.
 type notifier struct{}
 

@@ -206,6 +206,9 @@ const (
 // Writers checks whether any process has a file open for writing.
 func (f *Folder) Writers(path string) Writers {
 	file, _ := f.openRegular(path)
+	if file == nil && f.locked(path) { // A program admits no readers, so it is probably writing.
+		return SomeWriters
+	}
 	if file == nil {
 		return UnknownWriters
 	}

@@ -232,6 +232,7 @@ func applyBatch(c *command.Call, out *changeResult, all []fileChange) error {
 		}
 		if before := out.Published; before != nil {
 			done.Files, done.Bytes = done.Files+before.Files, done.Bytes+before.Bytes
+			done.Open = slices.Concat(before.Open, done.Open)
 		}
 		out.Published = &done
 	}
@@ -258,6 +259,10 @@ func printPublished(o *output.Printer, out changeResult) {
 	}
 	slices.Sort(nodes)
 	o.Line("%s, on %s", out.counts("added", "replaced", "moved", "deleted"), strings.Join(nodes, ", "))
+	for _, open := range out.Published.Open {
+		o.Line("%s is open in another program on %s, so the change waits there; see usher library status %s",
+			open.Path, output.NodeName(open.Node), out.Library)
+	}
 	if len(nodes) < out.Published.Copies {
 		o.Line("the library is configured for %d copies, but has %d until other nodes catch up; see usher library status %s",
 			out.Published.Copies, len(nodes), out.Library)

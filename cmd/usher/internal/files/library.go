@@ -325,6 +325,19 @@ func libraryStatusRun(c *command.Call) error {
 	})
 }
 
+// printPaths lists files under a heading, unless there are none.
+func printPaths(o *output.Printer, heading string, paths []string) {
+	if len(paths) > 0 {
+		o.Line("\n%s:", heading)
+	}
+	for _, path := range paths[:min(len(paths), MaxListed)] {
+		o.Line("  %s", path)
+	}
+	if more := len(paths) - MaxListed; more > 0 {
+		o.Line("  and %d more", more)
+	}
+}
+
 func printLibraryFolder(o *output.Printer, f api.LibraryFolder) {
 	free := ""
 	if f.Problem == "" {
@@ -332,19 +345,13 @@ func printLibraryFolder(o *output.Printer, f api.LibraryFolder) {
 	}
 	o.Line("\nOn this node:")
 	o.Facts("folder", f.Folder, "room left", free, "problem", f.Problem)
-	if len(f.Missing) > 0 {
-		why := "they are still being transferred, or a program has the old version open"
-		if f.Problem != "" {
-			why = "of that problem"
-		}
-		o.Line("\nMissing, because %s:", why)
-		for _, path := range f.Missing[:min(len(f.Missing), MaxListed)] {
-			o.Line("  %s", path)
-		}
-		if more := len(f.Missing) - MaxListed; more > 0 {
-			o.Line("  and %d more", more)
-		}
+	why := "they are still being transferred, or a program has the old version open"
+	if f.Problem != "" {
+		why = "of that problem"
 	}
+	printPaths(o, "Open in another program, which delays the changes that include them", f.Open)
+	printPaths(o, "Missing, because "+why, f.Missing)
+	printPaths(o, "Too long for many Windows programs, because the full path has 260 characters or more", f.Long)
 	if len(f.Refused) > 0 {
 		o.Line("\nIn the folder, but not in the library:")
 		var rows [][]string

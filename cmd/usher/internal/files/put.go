@@ -91,6 +91,7 @@ func filePut(c *command.Call) error {
 	if err != nil && !command.IsCode(err, api.CodeDenied) { // a token that is limited to certain files may not read the library's settings
 		return err
 	}
+	warnOfPermissions(c, source)
 	if info.IsDir() {
 		return putDir(c, source, existing, l)
 	}
@@ -102,6 +103,27 @@ func filePut(c *command.Call) error {
 			"library %s ignores files such as %s", to.library, to.path)
 	}
 	return putFiles(c, uploadPlan{existing: existing, library: l, files: []localFile{{name: source, path: to.path, info: info}}})
+}
+
+// warnOfPermissions warns if source, or anything below it, has its own NTFS permissions, because its copies will not have them.
+func warnOfPermissions(c *command.Call, source string) {
+	if runtime.GOOS != "windows" {
+		return
+	}
+	var own []string
+	_ = filepath.WalkDir(source, func(name string, _ fs.DirEntry, _ error) error { // The upload reports what cannot be read.
+		if filepath.Base(name) == fsm.OwnFolder {
+			return fs.SkipDir
+		}
+		if folder.HasOwnAccess(name) {
+			own = append(own, name)
+		}
+		return c.Ctx.Err()
+	})
+	if len(own) > 0 {
+		fmt.Fprintf(c.Stderr, "warning: libraries do not replicate permissions; set those of these files and folders on each node:\n  %s%s\n",
+			strings.Join(own[:min(len(own), MaxListed)], "\n  "), andMore(max(0, len(own)-MaxListed)))
+	}
 }
 
 func ignores(l api.Library, path string) bool { return rules.Ignores(l.Ignore, path) }
@@ -483,14 +505,17 @@ func (p uploadPlan) skipReason(err error) string {
 		return "was deleted meanwhile"
 	case errors.Is(err, fs.ErrPermission): // file servers also return this for a locked byte range
 		return "cannot be read by this user, or is locked"
-	case errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.ETXTBSY),
+	case errors.Is(err, errFileWritten), errors.Is(err, syscall.EBUSY), errors.Is(err, syscall.ETXTBSY),
 		runtime.GOOS == "windows" && (errors.Is(err, sharing) || errors.Is(err, locked)):
 		return "is open in another program"
 	}
 	return ""
 }
 
-var errFileChanged = errors.New("it changed while it was read")
+var (
+	errFileChanged = errors.New("it changed while it was read")
+	errFileWritten = errors.New("another program has it open for writing")
+)
 
 // unchanged reports whether a file still has the same size and modification time.
 func unchanged(before, now fs.FileInfo) bool {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 )
@@ -194,6 +196,10 @@ func sendFile(ctx context.Context, c *command.Call, library string, f *localFile
 	defer file.Close()
 	if f.info, err = file.Stat(); err != nil { // it may have changed since it was found
 		return Unreadable(err)
+	}
+	// Windows may not update a file's modification time until its writer closes it, so the check below is not enough there.
+	if runtime.GOOS == "windows" && !folder.IsLog(f.path) && folder.WritersOf(file) == folder.SomeWriters {
+		return command.Failed("try again when the file is closed; nothing was changed in the library", "%s: %w", f.name, errFileWritten)
 	}
 	body := &meteredFile{File: file, m: m}
 	f.sent, err = c.API.Upload(ctx, library, body, f.info.Size())

@@ -159,8 +159,10 @@ func (v *validator) engines(c Config) {
 func (v *validator) programs(all []string) {
 	for _, p := range all {
 		name, command, _ := strings.Cut(p, "=")
-		path, _, _ := strings.Cut(strings.TrimLeft(command, " "), " ")
-		if !peer.ValidName(name) || !filepath.IsAbs(path) {
+		if strings.Count(command, `"`)%2 != 0 {
+			v.add("programs", "close the quote", "program %q has an unclosed double quote", truncate(name))
+		}
+		if !peer.ValidName(name) || !filepath.IsAbs(strings.ReplaceAll(strings.TrimLeft(command, " "), `"`, "")) {
 			v.add("programs", "write NAME=/PATH ARGUMENT ..., such as nightly=/usr/local/bin/nightly --full",
 				"%q is not a name followed by an absolute path", truncate(p))
 		}

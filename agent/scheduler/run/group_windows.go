@@ -2,8 +2,8 @@ package run
 
 import (
 	"errors"
-	"os"
 	"os/exec"
+	"syscall"
 	"time"
 	"unsafe"
 
@@ -17,9 +17,15 @@ type group struct {
 	job windows.Handle
 }
 
-// startGroup starts cmd and puts it into a job. A child that the program starts before that, within
-// microseconds of its own start, is not in the job and outlives it.
+// resumeProcess takes the place of ResumeThread, for which os/exec keeps no handle.
+var resumeProcess = windows.NewLazySystemDLL("ntdll.dll").NewProc("NtResumeProcess")
+
+// startGroup starts cmd in a job. The program is suspended until it has joined, so that all of its children are in the job too.
 func startGroup(cmd *exec.Cmd) (*group, error) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED}
+	if err := wrapBatch(cmd); err != nil {
+		return nil, err
+	}
 	job, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
 		return nil, err
@@ -37,7 +43,14 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 		return nil, err
 	}
 	var joined error
-	err = cmd.Process.WithHandle(func(h uintptr) { joined = windows.AssignProcessToJobObject(job, windows.Handle(h)) })
+	err = cmd.Process.WithHandle(func(h uintptr) {
+		if joined = windows.AssignProcessToJobObject(job, windows.Handle(h)); joined != nil {
+			return
+		}
+		if status, _, _ := resumeProcess.Call(h); status != 0 {
+			joined = windows.NTStatus(status)
+		}
+	})
 	if err = errors.Join(err, joined); err != nil {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
@@ -52,13 +65,6 @@ func (g *group) terminate()  { g.kill() }
 func (g *group) kill()       { _ = windows.TerminateJobObject(g.job, 1) }
 func (g *group) alive() bool { return false } // called only after the job has been terminated
 func (g *group) close()      { _ = windows.CloseHandle(g.job) }
-
-func workDir() string { return os.TempDir() }
-
-func systemEnv() []string {
-	root := os.Getenv("SystemRoot")
-	return []string{"PATH=" + root + `\System32;` + root, "TEMP=" + os.TempDir(), "TMP=" + os.TempDir()}
-}
 
 // drain waits for the rest of the output, and closes the pipe. The pipe ends with the job, unless a child has escaped it.
 func (p *outputPipe) drain() {

@@ -28,8 +28,8 @@ type Program struct {
 	Argv []string // an absolute path, and arguments
 }
 
-// ParsePrograms parses entries of the form "NAME=/PATH ARGUMENT ARGUMENT". Arguments are separated by spaces. Quoting is not
-// supported, and quotes are rejected so that they are not silently misread. Anything more complex belongs in a script.
+// ParsePrograms parses entries of the form "NAME=/PATH ARGUMENT ARGUMENT". Arguments are separated by spaces. Double quotes
+// protect spaces. There are no escape sequences, so that Windows paths can be written as they are.
 func ParsePrograms(list []string) ([]Program, error) {
 	if len(list) > MaxPrograms {
 		return nil, fmt.Errorf("%d programs: list at most %d", len(list), MaxPrograms)
@@ -61,14 +61,47 @@ func parseCommand(text string) ([]string, error) {
 	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return nil, errors.New("the command contains a control character: separate arguments with spaces")
 	}
-	if strings.ContainsAny(text, `"'`) {
-		return nil, errors.New("quotes are not supported, because arguments are split at spaces: write a script")
+	argv, err := splitWords(text)
+	if err != nil {
+		return nil, err
 	}
-	argv := strings.FieldsFunc(text, func(r rune) bool { return r == ' ' })
 	if len(argv) == 0 || !filepath.IsAbs(argv[0]) {
 		return nil, errors.New("the command must begin with an absolute path")
 	}
 	return argv, nil
+}
+
+// splitWords splits text at the spaces outside of double quotes, and removes those quotes.
+func splitWords(text string) (words []string, err error) {
+	begin, quoted := 0, false
+	for i, r := range text + " " {
+		switch {
+		case r == '"':
+			quoted = !quoted
+		case quoted:
+		case r == '\'': // A shell would treat it as a quote, so it must not be silently passed on.
+			return nil, errors.New("single quotes do not group words: put the path or argument in double quotes")
+		case r == ' ':
+			if i > begin {
+				words = append(words, strings.ReplaceAll(text[begin:i], `"`, ""))
+			}
+			begin = i + 1
+		}
+	}
+	if quoted {
+		return nil, errors.New("a double quote is not closed: close it, or write a script if an argument must contain one")
+	}
+	return words, nil
+}
+
+// withQuoteHint explains a failure to start a program whose path was split at its spaces.
+func withQuoteHint(err error, argv []string) error {
+	for n := 2; n <= len(argv); n++ {
+		if path, missing := exec.LookPath(strings.Join(argv[:n], " ")); missing == nil {
+			return fmt.Errorf(`%w; put the path in double quotes: "%s"`, err, path)
+		}
+	}
+	return err
 }
 
 const (
@@ -90,7 +123,7 @@ const (
 //
 // The program runs as the agent's user in its own process group, in the root directory, with empty standard input. Its environment
 // contains only PATH, HOME, LANG, TZ and env, because the agent's environment may contain secrets. A task's author must not control
-// the names in env: LD_PRELOAD or BASH_ENV would allow arbitrary code execution.
+// the names in env: LD_PRELOAD or BASH_ENV would allow arbitrary code execution. Windows adds the account's usual variables.
 //
 // When ctx ends, the program and its children receive SIGTERM and are killed 5 s later, and the error wraps the context's cause. On
 // Windows they are killed immediately. On Linux and Windows this covers every descendant, and they are also killed if the agent
@@ -110,7 +143,11 @@ func execute(ctx context.Context, p Program, env map[string]string, out io.Write
 		return fail(err, true)
 	}
 	cmd := exec.Command(p.Argv[0], p.Argv[1:]...)
-	cmd.Dir, cmd.Env = workDir(), environment(env)
+	system, err := systemEnv()
+	if err != nil {
+		return fail(fmt.Errorf("create its environment: %w", err), false)
+	}
+	cmd.Dir, cmd.Env = workDir(), environment(system, env)
 	printed, err := pipeOutput(cmd, out)
 	if err != nil {
 		return fail(err, false)
@@ -119,7 +156,7 @@ func execute(ctx context.Context, p Program, env map[string]string, out io.Write
 	printed.closeWriter()
 	if err != nil {
 		printed.drain()
-		return fail(err, false) // not permanent, because the program may exist on another node
+		return fail(withQuoteHint(err, p.Argv), false) // not permanent, because the program may exist on another node
 	}
 	defer g.close()
 	exited := make(chan error, 1)
@@ -155,8 +192,8 @@ func check(p Program, env map[string]string) error {
 }
 
 // environment returns a program's complete environment. Later entries override earlier ones.
-func environment(env map[string]string) []string {
-	all := append(systemEnv(), "LANG=C.UTF-8", "TZ=UTC")
+func environment(system []string, env map[string]string) []string {
+	all := slices.Concat(system, []string{"LANG=C.UTF-8", zoneVariable + "=UTC"})
 	if home := os.Getenv("HOME"); home != "" {
 		all = append(all, "HOME="+home)
 	}
@@ -195,7 +232,7 @@ func pipeOutput(cmd *exec.Cmd, out io.Writer) (*outputPipe, error) {
 	p := &outputPipe{from: from, to: to, out: out, progress: make(chan struct{}, 1), over: make(chan struct{})}
 	go func() {
 		defer close(p.over)
-		_, _ = io.Copy(p, from)
+		copyDecoded(p, from, outputDecoder())
 	}()
 	return p, nil
 }

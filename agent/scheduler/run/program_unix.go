@@ -7,10 +7,14 @@ import (
 	"time"
 )
 
+const zoneVariable = "TZ"
+
+func outputDecoder() func([]byte) []byte { return nil }
+
 func workDir() string { return "/" }
 
-func systemEnv() []string {
-	return []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+func systemEnv() ([]string, error) { //nolint:unparam // it can fail on Windows
+	return []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}, nil
 }
 
 // maxPipeBytes is the most that a pipe can hold: see pipe-max-size in pipe(7).

@@ -252,7 +252,7 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 		"USHER_ATTEMPT": strconv.Itoa(j.Attempt), "USHER_FENCE": strconv.FormatUint(j.Fence, 10),
 	}
 	if j.Zone != "" {
-		env["TZ"] = j.Zone
+		env[zoneVariable] = j.Zone
 	}
 	for _, v := range j.Values {
 		env["USHER_VALUE_"+strings.ToUpper(v.Key)] = v.Value

@@ -141,7 +141,12 @@ func TestParsePrograms(t *testing.T) {
 		{"no command", []string{"n="}, nil, "absolute path"},
 		{"blanks", []string{"n=  "}, nil, "absolute path"},
 		{"twice", []string{"n=" + root + "a", "n=" + root + "b"}, nil, "listed twice"},
-		{"quotes", []string{"n=" + root + `sh -c "a b"`}, nil, "quotes"},
+		{"quotes", []string{`n="` + root + `Program Files\Qv.exe" /v"a  b" "" "it's" "D:\My Data\" x`},
+			[]Program{{"n", []string{root + `Program Files\Qv.exe`, "/va  b", "", "it's", `D:\My Data\`, "x"}}}, ""},
+		{"backslashes escape nothing", []string{"n=" + root + `a b\ \\c`}, []Program{{"n", []string{root + "a", `b\`, `\\c`}}}, ""},
+		{"single quotes", []string{"n=" + root + `sh -c 'a b'`}, nil, "double quotes"},
+		{"unclosed quote", []string{`n="` + root + `a b`}, nil, "not closed"},
+		{"empty path", []string{`n="" ` + root}, nil, "absolute path"},
 		{"tab", []string{"n=" + root + "a\tb"}, nil, "control character"},
 		{"long", []string{"n=" + root + strings.Repeat("a", MaxProgramBytes)}, nil, "write a script"},
 		{"many", make([]string, MaxPrograms+1), nil, "at most 256"},
@@ -161,7 +166,7 @@ func TestParsePrograms(t *testing.T) {
 
 // Formatting parsed programs and parsing them again gives the same result.
 func FuzzParsePrograms(f *testing.F) {
-	for _, s := range []string{"n=/bin/a b  c", "n=/a\nm=/b x", "n=sh", "n=/a 'b c'", "=/a", "n=/\x00"} {
+	for _, s := range []string{"n=/bin/a b  c", "n=/a\nm=/b x", `n="/a b" ""`, "n=sh", "n=/a 'b c'", "=/a", "n=/\x00"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -174,7 +179,7 @@ func FuzzParsePrograms(f *testing.F) {
 			if len(p.Argv) == 0 || !filepath.IsAbs(p.Argv[0]) {
 				t.Fatalf("%q was taken: %q", text, p)
 			}
-			again = append(again, p.Name+"="+strings.Join(p.Argv, " "))
+			again = append(again, p.Name+`="`+strings.Join(p.Argv, `" "`)+`"`)
 		}
 		back, err := ParsePrograms(again)
 		if diff := cmp.Diff(all, back); err != nil || diff != "" {

@@ -2,6 +2,8 @@
 # Builds the files of a release. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/package/windows.sh
+. scripts/package/windows.sh
 
 help() {
   cat <<'TEXT'
@@ -15,6 +17,9 @@ Builds the last commit, ignoring uncommitted changes, and writes to DIR (default
 and for Linux:
   usher_VERSION_ARCH.deb, usher-VERSION.ARCH.rpm    packages
   usher-linux-ARCH.tar.gz                           the binary with the scripts that install it, and the unit
+and for Windows:
+  usher-windows-ARCH.zip     the binary and the licenses
+  usher-windows-amd64.msi    the installer, if wixl is installed
 and for all:
   usher.cdx.json    the linked modules and their licenses: an SBOM, CycloneDX 1.6
   SHA256SUMS        checksums of all these files
@@ -24,6 +29,13 @@ point to the last commit. The default is the commit's pseudo-version.
 
 The same commit, VERSION and Go version should produce identical files anywhere; reproducible.sh checks this on one
 machine. The SBOM records the Go version. To select one, run for example GOTOOLCHAIN=go1.26.8 release.sh.
+The installer and signed files differ from build to build.
+
+To sign the Windows binary and installer with osslsigncode, set these variables. Paths must be absolute.
+  USHER_SIGN_PFX              a PKCS#12 file with the certificate and its key
+  USHER_SIGN_PASSWORD_FILE    a file with its password, if it has one
+  USHER_SIGN_TIMESTAMP_URL    an RFC 3161 server; without it, signatures expire with the certificate
+
 Exit codes: 0 success, 1 failure, 2 usage error.
 TEXT
 }
@@ -84,6 +96,7 @@ build() {
   [ "${1%/*}" != windows ] || to=$to.exe
   printf '%s\n' "$1"
   GOOS=${1%/*} GOARCH=${1#*/} go build -trimpath -buildvcs=true -ldflags='-s -w' -o "$to" ./cmd/usher
+  [ "${1%/*}" != windows ] || sign "$to"
 }
 
 # stage copies a package's files, except the binary, into $work/stage/usher. Shell completions are the same on every
@@ -135,6 +148,9 @@ main() {
   for target in "${targets[@]}"; do build "$target"; done
   "$work/release" sbom -version "$version" "$work"/out/usher-* >"$work/usher.cdx.json"
   for target in "${targets[@]}"; do
+    if [ "${target%/*}" = windows ]; then
+      pack_windows "$work/release" "$work/out/usher-${target/\//-}.exe" "$time" "$work/windows" "$work/packages"
+    fi
     if [ "${target%/*}" = linux ]; then pack "${target#*/}"; fi
   done
   find "$work/packages" -type f -exec mv -t "$work/out" {} +

@@ -21,6 +21,7 @@ applications  all  Jupyter and Shiny behind the doors
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
 packages      all  builds for all platforms, the .deb and .rpm packages, and the reproducible build
+wine          all  the MSI, a Windows node in a Linux cluster, and the tests of Windows code, under Wine
 simulations   all  Raft, whole clusters, seats and the scheduler in fake time, with more seeds
 tests         all  all Go tests, including the slow and e2e tiers (Chromium, LDAP, Kerberos)
 mutants       all  seeded bugs, each of which a test must catch
@@ -106,7 +107,7 @@ step_lint() {
     skip "golangci-lint $linter could not be installed"
   fi
   for script in scripts/*.sh scripts/*/*.sh .ci/run; do bash -n "$script"; done
-  with shellcheck shellcheck -x scripts/*.sh scripts/package/*.sh .ci/run
+  with shellcheck shellcheck -x scripts/*.sh scripts/package/*.sh scripts/wine/*.sh .ci/run
 }
 
 step_vet() {
@@ -202,6 +203,8 @@ step_packages() {
   with 'linux checkout' ./scripts/reproducible.sh --quick
 }
 
+step_wine() { with 'linux root namespaces debootstrap wixl ip curl' ./scripts/wine.sh; }
+
 # Debian's archive keeps only the current version of a package, so the Debian release determines these versions.
 step_install() {
   local packages=(
@@ -212,6 +215,7 @@ step_install() {
     nginx haproxy caddy                                 # proxies
     curl nghttp2-client python3-grpcio libnss3-tools    # clients
     firefox-esr r-cran-shiny jupyter-notebook python3-ipykernel
+    wixl            # wine
     debootstrap rpm # packages
   )
   has npm || packages+=(nodejs npm) # providers

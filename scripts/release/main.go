@@ -4,6 +4,7 @@
 //	release targets                       the platforms of a release, one a line
 //	release licenses [-check] PAGE        the licences of what is linked into the binaries
 //	release sbom [-version V] BINARY...   CycloneDX on standard output
+//	release zip -time T DIR               a zip file on standard output
 //	release archive -time T DIR           a compressed tar archive on standard output
 //
 // licenses and sbom ask the go command about ./cmd/usher, so they run in the root of the tree.
@@ -66,6 +67,8 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		return nil
 	case args[0] == "licenses" && flags.NArg() == 1:
 		return licenses(ctx, flags.Arg(0), *check)
+	case args[0] == "zip" && flags.NArg() == 1:
+		return zipArchive(out, flags.Arg(0), time.Unix(*at, 0))
 	case args[0] == "sbom" && flags.NArg() > 0:
 		return sbom(ctx, flags.Args(), *version, out)
 	case args[0] == "archive" && flags.NArg() == 1:

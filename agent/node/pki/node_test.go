@@ -93,6 +93,9 @@ func TestKeysElsewhere(t *testing.T) {
 		if err := os.Symlink(to, d.file(name)); err != nil {
 			t.Skip(err) // Windows without the privilege to create symlinks
 		}
+		if _, err := os.Lstat(d.file(name)); err != nil {
+			t.Skip(err) // Wine reports success without creating a link.
+		}
 	}
 	d, err := OpenDir(d.Path())
 	if err != nil {

@@ -38,6 +38,7 @@ type fakeLibrary struct {
 	reads    int
 	changes  []api.FileChanges
 	revision uint64
+	open     []api.OpenFile // what each publication reports
 
 	receiving func(context.Context, string) // called after each upload; the context is canceled when the client disconnects
 	sends     func(text string) string      // transforms a file's contents before they are downloaded
@@ -107,7 +108,7 @@ func newFakeLibrary(t *testing.T, files map[string]string) *fakeLibrary {
 		for _, ch := range in.Changes {
 			l.put(ch)
 		}
-		answer(w, api.PublishLine{Published: &api.Published{Files: len(in.Changes), Nodes: []api.Ref{ref(id1, "bi-1")}, Copies: 1}})
+		answer(w, api.PublishLine{Published: &api.Published{Files: len(in.Changes), Nodes: []api.Ref{ref(id1, "bi-1")}, Copies: 1, Open: l.open}})
 	})
 	l.Server = httptest.NewServer(mux)
 	t.Cleanup(func() { l.Close() })
@@ -181,6 +182,15 @@ func readFiles(t *testing.T, dir string) map[string]string {
 		t.Fatal(err)
 	}
 	return out
+}
+
+func TestPutNamesOpenFile(t *testing.T) {
+	f, l := newFixture(t), newFakeLibrary(t, nil)
+	l.open = []api.OpenFile{{Node: ref(id1, "bi-1"), Path: "f.qvw"}}
+	code, out, err := l.run(f, "file", "put", writeFiles(t, t.TempDir(), map[string]string{"f.qvw": "new"}), "documents")
+	if code != 0 || !strings.Contains(out, "f.qvw is open in another program on bi-1") {
+		t.Errorf("exit %d\n%s%s", code, out, err)
+	}
 }
 
 func TestPutDirectory(t *testing.T) {

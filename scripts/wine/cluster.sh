@@ -39,7 +39,7 @@ prints() {
 
 not() { ! "$@"; }
 has() { [ "$(cat "$1")" = "$2" ]; }
-l1() { USHER_ADDRESS=unix://$sockets/l1 "$work/usher" "$@"; }
+l1() { USHER_ADDRESS=unix:$sockets/l1 "$work/usher" "$@"; }
 w1() { wine 'C:\Program Files\usher\usher.exe' "$@"; }
 msi() { wine msiexec "$1" "C:\\test\\$2.msi" /qn; }
 machine_path() { wine reg query 'HKLM\System\CurrentControlSet\Control\Session Manager\Environment' /v PATH; }

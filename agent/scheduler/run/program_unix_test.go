@@ -65,7 +65,7 @@ func TestEnvironmentIsClean(t *testing.T) {
 	}
 	got := strings.Split(strings.TrimSpace(out.String()), "\n")
 	slices.Sort(got)
-	want := []string{"HOME=/home/ada", "LANG=C.UTF-8", systemEnv()[0], "TZ=Asia/Tokyo", "USHER_TASK=a b"}
+	want := []string{"HOME=/home/ada", "LANG=C.UTF-8", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "TZ=Asia/Tokyo", "USHER_TASK=a b"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q\nwant %q", got, want)
 	}

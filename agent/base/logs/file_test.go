@@ -1,0 +1,41 @@
+package logs
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// writeDigits opens a file that holds two bytes, writes each digit, and returns the contents of all files, newest first.
+func writeDigits(t *testing.T, path, digits string) string {
+	t.Helper()
+	f := &File{path: path, limit: 2}
+	if err := f.open(); err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for _, d := range []byte(digits) {
+		if _, err := f.Write([]byte{d}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	names, _ := filepath.Glob(path + "*")
+	for i, name := range names {
+		b, _ := os.ReadFile(name)
+		names[i] = string(b)
+	}
+	return strings.Join(names, " ")
+}
+
+func TestFileRotates(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "new", "usher.log")
+	for _, step := range [][2]string{{"012", "2 01"}, {"34", "4 23 01"}, {"56789abcde", "e cd ab 89 67 45"}} {
+		if got := writeDigits(t, path, step[0]); got != step[1] {
+			t.Errorf("got %q, want %q", got, step[1])
+		}
+	}
+	if _, err := OpenFile(filepath.Dir(path)); err == nil {
+		t.Error("opened a directory")
+	}
+}

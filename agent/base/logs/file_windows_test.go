@@ -1,0 +1,21 @@
+package logs
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestViewerOnlyDelaysRotation(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "usher.log")
+	writeDigits(t, path, "012")
+	viewer, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	during := writeDigits(t, path, "3456789abc")
+	_ = viewer.Close()
+	if after := writeDigits(t, path, "d"); during != "23456789abc 01" || after != "d 23456789abc 01" {
+		t.Errorf("with a viewer %q, afterward %q", during, after)
+	}
+}

@@ -1,0 +1,85 @@
+package ipc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+)
+
+func listen(t *testing.T) (string, net.Listener) {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "k") // the path of a socket must be short
+	must(t, err)
+	path := Path(dir, "s")
+	ln, err := Listen(path)
+	must(t, err)
+	t.Cleanup(func() { _, _ = ln.Close(), os.RemoveAll(dir) })
+	return path, ln
+}
+
+func TestConcurrentRequests(t *testing.T) {
+	path, ln := listen(t)
+	must(t, Find(path)) // a client that leaves before Accept must not end the server
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); r.Context().Err() == nil {
+			_, _ = w.Write(body)
+		}
+	})}
+	served := make(chan error)
+	go func() { served <- server.Serve(ln) }()
+	client := &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return Dial(ctx, "unix", path)
+	}}}
+	var wg sync.WaitGroup
+	for n := range 8 {
+		wg.Go(func() {
+			for range 4 {
+				want := strings.Repeat(fmt.Sprint(n), 200_000)
+				r, err := client.Post("http://localhost", "", strings.NewReader(want))
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				if got, err := io.ReadAll(r.Body); errors.Join(err, r.Body.Close()) != nil || string(got) != want {
+					t.Errorf("%d bytes, %v", len(got), err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	must(t, server.Close())
+	if err := <-served; !errors.Is(err, http.ErrServerClosed) {
+		t.Error(err)
+	}
+}
+
+func TestOneListenerAtATime(t *testing.T) {
+	path, ln := listen(t)
+	if _, err := Listen(path); !errors.Is(err, syscall.EADDRINUSE) {
+		t.Errorf("second listener: %v", err)
+	}
+	must(t, ln.Close())
+	if _, err := ln.Accept(); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("Accept after Close: %v", err)
+	}
+	if err := Find(path); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("Find after Close: %v", err)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
+	"github.com/ushercluster/usher/agent/base/ipc"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/scrub"
 	"github.com/ushercluster/usher/agent/cluster/member"
@@ -103,6 +104,12 @@ func openSocket(ctx context.Context, nw transport.Network, cfg config.API, log z
 	}
 	if group, err = groupNumber(cfg.SocketGroup); err != nil {
 		return nil, 0, config.Permanent(err)
+	}
+	if ipc.IsPipe(path) {
+		if ln, err = ipc.Listen(path); err != nil {
+			return nil, 0, config.ListenError("admin socket", path, "--socket", err)
+		}
+		return ln, group, nil
 	}
 	_, err = os.Stat(filepath.Dir(path))
 	madeDir := errors.Is(err, fs.ErrNotExist)

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/engine"
@@ -245,10 +246,25 @@ func libraryDir(cfg config.Config) string {
 	if cfg.Library.Dir != "" {
 		return cfg.Library.Dir
 	}
-	if info, err := os.Stat(SharedLibraryDir); err == nil && info.IsDir() {
-		return SharedLibraryDir
+	own, shared := filepath.Join(cfg.DataDir, datadir.Libraries), DefaultLibraryDir()
+	if home := acl.Home(); home != "" {
+		// Installing the Windows service must not separate an existing node from its replicas.
+		if _, err := os.Stat(own); err == nil || acl.CheckOwner(home) != nil {
+			return own
+		}
 	}
-	return filepath.Join(cfg.DataDir, datadir.Libraries)
+	if info, err := os.Stat(shared); err == nil && info.IsDir() {
+		return shared
+	}
+	return own
+}
+
+// DefaultLibraryDir returns SharedLibraryDir or its counterpart on Windows.
+func DefaultLibraryDir() string {
+	if home := acl.Home(); home != "" {
+		return filepath.Join(home, datadir.Libraries)
+	}
+	return SharedLibraryDir
 }
 
 // documentsInUse returns the documents that engines anywhere in the cluster report as loaded.

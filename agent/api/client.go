@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/ipc"
 )
 
 // Limits of a client.
@@ -34,13 +36,13 @@ var ErrUnreachable = errors.New("no response from the admin API")
 
 // ClientConfig holds the address and the credentials of a Client.
 type ClientConfig struct {
-	// Address is "unix:/path/to/socket" or "http(s)://host:port".
+	// Address is "unix:/path/to/socket", "http(s)://host:port" or, on Windows, `\\.\pipe\name`.
 	Address string
 	// Token is an API token; on a socket it may be empty.
 	Token string
 	// TLS configures HTTPS connections. If it is nil, the system's root certificates are trusted.
 	TLS *tls.Config
-	// Dial opens connections, with the network "unix" or "tcp". The default is a net.Dialer.
+	// Dial opens connections, with the network "unix" or "tcp". A named pipe counts as "unix". It may be nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Transport, if set, is used instead of Dial. It is meant for callers inside the agent's own process.
 	Transport http.RoundTripper
@@ -77,7 +79,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	}
 	dial := cfg.Dial
 	if dial == nil {
-		dial = new(net.Dialer).DialContext
+		dial = ipc.Dial
 	}
 	c.http.Transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -101,7 +103,7 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 func (c *Client) Address() string { return c.where }
 
 func parseAddress(s string) (base, network, addr string, err error) {
-	if path, ok := strings.CutPrefix(s, "unix:"); ok {
+	if path, ok := strings.CutPrefix(s, "unix:"); ok || ipc.IsPipe(s) {
 		path = strings.TrimPrefix(path, "//")
 		if path == "" {
 			return "", "", "", fmt.Errorf("admin address %q: specify the socket's path, as in unix:/run/usher/usher.sock", s)

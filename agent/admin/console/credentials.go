@@ -2,11 +2,13 @@ package console
 
 import (
 	"cmp"
+	"fmt"
 	"net/url"
 	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 // access builds the Credentials page, which lists API tokens, join tokens, user tokens and the secrets that tasks use.
@@ -226,8 +228,10 @@ func newJoinToken(v *request, form url.Values) (*pageModel, error) {
 		return nil, err
 	}
 	t, err := v.api.CreateJoinToken(v.ctx(), api.JoinTokenSpec{Uses: uses, Replace: strings.TrimSpace(form.Get("replace"))})
-	join := "USHER_JOIN_TOKEN=" + t.Token + " " + command(append([]string{"usher", "join"}, t.Contacts...)...) + " && systemctl enable --now usher"
-	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root. "+
+	h := hint.Local()
+	join := fmt.Sprintf(h.SetEnvF, "USHER_JOIN_TOKEN", t.Token) + command(append([]string{"usher", "join"}, t.Contacts...)...) +
+		fmt.Sprintf(h.ThenF, h.EnableAndStart)
+	return v.secret(v.T("Join command"), v.T("Install usher on the new machine and run this command as root or administrator. "+
 		"It is valid until %s and will not be shown again.", v.When(t.Expires)), at("nodes"), join), err
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -72,7 +73,7 @@ func clock(f Facts) []api.Line {
 			wrong = append(wrong, c.String())
 		}
 		return one(ok(check, "%s; the cluster ignores incorrect clocks", strings.Join(wrong, ", and ")).As(api.VerdictFailed,
-			"correct the clock on that machine with chronyc makestep or timedatectl"))
+			"correct the clock on that machine with "+hint.Local().SetClock))
 	}
 	var seen []Peer
 	for _, p := range f.Peers {
@@ -104,7 +105,7 @@ func clock(f Facts) []api.Line {
 	case off > ClockFailed:
 		l.Seen += "; the cluster no longer uses this clock"
 	}
-	return one(withVerdict(l, off > ClockFailed, true, "run chronyc tracking or timedatectl timesync-status on both machines, and "+
+	return one(withVerdict(l, off > ClockFailed, true, "run "+hint.Local().CheckClock+" on both machines, and "+
 		"correct the clock that is wrong"))
 }
 

@@ -51,6 +51,9 @@ type Dir struct {
 	Err   error
 	Mode  fs.FileMode
 	Loose []File // secret files, or the directory itself, that other users can access
+	// HasACL reports that access control lists were checked instead of modes. Readers lists the additional accounts in them.
+	HasACL  bool
+	Readers []Reader
 	// Foreign lists the files that do not belong to Owner, the user who owns the directory.
 	Foreign []string
 	Owner   string
@@ -58,6 +61,12 @@ type Dir struct {
 	Unfinished bool
 	// Holder is the process ID in the directory's lock file, or 0 if no such process is running.
 	Holder int
+}
+
+// Reader is a Windows account that can access the data directory or a secret in it.
+type Reader struct {
+	Path, Name, SID string
+	Public          bool // a group of ordinary users
 }
 
 // File is a file whose mode is too permissive.
@@ -217,7 +226,7 @@ type Library struct {
 	Past           uint64 // bytes of past versions
 }
 
-// Unit describes the systemd service. A nil *Unit means that the machine does not run systemd.
+// Unit describes the systemd or Windows service. A nil *Unit means that the machine has neither service manager.
 type Unit struct {
 	Err      error
 	Load     string // loaded, not-found, ...

@@ -1,9 +1,11 @@
 package doctor
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 func disk(f Facts) []api.Line {
@@ -13,8 +15,7 @@ func disk(f Facts) []api.Line {
 	case d == nil:
 		return f.unknown(check)
 	case d.Err != nil:
-		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed,
-			"check the disk and its mount: findmnt -T "+d.Path+", dmesg"))
+		return one(ok(check, "%s: %s", d.Path, oneLine(d.Err)).As(api.VerdictFailed, checkDisk(d.Path)))
 	}
 	percent := uint64(100)
 	if d.Total > 0 {
@@ -25,6 +26,10 @@ func disk(f Facts) []api.Line {
 		"free up space or grow the file system: the agent exits if it cannot write its Raft log"))
 }
 
+func checkDisk(path string) string {
+	return fmt.Sprintf("check the disk and its mount: "+hint.Local().DiskF, path)
+}
+
 func syncTime(f Facts) []api.Line {
 	const check = "disk latency"
 	s := f.Sync
@@ -32,8 +37,7 @@ func syncTime(f Facts) []api.Line {
 	case s == nil:
 		return f.unknown(check)
 	case s.Err != nil:
-		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed,
-			"check the disk and its mount: findmnt -T "+s.Path+", dmesg"))
+		return one(ok(check, "%s: %s", s.Path, oneLine(s.Err)).As(api.VerdictFailed, checkDisk(s.Path)))
 	}
 	l := ok(check, "syncing a 4 KiB write takes %s (median of %d, worst %s)", durationText(s.Median), s.Writes, durationText(s.Worst))
 	return one(withVerdict(l, s.Median > SyncFailed, s.Median > SyncWarning,
@@ -74,35 +78,36 @@ func memory(f Facts) []api.Line {
 	}
 	l := ok(check, "%s free of %s%s", bytesText(m.Free), bytesText(m.Total), own)
 	return one(withVerdict(l, m.Free < memoryFailed, m.Free < memoryWarning || m.Free < m.Total/100*memoryWarningPercent,
-		"find out what is using memory: ps aux --sort=-rss | head; drain the node if its engines need more"))
+		"find out what is using memory: "+hint.Local().Memory+"; drain the node if its engines need more"))
 }
 
-// JudgeUnit returns the report line for the systemd service. u is nil on a machine without systemd. running is true if an agent
+// JudgeUnit returns the report line for the service. u is nil without a service manager. running is true if an agent
 // responds.
 func JudgeUnit(u *Unit, running bool) api.Line {
 	const check = "service"
+	h := hint.Local()
 	switch {
 	case u == nil:
 		return skipped(check, "this machine does not run systemd")
 	case u.Err != nil:
 		return skipped(check, oneLine(u.Err))
 	case u.Load != "loaded":
-		return skipped(check, "systemd has no unit usher.service")
+		return skipped(check, h.Manager+" has no "+h.Unit)
 	}
-	l := ok(check, "usher.service is %s and %s", u.Active, orWord(u.File, "not installed"))
+	l := ok(check, "%s is %s and %s", h.Unit, u.Active, orWord(u.File, "not installed"))
 	switch {
 	case u.Active == "failed":
 		l.Seen += " (" + u.Result + ")"
-		return l.As(api.VerdictFailed, "journalctl -u usher -n 50 shows the reason; correct it, then systemctl start usher")
+		return l.As(api.VerdictFailed, h.LogTail+" shows the reason; correct it, then "+h.Start)
 	case u.Active != "active" && running:
-		return l.As(api.VerdictWarning, "the running agent was not started by systemd: stop it, then run systemctl start usher")
+		return l.As(api.VerdictWarning, "the running agent was not started by "+h.Manager+": stop it, then run "+h.Start)
 	case u.Active != "active":
-		return l.As(api.VerdictFailed, "systemctl start usher")
+		return l.As(api.VerdictFailed, h.Start)
 	case !strings.HasPrefix(u.File, "enabled"):
-		return l.As(api.VerdictWarning, "run systemctl enable usher so that the agent starts after a reboot")
+		return l.As(api.VerdictWarning, "run "+h.Enable+" so that the agent starts after a reboot")
 	case u.Restarts >= manyRestarts:
 		l.Seen += ", and was restarted " + plural(u.Restarts, "time")
-		return l.As(api.VerdictWarning, "run journalctl -u usher to see why the agent exited")
+		return l.As(api.VerdictWarning, "run "+h.Log+" to see why the agent exited")
 	}
 	return l
 }
@@ -130,8 +135,7 @@ func (l Library) judge() []api.Line {
 			"usher library status "+l.Name+" shows the details"))
 	}
 	if l.Err != nil {
-		return one(ok(check, "%s: %s", l.Folder, oneLine(l.Err)).As(api.VerdictFailed,
-			"check the disk and its mount: findmnt -T "+l.Folder+", dmesg"))
+		return one(ok(check, "%s: %s", l.Folder, oneLine(l.Err)).As(api.VerdictFailed, checkDisk(l.Folder)))
 	}
 	var out []api.Line
 	if l.Closed != "" {

@@ -2,10 +2,12 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 // JudgeConfig returns the report line for the configuration file. It is separate from Judge because only the command knows which
@@ -35,11 +37,11 @@ func JudgeAgent(answered, tried string, holder int) api.Line {
 		return ok(check, "responds at %s", answered)
 	case holder > 0:
 		return ok(check, "process %d has locked the data directory, but no agent responds at %s", holder, tried).As(api.VerdictFailed,
-			fmt.Sprintf("the agent is starting, stopping or hung: check systemctl status usher and ps -o stat,wchan %d, and restart "+
+			fmt.Sprintf("the agent is starting, stopping or hung: check "+hint.Local().ProcessF+", and restart "+
 				"it if it does not recover", holder))
 	}
 	return ok(check, "no agent responds at %s", tried).As(api.VerdictFailed,
-		"start the agent: systemctl start usher; if it exits, journalctl -u usher shows why")
+		"start the agent: "+hint.Local().Start+"; if it exits, "+hint.Local().Log+" shows why")
 }
 
 func directory(f Facts) []api.Line {
@@ -54,6 +56,8 @@ func directory(f Facts) []api.Line {
 	case d.Unfinished:
 		return one(ok(check, "%s: a recovery was interrupted just before it finished", d.Path).As(api.VerdictFailed,
 			"run usher recover again to resume the recovery"))
+	case d.HasACL:
+		return one(judgeReaders(check, d))
 	case len(d.Loose) > 0:
 		first := d.Loose[0]
 		mode := "600"
@@ -72,6 +76,17 @@ func directory(f Facts) []api.Line {
 		owner = ", owned by " + d.Owner
 	}
 	return one(ok(check, "%s%s, mode %04o", d.Path, owner, d.Mode.Perm()))
+}
+
+// judgeReaders fails for a group of ordinary users. A single account is only a warning, because it may be a backup program's.
+func judgeReaders(check string, d *Dir) api.Line {
+	if len(d.Readers) == 0 {
+		return ok(check, "%s is accessible only to its owner, administrators and the service", d.Path)
+	}
+	r := d.Readers[max(slices.IndexFunc(d.Readers, func(r Reader) bool { return r.Public }), 0)]
+	return withVerdict(ok(check, "%s can access %s%s", r.Name, r.Path, more(len(d.Readers)-1)), r.Public, true,
+		fmt.Sprintf("run: icacls '%[1]s' /inheritance:d; icacls '%[1]s' /remove:g '*%[2]s'; then consider who may have read the keys",
+			strings.ReplaceAll(r.Path, "'", "''"), r.SID))
 }
 
 func more(n int) string {
@@ -146,13 +161,13 @@ func ports(f Facts) []api.Line {
 		switch {
 		case f.Offline != "" && p.Err == nil:
 			out = append(out, ok(p.Name, "%s is in use by a process other than this node's agent", p.Addr).As(api.VerdictFailed,
-				"find the process with ss -ltnp and stop it, or choose another port with "+p.Flag))
+				"find the process with "+hint.Local().Ports+" and stop it, or choose another port with "+p.Flag))
 		case f.Offline != "":
 			out = append(out, skipped(p.Name, p.Addr+" is free; "+f.Offline))
 		case p.Err != nil:
 			out = append(out,
 				ok(p.Name, "%s does not respond: %s", p.Addr, oneLine(p.Err)).As(api.VerdictFailed,
-					"check the log (journalctl -u usher) and restart the agent"))
+					"check the log ("+hint.Local().Log+") and restart the agent"))
 		default:
 			out = append(out, ok(p.Name, "listening on %s", p.Addr))
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -332,7 +333,7 @@ func lacksRole(needs, has fsm.Role) *api.Problem {
 		roles = strings.Join(able[:n], ", ") + " or " + able[n]
 	}
 	return NewProblem(http.StatusForbidden, api.CodeDenied, "this request needs the role "+roles+", but you have the role "+string(has),
-		"use sudo on a node, or a token with such a role: sudo usher token create NAME --role "+able[0])
+		"use "+hint.Local().Privileged+" on a node, or a token with such a role: "+hint.Local().Sudo+"usher token create NAME --role "+able[0])
 }
 
 // tokenUses records when and from where each token was last used at this node. The zero value is

@@ -94,7 +94,7 @@ func sddl(owner, flags string, more []Entry) string {
 			entries = append(entries, Entry{sid, FullControl})
 		}
 	}
-	text := []byte("O:" + owner + "D:P")
+	text := []byte("O:" + owner + "D:PAI")
 	for _, e := range entries {
 		text = fmt.Appendf(text, "(A;%s;%#x;;;%s)", flags, e.Mask, e.SID)
 	}

@@ -73,6 +73,9 @@ func Read(file []byte) (*yaml.Node, error) {
 	return (&expander{left: len(text) + maxAliased}).node(found)
 }
 
+// UseSingleQuotes is the next step for a Windows path between double quotes.
+const UseSingleQuotes = `use single quotes, as in 'C:\ProgramData\usher'`
+
 // syntaxError converts a parser error to an *Error. The parser's line numbers are sometimes 0-based or missing, so it searches for
 // the first line up to which the text produces the same error.
 func syntaxError(text string, fault error) *Error {
@@ -95,6 +98,9 @@ func syntaxError(text string, fault error) *Error {
 			e.Line = i + 1
 			return e
 		}
+	}
+	if strings.Contains(what, "escape") || strings.Contains(what, "hexdecimal") || strings.Contains(what, "hexadecimal") {
+		return &Error{n + 1, "between double quotes, a backslash starts an escape sequence", UseSingleQuotes}
 	}
 	if quoted := inQuotes(lines, n); quoted != "" {
 		return &Error{n + 1, "part of this text has a special meaning in YAML", "put it in quotes: " + quoted}

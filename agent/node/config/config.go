@@ -67,7 +67,7 @@ type Door struct {
 // API configures the admin API.
 type API struct {
 	Listen string // host:port; "" opens no TCP listener
-	Socket string // path of the Unix socket; "" opens none
+	Socket string // path of the Unix socket or named pipe; "" opens none
 	// SocketGroup is the name or ID of the group whose members get the operator role on the socket. It may be empty.
 	SocketGroup string
 	TLSCert     string   // PEM file, leaf first; required unless Listen is a loopback address
@@ -91,10 +91,11 @@ type Library struct {
 	Folders []string // "NAME=/PATH" for libraries stored outside Dir; this node always replicates them
 }
 
-// Log configures the log, which always goes to standard error.
+// Log configures the log.
 type Log struct {
 	Level  string // debug, info, warn, error
 	Format string // json, console
+	File   string // rotated by size; "" is standard error
 }
 
 // Stop configures the shutdown.

@@ -184,12 +184,16 @@ func IsAddressMissing(err error) bool {
 
 // ListenError adds the next step to the error for an address that cannot be bound.
 func ListenError(what, addr, flag string, err error) error {
-	if !errors.Is(err, syscall.EADDRINUSE) {
+	const windowsInUse, windowsReserved = syscall.Errno(10048), syscall.Errno(10013) // WSAEADDRINUSE and WSAEACCES
+	onWindows := errors.Is(err, windowsInUse) || errors.Is(err, windowsReserved)
+	if !onWindows && !errors.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("open %s: %w", what, err)
 	}
 	hint := ""
 	if _, port, _ := net.SplitHostPort(addr); port == "14747" {
 		hint = " (QlikView Server uses 14747 too)"
+	} else if errors.Is(err, windowsReserved) || onWindows && (port == "80" || port == "443") {
+		hint = " (perhaps through http.sys, as by IIS or Qlik; netsh http show servicestate lists its users)"
 	}
 	return fmt.Errorf("open %s: %s is in use by another program%s: stop that program, or choose another address with %s: %w", what, addr,
 		hint, flag, err)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -129,6 +130,11 @@ func (l *loader) list(key string, n *yaml.Node) []string {
 func (l *loader) scalar(key string, n *yaml.Node) string {
 	if n.Kind != yaml.ScalarNode || yamlfile.IsNull(n) {
 		l.add(n.Line, key, "give one value", "a single value is expected here")
+		return ""
+	}
+	// Between double quotes, "C:\temp" and "C:\Program Files" are valid YAML, but \t and \P are escape sequences.
+	if regexp.MustCompile(`(^|[="])[A-Za-z]:[\pC\x{A0}\x{2028}\x{2029}]`).MatchString(n.Value) {
+		l.add(n.Line, key, yamlfile.UseSingleQuotes, "a backslash in this path was read as an escape sequence")
 		return ""
 	}
 	if strings.ContainsAny(n.Value, "\r\n\x00") {

@@ -1,10 +1,12 @@
 package config
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/ipc"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -61,7 +63,7 @@ func Merge(layers ...Layer) (Config, Origins, error) {
 func (c *Config) resolveSpecialValues(origins Origins) {
 	private := origins["api.socket"] == "" && origins["data_dir"] != ""
 	if c.API.Socket == "" || private {
-		c.API.Socket = filepath.Join(c.DataDir, datadir.Socket)
+		c.API.Socket = ipc.Path(c.DataDir, datadir.Socket)
 	}
 	if c.API.Socket == Off {
 		c.API.Socket = ""
@@ -117,11 +119,35 @@ const (
 // Facts describes the properties of the machine that the defaults depend on.
 type Facts struct {
 	Windows    bool
-	Root       bool   // runs as the superuser of a Unix system
+	Root       bool   // runs as the superuser of a Unix system, or as an elevated administrator or the service on Windows
 	UserDir    string // where this user's programs keep data, such as ~/.local/share
 	Hostname   string
 	StateDir   string // given by the service manager ($STATE_DIRECTORY), or ""
 	RuntimeDir string // given by the service manager ($RUNTIME_DIRECTORY), or ""
+
+	// The remaining fields apply only to Windows.
+	Home     string // %ProgramData%\usher
+	UserNode bool   // there is a node under UserDir but none under Home, so that one remains the default
+	Service  bool
+}
+
+// OfService returns the facts as the Windows service sees them.
+func (f Facts) OfService() Facts {
+	return Facts{Windows: true, Root: true, Service: true, Hostname: f.Hostname, Home: f.Home}
+}
+
+// ServiceLog returns the default log file of the Windows service.
+func (f Facts) ServiceLog() string { return filepath.Join(f.Home, "logs", "usher.log") }
+
+// ServiceData returns the default data directory of the Windows service.
+func (f Facts) ServiceData() string { return filepath.Join(f.Home, "data") }
+
+func (f Facts) usesHome() bool { return f.Root && f.Home != "" && !f.UserNode }
+
+// HasNode reports whether a data directory holds a node's certificate.
+func HasNode(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, datadir.Certificate))
+	return err == nil
 }
 
 // Defaults returns the layer with the lowest precedence. An empty api.socket means a socket in the data directory.
@@ -136,6 +162,9 @@ func Defaults(f Facts) Layer {
 		"log.level":                "info",
 		"log.format":               string(logs.JSON),
 		"stop.timeout":             defaultStopTimeout.String(),
+	}
+	if f.Service {
+		texts["log.file"] = f.ServiceLog()
 	}
 	l := Layer{}
 	for key, text := range texts {
@@ -152,6 +181,8 @@ func (f Facts) dataDir() Value {
 		return Value{Texts: []string{f.StateDir}, Origin: "$STATE_DIRECTORY"}
 	case f.Root && !f.Windows:
 		return Value{Texts: []string{SystemDataDir}}
+	case f.usesHome():
+		return Value{Texts: []string{f.ServiceData()}}
 	case f.UserDir != "":
 		return Value{Texts: []string{filepath.Join(f.UserDir, "usher")}}
 	}
@@ -164,6 +195,8 @@ func (f Facts) socket() Value {
 		return Value{Texts: []string{filepath.Join(f.RuntimeDir, datadir.Socket)}, Origin: "$RUNTIME_DIRECTORY"}
 	case f.Root && !f.Windows:
 		return Value{Texts: []string{filepath.Join(SystemRuntimeDir, datadir.Socket)}}
+	case f.usesHome():
+		return Value{Texts: []string{ipc.ServicePipe}}
 	}
 	return Value{}
 }

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/base/durable"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -51,6 +52,10 @@ func OpenDir(path string) (*Dir, error) {
 		if err := restrictEmptyDir(path, info.Mode()); err != nil {
 			return nil, fmt.Errorf("open data directory: %w", err)
 		}
+	default:
+		if err := restrictByList(path); err != nil {
+			return nil, fmt.Errorf("open data directory: %w", err)
+		}
 	}
 	d := &Dir{path}
 	for _, name := range []string{datadir.NodeKey, datadir.SealKey, datadir.Pending} {
@@ -68,7 +73,27 @@ func OpenDir(path string) (*Dir, error) {
 	return d, nil
 }
 
+// restrictByList keeps new keys out of a Windows directory that ordinary users can access. An existing node still opens, because
+// earlier releases set no access control list; usher doctor reports it.
+func restrictByList(path string) error {
+	l, _ := acl.Read(path) // empty on other systems
+	public := l.Public(acl.AnyAccess)
+	if len(public) == 0 {
+		return nil
+	}
+	if _, err := os.Stat(filepath.Join(path, datadir.NodeKey)); err == nil {
+		return nil
+	}
+	if entries, err := os.ReadDir(path); err == nil && len(entries) == 0 {
+		return acl.Protect(path)
+	}
+	return fmt.Errorf("%s can access %s, which is not empty: remove that permission, or use a new directory", acl.Name(public[0]), path)
+}
+
 func makeDir(path string) error {
+	if err := acl.MkdirAll(path); !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return err
 	}

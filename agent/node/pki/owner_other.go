@@ -7,6 +7,5 @@ import "io/fs"
 // ChownToOwner does nothing. It is needed only on Unix, where root may leave files in another user's directory.
 func ChownToOwner(string) error { return nil }
 
-// othersHaveAccess is always false: access does not depend on mode bits here, and the
-// directory inherits its access list.
+// othersHaveAccess is always false: access does not depend on mode bits here. See restrictByList.
 func othersHaveAccess(fs.FileMode) bool { return false }

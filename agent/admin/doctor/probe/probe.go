@@ -25,6 +25,7 @@ import (
 	"github.com/shirou/gopsutil/v4/process"
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
@@ -171,6 +172,7 @@ func directory(path string) *doctor.Dir {
 	if loose(info.Mode()) {
 		out.Loose = append(out.Loose, doctor.File{Path: path, Mode: info.Mode()})
 	}
+	addReaders(out, path)
 	seen := 0
 	err = filepath.WalkDir(path, func(name string, e os.DirEntry, err error) error {
 		seen++
@@ -190,6 +192,9 @@ func directory(path string) *doctor.Dir {
 		if who, ok := ownerOf(info); ok && hasOwner && who != uid {
 			out.Foreign = append(out.Foreign, name)
 		}
+		if e.Type().IsRegular() && secret(filepath.Base(name)) {
+			addReaders(out, name)
+		}
 		if e.Type().IsRegular() && loose(info.Mode()) && secret(filepath.Base(name)) {
 			out.Loose = append(out.Loose, doctor.File{Path: name, Mode: info.Mode()})
 		}
@@ -198,6 +203,16 @@ func directory(path string) *doctor.Dir {
 	out.Err = err
 	out.Holder = holder(filepath.Join(path, datadir.Lock))
 	return out
+}
+
+// addReaders records the untrusted accounts that can access path, if the system has access control lists.
+func addReaders(d *doctor.Dir, path string) {
+	l, err := acl.Read(path)
+	d.HasACL = d.HasACL || err == nil
+	for _, sid := range l.Others() {
+		public := slices.Contains(l.Public(acl.AnyAccess), sid)
+		d.Readers = append(d.Readers, doctor.Reader{Path: path, Name: acl.Name(sid), SID: sid, Public: public})
+	}
 }
 
 // secret reports whether the data file with this name contains secrets. The directory's mode already keeps other users out, but

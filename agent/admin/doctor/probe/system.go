@@ -123,8 +123,11 @@ func entries(dir string) []Entry {
 	return out
 }
 
-// Unit queries systemd for the state of usher.service. It returns nil on a machine without systemd.
+// Unit queries Windows or systemd for the state of the service. It returns nil on other machines.
 func Unit(ctx context.Context) *doctor.Unit {
+	if runtime.GOOS == "windows" {
+		return windowsService()
+	}
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/ipc"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -81,11 +82,11 @@ func (p *Program) Address(c *cli.Context) string {
 func (p *Program) localAddress(c *cli.Context) string {
 	cfg := p.LocalConfig(c)
 	system := p.systemSocket
-	if path := findSocket(cfg.API.Socket, filepath.Join(cfg.DataDir, datadir.Socket), system); path != "" {
-		return "unix:" + path
+	if path := findSocket(cfg.API.Socket, ipc.Path(cfg.DataDir, datadir.Socket), system); path != "" {
+		return ipc.Address(path)
 	}
-	if _, err := os.Stat(system); errors.Is(err, fs.ErrPermission) && !p.HasToken(c) {
-		return "unix:" + system // the permission error suggests sudo, whereas TCP would ask for a token
+	if errors.Is(ipc.Find(system), fs.ErrPermission) && !p.HasToken(c) {
+		return ipc.Address(system) // the permission error suggests sudo, whereas TCP would ask for a token
 	}
 	if address := listenAddress(cfg); address != "" {
 		return address
@@ -96,7 +97,7 @@ func (p *Program) localAddress(c *cli.Context) string {
 // findSocket returns the first path that is a socket, or "" if none is.
 func findSocket(paths ...string) string {
 	for _, path := range paths {
-		if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeSocket != 0 {
+		if ipc.Find(path) == nil {
 			return path
 		}
 	}
@@ -309,16 +310,16 @@ func ExplainInterrupt(err error, continues, next string) error {
 	return err
 }
 
-// IsSocket reports whether an API address refers to a Unix socket.
-func IsSocket(address string) bool { return strings.HasPrefix(address, "unix:") }
+// IsSocket reports whether an API address refers to a Unix socket or a named pipe.
+func IsSocket(address string) bool { return strings.HasPrefix(address, "unix:") || ipc.IsPipe(address) }
 
 // ConnectTo connects to the agent that cfg configures, unless the user gave an address.
 func (p *Program) ConnectTo(ctx context.Context, c *cli.Context, cfg config.Config) (*api.Client, error) {
 	if p.Address(c) != "" {
 		return p.connectLocal(ctx, c)
 	}
-	if path := findSocket(cfg.API.Socket, filepath.Join(cfg.DataDir, datadir.Socket)); path != "" {
-		return p.client(ctx, c, "unix:"+path, true)
+	if path := findSocket(cfg.API.Socket, ipc.Path(cfg.DataDir, datadir.Socket)); path != "" {
+		return p.client(ctx, c, ipc.Address(path), true)
 	}
 	if address := listenAddress(cfg); address != "" {
 		return p.client(ctx, c, address, true)

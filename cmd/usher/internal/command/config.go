@@ -1,22 +1,27 @@
 package command
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/acl"
+	"github.com/ushercluster/usher/agent/base/hint"
+	"github.com/ushercluster/usher/agent/base/ipc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
 // ConfigFlags returns --config and the flags for the named fields of the node configuration, or for all fields if none is named.
 func ConfigFlags(only ...string) []cli.Flag {
-	flags := []cli.Flag{StringFlag("config", "FILE", "configuration file (YAML); by default "+defaultConfigFile+
+	flags := []cli.Flag{StringFlag("config", "FILE", "configuration file (YAML); by default "+defaultConfigFile()+
 		", if it exists and no --data-dir is given [$USHER_CONFIG]")}
 	defaults := config.Defaults(config.Facts{}) // only the defaults that do not depend on the machine
 	for _, f := range config.Fields() {
@@ -43,8 +48,31 @@ func ConfigFlags(only ...string) []cli.Flag {
 	return flags
 }
 
-// defaultConfigFile is where install.sh puts the configuration.
-const defaultConfigFile = "/etc/usher/usher.yaml"
+// defaultConfigFile returns where the installation puts the configuration.
+func defaultConfigFile() string { return filepath.Join(cmp.Or(acl.Home(), "/etc/usher"), "usher.yaml") }
+
+// useHome adapts the program to %ProgramData%\usher. problem is the reason not to trust that directory, if there is one.
+func (p *Program) useHome(home string, problem error) {
+	p.Facts.Home, p.systemSocket = home, ipc.ServicePipe
+	p.Facts.UserNode = config.HasNode(filepath.Join(p.Facts.UserDir, "usher")) && !config.HasNode(p.Facts.ServiceData())
+	switch {
+	case problem == nil:
+		return
+	case errors.Is(problem, fs.ErrPermission) && !p.Facts.Root:
+		p.HomeErr = NewFailure(ExitDenied, problem, "run the command with "+hint.For(true).Privileged+", or specify --data-dir")
+	default:
+		p.HomeErr = Permanent("delete it, or check its contents and take it over: takeown /a /r /f '"+home+"'", "%w", problem)
+	}
+	p.DefaultConfig = ""
+}
+
+// CheckHome returns HomeErr if a node would rely on that directory, because its data directory is the default.
+func (p *Program) CheckHome(origins config.Origins) error {
+	if origins["data_dir"] != "" || p.Facts.UserNode {
+		return nil
+	}
+	return p.HomeErr
+}
 
 // ConfigFile returns the configuration file that the user specified (named is true), or else the installed one, or "". If the user
 // specified a data directory, the installed file is not used, because it belongs to a different node.

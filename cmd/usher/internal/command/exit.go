@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 // Exit codes. Scripts depend on them, and usher --help lists them.
@@ -97,7 +98,8 @@ func (p *Program) Explain(err error) *Failure {
 		return local
 	case errors.Is(err, api.ErrUnreachable) && errors.Is(err, fs.ErrPermission):
 		return NewFailure(ExitDenied, err,
-			"only root and the agent's user may use the agent's socket: use sudo, or --address with a token in USHER_TOKEN")
+			"only "+hint.Local().Superuser+" and the agent's user may use the agent's socket: use "+hint.Local().Privileged+
+				", or --address with a token in USHER_TOKEN")
 	case errors.Is(err, api.ErrUnreachable):
 		return NewFailure(ExitUnreachable, err, "is the agent running? start it with usher agent, or connect to another one with --address")
 	case errors.Is(err, context.Canceled):

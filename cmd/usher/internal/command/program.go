@@ -19,6 +19,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
+	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -43,6 +44,7 @@ type Program struct {
 	Build          Build
 	Poll           time.Duration // interval of PollUntil
 	DefaultConfig  string        // path of the installed configuration file
+	HomeErr        error         // why Facts.Home must not be used, or nil
 	systemSocket   string        // where an installed agent listens
 	ConfigDir      string        // the user's configuration directory, or ""
 	CacheDir       string        // the user's cache directory, or ""
@@ -70,7 +72,7 @@ func SystemProgram(signals <-chan os.Signal) *Program {
 	configDir, _ := os.UserConfigDir()
 	cacheDir, _ := os.UserCacheDir()
 	width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if standard output is not a terminal
-	return &Program{
+	p := &Program{
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		Terminal: Terminals{
 			In:  term.IsTerminal(int(os.Stdin.Fd())),
@@ -79,9 +81,13 @@ func SystemProgram(signals <-chan os.Signal) *Program {
 		},
 		Env: os.LookupEnv, Facts: systemFacts(os.LookupEnv), Now: time.Now, Signals: signals,
 		Executable: executable, Build: readBuild(), Poll: defaultPoll,
-		DefaultConfig: defaultConfigFile, ConfigDir: configDir, CacheDir: cacheDir,
+		DefaultConfig: defaultConfigFile(), ConfigDir: configDir, CacheDir: cacheDir,
 		systemSocket: filepath.Join(config.SystemRuntimeDir, datadir.Socket),
 	}
+	if home := acl.Home(); home != "" {
+		p.useHome(home, acl.CheckOwner(home))
+	}
+	return p
 }
 
 // readHidden reads a line from the terminal without echoing it.
@@ -112,7 +118,7 @@ func readHidden(ctx context.Context) (string, error) {
 // systemFacts returns the properties of this machine that configuration defaults depend on. Unknown ones stay empty, and validation
 // then asks the user for a value.
 func systemFacts(env func(string) (string, bool)) config.Facts {
-	f := config.Facts{Windows: runtime.GOOS == "windows", Root: os.Geteuid() == 0}
+	f := config.Facts{Windows: runtime.GOOS == "windows", Root: os.Geteuid() == 0 || acl.Privileged()}
 	f.Hostname, _ = os.Hostname()
 	f.StateDir, _ = env("STATE_DIRECTORY")
 	f.RuntimeDir, _ = env("RUNTIME_DIRECTORY")
@@ -144,7 +150,11 @@ func (p *Program) Run(args []string) int {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	err = p.app().RunContext(ctx, l.Argv())
+	return p.Finish(p.app().RunContext(ctx, l.Argv()))
+}
+
+// Finish prints a command's error, flushes a daemon's output, and returns the exit code.
+func (p *Program) Finish(err error) int {
 	if d := p.daemon; d != nil {
 		p.daemon = nil
 		defer d.close()
@@ -264,6 +274,8 @@ const flushTimeout = 2 * time.Second
 type Daemon struct {
 	Program
 	out, err *logs.Queue
+	log      *logs.Queue // writes to file; both are nil without OpenLog
+	file     *logs.File
 	Drops    logs.Drops
 	ended    chan struct{}
 }
@@ -289,6 +301,19 @@ func (d *Daemon) close() {
 	close(d.ended)
 	d.out.Close(flushTimeout)
 	d.err.Close(flushTimeout)
+	if d.log != nil {
+		d.log.Close(flushTimeout)
+		_ = d.file.Close()
+	}
+}
+
+// OpenLog returns a queued writer for a log file, which is closed when the command returns.
+func (d *Daemon) OpenLog(path string) (_ io.Writer, err error) {
+	if d.file, err = logs.OpenFile(path); err != nil {
+		return nil, err
+	}
+	d.log = logs.NewQueue(d.file, &d.Drops)
+	return d.log, nil
 }
 
 // LogGaps makes the daemon log a warning whenever it has dropped log lines. It must be called before the first line is logged.
@@ -297,6 +322,9 @@ func (d *Daemon) LogGaps(log zerolog.Logger) {
 		log.Warn().Uint64("lines", n).Msg("log lines were dropped because they could not be written")
 	}
 	d.out.Resumed, d.err.Resumed = report, report
+	if d.log != nil {
+		d.log.Resumed = report
+	}
 }
 
 // withoutHangups forwards all signals except SIGHUP until ended is closed.

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/cmd/usher/internal/platform"
@@ -134,7 +135,7 @@ func (d *demo) configure(n *demoNode, joins bool) error {
 		return err
 	}
 	n.cfg = cfg
-	if err := os.Mkdir(n.dir, 0o700); err != nil {
+	if _, err := pki.OpenDir(n.dir); err != nil {
 		return fmt.Errorf("create node directory: %w", err)
 	}
 	var b bytes.Buffer

@@ -20,6 +20,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/ipc"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/platform"
 )
@@ -156,7 +157,7 @@ type OrphanGuard struct {
 
 // OpenOrphanGuard listens for agents on the socket in dir. The caller must call Release.
 func OpenOrphanGuard(dir string) (*OrphanGuard, error) {
-	ln, err := net.Listen("unix", filepath.Join(dir, guardSocket))
+	ln, err := ipc.Listen(ipc.Path(dir, guardSocket))
 	if err != nil {
 		return nil, command.Failed("set TMPDIR to a directory with a shorter path", "open demo socket: %w", err)
 	}
@@ -204,11 +205,19 @@ func (l *OrphanGuard) Release(bound time.Duration) {
 	for c := range held {
 		if u, ok := c.(*net.UnixConn); ok {
 			_ = u.CloseWrite() // the agent reads EOF and stops; then it closes its end
+		} else {
+			_, _ = c.Write([]byte{'.'}) // a pipe cannot be half closed
 		}
 		_ = c.SetReadDeadline(time.Now().Add(bound))
 	}
 	l.mu.Unlock()
 	l.wg.Wait()
+}
+
+func dialGuard(dir string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), guardTimeout)
+	defer cancel()
+	return ipc.Dial(ctx, "unix", ipc.Path(dir, guardSocket))
 }
 
 // GuardClient is an agent's connection to the supervisor of its demo.
@@ -224,14 +233,14 @@ func ConnectGuard(p *command.Program, dir string) (*GuardClient, error) {
 	if dir == "" {
 		return &GuardClient{}, nil
 	}
-	conn, err := net.DialTimeout("unix", filepath.Join(dir, guardSocket), guardTimeout)
+	conn, err := dialGuard(dir)
 	if err != nil {
 		return nil, command.Permanent("start a new one with usher demo", "the demo in %s is no longer running", dir)
 	}
 	f := &GuardClient{dir: dir, conn: conn, DemoEnded: make(chan struct{})}
 	go func() {
 		defer close(f.DemoEnded)
-		_, _ = io.Copy(io.Discard, conn)
+		_, _ = conn.Read(make([]byte, 1))
 	}()
 	return f, nil
 }
@@ -321,7 +330,7 @@ func isDeadDemo(dir string) bool {
 
 // demoRuns reports whether the demo in dir is running. An error other than a refused connection means that its state is unknown.
 func demoRuns(dir string) (bool, error) {
-	c, err := net.DialTimeout("unix", filepath.Join(dir, guardSocket), guardTimeout)
+	c, err := dialGuard(dir)
 	if err != nil {
 		return false, err
 	}

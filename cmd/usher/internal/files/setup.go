@@ -16,6 +16,8 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/acl"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -167,9 +169,10 @@ func FolderOf(l api.Library) (string, bool) {
 func libraryPrepareCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
 		Name: "prepare", Usage: "create the directory for libraries on this machine", ArgsUsage: "[DIR]",
-		Description: "DIR is " + agent.SharedLibraryDir + " by default. Files created in it belong to the group, so that both the " +
+		Description: "DIR is " + agent.DefaultLibraryDir() + " by default. Files created in it belong to the group, so that both the " +
 			"agent and engines that run as other users can read and write them. The installation packages run this command for " +
-			"you. An existing directory is not changed.",
+			"you. An existing directory is not changed, except on Windows, where --group names the engines' account or group " +
+			"and gives it access.",
 		Flags: []cli.Flag{command.WithDefault(command.StringFlag("group", "GROUP",
 			"group name or ID; the agent's user must be a member"), "usher")},
 		Action: p.PlainAction(libraryPrepare),
@@ -180,13 +183,16 @@ func libraryPrepare(p *command.Program, c *cli.Context) error {
 	if err := command.Between(0, 1).Check(c); err != nil {
 		return err
 	}
-	dir := agent.SharedLibraryDir
+	dir := agent.DefaultLibraryDir()
 	if c.Args().Present() {
 		dir = c.Args().First()
 	}
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return fmt.Errorf("find directory: %w", err)
+	}
+	if p.Facts.Windows {
+		return prepareWithACL(p, c, dir)
 	}
 	group, err := groupID(c.String("group"))
 	if err != nil {
@@ -212,6 +218,31 @@ func libraryPrepare(p *command.Program, c *cli.Context) error {
 		return fmt.Errorf("create %s: %w", dir, err)
 	}
 	fmt.Fprintf(p.Stderr, "created %s for libraries; group %s can use them\n", dir, c.String("group"))
+	return nil
+}
+
+// prepareWithACL creates dir on Windows, and adds the service and the engines' account to its access control list.
+func prepareWithACL(p *command.Program, c *cli.Context, dir string) error {
+	if p.HomeErr != nil && !c.Args().Present() {
+		return p.HomeErr
+	}
+	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
+		return command.Failed("choose another directory, and set library.dir to it", "%s is not a directory", dir)
+	}
+	entries, who := []acl.Entry{{SID: acl.Service, Mask: acl.FullControl}}, "the service"
+	if c.IsSet("group") {
+		sid, err := acl.Lookup(c.String("group"))
+		if err != nil {
+			return command.Usage(`write the account or group as DOMAIN\name`, "--group %s: %w", c.String("group"), err)
+		}
+		entries, who = append(entries, acl.Entry{SID: sid, Mask: acl.Modify}), who+" and "+acl.Name(sid)
+	}
+	for _, e := range entries {
+		if err := cmp.Or(acl.MkdirAll(dir), acl.Grant(dir, e)); err != nil {
+			return command.Failed("check the path, and run the command with "+hint.Local().Privileged, "%w", err)
+		}
+	}
+	fmt.Fprintf(p.Stderr, "%s can use the libraries in %s\n", who, dir)
 	return nil
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 	"github.com/ushercluster/usher/cmd/usher/internal/platform"
+	"github.com/ushercluster/usher/cmd/usher/internal/service"
 )
 
 func (h *Host) agentCommand() *cli.Command {
@@ -33,12 +34,13 @@ func (h *Host) agentCommand() *cli.Command {
 			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP stops it " +
 			"only if it runs in a terminal.",
 		Flags: append(command.ConfigFlags(), command.BoolFlag("print-config",
-			"print the effective configuration with the origin of each value, and exit"), demo),
-		Action: h.agentRun,
+			"print the effective configuration with the origin of each value, and exit"), demo,
+			command.BoolFlag("service", "run under the Windows service manager; see usher service install")),
+		Action: h.agentAction,
 	}
 }
 
-func (h *Host) agentRun(c *cli.Context) error {
+func (h *Host) agentRun(c *cli.Context) (err error) {
 	if err := command.Exactly(0).Check(c); err != nil {
 		return err
 	}
@@ -54,15 +56,22 @@ func (h *Host) agentRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if h.Terminal.Err && origins["log.format"] == "" {
+	if h.Terminal.Err && cfg.Log.File == "" && origins["log.format"] == "" {
 		cfg.Log.Format = string(logs.Console)
 	}
 	d := h.BecomeDaemon()
-	h = &Host{&d.Program, h.Node, h.Examiner, h.Options}
+	h = &Host{&d.Program, h.Node, h.Examiner, h.Options, h.service}
 	ring, names := new(logs.Ring), new(logs.Names)
-	log, level, err := newLogger(h.Program, cfg, names.Writer(h.Stderr), names.Writer(ring))
+	to, asJSON, err := h.logWriters(d, cfg.Log, ring)
 	if err != nil {
 		return err
+	}
+	log, level, err := newLogger(h.Program, cfg, names.Writer(to), names.Writer(asJSON))
+	if err != nil {
+		return err
+	}
+	if cfg.Log.File != "" {
+		defer func() { h.logExit(log, err) }()
 	}
 	d.LogGaps(log)
 	if _, named := h.ConfigFile(c); file != "" && !named {
@@ -84,7 +93,9 @@ func (h *Host) agentRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return serve(c.Context, h.Program, a, serveOptions{stop: watch.DemoEnded, stopTimeout: cfg.Stop.Timeout + stopGrace, log: log})
+	return serve(c.Context, h.Program, a, serveOptions{
+		stop: watch.DemoEnded, stopTimeout: cfg.Stop.Timeout + stopGrace, log: log, service: h.service,
+	})
 }
 
 func newLogger(p *command.Program, cfg config.Config, to io.Writer, also ...io.Writer) (zerolog.Logger, *logs.Level, error) {
@@ -152,6 +163,7 @@ type serveOptions struct {
 	stop        <-chan struct{} // closed when the agent should stop; may be nil
 	stopTimeout time.Duration   // time limit for a graceful stop
 	log         zerolog.Logger
+	service     *service.Link // may be nil
 }
 
 // serve runs the agent until it fails, a signal arrives or s.stop is closed. After a second signal, or if stopping takes longer
@@ -169,6 +181,9 @@ func serve(parent context.Context, p *command.Program, a RunningAgent, s serveOp
 		s.log.Warn().Err(err).Msg("cannot notify the service manager")
 	}
 	defer n.Close()
+	if s.service != nil {
+		n.windows, n.watchdog = s.service.Notify, service.Watchdog
+	}
 	stopWatchdog := n.startWatchdog(ctx, a.Addrs())
 	defer stopWatchdog()
 

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/agent/engine/builtin"
@@ -30,13 +32,13 @@ func configure(p *command.Program, c *cli.Context) (cfg config.Config, origins c
 	if path != "" {
 		if file, err = config.ReadFile(path); err != nil && !named && errors.Is(err, fs.ErrPermission) {
 			return cfg, nil, path, command.NewFailure(command.ExitDenied, err,
-				"run the command with sudo; or, to use a node that you own, specify its directory with --data-dir")
+				"run the command with "+hint.Local().Privileged+"; or, to use a node that you own, specify its directory with --data-dir")
 		} else if err != nil {
 			return cfg, nil, path, configFileError(err)
 		}
 	}
 	cfg, origins, err = command.MergeConfig(config.Flags(command.GivenFlags(c)), config.Environment(p.Env), file, config.Defaults(p.Facts))
-	return cfg, origins, path, err
+	return cfg, origins, path, cmp.Or(p.CheckHome(origins), err)
 }
 
 // NodeConfig loads the configuration for commands that work on the local node while its agent is stopped. If it reads a file that
@@ -182,7 +184,10 @@ func fileConfig(p *command.Program, c *cli.Context) (path string, cfg config.Con
 			return path, p.LocalConfig(c), configFileError(err)
 		}
 	}
-	cfg, _, err = command.MergeConfig(config.Flags(command.GivenFlags(c)), config.Environment(p.Env), file, config.Defaults(p.Facts))
+	cfg, origins, err := command.MergeConfig(config.Flags(command.GivenFlags(c)), config.Environment(p.Env), file, config.Defaults(p.Facts))
+	if untrusted := p.CheckHome(origins); untrusted != nil {
+		err = configFileError(untrusted)
+	}
 	return path, cfg, err
 }
 

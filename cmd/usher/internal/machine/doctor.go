@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/doctor/examiner"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -104,7 +105,7 @@ func (h *Host) runDoctor(ctx context.Context, c *cli.Context) (DoctorResult, err
 		return DoctorResult{}, err
 	}
 	if errors.Is(err, fs.ErrPermission) && local && !h.HasToken(c) {
-		return DoctorResult{}, command.NewFailure(command.ExitDenied, err, "run the command with sudo")
+		return DoctorResult{}, command.NewFailure(command.ExitDenied, err, "run the command with "+hint.Local().Privileged)
 	}
 	client, err2 := h.ConnectTo(ctx, c, cfg)
 	if err2 != nil {
@@ -144,7 +145,8 @@ func probeAgent(ctx context.Context, client *api.Client) (bool, error) {
 	case err == nil, errors.As(err, &refused):
 		return true, nil
 	case errors.Is(err, fs.ErrPermission):
-		return false, command.NewFailure(command.ExitDenied, err, "run it as root or as the agent's user: sudo usher ...")
+		return false, command.NewFailure(command.ExitDenied, err,
+			"run it as "+hint.Local().Superuser+" or as the agent's user: "+hint.Local().Sudo+"usher ...")
 	case errors.Is(err, api.ErrUnreachable):
 		return false, nil
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -89,7 +90,7 @@ func (h *Host) PrintNewCluster(c *cli.Context, cfg config.Config, r setup.InitRe
 		ClusterID: r.ClusterID, ClusterName: r.ClusterName, NodeID: string(r.NodeID), NodeName: r.NodeName, ClusterAddr: r.Advertise,
 		DataDir: r.DataDir, AdminToken: r.AdminToken, AdminTokenFile: file, JoinToken: r.JoinToken, JoinUses: r.JoinUses,
 		JoinExpires: r.JoinExpires, RecoveryKey: r.RecoveryKey, Libraries: r.Libraries, ConsoleLink: r.ConsoleLink,
-		JoinCommand: joinLine(r.JoinToken, []string{r.Advertise}, h.isService(c)), HeldTasks: r.Held,
+		JoinCommand: joinLine(hint.For(h.Facts.Windows), r.JoinToken, []string{r.Advertise}, h.isService(c)), HeldTasks: r.Held,
 	}
 	err = h.Emit(c, answer, func(o *output.Printer) { printInitResult(o, h, c, answer) })
 	if err == nil || r.RecoveryKey == "" {
@@ -143,10 +144,7 @@ func printLibrariesToRestore(o *output.Printer, all []setup.Library) {
 	o.Line("\nWhen the nodes are up, check which files are missing:\n\n  usher library status %s", all[0].Name)
 }
 
-// startService is the command that starts the installed service now and at every boot.
-const startService = "systemctl enable --now usher"
-
-// isService reports whether the command line refers to the node that systemd runs on this machine.
+// isService reports whether the command line refers to the node that runs as a service on this machine.
 func (h *Host) isService(c *cli.Context) bool {
 	path, _ := h.ConfigFile(c)
 	if path == "" || path != h.DefaultConfig {
@@ -160,7 +158,7 @@ func (h *Host) isService(c *cli.Context) bool {
 // because the data directory does not store them.
 func (h *Host) startCommand(c *cli.Context) string {
 	if h.isService(c) {
-		return startService
+		return hint.For(h.Facts.Windows).EnableAndStart
 	}
 	var flags []string
 	add := func(name, value string) { flags = append(flags, " --"+name+" "+output.ShellQuote(value)) }

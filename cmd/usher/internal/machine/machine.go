@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/platform"
+	"github.com/ushercluster/usher/cmd/usher/internal/service"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -28,7 +29,7 @@ import (
 func Commands(h *Host) []*cli.Command {
 	return []*cli.Command{
 		h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand(), engineCommand(h.Program), validateCommand(h.Program),
-		h.leaveCommand(),
+		service.Command(h.Program), h.leaveCommand(),
 	}
 }
 
@@ -43,6 +44,7 @@ type Host struct {
 	Node     Node
 	Examiner Examiner
 	Options  agent.Options // only NoDetection, ReloadDelay and LogBudget are used, which a build with the lab tag sets
+	service  *service.Link // nil unless the agent runs as a Windows service
 }
 
 // NewHost returns a host for the real machine.

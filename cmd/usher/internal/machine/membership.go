@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -151,27 +152,28 @@ func (h *Host) joinTokenCreate(c *command.Call) error {
 		if c.CLI.Bool("quiet") {
 			return
 		}
-		service := h.isService(c.CLI)
+		service, shell := h.isService(c.CLI), hint.For(h.Facts.Windows)
 		o.Line("\nThe token is valid for %s and expires %s. On the new machine, run:\n", output.Plural(t.Uses, "machine"),
 			c.RelativeTime(t.Expires))
-		o.Line("  %s", joinLine(t.Token, t.Contacts, service))
+		o.Line("  %s", joinLine(shell, t.Token, t.Contacts, service))
 		if !service {
-			o.Line("\nIf usher is installed there as a service, run usher join ADDRESS as root instead, then %s.", startService)
+			o.Line("\nIf usher is installed there as a service, run usher join ADDRESS as %s instead, then %s.", shell.Superuser,
+				shell.EnableAndStart)
 		}
 	})
 }
 
 // joinLine returns the command that joins a machine and starts it, as a service or in the foreground. The token is passed in the
 // environment, because process lists show arguments.
-func joinLine(token string, contacts []string, service bool) string {
-	line, flag, then := "USHER_JOIN_TOKEN="+token+" usher agent", " --join ", ""
+func joinLine(shell hint.Table, token string, contacts []string, service bool) string {
+	line, flag, then := "usher agent", " --join ", ""
 	if service {
-		line, flag, then = "USHER_JOIN_TOKEN="+token+" usher join", " ", " && "+startService
+		line, flag, then = "usher join", " ", fmt.Sprintf(shell.ThenF, shell.EnableAndStart)
 	}
 	for _, c := range contacts {
 		line += flag + output.ShellQuote(c)
 	}
-	return line + then
+	return fmt.Sprintf(shell.SetEnvF, "USHER_JOIN_TOKEN", token) + line + then
 }
 
 func joinTokenList(c *command.Call) error {

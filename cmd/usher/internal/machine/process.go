@@ -12,13 +12,15 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/ipc"
 )
 
 // notifier reports the agent's state to systemd: see sd_notify(3). Without a service manager it
 // does nothing.
 type notifier struct {
 	conn     net.Conn
-	watchdog time.Duration // systemd's time limit between reports; 0: none
+	windows  func(state string) // reports to the Windows service manager; may be nil
+	watchdog time.Duration      // systemd's time limit between reports; 0: none
 }
 
 func newNotifier(env func(string) (string, bool)) (*notifier, error) {
@@ -41,6 +43,9 @@ func newNotifier(env func(string) (string, bool)) (*notifier, error) {
 
 // send sends one state. Errors are ignored: the service manager's own timeouts apply then.
 func (n *notifier) send(state string) {
+	if n.windows != nil {
+		n.windows(state)
+	}
 	if n.conn != nil {
 		_, _ = n.conn.Write([]byte(state))
 	}
@@ -85,7 +90,7 @@ func agentResponds(ctx context.Context, socket string, timeout time.Duration) bo
 	if socket == "" {
 		return true
 	}
-	client, err := api.NewClient(api.ClientConfig{Address: "unix:" + socket})
+	client, err := api.NewClient(api.ClientConfig{Address: ipc.Address(socket)})
 	if err != nil {
 		return true
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/charset"
+	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/files"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qlikview"
@@ -134,7 +135,7 @@ func mustBeAdmin(c *command.Call) error {
 	}
 	if !fsm.Role(who.Role).Includes(fsm.RoleAdmin) {
 		return command.NewFailure(command.ExitDenied, fmt.Errorf("this command requires the role admin, but you have the role %s",
-			who.Role), "use sudo on a node, or an admin's token")
+			who.Role), "use "+hint.Local().Privileged+" on a node, or an admin's token")
 	}
 	return nil
 }

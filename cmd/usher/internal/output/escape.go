@@ -9,6 +9,8 @@ import (
 	"unicode"
 
 	"golang.org/x/text/width"
+
+	"github.com/ushercluster/usher/agent/base/hint"
 )
 
 // The zero-width joiner and non-joiner control whether adjacent characters combine, as in family emoji and Persian words.
@@ -61,7 +63,7 @@ func columnsOf(s string) int {
 	return n
 }
 
-// ShellQuote quotes s as one word for any POSIX shell.
+// ShellQuote quotes s as one word for any POSIX shell or, on Windows, for PowerShell.
 func ShellQuote(s string) string {
 	plain := s != "" && strings.IndexFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("_-./:@%+,=", r)
@@ -69,7 +71,7 @@ func ShellQuote(s string) string {
 	if plain {
 		return s
 	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return "'" + strings.ReplaceAll(s, "'", hint.Local().Apostrophe) + "'"
 }
 
 // WriteSpreadsheet writes rows as CSV (RFC 4180) that is safe to open in a spreadsheet. It escapes formulas. If the text is not

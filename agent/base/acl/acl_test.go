@@ -1,0 +1,96 @@
+package acl
+
+import (
+	"crypto/sha1"
+	"encoding/binary"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const users, stranger = "S-1-5-32-545", "S-1-5-21-1-2-3-1001"
+
+func TestServiceSID(t *testing.T) {
+	for name, want := range map[string]string{
+		"USHER":            Service,
+		"TRUSTEDINSTALLER": "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464", // well known, so it checks the derivation
+	} {
+		sum, got := sha1.Sum([]byte(strings.Join(strings.Split(name, ""), "\x00")+"\x00")), "S-1-5-80" //nolint:gosec // Windows's choice
+		for word := range slices.Chunk(sum[:], 4) {
+			got += fmt.Sprint("-", binary.LittleEndian.Uint32(word))
+		}
+		if got != want {
+			t.Errorf("%s: %s, want %s", name, got, want)
+		}
+	}
+}
+
+func TestWhoHasAccess(t *testing.T) {
+	for name, c := range map[string]struct {
+		entry                 Entry
+		other, public, writes bool
+	}{
+		"service":                      {Entry{Service, FullControl}, false, false, false},
+		"creator":                      {Entry{"S-1-3-0", FullControl}, false, false, false},
+		"one account":                  {Entry{stranger, FullControl}, true, false, false},
+		"users read":                   {Entry{users, ReadAndExecute}, true, true, false},
+		"users add, as in ProgramData": {Entry{users, 0x116}, true, true, true},
+		"generic read":                 {Entry{everyone, 0x80000000}, true, true, false},
+		"generic all":                  {Entry{"S-1-5-11", 0x10000000}, true, true, true},
+		"domain users change the list": {Entry{"S-1-5-21-1-2-3-513", 0x40000}, true, true, true},
+		"users only traverse":          {Entry{users, 0x1200a0}, false, false, false},
+	} {
+		l := List{Administrators, []Entry{c.entry, {System, FullControl}, c.entry}}
+		if (len(l.Others()) == 1) != c.other || (len(l.Public(AnyAccess)) == 1) != c.public || (len(l.Public(AnyWrite)) == 1) != c.writes {
+			t.Errorf("%s: others %v, public %v, writers %v", name, l.Others(), l.Public(AnyAccess), l.Public(AnyWrite))
+		}
+	}
+}
+
+func TestDescriptor(t *testing.T) {
+	want := "O:S-1-5-32-544D:PAI(A;OICI;0x1200a9;;;" + Service + ")(A;OICI;0x1f01ff;;;S-1-5-18)(A;OICI;0x1f01ff;;;S-1-5-32-544)"
+	if got := sddl(Administrators, "OICI", []Entry{{Service, ReadAndExecute}}); got != want {
+		t.Errorf("got %s\nwant %s", got, want)
+	}
+}
+
+func TestCheckOwner(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "usher.yaml"), nil, 0o600))
+	open := List{Administrators, []Entry{{users, Modify}}}
+	for name, c := range map[string]struct {
+		dir       List
+		fileOwner string
+		err       error
+		ok        bool
+	}{
+		"missing":                         {err: fs.ErrNotExist, ok: true},
+		"unreadable":                      {err: fs.ErrPermission},
+		"no owner":                        {},
+		"created by a user":               {dir: List{Owner: stranger}, fileOwner: System},
+		"open":                            {dir: open, fileOwner: System, ok: true},
+		"open, with a user's file":        {dir: open, fileOwner: stranger},
+		"closed, with an operator's file": {dir: List{Owner: System}, fileOwner: stranger, ok: true},
+	} {
+		err := checkOwner(dir, func(path string) (List, error) {
+			if path == dir {
+				return c.dir, c.err
+			}
+			return List{Owner: c.fileOwner}, nil
+		})
+		if (err == nil) != c.ok {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

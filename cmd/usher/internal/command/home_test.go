@@ -1,0 +1,22 @@
+package command
+
+import (
+	"errors"
+	"io/fs"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/node/config"
+)
+
+func TestUntrustedHomeIsNotUsed(t *testing.T) {
+	for problem, code := range map[error]int{fs.ErrPermission: ExitDenied, errors.New("it belongs to a user"): ExitPermanent} {
+		p := &Program{DefaultConfig: t.TempDir()}
+		p.useHome(t.TempDir(), problem)
+		if p.InstalledConfig() != "" || p.Explain(p.CheckHome(nil)).Code != code {
+			t.Errorf("%v: reads %q, %v", problem, p.InstalledConfig(), p.CheckHome(nil))
+		}
+		if err := p.CheckHome(config.Origins{"data_dir": "--data-dir"}); err != nil {
+			t.Errorf("a node elsewhere: %v", err)
+		}
+	}
+}

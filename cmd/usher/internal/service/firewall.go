@@ -1,0 +1,57 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+)
+
+// The rules, as netsh selects them.
+const (
+	doorRule    = "name=usher-door"
+	clusterRule = "name=usher-cluster"
+)
+
+// parsePeers validates --cluster-from and returns a list for netsh. PowerShell may turn the commas in an argument into spaces.
+func parsePeers(values []string) (string, error) {
+	peers := strings.Fields(strings.ReplaceAll(strings.Join(values, " "), ",", " "))
+	for _, p := range peers {
+		if _, err := netip.ParsePrefix(p); err != nil && net.ParseIP(p) == nil {
+			return "", command.Usage("write it like 10.0.0.12 or 10.0.0.0/24", "--cluster-from %q is not an IP address or network", p)
+		}
+	}
+	return strings.Join(peers, ","), nil
+}
+
+// openPorts allows connections to the listeners. An existing rule is updated, so that it keeps the operator's restrictions.
+func (in *installer) openPorts(ctx context.Context, rule, peers string, listeners ...string) error {
+	var ports []string
+	for _, l := range listeners {
+		if host, port, err := net.SplitHostPort(l); err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback() {
+			ports = append(ports, port)
+		}
+	}
+	if len(ports) == 0 {
+		return nil
+	}
+	list := strings.Join(ports, ",")
+	values := []string{"protocol=TCP", "localport=" + list}
+	if peers != "" {
+		values = append(values, "remoteip="+peers)
+	}
+	verb := []string{"set", "rule", rule, "new"}
+	if in.sys.firewall(ctx, "show", "rule", rule) != nil {
+		if rule == clusterRule && peers == "" {
+			return fmt.Errorf("the firewall may block other nodes: open port %s with usher service install --cluster-from NETWORK", list)
+		}
+		verb = []string{"add", "rule", rule, "dir=in", "action=allow", "service=" + Name}
+	}
+	if err := in.sys.firewall(ctx, append(verb, values...)...); err != nil {
+		return fmt.Errorf("open TCP port %s in the firewall yourself: %w", list, err)
+	}
+	return nil
+}

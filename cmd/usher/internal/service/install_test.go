@@ -1,0 +1,207 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/ushercluster/usher/agent/base/acl"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/agent/node/pki"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+)
+
+// machine is a fake Windows that records what is done to it.
+type machine struct {
+	*commandtest.Fixture
+	root, path, calls     string
+	rules                 map[string]bool
+	startErr, firewallErr error
+}
+
+func newMachine(t *testing.T) *machine {
+	t.Helper()
+	m := &machine{Fixture: commandtest.NewFixture(t), root: commandtest.ShortTempDir(t), path: `%SystemRoot%`, rules: map[string]bool{}}
+	m.Facts.Home = filepath.Join(m.root, "home")
+	m.DefaultConfig = filepath.Join(m.Facts.Home, "usher.yaml")
+	m.Executable = m.put(t, "download/usher.exe", "v1")
+	m.Tree = func() []*cli.Command {
+		return []*cli.Command{commandFor(m.Program, func() (system, error) { return m, nil })}
+	}
+	return m
+}
+
+func (m *machine) put(t *testing.T, name, text string) string {
+	t.Helper()
+	return commandtest.PutFile(t, filepath.Join(m.root, name), text, 0o600)
+}
+
+func (m *machine) read(name string) string {
+	b, _ := os.ReadFile(filepath.Join(m.root, name))
+	return string(b)
+}
+
+// expect runs usher service and looks for texts in the calls and the output. Those that begin with ! must be absent.
+func (m *machine) expect(t *testing.T, line string, code int, texts ...string) {
+	t.Helper()
+	m.calls = ""
+	got, out, stderr := m.Do(strings.Fields("service " + line)...)
+	all := m.calls + "\n" + out + stderr
+	for _, text := range texts {
+		if text, absent := strings.CutPrefix(text, "!"); got != code || strings.Contains(all, text) == absent {
+			t.Fatalf("%s: exit %d, looking for %q:\n%s", line, got, text, all)
+		}
+	}
+}
+
+func (m *machine) call(words ...string) error {
+	m.calls += "<" + strings.TrimSpace(strings.Join(words, " ")) + ">"
+	return nil
+}
+
+func (m *machine) Close() error         { return nil }
+func (m *machine) programFiles() string { return filepath.Join(m.root, "Program Files") }
+func (m *machine) register(_, account, password string) error {
+	return m.call("register", account, password)
+}
+func (m *machine) unregister() error                       { return m.call("unregister") }
+func (m *machine) start(context.Context) error             { return cmp.Or(m.call("start"), m.startErr) }
+func (m *machine) stop(context.Context) error              { return m.call("stop") }
+func (m *machine) editPath(edit func(string) string) error { m.path = edit(m.path); return nil }
+
+func (m *machine) protect(dir string, mask uint32) error {
+	right := map[uint32]string{acl.FullControl: "write", acl.ReadAndExecute: "read"}[mask]
+	return cmp.Or(m.call(right, filepath.Base(dir)), os.MkdirAll(dir, 0o700))
+}
+
+func (m *machine) firewall(_ context.Context, args ...string) error {
+	if args[0] != "add" && !m.rules[args[2]] {
+		return fs.ErrNotExist
+	}
+	m.rules[args[2]] = args[0] != "delete"
+	return cmp.Or(m.call(args...), m.firewallErr)
+}
+
+func TestInstallUpgradeRemove(t *testing.T) {
+	m := newMachine(t)
+	m.Vars["USHER_DOOR"] = ":1" // the service will not see this
+	m.expect(t, "install", 0, "<read home><write data><write logs><write libraries><register>", "--cluster-from", "!<start>",
+		"<add rule name=usher-door dir=in action=allow service=usher protocol=TCP localport=8080><stop>")
+	m.expect(t, "install --cluster-from 10.0.0.0/24,fd00::1", 0, "localport=14747 remoteip=10.0.0.0/24,fd00::1>")
+
+	m.put(t, "home/data/"+datadir.Certificate, "node")
+	m.put(t, "home/usher.yaml", "door: {listen: ':81'}")
+	m.put(t, "download/usher.exe", "v2")
+	m.expect(t, "install", 0, "<set rule name=usher-door new protocol=TCP localport=81>", "localport=14747><stop><start>",
+		"!<add", "!warning", "!libraries>")
+	if got := m.read("Program Files/usher/usher.exe"); got != "v2" || strings.Count(m.path, ";") != 1 {
+		t.Errorf("program %q, PATH %q", got, m.path)
+	}
+	m.Executable = filepath.Join(m.programFiles(), "usher", "usher.exe")
+	m.expect(t, "install --no-start --no-firewall", 0, "<register><stop>\n")
+
+	m.expect(t, "uninstall", 0, "<stop><unregister><delete rule name=usher-door><delete rule name=usher-cluster>")
+	m.expect(t, "uninstall", 0, "!warning")
+	if m.path != `%SystemRoot%` || !config.HasNode(m.Facts.ServiceData()) {
+		t.Errorf("the node is gone, or PATH is %q", m.path)
+	}
+}
+
+func TestMistakesLeaveTheServiceRunning(t *testing.T) {
+	m := newMachine(t)
+	for line, want := range map[string]string{
+		"--cluster-from bi2": "not an IP address", `--account CORP\bi`: "needs a password", "--password-file -": "not needed",
+		`--account CORP\bi --password-file -`: "holds no password",
+	} {
+		m.expect(t, "install "+line, command.ExitUsage, want, "!<")
+	}
+	m.put(t, "home/usher.yaml", "dor: 1")
+	m.expect(t, "install", command.ExitFailed, "usher.yaml:1", "!<stop>")
+	for _, dir := range []string{"relative", m.root} {
+		m.put(t, "home/usher.yaml", "data_dir: "+dir)
+		m.expect(t, "install", command.ExitPermanent, "<read home>\n")
+	}
+	m.HomeErr = errors.New("it belongs to a user")
+	m.expect(t, "install", command.ExitFailed, "!<")
+}
+
+func TestFailuresDuringInstall(t *testing.T) {
+	m := newMachine(t)
+	m.put(t, "home/data/"+datadir.Certificate, "node")
+	m.firewallErr = errors.New("the firewall is off")
+	m.expect(t, "install", 0, "open TCP port 8080", "is running")
+	m.startErr = errors.New("logon failure")
+	m.expect(t, "install", command.ExitFailed, "logon failure")
+	m.startErr, m.Executable = nil, m.Executable+".gone"
+	m.expect(t, "install", command.ExitFailed, "<stop><start>")
+	if m.read("Program Files/usher/usher.exe") != "v1" {
+		t.Error("the old program is lost")
+	}
+}
+
+func TestAccounts(t *testing.T) {
+	m := newMachine(t)
+	m.expect(t, `install --account CORP\bi$`, 0, `<register CORP\bi$>`)
+	for _, file := range []string{" ä", "\ufeff ä\n", "\xff\xfe \x00\xe4\x00\r\x00\n\x00"} {
+		m.Stdin = strings.NewReader(file)
+		m.expect(t, `install --account CORP\bi --password-file -`, 0, `<register CORP\bi  ä>`)
+	}
+}
+
+func TestOldNodeMoves(t *testing.T) {
+	m := newMachine(t)
+	m.Facts.UserDir, m.Facts.UserNode = m.root, true
+	m.put(t, "usher/login.json", "login")
+	m.put(t, "usher/"+datadir.NodeKey, "key")
+	dir, err := pki.OpenDir(filepath.Dir(m.put(t, "usher/"+datadir.Certificate, "node")))
+	must(t, err)
+	m.expect(t, "install", 0, "--yes moves it", "!<start>")
+	lock, err := dir.Lock()
+	must(t, err)
+	m.expect(t, "install --yes", 0, "was not moved", "!<start>")
+	must(t, lock.Close())
+	m.expect(t, "install --yes", 0, "<write data><stop><start>")
+	if config.HasNode(dir.Path()) || m.read("usher/login.json") != "login" {
+		t.Error("the node exists twice, or the login has moved")
+	}
+}
+
+func TestIsProtected(t *testing.T) {
+	service, backup := acl.Entry{SID: acl.Service, Mask: acl.FullControl}, acl.Entry{SID: "S-1-5-21-1-2-3-1001", Mask: acl.Modify}
+	for i, l := range []acl.List{
+		{Owner: acl.Administrators, Entries: []acl.Entry{service, backup}},
+		{Owner: acl.Administrators, Entries: []acl.Entry{backup}},
+		{Owner: acl.Administrators, Entries: []acl.Entry{service, {SID: "S-1-5-32-545", Mask: acl.ReadAndExecute}}},
+		{Owner: backup.SID, Entries: []acl.Entry{service}},
+	} {
+		if isProtected(l, acl.FullControl) != (i == 0) || isProtected(l, acl.ReadAndExecute) {
+			t.Errorf("wrong result for %v", l)
+		}
+	}
+}
+
+func FuzzParsePeers(f *testing.F) {
+	f.Add("10.0.0.1, fd00::/8")
+	f.Add("fe80::1%a=b")
+	f.Fuzz(func(t *testing.T, text string) {
+		if list, _ := parsePeers([]string{text}); strings.Trim(list, "0123456789abcdefABCDEF.:/,") != "" {
+			t.Errorf("netsh would get %q", list)
+		}
+	})
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,71 @@
+package service
+
+import (
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/windows"
+	"golang.org/x/sys/windows/registry"
+	"golang.org/x/sys/windows/svc"
+	"golang.org/x/sys/windows/svc/mgr"
+
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+)
+
+// TestMain lets the test binary act as a service, which stops with code 78 when it is told to reload.
+func TestMain(m *testing.M) {
+	if !slices.Contains(os.Args, "--service") {
+		os.Exit(m.Run())
+	}
+	_ = Run(func(l Link) (int, string) {
+		l.Notify("READY=1")
+		if <-l.Signals == syscall.SIGHUP {
+			return command.ExitPermanent, "reloaded"
+		}
+		return 0, ""
+	})
+}
+
+func TestServiceManager(t *testing.T) {
+	if windows.NewLazySystemDLL("ntdll.dll").NewProc("wine_get_version").Find() != nil {
+		t.Skip("registers a service, so it runs only under Wine")
+	}
+	m, err := mgr.Connect()
+	must(t, err)
+	w := windowsSystem{manager: m, name: "usher-test"}
+	defer w.Close()
+	self, err := os.Executable()
+	must(t, err)
+	must(t, w.stop(t.Context()))
+	must(t, w.register(`C:\old.exe`, `NT AUTHORITY\NetworkService`, ""))
+	must(t, w.register(self, "", ""))
+	if w.register(self, `CORP\unknown`, "secret") == nil {
+		t.Error("accepted an unknown account")
+	}
+	key, err := registry.OpenKey(registry.LOCAL_MACHINE, `SYSTEM\CurrentControlSet\Services\usher-test`, registry.QUERY_VALUE)
+	must(t, err)
+	for name, want := range map[string]string{"ObjectName": `NT AUTHORITY\NetworkService`, "ImagePath": `"` + self + `" agent --service`} {
+		if got, _, err := key.GetStringValue(name); got != want {
+			t.Errorf("%s is %s, %v", name, got, err)
+		}
+	}
+	must(t, key.Close())
+
+	must(t, w.start(t.Context()))
+	must(t, w.with(func(s *mgr.Service) error {
+		_, err := s.Control(svc.ParamChange)
+		must(t, err)
+		must(t, poll(t.Context(), s, func(s svc.State) (bool, error) { return s == svc.Stopped, nil }))
+		status, err := s.Query()
+		if status.ServiceSpecificExitCode != command.ExitPermanent {
+			t.Errorf("after paramchange: %+v", status)
+		}
+		return err
+	}))
+	must(t, w.start(t.Context()))
+	must(t, w.stop(t.Context()))
+	must(t, w.unregister())
+	must(t, w.unregister())
+}

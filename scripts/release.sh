@@ -16,6 +16,7 @@ Builds the last commit, ignoring uncommitted changes, and writes to DIR (default
   usher-OS-ARCH     a static binary for each platform, or only for --target
 and for Linux:
   usher_VERSION_ARCH.deb, usher-VERSION.ARCH.rpm    packages
+  usher-image.tar                                   an OCI image for all architectures
   usher-linux-ARCH.tar.gz                           the binary with the scripts that install it, and the unit
 and for Windows:
   usher-windows-ARCH.zip     the binary and the licenses
@@ -85,6 +86,7 @@ checkout() {
 same_everywhere() {
   go mod download
   go -C scripts/package mod download
+  go -C scripts/image mod download
   GOMODCACHE=$(go env GOMODCACHE) GOCACHE=$(go env GOCACHE)
   export GOMODCACHE GOCACHE GOENV=off GOFLAGS=-mod=readonly GOWORK=off
   export CGO_ENABLED=0 GOAMD64=v1 GOARM64=v8.0 GOFIPS140=off
@@ -99,18 +101,27 @@ build() {
   [ "${1%/*}" != windows ] || sign "$to"
 }
 
-# stage copies a package's files, except the binary, into $work/stage/usher. Shell completions are the same on every
-# platform, so a native build generates them.
+# stage copies a package's files, except the binary, into $work/stage/usher. Shell completions and man pages are the
+# same on every platform, so a native build generates them.
 stage() {
   local to=$work/stage/usher shell
-  mkdir -p "$to/completions"
+  mkdir -p "$to/completions" "$to/man"
   go build -trimpath -buildvcs=false -ldflags='-s -w' -o "$work/native" ./cmd/usher
   for shell in bash fish; do "$work/native" completion "$shell" >"$to/completions/$shell"; done
   cp scripts/package/zsh "$to/completions/zsh"
+  "$work/native" docs --man "$to/man"
+  gzip -9 --no-name "$to"/man/*
   mkdir "$to/scripts"
   cp -p scripts/{install,provision,lib}.sh scripts/usher.service "$to/scripts"
   cp LICENSE docs/licenses.md "$to"
   go -C scripts/package build -trimpath -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
+}
+
+# image BINARY... builds the container image, unless the release has no Linux binary.
+image() {
+  [ -f "$1" ] || return 0
+  go -C scripts/image build -trimpath -o "$work/image" .
+  "$work/image" -version "$(go version -m "$1" | awk '$1 == "mod" { print $3 }')" -time "$time" "$@" >"$work/packages/usher-image.tar"
 }
 
 # pack ARCH builds the archive and the packages for a Linux binary.
@@ -153,6 +164,7 @@ main() {
     fi
     if [ "${target%/*}" = linux ]; then pack "${target#*/}"; fi
   done
+  image "$work"/out/usher-linux-*
   find "$work/packages" -type f -exec mv -t "$work/out" {} +
   mv "$work/usher.cdx.json" "$work/out"
   (cd "$work/out" && sha256sum -- * >"$work/SHA256SUMS")

@@ -15,6 +15,8 @@ race          ci   the default tests of the concurrent core under the race detec
 upgrade       ci   a rolling upgrade from the last release, and data that the first release stored
 smoke         ci   a demo of three processes, one of which is killed and restarted
 deployment    all  the systemd unit and its sandbox, the Vagrantfile, install.sh and provision.sh
+systemd       all  the .deb package under a real systemd: install, reload, crash and restart
+containers    all  three copies of the image form a cluster with the arguments in compose.yaml
 lab           all  real agents under faults, address changes, bursts and rolling restarts
 proxies       all  nginx, HAProxy, Caddy, and Traefik or a stand-in for it, in front of the doors
 applications  all  Jupyter and Shiny behind the doors
@@ -171,6 +173,10 @@ step_deployment() {
   with 'linux root namespaces strace systemd-analyze setpriv ip' ./scripts/sandbox.sh
 }
 
+step_systemd() { with 'linux root namespaces checkout debootstrap dpkg ip' ./scripts/systemd.sh; }
+
+step_containers() { with 'linux root namespaces ip skopeo umoci ruby curl' ./scripts/containers.sh; }
+
 step_lab() {
   ./scripts/lab.sh addresses
   ./scripts/lab.sh burst
@@ -211,6 +217,7 @@ step_install() {
     gcc libc6-dev shellcheck                            # race, lint
     chromium slapd krb5-kdc krb5-admin-server krb5-user # tests
     ruby systemd strace                                 # deployment
+    skopeo umoci procps                                 # containers
     nftables iproute2 e2fsprogs util-linux mount        # lab
     nginx haproxy caddy                                 # proxies
     curl nghttp2-client python3-grpcio libnss3-tools    # clients

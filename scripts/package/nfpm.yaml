@@ -23,6 +23,7 @@ contents:
   - {src: scripts/lib.sh, dst: /usr/share/usher/lib.sh, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/usher/copyright, file_info: {mode: 0644}}
   - {src: licenses.md, dst: /usr/share/doc/usher/licenses.md, file_info: {mode: 0644}}
+  - {src: "man/*.1.gz", dst: /usr/share/man/man1/, file_info: {mode: 0644}}
   - {src: completions/bash, dst: /usr/share/bash-completion/completions/usher, file_info: {mode: 0644}}
   - {src: completions/fish, dst: /usr/share/fish/vendor_completions.d/usher.fish, file_info: {mode: 0644}}
   - {src: completions/zsh, dst: /usr/share/zsh/vendor-completions/_usher, file_info: {mode: 0644}, packager: deb}

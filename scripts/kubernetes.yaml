@@ -1,0 +1,94 @@
+# Three nodes that form a cluster from the Secret usher-cluster. See docs/containers.md.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: usher}
+spec:
+  replicas: 3
+  serviceName: usher-nodes
+  podManagementPolicy: Parallel # usher-0 waits for the others before it creates the cluster
+  minReadySeconds: 15 # lets a restarted node catch up before the next one stops
+  selector:
+    matchLabels: {app: usher}
+  template:
+    metadata:
+      labels: {app: usher}
+    spec:
+      terminationGracePeriodSeconds: 60 # longer than stop.timeout
+      automountServiceAccountToken: false
+      enableServiceLinks: false # they would add variables that begin with USHER_
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch # otherwise each start opens the keys to the group, which the agent refuses
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: usher}
+      containers:
+        - name: usher
+          image: usher:local
+          args:
+            - agent
+            - --cluster-secret-file=/run/secrets/usher/cluster.secret
+            - --bootstrap=usher-0
+            - --join=usher-0.usher-nodes
+            - --join=usher-1.usher-nodes
+            - --join=usher-2.usher-nodes
+            - --engine=builtin
+            - --documents=library:documents
+          env:
+            - name: USHER_ADVERTISE
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+          ports:
+            - {name: door, containerPort: 8080}
+            - {name: cluster, containerPort: 14747}
+          readinessProbe:
+            httpGet: {path: /usher/status, port: door}
+            periodSeconds: 2
+          resources:
+            requests: {cpu: 250m, memory: 256Mi}
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/usher}
+            - {name: secret, mountPath: /run/secrets/usher, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: secret, secret: {secretName: usher-cluster}}
+        - {name: tmp, emptyDir: {}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: usher-nodes}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true # nodes must find each other to become ready
+  selector: {app: usher}
+  ports: [{name: cluster, port: 14747}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: usher}
+spec:
+  selector: {app: usher}
+  ports: [{name: door, port: 80, targetPort: door}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: usher}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: usher}

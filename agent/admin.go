@@ -23,8 +23,6 @@ import (
 	"github.com/ushercluster/usher/agent/base/ipc"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/base/scrub"
-	"github.com/ushercluster/usher/agent/cluster/member"
-	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
@@ -74,14 +72,16 @@ func serveAdmin(ctx context.Context, s *admin.Server, l listeners, port *transpo
 	return g.stop()
 }
 
-// debugPages returns the data sources of the debug endpoints. ring holds the latest log lines and may be nil.
-func debugPages(cfg config.Config, n *node.Node, ring *logs.Ring, e *examiner.Examiner, nodes *member.Dialer) admin.Debug {
+// debugPages returns the data sources of the debug endpoints.
+func (a *Agent) debugPages(e *examiner.Examiner) admin.Debug {
+	cfg, n, ring, nodes := a.cfg, a.node, a.opts.Ring, a.nodes
 	out := admin.Debug{
 		Diagnose: e.Examine,
+		Reload:   a.Reload,
 		Reach:    func(ctx context.Context, id peer.ID) error { _, err := nodes.CheckReachable(ctx, id); return err },
-		Config:   func(w io.Writer) error { return cfg.Print(w, nil) },
+		Config:   func(w io.Writer) error { return a.Config().Print(w, nil) },
 		Machine:  func(ctx context.Context) ([]byte, error) { return probe.Describe(ctx, cfg.DataDir) },
-		Scrub:    func(text []byte) []byte { return newScrubber(cfg, n.View()).Bytes(text) },
+		Scrub:    func(text []byte) []byte { return newScrubber(a.Config(), n.View()).Bytes(text) },
 	}
 	if ring != nil {
 		out.Logs = ring.Lines
@@ -183,6 +183,7 @@ const maxSecret = 64 << 10
 // only to build a scrub.Scrubber.
 func SecretsOf(cfg config.Config) [][]byte {
 	paths := append([]string{cfg.Engine.SecretFile, cfg.API.TLSKey, cfg.Cluster.JoinTokenFile}, cfg.Door.TLSKeys...)
+	paths = append(paths, cfg.Cluster.SecretFile)
 	paths = append(paths, datadir.Secrets(cfg.DataDir)...)
 	var out [][]byte
 	for _, path := range paths {

@@ -47,6 +47,8 @@ type Options struct {
 	Processes process.System
 	// Interfaces lists the machine's network interfaces; nil is config.Interfaces.
 	Interfaces func() ([]config.Interface, error)
+	// ReadConfig returns the validated configuration for Reload. If it is nil, the configuration never changes.
+	ReadConfig func() (config.Config, error)
 	// Interrupted reports whether New should stop waiting for an address. It may be nil.
 	Interrupted func() bool
 	// SocketUser returns the name and role of a caller on the admin socket. If it is nil, the operating system is queried.
@@ -79,7 +81,7 @@ func (o *Options) defaults() {
 
 // Agent runs one node. New opens the node's files and listeners; Run builds its components and runs them until it is stopped.
 type Agent struct {
-	cfg      config.Config
+	cfg      config.Config // at startup; see Config
 	opts     Options
 	registry *prometheus.Registry
 	node     *node.Node
@@ -99,6 +101,9 @@ type Agent struct {
 	listeners   listeners
 	engines     *localEngines
 	runner      *run.Runner
+
+	effective atomic.Pointer[config.Config]
+	reloads   chan chan<- reloadResult // requests for serveReloads
 
 	running  atomic.Pointer[running] // nil until Run has built the components
 	teardown teardown
@@ -130,7 +135,12 @@ type Addrs struct {
 // up to 30 s for addresses that the machine does not have yet.
 func New(cfg config.Config, o Options) (*Agent, error) {
 	o.defaults()
+	if o.ReadConfig == nil {
+		o.ReadConfig = func() (config.Config, error) { return cfg, nil }
+	}
 	a := &Agent{cfg: cfg, opts: o, registry: prometheus.NewRegistry(), ready: make(chan struct{}), stopping: make(chan struct{})}
+	a.reloads = make(chan chan<- reloadResult)
+	a.effective.Store(&cfg)
 	if err := a.open(context.Background()); err != nil {
 		ranBefore := a.guard != nil && a.guard.Boot.Number > 0
 		return nil, errors.Join(retryable(err, ranBefore), a.teardown.unwind(nil))

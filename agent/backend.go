@@ -41,7 +41,7 @@ type backend struct {
 	door       *door.Door
 	load       *loadReporter
 	newcomers  newcomers
-	engines    []*engine.Engine
+	engines    func() []*engine.Engine
 	joins      *member.JoinHandler
 	calls      *rpc.Client
 	snapshot   snapshot.Source
@@ -100,7 +100,7 @@ func (b *backend) Local() rpc.Local {
 	if l := b.load.last.Load(); l != nil {
 		load = *l
 	}
-	for _, e := range b.engines {
+	for _, e := range b.engines() {
 		st := e.Status()
 		le := rpc.LocalEngine{
 			Name: e.Name(), URL: e.Config().URL.String(), Health: st.Health, Since: st.Since, Error: st.Err, Documents: []string{},

@@ -100,7 +100,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 	}
 	r.projection = projection.New(projection.Config{
 		Node: n, Gossip: r.gossip, Leader: r.store.Leader, Port: a.port, Egress: a.egress, Vault: a.vault, Ring: r.cookieKeys,
-		PassRing: r.passKeys, Engines: a.engines.engines, Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
+		PassRing: r.passKeys, Engines: a.engines.all(), Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
 		AwaitBoot: awaitBoot,
 	})
 	r.accesses = audit.New(accessConfig(n, a.cfg.DataDir))
@@ -125,7 +125,7 @@ func (a *Agent) openScheduler(r *running, changed <-chan struct{}) (err error) {
 	n := a.node
 	r.scheduler, err = scheduler.New(scheduler.Config{
 		Self: n.Self, Store: r.store, Peers: r.gossip.Peers, PeersChanged: changed, Run: a.runner.Run, Files: runFiles(r.files),
-		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs(), StopTimeout: runStopTimeout,
+		Rules: r.projection.TaskRules, Slots: a.runner.Slots, Programs: a.runner.Programs, StopTimeout: runStopTimeout,
 		Now: r.store.Now, Log: n.Log, Registerer: a.registry,
 	})
 	return err
@@ -138,11 +138,11 @@ func (a *Agent) buildBackend(r *running) {
 	newcomers := newcomers{Node: n, door: r.door, certs: a.listeners.doorCerts}
 	a.registry.MustRegister(newcomers.gauge(), doorCertificateGauge(a.listeners.doorCerts))
 	r.load = &loadReporter{
-		door: r.door, engines: a.engines.engines, gossip: r.gossip, machine: a.opts.Machine, refused: newcomers.refused,
+		door: r.door, engines: a.engines.all, gossip: r.gossip, machine: a.opts.Machine, refused: newcomers.refused,
 		view: n.View, now: n.Now, certs: a.listeners.doorCerts, changed: make(chan struct{}, 1),
 		unreachable: func() []peer.ID { return r.store.Unreachable(nodes.GossipFailures) },
 	}
-	a.registry.MustRegister(r.load.collectors()...)
+	a.registry.MustRegister(r.load)
 	r.joins = &member.JoinHandler{Node: n, Network: a.opts.Network, Store: r.store, Vault: a.vault, Calls: a.calls, Central: r.central}
 	r.stats = newStatsKeeper(n, r.gossip, a.calls)
 	source := snapshot.Source{Node: n, FSM: r.state, Vault: a.vault, Version: a.opts.Version}
@@ -151,7 +151,7 @@ func (a *Agent) buildBackend(r *running) {
 	r.saver = snapshot.NewSaver(source, saveDir, confirm, a.registry)
 	r.backend = &backend{
 		Node: n, store: r.store, gossip: r.gossip, central: r.central, projection: r.projection, door: r.door, load: r.load,
-		newcomers: newcomers, engines: a.engines.engines, joins: r.joins, calls: a.calls, snapshot: source, addrs: a.Addrs(),
+		newcomers: newcomers, engines: a.engines.all, joins: r.joins, calls: a.calls, snapshot: source, addrs: a.Addrs(),
 		version: a.opts.Version, started: r.started, apiCerts: a.listeners.apiCerts,
 	}
 	r.licenses = &licensecheck.Checker{
@@ -164,8 +164,8 @@ func (a *Agent) buildAdmin(r *running) {
 	n, cfg, o, log, secrets := a.node, a.cfg, a.opts, a.node.Log, a.vault
 	gossip, projected := r.gossip, r.projection
 	exam := examiner.New(examiner.Config{
-		Node: n, Config: cfg, Identity: a.own, Network: o.Network, Advertise: a.advertise, Cluster: r.backend.addrs.Cluster,
-		Door: r.backend.addrs.Door, Store: r.store, Engines: a.engines.engines, Nodes: a.nodes, Calls: a.calls, License: licenseFacts,
+		Node: n, Config: a.Config, Identity: a.own, Network: o.Network, Advertise: a.advertise, Cluster: r.backend.addrs.Cluster,
+		Door: r.backend.addrs.Door, Store: r.store, Engines: a.engines.all, Nodes: a.nodes, Calls: a.calls, License: licenseFacts,
 	})
 	first, err := setup.TakeLink(cfg.DataDir)
 	if err != nil {
@@ -192,7 +192,7 @@ func (a *Agent) buildAdmin(r *running) {
 			return scheduler.Places(v, gossip.Peers(), projected.TaskRules(), n.Now(), t)
 		},
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
-		DescribeSession: r.backend.describeSession, Debug: debugPages(cfg, n, o.Ring, exam, a.nodes), ArchivedAudit: a.archive.Audit,
+		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
 		Console: func(api http.Handler) http.Handler {
 			return console.New(console.Config{API: api, Now: n.Now, ValidateTask: run.Validate})
 		},

@@ -36,12 +36,8 @@ import (
 // doorConfig connects the door to its listeners, the engines, the other doors and the replicated state.
 func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 	n := a.node
-	local := make([]session.Engine, len(a.engines.engines))
-	for i, e := range a.engines.engines {
-		local[i] = e
-	}
 	return door.Config{
-		Self: n.Self, Users: a.listeners.door, Local: local, Redirect: a.listeners.redirect,
+		Self: n.Self, Users: a.listeners.door, Local: a.engines.list().handles(), Redirect: a.listeners.redirect,
 		TLS:           usersTLS.config(),
 		ProxyProtocol: a.cfg.Door.ProxyProtocol, Descriptors: maxOpenFiles(),
 		Peers: door.Peers{

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"time"
 
@@ -44,10 +45,25 @@ type engineOptions struct {
 	processes  process.System
 }
 
-// localEngines holds this node's engines: the external ones that it forwards to, and any built-in ones that it runs itself.
-type localEngines struct {
-	engines  []*engine.Engine
-	builtins []*builtinServer
+// localEngine is an external engine that this node forwards to, or a built-in one that it runs itself.
+type localEngine struct {
+	*engine.Engine
+	spec    engineSpec
+	builtin *builtinServer       // nil for an external engine
+	metrics *prometheus.Registry // separate, so that a replacement can be prepared under the same name
+	handle  *engineHandle        // set by localEngines.commit
+	running *group               // set by start
+}
+
+// engineSpec holds everything in the node's configuration that affects one engine.
+type engineSpec struct {
+	engine.Config
+	roots     *x509.CertPool
+	documents string
+}
+
+func (s engineSpec) equal(o engineSpec) bool {
+	return reflect.DeepEqual(s.Config, o.Config) && s.roots.Equal(o.roots) && s.documents == o.documents
 }
 
 type builtinServer struct {
@@ -56,40 +72,44 @@ type builtinServer struct {
 	http   *http.Server
 }
 
-// openEngines creates the configured engines. It does not start their health checks.
-func openEngines(ctx context.Context, cfg config.Config, o engineOptions) (*localEngines, error) {
-	l := &localEngines{}
+func engineSpecs(cfg config.Config) (specs []engineSpec, err error) {
 	if !cfg.HasEngines() {
-		return l, nil
+		return nil, nil
 	}
 	roots, err := engineRoots(cfg.Engine.CA)
 	if err != nil {
-		return nil, config.Permanent(err)
+		return nil, err
 	}
 	engines, err := engineConfigs(cfg)
-	if err != nil {
-		return nil, config.Permanent(err)
-	}
 	for _, ec := range engines {
-		if ec.Builtin {
-			s, err := openBuiltin(ctx, cfg, o, ec.Name)
-			if err != nil {
-				return nil, errors.Join(err, l.Close())
-			}
-			l.builtins = append(l.builtins, s)
-			ec.URL = &url.URL{Scheme: "http", Host: s.ln.Addr().String()}
-			ec.Health, ec.OwnHealth = engine.Probe{Kind: engine.ProbeHTTP, Path: "/healthz"}, true
+		s := engineSpec{Config: ec, roots: roots}
+		s.API.SecretFile = cfg.Engine.SecretFile
+		if s.Builtin { // it loses its sessions if its spec changes, so leave out what does not affect it
+			s.Health, s.OwnHealth = engine.Probe{Kind: engine.ProbeHTTP, Path: "/healthz"}, true
+			s.roots, s.Process, s.documents = nil, "", cfg.Engine.Documents
 		}
-		ec.API.SecretFile = cfg.Engine.SecretFile
-		e, err := engine.New(ec, engine.Options{
-			Dial: o.dial, Roots: roots, Now: o.node.Now, Log: logs.For(o.node.Log, "engine"), Registerer: o.registerer, Processes: o.processes,
-		})
-		if err != nil {
-			return nil, errors.Join(config.Permanent(err), l.Close())
-		}
-		l.engines = append(l.engines, e)
+		specs = append(specs, s)
 	}
-	return l, nil
+	return specs, err
+}
+
+// openEngine creates an engine. It does not start its health checks.
+func openEngine(ctx context.Context, cfg config.Config, spec engineSpec, o engineOptions) (e *localEngine, err error) {
+	e = &localEngine{spec: spec, metrics: prometheus.NewRegistry()}
+	o.registerer = e.metrics
+	if spec.Builtin {
+		if e.builtin, err = openBuiltin(ctx, cfg, o, spec.Name); err != nil {
+			return nil, err
+		}
+		spec.URL = &url.URL{Scheme: "http", Host: e.builtin.ln.Addr().String()}
+	}
+	e.Engine, err = engine.New(spec.Config, engine.Options{
+		Dial: o.dial, Roots: spec.roots, Now: o.node.Now, Log: logs.For(o.node.Log, "engine"), Registerer: e.metrics, Processes: o.processes,
+	})
+	if err != nil {
+		return nil, errors.Join(config.Permanent(err), e.close())
+	}
+	return e, nil
 }
 
 // maxCAFile limits how many bytes are read from the --engine-ca file.
@@ -174,37 +194,41 @@ func openBuiltin(ctx context.Context, cfg config.Config, o engineOptions, name s
 	}}, nil
 }
 
-// run starts, in g, the engines' health checks and change notifications and the built-in engines.
-func (l *localEngines) run(g *group) {
-	for _, s := range l.builtins {
+// start runs the engine's health checks and change notifications, and a built-in engine itself, until parent stops or e is closed.
+func (e *localEngine) start(parent *group, load *loadReporter) {
+	g := newGroup(parent.ctx)
+	e.running = g
+	if s := e.builtin; s != nil {
 		g.Go("built-in engine", func(ctx context.Context) error {
-			defer context.AfterFunc(ctx, func() { _ = s.close() })() // localEngines.Close reports the error
+			defer context.AfterFunc(ctx, func() { _ = s.close() })() // localEngine.close reports the error
 			if err := s.http.Serve(rawio.Tolerant(s.ln)); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
 			return nil
 		})
 	}
-	for _, e := range l.engines {
-		g.Go("engine "+e.Name(), e.Run)
-		g.Go("changed files for engine "+e.Name(), e.RunChanges)
-	}
+	g.Go("probes", e.Run)
+	g.Go("changed files", e.RunChanges)
+	g.Go("health", func(ctx context.Context) error { return load.watch(ctx, e.Engine) })
+	parent.Go("engine "+e.Name(), func(context.Context) error { <-g.ctx.Done(); return g.stop() })
 }
 
 // filesChanged notifies the engines of changed files in a library. It does not wait for them.
 func (l *localEngines) filesChanged(library, folder string, paths []string) {
-	for _, e := range l.engines {
+	for _, e := range l.list() {
 		e.FilesChanged(engine.FilesChanged{Library: library, Folder: folder, Paths: paths})
 	}
 }
 
-// Close stops the built-in engines and aborts their requests in progress.
-func (l *localEngines) Close() error {
-	var errs []error
-	for _, s := range l.builtins {
-		errs = append(errs, s.close())
+// close stops the engine's goroutines. A built-in engine aborts its requests in progress.
+func (e *localEngine) close() error {
+	if e.running != nil {
+		_ = e.running.stop() // the parent group reports a failure
 	}
-	return errors.Join(errs...)
+	if e.builtin == nil {
+		return nil
+	}
+	return e.builtin.close()
 }
 
 func (s *builtinServer) close() error {
@@ -217,8 +241,9 @@ func (s *builtinServer) close() error {
 
 // names returns the engines' names, sorted.
 func (l *localEngines) names() []string {
-	out := make([]string, len(l.engines))
-	for i, e := range l.engines {
+	list := l.list()
+	out := make([]string, len(list))
+	for i, e := range list {
 		out[i] = e.Name()
 	}
 	slices.Sort(out)

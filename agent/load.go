@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
@@ -29,14 +30,14 @@ const loadEvery = time.Second
 // loadReporter publishes this node's load to the other nodes.
 type loadReporter struct {
 	door    *door.Door
-	engines []*engine.Engine
+	engines func() []*engine.Engine
 	gossip  *membership.Membership
 	machine func() Machine
 	refused func() string // returns why the door refuses all new users, or ""
 	view    func() fsm.View
 	now     func() time.Time
 	minute  stats.Meter
-	gauges  []placement.Gauge // parallel to engines
+	gauges  map[string]*placement.Gauge // by engine name
 
 	unreachable func() []peer.ID // see consensus.Store.Unreachable
 	certs       *certs.Store     // the door's certificate files; nil if there are none
@@ -50,7 +51,6 @@ func (r *loadReporter) run(ctx context.Context) error {
 	t := time.NewTicker(loadEvery)
 	defer t.Stop()
 	var seq uint64
-	r.gauges = make([]placement.Gauge, len(r.engines))
 	m := Machine{Cores: runtime.GOMAXPROCS(0)} // GOMAXPROCS respects a container's CPU limit
 	for {
 		seq++
@@ -90,6 +90,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 	l.Unreachable, l.CertificateEnds = r.unreachable(), r.certs.EndsSoon()
 	v := r.view()
 	names, applications := document.NamesIn(v), v.Applications()
+	engines, gauges := r.engines(), map[string]*placement.Gauge{}
 	for i := range l.Engines {
 		e := &l.Engines[i]
 		if a := fsm.OwnerOf(applications, e.Name); a != nil { // reports name documents without the application prefix
@@ -99,7 +100,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			slices.Sort(e.Documents) // documents opened before the application existed have no prefix, so duplicates are possible
 			e.Documents = slices.Compact(e.Documents)
 		}
-		for k, local := range r.engines {
+		for _, local := range engines {
 			if local.Name() != e.Name {
 				continue
 			}
@@ -111,12 +112,14 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 				}
 			}
 			reserve := int(fsm.PlacementMemoryReserve.In(v.For(fsm.OwnerOf(applications, e.Name))))
-			e.Usage = r.gauges[k].Assess(signalsOf(e.Usage.Work, st, m, reserve), r.now())
+			gauges[e.Name] = cmp.Or(r.gauges[e.Name], new(placement.Gauge))
+			e.Usage = gauges[e.Name].Assess(signalsOf(e.Usage.Work, st, m, reserve), r.now())
 		}
 		if names.IgnoreCase { // engines report names in their original case
 			e.Documents = names.Keys(e.Documents)
 		}
 	}
+	r.gauges = gauges
 	slices.SortFunc(l.Engines, func(a, b peer.EngineLoad) int { return strings.Compare(a.Name, b.Name) })
 	return l
 }
@@ -139,26 +142,30 @@ func signalsOf(work peer.Work, st engine.Status, m Machine, memoryReserve int) p
 	return s
 }
 
-// collectors returns the gauges that show the latest report.
-func (r *loadReporter) collectors() []prometheus.Collector {
-	var out []prometheus.Collector
-	for _, e := range r.engines {
-		gauge := func(name, help string, value func(peer.Usage) float64) prometheus.Collector {
-			return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"engine": e.Name()}}, func() float64 {
-				l, _ := cmp.Or(r.last.Load(), &peer.Load{}).Engine(e.Name())
-				return value(l.Usage)
-			})
+func (*loadReporter) descs() (load, saturated *prometheus.Desc) {
+	return prometheus.NewDesc("usher_engine_load_ratio", "Load of an engine, from 0 to 1.", []string{"engine"}, nil),
+		prometheus.NewDesc("usher_engine_saturated", "1 while an engine is saturated, otherwise 0.", []string{"engine"}, nil)
+}
+
+// Describe implements prometheus.Collector.
+func (r *loadReporter) Describe(ch chan<- *prometheus.Desc) {
+	load, saturated := r.descs()
+	ch <- load
+	ch <- saturated
+}
+
+// Collect implements prometheus.Collector. It shows the latest report.
+func (r *loadReporter) Collect(ch chan<- prometheus.Metric) {
+	load, saturated := r.descs()
+	for _, e := range r.engines() {
+		l, _ := cmp.Or(r.last.Load(), &peer.Load{}).Engine(e.Name())
+		full := 0.0
+		if l.Usage.Saturated {
+			full = 1
 		}
-		out = append(out,
-			gauge("usher_engine_load_ratio", "Load of an engine, from 0 to 1.", func(u peer.Usage) float64 { return float64(u.Permille()) / 1000 }),
-			gauge("usher_engine_saturated", "1 while an engine is saturated, otherwise 0.", func(u peer.Usage) float64 {
-				if u.Saturated {
-					return 1
-				}
-				return 0
-			}))
+		ch <- prometheus.MustNewConstMetric(load, prometheus.GaugeValue, float64(l.Usage.Permille())/1000, e.Name())
+		ch <- prometheus.MustNewConstMetric(saturated, prometheus.GaugeValue, full, e.Name())
 	}
-	return out
 }
 
 // Machine is the load of the whole machine.
@@ -190,7 +197,7 @@ func systemLoad() Machine {
 		m.CPUPermille = min(max(int(p[0]*10), 0), 1000)
 	}
 	if v, err := mem.VirtualMemory(); err == nil {
-		m.MemFreeBytes, m.MemTotalBytes = v.Available, v.Total
+		m.MemFreeBytes, m.MemTotalBytes = process.ContainerMemory(v.Available, v.Total)
 	}
 	return m
 }

@@ -174,15 +174,17 @@ func (a *Agent) openClusterPort(ctx context.Context, addresses *addressWaiter) e
 func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	n, cfg, o := a.node, a.cfg, a.opts
 	a.egress = egress.New(o.Network)
-	a.engines, err = openEngines(ctx, cfg, engineOptions{
+	a.engines = &localEngines{options: engineOptions{
 		node: n, network: o.Network, dial: a.egress.DialContext, delay: o.ReloadDelay, registerer: a.registry, processes: o.Processes,
-	})
+	}}
+	engines, err := a.engines.prepare(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	a.teardown.push("engines", a.engines.Close)
+	a.engines.commit(engines)
+	a.teardown.push("engines", func() error { return a.engines.list().close() })
 	a.runner, err = run.Open(run.Config{
-		Node: n, Vault: a.vault, Engines: a.engines.engines, Programs: cfg.Programs, Cores: o.Machine().Cores,
+		Node: n, Vault: a.vault, Engines: a.engines.all(), Programs: cfg.Programs, Cores: o.Machine().Cores,
 		Calls: a.egress.Transport(nil), Outputs: filepath.Join(cfg.DataDir, datadir.Outputs),
 	})
 	return err

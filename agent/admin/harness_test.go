@@ -149,6 +149,9 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 // fakeDebug provides fixed diagnostic data.
 func fakeDebug() cluster.Debug {
 	return cluster.Debug{
+		Reload: func(context.Context) (api.ConfigReload, error) {
+			return api.ConfigReload{Applied: []string{"engines"}, NeedsRestart: []string{}}, nil
+		},
 		Diagnose: func(context.Context) ([]api.Line, error) {
 			return []api.Line{{Check: "clock", Verdict: api.VerdictFailed, Seen: "an hour off", Next: "set it"}}, nil
 		},

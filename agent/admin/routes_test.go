@@ -455,6 +455,7 @@ func accessTable() map[string]accessRule {
 		"GET /v1/sign-in/links/{code}":  {open: true}, // The code is the credential.
 		"POST /v1/sign-in/links/{code}": {open: true}, // The code is the credential.
 
+		"POST /v1/reload":          {role: admins},
 		"POST /v1/doctor":          {role: operators},
 		"GET /v1/debug/config":     {role: admins, local: true},
 		"GET /v1/debug/machine":    {role: admins, local: true},

@@ -228,6 +228,7 @@ func (n *Node) Start() {
 		},
 		SocketUser:  func(net.Conn) (string, fsm.Role, error) { return "root", fsm.RoleAdmin, nil },
 		ReloadDelay: n.Delay, Ring: n.Ring, AccessOut: n.Access, Now: n.Now, Processes: n.Processes,
+		ReadConfig: func() (config.Config, error) { return n.Config, nil },
 	})
 	if err != nil {
 		n.c.T.Fatal(err)

@@ -81,7 +81,7 @@ func (d *Door) tryFastPath(c *serve.Conn, r *request) (done bool, f *session.Fai
 	d.metrics.inFlight.Inc()
 	defer d.metrics.inFlight.Dec()
 	if x.node == d.cfg.Self {
-		if !x.enter(b.Session, d.owner.Engines[b.Engine.Name()], r.client.addr) {
+		if !x.enter(b.Session, d.owner.Engines()[b.Engine.Name()], r.client.addr) {
 			return false, nil
 		}
 		defer x.leave()
@@ -128,7 +128,7 @@ func (d *Door) tryAgentFastPath(c *serve.Conn, r *request) (done bool, f *sessio
 	x := d.newFastPath(c, r)
 	defer x.free()
 	x.binding.Session = id
-	if !x.enter(id, d.owner.Engines[string(r.claim.engine)], session.ClientAddr{Text: r.claim.client}) {
+	if !x.enter(id, d.owner.Engines()[string(r.claim.engine)], session.ClientAddr{Text: r.claim.client}) {
 		return false, nil
 	}
 	defer x.leave()

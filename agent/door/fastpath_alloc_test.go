@@ -431,7 +431,7 @@ func BenchmarkRegulars(b *testing.B) {
 					r := d.readUser(all[i].conn, &q)
 					x := d.newFastPath(nil, r)
 					t, ok := d.bound(r)
-					if x.binding = t; !ok || !x.enter(t.Session, d.owner.Engines["app"], r.client.addr) {
+					if x.binding = t; !ok || !x.enter(t.Session, d.owner.Engines()["app"], r.client.addr) {
 						b.Fatalf("%+v does not take the fast path: %+v", r, r.refused)
 					}
 					out = x.headToEngine(out[:0])

@@ -139,7 +139,9 @@ func (c engineCounts) Collect(ch chan<- prometheus.Metric) {
 	for _, l := range c.d.Loads() {
 		ch <- prometheus.MustNewConstMetric(sessions, prometheus.GaugeValue, float64(l.Sessions), l.Name)
 		ch <- prometheus.MustNewConstMetric(inFlight, prometheus.GaugeValue, float64(l.InFlight), l.Name)
-		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(c.d.owner.Engines[l.Name].Served()), l.Name)
+	}
+	for name, e := range c.d.owner.Engines() {
+		ch <- prometheus.MustNewConstMetric(requests, prometheus.CounterValue, float64(e.Served()), name)
 	}
 }
 
@@ -191,7 +193,7 @@ func (c circuitStates) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c circuitStates) Collect(ch chan<- prometheus.Metric) {
 	open, opens := c.descs()
-	for name := range c.d.owner.Engines {
+	for name := range c.d.owner.Engines() {
 		st, v := c.d.Circuit(name), 0.0
 		if st.State != circuit.Closed {
 			v = 1

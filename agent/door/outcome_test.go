@@ -114,7 +114,7 @@ func TestRequestsOfSessions(t *testing.T) {
 		defer b.leaveConnections()
 		read := func() (ofSession, ofEngine uint64) {
 			synctest.Wait()
-			return owner.door.Sessions(nil)[0].Requests, owner.door.owner.Engines["app"].Served()
+			return owner.door.Sessions(nil)[0].Requests, owner.door.owner.Engines()["app"].Served()
 		}
 		dropped := false
 		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {

@@ -60,7 +60,7 @@ func TestQuestionsTravelTogether(t *testing.T) {
 		if n := calls() - before; n > 5 || most() > maxCalls {
 			t.Errorf("100 questions took %d calls, %d at once", n, most())
 		}
-		e := s.nodes[1].door.owner.Engines["app"]
+		e := s.nodes[1].door.owner.Engines()["app"]
 		if e.Reservations() != 100 {
 			t.Errorf("%d places are kept for 100 sessions", e.Reservations())
 		}

@@ -248,7 +248,7 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	bubble(t, 3, func(s *site) {
 		kept := func() (n int) {
 			for _, nd := range s.nodes {
-				for _, e := range nd.door.owner.Engines {
+				for _, e := range nd.door.owner.Engines() {
 					n += e.Reservations()
 				}
 			}

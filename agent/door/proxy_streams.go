@@ -378,7 +378,7 @@ func (s *Settings) all() []*Settings {
 func (d *Door) endResponses(now time.Time) {
 	d.owner.EndOverdue(now)
 	if d.sockets.isClosing() {
-		for _, e := range d.owner.Engines {
+		for _, e := range d.owner.Engines() {
 			e.Pool.End(func(_ uint64, stream bool) bool { return stream })
 		}
 		// Also end the streams from remote engines to this door's users.

@@ -152,7 +152,7 @@ func (d *Door) readAgent(c *clientConn, q *http1.Request) *request {
 	}
 	r.claim.read(r)
 	if r.set.applications != nil {
-		if e := d.owner.Engines[string(r.claim.engine)]; e != nil {
+		if e := d.owner.Engines()[string(r.claim.engine)]; e != nil {
 			r.set = r.set.OfEngine(e.Name())
 		} else if r.claim.via != nil { // the request will be relayed to the engine's owner
 			r.set = r.set.OfEngine(string(r.claim.engine))

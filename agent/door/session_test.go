@@ -140,7 +140,7 @@ func TestAdmission(t *testing.T) {
 			t.Errorf("asked: %+v", asked)
 		}
 		for _, nd := range s.nodes {
-			for _, e := range nd.door.owner.Engines {
+			for _, e := range nd.door.owner.Engines() {
 				if e.Reservations() > 0 && e.ID == asked[0].Engine {
 					t.Error("the refused session's place is still kept")
 				}

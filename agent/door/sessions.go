@@ -60,7 +60,7 @@ func (d *Door) Users() int { return d.owner.Users() }
 
 // Circuit returns the status of a local engine's circuit breaker.
 func (d *Door) Circuit(engine string) circuit.Status {
-	e := d.owner.Engines[engine]
+	e := d.owner.Engines()[engine]
 	if e == nil {
 		return circuit.Status{State: circuit.Closed}
 	}

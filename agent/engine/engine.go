@@ -137,6 +137,21 @@ func New(cfg Config, o Options) (*Engine, error) {
 	return e, nil
 }
 
+// Inherit takes over the health and the queued notifications of an Engine for the same server, so that replacing old does not turn
+// users away until the first probe. Call it before Run.
+func (e *Engine) Inherit(old *Engine) {
+	for c, ok := old.changeQueue.take(); ok; c, ok = old.changeQueue.take() {
+		e.FilesChanged(c)
+	}
+	old.mu.Lock()
+	state := old.state
+	old.mu.Unlock()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.state = state
+	e.metrics.health(state.health)
+}
+
 // Name is the engine's name on its node.
 func (e *Engine) Name() string { return e.cfg.Name }
 

@@ -73,7 +73,7 @@ func (p *Projection) applyEgress(v fsm.View) {
 	p.userKeys.Reload()
 	p.services.CloseIdleConnections()
 	for _, e := range p.engines {
-		about := "engine " + e.Name() + " forbidden"
+		about := noticeForbidden(e)
 		if err := p.egress.Check(e.Config().URL.Hostname()); err != nil {
 			p.Log.Warn().Err(err).Str(logs.Engine, e.Name()).Msg("an engine's address is forbidden for outgoing connections")
 			p.Notices.Keep(about, "engine "+e.Name()+" cannot be used: "+err.Error(), p.Now())

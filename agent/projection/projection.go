@@ -105,7 +105,8 @@ type Projection struct {
 	current   atomic.Bool   // the directory and settings are up to date
 	opened    chan struct{} // closed when current is set
 
-	inputs inputs // after the first refresh, only Run uses this
+	refreshing sync.Mutex // guards inputs and engines
+	inputs     inputs
 }
 
 // inputs records what the settings and rules were last derived from, to detect changes. Rows of the state are immutable, so
@@ -194,8 +195,10 @@ func (p *Projection) Run(ctx context.Context) error {
 	changed, stop := p.gossip.Subscribe()
 	defer stop()
 	for burst := time.Now(); ; {
+		p.refreshing.Lock()
 		v := p.View()
 		p.refresh(v)
+		p.refreshing.Unlock()
 		rest := time.Now()
 		select {
 		case <-v.Newer():
@@ -214,6 +217,19 @@ func (p *Projection) Run(ctx context.Context) error {
 		}
 	}
 }
+
+// SetEngines replaces Config.Engines, and applies the cluster's settings to them before it returns.
+func (p *Projection) SetEngines(all []*engine.Engine) {
+	p.refreshing.Lock()
+	defer p.refreshing.Unlock()
+	for _, e := range p.engines {
+		p.Notices.Clear(noticeForbidden(e))
+	}
+	p.engines, p.inputs.applied, p.inputs.egress = all, false, nil
+	p.refresh(p.View())
+}
+
+func noticeForbidden(e *engine.Engine) string { return "engine " + e.Name() + " forbidden" }
 
 func (p *Projection) refresh(v fsm.View) {
 	if v.Cluster() == nil {

@@ -138,9 +138,10 @@ func (c *cluster) close() {
 func (m *member) start() {
 	m.c.t.Helper()
 	m.reg = prometheus.NewRegistry()
+	programs := m.programs
 	s, err := New(Config{
 		Self: m.id, Store: m, Run: m.run, Log: zerolog.Nop(), Peers: m.c.peers, PeersChanged: m.changed,
-		Registerer: m.reg, Programs: m.programs, Now: func() time.Time { return time.Now().Add(m.ahead) },
+		Registerer: m.reg, Programs: func() []string { return programs }, Now: func() time.Time { return time.Now().Add(m.ahead) },
 		Files: func(_ context.Context, j Job) (FileChanges, error) {
 			if m.files == nil {
 				return nil, nil

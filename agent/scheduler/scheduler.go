@@ -66,7 +66,7 @@ type Config struct {
 
 	// Programs lists the programs that this node offers. The node does not start a job for any other program, which the leader may
 	// assign before it learns that the list has changed.
-	Programs []string
+	Programs func() []string // nil means none
 
 	// Slots is how many jobs this node runs at a time unless the setting scheduler.parallel says otherwise; zero: one.
 	Slots int

@@ -120,7 +120,7 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 	if why, since := pauseOfAll(v); pauseHolds(t, o, why != "", since) && v.Cluster().FeatureLevel >= levelPauses {
 		return false
 	}
-	return t.Program == "" || slices.Contains(w.cfg.Programs, t.Program)
+	return t.Program == "" || w.cfg.Programs != nil && slices.Contains(w.cfg.Programs(), t.Program)
 }
 
 // forgetEnded removes jobs that have ended and whose attempts are over in the view. It returns how many are

@@ -92,6 +92,9 @@ func TestHangupStopsOnlyAnAgentWithATerminal(t *testing.T) {
 				f.Signal <- syscall.SIGHUP
 				time.Sleep(24 * time.Hour)
 			}
+			if got := f.machine.runs.Reloads.Load(); !terminal && got != 3 {
+				t.Errorf("%d reloads after 3 signals", got)
+			}
 			if stopped := len(code) > 0; stopped != terminal {
 				t.Fatalf("with terminal %v: stopped %v", terminal, stopped)
 			}

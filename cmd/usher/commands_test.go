@@ -83,6 +83,7 @@ func commandLines(imports string) []commandLine {
 		{"status-day", []string{"status", "--day"}},
 		{"node-show-day", []string{"node", "show", "bi-1", "--day"}},
 		{"node-log", []string{"node", "log", "bi-1", "--level", "warn", "--since", "2h", "--search", "probe", "--lines", "50"}},
+		{"node-reload", []string{"node", "reload"}},
 		{"node-doctor", []string{"node", "doctor", "bi-1"}},
 		{"node-drain-engine", []string{"node", "drain", "bi-1", "--engine", "shiny", "--reason", "upgrade"}},
 		{"node-drain-engine-detach", []string{"node", "drain", "bi-1", "--engine", "shiny", "--detach"}},

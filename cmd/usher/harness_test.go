@@ -162,6 +162,7 @@ type fakeMachine struct {
 	err     error // returned by every call
 	joined  []setup.JoinOptions
 	cfg     config.Config
+	options agent.Options
 	runs    *commandtest.Agent
 	held    int // the number of purges that fail because an agent is still running
 	joining func(context.Context) error
@@ -192,8 +193,8 @@ func (m *fakeMachine) Join(ctx context.Context, cfg config.Config, o setup.JoinO
 	return pki.JoinAnswer{ClusterID: "c", ClusterName: "prod", NodeName: cfg.Node.Name, Contacts: []string{"10.0.0.1:14747"}}, m.err
 }
 
-func (m *fakeMachine) Open(cfg config.Config, _ agent.Options) (machine.RunningAgent, error) {
-	m.cfg = cfg
+func (m *fakeMachine) Open(cfg config.Config, o agent.Options) (machine.RunningAgent, error) {
+	m.cfg, m.options = cfg, o
 	if m.err != nil {
 		return nil, m.err
 	}
@@ -402,6 +403,7 @@ func (a *fakeAPI) fillNode() {
 		AnswerP50: []int{0, 12, -1, 20}, AnswerP95: []int{0, 40, -1, 84}, CPU: []int{20, 100, -1, 380}, Memory: []int{300, 300, -1, 610}, Running: []int{0, 1, -1, 0}, Failed: []int{0, 0, -1, 1}, Nodes: []int{3, 3, -1, 2}}
 	day.Absences = []api.Absence{{Node: api.Ref{ID: "bbbbbbbbbbbbbbbb", Name: "bi-1"}, From: commandtest.Ago(3 * time.Hour), Until: commandtest.Ago(3*time.Hour - 40*time.Second)}}
 	a.on("GET /v1/figures", day)
+	a.on("POST /v1/reload", api.ConfigReload{Applied: []string{"engines", "programs"}, NeedsRestart: []string{"door.listen"}})
 	a.on("GET /v1/nodes/bi-1/log", api.NodeLog{Node: ref(id1, "bi-1"), Before: 7, Lines: []api.LogLine{
 		{At: commandtest.Ago(time.Hour), Level: "warn", Message: "engine refused a probe", Fields: map[string]string{"engine": "shiny", "error": "connection refused\x1b[2J"}},
 	}})

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"syscall"
 
 	"github.com/urfave/cli/v2"
 
@@ -35,7 +36,13 @@ func main() {
 	p := systemHost(signals)
 	p.Umask = umask
 	// Unlike signal.Ignore, a handler is not inherited by the programs that tasks start.
-	p.Catch = func(sig os.Signal) { signal.Notify(make(chan os.Signal, 1), sig) }
+	p.Catch = func(sig os.Signal) {
+		if sig == syscall.SIGHUP { // a daemon reloads on it, also under nohup
+			signal.Notify(signals, sig)
+			return
+		}
+		signal.Notify(make(chan os.Signal, 1), sig)
+	}
 	os.Exit(p.Run(os.Args[1:]))
 }
 

@@ -30,6 +30,8 @@ type Debug struct {
 	Reach func(ctx context.Context, id peer.ID) error
 	// Config writes the effective configuration, without secrets.
 	Config func(w io.Writer) error
+	// Reload reads the node's configuration again and applies it.
+	Reload func(ctx context.Context) (api.ConfigReload, error)
 	// Machine describes the process and its machine as JSON.
 	Machine func(ctx context.Context) ([]byte, error)
 	// Logs returns the last lines of the log, oldest first, and how many came before them.
@@ -41,6 +43,8 @@ type Debug struct {
 
 func (h *handlers) doctorRoutes() []rest.Route {
 	return []rest.Route{
+		rest.ActionRoute(http.MethodPost, "/v1/reload", fsm.RoleAdmin, "Apply the changes in this node's configuration file",
+			h.reloadConfig, rest.WithOptionalBody),
 		rest.ActionRoute(http.MethodPost, "/v1/doctor", fsm.RoleOperator, "Check this node, its machine and its connections to other nodes",
 			h.runDoctor, rest.WithOptionalBody),
 		rest.ActionRoute(http.MethodPost, "/v1/nodes/{id}/doctor", fsm.RoleOperator,
@@ -89,6 +93,17 @@ func (h *handlers) debugConfig(c *rest.Call) {
 		return
 	}
 	h.sendScrubbed(c, "application/yaml", b.Bytes())
+}
+
+func (h *handlers) reloadConfig(c *rest.Call, _ api.Nothing) (api.ConfigReload, error) {
+	c.SetView(c.Backend().View())
+	ctx := c.BoundedContext()
+	out, err := h.Debug.Reload(ctx)
+	if err != nil && ctx.Err() == nil {
+		return out, rest.Invalid("the configuration was not reloaded: "+string(h.Debug.Scrub([]byte(err.Error()))),
+			"correct it and reload again; until then the previous configuration stays in effect")
+	}
+	return out, err
 }
 
 func (h *handlers) debugMachine(c *rest.Call) {

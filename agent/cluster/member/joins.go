@@ -3,6 +3,8 @@ package member
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -75,6 +77,35 @@ func (j *JoinHandler) AdmitForwarded(ctx context.Context, r pki.JoinRequest, via
 		return pki.JoinAnswer{}, joinError(consensus.ErrNotLeader)
 	}
 	return j.Admit(ctx, r, viaAddr(via))
+}
+
+// enrollTokenLife is how long a machine has to use the token that it got for the cluster secret.
+const enrollTokenLife = 10 * time.Minute
+
+// Enroll creates a single-use join token for a machine that has the cluster secret. The secret in a node's configuration has the
+// authority of a user of its socket, and appears as one in the audit log. It never replaces a node, whose disk may merely be unmounted.
+func (j *JoinHandler) Enroll(ctx context.Context, e pki.Enrollment) (pki.JoinToken, *pki.JoinError) {
+	view, err := j.Store.Read(ctx)
+	if err != nil {
+		return pki.JoinToken{}, joinError(err)
+	}
+	if n := view.FindNode(e.Name); n != nil && n.Name == e.Name && n.ID != e.NodeID {
+		return pki.JoinToken{}, &pki.JoinError{Code: pki.JoinNameTaken, Message: "the cluster already has a node named " + n.Name,
+			Next: "restore its data directory, or run usher node remove " + n.Name + " on another node"}
+	}
+	token, err := pki.NewJoinToken(rand.Reader, sha256.Sum256(view.Cluster().Roots[0]))
+	if err != nil {
+		return pki.JoinToken{}, joinError(err)
+	}
+	hash := token.Hash()
+	_, err = j.Store.Apply(ctx, fsm.Proposal{
+		Actor:   fsm.Actor{Kind: fsm.ActorLocal, ID: "cluster-secret", Via: j.Self},
+		Command: &fsm.CreateJoinToken{ID: token.ID(), Hash: hash[:], Uses: 1, Expires: fsm.StampOf(j.Store.Now().Add(enrollTokenLife))},
+	})
+	if err != nil {
+		return pki.JoinToken{}, joinError(err)
+	}
+	return token, nil
 }
 
 // viaAddr stands in for the source address of a forwarded join request. It names the forwarding node.

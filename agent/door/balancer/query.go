@@ -197,7 +197,7 @@ func (lb *Balancer) serveQuery(from peer.ID, q Query) (queryResponse, error) {
 		return out, nil
 	}
 	if name := q.Engines[0]; q.Key {
-		out.Refuses = !lb.cfg.Owner.IsOn(id, lb.cfg.Owner.Engines[name]) &&
+		out.Refuses = !lb.cfg.Owner.IsOn(id, lb.cfg.Owner.Engines()[name]) &&
 			!lb.cfg.Owner.Offer(id, name, placement.Load{}, session.Querier{Door: from, Since: q.Since, Busy: q.Busy}).OK
 		return out, nil
 	}

@@ -110,14 +110,18 @@ func (o *Owner) interrupt(r *Session, open []Socket, requests int) {
 // DropDead drops the sessions of engines that have been dead for engine.fail_after, whose users are
 // now sent elsewhere. It ends their WebSockets and event streams.
 func (o *Owner) DropDead() {
-	var over []Socket
-	for _, e := range o.Engines {
+	for _, e := range o.Engines() {
 		if f := o.dead(e); f != nil && f.DeadFor >= o.cfg.Limits(e.Name()).FailAfter {
-			over = append(over, o.table.Drop(e)...)
-			// A stopping engine may keep its streams open, and a sign-out could no longer find them.
-			e.Pool.End(func(_ uint64, stream bool) bool { return stream })
+			o.Evict(e)
 		}
 	}
+}
+
+// Evict drops the sessions of an engine, so that they can continue elsewhere, and ends their WebSockets and event streams.
+func (o *Owner) Evict(e *LocalEngine) {
+	over := o.table.Drop(e)
+	// A stopping engine may keep its streams open, and a sign-out could no longer find them.
+	e.Pool.End(func(_ uint64, stream bool) bool { return stream })
 	CloseSockets(over, CloseServiceRestart)
 }
 
@@ -167,7 +171,7 @@ func (o *Owner) endStreams(of []ID) {
 		return
 	}
 	sessions := tags(of)
-	for _, e := range o.Engines {
+	for _, e := range o.Engines() {
 		e.Pool.End(func(session uint64, stream bool) bool { return stream && sessions[session] })
 	}
 }

@@ -67,8 +67,8 @@ func (o *Owner) Has(id ID) bool {
 // Loads returns the load of each local engine, sorted by name. Permille is -1 and Usage has only Work, because the owner does not
 // know the other signals. A closed session counts until its last request has ended, so that a drain waits for it.
 func (o *Owner) Loads() []peer.EngineLoad {
-	out := make([]peer.EngineLoad, 0, len(o.Engines))
-	for _, e := range o.Engines {
+	out := make([]peer.EngineLoad, 0, len(o.Engines()))
+	for _, e := range o.Engines() {
 		l := e.load(o.reportedHealth(e), o.cfg.Now().UnixNano())
 		l.Sessions += o.closing.unfinished(e, o.table)
 		out = append(out, l)
@@ -93,7 +93,7 @@ func (o *Owner) Users() int {
 // Count returns the number of sessions on all local engines.
 func (o *Owner) Count() int {
 	n := 0
-	for _, e := range o.Engines {
+	for _, e := range o.Engines() {
 		e.mu.Lock()
 		n += e.sessions
 		e.mu.Unlock()

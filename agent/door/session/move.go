@@ -128,7 +128,7 @@ func (o *Owner) PrepareMove(id ID) (r *Session, c Claim, keyed bool) {
 
 // Take opens a session that an operator is moving here, before any of its requests arrives.
 func (o *Owner) Take(ctx context.Context, c Claim) *Failure {
-	e := o.Engines[c.Engine]
+	e := o.Engines()[c.Engine]
 	if e == nil {
 		return Refuse(RefusedNotHere)
 	}

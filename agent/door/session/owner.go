@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -75,7 +76,7 @@ type Config struct {
 // Owner manages the sessions of the local engines. No other agent counts them. It is safe for concurrent use.
 type Owner struct {
 	*table
-	Engines map[string]*LocalEngine // by name; read-only
+	engines atomic.Pointer[map[string]*LocalEngine]
 
 	cfg     Config
 	closing closingSessions
@@ -83,15 +84,37 @@ type Owner struct {
 
 // NewOwner returns an owner without sessions. The caller must close the engines' pools when it is done.
 func NewOwner(cfg Config) *Owner {
-	o := &Owner{table: newTable(cfg.Over), Engines: map[string]*LocalEngine{}, cfg: cfg}
+	o := &Owner{table: newTable(cfg.Over), cfg: cfg}
 	o.table.signOuts = cfg.SignOuts
-	for _, e := range cfg.Engines {
-		o.Engines[e.Name()] = &LocalEngine{
-			Engine: e, ID: peer.MakeEngineID(cfg.Self, e.Name()), Pool: cfg.NewPool(e),
-			reserved: map[ID]int64{}, documents: map[string]*openDocument{},
+	o.engines.Store(&map[string]*LocalEngine{})
+	o.SetEngines(cfg.Engines)
+	return o
+}
+
+// Engines returns the local engines by name. The caller must not modify the map.
+func (o *Owner) Engines() map[string]*LocalEngine { return *o.engines.Load() }
+
+// SetEngines replaces the local engines. An engine that is equal (==) to a current one keeps its sessions. The caller must evict the
+// removed engines and close their pools. Calls must not overlap.
+func (o *Owner) SetEngines(all []Engine) (removed []*LocalEngine) {
+	before, after := o.Engines(), map[string]*LocalEngine{}
+	for _, e := range all {
+		local := before[e.Name()]
+		if local == nil || local.Engine != e {
+			local = &LocalEngine{
+				Engine: e, ID: peer.MakeEngineID(o.cfg.Self, e.Name()), Pool: o.cfg.NewPool(e),
+				reserved: map[ID]int64{}, documents: map[string]*openDocument{},
+			}
+		}
+		after[e.Name()] = local
+	}
+	o.engines.Store(&after)
+	for name, e := range before {
+		if after[name] != e {
+			removed = append(removed, e)
 		}
 	}
-	return o
+	return removed
 }
 
 // Lease represents one request in progress on a local engine. The caller must end it exactly once.
@@ -160,7 +183,7 @@ func (l *Lease) cancel() {
 // is unknown predates a restart of this agent. It is adopted, because the engine may still have it. If users sign in, only the
 // session's own user can cause that.
 func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
-	e := o.Engines[c.Engine]
+	e := o.Engines()[c.Engine]
 	if e == nil {
 		return nil, Refuse(RefusedNotHere)
 	}
@@ -318,7 +341,7 @@ func (o *Owner) limit(e *LocalEngine) int {
 
 // Describe fills in the live health, state and limit of a local engine. An unknown engine is marked as dead.
 func (o *Owner) Describe(c *placement.Candidate) {
-	e := o.Engines[c.Engine.Name()]
+	e := o.Engines()[c.Engine.Name()]
 	if e == nil {
 		c.Health = peer.Dead
 		return
@@ -339,7 +362,7 @@ type Querier struct {
 // Offer responds to a placement query from any door, including this one. If it accepts the session, it makes a reservation. known
 // is the load in the latest report.
 func (o *Owner) Offer(id ID, name string, known placement.Load, by Querier) placement.Answer {
-	e := o.Engines[name]
+	e := o.Engines()[name]
 	if e == nil {
 		return placement.Answer{Reason: placement.NodeUnknown}
 	}
@@ -373,7 +396,7 @@ func (o *Owner) Offer(id ID, name string, known placement.Load, by Querier) plac
 
 // Release cancels a session's reservation on the named engine.
 func (o *Owner) Release(id ID, name string) {
-	if e := o.Engines[name]; e != nil {
+	if e := o.Engines()[name]; e != nil {
 		e.release(id)
 	}
 }

@@ -41,7 +41,7 @@ func newTestOwner(e *LocalEngine, now func() time.Time) *Owner {
 		Alternatives: func(peer.EngineID, string) Choice { return Choice{} },
 		Now:          now, Wall: now,
 	})
-	o.Engines["app"] = e
+	o.Engines()["app"] = e
 	return o
 }
 
@@ -281,7 +281,7 @@ func TestOpenedMeanwhile(t *testing.T) {
 func TestRefusedMoveBesideOneAgent(t *testing.T) {
 	o := newTestOwner(nil, time.Now)
 	for name, health := range map[string]peer.Health{"y": peer.Healthy, "z": peer.Dead} {
-		o.Engines[name] = &LocalEngine{
+		o.Engines()[name] = &LocalEngine{
 			ID: peer.MakeEngineID("a", name), Engine: &stubEngine{health: health}, reserved: map[ID]int64{}, documents: map[string]*openDocument{},
 		}
 	}
@@ -292,7 +292,7 @@ func TestRefusedMoveBesideOneAgent(t *testing.T) {
 	if f, refused := move("x", "y", 1), move("y", "z", 2); f != nil || refused == nil {
 		t.Fatalf("to an engine that is well: %v, to a dead one: %v", f, refused)
 	}
-	if !o.table.IsOn(ID{1}, o.Engines["y"]) {
+	if !o.table.IsOn(ID{1}, o.Engines()["y"]) {
 		t.Error("the session is gone")
 	}
 }

@@ -43,6 +43,8 @@ type Cluster struct {
 	Advertise     string   // an address, interface or CIDR network, with an optional port; see Advertise
 	Join          []string // host[:port] of members
 	JoinTokenFile string   // "-" is standard input
+	SecretFile    string   // holds the secret with which machines join without a token; "" for none
+	Bootstrap     string   // name of the node that may create the cluster; "" for none
 
 	// ElectionTimeout is Raft's heartbeat, election and lease timeout.
 	ElectionTimeout time.Duration

@@ -17,6 +17,9 @@ import (
 // maxSocketPath fits sockaddr_un on every system: 104 bytes on darwin, with the terminating zero.
 const maxSocketPath = 103
 
+// maxEngines is how many engines the node table accepts for one node.
+const maxEngines = 16
+
 // Validate makes all checks that need no access to the machine, and returns every failure as Problems. Problems.Locate adds where
 // each value came from. Engine URLs are checked later, when the engines are opened.
 func (c Config) Validate() error {
@@ -64,6 +67,13 @@ func (v *validator) cluster(c Cluster) {
 			v.add("cluster.join", "give HOST or HOST:PORT of a cluster node; the default port is "+DefaultClusterPort,
 				"%q is not a valid address", truncate(j))
 		}
+	}
+	switch {
+	case c.Bootstrap == "":
+	case !peer.ValidName(c.Bootstrap):
+		v.add("cluster.bootstrap", "give the name of the first node", "%q is not a valid name", truncate(c.Bootstrap))
+	case c.SecretFile == "" || len(c.Join) == 0:
+		v.add("cluster.bootstrap", "give --cluster-secret-file, and --join for every node", "a cluster secret and join addresses are required")
 	}
 	if c.ElectionTimeout < 50*time.Millisecond || c.ElectionTimeout > time.Minute {
 		v.add("cluster.election_timeout", "use 50ms to 1m, the same on all nodes", "%s is out of range", c.ElectionTimeout)
@@ -137,6 +147,9 @@ func (v *validator) ports(c Config) {
 func (v *validator) engines(c Config) {
 	if len(c.Engines) > 1 && slices.Contains(c.Engines, NoEngine) {
 		v.add("engines", "give either \"none\" or a list of engines", "%q cannot be combined with engines", NoEngine)
+	}
+	if len(c.Engines) > maxEngines {
+		v.add("engines", "move some to another node", "there are %d engines, and the maximum is %d", len(c.Engines), maxEngines)
 	}
 	if slices.Contains(c.Engines, "") {
 		v.add("engines", "give a URL such as http://127.0.0.1:3838", "the URL of an engine is empty")

@@ -301,10 +301,15 @@ const dialBackTimeout = 2 * time.Second
 
 // AnswerDialBack listens on bind and responds to dial-back checks until Close is called.
 func AnswerDialBack(ctx context.Context, nw transport.Network, bind string) (*DialBack, error) {
-	d := &DialBack{Nonce: make([]byte, 16)}
-	if _, err := rand.Read(d.Nonce); err != nil {
+	nonce := make([]byte, 16)
+	if _, err := rand.Read(nonce); err != nil {
 		return nil, err
 	}
+	return answerWith(ctx, nw, bind, nonce)
+}
+
+func answerWith(ctx context.Context, nw transport.Network, bind string, nonce []byte) (*DialBack, error) {
+	d := &DialBack{Nonce: nonce}
 	var err error
 	if d.ln, err = nw.Listen(ctx, "tcp", bind); err != nil {
 		return nil, err

@@ -37,9 +37,13 @@ type JoinHandler struct {
 	License func() (License, error)
 	// OnCompared is called with the outcome after the response has been sent to the other cluster. It must return when ctx ends.
 	OnCompared func(ctx context.Context, ours License, other ClusterClaim, v Verdict)
+	// SecretFile holds the cluster secret. It is read for each enrollment, so that it can be changed. If it is "", all are refused.
+	SecretFile string
+	// Enroll creates a join token for a machine that has proved that it has the cluster secret.
+	Enroll func(ctx context.Context, e Enrollment) (JoinToken, *JoinError)
 }
 
-// ServeJoins handles Join, AskRemoved and CompareLicenses requests on ln, whose connections must use TLS with the cluster port's
+// ServeJoins handles Join, Enroll, AskRemoved and CompareLicenses requests on ln, whose connections must use TLS with the cluster port's
 // certificate. When ctx ends, it closes ln and all connections, waits for their handlers and returns nil. It returns an error if ln
 // fails first. A client that sends no valid frame gets no response.
 func ServeJoins(ctx context.Context, ln net.Listener, handler JoinHandler, log zerolog.Logger) error {
@@ -114,6 +118,10 @@ func (s *joinServer) serve(ctx context.Context, conn net.Conn) {
 		s.compareLicenses(ctx, conn, *o.License, log)
 		return
 	}
+	if o.Enroll != nil {
+		s.reply(conn, s.enroll(ctx, conn, o.enrollFrame, log), log)
+		return
+	}
 	r := o.JoinRequest
 	if bad := r.check(); bad != nil {
 		// The sender is not authenticated, so do not add fields of r to the log.
@@ -167,5 +175,6 @@ func (noAddr) String() string { return "" }
 type firstFrame struct {
 	removedRequest
 	licenseFrame
+	enrollFrame
 	JoinRequest
 }

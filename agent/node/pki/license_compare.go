@@ -303,7 +303,7 @@ func channelBinding(conn net.Conn) ([]byte, error) {
 	}
 	c, ok := conn.(*tls.Conn)
 	if !ok {
-		return nil, fmt.Errorf("compare licenses: %T is not a TLS connection", conn)
+		return nil, fmt.Errorf("channel binding: %T is not a TLS connection", conn)
 	}
 	cs := c.ConnectionState()
 	binding, err := cs.ExportKeyingMaterial("EXPORTER-Channel-Binding", nil, bindingLen)

@@ -23,6 +23,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/engine"
@@ -37,12 +39,14 @@ import (
 // Runner executes task attempts on this node.
 type Runner struct {
 	*node.Node
-	vault    *vault.Vault
+	vault   *vault.Vault
+	calls   *Caller
+	outputs *output.Store
+	turns   sync.Map // a one-slot semaphore per engine and document, which serializes reloads
+
+	mu       sync.Mutex
 	engines  []*engine.Engine
 	programs []Program // sorted by name
-	calls    *Caller
-	outputs  *output.Store
-	turns    sync.Map // a one-slot semaphore per engine and document, which serializes reloads
 
 	// Slots is the number of concurrent runs on this node, unless scheduler.parallel overrides it. It leaves two cores for the
 	// engines' users and the agent.
@@ -67,25 +71,48 @@ func Open(c Config) (*Runner, error) {
 		Slots: min(max(1, c.Cores-2), fsm.MaxSlots),
 	}
 	var err error
-	if r.programs, err = ParsePrograms(c.Programs); err != nil {
-		return nil, config.Permanent(fmt.Errorf("configured programs (--program): %w", err))
+	if r.programs, err = LoadPrograms(c.Programs, r.Log); err != nil {
+		return nil, err
 	}
-	for _, p := range r.programs {
-		if _, err := exec.LookPath(p.Argv[0]); err != nil { // only warn, because it may be installed later
-			r.Log.Warn().Err(err).Str("program", p.Name).Msg("configured program is not executable")
-		}
-	}
-	slices.SortFunc(r.programs, func(a, b Program) int { return strings.Compare(a.Name, b.Name) })
 	if r.outputs, err = output.Open(c.Outputs, output.DefaultKeep); err != nil {
 		return nil, fmt.Errorf("open outputs of runs: %w", err)
 	}
 	return r, nil
 }
 
+// LoadPrograms parses the configured programs and sorts them by name.
+func LoadPrograms(list []string, log zerolog.Logger) ([]Program, error) {
+	programs, err := ParsePrograms(list)
+	if err != nil {
+		return nil, config.Permanent(fmt.Errorf("configured programs (--program): %w", err))
+	}
+	for _, p := range programs {
+		if _, err := exec.LookPath(p.Argv[0]); err != nil { // only warn, because it may be installed later
+			log.Warn().Err(err).Str("program", p.Name).Msg("configured program is not executable")
+		}
+	}
+	slices.SortFunc(programs, func(a, b Program) int { return strings.Compare(a.Name, b.Name) })
+	return programs, nil
+}
+
+// Use replaces the engines and the programs, which must come from LoadPrograms. Runs in progress are not affected.
+func (r *Runner) Use(engines []*engine.Engine, programs []Program) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.engines, r.programs = engines, programs
+}
+
+func (r *Runner) current() ([]*engine.Engine, []Program) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.engines, r.programs
+}
+
 // Programs returns the sorted names of the programs that this node offers.
 func (r *Runner) Programs() []string {
 	var out []string
-	for _, p := range r.programs {
+	_, programs := r.current()
+	for _, p := range programs {
 		out = append(out, p.Name)
 	}
 	return out
@@ -162,7 +189,8 @@ const maxReload = 24 * time.Hour
 // reload makes a local engine reload a document. Reloads of the same document are serialized, because the engine would abort the
 // one with the lower fencing token.
 func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
-	i := slices.IndexFunc(r.engines, func(e *engine.Engine) bool { return e.Name() == j.Engine })
+	engines, _ := r.current()
+	i := slices.IndexFunc(engines, func(e *engine.Engine) bool { return e.Name() == j.Engine })
 	if i < 0 {
 		return scheduler.Outcome{Err: fmt.Errorf("this node has no engine %q", j.Engine)}
 	}
@@ -178,7 +206,7 @@ func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) sch
 	for _, v := range j.Values {
 		values[v.Key] = v.Value
 	}
-	res, err := r.engines[i].Reload(ctx, engine.ReloadRequest{
+	res, err := engines[i].Reload(ctx, engine.ReloadRequest{
 		Document: j.Document, Task: j.Task, Occurrence: j.Due, Attempt: j.Attempt, Fence: j.Fence,
 		TimeoutSeconds: int(min(j.Timeout, maxReload).Seconds()), Values: values, Progress: out,
 	})
@@ -241,7 +269,8 @@ func fillValues(body string, values []fsm.Pair) string {
 
 // program runs the program of a task.
 func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
-	i, ok := slices.BinarySearchFunc(r.programs, j.Program, func(p Program, name string) int { return strings.Compare(p.Name, name) })
+	_, programs := r.current()
+	i, ok := slices.BinarySearchFunc(programs, j.Program, func(p Program, name string) int { return strings.Compare(p.Name, name) })
 	if !ok {
 		return scheduler.Outcome{Err: fmt.Errorf("this node offers no program %q", j.Program)}
 	}
@@ -257,7 +286,7 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 	for _, v := range j.Values {
 		env["USHER_VALUE_"+strings.ToUpper(v.Key)] = v.Value
 	}
-	return outcomeOf(Exec(ctx, r.programs[i], env, out))
+	return outcomeOf(Exec(ctx, programs[i], env, out))
 }
 
 // withTaskTimeout applies the task's attempt timeout to ctx, with a cause that names the timeout.

@@ -48,14 +48,14 @@ type Nodes interface {
 // Config holds the parts of the agent that an Examiner inspects.
 type Config struct {
 	Node      *node.Node
-	Config    config.Config
+	Config    func() config.Config
 	Identity  pki.Node
 	Network   transport.Network
 	Advertise string
 	Cluster   string // listen address of the cluster port
 	Door      string // listen address of the door
 	Store     *consensus.Store
-	Engines   []*engine.Engine
+	Engines   func() []*engine.Engine
 	Nodes     Nodes
 	Calls     *rpc.Client
 	License   func(fsm.View, time.Time) *doctor.License // returns nil if no license is applied or required
@@ -70,7 +70,7 @@ type Examiner struct {
 
 // New returns the examiner of a running agent.
 func New(c Config) *Examiner {
-	return &Examiner{Config: c, machine: &probe.Machine{Dir: c.Config.DataDir}, running: make(chan struct{}, 1)}
+	return &Examiner{Config: c, machine: &probe.Machine{Dir: c.Config().DataDir}, running: make(chan struct{}, 1)}
 }
 
 // Examine runs all checks and returns the report. It fails only if it is canceled or times out while waiting for another
@@ -93,12 +93,12 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	local, cancel := context.WithTimeout(ctx, localTimeout)
 	defer cancel()
 	var all sync.WaitGroup
-	all.Go(func() { f.Certificates = e.machine.Certificates(local, certificateFiles(e.Config.Config)) })
+	all.Go(func() { f.Certificates = e.machine.Certificates(local, certificateFiles(e.Config.Config())) })
 	all.Go(func() { f.Disk = e.machine.Space(local) })
 	all.Go(func() { f.Sync = e.machine.Sync(local) })
 	all.Go(func() { f.Dir = e.machine.Directory(local) })
 	all.Go(func() { f.Memory = probe.Memory(local, os.Getpid()) })
-	all.Go(func() { f.Names = resolveNames(local, e.Network, e.Config.Config) })
+	all.Go(func() { f.Names = resolveNames(local, e.Network, e.Config.Config()) })
 	all.Go(func() { f.Ports = e.ownPorts(local) })
 	v := e.Node.View()
 	f.Address = addressFacts(e.Advertise, nil)
@@ -119,7 +119,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 		all.Go(func() { f.Peers[i] = e.peerFacts(ctx, n) })
 	}
 	all.Wait()
-	if !slices.ContainsFunc(e.Engines, func(o *engine.Engine) bool { return !o.Config().Builtin }) {
+	if !slices.ContainsFunc(e.Engines(), func(o *engine.Engine) bool { return !o.Config().Builtin }) {
 		for i := range f.Libraries {
 			f.Libraries[i].Closed = "" // built-in engines run inside the agent, so they can read the files
 		}
@@ -278,7 +278,7 @@ func versionsOf(v fsm.View) []doctor.Version {
 
 func (e *Examiner) engineFacts() []doctor.Engine {
 	out := []doctor.Engine{}
-	for _, engine := range e.Engines {
+	for _, engine := range e.Engines() {
 		st := engine.Status()
 		url := publicURL(engine.Config().URL)
 		facts := doctor.Engine{

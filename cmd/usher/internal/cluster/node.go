@@ -81,6 +81,12 @@ func nodeCommand(p *command.Program) *cli.Command {
 				Action:      p.Action(command.Exactly(1), nodeDoctor),
 			},
 			{
+				Name: "reload", Usage: "apply the changes in this node's configuration file",
+				Description: "Applies changed engines, programs and certificate paths, and lists the changes that need a restart. An " +
+					"invalid file changes nothing. SIGHUP and systemctl reload do the same.",
+				Action: p.Action(command.Exactly(0), nodeReload),
+			},
+			{
 				Name: "remove", Usage: "remove a node from the cluster permanently", ArgsUsage: "NODE",
 				Description: "The node does not need to be up: you can remove a failed node without --force as long as a majority of " +
 					"the voters is up. Its sessions are lost, and their users get new sessions on other nodes with their next " +
@@ -402,4 +408,20 @@ func nodeDoctor(c *command.Call) error {
 		return command.Failed("follow the next steps above", "%s failed", output.Plural(n, "check"))
 	}
 	return nil
+}
+
+func nodeReload(c *command.Call) error {
+	r, err := command.Invoke(c, c.API.ReloadConfig)
+	if err != nil {
+		return err
+	}
+	return c.Print(r, func(o *output.Printer) {
+		o.Line("configuration reloaded")
+		if len(r.Applied) > 0 {
+			o.Line("applied: %s", strings.Join(r.Applied, ", "))
+		}
+		if len(r.NeedsRestart) > 0 {
+			o.Line("needs a restart: %s", strings.Join(r.NeedsRestart, ", "))
+		}
+	})
 }

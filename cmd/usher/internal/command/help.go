@@ -204,7 +204,11 @@ func indent(text, by string) string {
 func (p *Program) docsCommand() *cli.Command {
 	return &cli.Command{
 		Name: "docs", Usage: "print docs/cli.md", Hidden: true,
-		Action: func(*cli.Context) error {
+		Flags: []cli.Flag{StringFlag("man", "DIR", "write man pages into DIR instead")},
+		Action: func(c *cli.Context) error {
+			if dir := c.String("man"); dir != "" {
+				return p.writeManPages(dir)
+			}
 			_, err := io.WriteString(p.Stdout, p.manual())
 			return err
 		},

@@ -277,14 +277,15 @@ type Daemon struct {
 	log      *logs.Queue // writes to file; both are nil without OpenLog
 	file     *logs.File
 	Drops    logs.Drops
+	Hangups  chan struct{} // holds a value if SIGHUP has arrived since the last receive
 	ended    chan struct{}
 }
 
 // BecomeDaemon returns the program that a long-running command should use from now on. Its output is queued, so that a reader that
-// stalls or exits cannot block it. Without a terminal it also ignores SIGHUP, which then comes from tools such as logrotate. The
+// stalls or exits cannot block it. Without a terminal, SIGHUP requests a reload, so it goes to Hangups instead of Signals. The
 // queues are flushed when the command returns.
 func (p *Program) BecomeDaemon() *Daemon {
-	d := &Daemon{Program: *p, ended: make(chan struct{})}
+	d := &Daemon{Program: *p, Hangups: make(chan struct{}, 1), ended: make(chan struct{})}
 	p.daemon = d
 	p.Survive(syscall.SIGPIPE)
 	d.out, d.err = logs.NewQueue(p.Stdout, &d.Drops), logs.NewQueue(p.Stderr, &d.Drops)
@@ -292,7 +293,7 @@ func (p *Program) BecomeDaemon() *Daemon {
 	if t := p.Terminal; !t.In && !t.Out && !t.Err {
 		// Under nohup the signal is ignored, and programs started by tasks would inherit that. A handler is not inherited.
 		p.Survive(syscall.SIGHUP)
-		d.Signals = withoutHangups(p.Signals, d.ended)
+		d.Signals = divertHangups(p.Signals, d.Hangups, d.ended)
 	}
 	return d
 }
@@ -327,8 +328,8 @@ func (d *Daemon) LogGaps(log zerolog.Logger) {
 	}
 }
 
-// withoutHangups forwards all signals except SIGHUP until ended is closed.
-func withoutHangups(signals <-chan os.Signal, ended <-chan struct{}) <-chan os.Signal {
+// divertHangups reports SIGHUP on hangups and forwards all other signals, until ended is closed.
+func divertHangups(signals <-chan os.Signal, hangups chan<- struct{}, ended <-chan struct{}) <-chan os.Signal {
 	out := make(chan os.Signal, cap(signals))
 	go func() {
 		for {
@@ -336,6 +337,8 @@ func withoutHangups(signals <-chan os.Signal, ended <-chan struct{}) <-chan os.S
 			case sig := <-signals:
 				if sig != syscall.SIGHUP && len(out) < cap(out) {
 					out <- sig
+				} else if sig == syscall.SIGHUP && len(hangups) == 0 {
+					hangups <- struct{}{}
 				}
 			case <-ended:
 				return

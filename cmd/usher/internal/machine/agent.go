@@ -31,8 +31,8 @@ func (h *Host) agentCommand() *cli.Command {
 		Name: "agent", Usage: "run this node's agent",
 		Description: "Every flag can also be set in the configuration file or the environment. Flags override the environment, and " +
 			"the environment overrides the file. If the machine is not a node yet, use --join to join a cluster. SIGTERM and " +
-			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP stops it " +
-			"only if it runs in a terminal.",
+			"SIGINT stop the agent after open requests have finished; a second signal stops it immediately. SIGHUP reloads the " +
+			"configuration, as usher node reload does, but stops an agent that runs in a terminal.",
 		Flags: append(command.ConfigFlags(), command.BoolFlag("print-config",
 			"print the effective configuration with the origin of each value, and exit"), demo,
 			command.BoolFlag("service", "run under the Windows service manager; see usher service install")),
@@ -56,9 +56,8 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if h.Terminal.Err && cfg.Log.File == "" && origins["log.format"] == "" {
-		cfg.Log.Format = string(logs.Console)
-	}
+	cfg.Log.Format = h.agentLogFormat(cfg.Log, origins)
+	unqueued := h.Stdout
 	d := h.BecomeDaemon()
 	h = &Host{&d.Program, h.Node, h.Examiner, h.Options, h.service}
 	ring, names := new(logs.Ring), new(logs.Names)
@@ -80,22 +79,32 @@ func (h *Host) agentRun(c *cli.Context) (err error) {
 	ctx, release := watch.Context(c.Context)
 	defer release()
 	a, err := runInterruptibly(ctx, func() (RunningAgent, error) {
-		if err := h.joinIfNew(ctx, cfg, log); err != nil {
+		if err := h.joinIfNew(ctx, cfg, log, unqueued); err != nil {
 			return nil, err
 		}
 		o := agent.Options{
 			Now: h.Now, Log: log, Level: level, Names: names, Ring: ring, AccessOut: d.Stdout, LogDrops: &d.Drops,
 			NoDetection: h.Options.NoDetection, ReloadDelay: h.Options.ReloadDelay, LogBudget: h.Options.LogBudget,
 			Interrupted: func() bool { return len(h.Signals) > 0 }, // the signal stays queued for serve
+			ReadConfig:  func() (config.Config, error) { return h.rereadConfig(c, file) },
 		}
 		return openWhenUnlocked(ctx, c.String("demo") != "", func() (RunningAgent, error) { return h.Node.Open(cfg, o) })
 	})
 	if err != nil {
 		return err
 	}
+	defer reloadOnHangup(c.Context, a, d.Hangups)()
 	return serve(c.Context, h.Program, a, serveOptions{
 		stop: watch.DemoEnded, stopTimeout: cfg.Stop.Timeout + stopGrace, log: log, service: h.service,
 	})
+}
+
+// agentLogFormat returns the configured format, or by default a readable one if the log goes to a terminal.
+func (h *Host) agentLogFormat(cfg config.Log, origins config.Origins) string {
+	if h.Terminal.Err && cfg.File == "" && origins["log.format"] == "" {
+		return string(logs.Console)
+	}
+	return cfg.Format
 }
 
 func newLogger(p *command.Program, cfg config.Config, to io.Writer, also ...io.Writer) (zerolog.Logger, *logs.Level, error) {
@@ -109,7 +118,7 @@ func newLogger(p *command.Program, cfg config.Config, to io.Writer, also ...io.W
 }
 
 // joinIfNew joins the cluster if the data directory has no node yet.
-func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Logger) error {
+func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Logger, stdout io.Writer) error {
 	has, err := h.Node.HasIdentity(cfg.DataDir)
 	if has || err != nil {
 		return err
@@ -122,6 +131,9 @@ func (h *Host) joinIfNew(ctx context.Context, cfg config.Config, log zerolog.Log
 	if len(cfg.Cluster.Join) == 0 {
 		return command.Permanent("create a cluster with usher init, or join one with usher agent --join HOST",
 			"there is no node in %s", cfg.DataDir)
+	}
+	if cfg.Cluster.SecretFile != "" {
+		return h.joinOrCreate(ctx, cfg, log, stdout)
 	}
 	answer, err := h.join(ctx, cfg, func(line string) { log.Info().Str("progress", line).Msg("joining") })
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -57,6 +58,7 @@ type Node interface {
 	HasIdentity(dataDir string) (bool, error)
 	Init(ctx context.Context, cfg config.Config, clusterName string, now func() time.Time) (setup.InitResult, error)
 	Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error)
+	Discover(ctx context.Context, cfg config.Config, o setup.JoinOptions) (token string, err error)
 	Open(cfg config.Config, o agent.Options) (RunningAgent, error)
 	Restore(ctx context.Context, cfg config.Config, o setup.RestoreOptions) (setup.InitResult, error)
 	Recover(ctx context.Context, cfg config.Config, o setup.RecoverOptions) (setup.Recovery, error)
@@ -68,6 +70,7 @@ type Node interface {
 // RunningAgent is an agent that has been opened. Run blocks until its context is canceled.
 type RunningAgent interface {
 	Run(ctx context.Context) error
+	Reload(ctx context.Context) (api.ConfigReload, error)
 	Ready() <-chan struct{}
 	Stopping() <-chan struct{}
 	ID() peer.ID
@@ -97,6 +100,10 @@ func (systemNode) Init(ctx context.Context, cfg config.Config, clusterName strin
 func (m systemNode) Join(ctx context.Context, cfg config.Config, o setup.JoinOptions) (pki.JoinAnswer, error) {
 	o.Version = m.version
 	return asOwner(cfg.DataDir, func() (pki.JoinAnswer, error) { return setup.Join(ctx, cfg, o) })
+}
+
+func (systemNode) Discover(ctx context.Context, cfg config.Config, o setup.JoinOptions) (string, error) {
+	return asOwner(cfg.DataDir, func() (string, error) { return setup.Discover(ctx, cfg, o) })
 }
 
 func (m systemNode) Open(cfg config.Config, o agent.Options) (RunningAgent, error) {

@@ -11,12 +11,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent"
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -120,6 +122,7 @@ type Agent struct {
 	Started      chan struct{}
 	ReadyChan    chan struct{}
 	StoppingChan chan struct{}
+	Reloads      atomic.Int64
 	Hang         bool
 	Release      chan struct{} // ends a hang
 	Err          error
@@ -133,6 +136,12 @@ func (r *Agent) Run(ctx context.Context) error {
 		<-r.Release
 	}
 	return r.Err
+}
+
+// Reload counts the call.
+func (r *Agent) Reload(context.Context) (api.ConfigReload, error) {
+	r.Reloads.Add(1)
+	return api.ConfigReload{}, nil
 }
 
 // Ready returns ReadyChan.

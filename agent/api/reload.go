@@ -1,0 +1,17 @@
+package api
+
+import (
+	"context"
+	"net/http"
+)
+
+// ConfigReload is the result of reloading a node's configuration. Both lists hold keys of the configuration file.
+type ConfigReload struct {
+	Applied      []string `json:"applied"`       // changed by this reload
+	NeedsRestart []string `json:"needs_restart"` // keep their running values until the agent restarts
+}
+
+// ReloadConfig makes the responding node read its configuration again. If that is invalid, nothing changes. It needs no quorum.
+func (c *Client) ReloadConfig(ctx context.Context, opts ...Option) (ConfigReload, error) {
+	return exchange[ConfigReload](ctx, c, http.MethodPost, "/v1/reload", nil, opts)
+}

@@ -1,0 +1,105 @@
+package clustertest
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/datadir"
+)
+
+const clusterSecret = "0123456789abcdef0123456789abcdef"
+
+func (n *Node) useSecret(text string) {
+	n.Config.Cluster.SecretFile = filepath.Join(n.Config.DataDir, "..", "secret")
+	if err := os.WriteFile(n.Config.Cluster.SecretFile, []byte(text), 0o600); err != nil {
+		n.c.T.Fatal(err)
+	}
+}
+
+// discover returns a join token, "create", or the progress and error of an attempt that got neither.
+func (n *Node) discover(first *Node, peers ...*Node) string {
+	n.Config.Cluster.Bootstrap, n.Config.Cluster.Join = first.Name, nil
+	for _, p := range peers {
+		n.Config.Cluster.Join = append(n.Config.Cluster.Join, p.Host.IP())
+	}
+	ctx, cancel := context.WithTimeout(n.c.T.Context(), 5500*time.Millisecond)
+	defer cancel()
+	var said string
+	token, err := setup.Discover(ctx, n.Config, setup.JoinOptions{Network: n.Host, Progress: func(line string) { said += line + "\n" }})
+	switch {
+	case err != nil:
+		return said + err.Error()
+	case token == "":
+		return "create"
+	}
+	return token
+}
+
+func TestOnlyTheFirstInstanceCreatesACluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, func(n *Node) { n.useSecret(clusterSecret) })
+		first, second, down, used := c.Add(), c.Add(), c.Add(), c.Add()
+		for _, dir := range []string{down.Config.DataDir, filepath.Join(used.Config.DataDir, datadir.Snapshots)} {
+			if err := os.MkdirAll(dir, 0o700); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for name, s := range map[string]struct {
+			bootstrap, creates *Node
+			peers              []*Node
+		}{
+			"all are new":            {first, first, []*Node{first, second}},
+			"a peer is down":         {first, nil, []*Node{first, down, second}},
+			"a peer has old data":    {first, nil, []*Node{first, used}},
+			"the first has old data": {used, nil, []*Node{second}},
+			"a peer has a cluster":   {first, nil, []*Node{first, c.Node(1)}},
+		} {
+			var all sync.WaitGroup
+			for _, n := range []*Node{first, second, used} {
+				all.Go(func() {
+					if got := n.discover(s.bootstrap, s.peers...); (got == "create") != (n == s.creates) {
+						t.Errorf("%s: %s: %s", name, n.Name, got)
+					}
+				})
+			}
+			all.Wait()
+		}
+	})
+}
+
+func TestJoinWithTheClusterSecret(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2, func(n *Node) { n.useSecret(clusterSecret) })
+		n, without := c.Add(), c.Beside(1).Node(1)
+		for _, s := range []struct {
+			secret, name, want string
+			at                 *Node
+		}{
+			{clusterSecret + "x", "n3", "does not have this secret", c.Node(2)},
+			{clusterSecret, "n3", "does not have this secret", without},
+			{"changeme", "n3", "fewer than 32", c.Node(2)},
+			{clusterSecret, "n1", "usher node remove n1", c.Node(2)},
+		} {
+			n.useSecret(s.secret)
+			n.Config.Node.Name = s.name
+			if got := n.discover(n, s.at); !strings.Contains(got, s.want) || len(s.at.Agent.View().JoinTokens()) != 1 {
+				t.Errorf("got %q, want %q and no new token", got, s.want)
+			}
+		}
+		n.Config.Node.Name = n.Name
+		c.Node(2).useSecret("changed" + clusterSecret)
+		n.useSecret("\ufeffchanged" + clusterSecret + "\r\n")
+		c.join = n.discover(n, c.Node(2))
+		c.JoinNode(n)
+		c.WaitVoters(3)
+	})
+}

@@ -1,0 +1,225 @@
+package clustertest
+
+import (
+	"crypto/tls"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/http/cookiejar"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/node/config"
+)
+
+// reconfigure makes the agent apply n.Config, and returns the applied and the pending keys.
+func (n *Node) reconfigure() string {
+	n.c.T.Helper()
+	r, err := n.API().ReloadConfig(n.c.T.Context())
+	if err != nil {
+		n.c.T.Fatal(err)
+	}
+	return fmt.Sprint(r.Applied, r.NeedsRestart)
+}
+
+func (n *Node) statusWarnings() string {
+	n.c.T.Helper()
+	s, err := n.API().Status(n.c.T.Context())
+	if err != nil {
+		n.c.T.Fatal(err)
+	}
+	return strings.Join(s.Warnings, "\n")
+}
+
+// workloads describes the node's engines and programs as the node table, the door and the metrics show them.
+func (n *Node) workloads() string {
+	n.c.T.Helper()
+	time.Sleep(3 * time.Second)
+	n.c.Settle()
+	metrics, err := n.API().Metrics(n.c.T.Context())
+	if err != nil {
+		n.c.T.Fatal(err)
+	}
+	series := regexp.MustCompile(`usher_engine_health\{.*|\w+\{engine="\w+"\}`).FindAllString(string(metrics), -1)
+	row := n.Agent.View().Node(n.ID())
+	return fmt.Sprintln(row.Engines, row.Programs, len(n.Agent.Directory().Engines), series)
+}
+
+func TestReconfigureKeepsWebSockets(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var e *lab
+		c := New(t, 1, func(n *Node) { e = newLab(t, n) })
+		n := c.Node(1)
+		u := user{t: t, door: n, client: c.Browser()}
+		u.client.Jar, _ = cookiejar.New(nil)
+		session := u.get("/").session()
+		ws, _ := u.dial()
+		defer func() { _ = ws.CloseNow() }()
+		echo := func() error {
+			_ = ws.Write(t.Context(), websocket.MessageText, []byte("x")) // a failure shows in Read
+			_, _, err := ws.Read(t.Context())
+			return err
+		}
+
+		n.Config.Engines = []string{"lab=http://" + e.addr(), "second=http://" + e.addr()}
+		n.Config.Engine.Health = "/slow?ms=500"
+		if got := n.reconfigure(); got != "[engines engine.health] []" {
+			t.Errorf("reload: %s", got)
+		}
+		if c.metric(n, `usher_engine_health{engine="lab",health="healthy"}`) != 1 {
+			t.Error("the engine is unhealthy until its new probe has finished")
+		}
+		probes := e.probes.Load()
+		time.Sleep(15 * time.Second)
+		if err := echo(); err != nil || e.probes.Load() != probes {
+			t.Fatalf("WebSocket: %v; the old probe ran %d more times", err, e.probes.Load()-probes)
+		}
+
+		slow := make(chan seen)
+		go func() { slow <- u.get("/slow?ms=3000") }()
+		time.Sleep(time.Second)
+		n.Config.Engines = n.Config.Engines[1:]
+		n.reconfigure()
+		if err := echo(); websocket.CloseStatus(err) != websocket.StatusServiceRestart {
+			t.Errorf("the WebSocket of a removed engine: %v", err)
+		}
+		for _, got := range []seen{<-slow, u.get("/")} {
+			if got.status != http.StatusOK || got.session() != session {
+				t.Errorf("after the engine was removed: %+v", got)
+			}
+		}
+
+		n.Config.Engines = []string{"second=builtin"}
+		n.reconfigure()
+		if got := u.get("/doc/sales"); got.status != http.StatusOK || got.Node != "" {
+			t.Errorf("after the engine's URL changed: %+v", got)
+		}
+	})
+}
+
+func TestReconfiguredEqualsFreshStart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var e *lab
+		c := New(t, 1, func(n *Node) { e = newLab(t, n) })
+		n, random, program := c.Node(1), rand.New(rand.NewPCG(1, 2)), filepath.Join(t.TempDir(), "program")
+		for i := range 12 {
+			n.Config.Engines, n.Config.Programs = nil, nil
+			for _, name := range []string{"a", "b", "c"} {
+				if kind := random.IntN(3); kind < 2 {
+					n.Config.Engines = append(n.Config.Engines, name+"="+[]string{"builtin", "http://" + e.addr()}[kind])
+					n.Config.Programs = append(n.Config.Programs, name+"="+program)
+				}
+			}
+			var burst sync.WaitGroup
+			for range 3 {
+				burst.Go(func() { _, _ = n.Agent.Reload(t.Context()) })
+			}
+			if burst.Wait(); !reflect.DeepEqual(n.Agent.Config(), n.Config) {
+				t.Fatalf("running with %+v, want %+v", n.Agent.Config(), n.Config)
+			}
+			if i%3 < 2 {
+				continue
+			}
+			reloaded := n.workloads()
+			n.Stop()
+			n.Start()
+			n.WaitReady()
+			if fresh := n.workloads(); fresh != reloaded {
+				t.Errorf("after reloads:\n%safter a restart:\n%s", reloaded, fresh)
+			}
+		}
+	})
+}
+
+func TestReconfigureIsAllOrNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		certify := func(n *Node, serial int64) {
+			cert, key := filepath.Join(dir, fmt.Sprint(serial, ".crt")), filepath.Join(dir, fmt.Sprint(serial, ".key"))
+			writeCertificate(t, cert, key, n.Host.IP(), serial)
+			n.Config.API.Listen, n.Config.API.TLSCert, n.Config.API.TLSKey = n.Host.IP()+":14748", cert, key
+			n.Config.Door.TLSCerts, n.Config.Door.TLSKeys = []string{cert}, []string{key}
+		}
+		c := New(t, 1, func(n *Node) { certify(n, 1) })
+		n := c.Node(1)
+		serials := func() (out string) {
+			tr := &http.Transport{DialContext: c.User.DialContext, DisableKeepAlives: true}
+			tr.TLSClientConfig = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // only the serial number matters
+			for _, addr := range []string{n.Config.Door.Listen, n.Config.API.Listen} {
+				resp, err := (&http.Client{Transport: tr}).Get("https://" + addr + "/usher/status")
+				if err != nil {
+					t.Fatal(err)
+				}
+				resp.Body.Close()
+				out += resp.TLS.PeerCertificates[0].SerialNumber.String()
+			}
+			return out
+		}
+		before, first, missing := n.workloads(), n.Config, filepath.Join(dir, "missing")
+		certify(n, 2)
+		n.Config.Engines, n.Config.Programs, n.Config.Stop.Timeout = []string{"new=builtin"}, []string{"p=" + missing}, time.Minute
+		valid := n.Config
+		for what, spoil := range map[string]func(*config.Config){
+			"--door-key":  func(c *config.Config) { c.Door.TLSKeys = first.Door.TLSKeys },
+			"--api-cert":  func(c *config.Config) { c.API.TLSCert = missing },
+			"--engine-ca": func(c *config.Config) { c.Engine.CA = missing },
+			"--program":   func(c *config.Config) { c.Programs = slices.Repeat(c.Programs, 2) },
+			"missing":     func(c *config.Config) { c.Engine.Documents = missing },
+		} {
+			spoil(&n.Config)
+			if _, err := n.API().ReloadConfig(t.Context()); err == nil || !strings.Contains(err.Error(), what) {
+				t.Errorf("%s: error %v", what, err)
+			}
+			if got := n.workloads(); got != before || serials() != "11" || !strings.Contains(n.statusWarnings(), "could not be reloaded") {
+				t.Errorf("%s: %scertificates %s, warnings %q", what, got, serials(), n.statusWarnings())
+			}
+			n.Config = valid
+		}
+		n.reconfigure()
+		if got := n.reconfigure(); got != "[] [stop.timeout]" || serials() != "22" {
+			t.Errorf("second reload: %s, certificates %s", got, serials())
+		}
+		if w := n.statusWarnings(); !strings.Contains(w, "to apply stop.timeout") || strings.Contains(w, "reloaded") {
+			t.Errorf("warnings: %s", w)
+		}
+		n.Config.Stop = first.Stop
+		n.reconfigure()
+		writeCertificate(t, valid.API.TLSCert, valid.API.TLSKey, n.Host.IP(), 3)
+		time.Sleep(15 * time.Second)
+		if w := n.statusWarnings(); strings.Contains(w, "stop.timeout") || serials() != "33" {
+			t.Errorf("after undoing the change and renewing the new files: warnings %q, certificates %s", w, serials())
+		}
+	})
+}
+
+func TestReconfigureWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2)
+		n := c.Node(1)
+		set(t, n, "engine.health_interval", "200ms")
+		c.Settle()
+		c.Node(2).Crash()
+		time.Sleep(5 * time.Second)
+		e := newLab(t, n)
+		n.reconfigure()
+		time.Sleep(10 * time.Second)
+		if got := (user{t: t, door: n, client: c.Browser()}).get("/"); got.Node != n.Name || e.probes.Load() < 30 {
+			t.Errorf("the new engine: %+v after %d probes", got, e.probes.Load())
+		}
+		c.Node(2).Start()
+		c.Eventually(time.Minute, "report", func() bool { return slices.Equal(n.Agent.View().Node(n.ID()).Engines, []string{"lab"}) })
+	})
+}

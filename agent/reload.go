@@ -1,0 +1,147 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/cluster/member"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/agent/scheduler/run"
+)
+
+// Keys of the notices about the last reload.
+const (
+	noticeReloadFailed = "configuration invalid"
+	noticeNeedsRestart = "configuration pending"
+)
+
+type reloadResult struct {
+	api.ConfigReload
+	err error
+}
+
+// Config returns the configuration in effect, including the changes that Reload has applied.
+func (a *Agent) Config() config.Config { return *a.effective.Load() }
+
+// Reload calls Options.ReadConfig and applies the changed engines, programs and certificate paths: all of them, or none if it
+// returns an error. It reports the outcome in the log and in the node's warnings. If the agent is still starting, Reload waits.
+func (a *Agent) Reload(ctx context.Context) (api.ConfigReload, error) {
+	done := make(chan reloadResult, 1)
+	select {
+	case a.reloads <- done:
+	case <-a.stopping:
+		return api.ConfigReload{}, errors.New("the agent is stopping")
+	case <-ctx.Done():
+		return api.ConfigReload{}, ctx.Err()
+	}
+	select {
+	case r := <-done:
+		return r.ConfigReload, r.err
+	case <-ctx.Done():
+		return api.ConfigReload{}, fmt.Errorf("the reload is still in progress: %w", ctx.Err())
+	}
+}
+
+// serveReloads performs one reload at a time. New engines run in g.
+func (a *Agent) serveReloads(ctx context.Context, r *running, g *group) error {
+	changed := make(chan struct{}, 1)
+	g.Go("report of engines and programs", func(ctx context.Context) error { return a.reportWorkloads(ctx, r, changed) })
+	for {
+		select {
+		case done := <-a.reloads:
+			result, err := a.reload(ctx, r, g)
+			a.announceReload(result, err)
+			if len(result.Applied) > 0 && len(changed) == 0 {
+				changed <- struct{}{}
+			}
+			done <- reloadResult{result, err}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// reload does everything that can fail before it changes anything.
+func (a *Agent) reload(ctx context.Context, r *running, g *group) (api.ConfigReload, error) {
+	wanted, err := a.opts.ReadConfig()
+	if err != nil {
+		return api.ConfigReload{}, err
+	}
+	next, applied, pending := a.Config().Reloaded(wanted)
+	programs, err := run.LoadPrograms(next.Programs, a.node.Log)
+	if err != nil {
+		return api.ConfigReload{}, err
+	}
+	useCertificates, err := a.prepareCertificates(next)
+	if err != nil {
+		return api.ConfigReload{}, err
+	}
+	engines, err := a.engines.prepare(ctx, next)
+	if err != nil {
+		return api.ConfigReload{}, err
+	}
+
+	a.effective.Store(&next)
+	useCertificates()
+	r.projection.SetEngines(engines.engines()) // first, so that a new engine starts with the cluster's settings
+	added, removed := a.engines.commit(engines)
+	for _, e := range added {
+		e.start(g, r.load)
+	}
+	r.door.SetEngines(engines.handles())
+	a.runner.Use(engines.engines(), programs)
+	if err := removed.close(); err != nil {
+		a.node.Log.Warn().Err(err).Msg("a removed engine did not close cleanly")
+	}
+	return api.ConfigReload{Applied: applied, NeedsRestart: pending}, nil
+}
+
+// prepareCertificates reads the certificate files of cfg, and returns a function that puts them to use.
+func (a *Agent) prepareCertificates(cfg config.Config) (use func(), err error) {
+	_, err = openDoorCertificates(cfg.Door, a.node)
+	return func() {}, err
+}
+
+// announceReload logs the outcome of a reload, and keeps a warning for as long as the agent differs from its configuration.
+func (a *Agent) announceReload(result api.ConfigReload, err error) {
+	n := a.node
+	if err != nil {
+		n.Log.Error().Err(err).Msg("cannot reload the configuration; the previous one stays in effect")
+		// The error may quote the file, which viewers of warnings are not allowed to read.
+		n.Notices.Keep(noticeReloadFailed, "the configuration of "+n.Name()+" could not be reloaded, so the previous one stays in effect "+
+			"and a restart may fail: run usher node reload there to see why", n.Now())
+		return
+	}
+	n.Notices.Clear(noticeReloadFailed)
+	n.Log.Info().Strs("applied", result.Applied).Msg("configuration reloaded")
+	if len(result.NeedsRestart) == 0 {
+		n.Notices.Clear(noticeNeedsRestart)
+		return
+	}
+	n.Log.Warn().Strs("keys", result.NeedsRestart).Msg("some changes of the configuration need a restart")
+	n.Notices.Keep(noticeNeedsRestart, "restart the agent of "+n.Name()+" to apply "+strings.Join(result.NeedsRestart, ", "), n.Now())
+}
+
+// reportWorkloads keeps the engines and programs in the node table up to date. It waits for a quorum, so that a reload need not.
+func (a *Agent) reportWorkloads(ctx context.Context, r *running, changed <-chan struct{}) error {
+	for {
+		if err := a.runner.Offer(ctx); err != nil {
+			return err
+		}
+		for _, event := range []<-chan struct{}{a.ready, changed} { // the report of the start must not overwrite a later one
+			select {
+			case <-event:
+			case <-ctx.Done():
+				return nil
+			}
+		}
+		report := a.nodeReport(r)
+		report.PublicName = "" // keeps a name that an operator has set since the start
+		if err := member.ReportStart(ctx, a.node, r.store, report, func() {}); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+)
+
+// joinOrCreate makes this machine a node by means of the cluster secret. stdout must not be queued, so that a failure to print a new
+// cluster's recovery key is noticed.
+func (h *Host) joinOrCreate(ctx context.Context, cfg config.Config, log zerolog.Logger, stdout io.Writer) (err error) {
+	ctx, cancel := h.UntilSignal(ctx)
+	defer cancel()
+	o := setup.JoinOptions{Now: h.Now, Progress: func(line string) { log.Info().Str("progress", line).Msg("joining") }}
+	if o.Token, err = h.Node.Discover(ctx, cfg, o); err != nil {
+		return err
+	}
+	if o.Token != "" {
+		answer, err := h.Node.Join(ctx, cfg, o)
+		if err == nil {
+			log.Info().Str("cluster", answer.ClusterName).Strs("warnings", answer.Warnings).Msg("joined")
+		}
+		return err
+	}
+	r, err := h.Node.Init(ctx, cfg, "usher", h.Now)
+	if err != nil {
+		return InitFailure(cfg, err)
+	}
+	// The key bypasses the log, which operators can read and which may be archived.
+	if _, err := fmt.Fprintf(stdout, "recovery key, shown only once: %s\n", r.RecoveryKey); err != nil {
+		return command.Failed("start the agent with a writable standard output",
+			"no cluster was created, because its recovery key could not be printed: %w", errors.Join(err, h.Node.Purge(cfg.DataDir)))
+	}
+	file, err := saveAdminToken(cfg.DataDir, r.AdminToken) // not essential: usher token create makes another
+	log.Info().Err(err).Str("cluster", r.ClusterID).Str("admin_token_file", file).Msg("cluster created")
+	return nil
+}

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"github.com/ushercluster/usher/agent/cluster/setup"
+	"github.com/ushercluster/usher/agent/node/config"
+	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
+)
+
+// Discover says that this machine is to create the cluster.
+func (m *fakeMachine) Discover(context.Context, config.Config, setup.JoinOptions) (string, error) {
+	return "", m.err
+}
+
+func TestReloadReadsWhatAStartWould(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, file, code := newFixture(t), filepath.Join(t.TempDir(), "usher.yaml"), make(chan int)
+		write := func(text string) {
+			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write("engines: [none]\n")
+		f.machine.has, f.machine.runs = true, commandtest.NewAgent()
+		f.Signal <- syscall.SIGHUP
+		go func() { code <- f.Run([]string{"agent", "--config", file, "--engine-health", "/flag"}) }()
+		synctest.Wait()
+		if got := f.machine.runs.Reloads.Load(); got != 1 {
+			t.Errorf("%d reloads after a signal during the start", got)
+		}
+		write("\ufeffengines: [http://127.0.0.1:1]\r\nengine: {health: /file}\r\n")
+		if cfg, err := f.machine.options.ReadConfig(); err != nil || !cfg.HasEngines() || cfg.Engine.Health != "/flag" {
+			t.Errorf("%+v, %v", cfg, err)
+		}
+		for text, want := range map[string]string{
+			"": "is empty", "\nengiens: []\n": "usher.yaml:2", "engines: [" + strings.Repeat("builtin,", 17) + "]": "the maximum is 16",
+		} {
+			write(text)
+			if _, err := f.machine.options.ReadConfig(); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%q: %v, want %q", text, err, want)
+			}
+		}
+		f.Signal <- syscall.SIGTERM
+		<-code
+	})
+}
+
+func TestContainerArgumentsCreateACluster(t *testing.T) {
+	for _, file := range []string{"compose.yaml", "kubernetes.yaml"} {
+		text, err := os.ReadFile(filepath.Join("..", "..", "scripts", file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		args := []string{"agent", "--socket", "off", "--data-dir", t.TempDir()}
+		args = append(args, regexp.MustCompile(`--[a-z-]+=\S+`).FindAllString(string(text), -1)...)
+		f := newFixture(t)
+		f.machine.initial, f.machine.runs = setup.InitResult{RecoveryKey: "THE-KEY", AdminToken: "THE-TOKEN"}, commandtest.NewAgent()
+		go func() {
+			<-f.machine.runs.Started
+			f.Signal <- os.Interrupt
+		}()
+		if code, out, log := f.Do(args...); code != 0 || out != "recovery key, shown only once: THE-KEY\n" || strings.Contains(log, "THE-") {
+			t.Errorf("%s: exit %d, output %q, log %s", file, code, out, log)
+		}
+
+		mute := newFixture(t)
+		r, w := io.Pipe()
+		r.Close()
+		mute.Stdout = w
+		if code := mute.Run(args); code == 0 || mute.machine.purged == "" {
+			t.Errorf("%s: exit %d, and a cluster without a recovery key was kept", file, code)
+		}
+	}
+}
+
+func TestManPages(t *testing.T) {
+	dir := t.TempDir()
+	if code, _, stderr := newFixture(t).Do("docs", "--man", dir); code != 0 {
+		t.Fatal(stderr)
+	}
+	for page, want := range map[string]string{
+		"usher.1": `.BR usher\-node (1)`, "usher-agent.1": `.B \-\-bootstrap NAME`,
+		"usher-node.1": ".SS usher node reload\nApply the changes in this node\\(aqs",
+	} {
+		if text, err := os.ReadFile(filepath.Join(dir, page)); !strings.Contains(string(text), want) {
+			t.Errorf("%s lacks %q: %v", page, want, err)
+		}
+	}
+}

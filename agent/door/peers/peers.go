@@ -182,6 +182,7 @@ func (ps *Set) Call(ctx context.Context, node peer.ID, path string, in, out any)
 		Method: http.MethodPost, Target: path, Host: string(node),
 		Header:  http.Header{"Content-Type": {"application/json"}},
 		Content: b,
+		Urgent:  true, // behind a burst of WebSockets, a probe would time out and close all of them again
 	})
 	if err != nil {
 		return fmt.Errorf("call agent: %w", err)

@@ -11,7 +11,7 @@ import (
 // soon free for the next.
 type dialQueue struct {
 	dialing int
-	waiting []*waiter // first come, first served
+	waiting []*waiter // first come, first served, except for urgent requests
 }
 
 // waiter waits for a free connection, permission to dial, or an error.
@@ -23,7 +23,7 @@ type waiter struct {
 
 // acquireDial waits for a free connection and returns it, or returns nil, nil once the caller may dial. In that case the caller
 // must call releaseDial after dialing.
-func (p *Pool) acquireDial(ctx context.Context) (*conn, error) {
+func (p *Pool) acquireDial(ctx context.Context, urgent bool) (*conn, error) {
 	p.mu.Lock()
 	if p.cfg.MaxDials <= 0 || p.dialQueue.dialing < p.cfg.MaxDials {
 		p.dialQueue.dialing++
@@ -31,7 +31,11 @@ func (p *Pool) acquireDial(ctx context.Context) (*conn, error) {
 		return nil, nil //nolint:nilnil // see above
 	}
 	w := &waiter{done: make(chan struct{})}
-	p.dialQueue.waiting = append(p.dialQueue.waiting, w)
+	place := len(p.dialQueue.waiting)
+	if urgent {
+		place = 0
+	}
+	p.dialQueue.waiting = slices.Insert(p.dialQueue.waiting, place, w)
 	p.mu.Unlock()
 	bounded, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
 	defer cancel()
@@ -75,7 +79,7 @@ func (p *Pool) releaseDial() {
 	}
 }
 
-// next removes and returns the oldest waiter, or nil. The caller holds the pool's lock.
+// next removes and returns the first waiter, or nil. The caller holds the pool's lock.
 func (t *dialQueue) next() *waiter {
 	if len(t.waiting) == 0 {
 		return nil
@@ -85,7 +89,7 @@ func (t *dialQueue) next() *waiter {
 	return w
 }
 
-// give hands a free connection to the oldest waiter and reports whether there was one. The caller holds the pool's lock.
+// give hands a free connection to the first waiter and reports whether there was one. The caller holds the pool's lock.
 func (t *dialQueue) give(c *conn) bool {
 	w := t.next()
 	if w == nil {

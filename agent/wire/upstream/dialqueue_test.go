@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -75,6 +76,34 @@ func TestManyAtOnceOpenFewConnections(t *testing.T) {
 		if n := l.pool.Idle(); n == 0 || n > 4 {
 			t.Errorf("%d are idle then", n)
 		}
+	})
+}
+
+func TestUrgentRequestSkipsTheQueue(t *testing.T) {
+	inTurns(t, func(l *lab, _ *openings) {
+		var wg sync.WaitGroup
+		var served atomic.Int32
+		for range 8 {
+			wg.Go(func() {
+				if resp, err := l.pool.RoundTrip(l.Context(), get()); err == nil {
+					served.Add(1)
+					<-time.After(time.Minute) // keep the connection, as a WebSocket does
+					resp.Body.Close()
+				}
+			})
+		}
+		synctest.Wait()
+		probe := get()
+		probe.Urgent = true
+		resp, err := l.pool.RoundTrip(l.Context(), probe)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := served.Load(); n > 3 {
+			t.Errorf("%d of 8 requests were served before the urgent one", n)
+		}
+		resp.Body.Close()
+		wg.Wait()
 	})
 }
 

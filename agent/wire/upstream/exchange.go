@@ -62,7 +62,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	if pin != nil && pin.pool != p {
 		pin = nil
 	}
-	c, err := p.acquire(ctx, pin, fresh, r.idempotent() && !r.hasBody())
+	c, err := p.acquire(ctx, r, pin, fresh)
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)

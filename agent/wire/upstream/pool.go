@@ -148,15 +148,15 @@ func (p *Pool) CloseAll() error {
 }
 
 // acquire returns a connection for one exchange: the pinned one, the most recent healthy idle one, a new one, or one that becomes
-// free while waiting to dial. If fresh is set, it skips idle connections. repeatable is as in Borrow.
-func (p *Pool) acquire(ctx context.Context, pin *Pin, fresh, repeatable bool) (*conn, error) {
+// free while waiting to dial. If fresh is set, it skips idle connections.
+func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*conn, error) {
 	if pin != nil {
 		if c, err := pin.take(); c != nil || err != nil {
 			return c, err
 		}
 	}
 	if pin == nil && !fresh {
-		if c := p.takeIdle(repeatable); c != nil {
+		if c := p.takeIdle(r.idempotent() && !r.hasBody()); c != nil {
 			p.cfg.Metrics.countReused()
 			return c, nil
 		}
@@ -166,7 +166,7 @@ func (p *Pool) acquire(ctx context.Context, pin *Pin, fresh, repeatable bool) (*
 		pin.settle(c, err)
 		return c, err
 	}
-	c, err := p.acquireDial(ctx)
+	c, err := p.acquireDial(ctx, r.Urgent)
 	if c == nil && err == nil {
 		c, err = p.dial(ctx)
 		p.releaseDial()

@@ -26,6 +26,8 @@ type Request struct {
 	Once bool
 	// Background means that no user is waiting for the response, so the wait does not count toward Silence.
 	Background bool
+	// Urgent puts the request ahead of all that are waiting for a connection.
+	Urgent bool
 
 	// Body is read by another goroutine, at most ContentLength bytes of it, or to
 	// io.EOF when ContentLength is -1 (chunked). Nil, or a length of 0, is no body.

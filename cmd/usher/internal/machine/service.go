@@ -1,15 +1,18 @@
 package machine
 
 import (
+	"context"
 	"io"
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/service"
@@ -22,7 +25,7 @@ func (h *Host) agentAction(c *cli.Context) error {
 	}
 	return service.Run(func(l service.Link) (int, string) {
 		h.service, h.Signals, h.Facts = &l, l.Signals, h.Facts.OfService()
-		h.Stdout, h.Stderr, h.Terminal = io.Discard, io.Discard, command.Terminals{}
+		h.Stdout, h.Stderr, h.Terminal, h.Node = io.Discard, io.Discard, command.Terminals{}, serviceNode{h.Node}
 		if h.HomeErr == nil {
 			h.enterHome(c)
 		}
@@ -33,6 +36,13 @@ func (h *Host) agentAction(c *cli.Context) error {
 		}
 		return command.ExitDone, ""
 	})
+}
+
+// serviceNode does not create a cluster, because the recovery key would be lost without a standard output.
+type serviceNode struct{ Node }
+
+func (serviceNode) Init(context.Context, config.Config, string, func() time.Time) (setup.InitResult, error) {
+	return setup.InitResult{}, command.Permanent("run usher init, then Start-Service usher", "a service cannot show a new recovery key")
 }
 
 // enterHome makes up for a service's lack of standard error: it saves panics, and errors that prevent the log from being configured.

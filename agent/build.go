@@ -177,6 +177,7 @@ func (a *Agent) buildAdmin(r *running) {
 		ValidateApplication: projected.ValidateApplication, HostProblems: projected.HostProblems,
 		ValidateProvider: projection.ValidateProvider, TryProvider: projected.TryProvider, TryDirectory: projected.TryDirectory,
 		ProviderMetadata: projected.ProviderMetadata, HashPassword: r.passwords.Hash,
+		Egress: a.egress, OutageFile: filepath.Join(cfg.DataDir, datadir.Outage),
 		NewProviderKey: func() ([]byte, error) { return saml.NewKey(time.Now()) },
 		Seal: func(name string, plain []byte) (keyID uint64, sealed []byte, err error) {
 			row, err := secrets.Seal(n.View(), name, plain)

@@ -27,6 +27,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/alerts"
 	"github.com/ushercluster/usher/agent/admin/cluster"
 	"github.com/ushercluster/usher/agent/admin/clusterfile"
 	"github.com/ushercluster/usher/agent/admin/files"
@@ -39,6 +40,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
@@ -127,6 +129,11 @@ type Config struct {
 	// Figures holds the statistics of the last 24 hours.
 	Figures *stats.Keeper
 
+	// Egress guards the connections to receivers of warnings.
+	Egress *egress.Guard
+	// OutageFile is where this node records a loss of the quorum.
+	OutageFile string
+
 	// Files gives access to this node's library replicas.
 	Files files.Files
 
@@ -164,6 +171,7 @@ type Config struct {
 type Server struct {
 	*rest.Server
 	overview *overview.Service
+	Alerts   *alerts.Service // the agent runs its Watch and Lead
 }
 
 // New returns a server that is not listening yet: see ServeLocal, ServeTCP and ServePeers.
@@ -176,8 +184,16 @@ func New(cfg Config) *Server {
 	}
 	index := new(tasks.Index)
 	summary := overview.New(overview.Deps{
-		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index,
-		Warnings: []func(overview.State) []api.Warning{index.Warnings, files.Warnings, access.Warnings}, LicenseWarnings: licenses.Warnings,
+		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, AwaitTest: alerts.AwaitTest,
+		Warnings:        []func(overview.State) []api.Warning{index.Warnings, files.Warnings, access.Warnings, alerts.Warnings},
+		LicenseWarnings: licenses.Warnings,
+	})
+	if cfg.Registerer != nil {
+		cfg.Registerer.MustRegister(summary)
+	}
+	notifier := alerts.New(alerts.Deps{
+		Overview: summary, Backend: cfg.Backend, Peers: cfg.Peers, Egress: cfg.Egress, Seal: cfg.Seal, Open: cfg.Open,
+		OutageFile: cfg.OutageFile, Log: cfg.Log,
 	})
 	signIns := signin.New(signin.Deps{
 		ConsoleURL: cfg.ConsoleURL, FirstLink: cfg.FirstLink, ConsoleSealer: cfg.ConsoleSealer, UserSealer: cfg.UserSealer, Rand: cfg.Rand,
@@ -189,6 +205,7 @@ func New(cfg Config) *Server {
 	}
 	routes := slices.Concat(
 		summary.Routes(),
+		notifier.Routes(),
 		cluster.Routes(cluster.Deps{
 			Overview: summary, Statistics: cfg.Figures, Debug: cfg.Debug, ValidateSetting: cfg.ValidateSetting, Seal: cfg.Seal,
 			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit,
@@ -211,7 +228,7 @@ func New(cfg Config) *Server {
 		Backend: cfg.Backend, Peers: cfg.Peers, SignIns: signIns, Hosts: cfg.Hosts, SocketUser: cfg.SocketUser, Metrics: cfg.Metrics,
 		Console: cfg.Console, Now: cfg.Now, Log: cfg.Log, Registerer: cfg.Registerer,
 	}, routes)
-	return &Server{server, summary}
+	return &Server{server, summary, notifier}
 }
 
 // EndSilences ends the silences of warnings that have been resolved. It runs on the leader until ctx ends.

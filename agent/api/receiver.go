@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -21,6 +23,12 @@ type ReceiverSpec struct {
 	Codes    []string `json:"codes,omitempty"`    // patterns such as library_*
 	Objects  []string `json:"objects,omitempty"`  // patterns for NAME or KIND/NAME, such as task/sales-*
 	CA       string   `json:"ca,omitempty"`       // PEM certificates to trust instead of the system's
+}
+
+// Filters returns the filters as text, or "" if there are none.
+func (s ReceiverSpec) Filters() string {
+	all := []string{s.Severity, strings.Join(s.Codes, ", "), strings.Join(s.Objects, ", ")}
+	return strings.Join(slices.DeleteFunc(all, func(f string) bool { return f == "" }), "; ")
 }
 
 // ReceiverChange is the body of PUT /v1/receivers/{name}.

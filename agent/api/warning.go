@@ -87,6 +87,7 @@ const (
 	WarnNewUsersRefused = "new_users_refused" // at least one door refuses new sessions
 	WarnNoState         = "no_state"          // this node has no state yet
 	WarnNoQuorum        = "no_quorum"
+	WarnElection        = "election"       // a central node is being elected
 	WarnQuorumAtRisk    = "quorum_at_risk" // losing one more voter would lose the quorum
 	WarnStatesDiffer    = "states_differ"  // the replicated state differs between nodes
 	WarnNodeFailed      = "node_failed"
@@ -116,6 +117,17 @@ const (
 	WarnEnginesClosed  = "engines_closed"   // the setting engine.closed keeps all users from some engines
 	WarnGrantsNoEffect = "grants_no_effect" // the grants of an application are ignored, or one can never match
 )
+
+// WarningCodes returns the codes of all warnings.
+func WarningCodes() []string {
+	return []string{
+		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk, WarnStatesDiffer, WarnNodeFailed,
+		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
+		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
+		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine,
+		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
+	}
+}
 
 // String returns the warning's text, followed by its advice.
 func (w Warning) String() string {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/mail"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/branding"
@@ -281,7 +282,8 @@ func validateSetting(key, value string) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon)); err != nil {
+	if err := cmp.Or(checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon),
+		mail.CheckSetting(key, canon)); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {

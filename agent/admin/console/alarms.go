@@ -39,6 +39,8 @@ func (v *request) alarm(w api.Warning) alarm {
 		details.Href = at("applications")
 	case "library":
 		details.Href = at("libraries")
+	case "receiver":
+		details.Href = at("alarms", "receivers")
 	case "token":
 		details.Href, details.Needs = at("access"), "admin"
 	}
@@ -96,7 +98,10 @@ func alarms(v *request) (*pageModel, error) {
 	}
 	s := &pageModel{
 		Title: v.T("No problems"), Parts: []string{"alarms", "silent-alarms", "seen-alarms"}, Data: p,
-		Buttons: v.buttons(button{Name: v.T("Send test alarm"), Href: at("test-alarms"), Needs: "operator"}),
+		Buttons: v.buttons(
+			button{Name: v.T("Receivers"), Href: at("alarms", "receivers"), Page: true},
+			button{Name: v.T("Send test alarm"), Href: at("test-alarms"), Needs: "operator"},
+		),
 	}
 	if len(p.Open) > 0 {
 		s.Title = v.needs(len(p.Open))
@@ -141,7 +146,7 @@ func silenceDialog(v *request) (*dialog, error) {
 	q := &dialog{
 		Title: v.T("Silence this alarm?"),
 		Text: []string{v.T("The alarm is hidden on all nodes and listed under Silenced. " +
-			"Prometheus keeps alerting, so silence it in Alertmanager too.")},
+			"Receivers are not notified of it.")},
 		Fields: []field{
 			{Name: "for", Label: v.T("Duration"), Kind: "select", Value: "8h", Options: []option{
 				{"1h", v.T("1 hour")}, {"8h", v.T("8 hours")}, {"24h", v.T("1 day")}, {"168h", v.T("1 week")}, {"720h", v.T("30 days")},
@@ -186,7 +191,7 @@ func testAlarmsDialog(v *request) (*dialog, error) {
 		Title: v.T("Send a test alarm?"),
 		Text: []string{
 			v.T("This raises a test alarm for ten minutes. Recipients should be notified within minutes, so let them know beforehand."),
-			v.T("Notifications are sent through Prometheus, which needs an alerting rule for usher_agent_alarm_test."),
+			v.T("Every receiver is notified, whatever its filters. Prometheus sees the alarm too."),
 		},
 		Command: command("usher", "warning", "test"), Do: v.T("Start test"), Back: at("alarms"),
 	}, nil
@@ -208,6 +213,13 @@ func testAlarms(v *request, _ url.Values) (*pageModel, error) {
 	} else {
 		q.Preview = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.",
 			got.Node.Name)}
+	}
+	for _, d := range got.Deliveries {
+		if d.Delivered {
+			q.Text = append(q.Text, v.T("Delivered to %s.", d.Receiver))
+		} else {
+			q.Text = append(q.Text, v.T("Not delivered to %s: %s.", d.Receiver, d.Failure))
+		}
 	}
 	return v.dialogModel(q), nil
 }

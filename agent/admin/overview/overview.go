@@ -26,6 +26,7 @@ type Deps struct {
 	Tasks           TaskIndex
 	Warnings        []func(State) []api.Warning // the warnings of other packages, most urgent first
 	LicenseWarnings func(fsm.View, time.Time) []string
+	AwaitTest       func(*rest.Call) []api.Delivery
 }
 
 // TaskIndex provides cached facts about all tasks.
@@ -57,7 +58,7 @@ func (h *Service) Routes() []rest.Route {
 		rest.WriteRoute(http.MethodPost, "/v1/warnings/silence", fsm.KindSilenceWarning,
 			"Silence a warning for a period or until it is resolved, or end a silence", h.silenceWarning),
 		rest.WriteRoute(http.MethodPost, "/v1/warnings/test", fsm.KindTestAlarm,
-			"Raise a temporary test alarm, to check that notifications arrive", testAlarm, rest.WithOptionalBody),
+			"Raise a temporary test alarm, to check that notifications arrive", h.testAlarm, rest.WithOptionalBody),
 	}
 }
 

@@ -118,7 +118,19 @@ func (s State) collectWarnings() []api.Warning {
 		out = append(out, ClusterWarning(api.WarnTest, "",
 			"this is a test alarm that lasts until %s: everyone who receives alarms should be notified",
 			t.Until.Time().Format(TimeFormat))...)
+		out[len(out)-1].Since = t.At.Time()
 	}
+	return append(out, s.LocalWarnings()...)
+}
+
+// Warnings returns this node's warnings, without their silences. The list must not be modified.
+func (s State) Warnings() []api.Warning { return s.warnings() }
+
+// IsLocal reports whether only one node can see a warning.
+func IsLocal(w api.Warning) bool { return slices.Contains(localWarnings, w.Code) }
+
+// LocalWarnings returns the warnings that only this node can see.
+func (s State) LocalWarnings() (out []api.Warning) {
 	self := nodeObject(rest.RefOf(s.View, s.Self).Name)
 	for _, d := range s.Local.Differing {
 		name := rest.RefOf(s.View, d).Name
@@ -189,6 +201,9 @@ func (s State) newUserWarnings() []api.Warning {
 	return out
 }
 
+// electionTime is how long the lack of a leader is considered an ordinary election.
+const electionTime = 5 * time.Second
+
 func (s State) quorumWarnings() []api.Warning {
 	var out []api.Warning
 	if s.View.Cluster() == nil {
@@ -197,6 +212,11 @@ func (s State) quorumWarnings() []api.Warning {
 	switch reachable, voters := s.reachableVoters(), len(s.Raft.Voters); {
 	case s.starting():
 		return append(out, ClusterWarning(api.WarnNoQuorum, "", "this node is starting and has no contact with a central node yet")...)
+	case !s.Raft.Quorum && reachable > voters/2 && s.Raft.LastContact >= 0 && s.Raft.LastContact < electionTime:
+		return append(out, ClusterWarning(api.WarnElection, "", "a central node is being elected")...)
+	case !s.Raft.Quorum && reachable > voters/2: // Gossip notices failures later than Raft, so its count would mislead.
+		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters),
+			"this node has no contact with a central node; settings, tasks and tokens cannot be changed")...)
 	case !s.Raft.Quorum:
 		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters),
 			"no quorum: %d of %d voters reachable; settings, tasks and tokens cannot be changed", reachable, voters)...)
@@ -217,8 +237,7 @@ func (s State) quorumWarnings() []api.Warning {
 func noQuorumAdvice(reachable, voters int) string {
 	switch {
 	case reachable > voters/2:
-		return "this node has no contact with a central node: if this persists, run usher doctor on another node to check that it " +
-			"can reach this one"
+		return "if this persists, run usher doctor on another node to check that it can reach this one"
 	case reachable <= 1:
 		return "start the other voters; if their addresses have changed, restart this agent with --join and one of the new addresses"
 	}
@@ -341,7 +360,7 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 		return api.Warning{}, rest.Invalid("the duration of a silence must not be negative", "")
 	case in.For > 0:
 		cmd.Until = fsm.StampOf(c.Now().Add(in.For.D()))
-	case !in.End && slices.Contains(localWarnings, w.Code):
+	case !in.End && IsLocal(w):
 		return api.Warning{}, rest.Invalid("only one node sees this warning, so the cluster cannot tell when it is resolved: "+w.Text,
 			"specify how long to silence it, such as 24h")
 	}
@@ -358,7 +377,7 @@ func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warni
 // delivered.
 const testAlarmDuration = 10 * time.Minute
 
-func testAlarm(c *rest.Call, in api.TestAlarm) (api.AlarmTest, error) {
+func (h *Service) testAlarm(c *rest.Call, in api.TestAlarm) (api.AlarmTest, error) {
 	cmd := &fsm.TestAlarm{}
 	if !in.End {
 		if in.For < 0 {
@@ -369,7 +388,11 @@ func testAlarm(c *rest.Call, in api.TestAlarm) (api.AlarmTest, error) {
 	if _, err := c.Propose(cmd); err != nil {
 		return api.AlarmTest{}, err
 	}
-	return api.AlarmTest{Node: rest.RefOf(c.View, c.Self()), Until: cmd.Until.Time(), MetricsRead: c.LastScrape()}, nil
+	out := api.AlarmTest{Node: rest.RefOf(c.View, c.Self()), Until: cmd.Until.Time(), MetricsRead: c.LastScrape()}
+	if !in.End {
+		out.Deliveries = h.AwaitTest(c)
+	}
+	return out, nil
 }
 
 // Timing of EndSilences.

@@ -213,7 +213,8 @@ var catalogues = map[string]map[string]string{
 }
 
 func germanParts() []map[string]string {
-	return []map[string]string{german(), germanPortal(), germanDoor(), germanConsole(), germanConsoleNodes(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings()}
+	return []map[string]string{german(), germanPortal(), germanDoor(), germanConsole(), germanConsoleNodes(),
+		germanConsoleReceivers(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings()}
 }
 
 func joined(parts []map[string]string) map[string]string {

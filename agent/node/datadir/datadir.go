@@ -25,6 +25,7 @@ const (
 	Archive      = "archive"
 	Access       = "access"
 	Outputs      = "outputs"
+	Outage       = "outage.json"
 	Snapshots    = "snapshots"
 	Libraries    = "libraries"
 	LibraryDisks = "libraries.json"
@@ -67,6 +68,8 @@ func Entries() []Entry {
 			Holds: "the log of [sign-ins, opened documents and denials](access.md#who-opened-what) on this node, one file per day",
 			Lost:  "this node's part of the log is gone"},
 		{Name: Outputs, Holds: "the output of task runs", Lost: "that output is gone"},
+		{Name: Outage + "*", Holds: "a [loss of the quorum](alerts.md#without-a-quorum), until a central node has recorded it",
+			Lost: "receivers may not be notified of its end"},
 		{Name: Snapshots, Holds: "this node's automatic [backups](backup.md), unless `--snapshot-dir` is set",
 			Lost: "those backups are gone", Stays: true},
 		{Name: Libraries, Holds: "this node's replicas of [libraries](libraries.md), unless `/srv/usher` exists or `--library-dir` is set",

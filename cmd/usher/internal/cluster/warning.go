@@ -14,7 +14,7 @@ import (
 
 func warningCommand(p *command.Program) *cli.Command {
 	return &cli.Command{
-		Name: "warning", Usage: "list, acknowledge and silence warnings",
+		Name: "warning", Usage: "list, acknowledge, silence and deliver warnings",
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list all warnings, including acknowledged ones", Action: p.Action(command.Exactly(0), warningList)},
 			{
@@ -28,8 +28,7 @@ func warningCommand(p *command.Program) *cli.Command {
 			{
 				Name: "silence", Usage: "hide a warning from everyone for a period, or until it clears", ArgsUsage: "WARNING",
 				Description: "For example:\n  usher warning silence node_failed/n3 --for 2d --reason 'moving to another rack'\n" +
-					"usher warning list still shows the warning. Prometheus is not affected, so silence its alert in " +
-					"Alertmanager.",
+					"usher warning list still shows the warning. Receivers are not notified of it, and its metric usher_warning is 0.",
 				Flags: []cli.Flag{
 					command.StringFlag("for", "AGE", "how long, such as 8h or 2d, at most 90d (default: until the warning clears)"),
 					command.StringFlag("reason", "TEXT", "reason to show to other administrators"),
@@ -40,11 +39,12 @@ func warningCommand(p *command.Program) *cli.Command {
 			{
 				Name: "test", Usage: "raise a test alert to check that notifications arrive",
 				Description: "During the test, usher status shows a warning and the metric usher_agent_alarm_test is 1 on all nodes. " +
-					"See docs/monitoring.md for the alerting rule.",
+					"Every receiver is notified, whatever its filters. The command waits up to ten seconds to report the deliveries.",
 				Flags: []cli.Flag{command.DurationInRange(command.DurationFlag("for", "how long, at most 1h (default 10m)"),
 					time.Hour), command.BoolFlag("end", "end the test")},
 				Action: p.Action(command.Exactly(0), warningTest),
 			},
+			receiverCommand(p),
 		},
 	}
 }
@@ -127,6 +127,13 @@ func warningTest(c *command.Call) error {
 			return
 		}
 		o.Line("a test alert is active until %s; notifications should arrive within a few minutes", output.Time(t.Until))
+		for _, d := range t.Deliveries {
+			if d.Delivered {
+				o.Line("delivered to %s", d.Receiver)
+			} else {
+				o.Line("warning: not delivered to %s: %s; the central node keeps trying", d.Receiver, d.Failure)
+			}
+		}
 		if r := t.MetricsRead; r != nil {
 			o.Line("the metrics of %s were last scraped %s, from %s", output.NodeName(t.Node), c.RelativeTime(r.At), r.From)
 			return

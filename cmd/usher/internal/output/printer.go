@@ -127,9 +127,12 @@ func (o *Printer) StaleNotice(s api.Status) {
 		return
 	}
 	text := fmt.Sprintf("state as of index %d, %s old", s.Index, Age(s.Age.D()))
-	if s.Starting {
+	switch {
+	case s.Starting:
 		text = "this node is starting; " + text
-	} else if !s.Quorum {
+	case !s.Quorum && s.Servers.Reachable > s.Servers.Voters/2:
+		text = "waiting for a central node; " + text
+	case !s.Quorum:
 		text = fmt.Sprintf("no quorum: %d of %d voters reachable; %s", s.Servers.Reachable, s.Servers.Voters, text)
 	}
 	if o.Color {

@@ -1,0 +1,145 @@
+package alerts
+
+import (
+	"cmp"
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+)
+
+const (
+	pollEvery  = 10 * time.Second
+	maxText    = 600
+	perCommand = 12 // this many of the largest alerts fit in a command
+)
+
+// Lead records and delivers alerts until ctx ends. It runs on the leader, and is idle while there are no receivers.
+func (h *Service) Lead(ctx context.Context, propose proposeFunc) error {
+	var wg sync.WaitGroup
+	var reports atomic.Pointer[map[string]report]
+	reports.Store(new(map[string]report))
+	wg.Go(func() {
+		every(ctx, pollEvery, func() {
+			var all map[string]report
+			if v := h.Backend.View(); len(v.Receivers()) > 0 {
+				all = h.poll(ctx, liveNodes(h.Overview.State(v)))
+			}
+			reports.Store(&all)
+		})
+	})
+	t, senders := tracker{}, lanes{}
+	every(ctx, tick, func() {
+		v := h.Backend.View()
+		if len(v.Receivers()) == 0 {
+			return
+		}
+		s, all := h.Overview.State(v), *reports.Load()
+		changes := t.step(s.Now, tick, sightings(s, all), openAlerts(v), func(a *fsm.Alert) bool { return isHidden(s, all, a) })
+		for part := range slices.Chunk(changes, perCommand) {
+			h.commit(ctx, propose, &fsm.RecordAlerts{Changes: part})
+		}
+		senders.start(&wg, v.Receivers(), func(name string, l *lane) { h.deliver(ctx, propose, name, l) })
+	})
+	wg.Wait()
+	return nil
+}
+
+// commit proposes a command until it is applied or the leadership ends. It is rejected only if its receiver has been removed.
+func (h *Service) commit(ctx context.Context, propose proposeFunc, cmd fsm.Command) {
+	for ctx.Err() == nil {
+		_, err := propose(ctx, cmd)
+		if err == nil || fsm.IsCode(err, fsm.CodeNotFound) || ctx.Err() != nil {
+			return
+		}
+		h.Log.Warn().Err(err).Msg("cannot record alerts; will retry")
+		sleep(ctx, firstRetry)
+	}
+}
+
+func openAlerts(v fsm.View) map[string]*fsm.Alert {
+	out := map[string]*fsm.Alert{}
+	for _, a := range v.Alerts() {
+		if a.Ended == 0 {
+			out[a.Key] = a
+		}
+	}
+	return out
+}
+
+// sightings combines the leader's warnings with the nodes' reports, by key.
+func sightings(s overview.State, reports map[string]report) map[string]sighting {
+	out := map[string]sighting{}
+	add := func(w api.Warning, witness string) {
+		a := alertOf(w)
+		a.Witness = witness
+		muted := w.Acknowledged != nil || s.View.Silence(w.ID, s.Now) != nil
+		out[a.Key] = sighting{a, (w.Event || w.Code == api.WarnTest) && a.Since != 0, muted}
+	}
+	for _, w := range s.Warnings() {
+		switch {
+		case overview.IsLocal(w):
+		case w.Object.Kind == "engine", w.Object.Kind == "node" && !slices.Contains(aboutAbsence, w.Code):
+			node, _, _ := strings.Cut(w.Object.Name, "/")
+			add(w, node)
+		default:
+			add(w, "")
+		}
+	}
+	for node, r := range reports {
+		for _, w := range r.Warnings {
+			add(w, node)
+		}
+		if a := r.Outage; a.Key != "" {
+			a.Told = union(a.Told, out[a.Key].Told)
+			a.OnlyTold = a.OnlyTold || s.View.Silence(a.Warning, s.Now) != nil
+			out[a.Key] = sighting{Alert: a, event: true}
+		}
+	}
+	return out
+}
+
+// aboutAbsence lists the warnings about a node that do not come from the node itself.
+var aboutAbsence = []string{api.WarnNodeFailed, api.WarnNodeSilent, api.WarnCAWaits}
+
+// isHidden reports whether the absence of an alert's warning says nothing about its cause.
+func isHidden(s overview.State, reports map[string]report, a *fsm.Alert) bool {
+	if l := s.View.Library(a.Object); a.Code == api.WarnLibraryBehind && l != nil { // A node omits this warning about itself.
+		return slices.ContainsFunc(s.View.Carriers(l.ID()), func(c *fsm.Carrier) bool {
+			return c.Stopped() != "" && strings.HasSuffix(a.Warning, "/"+rest.RefOf(s.View, c.Node).Name)
+		})
+	}
+	_, reported := reports[a.Witness]
+	return a.Witness != "" && !reported && slices.ContainsFunc(s.Nodes(), func(n api.Node) bool { return n.Name == a.Witness })
+}
+
+var quantities = regexp.MustCompile(` \d\S*`)
+
+func alertOf(w api.Warning) fsm.Alert {
+	a := fsm.Alert{
+		Since: fsm.StampOf(w.Since), Warning: w.ID, Code: w.Code, Severity: w.Severity, Kind: w.Object.Kind, Object: w.Object.Name,
+		Text: rest.Truncate(w.Text, maxText), Next: rest.Truncate(w.Next, maxText),
+	}
+	// These IDs are positions in a list. The start of the text, without times and counts, identifies such a warning better.
+	if w.Code == api.WarnNotice || w.Code == api.WarnLicense {
+		subject, _, _ := strings.Cut(a.Text, ": ")
+		a.Key = w.Code + "/" + quantities.ReplaceAllString(subject, "")
+		if !strings.HasPrefix(subject, "the clock of ") { // Several nodes see the same clock.
+			a.Key += "/" + a.Object
+		}
+	}
+	a.Key = cmp.Or(a.Key, w.ID)
+	return a
+}
+
+func union(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}

@@ -1,0 +1,126 @@
+package alerts
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/mail"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// sendTimeout is generous, because giving up on a slow receiver that then accepts the message causes a duplicate.
+const sendTimeout = 30 * time.Second
+
+// attempt sends one message. It returns why that failed, without the address, or "" on success.
+func (h *Service) attempt(ctx context.Context, v fsm.View, r *fsm.Receiver, l *lane, changes []change) (failure string) {
+	n := api.Notification{
+		Cluster: api.ClusterRef{ID: v.Cluster().UUID, Name: v.Cluster().Name}, Node: rest.RefOf(v, h.Backend.ID()).Name,
+		Receiver: r.Name, Dropped: r.Progress.Dropped,
+	}
+	for _, c := range changes {
+		n.Alerts = append(n.Alerts, c.public())
+	}
+	n.Summary = summary(n)
+	address, err := h.Open(fsm.ReceiverSecret(r.Name))
+	if err == nil {
+		limited, cancel := context.WithTimeout(ctx, sendTimeout)
+		defer cancel()
+		if err = h.send(limited, v, r, string(address), n); err != nil && limited.Err() != nil {
+			err = fmt.Errorf("timed out after %s: %w", sendTimeout, err)
+		}
+	}
+	if l.schedule(time.Now(), err); err == nil {
+		h.Log.Info().Str("receiver", r.Name).Int("alerts", len(changes)).Msg("receiver notified")
+		return ""
+	}
+	failure = oneLine(redact(err.Error(), string(address)), 400)
+	if ctx.Err() == nil {
+		h.Log.Warn().Str("receiver", r.Name).Str("error", failure).Msg("cannot notify a receiver; will retry")
+	}
+	return failure
+}
+
+// redact removes a mailbox or a URL's host from an error's text. Some services put their secret in the host name.
+func redact(text, address string) string {
+	if u, err := url.Parse(address); err == nil && u.Hostname() != "" {
+		address = u.Hostname()
+	} else if a, err := mail.ParseAddress(address); err == nil {
+		address = a.Address
+	}
+	if secret, err := regexp.Compile(`(?i)` + regexp.QuoteMeta(address)); err == nil && address != "" {
+		return secret.ReplaceAllString(text, "(address)")
+	}
+	return text
+}
+
+func (h *Service) send(ctx context.Context, v fsm.View, r *fsm.Receiver, address string, n api.Notification) error {
+	var roots *x509.CertPool
+	if r.CA != "" {
+		roots = x509.NewCertPool()
+		roots.AppendCertsFromPEM([]byte(r.CA))
+	}
+	if r.Format != api.ReceiverEmail {
+		transport := h.Egress.Transport(nil)
+		transport.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
+		return post(ctx, transport, address, payload(r.Format, n))
+	}
+	s := mail.Server{URL: fsm.SMTPServer.In(v), From: fsm.SMTPFrom.In(v), User: fsm.SMTPUser.In(v), Roots: roots, Dial: h.Egress.DialContext}
+	if fsm.SMTPPassword.In(v) != "" {
+		password, err := h.Open(fsm.SettingSecret(string(fsm.SMTPPassword)))
+		if err != nil {
+			return err
+		}
+		s.Password = string(password)
+	}
+	return s.Send(ctx, address, n.Summary, strings.Join(paragraphs(n, false), "\n\n")+"\n")
+}
+
+// statusError is a webhook's refusal. It omits the body, which may repeat the URL.
+type statusError struct {
+	status     int
+	retryAfter time.Duration
+}
+
+func (e *statusError) Error() string {
+	return fmt.Sprintf("the webhook responded with %d %s", e.status, http.StatusText(e.status))
+}
+
+// post avoids http.Client, which quotes the URL in its errors, and follows a redirect with a GET that delivers nothing.
+func post(ctx context.Context, transport http.RoundTripper, address string, body any) error {
+	b, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(b))
+	if err != nil {
+		return errors.New("the address is not a URL")
+	}
+	req.Header = http.Header{"Content-Type": {"application/json"}, "User-Agent": {"usher"}}
+	if user := req.URL.User; user != nil {
+		password, _ := user.Password()
+		req.SetBasicAuth(user.Username(), password)
+	}
+	res, err := transport.RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	if res.StatusCode/100 == 2 {
+		return nil
+	}
+	seconds, _ := strconv.ParseInt(res.Header.Get("Retry-After"), 10, 32)
+	return &statusError{res.StatusCode, time.Duration(seconds) * time.Second}
+}

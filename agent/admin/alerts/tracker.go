@@ -1,0 +1,90 @@
+package alerts
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+)
+
+const (
+	beginAfter  = 20 * time.Second // outlasts an election or a restart
+	endAfter    = time.Minute      // also gives a new leader time to learn what the old one knew
+	maxRelapses = 5                // each relapse doubles endAfter
+	forgetAfter = time.Hour
+	repeatAfter = 4 * time.Hour // between alerts about an event that keeps happening
+)
+
+// sighting is a warning that exists now.
+type sighting struct {
+	fsm.Alert
+	event bool // it happened at Since, and needs no time to be confirmed
+	muted bool // it is silenced or acknowledged
+}
+
+// tracker decides when warnings begin and end. Its memory only delays changes, so a new leader can start with an empty one.
+type tracker map[string]*history
+
+type history struct {
+	since, until fsm.Stamp     // when the warning appeared, and when it was last seen, by the wall clock
+	seen, absent time.Duration // seen accumulates across short gaps, so that a flapping warning begins too
+	ends         int
+	open         bool
+}
+
+// step advances by elapsed and returns the changes to record. An open alert that is hidden cannot be observed now, and stays open.
+func (t tracker) step(
+	now fsm.Stamp, elapsed time.Duration, seen map[string]sighting, open map[string]*fsm.Alert, hidden func(*fsm.Alert) bool,
+) (changes []fsm.Alert) {
+	for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(seen)), maps.Keys(open)) {
+		if t[key] == nil {
+			t[key] = &history{until: now}
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(t)) {
+		h, old := t[key], open[key]
+		if h.open && old == nil {
+			h.ends++
+		}
+		h.open = old != nil
+		s, present := seen[key]
+		switch {
+		case present:
+			if h.seen == 0 {
+				h.since = now
+			}
+			h.seen, h.absent, h.until = h.seen+elapsed, 0, now
+			if !s.event {
+				s.Since = h.since
+			}
+			if !s.muted && (s.event || h.seen >= beginAfter) && s.isNews(old) {
+				changes = append(changes, s.Alert)
+			}
+		case h.open && hidden(old):
+			h.absent, h.until = 0, now
+		default:
+			if h.absent += elapsed; h.absent >= endAfter {
+				h.seen = 0
+			}
+			if h.open && h.absent >= endAfter<<min(h.ends, maxRelapses) {
+				changes = append(changes, fsm.Alert{Key: key, Until: max(h.until, old.Since)})
+			} else if h.absent >= forgetAfter {
+				delete(t, key)
+			}
+		}
+	}
+	return changes
+}
+
+// isNews reports whether a sighting deserves a notification, given the open alert with its key, if any.
+func (s sighting) isNews(old *fsm.Alert) bool {
+	switch {
+	case old == nil, s.Severity == api.SeverityCritical && old.Severity != s.Severity:
+		return true
+	case s.Code == api.WarnTest:
+		return s.Since != old.Since
+	}
+	return s.event && s.Since >= old.Since.Add(repeatAfter)
+}

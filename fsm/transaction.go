@@ -29,6 +29,7 @@ const (
 func configurationTables() []string {
 	return []string{
 		tableSettings, tableApplications, tableProviders, tableGrants, tableRules, tableLibraries, tableTasks, tableCatalogue, tableUsers,
+		tableReceivers,
 	}
 }
 
@@ -38,7 +39,8 @@ func inTransaction(c Command) bool {
 	switch c.(type) {
 	case *SetSetting, *UnsetSetting, *SealSetting, *PutApplication, *RemoveApplication, *PutProvider, *RemoveProvider, *PutGrant,
 		*RemoveGrant, *PutRule, *RemoveRule, *PutLibrary, *RemoveLibrary, *PutTask, *PutWritingTask, *PauseTask, *RemoveTask,
-		*SealTaskSecret, *ForgetTaskSecret, *PutCatalogueEntry, *RemoveCatalogueEntry, *PutUser, *RemoveUser, *UpdateNode:
+		*SealTaskSecret, *ForgetTaskSecret, *PutCatalogueEntry, *RemoveCatalogueEntry, *PutUser, *RemoveUser, *UpdateNode,
+		*PutReceiver, *RemoveReceiver:
 		return true
 	}
 	return false

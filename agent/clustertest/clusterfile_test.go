@@ -75,7 +75,7 @@ func (s *guardedSite) applyEverything() map[string]string {
 	fill := strings.NewReplacer("METADATA", strconv.Quote(samltest.New("https://id.example").Metadata()), "CERTIFICATE", strconv.Quote(string(ca)))
 	secrets := map[string]string{
 		"setting/user.jwt_secret": tokenSecret, "provider/corp": "for corp", "provider/directory": "for searches", "task/hook": "for the hook",
-		"keytab/directory": keytabSecret(s.T, 1), "user/ada": cheapHash,
+		"keytab/directory": keytabSecret(s.T, 1), "user/ada": cheapHash, "receiver/chat": "https://chat.example/key",
 	}
 	s.applyFile(api.ClusterApply{File: []byte(fill.Replace(string(text))), Secrets: secrets})
 	return secrets
@@ -83,7 +83,7 @@ func (s *guardedSite) applyEverything() map[string]string {
 
 // storedFields returns the values other than zero that each field of the configuration's rows has.
 func storedFields(v fsm.View) map[string][]string {
-	notInFile := strings.Fields(`Meta By At Provider.Since Task.Cursor TaskFiles.Due TaskFiles.Revision TaskFiles.Published
+	notInFile := strings.Fields(`Meta By At Receiver.Progress Provider.Since Task.Cursor TaskFiles.Due TaskFiles.Revision TaskFiles.Published
 		Library.Rows Library.Files Library.Bytes Library.Latest Library.Cleaned Library.Restored Library.Until`)
 	out := map[string][]string{}
 	var add func(reflect.Value)
@@ -102,7 +102,7 @@ func storedFields(v fsm.View) map[string][]string {
 	}
 	for _, rows := range []any{
 		v.SettingRows(), v.Applications(), v.Providers(), v.Grants(), v.Rules(), v.Libraries(), v.Tasks(), v.Catalogue(), v.Users(),
-		[]*fsm.TaskFiles{v.TaskFiles("load")},
+		v.Receivers(), []*fsm.TaskFiles{v.TaskFiles("load")},
 	} {
 		for _, row := range reflect.ValueOf(rows).Seq2() {
 			add(row.Elem())

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/access"
+	"github.com/ushercluster/usher/agent/admin/alerts"
 	"github.com/ushercluster/usher/agent/admin/cluster"
 	"github.com/ushercluster/usher/agent/admin/files"
 	"github.com/ushercluster/usher/agent/admin/rest"
@@ -70,6 +71,10 @@ func kinds() []kind {
 		section: "catalogue", names: namesOf(fsm.View.Catalogue, func(r *fsm.CatalogueEntry) string { return r.Document }),
 		get: getter(fsm.View.CatalogueEntry, documentOf), put: putter(putDocument), canonical: rest.DocumentKey,
 		remove: func(p *planner, name string) error { return p.do(&fsm.RemoveCatalogueEntry{Document: name}) },
+	}, {
+		section: "receivers", names: namesOf(fsm.View.Receivers, func(r *fsm.Receiver) string { return r.Name }),
+		get: getter(fsm.View.Receiver, receiverOf), put: putter(putReceiver),
+		remove: func(p *planner, name string) error { return p.do(&fsm.RemoveReceiver{Name: name}) },
 	}, {
 		section: "nodes", names: namesOf(fsm.View.Nodes, func(r *fsm.Node) string { return r.Name }),
 		get: getter(nodeNamed, func(_ fsm.View, n *fsm.Node) any { return nodeEntry{n.Tags} }), put: putter(putNode),
@@ -364,6 +369,30 @@ func putDocument(p *planner, name string, in documentEntry) error {
 	return p.do(&fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{
 		Document: name, Title: in.Title, Text: in.Text, Category: in.Category, Hidden: in.Hidden, Picture: in.Picture,
 	}})
+}
+
+type receiverEntry struct {
+	api.ReceiverSpec
+	Address string `json:"address"`
+}
+
+func receiverOf(v fsm.View, r *fsm.Receiver) any {
+	return receiverEntry{alerts.ReceiverSpec(v, r), reference(fsm.ReceiverSecret(r.Name))}
+}
+
+func putReceiver(p *planner, name string, in receiverEntry) error {
+	address, err := p.secret("address", in.Address, fsm.ReceiverSecret(name))
+	if err != nil {
+		return err
+	}
+	cmd := &fsm.PutReceiver{}
+	if cmd.Receiver, err = alerts.ReceiverRow(p.before, name, address, in.ReceiverSpec); err == nil && address != "" {
+		cmd.KeyID, cmd.Sealed, err = p.Access.Seal(fsm.ReceiverSecret(name), []byte(address))
+	}
+	if err != nil {
+		return err
+	}
+	return p.do(cmd)
 }
 
 type nodeEntry struct {

@@ -36,7 +36,8 @@ func referenceIn(v fsm.View, name string) string {
 // Secrets returns the values for the references in an export of v. open decrypts a secret.
 func Secrets(v fsm.View, file []byte, open func(*fsm.Secret) ([]byte, error)) (map[string]string, error) {
 	out := map[string]string{}
-	for _, prefix := range []string{fsm.SettingSecret(""), fsm.TaskSecret(""), fsm.ProviderSecret(""), fsm.ProviderKeytab("")} {
+	prefixes := []string{fsm.SettingSecret(""), fsm.TaskSecret(""), fsm.ProviderSecret(""), fsm.ProviderKeytab(""), fsm.ReceiverSecret("")}
+	for _, prefix := range prefixes {
 		for _, row := range v.Secrets(prefix) {
 			if !bytes.Contains(file, []byte(reference(row.Name))) {
 				continue

@@ -69,5 +69,7 @@ secrets:
 catalogue:
   "<<": {title: "true", text: "- [x]", category: "007", hidden: true, picture: R0lGODlh}
   plain: {}
+receivers:
+  chat: {address: "${secret:receiver/chat}", format: teams, severity: critical, codes: library_*, objects: task/*, ca: CERTIFICATE}
 nodes:
   n1: {tags: [batch, eu]}

@@ -50,7 +50,7 @@ var forTests = map[string][]string{
 	"transport/memnet": {"agent/clustertest"}, "agent/auth/oidc/oidctest": {"cmd/usher/internal/demo"},
 	"agent/auth/ldap/ldaptest": nil, "agent/auth/kerberos/kerberostest": nil, "agent/auth/saml/samltest": nil,
 	"agent/wire/wiretest": nil, "agent/base/testtier": nil, "fsm/internal/seatoracle": nil,
-	"agent/admin/internal/statetest": nil, "cmd/usher/internal/command/commandtest": nil,
+	"agent/admin/internal/statetest": nil, "agent/base/mail/mailtest": nil, "cmd/usher/internal/command/commandtest": nil,
 }
 
 // confined maps a library to the only packages or folders that may import it.

@@ -225,6 +225,7 @@ func parts() map[string]string {
 		"scheduler":  "Tasks: the central node's scheduling and this node's runs.",
 		"state":      "The replicated state.",
 		"upstream":   "The door's connections to engines and to other agents.",
+		"warning":    "The [warnings](monitoring.md#warnings) that this node sees.",
 	}
 }
 
@@ -243,7 +244,7 @@ func metricsPage(t *testing.T, all []family) string {
 	texts, current := parts(), ""
 	for _, f := range all {
 		words := strings.SplitN(f.name, "_", 3)
-		if len(words) != 3 || words[0] != "usher" || texts[words[1]] == "" {
+		if len(words) < 2 || words[0] != "usher" || texts[words[1]] == "" {
 			t.Errorf("%s belongs to no part of the page: name it usher_PACKAGE_..., and add the package to parts", f.name)
 			continue
 		}

@@ -18,6 +18,7 @@ func TestLevel10(t *testing.T) {
 	r.toLevel(10)
 	r.laterSettings(10)
 	r.transactions()
+	r.alerts()
 	r.snapshot("end.snapshot.gz")
 	if *update {
 		r.keep()

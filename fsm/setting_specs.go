@@ -290,7 +290,7 @@ var laterSpecs = map[uint32][]Spec{
 	},
 	10: {
 		{"egress.proxy", TypeText, "", 0, 512, nil,
-			"HTTP proxy for requests to task URLs, identity providers and JWK sets, such as http://proxy.example.com:3128 or " +
+			"HTTP proxy for requests to task URLs, webhooks, identity providers and JWK sets, such as http://proxy.example.com:3128 or " +
 				"http://USER@proxy.example.com:3128. Empty sets no proxy."},
 		{"egress.proxy_bypass", TypeList, "", 0, 2 * kib, nil,
 			"Domains and networks that bypass egress.proxy, such as corp.example,10.0.0.0/8. Loopback addresses always do."},

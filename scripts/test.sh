@@ -22,6 +22,7 @@ proxies       all  nginx, HAProxy, Caddy, and Traefik or a stand-in for it, in f
 applications  all  Jupyter and Shiny behind the doors
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
+monitoring    all  alerts to a real mail server, and the rules and the dashboard in a real Prometheus
 packages      all  builds for all platforms, the .deb and .rpm packages, and the reproducible build
 wine          all  the MSI, a Windows node in a Linux cluster, and the tests of Windows code, under Wine
 simulations   all  Raft, whole clusters, seats and the scheduler in fake time, with more seeds
@@ -141,7 +142,8 @@ step_upgrade() {
 step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPrinted' ./cmd/usher; }
 
 step_tests() {
-  USHER_TESTS=slow,e2e gotest ./...
+  # shellcheck disable=SC2046 # import paths contain no spaces
+  USHER_TESTS=slow,e2e gotest $(go list ./... | grep -v /scripts/monitoring) # that package has its own step
   GOFLAGS="$GOFLAGS -tags=lab" gotest ./cmd/usher
 }
 
@@ -184,6 +186,8 @@ step_lab() {
   ./scripts/lab.sh smoke --seed 1
 }
 
+step_monitoring() { USHER_TESTS=e2e with 'aiosmtpd prometheus promtool' gotest ./scripts/monitoring; }
+
 step_proxies() { ./scripts/proxies.sh; }
 
 step_applications() { ./scripts/applications.sh; }
@@ -220,6 +224,7 @@ step_install() {
     skopeo umoci procps                                 # containers
     nftables iproute2 e2fsprogs util-linux mount        # lab
     nginx haproxy caddy                                 # proxies
+    prometheus python3-aiosmtpd                         # monitoring
     curl nghttp2-client python3-grpcio libnss3-tools    # clients
     firefox-esr r-cran-shiny jupyter-notebook python3-ipykernel
     wixl            # wine

@@ -57,6 +57,7 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 
 		"POST /v1/warnings/acknowledge": `{"id": "task_failed/fails", "note": "the source was down"}`,
 		"POST /v1/warnings/silence":     `{"id": "task_failed/fails", "for": "1h"}`,
+		"PUT /v1/receivers/{name}":      `{"address": "https://hooks.example/a"}`,
 	}[rt.Method+" "+rt.Pattern]
 	return request{method: rt.Method, path: path, body: body}
 }
@@ -386,6 +387,10 @@ func accessTable() map[string]accessRule {
 		"POST /v1/warnings/acknowledge": {role: operators},
 		"POST /v1/warnings/silence":     {role: operators},
 		"POST /v1/warnings/test":        {role: operators},
+		"GET /v1/receivers":             {role: anyone},
+		"GET /v1/receivers/{name}":      {role: anyone},
+		"PUT /v1/receivers/{name}":      {role: admins},
+		"DELETE /v1/receivers/{name}":   {role: admins},
 
 		"GET /v1/tasks":                    {role: anyone, scoped: true},
 		"GET /v1/tasks/{name}":             {role: anyone, scoped: true},
@@ -480,6 +485,7 @@ func accessTable() map[string]accessRule {
 		"GET /v1/internal/audit":            {peers: "server"},
 		"POST /v1/internal/reach":           {peers: "server"},
 		"GET /v1/internal/local":            {peers: "server"},
+		"GET /v1/internal/alerts":           {peers: "server"},
 		"GET /v1/internal/output":           {peers: "server"},
 		"GET /v1/internal/figures":          {peers: "server"},
 		"GET /v1/internal/log":              {peers: "server"},

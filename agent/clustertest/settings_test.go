@@ -67,6 +67,11 @@ var elsewhere = map[string]func(*testing.T){
 	"egress.proxy_bypass":   TestOutgoingCallsUseTheProxy,
 	"egress.proxy_password": TestOutgoingCallsUseTheProxy,
 
+	"smtp.server":   TestAlertTestReportsDeliveries,
+	"smtp.from":     TestAlertTestReportsDeliveries,
+	"smtp.user":     TestAlertTestReportsDeliveries,
+	"smtp.password": TestAlertTestReportsDeliveries,
+
 	"user.forward_groups_header":    TestForwardAuth,
 	"user.forward_groups_separator": TestForwardAuth,
 	"user.forward_headers":          TestForwardAuth,

@@ -501,7 +501,16 @@ func (a *fakeAPI) fillRules() {
 	}})
 	a.on("POST /v1/warnings/acknowledge", seen)
 	a.on("POST /v1/warnings/silence", silent)
-	a.on("POST /v1/warnings/test", api.AlarmTest{Node: ref(id1, "bi-1"), Until: commandtest.Ago(-10 * time.Minute), MetricsRead: &api.TokenUse{At: commandtest.Ago(time.Minute), From: "192.0.2.9"}})
+	a.on("POST /v1/warnings/test", api.AlarmTest{Deliveries: []api.Delivery{{Receiver: "chat", Failure: "the webhook responded with 404 Not Found"}, {Receiver: "ops", Delivered: true}},
+		Node: ref(id1, "bi-1"), Until: commandtest.Ago(-10 * time.Minute), MetricsRead: &api.TokenUse{At: commandtest.Ago(time.Minute), From: "192.0.2.9"}})
+	chat := api.Receiver{
+		Row: api.Row{Etag: "5"}, Name: "chat", Waiting: 2, Delivered: commandtest.Ago(time.Hour), Failure: "the webhook responded with 404 Not Found",
+		ReceiverSpec: api.ReceiverSpec{Format: "slack", Codes: []string{"task_failed"}, Objects: []string{"<b>*"}},
+	}
+	a.on("GET /v1/receivers", api.List[api.Receiver]{Items: []api.Receiver{chat}})
+	a.on("GET /v1/receivers/chat", chat)
+	a.on("PUT /v1/receivers/chat", chat)
+	a.on("DELETE /v1/receivers/chat", struct{}{})
 	a.on("GET /v1/rules", api.List[api.Rule]{Items: []api.Rule{rule1(), {Name: "finance", Action: api.RuleOpens, Resource: "Finance*", Condition: "'finance' in node.tags", Priority: 10}, batchRule()}})
 	a.on("GET /v1/rules/app", rule1())
 	a.on("PUT /v1/rules/app", rule1())

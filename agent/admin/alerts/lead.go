@@ -121,7 +121,7 @@ func isHidden(s overview.State, reports map[string]report, a *fsm.Alert) bool {
 	return a.Witness != "" && !reported && slices.ContainsFunc(s.Nodes(), func(n api.Node) bool { return n.Name == a.Witness })
 }
 
-var quantities = regexp.MustCompile(` \d\S*`)
+var quantities = regexp.MustCompile(`(^| )\d\S*`)
 
 func alertOf(w api.Warning) fsm.Alert {
 	a := fsm.Alert{

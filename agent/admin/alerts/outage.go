@@ -35,7 +35,7 @@ type report struct {
 	Warnings []api.Warning `json:"warnings,omitempty"`
 	Quorum   bool          `json:"quorum"`
 	Outage   fsm.Alert     `json:"outage,omitzero"`
-	Age      time.Duration `json:"age,omitempty"` // of the outage, which makes the nodes' clocks irrelevant
+	Elapsed  time.Duration `json:"elapsed,omitempty"` // since the outage began, which makes the nodes' clocks irrelevant
 }
 
 func (h *Service) report() report {
@@ -44,7 +44,7 @@ func (h *Service) report() report {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.outage.Key != "" && (out.Quorum || !h.restored) {
-		out.Outage, out.Age = h.outage, time.Duration(s.Now-h.outage.Since)
+		out.Outage, out.Elapsed = h.outage, time.Duration(s.Now-h.outage.Since)
 	}
 	return out
 }
@@ -72,7 +72,7 @@ func (h *Service) poll(ctx context.Context, nodes []api.Ref) map[string]report {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		// If this node had a leader throughout, the other node was merely cut off, which node_failed has reported.
-		r.Outage.OnlyTold = time.Since(h.contact) < longElection && time.Since(h.steady) > r.Age-longElection
+		r.Outage.OnlyTold = time.Since(h.contact) < longElection && time.Since(h.steady) > r.Elapsed-longElection
 		out[n.Name] = r
 	})
 	return out

@@ -154,6 +154,8 @@ var views = []struct {
 	{"provider-tested", "POST", "/console/providers/corp/test", "", testCluster, 200},
 	{"alarm-silence", "GET", "/console/alarms/license/silence", "", testCluster, 200},
 	{"alarms-tested", "POST", "/console/test-alarms", "", testCluster, 200},
+	{"receivers", "GET", "/console/alarms/receivers", "", testCluster, 200},
+	{"receiver-edit", "GET", "/console/receivers/chat/edit", "", testCluster, 200},
 	{"library", "GET", "/console/libraries/documents?folder=2030&deleted=yes", "", testCluster, 200},
 	{"library-viewer", "GET", "/console/libraries/documents?search=qvw", "", viewer, 200},
 	{"file", "GET", "/console/libraries/documents/files/2030%2Fsales%20&%20more.qvw", "", testCluster, 200},

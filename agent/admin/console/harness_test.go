@@ -258,6 +258,10 @@ func testRest() fakeAPI {
 	described := api.CatalogueEntry{Row: api.Row{Etag: "6"}, Document: "sales", PictureType: "image/png", CatalogueSpec: api.CatalogueSpec{Title: "Sales <today>", Text: "What was sold", Category: "Sales"}}
 	library := api.Library{Row: api.Row{Etag: "5"}, Name: "documents", Mode: "publish", Copies: 2, Least: 1, Files: 1200, Bytes: 5 << 30, Quota: 10 << 30, Whole: 1, Behind: 1, Carriers: []api.Carrier{{Node: bi1, Folder: "/srv/usher/documents", Complete: true}, {Node: bi2, Folder: "/srv/usher/documents", Missing: 3}}}
 	grant := api.Grant{Row: api.Row{Etag: "6"}, Name: "finance", GrantSpec: api.GrantSpec{Application: "default", Document: "Finance*", To: []string{"group:finance", "user:ada"}}, By: "user:corp/ada", At: ago(time.Hour), Warnings: []string{"this fences only requests that name the document"}}
+	chat := api.Receiver{
+		Row: api.Row{Etag: "5"}, Name: "chat", Waiting: 2, Delivered: ago(time.Hour), Failure: "the webhook responded with 404 Not Found",
+		ReceiverSpec: api.ReceiverSpec{Format: "slack", Codes: []string{"task_failed"}, Objects: []string{"<b>*"}},
+	}
 	provider := api.Provider{Row: api.Row{Etag: "7"}, Name: "corp", InUse: true, HasSecret: true, Callback: "https://bi.corp.example/usher/sign-in/callback", ProviderSpec: api.ProviderSpec{Issuer: "https://login.corp.example", ClientID: "usher", Allow: []string{"domain:corp.example"}, Scopes: []string{"email"}, NameClaim: "email"}}
 	version := func(revision uint64, at time.Duration, deleted bool) api.File {
 		return api.File{Library: "documents", Path: "2030/sales & more.qvw", Revision: revision, Size: 3 << 20, At: ago(at), By: "token:abcdefgh", Nodes: []api.Ref{bi1, bi2}, Deleted: deleted}
@@ -273,7 +277,10 @@ func testRest() fakeAPI {
 		"GET /v1/settings/sign_in.roles":    api.Setting{Key: "sign_in.roles", Value: "group:cn=bi-admins=admin,user:eve=viewer"},
 		"GET /v1/settings/license.required": api.Setting{Key: "license.required", Value: "false"},
 		"GET /v1/license/history":           api.List[api.LicenseEntry]{Items: []api.LicenseEntry{{Number: 2, Serial: "1600 0123", Terms: []api.LicenseTerm{{Kind: "named", Count: 250}, {Kind: "session", Count: 60}}, By: "token:abcdefgh", At: ago(400 * 24 * time.Hour), Until: now.Add(21 * 24 * time.Hour)}, {Number: 1, Removed: true, By: "local:root", At: ago(500 * 24 * time.Hour)}}},
-		"POST /v1/warnings/test":            api.AlarmTest{Node: bi1, Until: now.Add(10 * time.Minute), MetricsRead: &api.TokenUse{At: ago(20 * time.Second), From: "10.0.0.9"}},
+		"POST /v1/warnings/test":            api.AlarmTest{Deliveries: []api.Delivery{{Receiver: "chat", Failure: "the webhook responded with 404 Not Found"}, {Receiver: "ops", Delivered: true}}, Node: bi1, Until: now.Add(10 * time.Minute), MetricsRead: &api.TokenUse{At: ago(20 * time.Second), From: "10.0.0.9"}},
+		"GET /v1/receivers":                 api.List[api.Receiver]{Items: []api.Receiver{chat}},
+		"GET /v1/receivers/chat":            chat,
+		"PUT /v1/receivers/chat":            chat,
 		"GET /v1/libraries/documents/browse": api.List[api.Entry]{Items: []api.Entry{
 			{Path: "2030/old/", Folder: true, Files: 1100, Size: 4 << 30, At: ago(time.Hour), By: "local:root", Revision: 7}, {Path: "2030/sales & more.qvw", Files: 1, Size: 3 << 20, At: ago(time.Hour), By: "user:corp/ada", Revision: 9},
 			{Path: "2030/gone.qvw", Files: 1, At: ago(time.Hour), By: "local:root", Revision: 8, Deleted: true},

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"cmp"
+	"io"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -9,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -77,11 +80,9 @@ func receiverChange(c *command.Call, r *api.ReceiverChange) (err error) {
 		}
 	}
 	if path := c.CLI.String("ca-file"); path != "" {
-		b, err := c.ReadImport(path, 1<<20)
-		if err != nil {
-			return err
+		if r.CA, err = readCA(path); err != nil {
+			return command.Failed("give --ca-file a file with PEM certificates", "cannot read the CA: %w", err)
 		}
-		r.CA = string(b)
 	}
 	if r.Address = url + email; file != "" {
 		r.Address, err = pki.ReadSecret(file, "", c.StdinReader(c.Ctx))
@@ -132,4 +133,16 @@ func receiverRemove(c *command.Call) error {
 		return err
 	}
 	return receivers(c).Delete(r.Name, r.Etag, r)
+}
+
+// readCA reads more than the agent accepts, so that a file that is too long is rejected rather than cut off.
+func readCA(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, 40<<10))
+	text, undecodable := charset.Decode(b)
+	return text, cmp.Or(err, undecodable)
 }

@@ -1,0 +1,186 @@
+package alerts
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// TestTracker has one character for every ten seconds: w is a warning, c a critical one, m a muted one, e a new event, h a hidden
+// warning, and L a new leader that sees nothing yet. In the result, + is a beginning and - an end, each with its step.
+func TestTracker(t *testing.T) {
+	for name, c := range map[string]struct{ steps, want string }{
+		"blips":           {"w......w......", ""},
+		"an episode":      {"www.......", "+1-8"},
+		"fast flapping":   {"w.w.w.w.w......", "+2-14"},
+		"slow flapping":   {strings.Repeat("ww.......", 50), "+1-7+10"},
+		"failover":        {"ww....L....ww", "+1"},
+		"ended meanwhile": {"wwL......", "+1-7"},
+		"its node fails":  {"wwhhhhhhhhh......", "+1-16"},
+		"silenced":        {"mmmwmmmmmmmm......", "+3-17"},
+		"escalation":      {"wwcwcwc", "+1+2"},
+		"repeated events": {strings.Repeat("e", 1500), "+0+1440"},
+	} {
+		tr, open, got := tracker{}, map[string]*fsm.Alert{}, ""
+		for i, step := range c.steps {
+			now, seen := fsm.Stamp(1).Add(time.Duration(i)*10*time.Second), map[string]sighting{}
+			if strings.ContainsRune("wcme", step) {
+				seen["k"] = sighting{fsm.Alert{Key: "k", Since: now, Severity: map[rune]string{'c': "critical"}[step]}, step == 'e', step == 'm'}
+			} else if step == 'L' {
+				tr = tracker{}
+			}
+			for _, a := range tr.step(now, 10*time.Second, seen, open, func(*fsm.Alert) bool { return step == 'h' }) {
+				sign := "+"
+				if open["k"] = &a; a.Until != 0 {
+					sign = "-"
+					clear(open)
+				}
+				got += sign + strconv.Itoa(i)
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestNoticesKeepTheirKeys(t *testing.T) {
+	key := func(id, node, text string) string {
+		return alertOf(api.Warning{ID: id, Code: api.WarnNotice, Object: api.WarningObject{Name: node}, Text: text}).Key
+	}
+	if key("notice/n1", "n1", "3 of 4 failed: x") != key("notice/n1/2", "n1", "2 of 5 failed: y") ||
+		key("", "n1", "the clock of n3 is 5s behind") != key("", "n2", "the clock of n3 is 1m6s behind") {
+		t.Error("one problem has two keys")
+	}
+	if key("", "n1", "engine e1 failed") == key("", "n1", "engine e2 failed") || key("", "n1", "x") == key("", "n2", "x") {
+		t.Error("two problems have one key")
+	}
+}
+
+func TestPending(t *testing.T) {
+	queue := []*fsm.Alert{
+		{Began: 1, Ended: 4, Until: 1, Code: "task_failed", Kind: "task", Object: "sales-eu"},
+		{Began: 2, Ended: 5, Until: 1, Code: "no_quorum", Kind: "cluster", Severity: "critical", Told: []string{"told"}},
+		{Began: 3, Ended: 6, Code: "node_failed", Kind: "node", Object: "n1"},
+		{Began: 6, Code: "node_failed", Kind: "node", Object: "n1"},
+		{Began: 7, Ended: 8, Until: 1, Told: []string{"told"}, OnlyTold: true},
+	}
+	for want, r := range map[string]fsm.Receiver{
+		"123456": {}, "134568": {Name: "told"}, "456": {Progress: fsm.Progress{Done: 3}}, "6": {Meta: fsm.Meta{Created: 1}},
+		"25": {Severity: "critical"}, "1346": {Codes: []string{"*_failed"}}, "14": {Objects: []string{"task/sales-*"}},
+		"2356": {Objects: []string{"n?", "cluster"}}, "": {Codes: []string{"task_failed"}, Objects: []string{"n1"}},
+	} {
+		changes, last := pending(&r, queue)
+		got := ""
+		for _, c := range changes {
+			got += fmt.Sprint(c.position)
+		}
+		if got != want || last != 8 {
+			t.Errorf("%+v gets %s up to %d, want %s", r, got, last, want)
+		}
+	}
+}
+
+func TestWebhookResponses(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "u" || password != "p@" || r.Header.Get("Content-Type") != "application/json" {
+			t.Errorf("headers: %v", r.Header)
+		}
+		status, _ := strconv.Atoi(r.URL.Path[1:])
+		w.Header().Set("Location", "/200")
+		w.Header().Set("Retry-After", r.URL.RawQuery)
+		w.WriteHeader(status)
+	}))
+	defer server.Close()
+	for path, want := range map[string]time.Duration{
+		"200": messageGap, "202": messageGap, "302": firstRetry, "404": firstRetry, "413": firstRetry, "429?90": 90 * time.Second,
+		"429?99999999999999": maxRetryAfter, "503?-1": firstRetry,
+	} {
+		var l lane
+		l.schedule(time.Time{}, post(t.Context(), server.Client().Transport, "http://u:p%40@"+server.Listener.Addr().String()+"/"+path, nil))
+		if got := l.next.Sub(time.Time{}); got != want || (l.halvings == 1) != (path == "413") {
+			t.Errorf("%s: next attempt after %v with %d halvings, want %v", path, got, l.halvings, want)
+		}
+	}
+}
+
+func TestRedact(t *testing.T) {
+	for address, text := range map[string]string{"https://s3cret.example/x": "lookup s3cret.example", "Ops <S3cret@example.com>": "<s3cret@example.com>"} {
+		if got := redact(text, address); strings.Contains(got, "s3cret") {
+			t.Error(got)
+		}
+	}
+}
+
+// FuzzChatMessages checks that a flood of warnings with any name stays text, fits the limits, and hides no critical warning.
+func FuzzChatMessages(f *testing.F) {
+	for _, name := range []string{"a", "<!channel> <http://x|y> {{{DATE(x)}} \"\r\n\xff", strings.Repeat("&", 999), strings.Repeat("ü", 999)} {
+		f.Add(name)
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		n := api.Notification{Alerts: slices.Repeat([]api.Alert{{State: "began", Warning: api.Warning{Severity: "warning", ID: name, Text: name}}}, 99)}
+		n.Alerts[98].Warning.Severity, n.Alerts[98].Warning.ID = "critical", "urgent"
+		n.Summary = summary(n)
+		for format, markup := range map[string]string{"slack": `[^\\]\\u003c|"type":"mrkdwn"`, "teams": `\{\{|"TextBlock"`} {
+			b, err := json.Marshal(payload(format, n))
+			if err != nil || len(b) > 28_000 && format == "teams" || regexp.MustCompile(markup).Match(b) ||
+				!strings.Contains(string(b), "CRITICAL urgent,") || !strings.Contains(string(b), "Not shown") {
+				t.Errorf("%s: %v, %d bytes: %s", format, err, len(b), b)
+			}
+		}
+		for i, block := range payload("slack", n).(object)["blocks"].([]object) {
+			if text := block["text"].(object)["text"].(string); i >= 50 || len(text) > 3000 || strings.Count(text, "\n") > 1 {
+				t.Errorf("block %d: %q", i, text)
+			}
+		}
+		if got := len(paragraphs(n, false)); got != len(n.Alerts) {
+			t.Errorf("an e-mail has %d paragraphs", got)
+		}
+	})
+}
+
+func TestValidation(t *testing.T) {
+	for _, c := range [][3]string{
+		{"", "https://hooks.slack.com/x", "slack"}, {"", "https://a.logic.azure.com:443/x", "teams"}, {"", "https://u:p@example.com", "json"},
+		{"", "https://u@example.com", "json"}, {"slack", "http://chat/x", "slack"}, {"", "Ops <ops@example.com>", "email"}, {"", "", "teams"},
+		{"email", ""}, {"json", "ops@example.com"}, {"", "a@example.com,b@example.com"}, {"", "example.com/x"}, {"xml", "http://x"},
+		{"", "http://a/\nhttp://b/"},
+	} {
+		if got, err := formatOf(c[0], c[1], &fsm.Receiver{Format: "teams"}); got != c[2] || (err != nil) != (got == "") {
+			t.Errorf("%q: %q, %v", c, got, err)
+		}
+	}
+	for _, s := range []api.ReceiverSpec{{Codes: []string{"task-failed"}}, {Severity: "high"}, {Objects: []string{""}}, {CA: "ca.pem"}} {
+		if checkSpec(s) == nil {
+			t.Errorf("%+v is accepted", s)
+		}
+	}
+}
+
+func TestEveryCodeIsAValidFilter(t *testing.T) {
+	files, _ := filepath.Glob("../../api/*.go")
+	found := 0
+	for _, file := range files {
+		source, _ := os.ReadFile(file)
+		for _, m := range regexp.MustCompile(`\bWarn[A-Z]\w+ += "(\w+)"`).FindAllStringSubmatch(string(source), -1) {
+			if found++; checkSpec(api.ReceiverSpec{Codes: m[1:]}) != nil {
+				t.Errorf("add %s to api.WarningCodes", m[1])
+			}
+		}
+	}
+	if found != len(api.WarningCodes()) {
+		t.Errorf("found %d codes, want %d", found, len(api.WarningCodes()))
+	}
+}

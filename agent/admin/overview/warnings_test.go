@@ -1,0 +1,53 @@
+package overview
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/internal/statetest"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func TestElectionIsNotALostQuorum(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	for _, c := range []struct {
+		others  peer.Status
+		contact time.Duration
+		want    string
+	}{
+		{peer.StatusAlive, time.Second, "warning election: a central node is being elected"},
+		{peer.StatusAlive, time.Minute, "critical no_quorum: this node has no contact"},
+		{peer.StatusFailed, time.Second, "critical no_quorum: no quorum: 1 of 3"},
+	} {
+		w := State{
+			View: tr.FSM.View(), Self: "a", Peers: PeersByID{"b": {Status: c.others}, "c": {Status: c.others}},
+			Raft: rest.RaftStatus{Voters: []peer.ID{"a", "b", "c"}, LastContact: c.contact},
+		}.quorumWarnings()[0]
+		if got := w.Severity + " " + w.Code + ": " + w.Text; !strings.HasPrefix(got, c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestWarningSeries(t *testing.T) {
+	tr := statetest.New()
+	tr.Seed(t)
+	tr.Must(t, &fsm.SilenceWarning{Warning: "c/1"})
+	var all []api.Warning
+	for i := range 500 {
+		all = append(all, NewWarning("c", nodeObject(strconv.Itoa(i)), "", ""))
+	}
+	all[2].Acknowledged, all[499].Acknowledged = new(api.Acknowledgement), new(api.Acknowledgement)
+	series := State{View: tr.FSM.View()}.series(all)
+	for object, want := range map[string]float64{"0": 1, "1": 0, "2": 0, "(more)": 1} {
+		if got, ok := series[[3]string{"c", "warning", object}]; !ok || got != want || len(series) != seriesPerCode+2 {
+			t.Errorf("%s is %v among %d series, want %v", object, got, len(series), want)
+		}
+	}
+}

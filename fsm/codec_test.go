@@ -146,6 +146,9 @@ func samples() []Command {
 		&RecordDelivery{Name: "r", Created: 1, Through: 2, Sent: true, Failure: "f", Dropped: 3},
 		&PutCatalogueEntry{Entry: CatalogueEntry{Document: "d", Title: "t", Text: "x", Category: "c", Picture: []byte{1}, Hidden: true, By: "b", At: 1}, KeepPicture: true, If: 2},
 		&RemoveCatalogueEntry{Document: "d", If: 1},
+		&PutCertificate{Name: "a", Leaf: Leaf{Hosts: []string{"a"}, Issuer: "i", Fingerprint: "f", From: 1, Until: 3}, KeyID: 1, Sealed: []byte("s")},
+		&RecordOrder{Host: "a", Order: Order{"http-01", "r", 1, "e", 2, 3}, Leaf: Leaf{Directory: "d", Renew: 2}, KeyID: 1, Sealed: []byte("s")},
+		&RenewCertificate{Name: "a"}, &RemoveCertificate{Name: "a", If: 1},
 		&PutSeatGroup{Group: "g", Seats: true},
 		&SeatMember{Node: "n", User: "u", Group: "g"},
 	}

@@ -127,6 +127,11 @@ const (
 	KindCreateUserToken      Kind = 97
 	KindRevokeUserToken      Kind = 98
 	KindLogOut               Kind = 99
+
+	KindPutCertificate    Kind = 130
+	KindRemoveCertificate Kind = 131
+	KindRenewCertificate  Kind = 132
+	KindRecordOrder       Kind = 133
 )
 
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
@@ -170,6 +175,8 @@ const (
 	levelPortal  = 9
 
 	levelAlerts = 10
+
+	levelCertificates = 10
 )
 
 // Proposer specifies who may propose a kind of command.
@@ -296,6 +303,11 @@ func kinds() map[Kind]info {
 		KindRemoveCatalogueEntry: {"catalogue.remove", levelPortal, ByOperator, RoleOperator, func() Command { return new(RemoveCatalogueEntry) }},
 		KindPutSeatGroup:         {"seat.group", levelPortal, ByOperator, RoleLicense, func() Command { return new(PutSeatGroup) }},
 		KindSeatMember:           {"seat.member", levelPortal, ByAgent, "", func() Command { return new(SeatMember) }},
+
+		KindPutCertificate:    {"certificate.put", levelCertificates, ByOperator, RoleAdmin, func() Command { return new(PutCertificate) }},
+		KindRemoveCertificate: {"certificate.remove", levelCertificates, ByOperator, RoleAdmin, func() Command { return new(RemoveCertificate) }},
+		KindRenewCertificate:  {"certificate.renew", levelCertificates, ByOperator, RoleOperator, func() Command { return new(RenewCertificate) }},
+		KindRecordOrder:       {"certificate.order", levelCertificates, ByLeader, "", func() Command { return new(RecordOrder) }},
 	}
 }
 

@@ -19,6 +19,7 @@ func TestLevel10(t *testing.T) {
 	r.laterSettings(10)
 	r.transactions()
 	r.alerts()
+	r.certificates()
 	r.snapshot("end.snapshot.gz")
 	if *update {
 		r.keep()

@@ -43,6 +43,7 @@ func tablesReference() string {
 func settingsReference(t *testing.T) string {
 	titles := map[string]string{
 		"api": "Admin API", "audit": "Access records", "cluster": "Cluster port", "document": "Documents", "door": "Door",
+		"acme":   "ACME",
 		"egress": "Outgoing connections", "engine": "Engines", "license": "Licensing", "log": "Logging", "node": "Nodes",
 		"placement": "Placement", "portal": "Portal", "raft": "Raft", "scheduler": "Scheduler", "session": "Sessions",
 		"sign_in": "Sign-in", "site": "Site branding", "snapshot": "Snapshots", "user": "User identification",

@@ -70,6 +70,8 @@ const (
 
 	tableSeatGroups = "seat_groups"
 
+	tableCertificates = "certificates"
+
 	indexID      = "id"
 	indexName    = "name"    // nodes by name
 	indexOpen    = "open"    // occurrences that are not terminal
@@ -187,6 +189,8 @@ func tables() []table {
 			"Titles, descriptions, categories and images of documents in the portal"},
 		{tableSeatGroups, 41, func() any { return new(SeatGroup) }, func(r any) []byte { return []byte(r.(*SeatGroup).Group) }, false, InLicense,
 			"Groups whose members get named seats"},
+		{tableCertificates, 60, func() any { return new(Certificate) }, func(r any) []byte { return []byte(r.(*Certificate).Name) }, true, InCertificates,
+			"Certificates that the doors share, and the progress of ACME orders"},
 		{tableTransactions, 55, func() any { return new(TransactionPart) }, func(r any) []byte { return r.(*TransactionPart).Hash }, false, 0,
 			"Parts of a large `usher cluster apply` that is not committed yet"},
 	}

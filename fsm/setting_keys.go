@@ -86,6 +86,12 @@ func mustParse[T any](value T, err error) T {
 //
 //nolint:gosec // these are names, not credentials
 const (
+	ACMEDirectory                TextKey     = "acme.directory"
+	ACMEEABID                    TextKey     = "acme.eab_id"
+	ACMEEABKey                   TextKey     = "acme.eab_key"
+	ACMEEmail                    TextKey     = "acme.email"
+	ACMEHosts                    ListKey     = "acme.hosts"
+	ACMERoot                     TextKey     = "acme.root"
 	APIAllowNetworks             NetworksKey = "api.allow_networks"
 	AuditAccessKeep              DurationKey = "audit.access_keep"
 	AuditAccessSize              IntKey      = "audit.access_size"

@@ -289,6 +289,16 @@ var laterSpecs = map[uint32][]Spec{
 				"signing in at the door (sign-in), or by an external service (forward-auth)."},
 	},
 	10: {
+		{"acme.directory", TypeText, "", 0, 512, nil,
+			"URL of the ACME directory from which the doors get certificates. Setting it accepts the CA's terms of service. Empty " +
+				"disables ACME."},
+		{"acme.eab_id", TypeText, "", 0, 512, nil, "Key ID for external account binding, if the CA requires it."},
+		{"acme.eab_key", TypeSecret, "", 0, MaxSecretBytes, nil, "HMAC key that belongs to acme.eab_id, in base64."},
+		{"acme.email", TypeText, "", 0, 254, nil, "E-mail address at which the CA can contact you."},
+		{"acme.hosts", TypeList, "", 0, 8 * kib, nil,
+			"Hosts that need certificates in addition to those of the applications, sign_in.url and sign_in.hosts."},
+		{"acme.root", TypeText, "", 0, 12 * kib, nil,
+			"Root certificates (PEM) to trust for acme.directory in addition to the system's. Set it with --file."},
 		{"egress.proxy", TypeText, "", 0, 512, nil,
 			"HTTP proxy for requests to task URLs, webhooks, identity providers and JWK sets, such as http://proxy.example.com:3128 or " +
 				"http://USER@proxy.example.com:3128. Empty sets no proxy."},

@@ -122,6 +122,7 @@ const (
 	InSignIns
 	InGrants
 	InCatalogue
+	InCertificates
 
 	nrTables = iota
 	// Everything stands for the whole state. Every command counts as a change, even a rejected one.

@@ -26,7 +26,7 @@ type Warning struct {
 
 // WarningObject is what a warning is about.
 type WarningObject struct {
-	Kind string `json:"kind"` // cluster, node, engine, task, library, application, receiver, license or token
+	Kind string `json:"kind"` // cluster, node, engine, task, library, application, certificate, receiver, license or token
 	Name string `json:"name,omitempty"`
 }
 
@@ -110,6 +110,9 @@ const (
 	WarnNobodyGranted   = "nobody_granted" // an application requires grants, but none gives any user access
 	WarnNotice          = "notice"         // a problem that only the responding node can see
 )
+
+// WarnCertificateFailed is the code of the warning that the last ACME order for a host failed.
+const WarnCertificateFailed = "certificate_failed"
 
 // Codes of warnings about applications.
 const (

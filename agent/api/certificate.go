@@ -1,0 +1,59 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+// DoorCertificate describes a certificate that the cluster holds for its doors. The API never returns its key.
+type DoorCertificate struct {
+	Meta
+	Name        string    `json:"name"`
+	Source      string    `json:"source"` // acme or operator
+	State       string    `json:"state"`  // valid, pending, failed, expiring, expired or unused
+	Hosts       []string  `json:"hosts"`
+	Issuer      string    `json:"issuer,omitempty"`
+	Fingerprint string    `json:"fingerprint,omitempty"` // SHA-256, in hexadecimal
+	Expires     time.Time `json:"expires,omitzero"`
+	NextOrder   time.Time `json:"next_order,omitzero"` // absent if no order is planned
+	Error       string    `json:"error,omitempty"`     // why the last order failed
+}
+
+// States of a certificate.
+const (
+	CertificateValid    = "valid"
+	CertificatePending  = "pending" // the first order, or a requested one, has not finished
+	CertificateFailed   = "failed"  // the last order failed; any earlier certificate stays in use
+	CertificateExpiring = "expiring"
+	CertificateExpired  = "expired"
+	CertificateUnused   = "unused" // its host no longer needs it, so it is not renewed
+)
+
+// CertificateFiles is the body of POST /v1/certificates.
+type CertificateFiles struct {
+	Certificate []byte `json:"certificate"`     // the content of a PEM or PFX file
+	Key         []byte `json:"key,omitempty"`   // a PEM key unless Certificate contains it, or the PFX file's password
+	Force       bool   `json:"force,omitempty"` // replace a certificate even if the new one lacks some of its hosts
+}
+
+// Certificates lists the doors' certificates by name, including those that have yet to be ordered.
+func (c *Client) Certificates(ctx context.Context, opts ...Option) (List[DoorCertificate], error) {
+	return get[List[DoorCertificate]](ctx, c, "/v1/certificates", opts)
+}
+
+// AddCertificate gives a certificate to all doors. It is named after its first host, and replaces any certificate with that name.
+func (c *Client) AddCertificate(ctx context.Context, files CertificateFiles, opts ...Option) (DoorCertificate, error) {
+	return exchange[DoorCertificate](ctx, c, http.MethodPost, "/v1/certificates", files, opts)
+}
+
+// RenewCertificate starts an ACME order without waiting for its result.
+func (c *Client) RenewCertificate(ctx context.Context, name string, opts ...Option) (DoorCertificate, error) {
+	return exchange[DoorCertificate](ctx, c, http.MethodPost, "/v1/certificates/"+segment(name)+"/renew", nil, opts)
+}
+
+// RemoveCertificate deletes a certificate and its key, but does not revoke it.
+func (c *Client) RemoveCertificate(ctx context.Context, name string, opts ...Option) error {
+	_, err := exchange[Nothing](ctx, c, http.MethodDelete, "/v1/certificates/"+segment(name), nil, opts)
+	return err
+}

@@ -117,7 +117,7 @@ type listeners struct {
 	redirect  net.Listener // nil if disabled
 	doorCerts *certs.Store // nil if no certificate files are configured
 	api       net.Listener // nil if disabled
-	apiCerts  *certs.Store // nil if the API is served without TLS
+	apiCerts  *certs.Store // nil if the API has no certificate files
 	socket    net.Listener // nil if disabled
 	group     int          // ID of the group that may use the socket, or admin.NoGroup
 }

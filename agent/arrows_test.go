@@ -61,6 +61,8 @@ var confined = map[string][]string{
 	"github.com/hashicorp/raft-wal":             {"agent/cluster/consensus/disk"},
 	"github.com/urfave/cli/v2":                  {"cmd"},
 	"github.com/expr-lang/expr":                 {"agent/placement/rules"},
+	"github.com/mholt/acmez/v3":                 {"agent/cluster/doorcerts"},
+	"software.sslmate.com/src/go-pkcs12":        {"agent/base/keypair"},
 	"github.com/coreos/go-oidc/v3/oidc":         {"agent/auth/oidc"},
 	"golang.org/x/oauth2":                       {"agent/auth/oidc"},
 	"github.com/go-jose/go-jose/v4":             {"agent/auth/user"},

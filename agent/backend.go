@@ -48,7 +48,7 @@ type backend struct {
 	addrs      Addrs
 	version    string
 	started    time.Time
-	apiCerts   *certs.Store // nil if the API is served without TLS
+	apiCerts   *certs.Store // nil if the API has no certificate files
 }
 
 var _ admin.Backend = (*backend)(nil)

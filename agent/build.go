@@ -92,7 +92,7 @@ func (a *Agent) openGossip(r *running) (err error) {
 func (a *Agent) openDoor(r *running) (err error) {
 	n, ready := a.node, a.ready
 	r.cookieKeys, r.passKeys = vault.NewRing(a.vault, vault.CookieKeyPrefix, n.Log), vault.NewRing(a.vault, vault.PassKeyPrefix, n.Log)
-	usersTLS := &doorTLS{Node: n, cfg: a.cfg.Door, certs: a.listeners.doorCerts, vault: a.vault, advertise: a.advertise}
+	usersTLS := a.newDoorTLS(r)
 	r.passwords = password.New(runtime.GOMAXPROCS(0)/2, rand.Reader) // leave half of the cores for requests
 	awaitBoot := a.guard.Boot.Number
 	if r.store.HadCache() {

@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -27,7 +28,6 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
-	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -38,7 +38,7 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 	n := a.node
 	return door.Config{
 		Self: n.Self, Users: a.listeners.door, Local: a.engines.list().handles(), Redirect: a.listeners.redirect,
-		TLS:           usersTLS.config(),
+		TLS: usersTLS.config(), Challenge: usersTLS.shared.HTTPChallenge,
 		ProxyProtocol: a.cfg.Door.ProxyProtocol, Descriptors: maxOpenFiles(),
 		Peers: door.Peers{
 			Listener:  a.port.Listen(transport.ProtoSession),
@@ -130,11 +130,7 @@ func openDoorCertificates(cfg config.Door, n *node.Node) (*certs.Store, error) {
 	if len(cfg.TLSCerts) == 0 {
 		return nil, nil //nolint:nilnil // see above
 	}
-	files := make([]certs.Files, len(cfg.TLSCerts))
-	for i, cert := range cfg.TLSCerts {
-		files[i] = certs.Files{Cert: cert, Key: cfg.TLSKeys[i]}
-	}
-	s, err := certs.Open(files, n.Now, logs.For(n.Log, "door"))
+	s, err := certs.Open(certs.Pairs(cfg.TLSCerts, cfg.TLSKeys), n.Now, logs.For(n.Log, "door"))
 	if err != nil {
 		return nil, config.Permanent(fmt.Errorf("certificate of the door (--door-cert, --door-key): %w", err))
 	}
@@ -150,36 +146,45 @@ func doorCertificateGauge(s *certs.Store) prometheus.Collector {
 
 // doorTLS provides the TLS configuration for users' connections to the door.
 type doorTLS struct {
-	*node.Node
-	cfg       config.Door
-	certs     *certs.Store // the configured certificate files; nil if there are none
-	vault     *vault.Vault
-	advertise string // this node's address
+	mode     string       // see config.Door.TLS
+	certs    *certs.Store // the configured certificate files; nil if there are none
+	internal *certs.Issued
+	shared   *doorcerts.Server
 }
 
-// ownCertLife is the lifetime of a door certificate signed by the cluster's CA.
-const ownCertLife = 30 * 24 * time.Hour
+func (a *Agent) newDoorTLS(r *running) *doorTLS {
+	internal := a.internalCertificate("door", a.cfg.Door.PublicName, a.cfg.Door.Listen, a.advertise)
+	shared := &doorcerts.Server{Node: a.node, Vault: a.vault, Read: r.store.Read, Fallback: internal.Get}
+	return &doorTLS{mode: a.cfg.Door.TLS, certs: a.listeners.doorCerts, internal: internal, shared: shared}
+}
 
-// config returns the door's TLS configuration, or nil if the door serves plain HTTP.
+// config returns the door's TLS configuration, or nil if the door serves plain HTTP. Every door with TLS responds to challenges, so
+// that a cluster can obtain its certificates before the doors switch to them.
 func (d *doorTLS) config() *tls.Config {
-	var get func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	var get doorcerts.Getter
 	switch {
-	case d.cfg.TLS == config.DoorTLSInternal:
-		issued := certs.NewIssued(d.issue, d.Now, logs.For(d.Log, "door"))
-		issued.Signer, get = d.signer, issued.Get
+	case d.mode == config.TLSCluster:
+		get = d.shared.Get
+	case d.mode == config.TLSInternal:
+		get = d.internal.Get
 	case d.certs != nil:
 		get = d.certs.Get
 	default:
 		return nil
 	}
-	return &tls.Config{GetCertificate: get, MinVersion: tls.VersionTLS12, CipherSuites: doorSuites(), Time: d.Now}
+	return &tls.Config{
+		GetCertificate: d.shared.WithChallenges(get), NextProtos: []string{doorcerts.Protocol},
+		MinVersion: tls.VersionTLS12, CipherSuites: doorSuites(), Time: d.shared.Now,
+	}
 }
 
 // covers returns a function that reports whether the door has a certificate for a host, or nil without TLS. With the cluster's
 // internal CA, every host counts as covered. See projection.Config.Certificate.
 func (d *doorTLS) covers() func(host string) bool {
 	switch {
-	case d.cfg.TLS == config.DoorTLSInternal:
+	case d.mode == config.TLSCluster:
+		return d.shared.Covers
+	case d.mode == config.TLSInternal:
 		return func(string) bool { return true }
 	case d.certs != nil:
 		return d.certs.Covers
@@ -196,37 +201,36 @@ func doorSuites() []uint16 {
 	}
 }
 
-// signer returns the certificate of the current signing CA, which changes after usher ca rotate.
-func (d *doorTLS) signer() []byte {
-	if c := d.View().Cluster(); c != nil && len(c.Roots) > 0 {
-		return c.Roots[0]
-	}
-	return nil
-}
+// internalLife is the lifetime of a door or API certificate signed by the cluster's CA.
+const internalLife = 30 * 24 * time.Hour
 
-// issue signs a certificate for this door with the cluster's CA.
-func (d *doorTLS) issue(pub *ecdsa.PublicKey) ([][]byte, error) {
-	ca, err := d.vault.CA(d.View())
-	if err != nil {
-		return nil, err
-	}
-	leaf, err := ca.IssueDoor(pub, pki.DoorSubject{Node: d.Name(), Addresses: d.addresses()}, d.Now(), ownCertLife)
-	if err != nil {
-		return nil, err
-	}
-	return [][]byte{leaf, ca.CertDER()}, nil
-}
-
-// addresses returns the known IP addresses at which users may reach the door: the public, listen and advertised addresses.
-func (d *doorTLS) addresses() []netip.Addr {
-	var out []netip.Addr
-	hosts := []string{d.cfg.PublicName}
-	for _, hostPort := range []string{d.cfg.Listen, d.advertise} {
-		if host, _, err := net.SplitHostPort(hostPort); err == nil {
-			hosts = append(hosts, host)
+// internalCertificate returns a certificate from the cluster's CA for the IP addresses among hosts, which may have ports. It follows
+// usher ca rotate.
+func (a *Agent) internalCertificate(component string, hosts ...string) *certs.Issued {
+	n, secrets := a.node, a.vault
+	issued := certs.NewIssued(func(pub *ecdsa.PublicKey) ([][]byte, error) {
+		ca, err := secrets.CA(n.View())
+		if err != nil {
+			return nil, err
 		}
+		leaf, err := ca.IssueDoor(pub, pki.DoorSubject{Node: n.Name(), Addresses: addressesAmong(hosts)}, n.Now(), internalLife)
+		return [][]byte{leaf, ca.CertDER()}, err
+	}, n.Now, logs.For(n.Log, component))
+	issued.Signer = func() []byte {
+		if c := n.View().Cluster(); c != nil && len(c.Roots) > 0 {
+			return c.Roots[0]
+		}
+		return nil
 	}
+	return issued
+}
+
+func addressesAmong(hosts []string) []netip.Addr {
+	var out []netip.Addr
 	for _, host := range hosts {
+		if bare, _, err := net.SplitHostPort(host); err == nil {
+			host = bare
+		}
 		if ip, err := netip.ParseAddr(host); err == nil && !ip.IsUnspecified() && !slices.Contains(out, ip.Unmap().WithZone("")) {
 			out = append(out, ip.Unmap().WithZone(""))
 		}

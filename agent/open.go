@@ -230,14 +230,8 @@ func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
 	if err := bind("admin API", cfg.API.Listen, "--api", forAPI, &l.api); err != nil {
 		return err
 	}
-	if l.api != nil && cfg.API.TLSCert != "" {
-		l.apiCerts, err = certs.Open([]certs.Files{{Cert: cfg.API.TLSCert, Key: cfg.API.TLSKey}}, a.node.Now, logs.For(a.node.Log, "admin"))
-		if err != nil {
-			return config.Permanent(fmt.Errorf("certificate of the admin API (--api-cert, --api-key): %w", err))
-		}
-		l.api = tls.NewListener(l.api, &tls.Config{
-			GetCertificate: l.apiCerts.Get, MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, Time: a.node.Now,
-		})
+	if err := a.secureAPI(); err != nil {
+		return err
 	}
 	l.group = admin.NoGroup
 	if cfg.API.Socket == "" {
@@ -247,6 +241,26 @@ func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
 		return err
 	}
 	a.teardown.push("admin socket", closeOnce(l.socket))
+	return nil
+}
+
+// secureAPI adds TLS to the admin API's TCP listener if it is configured.
+func (a *Agent) secureAPI() (err error) {
+	cfg, l := a.cfg.API, &a.listeners
+	c := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, Time: a.node.Now}
+	switch {
+	case l.api == nil || !cfg.HasTLS():
+		return nil
+	case cfg.TLS == config.TLSInternal:
+		c.GetCertificate = a.internalCertificate("admin", append(apiHosts(a.cfg, a.advertise), "127.0.0.1", "::1")...).Get
+	default:
+		l.apiCerts, err = certs.Open([]certs.Files{{Cert: cfg.TLSCert, Key: cfg.TLSKey}}, a.node.Now, logs.For(a.node.Log, "admin"))
+		if err != nil {
+			return config.Permanent(fmt.Errorf("certificate of the admin API (--api-cert, --api-key): %w", err))
+		}
+		c.GetCertificate = l.apiCerts.Get
+	}
+	l.api = tls.NewListener(l.api, c)
 	return nil
 }
 

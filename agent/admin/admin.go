@@ -185,7 +185,9 @@ func New(cfg Config) *Server {
 	index := new(tasks.Index)
 	summary := overview.New(overview.Deps{
 		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, AwaitTest: alerts.AwaitTest,
-		Warnings:        []func(overview.State) []api.Warning{index.Warnings, files.Warnings, access.Warnings, alerts.Warnings},
+		Warnings: []func(overview.State) []api.Warning{
+			index.Warnings, files.Warnings, access.Warnings, alerts.Warnings, cluster.CertificateWarnings,
+		},
 		LicenseWarnings: licenses.Warnings,
 	})
 	if cfg.Registerer != nil {

@@ -63,6 +63,13 @@ var elsewhere = map[string]func(*testing.T){
 	"engine.load_metric":      TestEngineDrivers,
 	"engine.metrics_path":     TestEngineDrivers,
 
+	"acme.directory": TestACME,
+	"acme.eab_id":    TestACME,
+	"acme.eab_key":   TestACME,
+	"acme.email":     TestACME,
+	"acme.hosts":     TestACMEBackoff,
+	"acme.root":      TestACME,
+
 	"egress.proxy":          TestOutgoingCallsUseTheProxy,
 	"egress.proxy_bypass":   TestOutgoingCallsUseTheProxy,
 	"egress.proxy_password": TestOutgoingCallsUseTheProxy,

@@ -270,8 +270,24 @@ func cleartextResponse(q *http1.Request) []byte {
 // redirectIdle is the idle timeout of the redirect server. It is short because browsers send only one request there.
 const redirectIdle = 10 * time.Second
 
-// redirector returns the server that redirects cleartext requests to the TLS port. It also redirects ACME HTTP-01 challenges, which
-// validators follow to an engine (RFC 8555 8.3). An ACME client inside the agent would have to serve them in this handler.
+// serveChallenge responds if r is one of the cluster's ACME HTTP-01 challenges (RFC 8555 8.3), and reports whether it did.
+func (d *Door) serveChallenge(w http.ResponseWriter, r *http.Request) bool {
+	token, ok := strings.CutPrefix(r.RequestURI, "/.well-known/acme-challenge/")
+	if !ok || d.cfg.Challenge == nil {
+		return false
+	}
+	response := d.cfg.Challenge(r.Context(), hostname.Normalize(r.Host), token)
+	if response == "" {
+		return false
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.Itoa(len(response)))
+	_, _ = w.Write([]byte(response)) // the CA may have disconnected
+	return true
+}
+
+// redirector returns the server that redirects cleartext requests to the TLS port. That includes the challenges of other ACME
+// clients, which validators follow to an engine.
 func (d *Door) redirector() *serve.Server {
 	_, port, _ := net.SplitHostPort(d.cfg.Users.Addr().String())
 	_, own, _ := net.SplitHostPort(d.cfg.Redirect.Addr().String())
@@ -279,6 +295,9 @@ func (d *Door) redirector() *serve.Server {
 		host := hostname.StripPort(r.Host)
 		if host == "" { // HTTP/1.0
 			page.BadRequest.Write(w, r, d.ids.next(), d.settings().pages())
+			return
+		}
+		if d.serveChallenge(w, r) {
 			return
 		}
 		to := securePort(r.Host, own, port)

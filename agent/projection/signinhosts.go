@@ -91,7 +91,8 @@ func (p *Projection) hostProblems(v fsm.View, a *fsm.Application) []string {
 			}
 			out = append(out, fmt.Sprintf("users cannot sign in at %s: %s is %s, and %s", host, signInURL, s.URL, why))
 		case p.certificate != nil && !p.certificate(host):
-			out = append(out, fmt.Sprintf("browsers will refuse %s: this node's door has no certificate for it (--door-cert)", host))
+			out = append(out, fmt.Sprintf("browsers will refuse %s: this node's door has no certificate for it "+
+				"(--door-cert, or usher cluster certificate add)", host))
 		}
 	}
 	if signsIn(v) && s.Frames != nil && strings.HasPrefix(s.URL, "http:") {

@@ -545,6 +545,14 @@ func (a *fakeAPI) fillTasks() {
 	secret := api.Secret{Name: "hook", At: commandtest.Ago(time.Hour), Tasks: []string{"report"}}
 	a.on("PUT /v1/secrets/hook", secret)
 	a.on("GET /v1/secrets", api.List[api.Secret]{Items: []api.Secret{secret}})
+	cert := api.DoorCertificate{Name: "bi.example", Source: "acme", State: "valid", Hosts: []string{"bi.example"}, Issuer: "Example CA",
+		Expires: commandtest.Ago(-90 * 24 * time.Hour), NextOrder: commandtest.Ago(-60 * 24 * time.Hour)}
+	failed := api.DoorCertificate{Name: "wiki.example", Source: "acme", State: "failed", Error: "http-01: no such host (dns)"}
+	a.on("GET /v1/certificates", api.List[api.DoorCertificate]{Items: []api.DoorCertificate{cert, failed}})
+	a.on("POST /v1/certificates", cert)
+	a.on("POST /v1/certificates/bi.example/renew", api.DoorCertificate{Name: cert.Name, State: "pending"})
+	a.on("POST /v1/certificates/wiki.example/renew", api.DoorCertificate{Name: failed.Name, State: "pending"})
+	a.on("DELETE /v1/certificates/bi.example", api.Nothing{})
 	a.on("DELETE /v1/secrets/hook", struct{}{})
 	a.on("POST /v1/tasks/nightly/trigger", *occurrence("pending"))
 	a.on("GET /v1/occurrences/nightly@2030-01-02T02:30:00Z/output",

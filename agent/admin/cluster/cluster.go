@@ -45,7 +45,7 @@ type handlers struct {
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
 	return slices.Concat(clusterRoutes(), h.statisticsRoutes(), h.authorityRoutes(), h.auditRoutes(), h.nodeRoutes(), h.settingRoutes(),
-		h.snapshotRoutes(), h.doctorRoutes(), h.debugRoutes(), h.peerRoutes())
+		h.snapshotRoutes(), h.doctorRoutes(), h.debugRoutes(), h.peerRoutes(), h.certificateRoutes())
 }
 
 func clusterRoutes() []rest.Route {

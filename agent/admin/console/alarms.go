@@ -35,7 +35,7 @@ func (v *request) alarm(w api.Warning) alarm {
 		details.Name, details.Href = v.T("Details"), at("tasks", w.Object.Name)
 	case "license":
 		details.Href = at("license")
-	case "application":
+	case "application", "certificate":
 		details.Href = at("applications")
 	case "library":
 		details.Href = at("libraries")

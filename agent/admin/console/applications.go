@@ -36,6 +36,10 @@ func applications(v *request) (*pageModel, error) {
 			),
 		})
 	}
+	certificates, err := doorCertificates(v)
+	if err != nil {
+		return nil, err
+	}
 	return v.tables(&pageModel{
 		Title: v.T("Applications"),
 		Lead: v.T("Each application has its own hosts, engines and settings. " +
@@ -44,7 +48,7 @@ func applications(v *request) (*pageModel, error) {
 			button{Name: v.T("Test routing"), Href: at("route"), Page: true},
 			button{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Class: "main"},
 		),
-	}, t), nil
+	}, t, certificates), nil
 }
 
 // logoSetting holds an image encoded in thousands of characters, so the application form hides it and preserves its value.

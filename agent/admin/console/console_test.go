@@ -162,6 +162,7 @@ var views = []struct {
 	{"file-restore", "GET", "/console/libraries/documents/files/2030%2Fsales%20&%20more.qvw/7/restore", "", testCluster, 200},
 	{"license-remove", "GET", "/console/remove-license", "", testCluster, 200},
 	{"applications", "GET", "/console/applications", "", testCluster, 200},
+	{"certificate-add", "GET", "/console/new-certificate", "", testCluster, 200},
 	{"application-edit", "GET", "/console/applications/grafana/edit", "", testCluster, 200},
 	{"portal", "GET", "/console/portal", "", testCluster, 200},
 	{"portal-edit", "GET", "/console/portal/sales/edit", "", testCluster, 200},

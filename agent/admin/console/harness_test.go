@@ -312,6 +312,7 @@ func testRest() fakeAPI {
 		"GET /v1/ca":                      api.Authority{Phase: "done", Members: []api.Certificate{{Node: bi1, Until: now.Add(20 * 24 * time.Hour)}}},
 		"GET /v1/snapshots":               api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{{Node: bi1, Name: "state-7.snap", At: ago(5 * time.Hour), Size: 123456}}},
 		"GET /v1/applications":            api.List[api.Application]{Items: []api.Application{app}},
+		"GET /v1/certificates":            api.List[api.DoorCertificate]{Items: testCertificates()},
 		"GET /v1/applications/grafana":    app,
 		"GET /v1/libraries":               api.List[api.Library]{Items: []api.Library{library}},
 		"GET /v1/libraries/documents":     library,
@@ -390,4 +391,11 @@ func asDescribed(t testing.TB, fake http.Handler) http.Handler {
 		}
 		fake.ServeHTTP(w, r)
 	})
+}
+
+func testCertificates() []api.DoorCertificate {
+	return []api.DoorCertificate{
+		{Name: "_.example.com", State: "valid", Hosts: []string{"*.example.com"}, Issuer: "Example CA", Expires: now.AddDate(0, 2, 0)},
+		{Name: "bi.example", State: "failed", Hosts: []string{"bi.example"}, NextOrder: now.Add(time.Hour), Error: "http-01: got <html>"},
+	}
 }

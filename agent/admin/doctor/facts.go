@@ -88,6 +88,7 @@ type Identity struct {
 type Certificate struct {
 	Name string // name of the check in the report
 	Path string
+	Key  string // path of the key file, which is read only for the password of a PFX file
 	Flag string // the flag that specifies the file
 	Ends time.Time
 	Err  error

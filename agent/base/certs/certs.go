@@ -1,4 +1,4 @@
-// Package certs holds the TLS certificates that are presented to users and operators. They are read from PEM files, selected by the
+// Package certs holds the TLS certificates that are presented to users and operators. They are read from files, selected by the
 // name that the client requests (RFC 6066 3), and reloaded when the files change, so a renewal tool does not have to notify the
 // agent.
 //
@@ -16,8 +16,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,14 +31,28 @@ import (
 // reloadEvery is how often the files are checked for changes.
 const reloadEvery = 10 * time.Second
 
-// maxFile is the maximum size of a PEM file.
+// maxFile is the maximum size of a certificate or key file.
 const maxFile = 1 << 20
 
-// Files holds the paths of a certificate chain and its private key, both in PEM.
+// Files holds the paths of a certificate chain and its private key, both in PEM. If Cert is a PFX file, Key is the path of
+// a file with its password, or empty if it has none.
 type Files struct{ Cert, Key string }
+
+// Pairs combines the paths of certificates with those of their keys, which may be missing.
+func Pairs(certs, keys []string) []Files {
+	files := make([]Files, len(certs))
+	for i, cert := range certs {
+		files[i].Cert = cert
+		if i < len(keys) {
+			files[i].Key = keys[i]
+		}
+	}
+	return files
+}
 
 // Store holds certificates. Its methods are safe for concurrent use.
 type Store struct {
+	mu    sync.Mutex // guards files, and serializes changes of held
 	files []Files
 	log   zerolog.Logger
 	now   func() time.Time
@@ -62,24 +78,35 @@ type fileStamp struct {
 
 // Open loads the certificates. now is the clock for validity checks and defaults to time.Now. Errors name the file.
 func Open(files []Files, now func() time.Time, log zerolog.Logger) (*Store, error) {
-	if len(files) == 0 {
-		return nil, errors.New("no certificate is given")
-	}
 	if now == nil {
 		now = time.Now
 	}
-	s := &Store{files: files, log: log, now: now}
+	s := &Store{log: log, now: now}
+	if err := s.Replace(files); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Replace switches to other files. If any of them cannot be loaded, it changes nothing.
+func (s *Store) Replace(files []Files) error {
+	if len(files) == 0 {
+		return errors.New("no certificate is given")
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	all := make([]held, len(files))
 	for i, f := range files {
 		h, err := read(f)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		s.logValidity(f, h)
 		all[i] = h
 	}
+	s.files = files
 	s.held.Store(&all)
-	return s, nil
+	return nil
 }
 
 // logValidity logs a certificate that has expired or is not valid yet.
@@ -109,13 +136,16 @@ func (s *Store) Ended() time.Time {
 // Ends returns the earliest expiry time of the certificates, or the zero time if s is nil.
 func (s *Store) Ends() time.Time { return s.firstEnd(func(*x509.Certificate) bool { return true }) }
 
-// EndsSoon is like Ends, but considers only certificates that are overdue for renewal: those in the last quarter of their lifetime,
-// limited to between 3 and 14 days. ACME clients renew when a third is left.
+// EndsSoon is like Ends, but considers only certificates that are Overdue.
 func (s *Store) EndsSoon() time.Time {
+	return s.firstEnd(func(c *x509.Certificate) bool { return Overdue(c.NotBefore, c.NotAfter, s.now()) })
+}
+
+// Overdue reports whether a certificate is in the last quarter of its lifetime, limited to between 3 and 14 days. ACME clients
+// renew when a third is left.
+func Overdue(from, until, now time.Time) bool {
 	const day = 24 * time.Hour
-	return s.firstEnd(func(c *x509.Certificate) bool {
-		return c.NotAfter.Sub(s.now()) < min(max(c.NotAfter.Sub(c.NotBefore)/4, 3*day), 14*day)
-	})
+	return until.Sub(now) < min(max(until.Sub(from)/4, 3*day), 14*day)
 }
 
 func (s *Store) firstEnd(counts func(*x509.Certificate) bool) (first time.Time) {
@@ -139,15 +169,19 @@ func read(f Files) (held, error) {
 	if err != nil {
 		return held{}, fmt.Errorf("read certificate: %w", err)
 	}
-	key, err := os.ReadFile(f.Key)
-	if err != nil {
-		return held{}, fmt.Errorf("read private key: %w", err)
+	var key []byte
+	name := f.Cert
+	if f.Key != "" {
+		name += " with key " + f.Key
+		if key, err = os.ReadFile(f.Key); err != nil {
+			return held{}, fmt.Errorf("read private key: %w", err)
+		}
 	}
 	pair, err := keypair.Parse(cert, key)
 	if err != nil {
-		return held{}, fmt.Errorf("certificate %s with key %s: %w", f.Cert, f.Key, err)
+		return held{}, fmt.Errorf("certificate %s: %w", name, err)
 	}
-	return held{cert: &pair, stamp: st, names: namesOf(pair.Leaf)}, nil
+	return held{cert: &pair, stamp: st, names: NamesOf(pair.Leaf)}, nil
 }
 
 func stampOf(f Files) (stamp, error) {
@@ -156,6 +190,9 @@ func stampOf(f Files) (stamp, error) {
 		name string
 		to   *fileStamp
 	}{{f.Cert, &st.cert}, {f.Key, &st.key}} {
+		if one.name == "" {
+			continue
+		}
 		info, err := os.Stat(one.name)
 		switch {
 		case err != nil:
@@ -170,7 +207,8 @@ func stampOf(f Files) (stamp, error) {
 	return st, nil
 }
 
-func namesOf(leaf *x509.Certificate) []string {
+// NamesOf returns a certificate's host names in lowercase, and its IP addresses.
+func NamesOf(leaf *x509.Certificate) []string {
 	names := make([]string, 0, len(leaf.DNSNames)+len(leaf.IPAddresses))
 	for _, n := range leaf.DNSNames {
 		names = append(names, strings.ToLower(n))
@@ -213,10 +251,21 @@ func (s *Store) Get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 
 // Covers reports whether there is a certificate for host, which may be a wildcard such as *.example.com.
 func (s *Store) Covers(host string) bool {
+	return slices.ContainsFunc(*s.held.Load(), func(h held) bool { return Matches(h.names, host) })
+}
+
+// Matches reports whether a certificate with the given names is valid for host. All must be in lowercase.
+func Matches(names []string, host string) bool {
 	_, rest, _ := strings.Cut(host, ".")
-	return slices.ContainsFunc(*s.held.Load(), func(h held) bool {
-		return slices.Contains(h.names, host) || slices.Contains(h.names, "*."+rest)
-	})
+	return slices.Contains(names, host) || slices.Contains(names, "*."+rest)
+}
+
+var dnsName = regexp.MustCompile(`^([a-z0-9][a-z0-9-]*\.)*[a-z][a-z0-9-]*$`)
+
+// Orderable reports whether an ACME server could validate host by connecting to it. This excludes wildcards, IP addresses,
+// localhost, and names that are too long for the replicated state.
+func Orderable(host string) bool {
+	return len(host) <= 116 && dnsName.MatchString(host) && !strings.HasSuffix("."+host, ".localhost")
 }
 
 // Run reloads changed files until ctx is canceled.
@@ -236,6 +285,8 @@ func (s *Store) Run(ctx context.Context) error {
 // Look reloads the files that have changed. If a certificate cannot be read or does not match its key, the old one stays in use,
 // because the two files are often replaced one after the other.
 func (s *Store) Look() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	old := *s.held.Load()
 	all := append([]held(nil), old...)
 	changed := false

@@ -176,3 +176,20 @@ func TestEndsSoon(t *testing.T) {
 		}
 	}
 }
+
+func TestReplace(t *testing.T) {
+	dir, ends := t.TempDir(), time.Now().Add(time.Hour)
+	first, second := write(t, dir, "a", 1, ends, "a.example"), write(t, dir, "b", 2, ends, "a.example")
+	s, err := Open([]Files{first}, nil, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = s.Replace([]Files{second, {Cert: first.Cert, Key: second.Key}})
+	if s.Look(); err == nil || serial(t, s, "a.example") != 1 {
+		t.Errorf("a list with a wrong key was applied: %v", err)
+	}
+	err = s.Replace([]Files{second})
+	if s.Look(); err != nil || serial(t, s, "a.example") != 2 {
+		t.Errorf("the new paths were not applied: %v", err)
+	}
+}

@@ -75,15 +75,15 @@ func (s *Issued) Get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	}
 	made, err := s.make(now, signer)
 	if err == nil {
-		s.log.Info().Strs("names", namesOf(made.cert.Leaf)).Time("ends", made.cert.Leaf.NotAfter).Msg("the door has a new certificate")
+		s.log.Info().Strs("names", NamesOf(made.cert.Leaf)).Time("ends", made.cert.Leaf.NotAfter).Msg("the cluster's CA has issued a certificate")
 		s.held.Store(made)
 		return made.cert, nil
 	}
 	if h == nil || now.After(h.cert.Leaf.NotAfter) {
-		s.log.Warn().Err(err).Msg("the door has no certificate, so users cannot connect over TLS")
-		return nil, fmt.Errorf("certificate of the door: %w", err)
+		s.log.Warn().Err(err).Msg("there is no certificate, so clients cannot connect over TLS")
+		return nil, fmt.Errorf("certificate from the cluster's CA: %w", err)
 	}
-	s.log.Warn().Err(err).Time("ends", h.cert.Leaf.NotAfter).Msg("cannot renew the door's certificate; the previous one stays in use")
+	s.log.Warn().Err(err).Time("ends", h.cert.Leaf.NotAfter).Msg("cannot renew the certificate; the previous one stays in use")
 	s.held.Store(&issuedCert{h.cert, now.Add(retryEvery), signer})
 	return h.cert, nil
 }

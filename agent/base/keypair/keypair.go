@@ -1,10 +1,11 @@
-// Package keypair parses a certificate chain and its private key from PEM files, tolerating the ways in which users and authorities
-// save them.
+// Package keypair parses a certificate chain and its private key from PEM or PFX files, tolerating the ways in which users and
+// authorities save them.
 package keypair
 
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -15,8 +16,17 @@ import (
 )
 
 // Parse parses a chain, in any order, and the private key of its leaf. Errors say which of the two files to correct and how, but
-// contain no paths.
+// contain no paths. If certFile is a PFX file, keyFile holds its password. Otherwise keyFile may be empty if certFile contains the key.
 func Parse(certFile, keyFile []byte) (tls.Certificate, error) {
+	if IsPFX(certFile) {
+		bundle, err := pfxToPEM(certFile, keyFile)
+		if err != nil {
+			return tls.Certificate{}, err
+		}
+		certFile, keyFile = bundle, bundle
+	} else if len(keyFile) == 0 {
+		keyFile = certFile
+	}
 	certs, keys, err := blocks(certFile, keyFile)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -26,6 +36,7 @@ func Parse(certFile, keyFile []byte) (tls.Certificate, error) {
 		chain := slices.Concat(certs[i:i+1], certs[:i], certs[i+1:])
 		pair, err := tls.X509KeyPair(encode(chain), encode(keys[:1]))
 		if err == nil {
+			sortChain(pair.Certificate)
 			return pair, nil
 		}
 		if mismatch == nil || !strings.Contains(err.Error(), "does not match") {
@@ -37,6 +48,36 @@ func Parse(certFile, keyFile []byte) (tls.Certificate, error) {
 			"are both files from the same renewal?")
 	}
 	return tls.Certificate{}, mismatch
+}
+
+// sortChain moves each certificate's issuer directly behind it, as strict clients require.
+func sortChain(chain [][]byte) {
+	for ; len(chain) > 2; chain = chain[1:] {
+		child, err := x509.ParseCertificate(chain[0])
+		if err != nil {
+			return
+		}
+		i := 1 + slices.IndexFunc(chain[1:], func(der []byte) bool {
+			c, err := x509.ParseCertificate(der)
+			return err == nil && bytes.Equal(c.RawSubject, child.RawIssuer)
+		})
+		if i > 1 {
+			chain[1], chain[i] = chain[i], chain[1]
+		}
+	}
+}
+
+// Marshal returns a key and its chain as one PEM file.
+func Marshal(pair tls.Certificate) ([]byte, error) {
+	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	if err != nil {
+		return nil, fmt.Errorf("encode the private key: %w", err)
+	}
+	all := []*pem.Block{{Type: "PRIVATE KEY", Bytes: key}}
+	for _, der := range pair.Certificate {
+		all = append(all, &pem.Block{Type: "CERTIFICATE", Bytes: der})
+	}
+	return encode(all), nil
 }
 
 // blocks returns the certificates in certFile and the private keys in keyFile.
@@ -56,7 +97,7 @@ func blocks(certFile, keyFile []byte) (certs, keys []*pem.Block, err error) {
 		return nil, nil, errors.New("the certificate file contains only a private key: were the two files mixed up?")
 	case len(certs) == 0:
 		return nil, nil, errors.New("the certificate file contains no PEM certificate, which begins with -----BEGIN " +
-			"CERTIFICATE-----: convert it with openssl x509 -inform der, or with openssl pkcs12 for a .pfx file")
+			"CERTIFICATE-----: convert it with openssl x509 -inform der")
 	case len(keys) == 0:
 		return nil, nil, errors.New("the private key file contains no PEM key, which begins with -----BEGIN PRIVATE KEY-----")
 	case keys[0].Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(keys[0].Headers["Proc-Type"], "ENCRYPTED"):

@@ -3,6 +3,30 @@ package locale
 // germanConsoleSettings returns the translations for the console's pages on settings, applications, rules and the audit log.
 func germanConsoleSettings() map[string]string {
 	return map[string]string{
+		"Add certificate":                       "Zertifikat hinzufügen",
+		"Certificate":                           "Zertifikat",
+		"Certificate (PEM or PFX)":              "Zertifikat (PEM oder PFX)",
+		"Delete the certificate %s?":            "Zertifikat %s löschen?",
+		"Next order":                            "Nächste Anforderung",
+		"Order a certificate for %s now?":       "Jetzt ein Zertifikat für %s anfordern?",
+		"Password of the PFX file":              "Passwort der PFX-Datei",
+		"Private key, if it is a separate file": "Privater Schlüssel, falls in eigener Datei",
+		"Renew":                                 "Erneuern",
+		"being ordered":                         "wird angefordert",
+		"expired":                               "abgelaufen",
+		"expires soon":                          "läuft bald ab",
+		"for doors with --door-tls cluster":     "für Eingänge mit --door-tls cluster",
+		"unused":                                "nicht verwendet",
+		"valid":                                 "gültig",
+		"Browsers refuse its hosts until they have another certificate.": "" +
+			"Browser lehnen seine Hosts ab, bis diese ein anderes Zertifikat haben.",
+		"No certificates. Add your own, or set acme.directory to obtain them automatically.": "" +
+			"Keine Zertifikate. Fügen Sie eigene hinzu, oder setzen Sie acme.directory, um sie automatisch zu beziehen.",
+		"Public CAs allow only a few orders per host and week.": "" +
+			"Öffentliche Zertifizierungsstellen erlauben nur wenige Anforderungen pro Host und Woche.",
+		"The key is stored encrypted and is never shown.": "" +
+			"Der Schlüssel wird verschlüsselt gespeichert und nie angezeigt.",
+
 		"Apply cluster file":                          "Clusterdatei anwenden",
 		"Delete what the file's sections do not list": "Löschen, was in den Abschnitten der Datei fehlt",
 		"Download cluster file":                       "Clusterdatei herunterladen",

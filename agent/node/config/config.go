@@ -50,17 +50,20 @@ type Cluster struct {
 	ElectionTimeout time.Duration
 }
 
-// DoorTLSInternal is the value of Door.TLS that selects a certificate signed by the cluster's CA.
-const DoorTLSInternal = "internal"
+// Values of Door.TLS and API.TLS.
+const (
+	TLSInternal = "internal" // a certificate signed by the cluster's CA
+	TLSCluster  = "cluster"  // the certificates in the replicated state; only for the door
+)
 
 // Door configures the port for users.
 type Door struct {
 	Listen     string // host:port
 	PublicName string // the host name that users use for this door; "" for none
 
-	TLS      string   // DoorTLSInternal or ""
-	TLSCerts []string // PEM files, leaf first; if there are none and TLS is empty, the door serves plain HTTP
-	TLSKeys  []string // PEM files, in the same order
+	TLS      string   // TLSInternal, TLSCluster or ""
+	TLSCerts []string // PEM or PFX files; if there are none and TLS is empty, the door serves plain HTTP
+	TLSKeys  []string // PEM keys or PFX passwords, in the same order; empty if no PFX file has a password
 	Redirect string   // host:port that redirects from HTTP to HTTPS; "" for none
 
 	ProxyProtocol bool // accept users only through trusted proxies that send PROXY headers
@@ -72,10 +75,14 @@ type API struct {
 	Socket string // path of the Unix socket or named pipe; "" opens none
 	// SocketGroup is the name or ID of the group whose members get the operator role on the socket. It may be empty.
 	SocketGroup string
-	TLSCert     string   // PEM file, leaf first; required unless Listen is a loopback address
-	TLSKey      string   // PEM file
+	TLS         string   // TLSInternal or ""
+	TLSCert     string   // PEM or PFX file
+	TLSKey      string   // file with the PEM key or the PFX password
 	Names       []string // Host names accepted besides loopback and this node's addresses
 }
+
+// HasTLS reports whether the TCP listener uses TLS, which is required unless Listen is a loopback address.
+func (a API) HasTLS() bool { return a.TLS != "" || a.TLSCert != "" }
 
 // Engine holds the configuration that this node's engines share.
 type Engine struct {
@@ -145,10 +152,10 @@ func (c Config) ConsoleURL(listen string) string {
 	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
 		host = "127.0.0.1"
 	}
-	if c.API.TLSCert == "" {
+	if !c.API.HasTLS() {
 		return "http://" + net.JoinHostPort(host, port)
 	}
-	if len(c.API.Names) > 0 { // the certificate is more likely to cover a name than an address
+	if len(c.API.Names) > 0 && c.API.TLSCert != "" { // a certificate file is more likely to cover a name than an address
 		host = c.API.Names[0]
 	}
 	return "https://" + net.JoinHostPort(host, port)

@@ -90,21 +90,27 @@ func (v *validator) door(d Door) {
 
 func (v *validator) doorTLS(d Door) {
 	switch {
-	case d.TLS != "" && d.TLS != DoorTLSInternal:
-		v.add("door.tls", "use internal, or leave it out and give --door-cert and --door-key", "%q is not a valid value", truncate(d.TLS))
+	case d.TLS != "" && d.TLS != TLSInternal && d.TLS != TLSCluster:
+		v.add("door.tls", "use cluster or internal, or leave it out and give --door-cert and --door-key", "%q is not a valid value", truncate(d.TLS))
 	case d.TLS != "" && len(d.TLSCerts)+len(d.TLSKeys) > 0:
-		v.add("door.tls", "leave one of them out", "--door-tls internal and --door-cert cannot both be given")
-	case len(d.TLSCerts) != len(d.TLSKeys):
+		v.add("door.tls", "leave one of them out", "--door-tls %s and --door-cert cannot both be given", d.TLS)
+	case len(d.TLSCerts) != len(d.TLSKeys) && (len(d.TLSKeys) > 0 || slices.ContainsFunc(d.TLSCerts, needsKey)):
 		v.add("door.tls_cert", "give one --door-key for each --door-cert, in the same order", "there are %d certificates and %d keys", len(d.TLSCerts), len(d.TLSKeys))
 	case slices.Contains(d.TLSCerts, "") || slices.Contains(d.TLSKeys, ""):
 		v.add("door.tls_cert", "give the name of a PEM file", "a file name is empty")
 	case d.Redirect != "" && len(d.TLSCerts) == 0 && d.TLS == "":
-		v.add("door.redirect", "give --door-cert and --door-key or --door-tls internal, or leave --door-redirect out",
+		v.add("door.redirect", "give --door-cert and --door-key or --door-tls, or leave --door-redirect out",
 			"the door has no TLS to redirect users to")
 	}
 	if d.Redirect != "" {
 		v.listen("door.redirect", d.Redirect)
 	}
+}
+
+// needsKey reports whether a certificate file needs a key file. A PFX file contains its key.
+func needsKey(path string) bool {
+	path = strings.ToLower(path)
+	return !strings.HasSuffix(path, ".pfx") && !strings.HasSuffix(path, ".p12")
 }
 
 func (v *validator) api(a API) {
@@ -117,11 +123,17 @@ func (v *validator) api(a API) {
 	if len(a.Socket) > maxSocketPath {
 		v.add("api.socket", "give a shorter path with --socket, or --socket off", "the path has %d bytes, and the maximum is %d", len(a.Socket), maxSocketPath)
 	}
-	if (a.TLSCert == "") != (a.TLSKey == "") {
+	switch {
+	case a.TLS != "" && a.TLS != TLSInternal:
+		v.add("api.tls", "use internal, or leave it out and give --api-cert and --api-key", "%q is not a valid value", truncate(a.TLS))
+	case a.TLS != "" && a.TLSCert+a.TLSKey != "":
+		v.add("api.tls", "leave one of them out", "--api-tls internal and --api-cert cannot both be given")
+	case (a.TLSCert == "") != (a.TLSKey == "") && needsKey(a.TLSCert):
 		v.add("api.tls_cert", "give both --api-cert and --api-key, or neither", "a certificate and its key must be given together")
 	}
-	if a.Listen != "" && v.listen("api.listen", a.Listen) && a.TLSCert == "" && a.TLSKey == "" && !isLoopback(a.Listen) {
-		v.add("api.listen", "give --api-cert and --api-key, or listen on 127.0.0.1", "%s can be reached from other machines, and tokens must not be sent unencrypted", a.Listen)
+	if a.Listen != "" && v.listen("api.listen", a.Listen) && !a.HasTLS() && a.TLSKey == "" && !isLoopback(a.Listen) {
+		v.add("api.listen", "give --api-cert and --api-key or --api-tls internal, or listen on 127.0.0.1",
+			"%s can be reached from other machines, and tokens must not be sent unencrypted", a.Listen)
 	}
 	for _, n := range a.Names {
 		if !validHost(n) {

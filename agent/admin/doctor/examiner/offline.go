@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
+	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -114,15 +115,15 @@ func identityFacts(n pki.Node, err error) *doctor.Identity {
 // certificateFiles returns the door and API certificate files listed in the configuration.
 func certificateFiles(cfg config.Config) []doctor.Certificate {
 	var out []doctor.Certificate
-	for i, path := range cfg.Door.TLSCerts {
-		c := doctor.Certificate{Name: "door certificate", Path: path, Flag: "--door-cert"}
+	for i, f := range certs.Pairs(cfg.Door.TLSCerts, cfg.Door.TLSKeys) {
+		c := doctor.Certificate{Name: "door certificate", Path: f.Cert, Key: f.Key, Flag: "--door-cert"}
 		if i > 0 {
 			c.Name += " " + strconv.Itoa(i+1)
 		}
 		out = append(out, c)
 	}
 	if cfg.API.TLSCert != "" {
-		out = append(out, doctor.Certificate{Name: "api certificate", Path: cfg.API.TLSCert, Flag: "--api-cert"})
+		out = append(out, doctor.Certificate{Name: "api certificate", Path: cfg.API.TLSCert, Key: cfg.API.TLSKey, Flag: "--api-cert"})
 	}
 	return out
 }

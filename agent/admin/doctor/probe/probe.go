@@ -24,8 +24,12 @@ import (
 	"github.com/shirou/gopsutil/v4/mem"
 	"github.com/shirou/gopsutil/v4/process"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/base/acl"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
@@ -233,7 +237,7 @@ func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) 
 	out, err := bounded(ctx, &m.certificates, func() ([]doctor.Certificate, error) {
 		read := make([]doctor.Certificate, len(files))
 		for i, c := range files {
-			c.Ends, c.Err = leafExpiry(c.Path)
+			c.Ends, c.Err = leafExpiry(c.Path, c.Key)
 			if p := (*fs.PathError)(nil); errors.As(c.Err, &p) {
 				c.Err = p.Err // the report line already includes the path
 			}
@@ -251,8 +255,8 @@ func (m *Machine) Certificates(ctx context.Context, files []doctor.Certificate) 
 	return out
 }
 
-// leafExpiry returns the expiration time of the first certificate in a PEM file.
-func leafExpiry(path string) (time.Time, error) {
+// leafExpiry returns the expiration time of the first certificate in a PEM file, or of the leaf in a PFX file.
+func leafExpiry(path, keyPath string) (time.Time, error) {
 	info, err := os.Stat(path)
 	if err == nil && !info.Mode().IsRegular() { // opening a pipe would block
 		err = errors.New("not a regular file")
@@ -268,6 +272,10 @@ func leafExpiry(path string) (time.Time, error) {
 	text, err := io.ReadAll(io.LimitReader(f, maxCertificate))
 	if err != nil {
 		return time.Time{}, err
+	}
+	if keypair.IsPFX(text) {
+		s, err := certs.Open([]certs.Files{{Cert: path, Key: keyPath}}, nil, zerolog.Nop())
+		return s.Ends(), err
 	}
 	for {
 		var block *pem.Block

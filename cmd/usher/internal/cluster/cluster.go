@@ -36,6 +36,7 @@ func clusterCommand(p *command.Program) *cli.Command {
 					"affect other sites.",
 				Action: p.Action(command.Exactly(0), clusterCA),
 			},
+			certificateCommand(p),
 			{
 				Name: "rename", Usage: "rename the cluster", ArgsUsage: "NAME",
 				Description: "The name is only a label; nothing else changes.",

@@ -117,6 +117,9 @@ func settingSetTo(c *command.Call, value string) error {
 
 // settingFile reads the setting's new value from a file.
 func settingFile(c *command.Call, file string) (string, error) {
+	if c.Arg(0) == string(fsm.ACMERoot) {
+		return readRoots(c, file)
+	}
 	if s, err := c.API.Setting(c.Ctx, c.Arg(0), api.Stale()); err == nil && s.Type == string(fsm.TypePicture) {
 		return c.ReadLogo(file)
 	}

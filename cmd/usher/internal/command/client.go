@@ -115,7 +115,7 @@ func listenAddress(cfg config.Config) string {
 	switch {
 	case cfg.API.Listen == "":
 		return ""
-	case cfg.API.TLSCert != "":
+	case cfg.API.HasTLS():
 		return "https://" + cfg.API.Listen
 	}
 	return "http://" + cfg.API.Listen

@@ -9,11 +9,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/base/charset"
 	"github.com/ushercluster/usher/agent/base/hint"
 	"github.com/ushercluster/usher/agent/base/keypair"
@@ -201,18 +201,14 @@ func isConfigFault(err error) bool {
 // checkCertificates validates the configured TLS certificates and keys. It skips files that it cannot read, because the
 // configuration may be meant for another machine.
 func checkCertificates(cfg config.Config) error {
-	certs, keys := slices.Clone(cfg.Door.TLSCerts), slices.Clone(cfg.Door.TLSKeys)
-	if cfg.API.TLSCert != "" {
-		certs, keys = append(certs, cfg.API.TLSCert), append(keys, cfg.API.TLSKey)
-	}
-	for i, path := range certs {
-		cert, errCert := readLimited(path)
-		key, errKey := readLimited(keys[i])
-		if errCert != nil || errKey != nil {
+	for _, f := range append(certs.Pairs(cfg.Door.TLSCerts, cfg.Door.TLSKeys), certs.Files{Cert: cfg.API.TLSCert, Key: cfg.API.TLSKey}) {
+		cert, errCert := readLimited(f.Cert)
+		key, errKey := readLimited(f.Key)
+		if errCert != nil || errKey != nil && f.Key != "" {
 			continue
 		}
 		if _, err := keypair.Parse(cert, key); err != nil {
-			return command.Permanent("correct the files, then check again", "certificate %s with key %s: %w", path, keys[i], err)
+			return command.Permanent("correct the files, then check again", "certificate %s with key %s: %w", f.Cert, cmp.Or(f.Key, "(none)"), err)
 		}
 	}
 	return nil

@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/cluster/doorcerts"
+	"github.com/ushercluster/usher/fsm"
+)
+
+func (h *handlers) certificateRoutes() []rest.Route {
+	const all, one = "/v1/certificates", "/v1/certificates/{name}"
+	return []rest.Route{
+		rest.ListRoute(all, fsm.RoleViewer, "List the certificates that the doors share", listCertificates, rest.WithTables(doorcerts.Tables)),
+		rest.WriteRoute(http.MethodPost, all, fsm.KindPutCertificate, "Give a certificate to all doors", h.addCertificate),
+		rest.WriteRoute(http.MethodPost, one+"/renew", fsm.KindRenewCertificate, "Order a certificate through ACME now", renewCertificate),
+		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveCertificate, "Delete a certificate and its key", removeCertificate),
+	}
+}
+
+func listCertificates(c *rest.Call, v fsm.View, page rest.PageRequest) (api.List[api.DoorCertificate], error) {
+	p := doorcerts.PlanOf(v)
+	return rest.ListOf(page, p.Rows, func(row *fsm.Certificate) string { return row.Name },
+		func(row *fsm.Certificate) api.DoorCertificate { return p.Describe(row, c.Now()) }), nil
+}
+
+func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none api.DoorCertificate, err error) {
+	leaf, bundle, err := doorcerts.Parse(in.Certificate, in.Key, c.Now())
+	if err != nil {
+		return none, rest.Invalid(err.Error(), "")
+	}
+	v, err := c.Read()
+	if err != nil {
+		return none, err
+	}
+	// CAs may reorder the hosts in a renewal, and shells expand asterisks.
+	cmd := &fsm.PutCertificate{Name: strings.ReplaceAll(slices.Min(leaf.Hosts), "*", "_"), Leaf: leaf}
+	if old := v.Certificate(cmd.Name); old != nil && !in.Force {
+		if i := slices.IndexFunc(old.Leaf.Hosts, func(host string) bool { return !certs.Matches(leaf.Hosts, host) }); i >= 0 {
+			return none, rest.NewProblem(http.StatusConflict, api.CodeConflict,
+				fmt.Sprintf("the new certificate would replace %s, but does not cover its host %s", old.Name, old.Leaf.Hosts[i]),
+				"to replace it anyway, use usher cluster certificate add --force")
+		}
+	}
+	if cmd.KeyID, cmd.Sealed, err = h.Seal(fsm.CertificateSecret(cmd.Name), bundle); err != nil {
+		return none, err
+	}
+	return changeCertificate(c, cmd.Name, cmd)
+}
+
+func renewCertificate(c *rest.Call, _ api.Nothing) (none api.DoorCertificate, err error) {
+	v, err := c.Read()
+	if err != nil {
+		return none, err
+	}
+	name := c.Request.PathValue("name")
+	switch row, p := v.Certificate(name), doorcerts.PlanOf(v); {
+	case row == nil && p.Orders(name): // The first order is already due.
+		return p.Describe(&fsm.Certificate{Name: name, ACME: true}, c.Now()), nil
+	case row != nil && row.ACME && !p.Orders(name):
+		return none, rest.NewProblem(http.StatusConflict, api.CodeConflict, "the cluster no longer orders certificates for "+name,
+			"check acme.directory and acme.hosts, and whether an added certificate covers the host")
+	}
+	return changeCertificate(c, name, &fsm.RenewCertificate{Name: name})
+}
+
+// changeCertificate proposes cmd and returns the certificate that it changed.
+func changeCertificate(c *rest.Call, name string, cmd fsm.Command) (none api.DoorCertificate, err error) {
+	if _, err := c.Propose(cmd); err != nil {
+		return none, err
+	}
+	row := c.View.Certificate(name)
+	if row == nil {
+		return none, rest.NotFound("certificate %s has been removed in the meantime", name)
+	}
+	return doorcerts.PlanOf(c.View).Describe(row, c.Now()), nil
+}
+
+func removeCertificate(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
+	_, err := c.Propose(&fsm.RemoveCertificate{Name: c.Request.PathValue("name")})
+	return api.Nothing{}, err
+}
+
+// CertificateWarnings reports failed orders, and shared certificates that expire soon. A warning is critical if browsers already
+// refuse the certificate.
+func CertificateWarnings(s overview.State) []api.Warning {
+	var out []api.Warning
+	p, now := doorcerts.PlanOf(s.View), s.Now.Time()
+	for _, row := range p.Rows {
+		c, about := p.Describe(row, now), api.WarningObject{Kind: "certificate", Name: row.Name}
+		next := "replace it with usher cluster certificate add, or remove it"
+		if p.Orders(c.Name) {
+			next = `see "A door certificate cannot be obtained" in the runbook`
+		}
+		if c.Error != "" {
+			out = append(out, overview.NewWarning(api.WarnCertificateFailed, about, "cannot obtain a certificate for "+c.Name+": "+c.Error, next))
+		}
+		if p.Expiring(row, now) {
+			w := overview.NewWarning(api.WarnCertificateEnds, about,
+				"the door certificate "+c.Name+" is valid only until "+c.Expires.Format(overview.TimeFormat), next)
+			if now.After(c.Expires) {
+				w.Severity = api.SeverityCritical
+			}
+			out = append(out, w)
+		}
+	}
+	return out
+}

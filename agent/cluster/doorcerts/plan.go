@@ -1,0 +1,177 @@
+// Package doorcerts manages the certificates that all doors share. Operators add them, or the leader orders them through ACME
+// (RFC 8555).
+//
+//	Orderer (leader) --challenge, then the sealed certificate--> replicated state --> Server (every door)
+//	       |                                                                            ^
+//	       +--order--> CA ------------- HTTP-01 or TLS-ALPN-01, at any door ------------+
+//
+// Each host has its own certificate, so one wrong DNS record does not block the others.
+package doorcerts
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// Tables are the tables that a Plan depends on.
+const Tables = fsm.InCertificates | fsm.InSettings | fsm.InApplications
+
+// Plan holds the facts that decide which certificates to order, and when.
+type Plan struct {
+	// Rows are sorted by name. They include an empty row for each host whose first order has not begun.
+	Rows []*fsm.Certificate
+
+	directory string          // empty if ACME is off
+	settings  uint64          // changes with every setting that could fix a failed order
+	needed    map[string]bool // hosts that ACME can certify and that no operator's certificate covers
+}
+
+// PlanOf returns the plan for a state.
+func PlanOf(v fsm.View) Plan {
+	p := Plan{Rows: v.Certificates(), directory: fsm.ACMEDirectory.In(v), needed: map[string]bool{}}
+	for _, s := range v.SettingRows() {
+		if strings.HasPrefix(s.Key, "acme.") || strings.HasPrefix(s.Key, "egress.") {
+			p.settings += s.Modified
+		}
+	}
+	for _, host := range hostsIn(v) {
+		host = strings.ToLower(host)
+		added := func(c *fsm.Certificate) bool { return !c.ACME && certs.Matches(c.Leaf.Hosts, host) }
+		if p.needed[host] || !certs.Orderable(host) || slices.ContainsFunc(p.Rows, added) {
+			continue
+		}
+		p.needed[host] = true
+		if p.directory != "" && v.Certificate(host) == nil && len(p.Rows) < fsm.MaxCertificates {
+			p.Rows = append(p.Rows, &fsm.Certificate{Name: host, ACME: true})
+		}
+	}
+	slices.SortFunc(p.Rows, func(a, b *fsm.Certificate) int { return cmp.Compare(a.Name, b.Name) })
+	return p
+}
+
+// hostsIn returns the configured hosts at which users reach the doors, possibly with duplicates.
+func hostsIn(v fsm.View) []string {
+	hosts := slices.Concat(fsm.ACMEHosts.In(v), fsm.SignInHosts.In(v))
+	signIns := []string{fsm.SignInURL.In(v)}
+	for _, a := range v.Applications() {
+		hosts, signIns = append(hosts, a.HostNames()...), append(signIns, fsm.SignInURL.In(v.For(a)))
+	}
+	for _, text := range signIns {
+		if u, err := url.Parse(text); err == nil && u.Scheme == "https" {
+			hosts = append(hosts, u.Hostname())
+		}
+	}
+	return hosts
+}
+
+// Orders reports whether ACME keeps a certificate for host.
+func (p Plan) Orders(host string) bool { return p.directory != "" && p.needed[host] }
+
+// renewal returns the time from which c needs a new order. It is zero if c needs one regardless of its age.
+func (p Plan) renewal(c *fsm.Certificate) fsm.Stamp {
+	if c.Requested || c.Leaf.Directory != p.directory {
+		return 0
+	}
+	return c.Leaf.Renew
+}
+
+// due returns the time of c's next order, including the backoff.
+func (p Plan) due(c *fsm.Certificate) fsm.Stamp {
+	if c.Order.Settings != p.settings {
+		return p.renewal(c)
+	}
+	return max(p.renewal(c), c.Order.Retry)
+}
+
+// next returns the certificate to order next, or nil.
+func (p Plan) next() (first *fsm.Certificate) {
+	for _, c := range p.Rows {
+		if p.Orders(c.Name) && (first == nil || p.due(c) < p.due(first)) {
+			first = c
+		}
+	}
+	return first
+}
+
+// obsolete reports whether c can be deleted. An unused certificate stays until it expires, because its host may return and CAs
+// limit the number of orders.
+func (p Plan) obsolete(c *fsm.Certificate, now time.Time) bool {
+	return c.ACME && !p.Orders(c.Name) && (c.Leaf.Until == 0 || !p.needed[c.Name] && now.After(c.Leaf.Until.Time()))
+}
+
+// Expiring reports whether c is in use and has expired or is overdue for renewal.
+func (p Plan) Expiring(c *fsm.Certificate, now time.Time) bool {
+	l := c.Leaf
+	if c.ACME && (!p.needed[c.Name] || l.Until == 0 || fsm.StampOf(now) < l.Renew+(l.Until-l.Renew)/4) {
+		return false // Private CAs issue certificates for a day, which certs.Overdue would always report.
+	}
+	return certs.Overdue(l.From.Time(), l.Until.Time(), now)
+}
+
+// Describe returns c as the API shows it.
+func (p Plan) Describe(c *fsm.Certificate, now time.Time) api.DoorCertificate {
+	out := api.DoorCertificate{
+		Name: c.Name, Source: "operator", State: api.CertificateValid, Hosts: c.Leaf.Hosts, Issuer: c.Leaf.Issuer,
+		Fingerprint: c.Leaf.Fingerprint, Expires: c.Leaf.Until.Time(),
+	}
+	if c.ACME {
+		out.Source, out.Hosts = "acme", []string{c.Name}
+	}
+	if p.Orders(c.Name) {
+		out.NextOrder = max(p.due(c), fsm.StampOf(now)).Time()
+		// A failure no longer matters if the reason for the order is gone, for example a mistyped directory.
+		if p.renewal(c) <= fsm.StampOf(now) {
+			out.Error = c.Order.Error
+		}
+	}
+	switch {
+	case c.ACME && !p.needed[c.Name]:
+		out.State = api.CertificateUnused
+	case out.Error != "":
+		out.State = api.CertificateFailed
+	case p.Orders(c.Name) && p.due(c) == 0:
+		out.State = api.CertificatePending
+	case now.After(out.Expires):
+		out.State = api.CertificateExpired
+	case p.Expiring(c, now):
+		out.State = api.CertificateExpiring
+	}
+	return out
+}
+
+// backoff returns the delay after a number of consecutive failures. left is the remaining life of the current certificate, within
+// which several more attempts must fit.
+func backoff(failures uint32, left time.Duration) time.Duration {
+	const shortest, longest = 2 * time.Minute, 6 * time.Hour
+	wait := min(shortest<<(2*min(failures-1, 4)), longest)
+	if left > 0 {
+		wait = min(wait, max(left/4, shortest))
+	}
+	return wait
+}
+
+// choose returns the certificate to serve for host, or nil. It prefers one that has not expired, then an operator's, then one that
+// names the host exactly, and then the one that lasts longest.
+func choose(rows []*fsm.Certificate, host string, now time.Time) (best *fsm.Certificate) {
+	rank := func(c *fsm.Certificate) (n int) {
+		for _, preferred := range []bool{now.Before(c.Leaf.Until.Time()), !c.ACME, slices.Contains(c.Leaf.Hosts, host)} {
+			if n *= 2; preferred {
+				n++
+			}
+		}
+		return n
+	}
+	for _, c := range rows {
+		if certs.Matches(c.Leaf.Hosts, host) && (best == nil || cmp.Or(rank(c)-rank(best), cmp.Compare(c.Leaf.Until, best.Leaf.Until)) > 0) {
+			best = c
+		}
+	}
+	return best
+}

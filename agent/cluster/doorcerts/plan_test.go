@@ -1,0 +1,80 @@
+package doorcerts
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/fsm"
+)
+
+const host = "bi.example"
+
+func hour(n int) fsm.Stamp { return fsm.StampOf(time.Date(2030, 1, 1, n, 0, 0, 0, time.UTC)) }
+
+// The certificate lasts for a day, like those of many private CAs.
+func TestPlan(t *testing.T) {
+	type row = fsm.Certificate
+	failed := fsm.Order{Failures: 1, Error: "refused", Retry: hour(20)}
+	for _, c := range []struct {
+		name      string
+		change    func(*Plan, *row)
+		now, next int // next is 0 if no order is planned
+		state     string
+		obsolete  bool
+	}{
+		{"fresh", func(*Plan, *row) {}, 1, 16, "valid", false},
+		{"due", func(*Plan, *row) {}, 17, 17, "valid", false},
+		{"overdue", func(*Plan, *row) {}, 19, 19, "expiring", false},
+		{"first order", func(_ *Plan, r *row) { r.Leaf = fsm.Leaf{} }, 1, 1, "pending", false},
+		{"requested", func(_ *Plan, r *row) { r.Requested = true }, 1, 1, "pending", false},
+		{"from staging to production", func(p *Plan, _ *row) { p.directory = "other" }, 1, 1, "pending", false},
+		{"failed", func(_ *Plan, r *row) { r.Order = failed }, 17, 20, "failed", false},
+		{"a request failed", func(_ *Plan, r *row) { r.Order, r.Requested = failed, true }, 1, 20, "failed", false},
+		{"settings corrected", func(p *Plan, r *row) { r.Order, p.settings = failed, 1 }, 17, 17, "failed", false},
+		{"wrong directory undone", func(p *Plan, r *row) { r.Order, p.settings = failed, 1 }, 1, 16, "valid", false},
+		{"host removed", func(p *Plan, r *row) { r.Order, p.needed = failed, nil }, 23, 0, "unused", false},
+		{"host removed and expired", func(p *Plan, _ *row) { p.needed = nil }, 25, 0, "unused", true},
+		{"mistyped host removed", func(p *Plan, r *row) { p.needed, r.Leaf = nil, fsm.Leaf{} }, 1, 0, "unused", true},
+		{"ACME off", func(p *Plan, _ *row) { p.directory = "" }, 25, 0, "expired", false},
+		{"an operator's", func(p *Plan, r *row) { p.needed, r.ACME = nil, false }, 25, 0, "expired", false},
+	} {
+		p := Plan{directory: "ca", needed: map[string]bool{host: true}}
+		r := &row{Name: host, ACME: true, Leaf: fsm.Leaf{From: hour(0), Renew: hour(16), Until: hour(24), Directory: "ca"}}
+		c.change(&p, r)
+		got, obsolete := p.Describe(r, hour(c.now).Time()), p.obsolete(r, hour(c.now).Time())
+		if got.State != c.state || got.NextOrder.Hour() != c.next || obsolete != c.obsolete {
+			t.Errorf("%s: %s, next order %v, obsolete %t", c.name, got.State, got.NextOrder, obsolete)
+		}
+	}
+}
+
+func TestChoose(t *testing.T) {
+	row := func(name string, acme bool, until int, host string) *fsm.Certificate {
+		return &fsm.Certificate{Name: name, ACME: acme, Leaf: fsm.Leaf{Hosts: []string{host}, Until: hour(until)}}
+	}
+	rows := []*fsm.Certificate{
+		row("acme", true, 8, host), row("old", false, 2, host), row("new", false, 4, host), row("wildcard", false, 6, "*.example"),
+	}
+	for now, want := range map[int]string{1: "new", 5: "wildcard", 7: "acme", 9: "new"} {
+		if got := choose(rows, host, hour(now).Time()); got.Name != want {
+			t.Errorf("at hour %d: %s, want %s", now, got.Name, want)
+		}
+	}
+	if got := choose(rows, "a.b.example", hour(1).Time()); got != nil {
+		t.Errorf("%s matches two labels", got.Name)
+	}
+}
+
+func TestDelays(t *testing.T) {
+	now := hour(0).Time()
+	for i, c := range [][2]time.Duration{
+		{backoff(1, 0), 2 * time.Minute}, {backoff(3, -time.Hour), 32 * time.Minute}, {backoff(1000, 0), 6 * time.Hour},
+		{backoff(9, 4*time.Hour), time.Hour}, {backoff(9, time.Second), 2 * time.Minute},
+		{retryAfter("600", now), 10 * time.Minute}, {retryAfter("Tue, 01 Jan 2030 03:00:00 GMT", now), 3 * time.Hour},
+		{retryAfter("", now), time.Second}, {retryAfter("99999999", now), 24 * time.Hour},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("case %d: %v, want %v", i, c[0], c[1])
+		}
+	}
+}

@@ -1,0 +1,246 @@
+package clustertest
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/base64"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/letsencrypt/pebble/v2/ca"
+	"github.com/letsencrypt/pebble/v2/db"
+	"github.com/letsencrypt/pebble/v2/va"
+	"github.com/letsencrypt/pebble/v2/wfe"
+	"github.com/miekg/dns"
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/transport/memnet"
+)
+
+// pebble is a cluster with Let's Encrypt's test CA. The agents reach it on the network in memory, so they cannot contact any other
+// CA. It validates over real sockets on loopback, so these tests run in real time.
+type pebble struct {
+	*Cluster
+	root     *x509.Certificate
+	store    *db.MemoryStore
+	accounts sync.Map                      // IDs of the registered accounts
+	authzs   sync.Map                      // IDs of the authorizations
+	blocked  atomic.Int32                  // connections to the closed port
+	hold     atomic.Pointer[chan struct{}] // if set, the next validator signals held, and waits until it is closed
+	held     chan struct{}
+}
+
+// challengePorts are the doors' ports by challenge type.
+var challengePorts = map[string]string{"tls-alpn-01": ":8080", "http-01": ":8081"}
+
+// newPebble returns a cluster whose doors are reachable for only one type of challenge. Certificates last for life seconds.
+func newPebble(t *testing.T, nodes int, challenge string, life uint64) *pebble {
+	t.Helper()
+	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
+	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
+	// A cluster with an index does not need a bubble.
+	c := &Cluster{T: t, Net: memnet.New(), log: zerolog.Nop(), prepare: []func(*Node){sharedCertificates}, index: 1}
+	c.User = c.Net.Host("user", "10.9.9.9")
+	t.TempDir()
+	p := &pebble{Cluster: c.build(nodes), store: db.NewMemoryStore(), held: make(chan struct{}, 1)}
+
+	quiet, mac := log.New(io.Discard, "", 0), bytes.Repeat([]byte{0xfb}, 32)
+	if err := p.store.AddExternalAccountKeyByID("ops", base64.RawURLEncoding.EncodeToString(mac)); err != nil {
+		t.Fatal(err)
+	}
+	authority := ca.New(quiet, p.store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: life}})
+	validator := va.New(quiet, p.balance("http-01", challenge), p.balance("tls-alpn-01", challenge), true, p.serveDNS(), p.store)
+	front := wfe.New(quiet, p.store, validator, authority, []string{"ca"}, true, true, 0, 0)
+	handler := front.Handler()
+	p.root = authority.GetRootCert(0).Cert
+	root := c.serveDirectory(func(w http.ResponseWriter, r *http.Request) {
+		p.preventReuse(r.URL.Path)
+		handler.ServeHTTP(w, r)
+		if _, id, ok := strings.Cut(w.Header().Get("Location"), "/my-account/"); ok {
+			p.accounts.Store(id, true)
+		}
+	})
+	c.setACME("root", root, "eab_id", "ops", "eab_key", base64.StdEncoding.EncodeToString(mac), "email", "ops@example.com",
+		"directory", "https://ca/dir")
+	return p
+}
+
+// preventReuse deactivates earlier authorizations before each order, so that every order needs a challenge. Pebble's own option
+// still reuses one in a hundred.
+func (p *pebble) preventReuse(path string) {
+	if id, ok := strings.CutPrefix(path, "/authZ/"); ok {
+		p.authzs.Store(id, true)
+	}
+	if path != "/order-plz" {
+		return
+	}
+	for id := range p.authzs.Range {
+		a := p.store.GetAuthorizationByID(id.(string))
+		a.Lock()
+		a.Status, a.ExpiresDate = "deactivated", time.Time{}
+		a.Unlock()
+	}
+}
+
+func (p *pebble) listen() net.Listener {
+	ln, err := new(net.ListenConfig).Listen(p.T.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		p.T.Fatal(err)
+	}
+	p.T.Cleanup(func() { _ = ln.Close() })
+	return ln
+}
+
+// serveDNS resolves bi.example to loopback, and returns its own address.
+func (p *pebble) serveDNS() string {
+	ln := p.listen()
+	s := &dns.Server{Listener: ln, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+		reply := new(dns.Msg).SetReply(q)
+		if q.Question[0].Name == "bi.example." {
+			record, _ := dns.NewRR("bi.example. A 127.0.0.1")
+			reply.Answer = []dns.RR{record}
+		}
+		_ = w.WriteMsg(reply)
+	})}
+	go func() { _ = s.ActivateAndServe() }()
+	return ln.Addr().String()
+}
+
+// balance returns the port of a round-robin load balancer. Pebble validates three times, so each of three doors has to respond.
+func (p *pebble) balance(challenge, open string) int {
+	ln := p.listen()
+	go func() {
+		for turn := 0; ; turn++ {
+			conn, err := ln.Accept()
+			if err != nil {
+				return
+			}
+			if challenge == open {
+				go p.forward(conn, challengePorts[challenge], turn)
+			} else {
+				p.blocked.Add(1)
+				_ = conn.Close()
+			}
+		}
+	}()
+	return ln.Addr().(*net.TCPAddr).Port
+}
+
+func (p *pebble) forward(conn net.Conn, port string, turn int) {
+	defer conn.Close()
+	if hold := p.hold.Swap(nil); hold != nil {
+		p.held <- struct{}{}
+		<-*hold
+	}
+	for i := range p.nodes {
+		if door, err := p.User.DialContext(p.T.Context(), "tcp", p.nodes[(turn+i)%len(p.nodes)].Host.IP()+port); err == nil {
+			go func() { _, _ = io.Copy(door, conn); _ = door.Close() }()
+			_, _ = io.Copy(conn, door)
+			return
+		}
+	}
+}
+
+// killDuringChallenge calls start, kills the central node while the CA is validating, and returns that node.
+func (p *pebble) killDuringChallenge(start func()) *Node {
+	p.T.Helper()
+	hold := make(chan struct{})
+	defer close(hold)
+	p.hold.Store(&hold)
+	start()
+	select {
+	case <-p.held:
+	case <-time.After(time.Minute):
+		p.T.Fatal("no challenge")
+	}
+	n := p.WaitCentral()
+	n.Crash()
+	return n
+}
+
+// checkAccount checks that the cluster has registered exactly one account.
+func (p *pebble) checkAccount(email string) {
+	p.T.Helper()
+	var contacts []string
+	for id := range p.accounts.Range {
+		contacts = append(contacts, p.store.GetAccountByID(id.(string)).Contact...)
+	}
+	if !slices.Equal(contacts, []string{"mailto:" + email}) {
+		p.T.Errorf("the accounts belong to %q, want %s", contacts, email)
+	}
+}
+
+func TestACME(t *testing.T) {
+	for challenge := range challengePorts {
+		t.Run(challenge, func(t *testing.T) {
+			p := newPebble(t, 1, challenge, 3600)
+			client := p.Node(1).API()
+			own, _ := p.selfSignedPFX("", time.Hour, "*.own.example")
+			if _, err := client.AddCertificate(t.Context(), api.CertificateFiles{Certificate: own}); err != nil {
+				t.Fatal(err)
+			}
+			// Neither restricted access nor a host without a DNS record may block the order.
+			if _, err := client.PutApplication(t.Context(), "bi", api.ApplicationSpec{
+				Hosts: []string{"absent.example", "bi.example/wiki/", "*.bi.example", "x.own.example"}, Engines: []string{"*"},
+				Settings: map[string]string{"door.allow_networks": "192.0.2.0/24", "door.http2": "false"},
+			}); err != nil {
+				t.Fatal(err)
+			}
+			first := p.awaitLeaf("bi.example", p.root, nil)
+			p.awaitWarningText("certificate_failed/absent.example", "; http-01:")
+			all, err := client.Certificates(t.Context())
+			if err != nil || len(all.Items) != 3 || all.Items[2].State != api.CertificateValid || !all.Items[2].NextOrder.Before(first.NotAfter) {
+				t.Errorf("%+v, %v", all, err)
+			}
+			res, err := p.Browser().Get("http://" + p.Node(1).Config.Door.Redirect + "/.well-known/acme-challenge/unknown")
+			if err != nil || res.Body.Close() != nil || res.StatusCode != http.StatusPermanentRedirect {
+				t.Errorf("another client's challenge: %v, %v", res, err)
+			}
+
+			p.setACME("eab_key", "used", "email", "new@example.com") // The binding is needed only once.
+			if _, err := client.RenewCertificate(t.Context(), "bi.example"); err != nil {
+				t.Fatal(err)
+			}
+			if second := p.awaitLeaf("bi.example", p.root, first); bytes.Equal(first.RawSubjectPublicKeyInfo, second.RawSubjectPublicKeyInfo) {
+				t.Error("the renewal kept the key")
+			}
+			if n := p.blocked.Load(); n > 3 {
+				t.Errorf("%d connections to the closed port: the renewal did not begin with the challenge that works", n)
+			}
+			p.checkAccount("new@example.com")
+		})
+	}
+}
+
+func TestACMEWithFailovers(t *testing.T) {
+	testtier.Slow(t, "it waits for renewals in real time")
+	for challenge := range challengePorts {
+		t.Run(challenge, func(t *testing.T) {
+			p := newPebble(t, 3, challenge, 15)
+			var leaf *x509.Certificate
+			for range 2 { // the first order, then an automatic renewal
+				killed := p.killDuringChallenge(func() { p.setACME("hosts", "bi.example") })
+				leaf = p.awaitLeaf("bi.example", p.root, leaf)
+				killed.Start()
+				killed.WaitReady()
+				p.awaitLeaf("bi.example", p.root, nil)
+			}
+			// All three doors must respond to the next challenge, although one of them receives it late.
+			central := p.WaitCentral()
+			late := p.nodes[(slices.Index(p.nodes, central)+1)%3]
+			p.Net.SetLate(central.Host, late.Host, func() time.Duration { return 150 * time.Millisecond })
+			p.awaitLeaf("bi.example", p.root, leaf)
+			p.checkAccount("ops@example.com")
+		})
+	}
+}

@@ -29,6 +29,9 @@ func (h *Host) joinOrCreate(ctx context.Context, cfg config.Config, log zerolog.
 		}
 		return err
 	}
+	if h.service != nil {
+		return command.Permanent("create the cluster with usher init", "a Windows service cannot show a new cluster's recovery key")
+	}
 	r, err := h.Node.Init(ctx, cfg, "usher", h.Now)
 	if err != nil {
 		return InitFailure(cfg, err)

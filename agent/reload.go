@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/certs"
 	"github.com/ushercluster/usher/agent/cluster/member"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/scheduler/run"
@@ -83,9 +86,11 @@ func (a *Agent) reload(ctx context.Context, r *running, g *group) (api.ConfigRel
 	if err != nil {
 		return api.ConfigReload{}, err
 	}
+	if err := useCertificates(); err != nil {
+		return api.ConfigReload{}, errors.Join(err, engines.without(a.engines.list()).close())
+	}
 
 	a.effective.Store(&next)
-	useCertificates()
 	r.projection.SetEngines(engines.engines()) // first, so that a new engine starts with the cluster's settings
 	added, removed := a.engines.commit(engines)
 	for _, e := range added {
@@ -99,10 +104,27 @@ func (a *Agent) reload(ctx context.Context, r *running, g *group) (api.ConfigRel
 	return api.ConfigReload{Applied: applied, NeedsRestart: pending}, nil
 }
 
-// prepareCertificates reads the certificate files of cfg, and returns a function that puts them to use.
-func (a *Agent) prepareCertificates(cfg config.Config) (use func(), err error) {
-	_, err = openDoorCertificates(cfg.Door, a.node)
-	return func() {}, err
+// prepareCertificates checks the certificate files of cfg, and returns a function that puts them to use. That function fails only
+// if a file has been damaged in between.
+func (a *Agent) prepareCertificates(cfg config.Config) (use func() error, err error) {
+	l, apiFiles := a.listeners, []certs.Files{{Cert: cfg.API.TLSCert, Key: cfg.API.TLSKey}}
+	if _, err := openDoorCertificates(cfg.Door, a.node); err != nil {
+		return nil, err
+	}
+	if l.apiCerts != nil {
+		if _, err := certs.Open(apiFiles, a.node.Now, zerolog.Nop()); err != nil {
+			return nil, fmt.Errorf("certificate of the admin API (--api-cert, --api-key): %w", err)
+		}
+	}
+	return func() (err error) {
+		if l.doorCerts != nil {
+			err = l.doorCerts.Replace(certs.Pairs(cfg.Door.TLSCerts, cfg.Door.TLSKeys))
+		}
+		if l.apiCerts != nil && err == nil {
+			err = l.apiCerts.Replace(apiFiles)
+		}
+		return err
+	}, nil
 }
 
 // announceReload logs the outcome of a reload, and keeps a warning for as long as the agent differs from its configuration.

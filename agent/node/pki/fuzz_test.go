@@ -80,10 +80,11 @@ func FuzzJoinRequestFrame(f *testing.F) {
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, frame []byte) {
-		var r JoinRequest
-		if readFrame(bytes.NewReader(frame), &r) != nil || r.check() != nil {
+		var first firstFrame
+		if readFrame(bytes.NewReader(frame), &first) != nil || first.JoinRequest.check() != nil {
 			return
 		}
+		r := first.JoinRequest
 		var out bytes.Buffer
 		if err := writeFrame(&out, r); err != nil {
 			t.Fatalf("a checked request does not encode: %v", err)

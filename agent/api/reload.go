@@ -7,6 +7,7 @@ import (
 
 // ConfigReload is the result of reloading a node's configuration. Both lists hold keys of the configuration file.
 type ConfigReload struct {
+	Meta
 	Applied      []string `json:"applied"`       // changed by this reload
 	NeedsRestart []string `json:"needs_restart"` // keep their running values until the agent restarts
 }

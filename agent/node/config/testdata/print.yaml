@@ -9,6 +9,8 @@ cluster:
     - 10.0.0.1 # from usher.yaml:2
     - 10.0.0.2
   join_token_file: ""
+  secret_file: ""
+  bootstrap: ""
 door:
   listen: :8080
   public_name: ""
@@ -21,6 +23,7 @@ api:
   listen: off # from --api
   socket: /run/usher/usher.sock
   socket_group: ""
+  tls: ""
   tls_cert: ""
   tls_key: ""
   names: []
@@ -43,5 +46,6 @@ library:
 log:
   level: info
   format: json
+  file: ""
 stop:
   timeout: 30s

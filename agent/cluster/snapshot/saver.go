@@ -4,17 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -33,16 +37,23 @@ const (
 // Saver saves snapshots to a directory.
 type Saver struct {
 	*node.Node
+	// OpenFile opens the content of a library file. If it is set before Run, libraries are saved with each snapshot.
+	OpenFile func(ctx context.Context, library uint64, id fsm.Content, size int64) (*os.File, error)
+
 	source  Source
 	confirm func(context.Context) error
 	dir     string
 	newest  prometheus.Gauge
 	failed  prometheus.Counter
+
+	dueSince   atomic.Pointer[time.Time] // when the unfinished backup was first attempted; nil if there is none
+	upgrading  chan uint32
+	savedLevel atomic.Uint32
 }
 
 // NewSaver returns a Saver that writes to dir. confirm checks with a quorum that the local state is current.
 func NewSaver(source Source, dir string, confirm func(context.Context) error, registry prometheus.Registerer) *Saver {
-	s := &Saver{Node: source.Node, source: source, confirm: confirm, dir: dir,
+	s := &Saver{Node: source.Node, source: source, confirm: confirm, dir: dir, upgrading: make(chan uint32),
 		newest: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "usher_agent_snapshot_timestamp_seconds",
 			Help: "Time of this node's last automatic snapshot, in Unix seconds; 0 before the first.",
@@ -77,28 +88,50 @@ const checkEvery = time.Minute
 func (s *Saver) saveIfDue(ctx context.Context) time.Duration {
 	interval := fsm.SnapshotInterval.In(s.View())
 	if interval == 0 || s.View().Cached() || s.View().Cluster() == nil {
+		s.dueSince.Store(nil)
+		s.setNotice(nil)
 		return checkEvery
 	}
-	files, err := s.files()
-	if last := newestBefore(files, s.Now()); err == nil && !last.IsZero() {
-		s.newest.Set(float64(last.Unix()))
-		if left := last.Add(interval).Sub(s.Now()); left > 0 && left <= interval {
-			return min(left, checkEvery)
-		}
-	}
-	if err == nil {
-		err = s.save(ctx)
-	}
-	if err == nil {
-		err = s.prune(int(fsm.SnapshotKeep.In(s.View())))
-	}
+	s.dueSince.CompareAndSwap(nil, new(s.Now()))
+	last, err := s.backUp(ctx, interval)
 	s.setNotice(err)
-	if err != nil {
+	if err != nil && ctx.Err() == nil {
 		s.failed.Inc()
 		s.Log.Error().Err(err).Str("directory", s.dir).Msg("cannot save a snapshot")
 		return min(retryWait, interval)
 	}
-	return min(interval, checkEvery)
+	s.dueSince.Store(nil)
+	return min(max(last.Add(interval).Sub(s.Now()), time.Second), checkEvery)
+}
+
+// backUp saves a snapshot if one is due, and then any libraries that the newest snapshot lacks. It returns that snapshot's time.
+func (s *Saver) backUp(ctx context.Context, interval time.Duration) (time.Time, error) {
+	files, err := s.scheduled().files()
+	if err != nil {
+		return time.Time{}, err
+	}
+	v, now := s.View(), s.Now()
+	last := newestBefore(files, now)
+	if !last.IsZero() {
+		s.newest.Set(float64(last.Unix()))
+	}
+	if !now.Before(last.Add(interval)) {
+		if v, err = s.save(ctx, s.scheduled(), now); err != nil {
+			return last, err
+		}
+		s.newest.Set(float64(now.Unix()))
+		last, err = now, s.scheduled().prune(int(fsm.SnapshotKeep.In(v)), now)
+	}
+	return last, errors.Join(err, s.saveLibraries(ctx, v, last))
+}
+
+// Overdue returns when the scheduled backup was due, if it is late by more than a quarter of the interval, and otherwise zero. It does
+// not use the disk, so it also notices a backup that hangs.
+func (s *Saver) Overdue() time.Time {
+	if due := s.dueSince.Load(); due != nil && s.Now().Sub(*due) > max(fsm.SnapshotInterval.In(s.View())/4, retryWait) {
+		return *due
+	}
+	return time.Time{}
 }
 
 // setNotice shows a failed save in the node's status, or clears that warning if err is nil.
@@ -108,7 +141,7 @@ func (s *Saver) setNotice(err error) {
 		s.Notices.Clear(about)
 		return
 	}
-	s.Notices.Keep(about, fmt.Sprintf("this node cannot save snapshots to %s: %v", s.dir, err), s.Now())
+	s.Notices.Keep(about, fmt.Sprintf("this node cannot save snapshots to %s: %v", s.dir, strings.ReplaceAll(err.Error(), "\n", "; ")), s.Now())
 }
 
 // newestBefore returns the time of the newest file, or the zero time if there is none. It ignores files dated after now, which were
@@ -129,8 +162,17 @@ type savedFile struct {
 	at   time.Time
 }
 
-// files returns this node's snapshot files, oldest first. It ignores other nodes' files in the same directory.
-func (s *Saver) files() ([]savedFile, error) {
+// series is a set of files or directories in dir whose names differ only in their time.
+type series struct{ dir, prefix, suffix string }
+
+func (s *Saver) scheduled() series { return series{s.dir, s.prefix(), suffix} }
+
+func (s series) path(at time.Time) string {
+	return filepath.Join(s.dir, s.prefix+at.UTC().Format(timeFormat)+s.suffix)
+}
+
+// files returns the files, oldest first. It ignores other nodes' files in the same directory.
+func (s series) files() ([]savedFile, error) {
 	entries, err := os.ReadDir(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -140,8 +182,8 @@ func (s *Saver) files() ([]savedFile, error) {
 	}
 	var out []savedFile
 	for _, e := range entries {
-		name, ours := strings.CutPrefix(e.Name(), s.prefix())
-		stamp, whole := strings.CutSuffix(name, suffix)
+		name, ours := strings.CutPrefix(e.Name(), s.prefix)
+		stamp, whole := strings.CutSuffix(name, s.suffix)
 		if !ours || !whole {
 			continue
 		}
@@ -153,16 +195,18 @@ func (s *Saver) files() ([]savedFile, error) {
 	return out, nil
 }
 
-// Saved lists this node's snapshots, oldest first.
+// Saved lists this node's snapshots.
 func (s *Saver) Saved() ([]api.SavedSnapshot, error) {
-	files, err := s.files()
+	files, err := s.scheduled().files()
+	upgrades, _ := s.beforeUpgrades().files() // It reads the same directory.
+	files = append(upgrades, files...)
 	out := make([]api.SavedSnapshot, 0, len(files))
 	for _, f := range files {
 		info, err := os.Stat(f.path)
 		if err != nil {
 			continue // the file was just pruned
 		}
-		out = append(out, api.SavedSnapshot{Name: filepath.Base(f.path), At: f.at, Size: info.Size()})
+		out = append(out, api.SavedSnapshot{Name: filepath.Base(f.path), At: f.at, Size: info.Size(), Libraries: s.librariesAt(f.at)})
 	}
 	return out, err
 }
@@ -170,66 +214,61 @@ func (s *Saver) Saved() ([]api.SavedSnapshot, error) {
 // prefix returns the prefix of this node's file names.
 func (s *Saver) prefix() string { return s.Self.Short() + "-" }
 
-// save writes a snapshot. The file gets its final name only once it is complete and synced.
-func (s *Saver) save(ctx context.Context) error {
-	if err := os.MkdirAll(s.dir, 0o700); err != nil {
-		return fmt.Errorf("save snapshot: %w", err)
+// save writes a snapshot and returns its state. The file gets its final name only once it is synced and verified.
+func (s *Saver) save(ctx context.Context, to series, at time.Time) (v fsm.View, err error) {
+	if err = os.MkdirAll(s.dir, 0o700); err == nil {
+		err = to.sweep()
 	}
-	if err := s.sweep(); err != nil {
-		return fmt.Errorf("save snapshot: %w", err)
+	if err != nil {
+		return v, fmt.Errorf("save snapshot: %w", err)
 	}
 	rctx, cancel := context.WithTimeout(ctx, confirmTime)
 	unconfirmed := s.confirm(rctx)
 	cancel()
-	path := filepath.Join(s.dir, s.prefix()+s.Now().UTC().Format(timeFormat)+suffix)
-	f, err := os.OpenFile(path+partSuffix, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	path := to.path(at)
+	f, err := os.OpenFile(path+partSuffix, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
 	if err != nil {
-		return fmt.Errorf("save snapshot: %w", err)
+		return v, fmt.Errorf("save snapshot: %w", err)
 	}
-	err = s.source.Write(f, unconfirmed == nil)
-	if err == nil {
-		err = f.Sync()
+	if v, err = s.source.write(f, unconfirmed == nil); err == nil {
+		err = errors.Join(f.Sync(), verify(f))
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
 		err = durable.Rename(path+partSuffix, path)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("save snapshot: %w", err), os.Remove(path+partSuffix))
+		return v, errors.Join(fmt.Errorf("save snapshot: %w", err), os.Remove(path+partSuffix))
 	}
-	s.newest.Set(float64(s.Now().Unix()))
 	s.Log.Info().Str("file", path).Bool("newest", unconfirmed == nil).Msg("snapshot saved")
-	return nil
+	return v, nil
 }
 
-// sweep removes unfinished files that a crash left.
-func (s *Saver) sweep() error {
-	entries, err := os.ReadDir(s.dir)
+// verify checks a snapshot's checksum. Decrypting it would need the recovery key, which no node has.
+func verify(f io.ReaderAt) error {
+	r, err := backup.NewReader(io.NewSectionReader(f, 0, math.MaxInt64))
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), s.prefix()) && strings.HasSuffix(e.Name(), suffix+partSuffix) {
-			if err := os.Remove(filepath.Join(s.dir, e.Name())); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return r.Verify()
+}
+
+// sweep removes unfinished files that a crash left.
+func (s series) sweep() error {
+	return series{s.dir, s.prefix, s.suffix + partSuffix}.prune(0, time.Time{})
 }
 
 // prune removes the oldest snapshots until keep remain. Files dated in the future count as the oldest, because their real age is
 // unknown.
-func (s *Saver) prune(keep int) error {
+func (s series) prune(keep int, now time.Time) error {
 	files, err := s.files()
 	if err != nil {
 		return err
 	}
-	now := s.Now()
 	if ahead := slices.IndexFunc(files, func(f savedFile) bool { return f.at.After(now) }); ahead >= 0 {
 		files = slices.Concat(files[ahead:], files[:ahead])
 	}
 	for len(files) > keep {
-		if err := durable.Remove(files[0].path); err != nil {
+		if err := os.RemoveAll(files[0].path); err != nil {
 			return fmt.Errorf("remove an old snapshot: %w", err)
 		}
 		files = files[1:]

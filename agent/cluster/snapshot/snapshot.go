@@ -46,7 +46,13 @@ type Source struct {
 // Write writes this node's current state and the data keys, encrypted to the recovery key. confirmed records whether a quorum has
 // confirmed that the state is current.
 func (s Source) Write(w io.Writer, confirmed bool) error {
-	fail := func(err error) error { return fmt.Errorf("write snapshot: %w", err) }
+	_, err := s.write(w, confirmed)
+	return err
+}
+
+// write is like Write, and returns the state that it wrote.
+func (s Source) write(w io.Writer, confirmed bool) (fsm.View, error) {
+	fail := func(err error) (fsm.View, error) { return fsm.View{}, fmt.Errorf("write snapshot: %w", err) }
 	state, err := s.FSM.Snapshot()
 	if err != nil {
 		return fail(err)
@@ -83,7 +89,7 @@ func (s Source) Write(w io.Writer, confirmed bool) error {
 	if err := out.Close(); err != nil {
 		return fail(err)
 	}
-	return nil
+	return v, nil
 }
 
 // ringOf encodes the data keys, with which a snapshot's content begins.

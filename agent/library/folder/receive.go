@@ -429,3 +429,8 @@ func (f *Folder) FreeSpace() int64 {
 	}
 	return max(0, free-max(min(leastFree, total/4), total/leastShare))
 }
+
+// CheckSpace applies the same reserve to a directory outside a library, such as a backup.
+func CheckSpace(dir string, size int64) error {
+	return (&Folder{cfg: Config{Dir: dir, space: diskSpace}}).checkSpace(size)
+}

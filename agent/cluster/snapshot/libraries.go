@@ -1,0 +1,94 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/durable"
+	"github.com/ushercluster/usher/agent/library"
+	"github.com/ushercluster/usher/agent/library/archive"
+	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/agent/placement/rules"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// librariesDir holds the backups of libraries as LIBRARY/NODE-TIME, where NODE-TIME is the name of their snapshot. Each library has
+// its own series, so one that fails neither stops the others nor loses its older backups.
+const librariesDir = "libraries"
+
+// librariesLevel is the first feature level at which operators can turn these backups off.
+const librariesLevel = 10
+
+// saveLibraries saves the backups that the snapshot of the given time still lacks.
+func (s *Saver) saveLibraries(ctx context.Context, v fsm.View, at time.Time) error {
+	if s.OpenFile == nil || v.Cluster().FeatureLevel < librariesLevel {
+		return nil
+	}
+	var errs []error
+	for _, l := range v.Libraries() {
+		wanted := slices.ContainsFunc(fsm.SnapshotLibraries.In(v), func(pattern string) bool { return rules.Matches(pattern, l.Name) })
+		if !wanted || v.Carrier(l.ID(), s.Self) == nil {
+			continue
+		}
+		if err := s.saveLibrary(ctx, v, l, at); err != nil {
+			errs = append(errs, fmt.Errorf("library %s: %w", l.Name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (s *Saver) backupsOf(library string) series {
+	return series{filepath.Join(s.dir, librariesDir, library), s.prefix(), ""}
+}
+
+func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at time.Time) error {
+	backups := s.backupsOf(l.Name)
+	dir := backups.path(at)
+	older, err := backups.files()
+	if err != nil || slices.ContainsFunc(older, func(f savedFile) bool { return f.path == dir }) {
+		return err
+	}
+	m := archive.Manifest{Library: l.Name, Revision: v.Revision(), Saved: s.Now().UTC()}
+	for row := range v.FilesBelow(l.ID(), "", "") {
+		if f, ok := row.Present(); ok {
+			m.Files = append(m.Files, archive.File{
+				Path: row.Path, Revision: f.Revision, Content: content.ID(f.Content), Size: f.Size, Changed: f.Changed.Time(),
+				Executable: f.Executable,
+			})
+		}
+	}
+	if err := backups.sweep(); err != nil {
+		return err
+	}
+	err = archive.Save(ctx, dir+partSuffix, backups.path(newestBefore(older, at)), m, func(f archive.File) (*os.File, error) {
+		file, err := s.OpenFile(ctx, l.ID(), fsm.Content(f.Content), f.Size)
+		if l.Mode == fsm.ModeLogs && errors.Is(err, library.ErrNobodyHas) { // It has grown or expired, and has no past versions.
+			return nil, archive.ErrSkip
+		}
+		return file, err
+	})
+	if err == nil {
+		err = durable.Rename(dir+partSuffix, dir)
+	}
+	if err != nil {
+		return errors.Join(err, backups.sweep())
+	}
+	s.Log.Info().Str("directory", dir).Int("files", len(m.Files)).Msg("library backup saved and verified")
+	return backups.prune(int(fsm.SnapshotKeep.In(v)), s.Now())
+}
+
+// librariesAt returns the libraries that were saved with the snapshot of the given time.
+func (s *Saver) librariesAt(at time.Time) (names []string) {
+	entries, _ := os.ReadDir(filepath.Join(s.dir, librariesDir)) // Most nodes have no such directory.
+	for _, e := range entries {
+		if _, err := os.Stat(s.backupsOf(e.Name()).path(at)); err == nil {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}

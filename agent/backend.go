@@ -45,6 +45,7 @@ type backend struct {
 	joins      *member.JoinHandler
 	calls      *rpc.Client
 	snapshot   snapshot.Source
+	saver      *snapshot.Saver
 	addrs      Addrs
 	version    string
 	started    time.Time
@@ -91,6 +92,7 @@ func (b *backend) Local() rpc.Local {
 	if ends := b.apiCerts.EndsSoon(); !ends.IsZero() {
 		out.Warnings = append(out.Warnings, "the certificate of this node's admin API is valid only until "+ends.UTC().Format("2006-01-02 15:04Z")+": replace its files")
 	}
+	out.BackupDue = b.saver.Overdue()
 	out.Refuses = b.newcomers.refused()
 	out.SignIn = b.projection.LastSignIn()
 	for _, d := range b.store.Differing() {

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/password"
 	"github.com/ushercluster/usher/agent/auth/saml"
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/scrub"
 	"github.com/ushercluster/usher/agent/cluster/autopilot"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/licensecheck"
@@ -30,6 +31,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/license/seats"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -149,10 +151,18 @@ func (a *Agent) buildBackend(r *running) {
 	saveDir := cmp.Or(a.cfg.SnapshotDir, filepath.Join(a.cfg.DataDir, datadir.Snapshots))
 	confirm := func(ctx context.Context) error { _, err := r.store.Read(ctx); return err }
 	r.saver = snapshot.NewSaver(source, saveDir, confirm, a.registry)
+	if a.cfg.SnapshotDir != "" { // In the data directory, copies of libraries could fill Raft's disk and would be lost with it.
+		r.saver.OpenFile = r.files.Open
+	}
+	r.logs = logarchive.NewWriter(logarchive.Config{
+		Node: n, Files: r.files, Dir: filepath.Join(a.cfg.DataDir, datadir.Logs), Ring: a.opts.Ring, Output: a.runner.Output,
+		AccessFiles: r.accesses.Paths, EngineLogs: a.cfg.Engine.Logs,
+		Scrubber: func() *scrub.Scrubber { return newScrubber(a.Config(), n.View()) },
+	})
 	r.backend = &backend{
 		Node: n, store: r.store, gossip: r.gossip, central: r.central, projection: r.projection, door: r.door, load: r.load,
 		newcomers: newcomers, engines: a.engines.all, joins: r.joins, calls: a.calls, snapshot: source, addrs: a.Addrs(),
-		version: a.opts.Version, started: r.started, apiCerts: a.listeners.apiCerts,
+		version: a.opts.Version, started: r.started, saver: r.saver, apiCerts: a.listeners.apiCerts,
 	}
 	r.licenses = &licensecheck.Checker{
 		Node: n, Store: r.store, Vault: a.vault, Credentials: a.creds, Egress: a.egress, Advertise: a.advertise, Join: a.cfg.Cluster.Join,

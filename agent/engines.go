@@ -321,7 +321,8 @@ func (a *Agent) libraryConfig(gossip *membership.Membership) library.Config {
 	cfg := a.cfg
 	return library.Config{
 		Node: a.node, Dir: libraryDir(cfg), Folders: cfg.LibraryFolders(), Memory: filepath.Join(cfg.DataDir, datadir.LibraryDisks),
-		Dial: a.nodes.DialFunc(transport.ProtoContent), Listener: a.port.Listen(transport.ProtoContent),
+		LogDir: filepath.Join(cfg.DataDir, datadir.Logs),
+		Dial:   a.nodes.DialFunc(transport.ProtoContent), Listener: a.port.Listen(transport.ProtoContent),
 		Remote:     func(c net.Conn) peer.ID { id, _ := remoteID(c); return id },
 		Alive:      func(id peer.ID) bool { return a.nodes.Peer(id).Status == peer.StatusAlive },
 		Changed:    func(name string, paths []string) { a.engines.filesChanged(name, libraryFolder(cfg, name), paths) },

@@ -302,6 +302,9 @@ func (*ReadLog) kind() Kind                       { return KindReadLog }
 func (c *ReadLog) auditSummary() (string, string) { return string(c.Node), "" }
 
 func (c *ReadLog) apply(t *tx) *Error {
+	if levelIn(t.txn) >= levelLogArchive && get[*Removed](t.txn, tableRemoved, string(c.Node)) != nil {
+		return nil
+	}
 	if get[*Node](t.txn, tableNodes, string(c.Node)) == nil {
 		return t.noNode(string(c.Node))
 	}

@@ -111,6 +111,7 @@ func samples() []Command {
 		&PublishFound{Node: "n", Library: 4, Publication: Publication{ID: PublicationID{1}, Files: 2, Disks: []uint64{3}}},
 		&CleanFiles{Library: "l", Paths: []string{"p"}, Before: 1},
 		&SweepFiles{},
+		&AddLogLibrary{},
 		&PutWritingTask{Task: task, If: 1, Writes: []string{"l/p"}},
 		&PublishRun{id, 1, "n", 2, time.Second, "o", []RunFiles{{3, Publication{PublicationID{4}, 5, []uint64{6}}}}},
 		&PutApplication{Application{

@@ -132,6 +132,8 @@ const (
 	KindRemoveCertificate Kind = 131
 	KindRenewCertificate  Kind = 132
 	KindRecordOrder       Kind = 133
+
+	KindAddLogLibrary Kind = 134
 )
 
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
@@ -268,6 +270,7 @@ func kinds() map[Kind]info {
 		KindPublishFiles:      {"file.publish", levelLibraries, ByOperator, RoleAuthor, func() Command { return new(PublishFiles) }},
 		KindPublishFound:      {"file.found", levelLibraries, ByAgent, "", func() Command { return new(PublishFound) }},
 		KindCleanFiles:        {"library.clean", levelLibraries, ByOperator, RoleAdmin, func() Command { return new(CleanFiles) }},
+		KindAddLogLibrary:     {"library.add-logs", levelLogArchive, ByLeader, "", func() Command { return new(AddLogLibrary) }},
 		KindSweepFiles:        {"library.sweep", levelLibraries, ByLeader, "", func() Command { return new(SweepFiles) }},
 		KindPutWritingTask:    {"task.put-writing", levelLibraries, ByOperator, RoleScheduler, func() Command { return new(PutWritingTask) }},
 		KindPublishRun:        {"occurrence.publish", levelLibraries, ByAgent, "", func() Command { return new(PublishRun) }},

@@ -390,6 +390,9 @@ func (c *PutLibrary) check() *Error {
 }
 
 func (c *PutLibrary) apply(t *tx) *Error {
+	if l := get[*Library](t.txn, tableLibraries, c.Name); l != nil && l.Mode == ModeLogs {
+		return refuse(CodeInvalid, "library %s holds the archived logs: change the settings log.archive_keep and log.archive_size instead", c.Name)
+	}
 	if err := c.check(); err != nil {
 		return err
 	}

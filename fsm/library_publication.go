@@ -138,7 +138,7 @@ func (c *PublishFiles) apply(t *tx) *Error {
 }
 
 // PublishFound commits changes that a node found in its folder. These are versions missing from a restored state or, in ModeFolder,
-// files that users wrote there.
+// files that users wrote there. In ModeLogs, they are archived logs.
 type PublishFound struct {
 	Node    peer.ID
 	Library uint64
@@ -160,7 +160,7 @@ func (c *PublishFound) apply(t *tx) *Error {
 	}
 	for _, p := range stagedOf(t.txn, c.ID) {
 		for i := range p.Changes {
-			if was := p.Changes[i].Was; was == 0 && l.Mode == ModeFolder {
+			if was := p.Changes[i].Was; was == 0 && (l.Mode == ModeFolder || l.Mode == ModeLogs) {
 				continue
 			} else if was <= l.Until || was >= l.Restored {
 				return refuse(CodeInvalid, "%s: the cluster never had that version", clip(p.Changes[i].Path, 128))
@@ -412,6 +412,10 @@ func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fe
 		if old.Path != c.Path { // replicas that missed the deletion will find no row with the old capitalization
 			l.Cleaned = t.rev
 		}
+	}
+	if l.Mode == ModeLogs {
+		t.putOnlyVersion(l, row, v)
+		return
 	}
 	row.Packed = packVersions(retainedVersions(all))
 	t.put(tableFiles, row)

@@ -325,6 +325,13 @@ var laterSpecs = map[uint32][]Spec{
 		{"placement.memory_reserve", TypeInt, "10", 0, 100, nil,
 			"Percentage of a machine's memory that should stay free. With less free memory, its engines count as saturated and get " +
 				"new sessions only as a last resort. 0 disables the reserve."},
+		{"log.archive", TypeBool, "false", 0, 0, nil,
+			"Copy each node's log, task output, access records and engine logs to the library usher-logs, so that they outlive the node."},
+		{"log.archive_keep", TypeDuration, "720h", 5 * minute, 8784 * hr, nil, "How long archived logs are kept."},
+		{"log.archive_size", TypeInt, "1073741824", 1 << 20, 1 << 40, nil,
+			"Maximum bytes of archived logs, of which every node has a replica. The oldest files are deleted first."},
+		{"snapshot.libraries", TypeList, "*", 0, 2 * kib, nil,
+			"Patterns of the libraries that nodes with a snapshot_dir back up with each automatic snapshot. Empty backs up none."},
 		{"engine.closed", TypeList, "", 0, 2 * kib, nil,
 			"Patterns of engines that users cannot reach until an application claims them. When an application with restricted " +
 				"access loses engines, usher adds them here."},

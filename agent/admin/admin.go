@@ -202,7 +202,7 @@ func New(cfg Config) *Server {
 	})
 	accessDeps := access.Deps{
 		Overview: summary, Rand: cfg.Rand, Seal: cfg.Seal, Open: cfg.Open, ValidateProvider: cfg.ValidateProvider,
-		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, NewProviderKey: cfg.NewProviderKey,
+		TryProvider: cfg.TryProvider, TryDirectory: cfg.TryDirectory, Files: cfg.Files, NewProviderKey: cfg.NewProviderKey,
 		ProviderMetadata: cfg.ProviderMetadata, HashPassword: cfg.HashPassword, HostProblems: cfg.HostProblems, Accesses: cfg.Accesses,
 	}
 	routes := slices.Concat(
@@ -210,7 +210,7 @@ func New(cfg Config) *Server {
 		notifier.Routes(),
 		cluster.Routes(cluster.Deps{
 			Overview: summary, Statistics: cfg.Figures, Debug: cfg.Debug, ValidateSetting: cfg.ValidateSetting, Seal: cfg.Seal,
-			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit,
+			SavedSnapshots: cfg.SavedSnapshots, ArchivedAudit: cfg.ArchivedAudit, Files: cfg.Files,
 		}),
 		sessions.Routes(sessions.Deps{
 			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway,
@@ -218,7 +218,7 @@ func New(cfg Config) *Server {
 		}),
 		tasks.Routes(tasks.Deps{
 			Overview: summary, Index: index, ValidateTask: cfg.ValidateTask, NextDue: cfg.NextDue, WaitReason: cfg.WaitReason,
-			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Seal: cfg.Seal,
+			TaskPlaces: cfg.TaskPlaces, Output: cfg.Output, Files: cfg.Files, Seal: cfg.Seal,
 		}),
 		licenses.Routes(licenses.Deps{Overview: summary, Seal: cfg.Seal, Open: cfg.Open}),
 		files.Routes(files.Deps{Files: cfg.Files}),

@@ -16,6 +16,8 @@ type SavedSnapshot struct {
 	Name string    `json:"name"` // the file name
 	At   time.Time `json:"at"`
 	Size int64     `json:"size"`
+
+	Libraries []string `json:"libraries,omitempty"` // libraries that have a verified backup of the same name
 }
 
 // SavedSnapshots lists the snapshots that nodes have saved, newest first. List.Missing names the nodes that did not respond.

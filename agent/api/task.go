@@ -161,6 +161,8 @@ type Output struct {
 	From    int64  `json:"from"` // byte offset of Text; output before the last 64 KiB may have been dropped
 	Next    int64  `json:"next"` // offset for the next request
 	Done    bool   `json:"done"` // nothing more will come
+	// Partial means that the node does not respond, and that the archive lacks the end of the output.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // Cancel is the body of POST /v1/occurrences/{id}/cancel.

@@ -102,6 +102,7 @@ const (
 	WarnVersionsDiffer  = "versions_differ"
 	WarnLibraryQuota    = "library_quota"    // a library has used most of its quota
 	WarnLibraryMissing  = "library_missing"  // no reachable replica has all files
+	WarnBackupOverdue   = "backup_overdue"   // a node has not completed its scheduled backup
 	WarnLicense         = "license"          // the license expires soon, has expired, or is too small
 	WarnCertificateEnds = "certificate_ends" // a door's certificate expires soon or has expired
 	WarnReceiverFailing = "receiver_failing" // a receiver has not accepted its notifications for five minutes
@@ -127,7 +128,7 @@ func WarningCodes() []string {
 		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk, WarnStatesDiffer, WarnNodeFailed,
 		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
-		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine,
+		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 	}
 }

@@ -195,7 +195,7 @@ func (r *replica) notifyChanged(batch, missing []folder.File) {
 			paths = append(paths, file.Path)
 		}
 	}
-	if len(paths) > 0 && r.libs.cfg.Changed != nil {
+	if len(paths) > 0 && r.libs.cfg.Changed != nil && !r.holdsLogs {
 		r.libs.cfg.Changed(r.name, paths)
 	}
 }

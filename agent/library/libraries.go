@@ -31,6 +31,8 @@ type Config struct {
 	// library name. The node always keeps a replica of a library listed there.
 	Dir     string
 	Folders map[string]string
+	// LogDir is the parent of the folder of archived logs. Unlike Dir, it must be closed to engines.
+	LogDir string
 	// Memory is the path of a file that records this node's folders, so that an unmounted disk is not mistaken for a new one.
 	Memory string
 
@@ -192,7 +194,9 @@ func (l *Libraries) startReplicas(ctx context.Context, v fsm.View, self *fsm.Nod
 		if !Carries(row, self, own) {
 			continue
 		}
-		if !own {
+		if row.Mode == fsm.ModeLogs {
+			dir = filepath.Join(l.cfg.LogDir, fmt.Sprintf("archive-%d", row.ID()))
+		} else if !own {
 			dir = filepath.Join(l.cfg.Dir, row.Name)
 		}
 		carried[row.ID()] = true
@@ -216,7 +220,11 @@ func (l *Libraries) startReplicas(ctx context.Context, v fsm.View, self *fsm.Nod
 
 // Carries reports whether node n should keep a replica of a library. It should if it has a folder configured for the library (own).
 // Otherwise it must be of class `server`, run an engine, and have one of the library's tags, if the library lists any.
+// Every node of that class has the archived logs, because only a replica can publish.
 func Carries(row *fsm.Library, n *fsm.Node, own bool) bool {
+	if row.Mode == fsm.ModeLogs {
+		return n.Class == peer.ClassServer
+	}
 	tagged := func(tag string) bool { return slices.Contains(n.Tags, tag) }
 	return own || len(n.Engines) > 0 && n.Class == peer.ClassServer && (len(row.Nodes) == 0 || slices.ContainsFunc(row.Nodes, tagged))
 }

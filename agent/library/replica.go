@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,6 +26,7 @@ type replica struct {
 	born      fsm.Stamp
 	name      string
 	dir       string
+	holdsLogs bool
 	log       zerolog.Logger
 	wake      chan struct{} // wakes run
 	wakeFetch chan struct{} // wakes fetchAll
@@ -95,7 +97,7 @@ func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 	return &replica{
 		libs: l, id: row.ID(), born: row.At, name: row.Name, dir: dir, log: l.cfg.Node.Log.With().Str("library", row.Name).Logger(),
 		wake: make(chan struct{}, 1), wakeFetch: make(chan struct{}, 1), wakeWatch: make(chan struct{}, 1), done: make(chan struct{}),
-		runs: map[uint64]*runFiles{},
+		runs: map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs,
 		guardedState: guardedState{
 			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]folder.File{},
 			ready: map[string]int{}, retryAt: map[string]time.Time{}, heldForRuns: map[string]folder.File{}, delays: map[uint64]delay{},
@@ -130,10 +132,15 @@ func (r *replica) stop() {
 	<-r.done
 }
 
-// retire stops the replica permanently. Its files stay on the disk.
+// retire stops the replica permanently. Its files stay on the disk, except for archived logs, which would never expire.
 func (r *replica) retire(removed bool) {
 	r.libraryRemoved.Store(removed)
 	r.stop()
+	if removed && r.holdsLogs {
+		if err := os.RemoveAll(r.dir); err != nil {
+			r.log.Warn().Err(err).Msg("cannot delete the archived logs")
+		}
+	}
 	r.libs.cfg.Node.Notices.Clear(r.problemNotice())
 	r.libs.cfg.Node.Notices.Clear(r.watchNotice())
 }
@@ -441,6 +448,10 @@ func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 		v := r.libs.cfg.Node.View() // Read under Sweep's lock, so it includes every publication that Keep has confirmed.
 		r.mu.Lock()
 		for id, at := range r.uploads {
+			if r.holdsLogs && now.Sub(at) > sweepEvery/2 { // Logs are replaced every minute, so a day of them would fill the disk.
+				delete(r.uploads, id)
+				continue
+			}
 			if now.Sub(at) > uploadLife {
 				delete(r.uploads, id)
 			}

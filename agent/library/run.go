@@ -111,6 +111,9 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	if row == nil {
 		return errors.New("it was removed")
 	}
+	if row.Mode == fsm.ModeLogs {
+		return errors.New("tasks cannot use the archived logs")
+	}
 	r, err := run.libs.replicaOf(row.ID())
 	if err != nil {
 		return err

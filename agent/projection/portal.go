@@ -191,7 +191,7 @@ func libraryDocuments(v fsm.View, patterns []string) []string {
 	for _, text := range patterns {
 		name, pattern, _ := strings.Cut(text, "/")
 		library := v.Library(name)
-		if library == nil {
+		if library == nil || library.Mode == fsm.ModeLogs {
 			continue
 		}
 		for f := range v.FilesBelow(library.ID(), "", "") {

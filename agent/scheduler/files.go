@@ -45,7 +45,7 @@ func filesOf(v fsm.View, t *fsm.Task) JobFiles {
 	}
 	own := len(out.Writes) == 0 && t.Spread == fsm.SpreadOne
 	for _, l := range v.Libraries() {
-		if path := documentFile(v, l, t.Document); path != "" {
+		if path := documentFile(v, l, t.Document); path != "" && l.Mode != fsm.ModeLogs {
 			out.Reads = append(out.Reads, l.Name)
 			if own {
 				out.Writes = append(out.Writes, l.Name+"/"+path)

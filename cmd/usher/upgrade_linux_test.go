@@ -72,7 +72,22 @@ func TestReleasedDataOpens(t *testing.T) {
 		u.readsSnapshots(ctx)
 		u.restart(ctx, u.new, u.Agents...)
 		u.check(ctx, u.Agents[0], fsm.FeatureLevel)
+		u.canGoBack(ctx)
 	})
+}
+
+// canGoBack has the release restore the snapshot that this version saved before it raised the level.
+func (u *upgrade) canGoBack(ctx context.Context) {
+	var saved []string
+	for _, a := range u.Agents {
+		some, _ := filepath.Glob(filepath.Join(a.Data(), datadir.Snapshots, "before-upgrade-*.usher-snapshot"))
+		saved = append(saved, some...)
+	}
+	if len(saved) == 0 {
+		u.t.Fatal("no snapshot was saved before the level rose")
+	}
+	u.usher(ctx, u.old, u.Agents[0], "snapshot", "restore", saved[0], "--recovery-key-file", filepath.Join(u.dir, "key"),
+		"--data-dir", filepath.Join(u.dir, "back"), "--advertise", "127.0.0.1", "--engine", "none")
 }
 
 // forEachRelease runs test in one subtest per release, with a cluster of three released agents that holds some data.

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -33,6 +34,7 @@ type Deps struct {
 	HashPassword     func(ctx context.Context, password string) (string, error)
 	HostProblems     func(fsm.View, *fsm.Application) []string
 	Accesses         func(record.Query) (record.Found, error)
+	Files            logarchive.Opener
 }
 
 type handlers struct {

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -87,6 +88,7 @@ func (h *handlers) listAccesses(c *rest.Call) (api.List[api.Access], error) {
 	}
 	q.User, q.Document, q.Most = rest.CanonicalUser(v, q.User), rest.DocumentKey(v, q.Document), w.Limit
 	nodes := h.Overview.State(v).SessionNodes()
+	archived := archivedNodes(v, nodes)
 	return h.accesses.Get(c, func(c *rest.Call, partial *fanout.Progress[api.Access]) api.List[api.Access] {
 		newest := newNewestTimes(w.Limit + 1)
 		query := func(ctx context.Context, n api.Ref) (api.FoundAccesses, error) {
@@ -95,7 +97,7 @@ func (h *handlers) listAccesses(c *rest.Call) (api.List[api.Access], error) {
 			if !from.at.IsZero() {
 				q.Before = from.before(n.ID)
 			}
-			part, err := h.accessesOn(ctx, c, n.ID, q)
+			part, err := h.accessesOn(ctx, c, n, slices.Contains(archived, n), q)
 			for i := range part.Items {
 				part.Items[i].Node = n
 			}
@@ -104,8 +106,9 @@ func (h *handlers) listAccesses(c *rest.Call) (api.List[api.Access], error) {
 			}
 			return part, err
 		}
-		skipped := nodesExcept(v, nodes) // These nodes are not queried, so their records are missing.
-		return fanout.Collect(c, rest.RefsOf(v, nodes), partial, query, func(found []api.FoundAccesses) api.List[api.Access] {
+		skipped := nodesExcept(v, nodes) // These nodes are not queried, and the archive may lack some of their records.
+		all := append(rest.RefsOf(v, nodes), archived...)
+		return fanout.Collect(c, all, partial, query, func(found []api.FoundAccesses) api.List[api.Access] {
 			page, next := mergeAccesses(found, w.Limit)
 			out := api.List[api.Access]{Items: page, Missing: slices.Clone(skipped)}
 			if !next.at.IsZero() {
@@ -187,11 +190,45 @@ func mergeAccesses(found []api.FoundAccesses, limit int) (page []api.Access, nex
 	return page, next
 }
 
-func (h *handlers) accessesOn(ctx context.Context, c *rest.Call, id peer.ID, q record.Query) (api.FoundAccesses, error) {
-	if id == c.Self() {
-		return h.localAccesses(q)
+// archivedNodes returns the nodes that are down or removed, and have archived access records.
+func archivedNodes(v fsm.View, up []peer.ID) []api.Ref {
+	gone := nodesExcept(v, up)
+	for _, r := range v.RemovedNodes() {
+		gone = append(gone, api.Ref{ID: r.ID, Name: r.Name})
 	}
-	return c.Peers().Accesses(ctx, id, q)
+	return slices.DeleteFunc(gone, func(n api.Ref) bool { return len(logarchive.List(v, n, logarchive.Access)) == 0 })
+}
+
+func (h *handlers) accessesOn(ctx context.Context, c *rest.Call, n api.Ref, archived bool, q record.Query) (api.FoundAccesses, error) {
+	switch {
+	case archived:
+		return foundAccesses(h.findArchived(ctx, logarchive.List(c.Backend().View(), n, logarchive.Access), q))
+	case n.ID == c.Self():
+		return foundAccesses(h.Accesses(q))
+	}
+	return c.Peers().Accesses(ctx, n.ID, q)
+}
+
+func (h *handlers) findArchived(ctx context.Context, files []logarchive.File, q record.Query) (out record.Found, err error) {
+	scanned := 0
+	for _, f := range slices.Backward(files) {
+		if !q.Before.IsZero() && !f.Hour.Before(q.Before) || f.Hour.Add(time.Hour).Before(q.Since) {
+			continue
+		}
+		text, err := f.Read(ctx, h.Files)
+		if err != nil {
+			return out, err
+		}
+		part, err := record.FindIn(text, q)
+		out.Records, out.Reached, q.Most = append(out.Records, part.Records...), part.Reached, q.Most-len(part.Records)
+		if scanned += len(text); scanned > logarchive.MaxScan {
+			out.Reached = cmp.Or(out.Reached, f.Hour)
+		}
+		if err != nil || !out.Reached.IsZero() {
+			return out, err
+		}
+	}
+	return out, nil
 }
 
 func (h *handlers) internalAccesses(c *rest.Call, _ api.Nothing) (api.FoundAccesses, error) {
@@ -207,7 +244,7 @@ func (h *handlers) internalAccesses(c *rest.Call, _ api.Nothing) (api.FoundAcces
 		return api.FoundAccesses{}, err
 	}
 	q.Most = int(max(limit, 1))
-	return h.localAccesses(q)
+	return foundAccesses(h.Accesses(q))
 }
 
 // accessQuery parses the parameters that the public and the internal route share.
@@ -222,9 +259,8 @@ func accessQuery(c *rest.Call) (q record.Query, err error) {
 	return q, nil
 }
 
-// localAccesses searches the local access log.
-func (h *handlers) localAccesses(q record.Query) (api.FoundAccesses, error) {
-	found, err := h.Accesses(q)
+// foundAccesses converts the result of a search.
+func foundAccesses(found record.Found, err error) (api.FoundAccesses, error) {
 	if err != nil {
 		return api.FoundAccesses{}, rest.NewProblem(http.StatusInternalServerError, api.CodeInternal,
 			"cannot read the access log: "+err.Error(), "")

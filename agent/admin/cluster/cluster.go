@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -34,6 +35,7 @@ type Deps struct {
 	Seal            func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
 	SavedSnapshots  func() ([]api.SavedSnapshot, error)
 	ArchivedAudit   func(from, below uint64, each func(*fsm.Audit) error) error
+	Files           logarchive.Opener
 }
 
 type handlers struct {

@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -18,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -51,7 +54,7 @@ func (h *handlers) doctorRoutes() []rest.Route {
 			"Check a node, its machine and its connections to other nodes", h.runDoctorOf, rest.WithOptionalBody),
 		rest.ReadRoute("/v1/nodes/{id}/log", fsm.RoleOperator,
 			"Read the last lines of a node's log, without secrets; the audit log records the access", h.showLog,
-			rest.WithTables(fsm.InNodes), logQuery),
+			rest.WithTables(fsm.InNodes), logQuery, rest.WithQuery("engines", "read the archived log files of the node's engines instead")),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/log", "Read the last lines of this node's log, without secrets",
 			h.internalLog, logQuery),
 	}
@@ -209,14 +212,15 @@ func logQuery(r *rest.Route) {
 
 // showLog records the access in the audit log before it returns any lines. If that fails, the caller sees nothing.
 func (h *handlers) showLog(c *rest.Call) (api.NodeLog, error) {
-	if _, err := parseLogFilter(c); err != nil {
+	f, err := parseLogFilter(c)
+	if err != nil {
 		return api.NodeLog{}, err
 	}
 	v, err := c.Read()
 	if err != nil {
 		return api.NodeLog{}, err
 	}
-	n, err := rest.FindNode(v, c.Request.PathValue("id"))
+	n, err := logOwner(v, c.Request.PathValue("id"))
 	if err != nil {
 		return api.NodeLog{}, err
 	}
@@ -225,16 +229,29 @@ func (h *handlers) showLog(c *rest.Call) (api.NodeLog, error) {
 			return api.NodeLog{}, err
 		}
 	}
-	var out api.NodeLog
-	if n.ID == c.Self() {
-		out, err = h.localLog(c)
-	} else {
-		err = c.CallNode(n.Name, rest.PeerTimeout, func(ctx context.Context, p *rpc.Client) (err error) {
-			out, err = p.Log(ctx, n.ID, c.Request.URL.RawQuery)
-			return err
-		})
+	out, err := h.logOf(c, v, n, f)
+	out.Node = n
+	return out, err
+}
+
+// logOf reads a log from its node or, if that is gone, from the archive.
+func (h *handlers) logOf(c *rest.Call, v fsm.View, n api.Ref, f logFilter) (out api.NodeLog, err error) {
+	switch {
+	case f.engines:
+		return h.archivedLog(c, n.Name, logarchive.Engine, f, rest.NewProblem(http.StatusNotFound, api.CodeNotFound,
+			"node "+n.Name+" has archived no engine logs", "turn on log.archive, and list the files under engine.logs in the node's configuration"))
+	case n.ID == c.Self():
+		return h.localLog(c)
+	case v.Removed(n.ID):
+		return h.archivedLog(c, n.Name, logarchive.Agent, f, rest.UnknownNode(n.Name))
 	}
-	out.Node = api.Ref{ID: n.ID, Name: n.Name}
+	err = c.CallNode(n.Name, rest.PeerTimeout, func(ctx context.Context, p *rpc.Client) (err error) {
+		out, err = p.Log(ctx, n.ID, c.Request.URL.RawQuery)
+		return err
+	})
+	if p, ok := errors.AsType[*api.Problem](err); ok && p.Code == api.CodeUnreachable {
+		return h.archivedLog(c, n.Name, logarchive.Agent, f, err)
+	}
 	return out, err
 }
 
@@ -264,12 +281,18 @@ type logFilter struct {
 	words rest.FindRequest
 	since time.Time
 	lines int
+
+	until   time.Time // exclusive
+	engines bool
 }
 
 func parseLogFilter(c *rest.Call) (logFilter, error) {
 	f := logFilter{words: rest.FindRequest{Words: strings.Fields(strings.ToLower(c.Param("search")))}}
 	var err error
 	if f.since, err = c.SinceParam(); err != nil {
+		return f, err
+	}
+	if f.engines, err = c.BoolParam("engines"); err != nil {
 		return f, err
 	}
 	if text := c.Param("level"); text != "" {
@@ -284,8 +307,8 @@ func parseLogFilter(c *rest.Call) (logFilter, error) {
 	return f, err
 }
 
-// localLog returns the log lines in this node's memory. It removes secrets before it applies the search, so that searches cannot be
-// used to guess them.
+// localLog returns the log lines in this node's memory, preceded by archived ones. It removes secrets before it applies the search, so
+// that searches cannot be used to guess them.
 func (h *handlers) localLog(c *rest.Call) (api.NodeLog, error) {
 	f, err := parseLogFilter(c)
 	if err != nil {
@@ -296,7 +319,15 @@ func (h *handlers) localLog(c *rest.Call) (api.NodeLog, error) {
 		return api.NodeLog{}, rest.NotFound("this agent does not keep its log")
 	}
 	lines, before := show()
-	out, cut := api.NodeLog{Lines: []api.LogLine{}, Before: before}, max(0, len(lines)-f.lines)
+	lines = slices.Clone(lines)
+	out := api.NodeLog{Lines: []api.LogLine{}, Before: before}
+	var oldest time.Time
+	lines = slices.DeleteFunc(lines, func(line []byte) bool { // Removing secrets is slow, and --follow polls every second.
+		at := timeOfLine(line)
+		oldest, out.Newest = cmp.Or(oldest, at), cmp.Or(at, out.Newest)
+		return at.Before(f.since)
+	})
+	cut := max(0, len(lines)-f.lines)
 	for _, part := range [][][]byte{lines[cut:], lines[:cut]} { // The newest lines are usually enough.
 		if len(part) == 0 || len(out.Lines) == f.lines {
 			break
@@ -304,6 +335,11 @@ func (h *handlers) localLog(c *rest.Call) (api.NodeLog, error) {
 		text := bytes.Join(part, []byte("\n"))
 		text = h.Debug.Scrub(text)
 		out.Lines = f.appendBackward(out.Lines, text)
+	}
+	if f.until = oldest; f.since.Before(oldest) {
+		v := c.Backend().View()
+		files := logarchive.List(v, api.Ref{Name: rest.RefOf(v, c.Self()).Name}, logarchive.Agent)
+		_ = h.appendArchived(c, &out, files, f) // The live lines matter more, and Reached says where the search ended.
 	}
 	slices.Reverse(out.Lines)
 	return out, nil
@@ -315,6 +351,9 @@ func (f logFilter) appendBackward(dst []api.LogLine, text []byte) []api.LogLine 
 		if len(dst) == f.lines {
 			break
 		}
+		if at := timeOfLine(line); at.Before(f.since) || !f.until.IsZero() && (at.IsZero() || !at.Before(f.until)) {
+			continue
+		}
 		if len(line) == 0 || !f.words.Matches(string(line)) {
 			continue
 		}
@@ -323,6 +362,14 @@ func (f logFilter) appendBackward(dst []api.LogLine, text []byte) []api.LogLine 
 		}
 	}
 	return dst
+}
+
+// timeOfLine finds a line's time without parsing the line. It returns zero if there is none.
+func timeOfLine(line []byte) time.Time {
+	_, text, _ := bytes.Cut(line, []byte(`"time":"`))
+	text, _, _ = bytes.Cut(text, []byte(`"`))
+	at, _ := time.Parse(time.RFC3339, string(text))
+	return at
 }
 
 // readLogLine parses a JSON log line. A line that does not parse, because it was truncated, becomes the message.

@@ -39,7 +39,7 @@ func kinds() []kind {
 		get: getter(fsm.View.Provider, providerOf), put: putter(putProvider), pruneLast: true,
 		remove: func(p *planner, name string) error { return p.do(&fsm.RemoveProvider{Name: name}) },
 	}, {
-		section: "libraries", names: namesOf(fsm.View.Libraries, func(r *fsm.Library) string { return r.Name }),
+		section: "libraries", names: namesOf(configuredLibraries, func(r *fsm.Library) string { return r.Name }),
 		get: getter(fsm.View.Library, libraryOf), remove: removeLibrary, pruneLast: true,
 		put: putter(func(p *planner, name string, in api.LibrarySpec) error { return p.do(files.LibraryCommand(name, in)) }),
 	}, {
@@ -416,4 +416,9 @@ func nodeNamed(v fsm.View, name string) *fsm.Node {
 		}
 	}
 	return nil
+}
+
+// configuredLibraries omits the archived logs, whose library the cluster creates itself.
+func configuredLibraries(v fsm.View) []*fsm.Library {
+	return slices.DeleteFunc(v.Libraries(), func(l *fsm.Library) bool { return l.Mode == fsm.ModeLogs })
 }

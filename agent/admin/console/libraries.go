@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // libraries builds the page that shows whether each library's replicas are in sync.
@@ -35,6 +36,9 @@ func libraries(v *request) (*pageModel, error) {
 				button{Name: v.T("Clean up"), Href: at("libraries", l.Name, "clean"), Needs: "admin"},
 				button{Name: v.T("Remove"), Href: at("libraries", l.Name, "remove"), Needs: "admin", Class: "danger"},
 			),
+		}
+		if l.Mode == fsm.ModeLogs {
+			t.Buttons = v.buttons(button{Name: v.T("Archived logs"), Href: at("libraries", l.Name), Needs: "operator", Page: true})
 		}
 		if l.Quota > 0 {
 			t.Note += ", " + v.T("%d %% of quota", api.QuotaUsed(l.Bytes, l.Quota))
@@ -66,6 +70,14 @@ func libraries(v *request) (*pageModel, error) {
 		s.Title = v.Count(behind, "One replica is out of sync", "%s replicas are out of sync")
 	}
 	return v.tables(s, out...), nil
+}
+
+// readerOf returns the role that may download a library's files.
+func readerOf(l api.Library) string {
+	if l.Mode == fsm.ModeLogs {
+		return "operator"
+	}
+	return "author"
 }
 
 const gib = 1 << 30
@@ -253,7 +265,7 @@ func (v *request) entry(l api.Library, folder string, e api.Entry) row {
 	case e.Deleted:
 		r.Cells[0] = cell{Badge: badge{"", "off", v.T("deleted")}}
 	case v.holds(l):
-		r.Buttons = v.buttons(button{Name: v.T("Download"), Href: download(l.Name, e.Path, 0), Needs: "author", Class: "quiet", Page: true})
+		r.Buttons = v.buttons(button{Name: v.T("Download"), Href: download(l.Name, e.Path, 0), Needs: readerOf(l), Class: "quiet", Page: true})
 	}
 	r.Href = at("libraries", l.Name, "files", e.Path)
 	return r
@@ -312,7 +324,7 @@ func filePage(v *request) (*pageModel, error) {
 		} else {
 			if v.holds(l) {
 				r.Buttons = v.buttons(button{
-					Name: v.T("Download"), Href: download(library, path, f.Revision), Needs: "author", Class: "quiet", Page: true,
+					Name: v.T("Download"), Href: download(library, path, f.Revision), Needs: readerOf(l), Class: "quiet", Page: true,
 				})
 			}
 			if i > 0 {

@@ -347,7 +347,10 @@ type logPage struct {
 
 func nodeLog(v *request) (*pageModel, error) {
 	name := v.r.PathValue("node")
-	l, err := v.api.NodeLog(v.ctx(), name, api.LogFilter{Level: v.Query("level"), Search: v.Query("search"), Since: v.Query("since"), Lines: v.rowsWanted() + 1})
+	l, err := v.api.NodeLog(v.ctx(), name, api.LogFilter{
+		Engines: v.Query("engines") != "",
+		Level:   v.Query("level"), Search: v.Query("search"), Since: v.Query("since"), Lines: v.rowsWanted() + 1,
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -92,7 +93,11 @@ func (v *request) savedSnapshots() (table, error) {
 	}
 	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(pageSize, ""), api.Soon())
 	for _, s := range all.Items {
-		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, {Text: s.Name, Code: true}}})
+		file := cell{Text: s.Name, Code: true}
+		if len(s.Libraries) > 0 {
+			file.More = v.T("with libraries: %s", strings.Join(s.Libraries, ", "))
+		}
+		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, file}})
 	}
 	t.Gathered = gatheredOf(v, all)
 	v.calls.kept = cachedList{} // few nodes contribute to this list, so it must not slow down the page's updates

@@ -33,7 +33,25 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return h.libraryRoutes()
+	routes := h.libraryRoutes()
+	for i := range routes {
+		if strings.Contains(routes[i].Pattern, "{name}/") {
+			routes[i].RoleFor = roleForLogs
+		}
+	}
+	return routes
+}
+
+// roleForLogs reserves the files of the archived logs: operators may read them, and administrators may change them.
+func roleForLogs(c *rest.Call) fsm.Role {
+	name := c.Request.PathValue("name")
+	switch l := c.Backend().View().Library(name); { // This node may not know of the library yet.
+	case name != fsm.LogLibrary || l != nil && l.Mode != fsm.ModeLogs:
+		return ""
+	case c.Route.Method == http.MethodGet:
+		return fsm.RoleOperator
+	}
+	return fsm.RoleAdmin
 }
 
 // Files gives access to this node's library replicas.
@@ -265,6 +283,10 @@ func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 
 // CheckUnused returns a problem if a library cannot be removed because it is in use.
 func CheckUnused(v fsm.View, name string) error {
+	if name == fsm.LogLibrary && v.ArchivedLogs() != nil && fsm.LogArchive.In(v) {
+		return rest.NewProblem(http.StatusConflict, api.CodeConflict,
+			"cannot remove library "+name+": nodes archive their logs in it", "first run usher setting unset log.archive")
+	}
 	for _, t := range v.Tasks() {
 		files := v.TaskFiles(t.Name)
 		if v.Library(name) != nil && files != nil &&

@@ -138,6 +138,12 @@ func (s State) LocalWarnings() (out []api.Warning) {
 			fmt.Sprintf("the nodes %s and %s have different states, which should never happen", self.Name, name),
 			"see \"Nodes have different states\" in the runbook"))
 	}
+	if due := s.Local.BackupDue; !due.IsZero() {
+		w := NewWarning(api.WarnBackupOverdue, self, "node "+self.Name+" has not completed the backup that it began at "+
+			due.UTC().Format(TimeFormat), "check its snapshot directory, and usher node log "+self.Name+" --search snapshot")
+		w.Since = due
+		out = append(out, w)
+	}
 	for i, text := range s.Local.Warnings {
 		out = append(out, numbered(NewWarning(api.WarnNotice, self, text, ""), i))
 	}
@@ -343,7 +349,7 @@ func noStandbyText(n api.Node, nodes []api.Node) string {
 }
 
 // localWarnings lists the codes of warnings that only one node can see. The leader cannot tell when they are resolved.
-var localWarnings = []string{api.WarnNotice, api.WarnStatesDiffer, api.WarnTokenEnds}
+var localWarnings = []string{api.WarnNotice, api.WarnStatesDiffer, api.WarnTokenEnds, api.WarnBackupOverdue}
 
 func (h *Service) silenceWarning(c *rest.Call, in api.SilenceWarning) (api.Warning, error) {
 	cmd := &fsm.SilenceWarning{Warning: in.ID, Reason: in.Reason, End: in.End}

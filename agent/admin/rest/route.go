@@ -42,6 +42,8 @@ type access struct {
 	Local    bool     // on this machine only: on the socket, or over TCP from loopback
 
 	Scoped bool // scoped tokens may use the route, because the handler respects their scope
+	// RoleFor, if it is set and returns a role for a request, replaces Role and closes the route to scoped tokens.
+	RoleFor func(*Call) fsm.Role
 }
 
 // parameter is a query parameter.

@@ -23,6 +23,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -223,8 +224,15 @@ func (c *Call) admit() error {
 		return err
 	}
 	c.Caller = c.recordTokenUse(who)
-	if !who.Role.Includes(c.Route.Role) {
-		return lacksRole(c.Route.Role, who.Role)
+	var special fsm.Role
+	if c.Route.RoleFor != nil {
+		special = c.Route.RoleFor(c)
+	}
+	if needs := cmp.Or(special, c.Route.Role); !who.Role.Includes(needs) {
+		return lacksRole(needs, who.Role)
+	}
+	if special != "" && who.Scope != nil {
+		return OutOfScope(who.Scope, Truncate(c.Request.URL.Path, 128))
 	}
 	if err := c.checkScope(); err != nil {
 		return err

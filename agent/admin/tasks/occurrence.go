@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -204,7 +205,7 @@ func occurrenceOf(v fsm.View, o *fsm.Occurrence) api.Occurrence {
 	return out
 }
 
-// showOutput fetches the output of an attempt from the node that ran it. The default is the last attempt.
+// showOutput fetches the output of an attempt from the node that ran it, or else from the archive. The default is the last attempt.
 func (h *handlers) showOutput(c *rest.Call) (api.Output, error) {
 	id, err := requestedOccurrence(c)
 	if err != nil {
@@ -238,10 +239,15 @@ func (h *handlers) showOutput(c *rest.Call) (api.Output, error) {
 	}
 	page, err := h.outputOn(c, v, node, fence, from)
 	if err != nil {
-		return api.Output{}, err
+		files := logarchive.List(v, rest.RefOf(v, node), logarchive.Tasks)
+		archived, failed := logarchive.Output(c.BoundedContext(), h.Files, files, o, fence, from)
+		if failed != nil {
+			return api.Output{}, err
+		}
+		page, out.Partial = archived, !archived.Done
 	}
 	out.Node, out.Text, out.From, out.Next = rest.RefOf(v, node), strings.ToValidUTF8(string(page.Text), "\uFFFD"), page.From, page.Next
-	out.Done = page.Done && (o.State.Terminal() || number != o.Attempt)
+	out.Done = (page.Done || out.Partial) && (o.State.Terminal() || number != o.Attempt)
 	return out, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -27,6 +28,7 @@ type Deps struct {
 	TaskPlaces   func(v fsm.View, t *fsm.Task) []fsm.Place
 	Output       func(fence uint64, from int64) (api.OutputPage, error)
 	Seal         func(name string, plain []byte) (keyID uint64, sealed []byte, err error)
+	Files        logarchive.Opener
 }
 
 type handlers struct {

@@ -38,13 +38,7 @@ func (l *Log) Find(q Query) (Found, error) {
 	if err != nil {
 		return Found{}, err
 	}
-	s := search{Query: q, left: maxScan, parts: q.parts()}
-	if !q.Since.IsZero() {
-		s.since = q.Since.UTC().Format(timeForm)
-	}
-	if !q.Before.IsZero() {
-		s.before = q.Before.UTC().Format(timeForm)
-	}
+	s := newSearch(q)
 	for _, f := range all {
 		if s.before != "" && f.day > s.before[:len(f.day)] {
 			continue
@@ -61,6 +55,33 @@ func (l *Log) Find(q Query) (Found, error) {
 		}
 	}
 	return s.found, nil
+}
+
+// FindIn is like Find for a copy of a part of the log. Reached is zero if it searched all of text.
+func FindIn(text []byte, q Query) (Found, error) {
+	s := newSearch(q)
+	_, err := s.scan(bytes.NewReader(text), int64(len(text)))
+	return s.found, err
+}
+
+// Paths returns the names of the log's files.
+func (l *Log) Paths() (out []string, err error) {
+	all, err := l.files()
+	for _, f := range all {
+		out = append(out, filepath.Join(l.cfg.Dir, f.day+ending))
+	}
+	return out, err
+}
+
+func newSearch(q Query) search {
+	s := search{Query: q, left: maxScan, parts: q.parts()}
+	if !q.Since.IsZero() {
+		s.since = q.Since.UTC().Format(timeForm)
+	}
+	if !q.Before.IsZero() {
+		s.before = q.Before.UTC().Format(timeForm)
+	}
+	return s
 }
 
 type search struct {
@@ -107,7 +128,11 @@ func (s *search) in(path string) (over bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	rows := backward{r: f, from: info.Size()}
+	return s.scan(f, info.Size())
+}
+
+func (s *search) scan(f io.ReaderAt, size int64) (over bool, err error) {
+	rows := backward{r: f, from: size}
 	if s.before != "" {
 		rows.from = endBefore(f, rows.from, s.before)
 	}

@@ -209,12 +209,15 @@ func (r *Ring) Write(p []byte) (int, error) {
 
 // Lines returns copies of the stored lines, oldest first and without line breaks, and the number of earlier lines that were
 // overwritten.
-func (r *Ring) Lines() (lines [][]byte, before uint64) {
+func (r *Ring) Lines() (lines [][]byte, before uint64) { return r.After(0) }
+
+// After is like Lines, but omits the first n lines that were ever written.
+func (r *Ring) After(n uint64) (lines [][]byte, before uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := make([][]byte, 0, len(r.lines))
-	for i := range r.lines {
-		out = append(out, bytes.Clone(r.lines[(r.next+i)%len(r.lines)]))
+	before = max(n, r.lost)
+	for i := int(before - r.lost); i < len(r.lines); i++ {
+		lines = append(lines, bytes.Clone(r.lines[(r.next+i)%len(r.lines)]))
 	}
-	return out, r.lost
+	return lines, before
 }

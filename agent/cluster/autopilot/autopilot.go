@@ -56,6 +56,8 @@ type Config struct {
 	Started time.Time // when this agent started
 	// LongestSession returns the maximum session lifetime. A retired cookie key must be kept for that long.
 	LongestSession func(fsm.View) time.Duration
+	// SavedAtLevel reports whether there is a snapshot with which the cluster could return to a feature level. It must not block.
+	SavedAtLevel func(uint32) bool
 }
 
 // Autopilot holds the autopilot's state for one leadership term.
@@ -66,6 +68,7 @@ type Autopilot struct {
 	nodes          Nodes
 	started        time.Time
 	longestSession func(fsm.View) time.Duration
+	savedAtLevel   func(uint32) bool
 
 	caughtUpSince map[peer.ID]time.Time // when each non-voter came within caughtUpLag
 	removedSince  map[peer.ID]time.Time // when each removed node was first found to be still in Raft
@@ -79,6 +82,7 @@ type Autopilot struct {
 func newAutopilot(c Config) *Autopilot {
 	return &Autopilot{
 		Node: c.Node, store: c.Store, vault: c.Vault, nodes: c.Nodes, started: c.Started, longestSession: c.LongestSession,
+		savedAtLevel:  c.SavedAtLevel,
 		caughtUpSince: map[peer.ID]time.Time{}, removedSince: map[peer.ID]time.Time{}, drainingSince: map[peer.ID]time.Time{},
 	}
 }
@@ -105,7 +109,7 @@ func (a *Autopilot) takeStep(ctx context.Context) error {
 	}
 	for _, step := range []func(context.Context, fsm.View) (bool, error){
 		a.fillFromStandby, a.dropRemoved, a.addMembers, a.moveVoters, a.copyDataKeys, a.raiseLevel, a.rotatePassKeys, a.replaceDataKey,
-		a.rotateCookieKeys, a.keepAssertionKeys, a.replaceCA, a.mergeSeats, a.sweepFiles,
+		a.rotateCookieKeys, a.keepAssertionKeys, a.replaceCA, a.mergeSeats, a.sweepFiles, a.addLogLibrary,
 	} {
 		if done, err := step(ctx, view); done || err != nil {
 			return err
@@ -229,7 +233,7 @@ func (a *Autopilot) caughtUp(ctx context.Context, id peer.ID, last uint64) bool 
 	return a.Now().Sub(a.caughtUpSince[id]) >= caughtUpHold
 }
 
-// raiseLevel raises the feature level, which enables newer commands, once every Raft member supports it.
+// raiseLevel raises the feature level, which enables newer commands, once every Raft member supports it and a snapshot is saved.
 func (a *Autopilot) raiseLevel(ctx context.Context, view fsm.View) (bool, error) {
 	level := uint32(fsm.FeatureLevel)
 	for _, n := range view.Nodes() {
@@ -237,10 +241,19 @@ func (a *Autopilot) raiseLevel(ctx context.Context, view fsm.View) (bool, error)
 			level = min(level, n.FeatureLevel)
 		}
 	}
-	if level <= view.Cluster().FeatureLevel {
+	if current := view.Cluster().FeatureLevel; level <= current || !a.savedAtLevel(current) {
 		return false, nil
 	}
 	_, err := a.Propose(ctx, &fsm.RaiseFeatureLevel{To: level})
+	return true, err
+}
+
+// addLogLibrary creates the library that log.archive needs. If that is impossible, the nodes warn.
+func (a *Autopilot) addLogLibrary(ctx context.Context, view fsm.View) (bool, error) {
+	if !fsm.LogArchive.In(view) || view.Library(fsm.LogLibrary) != nil || len(view.Libraries()) >= fsm.MaxLibraries {
+		return false, nil
+	}
+	_, err := a.Propose(ctx, &fsm.AddLogLibrary{})
 	return true, err
 }
 

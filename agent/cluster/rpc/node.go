@@ -77,6 +77,7 @@ type Local struct {
 	Refuses   string     `json:"refuses,omitempty"`   // why the door refuses all new users
 	Differing []peer.ID  `json:"differing,omitempty"` // nodes whose replicated state differs from this node's
 	Count     *api.Count `json:"count,omitempty"`
+	BackupDue time.Time  `json:"backup_due,omitzero"` // set if the scheduled backup is overdue
 
 	SignIn *account.Attempt `json:"sign_in,omitempty"` // the latest response from the active identity provider
 }

@@ -89,6 +89,7 @@ type Engine struct {
 	Health     string   // "/path?query" of an HTTP probe, or "tcp"
 	Probes     []string // detailed health checks that override Health; see engine.ParseProbes
 	Processes  []string // processes or systemd units of engines: see engine.ParseProcesses
+	Logs       []string // patterns of log files to archive; not a setting, so that the API cannot be used to read arbitrary files
 	CA         string   // PEM file of CAs for engine certificates, in addition to the system's
 	SecretFile string   // secret for the engine API; "" sends none
 	Documents  string   // directory of the built-in engine's *.csv files, or "library:NAME"

@@ -135,6 +135,9 @@ func engineFields() []Field {
 			Help: "systemd unit or program, such as shiny.service or QVS.exe, whose CPU time measures the load of one engine or all; " +
 				"needed if the agent cannot find the process by its port; may be repeated",
 			pointer: func(c *Config) any { return &c.Engine.Processes }},
+		{Key: "engine.logs", Flag: "engine-log", Env: "USHER_ENGINE_LOG", Value: "PATTERN", Multiple: true,
+			Help:    "log files of engines to archive if log.archive is on, such as /var/log/shiny-server/*.log; may be repeated",
+			pointer: func(c *Config) any { return &c.Engine.Logs }},
 		{Key: "engine.ca", Flag: "engine-ca", Env: "USHER_ENGINE_CA", Value: "FILE",
 			Help:    "CA certificates for HTTPS engines (PEM), in addition to those that the machine trusts",
 			pointer: func(c *Config) any { return &c.Engine.CA }},

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -230,6 +231,11 @@ func (v *validator) process(c Config) {
 	}
 	if f := logs.Format(c.Log.Format); f != logs.JSON && f != logs.Console {
 		v.add("log.format", "use json or console", "%q is not a log format", truncate(c.Log.Format))
+	}
+	for _, pattern := range c.Engine.Logs {
+		if _, err := path.Match(filepath.ToSlash(pattern), ""); err != nil || !filepath.IsAbs(pattern) || strings.Contains(pattern, "**") {
+			v.add("engine.logs", "use an absolute path, with * for any part of one name", "%q is not a pattern of files", truncate(pattern))
+		}
 	}
 	if c.Stop.Timeout < 0 || c.Stop.Timeout > time.Hour {
 		v.add("stop.timeout", "use 0s to 1h", "%s is out of range", c.Stop.Timeout)

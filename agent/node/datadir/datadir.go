@@ -26,6 +26,7 @@ const (
 	Access       = "access"
 	Outputs      = "outputs"
 	Outage       = "outage.json"
+	Logs         = "logs"
 	Snapshots    = "snapshots"
 	Libraries    = "libraries"
 	LibraryDisks = "libraries.json"
@@ -70,6 +71,8 @@ func Entries() []Entry {
 		{Name: Outputs, Holds: "the output of task runs", Lost: "that output is gone"},
 		{Name: Outage + "*", Holds: "a [loss of the quorum](alerts.md#without-a-quorum), until a central node has recorded it",
 			Lost: "receivers may not be notified of its end"},
+		{Name: Logs, Holds: "the [archived logs](logs.md) of all nodes, and this node's lines that wait to be archived",
+			Lost: "the waiting lines are gone; `usher library confirm usher-logs` fetches the rest again"},
 		{Name: Snapshots, Holds: "this node's automatic [backups](backup.md), unless `--snapshot-dir` is set",
 			Lost: "those backups are gone", Stays: true},
 		{Name: Libraries, Holds: "this node's replicas of [libraries](libraries.md), unless `/srv/usher` exists or `--library-dir` is set",

@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -65,15 +63,19 @@ func nodeCommand(p *command.Program) *cli.Command {
 			},
 			{
 				Name: "log", Usage: "print the last lines of a node's log", ArgsUsage: "NODE",
-				Description: "Works from any node. Secrets are removed, and the audit log records who read the log.",
+				Description: "Works from any node. Secrets are removed, and the audit log records who read the log. If the setting " +
+					"log.archive is on, it also works for nodes that are down or removed.",
 				Flags: []cli.Flag{
+					command.BoolFlag("all", "instead of NODE, merge the logs of all nodes by time"),
+					command.BoolFlag("follow", "keep printing new lines until interrupted; with --output json, one object per line"),
+					command.BoolFlag("engines", "print the archived log files of the node's engines instead"),
 					command.StringFlag("level", "LEVEL", "minimum severity: debug, info, warn or error"),
 					command.StringFlag("search", "TEXT", "only lines that contain all of these words, ignoring case"),
 					command.StringFlag("since", "TIME",
 						"only lines after this time (such as 2030-01-31T06:00:00Z) or this long ago (such as 24h)"),
 					command.InRange(command.WithDefaultInt(command.IntFlag("lines", "print at most the last N lines, 1 to 2000"), 200), 1, 2000),
 				},
-				Action: p.Action(command.Exactly(1), nodeLog),
+				Action: p.Action(command.Between(0, 1), nodeLog),
 			},
 			{
 				Name: "doctor", Usage: "diagnose problems with a node remotely", ArgsUsage: "NODE",
@@ -151,10 +153,10 @@ func printNodes(o *output.Printer, all []api.Node) {
 		}
 		rows = append(rows, []string{
 			name, n.ID.Short(), string(n.Status), string(n.State), nodeRoles(n), fmt.Sprintf("%d/%d", healthy, len(n.Engines)),
-			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, strings.Join(loads, ", "),
+			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, n.Version, strings.Join(loads, ", "),
 		})
 	}
-	o.Table([]string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "LOAD"}, rows)
+	o.Table([]string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "VERSION", "LOAD"}, rows)
 }
 
 func nodeRoles(n api.Node) string {
@@ -376,23 +378,6 @@ const (
 	DoctorTimeout   = 10 * time.Second
 	ResponseTimeout = 2 * time.Second
 )
-
-func nodeLog(c *command.Call) error {
-	f := api.LogFilter{Level: c.CLI.String("level"), Search: c.CLI.String("search"), Since: c.CLI.String("since"), Lines: c.CLI.Int("lines")}
-	l, err := command.Request(c, func(ctx context.Context) (api.NodeLog, error) { return c.API.NodeLog(ctx, c.Arg(0), f) })
-	if err != nil {
-		return err
-	}
-	return c.Print(l, func(o *output.Printer) {
-		for _, line := range l.Lines {
-			text := []string{output.Time(line.At), strings.ToUpper(line.Level), line.Message}
-			for _, key := range slices.Sorted(maps.Keys(line.Fields)) {
-				text = append(text, key+"="+output.ShellQuote(line.Fields[key]))
-			}
-			o.Line("%s", strings.Join(text, " "))
-		}
-	})
-}
 
 func nodeDoctor(c *command.Call) error {
 	ctx, cancel := context.WithTimeout(c.Ctx, DoctorTimeout+ResponseTimeout)

@@ -460,7 +460,11 @@ func libraryRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Confirm("remove library %s with all past versions, and leave its %s (%s) in the folders of %s", l.Name,
+	fate := "leave"
+	if l.Mode == fsm.ModeLogs {
+		fate = "delete"
+	}
+	if err := c.Confirm("remove library %s with all past versions, and %s its %s (%s) in the folders of %s", l.Name, fate,
 		output.Plural(l.Files, "file"), output.Bytes(uint64(l.Bytes)), output.Plural(len(l.Carriers), "node")); err != nil {
 		return err
 	}

@@ -137,9 +137,11 @@ func snapshotList(c *command.Call) error {
 	err = c.Print(l, func(o *output.Printer) {
 		var rows [][]string
 		for _, s := range l.Items {
-			rows = append(rows, []string{output.NodeName(s.Node), c.RelativeTime(s.At), output.Bytes(uint64(s.Size)), s.Name})
+			rows = append(rows, []string{
+				output.NodeName(s.Node), c.RelativeTime(s.At), output.Bytes(uint64(s.Size)), s.Name, strings.Join(s.Libraries, ","),
+			})
 		}
-		o.Table([]string{"NODE", "SAVED", "SIZE", "FILE"}, rows)
+		o.Table([]string{"NODE", "SAVED", "SIZE", "FILE", "LIBRARIES"}, rows)
 		o.Missing(slices.DeleteFunc(slices.Clone(l.Missing), func(n api.Ref) bool {
 			return slices.ContainsFunc(l.Failures, func(why string) bool { return strings.HasPrefix(why, n.Name+": ") })
 		}))

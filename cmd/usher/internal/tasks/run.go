@@ -166,6 +166,15 @@ func (f *outputReader) print(out api.Output) {
 		fmt.Fprintln(w)
 		f.midLine = false
 	}
+	f.notePartial(out)
+}
+
+// notePartial says once that the end of the output may be missing.
+func (f *outputReader) notePartial(out api.Output) {
+	if out.Partial && !f.unreachable {
+		fmt.Fprintf(f.Stderr, "node %s does not respond; the end of its archived output may be missing\n", output.NodeName(out.Node))
+		f.unreachable = true
+	}
 }
 
 func taskOutput(c *command.Call) error {
@@ -177,6 +186,7 @@ func taskOutput(c *command.Call) error {
 		if err != nil {
 			return err
 		}
+		defer read.notePartial(out)
 		return c.Print(out, func(o *output.Printer) { o.WriteString(output.PrintableLines(out.Text)) })
 	}
 	var out api.Output

@@ -1,0 +1,85 @@
+package clustertest
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+func TestScheduledBackups(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, dir := t.Context(), t.TempDir()
+		c := New(t, 1, func(n *Node) { n.Config.SnapshotDir = dir })
+		n := c.Node(1)
+		set(t, n, "snapshot.interval", "1m")
+		set(t, n, "snapshot.keep", "2")
+		set(t, n, "snapshot.libraries", "doc*,empty")
+		for _, name := range []string{"documents", "empty", "excluded"} {
+			c.withLibrary(name)
+		}
+		for _, name := range []string{"same", "rots", "changes"} {
+			c.succeeds(n.putFile(ctx, "documents", name, name))
+		}
+		root, id := filepath.Join(dir, "libraries", "documents"), n.ID().Short()
+		foreign, crashed := filepath.Join(root, "another-19990101T000000Z"), filepath.Join(root, id+"-19990101T000000Z.part")
+		upgrade := filepath.Join(dir, "before-upgrade-"+id+"-19990101T000000Z.usher-snapshot")
+		c.succeeds(nil, errors.Join(os.MkdirAll(foreign, 0o700), os.MkdirAll(crashed+"/incoming", 0o700), os.WriteFile(upgrade, nil, 0o600)))
+		stat := func(name string) os.FileInfo { info, _ := os.Stat(name); return info }
+		expect := func(name string, want ...string) []string {
+			t.Helper()
+			var got []string
+			all, _ := filepath.Glob(filepath.Join(root, id+"-*", "files", name))
+			for _, path := range all {
+				b, _ := os.ReadFile(path)
+				got = append(got, string(b))
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("the backups of %s hold %q, want %q", name, got, want)
+			}
+			return all
+		}
+		status := func(overdue bool, libraries ...string) {
+			t.Helper()
+			w, err1 := n.API().Warnings(ctx)
+			l, err2 := n.API().SavedSnapshots(ctx)
+			c.succeeds(nil, errors.Join(err1, err2))
+			warns := slices.ContainsFunc(w.Items, func(w api.Warning) bool { return w.Code == api.WarnBackupOverdue })
+			if warns != overdue || len(l.Items) != 3 || !slices.Equal(l.Items[0].Libraries, libraries) {
+				t.Errorf("warnings %+v, snapshots %+v", w.Items, l.Items)
+			}
+		}
+		time.Sleep(90 * time.Second)
+		rots := expect("rots", "rots")[0]
+		at := stat(rots).ModTime()
+		c.succeeds(nil, errors.Join(os.WriteFile(rots, []byte("ROTS"), 0o600), os.Chtimes(rots, at, at)))
+		c.succeeds(n.putFile(ctx, "documents", "changes", "changed"))
+		time.Sleep(time.Minute)
+		expect("rots", "ROTS", "rots")
+		expect("changes", "changes", "changed")
+		if same := expect("same", "same", "same"); !os.SameFile(stat(same[0]), stat(same[1])) {
+			t.Error("an unchanged file takes space twice")
+		}
+		status(false, "documents", "empty")
+
+		// A library that cannot be saved keeps its backups, and stops neither snapshots nor other libraries.
+		c.succeeds(n.putFile(ctx, "documents", "lost", "lost"))
+		c.succeeds(nil, os.Remove(filepath.Join(n.documents(), "lost")))
+		time.Sleep(11 * time.Minute)
+		expect("changes", "changes", "changed")
+		status(true, "empty")
+		c.succeeds(n.putFile(ctx, "documents", "lost", "found"))
+		time.Sleep(time.Minute)
+		expect("changes", "changed", "changed")
+		status(false, "documents", "empty")
+		if stat(foreign) == nil || stat(crashed) != nil {
+			t.Error("another node's backup was deleted, or an unfinished one was kept")
+		}
+	})
+}

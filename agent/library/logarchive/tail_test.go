@@ -1,0 +1,85 @@
+package logarchive
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestTail(t *testing.T) {
+	type dir = map[string]string
+	header := strings.Repeat("column\t", 300) + "\n"
+	for name, c := range map[string]struct {
+		rounds []dir
+		want   string // the rounds' lines, separated by |
+	}{
+		"grows":                    {[]dir{{"a": "1\n"}, {"a": "1\n"}, {"a": "1\n2\n"}}, "1\n||2\n"},
+		"appears later":            {[]dir{{}, {"a": ""}, {"a": "1\n"}}, "||1\n"},
+		"rotated":                  {[]dir{{"a": "1\n"}, {"a.1": "1\n2\n", "a": "3\n"}, {"a.2": "1\n2\n", "a.1": "3\n"}}, "1\n|2\n3\n|"},
+		"truncated":                {[]dir{{"a": "1\n2\n"}, {"a": "3\n"}}, "1\n2\n|3\n"},
+		"truncated and outgrown":   {[]dir{{"a": "1\n"}, {"a": "2\n3\n"}}, "1\n|2\n3\n"},
+		"truncated with a hole":    {[]dir{{"a": "1\n"}, {"a": "\x00\x002\n"}}, "1\n|2\n"},
+		"same header":              {[]dir{{"a": header + "1\n"}, {"a": header + "2\n"}}, header + "1\n|" + header + "2\n"},
+		"half a line":              {[]dir{{"a": "1\n2"}, {"a": "1\n23\n"}}, "1\n|23\n"},
+		"last words":               {[]dir{{"a": "oops"}, {"a": "oops"}, {"a": "oops"}}, "|oops|"},
+		"compressed":               {[]dir{{"a.1.gz": "1\n"}}, ""},
+		"byte order mark and CRLF": {[]dir{{"a": "\uFEFF1\r\n"}}, "1\n"},
+		"Windows-1252":             {[]dir{{"a": "gr\xfcn\n"}}, "grün\n"},
+		"UTF-16LE":                 {[]dir{{"a": "\xff\xfe1\x00\n\x00\xfc"}, {"a": "\xff\xfe1\x00\n\x00\xfc\x00\n\x00"}}, "1\n|ü\n"},
+		"UTF-16BE":                 {[]dir{{"a": "\xfe\xff\x001\x00\n"}}, "1\n"},
+		"huge":                     {[]dir{{"a": "old\n" + strings.Repeat("\x00", maxBehind) + "new\n"}}, "new\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root, got := filepath.Join(t.TempDir(), "logs"), make([]string, len(c.rounds))
+			var known map[string]position
+			for i, files := range c.rounds {
+				must(t, errors.Join(os.RemoveAll(root), os.Mkdir(root, 0o700)))
+				for name, text := range files {
+					must(t, os.WriteFile(filepath.Join(root, name), []byte(text), 0o600))
+				}
+				names, err := filepath.Glob(filepath.Join(root, "*"))
+				must(t, err)
+				known, err = tail(names, time.Time{}, known, func(_, text string) error { got[i] += text; return nil })
+				must(t, err)
+			}
+			if got := strings.Join(got, "|"); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestTailRetriesAndSkipsLinks(t *testing.T) {
+	name, got := filepath.Join(t.TempDir(), "a"), ""
+	must(t, os.WriteFile(name, []byte("1\n"), 0o600))
+	if err := os.Symlink(name, name+".link"); err != nil {
+		t.Skip(err)
+	}
+	names := []string{name, name + ".link"}
+	known, _ := tail(names, time.Time{}, nil, func(_, _ string) error { return errSpoolFull })
+	if _, err := tail(names, time.Time{}, known, func(_, text string) error { got += text; return nil }); err == nil || got != "1\n" {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	f.Add([]byte("\xff\xfe1\x00\n\x002"))
+	f.Add([]byte("1\r\n2"))
+	f.Fuzz(func(t *testing.T, raw []byte) {
+		head := raw[:min(2, len(raw))]
+		_, used := decode(head, raw, false)
+		if text, more := decode(head, raw[used:], false); more != 0 {
+			t.Errorf("the line %q was left behind", text)
+		}
+	})
+}

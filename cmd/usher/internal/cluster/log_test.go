@@ -1,0 +1,30 @@
+package cluster
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+func TestFollowPrintsEachLineOnce(t *testing.T) {
+	var all []api.LogLine
+	for i, message := range "abbcdd" { // Three lines share each millisecond.
+		all = append(all, api.LogLine{At: time.UnixMilli(int64(i / 3)), Message: string(message)})
+	}
+	r, got := new(logReader), ""
+	for _, n := range []int{0, 1, 2, 2, 3, 5, 2, 6, 6} { // The step back is the archive of a node that restarts.
+		since, err := api.ParseSince(r.filter.Since, time.Time{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.log.Lines = slices.DeleteFunc(slices.Clone(all[:n]), func(l api.LogLine) bool { return !l.At.After(since) })
+		for _, l := range r.advance() {
+			got += l.Message
+		}
+	}
+	if got != "abbcdd" {
+		t.Error(got)
+	}
+}

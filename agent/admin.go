@@ -185,6 +185,7 @@ func SecretsOf(cfg config.Config) [][]byte {
 	paths := append([]string{cfg.Engine.SecretFile, cfg.API.TLSKey, cfg.Cluster.JoinTokenFile}, cfg.Door.TLSKeys...)
 	paths = append(paths, cfg.Cluster.SecretFile)
 	paths = append(paths, datadir.Secrets(cfg.DataDir)...)
+	paths = append(paths, cfg.Engine.Qlik.PasswordFile, cfg.Engine.Qlik.EDXPasswordFile)
 	var out [][]byte
 	for _, path := range paths {
 		if b, err := readSecret(path); err == nil {

@@ -51,6 +51,7 @@ var forTests = map[string][]string{
 	"agent/auth/ldap/ldaptest": nil, "agent/auth/kerberos/kerberostest": nil, "agent/auth/saml/samltest": nil,
 	"agent/wire/wiretest": nil, "agent/base/testtier": nil, "fsm/internal/seatoracle": nil,
 	"agent/admin/internal/statetest": nil, "agent/base/mail/mailtest": nil, "cmd/usher/internal/command/commandtest": nil,
+	"agent/engine/qlik/qliktest": nil,
 }
 
 // confined maps a library to the only packages or folders that may import it.

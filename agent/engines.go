@@ -59,11 +59,12 @@ type localEngine struct {
 type engineSpec struct {
 	engine.Config
 	roots     *x509.CertPool
+	qlik      config.Qlik
 	documents string
 }
 
 func (s engineSpec) equal(o engineSpec) bool {
-	return reflect.DeepEqual(s.Config, o.Config) && s.roots.Equal(o.roots) && s.documents == o.documents
+	return reflect.DeepEqual(s.Config, o.Config) && s.roots.Equal(o.roots) && s.documents == o.documents && s.qlik == o.qlik
 }
 
 type builtinServer struct {
@@ -82,11 +83,11 @@ func engineSpecs(cfg config.Config) (specs []engineSpec, err error) {
 	}
 	engines, err := engineConfigs(cfg)
 	for _, ec := range engines {
-		s := engineSpec{Config: ec, roots: roots}
+		s := engineSpec{Config: ec, roots: roots, qlik: cfg.Engine.Qlik}
 		s.API.SecretFile = cfg.Engine.SecretFile
 		if s.Builtin { // it loses its sessions if its spec changes, so leave out what does not affect it
 			s.Health, s.OwnHealth = engine.Probe{Kind: engine.ProbeHTTP, Path: "/healthz"}, true
-			s.roots, s.Process, s.documents = nil, "", cfg.Engine.Documents
+			s.roots, s.Process, s.qlik, s.documents = nil, "", config.Qlik{}, cfg.Engine.Documents
 		}
 		specs = append(specs, s)
 	}
@@ -105,6 +106,7 @@ func openEngine(ctx context.Context, cfg config.Config, spec engineSpec, o engin
 	}
 	e.Engine, err = engine.New(spec.Config, engine.Options{
 		Dial: o.dial, Roots: spec.roots, Now: o.node.Now, Log: logs.For(o.node.Log, "engine"), Registerer: e.metrics, Processes: o.processes,
+		Products: qlikDrivers(spec.qlik, spec.Config, spec.roots, o),
 	})
 	if err != nil {
 		return nil, errors.Join(config.Permanent(err), e.close())

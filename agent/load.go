@@ -107,7 +107,8 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 			st := local.Status()
 			if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
 				e.Documents = keys
-				if st.Report.Driver != engine.DriverProcess { // the portal trusts the document list of any engine that reports a Permille
+				// The portal lists the documents of any engine that reports a Permille. Qlik Sense's include users' private apps.
+				if st.Report.Driver != engine.DriverProcess && st.Report.Driver != engine.DriverQlikSense {
 					e.Permille = st.Report.Permille()
 				}
 			}

@@ -227,6 +227,9 @@ func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
 	if err := bind("redirect to the door", cfg.Door.Redirect, "--door-redirect", forUsers, &l.redirect); err != nil {
 		return err
 	}
+	if err := bind("Qlik Sense hook", cfg.Engine.Qlik.Hook, "--qlik-hook", forAPI, &l.qlikHook); err != nil {
+		return err
+	}
 	if err := bind("admin API", cfg.API.Listen, "--api", forAPI, &l.api); err != nil {
 		return err
 	}

@@ -314,10 +314,10 @@ var laterSpecs = map[uint32][]Spec{
 			"Number of cores that an engine can use, for measuring its load with the process driver. 0 means automatic."},
 		{"engine.documents_metric", TypeText, "", 0, 512, nil,
 			"Optional metric and label that list the loaded documents if engine.driver is metrics, such as document_bytes by name."},
-		{"engine.driver", TypeEnum, "auto", 0, 0, []string{"auto", "usher", "process", "metrics"},
+		{"engine.driver", TypeEnum, "auto", 0, 0, []string{"auto", "usher", "process", "metrics", "qliksense", "qlikview"},
 			"How an engine's load is measured: by usher's load call (usher), the CPU time of its processes (process), or its " +
 				"Prometheus page (metrics). With 'auto', the load call is used if it reports a load, and otherwise the processes of a " +
-				"local engine."},
+				"local engine. The drivers qliksense and qlikview also reload through those products' APIs."},
 		{"engine.load_metric", TypeText, "", 0, 512, nil,
 			"Metric selector and its value at full load if engine.driver is metrics, such as requests_in_flight / 200. Counters are " +
 				"converted to rates per second."},

@@ -28,7 +28,7 @@
 // # Drivers
 //
 // A [Driver] reads the engine's load and reloads its documents. The driver "usher" uses the engine API, "metrics" reads a
-// Prometheus page, and "process" measures CPU time. [Engine.SetDriver] selects one.
+// Prometheus page, and "process" measures CPU time. Package qlik has two more. [Engine.SetDriver] selects one.
 //
 // # The engine API
 //

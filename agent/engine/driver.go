@@ -19,6 +19,23 @@ type Driver interface {
 	Reload(ctx context.Context, r ReloadRequest) (ReloadResult, *ReloadError)
 }
 
+// ProductDriver is a Driver that uses a product's own API, with credentials from the node's configuration.
+type ProductDriver interface {
+	Driver
+
+	// Check makes a call that changes nothing, and describes the result. In an error, advice follows a semicolon.
+	Check(ctx context.Context) (string, error)
+}
+
+// The defaults of DriverQlikView. The engine's port belongs to a web server, which passes the work to another process.
+const (
+	qlikViewProbe   = "/QvAjaxZfc/QvsStatus.aspx 200"
+	qlikViewProcess = "QVS.exe"
+)
+
+// ErrUnhealthy marks an error from Driver.Load that makes the probe fail.
+var ErrUnhealthy = errors.New("the health check failed")
+
 // DriverAuto selects DriverUsher if the engine reports its own load, and otherwise DriverProcess if that finds the engine.
 const DriverAuto = "auto"
 
@@ -64,26 +81,42 @@ func (e *Engine) SetDriver(s DriverSettings) {
 		*l = loadState{settings: s, driver: &usherDriver{e}, sampled: l.sampled}
 		if s.Driver == DriverMetrics {
 			l.driver = newMetricsDriver(e, s)
+		} else if d := e.products[s.Driver]; d != nil {
+			l.driver = d
 		}
 		signal(e.probeNow)
 	})
 }
 
-// refreshReport calls the driver if that is due. It never changes the engine's health, because load reports are optional.
-func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) {
+func (e *Engine) driverName() string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.load.settings.Driver
+}
+
+// CheckDriver calls ProductDriver.Check. It returns "" and no error if the engine has another kind of driver.
+func (e *Engine) CheckDriver(ctx context.Context) (string, error) {
+	if d := e.products[e.driverName()]; d != nil {
+		return d.Check(ctx)
+	}
+	return "", nil
+}
+
+// refreshReport calls the driver if that is due. Load reports are optional, so it returns only errors that match ErrUnhealthy.
+func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) error {
 	e.mu.Lock()
 	l := e.load
 	e.mu.Unlock()
 	if l.settings.Driver == DriverProcess || e.now().Before(l.nextCallAt) {
-		return
+		return nil
 	}
 	got := e.read(ctx, l.driver, timeout)
 	if ctx.Err() != nil {
-		return
+		return nil
 	}
 	var pause time.Duration
 	switch {
-	case got.report != nil:
+	case got.report != nil, l.settings.Driver == DriverQlikSense:
 	case got.err != nil:
 		pause = reportFailedRetry
 	case l.settings.Driver == DriverUsher:
@@ -96,6 +129,10 @@ func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) {
 			now.called, now.nextCallAt = got, e.now().Add(pause)
 		}
 	})
+	if errors.Is(got.err, ErrUnhealthy) {
+		return got.err
+	}
+	return nil
 }
 
 func (e *Engine) read(ctx context.Context, d Driver, timeout time.Duration) reading {
@@ -110,7 +147,8 @@ func (e *Engine) read(ctx context.Context, d Driver, timeout time.Duration) read
 
 // needsSamples reports whether the load comes from the process driver.
 func (l *loadState) needsSamples() bool {
-	return l.settings.Driver == DriverProcess || l.settings.Driver == DriverAuto && l.called.report.Permille() < 0
+	d := l.settings.Driver
+	return d == DriverProcess || d == DriverQlikView || d == DriverAuto && l.called.report.Permille() < 0
 }
 
 // combine derives the status from the readings. named says that the node's configuration names the engine's process.

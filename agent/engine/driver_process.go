@@ -26,6 +26,7 @@ var errNotLocal = errors.New("the engine does not run on this machine; set engin
 type processDriver struct {
 	usherDriver
 	meter process.Meter
+	name  string // of the process that meter measures
 	load  average
 }
 
@@ -34,13 +35,17 @@ func (d *processDriver) Load(ctx context.Context) (*Report, error) {
 	e.mu.Lock()
 	addr, connected, cores := e.localAddr, !e.state.accepted.IsZero(), e.load.settings.Cores
 	e.mu.Unlock()
+	name := e.cfg.Process
+	if name == "" && e.driverName() == DriverQlikView {
+		name = qlikViewProcess
+	}
 	switch {
 	case !connected:
 		return nil, nil //nolint:nilnil // the engine's address is not known yet
 	case e.processes == nil || !addr.IsValid() && e.cfg.Process == "":
 		return nil, errNotLocal
-	case d.meter == nil:
-		d.meter = e.processes(e.cfg.Process)
+	case d.meter == nil || d.name != name:
+		d.meter, d.name = e.processes(name), name
 	}
 	now := e.now()
 	share, err := d.meter.Sample(ctx, now, addr, cores)
@@ -82,7 +87,8 @@ func (e *Engine) sampleProcesses(ctx context.Context) {
 		}
 		e.updateLoad(func(l *loadState) {
 			l.sampled = got
-			if dead && l.settings.Driver == DriverMetrics { // no probe succeeds, so nothing else would replace the last page
+			// No probe of a dead engine succeeds, so nothing else would replace its last report.
+			if dead && (l.settings.Driver == DriverMetrics || l.settings.Driver == DriverQlikSense) {
 				l.called, l.nextCallAt = reading{}, time.Time{}
 			}
 		})

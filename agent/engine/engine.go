@@ -36,9 +36,10 @@ type Options struct {
 	Roots      *x509.CertPool   // CAs for the certificate of an https engine; nil is the system's
 	Now        func() time.Time // nil means time.Now
 	Log        zerolog.Logger
-	Registerer prometheus.Registerer // nil leaves the metrics unregistered
-	Timing     Timing                // zero is DefaultTiming
-	Processes  process.System        // the local machine's processes; nil disables the process driver
+	Registerer prometheus.Registerer    // nil leaves the metrics unregistered
+	Timing     Timing                   // zero is DefaultTiming
+	Processes  process.System           // the local machine's processes; nil disables the process driver
+	Products   map[string]ProductDriver // by driver name
 }
 
 // Engine is one application server that the agent fronts. It is safe for
@@ -52,6 +53,7 @@ type Engine struct {
 	metrics *metrics
 
 	processes process.System // may be nil
+	products  map[string]ProductDriver
 
 	changed     chan struct{} // for the reader of Changed; holds at most one value
 	probeNow    chan struct{} // signals Run to probe immediately
@@ -115,6 +117,7 @@ func New(cfg Config, o Options) (*Engine, error) {
 	e := &Engine{
 		cfg: cfg, dial: o.Dial, now: o.Now, metrics: m, timing: o.Timing, probeBy: cfg.Health, processes: o.Processes,
 		log:         o.Log.With().Str(logs.Engine, cfg.Name).Logger(),
+		products:    o.Products,
 		changed:     make(chan struct{}, 1),
 		probeNow:    make(chan struct{}, 1),
 		changeQueue: changeQueue{wake: make(chan struct{}, 1), folders: map[string]*folderChanges{}},
@@ -223,8 +226,11 @@ func (e *Engine) SetTiming(t Timing) error {
 }
 
 // SetProbe changes the health probe and runs it immediately. If text is empty or Config.OwnHealth is set, Config.Health is used
-// instead. It returns any error from ParseProbe.
+// instead, except that DriverQlikView has its own default, so call SetDriver first. It returns any error from ParseProbe.
 func (e *Engine) SetProbe(text string) error {
+	if text == "" && e.driverName() == DriverQlikView {
+		text = qlikViewProbe
+	}
 	p := e.cfg.Health
 	if text != "" && !e.cfg.OwnHealth {
 		var err error

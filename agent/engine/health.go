@@ -98,6 +98,10 @@ func (e *Engine) probe(ctx context.Context) {
 
 	start := e.now()
 	err := e.probeHealth(ctx, timing.Timeout)
+	behindProxy := e.driverName() == DriverQlikSense // its proxy passes the probe even if the engine is down
+	if err == nil && behindProxy {
+		err = e.refreshReport(ctx, timing.Timeout)
+	}
 	took := e.now().Sub(start)
 	if ctx.Err() != nil {
 		return // we are stopping: the failure is not the engine's
@@ -116,7 +120,9 @@ func (e *Engine) probe(ctx context.Context) {
 		return
 	}
 	e.observe(sawGoodProbe, "")
-	e.refreshReport(ctx, timing.Timeout)
+	if !behindProxy {
+		_ = e.refreshReport(ctx, timing.Timeout) // the other drivers do not affect health
+	}
 }
 
 // probesAveraged is roughly how many probes Status.ProbePermille covers.

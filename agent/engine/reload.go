@@ -93,7 +93,10 @@ type ReloadError struct {
 func (e *ReloadError) Error() string {
 	s := "reload: " + e.Code
 	if e.Line > 0 {
-		s += fmt.Sprintf(" at line %d, column %d", e.Line, e.Column)
+		s += fmt.Sprintf(" at line %d", e.Line)
+		if e.Column > 0 {
+			s += fmt.Sprintf(", column %d", e.Column)
+		}
 	}
 	if e.Message != "" {
 		s += ": " + e.Message
@@ -128,7 +131,7 @@ func (d *usherDriver) Reload(ctx context.Context, r ReloadRequest) (ReloadResult
 	}
 	body, err := json.Marshal(r)
 	if err != nil {
-		return ReloadResult{}, &ReloadError{Code: CodeBadRequest, Message: singleLine(err.Error()), Permanent: true, Err: err}
+		return ReloadResult{}, &ReloadError{Code: CodeBadRequest, Message: SingleLine(err.Error()), Permanent: true, Err: err}
 	}
 	cctx, cancel := context.WithTimeoutCause(ctx, r.Timeout()+reloadGrace, errReloadTimeout)
 	defer cancel()
@@ -140,7 +143,7 @@ func (d *usherDriver) Reload(ctx context.Context, r ReloadRequest) (ReloadResult
 	}
 	res, re := parseReloadResponse(resp)
 	if re != nil && re.Code == CodeUnknown && !strings.Contains(re.Message, r.Document) {
-		re.Message = singleLine(re.Message + ": " + r.Document) // a later reader may not know which document was requested
+		re.Message = SingleLine(re.Message + ": " + r.Document) // a later reader may not know which document was requested
 	}
 	return res, re
 }
@@ -157,7 +160,7 @@ func (e *Engine) countReload(res ReloadResult, err *ReloadError) (ReloadResult, 
 
 // reloadInterrupted is the error of a call without a complete response.
 func reloadInterrupted(caller, call context.Context, err error) *ReloadError {
-	re := &ReloadError{Code: CodeUnreachable, Message: singleLine(err.Error()), Err: err}
+	re := &ReloadError{Code: CodeUnreachable, Message: SingleLine(err.Error()), Err: err}
 	var bad *lineError
 	switch {
 	case caller.Err() != nil:
@@ -222,9 +225,9 @@ func parseReloadResult(resp response) (ReloadResult, *ReloadError) {
 		return res, &ReloadError{Code: CodeBadAnswer, Message: fmt.Sprintf("the response is longer than %d bytes", maxBody)}
 	}
 	if err := json.Unmarshal(resp.body, &res); err != nil {
-		return ReloadResult{}, &ReloadError{Code: CodeBadAnswer, Message: singleLine(err.Error()), Err: err}
+		return ReloadResult{}, &ReloadError{Code: CodeBadAnswer, Message: SingleLine(err.Error()), Err: err}
 	}
-	res.Rows, res.DurationMS, res.Message = max(res.Rows, 0), max(res.DurationMS, 0), singleLine(res.Message)
+	res.Rows, res.DurationMS, res.Message = max(res.Rows, 0), max(res.DurationMS, 0), SingleLine(res.Message)
 	return res, nil
 }
 
@@ -278,14 +281,14 @@ func parseProblem(b []byte) (Problem, bool) {
 func (p Problem) message() string {
 	for _, s := range []string{p.Error, p.Detail, p.Title} {
 		if s != "" {
-			return singleLine(s)
+			return SingleLine(s)
 		}
 	}
 	return ""
 }
 
-// singleLine makes an untrusted text fit for logs and tables: one line, limited length.
-func singleLine(s string) string {
+// SingleLine makes an untrusted text fit for logs and tables: one line, limited length.
+func SingleLine(s string) string {
 	if len(s) > maxMessage {
 		s = s[:maxMessage]
 	}
@@ -374,7 +377,7 @@ func parseLine(b []byte) (text string, last *response, err error) {
 	}
 	switch {
 	case l.Progress != nil:
-		return singleLine(*l.Progress), nil, nil
+		return SingleLine(*l.Progress), nil, nil
 	case l.Status == 0 && (l.Code != nil || l.Error != nil || l.Detail != nil):
 		return "", nil, errors.New("is a problem document without a status") // it must not be mistaken for a success
 	case l.Status == 0:

@@ -388,7 +388,7 @@ func FuzzReadStream(f *testing.F) {
 			t.Errorf("%q: byte by byte it is %v, not %v", b, err2, err)
 		}
 		for line := range strings.Lines(said.String()) {
-			if text := strings.TrimSuffix(line, "\n"); text == "" || text == line || singleLine(text) != text {
+			if text := strings.TrimSuffix(line, "\n"); text == "" || text == line || SingleLine(text) != text {
 				t.Errorf("%q wrote %q", b, line)
 			}
 		}

@@ -35,6 +35,9 @@ const (
 	DriverUsher   = "usher"   // the engine API's GET load
 	DriverMetrics = "metrics" // a Prometheus page on the engine
 	DriverProcess = "process" // the CPU time of the engine's processes
+
+	DriverQlikSense = "qliksense" // the Qlik Sense engine's health check, which is also part of each probe
+	DriverQlikView  = "qlikview"  // leaves the load to DriverProcess
 )
 
 // Report is an engine's load report. Its JSON form is the response to GET load.
@@ -45,7 +48,7 @@ type Report struct {
 	Documents    []DocumentReport `json:"documents"` // sorted by Key
 
 	Received time.Time `json:"-"` // according to the agent's clock
-	Driver   string    `json:"-"` // the source of LoadPermille: DriverUsher, DriverMetrics or DriverProcess
+	Driver   string    `json:"-"` // the source of LoadPermille, such as DriverUsher
 }
 
 // DocumentReport is a document that the engine holds in memory.

@@ -231,8 +231,22 @@ func engines(f Facts) []api.Line {
 			withVerdict(l, bad, e.Health != peer.Healthy,
 				"check that the engine is running; to repeat the agent's health probe, run: "+e.ProbeCommand))
 		out = append(out, engineLoad(e)...)
+		out = append(out, engineAPI(e)...)
 	}
 	return out
+}
+
+// engineAPI returns a line on the driver's test call, if it made one.
+func engineAPI(e Engine) []api.Line {
+	check := "engine " + e.Name + ", API"
+	switch {
+	case e.APIErr != nil:
+		seen, next, _ := strings.Cut(e.APIErr.Error(), "; ")
+		return one(ok(check, "%s", seen).As(api.VerdictWarning, cmp.Or(next, "see the product's guide in docs/engines")))
+	case e.API != "":
+		return one(ok(check, "%s", e.API))
+	}
+	return nil
 }
 
 // engineLoad returns a line on the source of an engine's load, if the engine has one or should have one.
@@ -240,6 +254,7 @@ func engineLoad(e Engine) []api.Line {
 	check := "engine " + e.Name + ", load"
 	switch {
 	case e.Health == peer.Dead:
+	case e.APIErr != nil && strings.HasSuffix(e.LoadErr, e.APIErr.Error()): // engineAPI reports it
 	case e.LoadErr != "":
 		seen, next, _ := strings.Cut(strings.Join(strings.Fields(e.LoadErr), " "), "; ") // drivers put their advice after a semicolon
 		return one(ok(check, "%s", seen).As(api.VerdictWarning, cmp.Or(next, "check engine.driver: docs/engine.md, Load")))

@@ -210,6 +210,9 @@ type Engine struct {
 	Driver   string // the driver that reports the load; empty if none does
 	Permille int    // the load that it reports
 	LoadErr  string // why a driver has failed, or why a local engine cannot be measured
+
+	API    string // the result of a test call to the product's own API; empty if the driver makes none
+	APIErr error  // why that call failed
 }
 
 // Library describes this node's replica of a library.

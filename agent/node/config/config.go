@@ -93,6 +93,7 @@ type Engine struct {
 	CA         string   // PEM file of CAs for engine certificates, in addition to the system's
 	SecretFile string   // secret for the engine API; "" sends none
 	Documents  string   // directory of the built-in engine's *.csv files, or "library:NAME"
+	Qlik       Qlik
 }
 
 // Library configures where library replicas are stored.

@@ -30,7 +30,7 @@ func (f Field) IsBool() bool {
 
 // Fields lists every field, in the order of the documentation.
 func Fields() []Field {
-	return slices.Concat(nodeFields(), clusterFields(), doorFields(), engineFields(), processFields())
+	return slices.Concat(nodeFields(), clusterFields(), doorFields(), engineFields(), qlikFields(), processFields())
 }
 
 func nodeFields() []Field {

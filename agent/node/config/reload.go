@@ -33,5 +33,5 @@ func reloadable(key string, running, wanted Config) bool {
 	case "api.tls_cert", "api.tls_key":
 		return running.API.TLSCert != "" && wanted.API.TLSCert != ""
 	}
-	return strings.HasPrefix(key, "engine.")
+	return strings.HasPrefix(key, "engine.") && key != "engine.qlik_hook" // a listener
 }

@@ -31,6 +31,7 @@ func (c Config) Validate() error {
 	v.api(c.API)
 	v.ports(c)
 	v.engines(c)
+	v.qlik(c.Engine.Qlik)
 	v.programs(c.Programs)
 	v.library(c.Library)
 	v.process(c)
@@ -147,6 +148,7 @@ func (v *validator) api(a API) {
 func (v *validator) ports(c Config) {
 	all := []struct{ key, addr string }{
 		{"cluster.bind", c.Cluster.Bind}, {"door.listen", c.Door.Listen}, {"api.listen", c.API.Listen}, {"door.redirect", c.Door.Redirect},
+		{"engine.qlik_hook", c.Engine.Qlik.Hook},
 	}
 	for i, a := range all {
 		for _, b := range all[:i] {

@@ -102,7 +102,11 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	all.Go(func() { f.Ports = e.ownPorts(local) })
 	v := e.Node.View()
 	f.Address = addressFacts(e.Advertise, nil)
-	f.Engines, f.Versions, f.License = e.engineFacts(), versionsOf(v), e.License(v, f.Now)
+	engines := e.Engines() // a reload may change them
+	f.Engines, f.Versions, f.License = engineFacts(engines), versionsOf(v), e.License(v, f.Now)
+	for i, en := range engines {
+		all.Go(func() { f.Engines[i].API, f.Engines[i].APIErr = en.CheckDriver(local) })
+	}
 	all.Go(func() { f.Libraries = e.machine.Libraries(local, e.localReplicas(v)) })
 	for _, w := range projection.UserWarnings(v) {
 		f.Users = append(f.Users, doctor.Advice(w))
@@ -276,9 +280,9 @@ func versionsOf(v fsm.View) []doctor.Version {
 	return out
 }
 
-func (e *Examiner) engineFacts() []doctor.Engine {
+func engineFacts(engines []*engine.Engine) []doctor.Engine {
 	out := []doctor.Engine{}
-	for _, engine := range e.Engines() {
+	for _, engine := range engines {
 		st := engine.Status()
 		url := publicURL(engine.Config().URL)
 		facts := doctor.Engine{

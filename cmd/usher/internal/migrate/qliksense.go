@@ -112,7 +112,7 @@ func addSenseFile(export *qliksense.Export, path string) error {
 // senseState fetches the cluster's current nodes, applications, rules and providers.
 func senseState(c *command.Call) (qliksense.State, error) {
 	s := qliksense.State{
-		ValidName: peer.ValidName, CheckRule: rules.Check, Preset: sessions.ApplicationPresets()["qliksense"],
+		ValidName: peer.ValidName, CheckRule: rules.Check, Preset: sessions.DropNewSettings(c, sessions.ApplicationPresets()["qliksense"]),
 		Applications: map[string]api.ApplicationSpec{}, Rules: map[string]api.RuleSpec{}, Providers: map[string]api.ProviderSpec{},
 	}
 	if err := mustBeAdmin(c); err != nil {

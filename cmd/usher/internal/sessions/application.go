@@ -135,8 +135,7 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 		if !ok {
 			return command.Usage("use one of: "+presetNames(), "there is no preset %q", name)
 		}
-		dropNewSettings(c, preset)
-		maps.Copy(settings, preset)
+		maps.Copy(settings, DropNewSettings(c, preset))
 	}
 	if c.CLI.IsSet("logo") {
 		logo, err := c.ReadLogo(c.CLI.String("logo"))
@@ -322,8 +321,9 @@ const (
 	settingPatterns = "door.document_patterns"
 	settingProbe    = "engine.health_probe"
 	settingCores    = "engine.cores"
+	settingDriver   = "engine.driver"
 
-	levelCores = 10 // the feature level that added settingCores
+	levelDrivers = 10 // the feature level that added settingCores and settingDriver
 )
 
 // ApplicationPresets returns the recommended settings for each supported product, keyed by product name. The health check path and
@@ -339,13 +339,17 @@ func ApplicationPresets() map[string]map[string]string {
 		settings[settingCores] = "1"
 		return settings
 	}
+	withDriver := func(driver string, settings map[string]string) map[string]string {
+		settings[settingDriver] = driver
+		return settings
+	}
 	return map[string]map[string]string{
 		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
 			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),
 		"jupyter": preset("/api 200", "/notebooks/{document}...", "/lab/tree/{document}...", "/lab/workspaces/*/tree/{document}...",
 			"/doc/tree/{document}..."),
-		"qliksense": preset("tcp", "/sense/app/{document}", "/app/{document}", "?appid={document}"),
-		"qlikview":  preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}"),
+		"qliksense": withDriver("qliksense", preset("tcp", "/sense/app/{document}", "/app/{document}", "?appid={document}")),
+		"qlikview":  withDriver("qlikview", preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}")),
 		// The probe requests an unknown path, because that 404 comes from the thread that serves users. Requesting the page would
 		// run the application, and static files are served by another thread even while R is blocked.
 		"shiny":     oneCore(preset("/usher-health")),
@@ -354,16 +358,18 @@ func ApplicationPresets() map[string]map[string]string {
 	}
 }
 
-// dropNewSettings removes from a preset the settings that the cluster's feature level does not support yet, so that presets keep
-// working during an upgrade.
-func dropNewSettings(c *command.Call, preset map[string]string) {
-	if preset[settingCores] == "" {
-		return
+// DropNewSettings removes from a preset the settings that the cluster's feature level does not support yet, so that presets keep
+// working during an upgrade. It returns the preset.
+func DropNewSettings(c *command.Call, preset map[string]string) map[string]string {
+	if preset[settingCores] == "" && preset[settingDriver] == "" {
+		return preset
 	}
 	cluster, err := command.Invoke(c, c.API.Cluster)
-	if err != nil || cluster.FeatureLevel < levelCores { // if the API is unreachable, the next call reports that
+	if err != nil || cluster.FeatureLevel < levelDrivers { // if the API is unreachable, the next call reports that
 		delete(preset, settingCores)
+		delete(preset, settingDriver)
 	}
+	return preset
 }
 
 func presetNames() string {

@@ -20,6 +20,7 @@ containers    all  three copies of the image form a cluster with the arguments i
 lab           all  real agents under faults, address changes, bursts and rolling restarts
 proxies       all  nginx, HAProxy, Caddy, and Traefik or a stand-in for it, in front of the doors
 applications  all  Jupyter and Shiny behind the doors
+qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
 monitoring    all  alerts to a real mail server, and the rules and the dashboard in a real Prometheus
@@ -191,6 +192,8 @@ step_monitoring() { USHER_TESTS=e2e with 'aiosmtpd prometheus promtool' gotest .
 step_proxies() { ./scripts/proxies.sh; }
 
 step_applications() { ./scripts/applications.sh; }
+
+step_qlik() { USHER_TESTS=e2e with 'node npm' gotest -run TestEnigma ./agent/engine/qlik; }
 
 step_clients() {
   with linux ./scripts/clients.sh

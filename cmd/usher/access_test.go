@@ -214,6 +214,12 @@ func TestPresetsWorkDuringAnUpgrade(t *testing.T) {
 		if !strings.Contains(got, "/usher-health") || strings.Contains(got, `"engine.cores":"1"`) != want {
 			t.Errorf("at level %d:\n%s", level, got)
 		}
+		for _, product := range []string{"qliksense", "qlikview"} {
+			got := runCommand(t, newFixture(t), server, "application", "set", "grafana", "--preset", product)
+			if strings.Contains(got, `"engine.driver":"`+product) != want {
+				t.Errorf("%s at level %d:\n%s", product, level, got)
+			}
+		}
 	}
 }
 

@@ -202,7 +202,7 @@ func TestSenseReload(t *testing.T) {
 		"already running":        {app: "busy", want: "reload_running…permanent=false"},
 		"canceled":               {app: "endless", cancel: 5 * time.Second, want: "aborted…not saved", last: "CancelReload"},
 		"cancellation ignored":   {app: "endless", method: "CancelReload", cancel: time.Second, want: "aborted", last: "CancelReload"},
-		"canceled after success": {method: "GetProgress", cancel: time.Minute, want: "aborted…not saved", last: "CancelReload"},
+		"canceled during a poll": {method: "GetProgress", cancel: time.Minute, want: "aborted…not saved", last: "CancelReload"},
 		"timeout":                {app: "endless", want: "timeout: not finished within 6m40s", last: "CancelReload"},
 		"engine hangs":           {app: "endless", method: "GetProgress", want: "unreachable…within 5m", last: "CancelReload"},
 		"engine crashes":         {method: "GetProgress", reply: "close", want: "unreachable…was lost"},

@@ -182,6 +182,7 @@ func TestWhatPresetsCarry(t *testing.T) {
 		{"qlikview", "INIDATA.PGO", true},
 		{"qlikview", "Finance/Sales.qvw.Shared", true},
 		{"qlikview", "Finance/Sales.qvw.TShared", true},
+		{"qlikview", "Finance/Sales.qvw.Oldfile", true},
 		{"qlikview", "Finance/~$plan.xlsx", true},
 		{"qlikview", "~$plan.xlsx", true},
 		{"qlikview", "Sales.qvw.tmp", true},

@@ -38,6 +38,9 @@ func temporaryFiles() []string {
 	return []string{"*.tmp", "*.git/*.lock", "*.~lock.*#", "~$*", "*/~$*"}
 }
 
+// oldFiles matches the copy that QlikView keeps while it replaces a document. Libraries from earlier presets do not ignore it.
+const oldFiles = "*.Oldfile"
+
 // presetLibraries returns the libraries of a preset, with an optional name prefix. Libraries that the product writes to use folder
 // mode.
 func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
@@ -47,7 +50,7 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 	case "qlikview":
 		// Each QlikView server keeps its own settings and licenses (.pgo), and small databases that only one program at a time may
 		// write (.Shared, .TShared).
-		ignore := append([]string{"*.pgo", "*.Shared", "*.TShared"}, temporary...)
+		ignore := append([]string{"*.pgo", "*.Shared", "*.TShared", oldFiles}, temporary...)
 		all = []presetLibrary{
 			{"documents", "Documents", "user documents with their .meta files", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: ignore}},
 			{"sources", "SourceDocuments", "source documents and scripts", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: ignore}},
@@ -77,7 +80,7 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 // serves reports whether an existing library is compatible with the one that the preset would create.
 func (p presetLibrary) serves(l *api.Library) bool {
 	ignored := func(pattern string) bool { return rules.Ignores(l.Ignore, pattern) } // every pattern matches itself
-	return l.Mode == p.spec.Mode && !slices.ContainsFunc(p.spec.Ignore, func(i string) bool { return !ignored(i) })
+	return l.Mode == p.spec.Mode && !slices.ContainsFunc(p.spec.Ignore, func(i string) bool { return i != oldFiles && !ignored(i) })
 }
 
 // libraryAddPreset creates the libraries of a preset that do not exist yet.

@@ -64,9 +64,10 @@ inside() {
     mkdir -p "$root$dir"
     mount --bind "$dir" "$root$dir"
   done
+  mkdir -p "$root/run/user/0" # Otherwise Wine leaves a directory for its socket in /tmp.
   for program in wine wineserver; do
     # shellcheck disable=SC2016 # the wrapper expands them
-    printf '#!/bin/bash\nexec %q %q env -i --chdir="$PWD" TMPDIR=/var/tmp %s %s "$@"\n' \
+    printf '#!/bin/bash\nexec %q %q env -i --chdir="$PWD" %s %s "$@"\n' \
       "$(command -v chroot)" "$root" "${variables[*]@Q}" "$program" >"$work/bin/$program"
     chmod +x "$work/bin/$program"
   done

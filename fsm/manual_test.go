@@ -45,6 +45,7 @@ func settingsReference(t *testing.T) string {
 		"api": "Admin API", "audit": "Access records", "cluster": "Cluster port", "document": "Documents", "door": "Door",
 		"acme":   "ACME",
 		"egress": "Outgoing connections", "engine": "Engines", "license": "Licensing", "log": "Logging", "node": "Nodes",
+		"smtp":      "E-mail",
 		"placement": "Placement", "portal": "Portal", "raft": "Raft", "scheduler": "Scheduler", "session": "Sessions",
 		"sign_in": "Sign-in", "site": "Site branding", "snapshot": "Snapshots", "user": "User identification",
 	}

@@ -168,7 +168,7 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "sales", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}})
 	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "saml", Kind: fsm.ProviderSAML, Metadata: fsm.Metadata{URL: "https://corp.example/metadata"}, Allow: []string{"everybody"}}})
 	r.tr.Must(t, &fsm.PutGrant{Grant: fsm.Grant{Name: "sales", Document: "*", To: []string{"signed-in"}}})
-	r.tr.Must(t, &fsm.PutReceiver{Receiver: fsm.Receiver{Name: "sales", Format: "json"}, KeyID: 1, Sealed: []byte("sealed")})
+	r.tr.Must(t, &fsm.PutReceiver{Receiver: fsm.Receiver{Name: "sales", Format: "json"}, KeyID: r.tr.FSM.View().DataKeys()[0].ID, Sealed: []byte("sealed")})
 	r.tr.Must(t, &fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{Document: "sales", Title: "Sales", Picture: []byte("GIF89a")}})
 	r.tr.Must(t, &fsm.PutUser{User: fsm.User{Name: "ada", Hash: "$argon2id$"}})
 	r.tr.Must(t, &fsm.CreateUserToken{Token: fsm.UserToken{ID: "nothing", Hash: make([]byte, 32), User: "ada", Application: "sales", Expires: fsm.StampOf(r.tr.Now().Add(time.Hour))}})

@@ -103,7 +103,7 @@ func testNoQuorumIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if st.Quorum || !st.Stale || len(st.Warnings) == 0 || !strings.HasPrefix(st.Warnings[0], "no quorum: 2 of 2") {
+	if st.Quorum || !st.Stale || len(st.Warnings) == 0 || st.Alarms[0].Code != api.WarnElection {
 		t.Errorf("status %+v", st)
 	}
 	h := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/health"})

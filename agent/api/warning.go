@@ -72,8 +72,17 @@ type AlarmTest struct {
 	Until time.Time `json:"until,omitzero"` // absent if the test has ended
 	// MetricsRead is the last scrape of that node's metrics. If it is absent, the node has not been scraped since it started, so it
 	// cannot trigger any alarm.
-	MetricsRead *TokenUse  `json:"metrics_read,omitempty"`
-	Deliveries  []Delivery `json:"deliveries,omitempty"` // one for each receiver
+	MetricsRead *TokenUse `json:"metrics_read,omitempty"`
+	// Receivers is absent if there are no receivers. It is a pointer so that AlarmTest stays comparable.
+	Receivers *[]Delivery `json:"receivers,omitempty"`
+}
+
+// Deliveries returns the result for each receiver.
+func (t AlarmTest) Deliveries() []Delivery {
+	if t.Receivers == nil {
+		return nil
+	}
+	return *t.Receivers
 }
 
 // Severities.
@@ -129,6 +138,7 @@ func WarningCodes() []string {
 		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
+		WarnCertificateFailed,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 	}
 }

@@ -213,10 +213,10 @@ func TestAlertTestReportsDeliveries(t *testing.T) {
 		test := func(failures ...string) {
 			t.Helper()
 			got, err := n.API().TestAlarm(ctx, api.TestAlarm{})
-			if err != nil || !slices.EqualFunc(got.Deliveries, failures, func(d api.Delivery, want string) bool {
+			if err != nil || !slices.EqualFunc(got.Deliveries(), failures, func(d api.Delivery, want string) bool {
 				return d.Delivered == (want == "") && strings.Contains(d.Failure, want) && !strings.Contains(d.Failure, "s3cret")
 			}) {
-				t.Errorf("deliveries: %+v, %v; want the failures %q", got.Deliveries, err, failures)
+				t.Errorf("deliveries: %+v, %v; want the failures %q", got.Deliveries(), err, failures)
 			}
 		}
 		test("502", "(address) is link-local", "", "")

@@ -53,7 +53,7 @@ func newSite(t *testing.T, needs string, flags ...string) *site {
 	var err error
 	s.Cluster, err = cluster.Open(t.Context(), cluster.Config{
 		Binary: s.dir + "/usher", Dir: s.dir, Nodes: 3, Engines: []string{"builtin"}, Libraries: true,
-		Flags: append(flags, "--election-timeout", "2s"),
+		Flags: append(flags, "--documents", t.TempDir(), "--election-timeout", "2s"),
 	})
 	s.ok(err)
 	t.Cleanup(func() { s.ok(s.Close()) })

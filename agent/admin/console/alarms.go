@@ -214,7 +214,7 @@ func testAlarms(v *request, _ url.Values) (*pageModel, error) {
 		q.Preview = []string{v.T("The metrics of %s have not been scraped since it started, so Prometheus will not see the alarm.",
 			got.Node.Name)}
 	}
-	for _, d := range got.Deliveries {
+	for _, d := range got.Deliveries() {
 		if d.Delivered {
 			q.Text = append(q.Text, v.T("Delivered to %s.", d.Receiver))
 		} else {

@@ -277,7 +277,7 @@ func testRest() fakeAPI {
 		"GET /v1/settings/sign_in.roles":    api.Setting{Key: "sign_in.roles", Value: "group:cn=bi-admins=admin,user:eve=viewer"},
 		"GET /v1/settings/license.required": api.Setting{Key: "license.required", Value: "false"},
 		"GET /v1/license/history":           api.List[api.LicenseEntry]{Items: []api.LicenseEntry{{Number: 2, Serial: "1600 0123", Terms: []api.LicenseTerm{{Kind: "named", Count: 250}, {Kind: "session", Count: 60}}, By: "token:abcdefgh", At: ago(400 * 24 * time.Hour), Until: now.Add(21 * 24 * time.Hour)}, {Number: 1, Removed: true, By: "local:root", At: ago(500 * 24 * time.Hour)}}},
-		"POST /v1/warnings/test":            api.AlarmTest{Deliveries: []api.Delivery{{Receiver: "chat", Failure: "the webhook responded with 404 Not Found"}, {Receiver: "ops", Delivered: true}}, Node: bi1, Until: now.Add(10 * time.Minute), MetricsRead: &api.TokenUse{At: ago(20 * time.Second), From: "10.0.0.9"}},
+		"POST /v1/warnings/test":            api.AlarmTest{Receivers: &[]api.Delivery{{Receiver: "chat", Failure: "the webhook responded with 404 Not Found"}, {Receiver: "ops", Delivered: true}}, Node: bi1, Until: now.Add(10 * time.Minute), MetricsRead: &api.TokenUse{At: ago(20 * time.Second), From: "10.0.0.9"}},
 		"GET /v1/receivers":                 api.List[api.Receiver]{Items: []api.Receiver{chat}},
 		"GET /v1/receivers/chat":            chat,
 		"PUT /v1/receivers/chat":            chat,

@@ -396,7 +396,9 @@ func (h *Service) testAlarm(c *rest.Call, in api.TestAlarm) (api.AlarmTest, erro
 	}
 	out := api.AlarmTest{Node: rest.RefOf(c.View, c.Self()), Until: cmd.Until.Time(), MetricsRead: c.LastScrape()}
 	if !in.End {
-		out.Deliveries = h.AwaitTest(c)
+		if all := h.AwaitTest(c); len(all) > 0 {
+			out.Receivers = &all
+		}
 	}
 	return out, nil
 }

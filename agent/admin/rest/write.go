@@ -88,6 +88,10 @@ func (c *Call) requireRow() error {
 		if row := v.Grant(name); row != nil {
 			found = row.Meta
 		}
+	case fsm.KindPutReceiver:
+		if row := v.Receiver(name); row != nil {
+			found = row.Meta
+		}
 	case fsm.KindPutProvider:
 		if row := v.Provider(name); row != nil {
 			found = row.Meta

@@ -127,7 +127,7 @@ func warningTest(c *command.Call) error {
 			return
 		}
 		o.Line("a test alert is active until %s; notifications should arrive within a few minutes", output.Time(t.Until))
-		for _, d := range t.Deliveries {
+		for _, d := range t.Deliveries() {
 			if d.Delivered {
 				o.Line("delivered to %s", d.Receiver)
 			} else {

@@ -28,8 +28,8 @@ func ParseTask(file []byte, zone *time.Location) (tasklist.Task, []tasklist.Left
 	var f fields
 	minutes := f.number(triggering.at("ExecutionTimeout"), 1, maxNumber) * f.number(triggering.at("ExecutionAttempts"), 1, 1000)
 	t := tasklist.Task{
-		ID: id, Name: general.at("TaskName").value(), Document: id, Disabled: !general.enabled(),
-		Attempts: 1, Timeout: tasklist.Span(minutes, time.Minute), Err: f.err,
+		ID: id, Name: general.at("TaskName").value(), Document: id, Disabled: !f.enabled(general),
+		Attempts: 1, Timeout: tasklist.Span(minutes, time.Minute),
 	}
 	left := []tasklist.Left{{
 		Of: t.Describe(), What: "external trigger",
@@ -38,10 +38,11 @@ func ParseTask(file []byte, zone *time.Location) (tasklist.Task, []tasklist.Left
 	for _, g := range triggering.at("Triggers").children {
 		if g.at("Type").value() != "ExternalEventTrigger" {
 			t.Triggers = append(t.Triggers, triggerOf(g, zone))
-		} else if g.enabled() && g.at(elementPassword).value() == "" {
+		} else if f.enabled(g) && g.at(elementPassword).value() == "" {
 			left = nil
 		}
 	}
+	t.Err = f.err
 	return t, left, nil
 }
 
@@ -65,12 +66,10 @@ func (e *element) at(path ...string) *element {
 	return e
 }
 
-func (e *element) enabled() bool { return e.at("Enabled").value() == "true" }
-
 func triggerOf(e *element, zone *time.Location) tasklist.Trigger {
 	f := fields{zone: zone}
 	kind := strings.TrimSuffix(e.at("Type").value(), "Trigger")
-	g := tasklist.Trigger{Name: kind, Disabled: !e.enabled()}
+	g := tasklist.Trigger{Name: kind, Disabled: !f.enabled(e)}
 	switch kind {
 	case "TaskFinished", "TaskFailed":
 		g.Events = []tasklist.Event{{TaskID: e.at("TaskID").value(), Failed: kind == "TaskFailed"}}
@@ -131,6 +130,12 @@ func (f *fields) schedule(e *element, kind string) *tasklist.Schedule {
 		f.require(false, "its type is unknown")
 	}
 	return s
+}
+
+func (f *fields) enabled(e *element) bool {
+	on, err := strconv.ParseBool(e.at("Enabled").value())
+	f.require(err == nil, "line %d: Enabled is neither true nor false", e.at("Enabled").line)
+	return on
 }
 
 func (f *fields) number(e *element, least, most int) int {

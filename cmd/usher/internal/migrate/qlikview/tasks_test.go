@@ -67,6 +67,7 @@ func TestTriggers(t *testing.T) {
 		{"overnight", recurring("Hourly", "60", between("22:00:00", "04:00:00")), none, "crosses midnight"},
 		{"limited runs", triggerXML("Daily", daily, tag("MaxOccurrences", "5")), none, "number of runs"},
 		{"no interval", recurring("Hourly", "0", allDay), none, "RecurEvery is not a number"},
+		{"neither on nor off", triggerXML("Daily", daily, tag("Enabled", "ja")), none, "neither true nor false"},
 		{"unknown", triggerXML("Yearly"), none, "type is unknown"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

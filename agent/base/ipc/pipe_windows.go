@@ -41,8 +41,11 @@ type pipeListener struct {
 
 func listenPipe(path string) (net.Listener, error) {
 	l := &pipeListener{addr: pipeAddr(path)}
-	var err error
-	if l.next, err = l.instance(windows.FILE_FLAG_FIRST_PIPE_INSTANCE); errors.Is(err, windows.ERROR_ACCESS_DENIED) {
+	var err error = windows.ERROR_ACCESS_DENIED // what the flag causes if the pipe exists
+	if Find(path) != nil {                      // Wine ignores the flag
+		l.next, err = l.instance(windows.FILE_FLAG_FIRST_PIPE_INSTANCE)
+	}
+	if errors.Is(err, windows.ERROR_ACCESS_DENIED) {
 		err = syscall.EADDRINUSE
 	}
 	if err != nil {

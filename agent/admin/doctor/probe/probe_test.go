@@ -11,6 +11,7 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,7 +26,8 @@ func TestSyncLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	m := &Machine{Dir: dir}
 	got := m.Sync(t.Context())
-	if got.Err != nil || got.Writes != syncWrites || got.Median <= 0 || got.Worst < got.Median {
+	measured := got.Median > 0 || runtime.GOOS == "windows" // whose clock is coarser than a fast write
+	if got.Err != nil || got.Writes != syncWrites || !measured || got.Worst < got.Median {
 		t.Errorf("%+v", got)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {

@@ -146,6 +146,9 @@ func TestOwnCertificateAtAllDoors(t *testing.T) {
 		}
 		c.Node(3).Start()
 		c.awaitLeaf("bi.example", second, nil)
+		if all, err := c.Node(3).API().Certificates(t.Context()); err != nil || len(all.Items) != 1 {
+			t.Errorf("the list without a quorum: %+v, %v", all, err)
+		}
 	})
 }
 

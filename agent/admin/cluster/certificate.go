@@ -17,7 +17,8 @@ import (
 func (h *handlers) certificateRoutes() []rest.Route {
 	const all, one = "/v1/certificates", "/v1/certificates/{name}"
 	return []rest.Route{
-		rest.ListRoute(all, fsm.RoleViewer, "List the certificates that the doors share", listCertificates, rest.WithTables(doorcerts.Tables)),
+		rest.ListRoute(all, fsm.RoleViewer, "List the certificates that the doors share",
+			listCertificates, rest.WithTables(doorcerts.Tables), rest.WithFallback),
 		rest.WriteRoute(http.MethodPost, all, fsm.KindPutCertificate, "Give a certificate to all doors", h.addCertificate),
 		rest.WriteRoute(http.MethodPost, one+"/renew", fsm.KindRenewCertificate, "Order a certificate through ACME now", renewCertificate),
 		rest.WriteRoute(http.MethodDelete, one, fsm.KindRemoveCertificate, "Delete a certificate and its key", removeCertificate),
@@ -33,7 +34,7 @@ func listCertificates(c *rest.Call, v fsm.View, page rest.PageRequest) (api.List
 func (h *handlers) addCertificate(c *rest.Call, in api.CertificateFiles) (none api.DoorCertificate, err error) {
 	leaf, bundle, err := doorcerts.Parse(in.Certificate, in.Key, c.Now())
 	if err != nil {
-		return none, rest.Invalid(err.Error(), "")
+		return none, rest.Invalid(err.Error(), "give a valid PEM certificate with its key, or a PFX file with its password")
 	}
 	v, err := c.Read()
 	if err != nil {

@@ -99,7 +99,7 @@ func blocks(certFile, keyFile []byte) (certs, keys []*pem.Block, err error) {
 		return nil, nil, errors.New("the certificate file contains no PEM certificate, which begins with -----BEGIN " +
 			"CERTIFICATE-----: convert it with openssl x509 -inform der")
 	case len(keys) == 0:
-		return nil, nil, errors.New("the private key file contains no PEM key, which begins with -----BEGIN PRIVATE KEY-----")
+		return nil, nil, errors.New("the private key file is missing or contains no PEM key, which begins with -----BEGIN PRIVATE KEY-----")
 	case keys[0].Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(keys[0].Headers["Proc-Type"], "ENCRYPTED"):
 		return nil, nil, errors.New("the private key is encrypted, and the agent cannot prompt for a passphrase: decrypt it with " +
 			"openssl pkey -in KEY -out NEW, and make the new file readable only by the agent's user")

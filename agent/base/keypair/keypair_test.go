@@ -69,7 +69,7 @@ func TestParse(t *testing.T) {
 		{"an encrypted key of old", leaf, oldEncrypted, "encrypted"},
 		{"in DER", []byte{0x30, 0x82, 1, 2}, key, "openssl x509"},
 		{"empty", nil, key, "contains no PEM certificate"},
-		{"no key", leaf, nil, "the private key file contains no PEM key"},
+		{"no key", leaf, nil, "is missing or contains no PEM key"},
 	} {
 		pair, err := Parse(c.cert, c.key)
 		switch {

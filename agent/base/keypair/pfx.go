@@ -24,6 +24,9 @@ func pfxToPEM(file, passwordFile []byte) ([]byte, error) {
 		return nil, fmt.Errorf("the password: %w", err)
 	}
 	key, first, others, err := pkcs12.DecodeChain(file, strings.TrimRight(password, "\r\n"))
+	if errors.Is(err, pkcs12.ErrIncorrectPassword) { // In cmd.exe, "echo secret > file" appends a space.
+		key, first, others, err = pkcs12.DecodeChain(file, strings.TrimSpace(password))
+	}
 	if errors.Is(err, pkcs12.ErrIncorrectPassword) {
 		return nil, errors.New("the password of the PFX file is wrong or missing: give a file with only the password as the key file")
 	}

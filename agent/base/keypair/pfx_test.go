@@ -50,6 +50,7 @@ func TestPFX(t *testing.T) {
 		password, want string
 	}{
 		{"AES", pfx(pkcs12.Modern, "x"), "x\n", ""},
+		{"password saved by cmd.exe", pfx(pkcs12.Modern, "x"), "x \r\n", ""},
 		{"3DES, password saved by PowerShell", pfx(pkcs12.LegacyDES, "grün"), string(utf16File([]byte("grün\r\n"))), ""},
 		{"byte order mark and spaces", pfx(pkcs12.Modern, " ä b "), "\ufeff ä b \r\n", ""},
 		{"empty password", pfx(pkcs12.Modern, ""), "", ""},

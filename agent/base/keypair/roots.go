@@ -3,6 +3,7 @@ package keypair
 import (
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"regexp"
@@ -34,11 +35,11 @@ func ParseRoots(file []byte) ([]*x509.Certificate, error) {
 	return x509.ParseCertificates(der)
 }
 
-// FormatRoots returns certificates as PEM on one line.
+// FormatRoots returns certificates as PEM on one line, with spaces at which tables can wrap it.
 func FormatRoots(roots []*x509.Certificate) string {
 	var out strings.Builder
 	for _, c := range roots {
-		out.WriteString("-----BEGIN CERTIFICATE-----" + base64.StdEncoding.EncodeToString(c.Raw) + "-----END CERTIFICATE-----")
+		out.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
 	}
-	return out.String()
+	return strings.Join(strings.Fields(out.String()), " ")
 }

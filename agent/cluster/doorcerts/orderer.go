@@ -184,8 +184,9 @@ func (a *attempt) store(ctx context.Context, chain []byte) error {
 	if err != nil {
 		return err
 	}
-	done := fsm.Order{Challenge: a.order.Challenge}
-	if _, err := a.Propose(ctx, &fsm.RecordOrder{Host: a.host, Order: done, Leaf: leaf, KeyID: secret.KeyID, Sealed: secret.Sealed}); err != nil {
+	done := &fsm.RecordOrder{Host: a.host, Order: fsm.Order{Challenge: a.order.Challenge}, Leaf: leaf}
+	done.KeyID, done.Sealed = secret.KeyID, secret.Sealed
+	if _, err := a.Propose(ctx, done); err != nil {
 		return err
 	}
 	a.Log.Info().Str("host", a.host).Time("ends", leaf.Until.Time()).Msg("the doors have a new certificate")

@@ -19,6 +19,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"software.sslmate.com/src/go-pkcs12"
+
 	"github.com/ushercluster/usher/agent/admin/doctor"
 )
 
@@ -137,12 +139,14 @@ func TestCertificates(t *testing.T) {
 	}
 	at := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	chain := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("not looked at")})
+	var last *x509.Certificate
 	for i := range 2 { // the leaf, and a CA certificate that expires later
 		c := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: at.AddDate(i, 0, 0)}
 		der, err := x509.CreateCertificate(rand.Reader, c, c, pub, key)
 		if err != nil {
 			t.Fatal(err)
 		}
+		last = &x509.Certificate{Raw: der}
 		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
 	m := &Machine{Dir: dir}
@@ -156,6 +160,11 @@ func TestCertificates(t *testing.T) {
 		if c.Err == nil {
 			t.Errorf("%s has a certificate", c.Path)
 		}
+	}
+	pfx, _ := pkcs12.Modern.Encode(key, last, nil, "secret")
+	files := []doctor.Certificate{{Path: write("a.pfx", pfx), Key: write("password", []byte("secret"))}}
+	if got := m.Certificates(t.Context(), files); !got[0].Ends.Equal(at.AddDate(1, 0, 0)) {
+		t.Errorf("a PFX file: %+v", got)
 	}
 	m.certificates.Store(true)
 	if got := m.Certificates(t.Context(), got[:1]); len(got) != 1 || !errors.Is(got[0].Err, errHangs) {

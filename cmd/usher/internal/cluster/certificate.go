@@ -78,7 +78,8 @@ func certificateAdd(c *command.Call) (err error) {
 			return err
 		}
 	}
-	x, err := command.InvokeWith(c, c.API.AddCertificate, api.CertificateFiles{Certificate: files[0], Key: files[1], Force: c.CLI.Bool("force")})
+	in := api.CertificateFiles{Certificate: files[0], Key: files[1], Force: c.CLI.Bool("force")}
+	x, err := command.InvokeWith(c, c.API.AddCertificate, in)
 	if err != nil {
 		return err
 	}

@@ -171,6 +171,9 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	r.tr.Must(t, &fsm.PutReceiver{Receiver: fsm.Receiver{Name: "sales", Format: "json"}, KeyID: r.tr.FSM.View().DataKeys()[0].ID, Sealed: []byte("sealed")})
 	r.tr.Must(t, &fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{Document: "sales", Title: "Sales", Picture: []byte("GIF89a")}})
 	r.tr.Must(t, &fsm.PutUser{User: fsm.User{Name: "ada", Hash: "$argon2id$"}})
+	r.tr.Must(t, &fsm.SetSetting{Key: "acme.directory", Value: "https://ca.example"})
+	r.tr.Must(t, &fsm.SetSetting{Key: "acme.hosts", Value: "sales"})
+	r.tr.Must(t, &fsm.RecordOrder{Host: "sales"})
 	r.tr.Must(t, &fsm.CreateUserToken{Token: fsm.UserToken{ID: "nothing", Hash: make([]byte, 32), User: "ada", Application: "sales", Expires: fsm.StampOf(r.tr.Now().Add(time.Hour))}})
 	r.tr.morePeers = []peer.Peer{{ID: n3, Status: peer.StatusAlive}} // the CA can be replaced only if all nodes are up
 	join := r.tr.FSM.View().JoinTokens()[0].ID

@@ -2,10 +2,16 @@ package admin
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/keypair"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -32,7 +39,7 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"POST /v1/tasks/preview":            `{"document": "sales", "tag": "dmz", "every": "2h"}`,
 		"PUT /v1/tasks/{name}":              `{"document": "sales", "every": "2h", "triggers": ["external"]}`,
 		"PUT /v1/secrets/{name}":            `{"value": "x"}`,
-		"POST /v1/certificates":             `{"certificate": "eA=="}`,
+		"POST /v1/certificates":             sampleCertificate(),
 		"PUT /v1/applications/{name}":       `{"hosts": ["sales.example"], "engines": ["sales*"]}`,
 		"PUT /v1/providers/{name}":          `{"issuer": "https://corp.example", "client_id": "usher", "allow": ["everybody"]}`,
 		"PUT /v1/users/{user}":              `{"groups": ["finance"], "password": "x"}`,
@@ -62,6 +69,16 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 	}[rt.Method+" "+rt.Pattern]
 	return request{method: rt.Method, path: path, body: body}
 }
+
+// sampleCertificate returns a request body with a valid certificate and its key.
+var sampleCertificate = sync.OnceValue(func() string {
+	pub, key, _ := ed25519.GenerateKey(nil)
+	c := &x509.Certificate{DNSNames: []string{"own.example"}, NotAfter: time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)}
+	der, _ := x509.CreateCertificate(rand.Reader, c, c, pub, key)
+	file, _ := keypair.Marshal(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key})
+	body, _ := json.Marshal(api.CertificateFiles{Certificate: file})
+	return string(body)
+})
 
 // testCaller is a client and what it may do.
 type testCaller struct {

@@ -17,7 +17,8 @@ type SavedSnapshot struct {
 	At   time.Time `json:"at"`
 	Size int64     `json:"size"`
 
-	Libraries []string `json:"libraries,omitempty"` // libraries that have a verified backup of the same name
+	// Libraries names the libraries that have a verified backup of the same name, separated by commas.
+	Libraries string `json:"libraries,omitempty"`
 }
 
 // SavedSnapshots lists the snapshots that nodes have saved, newest first. List.Missing names the nodes that did not respond.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,7 +52,7 @@ func TestScheduledBackups(t *testing.T) {
 			l, err2 := n.API().SavedSnapshots(ctx)
 			c.succeeds(nil, errors.Join(err1, err2))
 			warns := slices.ContainsFunc(w.Items, func(w api.Warning) bool { return w.Code == api.WarnBackupOverdue })
-			if warns != overdue || len(l.Items) != 3 || !slices.Equal(l.Items[0].Libraries, libraries) {
+			if warns != overdue || len(l.Items) != 3 || l.Items[0].Libraries != strings.Join(libraries, ",") {
 				t.Errorf("warnings %+v, snapshots %+v", w.Items, l.Items)
 			}
 		}

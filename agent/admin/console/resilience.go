@@ -94,8 +94,8 @@ func (v *request) savedSnapshots() (table, error) {
 	all, err := v.api.SavedSnapshots(v.ctx(), api.Page(pageSize, ""), api.Soon())
 	for _, s := range all.Items {
 		file := cell{Text: s.Name, Code: true}
-		if len(s.Libraries) > 0 {
-			file.More = v.T("with libraries: %s", strings.Join(s.Libraries, ", "))
+		if s.Libraries != "" {
+			file.More = v.T("with libraries: %s", strings.ReplaceAll(s.Libraries, ",", ", "))
 		}
 		t.Rows = append(t.Rows, row{Name: v.When(s.At), Cells: []cell{{Text: s.Node.Name}, {Text: v.Size(s.Size)}, file}})
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/durable"
@@ -83,12 +84,13 @@ func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at 
 }
 
 // librariesAt returns the libraries that were saved with the snapshot of the given time.
-func (s *Saver) librariesAt(at time.Time) (names []string) {
+func (s *Saver) librariesAt(at time.Time) string {
+	var names []string
 	entries, _ := os.ReadDir(filepath.Join(s.dir, librariesDir)) // Most nodes have no such directory.
 	for _, e := range entries {
 		if _, err := os.Stat(s.backupsOf(e.Name()).path(at)); err == nil {
 			names = append(names, e.Name())
 		}
 	}
-	return names
+	return strings.Join(names, ",")
 }

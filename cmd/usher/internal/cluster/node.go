@@ -127,12 +127,16 @@ func nodeList(c *command.Call) error {
 		return err
 	}
 	return c.PrintState(l, l.Meta, func(o *output.Printer) {
-		printNodes(o, l.Items)
+		printNodes(o, l.Items, true)
 	})
 }
 
 // printNodes prints the table of nodes, and marks the responding node with an asterisk.
-func printNodes(o *output.Printer, all []api.Node) {
+func printNodes(o *output.Printer, all []api.Node, versions bool) {
+	head := []string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "LOAD"}
+	if versions {
+		head = append(head, "VERSION")
+	}
 	var rows [][]string
 	for _, n := range all {
 		name := n.Name
@@ -153,10 +157,10 @@ func printNodes(o *output.Printer, all []api.Node) {
 		}
 		rows = append(rows, []string{
 			name, n.ID.Short(), string(n.Status), string(n.State), nodeRoles(n), fmt.Sprintf("%d/%d", healthy, len(n.Engines)),
-			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, n.Version, strings.Join(loads, ", "),
-		})
+			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, strings.Join(loads, ", "), n.Version,
+		}[:len(head)])
 	}
-	o.Table([]string{"NAME", "ID", "STATUS", "STATE", "ROLE", "ENGINES", "SESSIONS", "CPU", "DOOR", "CLUSTER PORT", "VERSION", "LOAD"}, rows)
+	o.Table(head, rows)
 }
 
 func nodeRoles(n api.Node) string {

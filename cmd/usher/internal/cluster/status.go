@@ -59,7 +59,7 @@ func statusRun(c *command.Call) error {
 			"door", s.Door,
 		)
 		o.Line("")
-		printNodes(o, nodes.Items)
+		printNodes(o, nodes.Items, false)
 		o.Warnings(s.Warnings)
 	})
 }

@@ -138,7 +138,7 @@ func snapshotList(c *command.Call) error {
 		var rows [][]string
 		for _, s := range l.Items {
 			rows = append(rows, []string{
-				output.NodeName(s.Node), c.RelativeTime(s.At), output.Bytes(uint64(s.Size)), s.Name, strings.Join(s.Libraries, ","),
+				output.NodeName(s.Node), c.RelativeTime(s.At), output.Bytes(uint64(s.Size)), s.Name, s.Libraries,
 			})
 		}
 		o.Table([]string{"NODE", "SAVED", "SIZE", "FILE", "LIBRARIES"}, rows)

@@ -15,7 +15,7 @@ func TestLevel10(t *testing.T) {
 	r.restore("../level-9/end.snapshot.gz")
 	r.now = r.f.View().At()
 	r.laterSettings(10)
-	r.no(&AddLogLibrary{}, &ReadLog{Node: r.f.View().RemovedNodes()[0].ID})
+	r.no(&ReadLog{Node: r.f.View().RemovedNodes()[0].ID})
 	r.toLevel(10)
 	r.laterSettings(10)
 	r.archivedLogs()

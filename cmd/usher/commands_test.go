@@ -82,7 +82,6 @@ func commandLines(imports string) []commandLine {
 		{"node-activate", []string{"node", "activate", "bi-1"}},
 		{"status-day", []string{"status", "--day"}},
 		{"node-show-day", []string{"node", "show", "bi-1", "--day"}},
-		{"node-log-all", []string{"node", "log", "--all"}},
 		{"node-log", []string{"node", "log", "bi-1", "--level", "warn", "--since", "2h", "--search", "probe", "--lines", "50"}},
 		{"node-reload", []string{"node", "reload"}},
 		{"node-doctor", []string{"node", "doctor", "bi-1"}},

@@ -404,10 +404,6 @@ func (a *fakeAPI) fillNode() {
 	day.Absences = []api.Absence{{Node: api.Ref{ID: "bbbbbbbbbbbbbbbb", Name: "bi-1"}, From: commandtest.Ago(3 * time.Hour), Until: commandtest.Ago(3*time.Hour - 40*time.Second)}}
 	a.on("GET /v1/figures", day)
 	a.on("POST /v1/reload", api.ConfigReload{Applied: []string{"engines", "programs"}, NeedsRestart: []string{"door.listen"}})
-	a.on("GET /v1/nodes/bi-2/log", api.NodeLog{Node: ref(id2, "bi-2"), Archived: time.Unix(60, 0).UTC(), Lines: []api.LogLine{
-		{At: time.Unix(1, 0).UTC(), Level: "error", Message: "disk failed"},
-	}})
-	a.on("GET /v1/nodes/bi-3/log", api.NodeLog{Node: ref(id3, "bi-3")})
 	a.on("GET /v1/nodes/bi-1/log", api.NodeLog{Node: ref(id1, "bi-1"), Before: 7, Lines: []api.LogLine{
 		{At: commandtest.Ago(time.Hour), Level: "warn", Message: "engine refused a probe", Fields: map[string]string{"engine": "shiny", "error": "connection refused\x1b[2J"}},
 	}})

@@ -34,9 +34,17 @@ engine:
   health: /
   probes: []
   processes: []
+  logs: []
   ca: ""
   secret_file: ""
   documents: /srv/docs # from usher.yaml:6
+  qlik_certificates: ""
+  qlik_server_name: ""
+  qlik_hook: ""
+  qlikview_management: ""
+  qlikview_user: ""
+  qlikview_password_file: ""
+  qlikview_edx_password_file: ""
 programs:
   - a=/bin/a --b # from usher.yaml:7
   - 'c=/bin/curl (not shown: it may contain a password)'

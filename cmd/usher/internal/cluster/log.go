@@ -58,7 +58,7 @@ func nodeLog(c *command.Call) error {
 	err = c.Print(result, func(o *output.Printer) { printLines(c, o, lines) })
 	for _, r := range readers {
 		if err == nil && r.err != nil {
-			err = command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: the log of %s is missing", r.node),
+			err = command.NewFailure(command.ExitIncomplete, fmt.Errorf("incomplete: the log of %s is missing", output.Printable(r.node)),
 				"to keep logs readable while a node is down, run usher setting set log.archive true")
 		}
 	}

@@ -67,7 +67,7 @@ operate() {
   printf '%s\n' 'engines: [builtin]' 'engine: {documents: "library:documents"}' 'programs: [who=/usr/bin/id]' >>"$file"
   expect "systemctl reload" guest systemctl reload usher
   expect "the new engine is healthy" soon says '"health": "healthy"' usher --output json node list
-  expect "a task for the new program" guest usher task add who --program who
+  expect "a task for the new program" guest usher task add who --program who --every 24h
   expect "it runs" guest usher task run who --wait
   expect "as the service's user" says '(usher)' usher task output who
 

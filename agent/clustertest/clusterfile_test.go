@@ -263,12 +263,13 @@ func TestClusterFileKeepsLaterChange(t *testing.T) {
 	})
 }
 
-// TestNoClusterFileWidensAccess makes each change of TestNoChangeWidensAccess through a file.
+// TestNoClusterFileWidensAccess makes the changes of TestNoChangeWidensAccess through a file. The default tier samples them.
 func TestNoClusterFileWidensAccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx, allow := newGuardedSite(t), t.Context(), api.Widen(api.WidenAllow)
-		for _, c := range accessCases() {
+		for cases := range slices.Chunk(accessCases(), testtier.Size(4, 1)) {
+			c := cases[0]
 			prepare := func() {
 				s.reset()
 				for _, edit := range c.prepare {
@@ -340,6 +341,7 @@ func TestRestoreEveryKind(t *testing.T) {
 			t.Errorf("more than the nodes is left:\n%s", left)
 		}
 		restore()
+		s.must(s.api.UnsetSetting(ctx, fsm.SettingClosed)) // Pruning the application has set it.
 		if diff := cmp.Diff(before, s.export()) + cmp.Diff(storedFields(then.State.View()), storedFields(s.Node(1).Agent.View())); diff != "" {
 			t.Error(diff)
 		}
@@ -350,8 +352,10 @@ func TestRestoreEveryKind(t *testing.T) {
 func TestRestoreDropsNextCAKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newGuardedSite(t), t.Context()
-		s.Node(2).Crash() // The rotation waits for it.
+		s, ctx := &guardedSite{Cluster: New(t, 3)}, t.Context()
+		s.api = s.Node(1).API()
+		s.WaitVoters(3)
+		s.Node(3).Crash() // The rotation waits for it.
 		s.must(s.api.RotateCA(ctx))
 		s.Eventually(time.Minute, "the next CA", func() bool { return s.Node(1).Agent.View().Secret(vault.NextCAKey) != nil })
 		var saved bytes.Buffer

@@ -243,6 +243,25 @@ func TestClusterFileChanges(t *testing.T) {
 	})
 }
 
+func TestClusterFileKeepsFilesAndLogs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newGuardedSite(t)
+		s.applyFile(api.ClusterApply{File: []byte("settings: {log.archive: true}\nlibraries: {empty: {}, full: {}}")})
+		s.Eventually(10*time.Minute, "the libraries", func() bool {
+			l, err := s.api.Library(t.Context(), "full")
+			return err == nil && l.Whole == 2 && s.Node(1).Agent.View().ArchivedLogs() != nil
+		})
+		up, err := s.api.Upload(t.Context(), "full", strings.NewReader("a"), 1)
+		s.must(nil, err)
+		s.must(s.api.ChangeFiles(t.Context(), "full", []api.FileChange{{Path: "a", Content: up.Content, Size: up.Size}}, nil))
+		got := s.applyFile(api.ClusterApply{File: []byte("libraries: {}"), Prune: true})
+		if got != "remove libraries/empty" || strings.Contains(s.export(), fsm.LogLibrary) {
+			t.Errorf("got %s, and the export\n%s", got, s.export())
+		}
+	})
+}
+
 func TestClusterFileKeepsLaterChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -71,7 +71,7 @@ func Export(v fsm.View, only ...string) ([]byte, error) {
 		section, name, one := strings.Cut(wanted, "/")
 		if i := slices.Index(Sections(), section); i < 0 {
 			return nil, fmt.Errorf("there is no kind %q; the kinds are %s", section, strings.Join(Sections(), ", "))
-		} else if one && kinds()[i].get(v, name) == nil {
+		} else if one && !slices.Contains(kinds()[i].names(v), name) {
 			return nil, fmt.Errorf("there is no %q among its %s", name, section)
 		}
 	}

@@ -72,7 +72,8 @@ func (s *guardedSite) applyEverything() map[string]string {
 	text, err := os.ReadFile("testdata/cluster.yaml")
 	s.must(nil, err)
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Node(1).Agent.View().Cluster().Roots[0]})
-	fill := strings.NewReplacer("METADATA", strconv.Quote(samltest.New("https://id.example").Metadata()), "CERTIFICATE", strconv.Quote(string(ca)))
+	fill := strings.NewReplacer("METADATA", strconv.Quote(samltest.New("https://id.example").Metadata()),
+		"CERTIFICATE", strconv.Quote(string(ca)))
 	secrets := map[string]string{
 		"setting/user.jwt_secret": tokenSecret, "provider/corp": "for corp", "provider/directory": "for searches", "task/hook": "for the hook",
 		"keytab/directory": keytabSecret(s.T, 1), "user/ada": cheapHash, "receiver/chat": "https://chat.example/key",
@@ -228,7 +229,8 @@ func TestClusterFileChanges(t *testing.T) {
 			{"keep a pause", "tasks: {tidy: {program: tidy, every: 1440m, attempts: 3}}", "", false},
 			{"end a pause", "tasks: {tidy: {program: tidy, every: 24h, paused: false}}", "update tasks/tidy", false},
 			{"omit a field", "nodes: {n1: {}, later: {tags: a}}", "update nodes/n1", false},
-			{"add", "applications: {a: {hosts: a.example, engines: a}, b: {hosts: b.example, engines: b}}", "add applications/a, add applications/b", false},
+			{"add", "applications: {a: {hosts: a.example, engines: a}, b: {hosts: b.example, engines: b}}",
+				"add applications/a, add applications/b", false},
 			{"swap hosts", "applications: {a: {hosts: b.example, engines: a}, b: {hosts: a.example, engines: b}}",
 				"update applications/a, update applications/b", false},
 			{"first grant", "grants: {a: {application: a, path: /, to: anyone}}", "update applications/a, add grants/a", false},
@@ -396,7 +398,8 @@ func TestClusterFileOfTheManual(t *testing.T) {
 		s.must(nil, err)
 		_, example, _ := bytes.Cut(page, []byte("```yaml"))
 		example, _, _ = bytes.Cut(example, []byte("```"))
-		if got := s.applyFile(api.ClusterApply{File: example, Secrets: map[string]string{"user/ada": cheapHash}}); !strings.Contains(got, "grants/") {
+		got := s.applyFile(api.ClusterApply{File: example, Secrets: map[string]string{"user/ada": cheapHash}})
+		if !strings.Contains(got, "grants/") {
 			t.Errorf("got %s", got)
 		}
 	})

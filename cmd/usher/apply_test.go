@@ -25,7 +25,8 @@ func TestApplyGolden(t *testing.T) {
 	dir, f, server := t.TempDir(), newFixture(t), newFakeAPI(t)
 	whole, key := saved(t)
 	for name, text := range map[string]string{
-		"file": "grants: {}", "secrets": "\uFEFFuser/ada: 007\r\n", "unquoted": "a: b\nc: @hunter2\n", "snapshot": string(whole), "key": key.Reveal(),
+		"file": "grants: {}", "secrets": "\uFEFFuser/ada: 007\r\n", "unquoted": "a: b\nc: @hunter2\n",
+		"snapshot": string(whole), "key": key.Reveal(),
 	} {
 		commandtest.PutFile(t, filepath.Join(dir, name), text, 0o600)
 	}

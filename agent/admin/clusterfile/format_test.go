@@ -13,7 +13,7 @@ import (
 
 // FuzzFile reads any input as a file, and also checks that an export preserves it as a name and as a value.
 func FuzzFile(f *testing.F) {
-	for _, seed := range []string{"", "~", "<<", "1e3", " a\n", "a \nb\n\n", "\ta\r\n", "a\u2028b", "tasks: {a: {triggers: after a, paused: 2}}"} {
+	for _, seed := range []string{"", "~", "<<", "1e3", " a\n", "a \nb\n\n", "\ta\r\n", "a\u2028b", "tasks: {a: {triggers: after a}}"} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -340,6 +340,7 @@ func newMetrics(reg prometheus.Registerer, engine string) (*metrics, error) {
 			Name: "usher_engine_health", Help: "1 for the engine's current health state, 0 for the other states.", ConstLabels: labels,
 		}, []string{"health"}),
 	}
+	m.reloads.WithLabelValues("ok") // starts the series at 0, so that the first reload shows as an increase
 	if reg == nil {
 		return m, nil
 	}

@@ -46,8 +46,6 @@ var challengePorts = map[string]string{"tls-alpn-01": ":8080", "http-01": ":8081
 // newPebble returns a cluster whose doors are reachable for only one type of challenge. Certificates last for life seconds.
 func newPebble(t *testing.T, nodes int, challenge string, life uint64) *pebble {
 	t.Helper()
-	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
-	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
 	// A cluster with an index does not need a bubble.
 	c := &Cluster{T: t, Net: memnet.New(), log: zerolog.Nop(), prepare: []func(*Node){sharedCertificates}, index: 1}
 	c.User = c.Net.Host("user", "10.9.9.9")
@@ -180,67 +178,75 @@ func (p *pebble) checkAccount(email string) {
 	}
 }
 
-func TestACME(t *testing.T) {
+// eachChallenge runs a subtest for each type of challenge. They mostly wait, so they run at once; Setenv rules out t.Parallel.
+func eachChallenge(t *testing.T, test func(t *testing.T, challenge string)) {
+	t.Helper()
+	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
+	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
+	var all sync.WaitGroup
 	for challenge := range challengePorts {
-		t.Run(challenge, func(t *testing.T) {
-			p := newPebble(t, 1, challenge, 3600)
-			client := p.Node(1).API()
-			own, _ := p.selfSignedPFX("", time.Hour, "*.own.example")
-			if _, err := client.AddCertificate(t.Context(), api.CertificateFiles{Certificate: own}); err != nil {
-				t.Fatal(err)
-			}
-			// Neither restricted access nor a host without a DNS record may block the order.
-			if _, err := client.PutApplication(t.Context(), "bi", api.ApplicationSpec{
-				Hosts: []string{"absent.example", "bi.example/wiki/", "*.bi.example", "x.own.example"}, Engines: []string{"*"},
-				Settings: map[string]string{"door.allow_networks": "192.0.2.0/24", "door.http2": "false"},
-			}); err != nil {
-				t.Fatal(err)
-			}
-			first := p.awaitLeaf("bi.example", p.root, nil)
-			p.awaitWarningText("certificate_failed/absent.example", "; http-01:")
-			all, err := client.Certificates(t.Context())
-			if err != nil || len(all.Items) != 3 || all.Items[2].State != api.CertificateValid || !all.Items[2].NextOrder.Before(first.NotAfter) {
-				t.Errorf("%+v, %v", all, err)
-			}
-			res, err := p.Browser().Get("http://" + p.Node(1).Config.Door.Redirect + "/.well-known/acme-challenge/unknown")
-			if err != nil || res.Body.Close() != nil || res.StatusCode != http.StatusPermanentRedirect {
-				t.Errorf("another client's challenge: %v, %v", res, err)
-			}
-
-			p.setACME("eab_key", "used", "email", "new@example.com") // The binding is needed only once.
-			if _, err := client.RenewCertificate(t.Context(), "bi.example"); err != nil {
-				t.Fatal(err)
-			}
-			if second := p.awaitLeaf("bi.example", p.root, first); bytes.Equal(first.RawSubjectPublicKeyInfo, second.RawSubjectPublicKeyInfo) {
-				t.Error("the renewal kept the key")
-			}
-			if n := p.blocked.Load(); n > 3 {
-				t.Errorf("%d connections to the closed port: the renewal did not begin with the challenge that works", n)
-			}
-			p.checkAccount("new@example.com")
-		})
+		all.Go(func() { t.Run(challenge, func(t *testing.T) { test(t, challenge) }) })
 	}
+	all.Wait()
+}
+
+func TestACME(t *testing.T) {
+	eachChallenge(t, func(t *testing.T, challenge string) {
+		p := newPebble(t, 1, challenge, 3600)
+		client := p.Node(1).API()
+		own, _ := p.selfSignedPFX("", time.Hour, "*.own.example")
+		if _, err := client.AddCertificate(t.Context(), api.CertificateFiles{Certificate: own}); err != nil {
+			t.Fatal(err)
+		}
+		// Neither restricted access nor a host without a DNS record may block the order.
+		if _, err := client.PutApplication(t.Context(), "bi", api.ApplicationSpec{
+			Hosts: []string{"absent.example", "bi.example/wiki/", "*.bi.example", "x.own.example"}, Engines: []string{"*"},
+			Settings: map[string]string{"door.allow_networks": "192.0.2.0/24", "door.http2": "false"},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		first := p.awaitLeaf("bi.example", p.root, nil)
+		p.awaitWarningText("certificate_failed/absent.example", "; http-01:")
+		all, err := client.Certificates(t.Context())
+		if err != nil || len(all.Items) != 3 || all.Items[2].State != api.CertificateValid || !all.Items[2].NextOrder.Before(first.NotAfter) {
+			t.Errorf("%+v, %v", all, err)
+		}
+		res, err := p.Browser().Get("http://" + p.Node(1).Config.Door.Redirect + "/.well-known/acme-challenge/unknown")
+		if err != nil || res.Body.Close() != nil || res.StatusCode != http.StatusPermanentRedirect {
+			t.Errorf("another client's challenge: %v, %v", res, err)
+		}
+
+		p.setACME("eab_key", "used", "email", "new@example.com") // The binding is needed only once.
+		if _, err := client.RenewCertificate(t.Context(), "bi.example"); err != nil {
+			t.Fatal(err)
+		}
+		if second := p.awaitLeaf("bi.example", p.root, first); bytes.Equal(first.RawSubjectPublicKeyInfo, second.RawSubjectPublicKeyInfo) {
+			t.Error("the renewal kept the key")
+		}
+		if n := p.blocked.Load(); n > 3 {
+			t.Errorf("%d connections to the closed port: the renewal did not begin with the challenge that works", n)
+		}
+		p.checkAccount("new@example.com")
+	})
 }
 
 func TestACMEWithFailovers(t *testing.T) {
 	testtier.Slow(t, "it waits for renewals in real time")
-	for challenge := range challengePorts {
-		t.Run(challenge, func(t *testing.T) {
-			p := newPebble(t, 3, challenge, 15)
-			var leaf *x509.Certificate
-			for range 2 { // the first order, then an automatic renewal
-				killed := p.killDuringChallenge(func() { p.setACME("hosts", "bi.example") })
-				leaf = p.awaitLeaf("bi.example", p.root, leaf)
-				killed.Start()
-				killed.WaitReady()
-				p.awaitLeaf("bi.example", p.root, nil)
-			}
-			// All three doors must respond to the next challenge, although one of them receives it late.
-			central := p.WaitCentral()
-			late := p.nodes[(slices.Index(p.nodes, central)+1)%3]
-			p.Net.SetLate(central.Host, late.Host, func() time.Duration { return 150 * time.Millisecond })
-			p.awaitLeaf("bi.example", p.root, leaf)
-			p.checkAccount("ops@example.com")
-		})
-	}
+	eachChallenge(t, func(t *testing.T, challenge string) {
+		p := newPebble(t, 3, challenge, 15)
+		var leaf *x509.Certificate
+		for range 2 { // the first order, then an automatic renewal
+			killed := p.killDuringChallenge(func() { p.setACME("hosts", "bi.example") })
+			leaf = p.awaitLeaf("bi.example", p.root, leaf)
+			killed.Start()
+			killed.WaitReady()
+			p.awaitLeaf("bi.example", p.root, nil)
+		}
+		// All three doors must respond to the next challenge, although one of them receives it late.
+		central := p.WaitCentral()
+		late := p.nodes[(slices.Index(p.nodes, central)+1)%3]
+		p.Net.SetLate(central.Host, late.Host, func() time.Duration { return 150 * time.Millisecond })
+		p.awaitLeaf("bi.example", p.root, leaf)
+		p.checkAccount("ops@example.com")
+	})
 }

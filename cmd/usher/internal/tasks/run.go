@@ -49,7 +49,7 @@ func taskRun(c *command.Call) error {
 	}
 	return c.Print(o, func(out *output.Printer) {
 		rows := ""
-		if o.Engine != "" {
+		if o.Rows > 0 { // not every engine counts rows
 			rows = fmt.Sprintf(": %d rows", o.Rows)
 		}
 		out.Line("%s succeeded%s after %s%s", o.Task, onNode(o), runTime(o.Took), rows)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -119,7 +120,10 @@ func TestSettings(t *testing.T) {
 		groups[group] = true
 	}
 	fileSuffixes := []string{"md", "go", "html", "yaml", "json", "log", "sock", "id", "key", "crt", "recovered"}
-	notSettings := []string{"engine.health", "door.proxy_protocol", "session.user"} // two keys of usher.yaml, and Shiny's API
+	notSettings := []string{"session.user"} // Shiny's API
+	for _, f := range config.Fields() {
+		notSettings = append(notSettings, f.Key)
+	}
 	key := regexp.MustCompile("`([a-z]+)\\.([a-z_]+)`|setting (?:set|get|unset) ([a-z]+)\\.([a-z_]+)")
 	for _, file := range handwritten(t) {
 		for _, m := range key.FindAllStringSubmatch(read(t, file), -1) {

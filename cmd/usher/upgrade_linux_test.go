@@ -87,7 +87,7 @@ func (u *upgrade) canGoBack(ctx context.Context) {
 		u.t.Fatal("no snapshot was saved before the level rose")
 	}
 	u.usher(ctx, u.old, u.Agents[0], "snapshot", "restore", saved[0], "--recovery-key-file", filepath.Join(u.dir, "key"),
-		"--data-dir", filepath.Join(u.dir, "back"), "--advertise", "127.0.0.1", "--engine", "none")
+		"--data-dir", filepath.Join(u.dir, "back"), "--advertise", "127.0.0.1")
 }
 
 // forEachRelease runs test in one subtest per release, with a cluster of three released agents that holds some data.

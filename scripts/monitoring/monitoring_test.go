@@ -52,7 +52,7 @@ func newSite(t *testing.T, needs string, flags ...string) *site {
 	s.run("go", "build", "-o", s.dir, "../../cmd/usher")
 	var err error
 	s.Cluster, err = cluster.Open(t.Context(), cluster.Config{
-		Binary: s.dir + "/usher", Dir: s.dir, Nodes: 3, Engines: []string{"builtin"}, Libraries: true,
+		Binary: s.dir + "/usher", Dir: s.dir, Nodes: 3, Engines: []string{"builtin", "builtin", "builtin"}, Libraries: true,
 		Flags: append(flags, "--documents", t.TempDir(), "--election-timeout", "2s"),
 	})
 	s.ok(err)

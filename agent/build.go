@@ -95,6 +95,7 @@ func (a *Agent) openDoor(r *running) (err error) {
 	n, ready := a.node, a.ready
 	r.cookieKeys, r.passKeys = vault.NewRing(a.vault, vault.CookieKeyPrefix, n.Log), vault.NewRing(a.vault, vault.PassKeyPrefix, n.Log)
 	usersTLS := a.newDoorTLS(r)
+	a.registry.MustRegister(usersTLS.gauge())
 	r.passwords = password.New(runtime.GOMAXPROCS(0)/2, rand.Reader) // leave half of the cores for requests
 	awaitBoot := a.guard.Boot.Number
 	if r.store.HadCache() {
@@ -138,7 +139,7 @@ func (a *Agent) buildBackend(r *running) {
 	n, nodes := a.node, a.nodes
 	r.central = &autopilot.Central{Node: n, Store: r.store, Nodes: a.nodes, Ask: a.calls.MoveCentral}
 	newcomers := newcomers{Node: n, door: r.door, certs: a.listeners.doorCerts}
-	a.registry.MustRegister(newcomers.gauge(), doorCertificateGauge(a.listeners.doorCerts))
+	a.registry.MustRegister(newcomers.gauge())
 	r.load = &loadReporter{
 		door: r.door, engines: a.engines.all, gossip: r.gossip, machine: a.opts.Machine, refused: newcomers.refused,
 		view: n.View, now: n.Now, certs: a.listeners.doorCerts, changed: make(chan struct{}, 1),

@@ -137,13 +137,6 @@ func openDoorCertificates(cfg config.Door, n *node.Node) (*certs.Store, error) {
 	return s, nil
 }
 
-func doorCertificateGauge(s *certs.Store) prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "usher_door_certificate_end_timestamp_seconds",
-		Help: "Earliest expiry among the door's certificate files, in Unix seconds; 0 if it has none.",
-	}, func() float64 { return float64(max(s.Ends().Unix(), 0)) })
-}
-
 // doorTLS provides the TLS configuration for users' connections to the door.
 type doorTLS struct {
 	mode     string       // see config.Door.TLS
@@ -156,6 +149,19 @@ func (a *Agent) newDoorTLS(r *running) *doorTLS {
 	internal := a.internalCertificate("door", a.cfg.Door.PublicName, a.cfg.Door.Listen, a.advertise)
 	shared := &doorcerts.Server{Node: a.node, Vault: a.vault, Read: r.store.Read, Fallback: internal.Get}
 	return &doorTLS{mode: a.cfg.Door.TLS, certs: a.listeners.doorCerts, internal: internal, shared: shared}
+}
+
+func (d *doorTLS) gauge() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "usher_door_certificate_end_timestamp_seconds",
+		Help: "Earliest expiry among the door's certificates, from files or shared, in Unix seconds; 0 if it has none.",
+	}, func() float64 {
+		ends := d.certs.Ends()
+		if d.mode == config.TLSCluster {
+			ends = doorcerts.PlanOf(d.shared.View()).Ends(d.shared.Now())
+		}
+		return float64(max(ends.Unix(), 0))
+	})
 }
 
 // config returns the door's TLS configuration, or nil if the door serves plain HTTP. Every door with TLS responds to challenges, so

@@ -2,7 +2,8 @@ package admin
 
 import (
 	"context"
-	"crypto/ed25519"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -72,9 +73,9 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 
 // sampleCertificate returns a request body with a valid certificate and its key.
 var sampleCertificate = sync.OnceValue(func() string {
-	pub, key, _ := ed25519.GenerateKey(nil)
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	c := &x509.Certificate{DNSNames: []string{"own.example"}, NotAfter: time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)}
-	der, _ := x509.CreateCertificate(rand.Reader, c, c, pub, key)
+	der, _ := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
 	file, _ := keypair.Marshal(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key})
 	body, _ := json.Marshal(api.CertificateFiles{Certificate: file})
 	return string(body)

@@ -126,13 +126,16 @@ func TestOwnCertificateAtAllDoors(t *testing.T) {
 		add("no subject alternative name", false, time.Hour)
 		add("does not cover its host wiki.test", false, time.Hour, "*.example")
 		c.awaitLeaf("BI.example", first, nil)
+		if got := c.metric(c.Node(3), "usher_door_certificate_end_timestamp_seconds"); got != float64(first.NotAfter.Unix()) {
+			t.Errorf("the gauge is %f, want %v", got, first.NotAfter)
+		}
 		c.awaitWarningText("certificate_ends/_.example", "warning:")
 		time.Sleep(10 * time.Second)
 		c.awaitWarningText("certificate_ends/_.example", "critical:")
 
 		c.awaitLeaf("other.test", add("", false, time.Hour, "other.test"), nil)
 		second := add("", true, time.Hour, "*.example")
-		if err := client.RemoveCertificate(t.Context(), "other.test"); err != nil {
+		if err := client.RemoveCertificate(t.Context(), "Other.test"); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitLeaf("bi.example", second, nil)
@@ -182,7 +185,7 @@ func TestACMEBackoff(t *testing.T) {
 		if err != nil || requests.Load() != 1 || time.Until(all.Items[0].NextOrder).Round(time.Hour) != 2*time.Hour {
 			t.Fatalf("%d requests: %+v, %v", requests.Load(), all, err)
 		}
-		if _, err := client.RenewCertificate(t.Context(), "bi.example"); err != nil {
+		if _, err := client.RenewCertificate(t.Context(), "BI.example"); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitWarningText(warning, "too large")

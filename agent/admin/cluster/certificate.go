@@ -60,7 +60,7 @@ func renewCertificate(c *rest.Call, _ api.Nothing) (none api.DoorCertificate, er
 	if err != nil {
 		return none, err
 	}
-	name := c.Request.PathValue("name")
+	name := strings.ToLower(c.Request.PathValue("name"))
 	switch row, p := v.Certificate(name), doorcerts.PlanOf(v); {
 	case row == nil && p.Orders(name): // The first order is already due.
 		return p.Describe(&fsm.Certificate{Name: name, ACME: true}, c.Now()), nil
@@ -84,7 +84,7 @@ func changeCertificate(c *rest.Call, name string, cmd fsm.Command) (none api.Doo
 }
 
 func removeCertificate(c *rest.Call, _ api.Nothing) (api.Nothing, error) {
-	_, err := c.Propose(&fsm.RemoveCertificate{Name: c.Request.PathValue("name")})
+	_, err := c.Propose(&fsm.RemoveCertificate{Name: strings.ToLower(c.Request.PathValue("name"))})
 	return api.Nothing{}, err
 }
 

@@ -106,13 +106,36 @@ func (p Plan) obsolete(c *fsm.Certificate, now time.Time) bool {
 	return c.ACME && !p.Orders(c.Name) && (c.Leaf.Until == 0 || !p.needed[c.Name] && now.After(c.Leaf.Until.Time()))
 }
 
+// inUse reports whether a host depends on c. A leftover from ACME does not supersede an operator's certificate, because it is not
+// renewed while that one exists.
+func (p Plan) inUse(c *fsm.Certificate, now time.Time) bool {
+	if c.ACME {
+		return p.needed[c.Name]
+	}
+	return slices.ContainsFunc(c.Leaf.Hosts, func(host string) bool {
+		served := choose(p.Rows, host, now)
+		return served == c || served.ACME
+	})
+}
+
+// Ends returns the earliest expiry among the certificates in use, or the zero time.
+func (p Plan) Ends(now time.Time) time.Time {
+	var first fsm.Stamp
+	for _, c := range p.Rows {
+		if until := c.Leaf.Until; until != 0 && (first == 0 || until < first) && p.inUse(c, now) {
+			first = until
+		}
+	}
+	return first.Time()
+}
+
 // Expiring reports whether c is in use and has expired or is overdue for renewal.
 func (p Plan) Expiring(c *fsm.Certificate, now time.Time) bool {
 	l := c.Leaf
-	if c.ACME && (!p.needed[c.Name] || l.Until == 0 || fsm.StampOf(now) < l.Renew+(l.Until-l.Renew)/4) {
+	if c.ACME && (l.Until == 0 || fsm.StampOf(now) < l.Renew+(l.Until-l.Renew)/4) {
 		return false // Private CAs issue certificates for a day, which certs.Overdue would always report.
 	}
-	return certs.Overdue(l.From.Time(), l.Until.Time(), now)
+	return certs.Overdue(l.From.Time(), l.Until.Time(), now) && p.inUse(c, now)
 }
 
 // Describe returns c as the API shows it.
@@ -132,7 +155,7 @@ func (p Plan) Describe(c *fsm.Certificate, now time.Time) api.DoorCertificate {
 		}
 	}
 	switch {
-	case c.ACME && !p.needed[c.Name]:
+	case !p.inUse(c, now):
 		out.State = api.CertificateUnused
 	case out.Error != "":
 		out.State = api.CertificateFailed
@@ -158,7 +181,7 @@ func backoff(failures uint32, left time.Duration) time.Duration {
 }
 
 // choose returns the certificate to serve for host, or nil. It prefers one that has not expired, then an operator's, then one that
-// names the host exactly, and then the one that lasts longest.
+// names the host exactly, and then the one that was added last.
 func choose(rows []*fsm.Certificate, host string, now time.Time) (best *fsm.Certificate) {
 	rank := func(c *fsm.Certificate) (n int) {
 		for _, preferred := range []bool{now.Before(c.Leaf.Until.Time()), !c.ACME, slices.Contains(c.Leaf.Hosts, host)} {
@@ -169,7 +192,7 @@ func choose(rows []*fsm.Certificate, host string, now time.Time) (best *fsm.Cert
 		return n
 	}
 	for _, c := range rows {
-		if certs.Matches(c.Leaf.Hosts, host) && (best == nil || cmp.Or(rank(c)-rank(best), cmp.Compare(c.Leaf.Until, best.Leaf.Until)) > 0) {
+		if certs.Matches(c.Leaf.Hosts, host) && (best == nil || cmp.Or(rank(c)-rank(best), cmp.Compare(c.Modified, best.Modified)) > 0) {
 			best = c
 		}
 	}

@@ -39,7 +39,8 @@ func TestPlan(t *testing.T) {
 		{"an operator's", func(p *Plan, r *row) { p.needed, r.ACME = nil, false }, 25, 0, "expired", false},
 	} {
 		p := Plan{directory: "ca", needed: map[string]bool{host: true}}
-		r := &row{Name: host, ACME: true, Leaf: fsm.Leaf{From: hour(0), Renew: hour(16), Until: hour(24), Directory: "ca"}}
+		r := &row{Name: host, ACME: true, Leaf: fsm.Leaf{Hosts: []string{host}, From: hour(0), Renew: hour(16), Until: hour(24), Directory: "ca"}}
+		p.Rows = []*row{r}
 		c.change(&p, r)
 		got, obsolete := p.Describe(r, hour(c.now).Time()), p.obsolete(r, hour(c.now).Time())
 		if got.State != c.state || got.NextOrder.Hour() != c.next || obsolete != c.obsolete {
@@ -48,14 +49,40 @@ func TestPlan(t *testing.T) {
 	}
 }
 
+func stored(name string, revision uint64, until int, hosts ...string) *fsm.Certificate {
+	return &fsm.Certificate{
+		Meta: fsm.Meta{Modified: revision}, Name: name, ACME: name == "acme", Leaf: fsm.Leaf{Hosts: hosts, Until: hour(until)},
+	}
+}
+
+// A renewal with an additional host can have another name, so the old certificate stays in the state.
+func TestSuperseded(t *testing.T) {
+	old := stored("old", 1, 4, host, "wiki.example")
+	for _, c := range []struct {
+		other     *fsm.Certificate
+		now, ends int
+		state     string
+	}{
+		{stored("more hosts", 2, 9, "a.example", host, "wiki.example"), 5, 9, "unused"},
+		{stored("shorter life", 2, 3, host, "wiki.example"), 1, 3, "unused"},
+		{stored("fewer hosts", 2, 9, host), 5, 4, "expired"},
+		{stored("wildcard", 2, 9, "*.example"), 5, 9, "unused"},
+		{stored("acme", 2, 9, host, "wiki.example"), 5, 4, "expired"},
+		{&fsm.Certificate{Name: "pending", ACME: true}, 1, 4, "expiring"},
+	} {
+		p, now := Plan{Rows: []*fsm.Certificate{old, c.other}, needed: map[string]bool{"pending": true}}, hour(c.now).Time()
+		state, ends, warns := p.Describe(old, now).State, p.Ends(now), p.Expiring(old, now)
+		if state != c.state || !ends.Equal(hour(c.ends).Time()) || warns == (state == "unused") {
+			t.Errorf("%s: %s, first expiry %v, warning %t", c.other.Name, state, ends, warns)
+		}
+	}
+}
+
 func TestChoose(t *testing.T) {
-	row := func(name string, acme bool, until int, host string) *fsm.Certificate {
-		return &fsm.Certificate{Name: name, ACME: acme, Leaf: fsm.Leaf{Hosts: []string{host}, Until: hour(until)}}
-	}
 	rows := []*fsm.Certificate{
-		row("acme", true, 8, host), row("old", false, 2, host), row("new", false, 4, host), row("wildcard", false, 6, "*.example"),
+		stored("acme", 4, 8, host), stored("old", 1, 4, host), stored("new", 2, 2, host), stored("wildcard", 3, 6, "*.example"),
 	}
-	for now, want := range map[int]string{1: "new", 5: "wildcard", 7: "acme", 9: "new"} {
+	for now, want := range map[int]string{1: "new", 3: "old", 5: "wildcard", 7: "acme", 9: "new"} {
 		if got := choose(rows, host, hour(now).Time()); got.Name != want {
 			t.Errorf("at hour %d: %s, want %s", now, got.Name, want)
 		}

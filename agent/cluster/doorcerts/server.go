@@ -3,8 +3,12 @@ package doorcerts
 import (
 	"cmp"
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rsa"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -102,8 +106,8 @@ func (s *Server) open(v fsm.View, c *fsm.Certificate) (*tls.Certificate, error) 
 
 // Covers reports whether host has a certificate or will get one through ACME.
 func (s *Server) Covers(host string) bool {
-	p := PlanOf(s.View())
-	return p.Orders(host) || choose(p.Rows, host, s.Now()) != nil
+	v := s.View()
+	return choose(v.Certificates(), host, s.Now()) != nil || PlanOf(v).Orders(host)
 }
 
 // HTTPChallenge returns the response to an HTTP-01 challenge, or "" if it is not pending.
@@ -148,10 +152,29 @@ func Parse(certFile, keyFile []byte, now time.Time) (fsm.Leaf, []byte, error) {
 	switch {
 	case len(leaf.Hosts) == 0:
 		return leaf, nil, errors.New("the certificate has no subject alternative name, which browsers require: request a new one")
+	case !forServers(c):
+		return leaf, nil, errors.New("the certificate's extended key usage lacks server authentication: request one for a web server")
+	case !browsersSupport(c.PublicKey):
+		return leaf, nil, errors.New("some browsers refuse this kind of key: use RSA with at least 2048 bits, or ECDSA with P-256 or P-384")
 	case now.After(c.NotAfter) || now.Add(clockSkew).Before(c.NotBefore):
 		return leaf, nil, fmt.Errorf("the certificate is valid only from %s until %s, and this node's time is %s",
 			c.NotBefore.Format(time.RFC3339), c.NotAfter.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	bundle, err := keypair.Marshal(pair)
 	return leaf, bundle, err
+}
+
+func forServers(c *x509.Certificate) bool {
+	return len(c.ExtKeyUsage)+len(c.UnknownExtKeyUsage) == 0 ||
+		slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) || slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageAny)
+}
+
+func browsersSupport(key any) bool {
+	switch key := key.(type) {
+	case *rsa.PublicKey:
+		return key.Size() >= 2048/8
+	case *ecdsa.PublicKey:
+		return key.Curve == elliptic.P256() || key.Curve == elliptic.P384()
+	}
+	return false
 }

@@ -120,6 +120,7 @@ func TestImportTasksGolden(t *testing.T) {
 	none := func(*fakeAPI) {}
 	for _, tt := range []errorCase{
 		{"preview", []string{"import", "qliksense", chain, "--engine", "sense"}, none},
+		{"unknown-engine", []string{"import", "qliksense", chain, "--engine", "sens", "--yes"}, none},
 		{"no-engine", []string{"import", "qliksense", chain}, func(a *fakeAPI) { a.on("GET /v1/nodes", api.List[api.Node]{}) }},
 		{"qlikview", []string{"import", "qlikview", "--tasks", saved, "--zone", "Europe/Berlin", "--engine", "qv", "--yes"}, none},
 		{"no-zone", []string{"import", "qlikview", "--tasks", saved}, none},
@@ -131,6 +132,7 @@ func TestImportTasksGolden(t *testing.T) {
 			for _, list := range []string{"applications", "rules", "providers"} {
 				a.on("GET /v1/"+list, api.List[api.Rule]{})
 			}
+			a.on("GET /v1/nodes", api.List[api.Node]{Items: []api.Node{{Engines: []api.Engine{{Name: "sense"}, {Name: "qv"}}}}})
 			a.on("GET /v1/tasks", api.List[api.Task]{Items: []api.Task{
 				{Name: "first", TaskSpec: api.TaskSpec{Labels: []string{"qlik"}}}, {Name: "other"},
 				{Name: "second", TaskSpec: api.TaskSpec{Labels: []string{"qlik"}, Triggers: []string{"after first"}}},

@@ -17,7 +17,6 @@ import (
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qlikview"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/tasklist"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 const pauseReason = "imported; disable its triggers in Qlik before you resume it"
@@ -46,11 +45,6 @@ func planTasks(c *command.Call, tasks []tasklist.Task) ([]tasklist.Change, []tas
 // taskEngine returns the engine name for imported tasks. Without one, a task would never run on an application's engine.
 func taskEngine(c *command.Call) (string, error) {
 	const next = "give the name that the Qlik engines have in the nodes' usher.yaml"
-	if name := c.CLI.String("engine"); peer.ValidName(name) {
-		return name, nil
-	} else if name != "" {
-		return "", command.Usage(next, "--engine: %.64q is not a valid engine name", name)
-	}
 	nodes, err := command.ListAll(c, c.API.Nodes)
 	if err != nil {
 		return "", err
@@ -61,8 +55,14 @@ func taskEngine(c *command.Call) (string, error) {
 			names = append(names, e.Name)
 		}
 	}
-	if names = slices.Compact(slices.Sorted(slices.Values(names))); len(names) != 1 {
-		return "", command.Usage(next, "--engine NAME is missing (the cluster's engines: %s)", cmp.Or(strings.Join(names, ", "), "none"))
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	switch name, known := c.CLI.String("engine"), cmp.Or(strings.Join(names, ", "), "none"); {
+	case slices.Contains(names, name):
+		return name, nil
+	case name != "": // a second import would not correct the tasks
+		return "", command.Usage(next, "--engine: no engine is named %.64q (the cluster's engines: %s)", name, known)
+	case len(names) != 1:
+		return "", command.Usage(next, "--engine NAME is missing (the cluster's engines: %s)", known)
 	}
 	return names[0], nil
 }

@@ -100,6 +100,7 @@ func TestTriggers(t *testing.T) {
 		{"windows of one trigger", daily() + schemaEvent("7 0 0 0", "* 8 - * * * * *"), "cron 30 6 * * *" + paris, "whole task"},
 		{"failure among several", compositeEvent("a", eventRule(1, "b"), eventRule(2, "c")), none, "only for successes"},
 		{"deleted predecessor", compositeEvent("a", eventRule(1, "b"), eventRule(1, "x")), none, "not in the export"},
+		{"rule without a task", compositeEvent("a", `{"ruleState": 1, "reloadTask": null}`), none, "not imported"},
 		{"no rules", compositeEvent("a"), none, "waits for no task"},
 		{"after itself", compositeEvent("a", eventRule(1, "a")), none, "cycle"},
 		{"cycle", compositeEvent("a", eventRule(1, "b")) + compositeEvent("b", eventRule(1, "a")), "after b succeeded", "cycle"},
@@ -120,6 +121,18 @@ func TestTriggers(t *testing.T) {
 				t.Errorf("listed %q, want %q", steps, tt.listed)
 			}
 		})
+	}
+}
+
+// Disabling the rest of a chain in Qlik would stop it for good while only Qlik starts its first task.
+func TestChainAfterAMissingTriggerStaysInQlik(t *testing.T) {
+	chain := reloadTask("a") + reloadTask("b") + reloadTask("c") +
+		compositeEvent("b", eventRule(1, "a")) + compositeEvent("c", eventRule(1, "b"))
+	for enabled, want := range map[string]int{"true": 2, "false": 0} {
+		_, steps := convert(t, chain+schemaEvent("0 0 1 0", "* * - 1 2 * * *", `"enabled": `+enabled))
+		if got := strings.Count(steps, "missing trigger of task a"); got != want {
+			t.Errorf("enabled %s: listed %q, want %d triggers to keep", enabled, steps, want)
+		}
 	}
 }
 

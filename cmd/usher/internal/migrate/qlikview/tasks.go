@@ -33,7 +33,7 @@ func ParseTask(file []byte, zone *time.Location) (tasklist.Task, []tasklist.Left
 	}
 	left := []tasklist.Left{{
 		Of: t.Describe(), What: "external trigger",
-		Instead: "in QlikView, add the trigger On an External Event without a password; usher starts the task through it",
+		Instead: "in QlikView, enable a trigger On an External Event; if it has a password, set engine.qlikview_edx_password_file",
 	}}
 	for _, g := range triggering.at("Triggers").children {
 		if g.at("Type").value() != "ExternalEventTrigger" {

@@ -107,6 +107,7 @@ type entry struct {
 	Task
 	existing      *api.Task // the result of an earlier import
 	name          string    // in usher
+	gap           string    // this task or an earlier one in its chain, if that lost an enabled trigger
 	started, done bool      // the progress of planning, which reveals cycles
 }
 
@@ -182,21 +183,37 @@ func (p *planner) withTriggers(t *entry, spec api.TaskSpec) api.TaskSpec {
 		}
 	}
 	var imported []string
+	step := "disable in Qlik, then resume the task in usher"
 	for _, g := range slices.Concat(enabled, disabled) { // an enabled trigger wins a conflict over the zone or the windows
 		g.Disabled = g.Disabled || t.Disabled
 		next, err := p.addTrigger(spec, g)
 		if err = cmp.Or(err, validate(t.name, next)); err != nil {
 			p.list(t, fmt.Sprintf("trigger %.64s", g.Name), "not imported: "+err.Error())
+			if !g.Disabled {
+				t.gap = t.Describe()
+			}
 			continue
 		}
 		if spec = next; !g.Disabled {
 			imported = append(imported, fmt.Sprintf("trigger %.64s", g.Name))
+			if gap := p.gapBefore(g); gap != "" {
+				t.gap = gap
+				step = "keep in Qlik until you have replaced the missing trigger of " + gap + "; runs that Qlik starts trigger nothing in usher"
+			}
 		}
 	}
 	if imported != nil && (t.existing == nil || t.existing.Paused || hasNoTrigger(t.existing.TaskSpec)) {
-		p.disable = append(p.disable, Left{t.Describe(), strings.Join(imported, ", "), "disable in Qlik, then resume the task in usher"})
+		p.disable = append(p.disable, Left{t.Describe(), strings.Join(imported, ", "), step})
 	}
 	return spec
+}
+
+// gapBefore describes a task that leads to an imported trigger and that Qlik still has to start. It returns "" if there is none.
+func (p *planner) gapBefore(g Trigger) (gap string) {
+	for _, e := range g.Events {
+		gap = cmp.Or(gap, p.tasks[strings.ToLower(e.TaskID)].gap)
+	}
+	return gap
 }
 
 func (p *planner) addTrigger(spec api.TaskSpec, g Trigger) (api.TaskSpec, error) {

@@ -131,7 +131,8 @@ func (a *Agent) prepareCertificates(cfg config.Config) (use func() error, err er
 func (a *Agent) announceReload(result api.ConfigReload, err error) {
 	n := a.node
 	if err != nil {
-		n.Log.Error().Err(err).Msg("cannot reload the configuration; the previous one stays in effect")
+		reason := newScrubber(a.Config(), n.View()).Bytes([]byte(err.Error()))
+		n.Log.Error().Bytes(zerolog.ErrorFieldName, reason).Msg("cannot reload the configuration; the previous one stays in effect")
 		// The error may quote the file, which viewers of warnings are not allowed to read.
 		n.Notices.Keep(noticeReloadFailed, "the configuration of "+n.Name()+" could not be reloaded, so the previous one stays in effect "+
 			"and a restart may fail: run usher node reload there to see why", n.Now())

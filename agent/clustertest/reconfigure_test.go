@@ -18,6 +18,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/node/config"
 )
 
@@ -221,5 +222,18 @@ func TestReconfigureWithoutQuorum(t *testing.T) {
 		}
 		c.Node(2).Start()
 		c.Eventually(time.Minute, "report", func() bool { return slices.Equal(n.Agent.View().Node(n.ID()).Engines, []string{"lab"}) })
+	})
+}
+
+func TestReconfigureLogsNoPassword(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := New(t, 1, func(n *Node) { n.Ring = new(logs.Ring) }).Node(1)
+		n.Config.Engines = []string{"a=http://user:canary@127.0.0.1:1"}
+		_, err := n.API().ReloadConfig(t.Context())
+		lines, _ := n.Ring.Lines()
+		if got := fmt.Sprintf("%v %s", err, lines); strings.Contains(got, "canary") || !strings.Contains(got, "cannot reload") {
+			t.Errorf("error and log: %s", got)
+		}
 	})
 }

@@ -105,6 +105,9 @@ func TestThisMachineDespiteLogin(t *testing.T) {
 	if code, _, messages := f.Do("library", "confirm", "documents", "--yes"); code != 0 || own.requests() == "" {
 		t.Errorf("the folder of this machine is not confirmed: %d %s", code, messages)
 	}
+	if code, _, messages := f.Do("node", "reload"); code != 0 || own.requests() == "" {
+		t.Errorf("this machine has not reloaded: %d %s", code, messages)
+	}
 	if code, _, messages := f.Do("leave", "--yes"); code != 0 || !strings.Contains(own.requests(), "DELETE /v1/nodes/") {
 		t.Errorf("this machine has not left: %d %s", code, messages)
 	}

@@ -42,7 +42,8 @@ func TestReloadReadsWhatAStartWould(t *testing.T) {
 			t.Errorf("%+v, %v", cfg, err)
 		}
 		for text, want := range map[string]string{
-			"": "is empty", "\nengiens: []\n": "usher.yaml:2", "engines: [" + strings.Repeat("builtin,", 17) + "]": "the maximum is 16",
+			"": "is empty", "\n": "is empty", "\ufeff \r\n": "is empty",
+			"\nengiens: []\n": "usher.yaml:2", "engines: [" + strings.Repeat("builtin,", 17) + "]": "the maximum is 16",
 		} {
 			write(text)
 			if _, err := f.machine.options.ReadConfig(); err == nil || !strings.Contains(err.Error(), want) {
@@ -52,6 +53,17 @@ func TestReloadReadsWhatAStartWould(t *testing.T) {
 		f.Signal <- syscall.SIGTERM
 		<-code
 	})
+}
+
+func TestReloadNamesTheTypoThatHidesTheAgent(t *testing.T) {
+	f, file := newFixture(t), filepath.Join(t.TempDir(), "usher.yaml")
+	if err := os.WriteFile(file, []byte("\nengiens: []\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f.Vars["USHER_CONFIG"], f.Vars["USHER_DATA_DIR"], f.Vars["USHER_API"] = file, t.TempDir(), refusingAddress(t)
+	if code, _, stderr := f.Do("node", "reload"); code == 0 || !strings.Contains(stderr, "usher.yaml:2") {
+		t.Errorf("exit %d: %s", code, stderr)
+	}
 }
 
 func TestContainerArgumentsCreateACluster(t *testing.T) {

@@ -32,6 +32,8 @@ func reloadable(key string, running, wanted Config) bool {
 		return len(running.Door.TLSCerts) > 0 && len(wanted.Door.TLSCerts) > 0
 	case "api.tls_cert", "api.tls_key":
 		return running.API.TLSCert != "" && wanted.API.TLSCert != ""
+	case "engine.qlik_hook", "engine.logs": // these configure a listener and the log archive, not the engines
+		return false
 	}
-	return strings.HasPrefix(key, "engine.") && key != "engine.qlik_hook" // a listener
+	return strings.HasPrefix(key, "engine.")
 }

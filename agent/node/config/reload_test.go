@@ -32,3 +32,10 @@ func TestSwitchingTLSNeedsARestart(t *testing.T) {
 		}
 	}
 }
+
+func TestEngineKeysThatNeedARestart(t *testing.T) {
+	wanted := Config{Engine: Engine{Logs: []string{"a"}, Qlik: Qlik{Hook: "b"}}}
+	if _, applied, pending := (Config{}).Reloaded(wanted); len(applied) != 0 || len(pending) != 2 {
+		t.Errorf("applied %v, pending %v", applied, pending)
+	}
+}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -86,7 +88,7 @@ func nodeCommand(p *command.Program) *cli.Command {
 				Name: "reload", Usage: "apply the changes in this node's configuration file",
 				Description: "Applies changed engines, programs and certificate paths, and lists the changes that need a restart. An " +
 					"invalid file changes nothing. SIGHUP and systemctl reload do the same.",
-				Action: p.Action(command.Exactly(0), nodeReload),
+				Action: p.LocalAction(command.Exactly(0), nodeReload),
 			},
 			{
 				Name: "remove", Usage: "remove a node from the cluster permanently", ArgsUsage: "NODE",
@@ -401,6 +403,13 @@ func nodeDoctor(c *command.Call) error {
 
 func nodeReload(c *command.Call) error {
 	r, err := command.Invoke(c, c.API.ReloadConfig)
+	if err != nil && c.Address(c.CLI) == "" && !command.IsCode(err, api.CodeInvalid) {
+		// The file also says where the agent's socket is, so a typo in it is the likely cause.
+		path, _ := c.ConfigFile(c.CLI)
+		if _, invalid := config.ReadFile(path); errors.As(invalid, new(config.Problems)) {
+			return invalid
+		}
+	}
 	if err != nil {
 		return err
 	}

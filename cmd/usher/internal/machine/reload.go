@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -19,13 +20,18 @@ func (h *Host) rereadConfig(c *cli.Context, file string) (config.Config, error) 
 		if err != nil {
 			return config.Config{}, err
 		}
-		if !info.Mode().IsRegular() || info.Size() == 0 {
+		if !info.Mode().IsRegular() || info.Size() <= config.MaxFileBytes && isBlank(file) {
 			return config.Config{}, fmt.Errorf("%s is empty or is not a regular file", file)
 		}
 	}
 	cfg, origins, _, err := configure(h.Program, c)
 	cfg.Log.Format = h.agentLogFormat(cfg.Log, origins)
 	return cfg, err
+}
+
+func isBlank(file string) bool {
+	text, err := os.ReadFile(file)
+	return err == nil && len(bytes.Trim(text, "\ufeff \t\r\n")) == 0
 }
 
 // reloadOnHangup reloads the agent after each value from hangups, until stop is called.

@@ -21,8 +21,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/ushercluster/usher/fsm"
 )
 
 // Server says how to submit mail. The texts are the values of the smtp.* settings.
@@ -39,9 +37,9 @@ var ErrNotConfigured = errors.New("e-mail needs the settings smtp.server and smt
 func CheckSetting(key, value string) (err error) {
 	switch {
 	case value == "":
-	case key == string(fsm.SMTPServer):
+	case key == "smtp.server":
 		_, err = parseServer(value)
-	case key == string(fsm.SMTPFrom):
+	case key == "smtp.from":
 		_, err = ParseAddress(value)
 	}
 	return err

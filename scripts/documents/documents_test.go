@@ -224,7 +224,7 @@ func (c commands) check(line string) string {
 			words = append(words, w)
 		}
 	}
-	for n := min(len(words), 2); n > 0; n-- {
+	for n := min(len(words), 3); n > 0; n-- {
 		own, ok := c[strings.Join(words[:n], " ")]
 		if !ok {
 			continue

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"os"
 	"slices"
@@ -144,5 +145,8 @@ func readCA(path string) (string, error) {
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, 40<<10))
 	text, undecodable := charset.Decode(b)
+	if err == nil && undecodable == nil && text == "" { // An empty CA would mean the system's roots.
+		return "", errors.New(path + " is empty")
+	}
 	return text, cmp.Or(err, undecodable)
 }

@@ -202,15 +202,36 @@ func testDebugIsForThisMachine(t *testing.T) {
 	}
 }
 
+func newClusterAtLevel9(t *testing.T) *testCluster {
+	t.Helper()
+	r := newTestCluster(t)
+	seeded := r.tr.FSM.View()
+	first := *seeded.Node(n1)
+	first.FeatureLevel = 9
+	r.tr.FSM = fsm.New(fsm.Options{})
+	r.tr.Must(t, &fsm.InitCluster{UUID: "u", Name: "c", Root: []byte("ca"), Node: first, Token: *seeded.Token(statetest.TokenID(r.tok.Admin)), DataKey: fsm.DataKey{ID: 1}})
+	return r
+}
+
+// A released node would halt on a transaction, which it cannot decode.
+func TestClusterFileIsRefusedAtLevel9(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newClusterAtLevel9(t)
+		c, before := r.client(n1, r.tok.Admin), r.tr.FSM.View().Revision()
+		if _, err := c.ExportCluster(t.Context()); err != nil {
+			t.Error(err)
+		}
+		_, err := c.ApplyCluster(t.Context(), api.ClusterApply{File: []byte("settings: {log.level: warn}")})
+		if after := r.tr.FSM.View().Revision(); err == nil || !strings.Contains(err.Error(), "cannot apply a cluster file") || after != before {
+			t.Errorf("got %v after %d commands", err, after-before)
+		}
+	})
+}
+
 // During a rolling upgrade the state does not revoke join tokens, so the API has to.
 func TestRotationRevokesJoinTokensAtLevel9(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newTestCluster(t)
-		seeded := r.tr.FSM.View()
-		first := *seeded.Node(n1)
-		first.FeatureLevel = 9
-		r.tr.FSM = fsm.New(fsm.Options{})
-		r.tr.Must(t, &fsm.InitCluster{UUID: "u", Name: "c", Root: []byte("ca"), Node: first, Token: *seeded.Token(statetest.TokenID(r.tok.Admin)), DataKey: fsm.DataKey{ID: 1}})
+		r := newClusterAtLevel9(t)
 		c := r.client(n1, r.tok.Admin)
 		if _, err := c.CreateJoinToken(t.Context(), api.JoinTokenSpec{}); err != nil {
 			t.Fatal(err)

@@ -187,6 +187,8 @@ func TestInvalidClusterFileChangesNothing(t *testing.T) {
 			{"tasks:\n a: {document: d, every: 1h}\n 'a ': {document: d, every: 2h}", 4, "line 3"},
 			{"tasks:\n a: {document: d, triggers: after load}", 2, "cannot prune tasks.load"},
 			{"providers: {}", 2, "cannot prune providers.own"},
+			{"providers:\n linked: {issuer: 'https://id.example', client_id: a, allow: everybody}", 3, "cannot keep its secret"},
+			{"providers:\n directory: {issuer: 'https://id.example', client_id: a, allow: everybody, secret: '${secret:a}'}", 3, "no value"},
 			{"libraries: {}", 2, "task load writes"},
 			{"secrets: {}", 2, "cannot prune secrets.hook"},
 			{"nodes:\n n1: {tags: Not A Tag}", 3, "nodes.n1"},
@@ -240,6 +242,37 @@ func TestClusterFileChanges(t *testing.T) {
 		} {
 			if got := s.applyFile(api.ClusterApply{File: []byte(c.file), Prune: c.prune}); got != c.want {
 				t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+			}
+		}
+	})
+}
+
+func TestProviderGetsNoSecretOfAnother(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newGuardedSite(t)
+		s.applyEverything()
+		s.applyFile(api.ClusterApply{File: []byte("providers: {pasted: {kind: local}}")})
+		if strings.Contains(s.export(), "provider/pasted") {
+			t.Error("the export of a local provider needs its former SAML key")
+		}
+		spec := api.ProviderSpec{Issuer: "https://id.example", ClientID: "a", Allow: []string{"everybody"}}
+		for _, name := range []string{"linked", "pasted", "directory"} {
+			_, err := s.api.PutProvider(t.Context(), name, api.ProviderChange{ProviderSpec: spec})
+			if !strings.Contains(fmt.Sprint(err), "cannot keep its secret") {
+				t.Errorf("%s: got %v", name, err)
+			}
+		}
+		for _, c := range []struct {
+			name, issuer string
+			kept         bool
+		}{{"corp", "id", true}, {"corp", "former", false}, {"linked", "id", false}} {
+			const file = "providers: {%s: {issuer: 'https://%s.example', client_id: 1e3, allow: everybody, secret: '${secret:a}'}}"
+			revision := func() uint64 { return s.Node(1).Agent.View().Secret(fsm.ProviderSecret(c.name)).Modified }
+			before, saved := revision(), map[string]string{"a": "from a snapshot"}
+			s.applyFile(api.ClusterApply{File: fmt.Appendf(nil, file, c.name, c.issuer), Secrets: saved, KeepSecrets: true})
+			if kept := revision() == before; kept != c.kept {
+				t.Errorf("restore of %+v: kept is %t", c, kept)
 			}
 		}
 	})

@@ -135,7 +135,14 @@ func (d Deps) ProviderCommand(c *rest.Call, name string, in api.ProviderChange) 
 	if row.Kind == fsm.ProviderSAML && in.Secret != "" {
 		return nil, rest.Invalid("a SAML provider takes no secret, because the cluster generates a key for it", "")
 	}
-	if row.Kind == fsm.ProviderSAML && !hasKeyFor(c, name) {
+	v := c.Backend().View()
+	old := v.Provider(name)
+	stored := old != nil && v.Secret(fsm.ProviderSecret(name)) != nil
+	if stored && old.Kind != row.Kind && SendsSecret(row.Kind) && in.Secret == "" { // It may be a SAML key or a directory's password.
+		return nil, rest.Invalid(fmt.Sprintf("provider %s cannot keep its secret, because its kind changes", name),
+			"give it a new secret, or add a provider with another name")
+	}
+	if row.Kind == fsm.ProviderSAML && (!stored || old.Kind != row.Kind) {
 		key, err := d.NewProviderKey()
 		if err != nil {
 			return nil, err
@@ -162,12 +169,8 @@ func (d Deps) ProviderCommand(c *rest.Call, name string, in api.ProviderChange) 
 	return cmd, nil
 }
 
-// hasKeyFor reports whether the provider already has a SAML key. The secret of another kind of provider does not qualify.
-func hasKeyFor(c *rest.Call, name string) bool {
-	v := c.Backend().View()
-	old := v.Provider(name)
-	return old != nil && old.Kind == fsm.ProviderSAML && v.Secret(fsm.ProviderSecret(name)) != nil
-}
+// SendsSecret reports whether the cluster sends a secret to providers of a kind.
+func SendsSecret(kind string) bool { return kind == fsm.ProviderOIDC || kind == fsm.ProviderLDAP }
 
 func (h *handlers) showProviderMetadata(c *rest.Call) (api.ProviderMetadata, error) {
 	p, err := showProvider(c)

@@ -125,14 +125,14 @@ func providerOf(v fsm.View, row *fsm.Provider) any {
 	if row.Kind == fsm.ProviderOIDC {
 		out.Scopes = rest.NonNil(row.Scopes)
 	}
-	if row.Kind != fsm.ProviderSAML { // The cluster generates that key itself.
+	if access.SendsSecret(row.Kind) { // The cluster generates a SAML key itself.
 		out.Secret = referenceIn(v, fsm.ProviderSecret(row.Name))
 	}
 	return out
 }
 
 func putProvider(p *planner, name string, in providerEntry) error {
-	secret, err := p.secret("secret", in.Secret, fsm.ProviderSecret(name))
+	secret, err := p.providerSecret(name, in)
 	if err != nil {
 		return err
 	}

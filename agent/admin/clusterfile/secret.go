@@ -98,6 +98,21 @@ func (p *planner) secret(field, ref, name string) (string, error) {
 	return value, nil
 }
 
+// providerSecret is like secret, but does not keep a secret that was meant for another kind of provider. Nor does a restore keep
+// that of another issuer or account, where it would be disclosed and would not work.
+func (p *planner) providerSecret(name string, in providerEntry) (string, error) {
+	old := p.before.Provider(name)
+	if old == nil || in.Secret == "" {
+		return p.resolve(in.Secret, false)
+	}
+	sameAccount := old.Issuer == in.Issuer && old.ClientID == in.ClientID && old.Directory.BindName == in.BindName
+	if old.Kind == in.Kind && (sameAccount || !p.in.KeepSecrets) {
+		return p.secret("secret", in.Secret, fsm.ProviderSecret(name))
+	}
+	p.noteReplaced("secret")
+	return p.resolve(in.Secret, false)
+}
+
 // seal checks and seals the new value of an entry that is only a reference. sealed is nil if the secret stays as it is.
 func (p *planner) seal(ref, name string, check func(string) error) (keyID uint64, sealed []byte, err error) {
 	if ref == "" {

@@ -116,6 +116,36 @@ func TestWebhookResponses(t *testing.T) {
 	}
 }
 
+func TestMessagesRegainTheirSize(t *testing.T) {
+	var l lane
+	l.schedule(time.Time{}, &statusError{status: http.StatusRequestEntityTooLarge})
+	if got := []int{l.limit(999), l.limit(0), l.limit(999)}; !slices.Equal(got, []int{perMessage / 2, perMessage, perMessage}) {
+		t.Errorf("limits: %v", got)
+	}
+}
+
+// TestBacklogsShowWhatIsCurrent writes each alert as state, severity, code and episode.
+func TestBacklogsShowWhatIsCurrent(t *testing.T) {
+	const over = "began critical a 1,ended critical a 1"
+	for name, c := range map[string]struct{ alerts, want string }{
+		"already over":         {over, "ENDED a"},
+		"a relapse":            {over + ",began warning a 2", "WARNING a"},
+		"escalated, then over": {"began warning a 0," + over, "ENDED a"},
+		"after a flood":        {strings.Repeat(over+",", 30) + "began warning b 2", "WARNING b"},
+		"another notice ends":  {"began warning notice 2,ended warning notice 1", "WARNING notice"},
+	} {
+		var n api.Notification
+		for text := range strings.SplitSeq(c.alerts, ",") {
+			f := strings.Fields(text)
+			n.Alerts = append(n.Alerts, api.Alert{State: f[0], Episode: f[3], Warning: api.Warning{Severity: f[1], ID: f[2], Code: f[2]}})
+		}
+		title, chat := summary(n), strings.Join(paragraphs(n, true), "\n")
+		if !strings.Contains(title, c.want) || !strings.Contains(chat, c.want) || len(paragraphs(n, false)) != len(n.Alerts) {
+			t.Errorf("%s: want %s in the title and the text:\n%s\n%s", name, c.want, title, chat)
+		}
+	}
+}
+
 func TestRedact(t *testing.T) {
 	for address, text := range map[string]string{"https://s3cret.example/x": "lookup s3cret.example", "Ops <S3cret@example.com>": "<s3cret@example.com>"} {
 		if got := redact(text, address); strings.Contains(got, "s3cret") {
@@ -162,7 +192,9 @@ func TestValidation(t *testing.T) {
 			t.Errorf("%q: %q, %v", c, got, err)
 		}
 	}
-	for _, s := range []api.ReceiverSpec{{Codes: []string{"task-failed"}}, {Severity: "high"}, {Objects: []string{""}}, {CA: "ca.pem"}} {
+	for _, s := range []api.ReceiverSpec{
+		{Codes: []string{"task-failed"}}, {Severity: "high"}, {Objects: []string{""}}, {Objects: []string{"a,b"}}, {CA: "ca.pem"},
+	} {
 		if checkSpec(s) == nil {
 			t.Errorf("%+v is accepted", s)
 		}

@@ -69,6 +69,14 @@ func (l *lane) schedule(now time.Time, err error) {
 	}
 }
 
+// limit returns how many changes the next message may have. A reduced limit lasts until none are waiting.
+func (l *lane) limit(waiting int) int {
+	if waiting == 0 {
+		l.halvings = 0
+	}
+	return max(perMessage>>l.halvings, 1)
+}
+
 // change is the beginning or the end of an alert.
 type change struct {
 	*fsm.Alert
@@ -116,7 +124,7 @@ func (h *Service) deliver(ctx context.Context, propose proposeFunc, name string,
 		return
 	}
 	changes, last := pending(r, v.Alerts())
-	if limit := max(perMessage>>l.halvings, 1); len(changes) > limit {
+	if limit := l.limit(len(changes)); len(changes) > limit {
 		changes, last = changes[:limit], changes[limit-1].position
 	}
 	newTest := slices.ContainsFunc(changes, func(c change) bool { return c.Code == api.WarnTest && c.Began > r.Progress.Tried })

@@ -35,16 +35,19 @@ func label(a api.Alert) string {
 	return strings.ToUpper(a.Warning.Severity)
 }
 
-// byUrgency returns the indexes of the alerts: critical ones, then other beginnings, then ends.
-func byUrgency(alerts []api.Alert) (out []int) {
-	for _, want := range []string{"CRITICAL", "WARNING", "ENDED"} {
-		for i, a := range alerts {
-			if label(a) == want {
-				out = append(out, i)
-			}
+// byUrgency returns the indexes of the alerts: critical ones, other beginnings, ends, and then those that a later end outdates.
+func byUrgency(alerts []api.Alert) []int {
+	groups := map[string][]int{}
+	for i, a := range alerts {
+		group := label(a)
+		if slices.ContainsFunc(alerts[i+1:], func(b api.Alert) bool {
+			return b.State == api.AlertEnded && b.Warning.ID == a.Warning.ID && (b.Episode == a.Episode || !hasPositionalID(a.Warning))
+		}) {
+			group = "outdated"
 		}
+		groups[group] = append(groups[group], i)
 	}
-	return out
+	return slices.Concat(groups["CRITICAL"], groups["WARNING"], groups["ENDED"], groups["outdated"])
 }
 
 // summary names the most urgent of a notification's alerts.

@@ -123,13 +123,17 @@ func isHidden(s overview.State, reports map[string]report, a *fsm.Alert) bool {
 
 var quantities = regexp.MustCompile(`(^| )\d\S*`)
 
+// hasPositionalID reports whether a warning's ID is its position in a list, which another warning may take over.
+func hasPositionalID(w api.Warning) bool {
+	return w.Code == api.WarnNotice || w.Code == api.WarnLicense
+}
+
 func alertOf(w api.Warning) fsm.Alert {
 	a := fsm.Alert{
 		Since: fsm.StampOf(w.Since), Warning: w.ID, Code: w.Code, Severity: w.Severity, Kind: w.Object.Kind, Object: w.Object.Name,
 		Text: rest.Truncate(w.Text, maxText), Next: rest.Truncate(w.Next, maxText),
 	}
-	// These IDs are positions in a list. The start of the text, without times and counts, identifies such a warning better.
-	if w.Code == api.WarnNotice || w.Code == api.WarnLicense {
+	if hasPositionalID(w) { // The start of the text, without times and counts, identifies the warning better.
 		subject, _, _ := strings.Cut(a.Text, ": ")
 		a.Key = w.Code + "/" + quantities.ReplaceAllString(subject, "")
 		if !strings.HasPrefix(subject, "the clock of ") { // Several nodes see the same clock.

@@ -86,7 +86,6 @@ func (s *senseSite) send(c *http.Client, method, url, body string) []byte {
 func (s *senseSite) land(app string) map[string]int {
 	on := map[string]int{}
 	for i := range 9 {
-		time.Sleep(700 * time.Millisecond) // until the next report, a door assumes that its last user has filled the idle machine
 		on[string(s.send(s.Browser(), http.MethodGet, s.Node(i%3+1).Door()+"/sense/app/"+app, ""))]++
 	}
 	return on

@@ -85,12 +85,20 @@ func Loaded(c *Candidate, reserve int) bool {
 	return c.Load.MemTotalBytes == 0 || freeMemory(c)*100 > float64(reserve)*float64(c.Load.MemTotalBytes)
 }
 
+// minHolderShares limits the estimate for a session to a tenth of the used memory if its document is already loaded. The memory of a
+// nearly idle engine holds mostly documents, which another user does not load again.
+const minHolderShares = 10
+
 // freeMemory returns the machine's free memory in bytes, minus the average memory per session for each of this door's unreported
 // sessions. Without this estimate, a door would send all users to one machine until its next report.
 func freeMemory(c *Candidate) float64 {
 	free := float64(c.Load.MemFreeBytes)
 	used := float64(c.Load.MemTotalBytes) - free
-	return free - float64(c.Unreported)*used/float64(c.Load.Sessions+1)
+	shares := float64(c.Load.Sessions + 1)
+	if c.HoldsDocument {
+		shares = max(shares, minHolderShares)
+	}
+	return free - float64(c.Unreported)*used/shares
 }
 
 // sampleRanked draws up to maxSample of cs by weight and sorts their indexes.

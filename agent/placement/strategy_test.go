@@ -78,6 +78,8 @@ func TestLoaded(t *testing.T) {
 		{"above it", func(c *Candidate) { c.Load.MemFreeBytes = 11 }, true},
 		// each session uses about 5, so eight more take 40 of the free 50
 		{"what this door sent will take the rest", func(c *Candidate) { c.Load.Sessions, c.Unreported = 9, 8 }, false},
+		{"a few users do not fill an idle engine", func(c *Candidate) { c.Load.Sessions, c.Unreported = 0, 7 }, true},
+		{"a crowd does", func(c *Candidate) { c.Load.Sessions, c.Unreported = 0, 8 }, false},
 		{"memory unknown", func(c *Candidate) { c.Load.MemTotalBytes, c.Load.MemFreeBytes = 0, 0 }, true},
 	} {
 		cand := healthy("a", func(c *Candidate) { c.HoldsDocument = true }, c.change)

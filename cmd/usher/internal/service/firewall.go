@@ -48,7 +48,10 @@ func (in *installer) openPorts(ctx context.Context, rule, peers string, listener
 		if rule == clusterRule && peers == "" {
 			return fmt.Errorf("the firewall may block other nodes: open port %s with usher service install --cluster-from NETWORK", list)
 		}
-		verb = []string{"add", "rule", rule, "dir=in", "action=allow", "service=" + Name}
+		verb = []string{"add", "rule", rule, "dir=in", "action=allow"}
+		if rule == doorRule { // The cluster also connects to usher join, which runs outside the service.
+			verb = append(verb, "service="+Name)
+		}
 	}
 	if err := in.sys.firewall(ctx, append(verb, values...)...); err != nil {
 		return fmt.Errorf("open TCP port %s in the firewall yourself: %w", list, err)

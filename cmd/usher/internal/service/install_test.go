@@ -96,7 +96,8 @@ func TestInstallUpgradeRemove(t *testing.T) {
 	m.Vars["USHER_DOOR"] = ":1" // the service will not see this
 	m.expect(t, "install", 0, "<read home><write data><write logs><write libraries><register>", "--cluster-from", "!<start>",
 		"<add rule name=usher-door dir=in action=allow service=usher protocol=TCP localport=8080><stop>")
-	m.expect(t, "install --cluster-from 10.0.0.0/24,fd00::1", 0, "localport=14747 remoteip=10.0.0.0/24,fd00::1>")
+	m.expect(t, "install --cluster-from 10.0.0.0/24,fd00::1", 0, // for usher join too, not only for the service
+		"<add rule name=usher-cluster dir=in action=allow protocol=TCP localport=14747 remoteip=10.0.0.0/24,fd00::1>")
 
 	m.put(t, "home/data/"+datadir.Certificate, "node")
 	m.put(t, "home/usher.yaml", "door: {listen: ':81'}")

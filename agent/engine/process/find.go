@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -28,7 +27,8 @@ func findByName(ctx context.Context, name string) ([]int32, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
-	pids = slices.DeleteFunc(pids, func(pid int32) bool { return !isOther(pid) || !slices.Contains(names(ctx, pid), normalize(name)) })
+	all := readTable()
+	pids = slices.DeleteFunc(pids, func(pid int32) bool { return !isOther(pid) || !slices.Contains(all.names(ctx, pid), normalize(name)) })
 	if len(pids) == 0 {
 		return nil, fmt.Errorf("no process named %s is visible to the agent", name)
 	}
@@ -44,7 +44,7 @@ func findByPort(ctx context.Context, addr netip.AddrPort) ([]int32, error) {
 	case !isOther(pid):
 		return nil, fmt.Errorf("the process that listens on port %d is not visible to the agent", addr.Port())
 	case isForwarder(ctx, pid):
-		return nil, fmt.Errorf("port %d belongs to %s, which only forwards connections", addr.Port(), names(ctx, pid)[0])
+		return nil, fmt.Errorf("port %d belongs to %s, which only forwards connections", addr.Port(), readTable().names(ctx, pid)[0])
 	}
 	// A shared socket is listed with only one of its owners. If that is a worker, the engine is its supervisor.
 	if parent, _ := handle(pid).PpidWithContext(ctx); isOther(parent) && !isForwarder(ctx, parent) {
@@ -84,26 +84,19 @@ func listener(ctx context.Context, addr netip.AddrPort, pid int32) (int32, error
 	return owners[netip.IPv6Unspecified()], err
 }
 
-// names returns the normalized names of a process and of its executable file. One that cannot be read matches nothing.
-func names(ctx context.Context, pid int32) []string {
-	name, _ := handle(pid).NameWithContext(ctx)
-	exe, _ := handle(pid).ExeWithContext(ctx)
-	return []string{normalize(name), normalize(filepath.Base(strings.TrimSuffix(exe, " (deleted)")))}
-}
-
 // normalize removes the differences between operating systems from the name of a program.
 func normalize(name string) string { return strings.TrimSuffix(strings.ToLower(name), ".exe") }
 
 // isInterpreter reports whether a process computes on one thread. It ignores a version, as in python3.12.
 func isInterpreter(ctx context.Context, pid int32) bool {
-	return slices.ContainsFunc(names(ctx, pid), func(name string) bool {
+	return slices.ContainsFunc(readTable().names(ctx, pid), func(name string) bool {
 		return slices.Contains([]string{"r", "rscript", "rterm", "python", "pythonw", "pypy", "node", "nodejs", "ruby"}, strings.TrimRight(name, "0123456789."))
 	})
 }
 
 // isForwarder reports whether a process listens on behalf of another one, so that its CPU time says nothing about the engine.
 func isForwarder(ctx context.Context, pid int32) bool {
-	return slices.ContainsFunc(names(ctx, pid), func(name string) bool {
+	return slices.ContainsFunc(readTable().names(ctx, pid), func(name string) bool {
 		return slices.Contains([]string{
 			"systemd", "systemd-socket-proxyd", "init", "launchd", "inetd", "xinetd", "system", "svchost", "wslrelay",
 			"docker-proxy", "dockerd", "com.docker.backend", "vpnkit", "rootlesskit", "rootlessport", "conmon", "slirp4netns",

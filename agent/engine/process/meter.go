@@ -163,19 +163,18 @@ func (f *family) children(ctx context.Context) map[int32][]int32 {
 
 // times returns the CPU seconds of those of the roots and their descendants that can be read.
 func (f *family) times(ctx context.Context, roots []int32) map[int32]float64 {
-	seconds, children := map[int32]float64{}, f.children(ctx)
+	seconds, children, all := map[int32]float64{}, f.children(ctx), readTable()
 	var add func(pid int32, notBefore int64)
 	add = func(pid int32, notBefore int64) {
 		if _, added := seconds[pid]; added {
 			return
 		}
 		// An orphan keeps the ID of its parent, which a younger process may have now.
-		started, _ := handle(pid).CreateTimeWithContext(ctx)
-		t, err := handle(pid).TimesWithContext(ctx)
-		if err != nil || started < notBefore || t.User+t.System == 0 && runtime.GOOS == "darwin" { // macOS has zeros for other users
+		started, used, ok := all.times(ctx, pid)
+		if !ok || started < notBefore {
 			return
 		}
-		seconds[pid] = t.User + t.System
+		seconds[pid] = used
 		for _, child := range children[pid] {
 			add(child, started-1000) // in milliseconds; the boot time that Linux's start times depend on varies by a second
 		}

@@ -42,7 +42,7 @@ func NewSite(t *testing.T) Site {
 	check(t, err)
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
 	check(t, err)
-	s := Site{Dir: t.TempDir(), TLS: &tls.Config{
+	s := Site{Dir: t.TempDir(), TLS: &tls.Config{ //nolint:gosec // Windows Server 2019 and earlier have no TLS 1.3
 		MinVersion: tls.VersionTLS12, MaxVersion: tls.VersionTLS12, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool(),
 		Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: key}},
 	}}

@@ -26,7 +26,7 @@ func ParseTask(file []byte, zone *time.Location) (tasklist.Task, []tasklist.Left
 	}
 	// QlikView still runs the task, with its own attempts and dependencies, so usher makes one attempt that covers all of them.
 	var f fields
-	minutes := f.number(triggering.at("ExecutionTimeout"), 1, maxNumber) * f.number(triggering.at("ExecutionAttempts"), 1, 1000)
+	minutes := f.number(triggering.at("ExecutionTimeout"), maxNumber) * f.number(triggering.at("ExecutionAttempts"), 1000)
 	t := tasklist.Task{
 		ID: id, Name: general.at("TaskName").value(), Document: id, Disabled: !f.enabled(general),
 		Attempts: 1, Timeout: tasklist.Span(minutes, time.Minute),
@@ -74,7 +74,7 @@ func triggerOf(e *element, zone *time.Location) tasklist.Trigger {
 	case "TaskFinished", "TaskFailed":
 		g.Events = []tasklist.Event{{TaskID: e.at("TaskID").value(), Failed: kind == "TaskFailed"}}
 	case "And":
-		g.Within = tasklist.Span(f.number(e.at("TimeConstraint"), 1, maxNumber), time.Minute)
+		g.Within = tasklist.Span(f.number(e.at("TimeConstraint"), maxNumber), time.Minute)
 		for _, child := range e.at("SubTriggers").children {
 			part := triggerOf(child, zone)
 			f.require(len(part.Events) == 1 && part.Err == nil && !part.Disabled, "it combines a schedule, an external event or a disabled event")
@@ -115,9 +115,9 @@ func (f *fields) schedule(e *element, kind string) *tasklist.Schedule {
 		f.require(cmp.Or(every.value(), "0") == "0", "it runs continuously with an interval whose meaning is not documented")
 		s.Continuous, s.Clock = true, f.timeRange(rule, 0)
 	case "Hourly":
-		s.Every, s.Clock = tasklist.Span(f.number(every, 1, maxNumber), time.Minute), f.timeRange(rule, s.Start.Second())
+		s.Every, s.Clock = tasklist.Span(f.number(every, maxNumber), time.Minute), f.timeRange(rule, s.Start.Second())
 	case "Daily":
-		s.Every = tasklist.Span(f.number(every, 1, maxNumber), tasklist.Day)
+		s.Every = tasklist.Span(f.number(every, maxNumber), tasklist.Day)
 	case "Weekly":
 		f.require(every.value() == "1", "it runs only in every nth week")
 		f.require(s.Weekdays != nil, "it names no weekday")
@@ -138,16 +138,16 @@ func (f *fields) enabled(e *element) bool {
 	return on
 }
 
-func (f *fields) number(e *element, least, most int) int {
+func (f *fields) number(e *element, most int) int {
 	n, err := strconv.Atoi(e.value())
-	f.require(err == nil && n >= least && n <= most, "line %d: %s is not a number from %d to %d", e.line, clip(e.name), least, most)
+	f.require(err == nil && n >= 1 && n <= most, "line %d: %s is not a number from 1 to %d", e.line, clip(e.name), most)
 	return n
 }
 
 func (f *fields) numbers(list *element, most int) []int {
 	var out []int
 	for _, e := range list.children {
-		out = append(out, f.number(&element{name: "a value of " + list.name, line: e.line, text: e.text}, 1, most))
+		out = append(out, f.number(&element{name: "a value of " + list.name, line: e.line, text: e.text}, most))
 	}
 	return slices.Compact(slices.Sorted(slices.Values(out)))
 }

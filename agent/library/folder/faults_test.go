@@ -447,7 +447,12 @@ func TestDamagedIndex(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
+			// If bbolt panics in Open, the file stays mapped. Windows cannot delete it then, which t.TempDir would report.
+			dir, err := os.MkdirTemp("", "usher-index")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer os.RemoveAll(dir)
 			b := open(t, dir)
 			b.put("a", "one", "b", "two")
 			if err := b.Close(); err != nil {

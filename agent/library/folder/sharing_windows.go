@@ -68,7 +68,8 @@ func writersOf(file *os.File) Writers {
 // lost, so folders that users write to do not use it.
 func (f *Folder) replaceLinked(name, to string) (bool, error) {
 	old := name + replaced
-	if f.Shared() || f.root.Link(to, old) != nil {
+	link := func(windows.Handle) error { return f.root.Link(to, old) }
+	if f.Shared() || f.withAccess(to, windows.DELETE, link) != nil { // A link to a locked file could not be removed again.
 		return false, nil
 	}
 	if f.rename(name, to) != nil { // For example, the target is read-only.

@@ -22,7 +22,8 @@ var resumeProcess = windows.NewLazySystemDLL("ntdll.dll").NewProc("NtResumeProce
 
 // startGroup starts cmd in a job. The program is suspended until it has joined, so that all of its children are in the job too.
 func startGroup(cmd *exec.Cmd) (*group, error) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED}
+	// A hidden console of its own has the OEM code page, and keeps the agent's Ctrl-C from the program.
+	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NO_WINDOW}
 	if err := wrapBatch(cmd); err != nil {
 		return nil, err
 	}

@@ -28,7 +28,9 @@ die() {
 self=$(realpath "$0")
 system=${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/usher-ci/wine-trixie
 # The overrides keep Wine from offering to download .NET and a browser.
-variables=(HOME=/root PATH=/usr/bin LANG=C.UTF-8 "WINEDEBUG=${WINEDEBUG:--all}" 'WINEDLLOVERRIDES=mscoree=;mshtml=')
+variables=(
+  HOME=/root PATH=/usr/bin LANG=C.UTF-8 XDG_RUNTIME_DIR=/run/user/0 "WINEDEBUG=${WINEDEBUG:--all}" 'WINEDLLOVERRIDES=mscoree=;mshtml='
+)
 
 # install_system creates the cached system. It runs in its own mount namespace.
 install_system() {
@@ -72,6 +74,10 @@ inside() {
     chmod +x "$work/bin/$program"
   done
   export PATH=$work/bin:$PATH WINE_C=$root/root/.wine/drive_c
+  echo '127.0.0.1 localhost' >"$root/etc/hosts"
+  # The installer's commands open console windows, which without a display need the null driver.
+  printf '\n%s\n' '[Software\\Wine\\Drivers]' '"Graphics"="null"' >>"$WINE_C/../user.reg"
+  chmod 700 "$WINE_C/ProgramData" # Under Wine, even a protected folder inherits from it.
   # Wine derives access control lists from file modes. Its services would keep the first program's output open.
   (umask 077 && wineserver --persistent && wine wineboot) </dev/null >"$work/log" 2>&1 || die "Wine does not start: $(<"$work/log")"
   "$@"

@@ -12,7 +12,7 @@ work=$WINE_C/test
 step() { printf -- '-- %s (%d s so far)\n' "$*" "$SECONDS"; }
 
 fail() {
-  tail -n 25 "$work"/*.log "$home/logs/usher.log" "$work/said" >&2 || true
+  tail -n 12 "$work"/*.log "$home/logs/usher.log" "$work/said" >&2 || true
   printf 'wine.sh: failed: %s\n' "$*" >&2
   exit 1
 }
@@ -82,11 +82,14 @@ install_and_join() {
   expect cmp "$installed" "$work/v1.0.0-rc.1/usher.exe"
   expect prints 'STOPPED' wine sc query usher
   expect prints 'Program Files.usher' machine_path
+  mkdir "$work/tables"
+  printf 'region,amount\r\nnorth,1\r\n' >"$work/tables/sales.csv"
   sed 's/$/\r/' >"$home/usher.yaml" <<'YAML'
 node: {name: w1}
 cluster: {bind: '10.0.0.3:14747', advertise: 10.0.0.3}
 door: {listen: '10.0.0.3:8080'}
 engines: [builtin]
+engine: {documents: 'C:\test\tables'}
 programs:
   - export="C:\Program Files\My Reports\export.cmd" "north east"
 YAML

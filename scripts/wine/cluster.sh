@@ -41,7 +41,7 @@ not() { ! "$@"; }
 has() { [ "$(cat "$1")" = "$2" ]; }
 l1() { USHER_ADDRESS=unix:$sockets/l1 "$work/usher" "$@"; }
 w1() { wine 'C:\Program Files\usher\usher.exe' "$@"; }
-msi() { wine msiexec "$1" "C:\\test\\$2.msi" /qn; }
+msi() { wine msiexec "$1" "C:\\test\\$2.msi" /qn "${@:3}"; }
 machine_path() { wine reg query 'HKLM\System\CurrentControlSet\Control\Session Manager\Environment' /v PATH; }
 
 build() {
@@ -98,7 +98,7 @@ YAML
   eventually prints 'l2' w1 status
 }
 
-# serve checks that a user keeps one session through all doors. The only engine is on w1.
+# serve checks that a user is served through all doors. The only engine is on w1.
 serve() {
   local door user=(curl --noproxy '*' -fsS --max-time 30 -b "$work/cookies" -c "$work/cookies")
   rm -f "$work/cookies"
@@ -166,13 +166,23 @@ program() {
 
 upgrade() {
   cp "$home/usher.yaml" "$work/w1.yaml"
-  expect wine reg add 'HKLM\System\CurrentControlSet\Services\usher' /v Mine /d kept
   expect msi /i v1.0.0
   expect cmp "$installed" "$work/v1.0.0/usher.exe"
-  expect prints kept wine reg query 'HKLM\System\CurrentControlSet\Services\usher' /v Mine
-  expect test "$(wine uninstaller --list | grep -c usher)" = 1
+  expect test "$(wine uninstaller --list 2>&1 | grep -c usher)" = 1
   expect prints 'RUNNING' wine sc query usher
   serve
+}
+
+# keep_service checks that an upgrade keeps the service's settings. Unlike Windows, Wine does not set UPGRADINGPRODUCTCODE
+# when it removes the old version, so this takes the two steps separately.
+keep_service() {
+  local key='HKLM\System\CurrentControlSet\Services\usher'
+  expect wine reg add "$key" /v Mine /d kept
+  expect msi /x v1.0.0 'UPGRADINGPRODUCTCODE={00000000-0000-0000-0000-000000000001}'
+  expect test ! -e "$installed"
+  expect msi /i v1.0.0
+  expect prints kept wine reg query "$key" /v Mine
+  expect prints 'RUNNING' wine sc query usher
 }
 
 remove() {
@@ -192,7 +202,7 @@ reinstall() {
 }
 
 mkdir "$work"
-for part in build start_linux install_and_join serve open_file half_written program upgrade remove reinstall; do
+for part in build start_linux install_and_join serve open_file half_written program upgrade keep_service remove reinstall; do
   step "${part//_/ }"
   "$part"
 done

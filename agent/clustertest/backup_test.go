@@ -75,6 +75,10 @@ func TestScheduledBackups(t *testing.T) {
 		time.Sleep(11 * time.Minute)
 		expect("changes", "changes", "changed")
 		status(true, "empty")
+		set(t, n, "snapshot.keep", "1") // This makes room even though backups fail.
+		time.Sleep(time.Minute)
+		expect("changes", "changed")
+		set(t, n, "snapshot.keep", "2")
 		c.succeeds(n.putFile(ctx, "documents", "lost", "found"))
 		time.Sleep(time.Minute)
 		expect("changes", "changed", "changed")

@@ -101,8 +101,13 @@ func TestOnlyOperatorsReadArchivedLogs(t *testing.T) {
 			t.Error("the archive can be removed while it is in use, or is where engines read")
 		}
 		set(t, n, "log.archive", "false") // This must not open it.
-		for _, role := range []string{"viewer", "runner", "author", "operator"} {
-			token, err := n.API().CreateToken(ctx, api.TokenSpec{Name: role, Role: role})
+		for _, name := range []string{"viewer", "runner", "author", "operator", "scoped-author", "scoped-operator"} {
+			role, scoped := strings.CutPrefix(name, "scoped-")
+			spec := api.TokenSpec{Name: name, Role: role}
+			if scoped {
+				spec.Documents = []string{fsm.LogLibrary + "/*"}
+			}
+			token, err := n.API().CreateToken(ctx, spec)
 			c.succeeds(nil, err)
 			client := tokenClient(c, n, token.Secret)
 			body, _, download := client.OpenFile(ctx, fsm.LogLibrary, "a", 0)
@@ -116,8 +121,8 @@ func TestOnlyOperatorsReadArchivedLogs(t *testing.T) {
 			_, change := client.ChangeFiles(ctx, fsm.LogLibrary, []api.FileChange{{Path: "a", Delete: true}}, nil)
 			for i, err := range []error{change, download, list, browse, versions, missing} {
 				p, _ := errors.AsType[*api.Problem](err)
-				if allowed := role == "operator" && i > 0; allowed && err != nil || !allowed && (p == nil || p.Code != api.CodeDenied) {
-					t.Errorf("%s, request %d: %v", role, i, err)
+				if allowed := name == "operator" && i > 0; allowed && err != nil || !allowed && (p == nil || p.Code != api.CodeDenied) {
+					t.Errorf("%s, request %d: %v", name, i, err)
 				}
 			}
 		}

@@ -57,6 +57,9 @@ func TestPortal(t *testing.T) {
 		c.withLibrary("documents")
 		must(c.Node(1).putFile(ctx, "documents", "sales.csv", "a,b\n1,2\n"))
 		must(c.Node(1).putFile(ctx, "documents", "board.csv", "a,b\n1,2\n"))
+		set(t, c.Node(1), "log.archive", "true") // Archived logs are never listed, even with a grant.
+		c.Eventually(time.Minute, "a log", func() bool { _, err := c.Node(1).putFile(ctx, "usher-logs", "board-log", "a"); return err == nil })
+		must(client.PutGrant(ctx, "log", api.GrantSpec{Document: "board-log", To: []string{"group:finance"}}))
 		must(client.PutTask(ctx, "nightly", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}))
 		must(client.PutCatalogueEntry(ctx, "sales", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Title: "Sales <today>", Category: "Sales"}}))
 		must(client.PutCatalogueEntry(ctx, "board", api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Title: "Takeover", Category: "Board"}}))
@@ -65,7 +68,7 @@ func TestPortal(t *testing.T) {
 		}))
 		must(client.PutGrant(ctx, "sales", api.GrantSpec{Document: "sales", To: []string{"group:finance"}}))
 		must(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"group:board"}}))
-		for _, s := range [][2]string{{"portal.libraries", "documents/*.csv"}, {"portal.enabled", "true"}, {"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}} {
+		for _, s := range [][2]string{{"portal.libraries", "documents/*.csv,usher-logs/*"}, {"portal.enabled", "true"}, {"sign_in.url", signInURL}, {"sign_in.provider", "corp"}, {"user.source", "sign-in"}} {
 			set(t, c.Node(1), s[0], s[1])
 		}
 		c.Settle()

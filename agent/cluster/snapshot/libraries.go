@@ -63,7 +63,8 @@ func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at 
 			})
 		}
 	}
-	if err := backups.sweep(); err != nil {
+	keep := int(fsm.SnapshotKeep.In(v))
+	if err := errors.Join(backups.sweep(), backups.prune(keep, s.Now())); err != nil { // Lowering snapshot.keep must free a full disk.
 		return err
 	}
 	err = archive.Save(ctx, dir+partSuffix, backups.path(newestBefore(older, at)), m, func(f archive.File) (*os.File, error) {
@@ -80,7 +81,7 @@ func (s *Saver) saveLibrary(ctx context.Context, v fsm.View, l *fsm.Library, at 
 		return errors.Join(err, backups.sweep())
 	}
 	s.Log.Info().Str("directory", dir).Int("files", len(m.Files)).Msg("library backup saved and verified")
-	return backups.prune(int(fsm.SnapshotKeep.In(v)), s.Now())
+	return backups.prune(keep, s.Now())
 }
 
 // librariesAt returns the libraries that were saved with the snapshot of the given time.

@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+const upgradeRetry = 30 * time.Second // shorter than the life of a notice
+
 // beforeUpgrades is the series of snapshots with which a cluster can return to an older version. It is never pruned.
 func (s *Saver) beforeUpgrades() series { return series{s.dir, "before-upgrade-" + s.prefix(), suffix} }
 
@@ -24,23 +26,42 @@ func (s *Saver) SavedAtLevel(level uint32) bool {
 
 // RunUpgrades saves the snapshots that SavedAtLevel requests, until ctx ends.
 func (s *Saver) RunUpgrades(ctx context.Context) error {
-	const about, retry = "snapshot before upgrade", 30 * time.Second
 	for {
 		select {
 		case level := <-s.upgrading:
-			if _, err := s.save(ctx, s.beforeUpgrades(), s.Now()); err != nil {
-				s.Log.Error().Err(err).Msg("cannot save a snapshot before raising the feature level")
-				s.Notices.Set(about, fmt.Sprintf("the feature level stays at %d until %s can save a snapshot: %v", level, s.Name(), err), s.Now())
-			} else {
-				s.Notices.Clear(about)
-				s.savedLevel.Store(level)
-			}
+			s.saveAtLevel(ctx, level)
 		case <-ctx.Done():
 			return nil
 		}
 		select {
-		case <-time.After(retry):
+		case <-time.After(upgradeRetry):
 		case <-ctx.Done():
+		}
+	}
+}
+
+// saveAtLevel saves one snapshot, and warns if that fails or hangs.
+func (s *Saver) saveAtLevel(ctx context.Context, level uint32) {
+	const about = "snapshot before upgrade"
+	stays := fmt.Sprintf("the feature level stays at %d until %s can save a snapshot: ", level, s.Name())
+	done := make(chan error)
+	go func() {
+		_, err := s.save(ctx, s.beforeUpgrades(), s.Now())
+		done <- err
+	}()
+	for {
+		select {
+		case <-time.After(upgradeRetry):
+			s.Notices.Set(about, stays+"it is still writing to "+s.dir, s.Now())
+		case err := <-done:
+			if err != nil {
+				s.Log.Error().Err(err).Msg("cannot save a snapshot before raising the feature level")
+				s.Notices.Set(about, stays+err.Error(), s.Now())
+				return
+			}
+			s.Notices.Clear(about)
+			s.savedLevel.Store(level)
+			return
 		}
 	}
 }

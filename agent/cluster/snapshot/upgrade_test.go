@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,22 +17,25 @@ import (
 )
 
 func TestLevelWaitsForItsSnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		file := filepath.Join(t.TempDir(), "not-a-directory")
-		if err := os.WriteFile(file, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		n := node.New("aaaaaaaaaaaaaaaa", fsm.New(fsm.Options{}).View(), time.Now, zerolog.Nop())
-		s := NewSaver(Source{Node: n}, file, nil, prometheus.NewRegistry())
-		go s.RunUpgrades(t.Context())
-		for range 200 {
-			if s.SavedAtLevel(9) {
-				t.Fatal("the level may rise without a snapshot")
+	file := filepath.Join(t.TempDir(), "not-a-directory")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for dir, want := range map[string]string{file: "not-a-directory", t.TempDir(): "still writing"} {
+		synctest.Test(t, func(t *testing.T) {
+			n := node.New("aaaaaaaaaaaaaaaa", fsm.New(fsm.Options{}).View(), time.Now, zerolog.Nop())
+			hang := func(context.Context) error { <-t.Context().Done(); return os.Remove(dir) }
+			s := NewSaver(Source{Node: n}, dir, hang, prometheus.NewRegistry())
+			go s.RunUpgrades(t.Context())
+			for range 200 {
+				if s.SavedAtLevel(9) {
+					t.Fatal("the level may rise without a snapshot")
+				}
+				time.Sleep(time.Second)
 			}
-			time.Sleep(time.Second)
-		}
-		if got := strings.Join(n.Notices.List(time.Now()), ""); !strings.Contains(got, "stays at 9") {
-			t.Errorf("the status says %q", got)
-		}
-	})
+			if got := strings.Join(n.Notices.List(time.Now()), ""); !strings.Contains(got, "stays at 9") || !strings.Contains(got, want) {
+				t.Errorf("the status says %q, want %q", got, want)
+			}
+		})
+	}
 }

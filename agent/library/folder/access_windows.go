@@ -25,7 +25,8 @@ var (
 // restrictOwn closes .usher, which holds versions of every file, to everyone but the agent and administrators.
 func (f *Folder) restrictOwn() error {
 	dir := filepath.Join(f.cfg.Dir, own)
-	if HasOwnAccess(dir) { // Setting it again would visit every past version.
+	// Setting it again would visit every past version.
+	if list, err := acl.Read(dir); err == nil && HasOwnAccess(dir) && len(list.Public(acl.AnyAccess)) == 0 {
 		return nil
 	}
 	return acl.Protect(dir)

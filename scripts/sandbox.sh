@@ -169,7 +169,7 @@ inside() {
   # The node's own certificate is as good as any.
   cat "$data/node.crt" >"$work/cert.pem"
   install -m 0600 -o nobody "$data/node.key" "$work/key.pem"
-  printf 'a-secret-of-some-length\n' >"$work/secret"
+  printf 'a-secret-that-is-long-enough-for-a-cluster\n' >"$work/secret"
   chmod 0755 "$work"
   chown -R nobody "$work/documents"
   printf 'data_dir: %s\n' "$data" >"$work/usher.yaml"
@@ -191,14 +191,18 @@ inside() {
   done
   kill "$first"
   wait "$first" || true
-  try plain "${flags[@]}" --door :8080 --api 127.0.0.1:14748 --log-format console --door-proxy-protocol=false
-  try internal "${flags[@]}" --door :8443 --door-tls internal --door-redirect :8080 --api off --log-format json
+  try plain "${flags[@]}" --door :8080 --api 127.0.0.1:14748 --log-format console --door-proxy-protocol=false \
+    --api-tls internal --cluster-secret-file "$work/secret" --bootstrap n1 --log-file "$work/run/usher.log" --engine-log "$work/*.log"
+  [ -s "$work/run/usher.log" ] || die "the agent did not write its log file"
+  try internal "${flags[@]}" --door :8443 --door-tls internal --door-redirect :8080 --api off --log-format json \
+    --qlik-certificates "$work" --qlik-server-name bi.example --qlik-hook 127.0.0.1:14750 --qlikview-management http://127.0.0.1:9 \
+    --qlikview-user 'CORP\usher' --qlikview-password-file "$work/secret" --qlikview-edx-password-file "$work/secret"
   try tls "${flags[@]}" --door :8443 --door-cert "$work/cert.pem" --door-key "$work/key.pem" \
     --api :14748 --api-cert "$work/cert.pem" --api-key "$work/key.pem" --api-name bi.example \
     --engine "app=https://127.0.0.1:9" --engine-probe 'app=HEAD /healthz 200' --engine-process app=app.service \
     --engine-ca "$data/ca.pem" --engine-secret-file "$work/secret"
-  # Fail if the help lists an option that was not tested above.
-  if "$binary" agent --help | grep -oE '^  --[a-z-]+' | tr -d ' ' | sort -u | grep -vxF -e --print-config -f "$work/tried"; then
+  # Fail if the help lists an option that was not tested above. --service is for Windows.
+  if "$binary" agent --help | grep -oE '^  --[a-z-]+' | tr -d ' ' | sort -u | grep -vxF -e --print-config -e --service -f "$work/tried"; then
     die "these options were not tried: add them"
   fi
 }

@@ -43,7 +43,7 @@ func TestReloadReadsWhatAStartWould(t *testing.T) {
 		}
 		for text, want := range map[string]string{
 			"": "is empty", "\n": "is empty", "\ufeff \r\n": "is empty",
-			"\nengiens: []\n": "usher.yaml:2", "engines: [" + strings.Repeat("builtin,", 17) + "]": "the maximum is 16",
+			"\nengiens: []\n": "usher.yaml:2",
 		} {
 			write(text)
 			if _, err := f.machine.options.ReadConfig(); err == nil || !strings.Contains(err.Error(), want) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -172,6 +173,9 @@ func TestOff(t *testing.T) {
 	}
 	if c.API.Listen != "" || c.HasEngines() || c.Engines != nil {
 		t.Errorf("api %q, engines %q", c.API.Listen, c.Engines)
+	}
+	for i := range 17 { // Released versions serve users with more engines than the node table accepts.
+		c.Engines = append(c.Engines, fmt.Sprintf("e%d=http://127.0.0.1:3838", i))
 	}
 	if err := c.Validate(); err != nil {
 		t.Error(err)

@@ -18,9 +18,6 @@ import (
 // maxSocketPath fits sockaddr_un on every system: 104 bytes on darwin, with the terminating zero.
 const maxSocketPath = 103
 
-// maxEngines is how many engines the node table accepts for one node.
-const maxEngines = 16
-
 // Validate makes all checks that need no access to the machine, and returns every failure as Problems. Problems.Locate adds where
 // each value came from. Engine URLs are checked later, when the engines are opened.
 func (c Config) Validate() error {
@@ -162,9 +159,6 @@ func (v *validator) ports(c Config) {
 func (v *validator) engines(c Config) {
 	if len(c.Engines) > 1 && slices.Contains(c.Engines, NoEngine) {
 		v.add("engines", "give either \"none\" or a list of engines", "%q cannot be combined with engines", NoEngine)
-	}
-	if len(c.Engines) > maxEngines {
-		v.add("engines", "move some to another node", "there are %d engines, and the maximum is %d", len(c.Engines), maxEngines)
 	}
 	if slices.Contains(c.Engines, "") {
 		v.add("engines", "give a URL such as http://127.0.0.1:3838", "the URL of an engine is empty")

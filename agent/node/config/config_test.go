@@ -174,7 +174,18 @@ func TestOff(t *testing.T) {
 	if c.API.Listen != "" || c.HasEngines() || c.Engines != nil {
 		t.Errorf("api %q, engines %q", c.API.Listen, c.Engines)
 	}
-	for i := range 17 { // Released versions serve users with more engines than the node table accepts.
+	if err := c.Validate(); err != nil {
+		t.Error(err)
+	}
+}
+
+// Released versions serve users with more engines than the node table accepts.
+func TestManyEnginesAreValid(t *testing.T) {
+	c, _, err := Merge(Defaults(rootFacts()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range 17 {
 		c.Engines = append(c.Engines, fmt.Sprintf("e%d=http://127.0.0.1:3838", i))
 	}
 	if err := c.Validate(); err != nil {

@@ -59,7 +59,7 @@ func tail(names []string, since time.Time, known map[string]position, emit func(
 	next := map[string]position{}
 	var errs []error
 	for _, name := range slices.Backward(names) { // app.log.1 is older than app.log.
-		// Links are not followed: whoever writes to the directory could point one at a file that only the agent may read.
+		// Links are not followed: a user who can write to the directory could point one at a file that only the agent may read.
 		info, err := os.Lstat(name)
 		compressed := slices.Contains([]string{".gz", ".bz2", ".xz", ".zst", ".zip"}, filepath.Ext(name))
 		if err != nil || compressed || info.IsDir() || info.ModTime().Before(since) {

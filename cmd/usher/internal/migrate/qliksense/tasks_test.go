@@ -124,7 +124,7 @@ func TestTriggers(t *testing.T) {
 	}
 }
 
-// Disabling the rest of a chain in Qlik would stop it for good while only Qlik starts its first task.
+// Disabling the rest of a chain in Qlik would stop it permanently if only Qlik starts its first task.
 func TestChainAfterAMissingTriggerStaysInQlik(t *testing.T) {
 	chain := reloadTask("a") + reloadTask("b") + reloadTask("c") +
 		compositeEvent("b", eventRule(1, "a")) + compositeEvent("c", eventRule(1, "b"))

@@ -274,7 +274,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 			p.Status = peer.StatusAlive
 		}
 		d.Nodes[n.ID] = peers.NodeInfo{
-			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Reported: p.Load.Received,
+			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Site: n.Site(), Reported: p.Load.Received,
 		}
 		for _, e := range p.Load.Engines {
 			d.Engines = append(d.Engines, candidateOf(n, p, e, self))

@@ -50,6 +50,7 @@ type NodeInfo struct {
 	Status   peer.Status // according to gossip
 	State    peer.State  // set by operators or by the cluster
 	Addr     string
+	Site     string    // see fsm.Node.Site
 	Reported time.Time // when its last load report arrived here
 }
 

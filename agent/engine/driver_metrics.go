@@ -125,7 +125,7 @@ func (m DocumentsMetric) list(page string) ([]DocumentReport, error) {
 	slices.Sort(keys)
 	documents := make([]DocumentReport, len(keys))
 	for i, key := range keys {
-		documents[i] = DocumentReport{key, int64(min(sizes[key], 1<<62))}
+		documents[i] = DocumentReport{Key: key, Bytes: int64(min(sizes[key], 1<<62))}
 	}
 	return documents, nil
 }

@@ -47,6 +47,9 @@ type Report struct {
 	Sessions     int              `json:"sessions"`
 	Documents    []DocumentReport `json:"documents"` // sorted by Key
 
+	// ListTag is set by engines that offer GET documents. It changes whenever that call's response does.
+	ListTag string `json:"list_tag,omitempty"`
+
 	Received time.Time `json:"-"` // according to the agent's clock
 	Driver   string    `json:"-"` // the source of LoadPermille, such as DriverUsher
 }
@@ -55,6 +58,9 @@ type Report struct {
 type DocumentReport struct {
 	Key   string `json:"key"`
 	Bytes int64  `json:"bytes"`
+
+	Processes int `json:"processes,omitempty"` // for engines that run each document in its own processes
+	Users     int `json:"users,omitempty"`     // of those processes
 }
 
 // Permille is the load that the engine reports, 0 to 1000, or -1 if it reports none: the

@@ -63,7 +63,7 @@ func TestParseReport(t *testing.T) {
 }
 
 func TestKeysPrefersTheLargest(t *testing.T) {
-	r := &Report{Documents: []DocumentReport{{"a", 1}, {"b", 9}, {"c", 5}}}
+	r := &Report{Documents: []DocumentReport{{Key: "a", Bytes: 1}, {Key: "b", Bytes: 9}, {Key: "c", Bytes: 5}}}
 	if diff := cmp.Diff([]string{"b", "c"}, r.Keys(2)); diff != "" {
 		t.Error(diff)
 	}

@@ -327,7 +327,7 @@ const (
 )
 
 // ApplicationPresets returns the recommended settings for each supported product, keyed by product name. The health check path and
-// the URL patterns that identify a document come from the product's documentation. Every preset keeps a browser on one engine and
+// the URL patterns that identify a document come from the product's documentation. Every preset sets the session scope and
 // disables the WebSocket idle timeout, regardless of the cluster's settings.
 func ApplicationPresets() map[string]map[string]string {
 	preset := func(probe string, documents ...string) map[string]string {
@@ -344,6 +344,13 @@ func ApplicationPresets() map[string]map[string]string {
 		return settings
 	}
 	return map[string]map[string]string{
+		// For usher engine --apps. The engine itself responds to the probe, so no app can fail it. It also converts Shiny's identity
+		// header, which includes groups, for the other kinds of apps.
+		"apps": {
+			settingProbe: "/.well-known/usher/health", settingPatterns: "/{document}", "door.strip_prefix": "true",
+			"session.scope": "document", "placement.strategy": "loaded-document", "door.websocket_idle": "0s",
+			"engine.identity": "shiny", "portal.enabled": "true", "portal.at_root": "true", "portal.document_address": "/{document}/",
+		},
 		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
 			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),
 		"jupyter": preset("/api 200", "/notebooks/{document}...", "/lab/tree/{document}...", "/lab/workspaces/*/tree/{document}...",

@@ -116,6 +116,8 @@ type listeners struct {
 	door      net.Listener
 	redirect  net.Listener // nil if disabled
 	qlikHook  net.Listener // nil if disabled
+	dns       net.Listener // nil if disabled
+	dnsUDP    *net.UDPConn // nil if disabled
 	doorCerts *certs.Store // nil if no certificate files are configured
 	api       net.Listener // nil if disabled
 	apiCerts  *certs.Store // nil if the API has no certificate files

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"path/filepath"
@@ -190,7 +191,7 @@ func (a *Agent) openWorkloads(ctx context.Context) (err error) {
 	return err
 }
 
-// listen binds the listeners of the door, the HTTP redirect, the admin API and the admin socket.
+// listen binds the listeners of the door, the HTTP redirect, the DNS server, the admin API and the admin socket.
 func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
 	cfg, l := a.cfg, &a.listeners
 	forAPI := func(addr string) (net.Listener, error) { return a.opts.Network.Listen(ctx, "tcp", addr) }
@@ -228,6 +229,12 @@ func (a *Agent) listen(ctx context.Context, addresses *addressWaiter) error {
 		return err
 	}
 	if err := bind("Qlik Sense hook", cfg.Engine.Qlik.Hook, "--qlik-hook", forAPI, &l.qlikHook); err != nil {
+		return err
+	}
+	if err := bind("DNS server", cfg.Door.DNS, "--dns", forAPI, &l.dns); err != nil {
+		return err
+	}
+	if err := a.listenDNSOverUDP(); err != nil {
 		return err
 	}
 	if err := bind("admin API", cfg.API.Listen, "--api", forAPI, &l.api); err != nil {
@@ -268,7 +275,7 @@ func (a *Agent) secureAPI() (err error) {
 }
 
 // closeOnce returns a function that closes ln and ignores the error if its server has closed it already.
-func closeOnce(ln net.Listener) func() error {
+func closeOnce(ln io.Closer) func() error {
 	return func() error {
 		if err := ln.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 			return err

@@ -96,6 +96,7 @@ const (
 	AuditAccessKeep              DurationKey = "audit.access_keep"
 	AuditAccessSize              IntKey      = "audit.access_size"
 	ClusterAllowNetworks         NetworksKey = "cluster.allow_networks"
+	DNSNames                     ListKey     = "dns.names"
 	DocumentIgnoreCase           BoolKey     = "document.ignore_case"
 	DoorAccessLog                TextKey     = "door.access_log"
 	DoorAccessLogFormat          TextKey     = "door.access_log_format"

@@ -289,6 +289,8 @@ var laterSpecs = map[uint32][]Spec{
 				"signing in at the door (sign-in), or by an external service (forward-auth)."},
 	},
 	10: {
+		{"dns.names", TypeList, "", 0, 2 * kib, nil,
+			"Host names that nodes with --dns resolve to the healthy doors, such as bi.example.com. Each includes its subdomains."},
 		{"acme.directory", TypeText, "", 0, 512, nil,
 			"URL of the ACME directory from which the doors get certificates. Setting it accepts the CA's terms of service. Empty " +
 				"disables ACME."},

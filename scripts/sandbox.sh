@@ -194,7 +194,7 @@ inside() {
   try plain "${flags[@]}" --door :8080 --api 127.0.0.1:14748 --log-format console --door-proxy-protocol=false \
     --api-tls internal --cluster-secret-file "$work/secret" --bootstrap n1 --log-file "$work/run/usher.log" --engine-log "$work/*.log"
   [ -s "$work/run/usher.log" ] || die "the agent did not write its log file"
-  try internal "${flags[@]}" --door :8443 --door-tls internal --door-redirect :8080 --api off --log-format json \
+  try internal "${flags[@]}" --door :8443 --door-tls internal --door-redirect :8080 --api off --log-format json --dns :5353 \
     --qlik-certificates "$work" --qlik-server-name bi.example --qlik-hook 127.0.0.1:14750 --qlikview-management http://127.0.0.1:9 \
     --qlikview-user 'CORP\usher' --qlikview-password-file "$work/secret" --qlikview-edx-password-file "$work/secret"
   try tls "${flags[@]}" --door :8443 --door-cert "$work/cert.pem" --door-key "$work/key.pem" \

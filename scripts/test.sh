@@ -19,6 +19,7 @@ systemd       all  the .deb package under a real systemd: install, reload, crash
 containers    all  three copies of the image form a cluster with the arguments in compose.yaml
 lab           all  real agents under faults, address changes, bursts and rolling restarts
 proxies       all  nginx, HAProxy, Caddy, and Traefik or a stand-in for it, in front of the doors
+address       all  the DNS server behind Unbound, and a floating address with keepalived
 applications  all  Jupyter and Shiny behind the doors
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
@@ -191,6 +192,8 @@ step_monitoring() { USHER_TESTS=e2e with 'aiosmtpd prometheus promtool' gotest .
 
 step_proxies() { ./scripts/proxies.sh; }
 
+step_address() { with 'linux root namespaces ip curl dig unbound keepalived' ./scripts/address.sh; }
+
 step_applications() { ./scripts/applications.sh; }
 
 step_qlik() { USHER_TESTS=e2e with 'node npm' gotest -run TestEnigma ./agent/engine/qlik; }
@@ -227,6 +230,7 @@ step_install() {
     skopeo umoci procps                                 # containers
     nftables iproute2 e2fsprogs util-linux mount        # lab
     nginx haproxy caddy                                 # proxies
+    unbound keepalived bind9-dnsutils                   # address
     prometheus python3-aiosmtpd                         # monitoring
     curl nghttp2-client python3-grpcio libnss3-tools    # clients
     firefox-esr r-cran-shiny jupyter-notebook python3-ipykernel

@@ -37,6 +37,7 @@ type change struct {
 var elsewhere = map[string]func(*testing.T){
 	"audit.access_keep":   TestWhoOpenedWhat,
 	"audit.access_size":   TestWhoOpenedWhat,
+	"dns.names":           TestDNSListsHealthyDoors,
 	"door.http2":          TestHTTP2IsSwitchedOff,
 	"door.public_port":    TestPublicPort,
 	"door.strip_prefix":   TestApplicationAtAPath,

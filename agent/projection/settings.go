@@ -283,7 +283,7 @@ func validateSetting(key, value string) error {
 		return err
 	}
 	if err := cmp.Or(checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon),
-		mail.CheckSetting(key, canon), checkACMESetting(key, canon)); err != nil {
+		mail.CheckSetting(key, canon), checkACMESetting(key, canon), checkDNSSetting(key, canon)); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {

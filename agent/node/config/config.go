@@ -60,6 +60,7 @@ const (
 type Door struct {
 	Listen     string // host:port
 	PublicName string // the host name that users use for this door; "" for none
+	DNS        string // host:port of the DNS server that lists the doors; "" for none
 
 	TLS      string   // TLSInternal, TLSCluster or ""
 	TLSCerts []string // PEM or PFX files; if there are none and TLS is empty, the door serves plain HTTP

@@ -186,12 +186,17 @@ func IsAddressMissing(err error) bool {
 func ListenError(what, addr, flag string, err error) error {
 	const windowsInUse, windowsReserved = syscall.Errno(10048), syscall.Errno(10013) // WSAEADDRINUSE and WSAEACCES
 	onWindows := errors.Is(err, windowsInUse) || errors.Is(err, windowsReserved)
+	if errors.Is(err, syscall.EACCES) {
+		return fmt.Errorf("open %s: %w: a port below 1024 needs CAP_NET_BIND_SERVICE, which install.sh --low-ports grants", what, err)
+	}
 	if !onWindows && !errors.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("open %s: %w", what, err)
 	}
 	hint := ""
 	if _, port, _ := net.SplitHostPort(addr); port == "14747" {
 		hint = " (QlikView Server uses 14747 too)"
+	} else if port == "53" {
+		hint = " (a local resolver such as systemd-resolved usually leaves the machine's own IP address free)"
 	} else if errors.Is(err, windowsReserved) || onWindows && (port == "80" || port == "443") {
 		hint = " (perhaps through http.sys, as by IIS or Qlik; netsh http show servicestate lists its users)"
 	}

@@ -82,6 +82,9 @@ func (v *validator) cluster(c Cluster) {
 func (v *validator) door(d Door) {
 	v.listen("door.listen", d.Listen)
 	v.doorTLS(d)
+	if d.DNS != "" {
+		v.listen("door.dns", d.DNS)
+	}
 	if d.PublicName != "" && !validHost(d.PublicName) {
 		v.add("door.public_name", "give a host name or an address, without scheme and path", "%q is not a valid host name", truncate(d.PublicName))
 	}
@@ -145,7 +148,7 @@ func (v *validator) api(a API) {
 func (v *validator) ports(c Config) {
 	all := []struct{ key, addr string }{
 		{"cluster.bind", c.Cluster.Bind}, {"door.listen", c.Door.Listen}, {"api.listen", c.API.Listen}, {"door.redirect", c.Door.Redirect},
-		{"engine.qlik_hook", c.Engine.Qlik.Hook},
+		{"engine.qlik_hook", c.Engine.Qlik.Hook}, {"door.dns", c.Door.DNS},
 	}
 	for i, a := range all {
 		for _, b := range all[:i] {

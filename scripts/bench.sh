@@ -22,6 +22,9 @@ Usage:
   bench.sh idle [--rounds N] [--time DURATION] [--tasks N] [--against BINARY]
       CPU time of the leader of three idle agents, with no tasks and with ten thousand; two minutes. The cost of
       waking a process varies threefold between machines, so --against runs another build alongside for comparison
+  bench.sh scale [--nodes N,N|none] [--simulated N,N|none] [--settle DURATION] [--time DURATION]
+      CPU time, memory, connections and traffic of the central node and the others in idle clusters of 3, 10 and 30
+      agents, and of 100 nodes in fake time. Needs ss; --simulated 300 needs more than 10 GB of memory
   bench.sh failover [--kills N] [--moves N] [--nodes N,N]
       how long writes are unavailable when the leader is killed, stopped, cut off, or moved as planned;
       half an hour. Cutting off needs root

@@ -19,8 +19,9 @@ Usage:
   lab.sh nights [flags]
   lab.sh detection [--repeats N] [--stretch DURATION] [--timeouts D,D] [--parts A,B] [flags]
   lab.sh sessions [--sessions N] [--every DURATION] [--stretch DURATION] [--losses A,B] [flags]
-  lab.sh burst | rolling [--users N] [--install] | demo [--users N] [--walk DURATION] | addresses
-  lab.sh overload [--nodes N] [--runs N] [--patience DURATION]
+  lab.sh burst | demo [--users N] [--walk DURATION] | addresses
+  lab.sh rolling [--install] [--users N] [--nodes N] [--from BINARY]
+  lab.sh overload [--nodes N] [--runs N] [--patience DURATION] [--only join|restart] [--cores N]
 
 SIZE is smoke (one cluster, under a minute), nightly (under 40 minutes) or release (hours). An interrupted release
 series resumes where it stopped, unless one of the next six flags is given.
@@ -28,7 +29,7 @@ series resumes where it stopped, unless one of the next six flags is given.
   --seed N      seed of the first run; implies a single run unless --runs is given
   --runs N      number of runs, each on a new cluster
   --faults A,B  only these faults
-  --nodes N     nodes of each cluster, 3 to 9
+  --nodes N     nodes of each cluster, 3 to 12
   --steps N     steps of each run
   --sessions N  sessions at the doors
   --keep        keep logs and history of runs that pass, too
@@ -72,12 +73,16 @@ The others need no root; their agents are on loopback:
 
   burst      5,000 new users within ten seconds at five doors: how evenly they are placed. Half a minute
   rolling    three agents are restarted one after the other under 2,000 users behind HAProxy: no request may
-             fail. Half a minute. --install downloads Debian's HAProxy into a cache if it is missing
+             fail. Half a minute. --install downloads Debian's HAProxy into a cache if it is missing. With --from, the
+             agents begin as that older binary, and the users go on until 20 s after the feature level has risen
   demo       checks the steps of docs/tour.md against usher demo, including kill -9. Two minutes
   addresses  all nodes start again with each other's addresses, then with new ones. Ten seconds
   overload   30 agents, far more than there are cores, join together; a third is killed and comes back; all are killed
              and start together, then one by one. All must be healthy within a minute each time, and answer on their
-             sockets within two seconds meanwhile. Ten such runs, up to half an hour. Needs 4 GB of memory
+             sockets within two seconds meanwhile. Ten such runs, up to half an hour. Needs 4 GB of memory.
+             After starting together, they must be healthy within 15 s and 100 handshakes per agent. --only join ends
+             after the joining, and --only restart adds just that start. --cores, such as 0.5, limits all agents
+             together and needs root; the only goal is then two minutes for each step, and none below one core
 
 A failed run leaves its logs, history and check results in out/lab/SEED, and prints the command that repeats it. Working
 files go under TMPDIR, which must be on a disk. Set USHER_BINARY to test an existing binary, built with the tag lab,

@@ -42,7 +42,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	if len(args) > 0 {
 		measure := map[string]func(ctx context.Context, args []string, out, progress io.Writer) error{
 			"footprint": footprint, "control": control, "failover": failover, "seats": seats, "scheduler": scheduler, "files": files,
-			"idle": idleCluster, "door": door.Run, "abuse": abuse.Run, "console": console.Run, "placement": placement.Run,
+			"idle": idleCluster, "scale": scale, "door": door.Run, "abuse": abuse.Run, "console": console.Run, "placement": placement.Run,
 		}[args[0]]
 		if measure != nil {
 			return measure(ctx, args[1:], out, progress)

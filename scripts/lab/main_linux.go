@@ -136,7 +136,7 @@ func parse(ctx context.Context, args []string, out, progress io.Writer) (o optio
 	var steps, sessions int
 	o.Run, err = trial.Parse(ctx, "lab", args, out, progress, func(flags *flag.FlagSet) {
 		flags.StringVar(&faults, "faults", "", "only these faults, such as kill,pause (default: those of the size)")
-		flags.IntVar(&o.nodes, "nodes", 0, "nodes per cluster, 3 to 9 (default: depends on the size)")
+		flags.IntVar(&o.nodes, "nodes", 0, "nodes per cluster, 3 to 12 (default: depends on the size)")
 		flags.IntVar(&o.runs, "runs", 0, "number of runs; the default with --seed is one")
 		flags.IntVar(&steps, "steps", 0, "steps per run (default: depends on the size)")
 		flags.IntVar(&sessions, "sessions", -1, "number of sessions (default: depends on the size)")
@@ -156,8 +156,8 @@ func (o *options) complete(size, faults string, steps, sessions int) error {
 		return fmt.Errorf("%w: there is no size %q", report.ErrUsage, size)
 	}
 	switch {
-	case o.nodes != 0 && (o.nodes < 3 || o.nodes > 9):
-		return fmt.Errorf("%w: --nodes has to be 3 to 9", report.ErrUsage)
+	case o.nodes != 0 && (o.nodes < 3 || o.nodes > 12):
+		return fmt.Errorf("%w: --nodes has to be 3 to 12", report.ErrUsage)
 	case o.runs < 0 || steps < 0:
 		return fmt.Errorf("%w: --runs and --steps have to be at least 1", report.ErrUsage)
 	}

@@ -39,12 +39,15 @@ func TestWindowsPathsInYAML(t *testing.T) {
 	}
 }
 
-func TestWindowsPortErrors(t *testing.T) {
+func TestPortErrors(t *testing.T) {
 	for _, c := range []struct {
 		addr  string
 		errno syscall.Errno
 		want  string
-	}{{":14747", 10048, "QlikView"}, {":443", 10048, "http.sys"}, {":4242", 10013, "http.sys"}, {":8080", 10048, "program: stop"}} {
+	}{
+		{":14747", 10048, "QlikView"}, {":443", 10048, "http.sys"}, {":4242", 10013, "http.sys"}, {":8080", 10048, "program: stop"},
+		{":53", syscall.EADDRINUSE, "systemd-resolved"}, {":53", syscall.EACCES, "--low-ports"},
+	} {
 		if err := ListenError("door", c.addr, "--door", c.errno); !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v lacks %q", err, c.want)
 		}

@@ -31,13 +31,13 @@ const (
 )
 
 // onCluster starts a cluster with the given engine URLs, or with built-in engines, calls f, and stops the cluster.
-func onCluster(ctx context.Context, r *report.Run, nodes int, engines []string, f func(c *cluster.Cluster) error) (err error) {
+func onCluster(ctx context.Context, binary string, nodes int, engines []string, f func(c *cluster.Cluster) error) (err error) {
 	dir, err := os.MkdirTemp("", "usher-lab-local-")
 	if err != nil {
 		return fmt.Errorf("make a directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	cfg := cluster.Config{Binary: r.Binary, Dir: dir, Nodes: nodes, Engines: engines}
+	cfg := cluster.Config{Binary: binary, Dir: dir, Nodes: nodes, Engines: engines}
 	if engines == nil {
 		cfg.Engines, cfg.Flags = slices.Repeat([]string{"builtin"}, nodes), []string{"--documents", dir}
 	}
@@ -57,7 +57,7 @@ func Burst(ctx context.Context, args []string, out, progress io.Writer) error {
 		return err
 	}
 	var o outcome
-	err = onCluster(ctx, r, burstNodes, nil, func(c *cluster.Cluster) (err error) {
+	err = onCluster(ctx, r.Binary, burstNodes, nil, func(c *cluster.Cluster) (err error) {
 		o, err = burst(ctx, c)
 		return err
 	})

@@ -10,10 +10,13 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/lab/world"
 	"github.com/ushercluster/usher/scripts/report"
 )
 
@@ -22,15 +25,28 @@ const (
 	recoverWithin = 60 * time.Second // time limit for the cluster to recover from any event
 	answerWithin  = 2 * time.Second  // time limit for an agent's responses on its socket during recovery
 	goneFor       = 15 * time.Second // how long killed agents stay away
+
+	restartWithin  = 15 * time.Second // after all agents have started together
+	handshakesEach = 100              // per agent, during that time
+	limitedWithin  = 2 * time.Minute  // replaces the other goals if the agents share a CPU limit of at least one core
+)
+
+// The steps that --only selects.
+const (
+	allJoin    = "all join"
+	allRestart = "all are killed, and start together"
 )
 
 // Overload starts and kills far more agents at once than the machine has cores. The cluster must recover automatically each time.
 func Overload(ctx context.Context, args []string, out, progress io.Writer) error {
 	nodes, runs, patience := 30, 10, 2*recoverWithin
+	only, cores := "", 0.0
 	r, err := report.Parse(ctx, "overload", args, out, progress, func(f *flag.FlagSet) {
 		f.IntVar(&nodes, "nodes", nodes, "agents")
 		f.IntVar(&runs, "runs", runs, "clusters, one after the other")
 		f.DurationVar(&patience, "patience", patience, "time limit for each recovery")
+		f.StringVar(&only, "only", "", "join, or restart for the joining and one start of all agents together")
+		f.Float64Var(&cores, "cores", 0, "CPU limit of all agents together, such as 0.5")
 	})
 	if err != nil {
 		return err
@@ -38,10 +54,13 @@ func Overload(ctx context.Context, args []string, out, progress io.Writer) error
 	if nodes < 6 || runs < 1 {
 		return fmt.Errorf("%w: --nodes is at least 6, --runs at least 1", report.ErrUsage)
 	}
-	table := report.Table{Head: []string{"run", "what", "healthy after", "slowest response", "processor"}, Left: 2}
+	if !slices.Contains([]string{"", "join", "restart"}, only) || cores != 0 && cores < 0.1 {
+		return fmt.Errorf("%w: --only is join or restart, and --cores is at least 0.1", report.ErrUsage)
+	}
+	table := report.Table{Head: []string{"run", "what", "healthy after", "handshakes", "slowest response", "processor"}, Left: 2}
 	var missed error
 	for i := range runs {
-		o := overload{run: i + 1, patience: patience, say: r.Say}
+		o := overload{run: i + 1, patience: patience, only: only, cores: cores, say: r.Say}
 		err := o.on(ctx, r.Binary, nodes)
 		table.Rows = append(table.Rows, o.rows...)
 		if err != nil {
@@ -59,6 +78,8 @@ type overload struct {
 	*cluster.Cluster
 	run      int
 	patience time.Duration
+	only     string
+	cores    float64 // 0 for no limit
 	say      func(format string, args ...any)
 	rows     [][]string
 	missed   error
@@ -74,6 +95,16 @@ func (o *overload) on(ctx context.Context, binary string, nodes int) (err error)
 		Binary: binary, Dir: dir, Nodes: nodes, Engines: slices.Repeat([]string{"builtin"}, nodes), Flags: []string{"--documents", dir},
 	}); err != nil {
 		return err
+	}
+	if o.cores > 0 {
+		prefix, remove, failed := world.LimitCPU(int(100 * o.cores))
+		if failed != nil {
+			return fmt.Errorf("--cores: %w", failed)
+		}
+		defer func() { err = errors.Join(err, remove()) }()
+		for _, a := range o.Agents {
+			a.Args = slices.Concat(prefix, a.Args)
+		}
 	}
 	defer func() { err = errors.Join(err, o.Close()) }()
 	some := o.Agents[nodes-nodes/3:]
@@ -95,10 +126,10 @@ func (o *overload) on(ctx context.Context, binary string, nodes int) (err error)
 		do   func() error
 		well []*cluster.Agent
 	}{
-		{"all join", func() error { return o.Join(ctx) }, o.Agents},
+		{allJoin, func() error { return o.Join(ctx) }, o.Agents},
 		{"a third is killed", each(some, kill), o.Agents[:nodes-nodes/3]},
 		{"they are back", each(some, start), o.Agents},
-		{"all are killed, and start together", func() error { return errors.Join(each(o.Agents, kill)(), each(o.Agents, start)()) }, o.Agents},
+		{allRestart, func() error { return errors.Join(each(o.Agents, kill)(), each(o.Agents, start)()) }, o.Agents},
 		{"all are killed, and start one by one", func() error {
 			err := each(o.Agents, kill)()
 			for _, a := range o.Agents {
@@ -107,6 +138,9 @@ func (o *overload) on(ctx context.Context, binary string, nodes int) (err error)
 			return err
 		}, o.Agents},
 	} {
+		if selected := o.only == "" || step.what == allJoin || o.only == "restart" && step.what == allRestart; !selected {
+			continue
+		}
 		if err := o.step(ctx, step.what, step.do, step.well); err != nil {
 			return err
 		}
@@ -130,23 +164,75 @@ func (o *overload) step(ctx context.Context, what string, do func() error, well 
 	if err == nil {
 		err = (&cluster.Cluster{Agents: well}).Alive(ctx, o.patience)
 	}
+	if err == nil && len(well) == len(o.Agents) {
+		err = o.Whole(ctx, o.patience)
+	}
 	took := time.Since(began)
 	stop()
 	asks.Wait()
 	after, lost := cluster.CPUTime(ctx, pids...)
 	err = errors.Join(err, lost)
-	o.say("run %d: %s: healthy after %s, the slowest response took %s", o.run, what, took.Round(100*time.Millisecond), slowest.Round(time.Millisecond))
-	o.rows = append(o.rows, []string{fmt.Sprint(o.run), what, fmt.Sprintf("%.1f s", took.Seconds()), fmt.Sprintf("%d ms", slowest.Milliseconds()), fmt.Sprintf("%.0f s", (after - before).Seconds())})
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
-	case took > recoverWithin:
-		o.missed = errors.Join(o.missed, fmt.Errorf("%w: %s: healthy after %s", report.ErrMissed, what, took))
 	}
-	if slowest > answerWithin {
-		o.missed = errors.Join(o.missed, fmt.Errorf("%w: %s: an agent answered after %s", report.ErrMissed, what, slowest))
+	count, counted := 0.0, ""
+	if what == allJoin || what == allRestart { // all counters began at zero
+		if count, err = handshakes(ctx, well); err != nil {
+			return err
+		}
+		counted = fmt.Sprint(count)
 	}
+	o.say("run %d: %s: healthy after %.1f s, the slowest response took %d ms", o.run, what, took.Seconds(), slowest.Milliseconds())
+	o.rows = append(o.rows, []string{
+		fmt.Sprint(o.run), what, fmt.Sprintf("%.1f s", took.Seconds()), counted, fmt.Sprintf("%d ms", slowest.Milliseconds()),
+		fmt.Sprintf("%.0f s", (after - before).Seconds()),
+	})
+	o.checkGoals(what, took, slowest, count)
 	return nil
+}
+
+// checkGoals records the goals that a step has missed.
+func (o *overload) checkGoals(what string, took, slowest time.Duration, handshakes float64) {
+	atMost := func(name string, value, limit float64) {
+		if value > limit {
+			o.missed = errors.Join(o.missed, fmt.Errorf("%w: %s: %.5g %s, more than %g", report.ErrMissed, what, value, name, limit))
+		}
+	}
+	if o.cores >= 1 {
+		atMost("s until healthy", took.Seconds(), limitedWithin.Seconds())
+	}
+	if o.cores > 0 {
+		return
+	}
+	within := recoverWithin
+	if what == allRestart {
+		within = restartWithin
+		atMost("handshakes", handshakes, float64(handshakesEach*len(o.Agents)))
+	}
+	atMost("s until healthy", took.Seconds(), within.Seconds())
+	atMost("s for a response", slowest.Seconds(), answerWithin.Seconds())
+}
+
+// handshakes returns how many handshakes the agents' cluster ports have received since they started, including failed ones.
+func handshakes(ctx context.Context, agents []*cluster.Agent) (sum float64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for _, a := range agents {
+		text, err := a.Client.Metrics(ctx)
+		if err != nil {
+			return 0, fmt.Errorf("metrics of %s: %w", a.Name, err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if name, value, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, "usher_port_handshakes_total{") {
+				n, err := strconv.ParseFloat(value, 64)
+				if err != nil {
+					return 0, fmt.Errorf("metrics of %s: %w", a.Name, err)
+				}
+				sum += n
+			}
+		}
+	}
+	return sum, nil
 }
 
 // slowestAnswer asks one agent after the other on its socket, as usher status does, until ctx ends.

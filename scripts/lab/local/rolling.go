@@ -3,6 +3,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -19,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/scripts/cluster"
 	"github.com/ushercluster/usher/scripts/report"
 )
@@ -57,21 +60,26 @@ backend doors
 // Every second request is a POST, four of ten of those with a body that takes some time. No request may fail;
 // sessions may go on at another engine.
 func Rolling(ctx context.Context, args []string, out, progress io.Writer) error {
-	var haproxy string
-	var users int
+	var haproxy, from string
+	var users, nodes int
 	r, err := report.Parse(ctx, "rolling", args, out, progress, func(f *flag.FlagSet) {
 		f.StringVar(&haproxy, "haproxy", "", "path of HAProxy; none: everything is skipped")
 		f.IntVar(&users, "users", 2000, "users with a session each")
+		f.IntVar(&nodes, "nodes", 3, "agents")
+		f.StringVar(&from, "from", "", "an older usher binary with which the agents begin")
 	})
 	if err != nil {
 		return err
+	}
+	if nodes < 3 || users < 1 {
+		return fmt.Errorf("%w: --nodes is at least 3, --users at least 1", report.ErrUsage)
 	}
 	if haproxy == "" {
 		fmt.Fprintln(out, "SKIPPED: there is no HAProxy; --install downloads one")
 		return nil
 	}
 	var engines []string
-	for i := range 3 {
+	for i := range nodes {
 		e := &echo{name: fmt.Sprintf("n%d", i+1)}
 		if err := e.open(ctx); err != nil {
 			return err
@@ -79,9 +87,13 @@ func Rolling(ctx context.Context, args []string, out, progress io.Writer) error 
 		defer e.srv.Close()
 		engines = append(engines, "http://"+e.at)
 	}
-	return onCluster(ctx, r, len(engines), engines, func(c *cluster.Cluster) (err error) {
+	return onCluster(ctx, cmp.Or(from, r.Binary), nodes, engines, func(c *cluster.Cluster) (err error) {
 		if _, err := c.Agents[0].Client.SetSetting(ctx, "door.shutdown_delay", "3s"); err != nil {
 			return fmt.Errorf("set door.shutdown_delay: %w", err)
+		}
+		first, err := c.Agents[0].Client.Cluster(ctx)
+		if err != nil {
+			return fmt.Errorf("read the feature level: %w", err)
 		}
 		front, p, err := balance(ctx, haproxy, c)
 		if err != nil {
@@ -93,28 +105,56 @@ func Rolling(ctx context.Context, args []string, out, progress io.Writer) error 
 		}}
 		defer u.client.CloseIdleConnections()
 		err = u.begin(ctx, users)
-		for i, a := range c.Agents {
-			if err == nil && i > 0 {
-				err = cluster.Sleep(ctx, 2*time.Second)
-			}
-			if err == nil {
-				err = a.Stop(ctx)
-			}
-			if err == nil {
-				err = a.Start()
-			}
-			if err == nil {
-				err = c.Whole(ctx, time.Minute)
-			}
-			r.Say("%s restarted; %d requests so far, %d failed, %d sessions moved", a.Name, u.answered.Load(), u.failed.Load(), u.moved.Load())
+		if err == nil {
+			err = restartEach(ctx, r, c, u)
+		}
+		if err == nil && from != "" {
+			r.Say("waiting for the feature level to rise from %d", first.FeatureLevel)
+			err = outlastUpgrade(ctx, r, c)
 		}
 		if err := errors.Join(err, u.end()); err != nil {
 			return err
 		}
 		slices.Sort(u.took)
-		return r.Finish([]string{fmt.Sprintf("three agents restarted under %d users: %d requests, none failed; 99 %% within %s, the slowest %s; %d times a session went on at another engine",
-			users, u.answered.Load(), report.Percentile(u.took, 0.99).Round(time.Millisecond), report.Percentile(u.took, 1).Round(time.Millisecond), u.moved.Load())}, nil)
+		return r.Finish([]string{fmt.Sprintf("%d agents restarted under %d users: %d requests, none failed; 99 %% within %s, the slowest %s; %d times a session went on at another engine",
+			nodes, users, u.answered.Load(), report.Percentile(u.took, 0.99).Round(time.Millisecond), report.Percentile(u.took, 1).Round(time.Millisecond), u.moved.Load())}, nil)
 	})
+}
+
+// restartEach restarts one agent after the other with the binary under test.
+func restartEach(ctx context.Context, r *report.Run, c *cluster.Cluster, u *crowd) error {
+	for _, a := range c.Agents {
+		if err := errors.Join(cluster.Sleep(ctx, 2*time.Second), a.Stop(ctx)); err != nil {
+			return err
+		}
+		a.Become(r.Binary)
+		if err := a.Start(); err != nil {
+			return err
+		}
+		if err := c.Whole(ctx, time.Minute); err != nil {
+			return err
+		}
+		r.Say("%s restarted; %d requests so far, %d failed, %d sessions moved", a.Name, u.answered.Load(), u.failed.Load(), u.moved.Load())
+	}
+	return nil
+}
+
+// outlastUpgrade waits until all agents are at the newest feature level, and then for longer than a non-voter needs to miss its
+// leader, because a level may change how nodes communicate.
+func outlastUpgrade(ctx context.Context, r *report.Run, c *cluster.Cluster) error {
+	for _, a := range c.Agents {
+		if err := cluster.Until(ctx, 2*time.Minute, a.Name+" is at the newest feature level", func(ctx context.Context) error {
+			now, err := a.Client.Cluster(ctx, api.Stale())
+			if err == nil && now.FeatureLevel != fsm.FeatureLevel {
+				err = fmt.Errorf("it is at %d", now.FeatureLevel)
+			}
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	r.Say("all agents are at feature level %d", fsm.FeatureLevel)
+	return errors.Join(cluster.Sleep(ctx, 20*time.Second), c.Whole(ctx, time.Minute))
 }
 
 // balance starts HAProxy in front of the doors, and returns when it serves.

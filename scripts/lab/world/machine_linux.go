@@ -123,6 +123,19 @@ func openQuota(name string) (*quota, error) {
 	return q, nil
 }
 
+// LimitCPU returns a prefix for commands that together may use only a percentage of one core. Call remove after they have exited.
+func LimitCPU(percent int) (prefix []string, remove func() error, err error) {
+	q, err := openQuota(tagOf(os.Getpid()) + "-shared")
+	if err != nil {
+		return nil, nil, err
+	}
+	remove = func() error { return os.Remove(q.dir) }
+	if err := q.set(percent); err != nil {
+		return nil, nil, errors.Join(err, remove())
+	}
+	return []string{"sh", "-c", `echo $$ >"$0" && exec "$@"`, filepath.Join(q.dir, "cgroup.procs")}, remove, nil
+}
+
 // set bounds the group to a share of one core; 0 takes the bound away.
 func (q *quota) set(percent int) error {
 	period := quotaPeriod.Microseconds()

@@ -1,0 +1,205 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/report"
+)
+
+// idleCost is what one node has used during a measurement. TestIdleCost in agent/clustertest writes the same fields.
+type idleCost struct {
+	Name                string
+	Central             bool
+	CPU                 float64 // seconds
+	Memory, Connections float64 // at the end
+	Bytes, Messages     float64 // sent to other nodes
+}
+
+// scaling measures idle clusters of several sizes.
+type scaling struct {
+	*report.Run
+	settle, time time.Duration
+}
+
+// scale shows how the cost of an idle node grows with its cluster.
+func scale(ctx context.Context, args []string, out, progress io.Writer) (err error) {
+	var s scaling
+	agents, simulated := []int{3, 10, 30}, []int{100}
+	sizes := func(to *[]int) func(string) error {
+		return func(list string) (err error) {
+			if *to = nil; list != "none" {
+				*to, err = report.Numbers(list, 2, 1000)
+			}
+			return err
+		}
+	}
+	if s.Run, err = report.Parse(ctx, "scale", args, out, progress, func(f *flag.FlagSet) {
+		f.Func("nodes", "sizes of clusters of real agents, or none (default 3,10,30)", sizes(&agents))
+		f.Func("simulated", "sizes of clusters in fake time, or none (default 100)", sizes(&simulated))
+		f.DurationVar(&s.settle, "settle", time.Minute, "pause between the forming of a cluster and its measurement")
+		f.DurationVar(&s.time, "time", 30*time.Second, "how long each measurement takes")
+	}); err != nil {
+		return err
+	}
+	if s.time < time.Second {
+		return fmt.Errorf("%w: --time is at least 1s", report.ErrUsage)
+	}
+	table := report.Table{Left: 1, Head: []string{"nodes", "% of a core", "memory, MB", "connections", "KB/s sent", "messages/s"}}
+	for i, n := range slices.Concat(agents, simulated) {
+		name, measure := fmt.Sprint(n), s.ofAgents
+		if i >= len(agents) {
+			name, measure = name+", fake time", s.inFakeTime
+		}
+		s.Say("nodes: %s", name)
+		var costs []idleCost
+		if costs, err = measure(ctx, n); err != nil {
+			break // the smaller sizes are still reported
+		}
+		table.Rows = append(table.Rows, costRow(name, costs, s.time.Seconds()))
+	}
+	facts := []string{fmt.Sprintf("idle for %s; each cell shows the central node / the median of the others", s.time)}
+	return errors.Join(err, s.Finish(facts, []report.Table{table}))
+}
+
+func costRow(name string, costs []idleCost, seconds float64) []string {
+	cell := func(digits int, of func(idleCost) float64) string {
+		central := map[bool][]float64{}
+		for _, c := range costs {
+			central[c.Central] = append(central[c.Central], of(c))
+		}
+		return fmt.Sprintf("%.*f / %.*f", digits, report.Median(central[true]), digits, report.Median(central[false]))
+	}
+	return []string{
+		name,
+		cell(1, func(c idleCost) float64 { return 100 * c.CPU / seconds }),
+		cell(0, func(c idleCost) float64 { return c.Memory / 1e6 }),
+		cell(0, func(c idleCost) float64 { return c.Connections }),
+		cell(1, func(c idleCost) float64 { return c.Bytes / 1e3 / seconds }),
+		cell(0, func(c idleCost) float64 { return c.Messages / seconds }),
+	}
+}
+
+func (s *scaling) ofAgents(ctx context.Context, n int) (costs []idleCost, err error) {
+	cfg := cluster.Config{Binary: s.Binary, Nodes: n, Engines: slices.Repeat([]string{"builtin"}, n)}
+	err = onCluster(ctx, cfg, func(c *cluster.Cluster) error {
+		if err := cluster.Sleep(ctx, s.settle); err != nil {
+			return err
+		}
+		central, err := c.Leader(ctx)
+		if err != nil {
+			return err
+		}
+		end, seen := time.Now().Add(s.time), map[string]string{}
+		before, err := usedSoFar(ctx, c, seen)
+		for err == nil && time.Now().Before(end) { // polling also catches most connections that close before the end
+			if err = cluster.Sleep(ctx, min(2*time.Second, time.Until(end))); err == nil {
+				costs, err = usedSoFar(ctx, c, seen)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		for i := range costs {
+			now, was := &costs[i], before[i]
+			now.Central, now.CPU, now.Bytes, now.Messages = i == central, now.CPU-was.CPU, now.Bytes-was.Bytes, now.Messages-was.Messages
+		}
+		if now, err := c.Leader(ctx); err != nil || now != central {
+			return errors.Join(errors.New("another node became the leader meanwhile"), err)
+		}
+		return nil
+	})
+	return costs, err
+}
+
+// usedSoFar returns each agent's totals according to the kernel. seen keeps the last line that ss printed for each socket.
+func usedSoFar(ctx context.Context, c *cluster.Cluster, seen map[string]string) ([]idleCost, error) {
+	costs, byPID := make([]idleCost, len(c.Agents)), map[float64]*idleCost{}
+	var ports []string
+	for i, a := range c.Agents {
+		cpu, err := cluster.CPUTime(ctx, a.PID())
+		resident, lost := memory(a.PID(), "VmRSS")
+		if err := errors.Join(err, lost); err != nil {
+			return nil, fmt.Errorf("%s: %w", a.Name, err)
+		}
+		costs[i], byPID[float64(a.PID())] = idleCost{CPU: cpu.Seconds(), Memory: resident}, &costs[i]
+		ports = append(ports, "src "+a.Addr, "dst "+a.Addr)
+	}
+	text, err := exec.CommandContext(ctx, "ss", "-tinpHO", "state", "established", strings.Join(ports, " or ")).Output()
+	if err != nil {
+		return nil, fmt.Errorf("list the connections with ss, from iproute2: %w", err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if cost, f := byPID[numberAfter(line, "pid=")], strings.Fields(line); cost != nil && len(f) > 3 {
+			cost.Connections++
+			seen[f[2]+" "+f[3]] = line
+		}
+	}
+	for _, line := range seen {
+		cost := byPID[numberAfter(line, "pid=")]
+		cost.Bytes += numberAfter(line, " bytes_sent:")
+		cost.Messages += numberAfter(line, " data_segs_out:")
+	}
+	return costs, nil
+}
+
+// numberAfter returns 0 if the label is missing, because ss omits counters that are zero.
+func numberAfter(line, label string) (n float64) {
+	_, rest, _ := strings.Cut(line, label)
+	_, _ = fmt.Sscan(rest, &n)
+	return n
+}
+
+// inFakeTime runs a test, because only tests have fake time. The nodes share one process, so a profile attributes its CPU time.
+func (s *scaling) inFakeTime(ctx context.Context, n int) (costs []idleCost, err error) {
+	err = inDirectory(func(dir string) error {
+		test := exec.CommandContext(ctx, "go", "test", "./agent/clustertest", "-v", "-count=1", "-timeout=0", "-run=^TestIdleCost$",
+			fmt.Sprint("-idle.nodes=", n), fmt.Sprint("-idle.settle=", s.settle), fmt.Sprint("-idle.time=", s.time), "-idle.out="+dir)
+		test.Stdout, test.Stderr, test.Env = s.Progress, s.Progress, append(os.Environ(), "TMPDIR="+dir, "CGO_ENABLED=0")
+		if err := test.Run(); err != nil {
+			return fmt.Errorf("simulate %d nodes: %w", n, err)
+		}
+		text, err := os.ReadFile(filepath.Join(dir, "costs.json"))
+		if err = errors.Join(err, json.Unmarshal(text, &costs)); err != nil {
+			return err
+		}
+		tags, err := exec.CommandContext(ctx, "go", "tool", "pprof", "-tags", "-unit=ms", filepath.Join(dir, "cpu.prof")).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("read the profile: %w: %s", err, tags)
+		}
+		return attributeCPU(costs, string(tags))
+	})
+	return costs, err
+}
+
+// attributeCPU takes costs with equal shares of the process's CPU time, and gives each node what pprof -tags lists for it. The
+// rest, such as garbage collection, stays shared.
+func attributeCPU(costs []idleCost, tags string) error {
+	own, total := map[string]float64{}, 0.0
+	for _, m := range regexp.MustCompile(`([\d.]+)ms \(.*\): (n\d+)`).FindAllStringSubmatch(tags, -1) {
+		ms, _ := strconv.ParseFloat(m[1], 64) // the pattern has checked it
+		own[m[2]], total = ms/1e3, total+ms/1e3
+	}
+	if total == 0 {
+		return fmt.Errorf("the profile has no samples of any node; raise --time: %s", tags)
+	}
+	for i := range costs {
+		costs[i].CPU += own[costs[i].Name] - total/float64(len(costs))
+	}
+	return nil
+}

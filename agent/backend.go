@@ -78,7 +78,7 @@ func (b *backend) Raft() admin.RaftStatus {
 	return admin.RaftStatus{
 		State: st.State, Leader: st.Leader, Term: st.Term, LastIndex: st.LastIndex, CommitIndex: st.CommitIndex,
 		AppliedIndex: st.AppliedIndex, Voters: st.Voters, Nonvoters: st.Nonvoters, Quorum: st.Quorum(),
-		LastContact: st.LastContact,
+		LastContact: st.LastContact, Slow: st.Slow,
 	}
 }
 

@@ -143,7 +143,7 @@ func quorum(f Facts) []api.Line {
 	case !r.Quorum, r.Central == "":
 		return one(ok(check, "%s, but there is no central node", servers).As(api.VerdictFailed,
 			"wait for an election; if no central node is elected, check the clocks, ports and disks of the voters"))
-	case r.LastContact < 0 || r.LastContact > contactWarning:
+	case r.LastContact < 0 || r.LastContact > max(contactWarning, r.Patience):
 		last := "has never contacted this node"
 		if r.LastContact >= 0 {
 			last = "last contacted this node " + durationText(r.LastContact) + " ago"

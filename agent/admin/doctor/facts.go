@@ -154,6 +154,7 @@ type Raft struct {
 	Voters      []string      // names
 	Unreachable []string      // names of the unreachable voters
 	LastContact time.Duration // time since the last contact with the leader; negative if there was none
+	Patience    time.Duration // at the slow pace, how long this node waits for a silent leader; otherwise zero
 	Differing   []string      // names of the nodes whose state differs from this node's
 }
 

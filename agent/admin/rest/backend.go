@@ -87,6 +87,7 @@ type RaftStatus struct {
 	// LastContact is the time since this node last knew that it was up to date. It is zero on the leader, and negative if the node
 	// has never been up to date.
 	LastContact time.Duration
+	Slow        bool // see consensus.Status
 }
 
 // SessionStaysError explains why a session was not moved. None of its connections were closed.

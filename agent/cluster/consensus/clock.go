@@ -153,9 +153,12 @@ func (l *clockCache) get(now time.Time, measure func() map[peer.ID]time.Duration
 // otherClocks returns how far the clocks of the other live voters are ahead of ours.
 func (s *Store) otherClocks() map[peer.ID]time.Duration {
 	out := map[peer.ID]time.Duration{}
-	now := s.cfg.Now()
+	now, fresh := s.cfg.Now(), clockFresh
+	if s.pace.patient.Load() {
+		fresh += SlowBeat
+	}
 	for _, id := range s.voters() {
-		if b, ok := s.pulse.Latest(id); ok && id != s.cfg.Self && now.Sub(b.Received).Abs() < clockFresh {
+		if b, ok := s.pulse.Latest(id); ok && id != s.cfg.Self && now.Sub(b.Received).Abs() < fresh {
 			out[id] = aheadNow(b, now)
 		}
 	}

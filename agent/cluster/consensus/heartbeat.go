@@ -62,15 +62,17 @@ func (s *Store) untilRepeat() time.Duration {
 // awaitHeartbeat delays a heartbeat until it is due. It returns false if the term ends first, because sending the heartbeat would
 // then postpone the next election.
 func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
-	h := s.heartbeats
-	if t, left := s.term.now(), time.Until(h.due(id)); t.ctx != nil && left > 0 && (!waitFor(s.life, t.ctx.Done(), left) || t.ctx.Err() != nil) {
+	h, t := s.heartbeats, s.term.now()
+	if f := s.pace.follower(id); f != nil && t.ctx != nil {
+		if pause(f.ctx, slowInterval()-time.Since(h.lastResponse(id))); t.ctx.Err() != nil || s.life.Err() != nil {
+			return false
+		}
+	}
+	if left := time.Until(h.due(id)); t.ctx != nil && left > 0 && (!waitFor(s.life, t.ctx.Done(), left) || t.ctx.Err() != nil) {
 		return false
 	}
 	if beat := int64(time.Since(h.origin) / h.every); h.beat.Swap(beat) != beat {
-		select {
-		case h.beating <- struct{}{}:
-		default:
-		}
+		signal(h.beating)
 	}
 	return true
 }
@@ -201,7 +203,7 @@ func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
 		known = nil
 	}
 	w.term, w.since = st.Term, make(map[peer.ID]time.Time, len(known))
-	limit := max(unreachableAfter, 2*s.cfg.Election)
+	paces := s.pulse.Paces()
 	var out []peer.ID
 	for _, id := range needed {
 		since, ok := known[id]
@@ -209,6 +211,10 @@ func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
 			since = now
 		}
 		w.since[id] = since
+		limit := max(unreachableAfter, 2*s.cfg.Election)
+		if st.IsLeader && paces[id].Ours {
+			limit += SlowBeat
+		}
 		silent := st.IsLeader && now.Sub(since) >= limit && now.Sub(s.heartbeats.lastResponse(raft.ServerID(id))) >= limit
 		if id != s.cfg.Self && (silent || !st.IsLeader && dials(id).persistent(since, now, limit)) {
 			out = append(out, id)

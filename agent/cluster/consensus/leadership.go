@@ -192,7 +192,7 @@ func (s *Store) watchLeader() {
 		select {
 		case <-seen:
 			s.leaderChanged.wake()
-			s.pulse.PeersChanged()
+			s.membersChanged()
 		case <-s.stop:
 			return
 		}

@@ -41,6 +41,9 @@ func (s *Store) AddVoter(ctx context.Context, id peer.ID) error {
 	if s.isRemoved(id) {
 		return fmt.Errorf("add voter: node %s is leaving the cluster", id)
 	}
+	if err := s.awaitFastPace(ctx, id); err != nil {
+		return fmt.Errorf("add voter: %w", err)
+	}
 	return s.changeConfiguration(ctx, "add voter", func(t time.Duration) raft.IndexFuture {
 		return s.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(id), 0, t)
 	})

@@ -30,8 +30,8 @@ func (s *Store) newPulse() *pulse.Hub {
 		Self: s.cfg.Self, Boot: s.cfg.Pulse.Boot, Listener: s.cfg.Pulse.Listener, Remote: s.cfg.Pulse.Remote, Dial: s.cfg.Pulse.Dial,
 		Peers: s.otherMembers, Needed: s.pulseNeeded, State: s.pulseState, Now: s.cfg.Now,
 		Read: s.confirmHere, Crashed: s.crashStated, Stand: s.standOnRequest, Up: s.connected, Down: s.disconnected,
-		Restarted: s.crash.Restarted,
-		Log:       logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
+		Restarted: s.crash.Restarted, Paced: s.pace.review, Behind: s.PushCommit,
+		Log: logs.For(s.cfg.Log, "pulse"), Registerer: s.cfg.Registerer,
 	})
 }
 
@@ -42,7 +42,7 @@ func (s *Store) keepPulse() {
 		for {
 			select {
 			case <-cadence.Next(membersEvery):
-				s.pulse.PeersChanged()
+				s.membersChanged()
 			case <-s.stop:
 				return
 			}
@@ -51,6 +51,12 @@ func (s *Store) keepPulse() {
 	if err := s.pulse.Run(s.life); err != nil {
 		s.cfg.Fatal(err)
 	}
+}
+
+// membersChanged is called when the members, their votes or the leader may have changed.
+func (s *Store) membersChanged() {
+	s.pulse.PeersChanged()
+	s.pace.review()
 }
 
 // otherMembers returns all members of Raft's configuration except this node.
@@ -155,11 +161,14 @@ func (s *Store) connected(id peer.ID) {
 // disconnected is called when the pulse connection to a node ends.
 func (s *Store) disconnected(id peer.ID) {
 	s.lost.Store(id, true)
+	s.pace.review()
 	s.crash.Disconnected(id)
 }
 
-// Progress queries a node for the index of its last log entry.
+// Progress queries a node for the index of its last log entry. It also returns the node to the fast pace for a while, because under
+// many writes a slow node would never seem to have caught up.
 func (s *Store) Progress(ctx context.Context, id peer.ID) (uint64, error) {
+	s.pace.quicken(id)
 	at, err := s.pulse.Ask(ctx, id)
 	return at.LastIndex, err
 }

@@ -63,6 +63,7 @@ func isUrgent(cmd fsm.Command) bool {
 	switch c := cmd.(type) {
 	case *fsm.RevokeToken, *fsm.SignOut, *fsm.RevokeJoinToken, *fsm.ApplyLicense,
 		*fsm.SignOutUser, *fsm.EndPass, *fsm.LogOut, *fsm.CreateUserToken, *fsm.RevokeUserToken, *fsm.PutProvider, *fsm.UnsetSetting, *fsm.ImportSettings,
+		*fsm.PutGrant, *fsm.RemoveGrant, *fsm.PutUser, *fsm.RemoveUser, *fsm.RemoveProvider, *fsm.CommitTransaction,
 		*fsm.StageFiles, *fsm.PublishFiles, *fsm.PublishFound, *fsm.PublishRun:
 		return true
 	case *fsm.SetSetting:
@@ -81,7 +82,7 @@ func (s *Store) pushCommitToAll() {
 
 // PushCommit sends this leader's commit index to a follower. It does not block.
 func (s *Store) PushCommit(id peer.ID) {
-	if id == s.cfg.Self || !s.commitPushes.beginPush(id) {
+	if id == s.cfg.Self || s.hurry(id) || !s.commitPushes.beginPush(id) {
 		return
 	}
 	sent := s.spawn(func() {

@@ -106,6 +106,7 @@ type Store struct {
 	pulse        *pulse.Hub
 	lost         sync.Map // set of peer.IDs whose pulse connection has ended
 	heartbeats   *heartbeats
+	pace         pace
 	watched      watchedMembers
 	crash        *crash.Detector
 	agreement    agreement
@@ -137,6 +138,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.life, s.end = context.WithCancel(context.Background())
 	s.crash = crash.New(crash.Config{Self: cfg.Self, Node: crashNode{s}, Election: cfg.Election, Context: s.life, Go: s.spawn, Log: s.log})
+	s.pace.changed = make(chan struct{}, 1)
 	s.pulse = s.newPulse()
 	notify := make(chan bool, 16)
 	if err := s.openRaft(notify); err != nil {
@@ -153,6 +155,7 @@ func Open(cfg Config) (*Store, error) {
 	})
 	s.wg.Go(s.compact)
 	s.wg.Go(s.keepPulse)
+	s.wg.Go(s.keepPace)
 	s.wg.Go(s.compareStates)
 	if cfg.Cache != "" {
 		s.wg.Go(s.keepCache)
@@ -169,6 +172,7 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(s.cfg.Self)
 	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = s.cfg.Election, s.cfg.Election, s.cfg.Election
+	rc.MaxAppendEntries = maxAppend
 	rc.NotifyCh = notify
 	rc.NoLegacyTelemetry = true
 	rc.Logger = hl
@@ -198,7 +202,7 @@ func (s *Store) openRaft(notify chan<- bool) error {
 		return fmt.Errorf("open raft: %w", err)
 	}
 	s.overlay = &logOverlay{LogStore: cache}
-	r, err := raft.NewRaft(rc, stateMachine{fsm.Raft{FSM: s.cfg.FSM}, s.pulse.PeersChanged, s.followTime, &s.applied}, s.overlay, disk.NewVoteStore(term), s.snapshots, s.trans)
+	r, err := raft.NewRaft(rc, stateMachine{fsm.Raft{FSM: s.cfg.FSM}, s.membersChanged, s.followTime, &s.applied}, s.overlay, disk.NewVoteStore(term), s.snapshots, s.trans)
 	if err != nil {
 		s.end()
 		return errors.Join(fmt.Errorf("open raft: %w", err), s.trans.Close())
@@ -264,6 +268,7 @@ type Status struct {
 	Voters       []peer.ID
 	Nonvoters    []peer.ID
 	LastContact  time.Duration // time since the last contact with a leader; -1 if there was none
+	Slow         bool          // this node is a non-voter in a large cluster, so a LastContact of up to SlowBeat is normal
 }
 
 // LogEnd returns the index and term of this node's newest log entry, whether or not it is committed.
@@ -296,6 +301,7 @@ func (s *Store) Status() Status {
 			st.Nonvoters = append(st.Nonvoters, peer.ID(srv.ID))
 		}
 	}
+	st.Slow = !slices.Contains(st.Voters, s.cfg.Self) && Large(s.cfg.FSM.View(), len(st.Voters)+len(st.Nonvoters))
 	return st
 }
 

@@ -35,9 +35,9 @@ func (s *Store) acceptsSender(from peer.ID) bool {
 	return false
 }
 
-// hasLeader reports whether this node is the leader or has had contact with one within an election timeout.
+// hasLeader reports whether this node is the leader or has had contact with one within leaderTimeout.
 func (s *Store) hasLeader() bool {
-	return s.raft.State() == raft.Leader || s.Leader() != "" && time.Since(s.raft.LastContact()) < s.cfg.Election
+	return s.raft.State() == raft.Leader || s.Leader() != "" && time.Since(s.raft.LastContact()) < s.leaderTimeout()
 }
 
 // senderFilter ends a connection when data arrives from a node that is not accepted.

@@ -37,8 +37,10 @@ type localNode interface {
 	awaitReachable(raft.ServerID)
 	// awaitHeartbeat blocks until the next heartbeat is due. It returns false if the heartbeat must not be sent.
 	awaitHeartbeat(raft.ServerID) bool
-	// untilRepeat returns how long a redundant request may be delayed.
-	untilRepeat() time.Duration
+	// awaitTurn blocks until a request other than a heartbeat is due.
+	awaitTurn(raft.ServerID, *raft.AppendEntriesRequest)
+	// restAfter is called when a follower has accepted such a request, and blocks until Raft should prepare the next one.
+	restAfter(raft.ServerID, *raft.AppendEntriesRequest)
 	// heartbeatAnswered is called when a follower has responded to a heartbeat.
 	heartbeatAnswered(raft.ServerID)
 	// diskHangs reports whether this node's disk hangs.
@@ -206,7 +208,15 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 		return withFreshConn(func() error { return t.heartbeat(id, to, req, resp) })
 	}
 	t.local.awaitReachable(id)
-	t.repeats.await(id, req, t.local.untilRepeat)
+	t.local.awaitTurn(id, req)
+	err := t.send(id, to, req, resp)
+	if err == nil && resp.Success {
+		t.local.restAfter(id, req)
+	}
+	return err
+}
+
+func (t *transport) send(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := t.NetworkTransport.AppendEntries(id, to, req, resp)
 	t.repeats.answered(id, req, err == nil && resp.Success)
 	if n := len(req.Entries); n > 0 && err == nil {

@@ -119,6 +119,14 @@ func (b *broadcast) wake() {
 	}
 }
 
+// signal sends to a channel of capacity 1, unless a signal is pending.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
 // waitFor blocks until changed is closed, d has elapsed or ctx ends. It returns false if ctx has ended.
 func waitFor(ctx context.Context, changed <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)

@@ -236,6 +236,9 @@ func resolveNames(ctx context.Context, nw transport.Network, cfg config.Config) 
 func (e *Examiner) raftFacts(v fsm.View) *doctor.Raft {
 	st := e.Store.Status()
 	out := &doctor.Raft{State: st.State, Quorum: st.Quorum(), LastContact: st.LastContact, Voter: slices.Contains(st.Voters, e.Node.Self)}
+	if st.Slow {
+		out.Patience = consensus.SlowTimeout
+	}
 	if st.Leader != "" {
 		out.Central = nameOf(v, st.Leader)
 	}

@@ -15,7 +15,7 @@
 // to be reachable (AwaitUp), and crash detection counts statements (Config.Crashed).
 //
 // The node with the lower ID dials. A node counts as reachable from its first frame. A connection that is silent for 3.5 seconds is
-// closed and redialed, after a delay that grows from 100 ms to one second.
+// closed and redialed, after a delay that grows from 100 ms to one second. SetSlow lengthens the intervals of a connection.
 //
 // Delivery is not guaranteed. If a node does not read, 256 frames (24 KiB) are queued in addition to TCP's buffers; further frames
 // are dropped, and the sender is notified immediately. The connection stays open, because thousands of queries per second can fill

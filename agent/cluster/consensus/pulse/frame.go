@@ -14,7 +14,8 @@ import (
 //	offset  size
 //	     0     1  version, 1
 //	     1     1  kind
-//	     2     2  zero
+//	     2     1  flags          1: slow
+//	     3     1  zero
 //	     4     8  term           of the sender
 //	    12     8  last log term
 //	    20     8  last log index
@@ -32,6 +33,7 @@ const (
 	frameSize    = 96
 	frameVersion = 1
 	idSize       = 16
+	flagSlow     = 1
 )
 
 type kind byte
@@ -63,6 +65,7 @@ type Whole struct{ Revision, Sum uint64 }
 
 type frame struct {
 	kind kind
+	slow bool
 	State
 	boot     uint64
 	clock    int64
@@ -73,7 +76,11 @@ type frame struct {
 }
 
 func (f *frame) append(b []byte) []byte {
-	b = append(b, frameVersion, byte(f.kind), 0, 0)
+	var flags byte
+	if f.slow {
+		flags = flagSlow
+	}
+	b = append(b, frameVersion, byte(f.kind), flags, 0)
 	first, second := f.argTerm, f.argIndex
 	if f.kind == kindBeat {
 		first, second = f.Whole.Sum, f.Whole.Revision
@@ -102,7 +109,7 @@ func (f *frame) parse(b []byte) error {
 	}
 	u := func(off int) uint64 { return binary.BigEndian.Uint64(b[off:]) }
 	*f = frame{
-		kind:  kind(b[1]),
+		kind: kind(b[1]), slow: b[2]&flagSlow != 0,
 		State: State{Term: u(4), LastTerm: u(12), LastIndex: u(20), Revision: u(28), Chain: binary.BigEndian.Uint32(b[92:])},
 		boot:  u(36), clock: int64(u(44)), nonce: u(52), argTerm: u(60), argIndex: u(68),
 	}

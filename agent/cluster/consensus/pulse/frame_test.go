@@ -126,8 +126,8 @@ func FuzzFrame(f *testing.F) {
 		if fr.parse(b) != nil {
 			return
 		}
-		want := bytes.Clone(b) // without the reserved bytes, which parse ignores
-		clear(want[2:4])
+		want := bytes.Clone(b) // without the reserved bits, which parse ignores
+		want[2], want[3] = want[2]&flagSlow, 0
 		if got := fr.append(nil); !bytes.Equal(got, want) {
 			t.Errorf("read  %x\nwrote %x", want, got)
 		}

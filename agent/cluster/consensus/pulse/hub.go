@@ -52,6 +52,10 @@ type Config struct {
 	// Read confirms a linearizable read on the leader and returns the revision that the read must reflect. It may block until ctx
 	// ends. If it is nil, all reads are refused.
 	Read func(ctx context.Context) (revision uint64, err error)
+	// Behind is called when a node lacks the revision that Read has returned for it.
+	Behind func(peer.ID)
+	// Paced is called when a connection opens, or its other end changes its slow flag.
+	Paced func()
 	// Crashed is called when the node from reports that the leader of term refuses its connections.
 	Crashed func(from, leader peer.ID, term uint64, at State)
 	// Stand is called when the node from asks this node to start an election.
@@ -162,15 +166,15 @@ func (h *Hub) dialAll(ctx context.Context, wg *sync.WaitGroup) {
 	stops := map[peer.ID]context.CancelFunc{}
 	done := make(chan peer.ID) // receives a node's ID when its goroutine ends
 	for {
-		peers := h.cfg.Peers()
+		peers := setOf(h.cfg.Peers())
 		for id, stop := range stops {
-			if !slices.Contains(peers, id) {
+			if !peers[id] {
 				stop()
 			}
 		}
 		h.forgetOthers(peers)
 		for _, id := range h.cfg.Needed() {
-			if id <= h.cfg.Self || stops[id] != nil || !slices.Contains(peers, id) {
+			if id <= h.cfg.Self || stops[id] != nil || !peers[id] {
 				continue
 			}
 			kctx, stop := context.WithCancel(ctx)
@@ -197,22 +201,30 @@ func (h *Hub) dialAll(ctx context.Context, wg *sync.WaitGroup) {
 	}
 }
 
+func setOf(ids []peer.ID) map[peer.ID]bool {
+	set := make(map[peer.ID]bool, len(ids))
+	for _, id := range ids {
+		set[id] = true
+	}
+	return set
+}
+
 // forgetOthers drops the state, connections and waiters of nodes that are no longer peers.
-func (h *Hub) forgetOthers(peers []peer.ID) {
+func (h *Hub) forgetOthers(peers map[peer.ID]bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id := range h.beats {
-		if !slices.Contains(peers, id) {
+		if !peers[id] {
 			delete(h.beats, id)
 		}
 	}
 	for id, l := range h.links {
-		if !slices.Contains(peers, id) {
+		if !peers[id] {
 			l.hangUp()
 		}
 	}
 	for id, list := range h.up {
-		if !slices.Contains(peers, id) {
+		if !peers[id] {
 			delete(h.up, id)
 			for _, ch := range list {
 				close(ch)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/cadence"
@@ -24,6 +25,8 @@ type link struct {
 	// hang.
 	hangUp      context.CancelFunc
 	established bool // the link is or was in Hub.links; used only by its reading goroutine
+
+	ours, theirs atomic.Bool // see Pace
 }
 
 // send queues a frame without blocking. If the outbox is full, it drops the frame and returns false. Only the write deadline
@@ -114,17 +117,23 @@ func (h *Hub) drop(l *link) {
 	}
 }
 
-// write sends a beat every second and queued frames immediately. Frames that are queued together are sent in one write.
+// write sends beats at the link's pace and queued frames immediately. Frames that are queued together are sent in one write.
 func (h *Hub) write(ctx context.Context, l *link) {
 	defer l.hangUp()
-	beat := cadence.Next(beatEvery)
+	every, beat := beatEvery, cadence.Next(beatEvery)
 	var buf []byte
 	next := h.frame(kindBeat)
 	for {
+		slow := l.ours.Load()
+		if now, _ := timing(slow); now != every {
+			every, beat = now, cadence.Next(now)
+		}
+		next.slow = slow
 		buf = next.append(buf[:0])
 		n := 1 + len(l.outbox) // receiving these cannot block, because only this goroutine reads the outbox
 		for range n - 1 {
 			next = <-l.outbox
+			next.slow = slow
 			buf = next.append(buf)
 		}
 		if l.conn.SetWriteDeadline(time.Now().Add(writeTimeout)) != nil {
@@ -137,7 +146,7 @@ func (h *Hub) write(ctx context.Context, l *link) {
 		select {
 		case next = <-l.outbox:
 		case <-beat:
-			next, beat = h.frame(kindBeat), cadence.Next(beatEvery)
+			next, beat = h.frame(kindBeat), cadence.Next(every)
 		case <-ctx.Done():
 			return
 		}
@@ -151,7 +160,8 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 	var f frame
 	for ctx.Err() == nil {
 		if in.Buffered() < frameSize {
-			if err := l.conn.SetReadDeadline(time.Now().Add(silence)); err != nil {
+			_, lost := timing(f.slow)
+			if err := l.conn.SetReadDeadline(time.Now().Add(lost)); err != nil {
 				return err
 			}
 		}
@@ -163,6 +173,7 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 			return err
 		}
 		h.metrics.received.Inc()
+		paced := l.theirs.Swap(f.slow) != f.slow || !l.established
 		if !l.established {
 			if err := h.admit(ctx, l); err != nil {
 				return err
@@ -171,6 +182,9 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 			if !slices.Contains(h.cfg.Peers(), l.peer) {
 				return errNotMember
 			}
+		}
+		if paced && h.cfg.Paced != nil {
+			h.cfg.Paced()
 		}
 		h.record(ctx, l, &f)
 		h.handle(ctx, wg, l, &f)
@@ -208,7 +222,7 @@ func (h *Hub) handle(ctx context.Context, wg *sync.WaitGroup, l *link, f *frame)
 	case kindAnswer, kindRevision, kindRefused:
 		h.answered(l, f)
 	case kindRead:
-		h.confirm(ctx, wg, l, f.nonce)
+		h.confirm(ctx, wg, l, f.nonce, f.Revision)
 	case kindCrashed:
 		if h.cfg.Crashed != nil {
 			h.cfg.Crashed(l.peer, f.argNode, f.argTerm, f.State)
@@ -220,8 +234,8 @@ func (h *Hub) handle(ctx context.Context, wg *sync.WaitGroup, l *link, f *frame)
 	}
 }
 
-// confirm responds to another node's read request.
-func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce uint64) {
+// confirm responds to the read request of a node whose state is at the revision has.
+func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce, has uint64) {
 	refuse := func() {
 		f := h.frame(kindRefused)
 		f.nonce = nonce
@@ -245,6 +259,9 @@ func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce ui
 		if err != nil {
 			refuse()
 			return
+		}
+		if has < rev && h.cfg.Behind != nil {
+			h.cfg.Behind(l.peer)
 		}
 		f := h.frame(kindRevision)
 		f.nonce, f.argIndex = nonce, rev

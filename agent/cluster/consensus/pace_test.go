@@ -1,0 +1,211 @@
+package consensus
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// tenNodes is a group in which l is the leader and last is a non-voter.
+type tenNodes struct {
+	*group
+	l, last *member
+}
+
+func withTenNodes(t *testing.T, voters int, level uint32, test func(*testing.T, tenNodes)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, l := settled(t, largeFrom)
+		defer g.stopAll()
+		defer g.net.HealAll()
+		c := tenNodes{g, l, g.nodes[id(largeFrom)]}
+		for _, i := range c.ids[voters:] {
+			must(t, l.store.Demote(t.Context(), i))
+		}
+		l.store.pace.quickened.Clear()
+		c.apply(&fsm.ReportNode{ID: l.id, Boot: 1, FeatureLevel: largeLevel})
+		c.apply(&fsm.RaiseFeatureLevel{To: level})
+		time.Sleep(4 * time.Second) // the last heartbeat at the slow pace is now older than an election timeout
+		test(t, c)
+	})
+}
+
+func (c tenNodes) apply(cmd fsm.Command) {
+	c.t.Helper()
+	_, err := c.l.store.Apply(c.t.Context(), fsm.Proposal{Command: cmd})
+	must(c.t, err)
+}
+
+// messages returns how many the leader sends to m during f.
+func (c tenNodes) messages(m *member, f func()) int64 {
+	var n atomic.Int64
+	c.net.SetLate(c.hosts[c.l.id], c.hosts[m.id], func() time.Duration { n.Add(1); return 0 })
+	f()
+	return n.Load()
+}
+
+func (c tenNodes) wantSlow(m *member, want bool) {
+	c.t.Helper()
+	time.Sleep(3 * time.Second)
+	if n := c.messages(m, func() { time.Sleep(2 * SlowBeat) }); (n <= 9) != want || m.store.Status().Slow != want {
+		c.t.Errorf("%d messages in ten seconds and %+v; want the slow pace: %t", n, m.store.Status(), want)
+	}
+}
+
+// keepsLeader fails if m loses its leader during f, however briefly.
+func (c tenNodes) keepsLeader(m *member, f func()) {
+	c.t.Helper()
+	changed := m.store.leaderChanged.listen()
+	f()
+	select {
+	case <-changed:
+		c.t.Errorf("%s lost its leader", m.id)
+	default:
+	}
+}
+
+func (c tenNodes) isCurrent() bool { return c.last.fsm.View().Revision() == c.l.fsm.View().Revision() }
+
+// busy makes two writes, of which the second has to wait for slowEntries.
+func (c tenNodes) busy() {
+	c.t.Helper()
+	for range 2 {
+		c.apply(put("busy").Command)
+		time.Sleep(20 * time.Millisecond)
+	}
+	if c.isCurrent() {
+		c.t.Fatal("an ordinary write was not delayed")
+	}
+}
+
+func TestPaceFollowsLevelAndSize(t *testing.T) {
+	withTenNodes(t, 3, largeLevel-1, func(t *testing.T, c tenNodes) {
+		c.keepsLeader(c.last, func() {
+			c.wantSlow(c.last, false)
+			c.apply(&fsm.RaiseFeatureLevel{To: largeLevel})
+			c.wantSlow(c.last, true)
+			c.wantSlow(c.nodes[id(2)], false)
+			must(t, c.l.store.Remove(t.Context(), id(9)))
+			c.wantSlow(c.last, false)
+			must(t, c.l.store.AddNonvoter(t.Context(), id(9)))
+			c.wantSlow(c.last, true)
+		})
+	})
+}
+
+func TestWritesAndReadsAtTheSlowPace(t *testing.T) {
+	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+		for name, urgent := range map[string]func(){
+			"a revocation":      func() { c.apply(&fsm.RevokeJoinToken{ID: "jjjj"}) },
+			"a forwarded write": func() { c.l.store.PushCommit(c.last.id) },
+			"a read":            func() { _, err := c.last.store.Read(t.Context()); must(t, err) },
+		} {
+			c.busy()
+			began := time.Now()
+			urgent()
+			if c.within(time.Second, name, c.isCurrent); time.Since(began) > 20*time.Millisecond {
+				t.Errorf("%s took %v", name, time.Since(began))
+			}
+		}
+		write := func(n int, rest time.Duration) {
+			for i := range n {
+				c.apply(put(fmt.Sprint(i)).Command)
+				time.Sleep(rest)
+			}
+			c.within(slowEntries+120*time.Millisecond, "the last write arrives", c.isCurrent)
+		}
+		if n := c.messages(c.last, func() { write(40, 50*time.Millisecond) }); n > 9 {
+			t.Errorf("40 writes in two seconds took %d messages", n)
+		}
+		write(3*maxAppend, 0)
+	})
+}
+
+// With one voter, the leader's lease depends on the promoted node at once.
+func TestPromotionEndsTheSlowPaceFirst(t *testing.T) {
+	withTenNodes(t, 1, largeLevel, func(t *testing.T, c tenNodes) {
+		c.keepsLeader(c.last, func() {
+			must(t, c.l.store.AddVoter(t.Context(), c.last.id))
+			if timeout := c.last.store.raft.ReloadableConfig().HeartbeatTimeout; timeout != DefaultElection {
+				t.Errorf("the new voter waits %v for its leader", timeout)
+			}
+			c.wantSlow(c.last, false)
+		})
+		c.net.Isolate(c.hosts[id(9)])
+		if err := c.l.store.AddVoter(t.Context(), id(9)); err == nil || slices.Contains(c.l.store.voters(), id(9)) {
+			t.Errorf("a node that has not left the slow pace was promoted: %v", err)
+		}
+	})
+}
+
+func TestNewLeaderContactsSlowNodes(t *testing.T) {
+	for name, replace := range map[string]func(tenNodes){
+		"crash":    func(c tenNodes) { c.crash(c.l.id) },
+		"silence":  func(c tenNodes) { c.net.Isolate(c.hosts[c.l.id]) },
+		"handover": func(c tenNodes) { must(c.t, c.l.store.Handover(c.t.Context(), id(2))) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTenNodes(t, 3, largeLevel, func(_ *testing.T, c tenNodes) {
+				replace(c)
+				c.l = c.leader(c.l.id)
+				c.within(100*time.Millisecond, "all non-voters follow", func() bool {
+					return !slices.ContainsFunc(c.ids[3:], func(i peer.ID) bool { return c.nodes[i].store.Leader() != c.l.id })
+				})
+				synctest.Wait()
+				c.keepsLeader(c.last, func() { c.wantSlow(c.last, true) })
+			})
+		})
+	}
+}
+
+func TestSlowNodeLosesItsLeader(t *testing.T) {
+	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+		last, host := c.last.id, c.hosts[c.last.id]
+		for _, fault := range []struct {
+			name       string
+			noticed    time.Duration
+			begin, end func()
+		}{
+			{"partition", SlowTimeout, func() { c.net.Isolate(host) }, c.net.HealAll},
+			{"only Raft is cut", SlowTimeout + membersEvery, func() { c.muteRaft(last) }, func() { c.unmute(last) }},
+			{"restart", 0, func() { c.crash(last); c.nodes[last].noRaft.Store(true); c.start(last) }, func() { c.unmute(last) }},
+			{"no quorum", time.Second, func() { c.crash(id(2)); c.crash(id(3)) }, func() { c.start(id(2)) }},
+		} {
+			fault.begin()
+			c.within(fault.noticed, fault.name+" is noticed", func() bool { return !c.last.store.Status().Quorum() })
+			if st := c.last.store.raft.State(); st != raft.Follower {
+				t.Errorf("%s: the non-voter is a %s", fault.name, st)
+			}
+			fault.end()
+			c.l = c.leader("")
+			c.within(2*time.Second, "recovery from "+fault.name, func() bool { return c.last.store.Status().Quorum() })
+			time.Sleep(rpcTimeout) // Raft's backoff
+			c.wantSlow(c.last, true)
+		}
+	})
+}
+
+func TestSlowNodesAreNotUnreachable(t *testing.T) {
+	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+		for range 100 {
+			time.Sleep(110 * time.Millisecond)
+			if ids := c.l.store.Unreachable(nil); len(ids) > 0 || !c.last.store.hasLeader() {
+				t.Fatalf("unreachable: %v; the non-voter has a leader: %t", ids, c.last.store.hasLeader())
+			}
+		}
+		c.net.Isolate(c.hosts[c.last.id])
+		time.Sleep(SlowBeat + unreachableAfter)
+		if ids := c.l.store.Unreachable(nil); !slices.Equal(ids, []peer.ID{c.last.id}) {
+			t.Errorf("unreachable: %v, want %s", ids, c.last.id)
+		}
+	})
+}

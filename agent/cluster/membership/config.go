@@ -16,7 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// Config holds the parameters of Open. Contacts, Now and Registerer may be nil.
+// Config holds the parameters of Open. Contacts, Large, Now and Registerer may be nil.
 type Config struct {
 	Self    peer.ID
 	Boot    uint64 // the number of this start of the node; a higher one supersedes lower ones
@@ -39,6 +39,10 @@ type Config struct {
 
 	// Contacts returns addresses to join unless they belong to live members. It is called about once a second and must not block.
 	Contacts func() []string
+
+	// Large reports whether the cluster is large, so that load reports travel along the ring. It is called at least once a second.
+	// Nodes may disagree for a while.
+	Large func() bool
 
 	// PeerOf returns the authenticated identity of a connection's other end. It is called for connections from Packets and Streams,
 	// and for those that Dial returned. It may return false for the latter.
@@ -65,6 +69,9 @@ func (c *Config) check() error {
 	}
 	if c.Contacts == nil {
 		c.Contacts = func() []string { return nil }
+	}
+	if c.Large == nil {
+		c.Large = func() bool { return false }
 	}
 	if c.Now == nil {
 		c.Now = time.Now

@@ -46,6 +46,7 @@ type node struct {
 	ran       sync.WaitGroup
 	joins     atomic.Int32 // number of dials made by address only, without a node ID
 	ahead     atomic.Int64 // offset from synctest's clock
+	large     atomic.Bool  // the result of Config.Large
 	hung      sync.Map     // connections that hang can make drop all writes
 }
 
@@ -123,7 +124,7 @@ func (nd *node) config() Config {
 	return Config{
 		Self: nd.id, Boot: nd.boot, Name: nd.host.Name(), Version: "1.2.3", Class: peer.ClassServer,
 		Advertise: nd.advertise, Packets: listen(packetPort), Streams: listen(streamPort),
-		Dial: nd.dial, PeerOf: nd.c.peerOf, Contacts: nd.known,
+		Dial: nd.dial, PeerOf: nd.c.peerOf, Contacts: nd.known, Large: nd.large.Load,
 		Now: func() time.Time { return time.Now().Add(time.Duration(nd.ahead.Load())) },
 		Log: zerolog.Nop(),
 	}

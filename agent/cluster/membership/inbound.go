@@ -17,10 +17,10 @@ import (
 
 // Limits on connections from other nodes.
 const (
-	packetIdleTimeout = 90 * time.Second // longer than the dialing side's idleTimeout
-	packetsPerPeer    = 4                // packet connections per peer; one is normal
-	maxStreams        = 64               // concurrent streams from all peers
-	maxStreamBytes    = 16 << 20         // bytes read from one stream
+	packetIdleTimeout = keptIdle + 30*time.Second // longer than the dialing side keeps an idle connection
+	packetsPerPeer    = 4                         // packet connections per peer; one is normal
+	maxStreams        = 64                        // concurrent streams from all peers
+	maxStreamBytes    = 16 << 20                  // bytes read from one stream
 	acceptRetryDelay  = 100 * time.Millisecond
 )
 

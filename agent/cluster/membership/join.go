@@ -38,6 +38,8 @@ type joiner struct {
 	idByContact map[string]peer.ID // the authenticated identity found at each address
 	reached     int                // contacts reached in this round
 	isolated    bool               // the last round reached no node, and that was logged
+	memberAddrs map[string]bool    // the addresses of the members in indexed
+	indexed     *[]peer.Peer
 }
 
 func newJoiner(m *Membership) *joiner {
@@ -112,13 +114,13 @@ func (j *joiner) round(ctx context.Context) []string {
 	return contacts
 }
 
-// startRound resets the round's counter and forgets addresses that are no longer contacts.
+// startRound resets the round's counter and forgets addresses that are no longer among the sorted contacts.
 func (j *joiner) startRound(contacts []string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.reached = 0
 	for contact := range j.idByContact {
-		if !slices.Contains(contacts, contact) {
+		if _, ok := slices.BinarySearch(contacts, contact); !ok {
 			delete(j.idByContact, contact)
 		}
 	}
@@ -130,12 +132,19 @@ func (j *joiner) isMember(contact string) bool {
 		return true
 	}
 	j.mu.Lock()
-	id := j.idByContact[contact]
-	j.mu.Unlock()
-	if id != "" {
+	defer j.mu.Unlock()
+	if id := j.idByContact[contact]; id != "" {
 		return j.alive(id)
 	}
-	return slices.ContainsFunc(j.m.Peers(), func(p peer.Peer) bool { return p.Addr == contact && isMember(p) })
+	if peers := j.m.peers.Load(); peers != j.indexed {
+		j.indexed, j.memberAddrs = peers, make(map[string]bool, len(*peers))
+		for _, p := range *peers {
+			if isMember(p) {
+				j.memberAddrs[p.Addr] = true
+			}
+		}
+	}
+	return j.memberAddrs[contact]
 }
 
 func (j *joiner) alive(id peer.ID) bool {
@@ -187,10 +196,10 @@ func (j *joiner) exchangeState(ctx context.Context, conn net.Conn) error {
 }
 
 // syncSuspect exchanges state in the background with a peer that has become suspect. If many peers are suspect at once, the network
-// is probably at fault, and some are skipped.
+// is probably at fault, and some are skipped. In a large cluster, only the nodes that precede the peer do this.
 func (j *joiner) syncSuspect(ctx context.Context, t transition) {
 	p := t.is
-	if p.Status != peer.StatusSuspect {
+	if p.Status != peer.StatusSuspect || j.m.reports.onRing.Load() && !precedes(j.m.Peers(), j.m.cfg.Self, p.ID) {
 		return
 	}
 	select {

@@ -20,7 +20,8 @@ import (
 // Intervals at which Peers picks up new load reports and the changes for which memberlist has no callback.
 const (
 	refreshInterval = 200 * time.Millisecond
-	idleInterval    = time.Second // used while no node's status or engines are changing
+	idleInterval    = time.Second          // used while no node's status or engines are changing
+	refreshPerNode  = 5 * time.Millisecond // lengthens both intervals in a large cluster while only loads change
 )
 
 // How long leaving may take when the caller sets no deadline.
@@ -104,6 +105,7 @@ func (m *Membership) Run(ctx context.Context) error {
 	defer end()
 	joins := newJoiner(m)
 	joins.wg.Go(func() { joins.run(ctx) })
+	joins.wg.Go(func() { m.runRing(ctx) })
 	defer joins.wg.Wait()
 	for {
 		for _, t := range m.refresh(ctx) {
@@ -117,14 +119,17 @@ func (m *Membership) Run(ctx context.Context) error {
 
 // awaitRefresh waits until the next refresh is due. It returns false if ctx has ended.
 func (m *Membership) awaitRefresh(ctx context.Context) bool {
-	due, news := cadence.Next(idleInterval), m.reports.news
+	least := time.Duration(len(m.Peers())) * refreshPerNode
+	due, news, urgent := cadence.Next(max(idleInterval, least)), m.reports.news, m.reports.urgent
 	if m.isActive() {
-		due, news = cadence.Next(refreshInterval), nil
+		due, news, urgent = cadence.Next(refreshInterval), nil, nil
 	}
 	for {
 		select {
 		case <-news:
-			due, news = cadence.Next(refreshInterval), nil
+			due, news = cadence.Next(max(refreshInterval, least)), nil
+		case <-urgent:
+			due, news, urgent = cadence.Next(refreshInterval), nil, nil
 		case <-due:
 			return true
 		case <-m.refreshNow:
@@ -192,7 +197,7 @@ func (m *Membership) logTransition(t transition) {
 
 // Peers returns every node that gossip has known within the last 24 hours, including this one, sorted by ID and with the highest
 // boot of each. The caller must not modify the list. Its engine and refusal data lags the newest load report by up to 0.2 s, and
-// the other load data by up to a second.
+// the other load data by up to a second. Except for health, it may lag by refreshPerNode for each node if that is longer.
 func (m *Membership) Peers() []peer.Peer { return *m.peers.Load() }
 
 // Peer looks one node up in Peers.

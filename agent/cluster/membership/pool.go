@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -27,12 +28,21 @@ const (
 	minConnLifetime = time.Second
 )
 
+// In a large cluster, probes return to a node only after minutes. The pool keeps some connections for that long to save their
+// handshakes, and closes the others soon to bound their number.
+const (
+	keptSenders = 128
+	keptIdle    = 10 * time.Minute
+	surplusIdle = 5 * time.Second
+)
+
 // pool sends packets. Each node has its own queue and goroutine, so no node delays
 // another. Like UDP it guarantees nothing.
 type pool struct {
 	dial    func(ctx context.Context, to peer.ID, addr string) (net.Conn, error)
 	metrics *metrics
 	log     zerolog.Logger
+	large   atomic.Bool // see Config.Large
 
 	ctx    context.Context // canceled by close
 	cancel context.CancelFunc
@@ -40,6 +50,7 @@ type pool struct {
 
 	mu      sync.Mutex
 	senders map[endpoint]*sender
+	kept    int // senders that have kept set
 }
 
 // endpoint is a node and the address at which it was seen.
@@ -67,6 +78,9 @@ func (p *pool) send(to endpoint, packet []byte) error {
 			return nil
 		}
 		t = newSender(p, to)
+		if t.kept = p.kept < keptSenders; t.kept {
+			p.kept++
+		}
 		p.senders[to] = t
 		p.wg.Go(t.run)
 	}
@@ -86,6 +100,9 @@ func (p *pool) retire(t *sender) bool {
 		return false
 	}
 	delete(p.senders, t.to)
+	if t.kept {
+		p.kept--
+	}
 	return true
 }
 
@@ -141,7 +158,7 @@ func (p *pool) close() {
 //
 //	        packet                    written
 //	(idle) -------> dial ----> open ----------> open
-//	  ^              |failed    | broken, reconnect, 60 s without a packet
+//	  ^              |failed    | broken, reconnect, idleTimeout
 //	  |              v          v
 //	  +---------- back off    (idle)
 type sender struct {
@@ -149,6 +166,7 @@ type sender struct {
 	to        endpoint
 	queue     chan item
 	reconnect chan struct{}
+	kept      bool // it is one of the keptSenders
 
 	// Only the run goroutine uses the fields below.
 	conn    net.Conn
@@ -169,16 +187,26 @@ func newSender(p *pool, to endpoint) *sender {
 	return &sender{pool: p, to: to, queue: make(chan item, queueLength), reconnect: make(chan struct{}, 1)}
 }
 
+func (s *sender) idleTimeout() time.Duration {
+	switch {
+	case !s.pool.large.Load():
+		return idleTimeout
+	case s.kept:
+		return keptIdle
+	}
+	return surplusIdle
+}
+
 // run sends queued packets until the sender has been idle for idleTimeout or the pool closes.
 func (s *sender) run() {
 	defer s.disconnect()
-	idle := time.NewTimer(idleTimeout)
+	idle := time.NewTimer(s.idleTimeout())
 	defer idle.Stop()
 	for {
 		select {
 		case it := <-s.queue:
 			s.send(it)
-			idle.Reset(idleTimeout)
+			idle.Reset(s.idleTimeout())
 		case <-s.broken:
 			short := time.Since(s.opened) < minConnLifetime
 			s.disconnect()
@@ -192,7 +220,7 @@ func (s *sender) run() {
 			if s.pool.retire(s) {
 				return
 			}
-			idle.Reset(idleTimeout)
+			idle.Reset(s.idleTimeout())
 		case <-s.pool.ctx.Done():
 			return
 		}

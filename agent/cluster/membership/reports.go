@@ -9,6 +9,7 @@ import (
 	"sort"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -52,6 +53,12 @@ func (r report) newer(old report) bool {
 // hasNews reports whether r differs from the node's earlier report in its boot, engines or refusal.
 func (r report) hasNews(old report) bool {
 	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameNews)
+}
+
+// isUrgent reports whether r differs from the node's earlier report in which engines and nodes are usable.
+func (r report) isUrgent(old report) bool {
+	return r.Boot != old.Boot || !slices.Equal(r.Load.Unreachable, old.Load.Unreachable) ||
+		!slices.EqualFunc(r.Load.Engines, old.Load.Engines, func(a, b peer.EngineLoad) bool { return a.Name == b.Name && a.Health == b.Health })
 }
 
 // sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle.
@@ -310,9 +317,13 @@ type reports struct {
 	metrics *metrics
 	queue   memberlist.TransmitLimitedQueue
 	news    chan struct{} // signals a report for which hasNews is true; capacity 1
+	onRing  atomic.Bool   // reports are forwarded from fresh instead of queue
+	// Both signal a report for which isUrgent is true, to awaitRefresh and to runRing; capacity 1.
+	urgent, forwardNow chan struct{}
 
 	mu       sync.Mutex
 	byNode   map[peer.ID]storedReport
+	fresh    map[peer.ID][]byte // reports to forward along the ring
 	seq      uint64
 	nextSend time.Time // when our next report may go out
 	unsent   bool      // our newest report is waiting for nextSend
@@ -326,6 +337,7 @@ type storedReport struct {
 
 func newReports(c Config, nodes func() int, m *metrics) *reports {
 	r := &reports{self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m, news: make(chan struct{}, 1), byNode: make(map[peer.ID]storedReport)}
+	r.urgent, r.forwardNow, r.fresh = make(chan struct{}, 1), make(chan struct{}, 1), map[peer.ID][]byte{}
 	r.queue = memberlist.TransmitLimitedQueue{NumNodes: nodes, RetransmitMult: reportMult}
 	return r
 }
@@ -346,6 +358,13 @@ func (r *reports) publish(l peer.Load) {
 func (r *reports) keep(newest storedReport) {
 	if newest.hasNews(r.byNode[newest.ID].report) {
 		signal(r.news)
+	}
+	if newest.isUrgent(r.byNode[newest.ID].report) {
+		signal(r.urgent)
+		signal(r.forwardNow)
+		if newest.ID == r.self && r.onRing.Load() {
+			r.nextSend = time.Time{}
+		}
 	}
 	r.byNode[newest.ID] = newest
 }
@@ -373,14 +392,18 @@ func (r *reports) queueOwn() {
 	}
 	r.nextSend = r.nextSend.Add(wait)
 	r.unsent = false
-	r.queue.QueueBroadcast(broadcast{r.self, own.raw})
+	if r.onRing.Load() {
+		r.fresh[r.self] = own.raw
+	} else {
+		r.queue.QueueBroadcast(broadcast{r.self, own.raw})
+	}
 	r.metrics.reportsSent.Inc()
 }
 
 // receive handles a report from a packet and forwards it if it is new.
 func (r *reports) receive(raw []byte) {
 	raw = bytes.Clone(raw) // memberlist may use its buffer again
-	if id, news := r.store(raw); news {
+	if id, news := r.store(raw); news && !r.onRing.Load() {
 		r.queue.QueueBroadcast(broadcast{id, raw})
 	}
 }
@@ -403,6 +426,9 @@ func (r *reports) store(raw []byte) (id peer.ID, news bool) {
 	}
 	got.Load.Received = r.now()
 	r.keep(storedReport{got, raw})
+	if r.onRing.Load() { // also after a push/pull, because the copy that arrives along the ring will no longer be new
+		r.fresh[got.ID] = raw
+	}
 	r.metrics.reportsReceived.Inc()
 	return got.ID, true
 }

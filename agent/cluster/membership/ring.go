@@ -1,0 +1,115 @@
+package membership
+
+import (
+	"context"
+	"encoding/binary"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// While memberlist has something to gossip, it sends to 15 random nodes per second. Load reports never end, so every node would keep a
+// connection to every other. A large cluster therefore passes them along a ring of the live nodes, ordered by ID: each node forwards
+// new reports to the nodes 1, 4, 16, 64 and 256 positions after it. Push/pull repairs any losses.
+const (
+	ringStride     = 4
+	forwardEvery   = time.Second
+	urgentPause    = 100 * time.Millisecond // shortest interval between two rounds of forwarding
+	suspectSyncers = 3                      // nodes that exchange their state with a suspect node
+
+	// RingDelay is the longest time that a report needs to reach all of 1,000 nodes, if none is lost.
+	RingDelay = 15 * forwardEvery
+)
+
+// successors returns the alive nodes in the order in which they follow id on the ring. peers must be sorted.
+func successors(peers []peer.Peer, id peer.ID) []*peer.Peer {
+	first := max(0, slices.IndexFunc(peers, func(p peer.Peer) bool { return p.ID > id }))
+	out := make([]*peer.Peer, 0, len(peers))
+	for i := range peers {
+		if p := &peers[(first+i)%len(peers)]; p.ID != id && p.Status == peer.StatusAlive {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// neighbors returns the nodes to which self forwards reports.
+func neighbors(peers []peer.Peer, self peer.ID) (out []*peer.Peer) {
+	ring := successors(peers, self)
+	for step := 1; step <= len(ring); step *= ringStride {
+		out = append(out, ring[step-1])
+	}
+	return out
+}
+
+// precedes reports whether self is one of the last suspectSyncers alive nodes before id.
+func precedes(peers []peer.Peer, self, id peer.ID) bool {
+	ring := successors(peers, id)
+	return slices.ContainsFunc(ring[max(0, len(ring)-suspectSyncers):], func(p *peer.Peer) bool { return p.ID == self })
+}
+
+// runRing follows Config.Large, and forwards reports while it is true, until ctx ends.
+func (m *Membership) runRing(ctx context.Context) {
+	for ctx.Err() == nil {
+		large := m.cfg.Large()
+		m.reports.onRing.Store(large)
+		m.transport.pool.large.Store(large)
+		if !large {
+			await(ctx, cadence.Next(forwardEvery), nil)
+			continue
+		}
+		m.forward()
+		await(ctx, time.After(urgentPause), nil)
+		await(ctx, time.After(forwardEvery-urgentPause), m.reports.forwardNow)
+	}
+}
+
+func await(ctx context.Context, due <-chan time.Time, sooner <-chan struct{}) {
+	select {
+	case <-due:
+	case <-sooner:
+	case <-ctx.Done():
+	}
+}
+
+func (m *Membership) forward() {
+	m.reports.queueOwn()
+	packets := compound(m.reports.takeFresh())
+	for _, p := range neighbors(m.Peers(), m.cfg.Self) {
+		for _, b := range packets {
+			_, _ = m.transport.WriteToAddress(b, memberlist.Address{Addr: p.Addr, Name: nodeName(p.ID, p.Boot)}) // fails only after Close
+		}
+	}
+}
+
+// takeFresh returns the reports that have not been forwarded yet.
+func (r *reports) takeFresh() (out [][]byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, raw := range r.fresh {
+		out = append(out, raw)
+	}
+	clear(r.fresh)
+	return out
+}
+
+// compound packs reports into packets as memberlist does, which does not export its own code for that.
+func compound(reports [][]byte) (packets [][]byte) {
+	const overhead = 3 // a length and a type
+	for len(reports) > 0 {
+		head, body := []byte{typeCompound, 0}, []byte(nil)
+		for len(reports) > 0 && head[1] < math.MaxUint8 && len(head)+len(body)+overhead+len(reports[0]) <= packetSize {
+			head[1]++
+			head = binary.BigEndian.AppendUint16(head, uint16(1+len(reports[0])))
+			body = append(append(body, typeUser), reports[0]...)
+			reports = reports[1:]
+		}
+		packets = append(packets, append(head, body...))
+	}
+	return packets
+}

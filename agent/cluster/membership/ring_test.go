@@ -1,0 +1,179 @@
+package membership
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func alivePeers(n int) (out []peer.Peer) {
+	for i := range n {
+		id := peer.ID(fmt.Sprintf("aaaaaaaaaaaaa%c%c%c", 'a'+i/100, 'a'+i/10%10, 'a'+i%10))
+		out = append(out, peer.Peer{ID: id, Boot: 1, Addr: fmt.Sprintf("n%d:1", i), Status: peer.StatusAlive})
+	}
+	return out
+}
+
+// One node is silent, and the others have not noticed yet.
+func TestRingReachesEveryNode(t *testing.T) {
+	for _, n := range []int{10, 16, 17, 100, 257, 1000} {
+		peers := alivePeers(n)
+		silent, hops := peers[1].ID, map[peer.ID]int{peers[0].ID: 0}
+		for queue := []peer.ID{peers[0].ID}; len(queue) > 0; queue = queue[1:] {
+			next := neighbors(peers, queue[0])
+			if len(next) > 5 || time.Duration(hops[queue[0]])*forwardEvery > RingDelay {
+				t.Fatalf("%d nodes: %d neighbors after %d hops", n, len(next), hops[queue[0]])
+			}
+			for _, p := range next {
+				if _, seen := hops[p.ID]; !seen && p.ID != silent {
+					hops[p.ID], queue = hops[queue[0]]+1, append(queue, p.ID)
+				}
+			}
+		}
+		if len(hops) != n-1 {
+			t.Errorf("a report reaches %d of %d nodes", len(hops), n-1)
+		}
+	}
+}
+
+func TestWhoSyncsWithASuspect(t *testing.T) {
+	peers := alivePeers(12)
+	peers[1].Status, peers[11].Status = peer.StatusSuspect, peer.StatusFailed
+	for i, p := range peers {
+		if got := precedes(peers, p.ID, peers[1].ID); got != slices.Contains([]int{9, 10, 0}, i) {
+			t.Errorf("node %d syncs: %t", i, got)
+		}
+	}
+}
+
+func TestCompoundKeepsItsLimits(t *testing.T) {
+	for _, size := range []int{1, smallestReport, maxReport} {
+		var reports, got [][]byte
+		for i := range 600 {
+			reports = append(reports, bytes.Repeat([]byte{byte(i)}, size))
+		}
+		for _, packet := range compound(reports) {
+			if len(packet) > packetSize || !isPlainPacket(packet) {
+				t.Fatalf("a packet of %d bytes would be dropped", len(packet))
+			}
+			for _, m := range messagesIn(packet) {
+				got = append(got, m[1:])
+			}
+		}
+		if !slices.EqualFunc(reports, got, bytes.Equal) {
+			t.Errorf("%d reports of %d bytes arrive, or they differ", len(got), size)
+		}
+	}
+}
+
+func TestReportsAlongTheRing(t *testing.T) {
+	bubble(t, 12, func(t *testing.T, c *cluster) {
+		c.settle(30 * time.Second)
+		from, sessions := c.nodes[0], 0
+		spreads := func(limit time.Duration, health peer.Health) {
+			t.Helper()
+			sessions++
+			from.m.Report(peer.Load{Engines: []peer.EngineLoad{{Name: "e", Health: health, Sessions: sessions}}})
+			c.within(limit, "reported everywhere", func() bool {
+				return !slices.ContainsFunc(c.nodes, func(nd *node) bool {
+					p, _ := nd.m.Peer(from.id)
+					return len(p.Load.Engines) == 0 || p.Load.Engines[0].Sessions != sessions
+				})
+			})
+		}
+		for _, large := range []int{12, 6, 0} {
+			for i, nd := range c.nodes {
+				nd.large.Store(i < large)
+			}
+			time.Sleep(2 * forwardEvery)
+			if large < len(c.nodes) {
+				spreads(time.Minute, peer.Healthy) // random gossip may leave a node to push/pull
+				continue
+			}
+			spreads(800*time.Millisecond, peer.Healthy)
+			spreads(800*time.Millisecond, peer.Dead)
+			if slices.ContainsFunc(c.nodes, func(nd *node) bool { return nd.m.reports.queue.NumQueued() > 0 }) {
+				t.Error("a report is in memberlist's queue")
+			}
+			spreads(8*forwardEvery, peer.Dead)
+		}
+	})
+}
+
+func TestLoadsAloneRefreshRarely(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, peers := &Membership{reports: newReports(Config{Now: time.Now}, nil, nil)}, alivePeers(1000)
+		m.peers.Store(&peers)
+		for i, want := range []time.Duration{refreshInterval, 5*time.Second - refreshInterval, 5 * time.Second} {
+			began := time.Now()
+			m.Report(peer.Load{Engines: []peer.EngineLoad{{Name: "e", Health: peer.Healthy, Sessions: i}}})
+			if m.awaitRefresh(t.Context()); time.Since(began) != want {
+				t.Errorf("report %d was picked up after %v, want %v", i, time.Since(began), want)
+			}
+		}
+	})
+}
+
+func TestPoolOfALargeCluster(t *testing.T) {
+	testPool(t, func(t *testing.T, b *poolTest) {
+		b.pool.large.Store(true)
+		for range 2 {
+			for _, p := range alivePeers(200) {
+				b.to = endpoint{p.ID, "10.0.0.2:2"}
+				b.send(t, "probe")
+			}
+			for _, step := range []struct {
+				after time.Duration
+				want  int
+			}{{surplusIdle + time.Second, keptSenders}, {keptIdle - time.Minute, keptSenders}, {time.Minute, 0}} {
+				time.Sleep(step.after)
+				b.pool.mu.Lock()
+				if n := len(b.pool.senders); n != step.want {
+					t.Errorf("%d senders after another %v, want %d", n, step.after, step.want)
+				}
+				b.pool.mu.Unlock()
+			}
+		}
+	})
+}
+
+// BenchmarkGoalThousandNodes measures this package's share of the 20 ms per second that periodic work may take with 1,000 nodes.
+func BenchmarkGoalThousandNodes(b *testing.B) {
+	const seconds, goal = 150, 8 * time.Millisecond
+	var contacts []string
+	var states []nodeState
+	peers := alivePeers(1000)
+	for _, p := range peers {
+		contacts = append(contacts, p.Addr)
+		states = append(states, nodeState{nodeName(p.ID, 1), net.IPv4zero, 1, encodeMeta(meta{Addr: p.Addr}), memberlist.StateAlive})
+	}
+	m := &Membership{cfg: Config{Contacts: func() []string { return contacts }}, reports: newReports(Config{}, nil, nil)}
+	j := newJoiner(m)
+	for b.Loop() {
+		var tried []string
+		for second := range seconds {
+			if second%5 == 0 {
+				next := merge(peers, peersFromStates(states), m.reports.load, time.Now())
+				transitions(peers, next)
+				m.peers.Store(&next)
+			}
+			if second%15 == 0 {
+				tried = j.round(b.Context())
+			}
+			j.hasNewContact(tried)
+			neighbors(peers, peers[0].ID)
+		}
+	}
+	took := b.Elapsed() / time.Duration(b.N*seconds)
+	if b.ReportMetric(took.Seconds()*1000, "ms/s"); took > goal {
+		b.Errorf("%v per second, want at most %v", took, goal)
+	}
+}

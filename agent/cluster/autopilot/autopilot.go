@@ -154,14 +154,26 @@ func (a *Autopilot) graceIsOver(id peer.ID) bool {
 // addMembers adds a node that is in the node table but not yet in Raft as a non-voter.
 func (a *Autopilot) addMembers(ctx context.Context, view fsm.View) (bool, error) {
 	st := a.store.Status()
-	for _, n := range view.Nodes() {
-		known := slices.Contains(st.Voters, n.ID) || slices.Contains(st.Nonvoters, n.ID)
-		if isServer(n) && !known {
-			a.Log.Info().Str(logs.Peer, string(n.ID)).Msg("adding node to raft")
-			return true, a.store.AddNonvoter(ctx, n.ID)
+	n := firstNonmember(view.Nodes(), slices.Concat(st.Voters, st.Nonvoters))
+	if n == nil {
+		return false, nil
+	}
+	a.Log.Info().Str(logs.Peer, string(n.ID)).Msg("adding node to raft")
+	return true, a.store.AddNonvoter(ctx, n.ID)
+}
+
+// firstNonmember returns a node that should be among Raft's members but is not, or nil.
+func firstNonmember(nodes []*fsm.Node, members []peer.ID) *fsm.Node {
+	known := make(map[peer.ID]bool, len(members))
+	for _, id := range members {
+		known[id] = true
+	}
+	for _, n := range nodes {
+		if isServer(n) && !known[n.ID] {
+			return n
 		}
 	}
-	return false, nil
+	return nil
 }
 
 // moveVoters promotes or demotes one node to approach the set of voters that placement.Voters selects.

@@ -74,7 +74,7 @@ func (v *voters) open(t *testing.T, i int) {
 	must(err)
 	if i == 0 {
 		f := fsm.New(fsm.Options{})
-		first, err := fsm.Encode(&fsm.InitCluster{UUID: "u", Name: "c", Node: voterRow(0), JoinToken: fsm.JoinToken{ID: "jjjj", Uses: 9}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}})
+		first, err := fsm.Encode(&fsm.InitCluster{UUID: "u", Name: "c", Node: voterRow(0), JoinToken: fsm.JoinToken{ID: "jjjj", Uses: fsm.MaxNodes}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}})
 		must(err)
 		entry, err := fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{{ID: fsm.CommandID{1}, Command: first}}})
 		must(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // replaceCA takes the next step of replacing the CA, when every node is ready for it. See
@@ -115,17 +116,7 @@ func (a *Autopilot) replaceDataKey(ctx context.Context, view fsm.View) (bool, er
 	var cmd fsm.Command
 	switch step := planDataKeys(keys, view.Secrets(""), view.RemovedNodes()); {
 	case step.make:
-		dk, err := pki.NewDataKey(rand.Reader)
-		if err != nil {
-			return false, err
-		}
-		id := keys[len(keys)-1].ID + 1
-		wraps, err := vault.WrapForServers(view, id, dk)
-		if err != nil {
-			return false, err
-		}
-		cmd = &fsm.PutDataKey{KeyID: id, Wraps: wraps}
-		a.Log.Info().Uint64("key", id).Msg("a node was removed: re-encrypting the secrets with a new key")
+		return true, a.addDataKey(ctx, view, keys[len(keys)-1].ID+1)
 	case step.reseal != nil:
 		plain, err := a.vault.OpenRow(view, step.reseal)
 		if err != nil {
@@ -247,28 +238,62 @@ func (a *Autopilot) addKey(ctx context.Context, view fsm.View, prefix string, ri
 	return nil
 }
 
-// copyDataKeys finds a Raft member that lacks a data key and wraps that key for it.
+// maxWraps is how many copies of a data key, of about 100 bytes each, go into one command.
+const maxWraps = 500
+
+// nextRecipients returns up to maxWraps nodes that lack a copy of key. Voters come first, so that the next leader can continue.
+func nextRecipients(key *fsm.DataKey, nodes []*fsm.Node, voters []peer.ID) []*fsm.Node {
+	has := make(map[peer.ID]bool, len(key.Wraps))
+	for _, w := range key.Wraps {
+		has[w.Node] = true
+	}
+	var out []*fsm.Node
+	for _, n := range nodes {
+		switch {
+		case has[n.ID] || !isServer(n) || len(n.SealKey) == 0:
+		case slices.Contains(voters, n.ID):
+			out = slices.Insert(out, 0, n)
+		default:
+			out = append(out, n)
+		}
+	}
+	return out[:min(len(out), maxWraps)]
+}
+
+// addDataKey creates a data key for all nodes.
+func (a *Autopilot) addDataKey(ctx context.Context, view fsm.View, id uint64) error {
+	dk, err := pki.NewDataKey(rand.Reader)
+	if err != nil {
+		return err
+	}
+	a.Log.Info().Uint64("key", id).Msg("a node was removed: re-encrypting the secrets with a new key")
+	if err := a.putDataKey(ctx, id, dk, nextRecipients(&fsm.DataKey{}, view.Nodes(), a.store.Status().Voters)); err != nil {
+		return err
+	}
+	_, err = a.copyDataKeys(ctx, a.store.View()) // now, because a node cannot store secrets until it has its copy
+	return err
+}
+
+// copyDataKeys wraps a data key for Raft members that lack it. It precedes all steps that encrypt with the key.
 func (a *Autopilot) copyDataKeys(ctx context.Context, view fsm.View) (bool, error) {
 	for _, k := range view.DataKeys() {
-		for _, n := range view.Nodes() {
-			has := slices.ContainsFunc(k.Wraps, func(w fsm.Wrap) bool { return w.Node == n.ID })
-			if has || !isServer(n) || len(n.SealKey) == 0 {
-				continue
-			}
-			wraps, err := a.vault.WrapsFor(view, n.ID, n.SealKey)
+		if nodes := nextRecipients(k, view.Nodes(), a.store.Status().Voters); len(nodes) > 0 {
+			keys, err := a.vault.DataKeys(view)
 			if err != nil {
 				return false, err
 			}
-			for _, w := range wraps {
-				if w.KeyID != k.ID {
-					continue
-				}
-				_, err = a.Propose(ctx, &fsm.PutDataKey{KeyID: k.ID, Wraps: []fsm.Wrap{w.Wrap}})
-			}
-			return true, err
+			return true, a.putDataKey(ctx, k.ID, keys[k.ID], nodes)
 		}
 	}
 	return false, nil
+}
+
+func (a *Autopilot) putDataKey(ctx context.Context, id uint64, dk pki.DataKey, nodes []*fsm.Node) error {
+	wraps, err := vault.WrapForNodes(nodes, id, dk)
+	if err == nil {
+		_, err = a.Propose(ctx, &fsm.PutDataKey{KeyID: id, Wraps: wraps})
+	}
+	return err
 }
 
 // planAssertionKeys returns the next change to the keys that sign user assertions for engines: the name of a key to add, or a key

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/agent/cluster/membership"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -140,6 +142,9 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 	since, ok := a.drainingSince[n.ID]
 	if !ok {
 		since = now
+		if consensus.Large(view, len(view.Nodes())) { // reports from before the drain may still be on their way
+			since = now.Add(membership.RingDelay)
+		}
 		a.drainingSince[n.ID] = since
 	}
 	for _, e := range l.Engines {

@@ -164,13 +164,10 @@ func Seal(dk pki.DataKey, keyID uint64, name string, plain []byte) (fsm.Secret, 
 	return fsm.Secret{Name: name, KeyID: keyID, Sealed: sealed}, nil
 }
 
-// WrapForServers wraps a data key for every node of class peer.ClassServer.
-func WrapForServers(view fsm.View, id uint64, dk pki.DataKey) ([]fsm.Wrap, error) {
+// WrapForNodes wraps a data key for each of the nodes.
+func WrapForNodes(nodes []*fsm.Node, id uint64, dk pki.DataKey) ([]fsm.Wrap, error) {
 	var out []fsm.Wrap
-	for _, n := range view.Nodes() {
-		if len(n.SealKey) == 0 || n.Class != peer.ClassServer {
-			continue
-		}
+	for _, n := range nodes {
 		sealed, err := pki.Wrap(n.SealKey, dk, WrapInfo(id))
 		if err != nil {
 			return nil, fmt.Errorf("wrap data key %d for %s: %w", id, n.Name, err)

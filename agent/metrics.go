@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -76,11 +75,15 @@ func (m licenseMetrics) Collect(ch chan<- prometheus.Metric) {
 
 // countMissing counts the nodes of the state that are not among the live peers, or that are reported as unreachable.
 func countMissing(nodes []*fsm.Node, peers []peer.Peer) int {
-	n, unreachable := 0, peer.Unreachable(peers)
+	n, live := 0, make(map[peer.ID]bool, len(peers))
+	for _, p := range peers {
+		live[p.ID] = p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect
+	}
+	for _, id := range peer.Unreachable(peers) {
+		delete(live, id)
+	}
 	for _, node := range nodes {
-		if slices.Contains(unreachable, node.ID) || !slices.ContainsFunc(peers, func(p peer.Peer) bool {
-			return p.ID == node.ID && (p.Status == peer.StatusAlive || p.Status == peer.StatusSuspect)
-		}) {
+		if !live[node.ID] {
 			n++
 		}
 	}

@@ -403,8 +403,10 @@ func (r *replica) report(ctx context.Context) error {
 	// The numbers in warnings change with every file, which is not worth a command each time.
 	onlyNumbers := known != nil && len(warnings) > 0 && r.problem() == "" && sameCodes(known.Warnings(), warnings) &&
 		now.Sub(r.loop.statusAt) < overdue
+	// Most replicas of a large cluster briefly lack each new log file, which is not worth two commands from each of them.
+	lacksLogs := r.holdsLogs && is.Missing > 0 && now.Sub(r.loop.statusAt) < reportEvery
 	urgent := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder ||
-		known.Problem != is.Problem && !onlyNumbers || (known.Missing == 0) != (is.Missing == 0) || known.Complete > is.Complete
+		known.Problem != is.Problem && !onlyNumbers || (known.Missing == 0) != (is.Missing == 0) && !lacksLogs || known.Complete > is.Complete
 	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {
 		return nil
 	}

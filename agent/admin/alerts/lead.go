@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	pollEvery  = 10 * time.Second
-	maxText    = 600
-	perCommand = 12 // this many of the largest alerts fit in a command
+	pollEvery   = 10 * time.Second
+	pollPerNode = 40 * time.Millisecond // lengthens the interval in a large cluster, but not so far that idle connections close
+	maxText     = 600
+	perCommand  = 12 // this many of the largest alerts fit in a command
 )
 
 // Lead records and delivers alerts until ctx ends. It runs on the leader, and is idle while there are no receivers.
@@ -34,6 +35,10 @@ func (h *Service) Lead(ctx context.Context, propose proposeFunc) error {
 				all = h.poll(ctx, liveNodes(h.Overview.State(v)))
 			}
 			reports.Store(&all)
+			select {
+			case <-time.After(time.Duration(len(all))*pollPerNode - pollEvery):
+			case <-ctx.Done():
+			}
 		})
 	})
 	t, senders := tracker{}, lanes{}

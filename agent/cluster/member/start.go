@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	mathrand "math/rand/v2"
 	"path/filepath"
 	"sync"
 	"time"
@@ -32,7 +33,8 @@ import (
 // A corrupt log is handled differently: disk.Open rejects it, and an operator decides what to do.
 
 const (
-	rollbackQueryTimeout = time.Second // for querying all other nodes in parallel
+	rollbackQueryTimeout = time.Second // for querying the other nodes in parallel
+	rollbackWitnesses    = 16          // nodes queried at most, because each costs a handshake and all nodes may start at once
 	giveUpVoteTimeout    = 15 * time.Second
 )
 
@@ -124,7 +126,17 @@ func (g *RollbackGuard) isolatedError(record disk.Boot) error {
 	return config.Permanent(err)
 }
 
-// recordedBoot returns the latest start of this node that any other node has recorded, and that node's ID.
+// witnesses returns up to rollbackWitnesses other nodes. They are random, so that the next start tries others if all are down.
+func witnesses(nodes []*fsm.Node, self peer.ID) (out []*fsm.Node) {
+	for _, i := range mathrand.Perm(len(nodes)) {
+		if nodes[i].ID != self && len(out) < rollbackWitnesses {
+			out = append(out, nodes[i])
+		}
+	}
+	return out
+}
+
+// recordedBoot returns the latest start of this node that any of the witnesses has recorded, and that node's ID.
 func (g *RollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 	ctx, cancel := context.WithTimeout(ctx, rollbackQueryTimeout)
 	defer cancel()
@@ -132,10 +144,7 @@ func (g *RollbackGuard) recordedBoot(ctx context.Context) (disk.Boot, peer.ID) {
 	var newest disk.Boot
 	var from peer.ID
 	var wg sync.WaitGroup
-	for _, n := range g.View().Nodes() {
-		if n.ID == g.Self {
-			continue
-		}
+	for _, n := range witnesses(g.View().Nodes(), g.Self) {
 		wg.Go(func() {
 			b, err := g.Calls.Boot(ctx, n.ID)
 			if err != nil {

@@ -259,6 +259,7 @@ func (ps *Set) sendWarmingRequest(id peer.ID) bool {
 }
 
 // warmNodes returns the next warmPeers nodes with engines after self, in the order of their IDs and without lost ones.
+// Nodes in self's own site come first, because its sessions go there.
 // Each agent is thus kept warm by about as many doors, however large the cluster is.
 func warmNodes(self peer.ID, dir *Directory) map[peer.ID]bool {
 	nodes := dir.NodesWithEngines()
@@ -269,8 +270,13 @@ func warmNodes(self peer.ID, dir *Directory) map[peer.ID]bool {
 	ids := slices.Sorted(maps.Keys(nodes))
 	next, _ := slices.BinarySearch(ids, self)
 	clear(nodes)
-	for i := range warmPeers {
-		nodes[ids[(next+i)%len(ids)]] = true
+	site := dir.Nodes[self].Site
+	for _, local := range []bool{true, false} {
+		for i := 0; i < len(ids) && len(nodes) < warmPeers; i++ {
+			if id := ids[(next+i)%len(ids)]; (dir.Nodes[id].Site == site) == local {
+				nodes[id] = true
+			}
+		}
 	}
 	return nodes
 }

@@ -144,4 +144,10 @@ func TestWarmNodes(t *testing.T) {
 	if got := warmNodes(id(0), dir); len(got) != 16 || got[id(1)] || !got[id(2)] || !got[id(17)] {
 		t.Errorf("with a failed and a suspect node: %v", got)
 	}
+	for _, i := range []int{0, 30, 39} {
+		dir.Nodes[id(i)] = NodeInfo{Status: peer.StatusAlive, Site: "north"}
+	}
+	if got := warmNodes(id(0), dir); len(got) != 16 || !got[id(30)] || !got[id(39)] || !got[id(15)] {
+		t.Errorf("with two other nodes in its site: %v", got)
+	}
 }

@@ -69,11 +69,17 @@ func NewWriter(cfg Config) *Writer {
 	return w
 }
 
-// Run publishes new lines every minute, and once more when ctx ends.
+// publishInterval returns the time between one node's publications. Every node receives every file, so the whole cluster
+// publishes at most 30 times a minute.
+func publishInterval(nodes int) time.Duration {
+	return max(publishEvery, time.Duration(nodes)*publishEvery/30)
+}
+
+// Run publishes new lines at every publishInterval, and once more when ctx ends.
 func (w *Writer) Run(ctx context.Context) error {
 	for {
 		select {
-		case <-time.After(publishEvery):
+		case <-time.After(publishInterval(len(w.View().Nodes()))):
 			if err := w.round(ctx, roundTimeout); ctx.Err() == nil {
 				w.report(err)
 			}

@@ -182,3 +182,11 @@ func TestExpired(t *testing.T) {
 		}
 	}
 }
+
+func TestPublishInterval(t *testing.T) {
+	for nodes, want := range map[int]time.Duration{0: time.Minute, 30: time.Minute, 300: 10 * time.Minute} {
+		if got := publishInterval(nodes); got != want {
+			t.Errorf("%d nodes publish every %v, want %v", nodes, got, want)
+		}
+	}
+}

@@ -1,0 +1,139 @@
+package clustertest
+
+import (
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/cluster/consensus"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// followers returns the running voters other than the central node, or the non-voters.
+func (c *Cluster) followers(voting bool) []*Node {
+	st := c.WaitCentral().Agent.Status()
+	return slices.DeleteFunc(c.Up(), func(n *Node) bool { return n.ID() == st.Leader || slices.Contains(st.Voters, n.ID()) != voting })
+}
+
+// checkIdleAndRevocation limits the messages per second of the idle central node, and the time until all nodes know of a revocation.
+func (c *Cluster) checkIdleAndRevocation(most int64) {
+	c.T.Helper()
+	const seconds = 10
+	t, central := c.T, c.WaitCentral()
+	c.Net.SetDelay(time.Millisecond)
+	var sent atomic.Int64
+	for _, n := range c.nodes {
+		if n != central {
+			c.Net.SetLate(central.Host, n.Host, func() time.Duration { sent.Add(1); return 0 })
+		}
+	}
+	time.Sleep(seconds * time.Second)
+	rate := sent.Load() / seconds
+	if rate == 0 || rate >= most {
+		t.Errorf("the idle central node sends %d messages per second, want fewer than %d", rate, most)
+	}
+	token, err := central.API().CreateToken(t.Context(), api.TokenSpec{Name: "lost", Role: "runner"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(pollEvery) // an ordinary write would now wait for almost half a second
+	began := time.Now()
+	if _, err := central.API().RevokeToken(t.Context(), token.ID); err != nil {
+		t.Fatal(err)
+	}
+	c.Eventually(200*time.Millisecond-pollEvery-time.Since(began), "revocation on every node", func() bool {
+		return !slices.ContainsFunc(c.nodes, func(n *Node) bool { row := n.Agent.View().Token(token.ID); return row == nil || row.Revoked == 0 })
+	})
+	t.Logf("%d messages per second; revoked everywhere within %v", rate, time.Since(began))
+}
+
+func TestHundredNodes(t *testing.T) {
+	testtier.Slow(t, "it runs 100 agents")
+	testtier.SkipUnderRace(t, "100 agents need too much memory")
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 100, func(n *Node) { n.Config.Cluster.ElectionTimeout = consensus.DefaultElection })
+		time.Sleep(10 * time.Second) // gossip about the joins ends
+		c.checkIdleAndRevocation(120)
+	})
+}
+
+func TestTwelveNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 12)
+		central := c.WaitCentral()
+		term := central.Agent.Status().Term
+		c.checkIdleAndRevocation(60)
+		for range 6 {
+			time.Sleep(900 * time.Millisecond)
+			if w, err := c.followers(false)[0].API().Warnings(t.Context()); err != nil || w.Stale || len(w.Items) > 0 {
+				t.Fatalf("warnings on a non-voter: %+v, %v", w, err)
+			}
+		}
+		if lines, _ := examined(t, c.followers(false)[0]); verdicts(lines)["quorum"] != api.VerdictOK {
+			t.Errorf("the doctor of a non-voter says %+v", lines)
+		}
+		lost := c.followers(true)[0]
+		lost.Crash()
+		if err := central.API().RemoveNode(t.Context(), lost.Name, false); err != nil {
+			t.Fatal(err)
+		}
+		c.WaitVoters(5)
+		c.Settle()
+		if st := central.Agent.Status(); st.Term != term || !st.IsLeader || len(c.followers(true)) != 4 {
+			t.Errorf("replacing a voter in term %d led to %+v", term, st)
+		}
+	})
+}
+
+// A partitioned non-voter believes in its leader for 15 s. That must not let it hand out a seat or confirm a read.
+func TestPartitionAtTheSlowPace(t *testing.T) {
+	testtier.Slow(t, "it runs twelve agents for two minutes")
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 12, func(n *Node) { n.Delay = func(string) time.Duration { return 40 * time.Second } })
+		central, cut := c.WaitCentral(), c.followers(false)[0]
+		ctx, client, term := t.Context(), central.API(), central.Agent.Status().Term
+		c.license("NUMBER_OF_CLUSTER_NODES;12\nSESSION_CALS;1")
+		if _, err := client.PutTask(ctx, "long", api.TaskSpec{Document: "sales", Triggers: []string{"external"}}); err != nil {
+			t.Fatal(err)
+		}
+		var runs []api.Occurrence
+		run := func(lasts time.Duration) {
+			o, err := client.RunTaskOn(ctx, "long", cut.Name, nil)
+			if runs = append(runs, o); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(lasts)
+		}
+		c.followers(true)[0].Crash() // it is replaced after a minute
+		run(45 * time.Second)
+		run(2 * time.Second)
+		for _, n := range c.nodes {
+			if n != cut {
+				c.Net.Cut(n.Host, cut.Host)
+			}
+		}
+		if s, err := cut.API().Setting(ctx, "session.scope"); err == nil && !s.Stale {
+			t.Error("the partitioned node confirmed a read")
+		}
+		if status, err := (&visitor{c: c}).comes(cut); err != nil || status == http.StatusOK {
+			t.Errorf("a new user at the partitioned node: %d, %v", status, err)
+		}
+		(&visitor{c: c}).must(http.StatusOK, central)
+		time.Sleep(50 * time.Second)
+		for i, r := range runs {
+			if o, err := client.Occurrence(ctx, r.ID); err != nil || (o.State == string(fsm.OccurrenceSucceeded)) != (i == 0) {
+				t.Errorf("run %d: %+v, %v", i, o, err)
+			}
+		}
+		if st := central.Agent.Status(); st.Term != term || len(c.followers(true)) != 4 || cut.Agent.Status().Quorum() {
+			t.Errorf("the central node of term %d has %+v, and the partitioned one %+v", term, st, cut.Agent.Status())
+		}
+	})
+}

@@ -177,7 +177,9 @@ func (b *backend) describeSession(s *api.Session) {
 func (b *backend) turnedAway() []api.TurnedAway {
 	var out []api.TurnedAway
 	for _, t := range b.door.TurnedAway() {
-		out = append(out, api.TurnedAway{User: t.User, Document: t.Document, Reason: t.Reason, Count: t.Count, First: t.First, Last: t.Last})
+		out = append(out, api.TurnedAway{
+			Application: t.Application, User: t.User, Document: t.Document, Reason: t.Reason, Count: t.Count, First: t.First, Last: t.Last,
+		})
 	}
 	return out
 }

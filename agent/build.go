@@ -31,6 +31,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/snapshot"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/library/logarchive"
 	"github.com/ushercluster/usher/agent/license/seats"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -102,10 +103,11 @@ func (a *Agent) openDoor(r *running) (err error) {
 	if r.store.HadCache() {
 		awaitBoot = 0
 	}
+	r.inventory = &inventory.Inventory{Peers: r.gossip.Peers, Fetch: listedDocuments(a.engines, a.calls)}
 	r.projection = projection.New(projection.Config{
 		Node: n, Gossip: r.gossip, Leader: r.store.Leader, Port: a.port, Egress: a.egress, Vault: a.vault, Ring: r.cookieKeys,
 		PassRing: r.passKeys, Engines: a.engines.all(), Level: a.opts.Level, Certificate: usersTLS.covers(), Passwords: r.passwords,
-		AwaitBoot: awaitBoot,
+		AwaitBoot: awaitBoot, Inventory: r.inventory,
 	})
 	r.accesses = audit.New(accessConfig(n, a.cfg.DataDir))
 	r.seats = seats.New(seats.Config{
@@ -206,6 +208,7 @@ func (a *Agent) buildAdmin(r *running) {
 		},
 		Files: r.files, Figures: r.stats, SavedSnapshots: r.saver.Saved, TurnedAway: r.backend.turnedAway, Accesses: r.accesses.Find,
 		DescribeSession: r.backend.describeSession, Debug: a.debugPages(exam), ArchivedAudit: a.archive.Audit,
+		Inventory: r.inventory, Engines: a.engines.all, DoorTLS: a.newDoorTLS(r).config() != nil,
 		Console: func(api http.Handler) http.Handler {
 			return console.New(console.Config{API: api, Now: n.Now, ValidateTask: run.Validate})
 		},

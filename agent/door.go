@@ -59,7 +59,7 @@ func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 			return err
 		},
 		Portal: &door.PortalSource{Documents: r.projection.PortalDocuments, Reloads: r.projection.PortalReloads,
-			Sessions: sessionsOf(a.calls)},
+			Sessions: sessionsOf(a.calls), HasSeat: func(id session.ID) bool { return n.View().Seat(fsm.SessionID(id)) != nil }},
 		Record: r.accesses.Add,
 		Member: func(ctx context.Context, m signin.Membership) error { return seatMember(ctx, n, m) },
 		Admit:  func(ctx context.Context, o session.Opening) error { return admitSession(ctx, n.View(), r.seats, o) },

@@ -21,6 +21,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/acl"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/membership"
+	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/engine/process"
@@ -330,5 +331,15 @@ func (a *Agent) libraryConfig(gossip *membership.Membership) library.Config {
 		Changed:    func(name string, paths []string) { a.engines.filesChanged(name, libraryFolder(cfg, name), paths) },
 		InUse:      func() []string { return documentsInUse(gossip.Peers()) },
 		Registerer: a.registry,
+	}
+}
+
+// listedDocuments returns a function that fetches the document list of any engine in the cluster.
+func listedDocuments(l *localEngines, calls *rpc.Client) func(context.Context, peer.EngineID) (*engine.DocumentList, error) {
+	return func(ctx context.Context, id peer.EngineID) (*engine.DocumentList, error) {
+		if e := l.list().named(id.Name()); e != nil && id.Node() == l.options.node.Self {
+			return &engine.DocumentList{Documents: e.Status().Listing.Documents}, nil
+		}
+		return calls.ListedDocuments(ctx, id)
 	}
 }

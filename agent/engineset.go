@@ -116,3 +116,8 @@ func (h *engineHandle) Health() (peer.Health, time.Time)           { return h.Lo
 func (h *engineHandle) Busy() bool                                 { return h.Load().Busy() }
 func (h *engineHandle) MaxSessions() int                           { return h.Load().MaxSessions() }
 func (h *engineHandle) HostHeader() string                         { return h.Load().HostHeader() }
+
+// Isolates implements session.Isolating.
+func (h *engineHandle) Isolates() bool { return h.Load().Status().Listing.Hash != 0 }
+
+var _ session.Isolating = (*engineHandle)(nil)

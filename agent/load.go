@@ -105,6 +105,9 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 				continue
 			}
 			st := local.Status()
+			if st.Health != peer.Dead {
+				e.ListHash = st.Listing.Hash
+			}
 			if keys := st.Report.Keys(peer.MaxDocuments); keys != nil {
 				e.Documents = keys
 				// The portal lists the documents of any engine that reports a Permille. Qlik Sense's include users' private apps.

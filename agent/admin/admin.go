@@ -42,6 +42,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/pass"
 	"github.com/ushercluster/usher/agent/base/egress"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -92,6 +94,10 @@ type Config struct {
 	DescribeSession func(*api.Session)
 	// TurnedAway returns the users who were denied a session at this node's door in the last 24 hours.
 	TurnedAway func() []api.TurnedAway
+	// Inventory holds the document lists of all engines, and Engines returns this node's engines.
+	Inventory *inventory.Inventory
+	Engines   func() []*engine.Engine
+	DoorTLS   bool // this node's door serves HTTPS
 	// Accesses searches this node's access log, which records sign-ins, opened documents and denied requests.
 	Accesses func(record.Query) (record.Found, error)
 	// SavedSnapshots lists the snapshots that this node has saved automatically.
@@ -187,6 +193,7 @@ func New(cfg Config) *Server {
 		Backend: cfg.Backend, Statistics: cfg.Figures, Now: cfg.Now, Log: cfg.Log, Tasks: index, AwaitTest: alerts.AwaitTest,
 		Warnings: []func(overview.State) []api.Warning{
 			index.Warnings, files.Warnings, access.Warnings, alerts.Warnings, cluster.CertificateWarnings,
+			sessions.Warnings(cfg.Inventory),
 		},
 		LicenseWarnings: licenses.Warnings,
 	})
@@ -214,6 +221,7 @@ func New(cfg Config) *Server {
 		}),
 		sessions.Routes(sessions.Deps{
 			Overview: summary, DescribeSession: cfg.DescribeSession, TurnedAway: cfg.TurnedAway,
+			Inventory: cfg.Inventory, Engines: cfg.Engines, DoorTLS: cfg.DoorTLS,
 			ValidateApplication: cfg.ValidateApplication, ValidateRule: cfg.ValidateRule, HostProblems: cfg.HostProblems,
 		}),
 		tasks.Routes(tasks.Deps{

@@ -34,6 +34,7 @@ import (
 	record "github.com/ushercluster/usher/agent/auth/audit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
@@ -139,6 +140,7 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 		TaskPlaces:          func(fsm.View, *fsm.Task) []fsm.Place { return nil },
 		Output:              func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, fs.ErrNotExist },
 		DescribeSession:     func(*api.Session) {},
+		Engines:             func() []*engine.Engine { return nil },
 		TurnedAway:          func() []api.TurnedAway { return nil },
 		Accesses:            func(record.Query) (record.Found, error) { return record.Found{}, nil },
 		SavedSnapshots:      func() ([]api.SavedSnapshot, error) { return nil, nil },

@@ -358,6 +358,8 @@ func accessTable() map[string]accessRule {
 
 		"POST /v1/sessions/{id}/move": {role: operators, scoped: true},
 		"GET /v1/documents":           {role: anyone, scoped: true},
+		"GET /v1/documents/{key}/log": {role: operators, scoped: true},
+		"GET /v1/application-status":  {role: anyone},
 		"GET /v1/documents/{key}":     {role: anyone, scoped: true},
 
 		"GET /v1/settings":               {role: anyone},
@@ -516,6 +518,9 @@ func accessTable() map[string]accessRule {
 		"GET /v1/internal/log":              {peers: "server"},
 		"POST /v1/internal/doctor":          {peers: "server"},
 		"GET /v1/internal/snapshots":        {peers: "server"},
+		"GET /v1/internal/listed-documents": {peers: "server"},
+		"GET /v1/internal/loaded-documents": {peers: "server"},
+		"GET /v1/internal/document-log":     {peers: "server"},
 		"GET /v1/internal/turned-away":      {peers: "server"},
 		"GET /v1/internal/access":           {peers: "server"},
 		"GET /v1/internal/sessions":         {peers: "server"},

@@ -36,6 +36,21 @@ type Application struct {
 	HostProblems []string `json:"host_problems,omitempty"`
 }
 
+// ApplicationStatus is the current state of an application.
+type ApplicationStatus struct {
+	Name     string `json:"name"`
+	URL      string `json:"url,omitempty"` // absent if no host name is known
+	Access   string `json:"access"`        // who is admitted: open, signed-in or granted
+	Engines  int    `json:"engines"`
+	Healthy  int    `json:"healthy"` // engines
+	Sessions int    `json:"sessions"`
+}
+
+// ApplicationStatus lists the state of all applications, with the default one last.
+func (c *Client) ApplicationStatus(ctx context.Context, opts ...Option) (List[ApplicationStatus], error) {
+	return get[List[ApplicationStatus]](ctx, c, "/v1/application-status", opts)
+}
+
 // AssertedUser describes how a user is identified to the engines of an application.
 type AssertedUser struct {
 	Meta

@@ -206,6 +206,26 @@ type Document struct {
 	Sessions []Session       `json:"sessions,omitempty"` // at most 1000
 	Open     int             `json:"open,omitempty"`     // total number of sessions, if known
 	Missing  []Ref           `json:"missing,omitempty"`  // nodes that did not respond
+
+	// The following fields are set for engines that list their documents, such as usher engine --apps. Numbers are totals.
+	Title     string   `json:"title,omitempty"`
+	Processes int      `json:"processes,omitempty"`
+	Users     int      `json:"users,omitempty"`
+	Bytes     int64    `json:"bytes,omitempty"`    // of memory
+	Versions  []string `json:"versions,omitempty"` // what new users get; several while the engines differ
+	Error     string   `json:"error,omitempty"`    // why the newest version cannot be served
+}
+
+// DocumentLine is a line of a document's output.
+type DocumentLine struct {
+	Time time.Time `json:"time"`
+	Node Ref       `json:"node"`
+	Text string    `json:"text"`
+}
+
+// DocumentLog returns the last lines of a document's output on all nodes, oldest first. Page sets their number.
+func (c *Client) DocumentLog(ctx context.Context, key string, opts ...Option) (List[DocumentLine], error) {
+	return get[List[DocumentLine]](ctx, c, "/v1/documents/"+segment(key)+"/log", opts)
 }
 
 // WithDay adds Node.DaySessions to a list of nodes.
@@ -287,6 +307,8 @@ type SessionFilter struct {
 	Engine   string // name of the engine on its node, or NODE-ID/NAME
 	Document string
 	User     string
+
+	Application string
 }
 
 // Soon makes a request that collects data from all nodes return quickly with what is known so far, regardless of the cluster's
@@ -297,7 +319,7 @@ func Soon() Option { return param("soon", "true") }
 // Sessions lists sessions, sorted by ID. List.Missing names the nodes that did not respond.
 func (c *Client) Sessions(ctx context.Context, f SessionFilter, opts ...Option) (List[Session], error) {
 	opts = append(opts, param("node", f.Node), param("engine", f.Engine), param("document", f.Document), param("user", f.User))
-	return get[List[Session]](ctx, c, "/v1/sessions", opts)
+	return get[List[Session]](ctx, c, "/v1/sessions", append(opts, param("application", f.Application)))
 }
 
 // Session returns one session.

@@ -14,6 +14,8 @@ type TurnedAway struct {
 	First    time.Time `json:"first"`
 	Last     time.Time `json:"last"`
 	Node     Ref       `json:"node"` // the node whose door denied them
+
+	Application string `json:"application,omitempty"` // absent for a denied sign-in, which concerns all applications
 }
 
 // TurnedAway lists the users who were denied a session at any door in the last 24 hours, latest first. List.Missing names the nodes

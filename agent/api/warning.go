@@ -26,7 +26,7 @@ type Warning struct {
 
 // WarningObject is what a warning is about.
 type WarningObject struct {
-	Kind string `json:"kind"` // cluster, node, engine, task, library, application, certificate, receiver, license or token
+	Kind string `json:"kind"` // cluster, node, engine, document, task, library, application, certificate, receiver, license or token
 	Name string `json:"name,omitempty"`
 }
 
@@ -102,6 +102,7 @@ const (
 	WarnNodeFailed      = "node_failed"
 	WarnNodeSilent      = "node_silent" // a node has not responded recently
 	WarnEngineUnhealthy = "engine_unhealthy"
+	WarnDocumentFailed  = "document_failed"  // an engine cannot serve the newest version of a document
 	WarnEngineSaturated = "engine_saturated" // an engine has been saturated for at least half a minute
 	WarnCAWaits         = "ca_waits"         // the replacement of the certificate authority waits for a node
 	WarnTaskImpossible  = "task_impossible"
@@ -135,7 +136,7 @@ const (
 func WarningCodes() []string {
 	return []string{
 		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk, WarnStatesDiffer, WarnNodeFailed,
-		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
+		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnDocumentFailed, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
 		WarnCertificateFailed,

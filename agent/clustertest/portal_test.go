@@ -86,8 +86,8 @@ func TestPortal(t *testing.T) {
 				}
 			}
 		}
-		secrets := []string{"Takeover", "board", "Board", "2 Dokumente"}
-		everywhere("signed in", []string{"Angemeldet als ada", "Sales &lt;today&gt;", "1 Dokument", "Wird wieder geladen: "}, secrets)
+		secrets := []string{"Takeover", "board", "Board", "(2)"}
+		everywhere("signed in", []string{"Angemeldet als ada", "Sales &lt;today&gt;", "(1)", "Wird wieder geladen: "}, secrets)
 		if resp, _ := v.page(c.Node(3), http.MethodGet, "/usher/", ""); resp.Header.Get("Location") != "/doc/sales" {
 			t.Errorf("the only document does not open: %s %v", resp.Status, resp.Header)
 		}

@@ -201,7 +201,7 @@ func (r *request) chooseApplication() {
 		return
 	}
 	if p := all.pathAt(host, r.Path); p != nil {
-		if r.set = p.set; r.set.Application.StripPrefix {
+		if r.set, r.mount = p.set, p.path[:len(p.path)-1]; r.set.Application.StripPrefix {
 			r.prefix = r.Path[:len(p.path)-1]
 		}
 	}

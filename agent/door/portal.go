@@ -22,13 +22,15 @@ import (
 
 // PortalSettings configure the portal, which lists a user's documents at Settings.OwnPath.
 type PortalSettings struct {
-	AtRoot bool // redirect / to the portal
+	AtRoot bool   // redirect / to the portal
+	Users  string // equal for applications that identify users in the same way
 }
 
 // PortalSource supplies the portal's data that the door does not have. Its functions are safe for concurrent use.
 type PortalSource struct {
-	Documents func(application string) *portal.List // "" is the default application; returns nil until the list is known
+	Documents func() *portal.List // returns nil until the list is known
 	Reloads   func(*portal.Document) portal.Reload
+	HasSeat   func(session.ID) bool
 	Sessions  func(ctx context.Context, node peer.ID, q SessionQuery) ([]session.Info, error) // queries another node
 }
 
@@ -76,29 +78,16 @@ func (r *request) readPortalPage(word []byte) bool {
 	return false
 }
 
-// readGranted looks up the grants of a portal user, if the application has any.
-func (r *request) readGranted() {
-	switch {
-	case r.set.Grants == nil || r.grants != nil: // already set from the sign-in cookie
-	case len(r.user) > 0:
-		r.grants = r.conn.holder(r.set.Grants, r.user)
-	default:
-		r.grants = r.set.Grants.Nobody()
+// portalTargetBelow routes p, the rest of a path after an application's prefix. Of the door's pages, only the portal is served there.
+func (r *request) portalTargetBelow(p []byte) target {
+	if foldedPrefix(p, r.set.OwnPath) && r.readPortalPage(p[len(r.set.OwnPath):]) {
+		return toPortal
 	}
+	return r.portalTarget(p)
 }
 
-// mayOpen reports whether the door would let the user open a document at its address.
-func (r *request) mayOpen(d *portal.Document) bool {
-	if r.grants == nil {
-		return true
-	}
-	path, _, _ := strings.Cut(d.Address, "?")
-	if hasEncodedSlash([]byte(path)) || !r.isUnambiguous(d.GrantDocument) || !r.isUnambiguous(d.GrantPath) {
-		return false
-	}
-	r.access.Documents, r.access.Path = append(r.access.Documents[:0], d.GrantDocument), d.GrantPath
-	return r.grants.Judge(&r.access).By != ""
-}
+// portalPath returns the path of the portal for the requested application.
+func (r *request) portalPath() string { return r.mount + r.set.OwnPath }
 
 // portal serves the portal's pages and assets.
 func (x *exchange) portal() {
@@ -118,7 +107,7 @@ func (x *exchange) portal() {
 	}
 	var list *portal.List
 	if !pg.Public() {
-		if list = x.d.cfg.Portal.Documents(x.set.Application.Name); list == nil {
+		if list = x.d.cfg.Portal.Documents(); list == nil {
 			x.refuse(page.NotReady)
 			return
 		}
@@ -138,14 +127,17 @@ func (x *exchange) portal() {
 // portalVisit converts the request for the portal. It returns nil if it has refused the request.
 func (x *exchange) portalVisit() *portal.Visit {
 	signIn := x.set.SignIn
-	if x.req.grants != nil && x.req.page == portal.Documents {
-		x.req.grants = x.req.grants.ForMany()
-	}
 	v := &portal.Visit{
 		Locale: locale.InLanguageOf(x.r, x.d.wall()), Page: x.req.page, Look: &x.set.Look,
 		User: x.user, CanSignIn: signIn != nil && x.user == "", CanSignOut: signIn != nil && x.user != "",
-		MustSignIn: signIn != nil && !signIn.Open,
-		May:        x.req.mayOpen, Reloads: x.d.cfg.Portal.Reloads, Sessions: x.userSessions, EndSession: x.endSession,
+		MustSignIn:  signIn != nil && !signIn.Open,
+		Application: x.set.Application.Name, Reloads: x.d.cfg.Portal.Reloads, Sessions: x.userSessions, EndSession: x.endSession,
+	}
+	if !v.Page.Public() {
+		v.May, v.Bases = x.portalAccess()
+	}
+	if x.req.mount != "" {
+		v.OwnPath = x.set.OwnPath
 	}
 	if marks, err := x.r.Cookie(portal.MarksCookie); err == nil {
 		v.Marks = marks.Value
@@ -183,7 +175,7 @@ func (x *exchange) sendPortal(a *portal.Answer) {
 	}
 	if a.Marks != "" {
 		k := http.Cookie{
-			Name: portal.MarksCookie, Value: a.Marks, Path: x.set.OwnPath, MaxAge: int(marksLife / time.Second), HttpOnly: true,
+			Name: portal.MarksCookie, Value: a.Marks, Path: x.req.portalPath(), MaxAge: int(marksLife / time.Second), HttpOnly: true,
 			Secure: x.req.client.secure, SameSite: http.SameSiteLaxMode,
 		}
 		h.Add("Set-Cookie", k.String())
@@ -192,7 +184,7 @@ func (x *exchange) sendPortal(a *portal.Answer) {
 	x.reply.send(a.Status, a.Type, a.Body)
 }
 
-// userSessions returns the user's open sessions in this application on all nodes, or the browser's sessions if the user is
+// userSessions returns the user's open sessions in the portal's applications on all nodes, or the browser's sessions if the user is
 // anonymous. It skips nodes that do not respond in time.
 func (x *exchange) userSessions() []portal.Session {
 	here, asks := map[session.ID]bool{}, map[peer.ID][]SessionQuery{}
@@ -209,9 +201,10 @@ func (x *exchange) userSessions() []portal.Session {
 	}
 	var out []portal.Session
 	for _, s := range x.d.findSessions(x.r.Context(), x.dir, asks) {
-		if s.User == x.user && (x.user != "" || here[s.ID]) && x.set.has(s.Engine) {
+		if of := x.set.OfEngine(s.Engine.Name()); s.User == x.user && (x.user != "" || here[s.ID]) && x.set.sharesUsers(of) {
 			out = append(out, portal.Session{
 				ID: string(s.Engine) + " " + s.ID.String(), Documents: s.Documents, Opened: s.Created, Used: s.LastSeen, Here: here[s.ID],
+				Application: of.Application.Name, Seat: x.d.cfg.Portal.HasSeat(s.ID),
 			})
 		}
 	}

@@ -42,7 +42,8 @@ func withPortal(t *testing.T, list *portal.List, f func(s *site)) {
 	source := func(nd *node, c *Config) {
 		nodes = append(nodes, nd)
 		c.Portal = &PortalSource{
-			Documents: func(string) *portal.List { return list },
+			Documents: func() *portal.List { return list },
+			HasSeat:   func(session.ID) bool { return false },
 			Reloads:   func(*portal.Document) portal.Reload { return portal.Reload{} },
 			Sessions: func(_ context.Context, at peer.ID, q SessionQuery) ([]session.Info, error) {
 				i := slices.IndexFunc(nodes, func(n *node) bool { return n.id == at })
@@ -256,7 +257,8 @@ func largePortal(tb testing.TB) func() {
 	v.Locale = locale.InLanguageOf(&http.Request{}, time.Unix(0, 0))
 	may := set.Grants.Holder("ada", func(string) bool { return true })
 	return func() {
-		v.May = (&request{set: set, grants: may.ForMany()}).mayOpen
+		r := &request{set: set, grants: may.ForMany()}
+		v.May = func(d *portal.Document) bool { return r.mayOpen(r.grants, "", d) }
 		if a, err := p.Answer(list, v); err != nil || !strings.Contains(string(a.Body), "5,000 documents") {
 			tb.Fatalf("%s, %v", a.Body, err)
 		}

@@ -158,7 +158,7 @@ func (x *exchange) run(fastFailure *session.Failure) {
 		return
 	}
 	if x.req.formerPortal {
-		x.reply.notFoundRedirect = x.set.OwnPath
+		x.reply.notFoundRedirect = x.req.portalPath()
 	}
 	x.header = x.req.header(x.r.Header)
 	if x.set.Compress {
@@ -189,7 +189,7 @@ func (x *exchange) serveOwnPage() bool {
 	case toPortal:
 		x.portal()
 	case toPortalPath:
-		x.reply.redirectToPortal(x.set.OwnPath)
+		x.reply.redirectToPortal(x.req.portalPath())
 	case toPrefix:
 		x.redirectToPrefix()
 	case toServer:
@@ -210,7 +210,7 @@ func (x *exchange) refuse(pr *page.Problem) {
 	if pr.Code == codeNotGranted {
 		x.logDenied()
 	}
-	if turnsAway(pr) && x.d.turned.add(x.user, x.document, pr.Title, x.d.cfg.Now()) {
+	if turnsAway(pr) && x.turnAway(pr) {
 		x.record(audit.Refused, x.user, pr.Code)
 	}
 	if pr.RetryAfter > 0 && x.r.Method == http.MethodGet && page.Accepts(x.r, "text/event-stream") {

@@ -203,7 +203,7 @@ func (x *exchange) forwardRefusal(no *forwardauth.Refusal) {
 	if no.Status == http.StatusForbidden { // other statuses only ask the user to sign in
 		x.req.readDocument()
 		x.document = string(x.req.document)
-		if x.d.turned.add("", x.document, "The service in user.forward_url denied the request.", x.d.cfg.Now()) {
+		if x.turnAway(&page.Problem{Reason: "The service in user.forward_url denied the request."}) {
 			x.record(audit.Refused, "", codeForwardAuth)
 		}
 	}

@@ -72,16 +72,25 @@ func (r *request) notGranted(a grant.Answer) *page.Problem {
 	case a.Path:
 		what = "this address"
 	}
+	reason := "No grant gives the user access to " + what + "."
+	if name := r.set.Application.Name; name != "" && (a.Document != nil || a.Path) {
+		what += " in “" + name + "”"
+	} else if name != "" {
+		what = "the application “" + name + "”"
+	}
 	who := "You are not signed in"
 	if len(r.user) > 0 {
 		who = "You are signed in as " + string(r.user)
 	}
 	var links []page.Link
+	if r.set.Portal != nil {
+		links = append(links, page.Link{Text: "See what you can open", To: r.portalPath() + "?all=1", Window: "_top"})
+	}
 	if r.set.SignIn != nil {
-		links = []page.Link{{Text: "Sign out and use another account", To: r.set.OwnPath + signin.SignOutPath}}
+		links = append(links, page.Link{Text: "Sign out and use another account", To: r.set.OwnPath + signin.SignOutPath})
 	}
 	return &page.Problem{
-		Status: http.StatusForbidden, Code: codeNotGranted, Heading: "Access denied", Links: links,
+		Status: http.StatusForbidden, Code: codeNotGranted, Heading: "Access denied", Links: links, Reason: reason,
 		Title: who + " and do not have access to " + what + ".\nContact your administrator to request access.",
 	}
 }

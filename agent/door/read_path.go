@@ -64,8 +64,13 @@ func (d *Door) targetOf(r *request) target {
 	if (!r.plainPath || beginsWith(r.Path, d.private)) && d.isPrivate(r.Path) { // peers.PathPrefix never satisfies isPlain
 		return toNotFound
 	}
+	if r.mount != "" && r.set.Portal != nil {
+		if to := r.portalTargetBelow(r.Path[len(r.mount)-len(r.prefix):]); to != toEngine {
+			return to
+		}
+	}
 	if r.prefix != nil {
-		return toEngine // the door has no pages under a prefix
+		return toEngine // the door has no other pages under a prefix
 	}
 	p := r.Path
 	if !r.plainPath && bytes.IndexByte(p, '%') >= 0 {

@@ -43,6 +43,7 @@ type request struct {
 	target        target
 	plainPath     bool        // the path satisfies isPlain
 	prefix        []byte      // the prefix stripped from Path; see ApplicationSettings.StripPrefix
+	mount         string      // the application's path prefix, whether or not it is stripped
 	page          portal.Page // with toPortal
 	signInPage    string      // with toSignIn: the result of signin.Route
 	formerPortal  bool        // the path is that of another product's portal, which an engine may serve
@@ -129,7 +130,6 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 		r.refused = page.NotReady
 	case r.target == toPortal:
 		r.refused = d.identifyUser(r)
-		r.readGranted()
 	default:
 		if r.refused = d.identifyUser(r); r.refused == nil || len(r.user) > 0 {
 			r.readDocument()

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/node/stats"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -79,6 +80,7 @@ const (
 // TurnedAway counts how often a user was refused a document for one reason.
 type TurnedAway struct {
 	User, Document, Reason string
+	Application            string
 	Count                  int
 	First, Last            time.Time
 
@@ -92,20 +94,31 @@ type turnedAway struct {
 	order list.List // of *TurnedAway, the latest first
 }
 
-type turnedKey struct{ user, document, reason string }
+type turnedKey struct{ application, user, document, reason string }
+
+const codeNotAllowed = "sign_in_not_allowed"
+
+// turnAway remembers a refusal for operators, and reports whether it is due for the access audit log.
+func (x *exchange) turnAway(pr *page.Problem) bool {
+	application := cmp.Or(x.set.Application.Name, fsm.DefaultApplication)
+	if pr.Code == codeNotAllowed { // the sign-in host serves all applications
+		application = ""
+	}
+	return x.d.turned.add(application, x.user, x.document, cmp.Or(pr.Reason, pr.Title), x.d.cfg.Now())
+}
 
 // turnsAway reports whether the problem is a refusal that operators should see: for lack of a seat, an engine or permission, or by
 // a rate limit.
 func turnsAway(pr *page.Problem) bool {
 	return pr.Status == http.StatusPaymentRequired ||
-		slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", "sign_in_not_allowed", codeNotGranted, codeRate}, pr.Code)
+		slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", codeNotAllowed, codeNotGranted, codeRate}, pr.Code)
 }
 
 // add counts a refusal and reports whether to write an audit record. Records are limited because a script may retry many times a
 // second.
-func (t *turnedAway) add(user, document, reason string, now time.Time) (record bool) {
+func (t *turnedAway) add(application, user, document, reason string, now time.Time) (record bool) {
 	short := func(s string) string { return strings.ToValidUTF8(strings.Clone(s[:min(len(s), maxTurnedText)]), "") }
-	key := turnedKey{short(user), short(document), reason}
+	key := turnedKey{application, short(user), short(document), reason}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.rows[key]
@@ -116,7 +129,7 @@ func (t *turnedAway) add(user, document, reason string, now time.Time) (record b
 		if len(t.rows) >= maxTurnedAway {
 			t.forget(t.order.Back())
 		}
-		e = t.order.PushFront(&TurnedAway{User: key.user, Document: key.document, Reason: reason, First: now})
+		e = t.order.PushFront(&TurnedAway{Application: application, User: key.user, Document: key.document, Reason: reason, First: now})
 		t.rows[key] = e
 	}
 	t.order.MoveToFront(e)
@@ -131,7 +144,7 @@ func (t *turnedAway) add(user, document, reason string, now time.Time) (record b
 
 func (t *turnedAway) forget(e *list.Element) {
 	row := t.order.Remove(e).(*TurnedAway)
-	delete(t.rows, turnedKey{row.User, row.Document, row.Reason})
+	delete(t.rows, turnedKey{row.Application, row.User, row.Document, row.Reason})
 }
 
 // list returns the refusals of the last day, newest first.

@@ -32,9 +32,10 @@
 //
 // # The engine API
 //
-// An engine may offer three paths, by default under [DefaultPrefix]. GET load returns a
+// An engine may offer several paths, by default under [DefaultPrefix]. GET load returns a
 // [Report], POST reload reloads a document, and POST changed receives notifications about
-// library files ([FilesChanged]). The agent discovers these paths by calling them.
+// library files ([FilesChanged]). GET documents returns a [DocumentList], and GET log a
+// [DocumentLog]. The agent discovers these paths by calling them.
 // docs/engine.md specifies them for vendors, and the types of this package are the Go
 // form of that page; the built-in engine uses them from the other side. An engine may
 // report the progress of a reload: see [ProgressType].

@@ -1,12 +1,26 @@
 package engine
 
-import "time"
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"hash/fnv"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
 
 // Limits of GET documents and GET log.
 const (
 	MaxListedDocuments = 2000
 	MaxLogLines        = 1000
 	MaxListBody        = 4 << 20 // bytes, for either response
+
+	maxListedText = 300 // bytes
 )
 
 // DocumentList is the response to GET documents.
@@ -32,4 +46,95 @@ type DocumentLog struct {
 type LogLine struct {
 	Time time.Time `json:"time"`
 	Text string    `json:"text"`
+}
+
+// ParseDocumentList reads the response to GET documents, sorts it and shortens its texts. It skips documents with an invalid or
+// repeated key, so that one of them cannot hide all others.
+func ParseDocumentList(b []byte) (*DocumentList, error) {
+	var l DocumentList
+	if err := json.Unmarshal(b, &l); err != nil {
+		return nil, err
+	}
+	if len(l.Documents) > MaxListedDocuments {
+		return nil, fmt.Errorf("it has %d documents; list at most %d", len(l.Documents), MaxListedDocuments)
+	}
+	l.Documents = slices.DeleteFunc(l.Documents, func(d ListedDocument) bool { return checkKey(d.Key) != nil })
+	slices.SortStableFunc(l.Documents, func(a, b ListedDocument) int { return strings.Compare(a.Key, b.Key) })
+	l.Documents = slices.CompactFunc(l.Documents, func(a, b ListedDocument) bool { return a.Key == b.Key })
+	for i := range l.Documents {
+		d := &l.Documents[i]
+		for _, text := range []*string{&d.Title, &d.Description, &d.Version, &d.Error} {
+			*text = SingleLine((*text)[:min(len(*text), maxListedText)])
+		}
+	}
+	return &l, nil
+}
+
+// Hash identifies the list's content. It is never 0.
+func (l *DocumentList) Hash() uint64 {
+	h := fnv.New64a()
+	fmt.Fprintf(h, "%q", l.Documents)
+	return h.Sum64() | 1
+}
+
+// Listing is the last list of documents that an engine has sent. The zero value means that the engine offers none.
+type Listing struct {
+	Documents []ListedDocument // sorted by key; read-only
+	Hash      uint64           // see DocumentList.Hash
+
+	tag string
+}
+
+// refreshListing fetches the list of documents if tag, which is from the latest load report, has changed.
+func (e *Engine) refreshListing(ctx context.Context, tag string) error {
+	if tag == e.Status().Listing.tag {
+		return nil
+	}
+	var next Listing
+	if tag != "" {
+		resp, err := e.getLong(ctx, "documents")
+		if err != nil {
+			return fmt.Errorf("list of documents: %w", err)
+		}
+		l, err := ParseDocumentList(resp.body)
+		if err != nil {
+			return fmt.Errorf("list of documents: %w", err)
+		}
+		next = Listing{l.Documents, l.Hash(), tag}
+	}
+	e.updateLoad(func(l *loadState) { l.listing = next })
+	signal(e.changed)
+	return nil
+}
+
+// getLong makes an API call whose response may have MaxListBody bytes. Any status but 200 is an error.
+func (e *Engine) getLong(ctx context.Context, call string) (response, error) {
+	resp, err := e.roundTrip(ctx, request{method: http.MethodGet, target: e.cfg.API.Prefix + call, secret: true, limit: MaxListBody})
+	switch {
+	case err != nil:
+	case resp.status != http.StatusOK:
+		err = fmt.Errorf("the engine returned status %d", resp.status)
+	case resp.truncated:
+		err = fmt.Errorf("the response is longer than %d bytes", MaxListBody)
+	}
+	return resp, err
+}
+
+var terminalCodes = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]`)
+
+// Log returns the last lines of a document's output, without color codes. ctx must have a deadline.
+func (e *Engine) Log(ctx context.Context, document string, lines int) ([]LogLine, error) {
+	resp, err := e.getLong(ctx, "log?"+url.Values{"document": {document}, "lines": {strconv.Itoa(lines)}}.Encode())
+	var l DocumentLog
+	if err == nil {
+		err = json.Unmarshal(resp.body, &l)
+	}
+	if err != nil && resp.status != http.StatusNotFound {
+		return nil, fmt.Errorf("read a log of engine %s: %w", e.Name(), err)
+	}
+	last := l.Lines[max(0, len(l.Lines)-lines):]
+	for i := range last {
+		last[i].Text = terminalCodes.ReplaceAllString(last[i].Text, "")
+	}
+	return last, nil
 }

@@ -62,6 +62,7 @@ type loadState struct {
 	nextCallAt time.Time // when driver.Load may be called again
 	called     reading   // last result of driver.Load
 	sampled    reading   // last result of the process driver, which runs even while probes fail
+	listing    Listing
 
 	// These fields follow from the others; see Status.
 	report    *Report

@@ -79,6 +79,7 @@ type Status struct {
 	Report    *Report // the engine's last load report; nil when it offers none
 	ReportErr string  // why a driver that is configured, or that the engine seems to support, has failed; advice follows a semicolon
 	LoadHint  string  // why DriverAuto cannot measure a local engine, and what to do; this is not an error
+	Listing   Listing
 
 	ProbeDuration time.Duration // duration of the last probe
 
@@ -196,7 +197,7 @@ func (e *Engine) status() Status {
 	s := Status{
 		Health: e.state.health, Since: e.state.since, Err: e.state.err,
 		Report: e.load.report, ReportErr: e.load.err, LoadHint: e.load.hint, ProbeDuration: e.probeDuration,
-		Blocked: e.state.busy, ProbePermille: permille(e.probeShare),
+		Blocked: e.state.busy, ProbePermille: permille(e.probeShare), Listing: e.load.listing,
 	}
 	if s.Health == peer.Dead {
 		s.LostAt = s.Since.Add(e.timing.FailAfter)

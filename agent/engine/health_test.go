@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"reflect"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -291,7 +292,7 @@ func TestStopInTheMiddleOfAProbe(t *testing.T) {
 		if d := time.Since(start); d != 0 {
 			t.Errorf("it took %v to stop", d)
 		}
-		if after := e.Status(); after != before {
+		if after := e.Status(); !reflect.DeepEqual(after, before) {
 			t.Errorf("stopping was taken for evidence: %+v", after)
 		}
 	})

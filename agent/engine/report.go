@@ -124,6 +124,9 @@ func ParseReport(b []byte) (*Report, error) {
 		if d.Bytes < 0 {
 			return nil, fmt.Errorf("load report: document %q: bytes %d is negative", d.Key, d.Bytes)
 		}
+		if d.Processes < 0 || d.Users < 0 {
+			return nil, fmt.Errorf("load report: document %q: processes and users must not be negative", d.Key)
+		}
 	}
 	slices.SortFunc(r.Documents, func(a, b DocumentReport) int { return strings.Compare(a.Key, b.Key) })
 	for i := 1; i < len(r.Documents); i++ {
@@ -158,7 +161,11 @@ func (d *usherDriver) Load(ctx context.Context) (*Report, error) {
 	if err != nil {
 		return nil, contextCause(ctx, err)
 	}
-	return parseReportResponse(resp, api.SecretFile != "")
+	r, err := parseReportResponse(resp, api.SecretFile != "")
+	if err != nil {
+		return nil, err
+	}
+	return r, d.engine.refreshListing(ctx, cmp.Or(r, &Report{}).ListTag)
 }
 
 // parseReportResponse reads the response to GET load. It returns nil without an error if the engine offers no reports.

@@ -114,6 +114,7 @@ func Tiers(s Strategy, cs []Candidate) [][]Candidate {
 			for i := range tier {
 				tier[i].Load.Baseline = baseline
 			}
+			spreadUsers(tier)
 			tiers = append(tiers, tier)
 		}
 	}

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"math"
 	"math/rand/v2"
 	"slices"
 )
@@ -38,7 +39,7 @@ func (s LoadedDocument) Choose(cs []Candidate, rng *rand.Rand, _ *State) (first,
 	for _, i := range sampleRanked(holders, rng, func(a, b *Candidate) int { return compareScores(s, a, b) }) {
 		picked = append(picked, holderAt[i])
 	}
-	for _, i := range sampleRanked(others, rng, compareMemory) {
+	for _, i := range sampleRanked(others, rng, compareHeadroom) {
 		picked = append(picked, otherAt[i])
 	}
 	if len(picked) == 0 {
@@ -72,7 +73,7 @@ func (s LoadedDocument) Compare(a, b *Candidate) int {
 	if a.Loaded && b.Loaded {
 		return byScore(s, a, b)
 	}
-	return cmp.Or(compareBools(b.Loaded, a.Loaded), compareMemory(a, b))
+	return cmp.Or(compareBools(b.Loaded, a.Loaded), compareHeadroom(a, b))
 }
 
 // Loaded reports whether an engine has the document in memory and its machine has more than reserve percent
@@ -108,7 +109,35 @@ func sampleRanked(cs []Candidate, rng *rand.Rand, compare func(a, b *Candidate) 
 	return drawn
 }
 
-// compareMemory orders by free memory times weight, the most first.
-func compareMemory(a, b *Candidate) int {
-	return cmp.Compare(freeMemory(b)*float64(weightOf(b.Weight)), freeMemory(a)*float64(weightOf(a.Weight)))
+// compareHeadroom orders by headroom, the most first.
+func compareHeadroom(a, b *Candidate) int { return cmp.Compare(headroom(b), headroom(a)) }
+
+// headroom ranks the engines that would have to load a document: by free memory or, if they start documents on demand, by sessions.
+func headroom(c *Candidate) float64 {
+	if c.OnDemand {
+		return -weightedSessions(c)
+	}
+	return freeMemory(c) * float64(weightOf(c.Weight))
+}
+
+// weightedSessions returns the number of sessions with which an engine of DefaultWeight would be equally full.
+func weightedSessions(c *Candidate) float64 {
+	return float64(c.Load.Sessions+c.Unreported) * DefaultWeight / float64(weightOf(c.Weight))
+}
+
+// spreadMargin is how many users share one engine before an idle one starts their document too.
+const spreadMargin = 10
+
+// spreadUsers stops preferring an engine for its loaded document if it has far more sessions than another. It leaves engines alone
+// whose documents may take minutes and most of a machine's memory to load.
+func spreadUsers(cs []Candidate) {
+	fewest := math.Inf(1)
+	for i := range cs {
+		fewest = min(fewest, weightedSessions(&cs[i]))
+	}
+	for i := range cs {
+		if c := &cs[i]; c.OnDemand && weightedSessions(c) >= 2*fewest+spreadMargin {
+			c.Loaded = false
+		}
+	}
 }

@@ -105,7 +105,7 @@ type Answer struct {
 
 // WithCandidate fills in what the door itself knows about the engine.
 func (a Answer) WithCandidate(c Candidate) Answer {
-	a.Weight, a.Loaded, a.Free = c.Weight, c.Loaded, freeMemory(&c)*float64(weightOf(c.Weight))
+	a.Weight, a.Loaded, a.Free = c.Weight, c.Loaded, headroom(&c)
 	a.Load.Baseline = c.Load.Baseline
 	return a
 }

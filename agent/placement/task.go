@@ -211,7 +211,8 @@ func AllPlaces(n TaskNeeds, workers []Worker) ([]Place, error) {
 		names, _, _ := matchingEngines(n, w)
 		for _, name := range names {
 			able = append(able, Place{Node: w.ID, Engine: name})
-			if e, ok := w.Load.Engine(name); ok && hasDocument(&e, n.Document) {
+			// An engine with many small documents may hold more than its report can name.
+			if e, _ := w.Load.Engine(name); hasDocument(&e, n.Document) || e.ListHash != 0 && len(e.Documents) == peer.MaxDocuments {
 				holding = append(holding, Place{Node: w.ID, Engine: name})
 			}
 		}

@@ -140,16 +140,14 @@ func (w *world) describe(p *Projection, withSignOuts bool) []string {
 		// A rate limit, which the probes set off.
 		"KeyStore.lastMissing": true,
 		// Lists are built on demand; they are requested below.
-		"Projection.portals": true,
+		"Projection.portal": true,
 		// Nil and empty key sets are equivalent. The keys are covered through the identity headers for engines.
 		"Projection.assertionKeys": true,
 		// After the last provider is gone, a running agent keeps its sign-outs to end the sessions that are still open.
 		"Projection.signOuts": !withSignOuts,
 	}}
 	d.dump("projection", reflect.ValueOf(p))
-	for _, name := range []string{"", "wiki", "blog"} {
-		d.dump("portal of "+name, reflect.ValueOf(p.PortalDocuments(name)))
-	}
+	d.dump("portal", reflect.ValueOf(p.PortalDocuments()))
 	for _, document := range []string{"Sales", "sales", "Plan"} {
 		allowed, by := p.Narrow(balancer.FilterRequest{Document: document}, p.Directory().Engines)
 		d.line("engines for "+document, fmt.Sprint(len(allowed), by))

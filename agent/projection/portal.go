@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,7 +14,9 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/door/portal"
+	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/placement/rules"
@@ -29,52 +32,62 @@ const (
 	portalLibraries = string(fsm.PortalLibraries)
 )
 
-// portalTables are the tables from which the portal's document lists are built.
+// portalTables are the tables from which the portal's document list is built.
 const portalTables = fsm.InCatalogue | fsm.InTasks | fsm.InFiles | fsm.InLibraries | fsm.InApplications | fsm.InSettings
 
-// portalPause is the minimum interval between rebuilds of the document lists.
+// portalPause is the minimum interval between rebuilds of the document list.
 const portalPause = 500 * time.Millisecond
 
-// portalLists caches the document list of each application that has a portal. The lists are rebuilt on demand after a change.
-type portalLists struct {
+// portalCache holds the portal's list, which is rebuilt on demand after a change.
+type portalCache struct {
 	mu       sync.Mutex
-	lists    map[string]*portal.List // by application, "" for the default one; nil until first built
+	list     *portal.List // nil until first built
 	made     time.Time
 	changed  uint64   // revision of portalTables
 	reported []string // keys of the documents that engines report
+	listed   *inventory.Snapshot
 }
 
 // portalSettings returns nil if the portal is disabled. v must be the application's view.
-//
-// Applications do not inherit portal.at_root, because many of them have their only page at /.
 func portalSettings(v fsm.View, a *fsm.Application) *door.PortalSettings {
 	if !fsm.PortalEnabled.In(v) {
 		return nil
 	}
-	return &door.PortalSettings{AtRoot: fsm.PortalAtRoot.In(v) && (a == nil || a.HasSetting(portalAtRoot))}
+	source := fsm.UserSource.In(v)
+	users := []string{source}
+	for _, key := range map[string][]fsm.TextKey{
+		"header":       {fsm.UserHeader},
+		"jwt":          {fsm.UserJWTIssuer, fsm.UserJWTAudience, fsm.UserJWTClaim},
+		"forward-auth": {fsm.UserForwardURL, fsm.UserForwardUserHeader, fsm.UserForwardGroupsHeader},
+	}[source] {
+		users = append(users, key.In(v))
+	}
+	return &door.PortalSettings{AtRoot: atRoot(v, a), Users: strings.Join(users, "\n")}
 }
 
-// PortalDocuments returns the documents in an application's portal; "" is the default application. It returns nil until the node
-// has the full state.
-func (p *Projection) PortalDocuments(application string) *portal.List {
-	l := &p.portals
+// atRoot reports whether / leads to the portal. Applications do not inherit that, because many of them have their only page at /.
+func atRoot(v fsm.View, a *fsm.Application) bool {
+	return fsm.PortalAtRoot.In(v) && (a == nil || a.HasSetting(portalAtRoot))
+}
+
+// PortalDocuments returns the applications that have the portal enabled, and their documents. It returns nil until the node has the
+// full state.
+func (p *Projection) PortalDocuments() *portal.List {
+	l := &p.portal
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if age := p.Now().Sub(l.made); l.lists == nil || age < 0 || age >= portalPause {
+	if age := p.Now().Sub(l.made); l.list == nil || age < 0 || age >= portalPause {
 		v := p.View()
 		if v.Cluster() == nil || v.Cached() { // a cached state has no catalogue
 			return nil
 		}
-		reported, changed := reportedDocuments(v, p.gossip.Peers()), v.LastChange(portalTables)
-		if l.lists == nil || changed != l.changed || !slices.Equal(reported, l.reported) {
-			l.lists = listDocuments(v, reported)
+		reported, listed, changed := reportedDocuments(v, p.gossip.Peers()), p.inventory.Current(), v.LastChange(portalTables)
+		if l.list == nil || changed != l.changed || listed != l.listed || !slices.Equal(reported, l.reported) {
+			l.list = listDocuments(v, reported, listed.Documents(v))
 		}
-		l.made, l.changed, l.reported = p.Now(), changed, reported
+		l.made, l.changed, l.reported, l.listed = p.Now(), changed, reported, listed
 	}
-	if list := l.lists[application]; list != nil {
-		return list
-	}
-	return portal.NewList(nil) // the portal was enabled just now
+	return l.list
 }
 
 // reportedDocuments returns the sorted keys of the documents that engines list in their own load reports. It skips engines that
@@ -84,7 +97,7 @@ func reportedDocuments(v fsm.View, peers []peer.Peer) []string {
 	applications := v.Owners()
 	for _, node := range peers {
 		for _, e := range node.Load.Engines {
-			if e.Permille >= 0 {
+			if e.Permille >= 0 && e.ListHash == 0 { // a list is complete, and omits deleted documents that are still loaded
 				out = append(out, fsm.OwnerOf(applications, e.Name).DocumentKeys(e.Documents)...)
 			}
 		}
@@ -92,10 +105,9 @@ func reportedDocuments(v fsm.View, peers []peer.Peer) []string {
 	return document.NamesIn(v).Keys(out)
 }
 
-// listDocuments builds the document list of each application that has a portal.
-func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
-	names, out := document.NamesIn(v), map[string]*portal.List{}
-	found := map[string]*portal.Document{}
+// findDocuments merges all sources of documents by key.
+func findDocuments(v fsm.View, reported []string, listed map[string]inventory.Document) map[string]*portal.Document {
+	names, found := document.NamesIn(v), map[string]*portal.Document{}
 	find := func(key, name string) *portal.Document {
 		d := found[key]
 		if d == nil {
@@ -112,6 +124,10 @@ func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
 			}
 		}
 	}
+	for key, l := range listed {
+		d := find(key, l.Name)
+		d.Title, d.Text = l.Title, l.Description
+	}
 	for _, t := range v.Tasks() {
 		if t.Action == fsm.ActionReload {
 			d := find(names.Key(fsm.OwnerOf(applications[1:], t.Engine).DocumentKey(t.Document)), t.Document)
@@ -123,29 +139,64 @@ func listDocuments(v fsm.View, reported []string) map[string]*portal.List {
 	}
 	for _, e := range v.Catalogue() {
 		d := find(e.Document, "")
-		if d.Title, d.Text, d.Category, d.Picture = e.Title, e.Text, e.Category, e.Picture; e.Hidden {
+		if d.Title, d.Text, d.Category, d.Picture = cmp.Or(e.Title, d.Title), cmp.Or(e.Text, d.Text), e.Category, e.Picture; e.Hidden {
 			delete(found, e.Document)
 		}
 	}
-	of := map[*fsm.Application][]*portal.Document{}
-	for key, d := range found {
-		a, name := splitDocumentKey(applications[1:], key)
-		if d.Name == "" {
-			d.Name = name
-		}
-		of[a] = append(of[a], d)
-	}
-	for _, a := range applications {
-		own, name := v.For(a), ""
-		if a != nil {
-			name = a.Name
-		}
-		address, err := documentAddress(fsm.PortalDocumentAddress.In(own), fsm.DoorDocumentPatterns.In(own))
-		if err == nil && fsm.PortalEnabled.In(own) {
-			out[name] = portal.NewList(withAddresses(of[a], address, names))
+	return found
+}
+
+// listDocuments builds the portal's list.
+func listDocuments(v fsm.View, reported []string, listed map[string]inventory.Document) *portal.List {
+	owners, of := v.Owners(), map[*fsm.Application][]*portal.Document{}
+	for key, d := range findDocuments(v, reported, listed) {
+		if a, name := splitDocumentKey(owners, key); name != "" {
+			d.Name = cmp.Or(d.Name, name)
+			of[a] = append(of[a], d)
 		}
 	}
-	return out
+	var all []*portal.Document
+	for _, a := range append(v.Applications(), nil) {
+		own := v.For(a)
+		if !fsm.PortalEnabled.In(own) {
+			continue
+		}
+		if address, err := documentAddress(fsm.PortalDocumentAddress.In(own), fsm.DoorDocumentPatterns.In(own)); err == nil {
+			all = append(all, withAddresses(of[a], address.Below(v.Prefixes(a)), document.NamesIn(v))...)
+		}
+		if a == nil {
+			continue
+		}
+		tile, hidden := tileOf(own, a)
+		for _, d := range of[a] {
+			d.Application, d.From = a.Name, tile.Title
+		}
+		if !hidden && !atRoot(own, a) { // otherwise its start page is the portal itself
+			all = append(all, tile)
+		}
+	}
+	return portal.NewList(all)
+}
+
+// tileOf returns the entry for an application's start page. The catalog describes it as NAME:, or under any name with that prefix if
+// the application has no documents. v must be the application's view.
+func tileOf(v fsm.View, a *fsm.Application) (tile *portal.Document, hidden bool) {
+	key, title := a.DocumentKey(""), ""
+	if a.HasSetting(branding.Title) {
+		title = branding.In(v).Title
+	}
+	e := v.CatalogueEntry(key)
+	if e == nil && len(fsm.DoorDocumentPatterns.In(v)) == 0 && fsm.PortalDocumentAddress.In(v) == "" {
+		all := v.Catalogue()
+		if i := slices.IndexFunc(all, func(e *fsm.CatalogueEntry) bool { return strings.HasPrefix(e.Document, key) }); i >= 0 {
+			e = all[i]
+		}
+	}
+	e = cmp.Or(e, &fsm.CatalogueEntry{})
+	return &portal.Document{
+		Key: key, Name: a.Name, Application: a.Name, StartPage: true, Address: "/", GrantPath: []byte("/"),
+		Title: cmp.Or(e.Title, title, a.Name), Text: e.Text, Category: e.Category, Picture: e.Picture,
+	}, e.Hidden
 }
 
 // splitDocumentKey splits a document key into its application (nil for the default one) and the document's name.

@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -10,8 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestDocumentsOfThePortal checks that information about a document is merged from all sources, and that each application has its
-// own list.
+// TestDocumentsOfThePortal checks that information about a document is merged from all sources.
 func TestDocumentsOfThePortal(t *testing.T) {
 	task := func(name, document, engine string) *fsm.PutTask {
 		return &fsm.PutTask{Task: fsm.Task{Name: name, Document: document, Engine: engine, Cron: "0 3 * * *", Attempts: 1, Timeout: 1e12, CatchUp: 1e12}}
@@ -31,22 +31,20 @@ func TestDocumentsOfThePortal(t *testing.T) {
 	if diff := cmp.Diff([]string{"hidden", "people", "wiki:help"}, reported); diff != "" {
 		t.Error(diff)
 	}
-	lists := listDocuments(v, reported)
 	type document struct{ Key, Title, Address, Grants string }
 	got := map[string][]document{}
-	for name, l := range lists {
-		for d := range l.All() {
-			got[name] = append(got[name], document{d.Key, d.Title, d.Address, string(d.GrantDocument) + " " + string(d.GrantPath)})
-		}
+	for d := range listDocuments(v, reported, nil).All() {
+		got[d.Application] = append(got[d.Application], document{d.Key, d.Title, d.Address, string(d.GrantDocument) + " " + string(d.GrantPath)})
 	}
 	want := map[string][]document{
-		"":     {{"eu/plan", `Eu\Plan`, "/doc/Eu%5CPlan", "eu/plan /doc/eu/plan"}, {"people", "people", "/doc/people", "people /doc/people"}, {"sales", "Sales today", "/doc/Sales", "sales /doc/sales"}},
-		"wiki": {{"wiki:help", "help", "/open?page=help", "help /open"}, {"wiki:start", "Start", "/open?page=Start", "start /open"}},
+		"": {{"eu/plan", `Eu\Plan`, "/doc/Eu%5CPlan", "eu/plan /doc/eu/plan"}, {"people", "people", "/doc/people", "people /doc/people"}, {"sales", "Sales today", "/doc/Sales", "sales /doc/sales"}},
+		"wiki": {{"wiki:help", "help", "/open?page=help", "help /open"}, {"wiki:start", "Start", "/open?page=Start", "start /open"},
+			{"wiki:", "wiki", "/", " /"}},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
-	if off := listDocuments(viewWith(t, append(commands, &fsm.SetSetting{Key: "portal.enabled", Value: "false"})...), reported); len(off) > 0 {
+	if off := listDocuments(viewWith(t, append(commands, &fsm.SetSetting{Key: "portal.enabled", Value: "false"})...), reported, nil); slices.Collect(off.All()) != nil {
 		t.Errorf("the portal is off: %v", off)
 	}
 }

@@ -34,6 +34,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/agent/placement"
@@ -68,6 +69,7 @@ type Config struct {
 	// AwaitBoot is the number of this start if the node has no cached state, and otherwise 0. Such a node replays the cluster's
 	// history, in which nodes and access rules are missing, so the door stays closed until the state records this start.
 	AwaitBoot uint64
+	Inventory *inventory.Inventory // optional
 }
 
 // Projection holds the most recently derived data. It is safe for concurrent use.
@@ -99,7 +101,8 @@ type Projection struct {
 
 	watched atomic.Pointer[ldap.Directory] // nil unless the active provider is LDAP
 
-	portals portalLists
+	inventory *inventory.Inventory
+	portal    portalCache
 
 	awaitBoot uint64
 	current   atomic.Bool   // the directory and settings are up to date
@@ -136,7 +139,7 @@ func New(c Config) *Projection {
 	p := &Projection{
 		Node: c.Node, gossip: c.Gossip, leader: c.Leader, port: c.Port, egress: c.Egress, vault: c.Vault, ring: c.Ring, passRing: c.PassRing,
 		engines: c.Engines, level: c.Level, certificate: c.Certificate, passwords: c.Passwords,
-		awaitBoot: c.AwaitBoot, opened: make(chan struct{}),
+		inventory: c.Inventory, awaitBoot: c.AwaitBoot, opened: make(chan struct{}),
 	}
 	if c.Level != nil {
 		p.startLevel = c.Level.Get()
@@ -304,6 +307,7 @@ func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID) plac
 	return placement.Candidate{
 		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
 		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, Tags: n.Tags,
+		OnDemand: e.ListHash != 0,
 		Load: placement.Load{
 			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,
 			MemFreeBytes: p.Load.MemFreeBytes, MemTotalBytes: p.Load.MemTotalBytes,

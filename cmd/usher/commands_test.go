@@ -110,6 +110,7 @@ func commandLines(imports string) []commandLine {
 		{"session-close", []string{"session", "close", sid1}},
 		{"session-close-page", []string{"session", "close", "e8de93a0"}},
 		{"document-list", []string{"document", "list"}},
+		{"document-log", []string{"document", "log", "sales", "--lines", "5"}},
 		{"document-show", []string{"document", "show", "sales"}},
 		{"setting-list", []string{"setting", "list"}},
 		{"setting-list-changed", []string{"setting", "list", "--changed"}},

@@ -387,7 +387,12 @@ func (a *fakeAPI) fill() {
 	a.on("POST /v1/sessions/"+sid1+"/move", api.MovedSession{ID: sid1, From: peer.MakeEngineID(id1, "shiny"), To: peer.MakeEngineID(id3, "shiny"), Node: ref(id3, "bi-3"), WebSockets: 2, Requests: 1})
 	a.on("DELETE /v1/sessions/"+sid1, struct{}{})
 	a.on("GET /v1/engines", api.List[api.Engine]{Items: node1().Engines})
-	a.on("GET /v1/documents", api.List[api.Document]{Items: []api.Document{{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}}}})
+	a.on("GET /v1/documents", api.List[api.Document]{Items: []api.Document{{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}},
+		{Key: "apps:map", Title: "Map", Engines: []peer.EngineID{peer.MakeEngineID(id1, "apps")}, Tasks: []string{},
+			Processes: 2, Users: 11, Bytes: 1 << 28, Versions: []string{"3f9a"}, Error: "no module"}}})
+	a.on("GET /v1/documents/sales/log", api.List[api.DocumentLine]{Missing: []api.Ref{ref(id3, "bi-3")}, Items: []api.DocumentLine{
+		{Time: time.Unix(1.9e9, 0).UTC(), Node: ref(id1, "bi-1"), Text: "\tline 3: 100%s \x1b]0;title\a"},
+	}})
 	a.on("GET /v1/documents/sales", api.Document{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}, Sessions: sampleSessions().Items})
 	a.fillNode()
 	a.fillSettings()

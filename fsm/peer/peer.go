@@ -231,6 +231,8 @@ type EngineLoad struct {
 	Permille  int      // load reported by the engine, 0 to 1000; -1 if it reports none
 	Documents []string // held in memory, sorted; at most MaxDocuments
 	Usage     Usage
+	// ListHash identifies the engine's list of all its documents, which is too long for gossip. It is 0 if the engine has no list.
+	ListHash uint64
 }
 
 // MaxDocuments limits the documents listed per engine in a report, to keep gossip messages small.

@@ -33,6 +33,8 @@ func (v *request) alarm(w api.Warning) alarm {
 		details.Href = at("nodes", node)
 	case "task":
 		details.Name, details.Href = v.T("Details"), at("tasks", w.Object.Name)
+	case "document":
+		details.Href = at("documents", w.Object.Name)
 	case "license":
 		details.Href = at("license")
 	case "application", "certificate":

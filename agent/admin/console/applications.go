@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/presets"
+	"github.com/ushercluster/usher/fsm"
 )
 
 // applications builds the page that lists the applications with their hosts and engines.
@@ -15,26 +17,20 @@ func applications(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := table{
-		Title: v.T("Applications"), Of: v.T("Application"), Head: []string{v.T("Hosts"), v.T("Engines"), v.T("State")},
-		None: v.T("All hosts and engines belong to the default application. Add an application to give it its own hosts."),
+	status, err := v.api.ApplicationStatus(v.ctx())
+	if err != nil {
+		return nil, err
 	}
-	for _, a := range all.Items {
-		state := cell{Badge: badge{"on", "on", v.T("available")}}
-		if a.Maintenance != "" {
-			state = cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
+	t := table{
+		Title: v.T("Applications"), Of: v.T("Application"),
+		Head: []string{v.T("Hosts"), v.T("Engines"), v.T("Access"), v.T("Sessions"), v.T("State")},
+	}
+	for _, st := range status.Items {
+		a := api.ApplicationSpec{Hosts: []string{v.T("all others")}, Engines: []string{v.T("all others")}}
+		if i := slices.IndexFunc(all.Items, func(a api.Application) bool { return a.Name == st.Name }); i >= 0 {
+			a = all.Items[i].ApplicationSpec
 		}
-		t.Rows = append(t.Rows, row{
-			Name: a.Name, Cells: []cell{
-				{Text: strings.Join(a.Hosts, ", ")},
-				{Text: strings.Join(a.Engines, ", "), More: v.Count(len(a.EngineIDs), "1 matching engine", "%s matching engines")}, state,
-			},
-			Buttons: v.buttons(
-				button{Name: v.T("Maintenance"), Href: at("applications", a.Name, "maintenance"), Needs: "admin", Class: "quiet"},
-				button{Name: v.T("Edit"), Href: at("applications", a.Name, "edit"), Needs: "admin", Class: "quiet"},
-				button{Name: v.T("Delete"), Href: at("applications", a.Name, "delete"), Needs: "admin", Class: "quiet"},
-			),
-		})
+		t.Rows = append(t.Rows, v.applicationRow(a, st))
 	}
 	certificates, err := doorCertificates(v)
 	if err != nil {
@@ -49,6 +45,61 @@ func applications(v *request) (*pageModel, error) {
 			button{Name: v.T("New application"), Href: at("new-application"), Needs: "admin", Class: "main"},
 		),
 	}, t, certificates), nil
+}
+
+func (v *request) applicationRow(a api.ApplicationSpec, st api.ApplicationStatus) row {
+	state := cell{Badge: badge{"on", "on", v.T("available")}}
+	switch {
+	case a.Maintenance != "":
+		state = cell{Badge: badge{"warn", "pause", v.T("maintenance")}, More: firstLine(a.Maintenance)}
+	case st.Engines == 0 && st.Name == fsm.DefaultApplication:
+		state = cell{Text: v.T("unused")}
+	case st.Healthy == 0:
+		state = cell{Badge: badge{"warn", "warn", v.T("unavailable")}}
+	}
+	access := map[string]string{"open": v.T("everyone"), fsm.ToSignedIn: v.T("signed-in users"), fsm.AccessGranted: v.T("users with a grant")}
+	r := row{Name: st.Name, Cells: []cell{
+		{Text: strings.Join(a.Hosts, ", "), Href: st.URL},
+		{Text: strings.Join(a.Engines, ", "), More: v.T("%d of %d healthy", st.Healthy, st.Engines)},
+		{Text: access[st.Access]}, {Text: v.Number(st.Sessions), Href: at("sessions") + "?application=" + st.Name}, state,
+	}}
+	if st.Name != fsm.DefaultApplication {
+		r.Buttons = v.buttons(
+			button{Name: v.T("Maintenance"), Href: at("applications", st.Name, "maintenance"), Needs: "admin", Class: "quiet"},
+			button{Name: v.T("Edit"), Href: at("applications", st.Name, "edit"), Needs: "admin", Class: "quiet"},
+			button{Name: v.T("Delete"), Href: at("applications", st.Name, "delete"), Needs: "admin", Class: "quiet"},
+		)
+	}
+	return r
+}
+
+// presetFields returns the fields of a new application that are shortcuts for settings.
+func (v *request) presetFields() []field {
+	choice := func(name, label, unset string, values []string) field {
+		f := field{Name: name, Label: label, Kind: "select", Options: []option{{"", unset}}}
+		for _, value := range values {
+			f.Options = append(f.Options, option{value, value})
+		}
+		return f
+	}
+	identity, _ := fsm.SchemaOf(string(fsm.EngineIdentity))
+	return []field{
+		choice("preset", v.T("Preset"), v.T("none"), presets.Names()),
+		choice("identity", v.T("Identity header for engines"), v.T("as in the preset or cluster"), identity.Values),
+	}
+}
+
+// presetSettings returns the settings that presetFields select.
+func (v *request) presetSettings(form url.Values) map[string]string {
+	out := map[string]string{}
+	maps.Copy(out, presets.DropNew(presets.All()[form.Get("preset")], func() uint32 {
+		cluster, _ := v.api.Cluster(v.ctx()) // if the API fails, saving the application reports that
+		return cluster.FeatureLevel
+	}))
+	if identity := form.Get("identity"); identity != "" {
+		out[string(fsm.EngineIdentity)] = identity
+	}
+	return out
 }
 
 // logoSetting holds an image encoded in thousands of characters, so the application form hides it and preserves its value.
@@ -66,7 +117,8 @@ func applicationDialog(v *request) (*dialog, error) {
 			{Name: "name", Label: v.T("Name"), Required: true},
 			{
 				Name: "hosts", Label: v.T("Hosts"), Hint: "app.example.com",
-				Help: v.T("Host names, separated by commas. *.example.com matches all subdomains."), Required: true,
+				Help:     v.T("Host names, separated by commas. *.example.com matches all subdomains, and example.com/wiki/ only that path."),
+				Required: true,
 			},
 			{
 				Name: "engines", Label: v.T("Engines"), Hint: "grafana*", Help: v.T("Engine names. You can use the wildcards * and ?."),
@@ -89,6 +141,7 @@ func applicationDialog(v *request) (*dialog, error) {
 	}
 	name := v.r.PathValue("application")
 	if name == "" {
+		q.Fields = slices.Insert(q.Fields, 3, v.presetFields()...)
 		return q, nil
 	}
 	a, err := v.api.Application(v.ctx(), name)
@@ -124,7 +177,8 @@ func putApplication(v *request, form url.Values) (*pageModel, error) {
 		spec, only = a.ApplicationSpec, api.IfMatch(form.Get("etag"))
 	}
 	logo, hasLogo := spec.Settings[logoSetting]
-	spec.Hosts, spec.Engines, spec.Seats, spec.Settings = words(form.Get("hosts")), words(form.Get("engines")), form.Get("seats") != "", map[string]string{}
+	spec.Hosts, spec.Engines, spec.Seats = words(form.Get("hosts")), words(form.Get("engines")), form.Get("seats") != ""
+	spec.Settings = v.presetSettings(form)
 	if hasLogo {
 		spec.Settings[logoSetting] = logo
 	}
@@ -135,6 +189,7 @@ func putApplication(v *request, form url.Values) (*pageModel, error) {
 		}
 		spec.Settings[strings.TrimSpace(key)] = strings.TrimSpace(value)
 	}
+	presets.Move(api.ApplicationSpec{}, &spec, form.Get("preset"))
 	var err error
 	if spec.RequestHeaders, err = headers(v, form, "request"); err != nil {
 		return nil, err

@@ -62,6 +62,9 @@ func document(v *request) (*pageModel, error) {
 	if n := max(d.Open, len(d.Sessions)); n > 0 {
 		lead += " " + v.Count(n, "One user has it open.", "%s users have it open.")
 	}
+	if running := v.Running(d); running != "" {
+		lead += " " + sentence(running)
+	}
 	if !d.Reloaded.IsZero() {
 		lead += " " + v.T("Last reload: %s.", v.When(d.Reloaded))
 	}
@@ -69,6 +72,21 @@ func document(v *request) (*pageModel, error) {
 		Title: d.Key, Lead: lead, Up: &link{v.T("Documents"), at("documents")}, Buttons: v.reloadButtons(d.Tasks, "main"),
 		Parts: []string{"document-page"}, Data: p,
 	}, nil
+}
+
+// Running describes an app's version, processes and error. It returns "" for other documents.
+func (v *request) Running(d api.Document) string {
+	var parts []string
+	if len(d.Versions) > 0 {
+		parts = append(parts, v.T("Version")+" "+strings.Join(d.Versions, ", "))
+	}
+	if d.Processes > 0 {
+		parts = append(parts, v.Count(d.Processes, "1 process", "%s processes"), v.Count(d.Users, "1 user", "%s users"), v.Size(d.Bytes))
+	}
+	if d.Error != "" {
+		parts = append(parts, d.Error)
+	}
+	return strings.Join(parts, " · ")
 }
 
 // reloadButtons returns a Reload button if exactly one task reloads the document. If several do, the user picks one on the document's

@@ -31,6 +31,8 @@ const (
 	homeTasks   = 5
 	homeTimes   = 6 // upcoming runs per task in the chart
 	homeChanges = 5
+
+	homeChangeText = 80 // bytes; longer values appear only in the audit log
 )
 
 func home(v *request) (*pageModel, error) {
@@ -156,6 +158,13 @@ func (p *homePage) loadChanges() error {
 	}
 	all, err := p.api.Audit(p.ctx(), api.AuditFilter{}, api.Page(homeChanges, ""))
 	p.Changes = all.Items
+	for _, a := range p.Changes {
+		for i := range a.Changes {
+			if c := &a.Changes[i]; len(c.Before)+len(c.After) > homeChangeText {
+				c.Before, c.After = "", p.T("changed")
+			}
+		}
+	}
 	return err
 }
 

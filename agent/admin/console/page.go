@@ -179,7 +179,8 @@ type row struct {
 
 type cell struct {
 	Text, More string
-	Badge      badge // shown before the text
+	Href       string // makes Text a link
+	Badge      badge  // shown before the text
 	Code       bool
 }
 

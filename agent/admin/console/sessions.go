@@ -24,6 +24,7 @@ const nodeChips = 12
 func sessions(v *request) (*pageModel, error) {
 	p := &sessionsPage{request: v}
 	filter, open := api.SessionFilter{User: v.Query("user"), Document: v.Query("document")}, v.Cluster.Counts.Sessions
+	filter.Application = v.Query("application")
 	var err error
 	p.Sessions, p.Finder, err = find(v, func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
 		l, err := v.api.Sessions(ctx, filter, append(opts, api.Soon())...)
@@ -47,7 +48,11 @@ func sessions(v *request) (*pageModel, error) {
 	if !v.Scoped() {
 		lead = v.Count(open, "One session is open.", "%s sessions are open.")
 	}
-	return &pageModel{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}, nil
+	m := &pageModel{Title: v.T("Sessions"), Lead: lead, Parts: []string{"finder", "sessions"}, Data: p}
+	if filter.Application != "" {
+		m.Lead, m.Up = v.T("Sessions of the application %s.", filter.Application), &link{v.T("All sessions"), at("sessions")}
+	}
+	return m, nil
 }
 
 // isCounted reports whether a list has current totals from every node. If so, a page shows those totals rather than the slightly

@@ -69,14 +69,17 @@ func (v *request) denials() ([]table, error) {
 	all, err := v.api.TurnedAway(v.ctx(), api.Page(pageSize, ""), api.Soon())
 	t := table{
 		Title: v.T("Denied"), Note: v.T("in the last 24 hours"), Of: v.T("User"),
-		Head: []string{v.T("Document"), v.T("Reason"), v.T("Count"), v.T("Last attempt")}, None: v.T("No entries."),
+		Head: []string{v.T("Application"), v.T("Document"), v.T("Reason"), v.T("Count"), v.T("Last attempt")}, None: v.T("No entries."),
 	}
 	for _, a := range all.Items {
 		name := a.User
 		if name == "" {
 			name = v.T("anonymous")
 		}
-		t.Rows = append(t.Rows, row{Key: a.User + "\n" + a.Document + "\n" + a.Reason, Name: name, Cells: text(a.Document, sentence(a.Reason), strconv.Itoa(a.Count), v.When(a.Last))})
+		t.Rows = append(t.Rows, row{
+			Key: strings.Join([]string{a.User, a.Application, a.Document, a.Reason}, "\n"), Name: name,
+			Cells: text(a.Application, a.Document, sentence(a.Reason), strconv.Itoa(a.Count), v.When(a.Last)),
+		})
 	}
 	t.Gathered = gatheredOf(v, all)
 	return []table{t}, err

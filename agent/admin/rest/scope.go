@@ -138,7 +138,13 @@ func (s *Scope) FilterDocument(v fsm.View, d *api.Document) bool {
 	}
 	d.Engines = InScope(s, d.Engines, func(id peer.EngineID) bool { return s.MatchesNode(v, id.Node()) })
 	d.Tasks = InScope(s, d.Tasks, func(name string) bool { return s.IncludesTask(v, v.Task(name)) })
-	return s.matchesDocument(document.NamesIn(v), d.Key) && len(d.Engines)+len(d.Tasks) > 0
+	listed := d.Title != "" && len(s.Tags) == 0 // a document that engines merely list is on no particular node
+	return s.IncludesDocument(v, d.Key) && (len(d.Engines)+len(d.Tasks) > 0 || listed)
+}
+
+// IncludesDocument reports whether a document's name is in scope.
+func (s *Scope) IncludesDocument(v fsm.View, key string) bool {
+	return s == nil || !s.tasksOnly() && s.matchesDocument(document.NamesIn(v), key)
 }
 
 // FilterNode removes the documents that are out of scope.

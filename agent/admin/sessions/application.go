@@ -1,7 +1,10 @@
 package sessions
 
 import (
+	"cmp"
 	"net/http"
+	"net/url"
+	"strings"
 
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/rest"
@@ -18,6 +21,8 @@ func (h *handlers) applicationRoutes() []rest.Route {
 	return []rest.Route{
 		rest.ListRoute("/v1/applications", fsm.RoleViewer, "List the applications, except the default one",
 			listApplications, rest.WithTables(tables)),
+		rest.ShowRoute("/v1/application-status", fsm.RoleViewer, "List the access, health and sessions of all applications",
+			h.applicationStatus, rest.WithFallback),
 		rest.ShowRoute(one, fsm.RoleViewer, "Show an application", h.showApplication, rest.WithTables(tables)),
 		rest.ShowRoute(one+"/user", fsm.RoleViewer, "Show the name under which an application's engines know a user", showAssertedUser,
 			rest.WithTables(fsm.InApplications|fsm.InSettings), rest.WithQuery("name", "the user's name, as doors know it")),
@@ -32,6 +37,58 @@ func listApplications(_ *rest.Call, v fsm.View, w rest.PageRequest) (api.List[ap
 	return rest.ListOf(w, v.Applications(), func(a *fsm.Application) string { return a.Name }, func(a *fsm.Application) api.Application {
 		return applicationOf(v, a)
 	}), nil
+}
+
+func (h *handlers) applicationStatus(_ *rest.Call, v fsm.View) (out api.List[api.ApplicationStatus], _ error) {
+	s, owners := h.Overview.State(v), v.Owners()
+	counts := map[string]api.ApplicationStatus{}
+	for _, n := range s.Nodes() {
+		for _, e := range n.Engines {
+			name := access.ApplicationName(fsm.OwnerOf(owners, e.Name))
+			sum := counts[name]
+			if sum.Engines++; s.Alive(n.ID) {
+				if sum.Sessions += e.Sessions; e.Health == peer.Healthy {
+					sum.Healthy++
+				}
+			}
+			counts[name] = sum
+		}
+	}
+	door := "http://" + s.Local.Door
+	if h.DoorTLS {
+		door = "https://" + s.Local.Door
+	}
+	for _, a := range append(v.Applications(), nil) {
+		st := counts[access.ApplicationName(a)]
+		st.Name, st.Access, st.URL = access.ApplicationName(a), admitted(v, a), startPage(a, cmp.Or(fsm.SignInURL.In(v.For(a)), door))
+		out.Items = append(out.Items, st)
+	}
+	return out, nil
+}
+
+// admitted returns the value of sign_in.access that describes whom an application admits, given its source of users.
+func admitted(v fsm.View, a *fsm.Application) string {
+	switch source := fsm.UserSource.In(v.For(a)); {
+	case v.Access(a) == fsm.AccessGranted, source == "sign-in":
+		return v.Access(a)
+	case source == "forward-auth":
+		return fsm.ToSignedIn
+	}
+	return "open"
+}
+
+// startPage returns an application's URL with the scheme and port of the URL like, or "" if it has no definite host.
+func startPage(a *fsm.Application, like string) string {
+	u, err := url.Parse(like)
+	if err != nil || a == nil {
+		return ""
+	}
+	for _, address := range a.Hosts {
+		if host, path, _ := strings.Cut(address, "/"); !strings.HasPrefix(host, "*") {
+			return u.Scheme + "://" + strings.TrimSuffix(host+":"+u.Port(), ":") + "/" + path
+		}
+	}
+	return ""
 }
 
 func (h *handlers) showApplication(c *rest.Call, v fsm.View) (api.Application, error) {

@@ -2,6 +2,7 @@ package sessions
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -136,6 +137,9 @@ func (h *handlers) queryNodes(c *rest.Call, v fsm.View, a *sessionResults, q ses
 		for i := range part.Items {
 			s := &part.Items[i]
 			nameNodes(c, v, s, node, applications)
+			if q.Application != "" && s.Application != q.Application { // older releases lack this filter
+				err = errors.ErrUnsupported
+			}
 			rows[i] = rest.Keyed[*api.Session]{Key: rest.SortKey(q.FindRequest, f, *s), Row: s}
 		}
 		if left := a.add(q, node, part, rows, err); len(a.nodes)-left == (9*len(a.nodes)+9)/10 {
@@ -181,9 +185,11 @@ func (h *handlers) sessionsOn(ctx context.Context, c *rest.Call, id peer.ID, q s
 
 // localSessions returns this node's part of a list of sessions.
 func (h *handlers) localSessions(c *rest.Call, q sessionQuery) api.List[api.Session] {
+	applications := c.Backend().View().Applications()
 	all := slices.DeleteFunc(slices.Clone(c.Backend().Sessions(q.SessionFilter)), func(s api.Session) bool {
 		return q.Engine != "" && s.Engine.Name() != q.Engine || q.Document != "" && !slices.Contains(s.Documents, q.Document) ||
-			q.User != "" && s.User != q.User
+			q.User != "" && s.User != q.User ||
+			q.Application != "" && access.ApplicationName(fsm.OwnerOf(applications, s.Engine.Name())) != q.Application
 	})
 	for i := range all {
 		all[i].Documents = rest.NonNil(all[i].Documents)
@@ -226,6 +232,7 @@ func (h *handlers) internalSessions(c *rest.Call, _ api.Nothing) (api.List[api.S
 		return api.List[api.Session]{}, err
 	}
 	of := rpc.SessionFilter{Engine: c.Param("engine"), Document: c.Param("document"), User: c.Param("user")}
+	of.Application = c.Param("application")
 	return h.localSessions(c, sessionQuery{SessionFilter: of, FindRequest: w, before: before}), nil
 }
 

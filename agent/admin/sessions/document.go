@@ -13,7 +13,8 @@ import (
 )
 
 func (h *handlers) listDocuments(c *rest.Call, v fsm.View, q rest.FindRequest) (api.List[api.Document], error) {
-	return rest.Find(q, h.documents(c, v), rest.Finder[*api.Document]{
+	all, missing := h.documents(c, v)
+	out, err := rest.Find(q, all, rest.Finder[*api.Document]{
 		Key: func(d *api.Document) string { return d.Key }, Text: func(d *api.Document) string {
 			return d.Key + "\n" + strings.Join(d.Tasks, "\n")
 		},
@@ -30,13 +31,21 @@ func (h *handlers) listDocuments(c *rest.Call, v fsm.View, q rest.FindRequest) (
 			"engines": func(d *api.Document) string { return rest.NumberKey(int64(len(d.Engines))) },
 		},
 	}, func(d *api.Document) api.Document { return describeDocument(c, v, *d) })
+	out.Missing = missing
+	return out, err
 }
 
-// documents returns the documents that the caller may see, sorted by key. They must not be modified.
-func (h *handlers) documents(c *rest.Call, v fsm.View) []*api.Document {
+// documents returns the documents that the caller may see, sorted by key. They must not be modified. It also returns the nodes
+// whose numbers are missing.
+func (h *handlers) documents(c *rest.Call, v fsm.View) ([]*api.Document, []api.Ref) {
 	all := h.Overview.State(v).Documents()
+	var loaded api.List[api.Document]
+	if listed := h.Inventory.Current().Documents(v); len(listed) > 0 {
+		loaded = h.collectLoaded(c, v)
+		all = mergeDocuments(all, listed, loaded.Items)
+	}
 	if c.Caller.Scope == nil {
-		return all
+		return all, loaded.Missing
 	}
 	var out []*api.Document
 	for _, d := range all {
@@ -44,7 +53,7 @@ func (h *handlers) documents(c *rest.Call, v fsm.View) []*api.Document {
 			out = append(out, &own)
 		}
 	}
-	return out
+	return out, loaded.Missing
 }
 
 func (h *handlers) showDocument(c *rest.Call) (api.Document, error) {
@@ -58,8 +67,9 @@ func (h *handlers) showDocument(c *rest.Call) (api.Document, error) {
 	}
 	key := rest.DocumentKey(v, c.Request.PathValue("key"))
 	out := api.Document{Key: key, Engines: []peer.EngineID{}, Tasks: []string{}}
-	all := h.documents(c, v)
-	if at, ok := slices.BinarySearchFunc(all, key, func(d *api.Document, key string) int { return strings.Compare(d.Key, key) }); ok {
+	all, _ := h.documents(c, v)
+	at, known := slices.BinarySearchFunc(all, key, func(d *api.Document, key string) int { return strings.Compare(d.Key, key) })
+	if known {
 		out = describeDocument(c, v, *all[at])
 	}
 	sessions, err := h.gatherOrSoon(c, v, h.Overview.State(v).SessionNodes(), sessionQuery{
@@ -72,7 +82,7 @@ func (h *handlers) showDocument(c *rest.Call) (api.Document, error) {
 	if sessions.Totals != nil {
 		out.Open = sessions.Totals.Rows
 	}
-	if len(out.Engines)+len(out.Tasks)+len(out.Sessions) == 0 && !sessions.Gathering {
+	if !known && len(out.Sessions) == 0 && !sessions.Gathering {
 		p := rest.NotFound("no engine has document %q loaded, no session uses it, and no task reloads it", rest.Truncate(key, 64))
 		p.Next = "engines only report documents that they have in memory; open the document once"
 		return api.Document{}, p

@@ -19,6 +19,8 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -31,6 +33,9 @@ type Deps struct {
 	ValidateApplication func(*fsm.Application) error
 	ValidateRule        func(resource, condition string) error
 	HostProblems        func(fsm.View, *fsm.Application) []string
+	Inventory           *inventory.Inventory
+	Engines             func() []*engine.Engine
+	DoorTLS             bool
 }
 
 type handlers struct {
@@ -42,7 +47,7 @@ type handlers struct {
 // Routes returns the routes of this package.
 func Routes(d Deps) []rest.Route {
 	h := &handlers{Deps: d}
-	return slices.Concat(h.sessionRoutes(), h.applicationRoutes(), catalogueRoutes(), h.ruleRoutes())
+	return slices.Concat(h.sessionRoutes(), h.listingRoutes(), h.applicationRoutes(), catalogueRoutes(), h.ruleRoutes())
 }
 
 func (h *handlers) sessionRoutes() []rest.Route {
@@ -50,13 +55,14 @@ func (h *handlers) sessionRoutes() []rest.Route {
 		rest.FindRoute("/v1/sessions", fsm.RoleViewer, "List the sessions of all nodes", h.listSessions, rest.WithScope, rest.WithFallback,
 			rest.WithFind("user", "document", "node", "created", "seen", "requests"), rest.WithQuery("node", "only sessions on this node"),
 			rest.WithQuery("engine", "only sessions on this engine, given as NAME or NODE-ID/NAME"), rest.WithQuery("document",
-				"only sessions that use this document"), rest.WithQuery("user", "only those of this user"), fanout.WithSoon),
+				"only sessions that use this document"), rest.WithQuery("user", "only those of this user"),
+			rest.WithQuery("application", "only those of this application"), fanout.WithSoon),
 		rest.ShowRoute("/v1/sessions/{id}", fsm.RoleViewer, "Show a session", h.showSession, rest.WithScope, rest.WithFallback),
 		rest.ActionRoute(http.MethodDelete, "/v1/sessions/{id}", fsm.RoleOperator, "End a session", h.closeSession, rest.WithScope),
 		rest.WriteRoute(http.MethodPost, "/v1/sessions/{id}/move", fsm.KindMoveSession,
 			"Move a session to another engine; the user's state in the old engine is lost", h.moveSession, rest.WithScope,
 			rest.WithOptionalBody),
-		rest.FindRoute("/v1/documents", fsm.RoleViewer, "List the documents that engines have loaded or tasks reload",
+		rest.FindRoute("/v1/documents", fsm.RoleViewer, "List the documents that engines offer or tasks reload",
 			h.listDocuments, rest.WithScope, rest.WithFallback, rest.WithFind("key", "engines")),
 		rest.ReadRoute("/v1/documents/{key}", fsm.RoleViewer, "Show a document and its sessions", h.showDocument, rest.WithScope,
 			rest.WithFallback, fanout.WithSoon, rest.WithQuery("limit", "maximum number of sessions, 1 to 1000; 1000 by default")),
@@ -67,7 +73,7 @@ func (h *handlers) sessionRoutes() []rest.Route {
 			h.internalTurnedAway),
 		rest.InternalRoute(http.MethodGet, "/v1/internal/sessions", "List this node's sessions", h.internalSessions,
 			rest.WithFind(slices.Sorted(maps.Keys(sessionFinder().Columns))...), rest.WithQuery("engine", ""),
-			rest.WithQuery("document", ""), rest.WithQuery("user", ""), rest.WithQuery("before", "")),
+			rest.WithQuery("document", ""), rest.WithQuery("user", ""), rest.WithQuery("before", ""), rest.WithQuery("application", "")),
 		rest.InternalRoute(http.MethodDelete, "/v1/internal/sessions/{id}", "End one of this node's sessions", internalCloseSession),
 		rest.InternalRoute(http.MethodPost, "/v1/internal/sessions/{id}/move",
 			"Move one of this node's sessions to another engine, or choose the engine", internalMoveSession),
@@ -78,6 +84,11 @@ func (h *handlers) listSessions(c *rest.Call, v fsm.View, w rest.FindRequest) (a
 	q := sessionQuery{
 		FindRequest: w, SessionFilter: rpc.SessionFilter{Search: c.Param("search"), Sort: c.Param("sort"), Engine: c.Param("engine"),
 			Document: rest.DocumentKey(v, c.Param("document")), User: rest.CanonicalUser(v, c.Param("user"))},
+	}
+	if q.Application = c.Param("application"); q.Application != "" && q.Application != fsm.DefaultApplication && c.Caller.Scope == nil {
+		if _, err := applicationIn(v, q.Application); err != nil {
+			return api.List[api.Session]{}, err
+		}
 	}
 	node := c.Param("node")
 	if id := peer.EngineID(q.Engine); id.Valid() {

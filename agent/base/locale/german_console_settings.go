@@ -3,6 +3,24 @@ package locale
 // germanConsoleSettings returns the translations for the console's pages on settings, applications, rules and the audit log.
 func germanConsoleSettings() map[string]string {
 	return map[string]string{
+		"%d of %d healthy":                "%d von %d betriebsbereit",
+		"%s processes":                    "%s Prozesse",
+		"%s users":                        "%s Benutzer",
+		"1 process":                       "1 Prozess",
+		"1 user":                          "1 Benutzer",
+		"Access":                          "Zugriff",
+		"all others":                      "alle übrigen",
+		"All sessions":                    "Alle Sitzungen",
+		"as in the preset or cluster":     "wie in der Vorlage oder im Cluster",
+		"changed":                         "geändert",
+		"everyone":                        "alle",
+		"Identity header for engines":     "Identitäts-Header für Engines",
+		"Preset":                          "Vorlage",
+		"Sessions of the application %s.": "Sitzungen der Anwendung %s.",
+		"signed-in users":                 "angemeldete Benutzer",
+		"unavailable":                     "nicht verfügbar",
+		"users with a grant":              "Benutzer mit Berechtigung",
+
 		"Add certificate":                       "Zertifikat hinzufügen",
 		"Certificate":                           "Zertifikat",
 		"Certificate (PEM or PFX)":              "Zertifikat (PEM oder PFX)",
@@ -39,10 +57,8 @@ func germanConsoleSettings() map[string]string {
 		"The configuration was changed in the meantime. Review the changes again.": "Die Konfiguration wurde inzwischen geändert. " +
 			"Prüfen Sie die Änderungen erneut.",
 
-		"%s matching engines":                     "%s passende Engines",
 		"%s users have it open.":                  "%s Benutzer haben es geöffnet.",
 		"%s was changed, with warnings":           "%s wurde geändert, mit Warnungen",
-		"1 matching engine":                       "1 passende Engine",
 		"A new session would be refused":          "Eine neue Sitzung würde abgelehnt",
 		"A new session would go to %s":            "Eine neue Sitzung ginge an %s",
 		"Action":                                  "Aktion",
@@ -143,7 +159,6 @@ func germanConsoleSettings() map[string]string {
 		"which nodes run tasks":                    "welche Knoten Aufgaben ausführen",
 		"You can use the wildcards * and ?.":       "Die Platzhalter * und ? sind erlaubt.",
 
-		"All hosts and engines belong to the default application. Add an application to give it its own hosts.":                    "Es gibt nur die Standardanwendung, die alle Hosts und Engines hat. Weitere haben eigene Hosts.",
 		"An expression that the engine or node must satisfy, e.g. 'fast' in node.tags.":                                            "Ein Ausdruck, den die Engine oder der Knoten erfüllen muss, z. B. 'fast' in node.tags.",
 		"Changes requested by users and API clients, including those that were denied.":                                            "Von Benutzern und API-Clients angeforderte Änderungen, einschließlich der abgelehnten.",
 		"Changes take effect immediately on all nodes and can be undone.":                                                          "Eine Änderung gilt sofort und überall und lässt sich zurücknehmen.",
@@ -151,7 +166,7 @@ func germanConsoleSettings() map[string]string {
 		"Each application has its own hosts, engines and settings. All other hosts and engines belong to the default application.": "Jede Anwendung hat eigene Hosts, Engines und Einstellungen. Alle übrigen Hosts und Engines gehören zur Standardanwendung.",
 		"Each voter keeps a copy of the audit log. Comparing the copies shows whether one was tampered with.":                      "Jeder Voter speichert eine Kopie des Audit-Protokolls. Der Vergleich zeigt, ob eine davon manipuliert wurde.",
 		"Engine names. You can use the wildcards * and ?.":                                                                         "Engine-Namen. Die Platzhalter * und ? sind erlaubt.",
-		"Host names, separated by commas. *.example.com matches all subdomains.":                                                   "Hostnamen, durch Kommas getrennt. *.example.com umfasst alle Subdomains.",
+		"Host names, separated by commas. *.example.com matches all subdomains, and example.com/wiki/ only that path.":             "Hostnamen, durch Kommas getrennt. *.example.com umfasst alle Subdomains, example.com/wiki/ nur diesen Pfad.",
 		"If several rules match, those with the lowest priority number apply. Open sessions are not moved.":                        "Passen mehrere Regeln, gelten die mit der niedrigsten Prioritätszahl. Offene Sitzungen werden nicht verschoben.",
 		"Its grants are removed. Engines that would be open to more users stay closed until you open them.":                        "Ihre Berechtigungen werden entfernt. Engines, die mehr Benutzern offenstünden, bleiben geschlossen, bis Sie sie öffnen.",
 		"Its hosts and engines move to the default application. Its users get new sessions.":                                       "Ihre Hosts und Engines gehören dann zur Standardanwendung. Ihre Benutzer erhalten neue Sitzungen.",

@@ -12,6 +12,7 @@ func germanPortal() map[string]string {
 		"End":                                  "Beenden",
 		"Favorite: %s":                         "Favorit: %s",
 		"Favorites":                            "Favoriten",
+		"Holds a license seat":                 "Belegt einen Lizenzplatz",
 		"In this browser":                      "In diesem Browser",
 		"Last reload: %s":                      "Zuletzt geladen: %s",
 		"Last used: %s":                        "Zuletzt benutzt: %s",
@@ -40,8 +41,8 @@ func germanPortal() map[string]string {
 		"You are signed in as %s.":             "Sie sind angemeldet als %s.",
 		"You have no open sessions.":           "Sie haben keine offenen Sitzungen.",
 
-		"Each session uses resources and may hold a license that someone else needs. If you end a session, you lose any unsaved work in it.": "Jede Sitzung belegt Ressourcen und womöglich eine Lizenz, die jemand anderes benötigt. Beim Beenden gehen ungespeicherte Änderungen verloren.",
-		"The session could not be ended because its host is not responding. Please try again.":                                               "Die Sitzung konnte nicht beendet werden, weil ihr Host nicht antwortet. Bitte versuchen Sie es erneut.",
-		"You need permission to open documents. Contact your administrator.":                                                                 "Um Dokumente zu öffnen, benötigen Sie eine Berechtigung. Wenden Sie sich an Ihren Administrator.",
+		"Each session uses resources. If you end a session, you lose any unsaved work in it.":  "Jede Sitzung belegt Ressourcen. Beim Beenden gehen ungespeicherte Änderungen verloren.",
+		"The session could not be ended because its host is not responding. Please try again.": "Die Sitzung konnte nicht beendet werden, weil ihr Host nicht antwortet. Bitte versuchen Sie es erneut.",
+		"You need permission to open documents. Contact your administrator.":                   "Um Dokumente zu öffnen, benötigen Sie eine Berechtigung. Wenden Sie sich an Ihren Administrator.",
 	}
 }

@@ -102,7 +102,8 @@ func encodeReport(r report) []byte {
 		}
 	}
 	// Optional parts follow. Each is written if it, or a later one, has a value.
-	usage := slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Usage.Measured() })
+	lists := slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.ListHash != 0 })
+	usage := lists || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Usage.Measured() })
 	m, alarms := r.Load.Minute, !r.Load.CertificateEnds.IsZero() || len(r.Load.Unreachable) > 0 || usage
 	if r.Load.Refuses != "" || m != (peer.Minute{}) || alarms {
 		b = appendString(b, r.Load.Refuses)
@@ -122,6 +123,11 @@ func encodeReport(r report) []byte {
 	if usage {
 		for _, e := range r.Load.Engines {
 			b = appendUsage(b, e.Usage)
+		}
+	}
+	if lists {
+		for _, e := range r.Load.Engines {
+			b = binary.AppendUvarint(b, e.ListHash)
 		}
 	}
 	return b
@@ -170,6 +176,11 @@ func decodeReport(b []byte) (report, error) {
 	if d.err == nil && len(d.b) > 0 {
 		for i := range r.Load.Engines {
 			r.Load.Engines[i].Usage = decodeUsage(&d)
+		}
+	}
+	if d.err == nil && len(d.b) > 0 {
+		for i := range r.Load.Engines {
+			r.Load.Engines[i].ListHash = d.uint("list hash", math.MaxUint64)
 		}
 	}
 	if d.err != nil {

@@ -192,7 +192,10 @@ func (c *Client) CloseSession(ctx context.Context, node peer.ID, id string) (boo
 // Sessions returns up to limit of a node's sessions, starting after cursor.
 func (c *Client) Sessions(ctx context.Context, node peer.ID, of SessionFilter, limit int, cursor string) (api.List[api.Session], error) {
 	values := url.Values{"limit": {strconv.Itoa(limit)}}
-	for key, v := range map[string]string{"engine": of.Engine, "document": of.Document, "user": of.User, "search": of.Search, "sort": of.Sort, "before": of.Before, "cursor": cursor} {
+	for key, v := range map[string]string{
+		"application": of.Application, "engine": of.Engine, "document": of.Document, "user": of.User,
+		"search": of.Search, "sort": of.Sort, "before": of.Before, "cursor": cursor,
+	} {
 		if v != "" {
 			values.Set(key, v)
 		}
@@ -209,6 +212,7 @@ type SessionFilter struct {
 	User     string
 
 	// Older versions ignore the following fields and return no totals.
+	Application  string
 	Search, Sort string // as in the API
 	Before       string // a cursor; rows from there on are counted but not returned
 }

@@ -25,6 +25,8 @@ type Problem struct {
 
 	Heading string // "" for the HTTP status text
 	Links   []Link // shown below the text
+
+	Reason string // the cause, for operators only; "" if Title states it
 }
 
 // The fixed error responses. They reveal no nodes, addresses or internal errors.

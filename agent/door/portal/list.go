@@ -12,18 +12,24 @@ import (
 	"unicode"
 
 	"golang.org/x/text/unicode/norm"
+
+	"github.com/ushercluster/usher/fsm"
 )
 
 // Document is a document that the portal can list.
 type Document struct {
 	Key      string // unique across the cluster
 	Name     string // the name that its engines use
-	Address  string // the URL-encoded path and query that open it
+	Address  string // the URL-encoded path and query that open it, without the application's path prefix
 	Title    string // defaults to Name
 	Text     string
 	Category string
 	Picture  []byte   // nil if there is no image
 	Tasks    []string // the tasks that reload it
+
+	Application string // "" for the default one
+	From        string // the title of that application
+	StartPage   bool   // the entry stands for the application itself
 
 	// GrantDocument and GrantPath are the document and path that Address refers to, normalized for matching against grants.
 	GrantDocument, GrantPath []byte
@@ -32,7 +38,7 @@ type Document struct {
 	version string // hash of the image
 }
 
-// List holds the documents of an application, sorted by title. It is immutable.
+// List holds applications and their documents, sorted by title. It is immutable.
 type List struct {
 	all   []*Document
 	index map[string]*Document // by key
@@ -44,7 +50,7 @@ func NewList(all []*Document) *List {
 	order := make(map[*Document]string, len(all))
 	for _, d := range all {
 		d.Title = cmp.Or(strings.TrimSpace(d.Title), d.Name)
-		d.folded = fold(strings.Join([]string{d.Title, d.Name, d.Category, d.Text}, "\n"))
+		d.folded = fold(strings.Join([]string{d.Title, d.Name, d.Category, d.Text, d.From}, "\n"))
 		order[d], l.index[d.Key] = fold(d.Title), d
 		if len(d.Picture) > 0 {
 			sum := sha256.Sum256(d.Picture)
@@ -93,7 +99,9 @@ const (
 
 // choice holds the documents that one user sees.
 type choice struct {
-	All        int // number of documents that the user may open
+	All        int         // number of entries that the user may open
+	Here       bool        // one of them belongs to Visit.Application
+	Tiles      []*Document // the applications that match
 	Found      []*Document
 	Categories []category
 	Favorites  []*Document
@@ -113,7 +121,7 @@ func choose(l *List, v *Visit, m marks) choice {
 			may = append(may, d)
 		}
 	}
-	c := choice{All: len(may)}
+	c := choice{All: len(may), Here: slices.ContainsFunc(may, func(d *Document) bool { return d.Application == v.Application })}
 	c.Favorites, c.Recents = marked(may, v.User, m)
 	words, in, counts := strings.Fields(fold(v.Query.Get("search"))), v.Query.Get("category"), map[string]int{}
 	if v.Query.Has("favourites") {
@@ -123,7 +131,11 @@ func choose(l *List, v *Visit, m marks) choice {
 		if !d.matches(words) {
 			continue
 		}
-		if counts[d.Category]++; in == "" || d.Category == in {
+		switch counts[d.Category]++; {
+		case in != "" && d.Category != in:
+		case d.StartPage:
+			c.Tiles = append(c.Tiles, d)
+		default:
 			c.Found = append(c.Found, d)
 		}
 	}
@@ -136,6 +148,17 @@ func choose(l *List, v *Visit, m marks) choice {
 		return cmp.Or(strings.Compare(fold(a.Name), fold(b.Name)), strings.Compare(a.Name, b.Name))
 	})
 	return c
+}
+
+// only returns the one thing that the user can open, or nil. The application of a single document is not a second choice.
+func (c choice) only() *Document {
+	switch {
+	case len(c.Found) == 0 && len(c.Tiles) == 1:
+		return c.Tiles[0]
+	case len(c.Found) == 1 && !slices.ContainsFunc(c.Tiles, func(d *Document) bool { return d.Application != c.Found[0].Application }):
+		return c.Found[0]
+	}
+	return nil
 }
 
 // marked returns the user's favorites, sorted by title, and recently opened documents, newest first.
@@ -194,6 +217,17 @@ func ParseAddress(s string) (Address, error) {
 		return Address{before: before, folders: true}, nil
 	}
 	return Address{before: before, after: after, inQuery: strings.Contains(before, "?")}, nil
+}
+
+// Below removes an application's path prefix from the template if it begins with one of them.
+func (a Address) Below(prefixes []string) Address {
+	for _, prefix := range prefixes {
+		if rest, ok := fsm.CutPrefix(a.before, prefix); ok && prefix != "" && rest != "" {
+			a.before = "/" + strings.TrimLeft(rest, "/")
+			break
+		}
+	}
+	return a
 }
 
 // Of returns the URL of a document and the decoded path of that URL.

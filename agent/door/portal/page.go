@@ -40,7 +40,7 @@ func (p *page) Window() string {
 	if !p.IsDocuments() || p.All == 0 || p.IsStart() {
 		return p.Title
 	}
-	return p.Heading() + ": " + p.Count(len(p.Found), "1 document", "%s documents")
+	return p.Heading() + ": " + p.Count(len(p.Found)+len(p.Tiles), "1 document", "%s documents")
 }
 
 // Search returns the current search text.

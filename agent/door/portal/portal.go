@@ -62,6 +62,10 @@ type Visit struct {
 	Marks string     // value of MarksCookie
 	Look  *branding.Look
 
+	Application string            // the one at whose address the portal was requested
+	OwnPath     string            // where the sign-out page is, if not beside the portal
+	Bases       map[string]string // by application: the host and path prefix that precede Document.Address, if any
+
 	User       string // empty for an anonymous user
 	CanSignIn  bool   // whether sign-in is available to anonymous users
 	CanSignOut bool
@@ -82,6 +86,9 @@ type Session struct {
 	Opened    time.Time
 	Used      time.Time // zero if unknown
 	Here      bool      // whether the session belongs to this browser
+	Seat      bool      // whether it holds a license seat
+
+	Application string
 }
 
 // Answer is the response to send to the browser.
@@ -157,12 +164,12 @@ func (p *Portal) documents(l *List, v *Visit) (*Answer, error) {
 	c := choose(l, v, m)
 	unknown := v.User == "" && v.CanSignIn
 	switch {
-	case unknown && (v.Query.Has("sign-in") || v.MustSignIn && c.All == 0):
+	case unknown && (v.Query.Has("sign-in") || v.MustSignIn && !c.Here):
 		return &Answer{SignIn: true}, nil
 	case c.All == 0:
 		return p.render("nothing", &page{Visit: v, Title: v.T("Documents")})
-	case c.All == 1 && !unknown && len(v.Query) == 0:
-		return open(l, v.withPage(Open, c.Found[0].Key)), nil
+	case c.only() != nil && !unknown && len(v.Query) == 0:
+		return open(l, v.withPage(Open, c.only().Key)), nil
 	}
 	return p.render("documents", newPage(v, c, m))
 }
@@ -197,7 +204,7 @@ func open(l *List, v *Visit) *Answer {
 	}
 	m := readMarks(v.Marks)
 	m.opened(markOf(v.User, d.Key))
-	a := redirectTo(d.Address)
+	a := redirectTo(v.Bases[d.Application] + d.Address)
 	a.Marks = m.String()
 	return a
 }
@@ -248,7 +255,9 @@ func (p *Portal) sessions(l *List, v *Visit) (*Answer, error) {
 				titles = append(titles, d.Title)
 			}
 		}
-		if len(titles) == 0 {
+		if d := l.find(v, s.Application+":"); d != nil && len(titles) == 0 {
+			titles = []string{d.Title}
+		} else if len(titles) == 0 {
 			titles = []string{v.T("Session")}
 		}
 		pg.Open = append(pg.Open, openSession{s, strings.Join(titles, ", ")})

@@ -218,3 +218,9 @@ func (w *workMeter) Replied(previous, asked, now int64) {
 		w.Waited(asked, now)
 	}
 }
+
+// Isolating is an Engine that may run its documents independently of each other. A request without a response then says nothing
+// about the other documents, so the circuit breaker ignores it.
+type Isolating interface {
+	Isolates() bool
+}

@@ -429,6 +429,9 @@ func (o *Owner) RecordOutcome(e *LocalEngine, t circuit.Permit, who ID, out circ
 	if out == circuit.Answered && e.Circuit.UnchangedByAnswer(t) {
 		return
 	}
+	if i, ok := e.Engine.(Isolating); ok && out != circuit.Answered && i.Isolates() {
+		out = circuit.Unclear
+	}
 	now, set := o.cfg.Now(), o.cfg.Circuit()
 	change := e.Circuit.Done(t, out, circuit.Session(who), now, set)
 	if change == circuit.None {

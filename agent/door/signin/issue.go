@@ -35,7 +35,7 @@ func (x *flow) newPass(u *account.User) (*pass.Pass, *page.Problem) {
 	if err != nil {
 		x.svc.log.Info().Err(err).Str("provider", s.Name).Str(logUser, u.Name).Msg("the user name from the provider cannot be used")
 		x.User = u.Name
-		return nil, problemNotAllowed
+		return nil, x.notAllowed(err)
 	}
 	return &pass.Pass{Host: s.Host(), Provider: s.Name, Subject: u.Subject, Session: pass.SessionMark(u.Session), Name: name,
 		At: x.svc.cfg.Wall(), Revision: x.Directory.Revision}, nil

@@ -293,7 +293,7 @@ func (x *flow) loginProblem(err error) *page.Problem {
 	case account.Refused:
 		return problemRefused
 	case account.NotAllowed:
-		return problemNotAllowed
+		return x.notAllowed(err)
 	// The form itself reports password errors.
 	case account.Unreachable, account.Unbelieved, account.Wrong, account.Locked, account.Disabled, account.OldPassword:
 	}

@@ -209,7 +209,7 @@ func (x *flow) recheckAccount(next func()) *page.Problem {
 		x.revokePass()
 		x.User = k.Pass.Name
 		x.svc.ReportGroups(x.HTTP.Context(), k.Pass.Name, nil)
-		x.refuse(problemNotAllowed)
+		x.refuse(x.notAllowed(err))
 		return nil
 	}
 	if err != nil {

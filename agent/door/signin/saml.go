@@ -54,7 +54,7 @@ type postedAnswer struct {
 	at      time.Time // in whole seconds
 	refused bool      // the user is not allowed
 	left    int       // number of groups that did not fit into the cookie
-	by      string    // why the user is allowed
+	by      string    // why the user is allowed or refused
 	state   loginState
 	pass    *pass.Pass
 }
@@ -150,9 +150,9 @@ func (x *flow) readPosted(p PostingProvider) {
 			return
 		}
 		x.reportNoGroups(e.User)
-		a.refused, a.pass = true, &pass.Pass{Name: fmt.Sprintf("%.64s", e.User)}
+		a.refused, a.by, a.pass = true, x.denial, &pass.Pass{Name: fmt.Sprintf("%.64s", e.User)}
 	} else if a.pass, _ = x.newPass(u); a.pass == nil { // the user name cannot be used
-		a.refused, a.pass = true, &pass.Pass{Name: fmt.Sprintf("%.64s", u.Name)}
+		a.refused, a.by, a.pass = true, x.denial, &pass.Pass{Name: fmt.Sprintf("%.64s", u.Name)}
 	} else {
 		if a.by = u.By; x.svc.cfg.FeatureLevel() >= samlLevel {
 			a.pass.Until = u.Until
@@ -203,7 +203,7 @@ func (x *flow) redeemPosted() {
 	}
 	hostRequest, _ := pass.DecodeAsk([]byte(a.state.back)) // nil for a path
 	if a.refused {
-		x.User = a.pass.Name
+		x.User, x.denial = a.pass.Name, a.by
 		x.setSignInCookie(cookie.Login(slot), "", 0)
 		x.revokePass()
 		x.endPassOf(hostRequest)

@@ -15,6 +15,7 @@ package signin
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -143,10 +144,14 @@ func (svc *Service) Sweep(now time.Time) {
 
 // Challenge responds to a request whose user must sign in or is due for a recheck. It returns false, and sends nothing, if the
 // request may continue instead.
-func (svc *Service) Challenge(x Exchange, r Request) bool { return (&flow{x, r, svc}).challenge() }
+func (svc *Service) Challenge(x Exchange, r Request) bool {
+	return (&flow{Exchange: x, Request: r, svc: svc}).challenge()
+}
 
 // Serve serves the sign-in page at path, which must be a non-empty result of Route.
-func (svc *Service) Serve(x Exchange, r Request, path string) { handlers[path](&flow{x, r, svc}) }
+func (svc *Service) Serve(x Exchange, r Request, path string) {
+	handlers[path](&flow{Exchange: x, Request: r, svc: svc})
+}
 
 // Request is what the door has found out about a request.
 type Request struct {
@@ -235,9 +240,23 @@ type flow struct {
 	Exchange
 	Request
 	svc *Service
+
+	denial string // why the user is not allowed to sign in; see notAllowed
 }
 
-func (x *flow) refuse(pr *page.Problem) { x.Refuse(pr, x.User) }
+func (x *flow) refuse(pr *page.Problem) {
+	if pr.Code == problemNotAllowed.Code {
+		own := *pr
+		own.Reason, pr = x.denial, &own
+	}
+	x.Refuse(pr, x.User)
+}
+
+// notAllowed returns problemNotAllowed, and keeps the cause for operators.
+func (x *flow) notAllowed(cause error) *page.Problem {
+	x.denial = fmt.Sprintf("%.300s", cause)
+	return problemNotAllowed
+}
 
 func (x *flow) redirect(to string) {
 	x.Header().Set("Location", to)

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qliksense"
@@ -112,7 +113,7 @@ func addSenseFile(export *qliksense.Export, path string) error {
 // senseState fetches the cluster's current nodes, applications, rules and providers.
 func senseState(c *command.Call) (qliksense.State, error) {
 	s := qliksense.State{
-		ValidName: peer.ValidName, CheckRule: rules.Check, Preset: sessions.DropNewSettings(c, sessions.ApplicationPresets()["qliksense"]),
+		ValidName: peer.ValidName, CheckRule: rules.Check, Preset: sessions.DropNewSettings(c, presets.All()["qliksense"]),
 		Applications: map[string]api.ApplicationSpec{}, Rules: map[string]api.RuleSpec{}, Providers: map[string]api.ProviderSpec{},
 	}
 	if err := mustBeAdmin(c); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/door/branding"
+	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -121,7 +122,7 @@ func applicationSpec(c *command.Call, s *api.ApplicationSpec) error {
 	if err := applicationSettings(c, s); err != nil {
 		return err
 	}
-	movePresets(before, s, c.CLI.String("preset"))
+	presets.Move(before, s, c.CLI.String("preset"))
 	return nil
 }
 
@@ -131,7 +132,7 @@ func applicationSettings(c *command.Call, s *api.ApplicationSpec) error {
 		settings = map[string]string{}
 	}
 	if name := c.CLI.String("preset"); name != "" {
-		preset, ok := ApplicationPresets()[name]
+		preset, ok := presets.All()[name]
 		if !ok {
 			return command.Usage("use one of: "+presetNames(), "there is no preset %q", name)
 		}
@@ -317,102 +318,12 @@ func applicationRemove(c *command.Call) error {
 	return nil
 }
 
-const (
-	settingPatterns = "door.document_patterns"
-	settingProbe    = "engine.health_probe"
-	settingCores    = "engine.cores"
-	settingDriver   = "engine.driver"
-
-	levelDrivers = 10 // the feature level that added settingCores and settingDriver
-)
-
-// ApplicationPresets returns the recommended settings for each supported product, keyed by product name. The health check path and
-// the URL patterns that identify a document come from the product's documentation. Every preset sets the session scope and
-// disables the WebSocket idle timeout, regardless of the cluster's settings.
-func ApplicationPresets() map[string]map[string]string {
-	preset := func(probe string, documents ...string) map[string]string {
-		return map[string]string{
-			settingProbe: probe, settingPatterns: strings.Join(documents, ","), "session.scope": "browser", "door.websocket_idle": "0s",
-		}
-	}
-	oneCore := func(settings map[string]string) map[string]string { // An interpreter uses only one core, which its cgroup does not reveal.
-		settings[settingCores] = "1"
-		return settings
-	}
-	withDriver := func(driver string, settings map[string]string) map[string]string {
-		settings[settingDriver] = driver
-		return settings
-	}
-	return map[string]map[string]string{
-		// For usher engine --apps. The engine itself responds to the probe, so no app can fail it. It also converts Shiny's identity
-		// header, which includes groups, for the other kinds of apps.
-		"apps": {
-			settingProbe: "/.well-known/usher/health", settingPatterns: "/{document}", "door.strip_prefix": "true",
-			"session.scope": "document", "placement.strategy": "loaded-document", "door.websocket_idle": "0s",
-			"engine.identity": "shiny", "portal.enabled": "true", "portal.at_root": "true", "portal.document_address": "/{document}/",
-		},
-		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
-			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),
-		"jupyter": preset("/api 200", "/notebooks/{document}...", "/lab/tree/{document}...", "/lab/workspaces/*/tree/{document}...",
-			"/doc/tree/{document}..."),
-		"qliksense": withDriver("qliksense", preset("tcp", "/sense/app/{document}", "/app/{document}", "?appid={document}")),
-		"qlikview":  withDriver("qlikview", preset("/QvAjaxZfc/QvsStatus.aspx 200", "?document={document}")),
-		// The probe requests an unknown path, because that 404 comes from the thread that serves users. Requesting the page would
-		// run the application, and static files are served by another thread even while R is blocked.
-		"shiny":     oneCore(preset("/usher-health")),
-		"streamlit": oneCore(preset("/_stcore/health 200")),
-		"superset":  preset("/health 200", "/superset/dashboard/{document}"),
-	}
-}
-
-// DropNewSettings removes from a preset the settings that the cluster's feature level does not support yet, so that presets keep
-// working during an upgrade. It returns the preset.
+// DropNewSettings calls presets.DropNew with the cluster's feature level.
 func DropNewSettings(c *command.Call, preset map[string]string) map[string]string {
-	if preset[settingCores] == "" && preset[settingDriver] == "" {
-		return preset
-	}
-	cluster, err := command.Invoke(c, c.API.Cluster)
-	if err != nil || cluster.FeatureLevel < levelDrivers { // if the API is unreachable, the next call reports that
-		delete(preset, settingCores)
-		delete(preset, settingDriver)
-	}
-	return preset
+	return presets.DropNew(preset, func() uint32 {
+		cluster, _ := command.Invoke(c, c.API.Cluster) // if the API is unreachable, the next call reports that
+		return cluster.FeatureLevel
+	})
 }
 
-func presetNames() string {
-	return strings.Join(slices.Sorted(maps.Keys(ApplicationPresets())), ", ")
-}
-
-// presetValue returns a preset's value as an application must store it. The door adds the application's prefix to a path,
-// unless the path already begins with it. So /lab/tree/{document} needs the prefix /lab/ written out.
-func presetValue(value string, s api.ApplicationSpec) string {
-	if strings.EqualFold(s.Settings["door.strip_prefix"], "true") {
-		return value
-	}
-	var out []string
-	for path := range strings.SplitSeq(value, ",") {
-		n := len(out)
-		for _, prefix := range fsm.PrefixesOf(s.Hosts) {
-			first, _, _ := strings.Cut(path, " ") // in a probe, the expected status follows the path
-			if _, begins := fsm.CutPrefix(first, prefix); begins && prefix != "" {
-				out = append(out, prefix+path)
-			}
-		}
-		if len(out) == n {
-			out = append(out, path)
-		}
-	}
-	return strings.Join(out, ",")
-}
-
-// movePresets adapts the settings that came from a preset to the application's current path prefix.
-func movePresets(before api.ApplicationSpec, s *api.ApplicationSpec, chosen string) {
-	for name, preset := range ApplicationPresets() {
-		for _, key := range []string{settingPatterns, settingProbe} {
-			now := s.Settings[key]
-			if now != "" && (name == chosen && now == preset[key] || now == before.Settings[key] && now == presetValue(preset[key], before)) {
-				s.Settings[key] = presetValue(preset[key], *s)
-			}
-		}
-	}
-}
+func presetNames() string { return strings.Join(presets.Names(), ", ") }

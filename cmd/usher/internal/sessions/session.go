@@ -30,6 +30,7 @@ func sessionCommand(p *command.Program) *cli.Command {
 					command.StringFlag("engine", "ENGINE", "filter by engine"),
 					command.StringFlag("document", "DOCUMENT", "filter by document"),
 					command.StringFlag("user", "USER", "filter by user"),
+					command.StringFlag("application", "NAME", "filter by application"),
 				}, command.SearchFlags("user, document, node, created, seen or requests", "")...),
 				Action: p.Action(command.Exactly(0), sessionList),
 			},
@@ -61,6 +62,7 @@ func sessionCommand(p *command.Program) *cli.Command {
 func sessionList(c *command.Call) error {
 	f := api.SessionFilter{
 		Node: c.CLI.String("node"), Engine: c.CLI.String("engine"), Document: c.CLI.String("document"), User: c.CLI.String("user"),
+		Application: c.CLI.String("application"),
 	}
 	l, err := command.ListAll(c, command.WithSearch(c, command.WithFilter(c.API.Sessions, f)))
 	if err != nil {
@@ -268,50 +270,4 @@ func idsWithPrefix(all []api.Session, word string) []string {
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
-}
-
-func documentCommand(p *command.Program) *cli.Command {
-	return &cli.Command{
-		Name: "document", Usage: "list and show documents",
-		Subcommands: []*cli.Command{
-			{
-				Name: "list", Usage: "list the documents that engines have loaded or that tasks reload",
-				Action: p.Action(command.Exactly(0), documentList),
-			},
-			{
-				Name: "show", Usage: "show which engines have loaded a document, and its sessions", ArgsUsage: "DOCUMENT",
-				Action: p.Action(command.Exactly(1), documentShow),
-			},
-		},
-	}
-}
-
-func documentList(c *command.Call) error {
-	return command.PrintList(c, c.API.Documents, []string{"DOCUMENT", "HELD BY ENGINES", "TASKS"}, func(d api.Document) []string {
-		return []string{d.Key, fmt.Sprint(len(d.Engines)), strings.Join(d.Tasks, " ")}
-	})
-}
-
-func documentShow(c *command.Call) error {
-	d, err := command.InvokeWith(c, c.API.Document, c.Arg(0))
-	if err != nil {
-		return err
-	}
-	return c.PrintState(d, d.Meta, func(o *output.Printer) {
-		var engines []string
-		for _, e := range d.Engines {
-			engines = append(engines, string(e))
-		}
-		o.Facts(
-			"document", d.Key,
-			"held by", strings.Join(engines, " "),
-			"tasks", strings.Join(d.Tasks, " "),
-			"sessions", fmt.Sprint(len(d.Sessions)),
-		)
-		if len(d.Sessions) > 0 {
-			o.Line("")
-			printSessions(o, c.Program, d.Sessions)
-		}
-		o.Missing(d.Missing)
-	})
 }

@@ -1,4 +1,4 @@
-package sessions
+package presets
 
 import (
 	"maps"
@@ -12,12 +12,13 @@ import (
 // TestPresetsAtAPrefix checks the paths that the door uses for a preset, even if they already begin with the application's prefix.
 func TestPresetsAtAPrefix(t *testing.T) {
 	v := fsm.New(fsm.Options{}).View()
-	for name, preset := range ApplicationPresets() {
+	for name, preset := range All() {
+		delete(preset, "door.strip_prefix") // with it, paths do not depend on the prefix
 		spec := api.ApplicationSpec{Hosts: []string{"a"}, Settings: preset}
 		for _, prefix := range []string{"/wiki", "/lab", "/api", "/d", "/superset", "/health", ""} {
 			before := spec
 			spec.Hosts, spec.Settings = []string{strings.TrimSuffix("a"+prefix+"/", "a/")}, maps.Clone(spec.Settings)
-			movePresets(before, &spec, "")
+			Move(before, &spec, "")
 			a := &fsm.Application{Hosts: spec.Hosts, Settings: []fsm.Pair{{Key: settingPatterns, Value: spec.Settings[settingPatterns]}, {Key: settingProbe, Value: spec.Settings[settingProbe]}}}
 			got := strings.Join(append(v.DocumentPatterns(a), v.HealthProbe(a)), ",")
 			want := strings.ReplaceAll(","+strings.TrimPrefix(preset[settingPatterns]+","+preset[settingProbe], ","), ",/", ","+prefix+"/")[1:]
@@ -33,7 +34,7 @@ func TestPresetsSeeTheirProducts(t *testing.T) {
 		"grafana": {"/d-solo/{document}", "/render/d-solo/{document}", "/api/dashboards/uid/{document}"}, "jupyter": {"/lab/tree/{document}..."},
 		"qlikview": {"/QvAjaxZfc/QvsStatus.aspx 200"}, "shiny": {"/usher-health"},
 	} {
-		p := ApplicationPresets()[name]
+		p := All()[name]
 		for _, want := range wants {
 			if !strings.Contains(","+p[settingPatterns]+","+p[settingProbe]+",", ","+want+",") {
 				t.Errorf("%s lacks %s", name, want)

@@ -1,0 +1,265 @@
+package clustertest
+
+import (
+	"encoding/json"
+	"fmt"
+	"html"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/presets"
+)
+
+// listingSite has engines with 200 apps on n1 and n2. The first 40 apps are running. Tests use the door and API of n3, which has no engine.
+type listingSite struct {
+	guardedSite
+	broken  atomic.Bool // the new version of app-7 fails on n2
+	reloads atomic.Int64
+}
+
+func withListingSite(t *testing.T, test func(*testing.T, *listingSite)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := new(listingSite)
+		s.Cluster = New(t, 3, func(n *Node) {
+			if n.Config.Engines = []string{"none"}; n.Name != "n3" {
+				n.Config.Engines = []string{"apps=http://" + n.Host.IP() + ":9000"}
+				listen(t, n, n.Host.IP()+":9000", s.engine(n.Name))
+			}
+		})
+		s.api = s.Node(3).API()
+		s.must(s.api.ImportSettings(t.Context(), api.Settings{Settings: siteSettings("session.idle_timeout", "1h", "portal.enabled", "true")}))
+		s.must(s.api.PutApplication(t.Context(), "apps", api.ApplicationSpec{
+			Hosts: []string{"apps.example", "bi.example/apps/"}, Engines: []string{"apps"}, Settings: presets.All()["apps"],
+		}))
+		s.Settle()
+		s.Eventually(time.Minute, "both lists", func() bool {
+			d, _ := s.api.Document(t.Context(), "apps:app-1")
+			return d.Processes == 2
+		})
+		test(t, s)
+	})
+}
+
+func (s *listingSite) engine(node string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		report, list, log := engine.Report{Version: 1, LoadPermille: new(int)}, engine.DocumentList{}, engine.DocumentLog{}
+		for i := range 200 {
+			list.Documents = append(list.Documents, engine.ListedDocument{Key: fmt.Sprint("app-", i), Title: fmt.Sprint("<App> ", i), Version: "v1"})
+		}
+		for _, d := range list.Documents[:40] {
+			report.Documents = append(report.Documents, engine.DocumentReport{Key: d.Key, Bytes: 100, Processes: 1, Users: 3})
+		}
+		if node == "n1" {
+			report.Documents[9].Bytes++ // too small for the gossip of n2 only
+		} else if s.broken.Load() {
+			list.Documents[7].Error = "no module polars"
+		}
+		report.ListTag = fmt.Sprint(list.Hash())
+		for i := range int64(3) {
+			if r.FormValue("document") == "app-7" {
+				log.Lines = append(log.Lines, engine.LogLine{Time: time.Unix(i, 0), Text: fmt.Sprint("\x1b[31mline ", i)})
+			}
+		}
+		w.Header().Set("Content-Type", "application/json")
+		call := strings.TrimPrefix(r.URL.Path, engine.DefaultPrefix)
+		switch call {
+		case "reload":
+			s.reloads.Add(1)
+			w.WriteHeader(http.StatusNoContent)
+		case "/app-7/starting":
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case "/app-7/crash":
+			panic(http.ErrAbortHandler)
+		case "/app-7/hang":
+			<-r.Context().Done()
+		}
+		_ = json.NewEncoder(w).Encode(map[string]any{"load": report, "documents": list, "log": log}[call])
+	}
+}
+
+// visit requests a page in a new browser.
+func (s *listingSite) visit(address, user string) (status int, header http.Header, body string) {
+	host, path, _ := strings.Cut(address, "/")
+	req, err := http.NewRequestWithContext(s.T.Context(), http.MethodGet, s.Node(3).Door()+"/"+path, nil)
+	s.must(nil, err)
+	req.Host, req.Header = host, http.Header{"X-Forwarded-User": {user}, "Accept": {"text/html"}}
+	resp, err := s.Browser().Do(req)
+	s.must(nil, err)
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	s.must(nil, err)
+	return resp.StatusCode, resp.Header, string(b)
+}
+
+// entries returns the titles in a portal and where they lead.
+func (s *listingSite) entries(portal, user string) string {
+	var out []string
+	_, _, page := s.visit(portal+"?all=1", user)
+	for _, m := range regexp.MustCompile(`<h3><a href="([^"]+)"[^>]*>([^<]*)`).FindAllStringSubmatch(page, -1) {
+		_, header, _ := s.visit(portal+m[1], user)
+		out = append(out, html.UnescapeString(m[2])+" "+header.Get("Location"))
+	}
+	return strings.Join(out, ", ")
+}
+
+func TestOnePortalForAllApplications(t *testing.T) {
+	withListingSite(t, func(t *testing.T, s *listingSite) {
+		ctx := t.Context()
+		for name, a := range map[string][]string{
+			"shiny": {"shiny.example", "door.document_patterns", ""}, "wiki": {"bi.example/wiki/", "site.title", "Wiki"},
+			"wildcard": {"*.dev.example"}, "hidden": {"a.example"}, "off": {"b.example", "portal.enabled", "false"},
+			"inside": {"c.example", "door.allow_networks", "192.0.2.0/24"}, "others": {"d.example", "user.header", "X-Partner"},
+		} {
+			s.must(nil, editApplication(name, a[0], name, a[1:]...)(ctx, s.api))
+		}
+		for key, e := range map[string]api.CatalogueSpec{
+			"shiny:main": {Title: "Forecast"}, "hidden:": {Hidden: true}, "wiki:help": {}, "wiki:pay": {}, "apps:app-199": {Category: "A"},
+		} {
+			s.must(s.api.PutCatalogueEntry(ctx, key, api.CatalogueChange{CatalogueSpec: e}))
+		}
+		ada := []string{"user:ada"}
+		for i, g := range []api.GrantSpec{
+			{Application: "apps", Document: "app-199", To: ada}, {Application: "others", Document: "*", To: ada},
+			{Application: "wiki", Document: "*", To: ada}, {Application: "wiki", Path: "/wiki/doc/pay", To: []string{"user:eve"}},
+		} {
+			s.must(s.api.PutGrant(ctx, fmt.Sprint("g", i), g))
+		}
+		s.Settle()
+		const atBI = "Forecast //shiny.example/, Wiki /wiki/, <App> 199 /apps/app-199/, help /wiki/doc/help"
+		for _, c := range [][3]string{
+			{"apps.example:8443/usher/", "ada",
+				"Forecast //shiny.example:8443/, Wiki //bi.example:8443/wiki/, <App> 199 /app-199/, help //bi.example:8443/wiki/doc/help"},
+			{"bi.example/usher/", "ada", atBI}, {"bi.example/wiki/usher/", "ada", atBI}, {"bi.example/apps/usher/", "ada", atBI},
+			{"apps.example/usher/", "ben", "Forecast //shiny.example/"}, {"apps.example/usher/", "", ""},
+			{"x.dev.example/usher/", "ben", "Forecast //shiny.example/, wildcard /"},
+		} {
+			if got := s.entries(c[0], c[1]); got != c[2] {
+				t.Errorf("%s for %q:\n got %s\nwant %s", c[0], c[1], got, c[2])
+			}
+		}
+		for from, to := range map[string]string{
+			"apps.example/": "/usher/", "bi.example/apps/": "/apps/usher/", "bi.example/wiki/": "", "apps.example/usher/": "//shiny.example/",
+			"apps.example/usher/open?document=" + url.QueryEscape("apps:app-199"): "./",
+		} {
+			if _, header, _ := s.visit(from, "ben"); header.Get("Location") != to {
+				t.Errorf("%s leads to %q, want %q", from, header.Get("Location"), to)
+			}
+		}
+		s.visit("apps.example/app-199/", "ada")
+		if _, _, page := s.visit("shiny.example/usher/sessions", "ada"); !strings.Contains(page, "; 199") || strings.Contains(page, "license") {
+			t.Errorf("sessions in other applications:\n%s", page)
+		}
+		for name, want := range map[string]int{"apps": 1, "wiki": 0} {
+			if l, err := s.api.Sessions(ctx, api.SessionFilter{Application: name}); err != nil || len(l.Items) != want || l.Missing != nil {
+				t.Errorf("sessions of %s: %+v, %v", name, l, err)
+			}
+		}
+		if _, _, page := s.visit("bi.example/apps/app-1/", "ada"); !strings.Contains(page, "“apps”") || !strings.Contains(page, "/apps/usher/") {
+			t.Errorf("the denial:\n%s", page)
+		}
+		if l, err := s.api.TurnedAway(ctx); err != nil || !slices.ContainsFunc(l.Items, func(a api.TurnedAway) bool {
+			return a.Application == "apps" && strings.HasPrefix(a.Reason, "No grant")
+		}) {
+			t.Errorf("denied: %+v, %v", l, err)
+		}
+		want := api.ApplicationStatus{Name: "apps", URL: "http://apps.example:8080/", Access: "granted", Engines: 2, Healthy: 2, Sessions: 1}
+		s.Eventually(time.Minute, "the status", func() bool { l, _ := s.api.ApplicationStatus(ctx); return slices.Contains(l.Items, want) })
+	})
+}
+
+func TestListedDocuments(t *testing.T) {
+	withListingSite(t, func(t *testing.T, s *listingSite) {
+		ctx := t.Context()
+		l, err := api.All(ctx, s.api.Documents)
+		if err != nil || len(l.Items) != 200 {
+			t.Fatalf("%d documents, %v", len(l.Items), err)
+		}
+		for key, want := range map[string]string{"apps:app-8": "2 2 6 200 [v1]", "apps:app-199": "0 0 0 0 [v1]"} {
+			if d, err := s.api.Document(ctx, key); fmt.Sprint(len(d.Engines), d.Processes, d.Users, d.Bytes, d.Versions) != want {
+				t.Errorf("%+v, %v; want %s", d, err, want)
+			}
+		}
+		for _, broken := range []bool{true, false} {
+			s.broken.Store(broken)
+			s.Eventually(10*time.Second, "the warning follows", func() bool {
+				l, err := s.api.Warnings(ctx)
+				return err == nil && broken == slices.ContainsFunc(l.Items, func(w api.Warning) bool {
+					return w.ID == "document_failed/apps:app-7" && strings.HasSuffix(w.Text, "n2: no module polars")
+				})
+			})
+		}
+		s.must(s.api.PutTask(ctx, "fresh", api.TaskSpec{Document: "app-9", Engine: "apps", Spread: "in-turn", Every: api.Duration(time.Minute)}))
+		s.Eventually(2*time.Minute, "a reload", func() bool { return s.reloads.Load() > 0 })
+		s.Eventually(10*time.Second, "a reload on the other engine", func() bool { return s.reloads.Load() == 2 })
+
+		log := func(key, want string) {
+			t.Helper()
+			l, err := s.api.DocumentLog(ctx, key, api.Page(3, ""))
+			got := problemCode(err)
+			for _, line := range l.Items {
+				got += line.Node.Name + " " + line.Text + ";"
+			}
+			for _, n := range l.Missing {
+				got += "without " + n.Name
+			}
+			if got != want {
+				t.Errorf("log of %s: %q, want %q", key, got, want)
+			}
+		}
+		log("apps:app-7", "n2 line 1;n1 line 2;n2 line 2;")
+		log("apps:app-199", "")
+		log("app-7", string(api.CodeNotFound))
+		s.Node(2).Crash()
+		log("apps:app-7", "n1 line 0;n1 line 1;n1 line 2;without n2")
+	})
+}
+
+func TestBrokenAppAffectsOnlyItsUsers(t *testing.T) {
+	withListingSite(t, func(t *testing.T, s *listingSite) {
+		set(t, s.Node(1), "door.head_timeout", "20s")
+		s.Settle()
+		s.visit("apps.example/app-1/", "ada")
+		for fault, want := range map[string]int{"starting": 503, "crash": 502, "hang": 504} {
+			var users sync.WaitGroup
+			for range 20 {
+				users.Go(func() {
+					if status, _, _ := s.visit("apps.example/app-7/"+fault, "eve"); status != want {
+						t.Errorf("%s: status %d, want %d", fault, status, want)
+					}
+				})
+			}
+			users.Wait()
+			if status, _, page := s.visit("apps.example/app-1/", "ben"); status != http.StatusOK {
+				t.Errorf("another app after %s: %s", fault, page)
+			}
+		}
+		if l, err := s.api.Sessions(t.Context(), api.SessionFilter{User: "ada"}); len(l.Items) != 1 || l.Items[0].Moved != nil {
+			t.Errorf("the session in another app: %+v, %v", l.Items, err)
+		}
+	})
+}
+
+func TestUsersOfAnAppSpread(t *testing.T) {
+	withListingSite(t, func(t *testing.T, s *listingSite) {
+		users := map[string]int{}
+		for i := 1; i <= 30; i++ {
+			_, header, _ := s.visit("apps.example/app-199/", fmt.Sprint("user", i))
+			if users[header.Get("X-Usher-Node")]++; i == 5 && len(users) != 1 || i == 30 && min(users["n1"], users["n2"]) < 10 {
+				t.Errorf("%d users: %v", i, users)
+			}
+		}
+	})
+}

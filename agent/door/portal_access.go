@@ -1,0 +1,120 @@
+package door
+
+import (
+	"maps"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
+	"github.com/ushercluster/usher/agent/door/portal"
+)
+
+// The portal lists all applications, but only the one at whose address it was requested has identified the user. This file predicts
+// what the others would admit. In doubt it hides an entry, because even a title can be confidential.
+
+// portalAccess returns portal.Visit's May and Bases.
+func (x *exchange) portalAccess() (may func(*portal.Document) bool, bases map[string]string) {
+	type access struct {
+		grants *grant.Holder // nil if the application has none
+		prefix string        // precedes the paths that its grants match
+	}
+	all, open, bases := []*Settings{x.set}, map[string]access{}, map[string]string{}
+	if a := x.set.applications; a != nil {
+		all = append(slices.Collect(maps.Values(a.named)), a.fallback)
+	}
+	for _, to := range all {
+		origin, prefix, reachable := x.req.addressOf(to)
+		grants, admitted := x.grantsAt(to)
+		if !reachable || !admitted {
+			continue
+		}
+		if grants != nil && x.req.page == portal.Documents {
+			grants = grants.ForMany()
+		}
+		if bases[to.Application.Name] = origin + prefix; to.Application.StripPrefix {
+			prefix = ""
+		}
+		open[to.Application.Name] = access{grants, to.Session.Names.Key(prefix)}
+	}
+	return func(d *portal.Document) bool {
+		a, ok := open[d.Application]
+		return ok && (a.grants == nil || x.req.mayOpen(a.grants, a.prefix, d))
+	}, bases
+}
+
+// sharesUsers reports whether another application is in the portal, and a name there means the same person.
+func (s *Settings) sharesUsers(other *Settings) bool {
+	return other.Portal != nil && other.Portal.Users == s.Portal.Users
+}
+
+// grantsAt reports whether an application would admit the user, subject to the returned grants if it has any.
+func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) {
+	known := to == x.set || x.user != "" && x.set.sharesUsers(to)
+	switch {
+	case to.Portal == nil, len(to.AllowNetworks) > 0 && !inNetworks(x.req.client.addr.IP, to.AllowNetworks):
+		return nil, false
+	case to == x.set && x.req.grants != nil:
+		return x.req.grants, true
+	case known && to.Grants != nil:
+		return to.Grants.Holder(x.user, x.inGroup), true
+	case to != x.set && to.User.service != nil: // the service may have other rules for that address
+		return nil, false
+	case known:
+		return nil, true
+	case to.Grants != nil:
+		return to.Grants.Nobody(), true
+	case to.SignIn != nil:
+		return nil, to.SignIn.Open
+	}
+	return nil, to.User.none() // a proxy that names users probably also keeps others out
+}
+
+func (x *exchange) inGroup(group string) bool {
+	if k := x.req.signedIn; k != nil && k.pass != nil {
+		return k.pass.In(group)
+	}
+	return x.auth != nil && x.auth.in(group)
+}
+
+// addressOf returns where this browser finds an application. origin is "" on the same host. Otherwise it keeps the request's scheme
+// and port, since all hosts lead to the same doors. ok is false if no host name is known.
+func (r *request) addressOf(to *Settings) (origin, prefix string, ok bool) {
+	if to == r.set {
+		return "", r.mount, true
+	}
+	here, addresses := hostname.Normalize(string(r.client.host)), to.Application.Hosts
+	if to.Application.Name == "" {
+		if addresses = []string{here}; to.Gate != nil {
+			addresses = append(addresses, to.Gate.Host())
+		}
+	}
+	_, port, _ := net.SplitHostPort(string(r.client.host))
+	for _, address := range addresses {
+		host, _, _ := strings.Cut(address, "/")
+		switch path := strings.TrimSuffix(address[len(host):], "/"); {
+		case r.set.ofHost(here+path) == to:
+			return "", path, true
+		case !ok && !strings.HasPrefix(host, "*") && r.set.ofHost(address) == to:
+			origin, prefix, ok = "//"+strings.TrimSuffix(host+":"+port, ":"), path, true
+		}
+	}
+	return origin, prefix, ok
+}
+
+// mayOpen reports whether grants let the user open a document at its address.
+func (r *request) mayOpen(grants *grant.Holder, prefix string, d *portal.Document) bool {
+	path, _, _ := strings.Cut(d.Address, "?")
+	if hasEncodedSlash([]byte(path)) || !r.isUnambiguous(d.GrantDocument) || !r.isUnambiguous(d.GrantPath) {
+		return false
+	}
+	r.access.Documents, r.access.Path = r.access.Documents[:0], d.GrantPath
+	if !d.StartPage {
+		r.access.Documents = append(r.access.Documents, d.GrantDocument)
+	}
+	if prefix != "" {
+		r.access.Path = append([]byte(prefix), d.GrantPath...)
+	}
+	return grants.Judge(&r.access).By != ""
+}

@@ -1,0 +1,38 @@
+package engine
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestParseDocumentList(t *testing.T) {
+	l, err := ParseDocumentList([]byte(`{"documents": [{"key": "b", "error": "one\ntwo"}, {"key": ""}, {"key": "b"},
+		{"key": "a", "later": 1, "title": "x` + strings.Repeat("ü", 200) + `"}]}`))
+	want := []ListedDocument{{Key: "a", Title: "x" + strings.Repeat("ü", 149)}, {Key: "b", Error: "one two"}}
+	if err != nil || !slices.Equal(l.Documents, want) {
+		t.Errorf("got %q, %v", l, err)
+	}
+	for _, bad := range []string{"<html>", `{"documents": [` + strings.Repeat("{},", MaxListedDocuments) + `{}]}`} {
+		if _, err := ParseDocumentList([]byte(bad)); err == nil {
+			t.Errorf("%.20s is accepted", bad)
+		}
+	}
+}
+
+// FuzzParseDocumentList checks that a list keeps its hash on the way to another node, which would otherwise never accept it.
+func FuzzParseDocumentList(f *testing.F) {
+	f.Add([]byte(`{"documents": []}`))
+	f.Add([]byte("{\"documents\": [{\"key\": \"a\", \"title\": \" <\xff\\ud800\\n\"}]}"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		l, err := ParseDocumentList(b)
+		if err != nil {
+			return
+		}
+		var received DocumentList
+		if sent, err := json.Marshal(l); err != nil || json.Unmarshal(sent, &received) != nil || received.Hash() != l.Hash() {
+			t.Errorf("%q arrives as %q", l, received)
+		}
+	})
+}

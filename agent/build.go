@@ -180,6 +180,7 @@ func (a *Agent) buildAdmin(r *running) {
 	exam := examiner.New(examiner.Config{
 		Node: n, Config: a.Config, Identity: a.own, Network: o.Network, Advertise: a.advertise, Cluster: r.backend.addrs.Cluster,
 		Door: r.backend.addrs.Door, Store: r.store, Engines: a.engines.all, Nodes: a.nodes, Calls: a.calls, License: licenseFacts,
+		Edges: r.door.Edges(),
 	})
 	first, err := setup.TakeLink(cfg.DataDir)
 	if err != nil {

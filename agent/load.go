@@ -89,6 +89,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 	l.Engines = r.door.Loads()
 	l.Unreachable, l.CertificateEnds = r.unreachable(), r.certs.EndsSoon()
 	v := r.view()
+	l.Edges = connectedEdges(v, r.door.Edges())
 	names, applications := document.NamesIn(v), v.Applications()
 	engines, gauges := r.engines(), map[string]*placement.Gauge{}
 	for i := range l.Engines {

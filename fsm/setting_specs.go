@@ -301,6 +301,11 @@ var laterSpecs = map[uint32][]Spec{
 			"Hosts that need certificates in addition to those of the applications, sign_in.url and sign_in.hosts."},
 		{"acme.root", TypeText, "", 0, 12 * kib, nil,
 			"Root certificates (PEM) to trust for acme.directory in addition to the system's. Set it with --file."},
+		{"edge.addresses", TypeList, "", 0, 2 * kib, nil,
+			"Inside addresses of the edges, such as 192.0.2.10:14749. The doors of nodes with the tag edge connect to them."},
+		{"edge.secret", TypeSecret, "", 0, MaxSecretBytes, nil, "Secret of at least 32 random characters that doors and edges share."},
+		{"edge.serves", TypeBool, "false", 0, 0, nil,
+			"Serve the application to users who come through an edge. Other applications do not inherit this setting."},
 		{"egress.proxy", TypeText, "", 0, 512, nil,
 			"HTTP proxy for requests to task URLs, webhooks, identity providers and JWK sets, such as http://proxy.example.com:3128 or " +
 				"http://USER@proxy.example.com:3128. Empty sets no proxy."},
@@ -362,7 +367,7 @@ var applicationSettings = map[uint32][]string{
 		"site.colour", "site.logo", "site.notice", "site.title",
 		"user.forward_groups_header", "user.forward_groups_separator", "user.forward_headers", "user.forward_timeout", "user.forward_url", "user.forward_user_header",
 	},
-	10: {"engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path"},
+	10: {"edge.serves", "engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path"},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

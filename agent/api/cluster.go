@@ -119,8 +119,9 @@ type Status struct {
 	Servers  Servers    `json:"servers"`
 	Counts   Counts     `json:"counts"`
 	Raft     Raft       `json:"raft"`
-	Door     string     `json:"door"`                // host:port of the responding node's door
-	API      string     `json:"api"`                 // TCP address of its admin API; "" if disabled
+	Door     string     `json:"door"` // host:port of the responding node's door
+	API      string     `json:"api"`  // TCP address of its admin API; "" if disabled
+	Edges    []Edge     `json:"edges,omitempty"`
 	NewUsers *NewUsers  `json:"new_users,omitempty"` // absent in responses from older versions
 	Warnings []string   `json:"warnings"`            // the warnings that are neither acknowledged nor silenced, as text
 	Alarms   []Warning  `json:"alarms,omitempty"`    // all warnings with details, including acknowledged ones
@@ -132,6 +133,13 @@ type Status struct {
 
 // ManyNodes is the cluster size from which nodes are summarized, because there are too many to inspect individually.
 const ManyNodes = 50
+
+// Edge is an entry of the setting edge.addresses. Each node with the tag edge is named in one of its lists.
+type Edge struct {
+	Address      string   `json:"address"`
+	Connected    []string `json:"connected"`
+	Disconnected []string `json:"disconnected"`
+}
 
 // NewUsers says whether a user could open a new session now.
 type NewUsers struct {

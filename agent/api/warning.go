@@ -26,7 +26,7 @@ type Warning struct {
 
 // WarningObject is what a warning is about.
 type WarningObject struct {
-	Kind string `json:"kind"` // cluster, node, engine, document, task, library, application, certificate, receiver, license or token
+	Kind string `json:"kind"` // cluster, node, engine, edge, document, task, library, application, certificate, receiver, license or token
 	Name string `json:"name,omitempty"`
 }
 
@@ -125,6 +125,9 @@ const (
 // WarnCertificateFailed is the code of the warning that the last ACME order for a host failed.
 const WarnCertificateFailed = "certificate_failed"
 
+// WarnEdgeUnreachable is the code of the warning that no door is connected to an edge.
+const WarnEdgeUnreachable = "edge_unreachable"
+
 // Codes of warnings about applications.
 const (
 	WarnNoEngine       = "no_engine"        // the patterns of an application match no engine
@@ -139,7 +142,7 @@ func WarningCodes() []string {
 		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnDocumentFailed, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
-		WarnCertificateFailed,
+		WarnCertificateFailed, WarnEdgeUnreachable,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
 	}
 }

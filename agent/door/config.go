@@ -58,6 +58,9 @@ type Config struct {
 	Peers         Peers
 	Local         []session.Engine // empty on a node without engines
 
+	// DialEdge connects to an edge. It is required only if Door.Edges is used.
+	DialEdge func(ctx context.Context, network, address string) (net.Conn, error)
+
 	Directory func() *peers.Directory // cheap, called per request; nil while there is none
 	Settings  func() *Settings        // cheap, called per request; a new pointer after each change
 	Keys      func() []Key            // session cookie keys: the first seals, all open; empty until the state is loaded

@@ -86,7 +86,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 	}
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "usher_door_connections", Help: "User connections, including idle ones and WebSockets.",
-	}, func() float64 { return float64(d.conns.count()) })
+	}, func() float64 { return float64(d.conns.Count()) })
 	all := []prometheus.Collector{
 		m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
 		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections,

@@ -246,6 +246,7 @@ func (s *sockets) isClosing() bool {
 // because of changed grants, a new sign-in requirement or a sign-out.
 type admission struct {
 	engine   string // engine name
+	edge     bool   // the user came through an edge
 	unsigned bool   // the user is not signed in and did not have to be
 	user     string
 	pass     *session.SignIn // nil if the user has no sign-in cookie
@@ -262,7 +263,7 @@ type grantCheck struct {
 
 // admit returns the admission for a request that has become a stream.
 func (r *request) admit(engine string, end func()) *admission {
-	a := &admission{engine: engine, unsigned: r.signedIn == nil && !r.set.needsSignIn(), end: end}
+	a := &admission{engine: engine, edge: r.conn.edge, unsigned: r.signedIn == nil && !r.set.needsSignIn(), end: end}
 	if k := r.signedIn; k != nil {
 		a.user, a.pass = string(k.name), k.mark
 	}
@@ -283,7 +284,7 @@ func (a *admission) stillAllowed(set *Settings) bool {
 		now = set.named(g.application)
 	}
 	switch {
-	case now == nil:
+	case now == nil, a.edge && !now.Published:
 		return false
 	case now.Grants == nil:
 		return !a.unsigned || !now.needsSignIn()

@@ -297,7 +297,7 @@ func (x *exchange) sendPublicKeys() {
 	if all := x.set.applications; all != nil && !x.req.asksForKeysAtPrefix() {
 		host := hostname.Normalize(string(x.req.client.host))
 		for _, p := range all.paths {
-			if hostname.Matches(p.host, host) {
+			if hostname.Matches(p.host, host) && x.req.reaches(p.set) {
 				candidates = append(candidates, p.set)
 			}
 		}

@@ -119,6 +119,8 @@ func (d *Door) readUser(c *clientConn, q *http1.Request) *request {
 	}
 	d.nameRequest(r)
 	switch r.target = d.targetOf(r); {
+	case !r.reaches(r.set) && !r.neededByPublished():
+		r.target, r.set = toNotFound, r.set.named("") // The page must not show the application's branding.
 	case r.networkDenied():
 		r.refused = problemNetwork
 	case r.target != toEngine && r.target != toPortal:

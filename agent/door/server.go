@@ -12,6 +12,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/edge"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
@@ -32,13 +33,14 @@ const (
 type servers struct {
 	users, agents *serve.Server
 	http2         *h2.Server    // nil in cleartext
+	edges         *edge.Dialer  // nil in cleartext
 	redirect      *serve.Server // nil where there is none
 	trunks        *trunk.Server // hands the streams of trunks to the agents server
 }
 
 func (d *Door) makeServers() {
 	if d.cfg.TLS != nil {
-		d.servers.http2 = d.newHTTP2Server()
+		d.servers.http2, d.servers.edges = d.newHTTP2Server(), d.newEdgeDialer()
 	}
 	if d.cfg.Redirect != nil {
 		d.servers.redirect = d.redirector()
@@ -205,7 +207,7 @@ func (d *Door) newHTTP2Server() *h2.Server {
 // serveStreams hands an in-memory connection with HTTP/2 requests to the users' server.
 func (d *Door) serveStreams(x *h2.Conn) h2.Exchange {
 	by := x.Client().(*clientConn)
-	c := d.servers.users.ServeConn(&clientConn{Conn: x, parent: by, secure: by.secure, proxyHeader: by.proxyHeader})
+	c := d.servers.users.ServeConn(&clientConn{Conn: x, parent: by, secure: by.secure, edge: by.edge, proxyHeader: by.proxyHeader})
 	if c == nil {
 		return nil
 	}

@@ -28,6 +28,7 @@ type clientConn struct {
 	net.Conn
 	agent       peer.ID // the agent at the other end; "" for users
 	secure      bool
+	edge        bool               // the user came through an edge
 	proxyHeader *proxyproto.Header // the PROXY protocol header, or nil
 
 	parent  *clientConn        // the HTTP/2 connection that carries this stream; nil for HTTP/1.x
@@ -230,7 +231,7 @@ var errUntrustedProxy = errors.New("with door.proxy_protocol on, connections mus
 // acceptProxied reads the PROXY protocol header if one is required, and closes the connection if it is missing or invalid.
 // headTimeout applies. The connection limits do not apply yet, because only trusted proxies can make it wait.
 func (d *Door) acceptProxied(c *clientConn) bool {
-	if !d.cfg.ProxyProtocol {
+	if !d.cfg.ProxyProtocol || c.edge {
 		return true
 	}
 	err := d.readProxyHeader(c)
@@ -310,9 +311,9 @@ func (c *clientConn) RemoteAddr() net.Addr {
 func (c *clientConn) overTLS() bool { return c.secure || c.proxyHeader != nil && c.proxyHeader.TLS }
 
 // networks returns the trusted networks for this connection. It returns none if the PROXY protocol header has no source address,
-// because the user would otherwise inherit the trust in the proxy's address.
+// because the user would otherwise inherit the trust in the proxy's address. An edge has none either, because it can claim any address.
 func (c *clientConn) networks(set *Settings) []netip.Prefix {
-	if c.proxyHeader != nil && !c.proxyHeader.Local && !c.proxyHeader.Source.IsValid() {
+	if c.edge || c.proxyHeader != nil && !c.proxyHeader.Local && !c.proxyHeader.Source.IsValid() {
 		return nil
 	}
 	return set.TrustedNetworks

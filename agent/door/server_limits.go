@@ -6,80 +6,25 @@ import (
 	"net/http"
 	"net/netip"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/clientaddr"
 	"github.com/ushercluster/usher/agent/door/internal/leaky"
 	"github.com/ushercluster/usher/agent/door/page"
 )
-
-// connCounter counts connections in total and per address, so that neither one user nor all users together can exhaust the agent's
-// resources. The zero value is ready to use.
-type connCounter struct {
-	mu      sync.Mutex
-	all     int
-	perAddr map[netip.Addr]int
-}
-
-// limits are the limits that a connCounter enforces. 0 means no limit.
-type limits struct{ all, perAddr int }
-
-// Reasons for refusing a connection.
-var (
-	errTooMany          = errors.New("too many connections")
-	errTooManyOfAddress = errors.New("too many connections from one address")
-)
-
-// enter counts a new connection, or returns an error if it would exceed a limit. The zero Addr is exempt from the per-address
-// limit.
-func (c *connCounter) enter(addr netip.Addr, l limits) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch {
-	case l.all > 0 && c.all >= l.all:
-		return errTooMany
-	case addr.IsValid() && l.perAddr > 0 && c.perAddr[addr] >= l.perAddr:
-		return errTooManyOfAddress
-	}
-	c.all++
-	if addr.IsValid() {
-		if c.perAddr == nil {
-			c.perAddr = map[netip.Addr]int{}
-		}
-		c.perAddr[addr]++
-	}
-	return nil
-}
-
-func (c *connCounter) leave(addr netip.Addr) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.all--
-	if addr.IsValid() {
-		if c.perAddr[addr]--; c.perAddr[addr] == 0 {
-			delete(c.perAddr, addr)
-		}
-	}
-}
-
-func (c *connCounter) count() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.all
-}
 
 // otherDescriptors is the number of file descriptors reserved for cluster connections, files and listeners.
 const otherDescriptors = 256
 
 // connectionLimits returns the current limits. Users get at most half of the descriptors, because each of their connections may
 // need another one to an engine or an agent.
-func (d *Door) connectionLimits() limits {
+func (d *Door) connectionLimits() clientaddr.Limits {
 	t := &d.settings().Traffic
-	l := limits{t.MaxConnections, t.MaxConnectionsPerAddress}
+	l := clientaddr.Limits{All: t.MaxConnections, PerAddr: t.MaxConnectionsPerAddress}
 	if n := d.cfg.Descriptors; n > 0 {
-		if most := max((n-otherDescriptors)/2, 1); l.all == 0 || most < l.all {
-			l.all = most
+		if most := max((n-otherDescriptors)/2, 1); l.All == 0 || most < l.All {
+			l.All = most
 		}
 	}
 	return l
@@ -92,14 +37,14 @@ func (d *Door) admit(c *clientConn) bool {
 	if c.trusts(d.settings()) {
 		addr = netip.Addr{}
 	}
-	err := d.conns.enter(addr, d.connectionLimits())
+	err := d.conns.Enter(addr, d.connectionLimits())
 	if err == nil {
-		c.releaseSlot = func() { d.conns.leave(addr) }
+		c.releaseSlot = func() { d.conns.Leave(addr) }
 		c.streams.addr = addr
 		return true
 	}
 	status, code, wait := http.StatusServiceUnavailable, "too_many_connections", 5*time.Second
-	if errors.Is(err, errTooManyOfAddress) {
+	if errors.Is(err, clientaddr.ErrTooManyOfAddress) {
 		status, code = http.StatusTooManyRequests, "too_many_connections_of_address"
 	}
 	d.metrics.refuse(code)
@@ -174,11 +119,11 @@ type streams struct {
 // streamLimits returns the current limits: at most a quarter of the descriptors, because each stream may need an engine connection,
 // and a quarter of that per address. If all connections that connectionLimits allows are active too, the descriptors run out and
 // dials to engines fail briefly.
-func (d *Door) streamLimits() limits {
-	l := limits{maxExtraStreams, maxExtraStreamsPerAddr}
+func (d *Door) streamLimits() clientaddr.Limits {
+	l := clientaddr.Limits{All: maxExtraStreams, PerAddr: maxExtraStreamsPerAddr}
 	if n := d.cfg.Descriptors; n > 0 {
-		l.all = min(l.all, max((n-otherDescriptors)/4, 1))
-		l.perAddr = max(l.all/4, 1)
+		l.All = min(l.All, max((n-otherDescriptors)/4, 1))
+		l.PerAddr = max(l.All/4, 1)
 	}
 	return l
 }
@@ -190,14 +135,14 @@ func (d *Door) admitStream(c *clientConn) (leave func(), pr *page.Problem) {
 	if s.work.Add(1) == 1 {
 		return func() { s.work.Add(-1) }, nil
 	}
-	if err := d.streams.enter(s.addr, d.streamLimits()); err != nil {
+	if err := d.streams.Enter(s.addr, d.streamLimits()); err != nil {
 		s.work.Add(-1)
-		if errors.Is(err, errTooManyOfAddress) {
+		if errors.Is(err, clientaddr.ErrTooManyOfAddress) {
 			return nil, page.TooManyFromAddress
 		}
 		return nil, page.TooManyRequests
 	}
-	return func() { s.work.Add(-1); d.streams.leave(s.addr) }, nil
+	return func() { s.work.Add(-1); d.streams.Leave(s.addr) }, nil
 }
 
 // delayAfterResets returns how long to delay the next request because of recent resets by its connection or address.

@@ -24,7 +24,7 @@ import (
 
 func TestCensus(t *testing.T) {
 	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
-	var c connCounter
+	var c clientaddr.Counter
 	l := limits{all: 4, perAddr: 2}
 	for i, step := range []struct {
 		addr  netip.Addr
@@ -112,7 +112,7 @@ func TestTooManyConnections(t *testing.T) {
 		}
 		_ = second.Close()
 		time.Sleep(2 * time.Second)
-		if n := nd.door.conns.count(); n != 0 {
+		if n := nd.door.conns.Count(); n != 0 {
 			t.Errorf("%d connections are counted in the end", n)
 		}
 	})
@@ -239,7 +239,7 @@ func TestTooManyStreams(t *testing.T) {
 	d := p.doors[1]
 	other := netip.Addr{}
 	for range 6 {
-		if err := d.streams.enter(other, d.streamLimits()); err != nil {
+		if err := d.streams.Enter(other, d.streamLimits()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -247,7 +247,7 @@ func TestTooManyStreams(t *testing.T) {
 		t.Errorf("one more of all: %d %s", status, why)
 	}
 	for range 6 {
-		d.streams.leave(other)
+		d.streams.Leave(other)
 	}
 	close(engine.let)
 	wait.Wait()
@@ -255,7 +255,7 @@ func TestTooManyStreams(t *testing.T) {
 		t.Errorf("when all have gone: %d %s", status, why)
 	}
 	d.Close() // waits until all requests are unregistered
-	if n := d.streams.count(); n != 0 {
+	if n := d.streams.Count(); n != 0 {
 		t.Errorf("%d are counted in the end", n)
 	}
 }

@@ -304,7 +304,7 @@ func TestProxiedRefused(t *testing.T) {
 					}
 				}
 			}
-			if n := p.nodes[0].door.conns.count(); n != 0 {
+			if n := p.nodes[0].door.conns.Count(); n != 0 {
 				t.Errorf("%d connections are counted", n)
 			}
 			if n := strings.Count(p.log.String(), "\n"); n != 3 {

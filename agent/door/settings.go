@@ -89,6 +89,7 @@ type Settings struct {
 	// TrustedNetworks contain the trusted proxies. The door accepts X-Forwarded-* headers from them and, with Config.ProxyProtocol,
 	// PROXY protocol headers.
 	TrustedNetworks []netip.Prefix
+	Published       bool           // users may come through an edge
 	AllowNetworks   []netip.Prefix // networks from which users may connect; empty allows all
 }
 

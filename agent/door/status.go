@@ -76,6 +76,9 @@ func (d *Door) status(p *reply) {
 		return
 	}
 	s, code := d.readStatus()
+	if p.req.conn.edge {
+		s.Note = "" // It may name unpublished applications.
+	}
 	var body bytes.Buffer
 	kind := page.ContentType
 	if page.WantsJSON(p.r) {

@@ -89,7 +89,7 @@ func doorSettings(v fsm.View, a *fsm.Application) (*door.Settings, error) {
 	}
 	s := &door.Settings{
 		User: userField(v), Identity: identityHeaders(fsm.DoorIdentityHeaders.In(v)),
-		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v),
+		Portal: portalSettings(v, a), Rewrite: rewriteSettings(v), Published: v.Published(a),
 		Session: door.SessionSettings{
 			Scope:            door.Scope(fsm.SessionScope.In(v)),
 			IdleTimeout:      fsm.SessionIdleTimeout.In(v),
@@ -283,7 +283,7 @@ func validateSetting(key, value string) error {
 		return err
 	}
 	if err := cmp.Or(checkUserSetting(key, canon), checkForwardAuthSetting(key, canon), checkAssertionSetting(key, canon), checkPortalSetting(key, canon), checkFramesSetting(key, canon), checkProxySetting(key, canon), checkDriverSetting(key, canon), branding.Check(key, canon),
-		mail.CheckSetting(key, canon), checkACMESetting(key, canon), checkDNSSetting(key, canon)); err != nil {
+		mail.CheckSetting(key, canon), checkACMESetting(key, canon), checkEdgeSetting(key, canon), checkDNSSetting(key, canon)); err != nil {
 		return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("setting %s: %v", key, err)}
 	}
 	switch key {

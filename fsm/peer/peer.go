@@ -196,6 +196,8 @@ type Load struct {
 	// Unreachable lists the nodes to which this node cannot replicate, if it is the leader. On other nodes, it lists the leader if
 	// the node cannot connect to it. Voters come first, and there are at most MaxUnreachable entries.
 	Unreachable []ID
+	// Edges lists the edges to which the node's door is connected.
+	Edges []EdgeID
 }
 
 // MaxUnreachable bounds Load.Unreachable.

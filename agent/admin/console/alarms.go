@@ -31,6 +31,8 @@ func (v *request) alarm(w api.Warning) alarm {
 	case "node", "engine":
 		node, _, _ := strings.Cut(w.Object.Name, "/")
 		details.Href = at("nodes", node)
+	case "edge":
+		details.Href = at("nodes")
 	case "task":
 		details.Name, details.Href = v.T("Details"), at("tasks", w.Object.Name)
 	case "document":

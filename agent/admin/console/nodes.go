@@ -34,6 +34,9 @@ func nodes(v *request) (*pageModel, error) {
 	if !v.Scoped() {
 		c := v.Cluster.Counts
 		s.Lead = v.T("%d of %d nodes are up, serving %s.", c.NodesAlive, c.Nodes, v.Count(c.Sessions, "1 session", "%s sessions"))
+		if len(v.Cluster.Edges) > 0 {
+			s.Parts = append(s.Parts, "edges")
+		}
 		s.Parts = append(s.Parts, "voters")
 	}
 	return s, nil

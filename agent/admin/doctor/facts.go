@@ -33,6 +33,7 @@ type Facts struct {
 	WrongClocks []Clock
 	Versions    []Version // one for each node
 	Engines     []Engine
+	Edges       []Edge
 	Libraries   []Library // the replicas on this node
 
 	License *License // nil if no license is applied or required

@@ -45,6 +45,7 @@ func statusOf(s State) api.Status {
 		ref := rest.RefOf(s.View, s.Raft.Leader)
 		out.Central = &ref
 	}
+	out.Edges = s.edges()
 	users := s.newUsers()
 	out.Counts, out.NewUsers, out.Warnings = s.Counts(), &users, []string{}
 	return out

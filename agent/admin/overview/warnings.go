@@ -102,6 +102,7 @@ func NewWarning(code string, about api.WarningObject, text, next string) api.War
 func (s State) collectWarnings() []api.Warning {
 	nodes := s.Nodes()
 	out := slices.Concat(s.newUserWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes))
+	out = append(out, edgeWarnings(s.edges())...)
 	for _, of := range s.deps.Warnings {
 		out = append(out, of(s)...)
 	}

@@ -50,9 +50,10 @@ func (r report) newer(old report) bool {
 	return r.Load.Seq > old.Load.Seq
 }
 
-// hasNews reports whether r differs from the node's earlier report in its boot, engines or refusal.
+// hasNews reports whether r differs from the node's earlier report in its boot, engines, edges or refusal.
 func (r report) hasNews(old report) bool {
-	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameNews)
+	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameNews) ||
+		!slices.Equal(r.Load.Edges, old.Load.Edges)
 }
 
 // isUrgent reports whether r differs from the node's earlier report in which engines and nodes are usable.
@@ -102,7 +103,7 @@ func encodeReport(r report) []byte {
 		}
 	}
 	// Optional parts follow. Each is written if it, or a later one, has a value.
-	lists := slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.ListHash != 0 })
+	lists := len(r.Load.Edges) > 0 || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.ListHash != 0 })
 	usage := lists || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Usage.Measured() })
 	m, alarms := r.Load.Minute, !r.Load.CertificateEnds.IsZero() || len(r.Load.Unreachable) > 0 || usage
 	if r.Load.Refuses != "" || m != (peer.Minute{}) || alarms {
@@ -128,6 +129,12 @@ func encodeReport(r report) []byte {
 	if lists {
 		for _, e := range r.Load.Engines {
 			b = binary.AppendUvarint(b, e.ListHash)
+		}
+	}
+	if len(r.Load.Edges) > 0 {
+		b = binary.AppendUvarint(b, uint64(len(r.Load.Edges)))
+		for _, id := range r.Load.Edges {
+			b = binary.AppendUvarint(b, uint64(id))
 		}
 	}
 	return b
@@ -183,6 +190,11 @@ func decodeReport(b []byte) (report, error) {
 			r.Load.Engines[i].ListHash = d.uint("list hash", math.MaxUint64)
 		}
 	}
+	if d.err == nil && len(d.b) > 0 {
+		for range d.uint("edge count", peer.MaxEdges) {
+			r.Load.Edges = append(r.Load.Edges, peer.EdgeID(d.uint("edge", math.MaxUint32)))
+		}
+	}
 	if d.err != nil {
 		return report{}, d.err
 	}
@@ -233,6 +245,7 @@ func fit(r report) report {
 	l.Refuses = strings.ToValidUTF8(l.Refuses[:min(len(l.Refuses), maxRefusal)], "")
 	l.Minute = fitMinute(l.Minute)
 	l.Unreachable = truncate(l.Unreachable, peer.MaxUnreachable)
+	l.Edges = truncate(l.Edges, peer.MaxEdges)
 	l.Engines = slices.Clone(l.Engines)
 	l.Engines = slices.DeleteFunc(l.Engines, func(e peer.EngineLoad) bool { return !peer.ValidName(e.Name) })
 	slices.SortFunc(l.Engines, func(a, b peer.EngineLoad) int { return strings.Compare(a.Name, b.Name) })

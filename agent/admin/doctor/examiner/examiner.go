@@ -24,6 +24,7 @@ import (
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/projection"
+	"github.com/ushercluster/usher/agent/wire/edge"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
@@ -57,6 +58,7 @@ type Config struct {
 	Store     *consensus.Store
 	Engines   func() []*engine.Engine
 	Nodes     Nodes
+	Edges     *edge.Dialer // nil if the door has no TLS
 	Calls     *rpc.Client
 	License   func(fsm.View, time.Time) *doctor.License // returns nil if no license is applied or required
 }
@@ -102,6 +104,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 	all.Go(func() { f.Ports = e.ownPorts(local) })
 	v := e.Node.View()
 	f.Address = addressFacts(e.Advertise, nil)
+	f.Edges = edgeFacts(v, e.Node.Self, e.Edges)
 	engines := e.Engines() // a reload may change them
 	f.Engines, f.Versions, f.License = engineFacts(engines), versionsOf(v), e.License(v, f.Now)
 	for i, en := range engines {
@@ -330,4 +333,16 @@ func publicURL(u *url.URL) string {
 	clean := *u
 	clean.User, clean.RawQuery, clean.Fragment = nil, "", ""
 	return clean.String()
+}
+
+// edgeFacts describes this node's connection to each edge. d is nil if the door has no TLS.
+func edgeFacts(v fsm.View, self peer.ID, d *edge.Dialer) (out []doctor.Edge) {
+	for _, address := range fsm.EdgeAddresses.In(v) {
+		e := doctor.Edge{Address: address, Tagged: v.EdgesOf(self) != nil, TLS: d != nil, Secret: fsm.EdgeSecret.In(v) != ""}
+		if d != nil {
+			e.Err = d.Err(address)
+		}
+		out = append(out, e)
+	}
+	return out
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -60,8 +61,20 @@ func statusRun(c *command.Call) error {
 		)
 		o.Line("")
 		printNodes(o, nodes.Items, false)
+		printEdges(o, s.Edges)
 		o.Warnings(s.Warnings)
 	})
+}
+
+func printEdges(o *output.Printer, all []api.Edge) {
+	var rows [][]string
+	for _, e := range all {
+		rows = append(rows, []string{e.Address, strings.Join(e.Connected, ", "), strings.Join(e.Disconnected, ", ")})
+	}
+	if len(rows) > 0 {
+		o.Line("")
+		o.Table([]string{"EDGE", "CONNECTED", "DISCONNECTED"}, rows)
+	}
 }
 
 func taskCounts(n api.Counts) string {

@@ -30,7 +30,7 @@ import (
 func Commands(h *Host) []*cli.Command {
 	return []*cli.Command{
 		h.initCommand(), h.joinTokenCommand(), h.joinCommand(), h.agentCommand(), engineCommand(h.Program), validateCommand(h.Program),
-		service.Command(h.Program), h.leaveCommand(),
+		edgeCommand(h.Program), service.Command(h.Program), h.leaveCommand(),
 	}
 }
 

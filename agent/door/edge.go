@@ -1,0 +1,51 @@
+package door
+
+import (
+	"crypto/tls"
+	"net"
+	"slices"
+
+	"github.com/ushercluster/usher/agent/door/internal/hostname"
+	"github.com/ushercluster/usher/agent/wire/edge"
+	"github.com/ushercluster/usher/agent/wire/proxyproto"
+)
+
+// An edge in a DMZ forwards users' TLS connections, and may be compromised. Its connections are therefore never trusted (see
+// clientConn.networks), and reach only published applications. The entry door checks both when it reads a request, before it
+// chooses a path or an owner.
+
+// Edges returns the door's connections to edges, or nil if the door has no TLS.
+func (d *Door) Edges() *edge.Dialer { return d.servers.edges }
+
+func (d *Door) newEdgeDialer() *edge.Dialer {
+	config := d.tlsConfig()
+	return &edge.Dialer{Dial: d.cfg.DialEdge, Log: d.log, Serve: func(nc net.Conn, h proxyproto.Header) {
+		d.servers.users.ServeConn(&clientConn{Conn: tls.Server(nc, config), secure: true, edge: true, proxyHeader: &h})
+	}}
+}
+
+// leaveEdges makes the edges send new users to other doors.
+func (d *Door) leaveEdges() {
+	if e := d.servers.edges; e != nil {
+		e.Stop()
+	}
+}
+
+// reaches reports whether the request's connection may be used for an application.
+func (r *request) reaches(application *Settings) bool { return !r.conn.edge || application.Published }
+
+// neededByPublished reports whether the request is for one of the door's pages that a published application has on another
+// application's host. That is the sign-in host, or a host of which the published application has only a path.
+func (r *request) neededByPublished() bool {
+	signsIn := r.target == toSignIn || r.target == toWorker
+	if r.set.applications == nil || !signsIn && r.target != toLeave && r.target != toLeft {
+		return false
+	}
+	host := hostname.Normalize(string(r.client.host))
+	if g := r.set.Gate; signsIn && g != nil && host == g.Host() {
+		return slices.ContainsFunc(r.set.all(), func(s *Settings) bool { return s.Published && s.SignIn != nil })
+	}
+	return slices.ContainsFunc(r.set.applications.paths, func(p pathOfHost) bool {
+		return p.set.Published && hostname.Matches(p.host, host) && (!signsIn || p.set.SignIn != nil)
+	})
+}

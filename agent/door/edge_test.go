@@ -1,0 +1,283 @@
+package door
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/edge"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	edgeAddr   = "192.0.2.10:443"
+	insideAddr = "10.0.0.1:80" // the first door's own listener
+)
+
+// forEdges gives the doors TLS, and gives the second node's engine to an application.
+func forEdges(t *testing.T, application string) func(*node, *Config) {
+	cert, _ := certificate(t)
+	return func(nd *node, c *Config) {
+		c.TLS, c.DialEdge = &tls.Config{Certificates: []tls.Certificate{cert}}, nd.host.DialContext
+		if nd.name == "n1" {
+			nd.engine.id, c.Local = peer.MakeEngineID(nd.id, application), []session.Engine{namedEngine{nd.engine, application}}
+		}
+	}
+}
+
+// startEdge starts an edge to which only the first door connects.
+func (s *site) startEdge() (stop func()) {
+	host, e := s.net.Host("edge", "192.0.2.10"), &edge.Server{Secret: strings.Repeat("s", 32)}
+	ctx, cancel := context.WithCancel(s.t.Context())
+	e.Users, _ = host.Listen(ctx, "tcp", edgeAddr)
+	e.Inside, _ = host.Listen(ctx, "tcp", ":14749")
+	var running sync.WaitGroup
+	running.Go(func() { _ = e.Run(ctx) })
+	s.nodes[0].door.Edges().Set([]string{"192.0.2.10:14749"}, e.Secret)
+	return func() { cancel(); running.Wait() }
+}
+
+// browserAt returns a browser that sends all requests to addr over TLS, whatever their host. WebSockets always use HTTP/1.1.
+func (s *site) browserAt(addr string, h2 bool) *browser {
+	dial := func(protocol string) func(context.Context, string, string) (net.Conn, error) {
+		return func(ctx context.Context, network, _ string) (net.Conn, error) {
+			c, err := s.users.DialContext(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return struct{ net.Conn }{tls.Client(c, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}})}, nil
+		}
+	}
+	b, both := s.browser(), s.bothProtocols()
+	both.one.DialContext, both.two.DialContext = dial("http/1.1"), dial("h2")
+	if b.client.Transport = both.one; h2 {
+		b.client.Transport = both
+	}
+	return b
+}
+
+// throughEdge runs f for each protocol and path. The application grafana is behind a second door, and the default one is not.
+func throughEdge(t *testing.T, f func(s *site, outside, inside *browser)) {
+	t.Helper()
+	for _, way := range []string{"fast", "slow", "HTTP2"} {
+		t.Run(way, func(t *testing.T) {
+			bubbleWith(t, 2, forEdges(t, "grafana"), func(s *site) {
+				defer s.startEdge()()
+				s.whole.Store(way == "slow")
+				f(s, s.browserAt(edgeAddr, way == "HTTP2"), s.browserAt(insideAddr, way == "HTTP2"))
+				synctest.Wait()
+				if n := testutil.ToFloat64(s.nodes[0].door.metrics.fastPath); (n == 0) != (way == "slow") {
+					s.t.Errorf("%v requests took the fast path", n)
+				}
+			})
+		})
+	}
+}
+
+func (s *site) publish(fallback, grafana bool) {
+	s.change(func(c *Settings) {
+		c.Published = fallback
+		addGrafana(c, func(own *Settings) { own.Published, own.Look.Title = grafana, "Grafana's title" })
+	})
+}
+
+// The user's address is in a trusted network, so the edge claims a trusted address.
+func TestEdgeIsNeverTrusted(t *testing.T) {
+	throughEdge(t, func(s *site, outside, inside *browser) {
+		s.byHeader()
+		s.change(func(c *Settings) { c.TrustedNetworks = prefixes("0.0.0.0/0") })
+		s.publish(true, true)
+		forged := []string{"X-Remote-User", "boss", "X-Forwarded-For", "10.1.1.1"}
+		for i, host := range []string{"app.example.test", "grafana.example"} {
+			outside.host, inside.host = host, host
+			for range 3 {
+				h := http.Header(outside.ok(s.nodes[0], "/", forged...).seen.Header)
+				if strings.Contains(fmt.Sprint(h), "boss") || h.Get("X-Forwarded-For") != "10.9.0.1" || h.Get("X-Forwarded-Proto") != "https" {
+					s.t.Errorf("the engine of %s sees %v", host, h)
+				}
+			}
+			if all := s.nodes[i].door.Sessions(nil); len(all) != 1 || all[0].User != "" {
+				s.t.Errorf("sessions: %+v", all)
+			}
+			if h := inside.ok(s.nodes[0], "/", forged...).seen.Header; !strings.Contains(fmt.Sprint(h), "boss") {
+				s.t.Errorf("the same address is not trusted inside: %v", h)
+			}
+			s.nodes[i].engine.on(func(w http.ResponseWriter, r *http.Request) { w.Header()["Seen"] = r.Header["X-Remote-User"]; echo(w, r) })
+			w, resp, err := outside.dial(s.nodes[0], "/ws", forged...)
+			if err != nil || resp.Header.Get("Seen") != "" {
+				s.t.Fatalf("WebSocket: %v, %v", resp, err)
+			}
+			w.say(s.t, "hello")
+			_ = w.CloseNow()
+		}
+	})
+}
+
+// The browser has a session in the unpublished application, and uses the connection of a published one.
+func TestEdgeServesOnlyPublished(t *testing.T) {
+	throughEdge(t, func(s *site, outside, inside *browser) {
+		hosts, at := []string{"app.example.test", "grafana.example"}, s.nodes[0]
+		s.byHeader()
+		outside.cookies = inside.cookies
+		for hidden, host := range hosts {
+			s.publish(hidden != 0, hidden != 1)
+			inside.host, outside.host = host, hosts[1-hidden]
+			inside.ok(at, "/")
+			before := s.nodes[hidden].engine.requests()
+			outside.ok(at, "/", "X-Forwarded-Host", host)
+			outside.host = strings.ToUpper(host) + ".:443"
+			for _, path := range []string{"/", "/doc/a", "/usher/", "/usher/status", "/usher/leave", "/usher/left", "/usher/keys", statusAlias} {
+				if a := outside.get(at, path, "Accept", "text/html"); a.status != http.StatusNotFound || strings.Contains(a.body, "Grafana") {
+					s.t.Errorf("%s%s: %d %s", host, path, a.status, a.body)
+				}
+			}
+			if _, resp, _ := outside.dial(at, "/ws"); resp == nil || resp.StatusCode != http.StatusNotFound {
+				s.t.Errorf("WebSocket: %v", resp)
+			}
+			if s.nodes[hidden].engine.requests() != before {
+				s.t.Errorf("a request reached the engine of %s", host)
+			}
+		}
+		s.operator(s.nodes[1], peer.StateDraining)
+		for b, want := range map[*browser]bool{inside: true, outside: false} {
+			b.host = hosts[0]
+			if a := b.ok(at, "/usher/status", "Accept", "application/json"); strings.Contains(a.body, "grafana") != want {
+				s.t.Errorf("status: %s", a.body)
+			}
+		}
+	})
+}
+
+func TestUnpublishingEndsStreams(t *testing.T) {
+	throughEdge(t, func(s *site, outside, inside *browser) {
+		s.publish(true, true)
+		for b, ends := range map[*browser]bool{inside: false, outside: true} {
+			s.nodes[0].engine.on(nil)
+			b.ok(s.nodes[0], "/")
+			over, leave := s.keepOpen(b, s.nodes[0], s.nodes[0], 0)
+			for _, published := range []bool{true, false} {
+				s.publish(published, true)
+				if time.Sleep(3 * sweepEvery); over() != [2]bool{ends && !published, ends && !published} {
+					s.t.Errorf("through the edge %v, published %v: ended %v", ends, published, over())
+				}
+			}
+			leave()
+			s.publish(true, true)
+		}
+	})
+}
+
+func TestSignInThroughEdge(t *testing.T) {
+	for _, host := range []string{"wiki.example.test", "further.example.test/wiki/"} {
+		signInBubbleWith(t, 2, forEdges(t, "wiki"), func(s *signInSite) {
+			defer s.startEdge()()
+			publish := func(on bool) {
+				s.change(func(c *Settings) {
+					s.addWiki(c, s.settings(signInURL, oidc.Everybody))
+					wiki := c.named("wiki")
+					wiki.Published, wiki.Application.Hosts = on, []string{host}
+					wiki.SignIn.Hosts = append(wiki.SignIn.Hosts, c.SignIn.Hosts...)
+					c.AddApplications([]*Settings{wiki}, ownerByName)
+				})
+			}
+			v, further := s.traveller(), "https://further.example.test"
+			for _, address := range []string{signInURL, wikiURL, further} {
+				v.at(address).client = s.browserAt(edgeAddr, true).client
+			}
+			hidden := func(addresses ...string) {
+				for _, address := range addresses {
+					if a, _ := v.step(address); a.status != http.StatusNotFound {
+						s.t.Errorf("%s: %d", address, a.status)
+					}
+				}
+			}
+			publish(false)
+			hidden(signInURL+"/usher/sign-in", wikiURL+"/usher/sign-in", further+"/usher/sign-in", further+"/wiki/")
+			publish(true)
+			v.lands("https://" + strings.TrimSuffix(host, "/") + "/doc/sales")
+			hidden(signInURL+"/", signInURL+"/usher/status", further+"/")
+			if got := fmt.Sprint(s.users()); got != "[ada]" {
+				s.t.Errorf("users: %s", got)
+			}
+		})
+	}
+}
+
+// tapped records the bytes that an edge receives and sends, and can alter them as the edge could.
+type tapped struct {
+	net.Conn
+	seen bytes.Buffer
+	flip byte
+}
+
+func (c *tapped) Read(p []byte) (int, error) { return io.TeeReader(c.Conn, &c.seen).Read(p) }
+
+func (c *tapped) Write(p []byte) (int, error) {
+	c.seen.Write(p)
+	p = bytes.Clone(p)
+	p[len(p)/2] ^= c.flip
+	return c.Conn.Write(p)
+}
+
+func TestEdgeCannotReadOrAlter(t *testing.T) {
+	var own []byte
+	configure := forEdges(t, "grafana")
+	bubbleWith(t, 1, func(nd *node, c *Config) {
+		configure(nd, c)
+		own, c.ProxyProtocol = c.TLS.Certificates[0].Certificate[0], true // A load balancer inside must not affect edges.
+	}, func(s *site) {
+		defer s.startEdge()()
+		s.publish(true, false)
+		for _, way := range []string{"unchanged", "altered", "cleartext"} {
+			nc, _ := s.users.DialContext(s.t.Context(), "tcp", edgeAddr)
+			tap := &tapped{Conn: nc}
+			if way != "cleartext" {
+				tc := tls.Client(tap, &tls.Config{InsecureSkipVerify: true})
+				if err := tc.HandshakeContext(s.t.Context()); err != nil || !bytes.Equal(tc.ConnectionState().PeerCertificates[0].Raw, own) {
+					s.t.Fatalf("TLS does not end at the door: %v", err)
+				}
+				nc = tc
+			}
+			if way == "altered" {
+				tap.flip = 1
+			}
+			fmt.Fprint(nc, "GET / HTTP/1.0\r\nHost: app\r\nX-Word: canary\r\n\r\n")
+			got, _ := io.ReadAll(nc)
+			if _ = nc.Close(); bytes.Contains(got, []byte("canary")) != (way == "unchanged") || strings.Contains(tap.seen.String(), "canary") {
+				s.t.Errorf("%s: %q", way, got)
+			}
+		}
+	})
+}
+
+func TestShutdownLeavesEdgesFirst(t *testing.T) {
+	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
+		defer s.startEdge()()
+		s.change(func(c *Settings) { c.Published, c.ShutdownDelay = true, 20 * time.Second })
+		at, b := s.nodes[0], s.browserAt(edgeAddr, false)
+		b.ok(at, "/")
+		done := make(chan error)
+		go func() { done <- at.door.Shutdown(s.t.Context()) }()
+		synctest.Wait()
+		b.ok(at, "/")
+		if a, err := s.browserAt(edgeAddr, false).do(at, http.MethodGet, "/", ""); err == nil {
+			s.t.Errorf("a new user reached the stopping door: %d", a.status)
+		}
+		if err := <-done; err != nil {
+			s.t.Error(err)
+		}
+	})
+}

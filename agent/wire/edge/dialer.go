@@ -1,0 +1,202 @@
+package edge
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/wire/proxyproto"
+)
+
+const (
+	sparesPerEdge = 16
+	redialEvery   = time.Second
+)
+
+var errNotConnected = errors.New("no connection yet")
+
+// Dialer keeps a door's spare connections to the edges. It is safe for concurrent use.
+type Dialer struct {
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Serve takes over a user's connection, and must not block. The header has a valid source, but that is only the edge's claim.
+	Serve func(net.Conn, proxyproto.Header)
+	Log   zerolog.Logger
+
+	running sync.WaitGroup
+	mu      sync.Mutex
+	secret  string
+	links   map[string]*link // by address
+	stopped bool
+}
+
+// link is a door's state for one edge.
+type link struct {
+	address     string
+	tls         *tls.Config
+	users       context.Context    // ends the connections that carry users
+	cut, retire context.CancelFunc // cut closes all connections, and retire only the spares
+	turn        chan struct{}      // makes the spares redial one at a time
+
+	// Dialer.mu guards these.
+	heard time.Time
+	err   error // nil while the edge responds
+}
+
+// Set connects to exactly these edges. It disconnects the users of other edges, and all users if the secret has changed, because
+// that is how operators lock out a compromised edge.
+func (d *Dialer) Set(addresses []string, secret string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	links := map[string]*link{}
+	for address, l := range d.links {
+		if secret == d.secret && slices.Contains(addresses, address) {
+			links[address] = l
+		} else {
+			l.cut()
+		}
+	}
+	d.links, d.secret = links, secret
+	for _, address := range addresses {
+		if links[address] == nil && !d.stopped {
+			links[address] = d.open(address)
+		}
+	}
+}
+
+func (d *Dialer) open(address string) *link {
+	users, cut := context.WithCancel(context.Background())
+	spares, retire := context.WithCancel(users)
+	l := &link{address: address, users: users, cut: cut, retire: retire, turn: make(chan struct{}, 1)}
+	if l.tls, l.err = tlsConfig(d.secret, roleDoor, roleEdge); l.err != nil {
+		return l
+	}
+	l.err = errNotConnected
+	for range sparesPerEdge {
+		d.running.Go(func() { d.keepSpare(spares, l) })
+	}
+	return l
+}
+
+// Stop permanently closes the spares, so that the edges send new users to other doors. Users' connections stay open.
+func (d *Dialer) Stop() {
+	d.mu.Lock()
+	d.stopped = true
+	for _, l := range d.links {
+		l.retire()
+	}
+	d.mu.Unlock()
+	d.running.Wait()
+}
+
+// Err returns why the edge at address cannot send users to this door, or nil if it can.
+func (d *Dialer) Err(address string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if l := d.links[address]; l != nil && !d.stopped {
+		return l.err
+	}
+	return errNotConnected
+}
+
+// record notes a message from the edge, or a spare's failure. It ignores failures while other spares still receive pings.
+func (d *Dialer) record(l *link, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case err == nil:
+		if l.heard = time.Now(); l.err != nil {
+			d.Log.Info().Str(logs.Addr, l.address).Msg("edge connected")
+		}
+	case time.Since(l.heard) < pingTimeout:
+		return
+	case l.err == nil || errors.Is(l.err, errNotConnected):
+		d.Log.Warn().Str(logs.Addr, l.address).Err(err).Msg("cannot connect to an edge")
+	}
+	l.err = err
+}
+
+// keepSpare replaces one spare whenever it is used or fails.
+func (d *Dialer) keepSpare(ctx context.Context, l *link) {
+	for ctx.Err() == nil {
+		err := d.offer(ctx, l)
+		if err == nil || ctx.Err() != nil {
+			continue
+		}
+		d.record(l, err)
+		failed := time.Now()
+		l.turn <- struct{}{}
+		d.mu.Lock()
+		recovered := l.heard.Sub(failed) >= redialEvery
+		d.mu.Unlock()
+		if !recovered {
+			sleep(ctx, redialEvery)
+		}
+		<-l.turn
+	}
+}
+
+// offer dials one spare, and passes it to Serve once it has a user.
+func (d *Dialer) offer(ctx context.Context, l *link) error {
+	dialing, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	nc, err := d.Dial(dialing, "tcp", l.address)
+	if err != nil {
+		return err
+	}
+	c, keep := tls.Client(nc, l.tls), closeWith(ctx, nc)
+	h, err := awaitUser(c, func() { d.record(l, nil) })
+	if !keep() { // The edge gets no confirmation, so it tries another door.
+		return ctx.Err()
+	}
+	if err == nil {
+		_, err = io.WriteString(c, confirm)
+	}
+	if err != nil {
+		_ = nc.Close()
+		return err
+	}
+	_ = c.SetDeadline(time.Time{})
+	d.Serve(&userConn{c, closeWith(l.users, nc)}, h)
+	return nil
+}
+
+// awaitUser confirms pings until the edge announces a user.
+func awaitUser(c net.Conn, pinged func()) (h proxyproto.Header, err error) {
+	for first := make([]byte, 1); ; pinged() {
+		_ = c.SetDeadline(time.Now().Add(stepTimeout))
+		if _, err := io.ReadFull(c, first); err != nil {
+			return h, err
+		}
+		if string(first) != ping {
+			if h, err = proxyproto.Read(io.MultiReader(strings.NewReader(string(first)), c)); err == nil && !h.Source.IsValid() {
+				err = errors.New("the edge sent no address for a user")
+			}
+			return h, err
+		}
+		if _, err := io.WriteString(c, confirm); err != nil {
+			return h, fmt.Errorf("confirm a ping: %w", err)
+		}
+	}
+}
+
+// userConn is a spare that has got a user.
+type userConn struct {
+	*tls.Conn
+	forget func() bool
+}
+
+// Close omits TLS's closing alert, which could block. The user's own TLS detects truncation.
+func (c *userConn) Close() error {
+	c.forget()
+	return c.NetConn().Close()
+}

@@ -1,0 +1,375 @@
+package edge
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/wire/proxyproto"
+	"github.com/ushercluster/usher/transport/memnet"
+)
+
+const (
+	secret     = "0123456789abcdef0123456789abcdef"
+	usersAddr  = "192.0.2.10:443"
+	insideAddr = "192.0.2.10:14749"
+)
+
+// dmz is an edge on a network in memory.
+type dmz struct {
+	*testing.T
+	net        *memnet.Net
+	host, user *memnet.Host
+	stop       func()
+}
+
+// inDMZ runs f in fake time, and then checks that no connection is left.
+func inDMZ(t *testing.T, f func(*dmz), change ...func(*Server)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New()
+		t.Cleanup(func() {
+			n.HealAll()
+			if time.Sleep(time.Minute); n.Conns() > 0 {
+				t.Errorf("connections are left: %v", n.Left())
+			}
+		})
+		z := &dmz{T: t, net: n, host: n.Host("edge", "192.0.2.10"), user: n.Host("user", "203.0.113.7")}
+		z.start(change...)
+		f(z)
+	})
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func (z *dmz) start(change ...func(*Server)) {
+	listen := func(addr string) net.Listener { return must(z.host.Listen(z.Context(), "tcp", addr)) }
+	s := &Server{Users: listen(usersAddr), Inside: listen(insideAddr), Redirect: listen(":80"), Secret: secret}
+	for _, f := range change {
+		f(s)
+	}
+	ctx, cancel := context.WithCancel(z.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := s.Run(ctx); err != nil {
+			z.Error(err)
+		}
+	})
+	z.stop = func() { cancel(); running.Wait() }
+	z.Cleanup(z.stop)
+}
+
+// echoDoor greets each user with its name and the user's address. It then echoes, and says "bye" after the user's last byte.
+type echoDoor struct {
+	Dialer
+	host  *memnet.Host
+	dials atomic.Int64
+	last  atomic.Pointer[net.Conn]
+}
+
+func (z *dmz) door(n int, secret string) *echoDoor {
+	d := &echoDoor{host: z.net.Host(fmt.Sprint("n", n), fmt.Sprint("10.0.0.", n))}
+	d.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		d.dials.Add(1)
+		return d.host.DialContext(ctx, network, address)
+	}
+	d.Serve = func(c net.Conn, h proxyproto.Header) {
+		d.last.Store(&c)
+		go func() {
+			defer c.Close()
+			fmt.Fprintf(c, "n%d %s", n, h.Source.Addr())
+			_, _ = io.Copy(c, c)
+			fmt.Fprint(c, "bye")
+		}()
+	}
+	d.Set([]string{insideAddr}, secret)
+	z.Cleanup(d.Stop)
+	synctest.Wait()
+	return d
+}
+
+func (z *dmz) dial(addr string) net.Conn {
+	c := must(z.user.DialContext(z.Context(), "tcp", addr))
+	z.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// visit connects a user, and checks which door greets them. "" means none.
+func (z *dmz) visit(want string) net.Conn {
+	z.Helper()
+	c := z.dial(usersAddr)
+	if want != "" {
+		want += " " + z.user.IP() + "\n"
+	}
+	if got := z.say(c); got != want {
+		z.Errorf("greeting %q, want %q", got, want)
+	}
+	return c
+}
+
+// say sends an empty line and returns the next line, or "" if the connection is closed.
+func (z *dmz) say(c net.Conn) string {
+	z.Helper()
+	_ = c.SetDeadline(time.Now().Add(15 * time.Second))
+	fmt.Fprintln(c)
+	line, err := bufio.NewReader(c).ReadString('\n')
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		z.Error("the user's connection hangs")
+	}
+	return line
+}
+
+func TestBurstLargerThanTheSpares(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.door(1, secret+"\r\n")
+		z.net.SetDelay(10 * time.Millisecond)
+		var users sync.WaitGroup
+		for range 4 * sparesPerEdge {
+			users.Go(func() { z.visit("n1") })
+		}
+		users.Wait()
+	})
+}
+
+func TestResponseAfterHalfClose(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.door(1, secret)
+		c, sent := z.visit("n1"), strings.Repeat("?!PROXY ", 1<<17)
+		go pipe(c, strings.NewReader(sent))
+		if got, err := io.ReadAll(c); err != nil || string(got) != sent+"bye" {
+			z.Errorf("%d of %d bytes, %v", len(got), len(sent), err)
+		}
+	})
+}
+
+func TestIdleConnectionsAndSparesStay(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		d := z.door(1, secret)
+		c := z.visit("n1")
+		time.Sleep(time.Minute)
+		if d.Set([]string{insideAddr}, secret); d.dials.Load() != sparesPerEdge+1 || d.Err(insideAddr) != nil {
+			z.Errorf("%d dials, %v", d.dials.Load(), d.Err(insideAddr))
+		}
+		d.Stop()
+		z.visit("")
+		if time.Sleep(24 * time.Hour); z.say(c) != "\n" {
+			z.Error("the user of a stopping door was disconnected")
+		}
+	})
+}
+
+func TestSilentDoor(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		d := z.door(1, secret)
+		c := z.visit("n1")
+		z.net.Isolate(d.host)
+		time.Sleep(4 * time.Second)
+		z.net.HealAll()
+		if time.Sleep(20 * time.Second); z.say(c) != "\n" {
+			z.Error("a short interruption disconnected the user")
+		}
+		z.door(2, secret)
+		z.net.Isolate(d.host)
+		z.visit("n2")
+		if z.say(c) != "" || d.Err(insideAddr) == nil {
+			z.Errorf("the loss was not noticed: %v", d.Err(insideAddr))
+		}
+	})
+}
+
+func TestDoorsReconnect(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.visit("")
+		d := z.door(1, secret)
+		z.net.Break(d.host, z.host) // a firewall loses its table
+		z.visit("n1").Close()
+		z.stop()
+		d.dials.Store(0)
+		if time.Sleep(time.Minute); d.dials.Load() > 62 || d.Err(insideAddr) == nil {
+			z.Errorf("%d dials in a minute, %v", d.dials.Load(), d.Err(insideAddr))
+		}
+		z.start()
+		z.visit("n1").Close()
+		if time.Sleep(3 * time.Second); z.net.Conns() != 2*sparesPerEdge {
+			z.Errorf("%d ends of connections", z.net.Conns())
+		}
+	})
+}
+
+func TestWrongSecret(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		if err := z.door(1, secret+"x").Err(insideAddr); !errors.Is(err, ErrWrongSecret) {
+			z.Errorf("the door reports %v", err)
+		}
+		z.visit("")
+		// The edge must not rely on the other end's check.
+		for _, config := range []*tls.Config{must(tlsConfig(secret+"x", roleDoor, roleEdge)), must(tlsConfig(secret, roleEdge, roleEdge))} {
+			config.VerifyConnection = nil
+			if n, _ := tls.Client(z.dial(insideAddr), config).Read(make([]byte, 1)); n > 0 {
+				z.Error("the edge pings a stranger")
+			}
+		}
+	})
+}
+
+func TestRemovedEdgeIsCutOff(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		d := z.door(1, secret)
+		for _, remove := range []func(){func() { d.Set(nil, secret) }, func() { d.Set([]string{insideAddr}, secret+"x") }} {
+			d.Set([]string{insideAddr}, secret)
+			c := z.visit("n1")
+			remove()
+			if z.visit(""); z.say(c) != "" {
+				z.Error("a connection has survived")
+			}
+		}
+	})
+}
+
+func TestKeysDoNotDependOnClocks(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		for _, year := range []int{1970, 2200} {
+			config := must(tlsConfig(secret, roleDoor, roleEdge))
+			config.Time = func() time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
+			if _, err := tls.Client(z.dial(insideAddr), config).Read(make([]byte, 1)); err != nil {
+				z.Errorf("%d: %v", year, err)
+			}
+		}
+	})
+}
+
+func TestConnectionLimits(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.door(1, secret)
+		first, _, _ := z.visit("n1"), z.visit("n1"), z.visit("")
+		z.user = z.net.Host("other", "203.0.113.8")
+		_, _ = z.visit("n1"), z.visit("")
+		first.Close()
+		synctest.Wait()
+		z.visit("n1")
+	}, func(s *Server) { s.Limits = clientaddr.Limits{All: 3, PerAddr: 2} })
+}
+
+// The edge has room for one user, so each visit proves that the previous connection was released.
+func TestAbandonedConnectionsAreReleased(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		d := z.door(1, secret)
+		_, stranger := z.dial(usersAddr), z.dial(insideAddr) // port scans
+		if time.Sleep(stepTimeout + time.Second); d.last.Load() != nil || z.say(stranger) != "" {
+			z.Error("a silent connection reached the door or stayed open")
+		}
+		z.visit("n1") // never closes its side
+		(*d.last.Load()).Close()
+		time.Sleep(stepTimeout + time.Second)
+		_, _ = z.visit("n1").Write(make([]byte, 32<<20)) // never reads
+		d.Stop()
+		time.Sleep(stallTimeout + time.Minute)
+		z.door(2, secret)
+		z.visit("n2")
+	}, func(s *Server) { s.Limits.All = 1 })
+}
+
+// exhausted is a listener whose process lacks descriptors for a while.
+type exhausted struct {
+	net.Listener
+	failures int
+}
+
+func (l *exhausted) Accept() (net.Conn, error) {
+	if l.failures--; l.failures >= 0 {
+		return nil, syscall.EMFILE
+	}
+	return l.Listener.Accept()
+}
+
+func TestOutOfDescriptors(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.door(1, secret)
+		z.visit("n1")
+	}, func(s *Server) { s.Users = &exhausted{s.Users, 20} })
+}
+
+func TestRedirect(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		for request, want := range map[string]string{
+			"GET /a%0d%0ab?c=d HTTP/1.1\r\nHost: bi.example":       "308 https://bi.example/a%0d%0ab?c=d",
+			"POST //other.example HTTP/1.1\r\nHost: bi.example:80": "308 https://bi.example//other.example",
+			"GET / HTTP/1.1\r\nHost: [2001:db8::1]:80":             "308 https://[2001:db8::1]/",
+			"GET / HTTP/1.1\r\nHost: bi.example@other.example":     "400 ",
+			"OPTIONS * HTTP/1.1\r\nHost: bi.example":               "400 ",
+			"GET / HTTP/1.0": "400 ",
+		} {
+			c := z.dial("192.0.2.10:80")
+			fmt.Fprint(c, request+"\r\n\r\n")
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil || resp.Body.Close() != nil || fmt.Sprint(resp.StatusCode, " ", resp.Header.Get("Location")) != want {
+				z.Errorf("%q: %v, %v", request, resp, err)
+			}
+		}
+	})
+	for host, want := range map[string]string{"a": "a", "a:80": "a", "a:8080": "a:8443", "[::1]": "[::1]", "[::1]:8080": "[::1]:8443"} {
+		if got := secureHost(host, 8080, 8443); got != want {
+			t.Errorf("%s leads to %s, want %s", host, got, want)
+		}
+	}
+}
+
+func TestProxyHeader(t *testing.T) {
+	for addr, want := range map[string]string{
+		"192.0.2.1:7": "192.0.2.1:7", "[::ffff:192.0.2.1]:7": "192.0.2.1:7", "[2001:db8::1%eth0]:7": "[2001:db8::1]:7",
+	} {
+		a := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))
+		if h, err := proxyproto.Read(strings.NewReader(proxyHeader(a, a))); err != nil || h.Source.String() != want {
+			t.Errorf("%s: %v, %v", addr, h, err)
+		}
+	}
+}
+
+// scripted is a connection whose peer sends fixed bytes.
+type scripted struct {
+	net.Conn
+	in  io.Reader
+	out bytes.Buffer
+}
+
+func (s *scripted) Read(p []byte) (int, error)  { return s.in.Read(p) }
+func (s *scripted) Write(p []byte) (int, error) { return s.out.Write(p) }
+func (*scripted) SetDeadline(time.Time) error   { return nil }
+
+// Whatever an edge sends, a door only confirms pings or accepts a user with an address.
+func FuzzAwaitUser(f *testing.F) {
+	for _, seed := range []string{
+		"??PROXY TCP4 192.0.2.1 10.0.0.1 1 22\r\n?", "?PROXY UNKNOWN\r\n", "CONNECT n1:22 HTTP/1.1\r\n", "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00",
+	} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, in string) {
+		c := &scripted{in: strings.NewReader(in)}
+		h, err := awaitUser(c, func() {})
+		if c.out.String() != strings.Repeat(confirm, len(in)-len(strings.TrimLeft(in, ping))) || err == nil && !h.Source.IsValid() {
+			t.Errorf("%+v, %v, sent %q", h, err, &c.out)
+		}
+	})
+}

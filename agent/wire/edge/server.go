@@ -1,0 +1,268 @@
+package edge
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/wire/http1"
+)
+
+const (
+	doorSilence   = 10 * time.Second // how long a door may stay silent after a missed ping before its users are disconnected
+	stallTimeout  = 10 * time.Minute // how long either side may read nothing while data is waiting
+	acceptPause   = 100 * time.Millisecond
+	maxHandshakes = 1024 // unauthenticated connections to the inside port; one address gets a quarter
+)
+
+// Server is an edge. It has no means to dial.
+type Server struct {
+	Users, Inside net.Listener
+	Redirect      net.Listener // optional: redirects plain HTTP to Users
+	Secret        string
+	Limits        clientaddr.Limits // for Users and Redirect together
+	Log           zerolog.Logger
+
+	tls     *tls.Config
+	spares  chan *spare // each spare offers itself here between its pings
+	damper  logs.Damper
+	running sync.WaitGroup
+
+	mu    sync.Mutex
+	doors map[netip.Addr]*door
+}
+
+// door represents the doors at one address.
+type door struct {
+	ctx   context.Context // ends when the door is considered lost
+	lose  context.CancelFunc
+	heard time.Time
+}
+
+// spare is an authenticated connection from a door.
+type spare struct {
+	*tls.Conn
+	door *door
+}
+
+// Run serves until ctx ends or a listener is closed. It then closes all listeners and connections.
+func (s *Server) Run(ctx context.Context) (err error) {
+	if s.tls, err = tlsConfig(s.Secret, roleEdge, roleDoor); err != nil {
+		return err
+	}
+	s.spares, s.doors = make(chan *spare), map[netip.Addr]*door{}
+	run, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var users, handshakes clientaddr.Counter
+	inside := clientaddr.Limits{All: maxHandshakes, PerAddr: maxHandshakes / 4}
+	s.running.Go(func() { fail(s.accept(run, s.Inside, &handshakes, inside, s.serveDoor)) })
+	s.running.Go(func() { fail(s.accept(run, s.Users, &users, s.Limits, s.serveUser)) })
+	if s.Redirect != nil {
+		s.running.Go(func() { fail(s.accept(run, s.Redirect, &users, s.Limits, s.redirect)) })
+	}
+	s.running.Wait()
+	if ctx.Err() == nil {
+		return context.Cause(run)
+	}
+	return nil
+}
+
+// accept calls serve for each connection within the limits, with a deadline for its first step. serve must close the connection.
+func (s *Server) accept(
+	ctx context.Context, l net.Listener, open *clientaddr.Counter, limits clientaddr.Limits, serve func(context.Context, net.Conn),
+) error {
+	defer closeWith(ctx, l)()
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			if errors.Is(err, net.ErrClosed) || !sleep(ctx, acceptPause) {
+				return fmt.Errorf("accept connections: %w", err)
+			}
+			s.warn("cannot accept a connection", l.Addr(), err) // probably a lack of descriptors, which passes
+			continue
+		}
+		from := clientaddr.Key(addrOf(c.RemoteAddr()).Addr())
+		if err := open.Enter(from, limits); err != nil {
+			s.warn("connection refused", c.RemoteAddr(), err)
+			_ = c.Close()
+			continue
+		}
+		s.running.Go(func() {
+			defer open.Leave(from)
+			defer closeWith(ctx, c)()
+			_ = c.SetDeadline(time.Now().Add(stepTimeout))
+			serve(ctx, c)
+		})
+	}
+}
+
+// warn limits the rate of each message, because strangers can cause them.
+func (s *Server) warn(message string, a net.Addr, err error) {
+	if show, hidden := s.damper.See(message, time.Now()); show {
+		s.Log.Warn().Stringer(logs.Addr, a).Err(err).Uint64("repeated", hidden).Msg(message)
+	}
+}
+
+func (s *Server) serveDoor(ctx context.Context, nc net.Conn) {
+	c := &spare{Conn: tls.Server(nc, s.tls)}
+	if err := c.HandshakeContext(ctx); err != nil {
+		s.warn("handshake on the inside port failed; if this is a door, compare edge.secret with the secret file", nc.RemoteAddr(), err)
+		_ = nc.Close()
+		return
+	}
+	s.running.Go(func() { // It no longer counts as a handshake.
+		for s.send(ctx, c, ping) {
+			select {
+			case s.spares <- c:
+				return
+			case <-time.After(pingEvery):
+			case <-ctx.Done():
+			}
+		}
+	})
+}
+
+// send sends a message and reports whether the door has confirmed it. If not, it closes the spare.
+func (s *Server) send(ctx context.Context, c *spare, message string) bool {
+	var reply [1]byte
+	_ = c.SetDeadline(time.Now().Add(pingTimeout))
+	_, err := io.WriteString(c, message)
+	if err == nil {
+		_, err = io.ReadFull(c, reply[:])
+	}
+	if err == nil && string(reply[:]) == confirm && ctx.Err() == nil {
+		c.door = s.heard(ctx, addrOf(c.RemoteAddr()).Addr())
+		return true
+	}
+	_ = c.NetConn().Close()
+	if errors.Is(err, os.ErrDeadlineExceeded) { // A door that shuts down closes its spares instead, and keeps its users.
+		s.running.Go(func() { s.loseIfSilent(ctx, addrOf(c.RemoteAddr()).Addr()) })
+	}
+	return false
+}
+
+// heard records that a door has responded.
+func (s *Server) heard(ctx context.Context, at netip.Addr) *door {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d := s.doors[at]
+	if d == nil {
+		d = new(door)
+		d.ctx, d.lose = context.WithCancel(ctx)
+		s.doors[at] = d
+	}
+	if time.Since(d.heard) > stepTimeout {
+		s.Log.Info().Stringer(logs.Addr, at).Msg("door connected")
+	}
+	d.heard = time.Now()
+	return d
+}
+
+// loseIfSilent disconnects the users of a door whose machine has disappeared. TCP would keep them waiting for up to 15 minutes.
+func (s *Server) loseIfSilent(ctx context.Context, at netip.Addr) {
+	sleep(ctx, doorSilence)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d := s.doors[at]; d != nil && time.Since(d.heard) >= doorSilence {
+		s.Log.Warn().Stringer(logs.Addr, at).Msg("door does not respond; closing its connections")
+		d.lose()
+		delete(s.doors, at)
+	}
+}
+
+// serveUser waits for the user's first byte before it takes a spare, so that port scans and health checks cost the doors nothing.
+func (s *Server) serveUser(ctx context.Context, user net.Conn) {
+	defer user.Close()
+	var first [1]byte
+	if _, err := io.ReadFull(user, first[:]); err != nil {
+		return
+	}
+	c := s.takeSpare(ctx, user)
+	if c == nil {
+		return
+	}
+	defer c.NetConn().Close()
+	defer closeWith(c.door.ctx, c.NetConn())()
+	_, _ = user.SetDeadline(time.Time{}), c.SetDeadline(time.Time{}) // The door enforces the idle timeouts.
+	var upload sync.WaitGroup
+	upload.Go(func() {
+		pipe(c, io.MultiReader(strings.NewReader(string(first[:])), user))
+		_, _ = io.Copy(io.Discard, user) // Unread data would cause a reset, and the user would lose the response.
+	})
+	pipe(user, c)
+	_ = c.NetConn().Close()
+	_ = user.SetReadDeadline(time.Now().Add(stepTimeout))
+	upload.Wait()
+}
+
+// takeSpare returns the connection of a door that has accepted the user, or nil.
+func (s *Server) takeSpare(ctx context.Context, user net.Conn) *spare {
+	for late := time.After(stepTimeout); ; {
+		select {
+		case c := <-s.spares:
+			if s.send(ctx, c, proxyHeader(user.RemoteAddr(), user.LocalAddr())) {
+				return c
+			}
+		case <-late:
+			s.warn("no door is available for a user; see usher status in the cluster", user.RemoteAddr(), nil)
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// pipe copies until either side fails or src ends, and then closes dst for writing.
+func pipe(dst net.Conn, src io.Reader) {
+	buf := make([]byte, 16<<10) // one TLS record
+	for {
+		n, err := src.Read(buf)
+		_ = dst.SetWriteDeadline(time.Now().Add(stallTimeout))
+		if _, failed := dst.Write(buf[:n]); failed != nil || err != nil {
+			break
+		}
+	}
+	if w, ok := dst.(interface{ CloseWrite() error }); ok {
+		_ = w.CloseWrite()
+	}
+}
+
+// redirect responds to one plain HTTP request.
+func (s *Server) redirect(_ context.Context, c net.Conn) {
+	defer c.Close()
+	r := http1.NewReader(c, http1.NewBuffers(http1.Limits{}))
+	defer r.Release()
+	head := "400 Bad Request"
+	if q, err := r.ReadRequest(); err == nil && len(q.Host) > 0 && q.Path[0] == '/' {
+		host := secureHost(string(q.Host), addrOf(s.Redirect.Addr()).Port(), addrOf(s.Users.Addr()).Port())
+		head = "308 Permanent Redirect\r\nLocation: https://" + host + string(q.AppendTarget(nil))
+	}
+	pipe(c, strings.NewReader("HTTP/1.1 "+head+"\r\nCache-Control: no-store\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"))
+	_, _ = io.Copy(io.Discard, c) // until the deadline; see serveUser
+}
+
+// secureHost replaces the port in a Host header. If a request for port 80 arrives on another port, a firewall maps the ports, and
+// it is assumed to map 443 too.
+func secureHost(host string, plain, secure uint16) string {
+	asked := "80"
+	if _, port, err := net.SplitHostPort(host); err == nil {
+		host, asked = strings.TrimSuffix(host, ":"+port), port
+	}
+	if secure == 443 || asked == "80" && plain != 80 {
+		return host
+	}
+	return host + ":" + strconv.Itoa(int(secure))
+}

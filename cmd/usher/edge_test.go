@@ -1,0 +1,37 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+)
+
+func TestEdgeRefusesBadInput(t *testing.T) {
+	good := strings.Repeat("canary", 6)
+	for _, tt := range []struct {
+		secret, flag, want string
+		code               int
+	}{
+		{good, "--secret-file=", "openssl rand", command.ExitUsage},
+		{good, "--max-connections=-1", "negative", command.ExitUsage},
+		{good, "--inside=", "cannot be empty", command.ExitUsage},
+		{good, "--inside=14749", "--inside: ", command.ExitFailed},
+		{"canary", "--inside=127.0.0.1:0", "at least 32", command.ExitPermanent},
+		{"\n", "--inside=127.0.0.1:0", "it is empty", command.ExitPermanent},
+	} {
+		file := filepath.Join(t.TempDir(), "edge.secret")
+		if err := os.WriteFile(file, []byte(tt.secret), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args := []string{"edge", "--listen=127.0.0.1:0", tt.flag}
+		if tt.flag != "--secret-file=" {
+			args = append(args, "--secret-file", file)
+		}
+		if code, _, stderr := newFixture(t).Do(args...); code != tt.code || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, "canary") {
+			t.Errorf("%s: %d %s", tt.flag, code, stderr)
+		}
+	}
+}

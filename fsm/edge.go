@@ -1,0 +1,24 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// EdgeTag marks the nodes whose doors connect to the edges.
+const EdgeTag = "edge"
+
+// EdgesOf returns the addresses of the edges to which a node's door connects.
+func (v View) EdgesOf(id peer.ID) []string {
+	if n := v.Node(id); n == nil || !slices.Contains(n.Tags, EdgeTag) {
+		return nil
+	}
+	return EdgeAddresses.In(v)
+}
+
+// Published reports whether edges serve an application; nil is the default one. Applications do not inherit edge.serves, so that
+// none is exposed merely by being added.
+func (v View) Published(a *Application) bool {
+	return EdgeServes.In(v.For(a)) && (a == nil || a.HasSetting(string(EdgeServes)))
+}

@@ -326,6 +326,7 @@ uninstall() {
   if has_identity; then say "the cluster will keep listing this node until you run usher node remove"; fi
   if unit_here; then systemctl --quiet disable usher.service; fi
   stop_agent
+  if systemd_here && systemctl cat usher-edge.service >/dev/null 2>&1; then systemctl --quiet disable --now usher-edge.service; fi
   [ "$packaged" = no ] || return 0
   rm -f "$binary" "$unit" "$unit.d/low-ports.conf" "$pid_file"
   rmdir "$unit.d" 2>/dev/null || true # keeps drop-in files that this script did not create

@@ -85,8 +85,19 @@ operate() {
   expect "systemctl restart" guest systemctl restart usher
   expect "the warning is gone" fails says stop.timeout usher status
   expect "the task runs again" guest usher task run who --wait
+  operate_edge
   expect "the package is removed" guest dpkg -r usher
   expect "the service has stopped" fails guest systemctl is-active usher
+  expect "so has the edge" fails guest systemctl is-active usher-edge
+}
+
+operate_edge() {
+  expect "the edge does not start without a secret" fails guest systemctl start usher-edge
+  (umask 077 && openssl rand -hex 32 >"$work/root/etc/usher/edge.secret")
+  echo 'OPTIONS="--redirect :80"' >"$work/root/etc/usher/edge.env"
+  expect "it starts with one" guest systemctl enable --now usher-edge
+  expect "it redirects on port 80" soon says 'Location: https://bi/' bash -c \
+    'exec 3<>/dev/tcp/127.0.0.1/80; printf "GET / HTTP/1.1\r\nHost: bi\r\n\r\n" >&3; cat <&3'
 }
 
 cleanup() {

@@ -20,6 +20,7 @@ containers    all  three copies of the image form a cluster with the arguments i
 lab           all  real agents under faults, address changes, bursts and rolling restarts
 proxies       all  nginx, HAProxy, Caddy, and Traefik or a stand-in for it, in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
+edge          all  two edges in a DMZ, with a firewall, uploads, sign-in, and killed doors and edges
 applications  all  Jupyter and Shiny behind the doors
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
@@ -193,6 +194,11 @@ step_monitoring() { USHER_TESTS=e2e with 'aiosmtpd prometheus promtool' gotest .
 step_proxies() { ./scripts/proxies.sh; }
 
 step_address() { with 'linux root namespaces ip curl dig unbound keepalived' ./scripts/address.sh; }
+
+step_edge() {
+  with systemd-analyze systemd-analyze security --no-pager --offline=true --threshold=20 scripts/usher-edge.service | tail -n 1
+  with 'linux root namespaces ip nft curl openssl' ./scripts/edge.sh
+}
 
 step_applications() { ./scripts/applications.sh; }
 

@@ -38,6 +38,7 @@ type pebble struct {
 	blocked  atomic.Int32                  // connections to the closed port
 	hold     atomic.Pointer[chan struct{}] // if set, the next validator signals held, and waits until it is closed
 	held     chan struct{}
+	viaEdge  atomic.Bool // validators connect to the edge instead of the doors
 }
 
 // challengePorts are the doors' ports by challenge type.
@@ -141,7 +142,11 @@ func (p *pebble) forward(conn net.Conn, port string, turn int) {
 		<-*hold
 	}
 	for i := range p.nodes {
-		if door, err := p.User.DialContext(p.T.Context(), "tcp", p.nodes[(turn+i)%len(p.nodes)].Host.IP()+port); err == nil {
+		addr := p.nodes[(turn+i)%len(p.nodes)].Host.IP() + port
+		if p.viaEdge.Load() {
+			addr = edgeUsers
+		}
+		if door, err := p.User.DialContext(p.T.Context(), "tcp", addr); err == nil {
 			go func() { _, _ = io.Copy(door, conn); _ = door.Close() }()
 			_, _ = io.Copy(conn, door)
 			return

@@ -112,6 +112,7 @@ func TestCanaries(t *testing.T) {
 		}
 		for key, value := range map[string]string{
 			"log.level": "debug", "door.access_log": "all", "door.access_log_format": "combined", "user.jwt_secret": tokenSecret, "user.jwt_audience": open,
+			"edge.secret": edgeSecret,
 		} {
 			set(t, n, key, value)
 		}

@@ -55,7 +55,9 @@ func (c *Cluster) connectEdge() {
 // fetchAt requests a URL at addr. The status is 0 if there is no response.
 func (c *Cluster) fetchAt(addr, url string) (status int, body string) {
 	tr := &http.Transport{
-		DialContext:     func(ctx context.Context, network, _ string) (net.Conn, error) { return c.User.DialContext(ctx, network, addr) },
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return c.User.DialContext(ctx, network, addr)
+		},
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true,
 	}
 	r, _ := http.NewRequestWithContext(c.T.Context(), http.MethodGet, url, nil)

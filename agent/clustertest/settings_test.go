@@ -79,6 +79,10 @@ var elsewhere = map[string]func(*testing.T){
 	"egress.proxy_bypass":   TestOutgoingCallsUseTheProxy,
 	"egress.proxy_password": TestOutgoingCallsUseTheProxy,
 
+	"edge.addresses": TestEdgeSetup,
+	"edge.secret":    TestEdgeSetup,
+	"edge.serves":    TestEdgeSetup,
+
 	"smtp.server":   TestAlertTestReportsDeliveries,
 	"smtp.from":     TestAlertTestReportsDeliveries,
 	"smtp.user":     TestAlertTestReportsDeliveries,

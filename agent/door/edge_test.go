@@ -115,7 +115,10 @@ func TestEdgeIsNeverTrusted(t *testing.T) {
 			if h := inside.ok(s.nodes[0], "/", forged...).seen.Header; !strings.Contains(fmt.Sprint(h), "boss") {
 				s.t.Errorf("the same address is not trusted inside: %v", h)
 			}
-			s.nodes[i].engine.on(func(w http.ResponseWriter, r *http.Request) { w.Header()["Seen"] = r.Header["X-Remote-User"]; echo(w, r) })
+			s.nodes[i].engine.on(func(w http.ResponseWriter, r *http.Request) {
+				w.Header()["Seen"] = r.Header["X-Remote-User"]
+				echo(w, r)
+			})
 			w, resp, err := outside.dial(s.nodes[0], "/ws", forged...)
 			if err != nil || resp.Header.Get("Seen") != "" {
 				s.t.Fatalf("WebSocket: %v, %v", resp, err)
@@ -266,7 +269,7 @@ func TestEdgeCannotReadOrAlter(t *testing.T) {
 func TestShutdownLeavesEdgesFirst(t *testing.T) {
 	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
 		defer s.startEdge()()
-		s.change(func(c *Settings) { c.Published, c.ShutdownDelay = true, 20 * time.Second })
+		s.change(func(c *Settings) { c.Published, c.ShutdownDelay = true, 20*time.Second })
 		at, b := s.nodes[0], s.browserAt(edgeAddr, false)
 		b.ok(at, "/")
 		done := make(chan error)

@@ -19,39 +19,9 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/base/clientaddr"
 	"github.com/ushercluster/usher/agent/door/page"
 )
-
-func TestCensus(t *testing.T) {
-	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
-	var c clientaddr.Counter
-	l := limits{all: 4, perAddr: 2}
-	for i, step := range []struct {
-		addr  netip.Addr
-		leave bool
-		want  error
-	}{
-		{a, false, nil}, {a, false, nil}, {a, false, errTooManyOfAddress}, {b, false, nil}, {netip.Addr{}, false, nil},
-		{netip.Addr{}, false, errTooMany}, {b, false, errTooMany}, {a, true, nil}, {a, false, nil}, {a, true, nil}, {a, true, nil},
-		{b, true, nil}, {netip.Addr{}, true, nil},
-	} {
-		if step.leave {
-			c.leave(step.addr)
-			continue
-		}
-		if err := c.enter(step.addr, l); !errors.Is(err, step.want) {
-			t.Errorf("step %d: %v, want %v", i, err, step.want)
-		}
-	}
-	if c.count() != 0 || len(c.perAddr) != 0 {
-		t.Errorf("%d are counted in the end, of %d addresses", c.count(), len(c.perAddr))
-	}
-	for range 100 {
-		if err := c.enter(a, limits{}); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
 
 func TestConnectionLimits(t *testing.T) {
 	for _, c := range []struct{ descriptors, set, want int }{
@@ -60,8 +30,8 @@ func TestConnectionLimits(t *testing.T) {
 		d := &Door{cfg: Config{Descriptors: c.descriptors, Settings: func() *Settings {
 			return &Settings{Traffic: TrafficSettings{MaxConnections: c.set}}
 		}}}
-		if l := d.connectionLimits(); l.all != c.want {
-			t.Errorf("%d descriptors, %d set: %d, want %d", c.descriptors, c.set, l.all, c.want)
+		if l := d.connectionLimits(); l.All != c.want {
+			t.Errorf("%d descriptors, %d set: %d, want %d", c.descriptors, c.set, l.All, c.want)
 		}
 	}
 }
@@ -166,9 +136,10 @@ func TestDelayAfterResets(t *testing.T) {
 func TestStreamLimits(t *testing.T) {
 	for _, c := range []struct {
 		descriptors int
-		want        limits
+		want        clientaddr.Limits
 	}{
-		{0, limits{4096, 1024}}, {262144, limits{4096, 1024}}, {1256, limits{250, 62}}, {100, limits{1, 1}},
+		{0, clientaddr.Limits{All: 4096, PerAddr: 1024}}, {262144, clientaddr.Limits{All: 4096, PerAddr: 1024}},
+		{1256, clientaddr.Limits{All: 250, PerAddr: 62}}, {100, clientaddr.Limits{All: 1, PerAddr: 1}},
 	} {
 		d := &Door{cfg: Config{Descriptors: c.descriptors}}
 		if l := d.streamLimits(); l != c.want {

@@ -2,7 +2,7 @@
 # dpkg --purge also removes the configuration. The data directory is kept, because it may hold the only backups.
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
 if [ "$1" = purge ]; then
-  rm -f /etc/usher/usher.yaml
+  rm -f /etc/usher/usher.yaml /etc/usher/edge.secret /etc/usher/edge.env
   rmdir /etc/usher 2>/dev/null || true
   rmdir /srv/usher 2>/dev/null || true
   if [ -d /srv/usher ]; then echo "library files were kept in /srv/usher" >&2; fi

@@ -19,6 +19,7 @@ contents:
   - {src: usher, dst: /usr/bin/usher, file_info: {mode: 0755}}
   - {src: scripts/usher.service, dst: /usr/lib/systemd/system/usher.service, file_info: {mode: 0644}}
   - {src: scripts/install.sh, dst: /usr/share/usher/install.sh, file_info: {mode: 0755}}
+  - {src: scripts/usher-edge.service, dst: /usr/lib/systemd/system/usher-edge.service, file_info: {mode: 0644}}
   - {src: scripts/provision.sh, dst: /usr/share/usher/provision.sh, file_info: {mode: 0755}}
   - {src: scripts/lib.sh, dst: /usr/share/usher/lib.sh, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/usher/copyright, file_info: {mode: 0644}}

@@ -131,6 +131,18 @@ func TestServersThatAreAway(t *testing.T) {
 	}
 }
 
+func TestEdgesAreListed(t *testing.T) {
+	f := testCluster()
+	status := f["GET /v1/status"].(api.Status)
+	status.Edges = []api.Edge{{Address: "a:1", Connected: []string{"x", "y"}}, {Address: "<b>:1", Disconnected: []string{"z"}}}
+	page := visitPage(t, f.with(fakeAPI{"GET /v1/status": status}), http.MethodGet, "/console/nodes", "").Body.String()
+	for _, want := range []string{`>y</a></td><td>none<`, `class="wants"><th scope="row">&lt;b&gt;:1</th><td>none<`} {
+		if !strings.Contains(page, want) {
+			t.Errorf("the page lacks %s", want)
+		}
+	}
+}
+
 // However large the cluster is, the node filter offers only the busiest nodes and the selected one.
 func TestNodesToChoose(t *testing.T) {
 	f := testCluster()

@@ -12,6 +12,7 @@ import (
 )
 
 const (
+	settingEdge     = string(fsm.EdgeServes)
 	settingAccess   = "sign_in.access"
 	settingSource   = "user.source"
 	settingProvider = "sign_in.provider"
@@ -95,7 +96,7 @@ func applicationLimits() []limit {
 
 // Restricts reports whether Widened checks a setting.
 func Restricts(key string) bool {
-	return slices.Contains([]string{settingAccess, settingSource, settingPatterns, "door.strip_prefix", fsm.SettingClosed}, key) ||
+	return slices.Contains([]string{settingAccess, settingSource, settingPatterns, settingEdge, "door.strip_prefix", fsm.SettingClosed}, key) ||
 		slices.ContainsFunc(slices.Concat(clusterLimits(), applicationLimits()), func(l limit) bool { return l.key == key })
 }
 
@@ -165,6 +166,9 @@ func (p policy) widenedBy(next policy) []api.Widening {
 		return nil // The new application admits no one.
 	}
 	out := loosened(applicationLimits(), p, next)
+	if !p.Published(p.app) && next.Published(next.app) {
+		out = append(out, changed(settingEdge, "false", "true", "admits users who come through an edge"))
+	}
 	source, nextSource := fsm.UserSource.In(p.View), fsm.UserSource.In(next.View)
 	switch {
 	case source != nextSource && !p.needsUser() && (p.granted() && len(next.grants) > 0 || len(p.rules()) > 0):

@@ -1,4 +1,4 @@
-// Package clientaddr decides which addresses count as one client.
+// Package clientaddr decides which addresses count as one client in limits.
 package clientaddr
 
 import "net/netip"

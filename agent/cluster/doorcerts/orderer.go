@@ -126,6 +126,7 @@ func (a *attempt) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	a.Log.Info().Str("url", account.Location).Msg("using this ACME account") // Operators need it for CAA records.
 	challenges := []string{acme.ChallengeTypeTLSALPN01, acme.ChallengeTypeHTTP01}
 	if a.order.Challenge == acme.ChallengeTypeHTTP01 {
 		slices.Reverse(challenges)

@@ -255,9 +255,21 @@ func TestReportWithAlarms(t *testing.T) {
 	}
 }
 
+func TestReportWithEdges(t *testing.T) {
+	for _, old := range []report{sample(), sampleWithUsage(), {ID: sample().ID}} {
+		r := old
+		r.Load.Edges = []peer.EdgeID{0, 1<<32 - 1}
+		b := encodeReport(r)
+		if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) || !bytes.HasPrefix(b, encodeReport(old)) || !r.hasNews(old) {
+			t.Errorf("%+v, %v", got, err)
+		}
+	}
+}
+
 func TestDecodeReport(t *testing.T) {
 	good, refusing := encodeReport(sample()), sample()
 	refusing.Load.Refuses, refusing.Load.Minute = "x", peer.Minute{Requests: 1}
+	refusing.Load.Edges = []peer.EdgeID{1}
 	refusing.Load.Unreachable = []peer.ID{refusing.ID}
 	refusing.Load.Engines[0].Usage.Signal = peer.SignalRequests
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
@@ -278,6 +290,7 @@ func TestDecodeReport(t *testing.T) {
 	for name, change := range map[string]func(*report){
 		"id":              func(r *report) { r.ID = "abcdefghijklmno1" },
 		"cpu":             func(r *report) { r.Load.CPUPermille = 1001 },
+		"many edges":      func(r *report) { r.Load.Edges = make([]peer.EdgeID, 17) },
 		"engine name":     func(r *report) { r.Load.Engines[0].Name = "a b" },
 		"engine order":    func(r *report) { r.Load.Engines[0].Name = "zzz" },
 		"engine twice":    func(r *report) { r.Load.Engines[0].Name = "shiny.2" },

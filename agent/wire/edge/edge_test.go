@@ -319,7 +319,7 @@ func TestRedirect(t *testing.T) {
 			"GET / HTTP/1.1\r\nHost: [2001:db8::1]:80":             "308 https://[2001:db8::1]/",
 			"GET / HTTP/1.1\r\nHost: bi.example@other.example":     "400 ",
 			"OPTIONS * HTTP/1.1\r\nHost: bi.example":               "400 ",
-			"GET / HTTP/1.0": "400 ",
+			"GET / HTTP/1.0":                                       "400 ",
 		} {
 			c := z.dial("192.0.2.10:80")
 			fmt.Fprint(c, request+"\r\n\r\n")

@@ -106,7 +106,7 @@ func TestEdgeSetup(t *testing.T) {
 				t.Errorf("%s: %v, %q, %v", step.doctor, s.Edges, s.Warnings, err)
 			}
 			report, err := client.DoctorOf(t.Context(), step.node)
-			if !slices.ContainsFunc(report.Lines, func(l api.Line) bool { return l.Check == "edge "+edgeInside && strings.Contains(l.Seen, step.doctor) }) {
+			if !slices.ContainsFunc(report.Checks, func(l api.Line) bool { return l.Check == "edge "+edgeInside && strings.Contains(l.Seen, step.doctor) }) {
 				t.Errorf("%s: %+v, %v", step.doctor, report, err)
 			}
 			if got, _ := c.fetchAt(edgeUsers, "https://bi.example/doc/sales"); got != step.status {

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/ushercluster/usher/agent/auth/oidc"
+	"github.com/ushercluster/usher/agent/door/portal"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/wire/edge"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -50,8 +51,8 @@ func (s *site) startEdge() (stop func()) {
 	return func() { cancel(); running.Wait() }
 }
 
-// browserAt returns a browser that sends all requests to addr over TLS, whatever their host. WebSockets always use HTTP/1.1.
-func (s *site) browserAt(addr string, h2 bool) *browser {
+// tlsBrowser returns a browser that sends all requests to addr over TLS, whatever their host. WebSockets always use HTTP/1.1.
+func (s *site) tlsBrowser(addr string, h2 bool) *browser {
 	dial := func(protocol string) func(context.Context, string, string) (net.Conn, error) {
 		return func(ctx context.Context, network, _ string) (net.Conn, error) {
 			c, err := s.users.DialContext(ctx, network, addr)
@@ -77,7 +78,7 @@ func throughEdge(t *testing.T, f func(s *site, outside, inside *browser)) {
 			bubbleWith(t, 2, forEdges(t, "grafana"), func(s *site) {
 				defer s.startEdge()()
 				s.whole.Store(way == "slow")
-				f(s, s.browserAt(edgeAddr, way == "HTTP2"), s.browserAt(insideAddr, way == "HTTP2"))
+				f(s, s.tlsBrowser(edgeAddr, way == "HTTP2"), s.tlsBrowser(insideAddr, way == "HTTP2"))
 				synctest.Wait()
 				if n := testutil.ToFloat64(s.nodes[0].door.metrics.fastPath); (n == 0) != (way == "slow") {
 					s.t.Errorf("%v requests took the fast path", n)
@@ -183,6 +184,45 @@ func TestUnpublishingEndsStreams(t *testing.T) {
 	})
 }
 
+func TestPortalHidesUnpublished(t *testing.T) {
+	list := portal.NewList([]*portal.Document{
+		{Key: "a", Title: "A", Address: "/doc/a"}, {Key: "b", Title: "B", Address: "/doc/b"},
+		{Key: "grafana:c", Title: "Hidden", Category: "Hidden", Address: "/Hidden", Picture: []byte("Hidden"), Application: "grafana"},
+	})
+	var owner *node
+	bubbleWith(t, 2, func(nd *node, c *Config) {
+		forEdges(t, "grafana")(nd, c)
+		owner, c.Portal = nd, &PortalSource{
+			Documents: func() *portal.List { return list }, HasSeat: func(session.ID) bool { return false },
+			Reloads: func(*portal.Document) portal.Reload { return portal.Reload{} },
+			Sessions: func(context.Context, peer.ID, SessionQuery) ([]session.Info, error) {
+				return owner.door.Sessions(nil), nil
+			},
+		}
+	}, func(s *site) {
+		defer s.startEdge()()
+		s.change(func(c *Settings) { c.Portal = &PortalSettings{} })
+		outside, inside := s.tlsBrowser(edgeAddr, true), s.tlsBrowser(insideAddr, true)
+		outside.cookies = inside.cookies
+		for _, tt := range []struct {
+			b         *browser
+			published bool
+		}{{inside, false}, {outside, true}, {outside, false}} {
+			s.publish(true, tt.published)
+			inside.host = "grafana.example"
+			inside.ok(s.nodes[0], "/doc/c")
+			inside.host = ""
+			for _, page := range []string{"", "?all=1", "open?document=grafana:c", "picture?document=grafana:c", "sessions"} {
+				a := tt.b.get(s.nodes[0], "/usher/"+page)
+				text := a.header.Get("Location") + a.body
+				if shown := strings.Contains(text, "Hidden") || strings.Contains(text, "grafana"); shown != (tt.b == inside || tt.published) {
+					s.t.Errorf("inside %v, published %v, page %q: %s", tt.b == inside, tt.published, page, text)
+				}
+			}
+		}
+	})
+}
+
 func TestSignInThroughEdge(t *testing.T) {
 	for _, host := range []string{"wiki.example.test", "further.example.test/wiki/"} {
 		signInBubbleWith(t, 2, forEdges(t, "wiki"), func(s *signInSite) {
@@ -198,7 +238,7 @@ func TestSignInThroughEdge(t *testing.T) {
 			}
 			v, further := s.traveller(), "https://further.example.test"
 			for _, address := range []string{signInURL, wikiURL, further} {
-				v.at(address).client = s.browserAt(edgeAddr, true).client
+				v.at(address).client = s.tlsBrowser(edgeAddr, true).client
 			}
 			hidden := func(addresses ...string) {
 				for _, address := range addresses {
@@ -270,13 +310,13 @@ func TestShutdownLeavesEdgesFirst(t *testing.T) {
 	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
 		defer s.startEdge()()
 		s.change(func(c *Settings) { c.Published, c.ShutdownDelay = true, 20*time.Second })
-		at, b := s.nodes[0], s.browserAt(edgeAddr, false)
+		at, b := s.nodes[0], s.tlsBrowser(edgeAddr, false)
 		b.ok(at, "/")
 		done := make(chan error)
 		go func() { done <- at.door.Shutdown(s.t.Context()) }()
 		synctest.Wait()
 		b.ok(at, "/")
-		if a, err := s.browserAt(edgeAddr, false).do(at, http.MethodGet, "/", ""); err == nil {
+		if a, err := s.tlsBrowser(edgeAddr, false).do(at, http.MethodGet, "/", ""); err == nil {
 			s.t.Errorf("a new user reached the stopping door: %d", a.status)
 		}
 		if err := <-done; err != nil {

@@ -53,7 +53,7 @@ func (s *Settings) sharesUsers(other *Settings) bool {
 func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) {
 	known := to == x.set || x.user != "" && x.set.sharesUsers(to)
 	switch {
-	case to.Portal == nil, len(to.AllowNetworks) > 0 && !inNetworks(x.req.client.addr.IP, to.AllowNetworks):
+	case to.Portal == nil, !x.req.reaches(to), len(to.AllowNetworks) > 0 && !inNetworks(x.req.client.addr.IP, to.AllowNetworks):
 		return nil, false
 	case to == x.set && x.req.grants != nil:
 		return x.req.grants, true

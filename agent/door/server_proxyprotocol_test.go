@@ -141,9 +141,7 @@ func (p *proxied) get(c *http.Client, cookie *http.Cookie, fields ...string) (se
 // here returns the number of connections counted for an address.
 func (p *proxied) here(addr string) int {
 	c := &p.nodes[0].door.conns
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.perAddr[netip.MustParseAddr(addr)]
+	return c.CountOf(netip.MustParseAddr(addr))
 }
 
 // refusals returns how often the first node has refused for the reason.

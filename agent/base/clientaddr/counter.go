@@ -62,3 +62,10 @@ func (c *Counter) Count() int {
 	defer c.mu.Unlock()
 	return c.all
 }
+
+// CountOf returns the number of connections from one address.
+func (c *Counter) CountOf(addr netip.Addr) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.perAddr[addr]
+}

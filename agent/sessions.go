@@ -159,7 +159,7 @@ func (d *drainer) reportDrained(ctx context.Context) {
 		return
 	case v.Cached(), dir == nil || dir.Revision < drain.Created: // the door may still open sessions
 		return
-	case slices.ContainsFunc(d.door.Loads(), func(l peer.EngineLoad) bool { return l.Sessions > 0 }):
+	case slices.ContainsFunc(d.door.Loads(), func(l peer.EngineLoad) bool { return l.Sessions > 0 }), len(v.HomesOn(d.Self)) > 0:
 		return
 	case len(v.RunsOn(d.Self)) > 0 && (n.StateUntil == 0 || d.Now().Before(n.StateUntil.Time())):
 		return

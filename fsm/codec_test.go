@@ -112,6 +112,12 @@ func samples() []Command {
 		&CleanFiles{Library: "l", Paths: []string{"p"}, Before: 1},
 		&SweepFiles{},
 		&AddLogLibrary{},
+		&PutOneWriterLibrary{PutLibrary{Name: "data", Mode: ModeFolder, Copies: 2, Least: 1}, []string{"*.db"}},
+		&PublishOpen{PublishFound{Node: "a", Library: 7}, []string{"shop.db"}},
+		&ClaimHome{HomeRequest{"a", 7, "shop", 8}},
+		&HandOverHome{HomeRequest{"a", 7, "shop", 9}, "b"},
+		&ReleaseHome{HomeRequest{"a", 7, "shop", 9}},
+		&LoseHomes{"b", 7},
 		&PutWritingTask{Task: task, If: 1, Writes: []string{"l/p"}},
 		&PublishRun{id, 1, "n", 2, time.Second, "o", []RunFiles{{3, Publication{PublicationID{4}, 5, []uint64{6}}}}},
 		&PutApplication{Application{

@@ -134,6 +134,13 @@ const (
 	KindRecordOrder       Kind = 133
 
 	KindAddLogLibrary Kind = 134
+
+	KindPutOneWriterLibrary Kind = 140
+	KindPublishOpen         Kind = 141
+	KindClaimHome           Kind = 142
+	KindHandOverHome        Kind = 143
+	KindReleaseHome         Kind = 144
+	KindLoseHomes           Kind = 145
 )
 
 // FeatureLevel is the newest feature level that this binary supports. A cluster uses a level only after all of its
@@ -293,6 +300,13 @@ func kinds() map[Kind]info {
 		KindMoveSession:       {"session.move", levelEngines, ByOperator, RoleOperator, func() Command { return new(MoveSession) }},
 		KindSilenceWarning:    {"warning.silence", levelSilence, ByOperator, RoleOperator, func() Command { return new(SilenceWarning) }},
 		KindTestAlarm:         {"warning.test", levelSilence, ByOperator, RoleOperator, func() Command { return new(TestAlarm) }},
+
+		KindPutOneWriterLibrary: {"library.put-writer", levelHomes, ByOperator, RoleAdmin, func() Command { return new(PutOneWriterLibrary) }},
+		KindPublishOpen:         {"file.found-open", levelHomes, ByAgent, "", func() Command { return new(PublishOpen) }},
+		KindClaimHome:           {"home.claim", levelHomes, ByAgent, "", func() Command { return new(ClaimHome) }},
+		KindHandOverHome:        {"home.hand-over", levelHomes, ByAgent, "", func() Command { return new(HandOverHome) }},
+		KindReleaseHome:         {"home.release", levelHomes, ByAgent, "", func() Command { return new(ReleaseHome) }},
+		KindLoseHomes:           {"home.lose", levelHomes, ByLeader, "", func() Command { return new(LoseHomes) }},
 
 		KindPutReceiver:    {"receiver.put", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(PutReceiver) }},
 		KindRemoveReceiver: {"receiver.remove", levelAlerts, ByOperator, RoleAdmin, func() Command { return new(RemoveReceiver) }},

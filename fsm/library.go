@@ -88,6 +88,7 @@ type File struct {
 type Version struct {
 	Revision   uint64
 	Deleted    bool // this version records a deletion
+	Open       bool // a file with one writer was copied while a program had it open for writing
 	Executable bool
 	Content    Content
 	Size       int64
@@ -389,7 +390,9 @@ func (c *PutLibrary) check() *Error {
 	return nil
 }
 
-func (c *PutLibrary) apply(t *tx) *Error {
+func (c *PutLibrary) apply(t *tx) *Error { return c.put(t, nil) }
+
+func (c *PutLibrary) put(t *tx, oneWriter []string) *Error {
 	if l := get[*Library](t.txn, tableLibraries, c.Name); l != nil && l.Mode == ModeLogs {
 		return refuse(CodeInvalid, "library %s holds the archived logs: change the settings log.archive_keep and log.archive_size instead", c.Name)
 	}
@@ -410,6 +413,7 @@ func (c *PutLibrary) apply(t *tx) *Error {
 	row.Mode = cmp.Or(c.Mode, ModePublish)
 	row.Nodes, row.Ignore = sortedUnique(c.Nodes), sortedUnique(c.Ignore)
 	t.put(tableLibraries, &row)
+	t.putOneWriter(row.ID(), oneWriter)
 	return nil
 }
 
@@ -434,6 +438,7 @@ func (c *RemoveLibrary) apply(t *tx) *Error {
 		t.del(tableCarriers, row)
 	}
 	t.del(tableLibraries, old)
+	t.putOneWriter(old.ID(), nil)
 	return nil
 }
 

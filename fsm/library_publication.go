@@ -134,7 +134,10 @@ func (c *PublishFiles) apply(t *tx) *Error {
 	if l == nil {
 		return noLibrary(c.Library)
 	}
-	return t.publish(l, c.Publication)
+	if err := t.checkWriters(l.ID(), c.ID, false); err != nil {
+		return err
+	}
+	return t.publish(l, c.Publication, nil)
 }
 
 // PublishFound commits changes that a node found in its folder. These are versions missing from a restored state or, in ModeFolder,
@@ -153,7 +156,9 @@ func (c *PublishFound) auditSummary() (string, string) {
 // Sender implements NodeCommand.
 func (c *PublishFound) Sender() string { return string(c.Node) }
 
-func (c *PublishFound) apply(t *tx) *Error {
+func (c *PublishFound) apply(t *tx) *Error { return c.publish(t, nil) }
+
+func (c *PublishFound) publish(t *tx, open []string) *Error {
 	l := libraryByID(t.txn, c.Library)
 	if l == nil {
 		return refuse(CodeNotFound, "the library was removed")
@@ -167,15 +172,19 @@ func (c *PublishFound) apply(t *tx) *Error {
 			}
 		}
 	}
-	return t.publish(l, c.Publication)
+	if err := t.checkWriters(l.ID(), c.ID, true); err != nil {
+		return err
+	}
+	return t.publish(l, c.Publication, open)
 }
 
 // publish checks all changes of a publication, and then writes them.
-func (t *tx) publish(l *Library, p Publication) *Error {
+func (t *tx) publish(l *Library, p Publication, open []string) *Error {
 	checked, err := t.checkPublication(l, p)
 	if err != nil {
 		return err
 	}
+	checked.open = open
 	t.putPublication(checked, t.actor.String(), 0)
 	return nil
 }
@@ -186,6 +195,7 @@ type checkedPublication struct {
 	parts   []*Staged
 	changes []FileChange
 	disks   []uint64
+	open    []string // see PublishOpen
 }
 
 func (t *tx) checkPublication(l *Library, p Publication) (checkedPublication, *Error) {
@@ -210,13 +220,13 @@ func (t *tx) checkPublication(l *Library, p Publication) (checkedPublication, *E
 	if err := t.checkChanges(&next, changes); err != nil {
 		return none, err
 	}
-	return checkedPublication{&next, parts, changes, p.Disks}, nil
+	return checkedPublication{&next, parts, changes, p.Disks, nil}, nil
 }
 
 // putPublication writes a validated publication. fence is the fencing token of the run that produced it, or 0.
 func (t *tx) putPublication(p checkedPublication, by string, fence uint64) {
 	for i := range p.changes {
-		t.putVersion(p.library, &p.changes[i], p.disks, by, fence)
+		t.putVersion(p.library, &p.changes[i], p.disks, by, fence, slices.Contains(p.open, p.changes[i].Path))
 	}
 	for _, part := range p.parts {
 		t.del(tableStaged, part)
@@ -395,10 +405,10 @@ func sameFolders(a, b string, n int) bool {
 }
 
 // putVersion writes a validated change.
-func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fence uint64) {
+func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fence uint64, open bool) {
 	v := Version{
 		Revision: t.rev, Deleted: c.Deleted, Executable: c.Executable, Content: c.Content, Size: c.Size, Changed: c.Changed,
-		At: t.now, By: by, Fence: fence, Disks: disks, Was: c.Was,
+		At: t.now, By: by, Fence: fence, Disks: disks, Was: c.Was, Open: open,
 	}
 	row := &File{Meta: t.fresh(), Library: l.ID(), Path: c.Path}
 	all := []Version{v}
@@ -417,7 +427,7 @@ func (t *tx) putVersion(l *Library, c *FileChange, disks []uint64, by string, fe
 		t.putOnlyVersion(l, row, v)
 		return
 	}
-	row.Packed = packVersions(retainedVersions(all))
+	row.Packed = packVersions(withLastClosed(retainedVersions(all), all))
 	t.put(tableFiles, row)
 }
 
@@ -430,6 +440,7 @@ const (
 	versionExecutable
 	versionFenced
 	versionAgain
+	versionOpen
 )
 
 func packVersions(all []Version) []byte {
@@ -451,6 +462,7 @@ func (v *Version) append(b []byte) []byte {
 	note(versionExecutable, v.Executable)
 	note(versionFenced, v.Fence != 0)
 	note(versionAgain, v.Was != 0)
+	note(versionOpen, v.Open)
 	b = binary.AppendUvarint(append(b, flags), v.Revision)
 	if !v.Deleted {
 		b = append(b, v.Content[:]...)
@@ -487,7 +499,7 @@ func (r *reader) version() (v Version) {
 	if len(flags) == 0 {
 		return Version{}
 	}
-	v.Revision = r.uvarint()
+	v.Revision, v.Open = r.uvarint(), flags[0]&versionOpen != 0
 	v.Deleted, v.Executable = flags[0]&versionDeleted != 0, flags[0]&versionExecutable != 0
 	if !v.Deleted {
 		copy(v.Content[:], r.take(len(v.Content)))

@@ -47,6 +47,8 @@ const (
 	tableCarriers         = "carriers"
 	tableStaged           = "staged_files"
 	tableTaskFiles        = "task_files"
+	tableOneWriter        = "one_writer"
+	tableHomes            = "homes"
 
 	tableApplications = "applications"
 
@@ -161,6 +163,10 @@ func tables() []table {
 			"File changes whose content is still being replicated"},
 		{tableTaskFiles, 32, func() any { return new(TaskFiles) }, func(r any) []byte { return []byte(r.(*TaskFiles).Task) }, false, InTasks,
 			"Library files that tasks write, and what they last published"},
+		{tableOneWriter, 70, func() any { return new(OneWriter) }, func(r any) []byte { return bigEndian(r.(*OneWriter).Library) },
+			true, InLibraries, "Each library's patterns of files with one writer, and its latest lost homes"},
+		{tableHomes, 71, func() any { return new(Home) }, func(r any) []byte { h := r.(*Home); return fileKey(h.Library, h.Document) },
+			false, InLibraries, "The node that may write each document's files, and its fence"},
 		{tableApplications, 33, func() any { return new(Application) }, func(r any) []byte { return []byte(r.(*Application).Name) }, true, InApplications,
 			"Web applications, with their hosts, engines and settings"},
 		{tableProviders, 34, func() any { return new(Provider) }, func(r any) []byte { return []byte(r.(*Provider).Name) }, true, InSignIns,

@@ -169,6 +169,9 @@ func (c *PublishRun) apply(t *tx) *Error {
 		if slices.ContainsFunc(c.Files[:i], func(o RunFiles) bool { return o.Library == f.Library }) {
 			return refuse(CodeInvalid, "task %s publishes twice in library %s", c.Task, l.Name)
 		}
+		if err := t.checkWriters(l.ID(), f.ID, false); err != nil {
+			return err
+		}
 		p, err := t.checkPublication(l, f.Publication)
 		if err != nil {
 			return err

@@ -23,6 +23,8 @@ type LibrarySpec struct {
 	Quota  int64    `json:"quota,omitempty"`  // limit on the total bytes of the current files; 0 for none
 	Tags   []string `json:"tags,omitempty"`   // tags of the nodes that get a replica; by default, all nodes with an engine
 	Ignore []string `json:"ignore,omitempty"` // patterns of paths that are never added to the library
+	// OneWriter lists patterns of files that only the home node of their document may write. It needs the mode "folder".
+	OneWriter []string `json:"one_writer,omitempty"`
 }
 
 // Library is a folder that is replicated across nodes.
@@ -48,6 +50,19 @@ type Library struct {
 	// Whole counts the replicas that have all files, and Behind counts the others. Both include replicas that FewCarriers omits.
 	Whole  int `json:"whole,omitempty"`
 	Behind int `json:"behind,omitempty"`
+
+	OneWriter []string `json:"one_writer,omitempty"`
+	Homes     []Home   `json:"homes,omitempty"` // of the documents that are in use
+}
+
+// Home is the node that serves a document's sessions and publishes its files with one writer.
+type Home struct {
+	Document string    `json:"document"`
+	Node     Ref       `json:"node"`
+	Fence    uint64    `json:"fence"`          // the revision from which the node may publish
+	Next     Ref       `json:"next,omitzero"`  // the node to which the home is moving
+	Lost     bool      `json:"lost,omitempty"` // the node is down, so the next session moves the home
+	Since    time.Time `json:"since"`
 }
 
 // FewCarriers limits how many replicas are listed per library. It prefers the responding node, and then replicas that are behind.
@@ -74,6 +89,12 @@ const (
 	WarnLibrarySetAside    = "library_set_aside"   // saved files were set aside after a conflict
 )
 
+// Codes of warnings about files with one writer.
+const (
+	WarnLibraryHomeLost = "library_home_lost" // a document continued on another node from its last published files
+	WarnLibraryScope    = "library_scope"     // no application has a session for each document
+)
+
 // Carrier describes one node's replica of a library.
 type Carrier struct {
 	Node     Ref       `json:"node"`
@@ -94,6 +115,7 @@ type File struct {
 	Revision   uint64    `json:"revision"` // identifies the version
 	Deleted    bool      `json:"deleted,omitempty"`
 	Executable bool      `json:"executable,omitempty"`
+	Open       bool      `json:"open,omitempty"`    // its one writer had it open when it was copied
 	Content    string    `json:"content,omitempty"` // ID of the content
 	Size       int64     `json:"size"`
 	Changed    time.Time `json:"changed,omitzero"` // the file's modification time

@@ -47,6 +47,8 @@ type Node struct {
 	// Runs are the IDs of the runs of tasks that are in progress on the node. Lists of nodes omit them. A run that the
 	// caller's token may not see is HiddenRun.
 	Runs []string `json:"runs,omitempty"`
+	// Homes is the number of documents whose files only this node may write. A drain waits for them. Lists of nodes omit it.
+	Homes int `json:"homes,omitempty"`
 }
 
 // HiddenRun replaces the ID of a run that is outside the caller's scope.

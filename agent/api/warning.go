@@ -144,6 +144,7 @@ func WarningCodes() []string {
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,
 		WarnCertificateFailed, WarnEdgeUnreachable,
 		WarnEnginesClosed, WarnGrantsNoEffect, WarnLibraryUnpublished, WarnLibraryBehind, WarnLibrarySetAside,
+		WarnLibraryHomeLost, WarnLibraryScope,
 	}
 }
 

@@ -74,6 +74,7 @@ type Config struct {
 	Admit    session.Admit                              // nil admits every session
 	Over     session.Over                               // may be nil
 	Rules    balancer.Rules                             // nil allows every engine
+	Homes    Homes                                      // may be nil
 	// Member, if set, receives a user's groups. The user's request waits for it.
 	Member func(context.Context, signin.Membership) error
 	// Record, if set, receives an audit record when a user signs in, opens a document or is refused. It must not block.

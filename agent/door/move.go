@@ -82,6 +82,11 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 	if to == r.Engine.ID {
 		return Interrupted{}, notMoved("the session is already on %s", d.cfg.Directory().EngineName(to))
 	}
+	if d.hasHomes() {
+		if err := d.cfg.Homes.HandOver(ctx, c.Document, to.Node()); err != nil {
+			return Interrupted{}, notMoved("%s", err)
+		}
+	}
 	c.Engine, c.Attempt = to.Name(), attempt
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
 		if f.Sent || f.ClientGone { // the other agent may have opened the session, even if the operator stopped waiting

@@ -82,6 +82,7 @@ func knownKind(kind string) string {
 	switch session.Refusal(kind) {
 	case session.RefusedNotHere, session.RefusedDead, session.RefusedLost, session.RefusedBusy, session.RefusedUnhealthy,
 		session.RefusedDraining, session.RefusedFull, session.RefusedEnded, session.RefusedMoved, session.RefusedOtherUser,
+		session.RefusedNotHome, session.RefusedNoHome,
 		session.RefusedNoSeat, session.RefusedGone, session.RefusedUnreachable, "client_gone", kindCircuitOpen:
 		return kind
 	}

@@ -267,7 +267,7 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 			continue
 		}
 		x.engine, x.session = b.Engine, b.Session
-		f := x.try(ctx, b, fastFailure)
+		f := x.awaitHome(ctx, b, x.try(ctx, b, fastFailure))
 		if fastFailure = nil; f == nil {
 			return
 		}

@@ -180,6 +180,11 @@ func (d *Door) request(p *reply, h http.Header, b *body) *upstream.Request {
 
 // forwardToEngine sends a request to a local engine. ping is 0 if the user is connected to another door.
 func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream.Request, p *reply, ping time.Duration) *session.Failure {
+	leave, f := d.enterHome(ctx, &c)
+	if f != nil {
+		return f
+	}
+	defer leave()
 	l, f := d.owner.BeginRequest(ctx, c)
 	if f != nil {
 		return f
@@ -341,6 +346,8 @@ func (a attempt) nextAction() (action, *page.Problem) {
 		return openForThisUser, page.OwnerUnreachable
 	case session.RefusedMoved:
 		return followSession, page.OwnerUnreachable
+	case session.RefusedNotHome, session.RefusedNoHome:
+		return moveSession, page.HomeUnavailable
 	case session.RefusedNoSeat:
 		return giveUp, problemNoSeat(a.Seat)
 	case session.RefusedLost:

@@ -111,7 +111,9 @@ func (x *exchange) turnAway(pr *page.Problem) bool {
 // a rate limit.
 func turnsAway(pr *page.Problem) bool {
 	return pr.Status == http.StatusPaymentRequired ||
-		slices.Contains([]string{"no_engine", "no_engine_allowed", "no_quorum", codeNotAllowed, codeNotGranted, codeRate}, pr.Code)
+		slices.Contains([]string{
+			"no_engine", "no_engine_allowed", "home_unavailable", "no_quorum", codeNotAllowed, codeNotGranted, codeRate,
+		}, pr.Code)
 }
 
 // add counts a refusal and reports whether to write an audit record. Records are limited because a script may retry many times a

@@ -208,10 +208,18 @@ func (d *Door) Explain(host string, r balancer.FilterRequest) (Explanation, bool
 			}
 		}
 	}
+	home := d.homeOf(r.Document)
+	for i := range all {
+		if home != nil && home.Node == all[i].Engine.Node() { // a home accepts sessions even while it drains
+			all[i].State = peer.StateActive
+		}
+	}
 	excluded := func(c *placement.Candidate) placement.Reason {
 		switch eligible, _ := placement.Eligible(*c, placement.Request{}); {
 		case !set.has(c.Engine):
 			return OtherApplication
+		case !home.Allows(c.Engine.Node()):
+			return placement.NotHome
 		case eligible && ruled[c.Engine] != "":
 			return RuledOut
 		}

@@ -43,6 +43,8 @@ type replica struct {
 	runsMu sync.RWMutex
 	runs   map[uint64]*runFiles // by fence
 
+	reverting sync.Mutex // keeps Inspect from approving a file that revertForeign is about to replace; locked before mu
+
 	mu sync.Mutex
 	guardedState
 
@@ -230,7 +232,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 	l.mu.Unlock()
 	f, err := folder.Open(folder.Config{
 		Dir: r.dir, Library: r.id, Born: int64(r.born), Name: r.name, Disk: l.disk(r.id), Adopt: adopt, Now: l.cfg.Node.Now, Log: r.log,
-		Locked: l.cfg.locked,
+		Locked: l.cfg.locked, OneWriter: r.hasOneWriter,
 	})
 	switch {
 	case errors.Is(err, folder.ErrNotMounted), errors.Is(err, folder.ErrNotEmpty), errors.Is(err, folder.ErrOther):
@@ -293,7 +295,7 @@ func (r *replica) update(ctx context.Context) error {
 		return err
 	}
 	// Sweep even if another step fails, because that step may need the space.
-	return errors.Join(r.cleanUpRuns(ctx, f), r.follow(ctx, f, v, row), r.sweep(ctx, f), r.stuck())
+	return errors.Join(r.revertForeign(f), r.cleanUpRuns(ctx, f), r.follow(ctx, f, v, row), r.sweep(ctx, f), r.stuck())
 }
 
 // forget resets the replica's progress, so that follow checks every file. A reopened folder may not be the same one as before.

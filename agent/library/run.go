@@ -190,9 +190,10 @@ func (r *replica) isWritten(path string, but *runFiles) bool {
 	return false
 }
 
+// mayWrite excludes files with one writer, because a failed run would undo what users have written to them meanwhile.
 func (p *runFiles) mayWrite(path string) bool {
-	path = fsm.FoldPath(path)
-	return slices.ContainsFunc(p.writes, func(w string) bool { return rules.Matches(w, path) })
+	folded := fsm.FoldPath(path)
+	return slices.ContainsFunc(p.writes, func(w string) bool { return rules.Matches(w, folded) }) && !p.r.hasOneWriter(path)
 }
 
 // keep saves a copy of each file that the run may write. A file that was changed locally is restored, provided that some node has

@@ -66,6 +66,9 @@ type pendingChange struct {
 	badName  bool   // the library refuses its name
 	movedTo  string // for a deletion, the path that the file seems to have been renamed to
 	survives bool   // the file at movedTo has the same size and time, so the deletion needs no confirmation
+
+	oneWriter bool
+	withheld  string // why a file with one writer cannot be published now
 }
 
 // watcher publishes the changes that users make to one folder.
@@ -203,6 +206,7 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	v := w.r.libs.cfg.Node.View()
 	row := cmp.Or(v.LibraryByID(w.r.id), &fsm.Library{})
 	entries := atSharedLevel(v)
+	scan.Changes = w.noteWritten(v, scan.Changes)
 	scan.Changes = slices.DeleteFunc(scan.Changes, func(c folder.Change) bool {
 		return rules.Ignores(row.Ignore, c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
 	})
@@ -211,6 +215,7 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	})
 	now := time.Now()
 	w.seen = trackChanges(w.seen, scan.Changes, now)
+	w.markWritten(v)
 	skipped := map[string]time.Time{}
 	for path := range scan.Skipped {
 		skipped[path] = cmp.Or(w.skipped[path], now)
@@ -222,7 +227,8 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	w.r.noteUnpublished(w.seen, scan.Skipped, w.skipped)
 	busy, idle := pauses(scan.Took, scan.Notifies)
 	for _, s := range w.seen {
-		if !s.idle && s.refused == "" && (!s.Gone || now.Sub(s.since) < 2*stableDeleted) { // A change is pending, so scan again soon.
+		if !s.idle && s.refused == "" && (s.withheld == "" || now.Sub(s.since) < overdue) &&
+			(!s.Gone || now.Sub(s.since) < 2*stableDeleted) { // A change is pending, so scan again soon.
 			idle = busy
 			break
 		}
@@ -294,6 +300,10 @@ func due(seen map[string]*pendingChange, now time.Time, writers func(path string
 func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.Writers) bool {
 	lasted, long := now.Sub(s.since), now.Sub(s.first) >= maxUnstable
 	switch {
+	case s.withheld != "":
+		return false
+	case s.oneWriter && !s.Gone:
+		return s.paused(now, writers(s.Path))
 	case s.Gone:
 		return s.scans > 1 && (lasted >= stableDeleted || s.movedTo != "" && lasted >= stableRenamed)
 	case long && folder.IsLog(s.Path):

@@ -196,7 +196,7 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 		return true, nil
 	}
 	if p.file = p.result.taken; p.file.Path == "" || !w.f.Has(p.file.Content) {
-		p.file, err = w.f.Take(w.ctx, p.Path, w.r.protect)
+		p.file, err = w.take(p.pendingChange)
 	}
 	var full *folder.SpaceError
 	switch {
@@ -256,9 +256,7 @@ func (w *watcher) send(all []proposal) error {
 	for _, want := range p.wants {
 		p.bytes += want.size
 	}
-	out, err := p.run(w.ctx, func(ctx context.Context, is fsm.Publication) (fsm.Result, error) {
-		return r.libs.cfg.Node.Propose(ctx, &fsm.PublishFound{Node: r.libs.cfg.Node.Self, Library: r.id, Publication: is})
-	})
+	out, err := p.run(w.ctx, w.commit(all))
 	if err != nil && p.giveUp(context.WithoutCancel(w.ctx)) { // Withdraw only if it can no longer take effect.
 		if err := w.f.Withdraw(filesOf(all)); err != nil {
 			return err

@@ -32,6 +32,7 @@ type Refused struct{ Path, Why string }
 type changes struct {
 	scans       int
 	pending     []string // files that are not published yet
+	written     []string // changed files with one writer
 	refused     []Refused
 	unpublished tally // changes that are overdue or refused
 	err         error // why scanning or publishing fails
@@ -118,6 +119,9 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 			refused = append(refused, Refused{path, s.refused})
 		}
 		why, limit := s.refused, overdue
+		if why == "" && s.withheld != "" {
+			why, limit = s.withheld, overdueOpen
+		}
 		if why == "" && (s.open || s.since != s.first) {
 			why, limit = "a program is still writing it", overdueOpen
 		}
@@ -166,6 +170,11 @@ func (r *replica) bringBack(f *folder.Folder) error {
 	if len(paths) == 0 {
 		return nil
 	}
+	return r.reinstall(f, paths)
+}
+
+// reinstall makes follow install the current versions of some files, whatever is at their paths.
+func (r *replica) reinstall(f *folder.Folder, paths []string) error {
 	if err := f.SetComplete(0); err != nil { // Do this first, or a crash would leave the files missing.
 		return err
 	}

@@ -105,7 +105,7 @@ func (h *handlers) showNode(c *rest.Call, v fsm.View) (api.Node, error) {
 		return api.Node{}, err
 	}
 	out := c.Caller.Scope.FilterNode(v, h.Overview.State(v).Node(n))
-	out.Runs = runsOn(c, v, n.ID, "")
+	out.Runs, out.Homes = runsOn(c, v, n.ID, ""), len(v.HomesOn(n.ID))
 	if count {
 		out.Count = sessionCount(c, n.ID)
 	}

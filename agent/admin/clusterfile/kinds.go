@@ -41,7 +41,9 @@ func kinds() []kind {
 	}, {
 		section: "libraries", names: namesOf(configuredLibraries, func(r *fsm.Library) string { return r.Name }),
 		get: getter(fsm.View.Library, libraryOf), remove: removeLibrary, pruneLast: true,
-		put: putter(func(p *planner, name string, in api.LibrarySpec) error { return p.do(files.LibraryCommand(name, in)) }),
+		put: putter(func(p *planner, name string, in api.LibrarySpec) error {
+			return p.do(files.LibraryCommand(name, in, 0))
+		}),
 	}, {
 		section: "settings", names: settingNames, get: settingOf, put: putter(putSetting), remove: removeSetting,
 	}, {
@@ -154,8 +156,11 @@ func putProvider(p *planner, name string, in providerEntry) error {
 	return p.do(cmd)
 }
 
-func libraryOf(_ fsm.View, l *fsm.Library) any {
-	return api.LibrarySpec{Mode: l.Mode, Copies: &l.Copies, Least: &l.Least, Quota: l.Quota, Tags: l.Nodes, Ignore: l.Ignore}
+func libraryOf(v fsm.View, l *fsm.Library) any {
+	return api.LibrarySpec{
+		Mode: l.Mode, Copies: &l.Copies, Least: &l.Least, Quota: l.Quota, Tags: l.Nodes, Ignore: l.Ignore,
+		OneWriter: v.OneWriterPatterns(l.ID()),
+	}
 }
 
 func removeLibrary(p *planner, name string) error {

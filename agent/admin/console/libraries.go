@@ -60,6 +60,9 @@ func libraries(v *request) (*pageModel, error) {
 			})
 		}
 		out = append(out, t)
+		if len(l.Homes) > 0 {
+			out = append(out, homesTable(v, l))
+		}
 	}
 	switch {
 	case len(all.Items) == 0:
@@ -78,6 +81,23 @@ func readerOf(l api.Library) string {
 		return "operator"
 	}
 	return "author"
+}
+
+// homesTable shows which node writes the files of each document that is in use.
+func homesTable(v *request, l api.Library) table {
+	t := table{
+		Title: v.T("Home nodes in %s", l.Name), Of: v.T("Document"), Head: []string{v.T("Node"), v.T("State")}, Finder: v.first(len(l.Homes)),
+	}
+	for _, h := range l.Homes[:min(len(l.Homes), v.rowsWanted())] {
+		state := badge{"", "ok", v.T("in use")}
+		if h.Lost {
+			state = badge{"warn", "wait", v.T("lost")}
+		} else if h.Next.ID != "" {
+			state = badge{"warn", "wait", v.T("moving to %s", h.Next.Name)}
+		}
+		t.Rows = append(t.Rows, row{Name: h.Document, Cells: []cell{{Text: h.Node.Name}, {Badge: state}}})
+	}
+	return t
 }
 
 const gib = 1 << 30
@@ -106,6 +126,10 @@ func libraryDialog(v *request) (*dialog, error) {
 				Help: v.T("Separate tags with commas. Leave empty for all nodes with an engine."),
 			},
 			{Name: "ignore", Label: v.T("Ignored files"), Kind: "area", Rows: 3, Hint: "*.tmp", Help: v.T("One pattern per line.")},
+			{
+				Name: "one_writer", Label: v.T("Files with one writer"), Kind: "area", Rows: 2, Hint: "*.sqlite",
+				Help: v.T("One pattern per line."),
+			},
 		},
 	}
 	name := v.r.PathValue("library")
@@ -118,7 +142,10 @@ func libraryDialog(v *request) (*dialog, error) {
 	}
 	q.Command = command("usher", "library", "set", name, "--copies", "N")
 	q.Title, q.Text, q.Fields[0] = v.T("Edit %s", name), nil, field{Name: "etag", Kind: "hidden", Value: l.Etag}
-	for i, value := range []string{l.Mode, strconv.Itoa(l.Copies), strconv.Itoa(l.Least), strconv.FormatInt(wholeGiB(l.Quota), 10), strings.Join(l.Tags, ", "), strings.Join(l.Ignore, "\n")} {
+	for i, value := range []string{
+		l.Mode, strconv.Itoa(l.Copies), strconv.Itoa(l.Least), strconv.FormatInt(wholeGiB(l.Quota), 10), strings.Join(l.Tags, ", "),
+		strings.Join(l.Ignore, "\n"), strings.Join(l.OneWriter, "\n"),
+	} {
 		q.Fields[i+1].Value = value
 	}
 	return q, nil
@@ -135,6 +162,7 @@ func putLibrary(v *request, form url.Values) (*pageModel, error) {
 	name, only := v.r.PathValue("library"), api.IfMatch(form.Get("etag"))
 	spec := api.LibrarySpec{
 		Mode: form.Get("mode"), Copies: &n[0], Least: &n[1], Quota: int64(n[2]) * gib, Tags: words(form.Get("tags")), Ignore: lines(form.Get("ignore")),
+		OneWriter: lines(form.Get("one_writer")),
 	}
 	if name == "" {
 		name, only = strings.TrimSpace(form.Get("name")), api.IfAbsent()

@@ -188,8 +188,8 @@ func aliveNodes(c *rest.Call) map[peer.ID]bool {
 func libraryOf(v fsm.View, l *fsm.Library, alive map[peer.ID]bool) api.Library {
 	out := api.Library{
 		Row: rest.RowOf(l.Meta), Name: l.Name, Mode: l.Mode, Copies: l.Copies, Least: l.Least, Quota: l.Quota, Tags: rest.NonNil(l.Nodes),
-		Ignore: rest.NonNil(l.Ignore),
-		Files:  l.Files, Bytes: l.Bytes, Latest: l.Latest, Restored: l.Restored, By: l.By, At: l.At.Time(), Carriers: []api.Carrier{},
+		Ignore: rest.NonNil(l.Ignore), OneWriter: v.OneWriterPatterns(l.ID()), Homes: homesOf(v, l.ID()),
+		Files: l.Files, Bytes: l.Bytes, Latest: l.Latest, Restored: l.Restored, By: l.By, At: l.At.Time(), Carriers: []api.Carrier{},
 	}
 	reported := map[peer.ID]bool{}
 	for _, c := range v.Carriers(l.ID()) {
@@ -254,9 +254,9 @@ func limitReplicas(l api.Library, limit int, self peer.ID) api.Library {
 }
 
 // LibraryCommand returns the command that stores the definition of a library.
-func LibraryCommand(name string, in api.LibrarySpec) *fsm.PutLibrary {
+func LibraryCommand(name string, in api.LibrarySpec, only fsm.Match) fsm.Command {
 	cmd := &fsm.PutLibrary{
-		Name: name, Mode: in.Mode, Copies: 2, Least: 1, Quota: in.Quota, Nodes: in.Tags, Ignore: in.Ignore,
+		Name: name, Mode: in.Mode, Copies: 2, Least: 1, Quota: in.Quota, Nodes: in.Tags, Ignore: in.Ignore, If: only,
 	}
 	if in.Copies != nil {
 		cmd.Copies = *in.Copies
@@ -264,13 +264,15 @@ func LibraryCommand(name string, in api.LibrarySpec) *fsm.PutLibrary {
 	if in.Least != nil {
 		cmd.Least = *in.Least
 	}
+	if len(in.OneWriter) > 0 {
+		return &fsm.PutOneWriterLibrary{Library: *cmd, Patterns: in.OneWriter}
+	}
 	return cmd
 }
 
 func putLibrary(c *rest.Call, in api.LibrarySpec) (api.Library, error) {
 	name := c.Request.PathValue("name")
-	cmd := LibraryCommand(name, in)
-	cmd.If = c.Condition.Match
+	cmd := LibraryCommand(name, in, c.Condition.Match)
 	if _, err := c.Propose(cmd); err != nil {
 		return api.Library{}, err
 	}
@@ -411,6 +413,7 @@ func Warnings(s overview.State) []api.Warning {
 		for _, c := range s.View.Carriers(l.ID()) {
 			out = append(out, replicaWarnings(s, l, c)...)
 		}
+		out = append(out, homeWarnings(s, l)...)
 	}
 	return out
 }

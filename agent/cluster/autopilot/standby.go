@@ -136,6 +136,9 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 		delete(a.drainingSince, n.ID)
 		return false
 	}
+	if len(view.HomesOn(n.ID)) > 0 {
+		return false
+	}
 	if n.StateUntil != 0 && !now.Before(n.StateUntil.Time()) {
 		return true
 	}

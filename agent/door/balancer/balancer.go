@@ -65,13 +65,14 @@ type Peers interface {
 	Reach(peer.ID) (peers.Reachability, peer.ID)
 }
 
-// Config configures a Balancer. Only Rules may be nil. All functions must be safe for concurrent use.
+// Config configures a Balancer. Only Rules and Home may be nil. All functions must be safe for concurrent use.
 type Config struct {
 	Self      peer.ID
 	Owner     *session.Owner
 	Peers     Peers
 	Directory func() *peers.Directory // returns nil until the cluster is known
 	Rules     Rules
+	Home      func(document string) *placement.Home
 	Rand      *rand.Rand // for the balancer's exclusive use
 
 	OnPlace    func(result string)      // counts a placement: "asked", "guessed", "refused" or "none"
@@ -149,6 +150,11 @@ func (lb *Balancer) Place(ctx context.Context, w Request) (Binding, *page.Proble
 	b := Binding{Session: w.Session, Issued: w.Issued, Moves: w.Moves, Open: w.Open}
 	if b.Left = w.Left; w.Left.From != "" {
 		b.MovedFrom = lb.cfg.Directory().NodeName(w.Left.From.Node())
+	}
+	if home := lb.restrictToHome(&w); home != nil && home.Node != "" {
+		var pr *page.Problem
+		b.Engine, pr = lb.engineAtHome(w, home)
+		return b, pr
 	}
 	f, pr := lb.candidates(w)
 	if pr != nil {

@@ -158,6 +158,9 @@ func (lb *Balancer) ChooseMove(ctx context.Context, w Request, from peer.EngineI
 			w.Exclude = append(w.Exclude, e.Engine)
 		}
 	}
+	if home := lb.restrictToHome(&w); home != nil {
+		return lb.chooseNextHome(w, home)
+	}
 	f, pr := lb.candidatesFor(w)
 	if pr == nil {
 		if to, _, ok := lb.tryGroups(ctx, w, &f, busyEngines); ok { // never move a session to a busy or suspect engine

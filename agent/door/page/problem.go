@@ -93,6 +93,10 @@ var (
 		Status: http.StatusServiceUnavailable, Code: "no_engine",
 		Title: "No engine is available for a new session. Please try again.", RetryAfter: 5 * time.Second,
 	}
+	HomeUnavailable = &Problem{
+		Status: http.StatusServiceUnavailable, Code: "home_unavailable",
+		Title: "The node that holds this document's data is not available. Please try again.", RetryAfter: 5 * time.Second,
+	}
 	EngineUnreachable = &Problem{
 		Status: http.StatusServiceUnavailable, Code: "engine_unreachable",
 		Title: "The engine is not accepting connections. Please try again.", RetryAfter: 2 * time.Second,

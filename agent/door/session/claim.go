@@ -105,6 +105,8 @@ type Claim struct {
 	From      peer.ID     // the agent that sent the claim; not transmitted
 	Need      Need        // derived from the request; not transmitted
 	PlainGET  bool        // the request is a plain GET; not transmitted
+
+	AtHome bool // set by the owner if it is the document's home, which accepts sessions even while it drains
 }
 
 // Transient reports whether the session ends with the response. A session derived from a client key never does, because other requests

@@ -31,6 +31,8 @@ const (
 	RefusedEnded       Refusal = "ended"            // the session was idle too long, or was closed
 	RefusedMoved       Refusal = "moved"            // an operator moved the session to another engine
 	RefusedOtherUser   Refusal = "another_user"     // the session belongs to another user
+	RefusedNotHome     Refusal = "not_home"         // the node is not the home of the document, or not yet
+	RefusedNoHome      Refusal = "cannot_be_home"   // the document has no home, and this node is draining or lacks its files
 	RefusedNoSeat      Refusal = "no_seat"          // only when a session opens
 	RefusedGone        Refusal = "owner_gone"       // the owner is stopping, or a relay cannot reach it
 	RefusedUnreachable Refusal = "owner_unreachable"
@@ -47,6 +49,8 @@ func (r Refusal) Cause() placement.Reason {
 		return placement.Unhealthy
 	case RefusedDraining:
 		return placement.NodeDraining
+	case RefusedNotHome, RefusedNoHome:
+		return placement.NotHome
 	case RefusedFull:
 		return placement.Full
 	}

@@ -270,7 +270,7 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 	limit := 0 // an adopted session is already on the engine, so no limit applies
 	if c.Open != "" {
 		// A door sends a session to a busy engine only where there is no other.
-		if reason := o.closed(e); reason != "" && (reason != RefusedUnhealthy || !e.Busy()) {
+		if reason := o.closed(e); reason != "" && (reason != RefusedUnhealthy || !e.Busy()) && (reason != RefusedDraining || !c.AtHome) {
 			return nil, Refuse(reason)
 		}
 		if !c.Transient() || c.Need != TransientNoSeat {

@@ -61,6 +61,8 @@ type Config struct {
 	Adopt bool
 	Now   func() time.Time
 	Log   zerolog.Logger
+	// OneWriter reports whether a file has one writer, so that its journal is set aside with it. It may be nil.
+	OneWriter func(path string) bool
 	// Locked reports whether another program keeps a file from being replaced. If it is nil, Open uses the system's check, if any.
 	Locked func(path string) bool
 

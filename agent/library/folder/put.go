@@ -62,6 +62,9 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 		}
 		todo = append(todo, exchange{want, had[i]})
 	}
+	if err := f.clearJournals(todo); err != nil {
+		return append(left, wanted(todo)...), err
+	}
 	// Deletions come first: they free their paths, and a renamed file's content can then be taken from past.
 	slices.SortStableFunc(todo, func(a, b exchange) int { return cmp.Compare(deletedFirst(a), deletedFirst(b)) })
 	if err := f.syncArrived(); err != nil { // A power failure must not leave a partial file installed.

@@ -176,12 +176,8 @@ func IsLog(name string) bool {
 // IsSideFile reports whether a path is the journal or shared memory of a SQLite or DuckDB database in the same directory.
 // Such a file belongs to the processes of one machine, and it damages the database on any other.
 func (f *Folder) IsSideFile(name string) bool {
-	for _, suffix := range []string{"-wal", "-shm", "-journal", ".wal"} {
-		if database, ok := strings.CutSuffix(name, suffix); ok {
-			return f.isDatabase(database)
-		}
-	}
-	return false
+	database := DatabaseOf(name)
+	return database != name && f.isDatabase(database)
 }
 
 // isDatabase accepts the usual extensions, and any existing file with another one, because an encrypted database has no

@@ -125,6 +125,9 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 		return false, "has not started draining yet", nil
 	}
 	d.silent = 0
+	if n.Count.Sessions == 0 && n.Homes > 0 {
+		return false, "is draining: waiting until the files of " + output.Plural(n.Homes, "document") + " are closed and published", nil
+	}
 	empty := n.Count.Sessions == 0 && (len(n.Runs) == 0 || d.overdue)
 	if d.then != "" && empty {
 		return false, "is drained: waiting for the cluster to put it on " + string(d.then), nil

@@ -35,7 +35,7 @@ func libraryCommand(p *command.Program) *cli.Command {
 			},
 			{
 				Name: "set", Usage: "change a library; omitted flags keep their values", ArgsUsage: "NAME",
-				Description: "An empty value clears the list of tags or ignore patterns, as in --tag ''.",
+				Description: "An empty value clears the list of tags or patterns, as in --tag ''.",
 				Flags:       libraryFlags(false), Action: p.Action(command.Exactly(1), librarySet),
 			},
 			{Name: "list", Usage: "list the libraries", Action: p.Action(command.Exactly(0), libraryList)},
@@ -90,6 +90,7 @@ func libraryFlags(add bool) []cli.Flag {
 		command.StringFlag("quota", "SIZE", "size limit for the files, excluding past versions, such as 500GiB; 0 means no limit"),
 		command.RepeatedFlag("tag", "TAG", "replicate only to nodes with this tag"),
 		command.RepeatedFlag("ignore", "PATTERN", "files to ignore, with the wildcards * and ?, such as '*.tmp'"),
+		command.RepeatedFlag("one-writer", "PATTERN", "files that only their document's home node may write, such as '*.sqlite'"),
 	}
 }
 
@@ -111,7 +112,7 @@ func librarySpec(c *command.Call, s *api.LibrarySpec) error {
 		}
 		s.Quota = n
 	}
-	for name, to := range map[string]*[]string{"tag": &s.Tags, "ignore": &s.Ignore} {
+	for name, to := range map[string]*[]string{"tag": &s.Tags, "ignore": &s.Ignore, "one-writer": &s.OneWriter} {
 		if c.CLI.IsSet(name) {
 			*to = slices.DeleteFunc(c.CLI.StringSlice(name), func(v string) bool { return v == "" })
 		}
@@ -205,7 +206,9 @@ func librarySet(c *command.Call) error {
 	if err != nil {
 		return err
 	}
-	spec := api.LibrarySpec{Mode: l.Mode, Copies: &l.Copies, Least: &l.Least, Quota: l.Quota, Tags: l.Tags, Ignore: l.Ignore}
+	spec := api.LibrarySpec{
+		Mode: l.Mode, Copies: &l.Copies, Least: &l.Least, Quota: l.Quota, Tags: l.Tags, Ignore: l.Ignore, OneWriter: l.OneWriter,
+	}
 	return all.Set(l.Name, l.Etag, spec, librarySpec)
 }
 
@@ -242,6 +245,7 @@ func libraryPrint(c *command.Call, l api.Library) error {
 			"copies", fmt.Sprintf("a change waits for %d, and is rejected with fewer than %d", l.Copies, l.Least),
 			"tags", strings.Join(l.Tags, ", "),
 			"ignores", strings.Join(l.Ignore, ", "),
+			"one writer", strings.Join(l.OneWriter, ", "),
 			"nodes", strings.Join(nodes, ", "),
 			"created", c.RelativeTime(l.At)+" by "+l.By,
 		)
@@ -315,6 +319,7 @@ func libraryStatusRun(c *command.Call) error {
 	}
 	return c.PrintState(s, l.Meta, func(o *output.Printer) {
 		printReplicas(o, c.Program, l)
+		printHomes(o, c.Program, l.Homes)
 		if s.Missing != nil {
 			printMissingFiles(o, *s.Missing)
 			here.Missing = s.Missing.without(here.Missing)
@@ -323,6 +328,24 @@ func libraryStatusRun(c *command.Call) error {
 			printLibraryFolder(o, here)
 		}
 	})
+}
+
+// printHomes lists the home nodes of the documents that are in use.
+func printHomes(o *output.Printer, p *command.Program, homes []api.Home) {
+	var rows [][]string
+	for _, h := range homes {
+		state := "in use"
+		if h.Lost {
+			state = "lost: the next session continues from the last published version"
+		} else if h.Next.ID != "" {
+			state = "moving to " + output.NodeName(h.Next) + " when its files are closed and published"
+		}
+		rows = append(rows, []string{h.Document, output.NodeName(h.Node), p.RelativeTime(h.Since), state})
+	}
+	if len(rows) > 0 {
+		o.Line("\nDocuments whose files have one writer:")
+		o.Table([]string{"DOCUMENT", "HOME", "SINCE", "STATE"}, rows)
+	}
 }
 
 // printPaths lists files under a heading, unless there are none.

@@ -52,7 +52,9 @@ func presetLibraries(preset, prefix string) ([]presetLibrary, error) {
 		// write (.Shared, .TShared).
 		ignore := append([]string{"*.pgo", "*.Shared", "*.TShared", oldFiles}, temporary...)
 		all = []presetLibrary{
-			{"documents", "Documents", "user documents with their .meta files", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: ignore}},
+			{"documents", "Documents", "user documents with their .meta files", api.LibrarySpec{
+				Mode: fsm.ModeFolder, Ignore: append([]string{"*.pgo", oldFiles}, temporary...), OneWriter: []string{"*.Shared", "*.TShared"},
+			}},
 			{"sources", "SourceDocuments", "source documents and scripts", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: ignore}},
 			{"qvd", "QVD", "data that reloads store for each other", api.LibrarySpec{Mode: fsm.ModeFolder, Ignore: temporary}},
 			{"extensions", "Extensions", "extensions, which only an administrator changes", api.LibrarySpec{
@@ -106,6 +108,9 @@ func libraryAddPreset(c *command.Call, preset, prefix string) error {
 		if c.CLI.IsSet("ignore") {
 			p.spec.Ignore = slices.Concat(ignore, p.spec.Ignore)
 		}
+		if len(p.spec.OneWriter) > 0 && !c.CLI.IsSet("one-writer") && !supportsOneWriter(c, p.spec) {
+			p.spec.Ignore, p.spec.OneWriter = slices.Concat(p.spec.Ignore, p.spec.OneWriter), nil
+		}
 		if l := old[p.name]; l != nil && !p.serves(l) {
 			return command.Failed("usher library add NAME --preset "+preset+" creates libraries whose names begin with NAME-",
 				"library %s already exists, and its mode or ignore patterns do not match the preset; nothing was created", p.name)
@@ -133,6 +138,15 @@ func libraryAddPreset(c *command.Call, preset, prefix string) error {
 	return c.Print(out, func(o *output.Printer) { printPreset(o, all, out.Items) })
 }
 
+// supportsOneWriter reports whether the flags and the cluster's feature level allow a preset's files with one writer.
+func supportsOneWriter(c *command.Call, s api.LibrarySpec) bool {
+	if s.Mode != fsm.ModeFolder || slices.ContainsFunc(s.OneWriter, func(p string) bool { return rules.Ignores(s.Ignore, p) }) {
+		return false
+	}
+	cluster, err := command.Invoke(c, c.API.Cluster)
+	return err != nil || cluster.FeatureLevel >= fsm.KindPutOneWriterLibrary.Level() // The next call reports an unreachable API.
+}
+
 // printPreset prints the preset's libraries, their folders, and how to fill them.
 func printPreset(o *output.Printer, all []presetLibrary, made []api.Library) {
 	var rows [][]string
@@ -148,6 +162,9 @@ func printPreset(o *output.Printer, all []presetLibrary, made []api.Library) {
 	o.Table([]string{"LIBRARY", "FOLDER", "NODES", "MODE", "FOR"}, rows)
 	o.Line("\nin mode %s programs may write to the folders, and each keeps a second copy of every file", fsm.ModeFolder)
 	o.Line("ignored files: %s", strings.Join(all[0].spec.Ignore, ", "))
+	if shared := made[0].OneWriter; len(shared) > 0 {
+		o.Line("files with one writer: %s; this has not been tested with the real product", strings.Join(shared, ", "))
+	}
 	o.Line("\nto copy the files from the old share, run these commands on one node; you can repeat them while the share is in use:")
 	for _, p := range all {
 		o.Line("  usher file put /mnt/share/%s %s --delete", p.share, p.name)

@@ -1,0 +1,57 @@
+package files
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/admin/overview"
+	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// takeoverShown is how long the warning about a lost home lasts unless it is acknowledged.
+const takeoverShown = 7 * 24 * time.Hour
+
+func homesOf(v fsm.View, library uint64) (out []api.Home) {
+	for _, h := range v.HomesIn(library) {
+		one := api.Home{Document: h.Document, Node: rest.RefOf(v, h.Node), Fence: h.Fence, Lost: h.Lost, Since: h.Since.Time()}
+		if h.Next != "" {
+			one.Next = rest.RefOf(v, h.Next)
+		}
+		out = append(out, one)
+	}
+	return out
+}
+
+// homeWarnings returns the warnings about a library's files with one writer.
+func homeWarnings(s overview.State, l *fsm.Library) (out []api.Warning) {
+	row, about := s.View.OneWriter(l.ID()), api.WarningObject{Kind: "library", Name: l.Name}
+	if row == nil {
+		return nil
+	}
+	if !slices.ContainsFunc(append(s.View.Applications(), nil), func(a *fsm.Application) bool {
+		return fsm.SessionScope.In(s.View.For(a)) == "document" || fsm.PlacementStrategy.In(s.View.For(a)) == "loaded-document"
+	}) {
+		out = append(out, overview.NewWarning(api.WarnLibraryScope, about,
+			"library "+l.Name+" has files with one writer, but a browser uses one node for all documents, so writes can be lost",
+			"run usher setting set session.scope document, or set it for the application that uses the library"))
+	}
+	for _, t := range row.Takeovers {
+		if s.Now > t.At.Add(takeoverShown) {
+			continue
+		}
+		w := overview.NewWarning(api.WarnLibraryHomeLost, about,
+			fmt.Sprintf("%s/%s lost its home %s, and continued on %s from the last published version", l.Name, t.Document, t.From, t.To),
+			"when "+t.From+" returns, usher library status "+l.Name+" on that node lists any later changes as set aside")
+		sum := sha256.Sum256([]byte(t.Document)) // The name may be too long for an ID.
+		w.ID, w.Event, w.Since = fmt.Sprintf("%s/%x", w.ID, sum[:4]), true, t.At.Time()
+		if a := s.View.Acknowledged(w.ID, t.At); a != nil {
+			w.Acknowledged = &api.Acknowledgement{By: a.By, At: a.At.Time(), Note: a.Note}
+		}
+		out = append(out, w)
+	}
+	return out
+}

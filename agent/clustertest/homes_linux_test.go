@@ -1,0 +1,322 @@
+package clustertest
+
+import (
+	"net/http"
+	"net/http/cookiejar"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// homeSite is a cluster whose document sales has the database sales.db. The test writes it in place of the engine.
+type homeSite struct {
+	*Cluster
+	users       []*http.Client
+	home, other *Node
+}
+
+// withHome runs a test after six users have opened the document at the same moment, through all doors.
+func withHome(t *testing.T, test func(*homeSite)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &homeSite{Cluster: New(t, 3)}
+		s.other = s.Node(1)
+		s.withLibrary("documents")
+		s.ok(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}}))
+		if s.warning(api.WarnLibraryScope) == nil {
+			t.Error("no warning about session.scope")
+		}
+		s.ok(s.other.API().SetSetting(t.Context(), "session.scope", "document"))
+		s.ok(s.other.putFile(t.Context(), "documents", "sales.db", "first"))
+		s.everywhere("first")
+		s.Settle()
+		for range 6 {
+			s.addUser()
+		}
+		s.visitAll()
+		test(s)
+	})
+}
+
+func (s *homeSite) ok(_ any, err error) {
+	s.T.Helper()
+	if err != nil {
+		s.T.Fatal(err)
+	}
+}
+
+func (s *homeSite) addUser() *http.Client {
+	b := s.Browser()
+	b.Jar, _ = cookiejar.New(nil)
+	b.Timeout, s.users = time.Minute, append(s.users, b)
+	return b
+}
+
+// visit opens a document, and expects the door's error code.
+func (s *homeSite) visit(user *http.Client, door *Node, document, want string) {
+	s.T.Helper()
+	req, _ := http.NewRequestWithContext(s.T.Context(), http.MethodGet, door.Door()+"/doc/"+document, http.NoBody)
+	resp, err := user.Do(req)
+	if err != nil {
+		s.T.Error(err)
+		return
+	}
+	defer resp.Body.Close()
+	if got := resp.Header.Get("X-Usher-Error"); got != want || want == "" && resp.StatusCode != http.StatusOK {
+		s.T.Errorf("%s through %s: %s %q, want %q", document, door.Name, resp.Status, got, want)
+	}
+}
+
+// visitAll sends a request for each user, and checks that all sessions are at the home.
+func (s *homeSite) visitAll() {
+	s.T.Helper()
+	var all sync.WaitGroup
+	for i, user := range s.users {
+		all.Go(func() { s.visit(user, s.Up()[i%len(s.Up())], "sales", "") })
+	}
+	all.Wait()
+	homes := s.homes()
+	if len(homes) != 1 {
+		s.T.Fatalf("homes: %+v", homes)
+	}
+	for _, n := range s.Up() {
+		if n.Name == homes[0].Node.Name {
+			s.home = n
+		} else {
+			s.other = n
+		}
+	}
+	s.Eventually(10*time.Second, "sessions only at the home", func() bool {
+		all := s.sessions()
+		return len(all) >= len(s.users) && !slices.ContainsFunc(all, func(x api.Session) bool { return x.Node.Name != s.home.Name })
+	})
+}
+
+func (s *homeSite) homes() []api.Home {
+	l, err := s.other.API().Library(s.T.Context(), "documents")
+	s.ok(l, err)
+	return l.Homes
+}
+
+func (s *homeSite) sessions() []api.Session {
+	l, err := s.other.API().Sessions(s.T.Context(), api.SessionFilter{Document: "sales"})
+	s.ok(l, err)
+	return l.Items
+}
+
+func (s *homeSite) warning(code string) *api.Warning {
+	l, err := s.other.API().Warnings(s.T.Context())
+	s.ok(l, err)
+	if i := slices.IndexFunc(l.Items, func(w api.Warning) bool { return w.Code == code }); i >= 0 {
+		return &l.Items[i]
+	}
+	return nil
+}
+
+func (s *homeSite) write(n *Node, name, text string) {
+	s.ok(nil, os.WriteFile(filepath.Join(n.documents(), name), []byte(text), 0o600))
+}
+
+func (s *homeSite) open(n *Node) *os.File {
+	f, err := os.OpenFile(filepath.Join(n.documents(), "sales.db"), os.O_RDWR, 0)
+	s.ok(f, err)
+	s.T.Cleanup(func() { f.Close() })
+	return f
+}
+
+func (s *homeSite) everywhere(text string) {
+	s.T.Helper()
+	s.Eventually(time.Minute, text+" on all nodes", func() bool {
+		return !slices.ContainsFunc(s.Up(), func(n *Node) bool { return n.file("documents/sales.db") != text })
+	})
+}
+
+func (s *homeSite) wantAside(n *Node, want string) {
+	s.T.Helper()
+	s.Eventually(time.Minute, want+" set aside", func() bool {
+		names, _ := filepath.Glob(filepath.Join(n.documents(), ".usher/aside/*/sales.db"))
+		if len(names) != 1 {
+			return false
+		}
+		database, _ := os.ReadFile(names[0])
+		log, _ := os.ReadFile(names[0] + "-wal")
+		return string(database)+string(log) == want && n.file("documents/sales.db-wal") == ""
+	})
+}
+
+func (s *homeSite) awaitLost() {
+	s.Eventually(2*time.Minute, "a lost home", func() bool {
+		l, err := s.other.API().Library(s.T.Context(), "documents")
+		return err == nil && l.Homes[0].Lost
+	})
+}
+
+func TestHomePublishes(t *testing.T) {
+	withHome(t, func(s *homeSite) {
+		s.open(s.home)
+		s.write(s.home, "sales.db-journal", "old pages")
+		s.write(s.home, "sales.db", "half")
+		s.write(s.other, "sales.db", "stray")
+		s.wantAside(s.other, "stray")
+		time.Sleep(10 * time.Second)
+		if got := s.other.file("documents/sales.db"); got != "first" {
+			s.T.Errorf("during a transaction, another node has %q", got)
+		}
+		s.write(s.home, "sales.db", "whole")
+		s.write(s.home, "sales.db-journal", "")
+		s.everywhere("whole")
+		if all, err := s.other.API().FileVersions(s.T.Context(), "documents", "sales.db"); err != nil || !all.Items[0].Open {
+			s.T.Errorf("versions: %+v, %v", all, err)
+		}
+		if _, err := s.other.putFile(s.T.Context(), "documents", "sales.db", "upload"); err == nil || !strings.Contains(err.Error(), "in use") {
+			s.T.Errorf("an upload over the open file: %v", err)
+		}
+		if _, err := s.other.API().MoveSession(s.T.Context(), s.sessions()[0].ID, api.SessionMove{}); err == nil {
+			s.T.Error("one session has left the home")
+		}
+		if s.visit(s.users[0], s.other, "people", ""); len(s.homes()) != 1 {
+			s.T.Error("a document outside the library has a home")
+		}
+		s.write(s.other, "new.db", "without a session")
+		s.Eventually(time.Minute, "the new file", func() bool { return s.home.file("documents/new.db") != "" })
+	})
+}
+
+func TestHomeDrain(t *testing.T) {
+	for _, how := range []string{"leave", "deadline", "move"} {
+		t.Run(how, func(t *testing.T) {
+			withHome(t, func(s *homeSite) {
+				ctx, old, f, drain := s.T.Context(), s.home, s.open(s.home), api.StateChange{Then: "standby"}
+				if how == "deadline" {
+					drain.Deadline = api.Duration(10 * time.Second)
+				}
+				s.ok(old.API().Drain(ctx, old.Name, drain))
+				s.Settle()
+				s.addUser()
+				s.visitAll()
+				before := s.sessions()
+				for i, x := range before {
+					if how == "leave" {
+						s.ok(nil, old.API().CloseSession(ctx, x.ID))
+					} else if how == "move" && i < 3 { // The command is interrupted.
+						s.ok(old.API().MoveSession(ctx, x.ID, api.SessionMove{}))
+					}
+				}
+				time.Sleep(15 * time.Second)
+				if n, err := old.API().Node(ctx, old.Name); err != nil || n.Homes != 1 || n.State != "draining" {
+					s.T.Fatalf("while the file is open: %+v, %v", n, err)
+				}
+				s.write(old, "sales.db", "last words")
+				if f.Close(); how == "leave" {
+					s.Eventually(time.Minute, "no home", func() bool { return len(s.homes()) == 0 })
+				}
+				s.visitAll()
+				if got := s.home.file("documents/sales.db"); s.home == old || got != "last words" || s.warning(api.WarnLibraryHomeLost) != nil {
+					s.T.Errorf("the home went from %s to %s with %q", old.Name, s.home.Name, got)
+				}
+				for _, x := range s.sessions() {
+					if how == "move" && !slices.ContainsFunc(before, func(y api.Session) bool { return x.ID == y.ID }) {
+						s.T.Error("a session was replaced")
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestHomeDrainIsCanceled(t *testing.T) {
+	withHome(t, func(s *homeSite) {
+		ctx, old := s.T.Context(), s.home
+		s.open(old)
+		s.ok(old.API().Drain(ctx, old.Name, api.StateChange{}))
+		s.ok(old.API().MoveSession(ctx, s.sessions()[0].ID, api.SessionMove{}))
+		s.visit(s.addUser(), s.other, "sales", "home_unavailable")
+		s.ok(old.API().Activate(ctx, old.Name, api.StateChange{}))
+		if s.visitAll(); s.home != old {
+			s.T.Error("the home has left its open file")
+		}
+	})
+}
+
+// TestHomeCrash leaves a log that must not meet a later version, and a replica that is behind and must not become the home.
+func TestHomeCrash(t *testing.T) {
+	withHome(t, func(s *homeSite) {
+		old, behind, f := s.home, s.other, s.open(s.other)
+		s.write(old, "sales.db", "second")
+		time.Sleep(15 * time.Second)
+		s.write(old, "sales.db-wal", " and frames")
+		old.Crash()
+		s.visit(s.addUser(), s.other, "sales", "home_unavailable")
+		s.awaitLost()
+		if s.visitAll(); s.home == behind {
+			s.T.Fatal("an outdated replica is the home")
+		}
+		f.Close()
+		w := s.warning(api.WarnLibraryHomeLost)
+		if w == nil || !strings.Contains(w.Text, "lost its home "+old.Name) {
+			s.T.Fatalf("warning: %+v", w)
+		}
+		s.ok(s.other.API().AcknowledgeWarning(s.T.Context(), api.AcknowledgeWarning{ID: w.ID}))
+		if w = s.warning(w.Code); w != nil && w.Acknowledged == nil {
+			s.T.Error("the warning is not acknowledged")
+		}
+		s.write(s.home, "sales.db", "third")
+		s.everywhere("third")
+		old.Start()
+		old.WaitReady()
+		s.everywhere("third")
+		s.wantAside(old, "second and frames")
+	})
+}
+
+func TestHomePartition(t *testing.T) {
+	withHome(t, func(s *homeSite) {
+		old := s.home
+		s.Net.Isolate(old.Host)
+		s.write(old, "sales.db", "cut off")
+		s.awaitLost()
+		s.visit(s.addUser(), s.other, "sales", "")
+		s.Net.HealAll()
+		s.wantAside(old, "cut off")
+		s.everywhere("first")
+		s.Settle()
+		if s.visitAll(); s.home == old {
+			s.T.Error("the former home serves again")
+		}
+	})
+}
+
+// TestHomeWithoutQuorum also restarts the home, which then cannot know whether it still is one.
+func TestHomeWithoutQuorum(t *testing.T) {
+	withHome(t, func(s *homeSite) {
+		old := s.home
+		for _, n := range s.Up() {
+			if n != old {
+				n.Crash()
+			}
+		}
+		time.Sleep(time.Minute)
+		s.visit(s.addUser(), old, "sales", "")
+		s.write(old, "sales.db", "alone")
+		old.Crash()
+		old.Start()
+		time.Sleep(10 * time.Second)
+		s.visit(s.users[0], old, "sales", "home_unavailable")
+		s.visit(s.users[0], old, "people", "")
+		s.other.Start()
+		s.other.WaitReady()
+		s.everywhere("alone")
+		s.Settle()
+		if s.visitAll(); s.home != old || s.warning(api.WarnLibraryHomeLost) != nil {
+			s.T.Error("the restart has moved the home")
+		}
+	})
+}

@@ -1,0 +1,97 @@
+package door
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/door/balancer"
+	"github.com/ushercluster/usher/agent/door/page"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Homes ties documents to the nodes that may write their files. Package home describes the methods.
+type Homes interface {
+	Enabled() bool
+	Route(document string) *placement.Home
+	Enter(ctx context.Context, document string, open bool) (leave func(), err error)
+	HandOver(ctx context.Context, document string, to peer.ID) error
+}
+
+const (
+	homeWait  = 20 * time.Second // how long a request waits for a home that is being claimed or moved
+	homeRetry = 200 * time.Millisecond
+)
+
+func (d *Door) hasHomes() bool { return d.cfg.Homes != nil && d.cfg.Homes.Enabled() }
+
+// homeOf returns where a document's sessions belong, or nil if they can be anywhere.
+func (d *Door) homeOf(document string) *placement.Home {
+	if document == "" || !d.hasHomes() {
+		return nil
+	}
+	return d.cfg.Homes.Route(document)
+}
+
+// enterHome refuses a request unless this node may serve its document. Otherwise the caller must call leave after the request.
+func (d *Door) enterHome(ctx context.Context, c *session.Claim) (leave func(), f *session.Failure) {
+	if !d.hasHomes() {
+		return func() {}, nil
+	}
+	if f := d.owner.Redirect(*c); f != nil {
+		return nil, f
+	}
+	s, open := d.owner.Lookup(c.Session)
+	switch leave, err := d.cfg.Homes.Enter(ctx, cmp.Or(c.Document, s.First), open); {
+	case errors.Is(err, placement.ErrNoHomeHere):
+		return nil, session.Refuse(session.RefusedNoHome)
+	case err != nil:
+		return nil, session.Refuse(session.RefusedNotHome)
+	case leave != nil:
+		c.AtHome = !d.life.shuttingDown.Load()
+		return leave, nil
+	}
+	return func() {}, nil
+}
+
+// awaitHome repeats an attempt that failed with f while this door and the owner disagree about the document's home. Either may have
+// the older state.
+func (x *exchange) awaitHome(ctx context.Context, b balancer.Binding, f *session.Failure) *session.Failure {
+	var began time.Time
+	for f != nil && f.Refusal == session.RefusedNotHome && x.replayable(f) && x.d.homeOf(x.document).Allows(b.Engine.Node()) {
+		if began = cmp.Or(began, time.Now()); time.Since(began) >= homeWait {
+			return &session.Failure{Final: page.HomeUnavailable}
+		}
+		select {
+		case <-time.After(homeRetry):
+		case <-ctx.Done():
+			return &session.Failure{ClientGone: true, Err: context.Cause(ctx)}
+		}
+		f = x.try(ctx, b, nil)
+	}
+	return f
+}
+
+// Documents returns the documents that have sessions or unfinished requests on this node.
+func (d *Door) Documents() []string { return d.owner.Documents() }
+
+// Displace ends the local sessions of a document. If move is true, it tries to move them first.
+func (d *Door) Displace(ctx context.Context, document string, move bool) {
+	for _, s := range d.Sessions(func(s session.Info) bool { return slices.Contains(s.Documents, document) }) {
+		if s.Moved != nil && d.wall().Sub(s.Moved.At) < takeTimeout { // This node may not know yet that it is the next home.
+			continue
+		}
+		if move {
+			if to, err := d.ChooseMove(ctx, s.ID, nil); err == nil {
+				_, _ = d.MoveSession(ctx, s.ID, to) // On failure the session is still here.
+			}
+		}
+		if _, moving := d.moving.Load(s.ID); !moving && d.owner.Has(s.ID) {
+			d.CloseSession(s.ID)
+		}
+	}
+}

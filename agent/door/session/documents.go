@@ -1,0 +1,35 @@
+package session
+
+import (
+	"maps"
+	"slices"
+)
+
+// Documents returns the documents of all local sessions, including closed ones that still have requests in progress.
+func (o *Owner) Documents() []string {
+	all := map[string]bool{}
+	add := func(r *Session) {
+		for _, d := range r.documents {
+			all[d] = true
+		}
+	}
+	o.table.each(add)
+	o.closing.mu.Lock()
+	defer o.closing.mu.Unlock()
+	for r := range o.closing.by {
+		s := o.table.shard(r.ID)
+		if s.mu.Lock(); r.inFlight > 0 {
+			add(r)
+		}
+		s.mu.Unlock()
+	}
+	return slices.Collect(maps.Keys(all))
+}
+
+// Redirect returns the failure for a request whose session an operator has moved away, or nil.
+func (o *Owner) Redirect(c Claim) *Failure {
+	if to := o.table.successor(location{c.Session, o.Engines()[c.Engine]}, c.arrival()); to != "" {
+		return movedOn(to)
+	}
+	return nil
+}

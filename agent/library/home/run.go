@@ -1,0 +1,169 @@
+package home
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/cadence"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	keepFor        = time.Minute      // how long an unused home stays, so that its users find it again after a restart
+	keepForLeaving = 2 * time.Second  // the same on a node that cannot take sessions
+	followWithin   = 5 * time.Second  // after the first session has moved, the home moves the remaining ones itself
+	lostAfter      = 30 * time.Second // long enough for an agent to restart, because a takeover loses data
+)
+
+// Sessions are the sessions on this node's engines.
+type Sessions interface {
+	// Documents returns the documents that have sessions or unfinished requests.
+	Documents() []string
+	// Displace ends a document's sessions. If move is true, it tries to move them first.
+	Displace(ctx context.Context, document string, move bool)
+	Loads() []peer.EngineLoad
+}
+
+// every calls step once a second while any library has files with one writer, until ctx ends.
+func (h *Homes) every(ctx context.Context, step func(fsm.View)) error {
+	for ctx.Err() == nil {
+		if v := h.node.View(); v.Cached() || !h.Enabled() {
+			select {
+			case <-v.Newer():
+			case <-ctx.Done():
+			}
+			continue
+		}
+		step(h.node.View())
+		select {
+		case <-cadence.Next(time.Second):
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// Run claims the homes of documents that are in use here, releases the others, and ends sessions that belong elsewhere, until ctx ends.
+func (h *Homes) Run(ctx context.Context, sessions Sessions) error {
+	return h.every(ctx, func(v fsm.View) {
+		listed := time.Now()
+		for _, name := range sessions.Documents() {
+			h.keep(ctx, sessions, name)
+		}
+		for _, l := range v.OneWriters() {
+			for _, name := range h.files.Written(l.Library) {
+				_ = h.claim(ctx, document{l.Library, name}) // On failure, the library warns of the unpublished file.
+			}
+		}
+		idle := keepFor
+		if !h.isActive(v) || slices.ContainsFunc(sessions.Loads(), func(e peer.EngineLoad) bool {
+			return e.Health != peer.Healthy || v.EngineWish(peer.MakeEngineID(h.node.Self, e.Name)).State != peer.StateActive
+		}) {
+			idle = keepForLeaving
+		}
+		for _, row := range v.HomesOn(h.node.Self) {
+			h.review(ctx, document{row.Library, row.Document}, listed.Add(-idle))
+		}
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		maps.DeleteFunc(h.holds, func(k key, o *hold) bool {
+			return !o.changing && o.requests == 0 && !h.node.View().Home(k.library, k.name).IsAt(h.node.Self)
+		})
+	})
+}
+
+// keep handles a document that has local sessions.
+func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
+	v := h.node.View()
+	d, ok := locate(v, name)
+	switch row := v.Home(d.library, d.name); {
+	case !ok:
+	case row == nil: // The sessions are older than the library's patterns.
+		_ = h.claim(ctx, d) // It is retried in a second.
+	case row.Node == h.node.Self:
+		h.mu.Lock()
+		o := h.holdOf(d)
+		if o.ready { // Sessions that wait for the files must not keep the home from a node that has them.
+			o.used = time.Now()
+		}
+		if o.moving = cmp.Or(o.moving, time.Now()); row.Next == "" {
+			o.moving = time.Time{}
+		}
+		late := row.Next != "" && time.Since(o.moving) >= followWithin
+		h.mu.Unlock()
+		if late {
+			sessions.Displace(ctx, name, true)
+		}
+	case row.Next != h.node.Self && !row.Lost:
+		sessions.Displace(ctx, name, false)
+	}
+}
+
+// review confirms one of this node's homes, and releases it if it has not been used since the given time and nothing would be lost.
+func (h *Homes) review(ctx context.Context, d document, since time.Time) {
+	v := h.node.View()
+	row := v.Home(d.library, d.name)
+	if row == nil || row.Node != h.node.Self {
+		return
+	}
+	h.mu.Lock()
+	o := h.holdOf(d)
+	if row.Next != "" && h.isActive(v) { // The drain was canceled, and a new claim cancels the handover.
+		o.claimed = 0
+	}
+	h.mu.Unlock()
+	if h.claim(ctx, d) != nil {
+		return
+	}
+	h.mu.Lock()
+	if o.changing || o.requests > 0 || o.claimed != row.Fence || o.used.After(since) || !o.ready && time.Since(o.used) < keepFor {
+		h.mu.Unlock()
+		return
+	}
+	o.changing = true
+	h.mu.Unlock()
+	is, err := h.files.Inspect(d.library, d.name)
+	// A file is also not current just after this node has published it, and may have changed again.
+	done := err == nil && is.Settled && (is.Current || !o.ready)
+	if done {
+		if _, err := h.propose(ctx, &fsm.ReleaseHome{HomeRequest: h.request(d, row)}); err == nil {
+			h.node.Log.Info().Str("document", d.name).Msg("this node is no longer the home of a document")
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if o.changing = false; done { // Even a release that timed out may still take effect, unless a new claim precedes it.
+		o.claimed = 0
+	}
+}
+
+// Lead fences the homes of nodes that are down or have no replica, until ctx ends. Only the leader does so, and it measures the time
+// itself, because to a node that was cut off all others seem to have been down for long.
+func (h *Homes) Lead(ctx context.Context, down func(peer.ID) bool) error {
+	var since map[fsm.LoseHomes]time.Time
+	return h.every(ctx, func(v fsm.View) {
+		still := map[fsm.LoseHomes]time.Time{}
+		for _, row := range v.Homes() {
+			for _, n := range []peer.ID{row.Node, row.Next} {
+				if n != "" && !row.Lost && (n != h.node.Self && down(n) || v.Carrier(row.Library, n) == nil) {
+					c := fsm.LoseHomes{Node: n, Library: row.Library}
+					still[c] = cmp.Or(since[c], time.Now())
+				}
+			}
+		}
+		since = still
+		for c, first := range since {
+			if time.Since(first) < lostAfter {
+				continue
+			}
+			if _, err := h.propose(ctx, &c); err == nil {
+				delete(since, c)
+				h.node.Log.Warn().Str("node", string(c.Node)).Msg("a home node is lost; other nodes may take over its documents")
+			}
+		}
+	})
+}

@@ -1,0 +1,202 @@
+package library
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/agent/library/folder"
+	"github.com/ushercluster/usher/fsm"
+)
+
+// This file handles the files with one writer in a replica's folder. Package home decides which node may write them.
+
+const (
+	writePause  = 2 * time.Second // without writes, after which an open file is published
+	publishRate = 1 << 20         // bytes per second; every version is a whole copy, so large files are published less often
+)
+
+// hasOneWriter reports whether a path is a file with one writer, or a side file of one.
+func (r *replica) hasOneWriter(path string) bool {
+	return r.libs.cfg.Node.View().DocumentOf(r.id, folder.DatabaseOf(path)) != ""
+}
+
+// noteWritten records which files with one writer a scan has found changed, and adds those to changes that have only a journal so far.
+// They are not published, but they get a warning like other changes.
+func (w *watcher) noteWritten(v fsm.View, changes []folder.Change) []folder.Change {
+	var written []string
+	if v.OneWriter(w.r.id) != nil {
+		for _, c := range changes {
+			path := folder.DatabaseOf(c.Path)
+			if v.DocumentOf(w.r.id, path) == "" || checkName(path) != nil || slices.Contains(written, path) {
+				continue
+			}
+			if path != c.Path { // A database sorts before its side files, so it is unchanged.
+				if !w.f.HasJournal(path) || w.f.IsGone(path) {
+					continue
+				}
+				changes = append(changes, folder.Change{Path: path})
+			}
+			written = append(written, path)
+		}
+	}
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	w.r.changes.written = written
+	return changes
+}
+
+// markWritten says for each changed file with one writer why it cannot be published now.
+func (w *watcher) markWritten(v fsm.View) {
+	for path, s := range w.seen {
+		document := v.DocumentOf(w.r.id, path)
+		switch s.oneWriter, s.withheld = document != "", ""; {
+		case !s.oneWriter:
+		case s.NeedsHash() && !w.f.IsModified(path): // Any node may record that only the metadata has changed.
+		case !v.Home(w.r.id, document).IsAt(w.r.libs.cfg.Node.Self):
+			s.withheld = "this node is not the home of " + document
+		case !s.Gone && w.f.HasJournal(path):
+			s.withheld = "its journal has changes; a program must close the database"
+		}
+	}
+}
+
+// paused is lasted for a file with one writer.
+func (s *pendingChange) paused(now time.Time, who folder.Writers) bool {
+	s.open = who == folder.SomeWriters
+	interval := min(max(time.Duration(s.Stat.Size/publishRate)*time.Second, writePause), maxUnstable)
+	return now.Sub(s.first) >= interval && (who == folder.NoWriters || now.Sub(s.since) >= writePause)
+}
+
+// take copies a changed file. It fails with content.ErrChanged if a file with one writer is in the middle of a transaction.
+func (w *watcher) take(s *pendingChange) (folder.File, error) {
+	var copied content.ID
+	file, err := w.f.Take(w.ctx, s.Path, func(id content.ID) { copied = id; w.r.protect(id) })
+	if s.oneWriter && (err != nil || !w.f.IsCommitted(file)) {
+		w.r.release(copied)
+		return file, cmp.Or(err, content.ErrChanged)
+	}
+	return file, err
+}
+
+// commit returns the Commit for changes that the watcher has found.
+func (w *watcher) commit(all []proposal) Commit {
+	var open []string
+	for _, p := range all {
+		if p.oneWriter && p.open {
+			open = append(open, p.Path)
+		}
+	}
+	return func(ctx context.Context, is fsm.Publication) (fsm.Result, error) {
+		n := w.r.libs.cfg.Node
+		found := fsm.PublishFound{Node: n.Self, Library: w.r.id, Publication: is}
+		if len(open) > 0 {
+			return n.Propose(ctx, &fsm.PublishOpen{Found: found, Open: open})
+		}
+		return n.Propose(ctx, &found)
+	}
+}
+
+func (r *replica) writtenFiles() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.changes.written
+}
+
+// revertForeign undoes local changes to closed files whose home is another node. It drops them from the index, so that follow sets them
+// aside and installs the published versions.
+func (r *replica) revertForeign(f *folder.Folder) error {
+	r.reverting.Lock()
+	defer r.reverting.Unlock()
+	v := r.libs.cfg.Node.View()
+	for _, path := range r.writtenFiles() {
+		h := v.Home(r.id, v.DocumentOf(r.id, path))
+		if h == nil || h.Node == r.libs.cfg.Node.Self || !r.isCurrent(f, v, path) || f.Writers(path) == folder.SomeWriters || !f.IsModified(path) {
+			continue
+		}
+		var err error
+		if _, published := v.File(r.id, path).Present(); published {
+			err = r.reinstall(f, []string{path})
+		} else {
+			err = f.SetAsideDatabase(path)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isCurrent reports whether a local file is, or was written on top of, its version in v.
+func (r *replica) isCurrent(f *folder.Folder, v fsm.View, path string) bool {
+	base, err := f.Installed(path)
+	return err == nil && !outdated(base, v.File(r.id, path))
+}
+
+// Written returns the documents that have no home, although their files with one writer have been changed on this node.
+func (l *Libraries) Written(library uint64) (documents []string) {
+	r, err := l.replicaOf(library)
+	if err != nil {
+		return nil
+	}
+	v, f := l.cfg.Node.View(), r.folder.Load()
+	for _, path := range r.writtenFiles() {
+		if document := v.DocumentOf(library, path); document != "" && f != nil && v.Home(library, document) == nil && f.IsModified(path) {
+			documents = append(documents, document)
+		}
+	}
+	return documents
+}
+
+// Condition describes this node's copies of a document's files with one writer.
+type Condition struct {
+	Current bool // all are based on their latest versions
+	Settled bool // those that are have no writer and no unpublished changes
+}
+
+// Inspect examines a document's files on the disk. It fails until the replica has caught up with the cluster after a start.
+func (l *Libraries) Inspect(library uint64, document string) (Condition, error) {
+	r, err := l.replicaOf(library)
+	if err != nil {
+		return Condition{}, err
+	}
+	f, folded := r.synced.Load(), fsm.FoldPath(document)
+	if f == nil || f != r.folder.Load() || !r.shared.Load() {
+		return Condition{}, ErrNotHere
+	}
+	paths, err := f.List(func(dir string) bool {
+		dir = fsm.FoldPath(dir) + "/"
+		return strings.HasPrefix(folded, dir) || strings.HasPrefix(dir, folded+"/")
+	})
+	if err != nil {
+		return Condition{}, err
+	}
+	r.reverting.Lock()
+	defer r.reverting.Unlock()
+	v, out := l.cfg.Node.View(), Condition{true, true}
+	for row := range v.FilesBelow(library, document, "") {
+		paths = append(paths, row.Path)
+	}
+	for _, path := range slices.Compact(slices.Sorted(slices.Values(paths))) {
+		switch {
+		case !strings.HasPrefix(fsm.FoldPath(path), folded), fsm.FoldPath(v.DocumentOf(library, path)) != folded, f.IsSideFile(path):
+		case !r.isCurrent(f, v, path):
+			out.Current = false
+		case f.Writers(path) == folder.SomeWriters, f.IsModified(path):
+			out.Settled = false
+		}
+	}
+	return out, nil
+}
+
+// MayHold guesses from the disk whether a library has files of a document. It serves a starting node, whose state lists no files yet.
+func (l *Libraries) MayHold(library, document string) bool {
+	top, _, _ := strings.Cut(fsm.FoldPath(document), "/")
+	all, _ := os.ReadDir(cmp.Or(l.cfg.Folders[library], filepath.Join(l.cfg.Dir, library))) //nolint:errcheck // then it has none
+	return top != "" && slices.ContainsFunc(all, func(e os.DirEntry) bool { return strings.HasPrefix(fsm.FoldPath(e.Name())+".", top+".") })
+}

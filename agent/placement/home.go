@@ -1,0 +1,28 @@
+package placement
+
+import (
+	"errors"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Home restricts the sessions of a document whose files have one writer.
+type Home struct {
+	Document   string  // the same for all names that share the home
+	Node       peer.ID // "" if the next session decides
+	HasReplica func(peer.ID) bool
+}
+
+// Allows reports whether a session may go to a node. A nil Home allows all.
+func (h *Home) Allows(node peer.ID) bool {
+	return h == nil || h.Node == node || h.Node == "" && h.HasReplica(node)
+}
+
+// NotHome is the reason why a Home excludes an engine.
+const NotHome Reason = "not-home"
+
+// Reasons why a node does not serve a document.
+var (
+	ErrNotHome    = errors.New("this node is not the document's home, or not yet")
+	ErrNoHomeHere = errors.New("this node cannot become the document's home")
+)

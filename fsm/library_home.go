@@ -1,0 +1,169 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	levelHomes = 10
+
+	maxHomes     = 10_000
+	maxTakeovers = 20 // per library
+)
+
+// Home is the node that serves a document's sessions and publishes its files with one writer. The row exists only while the document
+// is in use:
+//
+//	none --claim--> held --release--> none
+//	                held --hand over--> moving --release--> held by Next
+//	                held --LoseHomes--> lost --claim--> held, with a Takeover if the node is another
+type Home struct {
+	Meta
+	Library  uint64
+	Document string
+	Node     peer.ID
+	Fence    uint64  // the revision from which Node may publish
+	Next     peer.ID // the node to which the sessions are moving, or ""
+	Lost     bool    // Node has been down for so long that any node may claim the home
+	Since    Stamp
+}
+
+// IsAt reports whether a node holds the home, which may be nil.
+func (h *Home) IsAt(node peer.ID) bool { return h != nil && !h.Lost && h.Node == node }
+
+// Takeover records that a document continued from its published files, without what its lost home had written since.
+type Takeover struct {
+	Document string
+	From, To string // node names
+	At       Stamp
+}
+
+// Home returns a document's home, or nil. It ignores case.
+func (v View) Home(library uint64, document string) *Home {
+	return get[*Home](v.txn, tableHomes, fileKey(library, document))
+}
+
+// Homes returns the homes in all libraries.
+func (v View) Homes() []*Home { return all[*Home](v.txn, tableHomes) }
+
+// HomesIn returns the homes in a library, sorted by document.
+func (v View) HomesIn(library uint64) []*Home {
+	return collect(scan[*Home](v.txn, tableHomes, indexID+"_prefix", bigEndian(library)))
+}
+
+// HomesOn returns a node's homes, including lost ones.
+func (v View) HomesOn(node peer.ID) []*Home {
+	return slices.DeleteFunc(v.Homes(), func(h *Home) bool { return h.Node != node })
+}
+
+// HomeRequest is the part that all of a node's commands about a home share.
+type HomeRequest struct {
+	Node     peer.ID
+	Library  uint64
+	Document string
+	Fence    uint64 // as the node knows it, or 0 if it knows no home; this makes a delayed command harmless
+}
+
+// Sender implements NodeCommand.
+func (c *HomeRequest) Sender() string { return string(c.Node) }
+
+func (c *HomeRequest) auditSummary() (string, string) { return string(c.Node), clip(c.Document, 256) }
+
+func (c *HomeRequest) outdated() *Error {
+	return refuse(CodeConflict, "the home of %s has changed", printable(clip(c.Document, 128)))
+}
+
+// ClaimHome makes a node the home of a document that has none or has lost it. The current home can also claim it, to get a new fence
+// and cancel a handover.
+type ClaimHome struct{ HomeRequest }
+
+func (*ClaimHome) kind() Kind { return KindClaimHome }
+
+func (c *ClaimHome) apply(t *tx) *Error {
+	if err := checkPath(c.Document); err != nil {
+		return err
+	}
+	v := viewOf(t.txn)
+	old, library := v.Home(c.Library, c.Document), v.OneWriter(c.Library)
+	row := &Home{Meta: t.fresh(), Library: c.Library, Document: c.Document, Node: c.Node, Fence: t.rev, Since: t.now}
+	switch {
+	case library == nil || v.Carrier(c.Library, c.Node) == nil || old == nil && count(t.txn, tableHomes) >= maxHomes:
+		return refuse(CodeState, "a home needs a replica of a library with one-writer patterns, and there can be at most %d", maxHomes)
+	case old == nil && c.Fence == 0:
+	case old == nil || old.Fence != c.Fence || old.Node != c.Node && !old.Lost:
+		return c.outdated()
+	case old.Node == c.Node:
+		row.Since = old.Since
+	default:
+		next := *library
+		all := slices.DeleteFunc(slices.Clone(next.Takeovers), func(o Takeover) bool { return o.Document == old.Document })
+		all = append(all, Takeover{old.Document, t.nodeName(old.Node), t.nodeName(c.Node), t.now})
+		next.Takeovers = all[max(0, len(all)-maxTakeovers):]
+		t.put(tableOneWriter, &next)
+	}
+	t.put(tableHomes, row)
+	return nil
+}
+
+// HandOverHome names the node that gets a home when it is released, so that sessions that move one by one arrive at the same node.
+type HandOverHome struct {
+	HomeRequest
+	To peer.ID
+}
+
+func (*HandOverHome) kind() Kind { return KindHandOverHome }
+
+func (c *HandOverHome) apply(t *tx) *Error {
+	v := viewOf(t.txn)
+	old := v.Home(c.Library, c.Document)
+	if !old.IsAt(c.Node) || old.Fence != c.Fence || old.Next != "" && old.Next != c.To || v.Carrier(c.Library, c.To) == nil {
+		return c.outdated()
+	}
+	row := *old
+	row.Modified, row.Next = t.rev, c.To
+	t.put(tableHomes, &row)
+	return nil
+}
+
+// ReleaseHome gives up a home whose files are closed and published.
+type ReleaseHome struct{ HomeRequest }
+
+func (*ReleaseHome) kind() Kind { return KindReleaseHome }
+
+func (c *ReleaseHome) apply(t *tx) *Error {
+	switch old := viewOf(t.txn).Home(c.Library, c.Document); {
+	case !old.IsAt(c.Node) || old.Fence != c.Fence:
+		return c.outdated()
+	case old.Next == "":
+		t.del(tableHomes, old)
+	default:
+		t.put(tableHomes, &Home{Meta: t.fresh(), Library: old.Library, Document: old.Document, Node: old.Next, Fence: t.rev, Since: t.now})
+	}
+	return nil
+}
+
+// LoseHomes fences a node's homes in a library, and cancels the handovers to that node.
+type LoseHomes struct {
+	Node    peer.ID
+	Library uint64
+}
+
+func (*LoseHomes) kind() Kind                       { return KindLoseHomes }
+func (c *LoseHomes) auditSummary() (string, string) { return string(c.Node), "" }
+
+func (c *LoseHomes) apply(t *tx) *Error {
+	homes := slices.DeleteFunc(viewOf(t.txn).HomesIn(c.Library), func(h *Home) bool { return !h.IsAt(c.Node) && h.Next != c.Node })
+	if len(homes) == 0 || c.Node == "" {
+		return refuse(CodeState, "the node is not a home")
+	}
+	for _, old := range homes {
+		row := *old
+		if row.Modified, row.Next = t.rev, ""; old.Node == c.Node {
+			row.Lost, row.Fence = true, t.rev
+		}
+		t.put(tableHomes, &row)
+	}
+	return nil
+}

@@ -38,7 +38,8 @@ type request struct {
 	accept string // the preferred media type of the response; "" is JSON
 	limit  int    // size limit of the response body; 0 means maxBody
 
-	progress io.Writer // receives progress texts; nil does not request them
+	header   http.Header // further headers
+	progress io.Writer   // receives progress texts; nil does not request them
 }
 
 // response holds the body up to the request's limit; truncated reports that there was more.
@@ -48,6 +49,8 @@ type response struct {
 	body      []byte
 	truncated bool
 }
+
+var errReadResponse = errors.New("read response")
 
 // roundTrip sends one request on a new connection. It avoids net/http's Transport, whose goroutines outlive a canceled request and
 // whose header limit cannot be shared with the body. ctx must have a deadline. When ctx ends, the connection is closed, which
@@ -70,7 +73,7 @@ func (e *Engine) roundTrip(ctx context.Context, c request) (response, error) {
 	}
 	resp, err := readResponse(conn, c)
 	if err != nil {
-		return response{}, fmt.Errorf("read response: %w", contextCause(ctx, err))
+		return response{}, fmt.Errorf("%w: %w", errReadResponse, contextCause(ctx, err))
 	}
 	return resp, nil
 }
@@ -102,6 +105,7 @@ func (e *Engine) requestHead(c request) ([]byte, error) {
 	if c.body != nil {
 		b.WriteString("Content-Type: " + cmp.Or(c.kind, "application/json") + "\r\nContent-Length: " + strconv.Itoa(len(c.body)) + "\r\n")
 	}
+	_ = c.header.Write(&b) // a buffer does not fail
 	b.WriteString("\r\n")
 	return b.Bytes(), nil
 }

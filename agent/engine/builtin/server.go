@@ -9,6 +9,7 @@
 //	GET  /healthz, /counters            for agents and for tests
 //	GET  /.well-known/usher/load        the engine API of docs/engine.md
 //	POST /.well-known/usher/reload, changed
+//	GET  /.well-known/usher/sessions, PUT sessions/{id}
 //
 // A document is an immutable [Table]. A reload builds a new one and swaps one pointer, so
 // a query sees either all old data or all new data, and a file that cannot be read changes
@@ -143,7 +144,7 @@ func assemble(o Options, root *os.Root) (*Server, error) {
 		loader: &loader{
 			dir: o.Dir, root: root, limit: o.MaxDocumentBytes, now: o.Now, life: life, log: log, docs: map[string]*document{},
 		},
-		sessions: &sessions{idle: o.SessionIdle, now: o.Now, rand: o.Rand, byID: map[string]*session{}, swept: o.Now()},
+		sessions: &sessions{idle: o.SessionIdle, now: o.Now, rand: o.Rand, start: rand.Text(), byID: map[string]*session{}, swept: o.Now()},
 	}
 	s.loader.replaced = s.sessions.dropMissing
 	s.mux = s.routes()
@@ -233,6 +234,8 @@ func (s *Server) routes() *http.ServeMux {
 	mux.HandleFunc("GET "+engine.DefaultPrefix+"load", s.requireSecret(s.serveLoadReport))
 	mux.HandleFunc("POST "+engine.DefaultPrefix+"reload", s.requireSecret(s.serveReload))
 	mux.HandleFunc("POST "+engine.DefaultPrefix+"changed", s.requireSecret(s.serveChanged))
+	mux.HandleFunc("GET "+engine.DefaultPrefix+"sessions", s.requireSecret(s.serveSessionStates))
+	mux.HandleFunc("PUT "+engine.DefaultPrefix+"sessions/{id}", s.requireSecret(s.serveRestore))
 	return mux
 }
 

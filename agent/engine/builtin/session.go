@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -20,16 +21,19 @@ const (
 	maxSessionTables = 64    // documents in which one session has selections
 )
 
-// session is the state of one browser. It lives only in this process's memory: a user who is
-// routed to another engine loses it, which the front door's sticky sessions prevent.
+// session is the state of one browser. It lives in this process's memory: a user who is
+// routed to another engine loses it, unless the agent has saved it.
 type session struct {
-	id string
+	id      string
+	changes *atomic.Uint64 // see sessions
 
 	mu         sync.Mutex
 	seen       time.Time
 	open       int // open WebSockets, which keep the session from being idle
 	requests   int64
 	selections map[string]Selections // by document
+	doorID     string                // the value of X-Usher-Session
+	changed    uint64                // the number of its last change
 }
 
 // short is the part of the ID that may be shown; the full ID is a secret.
@@ -94,7 +98,7 @@ func (s *session) updateSelections(key string, change Selections) error {
 	if s.selections == nil {
 		s.selections = map[string]Selections{}
 	}
-	s.selections[key] = next
+	s.selections[key], s.changed = next, s.changes.Add(1)
 	return nil
 }
 
@@ -104,6 +108,9 @@ func (s *session) dropMissing(key string, has func(column, value string) bool) {
 	defer s.mu.Unlock()
 	for column, values := range s.selections[key] {
 		left := slices.DeleteFunc(slices.Clone(values), func(v string) bool { return !has(column, v) })
+		if len(left) < len(values) {
+			s.changed = s.changes.Add(1)
+		}
 		if s.selections[key][column] = left; len(left) == 0 {
 			delete(s.selections[key], column)
 		}
@@ -116,6 +123,9 @@ type sessions struct {
 	idle time.Duration
 	now  func() time.Time
 	rand io.Reader
+
+	start   string        // random; begins the cursors of this process
+	changes atomic.Uint64 // numbers the changes of all sessions
 
 	mu      sync.Mutex
 	byID    map[string]*session
@@ -141,25 +151,31 @@ func (t *sessions) find(r *http.Request) *session {
 // getOrCreate returns the session of r, or creates one and sets its cookie.
 func (t *sessions) getOrCreate(w http.ResponseWriter, r *http.Request) (*session, error) {
 	if s := t.find(r); s != nil {
+		s.bind(r.Header.Get("X-Usher-Session"))
 		return s, nil
 	}
 	var b [sessionBytes]byte
 	if _, err := io.ReadFull(t.rand, b[:]); err != nil {
 		return nil, fmt.Errorf("generate session ID: %w", err)
 	}
-	s := &session{id: hex.EncodeToString(b[:]), seen: t.now()}
-	t.mu.Lock()
-	if len(t.byID) >= maxSessions {
-		t.evict()
-	}
-	t.byID[s.id] = s
-	t.created++
-	t.mu.Unlock()
+	s := &session{id: hex.EncodeToString(b[:]), seen: t.now(), changes: &t.changes}
+	t.add(s)
+	s.bind(r.Header.Get("X-Usher-Session"))
 	http.SetCookie(w, &http.Cookie{
 		Name: cookieName, Value: s.id, Path: "/", HttpOnly: true, SameSite: http.SameSiteLaxMode,
 		Secure: r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https",
 	})
 	return s, nil
+}
+
+func (t *sessions) add(s *session) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.byID) >= maxSessions {
+		t.evict()
+	}
+	t.byID[s.id] = s
+	t.created++
 }
 
 func (t *sessions) expired(s *session, now time.Time) bool {

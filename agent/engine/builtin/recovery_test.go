@@ -1,0 +1,43 @@
+package builtin
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+func TestSessionCalls(t *testing.T) {
+	s, _ := newServer(t, nil, nil)
+	list := func(since string, want int, more bool) engine.SessionsPage {
+		t.Helper()
+		page := decode[engine.SessionsPage](t, get(s, engine.DefaultPrefix+"sessions?since="+since).Body)
+		if len(page.Sessions) != want || page.More != more {
+			t.Fatalf("since %q: %d sessions, more is %v", since, len(page.Sessions), page.More)
+		}
+		return page
+	}
+	restore := func(state string) int {
+		body := strings.NewReader(`{"state":` + state + `}`)
+		return do(s, httptest.NewRequest(http.MethodPut, engine.DefaultPrefix+"sessions/ab", body), "Content-Type", "application/json").Code
+	}
+	get(s, "/") // not through a door
+	for i := range statesPerPage + 5 {
+		get(s, "/", "X-Usher-Session", fmt.Sprintf("%016x", i))
+	}
+	end := list(list("", statesPerPage, true).Cursor, 5, false).Cursor
+	list("of-another-process-999", statesPerPage, true)
+	for _, state := range []string{`5`, `null`, `{"cookie":"short"}`, `{`} {
+		if code := restore(state); code != http.StatusUnprocessableEntity {
+			t.Errorf("%s: status %d", state, code)
+		}
+	}
+	list(end, 0, false)
+	state := `{"cookie":"` + strings.Repeat("a", 32) + `","selections":{"sales":{"region":["North"]}}}`
+	if code, got := restore(state), list(end, 1, false).Sessions[0]; code != http.StatusNoContent || got.ID != "ab" || string(got.State) != state {
+		t.Errorf("status %d, then %s", code, got)
+	}
+}

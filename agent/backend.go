@@ -152,7 +152,7 @@ func (b *backend) Sessions(f rpc.SessionFilter) []api.Session {
 		out = append(out, api.Session{
 			ID: s.ID.String(), Engine: s.Engine, Node: api.Ref{ID: b.Node.Self, Name: b.Name()}, User: s.User, Client: s.Client,
 			Documents: names.Keys(s.Documents), Created: s.Created, LastSeen: s.LastSeen,
-			Requests: s.Requests, InFlight: s.InFlight, WebSockets: s.WebSockets, Moved: moveOf(s.Moved),
+			Requests: s.Requests, InFlight: s.InFlight, WebSockets: s.WebSockets, Moved: moveOf(s.Moved), State: b.door.SessionState(s),
 		})
 	}
 	return out

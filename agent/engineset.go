@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/ushercluster/usher/agent/door/recovery"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -121,3 +123,13 @@ func (h *engineHandle) HostHeader() string                         { return h.Lo
 func (h *engineHandle) Isolates() bool { return h.Load().Status().Listing.Hash != 0 }
 
 var _ session.Isolating = (*engineHandle)(nil)
+
+var _ recovery.Engine = (*engineHandle)(nil)
+
+func (h *engineHandle) SessionStates(ctx context.Context, since string, each func(id string, state []byte)) (string, error) {
+	return h.Load().SessionStates(ctx, since, each)
+}
+
+func (h *engineHandle) RestoreSession(ctx context.Context, id string, state []byte, header http.Header) (bool, error) {
+	return h.Load().RestoreSession(ctx, id, state, header)
+}

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/base/cadence"
 	"github.com/ushercluster/usher/agent/base/certs"
+	"github.com/ushercluster/usher/agent/base/logs"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
@@ -136,7 +139,7 @@ type drainer struct {
 // run enforces the deadline of a drain and reports when a drain is complete, until ctx ends.
 func (d *drainer) run(ctx context.Context) error {
 	for {
-		d.enforceDeadline()
+		d.enforceDeadline(ctx)
 		d.reportDrained(ctx)
 		select {
 		case <-cadence.Next(drainEvery):
@@ -173,12 +176,40 @@ func (d *drainer) reportDrained(ctx context.Context) {
 	d.Log.Info().Str("state", string(drain.Then)).Msg("the last session has ended; the drain is complete")
 }
 
-// enforceDeadline closes this node's sessions once the drain's deadline has passed. Their users' next requests open sessions on other
-// nodes.
-func (d *drainer) enforceDeadline() {
+// parallelMoves limits how many sessions move at a time after a drain's deadline.
+const parallelMoves = 16
+
+func (d *drainer) overdue() bool {
 	n := d.View().Node(d.Self)
-	if n == nil || n.State != peer.StateDraining || n.StateUntil == 0 || d.Now().Before(n.StateUntil.Time()) {
+	return n != nil && n.State == peer.StateDraining && n.StateUntil != 0 && !d.Now().Before(n.StateUntil.Time())
+}
+
+func (d *drainer) move(ctx context.Context, id session.ID) {
+	to, err := d.door.ChooseMove(ctx, id, nil)
+	if err == nil {
+		_, err = d.door.MoveSession(ctx, id, to)
+	}
+	if err != nil {
+		d.Log.Info().Str(logs.Session, id.Short()).Err(err).Msg("cannot move a session at the drain's deadline")
+	}
+}
+
+// enforceDeadline closes this node's sessions once the drain's deadline has passed. Their users' next requests open sessions on other
+// nodes. Sessions that can take their state along are moved instead.
+func (d *drainer) enforceDeadline(ctx context.Context) {
+	if !d.overdue() {
 		return
+	}
+	for some := range slices.Chunk(d.door.Sessions(nil), parallelMoves) {
+		var moves sync.WaitGroup
+		for _, s := range some {
+			if state := d.door.SessionState(s); state != nil && state.Save != api.StateUnsupported {
+				moves.Go(func() { d.move(ctx, s.ID) })
+			}
+		}
+		if moves.Wait(); ctx.Err() != nil || !d.overdue() {
+			return
+		}
 	}
 	ended := 0
 	for _, s := range d.door.Sessions(nil) {

@@ -200,6 +200,7 @@ const (
 	SessionMaxLife               DurationKey = "session.max_life"
 	SessionMaxLifeByDocument     ListKey     = "session.max_life_by_document"
 	SessionSameSite              TextKey     = "session.same_site"
+	SessionSaveEvery             DurationKey = "session.save_every"
 	SessionScope                 TextKey     = "session.scope"
 	SignInAccess                 TextKey     = "sign_in.access"
 	SignInConsoles               ListKey     = "sign_in.consoles"

@@ -337,6 +337,9 @@ var laterSpecs = map[uint32][]Spec{
 		{"log.archive_keep", TypeDuration, "720h", 5 * minute, 8784 * hr, nil, "How long archived logs are kept."},
 		{"log.archive_size", TypeInt, "1073741824", 1 << 20, 1 << 40, nil,
 			"Maximum bytes of archived logs, of which every node has a replica. The oldest files are deleted first."},
+		{"session.save_every", TypeDuration, "0s", 0, hr, nil,
+			"How often session states are copied to another node's memory, if the engine supports that, so that a moved session keeps " +
+				"its state. It is rounded up to whole seconds. 0s disables session recovery."},
 		{"snapshot.libraries", TypeList, "*", 0, 2 * kib, nil,
 			"Patterns of the libraries that nodes with a snapshot_dir back up with each automatic snapshot. Empty backs up none."},
 		{"engine.closed", TypeList, "", 0, 2 * kib, nil,
@@ -367,7 +370,9 @@ var applicationSettings = map[uint32][]string{
 		"site.colour", "site.logo", "site.notice", "site.title",
 		"user.forward_groups_header", "user.forward_groups_separator", "user.forward_headers", "user.forward_timeout", "user.forward_url", "user.forward_user_header",
 	},
-	10: {"edge.serves", "engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path"},
+	10: {
+		"edge.serves", "engine.cores", "engine.documents_metric", "engine.driver", "engine.load_metric", "engine.metrics_path", "session.save_every",
+	},
 }
 
 // applicationSettingLevel returns the first feature level at which applications can override a setting, or false if they cannot.

@@ -150,6 +150,8 @@ type Session struct {
 	WebSockets int           `json:"websockets"`
 	// Moved describes the session's last move. It is nil if the session has not moved since its agent started.
 	Moved *Move `json:"moved,omitempty"`
+	// State is nil unless session.save_every is set.
+	State *SessionState `json:"state,omitempty"`
 
 	Application string `json:"application"` // the application of its engine
 

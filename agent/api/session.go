@@ -24,7 +24,32 @@ type MovedSession struct {
 	Requests   int           `json:"requests"`   // number of requests in progress, which get ten seconds to finish
 }
 
-// MoveSession moves a session to another engine. The user's in-memory state in the old engine is lost.
+// MoveSession moves a session to another engine. The user's in-memory state in the old engine is lost unless it is saved.
 func (c *Client) MoveSession(ctx context.Context, id string, m SessionMove, opts ...Option) (MovedSession, error) {
 	return exchange[MovedSession](ctx, c, http.MethodPost, "/v1/sessions/"+segment(id)+"/move", m, opts)
 }
+
+// SessionState reports whether a session's state is saved and was restored. The API never returns the state itself.
+type SessionState struct {
+	Save    string `json:"save"`              // saved, none, too_large, unsupported or failed
+	Bytes   int    `json:"bytes,omitempty"`   // the size of the saved state
+	Keeper  string `json:"keeper,omitempty"`  // name of the node that keeps a copy; empty if there is none
+	Restore string `json:"restore,omitempty"` // after a move: pending, restored, not_found, too_large, refused, failed or denied
+}
+
+// Values of SessionState.Save and SessionState.Restore.
+const (
+	StateSaved       = "saved"
+	StateNone        = "none"        // the engine has reported no state
+	StateUnsupported = "unsupported" // the engine does not hand over states
+	StateTooLarge    = "too_large"   // the state exceeds 32 KiB
+	StateFailed      = "failed"      // the call to the engine failed
+	StatePending     = "pending"     // the state is restored before the user's next request
+	StateRestored    = "restored"
+	StateNotFound    = "not_found" // no state was saved, or its keeper was lost too
+	StateRefused     = "refused"   // the new engine did not accept the state
+	StateDenied      = "denied"    // the state belongs to another user or application, or its user has signed out
+)
+
+// Saved reports whether the session has a state that moves with it. s may be nil.
+func (s *SessionState) Saved() bool { return s != nil && s.Save == StateSaved }

@@ -48,6 +48,7 @@ var elsewhere = map[string]func(*testing.T){
 	"log.archive":         TestLogsOutliveTheirNode,
 	"log.archive_keep":    TestArchivedLogsExpire,
 	"log.archive_size":    TestArchivedLogsExpire,
+	"session.save_every":  TestKillLosesNoOldSelection,
 	"snapshot.libraries":  TestScheduledBackups,
 	"portal.libraries":    TestPortal,
 	"sign_in.access":      TestUsersSignIn,

@@ -91,7 +91,7 @@ func newMetrics(reg prometheus.Registerer, d *Door) (*metrics, error) {
 		m.requests, m.refused, m.placements, m.ruledOut, m.failures, m.moves, m.relays, m.silent, m.fastPath, m.inFlight,
 		m.websockets, m.idleWarnings, m.queries, m.seconds, engineCounts{d}, circuitStates{d}, connections,
 	}
-	for _, c := range all {
+	for _, c := range append(all, d.recovery.Collectors()...) {
 		if err := reg.Register(c); err != nil {
 			return nil, fmt.Errorf("register metrics of the door: %w", err)
 		}

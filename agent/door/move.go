@@ -68,7 +68,7 @@ func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.Engin
 
 // MoveSession moves a local session to another engine, which opens it before anything is closed here. The session's WebSockets and
 // event streams are ended so that the browser reconnects, and other requests get closeTimeout to finish. Both the old and the new
-// cookie then lead to the new engine.
+// cookie then lead to the new engine. If the session has a state, its connections are closed first, so that the state is final.
 func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID) (Interrupted, error) {
 	attempt := session.MoveAttempt(d.attempts.Add(1))
 	if _, another := d.moving.LoadOrStore(id, attempt); another {
@@ -87,6 +87,12 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 			return Interrupted{}, notMoved("%s", err)
 		}
 	}
+	before, _ := d.owner.Lookup(id)
+	release, err := d.recovery.Depart(ctx, r, to.Node())
+	defer release()
+	if err != nil {
+		return Interrupted{}, notMoved("%s", err)
+	}
 	c.Engine, c.Attempt = to.Name(), attempt
 	if f := d.takeAt(ctx, to.Node(), c); f != nil {
 		if f.Sent || f.ClientGone { // the other agent may have opened the session, even if the operator stopped waiting
@@ -100,7 +106,7 @@ func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID)
 		return Interrupted{}, &NotMovedError{Text: "the session ended during the move", Gone: true}
 	}
 	d.recordMove(balancer.Binding{Session: id, Engine: r.Engine.ID}, balancer.Binding{Engine: to}, session.MovedOnRequest)
-	return Interrupted{open, requests}, nil
+	return Interrupted{max(open, before.WebSockets), requests}, nil
 }
 
 // takeAt asks a node to open a session that is moving to one of its engines.
@@ -205,7 +211,7 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 	})
 }
 
-// NotMovedError explains why a session was not moved. None of its connections were closed.
+// NotMovedError explains why a session was not moved. The session continues on its engine.
 type NotMovedError struct {
 	Text string
 	Gone bool // there is no such session here

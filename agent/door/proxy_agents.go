@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/recovery"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -53,6 +54,10 @@ func (d *Door) serveAgent(req *request, fastFailure *session.Failure) http.Handl
 			})
 		case r.URL.Path == endPath:
 			serveControl(p, d.serveEnd)
+		case r.URL.Path == recovery.KeepPath:
+			serveControl(p, d.recovery.ServeKeep)
+		case r.URL.Path == recovery.FindPath:
+			serveControl(p, d.recovery.ServeFind)
 		case r.URL.Path == signin.AttemptPath:
 			serveControl(p, d.signIn.ServeAttempt)
 		case r.URL.Path == peers.ReachPath:
@@ -89,6 +94,7 @@ func (d *Door) serveSession(p *reply) *session.Failure {
 		return &session.Failure{Final: page.BadRequest, Err: err}
 	}
 	p.req.noteSessionNeed(&c)
+	c.CookieNode = peer.ID(p.r.Header.Get(fieldCookieOf))
 	if p.req.target != toEngine {
 		return &session.Failure{Final: page.NotFound}
 	}

@@ -42,6 +42,11 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 	if b.Open == session.OpenMove {
 		c.Moves = uint16(min(b.Moves, math.MaxUint16))
 	}
+	if b.Left.From != "" && x.set.Session.SaveEvery > 0 { // Left names only the last of several engines that failed
+		if t, ok := x.cookies.current(); ok {
+			c.CookieNode = t.Engine.Node()
+		}
+	}
 	x.req.noteSessionNeed(&c)
 	x.noteSiblings(&c)
 	stay := !c.Transient() || len(x.req.cookies) > 0 && !x.req.fromEmbeddingPage()
@@ -186,6 +191,9 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 	}
 	defer leave()
 	l, f := d.owner.BeginRequest(ctx, c)
+	if f == nil {
+		f = d.restoreState(ctx, l, c, p.req.set, q.Header)
+	}
 	if f != nil {
 		return f
 	}

@@ -170,6 +170,9 @@ func TestPrefix(t *testing.T) {
 				if a := b.get(s.nodes[0], "/wiki?x"); strip && (a.status != http.StatusPermanentRedirect || a.header.Get("Location") != "/wiki/?x") || !strip && a.header.Get("X-Got") != "/wiki?x|" {
 					t.Errorf("without its slash: %d %v", a.status, a.header)
 				}
+				if a := b.get(s.nodes[0], "/wiki/x/%2ewell-known/usher/sessions"); a.status != http.StatusNotFound {
+					s.t.Errorf("a user's request for the states of all sessions got status %d", a.status)
+				}
 				if a := b.get(s.nodes[0], "/wiki/.well-known/usher/load"); strip && a.status != http.StatusNotFound {
 					t.Errorf("what is between agents and engines: %d", a.status)
 				}

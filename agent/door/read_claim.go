@@ -31,6 +31,7 @@ func writeClaim(h http.Header, c session.Claim) {
 	set(fieldDoor, c.Door)
 	set(fieldMovedFrom, c.MovedFrom)
 	set(fieldLeft, c.Left.String())
+	set(fieldCookieOf, string(c.CookieNode))
 	if c.Moves > 0 {
 		set(fieldMoves, strconv.Itoa(int(c.Moves)))
 	}

@@ -29,6 +29,7 @@ const (
 	fieldUser     = "X-Usher-User"      // user name, query-escaped; absent for anonymous users
 	fieldPass     = "X-Usher-Pass"      // the user's sign-in: a session.SignIn in hex
 	fieldLeft     = "X-Usher-Left"      // the engine that the session left, and why
+	fieldCookieOf = "X-Usher-Cookie-Of" // see session.Claim.CookieNode
 	fieldMoves    = "X-Usher-Moves"     // with "move": the number of moves, including this one
 	fieldAttempt  = "X-Usher-Attempt"   // with takePath: a session.MoveAttempt
 	fieldMovedTo  = "X-Usher-Moved-To"  // with moved: the engine that has the session
@@ -180,7 +181,8 @@ func (r *request) readField(i int, by *proxyFields) fieldAction {
 		}
 		return dropField
 	}
-	if len(r.set.Application.Request) > 0 && changes(r.set.Application.Request, name) || r.set.Grants != nil && renamesPath(name) {
+	if len(r.set.Application.Request) > 0 && changes(r.set.Application.Request, name) ||
+		(r.set.Grants != nil || r.set.Session.SaveEvery > 0) && renamesPath(name) {
 		return dropField
 	}
 	return passField

@@ -119,6 +119,9 @@ func isPrivate(raw []byte, private []string) bool {
 	if readsOneWay(raw) && (len(private) == 0 || bytes.IndexByte(raw, '%') < 0 && !beginsWith(raw, private)) {
 		return false
 	}
+	if namesSessionCalls(raw) {
+		return true
+	}
 	p, err := url.PathUnescape(string(raw))
 	for range 2 { // some engines decode twice
 		if err != nil {
@@ -131,6 +134,35 @@ func isPrivate(raw []byte, private []string) bool {
 		p, err = url.PathUnescape(p)
 	}
 	return false
+}
+
+// namesSessionCalls reports whether any part of a path may lead to the engine calls that read and write the states of all users. An
+// engine may strip a base path of its own, tolerate malformed escapes, or route a path without resolving its dot segments.
+func namesSessionCalls(p []byte) bool {
+	const calls = peers.PathPrefix + "/sessions"
+	for range 4 { // each proxy behind the door may decode once
+		if text := string(p); strings.Contains(foldPath(text), calls) || strings.Contains(foldPath(strings.ReplaceAll(text, "..", ".")), calls) {
+			return true
+		}
+		if bytes.IndexByte(p, '%') < 0 {
+			break
+		}
+		p = unescapeLeniently(p)
+	}
+	return false
+}
+
+// unescapeLeniently decodes the valid escapes in p and keeps all others.
+func unescapeLeniently(p []byte) []byte {
+	out := make([]byte, 0, len(p))
+	for i := 0; i < len(p); i++ {
+		c := p[i]
+		if c == '%' && wellEscaped(p[i:min(i+3, len(p))]) {
+			c, i = unhexPair(p[i+1:]), i+2
+		}
+		out = append(out, c)
+	}
+	return out
 }
 
 func beginsWith(p []byte, prefixes []string) bool {

@@ -365,6 +365,16 @@ func TestPrivatePaths(t *testing.T) {
 		"/100%25":                       false,
 		"/secr%E2%84%AAet":              false,
 		"/%E2%84%AAept/x":               true, // KELVIN SIGN, whose lower case is k
+
+		// An engine may strip any base path from the calls that hand over states.
+		"/apps/sales/.well-known/usher/sessions":    true,
+		"/a/.Well-Known/x/../usher;v/sessions/1":    true,
+		"/a%2F%25252Ewell-known/usher/%2573essions": true,
+		"/%25zz/%252ewell-known/usher/sessions/%25": true,
+		"/.well-known/usher/sessions/1/../../../..": true,
+		"/a/.well-known/usher/sessions%3Fsince=":    true,
+		`/a\.well-known\usher\sessions`:             true,
+		"/a/.well-known/sessions%252":               false,
 	} {
 		if got := isPrivate([]byte(p), private); got != want {
 			t.Errorf("isPrivate(%q) = %v", p, got)

@@ -98,6 +98,7 @@ type SessionSettings struct {
 	Scope       Scope
 	IdleTimeout time.Duration
 	MaxLife     time.Duration
+	SaveEvery   time.Duration // how often the states of sessions are saved; 0 for never
 	// IdleByDocument and LifeByDocument override IdleTimeout and MaxLife for some documents. The first match applies.
 	IdleByDocument []session.DocumentLimit
 	LifeByDocument []session.DocumentLimit
@@ -161,6 +162,7 @@ func (s *Settings) limitsOf(engine string) session.Limits {
 		IdleTimeout: s.Session.IdleTimeout, MaxLife: s.Session.MaxLife,
 		IdleByDocument: s.Session.IdleByDocument, LifeByDocument: s.Session.LifeByDocument,
 		MaxSessions: s.Place.MaxSessionsPerEngine, FailAfter: s.Place.FailAfter, SignIn: s.SignIn != nil,
+		SaveEvery: s.Session.SaveEvery, Application: s.Application.Name,
 	}
 }
 

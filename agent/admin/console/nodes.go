@@ -156,8 +156,8 @@ func drainDialog(v *request) (*dialog, error) {
 		Fields: []field{
 			{Name: "reason", Label: v.T("Reason"), Hint: v.T("Windows updates")},
 			{Name: "deadline", Label: v.T("Move remaining sessions to other nodes"), Kind: "select",
-				Help: v.T("Users lose unsaved work when their session is moved."), Options: []option{
-					{"", v.T("never")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
+				Help: v.T("Users lose unsaved work when their session is moved, unless its state is saved."), Options: []option{
+					{"", v.T("never")}, {"1s", v.T("immediately")}, {"1h", v.T("after 1 hour")}, {"4h", v.T("after 4 hours")},
 				}},
 			{Name: "standby", Label: v.T("Put the node on standby after draining"), Kind: "check"},
 		},

@@ -104,6 +104,17 @@ func (p *sessionsPage) Why() string {
 	return p.T("The session started on this node at %s.", p.When(p.Open.Created))
 }
 
+// StateText describes a value of api.SessionState.
+func (p *sessionsPage) StateText(code string) string {
+	return cmp.Or(map[string]string{
+		api.StateSaved: p.T("saved"), api.StateNone: p.T("none reported by the engine"),
+		api.StateUnsupported: p.T("not supported by the engine"), api.StateTooLarge: p.T("larger than 32 KiB"),
+		api.StateFailed: p.T("the call to the engine failed"), api.StatePending: p.T("waiting for the next request"),
+		api.StateRestored: p.T("restored"), api.StateNotFound: p.T("no saved state found"),
+		api.StateRefused: p.T("refused by the engine"), api.StateDenied: p.T("not valid for this user"),
+	}[code], code)
+}
+
 // SessionButtons returns the buttons for a session's row in a list.
 func (v *request) SessionButtons(s api.Session) []button {
 	return v.buttons(button{Name: v.T("End"), Href: at("sessions", s.ID, "end"), Needs: "operator", Class: "quiet"})
@@ -129,11 +140,15 @@ func moveSessionDialog(v *request) (*dialog, error) {
 		name := v.EngineName(e)
 		to = append(to, option{name, name})
 	}
+	effect := v.T("The user's selections and unsaved work will be lost, because only the current engine has them. " +
+		"The next request goes to the new engine.")
+	if s.State.Saved() {
+		effect = v.T("The session's saved state moves with it.")
+	}
 	return &dialog{
 		Title: v.T("Move the session of %s off %s?", cmp.Or(s.User, s.Client, s.ID), s.Node.Name),
 		Text: []string{
-			v.T("The user's selections and unsaved work will be lost, because only the current engine has them. " +
-				"The next request goes to the new engine."),
+			effect,
 			v.T("Moving the session interrupts %s and %s.", v.Count(s.WebSockets, "1 open WebSocket", "%s open WebSockets"),
 				v.Count(s.InFlight, "1 request", "%s requests")),
 		},
@@ -141,7 +156,7 @@ func moveSessionDialog(v *request) (*dialog, error) {
 			{Name: "to", Label: v.T("Move to"), Kind: "select", Options: to},
 			{Name: "from", Kind: "hidden", Value: string(s.Engine)},
 		},
-		Command: command("usher", "session", "move", s.ID), Do: v.T("Move session"), Danger: true, Back: sessionAddress(s.ID),
+		Command: command("usher", "session", "move", s.ID), Do: v.T("Move session"), Danger: !s.State.Saved(), Back: sessionAddress(s.ID),
 	}, nil
 }
 

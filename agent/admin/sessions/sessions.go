@@ -60,7 +60,7 @@ func (h *handlers) sessionRoutes() []rest.Route {
 		rest.ShowRoute("/v1/sessions/{id}", fsm.RoleViewer, "Show a session", h.showSession, rest.WithScope, rest.WithFallback),
 		rest.ActionRoute(http.MethodDelete, "/v1/sessions/{id}", fsm.RoleOperator, "End a session", h.closeSession, rest.WithScope),
 		rest.WriteRoute(http.MethodPost, "/v1/sessions/{id}/move", fsm.KindMoveSession,
-			"Move a session to another engine; the user's state in the old engine is lost", h.moveSession, rest.WithScope,
+			"Move a session to another engine, with its state if that is saved", h.moveSession, rest.WithScope,
 			rest.WithOptionalBody),
 		rest.FindRoute("/v1/documents", fsm.RoleViewer, "List the documents that engines offer or tasks reload",
 			h.listDocuments, rest.WithScope, rest.WithFallback, rest.WithFind("key", "engines")),

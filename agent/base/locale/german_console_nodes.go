@@ -267,7 +267,7 @@ func germanConsoleNodes() map[string]string {
 		"This would delete %s and free up to %s on each node.":                                                                                         "Das würde %s löschen und bis zu %s pro Knoten freigeben.",
 		"Too few voters are reachable, and the latest changes may exist only on the unreachable ones. Bring them back online.":                         "Zu wenige Voter sind erreichbar, und die neuesten Änderungen liegen möglicherweise nur auf den übrigen. Bringen Sie diese wieder online.",
 		"Used by tasks and rules. Separate tags with commas.":                                                                                          "Für Aufgaben und Regeln, durch Kommas getrennt.",
-		"Users lose unsaved work when their session is moved.":                                                                                         "Beim Verschieben einer Sitzung gehen ungespeicherte Änderungen verloren.",
+		"Users lose unsaved work when their session is moved, unless its state is saved.":                                                              "Beim Verschieben einer Sitzung gehen ungespeicherte Änderungen verloren, sofern ihr Zustand nicht gesichert ist.",
 		"When the session started at %s, %d engines were available, and placement.strategy ranked this one first.":                                     "Beim Start der Sitzung (%s) waren %d Engines verfügbar; placement.strategy hat diese gewählt.",
 	}
 }

@@ -298,5 +298,20 @@ func germanConsoleUsers() map[string]string {
 		"You cannot authorize a terminal while signed in with a token":                                                                                                                        "Mit einer Token-Anmeldung können Sie kein Terminal autorisieren",
 		"Your input could not be kept. Sign in, then fill in the form again.":                                                                                                                 "Ihre Eingaben konnten nicht aufbewahrt werden. Melden Sie sich an und füllen Sie das Formular erneut aus.",
 		"Your sign-in has expired, so nothing was saved.":                                                                                                                                     "Ihre Anmeldung ist abgelaufen, daher wurde nichts gespeichert.",
+
+		"Session state":                            "Sitzungszustand",
+		"State after the move":                     "Zustand nach dem Verschieben",
+		"The session's saved state moves with it.": "Der gesicherte Zustand wird mit der Sitzung verschoben.",
+		"immediately":                              "sofort",
+		"larger than 32 KiB":                       "größer als 32 KiB",
+		"no saved state found":                     "kein gesicherter Zustand gefunden",
+		"none reported by the engine":              "von der Engine nicht gemeldet",
+		"not supported by the engine":              "von der Engine nicht unterstützt",
+		"not valid for this user":                  "für diesen Benutzer nicht gültig",
+		"refused by the engine":                    "von der Engine abgelehnt",
+		"restored":                                 "wiederhergestellt",
+		"saved":                                    "gesichert",
+		"the call to the engine failed":            "Aufruf der Engine fehlgeschlagen",
+		"waiting for the next request":             "wartet auf die nächste Anfrage",
 	}
 }

@@ -106,7 +106,8 @@ type Claim struct {
 	Need      Need        // derived from the request; not transmitted
 	PlainGET  bool        // the request is a plain GET; not transmitted
 
-	AtHome bool // set by the owner if it is the document's home, which accepts sessions even while it drains
+	CookieNode peer.ID // with recovery: the node that the cookie names, if the session has left it
+	AtHome     bool    // set by the owner if it is the document's home, which accepts sessions even while it drains
 }
 
 // Transient reports whether the session ends with the response. A session derived from a client key never does, because other requests

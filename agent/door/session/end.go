@@ -15,6 +15,8 @@ type Limits struct {
 	MaxSessions                    int             // per engine; 0 for no limit
 	FailAfter                      time.Duration   // how long the sessions of a dead engine are kept
 	SignIn                         bool            // users sign in at the door, so session IDs are bound to them
+	SaveEvery                      time.Duration   // how often states are saved; 0 for never
+	Application                    string          // its name
 }
 
 // DocumentLimit overrides a session timeout for some documents.

@@ -53,6 +53,7 @@ type LocalEngine struct {
 	inFlight atomic.Int64  // requests that have not ended, without WebSockets
 	answered atomic.Uint64 // requests served since the agent started
 	Circuit  circuit.Circuit
+	limits   func(engine string) Limits
 
 	mu        sync.Mutex
 	sessions  int                      // rows in the table

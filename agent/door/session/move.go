@@ -76,6 +76,9 @@ func (t *table) arrived(r *Session, c Claim, now int64) {
 	if c.byOperator() && (!s.attempts.isCurrent(&c) || r.moves >= c.Moves && r.left() != c.Left) { // the claim is outdated
 		return
 	}
+	if c.Moves > r.moves || c.byOperator() { // the session may be left from an earlier stay
+		r.expectState()
+	}
 	r.moves = max(r.moves, c.Moves)
 	if r.left() != c.Left || c.byOperator() {
 		r.origin = &origin{c.Left, now, c.byOperator()}

@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -80,6 +81,7 @@ type Owner struct {
 
 	cfg     Config
 	closing closingSessions
+	holds   sync.Map // maps each held *Session to a channel that is closed when the hold ends
 }
 
 // NewOwner returns an owner without sessions. The caller must close the engines' pools when it is done.
@@ -102,7 +104,7 @@ func (o *Owner) SetEngines(all []Engine) (removed []*LocalEngine) {
 		local := before[e.Name()]
 		if local == nil || local.Engine != e {
 			local = &LocalEngine{
-				Engine: e, ID: peer.MakeEngineID(o.cfg.Self, e.Name()), Pool: o.cfg.NewPool(e),
+				Engine: e, ID: peer.MakeEngineID(o.cfg.Self, e.Name()), Pool: o.cfg.NewPool(e), limits: o.cfg.Limits,
 				reserved: map[ID]int64{}, documents: map[string]*openDocument{},
 			}
 		}
@@ -198,6 +200,10 @@ func (o *Owner) BeginRequest(ctx context.Context, c Claim) (*Lease, *Failure) {
 	if foreign {
 		return nil, Refuse(RefusedOtherUser)
 	}
+	if released, held := o.holds.Load(r); held {
+		o.table.Leave(r, now, false)
+		return o.beginAfter(ctx, released.(chan struct{}), c)
+	}
 	opened := r == nil
 	if opened {
 		if to := o.table.successor(location{c.Session, e}, c.arrival()); to != "" {
@@ -290,7 +296,12 @@ func (o *Owner) open(ctx context.Context, e *LocalEngine, c Claim) (*Session, *F
 		user: strings.Clone(c.User),
 	}
 	fresh.choice = o.choose(e.ID, c.Open, c.Document)
-	fresh.onTrial = c.Open == OpenNew && c.PlainGET && c.User == ""
+	switch {
+	case c.Open == OpenNew && c.PlainGET && c.User == "":
+		fresh.flags = flagOnTrial
+	case c.Open == OpenMove, c.Open == "":
+		fresh.expectState()
+	}
 	fresh.noteSignIn(c.SignIn)
 	if fresh.moves = c.Moves; c.Left.From != "" {
 		fresh.origin = &origin{c.Left, now, c.byOperator()}

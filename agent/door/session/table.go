@@ -36,7 +36,7 @@ type Session struct {
 	inFlight  int32
 	choice    choice // why the session is on this engine
 	closing   bool   // its lifetime is over; it is removed when its last request ends
-	onTrial   bool   // it may belong to a monitor or a link preview; see abandoned
+	flags     flags
 	moves     uint16 // the move count when it arrived
 	requests  uint64 // requests that the engine has served
 	addr      netip.Addr
@@ -103,6 +103,9 @@ func (t *table) join(r *Session, user string, by SignIn, now int64) (in *Session
 		return nil, false, true
 	case user != "" && r.user == "":
 		r.user = strings.Clone(user)
+		if r.origin != nil { // the anonymous request that moved the session did not get its state
+			r.expectState()
+		}
 	case user != "" && r.user != user:
 		return nil, false, true
 	}
@@ -120,7 +123,7 @@ func (t *table) EnterKnown(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r = s.rows[id]
-	if r == nil || r.Engine != e || r.closing || r.unconfirmed() {
+	if r == nil || r.Engine != e || r.closing || r.flags&(flagAwaitsState|flagHeld) != 0 || r.unconfirmed() {
 		return nil, false
 	}
 	if known := len(user) > 0 && by.SignIn != nil && by.SignIn == r.signIn; !known { // the same pointer was checked when it was stored
@@ -222,6 +225,7 @@ func (t *table) Leave(r *Session, now int64, answered bool) {
 
 // ended records that a session has ended permanently.
 func (t *table) ended(s *shard, r *Session) {
+	r.flags |= flagEnded
 	s.remember(r.ID, 0)
 	if t.over != nil {
 		t.over(r.ID, r.Engine.ID, false)
@@ -266,7 +270,7 @@ func (t *table) discard(s *shard, r *Session) {
 // abandoned reports whether an anonymous client has fetched one page and has not come back with its cookie. No list of user
 // agents knows all such clients. If the cookie does come later, it still leads to the same engine.
 func (r *Session) abandoned(now int64) bool {
-	return r.onTrial && r.requests <= 1 && r.inFlight == 0 && now-r.seen > int64(cookieWait)
+	return r.flags&flagOnTrial != 0 && r.requests <= 1 && r.inFlight == 0 && now-r.seen > int64(cookieWait)
 }
 
 // Drop removes the sessions of a dead engine and returns their WebSockets. The sessions may be reopened.
@@ -351,6 +355,9 @@ func (t *table) sweep(now int64, limitsOf func(engine string) Limits) (over []So
 			if cached == nil {
 				cached = limitsOf(r.Engine.Name()).cached()
 				byEngine[r.Engine] = cached
+			}
+			if cached.set.SaveEvery == 0 {
+				r.flags &^= flagAwaitsState
 			}
 			l := cached.of(r.documents)
 			switch {

@@ -1,0 +1,255 @@
+package clustertest
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/http/cookiejar"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/api"
+)
+
+// analyst is a user of the built-in engine who keeps a WebSocket open and reconnects it, as the page does.
+type analyst struct {
+	t      *testing.T
+	name   string
+	client *http.Client
+	doors  []*Node // tried in turn
+	ws     *websocket.Conn
+	made   []time.Time // when each selection was acknowledged
+}
+
+func newAnalyst(c *Cluster, name string, doors ...*Node) *analyst {
+	jar, _ := cookiejar.New(nil) // never fails
+	a := &analyst{t: c.T, name: name, client: c.Browser(), doors: doors}
+	a.client.Jar = oneName{jar}
+	c.T.Cleanup(a.hangUp)
+	return a
+}
+
+func (a *analyst) hangUp() {
+	if a.ws != nil {
+		_ = a.ws.CloseNow()
+		a.ws = nil
+	}
+}
+
+// try selects a value, or nothing if it is "", and returns the engine's selection.
+func (a *analyst) try(value string) (selected string, err error) {
+	if a.ws == nil {
+		a.doors = slices.Concat(a.doors[1:], a.doors[:1])
+		a.ws, _, err = websocket.Dial(a.t.Context(), a.doors[0].Door()+"/doc/sales/ws", &websocket.DialOptions{
+			HTTPClient: a.client, Host: "bi.example.test", HTTPHeader: http.Header{"X-Forwarded-User": {a.name}},
+		})
+		if err != nil {
+			return "", err
+		}
+	}
+	message := []byte("{}")
+	if value != "" {
+		message = fmt.Appendf(nil, `{"select": {"region": [%q]}}`, value)
+	}
+	if err = a.ws.Write(a.t.Context(), websocket.MessageText, message); err == nil {
+		_, message, err = a.ws.Read(a.t.Context())
+	}
+	if err != nil {
+		a.hangUp()
+		return "", err
+	}
+	var m memory
+	err = json.Unmarshal(message, &m)
+	return strings.Join(m.Selections["region"], ","), err
+}
+
+// say is like try, but reconnects for up to ten seconds.
+func (a *analyst) say(value string) string {
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		got, err := a.try(value)
+		if err != nil && time.Since(began) < 10*time.Second {
+			continue
+		}
+		if err != nil {
+			a.t.Errorf("%s is not served: %v", a.name, err)
+		}
+		return got
+	}
+}
+
+// work makes a numbered selection every second. After each interruption, it checks that no selection older than mayLose is lost.
+func (a *analyst) work(ctx context.Context, mayLose time.Duration) {
+	for ; ctx.Err() == nil; time.Sleep(time.Second) {
+		if _, err := a.try(fmt.Sprint(a.name, " ", len(a.made))); err == nil {
+			a.made = append(a.made, time.Now())
+			continue
+		}
+		name, n, broke, got := "", 0, time.Now(), a.say("")
+		if _, err := fmt.Sscan(got, &name, &n); err != nil || name != a.name || n+1 < len(a.made) && broke.Sub(a.made[n+1]) >= mayLose {
+			a.t.Errorf("%s finds %q after %d selections", a.name, got, len(a.made))
+		}
+	}
+}
+
+const saveEvery = 2 * time.Second
+
+func savingCluster(t *testing.T, n int, prepare ...func(*Node)) *Cluster {
+	c := New(t, n, prepare...)
+	set(t, c.Node(1), "user.source", "header")
+	set(t, c.Node(1), "door.trusted_networks", "10.9.9.9/32")
+	set(t, c.Node(1), "session.save_every", saveEvery.String())
+	c.Settle()
+	return c
+}
+
+func sessionsMatching(c *Cluster, f api.SessionFilter) []api.Session {
+	c.T.Helper()
+	l, err := api.All(c.T.Context(), func(ctx context.Context, opts ...api.Option) (api.List[api.Session], error) {
+		return c.Up()[0].API().Sessions(ctx, f, append(opts, api.Stale())...)
+	})
+	if err != nil {
+		c.T.Fatal(err)
+	}
+	return l.Items
+}
+
+func runningNode(c *Cluster, name string) *Node {
+	return c.Up()[slices.IndexFunc(c.Up(), func(n *Node) bool { return n.Name == name })]
+}
+
+// whileTwoHundredWork calls remove with a node and its sessions, all of which must then be restored elsewhere.
+func whileTwoHundredWork(t *testing.T, mayLose time.Duration, remove func(*Cluster, *Node, []api.Session)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := savingCluster(t, 3)
+		ctx, stop := context.WithCancel(t.Context())
+		var users sync.WaitGroup
+		defer users.Wait()
+		defer stop()
+		for i := range 200 {
+			a := newAnalyst(c, fmt.Sprint("user", i), c.Node(i%3+1), c.Node((i+1)%3+1), c.Node((i+2)%3+1))
+			users.Go(func() { a.work(ctx, mayLose) })
+			time.Sleep(5 * time.Millisecond)
+		}
+		time.Sleep(2 * saveEvery)
+		before := sessionsMatching(c, api.SessionFilter{Node: c.Node(3).Name})
+		if len(before) < 20 {
+			t.Fatalf("the node has only %d sessions", len(before))
+		}
+		remove(c, c.Node(3), before)
+		time.Sleep(6 * time.Second)
+		after := map[string]api.Session{}
+		for _, s := range sessionsMatching(c, api.SessionFilter{}) {
+			after[s.ID] = s
+		}
+		for _, s := range before {
+			if now := after[s.ID]; now.Engine == s.Engine || !now.State.Saved() || now.State.Restore != api.StateRestored {
+				t.Errorf("the session of %s is on %q with %+v", s.User, now.Node.Name, now.State)
+			}
+		}
+	})
+}
+
+// Half of the sessions move as with --move, and the others at the deadline.
+func TestDrainLosesNoSelection(t *testing.T) {
+	t.Parallel()
+	whileTwoHundredWork(t, 0, func(c *Cluster, n *Node, sessions []api.Session) {
+		client := c.Node(1).API()
+		drain := func(deadline time.Duration) {
+			if _, err := client.Drain(c.T.Context(), n.Name, api.StateChange{Deadline: api.Duration(deadline)}); err != nil {
+				c.T.Fatal(err)
+			}
+		}
+		drain(0)
+		var moves sync.WaitGroup
+		for _, s := range sessions[:len(sessions)/2] {
+			time.Sleep(50 * time.Millisecond)
+			moves.Go(func() {
+				if _, err := client.MoveSession(c.T.Context(), s.ID, api.SessionMove{From: s.Engine}); err != nil {
+					c.T.Error(err)
+				}
+			})
+		}
+		moves.Wait()
+		drain(time.Second)
+		c.Eventually(30*time.Second, "the node is empty", func() bool { return len(sessionsMatching(c, api.SessionFilter{Node: n.Name})) == 0 })
+		n.Stop()
+	})
+}
+
+// The owner's keeper is killed first, with its own sessions.
+func TestKillLosesNoOldSelection(t *testing.T) {
+	t.Parallel()
+	whileTwoHundredWork(t, 2*saveEvery, func(c *Cluster, n *Node, sessions []api.Session) {
+		runningNode(c, sessions[0].State.Keeper).Crash()
+		time.Sleep(3 * saveEvery)
+		n.Crash()
+	})
+}
+
+func TestStatesStayPrivate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		log := new(lines)
+		c := savingCluster(t, 3, func(n *Node) { n.Log = log })
+		set(t, c.Node(1), "log.level", "debug")
+		set(t, c.Node(1), "door.access_log", "all")
+		secret := strings.Repeat("Qz7", 12) // its base64 contains the same text at any offset
+		forms := []string{secret[:12]}
+		for i := range 3 {
+			forms = append(forms, base64.StdEncoding.EncodeToString([]byte(secret[i:i+12])))
+		}
+		for _, tt := range []struct{ user, value, returns, want, outcome string }{
+			{"ada", secret, "ada", secret, api.StateRestored},
+			{"ben", secret, "eve", "", api.StateDenied},
+			{"cy", strings.Repeat(secret, 1000), "cy", "", api.StateTooLarge},
+		} {
+			a := newAnalyst(c, tt.user, c.Up()...)
+			a.say(tt.value)
+			time.Sleep(2 * saveEvery)
+			owner := runningNode(c, sessionsMatching(c, api.SessionFilter{User: tt.user})[0].Node.Name)
+			owner.Crash()
+			a.name = tt.returns
+			got := a.say("")
+			if s := sessionsMatching(c, api.SessionFilter{User: tt.returns})[0].State; got != tt.want || s.Restore != tt.outcome {
+				t.Errorf("%s with the cookies of %s gets %.50q, with %+v", tt.returns, tt.user, got, s)
+			}
+			owner.Start()
+			c.Settle()
+		}
+		check := func(where string, text []byte, err error) {
+			if err != nil && !os.IsNotExist(err) || slices.ContainsFunc(forms, func(f string) bool { return bytes.Contains(text, []byte(f)) }) {
+				t.Errorf("%s contains a state or is unreadable: %v", where, err)
+			}
+		}
+		if !log.has(0, `"debug"`) || slices.ContainsFunc(forms, func(f string) bool { return log.has(0, f) }) {
+			t.Error("the log contains a state or has no debug lines")
+		}
+		listed, err := json.Marshal(sessionsMatching(c, api.SessionFilter{}))
+		check("the session list", listed, err)
+		for _, n := range c.Up() {
+			for _, page := range []string{"config", "machine", "goroutines", "heap"} {
+				text, err := n.API().Debug(t.Context(), page)
+				check(page, text, err)
+			}
+			check(n.Name, nil, filepath.WalkDir(n.Config.DataDir, func(path string, d fs.DirEntry, err error) error {
+				if err == nil && d.Type().IsRegular() {
+					text, err := os.ReadFile(path)
+					check(path, text, err)
+				}
+				return err
+			}))
+		}
+	})
+}

@@ -1,0 +1,53 @@
+package door
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/door/circuit"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/recovery"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func (d *Door) newRecovery() *recovery.Service {
+	return recovery.New(d.life.ctx, recovery.Config{
+		Self: d.cfg.Self, Owner: d.owner, Directory: d.cfg.Directory, SignOuts: d.signOuts, Call: d.peers.Call,
+		Limits:    func(engine string) session.Limits { return d.settings().limitsOf(engine) },
+		Reachable: func(id peer.ID) bool { r, _ := d.peers.Reach(id); return r == peers.Reachable },
+		Go:        d.spawn, Now: d.cfg.Now, Log: d.log,
+	})
+}
+
+// SessionState reports on the saved state of a local session. It returns nil if the session's application does not use recovery.
+func (d *Door) SessionState(s session.Info) *api.SessionState {
+	return d.recovery.Describe(s.ID, s.Engine.Name())
+}
+
+// restoreState waits until the engine has the state of a moved session. h is the request's header. On failure it ends the lease.
+func (d *Door) restoreState(ctx context.Context, l *session.Lease, c session.Claim, set *Settings, h http.Header) *session.Failure {
+	if set.Session.SaveEvery == 0 || !d.owner.StatusOf(l.Session).AwaitsState {
+		return nil
+	}
+	user := http.Header{}
+	for name, values := range h {
+		if n := []byte(name); set.assertsIn(n) || set.User.reads(n) || set.claimsIdentity(n, false) && !isUsherField(name) {
+			user[name] = slices.Clone(values)
+		}
+	}
+	if err := d.recovery.Restore(ctx, l.Session, c, user); err != nil {
+		l.Fail(circuit.Unclear, true) // the session stays, because the restore continues
+		return &session.Failure{ClientGone: true, Err: err}
+	}
+	return nil
+}
+
+// saveStates saves the states of all sessions before the door stops.
+func (d *Door) saveStates(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
+	defer cancel()
+	d.recovery.Flush(ctx)
+}

@@ -1,0 +1,224 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// Paths of the calls between agents.
+const (
+	KeepPath = peers.PathPrefix + "/keep"
+	FindPath = peers.PathPrefix + "/find"
+)
+
+const (
+	maxKeepers = 3 // an owner uses the first of them that responds, and a new owner queries all
+	renewals   = 5 // how often an unchanged record is sent during its life
+	maxBatch   = peers.MaxCallBytes * 3 / 4
+)
+
+// Records is the request of KeepPath and the response of FindPath.
+type Records struct {
+	Records []*Record `json:"records"`
+}
+
+// KeepResponse is the response of KeepPath.
+type KeepResponse struct {
+	Start string `json:"start"` // changes when the keeper restarts
+}
+
+// FindRequest is the request of FindPath.
+type FindRequest struct {
+	Session session.ID `json:"session"`
+}
+
+// ServeKeep stores another node's records.
+func (s *Service) ServeKeep(in Records) (KeepResponse, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range in.Records {
+		if r == nil || len(r.State) > maxState || !r.Engine.Valid() {
+			return KeepResponse{}, errors.New("a record is malformed")
+		}
+		s.kept.put(r, s.cfg.Now())
+	}
+	return KeepResponse{s.start}, nil
+}
+
+// ServeFind returns this node's newest record of a session, if it has one.
+func (s *Service) ServeFind(in FindRequest) (Records, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.kept.get(in.Session)
+	if t := s.sessions[in.Session]; t != nil && t.record.newer(r) {
+		r = t.record
+	}
+	if r == nil {
+		return Records{}, nil
+	}
+	return Records{[]*Record{r}}, nil
+}
+
+// keepersOf returns the live nodes that follow owner in the order of their IDs, those in other sites first.
+func keepersOf(owner peer.ID, nodes map[peer.ID]peers.NodeInfo, live func(peer.ID) bool) []peer.ID {
+	var ring, far, near []peer.ID
+	for id := range nodes {
+		if id != owner && live(id) {
+			ring = append(ring, id)
+		}
+	}
+	slices.Sort(ring)
+	next, _ := slices.BinarySearch(ring, owner)
+	info, known := nodes[owner]
+	for i, id := range slices.Concat(ring[next:], ring[:next]) {
+		switch {
+		case i == 0 && !known: // whatever a removed node's site was, its keeper was this node or the next one outside this node's site
+			far, info = append(far, id), nodes[id]
+		case nodes[id].Site != info.Site:
+			far = append(far, id)
+		default:
+			near = append(near, id)
+		}
+	}
+	return slices.Concat(far, near)[:min(len(ring), maxKeepers)]
+}
+
+func (s *Service) keepersOf(owner peer.ID) []peer.ID {
+	if dir := s.cfg.Directory(); dir != nil {
+		return keepersOf(owner, dir.Nodes, s.live)
+	}
+	return nil
+}
+
+func (s *Service) live(id peer.ID) bool {
+	dir := s.cfg.Directory()
+	if dir == nil {
+		return false
+	}
+	n, known := dir.Nodes[id]
+	return known && !peers.Gone(n.Status) && s.cfg.Reachable(id)
+}
+
+// route names a keeper and the node on whose behalf it keeps records.
+type route struct{ owner, keeper peer.ID }
+
+// link records what a keeper has received, and when.
+type link struct {
+	start string
+	sent  map[*Record]time.Time
+}
+
+// replicateSoon makes sure that a round of replication begins after the call. The caller holds s.mu.
+func (s *Service) replicateSoon() {
+	if (len(s.sessions)+len(s.final) > 0 || s.keeper != "") && !s.queued.Swap(true) {
+		s.cfg.Go(func() { s.replicate(s.ctx) })
+	}
+}
+
+// outgoing returns the records to replicate, by the node whose keeper needs them, and how many of s.final they include. A record that
+// came from another node also goes to that node's keeper, because the user's cookie may still name that node.
+func (s *Service) outgoing() (byOwner map[peer.ID][]*Record, final int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := slices.Clone(s.final)
+	for _, t := range s.sessions {
+		if t.record != nil {
+			all = append(all, t.record)
+		}
+	}
+	byOwner = map[peer.ID][]*Record{}
+	for _, r := range all {
+		byOwner[s.cfg.Self] = append(byOwner[s.cfg.Self], r)
+		if from := r.Engine.Node(); from != s.cfg.Self {
+			byOwner[from] = append(byOwner[from], r)
+		}
+	}
+	return byOwner, len(s.final)
+}
+
+// replicate sends keepers the records that they lack.
+func (s *Service) replicate(ctx context.Context) {
+	if !s.sending.acquire(ctx) {
+		return
+	}
+	defer s.sending.release()
+	s.queued.Store(false)
+	byOwner, final := s.outgoing()
+	links, chosen := map[route]*link{}, map[peer.ID]peer.ID{}
+	for owner, records := range byOwner {
+		for _, keeper := range s.keepersOf(owner) {
+			l := s.links[route{owner, keeper}]
+			if l == nil {
+				l = new(link)
+			}
+			if links[route{owner, keeper}] = l; keeper == s.cfg.Self || s.sync(ctx, keeper, l, records) {
+				chosen[owner] = keeper
+				break
+			}
+		}
+	}
+	s.links = links
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.keeper = chosen[s.cfg.Self]; s.keeper != "" || len(s.keepersOf(s.cfg.Self)) == 0 {
+		s.final = slices.Delete(s.final, 0, final)
+	}
+}
+
+// sync brings one keeper up to date and reports whether that succeeded. It makes at least one call, to detect a restart.
+func (s *Service) sync(ctx context.Context, keeper peer.ID, l *link, records []*Record) bool {
+	var due []*Record
+	now, sent := s.cfg.Now(), make(map[*Record]time.Time, len(records))
+	for _, r := range records {
+		if at, ok := l.sent[r]; ok && now.Sub(at) < r.Life/renewals {
+			sent[r] = at
+		} else {
+			due = append(due, r)
+		}
+	}
+	l.sent = sent
+	for more := true; more; more = len(due) > 0 {
+		batch := firstBatch(due)
+		start, err := s.send(ctx, keeper, batch)
+		if err != nil {
+			s.failures.WithLabelValues("keeper").Inc()
+			s.cfg.Log.Debug().Str(logs.Peer, string(keeper)).Err(err).Msg("cannot send session states to their keeper")
+			return false
+		}
+		if due = due[len(batch):]; start != l.start && len(sent) > 0 {
+			clear(sent)
+			due = records
+		}
+		l.start = start
+		for _, r := range batch {
+			sent[r] = now
+		}
+	}
+	return true
+}
+
+// firstBatch returns the first records that fit into one call.
+func firstBatch(records []*Record) []*Record {
+	size := 0
+	for i, r := range records {
+		if size += r.size(); size > maxBatch && i > 0 {
+			return records[:i]
+		}
+	}
+	return records
+}
+
+func (s *Service) send(ctx context.Context, to peer.ID, records []*Record) (start string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
+	defer cancel()
+	var out KeepResponse
+	err = s.cfg.Call(ctx, to, KeepPath, Records{records}, &out)
+	return out.Start, err
+}

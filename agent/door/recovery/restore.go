@@ -1,0 +1,149 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	findNewer = time.Second     // how long to wait for further keepers once a record is known
+	findAny   = 5 * time.Second // how long to wait otherwise; keepers are busiest right after a node was lost
+)
+
+// Restore gives a session's state to its engine, if the session awaits that. Concurrent requests wait for the same attempt, which
+// continues if they are canceled. user has the headers that name the user, and Restore takes ownership of it. The only error is ctx's;
+// after any other failure, the session starts empty.
+func (s *Service) Restore(ctx context.Context, r *session.Session, c session.Claim, user http.Header) error {
+	s.mu.Lock()
+	t, st := s.track(r), s.cfg.Owner.StatusOf(r)
+	if t == nil || !st.AwaitsState {
+		s.mu.Unlock()
+		return nil
+	}
+	if t.restoring == nil {
+		if document := cmp.Or(c.Document, st.Document); document != "" {
+			user.Set("X-Usher-Document", url.QueryEscape(document))
+		}
+		t.restoring = make(chan struct{})
+		started := s.cfg.Go(func() {
+			s.find(r.ID, cmp.Or(st.Left.From, r.Engine.ID).Node(), c.CookieNode)
+			s.finish(t, s.restore(t, user))
+		})
+		if !started {
+			close(t.restoring)
+		}
+	}
+	done := t.restoring
+	s.mu.Unlock()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// find fetches a session's records from its former owners and their keepers into s.kept.
+func (s *Service) find(id session.ID, owners ...peer.ID) {
+	var nodes []peer.ID
+	for _, owner := range owners {
+		if owner != "" {
+			nodes = append(append(nodes, owner), s.keepersOf(owner)...)
+		}
+	}
+	slices.Sort(nodes)
+	ctx, cancel := context.WithTimeout(s.ctx, findAny)
+	defer cancel()
+	hurry := sync.OnceFunc(func() { time.AfterFunc(findNewer, cancel) })
+	if own, _ := s.ServeFind(FindRequest{id}); len(own.Records) > 0 {
+		hurry()
+	}
+	var calls sync.WaitGroup
+	for _, node := range slices.Compact(nodes) {
+		if node == s.cfg.Self || !s.live(node) {
+			continue
+		}
+		calls.Go(func() {
+			var found Records
+			if s.cfg.Call(ctx, node, FindPath, FindRequest{id}, &found) == nil && len(found.Records) > 0 {
+				_, _ = s.ServeKeep(found) // a malformed record counts as missing
+				hurry()
+			}
+		})
+	}
+	calls.Wait()
+}
+
+// restore sends the newest record to the engine. It returns the outcome, or "" if the engine already has the state.
+func (s *Service) restore(t *tracked, h http.Header) string {
+	id := t.row.ID
+	s.mu.Lock()
+	s.track(t.row)
+	r, current := cmp.Or(t.record, s.kept.get(id)), t.current
+	s.mu.Unlock()
+	switch st := s.cfg.Owner.StatusOf(t.row); {
+	case current, !st.Open, r == nil && st.Left.From == "":
+		return ""
+	case r == nil:
+		return api.StateNotFound
+	case !r.belongsTo(t.application, st.User, s.cfg.SignOuts()):
+		return api.StateDenied
+	case r.Engine == t.row.Engine.ID && s.engineHas(t): // only the agent has restarted
+		return ""
+	case r.TooLarge:
+		return api.StateTooLarge
+	case r.State == nil:
+		return api.StateNotFound
+	}
+	switch accepted, err := t.source.RestoreSession(s.ctx, id.Short(), r.State, h); {
+	case err != nil:
+		s.cfg.Log.Warn().Str(logs.Session, id.Short()).Str(logs.Engine, t.row.Engine.Name()).Err(err).Msg("cannot restore a session's state")
+		return api.StateFailed
+	case !accepted:
+		return api.StateRefused
+	}
+	return api.StateRestored
+}
+
+// engineHas reports whether the engine lists a state for a session that has not claimed one yet.
+func (s *Service) engineHas(t *tracked) bool {
+	_ = s.poll(s.ctx, t.source) // if it fails, restoring risks one interval of work, and not restoring risks all of it
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return t.source.listed.get(shortID(t.row.ID)) != nil
+}
+
+// finish records the outcome of a restore and lets the session's requests continue.
+func (s *Service) finish(t *tracked, outcome string) {
+	// A poll in progress may list a state that the engine still had from an earlier stay. Wait for it, and discard that state.
+	if outcome == api.StateRestored && t.source.polling.acquire(s.ctx) {
+		defer t.source.polling.release()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch outcome {
+	case api.StateRestored:
+		t.source.listed.take(shortID(t.row.ID))
+	case api.StateDenied, api.StateRefused, api.StateTooLarge:
+		t.record = nil // it must not be saved again as this session's state
+	}
+	if outcome != "" {
+		s.restores.WithLabelValues(outcome).Inc()
+	}
+	if outcome != "" || t.outcome == api.StatePending {
+		t.outcome = outcome
+	}
+	s.cfg.Owner.SetAwaitsState(t.row, false)
+	close(t.restoring)
+	t.restoring, t.restored, t.current = nil, s.cfg.Now(), true
+}

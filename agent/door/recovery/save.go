@@ -1,0 +1,303 @@
+package recovery
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	retryUnsupported = 30 * time.Second
+	finishTimeout    = 2 * time.Second // for the requests in progress before a move
+
+	// confirmAfter is how long a session must be in use before its restored, unchanged state supersedes the original. A door that is
+	// cut off may move a session whose user stays on the old engine, and that copy must not win.
+	confirmAfter = 10 * time.Second
+)
+
+// source is a local engine whose sessions are saved. Service.mu guards the fields after polling.
+type source struct {
+	Engine
+	local   *session.LocalEngine
+	polling semaphore
+
+	cursor  string
+	listed  store         // by short ID: states that the engine has listed, until a session claims them
+	waited  time.Duration // since the last periodic poll began
+	running bool          // a periodic poll is in progress
+	died    bool          // the engine has been dead since the last poll
+	problem string        // "", api.StateUnsupported or api.StateFailed
+}
+
+// tracked is a local session whose state is saved. Service.mu guards the fields after application.
+type tracked struct {
+	row         *session.Session
+	source      *source
+	application string
+
+	record    *Record       // the newest one; may be nil
+	moves     int           // for the records that this engine produces
+	current   bool          // the engine needs no restore
+	restoring chan struct{} // non-nil during a restore, and closed afterward
+	restored  time.Time
+	outcome   string // see api.SessionState.Restore
+}
+
+// shortID returns the part of an ID that engines know.
+func shortID(id session.ID) session.ID {
+	clear(id[8:])
+	return id
+}
+
+// lifeOf returns how long a record is kept. It exceeds every idle timeout by the interval at which records are renewed.
+func lifeOf(l session.Limits) time.Duration {
+	idle := max(l.IdleTimeout, time.Minute)
+	for _, d := range l.IdleByDocument {
+		idle = max(idle, d.Limit)
+	}
+	return idle + idle/(renewals-1)
+}
+
+// sourceOf returns the source for an engine, or nil if e is nil or does not use recovery. The caller holds s.mu.
+func (s *Service) sourceOf(e *session.LocalEngine) *source {
+	if e == nil || !e.Recovers() {
+		return nil
+	}
+	if calls, ok := e.Engine.(Engine); ok && s.sources[e] == nil {
+		s.sources[e] = &source{Engine: calls, local: e, polling: make(semaphore, 1), waited: s.cfg.Limits(e.Name()).SaveEvery}
+	}
+	return s.sources[e]
+}
+
+// Tick starts the work that is due. The door calls it at the given interval.
+func (s *Service) Tick(interval time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.kept.sweep(s.cfg.Now(), s.cfg.SignOuts())
+	engines := s.cfg.Owner.Engines()
+	for e := range s.sources {
+		if engines[e.Name()] != e || !e.Recovers() {
+			delete(s.sources, e)
+		}
+	}
+	for _, t := range s.sessions {
+		if !s.cfg.Owner.StatusOf(t.row).Open || s.sources[t.row.Engine] != t.source {
+			s.retire(t)
+		}
+	}
+	for _, e := range engines {
+		if src := s.sourceOf(e); src != nil {
+			s.tickSource(src, interval)
+		}
+	}
+	s.replicateSoon() // also without changes, to notice that the keeper is gone
+}
+
+func (s *Service) tickSource(src *source, interval time.Duration) {
+	src.listed.sweep(s.cfg.Now(), nil)
+	all := s.trackAll(src)
+	if health, _ := src.local.Health(); health == peer.Dead { // if it restarts before its sessions move, they need their states here
+		src.died = true
+		for _, t := range all {
+			t.current = false
+			s.cfg.Owner.SetAwaitsState(t.row, true)
+		}
+		return
+	}
+	every := s.cfg.Limits(src.local.Name()).SaveEvery
+	if src.problem == api.StateUnsupported {
+		every = retryUnsupported
+	}
+	if src.waited += interval; src.waited < every || src.running || len(all) == 0 {
+		return
+	}
+	src.waited = 0
+	src.running = s.cfg.Go(func() {
+		_ = s.poll(s.ctx, src) // poll reports failures
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		src.running = false
+		s.trackAll(src)
+		s.replicateSoon()
+	})
+}
+
+// poll reads an engine's changes into src.listed.
+func (s *Service) poll(ctx context.Context, src *source) error {
+	if !src.polling.acquire(ctx) {
+		return ctx.Err()
+	}
+	defer src.polling.release()
+	s.mu.Lock()
+	if src.died {
+		src.died, src.cursor, src.listed = false, "", store{}
+	}
+	since, life := src.cursor, lifeOf(s.cfg.Limits(src.local.Name()))
+	s.mu.Unlock()
+	next, err := src.SessionStates(ctx, since, func(short string, state []byte) {
+		id, err := session.ParseID(short + session.ID{}.Short())
+		if err != nil {
+			return
+		}
+		r := &Record{Session: id, Life: life, TooLarge: len(state) > maxState}
+		if !r.TooLarge {
+			r.State = state
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		src.listed.put(r, s.cfg.Now())
+	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if src.cursor = next; ctx.Err() == nil {
+		s.notePoll(src, err)
+	}
+	return err
+}
+
+// notePoll records the result of a poll, and logs a problem when it begins.
+func (s *Service) notePoll(src *source, err error) {
+	before, log := src.problem, s.cfg.Log.Warn
+	switch {
+	case err == nil:
+		src.problem = ""
+		return
+	case errors.Is(err, errors.ErrUnsupported):
+		src.problem, log = api.StateUnsupported, s.cfg.Log.Info
+	default:
+		src.problem = api.StateFailed
+		s.failures.WithLabelValues("engine").Inc()
+	}
+	if src.problem != before {
+		log().Str(logs.Engine, src.local.Name()).Err(err).Msg("cannot save the states of an engine's sessions")
+	}
+}
+
+func (s *Service) trackAll(src *source) (all []*tracked) {
+	for _, r := range s.cfg.Owner.SessionsOn(src.local) {
+		if t := s.track(r); t != nil {
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+// track brings a session's record up to date with what its engine has listed and other nodes have sent. It returns nil if the session
+// is not open or does not use recovery. The caller holds s.mu.
+func (s *Service) track(r *session.Session) *tracked {
+	st, src := s.cfg.Owner.StatusOf(r), s.sourceOf(r.Engine)
+	if !st.Open || src == nil {
+		return nil
+	}
+	t := s.sessions[r.ID]
+	if t == nil || t.row != r {
+		if t != nil {
+			s.retire(t)
+		}
+		t = &tracked{row: r, source: src, application: s.cfg.Limits(r.Engine.Name()).Application}
+		s.sessions[r.ID] = t
+	}
+	if kept := s.kept.get(r.ID); kept.newer(t.record) && (st.AwaitsState || t.record == nil) {
+		t.moves = max(t.moves, kept.Moves+1)
+		if st.AwaitsState && kept.belongsTo(t.application, st.User, s.cfg.SignOuts()) {
+			t.record, t.current, t.outcome = kept, false, api.StatePending
+		}
+	}
+	if t.current = t.current || !st.AwaitsState; t.current {
+		s.update(t, st)
+	}
+	return t
+}
+
+// update gives a session a new record if its state or its user has changed.
+func (s *Service) update(t *tracked, st session.Status) {
+	old, listed, now := t.record, t.source.listed.take(shortID(t.row.ID)), s.cfg.Now()
+	if listed == nil {
+		if listed = old; old == nil {
+			return
+		}
+	}
+	sequence, life := now.UnixNano(), lifeOf(s.cfg.Limits(t.row.Engine.Name()))
+	if old != nil {
+		same := bytes.Equal(listed.State, old.State) && listed.TooLarge == old.TooLarge &&
+			string(old.User) == st.User && old.SignIn == st.SignIn && old.Life == life
+		if same && (old.Moves >= t.moves || now.Sub(t.restored)-st.Idle < confirmAfter) {
+			return
+		}
+		sequence = max(sequence, old.Sequence+1)
+	}
+	t.moves = max(t.moves, int(st.Moves))
+	t.record = &Record{
+		Session: t.row.ID, Application: t.application, User: []byte(st.User), SignIn: st.SignIn, Engine: t.row.Engine.ID,
+		Moves: t.moves, Sequence: sequence, Life: life, TooLarge: listed.TooLarge, State: listed.State,
+	}
+}
+
+// retire stops tracking a session. Its state is erased unless the session may continue elsewhere.
+func (s *Service) retire(t *tracked) {
+	delete(s.sessions, t.row.ID)
+	last := t.record
+	if last == nil {
+		return
+	}
+	if s.cfg.Owner.StatusOf(t.row).Ended || !t.row.Engine.Recovers() {
+		last = last.erased()
+	}
+	s.kept.put(last, s.cfg.Now())
+	s.final = append(s.final, last)
+}
+
+// Depart holds a session that is about to move, and sends its latest state to the new node. The caller must call release after the
+// move, also if there is an error. An error means that the move would lose work.
+func (s *Service) Depart(ctx context.Context, r *session.Session, to peer.ID) (release func(), err error) {
+	s.mu.Lock()
+	t := s.track(r)
+	stateless := t == nil || t.record == nil && t.source.problem == api.StateUnsupported
+	s.mu.Unlock()
+	if stateless {
+		return func() {}, nil
+	}
+	finish, cancel := context.WithTimeout(ctx, finishTimeout)
+	defer cancel()
+	release = s.cfg.Owner.Hold(finish, r)
+	if health, _ := r.Engine.Health(); health == peer.Healthy { // otherwise the last saved state is the best there is
+		err = s.poll(ctx, t.source)
+	}
+	s.mu.Lock()
+	s.track(r)
+	last := t.record
+	s.mu.Unlock()
+	switch {
+	case last == nil:
+		return release, nil
+	case err != nil && !errors.Is(err, errors.ErrUnsupported):
+		return release, fmt.Errorf("cannot save the session's state: %w", err)
+	case to != s.cfg.Self:
+		if _, err := s.send(ctx, to, []*Record{last}); err != nil {
+			return release, fmt.Errorf("cannot send the session's state to %s: %w", s.cfg.Directory().NodeName(to), err)
+		}
+	}
+	return release, nil
+}
+
+// Flush saves all states and sends them to the keeper, so that a stopping agent loses as little as possible.
+func (s *Service) Flush(ctx context.Context) {
+	for _, e := range s.cfg.Owner.Engines() {
+		s.mu.Lock()
+		src := s.sourceOf(e)
+		s.mu.Unlock()
+		if src != nil && s.poll(ctx, src) == nil {
+			s.mu.Lock()
+			s.trackAll(src)
+			s.mu.Unlock()
+		}
+	}
+	s.replicate(ctx)
+}

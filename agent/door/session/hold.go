@@ -1,0 +1,112 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// flags holds the rare conditions of a session in one byte.
+type flags uint8
+
+const (
+	flagOnTrial     flags = 1 << iota // it may belong to a monitor or a link preview; see abandoned
+	flagAwaitsState                   // another node may have a newer state than its engine
+	flagHeld                          // its requests wait; see Hold
+	flagEnded                         // it has ended, rather than moved or lost its engine
+)
+
+// Status is what package recovery needs to know about a session.
+type Status struct {
+	Open, Ended bool // if both are false, the session has moved or lost its engine
+	AwaitsState bool // its requests take the slow path, where its state can be restored first
+	User        string
+	SignIn      SignIn
+	Document    string // the first one
+	Left        Move
+	Moves       uint16
+	Idle        time.Duration // 0 while a request or WebSocket is open
+}
+
+// StatusOf returns the status of a session, which need not be open any longer.
+func (o *Owner) StatusOf(r *Session) Status {
+	s := o.table.shard(r.ID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := Status{
+		Open: s.rows[r.ID] == r, Ended: r.flags&flagEnded != 0, AwaitsState: r.flags&flagAwaitsState != 0,
+		User: r.user, SignIn: SignInRef{SignIn: r.signIn}.value(), Left: r.left(), Moves: r.moves,
+	}
+	if len(r.documents) > 0 {
+		st.Document = r.documents[0]
+	}
+	if r.inFlight == 0 {
+		st.Idle = time.Duration(o.cfg.Now().UnixNano() - r.seen)
+	}
+	return st
+}
+
+// SessionsOn returns the sessions of an engine.
+func (t *table) SessionsOn(e *LocalEngine) (all []*Session) {
+	t.each(func(r *Session) {
+		if r.Engine == e {
+			all = append(all, r)
+		}
+	})
+	return all
+}
+
+// SetAwaitsState sets Status.AwaitsState.
+func (t *table) SetAwaitsState(r *Session, on bool) { t.setFlag(r, flagAwaitsState, on) }
+
+func (t *table) setFlag(r *Session, f flags, on bool) {
+	s := t.shard(r.ID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.flags &^= f; on {
+		r.flags |= f
+	}
+}
+
+// expectState notes that a state may have to be restored, if the session's engine uses recovery. The caller holds the shard's lock.
+func (r *Session) expectState() {
+	if r.Engine.Recovers() {
+		r.flags |= flagAwaitsState
+	}
+}
+
+// Recovers reports whether the states of the engine's sessions are saved.
+func (e *LocalEngine) Recovers() bool { return e.limits != nil && e.limits(e.Name()).SaveEvery > 0 }
+
+// Hold makes the new requests of a session wait until release is called, and ends its WebSockets and event streams. It returns when
+// no request is in progress or ctx is done. Calls for the same session must not overlap.
+func (o *Owner) Hold(ctx context.Context, r *Session) (release func()) {
+	released := make(chan struct{})
+	o.holds.Store(r, released)
+	o.table.setFlag(r, flagHeld, true)
+	for s := o.table.shard(r.ID); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) { // polling keeps Leave cheap
+		s.mu.Lock()
+		open, inFlight := slices.Clone(r.sockets), r.inFlight
+		s.mu.Unlock()
+		if inFlight == 0 {
+			break
+		}
+		CloseSockets(open, CloseServiceRestart) // each time, because a request in progress may become a WebSocket
+		o.endStreams([]ID{r.ID})
+	}
+	return func() {
+		o.table.setFlag(r, flagHeld, false)
+		o.holds.Delete(r)
+		close(released)
+	}
+}
+
+// beginAfter repeats BeginRequest when a hold has ended. By then the session has usually moved.
+func (o *Owner) beginAfter(ctx context.Context, released <-chan struct{}, c Claim) (*Lease, *Failure) {
+	select {
+	case <-released:
+		return o.BeginRequest(ctx, c)
+	case <-ctx.Done():
+		return nil, &Failure{ClientGone: true, Err: ctx.Err()}
+	}
+}

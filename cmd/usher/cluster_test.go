@@ -167,6 +167,47 @@ func TestDrainedAndReplaced(t *testing.T) {
 	}
 }
 
+func TestDrainMovesSessions(t *testing.T) {
+	const move = "POST /v1/sessions/" + sid1 + "/move"
+	saved, full := &api.SessionState{Save: api.StateSaved}, refused(409, api.CodeConflict, "bi-2/shiny is full", "")
+	for _, tt := range []struct {
+		state         *api.SessionState
+		flag          string
+		response      any
+		listed, moves int
+		want          string
+	}{
+		{saved, "", api.MovedSession{}, 2, 1, "moved 1 of 1 session"},
+		{nil, "--yes", api.MovedSession{}, 2, 1, "moved 1 of 1 session"},
+		{nil, "", nil, 2, 0, "1 session without a saved state"},
+		{saved, "--detach", nil, 2, 0, "omit --detach"},
+		{saved, "", full, 9, 3, "bi-2/shiny is full"},
+	} {
+		f, client := newFixture(t), newFakeAPI(t)
+		client.fill()
+		one := api.List[api.Session]{Items: []api.Session{{ID: sid1, State: tt.state}}}
+		busy, idle := drained(&api.Count{Sessions: 1, Revision: drainedAt}), drained(&api.Count{Revision: drainedAt})
+		client.on("GET /v1/sessions", append(slices.Repeat([]any{one}, tt.listed), api.List[api.Session]{})...)
+		client.on("GET /v1/nodes/"+string(id1), busy, busy, busy, busy, idle)
+		client.on(move, tt.response)
+		code, _, err := f.Do(strings.Fields("--address " + client.URL + " node drain bi-1 --move " + tt.flag)...)
+		sent, drains := client.requests(), tt.moves > 0
+		if (code == 0) != drains || strings.Contains(sent, "/drain") != drains || strings.Count(sent, move) != tt.moves || !strings.Contains(err, tt.want) {
+			t.Errorf("want %q: exit %d\n%s%s", tt.want, code, err, sent)
+		}
+	}
+}
+
+func TestSessionShowExplainsAnEmptyStart(t *testing.T) {
+	for outcome, want := range map[string]string{api.StateTooLarge: "the state was larger than 32 KiB", api.StateRefused: "the engine refused"} {
+		f, client := newFixture(t), newFakeAPI(t)
+		client.on("GET /v1/sessions/"+sid1, api.Session{ID: sid1, State: &api.SessionState{Save: api.StateNone, Restore: outcome}})
+		if _, out, err := f.Do("--address", client.URL, "session", "show", sid1); !strings.Contains(out, "started empty: "+want) {
+			t.Errorf("%s: %s%s", outcome, out, err)
+		}
+	}
+}
+
 func TestDrainWaitsForRuns(t *testing.T) {
 	const settledPolls = 4 // an engine is polled at least this often
 	const run = "nightly@2030-01-02T02:30:00Z"

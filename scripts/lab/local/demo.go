@@ -36,6 +36,7 @@ import (
 //   - With two of three agents dead, the third keeps serving, and commands that need a quorum explain that and exit with 3.
 //     The cluster recovers when the others return.
 //   - The drain command returns when the node's last session has ended, and not before.
+//   - A selection survives a drain with --move, and the death of its node.
 func Demo(ctx context.Context, args []string, out, progress io.Writer) (err error) {
 	var users int
 	var walk time.Duration
@@ -71,6 +72,7 @@ func Demo(ctx context.Context, args []string, out, progress io.Writer) (err erro
 		{"two of three are dead", d.killTwo},
 		{"the recorded history is checked", d.judge},
 		{"a node is drained", d.drain},
+		{"a selection survives a drain and kill -9", d.keepSelection},
 	} {
 		r.Say("== %s", act.name)
 		if err := act.do(ctx); err != nil {

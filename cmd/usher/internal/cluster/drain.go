@@ -18,8 +18,12 @@ import (
 const maxSilentPolls = 15
 
 func nodeDrain(c *command.Call) error {
+	mover, err := newSessionMover(c)
+	if err != nil {
+		return err
+	}
 	if c.CLI.IsSet("engine") {
-		return engineDrain(c)
+		return engineDrain(c, mover)
 	}
 	after := c.CLI.Bool("then-standby")
 	drain := c.API.Drain
@@ -58,6 +62,9 @@ func nodeDrain(c *command.Call) error {
 		over, is, err := d.check(n)
 		if err == nil {
 			g.Show("%s %s, %s", n.Name, is, output.Duration(c.Now().Sub(began)))
+		}
+		if err == nil && !over && d.silent == 0 { // before the node knows of the drain, it could choose another of its own engines
+			err = mover.moveAll(g)
 		}
 		return over, err
 	})
@@ -156,7 +163,7 @@ func engineState(c *command.Call, set func(context.Context, peer.EngineID, api.S
 }
 
 // engineDrain drains one engine, and waits until its sessions and reloads have ended.
-func engineDrain(c *command.Call) error {
+func engineDrain(c *command.Call, mover *sessionMover) error {
 	if c.CLI.IsSet("deadline") || c.CLI.Bool("then-standby") {
 		return command.Usage("omit either --engine or these flags", "--deadline and --then-standby apply only to whole nodes")
 	}
@@ -183,7 +190,7 @@ func engineDrain(c *command.Call) error {
 		}
 		g.Show("%s is draining: %s, %s", what, leftText(e.Sessions, e.Runs), output.Duration(c.Now().Sub(began)))
 		polls++
-		return e.Sessions == 0 && len(e.Runs) == 0 && polls >= settledPolls, nil
+		return e.Sessions == 0 && len(e.Runs) == 0 && polls >= settledPolls, mover.moveAll(g)
 	})
 	if err != nil {
 		return command.ExplainInterrupt(err, what+" is still draining",

@@ -378,6 +378,9 @@ func (d *demo) prepareCluster(ctx context.Context) error {
 	if _, err := c.SetSetting(ctx, "door.show_node", "true"); err != nil {
 		return fmt.Errorf("set door.show_node: %w", err)
 	}
+	if _, err := c.SetSetting(ctx, "session.save_every", "1s"); err != nil {
+		return fmt.Errorf("set session.save_every: %w", err)
+	}
 	if d.documents == "" {
 		if err := d.fillLibrary(ctx, c); err != nil {
 			return err

@@ -2,6 +2,7 @@
 package sessions
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -43,7 +44,7 @@ func sessionCommand(p *command.Program) *cli.Command {
 				Name: "move", Usage: "move a session to another engine", ArgsUsage: "SESSION",
 				Description: "SESSION is the session ID, or at least its first 8 digits. The user keeps the session, and reaches the " +
 					"new engine with the next request. State in the old engine's memory, such as selections and unsaved work, " +
-					"is lost. Without --to, placement.strategy chooses the engine.",
+					"is lost unless session.save_every saves it. Without --to, placement.strategy chooses the engine.",
 				Flags: []cli.Flag{
 					command.StringFlag("to", "NODE[/ENGINE]", "destination: an engine, or the best engine of a node"), command.YesFlag(),
 				},
@@ -141,6 +142,8 @@ func sessionShow(c *command.Call) error {
 			"client", s.Client,
 			"documents", strings.Join(s.Documents, " "),
 			"moved", moveText(c, s.Moved),
+			"state", saveText(s.State),
+			"recovery", restoreText(s.State),
 			"door", output.RefName(s.Door, ""),
 			"why here", placedText(s.Placed),
 			"seat", seatText(c, s.Seat),
@@ -159,6 +162,36 @@ func moveText(c *command.Call, m *api.Move) string {
 		return ""
 	}
 	return fmt.Sprintf("%s, from %s on %s: %s", c.RelativeTime(m.At), m.From.Name(), output.NodeName(m.Node), m.Reason)
+}
+
+// saveText says whether a session's state is saved. It returns "" if recovery is off.
+func saveText(s *api.SessionState) string {
+	if s == nil {
+		return ""
+	}
+	return cmp.Or(map[string]string{
+		api.StateSaved:       fmt.Sprintf("saved, %s, with a copy on %s", output.Plural(s.Bytes, "byte"), cmp.Or(s.Keeper, "no other node")),
+		api.StateNone:        "not saved: the engine has reported none",
+		api.StateTooLarge:    "not saved: it is larger than 32 KiB",
+		api.StateUnsupported: "not saved: the engine does not support session recovery",
+		api.StateFailed:      "not saved: the call to the engine fails; the node's log says why",
+	}[s.Save], s.Save)
+}
+
+// restoreText says what happened to a session's state when the session moved.
+func restoreText(s *api.SessionState) string {
+	if s == nil {
+		return ""
+	}
+	return cmp.Or(map[string]string{
+		api.StateRestored: "the state was restored",
+		api.StatePending:  "waiting for the user's next request",
+		api.StateNotFound: "started empty: no state was saved, or the node that kept it was lost too",
+		api.StateTooLarge: "started empty: the state was larger than 32 KiB",
+		api.StateRefused:  "started empty: the engine refused the state",
+		api.StateFailed:   "started empty: the call to the engine failed; the node's log says why",
+		api.StateDenied:   "started empty: the state belongs to another user or application, or its user has signed out",
+	}[s.Restore], s.Restore)
 }
 
 func placedText(p *api.Placed) string {
@@ -204,9 +237,13 @@ func sessionMove(c *command.Call) error {
 	if s.User != "" {
 		whose += " of " + s.User
 	}
-	if err := c.Confirm("move %s away from %s on %s: this ends %s and %s, and the user loses their selections and unsaved work",
+	effect := "loses their selections and unsaved work"
+	if s.State.Saved() {
+		effect = "continues with the saved state"
+	}
+	if err := c.Confirm("move %s away from %s on %s: this ends %s and %s, and the user %s",
 		whose, s.Engine.Name(), output.NodeName(s.Node), output.Plural(s.WebSockets, "open WebSocket"),
-		output.Plural(s.InFlight, "request")); err != nil {
+		output.Plural(s.InFlight, "request"), effect); err != nil {
 		return err
 	}
 	m, err := command.Request(c, func(ctx context.Context) (api.MovedSession, error) {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/supervise"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -61,7 +62,7 @@ func parseCommand(text string) ([]string, error) {
 	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return nil, errors.New("the command contains a control character: separate arguments with spaces")
 	}
-	argv, err := splitWords(text)
+	argv, err := supervise.SplitWords(text)
 	if err != nil {
 		return nil, err
 	}
@@ -69,29 +70,6 @@ func parseCommand(text string) ([]string, error) {
 		return nil, errors.New("the command must begin with an absolute path")
 	}
 	return argv, nil
-}
-
-// splitWords splits text at the spaces outside of double quotes, and removes those quotes.
-func splitWords(text string) (words []string, err error) {
-	begin, quoted := 0, false
-	for i, r := range text + " " {
-		switch {
-		case r == '"':
-			quoted = !quoted
-		case quoted:
-		case r == '\'': // A shell would treat it as a quote, so it must not be silently passed on.
-			return nil, errors.New("single quotes do not group words: put the path or argument in double quotes")
-		case r == ' ':
-			if i > begin {
-				words = append(words, strings.ReplaceAll(text[begin:i], `"`, ""))
-			}
-			begin = i + 1
-		}
-	}
-	if quoted {
-		return nil, errors.New("a double quote is not closed: close it, or write a script if an argument must contain one")
-	}
-	return words, nil
 }
 
 // withQuoteHint explains a failure to start a program whose path was split at its spaces.
@@ -104,18 +82,9 @@ func withQuoteHint(err error, argv []string) error {
 	return err
 }
 
-const (
-	// stopGrace is how long a program may take to exit after SIGTERM. After the program exits, it is also how long a child that
-	// still holds the output pipe may stay silent.
-	stopGrace = 5 * time.Second
-	// maxLinger limits how long a child may keep writing output after the program exits, in multiples of stopGrace.
-	maxLinger = 6
-	// killWait limits the wait for a killed program to exit. A process that is blocked on a disk or network file system cannot be
-	// killed.
-	killWait = 5 * time.Second
-	// pollInterval is the interval for checking whether a signaled process group has exited.
-	pollInterval = 10 * time.Millisecond
-)
+// stopGrace is how long a program may take to exit after SIGTERM. After the program exits, it is also how long a child that
+// still holds the output pipe may stay silent.
+const stopGrace = 5 * time.Second
 
 // Exec runs a program until it exits, lets children that filter its output finish, and then kills any remaining children. It
 // streams their standard output and standard error to out, ignoring write errors. Any failure, including a nonzero exit code, is
@@ -148,35 +117,15 @@ func execute(ctx context.Context, p Program, env map[string]string, out io.Write
 		return fail(fmt.Errorf("create its environment: %w", err), false)
 	}
 	cmd.Dir, cmd.Env = workDir(), environment(system, env)
-	printed, err := pipeOutput(cmd, out)
-	if err != nil {
-		return fail(err, false)
+	started := false
+	err = supervise.Run(ctx, cmd, out, supervise.Options{Grace: grace, Linger: grace, Started: func(int) { started = true }})
+	if err == nil {
+		return nil
 	}
-	g, err := startGroup(cmd)
-	printed.closeWriter()
-	if err != nil {
-		printed.drain()
-		return fail(withQuoteHint(err, p.Argv), false) // not permanent, because the program may exist on another node
+	if !started {
+		err = withQuoteHint(err, p.Argv)
 	}
-	defer g.close()
-	exited := make(chan error, 1)
-	go func() { exited <- g.wait() }() // ends with the process, which is killed below
-	select {
-	case err = <-exited:
-		printed.linger(ctx, grace)
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-		g.terminate()
-		awaitGone(g, grace)
-	}
-	if g.kill(); !awaitGone(g, killWait) && err != nil {
-		err = fmt.Errorf("%w; some of its processes could not be killed", err)
-	}
-	printed.drain()
-	if err != nil {
-		return fail(err, false)
-	}
-	return nil
+	return fail(err, false) // not permanent, because the program may work on another node
 }
 
 func check(p Program, env map[string]string) error {
@@ -201,69 +150,4 @@ func environment(system []string, env map[string]string) []string {
 		all = append(all, name+"="+env[name])
 	}
 	return all
-}
-
-// awaitGone waits until no process of the group is left, and reports whether that happened within the limit.
-func awaitGone(g *group, limit time.Duration) bool {
-	for late := time.Now().Add(limit); g.alive(); time.Sleep(pollInterval) {
-		if time.Now().After(late) {
-			return false
-		}
-	}
-	return true
-}
-
-// outputPipe carries what a program prints to a writer.
-type outputPipe struct {
-	from, to *os.File // the pipe
-	out      io.Writer
-	progress chan struct{} // signals that output has arrived; coalescing
-	over     chan struct{} // closed when the copying has ended
-}
-
-// pipeOutput connects the program's output to out through a pipe. With the pipe that os/exec creates, Wait would block until every
-// process that inherited it has exited.
-func pipeOutput(cmd *exec.Cmd, out io.Writer) (*outputPipe, error) {
-	from, to, err := os.Pipe()
-	if err != nil {
-		return nil, err
-	}
-	cmd.Stdout, cmd.Stderr = to, to
-	p := &outputPipe{from: from, to: to, out: out, progress: make(chan struct{}, 1), over: make(chan struct{})}
-	go func() {
-		defer close(p.over)
-		copyDecoded(p, from, outputDecoder())
-	}()
-	return p, nil
-}
-
-// closeWriter closes this process's copy of the pipe's write end once the program has its own, so
-// that the pipe ends with the program.
-func (p *outputPipe) closeWriter() { _ = p.to.Close() }
-
-// Write passes output on, and ignores the writer's errors.
-func (p *outputPipe) Write(b []byte) (int, error) {
-	_, _ = p.out.Write(b)
-	select {
-	case p.progress <- struct{}{}:
-	default:
-	}
-	return len(b), nil
-}
-
-// linger waits for children that still hold the pipe after the program has exited, because a filter prints the program's last lines
-// only then. It gives up if there is no output for the duration quiet, because the child may be a daemon.
-func (p *outputPipe) linger(ctx context.Context, quiet time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, maxLinger*quiet)
-	defer cancel()
-	for {
-		select {
-		case <-p.progress:
-			continue
-		case <-p.over:
-		case <-ctx.Done():
-		case <-time.After(quiet):
-		}
-		return
-	}
 }

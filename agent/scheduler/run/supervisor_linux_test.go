@@ -121,14 +121,6 @@ func TestSupervisorSurvivesTheProgramsSignals(t *testing.T) {
 	judge(t, Exec(t.Context(), sh(`trap "" TERM; kill 0; kill $PPID; kill -HUP $PPID; exit 3`), nil, io.Discard), "program p: exit status 3", false)
 }
 
-func TestParentIn(t *testing.T) {
-	for stat, want := range map[string]int{"12 (sh) S 7 12 12": 7, "12 (a) S 9 (b) R 7 12": 7, "": 0, "12 (sh) S": 0} {
-		if got := parentIn(stat); got != want {
-			t.Errorf("%q: parent %d, want %d", stat, got, want)
-		}
-	}
-}
-
 // With ProtectProc=invisible, /proc hides the processes that cannot be traced, such as ssh-agent. The test runs itself in
 // namespaces with such a /proc, where a process of another user stands in for one.
 func TestHiddenProcessesEnd(t *testing.T) {

@@ -1,6 +1,6 @@
 //go:build unix && !linux
 
-package run
+package supervise
 
 import (
 	"os/exec"

@@ -1,4 +1,4 @@
-package run
+package supervise
 
 import (
 	"bufio"
@@ -20,6 +20,7 @@ import (
 
 // group is a program and everything that it starts. It is the agent's side of a supervisor: see supervise.
 type group struct {
+	cmd    *exec.Cmd      // the supervisor
 	orders io.WriteCloser // the supervisor's standard input
 	report *os.File       // its standard error
 	gone   chan struct{}  // closed when it has exited
@@ -38,7 +39,7 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 		Dir:  cmd.Dir, Env: cmd.Env, Stdout: cmd.Stdout, Stderr: reporter,
 		SysProcAttr: &syscall.SysProcAttr{Setpgid: true}, // signals from the terminal are for the agent
 	}
-	g := &group{report: report, gone: make(chan struct{})}
+	g := &group{cmd: s, report: report, gone: make(chan struct{})}
 	if g.orders, err = s.StdinPipe(); err == nil {
 		err = s.Start()
 	}
@@ -54,7 +55,7 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 
 // wait returns how the program itself ended.
 func (g *group) wait() error {
-	line, err := bufio.NewReader(io.LimitReader(g.report, 2*MaxProgramBytes)).ReadString('\n')
+	line, err := bufio.NewReader(io.LimitReader(g.report, 8<<10)).ReadString('\n')
 	switch {
 	case err != nil:
 		return errors.New("its supervisor process was killed")

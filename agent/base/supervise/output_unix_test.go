@@ -1,0 +1,61 @@
+//go:build unix
+
+package supervise
+
+import (
+	"bytes"
+	"io"
+	"os/exec"
+	"testing"
+	"time"
+)
+
+// What was printed before the end is not lost, however late it is read.
+func TestAllIsPrinted(t *testing.T) {
+	for range 200 {
+		var out bytes.Buffer
+		p, err := pipeOutput(new(exec.Cmd), &out)
+		if err != nil {
+			t.Fatal(err)
+		}
+		io.WriteString(p.to, "a last word")
+		p.closeWriter()
+		p.drain()
+		if out.String() != "a last word" {
+			t.Fatalf("printed %q", &out)
+		}
+	}
+}
+
+// stalledWriter blocks its first write until it is released.
+type stalledWriter struct {
+	text             bytes.Buffer
+	entered, release chan struct{}
+}
+
+func (w *stalledWriter) Write(p []byte) (int, error) {
+	if w.text.Len() == 0 {
+		close(w.entered)
+		<-w.release
+	}
+	return w.text.Write(p)
+}
+
+// What is in the pipe when the agent stops reading is kept, although a process still holds the pipe.
+func TestUnreadOutputIsKept(t *testing.T) {
+	out := &stalledWriter{entered: make(chan struct{}), release: make(chan struct{})}
+	p, err := pipeOutput(new(exec.Cmd), out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.closeWriter()
+	io.WriteString(p.to, "first, ")
+	<-out.entered
+	io.WriteString(p.to, "last")
+	p.from.SetReadDeadline(time.Unix(1, 0)) // the time for reading passes while the agent is stalled
+	close(out.release)
+	p.drain()
+	if got := out.text.String(); got != "first, last" {
+		t.Errorf("printed %q", got)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -122,6 +123,8 @@ type machine struct {
 		sync.Mutex
 		paths []string
 	}
+
+	onChange atomic.Pointer[func()] // called after files have been installed
 }
 
 func (c *cluster) machine(i int) *machine {
@@ -158,6 +161,9 @@ func (m *machine) start(state node.State) {
 		Alive: func(peer.ID) bool { return true },
 		InUse: func() []string { return m.opened },
 		Changed: func(_ string, paths []string) {
+			if f := m.onChange.Load(); f != nil {
+				(*f)()
+			}
 			m.changes.Lock()
 			defer m.changes.Unlock()
 			m.changes.paths = append(m.changes.paths, paths...)

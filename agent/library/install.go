@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ushercluster/usher/agent/library/content"
@@ -35,6 +36,9 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		f.Decide(v.Revision())
 	}
 	r.reviewDelays(f, v, from)
+	if all := from < row.Cleaned || from == 0; all || row.Latest > from {
+		r.markUpdating(f, v, from, all)
+	}
 	if from < row.Cleaned || from == 0 {
 		if err := r.removeUnlisted(f, v); err != nil {
 			return err
@@ -52,6 +56,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	r.markUpdating(f, v, v.Revision(), false)
 	r.setApplied(v.Revision())
 	r.synced.Store(f)
 	complete := v.Revision()
@@ -66,6 +71,32 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		return f.SetComplete(complete)
 	}
 	return nil
+}
+
+// markUpdating records which top-level directories lack versions or have changed after revision from, or that all may have.
+func (r *replica) markUpdating(f *folder.Folder, v fsm.View, from uint64, all bool) {
+	if r.holdsLogs {
+		return
+	}
+	dirs := map[string]bool{}
+	add := func(path string) {
+		if dir, _, ok := strings.Cut(path, "/"); ok {
+			dirs[dir] = true
+		}
+	}
+	for row := range v.FilesSince(r.id, from) {
+		add(row.Path)
+	}
+	r.mu.Lock()
+	for _, lacking := range []map[string]folder.File{r.missing, r.heldForRuns} {
+		for path := range lacking {
+			add(path)
+		}
+	}
+	r.mu.Unlock()
+	if err := f.MarkUpdating(slices.Sorted(maps.Keys(dirs)), all); err != nil { // This must not hold up deletions that free space.
+		r.log.Debug().Err(err).Msg("cannot record which directories are being updated")
+	}
 }
 
 // putSince applies the changes after revision from: the deletions if deleted is set, otherwise all other changes.

@@ -205,13 +205,13 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	}
 	v := w.r.libs.cfg.Node.View()
 	row := cmp.Or(v.LibraryByID(w.r.id), &fsm.Library{})
-	entries := atSharedLevel(v)
+	entries, ignored := atSharedLevel(v), ignoredIn(v, w.r.id, row.Ignore)
 	scan.Changes = w.noteWritten(v, scan.Changes)
 	scan.Changes = slices.DeleteFunc(scan.Changes, func(c folder.Change) bool {
-		return rules.Ignores(row.Ignore, c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
+		return ignored(c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
 	})
 	maps.DeleteFunc(scan.Skipped, func(path, _ string) bool {
-		return rules.Ignores(row.Ignore, path) || rules.Ignores(row.Ignore, path+"/")
+		return ignored(path) || ignored(path+"/")
 	})
 	now := time.Now()
 	w.seen = trackChanges(w.seen, scan.Changes, now)
@@ -329,5 +329,21 @@ func (r *replica) requestScan() {
 	select {
 	case r.wakeWatch <- struct{}{}:
 	default:
+	}
+}
+
+// ignoredIn returns a function that reports whether local changes to a path stay unpublished. That includes generated directories,
+// unless the library already has one: earlier releases replicated them, and other nodes may depend on that.
+func ignoredIn(v fsm.View, library uint64, patterns []string) func(path string) bool {
+	keepsGenerated := sync.OnceValue(func() bool {
+		for file := range v.FilesSince(library, 0) {
+			if _, there := file.Present(); there && rules.Generated(file.Path) {
+				return true
+			}
+		}
+		return false
+	})
+	return func(path string) bool {
+		return rules.Ignores(patterns, path) || rules.Generated(path) && !keepsGenerated()
 	}
 }

@@ -285,6 +285,20 @@ func TestPutLeavesBusyFilesForTheNextTime(t *testing.T) {
 	}
 }
 
+func TestPutSkipsGeneratedDirectories(t *testing.T) {
+	own := map[string]string{"app.py": "new", "renv/activate.R": "r", "library/a": "a", "my.venv/a": "a"}
+	all := map[string]string{".venv/bin/x": "new", "renv/library/a": "a", "lib/__pycache__/a.pyc": "a"}
+	maps.Copy(all, own)
+	dir := writeFiles(t, t.TempDir(), all)
+	for existing, want := range map[string]map[string]string{"app.py": own, ".venv/bin/x": all} {
+		l := newFakeLibrary(t, map[string]string{existing: "old"})
+		code, _, err := l.run(newFixture(t), "file", "put", dir, "documents", "--delete", "--yes")
+		if diff := cmp.Diff(want, l.texts()); code != 0 || diff != "" || strings.Contains(err, ".venv, and 2 more") != (existing == "app.py") {
+			t.Errorf("over %s: exit %d (-want +got):\n%s\n%s", existing, code, diff, err)
+		}
+	}
+}
+
 func TestPutInParts(t *testing.T) {
 	have := map[string]string{}
 	for i := range fsm.MaxPublished {

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,7 +33,11 @@ const (
 	swap     = own + "/swap"
 	past     = own + "/past"
 	aside    = own + "/aside"
+	updating = own + "/updating"
 )
+
+// ownMode lets the group read the file updating. Everything else in the directory is private.
+const ownMode = 0o710
 
 // File is a version of a file as recorded in the cluster state.
 type File struct {
@@ -157,7 +162,10 @@ func Open(cfg Config) (_ *Folder, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, dir := range []string{own, incoming, swap, past, aside} {
+	if err := root.MkdirAll(own, ownMode); err != nil {
+		return nil, err
+	}
+	for _, dir := range []string{incoming, swap, past, aside} {
 		if err := root.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
@@ -246,6 +254,23 @@ func (f *Folder) writeMarker(disk Disk) error {
 	return f.writeSynced(marker, append(b, '\n'))
 }
 
+// MarkUpdating tells engines which top-level directories may hold a mix of old and new files, or that all may. The file lists one
+// name per line. It is empty for all directories, and absent for none. Calls must not overlap.
+func (f *Folder) MarkUpdating(dirs []string, all bool) error {
+	was, err := f.root.ReadFile(updating)
+	is := []byte(strings.Join(dirs, "\n") + "\n")
+	switch {
+	case all:
+	case len(dirs) == 0 && errors.Is(err, fs.ErrNotExist), bytes.Equal(was, is):
+		return nil
+	case len(dirs) == 0:
+		return f.root.Remove(updating)
+	case f.root.WriteFile(updating+".tmp", is, 0o640) == nil:
+		return f.root.Rename(updating+".tmp", updating)
+	}
+	return f.root.WriteFile(updating, nil, 0o640) // An empty file also fits on a full disk.
+}
+
 // writeSynced writes a file atomically and durably.
 func (f *Folder) writeSynced(name string, b []byte) error {
 	temp := name + ".tmp"
@@ -314,7 +339,7 @@ func (f *Folder) Rebuild() error {
 		return err
 	})
 	if err == nil {
-		err = f.root.MkdirAll(own, 0o700)
+		err = f.root.MkdirAll(own, ownMode)
 	}
 	if err == nil {
 		err = f.writeSynced(indexDB, saved.Bytes())

@@ -118,6 +118,12 @@ func Ignores(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return Matches(fsm.FoldPath(p), folded) })
 }
 
+// Generated reports whether a slash-separated path is, or is inside, a directory that Python or R builds for one machine.
+func Generated(path string) bool {
+	path = "/" + path + "/"
+	return strings.Contains(path, "/.venv/") || strings.Contains(path, "/__pycache__/") || strings.Contains(path, "/renv/library/")
+}
+
 // Matches reports whether s matches a pattern, in which * matches zero or more characters and ? exactly one. All other characters
 // match literally and case-sensitively. It takes at most len(pattern)*len(s) steps, because only the last * backtracks.
 func Matches(pattern, s string) bool {

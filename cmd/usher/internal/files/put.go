@@ -181,6 +181,7 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 		seen: map[string]string{}, ignoredCounts: map[string]int{},
 	}
 	for _, f := range existing.files {
+		w.keepsGenerated = w.keepsGenerated || rules.Generated(f.Path)
 		for dir := path.Dir(f.Path); dir != "."; dir = path.Dir(dir) {
 			w.spelled[fsm.FoldPath(dir)] = dir
 		}
@@ -195,6 +196,10 @@ func putDir(c *command.Call, source string, existing selection, l api.Library) e
 	if len(w.links) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because a library holds only regular files: %s%s\n", output.Printable(w.links[0]),
 			andMore(len(w.links)-1))
+	}
+	if len(w.generated) > 0 {
+		fmt.Fprintf(c.Stderr, "skipped, because it is built for one machine: %s%s\n", output.Printable(w.generated[0]),
+			andMore(len(w.generated)-1))
 	}
 	if len(w.ignored) > 0 {
 		fmt.Fprintf(c.Stderr, "skipped, because library %s ignores them: %s\n", existing.library, w.ignoredText())
@@ -227,11 +232,13 @@ type walker struct {
 	source, folder string
 	library        api.Library
 	spelled        map[string]string // the library's capitalization of each folder, by case-folded path
+	keepsGenerated bool              // the destination already has generated files, so they stay up to date
 
 	files         []localFile
 	seen          map[string]string // local file names, by case-folded library path
 	left          map[string]bool   // case-folded paths of skipped entries, which --delete must keep
 	links         []string
+	generated     []string // directories
 	ignored       []string
 	ignoredCounts map[string]int // number of ignored files for each pattern
 	bad           []string       // errors for invalid names; a folder's error repeats for each of its files
@@ -248,6 +255,10 @@ func (w *walker) visit(rel string, d fs.DirEntry, err error) error {
 	}
 	if d.IsDir() {
 		if rel == fsm.OwnFolder { // the source is itself a library folder, so skip its metadata
+			return fs.SkipDir
+		}
+		if rules.Generated(rel) && !w.keepsGenerated {
+			w.generated = append(w.generated, name)
 			return fs.SkipDir
 		}
 		w.left[fsm.FoldPath(folder.DirEntryOf(path.Join(w.folder, norm.NFC.String(rel))))] = true

@@ -1,0 +1,76 @@
+package library
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/fsm"
+)
+
+// A directory is listed from before its first file changes until its last file has arrived.
+func TestUpdatingDirectoriesAreListed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const list = ".usher/updating"
+		c := newCluster(t, 2)
+		one, two := c.machine(1), c.machine(2)
+		one.start(c)
+		two.start(c)
+		c.carriers(2)
+		synctest.Wait()
+		one.onChange.Store(new(func() {
+			if got := one.file(list); !strings.Contains(got, "sales\n") {
+				t.Errorf("files changed while the list was %q", got)
+			}
+		}))
+		if _, err := one.publish("sales/a", "1", "sales/b", "1", "stock/a", "2"); err != nil {
+			t.Fatal(err)
+		}
+		c.eventually(time.Minute, "the first version", func() bool { return two.file("stock/a") == "2" })
+		two.stop()
+		if _, err := one.publish("sales/a", "2", "sales/b", "only on one", "stock/b", "2"); err != nil {
+			t.Fatal(err)
+		}
+		one.stop()
+		one.onChange.Store(nil)
+		two.start(c)
+		time.Sleep(time.Minute)
+		if a, b, got := two.file("sales/a"), two.file("sales/b"), two.file(list); a != "2" || b != "1" || got != "sales\n" {
+			t.Errorf("the files have %q and %q, and the list is %q", a, b, got)
+		}
+		one.start(c)
+		c.eventually(5*time.Minute, "no list", func() bool {
+			_, err := os.Stat(filepath.Join(two.dir, list))
+			return os.IsNotExist(err)
+		})
+		if got := two.file("sales/b"); got != "only on one" {
+			t.Errorf("the list ended while the file had %q", got)
+		}
+	})
+}
+
+func TestGeneratedDirectoriesStayLocal(t *testing.T) {
+	for existing, published := range map[string]bool{"old/app.py": false, "old/.venv/a": true} {
+		inBubble(t, func(t *testing.T) {
+			c := newCluster(t, 1)
+			c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 1, Least: 1})
+			m := c.machine(1)
+			m.start(c)
+			c.carriers(1)
+			if _, err := m.publish(existing, "x"); err != nil {
+				t.Fatal(err)
+			}
+			m.write("new/app.py", "x")
+			m.write("new/__pycache__/a", "x")
+			time.Sleep(time.Minute)
+			for path, want := range map[string]bool{existing: true, "new/app.py": true, "new/__pycache__/a": published} {
+				if _, got := c.View().File(c.library().ID(), path).Present(); got != want || m.file(path) != "x" {
+					t.Errorf("with %s: %s is published: %t, and has %q", existing, path, got, m.file(path))
+				}
+			}
+		})
+	}
+}

@@ -33,7 +33,7 @@ module Usher
     def provision
       machine.communicate.execute("rm -rf #{INBOX} && install -d -m 0700 #{INBOX}")
       machine.communicate.upload(build, "#{INBOX}/usher")
-      %w[install.sh provision.sh lib.sh usher.service].each do |name|
+      %w[install.sh provision.sh lib.sh usher.service usher-apps.service].each do |name|
         machine.communicate.upload(File.join(SOURCE, "scripts", name), "#{INBOX}/#{name}")
       end
       machine.communicate.execute("chmod 0755 #{INBOX}/*.sh")

@@ -17,7 +17,8 @@ Usage:
 The script creates the user and group usher, the directories, the systemd unit
 and, if it does not exist, /etc/usher/usher.yaml. It does not start the agent;
 use provision.sh for that. To upgrade, run it again with the new binary. It only
-changes what is out of date.
+changes what is out of date. It also creates the user and the unit usher-apps,
+which stays disabled; see docs/apps.md.
 
 Configuration (same meaning as the flags of usher agent):
   --name NAME            this node's name (default: the host name)
@@ -156,6 +157,14 @@ make_user() {
   say "created the user usher"
 }
 
+# make_apps_user creates the user of usher-apps.service. Only that unit gives it the agent's group.
+make_apps_user() {
+  if [ -n "$root" ] || getent passwd usher-apps >/dev/null; then return; fi
+  if ! getent group usher-apps >/dev/null; then groupadd --system usher-apps; fi
+  useradd --system --gid usher-apps --home-dir "$apps_home" --no-create-home --shell /usr/sbin/nologin --comment 'usher apps' usher-apps
+  say "created the user usher-apps"
+}
+
 make_directories() {
   local group
   group=$(id -g "$user")
@@ -265,6 +274,10 @@ install_unit() {
   fi
   local changed=no
   if put "$source" "$unit" 644; then changed=yes; fi
+  if [ -f "$here/usher-apps.service" ]; then # optional, so that scripts that copy only the agent's files keep working
+    sed "s/^SupplementaryGroups=usher\$/SupplementaryGroups=$(id -gn "$user")/" "$here/usher-apps.service" >"$work/apps.service"
+    if put "$work/apps.service" "$apps_unit" 644; then changed=yes; fi
+  fi
   if allow_low_ports; then changed=yes; fi
   if [ "$changed" = yes ] && systemd_here; then systemctl daemon-reload; fi
   systemd_here || say "systemd does not manage this installation, so the unit is unused; provision.sh starts the agent directly"
@@ -273,6 +286,7 @@ install_unit() {
 # complete_package does the setup that a package cannot ship as files. The package's post-install script runs it.
 complete_package() {
   make_user
+  make_apps_user
   make_directories
   make_library_root
   write_config
@@ -300,6 +314,7 @@ install_all() {
   [ "$build" = no ] || build_binary
   check_binary
   make_user
+  make_apps_user
   make_directories
   if put "$work/candidate" "$binary" 755; then changed=yes; fi
   make_library_root
@@ -327,21 +342,23 @@ uninstall() {
   if unit_here; then systemctl --quiet disable usher.service; fi
   stop_agent
   if systemd_here && systemctl cat usher-edge.service >/dev/null 2>&1; then systemctl --quiet disable --now usher-edge.service; fi
+  if systemd_here && systemctl cat usher-apps.service >/dev/null 2>&1; then systemctl --quiet disable --now usher-apps.service; fi
   [ "$packaged" = no ] || return 0
-  rm -f "$binary" "$unit" "$unit.d/low-ports.conf" "$pid_file"
+  rm -f "$binary" "$unit" "$apps_unit" "$unit.d/low-ports.conf" "$pid_file"
   rmdir "$unit.d" 2>/dev/null || true # keeps drop-in files that this script did not create
   if systemd_here; then systemctl daemon-reload; fi
   if [ "$purge" = yes ]; then
-    rm -rf "$config_dir" "$data" "$run" "$log"
+    rm -rf "$config_dir" "$data" "$apps_home" "$run" "$log"
     rmdir "$libraries" 2>/dev/null || [ ! -e "$libraries" ] || say "library files were kept in $libraries"
     remove_user
   fi
   say "removed"
 }
 
-# remove_user removes the user usher, but only if make_user created it.
+# remove_user removes the users usher and usher-apps, but only if this script created them.
 remove_user() {
   if [ -z "$root" ] && [ "$(getent passwd usher | cut -d: -f5)" = 'usher agent' ]; then userdel usher; fi
+  if [ -z "$root" ] && [ "$(getent passwd usher-apps | cut -d: -f5)" = 'usher apps' ]; then userdel usher-apps; fi
 }
 
 main() {

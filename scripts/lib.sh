@@ -31,6 +31,8 @@ layout() {
   config_dir=$root/etc/usher
   config=$config_dir/usher.yaml
   unit=$root/etc/systemd/system/usher.service
+  apps_unit=$root/etc/systemd/system/usher-apps.service
+  apps_home=$root/var/lib/usher-apps
   data=$root/var/lib/usher
   libraries=$root/srv/usher
   run=$root/run/usher

@@ -112,7 +112,7 @@ stage() {
   "$work/native" docs --man "$to/man"
   gzip -9 --no-name "$to"/man/*
   mkdir "$to/scripts"
-  cp -p scripts/{install,provision,lib}.sh scripts/usher.service scripts/usher-edge.service "$to/scripts"
+  cp -p scripts/{install,provision,lib}.sh scripts/usher{,-apps,-edge}.service "$to/scripts"
   cp LICENSE docs/licenses.md "$to"
   go -C scripts/package build -trimpath -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
 }

@@ -55,6 +55,26 @@ soon() {
   done
 }
 
+# run_app deploys an app that reports what its sandbox allows. It never listens, which does not matter here.
+run_app() {
+  mkdir "$work/root/sales"
+  echo 'kinds: {script: {file: app.sh, command: "sh {file} {port}"}}' >"$work/root/etc/usher-apps.yaml"
+  printf '%s\n' 'keep: 1' >"$work/root/sales/usher-app.yaml"
+  cat >"$work/root/sales/app.sh" <<'APP'
+can=$(id -un)
+for path in /etc/usher/usher.yaml /var/lib/usher/node.key /srv/usher/apps/.usher/index.db; do [ ! -r $path ] || can="$can reads:$path"; done
+[ ! -w /srv/usher/apps ] || can="$can deploys"
+[ ! -x /srv/usher/apps/.usher ] || can="$can sees-updates"
+echo "$can" >"$USHER_APP_DATA/report"
+exec sleep 1000
+APP
+  expect "a library for apps" guest usher library add apps
+  expect "and one for their data" guest usher library add app-data --mode folder
+  expect "the engine for apps starts" guest systemctl enable --now usher-apps
+  expect "an app is deployed" guest usher file put /sales apps/
+  expect "it is confined, and its data is published" soon says '^usher-apps sees-updates$' usher file get app-data/sales/report -
+}
+
 operate() {
   local pid file=$work/root/etc/usher/usher.yaml
   expect "systemd boots" soon booted
@@ -70,6 +90,7 @@ operate() {
   expect "a task for the new program" guest usher task add who --program who --every 24h
   expect "it runs" guest usher task run who --wait
   expect "as the service's user" says '(usher)' usher task output who
+  run_app
 
   echo 'engiens: []' >>"$file"
   expect "a reload of an invalid file fails" fails guest systemctl reload usher
@@ -89,6 +110,7 @@ operate() {
   expect "the package is removed" guest dpkg -r usher
   expect "the service has stopped" fails guest systemctl is-active usher
   expect "so has the edge" fails guest systemctl is-active usher-edge
+  expect "and so have the apps" fails guest systemctl is-active usher-apps
 }
 
 operate_edge() {

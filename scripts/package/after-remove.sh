@@ -3,6 +3,7 @@
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
 if [ "$1" = purge ]; then
   rm -f /etc/usher/usher.yaml /etc/usher/edge.secret /etc/usher/edge.env
+  rm -rf /var/lib/usher-apps
   rmdir /etc/usher 2>/dev/null || true
   rmdir /srv/usher 2>/dev/null || true
   if [ -d /srv/usher ]; then echo "library files were kept in /srv/usher" >&2; fi

@@ -18,6 +18,7 @@ rpm:
 contents:
   - {src: usher, dst: /usr/bin/usher, file_info: {mode: 0755}}
   - {src: scripts/usher.service, dst: /usr/lib/systemd/system/usher.service, file_info: {mode: 0644}}
+  - {src: scripts/usher-apps.service, dst: /usr/lib/systemd/system/usher-apps.service, file_info: {mode: 0644}}
   - {src: scripts/install.sh, dst: /usr/share/usher/install.sh, file_info: {mode: 0755}}
   - {src: scripts/usher-edge.service, dst: /usr/lib/systemd/system/usher-edge.service, file_info: {mode: 0644}}
   - {src: scripts/provision.sh, dst: /usr/share/usher/provision.sh, file_info: {mode: 0755}}

@@ -213,7 +213,7 @@ var catalogues = map[string]map[string]string{
 }
 
 func germanParts() []map[string]string {
-	return []map[string]string{german(), germanPortal(), germanDoor(), germanConsole(), germanConsoleNodes(),
+	return []map[string]string{german(), germanPortal(), germanDoor(), germanApps(), germanConsole(), germanConsoleNodes(),
 		germanConsoleReceivers(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings()}
 }
 

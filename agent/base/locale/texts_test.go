@@ -28,7 +28,7 @@ func TestTexts(t *testing.T) {
 		used[(m + 1).String()] = true
 	}
 	de := catalogues["de"]
-	for _, pattern := range []string{"locale.go", "../../door/signin/*.go", "../../door/portal/*.go", "../../door/portal/*.html", "../../admin/console/*.go", "../../admin/console/pages/*.html"} {
+	for _, pattern := range []string{"locale.go", "../../engine/apps/page.go", "../../door/signin/*.go", "../../door/portal/*.go", "../../door/portal/*.html", "../../admin/console/*.go", "../../admin/console/pages/*.html"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %v", pattern, err)

@@ -163,7 +163,11 @@ func (f *family) children(ctx context.Context) map[int32][]int32 {
 
 // times returns the CPU seconds of those of the roots and their descendants that can be read.
 func (f *family) times(ctx context.Context, roots []int32) map[int32]float64 {
-	seconds, children, all := map[int32]float64{}, f.children(ctx), readTable()
+	return treeTimes(ctx, f.children(ctx), readTable(), roots)
+}
+
+func treeTimes(ctx context.Context, children map[int32][]int32, all table, roots []int32) map[int32]float64 {
+	seconds := map[int32]float64{}
 	var add func(pid int32, notBefore int64)
 	add = func(pid int32, notBefore int64) {
 		if _, added := seconds[pid]; added {

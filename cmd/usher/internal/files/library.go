@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
 	"github.com/ushercluster/usher/fsm"
@@ -106,7 +106,7 @@ func librarySpec(c *command.Call, s *api.LibrarySpec) error {
 		s.Mode = c.CLI.String("mode")
 	}
 	if c.CLI.IsSet("quota") {
-		n, err := parseSize(c.CLI.String("quota"))
+		n, err := yamlfile.ParseSize(c.CLI.String("quota"))
 		if err != nil {
 			return command.Usage("write it like 500GiB or 20MB", "--quota: %w", err)
 		}
@@ -118,22 +118,6 @@ func librarySpec(c *command.Call, s *api.LibrarySpec) error {
 		}
 	}
 	return nil
-}
-
-// parseSize reads a number of bytes: 1GiB and 1G are 1024 MiB, 1GB is 1000 MB.
-func parseSize(text string) (int64, error) {
-	digits := strings.TrimRight(text, " KMGTIBkmgtib")
-	n, err := strconv.ParseFloat(digits, 64)
-	units := map[string]float64{"": 1, "B": 1}
-	for i, prefix := range []string{"K", "M", "G", "T"} {
-		units[prefix], units[prefix+"IB"], units[prefix+"B"] =
-			math.Pow(1024, float64(i+1)), math.Pow(1024, float64(i+1)), math.Pow(1000, float64(i+1))
-	}
-	unit, known := units[strings.ToUpper(strings.TrimSpace(text[len(digits):]))]
-	if err != nil || !known || !(n >= 0) || n*unit >= math.MaxInt64 {
-		return 0, fmt.Errorf("%.32q is not a valid size", text)
-	}
-	return int64(n * unit), nil
 }
 
 // foldersWait is how long a command waits for the nodes to set up a library's folders.

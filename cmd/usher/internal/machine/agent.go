@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -16,11 +14,9 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/base/logs"
-	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
-	"github.com/ushercluster/usher/cmd/usher/internal/platform"
 	"github.com/ushercluster/usher/cmd/usher/internal/service"
 )
 
@@ -282,84 +278,4 @@ func openWhenUnlocked(ctx context.Context, inDemo bool, open func() (RunningAgen
 			return nil, err
 		}
 	}
-}
-
-func engineCommand(p *command.Program) *cli.Command {
-	return &cli.Command{
-		Name: "engine", Usage: "run only the built-in engine",
-		Description: "Runs a small application server for CSV files, so that you can try usher with an engine in a separate process:\n" +
-			"  usher engine --documents ./docs &\n  usher agent --engine http://127.0.0.1:8787",
-		Flags: []cli.Flag{
-			command.StringFlag("documents", "DIR", "directory of CSV files"),
-			command.WithDefault(command.StringFlag("listen", "HOST:PORT", "address to listen on"), "127.0.0.1:8787"),
-			command.WithDefault(command.StringFlag("name", "NAME", "name shown on the engine's pages"), "builtin"),
-			command.StringFlag("secret-file", "FILE", "file that holds the secret for load and reload calls"),
-		},
-		Action: p.PlainAction(engineRun),
-	}
-}
-
-func engineRun(p *command.Program, c *cli.Context) error {
-	if err := command.Exactly(0).Check(c); err != nil {
-		return err
-	}
-	if c.String("documents") == "" {
-		return command.Usage("add --documents DIR", "the engine needs a directory of CSV files")
-	}
-	d := p.BecomeDaemon()
-	p = &d.Program
-	log, _, err := newLogger(p, config.Config{Log: config.Log{Level: "info", Format: logFormat(p)}}, p.Stderr)
-	if err != nil {
-		return err
-	}
-	d.LogGaps(log)
-	s, err := builtin.New(builtin.Options{
-		Dir: c.String("documents"), Name: c.String("name"), SecretFile: c.String("secret-file"), Now: p.Now, Log: logs.For(log, "builtin"),
-	})
-	if err != nil {
-		return command.Permanent("check that --documents and --secret-file are readable", "%w", err)
-	}
-	ctx, cancel := p.UntilSignal(c.Context)
-	defer cancel()
-	return errors.Join(serveEngine(ctx, s, c.String("listen"), log), s.Close())
-}
-
-func logFormat(p *command.Program) string {
-	if p.Terminal.Err {
-		return string(logs.Console)
-	}
-	return string(logs.JSON)
-}
-
-const engineStop = 5 * time.Second
-
-// serveEngine serves until ctx ends. There is no write timeout: reloads and WebSockets are long,
-// and have their own limits.
-func serveEngine(ctx context.Context, h http.Handler, addr string, log zerolog.Logger) error {
-	ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
-	if platform.PortBusy(err) {
-		return command.Failed("stop the program that is using the port, or choose another address with --listen", "open engine: %w", err)
-	}
-	if err != nil {
-		return command.Permanent("choose another address with --listen", "open engine: %w", err)
-	}
-	srv := &http.Server{
-		Handler: h, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		ErrorLog: logs.Std(log, zerolog.DebugLevel),
-	}
-	log.Info().Str(logs.Addr, ln.Addr().String()).Msg("engine listens")
-	ended := make(chan error, 1)
-	go func() { ended <- srv.Serve(ln) }()
-	select {
-	case err = <-ended:
-		return fmt.Errorf("serve engine: %w", err)
-	case <-ctx.Done():
-	}
-	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), engineStop)
-	defer cancel()
-	if err := srv.Shutdown(stop); err != nil {
-		_ = srv.Close() // cuts off the remaining requests
-	}
-	<-ended //nolint:errcheck // handled above
-	return nil
 }

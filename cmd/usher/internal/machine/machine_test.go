@@ -262,7 +262,11 @@ func TestServeEngineStops(t *testing.T) {
 	listen := &firstLine{line: make(chan string, 1)}
 	done := make(chan error, 1)
 	hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
-	go func() { done <- serveEngine(ctx, hello, "127.0.0.1:0", zerolog.New(listen)) }()
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { done <- serveEngine(ctx, hello, ln, zerolog.New(listen)) }()
 	addr := listen.addr(t)
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {

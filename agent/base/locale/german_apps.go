@@ -1,0 +1,18 @@
+package locale
+
+// germanApps returns the German texts of the pages that users see instead of an app.
+func germanApps() map[string]string {
+	return map[string]string{
+		"Starting %s":        "%s wird gestartet",
+		"%s is busy":         "%s ist beschäftigt",
+		"%s could not start": "%s konnte nicht gestartet werden",
+		"%s has stopped":     "%s wurde beendet",
+		"App not found":      "App nicht gefunden",
+		"Open the app again": "App erneut öffnen",
+
+		"The app will open as soon as it is ready.":          "Die App öffnet sich, sobald sie bereit ist.",
+		"There is no app at this address.":                   "Unter dieser Adresse gibt es keine App.",
+		"The app used more memory than it is allowed.":       "Die App hat mehr Arbeitsspeicher belegt als erlaubt.",
+		"Your administrator can find the reason in its log.": "Ihr Administrator findet den Grund im Protokoll der App.",
+	}
+}

@@ -1,0 +1,214 @@
+package apps
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// apiCall handles a call of the engine API. It returns the response's body, an engine.Problem, or nil for status 204.
+type apiCall func(*http.Request) any
+
+func (s *Server) routes() http.Handler {
+	const prefix = engine.DefaultPrefix
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET "+prefix+"health", func(http.ResponseWriter, *http.Request) {})
+	for pattern, call := range map[string]apiCall{
+		"GET " + prefix + "load":          s.getLoad,
+		"GET " + prefix + "documents":     func(*http.Request) any { return s.documents() },
+		"GET " + prefix + "log":           s.getLog,
+		"POST " + prefix + "changed":      func(*http.Request) any { s.requestScan(); return nil },
+		"POST " + prefix + "reload":       s.postReload,
+		"GET " + prefix + "sessions":      s.getSessions,
+		"PUT " + prefix + "sessions/{id}": s.putSession,
+	} {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			if !s.authorized(r) {
+				respond(w, problem(http.StatusUnauthorized, engine.CodeDenied, "the engine API requires the shared secret"))
+				return
+			}
+			if r.Body != http.NoBody { // net/http clears the deadline once the body has been read.
+				_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second))
+				r.Body = http.MaxBytesReader(w, r.Body, 64<<10)
+			}
+			respond(w, call(r))
+		})
+	}
+	return mux
+}
+
+func (s *Server) authorized(r *http.Request) bool {
+	if s.o.SecretFile == "" {
+		return true
+	}
+	secret, err := engine.ReadSecret(s.o.SecretFile)
+	if err != nil {
+		s.o.Log.Error().Err(err).Msg("engine secret unreadable")
+		return false
+	}
+	return subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+secret)) == 1
+}
+
+func problem(status int, code, detail string) engine.Problem {
+	return engine.Problem{Status: status, Code: code, Detail: detail}
+}
+
+func unknownApp() engine.Problem {
+	return problem(http.StatusNotFound, engine.CodeUnknown, errNoApp.Error())
+}
+
+func respond(w http.ResponseWriter, body any) {
+	switch body := body.(type) {
+	case nil:
+		w.WriteHeader(http.StatusNoContent)
+		return
+	case engine.Problem:
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(body.Status)
+	default:
+		w.Header().Set("Content-Type", "application/json")
+	}
+	_, _ = w.Write(encode(body))
+}
+
+// encode does not escape HTML, which could push a session's state over its limit.
+func encode(v any) []byte {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	_ = e.Encode(v) // The API's types cannot fail.
+	return b.Bytes()
+}
+
+// document finds an app by its key, which document.ignore_case may have converted to lowercase. The caller holds the lock.
+func (s *Server) document(key string) *app {
+	found := s.apps[key]
+	for _, name := range names(s.apps) {
+		if found == nil && strings.EqualFold(name, key) {
+			found = s.apps[name]
+		}
+	}
+	return found
+}
+
+func (s *Server) getLoad(*http.Request) any {
+	r := engine.Report{Version: 1, Documents: []engine.DocumentReport{}, ListTag: fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000)) // As with the process driver, 95% is saturated.
+	for _, a := range s.apps {
+		d, users := engine.DocumentReport{Key: a.name, Processes: len(a.processes)}, a.users(time.Now())
+		for _, p := range a.processes {
+			d.Bytes, d.Users = d.Bytes+p.bytes, d.Users+users[p]
+		}
+		if d.Processes > 0 {
+			r.Documents, r.Sessions = append(r.Documents, d), r.Sessions+d.Users
+		}
+	}
+	slices.SortFunc(r.Documents, func(x, y engine.DocumentReport) int { return cmp.Compare(y.Bytes, x.Bytes) })
+	r.Documents = r.Documents[:min(len(r.Documents), engine.MaxReportDocuments)]
+	return r
+}
+
+func (s *Server) documents() engine.DocumentList {
+	const maxText = 300
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	list := []engine.ListedDocument{}
+	for _, name := range names(s.apps) {
+		a := s.apps[name]
+		d := engine.ListedDocument{Key: name, Error: a.problem}
+		if v := a.candidate(); v != nil {
+			d.Title, d.Description, d.Version = oneLine(v.Title, maxText), oneLine(v.Description, maxText), v.id
+			d.Error = cmp.Or(d.Error, a.newest().failure)
+		}
+		if d.Error = oneLine(d.Error, maxText); !a.removed && len(list) < engine.MaxListedDocuments {
+			list = append(list, d)
+		}
+	}
+	return engine.DocumentList{Documents: list}
+}
+
+func (s *Server) getLog(r *http.Request) any {
+	n, err := strconv.Atoi(cmp.Or(r.FormValue("lines"), "100"))
+	if err != nil || n < 0 {
+		return problem(http.StatusBadRequest, engine.CodeBadRequest, "lines must be a number from 0")
+	}
+	var a *app
+	if s.locked(func() { a = s.document(r.FormValue("document")) }); a == nil {
+		return unknownApp()
+	}
+	return engine.DocumentLog{Lines: a.log.last(n)}
+}
+
+// postReload starts a process that replaces the app's other processes once it is ready.
+func (s *Server) postReload(r *http.Request) (result any) {
+	var req engine.ReloadRequest
+	err := json.NewDecoder(r.Body).Decode(&req)
+	if err := cmp.Or(err, req.Validate()); err != nil {
+		return problem(http.StatusBadRequest, engine.CodeBadRequest, err.Error())
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), req.Timeout())
+	defer cancel()
+	var p *process
+	began := time.Now()
+	s.requestScan() // The previous task of a chain may just have changed the folder.
+	done := s.await(ctx, func() bool {
+		if a := s.document(req.Document); p == nil && s.scanned.After(began) && (a == nil || !a.updating) {
+			p, result = s.beginReload(a, req.Fence)
+		}
+		return result != nil || p != nil && (p.ready || p.ended != nil)
+	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case result != nil:
+		return result
+	case p != nil && p.ready:
+		return engine.ReloadResult{DurationMS: time.Since(began).Milliseconds(), Message: "restarted with version " + p.version.id}
+	case !done:
+		if p != nil {
+			p.app.end(p, errUnused, time.Now())
+		}
+		return problem(http.StatusGatewayTimeout, engine.CodeTimeout, "the app was not ready in time")
+	case errors.Is(p.ended, errUnused):
+		return problem(http.StatusConflict, engine.CodeStaleFence, "a later reload or deployment took its place")
+	}
+	return problem(http.StatusInternalServerError, engine.CodeFailed, "the app did not start: "+p.ended.Error())
+}
+
+// beginReload returns either a new process or the call's response. The caller holds the lock.
+func (s *Server) beginReload(a *app, fence uint64) (*process, any) {
+	if a == nil || a.removed {
+		return nil, unknownApp()
+	}
+	running := a.reload != nil && !a.reload.ready && a.reload.ended == nil
+	switch {
+	case fence != 0 && fence < a.fence:
+		return nil, problem(http.StatusConflict, engine.CodeStaleFence, "a higher fencing token was seen for this app")
+	case running && fence <= a.fence:
+		return nil, problem(http.StatusConflict, engine.CodeRunning, "the app is already being reloaded")
+	case a.problem != "" || len(a.versions) == 0:
+		return nil, problem(http.StatusInternalServerError, engine.CodeFailed, a.problem)
+	}
+	if a.fence = max(a.fence, fence); len(a.processes) == 0 {
+		return nil, engine.ReloadResult{Message: "the app is not running, and will read its data when it starts"}
+	}
+	if running {
+		a.end(a.reload, errUnused, time.Now())
+	}
+	a.reload = s.start(a, a.newest())
+	return a.reload, nil
+}

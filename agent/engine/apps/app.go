@@ -1,0 +1,292 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// This file holds an app's state and the decisions about it. Nothing in it does I/O or reads the clock.
+
+const (
+	blockedAfter = 2 * time.Second  // without a response to a probe, a process gets no new sessions
+	hungAfter    = 5 * time.Minute  // and after this long, its sessions may leave it
+	socketGrace  = 30 * time.Second // a user counts for this long after the page's WebSocket has closed
+	requestGrace = 5 * time.Minute  // or after the last request, if the page has no WebSocket
+	forgetAfter  = time.Hour        // an unused session is forgotten after this time, or after idle_timeout if that is longer
+	firstRetry   = 10 * time.Second // after a failed start; it doubles up to 32 times this value
+	maxVersions  = 4
+)
+
+// Reasons why a request gets no process, or why a process ends.
+var (
+	errNoApp    = errors.New("there is no such app")
+	errStarting = errors.New("the app is starting")
+	errBusy     = errors.New("the app is busy")
+	errNoStart  = errors.New("the app did not start")
+	errMemory   = errors.New("it exceeded its memory limit")
+	errUnused   = errors.New("it is no longer needed")
+)
+
+type app struct {
+	name string
+	log  appLog
+
+	versions []*version // oldest first; those before the last one that started are dropped
+	problem  string     // why the folder's content is not the newest version
+	updating bool       // the folder has changed, and has not been copied yet
+	removed  bool       // the folder is gone
+
+	processes []*process // oldest first, without those that are stopping
+	sessions  map[string]*session
+	used      time.Time // the last request
+	crashed   time.Time
+
+	fence  uint64   // the highest fencing token
+	reload *process // started by the last reload
+}
+
+// version is a complete copy of an app's folder. The copy, its id and its settings never change.
+type version struct {
+	id, dir string
+	settings
+
+	failure  string // why the last start failed; empty if it did not
+	failures int    // consecutive ones
+	retryAt  time.Time
+}
+
+type process struct {
+	app     *app
+	version *version
+	number  int
+	stop    context.CancelCauseFunc
+
+	addr     string // constant once it is ready
+	pid      int
+	ready    bool
+	outdated bool
+	ended    error     // why it has stopped or is stopping
+	probed   time.Time // when the first probe without a response was sent; zero if there is none
+	used     time.Time
+	open     int // requests in progress
+	bytes    int64
+	seconds  float64 // of CPU time
+
+	cursor    string    // of its GET sessions
+	pollAfter time.Time // set if it does not offer that call
+}
+
+// session is one of the door's sessions in one app.
+type session struct {
+	id      string
+	process *process // nil if it has none
+	open    int      // requests in progress, including WebSockets
+	socket  bool     // it has used a WebSocket
+	used    time.Time
+	failure error // what its next page should report
+
+	state     json.RawMessage // for session recovery; nil if there is none
+	saved     uint64          // see Server.saves
+	holder    *process        // the process that has state
+	restoring bool
+}
+
+func (u *session) active(now time.Time) bool {
+	return u.open > 0 || now.Sub(u.used) < socketGrace || !u.socket && now.Sub(u.used) < requestGrace
+}
+
+// leaves reports whether a session gives up its process when it loads a page. It does so only if the process is outdated or hung.
+// cacheControl is the request's header, which reveals a reload. Browsers close the old page's WebSocket only after this request.
+func (u *session) leaves(cacheControl string, now time.Time) bool {
+	if u.process == nil {
+		return false
+	}
+	finished := !u.active(now) || cacheControl == "no-cache" || u.socket && (u.open == 0 || u.open == 1 && cacheControl == "max-age=0")
+	return u.process.outdated && finished || u.process.silent(now, hungAfter)
+}
+
+func (p *process) silent(now time.Time, d time.Duration) bool {
+	return !p.probed.IsZero() && now.Sub(p.probed) >= d
+}
+
+func (a *app) session(id string, now time.Time) *session {
+	if a.sessions[id] == nil {
+		a.sessions[id] = &session{id: id, used: now}
+	}
+	return a.sessions[id]
+}
+
+// users counts the active sessions of each process.
+func (a *app) users(now time.Time) map[*process]int {
+	n := map[*process]int{}
+	for _, u := range a.sessions {
+		if u.active(now) {
+			n[u.process]++
+		}
+	}
+	return n
+}
+
+// current returns the processes of a version that accept new sessions.
+func (a *app) current(v *version) []*process {
+	return slices.DeleteFunc(slices.Clone(a.processes), func(p *process) bool { return p.version != v || p.outdated })
+}
+
+func (a *app) newest() *version { return a.versions[len(a.versions)-1] }
+
+// serving returns the version for new sessions: the running one, or else the newest that has not failed. It may return nil.
+func (a *app) serving() *version {
+	for _, p := range a.processes {
+		if p.ready && !p.outdated {
+			return p.version
+		}
+	}
+	for _, v := range slices.Backward(a.versions) {
+		if v.failure == "" {
+			return v
+		}
+	}
+	return nil
+}
+
+// candidate is like serving, but if all versions have failed, it returns the next one to retry.
+func (a *app) candidate() *version {
+	if v := a.serving(); v != nil || len(a.versions) == 0 {
+		return v
+	}
+	return slices.MinFunc(a.versions, func(x, y *version) int { return x.retryAt.Compare(y.retryAt) })
+}
+
+// place returns the process for a new session, or else the version to start one from. Both are nil if the app cannot run.
+// Processes are filled in order, so that the later ones become idle.
+func (a *app) place(now time.Time) (*process, *version) {
+	v := a.candidate()
+	if v == nil {
+		return nil, nil
+	}
+	all, users := a.current(v), a.users(now)
+	free := slices.DeleteFunc(slices.Clone(all), func(p *process) bool { return p.silent(now, blockedAfter) })
+	if i := slices.IndexFunc(free, func(p *process) bool { return users[p] < v.UsersPerProcess }); i >= 0 {
+		return free[i], nil
+	}
+	switch {
+	case len(all) < v.MaxProcesses && !now.Before(v.retryAt):
+		return nil, v
+	case len(all) == 0:
+		return nil, nil
+	case len(free) > 0:
+		all = free
+	}
+	return slices.MinFunc(all, func(x, y *process) int { return cmp.Compare(users[x], users[y]) }), nil
+}
+
+// wanted returns a version to start without a request, or nil: a new version of a running app, or one that lacks warm processes.
+func (a *app) wanted(now time.Time) *version {
+	v := a.candidate()
+	if v == nil || now.Sub(a.crashed) < firstRetry || slices.ContainsFunc(a.current(a.newest()), func(p *process) bool { return !p.ready }) {
+		return nil
+	}
+	running := len(a.current(v))
+	if n := a.newest(); n != v && (running > 0 || n.Keep > 0) && !now.Before(n.retryAt) {
+		return n
+	}
+	if running < v.Keep && !now.Before(v.retryAt) {
+		return v
+	}
+	return nil
+}
+
+// unused returns the processes to stop.
+func (a *app) unused(now time.Time) (out []*process) {
+	users, left := a.users(now), len(a.current(a.serving()))
+	for _, p := range slices.Backward(a.processes) {
+		idle := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)
+		switch {
+		case !p.ready || p.open > 0:
+		case p.outdated && (idle || users[p] == 0):
+			out = append(out, p)
+		case !p.outdated && (idle && left > p.version.Keep || p.silent(now, hungAfter)):
+			out, left = append(out, p), left-1
+		}
+	}
+	return out
+}
+
+// add makes v the newest version. The oldest one is always kept, because it may be the only one that starts.
+func (a *app) add(v *version) {
+	a.versions = append(a.versions, v)
+	if len(a.versions) > maxVersions {
+		failed := slices.IndexFunc(a.versions[1:], func(v *version) bool { return v.failure != "" })
+		i := 1 + max(failed, 0)
+		a.versions = slices.Delete(a.versions, i, i+1)
+	}
+	a.outdate(0)
+}
+
+// outdate retires the processes of dropped versions, and those of the oldest version that have a lower number than before.
+func (a *app) outdate(before int) {
+	for _, p := range slices.Clone(a.processes) {
+		i := slices.Index(a.versions, p.version)
+		if p.outdated = p.outdated || i < 0 || i == 0 && p.number < before; p.outdated && !p.ready {
+			a.end(p, errUnused, time.Time{})
+		}
+	}
+}
+
+// started records that a process is ready, which completes a deployment or reload.
+func (a *app) started(p *process) {
+	v := p.version
+	p.ready, v.failure, v.failures, v.retryAt = true, "", 0, time.Time{}
+	a.versions = a.versions[slices.Index(a.versions, v):] // outdate ends the starting processes of other versions
+	if p == a.reload {
+		a.outdate(p.number)
+	} else {
+		a.outdate(0)
+	}
+}
+
+// end stops a process and releases its sessions, so that no request reaches it while it exits.
+func (a *app) end(p *process, why error, now time.Time) {
+	if p.ended != nil {
+		return
+	}
+	p.ended = why
+	p.stop(why)
+	a.processes = slices.DeleteFunc(a.processes, func(q *process) bool { return q == p })
+	var failure error
+	switch v := p.version; {
+	case errors.Is(why, errUnused):
+	case p.ready:
+		a.crashed, failure = now, why
+	default:
+		v.failure, v.retryAt = fmt.Sprintf("version %s did not start: %v", v.id, why), now.Add(firstRetry<<min(v.failures, 5))
+		if v.failures++; a.serving() == nil {
+			failure = errNoStart
+		}
+	}
+	for _, u := range a.sessions {
+		if u.process == p {
+			u.process, u.failure = nil, failure
+		}
+	}
+}
+
+// forget drops the sessions that have ended, which the door does not report, and failures that are no longer news.
+func (a *app) forget(now time.Time) {
+	for id, u := range a.sessions {
+		limit := forgetAfter
+		if u.process != nil {
+			limit = max(limit, time.Duration(u.process.version.IdleTimeout))
+		}
+		if u.open == 0 && now.Sub(u.used) > limit {
+			delete(a.sessions, id)
+		} else if u.open == 0 && now.Sub(u.used) > requestGrace {
+			u.failure = nil
+		}
+	}
+}

@@ -1,0 +1,92 @@
+package apps
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+func TestInspect(t *testing.T) {
+	c, _ := ParseConfig(nil)
+	for _, tt := range [][]string{ // the result, then names and texts
+		{"shiny-r app.r <nil>", "app.r", ""},
+		{"shiny-r server.R <nil>", "ui.R", "", "server.R", ""},
+		{"shiny-python app.py <nil>", "app.py", "\ufefffrom shiny.express import ui\r\n"},
+		{"streamlit app.py <nil>", "app.py", "# import shiny\nimport shinyswatch, streamlit as st"},
+		{"streamlit streamlit_app.py <nil>", "streamlit_app.py", "", "app.py", "import shiny"},
+		{"streamlit src/Home.py <nil>", "src/Home.py", "import streamlit", "app.R", "", settingsFile, "file: src/Home.py"},
+		{"shiny-python app.py <nil>", "app.py", "", settingsFile, "kind: shiny-python"},
+		{"no app found", "app.py", "import flask"},
+		{"no app found", settingsFile, "kind: streamlit"},
+		{"rename it", "app.R", "", "usher-app.yml", ""},
+		{`no file "a.py"`, settingsFile, "file: a.py"},
+		{"inside the app's folder", settingsFile, "file: ../b/app.R"},
+		{`no kind "dash"`, settingsFile, "kind: dash"},
+		{`no environment "x"`, settingsFile, "environment: x"},
+		{`"command" is not known`, settingsFile, "command: sh"},
+		{"line 2: app.memory", settingsFile, "title: x\nmemory: 512"},
+		{"such as 90s", settingsFile, "idle_timeout: 15"},
+		{"keep must be", settingsFile, "keep: 9"},
+		{"at least 1", settingsFile, "users_per_process: 0"},
+		{"begin with a slash", settingsFile, "ready_path: '@x'"},
+	} {
+		w := &world{T: t, o: Options{Dir: t.TempDir()}}
+		w.write(tt[1:]...)
+		s, err := c.inspect(w.o.Dir)
+		w.has(fmt.Sprintln(s.Kind, s.File, err), tt[0])
+	}
+}
+
+func TestInvalidConfig(t *testing.T) {
+	for text, want := range map[string]string{
+		"kinds: {shiny: {interpreter: R}}":         "shiny-r",
+		"kinds: {a: {command: serve}}":             "{port}",
+		`kinds: {a: {command: 'a "{port}'}}`:       "not closed",
+		"kinds: {streamlit: {user_header: 'a b'}}": "user_header",
+		"environments: {a: {path: bin}}":           "absolute",
+		"defaults: {environment: a}":               "no environment",
+	} {
+		_, err := ParseConfig([]byte(text))
+		(&world{T: t}).has(fmt.Sprint(err), want)
+	}
+}
+
+func TestCommandsFromTheManual(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("the manual has Unix paths")
+	}
+	w := &world{T: t}
+	manual, err := os.ReadFile("../../../docs/apps.md")
+	w.must(err)
+	text, _, _ := strings.Cut(string(manual[strings.Index(string(manual), "kinds:\n"):]), "```")
+	c, err := ParseConfig([]byte(text))
+	w.must(err)
+	for text, want := range map[string][]string{
+		"kind: streamlit":                       {"[/opt/streamlit/bin/python3 -c", "--server.port=1234", "PATH=/bin", "LANG=C.UTF-8", "!TOKEN"},
+		"{kind: panel, file: a.py}":             {"[panel serve a.py --address 127.0.0.1 --port 1234"},
+		"{kind: shiny-r, environment: finance}": {"[/opt/finance/bin/Rscript", "PATH=/opt/finance/bin:/bin", "R_LIBS=/opt"},
+	} {
+		s, err := c.parseSettings([]byte(text))
+		w.must(err)
+		w.equal("memory", s.Memory, int64(4<<30))
+		cmd := c.command(&process{app: &app{}, version: &version{settings: s}, addr: "127.0.0.1:1234"}, []string{"PATH=/bin", "USHER_TOKEN=x"})
+		w.has(fmt.Sprint(cmd.Args, cmd.Env), want...)
+	}
+}
+
+func FuzzFiles(f *testing.F) {
+	f.Add([]byte("kinds: {a: {file: a, command: 'a {port}'}}\ndefaults: {keep: 1}"), []byte("kind: a\nmemory: 1G\nfile: b/c"))
+	f.Fuzz(func(t *testing.T, node, own []byte) {
+		c, err := ParseConfig(node)
+		if err != nil {
+			return
+		}
+		s, err := c.parseSettings(own)
+		if err == nil && (s.Kind != "" && len(c.Kinds[s.Kind].Command) == 0 || filepath.IsAbs(s.File) || s.Memory <= 0 || s.MaxProcesses < 1) {
+			t.Errorf("accepted %+v", s)
+		}
+	})
+}

@@ -1,0 +1,277 @@
+package apps
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/ushercluster/usher/agent/engine"
+	meter "github.com/ushercluster/usher/agent/engine/process"
+	"github.com/ushercluster/usher/transport/memnet"
+)
+
+// world is a server whose processes are goroutines on a network in memory. The text of an app's main file selects its behavior.
+type world struct {
+	*testing.T
+	o      Options
+	host   *memnet.Host
+	client *http.Client
+	stop   func()
+
+	ports, starts, alive atomic.Int32
+	broken               atomic.Bool // no process starts
+	usage                sync.Map    // meter.Usage by process ID
+}
+
+const fakeStart = 3 * time.Second
+
+func inWorld(t *testing.T, test func(w *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{T: t, host: memnet.New().Host("node", "10.0.0.1")}
+		cfg, err := ParseConfig([]byte(`kinds: {fake: {file: main, command: "fake {port}"}, other: {command: "x {port}", user_header: Who}}`))
+		w.must(err)
+		w.o = Options{Dir: filepath.Join(t.TempDir(), "apps"), StateDir: t.TempDir(), Config: cfg, system: w}
+		w.client = &http.Client{
+			Transport:     &http.Transport{DialContext: w.dial, DisableKeepAlives: true},
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		}
+		w.open()
+		defer func() { w.stop() }()
+		test(w)
+	})
+}
+
+func (w *world) open() {
+	s, err := Open(w.o)
+	w.must(err)
+	stop := w.serve("80", s)
+	w.stop = func() {
+		w.must(s.Close())
+		stop()
+		left, _ := os.ReadDir(filepath.Join(w.o.StateDir, processesDir))
+		w.equal("processes and copies after Close", fmt.Sprint(w.alive.Load(), len(left)), "0 0")
+	}
+}
+
+func (w *world) serve(port string, h http.Handler) (stop func()) {
+	ln, err := w.host.Listen(context.Background(), "tcp", "10.0.0.1:"+port)
+	w.must(err)
+	srv := &http.Server{Handler: h}
+	go srv.Serve(ln)
+	return func() { srv.Close(); ln.Close() }
+}
+
+func (w *world) freeAddress() (string, error) {
+	return fmt.Sprint("10.0.0.1:", 1000+w.ports.Add(1)), nil
+}
+
+func (w *world) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	return w.host.DialContext(ctx, network, addr)
+}
+
+func (w *world) Measure(context.Context, []int) map[int]meter.Usage {
+	all := map[int]meter.Usage{}
+	for pid, u := range w.usage.Range {
+		all[pid.(int)] = u.(meter.Usage)
+	}
+	return all
+}
+
+func (w *world) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, started func(int)) error {
+	code, _ := os.ReadFile(filepath.Join(cmd.Dir, "main"))
+	f := &fakeApp{cmd: cmd, code: string(code), pid: int(w.starts.Add(1))}
+	f.ctx, f.exit = context.WithCancelCause(ctx)
+	defer f.exit(nil)
+	started(f.pid)
+	w.alive.Add(1)
+	defer w.alive.Add(-1)
+	switch pause(ctx, fakeStart); {
+	case f.code == "exits" || w.broken.Load():
+		io.WriteString(out, "Error in library(x) : \n  there is no package\nExecution halted")
+		return errors.New("exit status 1")
+	case f.code != "hangs":
+		defer w.serve(cmd.Args[1], f)()
+	}
+	if <-f.ctx.Done(); f.code == "stops slowly" {
+		time.Sleep(time.Minute)
+	}
+	return context.Cause(f.ctx)
+}
+
+type fakeApp struct {
+	cmd    *exec.Cmd
+	code   string
+	pid    int
+	ctx    context.Context
+	exit   context.CancelCauseFunc
+	busy   atomic.Int64 // until this Unix time
+	states sync.Map
+	listed sync.Map
+}
+
+func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	pause(f.ctx, time.Until(time.Unix(f.busy.Load(), 0)))
+	switch path, stateful := r.URL.Path, strings.HasPrefix(f.code, "stateful"); {
+	case f.code == "500":
+		w.WriteHeader(500)
+	case path == "/ws":
+		if c, err := websocket.Accept(w, r, nil); err == nil {
+			conn := websocket.NetConn(f.ctx, c, websocket.MessageText)
+			io.Copy(conn, conn)
+			c.CloseNow()
+		}
+	case path == "/block":
+		f.busy.Store(time.Now().Add(time.Hour).Unix())
+	case path == "/crash":
+		f.exit(errors.New("signal: segmentation fault"))
+		<-r.Context().Done()
+	case path == "/redirect":
+		w.Header().Set("Location", r.FormValue("to"))
+	case path == "/file":
+		b, _ := os.ReadFile(filepath.Join(f.cmd.Dir, r.FormValue("name")))
+		w.Write(b)
+	case strings.HasPrefix(path, "/echo"):
+		fmt.Fprintln(w, r.RequestURI, r.Host, r.Header, f.cmd.Env)
+	case path == "/state":
+		if to := r.FormValue("set"); to != "" {
+			f.states.Store(r.FormValue("id"), to)
+		}
+		state, _ := f.states.Load(r.Header.Get(headerSession))
+		fmt.Fprint(w, state)
+	case stateful && path == engine.DefaultPrefix+"sessions":
+		page := engine.SessionsPage{Cursor: "c"}
+		for id, state := range f.states.Range {
+			if was, _ := f.listed.Swap(id, state); was != state {
+				page.Sessions = append(page.Sessions, engine.SessionState{ID: id.(string), State: json.RawMessage(state.(string))})
+			}
+		}
+		respond(w, page)
+	case stateful && r.Method == http.MethodPut:
+		var s engine.SessionState
+		json.NewDecoder(r.Body).Decode(&s)
+		pause(f.ctx, time.Second)
+		f.states.Store(s.ID, string(s.State))
+	default:
+		w.Header().Set("Content-Type", "text/html")
+		fmt.Fprintf(w, "%s in process %d.", f.code, f.pid)
+	}
+}
+
+func (w *world) must(err error) {
+	if w.Helper(); err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w *world) equal(what string, got, want any) {
+	if w.Helper(); fmt.Sprint(got) != fmt.Sprint(want) {
+		w.Errorf("%s: %v, want %v", what, got, want)
+	}
+}
+
+// has checks that got contains the parts, except those that begin with "!".
+func (w *world) has(got string, parts ...string) {
+	w.Helper()
+	for _, part := range parts {
+		if text, absent := strings.CutPrefix(part, "!"); strings.Contains(got, text) == absent {
+			w.Errorf("want %q in %.1500s", part, got)
+		}
+	}
+}
+
+// write replaces files, given as names and texts. They all get the same modification time.
+func (w *world) write(pairs ...string) {
+	for i := 0; i < len(pairs); i += 2 {
+		name := filepath.Join(w.o.Dir, pairs[i])
+		w.must(os.MkdirAll(filepath.Dir(name), 0o700))
+		w.must(os.WriteFile(name+"~", []byte(pairs[i+1]), 0o600))
+		w.must(os.Chtimes(name+"~", time.Unix(1e9, 0), time.Unix(1e9, 0)))
+		w.must(os.Rename(name+"~", name))
+	}
+}
+
+func (w *world) deploy(pairs ...string) {
+	synctest.Wait()
+	w.write(pairs...)
+	w.api("POST", "changed", "{}")
+	w.wait(2500 * time.Millisecond)
+}
+
+func (w *world) wait(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// do returns the status, the Location header and the body.
+func (w *world) do(method, path, body string, headers ...string) string {
+	req, _ := http.NewRequest(method, "http://10.0.0.1:80"+path, strings.NewReader(body))
+	for i := 0; i < len(headers); i += 2 {
+		req.Header.Set(headers[i], headers[i+1])
+	}
+	req.Host = "apps.example:8443"
+	resp, err := w.client.Do(req)
+	if err != nil {
+		return err.Error()
+	}
+	defer resp.Body.Close()
+	b, _ := io.ReadAll(resp.Body)
+	return fmt.Sprintf("%d %s%s", resp.StatusCode, resp.Header.Get("Location"), b)
+}
+
+func (w *world) get(user, path string, headers ...string) string {
+	defer time.Sleep(time.Millisecond) // The handler returns only after it has sent the response.
+	return w.do("GET", path, "", append(headers, headerSession, user)...)
+}
+
+func (w *world) page(user, path string, headers ...string) string {
+	return w.get(user, path, append(headers, "Accept", "text/html")...)
+}
+
+func (w *world) api(method, call, body string, headers ...string) string {
+	return w.do(method, engine.DefaultPrefix+call, body, headers...)
+}
+
+func (w *world) socket(user, app string) *websocket.Conn {
+	c, _, err := websocket.Dial(w.Context(), "ws://10.0.0.1:80/"+app+"/ws", &websocket.DialOptions{
+		HTTPClient: w.client, Host: "apps.example:8443",
+		HTTPHeader: http.Header{headerSession: {user}, "Origin": {"https://apps.example:8443"}, "Accept": {"text/html"}},
+	})
+	w.must(err)
+	w.Cleanup(func() { c.CloseNow() })
+	return c
+}
+
+func (w *world) echo(c *websocket.Conn) {
+	w.Helper()
+	w.must(c.Write(w.Context(), websocket.MessageText, []byte("hello")))
+	_, got, err := c.Read(w.Context())
+	w.must(err)
+	w.equal("echo", string(got), "hello")
+}
+
+// together runs n requests at once, and counts the responses.
+func together(n int, request func(user string) string) map[string]int {
+	responses, counts := make(chan string), map[string]int{}
+	for i := range n {
+		go func() { responses <- request(fmt.Sprint(i)) }()
+	}
+	for range n {
+		counts[<-responses]++
+	}
+	return counts
+}

@@ -1,0 +1,106 @@
+package apps
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+const maxLine = 1000 // bytes
+
+// appLog holds the last lines that an app's processes have printed. It is safe for concurrent use.
+type appLog struct {
+	mu    sync.Mutex
+	lines []engine.LogLine
+}
+
+func (l *appLog) add(text string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lines = append(l.lines[max(0, len(l.lines)+1-engine.MaxLogLines):], engine.LogLine{Time: time.Now().UTC(), Text: text})
+}
+
+func (l *appLog) last(n int) []engine.LogLine {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.lines[max(0, len(l.lines)-n):])
+}
+
+// output splits what one process prints into lines. It is safe for concurrent use.
+type output struct {
+	log     *appLog
+	process int
+
+	mu                  sync.Mutex
+	partial             []byte
+	lastLine, lastError string
+}
+
+// Write accepts at most 1 MB or 20,000 lines a second, so that a flood slows only the process that causes it.
+func (o *output) Write(b []byte) (int, error) {
+	cost := time.Duration(len(b)) * time.Microsecond
+	o.mu.Lock()
+	for line := range bytes.Lines(b) {
+		o.partial = append(o.partial, line[:min(len(line), maxLine-len(o.partial))]...)
+		if line[len(line)-1] == '\n' {
+			o.endLine()
+			cost += 50 * time.Microsecond
+		}
+	}
+	o.mu.Unlock()
+	time.Sleep(cost)
+	return len(b), nil
+}
+
+func (o *output) endLine() {
+	text := oneLine(string(o.partial), maxLine)
+	o.partial = o.partial[:0]
+	if text == "" || strings.Contains(text, "GET "+engine.DefaultPrefix) { // The engine's own probes would displace everything else.
+		return
+	}
+	o.log.add(fmt.Sprintf("[%d] %s", o.process, text))
+	text = strings.TrimSpace(text)
+	if o.lastError == o.lastLine && strings.HasSuffix(o.lastError, ":") { // R continues long errors on the next line.
+		o.lastError += " " + text
+	} else if errorLine.MatchString(text) {
+		o.lastError = text
+	}
+	o.lastLine = text
+}
+
+// note adds a line from the engine.
+func (o *output) note(text string) { o.log.add(fmt.Sprintf("[%d] usher: %s", o.process, text)) }
+
+// explain adds the line of output that most likely gives the reason for err.
+func (o *output) explain(err error) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.endLine(); o.lastLine == "" {
+		return err
+	}
+	return fmt.Errorf("%w: %s", err, cmp.Or(o.lastError, o.lastLine))
+}
+
+var (
+	errorLine = regexp.MustCompile(`^(Warning: )?[\w.]*(Error|Exception)\b`)
+	colorCode = regexp.MustCompile("\x1b\\[[0-9;]*m")
+)
+
+// oneLine returns at most limit bytes of text, as valid UTF-8 without control characters.
+func oneLine(text string, limit int) string {
+	text = strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, colorCode.ReplaceAllString(text, ""))
+	return strings.TrimRight(strings.ToValidUTF8(text[:min(len(text), limit)], ""), " ")
+}

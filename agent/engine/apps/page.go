@@ -1,0 +1,58 @@
+package apps
+
+import (
+	"errors"
+	"fmt"
+	"html"
+	"net/http"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/locale"
+)
+
+// pageHTML has the look of the door's pages.
+const pageHTML = `<!doctype html>
+<html lang="%s">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width">
+<meta name="color-scheme" content="light dark">
+<link rel="icon" href="data:,">
+<title>%[2]s</title>
+<style>body { font: 16px/1.5 system-ui, sans-serif; max-width: 32em; margin: 4em auto; padding: 0 1em; overflow-wrap: anywhere }</style>
+<h1>%[2]s</h1>
+<p>%s</p>
+%s
+</html>
+`
+
+// reloadHTML uses a script, because a refresh does not reload a URL that has a fragment.
+const reloadHTML = `<script>setTimeout(() => location.reload(), 500)</script><noscript><meta http-equiv="refresh" content="1"></noscript>`
+
+// writePage tells a user why the app does not respond. It never shows the app's output, which may contain secrets.
+func writePage(w http.ResponseWriter, v *visit, why error) {
+	l, h := locale.InLanguageOf(v.Request, time.Now()), w.Header()
+	status, heading, text := http.StatusBadGateway, l.T("%s has stopped", v.title), l.T("Your administrator can find the reason in its log.")
+	foot := `<p><a href="">` + html.EscapeString(l.T("Open the app again")) + `</a></p>`
+	switch {
+	case errors.Is(why, errNoApp):
+		status, heading, text, foot = http.StatusNotFound, l.T("App not found"), l.T("There is no app at this address."), ""
+	case errors.Is(why, errStarting), errors.Is(why, errBusy):
+		status, text, foot = http.StatusServiceUnavailable, l.T("The app will open as soon as it is ready."), reloadHTML
+		if heading = l.T("Starting %s", v.title); errors.Is(why, errBusy) {
+			heading = l.T("%s is busy", v.title)
+		}
+		h.Set("Retry-After", "1")
+	case errors.Is(why, errNoStart):
+		heading = l.T("%s could not start", v.title)
+	case errors.Is(why, errMemory):
+		text = l.T("The app used more memory than it is allowed.")
+	}
+	h.Set("Cache-Control", "no-store")
+	if !v.page {
+		http.Error(w, heading+". "+text, status)
+		return
+	}
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(status)
+	fmt.Fprintf(w, pageHTML, l.Language, html.EscapeString(heading), html.EscapeString(text), foot)
+}

@@ -1,0 +1,277 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/supervise"
+	"github.com/ushercluster/usher/agent/engine"
+	meter "github.com/ushercluster/usher/agent/engine/process"
+)
+
+// system runs programs. Tests replace it, so that they can use fake time.
+type system interface {
+	freeAddress() (string, error)
+	dial(ctx context.Context, network, addr string) (net.Conn, error)
+	run(ctx context.Context, cmd *exec.Cmd, out io.Writer, started func(pid int)) error
+	Measure(ctx context.Context, pids []int) map[int]meter.Usage
+}
+
+type localSystem struct{ meter.Trees }
+
+func (*localSystem) freeAddress() (string, error) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	return ln.Addr().String(), ln.Close()
+}
+
+func (*localSystem) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	return (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, addr)
+}
+
+func (*localSystem) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, started func(int)) error {
+	path, err := exec.LookPath(cmd.Args[0])
+	if err != nil {
+		return fmt.Errorf("%w; install it, or correct the interpreter or environment in the engine's file", err)
+	}
+	cmd.Path, cmd.Args[0] = path, path
+	return supervise.Run(ctx, cmd, out, supervise.Options{Grace: 2 * time.Second, Started: started})
+}
+
+// start starts a process in the background. The caller holds the lock, and has checked that the server is not closed.
+func (s *Server) start(a *app, v *version) *process {
+	ctx, stop := context.WithCancelCause(s.ctx)
+	s.serial++
+	p := &process{app: a, version: v, number: s.serial, stop: stop, used: a.used} // Deployments do not keep an unused app running.
+	a.processes = append(a.processes, p)
+	s.running.Go(func() { s.run(ctx, p) })
+	return p
+}
+
+// run is the whole life of a process.
+func (s *Server) run(ctx context.Context, p *process) {
+	out := &output{log: &p.app.log, process: p.number}
+	log := s.o.Log.With().Str(logs.Document, p.app.name).Str("version", p.version.id).Int("process", p.number).Logger()
+	log.Info().Msg("starting a process")
+	out.note("starting version " + p.version.id)
+	dir := filepath.Join(s.o.StateDir, processesDir, strconv.Itoa(p.number))
+	defer s.remove(dir)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	cmd, err := s.setUp(p, dir)
+	if err == nil {
+		watcher.Go(func() { s.watch(ctx, p, out) })
+		err = s.o.system.run(ctx, cmd, out, func(pid int) { s.locked(func() { p.pid = pid }) })
+		err = out.explain(cmp.Or(err, errors.New("exit status 0")))
+	}
+	if s.ctx.Err() != nil {
+		err = errUnused
+	}
+	s.update(func() { p.app.end(p, err, time.Now()) })
+	if out.note("stopped: " + p.ended.Error()); errors.Is(p.ended, errUnused) {
+		log.Info().Msg("process stopped")
+	} else {
+		log.Warn().Err(p.ended).Msg("process failed")
+	}
+}
+
+// setUp gives a process its address and its own copy of the version, so that what it writes affects no other process.
+func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
+	work, temp := filepath.Join(dir, "app"), filepath.Join(dir, "tmp")
+	if err := errors.Join(os.MkdirAll(temp, 0o700), os.CopyFS(work, os.DirFS(p.version.dir))); err != nil {
+		return nil, fmt.Errorf("copy the app: %w", err)
+	}
+	for p.addr == "" {
+		addr, err := s.o.system.freeAddress()
+		if err != nil {
+			return nil, err
+		}
+		s.locked(func() { // The port of a starting process still seems free.
+			if !slices.ContainsFunc(s.processes(), func(q *process) bool { return q.addr == addr }) {
+				p.addr = addr
+			}
+		})
+	}
+	cmd := s.o.Config.command(p, append(slices.Clone(s.o.Environ), "TMPDIR="+temp))
+	cmd.Dir = work
+	data := filepath.Join(cmp.Or(s.o.Config.Data, filepath.Join(filepath.Dir(s.o.Dir), "app-data")), p.app.name)
+	switch err := os.Mkdir(data, 0o770); { //nolint:gosec // the agent replicates it as a member of the group
+	case err == nil || errors.Is(err, fs.ErrExist):
+		cmd.Env = append(cmd.Env, "USHER_APP_DATA="+data)
+	case s.o.Config.Data != "" || !errors.Is(err, fs.ErrNotExist):
+		p.app.log.add(fmt.Sprintf("usher: USHER_APP_DATA is not set: %v; if the library is new, restart the engine", err))
+	}
+	return cmd, nil
+}
+
+// command returns the arguments and variables of a process.
+func (c *Config) command(p *process, inherited []string) *exec.Cmd {
+	v := p.version
+	k, e := c.Kinds[v.Kind], c.Environments[v.Environment]
+	_, port, _ := net.SplitHostPort(p.addr)
+	fill := strings.NewReplacer("{port}", port, "{file}", v.File, "{app}", p.app.name)
+	// Later variables override earlier ones. Unless it is disabled, renv would download itself at every start.
+	cmd := &exec.Cmd{Env: []string{"LANG=C.UTF-8", "PYTHONUNBUFFERED=1", "RENV_CONFIG_AUTOLOADER_ENABLED=FALSE"}}
+	for _, word := range k.Command {
+		cmd.Args = append(cmd.Args, fill.Replace(word))
+	}
+	if cmd.Args[0] = cmp.Or(k.Interpreter, cmd.Args[0]); e.Path != "" {
+		cmd.Args[0] = filepath.Join(e.Path, filepath.Base(k.Command[0]))
+	}
+	for _, variable := range inherited {
+		name, value, _ := strings.Cut(variable, "=")
+		if strings.EqualFold(name, "PATH") && e.Path != "" {
+			value = e.Path + string(os.PathListSeparator) + value
+		}
+		if !strings.HasPrefix(name, "USHER_") { // These may hold tokens.
+			cmd.Env = append(cmd.Env, name+"="+value)
+		}
+	}
+	for _, name := range names(e.Variables) {
+		cmd.Env = append(cmd.Env, name+"="+e.Variables[name])
+	}
+	cmd.Env = append(cmd.Env, "USHER_APP="+p.app.name, "USHER_APP_VERSION="+v.id)
+	return cmd
+}
+
+// watch waits until a process is ready, and then probes it until it ends. Any response shows that it is not blocked.
+func (s *Server) watch(ctx context.Context, p *process, out *output) {
+	if err := s.awaitReady(ctx, p); err != nil {
+		if pause(ctx, 200*time.Millisecond) { // The app may log its error after it has responded.
+			err = out.explain(err)
+			s.update(func() { p.app.end(p, err, time.Now()) })
+		}
+		return
+	}
+	s.update(func() {
+		if p.ended == nil {
+			p.app.started(p)
+		}
+	})
+	for pause(ctx, time.Second) {
+		s.locked(func() { p.probed = cmp.Or(p.probed, time.Now()) })
+		probe, cancel := context.WithTimeout(ctx, time.Minute)
+		if _, _, err := s.call(probe, p, http.MethodGet, engine.DefaultPrefix+"health", nil, nil); err == nil {
+			s.update(func() { p.probed = time.Time{} })
+		}
+		cancel()
+	}
+}
+
+func (s *Server) awaitReady(ctx context.Context, p *process) error {
+	limit := time.Duration(p.version.StartTimeout)
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for pause(ctx, 100*time.Millisecond) {
+		resp, _, err := s.call(ctx, p, http.MethodGet, p.version.ReadyPath, nil, nil)
+		switch {
+		case err != nil || resp.status > http.StatusInternalServerError:
+		case resp.status == http.StatusInternalServerError:
+			return fmt.Errorf("GET %s returned 500", p.version.ReadyPath)
+		default:
+			return nil
+		}
+	}
+	return fmt.Errorf("it was not ready within %s (start_timeout)", limit)
+}
+
+// reply describes the response to one of the engine's own requests.
+type reply struct {
+	status int
+	html   bool
+}
+
+// call makes a request to a process, and returns the response's body up to a limit.
+func (s *Server) call(ctx context.Context, p *process, method, target string, h http.Header, body io.Reader) (reply, []byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.addr+target, body)
+	if err != nil {
+		return reply{}, nil, err
+	}
+	if req.Close = true; h != nil {
+		req.Header = h
+	}
+	resp, err := s.transport.RoundTrip(req)
+	if err != nil {
+		return reply{}, nil, err
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, engine.MaxSessionsPage))
+	return reply{resp.StatusCode, len(b) > 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html")}, b, err
+}
+
+// processes returns the processes of all apps. The caller holds the lock.
+func (s *Server) processes() (all []*process) {
+	for _, a := range s.apps {
+		all = append(all, a.processes...)
+	}
+	return all
+}
+
+// maintain measures, stops and starts processes every second.
+func (s *Server) maintain() {
+	for before := time.Now(); pause(s.ctx, time.Second); {
+		var pids []int
+		s.locked(func() {
+			for _, p := range s.processes() {
+				if p.pid != 0 {
+					pids = append(pids, p.pid)
+				}
+			}
+		})
+		usage, now := s.o.system.Measure(s.ctx, pids), time.Now()
+		s.update(func() {
+			seconds := 0.0
+			for _, a := range s.apps {
+				seconds += a.account(usage, now)
+				s.adjust(a, now)
+			}
+			share := seconds / now.Sub(before).Seconds() / float64(runtime.GOMAXPROCS(0))
+			s.load += (min(share, 1) - s.load) / 10 // an average over 10 seconds, like that of the process driver
+		})
+		before = now
+	}
+}
+
+// account records a measurement, enforces the memory limit, and returns the CPU seconds used since the last measurement.
+func (a *app) account(usage map[int]meter.Usage, now time.Time) (seconds float64) {
+	for _, p := range slices.Clone(a.processes) {
+		u := usage[p.pid]
+		seconds += max(u.Seconds-p.seconds, 0)
+		if p.bytes, p.seconds = u.Bytes, u.Seconds; p.bytes > int64(p.version.Memory) {
+			a.end(p, fmt.Errorf("%w of %d MiB; raise memory in %s", errMemory, p.version.Memory>>20, settingsFile), now)
+		}
+	}
+	return seconds
+}
+
+// adjust brings an app's processes in line with its users and settings. The caller holds the lock.
+func (s *Server) adjust(a *app, now time.Time) {
+	a.forget(now)
+	for _, p := range a.unused(now) {
+		a.end(p, errUnused, now)
+	}
+	if v := a.wanted(now); v != nil && s.ctx.Err() == nil {
+		s.start(a, v)
+	}
+	if a.removed && len(a.processes) == 0 {
+		delete(s.apps, a.name)
+	}
+}

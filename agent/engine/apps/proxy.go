@@ -1,0 +1,224 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/logs"
+)
+
+const (
+	headerSession     = "X-Usher-Session"
+	headerDocument    = "X-Usher-Document"
+	headerPrefix      = "X-Forwarded-Prefix"
+	headerCredentials = "Shiny-Server-Credentials" //nolint:gosec // a name, not a secret
+
+	pageWait = time.Second // before a page gets the waiting page
+	// requestWait applies to other requests. It is below the default of door.head_timeout, because unanswered requests open the
+	// engine's circuit, which would affect all apps.
+	requestWait = 4 * time.Minute
+)
+
+// visit is one request to an app.
+type visit struct {
+	*http.Request
+	name   string
+	prefix string // the app's public path, escaped and without a trailing slash
+	rest   string // the escaped path inside the app
+	page   bool   // a browser is loading a page
+
+	title   string
+	session *session
+	process *process
+}
+
+// readVisit returns false if the path must not reach an app. Frameworks clean paths in different ways, so it rejects anything that
+// might name a process's engine API. It also rejects "..", with which the door might have checked the grants of another app.
+func readVisit(r *http.Request) (*visit, bool) {
+	escaped := strings.TrimPrefix(r.URL.EscapedPath(), "/")
+	first, _, _ := strings.Cut(escaped, "/")
+	v := &visit{Request: r, rest: escaped[len(first):]}
+	v.name, _ = url.PathUnescape(first) // EscapedPath is valid
+	v.title, v.prefix = v.name, strings.TrimSuffix(r.Header.Get(headerPrefix), "/")+"/"+first
+	mode := r.Header.Get("Sec-Fetch-Mode") // Browsers send it only to secure origins.
+	v.page = r.Method == http.MethodGet && !v.socket() &&
+		(mode == "navigate" || mode == "" && strings.Contains(r.Header.Get("Accept"), "text/html"))
+	twice, _ := url.PathUnescape(r.URL.Path)
+	path := strings.ReplaceAll(strings.ToLower(r.URL.Path+"/"+twice+"/"), `\`, "/")
+	return v, v.name != "" && !strings.Contains(path, ".well-known") && !strings.Contains(path, "/../")
+}
+
+func (v *visit) socket() bool { return strings.EqualFold(v.Header.Get("Upgrade"), "websocket") }
+
+func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
+	v, ok := readVisit(r)
+	if s.locked(func() { ok = ok && (s.apps[v.name] != nil || s.scanned.IsZero()) }); !ok {
+		writePage(w, v, errNoApp)
+		return
+	}
+	if v.rest == "" { // Apps use relative links.
+		w.Header().Set("Location", strings.TrimSuffix("./"+url.PathEscape(v.name)+"/?"+r.URL.RawQuery, "?"))
+		w.WriteHeader(http.StatusTemporaryRedirect)
+		return
+	}
+	wait := requestWait
+	if v.page {
+		wait = pageWait
+	}
+	if err := s.acquire(v, wait); err != nil {
+		writePage(w, v, err)
+		return
+	}
+	defer s.release(v)
+	s.restore(v)
+	// ReverseProxy is safe here because the door has already rejected or removed what it would pass on.
+	(&httputil.ReverseProxy{
+		Transport: s.transport, ErrorLog: logs.Std(s.o.Log, zerolog.DebugLevel), ModifyResponse: v.rewriteResponse,
+		Rewrite: func(p *httputil.ProxyRequest) {
+			v.rewrite(p.Out)
+			s.identify(p.Out.Header, v)
+		},
+		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { writePage(w, v, s.whyFailed(v, err)) },
+	}).ServeHTTP(w, r)
+}
+
+// acquire waits until the visit's process can respond. If it succeeds, the caller must call release.
+func (s *Server) acquire(v *visit, wait time.Duration) error {
+	ctx, cancel := context.WithTimeout(v.Context(), wait)
+	defer cancel()
+	err := errStarting
+	s.await(ctx, func() bool {
+		if !s.scanned.IsZero() {
+			err = s.admit(v, time.Now())
+		}
+		return !errors.Is(err, errStarting) && !errors.Is(err, errBusy)
+	})
+	return err
+}
+
+// admit is one attempt of acquire. The caller holds the lock.
+func (s *Server) admit(v *visit, now time.Time) error {
+	a := s.apps[v.name]
+	if a == nil {
+		return errNoApp
+	}
+	if next := a.candidate(); next != nil {
+		v.title = cmp.Or(next.Title, v.name)
+	}
+	u := a.session(v.Header.Get(headerSession), now)
+	if v.page && u.leaves(v.Header.Get("Cache-Control"), now) {
+		u.process = nil
+	}
+	// A page reports a crash once. Other requests get a new process, so that open pages can reconnect.
+	failure, waited := u.failure, v.session != nil
+	v.session, u.failure, u.used, a.used = u, nil, now, now
+	if failure != nil && (v.page || waited) {
+		return failure
+	}
+	if err := s.assign(a, u, now); err != nil {
+		return err
+	}
+	p := u.process
+	switch p.used = now; {
+	case !p.ready || u.restoring:
+		return errStarting
+	case p.silent(now, blockedAfter) && (u.open == 0 || !v.page): // A waiting page must not replace an open page, as a download would.
+		return errBusy
+	}
+	v.process, u.socket = p, u.socket || v.socket()
+	u.open++
+	p.open++
+	return nil
+}
+
+// assign gives a session a process if it has none. The caller holds the lock.
+func (s *Server) assign(a *app, u *session, now time.Time) error {
+	if u.process != nil {
+		return nil
+	}
+	switch p, start := a.place(now); {
+	case p != nil:
+		u.process = p
+	case start != nil:
+		u.process = s.start(a, start)
+	case a.removed:
+		return errNoApp
+	case a.updating:
+		return errStarting
+	default:
+		return errNoStart
+	}
+	return nil
+}
+
+func (s *Server) release(v *visit) {
+	s.locked(func() {
+		u, p, now := v.session, v.process, time.Now()
+		u.open--
+		p.open--
+		u.used, p.used, p.app.used = now, now, now
+	})
+}
+
+// whyFailed returns the reason for a failed request. A process that has crashed is noticed a moment after its connections close.
+func (s *Server) whyFailed(v *visit, err error) error {
+	ctx, cancel := context.WithTimeout(v.Context(), pageWait)
+	defer cancel()
+	if !s.await(ctx, func() bool { return v.process.ended != nil }) {
+		if v.Context().Err() == nil {
+			v.process.app.log.add("usher: a request failed: " + oneLine(err.Error(), maxLine))
+		}
+		return err
+	}
+	if v.page {
+		s.locked(func() { v.session.failure = nil })
+	}
+	return v.process.ended
+}
+
+// rewrite addresses a request to the process. Host stays unchanged, because Streamlit compares it with a WebSocket's origin.
+func (v *visit) rewrite(out *http.Request) {
+	path, _ := url.PathUnescape(v.rest)
+	out.URL = &url.URL{Scheme: "http", Host: v.process.addr, Path: path, RawPath: v.rest, RawQuery: v.URL.RawQuery}
+	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", headerSession} {
+		out.Header[name] = v.Header[name]
+	}
+	out.Header.Set(headerPrefix, v.prefix)
+	if !v.socket() { // Inside another protocol, a user could request any path.
+		out.Header.Del("Upgrade")
+		out.Header.Del("Connection")
+	}
+}
+
+// identify sets the header from which the app's kind reads the user's name. The door vouches only for Shiny's header.
+func (s *Server) identify(h http.Header, v *visit) {
+	name := cmp.Or(s.o.Config.Kinds[v.process.version.Kind].UserHeader, "X-User")
+	maps.DeleteFunc(h, func(key string, _ []string) bool { // WSGI and R treat "_" like "-".
+		return strings.EqualFold(strings.ReplaceAll(key, "_", "-"), strings.ReplaceAll(name, "_", "-"))
+	})
+	var credentials struct{ User string }
+	if json.Unmarshal([]byte(v.Header.Get(headerCredentials)), &credentials) == nil && credentials.User != "" {
+		h.Set(name, credentials.User)
+	}
+}
+
+// rewriteResponse keeps redirects inside the app's path.
+func (v *visit) rewriteResponse(resp *http.Response) error {
+	to, err := url.Parse(resp.Header.Get("Location"))
+	if err == nil && (to.Host == "" || to.Host == v.Host || to.Host == v.process.addr) && strings.HasPrefix(to.Path, "/") &&
+		!strings.HasPrefix(to.EscapedPath(), v.prefix+"/") {
+		to.Scheme, to.Host, to.User = "", "", nil
+		resp.Header.Set("Location", v.prefix+to.String())
+	}
+	return nil
+}

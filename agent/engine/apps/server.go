@@ -1,0 +1,183 @@
+// Package apps is the engine behind "usher engine --apps". It runs the apps in the folders of a directory on demand.
+//
+//	DIR/sales ── copied when complete ──> version ── copied at each start ──> process <── session <── GET /sales/...
+//
+// Each app is a document. A session stays with its process. When a process of a new version is ready, the app's earlier processes
+// become outdated: they get no new sessions, and stop when their last user has left. See ADR 0070.
+package apps
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// Options configures a Server.
+type Options struct {
+	Dir        string // has one folder for each app; it need not exist yet
+	StateDir   string // for this server alone; if empty, a temporary directory is used
+	SecretFile string // protects the engine API; may be empty
+	Config     *Config
+	Environ    []string // the variables that apps inherit
+	Log        zerolog.Logger
+
+	system system // nil for this machine
+}
+
+// Server is an http.Handler that serves the apps and the engine API.
+type Server struct {
+	o         Options
+	api       http.Handler
+	transport *http.Transport
+	temporary bool            // Close removes StateDir
+	boot      string          // distinguishes this server's cursors
+	wake      chan struct{}   // requests a scan
+	polling   chan struct{}   // held while the processes are queried for session states
+	ctx       context.Context // ends with Close
+	cancel    context.CancelFunc
+	running   sync.WaitGroup
+
+	// mu guards the fields below, and every app, version, process and session. It is never held during I/O.
+	mu      sync.Mutex
+	changed chan struct{} // closed and replaced by update
+	apps    map[string]*app
+	scanned time.Time // when the last completed scan began
+	serial  int       // the last number given to a process
+	saves   uint64    // the last number given to a session state
+	load    float64   // the apps' share of the CPUs
+}
+
+// Subdirectories of Options.StateDir.
+const (
+	versionsDir  = "app-versions"
+	processesDir = "app-processes"
+)
+
+// Open starts a server. The caller must close it.
+func Open(o Options) (*Server, error) {
+	if o.system == nil {
+		o.system = &localSystem{}
+	}
+	s := &Server{
+		o: o, boot: rand.Text(), wake: make(chan struct{}, 1), polling: make(chan struct{}, 1), changed: make(chan struct{}),
+		apps: map[string]*app{},
+		// Idle connections are closed before the apps close them, which would fail a POST. Gunicorn does so after 2 seconds.
+		transport: &http.Transport{
+			DialContext: o.system.dial, DisableCompression: true, MaxIdleConnsPerHost: 32, IdleConnTimeout: time.Second,
+			MaxResponseHeaderBytes: 64 << 10,
+		},
+	}
+	if err := s.prepare(); err != nil {
+		return nil, err
+	}
+	s.api = s.routes()
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	scanner := newScanner(s)
+	s.running.Go(scanner.run)
+	s.running.Go(s.maintain)
+	return s, nil
+}
+
+// prepare checks the options and empties the directory of processes.
+func (s *Server) prepare() (err error) {
+	o := &s.o
+	if o.SecretFile != "" {
+		if _, err := engine.ReadSecret(o.SecretFile); err != nil {
+			return err
+		}
+	}
+	if o.Dir, err = filepath.Abs(o.Dir); err != nil {
+		return err
+	}
+	if s.temporary = o.StateDir == ""; s.temporary {
+		if o.StateDir, err = os.MkdirTemp("", "usher-apps-"); err != nil {
+			return err
+		}
+	}
+	if o.StateDir, err = filepath.Abs(o.StateDir); err != nil {
+		return err
+	}
+	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) {
+		return fmt.Errorf("the state directory %s must be outside %s", o.StateDir, o.Dir)
+	}
+	s.remove(filepath.Join(o.StateDir, processesDir))
+	return errors.Join(os.MkdirAll(filepath.Join(o.StateDir, processesDir), 0o700), os.MkdirAll(filepath.Join(o.StateDir, versionsDir), 0o700))
+}
+
+func (s *Server) remove(dir string) {
+	if err := os.RemoveAll(dir); err != nil {
+		s.o.Log.Warn().Err(err).Msg("cannot remove a copy of an app")
+	}
+}
+
+// Close stops all processes and waits for them.
+func (s *Server) Close() error {
+	s.locked(s.cancel) // Once the lock is released, nothing starts a goroutine.
+	s.running.Wait()
+	s.transport.CloseIdleConnections()
+	if s.temporary {
+		return os.RemoveAll(s.o.StateDir)
+	}
+	return nil
+}
+
+// ServeHTTP implements http.Handler.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if strings.HasPrefix(r.URL.EscapedPath(), engine.DefaultPrefix) {
+		s.api.ServeHTTP(w, r)
+	} else {
+		s.serveApp(w, r)
+	}
+}
+
+func (s *Server) locked(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+}
+
+// update calls f with the lock held, and wakes the callers of await.
+func (s *Server) update(f func()) {
+	s.locked(func() {
+		f()
+		close(s.changed)
+		s.changed = make(chan struct{})
+	})
+}
+
+// await calls done with the lock held, now and after each update, until it returns true. It returns false if ctx or the server ends.
+func (s *Server) await(ctx context.Context, done func() bool) (ok bool) {
+	for {
+		var changed <-chan struct{}
+		if s.locked(func() { ok, changed = s.ctx.Err() == nil && done(), s.changed }); ok {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		case <-s.ctx.Done():
+			return false
+		}
+	}
+}
+
+// pause waits for d, and reports whether ctx is still alive.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

@@ -1,0 +1,379 @@
+package apps
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/agent/engine"
+	meter "github.com/ushercluster/usher/agent/engine/process"
+)
+
+func TestOnlyUsedAppsRun(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var files []string
+		for i := range 200 {
+			files = append(files, fmt.Sprint(i, "/main"), "v1")
+		}
+		w.deploy(files...)
+		w.equal("listed apps", strings.Count(w.api("GET", "documents", ""), `"version"`), 200)
+		w.equal("different responses", len(together(10, func(i string) string { return w.get(i, "/"+i+"/") })), 10)
+		w.deploy("50/main", "v2")
+		w.usage.Store(1, meter.Usage{Bytes: 12345, Seconds: 1e6})
+		w.wait(time.Second)
+		load := w.api("GET", "load", "")
+		w.has(load, `"bytes":12345,"processes":1,"users":1`, `"load_permille":100,`, `"sessions":10`)
+		report, err := engine.ParseReport([]byte(load[4:]))
+		w.must(err)
+		w.equal("started and reported", fmt.Sprint(w.starts.Load(), len(report.Documents)), "10 10")
+		w.deploy("50/usher-app.yaml", "title: Fifty")
+		w.has(w.api("GET", "load", ""), "!"+report.ListTag)
+	})
+}
+
+func TestFiftyFirstRequests(t *testing.T) {
+	for settings, want := range map[string][]int{
+		"users_per_process: 50": {50}, "": {10, 20, 20}, "{users_per_process: 1, max_processes: 2}": {25, 25},
+	} {
+		inWorld(t, func(w *world) {
+			w.deploy("sales/main", "v1", "sales/usher-app.yaml", settings)
+			counts := together(50, func(user string) string {
+				first := w.get(user, "/sales/")
+				w.has(w.page(user, "/sales/"), "200 v1", first)
+				return first
+			})
+			w.equal("users of each process", slices.Sorted(maps.Values(counts)), want)
+			w.equal("starts", w.starts.Load(), len(want))
+		})
+	}
+}
+
+func TestOnlyPagesGetTheWaitingPage(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1", "a/usher-app.yaml", "title: <b>Sales", "b/main", "v1")
+		w.has(w.page("ada", "/a/"), "503", "Starting &lt;b&gt;Sales", "reload()", "!<b>")
+		w.has(w.page("ada", "/a/", "Accept-Language", "de"), "Sales wird gestartet", `lang="de"`)
+		w.has(w.page("ada", "/a/", "Sec-Fetch-Mode", "cors"), "200 v1")
+		w.echo(w.socket("ada", "b"))
+	})
+}
+
+func TestIdleProcessesStop(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1", "a/usher-app.yaml", "{idle_timeout: 20s, keep: 1, users_per_process: 1}")
+		w.wait(time.Minute)
+		w.has(w.page("ada", "/a/"), "200 v1 in process 1.")
+		w.get("bob", "/a/")
+		c := w.socket("eve", "a")
+		w.wait(10 * time.Second)
+		w.equal("before the timeout", w.alive.Load(), 3)
+		w.wait(30 * time.Second)
+		w.echo(c)
+		w.equal("with a silent WebSocket", w.alive.Load(), 1)
+		c.CloseNow()
+		w.deploy("a/usher-app.yaml", "idle_timeout: 20s")
+		w.wait(21 * time.Second)
+		w.equal("without keep", w.alive.Load(), 0)
+	})
+}
+
+func TestStoppingProcessGetsNoRequests(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "stops slowly", "a/usher-app.yaml", "idle_timeout: 5s")
+		w.get("ada", "/a/")
+		w.wait(7 * time.Second)
+		w.has(w.get("ada", "/a/"), "process 2.")
+	})
+}
+
+func TestBlockedProcess(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1")
+		w.get("ada", "/a/block")
+		w.wait(4 * time.Second)
+		w.has(w.get("bob", "/a/"), "process 2.")
+		w.has(w.page("ada", "/a/"), "503", "a is busy")
+		w.has(w.get("ada", "/a/"), "503 a is busy")
+		w.wait(time.Minute)
+		w.has(w.page("ada", "/a/"), "process 2.")
+		w.equal("processes", w.alive.Load(), 1)
+	})
+}
+
+func TestDeployment(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1")
+		ada, dev := w.socket("ada", "a"), w.socket("dev", "a")
+		w.deploy("a/main", "v2")
+		w.wait(time.Minute)
+		w.has(w.page("bob", "/a/"), "v2")
+		w.has(w.page("ada", "/a/"), "v1") // a second tab
+		w.has(w.get("ada", "/a/file?name=main"), "v1")
+		w.has(w.page("dev", "/a/", "Cache-Control", "max-age=0"), "v2")
+		w.echo(ada)
+		ada.CloseNow()
+		dev.CloseNow()
+		w.deploy("a/main", "v2", "a/__pycache__/x", "", "a/.venv/x", "") // not a new version
+		w.wait(socketGrace)
+		copies, _ := os.ReadDir(filepath.Join(w.o.StateDir, versionsDir))
+		w.equal("starts, processes and versions", fmt.Sprint(w.starts.Load(), w.alive.Load(), len(copies)), "2 1 1")
+
+		w.must(os.RemoveAll(filepath.Join(w.o.Dir, "a")))
+		w.deploy()
+		w.has(w.get("bob", "/a/"), "v2")
+		w.has(w.page("eve", "/a/"), "404")
+		w.has(w.api("GET", "documents", ""), "[]")
+	})
+}
+
+func TestIncompleteFolderIsNotUsed(t *testing.T) {
+	for _, list := range []string{"a\nnew\n", ""} {
+		inWorld(t, func(w *world) {
+			w.deploy("a/main", "v1", "a/data", "v1")
+			w.write(".usher/updating", list)
+			w.must(os.RemoveAll(filepath.Join(w.o.Dir, "a")))
+			w.deploy()
+			w.deploy("a/main", "v2", "new/main", "v1")
+			w.wait(time.Minute)
+			w.has(w.get("ada", "/a/"), "v1")
+			w.has(w.page("ada", "/new/"), "Starting new")
+			w.deploy("a/data", "v2", ".usher/updating", "another\n")
+			w.wait(5 * time.Second)
+			w.has(w.get("bob", "/a/file?name=data"), "v2")
+			w.equal("starts", w.starts.Load(), 2)
+		})
+	}
+}
+
+func TestChangeDuringTheCopy(t *testing.T) {
+	w := &world{T: t, o: Options{Dir: t.TempDir(), StateDir: t.TempDir(), Config: &Config{}}}
+	w.write("a/main", "v1", "a/data", "v1")
+	files, err := listFiles(filepath.Join(w.o.Dir, "a"))
+	w.must(err)
+	w.write("a/data", "v2!")
+	w.equal("result", (&scanner{Server: &Server{o: w.o}}).deploy(&app{name: "a"}, &folder{files: files}), errChanged)
+}
+
+func TestFailedDeployment(t *testing.T) {
+	for _, tt := range []struct{ file, text, want string }{
+		{"main", "exits", "exit status 1: Error in library(x) : there is no package"},
+		{"main", "hangs", "not ready within 8s"},
+		{"main", "500", "GET / returned 500"},
+		{"usher-app.yaml", "titel: x", "usher-app.yaml: line 1"},
+	} {
+		for _, before := range []string{"running", "idle", "restarted", "nothing"} {
+			t.Run(tt.text+" after "+before, func(t *testing.T) {
+				inWorld(t, func(w *world) {
+					want := "200 v1"
+					w.wait(0)
+					if w.write("a/main", "v1", "a/usher-app.yaml", "start_timeout: 8s"); before == "nothing" {
+						want = "502 a could not start"
+					} else if w.deploy(); before == "running" {
+						w.get("ada", "/a/")
+					}
+					if w.deploy("a/"+tt.file, tt.text); before == "restarted" {
+						w.stop()
+						w.open()
+					}
+					w.has(w.get("bob", "/a/"), want, "!"+tt.want)
+					w.wait(10 * time.Second)
+					w.has(w.api("GET", "documents", ""), tt.want)
+					w.has(w.api("GET", "log?document=a", ""), tt.want)
+					w.deploy("a/main", "v3", "a/usher-app.yaml", "")
+					w.wait(5 * time.Second)
+					w.has(w.get("eve", "/a/"), "v3")
+					w.has(w.api("GET", "documents", ""), "!error")
+				})
+			})
+		}
+	}
+}
+
+func TestManyFailedDeployments(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1")
+		for i := range 2 * maxVersions {
+			w.deploy("a/main", "exits", "a/data", fmt.Sprint(i))
+		}
+		w.has(w.get("ada", "/a/"), "v1")
+		w.equal("starts", w.starts.Load(), maxVersions)
+	})
+}
+
+func TestDamagedCopyIsReplaced(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1")
+		w.stop()
+		copies, _ := filepath.Glob(filepath.Join(w.o.StateDir, versionsDir, "*", "main"))
+		w.must(os.Truncate(copies[0], 0))
+		w.open()
+		w.has(w.get("ada", "/a/"), "v1")
+	})
+}
+
+func TestFailedStartsBackOff(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.broken.Store(true)
+		w.deploy("a/main", "v1", "a/usher-app.yaml", "keep: 1")
+		for range 60 {
+			w.has(w.get("ada", "/a/"), "could not start")
+			w.wait(time.Second)
+		}
+		w.equal("starts", w.starts.Load(), 3)
+		w.broken.Store(false)
+		w.wait(time.Minute)
+		w.has(w.page("ada", "/a/"), "200")
+	})
+}
+
+func TestCrashAndMemory(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1", "a/usher-app.yaml", "{memory: 1GiB, users_per_process: 2}")
+		for _, user := range []string{"ada", "bob", "eve"} {
+			w.get(user, "/a/")
+		}
+		w.usage.Store(1, meter.Usage{Bytes: 1<<30 + 1})
+		w.usage.Store(2, meter.Usage{Bytes: 1 << 30})
+		w.wait(time.Second)
+		w.has(w.page("eve", "/a/"), "process 2.")
+		w.has(w.page("ada", "/a/"), "502", "more memory")
+		w.has(w.page("ada", "/a/"), "process 2.")
+		w.echo(w.socket("bob", "a"))
+		w.has(w.page("eve", "/a/crash"), "502", "a has stopped")
+		w.has(w.page("eve", "/a/"), "process 3.")
+		w.has(w.api("GET", "log?document=A", ""), "memory limit of 1024 MiB", "segmentation fault")
+	})
+}
+
+func TestReload(t *testing.T) {
+	inWorld(t, func(w *world) {
+		reload := func(name string, fence, timeout int) string {
+			return w.api("POST", "reload", fmt.Sprintf(`{"document": %q, "fence": %d, "timeout_seconds": %d}`, name, fence, timeout))
+		}
+		w.deploy("a/main", "v1")
+		w.has(reload("b", 1, 60), "404", engine.CodeUnknown)
+		w.has(reload("a", 1, 60), "200", "not running")
+		c := w.socket("ada", "a")
+		w.has(fmt.Sprint(together(2, func(string) string { return reload("a", 2, 60) })), "restarted", engine.CodeRunning)
+		w.has(reload("a", 1, 60), engine.CodeStaleFence)
+		w.has(reload("a", 3, 2), "504")
+		w.broken.Store(true)
+		w.has(reload("a", 4, 60), "500", "there is no package")
+		w.broken.Store(false)
+		w.has(w.page("bob", "/a/"), "process 2.")
+		w.has(w.get("ada", "/a/"), "process 1.")
+		w.write("a/main", "v2")
+		w.has(reload("a", 5, 60), "restarted")
+		w.has(w.page("eve", "/a/"), "v2")
+		w.write("a/main", "hangs", "a/usher-app.yaml", "start_timeout: 30s")
+		w.has(reload("a", 6, 60), "not ready within 30s")
+		w.echo(c)
+	})
+}
+
+func TestPaths(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "v1", "销售 1/main", "wide", "_shared/main", "v1")
+		for path, want := range map[string]string{
+			"/a": "307 ./a/", "/a?x=1": "307 ./a/?x=1", "/%E9%94%80%E5%94%AE%201/": "200 wide",
+			"/a/echo/b%2Fc//d?a;b=%zz":                        "200 /echo/b%2Fc//d?a;b=%zz apps.example:8443",
+			"/a/redirect?to=/b?c":                             "200 /bi/a/b?c",
+			"/a/redirect?to=/bi/a/b":                          "200 /bi/a/b",
+			"/a/redirect?to=http://apps.example:8443/b/":      "200 /bi/a/b/",
+			"/a/redirect?to=https://elsewhere.example/signin": "200 https://elsewhere.example/signin",
+		} {
+			w.has(w.get("ada", path, headerPrefix, "/bi"), want)
+		}
+		for _, path := range []string{
+			"/", "//a/", "/A/", "/_shared/", "/a%2F/", "/a/../b/", "/a/%2e%2e/b", "/%2Ewell-known/usher/load",
+			"/a/.well-known/usher/sessions", "/a//.Well-Known/./usher/sessions", "/a/%2ewell-known%2fusher/x", "/a/%252ewell-known/usher/x",
+		} {
+			w.has(path+w.get("ada", path), "404 App not found")
+		}
+	})
+}
+
+func TestHeadersAndVariables(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const ada = `{"user":"ad\u00e4","groups":["sales"]}`
+		w.deploy("a/main", "v1", "b/main", "v1", "b/usher-app.yaml", "{kind: other, file: main}")
+		w.has(w.get("s", "/a/echo", headerCredentials, ada, "X-User", "forged", "X-Forwarded-Proto", "https"),
+			"X-User:[adä]", ada, "!forged", "Proto:[https]", "Prefix:[/a]", "Session:[s]", "USHER_APP=a", "!USHER_APP_DATA")
+		w.has(w.get("s", "/a/echo", "X-User", "forged", "X_user", "forged", "Connection", "Upgrade", "Upgrade", "h2c"), "200", "!forged", "!h2c")
+		data := filepath.Join(w.o.Dir, "..", "app-data")
+		w.must(os.Mkdir(data, 0o700))
+		w.has(w.get("s", "/b/echo", headerCredentials, ada), "Who:[adä]", "USHER_APP_DATA="+filepath.Join(data, "b"))
+	})
+}
+
+func TestSecret(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.stop()
+		w.write("secret", "0123456789abcdef")
+		w.o.SecretFile = filepath.Join(w.o.Dir, "secret")
+		w.open()
+		w.has(w.api("GET", "health", ""), "200")
+		w.has(w.api("GET", "sessions", "", "Authorization", "Bearer wrong"), "401")
+		w.has(w.api("GET", "sessions", "", "Authorization", "Bearer 0123456789abcdef"), "200")
+	})
+}
+
+func (w *world) putState(user, app, state string) string {
+	return w.api("PUT", "sessions/"+user, fmt.Sprintf(`{"id": %q, "state": %s}`, user, state), headerSession, user, headerDocument, app)
+}
+
+func TestSessionStates(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "stateful", "a/usher-app.yaml", "users_per_process: 1", "b/main", "returns HTML")
+		w.has(w.putState("ada", "a", "1"), "204")
+		w.equal("first requests", together(5, func(string) string { return w.get("ada", "/a/state") }), map[string]int{"200 1": 5})
+		w.has(w.putState("ada", "a", "2"), "204")
+		w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`)
+
+		w.get("bob", "/a/state?id=ada&set=666")
+		w.get("bob", "/a/state?id=bob&set=3")
+		w.get("eve", "/b/")
+		w.has(w.api("GET", "sessions?since=OTHER-99", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":3}`)
+		w.has(w.putState("eve", "b", "1"), "422")
+		w.has(w.putState("eve", "c", "1"), "404")
+		w.has(w.putState("eve", "a", strings.Repeat("1", engine.MaxSessionState+1)), "400")
+
+		w.get("bob", "/a/crash")
+		w.has(w.get("bob", "/a/state"), "200 3")
+		w.get("ada", "/a/block")
+		w.get("bob", "/a/state?id=bob&set="+strings.Repeat("1", engine.MaxSessionState+1))
+		w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":null}`)
+	})
+}
+
+func TestSessionStatesComeInPages(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "stateful")
+		together(130, func(user string) string { return w.get(user, "/a/state?set=1&id="+user) })
+		cursor := ""
+		for _, want := range []string{"100 true", "30 false", "0 false"} {
+			var page engine.SessionsPage
+			w.must(json.Unmarshal([]byte(w.api("GET", "sessions?since="+cursor, "")[4:]), &page))
+			w.equal("page", fmt.Sprint(len(page.Sessions), page.More), want)
+			cursor = page.Cursor
+		}
+	})
+}
+
+func TestLogLimits(t *testing.T) {
+	inWorld(t, func(w *world) {
+		out, began := &output{log: &appLog{}, process: 7}, time.Now()
+		fmt.Fprint(out, strings.Repeat("line\n", 3000), strings.Repeat("€", 1e6))
+		fmt.Fprint(out, "\n\x1b[31mKeyError\x1b[0m: \a\xff\r\nGET /.well-known/usher/health 404\nbye")
+		w.equal("reason", out.explain(errBusy), errBusy.Error()+": KeyError:  \ufffd")
+		w.equal("lines", len(out.log.last(1e6)), engine.MaxLogLines)
+		w.equal("long line", out.log.last(3)[0].Text, "[7] "+strings.Repeat("€", maxLine/3))
+		w.equal("delay", time.Since(began).Truncate(time.Second), "3s")
+	})
+}

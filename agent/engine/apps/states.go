@@ -1,0 +1,174 @@
+package apps
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/engine"
+)
+
+// The engine keeps the last state of each session. That gives the agent one cursor for all processes, and lets a session keep its
+// state when it changes to another process on this node.
+
+const (
+	pollTimeout   = time.Second // so that one busy process does not delay the states of the others
+	pollRetry     = 30 * time.Second
+	statesPerPage = 100
+)
+
+func (s *Server) getSessions(r *http.Request) any {
+	s.pollAll(r.Context())
+	var since uint64
+	if number, ok := strings.CutPrefix(r.FormValue("since"), s.boot+"-"); ok {
+		since, _ = strconv.ParseUint(number, 10, 64)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var changed []*session
+	for _, a := range s.apps {
+		for _, u := range a.sessions {
+			if u.saved > since {
+				changed = append(changed, u)
+			}
+		}
+	}
+	slices.SortFunc(changed, func(x, y *session) int { return cmp.Compare(x.saved, y.saved) })
+	page := engine.SessionsPage{More: len(changed) > statesPerPage, Sessions: []engine.SessionState{}}
+	for _, u := range changed[:min(len(changed), statesPerPage)] {
+		page.Sessions, since = append(page.Sessions, engine.SessionState{ID: u.id, State: u.state}), u.saved
+	}
+	page.Cursor = fmt.Sprintf("%s-%d", s.boot, since)
+	return page
+}
+
+// pollAll fetches the changed states from all processes.
+func (s *Server) pollAll(ctx context.Context) {
+	select {
+	case s.polling <- struct{}{}:
+		defer func() { <-s.polling }()
+	case <-ctx.Done():
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	var polls sync.WaitGroup
+	s.locked(func() {
+		for _, p := range s.processes() {
+			if now := time.Now(); p.ready && !p.silent(now, blockedAfter) && !now.Before(p.pollAfter) {
+				polls.Go(func() { s.poll(ctx, p) })
+			}
+		}
+	})
+	polls.Wait()
+}
+
+// poll fetches the changed states from one process. The caller holds s.polling, which guards p.cursor and p.pollAfter.
+func (s *Server) poll(ctx context.Context, p *process) {
+	for more := true; more; {
+		resp, body, err := s.call(ctx, p, http.MethodGet, engine.DefaultPrefix+"sessions?since="+url.QueryEscape(p.cursor), nil, nil)
+		if err != nil {
+			return
+		}
+		var page engine.SessionsPage
+		if resp.status != http.StatusOK || json.Unmarshal(body, &page) != nil || page.Cursor == "" || len(page.Cursor) > engine.MaxCursor {
+			p.pollAfter = time.Now().Add(pollRetry)
+			return
+		}
+		more, p.cursor = page.More && page.Cursor != p.cursor, page.Cursor
+		s.locked(func() {
+			for _, state := range page.Sessions {
+				// A process speaks only for its own sessions, and only once it has received their earlier state.
+				if u := p.app.sessions[state.ID]; u != nil && u.process == p && u.holder == p {
+					s.save(u, state.State)
+				}
+			}
+		})
+	}
+}
+
+// save replaces a session's state. The caller holds the lock.
+func (s *Server) save(u *session, state json.RawMessage) {
+	if len(state) > engine.MaxSessionState || string(state) == "null" {
+		state = nil
+	}
+	s.saves++
+	u.state, u.saved = state, s.saves
+}
+
+// putSession accepts a moved session's state. If a process is ready, it gets the state at once, so that the agent learns of a refusal.
+func (s *Server) putSession(r *http.Request) any {
+	var state engine.SessionState
+	err := json.NewDecoder(r.Body).Decode(&state)
+	id := r.PathValue("id")
+	if err != nil || state.ID != id || r.Header.Get(headerSession) != id || len(state.State) > engine.MaxSessionState {
+		return problem(http.StatusBadRequest, engine.CodeBadRequest, "the call needs one session ID and a state of at most 32 KiB")
+	}
+	key, _ := url.QueryUnescape(r.Header.Get(headerDocument))
+	v := &visit{Request: r}
+	s.locked(func() {
+		if a := s.document(key); a != nil {
+			u := a.session(state.ID, time.Now())
+			s.save(u, state.State)
+			v.name, u.holder = a.name, nil
+		}
+	})
+	if v.name == "" {
+		return unknownApp()
+	}
+	if s.acquire(v, 0) != nil {
+		return nil
+	}
+	defer s.release(v)
+	if !s.restore(v) {
+		return problem(http.StatusUnprocessableEntity, engine.CodeFailed, "the app did not accept the state")
+	}
+	return nil
+}
+
+// restore gives the visit's process the session's state, unless it has it already. It returns false if the process refuses it.
+func (s *Server) restore(v *visit) bool {
+	u, p := v.session, v.process
+	var state json.RawMessage
+	s.await(v.Context(), func() bool {
+		if u.restoring {
+			return false
+		}
+		if u.process == p && u.holder != p {
+			state, u.restoring = u.state, u.state != nil
+			if state == nil {
+				u.holder = p
+			}
+		}
+		return true
+	})
+	if state == nil {
+		return true
+	}
+	h := http.Header{
+		"Content-Type": {"application/json"}, headerSession: {u.id}, headerDocument: {url.QueryEscape(v.name)},
+		headerCredentials: v.Header[headerCredentials],
+	}
+	s.identify(h, v)
+	ctx, cancel := context.WithTimeout(s.ctx, engine.RestoreTimeout) // A user who reloads the page must not lose the state.
+	defer cancel()
+	body := bytes.NewReader(encode(engine.SessionState{ID: u.id, State: state}))
+	resp, _, err := s.call(ctx, p, http.MethodPut, engine.DefaultPrefix+"sessions/"+url.PathEscape(u.id), h, body)
+	accepted := err == nil && resp.status/100 == 2 && !resp.html
+	s.update(func() {
+		if u.restoring, u.holder = false, p; !accepted { // The state is not offered again, because it may have crashed the process.
+			s.save(u, nil)
+			p.app.log.add(fmt.Sprintf("[%d] usher: the process did not accept the saved state of session %s", p.number, u.id))
+		}
+	})
+	return accepted
+}

@@ -65,6 +65,7 @@ can=$(id -un)
 for path in /etc/usher/usher.yaml /var/lib/usher/node.key /srv/usher/apps/.usher/index.db; do [ ! -r $path ] || can="$can reads:$path"; done
 [ ! -w /srv/usher/apps ] || can="$can deploys"
 [ ! -x /srv/usher/apps/.usher ] || can="$can sees-updates"
+mkdir "$USHER_APP_DATA"
 echo "$can" >"$USHER_APP_DATA/report"
 exec sleep 1000
 APP

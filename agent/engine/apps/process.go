@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -112,12 +111,10 @@ func (s *Server) setUp(p *process, dir string) (*exec.Cmd, error) {
 	}
 	cmd := s.o.Config.command(p, append(slices.Clone(s.o.Environ), "TMPDIR="+temp))
 	cmd.Dir = work
-	data := filepath.Join(cmp.Or(s.o.Config.Data, filepath.Join(filepath.Dir(s.o.Dir), "app-data")), p.app.name)
-	switch err := os.Mkdir(data, 0o770); { //nolint:gosec // the agent replicates it as a member of the group
-	case err == nil || errors.Is(err, fs.ErrExist):
-		cmd.Env = append(cmd.Env, "USHER_APP_DATA="+data)
-	case s.o.Config.Data != "" || !errors.Is(err, fs.ErrNotExist):
-		p.app.log.add(fmt.Sprintf("usher: USHER_APP_DATA is not set: %v; if the library is new, restart the engine", err))
+	// The app's folder is not created here: in a library with one writer, it would tie all of the app's users to one node.
+	data := cmp.Or(s.o.Config.Data, filepath.Join(filepath.Dir(s.o.Dir), "app-data"))
+	if _, err := os.Stat(data); err == nil || s.o.Config.Data != "" {
+		cmd.Env = append(cmd.Env, "USHER_APP_DATA="+filepath.Join(data, p.app.name))
 	}
 	return cmd, nil
 }

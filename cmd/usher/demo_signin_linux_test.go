@@ -133,3 +133,24 @@ func TestDemoSignIn(t *testing.T) {
 	}
 	k.nothingLeft(t)
 }
+
+// TestDemoApps starts no app, so it needs no interpreter.
+func TestDemoApps(t *testing.T) {
+	testtier.E2E(t, "runs agents as processes")
+	dir := t.TempDir()
+	commandtest.PutFile(t, filepath.Join(dir, "app.R"), "library(shiny)\n", 0o600)
+	commandtest.PutFile(t, filepath.Join(dir, "usher-app.yaml"), "title: Sales by region\n", 0o600)
+	k := startKillTest(t, "real", "--sign-in", "--apps", dir)
+	ready, b := readReady(t, bufio.NewReader(k.out)), newDemoBrowser(t)
+	b.choose(b.ask(http.MethodGet, ready.SignIn+"/usher/?all=1"), "Ada")
+	for _, n := range ready.Nodes {
+		if p := b.ask(http.MethodGet, n.Door+"/usher/?all=1"); !strings.Contains(p.text, "Sales by region") {
+			t.Errorf("the portal of %s: %s", n.Name, p.text)
+		}
+	}
+	if err := k.parent.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	_ = k.parent.Wait()
+	k.nothingLeft(t)
+}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -43,13 +44,15 @@ type demo struct {
 	dir       string
 	program   string // the executable that the printed commands name; see installExecutable
 	base      int
-	documents string // the user's directory of documents, or "" to generate a library
-	signIn    bool   // whether users must sign in
-	task      string // document that the task reloads
+	documents string   // the user's directory of documents, or "" to generate a library
+	apps      []string // the folders of the user's apps, which replace the documents; nil for none
+	signIn    bool     // whether users must sign in
+	task      string   // document that the task reloads
 	began     time.Time
 	progress  *command.Progress
 
 	nodes      []*demoNode
+	engines    []*demoNode  // with apps: the processes of usher engine
 	claim      net.Listener // reserves the block of ports
 	provider   *http.Server // nil without signIn
 	supervisor *supervisor
@@ -61,7 +64,7 @@ type demo struct {
 	exits      chan *demoNode
 }
 
-// demoNode is one agent. The demo starts it once; after that the user may restart it.
+// demoNode is one agent or engine. The demo starts it once; after that the user may restart it.
 type demoNode struct {
 	name    string
 	dir     string // data directory
@@ -69,6 +72,8 @@ type demoNode struct {
 	door    int
 	api     int
 	cluster int
+	engine  int      // with apps
+	args    []string // of an engine; nil for an agent
 	logPath string
 	pid     int
 	ended   chan struct{} // closed when the process has ended
@@ -77,13 +82,13 @@ type demoNode struct {
 }
 
 func (d *demo) addNodes(n int) {
-	d.exits = make(chan *demoNode, n)
+	d.exits = make(chan *demoNode, 2*n)
 	for i := range n {
 		name := fmt.Sprintf("node-%d", i+1)
 		first := d.base + i*portsPerNode
 		node := &demoNode{
 			name: name, dir: filepath.Join(d.dir, name), logPath: filepath.Join(d.dir, name+".log"),
-			door: first + portDoor, api: first + portAPI, cluster: first + portCluster,
+			door: first + portDoor, api: first + portAPI, cluster: first + portCluster, engine: first + portEngine,
 		}
 		d.nodes = append(d.nodes, node)
 	}
@@ -127,6 +132,10 @@ func (d *demo) configure(n *demoNode, joins bool) error {
 		"engine": {"builtin"}, "documents": {cmp.Or(d.documents, "library:"+demoLibrary)}, "library-dir": {libraries},
 		"stop-timeout": {agentStopTimeout.String()}, "log-format": {string(logs.Console)},
 	}
+	if d.apps != nil {
+		values["engine"] = []string{demoApps + "=" + loopbackURL(n.engine)}
+		delete(values, "documents")
+	}
 	if joins {
 		values["join"] = []string{loopbackAddr(d.nodes[0].cluster)}
 	}
@@ -149,6 +158,9 @@ func (n *demoNode) configPath() string { return filepath.Join(n.dir, "usher.yaml
 
 // args returns the arguments that start the node.
 func (d *demo) args(n *demoNode) []string {
+	if n.args != nil {
+		return n.args
+	}
 	return []string{"agent", "--config", n.configPath(), "--demo", d.dir}
 }
 
@@ -219,7 +231,7 @@ func (d *demo) close() error {
 		return nil
 	}
 	d.supervisor.close()
-	for _, n := range d.nodes {
+	for _, n := range slices.Concat(d.nodes, d.engines) {
 		if n.kill != nil {
 			n.kill()
 		}
@@ -244,8 +256,8 @@ func (d *demo) exitError(n *demoNode) error {
 }
 
 // start creates the cluster and returns when it is ready.
-func (d *demo) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, demoStartTimeout)
+func (d *demo) start(parent context.Context) error {
+	ctx, cancel := context.WithTimeout(parent, demoStartTimeout)
 	defer cancel()
 	if err := d.startNodes(ctx); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -254,11 +266,18 @@ func (d *demo) start(ctx context.Context) error {
 		}
 		return err
 	}
+	if d.apps != nil {
+		ctx, cancel = context.WithTimeout(parent, uploadTimeout)
+		defer cancel()
+	}
 	return d.prepareCluster(ctx)
 }
 
 func (d *demo) startNodes(ctx context.Context) error {
 	d.progress.Show("creating a cluster")
+	if err := d.launchEngines(); err != nil {
+		return err
+	}
 	first := d.nodes[0]
 	r, err := d.create(ctx, first.cfg, "demo", d.p.Now)
 	if err != nil {
@@ -381,16 +400,11 @@ func (d *demo) prepareCluster(ctx context.Context) error {
 	if _, err := c.SetSetting(ctx, "session.save_every", "1s"); err != nil {
 		return fmt.Errorf("set session.save_every: %w", err)
 	}
-	if d.documents == "" {
-		if err := d.fillLibrary(ctx, c); err != nil {
-			return err
-		}
+	fill := d.addDocuments
+	if d.apps != nil {
+		fill = d.addApps
 	}
-	spec := api.TaskSpec{Document: d.task, Every: api.Duration(demoTaskEvery)}
-	if _, err := c.PutTask(ctx, d.taskName(), spec); err != nil {
-		return fmt.Errorf("create task: %w", err)
-	}
-	if err := d.openPortal(ctx, c); err != nil {
+	if err := fill(ctx, c); err != nil {
 		return err
 	}
 	if d.signIn {
@@ -406,9 +420,23 @@ func (d *demo) prepareCluster(ctx context.Context) error {
 	return d.writeState(ready)
 }
 
+// addDocuments sets up the documents of the built-in engines, with a task and the portal.
+func (d *demo) addDocuments(ctx context.Context, c *api.Client) error {
+	if d.documents == "" {
+		if err := d.fillLibrary(ctx, c); err != nil {
+			return err
+		}
+	}
+	spec := api.TaskSpec{Document: d.task, Every: api.Duration(demoTaskEvery)}
+	if _, err := c.PutTask(ctx, d.taskName(), spec); err != nil {
+		return fmt.Errorf("create task: %w", err)
+	}
+	return d.openPortal(ctx, c)
+}
+
 func (d *demo) taskName() string { return "reload-" + d.task }
 
-// A demo allots ten ports to each node, of which the node uses three. The demo listens on the first node's tenth port to reserve
+// A demo allots ten ports to each node, of which the node uses up to four. The demo listens on the first node's tenth port to reserve
 // the whole block.
 const (
 	demoBase  = 18080
@@ -419,6 +447,7 @@ const (
 	portDoor     = 0
 	portAPI      = 1
 	portCluster  = 2
+	portEngine   = 3
 	portClaim    = 9
 )
 
@@ -461,7 +490,7 @@ func claimBlock(nodes, base int) (net.Listener, int) {
 // busyPort returns the first port of the block that is in use; 0 if all are free.
 func busyPort(nodes, base int) int {
 	for i := range nodes {
-		for _, offset := range []int{portDoor, portAPI, portCluster} {
+		for _, offset := range []int{portDoor, portAPI, portCluster, portEngine} {
 			port := base + i*portsPerNode + offset
 			ln, err := net.Listen("tcp", loopbackAddr(port))
 			if err != nil {

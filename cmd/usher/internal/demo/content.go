@@ -24,19 +24,24 @@ const (
 	demoQuota   = 1 << 30  // bytes; keeps the demo from filling the user's disk
 )
 
-// fillLibrary creates the library and uploads generated documents to it.
-func (d *demo) fillLibrary(ctx context.Context, c *api.Client) (err error) {
+// addLibrary creates a library, and waits until every node has a folder for it.
+func (d *demo) addLibrary(ctx context.Context, c *api.Client, name string, spec api.LibrarySpec) error {
 	copies := min(2, len(d.nodes))
-	if _, err := c.PutLibrary(ctx, demoLibrary, api.LibrarySpec{Mode: fsm.ModeFolder, Copies: &copies, Quota: demoQuota}); err != nil {
-		return fmt.Errorf("create library %s: %w", demoLibrary, err)
+	spec.Copies, spec.Quota = &copies, demoQuota
+	if _, err := c.PutLibrary(ctx, name, spec); err != nil {
+		return fmt.Errorf("create library %s: %w", name, err)
 	}
-	err = d.waitUntil(ctx, "creating a documents folder on each node", func(ctx context.Context) bool {
-		l, err := c.Library(ctx, demoLibrary)
+	return d.waitUntil(ctx, "creating the "+name+" folder on each node", func(ctx context.Context) bool {
+		l, err := c.Library(ctx, name)
 		return err == nil && len(l.Carriers) >= len(d.nodes) && !slices.ContainsFunc(l.Carriers, func(n api.Carrier) bool {
 			return n.Folder == ""
 		})
 	})
-	if err != nil {
+}
+
+// fillLibrary creates the library and uploads generated documents to it.
+func (d *demo) fillLibrary(ctx context.Context, c *api.Client) (err error) {
+	if err := d.addLibrary(ctx, c, demoLibrary, api.LibrarySpec{Mode: fsm.ModeFolder}); err != nil {
 		return err
 	}
 	d.progress.Show("writing documents")

@@ -37,6 +37,7 @@ func Command(p *command.Program, create InitFunc) *cli.Command {
 			command.WithDefaultInt(command.IntFlag("nodes", "number of agents, 1 to 9"), 3),
 			command.IntFlag("port-base", "first port to use (default: the first free block, starting at 18080)"),
 			command.StringFlag("documents", "DIR", "serve these CSV files instead of a library"),
+			command.StringFlag("apps", "DIR", "run the Shiny and Streamlit apps in the folders of DIR instead of the built-in engine"),
 			command.BoolFlag("sign-in", "require users to sign in, as Ada or Ben"),
 		},
 		Action: func(c *cli.Context) error { return demoRun(p, c, create) },
@@ -103,6 +104,10 @@ func newDemo(p *command.Program, c *cli.Context, create InitFunc) (*demo, error)
 			return nil, fmt.Errorf("find documents: %w", err)
 		}
 	}
+	apps, err := appFolders(c.String("apps"), documents)
+	if err != nil {
+		return nil, err
+	}
 	base, claim, err := claimPorts(n, c.Int("port-base"))
 	if err != nil {
 		return nil, err
@@ -110,7 +115,7 @@ func newDemo(p *command.Program, c *cli.Context, create InitFunc) (*demo, error)
 	RemoveDeadDemos(os.TempDir())
 	d := &demo{
 		p: p, create: create, base: base, claim: claim, documents: documents, signIn: c.Bool("sign-in"), began: p.Now(),
-		progress: p.NewProgress(),
+		progress: p.NewProgress(), apps: apps,
 	}
 	if err := d.open(n); err != nil {
 		return nil, errors.Join(err, d.close())
@@ -284,7 +289,7 @@ func (d *demo) describe(ctx context.Context, c *api.Client) (*Ready, error) {
 				r.ID = row.ID
 			}
 		}
-		e, err := c.Engine(ctx, peer.MakeEngineID(r.ID, "builtin"))
+		e, err := c.Engine(ctx, peer.MakeEngineID(r.ID, d.engineName()))
 		if err != nil {
 			return nil, fmt.Errorf("get the engine of %s: %w", n.name, err)
 		}
@@ -344,10 +349,18 @@ func (d *demo) printCommands(o *output.Printer, nodes []ReadyNode) {
 	}
 	o.Line("Next, try these commands in another terminal. The first line puts usher on the PATH and points it at this cluster:\n")
 	o.Line("  "+env, d.command("demo", "env"))
-	o.Line("  usher status\n  usher console\n  usher session list\n  usher task history %s", quote(d.p, d.taskName()))
+	o.Line("  usher status\n  usher console\n  usher session list")
+	if d.apps != nil {
+		o.Line("  usher document list\n  usher document log %s", quote(d.p, demoApps+":"+filepath.Base(d.apps[0])))
+	} else {
+		o.Line("  usher task history %s", quote(d.p, d.taskName()))
+	}
 	o.Line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n",
 		nodes[len(nodes)-1].Name)
-	if d.documents == "" {
+	if d.apps != nil {
+		o.Line("Edit an app and deploy it. New users get the new version, while open pages finish on the old one:\n")
+		o.Line("  usher file put %s %s/\n", quote(d.p, d.apps[0]), demoApps)
+	} else if d.documents == "" {
 		o.Line("Save a CSV file in one node's documents folder, then open it through any door. The file stays available if you kill " +
 			"that node.\n")
 		o.Line("  %s %s\n", save, quote(d.p, filepath.Join(d.dir, nodes[0].Name, datadir.Libraries, demoLibrary, demoSaved+".csv")))

@@ -58,7 +58,7 @@ func (d *demo) openSignIn(ctx context.Context, c *api.Client) error {
 	if _, err := c.PutProvider(ctx, demoProvider, api.ProviderChange{ProviderSpec: spec, Secret: secret}); err != nil {
 		return fmt.Errorf("create provider: %w", err)
 	}
-	if d.documents == "" { // a user's own documents get no grants, so that all of them stay visible
+	if d.documents == "" && d.apps == nil { // a user's own documents get no grants, so that all of them stay visible
 		if err := d.grantDocuments(ctx, c); err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 	"github.com/ushercluster/usher/cmd/usher/internal/platform"
 )
 
@@ -29,6 +30,8 @@ const (
 )
 
 func engineCommand(p *command.Program) *cli.Command {
+	inDemo := command.StringFlag("demo", "DIR", "run as part of the demo in DIR, and stop when the demo ends")
+	inDemo.Hidden = true
 	return &cli.Command{
 		Name: "engine", Usage: "run a folder of apps, or the built-in engine",
 		Description: "With --apps, runs the Shiny and Streamlit apps in the folders of a directory on demand, and listens on " + appsListen +
@@ -43,6 +46,7 @@ func engineCommand(p *command.Program) *cli.Command {
 			command.WithDefault(command.StringFlag("listen", "HOST:PORT", "address to listen on"), "127.0.0.1:8787"),
 			command.WithDefault(command.StringFlag("name", "NAME", "name shown on the engine's pages"), "builtin"),
 			command.StringFlag("secret-file", "FILE", "file that holds the secret for load and reload calls"),
+			inDemo,
 		},
 		Action: p.PlainAction(engineRun),
 	}
@@ -72,6 +76,13 @@ func engineRun(p *command.Program, c *cli.Context) error {
 	d.LogGaps(log)
 	ctx, cancel := p.UntilSignal(c.Context)
 	defer cancel()
+	guard, err := demo.ConnectGuard(p, c.String("demo"))
+	if err != nil {
+		return err
+	}
+	defer guard.Close()
+	ctx, stop := guard.Context(ctx)
+	defer stop()
 	// Listen first, so that an engine that is started twice does not touch the files of the running one.
 	ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
 	if platform.PortBusy(err) {

@@ -1,0 +1,117 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/engine/presets"
+	"github.com/ushercluster/usher/agent/node/datadir"
+	"github.com/ushercluster/usher/cmd/usher/internal/command"
+	"github.com/ushercluster/usher/fsm"
+)
+
+const (
+	demoApps      = "apps" // the name of the engines, their library, their application and its preset
+	uploadTimeout = 10 * time.Minute
+	listTimeout   = 20 * time.Second
+)
+
+// appFolders returns the absolute paths of the apps in dir, which may also be a single app. It returns nil if dir is "".
+func appFolders(dir, documents string) (folders []string, err error) {
+	if dir == "" {
+		return nil, nil
+	}
+	if documents != "" {
+		return nil, command.Usage("omit one of them", "--apps and --documents cannot be combined")
+	}
+	if dir, err = filepath.Abs(dir); err != nil {
+		return nil, fmt.Errorf("find apps: %w", err)
+	}
+	const advice = "specify a directory with one folder for each app, such as docs/examples/apps"
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, command.Usage(advice, "--apps: %w", err)
+	}
+	for _, e := range entries {
+		path := filepath.Join(dir, e.Name())
+		if slices.Contains([]string{"app.R", "server.R", "app.py", "streamlit_app.py", "usher-app.yaml"}, e.Name()) {
+			return []string{dir}, nil
+		}
+		if files, _ := os.ReadDir(path); len(files) > 0 && !strings.ContainsAny(e.Name()[:1], "._") {
+			folders = append(folders, path)
+		}
+	}
+	if folders == nil {
+		return nil, command.Usage(advice, "there is no app in %s", dir)
+	}
+	return folders, nil
+}
+
+func (d *demo) engineName() string {
+	if d.apps != nil {
+		return demoApps
+	}
+	return "builtin"
+}
+
+// launchEngines starts usher engine --apps for each node. Call it before the join token exists, which apps must not inherit.
+func (d *demo) launchEngines() error {
+	if d.apps == nil {
+		return nil
+	}
+	for _, n := range d.nodes {
+		state := filepath.Join(d.dir, n.name+"-apps")
+		e := &demoNode{name: "the engine of " + n.name, logPath: state + ".log", args: []string{
+			"engine", "--apps", filepath.Join(n.dir, datadir.Libraries, demoApps), "--listen", loopbackAddr(n.engine),
+			"--state-dir", state, "--demo", d.dir,
+		}}
+		d.engines = append(d.engines, e)
+		if err := d.launch(e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addApps sets up the cluster as docs/apps.md describes, and returns when every node lists the apps.
+func (d *demo) addApps(ctx context.Context, c *api.Client) error {
+	for name, spec := range map[string]api.LibrarySpec{demoApps: {}, "app-data": {Mode: fsm.ModeFolder, OneWriter: []string{"*.sqlite"}}} {
+		if err := d.addLibrary(ctx, c, name, spec); err != nil {
+			return err
+		}
+	}
+	spec := api.ApplicationSpec{Hosts: []string{"127.0.0.1", "localhost"}, Engines: []string{demoApps}, Settings: presets.All()[demoApps]}
+	if _, err := c.PutApplication(ctx, demoApps, spec); err != nil {
+		return fmt.Errorf("create application %s: %w", demoApps, err)
+	}
+	for _, folder := range d.apps {
+		d.progress.Show("uploading %s", folder)
+		put := exec.CommandContext(ctx, d.p.Executable, "file", "put", folder, demoApps+"/")
+		put.Env = append(EnvWithoutUsher(os.Environ()), "USHER_ADDRESS="+loopbackURL(d.nodes[0].api), "USHER_TOKEN="+d.token)
+		if out, err := put.CombinedOutput(); err != nil {
+			return command.Failed("correct the folder, or move it out of the directory", "upload %s: %w\n%s", folder, err, out)
+		}
+	}
+	// A folder that has only ignored files never appears, which must not keep the others from running.
+	limit := d.p.Now().Add(listTimeout)
+	return d.waitUntil(ctx, "waiting for the engines to find the apps", func(ctx context.Context) bool {
+		return d.p.Now().After(limit) || !slices.ContainsFunc(d.nodes, func(n *demoNode) bool { return !d.listsApps(ctx, n) })
+	})
+}
+
+func (d *demo) listsApps(ctx context.Context, n *demoNode) bool {
+	c, err := d.client(n)
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	l, err := api.All(ctx, c.Documents)
+	return err == nil && len(l.Items) >= len(d.apps)
+}

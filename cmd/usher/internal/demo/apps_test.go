@@ -1,0 +1,28 @@
+package demo
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func TestAppFolders(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{"a/app.R": {}, "a/www/x": {}, ".git/HEAD": {}, "_old/app.R": {}, "README": {}}); err != nil {
+		t.Fatal(err)
+	}
+	app := filepath.Join(dir, "a")
+	for _, given := range []string{dir, app} {
+		if got, err := appFolders(given, ""); !slices.Equal(got, []string{app}) {
+			t.Errorf("%s: %v, %v", given, got, err)
+		}
+	}
+	for _, c := range [][3]string{{"a/www", "", "no app"}, {"absent", "", "absent"}, {"a", "csv", "combined"}} {
+		if _, err := appFolders(filepath.Join(dir, c[0]), c[1]); err == nil || !strings.Contains(err.Error(), c[2]) {
+			t.Errorf("%q: %v", c, err)
+		}
+	}
+}

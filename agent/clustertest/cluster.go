@@ -138,7 +138,7 @@ func btoi(b bool) int {
 func (c *Cluster) Add() *Node {
 	c.T.Helper()
 	i := len(c.nodes) + 1
-	ip, name := fmt.Sprintf("10.0.%d.%d", c.index, i), fmt.Sprintf("n%d", i)
+	ip, name := fmt.Sprintf("10.%d.%d.%d", (i-1)/250, c.index, (i-1)%250+1), fmt.Sprintf("n%d", i)
 	if c.index > 0 {
 		name = fmt.Sprintf("c%d-%s", c.index, name)
 	}

@@ -97,6 +97,10 @@ func (c *conn) Write(p []byte) (int, error) {
 		if n := min(len(p)-done, window-out.size); n > 0 {
 			l.send(c.side, segment{data: p[done : done+n]})
 			done += n
+			if l.ends[1-c.side].host != c.host {
+				c.host.sentBytes.Add(int64(n))
+				c.host.sentSegments.Add(1)
+			}
 		}
 		if done == len(p) {
 			return done, nil

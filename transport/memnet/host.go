@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -29,6 +30,8 @@ var (
 type Host struct {
 	net  *Net
 	name string
+
+	sentBytes, sentSegments atomic.Int64 // see Traffic
 
 	// Guarded by net.mu.
 	ip        netip.Addr

@@ -31,6 +31,7 @@ type Candidate struct {
 	Loaded        bool      // HoldsDocument, with enough free memory; see the function Loaded
 	OnDemand      bool      // the engine starts documents on demand, so that another copy is cheap; see spreadUsers
 	Local         bool      // on the same node as this door
+	OtherSite     bool      // in another site than this door
 	Since         time.Time // when it was first seen healthy, for SlowStart; zero: long ago
 	Tags          []string
 }

@@ -105,20 +105,36 @@ func BaselineOf(cs []Candidate) Baseline {
 }
 
 // Tiers splits cs into the groups that a door tries one after the other, and sets the baseline in each. For strategies that use
-// load, saturated engines come last. No group is empty.
+// load, saturated engines come last. Apart from that, the door's own site comes first. No group is empty.
 func Tiers(s Strategy, cs []Candidate) [][]Candidate {
-	var tiers [][]Candidate
-	for _, avoided := range []bool{false, true} {
-		if tier := slices.DeleteFunc(slices.Clone(cs), func(c Candidate) bool { return avoids(s, c.Load) != avoided }); len(tier) > 0 {
-			baseline := BaselineOf(tier)
-			for i := range tier {
-				tier[i].Load.Baseline = baseline
-			}
-			spreadUsers(tier)
-			tiers = append(tiers, tier)
+	tiers := make([][]Candidate, 4)
+	for i := range cs {
+		t := tierOf(s, &cs[i])
+		if tiers[t] == nil {
+			tiers[t] = make([]Candidate, 0, len(cs)-i)
 		}
+		tiers[t] = append(tiers[t], cs[i])
+	}
+	tiers = slices.DeleteFunc(tiers, func(tier []Candidate) bool { return tier == nil })
+	for _, tier := range tiers {
+		baseline := BaselineOf(tier)
+		for i := range tier {
+			tier[i].Load.Baseline = baseline
+		}
+		spreadUsers(tier)
 	}
 	return tiers
+}
+
+// tierOf returns the position of c's group, from 0 to 3.
+func tierOf(s Strategy, c *Candidate) (tier int) {
+	if avoids(s, c.Load) {
+		tier = 2
+	}
+	if c.OtherSite && !s.Needs().User { // the doors of all sites must choose the same engine for a user
+		tier++
+	}
+	return tier
 }
 
 // avoids reports whether s uses an engine with that load only as a last resort.

@@ -17,12 +17,17 @@ type Server struct {
 	Voter  bool
 	Leader bool
 	Alive  bool
+	Silent bool // does not respond, although it may still count as alive
+	Site   string
 	Since  time.Time // when the node became alive; earlier is preferred
 }
 
 // Voters returns the sorted IDs of the nodes that should be voters. Their number is the largest odd number of live nodes up to
-// MaxVoters, except that two nodes are both voters. A live voter is never replaced by another node. A dead voter stays until a live
-// node can replace it, or until the cluster would tolerate more failures without it. Restarting one node therefore changes nothing.
+// MaxVoters, except that two nodes are both voters. A dead voter stays until a live node can replace it, or until the cluster
+// would tolerate more failures without it. Restarting one node therefore changes nothing.
+//
+// Voters are spread over the sites. A live voter is replaced only if that reduces the largest site's share, and only while all
+// voters respond. If three voters would survive the loss of any site and five would not, there are three.
 func Voters(servers []Server) []peer.ID {
 	live := make([]Server, 0, len(servers))
 	var voters []Server
@@ -38,13 +43,50 @@ func Voters(servers []Server) []peer.ID {
 			}
 		}
 	}
-	slices.SortFunc(live, comparePreference)
-	want := live[:voterCount(len(live))]
+	intact := !slices.ContainsFunc(voters, func(s Server) bool { return !s.Alive || s.Silent })
+	count, perSite := voterCount(len(live)), MaxVoters
+	if count == 5 && leastPerSite(live, 5) > 2 && leastPerSite(live, 3) == 1 && (intact || len(voters)-deadVoters <= 3) {
+		count = 3
+	}
+	if intact {
+		perSite = leastPerSite(live, count)
+	}
+	want := pickVoters(live, count, perSite)
 	newcomers := slices.ContainsFunc(want, func(s Server) bool { return !s.Voter })
 	if deadVoters > 0 && !newcomers && tolerance(len(voters), deadVoters) >= tolerance(len(want), 0) {
 		want = voters
 	}
 	return sortedIDs(want)
+}
+
+// leastPerSite returns how many of count voters the largest site must have. count must not exceed len(live).
+func leastPerSite(live []Server, count int) int {
+	sizes := map[string]int{}
+	for _, s := range live {
+		sizes[s.Site]++
+	}
+	rounds := 0
+	for ; count > 0; rounds++ { // each round takes one node from every site that has one left
+		for _, size := range sizes {
+			if size > rounds {
+				count--
+			}
+		}
+	}
+	return rounds
+}
+
+// pickVoters picks count nodes, at most perSite from each site. It prefers the current voters, and takes the sites in turn. It
+// modifies live.
+func pickVoters(live []Server, count, perSite int) (picked []Server) {
+	taken := map[string]int{}
+	for range count {
+		next := slices.MinFunc(live, func(a, b Server) int { return comparePreference(a, b, taken) })
+		picked = append(picked, next)
+		taken[next.Site]++
+		live = slices.DeleteFunc(live, func(s Server) bool { return s.ID == next.ID || taken[s.Site] == perSite })
+	}
+	return picked
 }
 
 // voterCount returns how many of n live nodes should be voters.
@@ -61,7 +103,7 @@ func voterCount(n int) int {
 // tolerance returns how many more voters can fail without losing the quorum. It is negative if the quorum is already lost.
 func tolerance(voters, dead int) int { return (voters-1)/2 - dead }
 
-func comparePreference(a, b Server) int {
+func comparePreference(a, b Server, taken map[string]int) int {
 	rank := func(s Server) int {
 		switch {
 		case s.Leader:
@@ -71,7 +113,7 @@ func comparePreference(a, b Server) int {
 		}
 		return 2
 	}
-	return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID))
+	return cmp.Or(rank(a)-rank(b), taken[a.Site]-taken[b.Site], a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID))
 }
 
 func sortedIDs(servers []Server) []peer.ID {

@@ -259,6 +259,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 	for _, w := range v.EngineWishes() {
 		wishes[w.ID] = w
 	}
+	site := v.Node(self).Site()
 	for _, n := range v.Nodes() {
 		i, known := slices.BinarySearchFunc(members, n.ID, func(p peer.Peer, id peer.ID) int {
 			switch {
@@ -280,7 +281,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Site: n.Site(), Reported: p.Load.Received,
 		}
 		for _, e := range p.Load.Engines {
-			d.Engines = append(d.Engines, candidateOf(n, p, e, self))
+			d.Engines = append(d.Engines, candidateOf(n, p, e, self, site))
 			if wish := wishes[peer.MakeEngineID(n.ID, e.Name)]; wish != nil {
 				applyOverride(d, &d.Engines[len(d.Engines)-1], wish)
 			}
@@ -303,10 +304,10 @@ func applyOverride(d *peers.Directory, c *placement.Candidate, w *fsm.EngineWish
 	d.Draining[w.ID] = true
 }
 
-func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID) placement.Candidate {
+func candidateOf(n *fsm.Node, p peer.Peer, e peer.EngineLoad, self peer.ID, site string) placement.Candidate {
 	return placement.Candidate{
 		Engine: peer.MakeEngineID(n.ID, e.Name), NodeName: n.Name, Weight: n.Weight, Priority: n.Priority,
-		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, Tags: n.Tags,
+		State: n.State, Status: p.Status, Health: e.Health, Busy: e.Busy, Local: n.ID == self, OtherSite: n.Site() != site, Tags: n.Tags,
 		OnDemand: e.ListHash != 0,
 		Load: placement.Load{
 			Sessions: e.Sessions, Usage: e.Usage, Permille: e.Permille, CPUPermille: p.Load.CPUPermille,

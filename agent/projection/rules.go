@@ -191,7 +191,7 @@ func (p *Projection) taskAllowed(t *fsm.Task, n *fsm.Node, load peer.Load, engin
 func (p *Projection) taskTarget(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) rules.Target {
 	e, _ := load.Engine(engine)
 	e.Name = engine
-	c := candidateOf(n, peer.Peer{ID: n.ID, Load: load}, e, "")
+	c := candidateOf(n, peer.Peer{ID: n.ID, Load: load}, e, "", "")
 	own := p.settings.Load().OfEngine(engine)
 	c.MaxSessions = own.Place.MaxSessionsPerEngine
 	key := own.Session.Names.Key(t.Document)

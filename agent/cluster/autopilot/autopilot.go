@@ -187,8 +187,9 @@ func (a *Autopilot) moveVoters(ctx context.Context, view fsm.View) (bool, error)
 		since := a.nodes.Peer(n.ID).Since
 		voter := slices.Contains(st.Voters, n.ID)
 		servers = append(servers, placement.Server{
-			ID: n.ID, Voter: voter, Leader: n.ID == a.Self, Since: since,
-			Alive: n.ID == a.Self || a.alive(n.ID) || voter && !a.isLost(ctx, n.ID),
+			ID: n.ID, Voter: voter, Leader: n.ID == a.Self, Since: since, Site: n.Site(),
+			Silent: voter && n.ID != a.Self && !a.nodes.Reachable(n.ID),
+			Alive:  n.ID == a.Self || a.alive(n.ID) || voter && !a.isLost(ctx, n.ID),
 		})
 	}
 	current := slices.Clone(st.Voters)

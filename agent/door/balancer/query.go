@@ -17,7 +17,7 @@ import (
 
 const (
 	maxQueryEngines = 16 // maximum number of engines in one query
-
+	otherSiteFactor = 10 // multiplies the timeout of a query to another site
 )
 
 // QueryBatch is the body of a call that carries several placement queries.
@@ -123,7 +123,11 @@ func (lb *Balancer) QueryEngines(ctx context.Context, w Request, cs []placement.
 			got <- reply{node, as}
 		})
 	}
-	timer := time.NewTimer(w.App.Place.AskTimeout)
+	timeout := w.App.Place.AskTimeout
+	if slices.ContainsFunc(cs, func(c placement.Candidate) bool { return c.OtherSite }) {
+		timeout *= otherSiteFactor
+	}
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for len(remote) > 0 {
 		select {

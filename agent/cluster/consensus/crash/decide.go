@@ -22,7 +22,10 @@ const (
 //   - voters are ranked once all reachable voters have made a statement, or statementWait after a majority has;
 //   - a voter that receives a vote request restarts its wait, and waits longer if it can grant the vote;
 //   - no voter starts an election while there is a new leader.
+//
+// The delays apply to an election timeout of baseElection; see scaled.
 const (
+	baseElection  = 400 * time.Millisecond
 	statementWait = 20 * time.Millisecond
 	// rankDelay is the time that a candidate may need before it requests votes. It first stores its term and its own vote, which
 	// takes three disk writes.
@@ -32,6 +35,12 @@ const (
 	// lossDelay separates the voters that start an election after a candidate has probably lost.
 	lossDelay = 50 * time.Millisecond
 )
+
+// scaled adapts a delay to the election timeout. Operators raise that timeout for slow links or disks, on which every step of an
+// election takes longer.
+func scaled(delay, election time.Duration) time.Duration {
+	return time.Duration(float64(delay) * float64(election) / float64(baseElection))
+}
 
 // Statement is a voter's report that the process of a term's leader has exited.
 type Statement struct {

@@ -227,7 +227,7 @@ func (d *Detector) tally(leader peer.ID, term uint64) tally {
 // awaitRank waits for the statements of all voters that can be reached, for statementWait at most, and returns this
 // node's rank. ok is false when there is no majority any more.
 func (d *Detector) awaitRank(leader peer.ID, term uint64) (rank int, ok bool) {
-	ctx, cancel := context.WithTimeout(d.cfg.Context, statementWait)
+	ctx, cancel := context.WithTimeout(d.cfg.Context, scaled(statementWait, d.cfg.Election))
 	defer cancel()
 	for {
 		t := d.tally(leader, term)
@@ -238,7 +238,7 @@ func (d *Detector) awaitRank(leader peer.ID, term uint64) (rank int, ok bool) {
 		if complete || !ok || ctx.Err() != nil {
 			return rank, ok
 		}
-		wait(ctx, changed, statementWait)
+		wait(ctx, changed, d.cfg.Election)
 	}
 }
 
@@ -248,14 +248,14 @@ func (d *Detector) campaign(leader peer.ID, term uint64, rank int) {
 	ctx, cancel := context.WithTimeout(d.cfg.Context, d.cfg.Election)
 	defer cancel()
 	var seen voteRequest
-	due, stood := time.Now().Add(time.Duration(rank)*rankDelay), false
+	due, stood := time.Now().Add(scaled(time.Duration(rank)*rankDelay, d.cfg.Election)), false
 	for {
 		d.mu.Lock()
 		request, changed := d.request, d.changed
 		d.mu.Unlock()
 		if request.term > term && request != seen {
 			seen, stood = request, false
-			due = time.Now().Add(backoff(request, d.cfg.Node.LogEnd(), rank))
+			due = time.Now().Add(scaled(backoff(request, d.cfg.Node.LogEnd(), rank), d.cfg.Election))
 		}
 		if d.cfg.Node.Succeeded(leader, term) || ctx.Err() != nil {
 			return

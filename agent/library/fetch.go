@@ -175,7 +175,7 @@ func (r *replica) downloadSmall(ctx context.Context, f *folder.Folder, job []wan
 	return errors.Join(err, damaged)
 }
 
-// sources returns the other live nodes that have a replica of the library, in random order.
+// sources returns the other live nodes that have a replica of the library, in random order but with this site first.
 func (r *replica) sources(v fsm.View) []peer.ID {
 	var out []peer.ID
 	for _, c := range v.Carriers(r.id) {
@@ -184,7 +184,16 @@ func (r *replica) sources(v fsm.View) []peer.ID {
 		}
 	}
 	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
-	return out
+	site := v.Node(r.libs.cfg.Node.Self).Site()
+	var near, far []peer.ID
+	for _, id := range out {
+		if v.Node(id).Site() == site {
+			near = append(near, id)
+		} else {
+			far = append(far, id)
+		}
+	}
+	return append(near, far...)
 }
 
 // fetchAll downloads the content of missing versions until ctx is canceled.
@@ -211,7 +220,7 @@ func (r *replica) fetchAll(ctx context.Context) {
 			var part []folder.File
 			part, rest = nextBatch(rest, r.libs.inUse())
 			if wants := missingOf(f, r.stillWanted(part)); len(wants) > 0 {
-				if err := r.download(ctx, f, wants, r.sources(r.libs.cfg.Node.View()), new(progress)); err != nil {
+				if err := r.fetch(ctx, f, wants); err != nil {
 					r.log.Debug().Err(err).Int("files", len(wants)).Msg("some files are still missing")
 					errs = append(errs, err)
 				}
@@ -251,7 +260,7 @@ func (r *replica) fetchPast(ctx context.Context, f *folder.Folder) error {
 		if len(wants) == 0 {
 			return false
 		}
-		err := r.download(ctx, f, wants, r.sources(v), new(progress))
+		err := r.fetch(ctx, f, wants)
 		ids := make([]content.ID, len(wants))
 		for i, w := range wants {
 			ids[i] = w.id

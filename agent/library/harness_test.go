@@ -115,6 +115,8 @@ type machine struct {
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
+	dialed func(peer.ID, net.Conn) net.Conn // if set, wraps outgoing connections
+
 	simulatesLocks bool // act like Windows, where the files in locks cannot be replaced
 	locks          sync.Map
 
@@ -149,7 +151,11 @@ func (m *machine) start(state node.State) {
 	m.Libraries, err = Open(Config{
 		Node: n, Folders: map[string]string{"documents": m.dir}, Memory: filepath.Join(m.dir, "..", "memory"), Listener: listener,
 		Dial: func(ctx context.Context, id peer.ID) (net.Conn, error) {
-			return m.host.DialContext(ctx, "tcp", ipOf(int(id[0]-'a')+1)+":1")
+			conn, err := m.host.DialContext(ctx, "tcp", ipOf(int(id[0]-'a')+1)+":1")
+			if err == nil && m.dialed != nil {
+				conn = m.dialed(id, conn)
+			}
+			return conn, err
 		},
 		Remote: func(c net.Conn) peer.ID {
 			var i int

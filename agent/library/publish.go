@@ -286,7 +286,7 @@ func (p *publication) offerTo(ctx context.Context, o offer, node peer.ID, report
 	send(report{node: node, line: last, err: err, ended: true})
 }
 
-// collect offers the publication to all replicas and returns the disks that stored it. It waits for the desired number of replicas
+// collect offers the publication to its recipients and returns the disks that stored it. It waits for the desired number of replicas
 // as long as they make progress, and then at most 30 seconds for the rest.
 func (p *publication) collect(ctx context.Context, revision uint64, copies int) ([]disk, error) {
 	var offering sync.WaitGroup
@@ -296,12 +296,18 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 	l, v := p.r.libs, p.r.libs.cfg.Node.View()
 	o := offer{Library: p.r.id, Publication: p.id, Revision: revision}
 	reports, open := make(chan report), 0
-	for _, c := range v.Carriers(p.r.id) {
-		if c.Node == l.cfg.Node.Self || l.cfg.Alive(c.Node) && c.Stopped() == "" {
-			open++
-			offering.Go(func() { p.offerTo(ctx, o, c.Node, reports) })
+	self, others := p.r.working(v)
+	offered := map[peer.ID]bool{}
+	sendOffers := func() {
+		for _, node := range recipients(self, others, copies) {
+			if !offered[node] {
+				offered[node] = true
+				open++
+				offering.Go(func() { p.offerTo(ctx, o, node, reports) })
+			}
 		}
 	}
+	sendOffers()
 	var disks []disk
 	var errs []error
 	limit := make(<-chan time.Time)
@@ -327,6 +333,8 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 				delete(progressOf, x.node)
 				errs = append(errs, x.err)
 				p.r.log.Warn().Err(x.err).Str("node_name", nameOf(v, x.node)).Msg("a replica could not store the new files yet")
+				others = slices.DeleteFunc(others, func(other location) bool { return other.node == x.node })
+				sendOffers()
 			default:
 				open--
 				disks = append(disks, disk{x.node, x.line.Disk})

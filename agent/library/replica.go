@@ -30,6 +30,8 @@ type replica struct {
 	log       zerolog.Logger
 	wake      chan struct{} // wakes run
 	wakeFetch chan struct{} // wakes fetchAll
+	fetching  chan struct{} // a lock; see fetchInTurn
+	fetched   progress      // of all calls of fetchInTurn
 	wakeWatch chan struct{} // makes watch scan at once
 	cancel    context.CancelFunc
 	done      chan struct{}
@@ -99,7 +101,8 @@ func newReplica(l *Libraries, row *fsm.Library, dir string) *replica {
 	return &replica{
 		libs: l, id: row.ID(), born: row.At, name: row.Name, dir: dir, log: l.cfg.Node.Log.With().Str("library", row.Name).Logger(),
 		wake: make(chan struct{}, 1), wakeFetch: make(chan struct{}, 1), wakeWatch: make(chan struct{}, 1), done: make(chan struct{}),
-		runs: map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs,
+		fetching: make(chan struct{}, 1),
+		runs:     map[uint64]*runFiles{}, holdsLogs: row.Mode == fsm.ModeLogs,
 		guardedState: guardedState{
 			appliedChanged: make(chan struct{}), uploads: map[content.ID]time.Time{}, missing: map[string]folder.File{},
 			ready: map[string]int{}, retryAt: map[string]time.Time{}, heldForRuns: map[string]folder.File{}, delays: map[uint64]delay{},

@@ -44,6 +44,8 @@ type offer struct {
 	Library     uint64            `json:"library"`
 	Publication fsm.PublicationID `json:"publication"`
 	Revision    uint64            `json:"revision"` // revision at which its last part was staged
+	// Wanted replaces Publication in a request to a site's gateway. Older agents respond that the publication was abandoned.
+	Wanted []wantedContent `json:"wanted,omitempty"`
 }
 
 // offerLine is one line of the response to an offer.
@@ -204,8 +206,15 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	publisher, _ := r.Context().Value(peerKey{}).(peer.ID)
 	ctx, cancel := context.WithCancel(r.Context())
 	done, received := make(chan offerLine, 1), &progress{}
+	if len(o.Wanted) > 0 {
+		received = &c.fetched // The download may have to wait for another one, whose progress then applies.
+	}
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
+		if len(o.Wanted) > 0 {
+			done <- c.fetchForSite(ctx, o.Wanted)
+			return
+		}
 		disk, err := c.keep(ctx, o, publisher, received)
 		if err != nil {
 			done <- offerLine{Error: err.Error()}

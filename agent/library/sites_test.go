@@ -1,0 +1,121 @@
+package library
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+func TestRecipients(t *testing.T) {
+	for _, c := range []struct {
+		sites  string // the first is the publisher's
+		copies int
+		want   string
+	}{
+		{"a", 2, "[0]"},
+		{"aaabbbc", 2, "[0 1 2 3 6]"},
+		{"aaaaaaaaaab", 2, "[0 1 2 3 4 5 6 7 10]"},
+		{"aaaaaaaaaaa", 10, "[0 1 2 3 4 5 6 7 8 9]"},
+		{"abbb", 3, "[0 1 2]"},
+	} {
+		var all []location
+		for i, site := range c.sites {
+			all = append(all, location{peer.ID(fmt.Sprint(i)), string(site)})
+		}
+		if got := fmt.Sprint(recipients(all[0], all[1:], c.copies)); got != c.want {
+			t.Errorf("%d copies in %s: %s, want %s", c.copies, c.sites, got, c.want)
+		}
+	}
+}
+
+// siteLink is a connection between sites. It counts the bytes that arrive and limits their rate.
+type siteLink struct {
+	net.Conn
+	bytes   *atomic.Int64
+	perByte time.Duration
+}
+
+func (l siteLink) Read(p []byte) (int, error) {
+	n, err := l.Conn.Read(p[:min(len(p), 16<<10)])
+	l.bytes.Add(int64(n))
+	time.Sleep(time.Duration(n) * l.perByte)
+	return n, err
+}
+
+// startSites starts a machine in each site of layout, as in "aab". It counts the bytes that they download from other sites.
+func startSites(c *cluster, layout string, rtt, perByte time.Duration) (all []*machine, crossed *atomic.Int64) {
+	crossed = new(atomic.Int64)
+	for i, site := range layout {
+		c.must(&fsm.UpdateNode{ID: idOfNode(i + 1), Tags: &[]string{fsm.SiteTagPrefix + string(site)}})
+		m := c.machine(i + 1)
+		m.dialed = func(to peer.ID, conn net.Conn) net.Conn {
+			if c.View().Node(to).Site() == string(site) {
+				return conn
+			}
+			return siteLink{conn, crossed, perByte}
+		}
+		for j, other := range all {
+			if layout[j] != layout[i] {
+				c.net.SetLate(m.host, other.host, func() time.Duration { return rtt / 2 })
+				c.net.SetLate(other.host, m.host, func() time.Duration { return rtt / 2 })
+			}
+		}
+		m.start(c)
+		all = append(all, m)
+	}
+	c.carriers(len(all))
+	return all, crossed
+}
+
+func TestFilesCrossToEachSiteOnce(t *testing.T) {
+	large, small := strings.Repeat("l", smallFile+1), strings.Repeat("s", smallFile/4)
+	size := float64(len(large) + 2*len(small))
+	for _, tc := range []struct {
+		name    string
+		perByte time.Duration
+		down    []int // during the publication
+		returns bool
+		disks   int
+	}{
+		{name: "all up", disks: 4},
+		{name: "slower than the publisher waits", perByte: 100 * time.Second / smallFile, disks: 2},
+		{name: "the gateway is down", down: []int{2}, disks: 4},
+		{name: "a site catches up", down: []int{2, 3, 4}, returns: true, disks: 3},
+	} {
+		for _, rtt := range []time.Duration{80 * time.Millisecond, 200 * time.Millisecond} {
+			t.Run(fmt.Sprint(tc.name, " ", rtt), func(t *testing.T) {
+				inBubble(t, func(t *testing.T) {
+					c := newCluster(t, 6)
+					all, crossed := startSites(c, "aabbbc", rtt, tc.perByte)
+					for _, i := range tc.down {
+						all[i].stop()
+					}
+					if p, err := all[1].publish("large", large, "one", small+"1", "two", small+"2"); err != nil || len(p.Nodes) != tc.disks {
+						t.Fatalf("stored on %v, want %d disks: %v", p.Nodes, tc.disks, err)
+					}
+					for _, i := range tc.down {
+						if tc.returns {
+							all[i].start(c)
+						} else {
+							all = slices.Delete(all, i, i+1)
+						}
+					}
+					for _, m := range all {
+						c.eventually(3*time.Minute, "files", func() bool { return m.file("large") == large && m.file("one") != "" && m.file("two") != "" })
+					}
+					// An interrupted batch repeats one small file.
+					if times := float64(crossed.Load()) / size; times < 2 || times > 2.3 {
+						t.Errorf("the files crossed to two sites %.2f times", times)
+					}
+				})
+			})
+		}
+	}
+}

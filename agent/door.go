@@ -36,6 +36,7 @@ import (
 // doorConfig connects the door to its listeners, the engines, the other doors and the replicated state.
 func (a *Agent) doorConfig(r *running, usersTLS *doorTLS) door.Config {
 	n := a.node
+	a.port.MarkDistant(func(other peer.ID) bool { return r.projection.Directory().SitesDiffer(n.Self, other) })
 	return door.Config{
 		Self: n.Self, Users: a.listeners.door, Local: a.engines.list().handles(), Redirect: a.listeners.redirect,
 		TLS: usersTLS.config(), Challenge: usersTLS.shared.HTTPChallenge,

@@ -121,6 +121,10 @@ func (a *abandoned) remove(k dialKey, d *pendingDial) bool {
 // called, all such dials have priority.
 func (p *Port) PreferVoters(votes func(other peer.ID) bool) { p.votes.Store(&votes) }
 
+// MarkDistant lets session dials to the nodes that far reports bypass the queue. Such a dial spends its time waiting for the
+// network, not computing. Each WebSocket needs one, and the queue would admit only one per round trip.
+func (p *Port) MarkDistant(far func(other peer.ID) bool) { p.far.Store(&far) }
+
 // Dial connects to another node's port. The connection is tracked like an accepted one.
 func (p *Port) Dial(ctx context.Context, to Target, proto Proto) (net.Conn, error) {
 	if _, ok := ctx.Deadline(); !ok {
@@ -141,6 +145,9 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 	}
 	votes := p.votes.Load()
 	u, k := urgencyOf(proto, votes == nil || (*votes)(to.ID)), dialKey{to, proto}
+	if far := p.far.Load(); proto == ProtoSession && far != nil && (*far)(to.ID) {
+		u = distant
+	}
 	for {
 		d := p.abandoned.takeOldest(k)
 		left := d != nil

@@ -11,9 +11,10 @@ import (
 // dozens of connections, and starting them all at once would make all of them slow. An agent therefore limits its concurrent
 // handshakes and its dials per address, and prioritizes the dials that leader election needs.
 const (
-	maxHandshaking = 12 // at a time
-	keptForUrgent  = 4  // handshake slots reserved so that an election never waits
-	maxSameAddress = 2  // concurrent dials per address, except for urgent ones
+	maxHandshaking = 12  // at a time
+	keptForUrgent  = 4   // handshake slots reserved so that an election never waits
+	maxSameAddress = 2   // concurrent dials per address, except for urgent ones
+	maxDistant     = 128 // dials that bypass these limits; see Port.MarkDistant
 	gossipDelay    = 500 * time.Millisecond
 )
 
@@ -22,6 +23,7 @@ type urgency uint8
 
 const (
 	urgent  urgency = iota // Raft and the pulse between voters
+	distant                // a user is waiting, and the node is far away
 	prompt                 // a caller is waiting
 	patient                // gossip, which is repeated anyway
 )
@@ -41,11 +43,12 @@ func urgencyOf(proto Proto, voters bool) urgency {
 // turn is a queued step of a dial. With an address it is the TCP connect, which is cheap but may be slow. Without one it is the
 // handshake.
 type turn struct {
-	urgency urgency
-	since   time.Time
-	addr    string
-	begin   chan struct{} // closed when it may begin
-	extra   bool          // it began although its address had maxSameAddress dials, which only an urgent one does
+	urgency  urgency
+	since    time.Time
+	addr     string
+	begin    chan struct{} // closed when it may begin
+	extra    bool          // it began regardless of maxSameAddress, so its handshake needs no turn
+	bypassed bool          // it counts only toward maxDistant
 }
 
 // inProgress counts the steps in progress.
@@ -96,12 +99,18 @@ type dialOrder struct {
 	mu      sync.Mutex
 	waiting []*turn
 	now     inProgress
+	distant int // dials in progress that have bypassed the queue
 }
 
 // await waits for a turn. The caller must pass it to end after the step.
 func (o *dialOrder) await(ctx context.Context, u urgency, addr string) (*turn, error) {
 	t := &turn{urgency: u, since: time.Now(), addr: addr, begin: make(chan struct{})}
 	o.mu.Lock()
+	if u == distant && addr != "" && o.distant < maxDistant {
+		o.distant++
+		o.mu.Unlock()
+		return &turn{extra: true, bypassed: true}, nil
+	}
 	o.waiting = append(o.waiting, t)
 	o.advance()
 	o.mu.Unlock()
@@ -118,6 +127,10 @@ func (o *dialOrder) await(ctx context.Context, u urgency, addr string) (*turn, e
 func (o *dialOrder) end(t *turn) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if t.bypassed {
+		o.distant--
+		return
+	}
 	if i := slices.Index(o.waiting, t); i >= 0 {
 		o.waiting = slices.Delete(o.waiting, i, i+1)
 		return

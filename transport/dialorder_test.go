@@ -1,7 +1,9 @@
 package transport
 
 import (
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -36,6 +38,27 @@ func TestNextTurn(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Dials beyond maxDistant use the ordinary queue.
+func TestDistantDials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var o dialOrder
+		for range 2 { // the second round needs the slots of the first
+			var wg sync.WaitGroup
+			began := time.Now()
+			for range maxDistant + 2*maxSameAddress {
+				wg.Go(func() {
+					turn, _ := o.await(t.Context(), distant, "a")
+					<-time.After(time.Second)
+					o.end(turn)
+				})
+			}
+			if wg.Wait(); time.Since(began) != 2*time.Second {
+				t.Errorf("dials of a second each took %s, want 2s", time.Since(began))
+			}
+		}
+	})
 }
 
 func TestUrgency(t *testing.T) {

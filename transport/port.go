@@ -63,6 +63,7 @@ type Port struct {
 	metrics *metrics
 	allow   atomic.Pointer[[]netip.Prefix] // nil allows all networks
 	votes   atomic.Pointer[func(peer.ID) bool]
+	far     atomic.Pointer[func(peer.ID) bool]
 
 	order     dialOrder
 	addresses addresses

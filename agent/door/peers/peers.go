@@ -42,6 +42,7 @@ const (
 	MaxCallBytes = 64 << 10        // maximum body size of a control call
 	peerDial     = 5 * time.Second // timeout for connecting to another agent, including the handshake
 	peerDials    = 16              // concurrent handshakes per agent
+	siteDials    = 64              // the same for an agent in another site, where each takes two long round trips
 )
 
 // NodeInfo is what the door needs to know about a node.
@@ -77,6 +78,11 @@ func (dir *Directory) NodeName(id peer.ID) string {
 		}
 	}
 	return string(id)
+}
+
+// SitesDiffer reports whether two nodes are in different sites. dir may be nil.
+func (dir *Directory) SitesDiffer(a, b peer.ID) bool {
+	return dir != nil && dir.Nodes[a].Site != dir.Nodes[b].Site
 }
 
 // EngineName returns NODE/ENGINE with the node's name instead of its ID. dir may be nil.
@@ -134,11 +140,18 @@ func New(ctx context.Context, cfg Config) *Set {
 		return upstream.Config{
 			Dial:      func(ctx context.Context) (net.Conn, error) { return ps.dialPeer(ctx, id) },
 			DialTrunk: func(ctx context.Context) (net.Conn, error) { return ps.dialTrunk(ctx, id) },
-			Crowd:     cfg.Crowd, DialTimeout: peerDial, MaxDials: peerDials, Buffers: cfg.Buffers, Metrics: cfg.Metrics, Now: cfg.Now,
-			AnyByte: true, KeepsIdle: true,
+			Crowd:     cfg.Crowd, DialTimeout: peerDial, Buffers: cfg.Buffers, Metrics: cfg.Metrics, Now: cfg.Now,
+			AnyByte: true, KeepsIdle: true, MaxDials: func() int { return ps.maxDials(id) },
 		}
 	})
 	return ps
+}
+
+func (ps *Set) maxDials(to peer.ID) int {
+	if ps.cfg.Directory().SitesDiffer(ps.cfg.Self, to) {
+		return siteDials
+	}
+	return peerDials
 }
 
 // refusalPause is the delay before a refused connection is retried. A single refusal may only mean that the listener is just

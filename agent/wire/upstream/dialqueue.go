@@ -25,7 +25,7 @@ type waiter struct {
 // must call releaseDial after dialing.
 func (p *Pool) acquireDial(ctx context.Context, urgent bool) (*conn, error) {
 	p.mu.Lock()
-	if p.cfg.MaxDials <= 0 || p.dialQueue.dialing < p.cfg.MaxDials {
+	if p.cfg.MaxDials == nil || p.dialQueue.dialing < p.cfg.MaxDials() {
 		p.dialQueue.dialing++
 		p.mu.Unlock()
 		return nil, nil //nolint:nilnil // see above

@@ -36,7 +36,7 @@ func inTurns(t *testing.T, fn func(l *lab, o *openings)) {
 	t.Helper()
 	var l *lab
 	o := new(openings)
-	cfg := Config{MaxDials: 2, Dial: func(ctx context.Context) (net.Conn, error) { return o.dial(l)(ctx) }}
+	cfg := Config{MaxDials: func() int { return 2 }, Dial: func(ctx context.Context) (net.Conn, error) { return o.dial(l)(ctx) }}
 	inLab(t, cfg, numbered, func(own *lab) {
 		l = own
 		fn(l, o)
@@ -202,7 +202,7 @@ func TestAnswerBeginsAmidACut(t *testing.T) {
 
 // No request waits in the queue for longer than the dial timeout.
 func TestTurnsEnd(t *testing.T) {
-	cfg := Config{MaxDials: 1, DialTimeout: 2 * time.Second, Dial: func(ctx context.Context) (net.Conn, error) {
+	cfg := Config{MaxDials: func() int { return 1 }, DialTimeout: 2 * time.Second, Dial: func(ctx context.Context) (net.Conn, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}}

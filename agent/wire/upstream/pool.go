@@ -18,7 +18,7 @@ type Config struct {
 	// Dial opens a connection to the one destination. It may be called concurrently.
 	Dial        func(ctx context.Context) (net.Conn, error)
 	DialTimeout time.Duration // 0 means 5 s
-	MaxDials    int           // limit on concurrent dials, beyond which requests queue; 0 for no limit
+	MaxDials    func() int    // the current limit on concurrent dials, beyond which requests queue; nil for no limit
 	MaxIdle     int           // limit on idle connections; 0 means 4,096
 	IdleTimeout time.Duration // how long an idle connection is kept; 0 means 60 s
 	HeadTimeout time.Duration // from the last request byte accepted to the response headers; 0 means 300 s

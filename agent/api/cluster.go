@@ -129,6 +129,8 @@ type Status struct {
 	// NodesByCPU is a histogram of the live nodes' CPU usage, in ten buckets of 10% each. It is set only if the cluster has at
 	// least ManyNodes nodes.
 	NodesByCPU []int `json:"nodes_by_cpu,omitempty"`
+	// Sites is absent if no node has a site tag.
+	Sites []Site `json:"sites,omitempty"`
 }
 
 // ManyNodes is the cluster size from which nodes are summarized, because there are too many to inspect individually.

@@ -29,6 +29,7 @@ type Node struct {
 	Weight      int        `json:"weight"`
 	Priority    int        `json:"priority"`
 	Tags        []string   `json:"tags"`
+	Site        string     `json:"site,omitempty"`     // from the tag site.NAME
 	Programs    []string   `json:"programs,omitempty"` // the programs that it offers to tasks
 
 	Status  peer.Status `json:"status"` // the gossip status, which may be inaccurate

@@ -92,7 +92,8 @@ const (
 // Route says where a door would send a session, and why.
 type Route struct {
 	Meta
-	Door    Ref    `json:"door"` // the responding node; other doors may have newer load reports
+	Door    Ref    `json:"door"`           // the responding node; other doors may have newer load reports
+	Site    string `json:"site,omitempty"` // the door's site
 	Session string `json:"session,omitempty"`
 	Moved   *Move  `json:"moved,omitempty"` // that session's last move
 
@@ -114,6 +115,7 @@ type Route struct {
 type RouteEngine struct {
 	Engine   peer.EngineID `json:"engine,omitempty"`
 	Node     Ref           `json:"node"`
+	Site     string        `json:"site,omitempty"`
 	Verdict  string        `json:"verdict"` // chosen, in or out
 	Eligible bool          `json:"-"`
 	Reason   string        `json:"reason,omitempty"` // why it is not eligible, such as engine-full or rule

@@ -96,9 +96,10 @@ const (
 	WarnNewUsersRefused = "new_users_refused" // at least one door refuses new sessions
 	WarnNoState         = "no_state"          // this node has no state yet
 	WarnNoQuorum        = "no_quorum"
-	WarnElection        = "election"       // a central node is being elected
-	WarnQuorumAtRisk    = "quorum_at_risk" // losing one more voter would lose the quorum
-	WarnStatesDiffer    = "states_differ"  // the replicated state differs between nodes
+	WarnElection        = "election"          // a central node is being elected
+	WarnQuorumAtRisk    = "quorum_at_risk"    // losing one more voter would lose the quorum
+	WarnSiteHoldsQuorum = "site_holds_quorum" // losing one site would lose the quorum
+	WarnStatesDiffer    = "states_differ"     // the replicated state differs between nodes
 	WarnNodeFailed      = "node_failed"
 	WarnNodeSilent      = "node_silent" // a node has not responded recently
 	WarnEngineUnhealthy = "engine_unhealthy"
@@ -138,7 +139,7 @@ const (
 // WarningCodes returns the codes of all warnings.
 func WarningCodes() []string {
 	return []string{
-		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk, WarnStatesDiffer, WarnNodeFailed,
+		WarnNewUsersRefused, WarnNoState, WarnNoQuorum, WarnElection, WarnQuorumAtRisk, WarnSiteHoldsQuorum, WarnStatesDiffer, WarnNodeFailed,
 		WarnNodeSilent, WarnEngineUnhealthy, WarnEngineSaturated, WarnDocumentFailed, WarnCAWaits, WarnTaskImpossible, WarnTaskFailed,
 		WarnSchedulePaused, WarnTasksHeld, WarnVersionsDiffer, WarnLibraryQuota, WarnLibraryMissing, WarnLicense,
 		WarnCertificateEnds, WarnReceiverFailing, WarnTokenEnds, WarnTest, WarnNobodyGranted, WarnNotice, WarnNoEngine, WarnBackupOverdue,

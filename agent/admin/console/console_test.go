@@ -71,6 +71,15 @@ func manyNodes() fakeAPI {
 	return f.with(fakeAPI{"GET /v1/status": s})
 }
 
+// withSites returns a cluster with a healthy site and an untagged node that is down.
+func withSites() fakeAPI {
+	f := testCluster()
+	s, nodes := f["GET /v1/status"].(api.Status), f["GET /v1/nodes"].(api.List[api.Node])
+	s.Sites = []api.Site{{Nodes: 1, Voters: 1}, {Name: "berlin", Nodes: 2, NodesAlive: 2, Voters: 2, Sessions: 1200}}
+	nodes.Items[0].Site = "berlin"
+	return f.with(fakeAPI{"GET /v1/status": s})
+}
+
 // changedTwice returns a cluster with a setting whose previous value was not its default.
 func changedTwice() fakeAPI {
 	return testCluster().with(fakeAPI{"GET /v1/settings/session.idle_timeout/history": api.List[api.Audit]{Items: []api.Audit{
@@ -100,6 +109,7 @@ var views = []struct {
 	{"home-no-majority", "GET", "/console/", "", noQuorum, 200},
 	{"home-many", "GET", "/console/", "", manyNodes, 200},
 	{"nodes", "GET", "/console/nodes", "", testCluster, 200},
+	{"nodes-sites", "GET", "/console/nodes", "", withSites, 200},
 	{"nodes-searched", "GET", "/console/nodes?search=bi&sort=-cpu&state=active", "", viewer, 200},
 	{"nodes-no-majority", "GET", "/console/nodes", "", noQuorum, 200},
 	{"node", "GET", "/console/nodes/bi2", "", testCluster, 200},

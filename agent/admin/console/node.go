@@ -124,7 +124,7 @@ func editNodeDialog(v *request) (*dialog, error) {
 			},
 			{
 				Name: "tags", Label: v.T("Tags"), Value: strings.Join(n.Tags, ", "),
-				Help: v.T("Used by tasks and rules. Separate tags with commas."),
+				Help: v.T("Used by tasks and rules. Separate tags with commas. The tag site.NAME sets the site."),
 			},
 			{
 				Name: "public", Label: v.T("Public name"), Value: n.PublicName,

@@ -164,6 +164,32 @@ func quorum(f Facts) []api.Line {
 	return one(ok(check, "%s; %s is central; this node is %s", servers, r.Central, role))
 }
 
+// sites returns the report lines on this node's site and on the spread of the voters, or nil if there are no sites.
+func sites(f Facts) []api.Line {
+	s := f.Sites
+	if s == nil {
+		return nil
+	}
+	const retag = "set its site with usher node set NODE --add-tag site.NAME"
+	own := ok("site", "this node is in site %s", s.Own)
+	switch {
+	case len(s.Tags) == 0:
+		own = ok("site", "this node has no site tag, although other nodes do").As(api.VerdictWarning, retag)
+	case len(s.Tags) > 1:
+		own = ok("site", "this node has the tags %s; only the first applies", strings.Join(s.Tags, ", ")).As(api.VerdictWarning, retag)
+	}
+	var shares []string
+	for _, site := range s.All {
+		shares = append(shares, fmt.Sprintf("%d in %s", site.Voters, site.Label()))
+	}
+	spread := ok("voters by site", "%s", strings.Join(shares, ", "))
+	for _, w := range s.Warnings {
+		spread.Seen += "; " + w.Text
+		spread = spread.As(api.VerdictWarning, w.Next)
+	}
+	return []api.Line{own, spread}
+}
+
 // sameState returns the report line on whether this node's replicated state matches that of the other Raft members.
 func sameState(f Facts) []api.Line {
 	const check = "replicated state"

@@ -154,6 +154,12 @@ func cases() []struct {
 		{"no central", func(f *Facts) { f.Raft.Central = "" }},
 		{"central silent", func(f *Facts) { f.Raft.LastContact = 20 * time.Second }},
 		{"central never heard", func(f *Facts) { f.Raft.LastContact = -1 }},
+		{"no site tag", func(f *Facts) {
+			f.Sites = &Sites{All: []api.Site{{Voters: 1}, {Name: "a", Voters: 1}, {Name: "b", Voters: 1}}}
+		}},
+		{"two site tags", func(f *Facts) {
+			f.Sites = &Sites{Own: "a", Tags: []string{"site.a", "site.b"}, All: []api.Site{{Name: "a", Voters: 3}}}
+		}},
 		{"two voters", func(f *Facts) { f.Raft.Voters = []string{"n1", "n2"} }},
 		{"no vote", func(f *Facts) { f.Raft.Voter = false }},
 		{"versions mixed", func(f *Facts) { f.Versions[2] = Version{"n3", "v0.1.0", 0} }},

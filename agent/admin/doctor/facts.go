@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -28,6 +29,7 @@ type Facts struct {
 	Memory *Memory
 
 	Raft  *Raft
+	Sites *Sites // nil if no node has a site tag
 	Peers []Peer // the other nodes
 	// WrongClocks lists the voters whose clocks deviate from the cluster's time.
 	WrongClocks []Clock
@@ -157,6 +159,14 @@ type Raft struct {
 	LastContact time.Duration // time since the last contact with the leader; negative if there was none
 	Patience    time.Duration // at the slow pace, how long this node waits for a silent leader; otherwise zero
 	Differing   []string      // names of the nodes whose state differs from this node's
+}
+
+// Sites describes the cluster's sites.
+type Sites struct {
+	Own      string   // this node's site
+	Tags     []string // this node's site tags
+	All      []api.Site
+	Warnings []api.Warning
 }
 
 // Peer holds the results of testing connections to and from another node.

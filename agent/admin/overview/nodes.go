@@ -32,7 +32,7 @@ func nodeOf(s *State, n *fsm.Node, rules engineRules) api.Node {
 		Row: rest.RowOf(n.Meta), ID: n.ID, Name: n.Name, Class: n.Class, ClusterAddr: n.Addr, Door: n.Door,
 		PublicName: n.PublicName, Version: n.Version, Boot: n.Boot, Joined: n.Joined.Time(),
 		State: n.State, StateUntil: n.StateUntil.Time(), StateReason: n.StateReason,
-		Weight: n.Weight, Priority: n.Priority, Tags: rest.NonNil(n.Tags), Programs: n.Programs,
+		Weight: n.Weight, Priority: n.Priority, Tags: rest.NonNil(n.Tags), Site: n.Site(), Programs: n.Programs,
 		Status: s.nodeStatus(n), Central: n.ID == s.Raft.Leader, Voter: slices.Contains(s.Raft.Voters, n.ID), Self: n.ID == s.Self,
 	}
 	if n.State == peer.StateDraining {

@@ -101,7 +101,7 @@ func NewWarning(code string, about api.WarningObject, text, next string) api.War
 // collectWarnings returns the warnings about the cluster, most urgent first.
 func (s State) collectWarnings() []api.Warning {
 	nodes := s.Nodes()
-	out := slices.Concat(s.newUserWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes))
+	out := slices.Concat(s.newUserWarnings(), s.quorumWarnings(), s.nodeWarnings(nodes), SiteWarnings(Sites(nodes)))
 	out = append(out, edgeWarnings(s.edges())...)
 	for _, of := range s.deps.Warnings {
 		out = append(out, of(s)...)

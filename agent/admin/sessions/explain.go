@@ -163,13 +163,16 @@ func (h *handlers) explainRoute(c *rest.Call) (api.Route, error) {
 	}
 	out := api.Route{
 		Application: cmp.Or(known.Application, fsm.DefaultApplication), Door: rest.RefOf(v, c.Self()), RouteQuery: q,
-		Strategy: known.Strategy,
-		Rules:    rest.NonNil(known.Rules), Session: session, Moved: held.Moved, Engines: rest.NonNil(known.Engines),
+		Strategy: known.Strategy, Site: v.Node(c.Self()).Site(),
+		Rules: rest.NonNil(known.Rules), Session: session, Moved: held.Moved, Engines: rest.NonNil(known.Engines),
 	}
 	setVerdicts(&out, v, held.Engine)
 	explainNetworks(&out, v)
 	explainGrants(&out, v, strings.Split(c.Param("groups"), "\n"), known.Documents)
 	limitEngines(&out, limit)
+	for i := range out.Engines {
+		out.Engines[i].Site = v.Node(out.Engines[i].Node.ID).Site()
+	}
 	return out, nil
 }
 

@@ -11,11 +11,13 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/admin/doctor/probe"
+	"github.com/ushercluster/usher/agent/admin/overview"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
@@ -131,6 +133,7 @@ func (e *Examiner) facts(ctx context.Context) doctor.Facts {
 			f.Libraries[i].Closed = "" // built-in engines run inside the agent, so they can read the files
 		}
 	}
+	f.Sites = e.siteFacts(v)
 	f.Raft = e.raftFacts(v) // must follow the dials above, which detect unreachable nodes
 	f.WrongClocks = e.wrongClocks(v)
 	return f
@@ -256,6 +259,20 @@ func (e *Examiner) raftFacts(v fsm.View) *doctor.Raft {
 		}
 	}
 	return out
+}
+
+func (e *Examiner) siteFacts(v fsm.View) *doctor.Sites {
+	var nodes []api.Node
+	voters := e.Store.Status().Voters
+	for _, n := range v.Nodes() {
+		nodes = append(nodes, api.Node{Site: n.Site(), Voter: slices.Contains(voters, n.ID)})
+	}
+	all, self := overview.Sites(nodes), v.Node(e.Node.Self)
+	if all == nil || self == nil {
+		return nil
+	}
+	tags := slices.DeleteFunc(slices.Clone(self.Tags), func(tag string) bool { return !strings.HasPrefix(tag, fsm.SiteTagPrefix) })
+	return &doctor.Sites{Own: self.Site(), Tags: tags, All: all, Warnings: overview.SiteWarnings(all)}
 }
 
 func (e *Examiner) wrongClocks(v fsm.View) []doctor.Clock {

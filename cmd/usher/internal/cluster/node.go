@@ -32,7 +32,9 @@ func nodeCommand(p *command.Program) *cli.Command {
 				Flags: []cli.Flag{
 					command.InRange(command.IntFlag("weight", "share of new sessions, 1 to 1000; 100 is normal"), 1, 1000),
 					command.InRange(command.IntFlag("priority", "order of activation from standby, 0 to 1000; lower numbers go first"), 0, 1000),
-					command.StringFlag("tags", "A,B", `tags for tasks; "" removes all`),
+					command.StringFlag("tags", "A,B", `replace all tags; "" removes them`),
+					command.RepeatedFlag("add-tag", "TAG", "add a tag and keep the others; site.NAME moves the node to that site"),
+					command.RepeatedFlag("remove-tag", "TAG", "remove a tag if the node has it"),
 					command.StringFlag("public-name", "NAME", `host name at which users reach the node's door; "" removes it`),
 					command.StringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines"),
 				},
@@ -164,7 +166,7 @@ func printNodes(o *output.Printer, all []api.Node, versions bool) {
 			fmt.Sprint(n.Load.Sessions), nodeLoad(n), n.Door, n.ClusterAddr, strings.Join(loads, ", "), n.Version,
 		}[:len(head)])
 	}
-	o.Table(head, rows)
+	o.Table(output.WithColumn(head, rows, 2, "SITE", func(i int) string { return all[i].Site }))
 }
 
 func nodeRoles(n api.Node) string {
@@ -207,6 +209,7 @@ func nodePrint(c *command.Call, n api.Node) error {
 			"then", string(n.StateThen),
 			"reason", n.StateReason,
 			"role", nodeRoles(n),
+			"site", n.Site,
 			"door", n.Door,
 			"public name", n.PublicName,
 			"cluster port", n.ClusterAddr,
@@ -254,6 +257,10 @@ func printEngines(o *output.Printer, all []api.Engine) {
 }
 
 func nodeSet(c *command.Call) error {
+	edit, err := tagEditOf(c)
+	if err != nil {
+		return err
+	}
 	if c.CLI.IsSet("engine") {
 		return engineSet(c)
 	}
@@ -274,10 +281,10 @@ func nodeSet(c *command.Call) error {
 		name := c.CLI.String("public-name")
 		u.PublicName = &name
 	}
-	if u == (api.NodeUpdate{}) {
-		return command.Usage("add --weight, --priority, --tags or --public-name", "there is nothing to set")
+	if u == (api.NodeUpdate{}) && edit.empty() {
+		return command.Usage("add --weight, --priority, --tags, --add-tag, --remove-tag or --public-name", "there is nothing to set")
 	}
-	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) { return c.API.UpdateNode(ctx, c.Arg(0), u) })
+	n, err := command.Request(c, func(ctx context.Context) (api.Node, error) { return updateNode(ctx, c.API, c.Arg(0), u, edit) })
 	if err != nil {
 		return err
 	}

@@ -60,6 +60,7 @@ func statusRun(c *command.Call) error {
 			"door", s.Door,
 		)
 		o.Line("")
+		printSites(o, s.Sites)
 		printNodes(o, nodes.Items, false)
 		printEdges(o, s.Edges)
 		o.Warnings(s.Warnings)
@@ -75,6 +76,18 @@ func printEdges(o *output.Printer, all []api.Edge) {
 		o.Line("")
 		o.Table([]string{"EDGE", "CONNECTED", "DISCONNECTED"}, rows)
 	}
+}
+
+func printSites(o *output.Printer, sites []api.Site) {
+	if len(sites) == 0 {
+		return
+	}
+	var rows [][]string
+	for _, s := range sites {
+		rows = append(rows, []string{s.Label(), fmt.Sprintf("%d/%d", s.NodesAlive, s.Nodes), fmt.Sprint(s.Voters), fmt.Sprint(s.Sessions)})
+	}
+	o.Table([]string{"SITE", "NODES ALIVE", "VOTERS", "SESSIONS"}, rows)
+	o.Line("")
 }
 
 func taskCounts(n api.Counts) string {

@@ -3,6 +3,7 @@ package output
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -44,6 +45,19 @@ func (o *Printer) Facts(pairs ...string) {
 			fmt.Fprintf(o, "%-*s  %s\n", width, pairs[i], o.colorWord(Printable(pairs[i+1])))
 		}
 	}
+}
+
+// WithColumn returns a table with another column at the given position, unless all cells of that column would be empty.
+func WithColumn(head []string, rows [][]string, at int, name string, cell func(row int) string) ([]string, [][]string) {
+	wider, used := make([][]string, len(rows)), false
+	for i, row := range rows {
+		wider[i] = slices.Insert(slices.Clone(row), at, cell(i))
+		used = used || wider[i][at] != ""
+	}
+	if !used {
+		return head, rows
+	}
+	return slices.Insert(slices.Clone(head), at, name), wider
 }
 
 // Table prints rows under a header. Cells are aligned by their visible width, so colors are added last.

@@ -260,14 +260,15 @@ func routeExplain(c *command.Call) error {
 		if len(r.Rules) > 0 {
 			rules = strings.Join(r.Rules, ", ")
 		}
-		o.Facts("door", output.NodeName(r.Door), "application", r.Application, "open to", strings.Join(r.Networks, ", "),
+		o.Facts("door", output.NodeName(r.Door), "site", r.Site, "application", r.Application, "open to", strings.Join(r.Networks, ", "),
 			"granted by", r.Grant, "not granted", r.Refused, "strategy", r.Strategy, "rules", rules, "moved", moveText(c, r.Moved),
 			"verdict", r.Verdict)
 		var rows [][]string
 		for _, e := range r.Engines {
 			rows = append(rows, routeRow(e))
 		}
-		o.Table([]string{"NODE", "ENGINE", "VERDICT", "WHY", "SESSIONS", "WEIGHT", "SPARE", "SCORE", "LOADED", "LOAD"}, rows)
+		head := []string{"NODE", "ENGINE", "VERDICT", "WHY", "SESSIONS", "WEIGHT", "SPARE", "SCORE", "LOADED", "LOAD"}
+		o.Table(output.WithColumn(head, rows, 2, "SITE", func(i int) string { return r.Engines[i].Site }))
 	})
 }
 

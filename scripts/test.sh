@@ -21,7 +21,7 @@ lab           all  real agents under faults, address changes, bursts and rolling
 proxies       all  nginx, HAProxy, Caddy, and Traefik or a stand-in for it, in front of the doors
 address       all  the DNS server behind Unbound, and a floating address with keepalived
 edge          all  two edges in a DMZ, with a firewall, uploads, sign-in, and killed doors and edges
-applications  all  Jupyter and Shiny behind the doors
+applications  all  Jupyter, Shiny and Streamlit behind the doors
 qlik          all  the mock Qlik Sense engine and the driver, checked with enigma.js
 clients       all  curl, nghttp, h2spec, gRPC, Chromium and Firefox as clients
 providers     all  sign-in with an OpenID Connect provider and with a Samba domain controller
@@ -200,7 +200,7 @@ step_edge() {
   with 'linux root namespaces ip nft curl openssl' ./scripts/edge.sh
 }
 
-step_applications() { ./scripts/applications.sh; }
+step_applications() { ./scripts/applications.sh && ./scripts/applications.sh --only apps; }
 
 step_qlik() { USHER_TESTS=e2e with 'node npm' gotest -run TestEnigma ./agent/engine/qlik; }
 

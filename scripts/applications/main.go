@@ -38,12 +38,16 @@ func run(ctx context.Context, args []string) error {
 	binary := flags.String("binary", "", "usher")
 	dir := flags.String("dir", "", "working directory")
 	onlyPlacement := flags.Bool("placement", false, "run the placement trial instead")
+	onlyApps := flags.Bool("apps", false, "run the trial of usher engine --apps instead")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	t := &trial{dir: *dir}
 	if *onlyPlacement {
 		return t.runPlacement(ctx, *binary)
+	}
+	if *onlyApps {
+		return t.runApps(ctx, *binary)
 	}
 	return t.run(ctx, *binary)
 }
@@ -60,7 +64,6 @@ type trial struct {
 	ada      *person
 }
 
-// run runs the steps. It stops at the first failure, because the later steps would fail for the same reason.
 func (t *trial) run(ctx context.Context, binary string) (err error) {
 	program := devtools.Find()
 	if program == "" {
@@ -71,15 +74,21 @@ func (t *trial) run(ctx context.Context, binary string) (err error) {
 	if err := t.startServers(ctx); err != nil {
 		return err
 	}
-	if err := t.open(ctx, binary); err != nil {
+	if err := t.open(ctx, binary, t.engines()); err != nil {
 		return err
 	}
+	return t.browse(ctx, program, t.steps())
+}
+
+// browse runs steps with Ada's browser, and then closes the cluster. It stops at the first failure, because the later steps would fail
+// for the same reason.
+func (t *trial) browse(ctx context.Context, program string, steps []step) (err error) {
 	defer func() { err = errors.Join(err, t.provider.Close(), t.cluster.Close()); t.balancer.Close() }()
 	if t.ada, err = t.newPerson(ctx, program); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, t.ada.browser.Close()) }()
-	for _, s := range t.steps() {
+	for _, s := range steps {
 		begun := time.Now()
 		said, err := s.do(ctx)
 		if err != nil {
@@ -98,7 +107,7 @@ type step struct {
 }
 
 func (t *trial) steps() []step {
-	all := []step{{"Ada signs in once and opens all hosts", t.signIn}}
+	all := []step{{"the applications are configured", t.configure}, {"Ada signs in once and opens all hosts", t.signIn}}
 	if t.jupyter != nil {
 		all = append(all, step{"Jupyter runs a cell of a notebook", t.runCell})
 	}
@@ -110,11 +119,8 @@ func (t *trial) steps() []step {
 		step{"Ada signs out at one host, and all her connections close", t.signOut})
 }
 
-// open starts the cluster and configures its applications as the manual describes.
-func (t *trial) open(ctx context.Context, binary string) (err error) {
-	if t.cert, err = cluster.NewCertificate(t.dir, hosts...); err != nil {
-		return err
-	}
+// engines returns the --engine values of each agent.
+func (t *trial) engines() []string {
 	engines := make([]string, nodes)
 	for i := range engines {
 		engines[i] = "builtin"
@@ -125,11 +131,19 @@ func (t *trial) open(ctx context.Context, binary string) (err error) {
 	for i, s := range t.shiny {
 		engines[i+1] += " shiny=" + s.url
 	}
+	return engines
+}
+
+// open starts the cluster, its load balancer and its identity provider.
+func (t *trial) open(ctx context.Context, binary string, engines []string) (err error) {
+	if t.cert, err = cluster.NewCertificate(t.dir, hosts...); err != nil {
+		return err
+	}
 	documents, err := t.writeDocuments()
 	if err != nil {
 		return err
 	}
-	if t.cluster, err = cluster.Open(ctx, cluster.Config{Binary: binary, Dir: t.dir, Nodes: nodes, Engines: engines,
+	if t.cluster, err = cluster.Open(ctx, cluster.Config{Binary: binary, Dir: t.dir, Nodes: nodes, Engines: engines, Libraries: true,
 		Flags: []string{"--log-level", "info", "--documents", documents, "--door-cert", t.cert.Cert, "--door-key", t.cert.Key}}); err != nil {
 		return err
 	}
@@ -142,10 +156,13 @@ func (t *trial) open(ctx context.Context, binary string) (err error) {
 		return err
 	}
 	t.lead(0)
-	if t.provider, err = t.cluster.SignUsersIn(ctx, t.url(builtin, "")); err != nil {
-		return err
-	}
-	for _, line := range t.commands() {
+	t.provider, err = t.cluster.SignUsersIn(ctx, t.url(builtin, ""))
+	return err
+}
+
+// usher runs commands on the first node, and stops at the first failure.
+func (t *trial) usher(ctx context.Context, lines ...[]string) error {
+	for _, line := range lines {
 		said, err := t.cluster.Agents[0].Usher(ctx, line...)
 		if err != nil {
 			return err
@@ -154,7 +171,11 @@ func (t *trial) open(ctx context.Context, binary string) (err error) {
 			return fmt.Errorf("%s: %s%s", said.Line, said.Out, said.Err)
 		}
 	}
-	return t.cluster.Whole(ctx, stepWithin)
+	return nil
+}
+
+func (t *trial) configure(ctx context.Context) (string, error) {
+	return "", errors.Join(t.usher(ctx, t.commands()...), t.cluster.Whole(ctx, stepWithin))
 }
 
 // commands returns the usher commands that configure the applications.

@@ -23,16 +23,17 @@ import (
 // person is Ada's browser, with one tab for each application.
 type person struct {
 	browser *devtools.Browser
-	tabs    map[string]*devtools.Tab // by host
+	tabs    map[string]*devtools.Tab // by host or app
 }
 
-// watch is a script that records when a page's WebSockets open and close.
+// watch is a script that records when a page's WebSockets open and close, and counts their messages.
 const watch = `window.live = [];
 window.WebSocket = class extends WebSocket {
 	constructor(...all) {
 		super(...all);
-		const one = {began: Date.now()};
+		const one = {began: Date.now(), messages: 0};
 		live.push(one);
+		this.addEventListener("message", () => one.messages++);
 		this.addEventListener("close", () => one.ended = Date.now());
 	}
 };`

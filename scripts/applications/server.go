@@ -25,7 +25,7 @@ const (
 	shiny   = "shiny.example"
 )
 
-var hosts = []string{builtin, jupyter, shiny}
+var hosts = []string{builtin, jupyter, shiny, appsHost}
 
 //go:embed files
 var files embed.FS

@@ -1,0 +1,1 @@
+title: Dice in Shiny for R

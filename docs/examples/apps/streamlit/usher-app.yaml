@@ -1,0 +1,1 @@
+title: Dice in Streamlit

@@ -19,6 +19,7 @@ door:
   tls_key: []
   redirect: ""
   proxy_protocol: false
+  dns: ""
 api:
   listen: off # from --api
   socket: /run/usher/usher.sock

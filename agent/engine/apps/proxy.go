@@ -74,6 +74,7 @@ func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 	wait := requestWait
 	if v.page {
 		wait = pageWait
+		s.saveBeforeLeaving(v)
 	}
 	if err := s.acquire(v, wait); err != nil {
 		writePage(w, v, err)

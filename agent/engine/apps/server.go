@@ -55,6 +55,7 @@ type Server struct {
 	scanned time.Time // when the last completed scan began
 	serial  int       // the last number given to a process
 	saves   uint64    // the last number given to a session state
+	saving  bool      // the agent has requested session states
 	load    float64   // the apps' share of the CPUs
 }
 

@@ -348,7 +348,22 @@ func TestSessionStates(t *testing.T) {
 		w.has(w.get("bob", "/a/state"), "200 3")
 		w.get("ada", "/a/block")
 		w.get("bob", "/a/state?id=bob&set="+strings.Repeat("1", engine.MaxSessionState+1))
-		w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":null}`)
+		w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`, `{"id":"bob","state":"`+strings.Repeat("-", 32<<10))
+		w.get("bob", "/a/crash")
+		w.has(w.get("bob", "/a/state"), "200 <nil>")
+	})
+}
+
+func TestStateFollowsIntoANewVersion(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.deploy("a/main", "stateful")
+		w.get("ada", "/a/state?id=ada&set=1")
+		w.api("GET", "sessions", "")
+		w.deploy("a/main", "stateful v2")
+		w.wait(5 * time.Second)
+		w.get("ada", "/a/state?id=ada&set=2")
+		w.has(w.page("ada", "/a/", "Cache-Control", "no-cache"), "v2")
+		w.has(w.get("ada", "/a/state"), "200 2")
 	})
 }
 

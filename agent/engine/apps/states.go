@@ -34,6 +34,7 @@ func (s *Server) getSessions(r *http.Request) any {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.saving = true
 	var changed []*session
 	for _, a := range s.apps {
 		for _, u := range a.sessions {
@@ -49,6 +50,20 @@ func (s *Server) getSessions(r *http.Request) any {
 	}
 	page.Cursor = fmt.Sprintf("%s-%d", s.boot, since)
 	return page
+}
+
+// saveBeforeLeaving fetches the latest state if loading a page may take the session to another process.
+func (s *Server) saveBeforeLeaving(v *visit) {
+	outdated := false
+	s.locked(func() {
+		if a := s.apps[v.name]; a != nil && s.saving {
+			u := a.sessions[v.Header.Get(headerSession)]
+			outdated = u != nil && u.process != nil && u.process.outdated
+		}
+	})
+	if outdated {
+		s.pollAll(v.Context())
+	}
 }
 
 // pollAll fetches the changed states from all processes.
@@ -98,7 +113,9 @@ func (s *Server) poll(ctx context.Context, p *process) {
 
 // save replaces a session's state. The caller holds the lock.
 func (s *Server) save(u *session, state json.RawMessage) {
-	if len(state) > engine.MaxSessionState || string(state) == "null" {
+	if len(state) > engine.MaxSessionState { // A stand-in that is just too large lets the agent report the reason.
+		state = json.RawMessage(strconv.Quote(strings.Repeat("-", engine.MaxSessionState)))
+	} else if string(state) == "null" {
 		state = nil
 	}
 	s.saves++
@@ -144,8 +161,9 @@ func (s *Server) restore(v *visit) bool {
 			return false
 		}
 		if u.process == p && u.holder != p {
-			state, u.restoring = u.state, u.state != nil
-			if state == nil {
+			if u.restoring = u.state != nil && len(u.state) <= engine.MaxSessionState; u.restoring {
+				state = u.state
+			} else {
 				u.holder = p
 			}
 		}

@@ -16,7 +16,6 @@ func TestLevel10(t *testing.T) {
 	r.now = r.f.View().At()
 	r.laterSettings(10)
 	r.no(&ReadLog{Node: r.f.View().RemovedNodes()[0].ID})
-	r.no(&PutOneWriterLibrary{PutLibrary{Name: "homes", Mode: ModeFolder, Copies: 1, Least: 1}, []string{"*.db"}})
 	r.toLevel(10)
 	r.laterSettings(10)
 	r.archivedLogs()

@@ -3,6 +3,8 @@ package fsm
 import "testing"
 
 func (r *recorder) homes() {
+	r.ok(&CreateJoinToken{ID: "homes", Hash: make([]byte, 32), Uses: 1},
+		&AdmitNode{TokenID: "homes", Node: with(node(20), func(n *Node) { n.FeatureLevel = levelHomes })})
 	if all := r.f.View().Libraries(); len(all) == MaxLibraries {
 		r.ok(&RemoveLibrary{Name: all[MaxLibraries/2].Name})
 	}

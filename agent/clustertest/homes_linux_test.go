@@ -223,8 +223,8 @@ func TestHomeDrain(t *testing.T) {
 					s.T.Errorf("the home went from %s to %s with %q", old.Name, s.home.Name, got)
 				}
 				for _, x := range s.sessions() {
-					if how == "move" && !slices.ContainsFunc(before, func(y api.Session) bool { return x.ID == y.ID }) {
-						s.T.Error("a session was replaced")
+					if kept := slices.ContainsFunc(before, func(y api.Session) bool { return x.ID == y.ID }); kept != (how == "move") {
+						s.T.Errorf("a session was kept: %t", kept)
 					}
 				}
 			})
@@ -253,9 +253,14 @@ func TestHomeCrash(t *testing.T) {
 		s.write(old, "sales.db", "second")
 		time.Sleep(15 * time.Second)
 		s.write(old, "sales.db-wal", " and frames")
+		time.Sleep(130 * time.Second)
+		if w := s.warning(api.WarnLibraryUnpublished); w == nil || !strings.Contains(w.Text, "its journal has changes") {
+			s.T.Errorf("warning about the log: %+v", w)
+		}
 		old.Crash()
 		s.visit(s.addUser(), s.other, "sales", "home_unavailable")
 		s.awaitLost()
+		s.Settle()
 		if s.visitAll(); s.home == behind {
 			s.T.Fatal("an outdated replica is the home")
 		}

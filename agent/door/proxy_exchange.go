@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/http1"
@@ -301,6 +302,9 @@ func (x *exchange) forward(fastFailure *session.Failure) {
 				follows, tries = follows+1, tries+1 // following a move is not a failed attempt
 			}
 		case moveSession:
+			if f.Refusal.Cause() == placement.NotHome && follows < maxFollows {
+				follows, tries = follows+1, tries+1 // nor is looking for the document's home
+			}
 			tried = append(tried, b.Engine)
 			b, pr = x.relocate(ctx, b, f.Refusal, tried)
 		}

@@ -42,10 +42,10 @@ func (d *Door) enterHome(ctx context.Context, c *session.Claim) (leave func(), f
 	if !d.hasHomes() {
 		return func() {}, nil
 	}
-	if f := d.owner.Redirect(*c); f != nil {
+	s, open := d.owner.Lookup(c.Session)
+	if f := d.owner.Departed(*c); f != nil && !open { // This comes first, because moving to the home would revive an ended session.
 		return nil, f
 	}
-	s, open := d.owner.Lookup(c.Session)
 	switch leave, err := d.cfg.Homes.Enter(ctx, cmp.Or(c.Document, s.First), open); {
 	case errors.Is(err, placement.ErrNoHomeHere):
 		return nil, session.Refuse(session.RefusedNoHome)
@@ -62,7 +62,7 @@ func (d *Door) enterHome(ctx context.Context, c *session.Claim) (leave func(), f
 // the older state.
 func (x *exchange) awaitHome(ctx context.Context, b balancer.Binding, f *session.Failure) *session.Failure {
 	var began time.Time
-	for f != nil && f.Refusal == session.RefusedNotHome && x.replayable(f) && x.d.homeOf(x.document).Allows(b.Engine.Node()) {
+	for f != nil && x.disputes(f.Refusal, b.Engine.Node()) && x.replayable(f) {
 		if began = cmp.Or(began, time.Now()); time.Since(began) >= homeWait {
 			return &session.Failure{Final: page.HomeUnavailable}
 		}
@@ -76,6 +76,15 @@ func (x *exchange) awaitHome(ctx context.Context, b balancer.Binding, f *session
 	return f
 }
 
+// disputes reports whether this door's state contradicts a node's refusal.
+func (x *exchange) disputes(r session.Refusal, node peer.ID) bool {
+	if r == session.RefusedNoHome {
+		home := x.d.homeOf(x.document)
+		return home != nil && home.Node == node
+	}
+	return r == session.RefusedNotHome && x.d.homeOf(x.document).Allows(node)
+}
+
 // Documents returns the documents that have sessions or unfinished requests on this node.
 func (d *Door) Documents() []string { return d.owner.Documents() }
 
@@ -85,7 +94,7 @@ func (d *Door) Displace(ctx context.Context, document string, move bool) {
 		if s.Moved != nil && d.wall().Sub(s.Moved.At) < takeTimeout { // This node may not know yet that it is the next home.
 			continue
 		}
-		if move {
+		if move || s.Moved != nil && s.Requests == 0 { // The latter has waited for a handover that was canceled.
 			if to, err := d.ChooseMove(ctx, s.ID, nil); err == nil {
 				_, _ = d.MoveSession(ctx, s.ID, to) // On failure the session is still here.
 			}

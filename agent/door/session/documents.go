@@ -26,10 +26,16 @@ func (o *Owner) Documents() []string {
 	return slices.Collect(maps.Keys(all))
 }
 
-// Redirect returns the failure for a request whose session an operator has moved away, or nil.
-func (o *Owner) Redirect(c Claim) *Failure {
+// Departed returns the failure for a request whose session has ended here or was moved away, or nil.
+func (o *Owner) Departed(c Claim) *Failure {
 	if to := o.table.successor(location{c.Session, o.Engines()[c.Engine]}, c.arrival()); to != "" {
 		return movedOn(to)
+	}
+	s := o.table.shard(c.Session)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if when, ended := s.ended[c.Session]; ended && c.Open == "" && when <= o.cfg.Now().UnixNano() {
+		return Refuse(RefusedEnded)
 	}
 	return nil
 }

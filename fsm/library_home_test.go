@@ -1,9 +1,12 @@
 package fsm
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func (r *recorder) homes() {
-	r.ok(&CreateJoinToken{ID: "homes", Hash: make([]byte, 32), Uses: 1},
+	r.ok(&CreateJoinToken{ID: "homes", Hash: make([]byte, 32), Uses: 1, Expires: StampOf(r.now.Add(time.Hour))},
 		&AdmitNode{TokenID: "homes", Node: with(node(20), func(n *Node) { n.FeatureLevel = levelHomes })})
 	if all := r.f.View().Libraries(); len(all) == MaxLibraries {
 		r.ok(&RemoveLibrary{Name: all[MaxLibraries/2].Name})
@@ -60,7 +63,7 @@ func (r *recorder) homes() {
 	r.ok(staged(atB, "shop.db"))
 	late := staged(atB, "shop.db")
 	atA.Fence = r.ok(&LoseHomes{b, l}).Revision
-	r.no(late)
+	r.no(late, &PublishOpen{*late, []string{"shop.db"}})
 	r.ok(&ClaimHome{atA})
 	if got := r.f.View().OneWriter(l).Takeovers; len(got) != 1 || got[0].From != r.f.View().Node(b).Name {
 		r.t.Errorf("takeovers: %+v", got)

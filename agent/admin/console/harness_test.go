@@ -257,6 +257,10 @@ func testRest() fakeAPI {
 	app := api.Application{Row: api.Row{Etag: "4"}, Name: "grafana", ApplicationSpec: api.ApplicationSpec{Hosts: []string{"grafana.example"}, Engines: []string{"grafana*"}, Maintenance: "Back at nine\nWe upgrade.", Settings: map[string]string{"session.idle_timeout": "1h"}, RequestHeaders: map[string]string{"X-Tenant": "sales"}, AnswerHeaders: map[string]string{"Server": ""}}}
 	described := api.CatalogueEntry{Row: api.Row{Etag: "6"}, Document: "sales", PictureType: "image/png", CatalogueSpec: api.CatalogueSpec{Title: "Sales <today>", Text: "What was sold", Category: "Sales"}}
 	library := api.Library{Row: api.Row{Etag: "5"}, Name: "documents", Mode: "publish", Copies: 2, Least: 1, Files: 1200, Bytes: 5 << 30, Quota: 10 << 30, Whole: 1, Behind: 1, Carriers: []api.Carrier{{Node: bi1, Folder: "/srv/usher/documents", Complete: true}, {Node: bi2, Folder: "/srv/usher/documents", Missing: 3}}}
+	library.Homes = []api.Home{
+		{Document: "<shop>", Node: library.Carriers[0].Node, Next: library.Carriers[1].Node},
+		{Document: "sales.qvw", Node: library.Carriers[1].Node, Lost: true},
+	}
 	grant := api.Grant{Row: api.Row{Etag: "6"}, Name: "finance", GrantSpec: api.GrantSpec{Application: "default", Document: "Finance*", To: []string{"group:finance", "user:ada"}}, By: "user:corp/ada", At: ago(time.Hour), Warnings: []string{"this fences only requests that name the document"}}
 	chat := api.Receiver{
 		Row: api.Row{Etag: "5"}, Name: "chat", Waiting: 2, Delivered: ago(time.Hour), Failure: "the webhook responded with 404 Not Found",

@@ -99,16 +99,16 @@ func (w wan) cutOff(site string) (outside *Node) {
 	return outside
 }
 
-// awaitVoters waits until a node sees voters in the given sites, as in "aabbw".
-func (w wan) awaitVoters(at *Node, want string) {
+// awaitVoters waits until a node sees voters in one of the given layouts, such as "aabbw".
+func (w wan) awaitVoters(at *Node, want ...string) {
 	w.T.Helper()
-	w.Eventually(2*time.Minute, "voters in "+want, func() bool {
+	w.Eventually(2*time.Minute, fmt.Sprint("voters in ", want), func() bool {
 		var got []string
 		for _, id := range at.Agent.Status().Voters {
 			got = append(got, at.Agent.View().Node(id).Site())
 		}
 		slices.Sort(got)
-		return strings.Join(got, "") == want
+		return slices.Contains(want, strings.Join(got, ""))
 	})
 }
 
@@ -232,7 +232,7 @@ func TestVotersReturnToASite(t *testing.T) {
 	testtier.Slow(t, "seven nodes run for minutes")
 	acrossSites(t, "aaabbbw", consensus.DefaultElection, func(_ *testing.T, w wan) {
 		w.awaitVoters(w.Node(7), "aabbw")
-		w.awaitVoters(w.cutOff("a"), "bbw")
+		w.awaitVoters(w.cutOff("a"), "bbw", "abbbw") // depending on whether both voters are found lost at once
 		w.Net.HealAll()
 		w.awaitVoters(w.Node(7), "aabbw")
 		w.Settle()

@@ -110,7 +110,7 @@ type idleTimeoutBody struct {
 // Read implements io.Reader.
 func (w *idleTimeoutBody) Read(p []byte) (int, error) {
 	w.timer.Reset(idleTimeout)
-	n, err := w.ReadCloser.Read(p)
+	n, err := w.ReadCloser.Read(p[:min(len(p), 64<<10)]) // A chunked body fills p, which takes too long on a slow link.
 	w.timer.Stop()
 	if err != nil && !errors.Is(err, io.EOF) && w.ctx.Err() != nil {
 		err = context.Cause(w.ctx)

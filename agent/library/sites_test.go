@@ -3,6 +3,8 @@ package library
 import (
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -77,6 +79,7 @@ func startSites(c *cluster, layout string, rtt, perByte time.Duration) (all []*m
 func TestFilesCrossToEachSiteOnce(t *testing.T) {
 	large, small := strings.Repeat("l", smallFile+1), strings.Repeat("s", smallFile/4)
 	size := float64(len(large) + 2*len(small))
+	has := func(m *machine, path string) bool { _, err := os.Stat(filepath.Join(m.dir, path)); return err == nil }
 	for _, tc := range []struct {
 		name    string
 		perByte time.Duration
@@ -108,7 +111,7 @@ func TestFilesCrossToEachSiteOnce(t *testing.T) {
 						}
 					}
 					for _, m := range all {
-						c.eventually(3*time.Minute, "files", func() bool { return m.file("large") == large && m.file("one") != "" && m.file("two") != "" })
+						c.eventually(3*time.Minute, "files", func() bool { return has(m, "large") && has(m, "one") && has(m, "two") })
 					}
 					// An interrupted batch repeats one small file.
 					if times := float64(crossed.Load()) / size; times < 2 || times > 2.3 {

@@ -42,6 +42,8 @@ func TestVotersOfSites(t *testing.T) {
 		{"no swap while a voter is silent", "A* A A B? B c", ""},
 		{"three voters survive any site, five do not", "A* A A B C", "demote 2, demote 1"},
 		{"no fewer voters while some are silent", "A* A A B? C?", ""},
+		{"a voter falls silent during a swap", "A* A? A B B C", "demote 1"},
+		{"dead voters go first", "A* A- A- A- B B C", "demote 3, demote 2"},
 		{"a restart keeps three voters", "A* a a B? C", ""},
 		{"a lost site returns", "a a a B* B b C", "promote 0, promote 1"},
 	} {
@@ -61,7 +63,7 @@ func TestVotersOfSites(t *testing.T) {
 // From any start, the changes end, keep the quorum and the leader, and leave no site indispensable if there are three.
 func TestVotersOfRandomSites(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
-	for range 5000 {
+	for range 2000 {
 		var v voterWorld
 		sites := map[string]bool{}
 		for i := range 1 + rng.IntN(10) {

@@ -55,6 +55,8 @@ func Voters(servers []Server) []peer.ID {
 	newcomers := slices.ContainsFunc(want, func(s Server) bool { return !s.Voter })
 	if deadVoters > 0 && !newcomers && tolerance(len(voters), deadVoters) >= tolerance(len(want), 0) {
 		want = voters
+	} else if deadVoters > 0 && len(voters)-deadVoters > count { // demoting a live voter first could cost the quorum
+		want = slices.DeleteFunc(voters, func(s Server) bool { return !s.Alive })
 	}
 	return sortedIDs(want)
 }
@@ -108,10 +110,12 @@ func comparePreference(a, b Server, taken map[string]int) int {
 		switch {
 		case s.Leader:
 			return 0
-		case s.Voter:
+		case s.Voter && !s.Silent:
 			return 1
+		case s.Voter:
+			return 2
 		}
-		return 2
+		return 3
 	}
 	return cmp.Or(rank(a)-rank(b), taken[a.Site]-taken[b.Site], a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID))
 }

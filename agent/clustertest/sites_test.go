@@ -60,10 +60,13 @@ func newWAN(t *testing.T, layout string, rtt, election time.Duration) wan {
 		defer mu.Unlock()
 		return time.Duration(float64(rtt) * (0.4 + 0.2*rng.Float64()))
 	}
-	for _, a := range w.nodes {
+	for i, a := range w.nodes {
+		a.machine = w.Net.Host("machine of "+a.Name, fmt.Sprint("10.8.0.", i+1)) // its refusals are delayed too
 		for _, b := range w.nodes {
 			if site[a.Name] != site[b.Name] {
 				w.Net.SetLate(a.Host, b.Host, oneWay)
+				w.Net.SetLate(a.machine, b.Host, oneWay)
+				w.Net.SetLate(b.Host, a.machine, oneWay)
 			}
 		}
 	}
@@ -97,6 +100,18 @@ func (w wan) cutOff(site string) (outside *Node) {
 		}
 	}
 	return outside
+}
+
+// kill is like the function kill, but lets the resets reach the other sites. Otherwise they would see a machine that has vanished.
+func (w wan) kill(n *Node) (end func()) {
+	w.Net.Reset(n.Host)
+	for _, other := range w.nodes {
+		if other != n {
+			w.Net.CutOneWay(other.Host, n.Host) // the dying agent must not connect again
+		}
+	}
+	time.Sleep(w.rtt * 6 / 10)
+	return kill(w.Cluster, n)
 }
 
 // awaitVoters waits until a node sees voters in one of the given layouts, such as "aabbw".
@@ -243,17 +258,25 @@ func TestVotersReturnToASite(t *testing.T) {
 func TestElectionAcrossSites(t *testing.T) {
 	t.Parallel()
 	acrossSites(t, "aabbw", 1500*time.Millisecond, func(t *testing.T, w wan) {
-		for range testtier.Size(1, 7) {
+		for left := testtier.Size(1, 7); left > 0; left-- {
 			old := w.WaitCentral()
-			term := old.Agent.Status().Term
-			old.Crash()
-			w.awaitWrite(w.Up()[0])
-			if terms := w.WaitCentral().Agent.Status().Term - term; terms > 2 {
-				t.Errorf("replacing %s took %d terms", old.Name, terms)
+			term, began := old.Agent.Status().Term, time.Now()
+			end := w.kill(old)
+			central := w.WaitCentral(old)
+			took := time.Since(began)
+			w.awaitWrite(central)
+			terms := central.Agent.Status().Term - term
+			t.Logf("replacing %s took %d terms and %v", old.Name, terms, took)
+			if terms > 2 {
+				t.Error("want at most 2 terms")
 			}
-			old.Start()
-			time.Sleep(12 * time.Second) // longer than crash.Damping
-			w.Settle()
+			end()
+			w.Net.HealAll()
+			if left > 1 {
+				old.Start()
+				time.Sleep(12 * time.Second) // longer than crash.Damping
+				w.Settle()
+			}
 		}
 	})
 }

@@ -37,9 +37,10 @@ const (
 )
 
 // scaled adapts a delay to the election timeout. Operators raise that timeout for slow links or disks, on which every step of an
-// election takes longer.
+// election takes longer. The base delays allow no time for the network, so a quarter of the increase is added: statements from other
+// sites arrive late, and a candidate needs two round trips to connect before it can request a vote.
 func scaled(delay, election time.Duration) time.Duration {
-	return time.Duration(float64(delay) * float64(election) / float64(baseElection))
+	return time.Duration(float64(delay)*float64(election)/float64(baseElection)) + max(election-baseElection, 0)/4
 }
 
 // Statement is a voter's report that the process of a term's leader has exited.

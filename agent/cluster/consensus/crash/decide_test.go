@@ -154,3 +154,12 @@ func TestLatestRequest(t *testing.T) {
 		})
 	}
 }
+
+func TestScaled(t *testing.T) {
+	const ms = time.Millisecond
+	for election, want := range map[time.Duration]time.Duration{200 * ms: 50 * ms, 400 * ms: 100 * ms, 1500 * ms: 650 * ms} {
+		if got := scaled(rankDelay, election); got != want {
+			t.Errorf("with a timeout of %v, ranks are %v apart, want %v", election, got, want)
+		}
+	}
+}

@@ -248,7 +248,7 @@ func (d *Detector) campaign(leader peer.ID, term uint64, rank int) {
 	ctx, cancel := context.WithTimeout(d.cfg.Context, d.cfg.Election)
 	defer cancel()
 	var seen voteRequest
-	due, stood := time.Now().Add(scaled(time.Duration(rank)*rankDelay, d.cfg.Election)), false
+	due, stood := time.Now().Add(time.Duration(rank)*scaled(rankDelay, d.cfg.Election)), false
 	for {
 		d.mu.Lock()
 		request, changed := d.request, d.changed

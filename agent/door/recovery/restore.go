@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,7 +33,7 @@ func (s *Service) Restore(ctx context.Context, r *session.Session, c session.Cla
 	}
 	if t.restoring == nil {
 		if document := cmp.Or(c.Document, st.Document); document != "" {
-			user.Set("X-Usher-Document", url.QueryEscape(document))
+			user.Set("X-Usher-Document", url.QueryEscape(strings.TrimPrefix(document, t.application+":"))) // as the engine knows it
 		}
 		t.restoring = make(chan struct{})
 		started := s.cfg.Go(func() {

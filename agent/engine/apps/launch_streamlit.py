@@ -1,5 +1,6 @@
 # Streamlit reads its script only when a user connects, so a broken version would seem to start. Check it first, without running it.
 import ast
+import contextlib
 import importlib.util
 import pathlib
 import runpy
@@ -18,4 +19,13 @@ for node in ast.parse(script.read_bytes(), script.name).body:
     for name in names:
         if importlib.util.find_spec(name.split(".")[0]) is None:
             sys.exit(f"ModuleNotFoundError: No module named {name!r}")
+
+# The IDs of widgets include a hash of the script's absolute path, and each process has its own copy of the app. Leave the copy's
+# directory out of that hash, or a page that reconnects to another process would lose its inputs. Streamlit has no option for this.
+with contextlib.suppress(ImportError, AttributeError):
+    from streamlit.runtime import pages_manager
+
+    function: str = "calc_hash" if hasattr(pages_manager, "calc_hash") else "calc_md5"
+    original, folder = getattr(pages_manager, function), str(pathlib.Path.cwd())
+    setattr(pages_manager, function, lambda path: original(str(path).replace(folder, "", 1)))
 runpy.run_module("streamlit", run_name="__main__", alter_sys=True)

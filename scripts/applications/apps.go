@@ -33,10 +33,11 @@ var examples = []struct{ name, file string }{{"shiny-python", "app.py"}, {"shiny
 var unchanged = []struct {
 	name, before, after string
 	reload              bool // the page does not reconnect
+	click               bool // it shows its old output until the next click
 }{
-	{"plain-python", "input=1 server=2", "input=1 server=0", true},
-	{"forced-r", "input=1 server=2", "input=1 server=1", false}, // Shiny takes the resent click count for a click.
-	{"plain-streamlit", "input=1 server=2 url=2", "input=1 server=0 url=2", false},
+	{"plain-python", "input=1 server=2", "input=1 server=0", true, false},
+	{"forced-r", "input=1 server=2", "input=1 server=1", false, false}, // Shiny takes the resent click count for a click.
+	{"plain-streamlit", "input=1 server=2 url=2", "input=1 server=1 url=3", false, true},
 }
 
 // appsTrial tests usher engine --apps and session recovery with real frameworks.
@@ -100,7 +101,7 @@ func (a *appsTrial) startEngines(ctx context.Context, binary string) (flags []st
 		if err != nil {
 			return nil, err
 		}
-		a.engines, flags = append(a.engines, e), append(flags, "apps="+e.url)
+		a.engines, flags = append(a.engines, e), append(flags, "builtin apps="+e.url)
 	}
 	return flags, nil
 }
@@ -159,9 +160,10 @@ func (a *appsTrial) awaitApp(ctx context.Context, app, what string, ok func(api.
 
 // JavaScript for the apps' pages.
 const (
-	clickRoll   = `[...document.querySelectorAll("button")].find(b => b.textContent.trim() === "Roll").click()`
+	canRoll     = `[...document.querySelectorAll("button")].find(b => b.textContent.trim() === "Roll" && !b.disabled)`
+	clickRoll   = canRoll + ".click()"
 	rollsShown  = `JSON.parse(document.body?.innerText.match(/Rolls: (\[.*\])/)?.[1] ?? "null")`
-	reconnected = `live.length > sockets && live.at(-1).messages > 1 && !live.at(-1).ended`
+	reconnected = `live.length > sockets && live.at(-1).opened && !live.at(-1).ended`
 )
 
 func showsText(text string) string { return fmt.Sprintf("document.body?.innerText.includes(%q)", text) }
@@ -186,7 +188,7 @@ func (a *appsTrial) reload(app, text string) error {
 // roll adds a roll. The server must return all earlier ones with it, which a page that merely still shows them would not prove.
 func (a *appsTrial) roll(app string) error {
 	a.rolls[app]++
-	if err := a.act(app, "", `[...document.querySelectorAll("button")].some(b => b.textContent.trim() === "Roll" && !b.disabled)`); err != nil {
+	if err := a.act(app, "", canRoll); err != nil {
 		return err
 	}
 	return a.act(app, clickRoll, fmt.Sprintf("%s?.length === %d", rollsShown, a.rolls[app]))
@@ -353,13 +355,16 @@ func (a *appsTrial) killUnchanged(ctx context.Context) (all string, err error) {
 		for _, s := range [][2]string{
 			{fmt.Sprintf(`location = "/%s/"`, u.name), "input=0"}, {box + ".click()", "input=1"}, {clickRoll, "server=1"}, {clickRoll, u.before},
 		} {
-			if err := a.act(u.name, s[0], showsText(s[1])+" && "+box+" && "+showsText("Roll")); err != nil {
+			if err := a.act(u.name, s[0], showsText(s[1])+" && "+box+" && "+canRoll); err != nil {
 				return "", err
 			}
 		}
 		said, err := a.kill(ctx, u.name, func() error {
 			if u.reload {
 				return errors.Join(a.act(u.name, "", shinyGray), a.reload(u.name, u.after))
+			}
+			if u.click {
+				return errors.Join(a.act(u.name, "", reconnected+" && "+canRoll), a.act(u.name, clickRoll, showsText(u.after)))
 			}
 			return a.act(u.name, "", reconnected+" && "+showsText(u.after))
 		})

@@ -26,14 +26,14 @@ type person struct {
 	tabs    map[string]*devtools.Tab // by host or app
 }
 
-// watch is a script that records when a page's WebSockets open and close, and counts their messages.
+// watch is a script that records when a page's WebSockets open and close.
 const watch = `window.live = [];
 window.WebSocket = class extends WebSocket {
 	constructor(...all) {
 		super(...all);
-		const one = {began: Date.now(), messages: 0};
+		const one = {began: Date.now()};
 		live.push(one);
-		this.addEventListener("message", () => one.messages++);
+		this.addEventListener("open", () => one.opened = true);
 		this.addEventListener("close", () => one.ended = Date.now());
 	}
 };`

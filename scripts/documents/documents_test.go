@@ -45,6 +45,14 @@ func handwritten(t *testing.T) []string {
 	return slices.DeleteFunc(pages(t), func(file string) bool { return slices.Contains(generated, file) })
 }
 
+// Each example needs its own copy of the helper, because libraries do not replicate symbolic links.
+func TestExamplesHaveTheSameHelper(t *testing.T) {
+	const shiny, streamlit = "docs/examples/apps/shiny-python/usher_state.py", "docs/examples/apps/streamlit/usher_state.py"
+	if read(t, shiny) != read(t, streamlit) {
+		t.Errorf("%s differs from %s", shiny, streamlit)
+	}
+}
+
 func TestIndexListsEveryPage(t *testing.T) {
 	index := read(t, "README.md")
 	for _, file := range pages(t) {

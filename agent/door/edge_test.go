@@ -59,7 +59,12 @@ func (s *site) tlsBrowser(addr string, h2 bool) *browser {
 			if err != nil {
 				return nil, err
 			}
-			return struct{ net.Conn }{tls.Client(c, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}})}, nil
+			tc := tls.Client(c, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}})
+			if err := tc.HandshakeContext(ctx); err != nil {
+				_ = c.Close()
+				return nil, err
+			}
+			return struct{ net.Conn }{tc}, nil
 		}
 	}
 	b, both := s.browser(), s.bothProtocols()
@@ -135,13 +140,16 @@ func TestEdgeServesOnlyPublished(t *testing.T) {
 	throughEdge(t, func(s *site, outside, inside *browser) {
 		hosts, at := []string{"app.example.test", "grafana.example"}, s.nodes[0]
 		s.byHeader()
-		outside.cookies = inside.cookies
 		for hidden, host := range hosts {
 			s.publish(hidden != 0, hidden != 1)
 			inside.host, outside.host = host, hosts[1-hidden]
+			inside.cookies, outside.cookies = map[string]string{}, map[string]string{}
 			inside.ok(at, "/")
 			before := s.nodes[hidden].engine.requests()
-			outside.ok(at, "/", "X-Forwarded-Host", host)
+			for range 2 {
+				outside.ok(at, "/", "X-Forwarded-Host", host)
+			}
+			outside.cookies = inside.cookies
 			outside.host = strings.ToUpper(host) + ".:443"
 			for _, path := range []string{"/", "/doc/a", "/usher/", "/usher/status", "/usher/leave", "/usher/left", "/usher/keys", statusAlias} {
 				if a := outside.get(at, path, "Accept", "text/html"); a.status != http.StatusNotFound || strings.Contains(a.body, "Grafana") {
@@ -151,7 +159,8 @@ func TestEdgeServesOnlyPublished(t *testing.T) {
 			if _, resp, _ := outside.dial(at, "/ws"); resp == nil || resp.StatusCode != http.StatusNotFound {
 				s.t.Errorf("WebSocket: %v", resp)
 			}
-			if s.nodes[hidden].engine.requests() != before {
+			outside.host = hosts[1-hidden]
+			if outside.ok(at, "/"); s.nodes[hidden].engine.requests() != before {
 				s.t.Errorf("a request reached the engine of %s", host)
 			}
 		}

@@ -201,10 +201,11 @@ func TestSilentDoor(t *testing.T) {
 
 func TestDoorsReconnect(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
-		z.visit("")
+		z.visit("").Close()
 		d := z.door(1, secret)
 		z.net.Break(d.host, z.host) // a firewall loses its table
 		z.visit("n1").Close()
+		time.Sleep(stepTimeout)
 		z.stop()
 		d.dials.Store(0)
 		if time.Sleep(time.Minute); d.dials.Load() > 62 || d.Err(insideAddr) == nil {

@@ -342,7 +342,9 @@ func TestProxyHeader(t *testing.T) {
 		"192.0.2.1:7": "192.0.2.1:7", "[::ffff:192.0.2.1]:7": "192.0.2.1:7", "[2001:db8::1%eth0]:7": "[2001:db8::1]:7",
 	} {
 		a := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))
-		if h, err := proxyproto.Read(strings.NewReader(proxyHeader(a, a))); err != nil || h.Source.String() != want {
+		line := proxyHeader(a, a)
+		h, err := proxyproto.Read(strings.NewReader(line))
+		if err != nil || h.Source.String() != want || strings.Contains(line, "TCP4") != h.Source.Addr().Is4() {
 			t.Errorf("%s: %v, %v", addr, h, err)
 		}
 	}

@@ -35,6 +35,7 @@ import (
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
+	"github.com/ushercluster/usher/agent/engine/inventory"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
@@ -141,6 +142,7 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 		Output:              func(uint64, int64) (api.OutputPage, error) { return api.OutputPage{}, fs.ErrNotExist },
 		DescribeSession:     func(*api.Session) {},
 		Engines:             func() []*engine.Engine { return nil },
+		Inventory:           listing(n1, "sales"),
 		TurnedAway:          func() []api.TurnedAway { return nil },
 		Accesses:            func(record.Query) (record.Found, error) { return record.Found{}, nil },
 		SavedSnapshots:      func() ([]api.SavedSnapshot, error) { return nil, nil },
@@ -747,4 +749,18 @@ func mustRead(t testing.TB, b []byte, v any) {
 	if err := json.Unmarshal(b, v); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// listing returns an inventory in which one engine lists one document.
+func listing(node peer.ID, key string) *inventory.Inventory {
+	list := &engine.DocumentList{Documents: []engine.ListedDocument{{Key: key}}}
+	load := peer.Load{Engines: []peer.EngineLoad{{Name: "builtin", ListHash: list.Hash()}}}
+	in := &inventory.Inventory{
+		Peers: func() []peer.Peer { return []peer.Peer{{ID: node, Status: peer.StatusAlive, Load: load}} },
+		Fetch: func(context.Context, peer.EngineID) (*engine.DocumentList, error) { return list, nil },
+	}
+	once, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = in.Run(once)
+	return in
 }

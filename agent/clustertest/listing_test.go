@@ -34,6 +34,7 @@ func withListingSite(t *testing.T, test func(*testing.T, *listingSite)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(listingSite)
 		s.Cluster = New(t, 3, func(n *Node) {
+			n.Config.API.Listen = n.Host.IP() + ":14748"
 			if n.Config.Engines = []string{"none"}; n.Name != "n3" {
 				n.Config.Engines = []string{"apps=http://" + n.Host.IP() + ":9000"}
 				listen(t, n, n.Host.IP()+":9000", s.engine(n.Name))
@@ -222,9 +223,28 @@ func TestListedDocuments(t *testing.T) {
 		log("apps:app-7", "n2 line 1;n1 line 2;n2 line 2;")
 		log("apps:app-199", "")
 		log("app-7", string(api.CodeNotFound))
+		s.checkScope(t)
 		s.Node(2).Crash()
 		log("apps:app-7", "n1 line 0;n1 line 1;n1 line 2;without n2")
 	})
+}
+
+// checkScope checks that a token for one idle app sees only that app.
+func (s *listingSite) checkScope(t *testing.T) {
+	t.Helper()
+	token, err := s.api.CreateToken(t.Context(), api.TokenSpec{Name: "author", Role: "operator", Documents: []string{"apps:app-199"}})
+	s.must(nil, err)
+	s.Settle()
+	author, err := api.NewClient(api.ClientConfig{Address: "http://" + s.Node(3).Config.API.Listen, Dial: s.User.DialContext, Token: token.Secret})
+	s.must(nil, err)
+	defer author.Close()
+	if l, err := author.Documents(t.Context()); len(l.Items) != 1 {
+		t.Errorf("a scoped token sees %d documents, %v", len(l.Items), err)
+	}
+	s.must(author.DocumentLog(t.Context(), "apps:app-199"))
+	if l, err := author.DocumentLog(t.Context(), "apps:app-7"); err == nil {
+		t.Errorf("a scoped token reads %v", l.Items)
+	}
 }
 
 func TestBrokenAppAffectsOnlyItsUsers(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -376,6 +377,11 @@ func TestSignInsAndRefusalsAreRecorded(t *testing.T) {
 		s.provider.Unlock()
 		s.open(eve, "/", s.nodes[0])
 		told.are(t, "n0 refused eve sign_in_not_allowed")
+		if got := s.nodes[0].door.TurnedAway(); !slices.ContainsFunc(got, func(a TurnedAway) bool {
+			return a.User == "eve" && strings.Contains(a.Reason, "the provider allows")
+		}) {
+			t.Errorf("operators see %+v", got)
+		}
 	})
 }
 

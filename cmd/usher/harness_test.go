@@ -388,7 +388,7 @@ func (a *fakeAPI) fill() {
 	a.on("DELETE /v1/sessions/"+sid1, struct{}{})
 	a.on("GET /v1/engines", api.List[api.Engine]{Items: node1().Engines})
 	a.on("GET /v1/documents", api.List[api.Document]{Items: []api.Document{{Key: "sales", Engines: []peer.EngineID{peer.MakeEngineID(id1, "shiny")}, Tasks: []string{"nightly"}},
-		{Key: "apps:map", Title: "Map", Engines: []peer.EngineID{peer.MakeEngineID(id1, "apps")}, Tasks: []string{},
+		{Key: "grafana:map", Title: "Map", Engines: []peer.EngineID{peer.MakeEngineID(id1, "apps")}, Tasks: []string{},
 			Processes: 2, Users: 11, Bytes: 1 << 28, Versions: []string{"3f9a"}, Error: "no module"}}})
 	a.on("GET /v1/documents/sales/log", api.List[api.DocumentLine]{Missing: []api.Ref{ref(id3, "bi-3")}, Items: []api.DocumentLine{
 		{Time: time.Unix(1.9e9, 0).UTC(), Node: ref(id1, "bi-1"), Text: "\tline 3: 100%s \x1b]0;title\a"},

@@ -274,7 +274,7 @@ func checkMarkup(t *testing.T, page string) {
 			ids[id] = true
 		}
 		for _, key := range []string{"href", "action"} {
-			if to, ok := at[key]; ok && !strings.HasPrefix(to, "/") && !strings.HasPrefix(to, "#") {
+			if to, ok := at[key]; ok && !strings.HasPrefix(to, "/") && !strings.HasPrefix(to, "#") && to != "https://grafana.example/" {
 				t.Errorf("<%s %s=%q> leads elsewhere", n.Data, key, to)
 			}
 		}

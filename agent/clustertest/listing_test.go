@@ -193,6 +193,11 @@ func TestListedDocuments(t *testing.T) {
 				t.Errorf("%+v, %v; want %s", d, err, want)
 			}
 		}
+		set(t, s.Node(1), "user.source", "none")
+		s.Settle()
+		if l, err := s.api.Warnings(ctx); err != nil || len(l.Items) > 0 {
+			t.Errorf("the preset without sign-in: %+v, %v", l.Items, err)
+		}
 		for _, broken := range []bool{true, false} {
 			s.broken.Store(broken)
 			s.Eventually(10*time.Second, "the warning follows", func() bool {

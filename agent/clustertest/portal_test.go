@@ -106,6 +106,13 @@ func TestPortal(t *testing.T) {
 		if l, err := client.Sessions(ctx, api.SessionFilter{User: "ada"}); err != nil || len(l.Items) > 0 {
 			t.Errorf("the session goes on: %+v, %v", l.Items, err)
 		}
+		for _, group := range []string{"finance", "legal"} {
+			must(nil, editApplication("for-"+group, group+".example", group)(ctx, client))
+			must(client.PutGrant(ctx, group, api.GrantSpec{Application: "for-" + group, Document: "*", To: []string{"group:" + group}}))
+		}
+		c.Settle()
+		time.Sleep(time.Second) // fake time; the portal's list is cached briefly
+		everywhere("other applications", []string{"Anwendungen", "for-finance"}, []string{"for-legal"})
 		must(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"user:ada"}}))
 		c.Settle()
 		everywhere("granted the other one", secrets, nil)

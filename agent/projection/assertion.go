@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/assertion"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door"
+	"github.com/ushercluster/usher/agent/engine/presets"
 	"github.com/ushercluster/usher/agent/node/vault"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -51,6 +52,7 @@ func assertionProblem(v fsm.View, application string) string {
 	switch {
 	case err != nil:
 		return err.Error()
+	case fsm.EngineHealthProbe.In(v) == presets.AppsProbe: // that preset selects an identity in case users sign in later
 	case len(c.Headers) > 0 && fsm.UserSource.In(v) == "none":
 		return "user.source is none, so all users are anonymous"
 	}

@@ -19,6 +19,9 @@ const (
 	levelDrivers = 10 // the feature level that added settingCores and settingDriver
 )
 
+// AppsProbe is the health probe of the preset apps.
+const AppsProbe = "/.well-known/usher/health"
+
 // All returns the recommended settings for each supported product, keyed by product name. The health check path and
 // the URL patterns that identify a document come from the product's documentation. Every preset sets the session scope and
 // disables the WebSocket idle timeout, regardless of the cluster's settings.
@@ -40,7 +43,7 @@ func All() map[string]map[string]string {
 		// For usher engine --apps. The engine itself responds to the probe, so no app can fail it. It also converts Shiny's identity
 		// header, which includes groups, for the other kinds of apps.
 		"apps": {
-			settingProbe: "/.well-known/usher/health", settingPatterns: "/{document}", "door.strip_prefix": "true",
+			settingProbe: AppsProbe, settingPatterns: "/{document}", "door.strip_prefix": "true",
 			"session.scope": "document", "placement.strategy": "loaded-document", "door.websocket_idle": "0s",
 			"engine.identity": "shiny", "portal.enabled": "true", "portal.at_root": "true", "portal.document_address": "/{document}/",
 		},

@@ -353,10 +353,9 @@ func (d *demo) printCommands(o *output.Printer, nodes []ReadyNode) {
 	if d.apps != nil {
 		o.Line("  usher document list\n  usher document log %s", quote(d.p, demoApps+":"+filepath.Base(d.apps[0])))
 	} else {
-		o.Line("  usher task history %s", quote(d.p, d.taskName()))
+		o.Line("  usher task history %s\n  usher setting set placement.strategy round-robin", quote(d.p, d.taskName()))
 	}
-	o.Line("  usher setting set placement.strategy round-robin\n  usher node drain %s\n  usher node activate %[1]s\n",
-		nodes[len(nodes)-1].Name)
+	o.Line("  usher node drain %s\n  usher node activate %[1]s\n", nodes[len(nodes)-1].Name)
 	if d.apps != nil {
 		o.Line("Edit an app and deploy it. New users get the new version, while open pages finish on the old one:\n")
 		o.Line("  usher file put %s %s/\n", quote(d.p, d.apps[0]), demoApps)

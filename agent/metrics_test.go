@@ -213,6 +213,7 @@ func parts() map[string]string {
 		"agent":      "The agent itself, including its automatic snapshots and the nodes that are missing from its view.",
 		"admin":      "The admin API, including calls from other agents.",
 		"builtin":    "The built-in engine, if this node runs it.",
+		"dns":        "The DNS server.",
 		"door":       "The door (the reverse proxy).",
 		"engine":     "This node's engines, as the agent sees them.",
 		"library":    "Libraries and this node's replicas of them.",

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the recipes in docs/address.md with Unbound and keepalived, in network namespaces that have no route to the outside.
-# It needs root and takes about three minutes. USHER_BINARY names a binary; otherwise one is built.
+# It needs root and takes about two minutes. USHER_BINARY names a binary; otherwise one is built.
 #
 #   site a: n1, n2, resolver n11  ---- a link that is cut ----  site b: n3, n4, resolver n12
 # shellcheck disable=SC2317 # the conditions are called through within

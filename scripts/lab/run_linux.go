@@ -93,7 +93,7 @@ func (r *runner) start(ctx context.Context) (err error) {
 	defer cancel()
 	cfg := load.Config{
 		Seed: r.plan.Seed, Rec: r.rec, Writers: 6, Comparers: 6, Readers: 12, Tasks: 3, Publishers: 3, FileReaders: 3, Program: world.Program, Sessions: r.size.Sessions,
-		SocketShare: 5, Pace: pace(r.size.Sessions), Document: world.Document, Slow: world.SlowDocument, DialEngine: r.dialEngine,
+		SocketShare: 5, Pace: pace(r.size.Sessions, r.plan.Nodes), Document: world.Document, Slow: world.SlowDocument, DialEngine: r.dialEngine,
 	}
 	for _, n := range r.w.Nodes {
 		cfg.Nodes = append(cfg.Nodes, load.Node{Name: n.Name, API: "unix:" + n.Socket, Door: n.Door, Folder: filepath.Join(n.Libraries(), load.Library), Disk: n.Mounted()})
@@ -103,8 +103,16 @@ func (r *runner) start(ctx context.Context) (err error) {
 }
 
 // pace lowers each session's request rate as their number grows, so that the load does not saturate the machine.
-func pace(sessions int) load.Pace {
-	return load.Pace{Session: max(2*time.Second, time.Duration(sessions)*4*time.Millisecond), Message: max(time.Second, time.Duration(sessions)*2*time.Millisecond)}
+// Every node stores each write and file, so beyond five nodes those clients slow down too.
+func pace(sessions, nodes int) load.Pace {
+	each := time.Duration(sessions) * 2 * time.Millisecond
+	p := load.Pace{Session: max(2*time.Second, 2*each), Message: max(time.Second, each)}
+	if nodes > 5 {
+		unit := time.Duration(nodes) * time.Millisecond
+		p.Setting, p.Publish, p.Folder = 12*unit, 60*unit, 6*unit
+	}
+	return p
+}
 }
 
 func (r *runner) dialEngine(ctx context.Context, node, address string) (net.Conn, error) {

@@ -113,7 +113,6 @@ func pace(sessions, nodes int) load.Pace {
 	}
 	return p
 }
-}
 
 func (r *runner) dialEngine(ctx context.Context, node, address string) (net.Conn, error) {
 	return r.w.Find(node).Dial(ctx, address)

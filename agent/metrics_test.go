@@ -217,6 +217,7 @@ func parts() map[string]string {
 		"door":       "The door (the reverse proxy).",
 		"engine":     "This node's engines, as the agent sees them.",
 		"library":    "Libraries and this node's replicas of them.",
+		"recovery":   "Session recovery.",
 		"license":    "The license and its seats, from the replicated state. The values are the same on every node.",
 		"membership": "Gossip.",
 		"port":       "The cluster port.",

@@ -21,6 +21,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
 // analyst is a user of the built-in engine who keeps a WebSocket open and reconnects it, as the page does.
@@ -58,6 +59,7 @@ func (a *analyst) try(value string) (selected string, err error) {
 		if err != nil {
 			return "", err
 		}
+		a.ws.SetReadLimit(1 << 20)
 	}
 	message := []byte("{}")
 	if value != "" {
@@ -238,11 +240,12 @@ func TestStatesStayPrivate(t *testing.T) {
 		}
 		listed, err := json.Marshal(sessionsMatching(c, api.SessionFilter{}))
 		check("the session list", listed, err)
+		// The nodes share one process, whose heap profile takes seconds.
+		for _, page := range []string{"config", "machine", "goroutines", "heap"}[:testtier.Size(3, 4)] {
+			text, err := c.Node(1).API().Debug(t.Context(), page)
+			check(page, text, err)
+		}
 		for _, n := range c.Up() {
-			for _, page := range []string{"config", "machine", "goroutines", "heap"} {
-				text, err := n.API().Debug(t.Context(), page)
-				check(page, text, err)
-			}
 			check(n.Name, nil, filepath.WalkDir(n.Config.DataDir, func(path string, d fs.DirEntry, err error) error {
 				if err == nil && d.Type().IsRegular() {
 					text, err := os.ReadFile(path)

@@ -7,10 +7,10 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/door/session"
-	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // savingEngine hands over the request counts of a fakeEngine. A restore takes a second.
@@ -40,7 +40,7 @@ func (e savingEngine) RestoreSession(_ context.Context, id string, state []byte,
 
 func TestRestoreComesBeforeEveryRequest(t *testing.T) {
 	bubble(t, 3, func(s *site) {
-		restores, from, to := make(chan http.Header, 10), s.nodes[0], s.nodes[1]
+		restores, from, to := make(chan http.Header, 10), s.nodes[1], s.nodes[0]
 		for _, nd := range s.nodes {
 			nd.door.SetEngines([]session.Engine{savingEngine{nd.engine, restores}})
 		}
@@ -54,13 +54,13 @@ func TestRestoreComesBeforeEveryRequest(t *testing.T) {
 		visit := func(b *browser, at *node) {
 			a := b.ok(at, "/doc/a%20b", "X-Who", "ada", "X-Original-URL", "/.well-known/usher/sessions")
 			if a.seen.Header.Get("X-Original-URL") != "" {
-				t.Error("the user can replace the path")
+				s.t.Error("the user can replace the path")
 			}
 		}
 		visit(b, from)
-		s.operator(to, peer.StateActive)
+		s.only(to)
 		if _, err := s.moveOnRequest(from, to); err != nil {
-			t.Fatal(err)
+			s.t.Fatal(err)
 		}
 		var requests sync.WaitGroup
 		for _, at := range s.nodes {
@@ -70,18 +70,20 @@ func TestRestoreComesBeforeEveryRequest(t *testing.T) {
 		}
 		requests.Wait()
 		visit(b, to)
+		synctest.Wait()
 		fast := s.fast()
-		if visit(b, to); s.fast() == fast {
-			t.Error("the session does not return to the fast path")
+		visit(b, to)
+		if synctest.Wait(); s.fast() == fast {
+			s.t.Error("the session does not return to the fast path")
 		}
 		id := to.door.Sessions(nil)[0].ID.Short()
 		to.engine.mu.Lock()
 		defer to.engine.mu.Unlock()
 		if n := to.engine.hits[id]; n != 6 || len(restores) != 1 {
-			t.Fatalf("the engine counts %d of 6 requests after %d restores", n, len(restores))
+			s.t.Fatalf("the engine counts %d of 6 requests after %d restores", n, len(restores))
 		}
 		if got := fmt.Sprint(<-restores); got != "map[X-Engine-User:[told ada] X-Usher-Document:[a+b]]" {
-			t.Errorf("the restore had the headers %s", got)
+			s.t.Errorf("the restore had the headers %s", got)
 		}
 	})
 }

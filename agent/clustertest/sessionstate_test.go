@@ -131,22 +131,22 @@ func runningNode(c *Cluster, name string) *Node {
 	return c.Up()[slices.IndexFunc(c.Up(), func(n *Node) bool { return n.Name == name })]
 }
 
-// whileTwoHundredWork calls remove with a node and its sessions, all of which must then be restored elsewhere.
-func whileTwoHundredWork(t *testing.T, mayLose time.Duration, remove func(*Cluster, *Node, []api.Session)) {
+// whileUsersWork calls remove with a node and its sessions, all of which must then be restored elsewhere.
+func whileUsersWork(t *testing.T, mayLose time.Duration, remove func(*Cluster, *Node, []api.Session)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := savingCluster(t, 3)
 		ctx, stop := context.WithCancel(t.Context())
 		var users sync.WaitGroup
 		defer users.Wait()
 		defer stop()
-		for i := range 200 {
+		for i := range testtier.Size(45, 200) {
 			a := newAnalyst(c, fmt.Sprint("user", i), c.Node(i%3+1), c.Node((i+1)%3+1), c.Node((i+2)%3+1))
 			users.Go(func() { a.work(ctx, mayLose) })
 			time.Sleep(5 * time.Millisecond)
 		}
 		time.Sleep(2 * saveEvery)
 		before := sessionsMatching(c, api.SessionFilter{Node: c.Node(3).Name})
-		if len(before) < 20 {
+		if len(before) < testtier.Size(4, 20) {
 			t.Fatalf("the node has only %d sessions", len(before))
 		}
 		remove(c, c.Node(3), before)
@@ -166,7 +166,7 @@ func whileTwoHundredWork(t *testing.T, mayLose time.Duration, remove func(*Clust
 // Half of the sessions move as with --move, and the others at the deadline.
 func TestDrainLosesNoSelection(t *testing.T) {
 	t.Parallel()
-	whileTwoHundredWork(t, 0, func(c *Cluster, n *Node, sessions []api.Session) {
+	whileUsersWork(t, 0, func(c *Cluster, n *Node, sessions []api.Session) {
 		client := c.Node(1).API()
 		drain := func(deadline time.Duration) {
 			if _, err := client.Drain(c.T.Context(), n.Name, api.StateChange{Deadline: api.Duration(deadline)}); err != nil {
@@ -193,7 +193,7 @@ func TestDrainLosesNoSelection(t *testing.T) {
 // The owner's keeper is killed first, with its own sessions.
 func TestKillLosesNoOldSelection(t *testing.T) {
 	t.Parallel()
-	whileTwoHundredWork(t, 2*saveEvery, func(c *Cluster, n *Node, sessions []api.Session) {
+	whileUsersWork(t, 2*saveEvery, func(c *Cluster, n *Node, sessions []api.Session) {
 		runningNode(c, sessions[0].State.Keeper).Crash()
 		time.Sleep(3 * saveEvery)
 		n.Crash()

@@ -207,6 +207,10 @@ func (x *exchange) serveOwnPage() bool {
 // refuse sends an error page and counts it. For a temporary error on an event stream, it closes the connection instead: a browser's
 // EventSource reconnects after that, but gives up permanently on any status other than 200.
 func (x *exchange) refuse(pr *page.Problem) {
+	if pr.Code == codeNotGranted && x.req.asksForIcon() {
+		x.reply.page(pr)
+		return
+	}
 	x.d.metrics.refuse(pr.Code)
 	if pr.Code == codeNotGranted {
 		x.logDenied()

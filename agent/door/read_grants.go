@@ -95,6 +95,13 @@ func (r *request) notGranted(a grant.Answer) *page.Problem {
 	}
 }
 
+// asksForIcon reports whether the request is for an icon that browsers fetch on their own. The pattern /{document} makes it a
+// document, but its denial does not mean that a user was turned away.
+func (r *request) asksForIcon() bool {
+	return r.isPlainGET() && len(r.Query) == 0 &&
+		slices.Contains([]string{"/favicon.ico", "/apple-touch-icon.png", "/apple-touch-icon-precomposed.png"}, string(r.Path))
+}
+
 // logDenied logs which user was denied access to what.
 func (x *exchange) logDenied() {
 	e := x.d.log.Info().Str(fieldLogUser, x.user).Bytes(fieldLogClient, x.req.client.addr.Text).Str("path", unescapedPath(x.req.Path))

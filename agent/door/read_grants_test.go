@@ -248,6 +248,27 @@ func TestGrantsOfOneApplication(t *testing.T) {
 	}
 }
 
+func TestDeniedIconTurnsNoOneAway(t *testing.T) {
+	bubble(t, 1, func(s *site) {
+		p, err := ParsePattern("/{document}")
+		if err != nil {
+			panic(err)
+		}
+		s.change(func(c *Settings) { c.Grants, c.Session.Documents = grants("sales sales anyone"), []Pattern{p} })
+		b := s.browser()
+		defer b.leaveConnections()
+		for _, c := range []struct {
+			path string
+			rows int
+		}{{"/favicon.ico", 0}, {"/apple-touch-icon.png", 0}, {"/finance/favicon.ico", 1}, {"/favicon.ico?document=finance", 2}} {
+			a := b.get(s.nodes[0], c.path)
+			if turned := s.nodes[0].door.TurnedAway(); a.status != http.StatusForbidden || len(turned) != c.rows {
+				t.Errorf("%+v: status %d, turned away %v", c, a.status, turned)
+			}
+		}
+	})
+}
+
 // TestUsersOfAHeader checks that users identified by a header have no groups.
 func TestUsersOfAHeader(t *testing.T) {
 	bubble(t, 2, func(s *site) {

@@ -105,6 +105,7 @@ func (w *world) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, started f
 		io.WriteString(out, "Error in library(x) : \n  there is no package\nExecution halted")
 		return errors.New("exit status 1")
 	case f.code != "hangs":
+		io.WriteString(out, "KeyError: harmless\n")
 		defer w.serve(cmd.Args[1], f)()
 	}
 	if <-f.ctx.Done(); f.code == "stops slowly" {

@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"regexp"
@@ -41,6 +40,7 @@ type output struct {
 
 	mu                  sync.Mutex
 	partial             []byte
+	previous            byte
 	lastLine, lastError string
 }
 
@@ -48,12 +48,18 @@ type output struct {
 func (o *output) Write(b []byte) (int, error) {
 	cost := time.Duration(len(b)) * time.Microsecond
 	o.mu.Lock()
-	for line := range bytes.Lines(b) {
-		o.partial = append(o.partial, line[:min(len(line), maxLine-len(o.partial))]...)
-		if line[len(line)-1] == '\n' {
+	for _, c := range b {
+		switch {
+		case c == '\n':
 			o.endLine()
 			cost += 50 * time.Microsecond
+		case c == '\r':
+		case o.previous == '\r': // A progress bar redraws its line.
+			o.partial = append(o.partial[:0], c)
+		case len(o.partial) < maxLine:
+			o.partial = append(o.partial, c)
 		}
+		o.previous = c
 	}
 	o.mu.Unlock()
 	time.Sleep(cost)

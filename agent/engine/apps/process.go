@@ -79,7 +79,13 @@ func (s *Server) run(ctx context.Context, p *process) {
 	if err == nil {
 		watcher.Go(func() { s.watch(ctx, p, out) })
 		err = s.o.system.run(ctx, cmd, out, func(pid int) { s.locked(func() { p.pid = pid }) })
-		err = out.explain(cmp.Or(err, errors.New("exit status 0")))
+		err = cmp.Or(err, errors.New("exit status 0"))
+		explained := out.explain(err)
+		s.locked(func() {
+			if !p.ready { // A process that has served users may have printed unrelated errors, and their data.
+				err = explained
+			}
+		})
 	}
 	if s.ctx.Err() != nil {
 		err = errUnused

@@ -2,11 +2,13 @@ package apps
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -36,6 +38,53 @@ func TestRealFailures(t *testing.T) {
 		w.has(got.Body.String(), "could not start")
 		w.has(s.documents().Documents[i].Error, want)
 	}
+}
+
+func TestForkedWorkersShareTheirMemory(t *testing.T) {
+	t.Parallel()
+	w := &world{T: t}
+	cmd := exec.CommandContext(t.Context(), "sh", "-c",
+		`exec 3<&0; x=$(yes 0123456789abcdef | head -c 8000000); for i in $(seq 30); do read y <&3 & done; echo; wait`)
+	in, _ := cmd.StdinPipe()
+	out, _ := cmd.StdoutPipe()
+	w.must(cmd.Start())
+	defer cmd.Wait()
+	defer in.Close()
+	_, err := out.Read(make([]byte, 1))
+	w.must(err)
+	pid := cmd.Process.Pid
+	if got := new(localSystem).Measure(t.Context(), []int{pid})[pid].Bytes; got < 4e6 || got > 120e6 {
+		t.Errorf("30 workers that share 8 MB use %d bytes", got)
+	}
+}
+
+// The test checks the modes, because root can remove the directories in any case.
+func TestReadOnlyDirectoriesAreUnlocked(t *testing.T) {
+	w := &world{T: t, o: Options{Dir: t.TempDir()}}
+	w.write("copy/cache/x", "", "outside/x", "")
+	at := func(name string) string { return filepath.Join(w.o.Dir, name) }
+	w.must(errors.Join(os.Symlink(at("outside"), at("copy/link")), os.Chmod(at("outside"), 0o750), os.Chmod(at("copy/cache"), 0)))
+	unlock(at("copy"))
+	for name, want := range map[string]os.FileMode{"copy/cache": 0o700, "outside": 0o750} {
+		info, err := os.Stat(at(name))
+		w.must(err)
+		w.equal(name, info.Mode().Perm(), want)
+	}
+}
+
+func TestOddFolders(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.wait(0)
+		w.write("a/main", "v1", "README", "", "notes/x", "")
+		at := func(name string) string { return filepath.Join(w.o.Dir, name) }
+		w.must(errors.Join(os.Symlink("nowhere", at("dangling")), os.Symlink(".", at("a/loop")), syscall.Mkfifo(at("a/pipe"), 0o600),
+			os.Mkdir(at("empty"), 0o700)))
+		w.deploy("usher/main", "v1", "Usher/main", "v1", "b.Well-Known/main", "v1", "a;b/main", "v1")
+		w.has(w.get("ada", "/a/"), "200 v1")
+		list := w.api("GET", "documents", "")
+		w.has(list, "no app found", "!dangling", "!empty", "!README")
+		w.equal("names that no request can reach", strings.Count(list, "rename the folder"), 4)
+	})
 }
 
 // The app and its orphan hold a pipe, which ends only when both have.

@@ -24,8 +24,7 @@ const (
 	headerCredentials = "Shiny-Server-Credentials" //nolint:gosec // a name, not a secret
 
 	pageWait = time.Second // before a page gets the waiting page
-	// requestWait applies to other requests. It is below the default of door.head_timeout, because unanswered requests open the
-	// engine's circuit, which would affect all apps.
+	// requestWait applies to other requests. It is below the default of door.head_timeout, so that users learn the reason.
 	requestWait = 4 * time.Minute
 )
 

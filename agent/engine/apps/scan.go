@@ -210,8 +210,8 @@ func (c *scanner) record(a *app, err error) {
 // deploy makes a folder the app's newest version. The folder was listed before the library called it complete, and is listed again
 // after the copy. If the lists are equal, the copy has exactly the files of that moment.
 func (c *scanner) deploy(a *app, f *folder) error {
-	if a.name == "usher" || strings.ContainsAny(a.name, `;%\`) {
-		return errors.New(`rename the folder: an app cannot be named usher, or have ; % or \ in its name`)
+	if name := strings.ToLower(a.name); name == "usher" || strings.ContainsAny(name, `;%\`) || strings.Contains(name, ".well-known") {
+		return errors.New(`rename the folder: an app cannot be named usher, or have ; % \ or .well-known in its name`)
 	}
 	from, temp := filepath.Join(c.o.Dir, a.name), filepath.Join(c.o.StateDir, versionsDir, "incoming")
 	c.remove(temp)

@@ -116,7 +116,18 @@ func (s *Server) prepare() (err error) {
 	return errors.Join(os.MkdirAll(filepath.Join(o.StateDir, processesDir), 0o700), os.MkdirAll(filepath.Join(o.StateDir, versionsDir), 0o700))
 }
 
+// unlock makes a tree removable. Apps can leave read-only directories, for example by unpacking an archive.
+func unlock(dir string) {
+	_ = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
+		if err == nil && d.IsDir() {
+			_ = os.Chmod(path, 0o700) //nolint:gosec // a directory; its removal reports any failure
+		}
+		return nil
+	})
+}
+
 func (s *Server) remove(dir string) {
+	unlock(dir)
 	if err := os.RemoveAll(dir); err != nil {
 		s.o.Log.Warn().Err(err).Msg("cannot remove a copy of an app")
 	}

@@ -247,7 +247,7 @@ func TestCrashAndMemory(t *testing.T) {
 		w.echo(w.socket("bob", "a"))
 		w.has(w.page("eve", "/a/crash"), "502", "a has stopped")
 		w.has(w.page("eve", "/a/"), "process 3.")
-		w.has(w.api("GET", "log?document=A", ""), "memory limit of 1024 MiB", "segmentation fault")
+		w.has(w.api("GET", "log?document=A", ""), "memory limit of 1024 MiB", "segmentation fault", "!fault: KeyError")
 	})
 }
 
@@ -390,5 +390,15 @@ func TestLogLimits(t *testing.T) {
 		w.equal("lines", len(out.log.last(1e6)), engine.MaxLogLines)
 		w.equal("long line", out.log.last(3)[0].Text, "[7] "+strings.Repeat("€", maxLine/3))
 		w.equal("delay", time.Since(began).Truncate(time.Second), "3s")
+	})
+}
+
+func TestProgressBarDoesNotHideTheError(t *testing.T) {
+	inWorld(t, func(w *world) {
+		out := &output{log: &appLog{}}
+		for _, text := range []string{strings.Repeat("loading\r", 500), "OSError: no data\r", "\n"} {
+			fmt.Fprint(out, text)
+		}
+		w.equal("reason", out.explain(errNoStart), errNoStart.Error()+": OSError: no data")
 	})
 }

@@ -2,12 +2,15 @@ package process
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"runtime"
+	"strings"
 )
 
 // Usage is what a tree of processes uses.
 type Usage struct {
-	Bytes   int64   // resident memory; pages that several processes share count for each
+	Bytes   int64   // resident memory; except on Linux, shared pages count for each process
 	Seconds float64 // CPU time of the processes that still exist
 }
 
@@ -28,13 +31,32 @@ func (t *Trees) Measure(ctx context.Context, roots []int) map[int]Usage {
 	children, all, out := t.family.children(ctx), readTable(), map[int]Usage{}
 	for _, root := range roots {
 		var u Usage
-		for pid, seconds := range treeTimes(ctx, children, all, []int32{int32(root)}) {
-			supervisor := runtime.GOOS == "linux" && int(pid) == root
-			if m, err := handle(pid).MemoryInfoWithContext(ctx); err == nil && !supervisor {
-				u.Bytes, u.Seconds = u.Bytes+int64(m.RSS), u.Seconds+seconds
-			}
+		tree := treeTimes(ctx, children, all, []int32{int32(root)})
+		if runtime.GOOS == "linux" {
+			delete(tree, int32(root)) // the supervisor
+		}
+		for pid, seconds := range tree {
+			u.Bytes, u.Seconds = u.Bytes+residentBytes(ctx, pid, len(tree) > 1), u.Seconds+seconds
 		}
 		out[root] = u
 	}
 	return out
+}
+
+// residentBytes returns a process's memory, or 0 if it is gone. Forked workers share most of their pages, so if forked is set, it
+// returns the proportional set size where possible. That takes longer to read; see proc_pid_smaps(5).
+func residentBytes(ctx context.Context, pid int32, forked bool) int64 {
+	if forked && runtime.GOOS == "linux" {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
+		_, rest, _ := strings.Cut(string(text), "\nPss:")
+		var kib int64
+		if _, err := fmt.Sscan(rest, &kib); err == nil {
+			return kib << 10
+		}
+	}
+	m, err := handle(pid).MemoryInfoWithContext(ctx)
+	if err != nil {
+		return 0
+	}
+	return int64(m.RSS)
 }

@@ -151,7 +151,7 @@ func TestSettings(t *testing.T) {
 
 func TestMetrics(t *testing.T) {
 	name := regexp.MustCompile(`usher_[a-z_]+`)
-	known := name.FindAllString(read(t, "docs/metrics.md"), -1)
+	known := append(name.FindAllString(read(t, "docs/metrics.md"), -1), "usher_state") // a Python module
 	for _, file := range handwritten(t) {
 		for _, m := range name.FindAllString(read(t, file), -1) {
 			if !slices.Contains(known, m) {

@@ -30,6 +30,16 @@ func TestTiersOfSites(t *testing.T) {
 	}
 }
 
+func TestNoDemotionWhileTheWitnessLags(t *testing.T) {
+	var servers []Server
+	for i, site := range "aaaabc" {
+		servers = append(servers, Server{ID: peer.ID(fmt.Sprint(i)), Site: string(site), Alive: true, Voter: i < 5, Leader: i == 0})
+	}
+	if change, ok := NextVoterChange(sortedIDs(servers[:5]), Voters(servers), func(peer.ID) bool { return false }); ok {
+		t.Errorf("got %+v, want no change", change)
+	}
+}
+
 func TestVotersOfSites(t *testing.T) {
 	// Each word is a node. Its letter is the site, in upper case for a voter. It may lead (*), be silent (?) or be dead (-).
 	for _, c := range []struct{ name, nodes, want string }{

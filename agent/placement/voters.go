@@ -45,7 +45,9 @@ func Voters(servers []Server) []peer.ID {
 	}
 	intact := !slices.ContainsFunc(voters, func(s Server) bool { return !s.Alive || s.Silent })
 	count, perSite := voterCount(len(live)), MaxVoters
-	if count == 5 && leastPerSite(live, 5) > 2 && leastPerSite(live, 3) == 1 && (intact || len(voters)-deadVoters <= 3) {
+	// Giving up voters gains nothing until each of the three sites has one.
+	mayShrink := len(voters)-deadVoters <= 3 || intact && leastPerSite(voters, 3) == 1
+	if count == 5 && leastPerSite(live, 5) > 2 && leastPerSite(live, 3) == 1 && mayShrink {
 		count = 3
 	}
 	if intact {

@@ -285,3 +285,13 @@ func TestUnknownIsSkipped(t *testing.T) {
 		t.Errorf("%v of %d lines: %+v", n, len(lines), lines)
 	}
 }
+
+func TestQuorumAtTheSlowPace(t *testing.T) {
+	const patience = 15 * time.Second
+	for contact, want := range map[time.Duration]bool{patience: true, patience + 1: false, -1: false} {
+		r := &Raft{Central: "n2", Quorum: true, Voters: []string{"n1", "n2", "n3"}, LastContact: contact, Patience: patience}
+		if got := quorum(Facts{Raft: r})[0]; (got.Verdict == api.VerdictOK) != want {
+			t.Errorf("last contact %v ago: %+v", contact, got)
+		}
+	}
+}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -217,14 +216,10 @@ func (s State) quorumWarnings() []api.Warning {
 	if s.View.Cluster() == nil {
 		out = ClusterWarning(api.WarnNoState, "", "this node has no cluster state yet")
 	}
-	election := electionTime
-	if s.Raft.Slow {
-		election += consensus.SlowBeat
-	}
 	switch reachable, voters := s.reachableVoters(), len(s.Raft.Voters); {
 	case s.starting():
 		return append(out, ClusterWarning(api.WarnNoQuorum, "", "this node is starting and has no contact with a central node yet")...)
-	case !s.Raft.Quorum && reachable > voters/2 && s.Raft.LastContact >= 0 && s.Raft.LastContact < election:
+	case !s.Raft.Quorum && reachable > voters/2 && s.Raft.ContactWithin(electionTime):
 		return append(out, ClusterWarning(api.WarnElection, "", "a central node is being elected")...)
 	case !s.Raft.Quorum && reachable > voters/2: // Gossip notices failures later than Raft, so its count would mislead.
 		return append(out, ClusterWarning(api.WarnNoQuorum, noQuorumAdvice(reachable, voters),

@@ -19,15 +19,18 @@ func TestElectionIsNotALostQuorum(t *testing.T) {
 	for _, c := range []struct {
 		others  peer.Status
 		contact time.Duration
+		slow    bool
 		want    string
 	}{
-		{peer.StatusAlive, time.Second, "warning election: a central node is being elected"},
-		{peer.StatusAlive, time.Minute, "critical no_quorum: this node has no contact"},
-		{peer.StatusFailed, time.Second, "critical no_quorum: no quorum: 1 of 3"},
+		{peer.StatusAlive, time.Second, false, "warning election: a central node is being elected"},
+		{peer.StatusAlive, electionTime + time.Second, false, "critical no_quorum: this node has no contact"},
+		{peer.StatusAlive, electionTime + 4*time.Second, true, "warning election"},
+		{peer.StatusAlive, electionTime + 6*time.Second, true, "critical no_quorum: this node has no contact"},
+		{peer.StatusFailed, time.Second, false, "critical no_quorum: no quorum: 1 of 3"},
 	} {
 		w := State{
 			View: tr.FSM.View(), Self: "a", Peers: PeersByID{"b": {Status: c.others}, "c": {Status: c.others}},
-			Raft: rest.RaftStatus{Voters: []peer.ID{"a", "b", "c"}, LastContact: c.contact},
+			Raft: rest.RaftStatus{Voters: []peer.ID{"a", "b", "c"}, LastContact: c.contact, Slow: c.slow},
 		}.quorumWarnings()[0]
 		if got := w.Severity + " " + w.Code + ": " + w.Text; !strings.HasPrefix(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)

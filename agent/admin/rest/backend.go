@@ -90,6 +90,14 @@ type RaftStatus struct {
 	Slow        bool // see consensus.Status
 }
 
+// ContactWithin reports whether a leader has contacted this node within d. It allows for the pause between slow heartbeats.
+func (s RaftStatus) ContactWithin(d time.Duration) bool {
+	if s.Slow {
+		d += consensus.SlowBeat
+	}
+	return s.LastContact >= 0 && s.LastContact <= d
+}
+
 // SessionStaysError explains why a session was not moved. None of its connections were closed.
 type SessionStaysError struct {
 	Text string

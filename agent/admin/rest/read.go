@@ -45,7 +45,7 @@ func (c *Call) Read() (fsm.View, error) {
 // a leader, because the machine may be so busy that the response is slow anyway.
 func (c *Call) isLeaderless() bool {
 	raft := c.s.cfg.Backend.Raft()
-	return raft.Leader == "" && (raft.LastContact < 0 || raft.LastContact > leaderlessAfter)
+	return raft.Leader == "" && !raft.ContactWithin(leaderlessAfter)
 }
 
 // readContext returns a context with a short timeout if the route can fall back to a stale read. Other reads have their own

@@ -257,8 +257,11 @@ func (lb *Balancer) queryTwo(
 	return queried, answers
 }
 
-// reportFresh is the maximum age of a load report that shows that a late node is slow rather than lost.
-const reportFresh = 3 * time.Second
+// reportFresh returns the maximum age of a load report that shows that a late node is slow rather than lost. Nodes report less often
+// in a large cluster, where gossip therefore suspects a lost node long before its report expires.
+func reportFresh(nodes int) time.Duration {
+	return max(3*time.Second, time.Duration(nodes)*300*time.Millisecond)
+}
 
 // presumed estimates the responses of late nodes from their load reports. A local engine always responds in time, so without the
 // estimates a burst that slows down all machines would go entirely to the entry door's own engine.
@@ -268,7 +271,7 @@ func (lb *Balancer) presumed(queried []placement.Candidate, late []peer.ID) []Re
 	var out []Response
 	for _, c := range queried {
 		node := c.Engine.Node()
-		if slices.Contains(late, node) && now.Sub(dir.Nodes[node].Reported) <= reportFresh {
+		if slices.Contains(late, node) && now.Sub(dir.Nodes[node].Reported) <= reportFresh(len(dir.Nodes)) {
 			out = append(out, lb.placer.presume(c, dir.Nodes[node].Reported, now))
 		}
 	}

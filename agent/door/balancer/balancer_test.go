@@ -168,8 +168,16 @@ func TestOfferForOlderDoors(t *testing.T) {
 // Responses are estimated only for late nodes with fresh reports, not for nodes whose call failed.
 func TestPresumed(t *testing.T) {
 	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{"a": {Reported: testTime}, "b": {Reported: testTime}}}
-	for age, want := range map[time.Duration][]peer.EngineID{0: {"b/x"}, reportFresh: {"b/x"}, reportFresh + 1: nil} {
-		lb := New(t.Context(), Config{Directory: func() *peers.Directory { return dir }, Now: func() time.Time { return testTime.Add(age) }})
+	late := []peer.EngineID{"b/x"}
+	for _, c := range []struct {
+		nodes int
+		age   time.Duration
+		want  []peer.EngineID
+	}{{2, 0, late}, {2, 3 * time.Second, late}, {10, 3*time.Second + 1, nil}, {100, 20 * time.Second, late}, {100, time.Minute, nil}} {
+		for len(dir.Nodes) < c.nodes {
+			dir.Nodes[peer.ID(fmt.Sprint(len(dir.Nodes)))] = peers.NodeInfo{}
+		}
+		lb := New(t.Context(), Config{Directory: func() *peers.Directory { return dir }, Now: func() time.Time { return testTime.Add(c.age) }})
 		var got []peer.EngineID
 		for _, h := range lb.presumed(candidatesOf("a/x", "b/x"), []peer.ID{"b", "c"}) {
 			if !h.OK || !h.presumed {
@@ -177,8 +185,8 @@ func TestPresumed(t *testing.T) {
 			}
 			got = append(got, h.Engine)
 		}
-		if !slices.Equal(got, want) {
-			t.Errorf("after %s: %v, want %v", age, got, want)
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%d nodes, after %s: %v, want %v", c.nodes, c.age, got, c.want)
 		}
 	}
 }

@@ -122,7 +122,7 @@ func (m *Membership) awaitRefresh(ctx context.Context) bool {
 	least := time.Duration(len(m.Peers())) * refreshPerNode
 	due, news, urgent := cadence.Next(max(idleInterval, least)), m.reports.news, m.reports.urgent
 	if m.isActive() {
-		due, news, urgent = cadence.Next(refreshInterval), nil, nil
+		due, news, urgent = cadence.Next(min(max(refreshInterval, least/5), idleInterval)), nil, nil
 	}
 	for {
 		select {
@@ -197,7 +197,7 @@ func (m *Membership) logTransition(t transition) {
 
 // Peers returns every node that gossip has known within the last 24 hours, including this one, sorted by ID and with the highest
 // boot of each. The caller must not modify the list. Its engine and refusal data lags the newest load report by up to 0.2 s, and
-// the other load data by up to a second. Except for health, it may lag by refreshPerNode for each node if that is longer.
+// the other load data by up to a second. Beyond 200 nodes, health may lag by up to a second, and the rest by refreshPerNode per node.
 func (m *Membership) Peers() []peer.Peer { return *m.peers.Load() }
 
 // Peer looks one node up in Peers.

@@ -122,6 +122,27 @@ func TestLoadsAloneRefreshRarely(t *testing.T) {
 	})
 }
 
+func TestRefreshesAfterAStatusChange(t *testing.T) {
+	for nodes, want := range map[int]int{3: 51, 100: 20, 1000: 6} {
+		synctest.Test(t, func(t *testing.T) {
+			m, peers := &Membership{reports: newReports(Config{}, nil, nil), refreshNow: make(chan struct{}, 1)}, alivePeers(nodes)
+			m.peers.Store(&peers)
+			m.reports.onRing.Store(nodes >= 10)
+			m.noteActivity()
+			got := 0
+			for began := time.Now(); time.Since(began) < 10*time.Second; got++ {
+				m.awaitRefresh(t.Context())
+			}
+			if got != want {
+				t.Errorf("%d nodes: %d refreshes in ten seconds, want %d", nodes, got, want)
+			}
+			if m.noteActivity(); nodes >= 10 && len(m.refreshNow) == 0 {
+				t.Errorf("%d nodes: the next change has to wait", nodes)
+			}
+		})
+	}
+}
+
 func TestPoolOfALargeCluster(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.pool.large.Store(true)

@@ -51,19 +51,25 @@ type queried struct {
 // send them to.
 const maxQueryInterval = 2 * time.Second
 
-// activeFor is how long memberlist is queried at every refresh after a status change, because more changes tend to follow.
-const activeFor = 10 * time.Second
+// activeFor returns how long memberlist is queried at every refresh after a status change, because more changes tend to follow. In a
+// large cluster, queries are expensive and changes are frequent.
+func (m *Membership) activeFor() time.Duration {
+	if m.reports.onRing.Load() {
+		return 2 * idleInterval
+	}
+	return 10 * time.Second
+}
 
 // noteActivity records that a node's status may have changed. After a quiet period, it also triggers an immediate refresh.
 func (m *Membership) noteActivity() {
 	now := time.Now()
-	if now.Sub(time.Unix(0, m.lastActivity.Swap(now.UnixNano()))) > activeFor {
+	if now.Sub(time.Unix(0, m.lastActivity.Swap(now.UnixNano()))) > m.activeFor() {
 		signal(m.refreshNow)
 	}
 }
 
 func (m *Membership) isActive() bool {
-	return time.Since(time.Unix(0, m.lastActivity.Load())) <= activeFor
+	return time.Since(time.Unix(0, m.lastActivity.Load())) <= m.activeFor()
 }
 
 // states returns memberlist's view of the nodes. memberlist gossips every change, so the cached result is reused while it gossips

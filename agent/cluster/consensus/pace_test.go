@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -104,7 +105,19 @@ func TestPaceFollowsLevelAndSize(t *testing.T) {
 
 func TestWritesAndReadsAtTheSlowPace(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+		// Raft replicates a command in the same way whether or not the state accepts it.
+		commit := func(cmd fsm.Command) func() {
+			return func() { must(t, c.l.store.ProposeAll(t.Context(), []fsm.Proposal{{Command: cmd}})[0].Err) }
+		}
 		for name, urgent := range map[string]func(){
+			"a new token":       commit(&fsm.IssueToken{}),
+			"a new home":        commit(&fsm.HandOverHome{}),
+			"a new grant":       commit(&fsm.PutGrant{}),
+			"a removed grant":   commit(&fsm.RemoveGrant{}),
+			"a changed user":    commit(&fsm.PutUser{}),
+			"a removed user":    commit(&fsm.RemoveUser{}),
+			"a removed node":    commit(&fsm.RemoveNode{}),
+			"a transaction":     commit(&fsm.CommitTransaction{}),
 			"a revocation":      func() { c.apply(&fsm.RevokeJoinToken{ID: "jjjj"}) },
 			"a forwarded write": func() { c.l.store.PushCommit(c.last.id) },
 			"a read":            func() { _, err := c.last.store.Read(t.Context()); must(t, err) },
@@ -208,4 +221,72 @@ func TestSlowNodesAreNotUnreachable(t *testing.T) {
 			t.Errorf("unreachable: %v, want %s", ids, c.last.id)
 		}
 	})
+}
+
+func TestSlowNodeKeepsTheLeadersClock(t *testing.T) {
+	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
+		c.net.SetDelay(100 * time.Millisecond) // the next pulse is late
+		for range 150 {
+			time.Sleep(40 * time.Millisecond)
+			if _, ok := c.last.store.otherClocks()[c.l.id]; !ok {
+				t.Fatal("the leader's clock reading expired between two pulses")
+			}
+		}
+	})
+}
+
+// After each of these events, the leader must still be in its term, and the non-voter must follow it at the slow pace.
+func TestNonvotersDoNotDisturbTheLeader(t *testing.T) {
+	testtier.Slow(t, "it starts ten nodes for each event")
+	for name, event := range map[string]func(tenNodes){
+		"most nodes fail, but no voter": func(c tenNodes) {
+			for _, i := range c.ids[3:9] {
+				c.crash(i)
+			}
+		},
+		"the non-voters are partitioned together": func(c tenNodes) {
+			for _, voter := range c.ids[:3] {
+				for _, i := range c.ids[3:] {
+					c.net.Cut(c.hosts[voter], c.hosts[i])
+				}
+			}
+			time.Sleep(SlowTimeout + time.Second)
+		},
+		"a voter misses its demotion": func(c tenNodes) {
+			must(c.t, c.l.store.AddVoter(c.t.Context(), c.last.id))
+			time.Sleep(time.Second)
+			c.net.Isolate(c.hosts[c.last.id])
+			must(c.t, c.l.store.Demote(c.t.Context(), c.last.id))
+			c.l.store.pace.quickened.Clear()
+			time.Sleep(SlowBeat)
+		},
+		"leadership is offered to a non-voter": func(c tenNodes) {
+			if c.l.store.Handover(c.t.Context(), c.last.id) == nil {
+				c.t.Error("the handover succeeded")
+			}
+		},
+		"the log is truncated during a pause": func(c tenNodes) {
+			c.busy()
+			c.l.store.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = 0 })
+			must(c.t, c.l.store.Snapshot())
+		},
+		"a firewall resets idle connections": func(c tenNodes) { c.breakOff(c.last.id) },
+		"a node is removed and added during a pause": func(c tenNodes) {
+			c.busy()
+			must(c.t, c.l.store.Remove(c.t.Context(), c.last.id))
+			must(c.t, c.l.store.AddNonvoter(c.t.Context(), c.last.id))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTenNodes(t, 3, largeLevel, func(_ *testing.T, c tenNodes) {
+				c.keepsLeader(c.l, func() {
+					event(c)
+					c.apply(put("after").Command)
+					c.net.HealAll()
+					c.within(SlowBeat, "the non-voter catches up", c.isCurrent)
+					c.wantSlow(c.last, true)
+				})
+			})
+		})
+	}
 }

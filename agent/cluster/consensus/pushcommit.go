@@ -57,19 +57,17 @@ const (
 	pushRetryMax   = 32 * time.Millisecond
 )
 
-// isUrgent reports whether all nodes must learn of cmd immediately, because it revokes or restricts access or because file
-// replication waits for it.
+// isUrgent reports whether all nodes must learn of cmd immediately, because it changes who has access or because file
+// replication or a moving session waits for it.
 func isUrgent(cmd fsm.Command) bool {
 	switch c := cmd.(type) {
-	case *fsm.RevokeToken, *fsm.SignOut, *fsm.RevokeJoinToken, *fsm.ApplyLicense,
+	case *fsm.CreateToken, *fsm.IssueToken, *fsm.RevokeToken, *fsm.SignOut, *fsm.RevokeJoinToken, *fsm.RemoveNode, *fsm.ApplyLicense,
 		*fsm.SignOutUser, *fsm.EndPass, *fsm.LogOut, *fsm.CreateUserToken, *fsm.RevokeUserToken, *fsm.PutProvider, *fsm.UnsetSetting, *fsm.ImportSettings,
 		*fsm.PutGrant, *fsm.RemoveGrant, *fsm.PutUser, *fsm.RemoveUser, *fsm.RemoveProvider, *fsm.CommitTransaction,
-		*fsm.StageFiles, *fsm.PublishFiles, *fsm.PublishFound, *fsm.PublishRun:
+		*fsm.StageFiles, *fsm.PublishFiles, *fsm.PublishFound, *fsm.PublishRun, *fsm.PublishOpen, *fsm.HandOverHome:
 		return true
 	case *fsm.SetSetting:
 		return strings.HasPrefix(c.Key, "sign_in.")
-	case *fsm.IssueToken:
-		return c.Replaces != ""
 	}
 	return false
 }

@@ -92,7 +92,7 @@ const (
 // Codes of warnings about files with one writer.
 const (
 	WarnLibraryHomeLost = "library_home_lost" // a document continued on another node from its last published files
-	WarnLibraryScope    = "library_scope"     // no application has a session for each document
+	WarnLibraryScope    = "library_scope"     // an application uses homes, but has one session per browser
 )
 
 // Carrier describes one node's replica of a library.

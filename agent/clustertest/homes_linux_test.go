@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"errors"
 	"net/http"
 	"net/http/cookiejar"
 	"os"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/engine"
 )
 
 // homeSite is a cluster whose document sales has the database sales.db. The test writes it in place of the engine.
@@ -31,9 +34,6 @@ func withHome(t *testing.T, test func(*homeSite)) {
 		s.other = s.Node(1)
 		s.withLibrary("documents")
 		s.ok(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}}))
-		if s.warning(api.WarnLibraryScope) == nil {
-			t.Error("no warning about session.scope")
-		}
 		s.ok(s.other.API().SetSetting(t.Context(), "session.scope", "document"))
 		s.ok(s.other.putFile(t.Context(), "documents", "sales.db", "first"))
 		s.everywhere("first")
@@ -61,18 +61,19 @@ func (s *homeSite) addUser() *http.Client {
 }
 
 // visit opens a document, and expects the door's error code.
-func (s *homeSite) visit(user *http.Client, door *Node, document, want string) {
+func (s *homeSite) visit(user *http.Client, door *Node, document, want string) http.Header {
 	s.T.Helper()
 	req, _ := http.NewRequestWithContext(s.T.Context(), http.MethodGet, door.Door()+"/doc/"+document, http.NoBody)
 	resp, err := user.Do(req)
 	if err != nil {
 		s.T.Error(err)
-		return
+		return nil
 	}
 	defer resp.Body.Close()
 	if got := resp.Header.Get("X-Usher-Error"); got != want || want == "" && resp.StatusCode != http.StatusOK {
 		s.T.Errorf("%s through %s: %s %q, want %q", document, door.Name, resp.Status, got, want)
 	}
+	return resp.Header
 }
 
 // visitAll sends a request for each user, and checks that all sessions are at the home.
@@ -185,6 +186,9 @@ func TestHomePublishes(t *testing.T) {
 		if s.visit(s.users[0], s.other, "people", ""); len(s.homes()) != 1 {
 			s.T.Error("a document outside the library has a home")
 		}
+		long := strings.Repeat("x", 129)
+		s.ok(s.other.putFile(s.T.Context(), "documents", long+".db", "first"))
+		s.visit(s.users[0], s.other, long, "name_too_long")
 		s.write(s.other, "new.db", "without a session")
 		s.Eventually(time.Minute, "the new file", func() bool { return s.home.file("documents/new.db") != "" })
 	})
@@ -193,6 +197,9 @@ func TestHomePublishes(t *testing.T) {
 func TestHomeDrain(t *testing.T) {
 	for _, how := range []string{"leave", "deadline", "move"} {
 		t.Run(how, func(t *testing.T) {
+			if how != "move" {
+				testtier.Slow(t, "needs a cluster for each kind of drain")
+			}
 			withHome(t, func(s *homeSite) {
 				ctx, old, f, drain := s.T.Context(), s.home, s.open(s.home), api.StateChange{Then: "standby"}
 				if how == "deadline" {
@@ -233,6 +240,7 @@ func TestHomeDrain(t *testing.T) {
 }
 
 func TestHomeDrainIsCanceled(t *testing.T) {
+	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
 	withHome(t, func(s *homeSite) {
 		ctx, old := s.T.Context(), s.home
 		s.open(old)
@@ -248,6 +256,7 @@ func TestHomeDrainIsCanceled(t *testing.T) {
 
 // TestHomeCrash leaves a log that must not meet a later version, and a replica that is behind and must not become the home.
 func TestHomeCrash(t *testing.T) {
+	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
 	withHome(t, func(s *homeSite) {
 		old, behind, f := s.home, s.other, s.open(s.other)
 		s.write(old, "sales.db", "second")
@@ -283,6 +292,7 @@ func TestHomeCrash(t *testing.T) {
 }
 
 func TestHomePartition(t *testing.T) {
+	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
 	withHome(t, func(s *homeSite) {
 		old := s.home
 		s.Net.Isolate(old.Host)
@@ -301,6 +311,7 @@ func TestHomePartition(t *testing.T) {
 
 // TestHomeWithoutQuorum also restarts the home, which then cannot know whether it still is one.
 func TestHomeWithoutQuorum(t *testing.T) {
+	testtier.Slow(t, "waits for timeouts while three nodes scan their folders")
 	withHome(t, func(s *homeSite) {
 		old := s.home
 		for _, n := range s.Up() {
@@ -322,6 +333,128 @@ func TestHomeWithoutQuorum(t *testing.T) {
 		s.Settle()
 		if s.visitAll(); s.home != old || s.warning(api.WarnLibraryHomeLost) != nil {
 			s.T.Error("the restart has moved the home")
+		}
+	})
+}
+
+// TestHomeInBrowserScope has users whose sessions begin away from the home, so that their requests qualify for the fast path.
+func TestHomeInBrowserScope(t *testing.T) {
+	withHome(t, func(s *homeSite) {
+		if w := s.warning(api.WarnLibraryScope); w != nil {
+			s.T.Errorf("in document scope: %+v", w)
+		}
+		s.ok(s.other.API().PutApplication(s.T.Context(), "unrelated", api.ApplicationSpec{
+			Hosts: []string{"unrelated.example"}, Engines: []string{"unrelated"}, Settings: map[string]string{"session.scope": "document"},
+		}))
+		set(s.T, s.other, "session.scope", "browser")
+		set(s.T, s.other, "door.show_node", "true")
+		s.Settle()
+		served := func(user *http.Client, door *Node, document string) string {
+			return s.visit(user, door, document, "").Get("X-Usher-Node")
+		}
+		s.open(s.home)
+		s.write(s.other, "people.db", "first")
+		s.Eventually(time.Minute, "a second home", func() bool { return s.home.file("documents/people.db") != "" })
+		for _, door := range s.Up() {
+			user := s.addUser()
+			for range 3 {
+				if people, sales := served(user, door, "people"), served(user, door, "sales"); people != s.other.Name || sales != s.home.Name {
+					s.T.Errorf("through %s: served by %s and %s, want %s and %s", door.Name, people, sales, s.other.Name, s.home.Name)
+				}
+			}
+		}
+		s.Eventually(time.Minute, "a warning", func() bool { return s.warning(api.WarnLibraryScope) != nil })
+	})
+}
+
+func TestHomeWithSessionState(t *testing.T) {
+	testtier.Slow(t, "waits until a home is lost")
+	withHome(t, func(s *homeSite) {
+		set(s.T, s.other, "session.save_every", saveEvery.String())
+		s.Settle()
+		a, old, f := newAnalyst(s.Cluster, "ada", s.home), s.home, s.open(s.home)
+		a.say("north")
+		s.ok(old.API().Drain(s.T.Context(), old.Name, api.StateChange{Deadline: api.Duration(time.Second)}))
+		time.Sleep(15 * time.Second)
+		s.write(old, "sales.db", "last words")
+		f.Close()
+		got := a.say("")
+		if s.visitAll(); got != "north" || s.home == old || s.home.file("documents/sales.db") != "last words" {
+			s.T.Fatalf("after the drain, %s has the selection %q and the file %q", s.home.Name, got, s.home.file("documents/sales.db"))
+		}
+		a.say("south")
+		time.Sleep(2 * saveEvery)
+		a.hangUp()
+		s.home.Crash()
+		if _, err := a.try(""); err == nil {
+			s.T.Error("a node has served the document before its home was fenced")
+		}
+		s.awaitLost()
+		if got := a.say(""); got != "south" {
+			s.T.Errorf("after the crash, the selection is %q", got)
+		}
+	})
+}
+
+func TestHomeAndTasks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWriters(t, 1, func(n *Node, _ engine.ReloadRequest) error {
+			return errors.Join(n.write("sales.db", "a user's row"), n.write("sales.qvd", "half"), errors.New("the source is down"))
+		})
+		if _, err := w.Node(1).API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.db"}}); err != nil {
+			t.Fatal(err)
+		}
+		w.Settle()
+		for pattern, want := range map[string]string{"*": "status 500", "*.db": "has one writer", "Sales.db": "has one writer"} {
+			w.task("load", api.TaskSpec{Document: "sales", Attempts: 1, Writes: []string{"documents/" + pattern}})
+			if o := w.run("load"); o.State != "failed" || !strings.Contains(o.Error, want) {
+				t.Errorf("%s: %+v", pattern, o)
+			}
+		}
+		w.everywhere("sales.qvd", "")
+		w.everywhere("sales.db", "a user's row")
+	})
+}
+
+// TestHomeFileChanges changes the database in ways that file replicators tend to miss. Each step must leave its name on all nodes.
+func TestHomeFileChanges(t *testing.T) {
+	testtier.Slow(t, "waits for many scans")
+	withHome(t, func(s *homeSite) {
+		path := filepath.Join(s.home.documents(), "sales.db")
+		for _, step := range []struct {
+			name   string
+			change func(text string)
+		}{
+			{"first", func(string) { s.ok(nil, os.Remove(filepath.Join(s.other.documents(), "sales.db"))) }},
+			{"equal", func(text string) { // in size and time
+				was, err := os.Stat(path)
+				s.ok(was, err)
+				s.write(s.home, "sales.db", text)
+				s.ok(nil, os.Chtimes(path, was.ModTime(), was.ModTime()))
+			}},
+			{"replaced by a compacted copy", func(text string) {
+				s.write(s.home, "sales.db.tmp", text)
+				s.ok(nil, os.Rename(path+".tmp", path))
+			}},
+			{"shrunk", func(text string) { s.write(s.home, "sales.db", text) }},
+			{"with empty side files left behind", func(text string) {
+				s.write(s.home, "sales.db-wal", "")
+				s.write(s.home, "sales.db-shm", "index")
+				s.write(s.home, "sales.db", text)
+			}},
+			{"created again, where a replica has an orphaned log", func(text string) {
+				s.ok(nil, os.Remove(path))
+				s.everywhere("")
+				s.write(s.other, "sales.db-wal", "frames")
+				s.write(s.home, "sales.db", text)
+			}},
+		} {
+			step.change(step.name)
+			s.everywhere(step.name)
+		}
+		if s.other.file("documents/sales.db-wal")+s.other.file("documents/sales.db-shm") != "" {
+			s.T.Error("the replica has side files that do not belong to its database")
 		}
 	})
 }

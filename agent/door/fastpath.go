@@ -108,7 +108,7 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 	switch {
 	case r.target != toEngine, r.refused != nil, !r.plain(), most > 0 && r.ContentLength > most:
 		return balancer.Binding{}, false
-	case set.Compress && (r.acceptsGzip() || r.hasMarkedTag()):
+	case d.mayNeedHome(r.document), set.Compress && (r.acceptsGzip() || r.hasMarkedTag()):
 		return balancer.Binding{}, false
 	case set.AccessLog == AccessAll, r.sampled, set.Session.Scope != ScopeBrowser, d.moves.Any():
 		return balancer.Binding{}, false
@@ -122,7 +122,7 @@ func (d *Door) bound(r *request) (balancer.Binding, bool) {
 // tryAgentFastPath is tryFastPath for requests from other agents.
 func (d *Door) tryAgentFastPath(c *serve.Conn, r *request) (done bool, f *session.Failure) {
 	id, ok := r.claim.bound()
-	if !ok || r.target != toEngine || !r.plain() {
+	if !ok || r.target != toEngine || !r.plain() || d.mayNeedHome(r.claim.document) {
 		return false, nil
 	}
 	x := d.newFastPath(c, r)

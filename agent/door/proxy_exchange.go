@@ -158,6 +158,10 @@ func (x *exchange) run(fastFailure *session.Failure) {
 		x.refuse(x.req.refused)
 		return
 	}
+	if x.hashHidesHome() {
+		x.refuse(page.NameTooLong)
+		return
+	}
 	if x.req.formerPortal {
 		x.reply.notFoundRedirect = x.req.portalPath()
 	}

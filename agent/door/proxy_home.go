@@ -29,6 +29,23 @@ const (
 
 func (d *Door) hasHomes() bool { return d.cfg.Homes != nil && d.cfg.Homes.Enabled() }
 
+// mayNeedHome reports whether a request must take the slow path, because only that calls enterHome.
+func (d *Door) mayNeedHome(document []byte) bool { return len(document) > 0 && d.hasHomes() }
+
+// hashHidesHome reports whether the document needs a home, but has so long a name that owners get only its hash. Every node would
+// then write to its files.
+func (x *exchange) hashHidesHome() bool {
+	if !x.d.mayNeedHome(x.req.document) {
+		return false
+	}
+	for i := range x.set.Session.Documents {
+		if name := x.set.Session.Documents[i].appendName(nil, x.req.Request); len(name) > 0 {
+			return len(name) > maxDocumentKey && x.d.homeOf(x.set.Application.DocumentKey(string(name))) != nil
+		}
+	}
+	return false
+}
+
 // homeOf returns where a document's sessions belong, or nil if they can be anywhere.
 func (d *Door) homeOf(document string) *placement.Home {
 	if document == "" || !d.hasHomes() {

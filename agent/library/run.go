@@ -122,6 +122,9 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	if f == nil {
 		return ErrNotHere
 	}
+	if i := slices.IndexFunc(writes, r.hasOneWriter); i >= 0 { // Away from the home, the run would succeed and its output be set aside.
+		return fmt.Errorf("%s has one writer, so a task cannot publish it: let the task write another file", writes[i])
+	}
 	p := &runFiles{r: r, f: f, task: run.cfg.Task, fence: run.cfg.Fence, writes: writes, taken: map[string]folder.File{}}
 	if r.shared.Load() && len(writes) > 0 {
 		if err := r.awaitPublished(ctx, p.mayWrite); err != nil {

@@ -26,18 +26,37 @@ func homesOf(v fsm.View, library uint64) (out []api.Home) {
 	return out
 }
 
+// scopeAdvice says how to correct session.scope for an application that has one of a library's documents open at its home. It returns
+// "" if there is nothing to correct.
+func scopeAdvice(s overview.State, library uint64) string {
+	applications := s.View.Owners()
+	for _, n := range s.View.Nodes() {
+		atHome := func(name string) bool {
+			return s.View.Home(library, name).IsAt(n.ID) || s.View.Home(library, name+".qvw").IsAt(n.ID)
+		}
+		for _, e := range s.Peers.Of(n.ID).Load.Engines {
+			a := fsm.OwnerOf(applications, e.Name)
+			switch v := s.View.For(a); {
+			case fsm.SessionScope.In(v) == "document", fsm.PlacementStrategy.In(v) == "loaded-document", !slices.ContainsFunc(e.Documents, atHome):
+			case a == nil:
+				return "run usher setting set session.scope document"
+			default:
+				return "run usher application set " + a.Name + " --setting session.scope=document"
+			}
+		}
+	}
+	return ""
+}
+
 // homeWarnings returns the warnings about a library's files with one writer.
 func homeWarnings(s overview.State, l *fsm.Library) (out []api.Warning) {
 	row, about := s.View.OneWriter(l.ID()), api.WarningObject{Kind: "library", Name: l.Name}
 	if row == nil {
 		return nil
 	}
-	if !slices.ContainsFunc(append(s.View.Applications(), nil), func(a *fsm.Application) bool {
-		return fsm.SessionScope.In(s.View.For(a)) == "document" || fsm.PlacementStrategy.In(s.View.For(a)) == "loaded-document"
-	}) {
+	if fix := scopeAdvice(s, l.ID()); fix != "" {
 		out = append(out, overview.NewWarning(api.WarnLibraryScope, about,
-			"library "+l.Name+" has files with one writer, but a browser uses one node for all documents, so writes can be lost",
-			"run usher setting set session.scope document, or set it for the application that uses the library"))
+			"the documents of library "+l.Name+" have homes, but session.scope is browser, so users who open another one can lose their work", fix))
 	}
 	for _, t := range row.Takeovers {
 		if s.Now > t.At.Add(takeoverShown) {

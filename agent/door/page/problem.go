@@ -97,6 +97,10 @@ var (
 		Status: http.StatusServiceUnavailable, Code: "home_unavailable",
 		Title: "The node that holds this document's data is not available. Please try again.", RetryAfter: 5 * time.Second,
 	}
+	NameTooLong = &Problem{
+		Status: http.StatusRequestURITooLong, Code: "name_too_long",
+		Title: "This document cannot be opened, because its name is longer than 128 bytes. Ask your administrator to rename it.",
+	}
 	EngineUnreachable = &Problem{
 		Status: http.StatusServiceUnavailable, Code: "engine_unreachable",
 		Title: "The engine is not accepting connections. Please try again.", RetryAfter: 2 * time.Second,

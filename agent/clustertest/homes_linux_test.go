@@ -367,6 +367,30 @@ func TestHomeInBrowserScope(t *testing.T) {
 	})
 }
 
+// TestHomeOfQlikViewDocument uses the settings of docs/engines/qlikview.md. All spellings of a link must lead to one home.
+func TestHomeOfQlikViewDocument(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &homeSite{Cluster: New(t, 1)}
+		s.other = s.Node(1)
+		s.withLibrary("documents")
+		s.ok(s.other.API().PutLibrary(t.Context(), "documents", api.LibrarySpec{Mode: "folder", OneWriter: []string{"*.Shared"}}))
+		s.ok(s.other.API().PutApplication(t.Context(), "qlikview", api.ApplicationSpec{
+			Hosts: []string{strings.Split(s.other.Config.Door.Listen, ":")[0]}, Engines: []string{"*"},
+			Settings: map[string]string{"session.scope": "document", "door.document_patterns": "?document={document}"},
+		}))
+		set(t, s.other, "document.ignore_case", "true")
+		s.ok(s.other.putFile(t.Context(), "documents", "Finance/Sales.qvw", "document"))
+		s.Settle()
+		for _, name := range []string{"Finance%2FSales.qvw", "finance%5Csales.QVW", "Finance/Sales", "finance/sales.qvw"} {
+			s.visit(s.addUser(), s.other, "sales?document="+name, "")
+			if all := s.homes(); len(all) != 1 || all[0].Document != "Finance/Sales.qvw" {
+				t.Fatalf("%s: %+v", name, all)
+			}
+		}
+	})
+}
+
 func TestHomeWithSessionState(t *testing.T) {
 	testtier.Slow(t, "waits until a home is lost")
 	withHome(t, func(s *homeSite) {

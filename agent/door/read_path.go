@@ -401,14 +401,15 @@ func (r *request) readDocument() {
 		if len(typed) == 0 {
 			continue
 		}
+		name := typed
 		if set.Names.IgnoreCase {
 			begin = len(r.scratch)
 			r.scratch = set.Names.Fold(append(r.scratch, typed...), begin)
-			if !bytes.Equal(typed, r.scratch[begin:]) {
+			if name = r.scratchSince(begin); !bytes.Equal(typed, name) {
 				r.otherKey = r.documentKey(typed)
 			}
 		}
-		r.document = r.documentKey(r.scratchSince(begin))
+		r.document = r.documentKey(name)
 		return
 	}
 }

@@ -180,8 +180,8 @@ func TestSessionsStayInTheirSite(t *testing.T) {
 		for _, e := range r.Engines {
 			order += e.Site
 		}
-		if err != nil || order != "a:aabbw" {
-			t.Errorf("the door's site and those of its candidates are %s, %v", order, err)
+		if err != nil || order != "a:aabbw" || !strings.Contains(r.Verdict, "other sites") {
+			t.Errorf("the door's site and those of its candidates are %s: %s, %v", order, r.Verdict, err)
 		}
 		w.tag(w.Node(5), "a") // takes effect without a restart
 		w.Settle()

@@ -167,13 +167,25 @@ func (h *handlers) explainRoute(c *rest.Call) (api.Route, error) {
 		Rules: rest.NonNil(known.Rules), Session: session, Moved: held.Moved, Engines: rest.NonNil(known.Engines),
 	}
 	setVerdicts(&out, v, held.Engine)
+	explainSites(&out, v)
 	explainNetworks(&out, v)
 	explainGrants(&out, v, strings.Split(c.Param("groups"), "\n"), known.Documents)
 	limitEngines(&out, limit)
-	for i := range out.Engines {
-		out.Engines[i].Site = v.Node(out.Engines[i].Node.ID).Site()
-	}
 	return out, nil
+}
+
+// explainSites adds the engines' sites to r, and mentions them in the verdict if they affect the choice.
+func explainSites(r *api.Route, v fsm.View) {
+	var near, far bool
+	for i := range r.Engines {
+		e := &r.Engines[i]
+		if e.Site = v.Node(e.Node.ID).Site(); e.Eligible {
+			near, far = near || e.Site == r.Site, far || e.Site != r.Site
+		}
+	}
+	if near && far && r.Session == "" && r.Strategy != (placement.User{}).Name() {
+		r.Verdict += "; other sites are used only if the door's own site has no capacity"
+	}
 }
 
 // limitEngines truncates the list of engines, but always keeps the chosen one.

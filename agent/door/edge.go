@@ -8,6 +8,7 @@ import (
 	"github.com/ushercluster/usher/agent/door/internal/hostname"
 	"github.com/ushercluster/usher/agent/wire/edge"
 	"github.com/ushercluster/usher/agent/wire/proxyproto"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // An edge in a DMZ forwards users' TLS connections, and may be compromised. Its connections are therefore never trusted (see
@@ -19,9 +20,15 @@ func (d *Door) Edges() *edge.Dialer { return d.servers.edges }
 
 func (d *Door) newEdgeDialer() *edge.Dialer {
 	config := d.tlsConfig()
-	return &edge.Dialer{Dial: d.cfg.DialEdge, Log: d.log, Serve: func(nc net.Conn, h proxyproto.Header) {
+	return &edge.Dialer{Dial: d.cfg.DialEdge, Backup: d.isBackup, Log: d.log, Serve: func(nc net.Conn, h proxyproto.Header) {
 		d.servers.users.ServeConn(&clientConn{Conn: tls.Server(nc, config), secure: true, edge: true, proxyHeader: &h})
 	}}
+}
+
+// isBackup reports whether edges should prefer other doors, because this one may soon be stopped or refuses all users.
+func (d *Door) isBackup() bool {
+	dir := d.cfg.Directory()
+	return dir == nil || dir.Nodes[d.cfg.Self].State != peer.StateActive || d.settings().areUnusable()
 }
 
 // leaveEdges makes the edges send new users to other doors.

@@ -135,6 +135,64 @@ func TestEdgeIsNeverTrusted(t *testing.T) {
 	})
 }
 
+// All browsers have the same address.
+func TestEdgeCannotEnterSessionByAddress(t *testing.T) {
+	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
+		defer s.startEdge()()
+		s.change(func(c *Settings) { c.Published, c.Session.ClientKeyAddress = true, true })
+		for _, h2 := range []bool{false, true} {
+			s.tlsBrowser(insideAddr, h2).ok(s.nodes[0], "/")
+			s.tlsBrowser(edgeAddr, h2).ok(s.nodes[0], "/")
+		}
+		if all := s.nodes[0].door.Sessions(nil); len(all) != 2 {
+			s.t.Errorf("%d sessions, want one for each side", len(all))
+		}
+	})
+}
+
+func TestEdgeHidesInternalAddress(t *testing.T) {
+	bubbleWith(t, 1, forEdges(t, "grafana"), func(s *site) {
+		defer s.startEdge()()
+		s.publish(true, false)
+		s.nodes[0].engine.on(func(w http.ResponseWriter, r *http.Request) {
+			http.Redirect(w, r, "https://"+r.Header.Get("X-Forwarded-Host")+"/start", http.StatusFound)
+		})
+		nc, _ := s.users.DialContext(s.t.Context(), "tcp", edgeAddr)
+		defer nc.Close()
+		c := tls.Client(nc, &tls.Config{InsecureSkipVerify: true})
+		fmt.Fprint(c, "GET / HTTP/1.0\r\n\r\n")
+		if got, _ := io.ReadAll(c); !bytes.Contains(got, []byte(edgeAddr)) || bytes.Contains(got, []byte("10.0.0.1")) {
+			s.t.Errorf("a request without a host gets %q", got)
+		}
+	})
+}
+
+func TestEdgePrefersActiveDoors(t *testing.T) {
+	bubbleWith(t, 2, forEdges(t, "grafana"), func(s *site) {
+		defer s.startEdge()()
+		s.publish(true, false)
+		s.nodes[1].door.Edges().Set([]string{"192.0.2.10:14749"}, strings.Repeat("s", 32))
+		for want, states := range map[string][2]peer.State{
+			"n0": {peer.StateActive, peer.StateDraining}, "n1": {peer.StateStandby, peer.StateActive}, "": {peer.StateDraining, peer.StateDraining},
+		} {
+			s.operator(s.nodes[0], states[0])
+			s.operator(s.nodes[1], states[1])
+			time.Sleep(2 * time.Second)
+			for range 20 { // more than one door's spares
+				a := s.tlsBrowser(edgeAddr, false).ok(s.nodes[0], "/usher/status", "Accept", "application/json")
+				if !strings.Contains(a.body, `"node":"`+want) {
+					s.t.Errorf("%v: %s", states, a.body)
+				}
+			}
+		}
+		s.change(func(c *Settings) { *c = *ClosedSettings() })
+		s.operator(s.nodes[0], peer.StateActive)
+		if !s.nodes[0].door.isBackup() {
+			s.t.Error("a door with unusable settings asks for users")
+		}
+	})
+}
+
 // The browser has a session in the unpublished application, and uses the connection of a published one.
 func TestEdgeServesOnlyPublished(t *testing.T) {
 	throughEdge(t, func(s *site, outside, inside *browser) {

@@ -438,6 +438,8 @@ func (x *exchange) clientKey() string {
 		return "client-key\x00" + key
 	case x.req.byProgram(): // userPart distinguishes the programs
 		return "program"
+	case set.ClientKeyAddress && x.req.conn.edge: // An edge must not enter an inside client's session by claiming its address.
+		return "edge-address\x00" + string(x.req.client.addr.Text)
 	case set.ClientKeyAddress && x.req.client.addr.IP.IsValid():
 		return "client-address\x00" + string(x.req.client.addr.Text)
 	}

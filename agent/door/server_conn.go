@@ -307,6 +307,14 @@ func (c *clientConn) RemoteAddr() net.Addr {
 	return c.Conn.RemoteAddr()
 }
 
+// LocalAddr returns the edge's address for a user who came through one, so that redirects never reveal the door's internal address.
+func (c *clientConn) LocalAddr() net.Addr {
+	if c.edge {
+		return net.TCPAddrFromAddrPort(c.proxyHeader.Destination)
+	}
+	return c.Conn.LocalAddr()
+}
+
 // overTLS reports whether the user connected with TLS, either to this door or to the PROXY protocol proxy.
 func (c *clientConn) overTLS() bool { return c.secure || c.proxyHeader != nil && c.proxyHeader.TLS }
 

@@ -30,7 +30,9 @@ type Dialer struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Serve takes over a user's connection, and must not block. The header has a valid source, but that is only the edge's claim.
 	Serve func(net.Conn, proxyproto.Header)
-	Log   zerolog.Logger
+	// Backup reports whether edges should prefer other doors. The door stays connected, because only an edge knows if it has another.
+	Backup func() bool
+	Log    zerolog.Logger
 
 	running sync.WaitGroup
 	mu      sync.Mutex
@@ -154,7 +156,7 @@ func (d *Dialer) offer(ctx context.Context, l *link) error {
 		return err
 	}
 	c, keep := tls.Client(nc, l.tls), closeWith(ctx, nc)
-	h, err := awaitUser(c, func() { d.record(l, nil) })
+	h, err := awaitUser(c, d.Backup, func() { d.record(l, nil) })
 	if !keep() { // The edge gets no confirmation, so it tries another door.
 		return ctx.Err()
 	}
@@ -171,7 +173,7 @@ func (d *Dialer) offer(ctx context.Context, l *link) error {
 }
 
 // awaitUser confirms pings until the edge announces a user.
-func awaitUser(c net.Conn, pinged func()) (h proxyproto.Header, err error) {
+func awaitUser(c net.Conn, isBackup func() bool, pinged func()) (h proxyproto.Header, err error) {
 	for first := make([]byte, 1); ; pinged() {
 		_ = c.SetDeadline(time.Now().Add(stepTimeout))
 		if _, err := io.ReadFull(c, first); err != nil {
@@ -183,7 +185,11 @@ func awaitUser(c net.Conn, pinged func()) (h proxyproto.Header, err error) {
 			}
 			return h, err
 		}
-		if _, err := io.WriteString(c, confirm); err != nil {
+		reply := confirm
+		if isBackup() {
+			reply = backup
+		}
+		if _, err := io.WriteString(c, reply); err != nil {
 			return h, fmt.Errorf("confirm a ping: %w", err)
 		}
 	}

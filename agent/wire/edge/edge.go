@@ -4,7 +4,7 @@
 //	user              edge                          door
 //	 |                 |<--- TLS 1.3, pinned keys ---|   a spare connection
 //	 |                 |---- "?" ------------------->|   every second
-//	 |                 |<--- "!" --------------------|
+//	 |                 |<--- "!" --------------------|   or "-" from a backup door
 //	 |-- first byte -->|---- PROXY header ---------->|
 //	 |                 |<--- "!" --------------------|   the door dials a new spare
 //	 |<=========== the user's own TLS ==============>|
@@ -34,6 +34,7 @@ const (
 	protocol = "usher/edge/1"
 	ping     = "?"
 	confirm  = "!"
+	backup   = "-" // confirms a ping, and asks the edge to prefer other doors
 
 	// The labels from which the two keys are derived.
 	roleEdge = protocol + " edge"

@@ -84,13 +84,15 @@ func (z *dmz) start(change ...func(*Server)) {
 // echoDoor greets each user with its name and the user's address. It then echoes, and says "bye" after the user's last byte.
 type echoDoor struct {
 	Dialer
-	host  *memnet.Host
-	dials atomic.Int64
-	last  atomic.Pointer[net.Conn]
+	host     *memnet.Host
+	dials    atomic.Int64
+	draining atomic.Bool
+	last     atomic.Pointer[net.Conn]
 }
 
 func (z *dmz) door(n int, secret string) *echoDoor {
 	d := &echoDoor{host: z.net.Host(fmt.Sprint("n", n), fmt.Sprint("10.0.0.", n))}
+	d.Backup = d.draining.Load
 	d.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		d.dials.Add(1)
 		return d.host.DialContext(ctx, network, address)
@@ -195,6 +197,25 @@ func TestSilentDoor(t *testing.T) {
 		z.visit("n2")
 		if z.say(c) != "" || d.Err(insideAddr) == nil {
 			z.Errorf("the loss was not noticed: %v", d.Err(insideAddr))
+		}
+	})
+}
+
+func TestBackupDoor(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		first := z.door(1, secret)
+		c, second := z.visit("n1"), z.door(2, secret)
+		for _, want := range []string{"n2", "n1", "n2"} {
+			first.draining.Store(want != "n1")
+			second.draining.Store(want != "n2")
+			time.Sleep(2 * pingEvery)
+			for range 2 * sparesPerEdge {
+				z.visit(want).Close()
+			}
+		}
+		z.net.Isolate(second.host)
+		if z.visit("n1"); z.say(c) != "\n" || first.Err(insideAddr) != nil {
+			z.Errorf("the backup door was disconnected: %v", first.Err(insideAddr))
 		}
 	})
 }
@@ -370,7 +391,7 @@ func FuzzAwaitUser(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, in string) {
 		c := &scripted{in: strings.NewReader(in)}
-		h, err := awaitUser(c, func() {})
+		h, err := awaitUser(c, func() bool { return false }, func() {})
 		if c.out.String() != strings.Repeat(confirm, len(in)-len(strings.TrimLeft(in, ping))) || err == nil && !h.Source.IsValid() {
 			t.Errorf("%+v, %v, sent %q", h, err, &c.out)
 		}

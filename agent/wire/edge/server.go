@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	doorSilence   = 10 * time.Second // how long a door may stay silent after a missed ping before its users are disconnected
-	stallTimeout  = 10 * time.Minute // how long either side may read nothing while data is waiting
+	doorSilence   = 10 * time.Second       // how long a door may stay silent after a missed ping before its users are disconnected
+	stallTimeout  = 10 * time.Minute       // how long either side may read nothing while data is waiting
+	backupDelay   = 250 * time.Millisecond // how long a user waits for another door; all its spares may be busy for a round trip
 	acceptPause   = 100 * time.Millisecond
 	maxHandshakes = 1024 // unauthenticated connections to the inside port; one address gets a quarter
 )
@@ -38,6 +39,7 @@ type Server struct {
 
 	tls     *tls.Config
 	spares  chan *spare // each spare offers itself here between its pings
+	backups chan *spare // or here, if its door is a backup
 	damper  logs.Damper
 	running sync.WaitGroup
 
@@ -55,7 +57,8 @@ type door struct {
 // spare is an authenticated connection from a door.
 type spare struct {
 	*tls.Conn
-	door *door
+	door   *door
+	backup bool
 }
 
 // Run serves until ctx ends or a listener is closed. It then closes all listeners and connections.
@@ -63,7 +66,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	if s.tls, err = tlsConfig(s.Secret, roleEdge, roleDoor); err != nil {
 		return err
 	}
-	s.spares, s.doors = make(chan *spare), map[netip.Addr]*door{}
+	s.spares, s.backups, s.doors = make(chan *spare), make(chan *spare), map[netip.Addr]*door{}
 	run, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var users, handshakes clientaddr.Counter
@@ -125,8 +128,12 @@ func (s *Server) serveDoor(ctx context.Context, nc net.Conn) {
 	}
 	s.running.Go(func() { // It no longer counts as a handshake.
 		for s.send(ctx, c, ping) {
+			offers := s.spares
+			if c.backup {
+				offers = s.backups
+			}
 			select {
-			case s.spares <- c:
+			case offers <- c:
 				return
 			case <-time.After(pingEvery):
 			case <-ctx.Done():
@@ -143,7 +150,8 @@ func (s *Server) send(ctx context.Context, c *spare, message string) bool {
 	if err == nil {
 		_, err = io.ReadFull(c, reply[:])
 	}
-	if err == nil && string(reply[:]) == confirm && ctx.Err() == nil {
+	c.backup = string(reply[:]) == backup
+	if err == nil && (string(reply[:]) == confirm || c.backup) && ctx.Err() == nil {
 		c.door = s.heard(ctx, addrOf(c.RemoteAddr()).Addr())
 		return true
 	}
@@ -210,17 +218,23 @@ func (s *Server) serveUser(ctx context.Context, user net.Conn) {
 
 // takeSpare returns the connection of a door that has accepted the user, or nil.
 func (s *Server) takeSpare(ctx context.Context, user net.Conn) *spare {
-	for late := time.After(stepTimeout); ; {
+	var backups chan *spare
+	for waited, late := time.After(backupDelay), time.After(stepTimeout); ; {
+		var c *spare
 		select {
-		case c := <-s.spares:
-			if s.send(ctx, c, proxyHeader(user.RemoteAddr(), user.LocalAddr())) {
-				return c
-			}
+		case c = <-s.spares:
+		case c = <-backups:
+		case <-waited:
+			backups = s.backups
+			continue
 		case <-late:
 			s.warn("no door is available for a user; see usher status in the cluster", user.RemoteAddr(), nil)
 			return nil
 		case <-ctx.Done():
 			return nil
+		}
+		if s.send(ctx, c, proxyHeader(user.RemoteAddr(), user.LocalAddr())) {
+			return c
 		}
 	}
 }

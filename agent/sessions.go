@@ -184,7 +184,8 @@ func (d *drainer) overdue() bool {
 	return n != nil && n.State == peer.StateDraining && n.StateUntil != 0 && !d.Now().Before(n.StateUntil.Time())
 }
 
-func (d *drainer) move(ctx context.Context, id session.ID) {
+// move tries to move a session, and reports whether an operator is already doing so.
+func (d *drainer) move(ctx context.Context, id session.ID) (busy bool) {
 	to, err := d.door.ChooseMove(ctx, id, nil)
 	if err == nil {
 		_, err = d.door.MoveSession(ctx, id, to)
@@ -192,6 +193,8 @@ func (d *drainer) move(ctx context.Context, id session.ID) {
 	if err != nil {
 		d.Log.Info().Str(logs.Session, id.Short()).Err(err).Msg("cannot move a session at the drain's deadline")
 	}
+	refused, ok := errors.AsType[*door.NotMovedError](err)
+	return ok && refused.Busy
 }
 
 // enforceDeadline closes this node's sessions once the drain's deadline has passed. Their users' next requests open sessions on other
@@ -200,11 +203,16 @@ func (d *drainer) enforceDeadline(ctx context.Context) {
 	if !d.overdue() {
 		return
 	}
+	var busy sync.Map // of IDs; closing these sessions would erase their states, so they are left to the next round
 	for some := range slices.Chunk(d.door.Sessions(nil), parallelMoves) {
 		var moves sync.WaitGroup
 		for _, s := range some {
 			if state := d.door.SessionState(s); state != nil && state.Save != api.StateUnsupported {
-				moves.Go(func() { d.move(ctx, s.ID) })
+				moves.Go(func() {
+					if d.move(ctx, s.ID) {
+						busy.Store(s.ID, nil)
+					}
+				})
 			}
 		}
 		if moves.Wait(); ctx.Err() != nil || !d.overdue() {
@@ -213,7 +221,7 @@ func (d *drainer) enforceDeadline(ctx context.Context) {
 	}
 	ended := 0
 	for _, s := range d.door.Sessions(nil) {
-		if d.door.CloseSession(s.ID) {
+		if _, moving := busy.Load(s.ID); !moving && d.door.CloseSession(s.ID) {
 			ended++
 		}
 	}

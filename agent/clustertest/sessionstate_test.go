@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/http/cookiejar"
@@ -187,6 +188,44 @@ func TestDrainLosesNoSelection(t *testing.T) {
 		drain(time.Second)
 		c.Eventually(30*time.Second, "the node is empty", func() bool { return len(sessionsMatching(c, api.SessionFilter{Node: n.Name})) == 0 })
 		n.Stop()
+	})
+}
+
+// Only the application has recovery on. An unfinished upload delays the operator's move until after the deadline.
+func TestDeadlineWaitsForMoveInProgress(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 2)
+		ctx, client := t.Context(), c.Node(1).API()
+		if err := editApplication("bi", "bi.example.test", "*", "session.save_every", "1h", "session.scope", "document")(ctx, client); err != nil {
+			t.Fatal(err)
+		}
+		c.Settle()
+		a := newAnalyst(c, "ada", c.Up()...)
+		a.say("north")
+		s := sessionsMatching(c, api.SessionFilter{Application: "bi"})[0]
+		if _, err := client.Drain(ctx, s.Node.Name, api.StateChange{Deadline: api.Duration(time.Second)}); err != nil {
+			t.Fatal(err)
+		}
+		body, upload := io.Pipe()
+		defer upload.Close()
+		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, c.Node(1).Door()+"/doc/sales", body) // the URL is valid
+		r.Host, r.Header = "bi.example.test", http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}
+		go func() {
+			if resp, err := a.client.Do(r); err == nil {
+				resp.Body.Close()
+			}
+		}()
+		_, _ = upload.Write([]byte("a="))
+		time.Sleep(500 * time.Millisecond)
+		began := time.Now()
+		_, err := client.MoveSession(ctx, s.ID, api.SessionMove{From: s.Engine})
+		if took := time.Since(began); err != nil || took < 2*time.Second {
+			t.Errorf("the move took %s: %v", took, err)
+		}
+		if got := a.say(""); got != "north" {
+			t.Errorf("the selection is %q", got)
+		}
 	})
 }
 

@@ -72,7 +72,7 @@ func (d *Door) ChooseMove(ctx context.Context, id session.ID, among []peer.Engin
 func (d *Door) MoveSession(ctx context.Context, id session.ID, to peer.EngineID) (Interrupted, error) {
 	attempt := session.MoveAttempt(d.attempts.Add(1))
 	if _, another := d.moving.LoadOrStore(id, attempt); another {
-		return Interrupted{}, notMoved("the session is already being moved")
+		return Interrupted{}, &NotMovedError{Text: "the session is already being moved", Busy: true}
 	}
 	defer d.moving.Delete(id)
 	r, c, err := d.prepareMove(id)
@@ -215,6 +215,7 @@ func (d *Door) withdraw(here *session.LocalEngine, there peer.EngineID, c sessio
 type NotMovedError struct {
 	Text string
 	Gone bool // there is no such session here
+	Busy bool // another move is in progress
 }
 
 func (e *NotMovedError) Error() string { return e.Text }

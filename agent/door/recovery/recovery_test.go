@@ -48,6 +48,7 @@ type machine struct {
 	states            map[string]string
 	changes           []string
 	polls, puts, sent int
+	document          string // of the last restore
 }
 
 func nodeID(letter rune) peer.ID { return peer.ID(strings.Repeat(string(letter), 16)) }
@@ -69,10 +70,11 @@ func (m *machine) SessionStates(_ context.Context, since string, each func(strin
 	return strconv.Itoa(len(m.changes)), nil
 }
 
-func (m *machine) RestoreSession(_ context.Context, id string, state []byte, _ http.Header) (bool, error) {
+func (m *machine) RestoreSession(_ context.Context, id string, state []byte, h http.Header) (bool, error) {
 	time.Sleep(100 * time.Millisecond)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.document = h.Get("X-Usher-Document")
 	if m.puts++; !m.refuses {
 		m.states[id] = string(state)
 	}
@@ -244,12 +246,34 @@ func TestStateSurvives(t *testing.T) {
 		"a hanging keeper":                   func(w *world, b *machine) { b.startAgent(); b.delay = time.Hour; w.run(3 * time.Second) },
 		"a long time without changes":        func(w *world, _ *machine) { w.run(3 * time.Minute) },
 		"no idle timeout":                    func(w *world, _ *machine) { w.limits.IdleTimeout = 0; w.run(3 * time.Second) },
+		"an application claims the engine":   func(w *world, _ *machine) { w.limits.Application = "wiki"; w.run(time.Second) },
 		"the longest idle timeout":           func(w *world, _ *machine) { w.limits.IdleTimeout = 168 * time.Hour; w.run(3 * time.Second) },
 	} {
 		all[name] = func(w *world, a, b, f *machine) {
 			fault(w, b)
 			a.down = true
 			f.want(moved(a, 1), "1", api.StateRestored)
+		}
+	}
+	scenarios(t, all)
+}
+
+func TestRestoreNamesDocumentAsEngineKnowsIt(t *testing.T) {
+	all := map[string]func(w *world, a, b, f *machine){}
+	for _, tt := range []struct{ application, first, requested, want string }{
+		{"apps", "", "apps:sales", "sales"}, {"apps", "apps:sales", "", "sales"}, {"apps", "apps:sales", "apps:apps:a b", "apps%3Aa+b"},
+		{"apps", "", "", ""}, {"", "", "apps:sales", "apps%3Asales"}, {"", "", ":sales", "%3Asales"},
+	} {
+		all[fmt.Sprint(tt)] = func(w *world, a, _, f *machine) {
+			c := ada()
+			w.limits.Application, c.Document = tt.application, tt.first
+			a.request(c)
+			a.mustMove(f)
+			c = moved(a, 1)
+			c.Document = tt.requested
+			if f.want(c, "1", api.StateRestored); f.document != tt.want {
+				w.Errorf("the engine gets the document %q", f.document)
+			}
 		}
 	}
 	scenarios(t, all)

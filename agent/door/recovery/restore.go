@@ -33,7 +33,10 @@ func (s *Service) Restore(ctx context.Context, r *session.Session, c session.Cla
 	}
 	if t.restoring == nil {
 		if document := cmp.Or(c.Document, st.Document); document != "" {
-			user.Set("X-Usher-Document", url.QueryEscape(strings.TrimPrefix(document, t.application+":"))) // as the engine knows it
+			if application := s.applicationOf(r); application != "" {
+				document = strings.TrimPrefix(document, application+":") // as the engine knows it
+			}
+			user.Set("X-Usher-Document", url.QueryEscape(document))
 		}
 		t.restoring = make(chan struct{})
 		started := s.cfg.Go(func() {
@@ -97,7 +100,7 @@ func (s *Service) restore(t *tracked, h http.Header) string {
 		return ""
 	case r == nil:
 		return api.StateNotFound
-	case !r.belongsTo(t.application, st.User, s.cfg.SignOuts()):
+	case !r.belongsTo(s.applicationOf(t.row), st.User, s.cfg.SignOuts()):
 		return api.StateDenied
 	case r.Engine == t.row.Engine.ID && s.engineHas(t): // only the agent has restarted
 		return ""

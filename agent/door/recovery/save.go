@@ -36,11 +36,10 @@ type source struct {
 	problem string        // "", api.StateUnsupported or api.StateFailed
 }
 
-// tracked is a local session whose state is saved. Service.mu guards the fields after application.
+// tracked is a local session whose state is saved. Service.mu guards the fields after source.
 type tracked struct {
-	row         *session.Session
-	source      *source
-	application string
+	row    *session.Session
+	source *source
 
 	record    *Record       // the newest one; may be nil
 	moves     int           // for the records that this engine produces
@@ -48,6 +47,11 @@ type tracked struct {
 	restoring chan struct{} // non-nil during a restore, and closed afterward
 	restored  time.Time
 	outcome   string // see api.SessionState.Restore
+}
+
+// applicationOf returns the name of a session's application, which changes if another application claims its engine.
+func (s *Service) applicationOf(r *session.Session) string {
+	return s.cfg.Limits(r.Engine.Name()).Application
 }
 
 // shortID returns the part of an ID that engines know.
@@ -201,12 +205,12 @@ func (s *Service) track(r *session.Session) *tracked {
 		if t != nil {
 			s.retire(t)
 		}
-		t = &tracked{row: r, source: src, application: s.cfg.Limits(r.Engine.Name()).Application}
+		t = &tracked{row: r, source: src}
 		s.sessions[r.ID] = t
 	}
 	if kept := s.kept.get(r.ID); kept.newer(t.record) && (st.AwaitsState || t.record == nil) {
 		t.moves = max(t.moves, kept.Moves+1)
-		if st.AwaitsState && kept.belongsTo(t.application, st.User, s.cfg.SignOuts()) {
+		if st.AwaitsState && kept.belongsTo(s.applicationOf(r), st.User, s.cfg.SignOuts()) {
 			t.record, t.current, t.outcome = kept, false, api.StatePending
 		}
 	}
@@ -216,7 +220,7 @@ func (s *Service) track(r *session.Session) *tracked {
 	return t
 }
 
-// update gives a session a new record if its state or its user has changed.
+// update gives a session a new record if its state, user or application has changed.
 func (s *Service) update(t *tracked, st session.Status) {
 	old, listed, now := t.record, t.source.listed.take(shortID(t.row.ID)), s.cfg.Now()
 	if listed == nil {
@@ -224,10 +228,10 @@ func (s *Service) update(t *tracked, st session.Status) {
 			return
 		}
 	}
-	sequence, life := now.UnixNano(), lifeOf(s.cfg.Limits(t.row.Engine.Name()))
+	sequence, life, application := now.UnixNano(), lifeOf(s.cfg.Limits(t.row.Engine.Name())), s.applicationOf(t.row)
 	if old != nil {
 		same := bytes.Equal(listed.State, old.State) && listed.TooLarge == old.TooLarge &&
-			string(old.User) == st.User && old.SignIn == st.SignIn && old.Life == life
+			string(old.User) == st.User && old.SignIn == st.SignIn && old.Life == life && old.Application == application
 		if same && (old.Moves >= t.moves || now.Sub(t.restored)-st.Idle < confirmAfter) {
 			return
 		}
@@ -235,7 +239,7 @@ func (s *Service) update(t *tracked, st session.Status) {
 	}
 	t.moves = max(t.moves, int(st.Moves))
 	t.record = &Record{
-		Session: t.row.ID, Application: t.application, User: []byte(st.User), SignIn: st.SignIn, Engine: t.row.Engine.ID,
+		Session: t.row.ID, Application: application, User: []byte(st.User), SignIn: st.SignIn, Engine: t.row.Engine.ID,
 		Moves: t.moves, Sequence: sequence, Life: life, TooLarge: listed.TooLarge, State: listed.State,
 	}
 }

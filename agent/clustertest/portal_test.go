@@ -112,7 +112,21 @@ func TestPortal(t *testing.T) {
 		}
 		c.Settle()
 		time.Sleep(time.Second) // fake time; the portal's list is cached briefly
-		everywhere("other applications", []string{"Anwendungen", "for-finance"}, []string{"for-legal"})
+		everywhere("other applications", []string{"Anwendungen", "for-finance"}, append(secrets, "for-legal"))
+		must(nil, editApplication("for-all", "all.example", "all", "portal.libraries", "documents/sales.csv")(ctx, client))
+		token, err := client.CreateUserToken(ctx, api.UserTokenSpec{User: "ada"})
+		must(nil, err)
+		c.Settle()
+		time.Sleep(time.Second)
+		for _, link := range []string{"/usher/open?document=for-all:", "/usher/open?document=for-all:sales"} {
+			user, program := v.get(c.Node(1), link).Header.Get("Location"), v.get(c.Node(1), link, "X-Usher-Token", token.Secret).Header.Get("Location")
+			if !strings.HasPrefix(user, "//all.example") || program != "./" {
+				t.Errorf("%s leads ada to %q, and her token for another application to %q", link, user, program)
+			}
+		}
+		for _, key := range []string{"for-all:", "for-all:sales", "for-finance:"} {
+			must(client.PutCatalogueEntry(ctx, key, api.CatalogueChange{CatalogueSpec: api.CatalogueSpec{Hidden: true}}))
+		}
 		must(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"user:ada"}}))
 		c.Settle()
 		everywhere("granted the other one", secrets, nil)

@@ -202,7 +202,7 @@ func (x *exchange) userSessions() []portal.Session {
 	var out []portal.Session
 	for _, s := range x.d.findSessions(x.r.Context(), x.dir, asks) {
 		of := x.set.OfEngine(s.Engine.Name())
-		if s.User == x.user && (x.user != "" || here[s.ID]) && x.set.sharesUsers(of) && x.req.reaches(of) {
+		if s.User == x.user && (x.user != "" || here[s.ID]) && x.sameUserAt(of) && x.req.reaches(of) {
 			out = append(out, portal.Session{
 				ID: string(s.Engine) + " " + s.ID.String(), Documents: s.Documents, Opened: s.Created, Used: s.LastSeen, Here: here[s.ID],
 				Application: of.Application.Name, Seat: x.d.cfg.Portal.HasSeat(s.ID),

@@ -40,18 +40,19 @@ func (x *exchange) portalAccess() (may func(*portal.Document) bool, bases map[st
 	}
 	return func(d *portal.Document) bool {
 		a, ok := open[d.Application]
-		return ok && (a.grants == nil || x.req.mayOpen(a.grants, a.prefix, d))
+		return ok && (!d.OwnPortalOnly || d.Application == x.set.Application.Name) && (a.grants == nil || x.req.mayOpen(a.grants, a.prefix, d))
 	}, bases
 }
 
-// sharesUsers reports whether another application is in the portal, and a name there means the same person.
-func (s *Settings) sharesUsers(other *Settings) bool {
-	return other.Portal != nil && other.Portal.Users == s.Portal.Users
+// sameUserAt reports whether an application is in the portal and would identify the user in the same way. A program's token is valid
+// for one application only.
+func (x *exchange) sameUserAt(to *Settings) bool {
+	return to == x.set || to.Portal != nil && to.Portal.Users == x.set.Portal.Users && !x.req.byProgram()
 }
 
 // grantsAt reports whether an application would admit the user, subject to the returned grants if it has any.
 func (x *exchange) grantsAt(to *Settings) (grants *grant.Holder, admitted bool) {
-	known := to == x.set || x.user != "" && x.set.sharesUsers(to)
+	known := to == x.set || x.user != "" && x.sameUserAt(to)
 	switch {
 	case to.Portal == nil, !x.req.reaches(to), len(to.AllowNetworks) > 0 && !inNetworks(x.req.client.addr.IP, to.AllowNetworks):
 		return nil, false

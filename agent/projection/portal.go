@@ -114,13 +114,14 @@ func findDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 			d = &portal.Document{Key: key, Name: name}
 			found[key] = d
 		}
+		d.OwnPortalOnly = false // a later source confirms the document
 		return d
 	}
 	applications := append([]*fsm.Application{nil}, v.Owners()...)
 	for _, a := range applications { // libraries come first, because they have the names in their original spelling
 		for _, name := range libraryDocuments(v, fsm.PortalLibraries.In(v.For(a))) {
 			if fsm.PortalEnabled.In(v.For(a)) {
-				find(names.Key(a.DocumentKey(name)), name)
+				find(names.Key(a.DocumentKey(name)), name).OwnPortalOnly = a != nil && !a.HasSetting(portalLibraries)
 			}
 		}
 	}
@@ -150,7 +151,7 @@ func findDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 func listDocuments(v fsm.View, reported []string, listed map[string]inventory.Document) *portal.List {
 	owners, of := v.Owners(), map[*fsm.Application][]*portal.Document{}
 	for key, d := range findDocuments(v, reported, listed) {
-		if a, name := splitDocumentKey(owners, key); name != "" {
+		if a, name := splitDocumentKey(owners, key); name != "" && !isTile(key) {
 			d.Name = cmp.Or(d.Name, name)
 			of[a] = append(of[a], d)
 		}
@@ -176,6 +177,12 @@ func listDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 		}
 	}
 	return portal.NewList(all)
+}
+
+// isTile reports whether a key names an application's tile. The application may have been removed, or may not exist yet.
+func isTile(key string) bool {
+	name, ok := strings.CutSuffix(key, ":")
+	return ok && peer.ValidName(name)
 }
 
 // tileOf returns the entry for an application's start page. The catalog describes it as NAME:, or under any name with that prefix if

@@ -22,6 +22,7 @@ func TestDocumentsOfThePortal(t *testing.T) {
 		&fsm.PutApplication{Application: wiki}, &fsm.SetSetting{Key: "document.ignore_case", Value: "true"}, &fsm.SetSetting{Key: "portal.enabled", Value: "true"},
 		task("one", "Sales", ""), task("two", `Eu\Plan`, ""), task("three", "Start", "wiki"),
 		entry(fsm.CatalogueEntry{Document: "sales", Title: "Sales today", Category: "Finance"}), entry(fsm.CatalogueEntry{Document: "hidden", Hidden: true}), entry(fsm.CatalogueEntry{Document: "wiki:help"}),
+		entry(fsm.CatalogueEntry{Document: "removed:", Title: "The tile of a removed application"}),
 	}
 	v := viewWith(t, commands...)
 	load := func(engine string, permille int, documents ...string) peer.Peer {

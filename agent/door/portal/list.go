@@ -31,6 +31,10 @@ type Document struct {
 	From        string // the title of that application
 	StartPage   bool   // the entry stands for the application itself
 
+	// OwnPortalOnly hides the document at the addresses of other applications. It is known only from an inherited portal.libraries,
+	// so the file probably belongs to another application, whose grants may hide it.
+	OwnPortalOnly bool
+
 	// GrantDocument and GrantPath are the document and path that Address refers to, normalized for matching against grants.
 	GrantDocument, GrantPath []byte
 

@@ -46,6 +46,7 @@ func All() map[string]map[string]string {
 			settingProbe: AppsProbe, settingPatterns: "/{document}", "door.strip_prefix": "true",
 			"session.scope": "document", "placement.strategy": "loaded-document", "door.websocket_idle": "0s",
 			"engine.identity": "shiny", "portal.enabled": "true", "portal.at_root": "true", "portal.document_address": "/{document}/",
+			"portal.libraries": "", // the cluster's files are not apps
 		},
 		"grafana": preset("/api/health 200", "/d/{document}", "/d-solo/{document}", "/render/d/{document}", "/render/d-solo/{document}",
 			"/api/dashboards/uid/{document}", "/apis/dashboard.grafana.app/*/namespaces/*/dashboards/{document}"),

@@ -19,6 +19,10 @@ import (
 // would only divide the publisher's bandwidth.
 const localOffers = 8
 
+// gatewayRetry is the pause before the second and last request to a gateway. When a whole site returns, the gateway may be ready a
+// moment later than the other replicas.
+const gatewayRetry = 2 * time.Second
+
 // location is a replica's node and site.
 type location struct {
 	node peer.ID
@@ -66,7 +70,15 @@ func gatewayOf(self location, others []location) peer.ID {
 func (r *replica) fetch(ctx context.Context, f *folder.Folder, wants []want) error {
 	v := r.libs.cfg.Node.View()
 	if gateway := gatewayOf(r.working(v)); gateway != "" {
-		if err := r.awaitGateway(ctx, gateway, v.Revision(), wants); err != nil {
+		err := r.awaitGateway(ctx, gateway, v.Revision(), wants)
+		if err != nil {
+			select {
+			case <-time.After(gatewayRetry):
+				err = r.awaitGateway(ctx, gateway, v.Revision(), wants)
+			case <-ctx.Done():
+			}
+		}
+		if err != nil {
 			r.log.Debug().Err(err).Str("node_name", nameOf(v, gateway)).Msg("a replica in this site could not download files for this one")
 		}
 	}

@@ -130,6 +130,7 @@ func TestPortal(t *testing.T) {
 		must(client.PutGrant(ctx, "board", api.GrantSpec{Document: "board", To: []string{"user:ada"}}))
 		c.Settle()
 		everywhere("granted the other one", secrets, nil)
+		must(nil, client.RemoveApplication(ctx, "for-finance"))
 		if err := client.RemoveGrant(ctx, "board"); err != nil {
 			t.Fatal(err)
 		}

@@ -91,7 +91,7 @@ func TestPortalShowsWhatOpens(t *testing.T) {
 						shown++
 					}
 				}
-				if want := fmt.Sprintf("%d documents", shown); shown > 1 && !strings.Contains(page, want) {
+				if want := fmt.Sprintf("(%d)", shown); shown > 1 && !strings.Contains(page, want) {
 					t.Errorf("the page of %q does not say %s", user, want)
 				}
 			}
@@ -259,7 +259,7 @@ func largePortal(tb testing.TB) func() {
 	return func() {
 		r := &request{set: set, grants: may.ForMany()}
 		v.May = func(d *portal.Document) bool { return r.mayOpen(r.grants, "", d) }
-		if a, err := p.Answer(list, v); err != nil || !strings.Contains(string(a.Body), "5,000 documents") {
+		if a, err := p.Answer(list, v); err != nil || !strings.Contains(string(a.Body), "(5,000)") {
 			tb.Fatalf("%s, %v", a.Body, err)
 		}
 	}

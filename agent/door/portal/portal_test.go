@@ -199,7 +199,7 @@ func TestWhoSeesWhat(t *testing.T) {
 					t.Errorf("%s asks for %q and is told of %s", user, query, d.Key)
 				}
 			}
-			if user == "ben" && strings.Contains(page, "2") && strings.Contains(page, "2 documents") {
+			if user == "ben" && (strings.Contains(page, "(2)") || strings.Contains(page, "2 documents")) {
 				t.Errorf("ben asks for %q, and learns of a second document", query)
 			}
 		}

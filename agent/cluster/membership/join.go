@@ -196,10 +196,10 @@ func (j *joiner) exchangeState(ctx context.Context, conn net.Conn) error {
 }
 
 // syncSuspect exchanges state in the background with a peer that has become suspect. If many peers are suspect at once, the network
-// is probably at fault, and some are skipped. In a large cluster, only the nodes that precede the peer do this.
+// is probably at fault, and some are skipped.
 func (j *joiner) syncSuspect(ctx context.Context, t transition) {
 	p := t.is
-	if p.Status != peer.StatusSuspect || j.m.reports.onRing.Load() && !precedes(j.m.Peers(), j.m.cfg.Self, p.ID) {
+	if p.Status != peer.StatusSuspect || !j.m.attendsTo(j.m.Peers(), p.ID) {
 		return
 	}
 	select {

@@ -157,7 +157,7 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	changes := transitions(last, next)
 	for _, t := range changes {
 		m.logTransition(t)
-		if t.stale() {
+		if t.stale() && (t.is.Status != peer.StatusSuspect || m.attendsTo(next, t.is.ID)) {
 			m.transport.pool.reconnect(t.is.ID)
 		}
 	}
@@ -166,6 +166,12 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	m.reports.prune(next)
 	m.subs.notify()
 	return changes
+}
+
+// attendsTo reports whether this node dials a peer that has become suspect. In a large cluster, only the nodes that precede the peer do.
+// It may merely be overloaded, and a handshake with every node would make that worse.
+func (m *Membership) attendsTo(peers []peer.Peer, suspect peer.ID) bool {
+	return !m.reports.onRing.Load() || precedes(peers, m.cfg.Self, suspect)
 }
 
 // publish makes peers the current list. They are sorted and must not change any more.

@@ -54,6 +54,39 @@ func TestWhoSyncsWithASuspect(t *testing.T) {
 	}
 }
 
+func TestSuspicionCausesFewDials(t *testing.T) {
+	bubble(t, 12, func(t *testing.T, c *cluster) {
+		for _, nd := range c.nodes {
+			nd.large.Store(true)
+		}
+		time.Sleep(time.Minute) // until each node has probed all others
+		suspect, others := c.nodes[0], c.nodes[1:]
+		dials := func() (n int) {
+			for _, nd := range others {
+				for conn := range nd.hung.Range {
+					if conn.(net.Conn).RemoteAddr().String() == suspect.advertise {
+						n++
+					}
+				}
+			}
+			return n
+		}
+		before := dials()
+		for _, nd := range others { // as if memberlist had reported a suspicion
+			nd.stopRun()
+			nd.ran.Wait()
+			seen := slices.Clone(nd.m.Peers())
+			seen[slices.IndexFunc(seen, func(p peer.Peer) bool { return p.ID == suspect.id })].Status = peer.StatusSuspect
+			nd.m.queried = queried{seen, time.Now()}
+			nd.m.refresh(t.Context())
+		}
+		time.Sleep(time.Minute)
+		if got := dials() - before; got != 3 {
+			t.Errorf("%d nodes dialed the suspect again, want 3", got)
+		}
+	})
+}
+
 func TestCompoundKeepsItsLimits(t *testing.T) {
 	for _, size := range []int{1, smallestReport, maxReport} {
 		var reports, got [][]byte

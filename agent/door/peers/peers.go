@@ -247,7 +247,7 @@ func (ps *Set) Warm(dir *Directory) {
 				}
 			}
 		})
-		if begun++; begun == warmMost {
+		if begun++; begun == warmMost || len(dir.Nodes) > warmPeers { // A large cluster that starts has more urgent handshakes.
 			return
 		}
 	}

@@ -107,6 +107,9 @@ func (c *Cluster) Beside(n int, prepare ...func(*Node)) *Cluster {
 	return (&Cluster{T: c.T, Net: c.Net, User: c.User, log: c.log, prepare: prepare, index: c.index + 1}).build(n)
 }
 
+// oneByOne is the size up to which nodes start and stop in turn. In a larger cluster, each simulated second takes too long for that.
+const oneByOne = 30
+
 // build creates the first node, has the others join, and waits for the voters and the doors.
 func (c *Cluster) build(n int) *Cluster {
 	c.T.Helper()
@@ -120,7 +123,13 @@ func (c *Cluster) build(n int) *Cluster {
 		c.join = token.Token
 	}
 	for len(c.nodes) < n {
-		c.JoinNode(c.Add())
+		next := c.Add()
+		if c.startJoined(next); len(c.nodes) <= oneByOne {
+			next.WaitReady()
+		}
+	}
+	for _, node := range c.nodes {
+		node.WaitReady()
 	}
 	c.WaitVoters(min(n-(n+1)%2*btoi(n > 2), 5))
 	c.Settle()
@@ -192,12 +201,17 @@ func (c *Cluster) init(n *Node) {
 // JoinNode joins a machine with the cluster's join token, and starts it.
 func (c *Cluster) JoinNode(n *Node) {
 	c.T.Helper()
+	c.startJoined(n)
+	n.WaitReady()
+}
+
+func (c *Cluster) startJoined(n *Node) {
+	c.T.Helper()
 	n.Config.Cluster.Join = []string{c.nodes[0].Host.IP() + ":14747"}
 	if _, err := setup.Join(c.T.Context(), n.Config, setup.JoinOptions{Token: c.join, Network: n.Host}); err != nil {
 		c.T.Fatal(err)
 	}
 	n.Start()
-	n.WaitReady()
 }
 
 // Node is the i-th machine, from 1.
@@ -405,6 +419,11 @@ func (n *Node) ID() peer.ID { return n.Agent.ID() }
 
 func (c *Cluster) close() {
 	c.Net.HealAll()
+	if len(c.nodes) > oneByOne {
+		for _, n := range c.Up() {
+			n.cancel()
+		}
+	}
 	for _, n := range c.Up() {
 		n.Stop()
 	}

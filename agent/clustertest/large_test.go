@@ -59,9 +59,6 @@ func TestHundredNodes(t *testing.T) {
 		c := New(t, 100, func(n *Node) { n.Config.Cluster.ElectionTimeout = consensus.DefaultElection })
 		time.Sleep(10 * time.Second) // gossip about the joins ends
 		c.checkIdleAndRevocation(120)
-		for _, n := range c.nodes {
-			n.cancel() // stopping one after another would take as long as the test
-		}
 	})
 }
 

@@ -43,7 +43,7 @@ func tablesReference() string {
 func settingsReference(t *testing.T) string {
 	titles := map[string]string{
 		"api": "Admin API", "audit": "Access records", "cluster": "Cluster port", "document": "Documents", "door": "Door",
-		"acme": "ACME", "edge": "Edges",
+		"acme": "ACME", "dns": "DNS", "edge": "Edges",
 		"egress": "Outgoing connections", "engine": "Engines", "license": "Licensing", "log": "Logging", "node": "Nodes",
 		"smtp":      "E-mail",
 		"placement": "Placement", "portal": "Portal", "raft": "Raft", "scheduler": "Scheduler", "session": "Sessions",

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -181,8 +182,8 @@ func TestWhatPresetsCarry(t *testing.T) {
 		{"qlikview", "Finance/Sales.qvw.META", false},
 		{"qlikview", "CalData.pgo", true},
 		{"qlikview", "INIDATA.PGO", true},
-		{"qlikview", "Finance/Sales.qvw.Shared", true},
-		{"qlikview", "Finance/Sales.qvw.TShared", true},
+		{"qlikview", "Finance/Sales.qvw.Shared", false},
+		{"qlikview", "Finance/Sales.qvw.TShared", false},
 		{"qlikview", "Finance/Sales.qvw.Oldfile", true},
 		{"qlikview", "Finance/~$plan.xlsx", true},
 		{"qlikview", "~$plan.xlsx", true},
@@ -197,6 +198,9 @@ func TestWhatPresetsCarry(t *testing.T) {
 		}
 		if got := rules.Ignores(all[0].spec.Ignore, tt.path); got != tt.never {
 			t.Errorf("%s: %s is never taken: %v, want %v", tt.preset, tt.path, got, tt.never)
+		}
+		if got := rules.Ignores(all[0].spec.OneWriter, tt.path); got != strings.HasSuffix(tt.path, "Shared") {
+			t.Errorf("%s: %s has one writer: %v", tt.preset, tt.path, got)
 		}
 	}
 }

@@ -75,7 +75,7 @@ type outcome struct {
 	held   []int           // sessions of each engine in the end
 	way    []float64       // ratio of the fullest engine to the mean after each second
 	came   time.Duration   // when the last user came
-	took   []time.Duration // the users' latencies after the first second, sorted
+	took   []time.Duration // the users' latencies, sorted
 	failed error           // the first request error
 }
 
@@ -95,9 +95,7 @@ func burst(ctx context.Context, c *cluster.Cluster) (o outcome, err error) {
 				err := get(ctx, client, "http://"+c.Agents[i%burstNodes].Door+"/")
 				mu.Lock()
 				defer mu.Unlock()
-				if came.Sub(began) >= time.Second { // the first second, in which doors open their connections, is not judged
-					o.took = append(o.took, time.Since(came))
-				}
+				o.took = append(o.took, time.Since(came))
 				if o.failed == nil {
 					o.failed = err
 				}
@@ -160,7 +158,7 @@ func sessions(ctx context.Context, c *cluster.Cluster) ([]int, error) {
 }
 
 func (o outcome) String() string {
-	return fmt.Sprintf("%d users in %.1f s at %d doors: sessions %v, the fullest engine has %.3f times the mean, after each second before %.2f; after the first second, 99 %% of users were answered within %s",
+	return fmt.Sprintf("%d users in %.1f s at %d doors: sessions %v, the fullest engine has %.3f times the mean, after each second before %.2f; 99 %% of users were answered within %s",
 		burstUsers, o.came.Seconds(), burstNodes, o.held, fullest(o.held), o.way, report.Percentile(o.took, 0.99).Round(time.Millisecond))
 }
 

@@ -96,7 +96,7 @@ func (r *request) notGranted(a grant.Answer) *page.Problem {
 }
 
 // asksForIcon reports whether the request is for an icon that browsers fetch on their own. The pattern /{document} makes it a
-// document, but its denial does not mean that a user was turned away.
+// document, but the user did not ask for it, so its denial is not recorded.
 func (r *request) asksForIcon() bool {
 	return r.isPlainGET() && len(r.Query) == 0 &&
 		slices.Contains([]string{"/favicon.ico", "/apple-touch-icon.png", "/apple-touch-icon-precomposed.png"}, string(r.Path))

@@ -263,7 +263,7 @@ func TestDeniedIconTurnsNoOneAway(t *testing.T) {
 		}{{"/favicon.ico", 0}, {"/apple-touch-icon.png", 0}, {"/finance/favicon.ico", 1}, {"/favicon.ico?document=finance", 2}} {
 			a := b.get(s.nodes[0], c.path)
 			if turned := s.nodes[0].door.TurnedAway(); a.status != http.StatusForbidden || len(turned) != c.rows {
-				t.Errorf("%+v: status %d, turned away %v", c, a.status, turned)
+				t.Errorf("%+v: status %d, recorded denials %v", c, a.status, turned)
 			}
 		}
 	})

@@ -126,6 +126,26 @@ func (w *idleTimeoutBody) Close() error {
 	return err
 }
 
+// readToEnd consumes what follows the last value of a response: at most a newline and the final chunk. net/http reuses a connection
+// only if the body was read to its end.
+func readToEnd(body io.Reader) {
+	_, _ = io.CopyN(io.Discard, body, 2) // a failure costs only the connection
+}
+
+// query sends a request and decodes the JSON response into out.
+func (c *client) query(ctx context.Context, node peer.ID, method, path string, in, out any) error {
+	resp, err := c.do(ctx, node, method, path, in, nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRequest)).Decode(out); err != nil {
+		return fmt.Errorf("read the response of node %s: %w", node, err)
+	}
+	readToEnd(resp.Body)
+	return nil
+}
+
 // fetch downloads a file from a node, resuming after the bytes that in already holds.
 func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *folder.Incoming, id content.ID, size int64, progress func(int)) error {
 	if in.Offset() < size {
@@ -189,6 +209,7 @@ func (c *client) smallFiles(ctx context.Context, node peer.ID, library uint64, i
 			return err
 		}
 	}
+	readToEnd(resp.Body)
 	return nil
 }
 
@@ -210,6 +231,7 @@ func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func
 		case line.Error != "":
 			return offerLine{}, &responseError{node, http.StatusOK, line.Error}
 		case line.Disk != 0:
+			readToEnd(resp.Body)
 			return line, nil
 		}
 		progress(line)

@@ -491,15 +491,9 @@ func lackedBy(f *folder.Folder, ids []content.ID) []content.ID {
 func (c *client) lackedBy(ctx context.Context, node peer.ID, library uint64, ids []content.ID) ([]content.ID, error) {
 	var out []content.ID
 	for some := range slices.Chunk(ids, batchFiles) {
-		resp, err := c.do(ctx, node, http.MethodPost, fmt.Sprintf("/missing/%d", library), some, nil)
-		if err != nil {
-			return ids, err
-		}
 		var lacked []content.ID
-		err = json.NewDecoder(io.LimitReader(resp.Body, maxRequest)).Decode(&lacked)
-		resp.Body.Close()
-		if err != nil {
-			return ids, fmt.Errorf("query node %s for missing files: %w", node, err)
+		if err := c.query(ctx, node, http.MethodPost, fmt.Sprintf("/missing/%d", library), some, &lacked); err != nil {
+			return ids, fmt.Errorf("query for missing files: %w", err)
 		}
 		out = append(out, lacked...)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -151,11 +150,7 @@ func (l *Libraries) SetAside(ctx context.Context, library uint64, path string) m
 			continue
 		}
 		var some []folder.Aside
-		resp, err := l.client.do(ctx, c.Node, http.MethodGet, fmt.Sprintf("/aside/%d?path=%s", library, url.QueryEscape(path)), nil, nil)
-		if err == nil {
-			err = json.NewDecoder(io.LimitReader(resp.Body, maxRequest)).Decode(&some)
-			resp.Body.Close()
-		}
+		err := l.client.query(ctx, c.Node, http.MethodGet, fmt.Sprintf("/aside/%d?path=%s", library, url.QueryEscape(path)), nil, &some)
 		if err != nil {
 			r.log.Debug().Err(err).Str("node", string(c.Node)).Msg("cannot query a node for the files that it has set aside")
 			continue

@@ -1,0 +1,79 @@
+package library
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ushercluster/usher/agent/library/content"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// TestClientReusesConnections sends the end of each chunked response after its last value. A client that stops reading at that value
+// loses the connection, and pays for a TLS handshake with every request.
+func TestClientReusesConnections(t *testing.T) {
+	ids := make([]content.ID, 1)
+	for name, test := range map[string]struct {
+		response string
+		call     func(context.Context, *client) error
+	}{
+		"offer": {`{"disk":1}` + "\n", func(ctx context.Context, c *client) error {
+			_, err := c.offer(ctx, "b", offer{}, func(offerLine) {})
+			return err
+		}},
+		"small files": {"\x00\x00\x00\x02ab", func(ctx context.Context, c *client) error {
+			return c.smallFiles(ctx, "b", 1, ids, func(content.ID, []byte) error { return nil })
+		}},
+		"missing files": {"[]\n", func(ctx context.Context, c *client) error {
+			_, err := c.lackedBy(ctx, "b", 1, ids)
+			return err
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var dials atomic.Int32
+				var servers sync.WaitGroup
+				defer servers.Wait()
+				c := newClient(func(context.Context, peer.ID) (net.Conn, error) {
+					dials.Add(1)
+					near, far := net.Pipe()
+					servers.Go(func() { respondInChunks(far, test.response) })
+					return near, nil
+				})
+				defer c.Close()
+				for range 3 {
+					if err := test.call(t.Context(), c); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if n := dials.Load(); n != 1 {
+					t.Errorf("three requests used %d connections, want 1", n)
+				}
+			})
+		})
+	}
+}
+
+// respondInChunks responds to every request on conn with body, and ends the response a millisecond later.
+func respondInChunks(conn net.Conn, body string) {
+	defer conn.Close()
+	requests := bufio.NewReader(conn)
+	for {
+		r, err := http.ReadRequest(requests)
+		if err != nil {
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body)
+		fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n", len(body), body)
+		time.Sleep(time.Millisecond)
+		fmt.Fprint(conn, "0\r\n\r\n")
+	}
+}

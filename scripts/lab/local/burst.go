@@ -4,11 +4,13 @@
 package local
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -81,7 +83,6 @@ type outcome struct {
 
 // burst sends each user on a new connection, and samples the engines' session counts every second.
 func burst(ctx context.Context, c *cluster.Cluster) (o outcome, err error) {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 30 * time.Second}
 	var users sync.WaitGroup
 	var mu sync.Mutex
 	began := time.Now()
@@ -92,7 +93,7 @@ func burst(ctx context.Context, c *cluster.Cluster) (o outcome, err error) {
 			}
 			users.Go(func() {
 				came := time.Now()
-				err := get(ctx, client, "http://"+c.Agents[i%burstNodes].Door+"/")
+				err := arrive(ctx, c.Agents[i%burstNodes].Door)
 				mu.Lock()
 				defer mu.Unlock()
 				o.took = append(o.took, time.Since(came))
@@ -120,6 +121,29 @@ func burst(ctx context.Context, c *cluster.Cluster) (o outcome, err error) {
 	return o, err
 }
 
+// arrive sends a new user's first request. Users and engines share the machine with the doors under test, so both do as little as
+// possible: it avoids the goroutines of an http.Client, and requests a page that the engine does not have to render.
+func arrive(ctx context.Context, door string) error {
+	deadline := time.Now().Add(30 * time.Second)
+	conn, err := (&net.Dialer{Deadline: deadline, KeepAlive: -1}).DialContext(ctx, "tcp", door)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(deadline); err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintf(conn, "GET /healthz HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", door); err != nil {
+		return err
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 64<<10)), nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	return expectOK(resp)
+}
+
 func get(ctx context.Context, client *http.Client, url string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
@@ -130,6 +154,11 @@ func get(ctx context.Context, client *http.Client, url string) error {
 		return err
 	}
 	defer resp.Body.Close()
+	return expectOK(resp)
+}
+
+// expectOK reads a response, and returns an error unless it is complete and has the status 200.
+func expectOK(resp *http.Response) error {
 	if text, err := io.ReadAll(io.LimitReader(resp.Body, 64<<10)); err != nil || resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s, %w: %.200s", resp.Status, err, text)
 	}

@@ -102,16 +102,16 @@ func (r *runner) start(ctx context.Context) (err error) {
 	return err
 }
 
-// pace lowers each session's request rate as their number grows, so that the load does not saturate the machine.
-// Every node stores each write and file, so beyond five nodes those clients slow down too.
+// pace keeps the total load constant: each session slows down as their number grows, and because every node stores each write and
+// file, the other clients slow down with the number of nodes. All agents share one machine. If the load saturated it, the time
+// limit for failover would measure the wait for a processor.
 func pace(sessions, nodes int) load.Pace {
 	each := time.Duration(sessions) * 2 * time.Millisecond
-	p := load.Pace{Session: max(2*time.Second, 2*each), Message: max(time.Second, each)}
-	if nodes > 5 {
-		unit := time.Duration(nodes) * time.Millisecond
-		p.Setting, p.Publish, p.Folder = 12*unit, 60*unit, 6*unit
+	unit := time.Duration(nodes) * time.Millisecond
+	return load.Pace{
+		Session: max(2*time.Second, 2*each), Message: max(time.Second, each),
+		Setting: 24 * unit, Publish: 120 * unit, Folder: 8 * unit,
 	}
-	return p
 }
 
 func (r *runner) dialEngine(ctx context.Context, node, address string) (net.Conn, error) {

@@ -186,18 +186,21 @@ func (a *apiClient) keepReadingFiles() {
 // watchFolder repeatedly reads the files in a node's folder, as an engine would, and records each change.
 func (l *Load) watchFolder(id int, n Node) {
 	rng, all := l.rng(id), slices.Concat(sets()...)
-	last := map[string]string{}
+	last, validated := map[string]string{}, map[string]string{} // each path's latest value and content
 	for l.sleep(rng, l.pace.Folder) {
 		for _, path := range all {
 			op := history.Op{Client: id, Kind: history.FolderRead, Node: n.Name, Key: path, Begin: l.cfg.Rec.Now(), Outcome: history.OK}
 			is, err := n.readFile(path)
 			op.End = l.cfg.Rec.Now()
 			switch {
+			case err == nil && is != "" && is == validated[path]:
+				continue
 			case err == nil:
 				op.Value = valueOf(path, is)
 			case !isMissing(err): // its disk fails
 				continue
 			}
+			validated[path] = is
 			if was, known := last[path]; !known || was != op.Value {
 				l.record(op)
 				last[path] = op.Value

@@ -27,6 +27,8 @@ type snapshotTransfer struct {
 const (
 	bigWriters = 24
 	bigWithin  = 3 * time.Minute
+	// reconnectTime lets the victim's WebSockets reconnect, which is timed, before the writers saturate the machine.
+	reconnectTime = 2 * time.Second
 )
 
 func (f *snapshotTransfer) Healthy(ctx context.Context) error { return running(ctx, f.World.Nodes...) }
@@ -41,6 +43,7 @@ func (f *snapshotTransfer) Inject(ctx context.Context) error {
 		return err
 	}
 	f.last, f.began = s.Raft.LastIndex, time.Now()
+	sleep(ctx, reconnectTime)
 	bounded, cancel := context.WithTimeout(ctx, bigWithin)
 	defer cancel()
 	var wg sync.WaitGroup

@@ -38,7 +38,10 @@ type trunkLine struct {
 	lost        atomic.Int64 // trunks up to this number drop all data
 	refused     atomic.Bool  // fail during the handshake
 	rejected    atomic.Bool  // fail after the handshake, as TLS does for a bad client certificate
+	slowOthers  atomic.Bool  // other connections between the doors take slowDial to open
 }
+
+const slowDial = 200 * time.Millisecond
 
 type onTrunkLine struct {
 	net.Conn
@@ -75,7 +78,13 @@ func inCrowd(t *testing.T, users int, f func(c *crowd)) {
 	t.Helper()
 	line := new(trunkLine)
 	bubbleWith(t, 2, func(_ *node, cfg *Config) {
-		dial := cfg.Peers.DialTrunk
+		dial, dialOther := cfg.Peers.DialTrunk, cfg.Peers.Dial
+		cfg.Peers.Dial = func(ctx context.Context, to peer.ID) (net.Conn, error) {
+			if line.slowOthers.Load() {
+				time.Sleep(slowDial)
+			}
+			return dialOther(ctx, to)
+		}
 		cfg.Peers.DialTrunk = func(ctx context.Context, to peer.ID) (net.Conn, error) {
 			number := line.dials.Add(1)
 			if line.refused.Load() {
@@ -155,6 +164,37 @@ func TestCrowdSharesATrunk(t *testing.T) {
 	})
 }
 
+// After a node is lost, its WebSockets reconnect at once and take every connection between the other doors. Placement queries and
+// the first requests of sessions must not wait for those handshakes.
+func TestNewUserDuringABurstOfWebSockets(t *testing.T) {
+	inCrowd(t, 60, func(c *crowd) {
+		c.ask(http.MethodGet, 3)
+		c.owner.engine.on(echo)
+		c.only(c.owner)
+		time.Sleep(2 * time.Minute) // let the idle connections expire
+		c.line.slowOthers.Store(true)
+		var sockets sync.WaitGroup
+		defer sockets.Wait()
+		for _, b := range c.users {
+			sockets.Go(func() {
+				socket, _, err := b.dial(c.nodes[0], "/ws")
+				if err != nil {
+					c.t.Error(err)
+					return
+				}
+				_ = socket.CloseNow()
+			})
+		}
+		time.Sleep(slowDial / 4)
+		b, began := c.browser(), time.Now()
+		defer b.leaveConnections()
+		b.ok(c.nodes[0], "/")
+		if took := time.Since(began); took > slowDial/2 {
+			c.t.Errorf("the new user waited for %v", took)
+		}
+	})
+}
+
 func TestAgentTakesNoTrunk(t *testing.T) {
 	for name, how := range map[string]func(*trunkLine) *atomic.Bool{
 		"an older version":    func(l *trunkLine) *atomic.Bool { return &l.refused },
@@ -167,7 +207,7 @@ func TestAgentTakesNoTrunk(t *testing.T) {
 					t.Errorf("it was dialled %d times", c.line.dials.Load())
 				}
 				how(c.line).Store(false)
-				if time.Sleep(time.Minute); !c.byTrunk(5) {
+				if time.Sleep(5 * time.Second); !c.byTrunk(5) {
 					t.Error("it is never asked again")
 				}
 			})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sort"
 )
 
 // dialQueue limits concurrent dials. In a burst of requests, such as after the loss of a node, each request would otherwise open
@@ -11,11 +12,32 @@ import (
 // soon free for the next.
 type dialQueue struct {
 	dialing int
-	waiting []*waiter // first come, first served, except for urgent requests
+	waiting []*waiter // ordered by rank, then by arrival
+}
+
+// rank orders the requests that wait for a connection. Upgrades come last because they keep theirs: behind a burst of WebSockets,
+// a request would wait for one handshake per WebSocket, while ahead of them it delays them by only one exchange.
+type rank uint8
+
+const (
+	rankUrgent rank = iota
+	rankOrdinary
+	rankUpgrade
+)
+
+func rankOf(r *Request) rank {
+	switch {
+	case r.Urgent:
+		return rankUrgent
+	case r.Upgrade:
+		return rankUpgrade
+	}
+	return rankOrdinary
 }
 
 // waiter waits for a free connection, permission to dial, or an error.
 type waiter struct {
+	rank rank
 	c    *conn
 	err  error
 	done chan struct{} // closed when the wait is over; if c and err are nil, the waiter may dial
@@ -23,18 +45,15 @@ type waiter struct {
 
 // acquireDial waits for a free connection and returns it, or returns nil, nil once the caller may dial. In that case the caller
 // must call releaseDial after dialing.
-func (p *Pool) acquireDial(ctx context.Context, urgent bool) (*conn, error) {
+func (p *Pool) acquireDial(ctx context.Context, r rank) (*conn, error) {
 	p.mu.Lock()
 	if p.cfg.MaxDials == nil || p.dialQueue.dialing < p.cfg.MaxDials() {
 		p.dialQueue.dialing++
 		p.mu.Unlock()
 		return nil, nil //nolint:nilnil // see above
 	}
-	w := &waiter{done: make(chan struct{})}
-	place := len(p.dialQueue.waiting)
-	if urgent {
-		place = 0
-	}
+	w := &waiter{rank: r, done: make(chan struct{})}
+	place := sort.Search(len(p.dialQueue.waiting), func(i int) bool { return p.dialQueue.waiting[i].rank > r })
 	p.dialQueue.waiting = slices.Insert(p.dialQueue.waiting, place, w)
 	p.mu.Unlock()
 	bounded, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)

@@ -79,32 +79,47 @@ func TestManyAtOnceOpenFewConnections(t *testing.T) {
 	})
 }
 
-func TestUrgentRequestSkipsTheQueue(t *testing.T) {
-	inTurns(t, func(l *lab, _ *openings) {
-		var wg sync.WaitGroup
-		var served atomic.Int32
-		for range 8 {
-			wg.Go(func() {
-				if resp, err := l.pool.RoundTrip(l.Context(), get()); err == nil {
-					served.Add(1)
-					<-time.After(time.Minute) // keep the connection, as a WebSocket does
-					resp.Body.Close()
+func TestQueueOrder(t *testing.T) {
+	urgent := func() *Request { r := get(); r.Urgent = true; return r }
+	upgrade := func() *Request { r := get(); r.Upgrade = true; return r }
+	for name, test := range map[string]struct {
+		queued, late func() *Request
+		overtakes    bool
+	}{
+		"urgent after ordinary":   {get, urgent, true},
+		"urgent after upgrades":   {upgrade, urgent, true},
+		"ordinary after upgrades": {upgrade, get, true},
+		"ordinary after ordinary": {get, get, false},
+		"upgrade after ordinary":  {get, upgrade, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inTurns(t, func(l *lab, _ *openings) {
+				var wg sync.WaitGroup
+				defer wg.Wait()
+				for range 8 {
+					wg.Go(func() {
+						if resp, err := l.pool.RoundTrip(l.Context(), test.queued()); err == nil {
+							<-time.After(time.Minute) // keep the connection, as a WebSocket does
+							resp.Body.Close()
+						}
+					})
+				}
+				synctest.Wait()
+				began, want := time.Now(), 5*time.Second // two dials per second
+				if test.overtakes {
+					want = 2 * time.Second
+				}
+				resp, err := l.pool.RoundTrip(l.Context(), test.late())
+				if err != nil {
+					l.Fatal(err)
+				}
+				resp.Body.Close()
+				if took := time.Since(began); took != want {
+					l.Errorf("the last request took %s, want %s", took, want)
 				}
 			})
-		}
-		synctest.Wait()
-		probe := get()
-		probe.Urgent = true
-		resp, err := l.pool.RoundTrip(l.Context(), probe)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n := served.Load(); n > 3 {
-			t.Errorf("%d of 8 requests were served before the urgent one", n)
-		}
-		resp.Body.Close()
-		wg.Wait()
-	})
+		})
+	}
 }
 
 // A canceled request gives up its place in the dial queue.

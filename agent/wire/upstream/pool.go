@@ -32,10 +32,10 @@ type Config struct {
 	// AnyByte makes every byte received on any connection, including tunnels, count as a sign of life. Otherwise only response
 	// headers count. It suits a destination that does many independent jobs, one of which may be slow while the others are not.
 	AnyByte bool
-	// DialTrunk, if set, opens a connection for package trunk, which Borrow uses when many requests are waiting. It requires
-	// AnyByte and periodic calls of CheckSilent.
+	// DialTrunk, if set, opens a connection for package trunk, which Borrow uses when many requests are waiting, and RoundTrip
+	// when many are dialing. It requires AnyByte and periodic calls of CheckSilent.
 	DialTrunk func(ctx context.Context) (net.Conn, error)
-	// Crowd is the number of concurrent requests, including the new one, at which Borrow uses the trunk. 0 means 5. With fewer, a
+	// Crowd is the number of concurrent requests, including the new one, at which the trunk is used. 0 means 5. With fewer, a
 	// trunk would add two goroutine handoffs and save nothing.
 	Crowd int
 }
@@ -147,8 +147,8 @@ func (p *Pool) CloseAll() error {
 	return p.Close()
 }
 
-// acquire returns a connection for one exchange: the pinned one, the most recent healthy idle one, a new one, or one that becomes
-// free while waiting to dial. If fresh is set, it skips idle connections.
+// acquire returns a connection for one exchange: the pinned one, the most recent healthy idle one, a trunk stream, a new one, or
+// one that becomes free while waiting to dial. If fresh is set, it skips idle connections and the trunk.
 func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*conn, error) {
 	if pin != nil {
 		if c, err := pin.take(); c != nil || err != nil {
@@ -156,7 +156,11 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 		}
 	}
 	if pin == nil && !fresh {
-		if c := p.takeIdle(r.idempotent() && !r.hasBody()); c != nil {
+		c := p.takeIdle(r.idempotent() && !r.hasBody())
+		if c == nil && p.overflows(r) {
+			c = p.takeStream()
+		}
+		if c != nil {
 			p.cfg.Metrics.countReused()
 			return c, nil
 		}
@@ -166,7 +170,7 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 		pin.settle(c, err)
 		return c, err
 	}
-	c, err := p.acquireDial(ctx, r.Urgent)
+	c, err := p.acquireDial(ctx, rankOf(r))
 	if c == nil && err == nil {
 		c, err = p.dial(ctx)
 		p.releaseDial()

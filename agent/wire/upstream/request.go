@@ -26,7 +26,7 @@ type Request struct {
 	Once bool
 	// Background means that no user is waiting for the response, so the wait does not count toward Silence.
 	Background bool
-	// Urgent puts the request ahead of all that are waiting for a connection.
+	// Urgent puts the request ahead of the others that are waiting for a connection.
 	Urgent bool
 
 	// Body is read by another goroutine, at most ContentLength bytes of it, or to

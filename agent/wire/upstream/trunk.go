@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	trunkBackoff = time.Minute // backoff after a rejected trunk, because the agent's version may not support trunks
+	trunkBackoff = 5 * time.Second // after a failed dial; short, because an agent that has restarted soon gets a burst
 	heardLately  = 2 * time.Second
 )
 
@@ -25,6 +25,17 @@ type shared struct {
 // crowded reports whether enough requests are waiting for the next one to use the trunk.
 func (p *Pool) crowded() bool {
 	return p.cfg.DialTrunk != nil && p.silence.waiting.Load()+1 >= int64(p.cfg.Crowd)
+}
+
+// overflows reports whether a request that has found no idle connection should use the trunk, because many others are dialing
+// already. WebSockets and uploads would occupy a stream for too long, and a background request is meant to open a connection.
+func (p *Pool) overflows(r *Request) bool {
+	if p.cfg.DialTrunk == nil || r.Upgrade || r.hasBody() || r.Background {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.dialQueue.dialing+1 >= p.cfg.Crowd
 }
 
 // takeStream returns a trunk stream, or nil if none is available. If there is no trunk, it starts dialing one for later requests.
@@ -48,7 +59,6 @@ func (p *Pool) takeStream() *conn {
 		c := s.idle[n-1]
 		s.idle[n-1], s.idle = nil, s.idle[:n-1]
 		if c.shared.Quiet() {
-			c.reused = true
 			return c
 		}
 		p.closeStream(c)
@@ -57,7 +67,8 @@ func (p *Pool) takeStream() *conn {
 	if stream == nil {
 		return nil
 	}
-	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: s.trunk, pool: p}
+	// Even a new stream counts as reused, because its trunk may have died while idle.
+	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: s.trunk, pool: p, reused: true}
 	p.live[c] = struct{}{}
 	return c
 }
@@ -68,6 +79,7 @@ func (p *Pool) releaseStream(c *conn) {
 		p.closeStream(c)
 		return
 	}
+	c.dropReader()
 	c.busy.Store(false)
 	c.idleSince = p.cfg.Now()
 	p.shared.idle = append(p.shared.idle, c)

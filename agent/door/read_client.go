@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/clientaddr"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
 	"github.com/ushercluster/usher/agent/door/signin"
@@ -183,9 +184,12 @@ func (r *request) networkDenied() bool {
 
 // networkProblem returns an error page that shows the user's address, which an administrator will need.
 func (r *request) networkProblem() *page.Problem {
-	pr := *problemNetwork
-	pr.Title = "This site is restricted to certain networks, and your address " + string(r.client.addr.Text) +
-		" is not in any of them.\nYou may need to connect to your company's network (VPN) first."
+	pr, address := *problemNetwork, string(r.client.addr.Text)
+	pr.TitleIn = func(l locale.Locale) string {
+		return l.T("This site is restricted to certain networks, and your address %s is not in any of them.", address) + "\n" +
+			l.T("You may need to connect to your company's network (VPN) first.")
+	}
+	pr.Title = pr.TitleIn(locale.Locale{})
 	return &pr
 }
 

@@ -2,7 +2,6 @@ package door
 
 import (
 	"bytes"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/ushercluster/usher/agent/auth/grant"
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/signin"
 )
@@ -65,23 +65,16 @@ func (c *clientConn) holder(set *grant.Set, user []byte) *grant.Holder {
 
 // notGranted returns an error page that names the user, the denied resource and what to do next.
 func (r *request) notGranted(a grant.Answer) *page.Problem {
-	what := "this application"
-	switch {
-	case a.Document != nil:
-		what = fmt.Sprintf("the document “%.128s”", a.Document)
-	case a.Path:
-		what = "this address"
+	a.Document = bytes.Clone(a.Document) // it points into the request's buffers
+	user, application := string(r.user), r.set.Application.Name
+	title := func(l locale.Locale) string {
+		what, next := deniedResource(l, a, application), "\n"+l.T("Contact your administrator to request access.")
+		if user == "" {
+			return l.T("You are not signed in and do not have access to %s.", what) + next
+		}
+		return l.T("You are signed in as %s and do not have access to %s.", user, what) + next
 	}
-	reason := "No grant gives the user access to " + what + "."
-	if name := r.set.Application.Name; name != "" && (a.Document != nil || a.Path) {
-		what += " in “" + name + "”"
-	} else if name != "" {
-		what = "the application “" + name + "”"
-	}
-	who := "You are not signed in"
-	if len(r.user) > 0 {
-		who = "You are signed in as " + string(r.user)
-	}
+	var english locale.Locale
 	var links []page.Link
 	if r.set.Portal != nil {
 		links = append(links, page.Link{Text: "See what you can open", To: r.portalPath() + "?all=1", Window: "_top"})
@@ -90,9 +83,28 @@ func (r *request) notGranted(a grant.Answer) *page.Problem {
 		links = append(links, page.Link{Text: "Sign out and use another account", To: r.set.OwnPath + signin.SignOutPath})
 	}
 	return &page.Problem{
-		Status: http.StatusForbidden, Code: codeNotGranted, Heading: "Access denied", Links: links, Reason: reason,
-		Title: who + " and do not have access to " + what + ".\nContact your administrator to request access.",
+		Status: http.StatusForbidden, Code: codeNotGranted, Heading: "Access denied", Links: links, Title: title(english), TitleIn: title,
+		Reason: "No grant gives the user access to " + deniedResource(english, a, "") + ".",
 	}
+}
+
+// deniedResource describes what a user may not open. It names the application unless that is "".
+func deniedResource(l locale.Locale, a grant.Answer, application string) string {
+	var what string
+	switch {
+	case a.Document != nil:
+		what = l.T("the document “%.128s”", a.Document)
+	case a.Path:
+		what = l.T("this address")
+	case application != "":
+		return l.T("the application “%s”", application)
+	default:
+		return l.T("this application")
+	}
+	if application == "" {
+		return what
+	}
+	return l.T("%s in “%s”", what, application)
 }
 
 // asksForIcon reports whether the request is for an icon that browsers fetch on their own. The pattern /{document} makes it a

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Locale holds one user's language and time zone. Templates call its methods.
+// Locale holds one user's language and time zone. Templates call its methods. In the zero value, T returns English.
 type Locale struct {
 	Language string
 	texts    map[string]string // translations, keyed by the English text; nil for English
@@ -213,8 +213,8 @@ var catalogues = map[string]map[string]string{
 }
 
 func germanParts() []map[string]string {
-	return []map[string]string{german(), germanPortal(), germanDoor(), germanApps(), germanConsole(), germanConsoleNodes(),
-		germanConsoleReceivers(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings()}
+	return []map[string]string{german(), germanPortal(), germanDoor(), germanProblems(), germanApps(), germanConsole(),
+		germanConsoleNodes(), germanConsoleReceivers(), germanConsoleTasks(), germanConsoleUsers(), germanConsoleSettings()}
 }
 
 func joined(parts []map[string]string) map[string]string {

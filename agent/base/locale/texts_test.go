@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -17,6 +18,8 @@ import (
 	"time"
 )
 
+const problemFile = "../../door/page/problem.go"
+
 // TestTexts checks that the catalog translates every text that a page can show exactly once, with the same format verbs, and that
 // it has no unused entries.
 func TestTexts(t *testing.T) {
@@ -28,7 +31,10 @@ func TestTexts(t *testing.T) {
 		used[(m + 1).String()] = true
 	}
 	de := catalogues["de"]
-	for _, pattern := range []string{"locale.go", "../../engine/apps/page.go", "../../door/signin/*.go", "../../door/portal/*.go", "../../door/portal/*.html", "../../admin/console/*.go", "../../admin/console/pages/*.html"} {
+	for _, pattern := range []string{
+		"locale.go", "../../engine/apps/page.go", "../../door/*.go", problemFile, "../../door/signin/*.go", "../../door/portal/*.go",
+		"../../door/portal/*.html", "../../admin/console/*.go", "../../admin/console/pages/*.html",
+	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %v", pattern, err)
@@ -122,6 +128,9 @@ func shownByGo(t *testing.T, file string, source []byte, add func(place, text st
 		t.Fatal(err)
 	}
 	ast.Inspect(parsed, func(n ast.Node) bool {
+		for _, text := range problemTexts(n) {
+			add(files.Position(n.Pos()).String(), text)
+		}
 		call, ok := n.(*ast.CallExpr)
 		if !ok {
 			return true
@@ -139,7 +148,8 @@ func shownByGo(t *testing.T, file string, source []byte, add func(place, text st
 		default:
 			return true
 		}
-		if len(call.Args) < to || file == "locale.go" && !isLiteral(call.Args[from]) { // Locale's methods pass variables to T
+		passesVariables := file == "locale.go" || file == problemFile
+		if len(call.Args) < to || passesVariables && !isLiteral(call.Args[from]) {
 			return true
 		}
 		for _, arg := range call.Args[from:to] {
@@ -152,6 +162,24 @@ func shownByGo(t *testing.T, file string, source []byte, add func(place, text st
 		}
 		return true
 	})
+}
+
+// problemTexts returns the constant texts in n if it is a literal of the door's Problem or Link, which are translated when they are
+// rendered.
+func problemTexts(n ast.Node) (texts []string) {
+	value, ok := n.(*ast.CompositeLit)
+	if !ok || value.Type == nil || !slices.Contains([]string{"Problem", "page.Problem", "page.Link"}, types.ExprString(value.Type)) {
+		return nil
+	}
+	ast.Inspect(value, func(n ast.Node) bool {
+		if field, ok := n.(*ast.KeyValueExpr); ok && slices.Contains([]string{"Title", "Heading", "Text"}, types.ExprString(field.Key)) {
+			if text, ok := literal(field.Value); ok {
+				texts = append(texts, text)
+			}
+		}
+		return true
+	})
+	return texts
 }
 
 func isLiteral(e ast.Expr) bool { _, ok := literal(e); return ok }

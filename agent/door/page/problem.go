@@ -4,16 +4,16 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/wire/http1"
 )
 
 // Problem is an error response that the door generates. Code is stable and appears in X-Usher-Error and in the metrics. Title is
-// the message for users.
+// the message for users. Only the HTML form is translated.
 type Problem struct {
 	Status     int
 	Code       string
@@ -25,6 +25,9 @@ type Problem struct {
 
 	Heading string // "" for the HTTP status text
 	Links   []Link // shown below the text
+
+	// TitleIn translates a Title that contains values, and therefore is not in a catalog. It may be nil.
+	TitleIn func(locale.Locale) string
 
 	Reason string // the cause, for operators only; "" if Title states it
 }
@@ -170,7 +173,7 @@ func EngineDead(left time.Duration) *Problem {
 func (p *Problem) content(r *http.Request, id string, m Renderer) (kind string, body []byte) {
 	switch {
 	case Accepts(r, "text/html"):
-		return ContentType, m.HTML(p.page(id))
+		return ContentType, m.HTML(p.page(id, locale.InLanguageOf(r, time.Time{})))
 	case WantsJSON(r):
 		b, err := json.Marshal(struct {
 			Title     string `json:"title"`
@@ -185,20 +188,32 @@ func (p *Problem) content(r *http.Request, id string, m Renderer) (kind string, 
 	return "text/plain; charset=utf-8", []byte(p.Title + "\nRequest " + id + "\n")
 }
 
-// page returns the HTML form of the problem.
-func (p *Problem) page(id string) *Page {
-	out := &Page{Heading: http.StatusText(p.Status), Text: p.Title, Links: p.Links, Foot: "Request " + id}
-	switch {
-	case p.Custom:
-		out.Heading, out.Text, _ = strings.Cut(p.Title, "\n")
-		out.SiteWords, out.Foot = true, id
-	case p.Heading != "":
-		out.Heading = p.Heading
-	case p.Status == http.StatusPaymentRequired:
-		out.Heading = "No license seat" // "Payment Required" would mislead users
+// page returns the HTML form of the problem. If its title has no translation, the whole page is in English.
+func (p *Problem) page(id string, l locale.Locale) *Page {
+	if p.Custom {
+		heading, text, _ := strings.Cut(p.Title, "\n")
+		return &Page{Heading: heading, Text: text, SiteWords: true, Links: p.Links, Foot: id}
 	}
-	if p.RetryAfter > 0 && !p.Custom {
-		out.Links = append(slices.Clip(out.Links), Link{Text: "Try again"})
+	heading, text := l.T("Error %d", p.Status), l.T(p.Title)
+	if p.TitleIn != nil {
+		text = p.TitleIn(l)
+	}
+	if text == p.Title {
+		heading, l = http.StatusText(p.Status), locale.Locale{}
+	}
+	switch {
+	case p.Heading != "":
+		heading = l.T(p.Heading)
+	case p.Status == http.StatusPaymentRequired:
+		heading = l.T("No license seat") // "Payment Required" would mislead users
+	}
+	out := &Page{Language: l.Language, Heading: heading, Text: text, Foot: l.T("Request %s", id)}
+	for _, link := range p.Links {
+		link.Text = l.T(link.Text)
+		out.Links = append(out.Links, link)
+	}
+	if p.RetryAfter > 0 {
+		out.Links = append(out.Links, Link{Text: l.T("Try again")})
 	}
 	return out
 }
@@ -251,8 +266,8 @@ func Accepts(r *http.Request, word string) bool {
 
 // CircuitOpen returns the error page for an engine whose circuit breaker is open.
 func CircuitOpen(left time.Duration) *Problem {
-	p := *EngineUnreachable
-	p.Code, p.Title = "engine_circuit_open", "The application is not responding. Please try again in a moment."
-	p.RetryAfter = max(left, time.Second)
-	return &p
+	return &Problem{
+		Status: http.StatusServiceUnavailable, Code: "engine_circuit_open",
+		Title: "The application is not responding. Please try again in a moment.", RetryAfter: max(left, time.Second),
+	}
 }

@@ -73,6 +73,8 @@ func (c *client) do(ctx context.Context, node peer.ID, method, path string, in a
 	for name, values := range header {
 		req.Header[name] = values
 	}
+	// All requests are safe to repeat. This entry is not sent, but lets net/http retry a POST on a connection that died while idle.
+	req.Header["Idempotency-Key"] = nil
 	resp, err := c.http.Do(req)
 	if err != nil {
 		cancel(nil)

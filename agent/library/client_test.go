@@ -45,7 +45,7 @@ func TestClientReusesConnections(t *testing.T) {
 				c := newClient(func(context.Context, peer.ID) (net.Conn, error) {
 					dials.Add(1)
 					near, far := net.Pipe()
-					servers.Go(func() { respondInChunks(far, test.response) })
+					servers.Go(func() { respondInChunks(far, test.response, 3) })
 					return near, nil
 				})
 				defer c.Close()
@@ -62,16 +62,39 @@ func TestClientReusesConnections(t *testing.T) {
 	}
 }
 
-// respondInChunks responds to every request on conn with body, and ends the response a millisecond later.
-func respondInChunks(conn net.Conn, body string) {
+// A node that has lost power and restarted resets an old connection only when the next request arrives.
+func TestOfferSurvivesAStaleConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var servers sync.WaitGroup
+		defer servers.Wait()
+		c := newClient(func(context.Context, peer.ID) (net.Conn, error) {
+			near, far := net.Pipe()
+			servers.Go(func() { respondInChunks(far, `{"disk":1}`, 1) })
+			return near, nil
+		})
+		defer c.Close()
+		for i := range 2 {
+			if line, err := c.offer(t.Context(), "b", offer{}, func(offerLine) {}); err != nil || line.Disk != 1 {
+				t.Errorf("offer %d: disk %d, %v", i+1, line.Disk, err)
+			}
+		}
+	})
+}
+
+// respondInChunks responds to n requests on conn with body, and ends each response a millisecond later. It closes conn after
+// reading one more request.
+func respondInChunks(conn net.Conn, body string, n int) {
 	defer conn.Close()
 	requests := bufio.NewReader(conn)
-	for {
+	for ; ; n-- {
 		r, err := http.ReadRequest(requests)
 		if err != nil {
 			return
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
+		if n == 0 {
+			return
+		}
 		fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n", len(body), body)
 		time.Sleep(time.Millisecond)
 		fmt.Fprint(conn, "0\r\n\r\n")

@@ -108,10 +108,14 @@ func (r *runner) start(ctx context.Context) (err error) {
 func pace(sessions, nodes int) load.Pace {
 	each := time.Duration(sessions) * 2 * time.Millisecond
 	unit := time.Duration(nodes) * time.Millisecond
-	return load.Pace{
+	p := load.Pace{
 		Session: max(2*time.Second, 2*each), Message: max(time.Second, each),
-		Setting: 24 * unit, Publish: 120 * unit, Folder: 8 * unit,
+		Setting: 12 * unit, Publish: 60 * unit, Folder: 8 * unit,
 	}
+	if sessions >= 1000 { // their failover needs spare processor time
+		p.Setting, p.Publish = 2*p.Setting, 2*p.Publish
+	}
+	return p
 }
 
 func (r *runner) dialEngine(ctx context.Context, node, address string) (net.Conn, error) {

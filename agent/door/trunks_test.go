@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -164,9 +165,10 @@ func TestCrowdSharesATrunk(t *testing.T) {
 	})
 }
 
-// After a node is lost, its WebSockets reconnect at once and take every connection between the other doors. Placement queries and
-// the first requests of sessions must not wait for those handshakes.
-func TestNewUserDuringABurstOfWebSockets(t *testing.T) {
+// duringBurstOfWebSockets calls f while a trunk is open and every user's WebSocket is waiting for a new connection between the doors,
+// as happens after a node is lost.
+func duringBurstOfWebSockets(t *testing.T, f func(c *crowd)) {
+	t.Helper()
 	inCrowd(t, 60, func(c *crowd) {
 		c.ask(http.MethodGet, 3)
 		c.owner.engine.on(echo)
@@ -186,11 +188,27 @@ func TestNewUserDuringABurstOfWebSockets(t *testing.T) {
 			})
 		}
 		time.Sleep(slowDial / 4)
+		f(c)
+	})
+}
+
+func TestNewUserDuringABurstOfWebSockets(t *testing.T) {
+	duringBurstOfWebSockets(t, func(c *crowd) {
 		b, began := c.browser(), time.Now()
 		defer b.leaveConnections()
 		b.ok(c.nodes[0], "/")
 		if took := time.Since(began); took > slowDial/2 {
 			c.t.Errorf("the new user waited for %v", took)
+		}
+	})
+}
+
+func TestProbeAvoidsADeadTrunk(t *testing.T) {
+	duringBurstOfWebSockets(t, func(c *crowd) {
+		c.line.lost.Store(1)
+		got, err := c.nodes[0].door.peers.ServeReach(peers.ReachRequest{Node: c.owner.id, Within: 1000})
+		if err != nil || !got.Reaches {
+			c.t.Errorf("the probe did not reach the agent: %v", err)
 		}
 	})
 }

@@ -188,16 +188,19 @@ var errAgentStopping = errors.New("the agent is stopping")
 
 // Call makes a control call to another agent. It sends in as JSON and decodes the JSON response into out.
 func (ps *Set) Call(ctx context.Context, node peer.ID, path string, in, out any) error {
+	return ps.call(ctx, node, upstream.Request{Target: path}, in, out)
+}
+
+// call implements Call. It fills in all of r except for its target and NoTrunk.
+func (ps *Set) call(ctx context.Context, node peer.ID, r upstream.Request, in, out any) error {
 	b, err := json.Marshal(in)
 	if err != nil {
 		return fmt.Errorf("encode call: %w", err)
 	}
-	resp, err := ps.To(node).RoundTrip(ctx, &upstream.Request{
-		Method: http.MethodPost, Target: path, Host: string(node),
-		Header:  http.Header{"Content-Type": {"application/json"}},
-		Content: b,
-		Urgent:  true, // behind a burst of WebSockets, a probe would time out and close all of them again
-	})
+	r.Method, r.Host, r.Content = http.MethodPost, string(node), b
+	r.Header = http.Header{"Content-Type": {"application/json"}}
+	r.Urgent = true // behind a burst of requests, a probe would time out and abort all of them
+	resp, err := ps.To(node).RoundTrip(ctx, &r)
 	if err != nil {
 		return fmt.Errorf("call agent: %w", err)
 	}

@@ -327,9 +327,9 @@ func (s Reachability) String() string {
 // responds reports whether an agent responds to a probe before ctx is done.
 func (ps *Set) responds(ctx context.Context, id peer.ID) bool { return ps.probe(ctx, id) == nil }
 
-// probe makes an empty call to an agent.
+// probe makes an empty call to an agent. It avoids the trunk, because a dead trunk may be the reason for the silence.
 func (ps *Set) probe(ctx context.Context, id peer.ID) error {
-	return ps.Call(ctx, id, QueryPath, struct{}{}, new(struct{}))
+	return ps.call(ctx, id, upstream.Request{Target: QueryPath, NoTrunk: true}, struct{}{}, new(struct{}))
 }
 
 // isDeclined reports whether a call failed because the other agent rejected the TLS handshake, announced its shutdown, or closed an

@@ -27,7 +27,7 @@ type conn struct {
 	trunk  *trunk.Trunk  // the trunk of that stream
 
 	br       *bufio.Reader // only during an exchange
-	reused   bool          // has served an exchange before this one
+	reused   bool          // may have died while idle: it has served an earlier exchange, or is a trunk stream
 	busy     atomic.Bool   // an exchange is in progress
 	response atomic.Int32  // state of the current response: awaited, begun or cut
 

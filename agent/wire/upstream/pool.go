@@ -35,8 +35,8 @@ type Config struct {
 	// DialTrunk, if set, opens a connection for package trunk, which Borrow uses when many requests are waiting, and RoundTrip
 	// when many are dialing. It requires AnyByte and periodic calls of CheckSilent.
 	DialTrunk func(ctx context.Context) (net.Conn, error)
-	// Crowd is the number of concurrent requests, including the new one, at which the trunk is used. 0 means 5. With fewer, a
-	// trunk would add two goroutine handoffs and save nothing.
+	// Crowd is the number of waiting or dialing requests, including the new one, at which the trunk is used. 0 means 5. With
+	// fewer, a trunk would add two goroutine handoffs and save nothing.
 	Crowd int
 }
 

@@ -28,6 +28,8 @@ type Request struct {
 	Background bool
 	// Urgent puts the request ahead of the others that are waiting for a connection.
 	Urgent bool
+	// NoTrunk keeps the request off the trunk.
+	NoTrunk bool
 
 	// Body is read by another goroutine, at most ContentLength bytes of it, or to
 	// io.EOF when ContentLength is -1 (chunked). Nil, or a length of 0, is no body.

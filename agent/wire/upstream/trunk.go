@@ -30,7 +30,7 @@ func (p *Pool) crowded() bool {
 // overflows reports whether a request that has found no idle connection should use the trunk, because many others are dialing
 // already. WebSockets and uploads would occupy a stream for too long, and a background request is meant to open a connection.
 func (p *Pool) overflows(r *Request) bool {
-	if p.cfg.DialTrunk == nil || r.Upgrade || r.hasBody() || r.Background {
+	if p.cfg.DialTrunk == nil || r.NoTrunk || r.Upgrade || r.hasBody() || r.Background {
 		return false
 	}
 	p.mu.Lock()
@@ -67,7 +67,6 @@ func (p *Pool) takeStream() *conn {
 	if stream == nil {
 		return nil
 	}
-	// Even a new stream counts as reused, because its trunk may have died while idle.
 	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: s.trunk, pool: p, reused: true}
 	p.live[c] = struct{}{}
 	return c

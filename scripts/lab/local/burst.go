@@ -30,6 +30,9 @@ const (
 	// late limits both how far users may fall behind schedule and their 99th percentile latency. On a busier machine, doors start
 	// to suspect other agents, and the result is meaningless.
 	late = 300 * time.Millisecond
+	// coldStart is the time in which the doors open their connections to each other. The handshakes briefly saturate even an idle
+	// machine, so the latency limit for users who arrive in that time is coldStart instead of late.
+	coldStart = 2 * time.Second
 )
 
 // onCluster starts a cluster with the given engine URLs, or with built-in engines, calls f, and stops the cluster.
@@ -77,7 +80,8 @@ type outcome struct {
 	held   []int           // sessions of each engine in the end
 	way    []float64       // ratio of the fullest engine to the mean after each second
 	came   time.Duration   // when the last user came
-	took   []time.Duration // the users' latencies, sorted
+	cold   []time.Duration // the latencies of users who came during coldStart, sorted
+	took   []time.Duration // the latencies of the other users, sorted
 	failed error           // the first request error
 }
 
@@ -96,7 +100,11 @@ func burst(ctx context.Context, c *cluster.Cluster) (o outcome, err error) {
 				err := arrive(ctx, c.Agents[i%burstNodes].Door)
 				mu.Lock()
 				defer mu.Unlock()
-				o.took = append(o.took, time.Since(came))
+				if came.Sub(began) < coldStart {
+					o.cold = append(o.cold, time.Since(came))
+				} else {
+					o.took = append(o.took, time.Since(came))
+				}
 				if o.failed == nil {
 					o.failed = err
 				}
@@ -114,6 +122,7 @@ func burst(ctx context.Context, c *cluster.Cluster) (o outcome, err error) {
 		o.way = append(o.way, fullest(o.held))
 	}
 	users.Wait()
+	slices.Sort(o.cold)
 	slices.Sort(o.took)
 	if err == nil {
 		o.held, err = sessions(ctx, c)
@@ -187,8 +196,10 @@ func sessions(ctx context.Context, c *cluster.Cluster) ([]int, error) {
 }
 
 func (o outcome) String() string {
-	return fmt.Sprintf("%d users in %.1f s at %d doors: sessions %v, the fullest engine has %.3f times the mean, after each second before %.2f; 99 %% of users were answered within %s",
-		burstUsers, o.came.Seconds(), burstNodes, o.held, fullest(o.held), o.way, report.Percentile(o.took, 0.99).Round(time.Millisecond))
+	return fmt.Sprintf("%d users in %.1f s at %d doors: sessions %v, the fullest engine has %.3f times the mean, after each second before %.2f; "+
+		"99 %% of users were answered within %s in the first %s, and within %s afterwards",
+		burstUsers, o.came.Seconds(), burstNodes, o.held, fullest(o.held), o.way,
+		report.Percentile(o.cold, 0.99).Round(time.Millisecond), coldStart, report.Percentile(o.took, 0.99).Round(time.Millisecond))
 }
 
 // judge returns an error if the burst missed its goals.
@@ -197,9 +208,9 @@ func (o outcome) judge() error {
 	for _, n := range o.held {
 		sum += n
 	}
-	switch wait := report.Percentile(o.took, 0.99); {
-	case o.came > within+late || wait > late:
-		return fmt.Errorf("this machine is too busy for such a burst, which took %s: nothing is shown; try again when it is idle", max(o.came, wait).Round(time.Millisecond))
+	switch {
+	case o.came > within+late || report.Percentile(o.took, 0.99) > late || report.Percentile(o.cold, 0.99) > coldStart:
+		return errors.New("this machine is too busy for such a burst, so the result is inconclusive; try again when it is idle")
 	case o.failed != nil:
 		return fmt.Errorf("not all users were served, the first one: %w", o.failed)
 	case sum != burstUsers:

@@ -21,6 +21,8 @@ func TestJudge(t *testing.T) {
 		"over it in the first second":  {func(o *outcome) { o.way[0] = 1.2 }, ""},
 		"sessions nobody asked for":    {func(o *outcome) { o.held[0]++ }, "5001 sessions"},
 		"not served":                   {func(o *outcome) { o.failed = errors.New("503") }, "503"},
+		"slow cold start":              {func(o *outcome) { o.cold = []time.Duration{coldStart} }, ""},
+		"too slow a cold start":        {func(o *outcome) { o.cold = []time.Duration{coldStart + 1} }, "too busy"},
 		"users come late":              {func(o *outcome) { o.came = within + late + 1 }, "too busy"},
 		"users wait, and are rejected": {func(o *outcome) { o.took, o.failed = []time.Duration{late + 1}, errors.New("503") }, "too busy"},
 	} {

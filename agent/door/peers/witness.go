@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -33,7 +34,9 @@ func (ps *Set) witnesses(ctx context.Context, id peer.ID, within time.Duration) 
 	for _, other := range asked {
 		go func() {
 			var a ReachResponse
-			if err := ps.Call(ctx, other, ReachPath, ReachRequest{id, within.Milliseconds()}, &a); err != nil {
+			// When several machines fail, every door calls its witnesses at once. Opening trunks would only add handshakes.
+			r := upstream.Request{Target: ReachPath, NoTrunk: true}
+			if err := ps.call(ctx, other, r, ReachRequest{id, within.Milliseconds()}, &a); err != nil {
 				got <- nil
 				return
 			}

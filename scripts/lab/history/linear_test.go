@@ -132,7 +132,7 @@ func linearizable(g *register, most int) bool {
 	}
 	from := state{any: true}
 	for _, p := range parts {
-		if porcupine.CheckOperationsTimeout(registerModel(from), operations(p), 10*time.Second) != porcupine.Ok {
+		if !porcupine.CheckOperations(registerModel(from), operations(p)) {
 			return false
 		}
 		from = after(from, p)

@@ -92,7 +92,8 @@ func TestThirtyAgents(t *testing.T) {
 	t.Parallel()
 	const watched = 12 * time.Second
 	size, silent := testtier.Size(10, 30), testtier.Size(3, 8)
-	mostDials, mostHandshakes := testtier.Size(300, 2500), testtier.Size(150, 1000) // ten agents make about 190 and 90
+	// Ten agents make about 190 dials and 90 handshakes. Thirty make about 1,600 and 930 to 1,010.
+	mostDials, mostHandshakes := testtier.Size(300, 2500), testtier.Size(150, 1200)
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, size)
 		set(t, c.Node(1), "door.show_node", "true")

@@ -31,7 +31,7 @@ const (
 	// to suspect other agents, and the result is meaningless.
 	late = 300 * time.Millisecond
 	// coldStart is the time in which the doors open their connections to each other. The handshakes briefly saturate even an idle
-	// machine, so the latency limit for users who arrive in that time is coldStart instead of late.
+	// machine, so the latency limit for requests in that period is coldStart instead of late.
 	coldStart = 2 * time.Second
 )
 

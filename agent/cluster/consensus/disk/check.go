@@ -56,7 +56,7 @@ func namedSnapshots(dir string) (highest uint64, err error) {
 	}
 	for _, e := range all {
 		var term, index, at uint64
-		if !e.IsDir() || strings.HasSuffix(e.Name(), ".tmp") {
+		if !e.IsDir() || strings.HasSuffix(e.Name(), unfinishedSuffix) {
 			continue
 		}
 		if n, _ := fmt.Sscanf(e.Name(), "%d-%d-%d", &term, &index, &at); n == 3 {

@@ -66,20 +66,11 @@ func open(dir string, log zerolog.Logger, segment int) (*Stores, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open raft stable store in %s: %w", dir, err), w.Close())
 	}
-	s := &Stores{Logs: w, Stable: db, Snapshots: snaps, Close: func() error {
+	s := &Stores{Logs: w, Stable: db, Snapshots: fileSnapshots{snaps, filepath.Join(dir, snapshotsDir)}, Close: func() error {
 		return errors.Join(w.Close(), db.Close())
 	}}
 	s.marker = newMarker(s, l.stable.mark)
 	return s, nil
-}
-
-// removeUnfinished removes snapshots that a crash interrupted. Raft never cleans them up, and each can be as large as the state.
-func removeUnfinished(dir string) error {
-	unfinished, err := filepath.Glob(filepath.Join(dir, "*.tmp"))
-	for _, path := range unfinished {
-		err = errors.Join(err, os.RemoveAll(path))
-	}
-	return err
 }
 
 // New assembles Stores from parts that are already open and have no files to validate, such as in-memory stores. The result's Close

@@ -1,0 +1,43 @@
+package disk
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"golang.org/x/sys/unix"
+)
+
+// TestSnapshotThatDoesNotFit checks that a snapshot which fills the disk returns its space without a restart.
+func TestSnapshotThatDoesNotFit(t *testing.T) {
+	dir := t.TempDir()
+	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=4m"); err != nil {
+		t.Skipf("mounting a small file system needs root: %v", err)
+	}
+	defer func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) }()
+	s := reopened(t, dir)
+	defer s.Close()
+	write := func(index uint64, size int) (raft.SnapshotSink, error) {
+		sink, err := s.Snapshots.Create(1, index, 1, raft.Configuration{}, 1, nil)
+		must(t, err)
+		_, err = sink.Write(make([]byte, size))
+		return sink, err
+	}
+
+	large, err := write(1, 8<<20)
+	if err = errors.Join(err, large.Cancel()); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("got %v, want ENOSPC", err)
+	}
+	small, err := write(2, 2<<20)
+	must(t, errors.Join(err, small.Close()))
+	must(t, s.Logs.StoreLogs(entries(3, 1, 1)))
+	runtime.KeepAlive(large) // The space must not depend on a finalizer.
+
+	left, err := os.ReadDir(filepath.Join(dir, snapshotsDir))
+	if err != nil || len(left) != 1 || left[0].Name() != small.ID() {
+		t.Errorf("the snapshots are %v (%v), want only %s", left, err, small.ID())
+	}
+}

@@ -13,8 +13,9 @@ import (
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
-// diskBytes is the size of a node's own file system; it is sparse.
-const diskBytes = 256 << 20
+// diskBytes is the size of a node's own file system, whose image is sparse. Each snapshot fault adds about 35 MB of audit rows to
+// the state, and a node needs space for three Raft snapshots and its backups.
+const diskBytes = 1 << 30
 
 // Ioctls of file systems, and the flag that throws away what was not synced: see
 // fs/ext4/ext4.h and include/uapi/linux/fs.h of the kernel.

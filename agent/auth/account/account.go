@@ -97,6 +97,9 @@ type Attempt struct {
 	Problem  string        `json:"problem,omitempty"` // what the operator has to fix; empty if nothing
 }
 
+// FaultLife is how long a failed sign-in is reported as the provider's present state, unless the provider recovers.
+const FaultLife = 5 * time.Minute
+
 // LockoutWindow is how long a directory must receive no wrong password for an account before it resets its counter. Active Directory
 // counts from the last wrong password, for 30 minutes by default. The extra minute covers a password that is still on its way.
 const LockoutWindow = 31 * time.Minute

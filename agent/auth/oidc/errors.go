@@ -83,9 +83,6 @@ func (p *Provider) redact(text string) string {
 	return strings.ReplaceAll(text, p.cfg.Secret, "[secret]")
 }
 
-// faultLife is how long a failure is reported as the provider's present state unless a sign-in succeeds.
-const faultLife = 5 * time.Minute
-
 // attempt records how a sign-in ended. It is immutable once it is stored.
 type attempt struct {
 	at      time.Time
@@ -143,7 +140,7 @@ func (p *Provider) LastAttempt() *account.Attempt {
 // Fault says what is wrong with the provider if it has just made a sign-in at this node fail. Otherwise it returns "".
 func (p *Provider) Fault() string {
 	for _, t := range []*attempt{p.down.Load(), p.failed.Load()} {
-		if t != nil && p.cfg.Now().Sub(t.at) < faultLife {
+		if t != nil && p.cfg.Now().Sub(t.at) < account.FaultLife {
 			return t.fault
 		}
 	}

@@ -47,6 +47,7 @@ type Provider struct {
 	client        *http.Client
 	metadataCache *discovery.Cache[*metadata]
 	reach         reachability
+	blocked       atomic.Pointer[time.Time] // when a sign-in last failed for lack of metadata; nil once that is loaded
 
 	mu      sync.Mutex
 	usedIDs map[string]time.Time // expiry times of used assertions, by ID
@@ -108,6 +109,7 @@ func (p *Provider) loadMetadata(ctx context.Context, _ *metadata) (*metadata, er
 	if err != nil {
 		return nil, account.Fail(account.Unreachable, "%s has unusable metadata: %.512s", p.name(), err)
 	}
+	p.blocked.Store(nil)
 	return m, nil
 }
 
@@ -189,9 +191,21 @@ func (p *Provider) OwnMetadata(ctx context.Context, redirect string) ([]byte, er
 func (p *Provider) Address(ctx context.Context, redirect string, l account.Login) (string, error) {
 	m, err := p.known(ctx)
 	if err != nil {
+		if !errors.Is(ctx.Err(), context.Canceled) { // Ignore the failure if the browser has disconnected.
+			now := p.cfg.Now()
+			p.blocked.Store(&now)
+		}
 		return "", err
 	}
 	return p.address(m, redirect, l)
+}
+
+// Fault says why nobody can sign in at this node, or returns "". It ignores invalid responses, because any visitor can post one.
+func (p *Provider) Fault() string {
+	if at := p.blocked.Load(); at != nil && p.cfg.Now().Sub(*at) < account.FaultLife {
+		return "the provider's metadata cannot be loaded"
+	}
+	return ""
 }
 
 // AddressSoon is like Address but gives up quickly. It is for rechecking a user who is still signed in and can continue without the

@@ -189,6 +189,48 @@ func TestRefused(t *testing.T) {
 	})
 }
 
+// TestFault checks that a fault is reported only while it blocks all sign-ins.
+func TestFault(t *testing.T) {
+	bubble(t, nil, func(s *site) {
+		want := func(when string, reported bool) {
+			s.Helper()
+			if got := s.here.Fault(); (got != "") != reported {
+				s.Errorf("%s: the fault is %q", when, got)
+			}
+		}
+		begin := func(ctx context.Context, fails bool) {
+			s.Helper()
+			if _, err := s.here.Address(ctx, callback, account.Login{ID: "id-1"}); (err != nil) != fails {
+				s.Fatalf("got %v, want a failure: %t", err, fails)
+			}
+		}
+		s.down = true
+		gone, cancel := context.WithCancel(s.Context())
+		cancel()
+		begin(gone, true)
+		want("the browser has left", false)
+		begin(s.Context(), true)
+		want("no metadata", true)
+		time.Sleep(account.FaultLife) // fake time
+		want("nobody has tried since", false)
+
+		begin(s.Context(), true)
+		s.down = false
+		time.Sleep(time.Minute)
+		begin(s.Context(), false)
+		want("the provider is back", false)
+
+		s.down = true
+		time.Sleep(time.Hour)
+		begin(s.Context(), false)
+		want("older metadata still works", false)
+		if _, err := s.signIn(func(a *samltest.Answer) { a.Unsigned = true }); err == nil {
+			s.Error("an unsigned response was accepted")
+		}
+		want("a forged response", false)
+	})
+}
+
 // TestTakenOnce checks that a response cannot be replayed.
 func TestTakenOnce(t *testing.T) {
 	bubble(t, nil, func(s *site) {

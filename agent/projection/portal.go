@@ -138,13 +138,25 @@ func findDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 	for _, key := range reported {
 		find(key, "")
 	}
+	// A removed application's catalog entries look like documents of the default application. If it was protected, its engines are
+	// now closed, and its titles and images must stay as private as they are.
+	closed := len(fsm.EngineClosed.In(v)) > 0
 	for _, e := range v.Catalogue() {
+		if closed && found[e.Document] == nil && namesMissingApplication(v, e.Document) {
+			continue
+		}
 		d := find(e.Document, "")
 		if d.Title, d.Text, d.Category, d.Picture = cmp.Or(e.Title, d.Title), cmp.Or(e.Text, d.Text), e.Category, e.Picture; e.Hidden {
 			delete(found, e.Document)
 		}
 	}
 	return found
+}
+
+// namesMissingApplication reports whether a key has the form APPLICATION:NAME, and there is no such application.
+func namesMissingApplication(v fsm.View, key string) bool {
+	name, _, ok := strings.Cut(key, ":")
+	return ok && peer.ValidName(name) && v.Application(name) == nil
 }
 
 // listDocuments builds the portal's list.

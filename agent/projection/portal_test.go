@@ -50,6 +50,33 @@ func TestDocumentsOfThePortal(t *testing.T) {
 	}
 }
 
+// TestCatalogueOfARemovedApplication checks that a protected application's entries do not move to the default application.
+func TestCatalogueOfARemovedApplication(t *testing.T) {
+	commands := []fsm.Command{
+		&fsm.SetSetting{Key: "portal.enabled", Value: "true"},
+		&fsm.PutApplication{Application: fsm.Application{Name: "wiki", Hosts: []string{"wiki.example"}, Engines: []string{"wiki"}}},
+	}
+	for _, key := range []string{"hr:layoffs", "q1:reported", "sales", "two words:x", "wiki:help"} {
+		commands = append(commands, &fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{Document: key, Text: "described"}})
+	}
+	for closed, want := range map[string][]string{
+		"":   {"hr:layoffs", "q1:reported", "sales", "two words:x", "wiki:help"},
+		"hr": {"q1:reported", "sales", "two words:x", "wiki:help"},
+	} {
+		v := viewWith(t, append(commands, &fsm.SetSetting{Key: fsm.SettingClosed, Value: closed})...)
+		var got []string
+		for d := range listDocuments(v, []string{"q1:reported"}, nil).All() {
+			if d.Text == "described" {
+				got = append(got, d.Key)
+			}
+		}
+		slices.Sort(got)
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("engine.closed is %q: %s", closed, diff)
+		}
+	}
+}
+
 func TestDocumentAddresses(t *testing.T) {
 	for _, c := range []struct {
 		setting  string

@@ -22,6 +22,7 @@ const (
 	maxConcurrentJoins   = 4                      // the first successful join discovers most other nodes
 	maxSuspectSyncs      = 8                      // concurrent state exchanges with suspect peers
 	refuteDelay          = 500 * time.Millisecond // time for a suspect node to learn of the suspicion and refute it
+	recheckDelay         = 3 * time.Second        // time for a refutation to reach all nodes
 )
 
 // joiner exchanges state with nodes that gossip does not reach.
@@ -33,6 +34,7 @@ type joiner struct {
 	m            *Membership
 	wg           sync.WaitGroup
 	suspectSlots chan struct{} // one element for each sync in progress
+	rechecked    time.Time     // when recheckSuspects last contacted a peer
 
 	mu          sync.Mutex
 	idByContact map[string]peer.ID // the authenticated identity found at each address
@@ -59,6 +61,7 @@ func (j *joiner) run(ctx context.Context) {
 		if rest -= contactCheckInterval; rest <= 0 || j.isIsolated() || j.hasNewContact(tried) {
 			tried, rest = j.round(ctx), joinInterval
 		}
+		j.recheckSuspects(ctx)
 	}
 }
 
@@ -209,19 +212,42 @@ func (j *joiner) syncSuspect(ctx context.Context, t transition) {
 	}
 	j.wg.Go(func() {
 		defer func() { <-j.suspectSlots }()
-		if !j.stillSuspect(ctx, p) {
-			return
-		}
-		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-		defer cancel()
-		conn, err := j.m.cfg.Dial(ctx, p.ID, p.Addr, true)
-		if err == nil {
-			err = j.exchangeState(ctx, conn)
-		}
-		if err != nil {
-			j.m.log.Debug().Err(err).Str(logs.Peer, string(p.ID)).Msg("suspect peer not reached")
+		if j.stillSuspect(ctx, p) {
+			j.syncWith(ctx, p)
 		}
 	})
+}
+
+// recheckSuspects exchanges state with a healthy peer if a suspicion has lasted for recheckDelay. In a large cluster, most nodes
+// do not contact a suspect, so one that misses the refutation would keep its suspicion until memberlist's next periodic exchange.
+// To spare an overloaded cluster, each suspicion is rechecked once, and exchanges are at least recheckDelay apart.
+func (j *joiner) recheckSuspects(ctx context.Context) {
+	now, peers := j.m.cfg.Now(), j.m.Peers()
+	isDue := func(p peer.Peer) bool {
+		at := p.Since.Add(recheckDelay)
+		return p.Status == peer.StatusSuspect && at.After(j.rechecked) && !at.After(now)
+	}
+	if !j.m.reports.onRing.Load() || now.Sub(j.rechecked) < recheckDelay || !slices.ContainsFunc(peers, isDue) {
+		return
+	}
+	healthy := slices.DeleteFunc(slices.Clone(peers), func(p peer.Peer) bool { return p.Status != peer.StatusAlive || p.ID == j.m.cfg.Self })
+	if len(healthy) > 0 {
+		j.rechecked = now
+		j.syncWith(ctx, healthy[rand.IntN(len(healthy))])
+	}
+}
+
+// syncWith exchanges state with a member.
+func (j *joiner) syncWith(ctx context.Context, p peer.Peer) {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	conn, err := j.m.cfg.Dial(ctx, p.ID, p.Addr, true)
+	if err == nil {
+		err = j.exchangeState(ctx, conn)
+	}
+	if err != nil {
+		j.m.log.Debug().Err(err).Str(logs.Peer, string(p.ID)).Msg("cannot exchange state with the peer")
+	}
 }
 
 // stillSuspect gives a peer time to refute the suspicion, and reports whether it is still suspect afterwards.

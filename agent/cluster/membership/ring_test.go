@@ -2,6 +2,7 @@ package membership
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net"
 	"slices"
@@ -85,6 +86,38 @@ func TestSuspicionCausesFewDials(t *testing.T) {
 			t.Errorf("%d nodes dialed the suspect again, want 3", got)
 		}
 	})
+}
+
+// TestLastingSuspicionIsRechecked checks that a node of a large cluster asks a third node, once, whether it has missed a refutation.
+func TestLastingSuspicionIsRechecked(t *testing.T) {
+	for _, tc := range []struct {
+		large bool
+		lasts time.Duration
+		want  int
+	}{{true, 2 * time.Second, 0}, {true, 5 * time.Second, 1}, {true, time.Minute, 1}, {false, time.Minute, 0}} {
+		bubble(t, 3, func(t *testing.T, c *cluster) {
+			c.settle(5 * time.Second)
+			nd, suspect, third := c.nodes[0], c.nodes[1], c.nodes[2]
+			nd.stopRun() // Only the joiner runs from here on, so the suspicion stays.
+			nd.ran.Wait()
+			seen := slices.Clone(nd.m.Peers())
+			p := &seen[slices.IndexFunc(seen, func(p peer.Peer) bool { return p.ID == suspect.id })]
+			p.Status, p.Since = peer.StatusSuspect, time.Now()
+			nd.m.publish(seen)
+			nd.m.reports.onRing.Store(tc.large)
+			var asked []peer.ID
+			nd.m.cfg.Dial = func(ctx context.Context, to peer.ID, addr string, stream bool) (net.Conn, error) {
+				asked = append(asked, to)
+				return nd.dial(ctx, to, addr, stream)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), tc.lasts)
+			defer cancel()
+			newJoiner(nd.m).run(ctx)
+			if want := slices.Repeat([]peer.ID{third.id}, tc.want); !slices.Equal(asked, want) {
+				t.Errorf("%+v: asked %v, want %v", tc, asked, want)
+			}
+		})
+	}
 }
 
 func TestCompoundKeepsItsLimits(t *testing.T) {

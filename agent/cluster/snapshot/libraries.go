@@ -25,17 +25,25 @@ const librariesDir = "libraries"
 // librariesLevel is the first feature level at which operators can turn these backups off.
 const librariesLevel = 10
 
-// saveLibraries saves the backups that the snapshot of the given time still lacks.
-func (s *Saver) saveLibraries(ctx context.Context, v fsm.View, at time.Time) error {
+// libraries returns the libraries that this node backs up.
+func (s *Saver) libraries(v fsm.View) []*fsm.Library {
 	if s.OpenFile == nil || v.Cluster().FeatureLevel < librariesLevel {
 		return nil
 	}
-	var errs []error
+	var out []*fsm.Library
 	for _, l := range v.Libraries() {
 		wanted := slices.ContainsFunc(fsm.SnapshotLibraries.In(v), func(pattern string) bool { return rules.Matches(pattern, l.Name) })
-		if !wanted || v.Carrier(l.ID(), s.Self) == nil {
-			continue
+		if wanted && v.Carrier(l.ID(), s.Self) != nil {
+			out = append(out, l)
 		}
+	}
+	return out
+}
+
+// saveLibraries saves the backups that the snapshot of the given time still lacks.
+func (s *Saver) saveLibraries(ctx context.Context, v fsm.View, at time.Time) error {
+	var errs []error
+	for _, l := range s.libraries(v) {
 		if err := s.saveLibrary(ctx, v, l, at); err != nil {
 			errs = append(errs, fmt.Errorf("library %s: %w", l.Name, err))
 		}

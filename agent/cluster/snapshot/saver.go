@@ -117,12 +117,23 @@ func (s *Saver) backUp(ctx context.Context, interval time.Duration) (time.Time, 
 	}
 	if !now.Before(last.Add(interval)) {
 		if v, err = s.save(ctx, s.scheduled(), now); err != nil {
-			return last, err
+			return last, errors.Join(err, s.pruneAll(now)) // Lowering snapshot.keep must free a full disk.
 		}
 		s.newest.Set(float64(now.Unix()))
 		last, err = now, s.scheduled().prune(int(fsm.SnapshotKeep.In(v)), now)
 	}
 	return last, errors.Join(err, s.saveLibraries(ctx, v, last))
+}
+
+// pruneAll removes the snapshots and library backups that exceed snapshot.keep.
+func (s *Saver) pruneAll(now time.Time) error {
+	v := s.View()
+	keep := int(fsm.SnapshotKeep.In(v))
+	err := s.scheduled().prune(keep, now)
+	for _, l := range s.libraries(v) {
+		err = errors.Join(err, s.backupsOf(l.Name).prune(keep, now))
+	}
+	return err
 }
 
 // Overdue returns when the scheduled backup was due, if it is late by more than a quarter of the interval, and otherwise zero. It does

@@ -1,0 +1,48 @@
+package clustertest
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// TestLowerKeepFreesAFullDisk checks that old backups are pruned even if no new snapshot fits.
+func TestLowerKeepFreesAFullDisk(t *testing.T) {
+	t.Parallel()
+	for name, pattern := range map[string]string{"snapshots": "*.usher-snapshot", "libraries": "libraries/documents/*/manifest.json"} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {
+				t.Skipf("mounting a small file system needs root: %v", err)
+			}
+			t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }) // If this fails, so does the removal of dir.
+			synctest.Test(t, func(t *testing.T) {
+				c := New(t, 1, func(n *Node) { n.Config.SnapshotDir = dir })
+				n := c.Node(1)
+				id := n.ID().Short()
+				for year, size := range map[string]int{"1998": 1 << 20, "1999": 0} {
+					path := filepath.Join(dir, strings.Replace(pattern, "*", id+"-"+year+"0101T000000Z", 1))
+					c.succeeds(nil, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, make([]byte, size), 0o600)))
+				}
+				c.withLibrary("documents")
+				set(t, n, "snapshot.interval", "1m")
+				expectNew := func(want int) {
+					t.Helper()
+					time.Sleep(200 * time.Second) // fake time, which starts in 2000
+					if got, err := filepath.Glob(filepath.Join(dir, id+"-2000*")); err != nil || len(got) != want {
+						t.Fatalf("the new snapshots are %q (%v), want %d", got, err, want)
+					}
+				}
+				expectNew(0)
+				set(t, n, "snapshot.keep", "1")
+				expectNew(1)
+			})
+		})
+	}
+}

@@ -138,8 +138,8 @@ func findDocuments(v fsm.View, reported []string, listed map[string]inventory.Do
 	for _, key := range reported {
 		find(key, "")
 	}
-	// A removed application's catalog entries look like documents of the default application. If it was protected, its engines are
-	// now closed, and its titles and images must stay as private as they are.
+	// A removed application's catalog entries look like documents of the default application. Closed engines show that it may
+	// have been protected. Such entries are not always hidden, because the name of a document may contain a colon.
 	closed := len(fsm.EngineClosed.In(v)) > 0
 	for _, e := range v.Catalogue() {
 		if closed && found[e.Document] == nil && namesMissingApplication(v, e.Document) {

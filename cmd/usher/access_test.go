@@ -272,3 +272,21 @@ func TestTokenThatCannotBeShownIsRevoked(t *testing.T) {
 		}
 	}
 }
+
+// TestRemovalWarnsOfCatalogueEntries checks that the warning names only entries that would become visible, and precedes the question.
+func TestRemovalWarnsOfCatalogueEntries(t *testing.T) {
+	for _, c := range []struct {
+		document      string
+		hidden, warns bool
+	}{{"grafana:wages", false, true}, {"grafana:wages", true, false}, {"grafana:", false, false}, {"grafana2:wages", false, false}} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.fill()
+		entry := api.CatalogueEntry{Document: c.document, CatalogueSpec: api.CatalogueSpec{Hidden: c.hidden}}
+		server.on("GET /v1/catalogue", api.List[api.CatalogueEntry]{Items: []api.CatalogueEntry{entry}})
+		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
+		code, _, stderr := f.Do("application", "remove", "grafana")
+		if code == command.ExitDone || strings.Contains(stderr, "such as "+c.document) != c.warns {
+			t.Errorf("%+v: exit %d, %s", c, code, stderr)
+		}
+	}
+}

@@ -301,6 +301,7 @@ func applicationRemove(c *command.Call) error {
 	if err != nil {
 		return err
 	}
+	warnOfCatalogue(c, a.Name)
 	if err := c.Confirm("remove application %s and return %s and its %s to the default application (protected engines stay closed)",
 		a.Name, strings.Join(a.Hosts, ", "), output.Plural(len(a.EngineIDs), "engine")); err != nil {
 		return err
@@ -316,6 +317,18 @@ func applicationRemove(c *command.Call) error {
 		}
 	}
 	return nil
+}
+
+// warnOfCatalogue warns if removing an application would leave visible catalog entries to the default application.
+func warnOfCatalogue(c *command.Call, application string) {
+	entries, _ := command.ListAll(c, c.API.Catalogue) // Older agents have no catalog.
+	for _, e := range entries.Items {
+		if name, own := strings.CutPrefix(e.Document, application+":"); own && name != "" && !e.Hidden {
+			fmt.Fprintf(c.Stderr, "warning: users of the default application may see this application's catalog entries, such as %s; "+
+				"remove them with usher catalogue remove\n", output.Printable(e.Document))
+			return
+		}
+	}
 }
 
 // DropNewSettings calls presets.DropNew with the cluster's feature level.

@@ -40,7 +40,6 @@ func (k *eventLoops) addTunnel(l *Group, t *Tunnel, cfg *Config) bool {
 	if lp == nil {
 		return false
 	}
-	keepAlive(server)
 	a, err := duplicate(client)
 	if err != nil {
 		return false
@@ -124,14 +123,6 @@ func (k *eventLoops) close() {
 		lp.close()
 	}
 	k.running.Wait()
-}
-
-// plain returns the connection inside nc if nc is a transparent wrapper, and otherwise nc.
-func plain(nc net.Conn) net.Conn {
-	if w, ok := nc.(interface{ Direct() net.Conn }); ok {
-		return w.Direct()
-	}
-	return nc
 }
 
 // duplicate returns a second descriptor for a socket. Like the original, it is non-blocking.

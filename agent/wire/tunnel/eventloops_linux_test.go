@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -114,14 +115,20 @@ func TestTLSIsNotParked(t *testing.T) {
 	}
 }
 
+// TestKeepAlive checks that the kernel watches each end that the tunnel does not ping, such as another door's connection.
 func TestKeepAlive(t *testing.T) {
-	ours, _ := sockets(t)
-	keepAlive(wrapped{ours})
-	if got, want := option(t, ours, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT), int(time.Minute.Milliseconds()); got != want {
-		t.Errorf("TCP_USER_TIMEOUT is %d ms, want %v", got, want)
-	}
-	if option(t, ours, unix.SOL_SOCKET, unix.SO_KEEPALIVE) == 0 {
-		t.Error("keep-alive is off")
+	g := Open(nil)
+	defer g.Close()
+	for _, ping := range []time.Duration{0, time.Hour} {
+		_, client := sockets(t)
+		server, _ := sockets(t)
+		g.Start(Config{Client: shell{wrapped{client}, new(atomic.Int32)}, Server: wrapped{server}, Ping: ping}, nil)
+		for nc, want := range map[net.Conn]bool{server: true, client: ping == 0} {
+			timeout, probes := option(t, nc, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT), option(t, nc, unix.IPPROTO_TCP, unix.TCP_KEEPCNT)
+			if got := timeout == 60_000 && probes == 3 && option(t, nc, unix.SOL_SOCKET, unix.SO_KEEPALIVE) != 0; got != want {
+				t.Errorf("ping %v, client %t: a timeout of %d ms and %d probes; want it watched: %t", ping, nc == client, timeout, probes, want)
+			}
+		}
 	}
 }
 

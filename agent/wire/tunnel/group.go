@@ -40,6 +40,10 @@ func Open(now func() time.Time) *Group {
 // take over the socket's descriptor, and closes the wrapper when it ends. If the wrapper also has a method Detach() io.Closer, the
 // tunnel keeps and closes that result instead.
 func (g *Group) Start(cfg Config, note func(*Tunnel)) {
+	keepAlive(cfg.Server)
+	if cfg.Ping == 0 { // Without pings, only the kernel can notice that the client is gone.
+		keepAlive(plain(cfg.Client))
+	}
 	t := newTunnel(&cfg, g.now)
 	if warn := cfg.Warn; warn != nil {
 		t.warn = func() { g.running.Go(warn) } // The tunnel is still counted in running, so Close waits for this too.
@@ -75,6 +79,14 @@ func (g *Group) Close() {
 	g.cancel(ErrClosed)
 	g.loops.close()
 	g.running.Wait()
+}
+
+// plain returns the connection inside nc if nc is a transparent wrapper, and otherwise nc.
+func plain(nc net.Conn) net.Conn {
+	if w, ok := nc.(interface{ Direct() net.Conn }); ok {
+		return w.Direct()
+	}
+	return nc
 }
 
 // tcpBelow returns the TCP connection that nc is, or wraps as *tls.Conn does, or nil.

@@ -47,7 +47,6 @@ func (p *pair) run(ctx context.Context, cfg *Config) error {
 	p.poke = make(chan struct{}, 1)
 	t := p.t
 	defer p.cut()
-	keepAlive(p.server)
 	for _, nc := range []net.Conn{p.client, p.server} {
 		if err := nc.SetDeadline(time.Time{}); err != nil {
 			return fmt.Errorf("clear deadlines: %w", err)

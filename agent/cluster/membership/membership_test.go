@@ -77,12 +77,16 @@ func TestAdvertisedByName(t *testing.T) {
 }
 
 func TestChangedCoalesces(t *testing.T) {
-	bubble(t, 3, func(t *testing.T, c *cluster) {
+	bubble(t, 1, func(t *testing.T, c *cluster) {
 		m := c.nodes[0].m
 		first, cancelFirst := m.Subscribe()
 		defer cancelFirst()
 		second, cancel := m.Subscribe()
-		c.settle(5 * time.Second)
+		for range 2 { // The nodes start only now, because they could otherwise converge before the subscriptions.
+			c.add().start()
+			c.settle(5 * time.Second)
+		}
+		synctest.Wait()
 		<-first
 		synctest.Wait()
 		select {

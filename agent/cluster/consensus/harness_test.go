@@ -286,14 +286,13 @@ func (c *group) agree() {
 		c.t.Fatal(err)
 	}
 	for _, m := range c.others(l) {
-		// Poll, because entries may still be in flight.
-		for range 100 {
-			if m.fsm.View().Revision() == l.fsm.View().Revision() && m.fsm.View().Hash() == l.fsm.View().Hash() {
-				break
-			}
+		// Entries may still be in flight, even of canceled writes, so keep the first two views that match.
+		a, b := m.fsm.View(), l.fsm.View()
+		for i := 0; i < 100 && (a.Revision() != b.Revision() || a.Hash() != b.Hash()); i++ {
 			time.Sleep(50 * time.Millisecond)
+			a, b = m.fsm.View(), l.fsm.View()
 		}
-		if a, b := m.fsm.View(), l.fsm.View(); a.Hash() != b.Hash() {
+		if a.Hash() != b.Hash() {
 			c.t.Fatalf("node %s is at revision %d with hash %.8s, %s, which leads, at %d with %.8s",
 				m.id, a.Revision(), a.Hash(), l.id, b.Revision(), b.Hash())
 		}

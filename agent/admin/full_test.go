@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/admin/console"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -99,10 +100,12 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 func BenchmarkFullCluster(b *testing.B) {
 	r := newFullCluster(b)
 	s := r.node[n1]
-	var handler http.Handler
+	built := make(chan http.Handler, 1)
 	r.reconfigure(n1, func(c *Config) {
-		c.Console = func(h http.Handler) http.Handler { handler = h; return http.NotFoundHandler() }
+		c.Console = func(h http.Handler) http.Handler { built <- h; return http.NotFoundHandler() }
 	})
+	r.do(b.Context(), n1, rest.OriginTCP, request{method: "GET", path: "/console/"})
+	handler := <-built
 	pages := console.New(console.Config{Now: r.tr.Now, API: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		q.Header.Set("Authorization", "Bearer "+r.tok.Admin)
 		handler.ServeHTTP(w, q)

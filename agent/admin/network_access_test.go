@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -157,6 +158,28 @@ func withConsole(_ peer.ID, c *Config) {
 		})
 		return mux
 	}
+}
+
+// TestConsoleIsBuiltOnFirstUse checks that the API does not wait for the console, and that the console is built only once.
+func TestConsoleIsBuiltOnFirstUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTestCluster(t)
+		var builds atomic.Int32
+		r.reconfigure(n1, func(c *Config) {
+			withConsole(n1, c)
+			build := c.Console
+			c.Console = func(h http.Handler) http.Handler { builds.Add(1); return build(h) }
+		})
+		for _, step := range []struct {
+			path   string
+			builds int32
+		}{{"/v1/health", 0}, {"/console/", 1}, {"/console/", 1}} {
+			got := r.do(t.Context(), n1, rest.OriginTCP, request{method: "GET", path: step.path})
+			if got.status != http.StatusOK || builds.Load() != step.builds {
+				t.Errorf("%s: status %d after %d builds, want 200 after %d", step.path, got.status, builds.Load(), step.builds)
+			}
+		}
+	})
 }
 
 func TestHosts(t *testing.T) { synctest.Test(t, testHosts) }

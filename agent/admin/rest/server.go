@@ -152,13 +152,16 @@ func (s *Server) mux(from Origin) http.Handler {
 }
 
 // serveConsole returns the console's handler. The console calls the same API handlers as any other TCP client.
+//
+// The console is built on first use. Most nodes never serve it, and preparing its pages would double the time for which requests
+// wait on the socket of a starting agent.
 func (s *Server) serveConsole() http.HandlerFunc {
-	pages := s.cfg.Console(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.tcp.ServeHTTP(w, r) }))
+	pages := sync.OnceValue(func() http.Handler { return s.cfg.Console(s.tcp) })
 	return func(w http.ResponseWriter, r *http.Request) {
 		c := s.newCall(OriginTCP, &Route{Pattern: "/console/"}, w, r)
 		defer c.finish()
 		defer c.recover()
-		pages.ServeHTTP(c.Writer, r)
+		pages().ServeHTTP(c.Writer, r)
 	}
 }
 

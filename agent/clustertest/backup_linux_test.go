@@ -17,11 +17,7 @@ func TestLowerKeepFreesAFullDisk(t *testing.T) {
 	t.Parallel()
 	for name, pattern := range map[string]string{"snapshots": "*.usher-snapshot", "libraries": "libraries/documents/*/manifest.json"} {
 		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {
-				t.Skipf("mounting a small file system needs root: %v", err)
-			}
-			t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }) // If this fails, so does the removal of dir.
+			dir := oneMiBDisk(t)
 			synctest.Test(t, func(t *testing.T) {
 				c := New(t, 1, func(n *Node) { n.Config.SnapshotDir = dir })
 				n := c.Node(1)
@@ -45,4 +41,33 @@ func TestLowerKeepFreesAFullDisk(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestUnfinishedBackupIsRemovedFromAFullDisk checks that snapshots resume after a crash has left a library backup that fills the disk.
+func TestUnfinishedBackupIsRemovedFromAFullDisk(t *testing.T) {
+	t.Parallel()
+	dir := oneMiBDisk(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 1, func(n *Node) { n.Config.SnapshotDir = dir })
+		n := c.Node(1)
+		part := filepath.Join(dir, "libraries", "documents", n.ID().Short()+"-19990101T000000Z.part")
+		c.succeeds(nil, errors.Join(os.MkdirAll(part, 0o700), os.WriteFile(filepath.Join(part, "large"), make([]byte, 1<<20), 0o600)))
+		c.withLibrary("documents")
+		set(t, n, "snapshot.interval", "1m")
+		time.Sleep(200 * time.Second) // fake time
+		if got, err := filepath.Glob(filepath.Join(dir, "*.usher-snapshot")); err != nil || len(got) == 0 {
+			t.Errorf("no snapshot was saved (%v)", err)
+		}
+	})
+}
+
+// oneMiBDisk mounts a small file system and returns its directory. It skips the test if that is not permitted.
+func oneMiBDisk(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {
+		t.Skipf("mounting a small file system needs root: %v", err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }) // If this fails, so does the removal of dir.
+	return dir
 }

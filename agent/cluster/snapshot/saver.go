@@ -125,13 +125,14 @@ func (s *Saver) backUp(ctx context.Context, interval time.Duration) (time.Time, 
 	return last, errors.Join(err, s.saveLibraries(ctx, v, last))
 }
 
-// pruneAll removes the snapshots and library backups that exceed snapshot.keep.
+// pruneAll removes unfinished library backups, and the snapshots and library backups that exceed snapshot.keep.
 func (s *Saver) pruneAll(now time.Time) error {
 	v := s.View()
 	keep := int(fsm.SnapshotKeep.In(v))
 	err := s.scheduled().prune(keep, now)
 	for _, l := range s.libraries(v) {
-		err = errors.Join(err, s.backupsOf(l.Name).prune(keep, now))
+		backups := s.backupsOf(l.Name)
+		err = errors.Join(err, backups.sweep(), backups.prune(keep, now))
 	}
 	return err
 }

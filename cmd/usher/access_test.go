@@ -290,3 +290,19 @@ func TestRemovalWarnsOfCatalogueEntries(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovalWarnsOfAnUnreadableCatalogue(t *testing.T) {
+	for _, c := range []struct {
+		status int
+		code   api.Code
+		warns  bool
+	}{{403, api.CodeDenied, true}, {404, api.CodeNotFound, false}} {
+		f, server := newFixture(t), newFakeAPI(t)
+		server.fill()
+		server.on("GET /v1/catalogue", refused(c.status, c.code, "no catalog", ""))
+		f.Vars["USHER_ADDRESS"], f.Terminal.In, f.Stdin = server.URL, true, strings.NewReader("n\n")
+		if _, _, stderr := f.Do("application", "remove", "grafana"); strings.Contains(stderr, "cannot check") != c.warns {
+			t.Errorf("%+v: %s", c, stderr)
+		}
+	}
+}

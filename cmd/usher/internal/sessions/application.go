@@ -321,7 +321,11 @@ func applicationRemove(c *command.Call) error {
 
 // warnOfCatalogue warns if removing an application would leave visible catalog entries to the default application.
 func warnOfCatalogue(c *command.Call, application string) {
-	entries, _ := command.ListAll(c, c.API.Catalogue) // Older agents have no catalog.
+	entries, err := command.ListAll(c, c.API.Catalogue)
+	if err != nil && !command.IsCode(err, api.CodeNotFound) { // Older agents have no catalog.
+		fmt.Fprintf(c.Stderr, "warning: cannot check whether this application's catalog entries would stay visible: %s; "+
+			"list them with usher catalogue list\n", output.Printable(err.Error()))
+	}
 	for _, e := range entries.Items {
 		if name, own := strings.CutPrefix(e.Document, application+":"); own && name != "" && !e.Hidden {
 			fmt.Fprintf(c.Stderr, "warning: users of the default application may see this application's catalog entries, such as %s; "+

@@ -96,6 +96,7 @@ func TestChangedCoalesces(t *testing.T) {
 		}
 		c.nodes[2].kill()
 		c.within(15*time.Second, "failed", func() bool { return c.nodes[0].status(c.nodes[2]) == peer.StatusFailed })
+		synctest.Wait() // A change is published before its notices are sent.
 		for name, ch := range map[string]<-chan struct{}{"first": first, "second": second} {
 			select {
 			case <-ch:

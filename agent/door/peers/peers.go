@@ -41,8 +41,13 @@ const (
 const (
 	MaxCallBytes = 64 << 10        // maximum body size of a control call
 	peerDial     = 5 * time.Second // timeout for connecting to another agent, including the handshake
-	peerDials    = 16              // concurrent handshakes per agent
-	siteDials    = 64              // the same for an agent in another site, where each takes two long round trips
+
+	// peerDials limits the concurrent dials to one agent. The cluster port runs two at a time and queues the rest in order of
+	// arrival, so a higher limit would only make probes wait there behind WebSockets. With a lower one, requests would never
+	// overflow to the trunk; see upstream.Config.Crowd.
+	peerDials = 4
+	// siteDials is the limit for an agent in another site. Such dials take two long round trips and bypass the port's queue.
+	siteDials = 64
 )
 
 // NodeInfo is what the door needs to know about a node.

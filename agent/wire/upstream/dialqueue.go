@@ -83,15 +83,19 @@ func (p *Pool) abandonWait(w *waiter) {
 	case w.c != nil:
 		p.release(w.c)
 	default:
-		p.releaseDial()
+		p.releaseDial(nil)
 	}
 }
 
-// releaseDial ends a dial and lets the next waiter start one.
-func (p *Pool) releaseDial() {
+// releaseDial ends a dial with the result err and lets the next waiter start one. If the connection was refused, all waiters fail
+// instead, because each would only learn the same later.
+func (p *Pool) releaseDial(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.dialQueue.dialing--
+	if Refused(err) {
+		p.dialQueue.refuse(err)
+	}
 	if w := p.dialQueue.next(); w != nil {
 		p.dialQueue.dialing++
 		close(w.done)

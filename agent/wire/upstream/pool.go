@@ -173,7 +173,7 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 	c, err := p.acquireDial(ctx, rankOf(r))
 	if c == nil && err == nil {
 		c, err = p.dial(ctx)
-		p.releaseDial()
+		p.releaseDial(err)
 	}
 	return c, err
 }

@@ -115,28 +115,48 @@ func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("dial node %s: no address is known", id)
 	}
+	c, err := tryAddresses(ctx, addrs, proto, func(ctx context.Context, addr string) (net.Conn, error) {
+		return d.Port.Dial(ctx, transport.Target{ID: id, Addr: addr}, proto)
+	})
+	if err == nil {
+		d.updateFailures(id, func(f *dialFailures) { *f = dialFailures{} })
+		return c, nil
+	}
+	// Neither a canceled dial nor an older version's refusal of a trunk means that the node is unreachable.
+	if !errors.Is(ctx.Err(), context.Canceled) && proto != transport.ProtoTrunk {
+		d.updateFailures(id, func(f *dialFailures) { f.byID = d.Now() })
+	}
+	return nil, fmt.Errorf("dial node %s: %w", id, err)
+}
+
+// tryAddresses returns a connection to the first address that works. addrs must not be empty.
+//
+// A door moves a node's sessions if the node refuses a connection. A session dial therefore reports only the error of the first
+// address, because the others may belong to other machines, and it reports a refusal at once, before the node can restart.
+func tryAddresses(
+	ctx context.Context, addrs []string, proto transport.Proto, dial func(context.Context, string) (net.Conn, error),
+) (net.Conn, error) {
+	forSession := proto == transport.ProtoSession
 	var errs []error
 	for i, addr := range addrs {
 		try, cancel := ctx, context.CancelFunc(func() {})
 		if left := len(addrs) - i; left > 1 {
 			try, cancel = context.WithTimeout(ctx, addressTimeout(ctx, left))
 		}
-		c, err := d.Port.Dial(try, transport.Target{ID: id, Addr: addr}, proto)
+		c, err := dial(try, addr)
 		cancel()
 		if err == nil {
-			d.updateFailures(id, func(f *dialFailures) { *f = dialFailures{} })
 			return c, nil
 		}
 		errs = append(errs, err)
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || forSession && upstream.Refused(errs[0]) {
 			break
 		}
 	}
-	// Neither a canceled dial nor an older version's refusal of a trunk means that the node is unreachable.
-	if !errors.Is(ctx.Err(), context.Canceled) && proto != transport.ProtoTrunk {
-		d.updateFailures(id, func(f *dialFailures) { f.byID = d.Now() })
+	if forSession {
+		return nil, errs[0]
 	}
-	return nil, fmt.Errorf("dial node %s: %w", id, errors.Join(errs...))
+	return nil, errors.Join(errs...)
 }
 
 // addressTimeout returns the timeout for the next of the remaining addresses: an equal share of the time until ctx's deadline, up

@@ -87,7 +87,7 @@ const maxAddressTimeout = 2 * time.Second
 
 // Addresses returns the addresses at which a node may be reachable, the most likely first: the latest one from gossip, the one in
 // the node table (live or from state.cache), and those given with --join. The certificate identifies the node, so a wrong address
-// only costs a failed attempt.
+// never connects the caller to another node.
 func (d *Dialer) Addresses(id peer.ID) []string {
 	var out []string
 	add := func(addr string) {
@@ -133,6 +133,7 @@ func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 //
 // A door moves a node's sessions if the node refuses a connection. A session dial therefore reports only the error of the first
 // address, because the others may belong to other machines, and it reports a refusal at once, before the node can restart.
+// A node that has restarted at a new address thus counts as stopped until gossip delivers that address.
 func tryAddresses(
 	ctx context.Context, addrs []string, proto transport.Proto, dial func(context.Context, string) (net.Conn, error),
 ) (net.Conn, error) {

@@ -23,7 +23,7 @@ Usage:
   lab.sh rolling [--install] [--users N] [--nodes N] [--from BINARY]
   lab.sh overload [--nodes N] [--runs N] [--patience DURATION] [--only join|restart] [--cores N]
 
-SIZE is smoke (one cluster, under a minute), nightly (under 40 minutes) or release (hours). An interrupted release
+SIZE is smoke (one cluster, under a minute), nightly (about an hour) or release (hours). An interrupted release
 series resumes where it stopped, unless one of the next six flags is given.
 
   --seed N      seed of the first run; implies a single run unless --runs is given

@@ -40,7 +40,7 @@ series resumes where it stopped, unless one of the next six flags is given.
   --sweep       remove what killed runs left behind
 
 nights rehearses the incidents in docs/runbook.md (lost disks, a full disk, a wrong clock, a mistaken change) with the
-runbook's own commands. Every acknowledged change must survive, unless a command announced its loss. It takes under five
+runbook's own commands. Every acknowledged change must survive, unless a command announced its loss. It takes about six
 minutes, and accepts --seed, --keep, --markdown, --out and:
 
   --nights A,B  only these incidents

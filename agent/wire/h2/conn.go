@@ -294,7 +294,8 @@ func (x *Conn) Close() error {
 	}
 	c.free(x.received - x.freed)
 	c.window += x.charged
-	x.in, x.stream, x.received, x.freed, x.charged = nil, 0, 0, 0, 0
+	x.in, x.at, x.head = nil, 0, 0 // Another goroutine may still call Read.
+	x.stream, x.received, x.freed, x.charged = 0, 0, 0, 0
 	x.readable.Broadcast()
 	c.windowOpened.Broadcast()
 	c.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
@@ -467,15 +468,13 @@ func TestFileThatCannotBePutInPlace(t *testing.T) {
 		m.start(c)
 		other.start(c)
 		c.carriers(2)
-		if _, err := m.publish("a", "one"); err != nil {
+		synctest.Wait()
+		// A file is in the way of the directory d, and it cannot be set aside.
+		aside, obstacle := filepath.Join(other.dir, ".usher/aside"), filepath.Join(other.dir, "d")
+		if err := errors.Join(os.Remove(aside), os.WriteFile(aside, nil, 0o600), os.WriteFile(obstacle, []byte("local"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		c.eventually(time.Minute, "the file on both", func() bool { return other.file("a") == "one" })
-		aside := filepath.Join(other.dir, ".usher/past")
-		if err := errors.Join(os.Rename(aside, aside+".moved"), os.WriteFile(aside, nil, 0o600)); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := m.publish("a", "", "b", "two"); err != nil {
+		if _, err := m.publish("d/a", "one", "b", "two"); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually(time.Minute, "the other file", func() bool { return other.file("b") == "two" })
@@ -484,14 +483,13 @@ func TestFileThatCannotBePutInPlace(t *testing.T) {
 		if n := c.View().Revision() - before; n > 30 {
 			t.Errorf("%d commands in a minute", n)
 		}
-		if err := errors.Join(os.Remove(aside), os.Rename(aside+".moved", aside)); err != nil {
+		synctest.Wait()
+		if problem, text := other.problem(), other.file("d"); !strings.Contains(problem, "d/a: ") || text != "local" {
+			t.Errorf("the problem is %q and d holds %q, want a problem with d/a and the local file", problem, text)
+		}
+		if err := errors.Join(os.Remove(aside), os.Mkdir(aside, 0o700)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := m.publish("c", "one"); err != nil {
-			t.Fatal(err)
-		}
-		c.eventually(time.Minute, "everything on both", func() bool {
-			return other.file("a") == "" && other.file("b") == "two" && other.file("c") == "one" && other.problem() == ""
-		})
+		c.eventually(time.Minute, "successful retry", func() bool { return other.file("d/a") == "one" && other.problem() == "" })
 	})
 }

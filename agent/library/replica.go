@@ -223,7 +223,7 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 		case <-time.After(retryEvery):
 		case <-ctx.Done():
 		}
-		r.log.Warn().Err(err).Msg("a program has removed usher's files from the folder, including this node's past versions")
+		r.log.Warn().Err(err).Msg("a program has removed or replaced usher's files in the folder, including this node's past versions")
 		r.folder.Store(nil)
 		if err := f.Rebuild(); err != nil {
 			return nil, fmt.Errorf("restore %s in folder %s: %w", fsm.OwnFolder, r.dir, err)

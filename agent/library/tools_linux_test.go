@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
+	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -362,6 +363,29 @@ func TestOwnDirectoryRemoved(t *testing.T) {
 			rest(3 * time.Second)
 			a.equals(b)
 			a.wantReport("")
+		})
+	}
+}
+
+// TestOwnDirectoryReplaced replaces usher's directories with copies between two checks, as a restore from a backup does. The
+// directories that the agent has open then accept no more files.
+func TestOwnDirectoryReplaced(t *testing.T) {
+	for _, dir := range []string{".usher", ".usher/incoming", ".usher/swap", ".usher/past"} {
+		t.Run(dir, func(t *testing.T) {
+			inFolders(t, []string{"mine", "v1", "theirs", "v1"}, func(t *testing.T, a, b *machine) {
+				rest(5 * time.Second)
+				backup := a.at("../backup")
+				a.check(os.CopyFS(backup, os.DirFS(a.at(dir))), os.RemoveAll(a.at(dir)), os.Rename(backup, a.at(dir)))
+				a.write("mine", "from a")
+				b.write("theirs", "from b")
+				rest(40 * time.Second)
+				a.wantFile("theirs", "from b")
+				b.wantFile("mine", "from a")
+				a.wantReport("")
+				if _, err := os.Stat(a.at(".usher/past/" + content.ID(sum("from a")).String())); err != nil {
+					t.Errorf("the saved file has no stored copy: %v", err)
+				}
+			})
 		})
 	}
 }

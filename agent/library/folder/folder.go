@@ -95,8 +95,8 @@ var (
 	ErrInUse = errors.New("another agent uses the folder")
 )
 
-// ErrOwnRemoved means that an open folder is still at its place, but a program has removed usher's own files from it.
-var ErrOwnRemoved = errors.New(own + " was removed")
+// ErrOwnRemoved means that an open folder is still at its place, but a program has removed or replaced usher's own files.
+var ErrOwnRemoved = errors.New(own + " was removed or replaced")
 
 // Folder is an open folder. It is safe for concurrent use.
 type Folder struct {
@@ -315,7 +315,7 @@ func (f *Folder) Check() error {
 		return fmt.Errorf("folder %s: %w", f.cfg.Dir, ErrNotMounted)
 	}
 	for _, name := range []string{marker, indexDB, incoming, swap, past} {
-		if _, err := f.root.Root.Lstat(name); errors.Is(err, fs.ErrNotExist) {
+		if _, err := f.root.Root.Lstat(name); errors.Is(err, fs.ErrNotExist) || f.root.isReplaced(name) {
 			return fmt.Errorf("folder %s: %w", f.cfg.Dir, ErrOwnRemoved)
 		} else if err != nil {
 			return fmt.Errorf("folder %s: %w", f.cfg.Dir, ErrNotMounted)

@@ -214,7 +214,9 @@ func (r *replica) open(ctx context.Context) (*folder.Folder, error) {
 		if err == nil {
 			return f, nil
 		}
-		if !errors.Is(err, folder.ErrOwnRemoved) { // For example, the disk was unmounted or the folder was removed.
+		// Rebuilding another node's folder would give it a new ID, and both nodes would write to it.
+		foreign := fsm.IsCode(r.loop.report.err, fsm.CodeExists)
+		if foreign || !errors.Is(err, folder.ErrOwnRemoved) { // For example, the disk was unmounted or the folder was removed.
 			r.folder.Store(nil)
 			return nil, errors.Join(err, f.Close())
 		}

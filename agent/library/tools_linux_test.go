@@ -390,6 +390,62 @@ func TestOwnDirectoryReplaced(t *testing.T) {
 	}
 }
 
+// TestOwnFilesFromAnotherNode copies usher's files from another replica. cp overwrites them, while rsync and tar create new ones.
+func TestOwnFilesFromAnotherNode(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		files  []string
+		unlink bool
+	}{
+		{"cp", []string{".usher/index.db", ".usher/library"}, false},
+		{"cp of the marker", []string{".usher/library"}, false},
+		{"rsync", []string{".usher/index.db", ".usher/library"}, true},
+		{"rsync of the index", []string{".usher/index.db"}, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inFolders(t, []string{"mine", "v1", "theirs", "v1"}, func(t *testing.T, a, b *machine) {
+				rest(5 * time.Second)
+				for _, name := range c.files {
+					if c.unlink {
+						a.unlink(name)
+					}
+					a.check(os.WriteFile(a.at(name), []byte(b.file(name)), 0o600))
+				}
+				rest(40 * time.Second)
+				a.write("mine", "v2")
+				rest(5 * time.Second)
+				a.stop()
+				a.write("mine", "saved while stopped")
+				b.write("theirs", "from b")
+				a.start(a.c)
+				rest(40 * time.Second)
+				a.wantFile("theirs", "from b")
+				b.wantFile("mine", "saved while stopped")
+				if problem := a.problem(); problem != "" {
+					t.Error(problem)
+				}
+			})
+		})
+	}
+}
+
+// TestRefusedFolderIsNotRebuilt replaces the index of a folder that belongs to another node, as that node does if both share the
+// folder on a file system without locks.
+func TestRefusedFolderIsNotRebuilt(t *testing.T) {
+	inFolders(t, []string{"a", "one"}, func(t *testing.T, a, b *machine) {
+		b.stop()
+		b.write(".usher/library", a.file(".usher/library"))
+		b.start(b.c)
+		rest(5 * time.Second)
+		b.unlink(".usher/index.db")
+		rest(40 * time.Second)
+		b.wantFile(".usher/library", a.file(".usher/library"))
+		if problem := b.problem(); !strings.Contains(problem, "belongs to node n1") {
+			t.Errorf("the problem is %q, want the refusal", problem)
+		}
+	})
+}
+
 // TestStoredCopies checks that the writer keeps one extra copy of a file, and that its date is not far in the past.
 func TestStoredCopies(t *testing.T) {
 	began := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // in a bubble

@@ -306,22 +306,37 @@ func (f *Folder) isEmpty() (bool, error) {
 // Check returns an error if the folder must be reopened. The error wraps ErrNotMounted if the folder has disappeared or been
 // replaced.
 func (f *Folder) Check() error {
-	if f.idx.broken.Load() {
-		return fmt.Errorf("folder %s: %s is damaged and will be rebuilt", f.cfg.Dir, indexDB)
-	}
 	here, err := f.root.Lstat(".")
 	there, statErr := os.Stat(f.cfg.Dir)
 	if err != nil || statErr != nil || !os.SameFile(here, there) {
 		return fmt.Errorf("folder %s: %w", f.cfg.Dir, ErrNotMounted)
 	}
 	for _, name := range []string{marker, indexDB, incoming, swap, past} {
-		if _, err := f.root.Root.Lstat(name); errors.Is(err, fs.ErrNotExist) || f.root.isReplaced(name) {
+		if _, err := f.root.Root.Lstat(name); errors.Is(err, fs.ErrNotExist) || f.isReplaced(name) {
 			return fmt.Errorf("folder %s: %w", f.cfg.Dir, ErrOwnRemoved)
 		} else if err != nil {
 			return fmt.Errorf("folder %s: %w", f.cfg.Dir, ErrNotMounted)
 		}
 	}
+	if f.idx.broken.Load() {
+		return fmt.Errorf("folder %s: %w", f.cfg.Dir, errIndexDamaged)
+	}
 	return nil
+}
+
+// isReplaced reports whether the marker, the index or a directory that is kept open is no longer the one that Open found.
+func (f *Folder) isReplaced(name string) bool {
+	file := f.root.kept[name].file
+	switch name {
+	case marker:
+		m, err := f.readMarker()
+		return err == nil && m.Disk != f.disk.String()
+	case indexDB:
+		file = f.idx.file
+	}
+	opened, err := file.Stat()
+	current, statErr := f.root.Stat(name)
+	return err == nil && statErr == nil && !os.SameFile(opened, current)
 }
 
 // Rebuild closes a folder after ErrOwnRemoved, and first writes its marker and index again from the index that is still
@@ -338,10 +353,11 @@ func (f *Folder) Rebuild() error {
 		_, err := t.WriteTo(&saved)
 		return err
 	})
-	if err == nil {
+	lost := errors.Is(err, errIndexDamaged) // close discards the index then, but the marker must still be written.
+	if err == nil || lost {
 		err = f.root.MkdirAll(own, ownMode)
 	}
-	if err == nil {
+	if err == nil && !lost {
 		err = f.writeSynced(indexDB, saved.Bytes())
 	}
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -158,6 +159,33 @@ func (b *bench) aside() map[string]string {
 		kept[a.Path] = string(text)
 	}
 	return kept
+}
+
+func TestFilesAcrossPages(t *testing.T) {
+	b := open(t, t.TempDir())
+	var records []record
+	var want []File
+	for i := range 2*pageSize + 1 {
+		want = append(want, b.version(fmt.Sprintf("%04d", i), ""))
+		records = append(records, record{File: want[i]})
+	}
+	if err := b.idx.end(nil, records); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		after string
+		n     int
+		want  []File
+	}{
+		{"", 3 * pageSize, want},
+		{"0000", 3 * pageSize, want[1:]},
+		{"0000a", pageSize + 1, want[1 : pageSize+2]},
+		{"z", 1, nil},
+	} {
+		if got, err := b.Files(c.after, c.n); err != nil || !slices.Equal(got, c.want) {
+			t.Errorf("Files(%q, %d) returned %d files and %v, want %d in order", c.after, c.n, len(got), err, len(c.want))
+		}
+	}
 }
 
 func TestPut(t *testing.T) {

@@ -7,12 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"runtime/debug"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/ushercluster/usher/agent/library/content"
 )
@@ -25,9 +23,8 @@ import (
 //	proposed   PATH 0 CONTENT -> record of a local change that is being published; a deletion has no CONTENT
 //	revisions  NAME -> number
 type index struct {
-	db     *bbolt.DB
-	saw    atomic.Uint64 // revision that the next update stores under the key newest
-	broken atomic.Bool   // set by guard if the index must be rebuilt
+	indexFile
+	saw atomic.Uint64 // revision that the next update stores under the key newest
 }
 
 var (
@@ -98,24 +95,10 @@ const damaged = ".damaged"
 
 func readIndex(root *os.Root, know indexTrust) (*index, error) {
 	x := new(index)
-	err := x.guard(func() (err error) {
-		// NoFreelistSync stays off. With it, bbolt would rebuild the free list in a goroutine of its own, where a panic on a
-		// damaged page cannot be recovered.
-		x.db, err = bbolt.Open(indexDB, 0o600, &bbolt.Options{
-			Timeout: time.Second, FreelistType: bbolt.FreelistMapType,
-			OpenFile: func(_ string, flag int, mode os.FileMode) (*os.File, error) {
-				return root.OpenFile(indexDB, flag, mode)
-			},
-		})
-		return err
-	})
-	if errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, ErrInUse
+	if err := x.open(root); err != nil {
+		return nil, err
 	}
-	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", indexDB, err)
-	}
-	err = x.update(func(t *bbolt.Tx) error {
+	err := x.update(func(t *bbolt.Tx) error {
 		for _, name := range [][]byte{bucketFiles, bucketContents, bucketSwaps, bucketProposed, bucketRevisions} {
 			if know != indexValid && t.Bucket(name) != nil {
 				if err := t.DeleteBucket(name); err != nil {
@@ -138,43 +121,23 @@ func readIndex(root *os.Root, know indexTrust) (*index, error) {
 	return x, nil
 }
 
-func (x *index) view(read func(*bbolt.Tx) error) error {
-	return x.guard(func() error { return x.db.View(read) })
-}
+func (x *index) view(read func(*bbolt.Tx) error) error { return x.transact(x.db.View, read) }
 
 func (x *index) update(change func(*bbolt.Tx) error) error {
-	return x.guard(func() error {
-		return x.db.Update(func(t *bbolt.Tx) error {
-			if err := change(t); err != nil {
-				return err
-			}
-			saw, b := x.saw.Load(), t.Bucket(bucketRevisions)
-			if saw <= number(b.Get(newest)) {
-				return nil
-			}
-			return b.Put(newest, binary.BigEndian.AppendUint64(nil, saw))
-		})
+	return x.transact(x.db.Update, func(t *bbolt.Tx) error {
+		if err := change(t); err != nil {
+			return err
+		}
+		saw, b := x.saw.Load(), t.Bucket(bucketRevisions)
+		if saw <= number(b.Get(newest)) {
+			return nil
+		}
+		return b.Put(newest, binary.BigEndian.AppendUint64(nil, saw))
 	})
 }
 
-// guard runs do and turns bbolt's panics into errors. bbolt panics on damaged pages and on disk errors in the mapped file, and
-// neither should take down the whole agent.
-func (x *index) guard(do func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if p := recover(); p != nil {
-			x.broken.Store(true)
-			err = fmt.Errorf("%s is damaged: %v", indexDB, p)
-		}
-	}()
-	return do()
-}
-
-// Close closes the index.
-func (x *index) Close() error { return x.guard(x.db.Close) }
-
 func (x *index) revision(name []byte) (rev uint64) {
-	//nolint:errcheck // it fails only when the index is closed, and the result is not used then
+	//nolint:errcheck // it fails only when the index is closed or broken, and then every change to the folder fails too
 	x.view(func(t *bbolt.Tx) error {
 		rev = number(t.Bucket(bucketRevisions).Get(name))
 		return nil
@@ -214,32 +177,48 @@ func (x *index) lookupIn(bucket []byte, keys []string) (out []record, err error)
 	return out, err
 }
 
-// each calls yield for the records whose paths sort later than after, in order, until yield returns false.
+// pageSize is the number of records that each reads per transaction.
+const pageSize = 250
+
+// each calls yield for the records whose paths sort later than after, in order, until yield returns false. It calls yield between
+// transactions, so that a long iteration does not block other users of the index.
 func (x *index) each(after string, yield func(record) bool) error {
-	return x.view(func(t *bbolt.Tx) error {
-		c := t.Bucket(bucketFiles).Cursor()
-		k, v := c.Seek([]byte(after))
-		if k != nil && string(k) == after && after != "" {
-			k, v = c.Next()
+	for {
+		page, err := x.page(after)
+		if err != nil || len(page) == 0 {
+			return err
 		}
-		for ; k != nil; k, v = c.Next() {
-			var r record
-			if err := json.Unmarshal(v, &r); err != nil {
-				return fmt.Errorf("%s: %s: %w", indexDB, k, err)
-			}
+		for _, r := range page {
 			if !yield(r) {
 				return nil
 			}
 		}
+		after = page[len(page)-1].Path
+	}
+}
+
+// page returns up to pageSize records whose paths sort later than after.
+func (x *index) page(after string) (page []record, err error) {
+	err = x.view(func(t *bbolt.Tx) error {
+		c := t.Bucket(bucketFiles).Cursor()
+		for k, v := c.Seek([]byte(after + "\x00")); k != nil && len(page) < pageSize; k, v = c.Next() {
+			var r record
+			if err := json.Unmarshal(v, &r); err != nil {
+				return fmt.Errorf("%s: %s: %w", indexDB, k, err)
+			}
+			r.Path = string(k) // JSON alters names that are not UTF-8, and the next page must start after the key.
+			page = append(page, r)
+		}
 		return nil
 	})
+	return page, err
 }
 
 // next returns the first record with the given content whose path sorts later than after. The file may have changed since it was
 // recorded.
 func (x *index) next(id content.ID, after string) (r record, ok bool) {
 	from := append(id[:], after...)
-	//nolint:errcheck // it fails only when the index is closed; then nothing is found
+	//nolint:errcheck // it fails only when the index is closed or broken; then nothing is found
 	x.view(func(t *bbolt.Tx) error {
 		c := t.Bucket(bucketContents).Cursor()
 		k, _ := c.Seek(from)

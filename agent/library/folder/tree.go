@@ -37,17 +37,6 @@ func (t *tree) keep(dirs ...string) error {
 	return nil
 }
 
-// isReplaced reports whether name is a directory that is kept open, and its path now leads to something else.
-func (t *tree) isReplaced(name string) bool {
-	dir, ok := t.kept[name]
-	if !ok {
-		return false
-	}
-	opened, err := dir.file.Stat()
-	current, statErr := t.Stat(name)
-	return err == nil && statErr == nil && !os.SameFile(opened, current)
-}
-
 // Close closes the root and the directories that were kept open.
 func (t *tree) Close() error {
 	err := t.Root.Close()

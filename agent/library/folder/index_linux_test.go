@@ -1,0 +1,62 @@
+package folder
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"go.etcd.io/bbolt"
+)
+
+// TestIndexDamagedWhileOpen checks that no call hangs or trusts the index afterward, and that the next Open starts a new one. A
+// truncated file causes the same memory fault as a disk error.
+func TestIndexDamagedWhileOpen(t *testing.T) {
+	for name, damage := range map[string]func(b *bench, file string, older []byte) error{
+		"truncated":   func(_ *bench, file string, _ []byte) error { return os.Truncate(file, 0) },
+		"overwritten": func(_ *bench, file string, older []byte) error { return os.WriteFile(file, older, 0o600) },
+		"truncated during an update": func(b *bench, file string, _ []byte) error {
+			if b.idx.update(func(tx *bbolt.Tx) error { return errors.Join(os.Truncate(file, 0), drop(tx, "a")) }) == nil {
+				return errors.New("the update succeeded")
+			}
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := open(t, t.TempDir())
+			file := filepath.Join(b.dir, indexDB)
+			b.put("a", "one")
+			older, err := os.ReadFile(file)
+			b.put("a", "two")
+			if err := errors.Join(err, damage(b, file, older)); err != nil {
+				t.Fatal(err)
+			}
+			var users sync.WaitGroup
+			for range 4 {
+				users.Go(func() {
+					if files, err := b.Files("", 10); err == nil {
+						t.Errorf("Files returned %v", files)
+					}
+				})
+				users.Go(func() {
+					if b.SetComplete(2) == nil {
+						t.Error("SetComplete succeeded")
+					}
+				})
+			}
+			users.Wait()
+			if b.Check() == nil {
+				t.Error("Check found no damage")
+			}
+			if err := b.Close(); err != nil {
+				t.Fatal(err)
+			}
+			again := open(t, b.dir)
+			if !again.Unknown() {
+				t.Error("the files will not be indexed again")
+			}
+			again.want("a", "two")
+		})
+	}
+}

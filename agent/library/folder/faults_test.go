@@ -389,6 +389,18 @@ func TestDamagedMarker(t *testing.T) {
 	f.Close()
 }
 
+func TestMarkerDamagedWhileOpen(t *testing.T) {
+	b := open(t, t.TempDir())
+	b.put("a", "one")
+	if err := b.Check(); err != nil {
+		t.Fatal(err)
+	}
+	b.others(marker, "")
+	if err := b.Check(); !errors.Is(err, ErrOwnRemoved) {
+		t.Errorf("Check = %v, want ErrOwnRemoved", err)
+	}
+}
+
 // TestIndexFails checks that if the index update fails after an installation, the next Put records the file and sets nothing aside.
 func TestIndexFails(t *testing.T) {
 	b := open(t, t.TempDir())

@@ -330,7 +330,7 @@ func (f *Folder) isReplaced(name string) bool {
 	switch name {
 	case marker:
 		m, err := f.readMarker()
-		return err == nil && m.Disk != f.disk.String()
+		return err == nil && m.Disk != f.disk.String() || errors.As(err, new(*json.SyntaxError))
 	case indexDB:
 		file = f.idx.file
 	}

@@ -167,7 +167,7 @@ func (x *index) lookupIn(bucket []byte, keys []string) (out []record, err error)
 			var r record
 			if b := t.Bucket(bucket).Get([]byte(p)); b != nil {
 				if err := json.Unmarshal(b, &r); err != nil {
-					return fmt.Errorf("%s: %s: %w", indexDB, p, err)
+					return fmt.Errorf("%w: %s: %w", errIndexDamaged, p, err)
 				}
 			}
 			out = append(out, r)
@@ -204,7 +204,7 @@ func (x *index) page(after string) (page []record, err error) {
 		for k, v := c.Seek([]byte(after + "\x00")); k != nil && len(page) < pageSize; k, v = c.Next() {
 			var r record
 			if err := json.Unmarshal(v, &r); err != nil {
-				return fmt.Errorf("%s: %s: %w", indexDB, k, err)
+				return fmt.Errorf("%w: %s: %w", errIndexDamaged, k, err)
 			}
 			r.Path = string(k) // JSON alters names that are not UTF-8, and the next page must start after the key.
 			page = append(page, r)
@@ -275,7 +275,7 @@ func (x *index) disown(paths []string) error {
 				continue
 			}
 			if err := json.Unmarshal(b, &is); err != nil {
-				return fmt.Errorf("%s: %s: %w", indexDB, p, err)
+				return fmt.Errorf("%w: %s: %w", errIndexDamaged, p, err)
 			}
 			is.Revision = 0
 			if err := put(t, is); err != nil {
@@ -428,7 +428,7 @@ func (x *index) begun() (out map[uint64]exchange, err error) {
 		return t.Bucket(bucketSwaps).ForEach(func(k, v []byte) error {
 			var e exchange
 			if err := json.Unmarshal(v, &e); err != nil {
-				return fmt.Errorf("%s: exchange %x: %w", indexDB, k, err)
+				return fmt.Errorf("%w: exchange %x: %w", errIndexDamaged, k, err)
 			}
 			out[binary.BigEndian.Uint64(k)] = e
 			return nil

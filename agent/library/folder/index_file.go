@@ -66,7 +66,6 @@ func (x *indexFile) transact(run func(func(*bbolt.Tx) error) error, do func(*bbo
 				t.OnCommit(func() { x.committed = id })
 			}
 			if x.committed != 0 && id != want { // Another program has overwritten the file, so bbolt's free list no longer fits it.
-				x.broken.Store(true)
 				return errIndexDamaged
 			}
 			return do(t)
@@ -77,13 +76,15 @@ func (x *indexFile) transact(run func(func(*bbolt.Tx) error) error, do func(*bbo
 }
 
 // guard runs do and turns bbolt's panics into errors. bbolt panics on damaged pages and on disk errors in the mapped file, and
-// neither should take down the whole agent.
+// neither should take down the whole agent. After a panic or errIndexDamaged, the index is broken.
 func (x *indexFile) guard(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			x.broken.Store(true)
 			err = fmt.Errorf("%w: %v", errIndexDamaged, p)
+		}
+		if errors.Is(err, errIndexDamaged) {
+			x.broken.Store(true)
 		}
 	}()
 	return do()

@@ -16,6 +16,11 @@ func TestIndexDamagedWhileOpen(t *testing.T) {
 	for name, damage := range map[string]func(b *bench, file string, older []byte) error{
 		"truncated":   func(_ *bench, file string, _ []byte) error { return os.Truncate(file, 0) },
 		"overwritten": func(_ *bench, file string, older []byte) error { return os.WriteFile(file, older, 0o600) },
+		"unreadable record": func(b *bench, _ string, _ []byte) error {
+			err := b.idx.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketFiles).Put([]byte("a"), make([]byte, 8)) })
+			_, lookupErr := b.idx.lookup([]string{"a"})
+			return errors.Join(err, ignore(lookupErr, errIndexDamaged))
+		},
 		"truncated during an update": func(b *bench, file string, _ []byte) error {
 			if b.idx.update(func(tx *bbolt.Tx) error { return errors.Join(os.Truncate(file, 0), drop(tx, "a")) }) == nil {
 				return errors.New("the update succeeded")

@@ -29,7 +29,8 @@ type visitor struct {
 	c       *Cluster
 	name    string // empty for an anonymous user
 	cookies []*http.Cookie
-	page    string // the last one
+	page    string        // the last one
+	waits   time.Duration // extends the browser's timeout
 }
 
 // comes requests a page at a door and keeps the cookies. It returns an error only if the connection fails.
@@ -45,6 +46,7 @@ func (v *visitor) comes(at *Node) (int, error) {
 		req.AddCookie(k)
 	}
 	browser := v.c.Browser()
+	browser.Timeout += v.waits
 	defer browser.CloseIdleConnections()
 	resp, err := browser.Do(req)
 	if err != nil {

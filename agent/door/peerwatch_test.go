@@ -52,6 +52,27 @@ func TestOwnerCutOffWhileAnswering(t *testing.T) {
 	})
 }
 
+// A door that is cut off has no witnesses, so it considers all nodes reachable until gossip decides. A new user must not wait for
+// one remote engine after another.
+func TestNewUsersAtAnIsolatedDoor(t *testing.T) {
+	bubble(t, 12, func(s *site) {
+		door := s.nodes[0]
+		for _, nd := range s.others(door) {
+			s.net.Cut(door.host, nd.host)
+		}
+		for range 20 {
+			b, before := s.browser(), s.placements()["guessed"]
+			if a := b.ok(door, "/"); a.seen.Engine != door.name {
+				t.Errorf("the session is on %s, want %s", a.seen.Engine, door.name)
+			}
+			if n := s.placements()["guessed"] - before; n > 1 {
+				t.Errorf("the door guessed %d engines, want at most one", n)
+			}
+			b.leaveConnections()
+		}
+	})
+}
+
 // In a cluster of three, the only witness may be a node that gossip suspects.
 func TestSuspectIsAWitness(t *testing.T) {
 	bubble(t, 3, func(s *site) {

@@ -200,7 +200,7 @@ func (lb *Balancer) tryGroups(ctx context.Context, w Request, f *candidateSet, g
 }
 
 // tryPairs queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
-// If no owner responds, it guesses the better of two random engines, unless full is true.
+// If no owner responds, it guesses the better of two random engines, unless full is true or a retry can stay on this node.
 func (lb *Balancer) tryPairs(
 	ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, full bool,
 ) (peer.EngineID, session.Stamp, bool) {
@@ -231,6 +231,13 @@ func (lb *Balancer) tryPairs(
 			continue
 		case full:
 			return "", 0, false
+		}
+		// A new session has already failed elsewhere, so this door may be cut off. Another guess would cost another timeout.
+		if w.Open == session.OpenNew && len(w.Exclude) > 0 && len(answers) == 0 {
+			local := slices.DeleteFunc(slices.Clone(cs), func(c placement.Candidate) bool { return !c.Local })
+			if e, at, ok := lb.tryPairs(ctx, w, f, local, true); ok {
+				return e, at, true
+			}
 		}
 		if i, at := lb.placer.guess(strategy, cs, lb.cfg.Now()); i >= 0 {
 			lb.cfg.OnPlace("guessed")

@@ -410,7 +410,9 @@ func (x *exchange) relocate(
 	ctx context.Context, b balancer.Binding, why session.Refusal, tried []peer.EngineID,
 ) (balancer.Binding, *page.Problem) {
 	if b.Open == session.OpenNew || b.Open == session.OpenKey {
-		return x.d.balancer.Place(ctx, x.placeRequest(b.Session, b.Issued, b.Open, tried))
+		w := x.placeRequest(b.Session, b.Issued, b.Open, tried)
+		w.CutOff = why == session.RefusedUnreachable
+		return x.d.balancer.Place(ctx, w)
 	}
 	return x.d.moves.Do(b, x.d.cfg.Now(), x.lost(b.Engine.Node()), func() (balancer.Binding, *page.Problem) {
 		w := x.placeRequest(b.Session, b.Issued, session.OpenMove, tried)

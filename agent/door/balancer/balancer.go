@@ -132,6 +132,7 @@ type Request struct {
 	Exclude []peer.EngineID
 	busy    bool // a busy engine is acceptable
 	Once    bool // the request has a body that cannot be sent twice
+	CutOff  bool // this door may be cut off: the last owner was unreachable, and no witness confirmed its loss
 	Filter  FilterRequest
 	App     Application
 }
@@ -214,7 +215,7 @@ func (lb *Balancer) tryPairs(
 		if len(queried) == 0 {
 			return "", 0, false
 		}
-		if full { // do not assume that an engine that has not responded has room
+		if full || w.CutOff { // do not assume that an engine that has not responded has room and is reachable
 			answers = slices.DeleteFunc(answers, func(h Response) bool { return h.presumed })
 		}
 		if best, at := lb.placer.settle(strategy, queried, answers, lb.cfg.Now()); best >= 0 {
@@ -232,8 +233,7 @@ func (lb *Balancer) tryPairs(
 		case full:
 			return "", 0, false
 		}
-		// A new session has already failed elsewhere, so this door may be cut off. Another guess would cost another timeout.
-		if w.Open == session.OpenNew && len(w.Exclude) > 0 && len(answers) == 0 {
+		if w.CutOff && len(answers) == 0 { // Another guess would cost another timeout.
 			local := slices.DeleteFunc(slices.Clone(cs), func(c placement.Candidate) bool { return !c.Local })
 			if e, at, ok := lb.tryPairs(ctx, w, f, local, true); ok {
 				return e, at, true

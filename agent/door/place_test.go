@@ -109,6 +109,50 @@ func TestSilenceOfBothIsGuessed(t *testing.T) {
 	})
 }
 
+// loadFirstAndDelay gives the first node's engine by far the most sessions, and makes all remote owners respond late.
+func (s *site) loadFirstAndDelay() {
+	s.only(s.nodes[0])
+	s.arrivals(60, 0)
+	s.only(nil)
+	time.Sleep(3 * time.Second)
+	s.net.SetDelay(60 * time.Millisecond)
+}
+
+// A load report replaces a late response, unless the door may have been cut off since the report arrived.
+func TestCutOffDoorDistrustsLoadReports(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		s.loadFirstAndDelay()
+		for i, c := range []struct {
+			cutOff bool
+			want   *node
+		}{{false, s.nodes[1]}, {true, s.nodes[0]}} {
+			b, problem := s.nodes[0].door.balancer.Place(context.Background(), balancer.Request{
+				Session: session.ID{9, byte(i)}, Open: session.OpenNew, CutOff: c.cutOff, App: s.current().forBalancer(),
+			})
+			if problem != nil || b.Engine != c.want.engine.id {
+				t.Errorf("cut off %t: got %s, %v, want %s", c.cutOff, b.Engine, problem, c.want.engine.id)
+			}
+		}
+	})
+}
+
+// An owner's refusal shows that the door is not cut off, so the retry has no reason to prefer a local engine.
+func TestRetryAfterARefusalStaysBalanced(t *testing.T) {
+	bubble(t, 3, func(s *site) {
+		s.loadFirstAndDelay()
+		s.nodes[1].engine.stop() // the health check has not noticed yet
+		const users = 30
+		before := s.placements()
+		got := s.burst(users, func(int) *node { return s.nodes[0] })
+		if n := got[s.nodes[2].name]; n != users {
+			t.Errorf("the idle engine got %d of %d sessions: %v", n, users, got)
+		}
+		if after := s.placements(); after["asked"]+after["guessed"] <= before["asked"]+before["guessed"]+users {
+			t.Errorf("no session was placed twice: %v before, %v after", before, after)
+		}
+	})
+}
+
 // A placement whose session did not open is forgotten.
 func TestFailedDecisionsAreTakenBack(t *testing.T) {
 	bubble(t, 2, func(s *site) {

@@ -123,8 +123,7 @@ func TestPartitionAtTheSlowPace(t *testing.T) {
 		if s, err := cut.API().Setting(ctx, "session.scope"); err == nil && !s.Stale {
 			t.Error("the partitioned node confirmed a read")
 		}
-		// Waiting for one unreachable engine and then for a seat can take half a minute.
-		if status, err := (&visitor{c: c, waits: 30 * time.Second}).comes(cut); err != nil || status == http.StatusOK {
+		if status, err := (&visitor{c: c}).comes(cut); err != nil || status == http.StatusOK {
 			t.Errorf("a new user at the partitioned node: %d, %v", status, err)
 		}
 		(&visitor{c: c}).must(http.StatusOK, central)

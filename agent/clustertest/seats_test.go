@@ -29,8 +29,7 @@ type visitor struct {
 	c       *Cluster
 	name    string // empty for an anonymous user
 	cookies []*http.Cookie
-	page    string        // the last one
-	waits   time.Duration // extends the browser's timeout
+	page    string // the last one
 }
 
 // comes requests a page at a door and keeps the cookies. It returns an error only if the connection fails.
@@ -46,7 +45,6 @@ func (v *visitor) comes(at *Node) (int, error) {
 		req.AddCookie(k)
 	}
 	browser := v.c.Browser()
-	browser.Timeout += v.waits
 	defer browser.CloseIdleConnections()
 	resp, err := browser.Do(req)
 	if err != nil {

@@ -3,7 +3,9 @@ package door
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,22 +57,71 @@ func TestOwnerCutOffWhileAnswering(t *testing.T) {
 // A door that is cut off has no witnesses, so it considers all nodes reachable until gossip decides. A new user must not wait for
 // one remote engine after another.
 func TestNewUsersAtAnIsolatedDoor(t *testing.T) {
-	bubble(t, 12, func(s *site) {
-		door := s.nodes[0]
-		for _, nd := range s.others(door) {
-			s.net.Cut(door.host, nd.host)
-		}
-		for range 20 {
-			b, before := s.browser(), s.placements()["guessed"]
-			if a := b.ok(door, "/"); a.seen.Engine != door.name {
-				t.Errorf("the session is on %s, want %s", a.seen.Engine, door.name)
+	// Without idle connections, the dial times out. With them, the request is sent and no error ever follows.
+	for _, idle := range []int{0, 8} {
+		bubble(t, 12, func(s *site) {
+			door := s.nodes[0]
+			for _, nd := range s.others(door) {
+				b := s.severalAt(door, nd, 1)[0]
+				s.warm(door, nd, b, idle)
+				b.leaveConnections()
 			}
-			if n := s.placements()["guessed"] - before; n > 1 {
-				t.Errorf("the door guessed %d engines, want at most one", n)
+			for _, nd := range s.others(door) {
+				s.net.Cut(door.host, nd.host)
 			}
-			b.leaveConnections()
-		}
-	})
+			for range 20 {
+				b, before, began := s.browser(), s.placements()["guessed"], time.Now()
+				if a := b.ok(door, "/"); a.seen.Engine != door.name {
+					t.Errorf("the session is on %s, want %s", a.seen.Engine, door.name)
+				}
+				within(t, began, 0, 25*time.Second) // two attempts, each with a wait in the dial queue, a dial and a check
+				if n := s.placements()["guessed"] - before; n > 1 {
+					t.Errorf("the door guessed %d engines, want at most one", n)
+				}
+				b.leaveConnections()
+			}
+		})
+	}
+}
+
+// Without a witness, a door abandons only a repeatable first request to a silent agent. Every other request keeps waiting.
+func TestRequestsThatOutwaitSilence(t *testing.T) {
+	const silence = 20 * time.Second
+	for _, c := range []struct {
+		name, method, body string
+		hasCookie, cut     bool
+	}{
+		{"open session", http.MethodGet, "", true, true},
+		{"first request is a POST", http.MethodPost, "", false, true},
+		{"first request is an upload", http.MethodPut, strings.Repeat("x", 1<<20), false, true},
+		{"slow engine of a responsive agent", http.MethodGet, "", false, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bubble(t, 2, func(s *site) {
+				door, owner := s.nodes[0], s.nodes[1]
+				s.only(owner)
+				b := s.browser()
+				defer b.leaveConnections()
+				if c.hasCookie {
+					b.ok(door, "/")
+				}
+				owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+					_, _ = io.Copy(io.Discard, r.Body)
+					if c.cut {
+						s.net.Cut(door.host, owner.host)
+					}
+					time.Sleep(silence)
+					s.net.HealAll()
+					w.WriteHeader(http.StatusNoContent)
+				})
+				before := s.requests()
+				a, err := b.do(door, c.method, "/", c.body)
+				if n := s.requests() - before; err != nil || a.status != http.StatusNoContent || n != 1 {
+					t.Errorf("got %d %s, %v after %d requests to the engine, want 204 after one", a.status, a.code, err, n)
+				}
+			})
+		})
+	}
 }
 
 // In a cluster of three, the only witness may be a node that gossip suspects.

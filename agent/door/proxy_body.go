@@ -227,8 +227,11 @@ func (b *body) context(ctx context.Context) (context.Context, context.CancelFunc
 	return own, func() { release(); cancel() }
 }
 
+// streamed reports whether the body is forwarded as it arrives, and can therefore be sent only once.
+func (b *body) streamed() bool { return b.length != 0 && b.small == nil }
+
 // replayable reports whether the body can still be sent from its beginning.
-func (b *body) replayable() bool { return b.length == 0 || b.small != nil || !b.started }
+func (b *body) replayable() bool { return !b.streamed() || !b.started }
 
 // unread reports whether the client may still be sending. It is safe to call during a Read.
 func (b *body) unread() bool { return b.length != 0 && b.endedAt.Load() == 0 }

@@ -45,6 +45,7 @@ type exchange struct {
 	user     string        // "" for an anonymous user
 	engine   peer.EngineID // the engine that responded or was tried last
 	session  session.ID
+	movable  bool               // the current attempt opens a new session and can be repeated on another engine
 	cancel   context.CancelFunc // aborts the request; nil if the response cannot be an event stream
 	stream   *admission         // set if the response is an event stream
 	auth     *authResult        // nil without forward authentication
@@ -400,7 +401,7 @@ func (x *exchange) reopen(ctx context.Context, over balancer.Binding, tried []pe
 func (x *exchange) placeRequest(id session.ID, issued time.Time, open session.OpenMode, tried []peer.EngineID) balancer.Request {
 	return balancer.Request{
 		Session: id, Issued: issued, Open: open, Exclude: tried, App: x.set.forBalancer(),
-		Once:   x.body != nil && x.body.length != 0 && x.body.small == nil,
+		Once:   x.body != nil && x.body.streamed(),
 		Filter: balancer.FilterRequest{Document: x.document, User: x.user, Client: string(x.req.client.addr.Text), Path: x.r.URL.Path},
 	}
 }

@@ -91,6 +91,7 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 		return x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
 	}
 	writeClaim(q.Header, c)
+	x.movable = b.Open == session.OpenNew && idempotent(x.req.Method) && !x.body.streamed()
 	return x.forwardToOwner(ctx, q.Header, node, fastFailure)
 }
 
@@ -242,7 +243,7 @@ func (d *Door) forwardToEngine(ctx context.Context, c session.Claim, q *upstream
 // forwardToAgent sends the request to another agent and forwards its response.
 func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node peer.ID) *session.Failure {
 	pool := x.d.peers.To(node)
-	q.Pin = x.req.conn.pin(pool)
+	q.Pin, q.Movable = x.req.conn.pin(pool), x.movable
 	resp, err := pool.RoundTrip(ctx, q)
 	if err != nil {
 		return session.Diagnose(ctx, err).ForOwner()

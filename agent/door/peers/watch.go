@@ -263,6 +263,11 @@ func (ps *Set) runCheck(id peer.ID) {
 			Msg("the reachability of another agent changed")
 	}
 	if s == Reachable {
+		// If this door is cut off, it has no witnesses, and gossip can take minutes. A new user has no work to lose, so a request on
+		// an open connection gets only as long as a dial.
+		if !responded && pool.Silence() >= peerDial {
+			pool.CutMovable()
+		}
 		return
 	}
 	// A stopping agent declines new calls while it finishes its requests. If it then hangs or dies, the next check aborts them.

@@ -63,19 +63,41 @@ func (p *Pool) CutSilent() {
 	if p.endDials(); !p.closed {
 		p.dials, p.endDials = context.WithCancel(context.Background())
 	}
-	var silent []*conn
+	silent := p.silentLocked()
+	p.mu.Unlock()
+	for _, c := range silent {
+		c.cutIfSilent()
+	}
+	p.discard(idle)
+}
+
+// CutMovable aborts the exchanges with Request.Movable that have received no response bytes. They fail as with CutSilent.
+func (p *Pool) CutMovable() {
+	p.mu.Lock()
+	silent := p.silentLocked()
+	p.mu.Unlock()
+	for _, c := range silent {
+		if c.movable.Load() == c.exchange.Load() {
+			c.cutIfSilent()
+		}
+	}
+}
+
+// silentLocked returns the connections that are waiting for the first byte of a response.
+func (p *Pool) silentLocked() (silent []*conn) {
 	for c := range p.live {
 		if c.busy.Load() && !c.answered() {
 			silent = append(silent, c)
 		}
 	}
-	p.mu.Unlock()
-	for _, c := range silent {
-		if c.response.CompareAndSwap(awaited, cut) { // A response may have begun while the others were being closed.
-			c.nc.Close()
-		}
+	return silent
+}
+
+// cutIfSilent aborts the exchange unless its response has begun, which can happen while other connections are being closed.
+func (c *conn) cutIfSilent() {
+	if c.response.CompareAndSwap(awaited, cut) {
+		c.nc.Close()
 	}
-	p.discard(idle)
 }
 
 // CheckSilent enables TCP keep-alive probes, once a second, on connections that have been waiting for a response since the previous

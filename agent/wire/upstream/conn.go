@@ -41,6 +41,7 @@ type conn struct {
 	ended         atomic.Bool
 
 	exchange atomic.Uint32 // number of exchanges started; only the owner writes it
+	movable  atomic.Uint32 // the latest exchange with Request.Movable; a number, so that later exchanges need not reset it
 	waited   uint32        // the exchange that Pool.CheckSilent found waiting; under Pool.mu
 	checked  bool          // Pool.CheckSilent has enabled fast keep-alive probes; under Pool.mu
 

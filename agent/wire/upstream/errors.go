@@ -12,7 +12,7 @@ var (
 	ErrBadField = errors.New("the request is not valid HTTP")
 	// ErrNoAnswer means that the connection ended before the first byte of a response. The engine may have acted on the request.
 	ErrNoAnswer = errors.New("the other end closed the connection without a response")
-	// ErrCut means that Pool.CutSilent ended the exchange. The engine may have acted
+	// ErrCut means that Pool.CutSilent or Pool.CutMovable ended the exchange. The engine may have acted
 	// on the request.
 	ErrCut = errors.New("the connection was closed because the other end is not responding")
 	// ErrEnded means that Pool.End ended the exchange. The engine may have acted on the request.

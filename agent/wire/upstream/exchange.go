@@ -72,6 +72,9 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	x := &exchange{ctx: ctx, req: r, c: c}
 	x.stop = context.AfterFunc(ctx, func() { c.nc.Close() })
 	c.prepare()
+	if r.Movable {
+		c.movable.Store(c.exchange.Load())
+	}
 	c.session.Store(r.Session)
 	c.stream.Store(false) // A pinned connection still has the previous exchange's values.
 	c.downloadUntil.Store(0)

@@ -30,6 +30,8 @@ type Request struct {
 	Urgent bool
 	// NoTrunk keeps the request off the trunk.
 	NoTrunk bool
+	// Movable means that another destination could serve the request just as well. See Pool.CutMovable.
+	Movable bool
 
 	// Body is read by another goroutine, at most ContentLength bytes of it, or to
 	// io.EOF when ContentLength is -1 (chunked). Nil, or a length of 0, is no body.

@@ -84,7 +84,7 @@ func TestNewUsersAtAnIsolatedDoor(t *testing.T) {
 	}
 }
 
-// Without a witness, a door abandons only a repeatable first request to a silent agent. Every other request keeps waiting.
+// Without a witness, a door abandons only a new user's GET or HEAD to a silent agent. Every other request keeps waiting.
 func TestRequestsThatOutwaitSilence(t *testing.T) {
 	const silence = 20 * time.Second
 	for _, c := range []struct {
@@ -93,12 +93,14 @@ func TestRequestsThatOutwaitSilence(t *testing.T) {
 	}{
 		{"open session", http.MethodGet, "", true, true},
 		{"first request is a POST", http.MethodPost, "", false, true},
-		{"first request is an upload", http.MethodPut, strings.Repeat("x", 1<<20), false, true},
+		{"first request is a PUT", http.MethodPut, "", false, true},
+		{"first request has a streamed body", http.MethodGet, strings.Repeat("x", 1<<20), false, true},
 		{"slow engine of a responsive agent", http.MethodGet, "", false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, 2, func(s *site) {
 				door, owner := s.nodes[0], s.nodes[1]
+				s.whole.Store(true) // only the slow path marks requests as movable
 				s.only(owner)
 				b := s.browser()
 				defer b.leaveConnections()

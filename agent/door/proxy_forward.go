@@ -91,7 +91,9 @@ func (x *exchange) try(ctx context.Context, b balancer.Binding, fastFailure *ses
 		return x.d.forwardToEngine(ctx, c, q, x.reply, x.set.Traffic.WebSocketPing)
 	}
 	writeClaim(q.Header, c)
-	x.movable = b.Open == session.OpenNew && idempotent(x.req.Method) && !x.body.streamed()
+	// Idempotence is not enough: an owner that recovers could apply an abandoned PUT after the client's later writes.
+	reads := q.Method == http.MethodGet || q.Method == http.MethodHead
+	x.movable = b.Open == session.OpenNew && reads && !x.body.streamed()
 	return x.forwardToOwner(ctx, q.Header, node, fastFailure)
 }
 

@@ -201,9 +201,10 @@ func (lb *Balancer) tryGroups(ctx context.Context, w Request, f *candidateSet, g
 }
 
 // tryPairs queries two engines from cs and returns the better one. It records refusals in f and tries again without those engines.
-// If no owner responds, it guesses the better of two random engines, unless full is true or a retry can stay on this node.
+// If no owner responds, it guesses the better of two random engines, unless noGuess is true. With w.CutOff, it tries the local
+// engines before it guesses.
 func (lb *Balancer) tryPairs(
-	ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, full bool,
+	ctx context.Context, w Request, f *candidateSet, cs []placement.Candidate, noGuess bool,
 ) (peer.EngineID, session.Stamp, bool) {
 	strategy := w.strategy()
 	if strategy.Needs().User {
@@ -215,7 +216,7 @@ func (lb *Balancer) tryPairs(
 		if len(queried) == 0 {
 			return "", 0, false
 		}
-		if full || w.CutOff { // do not assume that an engine that has not responded has room and is reachable
+		if noGuess || w.CutOff { // do not assume that an engine that has not responded has room and is reachable
 			answers = slices.DeleteFunc(answers, func(h Response) bool { return h.presumed })
 		}
 		if best, at := lb.placer.settle(strategy, queried, answers, lb.cfg.Now()); best >= 0 {
@@ -230,7 +231,7 @@ func (lb *Balancer) tryPairs(
 		switch {
 		case len(answers) == len(queried): // all refused
 			continue
-		case full:
+		case noGuess:
 			return "", 0, false
 		}
 		if w.CutOff && len(answers) == 0 { // Another guess would cost another timeout.

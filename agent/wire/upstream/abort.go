@@ -66,7 +66,9 @@ func (p *Pool) CutSilent() {
 	silent := p.silentLocked()
 	p.mu.Unlock()
 	for _, c := range silent {
-		c.cutIfSilent()
+		if c.endWait(cut) { // A response may have begun while the others were being closed.
+			c.nc.Close()
+		}
 	}
 	p.discard(idle)
 }
@@ -77,8 +79,8 @@ func (p *Pool) CutMovable() {
 	silent := p.silentLocked()
 	p.mu.Unlock()
 	for _, c := range silent {
-		if c.movable.Load() == c.exchange.Load() {
-			c.cutIfSilent()
+		if c.response.CompareAndSwap(awaitedMovable, cut) {
+			c.nc.Close()
 		}
 	}
 }
@@ -91,13 +93,6 @@ func (p *Pool) silentLocked() (silent []*conn) {
 		}
 	}
 	return silent
-}
-
-// cutIfSilent aborts the exchange unless its response has begun, which can happen while other connections are being closed.
-func (c *conn) cutIfSilent() {
-	if c.response.CompareAndSwap(awaited, cut) {
-		c.nc.Close()
-	}
 }
 
 // CheckSilent enables TCP keep-alive probes, once a second, on connections that have been waiting for a response since the previous

@@ -29,7 +29,7 @@ type conn struct {
 	br       *bufio.Reader // only during an exchange
 	reused   bool          // may have died while idle: it has served an earlier exchange, or is a trunk stream
 	busy     atomic.Bool   // an exchange is in progress
-	response atomic.Int32  // state of the current response: awaited, begun or cut
+	response atomic.Int32  // state of the current response: awaited, awaitedMovable, begun or cut
 
 	beforeRead func() error // Response.BeforeWait, while the body is read
 
@@ -41,7 +41,6 @@ type conn struct {
 	ended         atomic.Bool
 
 	exchange atomic.Uint32 // number of exchanges started; only the owner writes it
-	movable  atomic.Uint32 // the latest exchange with Request.Movable; a number, so that later exchanges need not reset it
 	waited   uint32        // the exchange that Pool.CheckSilent found waiting; under Pool.mu
 	checked  bool          // Pool.CheckSilent has enabled fast keep-alive probes; under Pool.mu
 
@@ -58,17 +57,23 @@ type conn struct {
 // States of a response. Its first byte and Pool.CutSilent race to change the state once: a response that has begun is never cut,
 // and no part of a cut response is forwarded.
 const (
-	awaited int32 = iota
+	awaited        int32 = iota
+	awaitedMovable       // awaited by a request with Request.Movable
 	begun
 	cut
 )
+
+// endWait changes the state of an awaited response to begun or cut, and reports whether it did.
+func (c *conn) endWait(state int32) bool {
+	return c.response.CompareAndSwap(awaited, state) || c.response.CompareAndSwap(awaitedMovable, state)
+}
 
 // answered reports whether the current response has begun.
 func (c *conn) answered() bool { return c.response.Load() == begun }
 
 // beginResponse records that the response has begun. It returns ErrCut if the exchange has already been cut.
 func (c *conn) beginResponse() error {
-	if c.response.CompareAndSwap(awaited, begun) || c.answered() {
+	if c.answered() || c.endWait(begun) {
 		return nil
 	}
 	return ErrCut

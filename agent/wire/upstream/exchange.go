@@ -73,7 +73,7 @@ func (p *Pool) attempt(ctx context.Context, r *Request, fresh bool) (resp *Respo
 	x.stop = context.AfterFunc(ctx, func() { c.nc.Close() })
 	c.prepare()
 	if r.Movable {
-		c.movable.Store(c.exchange.Load())
+		c.response.CompareAndSwap(awaited, awaitedMovable)
 	}
 	c.session.Store(r.Session)
 	c.stream.Store(false) // A pinned connection still has the previous exchange's values.

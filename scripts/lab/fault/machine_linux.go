@@ -20,7 +20,8 @@ func (f *quota) Inject(context.Context) error {
 	return f.Victim.Quota(5 + f.Rand.IntN(16))
 }
 
-// Verify loads the agent until it is throttled.
+// Verify loads the agent until it is throttled. It checks after every request, because a starved agent responds so slowly that
+// further requests would extend the fault far beyond its planned duration.
 func (f *quota) Verify(ctx context.Context) error {
 	before, err := f.Victim.Throttled()
 	if err != nil {
@@ -29,12 +30,11 @@ func (f *quota) Verify(ctx context.Context) error {
 	return cluster.Until(ctx, 10*time.Second, "the quota is used up", func(ctx context.Context) error {
 		for range 50 {
 			_, _ = f.Victim.Client.Nodes(ctx, api.Stale()) // only the load matters
+			if now, err := f.Victim.Throttled(); err != nil || now != before {
+				return err
+			}
 		}
-		now, err := f.Victim.Throttled()
-		if err == nil && now == before {
-			err = fmt.Errorf("%s was never throttled", f.Victim.Name)
-		}
-		return err
+		return fmt.Errorf("%s was never throttled", f.Victim.Name)
 	})
 }
 

@@ -126,7 +126,7 @@ func memberlistConfig(c Config, f *transport, d *delegate) *memberlist.Config {
 	mc.Name = nodeName(c.Self, c.Boot)
 	mc.Transport = f
 	mc.Delegate, mc.Events, mc.Alive, mc.Merge, mc.Conflict = d, d, d, d, d
-	mc.Logger = memberlistLogger(c.Log)
+	mc.Logger = memberlistLogger(c.Log, d.onFailedProbe)
 	mc.LogOutput = nil
 
 	// Every send names the node, so that its certificate is always checked.

@@ -23,14 +23,15 @@ const duplicateLogInterval = time.Minute
 // delegate receives memberlist's callbacks. memberlist holds its locks meanwhile, so
 // nothing here may block.
 type delegate struct {
-	self      peer.ID
-	boot      uint64
-	meta      []byte
-	addresses *addressBook
-	reports   *reports
-	onChange  func()
-	now       func() time.Time
-	log       zerolog.Logger
+	self          peer.ID
+	boot          uint64
+	meta          []byte
+	addresses     *addressBook
+	reports       *reports
+	onChange      func()
+	onFailedProbe func(peer.ID)
+	now           func() time.Time
+	log           zerolog.Logger
 
 	mu         sync.Mutex
 	lastLogged time.Time
@@ -138,20 +139,36 @@ func parseNode(n *memberlist.Node) (peer.ID, uint64, meta, error) {
 
 // memberlistLogger returns a logger that writes memberlist's lines at debug level. They are useful only for debugging the protocol;
 // logTransition logs what operators need. memberlist's own debug lines, one per stream, are dropped.
-func memberlistLogger(l zerolog.Logger) *log.Logger {
-	return log.New(levelStripper{logs.Std(l, zerolog.DebugLevel).Writer()}, "", 0)
+func memberlistLogger(l zerolog.Logger, onFailedProbe func(peer.ID)) *log.Logger {
+	return log.New(memberlistLog{logs.Std(l, zerolog.DebugLevel).Writer(), onFailedProbe}, "", 0)
 }
 
-// levelStripper removes memberlist's level prefix.
-type levelStripper struct{ w io.Writer }
+// memberlistLog removes memberlist's level prefix. It also reports failed probes, for which memberlist has no callback.
+type memberlistLog struct {
+	w             io.Writer
+	onFailedProbe func(peer.ID)
+}
 
-func (u levelStripper) Write(p []byte) (int, error) {
+// failedProbe returns the node that a line of memberlist's log reports as having failed a probe.
+func failedProbe(line string) (peer.ID, bool) {
+	var name string
+	if _, err := fmt.Sscanf(line, "memberlist: Suspect %s has failed, no acks received", &name); err != nil {
+		return "", false
+	}
+	id, _, ok := parseName(name)
+	return id, ok
+}
+
+func (u memberlistLog) Write(p []byte) (int, error) {
 	line := string(p)
 	if strings.HasPrefix(line, "[DEBUG]") {
 		return len(p), nil
 	}
 	if _, rest, ok := strings.Cut(line, "] "); ok && strings.HasPrefix(line, "[") {
 		line = rest
+	}
+	if id, ok := failedProbe(line); ok {
+		u.onFailedProbe(id)
 	}
 	if _, err := u.w.Write([]byte(line)); err != nil {
 		return 0, err

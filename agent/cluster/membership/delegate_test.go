@@ -105,7 +105,7 @@ func TestDuplicateNodeIsLoggedOnce(t *testing.T) {
 
 func TestMemberlistLogIsQuiet(t *testing.T) {
 	var out bytes.Buffer
-	l := memberlistLogger(zerolog.New(&out))
+	l := memberlistLogger(zerolog.New(&out), func(id peer.ID) { t.Errorf("a failed probe of %q was reported", id) })
 	l.Print("[DEBUG] memberlist: Stream connection from=self")
 	l.Print("[ERR] memberlist: Push/Pull with x failed")
 	l.Print("Err: no tag")

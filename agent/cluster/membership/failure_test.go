@@ -209,6 +209,21 @@ func TestHungConnectionsAreReplaced(t *testing.T) {
 	})
 }
 
+// A suspicion can end before Run sees it, so a failed probe must be enough to replace a hung connection. This test also fails if
+// memberlist rewords the log line that reports the failure.
+func TestFailedProbeReplacesTheConnection(t *testing.T) {
+	bubble(t, 2, func(t *testing.T, c *cluster) {
+		c.settle(5 * time.Second)
+		time.Sleep(7 * time.Second)
+		for _, nd := range c.nodes {
+			nd.stopRun()
+			nd.ran.Wait()
+		}
+		c.nodes[0].hang()
+		c.within(longestProbe, "replaced", c.nodes[0].hasWorkingPacketConn)
+	})
+}
+
 func TestBlackHoleStopsNobody(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)

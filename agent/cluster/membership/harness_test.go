@@ -203,6 +203,17 @@ func (nd *node) hang() {
 	})
 }
 
+// hasWorkingPacketConn reports whether the node has dialed a connection for packets since the last call of hang.
+func (nd *node) hasWorkingPacketConn() bool {
+	for key := range nd.hung.Range {
+		conn := key.(*hangingConn)
+		if _, port, _ := net.SplitHostPort(conn.RemoteAddr().String()); port == packetPort && !conn.hung.Load() {
+			return true
+		}
+	}
+	return false
+}
+
 type hangingConn struct {
 	net.Conn
 	hung atomic.Bool

@@ -79,7 +79,7 @@ func Open(cfg Config) (_ *Membership, err error) {
 	m.transport = openTransport(cfg, m.addresses, metrics, m.noteActivity)
 	d := &delegate{
 		self: cfg.Self, boot: cfg.Boot, meta: encodeMeta(localMeta(cfg)), addresses: m.addresses, reports: m.reports,
-		onChange: func() { m.noteActivity(); signal(m.refreshNow) }, now: cfg.Now, log: cfg.Log,
+		onChange: func() { m.noteActivity(); signal(m.refreshNow) }, onFailedProbe: m.reconnectAfterProbe, now: cfg.Now, log: cfg.Log,
 	}
 	if m.list, err = memberlist.Create(memberlistConfig(cfg, m.transport, d)); err != nil {
 		return nil, fmt.Errorf("open membership: %w", errors.Join(err, m.transport.Shutdown(), metrics.Close()))
@@ -166,6 +166,14 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	m.reports.prune(next)
 	m.subs.notify()
 	return changes
+}
+
+// reconnectAfterProbe replaces the connection to a peer that has failed a probe. Waiting for refresh to see a suspicion is not
+// enough: the peer may refute it between two refreshes, and memberlist drops it if the peer refuted another one during the probe.
+func (m *Membership) reconnectAfterProbe(id peer.ID) {
+	if m.attendsTo(m.Peers(), id) {
+		m.transport.pool.reconnect(id)
+	}
 }
 
 // attendsTo reports whether this node dials a peer that has become suspect. In a large cluster, only the nodes that precede the peer do.

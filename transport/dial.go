@@ -121,8 +121,8 @@ func (a *abandoned) remove(k dialKey, d *pendingDial) bool {
 // called, all such dials have priority.
 func (p *Port) PreferVoters(votes func(other peer.ID) bool) { p.votes.Store(&votes) }
 
-// MarkDistant lets session dials to the nodes that far reports bypass the queue. Such a dial spends its time waiting for the
-// network, not computing. Each WebSocket needs one, and the queue would admit only one per round trip.
+// MarkDistant lets even the first session dials to the nodes that far reports bypass the queue. Such a dial would occupy a
+// handshake slot for a long round trip without computing anything.
 func (p *Port) MarkDistant(far func(other peer.ID) bool) { p.far.Store(&far) }
 
 // Dial connects to another node's port. The connection is tracked like an accepted one.

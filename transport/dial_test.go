@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -112,7 +113,7 @@ func TestSilentNodesHoldUpNoElection(t *testing.T) {
 	})
 }
 
-// Raft's dials to a voter are not limited, and they pile up while that voter hangs.
+// Raft and session dials may exceed the limit per address, and they pile up while their target hangs.
 func TestHangingVoterHoldsUpNoOtherNode(t *testing.T) {
 	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {
 		a.PreferVoters(func(id peer.ID) bool { return id != targetB.ID })
@@ -121,9 +122,9 @@ func TestHangingVoterHoldsUpNoOtherNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer ln.Close()
-		for range 20 {
+		for _, proto := range slices.Repeat([]transport.Proto{transport.ProtoRaft, transport.ProtoSession}, 20) {
 			go func() {
-				_, _ = a.Dial(t.Context(), transport.Target{ID: nodeID('s'), Addr: "10.0.1.1:14747"}, transport.ProtoRaft)
+				_, _ = a.Dial(t.Context(), transport.Target{ID: nodeID('s'), Addr: "10.0.1.1:14747"}, proto)
 			}()
 		}
 		synctest.Wait()

@@ -14,7 +14,7 @@ const (
 	maxHandshaking = 12  // at a time
 	keptForUrgent  = 4   // handshake slots reserved so that an election never waits
 	maxSameAddress = 2   // concurrent dials per address, except for urgent ones
-	maxDistant     = 128 // dials that bypass these limits; see Port.MarkDistant
+	maxBypassing   = 128 // session dials that bypass these limits; see inProgress.mayBypass
 	gossipDelay    = 500 * time.Millisecond
 )
 
@@ -24,6 +24,7 @@ type urgency uint8
 const (
 	urgent  urgency = iota // Raft and the pulse between voters
 	distant                // a user is waiting, and the node is far away
+	nearby                 // a user is waiting, and the node is in the same site
 	prompt                 // a caller is waiting
 	patient                // gossip, which is repeated anyway
 )
@@ -34,6 +35,8 @@ func urgencyOf(proto Proto, voters bool) urgency {
 		if voters {
 			return urgent
 		}
+	case ProtoSession:
+		return nearby
 	case ProtoGossip, ProtoGossipStream:
 		return patient
 	}
@@ -48,19 +51,32 @@ type turn struct {
 	addr     string
 	begin    chan struct{} // closed when it may begin
 	extra    bool          // it began regardless of maxSameAddress, so its handshake needs no turn
-	bypassed bool          // it counts only toward maxDistant
+	bypassed bool          // it counts only toward maxBypassing
 }
 
 // inProgress counts the steps in progress.
 type inProgress struct {
 	handshakes int
 	dials      map[string]int // by address
+	bypassing  int            // dials that count toward no other limit
+}
+
+// mayBypass reports whether t may start regardless of the other limits.
+//
+// After the loss of a node, hundreds of WebSockets each need a connection to the same few agents. Those dials mostly wait, for the
+// network or for a busy peer to be scheduled, so two at a time would take seconds. The first dials to a nearby node still count
+// toward the limits, because a starting cluster makes a few of them to every node.
+func (w inProgress) mayBypass(t *turn) bool {
+	if t.addr == "" || w.bypassing >= maxBypassing {
+		return false
+	}
+	return t.urgency == distant || t.urgency == nearby && w.dials[t.addr] >= maxSameAddress
 }
 
 func (w inProgress) allows(t *turn) bool {
 	switch {
 	case t.addr != "":
-		return t.urgency == urgent || w.dials[t.addr] < maxSameAddress
+		return t.urgency == urgent || w.dials[t.addr] < maxSameAddress || w.mayBypass(t)
 	case t.urgency == urgent:
 		return w.handshakes < maxHandshaking
 	}
@@ -99,18 +115,12 @@ type dialOrder struct {
 	mu      sync.Mutex
 	waiting []*turn
 	now     inProgress
-	distant int // dials in progress that have bypassed the queue
 }
 
 // await waits for a turn. The caller must pass it to end after the step.
 func (o *dialOrder) await(ctx context.Context, u urgency, addr string) (*turn, error) {
 	t := &turn{urgency: u, since: time.Now(), addr: addr, begin: make(chan struct{})}
 	o.mu.Lock()
-	if u == distant && addr != "" && o.distant < maxDistant {
-		o.distant++
-		o.mu.Unlock()
-		return &turn{extra: true, bypassed: true}, nil
-	}
 	o.waiting = append(o.waiting, t)
 	o.advance()
 	o.mu.Unlock()
@@ -128,7 +138,8 @@ func (o *dialOrder) end(t *turn) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if t.bypassed {
-		o.distant--
+		o.now.bypassing--
+		o.advance()
 		return
 	}
 	if i := slices.Index(o.waiting, t); i >= 0 {
@@ -148,15 +159,19 @@ func (o *dialOrder) advance() {
 	for i := nextTurn(o.waiting, o.now); i >= 0; i = nextTurn(o.waiting, o.now) {
 		t := o.waiting[i]
 		o.waiting = slices.Delete(o.waiting, i, i+1)
-		t.extra = o.now.dials[t.addr] >= maxSameAddress
+		t.bypassed = o.now.mayBypass(t)
+		t.extra = t.bypassed || o.now.dials[t.addr] >= maxSameAddress
 		close(t.begin)
-		if t.addr == "" {
+		switch {
+		case t.bypassed:
+			o.now.bypassing++
+		case t.addr == "":
 			o.now.handshakes++
-			continue
+		default:
+			if o.now.dials == nil {
+				o.now.dials = map[string]int{}
+			}
+			o.now.dials[t.addr]++
 		}
-		if o.now.dials == nil {
-			o.now.dials = map[string]int{}
-		}
-		o.now.dials[t.addr]++
 	}
 }

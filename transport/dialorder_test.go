@@ -40,25 +40,45 @@ func TestNextTurn(t *testing.T) {
 	}
 }
 
-// Dials beyond maxDistant use the ordinary queue.
-func TestDistantDials(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var o dialOrder
-		for range 2 { // the second round needs the slots of the first
-			var wg sync.WaitGroup
-			began := time.Now()
-			for range maxDistant + 2*maxSameAddress {
-				wg.Go(func() {
-					turn, _ := o.await(t.Context(), distant, "a")
-					<-time.After(time.Second)
-					o.end(turn)
-				})
-			}
-			if wg.Wait(); time.Since(began) != 2*time.Second {
-				t.Errorf("dials of a second each took %s, want 2s", time.Since(began))
-			}
-		}
-	})
+func TestConcurrentDialsToOneAddress(t *testing.T) {
+	for name, tc := range map[string]struct {
+		urgency       urgency
+		atOnce        int
+		firstBypasses bool
+	}{
+		"sessions in another site":  {distant, maxSameAddress + maxBypassing, true},
+		"sessions in the same site": {nearby, maxSameAddress + maxBypassing, false},
+		"other protocols":           {prompt, maxSameAddress, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var o dialOrder
+				for dials, want := range map[int]time.Duration{tc.atOnce: time.Second, tc.atOnce + 1: 2 * time.Second, 3 * tc.atOnce: 3 * time.Second} {
+					if took := dialForASecondEach(t, &o, tc.urgency, dials); took != want {
+						t.Errorf("%d dials of a second each took %s, want %s", dials, took, want)
+					}
+				}
+				if first, _ := o.await(t.Context(), tc.urgency, "a"); first.extra != tc.firstBypasses {
+					t.Errorf("a single dial bypasses the handshake limit: %t, want %t", first.extra, tc.firstBypasses)
+				}
+			})
+		})
+	}
+}
+
+// dialForASecondEach starts n dials to one address and returns the fake time until the last one has ended.
+func dialForASecondEach(t *testing.T, o *dialOrder, u urgency, n int) time.Duration {
+	var wg sync.WaitGroup
+	began := time.Now()
+	for range n {
+		wg.Go(func() {
+			turn, _ := o.await(t.Context(), u, "a")
+			<-time.After(time.Second)
+			o.end(turn)
+		})
+	}
+	wg.Wait()
+	return time.Since(began)
 }
 
 func TestUrgency(t *testing.T) {
@@ -68,7 +88,7 @@ func TestUrgency(t *testing.T) {
 		want   urgency
 	}{
 		{ProtoRaft, true, urgent}, {ProtoPulse, true, urgent}, {ProtoRaft, false, prompt}, {ProtoPulse, false, prompt},
-		{ProtoSession, true, prompt}, {ProtoAPI, true, prompt}, {ProtoJoin, false, prompt},
+		{ProtoSession, true, nearby}, {ProtoAPI, true, prompt}, {ProtoJoin, false, prompt},
 		{ProtoGossip, true, patient}, {ProtoGossipStream, true, patient},
 	} {
 		if got := urgencyOf(tc.proto, tc.voters); got != tc.want {

@@ -42,11 +42,10 @@ const (
 	MaxCallBytes = 64 << 10        // maximum body size of a control call
 	peerDial     = 5 * time.Second // timeout for connecting to another agent, including the handshake
 
-	// peerDials limits the concurrent dials to one agent. The cluster port runs two at a time and queues the rest in order of
-	// arrival, so a higher limit would only make probes wait there behind WebSockets. With a lower one, requests would never
-	// overflow to the trunk; see upstream.Config.Crowd.
-	peerDials = 4
-	// siteDials is the limit for an agent in another site. Such dials take two long round trips and bypass the port's queue.
+	// peerDials limits the concurrent dials to one agent. With fewer, the WebSockets of a lost node take longer to reconnect.
+	// With more, each handshake takes longer on a busy machine, including that of a probe.
+	peerDials = 16
+	// siteDials is the limit for an agent in another site. Such dials take two long round trips.
 	siteDials = 64
 )
 

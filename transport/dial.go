@@ -121,8 +121,8 @@ func (a *abandoned) remove(k dialKey, d *pendingDial) bool {
 // called, all such dials have priority.
 func (p *Port) PreferVoters(votes func(other peer.ID) bool) { p.votes.Store(&votes) }
 
-// MarkDistant lets even the first session dials to the nodes that far reports bypass the queue. Such a dial would occupy a
-// handshake slot for a long round trip without computing anything.
+// MarkDistant lets session dials to the nodes that far reports bypass the queue. Such a dial spends its time waiting for the
+// network, not computing. Each WebSocket needs one, and the queue would admit only a few per round trip.
 func (p *Port) MarkDistant(far func(other peer.ID) bool) { p.far.Store(&far) }
 
 // Dial connects to another node's port. The connection is tracked like an accepted one.
@@ -219,8 +219,8 @@ func (p *Port) establish(ctx context.Context, k dialKey, u urgency) (c *Conn, re
 	if err != nil {
 		return nil, "unreachable", err
 	}
-	// Urgent dials to a hanging node pile up. The surplus ones bypass the handshake limit, or they would use it up and block dials
-	// to all other nodes.
+	// Urgent and session dials to a hanging node pile up. The surplus ones bypass the handshake limit, or they would use it up and
+	// block dials to all other nodes.
 	if !connecting.extra {
 		handshake, err := p.order.await(ctx, u, "")
 		if err != nil {

@@ -13,8 +13,9 @@ import (
 const (
 	maxHandshaking = 12  // at a time
 	keptForUrgent  = 4   // handshake slots reserved so that an election never waits
-	maxSameAddress = 2   // concurrent dials per address, except for urgent ones
-	maxBypassing   = 128 // session dials that bypass these limits; see inProgress.mayBypass
+	maxSameAddress = 2   // concurrent dials per address, except for urgent and bypassing ones
+	maxDistant     = 128 // session dials to other sites that bypass these limits; see Port.MarkDistant
+	maxNearby      = 6   // the same within a site; few, because they compete with an election for CPU time
 	gossipDelay    = 500 * time.Millisecond
 )
 
@@ -51,14 +52,14 @@ type turn struct {
 	addr     string
 	begin    chan struct{} // closed when it may begin
 	extra    bool          // it began regardless of maxSameAddress, so its handshake needs no turn
-	bypassed bool          // it counts only toward maxBypassing
+	bypassed bool          // it counts only toward maxDistant or maxNearby
 }
 
 // inProgress counts the steps in progress.
 type inProgress struct {
 	handshakes int
-	dials      map[string]int // by address
-	bypassing  int            // dials that count toward no other limit
+	dials      map[string]int   // by address
+	bypassing  [patient + 1]int // dials that count toward no other limit, by urgency
 }
 
 // mayBypass reports whether t may start regardless of the other limits.
@@ -67,10 +68,13 @@ type inProgress struct {
 // network or for a busy peer to be scheduled, so two at a time would take seconds. The first dials to a nearby node still count
 // toward the limits, because a starting cluster makes a few of them to every node.
 func (w inProgress) mayBypass(t *turn) bool {
-	if t.addr == "" || w.bypassing >= maxBypassing {
+	switch {
+	case t.addr == "":
 		return false
+	case t.urgency == distant:
+		return w.bypassing[distant] < maxDistant
 	}
-	return t.urgency == distant || t.urgency == nearby && w.dials[t.addr] >= maxSameAddress
+	return t.urgency == nearby && w.bypassing[nearby] < maxNearby && w.dials[t.addr] >= maxSameAddress
 }
 
 func (w inProgress) allows(t *turn) bool {
@@ -138,7 +142,7 @@ func (o *dialOrder) end(t *turn) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if t.bypassed {
-		o.now.bypassing--
+		o.now.bypassing[t.urgency]--
 		o.advance()
 		return
 	}
@@ -164,7 +168,7 @@ func (o *dialOrder) advance() {
 		close(t.begin)
 		switch {
 		case t.bypassed:
-			o.now.bypassing++
+			o.now.bypassing[t.urgency]++
 		case t.addr == "":
 			o.now.handshakes++
 		default:

@@ -46,8 +46,8 @@ func TestConcurrentDialsToOneAddress(t *testing.T) {
 		atOnce        int
 		firstBypasses bool
 	}{
-		"sessions in another site":  {distant, maxSameAddress + maxBypassing, true},
-		"sessions in the same site": {nearby, maxSameAddress + maxBypassing, false},
+		"sessions in another site":  {distant, maxSameAddress + maxDistant, true},
+		"sessions in the same site": {nearby, maxSameAddress + maxNearby, false},
 		"other protocols":           {prompt, maxSameAddress, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -64,6 +64,20 @@ func TestConcurrentDialsToOneAddress(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestHangingSiteDoesNotSlowNearbyDials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var o dialOrder
+		for range maxDistant {
+			if _, err := o.await(t.Context(), distant, "hung"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took := dialForASecondEach(t, &o, nearby, maxSameAddress+maxNearby); took != time.Second {
+			t.Errorf("dials of a second each took %s, want 1s", took)
+		}
+	})
 }
 
 // dialForASecondEach starts n dials to one address and returns the fake time until the last one has ended.

@@ -168,8 +168,9 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	return changes
 }
 
-// reconnectAfterProbe replaces the connection to a peer that has failed a probe. Waiting for refresh to see a suspicion is not
-// enough: the peer may refute it between two refreshes, and memberlist drops it if the peer refuted another one during the probe.
+// reconnectAfterProbe replaces the connection to a peer that has failed a probe, if this node attends to that peer. refresh may
+// never see the resulting suspicion: the peer can refute it between two refreshes, and memberlist ignores it if the peer's
+// incarnation number rose during the probe.
 func (m *Membership) reconnectAfterProbe(id peer.ID) {
 	if m.attendsTo(m.Peers(), id) {
 		m.transport.pool.reconnect(id)

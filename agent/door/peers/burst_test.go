@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -46,7 +47,8 @@ func healthyAgent() net.Conn {
 		defer far.Close()
 		if r, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
 			io.Copy(io.Discard, r.Body)
-			io.WriteString(far, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+`{"reaches":true}`)
+			io.WriteString(far, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 16\r\n\r\n"+`{"reaches":true}`)
+			io.Copy(io.Discard, far) // The door closes first, because it cannot set a deadline on a closed pipe.
 		}
 	}()
 	return near
@@ -66,12 +68,15 @@ func requestUpgrade(ctx context.Context, ps *Set) error {
 // would close all WebSockets to that agent, and their reconnects would delay the next probe too.
 func TestProbeOvertakesReconnectingWebSockets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		port := make(chan struct{}, 2) // At worst, the cluster port dials an address twice at a time, in order of arrival.
 		ps := newBurstSet(t, func(context.Context) (net.Conn, error) {
+			port <- struct{}{}
+			defer func() { <-port }()
 			time.Sleep(240 * time.Millisecond) // a handshake on an overloaded machine, in fake time
 			return healthyAgent(), nil
 		})
 		var wg sync.WaitGroup
-		for range 300 { // All of them must connect within the dial timeout.
+		for range 30 {
 			wg.Go(func() {
 				if err := requestUpgrade(t.Context(), ps); err != nil {
 					t.Error(err)
@@ -82,6 +87,33 @@ func TestProbeOvertakesReconnectingWebSockets(t *testing.T) {
 		<-ps.Check("owner")
 		wg.Wait()
 	})
+}
+
+func TestConcurrentDialsDependOnClusterSize(t *testing.T) {
+	for nodes, want := range map[int]time.Duration{3: time.Second, 4: time.Second, 5: 2 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			ps := newBurstSet(t, func(context.Context) (net.Conn, error) {
+				time.Sleep(50 * time.Millisecond) // a handshake on a busy machine, in fake time
+				return healthyAgent(), nil
+			})
+			for all := ps.cfg.Directory().Nodes; len(all) < nodes; {
+				all[peer.ID(strconv.Itoa(len(all)))] = NodeInfo{}
+			}
+			began := time.Now()
+			var wg sync.WaitGroup
+			for range 160 {
+				wg.Go(func() {
+					if err := requestUpgrade(t.Context(), ps); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			wg.Wait()
+			if took := time.Since(began); took != want {
+				t.Errorf("%d nodes: 160 WebSockets connected in %v, want %v", nodes, took, want)
+			}
+		})
+	}
 }
 
 // TestBurstSharesARefusal checks that requests for a killed agent fail together, so that their sessions can move at once.

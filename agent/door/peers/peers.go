@@ -42,10 +42,15 @@ const (
 	MaxCallBytes = 64 << 10        // maximum body size of a control call
 	peerDial     = 5 * time.Second // timeout for connecting to another agent, including the handshake
 
-	// peerDials limits the concurrent dials to one agent. With fewer, the WebSockets of a lost node take longer to reconnect.
-	// With more, each handshake takes longer on a busy machine, including that of a probe.
-	peerDials = 16
-	// siteDials is the limit for an agent in another site. Such dials take two long round trips.
+	// peerDials limits the concurrent dials to one agent. The cluster port queues most of them in order of arrival, so a higher
+	// limit would make probes wait there behind WebSockets. With a lower one, requests would never overflow to the trunk; see
+	// upstream.Config.Crowd.
+	peerDials = 4
+	// smallClusterDials is the limit in a cluster of up to smallCluster nodes. There the WebSockets of a lost node all go to one or
+	// two agents, and the port runs most of those dials at once.
+	smallClusterDials = 8
+	smallCluster      = 4
+	// siteDials is the limit for an agent in another site. Such dials take two long round trips and bypass the port's queue.
 	siteDials = 64
 )
 
@@ -152,8 +157,11 @@ func New(ctx context.Context, cfg Config) *Set {
 }
 
 func (ps *Set) maxDials(to peer.ID) int {
-	if ps.cfg.Directory().SitesDiffer(ps.cfg.Self, to) {
+	switch dir := ps.cfg.Directory(); {
+	case dir.SitesDiffer(ps.cfg.Self, to):
 		return siteDials
+	case dir != nil && len(dir.Nodes) <= smallCluster:
+		return smallClusterDials
 	}
 	return peerDials
 }

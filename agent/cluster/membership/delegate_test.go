@@ -116,3 +116,23 @@ func TestMemberlistLogIsQuiet(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+// Other log lines quote data from the network, so only a line that starts with the failure may replace a connection.
+func FuzzFailedProbe(f *testing.F) {
+	line := "memberlist: Suspect " + nodeName(someID, 3) + " has failed, no acks received\n"
+	if id, ok := failedProbe(line); !ok || id != someID {
+		f.Fatalf("got %q, %v", id, ok)
+	}
+	f.Add(line)
+	f.Add("memberlist: Got ping for unexpected node " + line)
+	f.Add("memberlist: Suspect x.1 has failed, no acks received")
+	f.Fuzz(func(t *testing.T, line string) {
+		id, ok := failedProbe(line)
+		if !ok {
+			return
+		}
+		if words := strings.Fields(line); !id.Valid() || words[1] != "Suspect" || !strings.HasPrefix(words[2], string(id)+".") {
+			t.Errorf("%q is reported as a failed probe of %q", line, id)
+		}
+	})
+}

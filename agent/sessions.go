@@ -113,12 +113,13 @@ func (n newcomers) gauge() prometheus.Collector {
 
 // refused returns the reason why all new users are refused, or "" if some may be admitted.
 func (n newcomers) refused() string {
-	if n.certs != nil {
+	why := n.door.Refuses()
+	if n.certs != nil && why != peer.RefusesStopping { // the scheduler must see that the node is stopping
 		if ended := n.certs.Ended(); !ended.IsZero() {
 			return "the door's certificate expired at " + ended.UTC().Format("2006-01-02 15:04Z")
 		}
 	}
-	if why := n.door.Refuses(); why != "" {
+	if why != "" {
 		return why
 	}
 	if why := grant.Refusal(n.View()); why != "" {

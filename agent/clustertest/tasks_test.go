@@ -73,6 +73,51 @@ func TestDrainWaitsForRuns(t *testing.T) {
 	}
 }
 
+// A stopping node would abort a new run when it exits, which uses up one of the run's attempts.
+func TestStoppingNodeGetsNoRuns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(t, 3, func(n *Node) { n.Delay = func(string) time.Duration { return 40 * time.Second } })
+		ctx, client := t.Context(), c.Node(1).API()
+		set(t, c.Node(1), "scheduler.parallel", "3")
+		set(t, c.Node(1), "door.shutdown_delay", "10s")
+		time.Sleep(time.Second)
+		c.Node(3).cancel()
+		<-c.Node(3).Agent.Stopping()
+		spec := api.TaskSpec{Document: "sales", Triggers: []string{"external"}}
+		if _, err := client.PutTask(ctx, "early", spec); err != nil {
+			t.Fatal(err)
+		}
+		early, err := client.RunTaskOn(ctx, "early", "n3", nil) // before gossip has told the central node
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * time.Second)
+		if o, err := client.Occurrence(ctx, early.ID); err != nil || !o.Started.IsZero() {
+			t.Errorf("the run that was requested on the stopping node is %s, %v", o.State, err)
+		}
+
+		var runs []string
+		for _, name := range []string{"a", "b", "c", "d", "e"} { // with the early run, two for each node
+			if _, err := client.PutTask(ctx, name, spec); err != nil {
+				t.Fatal(err)
+			}
+			o, err := client.RunTaskOn(ctx, name, "", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			runs = append(runs, o.ID)
+		}
+		time.Sleep(time.Second)
+		for _, run := range runs {
+			if o, err := client.Occurrence(ctx, run); err != nil || o.Node == nil || o.Node.Name == "n3" {
+				t.Errorf("%s is %s on %v, %v", run, o.State, o.Node, err)
+			}
+		}
+		c.Node(3).Stop()
+	})
+}
+
 // The old cluster runs two tasks after its snapshot: one by its schedule, and one that was waiting. The new cluster repeats
 // neither of them until an operator decides, and runs the task that was not due yet.
 func TestRestoreHoldsWhatItWouldRepeat(t *testing.T) {

@@ -97,7 +97,7 @@ func (d *Door) Refuses() string {
 	dir, set := d.cfg.Directory(), d.settings()
 	switch {
 	case !d.life.serving.Load():
-		return "the door is stopping"
+		return peer.RefusesStopping
 	case dir == nil:
 		return "the door does not know the cluster's engines yet"
 	case set.areUnusable():

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -52,7 +53,7 @@ type Place struct {
 // ErrNoWorker means that no node can run a task now.
 var ErrNoWorker = errors.New("no node can run the task")
 
-// PickPlace chooses the node for a task. The node must be alive and active, and have the required tag and a healthy matching
+// PickPlace chooses the node for a task. The node must be alive, active and not stopping, and have the required tag and a healthy matching
 // engine. Among those, it prefers an unsaturated node, then the fewest running tasks, the lowest load, and the lowest ID. On that
 // node, it prefers an engine with the document in memory, then the least loaded one. The error wraps ErrNoWorker and explains why
 // the closest match cannot run the task.
@@ -116,6 +117,10 @@ func matchEngine(n TaskNeeds, w *Worker) (engine, reason string, depth int) {
 	all, reason, depth := matchingEngines(n, w)
 	if reason != "" {
 		return "", reason, depth
+	}
+	// AllPlaces ignores this, so that a stopping node's share of a spread task waits for its return.
+	if w.Load.Refuses == peer.RefusesStopping {
+		return "", "is stopping", math.MaxInt
 	}
 	return all[0], "", depth
 }

@@ -49,6 +49,8 @@ func TestPickPlace(t *testing.T) {
 		{"node without that engine", TaskNeeds{Engine: "e1"}, func(ws []Worker) { ws[0].Load.Engines = ws[0].Load.Engines[1:] }, "b/e1"},
 		{"dead engine", TaskNeeds{Engine: "e1"}, func(ws []Worker) { ws[0].Load.Engines[0].Health = peer.Dead }, "b/e1"},
 		{"draining", TaskNeeds{}, func(ws []Worker) { ws[0].State = peer.StateDraining }, "b/e1"},
+		{"stopping", TaskNeeds{}, func(ws []Worker) { ws[0].Load.Refuses = "the door is stopping" }, "b/e1"}, // as released versions report it
+		{"refuses users for another reason", TaskNeeds{}, func(ws []Worker) { ws[0].Load.Refuses = "no license" }, "a/e1"},
 		{"suspect", TaskNeeds{}, func(ws []Worker) { ws[0].Status = peer.StatusSuspect }, "b/e1"},
 		{"edge", TaskNeeds{}, func(ws []Worker) { ws[0].Class = peer.ClassEdge }, "b/e1"},
 		{"tag", TaskNeeds{Tag: "gpu"}, func(ws []Worker) { ws[2].Tags = []string{"gpu"} }, "c/e1"},
@@ -78,5 +80,16 @@ func TestPickPlace(t *testing.T) {
 	}
 	if _, err := PickPlace(TaskNeeds{}, nil); !errors.Is(err, ErrNoWorker) {
 		t.Errorf("no nodes: %v", err)
+	}
+}
+
+func TestSpreadTaskWaitsForAStoppingNode(t *testing.T) {
+	ws := []Worker{worker("a"), worker("b")}
+	ws[0].Load.Refuses = peer.RefusesStopping
+	if all, err := AllPlaces(TaskNeeds{NoEngine: true}, ws); err != nil || len(all) != 2 {
+		t.Errorf("the places are %v, %v; want both nodes", all, err)
+	}
+	if place, err := PickPlace(TaskNeeds{NoEngine: true, Only: "a"}, ws); err == nil || !strings.Contains(err.Error(), "a: is stopping") {
+		t.Errorf("got %v, %v; want the run to wait", place, err)
 	}
 }

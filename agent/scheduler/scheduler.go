@@ -79,6 +79,9 @@ type Config struct {
 	// there is nothing to prepare. Files itself may be nil.
 	Files func(context.Context, Job) (FileChanges, error)
 
+	// Stopping is closed when the node begins to shut down. Running jobs continue, but no new ones start. It may be nil.
+	Stopping <-chan struct{}
+
 	// StopTimeout limits how long a stopping worker waits for its jobs and their records; zero means DefaultStopTimeout.
 	StopTimeout time.Duration
 

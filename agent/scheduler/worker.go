@@ -111,9 +111,14 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 // repeatedly, and would declare them lost if the node did not start them.
 const levelPauses = 10
 
-// mayStart reports whether the node acts on a claim. The central node may have decided just before a pause or a drain, or
+// mayStart reports whether the node acts on a claim. The central node may have decided just before a pause, drain or shutdown, or
 // before it knew the node's programs. A claim that is not started expires, and does not count as an attempt.
 func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
+	select {
+	case <-w.cfg.Stopping:
+		return false
+	default:
+	}
 	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence {
 		return false
 	}

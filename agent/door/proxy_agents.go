@@ -27,13 +27,28 @@ func (d *Door) handleAgent(c *serve.Conn, q *http1.Request) {
 	r := d.readAgent(c.Net().(*clientConn), q)
 	defer r.free()
 	d.peers.Heard(r.conn.agent)
+	if d.life.shuttingDown.Load() && d.wouldCloseStream(r) {
+		c.Handle(q, d.serveAgent(r, session.Refuse(session.RefusedGone)))
+		return
+	}
 	if done, f := d.tryAgentFastPath(c, r); !done {
 		c.Handle(q, d.serveAgent(r, f))
 	}
 }
 
+// wouldCloseStream reports whether r opens a WebSocket or event stream to a local engine that the shutdown would close again.
+// Refusing it moves the session. Otherwise the client would reconnect here for as long as the shutdown waits for a slow request.
+// Other requests are still served, because their sessions may have nowhere else to go.
+func (d *Door) wouldCloseStream(r *request) bool {
+	if r.claim.via != nil || !d.sockets.isClosing() {
+		return false
+	}
+	accept, _ := r.Get("accept")
+	return r.WebSocket || string(r.Method) == http.MethodGet && string(accept) == "text/event-stream"
+}
+
 // serveAgent returns the slow-path handler for a request from another agent: a control call, a request for a local engine, or a
-// request to relay. fastFailure is the fast path's failure, or nil if the fast path was not tried.
+// request to relay. If fastFailure is not nil, the request has already failed, and the handler only reports that.
 func (d *Door) serveAgent(req *request, fastFailure *session.Failure) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		p := d.newReply(w, r, req)

@@ -386,6 +386,36 @@ func TestRelayIsLost(t *testing.T) {
 	})
 }
 
+// A relayed session moves if its owner stops, but not if its relay does.
+func TestFarewellThroughARelay(t *testing.T) {
+	for name, ownerStops := range map[string]bool{"the relay stops": false, "the owner stops": true} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 4, func(s *site) {
+				b, owner := s.bound()
+				defer b.leaveConnections()
+				defer s.net.HealAll()
+				door := s.nodes[0]
+				s.net.Cut(door.host, owner.host)
+				s.dropIdle(door)
+				b.ok(door, "/through")
+				stopping := owner
+				if !ownerStops {
+					_, via := door.door.peers.Reach(owner.id)
+					stopping = s.nodes[slices.IndexFunc(s.nodes, func(nd *node) bool { return nd.id == via })]
+				}
+				// The listener stays open, so the next request receives the farewell.
+				if err := stopping.door.servers.agents.Shutdown(s.t.Context()); err != nil {
+					s.t.Fatal(err)
+				}
+				synctest.Wait()
+				if a := b.ok(door, "/"); (a.seen.Engine != owner.name) != ownerStops {
+					t.Errorf("the session of %s was served by %s", owner.name, a.seen.Engine)
+				}
+			})
+		})
+	}
+}
+
 // A door that was cut off has moved a session. If the user never got the new cookie, the session returns to its old engine when
 // that is reachable again. Otherwise it stays on the new one.
 func TestMovesOfADoorThatWasCutOff(t *testing.T) {

@@ -253,6 +253,9 @@ func (x *exchange) forwardToAgent(ctx context.Context, q *upstream.Request, node
 	x.req.conn.setPin(pool, resp.Pinned)
 	if f := refusalOf(resp); f != nil {
 		_ = resp.Body.Close() // it is empty
+		if resp.Header.Get(fieldVia) == string(node) {
+			f.Err = peers.ErrAgentStopping // like a refused connection, this says nothing about an owner behind a relay
+		}
 		return f
 	}
 	code := resp.Header[page.HeaderError] // set by the owner, which strips it from engine responses

@@ -33,7 +33,7 @@ const (
 	fieldMoves    = "X-Usher-Moves"     // with "move": the number of moves, including this one
 	fieldAttempt  = "X-Usher-Attempt"   // with takePath: a session.MoveAttempt
 	fieldMovedTo  = "X-Usher-Moved-To"  // with moved: the engine that has the session
-	fieldVia      = "X-Usher-Via"       // the node to relay the request to
+	fieldVia      = "X-Usher-Via"       // the node to relay the request to; in a farewell, the stopping node
 	fieldDeadFor  = "X-Usher-Dead-For"  // milliseconds since the engine died
 	fieldShutFor  = "X-Usher-Shut-For"  // milliseconds until the circuit breaker allows a probe
 	fieldSeat     = "X-Usher-Seat"      // with no_seat: what to tell the user, query-escaped

@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/trunk"
+	"github.com/ushercluster/usher/fsm/peer"
 )
 
 // Limits of a request's header section.
@@ -59,14 +60,17 @@ func (d *Door) makeServers() {
 	d.servers.agents = server(nil, d.handleAgent, 4*keepAlive, http1.Limits{
 		Head: maxAgentHead, Fields: 2 * maxHeadFields, Target: maxTargetLen,
 	})
-	d.servers.agents.Farewell = farewell
+	d.servers.agents.Farewell = farewell(d.cfg.Self)
 	d.servers.trunks = trunk.NewServer(d.log)
 }
 
-// farewell is what a stopping agent writes to the idle connections of other doors before it closes them. Without it, a
+// farewell returns what a stopping agent writes to the idle connections of other doors before it closes them. Without it, a
 // door could not know whether an engine has seen a POST that crossed the close, and would have to fail the request.
-const farewell = "HTTP/1.1 503 Service Unavailable\r\n" + session.HeaderRefused + ": " + string(session.RefusedGone) + "\r\n" +
-	"Content-Length: 0\r\nConnection: close\r\n\r\n"
+// It names the agent, so that a door can tell a relay's farewell from an owner's farewell that the relay passes on.
+func farewell(self peer.ID) string {
+	return "HTTP/1.1 503 Service Unavailable\r\n" + session.HeaderRefused + ": " + string(session.RefusedGone) + "\r\n" +
+		fieldVia + ": " + string(self) + "\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+}
 
 // acceptTrunks serves each stream of an accepted trunk as a connection from that agent, until the listener is closed.
 func (d *Door) acceptTrunks() {

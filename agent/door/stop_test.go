@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -170,6 +171,89 @@ func TestShutdownLetsSessionsEnd(t *testing.T) {
 			})
 		})
 	}
+}
+
+// While a stopping node waits for a slow request, users with WebSockets move to another node, wherever that request entered the
+// cluster. Otherwise they would reconnect to the stopping node and be disconnected again until the request ends.
+func TestSessionsMoveWhileShutdownWaits(t *testing.T) {
+	for name, slowAtOwner := range map[string]bool{"slow request at its own door": true, "slow request at another door": false} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, func(s *site) {
+				b, owner := s.bound()
+				defer b.leaveConnections()
+				finish := make(chan struct{})
+				for _, nd := range s.nodes {
+					nd.engine.on(func(w http.ResponseWriter, r *http.Request) {
+						if r.URL.Path == "/ws" {
+							echo(w, r)
+							return
+						}
+						<-finish
+						_, _ = io.WriteString(w, "done")
+					})
+				}
+				entry := s.nodes[0]
+				if slowAtOwner {
+					entry = owner
+				}
+				var running sync.WaitGroup
+				defer running.Wait()
+				defer close(finish)
+				running.Go(func() {
+					if a, err := b.do(entry, http.MethodPost, "/slow", "x"); err != nil || a.body != "done" {
+						t.Errorf("the slow request ended with %d %q, %v", a.status, a.body, err)
+					}
+				})
+				synctest.Wait()
+				running.Go(func() {
+					if err := owner.door.Shutdown(context.Background()); err != nil {
+						t.Error(err)
+					}
+				})
+				synctest.Wait()
+
+				ws, _, err := b.dial(s.nodes[0], "/ws")
+				if err != nil {
+					s.t.Fatal(err)
+				}
+				defer ws.CloseNow()
+				select {
+				case code := <-ws.code:
+					t.Errorf("the new WebSocket was closed with %d", code)
+				case <-time.After(20 * time.Second):
+					ws.say(s.t, "hello")
+				}
+			})
+		})
+	}
+}
+
+// While a stopping node waits for a request at its own door, it serves ordinary requests, but an event stream moves its session.
+func TestEventStreamMovesWhileShutdownWaits(t *testing.T) {
+	bubble(t, 2, func(s *site) {
+		b, owner := s.bound()
+		defer b.leaveConnections()
+		finish := make(chan struct{})
+		owner.engine.on(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/slow" {
+				<-finish
+			}
+			_, _ = io.WriteString(w, "old owner")
+		})
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer close(finish)
+		running.Go(func() { _, _ = b.do(owner, http.MethodPost, "/slow", "x") })
+		synctest.Wait()
+		running.Go(func() { _ = owner.door.Shutdown(context.Background()) })
+		synctest.Wait()
+		if a := b.get(s.nodes[0], "/"); a.body != "old owner" {
+			t.Errorf("an ordinary request got %d %q", a.status, a.body)
+		}
+		if a := b.get(s.nodes[0], "/events", "Accept", "text/event-stream"); a.seen.Engine != s.nodes[0].name {
+			t.Errorf("the event stream got %d %q", a.status, a.body)
+		}
+	})
 }
 
 func TestShutdownIsBounded(t *testing.T) {

@@ -195,8 +195,8 @@ func (ps *Set) dialTrunk(ctx context.Context, to peer.ID) (net.Conn, error) {
 	return conn, err
 }
 
-// errAgentStopping means that the other agent refused a call because it is shutting down.
-var errAgentStopping = errors.New("the agent is stopping")
+// ErrAgentStopping means that the other agent refused a call because it is shutting down.
+var ErrAgentStopping = errors.New("the agent is stopping")
 
 // Call makes a control call to another agent. It sends in as JSON and decodes the JSON response into out.
 func (ps *Set) Call(ctx context.Context, node peer.ID, path string, in, out any) error {
@@ -222,7 +222,7 @@ func (ps *Set) call(ctx context.Context, node peer.ID, r upstream.Request, in, o
 	case err != nil:
 		return fmt.Errorf("read agent response: %w", err)
 	case resp.Header.Get(session.HeaderRefused) == string(session.RefusedGone):
-		return errAgentStopping
+		return ErrAgentStopping
 	case resp.Status != http.StatusOK:
 		return fmt.Errorf("agent responded with status %d", resp.Status)
 	}

@@ -340,5 +340,5 @@ func (ps *Set) probe(ctx context.Context, id peer.ID) error {
 // isDeclined reports whether a call failed because the other agent rejected the TLS handshake, announced its shutdown, or closed an
 // established connection. Such an agent is stopping, not hung.
 func isDeclined(err error) bool {
-	return transport.IsAlert(err) || errors.Is(err, errAgentStopping) || errors.Is(err, upstream.ErrNoAnswer)
+	return transport.IsAlert(err) || errors.Is(err, ErrAgentStopping) || errors.Is(err, upstream.ErrNoAnswer)
 }

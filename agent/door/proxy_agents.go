@@ -1,6 +1,7 @@
 package door
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -44,7 +45,7 @@ func (d *Door) wouldCloseStream(r *request) bool {
 		return false
 	}
 	accept, _ := r.Get("accept")
-	return r.WebSocket || string(r.Method) == http.MethodGet && string(accept) == "text/event-stream"
+	return r.WebSocket || string(r.Method) == http.MethodGet && bytes.Contains(bytes.ToLower(accept), []byte("text/event-stream"))
 }
 
 // serveAgent returns the slow-path handler for a request from another agent: a control call, a request for a local engine, or a

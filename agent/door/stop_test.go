@@ -230,6 +230,13 @@ func TestSessionsMoveWhileShutdownWaits(t *testing.T) {
 
 // While a stopping node waits for a request at its own door, it serves ordinary requests, but an event stream moves its session.
 func TestEventStreamMovesWhileShutdownWaits(t *testing.T) {
+	for _, accept := range []string{"text/event-stream", "application/json, text/event-stream", "Text/Event-Stream;q=0.9"} {
+		t.Run(accept, func(t *testing.T) { testEventStreamMoves(t, accept) })
+	}
+}
+
+func testEventStreamMoves(t *testing.T, accept string) {
+	t.Helper()
 	bubble(t, 2, func(s *site) {
 		b, owner := s.bound()
 		defer b.leaveConnections()
@@ -250,7 +257,7 @@ func TestEventStreamMovesWhileShutdownWaits(t *testing.T) {
 		if a := b.get(s.nodes[0], "/"); a.body != "old owner" {
 			t.Errorf("an ordinary request got %d %q", a.status, a.body)
 		}
-		if a := b.get(s.nodes[0], "/events", "Accept", "text/event-stream"); a.seen.Engine != s.nodes[0].name {
+		if a := b.get(s.nodes[0], "/events", "Accept", accept); a.seen.Engine != s.nodes[0].name {
 			t.Errorf("the event stream got %d %q", a.status, a.body)
 		}
 	})

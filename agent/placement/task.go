@@ -53,10 +53,10 @@ type Place struct {
 // ErrNoWorker means that no node can run a task now.
 var ErrNoWorker = errors.New("no node can run the task")
 
-// PickPlace chooses the node for a task. The node must be alive, active and not stopping, and have the required tag and a healthy matching
-// engine. Among those, it prefers an unsaturated node, then the fewest running tasks, the lowest load, and the lowest ID. On that
-// node, it prefers an engine with the document in memory, then the least loaded one. The error wraps ErrNoWorker and explains why
-// the closest match cannot run the task.
+// PickPlace chooses the node for a task. The node must be alive, active and not stopping, and have the required tag and a healthy
+// matching engine. Among those, it prefers an unsaturated node, then the fewest running tasks, the lowest load, and the lowest
+// ID. On that node, it prefers an engine with the document in memory, then the least loaded one. The error wraps ErrNoWorker and
+// explains why the closest match cannot run the task.
 func PickPlace(n TaskNeeds, workers []Worker) (Place, error) {
 	var best *Worker
 	var place Place
@@ -120,7 +120,7 @@ func matchEngine(n TaskNeeds, w *Worker) (engine, reason string, depth int) {
 	}
 	// AllPlaces ignores this, so that a stopping node's share of a spread task waits for its return.
 	if w.Load.Refuses == peer.RefusesStopping {
-		return "", "is stopping", math.MaxInt
+		return "", "is stopping", math.MaxInt // it meets every other condition, so no node is a closer match
 	}
 	return all[0], "", depth
 }

@@ -200,7 +200,8 @@ type Load struct {
 	Edges []EdgeID
 }
 
-// RefusesStopping is the value of Load.Refuses while the node shuts down. Nodes of different versions compare it, so it must not change.
+// RefusesStopping is the value of Load.Refuses while the node shuts down. Nodes of different versions compare it, so it must
+// not change.
 const RefusesStopping = "the door is stopping"
 
 // MaxUnreachable bounds Load.Unreachable.

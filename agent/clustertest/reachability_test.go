@@ -211,3 +211,31 @@ func TestDoorCertificateThatEndsSoon(t *testing.T) {
 		}
 	})
 }
+
+// The scheduler recognizes a stopping node by the reason why it refuses users, so no other reason may hide that one.
+func TestExpiredCertificateDoesNotHideAStop(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cert, key := filepath.Join(t.TempDir(), "door.crt"), filepath.Join(t.TempDir(), "door.key")
+		ends := time.Now().Add(time.Minute)
+		writeCertificateUntil(t, cert, key, ends)
+		c := New(t, 2, func(n *Node) {
+			if n.Name == "n2" {
+				n.Config.Door.TLSCerts, n.Config.Door.TLSKeys = []string{cert}, []string{key}
+			}
+		})
+		set(t, c.Node(1), "door.shutdown_delay", "20s")
+		expect := func(reason string) {
+			t.Helper()
+			time.Sleep(10 * time.Second)
+			if warnings := strings.Join(statusAt(t, c.Node(1)).Warnings, "\n"); !strings.Contains(warnings, reason) {
+				t.Errorf("the warnings %q do not contain %q", warnings, reason)
+			}
+		}
+		time.Sleep(time.Until(ends))
+		expect("the door's certificate expired at")
+		c.Node(2).cancel()
+		expect("the door is stopping")
+		c.Node(2).Stop()
+	})
+}

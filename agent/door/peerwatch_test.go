@@ -145,6 +145,28 @@ func TestSuspectIsAWitness(t *testing.T) {
 	})
 }
 
+// A pause shorter than node.fail_after moves no session, even if another door has just asked this one to be a witness.
+func TestShortPauseAtAWitness(t *testing.T) {
+	for _, failAfter := range []time.Duration{1200 * time.Millisecond, 10 * time.Second} {
+		bubble(t, 3, func(s *site) {
+			s.change(func(set *Settings) { set.Place.NodeFailAfter = failAfter })
+			first, second, owner := s.nodes[0], s.nodes[1], s.nodes[2]
+			b := s.severalAt(second, owner, 1)[0]
+			defer b.leaveConnections()
+			s.net.Cut(first.host, owner.host)
+			defer s.net.HealAll()
+			first.door.peers.Check(owner.id)
+			time.Sleep(failAfter/4 - time.Millisecond) // just before it asks its witness
+			pause, began := failAfter*85/100, time.Now()
+			time.AfterFunc(pause, owner.pause())
+			if a := b.ok(second, "/"); a.seen.Engine != owner.name {
+				t.Errorf("fail_after %s: a pause of %s moved the session after %s", failAfter, pause, time.Since(began))
+			}
+			time.Sleep(failAfter)
+		})
+	}
+}
+
 // A witness whose probe fails starts its own check, so that its users need not wait for one.
 func TestWitnessLooksItself(t *testing.T) {
 	bubble(t, 5, func(s *site) {

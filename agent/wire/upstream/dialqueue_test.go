@@ -84,13 +84,14 @@ func TestQueueOrder(t *testing.T) {
 	upgrade := func() *Request { r := get(); r.Upgrade = true; return r }
 	for name, test := range map[string]struct {
 		queued, late func() *Request
-		overtakes    bool
+		want         time.Duration // at two dials per second
 	}{
-		"urgent after ordinary":   {get, urgent, true},
-		"urgent after upgrades":   {upgrade, urgent, true},
-		"ordinary after upgrades": {upgrade, get, true},
-		"ordinary after ordinary": {get, get, false},
-		"upgrade after ordinary":  {get, upgrade, false},
+		"urgent after ordinary":   {get, urgent, 2 * time.Second},
+		"urgent after upgrades":   {upgrade, urgent, time.Second},
+		"ordinary after upgrades": {upgrade, get, time.Second},
+		"ordinary after ordinary": {get, get, 5 * time.Second},
+		"upgrade after ordinary":  {get, upgrade, 5 * time.Second},
+		"upgrade after upgrades":  {upgrade, upgrade, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inTurns(t, func(l *lab, _ *openings) {
@@ -105,17 +106,14 @@ func TestQueueOrder(t *testing.T) {
 					})
 				}
 				synctest.Wait()
-				began, want := time.Now(), 5*time.Second // two dials per second
-				if test.overtakes {
-					want = 2 * time.Second
-				}
+				began := time.Now()
 				resp, err := l.pool.RoundTrip(l.Context(), test.late())
 				if err != nil {
 					l.Fatal(err)
 				}
 				resp.Body.Close()
-				if took := time.Since(began); took != want {
-					l.Errorf("the last request took %s, want %s", took, want)
+				if took := time.Since(began); took != test.want {
+					l.Errorf("the last request took %s, want %s", took, test.want)
 				}
 			})
 		})

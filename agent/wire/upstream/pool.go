@@ -173,6 +173,9 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 	c, err := p.acquireDial(ctx, rankOf(r))
 	if c == nil && err == nil {
 		c, err = p.dial(ctx)
+		if err == nil && r.Upgrade && p.yield(c) { // only once, so that requests cannot starve the upgrade
+			c, err = p.dial(ctx)
+		}
 		p.releaseDial(err)
 	}
 	return c, err
@@ -268,6 +271,7 @@ func (p *Pool) release(c *conn) {
 		c.close()
 		return
 	}
+	c.reused = true
 	if p.dialQueue.give(c) {
 		p.mu.Unlock()
 		return

@@ -18,7 +18,7 @@ import (
 func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row *fsm.Library) error {
 	from := max(r.appliedRevision(), f.Complete())
 	if from < row.Restored {
-		// Back off: every attempt creates a new state, which wakes the replica.
+		// Back off: an attempt may change the state, which wakes the replica.
 		if r.loop.republish.backingOff() {
 			return r.loop.republish.err
 		}

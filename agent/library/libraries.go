@@ -145,13 +145,23 @@ func (l *Libraries) Run(ctx context.Context) error {
 			l.metrics.show(v.Libraries(), l.countMissing())
 			l.metrics.showWarnings(v)
 		}
-		select {
-		case <-v.Newer():
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
+		for now, due := v, false; !due && !affectsReplicas(v, now); now = l.cfg.Node.View() {
+			select {
+			case <-now.Newer():
+			case <-tick.C:
+				due = true
+			case <-ctx.Done():
+				return nil
+			}
 		}
 	}
+}
+
+// affectsReplicas reports whether the replicas must react to the changes between two states. Each reaction checks a folder with
+// dozens of system calls, which is too much for every seat that a user takes, and delays the door when a node's sessions move.
+func affectsReplicas(before, after fsm.View) bool {
+	const tables = fsm.Everything &^ (fsm.InSeats | fsm.InSignIns | fsm.InSettings | fsm.InAudit)
+	return before.Cached() != after.Cached() || before.LastChange(tables) != after.LastChange(tables)
 }
 
 // follow starts and retires replicas to match v, and notifies each of the new state.
@@ -170,7 +180,7 @@ func (l *Libraries) follow(ctx context.Context, v fsm.View) {
 }
 
 // reportGone reports the replicas that this node no longer keeps, including those dropped before it started. A failed report is
-// retried with the next state.
+// retried with the next call.
 func (l *Libraries) reportGone(ctx context.Context, v fsm.View, self *fsm.Node) {
 	ctx, cancel := context.WithTimeout(ctx, retryEvery)
 	defer cancel()
@@ -366,7 +376,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-// show updates the gauges. It is called for each new state and periodically. missing holds the number of missing files for each
+// show updates the gauges. It is called for each relevant change and periodically. missing holds the number of missing files for each
 // local replica.
 func (m *metrics) show(all []*fsm.Library, missing map[uint64]int) {
 	gone := m.shown

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
@@ -40,4 +42,40 @@ func TestMetrics(t *testing.T) {
 	if diff := cmp.Diff([]string{"bytes a 8", "files a 2"}, look()); diff != "" {
 		t.Error(diff)
 	}
+}
+
+// A change that cannot affect a library causes no work in its folder, but a run that waits for that revision still begins at once.
+func TestUnrelatedChangeLeavesTheFolderAlone(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		m := c.machine(1)
+		m.start(c)
+		c.carriers(1)
+		synctest.Wait()
+		r, err := m.replicaOf(c.library().ID())
+		if err != nil {
+			t.Fatal(err)
+		}
+		before := r.appliedRevision()
+		changed := c.must(&fsm.SetSetting{Key: "log.level", Value: "debug"}).Revision
+		synctest.Wait()
+		if got := r.appliedRevision(); got != before {
+			t.Errorf("a setting made the replica advance from revision %d to %d", before, got)
+		}
+
+		began := time.Now()
+		if err := r.waitFor(t.Context(), changed); err != nil {
+			t.Errorf("waiting for a past revision: %v", err)
+		}
+		waited := make(chan error)
+		go func() { waited <- r.waitFor(t.Context(), changed+1) }()
+		synctest.Wait()
+		c.must(&fsm.SetSetting{Key: "log.level", Value: "warn"})
+		if err := <-waited; err != nil {
+			t.Errorf("waiting for a future revision: %v", err)
+		}
+		if took := time.Since(began); took != 0 {
+			t.Errorf("the waits took %s", took)
+		}
+	})
 }

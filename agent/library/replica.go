@@ -333,8 +333,8 @@ func (r *replica) catchUp(ctx context.Context, f *folder.Folder) error {
 	return nil
 }
 
-// sendReport proposes a report. After a failure it returns the same error for retryEvery, because every proposal creates a new state that
-// wakes the replica, which would cause a busy loop.
+// sendReport proposes a report. After a failure it returns the same error for retryEvery, because a proposal may wake the
+// replica, which would cause a busy loop.
 func (r *replica) sendReport(ctx context.Context, is fsm.ReportCarrier) (fsm.Result, error) {
 	if r.loop.report.backingOff() {
 		return fsm.Result{}, r.loop.report.err
@@ -370,7 +370,14 @@ func (r *replica) waitFor(ctx context.Context, rev uint64) error {
 		if applied >= rev {
 			return nil
 		}
+		var newer <-chan struct{}
+		if v := r.libs.cfg.Node.View(); v.Revision() < rev {
+			newer = v.Newer()
+		} else {
+			r.notify() // Not every revision wakes the replica; see affectsReplicas.
+		}
 		select {
+		case <-newer:
 		case <-moved:
 		case <-r.done:
 			return ErrNotHere

@@ -36,7 +36,7 @@ func urgencyOf(proto Proto, voters bool) urgency {
 		if voters {
 			return urgent
 		}
-	case ProtoSession:
+	case ProtoSession, ProtoTrunk:
 		return nearby
 	case ProtoGossip, ProtoGossipStream:
 		return patient
@@ -64,7 +64,7 @@ type inProgress struct {
 
 // mayBypass reports whether t may start regardless of the other limits.
 //
-// After the loss of a node, hundreds of WebSockets each need a connection to the same few agents. Those dials mostly wait, for the
+// After the loss of a node, hundreds of users may need new connections to the same few agents. Those dials mostly wait, for the
 // network or for a busy peer to be scheduled, so two at a time would take seconds. The first dials to a nearby node still count
 // toward the limits, because a starting cluster makes a few of them to every node.
 func (w inProgress) mayBypass(t *turn) bool {

@@ -102,7 +102,7 @@ func TestUrgency(t *testing.T) {
 		want   urgency
 	}{
 		{ProtoRaft, true, urgent}, {ProtoPulse, true, urgent}, {ProtoRaft, false, prompt}, {ProtoPulse, false, prompt},
-		{ProtoSession, true, nearby}, {ProtoAPI, true, prompt}, {ProtoJoin, false, prompt},
+		{ProtoSession, true, nearby}, {ProtoTrunk, true, nearby}, {ProtoAPI, true, prompt}, {ProtoJoin, false, prompt},
 		{ProtoGossip, true, patient}, {ProtoGossipStream, true, patient},
 	} {
 		if got := urgencyOf(tc.proto, tc.voters); got != tc.want {

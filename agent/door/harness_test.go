@@ -30,6 +30,7 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
+	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -58,8 +59,9 @@ type site struct {
 	registry *prometheus.Registry // of the first node
 	tick     chan struct{}
 	wait     sync.WaitGroup
-	http2    bool // browsers use HTTP/2; see TestOverHTTP2
-	trunks   bool // doors use trunks whenever possible; see TestOverTrunks
+	http2    bool          // browsers use HTTP/2; see TestOverHTTP2
+	trunks   bool          // doors use trunks whenever possible; see TestOverTrunks
+	level    atomic.Uint32 // the cluster's feature level
 
 	configure func(*node, *Config)
 }
@@ -121,6 +123,7 @@ func newSite(t *testing.T, n int, configure func(*node, *Config)) *site {
 		s.add(i)
 	}
 	if s.trunks {
+		s.level.Store(fsm.FeatureLevel)
 		s.dialTrunks()
 	}
 	s.report()
@@ -331,7 +334,7 @@ func (s *site) directory(self *node) *peers.Directory {
 	if s.noView {
 		return nil
 	}
-	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}}
+	dir := &peers.Directory{Nodes: map[peer.ID]peers.NodeInfo{}, Documents: map[peer.EngineID][]string{}, FeatureLevel: s.level.Load()}
 	for _, nd := range s.nodes {
 		status, state := s.status[nd.id], s.state[nd.id]
 		if status == "" || nd == self {

@@ -30,12 +30,16 @@ func TestOverTrunks(t *testing.T) {
 		TestOwnerCutOffWhileAnswering, TestOwnerKilled, TestOwnerLostWhileAnswering, TestOwnerPauses, TestOwnerRestartAdopts, TestOwnerUnheardHere,
 		TestPinnedConnection, TestPostIsNotSentTwice, TestPostMovesWhenNotSent, TestPostToOwnerCutOff, TestShutdown, TestSlowAnswerIsNotSilence,
 		TestSlowEngineTimesOut, TestStreaming, TestUserReadsNothing,
+		TestWebSocket, TestWebSocketOpensSession, TestWebSocketRefusedByEngine, TestWebSocketCloses, TestWebSocketIdle,
+		TestSocketOfSilentOwner, TestSocketOfOwnerUnheardHere, TestSocketOfOwnerCutOffAmidChatter, TestLateButNotSilent,
+		TestSessionsMoveWhileShutdownWaits, TestShortPauseAtAWitness,
 	)
 }
 
 // trunkLine observes the first door's trunks and injects faults.
 type trunkLine struct {
 	dials, read atomic.Int64
+	closed      atomic.Int64
 	lost        atomic.Int64 // trunks up to this number drop all data
 	refused     atomic.Bool  // fail during the handshake
 	rejected    atomic.Bool  // fail after the handshake, as TLS does for a bad client certificate
@@ -65,6 +69,11 @@ func (c onTrunkLine) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.line.read.Add(int64(n))
 	return n, err
+}
+
+func (c onTrunkLine) Close() error {
+	c.line.closed.Add(1)
+	return c.Conn.Close()
 }
 
 // crowd is a group of users of the first door with sessions on the second. The engine echoes each request after a short delay.
@@ -166,7 +175,7 @@ func TestCrowdSharesATrunk(t *testing.T) {
 }
 
 // duringBurstOfWebSockets calls f while a trunk is open and every user's WebSocket is waiting for a new connection between the doors,
-// as happens after a node is lost.
+// as happens after a node is lost if they cannot share trunks.
 func duringBurstOfWebSockets(t *testing.T, f func(c *crowd)) {
 	t.Helper()
 	inCrowd(t, 60, func(c *crowd) {

@@ -137,7 +137,7 @@ func (d *Dialer) dial(ctx context.Context, id peer.ID, proto transport.Proto) (n
 func tryAddresses(
 	ctx context.Context, addrs []string, proto transport.Proto, dial func(context.Context, string) (net.Conn, error),
 ) (net.Conn, error) {
-	forSession := proto == transport.ProtoSession
+	forSession := proto == transport.ProtoSession || proto == transport.ProtoTrunk
 	var errs []error
 	for i, addr := range addrs {
 		try, cancel := ctx, context.CancelFunc(func() {})

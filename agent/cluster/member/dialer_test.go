@@ -23,6 +23,7 @@ func TestOnlyTheOwnersRefusalCounts(t *testing.T) {
 	}{
 		"the owner is slow and the contact has stopped":   {transport.ProtoSession, []error{silent, refused}, 2, true, false},
 		"the owner has stopped and the contact is silent": {transport.ProtoSession, []error{refused, silent}, 1, true, true},
+		"WebSockets wait for a trunk to a stopped owner":  {transport.ProtoTrunk, []error{refused, silent}, 1, true, true},
 		"the owner is at the contact address":             {transport.ProtoSession, []error{silent, nil}, 2, false, false},
 		"the owner is listed after a stopped contact":     {transport.ProtoSession, []error{silent, refused, nil}, 3, false, false},
 		"Raft finds a node that has moved":                {transport.ProtoRaft, []error{refused, nil}, 2, false, false},

@@ -151,9 +151,20 @@ func New(ctx context.Context, cfg Config) *Set {
 			DialTrunk: func(ctx context.Context) (net.Conn, error) { return ps.dialTrunk(ctx, id) },
 			Crowd:     cfg.Crowd, DialTimeout: peerDial, Buffers: cfg.Buffers, Metrics: cfg.Metrics, Now: cfg.Now,
 			AnyByte: true, KeepsIdle: true, MaxDials: func() int { return ps.maxDials(id) },
+			TrunksUpgrades: func() bool { return ps.trunksUpgrades(id) },
 		}
 	})
 	return ps
+}
+
+// halfCloseLevel is the feature level from which all agents can half-close a trunk's streams, as WebSockets require.
+const halfCloseLevel = 10
+
+// trunksUpgrades reports whether WebSockets to an agent may share trunks. Between sites they may not, because with long round trips
+// a stream's window would limit their throughput, and each lost packet would stall them all.
+func (ps *Set) trunksUpgrades(to peer.ID) bool {
+	dir := ps.cfg.Directory()
+	return dir != nil && dir.FeatureLevel >= halfCloseLevel && !dir.SitesDiffer(ps.cfg.Self, to)
 }
 
 func (ps *Set) maxDials(to peer.ID) int {
@@ -186,7 +197,7 @@ func (ps *Set) dialPeer(ctx context.Context, to peer.ID) (net.Conn, error) {
 	return conn, nil
 }
 
-// dialTrunk opens a trunk to another agent's door. It logs failures, because no request waits for the result.
+// dialTrunk opens a trunk to another agent's door. It logs failures, because requests fall back to other connections.
 func (ps *Set) dialTrunk(ctx context.Context, to peer.ID) (net.Conn, error) {
 	conn, err := ps.cfg.DialTrunk(ctx, to)
 	if err != nil {

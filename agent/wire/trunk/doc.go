@@ -11,7 +11,7 @@
 // A frame starts with a one-byte kind, a three-byte number n and a four-byte stream ID, in big-endian order.
 //
 //	open    creates the stream; IDs must increase
-//	data    n bytes follow, at most maxData
+//	data    n bytes follow, at most maxData; n = 0 half-closes the stream, which versions before feature level 10 ignore
 //	credit  n bytes were read, so n more may be sent; a stream starts with a credit of window
 //	close   the sender will neither write nor read; earlier data stays readable
 //	retire  sent by the accepting side: do not open or reuse any more streams

@@ -71,6 +71,7 @@ func sayings() map[string]saying {
 		"for a closed stream": {slices.Concat(frame(kindData, 3, 7), frame(kindCredit, 3, 7), frame(kindClose, 0, 7)), false},
 		"an unknown kind":     {frame(kindPong+1, 0, 0), true},
 		"HTTP":                {[]byte("GET / HTTP/1.1\r\n\r\n"), true},
+		"a half-close":        {slices.Concat(open, frame(kindData, 0, 1)), false},
 		"cut short":           {slices.Concat(open, frame(kindData, 9, 1)[:12]), false},
 	}
 }

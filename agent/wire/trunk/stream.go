@@ -31,6 +31,8 @@ type Stream struct {
 	owed       int           // bytes read for which no credit has been sent yet
 	credit     int           // bytes that this side may still send
 	left       bool          // the peer has closed the stream
+	readDone   bool          // the peer will send no more data
+	writeDone  bool          // CloseWrite was called
 	closed     bool
 
 	readBy, writeBy deadline.Deadline
@@ -49,7 +51,7 @@ func newStream(t *Trunk, id uint32) *Stream {
 func (s *Stream) handle(h head, data []byte) error {
 	switch {
 	case h.kind == kindClose:
-		s.left = true
+		s.left, s.readDone = true, true
 		s.t.remove(s)
 	case h.kind == kindCredit:
 		if s.credit += h.n; s.credit > window {
@@ -57,7 +59,9 @@ func (s *Stream) handle(h head, data []byte) error {
 		}
 	case len(data) > s.recvWindow:
 		return fmt.Errorf("stream %d received more data than its window allows", s.id)
-	case len(data) > 0:
+	case len(data) == 0:
+		s.readDone = true
+	default:
 		if s.in == nil {
 			s.in = buffers.Get().(*bytes.Buffer)
 		}
@@ -80,7 +84,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 			return 0, os.ErrDeadlineExceeded
 		case s.in != nil:
 			return s.take(p), nil
-		case s.left:
+		case s.readDone:
 			return 0, io.EOF
 		case s.t.err != nil:
 			return 0, s.t.err
@@ -116,7 +120,7 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 		switch {
 		case s.closed:
 			return written, net.ErrClosed
-		case s.left:
+		case s.left, s.writeDone:
 			return written, io.ErrClosedPipe
 		case s.t.err != nil:
 			return written, s.t.err
@@ -137,11 +141,24 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
+// CloseWrite half-closes the stream: the peer reads io.EOF after the data that was written, and can still respond.
+func (s *Stream) CloseWrite() error {
+	s.t.mu.Lock()
+	defer s.t.mu.Unlock()
+	if s.closed {
+		return net.ErrClosed
+	}
+	s.writeDone = true
+	s.changed.Broadcast()
+	s.t.send(head{kind: kindData, stream: s.id}, nil)
+	return nil
+}
+
 // Quiet reports whether the stream is open and has nothing to read.
 func (s *Stream) Quiet() bool {
 	s.t.mu.Lock()
 	defer s.t.mu.Unlock()
-	return s.in == nil && !s.left && !s.closed && s.t.err == nil
+	return s.in == nil && !s.readDone && !s.closed && s.t.err == nil
 }
 
 // Close implements net.Conn. It never waits, and what was written is still sent.

@@ -161,6 +161,13 @@ func (t *Trunk) Answered() bool {
 	return t.peerResponded
 }
 
+// Unused reports whether the trunk is established and has neither streams nor unsent frames.
+func (t *Trunk) Unused() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.peerResponded && len(t.streams) == 0 && len(t.out)+t.writing == 0
+}
+
 // Retire prevents new streams. Existing streams continue, and the trunk ends with the last of them.
 func (t *Trunk) Retire() {
 	t.mu.Lock()

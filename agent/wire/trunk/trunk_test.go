@@ -334,3 +334,24 @@ func TestBacklogIsBounded(t *testing.T) {
 		t.Error("it keeps all that closed streams have left")
 	})
 }
+
+func TestHalfClose(t *testing.T) {
+	bubble(t, func(t *testing.T, e *ends, _ *wire) {
+		here, there := e.open()
+		for _, way := range []struct{ from, to *Stream }{{here, there}, {there, here}} {
+			go func() {
+				write(t, way.from, nil) // An empty write must not end the stream.
+				write(t, way.from, make([]byte, 3*window))
+				if err := way.from.CloseWrite(); err != nil {
+					t.Error(err)
+				}
+			}()
+			if got, err := io.ReadAll(way.to); len(got) != 3*window || err != nil {
+				t.Errorf("read %d bytes, want %d: %v", len(got), 3*window, err)
+			}
+			if _, err := way.from.Write([]byte("x")); err == nil || way.to.Quiet() {
+				t.Error("a half-closed stream can still be reused")
+			}
+		}
+	})
+}

@@ -102,15 +102,6 @@ func (p *Pool) releaseDial(err error) {
 	}
 }
 
-// yield gives a connection that was dialed for an upgrade to a waiter that outranks it, and reports whether there was one. That
-// waiter has already waited for this handshake, and would otherwise start its own only now.
-func (p *Pool) yield(c *conn) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	q := &p.dialQueue
-	return len(q.waiting) > 0 && q.waiting[0].rank < rankUpgrade && q.give(c)
-}
-
 // next removes and returns the first waiter, or nil. The caller holds the pool's lock.
 func (t *dialQueue) next() *waiter {
 	if len(t.waiting) == 0 {
@@ -128,6 +119,7 @@ func (t *dialQueue) give(c *conn) bool {
 		return false
 	}
 	c.dropReader()
+	c.reused = true
 	w.c = c
 	close(w.done)
 	return true

@@ -87,8 +87,8 @@ func TestQueueOrder(t *testing.T) {
 		want         time.Duration // at two dials per second
 	}{
 		"urgent after ordinary":   {get, urgent, 2 * time.Second},
-		"urgent after upgrades":   {upgrade, urgent, time.Second},
-		"ordinary after upgrades": {upgrade, get, time.Second},
+		"urgent after upgrades":   {upgrade, urgent, 2 * time.Second},
+		"ordinary after upgrades": {upgrade, get, 2 * time.Second},
 		"ordinary after ordinary": {get, get, 5 * time.Second},
 		"upgrade after ordinary":  {get, upgrade, 5 * time.Second},
 		"upgrade after upgrades":  {upgrade, upgrade, 5 * time.Second},

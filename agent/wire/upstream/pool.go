@@ -36,8 +36,10 @@ type Config struct {
 	// when many are dialing. It requires AnyByte and periodic calls of CheckSilent.
 	DialTrunk func(ctx context.Context) (net.Conn, error)
 	// Crowd is the number of waiting or dialing requests, including the new one, at which the trunk is used. 0 means 5. With
-	// fewer, a trunk would add two goroutine handoffs and save nothing.
+	// fewer, a trunk would add two goroutine handoffs and save nothing. With 1, a single upgrade also counts as a burst.
 	Crowd int
+	// TrunksUpgrades, if set, reports whether a burst of upgrades may use trunks. It requires DialTrunk.
+	TrunksUpgrades func() bool
 }
 
 func (c Config) withDefaults() Config {
@@ -80,6 +82,7 @@ type Pool struct {
 	closed    bool
 	dialQueue dialQueue
 	shared    shared
+	upgrades  upgradeTrunks
 	// Calling endDials cancels dials, which aborts all dials in progress.
 	dials    context.Context
 	endDials context.CancelFunc
@@ -119,6 +122,7 @@ func (p *Pool) Close() error {
 	p.idle = nil
 	p.stopSweepLocked()
 	p.retireTrunk()
+	p.upgrades.retire()
 	p.mu.Unlock()
 	p.discard(idle)
 	p.watchers.Wait()
@@ -156,13 +160,8 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 		}
 	}
 	if pin == nil && !fresh {
-		c := p.takeIdle(r.idempotent() && !r.hasBody())
-		if c == nil && p.overflows(r) {
-			c = p.takeStream()
-		}
-		if c != nil {
-			p.cfg.Metrics.countReused()
-			return c, nil
+		if c, err := p.reuse(ctx, r); c != nil || err != nil {
+			return c, err
 		}
 	}
 	if pin != nil {
@@ -173,12 +172,29 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 	c, err := p.acquireDial(ctx, rankOf(r))
 	if c == nil && err == nil {
 		c, err = p.dial(ctx)
-		if err == nil && r.Upgrade && p.yield(c) { // only once, so that requests cannot starve the upgrade
-			c, err = p.dial(ctx)
-		}
 		p.releaseDial(err)
 	}
 	return c, err
+}
+
+// reuse returns an idle connection or a trunk stream, or nil, nil if r needs a new connection. A burst of upgrades leaves the idle
+// connections to other requests.
+func (p *Pool) reuse(ctx context.Context, r *Request) (c *conn, err error) {
+	if p.inUpgradeBurst(r) {
+		if c, err = p.acquireUpgradeStream(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if c == nil {
+		c = p.takeIdle(r.idempotent() && !r.hasBody())
+	}
+	if c == nil && p.overflows(r) {
+		c = p.takeStream()
+	}
+	if c != nil {
+		p.cfg.Metrics.countReused()
+	}
+	return c, nil
 }
 
 // takeIdle returns the most recent healthy idle connection. It returns nil if there is none or it has been idle too long for this
@@ -271,7 +287,6 @@ func (p *Pool) release(c *conn) {
 		c.close()
 		return
 	}
-	c.reused = true
 	if p.dialQueue.give(c) {
 		p.mu.Unlock()
 		return

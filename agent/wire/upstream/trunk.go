@@ -63,11 +63,16 @@ func (p *Pool) takeStream() *conn {
 		}
 		p.closeStream(c)
 	}
-	stream := s.trunk.Open()
+	return p.openStream(s.trunk)
+}
+
+// openStream returns a new stream of t, or nil if t is full or retired. The caller holds the lock.
+func (p *Pool) openStream(t *trunk.Trunk) *conn {
+	stream := t.Open()
 	if stream == nil {
 		return nil
 	}
-	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: s.trunk, pool: p, reused: true}
+	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: t, pool: p, reused: true}
 	p.live[c] = struct{}{}
 	return c
 }
@@ -113,9 +118,11 @@ func (p *Pool) checkTrunks() {
 		p.closeStream(s.idle[0])
 		s.idle[0], s.idle = nil, s.idle[1:]
 	}
+	elsewhere := p.cfg.Now().Sub(p.Heard()) < heardLately
+	p.upgrades.check(elsewhere)
 	if p.silence.waiting.Load() > 0 {
 		for _, t := range s.running {
-			t.Check(p.cfg.Now().Sub(p.Heard()) < heardLately)
+			t.Check(elsewhere)
 		}
 	}
 	if s.trunk != nil && s.trunk.State() == trunk.Retired {

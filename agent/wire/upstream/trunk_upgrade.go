@@ -1,0 +1,119 @@
+package upstream
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/ushercluster/usher/agent/wire/trunk"
+)
+
+// upgradeTrunks holds the trunks that carry a burst of WebSockets, which would otherwise need one handshake each. They are separate
+// from the trunk for requests, because WebSockets keep their streams for hours. Pool.mu guards it.
+type upgradeTrunks struct {
+	running []*trunk.Trunk
+	dial    *trunkDial // the dial in progress, or nil
+}
+
+// trunkDial is a dial that many upgrades wait for. Its results are valid once done is closed.
+type trunkDial struct {
+	done    chan struct{}
+	trunk   *trunk.Trunk // nil if the dial failed
+	aborted error        // set if the dial timed out or the pool gave up on the destination
+}
+
+// inUpgradeBurst reports whether r is an upgrade that should use a trunk, because another connection is being opened already.
+func (p *Pool) inUpgradeBurst(r *Request) bool {
+	if !r.Upgrade || r.NoTrunk || p.cfg.TrunksUpgrades == nil || !p.cfg.TrunksUpgrades() {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.dialQueue.dialing > 0 || p.upgrades.dial != nil || p.cfg.Crowd == 1
+}
+
+// acquireUpgradeStream returns a stream for an upgrade, and waits for a new trunk if all are full. It returns nil, nil if the
+// destination accepts no trunk. The caller then uses an ordinary connection, whose error says more about the destination.
+func (p *Pool) acquireUpgradeStream(ctx context.Context) (*conn, error) {
+	for {
+		c, dial := p.openUpgradeStream()
+		if dial == nil {
+			return c, nil
+		}
+		select {
+		case <-dial.done:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+		if dial.trunk == nil || dial.trunk.State() == trunk.Retired {
+			return nil, dial.aborted
+		}
+	}
+}
+
+// openUpgradeStream returns either a new stream or the dial to wait for. It returns neither if the pool is closed.
+func (p *Pool) openUpgradeStream() (*conn, *trunkDial) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	u := &p.upgrades
+	for _, t := range u.running {
+		if c := p.openStream(t); c != nil {
+			return c, nil
+		}
+	}
+	if u.dial == nil && !p.closed {
+		dial, wanted := &trunkDial{done: make(chan struct{})}, p.dials
+		u.dial = dial
+		p.trunks.Go(func() { p.dialUpgradeTrunk(wanted, dial) })
+	}
+	return nil, u.dial
+}
+
+// dialUpgradeTrunk carries out a dial, and starts the trunk if it succeeds.
+func (p *Pool) dialUpgradeTrunk(ctx context.Context, dial *trunkDial) {
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
+	defer cancel()
+	nc, err := p.cfg.DialTrunk(ctx)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer close(dial.done)
+	p.upgrades.dial = nil
+	if ctx.Err() != nil || isTimeout(err) {
+		dial.aborted = fmt.Errorf("dial a trunk: %w", &TimeoutError{Phase: PhaseDial})
+	}
+	if err != nil {
+		return
+	}
+	dial.trunk = trunk.New(nc)
+	p.upgrades.running = append(p.upgrades.running, dial.trunk)
+	if p.closed || dial.aborted != nil {
+		dial.trunk.Retire()
+	}
+	// CloseAll does not wait for this goroutine. Tunnels outlive the pool, so that they can send their close frames, and the
+	// trunk ends with the last of them.
+	go p.runUpgradeTrunk(dial.trunk)
+}
+
+func (p *Pool) runUpgradeTrunk(t *trunk.Trunk) {
+	_ = t.Run() // its streams fail with the same error
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.upgrades.running = slices.DeleteFunc(p.upgrades.running, func(other *trunk.Trunk) bool { return other == t })
+}
+
+// check closes the unused trunks and checks that the others are alive; see trunk.Trunk.Check.
+func (u *upgradeTrunks) check(elsewhere bool) {
+	for _, t := range u.running {
+		if t.Unused() {
+			t.Retire()
+		}
+		t.Check(elsewhere)
+	}
+}
+
+// retire keeps new upgrades off the existing trunks. Their tunnels continue.
+func (u *upgradeTrunks) retire() {
+	for _, t := range u.running {
+		t.Retire()
+	}
+}

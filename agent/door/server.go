@@ -17,6 +17,7 @@ import (
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
 	"github.com/ushercluster/usher/agent/wire/trunk"
+	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -81,6 +82,7 @@ func (d *Door) acceptTrunks() {
 			return
 		}
 		agent := nc.(*clientConn).agent
+		tunnel.KeepAlive(nc.(*clientConn).Conn) // The WebSockets on its streams have no other way to detect a dead door.
 		d.servers.trunks.Serve(nc, func(s *trunk.Stream) { d.servers.agents.ServeConn(&clientConn{Conn: s, agent: agent}) })
 	}
 }

@@ -42,6 +42,7 @@ type trunkLine struct {
 	closed      atomic.Int64
 	lost        atomic.Int64 // trunks up to this number drop all data
 	refused     atomic.Bool  // fail during the handshake
+	stalled     atomic.Bool  // hang during the handshake
 	rejected    atomic.Bool  // fail after the handshake, as TLS does for a bad client certificate
 	slowOthers  atomic.Bool  // other connections between the doors take slowDial to open
 }
@@ -97,6 +98,10 @@ func inCrowd(t *testing.T, users int, f func(c *crowd)) {
 		}
 		cfg.Peers.DialTrunk = func(ctx context.Context, to peer.ID) (net.Conn, error) {
 			number := line.dials.Add(1)
+			if line.stalled.Load() {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
 			if line.refused.Load() {
 				return nil, errors.New("no application protocol")
 			}

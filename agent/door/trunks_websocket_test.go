@@ -79,13 +79,17 @@ func TestWebSocketsWithoutTrunks(t *testing.T) {
 		"a single WebSocket":           {1, func(*crowd) {}},
 		"an older feature level":       {30, func(c *crowd) { c.level.Store(9) }},
 		"refused in the handshake":     {30, func(c *crowd) { c.line.refused.Store(true) }},
+		"stalled in the handshake":     {30, func(c *crowd) { c.line.stalled.Store(true) }},
 		"rejected after the handshake": {30, func(c *crowd) { c.line.rejected.Store(true) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBurst(t, test.users, func(c *crowd) {
 				test.prepare(c)
-				sockets, _ := c.reconnect()
+				sockets, took := c.reconnect()
 				defer closeTalkers(sockets)
+				if took > 3*time.Second {
+					c.t.Errorf("the burst took %v", took)
+				}
 				for _, ws := range sockets {
 					ws.say(c.t, "hello")
 				}

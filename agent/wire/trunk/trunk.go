@@ -45,6 +45,7 @@ type Trunk struct {
 	checks        int       // calls of Check since the last frame
 	alone         int       // those calls at which the peer was active on other connections
 	retired       bool
+	flushing      bool  // only unsent frames keep it from ending
 	err           error // why it has ended
 }
 
@@ -124,9 +125,16 @@ func (t *Trunk) remove(s *Stream) {
 	t.endIfOver()
 }
 
+// endIfOver ends the dialing side of a retired trunk once its last stream is closed and that stream's data is sent.
 func (t *Trunk) endIfOver() {
-	if t.retired && t.accept == nil && len(t.streams) == 0 {
+	if !t.retired || t.accept != nil || len(t.streams) > 0 {
+		return
+	}
+	if len(t.out)+t.writing == 0 {
 		t.endLocked(errRetired)
+	} else if !t.flushing {
+		t.flushing = true
+		_ = t.nc.SetWriteDeadline(time.Now().Add(deliveryTimeout)) // If this fails, so does the write.
 	}
 }
 
@@ -161,11 +169,11 @@ func (t *Trunk) Answered() bool {
 	return t.peerResponded
 }
 
-// Unused reports whether the trunk is established and has neither streams nor unsent frames.
+// Unused reports whether the trunk is established and has no streams.
 func (t *Trunk) Unused() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.peerResponded && len(t.streams) == 0 && len(t.out)+t.writing == 0
+	return t.peerResponded && len(t.streams) == 0
 }
 
 // Retire prevents new streams. Existing streams continue, and the trunk ends with the last of them.
@@ -239,6 +247,7 @@ func (t *Trunk) awaitFrames() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.writing = 0
+	t.endIfOver()
 	for len(t.out) == 0 && t.err == nil {
 		t.filled.Wait()
 	}
@@ -295,7 +304,7 @@ func (s *Server) retire() (all []*Trunk) {
 	return all
 }
 
-// deliveryTimeout is the time allowed for a response to reach the peer.
+// deliveryTimeout is the time allowed for the last data to reach the peer.
 const deliveryTimeout = 10 * time.Second
 
 // Shutdown retires all trunks and waits until the peers have closed them, which shows that the last responses have arrived. It

@@ -142,9 +142,9 @@ func duplicate(s rawio.Socket) (fd int, err error) {
 // userTimeout is how long sent data may stay unacknowledged.
 const userTimeout = 60 * time.Second
 
-// keepAlive makes the kernel detect a dead peer, even while sent data is unacknowledged. It is best effort: a tunnel works without
+// KeepAlive makes the kernel detect a dead peer, even while sent data is unacknowledged. It is best effort: a tunnel works without
 // it.
-func keepAlive(nc net.Conn) {
+func KeepAlive(nc net.Conn) {
 	tc := tcpBelow(nc)
 	if tc == nil {
 		return

@@ -13,8 +13,8 @@ func (*eventLoops) addTunnel(*Group, *Tunnel, *Config) bool { return false }
 
 func (*eventLoops) close() {}
 
-// keepAlive makes the kernel detect a dead peer. It is best effort: a tunnel works without it.
-func keepAlive(nc net.Conn) {
+// KeepAlive makes the kernel detect a dead peer. It is best effort: a tunnel works without it.
+func KeepAlive(nc net.Conn) {
 	if tc := tcpBelow(nc); tc != nil {
 		_ = tc.SetKeepAliveConfig(keepAliveConfig())
 	}

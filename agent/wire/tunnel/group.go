@@ -40,9 +40,9 @@ func Open(now func() time.Time) *Group {
 // take over the socket's descriptor, and closes the wrapper when it ends. If the wrapper also has a method Detach() io.Closer, the
 // tunnel keeps and closes that result instead.
 func (g *Group) Start(cfg Config, note func(*Tunnel)) {
-	keepAlive(cfg.Server)
+	KeepAlive(cfg.Server)
 	if cfg.Ping == 0 { // Without pings, only the kernel can notice that the client is gone.
-		keepAlive(plain(cfg.Client))
+		KeepAlive(plain(cfg.Client))
 	}
 	t := newTunnel(&cfg, g.now)
 	if warn := cfg.Warn; warn != nil {

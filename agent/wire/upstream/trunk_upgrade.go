@@ -2,11 +2,14 @@ package upstream
 
 import (
 	"context"
-	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ushercluster/usher/agent/wire/trunk"
 )
+
+// maxTrunkWait limits how long upgrades wait for a new trunk, so that one stalled handshake cannot fail a whole burst.
+const maxTrunkWait = time.Second
 
 // upgradeTrunks holds the trunks that carry a burst of WebSockets, which would otherwise need one handshake each. They are separate
 // from the trunk for requests, because WebSockets keep their streams for hours. Pool.mu guards it.
@@ -17,9 +20,10 @@ type upgradeTrunks struct {
 
 // trunkDial is a dial that many upgrades wait for. Its results are valid once done is closed.
 type trunkDial struct {
+	began   time.Time
 	done    chan struct{}
 	trunk   *trunk.Trunk // nil if the dial failed
-	aborted error        // set if the dial timed out or the pool gave up on the destination
+	aborted error        // set if the pool gave up on the destination
 }
 
 // inUpgradeBurst reports whether r is an upgrade that should use a trunk, because another connection is being opened already.
@@ -32,8 +36,8 @@ func (p *Pool) inUpgradeBurst(r *Request) bool {
 	return p.dialQueue.dialing > 0 || p.upgrades.dial != nil || p.cfg.Crowd == 1
 }
 
-// acquireUpgradeStream returns a stream for an upgrade, and waits for a new trunk if all are full. It returns nil, nil if the
-// destination accepts no trunk. The caller then uses an ordinary connection, whose error says more about the destination.
+// acquireUpgradeStream returns a stream for an upgrade, and waits for a new trunk if all are full. It returns nil, nil if no
+// trunk opens in time. The caller then uses an ordinary connection, whose error says more about the destination.
 func (p *Pool) acquireUpgradeStream(ctx context.Context) (*conn, error) {
 	for {
 		c, dial := p.openUpgradeStream()
@@ -42,6 +46,8 @@ func (p *Pool) acquireUpgradeStream(ctx context.Context) (*conn, error) {
 		}
 		select {
 		case <-dial.done:
+		case <-time.After(maxTrunkWait - time.Since(dial.began)):
+			return nil, nil //nolint:nilnil // see above
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -62,7 +68,7 @@ func (p *Pool) openUpgradeStream() (*conn, *trunkDial) {
 		}
 	}
 	if u.dial == nil && !p.closed {
-		dial, wanted := &trunkDial{done: make(chan struct{})}, p.dials
+		dial, wanted := &trunkDial{began: time.Now(), done: make(chan struct{})}, p.dials
 		u.dial = dial
 		p.trunks.Go(func() { p.dialUpgradeTrunk(wanted, dial) })
 	}
@@ -71,16 +77,14 @@ func (p *Pool) openUpgradeStream() (*conn, *trunkDial) {
 
 // dialUpgradeTrunk carries out a dial, and starts the trunk if it succeeds.
 func (p *Pool) dialUpgradeTrunk(ctx context.Context, dial *trunkDial) {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
+	bounded, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
 	defer cancel()
-	nc, err := p.cfg.DialTrunk(ctx)
+	nc, err := p.cfg.DialTrunk(bounded)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer close(dial.done)
 	p.upgrades.dial = nil
-	if ctx.Err() != nil || isTimeout(err) {
-		dial.aborted = fmt.Errorf("dial a trunk: %w", &TimeoutError{Phase: PhaseDial})
-	}
+	dial.aborted = ctx.Err()
 	if err != nil {
 		return
 	}

@@ -85,8 +85,9 @@ func (p *pair) cut() {
 
 // control carries out the lifecycle's actions until the tunnel ends. It returns the number of pumps that are still running.
 func (p *pair) control(ctx context.Context, ended <-chan pumpEnd) (left int, err error) {
-	timer := time.NewTimer(0)
+	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
+	p.nudge() // starts the first step; many expired timers at once can crash the race detector in fake time
 	for left = 2; ; {
 		select {
 		case <-ctx.Done():

@@ -26,6 +26,7 @@ const (
 	dialLife     = 10 * time.Second // timeout of a dial, regardless of its callers
 	connectAgain = time.Second      // timeout of the first connection attempt; it doubles with each retry
 	keptFor      = 3 * time.Second  // how long an unclaimed connection is kept
+	probeEvery   = time.Second      // interval of TCP keep-alive probes during a handshake
 )
 
 // pendingDial is a dial in progress, or its result.
@@ -166,6 +167,9 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 				d.conn.Close()
 				continue
 			}
+			if left && d.err != nil && !isTimeout(d.err) { // The cause may have passed before this caller arrived.
+				continue
+			}
 			return d.conn, d.err
 		case <-ctx.Done():
 			p.abandoned.leave(k, d)
@@ -229,8 +233,8 @@ func (p *Port) establish(ctx context.Context, k dialKey, u urgency) (c *Conn, re
 		}
 		defer p.order.end(handshake)
 	}
-	tc := tls.Client(rawio.NewConn(raw), cfg)
-	if err := tc.HandshakeContext(ctx); err != nil {
+	tc, err := clientHandshake(ctx, raw, cfg)
+	if err != nil {
 		raw.Close()
 		return nil, "refused", fmt.Errorf("handshake: %w", err)
 	}
@@ -239,6 +243,23 @@ func (p *Port) establish(ctx context.Context, k dialKey, u urgency) (c *Conn, re
 		return nil, "refused", err
 	}
 	return c, "ok", nil
+}
+
+// clientHandshake performs the TLS handshake with frequent keep-alive probes. If a firewall resets only the peer's end, the client
+// has nothing to retransmit and would wait until dialLife ends, delaying every caller that takes the dial over. The peer's kernel
+// responds to a probe with a reset in that case, and with an acknowledgment if its agent is merely slow.
+func clientHandshake(ctx context.Context, raw net.Conn, cfg *tls.Config) (*tls.Conn, error) {
+	setKeepAlive(raw, probeEvery)
+	defer setKeepAlive(raw, 0)
+	tc := tls.Client(rawio.NewConn(raw), cfg)
+	return tc, tc.HandshakeContext(ctx)
+}
+
+// setKeepAlive sets the interval of a TCP connection's keep-alive probes. Zero restores Go's default.
+func setKeepAlive(c net.Conn, every time.Duration) {
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: every, Interval: every}) // The connection works without it.
+	}
 }
 
 func (p *Port) connect(ctx context.Context, addr string) (net.Conn, error) {

@@ -199,6 +199,49 @@ func TestSilentNodeRests(t *testing.T) {
 	})
 }
 
+// A caller that takes over a dial must not inherit a failure whose cause has passed.
+func TestBrokenDialIsRepeatedForItsNextCaller(t *testing.T) {
+	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {
+		host, target := w.net.Host("c", "10.0.0.3"), transport.Target{ID: nodeID('c'), Addr: "10.0.0.3:14747"}
+		ln, err := host.Listen(t.Context(), "tcp", ":14747")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.Dial(within(t, time.Second), target, transport.ProtoSession); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("the first caller got %v, want a timeout", err)
+		}
+		stalled, err := ln.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		ln.Close()
+		c, closeC := w.port(host, w.ours, serverID('c'), nil)
+		defer closeC()
+		go greet(c.Listen(transport.ProtoSession))
+		time.AfterFunc(time.Second, func() { stalled.Close() })
+		conn, err := a.Dial(t.Context(), target, transport.ProtoSession)
+		if err != nil {
+			t.Fatalf("the second caller got %v", err)
+		}
+		conn.Close()
+	})
+}
+
+// loopbackPort opens a port on a real socket.
+func (w *world) loopbackPort(nw transport.Network, id byte) *transport.Port {
+	w.t.Helper()
+	creds := transport.NewCredentials(nil, nil)
+	if err := creds.Set(w.cert(w.ours, serverID(id))); err != nil {
+		w.t.Fatal(err)
+	}
+	p, err := transport.Open(w.t.Context(), transport.Config{Network: nw, Addr: "127.0.0.1:0", Credentials: creds, Log: zerolog.Nop()})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() { _ = p.Close() })
+	return p
+}
+
 // leaver is the system's network, but makes the caller give up as soon as the TCP connection is established.
 type leaver struct {
 	transport.System
@@ -214,24 +257,12 @@ func (l *leaver) DialContext(ctx context.Context, network, addr string) (net.Con
 // TestEndedConnectionIsNotPassedOn checks that an abandoned connection is not reused if the peer has closed it, as after a restart.
 func TestEndedConnectionIsNotPassedOn(t *testing.T) {
 	w := newWorld(t)
-	open := func(nw transport.Network, id byte) *transport.Port {
-		creds := transport.NewCredentials(nil, nil)
-		if err := creds.Set(w.cert(w.ours, serverID(id))); err != nil {
-			t.Fatal(err)
-		}
-		p, err := transport.Open(t.Context(), transport.Config{Network: nw, Addr: "127.0.0.1:0", Credentials: creds, Log: zerolog.Nop()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = p.Close() })
-		return p
-	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	// The handshake waits until the first caller has returned. Otherwise that caller could still take the connection.
 	returned := make(chan struct{})
 	leave := func() { cancel(); <-returned }
-	a, b := open(&leaver{leave: leave}, 'a'), open(transport.System{}, 'b')
+	a, b := w.loopbackPort(&leaver{leave: leave}, 'a'), w.loopbackPort(transport.System{}, 'b')
 	go func() { _ = b.Run(t.Context()) }()
 	ln, target := b.Listen(transport.ProtoSession), transport.Target{ID: nodeID('b'), Addr: b.Addr().String()}
 	_, err := a.Dial(ctx, target, transport.ProtoSession)

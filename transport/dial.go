@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/ushercluster/usher/fsm/peer"
@@ -167,9 +168,6 @@ func (p *Port) dial(ctx context.Context, to Target, proto Proto) (*Conn, error) 
 				d.conn.Close()
 				continue
 			}
-			if left && d.err != nil && !isTimeout(d.err) { // The cause may have passed before this caller arrived.
-				continue
-			}
 			return d.conn, d.err
 		case <-ctx.Done():
 			p.abandoned.leave(k, d)
@@ -191,6 +189,10 @@ func (p *Port) startDial(k dialKey, u urgency) *pendingDial {
 		defer cancel()
 		began := time.Now()
 		c, result, err := p.establish(ctx, k, u)
+		if isReset(err) { // A reset concerns only one connection, but callers would conclude that the node is unreachable.
+			p.metrics.dials.WithLabelValues(string(k.proto), result).Inc()
+			c, result, err = p.establish(ctx, k, u)
+		}
 		p.metrics.dials.WithLabelValues(string(k.proto), result).Inc()
 		if err == nil {
 			p.addresses.met(k.to.Addr, c.peer.ID, time.Now())
@@ -200,6 +202,12 @@ func (p *Port) startDial(k dialKey, u urgency) *pendingDial {
 		p.abandoned.finish(k, d, c, err)
 	})
 	return d
+}
+
+// isReset reports whether err is "connection reset by peer".
+func isReset(err error) bool {
+	const onWindows = syscall.Errno(10054) // WSAECONNRESET
+	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, onWindows)
 }
 
 // errOwnDelay means that a dial timed out while it was queued locally.
@@ -247,7 +255,7 @@ func (p *Port) establish(ctx context.Context, k dialKey, u urgency) (c *Conn, re
 
 // clientHandshake performs the TLS handshake with frequent keep-alive probes. If a firewall resets only the peer's end, the client
 // has nothing to retransmit and would wait until dialLife ends, delaying every caller that takes the dial over. The peer's kernel
-// responds to a probe with a reset in that case, and with an acknowledgment if its agent is merely slow.
+// responds to a probe with a reset if it has lost the connection, and with an acknowledgment if its agent is merely slow.
 func clientHandshake(ctx context.Context, raw net.Conn, cfg *tls.Config) (*tls.Conn, error) {
 	setKeepAlive(raw, probeEvery)
 	defer setKeepAlive(raw, 0)

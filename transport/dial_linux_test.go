@@ -2,9 +2,10 @@ package transport_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"io"
 	"net"
-	"syscall"
 	"testing"
 	"time"
 
@@ -26,7 +27,7 @@ func onSocket(t *testing.T, c net.Conn, f func(fd int)) {
 }
 
 // The peer acknowledges the first message of the handshake and then loses the connection without sending a packet.
-func TestHalfOpenHandshakeIsReset(t *testing.T) {
+func TestHalfOpenHandshakeIsRepeated(t *testing.T) {
 	a := newWorld(t).loopbackPort(transport.System{}, 'a')
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -51,8 +52,15 @@ func TestHalfOpenHandshakeIsReset(t *testing.T) {
 		t.Skipf("closing a connection silently requires CAP_NET_ADMIN: %v", err)
 	}
 	c.Close()
-	if err := <-failed; !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the dial ended with %v, want a reset", err)
+	go func() {
+		if second, err := ln.Accept(); err == nil {
+			defer second.Close()
+			_, _ = io.WriteString(second, "not TLS")
+			<-ctx.Done()
+		}
+	}()
+	if err := <-failed; !errors.As(err, new(tls.RecordHeaderError)) {
+		t.Errorf("the dial ended with %v, want the response on a second connection", err)
 	}
 }
 

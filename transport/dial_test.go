@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
+	"github.com/ushercluster/usher/transport/memnet"
 )
 
 // dialFrom opens ports a and b, and counts the pulse connections that b accepts.
@@ -199,32 +201,36 @@ func TestSilentNodeRests(t *testing.T) {
 	})
 }
 
-// A caller that takes over a dial must not inherit a failure whose cause has passed.
-func TestBrokenDialIsRepeatedForItsNextCaller(t *testing.T) {
-	dialFrom(t, func(t *testing.T, w *world, a *transport.Port, _ *atomic.Int32) {
-		host, target := w.net.Host("c", "10.0.0.3"), transport.Target{ID: nodeID('c'), Addr: "10.0.0.3:14747"}
-		ln, err := host.Listen(t.Context(), "tcp", ":14747")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := a.Dial(within(t, time.Second), target, transport.ProtoSession); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("the first caller got %v, want a timeout", err)
-		}
-		stalled, err := ln.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		ln.Close()
-		c, closeC := w.port(host, w.ours, serverID('c'), nil)
-		defer closeC()
-		go greet(c.Listen(transport.ProtoSession))
-		time.AfterFunc(time.Second, func() { stalled.Close() })
-		conn, err := a.Dial(t.Context(), target, transport.ProtoSession)
-		if err != nil {
-			t.Fatalf("the second caller got %v", err)
-		}
-		conn.Close()
-	})
+// resettingNetwork breaks its first connections to a peer before their handshakes.
+type resettingNetwork struct {
+	*memnet.Host
+	reset func()
+	times int
+}
+
+func (r *resettingNetwork) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	c, err := r.Host.DialContext(ctx, network, addr)
+	if r.times--; r.times >= 0 {
+		r.reset()
+	}
+	return c, err
+}
+
+func TestDialIsRepeatedOnceAfterAReset(t *testing.T) {
+	for resets, want := range map[int]error{1: nil, 2: syscall.ECONNRESET} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			hostA, hostB := w.net.Host("a", "10.0.0.1"), w.net.Host("b", "10.0.0.2")
+			a, closeA := w.port(&resettingNetwork{hostA, func() { w.net.Break(hostA, hostB) }, resets}, w.ours, serverID('a'), nil)
+			defer closeA()
+			b, closeB := w.port(hostB, w.ours, serverID('b'), nil)
+			defer closeB()
+			go greet(b.Listen(transport.ProtoSession))
+			if _, err := a.Dial(t.Context(), targetB, transport.ProtoSession); !errors.Is(err, want) {
+				t.Errorf("after %d resets: %v, want %v", resets, err, want)
+			}
+		})
+	}
 }
 
 // loopbackPort opens a port on a real socket.

@@ -73,7 +73,7 @@ func (w *world) cert(ca *pki.CA, id transport.Identity) (tls.Certificate, []*x50
 }
 
 // port opens and runs a port. The caller must close it.
-func (w *world) port(host *memnet.Host, ca *pki.CA, id transport.Identity, removed func(peer.ID) bool) (*transport.Port, func()) {
+func (w *world) port(host transport.Network, ca *pki.CA, id transport.Identity, removed func(peer.ID) bool) (*transport.Port, func()) {
 	w.t.Helper()
 	creds := transport.NewCredentials(removed, nil)
 	if err := creds.Set(w.cert(ca, id)); err != nil {

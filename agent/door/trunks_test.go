@@ -43,11 +43,15 @@ type trunkLine struct {
 	lost        atomic.Int64 // trunks up to this number drop all data
 	refused     atomic.Bool  // fail during the handshake
 	stalled     atomic.Bool  // hang during the handshake
+	slow        atomic.Bool  // take slowTrunk to open
 	rejected    atomic.Bool  // fail after the handshake, as TLS does for a bad client certificate
 	slowOthers  atomic.Bool  // other connections between the doors take slowDial to open
 }
 
-const slowDial = 200 * time.Millisecond
+const (
+	slowDial  = 200 * time.Millisecond
+	slowTrunk = 1100 * time.Millisecond // longer than WebSockets wait for a trunk
+)
 
 type onTrunkLine struct {
 	net.Conn
@@ -101,6 +105,9 @@ func inCrowd(t *testing.T, users int, f func(c *crowd)) {
 			if line.stalled.Load() {
 				<-ctx.Done()
 				return nil, ctx.Err()
+			}
+			if line.slow.Load() {
+				time.Sleep(slowTrunk)
 			}
 			if line.refused.Load() {
 				return nil, errors.New("no application protocol")

@@ -71,6 +71,21 @@ func TestBurstOfWebSocketsSharesTrunks(t *testing.T) {
 	})
 }
 
+// On a saturated machine a trunk can open late. Separate handshakes for the whole burst would then time out.
+func TestBurstOfWebSocketsUsesSlowTrunks(t *testing.T) {
+	inBurst(t, 400, func(c *crowd) {
+		c.line.slow.Store(true)
+		sockets, took := c.reconnect()
+		defer closeTalkers(sockets)
+		if took > 3*slowTrunk {
+			c.t.Errorf("the burst took %v, want little more than two trunks need to open", took)
+		}
+		for _, ws := range sockets {
+			ws.say(c.t, "hello")
+		}
+	})
+}
+
 func TestWebSocketsWithoutTrunks(t *testing.T) {
 	for name, test := range map[string]struct {
 		users   int

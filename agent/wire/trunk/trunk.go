@@ -45,7 +45,7 @@ type Trunk struct {
 	checks        int       // calls of Check since the last frame
 	alone         int       // those calls at which the peer was active on other connections
 	retired       bool
-	flushing      bool  // only unsent frames keep it from ending
+	flushing      bool  // the deadline for writing the last frames has been set
 	err           error // why it has ended
 }
 

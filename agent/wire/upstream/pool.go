@@ -158,29 +158,34 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 		if c, err := pin.take(); c != nil || err != nil {
 			return c, err
 		}
-	}
-	if pin == nil && !fresh {
-		if c, err := p.reuse(ctx, r); c != nil || err != nil {
-			return c, err
-		}
-	}
-	if pin != nil {
 		c, err := p.dial(ctx)
 		pin.settle(c, err)
 		return c, err
 	}
-	c, err := p.acquireDial(ctx, rankOf(r))
-	if c == nil && err == nil {
-		c, err = p.dial(ctx)
-		p.releaseDial(err)
+	burst := !fresh && p.inUpgradeBurst(r)
+	if !fresh {
+		if c, err := p.reuse(ctx, r, burst); c != nil || err != nil {
+			return c, err
+		}
 	}
+	c, err := p.acquireDial(ctx, rankOf(r))
+	if c != nil || err != nil {
+		return c, err
+	}
+	if burst {
+		c = p.takeLateUpgradeStream()
+	}
+	if c == nil {
+		c, err = p.dial(ctx)
+	}
+	p.releaseDial(err)
 	return c, err
 }
 
-// reuse returns an idle connection or a trunk stream, or nil, nil if r needs a new connection. A burst of upgrades leaves the idle
-// connections to other requests.
-func (p *Pool) reuse(ctx context.Context, r *Request) (c *conn, err error) {
-	if p.inUpgradeBurst(r) {
+// reuse returns an idle connection or a trunk stream, or nil, nil if r needs a new connection. A burst of upgrades prefers its
+// trunks, which leaves the idle connections to other requests.
+func (p *Pool) reuse(ctx context.Context, r *Request, burst bool) (c *conn, err error) {
+	if burst {
 		if c, err = p.acquireUpgradeStream(ctx); err != nil {
 			return nil, err
 		}

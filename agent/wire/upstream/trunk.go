@@ -119,7 +119,7 @@ func (p *Pool) checkTrunks() {
 		s.idle[0], s.idle = nil, s.idle[1:]
 	}
 	elsewhere := p.cfg.Now().Sub(p.Heard()) < heardLately
-	p.upgrades.check(elsewhere)
+	p.upgrades.check(elsewhere, len(p.dialQueue.waiting) > 0)
 	if p.silence.waiting.Load() > 0 {
 		for _, t := range s.running {
 			t.Check(elsewhere)

@@ -57,6 +57,22 @@ func (p *Pool) acquireUpgradeStream(ctx context.Context) (*conn, error) {
 	}
 }
 
+// takeLateUpgradeStream returns a stream for an upgrade that has stopped waiting for a trunk, or nil. A trunk that was only slow may
+// have opened since. If the trunks are full, it starts another for the upgrades that are still queued.
+func (p *Pool) takeLateUpgradeStream() *conn {
+	p.mu.Lock()
+	opened := slices.ContainsFunc(p.upgrades.running, (*trunk.Trunk).Answered)
+	p.mu.Unlock()
+	if !opened {
+		return nil
+	}
+	c, _ := p.openUpgradeStream()
+	if c != nil {
+		p.cfg.Metrics.countReused()
+	}
+	return c
+}
+
 // openUpgradeStream returns either a new stream or the dial to wait for. It returns neither if the pool is closed.
 func (p *Pool) openUpgradeStream() (*conn, *trunkDial) {
 	p.mu.Lock()
@@ -105,10 +121,10 @@ func (p *Pool) runUpgradeTrunk(t *trunk.Trunk) {
 	p.upgrades.running = slices.DeleteFunc(p.upgrades.running, func(other *trunk.Trunk) bool { return other == t })
 }
 
-// check closes the unused trunks and checks that the others are alive; see trunk.Trunk.Check.
-func (u *upgradeTrunks) check(elsewhere bool) {
+// check checks that the trunks are alive; see trunk.Trunk.Check. It closes the unused ones, unless queued requests may need them.
+func (u *upgradeTrunks) check(elsewhere, queued bool) {
 	for _, t := range u.running {
-		if t.Unused() {
+		if t.Unused() && !queued {
 			t.Retire()
 		}
 		t.Check(elsewhere)

@@ -72,11 +72,16 @@ func TestSQLiteHome(t *testing.T) {
 			lost := s.missing(s.committed, database)
 			t.Logf("%d of %d rows were not published", len(lost), len(s.committed))
 			s.ok(old.Start())
-			s.until("the former home has the new version", func() bool {
-				a, _ := os.ReadFile(database)
-				b, _ := os.ReadFile(s.database(old))
+			// Until the checkpoint, the two nodes have the same database file and differ only in their logs.
+			s.until("the new home has checkpointed its log", func() bool {
 				_, err := os.Stat(database + "-wal")
-				return err != nil && slices.Equal(a, b)
+				return errors.Is(err, os.ErrNotExist)
+			})
+			want, err := os.ReadFile(database)
+			s.ok(err)
+			s.until("the former home has the new version", func() bool {
+				got, _ := os.ReadFile(s.database(old))
+				return slices.Equal(got, want)
 			})
 			if !slices.Equal(s.missing(s.committed, s.database(old)), lost) {
 				t.Error("the former home has other rows")

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -157,6 +158,10 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 
 func TestDemoEndsWithGoRun(t *testing.T) {
 	testtier.E2E(t, "runs the demo and its agents as processes")
+	if signal.Ignored(syscall.SIGHUP) { // Under nohup, the demo would ignore it too. Children do not inherit a handler.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+		defer signal.Ignore(syscall.SIGHUP)
+	}
 	for name, end := range map[string]func(parent int) error{
 		"go run is killed":    func(parent int) error { return syscall.Kill(parent, syscall.SIGKILL) },
 		"the terminal closes": func(parent int) error { return syscall.Kill(-parent, syscall.SIGHUP) },

@@ -86,7 +86,11 @@ func TestSQLiteHome(t *testing.T) {
 			if !slices.Equal(s.missing(s.committed, s.database(old)), lost) {
 				t.Error("the former home has other rows")
 			}
-			aside, _ := filepath.Glob(filepath.Join(old.Libraries(), "data/.usher/aside/*", mode, "data.sqlite"))
+			var aside []string
+			s.until("the old version is set aside", func() bool { // Without a journal, this follows the installation.
+				aside, _ = filepath.Glob(filepath.Join(old.Libraries(), "data/.usher/aside/*", mode, "data.sqlite"))
+				return len(lost) == 0 || len(aside) > 0
+			})
 			if len(lost) > 0 && (len(aside) != 1 || len(s.missing(lost, aside[0])) > 0) {
 				t.Errorf("the unpublished rows are not in %v", aside)
 			}

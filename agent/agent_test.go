@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -88,9 +89,7 @@ func TestClusterOfALaterVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, o := newNode(t)
 		a, err := New(cfg, o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		ended := make(chan error, 1)
 		go func() { ended <- a.Run(t.Context()) }()
 		<-a.Ready()
@@ -142,16 +141,12 @@ func TestEngineRoots(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name string, b []byte) string {
 		file := filepath.Join(dir, name)
-		if err := os.WriteFile(file, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(file, b, 0o600))
 		return file
 	}
 	good := write("good", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
 	pool, err := engineRoots(good)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := s.Certificate().Verify(x509.VerifyOptions{Roots: pool, DNSName: "example.com"}); err != nil {
 		t.Errorf("its authority is not trusted: %v", err)
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const module = "github.com/ushercluster/usher/"
@@ -52,6 +54,7 @@ var forTests = map[string][]string{
 	"agent/wire/wiretest": nil, "agent/base/testtier": nil, "fsm/internal/seatoracle": nil,
 	"agent/admin/internal/statetest": nil, "agent/base/mail/mailtest": nil, "cmd/usher/internal/command/commandtest": nil,
 	"agent/engine/qlik/qliktest": nil,
+	"agent/base/testkit":         {"cmd/usher/internal/command/commandtest", "agent/engine/qlik/qliktest", "agent/clustertest"},
 }
 
 // confined maps a library to the only packages or folders that may import it.
@@ -128,9 +131,7 @@ func TestImportArrows(t *testing.T) {
 
 func TestArchitectureDescribesEveryFolder(t *testing.T) {
 	page, err := os.ReadFile("../docs/architecture.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, folder := range slices.Concat(layers...) {
 		if !strings.Contains(string(page), "| `"+folder+"` |") {
 			t.Errorf("the table of folders in docs/architecture.md lacks %s", folder)
@@ -148,9 +149,7 @@ func TestNoModuleIsReplaced(t *testing.T) {
 		Module  struct{ Path string }
 		Replace []struct{ Old, New struct{ Path string } }
 	}
-	if err := json.Unmarshal(out, &mod); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.Unmarshal(out, &mod))
 	if mod.Module.Path+"/" != module {
 		t.Fatalf("read the go.mod of %q", mod.Module.Path)
 	}

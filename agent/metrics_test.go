@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -15,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 
 	gocmp "github.com/google/go-cmp/cmp"
@@ -28,8 +28,6 @@ import (
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/transport/memnet"
 )
-
-var updateMetrics = flag.Bool("update", false, "rewrite docs/metrics.md")
 
 const metricsFile = "../docs/metrics.md"
 
@@ -55,15 +53,11 @@ func TestMetricsPage(t *testing.T) {
 		}
 	}
 	got := metricsPage(t, all)
-	if *updateMetrics {
-		if err := os.WriteFile(metricsFile, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile(metricsFile, []byte(got), 0o644))
 	}
 	want, err := os.ReadFile(metricsFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := gocmp.Diff(string(want), got); diff != "" {
 		t.Errorf("docs/metrics.md is out of date: run go test ./agent -run TestMetricsPage -update (-want +got):\n%s", diff)
 	}
@@ -83,9 +77,7 @@ func newNode(t *testing.T) (config.Config, Options) {
 		Engine:  config.Engine{Documents: filepath.Join(dir, "documents")},
 		Stop:    config.Stop{Timeout: time.Second},
 	}
-	if err := builtin.WriteDemoDocuments(cfg.Engine.Documents, 1); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, builtin.WriteDemoDocuments(cfg.Engine.Documents, 1))
 	if _, err := setup.Init(t.Context(), cfg, "test", time.Now); err != nil {
 		t.Fatal(err)
 	}
@@ -108,9 +100,7 @@ func withAgent(t *testing.T, f func(*Agent)) {
 func runAgent(t *testing.T, cfg config.Config, o Options, f func(*Agent)) {
 	t.Helper()
 	a, err := New(cfg, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()
@@ -150,9 +140,7 @@ func families(t *testing.T, live *prometheus.Registry) []family {
 		}
 		singles++
 		addChild(t, there.ExistingCollector)
-		if err := copied.Register(there.ExistingCollector); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, copied.Register(there.ExistingCollector))
 	}
 	alone := gather(t, copied)
 	both := gather(t, live)
@@ -193,9 +181,7 @@ func addChild(t *testing.T, c prometheus.Collector) {
 func gather(t *testing.T, reg *prometheus.Registry) []family {
 	t.Helper()
 	got, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var out []family
 	for _, mf := range got {
 		f := family{name: mf.GetName(), kind: strings.ToLower(mf.GetType().String()), help: mf.GetHelp()}
@@ -296,18 +282,14 @@ func TestLicenseMetrics(t *testing.T) {
 				if err == nil {
 					err = r.Err()
 				}
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 			}
 			if licenseFacts(a.View(), a.node.Now()) != nil {
 				t.Error("doctor speaks of a license that there is not")
 			}
 			before := numbers(t, a.registry)
 			row, err := a.vault.Seal(a.View(), fsm.LicenseSecret, []byte("{}"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			end := now.Add(10 * 24 * time.Hour)
 			propose(&fsm.ApplyLicense{Text: "x", KeyID: row.KeyID, Sealed: row.Sealed, Until: end, Terms: []fsm.Term{{Kind: fsm.SeatNamed, Count: 5}, {Kind: fsm.CountTokens, Count: 2}, {Kind: fsm.CountNodes, Count: 3}}})
 			propose(&fsm.AssignSeat{Kind: fsm.SeatNamed, User: "ada"})
@@ -345,9 +327,7 @@ func TestLicenseMetrics(t *testing.T) {
 func numbers(t *testing.T, reg *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	all, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	out := map[string]float64{}
 	for _, f := range all {
 		name, ours := strings.CutPrefix(f.GetName(), "usher_license_")

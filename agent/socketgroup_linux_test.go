@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/admin"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestShareSocket(t *testing.T) {
@@ -24,15 +25,9 @@ func TestShareSocket(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "run")
 			path := filepath.Join(dir, "usher.sock")
-			if err := os.Mkdir(dir, 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(path, nil, 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.Chmod(dir, c.mode); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.Mkdir(dir, 0o700))
+			testkit.OK(t, os.WriteFile(path, nil, 0o600))
+			testkit.OK(t, os.Chmod(dir, c.mode))
 			reached, err := shareSocket(path, os.Getgid(), c.made)
 			if err != nil || reached != c.reached {
 				t.Errorf("reached %v, %v; want %v", reached, err, c.reached)

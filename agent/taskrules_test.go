@@ -10,6 +10,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/balancer"
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/fsm"
@@ -26,9 +27,7 @@ func withRules(t *testing.T, all []fsm.Rule, f func(*testing.T, *Agent)) {
 				if err == nil {
 					err = res.Err()
 				}
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 			}
 			time.Sleep(time.Second) // fake time: wait until the rules are compiled
 			f(t, a)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func revisions(rows iter.Seq[*Audit]) []uint64 {
@@ -71,9 +73,7 @@ func TestSnapshotWithAuditRowsOutOfOrder(t *testing.T) {
 	f.rev, f.log = 3, journalOf(2, 1)
 	f.publish()
 	s, err := f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var b bytes.Buffer
 	if _, err := s.WriteTo(&b); err != nil {
 		t.Fatal(err)

@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"encoding/hex"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,10 +14,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files that are not released yet")
 
 func ptr[T any](v T) *T { return &v }
 
@@ -170,15 +168,11 @@ func TestCommandEncodingIsForEver(t *testing.T) {
 	seen := map[Kind]bool{}
 	for _, c := range samples() {
 		b, err := Encode(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		fmt.Fprintf(&got, "%d %s %s\n", c.kind(), c.kind(), hex.EncodeToString(b))
 		seen[c.kind()] = true
 		back, err := Decode(b)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if diff := cmp.Diff(c, back, cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
 			t.Errorf("%s does not come back: %s", c.kind(), diff)
 		}
@@ -203,7 +197,7 @@ func TestCommandEncodingIsForEver(t *testing.T) {
 	}
 	path := filepath.Join(levelDir(FeatureLevel), "commands.golden")
 	added := strings.Join(slices.DeleteFunc(lines, func(line string) bool { return slices.Contains(frozen, line) }), "")
-	if *update && !t.Failed() {
+	if testkit.Updating() && !t.Failed() {
 		writeGolden(t, path, []byte(added))
 	}
 	if diff := cmp.Diff(strings.Join(goldenLines(t, path), ""), added); diff != "" {
@@ -214,13 +208,9 @@ func TestCommandEncodingIsForEver(t *testing.T) {
 // TestOldEncodingsStillRead drops trailing fields, as an older version wrote them.
 func TestOldEncodingsStillRead(t *testing.T) {
 	b, err := pack(struct{ Key, Value string }{"k", "v"}) // SetSetting without If
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	c, err := Decode(append([]byte{codecVersion, 0, byte(KindSetSetting)}, b...))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(&SetSetting{Key: "k", Value: "v"}, c); diff != "" {
 		t.Error(diff)
 	}
@@ -231,18 +221,14 @@ func TestSnapshotEncodingIsForEver(t *testing.T) {
 	r.must(&SetSetting{Key: "session.scope", Value: "document"})
 	r.refused(CodeNotFound, &RemoveTask{Name: "x"})
 	s, err := r.f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var b bytes.Buffer
 	if _, err := s.WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
 	path := filepath.Join("testdata", "snapshot.golden")
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if !bytes.Equal(want, b.Bytes()) {
 		t.Error("the form of snapshots changed: old ones can no longer be read")
 	}
@@ -252,13 +238,9 @@ func TestSnapshotEncodingIsForEver(t *testing.T) {
 // level 3.
 func TestOlderSnapshotsStillRead(t *testing.T) {
 	b, err := os.ReadFile(filepath.Join("testdata", "snapshot-level-2.golden"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	f := New(Options{})
-	if err := f.Restore(bytes.NewReader(b)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, f.Restore(bytes.NewReader(b)))
 	v := f.View()
 	if v.Revision() != 3 || SessionScope.In(v) != "document" || v.Token("admin") == nil || v.Token("admin").Scoped() {
 		t.Errorf("revision %d, scope %s, tokens %+v", v.Revision(), SessionScope.In(v), v.Tokens())
@@ -275,9 +257,7 @@ func TestTooLargeCommandIsRefused(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	for _, c := range samples() {
 		b, err := Encode(c)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -327,9 +307,7 @@ func FuzzDecodeEntry(f *testing.F) {
 			return
 		}
 		back, err := DecodeEntry(again)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if diff := cmp.Diff(e, back); diff != "" {
 			t.Fatal(diff)
 		}

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/scripts/released"
 )
 
@@ -71,21 +72,15 @@ func writeGolden(t *testing.T, path string, b []byte) {
 	if isFrozen(path) {
 		t.Fatalf("%s is released and must not be rewritten", path)
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, b, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(filepath.Dir(path), 0o750))
+	testkit.OK(t, os.WriteFile(path, b, 0o644))
 }
 
 // goldenLines returns the lines of a golden file, each with its newline.
 func goldenLines(t *testing.T, path string) []string {
 	t.Helper()
 	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return slices.Collect(strings.Lines(string(b)))
 }
 
@@ -124,13 +119,11 @@ func TestOneLevelIsUnreleased(t *testing.T) {
 // golden logs cannot provoke all of them. To improve the wording of a rejection, add to plainPhrases.
 func TestReleasedRejectionsStay(t *testing.T) {
 	got := rejections(t)
-	if *update {
+	if testkit.Updating() {
 		writeGolden(t, filepath.Join(levelDir(FeatureLevel), "rejections.golden"), []byte(strings.Join(got, "")))
 	}
 	paths, err := filepath.Glob(filepath.Join("testdata", "level-*", "rejections.golden"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, path := range paths {
 		want := goldenLines(t, path)
 		for _, line := range want {
@@ -167,17 +160,13 @@ func rejections(t *testing.T) []string {
 func sourceNodes[N ast.Node](t *testing.T, pattern string) (nodes []N) {
 	t.Helper()
 	names, err := filepath.Glob(pattern)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, name := range names {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for node := range ast.Preorder(file) {
 			if n, ok := node.(N); ok {
 				nodes = append(nodes, n)
@@ -306,7 +295,7 @@ func TestDecisionsStay(t *testing.T) {
 	for level := uint32(5); level <= FeatureLevel; level++ {
 		path := filepath.Join(levelDir(level), "decisions.golden")
 		text, frozen := decisions(level), level <= released.Latest().Level
-		if *update && !frozen {
+		if testkit.Updating() && !frozen {
 			writeGolden(t, path, []byte(text))
 		}
 		got, want := slices.Collect(strings.Lines(text)), goldenLines(t, path)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -28,9 +29,7 @@ func newReplica(t *testing.T) *replica {
 func (r *replica) item(c Command) Item {
 	r.t.Helper()
 	b, err := Encode(c)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	r.next++
 	it := Item{Known: r.f.View().Revision(), Actor: Actor{Kind: ActorToken, ID: "admin"}, Command: b}
 	binary.BigEndian.PutUint64(it.ID[:], r.next)
@@ -40,13 +39,9 @@ func (r *replica) item(c Command) Item {
 func (r *replica) apply(items ...Item) []Result {
 	r.t.Helper()
 	b, err := EncodeEntry(Entry{Now: StampOf(r.now), Items: items})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	out, err := r.f.Apply(b)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	return out
 }
 
@@ -142,9 +137,7 @@ func TestMemoryForgets(t *testing.T) {
 	fresh := r.item(&SetSetting{Key: "session.scope", Value: "browser"})
 	r.apply(old)
 	cmd, err := Encode(&RenameCluster{Name: "c"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for left := MemorySize; left > 0; {
 		var items []Item
 		for range min(left, MaxEntryItems) {
@@ -174,17 +167,13 @@ func TestMemoryForgets(t *testing.T) {
 func restored(t *testing.T, f *FSM) *FSM {
 	t.Helper()
 	s, err := f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var b bytes.Buffer
 	if _, err := s.WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
 	g := New(Options{})
-	if err := g.Restore(&b); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, g.Restore(&b))
 	return g
 }
 
@@ -253,13 +242,9 @@ func TestCacheHoldsWhatDoorsNeed(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&SetSetting{Key: "session.scope", Value: "document"})
 	var b bytes.Buffer
-	if err := r.f.View().WriteCache(&b); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, r.f.View().WriteCache(&b))
 	v, err := ReadCache(&b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if !v.Cached() || v.Revision() != r.f.View().Revision() || SessionScope.In(v) != "document" ||
 		v.Node(nodeID(1)) == nil || v.Secret("ca-key") == nil || v.Cluster() == nil {
 		t.Fatalf("the cache lacks something")
@@ -350,9 +335,7 @@ func TestReplicasAgree(t *testing.T) {
 	apply := func(items ...Item) {
 		t.Helper()
 		b, err := EncodeEntry(Entry{Now: StampOf(lead.now), Items: items})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, f := range append([]*FSM{lead.f}, others...) {
 			if _, err := f.Apply(b); err != nil {
 				t.Fatal(err)
@@ -501,17 +484,13 @@ func TestTouched(t *testing.T) {
 	}
 	// What happened before a snapshot is forgotten, so everything may have changed.
 	s, err := r.f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var buf bytes.Buffer
 	if _, err := s.WriteTo(&buf); err != nil {
 		t.Fatal(err)
 	}
 	g := New(Options{})
-	if err := g.Restore(&buf); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, g.Restore(&buf))
 	if v := g.View(); v.LastChange(InTasks) != v.Revision() {
 		t.Errorf("restored: tasks %d, want %d", v.LastChange(InTasks), v.Revision())
 	}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"path/filepath"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestLevel11 continues from the end of the log of level 10. Level 11 is not released, so -update rewrites its files.
@@ -22,7 +24,7 @@ func TestLevel11(t *testing.T) {
 	r.replaceCA(false)
 	r.recoveryKeys()
 	r.snapshot("end.snapshot.gz")
-	if *update {
+	if testkit.Updating() {
 		r.keep()
 	}
 	r.compare()

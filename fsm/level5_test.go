@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -490,9 +491,7 @@ func full(t *testing.T) []byte {
 	txn, m := r.f.db.Txn(true), Meta{1, 1}
 	put := func(n int, table string, row func(name string) any) {
 		for i := count(txn, table); i < n; i++ {
-			if err := txn.Insert(table, row(fmt.Sprintf("x%05d", i))); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, txn.Insert(table, row(fmt.Sprintf("x%05d", i))))
 		}
 	}
 	put(MaxNodes, tableNodes, func(name string) any { return &Node{Meta: m, ID: peer.ID(name), Name: name} })
@@ -504,9 +503,7 @@ func full(t *testing.T) []byte {
 	put(count(txn, tableSecrets)+MaxTaskSecrets, tableSecrets, func(name string) any { return &Secret{Meta: m, Name: TaskSecret(name)} })
 	ann := *get[*Assignment](txn, tableAssignments, assignmentKey(SeatNamed, "ann", ""))
 	ann.Open = MaxAssignmentSessions
-	if err := txn.Insert(tableAssignments, &ann); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, txn.Insert(tableAssignments, &ann))
 	txn.Commit()
 	r.f.publish()
 	r.snapshot("")
@@ -519,9 +516,7 @@ func (r *recorder) limits() {
 	late := r.item(&RenameCluster{Name: "late"})
 	late.Known = 1
 	entry, err := EncodeEntry(Entry{Now: StampOf(r.now), Items: []Item{late}})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	r.enter(entry)
 	r.no(
 		&AdmitNode{TokenID: "join", Node: node(2)}, &CreateJoinToken{ID: "more", Hash: hash, Uses: 1, Expires: later}, &CreateToken{ID: "more", Name: "n", Hash: hash, Role: RoleViewer},

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -60,9 +61,7 @@ func (r *recorder) keys() {
 	it := r.item(&RenameCluster{Name: "keyed"})
 	it.Known |= WithKey
 	entry, err := EncodeEntry(Entry{Now: StampOf(r.now), Items: []Item{it, it}})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	r.enter(entry)
 }
 

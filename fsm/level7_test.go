@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestLevel7 continues from the end of the log of level 6.
@@ -141,9 +143,7 @@ func (r *recorder) restored() {
 	if err == nil {
 		_, err = s.WriteTo(&b)
 	}
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	r.files["recovered.snapshot.gz"] = b.Bytes()
 	r.restore("recovered.snapshot.gz")
 	l := r.f.View().Library("documents")

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // testdata/level-N records what nodes decide at feature level N. Every later version must decide exactly the same,
@@ -48,13 +50,9 @@ func newRecorder(t *testing.T, dir string) *recorder {
 func (r *recorder) enter(entry []byte) []Result {
 	r.t.Helper()
 	results, err := r.f.Apply(entry)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	decoded, err := DecodeEntry(entry)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	fmt.Fprintf(&r.said, "> %x\n", entry)
 	for i, res := range results {
 		kind := Kind(binary.BigEndian.Uint16(decoded.Items[i].Command[1:]))
@@ -79,9 +77,7 @@ func (r *recorder) try(c Command) Result {
 	it := r.item(c)
 	it.Actor = r.actor
 	entry, err := EncodeEntry(Entry{Now: StampOf(r.now), Items: []Item{it}})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	r.now = r.now.Add(time.Second)
 	return r.enter(entry)[0]
 }
@@ -125,9 +121,7 @@ func (r *recorder) restore(file string) {
 func (r *recorder) snapshot(file string) {
 	r.t.Helper()
 	s, err := r.f.Snapshot()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	var b bytes.Buffer
 	if _, err := s.WriteTo(&b); err != nil {
 		r.t.Fatal(err)
@@ -143,9 +137,7 @@ func (r *recorder) replay(log string) {
 		line = strings.TrimSuffix(line, "\n")
 		if entry, ok := strings.CutPrefix(line, "> "); ok {
 			b, err := hex.DecodeString(entry)
-			if err != nil {
-				r.t.Fatal(err)
-			}
+			testkit.OK(r.t, err)
 			r.enter(b)
 		} else if file, ok := strings.CutPrefix(line, "restore "); ok {
 			r.restore(file)
@@ -190,9 +182,7 @@ func (r *recorder) golden() string {
 	if errors.Is(err, fs.ErrNotExist) {
 		r.t.Fatalf("%v: a new feature level needs a log, written with -update by a test of its own: see the top of level_test.go", err)
 	}
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	return string(b)
 }
 
@@ -218,18 +208,12 @@ func (r *recorder) keep() {
 func unzipped(t *testing.T, path string) []byte {
 	t.Helper()
 	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer f.Close()
 	r, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	b, err := io.ReadAll(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b
 }
 

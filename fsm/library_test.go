@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -154,9 +155,7 @@ func manyFiles(t testing.TB, files int) *FSM {
 			}
 		}
 		row := &File{Meta: Meta{uint64(i + 1), uint64(i*6 + 10)}, Library: 5, Path: fmt.Sprintf("region-%02d/sales/report-%06d.qvw", i%50, i), Packed: packVersions(all)}
-		if err := txn.Insert(tableFiles, row); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, txn.Insert(tableFiles, row))
 	}
 	txn.Commit()
 	f.publish()

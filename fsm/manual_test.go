@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestManual checks that the generated parts of the manual are current. -update rewrites them.
@@ -14,15 +16,13 @@ func TestManual(t *testing.T) {
 	const begin, end = "<!-- generated: go test ./fsm -run TestManual -update -->\n", "<!-- end -->"
 	for page, want := range map[string]string{"../docs/dev/state.md": tablesReference(), "../docs/settings.md": settingsReference(t)} {
 		b, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		before, rest, ok := strings.Cut(string(b), begin)
 		got, after, ended := strings.Cut(rest, end)
 		if !ok || !ended {
 			t.Fatalf("%s lacks the markers of its generated part", page)
 		}
-		if *update {
+		if testkit.Updating() {
 			writeGolden(t, page, []byte(before+begin+want+end+after))
 		} else if got != want {
 			t.Errorf("%s is out of date; run: go test ./fsm -run TestManual -update", page)

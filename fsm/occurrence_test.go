@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestOccurrenceComparesAndSets sends stale commands from two nodes and a deposed leader. Only the current claim may change an
@@ -149,18 +151,14 @@ func TestRunsFoundByIndexes(t *testing.T) {
 	states := []OccurrenceState{OccurrencePending, OccurrenceStarted, OccurrenceSucceeded, OccurrenceFailed, OccurrenceLost, OccurrenceMissed, OccurrenceSkipped, OccurrenceCancelled}
 	names := []string{"a", "ab", "b", "gone"}
 	for _, name := range names[:3] {
-		if err := txn.Insert(tableTasks, &Task{Name: name}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, txn.Insert(tableTasks, &Task{Name: name}))
 	}
 	for i := range 60 {
 		o := &Occurrence{Task: names[random.IntN(4)], Due: Stamp(i + 1), State: states[random.IntN(len(states))]}
 		if o.State.Terminal() {
 			o.Ended = o.Due.Add(time.Duration(random.IntN(20)))
 		}
-		if err := txn.Insert(tableOccurrences, o); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, txn.Insert(tableOccurrences, o))
 	}
 	txn.Commit()
 	v := View{txn: f.db.Txn(false)}
@@ -230,13 +228,9 @@ func TestTasksAreThoseOfTheView(t *testing.T) {
 			if err == nil {
 				_, err = s.WriteTo(&saved)
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 		case 9:
-			if err := r.f.Restore(&saved); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, r.f.Restore(&saved))
 		}
 		views = append(views, r.f.View())
 		check(views[round])

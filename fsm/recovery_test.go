@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -80,9 +81,7 @@ func TestRefound(t *testing.T) {
 		DataKey:   DataKey{ID: 1, Wraps: []Wrap{{Node: nodeID(5), Sealed: []byte("w5")}}},
 		Secrets:   []Secret{{Name: "ca-key", KeyID: 1, Sealed: []byte("s2")}},
 	}
-	if err := r.f.MoveToNewCluster(first, StampOf(r.now), Actor{Kind: ActorLocal, ID: "root"}); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, r.f.MoveToNewCluster(first, StampOf(r.now), Actor{Kind: ActorLocal, ID: "root"}))
 	v := r.f.View()
 	if c := v.Cluster(); c.UUID != "other" || c.Name != "again" || string(c.Roots[0]) != "ca2" || len(c.Roots) != 1 {
 		t.Errorf("cluster: %+v", c)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestRules(t *testing.T) {
@@ -103,13 +105,9 @@ func TestRulesAreCached(t *testing.T) {
 	r := newReplica(t).init()
 	r.must(&PutRule{Rule: Rule{Name: "a", Resource: "*", Condition: "true"}})
 	var b bytes.Buffer
-	if err := r.f.View().WriteCache(&b); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, r.f.View().WriteCache(&b))
 	v, err := ReadCache(&b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if v.Rule("a") == nil {
 		t.Error("the cache holds no rules")
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestSettingKeys checks that the key constants match the schema, and that each has the right type.
@@ -71,9 +73,7 @@ func TestNetworks(t *testing.T) {
 		{"::/0", "2001:db8::1", true},
 	} {
 		canon, err := Canonical("door.trusted_networks", c.typed)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		got := false
 		for _, p := range Networks(canon) {
 			got = got || p.Contains(netip.MustParseAddr(c.address))

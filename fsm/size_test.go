@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -58,9 +59,7 @@ func (f *FSM) fill(t testing.TB, rows int) {
 	}
 	txn := f.db.Txn(true)
 	rowsFor(rows, func(table string, row any) {
-		if err := f.insert(txn, byName[table], row); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, f.insert(txn, byName[table], row))
 	})
 	txn.Commit()
 }
@@ -85,9 +84,7 @@ func filled(t testing.TB, rows int) *FSM {
 func snapshotOf(t testing.TB, f *FSM) []byte {
 	t.Helper()
 	s, err := f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var buf bytes.Buffer
 	if _, err := s.WriteTo(&buf); err != nil {
 		t.Fatal(err)
@@ -106,9 +103,7 @@ func BenchmarkGoalRestore(b *testing.B) {
 	least := time.Since(began)
 	runtime.GC()
 	for b.Loop() {
-		if err := New(Options{}).Restore(bytes.NewReader(snapshot)); err != nil {
-			b.Fatal(err)
-		}
+		testkit.OK(b, New(Options{}).Restore(bytes.NewReader(snapshot)))
 	}
 	took := b.Elapsed() / time.Duration(b.N)
 	b.ReportMetric(float64(took)/float64(least), "x-minimum")
@@ -119,9 +114,7 @@ func BenchmarkGoalRestore(b *testing.B) {
 
 func TestRestoreOfManyRows(t *testing.T) {
 	f, g := filled(t, testtier.Size(5_000, 100_000)), New(Options{})
-	if err := g.Restore(bytes.NewReader(snapshotOf(t, f))); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, g.Restore(bytes.NewReader(snapshotOf(t, f))))
 	if g.View().Hash() != f.View().Hash() || g.log.size() != f.log.size() || len(g.mem.index) != MemorySize {
 		t.Errorf("the restored state differs: %d audit rows and %d commands, want %d and %d", g.log.size(), len(g.mem.index), f.log.size(), MemorySize)
 	}
@@ -130,9 +123,7 @@ func TestRestoreOfManyRows(t *testing.T) {
 // TestRestoredRowsAreTheirOwn checks that restored rows do not alias the reader's buffer, which later rows overwrite.
 func TestRestoredRowsAreTheirOwn(t *testing.T) {
 	f, g := filled(t, 1000), New(Options{})
-	if err := g.Restore(bytes.NewBuffer(snapshotOf(t, f))); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, g.Restore(bytes.NewBuffer(snapshotOf(t, f))))
 	if diff := cmp.Diff(f.View().Tokens(), g.View().Tokens()); diff != "" {
 		t.Error(diff)
 	}
@@ -163,9 +154,7 @@ func TestSnapshotBesideWrites(t *testing.T) {
 	r.next = 1 << 40
 	before := r.f.View()
 	s, err := r.f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var buf bytes.Buffer
 	d := &gatedWriter{Writer: &buf, reached: make(chan struct{}), open: make(chan struct{})}
 	done := make(chan error, 1)
@@ -180,13 +169,9 @@ func TestSnapshotBesideWrites(t *testing.T) {
 	task := r.f.View().Tasks()[0].Name
 	r.must(&RemoveTask{Name: task})
 	close(d.open)
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, <-done)
 	g := New(Options{})
-	if err := g.Restore(&buf); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, g.Restore(&buf))
 	if v := g.View(); v.Revision() != before.Revision() || v.Hash() != before.Hash() {
 		t.Errorf("revision %d, want the snapshot's %d, or the rows differ", v.Revision(), before.Revision())
 	}
@@ -223,9 +208,7 @@ func BenchmarkSnapshot(b *testing.B) {
 
 func BenchmarkPersist(b *testing.B) {
 	s, err := filled(b, 100_000).Snapshot()
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	for b.Loop() {
 		if _, err := s.WriteTo(io.Discard); err != nil {
 			b.Fatal(err)
@@ -237,17 +220,13 @@ func BenchmarkRestore(b *testing.B) {
 	for _, rows := range []int{100_000, 1_000_000} {
 		b.Run(strconv.Itoa(rows), func(b *testing.B) {
 			s, err := filled(b, rows).Snapshot()
-			if err != nil {
-				b.Fatal(err)
-			}
+			testkit.OK(b, err)
 			var buf bytes.Buffer
 			if _, err := s.WriteTo(&buf); err != nil {
 				b.Fatal(err)
 			}
 			for b.Loop() {
-				if err := New(Options{}).Restore(bytes.NewReader(buf.Bytes())); err != nil {
-					b.Fatal(err)
-				}
+				testkit.OK(b, New(Options{}).Restore(bytes.NewReader(buf.Bytes())))
 			}
 		})
 	}
@@ -282,34 +261,24 @@ func BenchmarkStateFile(b *testing.B) {
 func writeStateFile(b *testing.B) {
 	f := filled(b, *stateRows)
 	out, err := os.Create(*stateFile)
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	began := time.Now()
 	s, err := f.Snapshot()
 	held := time.Since(began)
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	n, err := s.WriteTo(out)
-	if err := errors.Join(err, out.Close()); err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, errors.Join(err, out.Close()))
 	fmt.Printf("%d rows: writes waited %.1f ms for the snapshot; %d MiB written in %.2f s beside them\n",
 		*stateRows, float64(held.Microseconds())/1000, n>>20, time.Since(began).Seconds())
 }
 
 func readStateFile(b *testing.B) {
 	in, err := os.Open(*stateFile)
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	defer in.Close()
 	f := New(Options{})
 	began := time.Now()
-	if err := f.Restore(in); err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, f.Restore(in))
 	took, peak := time.Since(began), peakMemory(b)
 	rows := 0
 	for _, t := range tables() {
@@ -335,9 +304,7 @@ func peakMemory(b *testing.B) int64 {
 	for line := range strings.Lines(string(text)) {
 		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {
 			kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-			if err != nil {
-				b.Fatal(err)
-			}
+			testkit.OK(b, err)
 			return kib << 10
 		}
 	}
@@ -364,9 +331,7 @@ func (a *applier) apply(cmds ...Command) {
 	items := make([]Item, len(cmds))
 	for i, c := range cmds {
 		text, err := Encode(c)
-		if err != nil {
-			a.b.Fatal(err)
-		}
+		testkit.OK(a.b, err)
 		a.next++
 		items[i] = Item{Known: a.f.View().Revision(), Actor: Actor{Kind: ActorToken, ID: "admin"}, Command: text}
 		if _, ok := c.(*TakeSeat); ok {
@@ -375,13 +340,9 @@ func (a *applier) apply(cmds ...Command) {
 		binary.BigEndian.PutUint64(items[i].ID[:], a.next)
 	}
 	entry, err := EncodeEntry(Entry{Now: 1, Items: items})
-	if err != nil {
-		a.b.Fatal(err)
-	}
+	testkit.OK(a.b, err)
 	results, err := a.f.Apply(entry)
-	if err != nil {
-		a.b.Fatal(err)
-	}
+	testkit.OK(a.b, err)
 	for _, r := range results {
 		if r.Code != "" {
 			a.b.Fatal(r.Err())

@@ -4,14 +4,14 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func transaction(t *testing.T, v View, commands ...Command) ([]Command, Command) {
 	t.Helper()
 	stages, commit, err := NewTransaction(v.ConfigurationVersion(), commands)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return stages, commit
 }
 

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/released"
 )
@@ -74,9 +75,7 @@ func atLevel(t *testing.T, log [][]byte, level uint32) [][]byte {
 		if e.Items[0].Command, err = Encode(c); err == nil {
 			entry, err = EncodeEntry(e)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		out = append(out, entry)
 	}
 	return out
@@ -86,9 +85,7 @@ func atLevel(t *testing.T, log [][]byte, level uint32) [][]byte {
 func buildReplay(t *testing.T, release released.Release) string {
 	t.Helper()
 	source := release.Source(t.Context(), t)
-	if err := os.CopyFS(filepath.Join(source, "cmd", "replay"), os.DirFS(filepath.Join("testdata", "replay"))); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.CopyFS(filepath.Join(source, "cmd", "replay"), os.DirFS(filepath.Join("testdata", "replay"))))
 	return released.Build(t.Context(), t, source, "./cmd/replay")
 }
 
@@ -99,9 +96,7 @@ func compareVersions(t *testing.T, binary string, start []byte, script []string)
 	replay := exec.CommandContext(t.Context(), binary)
 	if start != nil {
 		path := filepath.Join(t.TempDir(), "snapshot")
-		if err := errors.Join(os.WriteFile(path, start, 0o600), f.Restore(bytes.NewReader(start))); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.WriteFile(path, start, 0o600), f.Restore(bytes.NewReader(start))))
 		replay.Args = append(replay.Args, path)
 	}
 	replay.Stdin, replay.Stderr = strings.NewReader(strings.Join(script, "\n")), os.Stderr
@@ -133,9 +128,7 @@ func compareVersions(t *testing.T, binary string, start []byte, script []string)
 				t.Fatal(err)
 			}
 			results, err := f.Apply(entry)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			for _, r := range results {
 				same(fmt.Sprintf("%d %s %q", r.Revision, r.Code, r.Message))
 				if commands++; r.Code != "" {
@@ -162,9 +155,7 @@ func goldenLog(t *testing.T, level uint32) (start []byte, log [][]byte) {
 			start = unzipped(t, filepath.Join(levelDir(level), rest))
 		case word == ">":
 			entry, err := hex.DecodeString(rest)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			log = append(log, entry)
 		}
 	}
@@ -175,13 +166,9 @@ func goldenLog(t *testing.T, level uint32) (start []byte, log [][]byte) {
 func firstOfEntry(t *testing.T, entry []byte) (Entry, Command) {
 	t.Helper()
 	e, err := DecodeEntry(entry)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	c, err := Decode(e.Items[0].Command)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return e, c
 }
 
@@ -238,9 +225,7 @@ func (a *alterer) variations(t *testing.T, entry []byte) []string {
 		a.lastID++
 		binary.BigEndian.PutUint64(it.ID[8:], a.lastID)
 		altered, err := EncodeEntry(Entry{Now: e.Now, Items: []Item{it}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		out = append(out, hex.EncodeToString(altered))
 	}
 	return out

@@ -15,6 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/access"
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -85,9 +86,7 @@ func testWarnsThatTheTokenExpires(t *testing.T) {
 	ctx := context.Background()
 	for ttl, want := range map[time.Duration]bool{api.ExpirySoon - time.Hour: true, api.ExpirySoon + time.Hour: false} {
 		made, err := r.client(n1, r.tok.Admin).CreateToken(ctx, api.TokenSpec{Name: "bot", Role: "viewer", TTL: api.Duration(ttl)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		s, err := r.client(n1, made.Secret).Status(ctx)
 		if got := strings.Contains(strings.Join(s.Warnings, "\n"), "token bot"); err != nil || got != want || made.EndsSoon(r.tr.Now()) != want {
 			t.Errorf("%s before its end: %q, %v", ttl, s.Warnings, err)
@@ -184,9 +183,7 @@ func testProviders(t *testing.T) {
 	c, ctx := r.client(n1, r.tok.Admin), t.Context()
 	spec := api.ProviderChange{ProviderSpec: api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"everybody"}}, Secret: "canary"}
 	p, err := c.PutProvider(ctx, "corp", spec, api.IfAbsent())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if p.NameClaim != "preferred_username" || p.GroupsClaim != "groups" || strings.Join(p.Scopes, ",") != "email,profile" || !p.HasSecret || p.InUse || p.Callback != "" {
 		t.Errorf("%+v", p)
 	}
@@ -207,9 +204,7 @@ func testProviders(t *testing.T) {
 	if err := c.RemoveProvider(ctx, "corp"); !errors.As(err, &refused) || !strings.Contains(refused.Detail, "sign_in.provider") {
 		t.Errorf("removed while it is in use: %v", err)
 	}
-	if err := c.SignOutUser(ctx, " ada@corp.example/x "); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, c.SignOutUser(ctx, " ada@corp.example/x "))
 	if got := r.tr.FSM.View().SignOuts(); len(got) != 1 || got[0].User != "ada@corp.example/x" {
 		t.Errorf("signed out: %+v", got)
 	}
@@ -222,9 +217,7 @@ func TestProviderScopesAndGroupsClaim(t *testing.T) {
 		put := func(spec api.ProviderSpec) api.Provider {
 			t.Helper()
 			p, err := c.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: spec})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return p
 		}
 		p := put(api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"domain:corp.example"}, Scopes: []string{"groups"}, NoGroupsClaim: true})
@@ -266,9 +259,7 @@ func testFindGrants(t *testing.T) {
 		"": {"all", "hook", "money", "q1"}, "Finance2026": {"all", "money"}, "group:finance": {"money"}, "user:ada": {"q1"}, "q1 SALES": {"all", "q1"}, "/hook": {"all", "hook"},
 	} {
 		l, err := c.Grants(t.Context(), api.Search(search), api.Sort("name"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var got []string
 		for _, g := range l.Items {
 			got = append(got, g.Name)
@@ -290,9 +281,7 @@ func testNobodyGranted(t *testing.T) {
 	warned := func() (names []string) {
 		t.Helper()
 		all, err := c.Warnings(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, w := range all.Items {
 			if w.Code != api.WarnNobodyGranted {
 				continue

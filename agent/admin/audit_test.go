@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -33,17 +34,13 @@ func (r *testCluster) renames(actor string, n int) {
 func (tr *sharedState) replica(t *testing.T) *fsm.FSM {
 	t.Helper()
 	s, err := tr.FSM.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var b bytes.Buffer
 	if _, err := s.WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
 	f := fsm.New(fsm.Options{})
-	if err := f.Restore(&b); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, f.Restore(&b))
 	return f
 }
 
@@ -103,9 +100,7 @@ func testExportBeginsWithTheArchive(t *testing.T) {
 	export := func(after uint64, f api.AuditFilter, opts ...api.Option) (revs []uint64, end uint64) {
 		t.Helper()
 		end, err := c.ExportAudit(context.Background(), f, after, func(a api.Audit) error { revs = append(revs, a.Revision); return nil }, opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return revs, end
 	}
 	revs, end := export(1, api.AuditFilter{})
@@ -144,9 +139,7 @@ func testVerifyFindsADifference(t *testing.T) {
 	verify := func() api.AuditCheck {
 		t.Helper()
 		got, err := c.VerifyAudit(context.Background())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return got
 	}
 	if got := verify(); got.Result != api.AuditSame || len(got.Copies) != 2 || got.Copies[1].Node.Name != "beta" || got.Copies[1].Rows != 5 {

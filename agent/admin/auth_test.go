@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -78,9 +79,7 @@ func testRevokedWhileWaiting(t *testing.T) {
 	r := newTestCluster(t)
 	v := r.tr.FSM.View()
 	who, _ := r.node[n1].s.CheckCredential(v, r.tok.Viewer, r.tr.Now())
-	if err := who.CheckStillValid(v, r.tr.Now()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, who.CheckStillValid(v, r.tr.Now()))
 	r.tr.Must(t, &fsm.RevokeToken{ID: statetest.TokenID(r.tok.Viewer)})
 	if err := who.CheckStillValid(r.tr.FSM.View(), r.tr.Now()); err == nil {
 		t.Error("a revoked token is let on")
@@ -178,9 +177,7 @@ func (l *logBuffer) lines(t *testing.T) (out []map[string]any) {
 	defer l.mu.Unlock()
 	for line := range bytes.Lines(l.b.Bytes()) {
 		var fields map[string]any
-		if err := json.Unmarshal(line, &fields); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.Unmarshal(line, &fields))
 		out = append(out, fields)
 	}
 	l.b.Reset()

@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -27,9 +28,7 @@ func testUnreachable(t *testing.T) {
 	ctx := context.Background()
 	r := newTestCluster(t)
 	dead, err := api.NewClient(api.ClientConfig{Address: "http://" + r.node[n1].host.IP() + ":9", Dial: r.hub.DialContext})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	_, err = dead.Status(ctx)
 	if !errors.Is(err, api.ErrUnreachable) || !errors.Is(err, syscall.ECONNREFUSED) || !strings.Contains(err.Error(), dead.Address()) {
 		t.Errorf("nobody listens: %v", err)
@@ -43,9 +42,7 @@ func testUnreachable(t *testing.T) {
 	} {
 		asked := 0
 		ln, err := r.hub.Listen(ctx, "tcp", ":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			asked++
 			h(w, r)
@@ -58,9 +55,7 @@ func testUnreachable(t *testing.T) {
 			}
 			return r.hub.DialContext(ctx, network, addr)
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := c.Status(ctx); !errors.Is(err, api.ErrUnreachable) {
 			t.Errorf("%s: %v", name, err)
 		}

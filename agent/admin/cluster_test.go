@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -131,9 +132,7 @@ func TestDoctorAnswers(t *testing.T) { synctest.Test(t, testDoctorAnswers) }
 func testDoctorAnswers(t *testing.T) {
 	r := newTestCluster(t)
 	got, err := r.client(n1, r.tok.Operator).Doctor(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	want := []api.Line{{Check: "clock", Verdict: api.VerdictFailed, Seen: "an hour off", Next: "set it"}}
 	if diff := cmp.Diff(want, got.Checks); diff != "" || got.Node.ID != n1 || got.At.IsZero() {
 		t.Errorf("%+v\n%s", got, diff)
@@ -262,9 +261,7 @@ func TestPauseIsNotConfiguration(t *testing.T) {
 			} {
 				r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: pause})
 				out, err := c.ImportSettings(ctx, in)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				s, err := c.Setting(ctx, "scheduler.pause")
 				if err != nil || s.Value != pause || len(out.Warnings) == 0 && pause != "" {
 					t.Errorf("after importing %+v the pause is %q, want %q; %q, %v", in, s.Value, pause, out.Warnings, err)
@@ -361,9 +358,7 @@ func (r *testCluster) olderNode(sessions ...api.Session) {
 	r.t.Helper()
 	host := r.net.Host("older", "10.0.0.9")
 	ln, err := host.Listen(r.t.Context(), "tcp", ":14747")
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path == "/v1/internal/sessions" {
 			w.Header().Set("Content-Type", "application/json")

@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/cluster"
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -44,9 +45,7 @@ func testFindSessions(t *testing.T) {
 			t.Errorf("totals %+v", page.Totals)
 		}
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	found, err := c.Sessions(t.Context(), api.SessionFilter{}, api.Search("user-3 DOC1"), api.Sort("user"), api.InState("beta"))
 	if err != nil || found.Totals.All != 1 || len(found.Items) != found.Totals.Rows || found.Totals.Rows != found.Totals.States["beta"] {
 		t.Errorf("%+v, %+v, %v", found.Items, found.Totals, err)
@@ -83,9 +82,7 @@ func testFindTasks(t *testing.T) {
 		{[]api.Option{api.Search("month END")}, "idle"},
 	} {
 		l, err := c.Tasks(t.Context(), append(tt.opts, api.LastRuns(14))...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var names []string
 		for _, k := range l.Items {
 			names = append(names, k.Name)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/console"
 	"github.com/ushercluster/usher/agent/admin/rest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -73,21 +74,15 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 		items := make([]fsm.Item, len(now))
 		for i, c := range now {
 			text, err := fsm.Encode(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			known := tr.FSM.View().Revision()
 			items[i] = fsm.Item{Known: known, Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(n1)}, Command: text}
 			binary.BigEndian.PutUint64(items[i].ID[:], known+uint64(i)+1)
 		}
 		entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(tr.Now()), Items: items})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		results, err := tr.FSM.Apply(entry)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for i, r := range results {
 			if r.Code != "" {
 				t.Fatalf("%+v: %v", now[i], r.Err())

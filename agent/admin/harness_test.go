@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -32,6 +31,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/engine"
@@ -46,8 +46,6 @@ import (
 // The nodes of the test cluster: n1 leads, n2 follows, and n3 is an edge node.
 const n1, n2, n3 = statetest.N1, statetest.N2, statetest.N3
 
-var update = flag.Bool("update", false, "rewrite golden files")
-
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	goldenFile(t, filepath.Join("testdata", name), got)
@@ -55,15 +53,11 @@ func golden(t *testing.T, name string, got []byte) {
 
 func goldenFile(t *testing.T, path string, got []byte) {
 	t.Helper()
-	if *update {
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile(path, got, 0o644))
 	}
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(string(want), string(got)); diff != "" {
 		t.Errorf("%s differs (-want +got), run with -update if it should:\n%s", path, diff)
 	}
@@ -244,9 +238,7 @@ func (r *testCluster) start(n *clusterNode) {
 	n.stop = cancel
 	serve := func(network, addr string, f func(context.Context, net.Listener) error) {
 		ln, err := n.host.Listen(ctx, network, addr)
-		if err != nil {
-			r.t.Fatal(err)
-		}
+		testkit.OK(r.t, err)
 		n.served.Go(func() {
 			if err := f(ctx, ln); err != nil && !errors.Is(err, net.ErrClosed) {
 				r.t.Errorf("serve: %v", err)
@@ -303,9 +295,7 @@ func (r *testCluster) close() {
 func (r *testCluster) client(id peer.ID, token string) *api.Client {
 	r.t.Helper()
 	c, err := api.NewClient(api.ClientConfig{Address: "http://" + r.node[id].host.IP() + ":14748", Token: token, Dial: r.hub.DialContext})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	r.t.Cleanup(c.Close)
 	return c
 }
@@ -313,9 +303,7 @@ func (r *testCluster) client(id peer.ID, token string) *api.Client {
 func (r *testCluster) local(id peer.ID) *api.Client {
 	r.t.Helper()
 	c, err := api.NewClient(api.ClientConfig{Address: "unix:/sock", Dial: r.node[id].host.DialContext})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	r.t.Cleanup(c.Close)
 	return c
 }
@@ -664,9 +652,7 @@ func (r *testCluster) do(ctx context.Context, id peer.ID, via rest.Origin, q req
 	}}
 	defer tr.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(ctx, q.method, "http://"+node.IP()+q.path, strings.NewReader(q.body))
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	if q.host != "" {
 		req.Host = q.host
 	}
@@ -715,9 +701,7 @@ func testSession(id string, node peer.ID, docs ...string) api.Session {
 func mustJSON(t testing.TB, v any) string {
 	t.Helper()
 	b, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return string(b)
 }
 
@@ -725,9 +709,7 @@ func mustJSON(t testing.TB, v any) string {
 func (r *testCluster) requests(id peer.ID, route string) float64 {
 	r.t.Helper()
 	families, err := r.registry[id].Gather()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	total := 0.0
 	for _, f := range families {
 		if f.GetName() != "usher_admin_requests_total" {
@@ -746,9 +728,7 @@ func (r *testCluster) requests(id peer.ID, route string) float64 {
 
 func mustRead(t testing.TB, b []byte, v any) {
 	t.Helper()
-	if err := json.Unmarshal(b, v); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.Unmarshal(b, v))
 }
 
 // listing returns an inventory in which one engine lists one document.

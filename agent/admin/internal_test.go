@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node/pki"
@@ -63,9 +64,7 @@ func TestMalformedItems(t *testing.T) { synctest.Test(t, testMalformedItems) }
 func testMalformedItems(t *testing.T) {
 	r := newTestCluster(t)
 	cmd, err := fsm.Encode(&fsm.RequestRun{Task: "sales"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	good := fsm.CommandID{1}
 	for name, it := range map[string]rpc.ApplyItem{
 		"no ID":        {Token: r.tok.Admin, Command: cmd},

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
@@ -139,9 +140,7 @@ func (r *testCluster) seedLibrary() {
 	r.tr.Must(r.t, &fsm.ReportCarrier{Node: n1, Library: id, Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales"})
 	f := r.files(n1)
 	sum, size, err := f.Upload(id, strings.NewReader("a,b\n1,2\n"), -1)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	commit := func(_ context.Context, p fsm.Publication) (fsm.Result, error) {
 		return r.tr.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.PublishFiles{Library: "sales", Publication: p}})
 	}
@@ -162,9 +161,7 @@ func TestBrowseShowsDirectoryEntriesAsFolders(t *testing.T) {
 				{Path: "2030/.usher-directory", Content: up.Content}, {Path: "inbox/.usher-directory", Content: up.Content},
 			}, nil)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for folder, want := range map[string]string{"": "2030/:1 inbox/:0 ", "2030": "2030/jan.csv:1 ", "inbox": ""} {
 			all, err := c.Browse(t.Context(), "sales", folder, api.Sort("name"))
 			got := ""
@@ -186,9 +183,7 @@ func (r *testCluster) read(c *api.Client, path string, revision uint64) string {
 	}
 	defer body.Close()
 	b, err := io.ReadAll(body)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	return string(b)
 }
 
@@ -201,9 +196,7 @@ func testFilesAreSentChangedAndRestored(t *testing.T) {
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.token(fsm.RoleAuthor, nil, nil))
 	first, err := c.FileVersions(ctx, "sales", "2030/jan.csv")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	body := strings.NewReader(strings.Repeat("x", 2<<20)) // large enough for Expect: 100-continue
 	up, err := c.Upload(ctx, "sales", body, body.Size())
 	if err != nil || up.Size != 2<<20 {
@@ -272,9 +265,7 @@ func testAnAuthorOfSomeFiles(t *testing.T) {
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.token(fsm.RoleAuthor, []string{"sales/old/*"}, nil))
 	up, err := c.Upload(ctx, "sales", strings.NewReader("x"), 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: "old/a.csv", Content: up.Content, Size: 1}}, nil); err != nil {
 		t.Error(err)
 	}
@@ -347,9 +338,7 @@ func testLibraryOfANodeWithoutAFolder(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	l, err := r.client(n1, r.tok.Viewer).Library(context.Background(), "sales")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if len(l.Carriers) != 2 || l.Carriers[0].Problem != "" || l.Carriers[1].Node.Name != "beta" || l.Carriers[1].Folder != "" || l.Carriers[1].Complete {
 		t.Errorf("%+v", l.Carriers)
 	}
@@ -365,9 +354,7 @@ func testMissingFiles(t *testing.T) {
 	files.silent = []peer.ID{n2}
 	for _, path := range []string{"a.csv", "b.csv", "c.csv", "a.csv"} {
 		up, err := c.Upload(ctx, "sales", strings.NewReader(path+strings.Repeat("x", len(files.bytes))), -1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: path, Content: up.Content, Size: up.Size}}, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -486,9 +473,7 @@ func testBrowse(t *testing.T) {
 		{"none", nil, ""},
 	} {
 		l, err := c.Browse(t.Context(), "sales", b.folder, append(b.opts, api.Sort("name"))...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var got []string
 		for _, e := range l.Items {
 			got = append(got, fmt.Sprint(e.Path, " ", e.Files))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/licenses"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -23,9 +24,7 @@ import (
 func (r *testCluster) mustApply(text string) api.LicenseChange {
 	r.t.Helper()
 	out, err := r.client(n1, r.tok.Admin).ApplyLicense(r.t.Context(), api.LicenseSpec{Text: text})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	return out
 }
 
@@ -135,13 +134,9 @@ func testLicenseRefused(t *testing.T) {
 	ctx := t.Context()
 	c := r.client(n1, r.tok.Admin)
 	private, public, err := license.NewKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	signed, err := license.Sign([]byte("NAMED_CALS;2"), private)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	set := func(key, value string) { r.tr.Must(t, &fsm.SetSetting{Key: key, Value: value}) }
 	for _, tt := range []struct {
 		name, text string
@@ -233,9 +228,7 @@ func testLicenseHints(t *testing.T) {
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	hints := func() string {
 		l, err := r.client(n1, r.tok.Viewer).License(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return strings.Join(l.Notes, "\n")
 	}
 	first := r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nUSERS;5")
@@ -320,9 +313,7 @@ func TestLicenseLosses(t *testing.T) {
 				}
 			}
 			check, err := r.client(n1, r.tok.Admin).CheckLicense(t.Context(), api.LicenseSpec{Text: tt.text})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if diff := cmp.Diff(tt.want, check.Losses); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
@@ -367,13 +358,9 @@ func TestLicenseWarnings(t *testing.T) {
 			}
 			c := r.client(n1, r.tok.Viewer)
 			s, err := c.Status(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			l, err := c.License(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			ids := map[string]string{"none, and one is required": "/missing", "and nobody is": "/users", "expired": "/expired",
 				"early": "/not_yet_valid", "too many nodes": "/nodes"}
 			for _, w := range s.Alarms {

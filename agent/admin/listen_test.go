@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -26,9 +27,7 @@ import (
 func (r *testCluster) raw(text string) net.Conn {
 	r.t.Helper()
 	c, err := r.hub.DialContext(context.Background(), "tcp", r.node[n1].host.IP()+":14748")
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	if text == "" { // Even an empty write fails if the connection was closed immediately.
 		return c
 	}
@@ -306,9 +305,7 @@ func testAnswersGolden(t *testing.T) {
 	for _, path := range []string{"/v1/status", "/v1/nodes", "/v1/engines/alpha/builtin", "/v1/sessions", "/v1/documents/sales", "/v1/settings/log.level", "/v1/tasks/sales", "/v1/cluster", "/v1/central", "/v1/nodes/none"} {
 		got := r.admin(request{method: "GET", path: path})
 		var v any
-		if err := json.Unmarshal(got.body, &v); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.Unmarshal(got.body, &v))
 		b, _ := json.MarshalIndent(v, "", "  ")
 		golden(t, strings.ReplaceAll(strings.TrimPrefix(path, "/v1/"), "/", "_")+".json", append(b, '\n'))
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -130,9 +131,7 @@ func testSecurityHeaders(t *testing.T) {
 func (r *testCluster) ask(t *testing.T, line, head string) *http.Response {
 	t.Helper()
 	c, err := r.hub.DialContext(context.Background(), "tcp", r.node[n1].host.IP()+":14748")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer c.Close()
 	if !strings.Contains(head, "Host: ") {
 		head = "Host: localhost\r\n" + head
@@ -141,9 +140,7 @@ func (r *testCluster) ask(t *testing.T, line, head string) *http.Response {
 		t.Fatal(err)
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	resp.Body.Close()
 	return resp
 }

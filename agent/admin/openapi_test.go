@@ -15,15 +15,14 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
 func TestOpenAPIGolden(t *testing.T) {
 	b, err := json.MarshalIndent(rest.OpenAPI(routes()), "", " ")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	golden(t, "openapi.json", append(b, '\n'))
 }
 
@@ -31,9 +30,7 @@ func TestOpenAPIGolden(t *testing.T) {
 func TestAPIPage(t *testing.T) {
 	const path, heading = "../../docs/api.md", "| Route | Role | Summary |\n|---|---|---|\n"
 	old, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	intro, _, _ := strings.Cut(string(old), heading)
 	page, table := []byte(intro+heading), routes()
 	slices.SortStableFunc(table, func(a, b rest.Route) int {
@@ -179,16 +176,12 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	join := r.tr.FSM.View().JoinTokens()[0].ID
 	token := statetest.TokenID(r.tok.Operator)
 	spec, err := r.client(n1, r.tok.Viewer).OpenAPI(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var doc struct {
 		Paths      map[string]map[string]map[string]any
 		Components struct{ Schemas map[string]any }
 	}
-	if err := json.Unmarshal(spec, &doc); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.Unmarshal(spec, &doc))
 	s := schemaCheck{doc.Components.Schemas}
 	checked := 0
 	table := routes()
@@ -215,9 +208,7 @@ func testAnswersAreAsDescribed(t *testing.T) {
 		op := doc.Paths[rt.Pattern][strings.ToLower(rt.Method)]
 		schema := lookUp(op, "responses", fmt.Sprint(rt.Status), "content", "application/json", "schema")
 		var v any
-		if err := json.Unmarshal(got.body, &v); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.Unmarshal(got.body, &v))
 		if err := s.check(schema, v, "$"); err != nil {
 			t.Errorf("%s %s: %v\n%s", rt.Method, rt.Pattern, err, got.body)
 		}

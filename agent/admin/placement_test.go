@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -33,9 +34,7 @@ func testApplications(t *testing.T) {
 		Settings: map[string]string{"session.scope": "document", "door.head_timeout": "60s"},
 	}
 	a, err := c.PutApplication(ctx, "bi", spec, api.IfAbsent())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	want := spec
 	want.Hosts, want.AnswerHeaders, want.Settings = []string{"bi.example"}, map[string]string{}, map[string]string{"session.scope": "document", "door.head_timeout": "1m"}
 	if a.AnswerHeaders == nil {
@@ -104,9 +103,7 @@ func testRules(t *testing.T) {
 	c := r.client(n1, r.tok.Admin)
 	seven := 7
 	first, err := c.PutRule(ctx, "finance", api.RuleSpec{Resource: "Finance*", Condition: "true", Priority: &seven, Comment: "why"}, api.IfAbsent())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if first.Priority != 7 || first.Resource != "Finance*" || first.Comment != "why" || first.By == "" || first.Etag == "" {
 		t.Errorf("%+v", first)
 	}
@@ -141,9 +138,7 @@ func testRules(t *testing.T) {
 	if err != nil || len(l.Items) != 5 || l.Items[0].Name != "finance" {
 		t.Errorf("%+v, %v", l.Items, err)
 	}
-	if err := c.RemoveRule(ctx, "finance"); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, c.RemoveRule(ctx, "finance"))
 	if _, err := c.Rule(ctx, "finance"); !errors.As(err, &p) || p.Code != api.CodeNotFound {
 		t.Errorf("after it was removed: %v", err)
 	}
@@ -159,9 +154,7 @@ func testRuleTest(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err := c.TestRule(ctx, api.RuleTest{Name: "stored", RouteQuery: api.RouteQuery{Document: "Sales", User: "ada"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	asked := r.node[n1].b.tested
 	if asked.Resource != "Finance*" || asked.Condition != "true" || asked.Document != "Sales" || asked.User != "ada" {
 		t.Errorf("asked %+v", asked)
@@ -250,9 +243,7 @@ func testRoute(t *testing.T) {
 		runStep(t, k.name, func(t *testing.T) {
 			r.node[n1].b.route = k.view
 			got, err := c.ExplainRoute(ctx, api.RouteQuery{Document: "sales", User: "ada", Client: "192.0.2.1", Path: "/x"}, k.session)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			var verdicts []string
 			for _, e := range got.Engines[:len(k.view.Engines)] {
 				verdicts = append(verdicts, e.Verdict)

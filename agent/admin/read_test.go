@@ -19,6 +19,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -55,9 +56,7 @@ func TestStaleFallback(t *testing.T) {
 					Stale bool
 					Age   string
 				}
-				if err := json.Unmarshal(got.body, &body); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, json.Unmarshal(got.body, &body))
 				if got.header.Get(api.HeaderStale) != "true" || got.header.Get(api.HeaderAge) != "42" || !body.Stale || body.Age != "42s" {
 					t.Errorf("not labelled as stale: %v %s", got.header, got.body)
 				}
@@ -100,9 +99,7 @@ func testNoQuorumIsReported(t *testing.T) {
 		t.Errorf("?stale: %d %s", got.status, got.body)
 	}
 	st, err := r.client(n1, r.tok.Viewer).Status(context.Background())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if st.Quorum || !st.Stale || len(st.Warnings) == 0 || st.Alarms[0].Code != api.WarnElection {
 		t.Errorf("status %+v", st)
 	}
@@ -117,9 +114,7 @@ func TestReadThroughAFollower(t *testing.T) { synctest.Test(t, testReadThroughAF
 func testReadThroughAFollower(t *testing.T) {
 	r := newTestCluster(t)
 	got, err := r.client(n2, r.tok.Viewer).Settings(context.Background(), api.Page(1000, ""))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if got.Stale || len(got.Items) != len(fsm.Schema()) || got.Revision != r.tr.FSM.View().Revision() {
 		t.Errorf("%d settings at revision %d, stale %v", len(got.Items), got.Revision, got.Stale)
 	}
@@ -244,9 +239,7 @@ func testPagesAreWholeAndStable(t *testing.T) {
 		cursor := ""
 		for {
 			page, err := c.Settings(ctx, api.Page(limit, cursor))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if len(page.Items) > limit {
 				t.Fatalf("%d items on a page of %d", len(page.Items), limit)
 			}
@@ -291,9 +284,7 @@ func testAuditPagesNewestFirst(t *testing.T) {
 	cursor := ""
 	for {
 		page, err := c.SettingHistory(ctx, "log.level", api.Page(2, cursor))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, a := range page.Items {
 			details = append(details, a.Detail)
 		}
@@ -323,9 +314,7 @@ func parked(t testing.TB, reg *prometheus.Registry) int {
 func gauge(t testing.TB, reg *prometheus.Registry, name string) int {
 	t.Helper()
 	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, f := range families {
 		if f.GetName() == name {
 			return int(f.GetMetric()[0].GetGauge().GetValue())
@@ -358,13 +347,9 @@ func (l *pipelinedConn) send(path string) {
 func (l *pipelinedConn) readAnswer() (status int, body string) {
 	l.r.t.Helper()
 	resp, err := http.ReadResponse(l.in, nil)
-	if err != nil {
-		l.r.t.Fatal(err)
-	}
+	testkit.OK(l.r.t, err)
 	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		l.r.t.Fatal(err)
-	}
+	testkit.OK(l.r.t, err)
 	return resp.StatusCode, string(b)
 }
 

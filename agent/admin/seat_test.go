@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -49,9 +50,7 @@ func testSeats(t *testing.T) {
 		l, err := api.All(ctx, func(ctx context.Context, opts ...api.Option) (api.List[api.Seat], error) {
 			return c.Seats(ctx, f, opts...)
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var out []string
 		for _, s := range l.Items {
 			on := ""

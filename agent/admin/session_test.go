@@ -23,6 +23,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	record "github.com/ushercluster/usher/agent/auth/audit"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
@@ -49,9 +50,7 @@ func testSessionsOfAllNodes(t *testing.T) {
 			cursor := ""
 			for {
 				page, err := r.client(via, r.tok.Viewer).Sessions(ctx, api.SessionFilter{}, api.Page(limit, cursor))
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				for _, s := range page.Items {
 					got = append(got, s.ID)
 					if s.Node.ID != s.Engine.Node() || s.Node.Name == "" {
@@ -193,17 +192,13 @@ func sessionCursor(s api.Session) string { return rest.CursorOf(s.ID + "\x00" + 
 func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bool) (client *rpc.Client, newest []string) {
 	t.Helper()
 	join, err := pki.NewJoinToken(rand.Reader, sha256.Sum256([]byte("ca")))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	hash := join.Hash()
 	tr.Must(t, &fsm.CreateJoinToken{ID: join.ID(), Hash: hash[:], Uses: 100, Expires: fsm.StampOf(tr.Now().Add(time.Hour))})
 	host, ports := memnet.New().Host("many", "10.0.1.1"), map[peer.ID]string{}
 	listen := func(port string) net.Listener {
 		ln, err := host.Listen(t.Context(), "tcp", port)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return ln
 	}
 	var served sync.WaitGroup
@@ -274,9 +269,7 @@ func TestSessionsOfManyNodes(t *testing.T) {
 			var got []string
 			for cursor := ""; len(got) < 150; {
 				l, err := c.Sessions(t.Context(), api.SessionFilter{}, api.Sort("-seen"), api.Page(50, cursor))
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				for _, s := range l.Items {
 					got = append(got, s.ID)
 				}
@@ -335,9 +328,7 @@ func TestSessionsSoon(t *testing.T) {
 			return r.admin(request{method: http.MethodGet, path: "/v1/sessions?soon=true"}).header.Get(api.HeaderKept)
 		}
 		left, err := time.ParseDuration(kept())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		time.Sleep(left - time.Millisecond)
 		if got := kept(); got != "1ms" {
 			t.Errorf("just before it is renewed the list is kept for %q", got)
@@ -347,9 +338,7 @@ func TestSessionsSoon(t *testing.T) {
 			t.Errorf("a list that is being renewed is kept for %q", got)
 		}
 		r.net.HealAll()
-		if err := c.CloseSession(context.Background(), "other"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.CloseSession(context.Background(), "other"))
 		look("after one has ended", fanout.SoonAfter, 2, 0) // The list includes beta's sessions, but not the ended one.
 	})
 }

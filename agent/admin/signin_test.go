@@ -18,6 +18,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/signin"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -52,9 +53,7 @@ func (b *browser) do(id peer.ID, method, path, body string, change ...func(map[s
 	got := b.r.do(context.Background(), id, rest.OriginTCP, request{method: method, path: path, body: body, header: h})
 	for _, line := range got.header.Values("Set-Cookie") {
 		k, err := http.ParseSetCookie(line)
-		if err != nil {
-			b.r.t.Fatal(err)
-		}
+		testkit.OK(b.r.t, err)
 		if b.cookie = k; k.MaxAge < 0 {
 			b.cookie = nil
 		}
@@ -106,9 +105,7 @@ func testSignIn(t *testing.T) {
 	b.want(401, n1, "GET", "/v1/status", "", without("Cookie"), with("Authorization", "Bearer "+b.cookie.Value))
 	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", cookie.Console+"=a; "+cookie.Console+"="+b.cookie.Value))
 	sealed, err := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(b.cookie.Value, "ushp_"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	sealed[bytes.Index(sealed, r.tr.FSM.View().Token(statetest.TokenID(r.tok.Admin)).Hash)] ^= 1
 	other := "ushp_" + base64.RawURLEncoding.EncodeToString(sealed)
 	b.want(401, n1, "GET", "/v1/status", "", with("Cookie", cookie.Console+"="+other)) // a cookie for a different secret

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -26,15 +27,11 @@ func TestRealSocket(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usher.sock")
 	ctx, cancel := context.WithCancel(context.Background())
 	ln, err := new(net.ListenConfig).Listen(ctx, "unix", path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	done := make(chan error, 1)
 	go func() { done <- s.ServeLocal(ctx, ln) }()
 	c, err := api.NewClient(api.ClientConfig{Address: "unix:" + path})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	who, err := c.Whoami(ctx)
 	if err != nil || who.Kind != "local" || who.ID == "" || who.Role != "admin" {
 		t.Errorf("%+v, %v", who, err)
@@ -92,15 +89,11 @@ func connectedAs(t *testing.T, uid, gid uint32, groups []uint32) net.Conn {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "usher.sock")
 	ln, err := new(net.ListenConfig).Listen(t.Context(), "unix", path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	for dir := path; dir != "/"; dir = filepath.Dir(dir) {
 		if strings.HasPrefix(dir, os.TempDir()+"/") {
-			if err := os.Chmod(dir, 0o777); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.Chmod(dir, 0o777))
 		}
 	}
 	dialled := make(chan error, 1)
@@ -124,13 +117,9 @@ func connectedAs(t *testing.T, uid, gid uint32, groups []uint32) net.Conn {
 		}
 		dialled <- err
 	}()
-	if err := <-dialled; err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, <-dialled)
 	c, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }

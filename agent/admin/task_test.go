@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -48,9 +49,7 @@ func testWhatFailuresHoldUp(t *testing.T) {
 	held := func() string {
 		t.Helper()
 		l, err := c.Tasks(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var out []string
 		for _, k := range l.Items {
 			if len(k.HeldBy) > 0 {
@@ -78,9 +77,7 @@ func testWhatFailuresHoldUp(t *testing.T) {
 	expect("after the failure", "both by load, orders by load, report by load")
 
 	task, err := c.Task(t.Context(), "orders")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var chain []string
 	for _, l := range task.Chain {
 		chain = append(chain, strings.Join([]string{l.Task, l.State, l.Error, strings.Join(l.HeldBy, "+")}, " "))
@@ -209,9 +206,7 @@ func testDayRuns(t *testing.T) {
 	expect := func(want string) {
 		t.Helper()
 		got, err := c.DayRuns(t.Context(), "")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		text := fmt.Sprintf("%d, %d failed:", got.Ended, got.Failed)
 		for _, run := range got.Runs {
 			text += " " + run.Task + " " + run.State

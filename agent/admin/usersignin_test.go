@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/cookie"
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/pass"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -63,9 +64,7 @@ func (k *company) answer(question string) string {
 	}
 	p.NameGroups(k.groups)
 	out, err := k.sealer.SealAnswer(&pass.Answer{Ask: *ask, At: k.tr.Now(), Pass: p})
-	if err != nil {
-		k.t.Fatal(err)
-	}
+	testkit.OK(k.t, err)
 	return pass.ConsoleAnswerPath + out
 }
 
@@ -94,9 +93,7 @@ func (j *jar) do(id peer.ID, method, path, body string, change ...func(map[strin
 	got := j.k.do(context.Background(), id, rest.OriginTCP, request{method: method, path: path, body: body, header: h})
 	for _, line := range got.header.Values("Set-Cookie") {
 		c, err := http.ParseSetCookie(line)
-		if err != nil {
-			j.k.t.Fatal(err)
-		}
+		testkit.OK(j.k.t, err)
 		if c.MaxAge < 0 {
 			delete(j.cookies, c.Name)
 		} else {

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -48,9 +49,7 @@ func newClientCrowd(t testing.TB) *clientCrowd {
 	k.tr.Seed(t)
 	path := filepath.Join(t.TempDir(), "s")
 	ln, err := net.Listen("unix", path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	k.registry = prometheus.NewRegistry()
 	cfg := testConfig(t, &fakeBackend{sharedState: k.tr, self: n1})
 	cfg.Registerer = k.registry
@@ -142,13 +141,9 @@ func memory() int64 {
 
 func resident(t testing.TB) int64 {
 	b, err := os.ReadFile("/proc/self/statm")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	pages, err := strconv.ParseInt(strings.Fields(string(b))[1], 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return pages * int64(os.Getpagesize())
 }
 
@@ -156,9 +151,7 @@ func resident(t testing.TB) int64 {
 func needDescriptors(t testing.TB, n int) {
 	t.Helper()
 	var limit unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
 	if need := uint64(2*n + 200); limit.Cur < need {
 		limit.Cur, limit.Max = need, max(limit.Max, need)
 		if err := unix.Setrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -40,13 +41,9 @@ func testFailedRunsAreWarnings(t *testing.T) {
 	warned := func() (w api.Warning, inStatus bool) {
 		t.Helper()
 		all, err := c.Warnings(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		s, err := c.Status(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if i := slices.IndexFunc(all.Items, func(w api.Warning) bool { return w.ID == "task_failed/load" }); i >= 0 {
 			w = all.Items[i]
 		}
@@ -132,9 +129,7 @@ func testSilenceWarning(t *testing.T) {
 	told := func() (api.Warning, bool) {
 		t.Helper()
 		s, err := c.Status(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		i := slices.IndexFunc(s.Alarms, func(w api.Warning) bool { return w.ID == id })
 		if i < 0 {
 			return api.Warning{}, false
@@ -145,9 +140,7 @@ func testSilenceWarning(t *testing.T) {
 		t.Helper()
 		in.ID = id
 		w, err := c.SilenceWarning(t.Context(), in)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return w
 	}
 	if w := silence(api.SilenceWarning{For: api.Duration(time.Hour), Reason: "the movers are here"}); w.Silenced == nil || w.Silenced.Reason != "the movers are here" || w.Silenced.Until.IsZero() {
@@ -249,9 +242,7 @@ func testLibraryWarnings(t *testing.T) {
 		r.tr.Must(t, &fsm.PutLibrary{Name: "sales", Copies: 2, Least: 1, Quota: tt.quota})
 		r.tr.Must(t, &fsm.ReportCarrier{Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales", Missing: tt.missing})
 		all, err := c.Warnings(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var got []string
 		for _, w := range all.Items {
 			if w.Object.Kind == "library" {
@@ -286,9 +277,7 @@ func TestCopyWarnings(t *testing.T) {
 				Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales", Problem: tt.reported,
 			})
 			all, err := c.Warnings(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			var ids []string
 			for _, w := range all.Items {
 				if w.Object.Kind == "library" {

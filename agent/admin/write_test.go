@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
@@ -106,9 +107,7 @@ func testEtagsOfRowsAreTheirHeaders(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.Admin)
 	n, err := c.Node(context.Background(), "beta")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	weight := 50
 	n, err = c.UpdateNode(context.Background(), "beta", api.NodeUpdate{Weight: &weight}, api.IfMatch(n.Etag))
 	if err != nil || n.Weight != 50 {
@@ -128,9 +127,7 @@ func testIdempotencyKey(t *testing.T) {
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Operator)
 	a, err := c.RunTask(ctx, "sales", api.Idempotent("monday"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	applied := r.tr.FSM.View().Revision()
 	b, err := r.client(n2, r.tok.Operator).RunTask(ctx, "sales", api.Idempotent("monday")) // through another node
 	if err != nil || b.ID != a.ID || r.tr.FSM.View().Revision() != applied {
@@ -162,9 +159,7 @@ func testRepeatedTokenShowsNoWrongSecret(t *testing.T) {
 	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
 	first, err := c.CreateToken(ctx, api.TokenSpec{Name: "bot", Role: "viewer", TTL: api.Duration(time.Hour)}, api.Idempotent("bot"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if first.Expires != r.tr.Now().Add(time.Hour) || first.State != api.TokenValid {
 		t.Errorf("%+v", first)
 	}

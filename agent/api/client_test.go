@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestAddresses(t *testing.T) {
@@ -43,9 +45,7 @@ func TestTextIsSentAsItIs(t *testing.T) {
 	c, err := NewClient(ClientConfig{Address: "http://usher.example", Dial: func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("the request was sent")
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer c.Close()
 	if _, err := c.AssignSeat(t.Context(), SeatSpec{User: "J\xf6rg"}); !errors.Is(err, ErrNotUTF8) {
 		t.Error(err)

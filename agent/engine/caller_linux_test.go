@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // dialUnprivileged connects to a listener, and returns the user who owns the connection. That is never root.
@@ -23,9 +25,7 @@ func dialUnprivileged(t *testing.T, addr string) (c net.Conn, user int) {
 		defer unix.Setfsuid(0)
 	}
 	c, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c, user
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -45,9 +46,7 @@ func TestDialIsEvidence(t *testing.T) {
 		f.serve(status(200))
 		defer f.stop()
 		c, err := e.Dial(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_ = c.Close()
 		wantHealth(t, e, peer.Unhealthy)
 	})
@@ -61,18 +60,14 @@ func TestDialProbesARecoveredEngine(t *testing.T) {
 		e := f.engine(nil)
 		tm := DefaultTiming()
 		tm.Interval, tm.PassThreshold = time.Hour, 1
-		if err := e.SetTiming(tm); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, e.SetTiming(tm))
 		defer run(t, e)()
 		time.Sleep(time.Second)
 		wantHealth(t, e, peer.Dead)
 		f.serve(status(200))
 		defer f.stop()
 		c, err := e.Dial(context.Background())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_ = c.Close()
 		wantHealth(t, e, peer.Healthy)
 	})
@@ -86,9 +81,7 @@ func TestDialGivesUp(t *testing.T) {
 		}
 		cfg, _ := ParseFlag("fake=http://" + fakeAddr)
 		e, err := New(cfg, Options{Dial: never})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := e.Dial(context.Background()); err == nil {
 			t.Fatal("no error")
 		}
@@ -123,16 +116,12 @@ func TestTLSEngine(t *testing.T) {
 				go func() { _ = srv.Serve(ln) }()
 				defer func() { _ = srv.Close() }()
 				cfg, err := ParseFlag("fake=https://engine.test:3838")
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				cfg.TLSName = tc.expected
 				e, err := New(cfg, Options{Roots: pool, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 					return f.host.DialContext(ctx, network, fakeAddr)
 				}})
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer run(t, e)()
 				wantHealth(t, e, tc.want)
 				if got, want := e.Status().Err, tc.trusted && tc.want != peer.Healthy; strings.Contains(got, "engine.tls_names") != want {
@@ -157,21 +146,15 @@ func TestParseTLSNames(t *testing.T) {
 func selfSigned(t *testing.T, host string) (tls.Certificate, *x509.CertPool) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	tmpl := &x509.Certificate{
 		SerialNumber: big.NewInt(1), DNSNames: []string{host},
 		NotBefore: start.Add(-time.Hour), NotAfter: start.Add(time.Hour),
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	pool := x509.NewCertPool()
 	pool.AddCert(leaf)
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, pool
@@ -192,9 +175,7 @@ func TestReadSecret(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "secret")
-			if err := os.WriteFile(file, []byte(tc.content), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.WriteFile(file, []byte(tc.content), 0o600))
 			s, err := ReadSecret(file)
 			if (err == nil) != tc.ok || tc.ok && s != "0123456789abcdef" {
 				t.Errorf("got %q, %v", s, err)

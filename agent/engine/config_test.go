@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -60,9 +61,7 @@ func TestParseFlag(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			got := want{Name: cfg.Name, Builtin: cfg.Builtin}
 			if cfg.URL != nil {
 				got.URL = cfg.URL.String()
@@ -105,9 +104,7 @@ func FuzzParseFlag(f *testing.F) {
 func TestConfigRefused(t *testing.T) {
 	good := func() Config {
 		cfg, err := ParseFlag("shiny=http://127.0.0.1:3838")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return cfg
 	}
 	tests := map[string]struct {
@@ -139,9 +136,7 @@ func TestConfigRefused(t *testing.T) {
 }
 
 func TestTimingValidate(t *testing.T) {
-	if err := DefaultTiming().Validate(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, DefaultTiming().Validate())
 	for i, change := range []func(*Timing){
 		func(t *Timing) { t.Interval = 0 }, func(t *Timing) { t.Timeout = 0 }, func(t *Timing) { t.FailThreshold = 0 },
 		func(t *Timing) { t.PassThreshold = 0 }, func(t *Timing) { t.FailAfter = -1 },

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestLoadFromPages(t *testing.T) {
@@ -76,9 +78,7 @@ func TestDocumentsFromPages(t *testing.T) {
 
 func TestMetricsPage(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte("correct-horse-battery"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(secret, []byte("correct-horse-battery"), 0o600))
 	synctest.Test(t, func(t *testing.T) {
 		mux := http.NewServeMux()
 		mux.Handle("/metrics", body("text/plain", strings.Repeat("other 1\n", maxBody)+"busy 1\n"))

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -30,9 +31,7 @@ func newFakeEngine(t *testing.T) *fakeEngine {
 func (f *fakeEngine) listen() net.Listener {
 	f.t.Helper()
 	ln, err := f.host.Listen(context.Background(), "tcp", fakeAddr)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testkit.OK(f.t, err)
 	return ln
 }
 
@@ -68,16 +67,12 @@ func (f *fakeEngine) raw(fn func(net.Conn)) (stop func()) {
 func (f *fakeEngine) engine(change func(*Config)) *Engine {
 	f.t.Helper()
 	cfg, err := ParseFlag("fake=http://" + fakeAddr)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testkit.OK(f.t, err)
 	if change != nil {
 		change(&cfg)
 	}
 	e, err := New(cfg, Options{Dial: f.host.DialContext})
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testkit.OK(f.t, err)
 	return e
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -225,20 +226,14 @@ func TestUnreachableIsNotDead(t *testing.T) {
 		f.serve(status(200))
 		defer f.stop()
 		cfg, err := ParseFlag("fake=http://10.0.0.1:3838")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		ln, err := f.host.Listen(context.Background(), "tcp", "10.0.0.1:3838")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		srv := &http.Server{Handler: status(200)}
 		go func() { _ = srv.Serve(ln) }()
 		defer func() { _ = srv.Close() }()
 		e, err := New(cfg, Options{Dial: far.DialContext})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer run(t, e)()
 		wantHealth(t, e, peer.Healthy)
 		f.net.Cut(f.host, far)
@@ -307,16 +302,12 @@ func TestSetTimingWorksAtOnce(t *testing.T) {
 		e := f.engine(func(c *Config) { c.API.Off = true })
 		tm := DefaultTiming()
 		tm.Interval = time.Hour
-		if err := e.SetTiming(tm); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, e.SetTiming(tm))
 		defer run(t, e)()
 		time.Sleep(time.Minute)
 		before := probes.Load()
 		tm.Interval = time.Second
-		if err := e.SetTiming(tm); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, e.SetTiming(tm))
 		time.Sleep(10 * time.Second)
 		if n := probes.Load() - before; n < 9 || n > 12 {
 			t.Errorf("%d probes in 10 s", n)
@@ -336,17 +327,13 @@ func TestMetricsOfTwoEngines(t *testing.T) {
 		for _, name := range []string{"a", "b"} {
 			cfg, _ := ParseFlag(name + "=http://" + fakeAddr)
 			e, err := New(cfg, Options{Dial: f.host.DialContext, Registerer: reg})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			stop := run(t, e)
 			wantHealth(t, e, peer.Healthy)
 			stop()
 		}
 		families, err := reg.Gather()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, mf := range families {
 			if mf.GetName() == "usher_engine_health" && len(mf.Metric) != 6 {
 				t.Errorf("%d health series, want 3 for each of 2 engines", len(mf.Metric))
@@ -425,9 +412,7 @@ func TestParseProbe(t *testing.T) {
 
 func TestParseProbes(t *testing.T) {
 	of, err := ParseProbes([]string{"/first", "a=tcp", "/all?x=y", "b=HEAD /b 200"}, []string{"a", "b", "c"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for name, want := range map[string]string{"a": "", "b": "/b", "c": "/all?x=y"} {
 		if p, ok := of(name); !ok || p.Path != want {
 			t.Errorf("%s: %+v, %v", name, p, ok)

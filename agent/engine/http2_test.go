@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // serveHTTP2 is like serve, for an engine that supports only HTTP/2.
@@ -45,9 +47,7 @@ func TestEngineOverHTTP2(t *testing.T) {
 		})
 		defer f.stop()
 		conn, err := e.Dial(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer conn.Close()
 		in := bufio.NewReader(conn)
 		for range 2 {
@@ -90,17 +90,13 @@ func TestTrailersBehindALength(t *testing.T) {
 		})
 		defer f.stop()
 		conn, err := e.Dial(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer conn.Close()
 		in := bufio.NewReader(conn)
 		for _, path := range []string{"/announced", "/call"} {
 			fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: a\r\n\r\n", path)
 			resp, err := http.ReadResponse(in, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if body, err := io.ReadAll(resp.Body); string(body) != "ok" || err != nil || resp.Trailer.Get("Grpc-Status") != "0" {
 				t.Errorf("%s: %q, %v, %v", path, body, err, resp.Trailer)
 			}
@@ -116,9 +112,7 @@ func TestEndsOverHTTP2(t *testing.T) {
 		e := f.serveHTTP2(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done(); gone++ })
 		defer f.stop()
 		conn, err := e.Dial(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 		synctest.Wait()
 		_ = conn.Close()
@@ -155,9 +149,7 @@ func TestEmptyAnswersOverHTTP2(t *testing.T) {
 		})
 		defer f.stop()
 		conn, err := e.Dial(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer conn.Close()
 		in := bufio.NewReader(conn)
 		for _, r := range []struct{ method, path string }{
@@ -246,9 +238,7 @@ func dialFrames(t *testing.T, onData func(frameEngine, *http2.DataFrame)) (conn 
 		}
 	})
 	conn, err := f.engine(func(c *Config) { c.URL.Scheme = schemeH2C }).Dial(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	return conn, func() { _ = conn.Close(); stopEngine() }
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -49,9 +50,7 @@ func TestParseReport(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if r.Permille() != tc.permille {
 				t.Errorf("permille %d, want %d", r.Permille(), tc.permille)
 			}
@@ -192,9 +191,7 @@ func TestReportChangesAndGoes(t *testing.T) {
 
 func TestSecretIsSentToTheAPIOnly(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(file, []byte("correct-horse-battery\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(file, []byte("correct-horse-battery\n"), 0o600))
 	synctest.Test(t, func(t *testing.T) {
 		var probe, load atomic.Value
 		mux := http.NewServeMux()

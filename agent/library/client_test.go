@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -50,9 +51,7 @@ func TestClientReusesConnections(t *testing.T) {
 				})
 				defer c.Close()
 				for range 3 {
-					if err := test.call(t.Context(), c); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, test.call(t.Context(), c))
 				}
 				if n := dials.Load(); n != 1 {
 					t.Errorf("three requests used %d connections, want 1", n)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -30,9 +31,7 @@ func withOpenFile(t *testing.T, test func(t *testing.T, c *cluster, a, w *machin
 func (m *machine) change(pairs ...string) Published {
 	m.c.t.Helper()
 	out, err := m.publish(pairs...)
-	if err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, err)
 	time.Sleep(2 * overdue)
 	return out
 }

@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
@@ -114,9 +115,7 @@ func (s *badSource) serve(c *cluster, i int) {
 	})
 	s.Handler = mux
 	l, err := c.net.Host(fmt.Sprintf("n%d", i), ipOf(i)).Listen(c.t.Context(), "tcp", ipOf(i)+":1")
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	go s.Serve(l) //nolint:errcheck // Close ends it
 }
 
@@ -143,9 +142,7 @@ func TestOldStateDecidesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.stop()
-		if err := os.Remove(filepath.Join(m.dir, ".usher/index.db")); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Remove(filepath.Join(m.dir, ".usher/index.db")))
 		old := oldState{fsm.New(fsm.Options{})}
 		for _, entry := range snapshot {
 			if _, err := old.FSM.Apply(entry); err != nil {
@@ -182,9 +179,7 @@ func TestClonedMachine(t *testing.T) {
 		if _, err := m.publish("a", "one"); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.CopyFS(clone.dir, os.DirFS(m.dir)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.CopyFS(clone.dir, os.DirFS(m.dir)))
 		clone.start(c)
 		c.eventually(time.Minute, "refusal", func() bool { return strings.Contains(clone.problem(), "node n1") })
 		before := c.View().Revision()
@@ -205,12 +200,8 @@ func TestConfirmAFolderInUse(t *testing.T) {
 		if _, err := m.publish("a", "one"); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.Confirm("documents", false); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Rename(m.dir, m.dir+".unmounted"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, m.Confirm("documents", false))
+		testkit.OK(t, os.Rename(m.dir, m.dir+".unmounted"))
 		c.eventually(time.Minute, "warning", func() bool { return strings.Contains(m.problem(), "mounted") })
 		time.Sleep(time.Minute)
 		if row := c.View().Carrier(c.library().ID(), idOfNode(1)); !strings.Contains(row.Problem, "mounted") {
@@ -302,15 +293,11 @@ func TestOneDiskLeft(t *testing.T) {
 			for _, m := range all {
 				m.stop()
 				if idOfNode(m.i) != out.Nodes[left] {
-					if err := os.RemoveAll(filepath.Dir(m.dir)); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, os.RemoveAll(filepath.Dir(m.dir)))
 				}
 			}
 			for _, m := range all {
-				if err := os.MkdirAll(filepath.Dir(m.dir), 0o700); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, os.MkdirAll(filepath.Dir(m.dir), 0o700))
 				m.start(c)
 			}
 			for _, m := range all {
@@ -360,9 +347,7 @@ func TestPastVersionsOnANewDisk(t *testing.T) {
 		first.stop()
 		for _, text := range []string{"one", "two"} {
 			file, err := late.Open(t.Context(), c.library().ID(), sum(text), int64(len(text)))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			b, err := io.ReadAll(file)
 			file.Close()
 			if err != nil || string(b) != text {
@@ -471,9 +456,7 @@ func TestFileThatCannotBePutInPlace(t *testing.T) {
 		synctest.Wait()
 		// A file is in the way of the directory d, and it cannot be set aside.
 		aside, obstacle := filepath.Join(other.dir, ".usher/aside"), filepath.Join(other.dir, "d")
-		if err := errors.Join(os.Remove(aside), os.WriteFile(aside, nil, 0o600), os.WriteFile(obstacle, []byte("local"), 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.Remove(aside), os.WriteFile(aside, nil, 0o600), os.WriteFile(obstacle, []byte("local"), 0o600)))
 		if _, err := m.publish("d/a", "one", "b", "two"); err != nil {
 			t.Fatal(err)
 		}
@@ -487,9 +470,7 @@ func TestFileThatCannotBePutInPlace(t *testing.T) {
 		if problem, text := other.problem(), other.file("d"); !strings.Contains(problem, "d/a: ") || text != "local" {
 			t.Errorf("the problem is %q and d holds %q, want a problem with d/a and the local file", problem, text)
 		}
-		if err := errors.Join(os.Remove(aside), os.Mkdir(aside, 0o700)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.Remove(aside), os.Mkdir(aside, 0o700)))
 		c.eventually(time.Minute, "successful retry", func() bool { return other.file("d/a") == "one" && other.problem() == "" })
 	})
 }

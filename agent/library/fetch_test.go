@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -82,12 +83,8 @@ func TestBytesThatNobodyHas(t *testing.T) {
 		}
 		for _, m := range []*machine{one, two} { // all disks are lost
 			m.stop()
-			if err := os.RemoveAll(filepath.Dir(m.dir)); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.MkdirAll(filepath.Dir(m.dir), 0o700); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.RemoveAll(filepath.Dir(m.dir)))
+			testkit.OK(t, os.MkdirAll(filepath.Dir(m.dir), 0o700))
 		}
 		all := []fsm.Content{sum("first"), sum("second")}
 		id := c.library().ID()

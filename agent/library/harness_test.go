@@ -18,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/agent/node"
@@ -98,9 +99,7 @@ func (c *cluster) View() fsm.View { return c.fsm.View() }
 func (c *cluster) must(command fsm.Command) fsm.Result {
 	c.t.Helper()
 	res, err := c.Apply(c.t.Context(), fsm.Proposal{Command: command})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	return res
 }
 
@@ -141,9 +140,7 @@ func (m *machine) start(state node.State) {
 	t := m.c.t
 	t.Helper()
 	listener, err := m.host.Listen(t.Context(), "tcp", ipOf(m.i)+":1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	log := zerolog.Nop()
 	if os.Getenv("USHER_TEST_LOG") != "" {
 		log = zerolog.New(zerolog.NewTestWriter(t)).With().Int("n", m.i).Logger()
@@ -177,9 +174,7 @@ func (m *machine) start(state node.State) {
 			m.changes.paths = append(m.changes.paths, paths...)
 		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if m.deniesLeases {
 		m.cfg.writers = func(*os.File) folder.Writers { return folder.DeniedWriters }
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -20,9 +21,7 @@ func TestMetrics(t *testing.T) {
 	look := func() (out []string) {
 		t.Helper()
 		all, err := reg.Gather()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, f := range all {
 			for _, s := range f.GetMetric() {
 				out = append(out, fmt.Sprint(f.GetName()[len("usher_library_"):], " ", s.GetLabel()[0].GetValue(), " ", s.GetGauge().GetValue()))
@@ -53,9 +52,7 @@ func TestUnrelatedChangeLeavesTheFolderAlone(t *testing.T) {
 		c.carriers(1)
 		synctest.Wait()
 		r, err := m.replicaOf(c.library().ID())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		before := r.appliedRevision()
 		changed := c.must(&fsm.SetSetting{Key: "log.level", Value: "debug"}).Revision
 		synctest.Wait()

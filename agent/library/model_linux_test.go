@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -279,9 +280,7 @@ func (m *model) repair() (some bool) {
 			n.unlink(a.Kept)
 		}
 		if status.Gone > 0 {
-			if err := n.Confirm("documents", false); err != nil {
-				m.t.Fatal(err)
-			}
+			testkit.OK(m.t, n.Confirm("documents", false))
 		}
 		some = some || len(status.Refused)+len(status.Aside)+status.Gone > 0
 	}
@@ -330,9 +329,7 @@ func (m *machine) tree() tree {
 		out[p] = e
 		return nil
 	})
-	if err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, err)
 	return out
 }
 
@@ -355,9 +352,7 @@ func (m *machine) tick() {
 func (m *machine) check(errs ...error) {
 	m.c.t.Helper()
 	for _, err := range errs {
-		if err != nil {
-			m.c.t.Fatal(err)
-		}
+		testkit.OK(m.c.t, err)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -139,9 +140,7 @@ func TestFlushPublishesWhatARunWrote(t *testing.T) {
 				}
 				c.eventually(time.Minute, "file on both nodes", func() bool { return all[1].file("f") == "old" })
 				run, err := all[0].beginRun(RunConfig{})
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				defer run.Close(false)
 				test.work(all[0], all[1])
 				note, err := run.Flush(t.Context(), true)
@@ -162,9 +161,7 @@ func TestLogThatAnAppKeepsOpenDoesNotStopAChain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		log, err := os.Create(filepath.Join(all[1].dir, "app.log"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer log.Close()
 		o := &fsm.Occurrence{Task: "load", Node: idOfNode(1), Fence: c.View().Revision()}
 		if _, err := all[0].publish("app.log", "line"); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -44,14 +45,10 @@ func TestRunThatDidNotEnd(t *testing.T) {
 		}
 		write := func(path, text string) {
 			t.Helper()
-			if err := os.WriteFile(filepath.Join(m.dir, path), []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.WriteFile(filepath.Join(m.dir, path), []byte(text), 0o600))
 		}
 		write("qvd/old", "theirs")
-		if err := os.Chtimes(filepath.Join(m.dir, "qvd/old"), time.Unix(1, 0), time.Unix(1, 0)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Chtimes(filepath.Join(m.dir, "qvd/old"), time.Unix(1, 0), time.Unix(1, 0)))
 		if _, err := m.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -79,9 +76,7 @@ func TestSizeOfAChange(t *testing.T) {
 		other.start(c)
 		c.carriers(2)
 		id, _, err := m.Upload(c.library().ID(), strings.NewReader("one"), -1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := m.publishChanges([]fsm.FileChange{{Path: "a", Content: id, Size: 4}}); !fsm.IsCode(err, fsm.CodeInvalid) {
 			t.Errorf("a wrong size: %v", err)
 		}

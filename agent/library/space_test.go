@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -25,14 +26,10 @@ func TestCleanedVersionsLeaveTheDisk(t *testing.T) {
 			}
 		}
 		file, err := m.Open(t.Context(), id, sum("downloaded"), 10)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		file.Close()
 		run, err := m.beginRun(RunConfig{Writes: []string{"documents/b"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		m.write("b", "of a failed run")
 		_ = run.Publish(t.Context(), func(context.Context, []fsm.RunFiles) (fsm.Result, error) { return fsm.Result{}, errors.New("lost") })
 		run.Close(false)

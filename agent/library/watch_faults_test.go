@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
@@ -36,9 +37,7 @@ func (m *machine) known(path, text string) bool { // True if the text is current
 func failedRun(t *testing.T, c *cluster, m *machine, writes string, during func()) {
 	t.Helper()
 	run, err := m.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{writes}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	during()
 	run.Close(false)
 }
@@ -71,13 +70,9 @@ func TestStoppedRunWithOldTimes(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
 		run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		a.write("qvd/new", "of a failed run")
-		if err := os.Chtimes(filepath.Join(a.dir, "qvd/new"), time.Time{}, time.Unix(6e8, 1)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Chtimes(filepath.Join(a.dir, "qvd/new"), time.Time{}, time.Unix(6e8, 1)))
 		run.Close(true)
 		a.stop()
 		a.start(c)
@@ -184,9 +179,7 @@ func TestIgnoredFileWhereARunWrites(t *testing.T) {
 		all[0].write("qvd/x.tmp", "ignored")
 		time.Sleep(time.Minute)
 		run, err := all[0].BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		run.Close(false)
 	})
 }
@@ -216,9 +209,7 @@ func TestFileThatIsOpen(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		_ = c
 		f, err := os.Create(filepath.Join(all[0].dir, "dump.sql"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer f.Close()
 		_, _ = f.WriteString("first half")
 		time.Sleep(5 * time.Second) // the writer waits for its source
@@ -305,9 +296,7 @@ func TestOddPlaces(t *testing.T) {
 					a.write("empty", "")
 					c.eventually(time.Minute, "empty file", func() bool { _, err := os.Stat(filepath.Join(b.dir, "empty")); return err == nil })
 				}
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				a.write("new", "somebody's")
 				time.Sleep(time.Minute)
 				if b.file("new") == "" {
@@ -444,9 +433,7 @@ func TestRunBesideASlowTransfer(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		b.stop()
 		l, err := b.host.Listen(t.Context(), "tcp", ipOf(2)+":1")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			for i := range 120 { // two minutes for a large file
 				_ = json.NewEncoder(w).Encode(offerLine{Bytes: int64(i + 1)})
@@ -494,9 +481,7 @@ func TestBadNameWhereARunWrites(t *testing.T) {
 		c, all := sharedCluster(t, 1)
 		a := all[0]
 		run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		a.write("qvd/run", "the run's")
 		a.write("qvd/what?", "Ada's")
 		err = run.Publish(t.Context(), func(ctx context.Context, all []fsm.RunFiles) (fsm.Result, error) {
@@ -551,9 +536,7 @@ func TestAnswerHoldsOnce(t *testing.T) {
 			a.unlink(fmt.Sprint("f", i))
 		}
 		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "gone") })
-		if err := a.Confirm("documents", false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, a.Confirm("documents", false))
 		c.eventually(time.Minute, "deletion", func() bool { return c.library().Files == 11 })
 		for i := range 50 {
 			a.write(fmt.Sprint("g", i), "one")
@@ -601,9 +584,7 @@ func TestCoarseTimes(t *testing.T) {
 		at := time.Now().Truncate(time.Second)
 		save := func(text string) {
 			a.write("f", text)
-			if err := os.Chtimes(filepath.Join(a.dir, "f"), at, at); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.Chtimes(filepath.Join(a.dir, "f"), at, at))
 		}
 		save("one")
 		time.Sleep(900 * time.Millisecond)
@@ -625,9 +606,7 @@ func TestLinkInPlaceOfAFile(t *testing.T) {
 		a.write("g", "two")
 		c.eventually(time.Minute, "file", func() bool { return all[1].file("f") == "one" && all[1].file("g") == "two" })
 		a.unlink("f")
-		if err := os.Symlink("g", filepath.Join(a.dir, "f")); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Symlink("g", filepath.Join(a.dir, "f")))
 		time.Sleep(time.Minute)
 		if a.file("f") != "two" || all[1].file("f") != "one" {
 			t.Errorf("a reads %q, b %q", a.file("f"), all[1].file("f"))

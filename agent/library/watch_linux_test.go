@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -22,9 +23,7 @@ func TestOpenWhileReplaced(t *testing.T) {
 		b.write("sales", "v0")
 		time.Sleep(time.Minute)
 		file, err := os.OpenFile(filepath.Join(a.dir, "sales"), os.O_RDWR, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer file.Close()
 		b.write("sales", "Bob's")
 		time.Sleep(30 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -112,26 +113,18 @@ func TestSecondCopiesNeedOneScan(t *testing.T) {
 func (m *machine) write(path, text string) {
 	m.c.t.Helper()
 	name := filepath.Join(m.dir, path)
-	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, os.MkdirAll(filepath.Dir(name), 0o700))
 	before, errBefore := os.Stat(name)
-	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, os.WriteFile(name, []byte(text), 0o600))
 	// Writes that are seconds apart in fake time can fall into one tick of the file system's clock.
 	if after, err := os.Stat(name); err == nil && errBefore == nil && !after.ModTime().After(before.ModTime()) {
-		if err := os.Chtimes(name, time.Time{}, before.ModTime().Add(time.Second)); err != nil {
-			m.c.t.Fatal(err)
-		}
+		testkit.OK(m.c.t, os.Chtimes(name, time.Time{}, before.ModTime().Add(time.Second)))
 	}
 }
 
 func (m *machine) unlink(path string) {
 	m.c.t.Helper()
-	if err := os.Remove(filepath.Join(m.dir, path)); err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, os.Remove(filepath.Join(m.dir, path)))
 }
 
 // sharedCluster creates a cluster with n nodes and a shared folder.
@@ -149,9 +142,7 @@ func sharedCluster(t *testing.T, n int) (*cluster, []*machine) {
 
 func (m *machine) aside() (out []string) {
 	s, err := m.Status(m.c.library().ID())
-	if err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, err)
 	for _, a := range s.Aside {
 		b, _ := os.ReadFile(filepath.Join(m.dir, a.Kept))
 		out = append(out, a.Path+"="+string(b))
@@ -190,9 +181,7 @@ func TestPeopleWriteToFolders(t *testing.T) {
 				continue
 			}
 			f, err := a.Open(t.Context(), c.library().ID(), v.Content, v.Size)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			text := make([]byte, v.Size)
 			_, _ = f.Read(text)
 			f.Close()
@@ -294,9 +283,7 @@ func TestManyFilesGone(t *testing.T) {
 				if c.library().Files != files {
 					t.Fatalf("%d files are left", c.library().Files)
 				}
-				if err := a.Confirm("documents", putBack); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, a.Confirm("documents", putBack))
 				want, text := 20, ""
 				if putBack {
 					want, text = files, "one"
@@ -359,9 +346,7 @@ func TestGivenFolder(t *testing.T) {
 		a.write("differs", "a's")
 		a.start(c)
 		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "do not belong to the library") })
-		if err := a.Confirm("documents", false); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, a.Confirm("documents", false))
 		c.eventually(time.Minute, "the files", func() bool { return b.file("old") == "from before" && a.file("differs") == "b's" })
 		if got := a.aside(); !slices.Equal(got, []string{"differs=a's"}) {
 			t.Errorf("set aside: %q", got)
@@ -381,9 +366,7 @@ func TestRunBesidePeople(t *testing.T) {
 			text := fmt.Sprint("fails ", fails)
 			a.write("qvd/x", "by Ada before it "+text)
 			run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}, Reads: []string{"documents"}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if got := b.file("qvd/x"); got != "by Ada before it "+text {
 				t.Errorf("the run begins with %q at the other node", got)
 			}
@@ -396,9 +379,7 @@ func TestRunBesidePeople(t *testing.T) {
 				err = run.Publish(t.Context(), func(ctx context.Context, files []fsm.RunFiles) (fsm.Result, error) {
 					return c.Apply(ctx, fsm.Proposal{Command: &fsm.PublishFiles{Library: "documents", Publication: files[0].Publication}})
 				})
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 			}
 			run.Close(false)
 			c.eventually(time.Minute, "everything in order", func() bool {

@@ -3,7 +3,6 @@ package license
 import (
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,9 +14,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
-)
 
-var update = flag.Bool("update", false, "write the golden files anew")
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
 
 // describe formats a parsed file for a golden file.
 func describe(b []byte) string {
@@ -59,19 +58,13 @@ func TestGolden(t *testing.T) {
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			b, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			path, got := strings.TrimSuffix(file, ".lef")+".golden", describe(b)
-			if *update {
-				if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-					t.Fatal(err)
-				}
+			if testkit.Updating() {
+				testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
 			}
 			want, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if diff := cmp.Diff(string(want), got); diff != "" {
 				t.Errorf("%s (-want +got):\n%s", path, diff)
 			}
@@ -191,9 +184,7 @@ func TestUntil(t *testing.T) {
 		"TIMELIMIT;":                               "0001-01-01T00:00:00Z",
 	} {
 		f, err := Parse([]byte(in))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if got := f.Until().Format(time.RFC3339); got != want {
 			t.Errorf("%s: %s", in, got)
 		}
@@ -206,14 +197,10 @@ func TestUntil(t *testing.T) {
 // FuzzParse checks that the canonical form and the export parse to the same content.
 func FuzzParse(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.lef")
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	for _, file := range files {
 		b, err := os.ReadFile(file)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		f.Add(b)
 	}
 	f.Add([]byte(signed(f, sample)))
@@ -278,9 +265,7 @@ func TestTerms(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f, err := Parse([]byte(c.in))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			terms, err := f.Terms(aliases)
 			var got []string
 			for _, term := range terms {

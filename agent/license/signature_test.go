@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // testKey is 32 zero bytes.
@@ -14,9 +16,7 @@ func testKey() string { return privatePrefix + strings.Repeat("A", 43) }
 func signed(t testing.TB, lines string) string {
 	t.Helper()
 	b, err := Sign([]byte(lines), testKey())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return string(b)
 }
 
@@ -26,10 +26,8 @@ const sample = "synthetic sample\nNUMBER_OF_CLUSTER_NODES;2\nNAMED_CALS;25\n"
 // valid.
 func TestSignedGolden(t *testing.T) {
 	got := signed(t, sample)
-	if *update {
-		if err := os.WriteFile("testdata/signed.txt", []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile("testdata/signed.txt", []byte(got), 0o644))
 	}
 	want, err := os.ReadFile("testdata/signed.txt")
 	if err != nil || string(want) != got {
@@ -42,9 +40,7 @@ func TestSignedGolden(t *testing.T) {
 func TestSignatureSurvivesMail(t *testing.T) {
 	whole := signed(t, sample)
 	public, err := PublicOf(testKey())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	at := strings.Index(whole, publicPrefix) + len(public) + 1
 	for name, in := range map[string]string{
 		"as it is":          whole,
@@ -56,9 +52,7 @@ func TestSignatureSurvivesMail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, err := Parse([]byte(in))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if f.Signer != public || f.Text != sample || f.Export() != whole || len(f.Lines) != 2 {
 				t.Errorf("%+v", f)
 			}
@@ -92,9 +86,7 @@ func TestSignatureRefused(t *testing.T) {
 	whole := signed(t, sample)
 	public, _ := PublicOf(testKey())
 	_, other, err := NewKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, c := range []struct{ name, old, now, want string }{
 		{"a number", "CALS;25", "CALS;26", "the signature does not match the lines: the file was changed after it was signed"},
 		{"a malformed line", "CALS;25", "CALS", "the signature does not match the lines"},
@@ -146,9 +138,7 @@ func TestSignRefuses(t *testing.T) {
 
 func TestKeys(t *testing.T) {
 	private, public, err := NewKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if got, err := PublicOf(private + "\n"); got != public || err != nil {
 		t.Errorf("%s, %v", got, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/door/branding"
 	"github.com/ushercluster/usher/agent/node"
@@ -31,9 +32,7 @@ func TestApplicationSettings(t *testing.T) {
 		}})
 	shiny := v.Application("shiny")
 	got, err := testProjection().applicationSettings(v.For(shiny), shiny)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if got.Application.Name != "shiny" || got.Application.Maintenance != "Later." || got.Session.IdleTimeout != 10*time.Minute || got.Traffic.HeadTimeout != time.Minute {
 		t.Errorf("its settings: %+v", got)
 	}
@@ -59,9 +58,7 @@ func TestLookOfApplications(t *testing.T) {
 			Settings: []fsm.Pair{{Key: "site.title", Value: "Shiny"}, {Key: "site.logo"}, {Key: "site.notice", Value: "Call 4711"}},
 		}})
 	all, err := testProjection().allSettings(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for host, want := range map[string]branding.Look{
 		"any.example":        {Title: "Example", Logo: logo, Colour: "#1a6b8c"},
 		"shiny.example:8443": {Title: "Shiny", Colour: "#1a6b8c", Notice: "Call 4711"},
@@ -171,9 +168,7 @@ func TestLimitsByDocumentOfAnApplication(t *testing.T) {
 		}
 		v := viewWith(t, &fsm.SetSetting{Key: key, Value: c.cluster}, &fsm.PutApplication{Application: a})
 		set, err := testProjection().applicationSettings(v.For(v.Application("bi")), v.Application("bi"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		limits := set.Session.IdleByDocument
 		if fits := len(limits) == 1 && limits[0].Fits("bi:Kiosk-1"); fits != c.fits {
 			t.Errorf("%+v: fits %t", c, fits)
@@ -190,9 +185,7 @@ func TestTaskOfAnApplication(t *testing.T) {
 	p := testProjection()
 	p.leader = func() peer.ID { return "" }
 	set, err := p.allSettings(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	p.settings.Store(set)
 	load := peer.Load{Engines: []peer.EngineLoad{{Name: "app"}, {Name: "bi-1", Documents: []string{"sales"}}}}
 	task := fsm.Task{Action: fsm.ActionReload, Document: "sales"}
@@ -212,9 +205,7 @@ func TestTaskOfAnApplication(t *testing.T) {
 func TestOptionsAreOff(t *testing.T) {
 	v := viewWith(t, &fsm.SetSetting{Key: "user.forward_url", Value: "https://auth.example"}, &fsm.SetSetting{Key: "door.rate_burst", Value: "5"})
 	s, err := testProjection().allSettings(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if s.Guard != nil || s.Rewrite != nil || s.Compress || s.HSTS != 0 || s.HSTSSubdomains || s.PublicPort != 0 || !reflect.ValueOf(s.User).IsZero() {
 		t.Errorf("%+v", s)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -24,9 +25,7 @@ func BenchmarkGoalThousandNodes(b *testing.B) {
 				Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}}
 		}
 		item := fsm.Item{ID: fsm.CommandID([]byte(id)), Command: must(fsm.Encode(cmd))}
-		if err := must(state.Apply(must(fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{item}}))))[0].Err(); err != nil {
-			b.Fatal(err)
-		}
+		testkit.OK(b, must(state.Apply(must(fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{item}}))))[0].Err())
 		load := peer.Load{Engines: []peer.EngineLoad{{Name: "e", Health: peer.Healthy}}}
 		members = append(members, peer.Peer{ID: row.ID, Status: peer.StatusAlive, Load: load})
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -22,9 +23,7 @@ func TestScopeOfLoadedDocument(t *testing.T) {
 	} {
 		v := viewOf(t, append(c.settings, "placement.strategy", "loaded-document")...)
 		s, err := doorSettings(v, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		warns := slices.ContainsFunc(UserWarnings(v), func(w Warning) bool { return w.About == noticeSenseScope })
 		if s.Session.Scope != c.want || warns != c.warns {
 			t.Errorf("%q: scope %s, warning %t; want %s, %t", c.settings, s.Session.Scope, warns, c.want, c.warns)

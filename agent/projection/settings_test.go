@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -142,20 +143,14 @@ func viewWith(t *testing.T, more ...fsm.Command) fsm.View {
 	entry := fsm.Entry{Now: 1}
 	for i, c := range commands {
 		b, err := fsm.Encode(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		entry.Items = append(entry.Items, fsm.Item{ID: fsm.CommandID{byte(i + 1)}, Command: b})
 	}
 	b, err := fsm.EncodeEntry(entry)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	f := fsm.New(fsm.Options{})
 	results, err := f.Apply(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for i := range results {
 		if err := results[i].Err(); err != nil {
 			t.Fatalf("command %d: %v", i, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/auth/ldap"
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -63,9 +64,7 @@ func TestSignInAtFurtherHosts(t *testing.T) {
 			p.certificate = func(host string) bool { return strings.HasSuffix(host, ".example") }
 			p.applyProvider(v, v.Providers())
 			set, err := p.applicationSettings(v.For(wiki), wiki)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if set.SignIn.URL != c.want || len(set.SignIn.Hosts) != c.further {
 				t.Errorf("its users sign in at %q, %q", set.SignIn.URL, set.SignIn.Hosts)
 			}
@@ -93,9 +92,7 @@ func TestGate(t *testing.T) {
 	p := testProjection()
 	p.applyProvider(v, v.Providers())
 	set, err := p.allSettings(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if g := set.Gate; set.SignIn != nil || g == nil || g.URL != "https://bi.example" || g.Consoles[0] != "https://bi1.example:14748" || g.Hosts[0] != "reports.example" {
 		t.Errorf("%+v, %+v", set.SignIn, g)
 	}
@@ -179,9 +176,7 @@ func TestLocalNamesAreNotForTheDirectory(t *testing.T) {
 		}
 		anyTry := func(string) error { return nil }
 		before, err := with(account.Everybody).SignIn(t.Context(), "Night", "pass", anyTry)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		w.mustApply(&fsm.PutUser{User: fsm.User{Name: "night", Hash: "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$c3Vtc3Vtc3Vtc3Vt"}})
 		refused := func(what string, u *account.User, err error) {
 			t.Helper()
@@ -214,9 +209,7 @@ func TestGrantsInForce(t *testing.T) {
 		t.Helper()
 		v := viewWith(t, commands...)
 		set, err := p.allSettings(v)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return set.Grants, p.grantsOf(v, v.Application("wiki"))
 	}
 	standard, wiki := settings()

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -37,13 +38,9 @@ func TestParseCron(t *testing.T) {
 	} {
 		t.Run(tc.a, func(t *testing.T) {
 			a, err := parseCron(tc.a)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			b, err := parseCron(tc.same)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			a.text, b.text = "", ""
 			a.fixedTimes, b.fixedTimes, a.eitherDay, b.eitherDay = false, false, false, false
 			if *a != *b {
@@ -103,9 +100,7 @@ func TestParseCronErrors(t *testing.T) {
 // becomes 02:00 (01:00 UTC).
 func TestMovedClocks(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, tc := range []struct {
 		name, expr, after string
 		want              []string // UTC
@@ -123,13 +118,9 @@ func TestMovedClocks(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s, err := parseCron(tc.expr)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			after, err := time.Parse(time.RFC3339, tc.after)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			for _, w := range tc.want {
 				after = s.next(after, berlin)
 				if got := after.UTC().Format(time.RFC3339); got != w {
@@ -148,9 +139,7 @@ func FuzzCron(f *testing.F) {
 	zones := []*time.Location{time.UTC}
 	for _, n := range []string{"Europe/Berlin", "Australia/Lord_Howe", "America/Santiago"} {
 		z, err := time.LoadLocation(n)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		zones = append(zones, z)
 	}
 	f.Fuzz(func(t *testing.T, text string, unix int64, z uint8) {
@@ -290,9 +279,7 @@ func compareWithOracle(t *testing.T, zone *time.Location, begin, end time.Time) 
 	want := oracle(ds, zone, begin, end)
 	for i, d := range ds {
 		s, err := parseCron(d.expr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		at := begin.Add(-1)
 		for _, w := range want[i] {
 			got := s.next(at, zone)
@@ -321,9 +308,7 @@ func TestCronAgainstOracle(t *testing.T) {
 	for _, name := range testtier.Size([]string{"Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"}, all) {
 		t.Run(name, func(t *testing.T) {
 			zone, err := time.LoadLocation(name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			y := func(y int) time.Time { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC) }
 			compareWithOracle(t, zone, y(2024), y(testtier.Size(2025, 2028)))
 			compareWithOracle(t, zone, y(2040), y(testtier.Size(2041, 2042))) // zone tables end in 2037, so these years use the rules
@@ -348,31 +333,23 @@ func TestCronInEveryZone(t *testing.T) {
 func everyZone(t *testing.T) []*time.Location {
 	t.Helper()
 	z, err := zip.OpenReader(filepath.Join(build.Default.GOROOT, "lib", "time", "zoneinfo.zip"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer z.Close()
 	seen := map[[32]byte]bool{}
 	var out []*time.Location
 	for _, f := range z.File {
 		r, err := f.Open()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		data, err := io.ReadAll(r)
 		r.Close()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if sum := sha256.Sum256(data); strings.HasSuffix(f.Name, "/") || seen[sum] {
 			continue
 		} else {
 			seen[sum] = true
 		}
 		zone, err := time.LoadLocationFromTZData(f.Name, data)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		out = append(out, zone)
 	}
 	if len(out) < 200 {

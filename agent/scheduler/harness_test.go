@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -149,9 +150,7 @@ func (m *member) start() {
 			return m.files(j), nil
 		},
 	})
-	if err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, err)
 	ctx, kill := context.WithCancel(context.Background())
 	m.s, m.kill, m.gone = s, kill, make(chan struct{})
 	go func() {
@@ -338,9 +337,7 @@ func (c *cluster) feed() {
 func (c *cluster) do(cmd fsm.Command) fsm.Result {
 	c.t.Helper()
 	res, err := c.commit(fsm.Proposal{Known: c.truth.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorToken, ID: "admin"}, Command: cmd})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	return res
 }
 
@@ -364,9 +361,7 @@ func (c *cluster) put(t fsm.Task) { c.t.Helper(); c.must(&fsm.PutTask{Task: t}) 
 func (m *member) metric(name string, labels ...string) float64 {
 	m.c.t.Helper()
 	families, err := m.reg.Gather()
-	if err != nil {
-		m.c.t.Fatal(err)
-	}
+	testkit.OK(m.c.t, err)
 	for _, f := range families {
 		for _, v := range f.GetMetric() {
 			var have []string

@@ -3,7 +3,6 @@ package scheduler
 import (
 	"context"
 	"encoding/binary"
-	"flag"
 	"fmt"
 	"os"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -376,8 +376,6 @@ func TestRemovedTask(t *testing.T) {
 	})
 }
 
-var update = flag.Bool("update", false, "write the golden file anew")
-
 // outage simulates a single-node cluster with an hourly task and a period in which nothing can be committed. It drives plan, the
 // state machine and a fake worker synchronously.
 type outage struct {
@@ -392,16 +390,12 @@ type outage struct {
 func (o *outage) commit(c fsm.Command) fsm.Result {
 	o.t.Helper()
 	text, err := fsm.Encode(c)
-	if err != nil {
-		o.t.Fatal(err)
-	}
+	testkit.OK(o.t, err)
 	o.next++
 	it := fsm.Item{Known: o.f.View().Revision(), Actor: fsm.Actor{Kind: fsm.ActorNode, ID: "a"}, Command: text}
 	binary.BigEndian.PutUint64(it.ID[:], o.next)
 	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(o.now), Items: []fsm.Item{it}})
-	if err != nil {
-		o.t.Fatal(err)
-	}
+	testkit.OK(o.t, err)
 	res, err := o.f.Apply(entry)
 	if err != nil || res[0].Err() != nil {
 		o.t.Fatalf("%s at %s: %v, %v", fsm.KindOf(c), o.now, err, res)
@@ -506,10 +500,8 @@ func TestOutages(t *testing.T) {
 		}
 	}
 	const golden = "testdata/outages.txt"
-	if *update {
-		if err := os.WriteFile(golden, []byte(out.String()), 0o600); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile(golden, []byte(out.String()), 0o600))
 	}
 	want, err := os.ReadFile(golden)
 	if d := cmp.Diff(string(want), out.String()); d != "" || err != nil {
@@ -589,9 +581,7 @@ func TestManyLostAtOnce(t *testing.T) {
 			Self: nodeName(0), Store: hangingStore{c.truth}, Log: zerolog.Nop(), Peers: func() []peer.Peer { return nil },
 			Run: func(context.Context, Job) Outcome { return Outcome{} },
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		ctx, relieve := context.WithTimeout(t.Context(), 12*time.Second) // two rounds
 		defer relieve()
 		if err := s.Lead(ctx, 1); err != nil { // if Lead hangs, synctest reports a deadlock

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -31,9 +32,7 @@ func newModel(t *testing.T, seed uint64) *model {
 		c.must(&fsm.OfferWork{ID: nodeName(i), Slots: 1 + i, Programs: []string{"p"}})
 	}
 	s, err := New(Config{Self: nodeName(0), Store: c.nodes[0], Run: c.nodes[0].run, Peers: c.peers})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return &model{cluster: c, seed: seed, r: rand.New(rand.NewPCG(seed, 1)), leader: newLeader(s, 1), names: []string{"a", "b", "c", "d", "e"}}
 }
 
@@ -245,17 +244,13 @@ func (m *model) check() {
 func (m *model) restore() {
 	m.t.Helper()
 	s, err := m.truth.Snapshot()
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	testkit.OK(m.t, err)
 	var b bytes.Buffer
 	if _, err := s.WriteTo(&b); err != nil {
 		m.t.Fatal(err)
 	}
 	f := fsm.New(fsm.Options{})
-	if err := f.Restore(&b); err != nil {
-		m.t.Fatal(err)
-	}
+	testkit.OK(m.t, f.Restore(&b))
 	if f.View().Hash() != m.truth.View().Hash() {
 		m.fail("a restored state differs")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -44,9 +45,7 @@ func TestDue(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			got, err := Due(tc.task, utc(tc.after))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if !got.Equal(utc(tc.want)) || got.Location() != time.UTC {
 				t.Errorf("%s, want %s", got, tc.want)
 			}
@@ -206,9 +205,7 @@ func TestLongQuietTimeEnds(t *testing.T) {
 		{"* * * * *", "* * 1-14 jan * for 1h", "2031-01-15T00:59:00Z"},
 	} {
 		w, err := fsm.ParseWindow(tt.window)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		task := fsm.Task{Name: "t", Cron: tt.cron, NotWhile: []fsm.Window{w}, Start: fsm.StampOf(from)}
 		if due, err := Due(task, from); err != nil || formatTime(due) != tt.want {
 			t.Errorf("%s, not while %s: due %s, %v; want %s", tt.cron, tt.window, due, err, tt.want)
@@ -232,9 +229,7 @@ func TestBlockedSkipsOnlyQuietTime(t *testing.T) {
 			For:  either(r, 20*time.Second, time.Minute, 5*time.Minute, 7*time.Minute, time.Hour),
 		}
 		s, err := parseSchedule(&fsm.Task{Cron: "* * * * *", Zone: zone, NotWhile: []fsm.Window{w}}, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		at := changes[zone].Add(time.Duration(r.IntN(720)-360) * 10 * time.Second)
 		for until := s.blocked(at); at.Before(until); at = at.Add(10 * time.Second) {
 			if begin := s.windows[0].cron.next(at.Add(-w.For), s.zone); begin.After(at) {

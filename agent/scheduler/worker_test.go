@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -107,9 +108,7 @@ func TestRestartedNodeThatLags(t *testing.T) {
 		}
 		lagging := &slowStore{member: m}
 		s, err := New(Config{Self: m.id, Store: lagging, Run: m.run, Peers: c.peers})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		ctx, stop := context.WithCancel(t.Context())
 		gone := make(chan error)
 		go func() { gone <- s.Run(ctx) }()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -84,12 +85,8 @@ func TestLoginRefused(t *testing.T) {
 // saveLogin writes a login file, as usher login does.
 func (f *fixture) saveLogin(t *testing.T, text string) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(f.LoginFile()), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(f.LoginFile(), []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(filepath.Dir(f.LoginFile()), 0o700))
+	testkit.OK(t, os.WriteFile(f.LoginFile(), []byte(text), 0o600))
 }
 
 // TestThisMachineDespiteLogin checks that commands for the local node are not sent to the cluster of a saved login.
@@ -130,9 +127,7 @@ func TestBrokenLogin(t *testing.T) {
 		t.Errorf("by the socket: %d %s", code, messages)
 	}
 	token, err := pki.NewAPIToken(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	f.Vars["USHER_TOKEN"] = token.Reveal()
 	if code, _, messages := f.Do("status"); code != 0 {
 		t.Errorf("with a token: %d %s", code, messages)

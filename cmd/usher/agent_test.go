@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
@@ -27,13 +28,9 @@ func TestEndOfDemoStopsAJoiningAgent(t *testing.T) {
 		<-ctx.Done()
 		return fmt.Errorf("join: %w", ctx.Err())
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Mkdir(dir, 0o700))
 	l, err := demo.OpenOrphanGuard(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	go func() {
 		<-joining
 		l.Release(0)
@@ -123,9 +120,7 @@ func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 
 func TestEnginePortBusy(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	f := newFixture(t)
 	code, _, stderr := f.Do("engine", "--documents", t.TempDir(), "--listen", ln.Addr().String())
@@ -146,9 +141,7 @@ func TestPrintConfig(t *testing.T) {
 	f := newFixture(t)
 	f.Facts.UserDir = "/home/ada/.local/share"
 	path := filepath.Join(t.TempDir(), "usher.yaml")
-	if err := os.WriteFile(path, []byte("door: {listen: ':80'}\nlog: {level: debug}\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, []byte("door: {listen: ':80'}\nlog: {level: debug}\n"), 0o600))
 	f.Vars["USHER_LOG_LEVEL"] = "warn"
 	f.Vars["USHER_ENGINE"] = "http://127.0.0.1:1" // the flag overrides this
 	args := []string{"agent", "--print-config", "--config", path, "--engine", "http://127.0.0.1:3838", "--engine", "py=http://127.0.0.1:8888"}
@@ -166,9 +159,7 @@ func TestPrintConfig(t *testing.T) {
 // A boolean flag may have a value, but does not need one.
 func TestSwitchFields(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "usher.yaml")
-	if err := os.WriteFile(path, []byte("door: {proxy_protocol: true}\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, []byte("door: {proxy_protocol: true}\n"), 0o600))
 	for _, c := range []struct {
 		name, env, flag, want string
 	}{
@@ -194,9 +185,7 @@ func TestValidate(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) string {
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, []byte(text), 0o600))
 		return path
 	}
 	tests := []struct {

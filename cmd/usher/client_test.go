@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -47,9 +48,7 @@ func TestUnreachable(t *testing.T) {
 func TestToken(t *testing.T) {
 	good := sampleToken(t)
 	file := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(file, []byte(good+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(file, []byte(good+"\n"), 0o600))
 	tests := []struct {
 		name  string
 		args  []string
@@ -106,12 +105,8 @@ func TestToken(t *testing.T) {
 func writeOwnToken(t *testing.T, f *fixture, token string) {
 	t.Helper()
 	dir := filepath.Join(f.Facts.UserDir, "usher")
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, datadir.AdminToken), []byte(token), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(dir, 0o700))
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, datadir.AdminToken), []byte(token), 0o600))
 }
 
 func TestTheOwnTokenIsUsedForTheOwnAgent(t *testing.T) {
@@ -228,9 +223,7 @@ func TestConfirm(t *testing.T) {
 // An interrupt ends a question, and the prompt for a secret.
 func TestInterruptEndsTheWaitForStandardInput(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(file, nil, 0o600))
 	for _, line := range [][]string{
 		{"recover"}, // interrupted at its confirmation prompt
 		{"status", "--token-file", "-"},

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/cluster"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -260,9 +261,7 @@ func lines(t *testing.T, revisions ...uint64) string {
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	for _, rev := range revisions {
-		if err := enc.Encode(api.Audit{Revision: rev, At: commandtest.Now(), Actor: "token:<a>", Result: api.AuditDone}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, enc.Encode(api.Audit{Revision: rev, At: commandtest.Now(), Actor: "token:<a>", Result: api.AuditDone}))
 	}
 	return b.String()
 }
@@ -285,9 +284,7 @@ func TestExportContinuesTheFile(t *testing.T) {
 			api.on("GET /v1/audit/export", rowsFrom(t, 12, 9))
 			path := filepath.Join(t.TempDir(), "audit.jsonl")
 			if c.before != "-" {
-				if err := os.WriteFile(path, []byte(c.before), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, os.WriteFile(path, []byte(c.before), 0o600))
 			}
 			got := runCommand(t, f, api, "audit", "export", "--to", path)
 			if received := fmt.Sprintf("after=%d\n", c.after); c.after >= 0 != strings.Contains(got, received) {

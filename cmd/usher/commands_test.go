@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -27,9 +28,7 @@ func runCommand(t *testing.T, f *fixture, api *fakeAPI, args ...string) string {
 // TestCommandsGolden checks the table and JSON output of every command that uses the API.
 func TestCommandsGolden(t *testing.T) {
 	imports := filepath.Join(t.TempDir(), "settings.yaml")
-	if err := os.WriteFile(imports, []byte("settings:\n  log.level: debug\n  engine.max_sessions: 12\n  door.show_node: yes\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(imports, []byte("settings:\n  log.level: debug\n  engine.max_sessions: 12\n  door.show_node: yes\n"), 0o600))
 	tests := append(commandLines(imports), licenseLines()...)
 	covered := map[string]bool{}
 	for _, tt := range tests {

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/browser"
 )
@@ -87,9 +88,7 @@ func TestConsole(t *testing.T) {
 		others := []int{ready.Nodes[1].PID, ready.Nodes[2].PID}
 		signal := func(s syscall.Signal) {
 			for _, pid := range others {
-				if err := syscall.Kill(pid, s); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, syscall.Kill(pid, s))
 			}
 		}
 		signal(syscall.SIGSTOP)

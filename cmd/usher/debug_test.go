@@ -20,6 +20,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/machine"
@@ -29,21 +30,15 @@ import (
 func unpacked(t *testing.T, path string) map[string]string {
 	t.Helper()
 	info, err := os.Stat(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if info.Mode().Perm() != 0o600 {
 		t.Errorf("the bundle has mode %v", info.Mode())
 	}
 	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer f.Close()
 	z, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	out := map[string]string{}
 	for r := tar.NewReader(z); ; {
 		h, err := r.Next()
@@ -166,9 +161,7 @@ func TestDebugReplacesNothing(t *testing.T) { synctest.Test(t, testDebugReplaces
 func testDebugReplacesNothing(t *testing.T) {
 	f, api := agentFixture(t)
 	path := filepath.Join(t.TempDir(), "b.tar.gz")
-	if err := os.WriteFile(path, []byte("dear"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, []byte("dear"), 0o644))
 	if code, _, _ := f.Do("debug", "--output-file", path, "--seconds", "1"); code != command.ExitFailed || api.requests() != "" {
 		t.Errorf("exit %d", code)
 	}
@@ -240,9 +233,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 	token, err1 := pki.NewAPIToken(random)
 	join, err2 := pki.NewJoinToken(random, [32]byte{1})
 	recovery, err3 := pki.NewRecoveryKey(random)
-	if err := errors.Join(err1, err2, err3); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err1, err2, err3))
 	planted["API token"], planted["join token"], planted["recovery key"] = token.Reveal(), join.Reveal(), recovery.Reveal()
 	planted["engine secret"] = "planted-engine-secret"
 	planted["password"] = "planted-password"
@@ -259,9 +250,7 @@ func TestDebugBundleHoldsNoSecrets(t *testing.T) {
 	for path, text := range map[string]string{
 		secret: planted["engine secret"] + "\n", doorFile: doorKey, filepath.Join(dir, "node.key"): key, filepath.Join(dir, "seal.key"): sealed, filepath.Join(dir, "admin.token"): token.Reveal(),
 	} {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, []byte(text), 0o600))
 	}
 	all := ""
 	for _, text := range planted {

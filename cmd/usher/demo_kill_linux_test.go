@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -53,18 +54,14 @@ func startKillTest(t *testing.T, stub string, args ...string) *killTest {
 	if k.out, err = k.parent.StdoutPipe(); err != nil {
 		t.Fatal(err)
 	}
-	if err := k.parent.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, k.parent.Start())
 	return k
 }
 
 func (k *killTest) command(t *testing.T, stub string, args ...string) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	cmd := exec.Command(self, args...)
 	cmd.Env = append(os.Environ(), stubEnv+"="+stub, "STUB_NODES=3", "TMPDIR="+k.temp)
 	platform.OwnGroup(cmd)
@@ -75,9 +72,7 @@ func (k *killTest) command(t *testing.T, stub string, args ...string) *exec.Cmd 
 func (k *killTest) processes(t *testing.T) []int {
 	t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/environ")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var pids []int
 	for _, path := range all {
 		env, err := os.ReadFile(path) // fails if the process belongs to another user or has exited
@@ -110,9 +105,7 @@ next:
 func (k *killTest) exists(t *testing.T, name string) bool {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(k.temp, demo.DirPrefix+"*", name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return len(found) > 0
 }
 
@@ -135,9 +128,7 @@ func (k *killTest) nothingLeft(t *testing.T) {
 	t.Helper()
 	await(t, "every process has ended", func() bool { return len(k.processes(t)) == 0 })
 	left, err := os.ReadDir(k.temp)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, e := range left {
 		t.Errorf("%s is left", e.Name())
 		_ = filepath.WalkDir(filepath.Join(k.temp, e.Name()), func(path string, _ os.DirEntry, _ error) error {
@@ -170,9 +161,7 @@ func TestDemoKilledEarly(t *testing.T) {
 			t.Parallel()
 			k := startKillTest(t, "real")
 			await(t, name, func() bool { return moment(t, k) })
-			if err := k.parent.Process.Kill(); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, k.parent.Process.Kill())
 			_ = k.parent.Wait() // fails, because the process was killed
 			k.nothingLeft(t)
 		})
@@ -188,9 +177,7 @@ func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 		if pid == 0 {
 			t.Fatal("the first agent does not run")
 		}
-		if err := kill(pid); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, kill(pid))
 	}
 	_ = k.parent.Wait() // fails, because the process was killed
 	k.nothingLeft(t)
@@ -200,14 +187,10 @@ func TestDemoKilledWhileAnAgentCannotJoin(t *testing.T) {
 func TestSupervisorWithBrokenOutput(t *testing.T) {
 	k := newKillTest(t)
 	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	supervisor := k.command(t, "real", "demo", "keep") // its standard input is already at EOF
 	supervisor.Stdout = w
-	if err := errors.Join(r.Close(), supervisor.Start(), w.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(r.Close(), supervisor.Start(), w.Close()))
 	var exit *exec.ExitError
 	if err := supervisor.Wait(); !errors.As(err, &exit) || exit.ExitCode() != command.ExitFailed {
 		t.Errorf("it ended with %v", err)
@@ -225,19 +208,13 @@ func TestDemoSupervisorKilled(t *testing.T) {
 			readReady(t, bufio.NewReader(k.out))
 			supervisor := k.find(t, "keep")
 			if both { // freeze the demo process, so that it cannot clean up
-				if err := k.parent.Process.Signal(syscall.SIGSTOP); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, k.parent.Process.Signal(syscall.SIGSTOP))
 				await(t, "the demo stands still", func() bool { return stopped(k.parent.Process.Pid) })
 			}
-			if err := kill(supervisor); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, kill(supervisor))
 			if both {
 				await(t, "the agents end", func() bool { return k.find(t, "agent") == 0 })
-				if err := k.parent.Process.Kill(); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, k.parent.Process.Kill())
 			}
 			err := k.parent.Wait()
 			var exit *exec.ExitError
@@ -272,9 +249,7 @@ func TestDemosStartedTogether(t *testing.T) {
 		o := &one{cmd: k.command(t, "agent", "demo", "--output", "json")}
 		o.cmd.Stderr = &o.errs
 		out, err := o.cmd.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if o.out = out; o.cmd.Start() != nil {
 			t.Fatal("it does not start")
 		}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
@@ -36,17 +37,13 @@ func startGoRunDemo(t *testing.T, stub string) *goRunDemo {
 	d := &goRunDemo{killTest: newKillTest(t), home: filepath.Join(t.TempDir(), "Ada's $home")}
 	d.executable = filepath.Join(t.TempDir(), "go-build1", "b001", "exe", "usher")
 	self, err := os.Executable()
-	if err := errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), demo.CopyProgram(self, d.executable), os.Chmod(d.temp, 0o777)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, os.MkdirAll(filepath.Dir(d.executable), 0o700), demo.CopyProgram(self, d.executable), os.Chmod(d.temp, 0o777)))
 	d.parent = exec.Command("sh", "-c", `trap : INT; "$0" demo; exit`, d.executable)
 	d.parent.Env = d.env(stub, "TMPDIR=.")
 	d.parent.Dir, d.parent.Stderr = d.temp, &d.errs
 	platform.OwnGroup(d.parent)
 	out, err := d.parent.StdoutPipe()
-	if err := errors.Join(err, d.parent.Start()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, d.parent.Start()))
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if line, ok := strings.CutPrefix(lines.Text(), "  "); ok {
 			d.printed = append(d.printed, line)
@@ -88,9 +85,7 @@ func (d *goRunDemo) nothingLeft(t *testing.T) {
 func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 	testtier.E2E(t, "runs agents as processes")
 	d := startGoRunDemo(t, "patient")
-	if err := os.Remove(d.executable); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(d.executable))
 	path := t.TempDir()
 	terminal := func(lines ...string) *exec.Cmd {
 		cmd := exec.Command("sh", "-ec", strings.Join(append(d.lines(t, "demo env"), lines...), "\n"))
@@ -129,9 +124,7 @@ func TestDemoCommandsWorkAsPrinted(t *testing.T) {
 	})
 	again := terminal(d.lines(t, " agent ")[1])
 	log, err := again.StderrPipe()
-	if err := errors.Join(err, again.Start()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, again.Start()))
 	var logged strings.Builder
 	for lines := bufio.NewScanner(log); !strings.Contains(logged.String(), "agent started"); logged.WriteString(lines.Text() + "\n") {
 		if !lines.Scan() {
@@ -168,9 +161,7 @@ func TestDemoEndsWithGoRun(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := startGoRunDemo(t, "agent")
-			if err := end(d.parent.Process.Pid); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, end(d.parent.Process.Pid))
 			d.nothingLeft(t)
 			_ = d.parent.Wait() // fails, because the process was killed
 		})

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -39,28 +40,20 @@ type demoBrowser struct {
 func newDemoBrowser(t *testing.T) *demoBrowser {
 	t.Helper()
 	jar, err := cookiejar.New(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return &demoBrowser{t, &http.Client{Jar: jar}}
 }
 
 func (b *demoBrowser) ask(method, address string) page {
 	b.t.Helper()
 	r, err := http.NewRequestWithContext(b.t.Context(), method, address, nil)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	r.Header.Set("Accept", "text/html")
 	resp, err := b.client.Do(r)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	return page{resp.Request.URL.String(), string(text)}
 }
 
@@ -100,9 +93,7 @@ func TestDemoSignIn(t *testing.T) {
 	})
 	for _, n := range ready.Nodes {
 		if n.Name == first.row("door") {
-			if err := kill(n.PID); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, kill(n.PID))
 			await(t, "the door is dead", func() bool { // a dying process still accepts connections for a moment
 				conn, err := net.Dial("tcp", strings.TrimPrefix(n.Door, "http://"))
 				if err == nil {
@@ -125,9 +116,7 @@ func TestDemoSignIn(t *testing.T) {
 	if p := b.ask(http.MethodGet, finance); !strings.Contains(p.text, "do not have access to") {
 		t.Errorf("Ben opens %s: %s", p.address, p.text)
 	}
-	if err := k.parent.Process.Signal(os.Interrupt); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, k.parent.Process.Signal(os.Interrupt))
 	if err := k.parent.Wait(); err != nil {
 		t.Errorf("it ended with %v: %s", err, k.errs.String())
 	}
@@ -148,9 +137,7 @@ func TestDemoApps(t *testing.T) {
 			t.Errorf("the portal of %s: %s", n.Name, p.text)
 		}
 	}
-	if err := k.parent.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, k.parent.Process.Kill())
 	_ = k.parent.Wait()
 	k.nothingLeft(t)
 }

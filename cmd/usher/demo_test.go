@@ -22,6 +22,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -68,9 +69,7 @@ func newDemoTest(t *testing.T, nodes int) *demoTest {
 	t.Helper()
 	d := &demoTest{fixture: newFixture(t), temp: commandtest.ShortTempDir(t), ended: make(chan int, 1)}
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Setenv("TMPDIR", d.temp)
 	t.Setenv("TMP", d.temp)
 	t.Setenv("STUB_NODES", fmt.Sprint(nodes))
@@ -107,9 +106,7 @@ func readReady(t *testing.T, r *bufio.Reader) demo.Ready {
 func openRequest(t *testing.T, api string) func() {
 	t.Helper()
 	conn, err := net.Dial("tcp", strings.TrimPrefix(api, "http://"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := io.WriteString(conn, "GET /hang HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
@@ -128,9 +125,7 @@ func openRequest(t *testing.T, api string) func() {
 func (d *demoTest) nothingLeft(t *testing.T) {
 	t.Helper()
 	left, err := os.ReadDir(d.temp)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, e := range left {
 		t.Errorf("%s is left", e.Name())
 	}
@@ -203,16 +198,12 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	d, ready := startDemo(t, 2)
 	victim := ready.Nodes[1]
 	gone := openRequest(t, victim.API)
-	if err := kill(victim.PID); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, kill(victim.PID))
 	gone()
 	message := ""
 	for range 2 {
 		line, err := d.errs.ReadString('\n')
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		message += line
 	}
 	if !strings.Contains(message, fmt.Sprintf("node-2 (process %d) ended", victim.PID)) || !strings.Contains(message, victim.Start) {
@@ -228,12 +219,8 @@ func TestDemoNodeKilledAndStartedAgain(t *testing.T) {
 	}
 	again := exec.Command(ready.Program, args...)
 	out, err := again.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := again.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
+	testkit.OK(t, again.Start())
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || line != "the stub runs\n" {
 		t.Errorf("started again: %q, %v", line, err)
 	}
@@ -399,9 +386,7 @@ func uploadedToStubs(t *testing.T, temp string) (paths []string) {
 	for _, f := range files {
 		var all api.FileChanges
 		b, err := os.ReadFile(f)
-		if err := errors.Join(err, json.Unmarshal(b, &all)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(err, json.Unmarshal(b, &all)))
 		for _, c := range all.Changes {
 			paths = append(paths, c.Path)
 		}

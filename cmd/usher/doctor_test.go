@@ -14,6 +14,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -115,9 +116,7 @@ func TestDoctorWithoutAnAgent(t *testing.T) {
 	}
 	f.host.Examiner = e
 	file, addr := filepath.Join(t.TempDir(), "usher.yaml"), refusingAddress(t)
-	if err := os.WriteFile(file, []byte("data_dir: /var/lib/usher\napi:\n  listen: "+addr+"\nengines: [none]\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(file, []byte("data_dir: /var/lib/usher\napi:\n  listen: "+addr+"\nengines: [none]\n"), 0o600))
 	f.DefaultConfig = file
 	code, out, err := f.Do("doctor")
 	stable := strings.NewReplacer(file, "/etc/usher/usher.yaml", addr, "127.0.0.1:1")
@@ -160,9 +159,7 @@ func testDoctorOfAnotherMachine(t *testing.T) {
 // A process that accepts connections but never responds is soon treated as if no agent were running.
 func TestDoctorOfAnAgentThatHangs(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	f := newFixture(t)
 	f.host.Examiner = &fakeExaminer{facts: doctor.Facts{Now: commandtest.Now(), Offline: "the agent is not responding", Dir: &doctor.Dir{Path: "/x", Mode: os.ModeDir | 0o700, Holder: 77}}}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
@@ -23,9 +24,7 @@ func TestEdgeRefusesBadInput(t *testing.T) {
 		{"\n", "--inside=127.0.0.1:0", "it is empty", command.ExitPermanent},
 	} {
 		file := filepath.Join(t.TempDir(), "edge.secret")
-		if err := os.WriteFile(file, []byte(tt.secret), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(file, []byte(tt.secret), 0o600))
 		args := []string{"edge", "--listen=127.0.0.1:0", tt.flag}
 		if tt.flag != "--secret-file=" {
 			args = append(args, "--secret-file", file)

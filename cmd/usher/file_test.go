@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -162,12 +163,8 @@ func writeFiles(t *testing.T, dir string, files map[string]string) string {
 	t.Helper()
 	for name, text := range files {
 		name = filepath.Join(dir, filepath.FromSlash(name))
-		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.MkdirAll(filepath.Dir(name), 0o755))
+		testkit.OK(t, os.WriteFile(name, []byte(text), 0o644))
 	}
 	return dir
 }
@@ -184,9 +181,7 @@ func readFiles(t *testing.T, dir string) map[string]string {
 		out[path] = string(b)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return out
 }
 
@@ -394,9 +389,7 @@ func TestDirectoryEntries(t *testing.T) {
 	if code, out, err := l.run(f, "file", "put", dir, "documents", "--delete"); code != 0 || !strings.Contains(out, "has the same 1 file") || len(l.changes) > 0 {
 		t.Errorf("put: exit %d: %s%s", code, out, err)
 	}
-	if err := os.Remove(filepath.Join(dir, "inbox")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(filepath.Join(dir, "inbox")))
 	delete(have, "inbox/.usher-directory")
 	if _, out, err := l.run(f, "file", "put", dir, "documents", "--delete", "--yes"); !cmp.Equal(l.texts(), have) {
 		t.Errorf("put left %v: %s%s", l.texts(), out, err)

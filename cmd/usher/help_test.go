@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
@@ -18,10 +19,8 @@ import (
 func TestManualIsFresh(t *testing.T) {
 	path := filepath.Join("..", "..", "docs", "cli.md")
 	_, got, _ := newFixture(t).Do("docs")
-	if *commandtest.Update {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
 	}
 	want, err := os.ReadFile(path)
 	if err != nil || string(want) != got {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -27,9 +28,7 @@ import (
 func sampleToken(t *testing.T) string {
 	t.Helper()
 	token, err := pki.NewAPIToken(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return token.Reveal()
 }
 
@@ -148,9 +147,7 @@ func TestLostCertificate(t *testing.T) {
 			f.Vars["USHER_JOIN_TOKEN"] = "ushj_x"
 			dir := t.TempDir()
 			for _, name := range tt.files {
-				if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 			}
 			code, _, err := f.Do(append([]string{"agent", "--data-dir", dir}, tt.args...)...)
 			if code != command.ExitPermanent || !strings.Contains(err, tt.want) || len(f.machine.joined) > 0 {
@@ -184,26 +181,18 @@ func (f *fixture) installed(t *testing.T, more string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	f.DefaultConfig = filepath.Join(t.TempDir(), "usher.yaml")
-	if err := os.WriteFile(f.DefaultConfig, []byte("data_dir: "+dir+"\nnode: {name: installed}\n"+more), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(f.DefaultConfig, []byte("data_dir: "+dir+"\nnode: {name: installed}\n"+more), 0o600))
 	return dir
 }
 
 // Without any flags, the recovery commands act on the node that the service runs.
 func TestCommandsWorkOnTheInstalledNode(t *testing.T) {
 	key, err := pki.NewRecoveryKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	file := filepath.Join(t.TempDir(), "snapshot")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(file, nil, 0o600))
 	other := filepath.Join(t.TempDir(), "other.yaml")
-	if err := os.WriteFile(other, []byte("node: {name: other}\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(other, []byte("node: {name: other}\n"), 0o600))
 	for _, command := range [][]string{
 		{"init"}, {"join", "10.0.0.1"}, {"agent", "--join", "10.0.0.1"}, {"recover", "--yes"},
 		{"snapshot", "restore", file}, {"leave", "--purge", "--yes"},

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/demo"
 )
@@ -24,9 +25,7 @@ func TestInitIntoAClosedPipe(t *testing.T) {
 		main()
 	}
 	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer w.Close()
 	_ = r.Close()
 	dir := filepath.Join(t.TempDir(), "data")
@@ -49,9 +48,7 @@ func TestInstalledConfigurationOfOthers(t *testing.T) {
 	}
 	f := newFixture(t)
 	f.installed(t, "")
-	if err := os.Chmod(f.DefaultConfig, 0); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chmod(f.DefaultConfig, 0))
 	code, _, err := f.Do("init")
 	if code != command.ExitDenied || !strings.Contains(err, "next: run the command with sudo") || f.machine.cfg.DataDir != "" {
 		t.Errorf("exit %d: %s", code, err)

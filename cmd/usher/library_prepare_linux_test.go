@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 )
 
@@ -27,30 +28,20 @@ func TestLibraryPrepare(t *testing.T) {
 		t.Fatalf("exit %d: %s", code, errs)
 	}
 	defer syscall.Umask(syscall.Umask(0o077))
-	if err := os.MkdirAll(filepath.Join(dir, "documents", "eu"), 0o777); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "documents", "eu", "a.csv"), nil, 0o666); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Mkdir(filepath.Join(dir, "documents", ".usher"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "documents", "eu"), 0o777))
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "documents", "eu", "a.csv"), nil, 0o666))
+	testkit.OK(t, os.Mkdir(filepath.Join(dir, "documents", ".usher"), 0o700))
 	for name, want := range map[string]os.FileMode{
 		"": os.ModeDir | os.ModeSetgid | 0o770, "documents/eu": os.ModeDir | os.ModeSetgid | 0o770, "documents/eu/a.csv": 0o660,
 		"documents/.usher": os.ModeDir | os.ModeSetgid | 0o700,
 	} {
 		info, err := os.Stat(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if st, ok := info.Sys().(*syscall.Stat_t); !ok || info.Mode() != want || int(st.Gid) != group {
 			t.Errorf("%q: %v of group %d, want %v of %d", name, info.Mode(), st.Gid, want, group)
 		}
 	}
-	if err := os.Chmod(dir, 0o711); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chmod(dir, 0o711))
 	if code, _, errs := newFixture(t).Do("library", "prepare", dir, "--group", "0"); code != 0 || !strings.Contains(errs, "was not changed") {
 		t.Errorf("exit %d: %s", code, errs)
 	}

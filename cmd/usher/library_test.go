@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
@@ -118,9 +119,7 @@ func TestBackupVerifies(t *testing.T) {
 		t.Fatal(err)
 	}
 	writeFiles(t, dir, map[string]string{"files/a.csv": "x"})
-	if err := os.Chtimes(filepath.Join(dir, "files/a.csv"), commandtest.Ago(time.Hour), commandtest.Ago(time.Hour)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chtimes(filepath.Join(dir, "files/a.csv"), commandtest.Ago(time.Hour), commandtest.Ago(time.Hour)))
 	for _, tt := range []struct {
 		flags []string
 		want  string
@@ -250,9 +249,7 @@ func TestRestoreFromADamagedBackup(t *testing.T) {
 	}
 	clear(l.bytes)
 	writeFiles(t, dir, map[string]string{"files/a.csv": "x"})
-	if err := os.Remove(filepath.Join(dir, "files/b.csv")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(filepath.Join(dir, "files/b.csv")))
 	code, out, err := l.run(f, "library", "restore", "documents", dir)
 	if got := l.texts(); code != command.ExitFailed || got["a.csv"]+got["b.csv"]+got["c.csv"] != "c" || !strings.Contains(err, "and 1 more") || !strings.Contains(out, "of 2 files") {
 		t.Errorf("exit %d, %v: %s%s", code, got, out, err)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/scripts/cluster"
 )
@@ -72,28 +73,20 @@ func (a *seatUser) ask(client *http.Client, req *http.Request) error {
 func openSeats(ctx context.Context, t *testing.T) *cluster.Cluster {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "s") // a short name, because socket paths are limited to 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	u, err := cluster.Open(ctx, cluster.Config{
 		Binary: self, Dir: dir, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3), Flags: []string{"--documents", dir},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() {
 		if err := u.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	if err := u.KnowUsers(ctx, fmt.Sprintf("made for a test\nNUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;%d\n", seatsOwned)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, u.KnowUsers(ctx, fmt.Sprintf("made for a test\nNUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;%d\n", seatsOwned)))
 	return u
 }
 
@@ -118,9 +111,7 @@ func killAtSeat(t *testing.T, in int) {
 	defer func() { cancel(); all.Wait() }()
 	u := openSeats(ctx, t)
 	central, err := u.Leader(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	doors := []string{u.Agents[0].Door, u.Agents[1].Door, u.Agents[2].Door}
 	users := make([]*seatUser, seatsUsers)
 	entered := make(chan struct{}, seatsUsers)
@@ -145,9 +136,7 @@ func killAtSeat(t *testing.T, in int) {
 		}
 	}
 	arrive(seatsUsers/2, seatsUsers)
-	if err := u.Agents[central].Kill(ctx); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, u.Agents[central].Kill(ctx))
 	all.Wait()
 	got := returning(ctx, t, users, slices.Delete(slices.Clone(doors), central, central+1))
 	if len(got) > seatsOwned || len(got) < in {
@@ -181,9 +170,7 @@ func returning(ctx context.Context, t *testing.T, users []*seatUser, live []stri
 func checkSeats(ctx context.Context, t *testing.T, client *api.Client, in []string) {
 	t.Helper()
 	taken, err := client.Seats(ctx, api.SeatFilter{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if len(taken.Items) > seatsOwned {
 		t.Errorf("%d seats are taken, and there are %d", len(taken.Items), seatsOwned)
 	}
@@ -203,9 +190,7 @@ func TestLicenseOfProcesses(t *testing.T) {
 	ready := readReady(t, bufio.NewReader(k.out))
 	first, second := ready.Nodes[0], ready.Nodes[1]
 	client, err := api.NewClient(api.ClientConfig{Address: second.API, Token: ready.Token})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer client.Close()
 	allow := func(nodes int) {
 		t.Helper()
@@ -239,9 +224,7 @@ func TestLicenseOfProcesses(t *testing.T) {
 	allow(2)
 	timed("license for two: the last of three is on standby", is("active active standby"))
 
-	if err := kill(first.PID); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, kill(first.PID))
 	stranger := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	timed("kill -9 of the first: a new session on the third", func() bool {
 		resp, err := stranger.Get(second.Door + "/doc/sales")
@@ -254,9 +237,7 @@ func TestLicenseOfProcesses(t *testing.T) {
 
 	allow(1)
 	timed("license for one: the last one drains", is("standby active draining"))
-	if err := k.parent.Process.Signal(os.Interrupt); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, k.parent.Process.Signal(os.Interrupt))
 	_ = k.parent.Wait() // the demo reports that an agent was killed
 	k.nothingLeft(t)
 }

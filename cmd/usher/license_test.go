@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -29,9 +30,7 @@ func TestLicenseSignGolden(t *testing.T) {
 		"bad.lef":   "SAMPLE_NOTE;synthetic\nNAMED_CALS 25\nTOKENS;1;soon\n",
 		"long.lef":  strings.Repeat("A;1\n", 10_000),
 	} {
-		if err := os.WriteFile(at(name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(at(name), []byte(text), 0o600))
 	}
 	drawn := regexp.MustCompile(`usher-license-(key|signer)-[A-Za-z0-9_-]{43}`)
 	var b strings.Builder
@@ -79,9 +78,7 @@ func TestLicenseKeyFile(t *testing.T) {
 	}
 	first, err := os.ReadFile(key)
 	info, statErr := os.Stat(key)
-	if err := errors.Join(err, statErr); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, statErr))
 	if !f.Facts.Windows && info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v", info.Mode())
 	}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // offeredPackages are the Go packages that other programs may import.
@@ -18,18 +20,14 @@ var offeredPackages = []string{"agent/api", "fsm/peer"}
 // parsePackage parses the files of a package, without its tests.
 func parsePackage(t *testing.T, pkg string) []*ast.File {
 	paths, err := filepath.Glob(filepath.Join("..", "..", pkg, "*.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var files []*ast.File
 	for _, path := range paths {
 		if strings.HasSuffix(path, "_test.go") {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		files = append(files, file)
 	}
 	return files

@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/license"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -119,9 +120,7 @@ func write(t *testing.T, path string, lines map[string]bool) {
 			b.WriteString(line + "\n")
 		}
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o750), os.WriteFile(path, []byte(b.String()), 0o644)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o750), os.WriteFile(path, []byte(b.String()), 0o644)))
 }
 
 // releasedCommands lists the commands with their arguments, and their flags with types and defaults.
@@ -186,9 +185,7 @@ func releasedOutput(t *testing.T) []string {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return out
 }
 
@@ -215,13 +212,9 @@ func values(name string, v any) []string {
 func releasedAPI(t *testing.T) []string {
 	// a test in that package keeps this file up to date
 	b, err := os.ReadFile(filepath.Join("..", "..", "agent", "admin", "testdata", "openapi.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var doc document
-	if err := json.Unmarshal(b, &doc); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.Unmarshal(b, &doc))
 	out := append([]string{"errors"}, doc.field("  gives ", schema{Ref: "/Problem"}, true, 0)...)
 	for path, item := range doc.Paths {
 		for method, op := range item {
@@ -333,9 +326,7 @@ var metricRow = regexp.MustCompile("(?m)^\\| `(usher_[a-z_0-9]+)` \\| ([a-z]+) \
 // releasedMetrics lists the metrics with their types and labels.
 func releasedMetrics(t *testing.T) []string {
 	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "metrics.md")) // another test keeps this file up to date
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var out []string
 	for _, row := range metricRow.FindAllStringSubmatch(string(b), -1) {
 		out = append(out, strings.TrimSpace(row[1]+" "+row[2]+" "+strings.ReplaceAll(row[3], "`", "")))

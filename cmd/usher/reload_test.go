@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -25,9 +26,7 @@ func TestReloadReadsWhatAStartWould(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, file, code := newFixture(t), filepath.Join(t.TempDir(), "usher.yaml"), make(chan int)
 		write := func(text string) {
-			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.WriteFile(file, []byte(text), 0o600))
 		}
 		write("engines: [none]\n")
 		f.machine.has, f.machine.runs = true, commandtest.NewAgent()
@@ -72,9 +71,7 @@ func TestReloadAcceptsAFileThatNeverHadKeys(t *testing.T) {
 
 func TestReloadNamesTheTypoThatHidesTheAgent(t *testing.T) {
 	f, file := newFixture(t), filepath.Join(t.TempDir(), "usher.yaml")
-	if err := os.WriteFile(file, []byte("\nengiens: []\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(file, []byte("\nengiens: []\n"), 0o600))
 	f.Vars["USHER_CONFIG"], f.Vars["USHER_DATA_DIR"], f.Vars["USHER_API"] = file, t.TempDir(), refusingAddress(t)
 	if code, _, stderr := f.Do("node", "reload"); code == 0 || !strings.Contains(stderr, "usher.yaml:2") {
 		t.Errorf("exit %d: %s", code, stderr)
@@ -84,9 +81,7 @@ func TestReloadNamesTheTypoThatHidesTheAgent(t *testing.T) {
 func TestContainerArgumentsCreateACluster(t *testing.T) {
 	for _, file := range []string{"compose.yaml", "kubernetes.yaml"} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "scripts", file))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		args := []string{"agent", "--socket", "off", "--data-dir", t.TempDir()}
 		args = append(args, regexp.MustCompile(`--[a-z-]+=\S+`).FindAllString(string(text), -1)...)
 		f := newFixture(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/scripts/cluster"
@@ -36,20 +37,14 @@ type reloadTest struct {
 func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "r") // a short name, because socket paths are limited to 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	writeLarge(t, dir)
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	r := &reloadTest{}
 	free, err := cluster.FreePorts(ctx, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for i, addr := range free {
 		r.openEngine(t, self, dir, fmt.Sprintf("engine-%d", i+1), addr)
 	}
@@ -69,9 +64,7 @@ func startReloadTest(ctx context.Context, t *testing.T) *reloadTest {
 func (r *reloadTest) openEngine(t *testing.T, self, dir, name, addr string) {
 	t.Helper()
 	p := &cluster.Process{Name: name, Args: []string{self, "engine", "--documents", dir, "--listen", addr}, Log: filepath.Join(dir, name+".log")}
-	if err := p.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, p.Start())
 	t.Cleanup(func() {
 		if err := p.Stop(context.Background()); err != nil {
 			t.Error(err)
@@ -89,24 +82,16 @@ func writeLarge(t *testing.T, dir string) {
 	t.Helper()
 	first := filepath.Join(dir, "large-0.csv")
 	f, err := os.Create(first)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	w := bufio.NewWriter(f)
 	fmt.Fprintln(w, "order,customer,product,amount")
 	for i := range reloadedRows {
 		fmt.Fprintf(w, "%d,customer %d,product %d,%d.%02d\n", i, i%50_000, i%977, i%1000, i%100)
 	}
-	if err := w.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, w.Flush())
+	testkit.OK(t, f.Close())
 	for i := 1; i < reloadsAtOnce; i++ {
-		if err := os.Link(first, filepath.Join(dir, fmt.Sprintf("large-%d.csv", i))); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Link(first, filepath.Join(dir, fmt.Sprintf("large-%d.csv", i))))
 	}
 }
 
@@ -130,20 +115,14 @@ func (r *reloadTest) killCentral(t *testing.T, back bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	central, err := r.Leader(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	client := r.Agents[(central+1)%3].Client
 	r.scheduleTasks(ctx, t, client)
 	await(t, "all reloads have begun", func() bool { return len(r.begun(ctx, t)) == reloadsAtOnce })
 	killed := time.Now()
-	if err := r.Agents[central].Kill(ctx); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, r.Agents[central].Kill(ctx))
 	if back {
-		if err := r.Agents[central].Start(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, r.Agents[central].Start())
 	}
 	var all []api.Occurrence
 	if err := cluster.Until(ctx, 2*time.Minute, "every occurrence is over", func(ctx context.Context) error {
@@ -173,13 +152,9 @@ func (r *reloadTest) killCentral(t *testing.T, back bool) {
 func checkCalls(ctx context.Context, t *testing.T, a *cluster.Agent, all []api.Occurrence) {
 	t.Helper()
 	is, err := a.Client.Status(ctx, api.Stale())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	text, err := a.Client.Metrics(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	want := 0
 	for _, o := range all {
 		if o.Node.ID == is.Node.ID {
@@ -262,18 +237,12 @@ func (r *reloadTest) counters(ctx context.Context, t *testing.T) []builtin.Count
 	var out []builtin.Counters
 	for _, url := range r.engines {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/counters", http.NoBody)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer resp.Body.Close()
 		var c builtin.Counters
-		if err := json.NewDecoder(resp.Body).Decode(&c); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.NewDecoder(resp.Body).Decode(&c))
 		out = append(out, c)
 	}
 	return out

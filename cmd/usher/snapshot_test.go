@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/backup"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/node/config"
@@ -29,9 +30,7 @@ import (
 func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	t.Helper()
 	key, err := pki.NewRecoveryKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	f := fsm.New(fsm.Options{})
 	for i, cmd := range []fsm.Command{
 		&fsm.InitCluster{
@@ -45,30 +44,22 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 		&fsm.PauseTask{Name: "weekly", Paused: true, Reason: "year end"},
 	} {
 		b, err := fsm.Encode(cmd)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(commandtest.Ago(time.Hour)), Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Known: uint64(i), Command: b}}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
 			t.Fatal(err, res)
 		}
 	}
 	state, err := f.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	h := backup.Header{
 		ClusterID: "7f3c", ClusterName: "prod", Revision: state.Revision(), AsOf: state.View().At(), Taken: commandtest.Ago(time.Minute), Node: "bi-1",
 		Version: "v0.1.0", FeatureLevel: 1, Rows: state.View().Rows(),
 	}
 	var b bytes.Buffer
 	w, err := backup.NewWriter(&b, h, rand.Reader, func(k []byte) ([]byte, error) { return pki.SealTo(key.Public(), "snapshot", k) })
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ring := `{"keys":{}}`
 	if _, err := w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(ring))), ring...)); err != nil {
 		t.Fatal(err)
@@ -76,9 +67,7 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 	if _, err := state.WriteTo(w); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, w.Close())
 	return b.Bytes(), key
 }
 
@@ -86,18 +75,14 @@ func saved(t *testing.T) ([]byte, pki.RecoveryKey) {
 func TestSnapshotGolden(t *testing.T) {
 	whole, key := saved(t)
 	other, err := pki.NewRecoveryKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	dir := t.TempDir()
 	file, keyFile, otherFile := filepath.Join(dir, "prod.snapshot"), filepath.Join(dir, "key"), filepath.Join(dir, "other")
 	damaged, data := filepath.Join(dir, "damaged"), filepath.Join(dir, "data")
 	for path, text := range map[string]string{
 		keyFile: key.Reveal(), otherFile: other.Reveal(), damaged: string(whole[:len(whole)-1]), filepath.Join(data, ".keep"): "",
 	} {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)))
 	}
 	client := newFakeAPI(t)
 	f := newFixture(t)

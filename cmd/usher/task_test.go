@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -102,9 +103,7 @@ func TestAsManyTasksAsThereMayBe(t *testing.T) {
 		t.Fatal(len(text), err)
 	}
 	path := filepath.Join(t.TempDir(), "tasks.yaml")
-	if err := os.WriteFile(path, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, text, 0o600))
 	f, fake := newFixture(t), newFakeAPI(t)
 	f.Vars["USHER_ADDRESS"] = fake.URL
 	for existing, want := range map[string]int{"task-0": 0, "another": command.ExitFailed} {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
@@ -130,17 +131,13 @@ func openUpgrade(ctx context.Context, t *testing.T, release released.Release) *u
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(u.dir) })
-	if err := os.WriteFile(filepath.Join(u.dir, "sales.csv"), []byte("product,amount\na,1\nb,2\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(u.dir, "sales.csv"), []byte("product,amount\na,1\nb,2\n"), 0o600))
 	u.Cluster, err = cluster.New(ctx, cluster.Config{
 		Binary: u.old, Dir: u.dir, Nodes: 3, Engines: slices.Repeat([]string{"builtin"}, 3),
 		// The test moves the leadership itself. A pause of the machine must not start an election.
 		Flags: []string{"--documents", u.dir, "--election-timeout", "15s"},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, a := range u.Agents {
 		a.Env = []string{"USHER_LIBRARY_DIR=" + a.Libraries()} // a release without libraries would reject the flag
 	}
@@ -154,9 +151,7 @@ func openUpgrade(ctx context.Context, t *testing.T, release released.Release) *u
 			}
 		}
 	})
-	if err := u.Join(ctx); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, u.Join(ctx))
 	u.back(ctx)
 	return u
 }
@@ -165,32 +160,24 @@ func openUpgrade(ctx context.Context, t *testing.T, release released.Release) *u
 func (u *upgrade) restart(ctx context.Context, binary string, agents ...*cluster.Agent) {
 	u.t.Helper()
 	for _, a := range agents {
-		if err := a.Stop(ctx); err != nil {
-			u.t.Fatal(err)
-		}
+		testkit.OK(u.t, a.Stop(ctx))
 	}
 	for _, a := range agents {
 		a.Become(binary)
-		if err := a.Start(); err != nil {
-			u.t.Fatal(err)
-		}
+		testkit.OK(u.t, a.Start())
 	}
 	u.back(ctx)
 }
 
 func (u *upgrade) until(ctx context.Context, what string, is func(context.Context) error) {
 	u.t.Helper()
-	if err := cluster.Until(ctx, patience, what, is); err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, cluster.Until(ctx, patience, what, is))
 }
 
 // back waits until all agents report that the cluster is healthy.
 func (u *upgrade) back(ctx context.Context) {
 	u.t.Helper()
-	if err := u.Whole(ctx, patience); err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, u.Whole(ctx, patience))
 }
 
 // usher runs a command with the given binary against an agent. It retries if there is no quorum, because a busy machine can stall
@@ -261,9 +248,7 @@ func (u *upgrade) fill(ctx context.Context) {
 		u.usher(ctx, u.old, u.Agents[0], "setting", "set", key, "1m")
 	}
 	u.back(ctx)
-	if err := u.KnowUsers(ctx, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;100\n"); err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, u.KnowUsers(ctx, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;100\n"))
 	for _, r := range records() {
 		if r.level <= u.release.Level {
 			u.usher(ctx, u.old, u.Agents[1], arguments(r.write)...)
@@ -287,9 +272,7 @@ func (u *upgrade) check(ctx context.Context, leads *cluster.Agent, level uint32)
 		}
 		u.usher(ctx, writer, a, "setting", "set", "session.idle_timeout", value)
 		var got api.Setting
-		if err := json.Unmarshal([]byte(u.usher(ctx, reader, next, "setting", "get", "session.idle_timeout", "--output", "json")), &got); err != nil {
-			u.t.Fatal(err)
-		}
+		testkit.OK(u.t, json.Unmarshal([]byte(u.usher(ctx, reader, next, "setting", "get", "session.idle_timeout", "--output", "json")), &got))
 		if d, err := time.ParseDuration(got.Value); err != nil || d != time.Duration(100+u.writes)*time.Minute {
 			u.t.Errorf("%s was told %s, and %s says %s", a.Name, value, next.Name, got.Value)
 		}
@@ -312,9 +295,7 @@ func (u *upgrade) check(ctx context.Context, leads *cluster.Agent, level uint32)
 func (u *upgrade) change(ctx context.Context, a *cluster.Agent) {
 	u.t.Helper()
 	license := filepath.Join(u.dir, "license")
-	if err := os.WriteFile(license, fmt.Appendf(nil, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;%d\n", 100+u.writes), 0o600); err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, os.WriteFile(license, fmt.Appendf(nil, "made for a test\nNUMBER_OF_CLUSTER_NODES;3\nNUMBER_OF_NAMED_USERS;%d\n", 100+u.writes), 0o600))
 	binary, step := []string{u.old, u.new}[u.writes/3%2], fmt.Sprint("step-", u.writes)
 	u.usher(ctx, binary, a, "rule", "add", step, "--resource", step, "--condition", "true")
 	u.usher(ctx, binary, a, "task", "add", step, "--document", "sales", "--cron", "0 2 * * *")
@@ -326,9 +307,7 @@ func (u *upgrade) change(ctx context.Context, a *cluster.Agent) {
 	u.usher(ctx, binary, a, "grant", "add", step, "--application", "wiki", "--document", step, "--to", "signed-in", "--yes")
 	u.usher(ctx, binary, a, "file", "put", license, "files/"+step)
 	want, err := os.ReadFile(license)
-	if err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, err)
 	for _, a := range u.Agents {
 		u.hasFile(ctx, a, step, string(want))
 		u.hasFile(ctx, a, "first.txt", standardInput)
@@ -365,9 +344,7 @@ func (u *upgrade) remembers(ctx context.Context, a *cluster.Agent) {
 func (u *upgrade) agree(ctx context.Context) {
 	u.t.Helper()
 	at, err := u.Agents[0].Client.Status(ctx)
-	if err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, err)
 	u.until(ctx, "all servers have the same audit", func(ctx context.Context) error {
 		check, err := u.Agents[0].Client.VerifyAudit(ctx)
 		if err == nil && check.Result == api.AuditDifferent {
@@ -406,13 +383,9 @@ func (u *upgrade) agree(ctx context.Context) {
 func (u *upgrade) cache(a *cluster.Agent) fsm.View {
 	u.t.Helper()
 	b, err := os.ReadFile(filepath.Join(a.Data(), datadir.Cache))
-	if err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, err)
 	v, err := fsm.ReadCache(bytes.NewReader(b))
-	if err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, err)
 	var again bytes.Buffer
 	if err := v.WriteCache(&again); err != nil || !bytes.Equal(b, again.Bytes()) {
 		u.t.Errorf("the cache of %s is written otherwise by this version: %v", a.Name, err)
@@ -425,9 +398,7 @@ func (u *upgrade) cache(a *cluster.Agent) fsm.View {
 func (u *upgrade) readsSnapshots(ctx context.Context) {
 	u.t.Helper()
 	saved, key := filepath.Join(u.dir, "saved"), filepath.Join(u.dir, "key")
-	if err := os.WriteFile(key, []byte(u.RecoveryKey), 0o600); err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, os.WriteFile(key, []byte(u.RecoveryKey), 0o600))
 	u.usher(ctx, u.old, u.Agents[0], "snapshot", "save", saved)
 	inspect := []string{"snapshot", "inspect", saved, "--recovery-key-file", key, "--output", "json"}
 	if was, is := u.usher(ctx, u.old, u.Agents[0], inspect...), u.usher(ctx, u.new, u.Agents[0], inspect...); was != is {
@@ -435,15 +406,11 @@ func (u *upgrade) readsSnapshots(ctx context.Context) {
 	}
 
 	a, copied := u.Agents[2], filepath.Join(u.dir, "copy")
-	if err := a.Stop(ctx); err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, a.Stop(ctx))
 	if messages, err := exec.CommandContext(ctx, "cp", "-a", a.Data(), copied).CombinedOutput(); err != nil { // -a preserves the file modes
 		u.t.Fatalf("%v: %s", err, messages)
 	}
-	if err := a.Start(); err != nil {
-		u.t.Fatal(err)
-	}
+	testkit.OK(u.t, a.Start())
 	u.usher(ctx, u.old, u.Agents[0], "recover", "--yes", "--data-dir", copied, "--ignore", "n1", "--ignore", "n2")
 	files, err := filepath.Glob(filepath.Join(copied, datadir.Raft, "snapshots", "*", "state.bin"))
 	if err != nil || len(files) == 0 {
@@ -451,17 +418,11 @@ func (u *upgrade) readsSnapshots(ctx context.Context) {
 	}
 	for _, file := range files {
 		b, err := os.ReadFile(file)
-		if err != nil {
-			u.t.Fatal(err)
-		}
+		testkit.OK(u.t, err)
 		f := fsm.New(fsm.Options{})
-		if err := f.Restore(bytes.NewReader(b)); err != nil {
-			u.t.Fatal(err)
-		}
+		testkit.OK(u.t, f.Restore(bytes.NewReader(b)))
 		s, err := f.Snapshot()
-		if err != nil {
-			u.t.Fatal(err)
-		}
+		testkit.OK(u.t, err)
 		var again bytes.Buffer
 		if _, err := s.WriteTo(&again); err != nil || !bytes.Equal(b, again.Bytes()) {
 			u.t.Errorf("Raft's snapshot of revision %d is written otherwise by this version: %v", s.Revision(), err)
@@ -514,9 +475,7 @@ func (c *crowd) places(ctx context.Context) map[string]string {
 	nodes := map[string]string{}
 	for _, v := range c.visitors {
 		node, err := v.visit(ctx)
-		if err != nil {
-			c.t.Fatal(err)
-		}
+		testkit.OK(c.t, err)
 		nodes[v.name] = node
 	}
 	return nodes

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestExchange(t *testing.T) {
@@ -37,9 +39,7 @@ func TestExchange(t *testing.T) {
 		{"GET", "/v1/settings/k?stale", "", Reply{Status: 202, Index: 812, Stale: true, Body: []byte(`GET /v1/settings/k?stale Bearer t  `)}},
 	} {
 		got, err := c.Ask(tc.method, tc.path, tc.body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if diff := cmp.Diff(tc.want, got); diff != "" {
 			t.Error(diff)
 		}

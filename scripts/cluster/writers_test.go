@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -56,9 +57,7 @@ func TestValuesAreCanonical(t *testing.T) {
 		for _, seq := range []int64{1, 999, 1000, 1_000_000, 60_000_000, 100_000_000} {
 			v := Value(k, seq)
 			got, err := fsm.Canonical(Setting(k), v)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			back, err := SeqOf(k, got)
 			if err != nil || back != seq {
 				t.Errorf("%s: %s became %s, that is %d and not %d (%v)", Setting(k), v, got, back, seq, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -34,9 +35,7 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 	prefs := fmt.Sprintf(`user_pref("network.dns.localDomains", %q); user_pref("network.proxy.type", 0); user_pref("intl.accept_languages", "en");
 		user_pref("dom.disable_open_during_load", true); user_pref("network.cookie.cookieBehavior", 5); // both as users have them
 		`, strings.Join(hosts, ","))
-	if err := os.WriteFile(filepath.Join(profile, "user.js"), []byte(prefs), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(profile, "user.js"), []byte(prefs), 0o600))
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 10*time.Minute)
 	cmd := exec.CommandContext(ctx, program, "--headless", "--no-remote", "--profile", profile, "--remote-debugging-port", "0")
 	cmd.Env, cmd.WaitDelay = append(os.Environ(), "HOME="+profile), 10*time.Second
@@ -52,9 +51,7 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 		_ = cmd.Wait() // the exit status does not matter
 		cancel()
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	lines := bufio.NewScanner(said)
 	for f.conn == nil {
 		if !lines.Scan() {
@@ -83,18 +80,14 @@ func startFirefox(t *testing.T, program string, hosts ...string) *firefox {
 func (f *firefox) do(method string, in, out any) bool {
 	f.t.Helper()
 	f.last++
-	if err := wsjson.Write(f.t.Context(), f.conn, map[string]any{"id": f.last, "method": method, "params": in}); err != nil {
-		f.t.Fatal(err)
-	}
+	testkit.OK(f.t, wsjson.Write(f.t.Context(), f.conn, map[string]any{"id": f.last, "method": method, "params": in}))
 	var answer struct {
 		ID      int
 		Message string
 		Result  json.RawMessage
 	}
 	for answer.ID != f.last {
-		if err := wsjson.Read(f.t.Context(), f.conn, &answer); err != nil {
-			f.t.Fatal(err)
-		}
+		testkit.OK(f.t, wsjson.Read(f.t.Context(), f.conn, &answer))
 	}
 	if answer.Result == nil {
 		f.t.Logf("%s: %s", method, answer.Message)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/scripts/browser"
@@ -33,17 +34,13 @@ func startDomain(t *testing.T, services ...string) []byte {
 		programs[name] = path
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0") // find a free port, because the KDC cannot report the one that it chose
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	address, dir := ln.Addr().String(), t.TempDir()
 	_ = ln.Close()
 	write := func(name, text string) string {
 		t.Helper()
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(strings.NewReplacer("DIR", dir, "ADDRESS", address).Replace(text)), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, []byte(strings.NewReplacer("DIR", dir, "ADDRESS", address).Replace(text)), 0o600))
 		return path
 	}
 	t.Setenv("KRB5_CONFIG", write("krb5.conf", `[libdefaults]
@@ -85,9 +82,7 @@ kdc = FILE:DIR/log
 		run("addprinc -randkey "+service+"\nktadd -k "+keytab+" "+service+"\n", "kadmin.local")
 	}
 	cmd := exec.Command(programs["krb5kdc"], "-n")
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, cmd.Start())
 	gone := make(chan error, 1)
 	go func() { gone <- cmd.Wait() }()
 	t.Cleanup(func() { _ = cmd.Process.Kill(); <-gone })
@@ -106,9 +101,7 @@ kdc = FILE:DIR/log
 	}
 	run("secret\n", "kinit", "ada")
 	b, err := os.ReadFile(keytab)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b
 }
 
@@ -123,9 +116,7 @@ func TestBrowserHasATicket(t *testing.T) {
 		&ldaptest.Entry{DN: "uid=ada,dc=corp,dc=example", Password: "secret", Attrs: map[string][]string{"uid": {"ada"}, "entryuuid": {"1"}}},
 	)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { _ = ln.Close() })
 	go func() {
 		for {
@@ -139,9 +130,7 @@ func TestBrowserHasATicket(t *testing.T) {
 	cert, key, trust := newSitesCertificate(t, host)
 	b := startAgent(t, func(cfg *config.Config) { cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key} })
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	address := "https://" + net.JoinHostPort(host, port)
 	spec := api.ProviderSpec{Kind: "ldap", URLs: []string{"ldap://" + ln.Addr().String()}, BindName: ldaptest.ServiceName, Allow: []string{"everybody"}}
 	if _, err := b.api.PutProvider(t.Context(), "corp", api.ProviderChange{ProviderSpec: spec, Secret: ldaptest.ServicePassword, Keytab: keytab}); err != nil {

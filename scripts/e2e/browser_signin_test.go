@@ -25,6 +25,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/scripts/browser"
@@ -108,22 +109,14 @@ func newLiveEngine(t *testing.T, name string) string {
 func newSitesCertificate(t *testing.T, hosts ...string) (cert, key, trust string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	like := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: hosts, NotAfter: time.Now().Add(time.Hour)}
 	der, err := x509.CreateCertificate(rand.Reader, like, like, private.Public(), private)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	secret, err := x509.MarshalPKCS8PrivateKey(private)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	made, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	dir := t.TempDir()
 	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
 	if err := errors.Join(
@@ -148,9 +141,7 @@ func TestBrowserSignsIn(t *testing.T) {
 		}
 	})
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	server := httptest.NewUnstartedServer(nil)
 	for _, s := range sites {
 		s.url = "https://" + net.JoinHostPort(s.host, port)
@@ -227,15 +218,11 @@ func (b *testAgent) untilClosed(t *testing.T, s *site) {
 	defer client.CloseIdleConnections()
 	for status := 0; status != http.StatusSeeOther; {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+b.Addrs().Door+s.page, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		r.Host = s.host
 		r.Header.Set("Accept", "text/html")
 		resp, err := client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_ = resp.Body.Close()
 		status = resp.StatusCode
 	}
@@ -250,9 +237,7 @@ func TestBrowserSignsInBySAML(t *testing.T) {
 	c := browser.Start(t, trust)
 	b := startAgent(t, func(cfg *config.Config) { cfg.Door.TLSCerts, cfg.Door.TLSKeys = []string{cert}, []string{key} })
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	s.url = "https://" + net.JoinHostPort(s.host, port)
 	server := httptest.NewUnstartedServer(nil)
 	provider := samltest.New("http://" + server.Listener.Addr().String())
@@ -281,9 +266,7 @@ func TestAdministratorsBrowser(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
 	b := startAgent(t)
 	_, port, err := net.SplitHostPort(b.Addrs().Door)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	door := "http://localhost:" + port
 	provider := oidctest.New("", "usher", "secret", door+"/usher/sign-in/callback")
 	s := httptest.NewServer(provider)
@@ -320,15 +303,11 @@ func TestAdministratorsBrowser(t *testing.T) {
 func doorSignsIn(t *testing.T, address, host string) bool {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, address, http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	r.Host = host
 	r.Header.Set("Accept", "text/html")
 	resp, err := http.DefaultTransport.RoundTrip(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	_ = resp.Body.Close()
 	return resp.StatusCode == http.StatusSeeOther
 }

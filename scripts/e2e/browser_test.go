@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/setup"
 	"github.com/ushercluster/usher/agent/engine/builtin"
@@ -47,17 +48,11 @@ func startAgent(t *testing.T, change ...func(*config.Config)) *testAgent {
 	for _, f := range change {
 		f(&cfg)
 	}
-	if err := builtin.WriteDemoDocuments(cfg.Engine.Documents, 1); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, builtin.WriteDemoDocuments(cfg.Engine.Documents, 1))
 	first, err := setup.Init(t.Context(), cfg, "test", time.Now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	a, err := agent.New(cfg, agent.Options{Log: zerolog.Nop(), Version: "test", Machine: func() agent.Machine { return agent.Machine{} }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended := make(chan error, 1)
 	go func() { ended <- a.Run(ctx) }()
@@ -78,9 +73,7 @@ func startAgent(t *testing.T, change ...func(*config.Config)) *testAgent {
 	}
 	t.Cleanup(b.api.Close)
 	made, err := b.api.CreateToken(t.Context(), api.TokenSpec{Name: "browser", Role: "admin"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	b.token = made.Secret
 	return b
 }
@@ -147,19 +140,13 @@ func (b *testAgent) hostile(t *testing.T) []string {
 func (b *testAgent) visit(t *testing.T, user string) bool {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+b.Addrs().Door+"/", http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	req.Header.Set("X-Forwarded-User", user)
 	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	resp.Body.Close()
 	known, err := b.api.Sessions(t.Context(), api.SessionFilter{User: user})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return len(known.Items) > 0
 }
 
@@ -304,9 +291,7 @@ func TestBrowsers(t *testing.T) {
 
 	step("a token for a part of the cluster", func(t *testing.T) {
 		made, err := b.api.CreateToken(t.Context(), api.TokenSpec{Name: "part", Role: "runner", Documents: []string{"sales"}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := b.api.PutTask(t.Context(), "early", api.TaskSpec{Document: "sales", Every: api.Duration(time.Hour)}); err != nil {
 			t.Fatal(err)
 		}

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -17,22 +18,16 @@ import (
 func TestSteps(t *testing.T) {
 	testtier.E2E(t, "it needs bash")
 	script, err := os.ReadFile(filepath.Join("..", "test.sh"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	dir := filepath.Join(t.TempDir(), "scripts")
-	if err := os.Mkdir(dir, 0o750); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Mkdir(dir, 0o750))
 	for name, text := range map[string]string{
 		"test.sh":         string(script),
 		"proxies.sh":      "#!/bin/sh\n",
 		"applications.sh": "#!/bin/sh\necho 'SKIPPED: no browser'\n",
 		"lab.sh":          "#!/bin/sh\n[ \"$1\" != rolling ]\n", // only the step's first command fails
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
 	}
 	for _, c := range []struct {
 		name string

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // said builds go test -json output. Each input line has a test name (- for the package), an action and a text.
@@ -19,9 +21,7 @@ func said(t *testing.T, pkg, lines string) string {
 		if strings.HasSuffix(e.Action, "output") {
 			e.Output = strings.TrimRight(part[2], " ") + "\n"
 		}
-		if err := json.NewEncoder(&b).Encode(e); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.NewEncoder(&b).Encode(e))
 	}
 	return b.String()
 }
@@ -86,9 +86,7 @@ func TestTally(t *testing.T) {
 			sum := newTally(&out)
 			sum.forgives = true
 			for _, r := range tt.runs {
-				if err := sum.read(strings.NewReader(r)); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, sum.read(strings.NewReader(r)))
 			}
 			err := sum.report()
 			if diff := cmp.Diff(tt.want, out.String()); diff != "" || !errors.Is(err, tt.err) {

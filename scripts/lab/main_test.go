@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/scripts/report"
 )
 
@@ -64,20 +65,14 @@ func TestResume(t *testing.T) {
 			dir := t.TempDir()
 			of := func(args []string) *series {
 				o, err := parse(t.Context(), append([]string{"release", "--binary", "x", "--out", dir}, args...), io.Discard, io.Discard)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				return &series{options: o}
 			}
 			first := of(nil)
 			first.state = state{Tree: "a", Seed: 41, Results: []result{{Seed: 41}, {Seed: 42}}}
-			if err := first.save(); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, first.save())
 			before, err := os.ReadFile(first.file())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			s := of(tc.args)
 			if err := s.resume(); err != nil || len(s.state.Results) != tc.done || tc.done > 0 && s.state.Seed != 41 {
 				t.Errorf("%+v, %v", s.state, err)
@@ -95,14 +90,10 @@ func TestResume(t *testing.T) {
 // TestFailedSeriesIsForgotten checks that a new series does not inherit the failures of a completed one.
 func TestFailedSeriesIsForgotten(t *testing.T) {
 	o, err := parse(t.Context(), []string{"release", "--binary", "x", "--out", t.TempDir()}, io.Discard, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	s := &series{options: o, out: io.Discard, state: state{Tree: o.Tree, Results: make([]result, o.runs)}}
 	s.state.Results[7].fail("leaks", "a veth")
-	if err := s.save(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, s.save())
 	if err := s.run(t.Context()); !errors.Is(err, errFailed) {
 		t.Fatal(err)
 	}
@@ -114,9 +105,7 @@ func TestFailedSeriesIsForgotten(t *testing.T) {
 // TestAgain checks that the command printed for a failed run includes everything that its plan depends on.
 func TestAgain(t *testing.T) {
 	o, err := parse(t.Context(), []string{"nightly", "--binary", "x", "--faults", "kill,pause", "--steps", "3", "--sessions", "9"}, io.Discard, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	got := (&series{options: o}).again(result{Seed: 5, Nodes: 5})
 	if want := "scripts/lab.sh nightly --seed 5 --nodes 5 --steps 3 --sessions 9 --faults kill,pause"; got != want {
 		t.Errorf("%s, want %s", got, want)

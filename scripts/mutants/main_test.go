@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -32,7 +33,9 @@ const (
 	tinyCode = "package tiny\n\nfunc Add(a, b int) int {\n\treturn a + b\n}\n"
 	tinyTest = `package tiny
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestAdd(t *testing.T) {
 	if Add(2, 3) != 5 {
@@ -68,17 +71,13 @@ func TestTry(t *testing.T) {
 		"survives.patch": tinyPatch("TestWeak", "return a - b"),
 		"untested.patch": tinyPatch("TestGone", "return a - b"),
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	if _, err := output(t.Context(), dir, "git", "init", "-q"); err != nil {
 		t.Fatal(err)
 	}
 	all, err := readMutants(dir, []string{"*"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var out strings.Builder
 	if err := checkAll(t.Context(), &out, dir, all); err == nil || strings.Count(out.String(), "\n") < 2 ||
 		!strings.Contains(out.String(), "stale") || !strings.Contains(out.String(), "TestGone") || strings.Contains(out.String(), "caught") {
@@ -86,9 +85,7 @@ func TestTry(t *testing.T) {
 	}
 	work := t.TempDir()
 	trial := &trial{tree: filepath.Join(work, "tree"), bin: filepath.Join(work, "bin"), sound: map[string]verdict{}}
-	if err := copyTree(t.Context(), dir, trial.tree); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, copyTree(t.Context(), dir, trial.tree))
 	want := map[string]verdict{
 		"caught": caught, "hangs": hung, "nobuild": noBuild, "sick": unhealthy, "stale": noApply, "survives": survived, "untested": noTest,
 	}

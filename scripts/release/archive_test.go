@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestArchive(t *testing.T) {
@@ -23,13 +25,9 @@ func TestArchive(t *testing.T) {
 		err := errors.Join(os.MkdirAll(filepath.Join(dir, "scripts"), 0o700),
 			os.WriteFile(filepath.Join(dir, "scripts", "install.sh"), []byte("#!/bin/sh\n"), modes[0]),
 			os.WriteFile(filepath.Join(dir, "LICENSE"), []byte("free"), modes[1]))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var b bytes.Buffer
-		if err := archive(&b, dir, at); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, archive(&b, dir, at))
 		return b.Bytes()
 	}
 	first := packed(0o755, 0o644)
@@ -37,9 +35,7 @@ func TestArchive(t *testing.T) {
 		t.Error("another umask gives other bytes")
 	}
 	text, err := gzip.NewReader(bytes.NewReader(first))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var got []string
 	for files := tar.NewReader(text); ; {
 		h, err := files.Next()
@@ -49,9 +45,7 @@ func TestArchive(t *testing.T) {
 			t.Fatal(err)
 		}
 		content, err := io.ReadAll(files)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		got = append(got, fmt.Sprintf("%s %o %d %d %q", h.Name, h.Mode, h.Uid, h.ModTime.Unix()-at.Unix(), content))
 	}
 	want := []string{`usher/ 755 0 0 ""`, `usher/LICENSE 644 0 0 "free"`, `usher/scripts/ 755 0 0 ""`, `usher/scripts/install.sh 755 0 0 "#!/bin/sh\n"`}

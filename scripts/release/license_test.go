@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const (
@@ -60,9 +62,7 @@ func TestLicenseOf(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
 			for _, f := range tt.files {
-				if err := os.WriteFile(filepath.Join(dir, f), []byte(mit), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, os.WriteFile(filepath.Join(dir, f), []byte(mit), 0o600))
 			}
 			if got, err := licenseOf(dir); (err == nil) != tt.known || errors.Is(err, errUnknown) == tt.known {
 				t.Errorf("got %q, %v", got, err)

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func built(name, sum, commit string, deps ...*debug.Module) binary {
@@ -23,20 +25,14 @@ func TestBill(t *testing.T) {
 	one, two := built("usher-linux-amd64", "01", "c1", raft), built("usher-windows-amd64.exe", "02", "c1", ole, raft)
 
 	first, err := bill([]binary{one, two}, linked, "Apache-2.0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	again, err := bill([]binary{two, one}, linked, "Apache-2.0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(string(first), string(again)); diff != "" {
 		t.Errorf("the order of the binaries shows (-first +again):\n%s", diff)
 	}
 	var got bom
-	if err := json.Unmarshal(first, &got); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.Unmarshal(first, &got))
 	const std, usher = "pkg:golang/stdlib@1.26.8", "pkg:golang/example.org/usher@v1.0.0"
 	const oleRef, raftRef = "pkg:golang/example.org/ole@v1.2.6", "pkg:golang/example.org/raft@v1.7.3%2Bincompatible"
 	want := []dependency{
@@ -59,9 +55,7 @@ func TestBill(t *testing.T) {
 		t.Errorf("a module (-want +got):\n%s", diff)
 	}
 	other, err := bill([]binary{built("usher-linux-amd64", "03", "c1", raft), two}, linked, "Apache-2.0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var changed bom
 	if err := json.Unmarshal(other, &changed); err != nil || changed.Serial == got.Serial {
 		t.Errorf("another binary, the same serial number %s (%v)", got.Serial, err)

@@ -8,26 +8,22 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/fstest"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestZip(t *testing.T) {
 	var out [2]bytes.Buffer
 	for i, mode := range []fs.FileMode{0o600, 0o755} {
 		dir := filepath.Join(t.TempDir(), "usher")
-		if err := os.CopyFS(dir, fstest.MapFS{"usher.exe": {Data: []byte("MZ"), Mode: mode}}); err != nil {
-			t.Fatal(err)
-		}
-		if err := run(t.Context(), []string{"zip", "-time", "1700000000", dir}, &out[i]); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.CopyFS(dir, fstest.MapFS{"usher.exe": {Data: []byte("MZ"), Mode: mode}}))
+		testkit.OK(t, run(t.Context(), []string{"zip", "-time", "1700000000", dir}, &out[i]))
 	}
 	if !bytes.Equal(out[0].Bytes(), out[1].Bytes()) {
 		t.Error("two builds differ")
 	}
 	files, err := zip.NewReader(bytes.NewReader(out[0].Bytes()), int64(out[0].Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if b, err := fs.ReadFile(files, "usher/usher.exe"); err != nil || string(b) != "MZ" || files.File[0].Modified.Unix() != 1700000000 {
 		t.Errorf("got %q of %v, %v", b, files.File[0].Modified, err)
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestVerdict(t *testing.T) {
@@ -119,9 +121,7 @@ func TestWrite(t *testing.T) {
 		{Output{Markdown: true}, "- a machine\n\n| a   |   b |\n| --- | --: |\n| x   |   1 |\n\n"},
 	} {
 		var out strings.Builder
-		if err := c.o.Write(&out, []string{"a machine"}, []Table{table}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.o.Write(&out, []string{"a machine"}, []Table{table}))
 		if diff := cmp.Diff(c.want, out.String()); diff != "" {
 			t.Errorf("%+v: %s", c.o, diff)
 		}

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"flag"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,10 +14,9 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 // noQuorum returns a cluster in which two voters are unreachable.
 func noQuorum() fakeAPI {
@@ -233,15 +231,11 @@ func checkPage(t *testing.T, name, page string) {
 	checkMarkup(t, page)
 	page = version.ReplaceAllString(page, "$1")
 	file := filepath.Join("testdata", name+".html")
-	if *update {
-		if err := os.WriteFile(file, []byte(page), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile(file, []byte(page), 0o644))
 	}
 	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if page != string(want) {
 		t.Errorf("%s has changed: -update writes it anew, and git diff shows how", file)
 	}
@@ -251,9 +245,7 @@ func checkPage(t *testing.T, name, page string) {
 func checkMarkup(t *testing.T, page string) {
 	t.Helper()
 	doc, err := html.Parse(strings.NewReader(page))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ids, labels, level := map[string]bool{}, map[string]bool{}, 0
 	var fields []string
 	for n := range doc.Descendants() {

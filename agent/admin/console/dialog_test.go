@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/html"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // Browsers accept spaces in a required field. The console must show the form again with an error on that field.
@@ -49,9 +50,7 @@ func TestCommandNamesWhatItChanges(t *testing.T) {
 func formOf(t *testing.T, page *httptest.ResponseRecorder) url.Values {
 	t.Helper()
 	all, err := html.Parse(strings.NewReader(page.Body.String()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for n := range all.Descendants() {
 		if n.Data == "form" && attribute(n.Parent, "aria-labelledby") == "question" {
 			values, _ := untouched(n)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -384,9 +385,7 @@ var operations = sync.OnceValues(func() (func(*http.Request) *operation, error) 
 func asDescribed(t testing.TB, fake http.Handler) http.Handler {
 	t.Helper()
 	find, err := operations()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		o := find(r)
 		if o == nil {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/html"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -101,9 +102,7 @@ func (b *plainBrowser) visit(v visitOf) {
 		return
 	}
 	page, err := html.Parse(strings.NewReader(said))
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	b.read(page, v.address, at, nil)
 }
 

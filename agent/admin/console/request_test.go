@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/html"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // The API must see the same credentials as if the browser had called it directly.
@@ -47,9 +48,7 @@ func TestCallsAreTheBrowsers(t *testing.T) {
 			fresh := ""
 			calls.cookies = func(line string) { fresh += line }
 			client, err := api.NewClient(api.ClientConfig{Address: "http://localhost", Transport: calls})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if _, err := client.Whoami(t.Context()); err != nil {
 				t.Fatal(err)
 			}

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // Whatever needs a person must reach one. The two tables below therefore say, for every check of usher doctor and every line that is
@@ -170,9 +171,7 @@ func readSources(t *testing.T) sources {
 			packages[dir] = append(packages[dir], f)
 			return err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 	}
 	s := sources{map[string]string{}, map[string]string{}, map[string]string{}, map[string]string{}}
 	for _, about := range raisedByNotices() {

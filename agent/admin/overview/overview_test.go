@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/fsm"
@@ -63,13 +64,9 @@ func TestTasksUnknownWithoutState(t *testing.T) {
 	tr.Seed(t)
 	live := tr.FSM.View()
 	var b bytes.Buffer
-	if err := live.WriteCache(&b); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, live.WriteCache(&b))
 	remembered, err := fsm.ReadCache(&b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if n := statusOf(withLists(State{View: live})).Counts; n.TasksUnknown || n.Tasks == 0 {
 		t.Errorf("live: %+v", n)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/admin/internal/statetest"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -90,9 +91,7 @@ func TestFindInPages(t *testing.T) {
 	} {
 		q.Limit = 1000
 		whole, err := Find(q, rows, f, func(i int) int { return i })
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if n := whole.Totals.Rows; n != len(whole.Items) || whole.Totals.All != whole.Totals.States["odd"]+whole.Totals.States["even"] || n == 0 {
 			t.Errorf("%+v: %d rows, %+v", q, len(whole.Items), whole.Totals)
 		}
@@ -110,9 +109,7 @@ func TestFindInPages(t *testing.T) {
 			w := q
 			for w.Limit = limit; ; {
 				page, err := Find(w, rows, f, func(i int) int { return i })
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if got = append(got, page.Items...); page.Next == "" {
 					break
 				}

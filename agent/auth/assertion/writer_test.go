@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -48,9 +49,7 @@ func writer(t *testing.T, kind, template string, now func() time.Time) *Writer {
 		template = p.naming
 	}
 	naming, err := ParseNaming(template, []string{"corp.example=CORP"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return NewWriter(Config{Headers: p.headers, product: p, naming: naming, audience: "bi", certificate: 1}, testKeys, now)
 }
 
@@ -109,18 +108,14 @@ func claimsOf(t *testing.T, token string) string {
 		t.Fatalf("%q is no token", token)
 	}
 	var all map[string]any
-	if err := json.Unmarshal(decode(t, parts[1]), &all); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.Unmarshal(decode(t, parts[1]), &all))
 	for name, v := range all {
 		if f, ok := v.(float64); ok {
 			all[name] = int64(f)
 		}
 	}
 	b, err := json.Marshal(all)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return string(b)
 }
 
@@ -148,9 +143,7 @@ func TestTokens(t *testing.T) {
 				t.Error("a token is older than five minutes")
 			}
 			var c claims
-			if err := json.Unmarshal(decode(t, strings.Split(first, ".")[1]), &c); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, json.Unmarshal(decode(t, strings.Split(first, ".")[1]), &c))
 			if left := time.Until(time.Unix(c.Expiry, 0)); left <= 0 || left > time.Minute {
 				t.Errorf("when it is not used any more it is good for %s", left)
 			}
@@ -161,9 +154,7 @@ func TestTokens(t *testing.T) {
 func decode(t *testing.T, s string) []byte {
 	t.Helper()
 	b, err := base64.RawURLEncoding.DecodeString(s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b
 }
 
@@ -173,9 +164,7 @@ func publicKeys(t *testing.T, kind string, text []byte) []*rsa.PublicKey {
 	var keys []*rsa.PublicKey
 	if kind == "grafana-jwt" {
 		var set struct{ Keys []map[string]string }
-		if err := json.Unmarshal(text, &set); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.Unmarshal(text, &set))
 		for _, k := range set.Keys {
 			n, e := new(big.Int).SetBytes(decode(t, k["n"])), new(big.Int).SetBytes(decode(t, k["e"]))
 			keys = append(keys, &rsa.PublicKey{N: n, E: int(e.Int64())})
@@ -183,9 +172,7 @@ func publicKeys(t *testing.T, kind string, text []byte) []*rsa.PublicKey {
 	}
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		keys = append(keys, cert.PublicKey.(*rsa.PublicKey))
 	}
 	if len(keys) != 2 {
@@ -223,9 +210,7 @@ func TestNoKeyYet(t *testing.T) {
 // TestEveryNodeHasTheSameCertificate checks that certificates are deterministic, so that they can be fetched from any door.
 func TestEveryNodeHasTheSameCertificate(t *testing.T) {
 	der, err := NewKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	a, errA := ParseCertified(der, 7)
 	b, errB := ParseCertified(der, 7)
 	if errA != nil || errB != nil {

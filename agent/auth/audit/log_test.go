@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // lab is a Log that runs in a synctest bubble.
@@ -67,9 +69,7 @@ func (l *lab) found(q Query) []string {
 	var out []string
 	for {
 		f, err := l.Find(q)
-		if err != nil {
-			l.t.Fatal(err)
-		}
+		testkit.OK(l.t, err)
 		for _, r := range f.Records {
 			out = append(out, strings.TrimSpace(fmt.Sprint(r.User, " ", r.Document, r.Reason, r.Session)))
 		}
@@ -150,9 +150,7 @@ func TestPowerCut(t *testing.T) {
 				l.stop()
 				path := filepath.Join(dir, dayOf(time.Now())+ending)
 				f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if _, err := f.WriteString(torn); err != nil {
 					t.Fatal(err)
 				}
@@ -260,9 +258,7 @@ func TestDiskRefuses(t *testing.T) {
 		if *l.notice.Load() == "" {
 			t.Error("nobody is told")
 		}
-		if err := os.Remove(dir); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Remove(dir))
 		l.open("ada", "4")
 		l.wants([]string{"ada 4", "3"}, Query{})
 		if *l.notice.Load() != "" {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -35,9 +36,7 @@ func testToken() Token {
 func seal(tb testing.TB, s *Sealer, t Token) string {
 	tb.Helper()
 	text, err := s.Seal(name, t)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testkit.OK(tb, err)
 	return text
 }
 
@@ -215,9 +214,7 @@ func TestNoChangedCookieIsGood(t *testing.T) {
 	tries := testtier.Size(20_000, 1_000_000)
 	s := testSealer(0, Key{ID: 7, Key: [32]byte{1}}, Key{ID: 6, Key: [32]byte{2}})
 	good, err := s.Seal("usher", Token{Session: [16]byte{1, 2, 3}, Engine: peer.MakeEngineID("aaaaaaaaaaaaaaaa", "shiny"), Issued: time.Unix(1_800_000_000, 0)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := s.Open("usher", good); err != nil {
 		t.Fatal(err)
 	}

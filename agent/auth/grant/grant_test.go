@@ -7,6 +7,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/placement/document"
 	"github.com/ushercluster/usher/agent/placement/rules"
@@ -231,9 +232,7 @@ func TestManyGrants(t *testing.T) {
 func preview(t *testing.T, v fsm.View, commands ...fsm.Command) fsm.View {
 	t.Helper()
 	out, err := v.Preview(commands...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return out
 }
 

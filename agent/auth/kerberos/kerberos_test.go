@@ -13,6 +13,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/kerberos"
 	"github.com/ushercluster/usher/agent/auth/kerberos/kerberostest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const (
@@ -23,9 +24,7 @@ const (
 func keysOf(t *testing.T, version uint8) kerberos.Keys {
 	t.Helper()
 	keys, err := kerberos.ReadKeytab(kerberostest.Keytab(t, site, realm, version, kerberostest.AES256), false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return keys
 }
 
@@ -91,9 +90,7 @@ func TestNewKeytab(t *testing.T) {
 		keys := keysOf(t, 4).After(keysOf(t, 3), time.Now()).After(nil, time.Now())
 		keys = keys.After(keys, time.Now()) // Installing the same keys again changes nothing.
 		text, err := keys.Encode()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if keys, err = kerberos.DecodeKeys(text); err != nil || len(keys) != 2 {
 			t.Fatal(keys, err)
 		}
@@ -162,9 +159,7 @@ func FuzzOpen(f *testing.F) {
 	file := kerberostest.Keytab(t, site, realm, 3, kerberostest.AES256)
 	f.Add(file)
 	keys, err := kerberos.ReadKeytab(file, false)
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	s := kerberos.NewService(keys, time.Now)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if k, err := s.Open(b); (k == nil) == (err == nil) {

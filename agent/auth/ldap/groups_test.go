@@ -9,6 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/ldap"
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // groupNames returns the sorted short names of a user's groups.
@@ -71,9 +72,7 @@ func TestAllKindsOfGroups(t *testing.T) {
 			&ldaptest.Entry{DN: "cn=unique" + groups, Attrs: map[string][]string{"uniquemember": {"uid=ada" + people}}},
 		)
 		u, err := s.directory(nil).SignIn(t.Context(), "ada", "ada pass", anyTry)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if got := groupNames(u); !slices.Equal(got, []string{"dynamic", "finance", "primary", "unique", "wheel"}) {
 			t.Errorf("%q", got)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/ldap"
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const (
@@ -89,9 +90,7 @@ func (s *server) directory(change func(*ldap.Config)) *ldap.Directory {
 		change(&c)
 	}
 	d, err := ldap.New(c)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	return d
 }
 
@@ -140,17 +139,13 @@ func TestSignIn(t *testing.T) {
 				for _, typed := range c.typed {
 					tried := ""
 					u, err := d.SignIn(t.Context(), typed, "ada pass", func(subject string) error { tried = subject; return nil })
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					if diff := cmp.Diff(c.want, u); diff != "" || tried != u.Subject {
 						t.Errorf("%s, tried as %q: %s", typed, tried, diff)
 					}
 				}
 				u, err := d.Again(t.Context(), c.want.Subject)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if diff := cmp.Diff(c.want, u); diff != "" {
 					t.Errorf("without a Password: %s", diff)
 				}
@@ -254,9 +249,7 @@ func testServers(t *testing.T) {
 	}
 	s.Lock(func() { s.Down["dc1.corp.example:636"], s.Down["dc2.corp.example:389"] = false, false })
 	said := ""
-	if err := d.Try(t.Context(), "ada", "ada pass", func(format string, args ...any) { said += fmt.Sprintf(format, args...) + "\n" }); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, d.Try(t.Context(), "ada", "ada pass", func(format string, args ...any) { said += fmt.Sprintf(format, args...) + "\n" }))
 	if want := `ldap://dc2.corp.example responds over StartTLS
 it accepts the service account cn=usher,dc=corp,dc=example
 it is a directory, with users below dc=corp,dc=example

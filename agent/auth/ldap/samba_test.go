@@ -16,6 +16,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/kerberos"
 	"github.com/ushercluster/usher/agent/auth/ldap"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -28,18 +29,14 @@ func TestSamba(t *testing.T) {
 		t.Skip("by hand: scripts/samba.sh runs it beside a domain controller")
 	}
 	ca, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	const password = "Passw0rd!y"
 	cfg := ldap.Config{
 		URLs: []string{"ldaps://127.0.0.1"}, BindName: "usher@corp.example", BindPassword: password, Allow: []string{"group:analysts"}, CA: string(ca),
 		Dial: new(net.Dialer).DialContext, Now: time.Now,
 	}
 	d, err := ldap.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, typed := range []string{"ada", `ACME\ADA`, `corp.example\ada`, "ada@corp.example"} {
 		u, err := d.SignIn(t.Context(), typed, password, anyTry)
 		if err != nil {
@@ -91,9 +88,7 @@ func survivesAnOldPassword(t *testing.T, cfg ldap.Config) {
 	var all sync.WaitGroup
 	for range 3 {
 		d, err := ldap.New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for range 10 {
 			all.Go(func() { _, _ = d.SignIn(t.Context(), "ada", right, anyTry) })
 		}
@@ -114,13 +109,9 @@ func knowsTickets(t *testing.T, d *ldap.Directory) {
 	t.Helper()
 	const service = "HTTP/bi.corp.example"
 	file, err := os.ReadFile(os.Getenv("USHER_TEST_KEYTAB"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	keys, err := kerberos.ReadKeytab(file, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if a, known, err := d.Service(t.Context(), service); err != nil || !known || a == nil || !keys.HaveVersion(a.Version) || a.Types != ldap.AES {
 		t.Errorf("%+v, %v, %v; the keytab has %v", a, known, err, keys)
 	}

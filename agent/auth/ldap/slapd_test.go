@@ -19,6 +19,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/ldap"
 	"github.com/ushercluster/usher/agent/auth/ldap/ldaptest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -62,25 +63,17 @@ func startSlapd(t *testing.T) (*server, func(context.Context, string, string) (n
 	dir, root := t.TempDir(), filepath.Dir(filepath.Dir(filepath.Dir(program)))
 	s := newServer(t) // for its certificate
 	key, err := x509.MarshalPKCS8PrivateKey(s.Cert.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	conf := strings.NewReplacer("SCHEMA", filepath.Join(root, "etc/ldap/schema"), "MODULES", filepath.Join(root, "usr/lib/ldap"), "DIR", dir).Replace(slapdConf)
 	for name, text := range map[string]string{"slapd.conf": conf, "cert.pem": s.CA, "key.pem": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	if err := os.Mkdir(filepath.Join(dir, "db"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Mkdir(filepath.Join(dir, "db"), 0o700))
 	socket := filepath.Join(dir, "s")
 	cmd := exec.Command(program, "-d", "0", "-f", filepath.Join(dir, "slapd.conf"), "-h", "ldapi://"+strings.ReplaceAll(socket, "/", "%2F"))
 	var said strings.Builder
 	cmd.Stdout, cmd.Stderr = &said, &said
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, cmd.Start())
 	gone := make(chan error, 1)
 	go func() { gone <- cmd.Wait() }()
 	t.Cleanup(func() { _ = cmd.Process.Kill(); <-gone })
@@ -119,15 +112,11 @@ func addEntries(t *testing.T, c *wire.Conn, entries ...[]string) {
 func TestSlapd(t *testing.T) {
 	s, dial := startSlapd(t)
 	raw, err := dial(t.Context(), "", "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	c := wire.NewConn(raw, false)
 	c.Start()
 	defer func() { _ = c.Close() }()
-	if err := c.Bind(ldaptest.ServiceName, ldaptest.ServicePassword); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, c.Bind(ldaptest.ServiceName, ldaptest.ServicePassword))
 	user := func(uid string) []string {
 		return []string{"uid=" + uid + people, "objectClass=inetOrgPerson", "cn=" + uid, "sn=" + uid, "userPassword=" + uid + " pass"}
 	}
@@ -147,13 +136,9 @@ func TestSlapd(t *testing.T) {
 	d, err := ldap.New(ldap.Config{
 		URLs: []string{"ldap://dc1.corp.example"}, BindName: ldaptest.ServiceName, BindPassword: ldaptest.ServicePassword, Allow: []string{"group:analysts"}, CA: s.CA, Dial: dial, Now: time.Now,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	u, err := d.SignIn(t.Context(), "ada", "ada pass", anyTry)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if !strings.HasPrefix(u.Subject, "uuid:") || !slices.Equal(u.Groups, []string{"finance", "cn=finance" + groups, "analysts", "cn=analysts" + groups}) {
 		t.Errorf("%+v", u)
 	}

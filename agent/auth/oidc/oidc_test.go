@@ -17,6 +17,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const redirect = "https://bi.example/usher/sign-in/callback"
@@ -57,9 +58,7 @@ func signIn(t *testing.T, p client, back oidc.Login) (*oidc.User, error) {
 		return nil, err
 	}
 	resp, err := p.browser.Get(to)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	_ = resp.Body.Close()
 	at, err := resp.Location()
 	if err != nil {
@@ -74,9 +73,7 @@ func signIn(t *testing.T, p client, back oidc.Login) (*oidc.User, error) {
 func TestSignIn(t *testing.T) {
 	_, p := open(t, nil)
 	u, err := signIn(t, p, begun)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	want := &oidc.User{
 		Subject: "u1", Name: "ada", Groups: []string{"finance"}, By: oidc.Everybody,
 		Claims: map[string]string{"email": "ada@corp.example", "preferred_username": "ada"},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/oidc"
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 type object = map[string]any
@@ -168,15 +169,11 @@ func TestUnknownCurveInKeySet(t *testing.T) {
 	var set struct {
 		Keys []object `json:"keys"`
 	}
-	if err := json.Unmarshal(w.Body.Bytes(), &set); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.Unmarshal(w.Body.Bytes(), &set))
 	zero := strings.Repeat("A", 43)
 	set.Keys = append([]object{{"kty": "EC", "crv": "secp256k1", "x": zero, "y": zero}, {"kty": "OKP", "crv": "Ed448", "x": zero}}, set.Keys...)
 	body, err := json.Marshal(set)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	at.Serve = respond("/keys", http.StatusOK, string(body))
 	if _, err := signIn(t, p, begun); err != nil {
 		t.Error(err)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const wiki = "https://wiki.example"
@@ -15,9 +17,7 @@ func TestHandOver(t *testing.T) {
 	ask := &Ask{Secret: HashSecret([]byte("of ada's browser")), Address: wiki, Path: "/page?x=1", Tries: 2}
 	ask.Remember(ada())
 	text, err := s.SealAsk(ask)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	got, err := s.OpenAsk(text)
 	if diff := cmp.Diff(ask, got, cmp.AllowUnexported(Ask{})); err != nil || diff != "" {
 		t.Fatal(err, diff)
@@ -69,9 +69,7 @@ func TestHandOverOfAnotherForm(t *testing.T) {
 	} {
 		for _, plain := range []string{"", "\x01", "\x02" + strings.Repeat("\x00", 80), "\x01" + strings.Repeat("\x00", 53), "\x01" + strings.Repeat("\x00", 49) + "\x00\x00\x00\x01/\x00"} {
 			text, err := s.Seal(kind, []byte(plain))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if open(text) == nil {
 				t.Errorf("%q is an %s", plain, kind)
 			}
@@ -99,9 +97,7 @@ func TestLongestAnswer(t *testing.T) {
 	p.Groups = make([]uint64, MaxGroups)
 	a := &Answer{Ask: Ask{Address: wiki, Path: "/" + strings.Repeat("x", MaxPath-1)}, At: now, Pass: p}
 	text, err := s.SealAnswer(a)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := s.OpenAnswer(text); err != nil || len(text) > 7<<10 { // The whole request line must stay within the limits of proxies.
 		t.Errorf("%d bytes, %v", len(text), err)
 	}
@@ -110,9 +106,7 @@ func TestLongestAnswer(t *testing.T) {
 func FuzzReadAsk(f *testing.F) {
 	a := Ask{Address: wiki, Path: "/page"}
 	b, err := a.Encode()
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	f.Add(b)
 	f.Add(b[:60])
 	f.Fuzz(func(t *testing.T, in []byte) {

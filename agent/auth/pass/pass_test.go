@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/auth/cookie"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 var now = time.Unix(1_800_000_000, 0)
@@ -35,13 +36,9 @@ func ada() *Pass {
 func TestPass(t *testing.T) {
 	want := ada()
 	b, err := want.Encode()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	got, err := Decode(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
@@ -64,13 +61,9 @@ func TestPassword(t *testing.T) {
 	want := ada()
 	want.Password = now.Add(-time.Hour)
 	b, err := want.Encode()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	got, err := Decode(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(want, got); diff != "" || !got.Began().Equal(want.Password) || !ada().Began().Equal(now) {
 		t.Error(diff)
 	}
@@ -92,13 +85,9 @@ func TestLargestPass(t *testing.T) {
 		t.Errorf("%d are left out", left)
 	}
 	b, err := p.Encode()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	text, err := sealer(key(1)).Seal(SignedIn, b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Logf("%d bytes", len(text))
 }
 
@@ -108,9 +97,7 @@ func TestKinds(t *testing.T) {
 	kinds := []Kind{SignedIn, Begun, State, Asked, Answered}
 	for _, is := range kinds {
 		text, err := s.Seal(is, []byte("hello"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, as := range kinds {
 			if b, err := s.Open(as, text); (err == nil) != (is == as) || err == nil && string(b) != "hello" {
 				t.Errorf("a %s opens as a %s: %q, %v", is, as, b, err)
@@ -119,9 +106,7 @@ func TestKinds(t *testing.T) {
 	}
 	session, err := cookie.New(func() []cookie.Key { return []cookie.Key{key(1)} }, func() uint32 { return 9 }, rand.Reader).
 		Seal("usher", cookie.Token{Engine: "aaaaaaaaaaaaaaaa/app"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, as := range kinds {
 		if _, err := s.Open(as, session); err == nil {
 			t.Errorf("a session cookie opens as a %s", as)
@@ -131,9 +116,7 @@ func TestKinds(t *testing.T) {
 
 func TestKeys(t *testing.T) {
 	text, err := sealer(key(2), key(1)).Seal(SignedIn, []byte("x"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	later := sealer(key(1))
 	later.now = func() time.Time { return now.Add(2 * keyPropagation) }
 	for _, c := range []struct {
@@ -177,9 +160,7 @@ func TestSignOuts(t *testing.T) {
 func FuzzOpen(f *testing.F) {
 	s := sealer(key(1))
 	text, err := s.Seal(SignedIn, []byte("x"))
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	f.Add(text)
 	f.Add("")
 	raw, _ := base64.RawURLEncoding.DecodeString(text)
@@ -197,9 +178,7 @@ func FuzzOpen(f *testing.F) {
 
 func FuzzDecode(f *testing.F) {
 	b, err := ada().Encode()
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	f.Add(b)
 	f.Add([]byte{form})
 	for _, field := range []byte{formPassword, formSalt, formSession, formUntil} { // with the values that Encode omits

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/auth/account"
 	"github.com/ushercluster/usher/agent/auth/saml/samltest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const callback = "https://bi.example.com/usher/sign-in/callback"
@@ -106,9 +107,7 @@ func TestSignIn(t *testing.T) {
 		"the response is signed":  func(a *samltest.Answer) { a.SignResponse = true },
 		"it is encrypted": func(a *samltest.Answer) {
 			cert, _, err := readKey(ours)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			a.EncryptFor = cert
 		},
 		"the clocks differ by a minute": func(a *samltest.Answer) {
@@ -310,17 +309,11 @@ func TestWrappedSignatures(t *testing.T) {
 					t.Errorf("%s, whole %t: %v, %v", name, whole, u, err)
 				}
 				xml, err := base64.StdEncoding.DecodeString(text)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				m, err := s.here.known(context.Background())
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				service, err := s.here.service(m, callback)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if a, err := service.ParseXMLResponse(xml, []string{"id-1"}, service.AcsURL); err == nil && a.Subject.NameID.Value != "ada" {
 					t.Errorf("%s: the library reads %s", name, a.Subject.NameID.Value)
 				}
@@ -332,9 +325,7 @@ func TestWrappedSignatures(t *testing.T) {
 // TestWrappedAndEncrypted repeats the attacks inside an encrypted assertion, which anyone can create and check cannot inspect.
 func TestWrappedAndEncrypted(t *testing.T) {
 	cert, _, err := readKey(ours)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	changes := wrapped()
 	changes["a comment in the name"] = func(xml string) string { return strings.Replace(xml, ">ada<", ">a<!-- -->da<", 1) }
 	changes["unsigned"] = func(xml string) string {
@@ -414,18 +405,14 @@ func TestSignedRequests(t *testing.T) {
 	bubble(t, nil, func(s *site) {
 		own := func() string {
 			b, err := s.here.OwnMetadata(context.Background(), callback)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return string(b)
 		}
 		if _, err := s.signIn(nil); err != nil || s.there.Request.Get("Signature") != "" || strings.Contains(own(), `AuthnRequestsSigned="true"`) {
 			t.Errorf("%v %v", err, s.there.Request)
 		}
 		cert, _, err := readKey(ours)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		s.there.WantsSigned, s.there.Site = true, cert
 		time.Sleep(time.Minute)
 		if _, err := s.signIn(nil); err != nil {
@@ -490,17 +477,11 @@ func FuzzRead(f *testing.F) {
 	for _, whole := range []bool{false, true} {
 		there.Answer = func(a *samltest.Answer) { a.SignResponse = whole }
 		to, err := p.Address(context.Background(), callback, account.Login{ID: "id-1"})
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		_, form, err := there.Form(to)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		text, err := base64.StdEncoding.DecodeString(form.Get("SAMLResponse"))
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		f.Add(string(text))
 		for _, wrap := range wrapped() {
 			f.Add(wrap(string(text)))

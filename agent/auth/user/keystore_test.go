@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestCheckSource(t *testing.T) {
@@ -119,17 +121,13 @@ func TestKeysOfAFile(t *testing.T) {
 		{"large", strings.Repeat(" ", maxKeyFile+1), "the keys take more than 1 MiB"},
 	} {
 		if c.content != "" {
-			if err := os.WriteFile(path, []byte(c.content), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.WriteFile(path, []byte(c.content), 0o600))
 		}
 		if err := k.load(t.Context(), path); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	if err := os.WriteFile(path, newIssuer(t).set(), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, newIssuer(t).set(), 0o600))
 	k.source = path
 	if err := k.load(t.Context(), path); err != nil || len(k.All()) != 4 {
 		t.Errorf("%d keys, %v", len(k.All()), err)

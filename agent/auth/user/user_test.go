@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func b64(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
@@ -24,9 +26,7 @@ func b64(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
 func mustJSON(t testing.TB, v any) []byte {
 	t.Helper()
 	b, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b
 }
 
@@ -42,26 +42,18 @@ type testIssuer struct {
 func newIssuer(t testing.TB) *testIssuer {
 	t.Helper()
 	r, err := rsa.GenerateKey(rand.Reader, minModulus)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	e, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	_, d, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return &testIssuer{t, r, e, d, []byte(strings.Repeat("s", minSecret))}
 }
 
 // set is a JWK set of the public keys, and the secret.
 func (i *testIssuer) set() []byte {
 	point, err := i.ec.PublicKey.Bytes()
-	if err != nil {
-		i.t.Fatal(err)
-	}
+	testkit.OK(i.t, err)
 	return mustJSON(i.t, map[string]any{"keys": []map[string]any{
 		{"kty": "RSA", "kid": "r", "use": "sig", "alg": "RS256", "n": b64(i.rsa.N.Bytes()), "e": "AQAB"},
 		{"kty": "EC", "crv": "P-256", "kid": "e", "x": b64(point[1:33]), "y": b64(point[33:])},
@@ -91,9 +83,7 @@ func (i *testIssuer) sign(algorithm string, input []byte) []byte {
 		mac.Write(input)
 		out = mac.Sum(nil)
 	}
-	if err != nil {
-		i.t.Fatal(err)
-	}
+	testkit.OK(i.t, err)
 	return out
 }
 
@@ -119,9 +109,7 @@ func claimsWith(name string, value any) map[string]any {
 
 func (i *testIssuer) identifier(change ...func(*Config)) *Identifier {
 	keys, err := ParseKeys(i.set(), true)
-	if err != nil {
-		i.t.Fatal(err)
-	}
+	testkit.OK(i.t, err)
 	k := NewKeyStore(nil, at, nil)
 	k.all.Store(&keys)
 	cfg := Config{Token: true, Algorithms: []string{HS256, RS256, ES256, EdDSA}, Claim: "sub", Audience: "bi", Issuer: "https://id.example"}
@@ -244,14 +232,10 @@ func TestInvalidTokens(t *testing.T) {
 func TestPublicKeyIsNoSecret(t *testing.T) {
 	i := newIssuer(t)
 	der, err := x509.MarshalPKIXPublicKey(&i.rsa.PublicKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	public := pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})
 	keys, err := ParseKeys(public, true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	k := NewKeyStore(nil, at, nil)
 	k.all.Store(&keys)
 	id := New(Config{Token: true, Algorithms: []string{HS256, RS256}, Claim: "sub"}, k, at)
@@ -378,9 +362,7 @@ func TestOneSpelling(t *testing.T) {
 func identifierOf(t *testing.T, set []byte) *Identifier {
 	t.Helper()
 	keys, err := ParseKeys(set, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	k := NewKeyStore(nil, at, nil)
 	k.all.Store(&keys)
 	return New(Config{Token: true, Algorithms: []string{RS256, ES256, EdDSA}, Claim: "sub"}, k, at)
@@ -418,9 +400,7 @@ func TestKeysAndTokensThatTheLibraryTreatsDifferently(t *testing.T) {
 	})
 	t.Run("a PEM key verifies a token with a key ID", func(t *testing.T) {
 		der, err := x509.MarshalPKIXPublicKey(&i.rsa.PublicKey)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		accepts(t, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))
 	})
 	t.Run("weak keys are refused", func(t *testing.T) {

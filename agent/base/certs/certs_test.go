@@ -17,32 +17,26 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // write creates a self-signed certificate for the given names, and writes it and its key to files.
 func write(t *testing.T, dir, file string, serial int64, ends time.Time, names ...string) Files {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	c := &x509.Certificate{
 		SerialNumber: big.NewInt(serial), Subject: pkix.Name{CommonName: names[0]}, DNSNames: names,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: ends,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, c, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	f := Files{filepath.Join(dir, file+".pem"), filepath.Join(dir, file+".key")}
 	for name, b := range map[string]*pem.Block{f.Cert: {Type: "CERTIFICATE", Bytes: der}, f.Key: {Type: "PRIVATE KEY", Bytes: keyDER}} {
-		if err := os.WriteFile(name, pem.EncodeToMemory(b), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(name, pem.EncodeToMemory(b), 0o600))
 	}
 	return f
 }
@@ -57,9 +51,7 @@ func hello(name string) *tls.ClientHelloInfo {
 func serial(t *testing.T, s *Store, name string) int64 {
 	t.Helper()
 	c, err := s.Get(hello(name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return c.Leaf.SerialNumber.Int64()
 }
 
@@ -70,9 +62,7 @@ func TestNames(t *testing.T) {
 		write(t, dir, "wild", 2, year, "*.b.example", "b.example"),
 		write(t, dir, "exact", 3, year, "X.b.example"),
 	}, nil, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for name, want := range map[string]int64{
 		"a.example": 1, "A.Example.": 1, "b.example": 2, "y.b.example": 2, "x.b.example": 3, "z.y.b.example": 1,
 		"": 1, "other": 1, "10.0.0.1": 1,
@@ -94,9 +84,7 @@ func TestFilesThatChange(t *testing.T) {
 	f := write(t, dir, "door", 1, year, "a.example")
 	var log bytes.Buffer
 	s, err := Open([]Files{f}, nil, zerolog.New(&log))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	touch := func() {
 		later := time.Now().Add(time.Hour)
 		for _, name := range []string{f.Cert, f.Key} {
@@ -104,9 +92,7 @@ func TestFilesThatChange(t *testing.T) {
 		}
 	}
 	old, err := os.ReadFile(f.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	write(t, dir, "door", 2, year, "a.example")
 	fresh, _ := os.ReadFile(f.Key)
 	_ = os.WriteFile(f.Key, old, 0o600) // Only the certificate has been replaced so far.
@@ -168,9 +154,7 @@ func TestEndsSoon(t *testing.T) {
 		dir, ends := t.TempDir(), time.Now().Add(c.life).Truncate(time.Second)
 		files := []Files{write(t, dir, "other", 1, ends.Add(365*day), "a.example"), write(t, dir, "first", 2, ends, "b.example")}
 		s, err := Open(files, func() time.Time { return ends.Add(-c.left) }, zerolog.Nop())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if got := s.EndsSoon(); got.Equal(ends) != c.soon || !s.Ends().Equal(ends) {
 			t.Errorf("%v of %v left: ends %v, soon %v", c.left, c.life, s.Ends(), got)
 		}
@@ -181,9 +165,7 @@ func TestReplace(t *testing.T) {
 	dir, ends := t.TempDir(), time.Now().Add(time.Hour)
 	first, second := write(t, dir, "a", 1, ends, "a.example"), write(t, dir, "b", 2, ends, "a.example")
 	s, err := Open([]Files{first}, nil, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	err = s.Replace([]Files{second, {Cert: first.Cert, Key: second.Key}})
 	if s.Look(); err == nil || serial(t, s, "a.example") != 1 {
 		t.Errorf("a list with a wrong key was applied: %v", err)

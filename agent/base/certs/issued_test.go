@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestIssued(t *testing.T) {
@@ -24,9 +26,7 @@ func TestIssued(t *testing.T) {
 		asked := 0
 		signer := write(t, t.TempDir(), "ca", 1, time.Now().AddDate(1, 0, 0), "ca")
 		ca, err := read(signer)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var log bytes.Buffer
 		s := NewIssued(func(pub *ecdsa.PublicKey) ([][]byte, error) {
 			asked++
@@ -99,9 +99,7 @@ func TestIssuedFollowsItsSigner(t *testing.T) {
 			t.Fatal(err)
 		}
 		c, err := s.Get(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if err := ca.cert.Leaf.CheckSignature(c.Leaf.SignatureAlgorithm, c.Leaf.RawTBSCertificate, c.Leaf.Signature); err != nil {
 			t.Errorf("not signed by the %s authority: %v", name, err)
 		}

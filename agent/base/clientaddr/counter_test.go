@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net/netip"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestCensus(t *testing.T) {
@@ -31,8 +33,6 @@ func TestCensus(t *testing.T) {
 		t.Errorf("%d are counted in the end, of %d addresses", c.Count(), len(c.perAddr))
 	}
 	for range 100 {
-		if err := c.Enter(a, Limits{}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.Enter(a, Limits{}))
 	}
 }

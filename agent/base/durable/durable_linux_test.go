@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/synctest"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestLikeWindows(t *testing.T) {
@@ -14,9 +16,7 @@ func TestLikeWindows(t *testing.T) {
 	path := func(name string) string { return filepath.Join(dir, name) }
 	write := func(name string) {
 		t.Helper()
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path(name)), 0o700), os.WriteFile(path(name), nil, 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.MkdirAll(filepath.Dir(path(name)), 0o700), os.WriteFile(path(name), nil, 0o600)))
 	}
 	tests := []struct {
 		name   string
@@ -41,9 +41,7 @@ func TestLikeWindows(t *testing.T) {
 				}
 				if tt.open != "" {
 					f, err := os.Open(path(tt.open))
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					defer f.Close()
 				}
 				if err := tt.change(); !errors.Is(err, tt.want) || (err == nil) != (tt.want == nil) {

@@ -7,22 +7,18 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestRename(t *testing.T) {
 	dir := t.TempDir()
 	other := filepath.Join(dir, "other")
-	if err := os.Mkdir(other, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Mkdir(other, 0o700))
 	from := filepath.Join(dir, "a")
 	for _, to := range []string{filepath.Join(dir, "b"), filepath.Join(other, "c")} {
-		if err := os.WriteFile(from, []byte(to), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := Rename(from, to); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(from, []byte(to), 0o600))
+		testkit.OK(t, Rename(from, to))
 		if b, err := os.ReadFile(to); err != nil || string(b) != to {
 			t.Errorf("%s: %q, %v", to, b, err)
 		}

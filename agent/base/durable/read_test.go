@@ -5,13 +5,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestReadFileStopsAtItsLimit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(path, []byte("four"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, []byte("four"), 0o600))
 	if b, err := ReadFile(path, 4); err != nil || string(b) != "four" {
 		t.Errorf("ReadFile with a limit of 4 = %q, %v; want the whole file", b, err)
 	}

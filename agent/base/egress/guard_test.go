@@ -14,6 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -40,9 +41,7 @@ func newWorld(t *testing.T, answers ...[]string) *world {
 	t.Cleanup(w.open.Wait) // after the listeners are closed
 	for _, ip := range []string{metadata, harmless} {
 		ln, err := n.Host(ip, ip).Listen(t.Context(), "tcp", ip+":80")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		w.open.Go(func() {
 			for {
 				c, err := ln.Accept()

@@ -11,6 +11,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // names resolves from a table, and connects to one listener of the test only.
@@ -62,9 +64,7 @@ func TestProxyChoice(t *testing.T) {
 	expect("224.0.0.1", "refused")
 
 	bypass, err := ParseBypass([]string{"*.Corp.example", "10.0.0.0/8", "2001:db8::1"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	g.UseProxy(Proxy{URL: proxy, Bypass: bypass})
 	for want, hosts := range map[string][]string{
 		"proxy":   {"public.example", "unresolved.example", "192.0.2.1", "notcorp.example"},
@@ -93,16 +93,12 @@ func TestRequestsThroughAProxy(t *testing.T) {
 	}))
 	defer proxy.Close()
 	u, err := ParseProxy(proxy.URL)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	g := New(names{listener: u.Host})
 	g.UseProxy(Proxy{URL: u})
 	client := &http.Client{Transport: g.Transport(nil)}
 	res, err := client.Get("http://site.example/a")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer res.Body.Close()
 	if got, _ := io.ReadAll(res.Body); string(got) != "http://site.example/a" {
 		t.Errorf("the proxy was asked for %q", got)

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func listen(t *testing.T) (string, net.Listener) {
@@ -79,7 +81,5 @@ func TestOneListenerAtATime(t *testing.T) {
 
 func must(t *testing.T, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 }

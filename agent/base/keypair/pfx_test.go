@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"software.sslmate.com/src/go-pkcs12"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // rootFirst returns a root, an intermediate and a leaf, and the leaf's key.
@@ -27,9 +29,7 @@ func rootFirst(tb testing.TB) (chain []*x509.Certificate, key *ecdsa.PrivateKey)
 		}
 		der, _ := x509.CreateCertificate(rand.Reader, c, parent, own.Public(), key)
 		c, err := x509.ParseCertificate(der)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		testkit.OK(tb, err)
 		chain, parent, key = append(chain, c), c, own
 	}
 	return chain, key
@@ -39,9 +39,7 @@ func TestPFX(t *testing.T) {
 	chain, key := rootFirst(t)
 	pfx := func(e *pkcs12.Encoder, password string) []byte {
 		file, err := e.Encode(key, chain[0], chain[1:], password)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return file
 	}
 	type macData struct {

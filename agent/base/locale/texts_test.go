@@ -16,6 +16,8 @@ import (
 	"testing"
 	"text/template/parse"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const problemFile = "../../door/page/problem.go"
@@ -102,9 +104,7 @@ func values(text string) []string {
 func shownBy(t *testing.T, file string, add func(place, text string)) {
 	t.Helper()
 	b, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if strings.HasSuffix(file, ".go") {
 		shownByGo(t, file, b, add)
 		return
@@ -124,9 +124,7 @@ func shownByGo(t *testing.T, file string, source []byte, add func(place, text st
 	t.Helper()
 	files := token.NewFileSet()
 	parsed, err := parser.ParseFile(files, file, source, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ast.Inspect(parsed, func(n ast.Node) bool {
 		for _, text := range problemTexts(n) {
 			add(files.Position(n.Pos()).String(), text)

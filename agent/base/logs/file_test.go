@@ -5,15 +5,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // writeDigits opens a file that holds two bytes, writes each digit, and returns the contents of all files, newest first.
 func writeDigits(t *testing.T, path, digits string) string {
 	t.Helper()
 	f := &File{path: path, limit: 2}
-	if err := f.open(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, f.open())
 	defer f.Close()
 	for _, d := range []byte(digits) {
 		if _, err := f.Write([]byte{d}); err != nil {

@@ -16,6 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/go-hclog"
 	"github.com/rs/zerolog"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // levels returns "level message" for every line, with "+n" for n suppressed repetitions.
@@ -27,9 +29,7 @@ func levels(t *testing.T, b *bytes.Buffer) []string {
 			Level, Message string
 			Repeated       uint64
 		}
-		if err := json.Unmarshal([]byte(line), &l); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.Unmarshal([]byte(line), &l))
 		s := l.Level + " " + l.Message
 		if l.Repeated > 0 {
 			s += fmt.Sprintf(" +%d", l.Repeated)
@@ -243,9 +243,7 @@ func TestLinesGoToTheRingAsJSON(t *testing.T) {
 		var people bytes.Buffer
 		var r Ring
 		log, err := New(&people, format, NewLevel(zerolog.InfoLevel), func() time.Time { return time.Unix(0, 0) }, &r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		log.Debug().Msg("not this")
 		log.Info().Str(Engine, "shiny").Msg("hello")
 		lines, _ := r.Lines()

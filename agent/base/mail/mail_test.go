@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/mail/mailtest"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -48,9 +49,7 @@ func TestSend(t *testing.T) {
 			defer cancel()
 			host := memnet.New().Host("mail", "10.0.0.1")
 			ln, err := host.Listen(ctx, "tcp", "10.0.0.1:25")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			server := &mailtest.Server{Extensions: strings.Split(c.offers, ","), Replies: c.replies, TLS: c.scheme == "smtps"}
 			s := Server{c.scheme + "://10.0.0.1:25", "Überwachung <u@example.com>", c.user, "p", x509.NewCertPool(), host.DialContext}
 			if ca := server.Start(t, ln); !c.untrusted {

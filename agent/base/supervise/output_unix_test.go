@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // What was printed before the end is not lost, however late it is read.
@@ -15,9 +17,7 @@ func TestAllIsPrinted(t *testing.T) {
 	for range 200 {
 		var out bytes.Buffer
 		p, err := pipeOutput(new(exec.Cmd), &out)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		io.WriteString(p.to, "a last word")
 		p.closeWriter()
 		p.drain()
@@ -45,9 +45,7 @@ func (w *stalledWriter) Write(p []byte) (int, error) {
 func TestUnreadOutputIsKept(t *testing.T) {
 	out := &stalledWriter{entered: make(chan struct{}), release: make(chan struct{})}
 	p, err := pipeOutput(new(exec.Cmd), out)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer p.closeWriter()
 	io.WriteString(p.to, "first, ")
 	<-out.entered

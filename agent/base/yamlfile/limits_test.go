@@ -8,6 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -60,9 +61,7 @@ func TestExportOfManyTasksWithSharedDefaultsIsAccepted(t *testing.T) {
 		fmt.Fprintf(&file, "t%d:\n  <<: *d\n  labels: [a, b, c, d, e, f, g, h]\n", i)
 	}
 	n, err := ReadExport([]byte(file.String()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if fields, _ := Pairs(n.Content[len(n.Content)-1]); len(fields) != 9 {
 		t.Errorf("the last task has %d fields, want its own and eight merged ones", len(fields))
 	}

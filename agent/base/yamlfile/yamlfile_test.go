@@ -11,6 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // row has one field of each type that usher's files use.
@@ -27,9 +29,7 @@ type row struct {
 func berlin(t testing.TB) *time.Location {
 	t.Helper()
 	zone, err := time.LoadLocation("Europe/Berlin")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return zone
 }
 
@@ -236,9 +236,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		again, err := yaml.Marshal(map[string]string{"text": got.Text})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if second, err := decode(t, string(again)); err != nil || second.Text != got.Text {
 			t.Errorf("%q became %q (%v) by way of %s", got.Text, second.Text, err, again)
 		}

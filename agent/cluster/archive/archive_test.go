@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -84,12 +85,8 @@ func TestLastArchived(t *testing.T) {
 func TestArchiveGoesOnAfterATornRow(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, datadir.Archive, "evicted.jsonl")
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(rowsOf(1, 2)+`{"evicted":3,"aud`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	testkit.OK(t, os.WriteFile(path, []byte(rowsOf(1, 2)+`{"evicted":3,"aud`), 0o600))
 	archiveAgain(t, dir, 1, 2, 3, 4)
 	if b, err := os.ReadFile(path); err != nil || string(b) != rowsOf(1, 2, 3, 4) {
 		t.Fatalf("%v:\n%s", err, b)
@@ -101,9 +98,7 @@ func TestArchiveKnowsItsEndAfterARotation(t *testing.T) {
 	dir := t.TempDir()
 	archiveAgain(t, dir, 1, 2)
 	path := filepath.Join(dir, datadir.Archive, "evicted.jsonl")
-	if err := os.Rename(path, path+".1"); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Rename(path, path+".1"))
 	archiveAgain(t, dir, 1, 2, 3)
 	if b, err := os.ReadFile(path); err != nil || string(b) != rowsOf(3) {
 		t.Fatalf("%v:\n%s", err, b)
@@ -114,39 +109,29 @@ func TestArchiveKnowsItsEndAfterARotation(t *testing.T) {
 func archiveAgain(t *testing.T, dir string, revisions ...uint64) {
 	t.Helper()
 	a, err := Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, r := range revisions {
 		a.Add([]fsm.Evicted{{Revision: r, Audit: &fsm.Audit{}}})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := a.Run(ctx); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, a.Run(ctx))
 }
 
 // TestArchiveIsReadWhole checks that audit rows are read from all files and the queue, and that other lines are skipped.
 func TestArchiveIsReadWhole(t *testing.T) {
 	dir := t.TempDir()
 	a, err := Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	row := func(rev uint64) string {
 		j, err := json.Marshal(archivedRow{Evicted: 100 + rev, Audit: &fsm.Audit{Revision: rev}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return string(j) + "\n"
 	}
 	for path, text := range map[string]string{
 		a.rotated(2): row(1) + row(2), a.rotated(1): row(3) + "nonsense\n" + `{"evicted":7,"occurrence":{}}` + "\n" + row(4), a.path: row(5) + row(6),
 	} {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, []byte(text), 0o600))
 	}
 	a.Add([]fsm.Evicted{{Revision: 107, Audit: &fsm.Audit{Revision: 7}}, {Revision: 108, Occurrence: &fsm.Occurrence{}},
 		{Revision: 109, Audit: &fsm.Audit{Revision: 9}}})
@@ -166,20 +151,14 @@ func TestArchiveIsReadWhole(t *testing.T) {
 // files.
 func TestArchiveKeepsNamesWhileItIsRead(t *testing.T) {
 	a, err := Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(a.path, []byte(rowsOf(1)), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
+	testkit.OK(t, os.WriteFile(a.path, []byte(rowsOf(1)), 0o600))
 	if err := os.Truncate(a.path, maxFileBytes); err != nil { // grow it as a sparse file
 		t.Fatal(err)
 	}
 	write := func() (rotated bool) {
 		t.Helper()
-		if err := a.write([]fsm.Evicted{{Revision: 2, Audit: &fsm.Audit{}}}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, a.write([]fsm.Evicted{{Revision: 2, Audit: &fsm.Audit{}}}))
 		_, err := os.Stat(a.rotated(1))
 		return err == nil
 	}

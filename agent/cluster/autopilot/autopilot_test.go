@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/agent/node"
@@ -54,9 +55,7 @@ func newVoters(t *testing.T, n int) *voters {
 		if _, err := v.stores[0].Apply(t.Context(), fsm.Proposal{Command: row}); err != nil {
 			t.Fatal(err)
 		}
-		if err := v.stores[0].AddVoter(t.Context(), voterID(i)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, v.stores[0].AddVoter(t.Context(), voterID(i)))
 	}
 	return v
 }
@@ -66,9 +65,7 @@ func (v *voters) open(t *testing.T, i int) {
 	host := v.hosts[voterID(i)]
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 	}
 	stores, err := disk.Open(filepath.Join(t.TempDir(), "raft"), zerolog.Nop())
 	must(err)
@@ -129,9 +126,7 @@ func TestGossipAloneTakesNoVote(t *testing.T) {
 		collect := func() (changed bool) {
 			t.Helper()
 			changed, err := a.moveVoters(t.Context(), a.store.View())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return changed
 		}
 		for began := time.Now(); time.Since(began) < 2*voterGrace; time.Sleep(stepEvery) {
@@ -167,14 +162,10 @@ func TestOldSpellings(t *testing.T) {
 		t.Helper()
 		for _, c := range commands {
 			b, err := fsm.Encode(c)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			last++
 			entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.Stamp(last), Items: []fsm.Item{{ID: fsm.CommandID{last}, Command: b}}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if res, err := f.Apply(entry); err != nil || res[0].Code != "" {
 				t.Fatalf("%T: %+v, %v", c, res, err)
 			}

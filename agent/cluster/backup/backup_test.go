@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func testHeader() Header {
@@ -34,15 +36,11 @@ func file(t testing.TB, content []byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w, err := NewWriter(&b, testHeader(), rand.Reader, flip)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := w.Write(content); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, w.Close())
 	return b.Bytes()
 }
 
@@ -146,15 +144,11 @@ func withSum(b []byte) []byte {
 
 func TestOtherKey(t *testing.T) {
 	r, err := NewReader(bytes.NewReader(file(t, []byte("x"))))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := r.Read(make([]byte, 1)); err == nil {
 		t.Error("a locked file was read")
 	}
-	if err := r.Unlock(func(b []byte) ([]byte, error) { return b, nil }); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, r.Unlock(func(b []byte) ([]byte, error) { return b, nil }))
 	if _, err := io.ReadAll(r); !errors.Is(err, ErrDamaged) {
 		t.Errorf("another key: %v", err)
 	}
@@ -168,9 +162,7 @@ func TestSourceFails(t *testing.T) {
 	b := file(t, make([]byte, 3*chunkSize))
 	broken := errors.New("the disk is gone")
 	r, err := NewReader(io.MultiReader(bytes.NewReader(b[:chunkSize]), iotest.ErrReader(broken)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if err := r.Verify(); !errors.Is(err, broken) {
 		t.Errorf("verify: %v", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -131,9 +132,7 @@ func TestRepeatFindsTheFirstResult(t *testing.T) {
 		p := set("session.scope", "document")
 		p.ID = fsm.CommandID{9}
 		first, err := l.store.Apply(t.Context(), p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		for _, i := range c.ids {
 			again, err := c.nodes[i].store.Apply(t.Context(), p)
 			if err != nil || !again.Repeated || again.Revision != first.Revision {

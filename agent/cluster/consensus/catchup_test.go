@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 )
 
@@ -47,16 +48,12 @@ func TestCatchUpEnds(t *testing.T) {
 			}
 			n.done = func() { grown++ }
 			for i, s := range steps {
-				if err := errors.Join(n.beforeAppend(s.req), n.afterAppend(s.req, &raft.AppendEntriesResponse{Success: !s.fails})); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, errors.Join(n.beforeAppend(s.req), n.afterAppend(s.req, &raft.AppendEntriesResponse{Success: !s.fails})))
 				if n.active.Load() != s.still {
 					t.Errorf("after step %d: catching up %v, want %v", i, n.active.Load(), s.still)
 				}
 				// The status survives a restart.
-				if err := db.SetUint64([]byte("CurrentTerm"), s.req.Term); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, db.SetUint64([]byte("CurrentTerm"), s.req.Term))
 				again, err := openCatchUp(stores, stores.Stable)
 				if err != nil || again.active.Load() != s.still || again.target != n.target && s.still {
 					t.Errorf("started again after step %d: catching up %v, waits for %d, not %d, %v", i, again.active.Load(), again.target, n.target, err)
@@ -78,12 +75,8 @@ func TestNoElectionWhileCatchingUp(t *testing.T) {
 			c.stop(m.id)
 			if fresh {
 				stores, err := disk.Open(filepath.Join(m.dir, "raft"), zerolog.Nop())
-				if err != nil {
-					t.Fatal(err)
-				}
-				if err := errors.Join((&catchUp{stable: stores.Stable}).save(), stores.Close()); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
+				testkit.OK(t, errors.Join((&catchUp{stable: stores.Stable}).save(), stores.Close()))
 			}
 			c.start(m.id)
 			time.Sleep(time.Minute)
@@ -112,18 +105,14 @@ func TestLostDiskCatchesUp(t *testing.T) {
 			c.stand(c.nodes[id(2)])
 			l = c.leader(lost.id)
 		}
-		if err := l.store.Remove(t.Context(), lost.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Remove(t.Context(), lost.id))
 		c.stop(lost.id)
 		lost.dir = t.TempDir()
 		c.start(lost.id)
 		if !lost.store.trans.catchUp.active.Load() {
 			t.Fatal("with an empty disk it does not catch up")
 		}
-		if err := l.store.AddVoter(t.Context(), lost.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.AddVoter(t.Context(), lost.id))
 		time.Sleep(2 * time.Second)
 		if lost.store.trans.catchUp.active.Load() {
 			t.Fatal("it still catches up")

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -203,9 +204,7 @@ func TestClockThatIsFarOffGivesTheRoleUp(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			l := c.nodes[c.ids[n-1]] // the other nodes are preferred as successors
 			if old := c.leader(""); old != l {
-				if err := old.store.Handover(t.Context(), l.id); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, old.store.Handover(t.Context(), l.id))
 			}
 			bad := c.others(l)[:n/2]
 			for _, m := range bad {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus/crash"
 	"github.com/ushercluster/usher/agent/cluster/consensus/pulse"
@@ -154,9 +155,7 @@ func TestNonVoterTakesNoPart(t *testing.T) {
 		c.net.SetDelay(time.Millisecond)
 		l := c.leader("")
 		follower := c.others(l)[0]
-		if err := l.store.Demote(t.Context(), follower.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Demote(t.Context(), follower.id))
 		time.Sleep(2 * time.Second)
 		said := make(chan peer.ID, 100)
 		for _, m := range c.others(l)[1:] {

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -60,15 +61,11 @@ func TestWritesReachTheDisk(t *testing.T) {
 	}
 	dir := t.TempDir()
 	s, err := disk.Open(dir, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	snapshot := func() error {
 		f := fsm.New(fsm.Options{})
 		initial, err := f.Snapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		_, mem := raft.NewInmemTransport("")
 		defer mem.Close()
 		sink, err := s.Snapshots.Create(1, 1, 1, raft.Configuration{}, 1, mem)
@@ -82,9 +79,7 @@ func TestWritesReachTheDisk(t *testing.T) {
 	if err == nil {
 		err = begun.Logs.StoreLog(&raft.Log{Index: 1, Term: 1})
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if err := failSyncs(); err != nil {
 		t.Skip("this kernel takes no filter of system calls:", err)
 	}

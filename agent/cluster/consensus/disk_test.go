@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -129,19 +130,11 @@ func TestASurvivorGoesOn(t *testing.T) {
 
 		dir := filepath.Join(survivor.dir, "raft")
 		stores, err := disk.Open(dir, zerolog.Nop())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := stores.SetBoot(disk.Boot{Number: 7, Nonce: []byte("n")}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
+		testkit.OK(t, stores.SetBoot(disk.Boot{Number: 7, Nonce: []byte("n")}))
 		s, err := stores.ReadSurvivor()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := stores.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
+		testkit.OK(t, stores.Close())
 		if got := s.State.View().Hash(); got != want {
 			t.Error("the state is not the one that the server had")
 		}
@@ -153,15 +146,11 @@ func TestASurvivorGoesOn(t *testing.T) {
 		if stores, err = disk.Open(filepath.Join(survivor.dir, "raft"), zerolog.Nop()); err != nil {
 			t.Fatal(err)
 		}
-		if err := stores.BootstrapFrom(survivor.id, s); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, stores.BootstrapFrom(survivor.id, s))
 		if b, err := stores.LastBoot(); err != nil || b.Number != 7 {
 			t.Errorf("start %d, %v", b.Number, err)
 		}
-		if err := stores.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, stores.Close())
 		c.start(survivor.id)
 		c.within(time.Second, "it leads alone", func() bool { return survivor.store.Status().IsLeader })
 		st := survivor.store.Status()
@@ -192,14 +181,10 @@ func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 		_, _ = l.store.Propose(ctx, set("session.scope", "document")) // it cannot be committed
 		c.stop(l.id)
 		stores, err := disk.Open(filepath.Join(l.dir, "raft"), zerolog.Nop())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer stores.Close()
 		s, err := stores.ReadSurvivor()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if got := fsm.SessionScope.In(s.State.View()); got != "document" {
 			t.Errorf("session.scope is %q", got)
 		}
@@ -286,9 +271,7 @@ func TestTheStoreKeepsTheRate(t *testing.T) {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		if err := l.store.raft.Snapshot().Error(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.raft.Snapshot().Error())
 		if took := time.Since(began); (took - 14950*time.Millisecond).Abs() > 100*time.Millisecond {
 			t.Errorf("960 KiB at 64 KiB/s took %v", took)
 		}

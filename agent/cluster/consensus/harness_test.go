@@ -22,6 +22,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/base/logs"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
@@ -105,9 +106,7 @@ func newGroup(t *testing.T, n int) *group {
 	}
 	l := c.leader("")
 	for _, i := range c.ids[1:] {
-		if err := l.store.AddVoter(t.Context(), i); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.AddVoter(t.Context(), i))
 	}
 	// Wait until all nodes are up to date. Raft rejects candidates that are not in the voter's latest configuration, and nodes that
 	// are catching up do not campaign, so an earlier partition could make an election impossible.
@@ -132,9 +131,7 @@ func settled(t *testing.T, n int) (*group, *member) {
 func (c *group) bootstrap() {
 	m := c.nodes[c.ids[0]]
 	stores, err := disk.Open(filepath.Join(m.dir, "raft"), zerolog.Nop())
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	f := fsm.New(fsm.Options{})
 	cmd, _ := fsm.Encode(&fsm.InitCluster{UUID: "u", Name: "c", Node: fsm.Node{ID: m.id, Name: "n1", Class: peer.ClassServer, Weight: 100},
 		JoinToken: fsm.JoinToken{ID: "jjjj"}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}})
@@ -143,9 +140,7 @@ func (c *group) bootstrap() {
 		c.t.Fatal(err, res)
 	}
 	snap, _ := f.Snapshot()
-	if err := errors.Join(stores.Bootstrap(string(m.id), snap), stores.Close()); err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, errors.Join(stores.Bootstrap(string(m.id), snap), stores.Close()))
 }
 
 func (c *group) start(i peer.ID) {
@@ -159,9 +154,7 @@ func (c *group) start(i peer.ID) {
 	m.stores.Stable = slowStable{dying{m.stores.Stable, &m.lives}, &m.slowly}
 	m.lives.Store(math.MaxInt64)
 	ln, err := c.hosts[i].Listen(c.t.Context(), "tcp", ":14747")
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	m.ln = &tracked{Listener: ln, conns: make(chan net.Conn, 1000)}
 	if m.pulseLn, err = c.hosts[i].Listen(c.t.Context(), "tcp", pulsePort); err != nil {
 		c.t.Fatal(err)
@@ -198,9 +191,7 @@ func (c *group) start(i peer.ID) {
 		LogBudget: c.budget,
 		Now:       c.clock(i), Forward: forwarder{c, i}, Fatal: func(err error) { m.fatal.Store(&err) }, Log: c.log(i),
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	m.dead.Store(false)
 	m.live.Store(m.store)
 }
@@ -230,12 +221,8 @@ func (c *group) stop(i peer.ID) {
 	for len(m.ln.conns) > 0 {
 		(<-m.ln.conns).Close()
 	}
-	if err := m.store.Close(); err != nil {
-		c.t.Fatal(err)
-	}
-	if err := m.stores.Close(); err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, m.store.Close())
+	testkit.OK(c.t, m.stores.Close())
 	m.store = nil
 }
 
@@ -263,9 +250,7 @@ func (c *group) stand(m *member) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
 	defer cancel()
-	if err := m.store.trans.stand(ctx, raft.ServerID(m.id)); err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, m.store.trans.stand(ctx, raft.ServerID(m.id)))
 }
 
 // within waits up to d for a condition, and fails the test otherwise.
@@ -356,9 +341,7 @@ func (c *group) log(i peer.ID) zerolog.Logger {
 	}
 	now := func() time.Time { return time.Now() }
 	l, err := logs.New(zerolog.NewTestWriter(c.t), logs.JSON, logs.NewLevel(zerolog.DebugLevel), now)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	return l.With().Str(logs.Node, string(i[15:])).Logger()
 }
 
@@ -382,9 +365,7 @@ func (l *locked) String() string {
 
 func must(t testing.TB, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 }
 
 // slowLog is a log on a slow disk.
@@ -609,9 +590,7 @@ func (w *load) end() {
 	w.stop()
 	w.wg.Wait()
 	v, err := w.c.leader("").store.Read(w.c.t.Context())
-	if err != nil {
-		w.c.t.Fatal(err)
-	}
+	testkit.OK(w.c.t, err)
 	missing := 0
 	for _, name := range w.acked {
 		if v.Secret(name) == nil {

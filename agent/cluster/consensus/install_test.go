@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -38,17 +39,13 @@ func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 		}
 	}
 	r := &receiver{t: t, c: c, m: c.others(l)[0], from: l.id}
-	if err := l.store.Snapshot(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, l.store.Snapshot())
 	metas, err := l.stores.Snapshots.List()
 	if err != nil || len(metas) == 0 {
 		t.Fatal(err)
 	}
 	meta, data, err := l.stores.Snapshots.Open(metas[0].ID)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if r.snap, err = io.ReadAll(data); err != nil {
 		t.Fatal(err)
 	}
@@ -60,9 +57,7 @@ func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 	r.m.store.trans.catchUp.active.Store(false) // treat it as an established member despite its empty disk
 	host := c.hosts[l.id]
 	ln, err := host.Listen(t.Context(), "tcp", ":999")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	r.send = raft.NewNetworkTransport(&stream{Listener: ln, dial: func(ctx context.Context, to peer.ID) (net.Conn, error) {
 		return host.DialContext(ctx, "tcp", c.hosts[to].IP()+":14747")
 	}}, 1, rpcTimeout, io.Discard)
@@ -114,9 +109,7 @@ func (r *receiver) commit(term, committed uint64, prev disk.Position, logs ...*r
 	req := &raft.AppendEntriesRequest{RPCHeader: r.header(), Term: term,
 		PrevLogEntry: prev.Index, PrevLogTerm: prev.Term, Entries: logs, LeaderCommitIndex: committed}
 	var resp raft.AppendEntriesResponse
-	if err := r.send.AppendEntries(raft.ServerID(r.m.id), raft.ServerAddress(r.m.id), req, &resp); err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, r.send.AppendEntries(raft.ServerID(r.m.id), raft.ServerAddress(r.m.id), req, &resp))
 	return resp.Success
 }
 
@@ -133,9 +126,7 @@ func (r *receiver) installFrom(term uint64, last disk.Position, data io.Reader) 
 		Configuration: raft.EncodeConfiguration(r.conf), ConfigurationIndex: 1, Size: int64(len(r.snap))}
 	var resp raft.InstallSnapshotResponse
 	err := r.send.InstallSnapshot(raft.ServerID(r.m.id), raft.ServerAddress(r.m.id), req, &resp, data)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	testkit.OK(r.t, err)
 	return resp.Success
 }
 
@@ -250,9 +241,7 @@ func TestSenderOfASnapshotThatStalls(t *testing.T) {
 			t.Fatal(err)
 		}
 		resume.Close()
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, <-done)
 		r.holds(51, 55)
 	})
 }
@@ -372,15 +361,11 @@ func TestSnapshotOverALogThatWasNotDropped(t *testing.T) {
 		defer r.close()
 		r.follow(disk.Position{Index: 50, Term: 3}, 5)
 		sink, err := r.m.stores.Snapshots.Create(1, 52, 4, r.conf, 1, r.send)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := sink.Write(r.snap); err != nil {
 			t.Fatal(err)
 		}
-		if err := sink.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, sink.Close())
 		r.c.stop(r.m.id)
 		r.c.start(r.m.id)
 		r.send.CloseStreams()   // drop the connections to the stopped node

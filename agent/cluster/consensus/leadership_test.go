@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -24,9 +25,7 @@ func TestMovesUnderLoad(t *testing.T) {
 		moves := testtier.Size[uint64](2, 10)
 		for k := range moves {
 			from, to := pair[k%2], pair[(k+1)%2]
-			if err := from.store.Handover(t.Context(), to.id); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, from.store.Handover(t.Context(), to.id))
 			c.within(100*time.Millisecond, "the chosen one leads", func() bool { return to.store.Status().IsLeader })
 			time.Sleep(300 * time.Millisecond)
 		}
@@ -63,9 +62,7 @@ func TestMoveWaitsForAVoterThatIsBehind(t *testing.T) {
 		}
 		began := time.Now()
 		time.AfterFunc(200*time.Millisecond, func() { c.unmute(to.id) })
-		if err := l.store.Handover(t.Context(), to.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Handover(t.Context(), to.id))
 		if took := time.Since(began); took < 200*time.Millisecond || took > time.Second {
 			t.Errorf("the move took %v", took)
 		}
@@ -131,9 +128,7 @@ func TestMoveInATermThatHasJustBegun(t *testing.T) {
 		if next.store.diskLog.Has(next.store.raft.LastIndex(), before+1) {
 			t.Fatal("the first entry is written: this test sees nothing")
 		}
-		if err := next.store.transferTerm(t.Context(), begun, l.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, next.store.transferTerm(t.Context(), begun, l.id))
 		c.within(100*time.Millisecond, "the chosen one leads", func() bool { return l.store.Status().IsLeader })
 		first := l.store.raft.LastIndex()
 		for first > 0 && !l.store.diskLog.Has(first, before+1) {
@@ -152,9 +147,7 @@ func TestMoveToOneThatDoesNotStand(t *testing.T) {
 		defer c.stopAll()
 		l := c.leader("")
 		none := c.others(l)[0]
-		if err := l.store.Demote(t.Context(), none.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Demote(t.Context(), none.id))
 		time.Sleep(2 * time.Second)
 		began := time.Now()
 		if err := l.store.Handover(t.Context(), none.id); err == nil {
@@ -175,9 +168,7 @@ func TestStandWhenAskedRefuses(t *testing.T) {
 		c, l := settled(t, 4)
 		defer c.stopAll()
 		voter, other, none := c.others(l)[0], c.others(l)[1], c.others(l)[2]
-		if err := l.store.Demote(t.Context(), none.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Demote(t.Context(), none.id))
 		time.Sleep(time.Second)
 		st := l.store.Status()
 		for _, ask := range []struct {
@@ -278,9 +269,7 @@ func TestPlannedMove(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		began := time.Now()
-		if err := l.store.Handover(t.Context(), to.id); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Handover(t.Context(), to.id))
 		if got := c.leader(""); got != to {
 			t.Fatalf("%s leads, want %s", got.id, to.id)
 		}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -475,9 +476,7 @@ func TestAwaitedCommands(t *testing.T) {
 		for _, cmd := range []fsm.Command{&fsm.PublishFiles{Library: "documents"}, &fsm.RevokeToken{ID: "t"}} {
 			time.Sleep(time.Second) // wait until nothing is in flight
 			r, err := l.store.Propose(t.Context(), fsm.Proposal{Command: cmd})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			time.Sleep(10 * time.Millisecond)
 			for _, m := range c.others(l) {
 				if has := m.store.View().Revision(); has < r.Revision {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -45,9 +46,7 @@ func cutOffAndReturn(t *testing.T, away, every time.Duration, moves, fails bool)
 			t.Fatal(err)
 		}
 		if moves && k == int(10*time.Second/every) {
-			if err := l.store.Handover(t.Context(), other.id); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, l.store.Handover(t.Context(), other.id))
 			l = other
 		}
 		time.Sleep(every)

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -77,14 +78,10 @@ func TestRestartFromSnapshot(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := l.store.Snapshot(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Snapshot())
 		want := l.store.View()
 		c.stop(l.id)
-		if err := os.Remove(filepath.Join(c.nodes[l.id].dir, "state.cache")); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Remove(filepath.Join(c.nodes[l.id].dir, "state.cache")))
 		c.start(l.id)
 		v := c.nodes[l.id].store.View()
 		if v.Cached() || v.Hash() != want.Hash() {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -26,9 +27,7 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 				o := c.others(l)
 				gone, other, first, second := o[0], o[1], o[2], o[3]
 				for _, m := range []*member{first, second} {
-					if err := l.store.Remove(t.Context(), m.id); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, l.store.Remove(t.Context(), m.id))
 					c.stop(m.id)
 				}
 				c.within(5*time.Second, "it knows three voters", func() bool { return len(gone.store.Status().Voters) == 3 })
@@ -38,24 +37,18 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 					c.start(m.id)
 				}
 				for _, m := range []*member{first, second} {
-					if err := l.store.AddVoter(t.Context(), m.id); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, l.store.AddVoter(t.Context(), m.id))
 				}
 				c.within(5*time.Second, "the new ones are there", func() bool {
 					return first.store.Status().LastIndex == l.store.Status().LastIndex && !first.store.trans.catchUp.active.Load()
 				})
 				time.Sleep(time.Second)
-				if err := l.store.Handover(t.Context(), first.id); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, l.store.Handover(t.Context(), first.id))
 				if _, err := first.store.Apply(t.Context(), put("first")); err != nil { // wait until its term has begun
 					t.Fatal(err)
 				}
 				for _, old := range []peer.ID{l.id, other.id} {
-					if err := first.store.Remove(t.Context(), old); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, first.store.Remove(t.Context(), old))
 					c.stop(old)
 				}
 				away.end(c, gone)
@@ -99,9 +92,7 @@ func TestWhichSendersAreAccepted(t *testing.T) {
 			}
 		}
 		check("still a member", l, map[peer.ID]bool{removed: true, unknown: false})
-		if err := l.store.Remove(t.Context(), removed); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.store.Remove(t.Context(), removed))
 		time.Sleep(time.Second)
 		last := c.nodes[id(2)]
 		if last == l {

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -20,9 +21,7 @@ import (
 // TestNoPipeline checks that Raft's pipelining is disabled, because it can deadlock (raft#612).
 func TestNoPipeline(t *testing.T) {
 	ln, err := memnet.New().Host("a", "10.0.0.1").Listen(t.Context(), "tcp", ":14747")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	w := newTransport("a", &stream{Listener: ln}, hclog.NewNullLogger(), nil, new(writeBehind))
 	defer w.NetworkTransport.Close()
 	if _, err := w.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -112,9 +113,7 @@ func TestVotersVoteOnce(t *testing.T) {
 				Term:      st.Term + 1, LastLogIndex: st.LastIndex + 1, LastLogTerm: st.Term, LeadershipTransfer: true,
 			}
 			var resp raft.RequestVoteResponse
-			if err := tr.RequestVote(raft.ServerID(voter.id), raft.ServerAddress(voter.id), req, &resp); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, tr.RequestVote(raft.ServerID(voter.id), raft.ServerAddress(voter.id), req, &resp))
 			if resp.Granted {
 				granted++
 			}

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/keypair"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // A certificate replaces its predecessor at all doors at once, so one that browsers refuse would cause an outage.
@@ -41,9 +42,7 @@ func TestParse(t *testing.T) {
 	} {
 		leaf := &x509.Certificate{DNSNames: []string{host}, NotBefore: hour(c.from).Time(), NotAfter: hour(9).Time(), ExtKeyUsage: c.usages}
 		der, err := x509.CreateCertificate(rand.Reader, leaf, leaf, c.key.Public(), c.key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		file, _ := keypair.Marshal(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: c.key})
 		if _, _, err := Parse(file, nil, hour(1).Time()); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/agent/cluster/rpc"
 	"github.com/ushercluster/usher/agent/cluster/setup"
@@ -31,9 +32,7 @@ func TestWhichFailedDialsCount(t *testing.T) {
 	const self peer.ID = "aaaaaaaaaaaaaaaa" // the local node counts as alive without gossip
 	host := memnet.New().Host("a", "10.0.0.1")
 	port, err := transport.Open(t.Context(), transport.Config{Network: host, Addr: ":14747", Credentials: transport.NewCredentials(nil, nil), Log: zerolog.Nop()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer port.Close()
 	left, leave := context.WithCancel(t.Context())
 	leave()
@@ -69,20 +68,14 @@ func TestCheckJoin(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	drawn := bytes.Repeat([]byte{7}, 64) // the "random" source of the token's ID and secret
 	token, err := pki.NewJoinToken(bytes.NewReader(drawn), [32]byte{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	hash := token.Hash()
 	view := joinView(t, now, fsm.JoinToken{ID: token.ID(), Hash: hash[:], Uses: 1, Expires: fsm.StampOf(now.Add(time.Hour))})
 	csr := func() []byte {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return der
 	}
 	good := pki.JoinRequest{TokenID: token.ID(), Secret: drawn[:20], CSR: csr(), Time: now, FeatureLevel: fsm.FeatureLevel}
@@ -126,13 +119,9 @@ func joinView(t *testing.T, now time.Time, token fsm.JoinToken) fsm.View {
 		UUID: "u", Name: "c", JoinToken: token, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1},
 		Node: fsm.Node{ID: selfID, Name: "n1", Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(now), Items: []fsm.Item{{ID: fsm.CommandID{1}, Command: b}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
 		t.Fatal(err, res)
 	}
@@ -162,13 +151,9 @@ func newGuard(t *testing.T, known uint64, others ...peer.ID) *RollbackGuard {
 	}
 	for i, c := range commands {
 		b, err := fsm.Encode(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		entry, err := fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Command: b}}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
 			t.Fatal(err, res)
 		}

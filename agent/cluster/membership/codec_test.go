@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -79,9 +80,7 @@ func TestMetaGolden(t *testing.T) {
 		b := encodeMeta(m)
 		golden(t, name, b)
 		got, err := decodeMeta(b)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if diff := cmp.Diff(m, got); diff != "" {
 			t.Error(diff)
 		}
@@ -95,9 +94,7 @@ func TestMetaIsBounded(t *testing.T) {
 		t.Errorf("%d bytes, maxMeta %d, memberlist panics at %d", len(b), maxMeta, memberlist.MetaMaxSize)
 	}
 	got, err := decodeMeta(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if len(got.Name) != 62 || !utf8.ValidString(got.Name) { // 63 would split a character
 		t.Errorf("name %q of %d bytes", got.Name, len(got.Name))
 	}

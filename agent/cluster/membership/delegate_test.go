@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -21,9 +22,7 @@ const ownID peer.ID = "zzzzzzzzzzzzzzzz"
 func newDelegate(t *testing.T, log zerolog.Logger) *delegate {
 	t.Helper()
 	m, err := newMetrics(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	now := func() time.Time { return time.Unix(1000, 0) }
 	r := newReports(Config{Self: ownID, Boot: 5, Now: now}, func() int { return 3 }, m)
 	return &delegate{self: ownID, boot: 5, meta: encodeMeta(meta{Name: "self"}), addresses: newAddressBook(), reports: r, onChange: func() {}, now: now, log: log}
@@ -36,9 +35,7 @@ func candidate(name string, m []byte) *memberlist.Node {
 func TestAliveRefuses(t *testing.T) {
 	fine := encodeMeta(meta{Name: "x", Class: peer.ClassServer})
 	d := newDelegate(t, zerolog.Nop())
-	if err := d.NotifyAlive(candidate(nodeName(someID, 3), fine)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, d.NotifyAlive(candidate(nodeName(someID, 3), fine)))
 	for _, tc := range []struct {
 		name string
 		node *memberlist.Node
@@ -69,9 +66,7 @@ func TestAddressBookIsBounded(t *testing.T) {
 	b := newAddressBook()
 	id := func(i int) peer.ID { return peer.ID(fmt.Sprint(i)) }
 	for i := range maxNodes {
-		if err := b.admit(id(i), 1, "a:1"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, b.admit(id(i), 1, "a:1"))
 	}
 	if err := b.admit("one more", 1, "a:1"); !errors.Is(err, errTooManyNodes) {
 		t.Errorf("one more: %v", err)

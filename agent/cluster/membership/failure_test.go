@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -96,9 +97,7 @@ func TestLeftIsNotFailed(t *testing.T) {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if err := leaver.m.Leave(ctx); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, leaver.m.Leave(ctx))
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("leaving took %v", took)
 		}

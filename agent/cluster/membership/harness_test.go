@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -20,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -90,9 +90,7 @@ func (c *cluster) stop() {
 func (c *cluster) add() *node {
 	i := len(c.nodes) + 1
 	id, err := peer.NewID(rand.Reader)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	nd := &node{c: c, id: id, boot: 1, host: c.net.Host(fmt.Sprintf("node-%d", i), fmt.Sprintf("10.0.0.%d", i))}
 	nd.advertise = net.JoinHostPort(nd.host.IP(), packetPort)
 	c.mu.Lock()
@@ -116,9 +114,7 @@ func (nd *node) known() []string {
 func (nd *node) config() Config {
 	listen := func(port string) net.Listener {
 		ln, err := nd.host.Listen(nd.c.t.Context(), "tcp", ":"+port)
-		if err != nil {
-			nd.c.t.Fatal(err)
-		}
+		testkit.OK(nd.c.t, err)
 		return ln
 	}
 	return Config{
@@ -134,9 +130,7 @@ func (nd *node) config() Config {
 func (nd *node) start() {
 	nd.c.t.Helper()
 	m, err := Open(nd.config())
-	if err != nil {
-		nd.c.t.Fatal(err)
-	}
+	testkit.OK(nd.c.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	nd.m, nd.stopRun = m, cancel
 	nd.ran.Go(func() {
@@ -310,25 +304,17 @@ func (nd *node) checkList() {
 	}
 }
 
-var update = flag.Bool("update", false, "rewrite golden files")
-
 // golden compares bytes on the wire with testdata/name.golden, as a hex dump.
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	file := filepath.Join("testdata", name+".golden")
 	dump := hex.Dump(got)
-	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(file, []byte(dump), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.MkdirAll("testdata", 0o755))
+		testkit.OK(t, os.WriteFile(file, []byte(dump), 0o644))
 	}
 	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(string(want), dump); diff != "" {
 		t.Errorf("%s (-want +got):\n%s", file, diff)
 	}

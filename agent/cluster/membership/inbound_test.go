@@ -8,15 +8,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // dialAs connects to a node's port from another node's machine.
 func (nd *node) dialAs(t *testing.T, from *node, port string) net.Conn {
 	t.Helper()
 	conn, err := from.host.DialContext(t.Context(), "tcp", net.JoinHostPort(nd.host.IP(), port))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	synctest.Wait()
 	return conn
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -214,9 +215,7 @@ func TestOpenRefuses(t *testing.T) {
 				}
 				for _, port := range []string{packetPort, streamPort} { // Open must have closed the listeners
 					ln, err := nd.host.Listen(t.Context(), "tcp", ":"+port)
-					if err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, err)
 					ln.Close()
 				}
 			})
@@ -233,9 +232,7 @@ func TestMetricsComeAndGo(t *testing.T) {
 			cfg := nd.config()
 			cfg.Registerer = registry
 			m, err := Open(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			families, err := registry.Gather()
 			if err != nil {
 				t.Error(err)
@@ -247,9 +244,7 @@ func TestMetricsComeAndGo(t *testing.T) {
 			if !slices.Contains(names, "usher_membership_members") {
 				t.Errorf("metrics: %v", names)
 			}
-			if err := m.Close(); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, m.Close())
 		}
 		if families, _ := registry.Gather(); len(families) != 0 {
 			t.Errorf("%d families left", len(families))
@@ -263,9 +258,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		stranger := c.net.Host("stranger", "10.0.9.9")
 		for _, port := range []string{packetPort, streamPort} {
 			conn, err := stranger.DialContext(t.Context(), "tcp", net.JoinHostPort(c.nodes[0].host.IP(), port))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			conn.SetReadDeadline(time.Now().Add(time.Second))
 			if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("port %s: %v", port, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -63,17 +64,13 @@ func (b *poolTest) listen(t *testing.T) {
 
 func (b *poolTest) send(t *testing.T, packet string) {
 	t.Helper()
-	if err := b.pool.send(b.to, []byte(packet)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, b.pool.send(b.to, []byte(packet)))
 }
 
 func (b *poolTest) accept(t *testing.T) net.Conn {
 	t.Helper()
 	conn, err := b.ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return conn
 }
 
@@ -91,9 +88,7 @@ func value(t *testing.T, c prometheus.Collector) int {
 	r := prometheus.NewRegistry()
 	r.MustRegister(c)
 	families, err := r.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return int(families[0].GetMetric()[0].GetCounter().GetValue())
 }
 

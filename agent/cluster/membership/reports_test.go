@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -178,9 +179,7 @@ func TestReportGolden(t *testing.T) {
 	b := encodeReport(sample())
 	golden(t, "report", b)
 	got, err := decodeReport(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(sample(), got); diff != "" {
 		t.Error(diff)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -22,9 +23,7 @@ func TestResolveNodeNames(t *testing.T) {
 		nd.start()
 		f := nd.m.transport
 		nowhere := net.JoinHostPort(placeholder().String(), "1")
-		if err := nd.m.addresses.admit(someID, 5, "there.example:1"); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, nd.m.addresses.admit(someID, 5, "there.example:1"))
 		for _, tc := range []struct {
 			name, node, addr string
 			want             endpoint // zero if nothing is sent
@@ -99,14 +98,10 @@ func TestDecodeStates(t *testing.T) {
 		nodeState{Name: nodeName(ownID, 5), Addr: placeholder(), Port: 2, Meta: encodeMeta(meta{Name: "y", Addr: "y:2"}), State: memberlist.StateLeft},
 		nodeState{Name: "malformed", Addr: []byte{10, 0, 0, 1}, Port: 1},
 	} {
-		if err := enc.Encode(v); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, enc.Encode(v))
 	}
 	states, err := decodeStates(answer.Bytes())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	want := []peer.Peer{
 		{ID: someID, Boot: 2, Name: "x", Addr: "10.0.0.1:1", Status: peer.StatusSuspect},
 		{ID: ownID, Boot: 5, Name: "y", Addr: "y:2", Status: peer.StatusLeft},

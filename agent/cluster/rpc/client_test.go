@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -31,9 +32,7 @@ func newCallRig(t *testing.T) *callRig {
 	network := memnet.New()
 	from, to := network.Host("a", "10.0.0.1"), network.Host("b", "10.0.0.2")
 	ln, err := to.Listen(t.Context(), "tcp", ":80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	r := &callRig{T: t, ln: ln}
 	r.f = NewClient(func(ctx context.Context, _ peer.ID) (net.Conn, error) {
 		r.dials++

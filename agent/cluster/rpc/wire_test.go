@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -28,16 +29,12 @@ func someResults() *ApplyAnswer {
 
 func TestWire(t *testing.T) {
 	in, gotIn := someCommands(), new(ApplyRequest)
-	if err := gotIn.ReadWire(in.AppendWire(nil)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, gotIn.ReadWire(in.AppendWire(nil)))
 	if d := cmp.Diff(in, gotIn); d != "" {
 		t.Error(d)
 	}
 	out, gotOut := someResults(), new(ApplyAnswer)
-	if err := gotOut.ReadWire(out.AppendWire(nil)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, gotOut.ReadWire(out.AppendWire(nil)))
 	out.Items[2].Problem.RetryAfter = 0 // RetryAfter is sent in a header, not in the body
 	if d := cmp.Diff(out, gotOut); d != "" {
 		t.Error(d)

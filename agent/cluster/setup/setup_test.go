@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/cluster/consensus/disk"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/agent/node/datadir"
@@ -19,9 +20,7 @@ import (
 func TestFirstLink(t *testing.T) {
 	cfg, now := config.Config{DataDir: t.TempDir(), API: config.API{Listen: "127.0.0.1:14748"}}, time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	link, err := generateLink(cfg, now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	code, ok := strings.CutPrefix(link, "http://127.0.0.1:14748/console/link/")
 	if !ok || len(code) != 32 {
 		t.Errorf("the link is %s", link)
@@ -32,9 +31,7 @@ func TestFirstLink(t *testing.T) {
 	if got, err := TakeLink(cfg.DataDir); err != nil || got != (Link{}) {
 		t.Errorf("again: %+v, %v", got, err)
 	}
-	if err := os.WriteFile(filepath.Join(cfg.DataDir, datadir.ConsoleLink), []byte("nonsense"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(cfg.DataDir, datadir.ConsoleLink), []byte("nonsense"), 0o600))
 	if got, err := TakeLink(cfg.DataDir); err == nil || got != (Link{}) {
 		t.Errorf("damaged: %+v", got)
 	}
@@ -70,16 +67,10 @@ func TestNewerThan(t *testing.T) {
 func TestDamagedStoresArePermanent(t *testing.T) {
 	dir := t.TempDir()
 	stores, err := OpenStores(dir, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(stores.SetBoot(disk.Boot{Number: 1, Nonce: []byte("n")}), stores.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
+	testkit.OK(t, errors.Join(stores.SetBoot(disk.Boot{Number: 1, Nonce: []byte("n")}), stores.Close()))
 	path := filepath.Join(dir, datadir.Raft, "stable.db")
-	if err := os.WriteFile(path, []byte("nonsense"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, []byte("nonsense"), 0o600))
 	_, err = OpenStores(dir, zerolog.Nop())
 	if !errors.Is(err, ErrDamaged) || !errors.Is(err, config.ErrPermanent) || !strings.Contains(err.Error(), path) {
 		t.Fatalf("%v; want a permanent error that names %s", err, path)
@@ -87,7 +78,5 @@ func TestDamagedStoresArePermanent(t *testing.T) {
 	if stores, err = OpenStores(t.TempDir(), zerolog.Nop()); err != nil {
 		t.Fatal(err)
 	}
-	if err := stores.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, stores.Close())
 }

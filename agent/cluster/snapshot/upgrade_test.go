@@ -12,15 +12,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node"
 	"github.com/ushercluster/usher/fsm"
 )
 
 func TestLevelWaitsForItsSnapshot(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "not-a-directory")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(file, nil, 0o600))
 	for dir, want := range map[string]string{file: "not-a-directory", t.TempDir(): "still writing"} {
 		synctest.Test(t, func(t *testing.T) {
 			n := node.New("aaaaaaaaaaaaaaaa", fsm.New(fsm.Options{}).View(), time.Now, zerolog.Nop())

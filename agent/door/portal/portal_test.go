@@ -1,7 +1,6 @@
 package portal
 
 import (
-	"flag"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -17,10 +16,9 @@ import (
 	"golang.org/x/net/html"
 
 	"github.com/ushercluster/usher/agent/base/locale"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/door/branding"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 // now is the fixed current time of all tests.
 var now = time.Date(2027, 3, 16, 8, 42, 0, 0, time.UTC)
@@ -114,7 +112,7 @@ func TestPages(t *testing.T) {
 			checkPage(t, string(a.Body))
 			got := version.ReplaceAllString(string(a.Body), "$1")
 			path := filepath.Join("testdata", p.name+".html")
-			if *update {
+			if testkit.Updating() {
 				if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
 					t.Fatal(err)
 				}

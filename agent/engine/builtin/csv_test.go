@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const mib = 1 << 20
@@ -74,9 +76,7 @@ func TestLoad(t *testing.T) {
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			tab, err := loadText(tc.in)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if diff := cmp.Diff(tc.want, dump(tab)); diff != "" {
 				t.Error(diff)
 			}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -99,9 +100,7 @@ func TestLibraryDocuments(t *testing.T) {
 			Rows int
 			Code string
 		}
-		if err := json.Unmarshal(w.Body.Bytes(), &is); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, json.Unmarshal(w.Body.Bytes(), &is))
 		return fmt.Sprint(w.Code, " ", is.Rows, " ", is.Code)
 	}
 	page := func(path, text string) {
@@ -118,9 +117,7 @@ func TestLibraryDocuments(t *testing.T) {
 	}
 	is("before there is a folder", "404 0 unknown_document")
 	page("/", "There is no *.csv file")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Mkdir(dir, 0o700))
 	is("in an empty folder", "404 0 unknown_document")
 	put(t, dir, "a", "x\n1\n2") // in a library, a missing final line break causes no wait
 	is("after it was put", "200 2 ")
@@ -130,19 +127,13 @@ func TestLibraryDocuments(t *testing.T) {
 	put(t, dir, "a", "x\na,b\n")
 	is("after it was replaced by what is no document", "200 2 ")
 	page("/doc/a", "the new file cannot be read: line 2")
-	if err := os.Remove(filepath.Join(dir, "a.csv")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(filepath.Join(dir, "a.csv")))
 	is("after it was deleted", "404 0 unknown_document")
 	put(t, dir, "a", "x\n1\n2\n3\n")
 	is("after it was restored", "200 3 ")
-	if err := os.Rename(dir, dir+".unmounted"); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Rename(dir, dir+".unmounted"))
 	is("without its disk", "404 0 unknown_document")
-	if err := os.Rename(dir+".unmounted", dir); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Rename(dir+".unmounted", dir))
 	is("with its disk again", "200 3 ")
 }
 
@@ -198,14 +189,10 @@ func TestChangedCall(t *testing.T) {
 func TestWriteDemoDocuments(t *testing.T) {
 	dirs := []string{filepath.Join(t.TempDir(), "new"), t.TempDir(), t.TempDir()}
 	for i, seed := range []uint64{1, 1, 2} {
-		if err := WriteDemoDocuments(dirs[i], seed); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, WriteDemoDocuments(dirs[i], seed))
 	}
 	s, err := New(Options{Dir: dirs[0], Name: "demo"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer func() { _ = s.Close() }()
 	total := 0
 	for key, numeric := range map[string]int{"sales": 3, "inventory": 3, "flights": 2, "people": 2} {
@@ -220,9 +207,7 @@ func TestWriteDemoDocuments(t *testing.T) {
 			t.Errorf("%s does not follow its seed", key)
 		}
 		tab, err := s.loader.open(t.Context(), key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if n := len(tab.numeric()); n != numeric || tab.Rows < 2000 || tab.Rows > 20_000 {
 			t.Errorf("%s: %d columns of numbers, want %d; %d rows", key, n, numeric, tab.Rows)
 		}
@@ -238,12 +223,8 @@ func TestWriteDemoDocuments(t *testing.T) {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 	mine := filepath.Join(dirs[0], "sales.csv")
-	if err := os.WriteFile(mine, []byte("mine\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := WriteDemoDocuments(dirs[0], 1); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(mine, []byte("mine\n"), 0o600))
+	testkit.OK(t, WriteDemoDocuments(dirs[0], 1))
 	if b, _ := os.ReadFile(mine); string(b) != "mine\n" {
 		t.Error("a user's file was overwritten")
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -72,9 +73,7 @@ func TestReloadOfAHalfWrittenFileKeepsTheOldData(t *testing.T) {
 			t.Errorf("%s: %d rows, want the old 2", name, n)
 		}
 	}
-	if err := os.Remove(filepath.Join(dir, "a.csv")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(filepath.Join(dir, "a.csv")))
 	wantProblem(t, post(s, t.Context(), engine.ReloadRequest{Document: "a"}), 404, engine.CodeUnknown)
 	if n := rowsOf(t, s, "a"); n != 2 {
 		t.Errorf("%d rows after the file has gone, want the old 2", n)
@@ -153,14 +152,10 @@ func TestReloadsOfOneDocument(t *testing.T) {
 func TestSupersededReloadPublishesNothing(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"a": "v\n1\n"}, nil)
 	d, err := s.loader.document("a")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	old := &runningReload{fence: 1, cancel: cancel, done: make(chan struct{})}
-	if err := d.claim(ctx, old); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, d.claim(ctx, old))
 	younger := &runningReload{fence: 2, cancel: func(error) {}, done: make(chan struct{})}
 	if wait, err := d.tryClaim(younger); wait != old || err != nil {
 		t.Fatalf("got %v, %v", wait, err)
@@ -198,9 +193,7 @@ func TestReloadEndsEarly(t *testing.T) {
 		}
 
 		last := startReload(s, t.Context(), engine.ReloadRequest{Document: "a", Task: "t", Attempt: 3})
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, s.Close())
 		if w := <-last; w.Code != 503 {
 			t.Errorf("at Close: %d", w.Code)
 		}
@@ -296,9 +289,7 @@ func TestReloadIsAtomic(t *testing.T) {
 // The client in package engine works against the built-in engine.
 func TestWithTheEngineClient(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte("0123456789abcdef\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(secret, []byte("0123456789abcdef\n"), 0o600))
 	synctest.Test(t, func(t *testing.T) {
 		s, dir := newServer(t, map[string]string{"a": "v\n1\n"}, func(o *Options) { slow(o); o.SecretFile = secret })
 		rowsOf(t, s, "a")
@@ -306,14 +297,10 @@ func TestWithTheEngineClient(t *testing.T) {
 		defer stop()
 		client := func(secret string) *engine.Engine {
 			cfg, err := engine.ParseFlag("demo=http://" + listenAddr)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			cfg.Health.Path, cfg.API.SecretFile = "/healthz", secret
 			e, err := engine.New(cfg, engine.Options{Dial: host.DialContext})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return e
 		}
 		e := client(secret)
@@ -417,15 +404,11 @@ func TestWithoutALastLineBreak(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, dir := newServer(t, map[string]string{"a": file}, nil)
 				path, begin := filepath.Join(dir, "a.csv"), time.Now()
-				if err := os.Chtimes(path, time.Time{}, begin.Add(-tt.age)); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, os.Chtimes(path, time.Time{}, begin.Add(-tt.age)))
 				result := startReload(s, t.Context(), engine.ReloadRequest{Document: "a"})
 				if tt.change > 0 {
 					time.Sleep(tt.change)
-					if err := os.WriteFile(path, []byte(file+"34\n"), 0o600); err != nil {
-						t.Fatal(err)
-					}
+					testkit.OK(t, os.WriteFile(path, []byte(file+"34\n"), 0o600))
 				}
 				w := <-result
 				if w.Code != tt.code || time.Since(begin) != tt.waits {
@@ -548,13 +531,9 @@ func TestProgressWithTheEngineClient(t *testing.T) {
 				_, host, stop := listen(t, s)
 				defer stop()
 				cfg, err := engine.ParseFlag("demo=http://" + listenAddr)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				e, err := engine.New(cfg, engine.Options{Dial: host.DialContext})
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if tc.fence > 0 {
 					time.AfterFunc(10*time.Second, func() { do(s, reloadOf("a", tc.fence)) })
 				}
@@ -658,13 +637,9 @@ func TestSizeText(t *testing.T) {
 // The cost of progress: both should be the same except for noise.
 func BenchmarkReload(b *testing.B) {
 	dir := b.TempDir()
-	if err := WriteDemoDocuments(dir, 1); err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, WriteDemoDocuments(dir, 1))
 	s, err := New(Options{Dir: dir})
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	defer s.Close()
 	for name, accept := range map[string]string{"plain": "application/json", "progress": engine.ProgressType} {
 		b.Run(name, func(b *testing.B) {

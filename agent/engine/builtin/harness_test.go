@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"flag"
 	"io"
 	"net"
 	"net/http"
@@ -17,11 +16,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/transport/memnet"
 )
-
-var update = flag.Bool("update", false, "rewrite golden files")
 
 // put replaces a document's file in one step, as a careful exporter does.
 func put(t *testing.T, dir, key, content string) {
@@ -32,12 +30,8 @@ func put(t *testing.T, dir, key, content string) {
 func putFile(t *testing.T, dir, name, content string) {
 	t.Helper()
 	tmp := filepath.Join(dir, ".tmp-"+name)
-	if err := os.WriteFile(tmp, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(tmp, filepath.Join(dir, name)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(tmp, []byte(content), 0o600))
+	testkit.OK(t, os.Rename(tmp, filepath.Join(dir, name)))
 }
 
 // newServer makes a server over a directory that holds docs, closed with the test.
@@ -52,9 +46,7 @@ func newServer(t *testing.T, docs map[string]string, change func(*Options)) (*Se
 		change(&o)
 	}
 	s, err := New(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { _ = s.Close() })
 	return s, dir
 }
@@ -82,9 +74,7 @@ func post(s http.Handler, ctx context.Context, req engine.ReloadRequest) *httpte
 func decode[T any](t *testing.T, r io.Reader) T {
 	t.Helper()
 	var v T
-	if err := json.NewDecoder(r).Decode(&v); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, json.NewDecoder(r).Decode(&v))
 	return v
 }
 
@@ -104,18 +94,12 @@ func wantProblem(t *testing.T, w *httptest.ResponseRecorder, status int, code st
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
-	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.MkdirAll("testdata", 0o755))
+		testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
 	}
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
 		t.Errorf("%s (rewrite with -update):\n%s", name, diff)
 	}
@@ -128,9 +112,7 @@ func listen(t *testing.T, s *Server) (client *http.Client, host *memnet.Host, st
 	t.Helper()
 	host = memnet.New().Host("node-a", "10.0.0.1")
 	ln, err := host.Listen(context.Background(), "tcp", listenAddr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	srv := &http.Server{Handler: s, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second}
 	done := make(chan struct{})
 	go func() { defer close(done); _ = srv.Serve(ln) }()

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestParseNumber(t *testing.T) {
@@ -66,9 +68,7 @@ func TestNumbersAsWritten(t *testing.T) {
 				in += "x;" + r + "\n"
 			}
 			tab, err := loadText(in)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			c, got := &tab.Columns[1], []string{}
 			for row := range tab.Rows {
 				got = append(got, c.Text(row))
@@ -94,9 +94,7 @@ func TestNumbersAsWritten(t *testing.T) {
 // TestThreeDecimalsInCommas: where commas separate the fields, a point is a decimal point.
 func TestThreeDecimalsInCommas(t *testing.T) {
 	tab, err := loadText("latitude,people\n45.125,\"1,234\"\n44.250,999\n")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ans, err := tab.Query(Query{Sums: tab.numeric(), Limit: 1})
 	if err != nil || ans.Sums["latitude"] != "89.375" || ans.Sums["people"] != "2233" || ans.Data[0][1] != "1,234" {
 		t.Errorf("%+v, %v", ans, err)
@@ -120,9 +118,7 @@ func TestSpellingsOfNumbers(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tab, err := loadText(tt.in)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			c := &tab.Columns[len(tab.Columns)-1]
 			ans, err := tab.Query(Query{Sums: tab.numeric()})
 			if err != nil || ans.Sums["n"].String() != tt.sum || c.Note != tt.note {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -102,13 +103,9 @@ func TestContentSecurityPolicy(t *testing.T) {
 
 func TestMissingDocuments(t *testing.T) {
 	s, dir := newServer(t, map[string]string{"bad": "a,b\n1\n"}, nil)
-	if err := os.Mkdir(filepath.Join(dir, "folder.csv"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Mkdir(filepath.Join(dir, "folder.csv"), 0o700))
 	outside := filepath.Join(t.TempDir(), "secret.csv")
-	if err := os.WriteFile(outside, []byte("a\n1\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(outside, []byte("a\n1\n"), 0o600))
 	if err := os.Symlink(outside, filepath.Join(dir, "link.csv")); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 )
 
@@ -45,16 +46,12 @@ func TestSessionCalls(t *testing.T) {
 func TestUsersOfOneBrowserShareNoSelections(t *testing.T) {
 	s, _ := newServer(t, nil, nil)
 	cookie := strings.Repeat("a", 32)
-	if err := s.sessions.restore("ada", []byte(`{"cookie":"`+cookie+`","selections":{"sales":{"region":["North"]}}}`)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, s.sessions.restore("ada", []byte(`{"cookie":"`+cookie+`","selections":{"sales":{"region":["North"]}}}`)))
 	for _, user := range []string{"ben", "ada", "ben", "ada"} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)
 		r.Header = http.Header{"Cookie": {cookieName + "=" + cookie}, "X-Usher-Session": {user}}
 		found, err := s.sessions.getOrCreate(w, r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if got := found.selected("sales"); (len(got) > 0) != (user == "ada") || len(w.Header()) > 0 {
 			t.Errorf("%s gets the selections %v and the headers %v, want selections only for ada and no new cookie", user, got, w.Header())
 		}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/coder/websocket"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // browser is a client with a cookie and a WebSocket.
@@ -28,9 +30,7 @@ func (b *browser) connect(key string) *http.Response {
 		h.Set("Cookie", b.cookie)
 	}
 	ws, res, err := websocket.Dial(b.t.Context(), "ws://demo.test/doc/"+key+"/ws", &websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	for _, c := range res.Cookies() {
 		b.cookie = c.Name + "=" + c.Value
 	}
@@ -42,17 +42,11 @@ func (b *browser) send(msg string) stateMessage {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
 	defer cancel()
-	if err := b.ws.Write(ctx, websocket.MessageText, []byte(msg)); err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, b.ws.Write(ctx, websocket.MessageText, []byte(msg)))
 	_, answer, err := b.ws.Read(ctx)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	var st stateMessage
-	if err := json.Unmarshal(answer, &st); err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, json.Unmarshal(answer, &st))
 	return st
 }
 
@@ -119,16 +113,12 @@ func TestSelectionsAreBounded(t *testing.T) {
 		if st := b.send(string(msg)); !strings.Contains(st.Error, "at most") || len(st.Selections) != 0 {
 			t.Errorf("got %+v", st)
 		}
-		if err := b.ws.Write(t.Context(), websocket.MessageText, []byte("not json")); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, b.ws.Write(t.Context(), websocket.MessageText, []byte("not json")))
 		if _, _, err := b.ws.Read(t.Context()); websocket.CloseStatus(err) != websocket.StatusUnsupportedData {
 			t.Errorf("got %v", err)
 		}
 		b.connect("people")
-		if err := b.ws.Write(t.Context(), websocket.MessageText, make([]byte, maxMessage+1)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, b.ws.Write(t.Context(), websocket.MessageText, make([]byte, maxMessage+1)))
 		if _, _, err := b.ws.Read(t.Context()); websocket.CloseStatus(err) != websocket.StatusMessageTooBig {
 			t.Errorf("got %v", err)
 		}

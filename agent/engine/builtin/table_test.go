@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // Sums stay exact beyond the range of int64.
@@ -32,9 +34,7 @@ func TestTotal(t *testing.T) {
 func sample(t *testing.T) *Table {
 	t.Helper()
 	tab, err := loadText("region,units,price,a,a:b\nnorth,1,0.10,,p\nsouth,2,0.20,,q\nnorth,,0.70,,q:r\neast,4,1.00,b:p,\n")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return tab
 }
 
@@ -63,17 +63,11 @@ func TestQuery(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tab := sample(t)
 			v, err := url.ParseQuery(tc.in)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			q, err := parseQuery(tab, v)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			got, err := tab.Query(q)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if diff := cmp.Diff(Answer{tc.rows, tc.sums, tc.data}, got); diff != "" {
 				t.Error(diff)
 			}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestContainerMemory(t *testing.T) {
@@ -30,9 +32,7 @@ func TestContainerMemory(t *testing.T) {
 				files[cgroupRoot+"/"+name] = &fstest.MapFile{Data: []byte(text + "\n")}
 			}
 		}
-		if err := os.CopyFS(root, files); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.CopyFS(root, files))
 		if free, total := (machine{root: root}).memory(500, 1000); free != c.free || total != c.total {
 			t.Errorf("%s: %d of %d free, want %d of %d", c.name, free, total, c.free, c.total)
 		}

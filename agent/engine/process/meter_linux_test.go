@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/shirou/gopsutil/v4/common"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // base is added to the IDs of mock processes. It is above Linux's limit, so that none has the ID of the test itself.
@@ -55,9 +57,7 @@ func newMachine(t *testing.T) *mock {
 
 func (m *mock) must(err error) {
 	m.t.Helper()
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	testkit.OK(m.t, err)
 }
 
 // path returns where a file belongs, and creates its directory.

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/qlik/qliktest"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -33,9 +34,7 @@ func bubble(t *testing.T, name string, f func(*testing.T)) {
 
 func check(t *testing.T, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 }
 
 // mentions checks that got contains the parts of want, which are separated by "…", in order.

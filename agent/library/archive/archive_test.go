@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
@@ -40,9 +41,7 @@ func bring(t *testing.T, a *Archive, texts map[string]string, revision uint64) M
 			continue
 		}
 		name := a.Bring(f)
-		if err := errors.Join(makeDir(filepath.Dir(name)), os.WriteFile(name, []byte(text), 0o600), os.Chtimes(name, changed(), changed())); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(makeDir(filepath.Dir(name)), os.WriteFile(name, []byte(text), 0o600), os.Chtimes(name, changed(), changed())))
 	}
 	return m
 }
@@ -51,9 +50,7 @@ func bring(t *testing.T, a *Archive, texts map[string]string, revision uint64) M
 func texts(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	a, err := Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	out := map[string]string{}
 	for _, f := range a.Files {
 		b, err := os.ReadFile(a.Name(f))
@@ -76,9 +73,7 @@ func TestInterruptedAnywhere(t *testing.T) {
 		if err == nil {
 			err = a.Commit(bring(t, a, before, 1))
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		steps, errStop := 0, errors.New("stop")
 		a.step = func() error {
 			if steps++; steps == stop {
@@ -130,18 +125,14 @@ func all(t *testing.T, dir string) map[string]string {
 		out[name] = string(b)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return out
 }
 
 func TestSaveListsADamagedOriginalAsMissing(t *testing.T) {
 	from, dir := t.TempDir(), t.TempDir()
 	for name, text := range map[string]string{"good": "good", "rots": "ROTS"} {
-		if err := os.WriteFile(filepath.Join(from, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(filepath.Join(from, name), []byte(text), 0o600))
 	}
 	m := Manifest{Files: []File{version("rots", 1, "rots"), version("good", 2, "good")}}
 	err := Save(t.Context(), dir, t.TempDir(), m, func(f File) (*os.File, error) { return os.Open(filepath.Join(from, f.Path)) })
@@ -153,13 +144,9 @@ func TestSaveListsADamagedOriginalAsMissing(t *testing.T) {
 
 func TestSaveKeepsTheLastCopyOfAFileThatWasRenamedAndLost(t *testing.T) {
 	original, previous, dir := filepath.Join(t.TempDir(), "original"), t.TempDir(), t.TempDir()
-	if err := os.WriteFile(original, []byte("text"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(original, []byte("text"), 0o600))
 	m := Manifest{Files: []File{version("before", 1, "text")}}
-	if err := Save(t.Context(), previous, t.TempDir(), m, func(File) (*os.File, error) { return os.Open(original) }); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, Save(t.Context(), previous, t.TempDir(), m, func(File) (*os.File, error) { return os.Open(original) }))
 	m = Manifest{Files: []File{version("after", 2, "text")}}
 	err := Save(t.Context(), dir, previous, m, func(File) (*os.File, error) { return nil, ErrUnavailable })
 	a, _ := Open(dir)
@@ -171,9 +158,7 @@ func TestSaveKeepsTheLastCopyOfAFileThatWasRenamedAndLost(t *testing.T) {
 func TestFillDropsAMissingFileThatIsNoLongerWanted(t *testing.T) {
 	dir, f := t.TempDir(), version("log", 1, "text")
 	err := Save(t.Context(), dir, t.TempDir(), Manifest{Files: []File{f}}, func(File) (*os.File, error) { return nil, ErrUnavailable })
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	current := func(string) (File, bool) { return f, true }
 	missing, err := Fill(t.Context(), dir, current, func(File) (*os.File, error) { return nil, ErrSkip })
 	if err != nil || len(missing) > 0 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 )
@@ -39,9 +40,7 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 				panic(crash{})
 			}
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		b.Folder = f
 	}
 	arrived := map[string]fs.FileInfo{} // by name in incoming
@@ -56,13 +55,9 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 				}
 				return nil
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 		}
-		if err := errors.Join(b.idx.Close(), b.root.Close()); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(b.idx.Close(), b.root.Close()))
 	}
 	survive := func(do func()) {
 		defer func() {
@@ -97,9 +92,7 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 				}
 			}
 			if i%2 == 0 { // Odd rounds skip Keep, like a download of an already published version.
-				if err := b.Keep(b.rev, ids...); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, b.Keep(b.rev, ids...))
 				for _, text := range texts {
 					promised[text] = true
 				}
@@ -147,17 +140,13 @@ func TestFoldersAndFiles(t *testing.T) {
 	b.want("a", "three")
 
 	b.put("d/x", "four")
-	if err := os.RemoveAll(filepath.Join(b.dir, "d")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.RemoveAll(filepath.Join(b.dir, "d")))
 	b.others("d", "mine")
 	b.put("d/x", "")
 	b.want("a", "three", "d", "mine")
 
 	b.put("e/x", "five", "f/x", "six")
-	if err := errors.Join(os.RemoveAll(filepath.Join(b.dir, "e")), os.Symlink("f", filepath.Join(b.dir, "e"))); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(os.RemoveAll(filepath.Join(b.dir, "e")), os.Symlink("f", filepath.Join(b.dir, "e"))))
 	b.put("e/x", "")
 	if text, err := os.ReadFile(filepath.Join(b.dir, "f/x")); err != nil || string(text) != "six" {
 		t.Errorf("a link to a folder has cost its file: %q, %v", text, err)
@@ -189,17 +178,13 @@ func TestWrittenWhileReplaced(t *testing.T) {
 	var writers []*os.File
 	for _, name := range []string{"a.csv", "b.csv"} {
 		file, err := b.root.OpenFile(name, os.O_WRONLY, 0) // Unlike os.OpenFile, this allows renames on Windows.
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		writers = append(writers, file)
 	}
 	b.put("a.csv", "three", "b.csv", "four")
 	for i, file := range writers {
 		_, err := fmt.Fprintf(file, "my %d", i)
-		if err := errors.Join(err, file.Close()); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(err, file.Close()))
 	}
 	if b.Has(idOf("one")) {
 		t.Error("other bytes are taken for the past version")
@@ -240,9 +225,7 @@ func TestSweepAndKeep(t *testing.T) {
 func TestSecondPlace(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "same", "b", "same", "c", "same")
-	if err := os.Remove(filepath.Join(b.dir, "a")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(filepath.Join(b.dir, "a")))
 	b.others("b", "emas")
 	b.put("d", "same")
 	b.want("b", "emas", "c", "same", "d", "same")
@@ -282,9 +265,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	b.want("a", "one")
 	in, err := b.Create(0) // The size is unknown.
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer in.Close()
 	if _, err := io.Copy(struct{ io.Writer }{in}, io.LimitReader(zeros{}, 1<<30)); !errors.As(err, &full) || in.Offset() > 2*checkSpaceEvery {
 		t.Errorf("after %d bytes: %v", in.Offset(), err)
@@ -303,9 +284,7 @@ func TestNoSpaceLeft(t *testing.T) {
 	}
 	b := open(t, t.TempDir())
 	in, err := b.Create(0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer in.Close()
 	in.file.Close()
 	in.file = device
@@ -321,21 +300,15 @@ func TestLostIndex(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	b.put("a", "one", "b", "two", "c", "three")
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, b.Close())
 	b.others(swap+"/1", "in between")
-	if err := os.Remove(filepath.Join(dir, indexDB)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(filepath.Join(dir, indexDB)))
 	again := open(t, dir)
 	again.rev = b.rev
 	if !again.Unknown() {
 		t.Fatal("it believes to know all files")
 	}
-	if err := again.Survey(t.Context(), func(File) bool { return true }); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, again.Survey(t.Context(), func(File) bool { return true }))
 	again.put("a", "one", "b", "new", "c", "")
 	again.want("a", "one", "b", "new")
 	kept := again.aside()
@@ -350,9 +323,7 @@ func TestFolderOfAnotherCluster(t *testing.T) {
 	dir := t.TempDir()
 	b := openWith(t, Config{Dir: dir, Born: 1})
 	b.put("a", "one")
-	if err := errors.Join(b.SawRevision(1_000_000), b.SetComplete(1_000_000), b.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(b.SawRevision(1_000_000), b.SetComplete(1_000_000), b.Close()))
 	openWith(t, Config{Dir: dir, Born: 1}).Close()
 	cfg := Config{Dir: dir, Library: 7, Born: 2, Now: time.Now}
 	if _, err := Open(cfg); !errors.Is(err, ErrOther) {
@@ -360,9 +331,7 @@ func TestFolderOfAnotherCluster(t *testing.T) {
 	}
 	cfg.Adopt = true
 	f, err := Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer f.Close()
 	if f.Newest() != 0 || f.Complete() != 0 || !f.Unknown() {
 		t.Errorf("it is at revision %d, complete up to %d", f.Newest(), f.Complete())
@@ -373,9 +342,7 @@ func TestFolderOfAnotherCluster(t *testing.T) {
 func TestDamagedMarker(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, b.Close())
 	b.others(marker, "{")
 	cfg := Config{Dir: b.dir, Library: 7}
 	if _, err := Open(cfg); err == nil {
@@ -383,18 +350,14 @@ func TestDamagedMarker(t *testing.T) {
 	}
 	cfg.Adopt = true
 	f, err := Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	f.Close()
 }
 
 func TestMarkerDamagedWhileOpen(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
-	if err := b.Check(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, b.Check())
 	b.others(marker, "")
 	if err := b.Check(); !errors.Is(err, ErrOwnRemoved) {
 		t.Errorf("Check = %v, want ErrOwnRemoved", err)
@@ -438,9 +401,7 @@ func TestInterrupt(t *testing.T) {
 	if left, err := b.Put([]File{b.version("b", "one")}); !errors.Is(err, errInterrupted) || len(left) != 1 {
 		t.Errorf("left %v, %v", left, err)
 	}
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, b.Close())
 	again := open(t, dir)
 	again.rev = b.rev
 	again.put("b", "one")
@@ -461,24 +422,16 @@ func TestDamagedIndex(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			// If bbolt panics in Open, the file stays mapped. Windows cannot delete it then, which t.TempDir would report.
 			dir, err := os.MkdirTemp("", "usher-index")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			defer os.RemoveAll(dir)
 			b := open(t, dir)
 			b.put("a", "one", "b", "two")
-			if err := b.Close(); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, b.Close())
 			file := filepath.Join(dir, indexDB)
 			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			damage(text)
-			if err := os.WriteFile(file, text, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.WriteFile(file, text, 0o600))
 			var again *bench
 			for range 3 { // Damage that is detected after Open is repaired by the next Open.
 				f, err := Open(Config{Dir: dir, Library: 7, Name: "documents", Log: zerolog.Nop()})
@@ -499,9 +452,7 @@ func TestDamagedIndex(t *testing.T) {
 			if !again.Unknown() {
 				t.Fatal("it believes to know all files")
 			}
-			if err := again.Survey(t.Context(), func(File) bool { return true }); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, again.Survey(t.Context(), func(File) bool { return true }))
 			again.put("a", "one", "b", "three")
 			again.want("a", "one", "b", "three")
 			if kept := again.aside(); kept["b"] != "two" {
@@ -517,9 +468,7 @@ func TestSecondCopiesOnAFullDisk(t *testing.T) {
 	b := openWith(t, Config{Dir: t.TempDir(), space: func(string) (int64, int64, error) { return free, 10 << 30, nil }})
 	b.put("a", "one")
 	w, err := b.Watch()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer w.Close()
 	free = 0
 	var full *SpaceError
@@ -540,37 +489,27 @@ func TestIndexOfAnOlderRelease(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("same", "one", "changed", "two", "replaced", "six")
 	b.others("changed", "owt")
-	if err := os.Chtimes(filepath.Join(b.dir, "changed"), when, when); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chtimes(filepath.Join(b.dir, "changed"), when, when))
 	had, err := b.idx.lookup([]string{"same", "changed", "replaced"})
 	for i := range had {
 		had[i].Inode, had[i].Touched = 0, 0
 	}
-	if err := errors.Join(err, b.idx.end(nil, had)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err, b.idx.end(nil, had)))
 	if b.put("replaced", "new"); len(b.aside()) > 0 || !b.Has(idOf("six")) {
 		t.Errorf("the old version is not kept as such: set aside %v", b.aside())
 	}
 	w, err := b.Watch()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer w.Close()
 	var examine Scan
 	for range 2 {
 		if examine, err = w.Scan(t.Context()); err == nil {
 			_, err = b.Verify(examine.Changes)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 	}
 	info, err := os.Stat(filepath.Join(b.dir, "changed"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if statOf(info).Inode != 0 && (len(examine.Changes) != 1 || examine.Changes[0].Path != "changed") {
 		t.Errorf("changes: %+v", examine.Changes)
 	}

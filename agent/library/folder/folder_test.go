@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 )
@@ -39,9 +40,7 @@ func openWith(t *testing.T, cfg Config) *bench {
 	t.Helper()
 	cfg.Library, cfg.Name, cfg.Log = 7, "documents", zerolog.Nop()
 	f, err := Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	b := &bench{f, t, cfg.Dir, 0}
 	t.Cleanup(func() { b.Close() })
 	return b
@@ -67,9 +66,7 @@ func (b *bench) version(path, text string) File {
 func (b *bench) receive(text string) {
 	b.t.Helper()
 	in, err := b.Receive(b.t.Context(), idOf(text), int64(len(text)))
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	if in == nil {
 		return
 	}
@@ -97,9 +94,7 @@ func (b *bench) files(pairs []string) (all []File) {
 func (b *bench) put(pairs ...string) {
 	b.t.Helper()
 	all := b.files(pairs)
-	if err := b.Keep(b.rev); err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, b.Keep(b.rev))
 	if missing, err := b.Put(all); err != nil || len(missing) > 0 {
 		b.t.Fatalf("%v, missing %v", err, missing)
 	}
@@ -108,9 +103,7 @@ func (b *bench) put(pairs ...string) {
 func (b *bench) others(path, text string) {
 	b.t.Helper()
 	name := filepath.Join(b.dir, path)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o600)); err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o600)))
 }
 
 // want checks the folder's visible files against pairs of path and text.
@@ -129,9 +122,7 @@ func (b *bench) want(pairs ...string) {
 		got[filepath.ToSlash(rel)] = string(text)
 		return err
 	})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	for i := 0; i < len(pairs); i += 2 {
 		if got[pairs[i]] != pairs[i+1] {
 			b.t.Errorf("%s has %q, want %q", pairs[i], got[pairs[i]], pairs[i+1])
@@ -148,14 +139,10 @@ func (b *bench) aside() map[string]string {
 	b.t.Helper()
 	kept := map[string]string{}
 	all, err := b.Aside()
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	testkit.OK(b.t, err)
 	for _, a := range all {
 		text, err := os.ReadFile(filepath.Join(b.dir, a.Kept))
-		if err != nil {
-			b.t.Fatal(err)
-		}
+		testkit.OK(b.t, err)
 		kept[a.Path] = string(text)
 	}
 	return kept
@@ -169,9 +156,7 @@ func TestFilesAcrossPages(t *testing.T) {
 		want = append(want, b.version(fmt.Sprintf("%04d", i), ""))
 		records = append(records, record{File: want[i]})
 	}
-	if err := b.idx.end(nil, records); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, b.idx.end(nil, records))
 	for _, c := range []struct {
 		after string
 		n     int
@@ -276,9 +261,7 @@ func TestWhoseFolder(t *testing.T) {
 				t.Errorf("a second agent: %v", err)
 			}
 			was := f.Disk()
-			if err := f.Close(); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, f.Close())
 			tt.cfg.Disk, tt.cfg.Adopt = was, false
 			if f, err = Open(tt.cfg); err != nil || f.Disk() != was {
 				t.Fatalf("opened again: %v", err)
@@ -296,15 +279,11 @@ func TestReceiveGoesOn(t *testing.T) {
 	b := open(t, t.TempDir())
 	const text = "first half, second half"
 	in, err := b.Receive(t.Context(), idOf(text), int64(len(text)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := io.WriteString(in, text[:12]); err != nil {
 		t.Fatal(err)
 	}
-	if err := in.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, in.Close())
 	if in, err = b.Receive(t.Context(), idOf(text), int64(len(text))); err != nil || in.Offset() != 12 {
 		t.Fatalf("%v, it goes on at %d", err, in.Offset())
 	}
@@ -357,9 +336,7 @@ func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 	reopen := func() {
 		t.Helper()
 		f, err := Open(Config{Dir: dir, Library: 7, Name: "documents", Log: zerolog.Nop(), step: step, steps: steps})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		b.Folder = f
 	}
 	survive := func(do func()) {

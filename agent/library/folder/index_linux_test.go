@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestIndexDamagedWhileOpen checks that no call hangs or trusts the index afterward, and that the next Open starts a new one. A
@@ -34,9 +36,7 @@ func TestIndexDamagedWhileOpen(t *testing.T) {
 			b.put("a", "one")
 			older, err := os.ReadFile(file)
 			b.put("a", "two")
-			if err := errors.Join(err, damage(b, file, older)); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, errors.Join(err, damage(b, file, older)))
 			var users sync.WaitGroup
 			for range 4 {
 				users.Go(func() {
@@ -54,9 +54,7 @@ func TestIndexDamagedWhileOpen(t *testing.T) {
 			if b.Check() == nil {
 				t.Error("Check found no damage")
 			}
-			if err := b.Close(); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, b.Close())
 			again := open(t, b.dir)
 			if !again.Unknown() {
 				t.Error("the files will not be indexed again")

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestMountPointInTheFolder mounts a file system in a mount namespace that only this test's thread has.
@@ -23,9 +25,7 @@ func TestMountPointInTheFolder(t *testing.T) {
 		t.Skipf("cannot create a mount namespace: %v", err)
 	}
 	b, mounted := open(t, dir), filepath.Join(dir, "mounted")
-	if err := errors.Join(os.Mkdir(mounted, 0o700), unix.Mount("tmpfs", mounted, "tmpfs", 0, "")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(os.Mkdir(mounted, 0o700), unix.Mount("tmpfs", mounted, "tmpfs", 0, "")))
 	defer unix.Unmount(mounted, unix.MNT_DETACH) //nolint:errcheck // removing the directory reports it
 	left, err := b.Put(b.files([]string{"mounted/a", "one", "b", "two"}))
 	if len(left) != 1 || left[0].Path != "mounted/a" || err == nil || !strings.Contains(err.Error(), "mounted/a: it is not on the same file system") {

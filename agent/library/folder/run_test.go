@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
@@ -19,9 +20,7 @@ func (b *bench) stored(texts ...string) []string {
 	out := []string{}
 	for _, dir := range []string{incoming, past} {
 		all, err := fs.ReadDir(b.root.FS(), dir)
-		if err != nil {
-			b.t.Fatal(err)
-		}
+		testkit.OK(b.t, err)
 		for _, e := range all {
 			name := e.Name()
 			for _, text := range texts {
@@ -40,9 +39,7 @@ func TestRun(t *testing.T) {
 	for _, published := range []bool{true, false} {
 		b := open(t, t.TempDir())
 		b.put("sales.qvw", "old", "same.qvw", "same", "other.qvw", "other")
-		if err := b.BeginRun(9, []string{"S*"}); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, b.BeginRun(9, []string{"S*"}))
 		kept, changed, err := b.KeepPast(func(path string) bool { return path[0] == 's' })
 		if err != nil || len(kept) != 2 || len(changed) != 0 {
 			t.Fatalf("%v, %v, %v", kept, changed, err)
@@ -64,9 +61,7 @@ func TestRun(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := b.Note(paths, taken); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, b.Note(paths, taken))
 		then := []File{b.version("sales.qvw", "old"), b.version("sub/s.qvd", "")}
 		if published {
 			then = []File{taken["sales.qvw"], taken["sub/s.qvd"]}
@@ -75,9 +70,7 @@ func TestRun(t *testing.T) {
 		if left, err := b.Put(then); err != nil || len(left) > 0 {
 			t.Fatalf("left %v, %v", left, err)
 		}
-		if err := errors.Join(b.DropSpare(append(kept, taken["sales.qvw"], taken["sub/s.qvd"])), b.EndRun(9)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(b.DropSpare(append(kept, taken["sales.qvw"], taken["sub/s.qvd"])), b.EndRun(9)))
 		stored := b.stored("old", "same", "other", "new", "data")
 		if published {
 			b.want("sales.qvw", "new", "sub/s.qvd", "data", "same.qvw", "same", "other.qvw", "other")
@@ -105,12 +98,8 @@ func TestRun(t *testing.T) {
 func TestRunThatDidNotEnd(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
-	if err := b.BeginRun(9, []string{"A*"}); err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(b.Close(), os.WriteFile(filepath.Join(dir, runs, "10.tmp"), nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, b.BeginRun(9, []string{"A*"}))
+	testkit.OK(t, errors.Join(b.Close(), os.WriteFile(filepath.Join(dir, runs, "10.tmp"), nil, 0o600)))
 	begun, err := open(t, dir).BegunRuns()
 	if err != nil || !cmp.Equal(begun, map[uint64][]string{9: {"A*"}}) {
 		t.Errorf("%v, %v", begun, err)

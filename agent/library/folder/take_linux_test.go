@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
@@ -30,9 +31,7 @@ func TestTakeBusyDelaysWritersForALimitedTime(t *testing.T) {
 			b := open(t, t.TempDir())
 			b.others("a.db", "one")
 			writer, err := os.OpenFile(filepath.Join(b.dir, "a.db"), os.O_RDWR, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			time.AfterFunc(100*time.Millisecond, func() { writer.Close() })
 			var during, after bool
 			b.cfg.step = func() {
@@ -55,9 +54,7 @@ func TestFileOpenedDuringPutStays(t *testing.T) {
 	next := b.files([]string{"a.db", "two"})
 	b.cfg.step = func() {
 		writer, err := os.OpenFile(filepath.Join(b.dir, "a.db"), os.O_RDWR, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		t.Cleanup(func() { writer.Close() })
 		b.cfg.step = func() {}
 	}

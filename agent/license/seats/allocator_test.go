@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -257,9 +258,7 @@ func sessionSeats(n int) []fsm.Term { return []fsm.Term{{Kind: fsm.SeatSession, 
 func TestASeatGoesWhereItsSessionIsUsed(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		b.mustOpen(1, "ann")
-		if err := a.openSession(1, "ann", true); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, a.openSession(1, "ann", true))
 		before := h.state.View().Revision()
 		time.Sleep(20 * time.Second)
 		h.wantSeats("a:1 b:", "it is used nowhere")
@@ -284,9 +283,7 @@ func TestASeatFollowsItsSession(t *testing.T) {
 		}
 		a.lose(id(1)) // its engine died, or it was restarted
 		time.Sleep(time.Minute)
-		if err := b.openSession(1, "ann", true); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, b.openSession(1, "ann", true))
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:1,3", "after a move")
 		a.SessionEnded(id(1), false) // too late: the session has moved
@@ -402,9 +399,7 @@ func TestSeatsOfALostNode(t *testing.T) {
 		go a.Reclaim(ctx, func(id peer.ID) (time.Time, bool) { return since, id == other })
 		b.shutdown()
 		time.Sleep(time.Minute)
-		if err := a.openSession(2, "ben", true); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, a.openSession(2, "ben", true))
 		time.Sleep(4*time.Minute - 2*time.Second)
 		h.wantSeats("a:1,2 b:3", "before five minutes")
 		time.Sleep(reconcileInterval + 3*time.Second)

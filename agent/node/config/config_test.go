@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,22 +12,18 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-)
 
-var update = flag.Bool("update", false, "write the golden files anew")
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
 
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
-	if *update {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
 	}
 	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(string(want), got); diff != "" {
 		t.Errorf("%s (-want +got):\n%s", path, diff)
 	}
@@ -41,9 +36,7 @@ func rootFacts() Facts {
 func load(t *testing.T, text string) Layer {
 	t.Helper()
 	l, err := Load("usher.yaml", []byte(text))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return l
 }
 
@@ -71,9 +64,7 @@ func TestEveryFieldCanBeSetByEverySource(t *testing.T) {
 			}
 			for origin, l := range layers {
 				c, origins, err := Merge(l, Defaults(rootFacts()))
-				if err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, err)
 				if got := f.texts(c); !slices.Equal(got, []string{value(f)}) {
 					t.Errorf("from %s: got %q", origin, got)
 				}
@@ -108,9 +99,7 @@ func TestMergePrecedence(t *testing.T) {
 	})
 	file := load(t, "cluster: {bind: ':3', join: [x, y, z]}\ndoor: {listen: ':3'}\nnode: {name: file}\n")
 	c, origins, err := Merge(flags, env, file, Defaults(rootFacts()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	want := Config{
 		DataDir: "/var/lib/usher",
 		Node:    Node{Name: "file"},
@@ -156,9 +145,7 @@ func TestSocketFollowsTheDataDirectory(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			c, _, err := Merge(Flags(tt.flags), Defaults(tt.facts))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if filepath.ToSlash(c.API.Socket) != tt.want {
 				t.Errorf("socket %q, want %q", c.API.Socket, tt.want)
 			}
@@ -168,9 +155,7 @@ func TestSocketFollowsTheDataDirectory(t *testing.T) {
 
 func TestOff(t *testing.T) {
 	c, _, err := Merge(Flags(map[string][]string{"api": {"off"}, "engine": {"none"}}), Defaults(rootFacts()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if c.API.Listen != "" || c.HasEngines() || c.Engines != nil {
 		t.Errorf("api %q, engines %q", c.API.Listen, c.Engines)
 	}
@@ -182,9 +167,7 @@ func TestOff(t *testing.T) {
 // Released versions serve users with more engines than the node table accepts.
 func TestManyEnginesAreValid(t *testing.T) {
 	c, _, err := Merge(Defaults(rootFacts()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for i := range 17 {
 		c.Engines = append(c.Engines, fmt.Sprintf("e%d=http://127.0.0.1:3838", i))
 	}
@@ -208,13 +191,9 @@ func TestPrint(t *testing.T) {
 	file := load(t, "cluster:\n  join: [10.0.0.1, 10.0.0.2]\nengines:\n  - builtin\n  - shiny=http://ada:geheim@127.0.0.1:3838\nengine: {documents: /srv/docs}\nprograms: [\"a=/bin/a --b\", \"c=/bin/curl http://ada:geheim@x/\"]\n")
 	flags := Flags(map[string][]string{"name": {"n1"}, "api": {"off"}})
 	c, origins, err := Merge(flags, file, Defaults(rootFacts()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var b bytes.Buffer
-	if err := c.Print(&b, origins); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, c.Print(&b, origins))
 	golden(t, "print.yaml", b.String())
 	if strings.Contains(b.String(), "geheim") {
 		t.Error("the password is shown")
@@ -236,17 +215,11 @@ func TestPrintLoadsBack(t *testing.T) {
 		}
 	}
 	c, origins, err := Merge(Flags(flags), Defaults(rootFacts()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var b bytes.Buffer
-	if err := c.Print(&b, origins); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, c.Print(&b, origins))
 	back, _, err := Merge(load(t, b.String()), Defaults(rootFacts()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if diff := cmp.Diff(c, back); diff != "" {
 		t.Errorf("printed and read back (-printed +read):\n%s\n%s", diff, &b)
 	}
@@ -261,9 +234,7 @@ func TestValidateGolden(t *testing.T) {
 		name := filepath.Base(path)
 		t.Run(strings.TrimSuffix(name, ".yaml"), func(t *testing.T) {
 			text, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			golden(t, filepath.Join("bad", strings.TrimSuffix(name, ".yaml")+".txt"), errorOutput(name, text))
 		})
 	}
@@ -292,9 +263,7 @@ func TestReadFileNamesTheFile(t *testing.T) {
 		t.Error(err)
 	}
 	big := filepath.Join(t.TempDir(), "big.yaml")
-	if err := os.WriteFile(big, bytes.Repeat([]byte("# filler\n"), MaxFileBytes/8), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(big, bytes.Repeat([]byte("# filler\n"), MaxFileBytes/8), 0o600))
 	var p Problems
 	if _, err := ReadFile(big); !errors.As(err, &p) {
 		t.Error("a huge file was read:", err)
@@ -305,9 +274,7 @@ func FuzzLoad(f *testing.F) {
 	files, _ := filepath.Glob("testdata/bad/*.yaml")
 	for _, path := range append(files, "testdata/print.yaml") {
 		text, err := os.ReadFile(path)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		f.Add(text)
 	}
 	f.Add([]byte("&a [*a]"))
@@ -323,9 +290,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		_ = c.Validate()
 		var b bytes.Buffer
-		if err := c.Print(&b, origins); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, c.Print(&b, origins))
 		l2, err := Load("g", b.Bytes())
 		if err != nil {
 			t.Fatalf("%v\nprinted:\n%s", err, &b)

@@ -1,14 +1,13 @@
 package datadir
 
 import (
-	"flag"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-)
 
-var update = flag.Bool("update", false, "write the table into the manual anew")
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
 
 func TestOf(t *testing.T) {
 	for name, want := range map[string]string{
@@ -26,20 +25,14 @@ func TestOf(t *testing.T) {
 func TestRemoveUnfinished(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"node.key", "node.key.tmp", ".state.cache-123", "state.cache", "notes.tmp"} {
-		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
 	if err := os.Mkdir(filepath.Join(dir, "raft.tmp"), 0o700); err != nil { // an operator's copy, which must be kept
 		t.Fatal(err)
 	}
-	if err := RemoveUnfinished(dir); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, RemoveUnfinished(dir))
 	entries, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var left []string
 	for _, e := range entries {
 		left = append(left, e.Name())
@@ -53,9 +46,7 @@ func TestRemoveUnfinished(t *testing.T) {
 func TestManual(t *testing.T) {
 	const page, begin, end = "../../../docs/install.md", "<!-- data directory: go test ./agent/node/datadir -update -->\n", "<!-- end -->"
 	b, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	before, rest, ok := strings.Cut(string(b), begin)
 	table, after, ended := strings.Cut(rest, end)
 	if !ok || !ended {
@@ -63,10 +54,8 @@ func TestManual(t *testing.T) {
 	}
 	switch {
 	case table == Table():
-	case *update:
-		if err := os.WriteFile(page, []byte(before+begin+Table()+end+after), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	case testkit.Updating():
+		testkit.OK(t, os.WriteFile(page, []byte(before+begin+Table()+end+after), 0o644))
 	default:
 		t.Errorf("%s: the table is not that of the list: go test ./agent/node/datadir -update writes it", page)
 	}

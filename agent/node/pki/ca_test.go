@@ -19,6 +19,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -41,9 +42,7 @@ func TestCertificatesGolden(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	n := testNode(t, ca, testPending(t, testID), peer.ClassServer, testTime())
 	leaf, err := n.Leaf()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	golden(t, "certificates.golden", []byte("CA\n"+describe(n.Roots[0])+"\nnode\n"+describe(leaf)))
 	if bits := leaf.SerialNumber.BitLen(); bits > 128 || bits < 64 {
 		t.Errorf("serial has %d bits", bits)
@@ -56,9 +55,7 @@ func TestCertificatesGolden(t *testing.T) {
 func TestParseCA(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	back, err := ParseCA(ca.CertDER(), ca.KeyDER())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if back.Fingerprint() != ca.Fingerprint() || back.Cluster() != testCluster {
 		t.Errorf("got %x of %s", back.Fingerprint(), back.Cluster())
 	}
@@ -96,18 +93,12 @@ func TestIssueTakesOnlyTheKey(t *testing.T) {
 		DNSNames: []string{"bank.example"}, URIs: []*url.URL{evil},
 		ExtraExtensions: []pkix.Extension{{Id: []int{2, 5, 29, 19}, Critical: true, Value: []byte{0x30, 3, 1, 1, 0xff}}},
 	}, p.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	id := transport.Identity{Cluster: testCluster, Class: peer.ClassEdge, ID: testID}
 	der, err := ca.Issue(csr, id, testTime(), year)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	got, err := transport.IdentityOf(leaf)
 	if err != nil || got != id {
 		t.Errorf("identity %v, %v", got, err)
@@ -122,22 +113,14 @@ func TestIssueTakesOnlyTheKey(t *testing.T) {
 func TestIssueDoor(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	of := DoorSubject{Node: "n1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")}}
 	der, err := ca.IssueDoor(&key.PublicKey, of, testTime(), 30*24*time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	root, err := x509.ParseCertificate(ca.CertDER())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	roots := x509.NewCertPool()
 	roots.AddCert(root)
 	for name, good := range map[string]bool{
@@ -167,18 +150,12 @@ func TestIssueDoor(t *testing.T) {
 func TestIssueNeverOutlivesTheCA(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	csr, err := testPending(t, testID).CSR()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	id := transport.Identity{Cluster: testCluster, Class: peer.ClassServer, ID: testID}
 	der, err := ca.Issue(csr, id, testTime().AddDate(19, 11, 0), year)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if want := testTime().AddDate(20, 0, 0); !leaf.NotAfter.Equal(want) {
 		t.Errorf("ends %s, the CA %s", leaf.NotAfter, want)
 	}
@@ -190,18 +167,14 @@ func TestIssueNeverOutlivesTheCA(t *testing.T) {
 func TestIssueRefuses(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	good, err := testPending(t, testID).CSR()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	forged := bytes.Clone(good)
 	forged[len(forged)-1] ^= 1
 	id := transport.Identity{Cluster: testCluster, Class: peer.ClassServer, ID: testID}
 	with := func(change func(*transport.Identity)) transport.Identity { i := id; change(&i); return i }
 	csrOf := func(key any) []byte {
 		der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return der
 	}
 	_, edKey, _ := ed25519.GenerateKey(rand.Reader)
@@ -243,13 +216,9 @@ func TestCACannotCertifyOtherClusters(t *testing.T) {
 			ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 			DNSNames:    dns, URIs: []*url.URL{id.URI()},
 		}, ca.cert, p.Key.Public(), ca.key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		leaf, err := x509.ParseCertificate(der)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return leaf
 	}
 	ours := transport.Identity{Cluster: testCluster, Class: peer.ClassServer, ID: testID}

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestCreateAsOwner(t *testing.T) {
@@ -14,9 +16,7 @@ func TestCreateAsOwner(t *testing.T) {
 	}
 	const user = 12345
 	own, theirs, secret := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "key.pem")
-	if err := errors.Join(os.Chown(theirs, user, user), os.Chmod(theirs, 0o700), os.WriteFile(secret, nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(os.Chown(theirs, user, user), os.Chmod(theirs, 0o700), os.WriteFile(secret, nil, 0o600)))
 	err := CreateAsOwner(theirs)
 	if errors.Is(err, errors.ErrUnsupported) {
 		t.Skip("built with cgo")
@@ -26,18 +26,12 @@ func TestCreateAsOwner(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	made := make(chan error) // the change must apply to every thread
 	go func() { made <- os.Mkdir(filepath.Join(theirs, "raft"), 0o700) }()
-	if err := <-made; err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, <-made)
 	info, err := os.Stat(filepath.Join(theirs, "raft"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if of := info.Sys().(*syscall.Stat_t); of.Uid != user || of.Gid != user {
 		t.Errorf("a new directory is of user %d, group %d", of.Uid, of.Gid)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -23,9 +24,7 @@ import (
 func testDir(t *testing.T) *Dir {
 	t.Helper()
 	d, err := OpenDir(filepath.Join(t.TempDir(), "data"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return d
 }
 
@@ -34,22 +33,16 @@ func newClusterDir(t *testing.T) (*Dir, *CA, Node) {
 	t.Helper()
 	d, ca := testDir(t), testCA(t, testCluster, "paris", testTime())
 	p, err := d.Prepare("abcdefgh", testTime())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	n := testNode(t, ca, p, peer.ClassServer, testTime())
-	if err := d.Save(n); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, d.Save(n))
 	return d, ca, n
 }
 
 func names(t *testing.T, d *Dir) []string {
 	t.Helper()
 	entries, err := os.ReadDir(d.Path())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var out []string
 	for _, e := range entries {
 		out = append(out, e.Name())
@@ -68,9 +61,7 @@ func sameNode(a, b Node) bool {
 func TestSaveAndLoad(t *testing.T) {
 	d, _, n := newClusterDir(t)
 	back, err := d.Load()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if !sameNode(n, back) || back.ClusterName != "paris" {
 		t.Error("what was loaded is not what was saved")
 	}
@@ -96,18 +87,14 @@ func TestSaveAndLoad(t *testing.T) {
 func mustRead(t *testing.T, path string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b
 }
 
 func mustParse(t *testing.T, der []byte) *x509.Certificate {
 	t.Helper()
 	c, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return c
 }
 
@@ -117,21 +104,15 @@ func TestPrepareRepeats(t *testing.T) {
 		t.Fatalf("empty directory: %v", err)
 	}
 	first, err := d.Prepare("abcdefgh", testTime())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if _, err := d.Load(); !errors.Is(err, ErrNoIdentity) {
 		t.Errorf("prepared only: %v", err)
 	}
 	// The process crashes and restarts.
 	d, err = OpenDir(d.Path())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	again, err := d.Prepare("abcdefgh", testTime().Add(time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	h1, _ := first.KeyHash()
 	h2, _ := again.KeyHash()
 	if first.ID != again.ID || h1 != h2 || !cmp.Equal(first.SealKey.Public(), again.SealKey.Public()) {
@@ -141,9 +122,7 @@ func TestPrepareRepeats(t *testing.T) {
 		t.Errorf("since %s with %s", again.Since, again.TokenID)
 	}
 	other, err := d.Prepare("bbbbbbbb", testTime().Add(2*time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if other.ID != first.ID || !other.Since.Equal(testTime().Add(2*time.Hour)) {
 		t.Errorf("another token: node %s since %s", other.ID, other.Since)
 	}
@@ -155,9 +134,7 @@ func TestSaveCutShort(t *testing.T) {
 	block := func(t *testing.T, d *Dir, name string) func() {
 		t.Helper()
 		dir := d.file(name + tempSuffix)
-		if err := os.MkdirAll(filepath.Join(dir, "x"), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.MkdirAll(filepath.Join(dir, "x"), 0o700))
 		return func() { _ = os.RemoveAll(dir) }
 	}
 	for _, name := range []string{datadir.NodeID, datadir.NodeKey, datadir.SealKey, datadir.Authorities, datadir.Certificate} {
@@ -176,9 +153,7 @@ func TestSaveCutShort(t *testing.T) {
 				t.Errorf("a half-finished save loads as: %v", err)
 			}
 			unblock()
-			if err := d.Save(n); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, d.Save(n))
 			if back, err := d.Load(); err != nil || !sameNode(n, back) {
 				t.Errorf("after the repeat: %v", err)
 			}
@@ -201,9 +176,7 @@ func TestLoadDamaged(t *testing.T) {
 	ca := testCA(t, testCluster, "paris", testTime())
 	stranger := testNode(t, ca, testPending(t, "cccccccccccccccc"), peer.ClassServer, testTime())
 	strangerKey, err := pemPrivate(stranger.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	foreign := testCA(t, otherCluster, "rome", testTime())
 	cases := []struct {
 		name, file string
@@ -231,13 +204,9 @@ func TestLoadDamaged(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			d, _, _ := newClusterDir(t)
-			if err := os.Remove(d.file(c.file)); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.Remove(d.file(c.file)))
 			if c.content != nil {
-				if err := os.WriteFile(d.file(c.file), c.content, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, os.WriteFile(d.file(c.file), c.content, 0o600))
 			}
 			_, err := d.Load()
 			damaged, ok := errors.AsType[*FileError](err)
@@ -283,12 +252,8 @@ func TestSaveRefusesMixtures(t *testing.T) {
 func TestPurge(t *testing.T) {
 	d, _, _ := newClusterDir(t)
 	mine := d.file("raft.db")
-	if err := errors.Join(os.WriteFile(mine, nil, 0o600), os.WriteFile(d.file(datadir.NodeKey+tempSuffix), nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Purge(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(os.WriteFile(mine, nil, 0o600), os.WriteFile(d.file(datadir.NodeKey+tempSuffix), nil, 0o600)))
+	testkit.OK(t, d.Purge())
 	if diff := cmp.Diff([]string{"raft.db"}, names(t, d)); diff != "" {
 		t.Errorf("left (-want +got):\n%s", diff)
 	}
@@ -342,9 +307,7 @@ func TestModes(t *testing.T) {
 	})
 	t.Run("empty is taken over", func(t *testing.T) {
 		path := t.TempDir()
-		if err := os.Chmod(path, 0o755); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Chmod(path, 0o755))
 		if _, err := OpenDir(path); err != nil {
 			t.Fatal(err)
 		}
@@ -354,18 +317,14 @@ func TestModes(t *testing.T) {
 	})
 	t.Run("full and open is refused", func(t *testing.T) {
 		d, _, _ := newClusterDir(t)
-		if err := os.Chmod(d.Path(), 0o750); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Chmod(d.Path(), 0o750))
 		_, err := OpenDir(d.Path())
 		wantMode(t, err, d.Path(), "chmod 700 "+d.Path())
 	})
 	for _, name := range []string{datadir.NodeKey, datadir.SealKey} {
 		t.Run(name, func(t *testing.T) {
 			d, _, _ := newClusterDir(t)
-			if err := os.Chmod(d.file(name), 0o640); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, os.Chmod(d.file(name), 0o640))
 			_, err := OpenDir(d.Path())
 			wantMode(t, err, d.file(name), "chmod 600 "+d.file(name))
 			_, err = d.Load()
@@ -375,17 +334,13 @@ func TestModes(t *testing.T) {
 	t.Run("a link to a file that a group may read", func(t *testing.T) {
 		d, _, _ := newClusterDir(t)
 		target := filepath.Join(t.TempDir(), datadir.NodeKey)
-		if err := errors.Join(os.Rename(d.file(datadir.NodeKey), target), os.Chmod(target, 0o440), os.Symlink(target, d.file(datadir.NodeKey))); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.Rename(d.file(datadir.NodeKey), target), os.Chmod(target, 0o440), os.Symlink(target, d.file(datadir.NodeKey))))
 		_, err := OpenDir(d.Path())
 		wantMode(t, err, d.file(datadir.NodeKey), "0440")
 	})
 	t.Run("a link that leads nowhere", func(t *testing.T) {
 		d, _, _ := newClusterDir(t)
-		if err := errors.Join(os.Remove(d.file(datadir.SealKey)), os.Symlink("/none", d.file(datadir.SealKey))); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.Remove(d.file(datadir.SealKey)), os.Symlink("/none", d.file(datadir.SealKey))))
 		_, err := d.Load()
 		if _, damaged := errors.AsType[*FileError](err); err == nil || damaged || !strings.Contains(err.Error(), "link to /none") {
 			t.Errorf("%v", err)
@@ -393,9 +348,7 @@ func TestModes(t *testing.T) {
 	})
 	t.Run("a file", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "f")
-		if err := os.WriteFile(path, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, nil, 0o600))
 		if _, err := OpenDir(path); err == nil {
 			t.Error("a file passed for a directory")
 		}
@@ -405,44 +358,30 @@ func TestModes(t *testing.T) {
 func TestLock(t *testing.T) {
 	d := testDir(t)
 	l, err := d.Lock()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	_, err = d.Lock()
 	held, ok := errors.AsType[*LockedError](err)
 	if !ok || held.PID != os.Getpid() || held.Path != d.file(datadir.Lock) {
 		t.Fatalf("second lock: %v", err)
 	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, l.Close())
 	l, err = d.Lock()
 	if err != nil {
 		t.Fatalf("after closing: %v", err)
 	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, l.Close())
 	// Files that a killed agent left behind do no harm.
-	if err := os.WriteFile(d.file(datadir.Lock), []byte("99999\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(d.file(datadir.Lock), []byte("99999\n"), 0o600))
 	if l, err = d.Lock(); err != nil {
 		t.Fatalf("stale file: %v", err)
 	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, l.Close())
 }
 
 func TestWriteFileLeavesNoTrace(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "f"+tempSuffix), []byte("left over"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if err := writeFile(dir, "f", []byte("new")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "f"+tempSuffix), []byte("left over"), 0o644))
+	testkit.OK(t, writeFile(dir, "f", []byte("new")))
 	info, err := os.Stat(filepath.Join(dir, "f"))
 	if err != nil || othersHaveAccess(info.Mode()) || string(mustRead(t, filepath.Join(dir, "f"))) != "new" {
 		t.Errorf("%v, %v", info.Mode(), err)

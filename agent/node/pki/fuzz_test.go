@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func FuzzParseJoinToken(f *testing.F) {
@@ -47,9 +49,7 @@ func checkTokenParse(t *testing.T, text, reveal, id string, err error) {
 
 func FuzzParseRecoveryKey(f *testing.F) {
 	rk, err := NewRecoveryKey(stream(5))
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	for _, s := range []string{rk.Reveal(), strings.ToUpper(rk.Reveal()), rk.Reveal()[:30], "a-b c", ""} {
 		f.Add(s)
 	}
@@ -72,9 +72,7 @@ func FuzzParseRecoveryKey(f *testing.F) {
 // round trip.
 func FuzzJoinRequestFrame(f *testing.F) {
 	var good bytes.Buffer
-	if err := writeFrame(&good, goldenRequest(f)); err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, writeFrame(&good, goldenRequest(f)))
 	f.Add(good.Bytes())
 	f.Add([]byte{0, 0, 0, 2, '{', '}'})
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
@@ -99,9 +97,7 @@ func FuzzJoinRequestFrame(f *testing.F) {
 func FuzzJoinReplyFrame(f *testing.F) {
 	for _, r := range []joinReply{{Answer: goldenAnswer()}, {Error: goldenError()}} {
 		var b bytes.Buffer
-		if err := writeFrame(&b, r); err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, writeFrame(&b, r))
 		f.Add(b.Bytes())
 	}
 	ca := testCA(f, testCluster, "paris", testTime())

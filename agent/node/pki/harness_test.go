@@ -8,7 +8,6 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"encoding/hex"
-	"flag"
 	"io"
 	"net"
 	"os"
@@ -22,12 +21,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 	"github.com/ushercluster/usher/transport/memnet"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 const (
 	testCluster  = "5f1d3a0c-9b7e-4c62-8a11-2f40c9d6e7b3"
@@ -42,13 +40,9 @@ func testTime() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) 
 func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
-	if *update {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, got, 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.MkdirAll("testdata", 0o755))
+		testkit.OK(t, os.WriteFile(path, got, 0o644))
 	}
 	want, err := os.ReadFile(path)
 	if err != nil {
@@ -80,9 +74,7 @@ func (s *streamReader) Read(p []byte) (int, error) {
 func testCA(t testing.TB, cluster, name string, now time.Time) *CA {
 	t.Helper()
 	ca, err := NewCA(cluster, name, now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return ca
 }
 
@@ -90,17 +82,11 @@ func testCA(t testing.TB, cluster, name string, now time.Time) *CA {
 func testPending(t testing.TB, id peer.ID) Pending {
 	t.Helper()
 	text, err := generateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	key, err := parseNodeKey(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	seal, err := NewSealKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return Pending{ID: id, Key: key, SealKey: seal}
 }
 
@@ -108,17 +94,11 @@ func testPending(t testing.TB, id peer.ID) Pending {
 func testNode(t testing.TB, ca *CA, p Pending, class peer.Class, now time.Time) Node {
 	t.Helper()
 	csr, err := p.CSR()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	leaf, err := ca.Issue(csr, transport.Identity{Cluster: ca.Cluster(), Class: class, ID: p.ID}, now, year)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	n, err := p.Node([][]byte{leaf, ca.CertDER()}, [][]byte{ca.CertDER()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return n
 }
 
@@ -148,9 +128,7 @@ func newCluster(t *testing.T, uuid, name string) *cluster {
 	t.Helper()
 	ca := testCA(t, uuid, name, time.Now())
 	token, err := NewJoinToken(stream(1), ca.Fingerprint())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return &cluster{
 		t: t, ca: ca, token: token, keys: make(map[[32]byte]int),
 		node: testNode(t, ca, testPending(t, "ssssssssssssssss"), peer.ClassServer, time.Now()),
@@ -200,9 +178,7 @@ func (c *cluster) admit(_ context.Context, r JoinRequest, _ net.Addr) (JoinAnswe
 func (c *cluster) serve(ctx context.Context, h *memnet.Host, wg *sync.WaitGroup) {
 	c.t.Helper()
 	raw, err := h.Listen(ctx, "tcp", ":"+transport.DefaultPort)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	testkit.OK(c.t, err)
 	ln := tls.NewListener(raw, port(c.node.Chain, c.node, string(transport.ProtoJoin)))
 	wg.Go(func() {
 		if err := ServeJoins(ctx, ln, c.joinHandler(), zerolog.Nop()); err != nil {
@@ -280,9 +256,7 @@ func (l *joinTest) config(token JoinToken, addrs ...string) JoinConfig {
 	l.t.Helper()
 	l.secrets = append(l.secrets, token.secret.bytes())
 	p, err := l.dir.Prepare(token.ID(), time.Now())
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, err)
 	return JoinConfig{
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			conn, err := l.joiner.DialContext(ctx, "tcp", addr)
@@ -303,9 +277,7 @@ func (l *joinTest) config(token JoinToken, addrs ...string) JoinConfig {
 // impostor handles the first connection to the cluster port, and then lets the real cluster serve that port.
 func impostor(l *joinTest, handle func(net.Conn), then *cluster) {
 	ln, err := l.server.Listen(l.ctx, "tcp", ":"+transport.DefaultPort)
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, err)
 	l.wg.Go(func() {
 		conn, err := ln.Accept()
 		if err != nil {

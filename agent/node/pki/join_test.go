@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -24,15 +25,11 @@ func goldenRequest(t testing.TB) JoinRequest {
 	t.Helper()
 	path := filepath.Join("testdata", "request.csr")
 	text, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) && *update {
+	if errors.Is(err, os.ErrNotExist) && testkit.Updating() {
 		csr, err := testPending(t, testID).CSR()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		text = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})
-		if err := os.WriteFile(path, text, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, text, 0o644))
 	} else if err != nil {
 		t.Fatal(err)
 	}
@@ -65,24 +62,16 @@ func TestFramesGolden(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var frame bytes.Buffer
-			if err := writeFrame(&frame, v); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, writeFrame(&frame, v))
 			var pretty bytes.Buffer
-			if err := json.Indent(&pretty, frame.Bytes()[frameHeader:], "", "  "); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, json.Indent(&pretty, frame.Bytes()[frameHeader:], "", "  "))
 			golden(t, name, append(pretty.Bytes(), '\n'))
 		})
 	}
 	var r JoinRequest
 	var frame bytes.Buffer
-	if err := writeFrame(&frame, goldenRequest(t)); err != nil {
-		t.Fatal(err)
-	}
-	if err := readFrame(&frame, &r); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, writeFrame(&frame, goldenRequest(t)))
+	testkit.OK(t, readFrame(&frame, &r))
 	// cmp.Diff would print the values with Format, which hides differences.
 	if !cmp.Equal(goldenRequest(t), r) {
 		t.Error("the request does not survive a round trip")
@@ -186,23 +175,15 @@ func TestKeyHashes(t *testing.T) {
 	p := testPending(t, testID)
 	n := testNode(t, ca, p, peer.ClassServer, testTime())
 	csr, err := p.CSR()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	fromCSR, err1 := JoinRequest{CSR: csr}.KeyHash()
 	fromPending, err2 := p.KeyHash()
 	fromNode, err3 := n.KeyHash()
-	if err := errors.Join(err1, err2, err3); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err1, err2, err3))
 	leaf, err := x509.ParseCertificate(n.Chain[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	fromLeaf, err := keyHash(leaf.PublicKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if fromCSR != fromPending || fromNode != fromLeaf || fromCSR != fromLeaf {
 		t.Error("the same key has different hashes")
 	}

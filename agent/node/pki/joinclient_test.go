@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -26,9 +27,7 @@ func TestJoin(t *testing.T) {
 		c.serve(l.ctx, l.server, &l.wg)
 		cfg := l.config(c.token, "alpha")
 		n, a, err := Join(l.ctx, cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		want := transport.Identity{Cluster: testCluster, Class: peer.ClassServer, ID: cfg.Pending.ID}
 		if n.Identity != want || n.ClusterName != "paris" || a.ClusterName != "renamed" {
 			t.Errorf("node %v in %q, now %q", n, n.ClusterName, a.ClusterName)
@@ -40,9 +39,7 @@ func TestJoin(t *testing.T) {
 		if r.Name != "node-b" || r.Boot != 1 || !bytes.Equal(r.SealKey, cfg.Pending.SealKey.Public()) || !r.Time.Equal(time.Now()) {
 			t.Errorf("request %v at %s", r, r.Time)
 		}
-		if err := l.dir.Save(n); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, l.dir.Save(n))
 		if back, err := l.dir.Load(); err != nil || !sameNode(n, back) {
 			t.Errorf("load: %v", err)
 		}
@@ -69,9 +66,7 @@ func TestJoinLostAnswer(t *testing.T) {
 			t.Fatalf("%d requests arrived", c.requests())
 		}
 		n, _, err := Join(l.ctx, l.config(c.token, "alpha"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if len(c.keys) != 1 || c.requests() != 2 {
 			t.Errorf("%d requests with %d keys: the token counts %d machines", c.requests(), len(c.keys), len(c.keys))
 		}
@@ -341,9 +336,7 @@ func TestSecretsShow(t *testing.T) {
 	}
 	for _, name := range []string{"", "n", "no"} { // shifts the offset of the secret
 		frame.Reset()
-		if err := writeFrame(&frame, r); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, writeFrame(&frame, r))
 		text := base64.StdEncoding.EncodeToString(append([]byte(name), r.Secret...))
 		if !containsSecret(frame.Bytes(), r.Secret) || !containsSecret([]byte(text), r.Secret) || !containsSecret(fmt.Appendf(nil, "%X", r.Secret), r.Secret) {
 			t.Errorf("not found in %q or %q", frame.Bytes(), text)

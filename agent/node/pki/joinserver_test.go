@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -22,9 +23,7 @@ import (
 func (l *joinTest) dialServer() *tls.Conn {
 	l.t.Helper()
 	raw, err := l.joiner.DialContext(l.ctx, "tcp", "10.0.0.1:"+transport.DefaultPort)
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, err)
 	return tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{string(transport.ProtoJoin)}})
 }
 
@@ -67,9 +66,7 @@ func TestServerChecksTheFormFirst(t *testing.T) {
 		defer conn.Close()
 		r := goldenRequest(t)
 		r.Name = "Not A Name"
-		if err := writeFrame(conn, r); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, writeFrame(conn, r))
 		var reply joinReply
 		if err := readFrame(conn, &reply); err != nil || reply.Error == nil || reply.Error.Code != JoinBadRequest {
 			t.Errorf("reply %v, %v", reply.Error, err)
@@ -100,9 +97,7 @@ func (l *joinTest) serveWith(ctx context.Context, admit Admit) (net.Listener, <-
 	l.t.Helper()
 	c := newCluster(l.t, testCluster, "paris")
 	raw, err := l.server.Listen(ctx, "tcp", ":"+transport.DefaultPort)
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, err)
 	done := make(chan error, 1)
 	l.wg.Go(func() {
 		done <- ServeJoins(ctx, tls.NewListener(raw, port(c.node.Chain, c.node, string(transport.ProtoJoin))), JoinHandler{Admit: admit, Removed: nobody}, zerolog.Nop())
@@ -157,9 +152,7 @@ func TestServerBoundsAdmit(t *testing.T) {
 		conn := l.dialServer()
 		defer conn.Close()
 		start := time.Now()
-		if err := writeFrame(conn, goldenRequest(t)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, writeFrame(conn, goldenRequest(t)))
 		var reply joinReply
 		if err := readFrame(conn, &reply); err != nil || reply.Error == nil || reply.Error.Code != JoinNoQuorum {
 			t.Errorf("reply %v, %v", reply.Error, err)
@@ -181,9 +174,7 @@ func TestServerStops(t *testing.T) {
 		idle, busy := l.dialServer(), l.dialServer()
 		defer idle.Close()
 		defer busy.Close()
-		if err := errors.Join(idle.Handshake(), writeFrame(busy, goldenRequest(t))); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(idle.Handshake(), writeFrame(busy, goldenRequest(t))))
 		synctest.Wait()
 		start := time.Now()
 		stop()
@@ -202,13 +193,9 @@ func TestServerReportsItsListener(t *testing.T) {
 		ln, done := l.serveWith(l.ctx, nil)
 		idle := l.dialServer()
 		defer idle.Close()
-		if err := idle.Handshake(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, idle.Handshake())
 		start := time.Now()
-		if err := ln.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, ln.Close())
 		if err := <-done; !errors.Is(err, net.ErrClosed) {
 			t.Errorf("returned %v", err)
 		}
@@ -268,9 +255,7 @@ func TestAskRemoved(t *testing.T) {
 	testJoin(t, func(t *testing.T, l *joinTest) {
 		c := newCluster(t, testCluster, "paris")
 		raw, err := l.server.Listen(l.ctx, "tcp", ":"+transport.DefaultPort)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		gone := peer.ID("gggggggggggggggg")
 		handler := JoinHandler{Admit: c.admit, Removed: func(id peer.ID) bool { return id == gone }}
 		l.wg.Go(func() {

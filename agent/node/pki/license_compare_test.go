@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport"
 )
@@ -58,9 +59,7 @@ func (h *licensee) knows(cluster string, ca *CA) {
 func (l *joinTest) serveComparisons(h *licensee, at string) {
 	l.t.Helper()
 	raw, err := l.server.Listen(l.ctx, "tcp", ":"+at)
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, err)
 	handler := JoinHandler{
 		Removed: nobody, License: func() (License, error) { return h.license(), h.err },
 		OnCompared: func(_ context.Context, _ License, _ ClusterClaim, v Verdict) { h.heard <- v },
@@ -142,9 +141,7 @@ func TestCannotTell(t *testing.T) {
 	})
 	// The response of an older version, which mistakes the request for a join.
 	var frame bytes.Buffer
-	if err := writeFrame(&frame, joinReply{Error: JoinRequest{}.check()}); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, writeFrame(&frame, joinReply{Error: JoinRequest{}.check()}))
 	var o licenseFrame
 	if err := readFrame(&frame, &o); err != nil || o.License != nil {
 		t.Errorf("a refused join reads as %+v, %v", o.License, err)
@@ -182,20 +179,14 @@ func TestStrangersLearnNoLicense(t *testing.T) {
 func (l *joinTest) overhear(h *licensee, port string) string {
 	l.t.Helper()
 	raw, err := l.joiner.DialContext(l.ctx, "tcp", "10.0.0.1:"+port)
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, err)
 	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{string(transport.ProtoJoin)}})
 	defer conn.Close()
 	license := h.license()
 	ours, err := license.hello()
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, err)
 	var theirs licenseFrame
-	if err := errors.Join(writeFrame(conn, licenseFrame{ours}), readFrame(conn, &theirs)); err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, errors.Join(writeFrame(conn, licenseFrame{ours}), readFrame(conn, &theirs)))
 	// Build a forged proof from the answerer's own messages and other public data.
 	talk := transcript{caller: *ours, answerer: *theirs.License}
 	if talk.binding, err = channelBinding(conn); err != nil {
@@ -203,9 +194,7 @@ func (l *joinTest) overhear(h *licensee, port string) string {
 	}
 	var answer json.RawMessage
 	proof := licenseProof{Proof: talk.mac(h.key, callerProves)}
-	if err := errors.Join(writeFrame(conn, proof), readFrame(conn, &answer)); err != nil {
-		l.t.Fatal(err)
-	}
+	testkit.OK(l.t, errors.Join(writeFrame(conn, proof), readFrame(conn, &answer)))
 	return string(answer)
 }
 
@@ -219,9 +208,7 @@ func TestRelayProvesNothing(t *testing.T) {
 		l.serveComparisons(theirs, "1")
 		relay := newLicensee(t, otherCluster, "rome", "")
 		raw, err := l.server.Listen(l.ctx, "tcp", ":2")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer raw.Close()
 		l.wg.Go(func() {
 			c, err := raw.Accept()
@@ -303,9 +290,7 @@ func TestLicenseGoneNeedsTheKey(t *testing.T) {
 	elsewhere := talk
 	elsewhere.binding = []byte{2}
 	captured, err4 := elsewhere.callerProof(&theirs)
-	if err := errors.Join(err1, err2, err3, err4); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(err1, err2, err3, err4))
 	late := ours
 	late.Now = ours.Now.Add(2 * year)
 	for name, c := range map[string]struct {
@@ -358,13 +343,9 @@ func FuzzLicenseFrames(f *testing.F) {
 		KnownAuthority: func(string) []byte { return authority[:] },
 	}
 	hello, err := l.hello()
-	if err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, err)
 	var first, second bytes.Buffer
-	if err := errors.Join(writeFrame(&first, licenseFrame{hello}), writeFrame(&second, licenseProof{Proof: []byte{1}, Chain: node.Chain, Signature: []byte{1}})); err != nil {
-		f.Fatal(err)
-	}
+	testkit.OK(f, errors.Join(writeFrame(&first, licenseFrame{hello}), writeFrame(&second, licenseProof{Proof: []byte{1}, Chain: node.Chain, Signature: []byte{1}})))
 	f.Add(first.Bytes(), second.Bytes())
 	f.Add([]byte("\x00\x00\x00\x0b{\"twin\":{}}"), []byte("\x00\x00\x00\x02{}"))
 	f.Fuzz(func(t *testing.T, first, second []byte) {

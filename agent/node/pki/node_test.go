@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
@@ -45,16 +46,12 @@ func TestRenew(t *testing.T) {
 	next := testCA(t, testCluster, "paris", later)
 	both := [][]byte{ca.CertDER(), next.CertDER()}
 	got, err := n.Renew(ca, both, later, later.Add(time.Minute))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if leaf, _ := got.Leaf(); leaf.NotAfter.Sub(later) != CertificateLife || later.Sub(leaf.NotBefore) != time.Hour {
 		t.Errorf("valid from %s to %s, at %s", leaf.NotBefore, leaf.NotAfter, later)
 	}
 	behind, err := n.Renew(ca, both, later, later.Add(-3*time.Hour)) // this machine's clock is ahead
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if leaf, _ := behind.Leaf(); later.Sub(leaf.NotBefore) != 4*time.Hour {
 		t.Errorf("valid from %s, when the others' clocks show %s", leaf.NotBefore, later.Add(-3*time.Hour))
 	}
@@ -62,9 +59,7 @@ func TestRenew(t *testing.T) {
 		!got.TrustsExactly([][]byte{both[1], both[0]}) || got.TrustsExactly(both[:1]) || n.TrustsExactly(both) {
 		t.Errorf("renewed: %v", got)
 	}
-	if err := d.Save(got); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, d.Save(got))
 	if back, err := d.Load(); err != nil || !sameNode(got, back) {
 		t.Errorf("what was saved does not load: %v", err)
 	}
@@ -84,12 +79,8 @@ func TestKeysElsewhere(t *testing.T) {
 	elsewhere := t.TempDir()
 	for _, name := range []string{datadir.NodeKey, datadir.SealKey} {
 		to := filepath.Join(elsewhere, name)
-		if err := os.WriteFile(to, mustRead(t, d.file(name)), 0o400); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Remove(d.file(name)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(to, mustRead(t, d.file(name)), 0o400))
+		testkit.OK(t, os.Remove(d.file(name)))
 		if err := os.Symlink(to, d.file(name)); err != nil {
 			t.Skip(err) // Windows without the privilege to create symlinks
 		}
@@ -98,16 +89,10 @@ func TestKeysElsewhere(t *testing.T) {
 		}
 	}
 	d, err := OpenDir(d.Path())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	renewed, err := n.Renew(ca, [][]byte{ca.CertDER()}, testTime(), testTime())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Save(renewed); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
+	testkit.OK(t, d.Save(renewed))
 	if back, err := d.Load(); err != nil || !sameNode(renewed, back) {
 		t.Errorf("loaded with keys elsewhere: %v", err)
 	}

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestChownToOwner(t *testing.T) {
@@ -15,9 +17,7 @@ func TestChownToOwner(t *testing.T) {
 	}
 	owner := func(path string) uint32 {
 		info, err := os.Lstat(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return info.Sys().(*syscall.Stat_t).Uid
 	}
 	dir := t.TempDir()
@@ -25,22 +25,14 @@ func TestChownToOwner(t *testing.T) {
 	link := filepath.Join(dir, "link")
 	outside := filepath.Join(t.TempDir(), "outside")
 	for _, path := range []string{file, outside} {
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		testkit.OK(t, os.WriteFile(path, nil, 0o600))
 	}
-	if err := os.Symlink(outside, link); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Symlink(outside, link))
 	if err := ChownToOwner(dir); err != nil || owner(file) != 0 {
 		t.Errorf("root's own directory: %v, now of %d", err, owner(file))
 	}
-	if err := os.Chown(dir, 12345, 12345); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chown(dir, 12345, 12345))
 	if err := ChownToOwner(dir); err != nil || owner(file) != 12345 || owner(filepath.Dir(file)) != 12345 || owner(link) != 12345 {
 		t.Errorf("%v: of %d", err, owner(file))
 	}

@@ -7,23 +7,21 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func testDataKey(t testing.TB, seed byte) DataKey {
 	t.Helper()
 	dk, err := NewDataKey(stream(seed))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return dk
 }
 
 func TestDataKeySeal(t *testing.T) {
 	dk, other := testDataKey(t, 1), testDataKey(t, 2)
 	sealed, err := dk.Seal(stream(9), "ca.key", []byte("plain"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if len(sealed) != 12+5+16 || bytes.Contains(sealed, []byte("plain")) {
 		t.Errorf("sealed as %x", sealed)
 	}
@@ -80,24 +78,16 @@ func TestDataKeyGuards(t *testing.T) {
 func TestWrap(t *testing.T) {
 	dk := testDataKey(t, 1)
 	mine, err := NewSealKey(stream(2))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	other, err := NewSealKey(stream(3))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	wrapped, err := Wrap(mine.Public(), dk, "key 7")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if got, err := mine.Unwrap(wrapped, "key 7"); err != nil || got != dk {
 		t.Fatalf("unwrapped %v, %v", got == dk, err)
 	}
 	long, err := sealTo(mine.Public(), wrapDomain+"key 7", make([]byte, 33))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	changed := bytes.Clone(wrapped)
 	changed[len(changed)-1] ^= 1
 	for name, try := range map[string]func() (DataKey, error){
@@ -124,22 +114,14 @@ func TestWrap(t *testing.T) {
 
 func TestRecoveryKey(t *testing.T) {
 	rk, err := NewRecoveryKey(stream(5))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	golden(t, "recovery.golden", fmt.Appendf(nil, "%s\npublic %x\n", rk.Reveal(), rk.Public()))
 	other, err := NewRecoveryKey(stream(6))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	sealed, err := SealTo(rk.Public(), "snapshot", []byte("state"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	back, err := ParseRecoveryKey(rk.Reveal())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if plain, err := back.Open("snapshot", sealed); err != nil || string(plain) != "state" {
 		t.Errorf("%q, %v", plain, err)
 	}
@@ -156,9 +138,7 @@ func TestRecoveryKey(t *testing.T) {
 
 func TestParseRecoveryKey(t *testing.T) {
 	rk, err := NewRecoveryKey(stream(5))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	text := rk.Reveal()
 	swapped := text[:1] + text[2:3] + text[1:2] + text[3:]
 	last := byte('a')

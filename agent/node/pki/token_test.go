@@ -8,18 +8,16 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func testTokens(t testing.TB) (JoinToken, APIToken) {
 	t.Helper()
 	j, err := NewJoinToken(stream(1), [32]byte{1, 2, 3})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	a, err := NewAPIToken(stream(2))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return j, a
 }
 
@@ -142,32 +140,20 @@ func TestTokenMatchHash(t *testing.T) {
 func TestPrintingShowsNoSecret(t *testing.T) {
 	j, a := testTokens(t)
 	dk, err := NewDataKey(stream(3))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	rk, err := NewRecoveryKey(stream(4))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	ca := testCA(t, testCluster, "paris", testTime())
 	n := testNode(t, ca, testPending(t, testID), "server", testTime())
 	request := JoinRequest{Secret: j.secret.bytes(), TokenID: j.id}
 	key, err := pemPrivate(n.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	parsed, err := parsePEM(key, pemKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	nodeKey, err := parseKey(parsed[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	scalar, err := nodeKey.Bytes()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	cases := []struct {
 		name   string
 		value  any
@@ -209,9 +195,7 @@ func TestReadSecret(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, content string) string {
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, []byte(content), 0o600))
 		return path
 	}
 	long := strings.Repeat("x", MaxSecretBytes+1)

@@ -16,23 +16,21 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func open(t *testing.T, dir string, keep int) *Store {
 	t.Helper()
 	s, err := Open(dir, keep)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return s
 }
 
 func create(t *testing.T, s *Store, fence uint64, text string) *Tail {
 	t.Helper()
 	tail, err := s.Create(fence)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	fmt.Fprint(tail, text)
 	return tail
 }
@@ -40,9 +38,7 @@ func create(t *testing.T, s *Store, fence uint64, text string) *Tail {
 func read(t *testing.T, s *Store, fence uint64, from int64) Page {
 	t.Helper()
 	p, err := s.Read(fence, from)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return p
 }
 
@@ -134,9 +130,7 @@ func TestFloodStaysSmall(t *testing.T) {
 		tail.Write(piece)
 	}
 	t.Logf("100 MiB in %s", time.Since(began))
-	if err := tail.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, tail.Close())
 	info, err := os.Stat(s.path(1))
 	if err != nil || info.Size() > 100<<10 {
 		t.Fatalf("%d bytes, %v", info.Size(), err)
@@ -173,9 +167,7 @@ func TestOldOnesAreRemoved(t *testing.T) {
 	// After a restore, the next process continues with lower fencing tokens.
 	for i, fence := range []uint64{1, 6, 7} {
 		old := time.Now().Add(-time.Duration(i+1) * time.Hour)
-		if err := os.Chtimes(s.path(fence), old, old); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Chtimes(s.path(fence), old, old))
 	}
 	next := open(t, dir, 3)
 	create(t, next, 4, "x").Close()
@@ -202,9 +194,7 @@ func TestSameFenceAgain(t *testing.T) {
 func TestDiskFails(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "outputs")
 	s := open(t, dir, 0)
-	if err := os.Remove(dir); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Remove(dir))
 	tail := create(t, s, 1, "")
 	for range 2 {
 		if n, err := tail.Write([]byte("abc")); n != 3 || err != nil {
@@ -228,9 +218,7 @@ func TestDiskFails(t *testing.T) {
 func TestDamagedFiles(t *testing.T) {
 	s := open(t, t.TempDir(), 0)
 	for fence, text := range map[uint64]string{1: "", 2: "0000", 3: "00000000000000000009\nabc", 4: "-0000000000000000009\nabc", 5: "aaaaaaaaaaaaaaaaaaaaa", 6: "99999999999999999999\n"} {
-		if err := os.WriteFile(s.path(fence), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(s.path(fence), []byte(text), 0o600))
 		p, err := s.Read(fence, 0)
 		if empty := fence < 3; empty != (err == nil) || empty && (!p.Done || len(p.Text) > 0) {
 			t.Errorf("%q: %+v, %v", text, p, err)

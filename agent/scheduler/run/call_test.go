@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
@@ -95,9 +96,7 @@ func site(t *testing.T, h http.HandlerFunc) *Caller {
 	t.Helper()
 	host := memnet.New().Host("site", "10.0.0.1")
 	ln, err := host.Listen(t.Context(), "tcp", ":80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	srv := &http.Server{Handler: h}
 	go srv.Serve(ln)
 	t.Cleanup(func() { srv.Close() })
@@ -171,9 +170,7 @@ func TestRequestIsAsGiven(t *testing.T) {
 	})
 	var out bytes.Buffer
 	call := Call{Method: "PUT", URL: "http://site/a%2Fb?c=d", Header: []Header{{"x-a", "1"}, {"X-A", "2"}}, Body: "hello"}
-	if err := c.Do(t.Context(), call, &out); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, c.Do(t.Context(), call, &out))
 	if diff := cmp.Diff([]string{"PUT", "/a%2Fb?c=d", "site", "usher", "1,2", "", "hello"}, got); diff != "" {
 		t.Errorf("the request (-want +got):\n%s", diff)
 	}

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/scheduler"
 )
@@ -60,9 +61,7 @@ func TestEnvironmentIsClean(t *testing.T) {
 		t.Skip(err)
 	}
 	var out bytes.Buffer
-	if err := Exec(t.Context(), Program{"p", []string{env}}, map[string]string{"USHER_TASK": "a b", "TZ": "Asia/Tokyo"}, &out); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, Exec(t.Context(), Program{"p", []string{env}}, map[string]string{"USHER_TASK": "a b", "TZ": "Asia/Tokyo"}, &out))
 	got := strings.Split(strings.TrimSpace(out.String()), "\n")
 	slices.Sort(got)
 	want := []string{"HOME=/home/ada", "LANG=C.UTF-8", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "TZ=Asia/Tokyo", "USHER_TASK=a b"}
@@ -89,13 +88,9 @@ type heldPipe struct {
 
 func newHeldPipe(t *testing.T) heldPipe {
 	path := filepath.Join(t.TempDir(), "held")
-	if err := syscall.Mkfifo(path, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, syscall.Mkfifo(path, 0o600))
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { f.Close() })
 	return heldPipe{path, f}
 }
@@ -191,9 +186,7 @@ func (c *counter) Write(p []byte) (int, error) {
 func TestFlood(t *testing.T) {
 	size := testtier.Size(10<<20, 100<<20)
 	var c counter
-	if err := Exec(t.Context(), sh(`head -c "$1" /dev/zero`, strconv.Itoa(size)), nil, &c); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, Exec(t.Context(), sh(`head -c "$1" /dev/zero`, strconv.Itoa(size)), nil, &c))
 	if c.bytes != size || c.largest > 1<<20 {
 		t.Errorf("%d bytes, %d at a time", c.bytes, c.largest)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
@@ -73,9 +74,7 @@ func runnerWith(t *testing.T, h func(http.ResponseWriter, engine.ReloadRequest))
 		h(w, req)
 	})
 	e, err := engine.New(engine.Config{Name: "e", URL: &url.URL{Scheme: "http", Host: "site"}}, engine.Options{Dial: c.transport.DialContext})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return &Runner{engines: []*engine.Engine{e}}
 }
 

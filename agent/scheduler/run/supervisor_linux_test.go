@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // escapes are ways in which a child leaves the program's process group. Each runs the script in $child.
@@ -31,9 +33,7 @@ func escaping(t *testing.T, escape, child, rest string) (Program, heldPipe) {
 		}
 	}
 	held, ready := newHeldPipe(t), t.TempDir()+"/ready"
-	if err := syscall.Mkfifo(ready, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, syscall.Mkfifo(ready, 0o600))
 	child += `; echo held >&3; echo >&4; exec sleep 1000`
 	return sh(`exec 3>"$1" 4<>"$2"; child=$3; `+escape+` read line <&4; `+rest, held.path, ready, child), held
 }
@@ -150,9 +150,7 @@ func TestHiddenProcessesEnd(t *testing.T) {
 func TestProgramsAreNotProtected(t *testing.T) {
 	const own = "/proc/self/oom_score_adj"
 	before, err := os.ReadFile(own)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() {
 		if err := os.WriteFile(own, before, 0o600); err != nil {
 			t.Error(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/scheduler/run"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
@@ -24,9 +25,7 @@ func TestTaskFile(t *testing.T) {
 		"b": {Document: "yes", Every: api.Duration(90 * time.Second), Start: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
 	}}
 	text, err := f.YAML()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	again, err := taskspec.ParseFile(text)
 	if d := cmp.Diff(f, again); d != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s\n%s", err, d, text)
@@ -48,9 +47,7 @@ func TestTaskFileFormats(t *testing.T) {
   http: {url: "https://example.com/", header: {Authorization: "Bearer ${secret:hook}"}},
   triggers: [after up  succeeded, every 60m, continuous, "once 2030-01-31T06:00:00+01:00"], not_while: [0 22 * * sat for 360m],
   start: 2029-01-01T00:00:00+01:00, priority: 100, spread: one, overlap: skip, missed: run-latest}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	now := api.Task{Name: "a", TaskSpec: api.TaskSpec{
 		HTTP:     &api.HTTPCall{Method: "GET", URL: "https://example.com/", Header: map[string]string{"Authorization": "Bearer ${secret:hook}"}},
 		Triggers: []string{"after up succeeded", "every 1h", "continuous 1s", "once 2030-01-31T05:00:00Z"}, NotWhile: []string{"0 22 * * sat for 6h"},
@@ -113,9 +110,7 @@ func TestTaskFileHasEachField(t *testing.T) {
 		}
 	}
 	text, err := taskspec.File{Tasks: map[string]api.TaskSpec{"a": all}}.YAML()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	got, err := taskspec.ParseFile(text)
 	if diff := cmp.Diff(all, got.Tasks["a"]); diff != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
@@ -164,9 +159,7 @@ func TestMarkRefused(t *testing.T) {
 		"{a: {document: d, triggers: [after a]}}":                                                  "a: the tasks would start each other for ever: a -> a",
 	} {
 		f, err := taskspec.ParseFile([]byte("tasks: " + text))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, ok := f.Tasks["load"]; !ok {
 			f.Tasks["load"] = now[0].TaskSpec
 		}

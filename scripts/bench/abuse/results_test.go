@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/scripts/report"
 )
 
@@ -84,9 +85,7 @@ func TestGovernor(t *testing.T) {
 		var cpu time.Duration
 		g := &governor{rate: 1000, share: 0.25, cpu: func() time.Duration { return cpu }, began: began}
 		for range 1000 {
-			if err := g.take(t.Context(), 2); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, g.take(t.Context(), 2))
 		}
 		if took := time.Since(began); took < 1900*time.Millisecond || took > 2*time.Second {
 			t.Errorf("2000 acts of 1000 a second took %v", took)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/scripts/cluster"
 )
 
@@ -31,9 +32,7 @@ func newSeen(t *testing.T) *seen {
 func (s *seen) next() http2.Frame {
 	s.t.Helper()
 	f, err := s.frames.ReadFrame()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	return f
 }
 
@@ -53,9 +52,7 @@ func (s *seen) head(stream uint32) (fields map[string]string, size, frames int) 
 		block, whole = append(block, c.HeaderBlockFragment()...), c.HeadersEnded()
 	}
 	all, err := s.fields.DecodeFull(block)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	testkit.OK(s.t, err)
 	fields = map[string]string{}
 	for _, f := range all {
 		fields[f.Name] = f.Value

@@ -6,6 +6,8 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestAnswer(t *testing.T) {
@@ -90,9 +92,7 @@ func TestCheck(t *testing.T) {
 // Skipped bytes count toward the body's length.
 func TestSkip(t *testing.T) {
 	var a response
-	if err := a.feed([]byte("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc")); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, a.feed([]byte("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc")))
 	if got := a.missing(); got != 7 {
 		t.Fatalf("%d bytes are missing, want 7", got)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/scripts/report"
 )
 
@@ -23,9 +24,7 @@ func TestInterval(t *testing.T) {
 
 func TestGoals(t *testing.T) {
 	works, err := chooseWorks([]string{getName, forwardName})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	d := &driver{works: works, results: results{}}
 	for name, each := range map[string]time.Duration{usherName: 20, haproxyName: 25} {
 		d.results.add(name, getName, sample{Requests: 1, Window: time.Second, CPU: each * time.Microsecond})

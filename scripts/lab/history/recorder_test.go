@@ -14,14 +14,14 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestRecorder(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "history.jsonl")
 	r, err := Open(path, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var wg sync.WaitGroup
 	for c := range 8 {
 		wg.Go(func() {
@@ -34,9 +34,7 @@ func TestRecorder(t *testing.T) {
 	if n := cap(r.buf); n > bufferBytes+maxLine {
 		t.Errorf("the buffer grew to %d bytes", n)
 	}
-	if err := errors.Join(r.Close(), r.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(r.Close(), r.Close()))
 	ops, cut, err := ReadFile(path)
 	if err != nil || cut || len(ops) != 16_000 {
 		t.Fatalf("%d operations, cut %v, error %v", len(ops), cut, err)
@@ -55,9 +53,7 @@ func TestRecorder(t *testing.T) {
 // Close reports write errors.
 func TestRecorderFailure(t *testing.T) {
 	r, err := Open(filepath.Join(t.TempDir(), "history.jsonl"), time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	r.file.Close()
 	for range 3 {
 		r.Add(Op{Kind: Read, Outcome: OK})
@@ -106,9 +102,7 @@ func TestRead(t *testing.T) {
 		})
 	}
 	path := filepath.Join(t.TempDir(), "cut.jsonl")
-	if err := os.WriteFile(path, []byte(whole+"{"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(path, []byte(whole+"{"), 0o600))
 	for _, p := range []string{path, path + ".absent"} {
 		if v := Check(Input{Path: p}).Verdicts[0]; v.Passed() {
 			t.Errorf("%s: %+v", p, v)
@@ -122,9 +116,7 @@ func FuzzRead(f *testing.F) {
 	var b bytes.Buffer
 	for _, o := range ops {
 		line, err := json.Marshal(o)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testkit.OK(f, err)
 		b.Write(append(line, '\n'))
 	}
 	f.Add(b.Bytes())
@@ -138,9 +130,7 @@ func FuzzRead(f *testing.F) {
 		var again bytes.Buffer
 		for _, o := range ops {
 			line, err := json.Marshal(o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			again.Write(append(line, '\n'))
 		}
 		if !cut && bytes.Count(text, []byte("\n")) != len(ops) {

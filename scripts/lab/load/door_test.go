@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const document = "sales"
@@ -19,9 +21,7 @@ const document = "sales"
 func documents(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, document+".csv"), []byte("region,amount\nnorth,1\nsouth,2\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, document+".csv"), []byte("region,amount\nnorth,1\nsouth,2\n"), 0o600))
 	return dir
 }
 

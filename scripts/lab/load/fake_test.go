@@ -18,6 +18,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/transport/memnet"
@@ -64,9 +65,7 @@ type fakeNode struct {
 func serve(t *testing.T, host *memnet.Host, h http.Handler) *listener {
 	t.Helper()
 	ln, err := host.Listen(context.Background(), "tcp", host.IP()+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	l, s := &listener{Listener: ln}, &http.Server{Handler: h}
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(func() {
@@ -87,9 +86,7 @@ func newCluster(t *testing.T, nodes int) *fakeCluster {
 	for i := range nodes {
 		n := &fakeNode{c: c, name: fmt.Sprintf("n%d", i+1), n: i, folder: t.TempDir()}
 		e, err := builtin.New(builtin.Options{Dir: dir, Log: zerolog.Nop()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		n.reloader, n.users = e, serve(t, c.host, http.HandlerFunc(n.user))
 		n.api, n.door, n.engine = serve(t, c.host, n.routes()).Addr().String(), n.users.Addr().String(), serve(t, c.host, e).Addr().String()
 		t.Cleanup(func() { _ = e.Close() })

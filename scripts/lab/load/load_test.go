@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
 
@@ -35,16 +36,12 @@ func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Re
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "history.jsonl")
 	rec, err := history.Open(path, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	cfg.Nodes, cfg.Rec, cfg.Document, cfg.Pace, cfg.Dial = c.config(), rec, document, quick, c.host.DialContext
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	l, err := Start(ctx, cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if missing := l.missing(); len(missing) > 0 {
 		t.Errorf("started without %v", missing)
 	}
@@ -54,20 +51,14 @@ func run(t *testing.T, c *fakeCluster, cfg Config, fault func(*Load, *history.Re
 		in.Losses = fault(l, rec)
 		more(ctx, t, l, 15)
 	}
-	if err := l.Stop(ctx); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, l.Stop(ctx))
 	if in.Nodes, in.Occurrences, err = l.Final(ctx); err != nil {
 		t.Fatal(err)
 	}
 	in.Counts, in.Schedules = l.Counts(), l.Schedules()
-	if err := rec.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, rec.Close())
 	ops, _, err := history.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return result{l, history.Check(in), ops}
 }
 
@@ -228,9 +219,7 @@ func TestStartFails(t *testing.T) { synctest.Test(t, testStartFails) }
 func testStartFails(t *testing.T) {
 	c := newCluster(t, 1)
 	rec, err := history.Open(filepath.Join(t.TempDir(), "h"), time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer rec.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestWriteRun checks that readers recognize a run's files, including those that overwrite an earlier run's.
@@ -13,9 +15,7 @@ func TestWriteRun(t *testing.T) {
 	dir := t.TempDir()
 	for _, fence := range []string{"7", "12"} {
 		t.Setenv("USHER_FENCE", fence)
-		if err := WriteRun(dir); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, WriteRun(dir))
 		for _, path := range written() {
 			is, err := os.ReadFile(filepath.Join(dir, Library, path))
 			if err != nil || valueOf(path, string(is)) != "run-"+fence {

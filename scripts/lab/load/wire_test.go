@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/scripts/lab/history"
 )
@@ -28,27 +29,19 @@ func script(t *testing.T, h http.HandlerFunc) (*Load, string) {
 	addr := serve(t, host, h).Addr().String()
 	path := filepath.Join(t.TempDir(), "h")
 	rec, err := history.Open(path, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(func() { _ = rec.Close() })
 	l, err := newLoad(Config{Nodes: []Node{{Name: "n1", API: "http://" + addr, Door: addr}}, Rec: rec, Pace: quick, Dial: host.DialContext})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	t.Cleanup(l.end)
 	return l, path
 }
 
 func recorded(t *testing.T, l *Load, path string) []history.Op {
 	t.Helper()
-	if err := l.cfg.Rec.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, l.cfg.Rec.Close())
 	ops, _, err := history.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for i := range ops {
 		if ops[i].End < ops[i].Begin {
 			t.Errorf("%s", &ops[i])
@@ -119,9 +112,7 @@ func testPatience(t *testing.T) {
 	})
 	defer close(stop)
 	w, err := l.newWire(l.cfg.Nodes[0].API)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	began := time.Now()
 	_, err = w.do(t.Context(), http.MethodGet, w.request(http.MethodGet, "/", ""))
 	if err == nil || errors.Is(err, errNotSent) || w.conn != nil || time.Since(began) != quick.Patience {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestBook(t *testing.T) {
@@ -24,9 +26,7 @@ func TestBook(t *testing.T) {
 // TestTheBookIsTheRunbook checks that the runbook contains every command that the scenarios run.
 func TestTheBookIsTheRunbook(t *testing.T) {
 	b, err := readBook("../../../docs/runbook.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for _, line := range lines() {
 		if err := b.has(line); err != nil {
 			t.Error(err)

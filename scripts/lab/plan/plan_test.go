@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestSameSeedSamePlan(t *testing.T) {
 	for _, size := range Sizes() {
 		a, err := Make(7, size, Kinds(), 2, 0, false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		b, _ := Make(7, size, Kinds(), 2, 0, false)
 		if d := cmp.Diff(a, b); d != "" {
 			t.Errorf("%s: the same seed gave another plan:\n%s", size.Name, d)
@@ -37,9 +37,7 @@ func TestBounds(t *testing.T) {
 		pairs := 0
 		for seed := range uint64(300) {
 			run, err := Make(seed, size, Kinds(), int(seed), 0, false)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			if len(run.Steps) != size.Steps {
 				t.Fatalf("%s, seed %d: %d steps", size.Name, seed, len(run.Steps))
 			}
@@ -85,9 +83,7 @@ func checkStep(t *testing.T, size Size, run Run, s Step) {
 func TestEachComesBeforeAnyComesTwice(t *testing.T) {
 	size := Size{Name: "all", Nodes: []int{3}, Steps: len(Kinds()), Long: true, Longest: time.Second}
 	run, err := Make(3, size, Kinds(), 0, 0, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	seen := map[string]bool{}
 	for _, s := range run.Steps {
 		seen[s.Uses[0].Fault] = true

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // TestLibraries checks the detection of permissions that keep other users from reading a library's files.
@@ -15,12 +16,8 @@ func TestLibraries(t *testing.T) {
 	top := t.TempDir()
 	folder := filepath.Join(top, "srv", "documents")
 	file := filepath.Join(folder, "a.csv")
-	if err := os.MkdirAll(folder, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(folder, 0o755))
+	testkit.OK(t, os.WriteFile(file, nil, 0o644))
 	for name := file; name != filepath.Clean(os.TempDir()); name = filepath.Dir(name) {
 		if err := os.Chmod(name, 0o755); err != nil { // Open them to others, whatever the umask is.
 			t.Fatal(err)
@@ -39,9 +36,7 @@ func TestLibraries(t *testing.T) {
 	}
 	chmod := func(name string, mode os.FileMode) {
 		t.Helper()
-		if err := os.Chmod(name, mode); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Chmod(name, mode))
 	}
 	is("")
 	chmod(file, 0o600)

@@ -22,6 +22,7 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 
 	"github.com/ushercluster/usher/agent/admin/doctor"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestSyncLeavesNothing(t *testing.T) {
@@ -78,9 +79,7 @@ func TestDirectory(t *testing.T) {
 	write := func(name string, mode os.FileMode) string {
 		t.Helper()
 		path := filepath.Join(dir, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("x"), 0o600), os.Chmod(path, mode)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("x"), 0o600), os.Chmod(path, mode)))
 		return path
 	}
 	write("node.key", 0o600)
@@ -94,9 +93,7 @@ func TestDirectory(t *testing.T) {
 		t.Skip("modes mean nothing on this system")
 	}
 	key := write("seal.key", 0o640)
-	if err := os.Chmod(dir, 0o750); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chmod(dir, 0o750))
 	d := m.Directory(t.Context())
 	var loose []string
 	for _, f := range d.Loose {
@@ -105,15 +102,11 @@ func TestDirectory(t *testing.T) {
 	if diff := cmp.Diff([]string{dir, key}, loose); diff != "" {
 		t.Error(diff)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "LOCK"), []byte("1234567890\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "LOCK"), []byte("1234567890\n"), 0o600))
 	if d := m.Directory(t.Context()); d.Holder != 0 {
 		t.Errorf("process %d holds it, and there is none", d.Holder)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "LOCK"), []byte(itoa(os.Getppid())+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "LOCK"), []byte(itoa(os.Getppid())+"\n"), 0o600))
 	if d := m.Directory(t.Context()); d.Holder != os.Getppid() {
 		t.Errorf("process %d holds it, want %d", d.Holder, os.Getppid())
 	}
@@ -128,24 +121,18 @@ func TestCertificates(t *testing.T) {
 	write := func(name string, text []byte) string {
 		t.Helper()
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, text, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(path, text, 0o600))
 		return path
 	}
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	at := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	chain := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("not looked at")})
 	var last *x509.Certificate
 	for i := range 2 { // the leaf, and a CA certificate that expires later
 		c := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: at.AddDate(i, 0, 0)}
 		der, err := x509.CreateCertificate(rand.Reader, c, c, pub, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		last = &x509.Certificate{Raw: der}
 		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
@@ -175,9 +162,7 @@ func TestCertificates(t *testing.T) {
 func stat(t *testing.T, path string) os.FileInfo {
 	t.Helper()
 	info, err := os.Stat(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return info
 }
 
@@ -197,9 +182,7 @@ func TestParseUnit(t *testing.T) {
 // The description includes the names and sizes of files, but not their contents.
 func TestDescribe(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "node.key"), []byte("planted-key-material"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "node.key"), []byte("planted-key-material"), 0o600))
 	t.Setenv("USHER_TOKEN", "planted-in-the-environment")
 	text, err := Describe(t.Context(), dir)
 	var d Description

@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -35,9 +36,7 @@ func written(t testing.TB) string {
 	dir := filepath.Join(t.TempDir(), "raft")
 	s := reopened(t, dir)
 	snap, err := fsm.New(fsm.Options{}).Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	must(t, s.Bootstrap("aaaa", snap))
 	must(t, s.SetBoot(Boot{Number: 7, Nonce: []byte("nonce")}))
 	must(t, s.Stable.SetUint64(keyTerm, 3))
@@ -62,17 +61,13 @@ func entries(first uint64, n int, term uint64) []*raft.Log {
 func reopened(t testing.TB, dir string) *Stores {
 	t.Helper()
 	s, err := open(dir, zerolog.Nop(), smallSegment)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return s
 }
 
 func must(t testing.TB, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 }
 
 // segments returns the log's files in order. The last one is the tail.
@@ -379,9 +374,7 @@ func TestLogBehindTheSnapshotIsDropped(t *testing.T) {
 
 func TestNoSurvivorInEmptyStores(t *testing.T) {
 	stores, err := Open(filepath.Join(t.TempDir(), "raft"), zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer stores.Close()
 	if s, err := stores.ReadSurvivor(); err == nil {
 		t.Errorf("found %+v", s)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 const mib = 1 << 20
@@ -35,15 +37,11 @@ func (s *slowStore) write(t *testing.T, n int) time.Duration {
 	t.Helper()
 	began := time.Now()
 	sink, err := s.Create(1, 1, 1, raft.Configuration{}, 1, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if m, err := sink.Write(bytes.Repeat([]byte("x"), n)); m != n || err != nil {
 		t.Fatalf("%d of %d bytes: %v", m, n, err)
 	}
-	if err := sink.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, sink.Close())
 	return time.Since(began)
 }
 
@@ -54,9 +52,7 @@ func (s *slowStore) open(t *testing.T) io.ReadCloser {
 		t.Fatal(list, err)
 	}
 	_, r, err := s.Open(list[0].ID)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return r
 }
 
@@ -127,9 +123,7 @@ func TestClosingEndsSlowSnapshots(t *testing.T) {
 		s.write(t, mib)
 		r := s.open(t)
 		sink, err := s.Create(1, 2, 1, raft.Configuration{}, 1, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		s.rate.Store(1)
 		began := time.Now()
 		time.AfterFunc(time.Second, func() { close(s.done) })
@@ -173,15 +167,11 @@ func TestRestoreIsNotLimited(t *testing.T) {
 			rc := raft.DefaultConfig()
 			rc.LocalID, rc.LogOutput = "a", io.Discard
 			logs := raft.NewInmemStore()
-			if err := logs.SetUint64([]byte("CurrentTerm"), 1); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, logs.SetUint64([]byte("CurrentTerm"), 1))
 			f := &restored{unlimit: free}
 			began := time.Now()
 			r, err := raft.NewRaft(rc, f, logs, logs, s, trans)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			took := time.Since(began)
 			if f.read != 8*mib || free && took > 0 || !free && took < 7*time.Second {
 				t.Errorf("unlimited %v: %d bytes in %v", free, f.read, took)
@@ -197,26 +187,20 @@ func TestRestoreIsNotLimited(t *testing.T) {
 // while writing its own.
 func TestOvertakenSnapshot(t *testing.T) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(t.TempDir(), 2, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	s := LimitSnapshots(files, nil, func() int64 { return 1 << 30 })
 	_, mem := raft.NewInmemTransport("")
 	create := func(index uint64) raft.SnapshotSink {
 		t.Helper()
 		sink, err := s.Create(1, index, 1, raft.Configuration{}, 1, mem)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if _, err := io.WriteString(sink, "state"); err != nil {
 			t.Fatal(err)
 		}
 		return sink
 	}
 	own, installed := create(10), create(20)
-	if err := installed.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, installed.Close())
 	if err := own.Close(); !errors.Is(err, ErrOvertaken) {
 		t.Errorf("the earlier one: %v", err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -286,9 +287,7 @@ func TestAllocations(t *testing.T) {
 	ask := frame{kind: kindAsk, nonce: 1}
 	measure("an answer, from bytes to bytes", 0, func() {
 		var f frame
-		if err := f.parse(ask.append(buf[:0])); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, f.parse(ask.append(buf[:0])))
 		h.record(ctx, l, &f)
 		h.handle(ctx, &wg, l, &f)
 		f = <-l.outbox
@@ -315,8 +314,6 @@ func TestAllocations(t *testing.T) {
 	})
 	voters := ids("ab")
 	measure("a round", 9, func() {
-		if err := h.ConfirmLeadership(ctx, voters, 1); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, h.ConfirmLeadership(ctx, voters, 1))
 	})
 }

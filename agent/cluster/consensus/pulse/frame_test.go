@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,9 +11,9 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-)
 
-var update = flag.Bool("update", false, "rewrite the golden files")
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
 
 // every returns one frame of each kind, with a distinct value in each field.
 func every() []frame {
@@ -47,10 +46,8 @@ func TestFrameBytes(t *testing.T) {
 		fmt.Fprintf(&dump, "kind %d\n%s", f.kind, hex.Dump(f.append(nil)))
 	}
 	file := filepath.Join("testdata", "frames.golden")
-	if *update {
-		if err := os.WriteFile(file, []byte(dump.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if testkit.Updating() {
+		testkit.OK(t, os.WriteFile(file, []byte(dump.String()), 0o644))
 	}
 	want, err := os.ReadFile(file)
 	if err != nil {

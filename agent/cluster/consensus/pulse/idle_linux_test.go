@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -36,9 +37,7 @@ func BenchmarkGoalIdleCost(b *testing.B) {
 	all := ids("abcde")
 	for i, id := range all {
 		ln, err := new(net.ListenConfig).Listen(b.Context(), "tcp", "127.0.0.1:0")
-		if err != nil {
-			b.Fatal(err)
-		}
+		testkit.OK(b, err)
 		lns[i], addrs[id] = tls.NewListener(ln, conf), ln.Addr().String()
 	}
 	ctx, cancel := context.WithCancel(b.Context())
@@ -107,25 +106,19 @@ func BenchmarkGoalIdleCost(b *testing.B) {
 // processorTime returns the process's user and system CPU time.
 func processorTime(b *testing.B) time.Duration {
 	var u unix.Rusage
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, unix.Getrusage(unix.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
 func selfSigned(b *testing.B) *tls.Config {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "pulse"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		b.Fatal(err)
-	}
+	testkit.OK(b, err)
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, // verification would add cost only at startup
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 )
@@ -24,23 +25,17 @@ func TestSyslog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	listen := func() *net.UnixConn {
 		conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		return conn
 	}
 	log := listen()
 	out, err := dialSyslog([]string{path + ".none", path}, "bi 1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer out.Close()
 	a := api.Audit{Revision: 7, At: commandtest.Now(), Result: api.AuditRefused}
 	line, _ := auditLine(a)
 	for range 2 { // syslog restarts before the second round
-		if err := out.put(a, line); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, out.put(a, line))
 		b := make([]byte, 4096)
 		n, err := log.Read(b)
 		want := fmt.Sprintf("<84>1 2030-01-02T03:04:05.000000Z - usher %d audit - %s", os.Getpid(), bytes.TrimSpace(line))

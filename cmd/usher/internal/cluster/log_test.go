@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestFollowPrintsEachLineOnce(t *testing.T) {
@@ -16,9 +17,7 @@ func TestFollowPrintsEachLineOnce(t *testing.T) {
 	r, got := new(logReader), ""
 	for _, n := range []int{0, 1, 2, 2, 3, 5, 2, 6, 6} { // The step back is the archive of a node that restarts.
 		since, err := api.ParseSince(r.filter.Since, time.Time{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		r.log.Lines = slices.DeleteFunc(slices.Clone(all[:n]), func(l api.LogLine) bool { return !l.At.After(since) })
 		for _, l := range r.advance() {
 			got += l.Message

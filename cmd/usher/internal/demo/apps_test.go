@@ -7,13 +7,13 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 func TestAppFolders(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, fstest.MapFS{"a/app.R": {}, "a/www/x": {}, ".git/HEAD": {}, "_old/app.R": {}, "README": {}}); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.CopyFS(dir, fstest.MapFS{"a/app.R": {}, "a/www/x": {}, ".git/HEAD": {}, "_old/app.R": {}, "README": {}}))
 	app := filepath.Join(dir, "a")
 	for _, given := range []string{dir, app} {
 		if got, err := appFolders(given, ""); !slices.Equal(got, []string{app}) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -27,9 +28,7 @@ func envFixture(t *testing.T) *commandtest.Fixture {
 
 func TestDemoPorts(t *testing.T) {
 	base, claim, err := claimPorts(3, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer claim.Close()
 	// The first block is reserved, although no agent listens on its ports yet.
 	next, other, err := claimPorts(3, 0)
@@ -44,9 +43,7 @@ func TestDemoPorts(t *testing.T) {
 	// the block that this test still holds.
 	next = base + 5*portsPerNode
 	ln, err := net.Listen("tcp", loopbackAddr(next+portsPerNode+portCluster))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer ln.Close()
 	if _, _, err := claimPorts(3, next); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("port %d is in use", next+portsPerNode+portCluster)) {
 		t.Errorf("a busy port: %v", err)
@@ -62,17 +59,13 @@ func TestRemoveDeadDemos(t *testing.T) {
 	temp := commandtest.ShortTempDir(t)
 	make := func(name, file string) string {
 		dir := filepath.Join(temp, name)
-		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, file), []byte("{}"), 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, file), []byte("{}"), 0o600)))
 		return dir
 	}
 	dead, alive := make(DirPrefix+"1", stateName), make(DirPrefix+"2", stateName)
 	stranger, other := make(DirPrefix+"3", "thesis.txt"), make("something", stateName)
 	l, err := OpenOrphanGuard(alive)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer l.Release(time.Second)
 	RemoveDeadDemos(temp)
 	for dir, want := range map[string]bool{dead: false, alive: true, stranger: true, other: true} {
@@ -88,23 +81,17 @@ func TestNewestDemo(t *testing.T) {
 	put := func(name string, base int, age time.Duration, ready, lives bool) {
 		t.Helper()
 		d := &demo{p: commandtest.NewFixture(t).Program, dir: filepath.Join(temp, DirPrefix+name), base: base, began: commandtest.Ago(age)}
-		if err := os.Mkdir(d.dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.Mkdir(d.dir, 0o700))
 		if lives {
 			l, err := OpenOrphanGuard(d.dir)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			t.Cleanup(func() { l.Release(time.Second) })
 		}
 		var r *Ready
 		if ready {
 			r = &Ready{Token: name, Nodes: []ReadyNode{{Name: "node-1"}}}
 		}
-		if err := d.writeState(r); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, d.writeState(r))
 	}
 	put("old", 1, time.Hour, true, true)
 	put("new", 2, time.Minute, true, true)

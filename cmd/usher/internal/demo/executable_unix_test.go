@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
 	"github.com/ushercluster/usher/cmd/usher/internal/output"
@@ -44,9 +45,7 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 			if c.cache != "" {
 				d.p.CacheDir = filepath.Join(root, c.cache)
 			}
-			if err := errors.Join(os.MkdirAll(d.dir, 0o700), os.Chmod(filepath.Dir(d.dir), c.tempMode), d.installExecutable()); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, errors.Join(os.MkdirAll(d.dir, 0o700), os.Chmod(filepath.Dir(d.dir), c.tempMode), d.installExecutable()))
 			if want := filepath.Join(root, c.want); d.program != want {
 				t.Errorf("the program is at %s, want %s", d.program, want)
 			}
@@ -60,9 +59,7 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 			if text, err := os.ReadFile(d.program); string(text) != "the program" {
 				t.Errorf("the program contains %q (%v)", text, err)
 			}
-			if err := removeDemo(d.dir); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, removeDemo(d.dir))
 			for _, dir := range []string{d.dir, filepath.Dir(d.program)} {
 				if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("%s is left (%v)", dir, err)
@@ -75,9 +72,7 @@ func TestDemoKeepsItsProgram(t *testing.T) {
 func TestDemoCopiesItsProgramOnWindows(t *testing.T) {
 	d := &demo{p: commandtest.NewFixture(t).Program, dir: t.TempDir()}
 	d.p.Facts.Windows, d.p.Executable = true, commandtest.PutFile(t, filepath.Join(t.TempDir(), "main.exe"), "the program", 0o700)
-	if err := d.installExecutable(); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, d.installExecutable())
 	commandtest.PutFile(t, d.p.Executable, "overwritten", 0o700)
 	if text, err := os.ReadFile(d.program); string(text) != "the program" || filepath.Base(d.program) != "usher.exe" {
 		t.Errorf("%s contains %q (%v)", d.program, text, err)
@@ -86,9 +81,7 @@ func TestDemoCopiesItsProgramOnWindows(t *testing.T) {
 
 func TestRemoveDemoFollowsOnlyItsOwnLink(t *testing.T) {
 	dir, other := t.TempDir(), commandtest.PutFile(t, filepath.Join(t.TempDir(), "thesis.txt"), "", 0o600)
-	if err := errors.Join(os.Symlink(filepath.Dir(other), filepath.Join(dir, demoBin)), removeDemo(dir)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(os.Symlink(filepath.Dir(other), filepath.Join(dir, demoBin)), removeDemo(dir)))
 	if _, err := os.Stat(other); err != nil {
 		t.Error(err)
 	}
@@ -107,9 +100,7 @@ func TestDemoEnvSetsPath(t *testing.T) {
 		}
 		guard, guardErr := OpenOrphanGuard(d.dir)
 		// The address is not valid, so that demo env sends no request.
-		if err := errors.Join(err, guardErr, d.writeState(&Ready{Token: name, Program: d.program, Nodes: []ReadyNode{{API: "none://"}}})); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, errors.Join(err, guardErr, d.writeState(&Ready{Token: name, Program: d.program, Nodes: []ReadyNode{{API: "none://"}}})))
 		t.Cleanup(func() { guard.Release(time.Second) })
 		return d
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/yamlfile"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -122,12 +123,8 @@ func TestMeter(t *testing.T) {
 func TestSpelledThere(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "Ma\u0308rz", "u\u0308ber.qvw")
-	if err := os.MkdirAll(filepath.Dir(old), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(old, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(filepath.Dir(old), 0o700))
+	testkit.OK(t, os.WriteFile(old, nil, 0o600))
 	for rel, want := range map[string]string{
 		"März/über.qvw": old, "März/neu.qvw": filepath.Join(dir, "Ma\u0308rz", "neu.qvw"), "März 2/ö": filepath.Join(dir, "März 2", "ö"),
 	} {
@@ -140,9 +137,7 @@ func TestSpelledThere(t *testing.T) {
 // TestNotInLibrary checks that a backup inside a library's folder is rejected, because it would be replicated to all nodes.
 func TestNotInLibrary(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(dir, "documents", ".usher", "library"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.MkdirAll(filepath.Join(dir, "documents", ".usher", "library"), 0o700))
 	for name, ok := range map[string]bool{"documents": false, "documents/a/b": false, "documents-backup": true, ".": true} {
 		if err := notInLibrary(filepath.Join(dir, name)); (err == nil) != ok {
 			t.Errorf("%s: %v", name, err)
@@ -193,9 +188,7 @@ func TestWhatPresetsCarry(t *testing.T) {
 		{"qliksense", "Extensions/map/map.js", false},
 	} {
 		all, err := presetLibraries(tt.preset, "")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		if got := rules.Ignores(all[0].spec.Ignore, tt.path); got != tt.never {
 			t.Errorf("%s: %s is never taken: %v, want %v", tt.preset, tt.path, got, tt.never)
 		}

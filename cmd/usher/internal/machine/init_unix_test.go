@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
@@ -18,16 +19,12 @@ func TestAdminTokenIsTheOwners(t *testing.T) {
 	}
 	const user = 65534
 	dir := t.TempDir()
-	if err := os.Chown(dir, user, user); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.Chown(dir, user, user))
 	if _, err := saveAdminToken(dir, "usht_admin"); err != nil {
 		t.Fatal(err)
 	}
 	info, err := os.Stat(filepath.Join(dir, datadir.AdminToken))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if uid := info.Sys().(*syscall.Stat_t).Uid; uid != user || info.Mode().Perm() != 0o600 {
 		t.Errorf("it is of user %d with mode %v", uid, info.Mode())
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ushercluster/usher/agent"
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/agent/scheduler"
@@ -210,9 +211,7 @@ func TestWatchdog(t *testing.T) {
 	commandtest.SocketAt(t, socket, api)
 	vars := map[string]string{"NOTIFY_SOCKET": m.conn.LocalAddr().String(), "WATCHDOG_USEC": "30000"}
 	n, err := newNotifier(func(k string) (string, bool) { v, ok := vars[k]; return v, ok })
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer n.Close()
 	stop := n.startWatchdog(context.Background(), agent.Addrs{Socket: socket})
 	for range 3 {
@@ -263,23 +262,17 @@ func TestServeEngineStops(t *testing.T) {
 	done := make(chan error, 1)
 	hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	go func() { done <- serveEngine(ctx, hello, ln, zerolog.New(listen)) }()
 	addr := listen.addr(t)
 	conn, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	defer conn.Close()
 	if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: engine\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	_ = resp.Body.Close()
 	cancel()
 	if err := <-done; err != nil {
@@ -363,9 +356,7 @@ func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
 			go func() { _, _ = io.Copy(io.Discard, theirs) }()
 			return ours, nil
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		defer client.Close()
 		began := time.Now()
 		answers, err := probeAgent(t.Context(), client)
@@ -379,30 +370,20 @@ func TestDoctorStopsWaitingForTheAgent(t *testing.T) {
 func TestPurgeLeavesOtherFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d, err := pki.OpenDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	stay := map[string]bool{"report.csv": true}
 	for _, e := range datadir.Entries() {
 		name := strings.ReplaceAll(e.Name, "*", "20260102T030405")
 		stay[name] = e.Stays
-		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
-	if err := os.WriteFile(filepath.Join(dir, "report.csv"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, os.WriteFile(filepath.Join(dir, "report.csv"), nil, 0o600))
 	lock, err := d.Lock()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	if err := (systemNode{}).Purge(dir); !IsLocked(err) {
 		t.Errorf("purged under a running agent: %v", err)
 	}
-	if err := errors.Join(lock.Close(), systemNode{}.Purge(dir)); err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, errors.Join(lock.Close(), systemNode{}.Purge(dir)))
 	for name, stays := range stay {
 		if _, err := os.Stat(filepath.Join(dir, name)); (err == nil) != stays {
 			t.Errorf("%s: %v, should it stay: %v", name, err, stays)

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/clustertest"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/command/commandtest"
@@ -21,9 +22,7 @@ func planChain(t *testing.T, existing []api.Task) ([]tasklist.Change, []tasklist
 	if err == nil {
 		err = export.Add(file)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return tasklist.Convert(export.Tasks(commandtest.Now()), tasklist.Cluster{Tasks: existing, Engine: "sense", Now: commandtest.Now()})
 }
 
@@ -35,9 +34,7 @@ func TestChainGolden(t *testing.T) {
 		file.Tasks[ch.Name] = ch.TaskSpec
 	}
 	text, err := file.YAML()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	commandtest.Golden(t, "chain.yaml", string(text))
 }
 
@@ -46,9 +43,7 @@ func TestTasksArrivePausedAfterAnInterruption(t *testing.T) {
 		client := clustertest.New(t, 1).Node(1).API()
 		stored := func() []api.Task {
 			list, err := client.Tasks(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			return list.Items
 		}
 		want, _ := planChain(t, nil)
@@ -59,9 +54,7 @@ func TestTasksArrivePausedAfterAnInterruption(t *testing.T) {
 		}
 		changes, _ := planChain(t, stored())
 		for _, ch := range changes {
-			if err := createPaused(t.Context(), client, ch); err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, createPaused(t.Context(), client, ch))
 		}
 		for _, ch := range want {
 			if got, err := client.Task(t.Context(), ch.Name); err != nil || !got.Paused || !slices.Equal(got.Triggers, ch.Triggers) {

@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 )
 
@@ -17,9 +18,7 @@ func TestRestoreKeepsWhatProtects(t *testing.T) {
 		JoinToken: fsm.JoinToken{ID: "jjjjjjjj"}, Token: fsm.Token{ID: "tttttttt"}, DataKey: fsm.DataKey{ID: 1},
 	}, &fsm.SealSetting{Key: "user.jwt_secret", KeyID: 1, Sealed: []byte("x")}, &fsm.SetSetting{Key: "log.level", Value: "debug"},
 		&fsm.SetSetting{Key: "scheduler.pause", Value: "then"}, &fsm.SetSetting{Key: "sign_in.provider", Value: "old"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	var now []api.Setting
 	for key, value := range map[string]string{"sign_in.access": "granted", "engine.closed": "hr*", "sign_in.provider": "new", "door.show_node": "true"} {
 		now = append(now, api.Setting{Key: key, Value: value, Source: api.SourceCluster})

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/clustertest"
 	"github.com/ushercluster/usher/agent/placement/rules"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/qliksense"
@@ -23,18 +24,12 @@ func testQlikSenseIsTakenOver(t *testing.T) {
 	var export qliksense.Export
 	for _, name := range []string{"proxies.json", "rules.json", "services.json", "nodes.json"} {
 		file, err := os.ReadFile(filepath.Join("testdata", name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := export.Add(file); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
+		testkit.OK(t, export.Add(file))
 	}
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 	}
 	plan := func() qliksense.Plan {
 		s := qliksense.State{
@@ -89,9 +84,7 @@ func TestImportedPatternMatchesTheWholeID(t *testing.T) {
 		c := clustertest.New(t, 1)
 		client := c.Node(1).API()
 		var export qliksense.Export
-		if err := export.Add([]byte(`{"resourceFilter": "App_*", "rule": "resource.id matches \"[0-7s]\\\\w*\""}`)); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, export.Add([]byte(`{"resourceFilter": "App_*", "rule": "resource.id matches \"[0-7s]\\\\w*\""}`)))
 		plan := export.Plan(qliksense.State{CheckRule: rules.Check})
 		if len(plan.Changes) != 1 {
 			t.Fatalf("planned %+v, want one rule", plan)

@@ -3,7 +3,6 @@ package qliksense
 import (
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -15,10 +14,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-var update = flag.Bool("update", false, "rewrite golden files")
 
 func state() State {
 	return State{
@@ -31,9 +29,7 @@ func state() State {
 func read(t testing.TB, name string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b
 }
 
@@ -41,9 +37,7 @@ func exportOf(t testing.TB, files ...[]byte) *Export {
 	t.Helper()
 	e := &Export{}
 	for _, f := range files {
-		if err := e.Add(f); err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, e.Add(f))
 	}
 	return e
 }
@@ -86,16 +80,12 @@ func TestPlanGolden(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := &Export{}
 			for _, f := range files {
-				if err := e.Add(read(t, f)); err != nil {
-					t.Fatal(err)
-				}
+				testkit.OK(t, e.Add(read(t, f)))
 			}
 			plan := e.Plan(state())
 			got, path := words(plan), filepath.Join("testdata", name+".txt")
-			if *update {
-				if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-					t.Fatal(err)
-				}
+			if testkit.Updating() {
+				testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
 			}
 			if diff := cmp.Diff(string(read(t, name+".txt")), got); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/tasklist"
@@ -187,9 +188,7 @@ func TestDailyTriggerAcrossClockChanges(t *testing.T) {
 	for mode, want := range []string{"05:30 04:30 04:30 05:30", "05:30 05:30 05:30 05:30", "04:30 04:30 04:30 04:30"} {
 		changes, _ := convert(t, reloadTask("a")+daily(fmt.Sprintf(`"daylightSavingTime": %d`, mode)))
 		row, err := taskspec.Row("a", changes[0].TaskSpec)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testkit.OK(t, err)
 		var got []string
 		for _, eve := range []time.Time{time.Date(2030, 3, 30, 0, 0, 0, 0, time.UTC), time.Date(2030, 10, 26, 0, 0, 0, 0, time.UTC)} {
 			for _, due := range scheduler.Next(row, eve, 2) {

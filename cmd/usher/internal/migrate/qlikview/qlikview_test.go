@@ -3,7 +3,6 @@ package qlikview
 import (
 	"encoding/binary"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,10 +13,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm/peer"
 )
-
-var update = flag.Bool("update", false, "rewrite golden files")
 
 func state() State {
 	return State{
@@ -34,9 +32,7 @@ func state() State {
 func read(t testing.TB, name string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	return b
 }
 
@@ -46,19 +42,13 @@ func TestPlanGolden(t *testing.T) {
 		name := strings.TrimSuffix(tt.file+"-"+strings.ReplaceAll(tt.cluster, " ü", ""), "-")
 		t.Run(name, func(t *testing.T) {
 			c, err := Parse(read(t, tt.file+".xml"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			k, err := c.Pick(tt.cluster)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			got := words(k.Plan(state()))
 			path := filepath.Join("testdata", strings.ToLower(name)+".txt")
-			if *update {
-				if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-					t.Fatal(err)
-				}
+			if testkit.Updating() {
+				testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
 			}
 			if diff := cmp.Diff(string(read(t, filepath.Base(path))), got); diff != "" {
 				t.Errorf("%s (-want +got):\n%s", path, diff)
@@ -144,9 +134,7 @@ func TestDocumentsInAnyCase(t *testing.T) {
 
 func TestPick(t *testing.T) {
 	c, err := Parse([]byte("<AddCluster><Name>a</Name></AddCluster>\n<AddCluster><Name>b</Name></AddCluster>\n<AddCluster><Name>B</Name></AddCluster>"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	for name, want := range map[string]string{
 		"":  "there are 3 clusters in the file: a (line 1), b (line 2), B (line 3)",
 		"c": "there is no cluster c in the file, only a (line 1), b (line 2), B (line 3)",
@@ -163,9 +151,7 @@ func TestPick(t *testing.T) {
 func TestEncodings(t *testing.T) {
 	plain := strings.ReplaceAll(string(read(t, "two.xml")), "\n", "\r\n")
 	want, err := Parse([]byte(plain))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	declared := `<?xml version="1.0" encoding="utf-16"?>` + plain
 	for name, file := range map[string][]byte{
 		"utf-8 with a mark": []byte("\ufeff" + plain), "utf-16 little": wide(binary.LittleEndian, declared), "utf-16 big": wide(binary.BigEndian, declared),

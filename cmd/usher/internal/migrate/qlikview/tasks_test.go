@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/cmd/usher/internal/migrate/tasklist"
 )
 
@@ -28,9 +29,7 @@ func taskXML(triggers string) []byte {
 
 func TestTriggers(t *testing.T) {
 	zone, err := tasklist.LoadZone("Europe/Paris")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	recurring := func(kind, every string, more ...string) string {
 		return triggerXML(kind, tag(kind, tag("RecurEvery", every), strings.Join(more, "")))
 	}
@@ -72,9 +71,7 @@ func TestTriggers(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			task, _, err := ParseTask(taskXML(tt.trigger), zone)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testkit.OK(t, err)
 			now := time.Date(2030, 3, 1, 0, 0, 0, 0, time.UTC)
 			nightly := []tasklist.Trigger{{Schedule: &tasklist.Schedule{Zone: time.UTC, Start: now, Every: tasklist.Day}}}
 			changes, left := tasklist.Convert([]tasklist.Task{
@@ -131,9 +128,7 @@ func FuzzParseTask(f *testing.F) {
 
 func TestChainThatAnotherSystemStartsStaysInQlikView(t *testing.T) {
 	first, _, err := ParseTask(taskXML(triggerXML("ExternalEvent")), time.UTC)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	now := time.Date(2030, 3, 1, 0, 0, 0, 0, time.UTC)
 	follower := tasklist.Task{
 		ID: "b", Name: "b", Document: "b", Attempts: 1, Timeout: time.Hour, Triggers: []tasklist.Trigger{{Events: []tasklist.Event{{TaskID: first.ID}}}},

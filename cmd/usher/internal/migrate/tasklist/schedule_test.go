@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/agent/scheduler/taskspec"
 )
@@ -13,9 +14,7 @@ import (
 // TestConvertedSchedulesAreExact compares the scheduler's due times with a step-by-step evaluation of random schedules.
 func TestConvertedSchedulesAreExact(t *testing.T) {
 	zone, err := LoadZone("Asia/Kolkata")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.OK(t, err)
 	now, converted := time.Date(2030, 1, 1, 0, 0, 0, 0, zone), 0
 	for seed := range uint64(300) {
 		s := randomSchedule(rand.New(rand.NewPCG(seed, 0)), now)

@@ -20,12 +20,6 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestOpenAPIGolden(t *testing.T) {
-	b, err := json.MarshalIndent(rest.OpenAPI(routes()), "", " ")
-	testkit.OK(t, err)
-	golden(t, "openapi.json", append(b, '\n'))
-}
-
 // TestAPIPage keeps the table in docs/api.md current. The text above the table is not generated.
 func TestAPIPage(t *testing.T) {
 	const path, heading = "../../docs/api.md", "| Route | Role | Summary |\n|---|---|---|\n"

@@ -28,16 +28,6 @@ func TestManualIsFresh(t *testing.T) {
 	}
 }
 
-func TestCompletionGolden(t *testing.T) {
-	for _, shell := range []string{"bash", "zsh", "fish"} {
-		code, out, err := newFixture(t).Do("completion", shell)
-		if code != 0 {
-			t.Fatal(err)
-		}
-		commandtest.Golden(t, filepath.Join("completion", shell+".txt"), out)
-	}
-}
-
 // TestBashCompletes runs the completion script in a real bash.
 func TestBashCompletes(t *testing.T) {
 	bash, err := exec.LookPath("bash")

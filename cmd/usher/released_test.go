@@ -17,6 +17,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/ushercluster/usher/agent/admin"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/license"
@@ -210,8 +212,7 @@ func values(name string, v any) []string {
 
 // releasedAPI lists the API routes with their parameters, request fields and response fields.
 func releasedAPI(t *testing.T) []string {
-	// a test in that package keeps this file up to date
-	b, err := os.ReadFile(filepath.Join("..", "..", "agent", "admin", "testdata", "openapi.json"))
+	b, err := json.Marshal(rest.OpenAPI(admin.New(admin.Config{}).Routes()))
 	testkit.OK(t, err)
 	var doc document
 	testkit.OK(t, json.Unmarshal(b, &doc))

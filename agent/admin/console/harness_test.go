@@ -4,12 +4,13 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/admin"
+	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/locale"
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -357,7 +358,7 @@ func (o *operation) takes(name string) bool {
 
 // operations returns a function that finds a request's operation in the real API's description, or nil if there is none.
 var operations = sync.OnceValues(func() (func(*http.Request) *operation, error) {
-	text, err := os.ReadFile("../testdata/openapi.json")
+	text, err := json.Marshal(rest.OpenAPI(admin.New(admin.Config{}).Routes()))
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,7 @@ const (
 	noticeUserKeys = "user keys"
 	noticeIdentity = "identity headers"
 	noticeAudience = "token audience"
+	noticeBypass   = "anonymous at edges"
 
 	identityHeadersKey = string(fsm.DoorIdentityHeaders)
 
@@ -146,13 +147,19 @@ func UserWarnings(v fsm.View) []Warning {
 			break // report only the first application
 		}
 	}
+	if names := grant.Bypassed(v); len(names) > 0 {
+		out = append(out, Warning{
+			noticeBypass, "application " + strings.Join(names, ", ") + ": " + grant.BypassText,
+			"set up sign-in, add grants (to anyone, if this is intended), or set edge.serves to false",
+		})
+	}
 	return slices.Concat(out, assertionWarning(v), senseWarning(v))
 }
 
 // warnOfUsers shows UserWarnings in the node's status.
 func (p *Projection) warnOfUsers(v fsm.View) {
 	warnings := UserWarnings(v)
-	for _, about := range []string{noticeIdentity, noticeAudience, noticeAssertion, noticeSenseScope} {
+	for _, about := range []string{noticeIdentity, noticeAudience, noticeBypass, noticeAssertion, noticeSenseScope} {
 		at := slices.IndexFunc(warnings, func(w Warning) bool { return w.About == about })
 		if at < 0 {
 			p.Notices.Clear(about)

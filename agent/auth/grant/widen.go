@@ -169,6 +169,7 @@ func (p policy) widenedBy(next policy) []api.Widening {
 	if !p.Published(p.app) && next.Published(next.app) {
 		out = append(out, changed(settingEdge, "false", "true", "admits users who come through an edge"))
 	}
+	out = append(out, p.bypassedBy(next)...)
 	source, nextSource := fsm.UserSource.In(p.View), fsm.UserSource.In(next.View)
 	switch {
 	case source != nextSource && !p.needsUser() && (p.granted() && len(next.grants) > 0 || len(p.rules()) > 0):
@@ -196,6 +197,29 @@ func (p policy) widenedBy(next policy) []api.Widening {
 		out = append(out, api.Widening{Text: "its documents get other names there, so the rules about them no longer apply"})
 	}
 	return out
+}
+
+// bypassed reports whether users can avoid the proxy that identifies them by coming through an edge, and are still admitted.
+func (p policy) bypassed() bool {
+	source := fsm.UserSource.In(p.View)
+	return (source == "header" || source == "jwt") && p.Published(p.app) && !p.needsUser()
+}
+
+// bypassedBy names the setting whose change makes the next policy bypassed, so that a request for it is not taken for a side effect.
+func (p policy) bypassedBy(next policy) []api.Widening {
+	w := api.Widening{Setting: settingAccess}
+	switch source := fsm.UserSource.In(next.View); {
+	case p.bypassed() || !next.bypassed():
+		return nil
+	case !p.Published(p.app):
+		w.Setting = settingEdge
+	case p.name != next.name && !p.needsUser(): // The engine had anonymous users from outside before it moved.
+		return nil
+	case source != fsm.UserSource.In(p.View):
+		w.Setting = settingSource
+	}
+	w.Text = BypassText
+	return []api.Widening{w}
 }
 
 // guardsDocuments reports whether it matters to grants or rules which document a request names.

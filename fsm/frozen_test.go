@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/scripts/released"
+	"github.com/ushercluster/usher/scripts/kit/released"
 )
 
 // frozenSums returns the SHA-256 sums of the files in testdata that record released behavior. A release adds the files

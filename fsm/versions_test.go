@@ -19,7 +19,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/scripts/released"
+	"github.com/ushercluster/usher/scripts/kit/released"
 )
 
 var alterations = flag.Int("versions.alterations", 10, "how many altered commands follow each one of the released log")

@@ -2,8 +2,8 @@
 # Runs benchmarks on demand. Each one fails if it misses a goal. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/debian.sh
-source scripts/debian.sh
+# shellcheck source=scripts/kit/debian.sh
+source scripts/kit/debian.sh
 
 help() {
   cat <<'TEXT'

@@ -7,8 +7,8 @@
 #   ./scripts/lab.sh smoke --seed 7 --faults power-cut,kill
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/debian.sh
-source scripts/debian.sh
+# shellcheck source=scripts/kit/debian.sh
+source scripts/kit/debian.sh
 
 help() {
   cat <<'TEXT'

@@ -2,8 +2,8 @@
 # Builds the files of a release. See --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/package/windows.sh
-. scripts/package/windows.sh
+# shellcheck source=scripts/release/package/windows.sh
+. scripts/release/package/windows.sh
 
 help() {
   cat <<'TEXT'
@@ -85,8 +85,8 @@ checkout() {
 # module proxy is one of those settings.
 same_everywhere() {
   go mod download
-  go -C scripts/package mod download
-  go -C scripts/image mod download
+  go -C scripts/release/package mod download
+  go -C scripts/release/image mod download
   GOMODCACHE=$(go env GOMODCACHE) GOCACHE=$(go env GOCACHE)
   export GOMODCACHE GOCACHE GOENV=off GOFLAGS=-mod=readonly GOWORK=off
   export CGO_ENABLED=0 GOAMD64=v1 GOARM64=v8.0 GOFIPS140=off
@@ -108,19 +108,19 @@ stage() {
   mkdir -p "$to/completions" "$to/man"
   go build -trimpath -buildvcs=false -ldflags='-s -w' -o "$work/native" ./cmd/usher
   for shell in bash fish; do "$work/native" completion "$shell" >"$to/completions/$shell"; done
-  cp scripts/package/zsh "$to/completions/zsh"
+  cp scripts/release/package/zsh "$to/completions/zsh"
   "$work/native" docs --man "$to/man"
   gzip -9 --no-name "$to"/man/*
   mkdir "$to/scripts"
   cp -p scripts/{install,provision,lib}.sh scripts/usher{,-apps,-edge}.service "$to/scripts"
   cp LICENSE docs/licenses.md "$to"
-  go -C scripts/package build -trimpath -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
+  go -C scripts/release/package build -trimpath -o "$work/nfpm" github.com/goreleaser/nfpm/v2/cmd/nfpm
 }
 
 # image BINARY... builds the container image, unless the release has no Linux binary.
 image() {
   [ -f "$1" ] || return 0
-  go -C scripts/image build -trimpath -o "$work/image" .
+  go -C scripts/release/image build -trimpath -o "$work/image" .
   "$work/image" -version "$(go version -m "$1" | awk '$1 == "mod" { print $3 }')" -time "$time" "$@" >"$work/packages/usher-image.tar"
 }
 
@@ -132,7 +132,7 @@ pack() {
   "$work/release" archive -time "$time" "$to" >"$work/packages/usher-linux-$1.tar.gz"
   # Read the version from the binary, because VERSION may not have been given.
   version=$(go version -m "$to/usher" | awk '$1 == "mod" { print $3 }')
-  cp -R scripts/package "$to/scripts"
+  cp -R scripts/release/package "$to/scripts"
   find "$to" -exec touch -d "@$time" {} +
   for kind in deb rpm; do
     (cd "$to" && ARCH=$1 VERSION=$version SOURCE_DATE_EPOCH=$time \

@@ -90,7 +90,7 @@ with() {
   "${@:2}"
 }
 
-gotest() { go run ./scripts/gotest "$@"; }
+gotest() { go run ./scripts/kit/gotest "$@"; }
 
 step_format() {
   local unformatted
@@ -101,8 +101,8 @@ step_format() {
   fi
   go mod tidy -diff
   go mod verify
-  ./scripts/licenses.sh --check
-  with git ./scripts/mutants.sh --check
+  ./scripts/release/licenses.sh --check
+  with git ./scripts/mutants/run.sh --check
 }
 
 step_lint() {
@@ -112,8 +112,8 @@ step_lint() {
   else
     skip "golangci-lint $linter could not be installed"
   fi
-  for script in scripts/*.sh scripts/*/*.sh .ci/run; do bash -n "$script"; done
-  with shellcheck shellcheck -x scripts/*.sh scripts/package/*.sh scripts/wine/*.sh .ci/run
+  for script in scripts/*.sh scripts/*/*.sh scripts/*/*/*.sh .ci/run; do bash -n "$script"; done
+  with shellcheck shellcheck -x scripts/*.sh scripts/*/*.sh scripts/e2e/*/run.sh scripts/e2e/wine/cluster.sh scripts/release/*/*.sh .ci/run
 }
 
 step_vet() {
@@ -146,7 +146,7 @@ step_smoke() { USHER_TESTS=e2e with linux gotest -run 'TestDemoCommandsWorkAsPri
 
 step_tests() {
   # shellcheck disable=SC2046 # import paths contain no spaces
-  USHER_TESTS=slow,e2e gotest $(go list ./... | grep -v /scripts/monitoring) # that package has its own step
+  USHER_TESTS=slow,e2e gotest $(go list ./... | grep -v /scripts/e2e/monitoring) # that package has its own step
   GOFLAGS="$GOFLAGS -tags=lab" gotest ./cmd/usher
 }
 
@@ -157,7 +157,7 @@ step_simulations() {
   ./scripts/sim.sh scheduler --occurrences 20000 --from 2
 }
 
-step_mutants() { with checkout ./scripts/mutants.sh; }
+step_mutants() { with checkout ./scripts/mutants/run.sh; }
 
 # verify_unit checks the unit's syntax, and that systemd rates its exposure at 2.0 or less.
 verify_unit() {
@@ -175,41 +175,41 @@ step_deployment() {
   with ruby ruby -c Vagrantfile
   with systemd-analyze verify_unit
   ./scripts/netns.sh
-  with 'linux root namespaces strace systemd-analyze setpriv ip' ./scripts/sandbox.sh
+  with 'linux root namespaces strace systemd-analyze setpriv ip' ./scripts/e2e/sandbox/run.sh
 }
 
-step_systemd() { with 'linux root namespaces checkout debootstrap dpkg ip' ./scripts/systemd.sh; }
+step_systemd() { with 'linux root namespaces checkout debootstrap dpkg ip' ./scripts/e2e/systemd/run.sh; }
 
-step_containers() { with 'linux root namespaces ip skopeo umoci ruby curl' ./scripts/containers.sh; }
+step_containers() { with 'linux root namespaces ip skopeo umoci ruby curl' ./scripts/e2e/containers/run.sh; }
 
 step_lab() {
   ./scripts/lab.sh rolling
   ./scripts/lab.sh smoke --seed 1
 }
 
-step_monitoring() { USHER_TESTS=e2e with 'aiosmtpd prometheus promtool' gotest ./scripts/monitoring; }
+step_monitoring() { USHER_TESTS=e2e with 'aiosmtpd prometheus promtool' gotest ./scripts/e2e/monitoring; }
 
-step_proxies() { ./scripts/proxies.sh; }
+step_proxies() { ./scripts/e2e/proxies/run.sh; }
 
-step_address() { with 'linux root namespaces ip curl dig unbound keepalived' ./scripts/address.sh; }
+step_address() { with 'linux root namespaces ip curl dig unbound keepalived' ./scripts/e2e/address/run.sh; }
 
 step_edge() {
   with systemd-analyze systemd-analyze security --no-pager --offline=true --threshold=20 scripts/usher-edge.service | tail -n 1
-  with 'linux root namespaces ip nft curl openssl' ./scripts/edge.sh
+  with 'linux root namespaces ip nft curl openssl' ./scripts/e2e/edge/run.sh
 }
 
-step_applications() { ./scripts/applications.sh && ./scripts/applications.sh --only apps; }
+step_applications() { ./scripts/e2e/applications/run.sh && ./scripts/e2e/applications/run.sh --only apps; }
 
 step_qlik() { USHER_TESTS=e2e with 'node npm' gotest -run TestEnigma ./agent/engine/qlik; }
 
 step_clients() {
-  with linux ./scripts/clients.sh
-  with 'linux firefox-esr user-namespaces ip' ./scripts/firefox.sh
+  with linux ./scripts/e2e/clients/run.sh
+  with 'linux firefox-esr user-namespaces ip' ./scripts/e2e/firefox/run.sh
 }
 
 step_providers() {
-  with 'node npm curl' ./scripts/oidc.sh
-  with 'linux root namespaces apt-get ip curl' ./scripts/samba.sh
+  with 'node npm curl' ./scripts/e2e/oidc/run.sh
+  with 'linux root namespaces apt-get ip curl' ./scripts/e2e/samba/run.sh
 }
 
 step_packages() {
@@ -219,11 +219,11 @@ step_packages() {
     printf '%s\n' "$target"
     GOOS=${target%/*} GOARCH=${target#*/} go build -o /dev/null ./cmd/usher
   done
-  with 'linux root namespaces checkout dpkg ip' ./scripts/packages.sh
-  with 'linux checkout' ./scripts/reproducible.sh --quick
+  with 'linux root namespaces checkout dpkg ip' ./scripts/e2e/packages/run.sh
+  with 'linux checkout' ./scripts/release/reproducible.sh --quick
 }
 
-step_wine() { with 'linux root namespaces debootstrap wixl ip curl' ./scripts/wine.sh; }
+step_wine() { with 'linux root namespaces debootstrap wixl ip curl' ./scripts/e2e/wine/run.sh; }
 
 # Debian's archive keeps only the current version of a package, so the Debian release determines these versions.
 step_install() {

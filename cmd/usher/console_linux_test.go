@@ -9,7 +9,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/scripts/browser"
+	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
 // TestConsole drives the demo's console in a browser: it signs in with the link, visits all pages, drains a node, runs and follows

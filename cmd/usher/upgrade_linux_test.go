@@ -24,8 +24,8 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 	"github.com/ushercluster/usher/cmd/usher/internal/command"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/released"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/released"
 )
 
 const (

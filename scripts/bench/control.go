@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 const (

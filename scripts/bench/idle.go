@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // idleCluster measures the leader's CPU use in an idle cluster of three agents with one engine each: first without tasks, then with

@@ -23,8 +23,8 @@ import (
 	"github.com/ushercluster/usher/scripts/bench/console"
 	"github.com/ushercluster/usher/scripts/bench/door"
 	"github.com/ushercluster/usher/scripts/bench/placement"
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 func main() {

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/world"
-	"github.com/ushercluster/usher/scripts/report"
 )
 
 // The link speed and the files that the node must fetch after losing its disk.

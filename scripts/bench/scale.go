@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // idleCost is what one node has used during a measurement. TestIdleCost in agent/clustertest writes the same fields.

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // license is a license to benchmark. It has enough seats for all users.

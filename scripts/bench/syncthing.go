@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 // syncthing is a pair of Syncthing instances on loopback that synchronize one folder and contact no other host.

@@ -158,10 +158,10 @@ func (f *firefox) hasWindow(title string) bool {
 
 // TestFirefoxInAFrame is TestBrowserInAFrame in Firefox.
 func TestFirefoxInAFrame(t *testing.T) {
-	testtier.E2E(t, "needs Firefox, and is run by scripts/firefox.sh")
+	testtier.E2E(t, "needs Firefox, and is run by scripts/e2e/firefox/run.sh")
 	program := os.Getenv("USHER_FIREFOX")
 	if program == "" {
-		t.Skip("by hand: scripts/firefox.sh runs it")
+		t.Skip("by hand: scripts/e2e/firefox/run.sh runs it")
 	}
 	f, _ := newFramedBoard(t, intranetHost)
 	f.try(startFirefox(t, program, boardHost, intranetHost, strangerHost, neighborHost))

@@ -21,8 +21,8 @@ import (
 	"github.com/ushercluster/usher/agent/auth/oidc/oidctest"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
-	"github.com/ushercluster/usher/scripts/browser"
-	"github.com/ushercluster/usher/scripts/devtools"
+	"github.com/ushercluster/usher/scripts/kit/browser"
+	"github.com/ushercluster/usher/scripts/kit/devtools"
 )
 
 // framingBrowser is a browser tab whose page has one frame. The script methods return their result as JSON, or "" if there is no

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
-	"github.com/ushercluster/usher/scripts/browser"
+	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
 // startDomain runs an MIT Kerberos KDC for CORP.EXAMPLE, with the test's programs signed in as ada. It returns a keytab for the

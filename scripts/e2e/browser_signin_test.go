@@ -28,8 +28,8 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/node/config"
-	"github.com/ushercluster/usher/scripts/browser"
-	"github.com/ushercluster/usher/scripts/devtools"
+	"github.com/ushercluster/usher/scripts/kit/browser"
+	"github.com/ushercluster/usher/scripts/kit/devtools"
 )
 
 // site is an application as users see it.

@@ -22,7 +22,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine/builtin"
 	"github.com/ushercluster/usher/agent/node/config"
 	"github.com/ushercluster/usher/fsm/peer"
-	"github.com/ushercluster/usher/scripts/browser"
+	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
 // testAgent is an agent that listens on loopback, so that real browsers can reach it.

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 // crash is a database whose writer is killed on n1. All of its rows have the same value, so a mix of values is half a transaction.

@@ -20,14 +20,15 @@ func TestSteps(t *testing.T) {
 	script, err := os.ReadFile(filepath.Join("..", "test.sh"))
 	testkit.OK(t, err)
 	dir := filepath.Join(t.TempDir(), "scripts")
-	testkit.OK(t, os.Mkdir(dir, 0o750))
 	for name, text := range map[string]string{
-		"test.sh":         string(script),
-		"proxies.sh":      "#!/bin/sh\n",
-		"applications.sh": "#!/bin/sh\necho 'SKIPPED: no browser'\n",
-		"lab.sh":          "#!/bin/sh\n[ \"$1\" != rolling ]\n", // only the step's first command fails
+		"test.sh":                 string(script),
+		"e2e/proxies/run.sh":      "#!/bin/sh\n",
+		"e2e/applications/run.sh": "#!/bin/sh\necho 'SKIPPED: no browser'\n",
+		"lab.sh":                  "#!/bin/sh\n[ \"$1\" != rolling ]\n", // only the step's first command fails
 	} {
-		testkit.OK(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700))
+		path := filepath.Join(dir, name)
+		testkit.OK(t, os.MkdirAll(filepath.Dir(path), 0o750))
+		testkit.OK(t, os.WriteFile(path, []byte(text), 0o700))
 	}
 	for _, c := range []struct {
 		name string

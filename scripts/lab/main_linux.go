@@ -21,6 +21,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/load"
 	"github.com/ushercluster/usher/scripts/lab/local"
 	"github.com/ushercluster/usher/scripts/lab/night"
@@ -28,7 +29,6 @@ import (
 	"github.com/ushercluster/usher/scripts/lab/sessions"
 	"github.com/ushercluster/usher/scripts/lab/trial"
 	"github.com/ushercluster/usher/scripts/lab/world"
-	"github.com/ushercluster/usher/scripts/report"
 )
 
 func main() {

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/plan"
-	"github.com/ushercluster/usher/scripts/report"
 )
 
 // series is one run after the other, and the report on them.

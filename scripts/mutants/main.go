@@ -4,7 +4,7 @@
 //	copy of the tree --> the named test passes --> patch --> builds --> the test fails
 //	                     (once for each test)                           (or: SURVIVED)
 //
-// See scripts/mutants.sh --help.
+// See scripts/mutants/run.sh --help.
 package main
 
 import (
@@ -37,7 +37,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("wrong usage: see mutants.sh --help")
+var errUsage = errors.New("wrong usage: see mutants/run.sh --help")
 
 // run is the command, started in the root of the tree.
 func run(ctx context.Context, args []string, out io.Writer) error {

@@ -150,7 +150,7 @@ const head = `# Licences
 usher itself is under the [Apache License 2.0](../LICENSE). A released binary also holds code of
 Go's own library (BSD-3-Clause) and of these modules; some are in the binaries of one system only.
 The names are [SPDX](https://spdx.org/licenses/)'s, read from the LICENSE file in each module's root.
-` + "`./scripts/licenses.sh`" + ` writes this page, and refuses a licence that it does not know.
+` + "`./scripts/release/licenses.sh`" + ` writes this page, and refuses a licence that it does not know.
 
 | module | version | licence |
 |---|---|---|

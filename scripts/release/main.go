@@ -40,7 +40,7 @@ func main() {
 var (
 	errUsage = errors.New("wrong usage")
 	// errOld means that the page is out of date.
-	errOld = errors.New("the page is out of date: run ./scripts/licenses.sh and commit it")
+	errOld = errors.New("the page is out of date: run ./scripts/release/licenses.sh and commit it")
 )
 
 // targets are the platforms that a release has binaries for, as GOOS/GOARCH.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/scripts/browser"
+	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
 // changing is a console whose cluster changes while browsers have it open.

@@ -20,13 +20,13 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-// TestSamba checks the assumptions about Active Directory against a real Samba domain controller. scripts/samba.sh creates one with
+// TestSamba checks the assumptions about Active Directory against a real domain controller. scripts/e2e/samba/run.sh creates one with
 // these users, which locks accounts after ten wrong passwords.
 func TestSamba(t *testing.T) {
-	testtier.E2E(t, "needs the domain controller that scripts/samba.sh starts")
+	testtier.E2E(t, "needs the domain controller that scripts/e2e/samba/run.sh starts")
 	file := os.Getenv("USHER_TEST_CONTROLLER")
 	if file == "" {
-		t.Skip("by hand: scripts/samba.sh runs it beside a domain controller")
+		t.Skip("by hand: scripts/e2e/samba/run.sh runs it beside a domain controller")
 	}
 	ca, err := os.ReadFile(file)
 	testkit.OK(t, err)

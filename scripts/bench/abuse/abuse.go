@@ -35,7 +35,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // options configures the driver and its experiments.

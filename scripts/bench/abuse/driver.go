@@ -22,8 +22,8 @@ import (
 
 	"github.com/shirou/gopsutil/v4/process"
 
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // driver runs one experiment for each kind of abuse.

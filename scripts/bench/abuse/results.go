@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // Limits on the latency ratio and the memory growth that an abuse may cause.

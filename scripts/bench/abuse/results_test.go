@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // TestLimits modifies a result that is just within all limits.

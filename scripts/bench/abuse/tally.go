@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // held describes connections that stayed open until the abusers closed them at the end of the run.

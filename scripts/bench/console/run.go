@@ -31,8 +31,8 @@ import (
 	"github.com/ushercluster/usher/agent/node/stats"
 	"github.com/ushercluster/usher/agent/scheduler"
 	"github.com/ushercluster/usher/fsm"
-	"github.com/ushercluster/usher/scripts/browser"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/browser"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 type options struct {

@@ -21,7 +21,7 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 //go:embed peers

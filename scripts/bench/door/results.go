@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // busy is the utilization of the load's core above which the load generator, not the proxy, limits throughput.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 func TestInterval(t *testing.T) {

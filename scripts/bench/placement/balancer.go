@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 // The balancers, in the order of the table's columns.

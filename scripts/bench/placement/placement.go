@@ -25,8 +25,8 @@ import (
 
 	"github.com/shirou/gopsutil/v4/cpu"
 
-	"github.com/ushercluster/usher/scripts/cluster"
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 // ratePerCore limits the nominal requests per second, of all sites together, that run at once. A request takes

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 const ms = time.Millisecond

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/world"
 )

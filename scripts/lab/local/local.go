@@ -12,7 +12,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 // onCluster starts a cluster with the given engine URLs, or with built-in engines, calls f, and stops the cluster.

@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/world"
-	"github.com/ushercluster/usher/scripts/report"
 )
 
 // Goals of an overloaded cluster.

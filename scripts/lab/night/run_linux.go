@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/trial"
-	"github.com/ushercluster/usher/scripts/report"
 )
 
 // Name is the name of the lab.sh subcommand.

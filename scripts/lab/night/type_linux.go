@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 	"github.com/ushercluster/usher/scripts/lab/world"
 )
 

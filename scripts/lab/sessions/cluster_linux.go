@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/api"
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
+	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/fault"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/load"
 	"github.com/ushercluster/usher/scripts/lab/plan"
 	"github.com/ushercluster/usher/scripts/lab/world"
-	"github.com/ushercluster/usher/scripts/report"
 )
 
 const (

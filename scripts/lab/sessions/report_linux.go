@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/report"
+	"github.com/ushercluster/usher/scripts/kit/report"
 )
 
 func (m *measurement) tables() []report.Table {

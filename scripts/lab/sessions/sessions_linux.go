@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ushercluster/usher/scripts/kit/report"
 	"github.com/ushercluster/usher/scripts/lab/history"
 	"github.com/ushercluster/usher/scripts/lab/trial"
-	"github.com/ushercluster/usher/scripts/report"
 )
 
 // Name is the name of the subcommand.

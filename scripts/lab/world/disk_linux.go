@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 // diskBytes is the size of a node's own file system, whose image is sparse. Each snapshot fault adds about 35 MB of audit rows to

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 // Resources counts an agent's file descriptors and goroutines.

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ushercluster/usher/scripts/cluster"
+	"github.com/ushercluster/usher/scripts/kit/cluster"
 )
 
 // Node is an agent and its simulated machine.

@@ -1,0 +1,79 @@
+package documents
+
+import (
+	"io/fs"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
+)
+
+var (
+	testName   = regexp.MustCompile(`\bTest[A-Z]\w*`)
+	scriptName = regexp.MustCompile(`\bscripts/[a-z0-9/-]+\.sh`)
+)
+
+// TestNamedTestsExist keeps the pages and scripts that cite tests from outliving a rename.
+func TestNamedTestsExist(t *testing.T) {
+	tests := allTests(t)
+	for _, file := range []string{"docs/reliability.md", "docs/security.md", "docs/dev/testing.md", "scripts/test.sh"} {
+		text := read(t, file)
+		for _, name := range testName.FindAllString(text, -1) {
+			if _, ok := tests[name]; !ok {
+				t.Errorf("%s: there is no test %s", file, name)
+			}
+		}
+		for _, name := range scriptName.FindAllString(text, -1) {
+			if _, err := fs.Stat(os.DirFS(root), name); err != nil {
+				t.Errorf("%s: %v", file, err)
+			}
+		}
+	}
+}
+
+// TestPromisesHaveDefaultTests checks that plain go test runs the tests that docs/reliability.md lists for each promise.
+func TestPromisesHaveDefaultTests(t *testing.T) {
+	tests := allTests(t)
+	_, table, _ := strings.Cut(read(t, "docs/reliability.md"), "|---|---|---|\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	if table == "" {
+		t.Fatal("docs/reliability.md has no table of promises")
+	}
+	for row := range strings.Lines(table) {
+		cells := strings.Split(row, "|")
+		promise, names := cells[1], testName.FindAllString(cells[2], -1)
+		if len(names) == 0 {
+			t.Errorf("no default test is listed for:%s", promise)
+		}
+		for _, name := range names {
+			if !tests[name] {
+				t.Errorf("%s is not in the default tier, but is listed for:%s", name, promise)
+			}
+		}
+	}
+}
+
+// allTests returns the names of the module's tests. The value reports whether a test of that name is in the default tier.
+func allTests(t *testing.T) map[string]bool {
+	t.Helper()
+	tests := map[string]bool{}
+	for _, dir := range []string{"agent", "cmd", "fsm", "scripts", "transport"} {
+		err := fs.WalkDir(os.DirFS(root), dir, func(path string, _ fs.DirEntry, err error) error {
+			if err != nil || !strings.HasSuffix(path, "_test.go") {
+				return err
+			}
+			for _, function := range strings.Split(read(t, path), "\nfunc ")[1:] {
+				if name, body, _ := strings.Cut(function, "("); strings.HasPrefix(name, "Test") {
+					// A call that is indented further belongs to a subtest or a condition.
+					optional := strings.Contains(body, "\n\ttesttier.Slow(") || strings.Contains(body, "\n\ttesttier.E2E(")
+					tests[name] = tests[name] || !optional
+				}
+			}
+			return nil
+		})
+		testkit.OK(t, err)
+	}
+	return tests
+}

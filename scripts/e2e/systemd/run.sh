@@ -1,0 +1,160 @@
+#!/usr/bin/env bash
+# Tests the Debian package under a real systemd, through installation, reloads, a program task, a crash, a restart and
+# removal. It boots a fresh Debian in its own namespaces and cgroup, and needs root, debootstrap and a cgroup2 mount.
+#
+#   ./scripts/e2e/systemd/run.sh            with a package built from the last commit
+#   ./scripts/e2e/systemd/run.sh PACKAGE    with this one
+set -euo pipefail
+cd "$(dirname "$0")/../../.."
+
+# boot ROOT runs in the new namespaces and becomes systemd. The kernel's settings are read-only, and only harmless devices
+# exist, as https://systemd.io/CONTAINER_INTERFACE describes.
+boot() {
+  ip link add eth0 up type veth peer name wire
+  ip link set wire up
+  ip address add 10.0.0.1/24 dev eth0
+  mount --bind "$1" "$1"
+  cd "$1"
+  mount -t proc proc proc
+  mount --bind -o ro proc/sys proc/sys
+  mount -t sysfs -o ro sysfs sys
+  mount -t cgroup2 cgroup2 sys/fs/cgroup
+  mount -t tmpfs -o mode=755 tmpfs dev
+  cp -a /dev/{null,zero,full,random,urandom,tty} dev
+  ln -s pts/ptmx dev/ptmx
+  pivot_root . mnt
+  umount --lazy /mnt
+  mount --make-rshared /
+  exec env -i container=other setpriv --bounding-set -sys_module,-sys_time,-sys_rawio,-syslog /lib/systemd/systemd --unit=basic.target
+}
+
+guest() { nsenter --target "$init" --mount --pid --net --uts --ipc --cgroup env -i PATH=/usr/sbin:/usr/bin "$@"; }
+property() { guest systemctl show --value --property "$1" usher; }
+says() { grep -q -- "$1" <<<"$(guest "${@:2}" 2>&1)"; }
+fails() { ! "$@"; }
+booted() { init=$(ps -o pid= --ppid "$outer" | tr -d ' ') && [ "$(cat "/proc/$init/comm")" = systemd ] && guest systemctl is-active basic.target; }
+restarted() { [ "$(property NRestarts)" = 1 ] && guest systemctl is-active usher; }
+
+# expect WHAT COMMAND...
+expect() {
+  "${@:2}" >"$work/said" 2>&1 || {
+    guest journalctl --no-pager -n 30 >&2 || true
+    cat "$work/said" >&2
+    printf 'FAILED: %s\n' "$1" >&2
+    exit 1
+  }
+  printf 'ok: %s\n' "$1"
+}
+
+# soon COMMAND... repeats the command until it succeeds. The limit only guards against a hang.
+soon() {
+  local end=$((SECONDS + 60))
+  until "$@" >/dev/null 2>&1; do
+    [ "$SECONDS" -lt "$end" ] || return 1
+    sleep 0.5
+  done
+}
+
+# run_app deploys an app that reports what its sandbox allows. It never listens, which does not matter here.
+run_app() {
+  mkdir "$work/root/sales"
+  echo 'kinds: {script: {file: app.sh, command: "sh {file} {port}"}}' >"$work/root/etc/usher-apps.yaml"
+  printf '%s\n' 'keep: 1' >"$work/root/sales/usher-app.yaml"
+  cat >"$work/root/sales/app.sh" <<'APP'
+can=$(id -un)
+for path in /etc/usher/usher.yaml /var/lib/usher/node.key /srv/usher/apps/.usher/index.db; do [ ! -r $path ] || can="$can reads:$path"; done
+[ ! -w /srv/usher/apps ] || can="$can deploys"
+[ ! -x /srv/usher/apps/.usher ] || can="$can sees-updates"
+mkdir "$USHER_APP_DATA"
+echo "$can" >"$USHER_APP_DATA/report"
+exec sleep 1000
+APP
+  expect "a library for apps" guest usher library add apps
+  expect "and one for their data" guest usher library add app-data --mode folder
+  expect "the engine for apps starts" guest systemctl enable --now usher-apps
+  expect "an app is deployed" guest usher file put /sales apps/
+  expect "it is confined, and its data is published" soon says '^usher-apps sees-updates$' usher file get app-data/sales/report -
+}
+
+operate() {
+  local pid file=$work/root/etc/usher/usher.yaml
+  expect "systemd boots" soon booted
+  expect "the package installs" guest dpkg -i /usher.deb
+  expect "it has man pages" says 'usher node reload' zcat /usr/share/man/man1/usher-node.1.gz
+  expect "usher init" guest usher init
+  expect "the service starts" guest systemctl enable --now usher
+  pid=$(property MainPID)
+
+  printf '%s\n' 'engines: [builtin]' 'engine: {documents: "library:documents"}' 'programs: [who=/usr/bin/id]' >>"$file"
+  expect "systemctl reload" guest systemctl reload usher
+  expect "the new engine is healthy" soon says '"health": "healthy"' usher --output json node list
+  expect "a task for the new program" guest usher task add who --program who --every 24h
+  expect "it runs" guest usher task run who --wait
+  expect "as the service's user" says '(usher)' usher task output who
+  run_app
+
+  echo 'engiens: []' >>"$file"
+  expect "a reload of an invalid file fails" fails guest systemctl reload usher
+  expect "the journal names the line" soon says "usher.yaml:$(wc -l <"$file")" journalctl -u usher
+  expect "the status warns" says 'could not be reloaded' usher status
+  sed -i 's/^engiens.*/stop: {timeout: 20s}/' "$file"
+  expect "SIGHUP" guest systemctl kill --kill-whom=main --signal=HUP usher
+  expect "the status says what needs a restart" soon says 'to apply stop.timeout' usher status
+  expect "the process is still the same" test "$(property MainPID)" = "$pid"
+
+  expect "a crash" guest systemctl kill --kill-whom=main --signal=KILL usher
+  expect "systemd starts the agent again" soon restarted
+  expect "systemctl restart" guest systemctl restart usher
+  expect "the warning is gone" fails says stop.timeout usher status
+  expect "the task runs again" guest usher task run who --wait
+  operate_edge
+  expect "the package is removed" guest dpkg -r usher
+  expect "the service has stopped" fails guest systemctl is-active usher
+  expect "so has the edge" fails guest systemctl is-active usher-edge
+  expect "and so have the apps" fails guest systemctl is-active usher-apps
+}
+
+operate_edge() {
+  expect "the edge does not start without a secret" fails guest systemctl start usher-edge
+  (umask 077 && openssl rand -hex 32 >"$work/root/etc/usher/edge.secret")
+  echo 'OPTIONS="--redirect :80"' >"$work/root/etc/usher/edge.env"
+  expect "it starts with one" guest systemctl enable --now usher-edge
+  expect "it redirects on port 80" soon says 'Location: https://bi/' bash -c \
+    'exec 3<>/dev/tcp/127.0.0.1/80; printf "GET / HTTP/1.1\r\nHost: bi\r\n\r\n" >&3; cat <&3'
+}
+
+cleanup() {
+  if [ -n "${outer:-}" ]; then
+    kill -KILL "$outer" || true # unshare then kills systemd, and with it the namespace
+    wait "$outer" 2>/dev/null || true
+    soon find "$cgroup" -depth -type d -delete
+  fi
+  rm -rf --one-file-system "$work"
+}
+
+main() {
+  local debian=${XDG_CACHE_HOME:-$HOME/.cache}/usher-ci/debian-bookworm-systemd
+  cgroup=$(findmnt --first-only --noheadings --types cgroup2 --output TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)/systemd-test-$$
+  work=$(mktemp -d)
+  trap cleanup EXIT
+  if [ ! -d "$debian" ]; then
+    mkdir -p "${debian%/*}"
+    unshare --mount debootstrap --variant=minbase --include=systemd bookworm "$work/debian" | tail -n 1
+    mv "$work/debian" "$debian"
+  fi
+  cp -a "$debian" "$work/root"
+  if [ $# -eq 0 ]; then
+    scripts/release.sh --target "linux/$(dpkg --print-architecture)" --out "$work" >/dev/null
+    set -- "$work"/*.deb
+  fi
+  cp "$1" "$work/root/usher.deb"
+  mkdir "$cgroup"
+  (
+    echo "$BASHPID" >"$cgroup/cgroup.procs"
+    exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child scripts/e2e/systemd/run.sh --boot "$work/root"
+  ) &
+  outer=$!
+  operate
+}
+
+if [ "${1:-}" = --boot ]; then boot "$2"; else main "$@"; fi

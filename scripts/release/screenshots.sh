@@ -1,0 +1,12 @@
+#!/usr/bin/env bash
+# Retakes the screenshots of the console and the portal in docs/pictures, using a demo built from this tree. It needs
+# Go, Linux and Chromium, and takes two minutes.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+export CGO_ENABLED=0
+go build -trimpath -o "$work/usher" ./cmd/usher
+go build -trimpath -o "$work/pictures" ./scripts/release/pictures
+mkdir -p docs/pictures
+"$work/pictures" "$work/usher" docs/pictures

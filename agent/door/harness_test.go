@@ -30,7 +30,6 @@ import (
 	"github.com/ushercluster/usher/agent/placement"
 	"github.com/ushercluster/usher/agent/wire/http1"
 	"github.com/ushercluster/usher/agent/wire/serve"
-	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 	"github.com/ushercluster/usher/transport/memnet"
 )
@@ -123,7 +122,6 @@ func newSite(t *testing.T, n int, configure func(*node, *Config)) *site {
 		s.add(i)
 	}
 	if s.trunks {
-		s.level.Store(fsm.FeatureLevel)
 		s.dialTrunks()
 	}
 	s.report()

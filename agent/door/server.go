@@ -82,7 +82,7 @@ func (d *Door) acceptTrunks() {
 			return
 		}
 		agent := nc.(*clientConn).agent
-		tunnel.KeepAlive(nc.(*clientConn).Conn) // The WebSockets on its streams have no other way to detect a dead door.
+		tunnel.KeepAlive(nc.(*clientConn).Conn) // Older doors open WebSockets on trunks, which cannot detect a dead door otherwise.
 		d.servers.trunks.Serve(nc, func(s *trunk.Stream) { d.servers.agents.ServeConn(&clientConn{Conn: s, agent: agent}) })
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/ushercluster/usher/agent/base/testtier"
-	"github.com/ushercluster/usher/agent/door/peers"
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
@@ -30,28 +29,20 @@ func TestOverTrunks(t *testing.T) {
 		TestOwnerCutOffWhileAnswering, TestOwnerKilled, TestOwnerLostWhileAnswering, TestOwnerPauses, TestOwnerRestartAdopts, TestOwnerUnheardHere,
 		TestPinnedConnection, TestPostIsNotSentTwice, TestPostMovesWhenNotSent, TestPostToOwnerCutOff, TestShutdown, TestSlowAnswerIsNotSilence,
 		TestSlowEngineTimesOut, TestStreaming, TestUserReadsNothing,
-		TestWebSocket, TestWebSocketOpensSession, TestWebSocketRefusedByEngine, TestWebSocketCloses, TestWebSocketIdle,
-		TestSocketOfSilentOwner, TestSocketOfOwnerUnheardHere, TestSocketOfOwnerCutOffAmidChatter, TestLateButNotSilent,
-		TestSessionsMoveWhileShutdownWaits, TestShortPauseAtAWitness,
+		TestLateButNotSilent, TestSessionsMoveWhileShutdownWaits, TestShortPauseAtAWitness,
 	)
 }
 
 // trunkLine observes the first door's trunks and injects faults.
 type trunkLine struct {
 	dials, read atomic.Int64
-	closed      atomic.Int64
 	lost        atomic.Int64 // trunks up to this number drop all data
 	refused     atomic.Bool  // fail during the handshake
-	stalled     atomic.Bool  // hang during the handshake
-	slow        atomic.Bool  // take slowTrunk to open
 	rejected    atomic.Bool  // fail after the handshake, as TLS does for a bad client certificate
 	slowOthers  atomic.Bool  // other connections between the doors take slowDial to open
 }
 
-const (
-	slowDial  = 200 * time.Millisecond
-	slowTrunk = 1100 * time.Millisecond // longer than WebSockets wait for a trunk
-)
+const slowDial = 200 * time.Millisecond
 
 type onTrunkLine struct {
 	net.Conn
@@ -76,11 +67,6 @@ func (c onTrunkLine) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c onTrunkLine) Close() error {
-	c.line.closed.Add(1)
-	return c.Conn.Close()
-}
-
 // crowd is a group of users of the first door with sessions on the second. The engine echoes each request after a short delay.
 type crowd struct {
 	*site
@@ -102,13 +88,6 @@ func inCrowd(t *testing.T, users int, f func(c *crowd)) {
 		}
 		cfg.Peers.DialTrunk = func(ctx context.Context, to peer.ID) (net.Conn, error) {
 			number := line.dials.Add(1)
-			if line.stalled.Load() {
-				<-ctx.Done()
-				return nil, ctx.Err()
-			}
-			if line.slow.Load() {
-				time.Sleep(slowTrunk)
-			}
 			if line.refused.Load() {
 				return nil, errors.New("no application protocol")
 			}
@@ -182,54 +161,6 @@ func TestCrowdSharesATrunk(t *testing.T) {
 		// Each user has a connection to the door and one to the engine.
 		if between := (c.net.Conns()-before)/2 - 2*len(c.users); between > len(c.users)/2 {
 			t.Errorf("%d connections were opened between the doors", between)
-		}
-	})
-}
-
-// duringBurstOfWebSockets calls f while a trunk is open and every user's WebSocket is waiting for a new connection between the doors,
-// as happens after a node is lost if they cannot share trunks.
-func duringBurstOfWebSockets(t *testing.T, f func(c *crowd)) {
-	t.Helper()
-	inCrowd(t, 60, func(c *crowd) {
-		c.ask(http.MethodGet, 3)
-		c.owner.engine.on(echo)
-		c.only(c.owner)
-		time.Sleep(2 * time.Minute) // let the idle connections expire
-		c.line.slowOthers.Store(true)
-		var sockets sync.WaitGroup
-		defer sockets.Wait()
-		for _, b := range c.users {
-			sockets.Go(func() {
-				socket, _, err := b.dial(c.nodes[0], "/ws")
-				if err != nil {
-					c.t.Error(err)
-					return
-				}
-				_ = socket.CloseNow()
-			})
-		}
-		time.Sleep(slowDial / 4)
-		f(c)
-	})
-}
-
-func TestNewUserDuringABurstOfWebSockets(t *testing.T) {
-	duringBurstOfWebSockets(t, func(c *crowd) {
-		b, began := c.browser(), time.Now()
-		defer b.leaveConnections()
-		b.ok(c.nodes[0], "/")
-		if took := time.Since(began); took > slowDial/2 {
-			c.t.Errorf("the new user waited for %v", took)
-		}
-	})
-}
-
-func TestProbeAvoidsADeadTrunk(t *testing.T) {
-	duringBurstOfWebSockets(t, func(c *crowd) {
-		c.line.lost.Store(1)
-		got, err := c.nodes[0].door.peers.ServeReach(peers.ReachRequest{Node: c.owner.id, Within: 1000})
-		if err != nil || !got.Reaches {
-			c.t.Errorf("the probe did not reach the agent: %v", err)
 		}
 	})
 }

@@ -136,14 +136,3 @@ func TestBurstSharesARefusal(t *testing.T) {
 		}
 	})
 }
-
-func TestWebSocketsShareNoTrunkBetweenSites(t *testing.T) {
-	ps := newBurstSet(t, nil)
-	dir := ps.cfg.Directory()
-	dir.FeatureLevel, dir.Nodes["distant"] = 10, NodeInfo{Site: "elsewhere"}
-	for id, want := range map[peer.ID]bool{"owner": true, "distant": false} {
-		if got := ps.trunksUpgrades(id); got != want {
-			t.Errorf("WebSockets to %s share trunks: %t, want %t", id, got, want)
-		}
-	}
-}

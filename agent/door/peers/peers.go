@@ -151,20 +151,9 @@ func New(ctx context.Context, cfg Config) *Set {
 			DialTrunk: func(ctx context.Context) (net.Conn, error) { return ps.dialTrunk(ctx, id) },
 			Crowd:     cfg.Crowd, DialTimeout: peerDial, Buffers: cfg.Buffers, Metrics: cfg.Metrics, Now: cfg.Now,
 			AnyByte: true, KeepsIdle: true, MaxDials: func() int { return ps.maxDials(id) },
-			TrunksUpgrades: func() bool { return ps.trunksUpgrades(id) },
 		}
 	})
 	return ps
-}
-
-// halfCloseLevel is the feature level from which all agents can half-close a trunk's streams, as WebSockets require.
-const halfCloseLevel = 10
-
-// trunksUpgrades reports whether WebSockets to an agent may share trunks. Between sites they may not, because with long round trips
-// a stream's window would limit their throughput, and each lost packet would stall them all.
-func (ps *Set) trunksUpgrades(to peer.ID) bool {
-	dir := ps.cfg.Directory()
-	return dir != nil && dir.FeatureLevel >= halfCloseLevel && !dir.SitesDiffer(ps.cfg.Self, to)
 }
 
 func (ps *Set) maxDials(to peer.ID) int {
@@ -214,7 +203,7 @@ func (ps *Set) Call(ctx context.Context, node peer.ID, path string, in, out any)
 	return ps.call(ctx, node, upstream.Request{Target: path}, in, out)
 }
 
-// call implements Call. It fills in all of r except for its target and NoTrunk.
+// call implements Call. It fills in all of r except for its target and Probe.
 func (ps *Set) call(ctx context.Context, node peer.ID, r upstream.Request, in, out any) error {
 	b, err := json.Marshal(in)
 	if err != nil {
@@ -222,7 +211,6 @@ func (ps *Set) call(ctx context.Context, node peer.ID, r upstream.Request, in, o
 	}
 	r.Method, r.Host, r.Content = http.MethodPost, string(node), b
 	r.Header = http.Header{"Content-Type": {"application/json"}}
-	r.Urgent = true // behind a burst of requests, a probe would time out and abort all of them
 	resp, err := ps.To(node).RoundTrip(ctx, &r)
 	if err != nil {
 		return fmt.Errorf("call agent: %w", err)

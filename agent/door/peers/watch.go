@@ -334,7 +334,7 @@ func (ps *Set) responds(ctx context.Context, id peer.ID) bool { return ps.probe(
 
 // probe makes an empty call to an agent. It avoids the trunk, because a dead trunk may be the reason for the silence.
 func (ps *Set) probe(ctx context.Context, id peer.ID) error {
-	return ps.call(ctx, id, upstream.Request{Target: QueryPath, NoTrunk: true}, struct{}{}, new(struct{}))
+	return ps.call(ctx, id, upstream.Request{Target: QueryPath, Probe: true}, struct{}{}, new(struct{}))
 }
 
 // isDeclined reports whether a call failed because the other agent rejected the TLS handshake, announced its shutdown, or closed an

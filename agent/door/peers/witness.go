@@ -34,8 +34,7 @@ func (ps *Set) witnesses(ctx context.Context, id peer.ID, within time.Duration) 
 	for _, other := range asked {
 		go func() {
 			var a ReachResponse
-			// When several machines fail, every door calls its witnesses at once. Opening trunks would only add handshakes.
-			r := upstream.Request{Target: ReachPath, NoTrunk: true}
+			r := upstream.Request{Target: ReachPath, Probe: true}
 			if err := ps.call(ctx, other, r, ReachRequest{id, within.Milliseconds()}, &a); err != nil {
 				got <- nil
 				return

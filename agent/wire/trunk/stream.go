@@ -142,6 +142,7 @@ func (s *Stream) Write(p []byte) (written int, err error) {
 }
 
 // CloseWrite half-closes the stream: the peer reads io.EOF after the data that was written, and can still respond.
+// Only WebSockets need it, which doors of feature level 10 open on trunks.
 func (s *Stream) CloseWrite() error {
 	s.t.mu.Lock()
 	defer s.t.mu.Unlock()
@@ -161,7 +162,7 @@ func (s *Stream) Quiet() bool {
 	return s.in == nil && !s.readDone && !s.closed && s.t.err == nil
 }
 
-// Close implements net.Conn. It never waits, and what was written is still sent.
+// Close implements net.Conn. It never waits. What was written is still sent, unless the trunk ends first.
 func (s *Stream) Close() error {
 	s.t.mu.Lock()
 	defer s.t.mu.Unlock()

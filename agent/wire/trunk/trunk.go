@@ -45,7 +45,6 @@ type Trunk struct {
 	checks        int       // calls of Check since the last frame
 	alone         int       // those calls at which the peer was active on other connections
 	retired       bool
-	flushing      bool  // the deadline for writing the last frames has been set
 	err           error // why it has ended
 }
 
@@ -125,16 +124,11 @@ func (t *Trunk) remove(s *Stream) {
 	t.endIfOver()
 }
 
-// endIfOver ends the dialing side of a retired trunk once its last stream is closed and that stream's data is sent.
+// endIfOver ends the dialing side of a retired trunk once its last stream is closed. Frames that are still queued belong to
+// requests whose responses are no longer wanted.
 func (t *Trunk) endIfOver() {
-	if !t.retired || t.accept != nil || len(t.streams) > 0 {
-		return
-	}
-	if len(t.out)+t.writing == 0 {
+	if t.retired && t.accept == nil && len(t.streams) == 0 {
 		t.endLocked(errRetired)
-	} else if !t.flushing {
-		t.flushing = true
-		_ = t.nc.SetWriteDeadline(time.Now().Add(deliveryTimeout)) // If this fails, so does the write.
 	}
 }
 
@@ -167,13 +161,6 @@ func (t *Trunk) Answered() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.peerResponded
-}
-
-// Unused reports whether the trunk is established and has no streams.
-func (t *Trunk) Unused() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.peerResponded && len(t.streams) == 0
 }
 
 // Retire prevents new streams. Existing streams continue, and the trunk ends with the last of them.
@@ -247,7 +234,6 @@ func (t *Trunk) awaitFrames() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.writing = 0
-	t.endIfOver()
 	for len(t.out) == 0 && t.err == nil {
 		t.filled.Wait()
 	}

@@ -355,25 +355,3 @@ func TestHalfClose(t *testing.T) {
 		}
 	})
 }
-
-func TestRetiredTrunkSendsItsLastData(t *testing.T) {
-	for name, peerReads := range map[string]bool{"the peer reads": true, "the peer hangs": false} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				near, far := net.Pipe()
-				dialed := New(near)
-				s := dialed.Open()
-				dialed.Retire()
-				write(t, s, []byte("last words"))
-				s.Close()
-				go dialed.Run()
-				if !peerReads {
-					time.Sleep(deliveryTimeout + time.Second)
-				}
-				if got, _ := io.ReadAll(far); bytes.Contains(got, []byte("last words")) != peerReads {
-					t.Errorf("the peer received %q", got)
-				}
-			})
-		})
-	}
-}

@@ -59,7 +59,6 @@ func (p *Pool) CutSilent() {
 	p.idle = nil
 	p.stopSweepLocked()
 	p.retireTrunk()
-	p.upgrades.retire()
 	p.dialQueue.refuse(context.Canceled)
 	if p.endDials(); !p.closed {
 		p.dials, p.endDials = context.WithCancel(context.Background())

@@ -4,70 +4,69 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sort"
+	"time"
 )
 
 // dialQueue limits concurrent dials. In a burst of requests, such as after the loss of a node, each request would otherwise open
 // its own connection. A thousand handshakes take longer than the requests themselves, and a connection opened for one request is
 // soon free for the next.
 type dialQueue struct {
-	dialing int
-	waiting []*waiter // ordered by rank, then by arrival
+	dialing  int
+	waiting  []*waiter // in order of arrival
+	advanced time.Time // when a connection was last opened or handed to a waiter
 }
 
-// rank orders the requests that wait for a connection. Upgrades come last because they keep theirs: behind a burst of WebSockets,
-// a request would wait for one handshake per WebSocket, while ahead of them it delays them by only one exchange.
-type rank uint8
-
-const (
-	rankUrgent rank = iota
-	rankOrdinary
-	rankUpgrade
-)
-
-func rankOf(r *Request) rank {
-	switch {
-	case r.Urgent:
-		return rankUrgent
-	case r.Upgrade:
-		return rankUpgrade
-	}
-	return rankOrdinary
-}
+// trunkRetry is how often a queued small request tries the trunk, which may have been opening, full or busy when it arrived.
+const trunkRetry = 20 * time.Millisecond
 
 // waiter waits for a free connection, permission to dial, or an error.
 type waiter struct {
-	rank rank
 	c    *conn
 	err  error
 	done chan struct{} // closed when the wait is over; if c and err are nil, the waiter may dial
 }
 
-// acquireDial waits for a free connection and returns it, or returns nil, nil once the caller may dial. In that case the caller
-// must call releaseDial after dialing.
-func (p *Pool) acquireDial(ctx context.Context, r rank) (*conn, error) {
+// acquireDial waits for a free connection or stream and returns it, or returns nil, nil once the caller may dial. In that case the
+// caller must call releaseDial after dialing.
+func (p *Pool) acquireDial(ctx context.Context, r *Request) (*conn, error) {
 	p.mu.Lock()
 	if p.cfg.MaxDials == nil || p.dialQueue.dialing < p.cfg.MaxDials() {
 		p.dialQueue.dialing++
 		p.mu.Unlock()
 		return nil, nil //nolint:nilnil // see above
 	}
-	w := &waiter{rank: r, done: make(chan struct{})}
-	place := sort.Search(len(p.dialQueue.waiting), func(i int) bool { return p.dialQueue.waiting[i].rank > r })
-	p.dialQueue.waiting = slices.Insert(p.dialQueue.waiting, place, w)
+	w := &waiter{done: make(chan struct{})}
+	p.dialQueue.waiting = append(p.dialQueue.waiting, w)
 	p.mu.Unlock()
-	bounded, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
-	defer cancel()
-	select {
-	case <-w.done:
-		return w.c, w.err
-	case <-bounded.Done():
+	var retry <-chan time.Time
+	if p.mayShare(r) {
+		retry = time.Tick(trunkRetry)
 	}
-	p.abandonWait(w)
-	if ctx.Err() == nil {
-		return nil, fmt.Errorf("%w: %w", &TimeoutError{Phase: PhaseDial}, bounded.Err())
+	for stalled := time.After(p.cfg.DialTimeout); ; {
+		select {
+		case <-w.done:
+			return w.c, w.err
+		case <-retry:
+			if c := p.takeStream(); c != nil {
+				p.abandonWait(w)
+				p.cfg.Metrics.countReused()
+				return c, nil
+			}
+		case <-ctx.Done():
+			p.abandonWait(w)
+			return nil, context.Cause(ctx)
+		case <-stalled:
+			// A long queue says nothing about the destination. Only one that stands still does.
+			p.mu.Lock()
+			left := p.cfg.DialTimeout - time.Since(p.dialQueue.advanced)
+			p.mu.Unlock()
+			if left <= 0 {
+				p.abandonWait(w)
+				return nil, fmt.Errorf("%w: %w", &TimeoutError{Phase: PhaseDial}, context.DeadlineExceeded)
+			}
+			stalled = time.After(left)
+		}
 	}
-	return nil, context.Cause(ctx)
 }
 
 // abandonWait removes w from the queue. If w has just received a connection or permission to dial, that is passed on.
@@ -120,7 +119,7 @@ func (t *dialQueue) give(c *conn) bool {
 	}
 	c.dropReader()
 	c.reused = true
-	w.c = c
+	w.c, t.advanced = c, time.Now()
 	close(w.done)
 	return true
 }

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -79,45 +78,23 @@ func TestManyAtOnceOpenFewConnections(t *testing.T) {
 	})
 }
 
-func TestQueueOrder(t *testing.T) {
-	urgent := func() *Request { r := get(); r.Urgent = true; return r }
-	upgrade := func() *Request { r := get(); r.Upgrade = true; return r }
-	for name, test := range map[string]struct {
-		queued, late func() *Request
-		want         time.Duration // at two dials per second
-	}{
-		"urgent after ordinary":   {get, urgent, 2 * time.Second},
-		"urgent after upgrades":   {upgrade, urgent, 2 * time.Second},
-		"ordinary after upgrades": {upgrade, get, 2 * time.Second},
-		"ordinary after ordinary": {get, get, 5 * time.Second},
-		"upgrade after ordinary":  {get, upgrade, 5 * time.Second},
-		"upgrade after upgrades":  {upgrade, upgrade, 5 * time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inTurns(t, func(l *lab, _ *openings) {
-				var wg sync.WaitGroup
-				defer wg.Wait()
-				for range 8 {
-					wg.Go(func() {
-						if resp, err := l.pool.RoundTrip(l.Context(), test.queued()); err == nil {
-							<-time.After(time.Minute) // keep the connection, as a WebSocket does
-							resp.Body.Close()
-						}
-					})
-				}
-				synctest.Wait()
-				began := time.Now()
-				resp, err := l.pool.RoundTrip(l.Context(), test.late())
+// WebSockets keep their connections, so the last of a burst waits for all other handshakes.
+func TestMovingQueueOutlastsTheDialTimeout(t *testing.T) {
+	inTurns(t, func(l *lab, _ *openings) {
+		var wg sync.WaitGroup
+		for range 40 {
+			wg.Go(func() {
+				resp, err := l.pool.RoundTrip(l.Context(), get())
 				if err != nil {
-					l.Fatal(err)
+					l.Errorf("a queued request failed: %v", err)
+					return
 				}
+				time.Sleep(time.Minute) // keep the connection
 				resp.Body.Close()
-				if took := time.Since(began); took != test.want {
-					l.Errorf("the last request took %s, want %s", took, test.want)
-				}
 			})
-		})
-	}
+		}
+		wg.Wait()
+	})
 }
 
 // A canceled request gives up its place in the dial queue.
@@ -213,7 +190,7 @@ func TestAnswerBeginsAmidACut(t *testing.T) {
 	})
 }
 
-// No request waits in the queue for longer than the dial timeout.
+// A queue that stands still fails its requests after the dial timeout.
 func TestTurnsEnd(t *testing.T) {
 	cfg := Config{MaxDials: func() int { return 1 }, DialTimeout: 2 * time.Second, Dial: func(ctx context.Context) (net.Conn, error) {
 		<-ctx.Done()

@@ -12,7 +12,7 @@
 //	                                        v
 //	                                the raw connection
 //
-// Under load, requests to another agent use the streams of one shared connection instead: see Config.DialTrunk.
+// Under load, small requests to another agent use the streams of one shared connection instead: see Config.DialTrunk.
 //
 // Requests are serialized from their parsed form and every header is validated, so a client cannot inject a line break. Invalid
 // responses are rejected, not repaired (RFC 9112). A connection that carried anything ambiguous is closed and never reused for

@@ -32,14 +32,12 @@ type Config struct {
 	// AnyByte makes every byte received on any connection, including tunnels, count as a sign of life. Otherwise only response
 	// headers count. It suits a destination that does many independent jobs, one of which may be slow while the others are not.
 	AnyByte bool
-	// DialTrunk, if set, opens a connection for package trunk, which Borrow uses when many requests are waiting, and RoundTrip
-	// when many are dialing. It requires AnyByte and periodic calls of CheckSilent.
+	// DialTrunk, if set, opens a connection for package trunk, which small requests share. It requires AnyByte and periodic calls of
+	// CheckSilent.
 	DialTrunk func(ctx context.Context) (net.Conn, error)
 	// Crowd is the number of waiting or dialing requests, including the new one, at which the trunk is used. 0 means 5. With
-	// fewer, a trunk would add two goroutine handoffs and save nothing. With 1, a single upgrade also counts as a burst.
+	// fewer, a trunk would add two goroutine handoffs and save nothing.
 	Crowd int
-	// TrunksUpgrades, if set, reports whether a burst of upgrades may use trunks. It requires DialTrunk.
-	TrunksUpgrades func() bool
 }
 
 func (c Config) withDefaults() Config {
@@ -82,7 +80,6 @@ type Pool struct {
 	closed    bool
 	dialQueue dialQueue
 	shared    shared
-	upgrades  upgradeTrunks
 	// Calling endDials cancels dials, which aborts all dials in progress.
 	dials    context.Context
 	endDials context.CancelFunc
@@ -122,7 +119,6 @@ func (p *Pool) Close() error {
 	p.idle = nil
 	p.stopSweepLocked()
 	p.retireTrunk()
-	p.upgrades.retire()
 	p.mu.Unlock()
 	p.discard(idle)
 	p.watchers.Wait()
@@ -163,45 +159,34 @@ func (p *Pool) acquire(ctx context.Context, r *Request, pin *Pin, fresh bool) (*
 		pin.settle(c, err)
 		return c, err
 	}
-	burst := !fresh && p.inUpgradeBurst(r)
 	if !fresh {
-		if c, err := p.reuse(ctx, r, burst); c != nil || err != nil {
-			return c, err
+		if c := p.reuse(r); c != nil {
+			return c, nil
 		}
 	}
 	r.beforeDial()
-	c, err := p.acquireDial(ctx, rankOf(r))
+	if r.Probe {
+		return p.dial(ctx)
+	}
+	c, err := p.acquireDial(ctx, r)
 	if c != nil || err != nil {
 		return c, err
 	}
-	if burst {
-		c = p.takeLateUpgradeStream()
-	}
-	if c == nil {
-		c, err = p.dial(ctx)
-	}
+	c, err = p.dial(ctx)
 	p.releaseDial(err)
 	return c, err
 }
 
-// reuse returns an idle connection or a trunk stream, or nil, nil if r needs a new connection. A burst of upgrades prefers its
-// trunks, which leaves the idle connections to other requests.
-func (p *Pool) reuse(ctx context.Context, r *Request, burst bool) (c *conn, err error) {
-	if burst {
-		if c, err = p.acquireUpgradeStream(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if c == nil {
-		c = p.takeIdle(r.idempotent() && !r.hasBody())
-	}
+// reuse returns an idle connection or a trunk stream, or nil if r needs a new connection.
+func (p *Pool) reuse(r *Request) *conn {
+	c := p.takeIdle(r.idempotent() && !r.hasBody())
 	if c == nil && p.overflows(r) {
 		c = p.takeStream()
 	}
 	if c != nil {
 		p.cfg.Metrics.countReused()
 	}
-	return c, nil
+	return c
 }
 
 // takeIdle returns the most recent healthy idle connection. It returns nil if there is none or it has been idle too long for this
@@ -266,7 +251,7 @@ func (p *Pool) dial(ctx context.Context) (*conn, error) {
 	p.mu.Lock()
 	closed := p.closed // The pool may have been closed during the dial.
 	if !closed {
-		p.live[c] = struct{}{}
+		p.live[c], p.dialQueue.advanced = struct{}{}, time.Now()
 	}
 	p.mu.Unlock()
 	if closed {

@@ -26,10 +26,9 @@ type Request struct {
 	Once bool
 	// Background means that no user is waiting for the response, so the wait does not count toward Silence.
 	Background bool
-	// Urgent puts the request ahead of the others that are waiting for a connection.
-	Urgent bool
-	// NoTrunk keeps the request off the trunk.
-	NoTrunk bool
+	// Probe marks a test of whether a destination is reachable. It avoids the trunk and skips Config.MaxDials, so that neither a
+	// dead trunk nor the pool's own queue is mistaken for a silent destination.
+	Probe bool
 	// Movable means that another destination could serve the request just as well. See Pool.CutMovable.
 	Movable bool
 

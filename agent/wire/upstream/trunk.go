@@ -11,6 +11,7 @@ import (
 const (
 	trunkBackoff = 5 * time.Second // after a failed dial; short, because an agent that has restarted soon gets a burst
 	heardLately  = 2 * time.Second
+	maxShared    = 64 << 10 // the largest request body on a trunk
 )
 
 // shared is a pool's trunk with its idle streams. Pool.mu guards it.
@@ -27,10 +28,16 @@ func (p *Pool) crowded() bool {
 	return p.cfg.DialTrunk != nil && p.silence.waiting.Load()+1 >= int64(p.cfg.Crowd)
 }
 
-// overflows reports whether a request that has found no idle connection should use the trunk, because many others are dialing
-// already. WebSockets and uploads would occupy a stream for too long, and a background request is meant to open a connection.
+// mayShare reports whether r is the kind of request that the trunk carries. WebSockets and uploads would delay the other streams,
+// and a background request is meant to open a connection.
+func (p *Pool) mayShare(r *Request) bool {
+	small := !r.chunked() && r.ContentLength <= maxShared && len(r.Content) <= maxShared
+	return p.cfg.DialTrunk != nil && small && !r.Upgrade && !r.Probe && !r.Background
+}
+
+// overflows reports whether a request that has found no idle connection should use the trunk, because many others are dialing.
 func (p *Pool) overflows(r *Request) bool {
-	if p.cfg.DialTrunk == nil || r.NoTrunk || r.Upgrade || r.hasBody() || r.Background {
+	if !p.mayShare(r) {
 		return false
 	}
 	p.mu.Lock()
@@ -63,16 +70,11 @@ func (p *Pool) takeStream() *conn {
 		}
 		p.closeStream(c)
 	}
-	return p.openStream(s.trunk)
-}
-
-// openStream returns a new stream of t, or nil if t is full or retired. The caller holds the lock.
-func (p *Pool) openStream(t *trunk.Trunk) *conn {
-	stream := t.Open()
+	stream := s.trunk.Open()
 	if stream == nil {
 		return nil
 	}
-	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: t, pool: p, reused: true}
+	c := &conn{nc: &heardConn{stream, p}, shared: stream, trunk: s.trunk, pool: p, reused: true}
 	p.live[c] = struct{}{}
 	return c
 }
@@ -118,9 +120,8 @@ func (p *Pool) checkTrunks() {
 		p.closeStream(s.idle[0])
 		s.idle[0], s.idle = nil, s.idle[1:]
 	}
-	elsewhere := p.cfg.Now().Sub(p.Heard()) < heardLately
-	p.upgrades.check(elsewhere, len(p.dialQueue.waiting) > 0)
 	if p.silence.waiting.Load() > 0 {
+		elsewhere := p.cfg.Now().Sub(p.Heard()) < heardLately
 		for _, t := range s.running {
 			t.Check(elsewhere)
 		}

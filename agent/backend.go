@@ -47,6 +47,7 @@ type backend struct {
 	snapshot   snapshot.Source
 	saver      *snapshot.Saver
 	addrs      Addrs
+	doorDrain  lockedDoorDrain
 	version    string
 	started    time.Time
 	apiCerts   *certs.Store // nil if the API has no certificate files
@@ -268,6 +269,7 @@ func (b *backend) Count() api.Count {
 	for _, e := range b.door.Loads() {
 		out.Sessions += e.Sessions
 	}
+	out.Door = b.countDoor()
 	return out
 }
 

@@ -89,7 +89,7 @@ func (r *loadReporter) report(seq uint64, m Machine) peer.Load {
 	l.Engines = r.door.Loads()
 	l.Unreachable, l.CertificateEnds = r.unreachable(), r.certs.EndsSoon()
 	v := r.view()
-	l.Edges = connectedEdges(v, r.door.Edges())
+	l.Edges, l.DoorDown = connectedEdges(v, r.door.Edges()), r.door.Down()
 	names, applications := document.NamesIn(v), v.Applications()
 	engines, gauges := r.engines(), map[string]*placement.Gauge{}
 	for i := range l.Engines {

@@ -135,6 +135,7 @@ type drainer struct {
 	*node.Node
 	door      *door.Door
 	directory func() *peers.Directory
+	countDoor func() *api.DoorCount
 }
 
 // run enforces the deadline of a drain and reports when a drain is complete, until ctx ends.
@@ -153,13 +154,14 @@ func (d *drainer) run(ctx context.Context) error {
 // drainReportTimeout limits the wait for the cluster to commit the end of a drain.
 const drainReportTimeout = 5 * time.Second
 
-// reportDrained notifies the cluster that this node's last session and task run have ended, if the drain has a follow-up action.
-// Only the node itself knows when that is. A failed report is retried at the next check.
+// reportDrained notifies the cluster that this node's last session, task run and stream have ended, if the drain has a follow-up
+// action. Only the node itself knows when that is. A failed report is retried at the next check.
 func (d *drainer) reportDrained(ctx context.Context) {
 	v := d.View()
 	n, drain, dir := v.Node(d.Self), v.Drain(d.Self), d.directory()
+	atDoor := d.countDoor() // also advances a drain that has no follow-up action
 	switch {
-	case n == nil || drain == nil || n.State != peer.StateDraining:
+	case n == nil || drain == nil || n.State != peer.StateDraining, atDoor.Wait > 0:
 		return
 	case v.Cached(), dir == nil || dir.Revision < drain.Created: // the door may still open sessions
 		return

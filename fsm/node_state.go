@@ -191,6 +191,11 @@ func (n *Node) Waits() bool {
 	return n.State != peer.StateActive && (n.StateReason == ReasonLicense || n.StateReason == ReasonReplaced)
 }
 
+// DrainedByOperator reports whether an operator is draining the node, or was doing so when another node replaced it.
+func (n *Node) DrainedByOperator() bool {
+	return n.State == peer.StateDraining && !n.Waits() || n.State == peer.StateStandby && n.StateReason == ReasonDrained
+}
+
 // NodeLimit returns how many nodes may be active, or 0 if there is no license.
 func (v View) NodeLimit(now Stamp) int {
 	if l := v.License(); l != nil {

@@ -61,6 +61,16 @@ type Count struct {
 	// Revision is the revision of the state that the node's door is using. If the node was drained at or before this revision, it
 	// opens no more sessions.
 	Revision uint64 `json:"revision"`
+	// Door is nil if the node, or the one that responds, runs a version below feature level 11.
+	Door *DoorCount `json:"door,omitempty"`
+}
+
+// DoorCount describes the users who are connected through a node's door, to engines on any node. Stopping the node disconnects them.
+type DoorCount struct {
+	Streams int `json:"streams"` // open WebSockets and responses without a length, such as event streams
+	// Wait is how much longer an operator's drain waits at most, for the streams to end and for load balancers, edges and DNS to
+	// send users to other doors. It is zero if the drain is not waiting for the door.
+	Wait Duration `json:"wait,omitzero"`
 }
 
 // NodeLoad is a node's last load report. It travels by gossip, so it is at least a second old.

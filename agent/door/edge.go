@@ -25,10 +25,14 @@ func (d *Door) newEdgeDialer() *edge.Dialer {
 	}}
 }
 
-// isBackup reports whether edges should prefer other doors, because this one may soon be stopped or refuses all users.
+// isBackup reports whether edges should prefer other doors, because this one may soon be stopped or fails its health check.
 func (d *Door) isBackup() bool {
 	dir := d.cfg.Directory()
-	return dir == nil || dir.Nodes[d.cfg.Self].State != peer.StateActive || d.settings().areUnusable()
+	if dir == nil || d.settings().areUnusable() {
+		return true
+	}
+	own := dir.Nodes[d.cfg.Self]
+	return own.DoorDown || own.State != peer.StateActive && !dir.BestAtEdges
 }
 
 // leaveEdges makes the edges send new users to other doors.

@@ -68,6 +68,8 @@ func (d *Door) serveRequest(c *serve.Conn, q *http1.Request) {
 	defer r.free()
 	if stream, ok := r.conn.Conn.(*h2.Conn); ok {
 		stream.Admit(r.keepAlive(), r.set.Traffic.BodyIdle)
+	} else if d.retired(r.conn) {
+		c.EndAfter()
 	} else {
 		c.Rest(r.keepAlive())
 	}
@@ -86,7 +88,7 @@ func (d *Door) serveUser(req *request, fastFailure *session.Failure) http.Handle
 			d: d, req: req, r: r, set: req.set, dir: d.cfg.Directory(), reply: d.newReply(w, r, req),
 			document: string(req.document), user: string(req.user),
 		}
-		x.cookies.x = x
+		x.cookies.x, x.reply.streams = x, &d.draining.streams
 		x.reply.handOver = func(g *proxiedWebSocket) {
 			x.reply.handedOver = true
 			if g.user, g.began = true, req.began; req.logged(x.reply.status, false) {

@@ -39,8 +39,9 @@ type reply struct {
 	gzip        *gzip.Writer // nil unless this response is compressed
 	markedTag   bool         // If-None-Match had the ETag of a compressed response
 	buffers     *copyBuffers
-	hsts        string   // value of Strict-Transport-Security; "" for none
-	cookies     []string // Set-Cookie values from the forward authentication service
+	hsts        string        // value of Strict-Transport-Security; "" for none
+	cookies     []string      // Set-Cookie values from the forward authentication service
+	streams     *atomic.Int64 // counts the responses without a length; nil for a request from another door
 	// handOver, if set, makes a WebSocket responsible for counting and logging the request.
 	handOver func(*proxiedWebSocket)
 	// edit applies the door's changes to the headers of the final response.
@@ -133,6 +134,10 @@ func (p *reply) sendResponse(resp *upstream.Response) error {
 		_ = resp.Body.Close()
 		p.redirectToPortal(p.notFoundRedirect)
 		return nil
+	}
+	if p.streams != nil && resp.ContentLength < 0 {
+		p.streams.Add(1)
+		defer p.streams.Add(-1)
 	}
 	p.head(resp)
 	p.compress(resp)

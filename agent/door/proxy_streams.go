@@ -63,6 +63,9 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 func (ws *proxiedWebSocket) enter() {
 	ws.d.active.enter()
 	ws.d.metrics.websockets.Inc()
+	if ws.user || ws.lease == nil {
+		ws.d.draining.streams.Add(1)
+	}
 	if ws.user {
 		ws.d.metrics.inFlight.Inc()
 	}
@@ -93,6 +96,9 @@ func (ws *proxiedWebSocket) leave(s tunnel.Stats, err error) {
 		ws.lease.End()
 	}
 	d.metrics.websockets.Dec()
+	if ws.user || ws.lease == nil {
+		d.draining.streams.Add(-1)
+	}
 	if !errors.Is(err, tunnel.ErrClosed) {
 		d.recordTruncated(ws.engine, "answer_cut", err)
 	}

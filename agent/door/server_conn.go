@@ -29,6 +29,7 @@ type clientConn struct {
 	agent       peer.ID // the agent at the other end; "" for users
 	secure      bool
 	edge        bool               // the user came through an edge
+	generation  uint32             // 1 + draining.generation at its first request
 	proxyHeader *proxyproto.Header // the PROXY protocol header, or nil
 
 	parent  *clientConn        // the HTTP/2 connection that carries this stream; nil for HTTP/1.x

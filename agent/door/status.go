@@ -24,7 +24,7 @@ var statusHTML string
 
 // statusPage is the content of the status page. It has enough for load balancers and users, and nothing that helps an attacker.
 type statusPage struct {
-	Status  string `json:"status"` // "ok", "stopping", "not_ready" or "no_engine"
+	Status  string `json:"status"` // "ok", "stopping", "not_ready", "no_engine" or, with drainParameter, "draining"
 	Node    string `json:"node"`
 	Engines int    `json:"engines"`
 	Healthy int    `json:"engines_healthy"`
@@ -69,6 +69,16 @@ func (d *Door) readStatus() (statusPage, int) {
 	return p, http.StatusServiceUnavailable
 }
 
+// Down reports whether the status page returns 503, regardless of a drain.
+func (d *Door) Down() bool {
+	_, code := d.readStatus()
+	return code != http.StatusOK
+}
+
+// drainParameter is the query parameter with which the status page also returns 503 while Directory.Avoided is set. It is optional
+// because some probes must not fail then: keepalived would move its address, which breaks the open connections.
+const drainParameter = "drain"
+
 // status serves the status page as JSON or HTML.
 func (d *Door) status(p *reply) {
 	if p.r.Method != http.MethodGet && p.r.Method != http.MethodHead {
@@ -76,6 +86,12 @@ func (d *Door) status(p *reply) {
 		return
 	}
 	s, code := d.readStatus()
+	if p.r.URL.Query().Has(drainParameter) {
+		d.draining.probed.Store(true)
+		if dir := d.cfg.Directory(); code == http.StatusOK && dir.Avoided {
+			s.Status, code = "draining", http.StatusServiceUnavailable
+		}
+	}
 	if p.req.conn.edge {
 		s.Note = "" // It may name unpublished applications.
 	}

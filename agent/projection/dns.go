@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -10,23 +11,45 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// ZoneOf returns the data for the DNS server of the node self, or nil if dir is nil. A node that is stopping omits its own door.
+// ZoneOf returns the data for the DNS server of the node self, or nil if dir is nil.
 func ZoneOf(v fsm.View, dir *peers.Directory, self peer.ID, stopping bool) *dns.Zone {
 	if dir == nil {
 		return nil
 	}
+	alive, serving := 0, map[string]bool{} // by site
+	for _, n := range dir.Nodes {
+		if n.Status == peer.StatusAlive {
+			alive++
+		}
+	}
+	for i := range dir.Engines {
+		if e := &dir.Engines[i]; e.Status == peer.StatusAlive && e.State == peer.StateActive && (e.Health == peer.Healthy || e.Busy) {
+			serving[dir.Nodes[e.Engine.Node()].Site] = true
+		}
+	}
 	var own dns.Door
 	var all []dns.Door
 	for _, n := range v.Nodes() {
-		d := dns.Door{Addr: n.Door, Site: n.Site(), Open: n.State == peer.StateActive && dir.Nodes[n.ID].Status == peer.StatusAlive}
+		info := dir.Nodes[n.ID]
+		info.DoorDown = info.DoorDown || n.ID == self && stopping
+		d := dns.Door{IP: listedIP(n), Site: n.Site(), Rank: doorRank(n, info, 2*alive <= len(dir.Nodes)), NearEngines: serving[n.Site()]}
 		if n.ID == self {
-			d.Open = d.Open && !stopping
 			own = d
 		}
 		all = append(all, d)
 	}
 	names := slices.DeleteFunc(fsm.DNSNames.In(v), func(name string) bool { return dns.CheckName(name) != nil })
 	return &dns.Zone{Names: names, Doors: dns.Choose(own, all)}
+}
+
+// listedIP returns the address that DNS lists for a node: its public name if that is an IP address, and otherwise its door's.
+func listedIP(n *fsm.Node) netip.Addr {
+	ip, err := netip.ParseAddr(n.PublicName)
+	if err != nil {
+		at, _ := netip.ParseAddrPort(n.Door)
+		ip = at.Addr()
+	}
+	return ip.Unmap().WithZone("")
 }
 
 func checkDNSSetting(key, value string) error {

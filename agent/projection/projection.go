@@ -261,8 +261,8 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 	for _, w := range v.EngineWishes() {
 		wishes[w.ID] = w
 	}
-	site := v.Node(self).Site()
-	for _, n := range v.Nodes() {
+	site, nodes := v.Node(self).Site(), v.Nodes()
+	for _, n := range nodes {
 		i, known := slices.BinarySearchFunc(members, n.ID, func(p peer.Peer, id peer.ID) int {
 			switch {
 			case p.ID < id:
@@ -281,6 +281,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 		}
 		d.Nodes[n.ID] = peers.NodeInfo{
 			Name: n.Name, Status: p.Status, State: n.State, Addr: p.Addr, Site: n.Site(), Reported: p.Load.Received,
+			DoorDown: p.Load.DoorDown || p.Load.Refuses == peer.RefusesStopping, AtEdge: len(p.Load.Edges) > 0,
 		}
 		for _, e := range p.Load.Engines {
 			d.Engines = append(d.Engines, candidateOf(n, p, e, self, site))
@@ -290,6 +291,7 @@ func directoryOf(v fsm.View, members []peer.Peer, self peer.ID, owners *owners) 
 			d.Documents[peer.MakeEngineID(n.ID, e.Name)] = owners.of(e.Name).DocumentKeys(e.Documents)
 		}
 	}
+	d.Avoided, d.BestAtEdges = compareDoors(nodes, d.Nodes, v.Node(self))
 	return d
 }
 

@@ -168,6 +168,35 @@ func TestDrainedAndReplaced(t *testing.T) {
 	}
 }
 
+func TestDrainWaitsForTheDoorAndSaysWhatRemains(t *testing.T) {
+	node := func(door *api.DoorCount, state peer.State) api.Node {
+		n := drained(&api.Count{Revision: drainedAt})
+		if n.Count.Door = door; state == peer.StateStandby {
+			n.State, n.StateReason, n.Modified = state, fsm.ReasonDrained, drainedAt+1
+		}
+		return n
+	}
+	const draining, standby, wait = peer.StateDraining, peer.StateStandby, api.Duration(time.Minute)
+	three, two := &api.DoorCount{Streams: 3, Wait: wait}, &api.DoorCount{Streams: 2}
+	for _, tt := range []struct {
+		polls            []any
+		progress, result string
+	}{
+		{[]any{node(three, draining), node(two, draining)}, "waiting for 3 connections", "still open: 2 connections through its door"},
+		{[]any{node(three, standby), node(two, standby)}, "waiting for 3 connections", "still open: 2 connections through its door"},
+		{[]any{node(&api.DoorCount{Wait: wait}, draining), node(two, draining)}, "waiting until new connections go", "still open: 2"},
+		{[]any{node(nil, draining)}, "", "not counted: the WebSockets and streams through its door"},
+	} {
+		f, client := newFixture(t), newFakeAPI(t)
+		client.fill()
+		client.on("GET /v1/nodes/"+string(id1), tt.polls...)
+		code, out, err := f.Do("--address", client.URL, "node", "drain", "bi-1")
+		if code != 0 || !strings.Contains(err, tt.progress) || !strings.Contains(out, tt.result) {
+			t.Errorf("node drain exited with %d and printed %q, then %q; want 0, %q and %q", code, err, out, tt.progress, tt.result)
+		}
+	}
+}
+
 func TestDrainMovesSessions(t *testing.T) {
 	const move = "POST /v1/sessions/" + sid1 + "/move"
 	saved, full := &api.SessionState{Save: api.StateSaved}, refused(409, api.CodeConflict, "bi-2/shiny is full", "")

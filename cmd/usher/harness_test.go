@@ -263,6 +263,9 @@ const drainedAt = 812
 // drained returns node1 in the draining state, with the session count that the node itself reports.
 func drained(own *api.Count) api.Node {
 	n := node1()
+	if own != nil {
+		own.Door = &api.DoorCount{}
+	}
 	n.State, n.Modified, n.Count = peer.StateDraining, drainedAt, own
 	return n
 }

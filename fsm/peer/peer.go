@@ -198,6 +198,8 @@ type Load struct {
 	Unreachable []ID
 	// Edges lists the edges to which the node's door is connected.
 	Edges []EdgeID
+	// DoorDown means that the status page of the node's door returns 503. Nodes below feature level 11 never set it.
+	DoorDown bool
 }
 
 // RefusesStopping is the value of Load.Refuses while the node shuts down. Nodes of different versions compare it, so it must

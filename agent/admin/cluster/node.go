@@ -19,7 +19,7 @@ func (h *handlers) nodeRoutes() []rest.Route {
 			rest.WithFind("name", "state", "sessions", "cpu", "memory"),
 			rest.WithQuery("day", "include the peak number of sessions for every ten minutes of the last 24 hours")),
 		rest.ShowRoute("/v1/nodes/{id}", fsm.RoleViewer, "Show a node, by name, ID or ID prefix",
-			h.showNode, rest.WithScope, rest.WithFallback, rest.WithQuery("count", "query the node for its current number of sessions")),
+			h.showNode, rest.WithScope, rest.WithFallback, rest.WithQuery("count", "query the node for its current sessions and streams")),
 		rest.WriteRoute(http.MethodPatch, "/v1/nodes/{id}", fsm.KindUpdateNode, "Change a node's weight, priority, tags or public name",
 			h.updateNode, rest.WithCondition),
 		rest.WriteRoute(http.MethodPost, "/v1/nodes/{id}/drain", fsm.KindSetNodeState,

@@ -146,6 +146,7 @@ func testCluster() fakeAPI {
 	bi1, bi2, bi4, w1 := testNode("bi1", 148, 380, 610), testNode("bi2", 131, 340, 580), testNode("bi4", 1, 20, 90), testNode("w1", 0, 10, 120)
 	bi1.Central, bi1.Self = true, true
 	bi2.State, bi2.StateReason = peer.StateDraining, "Windows updates"
+	bi2.Count = &api.Count{Door: &api.DoorCount{Streams: 12}}
 	bi4.State, bi4.Load.Sessions = peer.StateStandby, 0
 	bi3 := testNode("bi3", 152, 410, 830)
 	nodes := []api.Node{bi1, bi2, bi3, bi4, w1}

@@ -26,6 +26,11 @@ func node(v *request) (*pageModel, error) {
 	if err != nil {
 		return nil, err
 	}
+	if n.State != peer.StateActive && n.Status == peer.StatusAlive {
+		if counted, err := v.api.Node(v.ctx(), string(n.ID), api.Counted()); err == nil {
+			n = counted
+		}
+	}
 	p := &nodePage{request: v, Node: n}
 	for _, e := range n.Engines {
 		if own, err := v.api.Engine(v.ctx(), e.ID); err == nil {
@@ -73,6 +78,14 @@ func (p *nodePage) lead() string {
 		}
 	case peer.StateStandby:
 		out = append(out, p.T("It is on standby and accepts no sessions until it is activated or another node fails."))
+	}
+	switch c := n.Count; {
+	case c == nil || c.Door == nil:
+	case c.Door.Streams > 0:
+		out = append(out, p.Count(c.Door.Streams,
+			"1 connection through its door is still open.", "%s connections through its door are still open."))
+	case c.Door.Wait > 0:
+		out = append(out, p.T("New connections may still reach its door."))
 	}
 	if n.StateReason != "" {
 		out = append(out, p.T("Reason: %s.", strings.TrimSuffix(n.StateReason, ".")))

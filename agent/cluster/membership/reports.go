@@ -50,15 +50,15 @@ func (r report) newer(old report) bool {
 	return r.Load.Seq > old.Load.Seq
 }
 
-// hasNews reports whether r differs from the node's earlier report in its boot, engines, edges or refusal.
+// hasNews reports whether r differs from the node's earlier report in its boot, engines, edges, door or refusal.
 func (r report) hasNews(old report) bool {
 	return r.Boot != old.Boot || r.Load.Refuses != old.Load.Refuses || !slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameNews) ||
-		!slices.Equal(r.Load.Edges, old.Load.Edges)
+		!slices.Equal(r.Load.Edges, old.Load.Edges) || r.Load.DoorDown != old.Load.DoorDown
 }
 
-// isUrgent reports whether r differs from the node's earlier report in which engines and nodes are usable.
+// isUrgent reports whether r differs from the node's earlier report in which engines, doors and nodes are usable.
 func (r report) isUrgent(old report) bool {
-	return r.Boot != old.Boot || !slices.Equal(r.Load.Unreachable, old.Load.Unreachable) ||
+	return r.Boot != old.Boot || !slices.Equal(r.Load.Unreachable, old.Load.Unreachable) || r.Load.DoorDown != old.Load.DoorDown ||
 		!slices.EqualFunc(r.Load.Engines, old.Load.Engines, func(a, b peer.EngineLoad) bool { return a.Name == b.Name && a.Health == b.Health })
 }
 
@@ -109,7 +109,7 @@ func encodeReport(r report) []byte {
 			noReload |= 1 << i
 		}
 	}
-	edges := len(r.Load.Edges) > 0 || noReload != 0
+	edges := len(r.Load.Edges) > 0 || noReload != 0 || r.Load.DoorDown
 	lists := edges || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.ListHash != 0 })
 	usage := lists || slices.ContainsFunc(r.Load.Engines, func(e peer.EngineLoad) bool { return e.Usage.Measured() })
 	m, alarms := r.Load.Minute, !r.Load.CertificateEnds.IsZero() || len(r.Load.Unreachable) > 0 || usage
@@ -144,8 +144,11 @@ func encodeReport(r report) []byte {
 			b = binary.AppendUvarint(b, uint64(id))
 		}
 	}
-	if noReload != 0 {
+	if noReload != 0 || r.Load.DoorDown {
 		b = binary.AppendUvarint(b, noReload)
+	}
+	if r.Load.DoorDown {
+		b = append(b, 1)
 	}
 	return b
 }
@@ -210,6 +213,9 @@ func decodeReport(b []byte) (report, error) {
 		for i := range r.Load.Engines {
 			r.Load.Engines[i].NoReload = noReload>>i&1 != 0
 		}
+	}
+	if d.err == nil && len(d.b) > 0 {
+		r.Load.DoorDown = d.byte("door") != 0
 	}
 	if d.err != nil {
 		return report{}, d.err

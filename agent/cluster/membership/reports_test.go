@@ -276,11 +276,25 @@ func TestReportNamesEnginesThatCannotReload(t *testing.T) {
 	}
 }
 
+func TestReportOfAFailingDoorIsUrgentAndExtendsTheOlderFormat(t *testing.T) {
+	for _, old := range []report{sample(), sampleWithUsage(), {ID: sample().ID}} {
+		r := old
+		r.Load.DoorDown = true
+		b := encodeReport(r)
+		if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) || !bytes.HasPrefix(b, encodeReport(old)) {
+			t.Errorf("decoded %+v, %v; want %+v, as an extension of the older format", got, err, r)
+		}
+		if !r.hasNews(old) || !r.isUrgent(old) {
+			t.Errorf("news %v, urgent %v; want both", r.hasNews(old), r.isUrgent(old))
+		}
+	}
+}
+
 func TestDecodeReport(t *testing.T) {
 	good, refusing := encodeReport(sample()), sample()
 	refusing.Load.Refuses, refusing.Load.Minute = "x", peer.Minute{Requests: 1}
 	refusing.Load.Edges, refusing.Load.Engines[0].NoReload = []peer.EdgeID{1}, true
-	refusing.Load.Unreachable = []peer.ID{refusing.ID}
+	refusing.Load.Unreachable, refusing.Load.DoorDown = []peer.ID{refusing.ID}, true
 	refusing.Load.Engines[0].Usage.Signal = peer.SignalRequests
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {

@@ -204,18 +204,26 @@ func TestCheckName(t *testing.T) {
 	}
 }
 
-func TestChoose(t *testing.T) {
-	open, closed, far := Door{"10.0.0.1:80", "a", true}, Door{"10.0.0.1:80", "a", false}, Door{"10.0.1.1:80", "b", true}
+func TestChoosePrefersRankThenEnginesThenSite(t *testing.T) {
+	door := func(ip, site string, rank int) Door {
+		addr, _ := netip.ParseAddr(ip)
+		return Door{IP: addr, Site: site, Rank: rank, NearEngines: site != "witness"}
+	}
+	open, closed := door("10.0.0.1", "a", 0), door("10.0.0.1", "a", 1)
+	far, witness := door("10.0.1.1", "b", 0), door("10.0.9.1", "witness", 0)
 	for _, c := range []struct {
 		name  string
 		doors []Door // the first one responds
 		want  string
 	}{
-		{"own site", []Door{open, far, {"[fd00::2]:80", "a", true}, {"10.0.0.3:80", "a", false}}, "[10.0.0.1 fd00::2]"},
-		{"other sites", []Door{closed, far, {"10.0.2.1:80", "", true}}, "[10.0.1.1 10.0.2.1]"},
-		{"none is open", []Door{closed, {"10.0.0.2:80", "a", false}}, "[10.0.0.1]"},
-		{"one machine", []Door{open, {"[::ffff:10.0.0.1]:81", "a", true}}, "[10.0.0.1]"},
-		{"useless addresses", []Door{{"127.0.0.1:80", "a", true}, {"", "a", true}, {"[fe80::1%e]:80", "a", true}, far}, "[10.0.1.1]"},
+		{"own site", []Door{open, far, door("fd00::2", "a", 0), door("10.0.0.3", "a", 1)}, "[10.0.0.1 fd00::2]"},
+		{"other sites", []Door{closed, far, witness, door("10.0.2.1", "", 0)}, "[10.0.1.1 10.0.2.1]"},
+		{"a witness", []Door{witness, open, far}, "[10.0.0.1 10.0.1.1]"},
+		{"only the witness is open", []Door{closed, witness}, "[10.0.9.1]"},
+		{"none is open", []Door{closed, door("10.0.0.2", "a", 1), door("10.0.0.3", "a", 2)}, "[10.0.0.1 10.0.0.2]"},
+		{"one machine", []Door{open, open}, "[10.0.0.1]"},
+		{"useless addresses", []Door{door("127.0.0.1", "a", 0), door("", "a", 0), door("fe80::1", "a", 0), far}, "[10.0.1.1]"},
+		{"only loopback", []Door{door("127.0.0.1", "a", 0), door("127.0.0.2", "a", 0)}, "[127.0.0.1]"},
 		{"no address", []Door{{}}, "[]"},
 	} {
 		if got := fmt.Sprint(Choose(c.doors[0], c.doors)); got != c.want {

@@ -65,36 +65,38 @@ func (z *Zone) apexOf(name string) (apex string) {
 
 // Door describes one node's door.
 type Door struct {
-	Addr string // IP:port
-	Site string
-	Open bool // users should be sent there
+	IP          netip.Addr // the zero value if it has none
+	Site        string
+	Rank        int  // users are sent to the doors with the lowest rank
+	NearEngines bool // its site has an engine that takes sessions
 }
 
-// ip returns the zero value if the door has no IP address.
-func (d Door) ip() netip.Addr {
-	at, _ := netip.ParseAddrPort(d.Addr)
-	return at.Addr().Unmap().WithZone("")
-}
-
-// Choose returns the sorted addresses with which the node self responds: the open doors of its own site, or else those of all
-// sites. If none is open, it returns its own, because an error page helps users more than an unknown host does.
+// Choose returns the sorted addresses with which the node self responds. Among the doors with the lowest rank, it prefers those in
+// a site with engines, and among these, those in its own site. Even failing doors are listed if there are no others, because an
+// error page helps users more than an unknown host does.
 func Choose(self Door, all []Door) []netip.Addr {
-	var near, far []netip.Addr
-	for _, d := range all {
-		switch ip := d.ip(); {
-		case !d.Open, !ip.IsGlobalUnicast(): // a loopback address would send users to their own machines
-		case d.Site == self.Site:
-			near = append(near, ip)
-		default:
-			far = append(far, ip)
+	// A loopback address would send users to their own machines.
+	all = slices.DeleteFunc(slices.Clone(all), func(d Door) bool { return !d.IP.IsGlobalUnicast() })
+	if len(all) == 0 {
+		all = []Door{self}
+	}
+	best := slices.MinFunc(all, func(a, b Door) int { return a.Rank - b.Rank }).Rank
+	all = prefer(all, func(d Door) bool { return d.Rank == best })
+	all = prefer(all, func(d Door) bool { return d.NearEngines })
+	var out []netip.Addr
+	for _, d := range prefer(all, func(d Door) bool { return d.Site == self.Site }) {
+		if d.IP.IsValid() {
+			out = append(out, d.IP)
 		}
 	}
-	if len(near) == 0 {
-		near = far
+	slices.SortFunc(out, netip.Addr.Compare)
+	return slices.Compact(out)
+}
+
+// prefer removes the doors that are not good, unless none is.
+func prefer(all []Door, good func(Door) bool) []Door {
+	if !slices.ContainsFunc(all, good) {
+		return all
 	}
-	if len(near) == 0 && self.ip().IsValid() {
-		return []netip.Addr{self.ip()}
-	}
-	slices.SortFunc(near, netip.Addr.Compare)
-	return slices.Compact(near)
+	return slices.DeleteFunc(all, func(d Door) bool { return !good(d) })
 }

@@ -62,6 +62,8 @@ type NodeInfo struct {
 	Addr     string
 	Site     string    // see fsm.Node.Site
 	Reported time.Time // when its last load report arrived here
+	DoorDown bool      // it reports that its door fails its own health check
+	AtEdge   bool      // it reports that its door is connected to an edge
 }
 
 // Directory is an immutable snapshot of the cluster as this agent knows it.
@@ -77,6 +79,10 @@ type Directory struct {
 	FeatureLevel uint32
 	Stale        bool          // read from state.cache, or without a quorum
 	Age          time.Duration // age of the data if it is stale
+	// Avoided means that an operator is draining this node and that another door serves, so new connections should go there.
+	Avoided bool
+	// BestAtEdges means that no door that is connected to an edge is better suited for new connections than this node's.
+	BestAtEdges bool
 }
 
 // NodeName returns the name of a node, or its ID if the name is unknown. dir may be nil.

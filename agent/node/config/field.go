@@ -77,7 +77,7 @@ func doorFields() []Field {
 		{Key: "door.listen", Flag: "door", Env: "USHER_DOOR", Value: "HOST:PORT", Help: "address on which the door listens for users",
 			pointer: func(c *Config) any { return &c.Door.Listen }},
 		{Key: "door.public_name", Flag: "public-name", Env: "USHER_PUBLIC_NAME", Value: "NAME",
-			Help:    "host name at which users reach this door",
+			Help:    "host name or address at which users reach this door; --dns lists an address instead of the door's own",
 			pointer: func(c *Config) any { return &c.Door.PublicName }},
 		{Key: "door.tls", Flag: "door-tls", Env: "USHER_DOOR_TLS", Value: "cluster|internal",
 			Help: "serve users over TLS without --door-cert: with the certificates that all doors share (cluster; see usher cluster " +

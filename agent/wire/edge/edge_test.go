@@ -220,6 +220,19 @@ func TestBackupDoor(t *testing.T) {
 	})
 }
 
+func TestBurstDoesNotSpillToABackupDoor(t *testing.T) {
+	inDMZ(t, func(z *dmz) {
+		z.door(1, secret).draining.Store(true)
+		z.net.SetLate(z.door(2, secret).host, z.host, func() time.Duration { return 100 * time.Millisecond })
+		time.Sleep(2 * pingEvery)
+		var users sync.WaitGroup
+		for range 4 * sparesPerEdge {
+			users.Go(func() { z.visit("n2") })
+		}
+		users.Wait()
+	})
+}
+
 func TestDoorsReconnect(t *testing.T) {
 	inDMZ(t, func(z *dmz) {
 		z.visit("").Close()

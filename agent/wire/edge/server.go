@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -25,6 +26,7 @@ const (
 	doorSilence   = 10 * time.Second       // how long a door may stay silent after a missed ping before its users are disconnected
 	stallTimeout  = 10 * time.Minute       // how long either side may read nothing while data is waiting
 	backupDelay   = 250 * time.Millisecond // how long a user waits for another door; all its spares may be busy for a round trip
+	burstDelay    = 3 * time.Second        // replaces backupDelay while such a door is known to respond
 	acceptPause   = 100 * time.Millisecond
 	maxHandshakes = 1024 // unauthenticated connections to the inside port; one address gets a quarter
 )
@@ -38,8 +40,9 @@ type Server struct {
 	Log           zerolog.Logger
 
 	tls     *tls.Config
-	spares  chan *spare // each spare offers itself here between its pings
-	backups chan *spare // or here, if its door is a backup
+	spares  chan *spare  // each spare offers itself here between its pings
+	backups chan *spare  // or here, if its door is a backup
+	regular atomic.Int64 // when a door that is no backup last responded, in Unix nanoseconds
 	damper  logs.Damper
 	running sync.WaitGroup
 
@@ -150,8 +153,13 @@ func (s *Server) send(ctx context.Context, c *spare, message string) bool {
 	if err == nil {
 		_, err = io.ReadFull(c, reply[:])
 	}
-	c.backup = string(reply[:]) == backup
-	if err == nil && (string(reply[:]) == confirm || c.backup) && ctx.Err() == nil {
+	if message == ping {
+		c.backup = string(reply[:]) == backup
+	}
+	if err == nil && (string(reply[:]) == confirm || string(reply[:]) == backup) && ctx.Err() == nil {
+		if !c.backup {
+			s.regular.Store(time.Now().UnixNano())
+		}
 		c.door = s.heard(ctx, addrOf(c.RemoteAddr()).Addr())
 		return true
 	}
@@ -219,13 +227,18 @@ func (s *Server) serveUser(ctx context.Context, user net.Conn) {
 // takeSpare returns the connection of a door that has accepted the user, or nil.
 func (s *Server) takeSpare(ctx context.Context, user net.Conn) *spare {
 	var backups chan *spare
-	for waited, late := time.After(backupDelay), time.After(stepTimeout); ; {
+	for began, waited, late := time.Now(), time.After(backupDelay), time.After(stepTimeout); ; {
 		var c *spare
 		select {
 		case c = <-s.spares:
 		case c = <-backups:
 		case <-waited:
-			backups = s.backups
+			// A burst that uses up a regular door's spares must not spill over to a door that is failing or about to stop.
+			if time.Since(time.Unix(0, s.regular.Load())) < pingEvery+backupDelay && time.Since(began) < burstDelay {
+				waited = time.After(backupDelay)
+			} else {
+				backups = s.backups
+			}
 			continue
 		case <-late:
 			s.warn("no door is available for a user; see usher status in the cluster", user.RemoteAddr(), nil)

@@ -115,7 +115,7 @@ try_queries() {
 
 try_failures() {
   within 25 "the resolver lists all doors" lists 11 '1 2 3 4'
-  usher node drain n2 >/dev/null 2>&1
+  usher node drain n2 --detach >/dev/null 2>&1
   within 25 "a drained door disappears" lists 11 '1 3 4'
   usher node activate n2 >/dev/null
   within 25 "it returns" lists 11 '1 2 3 4'

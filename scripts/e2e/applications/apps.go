@@ -282,7 +282,8 @@ func (a *appsTrial) drainExamples(ctx context.Context) (string, error) {
 			return "", err
 		}
 		name := a.cluster.Agents[node].Name
-		if err := a.usher(ctx, []string{"node", "drain", name, "--move", "--yes"}); err != nil {
+		// The browser may reconnect through the same door, for which the drain would wait five minutes.
+		if err := a.usher(ctx, []string{"node", "drain", name, "--move", "--yes", "--deadline", "30s"}); err != nil {
 			return "", err
 		}
 		if err := errors.Join(a.resume(app), a.usher(ctx, []string{"node", "activate", name})); err != nil {

@@ -47,7 +47,7 @@ frontend users
   default_backend doors
 backend doors
   balance roundrobin
-  option httpchk GET /usher/status
+  option httpchk GET /usher/status?drain
   http-check expect status 200
   default-server check inter 500ms fall 2 rise 2
 `

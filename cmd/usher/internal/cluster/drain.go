@@ -78,6 +78,13 @@ func nodeDrain(c *command.Call) error {
 	}
 	return c.Print(n, func(o *output.Printer) {
 		o.Line("%s is drained after %s: no session is left%s", n.Name, output.Duration(c.Now().Sub(began).Round(time.Second)), is)
+		switch {
+		case n.Count == nil:
+		case n.Count.Door == nil:
+			o.Line("not counted: the WebSockets and streams through its door, because it or the responding node runs an older version")
+		case n.Count.Door.Streams > 0:
+			o.Line("still open: %s; stopping the node disconnects these users", streamsText(n.Count.Door.Streams))
+		}
 		if len(n.Runs) > 0 {
 			o.Line("still running: %s", strings.Join(n.Runs, ", "))
 			o.Line("next: wait for these runs, or stop the node anyway; they then fail, and are retried if the task has attempts left")
@@ -93,6 +100,19 @@ func leftText(sessions int, runs []string) string {
 	return fmt.Sprintf("%s and %s left (%s)", output.Plural(sessions, "session"), output.Plural(len(runs), "run"), strings.Join(runs, ", "))
 }
 
+func streamsText(n int) string { return output.Plural(n, "connection") + " through its door" }
+
+// doorText describes what a drain waits for at the node's door, or returns "" if it does not wait there.
+func doorText(c *api.Count) string {
+	switch {
+	case c == nil || c.Door == nil || c.Door.Wait == 0:
+		return ""
+	case c.Door.Streams == 0:
+		return "; waiting until new connections go to other doors"
+	}
+	return "; waiting for " + streamsText(c.Door.Streams)
+}
+
 // drainProgress tracks a drain across polls. It trusts only a session count that the draining node itself reported after it learned
 // of the drain. Load reports are ignored, because they may predate the drain or come from a lost node.
 type drainProgress struct {
@@ -102,14 +122,20 @@ type drainProgress struct {
 	overdue bool       // the deadline has passed: runs are no longer waited for
 }
 
-// check reports whether the last session and the last run have ended, and describes the progress.
+// check reports whether the last session, run and stream have ended, and describes the progress.
 func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	lost := n.Status == peer.StatusFailed || n.Status == peer.StatusLeft
 	d.silent++
 	late := d.silent > maxSilentPolls
+	atDoor := doorText(n.Count)
 	switch {
-	case n.Modified > d.since && d.then != "" && n.State == d.then, n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained:
+	case n.Modified > d.since && d.then != "" && n.State == d.then:
 		return true, "is drained", nil
+	case n.State == peer.StateStandby && n.StateReason == fsm.ReasonDrained: // The replacement does not wait for the door.
+		if n.Count != nil {
+			d.silent = 0
+		}
+		return atDoor == "" && (n.Count != nil || lost || late), "has been replaced" + atDoor, nil
 	case n.Modified >= d.since && n.State != peer.StateDraining:
 		return false, "", command.Failed("see usher node show "+n.Name, "%s is %s: someone else has changed its state", n.Name, n.State)
 	case n.Modified < d.since && late:
@@ -135,11 +161,11 @@ func (d *drainProgress) check(n api.Node) (over bool, is string, err error) {
 	if n.Count.Sessions == 0 && n.Homes > 0 {
 		return false, "is draining: waiting until the files of " + output.Plural(n.Homes, "document") + " are closed and published", nil
 	}
-	empty := n.Count.Sessions == 0 && (len(n.Runs) == 0 || d.overdue)
+	empty := n.Count.Sessions == 0 && (len(n.Runs) == 0 || d.overdue) && atDoor == ""
 	if d.then != "" && empty {
 		return false, "is drained: waiting for the cluster to put it on " + string(d.then), nil
 	}
-	return empty, "is draining: " + leftText(n.Count.Sessions, n.Runs), nil
+	return empty, "is draining: " + leftText(n.Count.Sessions, n.Runs) + atDoor, nil
 }
 
 // engineID returns the ID of the engine that NODE and --engine select.

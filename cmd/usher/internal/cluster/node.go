@@ -35,14 +35,15 @@ func nodeCommand(p *command.Program) *cli.Command {
 					command.StringFlag("tags", "A,B", `replace all tags; "" removes them`),
 					command.RepeatedFlag("add-tag", "TAG", "add a tag and keep the others; site.NAME moves the node to that site"),
 					command.RepeatedFlag("remove-tag", "TAG", "remove a tag if the node has it"),
-					command.StringFlag("public-name", "NAME", `host name at which users reach the node's door; "" removes it`),
+					command.StringFlag("public-name", "NAME", `host name or address at which users reach the node's door; "" removes it`),
 					command.StringFlag("engine", "ENGINE", "set the weight of this engine relative to the node's other engines"),
 				},
 				Action: p.Action(command.Exactly(1), nodeSet),
 			},
 			{
 				Name: "drain", Usage: "stop sending new sessions and tasks to a node", ArgsUsage: "NODE",
-				Description: "Waits until all sessions and task runs on the node have ended, and shows how many remain. The command " +
+				Description: "Waits until all sessions and task runs on the node have ended, and shows how many remain. It also waits " +
+					"for the WebSockets and streams through the node's door, until the deadline or else for five minutes. The command " +
 					"fails if the node does not respond: its sessions may be lost, or it may only be unreachable.",
 				Flags: []cli.Flag{
 					command.DurationInRange(command.DurationFlag("deadline",

@@ -1,0 +1,48 @@
+package door
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// probeLag is how long a load balancer or an edge may take to notice that it should avoid a door. HAProxy needs three failed probes,
+// which are two seconds apart.
+const probeLag = 10 * time.Second
+
+// draining holds what a drain of the node needs to know about the door.
+type draining struct {
+	streams    atomic.Int64  // see Door.Streams
+	probed     atomic.Bool   // a load balancer has requested the status page with drainParameter
+	generation atomic.Uint32 // counts the calls of RetireConnections
+}
+
+// Streams counts the WebSockets, and the responses without a length, that this door carries for its users. It includes the
+// WebSockets that it relays between other doors.
+func (d *Door) Streams() int { return int(d.draining.streams.Load()) }
+
+// DivertLag returns how long load balancers and edges may keep sending new connections after Directory.Avoided is set.
+func (d *Door) DivertLag() time.Duration {
+	lag := d.settings().ShutdownDelay
+	if dir := d.cfg.Directory(); d.draining.probed.Load() || dir != nil && dir.Nodes[d.cfg.Self].AtEdge {
+		return max(lag, probeLag)
+	}
+	return lag
+}
+
+// RetireConnections asks the users who are connected now to use new connections for further requests. It interrupts nothing.
+func (d *Door) RetireConnections() {
+	d.draining.generation.Add(1)
+	if s := d.servers.http2; s != nil {
+		s.GoAway()
+	}
+}
+
+// retired reports whether an HTTP/1.x connection should close after the current request. It spares the first request and
+// authenticated connections, because NTLM needs several requests on one connection.
+func (d *Door) retired(c *clientConn) bool {
+	now := d.draining.generation.Load() + 1
+	if c.generation == 0 {
+		c.generation = now
+	}
+	return c.generation != now && !c.pinned()
+}

@@ -1,0 +1,84 @@
+package agent
+
+import (
+	"sync"
+	"time"
+
+	"github.com/ushercluster/usher/agent/api"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+const (
+	// doorPatience is how long a drain without a deadline waits for the door. An open tab can keep its WebSocket for days.
+	doorPatience = 5 * time.Minute
+	// dnsLag is how long users may still get a door's address: the TTL, and then a minute in the browser's cache.
+	dnsLag = 70 * time.Second
+)
+
+// doorDrain tracks an operator's drain of this node's door. The zero value means that there is none.
+type doorDrain struct {
+	revision uint64    // of the node's row when until was set
+	until    time.Time // when the drain stops waiting for the door
+	diverted time.Time // from when new connections go to other doors; zero while no other door serves
+	finished bool      // diverted has passed
+}
+
+// advance updates the drain. avoided is Directory.Avoided, and lag is how long new connections keep arriving once that is set.
+//
+// It returns true if the door should retire its kept-alive connections, whose clients would otherwise never choose another door.
+// That happens only at both ends of the lag, because users behind a floating address come back to this door each time.
+func (d *doorDrain) advance(self *fsm.Node, avoided bool, lag time.Duration, now time.Time) (retire bool) {
+	if self == nil || !self.DrainedByOperator() {
+		*d = doorDrain{}
+		return false
+	}
+	// A repeated drain waits again. A replacement by a standby node erases the deadline in the row, but it still applies here.
+	if d.revision == 0 || d.revision != self.Modified && self.State == peer.StateDraining {
+		if d.revision, d.until = self.Modified, now.Add(doorPatience); self.StateUntil != 0 {
+			d.until = self.StateUntil.Time()
+		}
+	}
+	switch {
+	case !avoided:
+		d.diverted, d.finished = time.Time{}, false
+	case d.diverted.IsZero():
+		d.diverted, d.finished = now.Add(lag), lag == 0
+		return true
+	case !d.finished && !now.Before(d.diverted):
+		d.finished = true
+		return true
+	}
+	return false
+}
+
+// wait returns how much longer the drain waits at most for a door with that many streams.
+func (d *doorDrain) wait(streams int, now time.Time) time.Duration {
+	if streams == 0 && !now.Before(d.diverted) || !now.Before(d.until) {
+		return 0
+	}
+	return d.until.Sub(now)
+}
+
+// lockedDoorDrain is a doorDrain that the API and the drainer share.
+type lockedDoorDrain struct {
+	sync.Mutex
+	doorDrain
+}
+
+// countDoor advances a drain of the door, and returns its progress.
+func (b *backend) countDoor() *api.DoorCount {
+	d := &b.doorDrain
+	d.Lock()
+	defer d.Unlock()
+	dir, lag := b.projection.Directory(), b.door.DivertLag()
+	v, now := b.View(), b.Now() // The view is read second, so that it is at least as new as the directory.
+	if len(fsm.DNSNames.In(v)) > 0 {
+		lag = max(lag, dnsLag)
+	}
+	if d.advance(v.Node(b.Self), dir != nil && dir.Avoided, lag, now) {
+		b.door.RetireConnections()
+	}
+	streams := b.door.Streams()
+	return &api.DoorCount{Streams: streams, Wait: api.Duration(d.wait(streams, now))}
+}

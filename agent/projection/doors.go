@@ -1,0 +1,59 @@
+package projection
+
+import (
+	"net/netip"
+
+	"github.com/ushercluster/usher/agent/door/peers"
+	"github.com/ushercluster/usher/fsm"
+	"github.com/ushercluster/usher/fsm/peer"
+)
+
+// The ranks of doors. DNS and edges send users to the doors with the lowest one.
+const (
+	rankActive   = iota
+	rankInactive // on standby, or drained by the cluster itself
+	rankDrained  // by an operator, who may stop it soon
+	rankCutOff   // not alive according to a node that has lost half of the cluster, and may be the one at fault
+	rankDown     // its status page returns 503
+	rankLost
+)
+
+func doorRank(n *fsm.Node, info peers.NodeInfo, cutOff bool) int {
+	switch {
+	case info.Status != peer.StatusAlive && info.Status != peer.StatusLeft && cutOff:
+		return rankCutOff
+	case info.Status != peer.StatusAlive:
+		return rankLost
+	case info.DoorDown:
+		return rankDown
+	case n.DrainedByOperator():
+		return rankDrained
+	case n.State != peer.StateActive:
+		return rankInactive
+	}
+	return rankActive
+}
+
+// compareDoors returns the values of Directory.Avoided and Directory.BestAtEdges for the node self.
+func compareDoors(nodes []*fsm.Node, infos map[peer.ID]peers.NodeInfo, self *fsm.Node) (avoided, bestAtEdges bool) {
+	if self == nil {
+		return false, false
+	}
+	own, bestAtEdges := doorRank(self, infos[self.ID], false), true
+	for _, n := range nodes {
+		rank := doorRank(n, infos[n.ID], false)
+		if rank < own && infos[n.ID].AtEdge {
+			bestAtEdges = false
+		}
+		// A balancer that reaches this door over the network cannot reach a door on loopback.
+		if rank < rankDrained && self.DrainedByOperator() && (!onLoopback(n) || onLoopback(self)) {
+			avoided = true
+		}
+	}
+	return avoided, bestAtEdges
+}
+
+func onLoopback(n *fsm.Node) bool {
+	at, _ := netip.ParseAddrPort(n.Door)
+	return at.Addr().IsLoopback()
+}

@@ -51,6 +51,7 @@ func NewScheduleCheck() func(*fsm.Task) error {
 		if t.Paused || t.Cron == "" && t.Every == 0 && len(t.Triggers) == 0 {
 			return nil
 		}
+		// A schedule that is never due again is still valid.
 		if _, err := parseSchedule(t, known); !isNever(err) {
 			return err
 		}
@@ -93,6 +94,7 @@ func keyOf(t *fsm.Task) scheduleKey {
 
 func (c scheduleCache) get(t *fsm.Task) times { return c.parsed(t) }
 
+// parsed returns the task's cached schedule, and parses it again if the task has changed.
 func (c scheduleCache) parsed(t *fsm.Task) *cachedSchedule {
 	of := keyOf(t)
 	p := c.tasks[t.Name]

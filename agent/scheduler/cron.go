@@ -28,7 +28,7 @@ type field struct {
 	names  string // three letters each, beginning with lo
 }
 
-// fields are the fields of an expression with seconds.
+// fields returns the six fields of an expression with seconds, in order.
 func fields() [6]field {
 	return [6]field{
 		{"second", 0, 59, ""},
@@ -112,9 +112,9 @@ func (s *cronSpec) parseSpecialDays(i int, f field, text string) (plain []string
 	for item := range strings.SplitSeq(text, ",") {
 		day, which, nth := strings.Cut(item, "#")
 		switch {
-		case i == 3 && strings.EqualFold(item, "L"):
+		case i == 3 && strings.EqualFold(item, "L"): // field 3 is the day of the month
 			s.last = true
-		case i == 5 && nth:
+		case i == 5 && nth: // field 5 is the day of the week
 			v, err := f.value(day)
 			if err != nil {
 				return nil, fmt.Errorf("%s %q: %w", f.name, text, err)
@@ -156,7 +156,7 @@ func (f field) item(text string) (uint64, error) {
 	lo, hi := f.lo, f.hi
 	switch {
 	case values == "*":
-		if f.hi == 7 {
+		if f.hi == 7 { // the day of the week, in which 7 only repeats Sunday
 			hi = 6
 		}
 	case values == "?":
@@ -198,8 +198,9 @@ func (f field) item(text string) (uint64, error) {
 	return set, nil
 }
 
-// value reads a number or a name.
+// value parses a number, or a three-letter name such as jan.
 func (f field) value(text string) (int, error) {
+	// The names are one string, so a match must begin at a multiple of three.
 	if i := strings.Index(f.names, strings.ToLower(text)); len(text) == 3 && i >= 0 && i%3 == 0 {
 		return f.lo + i/3, nil
 	}
@@ -230,6 +231,7 @@ func (s *cronSpec) matchesDay(d time.Time) bool {
 	if nth := s.nth[dow]; s.last || nth != 0 {
 		left := time.Date(d.Year(), d.Month()+1, 0, 0, 0, 0, 0, time.UTC).Day() - dom
 		inMonth = inMonth || s.last && left == 0
+		// Bit n of nth stands for the nth such weekday of the month, and bit 0 for the last.
 		inWeek = inWeek || nth>>((dom-1)/7+1)&1 == 1 || nth&1 == 1 && left < 7
 	}
 	if s.eitherDay {
@@ -251,7 +253,7 @@ func nextInSet(set uint64, v int) int {
 // may be 40 years away (when a century has no leap day).
 const horizon = 41 * 366 * 24 * time.Hour
 
-// next is the schedule's first time after the given one, in zone; zero when there is none. Clock
+// next returns the schedule's first time after the given one, in zone, or zero if there is none. Clock
 // changes follow the rule of ISC cron (cron(8), "local time changes"), without its limit of three
 // hours:
 //
@@ -323,7 +325,7 @@ func (g segment) civil(t time.Time) time.Time { return t.UTC().Add(g.offset) }
 
 func (g segment) real(c time.Time) time.Time { return c.Add(-g.offset) }
 
-// civil is the first matching civil time in [low, end); zero when there is none.
+// civil returns the first matching civil time in [low, end), or zero if there is none.
 func (s *cronSpec) civil(low, end time.Time) time.Time {
 	if !low.Before(end) {
 		return time.Time{}
@@ -363,7 +365,7 @@ func (s *cronSpec) matchesDate(d time.Time) bool {
 	return s.mon>>int(d.Month())&1 == 1 && s.matchesDay(d)
 }
 
-// timeOfDay is the first matching time of day at or after h:m:sec, as a duration since midnight.
+// timeOfDay returns the first matching time of day at or after h:m:sec, as a duration since midnight.
 func (s *cronSpec) timeOfDay(h, m, sec int) (time.Duration, bool) {
 	hour := nextInSet(s.hour, h)
 	if hour != h {

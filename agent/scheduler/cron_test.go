@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
-func TestParseCron(t *testing.T) {
+func TestEquivalentCronExpressionsParseAlike(t *testing.T) {
 	for _, tc := range []struct{ a, same string }{
 		{"@hourly", "0 * * * *"},
 		{"@daily", "0 0 * * *"},
@@ -44,13 +44,13 @@ func TestParseCron(t *testing.T) {
 			a.text, b.text = "", ""
 			a.fixedTimes, b.fixedTimes, a.eitherDay, b.eitherDay = false, false, false, false
 			if *a != *b {
-				t.Errorf("%+v, want the same as %s: %+v", a, tc.same, b)
+				t.Errorf("parseCron = %+v, want the same as for %s: %+v", a, tc.same, b)
 			}
 		})
 	}
 }
 
-func TestParseCronErrors(t *testing.T) {
+func TestParseCronRejectsInvalidExpressions(t *testing.T) {
 	for _, tc := range []struct{ text, want string }{
 		{"", "0 fields: use five"},
 		{"* * * *", "4 fields: use five"},
@@ -90,15 +90,15 @@ func TestParseCronErrors(t *testing.T) {
 		t.Run(tc.text, func(t *testing.T) {
 			_, err := parseCron(tc.text)
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
-				t.Errorf("error %v, want one with %q", err, tc.want)
+				t.Errorf("parseCron = %v, want an error with %q", err, tc.want)
 			}
 		})
 	}
 }
 
-// TestMovedClocks covers daylight saving time in Berlin in 2026. On March 29, 02:00 becomes 03:00 (01:00 UTC). On October 25, 03:00
-// becomes 02:00 (01:00 UTC).
-func TestMovedClocks(t *testing.T) {
+// TestCronHandlesSkippedAndRepeatedHours covers daylight saving time in Berlin in 2026. On March 29, 02:00 becomes 03:00 (01:00
+// UTC). On October 25, 03:00 becomes 02:00 (01:00 UTC).
+func TestCronHandlesSkippedAndRepeatedHours(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	testkit.OK(t, err)
 	for _, tc := range []struct {
@@ -108,8 +108,9 @@ func TestMovedClocks(t *testing.T) {
 		{"fixed in the gap runs at its end", "30 2 * * *", "2026-03-28T12:00:00Z", []string{"2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"}},
 		{"several in the gap run once", "0,30 2,3 * * *", "2026-03-28T12:00:00Z", []string{"2026-03-29T01:00:00Z", "2026-03-29T01:30:00Z"}},
 		{"fixed in the repeated hour runs once", "30 2 * * *", "2026-10-24T12:00:00Z", []string{"2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"}},
-		{"each hour runs in both", "30 * * * *", "2026-10-24T23:00:00Z", []string{"2026-10-24T23:30:00Z", "2026-10-25T00:30:00Z", "2026-10-25T01:30:00Z", "2026-10-25T02:30:00Z"}},
-		{"each hour skips nothing that was", "30 * * * *", "2026-03-29T00:00:00Z", []string{"2026-03-29T00:30:00Z", "2026-03-29T01:30:00Z"}},
+		{"each hour runs in both", "30 * * * *", "2026-10-24T23:00:00Z",
+			[]string{"2026-10-24T23:30:00Z", "2026-10-25T00:30:00Z", "2026-10-25T01:30:00Z", "2026-10-25T02:30:00Z"}},
+		{"hourly has no run in the gap", "30 * * * *", "2026-03-29T00:00:00Z", []string{"2026-03-29T00:30:00Z", "2026-03-29T01:30:00Z"}},
 		{"minutes of an hour that is skipped", "*/30 2 * * *", "2026-03-28T12:00:00Z", []string{"2026-03-30T00:00:00Z"}},
 		{"seconds", "15 30 2 * * *", "2026-03-28T12:00:00Z", []string{"2026-03-29T01:00:00Z", "2026-03-30T00:30:15Z"}},
 		{"each second of a minute", "*/20 30 2 * * *", "2026-10-24T23:00:00Z", []string{
@@ -124,7 +125,7 @@ func TestMovedClocks(t *testing.T) {
 			for _, w := range tc.want {
 				after = s.next(after, berlin)
 				if got := after.UTC().Format(time.RFC3339); got != w {
-					t.Fatalf("%s, want %s", got, w)
+					t.Fatalf("next = %s, want %s", got, w)
 				}
 			}
 		})
@@ -133,7 +134,10 @@ func TestMovedClocks(t *testing.T) {
 
 // For every valid expression, next must return the first matching second after the given time, also when it is called repeatedly.
 func FuzzCron(f *testing.F) {
-	for _, s := range []string{"* * * * *", "*/5 8-18 * * mon-fri", "0 0 29 2 mon", "30 2 * * *", "@weekly", "15 10 3 1,15 * *", "0 0 30 2 *", "5/3 * * * *", "0 6 L * tue#2,fri#L"} {
+	for _, s := range []string{
+		"* * * * *", "*/5 8-18 * * mon-fri", "0 0 29 2 mon", "30 2 * * *", "@weekly", "15 10 3 1,15 * *", "0 0 30 2 *", "5/3 * * * *",
+		"0 6 L * tue#2,fri#L",
+	} {
 		f.Add(s, int64(1_774_000_000), uint8(1))
 	}
 	zones := []*time.Location{time.UTC}
@@ -154,16 +158,16 @@ func FuzzCron(f *testing.F) {
 			return
 		}
 		if !due.After(after) {
-			t.Fatalf("%q after %s: %s", text, after, due)
+			t.Fatalf("%q: next(%s) = %s, want a later time", text, after, due)
 		}
 		if again := s.next(due.Add(-time.Second), zone); !again.Equal(due) {
-			t.Fatalf("%q: %s, asked a second before %s", text, again, due)
+			t.Fatalf("%q: next from a second earlier = %s, want %s", text, again, due)
 		}
 		c := due.In(zone)
 		begin, _ := c.ZoneBounds()
 		shown := s.sec>>c.Second()&1 == 1 && s.min>>c.Minute()&1 == 1 && s.hour>>c.Hour()&1 == 1 && s.matchesDate(c)
 		if !shown && (!s.fixedTimes || !begin.Equal(due)) {
-			t.Fatalf("%q after %s: %s is not one of its times", text, after, c)
+			t.Fatalf("%q: next(%s) = %s, want a time that matches the expression", text, after, c)
 		}
 	})
 }
@@ -284,18 +288,18 @@ func compareWithOracle(t *testing.T, zone *time.Location, begin, end time.Time) 
 		for _, w := range want[i] {
 			got := s.next(at, zone)
 			if !got.Equal(w) {
-				t.Errorf("%s in %s after %s: %s, the oracle says %s", d.expr, zone, at.In(zone), got.In(zone), w.In(zone))
+				t.Errorf("%s in %s: next(%s) = %s, want %s", d.expr, zone, at.In(zone), got.In(zone), w.In(zone))
 				break
 			}
 			at = got
 		}
 		if got := s.next(at, zone); got.Before(end) && !t.Failed() {
-			t.Errorf("%s in %s after %s: %s, the oracle knows none until %s", d.expr, zone, at, got, end)
+			t.Errorf("%s in %s: next(%s) = %s, want no time before %s", d.expr, zone, at, got, end)
 		}
 	}
 }
 
-func TestCronAgainstOracle(t *testing.T) {
+func TestCronMatchesMinuteByMinuteReference(t *testing.T) {
 	all := []string{
 		"UTC", "Europe/Berlin", "Europe/London", "America/New_York", "America/Sao_Paulo", "Asia/Kolkata",
 		"Australia/Lord_Howe", // moves by half an hour
@@ -316,10 +320,10 @@ func TestCronAgainstOracle(t *testing.T) {
 	}
 }
 
-// TestCronInEveryZone extends TestCronAgainstOracle to all zones and more years. It takes minutes.
-func TestCronInEveryZone(t *testing.T) {
+// TestCronMatchesReferenceInEveryZone extends TestCronMatchesMinuteByMinuteReference to all zones and more years. It takes minutes.
+func TestCronMatchesReferenceInEveryZone(t *testing.T) {
 	if !*long {
-		t.Skip("by hand: go test -run TestCronInEveryZone ./agent/scheduler -long")
+		t.Skip("by hand: go test -run TestCronMatchesReferenceInEveryZone ./agent/scheduler -long")
 	}
 	for _, zone := range everyZone(t) {
 		t.Run(zone.String(), func(t *testing.T) {
@@ -353,7 +357,7 @@ func everyZone(t *testing.T) []*time.Location {
 		out = append(out, zone)
 	}
 	if len(out) < 200 {
-		t.Fatalf("only %d zones", len(out))
+		t.Fatalf("Go ships %d zones, want at least 200", len(out))
 	}
 	return out
 }

@@ -80,7 +80,7 @@ func earlierRuns(v fsm.View, t *fsm.Task) (out []*fsm.Occurrence) {
 			if last != nil && (o.Of == 0 || o.Of != last.Of) { // A spread run has several occurrences.
 				break
 			}
-			if o.Started == 0 && len(o.History) == 0 {
+			if o.Started == 0 && len(o.History) == 0 { // it never ran, so it wrote nothing
 				continue
 			}
 			if out = append(out, o); o.State.Terminal() {
@@ -196,7 +196,8 @@ func (p *planner) runningTasks() []*fsm.Task {
 	slices.Sort(names)
 	out := []*fsm.Task{}
 	for _, name := range slices.Compact(names) {
-		if i, ok := slices.BinarySearchFunc(p.Tasks, name, func(t *fsm.Task, name string) int { return strings.Compare(t.Name, name) }); ok {
+		byName := func(t *fsm.Task, name string) int { return strings.Compare(t.Name, name) }
+		if i, ok := slices.BinarySearchFunc(p.Tasks, name, byName); ok {
 			out = append(out, p.Tasks[i])
 		}
 	}
@@ -236,6 +237,7 @@ func (p *planner) nodesWithoutFiles(t *fsm.Task, o *fsm.Occurrence) (lack []peer
 			without(l, "a replica of library "+l.Name+" that is healthy", func(c *fsm.Carrier) bool { return c.Stopped() == "" })
 		}
 	}
+	// Only a dependent run waits for its predecessors' files, and an HTTP call needs none on this node.
 	if !isDependent(o) || t.Action == fsm.ActionHTTP {
 		return lack, why
 	}

@@ -17,10 +17,12 @@ import (
 )
 
 // files adds a library with replicas 1 and 2 on the two nodes, and sets the files that each task writes.
-func (s *scene) files(writes map[string][]string, wrote ...*fsm.TaskFiles) *scene {
+func (s *roundBuilder) files(writes map[string][]string, wrote ...*fsm.TaskFiles) *roundBuilder {
 	s.in.Files = &fileInput{
-		Libraries: []libraryReplicas{{7, "docs", []*fsm.Carrier{{Node: "a", Number: 1, Complete: 50}, {Node: "b", Number: 2, Complete: 50}}, false}},
-		Writes:    func(t *fsm.Task) []string { return writes[t.Name] },
+		Libraries: []libraryReplicas{
+			{7, "docs", []*fsm.Carrier{{Node: "a", Number: 1, Complete: 50}, {Node: "b", Number: 2, Complete: 50}}, false},
+		},
+		Writes: func(t *fsm.Task) []string { return writes[t.Name] },
 		Wrote: func(task string) *fsm.TaskFiles {
 			for _, w := range wrote {
 				if w.Task == task {
@@ -33,33 +35,41 @@ func (s *scene) files(writes map[string][]string, wrote ...*fsm.TaskFiles) *scen
 	return s
 }
 
-func TestPlanWrites(t *testing.T) {
+func TestPlanSerializesRunsThatWriteSameFile(t *testing.T) {
 	const still = "task t is running, and writes docs/Sales.qvw"
 	same := map[string][]string{"t": {"docs/Sales.qvw"}, "u": {"docs/sales*"}, "v": {"docs/people.qvw"}}
 	allow := func(t *fsm.Task) { t.Overlap = fsm.OverlapAllow }
 	runPlans(t, []planCase{
-		{"two that write one file are due", sceneAt(10).task("t", 0).task("u", 0).task("v", 0).files(same), []string{
-			"claim t@10 attempt 1 on a/builtin", "claim v@10 attempt 1 on b/builtin", "look at 20s",
+		{"two that write one file are due", roundAt(10).task("t", 0).task("u", 0).task("v", 0).files(same), []string{
+			"claim t@10 attempt 1 on a/builtin", "claim v@10 attempt 1 on b/builtin", "wake at 20s",
 		}},
-		{"the other one runs", sceneAt(19).task("t", 10).task("u", 0).open("t", 10, fsm.OccurrenceStarted).files(same), []string{"look at 20s"}},
-		{"the other one runs for too long", sceneAt(20).task("t", 15, func(t *fsm.Task) { t.Every = fsm.LeaseLost }).task("u", 0).open("t", 15, fsm.OccurrenceClaimed).files(same), []string{
-			"missed u@10: run-latest: " + still + " until 2026-03-01T00:00:20Z was due", "look at 30s",
+		{"the other one runs", roundAt(19).task("t", 10).task("u", 0).open("t", 10, fsm.OccurrenceStarted).files(same),
+			[]string{"wake at 20s"}},
+		{"the other one runs for too long", roundAt(20).task("t", 15, func(t *fsm.Task) { t.Every = fsm.LeaseLost }).task("u", 0).
+			open("t", 15, fsm.OccurrenceClaimed).files(same), []string{
+			"missed u@10: run-latest: " + still + " until 2026-03-01T00:00:20Z was due", "wake at 30s",
 		}},
-		{"a claim of the other one is on its way", sceneAt(10).task("t", 0).task("u", 0).files(same).with(func(in *input) { in.Busy = map[string]bool{"t": true} }), []string{"look at 20s"}},
-		{"runs of one task that may overlap", sceneAt(20).task("t", 10, allow).open("t", 10, fsm.OccurrenceStarted).files(same), []string{"look at 30s"}},
-		{"the same without files", sceneAt(20).task("t", 10, allow).open("t", 10, fsm.OccurrenceStarted).files(nil), []string{"claim t@20 attempt 1 on b/builtin", "look at 55s"}},
-		{"only one node has a copy in order", sceneAt(10).task("t", 0).files(same).with(func(in *input) { in.Files.Libraries[0].Carriers[0].Problem = "full" }), []string{
+		{"a claim of the other one is in flight", roundAt(10).task("t", 0).task("u", 0).files(same).
+			with(func(in *input) { in.Busy = map[string]bool{"t": true} }), []string{"wake at 20s"}},
+		{"runs of one task that may overlap", roundAt(20).task("t", 10, allow).open("t", 10, fsm.OccurrenceStarted).files(same),
+			[]string{"wake at 30s"}},
+		{"the same without files", roundAt(20).task("t", 10, allow).open("t", 10, fsm.OccurrenceStarted).files(nil),
+			[]string{"claim t@20 attempt 1 on b/builtin", "wake at 55s"}},
+		{"only one node has a healthy replica", roundAt(10).task("t", 0).files(same).
+			with(func(in *input) { in.Files.Libraries[0].Carriers[0].Problem = "full" }), []string{
 			"claim t@10 attempt 1 on b/builtin",
 		}},
-		{"no node has a copy", sceneAt(65).task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp = 60*1e9, 5*1e9 }).files(same).with(func(in *input) { in.Files.Libraries[0].Carriers = nil }), []string{
-			"missed t@60: no eligible node has a replica of library docs that is healthy for 5s", "look at 2m0s",
+		{"no node has a copy", roundAt(65).task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp = 60*1e9, 5*1e9 }).files(same).
+			with(func(in *input) { in.Files.Libraries[0].Carriers = nil }), []string{
+			"missed t@60: no eligible node has a replica of library docs that is healthy for 5s", "wake at 2m0s",
 		}},
 	})
 }
 
-func TestPlanReadsWhatTheTaskBeforeWrote(t *testing.T) {
+func TestPlanPlacesDependentRunWhereItsFilesAre(t *testing.T) {
 	wrote := func(disks ...uint64) *fsm.TaskFiles {
-		return &fsm.TaskFiles{Task: "load", Revision: 60, Published: []fsm.PublishedFiles{{Library: 7, File: "a.qvd", Files: 3, Disks: disks}}}
+		return &fsm.TaskFiles{Task: "load", Revision: 60,
+			Published: []fsm.PublishedFiles{{Library: 7, File: "a.qvd", Files: 3, Disks: disks}}}
 	}
 	after := func(t *fsm.Task) {
 		t.Every, t.Triggers = 0, []fsm.Trigger{{Kind: fsm.TriggerAfter, Tasks: []string{"load"}}}
@@ -67,26 +77,30 @@ func TestPlanReadsWhatTheTaskBeforeWrote(t *testing.T) {
 	caused := func(o *fsm.Occurrence) {
 		o.Manual, o.Attempt, o.Node, o.Cause = true, 0, "", fsm.CauseAfter
 	}
-	begin := func(now int, change ...func(*fsm.Task)) *scene {
-		return sceneAt(now).task("t", 0, append(change, after)...).open("t", 10, fsm.OccurrencePending, caused)
+	begin := func(now int, change ...func(*fsm.Task)) *roundBuilder {
+		return roundAt(now).task("t", 0, append(change, after)...).open("t", 10, fsm.OccurrencePending, caused)
 	}
 	call := func(t *fsm.Task) { t.Action = fsm.ActionHTTP }
 	runPlans(t, []planCase{
 		{"where the files were published", begin(10).files(nil, wrote(2)), []string{"claim t@10 attempt 1 on b/builtin"}},
-		{"where they are by now", begin(10).files(nil, wrote()).with(func(in *input) { in.Files.Libraries[0].Carriers[1].Complete = 60 }), []string{"claim t@10 attempt 1 on b/builtin"}},
-		{"nobody has them yet", begin(11).files(nil, wrote()), []string{"look at 1m10s"}},
-		{"nobody gets them", begin(70).files(nil, wrote()), []string{
+		{"where they are by now", begin(10).files(nil, wrote()).
+			with(func(in *input) { in.Files.Libraries[0].Carriers[1].Complete = 60 }), []string{"claim t@10 attempt 1 on b/builtin"}},
+		{"no node has them yet", begin(11).files(nil, wrote()), []string{"wake at 1m10s"}},
+		{"no node gets them", begin(70).files(nil, wrote()), []string{
 			"missed t@10: attempt 1: no eligible node has docs/a.qvd and 2 more, which task load wrote for 1m0s",
 		}},
-		{"who has them is gone", begin(11).files(nil, wrote(2)).with(func(in *input) { in.Peers[1].Status = peer.StatusFailed }), []string{"look at 1m10s"}},
+		{"the node that has them has failed", begin(11).files(nil, wrote(2)).
+			with(func(in *input) { in.Peers[1].Status = peer.StatusFailed }), []string{"wake at 1m10s"}},
 		{"a replica lacks files", begin(10).files(nil).with(func(in *input) { in.Files.Libraries[0].Carriers[0].Missing = 1 }),
 			[]string{"claim t@10 attempt 1 on b/builtin"}},
 		{"every replica is behind", begin(10).files(nil).with(func(in *input) {
 			in.Files.Libraries[0].Carriers[0].Missing, in.Files.Libraries[0].Carriers[1].Problem = 1, "full"
 		}), []string{"claim t@10 attempt 1 on a/builtin"}},
 		{"a call needs none", begin(10, call).files(nil, wrote()), []string{"claim t@10 attempt 1 on a/"}},
-		{"the library was removed", begin(10).files(nil, wrote()).with(func(in *input) { in.Files.Libraries = nil }), []string{"claim t@10 attempt 1 on a/builtin"}},
-		{"started by hand", begin(10).files(nil, wrote(2)).with(func(in *input) { in.Open[0].Cause = "" }), []string{"claim t@10 attempt 1 on a/builtin"}},
+		{"the library was removed", begin(10).files(nil, wrote()).with(func(in *input) { in.Files.Libraries = nil }),
+			[]string{"claim t@10 attempt 1 on a/builtin"}},
+		{"started by hand", begin(10).files(nil, wrote(2)).with(func(in *input) { in.Open[0].Cause = "" }),
+			[]string{"claim t@10 attempt 1 on a/builtin"}},
 	})
 }
 
@@ -116,7 +130,7 @@ type permanent struct{ error }
 func (permanent) Permanent() bool { return true }
 
 // A run's files take effect when it ends. Publishing them does not count toward the task's timeout.
-func TestRunPublishes(t *testing.T) {
+func TestRunPublishesItsFilesOnlyOnSuccess(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		changes changes
@@ -135,9 +149,11 @@ func TestRunPublishes(t *testing.T) {
 				m, is := c.nodes[0], test.changes
 				library := c.must(&fsm.PutLibrary{Name: "docs", Copies: 2, Least: 1}).Revision
 				disk := c.must(&fsm.ReportCarrier{Node: m.id, Library: library, Disk: bytes.Repeat([]byte{1}, 16), Folder: "/docs"}).Revision
-				c.must(&fsm.StageFiles{Node: m.id, Publication: fsm.PublicationID{1}, Library: library, Changes: []fsm.FileChange{{Path: "a", Content: fsm.Content{1}, Size: 1}}})
+				c.must(&fsm.StageFiles{Node: m.id, Publication: fsm.PublicationID{1}, Library: library,
+					Changes: []fsm.FileChange{{Path: "a", Content: fsm.Content{1}, Size: 1}}})
 				for i := range is.files {
-					is.files[i] = fsm.RunFiles{Library: library, Publication: fsm.Publication{ID: fsm.PublicationID{1}, Files: 1, Disks: []uint64{disk}}}
+					is.files[i] = fsm.RunFiles{Library: library,
+						Publication: fsm.Publication{ID: fsm.PublicationID{1}, Files: 1, Disks: []uint64{disk}}}
 				}
 				m.files = func(Job) FileChanges { return &is }
 				m.work = func(context.Context, Job) Outcome { return Outcome{Err: test.work, Permanent: true} }
@@ -150,11 +166,13 @@ func TestRunPublishes(t *testing.T) {
 				c.check()
 				o := c.only("sales")
 				if o.State != test.state || o.Attempt != 1 || !strings.Contains(o.Error+o.Output, test.says) || is.closed != 1 {
-					t.Errorf("closed %d times: %+v", is.closed, o)
+					t.Errorf("occurrence = %+v, Close calls = %d, want %s at attempt 1 with %q, and one call",
+						o, is.closed, test.state, test.says)
 				}
 				file := c.truth.View().File(library, "a")
 				if v, there := file.Present(); there != (len(is.files) > 0) || there && (v.Fence != o.Fence || v.By != "task:sales") {
-					t.Errorf("the file is there: %v: %+v", there, v)
+					t.Errorf("file present = %v, version %+v, want it present only if the run published it, with the run's fence and task",
+						there, v)
 				}
 			})
 		})
@@ -166,7 +184,8 @@ func (c *cluster) withDocs(path string) (library uint64, disks []uint64) {
 	c.t.Helper()
 	library = c.must(&fsm.PutLibrary{Name: "docs", Copies: 1, Least: 1}).Revision
 	for _, n := range c.truth.View().Nodes() {
-		disks = append(disks, c.must(&fsm.ReportCarrier{Node: n.ID, Library: library, Disk: bytes.Repeat([]byte(n.ID[15:]), 16), Folder: "/docs"}).Revision)
+		report := &fsm.ReportCarrier{Node: n.ID, Library: library, Disk: bytes.Repeat([]byte(n.ID[15:]), 16), Folder: "/docs"}
+		disks = append(disks, c.must(report).Revision)
 	}
 	c.must(&fsm.PublishFiles{Library: "docs", Publication: c.staged(library, disks, path)})
 	return library, disks
@@ -175,11 +194,12 @@ func (c *cluster) withDocs(path string) (library uint64, disks []uint64) {
 func (c *cluster) staged(library uint64, disks []uint64, path string) fsm.Publication {
 	c.t.Helper()
 	id := fsm.PublicationID{byte(c.truth.View().Revision())}
-	c.must(&fsm.StageFiles{Node: nodeName(0), Publication: id, Library: library, Changes: []fsm.FileChange{{Path: path, Content: fsm.Content{1}, Size: 1}}})
+	c.must(&fsm.StageFiles{Node: nodeName(0), Publication: id, Library: library,
+		Changes: []fsm.FileChange{{Path: path, Content: fsm.Content{1}, Size: 1}}})
 	return fsm.Publication{ID: id, Files: 1, Disks: disks}
 }
 
-func TestFilesOfATask(t *testing.T) {
+func TestTaskWritesDeclaredFilesOrElseItsDocument(t *testing.T) {
 	c := newState(t, 1, fsm.FeatureLevel)
 	c.withDocs("eu/Sales.qvw")
 	own := JobFiles{Writes: []string{"docs/eu/Sales.qvw"}, Reads: []string{"docs"}}
@@ -193,9 +213,10 @@ func TestFilesOfATask(t *testing.T) {
 		{"its document", fsm.Task{Document: "eu/Sales.qvw"}, nil, false, own},
 		{"with the library's name", fsm.Task{Document: "docs/eu/Sales.qvw"}, nil, false, own},
 		{"another document", fsm.Task{Document: "eu/sales.qvw"}, nil, false, JobFiles{}},
-		{"as Windows takes names", fsm.Task{Document: `EU\sales.qvw`}, nil, true, own},
+		{"names that ignore case, as on Windows", fsm.Task{Document: `EU\sales.qvw`}, nil, true, own},
 		{"on all places", fsm.Task{Document: "eu/Sales.qvw", Spread: fsm.SpreadAtOnce}, nil, false, JobFiles{Reads: []string{"docs"}}},
-		{"what somebody said", fsm.Task{Document: "eu/Sales.qvw"}, []string{"docs/*.qvd"}, false, JobFiles{Writes: []string{"docs/*.qvd"}, Reads: []string{"docs"}}},
+		{"declared files", fsm.Task{Document: "eu/Sales.qvw"}, []string{"docs/*.qvd"}, false,
+			JobFiles{Writes: []string{"docs/*.qvd"}, Reads: []string{"docs"}}},
 		{"a program", fsm.Task{Action: fsm.ActionExec, Program: "p"}, nil, false, JobFiles{}},
 	} {
 		k := test.task
@@ -203,13 +224,13 @@ func TestFilesOfATask(t *testing.T) {
 		c.must(&fsm.SetSetting{Key: "document.ignore_case", Value: fmt.Sprint(test.ignoreCase)})
 		c.must(&fsm.PutWritingTask{Task: k, Writes: test.writes})
 		if d := cmp.Diff(test.want, filesOf(c.truth.View(), &k)); d != "" {
-			t.Errorf("%s: %s", test.name, d)
+			t.Errorf("%s: filesOf (-want +got):\n%s", test.name, d)
 		}
 	}
 }
 
 // The wait reason names the missing file after the only node that had it has lost its replica.
-func TestWaitReasonNamesTheFile(t *testing.T) {
+func TestWaitReasonNamesTheMissingFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newState(t, 2, fsm.FeatureLevel)
 		library, disks := c.withDocs("a.qvd")
@@ -221,21 +242,23 @@ func TestWaitReasonNamesTheFile(t *testing.T) {
 		id := c.truth.View().LastOccurrence("load").ID()
 		fence := c.must(&fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: nodeName(0), Engine: "builtin"}).Revision
 		c.must(&fsm.StartOccurrence{OccurrenceID: id, Fence: fence, Node: nodeName(0)})
-		c.must(&fsm.PublishRun{OccurrenceID: id, Fence: fence, Node: nodeName(0), Files: []fsm.RunFiles{{Library: library, Publication: c.staged(library, disks[:1], "a.qvd")}}})
+		files := []fsm.RunFiles{{Library: library, Publication: c.staged(library, disks[:1], "a.qvd")}}
+		c.must(&fsm.PublishRun{OccurrenceID: id, Fence: fence, Node: nodeName(0), Files: files})
 		peers := []peer.Peer{}
 		for i := range 2 {
-			peers = append(peers, peer.Peer{ID: nodeName(i), Status: peer.StatusAlive, Load: peer.Load{Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy}}}})
+			load := peer.Load{Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy}}}
+			peers = append(peers, peer.Peer{ID: nodeName(i), Status: peer.StatusAlive, Load: load})
 		}
 		reason := func() string {
 			v := c.truth.View()
 			return WaitReason(v, peers, nil, time.Now(), v.Task("report"), v.LastOccurrence("report"))
 		}
 		if got := reason(); got != "" {
-			t.Errorf("it waits: %s", got)
+			t.Errorf("WaitReason = %q while a node has the file, want none", got)
 		}
 		c.must(&fsm.ReportCarrier{Node: nodeName(0), Library: library})
 		if got, want := reason(), "no eligible node has docs/a.qvd, which task load wrote"; got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("WaitReason = %q, want %q", got, want)
 		}
 	})
 }

@@ -303,7 +303,8 @@ func (c *cluster) commit(p fsm.Proposal) (fsm.Result, error) {
 		c.ids++
 		binary.BigEndian.PutUint64(p.ID[:], c.ids)
 	}
-	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(time.Now().Add(c.skew)), Items: []fsm.Item{{ID: p.ID, Known: p.Known, Actor: p.Actor, Command: body}}})
+	item := fsm.Item{ID: p.ID, Known: p.Known, Actor: p.Actor, Command: body}
+	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(time.Now().Add(c.skew)), Items: []fsm.Item{item}})
 	if err != nil {
 		return fsm.Result{}, err
 	}
@@ -345,19 +346,19 @@ func (c *cluster) must(cmd fsm.Command) fsm.Result {
 	c.t.Helper()
 	res := c.do(cmd)
 	if err := res.Err(); err != nil {
-		c.t.Fatalf("%T: %v", cmd, err)
+		c.t.Fatalf("apply %T = %v, want success", cmd, err)
 	}
 	return res
 }
 
-// every is a task with an interval.
+// every returns a task that is due at the interval d.
 func every(name string, d time.Duration) fsm.Task {
 	return fsm.Task{Name: name, Document: name + ".csv", Every: d, Attempts: 3, Timeout: 10 * time.Minute, CatchUp: time.Minute}
 }
 
 func (c *cluster) put(t fsm.Task) { c.t.Helper(); c.must(&fsm.PutTask{Task: t}) }
 
-// metric is the value of one of the node's metrics; a histogram's is its count.
+// metric returns the value of one of the node's metrics, or the count of a histogram.
 func (m *member) metric(name string, labels ...string) float64 {
 	m.c.t.Helper()
 	families, err := m.reg.Gather()
@@ -373,7 +374,7 @@ func (m *member) metric(name string, labels ...string) float64 {
 			}
 		}
 	}
-	m.c.t.Fatalf("no metric %s %v", name, labels)
+	m.c.t.Fatalf("the registry has no metric %s %v, want it registered", name, labels)
 	return 0
 }
 
@@ -412,24 +413,25 @@ func (c *cluster) check() {
 	last := map[string]*launch{}
 	for _, l := range c.runs {
 		if launched[l.Fence]++; launched[l.Fence] > 1 {
-			c.t.Errorf("fence %d was launched %d times", l.Fence, launched[l.Fence])
+			c.t.Errorf("fence %d was launched %d times, want once", l.Fence, launched[l.Fence])
 		}
 		if started[l.Fence] == 0 {
-			c.t.Errorf("fence %d was launched without a committed start", l.Fence)
+			c.t.Errorf("fence %d was launched without a committed start, want the start first", l.Fence)
 		}
 		if before := last[l.Task]; before != nil {
 			if before.end.IsZero() || before.end.After(l.begin) {
-				c.t.Errorf("task %s: attempt %d due %s began %s while fence %d ran", l.Task, l.Attempt, l.Due, l.begin, before.Fence)
+				c.t.Errorf("task %s: attempt %d due %s began at %s while fence %d ran, want no overlap",
+					l.Task, l.Attempt, l.Due, l.begin, before.Fence)
 			}
 			if before.Fence >= l.Fence {
-				c.t.Errorf("task %s: fence %d after %d", l.Task, l.Fence, before.Fence)
+				c.t.Errorf("task %s: fence %d ran after fence %d, want increasing fences", l.Task, l.Fence, before.Fence)
 			}
 		}
 		last[l.Task] = l
 	}
 	for _, m := range c.nodes {
 		if !m.cut && m.f.View().Hash() != c.truth.View().Hash() {
-			c.t.Errorf("node %s differs from the rest", m.id)
+			c.t.Errorf("node %s has another state hash than the log, want the same", m.id)
 		}
 	}
 }
@@ -443,7 +445,7 @@ func (c *cluster) checkRecords(task string, first, last time.Time) {
 	attempts := 0
 	for _, o := range c.occurrences(task) {
 		if !o.State.Terminal() {
-			c.t.Errorf("due %s is %s at the end", o.Due.Time(), o.State)
+			c.t.Errorf("the run due %s is %s at the end, want a terminal state", o.Due.Time(), o.State)
 		}
 		records[o.Due] = o
 		for _, a := range append(slices.Clone(o.History), fsm.Attempt{Started: o.Started, Error: o.Error}) {
@@ -454,17 +456,17 @@ func (c *cluster) checkRecords(task string, first, last time.Time) {
 	}
 	for due := first; !due.After(last); due = due.Add(row.Every) {
 		if records[fsm.StampOf(due)] == nil {
-			c.t.Errorf("due %s has no record", due)
+			c.t.Errorf("the run due %s has no record, want one", due)
 		}
 		delete(records, fsm.StampOf(due))
 	}
 	for _, o := range records {
 		if !o.Manual && o.Due.Time().Sub(first)%row.Every != 0 {
-			c.t.Errorf("due %s is a time that the task never had", o.Due.Time())
+			c.t.Errorf("a run is recorded as due %s, want only times of the task's schedule", o.Due.Time())
 		}
 	}
 	if n := len(c.launches(task)); n != attempts {
-		c.t.Errorf("%d launches, the records tell of %d", n, attempts)
+		c.t.Errorf("%d attempts were launched, want the %d that are recorded", n, attempts)
 	}
 }
 
@@ -476,6 +478,6 @@ func (c *cluster) checkKnown(m *member, p fsm.Proposal) {
 	}
 	c.first[p.ID] = struct{}{}
 	if now := m.f.View().Revision(); p.Known+3 < now {
-		c.t.Errorf("%T names revision %d at its first try, known is %d", p.Command, p.Known, now)
+		c.t.Errorf("%T carries revision %d at its first try, want the current one, %d", p.Command, p.Known, now)
 	}
 }

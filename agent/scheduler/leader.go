@@ -58,7 +58,8 @@ type batchResult struct {
 
 func newLeader(s *Scheduler, term uint64) *leader {
 	return &leader{
-		Scheduler: s, term: term, schedules: newScheduleCache(), inFlight: map[string]batch{}, backoffs: map[string]taskBackoff{}, warned: map[string]uint64{},
+		Scheduler: s, term: term, schedules: newScheduleCache(), inFlight: map[string]batch{},
+		backoffs: map[string]taskBackoff{}, warned: map[string]uint64{},
 		done: make(chan batchResult, maxRound), peers: s.cfg.PeersChanged,
 	}
 }
@@ -105,6 +106,7 @@ func (l *leader) waitForChange(ctx context.Context, view fsm.View, d time.Durati
 			if !ok {
 				l.peers = nil
 			}
+			// Gossip changes often, and matters only to runs that are active or waiting.
 			if l.needsPeers {
 				return
 			}
@@ -122,6 +124,7 @@ func (l *leader) currentView() fsm.View {
 
 // round plans once, sends the decisions, and returns when the next round is due.
 func (l *leader) round(ctx context.Context, view fsm.View) time.Duration {
+	// The view from state.cache may be outdated, so wait for the live state.
 	if view.Cached() {
 		return time.Second
 	}
@@ -146,7 +149,7 @@ func (l *leader) round(ctx context.Context, view fsm.View) time.Duration {
 	return next
 }
 
-// inputOf is the part of the input that depends only on the state.
+// inputOf returns the part of a round's input that depends only on the state.
 func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 	if at := view.At(); now.Before(at) {
 		now = at // the state's clock never goes back, and it determines what is due
@@ -160,12 +163,14 @@ func inputOf(view fsm.View, days scheduleCache, now time.Time) input {
 		Cancels:  view.Cluster() != nil && view.Cluster().FeatureLevel >= fsm.KindCancelOccurrence.Level(),
 		Now:      now,
 		Queue:    fsm.SchedulerQueueLimit.In(view),
-		Parallel: int(fsm.SchedulerParallel.In(view)), Paused: paused, PausedAt: pausedAt, Names: document.NamesIn(view), Files: fileInputOf(view),
+		Parallel: int(fsm.SchedulerParallel.In(view)), Paused: paused, PausedAt: pausedAt,
+		Names: document.NamesIn(view), Files: fileInputOf(view),
 		Applications: view.Owners(), Wishes: view.EngineWishes(),
 		Busy: map[string]bool{}, Claiming: map[peer.ID]int{},
 	}
 }
 
+// input completes a round's input with gossip data, rules, and this leader's commands in flight.
 func (l *leader) input(view fsm.View) input {
 	in := inputOf(view, l.schedules, l.cfg.Now())
 	in.Peers, in.Budget, in.Resume, in.Waited = l.cfg.Peers(), maxRound, l.resume, l.waited
@@ -194,6 +199,8 @@ func (l *leader) input(view fsm.View) input {
 	now := time.Now()
 	for task, h := range l.backoffs {
 		switch {
+		// Skip a task during its backoff, and until the view includes its last batch. An ended backoff is kept for a while, so that
+		// the next failure doubles its delay.
 		case now.Before(h.until) || view.Revision() < h.revision:
 			in.Busy[task] = true
 		case now.Sub(h.until) > maxTaskBackoff:

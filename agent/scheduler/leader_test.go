@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -45,13 +44,13 @@ func TestEveryDueTimeRunsOnce(t *testing.T) {
 		c.check()
 		c.checkRecords("sales", begin.Add(5*time.Second), begin.Add(10*time.Minute))
 		if n := count(c.states("sales"), fsm.OccurrenceSucceeded); n != 120 {
-			t.Errorf("%d of 120 succeeded: %v", n, c.states("sales"))
+			t.Errorf("%d runs succeeded, want 120: %v", n, c.states("sales"))
 		}
 	})
 }
 
 // The leader changes every 17 s, sometimes during a command whose response is lost. Occasionally there is briefly no leader.
-func TestLeaderChanges(t *testing.T) {
+func TestLeaderChangesNeitherLoseNorRepeatRuns(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		n := 0
@@ -80,13 +79,12 @@ func TestLeaderChanges(t *testing.T) {
 		// A run that was due at the instant of the pause may have no record.
 		c.checkRecords("sales", begin.Add(5*time.Second), last.Add(-10*time.Second))
 		if n := count(c.states("sales"), fsm.OccurrenceSucceeded); n < 80 {
-			t.Errorf("only %d succeeded", n)
+			t.Errorf("%d runs succeeded, want at least 80", n)
 		}
 	})
 }
 
-// Two nodes act as the leader throughout the test.
-func TestTwoLeaders(t *testing.T) {
+func TestTwoSimultaneousLeadersRunNothingTwice(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		begin := time.Now()
@@ -132,13 +130,13 @@ func TestOldClaimsAreRefused(t *testing.T) {
 		before := len(c.launches("sales"))
 		for _, claim := range claims {
 			if res := c.do(claim); res.Code != fsm.CodeConflict {
-				t.Errorf("a repeated claim: code %q (%s), want a conflict", res.Code, res.Message)
+				t.Errorf("the repeated claim returned code %q (%s), want a conflict", res.Code, res.Message)
 			}
 		}
 		time.Sleep(time.Minute)
 		c.check()
 		if n := len(c.launches("sales")); n != before {
-			t.Errorf("%d launches after the old claims, %d before", n, before)
+			t.Errorf("%d launches after the old claims, %d before, want no new ones", n, before)
 		}
 	})
 }
@@ -162,23 +160,23 @@ func TestStuckCommandHoldsUpItsTaskOnly(t *testing.T) {
 		c.mu.Lock()
 		for _, l := range c.runs {
 			if late := l.begin.Sub(l.Due); l.Task == "stock" && late > 100*time.Millisecond {
-				t.Errorf("due %s was launched %s late", l.Due, late)
+				t.Errorf("the run due %s was launched %s late, want at most 100ms", l.Due, late)
 			}
 		}
 		c.mu.Unlock()
 		c.checkRecords("stock", begin.Add(5*time.Second), begin.Add(time.Minute))
 		if n := len(c.launches("sales")); n != 0 {
-			t.Errorf("%d launches of a task that cannot be claimed", n)
+			t.Errorf("%d launches of a task that cannot be claimed, want 0", n)
 		}
 		if tried < 5 || tried > 6 {
-			t.Errorf("%d tries of a command that takes 10 s", tried)
+			t.Errorf("the claim that hangs for 10s was tried %d times in a minute, want 5 or 6", tried)
 		}
 	})
 }
 
 // The leader's clock is ahead of the state's: what it considers due is refused for a while. It
 // retries at a moderate rate.
-func TestClockAhead(t *testing.T) {
+func TestLeaderWithFastClockRetriesRefusedClaims(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].ahead = 2 * time.Second
@@ -190,17 +188,17 @@ func TestClockAhead(t *testing.T) {
 		c.check()
 		c.checkRecords("sales", begin.Add(20*time.Second), begin.Add(2*time.Minute))
 		if n := count(c.states("sales"), fsm.OccurrenceSucceeded); n != 6 {
-			t.Errorf("%d of 6 succeeded", n)
+			t.Errorf("%d runs succeeded, want 6", n)
 		}
 		if n := c.nodes[0].metric("usher_scheduler_refusals_total"); n < 6 || n > 60 {
-			t.Errorf("%v refusals", n)
+			t.Errorf("%v claims were refused, want 6 to 60", n)
 		}
 	})
 }
 
 // The leader's clock is behind the one that stamped a request: events in the state are never in the
 // future.
-func TestClockBehind(t *testing.T) {
+func TestLeaderWithSlowClockStartsRequestedRun(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].ahead = -5 * time.Second
@@ -210,12 +208,12 @@ func TestClockBehind(t *testing.T) {
 		c.must(&fsm.RequestRun{Task: "sales"})
 		time.Sleep(100 * time.Millisecond)
 		if n := len(c.launches("sales")); n != 1 {
-			t.Errorf("%d launches", n)
+			t.Errorf("%d launches 100ms after the request, want 1", n)
 		}
 	})
 }
 
-func TestPauseAndResume(t *testing.T) {
+func TestPausedTaskResumesWithoutCatchingUp(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		begin := time.Now()
@@ -232,7 +230,7 @@ func TestPauseAndResume(t *testing.T) {
 		for _, o := range c.occurrences("sales") {
 			got = append(got, o.Due.Time().Sub(begin))
 			if o.State != fsm.OccurrenceSucceeded {
-				t.Errorf("due %s is %s", o.Due.Time(), o.State)
+				t.Errorf("the run due %s is %s, want succeeded", o.Due.Time(), o.State)
 			}
 		}
 		want := []time.Duration{10 * time.Second, 20 * time.Second, 630 * time.Second, 640 * time.Second}
@@ -244,7 +242,7 @@ func TestPauseAndResume(t *testing.T) {
 
 // There is no leader for three minutes, with a catch-up time of one: older due times are missed,
 // and the latest of the others runs.
-func TestMissedWithoutLeader(t *testing.T) {
+func TestOnlyLatestDueTimeRunsAfterLeaderlessPeriod(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		begin := time.Now()
@@ -268,7 +266,7 @@ func TestMissedWithoutLeader(t *testing.T) {
 }
 
 // 2,000 missed times take many rounds, and hold up no other task meanwhile.
-func TestManyMissed(t *testing.T) {
+func TestLongBacklogDoesNotDelayOtherTasks(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.must(&fsm.SetSetting{Key: "scheduler.history", Value: "5000"})
@@ -285,16 +283,16 @@ func TestManyMissed(t *testing.T) {
 		c.checkRecords("big", begin.Add(time.Second), begin.Add(2010*time.Second))
 		for _, l := range c.launches("small") {
 			if late := l.begin.Sub(l.Due); late > 200*time.Millisecond {
-				t.Errorf("small was launched %s late", late)
+				t.Errorf("task small was launched %s late, want at most 200ms", late)
 			}
 		}
 		if n := len(c.launches("small")); n < 11 {
-			t.Errorf("small was launched %d times", n)
+			t.Errorf("task small was launched %d times, want at least 11", n)
 		}
 	})
 }
 
-func TestOverlap(t *testing.T) {
+func TestOverlappingRunsAreSkippedByDefault(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
@@ -313,7 +311,7 @@ func TestOverlap(t *testing.T) {
 	})
 }
 
-func TestRunByHand(t *testing.T) {
+func TestManualRunsOfPausedTaskRunInTurn(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(2 * time.Second)
@@ -330,16 +328,15 @@ func TestRunByHand(t *testing.T) {
 		c.check()
 		runs := c.launches("sales")
 		if len(runs) != 3 || count(c.states("sales"), fsm.OccurrenceSucceeded) != 3 {
-			t.Fatalf("%d launches, states %v", len(runs), c.states("sales"))
+			t.Fatalf("%d launches, states %v, want three successful runs", len(runs), c.states("sales"))
 		}
 		if late := runs[0].begin.Sub(asked); late > 100*time.Millisecond {
-			t.Errorf("launched %s after it was asked for", late)
+			t.Errorf("the first run was launched %s after the request, want at most 100ms", late)
 		}
 	})
 }
 
-// A manual run that was requested in the very instant of a due time replaces it.
-func TestRunByHandAtDueTime(t *testing.T) {
+func TestManualRunAtDueTimeReplacesScheduledRun(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		begin := time.Now()
@@ -360,7 +357,7 @@ func TestRunByHandAtDueTime(t *testing.T) {
 	})
 }
 
-func TestRemovedTask(t *testing.T) {
+func TestRemovedTaskFinishesItsRunAndStartsNoMore(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(time.Minute)
@@ -398,7 +395,7 @@ func (o *outage) commit(c fsm.Command) fsm.Result {
 	testkit.OK(o.t, err)
 	res, err := o.f.Apply(entry)
 	if err != nil || res[0].Err() != nil {
-		o.t.Fatalf("%s at %s: %v, %v", fsm.KindOf(c), o.now, err, res)
+		o.t.Fatalf("apply %s at %s = %v, %v, want success", fsm.KindOf(c), o.now, err, res)
 	}
 	return res[0]
 }
@@ -429,7 +426,8 @@ func (o *outage) work() time.Time {
 		}
 		d := plan(input{
 			Tasks: v.Tasks(), Open: open, Nodes: v.Nodes(), Now: o.now, Parallel: 20, Budget: maxRound,
-			Peers:    []peer.Peer{{ID: v.Nodes()[0].ID, Status: peer.StatusAlive, Load: peer.Load{Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy}}}}},
+			Peers: []peer.Peer{{ID: v.Nodes()[0].ID, Status: peer.StatusAlive,
+				Load: peer.Load{Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy}}}}},
 			Recorded: func(id fsm.OccurrenceID) bool { return v.Occurrence(id) != nil },
 			Times:    func(t *fsm.Task) times { return newScheduleCache().get(t) },
 			Ended:    func(task string) time.Time { return lastEnd(v.Occurrences(task)) },
@@ -485,28 +483,23 @@ func (o *outage) String() string {
 	return strings.Join(out, ", ")
 }
 
-// TestOutages runs an hourly task that takes 40 or 150 minutes on a cluster that loses its quorum after 90 minutes.
-// testdata/outages.txt has the expected outcome of each due time.
-func TestOutages(t *testing.T) {
+// TestMissedAndOverlapPoliciesAfterOutage runs an hourly task that takes 40 or 150 minutes on a cluster that loses its quorum after
+// 90 minutes. testdata/outages.txt has the expected outcome of each due time.
+func TestMissedAndOverlapPoliciesAfterOutage(t *testing.T) {
 	var out strings.Builder
 	for _, takes := range []time.Duration{40 * time.Minute, 150 * time.Minute} {
 		for _, away := range []time.Duration{time.Minute, 10 * time.Minute, time.Hour, 8 * time.Hour, 48 * time.Hour} {
 			fmt.Fprintf(&out, "\na run takes %s, nobody can run anything for %s\n", short(takes), short(away))
 			for _, missed := range []fsm.Missed{fsm.MissedLatest, fsm.MissedAll, fsm.MissedSkip} {
 				for _, overlap := range []fsm.Overlap{fsm.OverlapSkip, fsm.OverlapQueue, fsm.OverlapAllow, fsm.OverlapCancel} {
-					fmt.Fprintf(&out, "  %-10s  %-15s  %s\n", or(string(missed), "run-latest"), or(string(overlap), "skip"), afterOutage(t, takes, away, missed, overlap))
+					fmt.Fprintf(&out, "  %-10s  %-15s  %s\n",
+						or(string(missed), "run-latest"), or(string(overlap), "skip"),
+						afterOutage(t, takes, away, missed, overlap))
 				}
 			}
 		}
 	}
-	const golden = "testdata/outages.txt"
-	if testkit.Updating() {
-		testkit.OK(t, os.WriteFile(golden, []byte(out.String()), 0o600))
-	}
-	want, err := os.ReadFile(golden)
-	if d := cmp.Diff(string(want), out.String()); d != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, d)
-	}
+	testkit.Golden(t, "testdata/outages.txt", out.String())
 }
 
 func short(d time.Duration) string {
@@ -528,13 +521,16 @@ func afterOutage(t *testing.T, takes, away time.Duration, missed fsm.Missed, ove
 	id := nodeName(0)
 	o.commit(&fsm.InitCluster{
 		UUID: "u", Name: "c", Root: []byte("ca"), Node: fsm.Node{
-			ID: id, Name: "a", Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel, Addr: "10.0.0.1:1", KeyHash: make([]byte, 32), Engines: []string{"builtin"},
+			ID: id, Name: "a", Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel,
+			Addr: "10.0.0.1:1", KeyHash: make([]byte, 32), Engines: []string{"builtin"},
 		},
-		JoinToken: fsm.JoinToken{ID: "join", Uses: 1, Hash: make([]byte, 32)}, DataKey: fsm.DataKey{ID: 1, Wraps: []fsm.Wrap{{Node: id, Sealed: []byte("w")}}},
-		Token: fsm.Token{ID: "admin", Name: "admin", Role: fsm.RoleAdmin, Hash: make([]byte, 32)},
+		JoinToken: fsm.JoinToken{ID: "join", Uses: 1, Hash: make([]byte, 32)},
+		DataKey:   fsm.DataKey{ID: 1, Wraps: []fsm.Wrap{{Node: id, Sealed: []byte("w")}}},
+		Token:     fsm.Token{ID: "admin", Name: "admin", Role: fsm.RoleAdmin, Hash: make([]byte, 32)},
 	})
 	o.commit(&fsm.PutTask{Task: fsm.Task{
-		Name: "t", Document: "d", Every: time.Hour, Start: fsm.StampOf(epoch.Add(time.Hour)), Attempts: 3, Timeout: 12 * time.Hour, CatchUp: 24 * time.Hour,
+		Name: "t", Document: "d", Every: time.Hour, Start: fsm.StampOf(epoch.Add(time.Hour)),
+		Attempts: 3, Timeout: 12 * time.Hour, CatchUp: 24 * time.Hour,
 		Overlap: overlap, Missed: missed,
 	}})
 	lost := epoch.Add(90 * time.Minute)
@@ -561,7 +557,7 @@ func (hangingStore) Apply(ctx context.Context, _ fsm.Proposal) (fsm.Result, erro
 }
 
 // Ten runs of each of twenty tasks are lost, and the leader's commands get no response. The leader must still be able to stop.
-func TestManyLostAtOnce(t *testing.T) {
+func TestLeaderStopsWhileManyCommandsHang(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newState(t, 1, fsm.FeatureLevel)
 		time.Sleep(10 * time.Second)
@@ -607,10 +603,10 @@ func TestNoTaskStarves(t *testing.T) {
 			t.Logf("%s: %d runs", name, len(c.launches(name)))
 		}
 		if n := len(c.launches("daily")); n != 1 {
-			t.Errorf("the daily task ran %d times: %v", n, c.states("daily"))
+			t.Errorf("the daily task ran %d times, want once: %v", n, c.states("daily"))
 		}
 		if a, z := len(c.launches("a")), len(c.launches("z")); z < a-2 {
-			t.Errorf("task a ran %d times, task z %d times", a, z)
+			t.Errorf("task a ran %d times, task z %d times, want them within 2 of each other", a, z)
 		}
 	})
 }
@@ -631,7 +627,7 @@ func (s *lateView) View() fsm.View {
 }
 
 // A claim is always counted, either as in flight or as part of the view.
-func TestClaimsAreCountedOnce(t *testing.T) {
+func TestClaimInFlightOccupiesItsSlot(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newModel(t, 0)
 		for i := range 2 {
@@ -642,14 +638,14 @@ func TestClaimsAreCountedOnce(t *testing.T) {
 		time.Sleep(time.Minute)
 		out := plan(m.leader.input(m.truth.View()))
 		if len(out.Batches) != 1 || out.Batches[0].Task != "a" {
-			t.Fatalf("on one node that runs one task at a time: %v", render(out))
+			t.Fatalf("plan for one free slot = %v, want only a claim of task a", render(out))
 		}
 		m.leader.inFlight["a"] = out.Batches[0]
 		m.leader.cfg.Store = &lateView{m.nodes[0], func() {
 			m.leader.done <- batchResult{task: "a", revision: m.must(out.Batches[0].Commands[0]).Revision}
 		}}
 		if out = plan(m.leader.input(m.leader.currentView())); len(out.Batches) > 0 {
-			t.Errorf("while it runs: %v", render(out))
+			t.Errorf("plan while task a has the slot = %v, want no commands", render(out))
 		}
 	})
 }
@@ -672,20 +668,20 @@ func TestBrokenTasksAreLoggedOnce(t *testing.T) {
 			m.leader.round(t.Context(), m.truth.View())
 		}
 		if n := strings.Count(log.String(), "cannot be scheduled"); n != 1 {
-			t.Errorf("told %d times: %s", n, log.String())
+			t.Errorf("the broken task was logged %d times, want once: %s", n, log.String())
 		}
 		if n := len(m.leader.warned); n != 1 {
-			t.Errorf("%d are broken, want 1", n)
+			t.Errorf("%d tasks are marked as broken, want 1", n)
 		}
 		m.put(every("bad", time.Minute))
 		if m.leader.round(t.Context(), m.truth.View()); len(m.leader.warned) != 0 {
-			t.Error("it is still broken after a change")
+			t.Error("the task is still marked as broken after a fix, want the mark removed")
 		}
 	})
 }
 
 // Across leader changes, a dependent task runs once for each run of its predecessor, and a continuous task keeps running.
-func TestChainsSurviveLeaders(t *testing.T) {
+func TestDependentAndContinuousTasksSurviveLeaderChanges(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		n := 0
@@ -723,16 +719,16 @@ func TestChainsSurviveLeaders(t *testing.T) {
 		}
 		sums := c.states("sum")
 		if runs < 15 || len(sums) != runs || count(sums, fsm.OccurrenceSucceeded) < runs-1 {
-			t.Errorf("%d runs started %d: %v", runs, len(sums), sums)
+			t.Errorf("%d runs of load started %d runs of sum, want at least 15, one each, and at most one without success: %v",
+				runs, len(sums), sums)
 		}
 		if n := count(c.states("again"), fsm.OccurrenceSucceeded); n < 50 {
-			t.Errorf("a continuous task ran %d times in ten minutes", n)
+			t.Errorf("a continuous task ran %d times in ten minutes, want at least 50", n)
 		}
 	})
 }
 
-// TestSpreadRunsEverywhere has a task that runs on all nodes, at once or in turn.
-func TestSpreadRunsEverywhere(t *testing.T) {
+func TestSpreadTaskRunsOnAllNodes(t *testing.T) {
 	for _, spread := range []fsm.Spread{fsm.SpreadInTurn, fsm.SpreadAtOnce} {
 		bubble(t, func(t *testing.T) {
 			c := newCluster(t, 3)
@@ -761,14 +757,14 @@ func TestSpreadRunsEverywhere(t *testing.T) {
 				t.Errorf("%s (-want +got):\n%s", spread, d)
 			}
 			if want := map[fsm.Spread]int{fsm.SpreadInTurn: 1, fsm.SpreadAtOnce: 3}[spread]; most != want {
-				t.Errorf("%s: %d run at a time, want %d", spread, most, want)
+				t.Errorf("%s: %d runs at a time, want %d", spread, most, want)
 			}
 		})
 	}
 }
 
 // If a node has withdrawn a program but the cluster does not know yet, claims for that node do not use up the task's attempts.
-func TestWithdrawnProgram(t *testing.T) {
+func TestClaimForWithdrawnProgramUsesNoAttempt(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
@@ -784,8 +780,9 @@ func TestWithdrawnProgram(t *testing.T) {
 		c.must(&fsm.RequestRun{Task: "t"})
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if got := c.states("t"); !cmp.Equal(got, []fsm.OccurrenceState{fsm.OccurrenceSucceeded}) || len(c.launches("t")) != 1 || c.launches("t")[0].node != c.nodes[1].id {
-			t.Errorf("%v", got)
+		got, runs := c.states("t"), c.launches("t")
+		if !cmp.Equal(got, []fsm.OccurrenceState{fsm.OccurrenceSucceeded}) || len(runs) != 1 || runs[0].node != c.nodes[1].id {
+			t.Errorf("states = %v after %d launches, want one successful run on the node that has the program", got, len(runs))
 		}
 	})
 }

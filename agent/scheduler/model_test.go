@@ -33,7 +33,8 @@ func newModel(t *testing.T, seed uint64) *model {
 	}
 	s, err := New(Config{Self: nodeName(0), Store: c.nodes[0], Run: c.nodes[0].run, Peers: c.peers})
 	testkit.OK(t, err)
-	return &model{cluster: c, seed: seed, r: rand.New(rand.NewPCG(seed, 1)), leader: newLeader(s, 1), names: []string{"a", "b", "c", "d", "e"}}
+	return &model{cluster: c, seed: seed, r: rand.New(rand.NewPCG(seed, 1)), leader: newLeader(s, 1),
+		names: []string{"a", "b", "c", "d", "e"}}
 }
 
 func (m *model) note(format string, args ...any) {
@@ -63,12 +64,12 @@ func (m *model) plan() {
 			for _, cmd := range b.Commands {
 				m.note("plan %T %+v", cmd, cmd)
 				if res := m.do(cmd); res.Code != "" {
-					m.fail("the state refuses %T %+v: %s", cmd, cmd, res.Message)
+					m.fail("the state rejected the planned %T %+v: %s; want it accepted", cmd, cmd, res.Message)
 				}
 			}
 		}
 	}
-	m.fail("the plans have no end")
+	m.fail("plan still returns commands after 3000 rounds, want it to finish")
 }
 
 // quiet asserts that the next round is scheduled early enough: nothing needs deciding before it, and if the leader ignores gossip
@@ -84,7 +85,8 @@ func (m *model) quiet(in input, out decision) {
 		return
 	}
 	if early := plan(in); doing(in, early) {
-		m.fail("at %s it looks again at %s; at %s there was to do: %s", now, out.Next, in.Now, render(early))
+		m.fail("at %s the next round was set for %s, but at %s the plan is %s, want no urgent commands",
+			now, out.Next, in.Now, render(early))
 	}
 	if out.Waits || len(in.Open) > 0 {
 		return
@@ -94,7 +96,7 @@ func (m *model) quiet(in input, out decision) {
 		in.Peers[i].Status = peer.StatusAlive
 	}
 	if late := plan(in); doing(in, late) {
-		m.fail("at %s news are not heard, and there is to do: %s", now, render(late))
+		m.fail("at %s the leader ignores gossip, but with all nodes alive the plan is %s, want no urgent commands", now, render(late))
 	}
 }
 
@@ -118,7 +120,8 @@ func either[T any](r *rand.Rand, all ...T) T { return all[r.IntN(len(all))] }
 
 func (m *model) task(i int) fsm.Task {
 	r := m.r
-	t := fsm.Task{Name: m.names[i], Document: "x", Attempts: 1 + r.IntN(3), Timeout: time.Minute, CatchUp: either(r, 10*time.Second, time.Minute, time.Hour)}
+	t := fsm.Task{Name: m.names[i], Document: "x", Attempts: 1 + r.IntN(3), Timeout: time.Minute,
+		CatchUp: either(r, 10*time.Second, time.Minute, time.Hour)}
 	t.Overlap = either(r, fsm.OverlapSkip, fsm.OverlapQueue, fsm.OverlapAllow, fsm.OverlapCancel)
 	t.Missed = either(r, fsm.MissedLatest, fsm.MissedAll, fsm.MissedSkip)
 	t.Spread = either(r, fsm.SpreadOne, fsm.SpreadOne, fsm.SpreadInTurn, fsm.SpreadAtOnce)
@@ -211,7 +214,7 @@ func (m *model) check() {
 	m.t.Helper()
 	v := m.truth.View()
 	if n := len(v.OpenOccurrences()); n > 100 {
-		m.fail("%d runs are open", n)
+		m.fail("%d runs are open, want at most 100", n)
 	}
 	type run struct {
 		task string
@@ -229,14 +232,14 @@ func (m *model) check() {
 		again[k] = true
 		for other := range again {
 			if other.task == k.task && other != k {
-				m.fail("task %s has two continuous runs", o.Task)
+				m.fail("task %s has two continuous runs, want one", o.Task)
 			}
 		}
 	}
 	for _, t := range v.Tasks() {
 		if slices.ContainsFunc(t.Triggers, func(g fsm.Trigger) bool { return g.Kind == fsm.TriggerContinuous }) &&
 			!slices.ContainsFunc(v.OpenOf(t.Name), func(o *fsm.Occurrence) bool { return o.Cause == fsm.CauseContinuous }) {
-			m.fail("continuous task %s stands still", t.Name)
+			m.fail("continuous task %s has no open run, want one", t.Name)
 		}
 	}
 }
@@ -252,7 +255,7 @@ func (m *model) restore() {
 	f := fsm.New(fsm.Options{})
 	testkit.OK(m.t, f.Restore(&b))
 	if f.View().Hash() != m.truth.View().Hash() {
-		m.fail("a restored state differs")
+		m.fail("the restored state has another hash, want the same")
 	}
 	m.truth = f
 	for _, n := range m.nodes {
@@ -260,9 +263,9 @@ func (m *model) restore() {
 	}
 }
 
-// TestPlansAreAccepted simulates random tasks, operators and workers. No planned command may be rejected, and all runs must
-// eventually end.
-func TestPlansAreAccepted(t *testing.T) {
+// TestStateAcceptsEveryPlanInRandomSimulation simulates random tasks, operators and workers. No planned command may be rejected, and
+// all runs must eventually end.
+func TestStateAcceptsEveryPlanInRandomSimulation(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -274,7 +277,9 @@ func TestPlansAreAccepted(t *testing.T) {
 				watch.Triggers = triggers("after a any")
 				m.do(&fsm.PutTask{Task: watch})
 				for i := range 150 {
-					time.Sleep(time.Duration(m.r.IntN(1000)) + either(m.r, time.Duration(m.r.IntN(3000))*time.Millisecond, time.Second, 7*time.Second, time.Minute, time.Duration(m.r.IntN(25)/24)*time.Hour))
+					jitter := time.Duration(m.r.IntN(1000))
+					time.Sleep(jitter + either(m.r, time.Duration(m.r.IntN(3000))*time.Millisecond, time.Second, 7*time.Second, time.Minute,
+						time.Duration(m.r.IntN(25)/24)*time.Hour))
 					if m.r.IntN(3) == 0 {
 						m.operate()
 					}
@@ -349,6 +354,6 @@ func (m *model) settleAll() {
 		m.work(true)
 	}
 	for _, o := range m.truth.View().OpenOccurrences() {
-		m.fail("never ends: %+v", o)
+		m.fail("occurrence %+v is still open, want it ended", o)
 	}
 }

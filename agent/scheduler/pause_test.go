@@ -41,7 +41,7 @@ func oneSlot(t *testing.T) *cluster {
 func (c *cluster) expect(task string, want ...fsm.OccurrenceState) {
 	c.t.Helper()
 	if got := c.states(task); !slices.Equal(got, want) {
-		c.t.Errorf("task %s: %v, want %v", task, got, want)
+		c.t.Errorf("task %s: states = %v, want %v", task, got, want)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestWaitingRunsDoNotBeginInAPause(t *testing.T) {
 					c.expect(name, fsm.OccurrencePending)
 					v := c.truth.View()
 					if why := WaitReason(v, c.peers(), nil, time.Now(), v.Task(name), v.LastOccurrence(name)); why != "the task is paused" {
-						t.Errorf("task %s waits because %q", name, why)
+						t.Errorf("task %s: WaitReason = %q, want that the task is paused", name, why)
 					}
 				}
 				for _, name := range held {
@@ -116,7 +116,7 @@ func TestRetriesDoNotBeginInAPause(t *testing.T) {
 }
 
 // The central node may have decided just before a pause or a drain. The worker does not act on such a claim.
-func TestClaimThatCrossesAPauseOrDrainIsNotStarted(t *testing.T) {
+func TestClaimRacingWithPauseOrDrainIsNotStarted(t *testing.T) {
 	for name, cmd := range map[string]fsm.Command{
 		"pause":     pauses["one"]("t", true),
 		"pause all": pauses["all"]("t", true),
@@ -138,7 +138,7 @@ func TestClaimThatCrossesAPauseOrDrainIsNotStarted(t *testing.T) {
 }
 
 // The central node of an earlier release claims waiting runs during a pause, and gives up a run whose claims are not started.
-func TestClaimOfAnEarlierReleaseIsStartedInAPause(t *testing.T) {
+func TestClaimIsStartedDuringPauseAtLevel9(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newClusterAt(t, 1, 9)
 		c.put(triggered("t", "external"))
@@ -168,7 +168,7 @@ func TestEditToAnEarlierTimeStartsNothing(t *testing.T) {
 }
 
 // Airflow: running a paused job by hand, and resuming it, also runs the time that passed during the pause.
-func TestRunDuringAPauseIsTheOnlyOne(t *testing.T) {
+func TestResumeAfterManualRunRunsNoSkippedTime(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := oneSlot(t)
 		c.put(every("t", 10*time.Minute))

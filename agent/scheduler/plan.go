@@ -102,7 +102,10 @@ func plan(in input) decision {
 }
 
 func newPlanner(in input) *planner {
-	p := &planner{input: in, open: map[string][]*fsm.Occurrence{}, running: map[peer.ID]int{}, status: map[peer.ID]peer.Status{}, nodes: map[peer.ID]*fsm.Node{}, busy: map[placementClass]bool{}}
+	p := &planner{
+		input: in, open: map[string][]*fsm.Occurrence{}, running: map[peer.ID]int{},
+		status: map[peer.ID]peer.Status{}, nodes: map[peer.ID]*fsm.Node{}, busy: map[placementClass]bool{},
+	}
 	for _, o := range in.Open {
 		p.open[o.Task] = append(p.open[o.Task], o)
 		if o.State != fsm.OccurrencePending {
@@ -116,6 +119,7 @@ func newPlanner(in input) *planner {
 	return p
 }
 
+// planner holds the state of one round while it is being decided.
 type planner struct {
 	input
 	out     decision
@@ -154,7 +158,10 @@ func (p *planner) buildWorkers() {
 		}
 	}
 	for _, n := range p.Nodes {
-		w := placement.Worker{ID: n.ID, Name: n.Name, Class: n.Class, State: n.State, Status: peer.StatusUnknown, Tags: n.Tags, Programs: n.Programs, Slots: Slots(p.Parallel, n)}
+		w := placement.Worker{
+			ID: n.ID, Name: n.Name, Class: n.Class, State: n.State, Status: peer.StatusUnknown,
+			Tags: n.Tags, Programs: n.Programs, Slots: Slots(p.Parallel, n),
+		}
 		if g := peers[n.ID]; g != nil {
 			w.Status, w.Load = g.Status, g.Load
 		}
@@ -218,6 +225,7 @@ func (p *planner) expiry(o *fsm.Occurrence) (time.Time, string) {
 	if o.State == fsm.OccurrenceStarted {
 		return o.Renewed.Add(fsm.LeaseLost).Time(), fmt.Sprintf("node %s did not renew its lease for %s", p.name(o.Node), fsm.LeaseLost)
 	}
+	// The attempt is claimed but not started. If its node is gone, it is lost at once.
 	status, member := p.status[o.Node]
 	switch {
 	case !member:
@@ -228,7 +236,7 @@ func (p *planner) expiry(o *fsm.Occurrence) (time.Time, string) {
 	return o.Claimed.Add(claimTimeout).Time(), fmt.Sprintf("node %s did not start the run within %s", p.name(o.Node), claimTimeout)
 }
 
-// name is a node's display name.
+// name returns a node's name for messages, or its short ID if it was removed.
 func (p *planner) name(id peer.ID) string {
 	if n := p.nodes[id]; n != nil {
 		return cmp.Or(n.Name, string(id))
@@ -243,7 +251,7 @@ func (p *planner) scheduleAll() {
 	for _, next := range p.order() {
 		t := next.task
 		switch {
-		case p.Busy[t.Name] || p.lost[t.Name]:
+		case p.Busy[t.Name] || p.lost[t.Name]: // the outcome of its commands is not known yet
 		case p.Budget <= 0:
 			if p.out.Resume == "" {
 				p.out.Resume = t.Name
@@ -268,6 +276,7 @@ type queuedTask struct {
 	waited bool // whether the task was waiting for a node
 }
 
+// order returns the tasks in the order that scheduleAll describes.
 func (p *planner) order() []queuedTask {
 	find := func(name string) (int, bool) {
 		return slices.BinarySearchFunc(p.Tasks, name, func(t *fsm.Task, name string) int { return cmp.Compare(t.Name, name) })
@@ -305,7 +314,10 @@ var errBusy = errors.New("all eligible nodes are busy; see scheduler.parallel")
 
 // requirements returns what a task needs from a node.
 func (p *planner) requirements(t *fsm.Task) placement.TaskNeeds {
-	n := placement.TaskNeeds{Engine: t.Engine, Tag: t.Tag, Document: p.Names.Key(t.Document), Program: t.Program, NoEngine: t.Action != fsm.ActionReload, Reserved: p.owners}
+	n := placement.TaskNeeds{
+		Engine: t.Engine, Tag: t.Tag, Document: p.Names.Key(t.Document), Program: t.Program,
+		NoEngine: t.Action != fsm.ActionReload, Reserved: p.owners,
+	}
 	if p.BlockedBy != nil {
 		n.BlockedBy = func(w *placement.Worker, engine string) string {
 			return p.input.BlockedBy(t, p.nodes[w.ID], w.Load, engine)
@@ -323,7 +335,7 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 	need := p.requirements(t)
 	lack, files := p.nodesWithoutFiles(t, o)
 	need.Exclude = lack
-	if o != nil && o.Only != (fsm.Place{}) {
+	if o != nil && o.Only != (fsm.Place{}) { // the run is pinned to one node or engine
 		need.Only, need.Engine = o.Only.Node, o.Only.Engine
 	} else if p.busy[classOf(t)] {
 		return fsm.Place{}, errBusy
@@ -354,14 +366,17 @@ func (p *planner) pickPlace(t *fsm.Task, o *fsm.Occurrence) (fsm.Place, error) {
 		}
 	}
 	place, err := placement.PickPlace(need, free)
+	// Distinguish full nodes from unsuitable ones, because a run waits for them for different times.
 	if err != nil && len(free) < len(p.workers) {
 		if _, err = placement.PickPlace(need, p.workers); err == nil { // otherwise the error says what is missing
 			err = errBusy
+			// Rules, pins and missing files differ between tasks, so only a plain result applies to the whole class.
 			if p.input.BlockedBy == nil && need.Only == "" && len(lack) == 0 {
 				p.busy[classOf(t)] = true
 			}
 		}
 	}
+	// If only the files are missing, say so.
 	if err != nil && len(lack) > 0 && !errors.Is(err, errBusy) {
 		need.Exclude = nil
 		if _, e := placement.PickPlace(need, p.workers); e == nil {

@@ -53,6 +53,7 @@ func (r *taskRound) splitOpen() []*fsm.Occurrence {
 			running++
 		}
 	}
+	// A task that allows overlap waits for a running occurrence only once it has reached the limit.
 	if r.task.Overlap == fsm.OverlapAllow && running < fsm.MaxOverlap {
 		r.active = nil
 	}
@@ -77,6 +78,7 @@ func (r *taskRound) schedule() {
 		if r.staysQueued(due, following) {
 			return
 		}
+		// A manual run may already occupy exactly this time.
 		if !r.Recorded(fsm.OccurrenceID{Task: r.task.Name, Due: fsm.StampOf(due)}) {
 			if r.full() || !r.planDue(due, following) {
 				return
@@ -114,6 +116,7 @@ func (r *taskRound) planDue(due, following time.Time) bool {
 	if r.inWindow() { // the run became due before the blackout window, and must now wait for its end
 		return false
 	}
+	// A due time is dropped once the next one has passed, unless the task catches up on all missed runs.
 	older := !latest && !r.inBacklog(following)
 	place, err := r.findPlace()
 	limit := r.maxWait(err, r.catchUp())
@@ -138,7 +141,7 @@ func (r *taskRound) planDue(due, following time.Time) bool {
 			r.claim(stamp, 1, place)
 		}
 		return false
-	default:
+	default: // there is no node yet, and there is still time to wait for one
 		r.mayWait(end)
 		r.wakeAt(following)
 		return false
@@ -159,7 +162,7 @@ func (r *taskRound) findPlace() (fsm.Place, error) {
 	return r.pickPlace(r.task, nil)
 }
 
-// planOverlap is planDue for a due time while o, an earlier occurrence, is not over.
+// planOverlap is planDue for a due time while o, an earlier occurrence, has not ended.
 func (r *taskRound) planOverlap(o *fsm.Occurrence, due, following time.Time, latest bool) bool {
 	stamp := fsm.StampOf(due)
 	// Due times that had already passed when o was claimed do not overlap with it.
@@ -167,11 +170,12 @@ func (r *taskRound) planOverlap(o *fsm.Occurrence, due, following time.Time, lat
 	switch {
 	case r.task.Overlap == fsm.OverlapSkip && !behind:
 		r.skip(stamp, fsm.OccurrenceSkipped, fmt.Sprintf("overlap: the occurrence due %s was still %s", formatTime(o.Due.Time()), o.State))
-	case !latest && !behind:
+	case !latest && !behind: // only the latest due time may wait
 		r.skip(stamp, fsm.OccurrenceSkipped, fmt.Sprintf("overlap: the occurrence due %s was still %s when the next run became due at %s",
 			formatTime(o.Due.Time()), o.State, formatTime(following)))
 	case !r.mayWait(due.Add(r.task.CatchUp)):
-		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("overlap: the occurrence due %s was still %s for %s", formatTime(o.Due.Time()), o.State, r.task.CatchUp))
+		r.skip(stamp, fsm.OccurrenceMissed, fmt.Sprintf("overlap: the occurrence due %s was still %s for %s",
+			formatTime(o.Due.Time()), o.State, r.task.CatchUp))
 	default:
 		if r.task.Overlap == fsm.OverlapCancel && !behind && o.Cancel == "" {
 			r.cancel(o, "replaced by the next run, due at "+formatTime(due))
@@ -198,7 +202,7 @@ const (
 	maxBacklog = 10
 )
 
-// catchUp is how late a due time may still run.
+// catchUp returns how late a run may still start.
 func (r *taskRound) catchUp() time.Duration {
 	if r.task.Missed == fsm.MissedSkip {
 		return min(maxSkipDelay, r.task.CatchUp)
@@ -302,7 +306,7 @@ func (r *taskRound) planAttempt(o *fsm.Occurrence) bool {
 	}
 	ready := time.Unix(0, int64(max(o.Due, o.Retry))).UTC()
 	switch {
-	case r.task.BlockedBy(o, r.open[r.task.Name]) != nil, r.isHeld(o):
+	case r.task.BlockedBy(o, r.open[r.task.Name]) != nil, r.isHeld(o): // it waits for another run, a pause or a window
 	case r.Now.Before(ready):
 		r.wakeAt(ready)
 	default:
@@ -321,6 +325,7 @@ func (r *taskRound) planAttempt(o *fsm.Occurrence) bool {
 		r.skip(o.Due, fsm.OccurrenceMissed, fmt.Sprintf("attempt %d: %s %s", o.Attempt+1, err, why))
 		return false
 	}
+	// The occurrence stays pending, so later due times overlap with it.
 	if !o.Manual && r.task.Overlap != fsm.OverlapAllow {
 		r.previous = o
 	}
@@ -367,7 +372,8 @@ func requested(o *fsm.Occurrence) bool {
 // expired before the first attempt.
 func (r *taskRound) obsoleteReason(o *fsm.Occurrence) string {
 	if o.Only != (fsm.Place{}) && (o.Only.Engine == "") == (r.task.Action == fsm.ActionReload) {
-		return fmt.Sprintf("the task was changed: it cannot run on node %s, engine %q, to which this run was pinned", o.Only.Node, o.Only.Engine)
+		return fmt.Sprintf("the task was changed: it cannot run on node %s, engine %q, to which this run was pinned",
+			o.Only.Node, o.Only.Engine)
 	}
 	if o.Cause != fsm.CauseContinuous || o.Attempt > 0 {
 		return ""
@@ -407,7 +413,7 @@ func (r *taskRound) inWindow() bool {
 	return until.After(r.Now)
 }
 
-// maxWait is how long a run waits for a node: shorter if the nodes are busy than if there is none.
+// maxWait returns how long a run waits for a node. The wait is shorter if the nodes are busy than if none is suitable.
 func (r *taskRound) maxWait(err error, most time.Duration) time.Duration {
 	if errors.Is(err, errBusy) {
 		return min(r.Queue, most)
@@ -418,6 +424,7 @@ func (r *taskRound) maxWait(err error, most time.Duration) time.Duration {
 // assign claims an occurrence for a node, or spreads it if the task runs in all places. o is nil when the due time has no
 // row yet. The error says why there is no node.
 func (r *taskRound) assign(due fsm.Stamp, o *fsm.Occurrence) error {
+	// A run is spread only once. Its parts, and retries, are claimed like any other occurrence.
 	if r.task.Spread != fsm.SpreadOne && (o == nil || o.Attempt == 0 && o.Of == 0) {
 		places, err := r.spreadPlaces()
 		if err == nil && !r.full() {
@@ -449,7 +456,8 @@ func (r *taskRound) spreadPlaces() ([]fsm.Place, error) {
 // superseded reports whether an occurrence whose node was lost should be abandoned because a later run is already due, and returns
 // that due time. It does not apply to tasks that catch up on all missed runs.
 func (r *taskRound) superseded(o *fsm.Occurrence) (time.Time, bool) {
-	if !r.Cancels || o.Manual || r.task.Paused || r.Paused != "" || r.task.Missed == fsm.MissedAll || len(o.History) == 0 || o.History[len(o.History)-1].State != fsm.OccurrenceLost {
+	lost := len(o.History) > 0 && o.History[len(o.History)-1].State == fsm.OccurrenceLost
+	if !lost || !r.Cancels || o.Manual || r.task.Paused || r.Paused != "" || r.task.Missed == fsm.MissedAll {
 		return time.Time{}, false
 	}
 	// A due time that was skipped because this occurrence was still running does not supersede it.
@@ -458,7 +466,7 @@ func (r *taskRound) superseded(o *fsm.Occurrence) (time.Time, bool) {
 }
 
 // BlockingRule returns the name of the rule that forbids a task on an engine of a node, or on the node if it needs no
-// engine; "" is none.
+// engine. It returns "" if no rule does.
 type BlockingRule = func(t *fsm.Task, n *fsm.Node, load peer.Load, engine string) string
 
 // WaitReason explains why the task's pending occurrence o has no node yet. If o is nil, it explains why the task's earliest due
@@ -493,7 +501,8 @@ func WaitReason(v fsm.View, peers []peer.Peer, rule BlockingRule, now time.Time,
 // overdueReason returns why an overdue run has not started, or "".
 func (r *taskRound) overdueReason() string {
 	due, err := r.times.due(r.task.Cursor.Time())
-	if err != nil || r.Now.Before(due) || r.task.Paused || r.Paused != "" || r.Recorded(fsm.OccurrenceID{Task: r.task.Name, Due: fsm.StampOf(due)}) {
+	if err != nil || r.Now.Before(due) || r.task.Paused || r.Paused != "" ||
+		r.Recorded(fsm.OccurrenceID{Task: r.task.Name, Due: fsm.StampOf(due)}) {
 		return ""
 	}
 	why := r.blockReason(r.active, r.inWindow())

@@ -20,14 +20,14 @@ func at(seconds int) fsm.Stamp {
 	return fsm.StampOf(epoch.Add(time.Duration(seconds) * time.Second))
 }
 
-// scene builds the input of a planning round.
-type scene struct {
+// roundBuilder builds the input of a planning round.
+type roundBuilder struct {
 	in input
 }
 
-// sceneAt returns a cluster with the healthy, active nodes a and b, at the given number of seconds after epoch.
-func sceneAt(seconds int) *scene {
-	s := &scene{in: input{
+// roundAt returns a cluster with the healthy, active nodes a and b, at the given number of seconds after epoch.
+func roundAt(seconds int) *roundBuilder {
+	s := &roundBuilder{in: input{
 		Now: at(seconds).Time(), Parallel: 2, Queue: time.Hour, Budget: maxRound,
 		Times:    func(t *fsm.Task) times { return newScheduleCache().get(t) },
 		Recorded: func(fsm.OccurrenceID) bool { return false },
@@ -37,7 +37,7 @@ func sceneAt(seconds int) *scene {
 	return s.node("a", peer.StatusAlive).node("b", peer.StatusAlive)
 }
 
-func (s *scene) node(id peer.ID, status peer.Status) *scene {
+func (s *roundBuilder) node(id peer.ID, status peer.Status) *roundBuilder {
 	s.in.Nodes = append(s.in.Nodes, &fsm.Node{ID: id, Name: string(id), Class: peer.ClassServer, State: peer.StateActive})
 	s.in.Peers = append(s.in.Peers, peer.Peer{ID: id, Status: status, Load: peer.Load{
 		Engines: []peer.EngineLoad{{Name: "builtin", Health: peer.Healthy}},
@@ -46,7 +46,7 @@ func (s *scene) node(id peer.ID, status peer.Status) *scene {
 }
 
 // task adds a task that is due every 10 s and has a catch-up time of 60 s. Its due times up to cursor are already recorded.
-func (s *scene) task(name string, cursor int, change ...func(*fsm.Task)) *scene {
+func (s *roundBuilder) task(name string, cursor int, change ...func(*fsm.Task)) *roundBuilder {
 	t := &fsm.Task{Name: name, Every: 10 * time.Second, Start: at(0), Cursor: at(cursor), Attempts: 3, CatchUp: time.Minute, Timeout: time.Minute}
 	for _, f := range change {
 		f(t)
@@ -56,7 +56,7 @@ func (s *scene) task(name string, cursor int, change ...func(*fsm.Task)) *scene 
 }
 
 // open adds an occurrence that is not terminal, claimed and renewed when due.
-func (s *scene) open(task string, due int, state fsm.OccurrenceState, change ...func(*fsm.Occurrence)) *scene {
+func (s *roundBuilder) open(task string, due int, state fsm.OccurrenceState, change ...func(*fsm.Occurrence)) *roundBuilder {
 	o := &fsm.Occurrence{Task: task, Due: at(due), State: state, Attempt: 1, Fence: 40, Node: "a", Claimed: at(due), Renewed: at(due)}
 	for _, f := range change {
 		f(o)
@@ -65,7 +65,7 @@ func (s *scene) open(task string, due int, state fsm.OccurrenceState, change ...
 	return s
 }
 
-func (s *scene) with(f func(*input)) *scene {
+func (s *roundBuilder) with(f func(*input)) *roundBuilder {
 	f(&s.in)
 	return s
 }
@@ -101,14 +101,14 @@ func render(d decision) []string {
 		out = append(out, "resume at "+d.Resume)
 	}
 	if !d.Next.IsZero() {
-		out = append(out, fmt.Sprintf("look at %s", d.Next.Sub(epoch)))
+		out = append(out, fmt.Sprintf("wake at %s", d.Next.Sub(epoch)))
 	}
 	return out
 }
 
 type planCase struct {
 	name  string
-	scene *scene
+	round *roundBuilder
 	want  []string
 }
 
@@ -116,7 +116,7 @@ func runPlans(t *testing.T, cases []planCase) {
 	t.Helper()
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
-			if d := cmp.Diff(tc.want, render(plan(tc.scene.in))); d != "" {
+			if d := cmp.Diff(tc.want, render(plan(tc.round.in))); d != "" {
 				t.Errorf("decision (-want +got):\n%s", d)
 			}
 		})
@@ -128,80 +128,85 @@ func nobody(in *input)           { drained(0)(in); drained(1)(in) }
 
 const drainedWhy = "no node can run the task (a: is draining)"
 
-func TestPlanDue(t *testing.T) {
+func TestPlanClaimsDueRunsOnEligibleNodes(t *testing.T) {
 	runPlans(t, []planCase{
-		{"not due", sceneAt(9).task("t", 0), []string{"look at 10s"}},
-		{"due", sceneAt(10).task("t", 0), []string{"claim t@10 attempt 1 on a/builtin"}},
-		{"paused", sceneAt(10).task("t", 0, func(t *fsm.Task) { t.Paused = true }), nil},
-		{"all paused", sceneAt(25).task("t", 0).with(func(in *input) { in.Paused = "month end" }), []string{
-			"skipped t@10: all tasks are paused: month end", "skipped t@20: all tasks are paused: month end", "look at 30s",
+		{"not due", roundAt(9).task("t", 0), []string{"wake at 10s"}},
+		{"due", roundAt(10).task("t", 0), []string{"claim t@10 attempt 1 on a/builtin"}},
+		{"paused", roundAt(10).task("t", 0, func(t *fsm.Task) { t.Paused = true }), nil},
+		{"all paused", roundAt(25).task("t", 0).with(func(in *input) { in.Paused = "month end" }), []string{
+			"skipped t@10: all tasks are paused: month end", "skipped t@20: all tasks are paused: month end", "wake at 30s",
 		}},
-		{"done", sceneAt(10).task("t", 10), []string{"look at 20s"}},
-		{"future start", sceneAt(10).task("t", 0, func(t *fsm.Task) { t.Start = at(15) }), []string{"look at 15s"}},
-		{"no tasks", sceneAt(10), nil},
-		{"several tasks share the nodes", sceneAt(10).task("t", 0).task("u", 0).task("v", 0), []string{
+		{"done", roundAt(10).task("t", 10), []string{"wake at 20s"}},
+		{"future start", roundAt(10).task("t", 0, func(t *fsm.Task) { t.Start = at(15) }), []string{"wake at 15s"}},
+		{"no tasks", roundAt(10), nil},
+		{"several tasks share the nodes", roundAt(10).task("t", 0).task("u", 0).task("v", 0), []string{
 			"claim t@10 attempt 1 on a/builtin", "claim u@10 attempt 1 on b/builtin", "claim v@10 attempt 1 on a/builtin",
 		}},
-		{"command on its way", sceneAt(10).task("t", 0).with(func(in *input) { in.Busy = map[string]bool{"t": true} }), nil},
-		{"claims on their way count", sceneAt(10).task("t", 0).with(func(in *input) { in.Claiming = map[peer.ID]int{"a": 1} }), []string{
+		{"command in flight", roundAt(10).task("t", 0).with(func(in *input) { in.Busy = map[string]bool{"t": true} }), nil},
+		{"claims in flight occupy slots", roundAt(10).task("t", 0).
+			with(func(in *input) { in.Claiming = map[peer.ID]int{"a": 1} }), []string{
 			"claim t@10 attempt 1 on b/builtin",
 		}},
-		{"not on an application's engine", sceneAt(10).task("t", 0, func(t *fsm.Task) { t.Action = fsm.ActionReload }).with(func(in *input) {
-			in.Applications = []*fsm.Application{{Name: "bi", Engines: []string{"bi-*"}}}
-			in.Peers[0].Load.Engines[0].Name = "bi-1"
-		}), []string{"claim t@10 attempt 1 on b/builtin"}},
-		{"not on a drained engine", sceneAt(10).task("t", 0).with(func(in *input) {
+		{"not on an application's engine", roundAt(10).task("t", 0, func(t *fsm.Task) { t.Action = fsm.ActionReload }).
+			with(func(in *input) {
+				in.Applications = []*fsm.Application{{Name: "bi", Engines: []string{"bi-*"}}}
+				in.Peers[0].Load.Engines[0].Name = "bi-1"
+			}), []string{"claim t@10 attempt 1 on b/builtin"}},
+		{"not on a drained engine", roundAt(10).task("t", 0).with(func(in *input) {
 			in.Wishes = fsm.EngineWishes{{ID: peer.MakeEngineID("a", "builtin"), State: peer.StateDraining}}
 		}), []string{"claim t@10 attempt 1 on b/builtin"}},
-		{"broken", sceneAt(10).task("t", 0, func(t *fsm.Task) { t.Every, t.Cron = 0, "x" }).task("u", 0), []string{
+		{"broken", roundAt(10).task("t", 0, func(t *fsm.Task) { t.Every, t.Cron = 0, "x" }).task("u", 0), []string{
 			"claim u@10 attempt 1 on a/builtin", "broken t",
 		}},
-		{"never again", sceneAt(10).task("t", 0, func(t *fsm.Task) { t.Every, t.Cron = 0, "0 0 30 2 *" }), nil},
-		{"recorded by hand", sceneAt(12).task("t", 0).with(func(in *input) {
+		{"never again", roundAt(10).task("t", 0, func(t *fsm.Task) { t.Every, t.Cron = 0, "0 0 30 2 *" }), nil},
+		{"recorded by hand", roundAt(12).task("t", 0).with(func(in *input) {
 			in.Recorded = func(id fsm.OccurrenceID) bool { return id.Due == at(10) }
-		}), []string{"look at 20s"}},
+		}), []string{"wake at 20s"}},
 	})
 }
 
-func TestPlanMissed(t *testing.T) {
+func TestPlanRecordsMissedRunsWithReason(t *testing.T) {
 	latest := "run-latest: the next run (2026-03-01T00:00:%d0Z) was already due before this run could start"
 	runPlans(t, []planCase{
-		{"run the latest", sceneAt(35).task("t", 0), []string{
+		{"run the latest", roundAt(35).task("t", 0), []string{
 			"missed t@10: " + fmt.Sprintf(latest, 2), "missed t@20: " + fmt.Sprintf(latest, 3), "claim t@30 attempt 1 on a/builtin",
 		}},
-		{"too late", sceneAt(85).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 5 * time.Second }), []string{
-			"missed t@80: late: the run could not start until 5s after it was due, and the task's catch-up limit is 5s", "look at 2m40s",
+		{"too late", roundAt(85).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 5 * time.Second }), []string{
+			"missed t@80: late: the run could not start until 5s after it was due, and the task's catch-up limit is 5s", "wake at 2m40s",
 		}},
-		{"in time", sceneAt(84).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 5 * time.Second }), []string{
+		{"in time", roundAt(84).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 5 * time.Second }), []string{
 			"claim t@80 attempt 1 on a/builtin",
 		}},
-		{"no node, wait", sceneAt(15).task("t", 0).with(nobody), []string{"look at 20s"}},
-		{"no node, last chance first", sceneAt(85).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 6 * time.Second }).with(nobody), []string{
-			"look at 1m26s",
+		{"no node, wait", roundAt(15).task("t", 0).with(nobody), []string{"wake at 20s"}},
+		{"no node, last chance first", roundAt(85).
+			task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 6 * time.Second }).with(nobody), []string{
+			"wake at 1m26s",
 		}},
-		{"no node, the next one is due", sceneAt(20).task("t", 0).with(nobody), []string{
-			"missed t@10: run-latest: " + drainedWhy + " until 2026-03-01T00:00:20Z was due", "look at 30s",
+		{"no node, the next one is due", roundAt(20).task("t", 0).with(nobody), []string{
+			"missed t@10: run-latest: " + drainedWhy + " until 2026-03-01T00:00:20Z was due", "wake at 30s",
 		}},
-		{"no node for too long", sceneAt(86).task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 6 * time.Second }).with(nobody), []string{
-			"missed t@80: " + drainedWhy + " for 6s", "look at 2m40s",
+		{"no node for too long", roundAt(86).
+			task("t", 0, func(t *fsm.Task) { t.Every = 80 * time.Second; t.CatchUp = 6 * time.Second }).with(nobody), []string{
+			"missed t@80: " + drainedWhy + " for 6s", "wake at 2m40s",
 		}},
-		{"all nodes busy", sceneAt(15).task("t", 0).task("u", 10).task("v", 10).
+		{"all nodes busy", roundAt(15).task("t", 0).task("u", 10).task("v", 10).
 			open("u", 10, fsm.OccurrenceStarted).open("v", 10, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).
-			with(func(in *input) { in.Parallel = 1 }), []string{"look at 20s"}},
-		{"busy is a reason", sceneAt(75).task("t", 0, func(t *fsm.Task) { t.Every = 70 * time.Second; t.CatchUp = 5 * time.Second }).
+			with(func(in *input) { in.Parallel = 1 }), []string{"wake at 20s"}},
+		{"busy is a reason", roundAt(75).task("t", 0, func(t *fsm.Task) { t.Every = 70 * time.Second; t.CatchUp = 5 * time.Second }).
 			open("u", 70, fsm.OccurrenceStarted).open("v", 70, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).
 			with(func(in *input) { in.Parallel = 1 }), []string{
-			"missed t@70: all eligible nodes are busy; see scheduler.parallel for 5s", "look at 1m55s",
+			"missed t@70: all eligible nodes are busy; see scheduler.parallel for 5s", "wake at 1m55s",
 		}},
-		{"what is missing is a reason, also while all nodes are busy", sceneAt(75).task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp, t.Engine = 70*time.Second, 5*time.Second, "none" }).
+		{"what is missing is a reason, also while all nodes are busy", roundAt(75).
+			task("t", 0, func(t *fsm.Task) { t.Every, t.CatchUp, t.Engine = 70*time.Second, 5*time.Second, "none" }).
 			open("u", 70, fsm.OccurrenceStarted).open("v", 70, fsm.OccurrenceStarted, func(o *fsm.Occurrence) { o.Node = "b" }).
 			with(func(in *input) { in.Parallel = 1 }), []string{
-			`missed t@70: no node can run the task (a: has no engine "none") for 5s`, "look at 1m55s",
+			`missed t@70: no node can run the task (a: has no engine "none") for 5s`, "wake at 1m55s",
 		}},
 	})
 }
 
-func TestPlanOpen(t *testing.T) {
+func TestPlanHandlesRetriesOverlapsAndExpiredLeases(t *testing.T) {
 	onB := func(o *fsm.Occurrence) { o.Node = "b" }
 	retry := func(at0 int) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) {
@@ -211,56 +216,68 @@ func TestPlanOpen(t *testing.T) {
 	manual := func(o *fsm.Occurrence) { o.Manual, o.Attempt, o.Node = true, 0, "" }
 	ran := func(o *fsm.Occurrence) { o.Manual = true }
 	runPlans(t, []planCase{
-		{"running", sceneAt(19).task("t", 10).open("t", 10, fsm.OccurrenceStarted), []string{"look at 20s"}},
-		{"overlap", sceneAt(35).task("t", 10).open("t", 10, fsm.OccurrenceStarted), []string{
+		{"running", roundAt(19).task("t", 10).open("t", 10, fsm.OccurrenceStarted), []string{"wake at 20s"}},
+		{"overlap", roundAt(35).task("t", 10).open("t", 10, fsm.OccurrenceStarted), []string{
 			"skipped t@20: overlap: the occurrence due 2026-03-01T00:00:10Z was still started",
-			"skipped t@30: overlap: the occurrence due 2026-03-01T00:00:10Z was still started", "look at 40s",
+			"skipped t@30: overlap: the occurrence due 2026-03-01T00:00:10Z was still started", "wake at 40s",
 		}},
-		{"overlap with a retry", sceneAt(20).task("t", 10).open("t", 10, fsm.OccurrencePending, retry(25)), []string{
-			"skipped t@20: overlap: the occurrence due 2026-03-01T00:00:10Z was still pending", "look at 25s",
+		{"overlap with a retry", roundAt(20).task("t", 10).open("t", 10, fsm.OccurrencePending, retry(25)), []string{
+			"skipped t@20: overlap: the occurrence due 2026-03-01T00:00:10Z was still pending", "wake at 25s",
 		}},
-		{"retry elsewhere", sceneAt(15).task("t", 10).open("t", 10, fsm.OccurrencePending, retry(12)), []string{"claim t@10 attempt 2 on b/builtin"}},
-		{"retry on the same node if need be", sceneAt(15).task("t", 10).open("t", 10, fsm.OccurrencePending, retry(12)).with(drained(1)), []string{
+		{"retry elsewhere", roundAt(15).task("t", 10).open("t", 10, fsm.OccurrencePending, retry(12)),
+			[]string{"claim t@10 attempt 2 on b/builtin"}},
+		{"retry on the same node if need be", roundAt(15).task("t", 10).open("t", 10, fsm.OccurrencePending, retry(12)).
+			with(drained(1)), []string{
 			"claim t@10 attempt 2 on a/builtin",
 		}},
-		{"retry of a paused task", sceneAt(15).task("t", 10, func(t *fsm.Task) { t.Paused = true }).open("t", 10, fsm.OccurrencePending, retry(12)), nil},
-		{"retry finds no node in time", sceneAt(85).task("t", 80).open("t", 10, fsm.OccurrencePending, retry(25)).with(nobody), []string{
-			"missed t@10: attempt 2: " + drainedWhy + " for 1m0s", "look at 1m30s",
+		{"retry of a paused task", roundAt(15).task("t", 10, func(t *fsm.Task) { t.Paused = true }).
+			open("t", 10, fsm.OccurrencePending, retry(12)), nil},
+		{"retry finds no node in time", roundAt(85).task("t", 80).open("t", 10, fsm.OccurrencePending, retry(25)).with(nobody), []string{
+			"missed t@10: attempt 2: " + drainedWhy + " for 1m0s", "wake at 1m30s",
 		}},
-		{"by hand", sceneAt(15).task("t", 10).open("t", 12, fsm.OccurrencePending, manual), []string{"claim t@12 attempt 1 on a/builtin"}},
-		{"by hand waits behind a run", sceneAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual).open("t", 110, fsm.OccurrenceStarted), []string{"look at 2m0s"}},
-		{"by hand after a long wait", sceneAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual), []string{"claim t@12 attempt 1 on a/builtin"}},
-		{"by hand and no node", sceneAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual).with(nobody), []string{
-			"missed t@12: attempt 1: " + drainedWhy + " for 1m0s", "look at 2m0s",
+		{"by hand", roundAt(15).task("t", 10).open("t", 12, fsm.OccurrencePending, manual), []string{"claim t@12 attempt 1 on a/builtin"}},
+		{"by hand waits behind a run", roundAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual).
+			open("t", 110, fsm.OccurrenceStarted), []string{"wake at 2m0s"}},
+		{"by hand after a long wait", roundAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual),
+			[]string{"claim t@12 attempt 1 on a/builtin"}},
+		{"by hand and no node", roundAt(115).task("t", 110).open("t", 12, fsm.OccurrencePending, manual).with(nobody), []string{
+			"missed t@12: attempt 1: " + drainedWhy + " for 1m0s", "wake at 2m0s",
 		}},
-		{"overlap with a run by hand", sceneAt(20).task("t", 10).open("t", 12, fsm.OccurrenceStarted, ran), []string{"look at 30s"}},
-		{"overlap with a run by hand for too long", sceneAt(80).task("t", 10, func(t *fsm.Task) { t.CatchUp = 5 * time.Second }).open("t", 75, fsm.OccurrenceStarted, ran), []string{
+		{"overlap with a run by hand", roundAt(20).task("t", 10).open("t", 12, fsm.OccurrenceStarted, ran), []string{"wake at 30s"}},
+		{"overlap with a run by hand for too long", roundAt(80).task("t", 10, func(t *fsm.Task) { t.CatchUp = 5 * time.Second }).
+			open("t", 75, fsm.OccurrenceStarted, ran), []string{
 			"missed t@20: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
 			"missed t@30: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
 			"missed t@40: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
 			"missed t@50: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
 			"missed t@60: the run requested at 2026-03-01T00:01:15Z is still started for 5s",
-			"missed t@70: the run requested at 2026-03-01T00:01:15Z is still started for 5s", "look at 1m25s",
+			"missed t@70: the run requested at 2026-03-01T00:01:15Z is still started for 5s", "wake at 1m25s",
 		}},
-		{"lease holds", sceneAt(54).open("t", 10, fsm.OccurrenceStarted), []string{"look at 55s"}},
-		{"lease is over", sceneAt(55).task("t", 50).open("t", 10, fsm.OccurrenceStarted), []string{"lose t@10 fence 40: node a did not renew its lease for 45s"}},
-		{"lease of a removed task", sceneAt(55).open("t", 10, fsm.OccurrenceStarted), []string{"lose t@10 fence 40: node a did not renew its lease for 45s"}},
-		{"claim holds", sceneAt(24).open("t", 10, fsm.OccurrenceClaimed), []string{"look at 25s"}},
-		{"claim is over", sceneAt(25).open("t", 10, fsm.OccurrenceClaimed), []string{"lose t@10 fence 40: node a did not start the run within 15s"}},
-		{"claim on a failed node", sceneAt(11).with(func(in *input) { in.Peers[0].Status = peer.StatusFailed }).open("t", 10, fsm.OccurrenceClaimed), []string{
+		{"lease holds", roundAt(54).open("t", 10, fsm.OccurrenceStarted), []string{"wake at 55s"}},
+		{"lease is over", roundAt(55).task("t", 50).open("t", 10, fsm.OccurrenceStarted),
+			[]string{"lose t@10 fence 40: node a did not renew its lease for 45s"}},
+		{"lease of a removed task", roundAt(55).open("t", 10, fsm.OccurrenceStarted),
+			[]string{"lose t@10 fence 40: node a did not renew its lease for 45s"}},
+		{"claim holds", roundAt(24).open("t", 10, fsm.OccurrenceClaimed), []string{"wake at 25s"}},
+		{"claim is over", roundAt(25).open("t", 10, fsm.OccurrenceClaimed),
+			[]string{"lose t@10 fence 40: node a did not start the run within 15s"}},
+		{"claim on a failed node", roundAt(11).with(func(in *input) { in.Peers[0].Status = peer.StatusFailed }).
+			open("t", 10, fsm.OccurrenceClaimed), []string{
 			"lose t@10 fence 40: node a failed before the run started",
 		}},
-		{"claim on a removed node", sceneAt(11).open("t", 10, fsm.OccurrenceClaimed, func(o *fsm.Occurrence) { o.Node = "z" }), []string{
+		{"claim on a removed node", roundAt(11).open("t", 10, fsm.OccurrenceClaimed, func(o *fsm.Occurrence) { o.Node = "z" }), []string{
 			"lose t@10 fence 40: node z was removed before the run started",
 		}},
-		{"claim on a node that gossip does not know yet", sceneAt(11).with(func(in *input) { in.Peers = nil }).open("t", 10, fsm.OccurrenceClaimed), []string{"look at 25s"}},
-		{"attempt on a failed node", sceneAt(11).with(func(in *input) { in.Peers[0].Status = peer.StatusFailed }).open("t", 10, fsm.OccurrenceStarted, onB), []string{"look at 55s"}},
+		{"claim on a node that gossip does not know yet", roundAt(11).with(func(in *input) { in.Peers = nil }).
+			open("t", 10, fsm.OccurrenceClaimed), []string{"wake at 25s"}},
+		{"attempt on a failed node", roundAt(11).with(func(in *input) { in.Peers[0].Status = peer.StatusFailed }).
+			open("t", 10, fsm.OccurrenceStarted, onB), []string{"wake at 55s"}},
 	})
 }
 
 // A very long backlog of missed runs does not keep other tasks from being planned.
-func TestPlanBounds(t *testing.T) {
-	s := sceneAt(100_000)
+func TestPlanLimitsCommandsPerRoundAndTask(t *testing.T) {
+	s := roundAt(100_000)
 	for i := range 8 {
 		s.task(fmt.Sprintf("t%d", i), 0, func(t *fsm.Task) { t.Every = time.Second })
 	}
@@ -272,7 +289,7 @@ func TestPlanBounds(t *testing.T) {
 			n += len(b.Commands)
 			served[b.Task] += len(b.Commands)
 			if len(b.Commands) > maxTaskRound {
-				t.Errorf("%d commands for one task", len(b.Commands))
+				t.Errorf("%d commands for one task, want at most maxTaskRound", len(b.Commands))
 			}
 		}
 		if n != maxRound {
@@ -287,19 +304,19 @@ func TestPlanBounds(t *testing.T) {
 	}
 	s.in.Budget = 0
 	if d := plan(s.in); len(d.Batches) != 0 || d.Resume == "" {
-		t.Errorf("without a budget: %d batches", len(d.Batches))
+		t.Errorf("plan without a budget returned %d batches, want none, and a task to resume at", len(d.Batches))
 	}
 }
 
-func TestPlanChangesNothing(t *testing.T) {
-	s := sceneAt(35).task("t", 0).task("u", 0).open("u", 10, fsm.OccurrencePending)
+func TestPlanIsRepeatableAndKeepsItsInput(t *testing.T) {
+	s := roundAt(35).task("t", 0).task("u", 0).open("u", 10, fsm.OccurrencePending)
 	before := fmt.Sprintf("%+v %+v", *s.in.Tasks[0], *s.in.Open[0])
 	first := strings.Join(render(plan(s.in)), "\n")
 	if d := cmp.Diff(first, strings.Join(render(plan(s.in)), "\n")); d != "" {
-		t.Errorf("two plans of one input differ:\n%s", d)
+		t.Errorf("two plans of one input (-first +second):\n%s", d)
 	}
 	if after := fmt.Sprintf("%+v %+v", *s.in.Tasks[0], *s.in.Open[0]); before != after {
-		t.Errorf("a plan changed its input: %s, before %s", after, before)
+		t.Errorf("the input is %s after plan, want %s", after, before)
 	}
 }
 
@@ -311,7 +328,7 @@ func BenchmarkPlan(b *testing.B) {
 		now, busy int
 	}{{"idle", 5, 0}, {"busy", 12, 2}, {"room", 12, 0}} {
 		b.Run(c.name, func(b *testing.B) {
-			s := sceneAt(c.now)
+			s := roundAt(c.now)
 			for i := range fsm.MaxTasks {
 				s.task(fmt.Sprintf("t%05d", i), 0)
 			}
@@ -322,7 +339,8 @@ func BenchmarkPlan(b *testing.B) {
 				d := plan(s.in)
 				s.in.Waited = d.Waited
 				if len(d.Batches) != 2*(2-c.busy) && c.now > 10 || d.Next.IsZero() {
-					b.Fatalf("%d batches, next at %s", len(d.Batches), d.Next.Sub(epoch).Round(time.Second))
+					b.Fatalf("plan returned %d batches and a next round at %s, want one batch per free slot and a next round",
+						len(d.Batches), d.Next.Sub(epoch).Round(time.Second))
 				}
 			}
 		})
@@ -330,7 +348,7 @@ func BenchmarkPlan(b *testing.B) {
 }
 
 // WaitReason explains the delay of both a requested run and an overdue scheduled run.
-func TestWaitReason(t *testing.T) {
+func TestWaitReasonExplainsWhyRunHasNotStarted(t *testing.T) {
 	put := func(change func(*fsm.Task)) *fsm.PutTask {
 		k := fsm.Task{Name: "t", Document: "d", Every: time.Minute, Attempts: 1, Timeout: time.Minute, CatchUp: time.Hour}
 		change(&k)
@@ -345,8 +363,10 @@ func TestWaitReason(t *testing.T) {
 		overdue string
 	}{
 		{"nothing", put(func(*fsm.Task) {}), false, "builtin", "", ""},
-		{"no engine", put(func(*fsm.Task) {}), false, "", "has no engine", "due since 2000-01-01T00:01:00Z: no node can run the task (n0: has no engine)"},
-		{"no program", put(func(k *fsm.Task) { k.Document, k.Action, k.Program = "", fsm.ActionExec, "p" }), false, "builtin", `n0: offers no program "p"`, `offers no program "p"`},
+		{"no engine", put(func(*fsm.Task) {}), false, "", "has no engine",
+			"due since 2000-01-01T00:01:00Z: no node can run the task (n0: has no engine)"},
+		{"no program", put(func(k *fsm.Task) { k.Document, k.Action, k.Program = "", fsm.ActionExec, "p" }), false, "builtin",
+			`n0: offers no program "p"`, `offers no program "p"`},
 		{"the one before", put(func(*fsm.Task) {}), true, "builtin", "the run due 2000-01-01T00:00:00Z is still claimed", "is still claimed"},
 		{"a window", put(func(k *fsm.Task) { k.NotWhile = []fsm.Window{{Cron: "0 0 * * *", For: time.Hour}} }), false, "builtin", "", ""},
 		{"paused", put(func(k *fsm.Task) { k.Paused = true }), false, "", "has no engine", ""},
@@ -361,7 +381,8 @@ func TestWaitReason(t *testing.T) {
 				}
 				if tt.busy {
 					c.must(&fsm.RequestRun{Task: "t"})
-					c.must(&fsm.ClaimOccurrence{OccurrenceID: c.truth.View().LastOccurrence("t").ID(), Attempt: 1, Node: nodeName(0), Engine: "builtin"})
+					id := c.truth.View().LastOccurrence("t").ID()
+					c.must(&fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: nodeName(0), Engine: "builtin"})
 				}
 				time.Sleep(time.Minute + time.Second)
 				c.must(&fsm.RequestRun{Task: "t"})
@@ -375,7 +396,7 @@ func TestWaitReason(t *testing.T) {
 					t.Helper()
 					got := WaitReason(v, peers, nil, time.Now(), v.Task("t"), o)
 					if (got == "") != (want == "") || !strings.Contains(got, want) {
-						t.Errorf("%q, want %q", got, want)
+						t.Errorf("WaitReason = %q, want %q", got, want)
 					}
 				}
 				check(v.LastOccurrence("t"), tt.run)
@@ -385,8 +406,7 @@ func TestWaitReason(t *testing.T) {
 	}
 }
 
-// TestPlanParts covers spread runs in which some parts must wait or cannot run.
-func TestPlanParts(t *testing.T) {
+func TestPlanHandlesBlockedPartsOfSpreadRuns(t *testing.T) {
 	spread := func(t *fsm.Task) { t.Spread = fsm.SpreadAtOnce }
 	part := func(of int, node peer.ID, engine string) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) {
@@ -406,31 +426,39 @@ func TestPlanParts(t *testing.T) {
 	goneB := func(in *input) { in.Peers[1].Status = peer.StatusFailed }
 	busy := func(in *input) { in.Claiming = map[peer.ID]int{"a": 2, "b": 2} }
 	runPlans(t, []planCase{
-		{"for an engine, and the task needs none any more", sceneAt(12).task("t", 10, program).open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")), []string{
-			`skipped t@10: the task was changed: it cannot run on node a, engine "builtin", to which this run was pinned`, "look at 20s",
+		{"for an engine, and the task needs none any more", roundAt(12).task("t", 10, program).
+			open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")), []string{
+			`skipped t@10: the task was changed: it cannot run on node a, engine "builtin", to which this run was pinned`, "wake at 20s",
 		}},
-		{"for a node, and the task needs an engine now", sceneAt(12).task("t", 10, spread).open("t", 10, fsm.OccurrencePending, part(10, "a", "")), []string{
-			`skipped t@10: the task was changed: it cannot run on node a, engine "", to which this run was pinned`, "look at 20s",
+		{"for a node, and the task needs an engine now", roundAt(12).task("t", 10, spread).
+			open("t", 10, fsm.OccurrencePending, part(10, "a", "")), []string{
+			`skipped t@10: the task was changed: it cannot run on node a, engine "", to which this run was pinned`, "wake at 20s",
 		}},
-		{"cancelled with one that was given up", sceneAt(20).task("t", 10, cancels).open("t", 10, fsm.OccurrencePending, lost).open("t", 11, fsm.OccurrenceStarted, part(10, "b", "builtin")), []string{
+		{"cancelled with one that was given up", roundAt(20).task("t", 10, cancels).open("t", 10, fsm.OccurrencePending, lost).
+			open("t", 11, fsm.OccurrenceStarted, part(10, "b", "builtin")), []string{
 			"cancel t@10: the next run (2026-03-01T00:00:20Z) was due before this run could be retried",
-			"cancel t@11: replaced by the next run, due at 2026-03-01T00:00:20Z", "look at 30s",
+			"cancel t@11: replaced by the next run, due at 2026-03-01T00:00:20Z", "wake at 30s",
 		}},
-		{"its node is gone", sceneAt(19).task("t", 10, spread).with(goneB).open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{"look at 20s"}},
-		{"its node is gone, and the next time has come", sceneAt(20).task("t", 10, spread).with(goneB).open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{
+		{"its node is gone", roundAt(19).task("t", 10, spread).with(goneB).
+			open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{"wake at 20s"}},
+		{"its node is gone, and the next time has come", roundAt(20).task("t", 10, spread).with(goneB).
+			open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin")), []string{
 			"missed t@10: attempt 1: no node can run the task (b: is failed) until 2026-03-01T00:00:20Z was due", "spread t@20: a/builtin",
 		}},
-		{"its node is gone, and the next time comes when it has ended", sceneAt(40).task("t", 40, spread).with(goneB).open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin"), func(o *fsm.Occurrence) {
-			o.Manual, o.Cause = true, fsm.CauseContinuous
-		}), []string{"missed t@10: attempt 1: no node can run the task (b: is failed) for 30s", "look at 50s"}},
-		{"those before have not begun", sceneAt(20).task("t", 10, allows).with(busy).open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")), []string{"look at 30s"}},
-		{"those before have not begun, and another is asked for", sceneAt(12).task("t", 10, allows).with(busy).open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")).
-			open("t", 11, fsm.OccurrencePending, func(o *fsm.Occurrence) { o.Manual, o.Attempt, o.Node = true, 0, "" }), []string{"look at 20s"}},
+		{"its node is gone, and the next time comes when it has ended", roundAt(40).task("t", 40, spread).with(goneB).
+			open("t", 10, fsm.OccurrencePending, part(10, "b", "builtin"), func(o *fsm.Occurrence) {
+				o.Manual, o.Cause = true, fsm.CauseContinuous
+			}), []string{"missed t@10: attempt 1: no node can run the task (b: is failed) for 30s", "wake at 50s"}},
+		{"those before have not begun", roundAt(20).task("t", 10, allows).with(busy).
+			open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")), []string{"wake at 30s"}},
+		{"those before have not begun, and another is asked for", roundAt(12).task("t", 10, allows).with(busy).
+			open("t", 10, fsm.OccurrencePending, part(10, "a", "builtin")).
+			open("t", 11, fsm.OccurrencePending, func(o *fsm.Occurrence) { o.Manual, o.Attempt, o.Node = true, 0, "" }), []string{"wake at 20s"}},
 	})
 }
 
 // Time during which a run was blocked for another reason does not count as waiting for a node.
-func TestPlanPatience(t *testing.T) {
+func TestTimeBlockedDoesNotCountAsWaitingForNode(t *testing.T) {
 	made := func(cause fsm.Cause) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) { o.Manual, o.Cause, o.Attempt, o.Node = true, cause, 0, "" }
 	}
@@ -446,49 +474,54 @@ func TestPlanPatience(t *testing.T) {
 		return fmt.Sprintf("missed t@%d: attempt 1: %s for 1m0s", due, errBusy)
 	}
 	runPlans(t, []planCase{
-		{"made in a window", sceneAt(361).task("t", 0, quiet).with(busy).open("t", 100, fsm.OccurrencePending, made(fsm.CauseAfter)), []string{"look at 7m0s"}},
-		{"made before a window", sceneAt(361).task("t", 0, quiet).with(busy).open("t", 40, fsm.OccurrencePending, made(fsm.CauseAfter)), []string{"look at 6m40s"}},
-		{"too long after a window", sceneAt(420).task("t", 0, quiet).with(busy).open("t", 100, fsm.OccurrencePending, made(fsm.CauseAfter)), []string{missed(100)}},
-		{"by hand, which windows do not hold", sceneAt(361).task("t", 0, quiet).with(busy).open("t", 100, fsm.OccurrencePending, made(fsm.CauseTime)), []string{missed(100)}},
-		{"after the run before", sceneAt(361).task("t", 0, events).with(busy).with(ended(360)).open("t", 100, fsm.OccurrencePending, made(fsm.CauseTime)), []string{"look at 7m0s"}},
-		{"due before a window", sceneAt(361).task("t", 0, daily), []string{"claim t@55 attempt 1 on a/builtin"}},
-		{"due before a window, and late is too late", sceneAt(361).task("t", 0, skips), []string{
-			"missed t@55: late: the run could not start until 5m6s after it was due, and the task's catch-up limit is 30s", "look at 6m25s",
+		{"made in a window", roundAt(361).task("t", 0, quiet).with(busy).open("t", 100, fsm.OccurrencePending, made(fsm.CauseAfter)),
+			[]string{"wake at 7m0s"}},
+		{"made before a window", roundAt(361).task("t", 0, quiet).with(busy).open("t", 40, fsm.OccurrencePending, made(fsm.CauseAfter)),
+			[]string{"wake at 6m40s"}},
+		{"too long after a window", roundAt(420).task("t", 0, quiet).with(busy).
+			open("t", 100, fsm.OccurrencePending, made(fsm.CauseAfter)), []string{missed(100)}},
+		{"by hand, which windows do not hold", roundAt(361).task("t", 0, quiet).with(busy).
+			open("t", 100, fsm.OccurrencePending, made(fsm.CauseTime)), []string{missed(100)}},
+		{"after the run before", roundAt(361).task("t", 0, events).with(busy).with(ended(360)).
+			open("t", 100, fsm.OccurrencePending, made(fsm.CauseTime)), []string{"wake at 7m0s"}},
+		{"due before a window", roundAt(361).task("t", 0, daily), []string{"claim t@55 attempt 1 on a/builtin"}},
+		{"due before a window, and late is too late", roundAt(361).task("t", 0, skips), []string{
+			"missed t@55: late: the run could not start until 5m6s after it was due, and the task's catch-up limit is 30s", "wake at 6m25s",
 		}},
-		{"continuous, and held until its end", sceneAt(30).task("t", 0, func(t *fsm.Task) {
+		{"continuous, and held until its end", roundAt(30).task("t", 0, func(t *fsm.Task) {
 			t.Every, t.Triggers = 0, triggers("continuous 1s until 2026-03-01T00:00:30Z")
 		}).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)), []string{
 			"skipped t@10: the run could not start before its trigger expired: continuous 1s until 2026-03-01T00:00:30Z",
 		}},
-		{"lost, and the next one was skipped", sceneAt(25).task("t", 20).
+		{"lost, and the next one was skipped", roundAt(25).task("t", 20).
 			open("t", 10, fsm.OccurrencePending, func(o *fsm.Occurrence) {
 				o.History = []fsm.Attempt{{Number: 1, Node: "a", State: fsm.OccurrenceLost}}
 			}), []string{"claim t@10 attempt 2 on b/builtin"}},
-		{"all are paused: lost, and not given up", sceneAt(25).task("t", 10).with(func(in *input) { in.Paused = "x" }).
+		{"all are paused: lost, and not given up", roundAt(25).task("t", 10).with(func(in *input) { in.Paused = "x" }).
 			open("t", 10, fsm.OccurrencePending, func(o *fsm.Occurrence) {
 				o.History = []fsm.Attempt{{Number: 1, Node: "a", State: fsm.OccurrenceLost}}
-			}), []string{"skipped t@20: all tasks are paused: x", "look at 30s"}},
+			}), []string{"skipped t@20: all tasks are paused: x", "wake at 30s"}},
 	})
-	behind := sceneAt(25).task("t", 0, func(t *fsm.Task) {
+	behind := roundAt(25).task("t", 0, func(t *fsm.Task) {
 		t.Every, t.Triggers, t.Missed, t.Overlap = 0, triggers("once 2026-03-01T00:00:10Z"), fsm.MissedSkip, fsm.OverlapQueue
 	})
 	behind.in.Now = at(45).Time()
 	behind.with(ended(44)).with(nobody)
 	if d := plan(behind.in); !d.Waits || !d.Next.Equal(at(74).Time()) {
-		t.Errorf("behind a run that has just ended it waits %t for a node, until %s", d.Waits, d.Next)
+		t.Errorf("right after the previous run ended: Waits = %t until %s, want true until 74s after the epoch", d.Waits, d.Next)
 	}
 }
 
 // Tasks that have been waiting are planned first, unless there are so many that a round would never reach the others.
-func TestPlanWaited(t *testing.T) {
-	s := sceneAt(10).task("t", 0).task("u", 0).task("v", 0).task("w", 0, func(t *fsm.Task) { t.Priority = 1 })
+func TestPlanPrefersTasksThatHaveWaited(t *testing.T) {
+	s := roundAt(10).task("t", 0).task("u", 0).task("v", 0).task("w", 0, func(t *fsm.Task) { t.Priority = 1 })
 	s.in.Parallel, s.in.Waited = 1, []string{"v", "gone", "t"}
 	for _, c := range []struct {
 		resume       string
 		want, waited []string
 	}{
-		{"", []string{"claim w@10 attempt 1 on a/builtin", "claim v@10 attempt 1 on b/builtin", "look at 20s"}, []string{"t", "u"}},
-		{"u", []string{"claim w@10 attempt 1 on a/builtin", "claim u@10 attempt 1 on b/builtin", "look at 20s"}, []string{"v", "t"}},
+		{"", []string{"claim w@10 attempt 1 on a/builtin", "claim v@10 attempt 1 on b/builtin", "wake at 20s"}, []string{"t", "u"}},
+		{"u", []string{"claim w@10 attempt 1 on a/builtin", "claim u@10 attempt 1 on b/builtin", "wake at 20s"}, []string{"v", "t"}},
 	} {
 		s.in.Resume = c.resume
 		d := plan(s.in)
@@ -522,7 +555,7 @@ func windows(texts ...string) []fsm.Window {
 	return out
 }
 
-func TestPlanPlaces(t *testing.T) {
+func TestPlanRespectsSpreadProgramsRulesAndSlots(t *testing.T) {
 	spread := func(t *fsm.Task) { t.Spread = fsm.SpreadAtOnce }
 	part := func(of int, node peer.ID) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) {
@@ -543,28 +576,34 @@ func TestPlanPlaces(t *testing.T) {
 	}
 	busyA := func(in *input) { in.Parallel = 1; in.Claiming = map[peer.ID]int{"a": 1} }
 	runPlans(t, []planCase{
-		{"on every place", sceneAt(10).task("t", 0, spread), []string{"spread t@10: a/builtin b/builtin"}},
-		{"on every place that may run it", sceneAt(10).task("t", 0, spread).with(onlyA), []string{"spread t@10: a/builtin"}},
-		{"a part runs where it must", sceneAt(11).task("t", 10, spread).open("t", 10, fsm.OccurrencePending, part(10, "b")), []string{"claim t@10 attempt 1 on b/builtin"}},
-		{"parts at once", sceneAt(12).task("t", 11, spread).open("t", 10, fsm.OccurrenceStarted, part(10, "a")).open("t", 11, fsm.OccurrencePending, part(10, "b")), []string{
-			"claim t@11 attempt 1 on b/builtin", "look at 55s",
+		{"on every place", roundAt(10).task("t", 0, spread), []string{"spread t@10: a/builtin b/builtin"}},
+		{"on every place that may run it", roundAt(10).task("t", 0, spread).with(onlyA), []string{"spread t@10: a/builtin"}},
+		{"a part runs where it must", roundAt(11).task("t", 10, spread).open("t", 10, fsm.OccurrencePending, part(10, "b")),
+			[]string{"claim t@10 attempt 1 on b/builtin"}},
+		{"parts at once", roundAt(12).task("t", 11, spread).open("t", 10, fsm.OccurrenceStarted, part(10, "a")).
+			open("t", 11, fsm.OccurrencePending, part(10, "b")), []string{
+			"claim t@11 attempt 1 on b/builtin", "wake at 55s",
 		}},
-		{"parts in turn", sceneAt(12).task("t", 11, func(t *fsm.Task) { t.Spread = fsm.SpreadInTurn }).open("t", 10, fsm.OccurrenceStarted, part(10, "a")).open("t", 11, fsm.OccurrencePending, part(10, "b")), []string{
-			"look at 20s",
+		{"parts in turn", roundAt(12).task("t", 11, func(t *fsm.Task) { t.Spread = fsm.SpreadInTurn }).
+			open("t", 10, fsm.OccurrenceStarted, part(10, "a")).open("t", 11, fsm.OccurrencePending, part(10, "b")), []string{
+			"wake at 20s",
 		}},
-		{"a program that nobody offers", sceneAt(10).task("t", 0, exec), []string{"look at 20s"}},
-		{"a program", sceneAt(10).task("t", 0, exec).with(func(in *input) { in.Nodes[1].Programs = []string{"backup"} }), []string{"claim t@10 attempt 1 on b/"}},
-		{"a rule", sceneAt(10).task("t", 0).with(onlyA).with(busyA), []string{"look at 20s"}},
-		{"by priority", sceneAt(10).task("t", 0).task("u", 0, func(t *fsm.Task) { t.Priority = 5 }).with(busyA), []string{"claim u@10 attempt 1 on b/builtin", "look at 20s"}},
-		{"as many as a node has cores for", sceneAt(10).task("t", 0).task("u", 0).task("v", 0).task("w", 0).with(func(in *input) { in.Parallel = 0; in.Nodes[1].Slots = 2 }), []string{
-			"claim t@10 attempt 1 on a/builtin", "claim u@10 attempt 1 on b/builtin", "claim v@10 attempt 1 on b/builtin", "look at 20s",
+		{"a program that no node offers", roundAt(10).task("t", 0, exec), []string{"wake at 20s"}},
+		{"a program", roundAt(10).task("t", 0, exec).with(func(in *input) { in.Nodes[1].Programs = []string{"backup"} }),
+			[]string{"claim t@10 attempt 1 on b/"}},
+		{"a rule", roundAt(10).task("t", 0).with(onlyA).with(busyA), []string{"wake at 20s"}},
+		{"by priority", roundAt(10).task("t", 0).task("u", 0, func(t *fsm.Task) { t.Priority = 5 }).with(busyA),
+			[]string{"claim u@10 attempt 1 on b/builtin", "wake at 20s"}},
+		{"as many as a node has cores for", roundAt(10).task("t", 0).task("u", 0).task("v", 0).task("w", 0).
+			with(func(in *input) { in.Parallel = 0; in.Nodes[1].Slots = 2 }), []string{
+			"claim t@10 attempt 1 on a/builtin", "claim u@10 attempt 1 on b/builtin", "claim v@10 attempt 1 on b/builtin", "wake at 20s",
 		}},
-		{"busy for too long", sceneAt(15).task("t", 0).with(func(in *input) {
+		{"busy for too long", roundAt(15).task("t", 0).with(func(in *input) {
 			in.Queue = 5 * time.Second
 			in.Parallel = 1
 			in.Claiming = map[peer.ID]int{"a": 1, "b": 1}
 		}), []string{
-			"missed t@10: " + errBusy.Error() + " for 5s", "look at 20s",
+			"missed t@10: " + errBusy.Error() + " for 5s", "wake at 20s",
 		}},
 	})
 }
@@ -577,7 +616,7 @@ type closedWindow struct {
 
 func (c closedWindow) blocked(time.Time) time.Time { return c.until }
 
-func TestPlanHolds(t *testing.T) {
+func TestPausesAndBlackoutWindowsHoldPendingRuns(t *testing.T) {
 	made := func(cause fsm.Cause) func(*fsm.Occurrence) {
 		return func(o *fsm.Occurrence) { o.Manual, o.Cause, o.Attempt, o.Node = true, cause, 0, "" }
 	}
@@ -589,12 +628,16 @@ func TestPlanHolds(t *testing.T) {
 	}
 	pause := func(t *fsm.Task) { events(t); t.Paused = true }
 	runPlans(t, []planCase{
-		{"continuous", sceneAt(9).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)), []string{"look at 10s"}},
-		{"its time has come", sceneAt(10).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)), []string{"claim t@10 attempt 1 on a/builtin"}},
-		{"continuous and paused", sceneAt(10).task("t", 0, pause).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)), nil},
-		{"paused, and started before", sceneAt(10).task("t", 0, pause).open("t", 10, fsm.OccurrencePending, made(fsm.CauseAfter)), nil},
-		{"in a window", sceneAt(10).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseAfter)).with(until(30)), []string{"look at 30s"}},
-		{"in a window, by hand", sceneAt(10).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseTime)).with(until(30)), []string{"claim t@10 attempt 1 on a/builtin"}},
-		{"due before the window", sceneAt(15).task("t", 0).with(until(30)), []string{"look at 30s"}},
+		{"continuous", roundAt(9).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)),
+			[]string{"wake at 10s"}},
+		{"its time has come", roundAt(10).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)),
+			[]string{"claim t@10 attempt 1 on a/builtin"}},
+		{"continuous and paused", roundAt(10).task("t", 0, pause).open("t", 10, fsm.OccurrencePending, made(fsm.CauseContinuous)), nil},
+		{"paused, and started before", roundAt(10).task("t", 0, pause).open("t", 10, fsm.OccurrencePending, made(fsm.CauseAfter)), nil},
+		{"in a window", roundAt(10).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseAfter)).with(until(30)),
+			[]string{"wake at 30s"}},
+		{"in a window, by hand", roundAt(10).task("t", 0, events).open("t", 10, fsm.OccurrencePending, made(fsm.CauseTime)).
+			with(until(30)), []string{"claim t@10 attempt 1 on a/builtin"}},
+		{"due before the window", roundAt(15).task("t", 0).with(until(30)), []string{"wake at 30s"}},
 	})
 }

@@ -14,10 +14,10 @@ import (
 // ErrNever means that a task is never due again, such as one on February 30th, or one that only other tasks start.
 var ErrNever = errors.New("never comes due again")
 
-// minEvery is the shortest interval; the state has the same bound.
+// minEvery is the shortest interval of a task. The state machine enforces the same limit.
 const minEvery = time.Second
 
-// Due is the task's next nominal time strictly after the given one, in UTC, and never before its Start: the earliest time
+// Due returns the task's next nominal time strictly after the given one, in UTC, and never before its Start: the earliest time
 // of its Cron or Every and of its timed triggers that is not in one of its NotWhile windows. An interval is elapsed time
 // since Start; a cron expression follows the clock of the task's zone (see cronSpec.next for clock changes). The error
 // wraps ErrNever, or says what is wrong with the schedule. A task without a Start has not been stored yet; its interval
@@ -55,6 +55,7 @@ func Validate(task fsm.Task) error {
 			return fmt.Errorf("task %s: trigger %s: it ends before it begins", task.Name, g)
 		}
 	}
+	// The windows must leave a due time, or for a task without timers, any time at all.
 	if _, some := s.earliest(from); some && len(s.windows) > 0 {
 		_, err = s.next(from)
 	} else if !s.everOpen(from) {
@@ -209,6 +210,7 @@ const (
 	maxSearch   = 600_000
 )
 
+// next returns the first due time after the given one that is outside all blackout windows.
 func (s *schedule) next(after time.Time) (time.Time, error) {
 	limit := after.Add(maxQuiet)
 	for n := range maxSearch {
@@ -227,7 +229,7 @@ func (s *schedule) next(after time.Time) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("task %s: %d windows in a row leave no time: use fewer and longer windows", s.task, maxSearch)
 }
 
-// earliest is the earliest time of all timers after the given one.
+// earliest returns the earliest time of all timers after the given one, ignoring blackout windows.
 func (s *schedule) earliest(after time.Time) (due time.Time, ok bool) {
 	for i := range s.timers {
 		if t, some := s.timers[i].next(after, s.zone); some && (!ok || t.Before(due)) {
@@ -301,6 +303,7 @@ func (s *schedule) open(t time.Time, d time.Duration) time.Time {
 	return t.Add(d)
 }
 
+// next returns the timer's first time after the given one. ok is false if it never fires again.
 func (t *timer) next(after time.Time, zone *time.Location) (due time.Time, ok bool) {
 	if !t.start.IsZero() && after.Before(t.start) {
 		after = t.start.Add(-1)
@@ -310,7 +313,7 @@ func (t *timer) next(after time.Time, zone *time.Location) (due time.Time, ok bo
 		due = t.cron.next(after, zone)
 	case t.every == 0 || after.Before(t.origin):
 		due = t.origin
-	case t.origin.IsZero():
+	case t.origin.IsZero(): // the task has not been stored yet
 		due = after.Add(t.every)
 	default:
 		due = t.origin.Add((after.Sub(t.origin)/t.every + 1) * t.every)

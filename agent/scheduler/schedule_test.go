@@ -22,7 +22,7 @@ func utc(s string) time.Time {
 	return t
 }
 
-func TestDue(t *testing.T) {
+func TestDueReturnsNextIntervalOrCronTime(t *testing.T) {
 	start := fsm.StampOf(utc("2026-03-01T12:00:00.5Z"))
 	for _, tc := range []struct {
 		name, after, want string
@@ -32,12 +32,14 @@ func TestDue(t *testing.T) {
 		{"interval, at its start", "2026-03-01T12:00:00.5Z", "2026-03-01T12:07:00.5Z", fsm.Task{Every: 7 * time.Minute, Start: start}},
 		{"interval, between", "2026-03-01T12:07:00.4Z", "2026-03-01T12:07:00.5Z", fsm.Task{Every: 7 * time.Minute, Start: start}},
 		{"interval, years later", "2036-03-01T12:00:00.6Z", "2036-03-01T12:00:01.5Z", fsm.Task{Every: time.Second, Start: start}},
-		{"interval across moved clocks is elapsed time", "2026-03-29T00:30:00Z", "2026-03-29T12:00:00.5Z", fsm.Task{Every: 24 * time.Hour, Start: start, Zone: "Europe/Berlin"}},
+		{"interval across moved clocks is elapsed time", "2026-03-29T00:30:00Z", "2026-03-29T12:00:00.5Z",
+			fsm.Task{Every: 24 * time.Hour, Start: start, Zone: "Europe/Berlin"}},
 		{"interval without a start", "2026-03-01T11:00:00Z", "2026-03-01T11:07:00Z", fsm.Task{Every: 7 * time.Minute}},
 		{"cron in UTC", "2026-03-01T11:00:00Z", "2026-03-02T06:00:00Z", fsm.Task{Cron: "0 6 * * *"}},
 		{"cron in a zone", "2026-03-01T11:00:00Z", "2026-03-02T05:00:00Z", fsm.Task{Cron: "0 6 * * *", Zone: "Europe/Berlin"}},
 		{"cron before its start", "2026-02-01T00:00:00Z", "2026-03-01T13:00:00Z", fsm.Task{Cron: "@hourly", Start: start}},
-		{"cron at its start", "2026-02-01T00:00:00Z", "2026-03-01T12:00:00Z", fsm.Task{Cron: "@hourly", Start: fsm.StampOf(utc("2026-03-01T12:00:00Z"))}},
+		{"cron at its start", "2026-02-01T00:00:00Z", "2026-03-01T12:00:00Z",
+			fsm.Task{Cron: "@hourly", Start: fsm.StampOf(utc("2026-03-01T12:00:00Z"))}},
 		{"cron is strictly after", "2026-03-01T12:00:00Z", "2026-03-01T13:00:00Z", fsm.Task{Cron: "@hourly"}},
 		{"either day", "2026-03-01T12:00:00Z", "2026-03-06T00:00:00Z", fsm.Task{Cron: "0 0 13 * fri"}},
 		{"first day and sunday", "2026-03-02T12:00:00Z", "2026-11-01T00:00:00Z", fsm.Task{Cron: "0 0 1 * */7"}},
@@ -47,13 +49,13 @@ func TestDue(t *testing.T) {
 			got, err := Due(tc.task, utc(tc.after))
 			testkit.OK(t, err)
 			if !got.Equal(utc(tc.want)) || got.Location() != time.UTC {
-				t.Errorf("%s, want %s", got, tc.want)
+				t.Errorf("Due = %s, want %s in UTC", got, tc.want)
 			}
 		})
 	}
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateRejectsInvalidSchedules(t *testing.T) {
 	for _, tc := range []struct {
 		name, want string
 		task       fsm.Task
@@ -75,16 +77,16 @@ func TestValidate(t *testing.T) {
 			tc.task.Name = "sales"
 			err := Validate(tc.task)
 			if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
-				t.Errorf("error %v, want %q", err, tc.want)
+				t.Errorf("Validate = %v, want %q", err, tc.want)
 			}
 			if got := errors.Is(err, ErrNever); got != (tc.name == "never") {
-				t.Errorf("ErrNever: %t", got)
+				t.Errorf("errors.Is(%v, ErrNever) = %t, want %t", err, got, !got)
 			}
 		})
 	}
 }
 
-func TestNext(t *testing.T) {
+func TestNextListsUpcomingDueTimes(t *testing.T) {
 	after := utc("2026-03-01T12:00:00Z")
 	got := Next(fsm.Task{Cron: "0 6 * * *"}, after, 2)
 	want := []time.Time{utc("2026-03-02T06:00:00Z"), utc("2026-03-03T06:00:00Z")}
@@ -93,13 +95,13 @@ func TestNext(t *testing.T) {
 	}
 	for _, cron := range []string{"0 0 30 2 *", "x"} {
 		if got := Next(fsm.Task{Cron: cron}, after, 2); len(got) != 0 {
-			t.Errorf("next of %q: %v", cron, got)
+			t.Errorf("Next(%q) = %v, want no times", cron, got)
 		}
 	}
 }
 
 // A scheduleCache returns the same times as Due, even if the task changes or the queries are out of order.
-func TestScheduleCache(t *testing.T) {
+func TestScheduleCacheAgreesWithDue(t *testing.T) {
 	c := newScheduleCache()
 	task := &fsm.Task{Name: "t", Cron: "*/7 * * * *"}
 	after := utc("2026-03-01T12:00:00Z")
@@ -125,27 +127,34 @@ func TestScheduleCache(t *testing.T) {
 		check(after)
 	}
 	if c.forget([]*fsm.Task{task}); len(c.tasks) != 0 {
-		t.Errorf("%d pages of tasks that are gone", len(c.tasks))
+		t.Errorf("the cache holds %d tasks after forget, want 0", len(c.tasks))
 	}
 }
 
-func TestTriggersAreDueTogether(t *testing.T) {
+func TestDueCombinesTriggersAndBlackoutWindows(t *testing.T) {
 	start := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC) // a Sunday
 	for _, c := range []struct {
 		name string
 		task fsm.Task
 		want string // due times after the start, day and time, and what ends them
 	}{
-		{"several", fsm.Task{Every: 8 * time.Hour, Triggers: triggers("cron 0 6 * * *", "once 2026-03-01T07:00:00Z", "after x", "external")}, "1 06:00, 1 07:00, 1 08:00, 1 16:00, 2 00:00, 2 06:00"},
-		{"at the same time", fsm.Task{Cron: "0 */12 * * *", Triggers: triggers("every 6h")}, "1 06:00, 1 12:00, 1 18:00, 2 00:00, 2 06:00, 2 12:00"},
+		{"several", fsm.Task{Every: 8 * time.Hour, Triggers: triggers("cron 0 6 * * *", "once 2026-03-01T07:00:00Z", "after x", "external")},
+			"1 06:00, 1 07:00, 1 08:00, 1 16:00, 2 00:00, 2 06:00"},
+		{"at the same time", fsm.Task{Cron: "0 */12 * * *", Triggers: triggers("every 6h")},
+			"1 06:00, 1 12:00, 1 18:00, 2 00:00, 2 06:00, 2 12:00"},
 		{"off", fsm.Task{Triggers: triggers("every 1h off", "every 12h")}, "1 12:00, 2 00:00, 2 12:00, 3 00:00, 3 12:00, 4 00:00"},
-		{"from and until", fsm.Task{Triggers: triggers("every 1h from 2026-03-02T00:30:00Z until 2026-03-02T03:30:00Z")}, "2 00:30, 2 01:30, 2 02:30, never comes due again"},
-		{"from before the task", fsm.Task{Triggers: triggers("every 12h from 2026-02-01T01:00:00Z")}, "1 01:00, 1 13:00, 2 01:00, 2 13:00, 3 01:00, 3 13:00"},
+		{"from and until", fsm.Task{Triggers: triggers("every 1h from 2026-03-02T00:30:00Z until 2026-03-02T03:30:00Z")},
+			"2 00:30, 2 01:30, 2 02:30, never comes due again"},
+		{"from before the task", fsm.Task{Triggers: triggers("every 12h from 2026-02-01T01:00:00Z")},
+			"1 01:00, 1 13:00, 2 01:00, 2 13:00, 3 01:00, 3 13:00"},
 		{"once, and it was", fsm.Task{Triggers: triggers("once 2026-02-01T00:00:00Z")}, "never comes due again"},
 		{"only after others", fsm.Task{Triggers: triggers("after x")}, "never comes due again"},
-		{"not while", fsm.Task{Every: time.Hour, NotWhile: windows("0 2 * * * for 20h", "0 22 * * * for 2h")}, "1 01:00, 2 00:00, 2 01:00, 3 00:00, 3 01:00, 4 00:00"},
-		{"not while, to the end of it", fsm.Task{Every: 4 * time.Hour, NotWhile: windows("0 5 * * * for 7h")}, "1 04:00, 1 12:00, 1 16:00, 1 20:00, 2 00:00, 2 04:00"},
-		{"never but then", fsm.Task{Every: time.Hour, NotWhile: windows("@daily for 24h")}, ": its blackout windows (--not-while) leave no time to run: it never comes due again"},
+		{"not while", fsm.Task{Every: time.Hour, NotWhile: windows("0 2 * * * for 20h", "0 22 * * * for 2h")},
+			"1 01:00, 2 00:00, 2 01:00, 3 00:00, 3 01:00, 4 00:00"},
+		{"not while, to the end of it", fsm.Task{Every: 4 * time.Hour, NotWhile: windows("0 5 * * * for 7h")},
+			"1 04:00, 1 12:00, 1 16:00, 1 20:00, 2 00:00, 2 04:00"},
+		{"never but then", fsm.Task{Every: time.Hour, NotWhile: windows("@daily for 24h")},
+			": its blackout windows (--not-while) leave no time to run: it never comes due again"},
 	} {
 		c.task.Start = fsm.StampOf(start)
 		var got []string
@@ -154,7 +163,7 @@ func TestTriggersAreDueTogether(t *testing.T) {
 			due, err := Due(c.task, after)
 			if err != nil {
 				if !errors.Is(err, ErrNever) {
-					t.Errorf("%s: %v", c.name, err)
+					t.Errorf("%s: Due = %v, want a time or ErrNever", c.name, err)
 				}
 				got = append(got, strings.TrimSpace(strings.TrimPrefix(err.Error(), "task")))
 				break
@@ -163,26 +172,28 @@ func TestTriggersAreDueTogether(t *testing.T) {
 			got = append(got, due.Format("2 15:04"))
 		}
 		if s := strings.Join(got, ", "); s != c.want {
-			t.Errorf("%s: %s; want %s", c.name, s, c.want)
+			t.Errorf("%s: due times = %s, want %s", c.name, s, c.want)
 		}
 	}
 	for _, bad := range []fsm.Task{
-		{Triggers: triggers("cron x")}, {Every: time.Hour, Triggers: triggers("cron 0 0 30 2 *")}, {Every: time.Hour, NotWhile: windows("x for 1h")}, {},
-		{Triggers: triggers("every 1h from 2030-01-01T00:00:00Z until 2029-01-01T00:00:00Z")}, {Triggers: triggers("external from 2030-01-01T00:00:00Z until 2029-01-01T00:00:00Z")},
+		{Triggers: triggers("cron x")}, {Every: time.Hour, Triggers: triggers("cron 0 0 30 2 *")},
+		{Every: time.Hour, NotWhile: windows("x for 1h")}, {},
+		{Triggers: triggers("every 1h from 2030-01-01T00:00:00Z until 2029-01-01T00:00:00Z")},
+		{Triggers: triggers("external from 2030-01-01T00:00:00Z until 2029-01-01T00:00:00Z")},
 		{Every: time.Hour, NotWhile: windows("@daily for 24h")}, {Triggers: triggers("after x"), NotWhile: windows("* * * * * for 2m")},
 	} {
 		if Validate(bad) == nil {
-			t.Errorf("%+v is valid", bad)
+			t.Errorf("Validate(%+v) = nil, want an error", bad)
 		}
 	}
 }
 
-// A Calendar returns the same times as Next, for queries in any order.
-func TestCalendar(t *testing.T) {
+func TestCalendarAgreesWithNextInAnyOrder(t *testing.T) {
 	c := NewCalendar()
 	start := utc("2026-03-27T00:00:00Z") // clocks change two days later
 	tasks := []fsm.Task{
-		{Name: "a", Cron: "*/7 1-4 * * *", Zone: "Europe/Berlin"}, {Name: "b", Every: 50 * time.Minute}, {Name: "c", Cron: "0 0 30 2 *"}, {Name: "d", Cron: "x"},
+		{Name: "a", Cron: "*/7 1-4 * * *", Zone: "Europe/Berlin"}, {Name: "b", Every: 50 * time.Minute},
+		{Name: "c", Cron: "0 0 30 2 *"}, {Name: "d", Cron: "x"},
 		{Name: "e", Every: time.Hour, NotWhile: []fsm.Window{{Cron: "0 2 * * *", For: 3 * time.Hour}}},
 	}
 	for i := range 2000 {
@@ -190,12 +201,12 @@ func TestCalendar(t *testing.T) {
 		task.Start, task.Modified = fsm.StampOf(start), uint64(i/1000) // first unsaved, then saved
 		after := start.Add(time.Duration(i*7919%5000) * time.Minute)
 		if got, want := c.Next(task, after, 1+i%3), Next(task, after, 1+i%3); !slices.EqualFunc(got, want, time.Time.Equal) {
-			t.Fatalf("%s after %s: %v, not %v", task.Name, after, got, want)
+			t.Fatalf("%s: Calendar.Next(%s) = %v, want %v", task.Name, after, got, want)
 		}
 	}
 }
 
-func TestLongQuietTimeEnds(t *testing.T) {
+func TestDueFindsTimeAfterMonthsOfBlackout(t *testing.T) {
 	from := time.Date(2030, 12, 31, 23, 59, 59, 0, time.UTC)
 	for _, tt := range []struct{ cron, window, want string }{
 		{"* * * * *", "* * 1-14 jan * for 1m", "2031-01-15T00:00:00Z"},
@@ -214,7 +225,7 @@ func TestLongQuietTimeEnds(t *testing.T) {
 }
 
 // However far blocked skips ahead, all of that time is inside a window, also when clocks change.
-func TestBlockedSkipsOnlyQuietTime(t *testing.T) {
+func TestBlackoutEndNeverSkipsOpenTime(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	changes := map[string]time.Time{
 		"Europe/Berlin":       time.Date(2030, 3, 31, 1, 0, 0, 0, time.UTC),
@@ -225,15 +236,16 @@ func TestBlockedSkipsOnlyQuietTime(t *testing.T) {
 	for range 500 {
 		zone := either(r, "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Pacific/Chatham")
 		w := fsm.Window{
-			Cron: either(r, "0", "30", "*/20") + " " + either(r, "*", "0-59", "4-59/5", "*/7", "0-29", "50") + " " + either(r, "*", "1", "2", "2-3") + " * * *",
-			For:  either(r, 20*time.Second, time.Minute, 5*time.Minute, 7*time.Minute, time.Hour),
+			Cron: either(r, "0", "30", "*/20") + " " + either(r, "*", "0-59", "4-59/5", "*/7", "0-29", "50") + " " +
+				either(r, "*", "1", "2", "2-3") + " * * *",
+			For: either(r, 20*time.Second, time.Minute, 5*time.Minute, 7*time.Minute, time.Hour),
 		}
 		s, err := parseSchedule(&fsm.Task{Cron: "* * * * *", Zone: zone, NotWhile: []fsm.Window{w}}, nil)
 		testkit.OK(t, err)
 		at := changes[zone].Add(time.Duration(r.IntN(720)-360) * 10 * time.Second)
 		for until := s.blocked(at); at.Before(until); at = at.Add(10 * time.Second) {
 			if begin := s.windows[0].cron.next(at.Add(-w.For), s.zone); begin.After(at) {
-				t.Fatalf("%s in %s: quiet until %s, but no window contains %s", w, zone, until, at)
+				t.Fatalf("%s in %s: blocked() = %s, want an earlier end, because no window contains %s", w, zone, until, at)
 			}
 		}
 	}

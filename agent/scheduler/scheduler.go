@@ -16,7 +16,7 @@ import (
 
 // Store is the replicated state.
 type Store interface {
-	// View is this node's view of the state; it may be stale.
+	// View returns this node's view of the state, which may be stale.
 	View() fsm.View
 	// Apply proposes a command and waits for its result. A refusal is an *fsm.Error, or in the result. Any other error
 	// means that the outcome is unknown; a retry with the same ID finds out. Apply returns soon after ctx ends.
@@ -53,7 +53,7 @@ type Outcome struct {
 	Permanent bool          // with Err: another attempt cannot succeed
 }
 
-// Config is what a Scheduler needs. Store, Self, Peers and Run are required.
+// Config holds the parameters of New. Store, Self, Peers and Run are required.
 type Config struct {
 	Self  peer.ID
 	Store Store
@@ -160,7 +160,7 @@ func refusal(err error) *fsm.Error {
 	return e
 }
 
-// sleep waits for d. It reports false if ctx ended before.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

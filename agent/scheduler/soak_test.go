@@ -28,16 +28,16 @@ var (
 // seconds at most, and every failure must be explained by a fault. scripts/sim.sh runs it for longer.
 func TestSoak(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w := newWorld(t, *soakSeed, 5)
+		w := newFaultyCluster(t, *soakSeed, 5)
 		s := newSoak(t, w)
 		w.c.must(&fsm.SetSetting{Key: "scheduler.history", Value: "100000"})
 		w.c.must(&fsm.SetSetting{Key: "scheduler.parallel", Value: "64"})
 		w.c.must(&fsm.SetSetting{Key: "scheduler.history_total", Value: "1000000"})
 		s.begin = time.Now()
-		s.duties = randomTasks(*soakSeed, testtier.Size(100, 1000), s.begin)
-		s.end = putSoakTasks(s.duties, *soakOccurrences, s.begin)
-		for _, d := range s.duties {
-			w.duties[d.task.Name] = d
+		s.tasks = randomTasks(*soakSeed, testtier.Size(100, 1000), s.begin)
+		s.end = putSoakTasks(s.tasks, *soakOccurrences, s.begin)
+		for _, d := range s.tasks {
+			w.tasks[d.task.Name] = d
 			w.c.put(d.task)
 		}
 		stop := s.logProgress()
@@ -73,7 +73,7 @@ func (s *soak) logProgress() (stop func()) {
 
 // injectFaults injects faults from 30 s after the start until end. On average, it hits the leader every 20 s, a worker every 30 s,
 // a command every 40 s and a clock every minute.
-func (w *world) injectFaults(seed uint64, end time.Time) {
+func (w *faultyCluster) injectFaults(seed uint64, end time.Time) {
 	time.Sleep(30 * time.Second)
 	var going sync.WaitGroup
 	repeat := func(n uint64, least, most time.Duration, f func(*rand.Rand)) {
@@ -107,8 +107,8 @@ func (w *world) injectFaults(seed uint64, end time.Time) {
 	going.Wait()
 }
 
-// whenCalm calls f as soon as there is a leader and the cluster can tolerate losing it. world.mu is held.
-func (w *world) whenCalm(f func()) {
+// whenCalm calls f as soon as there is a leader and the cluster can tolerate losing it. faultyCluster.mu is held.
+func (w *faultyCluster) whenCalm(f func()) {
 	if w.calm() {
 		f()
 		return
@@ -119,8 +119,8 @@ func (w *world) whenCalm(f func()) {
 // soak records the events of a soak test and checks them.
 type soak struct {
 	t          *testing.T
-	w          *world
-	duties     []*soakTask
+	w          *faultyCluster
+	tasks      []*soakTask
 	begin, end time.Time
 	complaints int
 
@@ -135,7 +135,7 @@ type soak struct {
 	trouble  map[peer.ID][]*incident // by node, earliest first; "" for times without a leader
 }
 
-func newSoak(t *testing.T, w *world) *soak {
+func newSoak(t *testing.T, w *faultyCluster) *soak {
 	s := &soak{
 		t: t, w: w, started: map[uint64]time.Time{}, over: map[fsm.OccurrenceID]bool{},
 		launches: map[uint64]*launch{}, states: map[fsm.OccurrenceState]int{}, trouble: map[peer.ID][]*incident{},
@@ -161,7 +161,7 @@ func (s *soak) committed(c fsm.Command, _ fsm.Result) {
 	case *fsm.StartOccurrence:
 		id = c.OccurrenceID
 		if _, twice := s.started[c.Fence]; twice {
-			s.errorf("%s: fence %d was started twice", id, c.Fence)
+			s.errorf("%s: fence %d was started twice, want once", id, c.Fence)
 		}
 		s.started[c.Fence] = time.Now()
 	case *fsm.RenewOccurrence:
@@ -178,7 +178,7 @@ func (s *soak) committed(c fsm.Command, _ fsm.Result) {
 		return
 	}
 	if s.over[id] {
-		s.errorf("%s: %s after its end", id, fsm.KindOf(c))
+		s.errorf("%s: %s was applied after the occurrence ended, want it rejected", id, fsm.KindOf(c))
 	}
 	s.over[id] = s.w.c.truth.View().Occurrence(id).State.Terminal()
 }
@@ -187,7 +187,7 @@ func (s *soak) committed(c fsm.Command, _ fsm.Result) {
 func (s *soak) settled() bool {
 	s.w.c.mu.Lock()
 	defer s.w.c.mu.Unlock()
-	for _, d := range s.duties {
+	for _, d := range s.tasks {
 		for _, due := range d.due {
 			if !s.over[fsm.OccurrenceID{Task: d.task.Name, Due: fsm.StampOf(due)}] {
 				return false
@@ -205,15 +205,15 @@ func (s *soak) check() {
 	runs := map[string][]*launch{}
 	for _, l := range s.w.c.runs {
 		if s.launches[l.Fence] != nil {
-			s.errorf("%s due %s: fence %d was launched twice", l.Task, l.Due, l.Fence)
+			s.errorf("%s due %s: fence %d was launched twice, want once", l.Task, l.Due, l.Fence)
 		}
 		s.launches[l.Fence] = l
 		runs[l.Task] = append(runs[l.Task], l)
 		if at, ok := s.started[l.Fence]; !ok || at.After(l.begin) {
-			s.errorf("%s due %s: fence %d was launched without a committed start", l.Task, l.Due, l.Fence)
+			s.errorf("%s due %s: fence %d was launched without a committed start, want the start first", l.Task, l.Due, l.Fence)
 		}
 	}
-	for _, d := range s.duties {
+	for _, d := range s.tasks {
 		rows := s.w.c.truth.View().Occurrences(d.task.Name)
 		s.checkRecords(d, rows)
 		s.checkOverlap(d, runs[d.task.Name])
@@ -228,7 +228,7 @@ func (s *soak) check() {
 		}
 		for _, l := range runs[d.task.Name] {
 			if !told[l.Fence] {
-				s.errorf("%s due %s: no record tells of the run under fence %d", l.Task, l.Due, l.Fence)
+				s.errorf("%s due %s: the run under fence %d has no record, want one", l.Task, l.Due, l.Fence)
 			}
 		}
 		s.measure(d, rows, runs[d.task.Name])
@@ -246,10 +246,10 @@ func (s *soak) checkRecords(d *soakTask, rows []*fsm.Occurrence) {
 			have = append(have, at)
 			s.states[o.State]++
 			if !o.State.Terminal() {
-				s.errorf("%s due %s is %s at the end", o.Task, at, o.State)
+				s.errorf("%s due %s is %s at the end, want a terminal state", o.Task, at, o.State)
 			}
 			if o.Fence == 0 && over < o.Due && !s.troubled(at, o.Ended.Time()) {
-				s.errorf("%s due %s is %s (%s), and nothing was in its way", o.Task, at, o.State, o.Error)
+				s.errorf("%s due %s is %s (%s) without a fault or an earlier run, want it started", o.Task, at, o.State, o.Error)
 			}
 			over = max(over, o.Ended)
 		}
@@ -264,19 +264,23 @@ func (s *soak) checkOverlap(d *soakTask, runs []*launch) {
 	skips := d.task.Overlap == fsm.OverlapSkip && d.task.Missed != fsm.MissedAll
 	for i, l := range runs {
 		beside := 0
-		if i > 0 && skips && !s.troubled(l.Due.Add(-time.Second), l.begin) && runs[i-1].end.After(l.Due.Add(time.Second)) && !runs[i-1].Due.Equal(l.Due) {
-			s.errorf("%s due %s began %s although the one due %s ran until %s", l.Task, l.Due, l.begin, runs[i-1].Due, runs[i-1].end)
+		if i > 0 && skips && !s.troubled(l.Due.Add(-time.Second), l.begin) &&
+			runs[i-1].end.After(l.Due.Add(time.Second)) && !runs[i-1].Due.Equal(l.Due) {
+			s.errorf("%s due %s began at %s although the run due %s lasted until %s, want it skipped",
+				l.Task, l.Due, l.begin, runs[i-1].Due, runs[i-1].end)
 		}
 		for _, before := range runs[:i] {
 			if !before.end.After(l.begin) {
 				continue
 			}
 			if beside++; before.Due.Equal(l.Due) {
-				s.errorf("%s due %s: attempt %d began %s, while attempt %d ran", l.Task, l.Due, l.Attempt, l.begin, before.Attempt)
+				s.errorf("%s due %s: attempt %d began at %s while attempt %d ran, want no overlap",
+					l.Task, l.Due, l.Attempt, l.begin, before.Attempt)
 			}
 		}
 		if most := map[bool]int{true: fsm.MaxOverlap - 1}[d.task.Overlap == fsm.OverlapAllow]; beside > most {
-			s.errorf("%s due %s began %s beside %d others, overlap %q", l.Task, l.Due, l.begin, beside, d.task.Overlap)
+			s.errorf("%s due %s began at %s while %d others ran, want at most %d with overlap %q",
+				l.Task, l.Due, l.begin, beside, most, d.task.Overlap)
 		}
 	}
 }
@@ -298,18 +302,19 @@ func (s *soak) checkAttempt(d *soakTask, o *fsm.Occurrence, a fsm.Attempt) {
 	begun := s.started[a.Fence]
 	switch {
 	case l != nil && (a.Started == 0 || l.Attempt != a.Number || l.node != a.Node || !l.Due.Equal(due)):
-		s.errorf("%s due %s: the record says %+v, launched was %+v", o.Task, due, a, l)
+		s.errorf("%s due %s: the record is %+v, want it to match the launch %+v", o.Task, due, a, l)
 	case l == nil && a.Started != 0 && !s.hit(a.Node, begun.Add(-time.Second), begun.Add(time.Second)):
-		s.errorf("%s due %s: attempt %d was started and not launched, and node %s was well", o.Task, due, a.Number, a.Node)
+		s.errorf("%s due %s: attempt %d was started but not launched, want a launch, as node %s was healthy", o.Task, due, a.Number, a.Node)
 	}
 	switch {
 	case a.State == fsm.OccurrenceSucceeded:
 		if l == nil || l.end.Sub(l.begin) < d.takes(due) || o.Rows != int64(a.Fence) {
-			s.errorf("%s due %s succeeded with %d rows under fence %d, the run was %+v", o.Task, due, o.Rows, a.Fence, l)
+			s.errorf("%s due %s succeeded with %d rows under fence %d, want a complete run of that fence, got %+v",
+				o.Task, due, o.Rows, a.Fence, l)
 		}
 	case strings.Contains(a.Error, errEngine.Error()):
 		if !d.fails(due, a.Number) {
-			s.errorf("%s due %s: attempt %d failed, and the engine did not", o.Task, due, a.Number)
+			s.errorf("%s due %s: attempt %d is recorded with the engine's error, want none", o.Task, due, a.Number)
 		}
 	case a.State == fsm.OccurrenceFailed || a.State == fsm.OccurrenceLost:
 		from := due
@@ -317,7 +322,8 @@ func (s *soak) checkAttempt(d *soakTask, o *fsm.Occurrence, a fsm.Attempt) {
 			from = begun
 		}
 		if !s.hit(a.Node, from.Add(-2*time.Second), a.Ended.Time()) {
-			s.errorf("%s due %s: attempt %d %s (%s), and node %s was well", o.Task, due, a.Number, a.State, a.Error, a.Node)
+			s.errorf("%s due %s: attempt %d is %s (%s), want success, as node %s was healthy",
+				o.Task, due, a.Number, a.State, a.Error, a.Node)
 		}
 	}
 }
@@ -371,23 +377,23 @@ func (s *soak) measure(d *soakTask, rows []*fsm.Occurrence, runs []*launch) {
 // checkFigures compares the measured success count and lateness with the guarantees.
 func (s *soak) checkFigures() {
 	if n := s.states[fsm.OccurrenceSucceeded]; float64(n) < s.floor {
-		s.errorf("%d occurrences succeeded, the oracle has %.0f", n, s.floor)
+		s.errorf("%d occurrences succeeded, want at least the naive scheduler's %.0f", n, s.floor)
 	}
 	// In a short run, a handful of occurrences that met a fault would decide this percentile.
 	if late := percentile(s.late, 0.99); late > 6*time.Second && *soakOccurrences >= 10_000 {
 		s.errorf("the 99th percentile of lateness is %s, want at most 6s", late)
 	}
 	if late := percentile(s.calm, 0.99); late > time.Second || len(s.calm) == 0 {
-		s.errorf("where no fault was near the 99th percentile of lateness is %s of %d, want at most 1s", late, len(s.calm))
+		s.errorf("without a fault nearby, the 99th percentile of lateness is %s in %d runs, want at most 1s", late, len(s.calm))
 	}
 	if lasted := s.end.Sub(s.begin); lasted > 5*time.Minute {
 		for _, at := range steps() {
 			if s.w.struck[at] == 0 {
-				s.errorf("no worker was killed %s", at)
+				s.errorf("no worker was killed %s, want at least one", at)
 			}
 		}
 		if s.leaders() < int(lasted/(30*time.Second)) {
-			s.errorf("the leader was hit only %d times in %s", s.leaders(), lasted)
+			s.errorf("the leader had %d faults in %s, want one every 30s", s.leaders(), lasted)
 		}
 	}
 }
@@ -429,9 +435,10 @@ func (s *soak) String() string {
 succeeded %.1f %%, by the oracle at least %.1f %%
 leaders killed, cut off or paused: %d, one in %s; workers killed %s
 late: median %s, 99 %% %s, most %s; where no fault was near (%d): 99 %% %s, most %s`,
-		all, len(s.duties), lasted, strings.Join(states, ", "), percent(float64(s.states[fsm.OccurrenceSucceeded])), percent(s.floor),
+		all, len(s.tasks), lasted, strings.Join(states, ", "), percent(float64(s.states[fsm.OccurrenceSucceeded])), percent(s.floor),
 		s.leaders(), (lasted / time.Duration(max(1, s.leaders()))).Round(time.Second), strings.Join(struck, ", "),
-		percentile(s.late, 0.5), percentile(s.late, 0.99), percentile(s.late, 1), len(s.calm), percentile(s.calm, 0.99), percentile(s.calm, 1))
+		percentile(s.late, 0.5), percentile(s.late, 0.99), percentile(s.late, 1),
+		len(s.calm), percentile(s.calm, 0.99), percentile(s.calm, 1))
 }
 
 // expect estimates how many of the task's occurrences would succeed under a naive scheduler that picks a random, apparently healthy

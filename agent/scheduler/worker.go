@@ -98,7 +98,7 @@ func (w *worker) reconcile(ctx context.Context, view fsm.View) {
 		}
 		task := view.Task(o.Task)
 		switch {
-		case o.State == fsm.OccurrenceStarted:
+		case o.State == fsm.OccurrenceStarted: // started, but without a job: an earlier process left it behind
 			w.startJob(ctx, w.newJob(view, o, task), func(j *job, _ context.Context) jobState { return j.abandon() })
 		case task != nil && free > 0 && w.mayStart(view, task, o):
 			free--
@@ -119,6 +119,7 @@ func (w *worker) mayStart(v fsm.View, t *fsm.Task, o *fsm.Occurrence) bool {
 		return false
 	default:
 	}
+	// The node stopped being active before this claim was committed. An earlier claim is still started.
 	if n := v.Node(w.cfg.Self); n != nil && n.State != peer.StateActive && n.Modified < o.Fence {
 		return false
 	}
@@ -234,7 +235,7 @@ func (j *job) run(ctx context.Context) jobState {
 		return jobRefused
 	case err != nil, ctx.Err() != nil:
 		return j.recordEnd(Outcome{Err: stopCause(ctx)}) // rejected if the start was never committed
-	case time.Since(sent) >= fsm.LeaseAbort:
+	case time.Since(sent) >= fsm.LeaseAbort: // the lease ran out before the work could begin
 		return j.recordEnd(Outcome{Err: errors.New(tooLate)})
 	}
 	if j.Attempt == 1 {
@@ -336,6 +337,7 @@ func (j *job) work(ctx context.Context, endLease func()) Outcome {
 	if out.Took <= 0 {
 		out.Took = time.Since(began)
 	}
+	// A canceled run fails because of the cancellation, whatever error it reports.
 	if out.Err != nil && context.Cause(ctx) != nil {
 		out.Err, out.Permanent = context.Cause(ctx), false
 	}
@@ -389,6 +391,7 @@ func (j *job) recordEnd(o Outcome) jobState {
 	if errors.Is(o.Err, errCanceled) {
 		result = "cancelled"
 	}
+	// The attempt no longer belongs to this node, so the state would reject its outcome.
 	if errors.Is(o.Err, errLeaseLost) {
 		j.log.Warn().Msg("lease was lost, work aborted")
 		return jobDone

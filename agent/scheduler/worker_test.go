@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// one is a task that is due once in a test.
+// one returns a task that is due only once during a test.
 func one(name string) fsm.Task {
 	t := every(name, 24*time.Hour)
 	t.Start = fsm.StampOf(time.Now().Add(time.Second))
@@ -25,7 +25,7 @@ func one(name string) fsm.Task {
 	return t
 }
 
-// only is the task's single occurrence.
+// only returns the task's single occurrence.
 func (c *cluster) only(task string) *fsm.Occurrence {
 	c.t.Helper()
 	rows := c.occurrences(task)
@@ -35,8 +35,7 @@ func (c *cluster) only(task string) *fsm.Occurrence {
 	return rows[0]
 }
 
-// The end of an attempt is recorded also when the node is cut off at that moment.
-func TestEndIsRecordedLater(t *testing.T) {
+func TestRunResultIsRecordedAfterPartitionHeals(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
@@ -51,12 +50,12 @@ func TestEndIsRecordedLater(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Attempt != 1 {
-			t.Errorf("occurrence %+v", o)
+			t.Errorf("occurrence = %+v, want succeeded at attempt 1", o)
 		}
 	})
 }
 
-func TestRestartedNode(t *testing.T) {
+func TestRestartedNodeFailsItsInterruptedRun(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
@@ -74,17 +73,17 @@ func TestRestartedNode(t *testing.T) {
 		time.Sleep(time.Second)
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceFailed || o.Error != restarted {
-			t.Errorf("%s (%s), want failed: %s", o.State, o.Error, restarted)
+			t.Errorf("the run is %s (%s), want failed: %s", o.State, o.Error, restarted)
 		}
 		if n := len(c.launches("sales")); n != 1 {
-			t.Errorf("%d launches", n)
+			t.Errorf("%d launches, want 1", n)
 		}
 	})
 }
 
 // A restarted node with a lagging state sees its old claim again. Its start is rejected, nothing is launched, and the previous
 // process's attempt is ended.
-func TestRestartedNodeThatLags(t *testing.T) {
+func TestRestartedNodeDoesNotRelaunchOldClaim(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
@@ -104,7 +103,7 @@ func TestRestartedNodeThatLags(t *testing.T) {
 			m.applied++
 		}
 		if o := m.f.View().OpenOccurrences()[0]; o.State != fsm.OccurrenceClaimed {
-			t.Fatalf("the lagging node sees %s", o.State)
+			t.Fatalf("the lagging node sees the run as %s, want claimed", o.State)
 		}
 		lagging := &slowStore{member: m}
 		s, err := New(Config{Self: m.id, Store: lagging, Run: m.run, Peers: c.peers})
@@ -147,7 +146,7 @@ func (l *slowStore) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, erro
 	return l.member.Apply(ctx, p)
 }
 
-func TestStoppedNode(t *testing.T) {
+func TestRunOfStoppedNodeIsRetriedElsewhere(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
@@ -160,22 +159,21 @@ func TestStoppedNode(t *testing.T) {
 		before := time.Now()
 		c.nodes[0].stop()
 		if d := time.Since(before); d > time.Second || c.nodes[0].err != nil {
-			t.Errorf("stopping took %s, error %v", d, c.nodes[0].err)
+			t.Errorf("stopping took %s, error %v, want at most 1s and no error", d, c.nodes[0].err)
 		}
 		o := c.only("sales")
 		if o.State != fsm.OccurrencePending || o.Error != errStopped.Error() {
-			t.Errorf("%s (%s), want pending: %s", o.State, o.Error, errStopped)
+			t.Errorf("the run is %s (%s), want pending: %s", o.State, o.Error, errStopped)
 		}
 		time.Sleep(2 * time.Minute)
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Node != c.nodes[1].id {
-			t.Errorf("occurrence %+v", o)
+			t.Errorf("occurrence = %+v, want succeeded on the other node", o)
 		}
 	})
 }
 
-// A node stops within its timeout even without a quorum.
-func TestStopWithoutQuorum(t *testing.T) {
+func TestWorkerStopsInTimeWithoutQuorum(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(time.Minute)
@@ -186,12 +184,12 @@ func TestStopWithoutQuorum(t *testing.T) {
 		before := time.Now()
 		c.nodes[0].crash()
 		if d := time.Since(before); d > DefaultStopTimeout+time.Second || c.nodes[0].err != nil {
-			t.Errorf("stopping took %s, error %v", d, c.nodes[0].err)
+			t.Errorf("stopping took %s, error %v, want about DefaultStopTimeout and no error", d, c.nodes[0].err)
 		}
 	})
 }
 
-func TestWorkThatDoesNotStop(t *testing.T) {
+func TestStopReturnsErrStuckIfJobHangs(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		free := make(chan struct{})
@@ -202,10 +200,10 @@ func TestWorkThatDoesNotStop(t *testing.T) {
 		before := time.Now()
 		c.nodes[0].stop()
 		if d := time.Since(before); d > DefaultStopTimeout+2*time.Second || !errors.Is(c.nodes[0].err, ErrStuck) {
-			t.Errorf("stopping took %s, error %v", d, c.nodes[0].err)
+			t.Errorf("stopping took %s, error %v, want about DefaultStopTimeout and ErrStuck", d, c.nodes[0].err)
 		}
 		if o := c.only("sales"); o.State != fsm.OccurrenceStarted {
-			t.Errorf("%s while the work is still going on", o.State)
+			t.Errorf("the run is %s while its work continues, want started", o.State)
 		}
 		close(free)
 		synctest.Wait()
@@ -213,7 +211,7 @@ func TestWorkThatDoesNotStop(t *testing.T) {
 }
 
 // A job that takes too long ends by its timeout, and its lease is renewed until then.
-func TestTimeout(t *testing.T) {
+func TestRunFailsAfterItsTimeout(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(time.Hour)
@@ -225,20 +223,20 @@ func TestTimeout(t *testing.T) {
 		c.check()
 		l := c.launches("sales")[0]
 		if d := l.end.Sub(l.begin); d != task.Timeout+timeoutGrace {
-			t.Errorf("ended after %s", d)
+			t.Errorf("the work ended after %s, want %s", d, task.Timeout+timeoutGrace)
 		}
 		if o := c.only("sales"); o.State != fsm.OccurrenceFailed || o.Error != errTimeout.Error() {
-			t.Errorf("%s (%s)", o.State, o.Error)
+			t.Errorf("the run is %s (%s), want failed: %s", o.State, o.Error, errTimeout)
 		}
 	})
 }
 
-func TestFailedAttempts(t *testing.T) {
+func TestFailedRunIsRetriedElsewhereUnlessPermanent(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
 		permanent bool
 		launches  int
-	}{{"passing", false, 3}, {"permanent", true, 1}} {
+	}{{"temporary", false, 3}, {"permanent", true, 1}} {
 		t.Run(tc.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				c := newCluster(t, 2)
@@ -253,18 +251,19 @@ func TestFailedAttempts(t *testing.T) {
 				c.check()
 				o := c.only("sales")
 				if o.State != fsm.OccurrenceFailed || len(c.launches("sales")) != tc.launches || len(o.Output) > fsm.MaxOutputBytes {
-					t.Errorf("%s after %d launches, %d bytes of output", o.State, len(c.launches("sales")), len(o.Output))
+					t.Errorf("the run is %s after %d launches with %d bytes of output, want failed after %d with at most %d",
+						o.State, len(c.launches("sales")), len(o.Output), tc.launches, fsm.MaxOutputBytes)
 				}
 				runs := c.launches("sales")
 				if len(runs) > 1 && runs[0].node == runs[1].node {
-					t.Errorf("the second attempt ran on the same node")
+					t.Errorf("the second attempt ran on the same node, want another")
 				}
 			})
 		})
 	}
 }
 
-func TestParallel(t *testing.T) {
+func TestParallelSettingLimitsConcurrentRuns(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		running, most := 0, 0
@@ -298,7 +297,7 @@ func TestParallel(t *testing.T) {
 }
 
 // A node respects its concurrency limit even if successive leaders have assigned it more runs.
-func TestParallelOfOneNode(t *testing.T) {
+func TestWorkerEnforcesLimitDespiteExtraClaims(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(4 * time.Second)
@@ -317,7 +316,7 @@ func TestParallelOfOneNode(t *testing.T) {
 		c.check()
 		for i, l := range c.runs {
 			if i > 0 && l.begin.Before(c.runs[i-1].end) {
-				t.Errorf("%s began while %s ran", l.Task, c.runs[i-1].Task)
+				t.Errorf("%s began while %s ran, want one at a time", l.Task, c.runs[i-1].Task)
 			}
 		}
 		if len(c.runs) != 3 {
@@ -327,7 +326,7 @@ func TestParallelOfOneNode(t *testing.T) {
 }
 
 // If the assigned node does not start a run, the claim is lost after 15 s, or immediately if gossip reports the node as down.
-func TestClaimNotStarted(t *testing.T) {
+func TestUnstartedClaimIsLostAndReassigned(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		status peer.Status
@@ -342,7 +341,7 @@ func TestClaimNotStarted(t *testing.T) {
 				time.Sleep(1100 * time.Millisecond)
 				claimed := c.only("sales")
 				if claimed.State != fsm.OccurrenceClaimed || claimed.Node != c.nodes[0].id {
-					t.Fatalf("occurrence %+v", claimed)
+					t.Fatalf("occurrence = %+v, want claimed for the unreachable node", claimed)
 				}
 				c.nodes[0].gossip(tc.status)
 				time.Sleep(tc.within)
@@ -353,7 +352,7 @@ func TestClaimNotStarted(t *testing.T) {
 				time.Sleep(time.Minute)
 				c.check()
 				if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Node != c.nodes[1].id {
-					t.Errorf("occurrence %+v", o)
+					t.Errorf("occurrence = %+v, want succeeded on the other node", o)
 				}
 			})
 		})
@@ -378,22 +377,22 @@ func TestCancelStopsTheWork(t *testing.T) {
 		c.must(&fsm.CancelOccurrence{OccurrenceID: first, Reason: "enough"})
 		time.Sleep(time.Second)
 		if o := c.truth.View().Occurrence(first); o.State != fsm.OccurrenceCancelled || o.Attempt != 1 || o.Error != "enough" {
-			t.Errorf("%+v", o)
+			t.Errorf("occurrence = %+v, want canceled at attempt 1 with the given reason", o)
 		}
 		time.Sleep(15*time.Minute + time.Second)
 		want := []fsm.OccurrenceState{fsm.OccurrenceCancelled, fsm.OccurrenceCancelled, fsm.OccurrenceStarted}
 		if got := c.states("sales"); !slices.Equal(got, want) {
-			t.Errorf("%v, want %v", got, want)
+			t.Errorf("states = %v, want %v", got, want)
 		}
 		for _, l := range c.launches("sales") {
 			if l.end.IsZero() && l.Due.Before(begin.Add(30*time.Minute)) {
-				t.Errorf("the work due %s goes on", l.Due)
+				t.Errorf("the work due %s is still running, want it canceled", l.Due)
 			}
 		}
 	})
 }
 
-func TestLeaseIsRenewed(t *testing.T) {
+func TestLeaseIsRenewedDuringLongRun(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		for _, m := range c.nodes {
@@ -405,7 +404,7 @@ func TestLeaseIsRenewed(t *testing.T) {
 		c.check()
 		o := c.only("sales")
 		if o.State != fsm.OccurrenceSucceeded || o.Attempt != 1 || o.Rows != 7 || o.Output != "done" {
-			t.Errorf("occurrence %+v", o)
+			t.Errorf("occurrence = %+v, want succeeded at attempt 1 with 7 rows and the output done", o)
 		}
 		m := c.nodes[0]
 		got := []float64{
@@ -421,7 +420,7 @@ func TestLeaseIsRenewed(t *testing.T) {
 
 // The node that runs an attempt crashes: the attempt is lost 45 s after its last renewal, and the
 // next one runs elsewhere.
-func TestKilledWorker(t *testing.T) {
+func TestCrashedWorkersRunMovesAfterLeaseExpires(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		for _, m := range c.nodes {
@@ -453,7 +452,7 @@ func TestKilledWorker(t *testing.T) {
 
 // A node is cut off while it runs something: it aborts 20 s after it sent the last
 // renewal that was acknowledged, long before the attempt is given to another.
-func TestCutOffWorkerAborts(t *testing.T) {
+func TestPartitionedWorkerAbortsBeforeRunIsReassigned(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		for _, m := range c.nodes {
@@ -468,26 +467,26 @@ func TestCutOffWorkerAborts(t *testing.T) {
 		time.Sleep(time.Minute)
 		runs := c.launches("sales")
 		if len(runs) != 2 || runs[0].node != lone.id || runs[1].node == lone.id {
-			t.Fatalf("launches %+v", runs)
+			t.Fatalf("launches = %+v, want one on the partitioned node and then one elsewhere", runs)
 		}
 		if d := runs[0].end.Sub(renewed); d > fsm.LeaseAbort || d < fsm.LeaseAbort-time.Second {
 			t.Errorf("aborted %s after the last renewal, want %s", d, fsm.LeaseAbort)
 		}
 		if d := runs[1].begin.Sub(renewed); d < fsm.LeaseLost {
-			t.Errorf("the next attempt began %s after the last renewal of this one", d)
+			t.Errorf("the next attempt began %s after the last renewal of this one, want at least fsm.LeaseLost", d)
 		}
 		lone.reach(true)
 		time.Sleep(15 * time.Minute)
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Attempt != 2 {
-			t.Errorf("occurrence %+v", o)
+			t.Errorf("occurrence = %+v, want succeeded at attempt 2", o)
 		}
 	})
 }
 
 // Renewals are delayed before they are timestamped. The worker measures the lease from when it sent them, so a partitioned node
 // aborts correspondingly earlier.
-func TestLeaseCountsFromSending(t *testing.T) {
+func TestLeaseIsMeasuredFromSendingOfRenewal(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const delay = 5 * time.Second
 		c := newCluster(t, 2)
@@ -515,7 +514,7 @@ func TestLeaseCountsFromSending(t *testing.T) {
 
 // The lease is lost although it was renewed, because the state's clock was moved:
 // the next renewal is refused, and the work is aborted at once.
-func TestLostLease(t *testing.T) {
+func TestRefusedRenewalAbortsTheWork(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(10 * time.Minute)
@@ -531,20 +530,20 @@ func TestLostLease(t *testing.T) {
 		c.must(&fsm.LoseOccurrence{OccurrenceID: o.ID(), Fence: o.Fence, Reason: "the clock was moved"})
 		time.Sleep(fsm.LeaseRenew)
 		if l := c.launches("sales")[0]; l.end.IsZero() {
-			t.Errorf("the work goes on without a lease")
+			t.Errorf("the work is still running without a lease, want it aborted")
 		}
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceLost {
-			t.Errorf("occurrence %+v", o)
+			t.Errorf("occurrence = %+v, want lost", o)
 		}
 		if n := c.nodes[0].metric("usher_scheduler_lease_renewals_total", "refused"); n != 1 {
-			t.Errorf("%v renewals refused", n)
+			t.Errorf("%v renewals refused, want 1", n)
 		}
 	})
 }
 
 // Renewals are applied, but their responses are lost. The node must still abort, because it cannot know that they succeeded.
-func TestUnacknowledgedRenewals(t *testing.T) {
+func TestUnacknowledgedRenewalsAbortTheWork(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.nodes[0].work = busyFor(10 * time.Minute)
@@ -560,7 +559,7 @@ func TestUnacknowledgedRenewals(t *testing.T) {
 		c.check()
 		o := c.only("sales")
 		if o.State != fsm.OccurrenceFailed || o.Error != errLeaseExpired.Error() {
-			t.Errorf("%s (%s), want failed: %s", o.State, o.Error, errLeaseExpired)
+			t.Errorf("the run is %s (%s), want failed: %s", o.State, o.Error, errLeaseExpired)
 		}
 		l := c.launches("sales")[0]
 		if d := l.end.Sub(l.begin); d > fsm.LeaseAbort {
@@ -570,7 +569,7 @@ func TestUnacknowledgedRenewals(t *testing.T) {
 }
 
 // A start is committed, but its response is lost. The retry discovers the commit, and the job is launched once.
-func TestLostAnswerToStart(t *testing.T) {
+func TestLostResponseToStartLaunchesJobOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		n := 0
@@ -586,13 +585,13 @@ func TestLostAnswerToStart(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceSucceeded || o.Attempt != 1 || len(c.launches("sales")) != 1 {
-			t.Errorf("occurrence %+v, %d launches", o, len(c.launches("sales")))
+			t.Errorf("occurrence = %+v after %d launches, want succeeded at attempt 1 after one", o, len(c.launches("sales")))
 		}
 	})
 }
 
 // The response to a start arrives when the lease has almost expired. Nothing is launched, and the attempt fails with that reason.
-func TestLateAnswerToStart(t *testing.T) {
+func TestStartConfirmedTooLateLaunchesNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		n := 0
@@ -610,7 +609,7 @@ func TestLateAnswerToStart(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.check()
 		if o := c.only("sales"); o.State != fsm.OccurrenceFailed || o.Error != tooLate || len(c.launches("sales")) != 0 {
-			t.Errorf("occurrence %+v, %d launches", o, len(c.launches("sales")))
+			t.Errorf("occurrence = %+v after %d launches, want failed as too late, without a launch", o, len(c.launches("sales")))
 		}
 	})
 }

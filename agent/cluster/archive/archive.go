@@ -21,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Limits of the archive files.
+// The archive is a fixed number of files of limited size.
 const (
 	maxFileBytes   = 16 << 20
 	keepFiles      = 8 // number of files, including the current one
@@ -132,6 +132,7 @@ func (a *Archive) Add(rows []fsm.Evicted) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range rows {
+		// Raft replays its log after a restart, which evicts the same rows again.
 		if r.Revision > a.last {
 			a.queue = append(a.queue, r)
 		}
@@ -174,6 +175,7 @@ func (a *Archive) flush() error {
 }
 
 func (a *Archive) write(rows []fsm.Evicted) error {
+	// Rotation waits for a later write while the files are being read, because some systems cannot rename open files.
 	if st, err := os.Stat(a.path); err == nil && st.Size() >= maxFileBytes && a.reading.TryLock() {
 		err := a.rotate()
 		a.reading.Unlock()

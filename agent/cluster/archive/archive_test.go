@@ -40,7 +40,7 @@ func (c *counted) ReadAt(b []byte, off int64) (int, error) {
 	return n, err
 }
 
-func TestLastArchived(t *testing.T) {
+func TestLastArchivedFindsLastRowAndTornLine(t *testing.T) {
 	half := strings.TrimSuffix(rowsOf(9), "}\n")
 	many := strings.Repeat(rowsOf(3), 8<<20/len(rowsOf(3)))
 	for _, c := range []struct {
@@ -72,7 +72,7 @@ func TestLastArchived(t *testing.T) {
 				want = -1
 			}
 			if err != nil || last != c.last || torn != want {
-				t.Fatalf("last %d, torn at %d, %v; want %d, %d", last, torn, err, c.last, want)
+				t.Fatalf("lastArchived = %d, %d, %v, want %d, %d", last, torn, err, c.last, want)
 			}
 			if c.read > 0 && f.read > c.read {
 				t.Fatalf("%d bytes of %d were read, want %d at most", f.read, len(c.file), c.read)
@@ -81,27 +81,26 @@ func TestLastArchived(t *testing.T) {
 	}
 }
 
-// TestArchiveGoesOnAfterATornRow appends to a file whose last line a crash left incomplete.
-func TestArchiveGoesOnAfterATornRow(t *testing.T) {
+func TestArchiveRepairsTornRowBeforeAppending(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, datadir.Archive, "evicted.jsonl")
 	testkit.OK(t, os.MkdirAll(filepath.Dir(path), 0o700))
 	testkit.OK(t, os.WriteFile(path, []byte(rowsOf(1, 2)+`{"evicted":3,"aud`), 0o600))
 	archiveAgain(t, dir, 1, 2, 3, 4)
 	if b, err := os.ReadFile(path); err != nil || string(b) != rowsOf(1, 2, 3, 4) {
-		t.Fatalf("%v:\n%s", err, b)
+		t.Fatalf("read the archive: error %v, want rows 1 to 4, got:\n%s", err, b)
 	}
 }
 
-// TestArchiveKnowsItsEndAfterARotation checks that the last revision is found when the current file has no rows yet.
-func TestArchiveKnowsItsEndAfterARotation(t *testing.T) {
+// TestArchiveWritesNoDuplicatesAfterRotation checks that the last revision is found when the current file has no rows yet.
+func TestArchiveWritesNoDuplicatesAfterRotation(t *testing.T) {
 	dir := t.TempDir()
 	archiveAgain(t, dir, 1, 2)
 	path := filepath.Join(dir, datadir.Archive, "evicted.jsonl")
 	testkit.OK(t, os.Rename(path, path+".1"))
 	archiveAgain(t, dir, 1, 2, 3)
 	if b, err := os.ReadFile(path); err != nil || string(b) != rowsOf(3) {
-		t.Fatalf("%v:\n%s", err, b)
+		t.Fatalf("read the archive: error %v, want only row 3, got:\n%s", err, b)
 	}
 }
 
@@ -118,8 +117,8 @@ func archiveAgain(t *testing.T, dir string, revisions ...uint64) {
 	testkit.OK(t, a.Run(ctx))
 }
 
-// TestArchiveIsReadWhole checks that audit rows are read from all files and the queue, and that other lines are skipped.
-func TestArchiveIsReadWhole(t *testing.T) {
+// TestAuditReadsAllFilesAndTheQueue checks that audit rows are read from all files and the queue, and that other lines are skipped.
+func TestAuditReadsAllFilesAndTheQueue(t *testing.T) {
 	dir := t.TempDir()
 	a, err := Open(dir)
 	testkit.OK(t, err)
@@ -129,7 +128,9 @@ func TestArchiveIsReadWhole(t *testing.T) {
 		return string(j) + "\n"
 	}
 	for path, text := range map[string]string{
-		a.rotated(2): row(1) + row(2), a.rotated(1): row(3) + "nonsense\n" + `{"evicted":7,"occurrence":{}}` + "\n" + row(4), a.path: row(5) + row(6),
+		a.rotated(2): row(1) + row(2),
+		a.rotated(1): row(3) + "nonsense\n" + `{"evicted":7,"occurrence":{}}` + "\n" + row(4),
+		a.path:       row(5) + row(6),
 	} {
 		testkit.OK(t, os.WriteFile(path, []byte(text), 0o600))
 	}
@@ -142,14 +143,14 @@ func TestArchiveIsReadWhole(t *testing.T) {
 		var got []uint64
 		err := a.Audit(c.from, c.below, func(row *fsm.Audit) error { got = append(got, row.Revision); return nil })
 		if err != nil || !slices.Equal(got, c.want) {
-			t.Errorf("from %d to below %d: %d, want %d, %v", c.from, c.below, got, c.want, err)
+			t.Errorf("Audit(%d, %d) = %d, %v, want %d", c.from, c.below, got, err, c.want)
 		}
 	}
 }
 
-// TestArchiveKeepsNamesWhileItIsRead checks that files are not rotated during a read, because some systems cannot rename open
+// TestArchiveIsNotRotatedDuringRead checks that files are not rotated during a read, because some systems cannot rename open
 // files.
-func TestArchiveKeepsNamesWhileItIsRead(t *testing.T) {
+func TestArchiveIsNotRotatedDuringRead(t *testing.T) {
 	a, err := Open(t.TempDir())
 	testkit.OK(t, err)
 	testkit.OK(t, os.WriteFile(a.path, []byte(rowsOf(1)), 0o600))
@@ -164,10 +165,10 @@ func TestArchiveKeepsNamesWhileItIsRead(t *testing.T) {
 	}
 	a.reading.RLock()
 	if write() {
-		t.Error("it was rotated under a reader")
+		t.Error("write rotated the files during a read, want no rotation")
 	}
 	a.reading.RUnlock()
 	if !write() {
-		t.Error("it is not rotated any more")
+		t.Error("write did not rotate the full file after the read, want a rotation")
 	}
 }

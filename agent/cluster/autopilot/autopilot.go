@@ -102,6 +102,7 @@ func Run(ctx context.Context, c Config) error {
 	}
 }
 
+// takeStep runs the steps in order of priority, and stops at the first one that acts or fails.
 func (a *Autopilot) takeStep(ctx context.Context) error {
 	view := a.store.View()
 	if view.Cluster() == nil {
@@ -126,6 +127,7 @@ func (a *Autopilot) dropRemoved(ctx context.Context, view fsm.View) (bool, error
 		if view.Node(id) != nil {
 			continue
 		}
+		// The leader cannot remove itself. Remove transfers leadership instead, and the next leader removes it.
 		if id == a.Self {
 			if err := a.store.Remove(ctx, id); errors.Is(err, consensus.ErrNotLeader) {
 				return true, nil
@@ -189,7 +191,8 @@ func (a *Autopilot) moveVoters(ctx context.Context, view fsm.View) (bool, error)
 		servers = append(servers, placement.Server{
 			ID: n.ID, Voter: voter, Leader: n.ID == a.Self, Since: since, Site: n.Site(),
 			Silent: voter && n.ID != a.Self && !a.nodes.Reachable(n.ID),
-			Alive:  n.ID == a.Self || a.alive(n.ID) || voter && !a.isLost(ctx, n.ID),
+			// A voter that gossip has lost keeps its vote until isLost confirms that.
+			Alive: n.ID == a.Self || a.alive(n.ID) || voter && !a.isLost(ctx, n.ID),
 		})
 	}
 	current := slices.Clone(st.Voters)
@@ -219,6 +222,7 @@ func (a *Autopilot) alive(id peer.ID) bool {
 // followers.
 func (a *Autopilot) isLost(ctx context.Context, id peer.ID) bool {
 	since := a.nodes.Peer(id).Since
+	// This agent knows nothing about the time before its own start.
 	if since.Before(a.started) {
 		since = a.started
 	}
@@ -296,7 +300,8 @@ func (a *Autopilot) mergeSeats(ctx context.Context, view fsm.View) (bool, error)
 		a.seatsMerged = changed
 		return false, nil
 	}
-	a.Log.Info().Int("users", len(cmd.Users)).Int("documents", len(cmd.Documents)).Msg("merging seats that were taken under another spelling")
+	a.Log.Info().Int("users", len(cmd.Users)).Int("documents", len(cmd.Documents)).
+		Msg("merging seats that were taken under another spelling")
 	_, err := a.Propose(ctx, cmd)
 	if err == nil {
 		a.seatsChecked = time.Time{} // scan again immediately, because one command may not have covered all names

@@ -35,7 +35,9 @@ type voters struct {
 func voterID(i int) peer.ID { return peer.ID(fmt.Sprintf("aaaaaaaaaaaaaaa%c", 'b'+i)) }
 
 func voterRow(i int) fsm.Node {
-	return fsm.Node{ID: voterID(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: 100, FeatureLevel: 1, KeyHash: []byte(voterID(i))}
+	return fsm.Node{
+		ID: voterID(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: 100, FeatureLevel: 1, KeyHash: []byte(voterID(i)),
+	}
 }
 
 func newVoters(t *testing.T, n int) *voters {
@@ -63,28 +65,27 @@ func newVoters(t *testing.T, n int) *voters {
 func (v *voters) open(t *testing.T, i int) {
 	t.Helper()
 	host := v.hosts[voterID(i)]
-	must := func(err error) {
-		t.Helper()
-		testkit.OK(t, err)
-	}
 	stores, err := disk.Open(filepath.Join(t.TempDir(), "raft"), zerolog.Nop())
-	must(err)
+	testkit.OK(t, err)
 	if i == 0 {
 		f := fsm.New(fsm.Options{})
-		first, err := fsm.Encode(&fsm.InitCluster{UUID: "u", Name: "c", Node: voterRow(0), JoinToken: fsm.JoinToken{ID: "jjjj", Uses: fsm.MaxNodes}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}})
-		must(err)
+		first, err := fsm.Encode(&fsm.InitCluster{
+			UUID: "u", Name: "c", Node: voterRow(0), JoinToken: fsm.JoinToken{ID: "jjjj", Uses: fsm.MaxNodes},
+			Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1},
+		})
+		testkit.OK(t, err)
 		entry, err := fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{{ID: fsm.CommandID{1}, Command: first}}})
-		must(err)
+		testkit.OK(t, err)
 		_, err = f.Apply(entry)
-		must(err)
+		testkit.OK(t, err)
 		initial, err := f.Snapshot()
-		must(err)
-		must(stores.Bootstrap(string(voterID(0)), initial))
+		testkit.OK(t, err)
+		testkit.OK(t, stores.Bootstrap(string(voterID(0)), initial))
 	}
 	ln, err := host.Listen(t.Context(), "tcp", ":14747")
-	must(err)
+	testkit.OK(t, err)
 	pulseLn, err := host.Listen(t.Context(), "tcp", ":14746")
-	must(err)
+	testkit.OK(t, err)
 	dial := func(port string) func(context.Context, peer.ID) (net.Conn, error) {
 		return func(ctx context.Context, to peer.ID) (net.Conn, error) {
 			return host.DialContext(ctx, "tcp", v.hosts[to].IP()+port)
@@ -95,7 +96,7 @@ func (v *voters) open(t *testing.T, i int) {
 		Pulse: consensus.Pulse{Boot: 1, Listener: pulseLn, Remote: v.remote, Dial: dial(":14746")},
 		Fatal: func(err error) { t.Error(err) }, Log: zerolog.Nop(),
 	})
-	must(err)
+	testkit.OK(t, err)
 	v.stores = append(v.stores, s)
 	t.Cleanup(func() {
 		ln.Close()
@@ -116,9 +117,9 @@ func (v *voters) remote(c net.Conn) (peer.ID, bool) {
 	return "", false
 }
 
-// TestGossipAloneTakesNoVote makes gossip see no nodes for minutes while all voters keep following the leader. A leader that
+// TestGossipAloneDoesNotDemoteVoters makes gossip see no nodes for minutes while all voters keep following the leader. A leader that
 // trusted gossip would demote them all.
-func TestGossipAloneTakesNoVote(t *testing.T) {
+func TestGossipAloneDoesNotDemoteVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVoters(t, 3)
 		n := node.New(voterID(0), fsm.View{}, time.Now, zerolog.Nop())
@@ -131,19 +132,19 @@ func TestGossipAloneTakesNoVote(t *testing.T) {
 		}
 		for began := time.Now(); time.Since(began) < 2*voterGrace; time.Sleep(stepEvery) {
 			if collect() || len(a.store.Status().Voters) != 3 {
-				t.Fatalf("after %v: voters %v", time.Since(began), a.store.Status().Voters)
+				t.Fatalf("after %v: voters = %v, want all three and no change", time.Since(began), a.store.Status().Voters)
 			}
 		}
 		if a.isLost(t.Context(), voterID(2)) {
-			t.Error("a voter that answers counts as gone")
+			t.Error("isLost = true for a voter that responds, want false")
 		}
 		v.net.Isolate(v.hosts[voterID(2)])
 		time.Sleep(10 * time.Second)
 		if !a.isLost(t.Context(), voterID(2)) {
-			t.Error("a voter that neither gossip nor a call has found for long counts as there")
+			t.Error("isLost = false for a voter that neither gossip nor a call reaches, want true")
 		}
 		if collect() || len(a.store.Status().Voters) != 3 {
-			t.Errorf("one of three is away: voters %v", a.store.Status().Voters)
+			t.Errorf("with one voter isolated: voters = %v, want all three and no change", a.store.Status().Voters)
 		}
 	})
 }
@@ -155,8 +156,8 @@ func (unseen) Peer(id peer.ID) peer.Peer             { return peer.Peer{ID: id, 
 func (unseen) Reachable(peer.ID) bool                { return false }
 func (unseen) Refused(context.Context, peer.ID) bool { return false }
 
-// TestOldSpellings checks that the current settings determine which names are no longer canonical.
-func TestOldSpellings(t *testing.T) {
+// TestSeatNamesAreMergedByCurrentCaseSettings checks that the current settings determine which names are no longer canonical.
+func TestSeatNamesAreMergedByCurrentCaseSettings(t *testing.T) {
 	f, last := fsm.New(fsm.Options{}), byte(0)
 	do := func(commands ...fsm.Command) {
 		t.Helper()
@@ -167,22 +168,27 @@ func TestOldSpellings(t *testing.T) {
 			entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.Stamp(last), Items: []fsm.Item{{ID: fsm.CommandID{last}, Command: b}}})
 			testkit.OK(t, err)
 			if res, err := f.Apply(entry); err != nil || res[0].Code != "" {
-				t.Fatalf("%T: %+v, %v", c, res, err)
+				t.Fatalf("Apply(%T) = %+v, %v, want success", c, res, err)
 			}
 		}
 	}
-	first := &fsm.InitCluster{UUID: "u", Name: "c", Node: voterRow(0), JoinToken: fsm.JoinToken{ID: "jjjj", Uses: 9}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}}
+	first := &fsm.InitCluster{
+		UUID: "u", Name: "c", Node: voterRow(0), JoinToken: fsm.JoinToken{ID: "jjjj", Uses: 9},
+		Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1},
+	}
 	first.Node.FeatureLevel = fsm.FeatureLevel
-	do(first, &fsm.ApplyLicense{Text: "t", Terms: []fsm.Term{{Kind: fsm.SeatNamed, Count: 9}, {Kind: fsm.SeatDocument, Count: 9}}, KeyID: 1, Sealed: []byte("s")})
+	terms := []fsm.Term{{Kind: fsm.SeatNamed, Count: 9}, {Kind: fsm.SeatDocument, Count: 9}}
+	do(first, &fsm.ApplyLicense{Text: "t", Terms: terms, KeyID: 1, Sealed: []byte("s")})
 	for _, name := range []string{"ada", " Ada", "Zoe\u0308"} {
 		do(&fsm.AssignSeat{Kind: fsm.SeatNamed, User: name})
 	}
-	do(&fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ada", Document: `Sales\Opp.qvw`}, &fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ben", Document: `Sales\Opp.qvw`})
+	do(&fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ada", Document: `Sales\Opp.qvw`},
+		&fsm.AssignSeat{Kind: fsm.SeatDocument, User: "ben", Document: `Sales\Opp.qvw`})
 
 	collect := func(want *fsm.MergeSeats) {
 		t.Helper()
 		if diff := cmp.Diff(want, oldSpellings(f.View())); diff != "" {
-			t.Errorf("(-want +got):\n%s", diff)
+			t.Errorf("oldSpellings (-want +got):\n%s", diff)
 		}
 	}
 	collect(&fsm.MergeSeats{Users: []fsm.Pair{{Key: " Ada", Value: "Ada"}, {Key: "Zoe\u0308", Value: "Zoë"}}})
@@ -196,8 +202,9 @@ func TestOldSpellings(t *testing.T) {
 	collect(nil)
 }
 
-// TestEngineNodeOf checks when the leader considers a node replaceable, and when it considers it ready to replace another.
-func TestEngineNodeOf(t *testing.T) {
+// TestGossipStatusDecidesIfNodeIsLostOrReady checks when the leader considers a node replaceable, and when it considers it ready to
+// replace another.
+func TestGossipStatusDecidesIfNodeIsLostOrReady(t *testing.T) {
 	const healthy, dead = peer.Healthy, peer.Dead
 	now := time.Unix(1_900_000_000, 0)
 	for _, c := range []struct {
@@ -219,7 +226,8 @@ func TestEngineNodeOf(t *testing.T) {
 		{"never seen", peer.StatusUnknown, 0, healthy, restartGrace, "lost"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := peer.Peer{Status: c.status, Since: now.Add(-c.since), Load: peer.Load{Engines: []peer.EngineLoad{{Health: dead}, {Health: c.engine}}}}
+			load := peer.Load{Engines: []peer.EngineLoad{{Health: dead}, {Health: c.engine}}}
+			p := peer.Peer{Status: c.status, Since: now.Add(-c.since), Load: load}
 			s := engineNodeOf(&fsm.Node{}, p, now.Add(-c.started), now)
 			got := ""
 			for _, is := range []struct {
@@ -231,14 +239,14 @@ func TestEngineNodeOf(t *testing.T) {
 				}
 			}
 			if got != c.want {
-				t.Errorf("%q, want %q", got, c.want)
+				t.Errorf("engineNodeOf = %q, want %q", got, c.want)
 			}
 		})
 	}
 }
 
-// TestNextStandbyChange has two nodes that gossip considers lost, one of which still responds.
-func TestNextStandbyChange(t *testing.T) {
+// TestStandbyDoesNotReplaceNodeThatStillResponds has two nodes that gossip considers lost, one of which still responds.
+func TestStandbyDoesNotReplaceNodeThatStillResponds(t *testing.T) {
 	active := placement.EngineNode{State: peer.StateActive, Lost: true}
 	a, b, c := active, active, placement.EngineNode{ID: "c", Name: "c", State: peer.StateStandby, Ready: true}
 	a.ID, a.Name, b.ID, b.Name = "a", "a", "b", "b"
@@ -257,7 +265,7 @@ func TestNextStandbyChange(t *testing.T) {
 			lives := func(id peer.ID) bool { return strings.Contains(tt.lives, string(id)) }
 			got, ok := nextStandbyChange([]placement.EngineNode{a, b, c}, tt.limit, false, lives)
 			if got != tt.want || ok != (tt.want != placement.StandbyChange{}) {
-				t.Errorf("%+v, %t, want %+v", got, ok, tt.want)
+				t.Errorf("nextStandbyChange = %+v, %t, want %+v", got, ok, tt.want)
 			}
 		})
 	}

@@ -155,7 +155,7 @@ func planCookieKeys(keys []vault.CookieKey, now fsm.Stamp, longest time.Duration
 	case len(keys) > 1 && keys[1].Made.Add(vault.CookieKeyDelay+longest+vault.CookieKeyDelay) <= now:
 		return false, &keys[0]
 	case (keys[len(keys)-1].Made.Add(cookieKeyLife) <= now || keys[len(keys)-1].Born < removedAt) && len(keys) < maxCookieKeys:
-		return true, nil
+		return true, nil // the newest key is too old, or a removed node knows it
 	}
 	return false, nil
 }
@@ -300,7 +300,9 @@ func (a *Autopilot) putDataKey(ctx context.Context, id uint64, dk pki.DataKey, n
 // to remove. The keys in ring, which engines fetch from doors, rotate like cookie keys; see planCookieKeys. For certified keys,
 // whose certificates are installed in engines, it always keeps the next key ready, and keeps the previous one in case an operator
 // switches back.
-func planAssertionKeys(needs assertion.Needs, ring, certified []vault.CookieKey, now fsm.Stamp, removedAt uint64) (add string, remove *vault.CookieKey) {
+func planAssertionKeys(
+	needs assertion.Needs, ring, certified []vault.CookieKey, now fsm.Stamp, removedAt uint64,
+) (add string, remove *vault.CookieKey) {
 	name := func(prefix string, number uint64) string { return fmt.Sprintf("%s%04d", prefix, number) }
 	switch {
 	case needs.Ring && len(ring) == 0:

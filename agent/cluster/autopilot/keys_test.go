@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestPlanDataKeys(t *testing.T) {
+func TestDataKeyIsReplacedAfterNodeRemoval(t *testing.T) {
 	key := func(id, born uint64) *fsm.DataKey { return &fsm.DataKey{Meta: fsm.Meta{Created: born}, ID: id} }
 	under := func(id uint64) *fsm.Secret { return &fsm.Secret{Name: "s", KeyID: id} }
 	gone := func(at uint64) *fsm.Removed { return &fsm.Removed{Meta: fsm.Meta{Created: at}} }
@@ -23,9 +23,10 @@ func TestPlanDataKeys(t *testing.T) {
 		{"no state", nil, nil, nil, ""},
 		{"nothing to do", []*fsm.DataKey{key(1, 1)}, []*fsm.Secret{under(1)}, nil, ""},
 		{"a server was removed", []*fsm.DataKey{key(1, 1)}, []*fsm.Secret{under(1)}, []*fsm.Removed{gone(9)}, "make"},
-		{"then the secrets follow", []*fsm.DataKey{key(1, 1), key(2, 10)}, []*fsm.Secret{under(2), under(1)}, []*fsm.Removed{gone(9)}, "reseal"},
+		{"then the secrets follow", []*fsm.DataKey{key(1, 1), key(2, 10)}, []*fsm.Secret{under(2), under(1)},
+			[]*fsm.Removed{gone(9)}, "reseal"},
 		{"then the old key goes", []*fsm.DataKey{key(1, 1), key(2, 10)}, []*fsm.Secret{under(2), under(2)}, []*fsm.Removed{gone(9)}, "remove"},
-		{"then there is peace", []*fsm.DataKey{key(2, 10)}, []*fsm.Secret{under(2)}, []*fsm.Removed{gone(9)}, ""},
+		{"then nothing is left to do", []*fsm.DataKey{key(2, 10)}, []*fsm.Secret{under(2)}, []*fsm.Removed{gone(9)}, ""},
 		{"another one was removed meanwhile", []*fsm.DataKey{key(1, 1), key(2, 10)}, []*fsm.Secret{under(1)}, []*fsm.Removed{gone(11)}, "make"},
 	} {
 		step, got := planDataKeys(c.keys, c.secrets, c.removed), ""
@@ -38,12 +39,12 @@ func TestPlanDataKeys(t *testing.T) {
 			got = "remove"
 		}
 		if got != c.want {
-			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+			t.Errorf("%s: planDataKeys = %q, want %q", c.name, got, c.want)
 		}
 	}
 }
 
-func TestPlanPassKeys(t *testing.T) {
+func TestSignInKeysRotateAndDropAfterNodeRemoval(t *testing.T) {
 	now := fsm.StampOf(time.Unix(1_800_000_000, 0))
 	key := func(number, born uint64, age time.Duration) vault.CookieKey {
 		return vault.CookieKey{Number: number, Born: born, Made: now.Add(-age)}
@@ -59,19 +60,19 @@ func TestPlanPassKeys(t *testing.T) {
 		{"one", []vault.CookieKey{key(1, 5, 0)}, 4, false, 0},
 		{"a server was removed", []vault.CookieKey{key(1, 5, 0)}, 6, true, 0},
 		{"then the keys go that it knows", []vault.CookieKey{key(1, 5, 0), key(2, 5, 0), key(3, 7, 0)}, 6, false, 1},
-		{"and there is peace", []vault.CookieKey{key(3, 7, 0)}, 6, false, 0},
+		{"then nothing is left to do", []vault.CookieKey{key(3, 7, 0)}, 6, false, 0},
 		{"after a week", []vault.CookieKey{key(3, 7, cookieKeyLife)}, 6, true, 0},
-		{"passes of the old one may live", []vault.CookieKey{key(3, 7, 2*cookieKeyLife), key(4, 8, fsm.LongestSignIn)}, 6, true, 0},
+		{"cookies of the old one may still be valid", []vault.CookieKey{key(3, 7, 2*cookieKeyLife), key(4, 8, fsm.LongestSignIn)}, 6, true, 0},
 		{"none of them can", []vault.CookieKey{key(3, 7, 3*cookieKeyLife), key(4, 8, fsm.LongestSignIn+3*time.Hour)}, 6, false, 3},
 	} {
 		add, remove := planPassKeys(c.keys, now, c.removedAt)
 		if got := remove; add != c.add || (got == nil) != (c.remove == 0) || got != nil && got.Number != c.remove {
-			t.Errorf("%s: %v, %+v", c.name, add, remove)
+			t.Errorf("%s: planPassKeys = %v, %+v, want %v and the removal of key %d (0 for none)", c.name, add, remove, c.add, c.remove)
 		}
 	}
 }
 
-func TestPlanCookieKeys(t *testing.T) {
+func TestCookieKeysRotateWeeklyAndOutliveSessions(t *testing.T) {
 	const day = 24 * time.Hour
 	now := fsm.StampOf(time.Unix(1_800_000_000, 0))
 	made := func(ages ...time.Duration) []vault.CookieKey {
@@ -115,29 +116,29 @@ func TestPlanCookieKeys(t *testing.T) {
 	}
 	keys := []vault.CookieKey{{Number: 1, Made: now, Born: 7}}
 	if add, _ := planCookieKeys(keys, now, day, 6); add {
-		t.Error("another key for a server that was removed before the newest was made")
+		t.Error("planCookieKeys adds a key for a removal that precedes the newest key, want none")
 	}
 	if add, _ := planCookieKeys(keys, now, day, 8); !add {
-		t.Error("a server that was removed knows the key that goes on")
+		t.Error("planCookieKeys adds no key although a removed node knows the newest, want one")
 	}
 	full := make([]vault.CookieKey, maxCookieKeys)
 	for i := range full {
 		full[i] = vault.CookieKey{Number: uint64(i + 1), Made: now.Add(-8 * day)}
 	}
 	if add, _ := planCookieKeys(full, now, 100*day, 0); add {
-		t.Error("the ring grows without end")
+		t.Error("planCookieKeys adds a key to a full ring, want none")
 	}
 }
 
-// TestKeysInOrder checks that keys are sorted by number and that names without a number are ignored.
-func TestKeysInOrder(t *testing.T) {
+// TestCookieKeysAreSortedByNumber checks that keys are sorted by number and that names without a number are ignored.
+func TestCookieKeysAreSortedByNumber(t *testing.T) {
 	got := vault.CookieKeys([]*fsm.Secret{{Name: "cookie-key/0010"}, {Name: "cookie-key/0002"}, {Name: "cookie-key/x"}})
 	if len(got) != 2 || got[0].Number != 2 || got[1].Number != 10 {
-		t.Errorf("%+v", got)
+		t.Errorf("CookieKeys = %+v, want the keys 2 and 10", got)
 	}
 }
 
-func TestPlanAssertionKeys(t *testing.T) {
+func TestAssertionKeysAreCreatedRotatedAndRemoved(t *testing.T) {
 	const day = 24 * time.Hour
 	now := fsm.StampOf(time.Unix(1_800_000_000, 0))
 	ring := func(ages ...time.Duration) []vault.CookieKey {
@@ -161,16 +162,17 @@ func TestPlanAssertionKeys(t *testing.T) {
 		removedAt       uint64
 		add, remove     string
 	}{
-		{name: "nobody needs any"},
+		{name: "none is needed"},
 		{name: "the first that engines read", needs: assertion.Needs{Ring: true}, add: "assertion-key/0001"},
 		{name: "it is there", needs: assertion.Needs{Ring: true}, ring: ring(day)},
 		{name: "a week old", needs: assertion.Needs{Ring: true}, ring: ring(7 * day), add: "assertion-key/0002"},
 		{name: "a removed server has it", needs: assertion.Needs{Ring: true}, ring: ring(day), removedAt: 2, add: "assertion-key/0002"},
 		{name: "the next one signs", needs: assertion.Needs{Ring: true}, ring: ring(8*day, 3*time.Hour)},
 		{name: "no token of the old one is left", needs: assertion.Needs{Ring: true}, ring: ring(8*day, 4*time.Hour), remove: "ring"},
-		{name: "nobody reads them any more", ring: ring(day), remove: "ring"},
+		{name: "no engine reads them any more", ring: ring(day), remove: "ring"},
 		{name: "the first certificate", needs: assertion.Needs{Certificates: []uint64{1}}, add: "assertion-certificate/0001"},
-		{name: "the next one, in time", needs: assertion.Needs{Certificates: []uint64{1}}, certified: certified(1), add: "assertion-certificate/0002"},
+		{name: "the next one, in time", needs: assertion.Needs{Certificates: []uint64{1}}, certified: certified(1),
+			add: "assertion-certificate/0002"},
 		{name: "they stay for years", needs: assertion.Needs{Certificates: []uint64{1}}, certified: certified(1, 2), removedAt: 9},
 		{name: "the one before stays", needs: assertion.Needs{Certificates: []uint64{2}}, certified: certified(1, 2, 3)},
 		{name: "older ones go", needs: assertion.Needs{Certificates: []uint64{3}}, certified: certified(1, 2, 3, 4), remove: "certified"},

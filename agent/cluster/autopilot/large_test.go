@@ -31,11 +31,6 @@ func nodeRows(n int, sealKey []byte) (out []*fsm.Node) {
 	return out
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	testkit.OK(t, err)
-}
-
 // leaderOf returns the autopilot of a single store whose state also has the given rows, and has then applied more.
 func leaderOf(t *testing.T, rows []*fsm.Node, more ...fsm.Command) *Autopilot {
 	t.Helper()
@@ -52,23 +47,23 @@ func leaderOf(t *testing.T, rows []*fsm.Node, more ...fsm.Command) *Autopilot {
 		all = append(all, fsm.Proposal{ID: fsm.CommandID{2, byte(i), byte(i >> 8)}, Command: c})
 	}
 	for _, o := range store.ProposeAll(t.Context(), all) {
-		check(t, o.Err)
-		check(t, o.Result.Err())
+		testkit.OK(t, o.Err)
+		testkit.OK(t, o.Result.Err())
 	}
 	return newAutopilot(Config{Node: n, Store: store})
 }
 
-func TestDataKeyOfAThousandNodes(t *testing.T) {
+func TestDataKeyRotationReachesAThousandNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seal, err := pki.NewSealKey(rand.Reader)
-		check(t, err)
+		testkit.OK(t, err)
 		old, err := pki.NewDataKey(rand.Reader)
-		check(t, err)
+		testkit.OK(t, err)
 		rows := nodeRows(fsm.MaxNodes-1, seal.Public())
 		wraps, err := vault.WrapForNodes(rows[:1], 1, old)
-		check(t, err)
+		testkit.OK(t, err)
 		secret, err := vault.Seal(old, 1, "s", []byte("plain"))
-		check(t, err)
+		testkit.OK(t, err)
 		a := leaderOf(t, rows, &fsm.PutDataKey{KeyID: 1, Wraps: wraps}, &fsm.PutSecret{Name: "s", KeyID: 1, Sealed: secret.Sealed},
 			&fsm.RemoveNode{ID: rows[1].ID})
 		a.vault = vault.New(rows[0].ID, seal)
@@ -77,13 +72,13 @@ func TestDataKeyOfAThousandNodes(t *testing.T) {
 			a.copyDataKeys, a.copyDataKeys, a.replaceDataKey, a.replaceDataKey, a.replaceDataKey,
 		} {
 			_, err := step(t.Context(), a.View())
-			check(t, err)
+			testkit.OK(t, err)
 			if plain, err := last.Secret(a.View(), "s"); i > 0 && string(plain) != "plain" {
-				t.Fatalf("after step %d the last node reads %q, %v", i, plain, err)
+				t.Fatalf("after step %d: the last node's Secret = %q, %v, want plain", i, plain, err)
 			}
 		}
 		if keys := a.View().DataKeys(); len(keys) != 1 || keys[0].ID != 2 || len(keys[0].Wraps) != len(rows)-1 {
-			t.Errorf("%d keys; key %d has %d copies", len(keys), keys[0].ID, len(keys[0].Wraps))
+			t.Errorf("%d keys; key %d has %d copies, want only key 2, with a copy for each node", len(keys), keys[0].ID, len(keys[0].Wraps))
 		}
 	})
 }
@@ -95,13 +90,13 @@ func TestVotersGetTheDataKeyFirst(t *testing.T) {
 	}
 }
 
-func TestDrainOutlastsReportsOnTheRing(t *testing.T) {
+func TestDrainWaitsForRingDelayInLargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, began := leaderOf(t, nodeRows(9, nil)), time.Now()
 		for i, after := range []time.Duration{0, drainReported, drainReported + membership.RingDelay} {
 			now := began.Add(after)
 			if got := a.drained(a.View(), &fsm.Node{State: peer.StateDraining}, peer.Load{Received: now}, now); got != (i == 2) {
-				t.Errorf("drained after %v: %t", after, got)
+				t.Errorf("drained after %v = %t, want %t", after, got, !got)
 			}
 		}
 	})
@@ -118,7 +113,7 @@ func BenchmarkGoalThousandNodes(b *testing.B) {
 	for b.Loop() {
 		for range seconds * time.Second / stepEvery {
 			if nextRecipients(key, rows, members[:5]) != nil || firstNonmember(rows, members) != nil {
-				b.Fatal("a step is due")
+				b.Fatal("nextRecipients or firstNonmember found work, want none")
 			}
 		}
 	}

@@ -72,7 +72,9 @@ func (a *Autopilot) fillFromStandby(ctx context.Context, view fsm.View) (bool, e
 // nextStandbyChange is like placement.NextStandbyChange, but never deactivates a supposedly lost node for which alive returns true.
 // It then looks for another change, so one false alarm does not block the replacement of another node. Each node is probed at most
 // once.
-func nextStandbyChange(nodes []placement.EngineNode, limit int, autoReturn bool, alive func(peer.ID) bool) (placement.StandbyChange, bool) {
+func nextStandbyChange(
+	nodes []placement.EngineNode, limit int, autoReturn bool, alive func(peer.ID) bool,
+) (placement.StandbyChange, bool) {
 	for {
 		change, ok := placement.NextStandbyChange(nodes, limit, autoReturn)
 		if !ok || change.Drain || change.Deactivate == "" || !alive(change.Deactivate) {
@@ -136,6 +138,7 @@ func (a *Autopilot) drained(view fsm.View, n *fsm.Node, l peer.Load, now time.Ti
 		delete(a.drainingSince, n.ID)
 		return false
 	}
+	// The node is still the home of some documents, which must be handed over first.
 	if len(view.HomesOn(n.ID)) > 0 {
 		return false
 	}
@@ -191,7 +194,8 @@ func (a *Autopilot) probeUnreachable(ctx context.Context, view fsm.View) {
 // responds reports whether a node that gossip considers lost still responds to a direct call. Gossip lags when nodes restart
 // quickly.
 func (a *Autopilot) responds(ctx context.Context, id peer.ID) bool {
-	if _, closed := a.refusingSince[id]; closed || a.alive(id) { // it was probed already, or is being deactivated because it has drained
+	// A refusing node was probed already, and a live one is being deactivated because it has drained.
+	if _, closed := a.refusingSince[id]; closed || a.alive(id) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)

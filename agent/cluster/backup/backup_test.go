@@ -64,7 +64,7 @@ func verify(b []byte) error {
 	return r.Verify()
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestBackupOfAnySizeReadsBackUnchanged(t *testing.T) {
 	for _, n := range []int{0, 1, chunkSize - 1, chunkSize, chunkSize + 1, 3 * chunkSize} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			content := make([]byte, n)
@@ -74,32 +74,33 @@ func TestRoundTrip(t *testing.T) {
 			b := file(t, content)
 			h, got, err := read(b)
 			if err != nil || !bytes.Equal(got, content) {
-				t.Fatalf("%d bytes back, %v", len(got), err)
+				t.Fatalf("read returned %d bytes, %v, want the %d that were written", len(got), err, n)
 			}
 			if d := cmp.Diff(testHeader(), h); d != "" {
-				t.Error(d)
+				t.Errorf("header (-want +got):\n%s", d)
 			}
 			if err := verify(b); err != nil {
-				t.Errorf("verify: %v", err)
+				t.Errorf("Verify = %v, want success", err)
 			}
 			if n > 100 && bytes.Contains(b, content[:64]) {
-				t.Error("the content stands in the clear")
+				t.Error("the file contains the plaintext, want it encrypted")
 			}
 		})
 	}
 }
 
-// TestEveryChange modifies each byte and truncates at each offset. Every such file must be rejected, with and without the key.
-func TestEveryChange(t *testing.T) {
+// TestAnyChangedByteOrTruncationIsRejected modifies each byte and truncates at each offset. Every such file must be rejected, with
+// and without the key.
+func TestAnyChangedByteOrTruncationIsRejected(t *testing.T) {
 	content := bytes.Repeat([]byte("state "), 20)
 	b := file(t, content)
 	refused := func(what string, b []byte) {
 		t.Helper()
 		if _, _, err := read(b); !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrNoSnapshot) && !errors.Is(err, ErrNewer) {
-			t.Errorf("%s: read: %v", what, err)
+			t.Errorf("%s: read = %v, want ErrDamaged, ErrNoSnapshot or ErrNewer", what, err)
 		}
 		if err := verify(b); !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrNoSnapshot) && !errors.Is(err, ErrNewer) {
-			t.Errorf("%s: verify: %v", what, err)
+			t.Errorf("%s: Verify = %v, want ErrDamaged, ErrNoSnapshot or ErrNewer", what, err)
 		}
 	}
 	for i := range b {
@@ -111,15 +112,17 @@ func TestEveryChange(t *testing.T) {
 	refused("more behind it", append(bytes.Clone(b), 0))
 }
 
-// TestChunks removes, repeats and swaps chunks, and then fixes the checksum. Decryption must still detect the change.
-func TestChunks(t *testing.T) {
+// TestMissingOrReorderedChunksAreDetected removes, repeats and swaps chunks, and then fixes the checksum. Decryption must still
+// detect the change.
+func TestMissingOrReorderedChunksAreDetected(t *testing.T) {
 	content := make([]byte, 4*chunkSize)
 	b := file(t, content)
 	const sealed = 4 + chunkSize + 16
 	body := len(b) - 32 - 4*sealed
 	chunk := func(i int) []byte { return b[body+i*sealed : body+(i+1)*sealed] }
 	for name, order := range map[string][]int{
-		"the last is gone": {0, 1, 2}, "one is gone": {0, 2, 3}, "one comes twice": {0, 1, 1, 2, 3}, "two swapped": {0, 2, 1, 3}, "none": {},
+		"the last is gone": {0, 1, 2}, "one is gone": {0, 2, 3}, "one comes twice": {0, 1, 1, 2, 3},
+		"two swapped": {0, 2, 1, 3}, "none": {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out := bytes.Clone(b[:body])
@@ -128,10 +131,10 @@ func TestChunks(t *testing.T) {
 			}
 			out = withSum(out)
 			if err := verify(out); err != nil {
-				t.Fatalf("the sum is right, but: %v", err)
+				t.Fatalf("Verify with a correct checksum = %v, want success", err)
 			}
 			if _, got, err := read(out); !errors.Is(err, ErrDamaged) {
-				t.Errorf("%d bytes, %v", len(got), err)
+				t.Errorf("read returned %d bytes, %v, want ErrDamaged", len(got), err)
 			}
 		})
 	}
@@ -142,29 +145,29 @@ func withSum(b []byte) []byte {
 	return append(b, sum[:]...)
 }
 
-func TestOtherKey(t *testing.T) {
+func TestBackupIsUnreadableWithoutItsKey(t *testing.T) {
 	r, err := NewReader(bytes.NewReader(file(t, []byte("x"))))
 	testkit.OK(t, err)
 	if _, err := r.Read(make([]byte, 1)); err == nil {
-		t.Error("a locked file was read")
+		t.Error("Read before Unlock succeeded, want an error")
 	}
 	testkit.OK(t, r.Unlock(func(b []byte) ([]byte, error) { return b, nil }))
 	if _, err := io.ReadAll(r); !errors.Is(err, ErrDamaged) {
-		t.Errorf("another key: %v", err)
+		t.Errorf("Read with another key = %v, want ErrDamaged", err)
 	}
 	wrong := errors.New("wrong key")
 	if err := r.Unlock(func([]byte) ([]byte, error) { return nil, wrong }); !errors.Is(err, wrong) {
-		t.Errorf("refused key: %v", err)
+		t.Errorf("Unlock = %v, want the callback's error", err)
 	}
 }
 
-func TestSourceFails(t *testing.T) {
+func TestVerifyReturnsErrorOfItsSource(t *testing.T) {
 	b := file(t, make([]byte, 3*chunkSize))
 	broken := errors.New("the disk is gone")
 	r, err := NewReader(io.MultiReader(bytes.NewReader(b[:chunkSize]), iotest.ErrReader(broken)))
 	testkit.OK(t, err)
 	if err := r.Verify(); !errors.Is(err, broken) {
-		t.Errorf("verify: %v", err)
+		t.Errorf("Verify = %v, want the source's error", err)
 	}
 }
 
@@ -175,7 +178,7 @@ func FuzzReader(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, _, err := read(b)
 		if verr := verify(b); err == nil && verr != nil {
-			t.Errorf("it opens, but its sum is wrong: %v", verr)
+			t.Errorf("Verify of a readable file = %v, want success", verr)
 		}
 	})
 }

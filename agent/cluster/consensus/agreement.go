@@ -96,6 +96,7 @@ func (a *agreement) compare(reported map[peer.ID]pulse.State, chain func(revisio
 	for _, id := range slices.Sorted(maps.Keys(reported)) {
 		at, before := reported[id], a.divergence[id]
 		now := before
+		// A checksum of 0 is unknown: this node has none for that revision, or the other node's version sends none.
 		if own := chainSum(chain(at.Revision)); own != 0 && at.Chain != 0 {
 			now.chain = firstDivergence(before.chain, at.Revision, own == at.Chain)
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestServersNoticeThatTheyDiffer makes one node apply a command that the others do not.
-func TestServersNoticeThatTheyDiffer(t *testing.T) {
+// TestNodesDetectDivergedState makes one node apply a command that the others do not.
+func TestNodesDetectDivergedState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -27,7 +27,7 @@ func TestServersNoticeThatTheyDiffer(t *testing.T) {
 		write("a")
 		for _, m := range c.nodes {
 			if d := m.store.Differing(); len(d) > 0 {
-				t.Fatalf("%s: %v, and all have applied the same", m.id, d)
+				t.Fatalf("%s: Differing() = %v after identical commands, want none", m.id, d)
 			}
 		}
 		odd, third := c.others(l)[0], c.others(l)[1]
@@ -41,16 +41,16 @@ func TestServersNoticeThatTheyDiffer(t *testing.T) {
 		write("b")
 		for _, m := range []*member{l, third} {
 			if d := m.store.Differing(); len(d) != 1 || d[0].Node != odd.id || d[0].Revision == 0 {
-				t.Errorf("%s says that %v differ, and %s does", m.id, d, odd.id)
+				t.Errorf("%s: Differing() = %v, want only %s, with a revision", m.id, d, odd.id)
 			}
 		}
 		if d := odd.store.Differing(); len(d) != 2 {
-			t.Errorf("the odd one says that %v differ, and both others do", d)
+			t.Errorf("diverged node: Differing() = %v, want both other nodes", d)
 		}
 	})
 }
 
-func TestAgreement(t *testing.T) {
+func TestCompareReportsFirstRevisionThatDiffers(t *testing.T) {
 	const a, b = fsm.Sum(1 << 40), fsm.Sum(2 << 40)
 	chain := func(revision uint64) fsm.Sum { return map[uint64]fsm.Sum{5: a, 6: a, 7: a}[revision] }
 	other, whole := id(2), pulse.Whole{Revision: 4, Sum: 1}
@@ -61,12 +61,12 @@ func TestAgreement(t *testing.T) {
 		said pulse.State
 		want uint64 // revision of the difference; 0 if there is none
 	}{
-		{"an older version says nothing", pulse.State{Revision: 5}, 0},
+		{"an older version sends no checksum", pulse.State{Revision: 5}, 0},
 		{"the same", pulse.State{Revision: 5, Chain: chainSum(a), Whole: whole}, 0},
 		{"ahead of us", pulse.State{Revision: 9, Chain: chainSum(b)}, 0},
 		{"another chain", pulse.State{Revision: 6, Chain: chainSum(b)}, 6},
-		{"still another, since then", pulse.State{Revision: 7, Chain: chainSum(b)}, 6},
-		{"ahead of us, and not mended by that", pulse.State{Revision: 9, Chain: chainSum(a)}, 6},
+		{"the chain still differs", pulse.State{Revision: 7, Chain: chainSum(b)}, 6},
+		{"ahead of us, so the difference stays", pulse.State{Revision: 9, Chain: chainSum(a)}, 6},
 		{"a new state", pulse.State{Revision: 7, Chain: chainSum(a)}, 0},
 		{"the same commands, other rows", pulse.State{Revision: 7, Chain: chainSum(a), Whole: pulse.Whole{Revision: 4, Sum: 2}}, 4},
 		{"rows of the next hour, which we have not reached", pulse.State{Revision: 7, Chain: chainSum(a), Whole: pulse.Whole{Revision: 8, Sum: 2}}, 4},
@@ -79,10 +79,10 @@ func TestAgreement(t *testing.T) {
 			want = []Difference{{other, c.want}}
 		}
 		if diff := cmp.Diff(want, news); diff != "" {
-			t.Errorf("%s: news (-want +got):\n%s", c.name, diff)
+			t.Errorf("%s: compare() (-want +got):\n%s", c.name, diff)
 		}
 		if got := max(own.divergence[other].chain, own.divergence[other].whole); got != c.want {
-			t.Errorf("%s: since %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: differs since revision %d, want %d", c.name, got, c.want)
 		}
 	}
 }

@@ -69,6 +69,7 @@ func (s *Store) prepare(p *fsm.Proposal) error {
 	return nil
 }
 
+// retry sends p to the current leader until it has a result, a retry cannot help, or time runs out.
 func (s *Store) retry(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	wait, sent := retryFirst, false
 	var last error
@@ -115,6 +116,7 @@ func orUnknown(err error, sent bool) error {
 // ErrDenied means that the leader did not accept the caller.
 var ErrDenied = errors.New("denied by the leader")
 
+// tryOnce sends p to one leader. It abandons a forwarded attempt if another node becomes leader.
 func (s *Store) tryOnce(ctx context.Context, leader peer.ID, p fsm.Proposal) (fsm.Result, error) {
 	if leader == s.cfg.Self {
 		return s.Propose(ctx, p)
@@ -213,6 +215,7 @@ func (s *Store) beginEntry(ctx context.Context) error {
 	}
 }
 
+// untilDeadline returns the timeout for a call to Raft. It is never zero, because Raft would then wait without a limit.
 func untilDeadline(ctx context.Context) time.Duration {
 	if d, ok := ctx.Deadline(); ok {
 		return max(time.Until(d), time.Millisecond)

@@ -27,8 +27,8 @@ func (f slowForwarder) Apply(ctx context.Context, to peer.ID, p fsm.Proposal) (f
 	return f.forwarder.Apply(ctx, to, p)
 }
 
-// TestATryThatTakesLong checks that the duration of an attempt does not count as time without a leader.
-func TestATryThatTakesLong(t *testing.T) {
+// TestSlowAttemptIsRetriedWithoutReportingNoQuorum checks that the duration of an attempt does not count as time without a leader.
+func TestSlowAttemptIsRetriedWithoutReportingNoQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -36,20 +36,20 @@ func TestATryThatTakesLong(t *testing.T) {
 		tries := 0
 		m.store.cfg.Forward = slowForwarder{forwarder{c, m.id}, leaderlessWait + time.Second, &tries}
 		if _, err := m.store.Apply(t.Context(), put("a")); err != nil || tries != 2 {
-			t.Errorf("after %d tries: %v", tries, err)
+			t.Errorf("Apply made %d attempts and returned %v, want 2 and no error", tries, err)
 		}
 	})
 }
 
-// TestGivingUpIsAnError checks that giving up returns an error even if nothing was attempted and a leader appears after the last
-// check.
-func TestGivingUpIsAnError(t *testing.T) {
+// TestGivingUpReportsNoQuorumEvenIfLeaderAppears checks that giving up returns an error even if nothing was attempted and a leader
+// appears after the last check.
+func TestGivingUpReportsNoQuorumEvenIfLeaderAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		for _, last := range []error{nil, &NotSentError{ErrNotLeader}} {
 			if err := c.leader("").store.giveUpError(t.Context(), false, last); !errors.Is(err, ErrNoQuorum) {
-				t.Errorf("gave up with %v after %v", err, last)
+				t.Errorf("giveUpError = %v after the error %v, want ErrNoQuorum", err, last)
 			}
 		}
 	})
@@ -72,9 +72,9 @@ func (f brokenForwarder) Apply(ctx context.Context, to peer.ID, p fsm.Proposal) 
 	return fsm.Result{}, errors.New("the connection broke")
 }
 
-// TestARefusalAfterALostAnswer checks that the outcome stays unknown if the leader rejects a retry. Only a rejection by the state
-// machine proves that the first attempt was not applied.
-func TestARefusalAfterALostAnswer(t *testing.T) {
+// TestOutcomeStaysUnknownIfRetryIsRefused checks that the outcome stays unknown if the leader rejects a retry. Only a rejection by
+// the state machine proves that the first attempt was not applied.
+func TestOutcomeStaysUnknownIfRetryIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -83,14 +83,15 @@ func TestARefusalAfterALostAnswer(t *testing.T) {
 			tries := 0
 			m.store.cfg.Forward = brokenForwarder{forwarder{c, m.id}, end, &tries}
 			if _, err := m.store.Apply(t.Context(), put("a")); !errors.Is(err, ErrUnknown) || !errors.Is(err, end) || tries != 2 {
-				t.Errorf("%v at the repeat, after %d tries: %v", end, tries, err)
+				t.Errorf("retry fails with %v: Apply made %d attempts and returned %v, want 2, and that error with ErrUnknown",
+					end, tries, err)
 			}
 		}
 		refused := &fsm.Error{Code: fsm.CodeConflict, Message: "no"}
 		tries := 0
 		m.store.cfg.Forward = brokenForwarder{forwarder{c, m.id}, refused, &tries}
 		if _, err := m.store.Apply(t.Context(), put("a")); errors.Is(err, ErrUnknown) || !errors.Is(err, refused) {
-			t.Errorf("refused by the state: %v", err)
+			t.Errorf("Apply = %v, want the state machine's rejection without ErrUnknown", err)
 		}
 	})
 }
@@ -104,7 +105,7 @@ func TestNewerCommandsWaitForTheFeatureLevel(t *testing.T) {
 		l := c.leader("")
 		rule := fsm.Proposal{Command: &fsm.PutRule{Rule: fsm.Rule{Name: "r", Resource: "*", Condition: "true"}}}
 		if fsm.KindOf(rule.Command).Level() < 2 {
-			t.Fatal("rules are of the first level: this test needs a newer command")
+			t.Fatal("PutRule is at feature level 1, want a newer command for this test")
 		}
 		before := l.store.Status().LastIndex
 		for _, m := range append(c.others(l), l) {
@@ -114,17 +115,18 @@ func TestNewerCommandsWaitForTheFeatureLevel(t *testing.T) {
 			}
 		}
 		if now := l.store.Status().LastIndex; now != before {
-			t.Errorf("the log went on from %d to %d", before, now)
+			t.Errorf("the last index moved from %d to %d, want no new entry", before, now)
 		}
-		for _, cmd := range []fsm.Command{&fsm.ReportNode{ID: c.ids[0], Boot: 1, FeatureLevel: 2}, &fsm.RaiseFeatureLevel{To: 2}, rule.Command} {
+		for _, cmd := range []fsm.Command{
+			&fsm.ReportNode{ID: c.ids[0], Boot: 1, FeatureLevel: 2}, &fsm.RaiseFeatureLevel{To: 2}, rule.Command} {
 			if _, err := l.store.Apply(t.Context(), fsm.Proposal{Command: cmd}); err != nil {
-				t.Errorf("%s: %v", fsm.KindOf(cmd), err)
+				t.Errorf("Apply(%s) = %v, want no error", fsm.KindOf(cmd), err)
 			}
 		}
 	})
 }
 
-func TestRepeatFindsTheFirstResult(t *testing.T) {
+func TestRepeatedCommandReturnsFirstResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -136,7 +138,7 @@ func TestRepeatFindsTheFirstResult(t *testing.T) {
 		for _, i := range c.ids {
 			again, err := c.nodes[i].store.Apply(t.Context(), p)
 			if err != nil || !again.Repeated || again.Revision != first.Revision {
-				t.Fatalf("repeat at %s: %+v, %v", i, again, err)
+				t.Fatalf("repeated Apply on %s = %+v, %v, want Repeated and the first revision", i, again, err)
 			}
 		}
 	})
@@ -151,13 +153,13 @@ func TestWriteNeedsAMajority(t *testing.T) {
 		time.Sleep(time.Second)
 		c.net.Isolate(c.hosts[l.id])
 		if !l.store.Status().IsLeader {
-			t.Fatal("it knows already")
+			t.Fatal("the isolated leader has already stepped down, want it still leading")
 		}
 		if r, err := l.store.Propose(t.Context(), put("row")); err == nil {
-			t.Errorf("a write was acknowledged by nobody: %+v", r)
+			t.Errorf("Propose on an isolated leader = %+v, want an error", r)
 		}
 		if l.store.Status().IsLeader {
-			t.Error("the write was refused before the leader was deposed: this test sees nothing")
+			t.Error("Propose failed while the node was still leader, want it to fail because the leader stepped down")
 		}
 		c.net.HealAll()
 		c.agree()

@@ -115,11 +115,13 @@ func (s *Store) keepCache() {
 		t.Stop()
 		v := s.cfg.FSM.View()
 		now := doorRowsOf(v)
+		// While the log is replayed, the live state is older than the cache and must not replace it.
 		old := s.cached != nil && v.Revision() < s.cached.Revision()
 		if boot := s.bootIn(v); !s.HadCache() && boot > 0 && boot < s.cfg.Pulse.Boot {
 			old = true // the next start would mistake this replayed state for the current one
 		}
-		if v.Cluster() != nil && !old && v.Revision() != written && (ended || now != known || time.Since(at) >= cacheInterval) {
+		urgent := ended || now != known
+		if v.Cluster() != nil && !old && v.Revision() != written && (urgent || time.Since(at) >= cacheInterval) {
 			at = time.Now()
 			if err := writeCache(s.cfg.Cache, v); err != nil {
 				s.log.Error().Func(logs.Notify("state cache")).Err(err).Msg("cannot write the state cache")

@@ -10,8 +10,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestCacheFollowsWhatDoorsGoBy reads the cache file while the node is running, because a power failure skips the final write.
-func TestCacheFollowsWhatDoorsGoBy(t *testing.T) {
+// TestCacheSavesDoorSettingsSoonerThanTasks reads the cache file while the node is running, because a power failure skips the final
+// write.
+func TestCacheSavesDoorSettingsSoonerThanTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -20,7 +21,7 @@ func TestCacheFollowsWhatDoorsGoBy(t *testing.T) {
 		apply := func(p fsm.Proposal) uint64 {
 			r, err := l.store.Apply(t.Context(), p)
 			if err != nil || r.Err() != nil {
-				t.Fatal(err, r.Err())
+				t.Fatalf("Apply = %v, %v, want no error", err, r.Err())
 			}
 			return r.Revision
 		}
@@ -32,13 +33,14 @@ func TestCacheFollowsWhatDoorsGoBy(t *testing.T) {
 			apply(set("session.scope", scope))
 			time.Sleep(cacheSoon + cacheFirst)
 			if got := fsm.SessionScope.In(cached()); got != scope {
-				t.Fatalf("scope %q a second after it became %q", got, scope)
+				t.Fatalf("cached scope = %q a second after the change, want %q", got, scope)
 			}
 		}
-		rev := apply(fsm.Proposal{Command: &fsm.PutTask{Task: fsm.Task{Name: "nightly", Document: "sales", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}}})
+		task := fsm.Task{Name: "nightly", Document: "sales", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}
+		rev := apply(fsm.Proposal{Command: &fsm.PutTask{Task: task}})
 		time.Sleep(cacheInterval / 2)
 		if got := cached().Revision(); got >= rev {
-			t.Errorf("revision %d is cached already: a task can wait", got)
+			t.Errorf("cached revision = %d, want an older one, because a task is not urgent", got)
 		}
 		time.Sleep(cacheInterval)
 		if got := cached().Revision(); got < rev {
@@ -71,10 +73,10 @@ func TestCacheServesBeforeThereIsALeader(t *testing.T) {
 		select {
 		case <-newer:
 		default:
-			t.Fatal("the cached view was never said to be outdated")
+			t.Fatal("Newer() of the cached view is open after a read, want it closed")
 		}
 		if c.nodes[c.ids[2]].store.View().Cached() {
-			t.Fatal("the cache hides the live state")
+			t.Fatal("View() is cached after a read, want the live state")
 		}
 	})
 }
@@ -85,9 +87,13 @@ func TestCacheFromAReplayIsNotCurrent(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		m := c.nodes[c.ids[0]]
-		for i, step := range []struct{ report, lose, want bool }{{}, {report: true, want: true}, {want: true}, {lose: true}, {}, {report: true, want: true}} {
+		steps := []struct{ report, lose, want bool }{
+			{}, {report: true, want: true}, {want: true}, {lose: true}, {}, {report: true, want: true},
+		}
+		for i, step := range steps {
 			if l := c.leader(""); step.report {
-				if _, err := l.store.Apply(t.Context(), fsm.Proposal{Command: &fsm.ReportNode{ID: m.id, Boot: m.boot, FeatureLevel: 2}}); err != nil {
+				report := &fsm.ReportNode{ID: m.id, Boot: m.boot, FeatureLevel: 2}
+				if _, err := l.store.Apply(t.Context(), fsm.Proposal{Command: report}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -96,7 +102,7 @@ func TestCacheFromAReplayIsNotCurrent(t *testing.T) {
 				_ = os.Remove(filepath.Join(m.dir, "state.cache"))
 			}
 			if c.start(m.id); m.store.HadCache() != step.want {
-				t.Errorf("after step %d, HadCache is %v", i, !step.want)
+				t.Errorf("after step %d: HadCache() = %v, want %v", i, !step.want, step.want)
 			}
 		}
 	})

@@ -83,6 +83,7 @@ func (c *catchUp) save() error {
 // error, the request must not be passed to Raft.
 func (c *catchUp) beforeAppend(req *raft.AppendEntriesRequest) error {
 	end := req.PrevLogEntry + uint64(len(req.Entries))
+	// A heartbeat has an end of 0, so it says nothing about the leader's log.
 	if !c.active.Load() || end == 0 || req.Term <= c.term {
 		return nil
 	}

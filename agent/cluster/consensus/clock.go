@@ -35,12 +35,14 @@ type clocks struct {
 // chooseTime returns the best estimate of the true time, as an offset from the extrapolated time. An offset beyond clockTolerance
 // means that the time has jumped.
 func chooseTime(c clocks) time.Duration {
+	// If most voters agree, they are right.
 	if group := c.majority(); len(c.others) > 0 && group != nil {
 		if slices.Contains(group, c.own) {
 			return c.own
 		}
 		return group[len(group)/2]
 	}
+	// Without a majority, prefer any clock that has not jumped.
 	all := c.all()
 	least, found := time.Duration(0), false
 	for _, d := range all {
@@ -51,12 +53,14 @@ func chooseTime(c clocks) time.Duration {
 			least, found = d, true
 		}
 	}
+	// A single node has no clock to compare with, so it accepts a jump that has lasted.
 	if len(all) == 1 && c.since >= clockTrustAfter {
 		return c.own
 	}
 	if c.steady {
-		return 0
+		return 0 // ignore the jump
 	}
+	// After a start, an unknown time has passed. Assume the least that any clock shows.
 	return least
 }
 
@@ -103,6 +107,7 @@ func (k *timekeeper) follow(at, wall time.Time) {
 	k.settle(at, time.Now(), wall.Round(0).Sub(at).Abs() <= clockTolerance)
 }
 
+// settle restarts the extrapolation: the cluster's time was at when the monotonic clock showed seen.
 func (k *timekeeper) settle(at, seen time.Time, steady bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -192,6 +197,7 @@ type clockReading struct {
 // jumped reports whether the time has jumped forward or backward relative to the monotonic clock.
 func (n clockReading) jumped() bool { return n.time.Sub(n.extrapolated).Abs() > clockTolerance }
 
+// readClocks compares the local clock and the other voters' clocks with the extrapolated time.
 func (s *Store) readClocks() clockReading {
 	now, wall := time.Now(), s.cfg.Now()
 	at, c := s.time.extrapolated(wall, now)
@@ -248,6 +254,7 @@ func (s *Store) setClock(ctx context.Context) {
 		s.time.settle(n.time, n.seen, true) // keep the drift between wall and monotonic clocks from adding up to a jump
 		return
 	}
+	// A jump right after a start needs no command, because stamped passes it on.
 	if !s.setsClock() || !ahead && !(n.jumped() && n.clocks.steady) {
 		return
 	}
@@ -256,7 +263,8 @@ func (s *Store) setClock(ctx context.Context) {
 	if ahead { // otherwise the next entry would carry the old time and undo the command
 		s.time.settle(n.time, n.seen, true)
 	}
-	_, err := s.Apply(ctx, fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(s.cfg.Self), Via: s.cfg.Self}, Command: &fsm.SetClock{To: fsm.StampOf(n.time)}})
+	actor := fsm.Actor{Kind: fsm.ActorNode, ID: string(s.cfg.Self), Via: s.cfg.Self}
+	_, err := s.Apply(ctx, fsm.Proposal{Actor: actor, Command: &fsm.SetClock{To: fsm.StampOf(n.time)}})
 	switch {
 	case err == nil:
 		s.time.settle(n.time, n.seen, true)

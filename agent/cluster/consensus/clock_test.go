@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestChooseTime checks the table in docs/adr/0031. Clocks are given as offsets from the extrapolated time.
-func TestChooseTime(t *testing.T) {
+// TestChooseTimeFollowsMajorityOfClocks checks the table in docs/adr/0031. Clocks are given as offsets from the extrapolated time.
+func TestChooseTimeFollowsMajorityOfClocks(t *testing.T) {
 	s, m, h := time.Second, time.Minute, time.Hour
 	steady, started := true, false
 	for _, c := range []struct {
@@ -49,13 +49,12 @@ func TestChooseTime(t *testing.T) {
 		{"five, three are back", 0, []time.Duration{-m, -m, -m, 0}, steady, h, -m},
 	} {
 		if got := chooseTime(clocks{own: c.own, others: c.others, steady: c.steady, since: c.since}); got != c.want {
-			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+			t.Errorf("%s: chooseTime = %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-// TestAheadAfter checks another clock's offset after our own clock may have been set.
-func TestAheadAfter(t *testing.T) {
+func TestPeerOffsetAdjustsWhenLocalClockIsSet(t *testing.T) {
 	s := time.Second
 	for _, c := range []struct {
 		name                        string
@@ -67,22 +66,21 @@ func TestAheadAfter(t *testing.T) {
 		{"ours was set right", 40 * s, s, 41 * s, 0},
 	} {
 		if got := aheadAfter(c.ahead, c.passed, c.byWall); got != c.want {
-			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+			t.Errorf("%s: aheadAfter = %v, want %v", c.name, got, c.want)
 		}
 	}
 	received := time.Now()
 	b := pulse.Beat{Received: received, Ahead: 3 * s}
 	if got := aheadNow(b, received.Add(s)); got != 3*s {
-		t.Errorf("a second later: %v", got)
+		t.Errorf("aheadNow a second later = %v, want 3s", got)
 	}
 	b.Received = received.Round(0) // without a monotonic reading
 	if got := aheadNow(b, received.Add(s)); got != 3*s {
-		t.Errorf("without a monotonic clock: %v", got)
+		t.Errorf("aheadNow without a monotonic reading = %v, want 3s", got)
 	}
 }
 
-// TestOffsetIsKept checks that the voters' clocks are read once per pulse interval, however many entries there are.
-func TestOffsetIsKept(t *testing.T) {
+func TestPeerClocksAreMeasuredOncePerInterval(t *testing.T) {
 	s := time.Second
 	looks, found := 0, 3*s
 	var l clockCache
@@ -113,7 +111,7 @@ func TestOffsetIsKept(t *testing.T) {
 	} {
 		found = c.found
 		if got, ok := l.get(c.now, look)["a"]; got != c.want || ok != (c.want != 0) || looks != c.looks {
-			t.Errorf("%s: %v, %v after %d looks; want %v after %d", c.name, got, ok, looks, c.want, c.looks)
+			t.Errorf("%s: get = %v, %v after %d measurements, want %v after %d", c.name, got, ok, looks, c.want, c.looks)
 		}
 	}
 }
@@ -127,7 +125,7 @@ func stampedBy(t *testing.T, m *member, name string) time.Time {
 	return m.store.View().At()
 }
 
-func TestLeaderWithAClockThatIsOff(t *testing.T) {
+func TestLeaderWithWrongClockUsesClusterTime(t *testing.T) {
 	for _, off := range []time.Duration{5 * time.Second, -5 * time.Second, 40 * time.Second, -time.Hour} {
 		t.Run(off.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -139,22 +137,22 @@ func TestLeaderWithAClockThatIsOff(t *testing.T) {
 				l.ahead.Store(int64(off)) // set the clock while the node is leader
 				time.Sleep(2 * time.Second)
 				if d := time.Since(stampedBy(t, l, "row")); d.Abs() > clockTolerance {
-					t.Errorf("stamped %v ago", d)
+					t.Errorf("the row was stamped %v ago, want within clockTolerance", d)
 				}
 				if !l.store.View().At().After(before) {
-					t.Error("time went back")
+					t.Error("the state's time is not later than before the write, want it to advance")
 				}
 				if st := l.store.Status(); !st.IsLeader {
-					t.Error("it gave the role up in the middle of its term")
+					t.Error("the node is no longer leader, want it to finish its term")
 				}
 			})
 		})
 	}
 }
 
-// TestSmallOffsetsAreLeftAlone checks that a leader with a small offset uses its own clock, but that the state's time never goes
-// backward.
-func TestSmallOffsetsAreLeftAlone(t *testing.T) {
+// TestSmallClockOffsetIsUsedButNeverReversesTime checks that a leader with a small offset uses its own clock, but that the state's
+// time never goes backward.
+func TestSmallClockOffsetIsUsedButNeverReversesTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -163,18 +161,18 @@ func TestSmallOffsetsAreLeftAlone(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		first := stampedBy(t, l, "first")
 		if d := time.Until(first); d != 1500*time.Millisecond {
-			t.Errorf("stamped %v ahead, want its own clock", d)
+			t.Errorf("the row was stamped %v ahead, want 1.5s, as on the leader's clock", d)
 		}
 		l.ahead.Store(0)
 		time.Sleep(time.Second)
 		if second := stampedBy(t, l, "second"); second.Before(first) {
-			t.Errorf("time went back by %v", first.Sub(second))
+			t.Errorf("time went back by %v, want it never to", first.Sub(second))
 		}
 	})
 }
 
-// TestNobodyKnowsTheTime checks that the extrapolated time is used when one of only two known clocks jumps.
-func TestNobodyKnowsTheTime(t *testing.T) {
+// TestClockJumpWithoutMajorityIsIgnored checks that the extrapolated time is used when one of only two known clocks jumps.
+func TestClockJumpWithoutMajorityIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -187,15 +185,15 @@ func TestNobodyKnowsTheTime(t *testing.T) {
 		l.ahead.Store(int64(10 * time.Second))
 		time.Sleep(2 * time.Second)
 		if d := time.Until(l.store.Now()); d.Abs() > clockTolerance {
-			t.Errorf("it would stamp %v ahead", d)
+			t.Errorf("Now() is %v ahead, want within clockTolerance", d)
 		}
 		c.net.HealAll()
 	})
 }
 
-// TestClockThatIsFarOffGivesTheRoleUp elects nodes whose clocks are 40 s off: one of three, and two of five, which must not pass
+// TestNewLeaderWithVeryWrongClockStepsDown elects nodes whose clocks are 40 s off: one of three, and two of five, which must not pass
 // leadership to each other. Stepping down may take one extra term and a few 2 ms round trips.
-func TestClockThatIsFarOffGivesTheRoleUp(t *testing.T) {
+func TestNewLeaderWithVeryWrongClockStepsDown(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newGroup(t, n)
@@ -218,7 +216,7 @@ func TestClockThatIsFarOffGivesTheRoleUp(t *testing.T) {
 				good := func() bool {
 					for _, m := range bad {
 						if m != stands && m.store.Status().IsLeader {
-							t.Fatal("the role was handed to another whose clock is as far off")
+							t.Fatal("leadership passed to another node with a wrong clock, want a node with a correct one")
 						}
 					}
 					st := l.store.Status()
@@ -230,21 +228,22 @@ func TestClockThatIsFarOffGivesTheRoleUp(t *testing.T) {
 				}
 				time.Sleep(2 * time.Second)
 				if !good() {
-					t.Errorf("%s leads in term %d, after %d", l.store.Status().Leader, l.store.Status().Term, term)
+					t.Errorf("%s leads in term %d, want a node with a correct clock two terms after %d",
+						l.store.Status().Leader, l.store.Status().Term, term)
 				}
 			}
 			for _, m := range c.others(nil) {
 				if d := time.Until(m.store.View().At()); d > clockTolerance {
-					t.Errorf("%s: the state's time is %v ahead", m.id, d)
+					t.Errorf("%s: the state's time is %v ahead, want within clockTolerance", m.id, d)
 				}
 			}
 		})
 	}
 }
 
-// TestClocksThatDrift checks that slow drift never counts as a jump. On Windows and macOS, the monotonic clock is not corrected
-// like the wall clock, so the two drift apart.
-func TestClocksThatDrift(t *testing.T) {
+// TestSlowClockDriftIsNotAJump checks that slow drift never counts as a jump. On Windows and macOS, the monotonic clock is not
+// corrected like the wall clock, so the two drift apart.
+func TestSlowClockDriftIsNotAJump(t *testing.T) {
 	for _, n := range []int{1, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newGroup(t, n)
@@ -259,14 +258,14 @@ func TestClocksThatDrift(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 			if now := l.store.readClocks(); now.jumped() {
-				t.Errorf("of %d servers: a leap of %v", n, now.time.Sub(now.extrapolated))
+				t.Errorf("%d nodes: readClocks found a jump of %v, want none", n, now.time.Sub(now.extrapolated))
 			}
 		})
 	}
 }
 
-// TestOneClockThatDrifts checks that neither of two clocks is followed while they disagree.
-func TestOneClockThatDrifts(t *testing.T) {
+// TestDriftingLeaderClockIsNotFollowed checks that neither of two clocks is followed while they disagree.
+func TestDriftingLeaderClockIsNotFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 2)
 		defer c.stopAll()
@@ -278,7 +277,7 @@ func TestOneClockThatDrifts(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if d := time.Until(stampedBy(t, l, "last")); d.Abs() > 2*clockTolerance {
-			t.Errorf("stamped %v ahead", d)
+			t.Errorf("the row was stamped %v ahead, want within twice clockTolerance", d)
 		}
 	})
 }

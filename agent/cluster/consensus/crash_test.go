@@ -78,7 +78,7 @@ func killUnderLoad(t *testing.T, n int) {
 	took := w.next(began.Add(settle)) + settle
 	t.Logf("%d nodes: the next write was acknowledged %v after the kill", n, took)
 	if most := 60 * time.Millisecond; took > most {
-		t.Errorf("it took %v, want %v", took, most)
+		t.Errorf("the next write was acknowledged after %v, want at most %v", took, most)
 	}
 	time.Sleep(underLoad(3 * time.Second))
 	w.stop()
@@ -87,8 +87,8 @@ func killUnderLoad(t *testing.T, n int) {
 	c.agree()
 }
 
-// TestOneVoterAloneBringsNoElection repeatedly resets one follower's connections and makes the leader's port appear closed to it.
-func TestOneVoterAloneBringsNoElection(t *testing.T) {
+// TestOneVoterAloneCannotTriggerElection repeatedly resets one follower's connections and makes the leader's port appear closed to it.
+func TestOneVoterAloneCannotTriggerElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -104,10 +104,10 @@ func TestOneVoterAloneBringsNoElection(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if n := asked.Load() / 2; n < 2 || n > 3 { // two refusals make a statement
-			t.Errorf("%d statements in thirty seconds, want one every ten", n)
+			t.Errorf("%d crash statements in thirty seconds, want one every ten", n)
 		}
 		if st := l.store.Status(); st.Term != term || !st.IsLeader {
-			t.Errorf("term %d became %d", term, st.Term)
+			t.Errorf("the term went from %d to %d, want the same term and leader", term, st.Term)
 		}
 	})
 }
@@ -115,9 +115,9 @@ func TestOneVoterAloneBringsNoElection(t *testing.T) {
 // soonestTimeout is the earliest time after a failure at which followers may time out, since they count from the last heartbeat.
 const soonestTimeout = DefaultElection * 6 / 10
 
-// TestLeaderThatHangsIsLeftToTheTimeouts first partitions the leader silently, with its connections left open. It then resets them
+// TestHungLeaderIsReplacedOnlyAfterTimeout first partitions the leader silently, with its connections left open. It then resets them
 // while the port still accepts new ones.
-func TestLeaderThatHangsIsLeftToTheTimeouts(t *testing.T) {
+func TestHungLeaderIsReplacedOnlyAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -132,23 +132,23 @@ func TestLeaderThatHangsIsLeftToTheTimeouts(t *testing.T) {
 		c.breakOff(l.id)
 		time.Sleep(5 * time.Second)
 		if st := l.store.Status(); st.Term != term || !st.IsLeader {
-			t.Fatalf("term %d became %d, by connections that were reset", term, st.Term)
+			t.Fatalf("the term went from %d to %d after connections were reset, want the same term and leader", term, st.Term)
 		}
 		began := time.Now()
 		c.net.Isolate(c.hosts[l.id])
 		c.leader(l.id)
 		if took := time.Since(began); took < soonestTimeout {
-			t.Errorf("there was another leader after %v", took)
+			t.Errorf("a new leader was elected after %v, want no sooner than the election timeout allows", took)
 		}
 		time.Sleep(10 * time.Second)
 		if len(e.terms) > 0 {
-			t.Errorf("%d elections by detection", len(e.terms))
+			t.Errorf("crash detection started %d elections, want none", len(e.terms))
 		}
 		c.net.HealAll()
 	})
 }
 
-func TestNonVoterTakesNoPart(t *testing.T) {
+func TestNonVoterTakesNoPartInCrashDetection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 4)
 		defer c.stopAll()
@@ -169,11 +169,11 @@ func TestNonVoterTakesNoPart(t *testing.T) {
 		tried := 0
 		for len(said) > 0 {
 			if tried++; <-said == follower.id {
-				t.Fatal("it tried the leader's port")
+				t.Fatal("the non-voter probed the leader's port, want only voters to")
 			}
 		}
 		if tried == 0 {
-			t.Fatal("nobody tried the leader's port: this test sees nothing")
+			t.Fatal("no node probed the leader's port, want the voters to")
 		}
 		var e elections
 		for _, m := range c.others(follower) {
@@ -185,13 +185,13 @@ func TestNonVoterTakesNoPart(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 		if len(e.stood) > 0 {
-			t.Errorf("candidates by detection: %v", e.stood)
+			t.Errorf("crash detection made %v candidates, want none", e.stood)
 		}
 	})
 }
 
-// TestTheNextInRankStandsIfTheFirstDoesNot kills the leader and drops the vote requests of the first-ranked voter.
-func TestTheNextInRankStandsIfTheFirstDoesNot(t *testing.T) {
+// TestNextVoterCampaignsIfFirstIsUnreachable kills the leader and drops the vote requests of the first-ranked voter.
+func TestNextVoterCampaignsIfFirstIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -204,16 +204,16 @@ func TestTheNextInRankStandsIfTheFirstDoesNot(t *testing.T) {
 		go c.crash(l.id)
 		next := c.leader(l.id)
 		if took := time.Since(began); next == first || took > 250*time.Millisecond {
-			t.Errorf("%s leads after %v", next.id, took)
+			t.Errorf("%s leads after %v, want a voter other than the first within 250ms", next.id, took)
 		}
 		c.unmute(first.id)
 		time.Sleep(time.Second)
 	})
 }
 
-// TestSecondInRank gives the second-ranked follower a majority of crash statements. It must wait for the first-ranked one, and
-// yield if that one starts an election.
-func TestSecondInRank(t *testing.T) {
+// TestSecondRankedVoterWaitsForTheFirst gives the second-ranked follower a majority of crash statements. It must wait for the
+// first-ranked one, and yield if that one starts an election.
+func TestSecondRankedVoterWaitsForTheFirst(t *testing.T) {
 	const rankDelay = 100 * time.Millisecond
 	for _, firstStands := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -237,21 +237,21 @@ func TestSecondInRank(t *testing.T) {
 				c.stand(first)
 				want = first
 			}
-			c.within(rankDelay+50*time.Millisecond, "another leads", func() bool { return want.store.Status().IsLeader })
+			c.within(rankDelay+50*time.Millisecond, "a new leader is elected", func() bool { return want.store.Status().IsLeader })
 			if took := time.Since(began); !firstStands && took < rankDelay {
-				t.Errorf("it stood after %v", took)
+				t.Errorf("the second-ranked voter won after %v, want it to wait for rankDelay", took)
 			}
 			time.Sleep(300 * time.Millisecond)
 			if len(e.terms) != 1 || !want.store.Status().IsLeader {
-				t.Errorf("terms %v, %v still leads: want one election", e.terms, want.store.Status().IsLeader)
+				t.Errorf("election terms = %v, winner still leads = %v, want one election and true", e.terms, want.store.Status().IsLeader)
 			}
 			c.unmute(l.id)
 		})
 	}
 }
 
-// TestLeadersThatCrashAgainAndAgain runs five nodes under load. Two of them are repeatedly made leader and crash each time.
-func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
+// TestCrashElectionsAreRateLimited runs five nodes under load. Two of them are repeatedly made leader and crash each time.
+func TestCrashElectionsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -285,21 +285,21 @@ func TestLeadersThatCrashAgainAndAgain(t *testing.T) {
 		w.end()
 		t.Logf("%d kills, %d elections by detection", kills, len(e.at))
 		if kills < 10 || len(e.at) < 2 {
-			t.Error("too few of them: this test sees nothing")
+			t.Errorf("%d kills and %d crash elections, want at least 10 and 2", kills, len(e.at))
 		}
 		for i := range e.at[1:] {
 			// A split vote needs a second term, which counts as the same election.
 			if d := e.at[i+1].Sub(e.at[i]); d < 10*time.Second && d > 300*time.Millisecond {
-				t.Errorf("two elections by detection within %v", d)
+				t.Errorf("two crash elections were %v apart, want at least 10s", d)
 			}
 		}
 		c.agree()
 	})
 }
 
-// TestRestartThatNobodySawRefuse restarts a leader so quickly that its port never refuses a connection. Its new boot number must
-// reveal the crash.
-func TestRestartThatNobodySawRefuse(t *testing.T) {
+// TestQuickLeaderRestartIsDetectedByBootNumber restarts a leader so quickly that its port never refuses a connection. Its new boot
+// number must reveal the crash.
+func TestQuickLeaderRestartIsDetectedByBootNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -319,7 +319,7 @@ func TestRestartThatNobodySawRefuse(t *testing.T) {
 		c.within(time.Second, "another term", func() bool { return c.leader("").store.Status().Term > term })
 		t.Logf("a leader %v after the kill, %v of which it was down", time.Since(began), down)
 		if len(e.terms) != 1 || e.at[0].Sub(began) > 300*time.Millisecond {
-			t.Errorf("elections by detection: terms %v, the first after %v", e.terms, e.at[0].Sub(began))
+			t.Errorf("crash elections in terms %v, the first after %v, want one within 300ms", e.terms, e.at[0].Sub(began))
 		}
 	})
 }
@@ -344,15 +344,15 @@ func killed(t *testing.T, prepare func(c *group, l *member, left []*member)) (e 
 	took = time.Since(began)
 	time.Sleep(2 * time.Second)
 	if now := c.leader(l.id); now != next {
-		t.Errorf("%s led, and then %s", next.id, now.id)
+		t.Errorf("the leader changed from %s to %s, want the first winner to stay", next.id, now.id)
 	}
 	c.agree()
 	return e, took
 }
 
-// TestElectionOnSlowDisks uses disks on which the candidate needs 90 ms before it requests votes, or the voters need 150 ms before
-// they respond.
-func TestElectionOnSlowDisks(t *testing.T) {
+// TestSlowDisksStillProduceOneCandidate uses disks on which the candidate needs 90 ms before it requests votes, or the voters need
+// 150 ms before they respond.
+func TestSlowDisksStillProduceOneCandidate(t *testing.T) {
 	for _, takes := range [][2]time.Duration{{30 * time.Millisecond, 30 * time.Millisecond}, {5 * time.Millisecond, 50 * time.Millisecond}} {
 		synctest.Test(t, func(t *testing.T) {
 			e, took := killed(t, func(_ *group, _ *member, left []*member) {
@@ -368,9 +368,9 @@ func TestElectionOnSlowDisks(t *testing.T) {
 	}
 }
 
-// TestLateStatement delays the best candidate's statement until the others have a majority. It arrives either while they still wait
-// for it, or later.
-func TestLateStatement(t *testing.T) {
+// TestLateCrashStatementStillProducesOneCandidate delays the best candidate's statement until the others have a majority. It arrives
+// either while they still wait for it, or later.
+func TestLateCrashStatementStillProducesOneCandidate(t *testing.T) {
 	const most = 60 * time.Millisecond
 	for _, late := range []time.Duration{2 * time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 100 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
@@ -387,8 +387,9 @@ func TestLateStatement(t *testing.T) {
 	}
 }
 
-// TestFirstThatLosesIsFollowed makes the first-ranked voter lose, because the other logs have grown since the statements were made.
-func TestFirstThatLosesIsFollowed(t *testing.T) {
+// TestSecondVoterCampaignsSoonAfterFirstLoses makes the first-ranked voter lose, because the other logs have grown since the
+// statements were made.
+func TestSecondVoterCampaignsSoonAfterFirstLoses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -409,7 +410,7 @@ func TestFirstThatLosesIsFollowed(t *testing.T) {
 		second.store.crash.Restarted(l.id)
 		time.Sleep(5 * time.Millisecond)
 		c.stand(first)
-		c.within(150*time.Millisecond, "the second leads", func() bool { return second.store.Status().IsLeader })
+		c.within(150*time.Millisecond, "the second-ranked voter leads", func() bool { return second.store.Status().IsLeader })
 		t.Logf("after %v", time.Since(began))
 		c.unmute(l.id)
 		w.end()
@@ -417,8 +418,8 @@ func TestFirstThatLosesIsFollowed(t *testing.T) {
 	})
 }
 
-// TestSplitVotesAreFollowed makes two of four survivors start an election at the same time and get two votes each.
-func TestSplitVotesAreFollowed(t *testing.T) {
+// TestSplitVoteIsRetriedBeforeElectionTimeout makes two of four survivors start an election at the same time and get two votes each.
+func TestSplitVoteIsRetriedBeforeElectionTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -446,12 +447,12 @@ func TestSplitVotesAreFollowed(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 		for _, m := range left {
 			if st := m.store.Status(); st.IsLeader || st.Term != term+1 {
-				t.Fatalf("%s is in term %d, leads: %v: no split", m.id, st.Term, st.IsLeader)
+				t.Fatalf("%s: term = %d, leader = %v, want the next term and no leader, as after a split vote", m.id, st.Term, st.IsLeader)
 			}
 		}
 		c.net.Heal(c.hosts[left[0].id], c.hosts[left[3].id])
 		c.net.Heal(c.hosts[left[1].id], c.hosts[left[2].id])
-		c.within(250*time.Millisecond, "somebody leads", func() bool { return left[2].store.Status().IsLeader })
+		c.within(250*time.Millisecond, "the third-ranked voter leads", func() bool { return left[2].store.Status().IsLeader })
 		t.Logf("terms %v, the second won after %v", e.terms, time.Since(began))
 		c.unmute(l.id)
 		time.Sleep(2 * time.Second)
@@ -459,8 +460,8 @@ func TestSplitVotesAreFollowed(t *testing.T) {
 	})
 }
 
-// TestElectedAgainBeforeItsStartWasSeen restarts a leader and reelects it before any node has seen its new boot number.
-func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
+// TestReelectedLeaderIsNotReportedAsCrashed restarts a leader and reelects it before any node has seen its new boot number.
+func TestReelectedLeaderIsNotReportedAsCrashed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -475,7 +476,7 @@ func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
 		c.crash(l.id)
 		c.start(l.id)
 		c.stand(l)
-		c.within(100*time.Millisecond, "it leads again", func() bool { return l.store.Status().IsLeader })
+		c.within(100*time.Millisecond, "the restarted node leads again", func() bool { return l.store.Status().IsLeader })
 		time.Sleep(50 * time.Millisecond)
 		var e elections
 		for _, m := range c.others(l) {
@@ -486,17 +487,18 @@ func TestElectedAgainBeforeItsStartWasSeen(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		for _, m := range c.others(l) {
 			if beat, ok := m.store.pulse.Latest(l.id); !ok || beat.Boot != l.boot {
-				t.Errorf("%s has not seen its new start: this test sees nothing", m.id)
+				t.Errorf("%s does not know the leader's new boot number, want it to", m.id)
 			}
 		}
 		if st := l.store.Status(); !st.IsLeader || st.Term != term || len(e.terms) > 0 {
-			t.Errorf("term %d became %d, elections by detection %v", term, st.Term, e.terms)
+			t.Errorf("the term went from %d to %d with crash elections %v, want the same term and leader, and no election",
+				term, st.Term, e.terms)
 		}
 	})
 }
 
-// TestWhoeverLeadsCrashes runs five nodes under load and kills each leader as soon as it is elected.
-func TestWhoeverLeadsCrashes(t *testing.T) {
+// TestWritesSurviveCrashOfEveryNewLeader runs five nodes under load and kills each leader as soon as it is elected.
+func TestWritesSurviveCrashOfEveryNewLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -525,18 +527,18 @@ func TestWhoeverLeadsCrashes(t *testing.T) {
 		t.Logf("%d kills, %d elections by detection, the others by timeouts", kills, len(e.at))
 		// A restarted node is not damped, but is never a majority on its own.
 		if kills < testtier.Size(6, 15) || len(e.at) < 1 {
-			t.Fatal("too few of them: this test sees nothing")
+			t.Fatalf("%d kills and %d crash elections, want at least %d and 1", kills, len(e.at), testtier.Size(6, 15))
 		}
 		// Two elections may be close together, because nodes that restarted after the first are not damped.
 		if most := 3 * int(1+time.Since(began)/crash.Damping); len(e.at) > most {
-			t.Errorf("%d elections by detection, want %d at most", len(e.at), most)
+			t.Errorf("crash detection started %d elections, want at most %d", len(e.at), most)
 		}
 	})
 }
 
-// TestFirstInRankWithAnOlderLog grows the second-ranked voter's log after both have made their statements. The first starts an
+// TestSecondVoterWinsIfFirstHasOlderLog grows the second-ranked voter's log after both have made their statements. The first starts an
 // election and loses, and the second must then start its own.
-func TestFirstInRankWithAnOlderLog(t *testing.T) {
+func TestSecondVoterWinsIfFirstHasOlderLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -554,18 +556,18 @@ func TestFirstInRankWithAnOlderLog(t *testing.T) {
 		c.muteRaft(l.id)
 		c.unmute(first.id)
 		if a, b := first.store.logEnd(), second.store.logEnd(); a.Index >= b.Index {
-			t.Fatalf("%v and %v: this test sees nothing", a, b)
+			t.Fatalf("the logs end at %v and %v, want the first to be shorter", a, b)
 		}
 		c.stand(first)
-		c.within(200*time.Millisecond, "the second leads", func() bool { return second.store.Status().IsLeader })
+		c.within(200*time.Millisecond, "the second-ranked voter leads", func() bool { return second.store.Status().IsLeader })
 		if took := time.Since(began); took < 50*time.Millisecond {
-			t.Errorf("it did not wait for the first: %v", took)
+			t.Errorf("the second-ranked voter won after %v, want it to wait at least 50ms for the first", took)
 		}
 		if len(e.terms) != 2 {
 			t.Errorf("terms %v, want one that is lost and one that is won", e.terms)
 		}
 		if v, err := second.store.ReadHere(t.Context()); err != nil || v.Secret("row") == nil {
-			t.Error("an acknowledged write is missing:", err)
+			t.Errorf("ReadHere on the new leader: error %v, want a view with the acknowledged write", err)
 		}
 		c.unmute(l.id)
 		c.agree()

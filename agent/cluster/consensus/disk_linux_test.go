@@ -35,7 +35,8 @@ func failSyncs() error {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return err
 	}
-	_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&program)))
+	_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC,
+		uintptr(unsafe.Pointer(&program)))
 	runtime.KeepAlive(filter)
 	if errno != 0 {
 		return errno
@@ -43,17 +44,17 @@ func failSyncs() error {
 	return nil
 }
 
-// TestWritesReachTheDisk makes syncs fail in a child process, and checks that durable writes then fail too. A store that did not
-// sync would succeed.
-func TestWritesReachTheDisk(t *testing.T) {
+// TestDurableWritesFailIfSyncFails makes syncs fail in a child process, and checks that durable writes then fail too. A store that
+// did not sync would succeed.
+func TestDurableWritesFailIfSyncFails(t *testing.T) {
 	const child = "USHER_TEST_FAIL_SYNCS"
 	if os.Getenv(child) == "" {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestWritesReachTheDisk$", "-test.v")
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestDurableWritesFailIfSyncFails$", "-test.v")
 		cmd.Env = append(os.Environ(), child+"=1")
 		out, err := cmd.CombinedOutput()
 		switch {
 		case err != nil:
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("the child process failed with %v, want success:\n%s", err, out)
 		case strings.Contains(string(out), "--- SKIP"):
 			t.Skipf("%s", out)
 		}
@@ -81,7 +82,7 @@ func TestWritesReachTheDisk(t *testing.T) {
 	}
 	testkit.OK(t, err)
 	if err := failSyncs(); err != nil {
-		t.Skip("this kernel takes no filter of system calls:", err)
+		t.Skip("this kernel does not support seccomp filters:", err)
 	}
 	for _, c := range []struct {
 		name  string
@@ -96,7 +97,7 @@ func TestWritesReachTheDisk(t *testing.T) {
 		{"state.cache", func() error { return writeCache(filepath.Join(dir, "state.cache"), fsm.New(fsm.Options{}).View()) }},
 	} {
 		if err := c.write(); !errors.Is(err, syscall.EIO) {
-			t.Errorf("%s: %v, though nothing could reach the disk", c.name, err)
+			t.Errorf("write %s = %v while syncs fail, want EIO", c.name, err)
 		}
 	}
 }

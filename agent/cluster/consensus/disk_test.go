@@ -26,11 +26,11 @@ import (
 func onDisk(t *testing.T, dir string) disk.Position {
 	t.Helper()
 	at, err := disk.MarkIn(dir)
-	must(t, err)
+	testkit.OK(t, err)
 	return at
 }
 
-func TestMarkFollowsTheLog(t *testing.T) {
+func TestLogEndMarkIsWrittenPeriodicallyAndAtStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -44,7 +44,7 @@ func TestMarkFollowsTheLog(t *testing.T) {
 		}
 		last := l.store.Status().LastIndex
 		if got := onDisk(t, raftDir); got.Index >= last {
-			t.Fatalf("the mark is at %d of %d at once: it was written with the appends", got.Index, last)
+			t.Fatalf("mark = %d right after entry %d, want an earlier index, because appends do not write it", got.Index, last)
 		}
 		time.Sleep(5*time.Second + time.Second)
 		if got := onDisk(t, raftDir); got.Index != last || got.Term != l.store.Status().Term {
@@ -62,27 +62,27 @@ func TestMarkFollowsTheLog(t *testing.T) {
 	})
 }
 
-// TestSnapshotTakesTheLogsPlace checks that the mark points to the snapshot after a follower has installed one and has an empty
+// TestLogEndIsSnapshotIfLogIsEmpty checks that the mark points to the snapshot after a follower has installed one and has an empty
 // log.
-func TestSnapshotTakesTheLogsPlace(t *testing.T) {
+func TestLogEndIsSnapshotIfLogIsEmpty(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		m := c.nodes[c.ids[0]]
 		end, err := m.stores.LogEnd()
-		must(t, err)
-		must(t, m.stores.Logs.DeleteRange(0, end.Index))
+		testkit.OK(t, err)
+		testkit.OK(t, m.stores.Logs.DeleteRange(0, end.Index))
 		snaps, err := m.stores.Snapshots.List()
-		must(t, err)
+		testkit.OK(t, err)
 		if end, err = m.stores.LogEnd(); err != nil || end.Index != snaps[0].Index || end.Term != snaps[0].Term {
-			t.Fatalf("end %+v, %v; want that of the snapshot", end, err)
+			t.Fatalf("LogEnd() = %+v, %v, want the snapshot's position", end, err)
 		}
 	})
 }
 
-// TestAFollowerThatLostItsTailDoesNotStart tests the mark end to end, by truncating acknowledged entries from the log of a stopped
+// TestFollowerWithTruncatedLogDoesNotStart tests the mark end to end, by truncating acknowledged entries from the log of a stopped
 // node.
-func TestAFollowerThatLostItsTailDoesNotStart(t *testing.T) {
+func TestFollowerWithTruncatedLogDoesNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -98,22 +98,22 @@ func TestAFollowerThatLostItsTailDoesNotStart(t *testing.T) {
 		c.stop(follower.id)
 		dir := filepath.Join(follower.dir, "raft")
 		all, err := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
-		must(t, err)
+		testkit.OK(t, err)
 		segment, err := os.ReadFile(all[len(all)-1])
-		must(t, err)
+		testkit.OK(t, err)
 		clear(segment[300:])
-		must(t, os.WriteFile(all[len(all)-1], segment, 0o600))
+		testkit.OK(t, os.WriteFile(all[len(all)-1], segment, 0o600))
 		_, err = disk.Open(dir, zerolog.Nop())
 		var d *disk.DamageError
 		if !errors.As(err, &d) {
-			t.Fatalf("it was opened: %v", err)
+			t.Fatalf("disk.Open = %v, want a DamageError", err)
 		}
 	})
 }
 
-// TestASurvivorGoesOn recovers one of three nodes after the others are lost. It must keep all entries in its log, committed or not,
-// and become the only leader.
-func TestASurvivorGoesOn(t *testing.T) {
+// TestSoleSurvivorRecoversAsOnlyVoter recovers one of three nodes after the others are lost. It must keep all entries in its log,
+// committed or not, and become the only leader.
+func TestSoleSurvivorRecoversAsOnlyVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -136,10 +136,11 @@ func TestASurvivorGoesOn(t *testing.T) {
 		testkit.OK(t, err)
 		testkit.OK(t, stores.Close())
 		if got := s.State.View().Hash(); got != want {
-			t.Error("the state is not the one that the server had")
+			t.Errorf("ReadSurvivor: state hash = %s, want %s", got, want)
 		}
 		if len(s.Voters) != 3 || s.LastTerm != term || s.Term < term || s.Boot.Number != 7 {
-			t.Errorf("survivor: %d voters, last term %d, term %d of %d, start %d", len(s.Voters), s.LastTerm, s.Term, term, s.Boot.Number)
+			t.Errorf("ReadSurvivor: %d voters, last term %d, term %d, boot %d, want 3, %d, at least that term, and 7",
+				len(s.Voters), s.LastTerm, s.Term, s.Boot.Number, term)
 		}
 
 		survivor.dir = t.TempDir()
@@ -148,30 +149,31 @@ func TestASurvivorGoesOn(t *testing.T) {
 		}
 		testkit.OK(t, stores.BootstrapFrom(survivor.id, s))
 		if b, err := stores.LastBoot(); err != nil || b.Number != 7 {
-			t.Errorf("start %d, %v", b.Number, err)
+			t.Errorf("LastBoot() = %d, %v, want 7", b.Number, err)
 		}
 		testkit.OK(t, stores.Close())
 		c.start(survivor.id)
-		c.within(time.Second, "it leads alone", func() bool { return survivor.store.Status().IsLeader })
+		c.within(time.Second, "the survivor leads", func() bool { return survivor.store.Status().IsLeader })
 		st := survivor.store.Status()
 		if d := cmp.Diff([]peer.ID{survivor.id}, st.Voters); d != "" || st.LastIndex <= s.LastIndex || st.Term <= s.Term {
-			t.Errorf("index %d after %d, term %d after %d; voters %s", st.LastIndex, s.LastIndex, st.Term, s.Term, d)
+			t.Errorf("after recovery: index %d, term %d, want more than %d and %d; voters (-want +got):\n%s",
+				st.LastIndex, st.Term, s.LastIndex, s.Term, d)
 		}
 		if _, err := survivor.store.Apply(t.Context(), set("session.scope", "browser")); err != nil {
 			t.Error(err)
 		}
 		c.stop(survivor.id)
 		c.start(survivor.id) // its log and its mark must be consistent
-		c.within(time.Second, "it leads again", func() bool { return survivor.store.Status().IsLeader })
+		c.within(time.Second, "the survivor leads again", func() bool { return survivor.store.Status().IsLeader })
 		if got := fsm.SessionScope.In(survivor.store.View()); got != "browser" {
-			t.Errorf("after a restart: %q", got)
+			t.Errorf("session.scope = %q after a restart, want browser", got)
 		}
 	})
 }
 
-// TestASurvivorHasWhatWasNotCommitted checks that recovery applies an entry that is only in the survivor's log, since it might have
+// TestSurvivorKeepsUncommittedEntries checks that recovery applies an entry that is only in the survivor's log, since it might have
 // been acknowledged.
-func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
+func TestSurvivorKeepsUncommittedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -186,7 +188,7 @@ func TestASurvivorHasWhatWasNotCommitted(t *testing.T) {
 		s, err := stores.ReadSurvivor()
 		testkit.OK(t, err)
 		if got := fsm.SessionScope.In(s.State.View()); got != "document" {
-			t.Errorf("session.scope is %q", got)
+			t.Errorf("the survivor's session.scope = %q, want document", got)
 		}
 	})
 }
@@ -207,12 +209,12 @@ func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("writes stood still for %s", took)
+			t.Errorf("the next write succeeded after %s, want at most 3s", took)
 		}
 		time.Sleep(10 * time.Second)
 		c.agree()
 		if err := l.fatal.Load(); err != nil {
-			t.Error(*err)
+			t.Errorf("the store reported the fatal error %v, want none", *err)
 		}
 		leaders := 0
 		for _, m := range c.nodes {
@@ -221,7 +223,7 @@ func TestLeaderWithAHangingDiskIsReplaced(t *testing.T) {
 			}
 		}
 		if leaders != 1 {
-			t.Errorf("%d lead", leaders)
+			t.Errorf("%d nodes are leader, want 1", leaders)
 		}
 	})
 }
@@ -231,8 +233,9 @@ func secret(i int) fsm.Proposal {
 	return fsm.Proposal{Command: &fsm.PutSecret{Name: fmt.Sprint(i), KeyID: 1, Sealed: bytes.Repeat([]byte{byte(i)}, 48<<10)}}
 }
 
-// TestInstallIsLimitedOnce checks that a snapshot is received at the limited rate, but then restored at full speed.
-func TestInstallIsLimitedOnce(t *testing.T) {
+// TestSnapshotRateLimitsReceivingButNotRestoring checks that a snapshot is received at the limited rate, but then restored at full
+// speed.
+func TestSnapshotRateLimitsReceivingButNotRestoring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		commands := []fsm.Proposal{set("raft.snapshot_rate", "64KiB")}
 		for i := range 5 {
@@ -241,20 +244,21 @@ func TestInstallIsLimitedOnce(t *testing.T) {
 		r := newReceiver(t, commands...)
 		defer r.close()
 		if !r.install(3, disk.Position{Index: 50, Term: 3}) { // this snapshot contains the rate setting
-			t.Fatal("refused")
+			t.Fatal("the first InstallSnapshot was rejected, want success")
 		}
 		began := time.Now()
 		if !r.install(3, disk.Position{Index: 60, Term: 3}) {
-			t.Fatal("refused")
+			t.Fatal("the second InstallSnapshot was rejected, want success")
 		}
 		if took := time.Since(began); (took - 3700*time.Millisecond).Abs() > 100*time.Millisecond {
-			t.Errorf("240 KiB at 64 KiB/s received and restored in %v", took)
+			t.Errorf("240 KiB at 64 KiB/s received and restored in %v, want 3.7s", took)
 		}
 	})
 }
 
-// TestTheStoreKeepsTheRate takes one rate-limited snapshot, stops the node during a second one, and restarts it from the first.
-func TestTheStoreKeepsTheRate(t *testing.T) {
+// TestSnapshotRateDelaysWritingButNotStopOrStart takes one rate-limited snapshot, stops the node during a second one, and restarts
+// it from the first.
+func TestSnapshotRateDelaysWritingButNotStopOrStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 1)
 		defer c.stopAll()
@@ -273,7 +277,7 @@ func TestTheStoreKeepsTheRate(t *testing.T) {
 		began := time.Now()
 		testkit.OK(t, l.store.raft.Snapshot().Error())
 		if took := time.Since(began); (took - 14950*time.Millisecond).Abs() > 100*time.Millisecond {
-			t.Errorf("960 KiB at 64 KiB/s took %v", took)
+			t.Errorf("Snapshot of 960 KiB at 64 KiB/s took %v, want 14.95s", took)
 		}
 		put(21)
 		second := l.store.raft.Snapshot()
@@ -281,20 +285,20 @@ func TestTheStoreKeepsTheRate(t *testing.T) {
 		began = time.Now()
 		c.stop(l.id)
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("a stop in the middle of a snapshot took %v", took)
+			t.Errorf("a stop in the middle of a snapshot took %v, want at most 1s", took)
 		}
 		if err := second.Error(); err == nil {
-			t.Error("a snapshot that was broken off has no error")
+			t.Error("the interrupted snapshot returned no error, want one")
 		}
 		began = time.Now()
 		c.start(l.id)
 		if took, n := time.Since(began), len(l.fsm.View().Secrets("")); took > time.Second || n < 20 {
-			t.Errorf("started in %v with %d secrets", took, n)
+			t.Errorf("the node started in %v with %d secrets, want at most 1s and at least 20", took, n)
 		}
 	})
 }
 
-func TestTrailing(t *testing.T) {
+func TestTrailingLogLengthFollowsAverageEntrySize(t *testing.T) {
 	for _, c := range []struct {
 		room, bytes, entries int64
 		want                 uint64
@@ -305,17 +309,17 @@ func TestTrailing(t *testing.T) {
 		{16 << 20, 0, 0, trailingMin},
 	} {
 		if got := trailing(c.room, c.bytes, c.entries); got != c.want {
-			t.Errorf("%d bytes in %d entries: %d, want %d", c.bytes, c.entries, got, c.want)
+			t.Errorf("trailing(%d bytes in %d entries) = %d, want %d", c.bytes, c.entries, got, c.want)
 		}
 	}
 }
 
-func TestLogGrowth(t *testing.T) {
+func TestLogGrowthSignalsWhenBudgetIsUsedUp(t *testing.T) {
 	a := newLogGrowth(100)
 	a.add([]*raft.Log{{Data: make([]byte, 40)}, {Data: make([]byte, 59)}})
 	select {
 	case <-a.full:
-		t.Fatal("full after 99 bytes of 100")
+		t.Fatal("logGrowth signaled after 99 of 100 bytes, want no signal")
 	default:
 	}
 	for range 3 { // add must not block if the signal is not received
@@ -323,13 +327,13 @@ func TestLogGrowth(t *testing.T) {
 	}
 	<-a.full
 	if a.bytes.Load() != 102 || a.entries.Load() != 5 {
-		t.Errorf("%d bytes in %d entries", a.bytes.Load(), a.entries.Load())
+		t.Errorf("logGrowth counted %d bytes in %d entries, want 102 in 5", a.bytes.Load(), a.entries.Load())
 	}
 }
 
-// TestLogIsBounded checks that no node's log keeps growing under continuous writes, and that a follower that was down can still
-// catch up.
-func TestLogIsBounded(t *testing.T) {
+// TestLogSizeStaysBoundedUnderContinuousWrites checks that no node's log keeps growing under continuous writes, and that a follower
+// that was down can still catch up.
+func TestLogSizeStaysBoundedUnderContinuousWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -357,11 +361,11 @@ func TestLogIsBounded(t *testing.T) {
 				first, err := m.stores.Logs.FirstIndex()
 				last, err2 := m.stores.Logs.LastIndex()
 				if err != nil || err2 != nil {
-					t.Fatal(err, err2)
+					t.Fatalf("FirstIndex and LastIndex returned %v and %v, want no errors", err, err2)
 				}
 				// The log holds the entries since the last snapshot plus the trailing ones before it.
 				if held, most := int64(last-first+1)*size, int64(budget+trailingMin*size+budget/2); held > most {
-					t.Errorf("%s holds %d KiB of log, bound %d", m.id, held>>10, most>>10)
+					t.Errorf("%s holds %d KiB of log, want at most %d", m.id, held>>10, most>>10)
 				}
 			}
 		}
@@ -370,15 +374,14 @@ func TestLogIsBounded(t *testing.T) {
 		c.net.Isolate(c.hosts[away.id])
 		write(300)
 		c.net.HealHost(c.hosts[away.id])
-		c.within(5*time.Second, "it is back", func() bool { return away.store.View().Revision() == l.store.View().Revision() })
+		c.within(5*time.Second, "the follower has caught up", func() bool { return away.store.View().Revision() == l.store.View().Revision() })
 		write(100)
 		bounded()
 		c.agree()
 	})
 }
 
-// TestDisksOfAWrite checks that a write waits for the leader's disk and a follower's disk in parallel.
-func TestDisksOfAWrite(t *testing.T) {
+func TestLeaderAndFollowersWriteToDiskInParallel(t *testing.T) {
 	const slow = 100 * time.Millisecond
 	for _, tt := range []struct {
 		name              string
@@ -386,8 +389,8 @@ func TestDisksOfAWrite(t *testing.T) {
 		leader, followers time.Duration
 	}{
 		{"all are slow", 3, slow, slow},
-		{"the leader's is", 3, slow, 0},
-		{"the followers' are", 3, 0, slow},
+		{"the leader's disk is slow", 3, slow, 0},
+		{"the followers' disks are slow", 3, 0, slow},
 		{"one of two", 2, slow, 0},
 		{"a server alone", 1, slow, 0},
 	} {
@@ -403,7 +406,7 @@ func TestDisksOfAWrite(t *testing.T) {
 					began := time.Now()
 					_, err := l.store.Apply(t.Context(), set("session.scope", value))
 					if took := time.Since(began); err != nil || took < slow || took > slow*3/2 {
-						t.Errorf("it took %v, with disks of %v: %v", took, slow, err)
+						t.Errorf("Apply = %v after %v, want success after one disk write of %v", err, took, slow)
 					}
 				}
 			})
@@ -411,9 +414,9 @@ func TestDisksOfAWrite(t *testing.T) {
 	}
 }
 
-// TestDeposedLeaderVouchesForWhatIsWritten checks that a deposed leader acknowledges an entry to its successor only once the entry
-// is on its disk.
-func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
+// TestDeposedLeaderAcknowledgesOnlyEntriesOnDisk checks that a deposed leader acknowledges an entry to its successor only once the
+// entry is on its disk.
+func TestDeposedLeaderAcknowledgesOnlyEntriesOnDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -426,23 +429,23 @@ func TestDeposedLeaderVouchesForWhatIsWritten(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 		next, st := c.others(l)[0], l.store.Status()
 		if l.store.diskLog.Has(st.LastIndex, st.Term) || !next.store.diskLog.Has(st.LastIndex, st.Term) {
-			t.Fatal("the entry is not with the follower alone")
+			t.Fatal("the entry is not on the follower's disk alone, want it there and not yet on the leader's")
 		}
 		var resp raft.AppendEntriesResponse
-		must(t, next.store.trans.NetworkTransport.AppendEntries(raft.ServerID(l.id), raft.ServerAddress(l.id), &raft.AppendEntriesRequest{
+		testkit.OK(t, next.store.trans.NetworkTransport.AppendEntries(raft.ServerID(l.id), raft.ServerAddress(l.id), &raft.AppendEntriesRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(next.id), Addr: []byte(next.id)},
 			Term:      st.Term + 1, PrevLogEntry: st.LastIndex, PrevLogTerm: st.Term,
 		}, &resp))
 		if written := l.store.diskLog.Has(st.LastIndex, st.Term); !resp.Success || !written {
-			t.Errorf("it says that it has the entry: %t; it is on its disk: %t", resp.Success, written)
+			t.Errorf("AppendEntries: Success = %t, entry on disk = %t, want both true", resp.Success, written)
 		}
 		<-ended
 	})
 }
 
-// TestHangingDiskStandsForNothing checks that a node whose disk hangs is not reelected, even if the others have no quorum without
+// TestNodeWithHungDiskIsNotReelected checks that a node whose disk hangs is not reelected, even if the others have no quorum without
 // it.
-func TestHangingDiskStandsForNothing(t *testing.T) {
+func TestNodeWithHungDiskIsNotReelected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 2)
 		defer c.stopAll()
@@ -451,7 +454,7 @@ func TestHangingDiskStandsForNothing(t *testing.T) {
 		go func() { _, _ = l.store.Propose(t.Context(), set("log.level", "debug")) }() // it loses leadership during the call
 		time.Sleep(7 * time.Second)
 		if st := l.store.Status(); st.IsLeader || st.Term != term {
-			t.Errorf("it leads: %t, in term %d after %d", st.IsLeader, st.Term, term)
+			t.Errorf("leader = %t in term %d, want false in term %d", st.IsLeader, st.Term, term)
 		}
 		l.slow.Store(0)
 		c.leader("")

@@ -133,11 +133,12 @@ func (c *group) bootstrap() {
 	stores, err := disk.Open(filepath.Join(m.dir, "raft"), zerolog.Nop())
 	testkit.OK(c.t, err)
 	f := fsm.New(fsm.Options{})
-	cmd, _ := fsm.Encode(&fsm.InitCluster{UUID: "u", Name: "c", Node: fsm.Node{ID: m.id, Name: "n1", Class: peer.ClassServer, Weight: 100},
+	cmd, _ := fsm.Encode(&fsm.InitCluster{UUID: "u", Name: "c",
+		Node:      fsm.Node{ID: m.id, Name: "n1", Class: peer.ClassServer, Weight: 100},
 		JoinToken: fsm.JoinToken{ID: "jjjj"}, Token: fsm.Token{ID: "tttt"}, DataKey: fsm.DataKey{ID: 1}})
 	entry, _ := fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{{ID: fsm.CommandID{1}, Command: cmd}}})
 	if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
-		c.t.Fatal(err, res)
+		c.t.Fatalf("Apply(InitCluster) = %v, %v, want success", res, err)
 	}
 	snap, _ := f.Snapshot()
 	testkit.OK(c.t, errors.Join(stores.Bootstrap(string(m.id), snap), stores.Close()))
@@ -258,7 +259,7 @@ func (c *group) within(d time.Duration, what string, so func() bool) {
 	c.t.Helper()
 	for began := time.Now(); !so(); time.Sleep(time.Millisecond) {
 		if time.Since(began) > d {
-			c.t.Fatalf("not within %v: %s", d, what)
+			c.t.Fatalf("waited %v in vain for this condition: %s", d, what)
 		}
 	}
 }
@@ -278,11 +279,11 @@ func (c *group) agree() {
 			a, b = m.fsm.View(), l.fsm.View()
 		}
 		if a.Hash() != b.Hash() {
-			c.t.Fatalf("node %s is at revision %d with hash %.8s, %s, which leads, at %d with %.8s",
+			c.t.Fatalf("node %s is at revision %d with hash %.8s, want the state of leader %s, at %d with %.8s",
 				m.id, a.Revision(), a.Hash(), l.id, b.Revision(), b.Hash())
 		}
 		if err := m.fatal.Load(); err != nil {
-			c.t.Fatal(*err)
+			c.t.Fatalf("the store reported the fatal error %v, want none", *err)
 		}
 	}
 }
@@ -298,7 +299,7 @@ func (c *group) leader(skip peer.ID) *member {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	c.t.Fatal("no leader in ten seconds")
+	c.t.Fatal("no node became leader in ten seconds, want one")
 	return nil
 }
 
@@ -361,11 +362,6 @@ func (l *locked) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	testkit.OK(t, err)
 }
 
 // slowLog is a log on a slow disk.
@@ -566,7 +562,7 @@ func (w *load) next(since time.Time) time.Duration {
 		w.mu.Unlock()
 		time.Sleep(time.Millisecond)
 	}
-	w.c.t.Fatal("no write was acknowledged in twenty seconds")
+	w.c.t.Fatal("no write was acknowledged in twenty seconds, want one")
 	return 0
 }
 
@@ -598,7 +594,7 @@ func (w *load) end() {
 		}
 	}
 	if missing > 0 {
-		w.c.t.Errorf("%d of %d acknowledged writes are gone", missing, len(w.acked))
+		w.c.t.Errorf("%d of %d acknowledged writes are gone, want none", missing, len(w.acked))
 	}
 	w.c.t.Logf("%d writes were acknowledged, %d failed", len(w.acked), len(w.lost))
 }

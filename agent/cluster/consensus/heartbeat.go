@@ -63,6 +63,7 @@ func (s *Store) untilRepeat() time.Duration {
 // then postpone the next election.
 func (s *Store) awaitHeartbeat(id raft.ServerID) bool {
 	h, t := s.heartbeats, s.term.now()
+	// A follower at the slow pace skips beats, until its interval has passed or the agreement ends.
 	if f := s.pace.follower(id); f != nil && t.ctx != nil {
 		if pause(f.ctx, slowInterval()-time.Since(h.lastResponse(id))); t.ctx.Err() != nil || s.life.Err() != nil {
 			return false
@@ -95,6 +96,7 @@ func (s *Store) prefetchHeartbeats(t term) {
 	}
 }
 
+// answersHeartbeats reports whether a follower has responded to a heartbeat within the last election timeout.
 func (s *Store) answersHeartbeats(id raft.ServerID) bool {
 	return time.Since(s.heartbeats.lastResponse(id)) < s.cfg.Election
 }
@@ -213,7 +215,7 @@ func (s *Store) Unreachable(dials func(peer.ID) FailedDials) []peer.ID {
 		w.since[id] = since
 		limit := max(unreachableAfter, 2*s.cfg.Election)
 		if st.IsLeader && paces[id].Ours {
-			limit += SlowBeat
+			limit += SlowBeat // the node may receive heartbeats only at the slow pace
 		}
 		silent := st.IsLeader && now.Sub(since) >= limit && now.Sub(s.heartbeats.lastResponse(raft.ServerID(id))) >= limit
 		if id != s.cfg.Self && (silent || !st.IsLeader && dials(id).persistent(since, now, limit)) {

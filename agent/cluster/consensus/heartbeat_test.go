@@ -11,8 +11,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestPaceOfHeartbeats checks that heartbeats are sent to all followers together, infrequently but at least twice per timeout.
-func TestPaceOfHeartbeats(t *testing.T) {
+// TestHeartbeatsGoToAllFollowersTogether checks that heartbeats are sent to all followers together, infrequently but at least twice
+// per timeout.
+func TestHeartbeatsGoToAllFollowersTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -28,23 +29,25 @@ func TestPaceOfHeartbeats(t *testing.T) {
 				continue // a heartbeat may be in flight
 			}
 			if gap := at.Sub(last); !last.IsZero() && gap != 0 && (gap-election*2/5).Abs() > election/20 {
-				t.Fatalf("%v between two heartbeats, with a timeout of %v", gap, election)
+				t.Fatalf("%v passed between two heartbeats, want two fifths of %v", gap, election)
 			}
 			if at.Sub(other).Abs() > election/20 {
-				t.Fatalf("one follower answered %v after the other", at.Sub(other))
+				t.Fatalf("one follower responded %v after the other, want both together", at.Sub(other))
 			}
 			last = at
 		}
 	})
 }
 
-func TestWhenHeartbeatsAreDue(t *testing.T) {
+func TestHeartbeatIsDueOnNextCommonBeat(t *testing.T) {
 	const ms = time.Millisecond
 	h := newHeartbeats(400 * ms)
 	if due := h.due("new"); due.After(time.Now()) {
-		t.Errorf("the first one waits for %v", time.Until(due))
+		t.Errorf("the first heartbeat is due in %v, want at once", time.Until(due))
 	}
-	for answered, want := range map[time.Duration]time.Duration{ms: 160 * ms, 159 * ms: 160 * ms, 160 * ms: 320 * ms, 1000 * ms: 1120 * ms} {
+	for answered, want := range map[time.Duration]time.Duration{
+		ms: 160 * ms, 159 * ms: 160 * ms, 160 * ms: 320 * ms, 1000 * ms: 1120 * ms,
+	} {
 		h.answered.Store(raft.ServerID("a"), h.origin.Add(answered))
 		if got := h.due("a").Sub(h.origin); got != want {
 			t.Errorf("answered after %v: due after %v, want %v", answered, got, want)
@@ -52,7 +55,7 @@ func TestWhenHeartbeatsAreDue(t *testing.T) {
 	}
 }
 
-func TestRepeatsGoWithHeartbeats(t *testing.T) {
+func TestRedundantAppendsCoincideWithHeartbeats(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct{ election, now, want time.Duration }{
 		{400 * ms, 0, 960 * ms},
@@ -63,29 +66,31 @@ func TestRepeatsGoWithHeartbeats(t *testing.T) {
 	} {
 		h := newHeartbeats(c.election)
 		if got := h.lastBeatWithin(time.Second, h.origin.Add(c.now)); got != c.want {
-			t.Errorf("%+v: %v", c, got)
+			t.Errorf("election timeout %v: lastBeatWithin(1s) at %v = %v, want %v", c.election, c.now, got, c.want)
 		}
 	}
 }
 
-// TestRefusedHeartbeatDeposesNobody checks that a rejected heartbeat does not depose the leader. The rejection may belong to an
+// TestRejectedHeartbeatDoesNotDeposeLeader checks that a rejected heartbeat does not depose the leader. The rejection may belong to an
 // earlier term and have been delayed by a partition.
-func TestRefusedHeartbeatDeposesNobody(t *testing.T) {
+func TestRejectedHeartbeatDoesNotDeposeLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
 		follower := l.store.otherMembers()[0]
-		old := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}}
+		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}
+		old := raft.AppendEntriesRequest{RPCHeader: header}
 		var resp raft.AppendEntriesResponse
-		if err := l.store.trans.AppendEntries(raft.ServerID(follower), raft.ServerAddress(follower), &old, &resp); err != nil || !resp.Success || resp.Term <= old.Term {
-			t.Errorf("Raft gets %+v, %v", resp, err)
+		err := l.store.trans.AppendEntries(raft.ServerID(follower), raft.ServerAddress(follower), &old, &resp)
+		if err != nil || !resp.Success || resp.Term <= old.Term {
+			t.Errorf("heartbeat of an old term = %+v, %v, want Success and the newer term", resp, err)
 		}
 	})
 }
 
-// TestFormerLeaderFallsSilent checks that a leader that has lost its lease stops sending heartbeats, which would delay the
+// TestFormerLeaderStopsSendingHeartbeats checks that a leader that has lost its lease stops sending heartbeats, which would delay the
 // election.
-func TestFormerLeaderFallsSilent(t *testing.T) {
+func TestFormerLeaderStopsSendingHeartbeats(t *testing.T) {
 	for i := 0; i < 10; i += testtier.Size(4, 1) {
 		synctest.Test(t, func(t *testing.T) {
 			c, l := settled(t, 5)
@@ -101,14 +106,13 @@ func TestFormerLeaderFallsSilent(t *testing.T) {
 			ended := time.Now()
 			time.Sleep(repeatAfter)
 			if late := l.store.heartbeats.lastResponse(raft.ServerID(others[0].id)).Sub(ended); late > 5*time.Millisecond {
-				t.Errorf("a heartbeat was answered %v after the term", late)
+				t.Errorf("a heartbeat was acknowledged %v after the term ended, want at most 5ms", late)
 			}
 		})
 	}
 }
 
-// TestRepeatsAreHeldBack checks that only requests with nothing new for the follower are delayed.
-func TestRepeatsAreHeldBack(t *testing.T) {
+func TestOnlyRedundantAppendsAreDelayed(t *testing.T) {
 	request := func(last, committed uint64, entries int) *raft.AppendEntriesRequest {
 		return &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: last, LeaderCommitIndex: committed, Entries: make([]*raft.Log, entries)}
 	}
@@ -130,7 +134,8 @@ func TestRepeatsAreHeldBack(t *testing.T) {
 			{name: "the entry", req: request(7, 7, 1)},
 			{name: "after it", before: r.endEntry, req: request(8, 7, 0)},
 			{name: "it is committed", req: request(8, 8, 0)},
-			{name: "an entry comes meanwhile", before: func() { time.AfterFunc(10*time.Millisecond, r.beginEntry) }, req: request(8, 8, 0), waits: 10 * time.Millisecond},
+			{name: "an entry comes meanwhile", before: func() { time.AfterFunc(10*time.Millisecond, r.beginEntry) },
+				req: request(8, 8, 0), waits: 10 * time.Millisecond},
 		} {
 			if step.before != nil {
 				step.before()
@@ -138,15 +143,14 @@ func TestRepeatsAreHeldBack(t *testing.T) {
 			began := time.Now()
 			r.await("b", step.req, func() time.Duration { return repeatAfter })
 			if took := time.Since(began); took != step.waits {
-				t.Errorf("%s: waited %v, not %v", step.name, took, step.waits)
+				t.Errorf("%s: await took %v, want %v", step.name, took, step.waits)
 			}
 			r.answered("b", step.req, !step.fails)
 		}
 	})
 }
 
-// TestWritesOfAnIdleLeader checks that a delayed redundant request does not delay a new entry.
-func TestWritesOfAnIdleLeader(t *testing.T) {
+func TestDelayedRedundantAppendDoesNotDelayWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -157,7 +161,7 @@ func TestWritesOfAnIdleLeader(t *testing.T) {
 				t.Fatal(err)
 			}
 			if took := time.Since(began); took > 10*time.Millisecond {
-				t.Errorf("write %d took %v with 1 ms from node to node", i, took)
+				t.Errorf("write %d took %v with 1ms of latency, want at most 10ms", i, took)
 			}
 		}
 	})

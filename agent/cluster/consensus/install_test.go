@@ -42,7 +42,7 @@ func newReceiver(t *testing.T, commands ...fsm.Proposal) *receiver {
 	testkit.OK(t, l.store.Snapshot())
 	metas, err := l.stores.Snapshots.List()
 	if err != nil || len(metas) == 0 {
-		t.Fatal(err)
+		t.Fatalf("List() = %v, %v, want a snapshot", metas, err)
 	}
 	meta, data, err := l.stores.Snapshots.Open(metas[0].ID)
 	testkit.OK(t, err)
@@ -75,7 +75,7 @@ func newFollower(t *testing.T) *receiver {
 func (r *receiver) follow(end disk.Position, term uint64) {
 	r.t.Helper()
 	if !r.install(term, end) || !r.entries(term, end, run(term, end.Index+1, 4)...) {
-		r.t.Fatal("a snapshot and the entries after it were refused")
+		r.t.Fatal("a snapshot or the entries after it were rejected, want both accepted")
 	}
 }
 
@@ -140,12 +140,12 @@ func (r *receiver) holds(first, last uint64, terms ...uint64) {
 	}
 	for i, term := range terms {
 		if !r.m.store.diskLog.Has(first+uint64(i), term) {
-			r.t.Fatalf("entry %d is not of term %d", first+uint64(i), term)
+			r.t.Fatalf("the log lacks entry %d of term %d, want it there", first+uint64(i), term)
 		}
 	}
 }
 
-func TestEntriesRepeatedAfterASnapshot(t *testing.T) {
+func TestEntriesResentAfterSnapshotAreAccepted(t *testing.T) {
 	end := disk.Position{Index: 50, Term: 3}
 	for _, c := range []struct {
 		name  string
@@ -166,23 +166,23 @@ func TestEntriesRepeatedAfterASnapshot(t *testing.T) {
 				r.holds(51, 54, 3, 3, 3, 3)
 				term := c.again[len(c.again)-1].Term
 				if !r.entries(term, end, c.again...) {
-					t.Fatal("entries that were repeated were refused")
+					t.Fatal("the resent entries were rejected, want success")
 				}
 				r.holds(51, c.last, c.terms...)
 				last := disk.Position{Index: c.last, Term: c.terms[len(c.terms)-1]}
 				if !r.entries(term, last, run(term, c.last+1, 1)...) {
-					t.Fatal("what follows was refused")
+					t.Fatal("the next entry was rejected, want success")
 				}
 				r.holds(51, c.last+1)
 				if err := r.m.fatal.Load(); err != nil {
-					t.Fatal(*err)
+					t.Fatalf("the store reported the fatal error %v, want none", *err)
 				}
 			})
 		})
 	}
 }
 
-func TestSnapshotThatHoldsNothingNew(t *testing.T) {
+func TestObsoleteSnapshotKeepsLaterEntries(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		term        uint64
@@ -201,23 +201,22 @@ func TestSnapshotThatHoldsNothingNew(t *testing.T) {
 				r := newFollower(t)
 				defer r.close()
 				if got, want := r.install(c.term, c.end), c.term == 3; got != want {
-					t.Fatalf("installed: %v, want %v", got, want)
+					t.Fatalf("InstallSnapshot: Success = %v, want %v", got, want)
 				}
 				r.holds(c.first, c.last)
 				if n := r.m.store.raft.LastIndex(); n != max(c.end.Index, c.last) {
-					t.Fatalf("Raft's last index is %d", n)
+					t.Fatalf("Raft's last index = %d, want %d", n, max(c.end.Index, c.last))
 				}
 				next := disk.Position{Index: max(c.end.Index, c.last), Term: 3}
 				if !r.entries(3, next, run(3, next.Index+1, 2)...) {
-					t.Fatal("what follows was refused")
+					t.Fatal("the next entries were rejected, want success")
 				}
 			})
 		})
 	}
 }
 
-// TestSenderOfASnapshotThatStalls checks that other requests are handled while the transfer of an obsolete snapshot is stalled.
-func TestSenderOfASnapshotThatStalls(t *testing.T) {
+func TestStalledObsoleteSnapshotDoesNotBlockAppends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFollower(t)
 		defer r.close()
@@ -235,7 +234,7 @@ func TestSenderOfASnapshotThatStalls(t *testing.T) {
 		}
 		synctest.Wait()
 		if !r.entries(3, disk.Position{Index: 54, Term: 3}, run(3, 55, 1)...) {
-			t.Fatal("refused")
+			t.Fatal("AppendEntries during the stalled snapshot was rejected, want success")
 		}
 		if _, err := resume.Write(make([]byte, part)); err != nil {
 			t.Fatal(err)
@@ -246,47 +245,47 @@ func TestSenderOfASnapshotThatStalls(t *testing.T) {
 	})
 }
 
-// TestOlderSnapshotComesLate sends an old snapshot after a newer one that no entries follow yet.
-func TestOlderSnapshotComesLate(t *testing.T) {
+// TestLateOlderSnapshotDoesNotRollBackState sends an old snapshot after a newer one that no entries follow yet.
+func TestLateOlderSnapshotDoesNotRollBackState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
 		defer r.close()
 		if !r.install(3, disk.Position{Index: 50, Term: 3}) || !r.install(3, disk.Position{Index: 40, Term: 3}) {
-			t.Fatal("refused")
+			t.Fatal("InstallSnapshot was rejected, want success for both snapshots")
 		}
 		if n := r.m.store.raft.AppliedIndex(); n != 50 {
-			t.Errorf("the state went back to entry %d", n)
+			t.Errorf("applied index = %d, want 50", n)
 		}
 		if !r.entries(3, disk.Position{Index: 50, Term: 3}, run(3, 51, 1)...) {
-			t.Error("what follows was refused")
+			t.Error("the next entry was rejected, want success")
 		}
 	})
 }
 
-// TestSnapshotWhileEntriesAreStored sends a snapshot that ends among the entries being written to a slow disk. It must be checked
+// TestSnapshotKeepsEntriesBeingWritten sends a snapshot that ends among the entries being written to a slow disk. It must be checked
 // against the log as it is after that write.
-func TestSnapshotWhileEntriesAreStored(t *testing.T) {
+func TestSnapshotKeepsEntriesBeingWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
 		defer r.close()
 		end := disk.Position{Index: 50, Term: 3}
 		if !r.install(3, end) {
-			t.Fatal("refused")
+			t.Fatal("InstallSnapshot was rejected, want success")
 		}
 		r.m.slow.Store(int64(200 * time.Millisecond))
 		done := make(chan bool)
 		go func() { done <- r.entries(3, end, run(3, 51, 4)...) }()
 		time.Sleep(100 * time.Millisecond)
 		if !r.install(3, disk.Position{Index: 52, Term: 3}) || !<-done {
-			t.Fatal("refused")
+			t.Fatal("the second snapshot or the entries were rejected, want both accepted")
 		}
 		r.holds(51, 54, 3, 3, 3, 3)
 	})
 }
 
-// TestRequestCommitsWhatItSpeaksOf sends a commit index beyond the request's entries. The follower must not commit the rest of its
-// own log, which may differ from the leader's.
-func TestRequestCommitsWhatItSpeaksOf(t *testing.T) {
+// TestFollowerCommitsOnlyUpToRequestsLastEntry sends a commit index beyond the request's entries. The follower must not commit the
+// rest of its own log, which may differ from the leader's.
+func TestFollowerCommitsOnlyUpToRequestsLastEntry(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		prev disk.Position
@@ -301,18 +300,18 @@ func TestRequestCommitsWhatItSpeaksOf(t *testing.T) {
 				r := newFollower(t)
 				defer r.close()
 				if !r.commit(4, 54, c.prev, c.logs...) {
-					t.Fatal("refused")
+					t.Fatal("AppendEntries was rejected, want success")
 				}
 				if n := r.m.store.raft.CommitIndex(); n != c.want {
-					t.Errorf("committed to entry %d, want %d", n, c.want)
+					t.Errorf("commit index = %d, want %d", n, c.want)
 				}
 			})
 		})
 	}
 }
 
-// TestSnapshotInPlaceOfEntries installs a snapshot over a deposed leader's entries, which may extend beyond the snapshot.
-func TestSnapshotInPlaceOfEntries(t *testing.T) {
+// TestSnapshotReplacesDeposedLeadersEntries installs a snapshot over a deposed leader's entries, which may extend beyond the snapshot.
+func TestSnapshotReplacesDeposedLeadersEntries(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		end  disk.Position
@@ -336,26 +335,26 @@ func TestSnapshotInPlaceOfEntries(t *testing.T) {
 func (r *receiver) replaced(term uint64, end disk.Position) {
 	r.t.Helper()
 	if !r.install(term, end) {
-		r.t.Fatal("the snapshot was refused")
+		r.t.Fatal("InstallSnapshot was rejected, want success")
 	}
 	if n := r.m.store.raft.LastIndex(); n != end.Index {
-		r.t.Errorf("Raft would stand with entry %d; its last is %d", n, end.Index)
+		r.t.Errorf("Raft's last index = %d after the snapshot, want %d", n, end.Index)
 	}
 	next := disk.Position{Index: end.Index + 3, Term: term}
 	if !r.entries(term, end, run(term, end.Index+1, 3)...) || !r.entries(term, next, run(term, next.Index+1, 1)...) {
-		r.t.Fatal("what follows was refused")
+		r.t.Fatal("the entries after the snapshot were rejected, want success")
 	}
 	r.holds(end.Index+1, next.Index+1, term, term, term, term)
 	if n := r.m.store.raft.AppliedIndex(); n != next.Index {
-		r.t.Errorf("applied to entry %d, want %d", n, next.Index)
+		r.t.Errorf("applied index = %d, want %d", n, next.Index)
 	}
 	if err := r.m.fatal.Load(); err != nil {
-		r.t.Fatal(*err)
+		r.t.Fatalf("the store reported the fatal error %v, want none", *err)
 	}
 }
 
-// TestSnapshotOverALogThatWasNotDropped simulates a crash between storing a snapshot and deleting the entries that it replaces.
-func TestSnapshotOverALogThatWasNotDropped(t *testing.T) {
+// TestSnapshotReplacesStaleLogLeftByCrash simulates a crash between storing a snapshot and deleting the entries that it replaces.
+func TestSnapshotReplacesStaleLogLeftByCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
 		defer r.close()
@@ -372,15 +371,15 @@ func TestSnapshotOverALogThatWasNotDropped(t *testing.T) {
 		time.Sleep(time.Second) // snapshot names contain the time in milliseconds
 		r.holds(51, 54, 5, 5, 5, 5)
 		if r.entries(6, disk.Position{Index: 52, Term: 4}, run(6, 53, 1)...) {
-			t.Fatal("entries were put behind others than the snapshot's")
+			t.Fatal("AppendEntries succeeded on a log that conflicts with the snapshot, want a rejection")
 		}
 		r.replaced(6, disk.Position{Index: 52, Term: 4})
 	})
 }
 
-// TestStandingWaitsForTheTrueEnd asks a follower to start an election while a snapshot is replacing its entries. It must not
-// campaign with the old entries.
-func TestStandingWaitsForTheTrueEnd(t *testing.T) {
+// TestElectionWaitsUntilSnapshotIsInstalled asks a follower to start an election while a snapshot is replacing its entries. It must
+// not campaign with the old entries.
+func TestElectionWaitsUntilSnapshotIsInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
 		defer r.close()
@@ -397,22 +396,21 @@ func TestStandingWaitsForTheTrueEnd(t *testing.T) {
 		}
 		more.Close()
 		if !<-done {
-			t.Error("the snapshot was refused")
+			t.Error("InstallSnapshot was rejected, want success")
 		}
 		if err := <-stood; err != nil {
 			t.Error(err)
 		}
 		if n := r.m.store.raft.LastIndex(); n != 52 {
-			t.Errorf("Raft's last index is %d", n)
+			t.Errorf("Raft's last index = %d, want 52", n)
 		}
 		if err := r.m.fatal.Load(); err != nil {
-			t.Fatal(*err)
+			t.Fatalf("the store reported the fatal error %v, want none", *err)
 		}
 	})
 }
 
-// TestLogEndThatStaysEndsTheProcess checks that it is fatal if Raft keeps a last index that no longer exists.
-func TestLogEndThatStaysEndsTheProcess(t *testing.T) {
+func TestStaleLastIndexAfterSnapshotIsFatal(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		resp  raft.RPCResponse
@@ -427,33 +425,34 @@ func TestLogEndThatStaysEndsTheProcess(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newFollower(t)
 				defer r.close()
-				r.m.store.resetLogEnd(&raft.InstallSnapshotRequest{LastLogIndex: 52, LastLogTerm: 4}, func(any) raft.RPCResponse { return c.resp })
+				req := &raft.InstallSnapshotRequest{LastLogIndex: 52, LastLogTerm: 4}
+				r.m.store.resetLogEnd(req, func(any) raft.RPCResponse { return c.resp })
 				if err := r.m.fatal.Load(); (err != nil) != c.fatal {
-					t.Errorf("fatal: %v", err)
+					t.Errorf("resetLogEnd: fatal error = %v, want one: %t", err, c.fatal)
 				}
 			})
 		})
 	}
 }
 
-// TestLeadsAfterASnapshotInPlaceOfEntries elects a node whose log a snapshot has replaced. Its first entry must directly follow the
-// snapshot, because Raft panics on a gap.
-func TestLeadsAfterASnapshotInPlaceOfEntries(t *testing.T) {
+// TestNewLeadersLogContinuesFromInstalledSnapshot elects a node whose log a snapshot has replaced. Its first entry must directly
+// follow the snapshot, because Raft panics on a gap.
+func TestNewLeadersLogContinuesFromInstalledSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t)
 		defer r.close()
 		r.conf = raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(r.m.id), Address: raft.ServerAddress(r.m.id)}}}
 		r.follow(disk.Position{Index: 50, Term: 3}, 5)
 		if !r.install(6, disk.Position{Index: 52, Term: 4}) {
-			t.Fatal("refused")
+			t.Fatal("InstallSnapshot was rejected, want success")
 		}
 		r.c.stand(r.m)
-		r.c.within(time.Second, "it leads", func() bool { return r.m.store.Status().IsLeader })
+		r.c.within(time.Second, "the node leads", func() bool { return r.m.store.Status().IsLeader })
 		if _, err := r.m.store.ReadHere(t.Context()); err != nil { // waits until the term's barrier is committed
 			t.Fatal(err)
 		}
 		if f, _ := r.m.store.diskLog.FirstIndex(); f != 53 {
-			t.Errorf("its first entry is %d", f)
+			t.Errorf("first index = %d, want 53", f)
 		}
 	})
 }

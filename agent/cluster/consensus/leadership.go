@@ -87,6 +87,7 @@ func (s *Store) leading(ctx context.Context) (term, error) {
 	}
 }
 
+// watchLeadership begins and ends a term whenever Raft reports that this node has won or lost leadership.
 func (s *Store) watchLeadership(notify <-chan bool) {
 	for {
 		select {
@@ -164,6 +165,7 @@ func (s *Store) Lead(ctx context.Context, fn func(ctx context.Context, term uint
 	return nil
 }
 
+// serveTerm calls fn once the term is ready. If fn fails, it pauses so that Lead does not call it again at once.
 func (s *Store) serveTerm(ctx context.Context, t term, fn func(context.Context, uint64) error) {
 	tctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -237,6 +239,7 @@ func (s *Store) transferTerm(ctx context.Context, t term, to peer.ID) error {
 		if err != nil {
 			return fmt.Errorf("move central role: query the chosen node's progress: %w", err)
 		}
+		// The chosen node must have all entries, including one of this term, or its election could fail.
 		if end.Term == t.number && at.LastTerm == end.Term && at.LastIndex >= end.Index {
 			break
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestMovesUnderLoad transfers leadership back and forth while 32 writers are running.
-func TestMovesUnderLoad(t *testing.T) {
+// TestHandoverUnderLoadFailsNoWrites transfers leadership back and forth while 32 writers are running.
+func TestHandoverUnderLoadFailsNoWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -26,27 +26,27 @@ func TestMovesUnderLoad(t *testing.T) {
 		for k := range moves {
 			from, to := pair[k%2], pair[(k+1)%2]
 			testkit.OK(t, from.store.Handover(t.Context(), to.id))
-			c.within(100*time.Millisecond, "the chosen one leads", func() bool { return to.store.Status().IsLeader })
+			c.within(100*time.Millisecond, "the chosen voter leads", func() bool { return to.store.Status().IsLeader })
 			time.Sleep(300 * time.Millisecond)
 		}
 		gap := w.gap(began)
 		t.Logf("the longest time without an acknowledgement: %v", gap)
 		if gap > 150*time.Millisecond {
-			t.Errorf("%v without an acknowledgement", gap)
+			t.Errorf("no write was acknowledged for %v, want at most 150ms", gap)
 		}
 		if now := c.leader("").store.Status().Term; now != term+moves {
-			t.Errorf("%d terms for %d moves", now-term, moves)
+			t.Errorf("%d terms passed in %d handovers, want one each", now-term, moves)
 		}
 		w.end()
 		if n := len(w.lost); n > 0 {
-			t.Errorf("%d writes failed, the first with %v", n, w.lost[0])
+			t.Errorf("%d writes failed, the first with %v, want none", n, w.lost[0])
 		}
 		c.agree()
 	})
 }
 
-// TestMoveWaitsForAVoterThatIsBehind lets the chosen voter catch up only after the transfer has begun.
-func TestMoveWaitsForAVoterThatIsBehind(t *testing.T) {
+// TestHandoverWaitsForLaggingVoter lets the chosen voter catch up only after the transfer has begun.
+func TestHandoverWaitsForLaggingVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -58,23 +58,23 @@ func TestMoveWaitsForAVoterThatIsBehind(t *testing.T) {
 			}
 		}
 		if at, err := l.store.Progress(t.Context(), to.id); err != nil || at >= l.store.Status().LastIndex {
-			t.Fatal("it is not behind: this test sees nothing", err)
+			t.Fatalf("Progress = %d, %v, want the voter to be behind", at, err)
 		}
 		began := time.Now()
 		time.AfterFunc(200*time.Millisecond, func() { c.unmute(to.id) })
 		testkit.OK(t, l.store.Handover(t.Context(), to.id))
 		if took := time.Since(began); took < 200*time.Millisecond || took > time.Second {
-			t.Errorf("the move took %v", took)
+			t.Errorf("Handover took %v, want 200ms to 1s", took)
 		}
 		if got := c.leader(""); got != to {
-			t.Errorf("%s leads", got.id)
+			t.Errorf("leader = %s, want the chosen voter", got.id)
 		}
 	})
 }
 
-// TestMoveToAVoterThatIsCutOff checks that the leader resumes after a failed transfer, and commits the writes and the membership
-// change that it blocked in the meantime.
-func TestMoveToAVoterThatIsCutOff(t *testing.T) {
+// TestFailedHandoverReleasesBlockedWrites checks that the leader resumes after a failed transfer, and commits the writes and the
+// membership change that it blocked in the meantime.
+func TestFailedHandoverReleasesBlockedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 4)
 		defer c.stopAll()
@@ -91,22 +91,22 @@ func TestMoveToAVoterThatIsCutOff(t *testing.T) {
 		go func() { changed <- l.store.Demote(t.Context(), third.id) }()
 		time.Sleep(100 * time.Millisecond)
 		if grown := l.store.Status().LastIndex - before; grown != 0 {
-			t.Errorf("the log grew by %d under the move", grown)
+			t.Errorf("the log grew by %d entries during the handover, want 0", grown)
 		}
 		if err := <-moved; err == nil {
-			t.Fatal("it moved")
+			t.Fatal("Handover to an isolated voter succeeded, want an error")
 		}
 		if took := time.Since(began); took > 1600*time.Millisecond {
-			t.Errorf("it took %v to give up", took)
+			t.Errorf("Handover failed after %v, want at most 1.6s", took)
 		}
 		if err := <-written; err != nil {
-			t.Error("a write that was held back:", err)
+			t.Errorf("the blocked Apply = %v, want success", err)
 		}
 		if err := <-changed; err != nil {
-			t.Error("a change of the voters that was held back:", err)
+			t.Errorf("the blocked Demote = %v, want success", err)
 		}
 		if st := l.store.Status(); !st.IsLeader || st.Term != term {
-			t.Error("it does not lead any more")
+			t.Errorf("leader = %t in term %d, want true in term %d", st.IsLeader, st.Term, term)
 		}
 		c.net.HealAll()
 		time.Sleep(3 * time.Second)
@@ -114,9 +114,9 @@ func TestMoveToAVoterThatIsCutOff(t *testing.T) {
 	})
 }
 
-// TestMoveInATermThatHasJustBegun transfers leadership right after an election, on a slow disk. The term's first entry is not
+// TestHandoverWaitsForTermsFirstEntry transfers leadership right after an election, on a slow disk. The term's first entry is not
 // written yet, and a voter that lacks it might lose.
-func TestMoveInATermThatHasJustBegun(t *testing.T) {
+func TestHandoverWaitsForTermsFirstEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -124,24 +124,25 @@ func TestMoveInATermThatHasJustBegun(t *testing.T) {
 		next.slow.Store(int64(20 * time.Millisecond))
 		c.stand(next)
 		var begun term
-		c.within(100*time.Millisecond, "it leads", func() bool { begun = next.store.term.now(); return begun.ctx != nil })
+		c.within(100*time.Millisecond, "the next node leads", func() bool { begun = next.store.term.now(); return begun.ctx != nil })
 		if next.store.diskLog.Has(next.store.raft.LastIndex(), before+1) {
-			t.Fatal("the first entry is written: this test sees nothing")
+			t.Fatal("the term's first entry is on disk, want it still being written")
 		}
 		testkit.OK(t, next.store.transferTerm(t.Context(), begun, l.id))
-		c.within(100*time.Millisecond, "the chosen one leads", func() bool { return l.store.Status().IsLeader })
+		c.within(100*time.Millisecond, "the chosen voter leads", func() bool { return l.store.Status().IsLeader })
 		first := l.store.raft.LastIndex()
 		for first > 0 && !l.store.diskLog.Has(first, before+1) {
 			first--
 		}
 		if first == 0 {
-			t.Error("it stood without the first entry of the term")
+			t.Error("the chosen voter's log has no entry of the previous term, want its first one")
 		}
 	})
 }
 
-// TestMoveToOneThatDoesNotStand checks that the transfer fails after an election timeout rather than after its overall timeout.
-func TestMoveToOneThatDoesNotStand(t *testing.T) {
+// TestHandoverToNonVoterFailsAfterElectionTimeout checks that the transfer fails after an election timeout rather than after its
+// overall timeout.
+func TestHandoverToNonVoterFailsAfterElectionTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -151,10 +152,10 @@ func TestMoveToOneThatDoesNotStand(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		began := time.Now()
 		if err := l.store.Handover(t.Context(), none.id); err == nil {
-			t.Error("one without a vote leads")
+			t.Error("Handover to a non-voter succeeded, want an error")
 		}
 		if took := time.Since(began); took > 600*time.Millisecond {
-			t.Errorf("it took %v", took)
+			t.Errorf("Handover failed after %v, want at most 600ms", took)
 		}
 		if _, err := l.store.Propose(t.Context(), put("row")); err != nil {
 			t.Error(err)
@@ -162,8 +163,7 @@ func TestMoveToOneThatDoesNotStand(t *testing.T) {
 	})
 }
 
-// TestStandWhenAskedRefuses sends requests to start an election that a node must ignore.
-func TestStandWhenAskedRefuses(t *testing.T) {
+func TestInvalidRequestsToStartElectionAreIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 4)
 		defer c.stopAll()
@@ -178,7 +178,7 @@ func TestStandWhenAskedRefuses(t *testing.T) {
 			term, index uint64
 		}{
 			{"not by the leader", voter, other.id, st.Term, st.LastIndex},
-			{"by nobody", voter, "", st.Term, st.LastIndex},
+			{"by an unknown sender", voter, "", st.Term, st.LastIndex},
 			{"in an earlier term", voter, l.id, st.Term - 1, st.LastIndex},
 			{"in a later term", voter, l.id, st.Term + 1, st.LastIndex},
 			{"the log is behind", voter, l.id, st.Term, st.LastIndex + 1},
@@ -188,19 +188,18 @@ func TestStandWhenAskedRefuses(t *testing.T) {
 			ask.who.store.standOnRequest(ask.from, ask.term, ask.index)
 			time.Sleep(600 * time.Millisecond)
 			if now := l.store.Status(); now.Term != st.Term || !now.IsLeader {
-				t.Fatalf("%s: term %d became %d", ask.name, st.Term, now.Term)
+				t.Fatalf("%s: the term went from %d to %d, want the same term and leader", ask.name, st.Term, now.Term)
 			}
 			if n := ask.who.store.raft.CurrentTerm(); n != st.Term {
-				t.Fatalf("%s: it is in term %d", ask.name, n)
+				t.Fatalf("%s: the node is in term %d, want %d", ask.name, n, st.Term)
 			}
 		}
 		voter.store.standOnRequest(l.id, st.Term, st.LastIndex)
-		c.within(100*time.Millisecond, "it leads when all is well", func() bool { return voter.store.Status().IsLeader })
+		c.within(100*time.Millisecond, "the voter leads after a valid request", func() bool { return voter.store.Status().IsLeader })
 	})
 }
 
-// TestMoveEndsWithItsCaller cancels a leadership transfer that is waiting.
-func TestMoveEndsWithItsCaller(t *testing.T) {
+func TestHandoverEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -212,7 +211,7 @@ func TestMoveEndsWithItsCaller(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		if err := l.store.Handover(ctx, to.id); err == nil || time.Since(began) > 50*time.Millisecond {
-			t.Errorf("%v after %v", err, time.Since(began))
+			t.Errorf("Handover = %v after %v, want an error within 50ms", err, time.Since(began))
 		}
 		if _, err := l.store.Propose(t.Context(), put("row")); err != nil {
 			t.Error(err)
@@ -221,7 +220,7 @@ func TestMoveEndsWithItsCaller(t *testing.T) {
 	})
 }
 
-func TestLeadIsAContext(t *testing.T) {
+func TestLeadContextIsCanceledOnLostLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -248,7 +247,7 @@ func TestLeadIsAContext(t *testing.T) {
 		select {
 		case <-spans:
 		case <-time.After(5 * time.Second):
-			t.Fatal("the old leader's work was not cancelled")
+			t.Fatal("the old leader's work still runs after 5s, want its context canceled")
 		}
 		c.net.HealAll()
 		cancel()
@@ -258,7 +257,7 @@ func TestLeadIsAContext(t *testing.T) {
 	})
 }
 
-func TestPlannedMove(t *testing.T) {
+func TestHandoverMakesChosenVoterLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -274,7 +273,7 @@ func TestPlannedMove(t *testing.T) {
 			t.Fatalf("%s leads, want %s", got.id, to.id)
 		}
 		if took := time.Since(began); took > 500*time.Millisecond {
-			t.Fatalf("the move took %v", took)
+			t.Fatalf("Handover took %v, want at most 500ms", took)
 		}
 		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
 			t.Fatal(err)

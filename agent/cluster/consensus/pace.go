@@ -43,7 +43,7 @@ func Large(v fsm.View, nodes int) bool {
 	return nodes >= largeFrom && v.Cluster() != nil && v.Cluster().FeatureLevel >= largeLevel
 }
 
-// pace is this node's side of the agreements.
+// pace records with which nodes this node has agreed on the slow pace.
 type pace struct {
 	changed   chan struct{} // signals that repace is due; capacity 1
 	followers sync.Map      // peer.ID -> *slowFollower; empty unless this node is the leader
@@ -60,13 +60,14 @@ type slowFollower struct {
 	sent    atomic.Uint64 // the log index that the latest request reached
 }
 
-// follower returns nil if the node is at the fast pace.
+// follower returns the state of a slow follower, or nil if the node is at the fast pace.
 func (p *pace) follower(id raft.ServerID) *slowFollower {
 	v, _ := p.followers.Load(peer.ID(id))
 	f, _ := v.(*slowFollower)
 	return f
 }
 
+// review schedules a call of repace.
 func (p *pace) review() { signal(p.changed) }
 
 // quicken returns a node to the fast pace for quickenFor.
@@ -116,6 +117,7 @@ func (s *Store) repace() {
 	s.pace.setFollowers(t, agreed)
 }
 
+// setFollowers releases the followers whose agreement or term has ended, and adds those that have newly agreed.
 func (p *pace) setFollowers(t term, agreed map[peer.ID]bool) {
 	for id, v := range p.followers.Range {
 		if f := v.(*slowFollower); !agreed[id.(peer.ID)] || f.ctx.Err() != nil {
@@ -186,6 +188,7 @@ func (s *Store) restAfter(id raft.ServerID, req *raft.AppendEntriesRequest) {
 		case <-f.ctx.Done():
 			return
 		}
+		// End the pause if there are new entries or a new commit index to send.
 		if moved = s.applied.moved.listen(); s.applied.index.Load() > min(end, req.LeaderCommitIndex) {
 			return
 		}

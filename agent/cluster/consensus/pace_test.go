@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -30,7 +31,7 @@ func withTenNodes(t *testing.T, voters int, level uint32, test func(*testing.T, 
 		defer g.net.HealAll()
 		c := tenNodes{g, l, g.nodes[id(largeFrom)]}
 		for _, i := range c.ids[voters:] {
-			must(t, l.store.Demote(t.Context(), i))
+			testkit.OK(t, l.store.Demote(t.Context(), i))
 		}
 		l.store.pace.quickened.Clear()
 		c.apply(&fsm.ReportNode{ID: l.id, Boot: 1, FeatureLevel: largeLevel})
@@ -43,10 +44,10 @@ func withTenNodes(t *testing.T, voters int, level uint32, test func(*testing.T, 
 func (c tenNodes) apply(cmd fsm.Command) {
 	c.t.Helper()
 	_, err := c.l.store.Apply(c.t.Context(), fsm.Proposal{Command: cmd})
-	must(c.t, err)
+	testkit.OK(c.t, err)
 }
 
-// messages returns how many the leader sends to m during f.
+// messages returns how many messages the leader sends to m during f.
 func (c tenNodes) messages(m *member, f func()) int64 {
 	var n atomic.Int64
 	c.net.SetLate(c.hosts[c.l.id], c.hosts[m.id], func() time.Duration { n.Add(1); return 0 })
@@ -69,7 +70,7 @@ func (c tenNodes) keepsLeader(m *member, f func()) {
 	f()
 	select {
 	case <-changed:
-		c.t.Errorf("%s lost its leader", m.id)
+		c.t.Errorf("%s lost its leader, want it to keep it", m.id)
 	default:
 	}
 }
@@ -84,30 +85,30 @@ func (c tenNodes) busy() {
 		time.Sleep(20 * time.Millisecond)
 	}
 	if c.isCurrent() {
-		c.t.Fatal("an ordinary write was not delayed")
+		c.t.Fatal("the non-voter has an ordinary write already, want it delayed")
 	}
 }
 
-func TestPaceFollowsLevelAndSize(t *testing.T) {
+func TestSlowPaceNeedsFeatureLevelAndTenNodes(t *testing.T) {
 	withTenNodes(t, 3, largeLevel-1, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
 			c.wantSlow(c.last, false)
 			c.apply(&fsm.RaiseFeatureLevel{To: largeLevel})
 			c.wantSlow(c.last, true)
 			c.wantSlow(c.nodes[id(2)], false)
-			must(t, c.l.store.Remove(t.Context(), id(9)))
+			testkit.OK(t, c.l.store.Remove(t.Context(), id(9)))
 			c.wantSlow(c.last, false)
-			must(t, c.l.store.AddNonvoter(t.Context(), id(9)))
+			testkit.OK(t, c.l.store.AddNonvoter(t.Context(), id(9)))
 			c.wantSlow(c.last, true)
 		})
 	})
 }
 
-func TestWritesAndReadsAtTheSlowPace(t *testing.T) {
+func TestSlowPaceDelaysOnlyOrdinaryWrites(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		// Raft replicates a command in the same way whether or not the state accepts it.
 		commit := func(cmd fsm.Command) func() {
-			return func() { must(t, c.l.store.ProposeAll(t.Context(), []fsm.Proposal{{Command: cmd}})[0].Err) }
+			return func() { testkit.OK(t, c.l.store.ProposeAll(t.Context(), []fsm.Proposal{{Command: cmd}})[0].Err) }
 		}
 		for name, urgent := range map[string]func(){
 			"a new token":       commit(&fsm.IssueToken{}),
@@ -120,13 +121,13 @@ func TestWritesAndReadsAtTheSlowPace(t *testing.T) {
 			"a transaction":     commit(&fsm.CommitTransaction{}),
 			"a revocation":      func() { c.apply(&fsm.RevokeJoinToken{ID: "jjjj"}) },
 			"a forwarded write": func() { c.l.store.PushCommit(c.last.id) },
-			"a read":            func() { _, err := c.last.store.Read(t.Context()); must(t, err) },
+			"a read":            func() { _, err := c.last.store.Read(t.Context()); testkit.OK(t, err) },
 		} {
 			c.busy()
 			began := time.Now()
 			urgent()
 			if c.within(time.Second, name, c.isCurrent); time.Since(began) > 20*time.Millisecond {
-				t.Errorf("%s took %v", name, time.Since(began))
+				t.Errorf("%s reached the non-voter after %v, want at most 20ms", name, time.Since(began))
 			}
 		}
 		write := func(n int, rest time.Duration) {
@@ -137,7 +138,7 @@ func TestWritesAndReadsAtTheSlowPace(t *testing.T) {
 			c.within(slowEntries+120*time.Millisecond, "the last write arrives", c.isCurrent)
 		}
 		if n := c.messages(c.last, func() { write(40, 50*time.Millisecond) }); n > 9 {
-			t.Errorf("40 writes in two seconds took %d messages", n)
+			t.Errorf("40 writes in two seconds took %d messages, want at most 9", n)
 		}
 		write(3*maxAppend, 0)
 	})
@@ -147,15 +148,15 @@ func TestWritesAndReadsAtTheSlowPace(t *testing.T) {
 func TestPromotionEndsTheSlowPaceFirst(t *testing.T) {
 	withTenNodes(t, 1, largeLevel, func(t *testing.T, c tenNodes) {
 		c.keepsLeader(c.last, func() {
-			must(t, c.l.store.AddVoter(t.Context(), c.last.id))
+			testkit.OK(t, c.l.store.AddVoter(t.Context(), c.last.id))
 			if timeout := c.last.store.raft.ReloadableConfig().HeartbeatTimeout; timeout != DefaultElection {
-				t.Errorf("the new voter waits %v for its leader", timeout)
+				t.Errorf("the new voter's heartbeat timeout = %v, want DefaultElection", timeout)
 			}
 			c.wantSlow(c.last, false)
 		})
 		c.net.Isolate(c.hosts[id(9)])
 		if err := c.l.store.AddVoter(t.Context(), id(9)); err == nil || slices.Contains(c.l.store.voters(), id(9)) {
-			t.Errorf("a node that has not left the slow pace was promoted: %v", err)
+			t.Errorf("AddVoter of an isolated slow node = %v, want an error and no vote", err)
 		}
 	})
 }
@@ -164,7 +165,7 @@ func TestNewLeaderContactsSlowNodes(t *testing.T) {
 	for name, replace := range map[string]func(tenNodes){
 		"crash":    func(c tenNodes) { c.crash(c.l.id) },
 		"silence":  func(c tenNodes) { c.net.Isolate(c.hosts[c.l.id]) },
-		"handover": func(c tenNodes) { must(c.t, c.l.store.Handover(c.t.Context(), id(2))) },
+		"handover": func(c tenNodes) { testkit.OK(c.t, c.l.store.Handover(c.t.Context(), id(2))) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTenNodes(t, 3, largeLevel, func(_ *testing.T, c tenNodes) {
@@ -180,7 +181,7 @@ func TestNewLeaderContactsSlowNodes(t *testing.T) {
 	}
 }
 
-func TestSlowNodeLosesItsLeader(t *testing.T) {
+func TestSlowNodeNoticesLostLeaderAndRecovers(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		last, host := c.last.id, c.hosts[c.last.id]
 		for _, fault := range []struct {
@@ -196,7 +197,7 @@ func TestSlowNodeLosesItsLeader(t *testing.T) {
 			fault.begin()
 			c.within(fault.noticed, fault.name+" is noticed", func() bool { return !c.last.store.Status().Quorum() })
 			if st := c.last.store.raft.State(); st != raft.Follower {
-				t.Errorf("%s: the non-voter is a %s", fault.name, st)
+				t.Errorf("%s: the non-voter is a %s, want a follower", fault.name, st)
 			}
 			fault.end()
 			c.l = c.leader("")
@@ -207,29 +208,29 @@ func TestSlowNodeLosesItsLeader(t *testing.T) {
 	})
 }
 
-func TestSlowNodesAreNotUnreachable(t *testing.T) {
+func TestSlowPaceIsNotReportedAsUnreachable(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		for range 100 {
 			time.Sleep(110 * time.Millisecond)
 			if ids := c.l.store.Unreachable(nil); len(ids) > 0 || !c.last.store.hasLeader() {
-				t.Fatalf("unreachable: %v; the non-voter has a leader: %t", ids, c.last.store.hasLeader())
+				t.Fatalf("Unreachable() = %v, non-voter has a leader = %t, want none and true", ids, c.last.store.hasLeader())
 			}
 		}
 		c.net.Isolate(c.hosts[c.last.id])
 		time.Sleep(SlowBeat + unreachableAfter)
 		if ids := c.l.store.Unreachable(nil); !slices.Equal(ids, []peer.ID{c.last.id}) {
-			t.Errorf("unreachable: %v, want %s", ids, c.last.id)
+			t.Errorf("Unreachable() = %v, want %s", ids, c.last.id)
 		}
 	})
 }
 
-func TestSlowNodeKeepsTheLeadersClock(t *testing.T) {
+func TestLeadersClockReadingOutlastsSlowPulseInterval(t *testing.T) {
 	withTenNodes(t, 3, largeLevel, func(t *testing.T, c tenNodes) {
 		c.net.SetDelay(100 * time.Millisecond) // the next pulse is late
 		for range 150 {
 			time.Sleep(40 * time.Millisecond)
 			if _, ok := c.last.store.otherClocks()[c.l.id]; !ok {
-				t.Fatal("the leader's clock reading expired between two pulses")
+				t.Fatal("the leader's clock reading expired between two pulses, want it kept")
 			}
 		}
 	})
@@ -253,28 +254,28 @@ func TestNonvotersDoNotDisturbTheLeader(t *testing.T) {
 			time.Sleep(SlowTimeout + time.Second)
 		},
 		"a voter misses its demotion": func(c tenNodes) {
-			must(c.t, c.l.store.AddVoter(c.t.Context(), c.last.id))
+			testkit.OK(c.t, c.l.store.AddVoter(c.t.Context(), c.last.id))
 			time.Sleep(time.Second)
 			c.net.Isolate(c.hosts[c.last.id])
-			must(c.t, c.l.store.Demote(c.t.Context(), c.last.id))
+			testkit.OK(c.t, c.l.store.Demote(c.t.Context(), c.last.id))
 			c.l.store.pace.quickened.Clear()
 			time.Sleep(SlowBeat)
 		},
 		"leadership is offered to a non-voter": func(c tenNodes) {
 			if c.l.store.Handover(c.t.Context(), c.last.id) == nil {
-				c.t.Error("the handover succeeded")
+				c.t.Error("Handover to a non-voter succeeded, want an error")
 			}
 		},
 		"the log is truncated during a pause": func(c tenNodes) {
 			c.busy()
 			c.l.store.reloadRaftConfig(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = 0 })
-			must(c.t, c.l.store.Snapshot())
+			testkit.OK(c.t, c.l.store.Snapshot())
 		},
 		"a firewall resets idle connections": func(c tenNodes) { c.breakOff(c.last.id) },
 		"a node is removed and added during a pause": func(c tenNodes) {
 			c.busy()
-			must(c.t, c.l.store.Remove(c.t.Context(), c.last.id))
-			must(c.t, c.l.store.AddNonvoter(c.t.Context(), c.last.id))
+			testkit.OK(c.t, c.l.store.Remove(c.t.Context(), c.last.id))
+			testkit.OK(c.t, c.l.store.AddNonvoter(c.t.Context(), c.last.id))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

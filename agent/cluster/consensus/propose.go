@@ -200,6 +200,7 @@ func (c *pendingCommand) size() int {
 func takeBatch(first *pendingCommand, queue <-chan *pendingCommand) (batch []*pendingCommand, next *pendingCommand) {
 	size := 0
 	for c := first; ; {
+		// The first command is taken whatever its size, or it could never be sent.
 		if batch != nil && size+c.size() > fsm.MaxEntryBytes {
 			return batch, c
 		}

@@ -41,7 +41,7 @@ func fillSlots(t *testing.T, s *Store) []<-chan answer {
 	return out
 }
 
-func TestManyWritesTravelInFewEntries(t *testing.T) {
+func TestConcurrentWritesAreBatchedIntoFewEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -61,15 +61,15 @@ func TestManyWritesTravelInFewEntries(t *testing.T) {
 		for range n {
 			a := <-answers
 			if a.err != nil || a.Err() != nil {
-				t.Fatal(a.err, a.Err())
+				t.Fatalf("Propose = %v, %v, want success", a.Err(), a.err)
 			}
 			seen[a.Revision] = true
 		}
 		if len(seen) != n {
-			t.Errorf("%d revisions for %d commands", len(seen), n)
+			t.Errorf("%d revisions for %d commands, want one each", len(seen), n)
 		}
 		if entries := l.store.Status().LastIndex - before; entries > 6 {
-			t.Errorf("%d commands took %d entries", n, entries)
+			t.Errorf("%d commands took %d entries, want at most 6", n, entries)
 		}
 		audited := 0
 		for a := range l.store.View().Audit(0) {
@@ -78,15 +78,15 @@ func TestManyWritesTravelInFewEntries(t *testing.T) {
 			}
 		}
 		if audited != n {
-			t.Errorf("%d audit rows for %d commands", audited, n)
+			t.Errorf("%d audit rows for %d commands, want one each", audited, n)
 		}
 		c.agree()
 	})
 }
 
-// TestCommandsOfOneEntryAreTheirOwn batches two compare-and-set writes to the same row, a duplicated command, a malformed one and a
-// valid one.
-func TestCommandsOfOneEntryAreTheirOwn(t *testing.T) {
+// TestBatchedCommandsSucceedOrFailIndependently batches two compare-and-set writes to the same row, a duplicated command, a
+// malformed one and a valid one.
+func TestBatchedCommandsSucceedOrFailIndependently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -110,17 +110,18 @@ func TestCommandsOfOneEntryAreTheirOwn(t *testing.T) {
 		a, b, bad, o, r, g := <-first, <-second, <-malformed, <-once, <-again, <-good
 		for _, x := range []answer{a, b, bad, o, r, g} {
 			if x.err != nil || !x.at.Equal(a.at) {
-				t.Fatalf("%v at %v: all are answered with their entry, at %v", x.err, x.at, a.at)
+				t.Fatalf("Propose returned %v at %v, want no error at %v, like the rest of the batch", x.err, x.at, a.at)
 			}
 		}
 		if entries := l.store.Status().LastIndex - before; entries != 3 {
-			t.Fatalf("%d entries, want two and the one that is looked at", entries)
+			t.Fatalf("the log grew by %d entries, want 3: two fillers and the batch", entries)
 		}
 		if a.Err() != nil || !fsm.IsCode(b.Err(), fsm.CodeConflict) || !fsm.IsCode(bad.Err(), fsm.CodeInvalid) || g.Err() != nil {
-			t.Errorf("%v; %v; %v; %v: want the first, the third's neighbours unharmed, and the last", a.Err(), b.Err(), bad.Err(), g.Err())
+			t.Errorf("results = %v; %v; %v; %v, want success, a conflict, an invalid command and success",
+				a.Err(), b.Err(), bad.Err(), g.Err())
 		}
 		if o.Repeated || !r.Repeated || o.Revision != r.Revision {
-			t.Errorf("%+v, %+v: want the same result twice", o, r)
+			t.Errorf("the duplicated command returned %+v and %+v, want one revision, and Repeated only the second time", o, r)
 		}
 		revisions := []uint64{a.Revision, b.Revision, bad.Revision, o.Revision, g.Revision}
 		for i := range revisions[1:] {
@@ -130,7 +131,7 @@ func TestCommandsOfOneEntryAreTheirOwn(t *testing.T) {
 		}
 		v := l.store.View()
 		if v.Secret("row") == nil || string(v.Secret("row").Sealed) != "first" || v.Secret("good") == nil {
-			t.Error("the state is not what the answers say")
+			t.Error("the state does not match the results, want row = first and the row good")
 		}
 		rows := map[uint64]int{}
 		for row := range v.Audit(a.Revision) {
@@ -138,15 +139,14 @@ func TestCommandsOfOneEntryAreTheirOwn(t *testing.T) {
 		}
 		for _, rev := range revisions {
 			if rows[rev] != 1 {
-				t.Errorf("%d audit rows of revision %d", rows[rev], rev)
+				t.Errorf("%d audit rows of revision %d, want 1", rows[rev], rev)
 			}
 		}
 		c.agree()
 	})
 }
 
-// TestWithdrawn cancels one command that is queued and one that is in flight.
-func TestWithdrawn(t *testing.T) {
+func TestCancelWithdrawsQueuedCommandButNotSentOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -160,10 +160,10 @@ func TestWithdrawn(t *testing.T) {
 		cancel()
 		var not *NotSentError
 		if a := <-waits; !errors.As(a.err, &not) || errors.Is(a.err, ErrUnknown) || !errors.Is(a.err, context.Canceled) {
-			t.Errorf("who waited left with %v, want not sent", a.err)
+			t.Errorf("the queued Propose = %v, want a NotSentError with context.Canceled", a.err)
 		}
 		if a := <-taken; errors.As(a.err, &not) || !errors.Is(a.err, ErrUnknown) {
-			t.Errorf("who was under way left with %v, want unknown", a.err)
+			t.Errorf("the Propose in flight = %v, want ErrUnknown", a.err)
 		}
 		if a := <-other; a.err != nil {
 			t.Error(a.err)
@@ -171,20 +171,20 @@ func TestWithdrawn(t *testing.T) {
 		time.Sleep(time.Second)
 		v := l.store.View()
 		if v.Secret("waits") != nil {
-			t.Error("a command was carried out though it was withdrawn")
+			t.Error("the withdrawn command was applied, want it dropped")
 		}
 		if v.Secret("taken") == nil {
-			t.Error("a command was withdrawn though it was under way")
+			t.Error("the command in flight was dropped, want it applied")
 		}
 		if n := l.store.raftCalls.count(); n != 0 {
-			t.Errorf("%d calls are still counted", n)
+			t.Errorf("%d calls are still counted, want 0", n)
 		}
 	})
 }
 
-// TestFullQueue fills the queue of a leader that reaches one of its four followers. It has no quorum, but that follower can forward
-// commands.
-func TestFullQueue(t *testing.T) {
+// TestFullQueueFailsWithErrBusyAtOnce fills the queue of a leader that reaches one of its four followers. It has no quorum, but that
+// follower can forward commands.
+func TestFullQueueFailsWithErrBusyAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newGroup(t, 5)
 		defer c.stopAll()
@@ -213,24 +213,23 @@ func TestFullQueue(t *testing.T) {
 		} {
 			var not *NotSentError
 			if err := do(); !errors.Is(err, ErrBusy) || !errors.As(err, &not) || errors.Is(err, ErrUnknown) {
-				t.Errorf("%s: %v, want busy", name, err)
+				t.Errorf("%s = %v, want a NotSentError with ErrBusy", name, err)
 			}
 		}
 		if took := time.Since(began); took > 0 {
-			t.Errorf("it took %v to say so", took)
+			t.Errorf("the rejections took %v, want no wait", took)
 		}
 		c.net.HealAll()
 		for range queueLength + 1 {
 			<-done // acknowledged, or refused when the leader was deposed
 		}
 		if n := l.store.raftCalls.count(); n > 0 {
-			t.Errorf("%d calls are still counted", n)
+			t.Errorf("%d calls are still counted, want 0", n)
 		}
 	})
 }
 
-// TestRefuseQueued leaves commands in the queue of a store that stops.
-func TestRefuseQueued(t *testing.T) {
+func TestQueuedCommandsFailWithErrClosedAtStop(t *testing.T) {
 	s := &Store{queue: make(chan *pendingCommand, 8)}
 	s.metrics = newMetrics(nil, s)
 	waiting := pendingCommands([]int{1, 1, -1, 1})
@@ -243,17 +242,17 @@ func TestRefuseQueued(t *testing.T) {
 		select {
 		case <-w.group.done:
 			if i == 2 || !errors.Is(w.out.Err, ErrClosed) || !errors.As(w.out.Err, &not) {
-				t.Errorf("command %d: %v", i, w.out.Err)
+				t.Errorf("command %d ended with %v, want a NotSentError with ErrClosed, or no outcome if it was withdrawn", i, w.out.Err)
 			}
 		default:
 			if i != 2 {
-				t.Errorf("command %d has no answer", i)
+				t.Errorf("command %d has no outcome, want ErrClosed", i)
 			}
 		}
 	}
 }
 
-func TestCloseAnswersEveryone(t *testing.T) {
+func TestCloseFailsAllPendingProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -275,16 +274,16 @@ func TestCloseAnswersEveryone(t *testing.T) {
 		for range n {
 			switch a := <-done; {
 			case a.err == nil:
-				t.Fatal("acknowledged by nobody")
+				t.Fatal("Propose on an isolated leader succeeded, want an error")
 			case a.at.Sub(began) > 2*time.Second:
-				t.Fatalf("it took %v to answer", a.at.Sub(began))
+				t.Fatalf("Propose returned %v after Close began, want at most 2s", a.at.Sub(began))
 			}
 		}
 		c.net.HealAll()
 	})
 }
 
-func TestTakeBatch(t *testing.T) {
+func TestTakeBatchRespectsEntryLimits(t *testing.T) {
 	const k = 1 << 10
 	many := func(n, size int) []int {
 		out := make([]int, n)
@@ -376,10 +375,10 @@ func FuzzTakeBatch(f *testing.F) {
 			}
 			b, err := fsm.EncodeEntry(fsm.Entry{Items: items})
 			if err != nil {
-				t.Fatalf("an entry of %d commands: %v", len(batch), err)
+				t.Fatalf("EncodeEntry of %d commands = %v, want success", len(batch), err)
 			}
 			if e, err := fsm.DecodeEntry(b); err != nil || len(e.Items) != len(batch) || len(batch) > fsm.MaxEntryItems {
-				t.Fatalf("%d commands of %d: %v", len(e.Items), len(batch), err)
+				t.Fatalf("DecodeEntry = %d commands, %v, want %d, within the limit", len(e.Items), err, len(batch))
 			}
 			got = append(got, batch...)
 			if first = next; first == nil {
@@ -390,44 +389,44 @@ func FuzzTakeBatch(f *testing.F) {
 			}
 		}
 		if len(got) != len(want) {
-			t.Fatalf("%d of %d commands", len(got), len(want))
+			t.Fatalf("the batches hold %d commands, want %d", len(got), len(want))
 		}
 		for i := range got {
 			if got[i] != want[i] {
-				t.Fatalf("command %d is out of turn", i)
+				t.Fatalf("command %d is out of order, want the order of the queue", i)
 			}
 		}
 	})
 }
 
-// TestProposeAll proposes several commands in one call: each has its own outcome.
-func TestProposeAll(t *testing.T) {
+func TestProposeAllReturnsOutcomeOfEachCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		l := c.leader("")
 		if none := l.store.ProposeAll(t.Context(), nil); len(none) != 0 {
-			t.Fatalf("%+v of nothing", none)
+			t.Fatalf("ProposeAll(nil) = %+v, want no outcomes", none)
 		}
 		out := l.store.ProposeAll(t.Context(), []fsm.Proposal{
 			putIf("row", "first", fsm.Absent), putIf("row", "second", fsm.Absent), put("other"),
 		})
 		for i, o := range out {
 			if o.Err != nil || o.Result.Revision != out[0].Result.Revision+uint64(i) {
-				t.Fatalf("command %d: %+v", i, o)
+				t.Fatalf("outcome %d = %+v, want no error and consecutive revisions", i, o)
 			}
 		}
 		if out[0].Result.Err() != nil || !fsm.IsCode(out[1].Result.Err(), fsm.CodeConflict) || out[2].Result.Err() != nil {
-			t.Errorf("%+v: want the second refused, and it alone", out)
+			t.Errorf("ProposeAll = %+v, want a conflict for the second command only", out)
 		}
-		if o := c.others(l)[0].store.ProposeAll(t.Context(), []fsm.Proposal{put("x"), put("y")}); !errors.Is(o[0].Err, ErrNotLeader) || !errors.Is(o[1].Err, ErrNotLeader) {
-			t.Errorf("a follower says %+v", o)
+		o := c.others(l)[0].store.ProposeAll(t.Context(), []fsm.Proposal{put("x"), put("y")})
+		if !errors.Is(o[0].Err, ErrNotLeader) || !errors.Is(o[1].Err, ErrNotLeader) {
+			t.Errorf("ProposeAll on a follower = %+v, want ErrNotLeader twice", o)
 		}
 	})
 }
 
-// TestProposeAllWhoseCallerLeaves cancels a call while some of its commands are in flight and others are queued.
-func TestProposeAllWhoseCallerLeaves(t *testing.T) {
+// TestCanceledProposeAllWithdrawsQueuedCommands cancels a call while some of its commands are in flight and others are queued.
+func TestCanceledProposeAllWithdrawsQueuedCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -453,23 +452,23 @@ func TestProposeAllWhoseCallerLeaves(t *testing.T) {
 			case errors.Is(o.Err, ErrUnknown):
 				unknown++
 			default:
-				t.Fatalf("%+v", o)
+				t.Fatalf("outcome = %+v, want a canceled NotSentError or ErrUnknown", o)
 			}
 		}
 		if left == 0 || left+unknown != len(many) {
-			t.Errorf("%d taken back, %d unknown of %d", left, unknown, len(many))
+			t.Errorf("%d commands were withdrawn and %d are unknown, want %d in all, and some withdrawn", left, unknown, len(many))
 		}
 		c.net.SetDelay(0)
 		time.Sleep(time.Second)
 		if n := l.store.raftCalls.count(); n != 0 {
-			t.Errorf("%d calls are still counted", n)
+			t.Errorf("%d calls are still counted, want 0", n)
 		}
 	})
 }
 
-// TestAwaitedCommands checks that every node applies an urgent command within one or two round trips, without waiting for the next
-// entry.
-func TestAwaitedCommands(t *testing.T) {
+// TestUrgentCommandsReachFollowersAtOnce checks that every node applies an urgent command within one or two round trips, without
+// waiting for the next entry.
+func TestUrgentCommandsReachFollowersAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -480,7 +479,7 @@ func TestAwaitedCommands(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			for _, m := range c.others(l) {
 				if has := m.store.View().Revision(); has < r.Revision {
-					t.Errorf("%T: %s is at revision %d, not at %d", cmd, m.id, has, r.Revision)
+					t.Errorf("%T: %s is at revision %d, want %d", cmd, m.id, has, r.Revision)
 				}
 			}
 		}

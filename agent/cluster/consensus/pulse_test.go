@@ -13,9 +13,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestAFollowerThatReturns partitions a follower during writes. It must have all of them two seconds after the partition heals,
-// however long it lasted and whichever node is leader.
-func TestAFollowerThatReturns(t *testing.T) {
+// TestFollowerCatchesUpQuicklyAfterPartition partitions a follower during writes. It must have all of them two seconds after the
+// partition heals, however long it lasted and whichever node is leader.
+func TestFollowerCatchesUpQuicklyAfterPartition(t *testing.T) {
 	every := testtier.Size(time.Second, 100*time.Millisecond)
 	for _, c := range []struct {
 		name  string
@@ -53,23 +53,23 @@ func cutOffAndReturn(t *testing.T, away, every time.Duration, moves, fails bool)
 	}
 	rev := l.store.View().Revision()
 	if gone.fsm.View().Revision() >= rev {
-		t.Fatal("it was not away: this test sees nothing")
+		t.Fatal("the isolated follower has all writes, want it to be behind")
 	}
 	began := time.Now()
 	gone.noRaft.Store(false)
 	c.net.HealAll()
-	c.within(2*time.Second, "it has what was written", func() bool { return gone.fsm.View().Revision() >= rev })
+	c.within(2*time.Second, "the follower has all writes", func() bool { return gone.fsm.View().Revision() >= rev })
 	t.Logf("it had everything after %v", time.Since(began))
 	time.Sleep(2 * time.Second)
 	if st := l.store.Status(); !st.IsLeader {
-		t.Error("its return cost the leader its role")
+		t.Error("the leader stepped down when the follower returned, want it to stay")
 	}
 	c.agree()
 }
 
-// TestConnectionsAreHungUpAfterALossOnly checks that a new pulse connection closes Raft's connections only if the node was
+// TestRaftRedialsOnlyAfterLostPulse checks that a new pulse connection closes Raft's connections only if the node was
 // unreachable before.
-func TestConnectionsAreHungUpAfterALossOnly(t *testing.T) {
+func TestRaftRedialsOnlyAfterLostPulse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -88,13 +88,13 @@ func TestConnectionsAreHungUpAfterALossOnly(t *testing.T) {
 		}
 		before := conns()
 		if len(before) == 0 {
-			t.Fatal("there are none: this test sees nothing")
+			t.Fatal("the leader has no Raft connection to the follower, want some")
 		}
 		l.store.connected(to)
 		time.Sleep(time.Second)
 		for c := range before {
 			if !conns()[c] {
-				t.Fatal("a connection was hung up though the server was never lost")
+				t.Fatal("a connection was closed although the pulse was never lost, want it kept")
 			}
 		}
 		l.store.disconnected(to)
@@ -103,24 +103,24 @@ func TestConnectionsAreHungUpAfterALossOnly(t *testing.T) {
 		after := conns()
 		for c := range before {
 			if after[c] {
-				t.Error("a connection from before the loss is still there")
+				t.Error("a connection from before the loss is still open, want it closed")
 			}
 		}
 		if len(after) == 0 {
-			t.Error("Raft did not dial anew")
+			t.Error("Raft has no connection after the loss, want it to dial again")
 		}
 		l.store.connected(to)
 		time.Sleep(time.Second)
 		for c := range after {
 			if !conns()[c] {
-				t.Error("a connection was hung up twice for one loss")
+				t.Error("connections were closed twice for one loss, want once")
 			}
 		}
 	})
 }
 
-// TestPulseNeeds uses five nodes, of which a, b and c are voters.
-func TestPulseNeeds(t *testing.T) {
+// TestPulseLinksVotersTogetherAndLeaderToAll uses five nodes, of which a, b and c are voters.
+func TestPulseLinksVotersTogetherAndLeaderToAll(t *testing.T) {
 	var servers []raft.Server
 	for i, id := range []raft.ServerID{"a", "b", "c", "d", "e"} {
 		suffrage := raft.Voter

@@ -101,6 +101,7 @@ func (s *Store) Read(ctx context.Context) (fsm.View, error) {
 	}
 }
 
+// readFrom performs one linearizable read. A follower queries the leader for its revision and waits until it has reached it.
 func (s *Store) readFrom(ctx context.Context, leader peer.ID) (fsm.View, error) {
 	if leader == s.cfg.Self {
 		return s.ReadHere(ctx)

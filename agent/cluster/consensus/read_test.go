@@ -11,9 +11,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestDeposedLeaderDoesNotAnswer elects a new leader while the old one has pulse connections but no Raft connections. Once the new
+// TestDeposedLeaderServesNoStaleRead elects a new leader while the old one has pulse connections but no Raft connections. Once the new
 // leader has acknowledged a write, reads on the old one must fail.
-func TestDeposedLeaderDoesNotAnswer(t *testing.T) {
+func TestDeposedLeaderServesNoStaleRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -23,35 +23,35 @@ func TestDeposedLeaderDoesNotAnswer(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if v, err := old.store.ReadHere(t.Context()); err != nil || string(v.Secret("row").Sealed) != "old" {
-			t.Fatal("the leader itself:", err)
+			t.Fatalf("ReadHere on the leader: error %v, want row = old", err)
 		}
 		c.muteRaft(old.id)
 		next := c.others(old)[0]
 		c.stand(next)
-		c.within(100*time.Millisecond, "another leads", func() bool { return next.store.Status().IsLeader })
+		c.within(100*time.Millisecond, "another node leads", func() bool { return next.store.Status().IsLeader })
 		if _, err := next.store.Propose(t.Context(), putIf("row", "new", 0)); err != nil {
 			t.Fatal(err)
 		}
 		for old.store.Status().IsLeader { // it does not know that it was deposed
 			v, err := old.store.ReadHere(t.Context())
 			if err == nil {
-				t.Fatalf("the deposed leader shows %q", v.Secret("row").Sealed)
+				t.Fatalf("ReadHere on the deposed leader returned row = %q, want an error", v.Secret("row").Sealed)
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
 		if v, err := next.store.ReadHere(t.Context()); err != nil || string(v.Secret("row").Sealed) != "new" {
-			t.Fatal("the new leader:", err)
+			t.Fatalf("ReadHere on the new leader: error %v, want row = new", err)
 		}
 		c.unmute(old.id)
 		if v, err := old.store.Read(t.Context()); err != nil || string(v.Secret("row").Sealed) != "new" {
-			t.Fatal("the old leader, following:", err)
+			t.Fatalf("Read on the former leader: error %v, want row = new", err)
 		}
 	})
 }
 
-// TestNewLeaderWaitsForItsBarrier elects a node that has an acknowledged write in its log but has not applied it, because it never
-// learned of the commit.
-func TestNewLeaderWaitsForItsBarrier(t *testing.T) {
+// TestNewLeaderAppliesEarlierTermsBeforeReading elects a node that has an acknowledged write in its log but has not applied it,
+// because it never learned of the commit.
+func TestNewLeaderAppliesEarlierTermsBeforeReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -67,13 +67,13 @@ func TestNewLeaderWaitsForItsBarrier(t *testing.T) {
 			next, third = third, next
 		}
 		c.stand(next)
-		c.within(100*time.Millisecond, "the next leads", func() bool { return next.store.Status().IsLeader })
+		c.within(100*time.Millisecond, "the next node leads", func() bool { return next.store.Status().IsLeader })
 		c.muteRaft(third.id) // nothing more is committed
 		if next.store.View().Secret("row") != nil {
-			t.Fatal("it has been applied already: this test sees nothing")
+			t.Fatal("the new leader has applied the write, want it only in its log")
 		}
 		if _, err := next.store.confirm(); !errors.Is(err, ErrNotLeader) { // as called for a reader that arrived in an earlier term
-			t.Fatalf("a round before the barrier: %v", err)
+			t.Fatalf("confirm() before the barrier = %v, want ErrNotLeader", err)
 		}
 		read := make(chan fsm.View, 1)
 		go func() {
@@ -86,12 +86,12 @@ func TestNewLeaderWaitsForItsBarrier(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		select {
 		case v := <-read:
-			t.Fatalf("a read was answered before the entries of earlier terms were applied; the write is there: %v", v.Secret("row") != nil)
+			t.Fatalf("ReadHere returned before earlier terms were applied (has the write: %v), want it to wait", v.Secret("row") != nil)
 		default:
 		}
 		c.unmute(third.id)
 		if v := <-read; v.Secret("row") == nil {
-			t.Fatal("an acknowledged write is missing")
+			t.Fatal("ReadHere lacks an acknowledged write, want it included")
 		}
 		c.unmute(old.id)
 	})
@@ -130,37 +130,37 @@ func TestReadsDoNotJoinARunningRound(t *testing.T) {
 		second, third, leaves := join(t.Context()), join(t.Context()), join(ctx)
 		cancel()
 		if g := <-leaves; !errors.Is(g.err, context.Canceled) {
-			t.Errorf("left with %v", g.err)
+			t.Errorf("the canceled join = %v, want context.Canceled", g.err)
 		}
 		one <- 1
 		if g := <-first; g.rev != 1 || g.err != nil {
-			t.Errorf("the first got %+v", g)
+			t.Errorf("the first join = %+v, want revision 1", g)
 		}
 		two := <-calls
 		fourth := join(t.Context())
 		two <- 2
 		for _, ch := range []<-chan got{second, third} {
 			if g := <-ch; g.rev != 2 || g.err != nil {
-				t.Errorf("who came during the first round got %+v, want the second's", g)
+				t.Errorf("a join during the first round = %+v, want revision 2", g)
 			}
 		}
 		<-calls <- 0
 		if g := <-fourth; g.err == nil {
-			t.Error("a round that failed was answered well")
+			t.Error("the join of a failed round succeeded, want an error")
 		}
 		synctest.Wait()
 		if r.running || r.next != nil {
-			t.Error("a round is left behind")
+			t.Error("a round is still running or queued, want none")
 		}
 		if _, err := r.join(t.Context(), func(func()) bool { return false }, confirm); !errors.Is(err, ErrClosed) {
-			t.Errorf("closed: %v", err)
+			t.Errorf("join on a closed store = %v, want ErrClosed", err)
 		}
 	})
 }
 
-// TestReadsDoNotGoBack makes the leader's state lag behind a follower that has already exposed a write. Later reads on any node
-// must include that write.
-func TestReadsDoNotGoBack(t *testing.T) {
+// TestReadsIncludeWriteThatAFollowerHasExposed makes the leader's state lag behind a follower that has already exposed a write.
+// Later reads on any node must include that write.
+func TestReadsIncludeWriteThatAFollowerHasExposed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -180,12 +180,12 @@ func TestReadsDoNotGoBack(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if took := time.Since(began); took >= lag {
-			t.Fatalf("the follower took %v: it is not ahead", took)
+			t.Fatalf("the follower applied the write after %v, want it ahead of the leader", took)
 		}
 		for _, i := range c.ids {
 			v, err := c.nodes[i].store.Read(t.Context())
 			if err != nil || v.Secret("row") == nil {
-				t.Errorf("read at %s, %v after the write began: %v", i, time.Since(began), err)
+				t.Errorf("Read on %s, %v after the write began: error %v, want a view with the write", i, time.Since(began), err)
 			}
 		}
 		if err := <-written; err != nil {
@@ -194,8 +194,8 @@ func TestReadsDoNotGoBack(t *testing.T) {
 	})
 }
 
-// TestReadsSeeWhatWasAcknowledged reads on every node right after each write, and checks that reads add nothing to the log.
-func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
+// TestReadsOnEveryNodeSeeAcknowledgedWrites reads on every node right after each write, and checks that reads add nothing to the log.
+func TestReadsOnEveryNodeSeeAcknowledgedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -230,7 +230,7 @@ func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
 			for _, i := range c.ids {
 				v, err := c.nodes[i].store.Read(t.Context())
 				if err != nil || v.Secret(name) == nil {
-					t.Fatalf("written at %s, read at %s: %v", at.id, i, err)
+					t.Fatalf("write on %s, then Read on %s: error %v, want a view with the write", at.id, i, err)
 				}
 			}
 		}
@@ -239,13 +239,13 @@ func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
 			reads += <-ended
 		}
 		if grown := l.store.Status().LastIndex - before; grown != writes {
-			t.Errorf("the log grew by %d entries for %d writes and %d reads", grown, writes, reads)
+			t.Errorf("the log grew by %d entries for %d writes and %d reads, want one per write", grown, writes, reads)
 		}
 	})
 }
 
-// TestFollowerWaitsForItsState reads on a follower whose replication is stalled while its pulse still works.
-func TestFollowerWaitsForItsState(t *testing.T) {
+// TestFollowerReadWaitsForReplication reads on a follower whose replication is stalled while its pulse still works.
+func TestFollowerReadWaitsForReplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -259,14 +259,14 @@ func TestFollowerWaitsForItsState(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if v, err := behind.store.Read(ctx); err == nil {
-			t.Fatalf("a read was answered; the write is there: %v", v.Secret("row") != nil)
+			t.Fatalf("Read on the stalled follower succeeded (has the write: %v), want an error", v.Secret("row") != nil)
 		}
 		if behind.store.View().Secret("row") != nil {
-			t.Fatal("it has been applied: this test sees nothing")
+			t.Fatal("the stalled follower has applied the write, want it to be behind")
 		}
 		c.unmute(behind.id)
 		if v, err := behind.store.Read(t.Context()); err != nil || v.Secret("row") == nil {
-			t.Fatal("afterwards:", err)
+			t.Fatalf("Read after replication resumed: error %v, want a view with the write", err)
 		}
 	})
 }
@@ -282,10 +282,10 @@ func TestReadNeedsAMajority(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if !l.store.Status().IsLeader {
-			t.Fatal("it knows already")
+			t.Fatal("the isolated leader has already stepped down, want it still leading")
 		}
 		if _, err := l.store.ReadHere(ctx); err == nil {
-			t.Fatal("a read was confirmed by nobody")
+			t.Fatal("ReadHere on an isolated leader succeeded, want an error")
 		}
 		c.net.HealAll()
 		c.leader("")

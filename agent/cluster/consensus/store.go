@@ -130,8 +130,9 @@ func Open(cfg Config) (*Store, error) {
 	}
 	cfg.Fatal = once(cfg.Fatal)
 	s := &Store{
-		cfg: cfg, log: logs.For(cfg.Log, "raft"), stop: make(chan struct{}), votersLock: make(chan struct{}, 1), cached: readCache(cfg.Cache, cfg.Log),
-		queue: make(chan *pendingCommand, queueLength), stream: &stream{Listener: cfg.Listener, dial: cfg.Dial, senders: &senderFilter{remote: cfg.Pulse.Remote}},
+		cfg: cfg, log: logs.For(cfg.Log, "raft"), cached: readCache(cfg.Cache, cfg.Log),
+		stop: make(chan struct{}), votersLock: make(chan struct{}, 1), queue: make(chan *pendingCommand, queueLength),
+		stream: &stream{Listener: cfg.Listener, dial: cfg.Dial, senders: &senderFilter{remote: cfg.Pulse.Remote}},
 	}
 	s.life, s.end = context.WithCancel(context.Background())
 	s.crash = crash.New(crash.Config{Self: cfg.Self, Node: crashNode{s}, Election: cfg.Election, Context: s.life, Go: s.spawn, Log: s.log})
@@ -163,7 +164,7 @@ func Open(cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// openRaft starts Raft.
+// openRaft assembles the log, the transport and the state machine, and starts Raft on them.
 func (s *Store) openRaft(notify chan<- bool) error {
 	hl := logs.HCLog(s.log, raft.ErrTransportShutdown, raft.ErrRaftShutdown)
 	rc := raft.DefaultConfig()
@@ -192,14 +193,16 @@ func (s *Store) openRaft(notify chan<- bool) error {
 	if s.trans.catchUp.active.Load() {
 		rc.HeartbeatTimeout, rc.ElectionTimeout = catchUpTimeout, catchUpTimeout
 	}
-	s.snapshots = disk.LimitSnapshots(s.cfg.Stores.Snapshots, s.life.Done(), func() int64 { return fsm.RaftSnapshotRate.In(s.cfg.FSM.View()) })
+	snapshotRate := func() int64 { return fsm.RaftSnapshotRate.In(s.cfg.FSM.View()) }
+	s.snapshots = disk.LimitSnapshots(s.cfg.Stores.Snapshots, s.life.Done(), snapshotRate)
 	// Serve recent entries from memory when they are replicated and applied.
 	cache, err := raft.NewLogCache(cachedEntries, s.behind)
 	if err != nil {
 		return fmt.Errorf("open raft: %w", err)
 	}
 	s.overlay = &logOverlay{LogStore: cache}
-	r, err := raft.NewRaft(rc, stateMachine{fsm.Raft{FSM: s.cfg.FSM}, s.membersChanged, s.followTime, &s.applied}, s.overlay, disk.NewVoteStore(term), s.snapshots, s.trans)
+	machine := stateMachine{fsm.Raft{FSM: s.cfg.FSM}, s.membersChanged, s.followTime, &s.applied}
+	r, err := raft.NewRaft(rc, machine, s.overlay, disk.NewVoteStore(term), s.snapshots, s.trans)
 	if err != nil {
 		s.end()
 		return errors.Join(fmt.Errorf("open raft: %w", err), s.trans.Close())

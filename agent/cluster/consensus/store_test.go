@@ -13,32 +13,35 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestElectWriteIsolateHeal(t *testing.T) {
+func TestIsolatedLeaderIsReplacedAndCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
 		l := c.leader("")
+		// A write through a follower is visible on the leader.
 		follower := c.nodes[c.ids[0]]
 		if follower == l {
 			follower = c.nodes[c.ids[1]]
 		}
 		if _, err := follower.store.Apply(t.Context(), set("session.scope", "document")); err != nil {
-			t.Fatal("write through a follower:", err)
+			t.Fatalf("Apply on a follower = %v, want success", err)
 		}
 		v, err := l.store.Read(t.Context())
 		if err != nil || fsm.SessionScope.In(v) != "document" {
-			t.Fatal("linearizable read at the leader:", err)
+			t.Fatalf("Read on the leader: error %v, want session.scope = document", err)
 		}
+		// The others elect a new leader when the leader is isolated.
 		c.net.Isolate(c.hosts[l.id])
 		began := time.Now()
 		l2 := c.leader(l.id)
 		t.Logf("a new leader after %v", time.Since(began))
 		if took := time.Since(began); took > 5*time.Second {
-			t.Fatalf("election took %v", took)
+			t.Fatalf("election took %v, want at most 5s", took)
 		}
 		if _, err := l2.store.Apply(t.Context(), set("session.scope", "browser")); err != nil {
 			t.Fatal(err)
 		}
+		// The old leader serves only its stale view.
 		c.within(time.Second, "the old leader notices", func() bool { return !l.store.Status().IsLeader })
 		if _, err := l.store.Apply(t.Context(), set("session.scope", "document")); !errors.Is(err, ErrNoQuorum) {
 			t.Fatalf("write at the isolated old leader: %v, want no quorum", err)
@@ -47,13 +50,14 @@ func TestElectWriteIsolateHeal(t *testing.T) {
 			t.Fatalf("read at the isolated old leader: %v, want no quorum", err)
 		}
 		if got := fsm.SessionScope.In(l.store.View()); got != "document" {
-			t.Fatalf("stale view shows %q, want what was there", got)
+			t.Fatalf("the isolated node's session.scope = %q, want document", got)
 		}
+		// After the partition, all nodes have the same state.
 		c.net.HealAll()
 		time.Sleep(15 * time.Second)
 		v, err = l.store.Read(t.Context())
 		if err != nil || fsm.SessionScope.In(v) != "browser" {
-			t.Fatalf("after healing: %v, scope %q", err, fsm.SessionScope.In(v))
+			t.Fatalf("Read after the partition: error %v, session.scope = %q, want browser", err, fsm.SessionScope.In(v))
 		}
 		time.Sleep(time.Second)
 		for _, i := range c.ids {
@@ -61,14 +65,13 @@ func TestElectWriteIsolateHeal(t *testing.T) {
 				t.Fatalf("node %s has state %s, want %s", i, h, v.Hash())
 			}
 			if err := c.nodes[i].fatal.Load(); err != nil {
-				t.Fatal(*err)
+				t.Fatalf("the store reported the fatal error %v, want none", *err)
 			}
 		}
 	})
 }
 
-// TestRestartFromSnapshot starts from a snapshot that holds everything.
-func TestRestartFromSnapshot(t *testing.T) {
+func TestRestartRestoresStateFromSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -91,9 +94,9 @@ func TestRestartFromSnapshot(t *testing.T) {
 	})
 }
 
-// TestCallersMayLeave calls a leader that has just been partitioned and has not noticed yet. The calls cannot complete, and must
-// return when their context ends.
-func TestCallersMayLeave(t *testing.T) {
+// TestBlockedCallsReturnWhenContextEnds calls a leader that has just been partitioned and has not noticed yet. The calls cannot
+// complete, and must return when their context ends.
+func TestBlockedCallsReturnWhenContextEnds(t *testing.T) {
 	both := []error{context.Canceled, context.DeadlineExceeded}
 	for _, call := range []struct {
 		name    string
@@ -126,18 +129,18 @@ func TestCallersMayLeave(t *testing.T) {
 					cancel()
 					var not *NotSentError
 					if !errors.Is(err, end) || errors.As(err, &not) || errors.Is(err, ErrUnknown) != call.unknown {
-						t.Errorf("%v; want %v, unknown %v", err, end, call.unknown)
+						t.Errorf("the call returned %v, want %v, with ErrUnknown: %v", err, end, call.unknown)
 					}
 					if took := time.Since(began); took > 50*time.Millisecond {
-						t.Errorf("it took %v to leave", took)
+						t.Errorf("the call returned after %v, want at most 50ms", took)
 					}
 				}
 				if l.store.raftCalls.count()+l.store.background.count() == 0 {
-					t.Error("the calls are not counted while Raft is at work on them")
+					t.Error("no call is counted, want those that Raft is still processing")
 				}
 				time.Sleep(2 * time.Second) // by now it has stepped down and failed the calls
 				if n := l.store.raftCalls.count() + l.store.background.count(); n != 0 {
-					t.Errorf("%d calls are still under way", n)
+					t.Errorf("%d calls are still in progress, want 0", n)
 				}
 				c.net.HealAll()
 			})
@@ -145,8 +148,8 @@ func TestCallersMayLeave(t *testing.T) {
 	}
 }
 
-// TestCloseWithACallUnderWay checks that Close leaks no goroutine; synctest would report one.
-func TestCloseWithACallUnderWay(t *testing.T) {
+// TestCloseEndsPendingAndLaterCalls checks that Close leaks no goroutine; synctest would report one.
+func TestCloseEndsPendingAndLaterCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -162,18 +165,18 @@ func TestCloseWithACallUnderWay(t *testing.T) {
 		go func() { ended <- <-done }()
 		c.stop(l.id)
 		if err := <-ended; err == nil {
-			t.Fatal("acknowledged by nobody")
+			t.Fatal("Propose on an isolated leader succeeded, want an error")
 		}
 		s := c.nodes[c.ids[0]].store
 		if s == nil {
 			s = c.nodes[c.ids[1]].store
 		}
-		must(t, s.Close())
+		testkit.OK(t, s.Close())
 		if _, err := s.Propose(t.Context(), fsm.Proposal{Command: &fsm.SetSetting{Key: "k"}}); !errors.Is(err, ErrClosed) {
-			t.Fatalf("after Close: %v", err)
+			t.Fatalf("Propose after Close = %v, want ErrClosed", err)
 		}
 		if _, err := s.ReadHere(t.Context()); !errors.Is(err, ErrClosed) {
-			t.Fatalf("after Close: %v", err)
+			t.Fatalf("ReadHere after Close = %v, want ErrClosed", err)
 		}
 		c.net.HealAll()
 	})

@@ -13,9 +13,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestAnUnknownLeaderIsAccepted brings a node back after all others were replaced, so the current leader is not in its
+// TestReturningNodeAcceptsLeaderItDoesNotKnow brings a node back after all others were replaced, so the current leader is not in its
 // configuration.
-func TestAnUnknownLeaderIsAccepted(t *testing.T) {
+func TestReturningNodeAcceptsLeaderItDoesNotKnow(t *testing.T) {
 	for name, away := range map[string]struct{ begin, end func(*group, *member) }{
 		"it was off":     {func(c *group, m *member) { c.stop(m.id) }, func(c *group, m *member) { c.start(m.id) }},
 		"it was cut off": {func(c *group, m *member) { c.net.Isolate(c.hosts[m.id]) }, func(c *group, _ *member) { c.net.HealAll() }},
@@ -30,7 +30,7 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 					testkit.OK(t, l.store.Remove(t.Context(), m.id))
 					c.stop(m.id)
 				}
-				c.within(5*time.Second, "it knows three voters", func() bool { return len(gone.store.Status().Voters) == 3 })
+				c.within(5*time.Second, "the node knows three voters", func() bool { return len(gone.store.Status().Voters) == 3 })
 				away.begin(c, gone)
 				for _, m := range []*member{first, second} {
 					m.dir = t.TempDir()
@@ -39,7 +39,7 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 				for _, m := range []*member{first, second} {
 					testkit.OK(t, l.store.AddVoter(t.Context(), m.id))
 				}
-				c.within(5*time.Second, "the new ones are there", func() bool {
+				c.within(5*time.Second, "the new voters have caught up", func() bool {
 					return first.store.Status().LastIndex == l.store.Status().LastIndex && !first.store.trans.catchUp.active.Load()
 				})
 				time.Sleep(time.Second)
@@ -55,7 +55,7 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 				if _, err := first.store.Apply(t.Context(), put("second")); err != nil {
 					t.Fatal(err)
 				}
-				c.within(5*time.Second, "it follows the new leader", func() bool {
+				c.within(5*time.Second, "the node follows the new leader", func() bool {
 					return gone.store.Leader() == first.id && gone.fsm.View().Hash() == first.fsm.View().Hash()
 				})
 			})
@@ -63,9 +63,9 @@ func TestAnUnknownLeaderIsAccepted(t *testing.T) {
 	}
 }
 
-// TestWhichSendersAreAccepted checks senders with and without a leader. Without one, only removed nodes are rejected, since any
-// other node might be the leader.
-func TestWhichSendersAreAccepted(t *testing.T) {
+// TestUnknownSenderIsAcceptedOnlyWithoutLeader checks senders with and without a leader. Without one, only removed nodes are rejected,
+// since any other node might be the leader.
+func TestUnknownSenderIsAcceptedOnlyWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -76,18 +76,19 @@ func TestWhichSendersAreAccepted(t *testing.T) {
 		}
 		for _, cmd := range []fsm.Command{
 			&fsm.CreateJoinToken{ID: "kkkk", Hash: make([]byte, 32), Uses: 1, Expires: fsm.StampOf(time.Now().Add(time.Hour))},
-			&fsm.AdmitNode{TokenID: "kkkk", Node: fsm.Node{ID: id(2), Name: "n2", Class: peer.ClassServer, Weight: 100, KeyHash: make([]byte, 32)}},
+			&fsm.AdmitNode{TokenID: "kkkk",
+				Node: fsm.Node{ID: id(2), Name: "n2", Class: peer.ClassServer, Weight: 100, KeyHash: make([]byte, 32)}},
 			&fsm.RemoveNode{ID: removed},
 		} {
 			if res, err := l.store.Apply(t.Context(), fsm.Proposal{Command: cmd}); err != nil || res.Err() != nil {
-				t.Fatal(err, res.Err())
+				t.Fatalf("Apply(%T) = %v, %v, want success", cmd, res.Err(), err)
 			}
 		}
 		check := func(when string, m *member, want map[peer.ID]bool) {
 			t.Helper()
 			for from, heard := range want {
 				if m.store.acceptsSender(from) != heard {
-					t.Errorf("%s: %s is heard: %v", when, from, !heard)
+					t.Errorf("%s: acceptsSender(%s) = %v, want %v", when, from, !heard, heard)
 				}
 			}
 		}
@@ -105,14 +106,14 @@ func TestWhichSendersAreAccepted(t *testing.T) {
 	})
 }
 
-// TestDialErrorsAreOfTheNetwork checks that dial errors are network errors, by which the logger distinguishes an unreachable peer
-// from a fault.
-func TestDialErrorsAreOfTheNetwork(t *testing.T) {
+// TestDialFailuresAreReportedAsNetworkErrors checks that dial errors are network errors, by which the logger distinguishes an
+// unreachable peer from a fault.
+func TestDialFailuresAreReportedAsNetworkErrors(t *testing.T) {
 	errNoRoute := errors.New("no address is known")
 	s := stream{dial: func(context.Context, peer.ID) (net.Conn, error) { return nil, errNoRoute }}
 	_, err := s.Dial("x", time.Second)
 	var op *net.OpError
 	if !errors.As(err, &op) || !errors.Is(err, errNoRoute) {
-		t.Fatalf("%v", err)
+		t.Fatalf("Dial = %v, want a *net.OpError that wraps the cause", err)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// transport is Raft's network transport with some changes. It embeds the concrete type, so
-// that optional interfaces such as PreVote are kept.
+// transport wraps Raft's network transport to check incoming requests and pace outgoing ones. It embeds the concrete type, so that
+// optional interfaces such as PreVote are kept.
 type transport struct {
 	*raft.NetworkTransport
 	self      raft.ServerAddress
@@ -196,7 +196,8 @@ func (t *transport) intercept(rpc raft.RPC) bool {
 // AppendEntries implements raft.Transport. Entries for an unreachable node wait here until it is reachable, because Raft's own
 // backoff grows to ten seconds and would delay a node that returns. Heartbeats are always sent, unless the leader's disk hangs: the
 // others should then elect a leader that can write.
-func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress,
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 	if heartbeat && !t.local.awaitHeartbeat(id) {
 		return raft.ErrTransportShutdown // this error is not logged
@@ -216,7 +217,8 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 	return err
 }
 
-func (t *transport) send(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) send(id raft.ServerID, to raft.ServerAddress,
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := t.NetworkTransport.AppendEntries(id, to, req, resp)
 	t.repeats.answered(id, req, err == nil && resp.Success)
 	if n := len(req.Entries); n > 0 && err == nil {
@@ -225,7 +227,8 @@ func (t *transport) send(id raft.ServerID, to raft.ServerAddress, req *raft.Appe
 	return err
 }
 
-func (t *transport) heartbeat(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) heartbeat(id raft.ServerID, to raft.ServerAddress,
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.NetworkTransport.AppendEntries(id, to, req, resp); err != nil {
 		t.repeats.answered(id, req, false) // the follower may have restarted
 		return err
@@ -238,7 +241,8 @@ func (t *transport) heartbeat(id raft.ServerID, to raft.ServerAddress, req *raft
 }
 
 // InstallSnapshot implements raft.Transport, and waits like AppendEntries.
-func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	t.local.awaitReachable(id)
 	return t.NetworkTransport.InstallSnapshot(id, to, req, resp, data)
 }
@@ -278,12 +282,14 @@ func (t *transport) stand(ctx context.Context, self raft.ServerID) error {
 }
 
 // RequestVote implements raft.Transport.
-func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest,
+	resp *raft.RequestVoteResponse) error {
 	return t.requestVote(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse) error {
 	return t.requestVote(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
 }
 
@@ -306,6 +312,7 @@ func withFreshConn(call func() error) error {
 	began := time.Now()
 	for used := 0; ; used++ {
 		err := call()
+		// A failed dial or a slow failure did not come from a dead pooled connection.
 		if err == nil || used == maxPool || isDial(err) || time.Since(began) > staleWithin {
 			return err
 		}

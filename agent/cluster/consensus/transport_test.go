@@ -18,20 +18,20 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// TestNoPipeline checks that Raft's pipelining is disabled, because it can deadlock (raft#612).
-func TestNoPipeline(t *testing.T) {
+// Raft's pipelining can deadlock (raft#612).
+func TestRaftPipeliningIsDisabled(t *testing.T) {
 	ln, err := memnet.New().Host("a", "10.0.0.1").Listen(t.Context(), "tcp", ":14747")
 	testkit.OK(t, err)
 	w := newTransport("a", &stream{Listener: ln}, hclog.NewNullLogger(), nil, new(writeBehind))
 	defer w.NetworkTransport.Close()
 	if _, err := w.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
-		t.Errorf("a pipeline, %v", err)
+		t.Errorf("AppendEntriesPipeline = %v, want ErrPipelineReplicationNotSupported", err)
 	}
 }
 
-// TestVotesOverConnectionsThatAreGone gives a follower a pooled connection to a peer that has restarted since, as remains after a
-// lost election. That follower is the first candidate when the leader crashes.
-func TestVotesOverConnectionsThatAreGone(t *testing.T) {
+// TestDeadPooledConnectionDoesNotDelayElection gives a follower a pooled connection to a peer that has restarted since, as remains
+// after a lost election. That follower is the first candidate when the leader crashes.
+func TestDeadPooledConnectionDoesNotDelayElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -40,8 +40,9 @@ func TestVotesOverConnectionsThatAreGone(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		first, other := c.others(l)[0], c.others(l)[1]
 		var resp raft.RequestPreVoteResponse
-		if err := first.store.trans.RequestPreVote(raft.ServerID(other.id), raft.ServerAddress(other.id), &raft.RequestPreVoteRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(first.id), Addr: []byte(first.id)}}, &resp); err != nil {
+		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(first.id), Addr: []byte(first.id)}
+		req := &raft.RequestPreVoteRequest{RPCHeader: header}
+		if err := first.store.trans.RequestPreVote(raft.ServerID(other.id), raft.ServerAddress(other.id), req, &resp); err != nil {
 			t.Fatal(err)
 		}
 		c.crash(other.id)
@@ -54,7 +55,7 @@ func TestVotesOverConnectionsThatAreGone(t *testing.T) {
 		crashing.Go(func() { c.crash(l.id) })
 		took := w.next(began.Add(5*time.Millisecond)) + 5*time.Millisecond
 		if t.Logf("the next write was acknowledged %v after the kill", took); took > 150*time.Millisecond {
-			t.Errorf("it took %v", took)
+			t.Errorf("the next write was acknowledged after %v, want at most 150ms", took)
 		}
 		time.Sleep(underLoad(3 * time.Second))
 		w.stop()
@@ -80,11 +81,11 @@ func TestTimeoutNowFromTheNetworkIsRefused(t *testing.T) {
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)}
 		err := l.store.trans.TimeoutNow(raft.ServerID(other), raft.ServerAddress(other), &raft.TimeoutNowRequest{RPCHeader: header}, &resp)
 		if err == nil {
-			t.Fatal("a TimeoutNow from the network was accepted")
+			t.Fatal("a TimeoutNow from the network was accepted, want an error")
 		}
 		time.Sleep(2 * time.Second)
 		if now := l.store.Status(); now.Term != term || !now.IsLeader {
-			t.Fatalf("the term moved from %d to %d", term, now.Term)
+			t.Fatalf("the term moved from %d to %d, want the same term and leader", term, now.Term)
 		}
 	})
 }
@@ -97,17 +98,18 @@ func TestHeartbeatsGoThroughTheMainLoop(t *testing.T) {
 		for _, i := range c.ids {
 			f := reflect.ValueOf(c.nodes[i].store.trans.NetworkTransport).Elem().FieldByName("heartbeatFn")
 			if !f.IsValid() {
-				t.Fatal("raft's transport has no field heartbeatFn any more: find another way to see this")
+				t.Fatal("raft's transport has no field heartbeatFn, which this test reads; adapt the test")
 			}
 			if !f.IsNil() {
-				t.Fatal("a heartbeat handler is set")
+				t.Fatal("a heartbeat handler is set, want none")
 			}
 		}
 	})
 }
 
-// TestAPeerThatIsAwayIsNoError partitions two nodes for a long time. That must produce few log lines, and none at error level.
-func TestAPeerThatIsAwayIsNoError(t *testing.T) {
+// TestUnreachablePeerLogsFewWarningsAndNoErrors partitions two nodes for a long time. That must produce few log lines, and none at
+// error level.
+func TestUnreachablePeerLogsFewWarningsAndNoErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -127,17 +129,17 @@ func TestAPeerThatIsAwayIsNoError(t *testing.T) {
 		c.stopAll()
 		text := lines.String()
 		if n := strings.Count(text, `"level":"error"`); n > 0 {
-			t.Errorf("%d lines are errors:\n%s", n, text[strings.Index(text, `{"level":"error"`):])
+			t.Errorf("%d log lines are errors, want none:\n%s", n, text[strings.Index(text, `{"level":"error"`):])
 		}
 		if n := strings.Count(text, `"level":"warn"`); n > 60 || !strings.Contains(text, `"repeated":`) {
-			t.Errorf("%d warnings in two minutes", n)
+			t.Errorf("%d warnings in two minutes, want at most 60, with repeats counted", n)
 		}
 	})
 }
 
-// TestLeaderOutlivesItsConnections resets all of Raft's pooled connections, as a firewall might. The next heartbeat must open a new
-// one.
-func TestLeaderOutlivesItsConnections(t *testing.T) {
+// TestLeaderSurvivesResetOfAllConnections resets all of Raft's pooled connections, as a firewall might. The next heartbeat must open
+// a new one.
+func TestLeaderSurvivesResetOfAllConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, l := settled(t, 3)
 		defer c.stopAll()
@@ -148,7 +150,8 @@ func TestLeaderOutlivesItsConnections(t *testing.T) {
 			for _, m := range slices.Repeat(c.others(l), maxPool) {
 				atOnce.Go(func() {
 					beat := &raft.AppendEntriesRequest{RPCHeader: header, Term: term}
-					if err := l.store.trans.AppendEntries(raft.ServerID(m.id), raft.ServerAddress(m.id), beat, new(raft.AppendEntriesResponse)); err != nil {
+					err := l.store.trans.AppendEntries(raft.ServerID(m.id), raft.ServerAddress(m.id), beat, new(raft.AppendEntriesResponse))
+					if err != nil {
 						t.Error(err)
 					}
 				})
@@ -157,7 +160,7 @@ func TestLeaderOutlivesItsConnections(t *testing.T) {
 			c.breakOff(l.id)
 			time.Sleep(3 * time.Second)
 			if st := l.store.Status(); !st.IsLeader || st.Term != term {
-				t.Fatalf("term %d became %d", term, st.Term)
+				t.Fatalf("the term went from %d to %d, want the same term and leader", term, st.Term)
 			}
 		}
 	})

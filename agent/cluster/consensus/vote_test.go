@@ -41,9 +41,9 @@ func (r *receiver) candidates() (one, other peer.ID) {
 	return one, r.from
 }
 
-// TestVoteAndCrash crashes a voter before each of the writes of a vote. In the same term, it then gets a request from a candidate
-// that it voted for earlier and that now lacks entries that the voter has acknowledged.
-func TestVoteAndCrash(t *testing.T) {
+// TestCrashDuringVoteNeverElectsOutdatedCandidate crashes a voter before each of the writes of a vote. In the same term, it then
+// gets a request from a candidate that it voted for earlier and that now lacks entries that the voter has acknowledged.
+func TestCrashDuringVoteNeverElectsOutdatedCandidate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFollower(t)
 		defer r.close()
@@ -52,51 +52,51 @@ func TestVoteAndCrash(t *testing.T) {
 		for writes := range int64(4) {
 			term := 10 * uint64(writes+1)
 			if !r.votes(before, term, whole) {
-				t.Fatal("a good candidate does not get a vote")
+				t.Fatal("an up-to-date candidate was denied the vote, want it granted")
 			}
 			r.m.lives.Store(writes)
 			r.votes(now, term+1, whole)
 			r.c.stop(r.m.id)
 			r.c.start(r.m.id)
 			if r.votes(before, term+1, short) {
-				t.Errorf("after a crash behind %d writes a candidate that lacks an entry gets the vote", writes)
+				t.Errorf("crash after %d writes: a candidate that lacks an entry got the vote, want it denied", writes)
 			}
 			if !r.votes(now, term+2, whole) {
-				t.Errorf("after a crash behind %d writes there is no vote in the next term", writes)
+				t.Errorf("crash after %d writes: the vote in the next term was denied, want it granted", writes)
 			}
 		}
 	})
 }
 
-// TestHalfAVoteOfAnEarlierVersion starts from a half-written vote left by a crash of an earlier version.
-func TestHalfAVoteOfAnEarlierVersion(t *testing.T) {
+// TestHalfWrittenVoteOfOlderVersionIsNotHonored starts from a half-written vote left by a crash of an earlier version.
+func TestHalfWrittenVoteOfOlderVersionIsNotHonored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFollower(t)
 		defer r.close()
 		before, now := r.candidates()
 		if !r.votes(before, 10, disk.Position{Index: 54, Term: 3}) {
-			t.Fatal("a good candidate does not get a vote")
+			t.Fatal("an up-to-date candidate was denied the vote, want it granted")
 		}
 		r.c.stop(r.m.id)
 		left, err := disk.Open(filepath.Join(r.m.dir, "raft"), zerolog.Nop())
-		must(t, err)
+		testkit.OK(t, err)
 		for _, key := range []string{"CurrentTerm", "LastVoteTerm"} {
-			must(t, left.Stable.SetUint64([]byte(key), 11))
+			testkit.OK(t, left.Stable.SetUint64([]byte(key), 11))
 		}
-		must(t, left.Close())
+		testkit.OK(t, left.Close())
 		r.c.start(r.m.id)
 		if r.votes(before, 11, disk.Position{Index: 53, Term: 3}) {
-			t.Error("a candidate that lacks an entry gets the vote")
+			t.Error("a candidate that lacks an entry got the vote, want it denied")
 		}
 		if !r.votes(now, 12, disk.Position{Index: 54, Term: 3}) {
-			t.Error("there is no vote in the next term")
+			t.Error("the vote in the next term was denied, want it granted")
 		}
 	})
 }
 
-// TestVotersVoteOnce requests a vote for two candidates in one term. Raft distinguishes them by their transport address, which must
-// therefore not be their listen address.
-func TestVotersVoteOnce(t *testing.T) {
+// TestVoterGrantsOneVotePerTerm requests a vote for two candidates in one term. Raft distinguishes them by their transport address,
+// which must therefore not be their listen address.
+func TestVoterGrantsOneVotePerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t)
 		defer c.stopAll()
@@ -119,7 +119,7 @@ func TestVotersVoteOnce(t *testing.T) {
 			}
 		}
 		if granted != 1 {
-			t.Errorf("%d votes in one term", granted)
+			t.Errorf("the voter granted %d votes in one term, want 1", granted)
 		}
 	})
 }

@@ -126,7 +126,6 @@ func (w *writeBehind) IsMonotonic() bool { return w.below.IsMonotonic() }
 
 // leadsOthers reports whether this node is the leader and needs another voter to commit.
 func (s *Store) leadsOthers() bool {
-	return s.raft.State() == raft.Leader && slices.ContainsFunc(s.raft.GetConfiguration().Configuration().Servers, func(v raft.Server) bool {
-		return v.Suffrage == raft.Voter && v.ID != raft.ServerID(s.cfg.Self)
-	})
+	otherVoter := func(v raft.Server) bool { return v.Suffrage == raft.Voter && v.ID != raft.ServerID(s.cfg.Self) }
+	return s.raft.State() == raft.Leader && slices.ContainsFunc(s.raft.GetConfiguration().Configuration().Servers, otherVoter)
 }

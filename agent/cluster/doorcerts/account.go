@@ -90,6 +90,7 @@ func (a *attempt) account(ctx context.Context, client *acme.Client) (acme.Accoun
 	if email := fsm.ACMEEmail.In(a.view); email != "" {
 		want.Contact = []string{"mailto:" + email}
 	}
+	// A rejected lookup means that the CA does not know the key, unless the CA is only limiting requests.
 	if _, refused := errors.AsType[acme.Problem](err); refused && a.retryAfter == 0 {
 		return a.register(ctx, client, want)
 	}

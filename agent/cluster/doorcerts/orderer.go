@@ -82,6 +82,7 @@ func (o *Orderer) step(ctx context.Context, v fsm.View) (time.Duration, error) {
 		return 0, nil //nolint:nilerr // an interrupted order has not failed, and the next leader repeats it
 	}
 	failed := fsm.Order{Challenge: c.Order.Challenge, Failures: 1, Error: explain(err), Settings: p.settings}
+	// The backoff starts over when a setting has changed, since that may have fixed the cause.
 	if c.Order.Settings == p.settings {
 		failed.Failures += c.Order.Failures
 	}

@@ -84,6 +84,7 @@ func (p Plan) renewal(c *fsm.Certificate) fsm.Stamp {
 
 // due returns the time of c's next order, including the backoff.
 func (p Plan) due(c *fsm.Certificate) fsm.Stamp {
+	// The last failure happened under other settings, so its backoff does not apply.
 	if c.Order.Settings != p.settings {
 		return p.renewal(c)
 	}

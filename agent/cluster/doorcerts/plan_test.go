@@ -12,7 +12,7 @@ const host = "bi.example"
 func hour(n int) fsm.Stamp { return fsm.StampOf(time.Date(2030, 1, 1, n, 0, 0, 0, time.UTC)) }
 
 // The certificate lasts for a day, like those of many private CAs.
-func TestPlan(t *testing.T) {
+func TestPlanDecidesStateAndNextOrderOfCertificate(t *testing.T) {
 	type row = fsm.Certificate
 	failed := fsm.Order{Failures: 1, Error: "refused", Retry: hour(20)}
 	for _, c := range []struct {
@@ -39,12 +39,14 @@ func TestPlan(t *testing.T) {
 		{"an operator's", func(p *Plan, r *row) { p.needed, r.ACME = nil, false }, 25, 0, "expired", false},
 	} {
 		p := Plan{directory: "ca", needed: map[string]bool{host: true}}
-		r := &row{Name: host, ACME: true, Leaf: fsm.Leaf{Hosts: []string{host}, From: hour(0), Renew: hour(16), Until: hour(24), Directory: "ca"}}
+		leaf := fsm.Leaf{Hosts: []string{host}, From: hour(0), Renew: hour(16), Until: hour(24), Directory: "ca"}
+		r := &row{Name: host, ACME: true, Leaf: leaf}
 		p.Rows = []*row{r}
 		c.change(&p, r)
 		got, obsolete := p.Describe(r, hour(c.now).Time()), p.obsolete(r, hour(c.now).Time())
 		if got.State != c.state || got.NextOrder.Hour() != c.next || obsolete != c.obsolete {
-			t.Errorf("%s: %s, next order %v, obsolete %t", c.name, got.State, got.NextOrder, obsolete)
+			t.Errorf("%s: state %s, next order at %v, obsolete %t, want %s, hour %d, %t",
+				c.name, got.State, got.NextOrder, obsolete, c.state, c.next, c.obsolete)
 		}
 	}
 }
@@ -56,7 +58,7 @@ func stored(name string, revision uint64, until int, hosts ...string) *fsm.Certi
 }
 
 // A renewal with an additional host can have another name, so the old certificate stays in the state.
-func TestSuperseded(t *testing.T) {
+func TestSupersededCertificateIsUnusedAndRaisesNoWarning(t *testing.T) {
 	old := stored("old", 1, 4, host, "wiki.example")
 	for _, c := range []struct {
 		other     *fsm.Certificate
@@ -73,26 +75,27 @@ func TestSuperseded(t *testing.T) {
 		p, now := Plan{Rows: []*fsm.Certificate{old, c.other}, needed: map[string]bool{"pending": true}}, hour(c.now).Time()
 		state, ends, warns := p.Describe(old, now).State, p.Ends(now), p.Expiring(old, now)
 		if state != c.state || !ends.Equal(hour(c.ends).Time()) || warns == (state == "unused") {
-			t.Errorf("%s: %s, first expiry %v, warning %t", c.other.Name, state, ends, warns)
+			t.Errorf("%s: state %s, first expiry %v, warning %t, want %s, hour %d, and a warning only if it is in use",
+				c.other.Name, state, ends, warns, c.state, c.ends)
 		}
 	}
 }
 
-func TestChoose(t *testing.T) {
+func TestChoosePrefersValidOperatorsExactNewestCertificate(t *testing.T) {
 	rows := []*fsm.Certificate{
 		stored("acme", 4, 8, host), stored("old", 1, 4, host), stored("new", 2, 2, host), stored("wildcard", 3, 6, "*.example"),
 	}
 	for now, want := range map[int]string{1: "new", 3: "old", 5: "wildcard", 7: "acme", 9: "new"} {
 		if got := choose(rows, host, hour(now).Time()); got.Name != want {
-			t.Errorf("at hour %d: %s, want %s", now, got.Name, want)
+			t.Errorf("choose at hour %d = %s, want %s", now, got.Name, want)
 		}
 	}
 	if got := choose(rows, "a.b.example", hour(1).Time()); got != nil {
-		t.Errorf("%s matches two labels", got.Name)
+		t.Errorf("choose(a.b.example) = %s, want none, because a wildcard covers one label", got.Name)
 	}
 }
 
-func TestDelays(t *testing.T) {
+func TestOrderRetriesBackOffAndHonorRetryAfter(t *testing.T) {
 	now := hour(0).Time()
 	for i, c := range [][2]time.Duration{
 		{backoff(1, 0, hour(0)), 2 * time.Minute}, {backoff(3, 0, hour(0)), 32 * time.Minute}, {backoff(1000, 0, hour(0)), 6 * time.Hour},
@@ -101,7 +104,7 @@ func TestDelays(t *testing.T) {
 		{retryAfter("", now), time.Second}, {retryAfter("99999999", now), 24 * time.Hour},
 	} {
 		if c[0] != c[1] {
-			t.Errorf("case %d: %v, want %v", i, c[0], c[1])
+			t.Errorf("case %d: delay = %v, want %v", i, c[0], c[1])
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // A certificate replaces its predecessor at all doors at once, so one that browsers refuse would cause an outage.
-func TestParse(t *testing.T) {
+func TestParseRejectsCertificatesThatBrowsersRefuse(t *testing.T) {
 	type usages = []x509.ExtKeyUsage
 	p256, _ := newKey()
 	p224, _ := ecdsa.GenerateKey(elliptic.P224(), rand.Reader)
@@ -45,7 +45,7 @@ func TestParse(t *testing.T) {
 		testkit.OK(t, err)
 		file, _ := keypair.Marshal(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: c.key})
 		if _, _, err := Parse(file, nil, hour(1).Time()); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.want)
+			t.Errorf("%s: Parse = %v, want %q", c.name, err, c.want)
 		}
 	}
 }

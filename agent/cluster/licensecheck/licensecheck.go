@@ -217,8 +217,9 @@ func duplicateReport(known *fsm.LicenseTwin, other pki.ClusterClaim, v pki.Verdi
 		return r
 	case v != pki.LicenseProved:
 		return nil
-	case known != nil && fsm.StampOf(now) < known.Last.Add(proofRepeat) && known.Name == other.Name && bytes.Equal(known.Authority, other.Authority):
-		return nil
+	case known != nil && fsm.StampOf(now) < known.Last.Add(proofRepeat) &&
+		known.Name == other.Name && bytes.Equal(known.Authority, other.Authority):
+		return nil // the same proof was recorded recently
 	}
 	return r
 }

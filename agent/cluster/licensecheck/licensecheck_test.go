@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestTwinReport(t *testing.T) {
+func TestDuplicateLicenseIsReportedOnlyIfNew(t *testing.T) {
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	rome := pki.ClusterClaim{Cluster: "c", Name: "rome", Created: 7, Authority: []byte{1}}
 	seen := func(ago time.Duration) *fsm.LicenseTwin {
@@ -38,12 +38,12 @@ func TestTwinReport(t *testing.T) {
 		"not proved where it was": {seen(proofRepeat), pki.LicenseUnproved, nil},
 	} {
 		if diff := cmp.Diff(c.want, duplicateReport(c.known, rome, c.v, now)); diff != "" {
-			t.Errorf("%s: %s", name, diff)
+			t.Errorf("%s: duplicateReport (-want +got):\n%s", name, diff)
 		}
 	}
 }
 
-func TestClaimsAreLoggedOnce(t *testing.T) {
+func TestUnprovedClaimsAreLoggedOncePerHour(t *testing.T) {
 	var c claimLog
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	logged := 0
@@ -58,14 +58,14 @@ func TestClaimsAreLoggedOnce(t *testing.T) {
 		t.Errorf("%d claims were logged, want %d", logged, maxClaims)
 	}
 	if c.shouldLog("0", now.Add(claimRepeat-1)) || !c.shouldLog("0", now.Add(claimRepeat)) {
-		t.Error("a claim is logged again after an hour, and not before")
+		t.Error("shouldLog of a repeated claim is wrong, want false within an hour and true after it")
 	}
 }
 
-func TestStrangers(t *testing.T) {
+func TestLicenseComparisonSkipsOwnAndDuplicateAddresses(t *testing.T) {
 	d := &Checker{Advertise: "10.0.0.1:14747", Join: []string{"10.0.0.1", "10.0.0.7", "other.example"}}
 	got := d.addressesToCompare(fsm.New(fsm.Options{}).View(), []string{"10.0.0.7:14747", "10.0.0.8:1"})
 	if diff := cmp.Diff([]string{"10.0.0.7:14747", "10.0.0.8:1", "other.example:14747"}, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("addressesToCompare (-want +got):\n%s", diff)
 	}
 }

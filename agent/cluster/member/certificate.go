@@ -91,6 +91,7 @@ func (c *Certificate) renewFromCache(v fsm.View) error {
 	for i, r := range c.Identity.Roots {
 		roots[i] = r.Raw
 	}
+	// Signing with the CA of a stale state could undo a replacement of the CA.
 	if !c.Identity.IssuedBy(v.Cluster().Roots[0]) {
 		return errors.New("the cached state has a different CA than the one that issued the certificate")
 	}

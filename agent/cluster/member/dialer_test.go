@@ -12,8 +12,9 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// TestOnlyTheOwnersRefusalCounts checks that a stopped or silent --join address does not decide whether a node's sessions move.
-func TestOnlyTheOwnersRefusalCounts(t *testing.T) {
+// TestSessionDialReportsOnlyOwnersRefusal checks that a stopped or silent --join address does not decide whether a node's sessions
+// move.
+func TestSessionDialReportsOnlyOwnersRefusal(t *testing.T) {
 	refused, silent := syscall.ECONNREFUSED, os.ErrDeadlineExceeded
 	for name, c := range map[string]struct {
 		proto          transport.Proto
@@ -35,7 +36,8 @@ func TestOnlyTheOwnersRefusalCounts(t *testing.T) {
 			return nil, c.results[slices.Index(addrs, addr)]
 		})
 		if !slices.Equal(tried, addrs[:c.tries]) || (err != nil) != c.fails || upstream.Refused(err) != c.refused {
-			t.Errorf("%s: tried %v, got %v", name, tried, err)
+			t.Errorf("%s: tryAddresses tried %v and returned %v, want %d attempts, an error: %t, a refusal: %t",
+				name, tried, err, c.tries, c.fails, c.refused)
 		}
 	}
 }

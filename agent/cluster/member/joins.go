@@ -64,7 +64,8 @@ func (j *JoinHandler) Admit(ctx context.Context, r pki.JoinRequest, remote net.A
 			fmt.Sprintf("the join token replaces %s, so this node has that name instead of %s", r.Name, requested))
 	}
 	if warning != nil {
-		answer.Warnings = append(answer.Warnings, warning.Error()+": the other nodes will not reach this one; give the right address with --advertise")
+		answer.Warnings = append(answer.Warnings,
+			warning.Error()+": the other nodes will not reach this one; give the right address with --advertise")
 	}
 	j.Log.Info().Str(logs.Peer, string(r.NodeID)).Str(logs.NodeName, r.Name).Str(logs.Addr, r.Advertise).Msg("node joined")
 	return answer, nil
@@ -131,7 +132,8 @@ func (j *JoinHandler) checkJoin(view fsm.View, r pki.JoinRequest, now time.Time)
 		return &pki.JoinError{Code: pki.JoinBadRequest, Message: err.Error()}
 	}
 	if n := view.Node(r.NodeID); n != nil && !bytes.Equal(n.SealKey, r.SealKey) { // the request's signature does not cover SealKey
-		return &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("node ID %s is taken by another key", r.NodeID), Next: "delete this machine's data directory and join again"}
+		return &pki.JoinError{Code: pki.JoinNameTaken, Message: fmt.Sprintf("node ID %s is taken by another key", r.NodeID),
+			Next: "delete this machine's data directory and join again"}
 	}
 	if err := view.CheckJoinToken(r.TokenID, r.NodeID, hash[:], fsm.StampOf(now)); err != nil {
 		return joinError(err)

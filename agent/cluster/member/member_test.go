@@ -27,11 +27,14 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// TestWhichFailedDialsCount checks that a node is reported as unreachable only after failures that are evidence about that node.
-func TestWhichFailedDialsCount(t *testing.T) {
+// TestOnlyRelevantDialFailuresMakeNodeUnreachable checks that a node is reported as unreachable only after failures that are
+// evidence about that node.
+func TestOnlyRelevantDialFailuresMakeNodeUnreachable(t *testing.T) {
 	const self peer.ID = "aaaaaaaaaaaaaaaa" // the local node counts as alive without gossip
 	host := memnet.New().Host("a", "10.0.0.1")
-	port, err := transport.Open(t.Context(), transport.Config{Network: host, Addr: ":14747", Credentials: transport.NewCredentials(nil, nil), Log: zerolog.Nop()})
+	port, err := transport.Open(t.Context(), transport.Config{
+		Network: host, Addr: ":14747", Credentials: transport.NewCredentials(nil, nil), Log: zerolog.Nop(),
+	})
 	testkit.OK(t, err)
 	defer port.Close()
 	left, leave := context.WithCancel(t.Context())
@@ -52,19 +55,18 @@ func TestWhichFailedDialsCount(t *testing.T) {
 		d := &Dialer{Node: node.New(self, fsm.New(fsm.Options{}).View(), func() time.Time { return now }, zerolog.Nop()), Port: port,
 			Join: []string{"10.0.0.2"}}
 		if _, err := d.dial(c.ctx, self, c.proto); err == nil {
-			t.Fatalf("%s: the dial did not fail", name)
+			t.Fatalf("%s: dial succeeded, want an error", name)
 		}
 		if d.Reachable(self) == c.counts {
-			t.Errorf("%s: counts %v", name, !c.counts)
+			t.Errorf("%s: Reachable = %v, want %v", name, c.counts, !c.counts)
 		}
 		if now = now.Add(failedDialFor); !d.Reachable(self) {
-			t.Errorf("%s: still counts after %v", name, failedDialFor)
+			t.Errorf("%s: Reachable = false after %v, want true", name, failedDialFor)
 		}
 	}
 }
 
-// TestCheckJoin sends join requests that each have one defect.
-func TestCheckJoin(t *testing.T) {
+func TestJoinIsRejectedForBadTokenClockOrVersion(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	drawn := bytes.Repeat([]byte{7}, 64) // the "random" source of the token's ID and secret
 	token, err := pki.NewJoinToken(bytes.NewReader(drawn), [32]byte{})
@@ -85,7 +87,7 @@ func TestCheckJoin(t *testing.T) {
 		at     time.Time
 		code   pki.JoinCode // empty if the join is allowed
 	}{
-		{"as it should be", func(*pki.JoinRequest) {}, now, ""},
+		{"valid", func(*pki.JoinRequest) {}, now, ""},
 		{"another secret", func(r *pki.JoinRequest) { r.Secret = make([]byte, 20) }, now, pki.JoinBadToken},
 		{"no secret", func(r *pki.JoinRequest) { r.Secret = nil }, now, pki.JoinBadToken},
 		{"another token", func(r *pki.JoinRequest) { r.TokenID = "kkkk" }, now, pki.JoinBadToken},
@@ -105,7 +107,7 @@ func TestCheckJoin(t *testing.T) {
 				code = refused.Code
 			}
 			if code != c.code {
-				t.Errorf("%q, want %q", code, c.code)
+				t.Errorf("checkJoin = %q, want %q", code, c.code)
 			}
 		})
 	}
@@ -123,7 +125,7 @@ func joinView(t *testing.T, now time.Time, token fsm.JoinToken) fsm.View {
 	entry, err := fsm.EncodeEntry(fsm.Entry{Now: fsm.StampOf(now), Items: []fsm.Item{{ID: fsm.CommandID{1}, Command: b}}})
 	testkit.OK(t, err)
 	if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
-		t.Fatal(err, res)
+		t.Fatalf("Apply(InitCluster) = %v, %v, want success", res, err)
 	}
 	return f.View()
 }
@@ -147,7 +149,8 @@ func newGuard(t *testing.T, known uint64, others ...peer.ID) *RollbackGuard {
 		&fsm.ReportNode{ID: selfID, Boot: known, Nonce: []byte("nonce")},
 	}
 	for _, id := range others {
-		commands = append(commands, &fsm.AdmitNode{TokenID: "jjjj", Node: row(id), Wraps: []fsm.KeyWrap{{KeyID: 1, Wrap: fsm.Wrap{Node: id}}}})
+		wraps := []fsm.KeyWrap{{KeyID: 1, Wrap: fsm.Wrap{Node: id}}}
+		commands = append(commands, &fsm.AdmitNode{TokenID: "jjjj", Node: row(id), Wraps: wraps})
 	}
 	for i, c := range commands {
 		b, err := fsm.Encode(c)
@@ -155,7 +158,7 @@ func newGuard(t *testing.T, known uint64, others ...peer.ID) *RollbackGuard {
 		entry, err := fsm.EncodeEntry(fsm.Entry{Now: 1, Items: []fsm.Item{{ID: fsm.CommandID{byte(i + 1)}, Command: b}}})
 		testkit.OK(t, err)
 		if res, err := f.Apply(entry); err != nil || res[0].Err() != nil {
-			t.Fatal(err, res)
+			t.Fatalf("Apply(%T) = %v, %v, want success", c, res, err)
 		}
 	}
 	calls := rpc.NewClient(func(context.Context, peer.ID) (net.Conn, error) { return nil, errors.New("unreachable") }, nil)
@@ -163,7 +166,7 @@ func newGuard(t *testing.T, known uint64, others ...peer.ID) *RollbackGuard {
 	return &RollbackGuard{Node: node.New(selfID, f.View(), time.Now, zerolog.Nop()), DataDir: t.TempDir(), Calls: calls}
 }
 
-func TestOwnCacheShowsARollback(t *testing.T) {
+func TestStateCacheRevealsRolledBackRaftDirectory(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		boot      disk.Boot
@@ -176,15 +179,15 @@ func TestOwnCacheShowsARollback(t *testing.T) {
 		{"an older one, alone", disk.Boot{Number: 4}, nil, setup.ErrDamaged, true},
 		{"gone, alone", disk.Boot{}, nil, setup.ErrDamaged, true},
 		{"half counted by an earlier version, alone", disk.Boot{Number: 5, Nonce: []byte("later")}, nil, nil, false},
-		{"the same number, and nobody answers", disk.Boot{Number: 5, Nonce: []byte("later")}, []peer.ID{otherID}, ErrRolledBack, false},
-		{"gone, and nobody answers", disk.Boot{}, []peer.ID{otherID}, ErrRolledBack, false},
+		{"the same number, and no node responds", disk.Boot{Number: 5, Nonce: []byte("later")}, []peer.ID{otherID}, ErrRolledBack, false},
+		{"gone, and no node responds", disk.Boot{}, []peer.ID{otherID}, ErrRolledBack, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := newGuard(t, 5, c.others...)
 			g.Boot = c.boot
 			err := g.compareBoots(t.Context())
 			if !errors.Is(err, c.want) || errors.Is(err, config.ErrPermanent) != c.permanent {
-				t.Fatalf("%v; want %v, permanent %v", err, c.want, c.permanent)
+				t.Fatalf("compareBoots = %v, want %v, permanent: %v", err, c.want, c.permanent)
 			}
 		})
 	}

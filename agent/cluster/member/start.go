@@ -67,6 +67,8 @@ func (g *RollbackGuard) Check(ctx context.Context) error {
 	return nil
 }
 
+// compareBoots compares this node's last start with the records of state.cache and the other nodes. After a rollback, it gives up
+// the node's vote and moves the old state aside.
 func (g *RollbackGuard) compareBoots(ctx context.Context) error {
 	record, from := g.recordedBoot(ctx)
 	if own := g.cachedBoot(); own.Number > record.Number {
@@ -258,7 +260,7 @@ func ReportTokenUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, ti
 	}
 }
 
-// sendUses sends the report if there is anything to report, and says whether it was accepted.
+// sendUses sends the report if there is anything to report. It returns true if the report was accepted.
 func sendUses(ctx context.Context, n *node.Node, usesOf func(fsm.View, time.Duration) []fsm.Use) bool {
 	v := n.View()
 	if c := v.Cluster(); c == nil || v.Cached() || c.FeatureLevel < fsm.KindNoteUses.Level() {

@@ -15,26 +15,26 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestFrames(t *testing.T) {
+func TestFramesAreReadBackInOrder(t *testing.T) {
 	packets := [][]byte{[]byte("a"), bytes.Repeat([]byte("b"), maxFrame), []byte("last")}
 	var wire []byte
 	for _, p := range packets {
 		wire = appendFrame(wire, p)
 	}
-	golden(t, "frame", appendFrame(nil, []byte("a packet")))
+	goldenDump(t, "frame", appendFrame(nil, []byte("a packet")))
 	r := bytes.NewReader(wire)
 	for i, want := range packets {
 		got, err := readFrame(r)
 		if err != nil || !bytes.Equal(got, want) {
-			t.Errorf("packet %d: %d bytes, %v", i, len(got), err)
+			t.Errorf("packet %d: readFrame = %d bytes, %v, want the %d that were written", i, len(got), err, len(want))
 		}
 	}
 	if _, err := readFrame(r); err != io.EOF {
-		t.Errorf("at the end: %v", err)
+		t.Errorf("readFrame at the end = %v, want io.EOF", err)
 	}
 }
 
-func TestReadFrameRefuses(t *testing.T) {
+func TestReadFrameRejectsTruncatedAndOversizedPackets(t *testing.T) {
 	for name, tc := range map[string]struct {
 		in   []byte
 		want error
@@ -48,7 +48,7 @@ func TestReadFrameRefuses(t *testing.T) {
 		"huge":             {[]byte{255, 255, 255, 255}, errMalformed},
 	} {
 		if _, err := readFrame(bytes.NewReader(tc.in)); !errors.Is(err, tc.want) {
-			t.Errorf("%s: %v, want %v", name, err, tc.want)
+			t.Errorf("%s: readFrame = %v, want %v", name, err, tc.want)
 		}
 	}
 }
@@ -67,43 +67,44 @@ func FuzzFrame(f *testing.F) {
 			again = appendFrame(again, p)
 		}
 		if !bytes.HasPrefix(wire, again) {
-			t.Errorf("%x was read as %x", wire, again)
+			t.Errorf("the frames in %x encode again as %x, want a prefix of the input", wire, again)
 		}
 	})
 }
 
-func TestMetaGolden(t *testing.T) {
+func TestNodeMetadataEncodingMatchesGoldenFile(t *testing.T) {
 	for name, m := range map[string]meta{
 		"meta":      {Name: "north-1", Version: "1.4.0", Class: peer.ClassServer},
 		"meta-name": {Name: "edge", Version: "1.4.0", Class: peer.ClassEdge, Addr: "edge.example.org:14747"},
 	} {
 		b := encodeMeta(m)
-		golden(t, name, b)
+		goldenDump(t, name, b)
 		got, err := decodeMeta(b)
 		testkit.OK(t, err)
 		if diff := cmp.Diff(m, got); diff != "" {
-			t.Error(diff)
+			t.Errorf("decodeMeta (-want +got):\n%s", diff)
 		}
 	}
 }
 
-func TestMetaIsBounded(t *testing.T) {
+func TestNodeMetadataStaysWithinMemberlistsLimit(t *testing.T) {
 	long := strings.Repeat("ä", 400)
 	b := encodeMeta(meta{Name: long, Version: long, Class: "unheard-of", Addr: strings.Repeat("a", maxHost) + ":65535"})
 	if len(b) > maxMeta || maxMeta >= memberlist.MetaMaxSize {
-		t.Errorf("%d bytes, maxMeta %d, memberlist panics at %d", len(b), maxMeta, memberlist.MetaMaxSize)
+		t.Errorf("encodeMeta returned %d bytes, want at most maxMeta = %d, which must be below memberlist's limit of %d",
+			len(b), maxMeta, memberlist.MetaMaxSize)
 	}
 	got, err := decodeMeta(b)
 	testkit.OK(t, err)
 	if len(got.Name) != 62 || !utf8.ValidString(got.Name) { // 63 would split a character
-		t.Errorf("name %q of %d bytes", got.Name, len(got.Name))
+		t.Errorf("the decoded name is %q with %d bytes, want 62 bytes of valid UTF-8", got.Name, len(got.Name))
 	}
 	if got.Class != "" {
-		t.Errorf("class %q", got.Class)
+		t.Errorf("the unknown class was decoded as %q, want it empty", got.Class)
 	}
 }
 
-func TestDecodeMeta(t *testing.T) {
+func TestDecodeMetaAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	valid := encodeMeta(meta{Name: "a", Version: "1", Class: peer.ClassServer, Addr: "b:1"})
 	for _, tc := range []struct {
 		name string
@@ -124,10 +125,10 @@ func TestDecodeMeta(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			got, err := decodeMeta(tc.in)
 			if (err == nil) != tc.ok || err != nil && !errors.Is(err, errMalformed) {
-				t.Fatalf("error %v", err)
+				t.Fatalf("decodeMeta error = %v, want success: %t, and otherwise errMalformed", err, tc.ok)
 			}
 			if diff := cmp.Diff(tc.want, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("decodeMeta (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -143,31 +144,31 @@ func FuzzMeta(f *testing.F) {
 		}
 		again, err := decodeMeta(encodeMeta(m))
 		if err != nil {
-			t.Fatalf("%+v does not survive: %v", m, err)
+			t.Fatalf("decodeMeta of the encoded %+v = %v, want success", m, err)
 		}
 		if diff := cmp.Diff(m, again); diff != "" {
-			t.Error(diff)
+			t.Errorf("metadata after a round trip (-want +got):\n%s", diff)
 		}
 	})
 }
 
-func TestParseName(t *testing.T) {
+func TestParseNameAcceptsOnlyCanonicalNames(t *testing.T) {
 	const id = "abcdefghijklmno2"
 	for name, want := range map[string]uint64{id + ".0": 0, id + ".17": 17, id + ".18446744073709551615": 1<<64 - 1} {
 		got, boot, ok := parseName(name)
 		if !ok || got != id || boot != want || nodeName(got, boot) != name {
-			t.Errorf("%s: %s, %d, %v", name, got, boot, ok)
+			t.Errorf("parseName(%s) = %s, %d, %v, want %s, %d, true", name, got, boot, ok, id, want)
 		}
 	}
 	for _, name := range []string{"", id, id + ".", id + ".01", id + ".+1", id + ".-1", id + ".1.2", id + ".18446744073709551616",
 		"short.1", "ABCDEFGHIJKLMNO2.1", " " + id + ".1"} {
 		if _, _, ok := parseName(name); ok {
-			t.Errorf("%q was taken for a name", name)
+			t.Errorf("parseName(%q) succeeded, want a rejection", name)
 		}
 	}
 }
 
-func TestPrintable(t *testing.T) {
+func TestPrintableTruncatesAndReplacesControlCharacters(t *testing.T) {
 	for _, tc := range []struct {
 		in    string
 		limit int
@@ -181,7 +182,7 @@ func TestPrintable(t *testing.T) {
 		{strings.Repeat("a", 64), 63, strings.Repeat("a", 63)},
 	} {
 		if got := printable(tc.in, tc.limit); got != tc.want {
-			t.Errorf("%q: %q, want %q", tc.in, got, tc.want)
+			t.Errorf("printable(%q) = %q, want %q", tc.in, got, tc.want)
 		}
 	}
 }

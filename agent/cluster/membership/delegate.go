@@ -85,6 +85,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if err != nil {
 		return err
 	}
+	// Keep out this node's other starts. An earlier one is only stale gossip, but a later one is a second process.
 	if id == d.self && boot != d.boot {
 		if boot > d.boot {
 			d.logDuplicate(n.Address(), "another start of this node is alive: was its data directory copied?")

@@ -25,14 +25,17 @@ func newDelegate(t *testing.T, log zerolog.Logger) *delegate {
 	testkit.OK(t, err)
 	now := func() time.Time { return time.Unix(1000, 0) }
 	r := newReports(Config{Self: ownID, Boot: 5, Now: now}, func() int { return 3 }, m)
-	return &delegate{self: ownID, boot: 5, meta: encodeMeta(meta{Name: "self"}), addresses: newAddressBook(), reports: r, onChange: func() {}, now: now, log: log}
+	return &delegate{
+		self: ownID, boot: 5, meta: encodeMeta(meta{Name: "self"}), addresses: newAddressBook(), reports: r,
+		onChange: func() {}, now: now, log: log,
+	}
 }
 
 func candidate(name string, m []byte) *memberlist.Node {
 	return &memberlist.Node{Name: name, Addr: net.IP{10, 0, 0, 9}, Port: 14747, Meta: m}
 }
 
-func TestAliveRefuses(t *testing.T) {
+func TestOutdatedDuplicateAndMalformedNodesAreKeptOut(t *testing.T) {
 	fine := encodeMeta(meta{Name: "x", Class: peer.ClassServer})
 	d := newDelegate(t, zerolog.Nop())
 	testkit.OK(t, d.NotifyAlive(candidate(nodeName(someID, 3), fine)))
@@ -53,11 +56,11 @@ func TestAliveRefuses(t *testing.T) {
 		{"no address", &memberlist.Node{Name: nodeName(someID, 9), Meta: fine}, errMalformed},
 	} {
 		if err := d.NotifyAlive(tc.node); !errors.Is(err, tc.want) {
-			t.Errorf("%s: %v, want %v", tc.name, err, tc.want)
+			t.Errorf("%s: NotifyAlive = %v, want %v", tc.name, err, tc.want)
 		}
 		err := d.NotifyMerge([]*memberlist.Node{candidate(nodeName(someID, 1), fine), tc.node})
 		if wantErr := tc.want == errMalformed; (err != nil) != wantErr {
-			t.Errorf("%s: merge %v", tc.name, err)
+			t.Errorf("%s: NotifyMerge = %v, want an error: %t", tc.name, err, wantErr)
 		}
 	}
 }
@@ -69,20 +72,20 @@ func TestAddressBookIsBounded(t *testing.T) {
 		testkit.OK(t, b.admit(id(i), 1, "a:1"))
 	}
 	if err := b.admit("one more", 1, "a:1"); !errors.Is(err, errTooManyNodes) {
-		t.Errorf("one more: %v", err)
+		t.Errorf("admit to a full address book = %v, want errTooManyNodes", err)
 	}
 	if err := b.admit(id(0), 2, "a:2"); err != nil {
-		t.Errorf("a known one: %v", err)
+		t.Errorf("admit of a known node = %v, want success", err)
 	}
 	b.forget([]peer.Peer{{ID: id(0)}, {ID: id(1)}}, []peer.Peer{{ID: id(0)}})
 	if addr, ok := b.addr(id(1), 1); addr != "" || !ok {
-		t.Errorf("forgotten: %q, %v", addr, ok)
+		t.Errorf("addr of a forgotten node = %q, %v, want no address and true", addr, ok)
 	}
 	if err := b.admit("one more", 1, "a:1"); err != nil {
-		t.Errorf("after one was forgotten: %v", err)
+		t.Errorf("admit after a node was forgotten = %v, want success", err)
 	}
 	if addr, ok := b.addr(id(0), 1); addr != "a:2" || ok {
-		t.Errorf("an earlier start: %q, %v", addr, ok)
+		t.Errorf("addr of an earlier start = %q, %v, want a:2 and false", addr, ok)
 	}
 }
 
@@ -94,13 +97,13 @@ func TestDuplicateNodeIsLoggedOnce(t *testing.T) {
 		d.NotifyConflict(candidate("a", nil), candidate("b", nil))
 	}
 	if n := strings.Count(out.String(), "data directory copied"); n != 1 || !strings.Contains(out.String(), "10.0.0.9:14747") {
-		t.Errorf("%d complaints:\n%s", n, out.String())
+		t.Errorf("the duplicate was logged %d times, want once, with its address:\n%s", n, out.String())
 	}
 }
 
-func TestMemberlistLogIsQuiet(t *testing.T) {
+func TestMemberlistLogIsDemotedToDebugLevel(t *testing.T) {
 	var out bytes.Buffer
-	l := memberlistLogger(zerolog.New(&out), func(id peer.ID) { t.Errorf("a failed probe of %q was reported", id) })
+	l := memberlistLogger(zerolog.New(&out), func(id peer.ID) { t.Errorf("a failed probe of %q was reported, want none", id) })
 	l.Print("[DEBUG] memberlist: Stream connection from=self")
 	l.Print("[ERR] memberlist: Push/Pull with x failed")
 	l.Print("Err: no tag")
@@ -108,7 +111,7 @@ func TestMemberlistLogIsQuiet(t *testing.T) {
 {"level":"debug","message":"Err: no tag"}
 `
 	if diff := cmp.Diff(want, out.String()); diff != "" {
-		t.Error(diff)
+		t.Errorf("log (-want +got):\n%s", diff)
 	}
 }
 
@@ -116,7 +119,7 @@ func TestMemberlistLogIsQuiet(t *testing.T) {
 func FuzzFailedProbe(f *testing.F) {
 	line := "memberlist: Suspect " + nodeName(someID, 3) + " has failed, no acks received\n"
 	if id, ok := failedProbe(line); !ok || id != someID {
-		f.Fatalf("got %q, %v", id, ok)
+		f.Fatalf("failedProbe = %q, %v, want the node's ID and true", id, ok)
 	}
 	f.Add(line)
 	f.Add("memberlist: Got ping for unexpected node " + line)
@@ -127,7 +130,7 @@ func FuzzFailedProbe(f *testing.F) {
 			return
 		}
 		if words := strings.Fields(line); !id.Valid() || words[1] != "Suspect" || !strings.HasPrefix(words[2], string(id)+".") {
-			t.Errorf("%q is reported as a failed probe of %q", line, id)
+			t.Errorf("%q is reported as a failed probe of %q, want no report", line, id)
 		}
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestKilledFailsAndRestartIsAlive(t *testing.T) {
+func TestKilledNodeFailsAndIsAliveAfterRestart(t *testing.T) {
 	for _, n := range []int{2, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
@@ -32,10 +32,10 @@ func TestKilledFailsAndRestartIsAlive(t *testing.T) {
 				})
 				t.Logf("failed after %v", took)
 				if !suspected {
-					t.Error("failed without having been suspect")
+					t.Error("the node failed without being suspect, want it suspect first")
 				}
 				if !c.agree(rest) {
-					t.Error("the others are not alive")
+					t.Error("the other nodes do not all see each other alive, want them unaffected")
 				}
 				victim.boot++
 				victim.start()
@@ -55,20 +55,20 @@ func TestQuickRestartReplacesOldBoot(t *testing.T) {
 		c.nodes[2].start()
 		synctest.Wait() // without time passing, it joins at least one of them
 		if !c.agree([]*node{c.nodes[0], c.nodes[2]}) && !c.agree([]*node{c.nodes[1], c.nodes[2]}) {
-			t.Errorf("the new boot is not alive at once: %v", c.nodes[0].describe())
+			t.Errorf("peers right after the restart = %v, want the new boot alive", c.nodes[0].describe())
 		}
 		c.within(time.Second, "new boot alive everywhere", func() bool { return c.agree(c.nodes) })
 		for range 600 { // the old boot is declared failed during this time, which must not be visible
 			time.Sleep(100 * time.Millisecond)
 			if !c.agree(c.nodes) {
-				t.Fatalf("%v", c.nodes[0].describe())
+				t.Fatalf("peers = %v, want all nodes to stay alive", c.nodes[0].describe())
 			}
 		}
 		c.nodes[0].checkList()
 	})
 }
 
-func TestMovedAddress(t *testing.T) {
+func TestRestartedNodeIsFoundAtNewAddress(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		mover := c.nodes[1]
@@ -84,7 +84,7 @@ func TestMovedAddress(t *testing.T) {
 	})
 }
 
-func TestLeftIsNotFailed(t *testing.T) {
+func TestNodeThatLeavesIsNotReportedAsFailed(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		leaver := c.nodes[2]
@@ -99,7 +99,7 @@ func TestLeftIsNotFailed(t *testing.T) {
 		defer cancel()
 		testkit.OK(t, leaver.m.Leave(ctx))
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("leaving took %v", took)
+			t.Errorf("Leave took %v, want at most 2s", took)
 		}
 		c.net.SetDelay(0)
 		c.within(time.Second, "left everywhere", func() bool {
@@ -107,10 +107,10 @@ func TestLeftIsNotFailed(t *testing.T) {
 		})
 		time.Sleep(2 * time.Minute) // memberlist forgets the node, but Peers must not
 		if got := c.nodes[0].status(leaver); got != peer.StatusLeft {
-			t.Errorf("after two minutes: %s", got)
+			t.Errorf("status after two minutes = %s, want left", got)
 		}
 		if err := leaver.m.Leave(ctx); !errors.Is(err, ErrClosed) {
-			t.Errorf("leaving twice: %v", err)
+			t.Errorf("second Leave = %v, want ErrClosed", err)
 		}
 		leaver.stop()
 		leaver.boot++
@@ -119,7 +119,7 @@ func TestLeftIsNotFailed(t *testing.T) {
 	})
 }
 
-func TestIsolatedAndHealed(t *testing.T) {
+func TestClusterReunitesAfterLongPartition(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		lost, rest := c.nodes[4], c.nodes[:4]
@@ -127,15 +127,15 @@ func TestIsolatedAndHealed(t *testing.T) {
 		time.Sleep(60 * time.Second)
 		for _, nd := range rest {
 			if got := nd.status(lost); got != peer.StatusFailed {
-				t.Errorf("%s says %s of the isolated node", nd.host.Name(), got)
+				t.Errorf("%s sees the isolated node as %s, want failed", nd.host.Name(), got)
 			}
 			if got := lost.status(nd); got != peer.StatusFailed {
-				t.Errorf("the isolated node says %s of %s", got, nd.host.Name())
+				t.Errorf("the isolated node sees %s as %s, want failed", nd.host.Name(), got)
 			}
 			nd.checkList()
 		}
 		if n := lost.m.list.NumMembers(); n != 1 {
-			t.Fatalf("memberlist still knows %d", n)
+			t.Fatalf("the isolated node's memberlist has %d members, want 1", n)
 		}
 		c.net.HealAll()
 		took := c.within(20*time.Second, "whole again", func() bool { return c.agree(c.nodes) })
@@ -143,7 +143,7 @@ func TestIsolatedAndHealed(t *testing.T) {
 		for range 300 {
 			time.Sleep(100 * time.Millisecond)
 			if !c.agree(c.nodes) {
-				t.Fatalf("flaps after healing: %v", c.nodes[0].describe())
+				t.Fatalf("peers after the partition = %v, want all nodes to stay alive", c.nodes[0].describe())
 			}
 		}
 	})
@@ -166,7 +166,7 @@ func TestShortPartitionHealsAtOnce(t *testing.T) {
 	})
 }
 
-func TestForgottenAfterADay(t *testing.T) {
+func TestFailedNodeIsForgottenAfterADay(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		survivor, lost := c.nodes[0], c.nodes[1]
@@ -175,15 +175,15 @@ func TestForgottenAfterADay(t *testing.T) {
 		survivor.ahead.Store(int64(23 * time.Hour))
 		time.Sleep(time.Second)
 		if got := survivor.status(lost); got != peer.StatusFailed {
-			t.Errorf("after 23 hours: %s", got)
+			t.Errorf("status after 23 hours = %s, want failed", got)
 		}
 		survivor.ahead.Store(int64(24 * time.Hour))
 		time.Sleep(time.Second)
 		if got := survivor.status(lost); got != peer.StatusUnknown {
-			t.Errorf("after 24 hours: %s", got)
+			t.Errorf("status after 24 hours = %s, want unknown", got)
 		}
 		if addr, _ := survivor.m.addresses.addr(lost.id, 1); addr != "" {
-			t.Errorf("address %s is still known", addr)
+			t.Errorf("address %s is still known, want it forgotten", addr)
 		}
 	})
 }
@@ -200,7 +200,7 @@ func TestHungConnectionsAreReplaced(t *testing.T) {
 				for i, nd := range c.nodes {
 					s := nd.status(c.nodes[1-i])
 					if s == peer.StatusFailed || s != peer.StatusAlive && tenth > 60 {
-						t.Fatalf("%s says %s", nd.host.Name(), s)
+						t.Fatalf("%s sees its peer as %s, want never failed, and alive after 6s", nd.host.Name(), s)
 					}
 				}
 			}
@@ -223,7 +223,7 @@ func TestFailedProbeReplacesTheConnection(t *testing.T) {
 	})
 }
 
-func TestBlackHoleStopsNobody(t *testing.T) {
+func TestUnreachableNodeDoesNotDisturbOthers(t *testing.T) {
 	bubble(t, 5, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		hole, rest := c.nodes[4], c.nodes[:4]
@@ -231,7 +231,7 @@ func TestBlackHoleStopsNobody(t *testing.T) {
 		for range 300 {
 			time.Sleep(100 * time.Millisecond)
 			if !c.agree(rest) {
-				t.Fatalf("%v", c.nodes[0].describe())
+				t.Fatalf("peers = %v, want the reachable nodes to stay alive", c.nodes[0].describe())
 			}
 		}
 		late := c.add() // must join despite the dead contact
@@ -255,7 +255,7 @@ func TestUnreachablePairStaysAlive(t *testing.T) {
 					for _, nd := range c.nodes {
 						for _, other := range c.nodes {
 							if s := nd.status(other); s != peer.StatusAlive && s != peer.StatusSuspect {
-								t.Fatalf("%s says %s of %s", nd.host.Name(), s, other.host.Name())
+								t.Fatalf("%s sees %s as %s, want alive or suspect", nd.host.Name(), other.host.Name(), s)
 							}
 						}
 					}

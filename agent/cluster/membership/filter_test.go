@@ -42,11 +42,12 @@ func compoundOf(parts ...[]byte) []byte {
 
 func nodeWithVersions(id peer.ID, n int) map[string]any {
 	name := nodeName(id, 1)
-	return map[string]any{"Name": name, "Node": name, "Addr": []byte{10, 0, 0, 9}, "Port": 1, "Incarnation": 1, "Vsn": []byte{1, 5, 2, 0, 0, 0}[:n]}
+	return map[string]any{"Name": name, "Node": name, "Addr": []byte{10, 0, 0, 9}, "Port": 1,
+		"Incarnation": 1, "Vsn": []byte{1, 5, 2, 0, 0, 0}[:n]}
 }
 
-// TestStreamsCarryOnlyStates sends messages that would make memberlist 0.6.0 panic or allocate without a limit.
-func TestStreamsCarryOnlyStates(t *testing.T) {
+// TestStreamsAcceptOnlyValidStateExchanges sends messages that would make memberlist 0.6.0 panic or allocate without a limit.
+func TestStreamsAcceptOnlyValidStateExchanges(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		nd, other := c.nodes[0], c.nodes[1]
 		states := func(versions int) []byte {
@@ -75,7 +76,7 @@ func TestStreamsCarryOnlyStates(t *testing.T) {
 			answer, err := io.ReadAll(conn)
 			conn.Close()
 			if err != nil || bytes.HasPrefix(answer, []byte{pushPull}) != tc.answered {
-				t.Errorf("%s: an answer of %d bytes, %v", tc.name, len(answer), err)
+				t.Errorf("%s: the response has %d bytes, error %v, want a state exchange: %t", tc.name, len(answer), err, tc.answered)
 			}
 		}
 	})
@@ -99,7 +100,9 @@ func TestPacketsAreNeverDecompressed(t *testing.T) {
 			{"in a compound", func(m []byte) []byte { return compoundOf(compressed(m)) }, false},
 			{"in two compounds", func(m []byte) []byte { return compoundOf(compoundOf(compressed(m))) }, false},
 			{"behind an empty part", func(m []byte) []byte { return compoundOf([]byte{typeAck, 0}, nil, compressed(m)) }, false},
-			{"beside a node with too few versions", func(m []byte) []byte { return compoundOf(message(typeAlive, nodeWithVersions(id, 2)), m) }, true},
+			{"next to a node with too few versions", func(m []byte) []byte {
+				return compoundOf(message(typeAlive, nodeWithVersions(id, 2)), m)
+			}, true},
 		} {
 			seq := uint64(i + 1)
 			msg := append([]byte{8}, encodeReport(report{ID: id, Boot: 1, Load: peer.Load{Seq: seq}})...)
@@ -108,7 +111,7 @@ func TestPacketsAreNeverDecompressed(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond)
 			if arrived := nd.m.reports.load(id, 1).Seq == seq; arrived != tc.arrives {
-				t.Errorf("%s: arrived %v", tc.name, arrived)
+				t.Errorf("%s: the report arrived = %v, want %v", tc.name, arrived, tc.arrives)
 			}
 		}
 	})
@@ -116,17 +119,19 @@ func TestPacketsAreNeverDecompressed(t *testing.T) {
 
 func FuzzFilter(f *testing.F) {
 	states := message(pushPull, map[string]any{"Nodes": 1}, nodeWithVersions("zzzzzzzzzzzzzzzz", versionCount))
-	for _, seed := range [][]byte{states, compressed(states), compoundOf([]byte{typeAck, 0}, []byte{typeUser, 1}), {typeChecked, 0, 0, 0, 0, typeCompound}} {
+	for _, seed := range [][]byte{
+		states, compressed(states), compoundOf([]byte{typeAck, 0}, []byte{typeUser, 1}), {typeChecked, 0, 0, 0, 0, typeCompound},
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if isPlainPacket(b) && checkStates(bytes.NewReader(b)) == nil {
-			t.Errorf("%x passes as a packet and as a stream", b)
+			t.Errorf("%x passes as a packet and as a stream, want at most one", b)
 		}
 	})
 }
 
-func TestTellsOfStates(t *testing.T) {
+func TestStatusChangesAreFoundInPackets(t *testing.T) {
 	const typeUser = 8
 	for name, c := range map[string]struct {
 		packet []byte
@@ -141,13 +146,13 @@ func TestTellsOfStates(t *testing.T) {
 		"without lengths":  {[]byte{typeCompound, 255, typeDead}, false},
 	} {
 		if got := hasStatusChange(c.packet); got != c.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: hasStatusChange = %v, want %v", name, got, c.want)
 		}
 	}
 }
 
 // A suspicion must be noticed quickly, although memberlist has no callback for it and is not queried constantly.
-func TestSuspicionIsSeenSoon(t *testing.T) {
+func TestSuspicionIsNoticedWithinTwoRefreshes(t *testing.T) {
 	for _, n := range []int{2, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -81,7 +80,7 @@ func (c *cluster) stop() {
 		nd.stop()
 	}
 	if open := c.net.Conns(); open != 0 {
-		c.t.Errorf("%d ends of connections left open", open)
+		c.t.Errorf("%d connection ends are still open, want 0", open)
 	}
 	time.Sleep(ProbeTimeout)
 }
@@ -135,7 +134,7 @@ func (nd *node) start() {
 	nd.m, nd.stopRun = m, cancel
 	nd.ran.Go(func() {
 		if err := m.Run(ctx); err != nil && !errors.Is(err, ErrClosed) { // ErrClosed: closed before Run began
-			nd.c.t.Errorf("run: %v", err)
+			nd.c.t.Errorf("Run = %v, want nil or ErrClosed", err)
 		}
 	})
 }
@@ -147,7 +146,7 @@ func (nd *node) stop() {
 	}
 	nd.stopRun()
 	if err := nd.m.Close(); err != nil {
-		nd.c.t.Errorf("close: %v", err)
+		nd.c.t.Errorf("Close = %v, want success", err)
 	}
 	nd.ran.Wait()
 	nd.m = nil
@@ -176,7 +175,7 @@ func (nd *node) dial(ctx context.Context, to peer.ID, addr string, stream bool) 
 	if to == "" {
 		nd.joins.Add(1)
 		if !stream || !slices.Contains(nd.known(), asked) {
-			nd.c.t.Errorf("%s dialled %s without saying whom it means", nd.host.Name(), asked)
+			nd.c.t.Errorf("%s dialed %s without a node ID, want that only for a stream to a contact", nd.host.Name(), asked)
 		}
 	}
 	if got, _ := nd.c.peerOf(conn); to != "" && got != to {
@@ -251,7 +250,7 @@ func (c *cluster) within(d time.Duration, what string, ok func() bool) time.Dura
 			for _, nd := range c.running() {
 				c.t.Logf("%s: %v", nd.host.Name(), nd.describe())
 			}
-			c.t.Fatalf("after %v: not %s", d, what)
+			c.t.Fatalf("waited %v in vain for this condition: %s", d, what)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -304,18 +303,8 @@ func (nd *node) checkList() {
 	}
 }
 
-// golden compares bytes on the wire with testdata/name.golden, as a hex dump.
-func golden(t *testing.T, name string, got []byte) {
+// goldenDump compares bytes on the wire with testdata/name.golden, as a hex dump.
+func goldenDump(t *testing.T, name string, got []byte) {
 	t.Helper()
-	file := filepath.Join("testdata", name+".golden")
-	dump := hex.Dump(got)
-	if testkit.Updating() {
-		testkit.OK(t, os.MkdirAll("testdata", 0o755))
-		testkit.OK(t, os.WriteFile(file, []byte(dump), 0o644))
-	}
-	want, err := os.ReadFile(file)
-	testkit.OK(t, err)
-	if diff := cmp.Diff(string(want), dump); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", file, diff)
-	}
+	testkit.Golden(t, filepath.Join("testdata", name+".golden"), hex.Dump(got))
 }

@@ -28,7 +28,7 @@ func ended(conn net.Conn, d time.Duration) bool {
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-func TestInboundEndsBadConnections(t *testing.T) {
+func TestMalformedOrSilentInboundConnectionIsClosed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		send  []byte
 		after time.Duration
@@ -51,17 +51,17 @@ func TestInboundEndsBadConnections(t *testing.T) {
 					t.Fatal(err)
 				}
 				if tc.after > 0 && ended(conn, tc.after-time.Millisecond) {
-					t.Error("ended too early")
+					t.Error("the connection was closed before its idle timeout, want it open")
 				}
 				if !ended(conn, 2*time.Millisecond) {
-					t.Error("not ended")
+					t.Error("the connection is still open, want it closed")
 				}
 			})
 		})
 	}
 }
 
-func TestInboundEvictsOldest(t *testing.T) {
+func TestPeersOldestExcessConnectionsAreClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
@@ -74,18 +74,18 @@ func TestInboundEvictsOldest(t *testing.T) {
 		conns = append(conns, nd.dialAs(t, third, packetPort)) // another peer's connection is unaffected
 		for i, conn := range conns {
 			if got, want := ended(conn, time.Millisecond), i < 2; got != want {
-				t.Errorf("connection %d: ended %v", i, got)
+				t.Errorf("connection %d: closed = %v, want %v", i, got, want)
 			}
 			conn.Close()
 		}
 		synctest.Wait()
 		if left := len(nd.m.transport.in.byPeer); left != 0 {
-			t.Errorf("%d peers remembered", left)
+			t.Errorf("%d peers are still tracked, want 0", left)
 		}
 	})
 }
 
-func TestInboundBoundsStreams(t *testing.T) {
+func TestInboundStreamsAreLimitedInNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
@@ -96,15 +96,15 @@ func TestInboundBoundsStreams(t *testing.T) {
 			conns = append(conns, nd.dialAs(t, other, streamPort))
 		}
 		if !ended(conns[maxStreams], time.Millisecond) {
-			t.Error("one stream too many was taken")
+			t.Error("the stream beyond maxStreams is open, want it closed")
 		}
 		if ended(conns[0], time.Millisecond) {
-			t.Error("the first stream was ended")
+			t.Error("the first stream was closed, want it open")
 		}
 		time.Sleep(streamTimeout) // memberlist times the streams out
 		another := nd.dialAs(t, other, streamPort)
 		if ended(another, time.Millisecond) {
-			t.Error("no stream is taken after the others have ended")
+			t.Error("a new stream was refused after the others ended, want it accepted")
 		}
 		for _, conn := range append(conns, another) {
 			conn.Close()
@@ -126,11 +126,11 @@ func TestStreamReadsABoundedNumberOfBytes(t *testing.T) {
 		}
 	}()
 	if n, err := io.Copy(io.Discard, s); n != maxStreamBytes || err != nil {
-		t.Errorf("read %d bytes, %v", n, err)
+		t.Errorf("read %d bytes, %v, want maxStreamBytes", n, err)
 	}
 	s.Close()
 	s.Close()
 	if closed != 1 {
-		t.Errorf("closed %d times", closed)
+		t.Errorf("the connection was closed %d times, want once", closed)
 	}
 }

@@ -230,7 +230,10 @@ func (j *joiner) recheckSuspects(ctx context.Context) {
 	if !j.m.reports.onRing.Load() || now.Sub(j.rechecked) < recheckDelay || !slices.ContainsFunc(peers, isDue) {
 		return
 	}
-	healthy := slices.DeleteFunc(slices.Clone(peers), func(p peer.Peer) bool { return p.Status != peer.StatusAlive || p.ID == j.m.cfg.Self })
+	healthy := slices.DeleteFunc(slices.Clone(peers), func(p peer.Peer) bool {
+		return p.Status != peer.StatusAlive ||
+			p.ID == j.m.cfg.Self
+	})
 	if len(healthy) > 0 {
 		j.rechecked = now
 		j.syncWith(ctx, healthy[rand.IntN(len(healthy))])

@@ -120,6 +120,7 @@ func (m *Membership) Run(ctx context.Context) error {
 // awaitRefresh waits until the next refresh is due. It returns false if ctx has ended.
 func (m *Membership) awaitRefresh(ctx context.Context) bool {
 	least := time.Duration(len(m.Peers())) * refreshPerNode
+	// While statuses are changing, refresh at a fixed, short interval. Otherwise refresh slowly, and sooner if a report has news.
 	due, news, urgent := cadence.Next(max(idleInterval, least)), m.reports.news, m.reports.urgent
 	if m.isActive() {
 		due, news, urgent = cadence.Next(min(max(refreshInterval, least/5), idleInterval)), nil, nil
@@ -157,6 +158,7 @@ func (m *Membership) refresh(ctx context.Context) []transition {
 	changes := transitions(last, next)
 	for _, t := range changes {
 		m.logTransition(t)
+		// In a large cluster, only the nodes that attend to a suspect dial it again.
 		if t.stale() && (t.is.Status != peer.StatusSuspect || m.attendsTo(next, t.is.ID)) {
 			m.transport.pool.reconnect(t.is.ID)
 		}
@@ -215,7 +217,7 @@ func (m *Membership) logTransition(t transition) {
 // the other load data by up to a second. Beyond 200 nodes, health may lag by up to a second, and the rest by refreshPerNode per node.
 func (m *Membership) Peers() []peer.Peer { return *m.peers.Load() }
 
-// Peer looks one node up in Peers.
+// Peer returns one node's entry in Peers, or false if there is none.
 func (m *Membership) Peer(id peer.ID) (peer.Peer, bool) { return findPeer(m.Peers(), id) }
 
 // Subscribe returns a channel that receives a value whenever Peers changes, including its loads, until cancel is called. Several

@@ -19,7 +19,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestConverges(t *testing.T) {
+func TestNodesDiscoverEachOther(t *testing.T) {
 	for _, n := range []int{1, 3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			bubble(t, n, func(t *testing.T, c *cluster) {
@@ -35,7 +35,7 @@ func TestConverges(t *testing.T) {
 					t.Errorf("peer (-want +got):\n%s", diff)
 				}
 				if age := time.Since(got.Since); age < 0 || age > 6*time.Second {
-					t.Errorf("alive since %v", got.Since)
+					t.Errorf("alive since %v, want within the last 6s", got.Since)
 				}
 			})
 		})
@@ -48,13 +48,13 @@ func TestSteadyClusterHasNoSuspects(t *testing.T) {
 		for range 1200 {
 			time.Sleep(100 * time.Millisecond)
 			if !c.agree(c.nodes) {
-				t.Fatalf("a healthy node is not alive: %v", c.nodes[0].describe())
+				t.Fatalf("peers = %v, want all nodes to stay alive", c.nodes[0].describe())
 			}
 		}
 	})
 }
 
-func TestAdvertisedByName(t *testing.T) {
+func TestNodesAreReachableByAdvertisedDNSName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
@@ -68,16 +68,16 @@ func TestAdvertisedByName(t *testing.T) {
 		}
 		c.settle(5 * time.Second)
 		if p, _ := c.nodes[1].m.Peer(c.nodes[2].id); p.Addr != "node-3:14747" {
-			t.Errorf("address %q", p.Addr)
+			t.Errorf("the peer's address = %q, want node-3:14747", p.Addr)
 		}
 		time.Sleep(20 * time.Second) // probes reach them by name
 		if !c.agree(c.nodes) {
-			t.Errorf("%v", c.nodes[0].describe())
+			t.Errorf("peers = %v, want all nodes alive", c.nodes[0].describe())
 		}
 	})
 }
 
-func TestChangedCoalesces(t *testing.T) {
+func TestSubscribersGetCoalescedNotificationsUntilCanceled(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, c *cluster) {
 		m := c.nodes[0].m
 		first, cancelFirst := m.Subscribe()
@@ -92,7 +92,7 @@ func TestChangedCoalesces(t *testing.T) {
 		synctest.Wait()
 		select {
 		case <-first:
-			t.Error("two notices waited")
+			t.Error("a second notification was pending, want them coalesced")
 		default:
 		}
 		c.nodes[2].kill()
@@ -102,7 +102,7 @@ func TestChangedCoalesces(t *testing.T) {
 			select {
 			case <-ch:
 			default:
-				t.Errorf("%s: no notice", name)
+				t.Errorf("subscriber %s has no notification, want one", name)
 			}
 		}
 		cancel()
@@ -112,13 +112,13 @@ func TestChangedCoalesces(t *testing.T) {
 		c.settle(5 * time.Second)
 		select {
 		case <-second:
-			t.Error("a notice after cancel")
+			t.Error("a notification arrived after cancel, want none")
 		default:
 		}
 	})
 }
 
-func TestContactByName(t *testing.T) {
+func TestContactGivenByNameIsJoinedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
@@ -131,14 +131,13 @@ func TestContactByName(t *testing.T) {
 		time.Sleep(5 * joinInterval)
 		for _, nd := range c.nodes { // the node behind each name is remembered
 			if n := nd.joins.Load(); n != 1 {
-				t.Errorf("%s dialled contacts %d times", nd.host.Name(), n)
+				t.Errorf("%s dialed contacts %d times, want once", nd.host.Name(), n)
 			}
 		}
 	})
 }
 
-// Machines that start together find each other as soon as their common contact is up.
-func TestContactThatComesLate(t *testing.T) {
+func TestNodesMeetOnceCommonContactStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
@@ -156,31 +155,31 @@ func TestContactThatComesLate(t *testing.T) {
 	})
 }
 
-func TestLifetime(t *testing.T) {
+func TestRunIsExclusiveAndCloseEndsIt(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, c *cluster) {
 		m := c.nodes[0].m
 		synctest.Wait()
 		if err := m.Run(t.Context()); err == nil {
-			t.Error("two runs at a time")
+			t.Error("a second concurrent Run succeeded, want an error")
 		}
 		if err := m.Close(); err != nil { // ends Run
 			t.Error(err)
 		}
 		if m.life.running {
-			t.Error("Close returned before Run")
+			t.Error("Close returned while Run was active, want it to wait")
 		}
 		c.nodes[0].ran.Wait()
 		if err := m.Run(t.Context()); !errors.Is(err, ErrClosed) {
-			t.Errorf("run after close: %v", err)
+			t.Errorf("Run after Close = %v, want ErrClosed", err)
 		}
 		if err := m.Close(); err != nil {
-			t.Errorf("second close: %v", err)
+			t.Errorf("second Close = %v, want nil", err)
 		}
 		m.Report(peer.Load{}) // harmless
 	})
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsInvalidConfigAndClosesListeners(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Config)
 		want   string
@@ -211,7 +210,7 @@ func TestOpenRefuses(t *testing.T) {
 				tc.change(&cfg)
 				m, err := Open(cfg)
 				if err == nil || !strings.Contains(err.Error(), tc.want) {
-					t.Errorf("got %v, %v; want an error with %q", m, err, tc.want)
+					t.Errorf("Open = %v, %v, want an error with %q", m, err, tc.want)
 				}
 				for _, port := range []string{packetPort, streamPort} { // Open must have closed the listeners
 					ln, err := nd.host.Listen(t.Context(), "tcp", ":"+port)
@@ -223,7 +222,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-func TestMetricsComeAndGo(t *testing.T) {
+func TestCloseUnregistersMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		nd := c.add()
@@ -242,18 +241,17 @@ func TestMetricsComeAndGo(t *testing.T) {
 				names = append(names, f.GetName())
 			}
 			if !slices.Contains(names, "usher_membership_members") {
-				t.Errorf("metrics: %v", names)
+				t.Errorf("metrics = %v, want usher_membership_members among them", names)
 			}
 			testkit.OK(t, m.Close())
 		}
 		if families, _ := registry.Gather(); len(families) != 0 {
-			t.Errorf("%d families left", len(families))
+			t.Errorf("%d metrics remain after Close, want 0", len(families))
 		}
 	})
 }
 
-// An unauthenticated connection is closed before anything is read from it.
-func TestStrangersAreRefused(t *testing.T) {
+func TestUnauthenticatedConnectionIsClosedUnread(t *testing.T) {
 	bubble(t, 1, func(t *testing.T, c *cluster) {
 		stranger := c.net.Host("stranger", "10.0.9.9")
 		for _, port := range []string{packetPort, streamPort} {
@@ -261,11 +259,11 @@ func TestStrangersAreRefused(t *testing.T) {
 			testkit.OK(t, err)
 			conn.SetReadDeadline(time.Now().Add(time.Second))
 			if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("port %s: %v", port, err)
+				t.Errorf("port %s: Read = %v, want the connection closed", port, err)
 			}
 			var timeout net.Error
 			if _, err := conn.Read(make([]byte, 1)); errors.As(err, &timeout) && timeout.Timeout() {
-				t.Errorf("port %s: still open", port)
+				t.Errorf("port %s: the connection is still open, want it closed", port)
 			}
 			conn.Close()
 		}

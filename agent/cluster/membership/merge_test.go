@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestMerge(t *testing.T) {
+func TestMergeKeepsHighestBootAndTracksStatus(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	before := now.Add(-time.Hour)
 	// p is shorthand for constructing a peer.
@@ -38,7 +38,8 @@ func TestMerge(t *testing.T) {
 			[]peer.Peer{p("a", 1, suspect, now)}},
 		{"and for a second", []peer.Peer{p("a", 1, suspect, now.Add(-time.Second+1))}, []peer.Peer{seen("a", 1, failed)},
 			[]peer.Peer{p("a", 1, suspect, now.Add(-time.Second+1))}},
-		{"no longer", []peer.Peer{p("a", 1, suspect, now.Add(-time.Second))}, []peer.Peer{seen("a", 1, failed)}, []peer.Peer{p("a", 1, failed, now)}},
+		{"no longer", []peer.Peer{p("a", 1, suspect, now.Add(-time.Second))}, []peer.Peer{seen("a", 1, failed)},
+			[]peer.Peer{p("a", 1, failed, now)}},
 		{"forgotten is failed", []peer.Peer{p("a", 1, suspect, before)}, nil, []peer.Peer{p("a", 1, failed, now)}},
 		{"failed stays failed", []peer.Peer{p("a", 1, failed, before)}, nil, []peer.Peer{p("a", 1, failed, before)}},
 		{"left stays left", []peer.Peer{p("a", 1, left, before)}, nil, []peer.Peer{p("a", 1, left, before)}},
@@ -60,20 +61,20 @@ func TestMerge(t *testing.T) {
 			got := merge(tc.last, tc.seen, loads, now)
 			if len(got) != 0 || len(tc.want) != 0 {
 				if diff := cmp.Diff(tc.want, got); diff != "" {
-					t.Error(diff)
+					t.Errorf("merge (-want +got):\n%s", diff)
 				}
 			}
 			if diff := cmp.Diff(last, tc.last); diff != "" {
-				t.Errorf("the last list was changed: %s", diff)
+				t.Errorf("merge changed its input (-before +after):\n%s", diff)
 			}
 			if again := merge(got, tc.seen, loads, now); !equalPeers(got, again) {
-				t.Errorf("merging twice gives %v", again)
+				t.Errorf("a second merge = %v, want %v", again, got)
 			}
 		})
 	}
 }
 
-func TestTransitions(t *testing.T) {
+func TestTransitionsReportChangesAndStaleConnections(t *testing.T) {
 	a := peer.Peer{ID: "a", Boot: 1, Status: peer.StatusAlive}
 	with := func(boot uint64, s peer.Status) peer.Peer { return peer.Peer{ID: "a", Boot: boot, Status: s} }
 	for _, tc := range []struct {
@@ -97,9 +98,9 @@ func TestTransitions(t *testing.T) {
 		}
 		got := transitions(last, []peer.Peer{tc.is})
 		if (len(got) == 1) != tc.changed {
-			t.Errorf("%s: %v", tc.name, got)
+			t.Errorf("%s: transitions = %v, want a change: %t", tc.name, got, tc.changed)
 		} else if tc.changed && got[0].stale() != tc.newStart {
-			t.Errorf("%s: stale %v", tc.name, got[0].stale())
+			t.Errorf("%s: stale() = %v, want %v", tc.name, got[0].stale(), tc.newStart)
 		}
 	}
 }

@@ -23,7 +23,7 @@ type metrics struct {
 	reportsRejected prometheus.Counter
 }
 
-// Values of the labels.
+// The label values for a packet's direction, the reason why it was dropped, and the purpose of a failed dial.
 const (
 	directionIn, directionOut = "in", "out"
 
@@ -43,7 +43,8 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 		return prometheus.NewCounter(prometheus.CounterOpts{Namespace: "usher", Subsystem: "membership", Name: name, Help: help})
 	}
 	vec := func(name, help, label string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "usher", Subsystem: "membership", Name: name, Help: help}, []string{label})
+		opts := prometheus.CounterOpts{Namespace: "usher", Subsystem: "membership", Name: name, Help: help}
+		return prometheus.NewCounterVec(opts, []string{label})
 	}
 	m := &metrics{
 		registerer: r,

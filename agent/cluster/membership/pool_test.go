@@ -47,7 +47,7 @@ func testPool(t *testing.T, fn func(t *testing.T, b *poolTest)) {
 			b.pool.close()
 			b.ln.Close()
 			if open := n.Conns(); open != 0 {
-				t.Errorf("%d ends left", open)
+				t.Errorf("%d connection ends are still open, want 0", open)
 			}
 		}()
 		fn(t, b)
@@ -78,7 +78,7 @@ func wantPacket(t *testing.T, conn net.Conn, want string) {
 	t.Helper()
 	conn.SetReadDeadline(time.Now().Add(time.Second))
 	if got, err := readFrame(conn); err != nil || string(got) != want {
-		t.Fatalf("packet %q, %v; want %q", got, err, want)
+		t.Fatalf("readFrame = %q, %v, want %q", got, err, want)
 	}
 }
 
@@ -109,14 +109,14 @@ func TestPoolKeepsConnectionUntilIdle(t *testing.T) {
 			wantPacket(t, conn, "more")
 		}
 		if n := b.dials.Load(); n != 1 {
-			t.Errorf("%d dials", n)
+			t.Errorf("%d dials, want 1", n)
 		}
 		time.Sleep(idleTimeout + time.Second)
 		if _, err := readFrame(conn); err == nil {
-			t.Error("an idle connection stayed open")
+			t.Error("an idle connection stayed open, want it closed")
 		}
 		if n := len(b.pool.senders); n != 0 {
-			t.Errorf("%d idle senders", n)
+			t.Errorf("%d idle senders remain, want 0", n)
 		}
 		b.send(t, "again")
 		second := b.accept(t)
@@ -135,19 +135,19 @@ func TestPoolDropsInsteadOfWaiting(t *testing.T) {
 			b.send(t, "x")
 		}
 		if time.Since(began) != 0 {
-			t.Errorf("sending took %v", time.Since(began))
+			t.Errorf("sending took %v, want no wait", time.Since(began))
 		}
 		if got, want := b.dropped(t, droppedQueue), 2*queueLength; got != want {
 			t.Errorf("%d dropped for a full queue, want %d", got, want)
 		}
 		time.Sleep(packetDialTimeout + time.Millisecond)
 		if got := b.dropped(t, droppedDial); got == 0 || b.dials.Load() != 1 {
-			t.Errorf("%d dropped by %d dials", got, b.dials.Load())
+			t.Errorf("%d packets were dropped by %d failed dials, want some, by one dial", got, b.dials.Load())
 		}
 	})
 }
 
-func TestPoolBacksOff(t *testing.T) {
+func TestPoolBacksOffFromDeadNode(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.ln.Close() // dials are refused from now on
 		for range 600 {
@@ -156,10 +156,10 @@ func TestPoolBacksOff(t *testing.T) {
 		}
 		// After 0, 0.5, 1.5, 3.5, 7.5, 15.5, ... seconds.
 		if n := b.dials.Load(); n < 10 || n > 12 {
-			t.Errorf("%d dials to a dead node in a minute", n)
+			t.Errorf("%d dials to a dead node in a minute, want 10 to 12", n)
 		}
 		if b.dropped(t, droppedBackoff) == 0 {
-			t.Error("nothing was dropped")
+			t.Error("no packet was dropped during the backoff, want some")
 		}
 		b.listen(t)
 		b.pool.reconnect(b.to.id) // as when gossip reports that the node is back
@@ -205,7 +205,7 @@ func TestPoolNoticesClosedConnection(t *testing.T) {
 		b.send(t, "three")
 		synctest.Wait()
 		if got := b.dropped(t, droppedBackoff); got != 1 || b.dials.Load() != 2 {
-			t.Errorf("%d dropped, %d dials", got, b.dials.Load())
+			t.Errorf("%d packets were dropped after %d dials, want 1 after 2", got, b.dials.Load())
 		}
 	})
 }
@@ -220,12 +220,12 @@ func TestPoolGivesUpOnStalledReader(t *testing.T) {
 		defer conn.Close()
 		time.Sleep(packetWriteTimeout + time.Millisecond)
 		if b.dropped(t, droppedWrite) == 0 {
-			t.Error("a write without a reader did not end")
+			t.Error("the write to a peer that does not read is still blocked, want it to time out")
 		}
 	})
 }
 
-func TestPoolFlush(t *testing.T) {
+func TestFlushSendsQueuedPacketsBeforeClose(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.net.SetDelay(50 * time.Millisecond)
 		b.send(t, "bye")
@@ -235,12 +235,12 @@ func TestPoolFlush(t *testing.T) {
 		defer conn.Close()
 		wantPacket(t, conn, "bye")
 		if err := b.pool.send(b.to, []byte("late")); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("after close: %v", err)
+			t.Errorf("send after close = %v, want net.ErrClosed", err)
 		}
 	})
 }
 
-func TestPoolFlushIsBounded(t *testing.T) {
+func TestFlushEndsWithItsContext(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.net.Cut(b.a, b.b)
 		b.send(t, "never")
@@ -249,7 +249,7 @@ func TestPoolFlushIsBounded(t *testing.T) {
 		began := time.Now()
 		b.pool.flush(ctx)
 		if took := time.Since(began); took != time.Second {
-			t.Errorf("took %v", took)
+			t.Errorf("flush took %v, want 1s", took)
 		}
 	})
 }
@@ -259,11 +259,11 @@ func TestPoolKeepsSenderWithPackets(t *testing.T) {
 		s := newSender(b.pool, b.to)
 		s.queue <- item{packet: []byte("x")}
 		if b.pool.retire(s) {
-			t.Error("a sender was retired while a packet waited")
+			t.Error("retire = true while a packet is queued, want false")
 		}
 		<-s.queue
 		if !b.pool.retire(s) {
-			t.Error("an idle sender was kept")
+			t.Error("retire = false for an idle sender, want true")
 		}
 	})
 }

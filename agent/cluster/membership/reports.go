@@ -58,8 +58,9 @@ func (r report) hasNews(old report) bool {
 
 // isUrgent reports whether r differs from the node's earlier report in which engines, doors and nodes are usable.
 func (r report) isUrgent(old report) bool {
+	sameHealth := func(a, b peer.EngineLoad) bool { return a.Name == b.Name && a.Health == b.Health }
 	return r.Boot != old.Boot || !slices.Equal(r.Load.Unreachable, old.Load.Unreachable) || r.Load.DoorDown != old.Load.DoorDown ||
-		!slices.EqualFunc(r.Load.Engines, old.Load.Engines, func(a, b peer.EngineLoad) bool { return a.Name == b.Name && a.Health == b.Health })
+		!slices.EqualFunc(r.Load.Engines, old.Load.Engines, sameHealth)
 }
 
 // sameNews compares two engine loads. It ignores the averages in Usage, which drift even while an engine is idle.
@@ -117,7 +118,9 @@ func encodeReport(r report) []byte {
 		b = appendString(b, r.Load.Refuses)
 	}
 	if m != (peer.Minute{}) || alarms {
-		for _, v := range []uint64{uint64(m.Requests), uint64(m.Failures), uint64(m.Users), uint64(m.Half / minuteUnit), uint64(m.Most / minuteUnit)} {
+		for _, v := range []uint64{
+			uint64(m.Requests), uint64(m.Failures), uint64(m.Users), uint64(m.Half / minuteUnit), uint64(m.Most / minuteUnit),
+		} {
 			b = binary.AppendUvarint(b, v)
 		}
 	}
@@ -179,6 +182,7 @@ func decodeReport(b []byte) (report, error) {
 		}
 		r.Load.Engines = append(r.Load.Engines, e)
 	}
+	// The remaining parts are optional: older versions do not send them, and empty ones at the end are omitted.
 	if d.err == nil && len(d.b) > 0 {
 		r.Load.Refuses = strings.ToValidUTF8(d.string("refusal", maxRefusal), "")
 	}
@@ -346,7 +350,7 @@ const maxLocalState = 4 << 20
 // localStateVersion is the version byte that precedes the reports in a push/pull exchange.
 const localStateVersion = 1
 
-// reportInterval is how long a node waits between two reports of size bytes in a cluster of
+// reportInterval returns how long a node waits between two reports of size bytes in a cluster of
 // n nodes.
 func reportInterval(n, size int) time.Duration {
 	copies := float64(n) * reportMult * math.Ceil(math.Log10(float64(n)+1))
@@ -382,7 +386,10 @@ type storedReport struct {
 }
 
 func newReports(c Config, nodes func() int, m *metrics) *reports {
-	r := &reports{self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m, news: make(chan struct{}, 1), byNode: make(map[peer.ID]storedReport)}
+	r := &reports{
+		self: c.Self, boot: c.Boot, now: c.Now, nodes: nodes, metrics: m,
+		news: make(chan struct{}, 1), byNode: make(map[peer.ID]storedReport),
+	}
 	r.urgent, r.forwardNow, r.fresh = make(chan struct{}, 1), make(chan struct{}, 1), map[peer.ID][]byte{}
 	r.queue = memberlist.TransmitLimitedQueue{NumNodes: nodes, RetransmitMult: reportMult}
 	return r
@@ -409,7 +416,7 @@ func (r *reports) keep(newest storedReport) {
 		signal(r.urgent)
 		signal(r.forwardNow)
 		if newest.ID == r.self && r.onRing.Load() {
-			r.nextSend = time.Time{}
+			r.nextSend = time.Time{} // on the ring, our own urgent report does not wait for the budget
 		}
 	}
 	r.byNode[newest.ID] = newest
@@ -617,6 +624,7 @@ func fitUsage(u peer.Usage) peer.Usage {
 		return peer.Usage{}
 	}
 	u.Busy, u.Pressure = clamp(u.Busy, 0, 1000), clamp(u.Pressure, 0, 1000)
-	u.Queue, u.SessionCost, u.Fresh = clamp(u.Queue, 0, math.MaxInt32), clamp(u.SessionCost, 0, math.MaxInt32), clamp(u.Fresh, 0, math.MaxInt32)
+	u.Queue, u.Fresh = clamp(u.Queue, 0, math.MaxInt32), clamp(u.Fresh, 0, math.MaxInt32)
+	u.SessionCost = clamp(u.SessionCost, 0, math.MaxInt32)
 	return u
 }

@@ -19,7 +19,7 @@ import (
 
 // Every node reports once a second, and no node ever sees a load that is more than three seconds
 // old.
-func TestLoadReachesAll(t *testing.T) {
+func TestFreshLoadReportsReachAllNodes(t *testing.T) {
 	const allowed = 3 // maximum age, in seconds and in reports
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -37,10 +37,10 @@ func TestLoadReachesAll(t *testing.T) {
 							e, _ := p.Load.Engine("shiny")
 							switch age := second - p.Load.CPUPermille; {
 							case second >= allowed && age >= allowed:
-								t.Errorf("%s knows of %s what is %d s old", nd.host.Name(), other.host.Name(), age)
+								t.Errorf("%s has a load of %s that is %d s old, want less than 3 s", nd.host.Name(), other.host.Name(), age)
 							case p.Load.Seq == 0: // none yet
 							case e.Sessions != p.Load.CPUPermille || time.Since(p.Load.Received) > (allowed+1)*time.Second:
-								t.Errorf("load %+v", p.Load)
+								t.Errorf("load = %+v, want matching fields, received in the last 4s", p.Load)
 							}
 						}
 					}
@@ -51,7 +51,7 @@ func TestLoadReachesAll(t *testing.T) {
 }
 
 // In a quiet cluster, changes that affect placement are picked up at the fast refresh interval, and others within a second.
-func TestNewsOfReportsAreTakenUpSoon(t *testing.T) {
+func TestPlacementChangesInReportsArePickedUpFirst(t *testing.T) {
 	bubble(t, 2, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		time.Sleep(time.Minute)
@@ -72,14 +72,17 @@ func TestNewsOfReportsAreTakenUpSoon(t *testing.T) {
 			for _, nd := range []*node{from, to} {
 				boot, _ := nd.m.Peer(from.id)
 				c.within(3*time.Second, "arrived", func() bool { return nd.m.reports.load(from.id, boot.Boot).CPUPermille == l.CPUPermille })
-				c.within(longest+longest/10, "taken up", func() bool { p, _ := nd.m.Peer(from.id); return p.Load.CPUPermille == l.CPUPermille })
+				c.within(longest+longest/10, "shown in Peers", func() bool {
+					p, _ := nd.m.Peer(from.id)
+					return p.Load.CPUPermille == l.CPUPermille
+				})
 			}
 		}
 	})
 }
 
 // The budget holds even with the largest reports every second.
-func TestTrafficIsBounded(t *testing.T) {
+func TestGossipTrafficStaysWithinBudget(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		sum := func(nd *node) int { return value(t, nd.m.metrics.packetBytes.WithLabelValues(directionOut)) }
@@ -98,19 +101,19 @@ func TestTrafficIsBounded(t *testing.T) {
 			rate := (sum(nd) - before[i]) / seconds
 			t.Logf("%s sent %d bytes a second", nd.host.Name(), rate)
 			if rate > reportBudget*5/4 { // allow for probes and membership messages
-				t.Errorf("%s sent %d bytes a second", nd.host.Name(), rate)
+				t.Errorf("%s sent %d bytes a second, want at most %d", nd.host.Name(), rate, reportBudget*5/4)
 			}
 		}
 		for i, nd := range c.nodes {
 			from := c.nodes[(i+1)%len(c.nodes)]
 			if p, _ := nd.m.Peer(from.id); len(p.Load.Engines) != maxEngines {
-				t.Errorf("%s has no report of %s", nd.host.Name(), from.host.Name())
+				t.Errorf("%s has no complete report of %s, want one", nd.host.Name(), from.host.Name())
 			}
 		}
 	})
 }
 
-func TestLargestReportTravels(t *testing.T) {
+func TestLargestReportReachesAllNodes(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, c *cluster) {
 		c.settle(5 * time.Second)
 		c.nodes[0].m.Report(peer.Load{Engines: engines(16, 32, 100)})
@@ -152,7 +155,7 @@ func TestLoadOfOldBootIsNotShown(t *testing.T) {
 		c.nodes[1].start()
 		c.settle(time.Second)
 		if p, _ := c.nodes[0].m.Peer(c.nodes[1].id); p.Load.Seq != 0 {
-			t.Errorf("load of the boot before: %+v", p.Load)
+			t.Errorf("load after the restart = %+v, want none until the new boot reports", p.Load)
 		}
 		c.nodes[1].m.Report(peer.Load{CPUPermille: 1}) // sequence 1 again, but of a higher boot
 		c.within(3*time.Second, "new load known", func() bool {
@@ -175,70 +178,70 @@ func sample() report {
 	}}
 }
 
-func TestReportGolden(t *testing.T) {
+func TestReportEncodingMatchesGoldenFile(t *testing.T) {
 	b := encodeReport(sample())
-	golden(t, "report", b)
+	goldenDump(t, "report", b)
 	got, err := decodeReport(b)
 	testkit.OK(t, err)
 	if diff := cmp.Diff(sample(), got); diff != "" {
-		t.Error(diff)
+		t.Errorf("decodeReport (-want +got):\n%s", diff)
 	}
 }
 
 // A busy engine has its own health code, which older versions decode as unhealthy.
-func TestReportBusy(t *testing.T) {
+func TestBusyEngineHasItsOwnHealthCode(t *testing.T) {
 	r := sample()
 	r.Load.Engines = []peer.EngineLoad{
 		{Name: "busy", Health: peer.Unhealthy, Busy: true, Permille: -1}, {Name: "wrong", Health: peer.Unhealthy, Permille: -1},
 	}
 	b := encodeReport(r)
 	if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("decodeReport = %+v, %v, want %+v", got, err, r)
 	}
 	if code := b[strings.Index(string(b), "busy")+len("busy")]; int(code) <= 3 {
-		t.Errorf("its code is %d, which older versions know", code)
+		t.Errorf("the busy engine's code is %d, want one that older versions do not know", code)
 	}
 }
 
 // The door's refusal reason is encoded after all fields that older versions read.
-func TestReportRefuses(t *testing.T) {
+func TestRefusalReasonExtendsReportCompatibly(t *testing.T) {
 	r := sample()
 	before := encodeReport(r)
 	r.Load.Refuses = "no engine takes new sessions: 3 draining"
 	b := encodeReport(r)
 	if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("decodeReport = %+v, %v, want %+v", got, err, r)
 	}
 	if !bytes.HasPrefix(b, before) {
-		t.Errorf("older versions cannot read it:\n%x, before\n%x", b, before)
+		t.Errorf("encodeReport =\n%x, want it to begin with the older format\n%x", b, before)
 	}
 	r.Load.Refuses = strings.Repeat("ü", maxRefusal)
 	if got, err := decodeReport(encodeReport(fit(r))); err != nil || len(got.Load.Refuses) != maxRefusal {
-		t.Errorf("%d bytes, %v", len(got.Load.Refuses), err)
+		t.Errorf("the decoded long refusal has %d bytes, error %v, want maxRefusal", len(got.Load.Refuses), err)
 	}
 }
 
 // The per-minute statistics are encoded after the refusal reason, which is usually empty.
-func TestReportMinute(t *testing.T) {
+func TestMinuteStatisticsExtendReportCompatibly(t *testing.T) {
 	r := sample()
 	before := encodeReport(r)
 	r.Load.Minute = peer.Minute{Requests: 8123, Failures: 3, Users: 412, Half: 12300 * time.Microsecond, Most: 84 * time.Millisecond}
 	b := encodeReport(r)
 	if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("decodeReport = %+v, %v, want %+v", got, err, r)
 	}
 	if added, ok := bytes.CutPrefix(b, before); !ok || added[0] != 0 || len(added) > 12 {
-		t.Errorf("older versions cannot read it, or it is long:\n%x, before\n%x", b, before)
+		t.Errorf("encodeReport =\n%x, want at most 12 more bytes after the older format\n%x", b, before)
 	}
 	r.Load.Minute = peer.Minute{Requests: 1 << 40, Failures: -1, Users: 1 << 40, Half: time.Microsecond, Most: time.Hour}
 	got, err := decodeReport(encodeReport(fit(r)))
 	if m := got.Load.Minute; err != nil || m.Requests != math.MaxInt32 || m.Failures != 0 || m.Half != minuteUnit || m.Most < time.Minute {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("decoded extreme statistics = %+v, %v, want them clamped", m, err)
 	}
 }
 
 // Alarms are encoded after the point where older versions stop reading.
-func TestReportWithAlarms(t *testing.T) {
+func TestAlarmsExtendReportCompatibly(t *testing.T) {
 	ends := time.Date(2031, 1, 2, 3, 4, 5, 0, time.UTC)
 	for _, l := range []peer.Load{{CertificateEnds: ends}, {Unreachable: []peer.ID{"aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"}}} {
 		for _, minute := range []peer.Minute{{}, {Requests: 7}} {
@@ -248,19 +251,19 @@ func TestReportWithAlarms(t *testing.T) {
 			r.Load.CertificateEnds, r.Load.Unreachable = l.CertificateEnds, l.Unreachable
 			b := encodeReport(r)
 			if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) || !bytes.HasPrefix(b, before) {
-				t.Errorf("%+v, %v", got, err)
+				t.Errorf("decodeReport = %+v, %v, want %+v, as an extension of the older format", got, err, r)
 			}
 		}
 	}
 }
 
-func TestReportWithEdges(t *testing.T) {
+func TestEdgeListExtendsReportCompatibly(t *testing.T) {
 	for _, old := range []report{sample(), sampleWithUsage(), {ID: sample().ID}} {
 		r := old
 		r.Load.Edges = []peer.EdgeID{0, 1<<32 - 1}
 		b := encodeReport(r)
 		if got, err := decodeReport(b); err != nil || !cmp.Equal(got, r) || !bytes.HasPrefix(b, encodeReport(old)) || !r.hasNews(old) {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("decodeReport = %+v, %v, want %+v, as news and as an extension of the older format", got, err, r)
 		}
 	}
 }
@@ -290,7 +293,7 @@ func TestReportOfAFailingDoorIsUrgentAndExtendsTheOlderFormat(t *testing.T) {
 	}
 }
 
-func TestDecodeReport(t *testing.T) {
+func TestDecodeReportAcceptsLaterVersionsAndRejectsMalformed(t *testing.T) {
 	good, refusing := encodeReport(sample()), sample()
 	refusing.Load.Refuses, refusing.Load.Minute = "x", peer.Minute{Requests: 1}
 	refusing.Load.Edges, refusing.Load.Engines[0].NoReload = []peer.EdgeID{1}, true
@@ -298,17 +301,17 @@ func TestDecodeReport(t *testing.T) {
 	refusing.Load.Engines[0].Usage.Signal = peer.SignalRequests
 	later := append(append([]byte{200}, encodeReport(refusing)[1:]...), "what version 200 says more"...)
 	if got, err := decodeReport(later); err != nil || !cmp.Equal(got, refusing) {
-		t.Errorf("a later version: %+v, %v", got, err)
+		t.Errorf("decodeReport of a later version = %+v, %v, want its known fields", got, err)
 	}
 	strange := sample()
 	b := encodeReport(strange)
 	b[strings.Index(string(b), "qlik")+len("qlik")] = 99
 	if got, err := decodeReport(b); err != nil || got.Load.Engines[0].Health != peer.Unhealthy {
-		t.Errorf("an unknown health: %+v, %v", got, err)
+		t.Errorf("decodeReport with an unknown health code = %+v, %v, want an unhealthy engine", got, err)
 	}
 	for n := range good {
 		if _, err := decodeReport(good[:n]); !errors.Is(err, errMalformed) {
-			t.Errorf("cut to %d bytes: %v", n, err)
+			t.Errorf("decodeReport of the first %d bytes = %v, want errMalformed", n, err)
 		}
 	}
 	for name, change := range map[string]func(*report){
@@ -338,7 +341,7 @@ func TestDecodeReport(t *testing.T) {
 				b[0] = 0
 			}
 			if got, err := decodeReport(b); !errors.Is(err, errMalformed) {
-				t.Errorf("accepted as %+v, %v", got, err)
+				t.Errorf("decodeReport = %+v, %v, want errMalformed", got, err)
 			}
 		})
 	}
@@ -362,7 +365,7 @@ func engines(n, documents, size int) []peer.EngineLoad {
 	return out
 }
 
-func TestFit(t *testing.T) {
+func TestFitSortsAndClampsReport(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		in   []peer.EngineLoad
@@ -382,35 +385,36 @@ func TestFit(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			got := fit(report{ID: someID, Load: peer.Load{Engines: tc.in}})
 			if diff := cmp.Diff(report{ID: someID, Load: peer.Load{Engines: tc.want}}, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("fit (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestFitCutsDocumentsFirst(t *testing.T) {
+func TestOversizedReportLosesDocumentsBeforeEngines(t *testing.T) {
 	in := engines(16, 32, 100)
 	got := fit(report{ID: someID, Load: peer.Load{CPUPermille: 5000, Engines: in}})
 	b := encodeReport(got)
 	if len(b) > maxReport || len(b) < maxReport-16*101 {
-		t.Errorf("%d bytes", len(b))
+		t.Errorf("the fitted report has %d bytes, want just under maxReport", len(b))
 	}
 	if len(got.Load.Engines) != 16 || len(got.Load.Engines[15].Documents) != len(got.Load.Engines[0].Documents) {
-		t.Errorf("%d engines", len(got.Load.Engines))
+		t.Errorf("the fitted report has %d engines, want 16 with equally many documents", len(got.Load.Engines))
 	}
 	if _, err := decodeReport(b); err != nil {
 		t.Error(err)
 	}
 	if len(in[0].Documents) != 32 {
-		t.Error("the caller's report was changed")
+		t.Error("fit changed the caller's report, want it untouched")
 	}
 	worst := engines(16, 32, 128)
 	for i := range worst {
 		worst[i].Name += strings.Repeat("n", maxEngineName-len(worst[i].Name))
 		worst[i].Sessions, worst[i].InFlight, worst[i].Permille = 1<<40, 1<<40, 1<<40
 	}
-	if b := encodeReport(fit(report{ID: someID, Boot: 1<<64 - 1, Load: peer.Load{Seq: 1<<64 - 1, MemFreeBytes: 1<<64 - 1, Engines: worst}})); len(b) > maxReport {
-		t.Errorf("the largest report has %d bytes", len(b))
+	largest := report{ID: someID, Boot: 1<<64 - 1, Load: peer.Load{Seq: 1<<64 - 1, MemFreeBytes: 1<<64 - 1, Engines: worst}}
+	if b := encodeReport(fit(largest)); len(b) > maxReport {
+		t.Errorf("the largest report has %d bytes, want at most maxReport", len(b))
 	}
 }
 
@@ -425,19 +429,19 @@ func FuzzReport(f *testing.F) {
 			return
 		}
 		if fitted := fit(r); !reflect.DeepEqual(r, fitted) {
-			t.Errorf("what was read does not fit (-read +fit):\n%s", cmp.Diff(r, fitted))
+			t.Errorf("fit changed a decoded report (-decoded +fitted):\n%s", cmp.Diff(r, fitted))
 		}
 		again, err := decodeReport(encodeReport(r))
 		if err != nil {
-			t.Fatalf("%+v does not survive: %v", r, err)
+			t.Fatalf("decodeReport of the encoded %+v = %v, want success", r, err)
 		}
 		if !reflect.DeepEqual(r, again) {
-			t.Error(cmp.Diff(r, again))
+			t.Errorf("report after a round trip (-want +got):\n%s", cmp.Diff(r, again))
 		}
 	})
 }
 
-func TestReportInterval(t *testing.T) {
+func TestReportIntervalGrowsWithClusterAndReportSize(t *testing.T) {
 	for _, tc := range []struct {
 		nodes, size int
 		want        time.Duration
@@ -453,12 +457,12 @@ func TestReportInterval(t *testing.T) {
 		{50, 1000, 15 * time.Second},
 	} {
 		if got := reportInterval(tc.nodes, tc.size); got.Round(time.Microsecond) != tc.want {
-			t.Errorf("%d nodes, %d bytes: %v, want %v", tc.nodes, tc.size, got, tc.want)
+			t.Errorf("reportInterval(%d, %d) = %v, want %v", tc.nodes, tc.size, got, tc.want)
 		}
 	}
 }
 
-func TestReceivedReports(t *testing.T) {
+func TestOnlyNewerReportsAreStoredAndForwarded(t *testing.T) {
 	d := newDelegate(t, zerolog.Nop())
 	r := d.reports
 	at := func(boot, seq uint64, cpu int) []byte {
@@ -485,14 +489,14 @@ func TestReceivedReports(t *testing.T) {
 		r.queue.Reset()
 		got := r.load(someID, step.boot)
 		if got.CPUPermille != step.cpu || passed != step.passedOn || !got.Received.Equal(time.Unix(1000, 0)) {
-			t.Errorf("%s: %+v, passed on %v", step.name, got, passed)
+			t.Errorf("%s: load = %+v, forwarded = %v, want CPU %d, forwarded = %v", step.name, got, passed, step.cpu, step.passedOn)
 		}
 	}
 	if got := r.load(someID, 2); got.Seq != 0 {
-		t.Errorf("load of an earlier boot: %+v", got)
+		t.Errorf("load of an earlier boot = %+v, want none", got)
 	}
 	if got := value(t, r.metrics.reportsRejected); got != 1 {
-		t.Errorf("%d rejected", got)
+		t.Errorf("%d reports were rejected, want 1", got)
 	}
 }
 
@@ -503,11 +507,11 @@ func TestMessageBufferIsCopied(t *testing.T) {
 	d.NotifyMsg(raw)
 	clear(raw)
 	if got := d.GetBroadcasts(0, packetSize); len(got) != 1 || !bytes.Equal(got[0], want) {
-		t.Errorf("passed on %x", got)
+		t.Errorf("GetBroadcasts = %x, want %x", got, want)
 	}
 }
 
-func TestLocalStateRoundTrip(t *testing.T) {
+func TestStateExchangeCarriesAllKnownReports(t *testing.T) {
 	from, to := newDelegate(t, zerolog.Nop()), newDelegate(t, zerolog.Nop())
 	from.self, from.reports.self = "yyyyyyyyyyyyyyyy", "yyyyyyyyyyyyyyyy"
 	from.reports.publish(peer.Load{CPUPermille: 7})
@@ -515,21 +519,21 @@ func TestLocalStateRoundTrip(t *testing.T) {
 	state := from.LocalState(false)
 	to.MergeRemoteState(state, false)
 	if got := to.reports.load("yyyyyyyyyyyyyyyy", 5); got.CPUPermille != 7 || got.Seq != 1 {
-		t.Errorf("own load: %+v", got)
+		t.Errorf("the sender's own load = %+v, want CPU 7 and sequence 1", got)
 	}
 	want := sample().Load
 	want.Received = time.Unix(1000, 0)
 	if diff := cmp.Diff(want, to.reports.load(someID, 7)); diff != "" {
-		t.Error(diff)
+		t.Errorf("the third node's load (-want +got):\n%s", diff)
 	}
 	if got := to.GetBroadcasts(0, packetSize); len(got) != 0 {
-		t.Errorf("what a push/pull brought was passed on: %x", got)
+		t.Errorf("GetBroadcasts = %x after a state exchange, want nothing forwarded", got)
 	}
 	for _, bad := range [][]byte{nil, {0}, state[:len(state)-1], append([]byte{1}, 0xff, 0xff, 0xff, 0xff, 0x0f)} {
 		before := value(t, to.reports.metrics.reportsRejected)
 		to.MergeRemoteState(bad, false)
 		if value(t, to.reports.metrics.reportsRejected) == before {
-			t.Errorf("%x was taken for a state", bad)
+			t.Errorf("MergeRemoteState(%x) counted no rejection, want one", bad)
 		}
 	}
 }
@@ -542,11 +546,11 @@ func TestLocalStateIsBounded(t *testing.T) {
 		big.ID = peer.ID(strings.ReplaceAll(string(big.ID), "0", "a"))
 		raw := encodeReport(big)
 		if d.reports.byNode[big.ID] = (storedReport{big, raw}); !big.ID.Valid() {
-			t.Fatal(big.ID)
+			t.Fatalf("the generated ID %q is invalid, want a valid one", big.ID)
 		}
 	}
 	if n := len(d.LocalState(false)); n > maxLocalState || n < maxLocalState-maxReport-3 {
-		t.Errorf("%d bytes", n)
+		t.Errorf("LocalState returned %d bytes, want just under maxLocalState", n)
 	}
 }
 
@@ -559,7 +563,7 @@ func TestPublishedReportsKeepTheBudget(t *testing.T) {
 		d.reports.publish(peer.Load{Engines: engines(4, 20, 40)})
 		for _, b := range d.GetBroadcasts(0, packetSize) {
 			if r, err := decodeReport(b); err != nil || r.ID != ownID {
-				t.Fatal(err)
+				t.Fatalf("decodeReport = a report of %q, %v, want our own", r.ID, err)
 			}
 			sent++
 		}
@@ -581,16 +585,16 @@ func TestReportsOfUnknownNodesAreForgotten(t *testing.T) {
 	now = now.Add(time.Minute)
 	d.reports.prune(nil)
 	if d.reports.load(someID, 7).Seq == 0 {
-		t.Error("forgotten before the node could become known")
+		t.Error("prune removed a report that is only a minute old, want it kept")
 	}
 	now = now.Add(time.Second)
 	d.reports.prune([]peer.Peer{{ID: someID}})
 	if d.reports.load(someID, 7).Seq == 0 {
-		t.Error("the report of a known node was forgotten")
+		t.Error("prune removed the report of a known node, want it kept")
 	}
 	d.reports.prune(nil)
 	if d.reports.load(someID, 7).Seq != 0 {
-		t.Error("the report of an unknown node is kept")
+		t.Error("prune kept an old report of an unknown node, want it removed")
 	}
 }
 
@@ -598,7 +602,8 @@ func sampleWithUsage() report {
 	r := sample()
 	r.Load.Engines = []peer.EngineLoad{
 		{Name: "a", Health: peer.Healthy, Usage: peer.Usage{
-			Work: peer.Work{Busy: 1000, Queue: 5200, SessionCost: 31, Fresh: 4400}, Pressure: 900, Signal: peer.SignalMemory, Saturated: true, Lasting: true,
+			Work:     peer.Work{Busy: 1000, Queue: 5200, SessionCost: 31, Fresh: 4400},
+			Pressure: 900, Signal: peer.SignalMemory, Saturated: true, Lasting: true,
 		}},
 		{Name: "b", Health: peer.Healthy},
 		{Name: "c", Health: peer.Healthy, Usage: peer.Usage{Signal: peer.SignalRequests}},
@@ -606,25 +611,25 @@ func sampleWithUsage() report {
 	return r
 }
 
-func TestReportWithUsage(t *testing.T) {
+func TestEngineUsageSurvivesReportEncoding(t *testing.T) {
 	want := sampleWithUsage()
 	raw := encodeReport(fit(want))
 	got, err := decodeReport(raw)
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("decodeReport: error %v (-want +got):\n%s", err, diff)
 	}
 	raw[len(raw)-6] = signalMask
 	if got, err := decodeReport(raw); err != nil || got.Load.Engines[2].Usage.Signal != peer.SignalReport {
-		t.Errorf("a signal of a later version: %+v, %v", got, err)
+		t.Errorf("decodeReport with an unknown signal = %+v, %v, want SignalReport", got, err)
 	}
 }
 
-func TestOnlySaturationIsNews(t *testing.T) {
+func TestSaturationIsNewsButDriftingAveragesAreNot(t *testing.T) {
 	old, r := sampleWithUsage(), sampleWithUsage()
 	if r.Load.Engines[0].Usage.Pressure++; r.hasNews(old) {
-		t.Error("a drifting average is news")
+		t.Error("hasNews = true for a drifting average, want false")
 	}
 	if r.Load.Engines[0].Usage.Saturated = false; !r.hasNews(old) {
-		t.Error("the end of a saturation is no news")
+		t.Error("hasNews = false for the end of a saturation, want true")
 	}
 }

@@ -77,6 +77,7 @@ func await(ctx context.Context, due <-chan time.Time, sooner <-chan struct{}) {
 	}
 }
 
+// forward sends the reports that are new since the last call to this node's neighbors on the ring.
 func (m *Membership) forward() {
 	m.reports.queueOwn()
 	packets := compound(m.reports.takeFresh())

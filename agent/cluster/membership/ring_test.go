@@ -31,7 +31,8 @@ func TestRingReachesEveryNode(t *testing.T) {
 		for queue := []peer.ID{peers[0].ID}; len(queue) > 0; queue = queue[1:] {
 			next := neighbors(peers, queue[0])
 			if len(next) > 5 || time.Duration(hops[queue[0]])*forwardEvery > RingDelay {
-				t.Fatalf("%d nodes: %d neighbors after %d hops", n, len(next), hops[queue[0]])
+				t.Fatalf("%d nodes: %d neighbors after %d hops, want at most 5, and no more hops than RingDelay allows",
+					n, len(next), hops[queue[0]])
 			}
 			for _, p := range next {
 				if _, seen := hops[p.ID]; !seen && p.ID != silent {
@@ -40,17 +41,17 @@ func TestRingReachesEveryNode(t *testing.T) {
 			}
 		}
 		if len(hops) != n-1 {
-			t.Errorf("a report reaches %d of %d nodes", len(hops), n-1)
+			t.Errorf("a report reaches %d nodes, want %d", len(hops), n-1)
 		}
 	}
 }
 
-func TestWhoSyncsWithASuspect(t *testing.T) {
+func TestOnlyThreePrecedingNodesSyncWithSuspect(t *testing.T) {
 	peers := alivePeers(12)
 	peers[1].Status, peers[11].Status = peer.StatusSuspect, peer.StatusFailed
 	for i, p := range peers {
 		if got := precedes(peers, p.ID, peers[1].ID); got != slices.Contains([]int{9, 10, 0}, i) {
-			t.Errorf("node %d syncs: %t", i, got)
+			t.Errorf("precedes for node %d = %t, want %t", i, got, !got)
 		}
 	}
 }
@@ -114,13 +115,13 @@ func TestLastingSuspicionIsRechecked(t *testing.T) {
 			defer cancel()
 			newJoiner(nd.m).run(ctx)
 			if want := slices.Repeat([]peer.ID{third.id}, tc.want); !slices.Equal(asked, want) {
-				t.Errorf("%+v: asked %v, want %v", tc, asked, want)
+				t.Errorf("%+v: exchanged state with %v, want %v", tc, asked, want)
 			}
 		})
 	}
 }
 
-func TestCompoundKeepsItsLimits(t *testing.T) {
+func TestCompoundPacketsFitAndKeepAllReports(t *testing.T) {
 	for _, size := range []int{1, smallestReport, maxReport} {
 		var reports, got [][]byte
 		for i := range 600 {
@@ -128,19 +129,20 @@ func TestCompoundKeepsItsLimits(t *testing.T) {
 		}
 		for _, packet := range compound(reports) {
 			if len(packet) > packetSize || !isPlainPacket(packet) {
-				t.Fatalf("a packet of %d bytes would be dropped", len(packet))
+				t.Fatalf("compound returned a packet of %d bytes that a receiver would drop, want a plain one within packetSize",
+					len(packet))
 			}
 			for _, m := range messagesIn(packet) {
 				got = append(got, m[1:])
 			}
 		}
 		if !slices.EqualFunc(reports, got, bytes.Equal) {
-			t.Errorf("%d reports of %d bytes arrive, or they differ", len(got), size)
+			t.Errorf("the packets hold %d reports of %d bytes, want the 600 that were given, unchanged", len(got), size)
 		}
 	}
 }
 
-func TestReportsAlongTheRing(t *testing.T) {
+func TestReportsSpreadAlongRingAndInMixedMode(t *testing.T) {
 	bubble(t, 12, func(t *testing.T, c *cluster) {
 		c.settle(30 * time.Second)
 		from, sessions := c.nodes[0], 0
@@ -167,14 +169,14 @@ func TestReportsAlongTheRing(t *testing.T) {
 			spreads(800*time.Millisecond, peer.Healthy)
 			spreads(800*time.Millisecond, peer.Dead)
 			if slices.ContainsFunc(c.nodes, func(nd *node) bool { return nd.m.reports.queue.NumQueued() > 0 }) {
-				t.Error("a report is in memberlist's queue")
+				t.Error("a report is in memberlist's queue, want all on the ring")
 			}
 			spreads(8*forwardEvery, peer.Dead)
 		}
 	})
 }
 
-func TestLoadsAloneRefreshRarely(t *testing.T) {
+func TestLargeClusterRefreshesRarelyForLoadChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, peers := &Membership{reports: newReports(Config{Now: time.Now}, nil, nil)}, alivePeers(1000)
 		m.peers.Store(&peers)
@@ -188,7 +190,7 @@ func TestLoadsAloneRefreshRarely(t *testing.T) {
 	})
 }
 
-func TestRefreshesAfterAStatusChange(t *testing.T) {
+func TestRefreshRateAfterStatusChangeFallsWithSize(t *testing.T) {
 	for nodes, want := range map[int]int{3: 51, 100: 20, 1000: 6} {
 		synctest.Test(t, func(t *testing.T) {
 			m, peers := &Membership{reports: newReports(Config{}, nil, nil), refreshNow: make(chan struct{}, 1)}, alivePeers(nodes)
@@ -203,13 +205,13 @@ func TestRefreshesAfterAStatusChange(t *testing.T) {
 				t.Errorf("%d nodes: %d refreshes in ten seconds, want %d", nodes, got, want)
 			}
 			if m.noteActivity(); nodes >= 10 && len(m.refreshNow) == 0 {
-				t.Errorf("%d nodes: the next change has to wait", nodes)
+				t.Errorf("%d nodes: the next change triggered no refresh, want one at once", nodes)
 			}
 		})
 	}
 }
 
-func TestPoolOfALargeCluster(t *testing.T) {
+func TestLargeClusterPoolKeepsLimitedIdleSenders(t *testing.T) {
 	testPool(t, func(t *testing.T, b *poolTest) {
 		b.pool.large.Store(true)
 		for range 2 {

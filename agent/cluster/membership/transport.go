@@ -197,7 +197,7 @@ const longestProbe = 8 * time.Second
 // memberlist goroutine outlives Close by this long.
 const ProbeTimeout = 500 * time.Millisecond
 
-// sequence is the part of a ping and of an ack that matters here.
+// sequence is the sequence number of a ping or an ack. Their other fields are not needed here.
 type sequence struct{ SeqNo uint32 }
 
 // pings tracks the pings that may still await an ack: our own probes, one at a time, and indirect pings that other nodes requested.

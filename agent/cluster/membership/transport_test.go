@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestResolveNodeNames(t *testing.T) {
+func TestPacketsGoToAddressOfNewestBoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		defer c.stop()
@@ -39,31 +39,31 @@ func TestResolveNodeNames(t *testing.T) {
 			clear(f.pool.senders) // their goroutines end with the pool
 			before := value(t, f.metrics.dropped.WithLabelValues(droppedAddress))
 			if _, err := f.WriteToAddress([]byte("x"), memberlist.Address{Name: tc.node, Addr: tc.addr}); err != nil {
-				t.Errorf("%s: %v", tc.name, err)
+				t.Errorf("%s: WriteToAddress = %v, want nil", tc.name, err)
 			}
 			if n := len(f.pool.senders); n > 1 || n == 1 && f.pool.senders[tc.want] == nil || n == 0 && tc.want != (endpoint{}) {
 				t.Errorf("%s: sent to %v, want %v", tc.name, f.pool.senders, tc.want)
 			}
 			if got := value(t, f.metrics.dropped.WithLabelValues(droppedAddress)) - before; got != tc.dropped {
-				t.Errorf("%s: %d dropped", tc.name, got)
+				t.Errorf("%s: %d packets were dropped, want %d", tc.name, got, tc.dropped)
 			}
 		}
 		if _, err := f.WriteTo(nil, "10.0.0.8:1"); err == nil {
-			t.Error("a packet to nobody in particular was taken")
+			t.Error("WriteTo without a node name succeeded, want an error")
 		}
 		if _, err := f.DialTimeout("10.0.0.8:1", streamTimeout); err == nil {
-			t.Error("a stream to nobody in particular was taken")
+			t.Error("DialTimeout without a node name succeeded, want an error")
 		}
 		huge := strings.Repeat("x", maxFrame+1)
 		clear(f.pool.senders)
 		f.WriteToAddress([]byte(huge), memberlist.Address{Name: nodeName(someID, 5), Addr: nowhere})
 		if len(f.pool.senders) != 0 {
-			t.Error("a packet that no frame holds was queued")
+			t.Error("a packet larger than maxFrame was queued, want it dropped")
 		}
 	})
 }
 
-func TestPingIn(t *testing.T) {
+func TestPingSequenceNumberIsFoundInPackets(t *testing.T) {
 	ping := bytes.NewBuffer([]byte{typePing})
 	if err := codec.NewEncoder(ping, new(codec.MsgpackHandle)).Encode(struct {
 		SeqNo uint32
@@ -76,7 +76,7 @@ func TestPingIn(t *testing.T) {
 	checked := append([]byte{typeChecked, 1, 2, 3, 4}, compound...)
 	for name, packet := range map[string][]byte{"alone": ping.Bytes(), "in a compound": compound, "with a check sum": checked} {
 		if seq, ok := pingIn(packet); !ok || seq != 77 {
-			t.Errorf("%s: %d, %v", name, seq, ok)
+			t.Errorf("%s: pingIn = %d, %v, want 77, true", name, seq, ok)
 		}
 		for n := range packet {
 			pingIn(packet[:n]) // must not panic
@@ -84,18 +84,20 @@ func TestPingIn(t *testing.T) {
 	}
 	for _, packet := range [][]byte{nil, {typeAck, 1}, {typeCompound, 255, 0}, {typePing}, {typePing, 0xff}} {
 		if _, ok := pingIn(packet); ok {
-			t.Errorf("%x is no ping", packet)
+			t.Errorf("pingIn(%x) found a ping, want none", packet)
 		}
 	}
 }
 
-func TestDecodeStates(t *testing.T) {
+func TestMemberlistStatesDecodeIntoPeers(t *testing.T) {
 	answer := bytes.NewBuffer([]byte{pushPull})
 	enc := codec.NewEncoder(answer, new(codec.MsgpackHandle))
 	for _, v := range []any{
 		pushPullHeader{Nodes: 3, UserStateLen: 2},
-		nodeState{Name: nodeName(someID, 2), Addr: []byte{10, 0, 0, 1}, Port: 1, Meta: encodeMeta(meta{Name: "x"}), State: memberlist.StateSuspect},
-		nodeState{Name: nodeName(ownID, 5), Addr: placeholder(), Port: 2, Meta: encodeMeta(meta{Name: "y", Addr: "y:2"}), State: memberlist.StateLeft},
+		nodeState{Name: nodeName(someID, 2), Addr: []byte{10, 0, 0, 1}, Port: 1,
+			Meta: encodeMeta(meta{Name: "x"}), State: memberlist.StateSuspect},
+		nodeState{Name: nodeName(ownID, 5), Addr: placeholder(), Port: 2,
+			Meta: encodeMeta(meta{Name: "y", Addr: "y:2"}), State: memberlist.StateLeft},
 		nodeState{Name: "malformed", Addr: []byte{10, 0, 0, 1}, Port: 1},
 	} {
 		testkit.OK(t, enc.Encode(v))
@@ -107,11 +109,11 @@ func TestDecodeStates(t *testing.T) {
 		{ID: ownID, Boot: 5, Name: "y", Addr: "y:2", Status: peer.StatusLeft},
 	}
 	if diff := cmp.Diff(want, peersFromStates(states)); diff != "" {
-		t.Error(diff)
+		t.Errorf("peersFromStates (-want +got):\n%s", diff)
 	}
 	for n := range answer.Len() {
 		if _, err := decodeStates(answer.Bytes()[:n]); err == nil {
-			t.Errorf("an answer cut to %d bytes was taken", n)
+			t.Errorf("decodeStates of the first %d bytes succeeded, want an error", n)
 		}
 	}
 }

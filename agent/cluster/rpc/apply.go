@@ -247,6 +247,7 @@ func (c *Client) nextBatch(leader peer.ID, l *queue, first bool) []*pending {
 	}
 	for n < len(l.waiting) && n < fsm.MaxEntryItems {
 		bytes += len(l.waiting[n].item.Command)
+		// The first command is taken whatever its size, or it could never be sent.
 		if n > 0 && bytes > fsm.MaxEntryBytes {
 			break
 		}
@@ -324,7 +325,7 @@ type ApplyItem struct {
 	From    string // the token's client address as claimed by the sender; informational only
 }
 
-// Kinds of an ApplyItem.
+// The values of ApplyItem.Kind, which say what kind of caller issued the command.
 const (
 	ActorToken = "token"
 	ActorLocal = "local"

@@ -33,7 +33,7 @@ type Client struct {
 	queues map[peer.ID]*queue
 }
 
-// Limits of calls.
+// These limits apply to every call to another agent.
 const (
 	DialTimeout   = 5 * time.Second
 	applyTimeout  = 10 * time.Second // for one batch of forwarded commands

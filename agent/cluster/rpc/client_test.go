@@ -20,20 +20,20 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// callRig is a Client whose leader is played by the test.
-type callRig struct {
+// fakeLeader is a leader that the test plays, with a Client that calls it.
+type fakeLeader struct {
 	*testing.T
 	f     *Client
 	ln    net.Listener
 	dials int
 }
 
-func newCallRig(t *testing.T) *callRig {
+func newFakeLeader(t *testing.T) *fakeLeader {
 	network := memnet.New()
 	from, to := network.Host("a", "10.0.0.1"), network.Host("b", "10.0.0.2")
 	ln, err := to.Listen(t.Context(), "tcp", ":80")
 	testkit.OK(t, err)
-	r := &callRig{T: t, ln: ln}
+	r := &fakeLeader{T: t, ln: ln}
 	r.f = NewClient(func(ctx context.Context, _ peer.ID) (net.Conn, error) {
 		r.dials++
 		return from.DialContext(ctx, "tcp", "10.0.0.2:80")
@@ -46,7 +46,7 @@ func newCallRig(t *testing.T) *callRig {
 }
 
 // accept plays the leader on the next connection.
-func (r *callRig) accept(play func(c net.Conn, in *bufio.Reader)) {
+func (r *fakeLeader) accept(play func(c net.Conn, in *bufio.Reader)) {
 	go func() {
 		c, err := r.ln.Accept()
 		if err != nil {
@@ -58,15 +58,16 @@ func (r *callRig) accept(play func(c net.Conn, in *bufio.Reader)) {
 }
 
 // answer reads a call and responds with a revision for each command.
-func (r *callRig) answer(c net.Conn, in *bufio.Reader) bool {
+func (r *fakeLeader) answer(c net.Conn, in *bufio.Reader) bool {
 	req, err := http.ReadRequest(in)
 	if err != nil {
 		return false
 	}
 	b, err := io.ReadAll(req.Body)
 	var q ApplyRequest
-	if err := errors.Join(err, q.ReadWire(b)); err != nil || req.URL.Path != "/v1/internal/apply" || req.Header.Get("Content-Type") != WireType {
-		r.Errorf("%s %s: %v", req.Method, req.URL, err)
+	err = errors.Join(err, q.ReadWire(b))
+	if err != nil || req.URL.Path != "/v1/internal/apply" || req.Header.Get("Content-Type") != WireType {
+		r.Errorf("the leader got %s %s, error %v, want commands in the wire format at /v1/internal/apply", req.Method, req.URL, err)
 	}
 	a := ApplyAnswer{Items: make([]ApplyResult, len(q.Items))}
 	for i := range a.Items {
@@ -77,20 +78,20 @@ func (r *callRig) answer(c net.Conn, in *bufio.Reader) bool {
 	return err == nil
 }
 
-func (r *callRig) apply(ctx context.Context) (fsm.Result, error) {
+func (r *fakeLeader) apply(ctx context.Context) (fsm.Result, error) {
 	return r.f.Apply(ctx, "b", fsm.Proposal{ID: fsm.CommandID{1}, Command: &fsm.RenameCluster{Name: "c"}})
 }
 
-func (r *callRig) applied() {
+func (r *fakeLeader) applied() {
 	r.Helper()
 	if res, err := r.apply(r.Context()); err != nil || res.Revision != 7 {
-		r.Errorf("%+v, %v", res, err)
+		r.Errorf("Apply = %+v, %v, want revision 7", res, err)
 	}
 }
 
 func TestCallsShareAConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newCallRig(t)
+		r := newFakeLeader(t)
 		ended := make(chan time.Time, 2)
 		serve := func(c net.Conn, in *bufio.Reader) {
 			for more := true; more; {
@@ -107,24 +108,23 @@ func TestCallsShareAConnection(t *testing.T) {
 			r.applied()
 		}
 		if r.dials != 1 {
-			t.Errorf("%d connections for three calls", r.dials)
+			t.Errorf("%d connections for three calls, want 1", r.dials)
 		}
 		// The idle connection is closed, since another node may have become leader.
 		if at := <-ended; at.Sub(began) != peerIdle {
-			t.Errorf("it is closed after %v", at.Sub(began))
+			t.Errorf("the idle connection was closed after %v, want %v", at.Sub(began), peerIdle)
 		}
 		r.accept(serve)
 		r.applied()
 		if r.dials != 2 {
-			t.Errorf("%d connections after a rest", r.dials)
+			t.Errorf("%d connections after an idle period, want 2", r.dials)
 		}
 	})
 }
 
-// TestCallAfterAConnectionEnded checks that a call succeeds after the idle connection was closed by the other side.
-func TestCallAfterAConnectionEnded(t *testing.T) {
+func TestCallRedialsIfIdleConnectionWasClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newCallRig(t)
+		r := newFakeLeader(t)
 		r.accept(func(c net.Conn, in *bufio.Reader) { r.answer(c, in) })
 		r.applied()
 		synctest.Wait() // wait until it is closed
@@ -133,8 +133,9 @@ func TestCallAfterAConnectionEnded(t *testing.T) {
 	})
 }
 
-// TestCallOutcomes checks that errors distinguish calls that were certainly not sent from those that may have been applied.
-func TestCallOutcomes(t *testing.T) {
+// TestApplyErrorShowsWhetherCommandWasSent checks that errors distinguish calls that were certainly not sent from those that may
+// have been applied.
+func TestApplyErrorShowsWhetherCommandWasSent(t *testing.T) {
 	for name, tt := range map[string]struct {
 		play    func(c net.Conn, in *bufio.Reader)
 		notSent bool
@@ -153,12 +154,13 @@ func TestCallOutcomes(t *testing.T) {
 		"does not lead": {notSent: true, play: func(c net.Conn, in *bufio.Reader) {
 			_, _ = http.ReadRequest(in)
 			body := string(encodeProblem(&api.Problem{Status: http.StatusServiceUnavailable, Code: api.CodeNotLeader}))
-			fmt.Fprintf(c, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s", api.ProblemType, len(body), body)
+			fmt.Fprintf(c, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s",
+				api.ProblemType, len(body), body)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newCallRig(t)
+				r := newFakeLeader(t)
 				if tt.play == nil {
 					r.ln.Close()
 				} else {
@@ -168,10 +170,10 @@ func TestCallOutcomes(t *testing.T) {
 				_, err := r.apply(t.Context())
 				var notSent *consensus.NotSentError
 				if err == nil || errors.As(err, &notSent) != tt.notSent {
-					t.Errorf("%T: %v", err, err)
+					t.Errorf("Apply = %T: %v, want an error that is a NotSentError: %t", err, err, tt.notSent)
 				}
 				if took := time.Since(began); took > applyTimeout {
-					t.Errorf("it took %s", took)
+					t.Errorf("Apply took %s, want at most applyTimeout", took)
 				}
 			})
 		})

@@ -67,7 +67,7 @@ func Init(_ context.Context, cfg config.Config, clusterName string, now func() t
 	return create(cfg, clusterName, now, func(string) error { return nil })
 }
 
-// Bootstrap is like Init, for an agent that nobody watches. It calls showKey with the recovery key before the cluster exists, so a
+// Bootstrap is like Init, for an agent that runs unattended. It calls showKey with the recovery key before the cluster exists, so a
 // process that is killed in between leaves no cluster whose key was never shown. If showKey fails, nothing is created.
 func Bootstrap(cfg config.Config, now func() time.Time, showKey func(string) error) (InitResult, error) {
 	return create(cfg, "usher", now, showKey)

@@ -17,33 +17,34 @@ import (
 	"github.com/ushercluster/usher/agent/node/datadir"
 )
 
-func TestFirstLink(t *testing.T) {
-	cfg, now := config.Config{DataDir: t.TempDir(), API: config.API{Listen: "127.0.0.1:14748"}}, time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+func TestFirstConsoleLinkCanBeTakenOnce(t *testing.T) {
+	cfg := config.Config{DataDir: t.TempDir(), API: config.API{Listen: "127.0.0.1:14748"}}
+	now := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	link, err := generateLink(cfg, now)
 	testkit.OK(t, err)
 	code, ok := strings.CutPrefix(link, "http://127.0.0.1:14748/console/link/")
 	if !ok || len(code) != 32 {
-		t.Errorf("the link is %s", link)
+		t.Errorf("generateLink = %s, want the console's link with a code of 32 characters", link)
 	}
 	if got, err := TakeLink(cfg.DataDir); err != nil || got.Hash != sha256.Sum256([]byte(code)) || !got.Until.Equal(now.Add(time.Hour)) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("TakeLink = %+v, %v, want the code's hash, valid for an hour", got, err)
 	}
 	if got, err := TakeLink(cfg.DataDir); err != nil || got != (Link{}) {
-		t.Errorf("again: %+v, %v", got, err)
+		t.Errorf("second TakeLink = %+v, %v, want the zero Link", got, err)
 	}
 	testkit.OK(t, os.WriteFile(filepath.Join(cfg.DataDir, datadir.ConsoleLink), []byte("nonsense"), 0o600))
 	if got, err := TakeLink(cfg.DataDir); err == nil || got != (Link{}) {
-		t.Errorf("damaged: %+v", got)
+		t.Errorf("TakeLink of a damaged file = %+v, %v, want the zero Link and an error", got, err)
 	}
 	for _, listen := range []string{"", "127.0.0.1:0"} {
 		cfg.API.Listen = listen
 		if link, err := generateLink(cfg, now); link != "" || err != nil {
-			t.Errorf("%q: %s, %v", listen, link, err)
+			t.Errorf("generateLink with the API at %q = %s, %v, want no link", listen, link, err)
 		}
 	}
 }
 
-func TestNewerThan(t *testing.T) {
+func TestSurvivorsAreComparedByTermThenIndex(t *testing.T) {
 	own := Recovery{Revision: 100, LastIndex: 50, LastTerm: 3}
 	for _, tc := range []struct {
 		name  string
@@ -59,12 +60,12 @@ func TestNewerThan(t *testing.T) {
 		{"it does not answer", OtherServer{}, false},
 	} {
 		if got := tc.other.newerThan(own); got != tc.want {
-			t.Errorf("%s: %v", tc.name, got)
+			t.Errorf("%s: newerThan = %v, want %v", tc.name, got, tc.want)
 		}
 	}
 }
 
-func TestDamagedStoresArePermanent(t *testing.T) {
+func TestDamagedStoresCauseAPermanentError(t *testing.T) {
 	dir := t.TempDir()
 	stores, err := OpenStores(dir, zerolog.Nop())
 	testkit.OK(t, err)
@@ -73,7 +74,7 @@ func TestDamagedStoresArePermanent(t *testing.T) {
 	testkit.OK(t, os.WriteFile(path, []byte("nonsense"), 0o600))
 	_, err = OpenStores(dir, zerolog.Nop())
 	if !errors.Is(err, ErrDamaged) || !errors.Is(err, config.ErrPermanent) || !strings.Contains(err.Error(), path) {
-		t.Fatalf("%v; want a permanent error that names %s", err, path)
+		t.Fatalf("OpenStores = %v, want a permanent error that names %s", err, path)
 	}
 	if stores, err = OpenStores(t.TempDir(), zerolog.Nop()); err != nil {
 		t.Fatal(err)

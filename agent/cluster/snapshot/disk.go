@@ -18,6 +18,7 @@ func (s *Saver) checkMounted() error {
 	b, _ := os.ReadFile(s.MountFile) // It does not exist before the first check.
 	was, sameDir := strings.CutPrefix(string(b), s.dir+"\n")
 	switch is := mountPoint(s.dir); {
+	// A shorter mount point than last time means that the directory now lies on the disk below.
 	case sameDir && len(is) < len(was):
 		return fmt.Errorf("%s is not mounted: mount it, or delete %s if the directory has moved to another disk", was, s.MountFile)
 	case sameDir && is == was:

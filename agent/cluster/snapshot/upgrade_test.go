@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestLevelWaitsForItsSnapshot(t *testing.T) {
+func TestFeatureLevelWaitsUntilSnapshotIsSaved(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "not-a-directory")
 	testkit.OK(t, os.WriteFile(file, nil, 0o600))
 	for dir, want := range map[string]string{file: "not-a-directory", t.TempDir(): "still writing"} {
@@ -28,7 +28,7 @@ func TestLevelWaitsForItsSnapshot(t *testing.T) {
 			go s.RunUpgrades(t.Context())
 			for range 200 {
 				if s.SavedAtLevel(9) {
-					t.Fatal("the level may rise without a snapshot")
+					t.Fatal("SavedAtLevel = true although no snapshot was saved, want false")
 				}
 				time.Sleep(time.Second)
 			}

@@ -156,6 +156,7 @@ func (t *Tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// put appends p to the ring, and creates the file on the first call.
 func (t *Tail) put(p []byte) error {
 	if t.file == nil {
 		f, err := t.store.make(t.fence)

@@ -42,8 +42,7 @@ func read(t *testing.T, s *Store, fence uint64, from int64) Page {
 	return p
 }
 
-// A run's output can be read during the run, after it, and after a restart.
-func TestFollow(t *testing.T) {
+func TestOutputIsReadableDuringAndAfterRun(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "outputs")
 	s := open(t, dir, 0)
 	tail := create(t, s, 7, "")
@@ -55,7 +54,7 @@ func TestFollow(t *testing.T) {
 	}
 	check(s, 0, Page{Text: []byte{}})
 	if files, _ := os.ReadDir(dir); len(files) > 0 {
-		t.Error("a file was made for nothing")
+		t.Error("a file exists before any output, want none")
 	}
 	fmt.Fprint(tail, "one\n")
 	check(s, 0, Page{Text: []byte("one\n"), Next: 4})
@@ -71,24 +70,24 @@ func TestFollow(t *testing.T) {
 	}
 	check(s, 0, Page{Text: []byte("one\ntwo\n"), Next: 8, Done: true})
 	if _, err := tail.Write([]byte("x")); !errors.Is(err, fs.ErrClosed) || tail.Close() != nil {
-		t.Error("closed, and written to:", err)
+		t.Errorf("Write after Close = %v, want fs.ErrClosed, and no error from a second Close", err)
 	}
 }
 
-func TestNothingThere(t *testing.T) {
+func TestRunWithoutOutputReadsAsNotExist(t *testing.T) {
 	s := open(t, t.TempDir(), 0)
 	if err := create(t, s, 1, "").Close(); err != nil {
 		t.Error(err)
 	}
 	for fence, why := range map[uint64]string{1: "printed nothing", 2: "never ran"} {
 		if _, err := s.Read(fence, 0); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("a run that %s: %v", why, err)
+			t.Errorf("Read of a run that %s = %v, want fs.ErrNotExist", why, err)
 		}
 	}
 }
 
 // For any sequence of writes, the last KeptBytes are always readable, even after the process is killed in the middle of a write.
-func TestModel(t *testing.T) {
+func TestNewestOutputSurvivesRandomWritesAndKill(t *testing.T) {
 	seed := rand.Uint64()
 	t.Log("seed", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -107,7 +106,8 @@ func TestModel(t *testing.T) {
 		begin := max(from, int64(len(all))-KeptBytes)
 		want := Page{Text: all[begin:], From: begin, Next: int64(len(all))}
 		if got := read(t, s, 1, from); !reflect.DeepEqual(got, want) {
-			t.Fatalf("after %d bytes, from %d: %d bytes from %d, want %d from %d", len(all), from, len(got.Text), got.From, len(want.Text), begin)
+			t.Fatalf("after %d bytes: Read(%d) = %d bytes from %d, want %d from %d",
+				len(all), from, len(got.Text), got.From, len(want.Text), begin)
 		}
 	}
 	before := int64(len(all))
@@ -116,11 +116,11 @@ func TestModel(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p := read(t, open(t, dir, 0), 1, 0); !bytes.Equal(p.Text, all[before-KeptBytes:]) {
-		t.Error("a write that was not finished took away what was there")
+		t.Error("Read after an interrupted write returned other bytes, want the last KeptBytes before it")
 	}
 }
 
-func TestFloodStaysSmall(t *testing.T) {
+func TestHugeOutputKeepsFileSmall(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, 0)
 	tail := create(t, s, 1, "")
@@ -133,17 +133,17 @@ func TestFloodStaysSmall(t *testing.T) {
 	testkit.OK(t, tail.Close())
 	info, err := os.Stat(s.path(1))
 	if err != nil || info.Size() > 100<<10 {
-		t.Fatalf("%d bytes, %v", info.Size(), err)
+		t.Fatalf("the file has %d bytes, error %v, want at most 100 KiB", info.Size(), err)
 	}
 	if runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %s", info.Mode())
+		t.Errorf("the file's mode is %s, want 0600", info.Mode())
 	}
 	if p := read(t, s, 1, 0); p.Next != 100<<20 || len(p.Text) != KeptBytes || !bytes.HasSuffix(p.Text, piece) {
-		t.Errorf("%d bytes from %d to %d", len(p.Text), p.From, p.Next)
+		t.Errorf("Read = %d bytes from %d to %d, want the last KeptBytes of 100 MiB", len(p.Text), p.From, p.Next)
 	}
 }
 
-func TestOldOnesAreRemoved(t *testing.T) {
+func TestOldestFinishedOutputsAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "7"), nil, 0o600); err != nil { // not an output file
 		t.Fatal(err)
@@ -162,7 +162,7 @@ func TestOldOnesAreRemoved(t *testing.T) {
 		return names
 	}
 	if diff := cmp.Diff([]string{"1", "6", "7", "7"}, names()); diff != "" {
-		t.Errorf("what runs and the newest stay (-want +got):\n%s", diff)
+		t.Errorf("files, of which the running and the newest should stay (-want +got):\n%s", diff)
 	}
 	// After a restore, the next process continues with lower fencing tokens.
 	for i, fence := range []uint64{1, 6, 7} {
@@ -173,61 +173,63 @@ func TestOldOnesAreRemoved(t *testing.T) {
 	create(t, next, 4, "x").Close()
 	create(t, next, 5, "x").Close()
 	if diff := cmp.Diff([]string{"1", "4", "5", "7"}, names()); diff != "" {
-		t.Errorf("by age (-want +got):\n%s", diff)
+		t.Errorf("files after removal by age (-want +got):\n%s", diff)
 	}
 }
 
-func TestSameFenceAgain(t *testing.T) {
+func TestReusedFenceReplacesOnlyClosedOutput(t *testing.T) {
 	s := open(t, t.TempDir(), 0)
 	tail := create(t, s, 1, "old")
 	if _, err := s.Create(1); err == nil {
-		t.Error("two write the same file")
+		t.Error("Create of an open output succeeded, want an error")
 	}
 	tail.Close()
 	create(t, s, 1, "").Close()
 	if p, err := s.Read(1, 0); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the old output is there: %q, %v", p.Text, err)
+		t.Errorf("Read = %q, %v, want fs.ErrNotExist", p.Text, err)
 	}
 }
 
-// A disk that fails does not fail the run, and is reported at its end.
-func TestDiskFails(t *testing.T) {
+func TestDiskErrorIsReportedOnlyByClose(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "outputs")
 	s := open(t, dir, 0)
 	testkit.OK(t, os.Remove(dir))
 	tail := create(t, s, 1, "")
 	for range 2 {
 		if n, err := tail.Write([]byte("abc")); n != 3 || err != nil {
-			t.Errorf("wrote %d: %v", n, err)
+			t.Errorf("Write = %d, %v, want 3 and no error", n, err)
 		}
 	}
 	if err := tail.Close(); !errors.Is(err, fs.ErrNotExist) {
-		t.Error("the error is lost:", err)
+		t.Errorf("Close = %v, want fs.ErrNotExist", err)
 	}
 	kept := create(t, open(t, t.TempDir(), 0), 2, "kept")
 	kept.file.Close()
 	fmt.Fprint(kept, "lost")
 	if err := kept.Close(); err == nil {
-		t.Error("the error is lost")
+		t.Error("Close after a failed write = nil, want the error")
 	}
 	if p := read(t, kept.store, 2, 0); string(p.Text) != "kept" || !p.Done {
-		t.Errorf("what was kept before: %+v", p)
+		t.Errorf("Read = %+v, want the text from before the error, and Done", p)
 	}
 }
 
-func TestDamagedFiles(t *testing.T) {
+func TestDamagedOutputFileIsEmptyOrAnError(t *testing.T) {
 	s := open(t, t.TempDir(), 0)
-	for fence, text := range map[uint64]string{1: "", 2: "0000", 3: "00000000000000000009\nabc", 4: "-0000000000000000009\nabc", 5: "aaaaaaaaaaaaaaaaaaaaa", 6: "99999999999999999999\n"} {
+	for fence, text := range map[uint64]string{
+		1: "", 2: "0000", 3: "00000000000000000009\nabc", 4: "-0000000000000000009\nabc", 5: "aaaaaaaaaaaaaaaaaaaaa",
+		6: "99999999999999999999\n",
+	} {
 		testkit.OK(t, os.WriteFile(s.path(fence), []byte(text), 0o600))
 		p, err := s.Read(fence, 0)
 		if empty := fence < 3; empty != (err == nil) || empty && (!p.Done || len(p.Text) > 0) {
-			t.Errorf("%q: %+v, %v", text, p, err)
+			t.Errorf("Read of the file %q = %+v, %v, want an empty page for an incomplete header, and otherwise an error", text, p, err)
 		}
 	}
 }
 
-// TestConcurrent runs several writers and readers for the race detector to check.
-func TestConcurrent(t *testing.T) {
+// TestConcurrentReadersMissNoOutput runs several writers and readers for the race detector to check.
+func TestConcurrentReadersMissNoOutput(t *testing.T) {
 	s := open(t, t.TempDir(), 2)
 	var all sync.WaitGroup
 	for fence := range uint64(4) {
@@ -243,7 +245,7 @@ func TestConcurrent(t *testing.T) {
 			for at := int64(0); at < 1401; {
 				p, err := s.Read(fence, at)
 				if err != nil || p.From != at {
-					t.Errorf("%+v, %v", p, err)
+					t.Errorf("Read(%d) = %+v, %v, want a page from that offset", at, p, err)
 					return
 				}
 				at = p.Next

@@ -97,13 +97,14 @@ func (c Call) parseURL() (*url.URL, error) {
 	return u, nil
 }
 
-// isAgentsCall reports whether a server might take a decoded path for a call of the engine API, other than those that reveal nothing
-// about users. An engine cannot tell a task from its agent, and would give it the users' states.
+// isAgentsCall reports whether a server might interpret a decoded path as a call of the engine API, except the calls that reveal
+// nothing about users. An engine cannot distinguish a task from its agent, and would send it the users' session states.
 func isAgentsCall(p string) bool {
 	call, ok := strings.CutPrefix(p, engine.DefaultPrefix)
 	if ok && slices.Contains([]string{"health", "load", "documents", "reload", "changed"}, call) {
 		return false
 	}
+	// Servers differ in how they normalize a path, so check it both as it is and cleaned.
 	p = strings.ReplaceAll(strings.ToLower(p), `\`, "/")
 	return strings.Contains(p+" "+path.Clean(p), engine.DefaultPrefix)
 }
@@ -219,6 +220,7 @@ func copyResponse(out io.Writer, res *http.Response) error {
 		return nil // a proxy's error page may quote the request, including the proxy's password
 	}
 	n, err := io.Copy(out, io.LimitReader(res.Body, MaxResponseBytes))
+	// A body of exactly the limit is complete if its length was announced.
 	if n == MaxResponseBytes && res.ContentLength != n {
 		_, _ = fmt.Fprintf(out, "\n(truncated after %d bytes)\n", n)
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-func TestValidateCall(t *testing.T) {
+func TestValidateRejectsInvalidOrUnsafeCalls(t *testing.T) {
 	good := Call{Method: "POST", URL: "https://bi.example.com:8443/hook?a=b", Body: "{}", Status: []int{202, 302},
 		Header: []Header{{"Content-Type", "application/json"}, {"X-A", ""}, {"X-A", "é\t1"}}}
 	with := func(change func(*Call)) Call {
@@ -74,25 +74,25 @@ func TestValidateCall(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			err := tt.call.Validate()
 			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want %q", err, tt.want)
+				t.Errorf("Validate = %v, want %q", err, tt.want)
 			}
 		})
 	}
 }
 
-func TestErrorsOfCallsHoldNoSecrets(t *testing.T) {
+func TestValidationErrorsContainNoSecrets(t *testing.T) {
 	for _, c := range []Call{
 		{URL: "http://ada:geheim@x/"}, {URL: "http://x/?key=geheim#"}, {URL: "http://ada:geheim@x:y/"}, {URL: "http://x/%zz?geheim"},
 		{URL: "http://x", Header: []Header{{"Authorization", "geheim\n"}}},
 	} {
 		if err := c.Validate(); err != nil && strings.Contains(err.Error(), "geheim") {
-			t.Error(err)
+			t.Errorf("Validate = %v, want an error without the secret", err)
 		}
 	}
 }
 
-// site serves h in memory, and returns a client that reaches it at http://site.
-func site(t *testing.T, h http.HandlerFunc) *Caller {
+// callerOf serves h in memory, and returns a Caller that reaches it at http://site.
+func callerOf(t *testing.T, h http.HandlerFunc) *Caller {
 	t.Helper()
 	host := memnet.New().Host("site", "10.0.0.1")
 	ln, err := host.Listen(t.Context(), "tcp", ":80")
@@ -103,7 +103,7 @@ func site(t *testing.T, h http.HandlerFunc) *Caller {
 	return NewCaller(&http.Transport{DialContext: host.DialContext})
 }
 
-func TestDo(t *testing.T) {
+func TestCallSucceedsOnlyForAcceptedStatuses(t *testing.T) {
 	tests := []struct {
 		name      string
 		answer    int
@@ -113,8 +113,8 @@ func TestDo(t *testing.T) {
 	}{
 		{"success", 200, nil, "", false},
 		{"any success", 204, nil, "", false},
-		{"other than asked for", 200, []int{202}, "the server returned 200 OK", false},
-		{"as asked for", 404, []int{202, 404}, "", false},
+		{"not an accepted status", 200, []int{202}, "the server returned 200 OK", false},
+		{"an accepted status", 404, []int{202, 404}, "", false},
 		{"not found", 404, nil, "the server returned 404 Not Found", true},
 		{"slow request", 408, nil, "the server returned 408 Request Timeout", false},
 		{"too early", 425, nil, "the server returned 425 Too Early", false},
@@ -122,21 +122,21 @@ func TestDo(t *testing.T) {
 		{"server's fault", 503, nil, "the server returned 503 Service Unavailable", false},
 		{"no known status", 599, nil, "the server returned 599", false},
 		{"redirect", 302, nil, "the server returned 302 Found, and redirects are not followed", false},
-		{"redirect for good", 308, nil, "the server returned 308 Permanent Redirect, and redirects are not followed", true},
+		{"permanent redirect", 308, nil, "the server returned 308 Permanent Redirect, and redirects are not followed", true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			asked := 0
-			c := site(t, func(w http.ResponseWriter, _ *http.Request) {
+			c := callerOf(t, func(w http.ResponseWriter, _ *http.Request) {
 				asked++
 				w.Header().Set("Location", "http://site/elsewhere")
 				w.WriteHeader(tt.answer)
 			})
 			var out bytes.Buffer
 			err := c.Do(t.Context(), Call{URL: "http://site/", Status: tt.accept}, &out)
-			judge(t, err, tt.want, tt.permanent)
+			checkError(t, err, tt.want, tt.permanent)
 			if asked != 1 {
-				t.Errorf("asked %d times", asked)
+				t.Errorf("the server got %d requests, want 1", asked)
 			}
 			if want := strings.TrimSpace(fmt.Sprint(tt.answer, " ", http.StatusText(tt.answer))) + "\n"; out.String() != want {
 				t.Errorf("printed %q, want %q", &out, want)
@@ -145,8 +145,8 @@ func TestDo(t *testing.T) {
 	}
 }
 
-// judge checks that err is the expected *Error, or nil if want is empty.
-func judge(t *testing.T, err error, want string, permanent bool) {
+// checkError checks that err is the expected *Error, or nil if want is empty.
+func checkError(t *testing.T, err error, want string, permanent bool) {
 	t.Helper()
 	if err == nil {
 		if want != "" {
@@ -156,16 +156,18 @@ func judge(t *testing.T, err error, want string, permanent bool) {
 	}
 	var e *Error
 	if !errors.As(err, &e) || e.Message != want || e.Permanent != permanent {
-		t.Errorf("got %#v, want %q, permanent: %t", err, want, permanent)
+		t.Errorf("error = %#v, want %q, permanent: %t", err, want, permanent)
 	}
 }
 
-func TestRequestIsAsGiven(t *testing.T) {
+func TestCallSendsRequestExactlyAsConfigured(t *testing.T) {
 	t.Setenv("HTTP_PROXY", "http://10.0.0.2:3128")
 	var got []string
-	c := site(t, func(w http.ResponseWriter, r *http.Request) {
+	c := callerOf(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		got = []string{r.Method, r.RequestURI, r.Host, r.UserAgent(), strings.Join(r.Header["X-A"], ","), r.Header.Get("Accept-Encoding"), string(body)}
+		got = []string{
+			r.Method, r.RequestURI, r.Host, r.UserAgent(), strings.Join(r.Header["X-A"], ","), r.Header.Get("Accept-Encoding"), string(body),
+		}
 		io.WriteString(w, "thanks")
 	})
 	var out bytes.Buffer
@@ -175,30 +177,29 @@ func TestRequestIsAsGiven(t *testing.T) {
 		t.Errorf("the request (-want +got):\n%s", diff)
 	}
 	if out.String() != "200 OK\nthanks" {
-		t.Errorf("printed %q", &out)
+		t.Errorf("Do printed %q, want the status line and the body", &out)
 	}
 }
 
 func TestInvalidCallIsNotMade(t *testing.T) {
 	c := NewCaller(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { panic("dialled") }})
-	judge(t, c.Do(t.Context(), Call{URL: "ftp://x"}, io.Discard), `URL scheme "ftp": use http or https`, true)
+	checkError(t, c.Do(t.Context(), Call{URL: "ftp://x"}, io.Discard), `URL scheme "ftp": use http or https`, true)
 }
 
-func TestRefusedDial(t *testing.T) {
+func TestDialErrorIsReportedAsRetryable(t *testing.T) {
 	no := errors.New("169.254.169.254 is forbidden")
 	c := NewCaller(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return nil, no }})
 	err := c.Do(t.Context(), Call{URL: "http://169.254.169.254/latest"}, io.Discard)
-	judge(t, err, "no response: "+no.Error(), false)
+	checkError(t, err, "no response: "+no.Error(), false)
 	if !errors.Is(err, no) {
-		t.Error("the cause is lost")
+		t.Errorf("Do = %v, want it to wrap the dial error", err)
 	}
 }
 
-// The caller stops reading an endless response after MaxResponseBytes.
-func TestEndlessBody(t *testing.T) {
+func TestEndlessResponseIsTruncated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		left := make(chan struct{})
-		c := site(t, func(w http.ResponseWriter, _ *http.Request) {
+		c := callerOf(t, func(w http.ResponseWriter, _ *http.Request) {
 			defer close(left)
 			for line := []byte(strings.Repeat("x", 1000)); ; {
 				if _, err := w.Write(line); err != nil {
@@ -211,23 +212,23 @@ func TestEndlessBody(t *testing.T) {
 			t.Error(err)
 		}
 		<-left
-		if n := out.Len(); n < MaxResponseBytes || n > MaxResponseBytes+100 || !strings.HasSuffix(out.String(), "x\n(truncated after 65536 bytes)\n") {
-			t.Errorf("printed %d bytes", n)
+		noted := strings.HasSuffix(out.String(), "x\n(truncated after 65536 bytes)\n")
+		if n := out.Len(); n < MaxResponseBytes || n > MaxResponseBytes+100 || !noted {
+			t.Errorf("Do printed %d bytes, want MaxResponseBytes and a note on the truncation", n)
 		}
 	})
 }
 
 var errLate = errors.New("the run took longer than the task's timeout")
 
-// A slow response is streamed as it arrives, and is aborted when the context ends.
-func TestSlowServers(t *testing.T) {
+func TestSlowResponseIsStreamedUntilContextEnds(t *testing.T) {
 	tests := []struct {
 		name  string
 		serve http.HandlerFunc
 		err   string
 		out   string
 	}{
-		{"no head", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no response: " + errLate.Error(), ""},
+		{"no header", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no response: " + errLate.Error(), ""},
 		{"a body that drips", func(w http.ResponseWriter, r *http.Request) {
 			for r.Context().Err() == nil {
 				io.WriteString(w, "drip ")
@@ -242,32 +243,32 @@ func TestSlowServers(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := site(t, tt.serve)
+				c := callerOf(t, tt.serve)
 				ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, errLate)
 				defer cancel()
 				began := time.Now()
 				var out bytes.Buffer
 				err := c.Do(ctx, Call{URL: "http://site/"}, &out)
-				judge(t, err, tt.err, false)
+				checkError(t, err, tt.err, false)
 				if !errors.Is(err, errLate) || time.Since(began) != time.Second {
-					t.Errorf("after %s: %v", time.Since(began), err)
+					t.Errorf("Do returned after %s with %v, want the context's cause after 1s", time.Since(began), err)
 				}
 				if out.String() != tt.out {
-					t.Errorf("printed %q", &out)
+					t.Errorf("Do printed %q, want %q", &out, tt.out)
 				}
 			})
 		})
 	}
 }
 
-func TestTLS(t *testing.T) {
+func TestHTTPSCallRequiresTrustedCertificate(t *testing.T) {
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	srv.Config.ErrorLog = nil
 	srv.StartTLS()
 	defer srv.Close()
 	c := NewCaller(&http.Transport{DialContext: new(net.Dialer).DialContext})
 	if err := c.Do(t.Context(), Call{URL: srv.URL}, io.Discard); err == nil {
-		t.Error("a certificate of a stranger was taken")
+		t.Error("Do with an untrusted certificate succeeded, want an error")
 	}
 	c.transport.TLSClientConfig.RootCAs = srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
 	if err := c.Do(t.Context(), Call{URL: srv.URL}, io.Discard); err != nil {
@@ -278,7 +279,7 @@ func TestTLS(t *testing.T) {
 // A proxy's error page may quote the request that it got, including the proxy's password.
 func TestErrorPagesOfProxiesAreNotKept(t *testing.T) {
 	for status, header := range map[int]string{407: "Proxy-Authenticate", 503: "X-Squid-Error"} {
-		c := site(t, func(w http.ResponseWriter, r *http.Request) {
+		c := callerOf(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set(header, "x")
 			w.WriteHeader(status)
 			r.Header.Write(w)
@@ -291,7 +292,7 @@ func TestErrorPagesOfProxiesAreNotKept(t *testing.T) {
 	}
 }
 
-func TestMask(t *testing.T) {
+func TestMaskRedactsSecretsAcrossWrites(t *testing.T) {
 	secrets := []string{"abc", "abcabd", "x=1", "", "long-secret"}
 	for in, want := range map[string]string{
 		"":                     "",
@@ -310,7 +311,7 @@ func TestMask(t *testing.T) {
 			for rest := in; rest != ""; {
 				n := min(size, len(rest))
 				if wrote, err := m.Write([]byte(rest[:n])); wrote != n || err != nil {
-					t.Fatalf("%d, %v", wrote, err)
+					t.Fatalf("Write = %d, %v, want %d and no error", wrote, err, n)
 				}
 				rest = rest[n:]
 			}
@@ -323,11 +324,11 @@ func TestMask(t *testing.T) {
 }
 
 // Secrets that a server echoes are redacted, both in the body and in error messages.
-func TestServerThatRepeats(t *testing.T) {
+func TestSecretsEchoedByServerAreRedacted(t *testing.T) {
 	const secret = "hunter2-hunter2"
 	call := Call{URL: "http://site/", Header: []Header{{"Authorization", "Bearer " + secret}}, Secrets: []string{secret}}
 	for _, broken := range []bool{false, true} {
-		c := site(t, func(w http.ResponseWriter, r *http.Request) {
+		c := callerOf(t, func(w http.ResponseWriter, r *http.Request) {
 			said := r.Header.Get("Authorization")
 			if !broken {
 				io.WriteString(w, said)
@@ -348,7 +349,8 @@ func TestServerThatRepeats(t *testing.T) {
 			told += err.Error()
 		}
 		if strings.Contains(told, "hunter2") || !strings.Contains(told, "Bearer ***") || (err != nil) != broken {
-			t.Errorf("broken %t: %q, %v", broken, &out, err)
+			t.Errorf("malformed response = %t: Do printed %q and returned %v, want the secret redacted, and an error only if malformed",
+				broken, &out, err)
 		}
 	}
 }

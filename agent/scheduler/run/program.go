@@ -128,6 +128,7 @@ func execute(ctx context.Context, p Program, env map[string]string, out io.Write
 	return fail(err, false) // not permanent, because the program may work on another node
 }
 
+// check rejects a program without a command, and variables that an environment cannot hold.
 func check(p Program, env map[string]string) error {
 	if len(p.Argv) == 0 {
 		return errors.New("it has no command")

@@ -27,14 +27,14 @@ func sh(script string, args ...string) Program {
 	return Program{Name: "p", Argv: append([]string{"/bin/sh", "-c", script, "sh"}, args...)}
 }
 
-func TestRunEnds(t *testing.T) {
+func TestExecReportsOutputAndExitStatus(t *testing.T) {
 	tests := []struct {
 		name      string
 		program   Program
 		want, out string
 		permanent bool
 	}{
-		{"well", sh("echo a; echo b >&2"), "", "a\nb\n", false},
+		{"successfully", sh("echo a; echo b >&2"), "", "a\nb\n", false},
 		{"with a code", sh("echo a; exit 3"), "program p: exit status 3", "a\n", false},
 		{"by a signal", sh("kill -9 $$"), "program p: signal: killed", "", false},
 		{"before it begins", Program{"p", []string{"/absent/x"}}, "program p: fork/exec /absent/x: no such file or directory", "", false},
@@ -45,7 +45,7 @@ func TestRunEnds(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out bytes.Buffer
-			judge(t, Exec(t.Context(), tt.program, nil, &out), tt.want, tt.permanent)
+			checkError(t, Exec(t.Context(), tt.program, nil, &out), tt.want, tt.permanent)
 			if out.String() != tt.out {
 				t.Errorf("printed %q, want %q", &out, tt.out)
 			}
@@ -53,7 +53,7 @@ func TestRunEnds(t *testing.T) {
 	}
 }
 
-func TestEnvironmentIsClean(t *testing.T) {
+func TestProgramDoesNotInheritAgentsEnvironment(t *testing.T) {
 	t.Setenv("HOME", "/home/ada")
 	t.Setenv("USHER_JOIN_TOKEN", "geheim")
 	env, err := exec.LookPath("env")
@@ -64,11 +64,14 @@ func TestEnvironmentIsClean(t *testing.T) {
 	testkit.OK(t, Exec(t.Context(), Program{"p", []string{env}}, map[string]string{"USHER_TASK": "a b", "TZ": "Asia/Tokyo"}, &out))
 	got := strings.Split(strings.TrimSpace(out.String()), "\n")
 	slices.Sort(got)
-	want := []string{"HOME=/home/ada", "LANG=C.UTF-8", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "TZ=Asia/Tokyo", "USHER_TASK=a b"}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %q\nwant %q", got, want)
+	want := []string{
+		"HOME=/home/ada", "LANG=C.UTF-8", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "TZ=Asia/Tokyo", "USHER_TASK=a b",
 	}
-	judge(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard), `program p: environment variable "A=B" has an invalid name or value`, true)
+	if !slices.Equal(got, want) {
+		t.Errorf("environment = %q\nwant %q", got, want)
+	}
+	checkError(t, Exec(t.Context(), sh(""), map[string]string{"A=B": ""}, io.Discard),
+		`program p: environment variable "A=B" has an invalid name or value`, true)
 }
 
 // hangLimit is how long a test waits for something that must happen. The programs of these tests sleep much longer.
@@ -76,7 +79,7 @@ const hangLimit = 2 * time.Minute
 
 // failIfHung fails the test unless the returned function is called within hangLimit.
 func failIfHung(t *testing.T) (stop func() bool) {
-	return time.AfterFunc(hangLimit, func() { t.Error("the run waits for a process that it should have left behind or killed") }).Stop
+	return time.AfterFunc(hangLimit, func() { t.Error("the run still waits for a process, want it abandoned or killed") }).Stop
 }
 
 // heldPipe is a named pipe that reveals whether any process still has it open for writing. Unlike a process ID, the pipe is
@@ -100,18 +103,19 @@ func (p heldPipe) check(t *testing.T) {
 	t.Helper()
 	p.f.SetReadDeadline(time.Now().Add(hangLimit))
 	if b, err := io.ReadAll(p.f); err != nil || string(b) != "held\n" {
-		t.Errorf("a child is left, or never was: %q, %v", b, err)
+		t.Errorf("read the child's pipe = %q, %v, want its line and then EOF, because the child has exited", b, err)
 	}
 }
 
 // A grandchild that holds the output pipe neither blocks the run nor outlives it.
-func TestChildrenAreKilled(t *testing.T) {
+func TestChildrenAreKilledWhenProgramExits(t *testing.T) {
 	held := newHeldPipe(t)
 	var out bytes.Buffer
 	defer failIfHung(t)()
-	err := execute(t.Context(), sh(`exec 3>"$1"; echo held >&3; (sh -c 'trap "" TERM HUP; sleep 1000; :' & ) ; echo done`, held.path), nil, &out, time.Millisecond)
+	const script = `exec 3>"$1"; echo held >&3; (sh -c 'trap "" TERM HUP; sleep 1000; :' & ) ; echo done`
+	err := execute(t.Context(), sh(script, held.path), nil, &out, time.Millisecond)
 	if err != nil || out.String() != "done\n" {
-		t.Errorf("%v, printed %q", err, &out)
+		t.Errorf("execute = %v with output %q, want success and done", err, &out)
 	}
 	held.check(t)
 }
@@ -138,7 +142,7 @@ func (w *watched) Write(p []byte) (int, error) {
 var errCancelled = errors.New("it was cancelled")
 
 // A process group receives SIGTERM, and is killed if it has not exited by the end of the grace period.
-func TestStop(t *testing.T) {
+func TestCanceledProgramIsTerminatedThenKilled(t *testing.T) {
 	tests := []struct { // scripts print "ready" once they will start no more processes that could miss the signal
 		name   string
 		grace  time.Duration
@@ -157,9 +161,9 @@ func TestStop(t *testing.T) {
 			out := &watched{line: "ready\n", seen: func() { cancel(errCancelled) }}
 			defer failIfHung(t)()
 			err := execute(ctx, sh(`exec 3>"$1"; echo held >&3; `+tt.script, held.path), nil, out, tt.grace)
-			judge(t, err, "program p: it was cancelled", false)
+			checkError(t, err, "program p: it was cancelled", false)
 			if !errors.Is(err, errCancelled) || string(out.text) != tt.out {
-				t.Errorf("%v, printed %q, want %q", err, out.text, tt.out)
+				t.Errorf("execute = %v with output %q, want the cancellation and %q", err, out.text, tt.out)
 			}
 			held.check(t)
 		})
@@ -170,7 +174,7 @@ func TestEndedContextStartsNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := Exec(ctx, Program{"p", []string{"/absent/x"}}, nil, io.Discard); !errors.Is(err, context.Canceled) {
-		t.Error("it was tried:", err)
+		t.Errorf("Exec = %v, want context.Canceled", err)
 	}
 }
 
@@ -182,13 +186,12 @@ func (c *counter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// However much is printed, it passes through in small pieces.
-func TestFlood(t *testing.T) {
+func TestLargeOutputIsStreamedInSmallPieces(t *testing.T) {
 	size := testtier.Size(10<<20, 100<<20)
 	var c counter
 	testkit.OK(t, Exec(t.Context(), sh(`head -c "$1" /dev/zero`, strconv.Itoa(size)), nil, &c))
 	if c.bytes != size || c.largest > 1<<20 {
-		t.Errorf("%d bytes, %d at a time", c.bytes, c.largest)
+		t.Errorf("Exec wrote %d bytes, up to %d at a time, want %d, at most 1 MiB at a time", c.bytes, c.largest, size)
 	}
 }
 
@@ -198,16 +201,15 @@ func TestOutputThroughAFilterIsKept(t *testing.T) {
 		exec >"$1/f" 2>&1; echo "ERROR: login refused"; exit 1`
 	var out bytes.Buffer
 	defer failIfHung(t)()
-	judge(t, execute(t.Context(), sh(script, t.TempDir()), nil, &out, time.Hour), "program p: exit status 1", false)
+	checkError(t, execute(t.Context(), sh(script, t.TempDir()), nil, &out, time.Hour), "program p: exit status 1", false)
 	if want := "stamp ERROR: login refused\n"; out.String() != want {
 		t.Errorf("printed %q, want %q", &out, want)
 	}
 }
 
-// A child that never stops printing does not keep the run from ending.
-func TestTalkativeChildDoesNotKeepRun(t *testing.T) {
+func TestChildThatKeepsPrintingDoesNotBlockRun(t *testing.T) {
 	defer failIfHung(t)()
-	judge(t, execute(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, 50*time.Millisecond), "", false)
+	checkError(t, execute(t.Context(), sh(`while :; do echo more; sleep 0.01; done &`), nil, io.Discard, 50*time.Millisecond), "", false)
 }
 
 func TestProgramGetsTheZoneOfItsTask(t *testing.T) {
@@ -222,10 +224,10 @@ func TestProgramGetsTheZoneOfItsTask(t *testing.T) {
 }
 
 // The error of a program that timed out must say so, because users read it in the task's history.
-func TestLateProgramSaysSo(t *testing.T) {
+func TestTimedOutProgramReportsItsTimeout(t *testing.T) {
 	r := &Runner{programs: []Program{{Name: "slow", Argv: []string{"/bin/sleep", "600"}}}}
 	o := r.program(t.Context(), scheduler.Job{Program: "slow", Timeout: time.Millisecond}, io.Discard)
 	if o.Err == nil || !strings.Contains(o.Err.Error(), "longer than 1ms") || o.Permanent {
-		t.Errorf("%+v", o)
+		t.Errorf("outcome = %+v, want a retryable error that names the timeout", o)
 	}
 }

@@ -23,7 +23,7 @@ func runBatch(t *testing.T, script, command string) (string, error) {
 	return strings.TrimSpace(out.String()), err
 }
 
-func TestBatchFiles(t *testing.T) {
+func TestBatchFilesGetArgumentsAndReportExitCode(t *testing.T) {
 	for name, tt := range map[string]struct{ script, command, out, err string }{
 		"quoted path and argument": {"@echo [%~1][%~2][%~3]", `"%s" "a b" "" c`, "[a b][][c]", ""},
 		"trailing backslash":       {"@echo [%~1]", `"%s" "D:\My Data\"`, `[D:\My Data\]`, ""},
@@ -35,13 +35,13 @@ func TestBatchFiles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			out, err := runBatch(t, tt.script, tt.command)
 			if out != tt.out || (err == nil) != (tt.err == "") || !strings.Contains(fmt.Sprint(err), tt.err) {
-				t.Errorf("printed %q, %v", out, err)
+				t.Errorf("Exec printed %q and returned %v, want %q and the error %q", out, err, tt.out, tt.err)
 			}
 		})
 	}
 }
 
-func TestWindowsEnvironment(t *testing.T) {
+func TestWindowsProgramGetsAccountsEnvironmentOnly(t *testing.T) {
 	t.Setenv("USHER_JOIN_TOKEN", "secret")
 	out, err := runBatch(t, "@set", `"%s"`)
 	if err != nil {
@@ -52,10 +52,10 @@ func TestWindowsEnvironment(t *testing.T) {
 		"USHER_TASK": true, "USHER_ZONE": true, "TZ": false, "USHER_JOIN_TOKEN": false,
 	} {
 		if got := strings.Contains("\n"+strings.ToUpper(out), "\n"+name+"="); got != want {
-			t.Errorf("%s is set: %t", name, got)
+			t.Errorf("%s is set = %t, want %t", name, got, want)
 		}
 	}
 	if !strings.Contains(out, "WindowsPowerShell") && !strings.Contains(out, "WindowsPowershell") {
-		t.Errorf("PowerShell is not on the PATH:\n%s", out)
+		t.Errorf("the environment lacks PowerShell's directory, want it on the PATH:\n%s", out)
 	}
 }

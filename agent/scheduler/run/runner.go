@@ -53,7 +53,7 @@ type Runner struct {
 	Slots int
 }
 
-// Config is what Open needs.
+// Config holds the parameters of Open.
 type Config struct {
 	Node     *node.Node
 	Vault    *vault.Vault
@@ -214,8 +214,10 @@ func (r *Runner) reload(ctx context.Context, j scheduler.Job, out io.Writer) sch
 		_, _ = fmt.Fprintln(out, res.Message) // Tail.Close reports write errors
 	}
 	var refused *engine.ReloadError
-	permanent := errors.As(err, &refused) && refused.Permanent && refused.Code != engine.CodeStaleFence // the next attempt has a higher token
-	return scheduler.Outcome{Rows: res.Rows, Took: time.Duration(res.DurationMS) * time.Millisecond, Output: res.Message, Err: err, Permanent: permanent}
+	// A stale fence is not permanent, because the next attempt has a higher one.
+	permanent := errors.As(err, &refused) && refused.Permanent && refused.Code != engine.CodeStaleFence
+	took := time.Duration(res.DurationMS) * time.Millisecond
+	return scheduler.Outcome{Rows: res.Rows, Took: took, Output: res.Message, Err: err, Permanent: permanent}
 }
 
 // call sends a task's HTTP request from this node, with its secrets filled in.
@@ -267,7 +269,7 @@ func fillValues(body string, values []fsm.Pair) string {
 	})
 }
 
-// program runs the program of a task.
+// program runs the task's program, and passes the run's details and values in environment variables.
 func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) scheduler.Outcome {
 	_, programs := r.current()
 	i, ok := slices.BinarySearchFunc(programs, j.Program, func(p Program, name string) int { return strings.Compare(p.Name, name) })
@@ -291,10 +293,11 @@ func (r *Runner) program(ctx context.Context, j scheduler.Job, out io.Writer) sc
 
 // withTaskTimeout applies the task's attempt timeout to ctx, with a cause that names the timeout.
 func withTaskTimeout(ctx context.Context, j scheduler.Job) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, j.Timeout, fmt.Errorf("it took longer than %s, the task's attempt-timeout", api.Duration(j.Timeout)))
+	cause := fmt.Errorf("it took longer than %s, the task's attempt-timeout", api.Duration(j.Timeout))
+	return context.WithTimeoutCause(ctx, j.Timeout, cause)
 }
 
-// outcomeOf is the outcome of a call or a program that ended with err.
+// outcomeOf returns the outcome of a call or a program that ended with err.
 func outcomeOf(err error) scheduler.Outcome {
 	var e *Error
 	return scheduler.Outcome{Err: err, Permanent: errors.As(err, &e) && e.Permanent}

@@ -21,28 +21,28 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// A supplied value cannot break out of its JSON string in the request body.
-func TestValuesStayValues(t *testing.T) {
+func TestSuppliedValueCannotEscapeItsJSONString(t *testing.T) {
 	for _, value := range []string{"", "north", `"`, `""`, `say "hi"`, `,"admin":true,"x":"`, `\`, `\"`, "a\nb", "${value:other}", "ä\x00"} {
-		body := fillValues(`{"region":"${value:region}","admin":false}`, []fsm.Pair{{Key: "other", Value: "leaked"}, {Key: "region", Value: value}})
+		values := []fsm.Pair{{Key: "other", Value: "leaked"}, {Key: "region", Value: value}}
+		body := fillValues(`{"region":"${value:region}","admin":false}`, values)
 		var got struct {
 			Region string
 			Admin  bool
 		}
 		if err := json.Unmarshal([]byte(body), &got); err != nil || got.Region != value || got.Admin {
-			t.Errorf("%q became %s: %+v, %v", value, body, got, err)
+			t.Errorf("fillValues(%q) = %s, which decodes to %+v, %v, want the value in region only", value, body, got, err)
 		}
 	}
 }
 
 // The cluster must accept every valid program list, or the node would retry its offer forever.
-func TestClusterTakesAllPrograms(t *testing.T) {
+func TestProgramLimitFitsClustersLimit(t *testing.T) {
 	if MaxPrograms > fsm.MaxPrograms {
-		t.Errorf("a node may list %d programs, and offer %d", MaxPrograms, fsm.MaxPrograms)
+		t.Errorf("MaxPrograms = %d, want at most the cluster's %d", MaxPrograms, fsm.MaxPrograms)
 	}
 }
 
-func TestSecretsOfCalls(t *testing.T) {
+func TestSecretReferencesAreValidOnlyInHeaders(t *testing.T) {
 	header := func(value string) fsm.Call {
 		return fsm.Call{URL: "http://example.com/", Header: []fsm.Pair{{Key: "Authorization", Value: value}}}
 	}
@@ -59,21 +59,22 @@ func TestSecretsOfCalls(t *testing.T) {
 	} {
 		err := Validate(fsm.Task{Name: "tell", Action: fsm.ActionHTTP, Call: c.call, Every: time.Hour})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: %v, want %q", c.call, err, c.want)
+			t.Errorf("Validate(%+v) = %v, want %q", c.call, err, c.want)
 		}
 	}
 }
 
 // runnerWith returns a Runner whose engine "e" answers reloads with h.
 func runnerWith(t *testing.T, h func(http.ResponseWriter, engine.ReloadRequest)) *Runner {
-	c := site(t, func(w http.ResponseWriter, r *http.Request) {
+	c := callerOf(t, func(w http.ResponseWriter, r *http.Request) {
 		var req engine.ReloadRequest
 		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
 			t.Error(err)
 		}
 		h(w, req)
 	})
-	e, err := engine.New(engine.Config{Name: "e", URL: &url.URL{Scheme: "http", Host: "site"}}, engine.Options{Dial: c.transport.DialContext})
+	e, err := engine.New(engine.Config{Name: "e", URL: &url.URL{Scheme: "http", Host: "site"}},
+		engine.Options{Dial: c.transport.DialContext})
 	testkit.OK(t, err)
 	return &Runner{engines: []*engine.Engine{e}}
 }
@@ -108,22 +109,23 @@ func TestStaleFenceIsTriedAgain(t *testing.T) {
 		io.WriteString(w, `{"code":"stale_fence"}`)
 	})
 	if o := r.reload(t.Context(), scheduler.Job{Engine: "e", Document: "sales"}, io.Discard); o.Err == nil || o.Permanent {
-		t.Errorf("got %+v, want a failure that is not permanent", o)
+		t.Errorf("reload = %+v, want a failure that is not permanent", o)
 	}
 }
 
-func TestReloadGetsADayAtMost(t *testing.T) {
+func TestReloadTimeoutIsCappedAtOneDay(t *testing.T) {
 	var seconds atomic.Int64
 	r := runnerWith(t, func(w http.ResponseWriter, req engine.ReloadRequest) {
 		seconds.Store(int64(req.TimeoutSeconds))
 		w.WriteHeader(http.StatusNoContent)
 	})
-	if o := r.reload(t.Context(), scheduler.Job{Engine: "e", Document: "sales", Timeout: 25 * time.Hour}, io.Discard); o.Err != nil || seconds.Load() != 86400 {
+	job := scheduler.Job{Engine: "e", Document: "sales", Timeout: 25 * time.Hour}
+	if o := r.reload(t.Context(), job, io.Discard); o.Err != nil || seconds.Load() != 86400 {
 		t.Errorf("the engine got %d seconds, want 86400 (%v)", seconds.Load(), o.Err)
 	}
 }
 
-func TestParsePrograms(t *testing.T) {
+func TestParseProgramsSplitsArgumentsAndRejectsBadEntries(t *testing.T) {
 	root := filepath.VolumeName(t.TempDir()) + "/" // makes paths absolute on every system
 	tests := []struct {
 		name string
@@ -154,10 +156,10 @@ func TestParsePrograms(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := ParsePrograms(tt.list)
 			if (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) {
-				t.Fatalf("got error %v, want %q", err, tt.err)
+				t.Fatalf("ParsePrograms error = %v, want %q", err, tt.err)
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("-want +got:\n%s", diff)
+				t.Errorf("ParsePrograms (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -176,13 +178,13 @@ func FuzzParsePrograms(f *testing.F) {
 		var again []string
 		for _, p := range all {
 			if len(p.Argv) == 0 || !filepath.IsAbs(p.Argv[0]) {
-				t.Fatalf("%q was taken: %q", text, p)
+				t.Fatalf("ParsePrograms(%q) returned %q, want an absolute path", text, p)
 			}
 			again = append(again, p.Name+`="`+strings.Join(p.Argv, `" "`)+`"`)
 		}
 		back, err := ParsePrograms(again)
 		if diff := cmp.Diff(all, back); err != nil || diff != "" {
-			t.Errorf("%q: %v\n%s", again, err, diff)
+			t.Errorf("ParsePrograms(%q): error %v, want the same programs (-first +second):\n%s", again, err, diff)
 		}
 	})
 }

@@ -38,7 +38,7 @@ func escaping(t *testing.T, escape, child, rest string) (Program, heldPipe) {
 	return sh(`exec 3>"$1" 4<>"$2"; child=$3; `+escape+` read line <&4; `+rest, held.path, ready, child), held
 }
 
-func TestEverythingThatARunStartedEnds(t *testing.T) {
+func TestChildrenOutsideProcessGroupEndWithRun(t *testing.T) {
 	for name, escape := range escapes {
 		for _, tt := range []struct {
 			when, child, rest string
@@ -54,8 +54,9 @@ func TestEverythingThatARunStartedEnds(t *testing.T) {
 				p, held := escaping(t, escape, tt.child, tt.rest)
 				ctx, cancel := context.WithCancelCause(t.Context())
 				defer failIfHung(t)()
-				if err := execute(ctx, p, nil, &watched{line: "ready\n", seen: func() { cancel(errCancelled) }}, tt.grace); !errors.Is(err, tt.want) {
-					t.Errorf("got %v, want %v", err, tt.want)
+				out := &watched{line: "ready\n", seen: func() { cancel(errCancelled) }}
+				if err := execute(ctx, p, nil, out, tt.grace); !errors.Is(err, tt.want) {
+					t.Errorf("execute = %v, want %v", err, tt.want)
 				}
 				held.check(t)
 			})
@@ -63,8 +64,8 @@ func TestEverythingThatARunStartedEnds(t *testing.T) {
 	}
 }
 
-// The end of a run leaves alone the agent's other children, and other runs of the same program.
-func TestOtherProcessesAreSpared(t *testing.T) {
+// The end of a run does not affect the agent's other children, or other runs of the same program.
+func TestEndOfRunSparesOtherProcesses(t *testing.T) {
 	other := exec.Command("/bin/cat")
 	var echoed bytes.Buffer
 	other.Stdout = &echoed
@@ -83,17 +84,17 @@ func TestOtherProcessesAreSpared(t *testing.T) {
 		}
 	}}
 	if err := execute(ctx, first, nil, out, time.Hour); !errors.Is(err, errCancelled) {
-		t.Errorf("the first run ended with the second: %v", err)
+		t.Errorf("the first run = %v, want it to last until it is canceled", err)
 	}
 	held.check(t)
 	io.WriteString(in, "alive")
 	in.Close()
 	if err := other.Wait(); err != nil || echoed.String() != "alive" {
-		t.Errorf("another child of the agent: %v, printed %q", err, &echoed)
+		t.Errorf("another child of the agent ended with %v and printed %q, want success and alive", err, &echoed)
 	}
 }
 
-// Users of Nomad and Rundeck report programs that outlive a killed agent, and then run beside the next attempt. The test
+// Users of Nomad and Rundeck report programs that outlive a killed agent, and then overlap with the next attempt. The test
 // binary stands in for the agent.
 func TestProgramsEndWithAKilledAgent(t *testing.T) {
 	const variable = "USHER_TEST_PROGRAM"
@@ -109,7 +110,7 @@ func TestProgramsEndWithAKilledAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
-		t.Errorf("printed %q, %v", line, err)
+		t.Errorf("the program printed %q, error %v, want ready", line, err)
 	}
 	agent.Process.Kill()
 	agent.Wait()
@@ -118,12 +119,13 @@ func TestProgramsEndWithAKilledAgent(t *testing.T) {
 
 // Scripts clean up with kill 0, and some signal their parent. Neither ends the supervisor.
 func TestSupervisorSurvivesTheProgramsSignals(t *testing.T) {
-	judge(t, Exec(t.Context(), sh(`trap "" TERM; kill 0; kill $PPID; kill -HUP $PPID; exit 3`), nil, io.Discard), "program p: exit status 3", false)
+	checkError(t, Exec(t.Context(), sh(`trap "" TERM; kill 0; kill $PPID; kill -HUP $PPID; exit 3`), nil, io.Discard),
+		"program p: exit status 3", false)
 }
 
 // With ProtectProc=invisible, /proc hides the processes that cannot be traced, such as ssh-agent. The test runs itself in
 // namespaces with such a /proc, where a process of another user stands in for one.
-func TestHiddenProcessesEnd(t *testing.T) {
+func TestProcessesHiddenInProcEndWithRun(t *testing.T) {
 	const variable = "USHER_TEST_HIDDEN"
 	if os.Getenv(variable) == "" {
 		hidden := func(argv ...string) *exec.Cmd {
@@ -133,8 +135,8 @@ func TestHiddenProcessesEnd(t *testing.T) {
 		if out, err := hidden("setpriv", "--reuid", "65534", "true").CombinedOutput(); err != nil {
 			t.Skipf("cannot mount /proc: %v: %s", err, out)
 		}
-		if out, err := hidden("env", variable+"=1", os.Args[0], "-test.run=^TestHiddenProcessesEnd$").CombinedOutput(); err != nil {
-			t.Errorf("%v: %s", err, out)
+		if out, err := hidden("env", variable+"=1", os.Args[0], "-test.run=^TestProcessesHiddenInProcEndWithRun$").CombinedOutput(); err != nil {
+			t.Errorf("the test in its namespaces failed with %v, want success: %s", err, out)
 		}
 		return
 	}
@@ -142,12 +144,11 @@ func TestHiddenProcessesEnd(t *testing.T) {
 	err := Exec(t.Context(), sh(`setpriv --reuid 65534 sh -c 'sleep 1000 >/dev/null 2>&1 & echo $!'`), nil, &out)
 	pid, _ := strconv.Atoi(strings.TrimSpace(out.String()))
 	if err != nil || pid <= 0 || !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
-		t.Errorf("process %q is left (%v)", &out, err)
+		t.Errorf("process %q still exists or Exec failed (%v), want it killed", &out, err)
 	}
 }
 
-// Programs do not inherit the agent's protection from the out-of-memory killer.
-func TestProgramsAreNotProtected(t *testing.T) {
+func TestProgramsDoNotInheritOOMProtection(t *testing.T) {
 	const own = "/proc/self/oom_score_adj"
 	before, err := os.ReadFile(own)
 	testkit.OK(t, err)
@@ -164,9 +165,10 @@ func TestProgramsAreNotProtected(t *testing.T) {
 			// The shell waits, because the value is changed just after its start.
 			var out bytes.Buffer
 			defer failIfHung(t)()
-			err := Exec(t.Context(), sh(`until [ "$(cat /proc/$$/oom_score_adj)" -ge 0 ]; do sleep 0.01; done; cat /proc/$$/oom_score_adj`), nil, &out)
+			const script = `until [ "$(cat /proc/$$/oom_score_adj)" -ge 0 ]; do sleep 0.01; done; cat /proc/$$/oom_score_adj`
+			err := Exec(t.Context(), sh(script), nil, &out)
 			if got := strings.TrimSpace(out.String()); err != nil || got != want {
-				t.Errorf("an agent with %s has a program with %s, want %s (%v)", agents, got, want, err)
+				t.Errorf("the agent's oom_score_adj is %s: the program's = %s, want %s (%v)", agents, got, want, err)
 			}
 		})
 	}

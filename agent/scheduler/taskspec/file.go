@@ -107,7 +107,7 @@ func Zone(task *yaml.Node) *time.Location {
 	return time.UTC
 }
 
-// Change is what an import does with one task.
+// Change describes what an import does with one task.
 type Change struct {
 	Task   string `json:"task"`
 	Does   string `json:"does"`             // make, change, remove, keep or refuse

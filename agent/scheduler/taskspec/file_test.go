@@ -18,49 +18,52 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestTaskFile checks that importing an export changes nothing.
-func TestTaskFile(t *testing.T) {
+func TestReimportingExportedTasksChangesNothing(t *testing.T) {
 	f := taskspec.File{Tasks: map[string]api.TaskSpec{
-		"a": {Document: "sales", Cron: "*/5 * * * *", Zone: "Europe/Berlin", Tag: "fast", Attempts: 1, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(time.Hour), Overlap: "allow"},
-		"b": {Document: "yes", Every: api.Duration(90 * time.Second), Start: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
+		"a": {Document: "sales", Cron: "*/5 * * * *", Zone: "Europe/Berlin", Tag: "fast",
+			Attempts: 1, Timeout: api.Duration(time.Minute), CatchUp: api.Duration(time.Hour), Overlap: "allow"},
+		"b": {Document: "yes", Every: api.Duration(90 * time.Second), Start: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC),
+			Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
 	}}
 	text, err := f.YAML()
 	testkit.OK(t, err)
 	again, err := taskspec.ParseFile(text)
 	if d := cmp.Diff(f, again); d != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s\n%s", err, d, text)
+		t.Errorf("ParseFile of the export: error %v (-want +got):\n%s\n%s", err, d, text)
 	}
 	now := []api.Task{{Name: "a", TaskSpec: f.Tasks["a"]}, {Name: "b", TaskSpec: f.Tasks["b"]}, {Name: "c"}}
 	for _, c := range again.Changes(now, false) {
 		if c.Does != "keep" || c.Fields != "" {
-			t.Errorf("%+v", c)
+			t.Errorf("change = %+v, want keep", c)
 		}
 	}
 	if all := again.Changes(now, true); len(all) != 3 || all[2].Does != "remove" {
-		t.Errorf("%+v", all)
+		t.Errorf("Changes with removal = %+v, want three, the last a removal", all)
 	}
 }
 
-// TestTaskFileFormats checks that other ways to write the same values are no changes.
-func TestTaskFileFormats(t *testing.T) {
+func TestEquivalentSpellingsInTaskFileAreNoChange(t *testing.T) {
 	f, err := taskspec.ParseFile([]byte(`tasks: {a: {
   http: {url: "https://example.com/", header: {Authorization: "Bearer ${secret:hook}"}},
   triggers: [after up  succeeded, every 60m, continuous, "once 2030-01-31T06:00:00+01:00"], not_while: [0 22 * * sat for 360m],
   start: 2029-01-01T00:00:00+01:00, priority: 100, spread: one, overlap: skip, missed: run-latest}}`))
 	testkit.OK(t, err)
 	now := api.Task{Name: "a", TaskSpec: api.TaskSpec{
-		HTTP:     &api.HTTPCall{Method: "GET", URL: "https://example.com/", Header: map[string]string{"Authorization": "Bearer ${secret:hook}"}},
-		Triggers: []string{"after up succeeded", "every 1h", "continuous 1s", "once 2030-01-31T05:00:00Z"}, NotWhile: []string{"0 22 * * sat for 6h"},
-		Start: time.Date(2028, 12, 31, 23, 0, 0, 0, time.UTC), Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour),
+		HTTP: &api.HTTPCall{Method: "GET", URL: "https://example.com/",
+			Header: map[string]string{"Authorization": "Bearer ${secret:hook}"}},
+		Triggers: []string{"after up succeeded", "every 1h", "continuous 1s", "once 2030-01-31T05:00:00Z"},
+		NotWhile: []string{"0 22 * * sat for 6h"},
+		Start:    time.Date(2028, 12, 31, 23, 0, 0, 0, time.UTC), Attempts: 3,
+		Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour),
 	}}
 	if all := f.Changes([]api.Task{now}, true); len(all) != 1 || all[0].Does != "keep" {
-		t.Errorf("%+v", all)
+		t.Errorf("Changes = %+v, want only keep", all)
 	}
 }
 
-// TestTaskFileAsTyped checks that values that look like dates or numbers are kept, and that times
+// TestTaskFileKeepsValuesAsTyped checks that values that look like dates or numbers are kept, and that times
 // are in the task's zone.
-func TestTaskFileAsTyped(t *testing.T) {
+func TestTaskFileKeepsValuesAsTyped(t *testing.T) {
 	f, err := taskspec.ParseFile([]byte(`tasks:
   "2030":
     http:
@@ -85,7 +88,8 @@ func TestTaskFileAsTyped(t *testing.T) {
 				Method: "GET", URL: "https://example.com/", Body: "0x1F", Status: []int{200, 204},
 				Header: map[string]string{"X-Api-Version": "2022-11-28", "X-Build": "010", "X-Rate": "1.10", "X-On": "yes", "X-Flag": "true"},
 			},
-			Zone: "Europe/Berlin", Start: time.Date(2030, 1, 31, 5, 0, 0, 0, time.UTC), Every: api.Duration(time.Hour), Priority: 8, Labels: []string{"2022-11-28", "1_000"},
+			Zone: "Europe/Berlin", Start: time.Date(2030, 1, 31, 5, 0, 0, 0, time.UTC), Every: api.Duration(time.Hour),
+			Priority: 8, Labels: []string{"2022-11-28", "1_000"},
 		},
 		"b": {Document: "2022-11-28", Start: time.Date(2030, 1, 31, 6, 0, 0, 0, time.UTC), Tag: "007", Every: api.Duration(90 * time.Minute)},
 	}
@@ -93,31 +97,32 @@ func TestTaskFileAsTyped(t *testing.T) {
 		want[name] = taskspec.WithDefaults(spec)
 	}
 	if diff := cmp.Diff(want, f.Tasks); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("ParseFile: error %v (-want +got):\n%s", err, diff)
 	}
 }
 
-// TestTaskFileHasEachField checks that the reader knows every type that a task has.
-func TestTaskFileHasEachField(t *testing.T) {
+func TestEveryTaskFieldSurvivesExportAndImport(t *testing.T) {
 	all := api.TaskSpec{
-		Document: "d", Engine: "e", Program: "p", Tag: "t", Cron: "* * * * *", Every: 1, Triggers: []string{"x"}, Zone: "UTC", Start: time.Unix(1e9, 0).UTC(), NotWhile: []string{"x"},
-		Attempts: 1, Timeout: 2, CatchUp: 3, Overlap: "allow", Missed: "skip", Spread: "in-turn", Priority: 4, Labels: []string{"x"}, Writes: []string{"l/p"},
+		Document: "d", Engine: "e", Program: "p", Tag: "t", Cron: "* * * * *", Every: 1, Triggers: []string{"x"},
+		Zone: "UTC", Start: time.Unix(1e9, 0).UTC(), NotWhile: []string{"x"},
+		Attempts: 1, Timeout: 2, CatchUp: 3, Overlap: "allow", Missed: "skip", Spread: "in-turn", Priority: 4,
+		Labels: []string{"x"}, Writes: []string{"l/p"},
 		HTTP: &api.HTTPCall{Method: "PUT", URL: "u", Header: map[string]string{"a": "b"}, Body: "b", Status: []int{1}},
 	}
 	for v, value := range reflect.ValueOf(all).Fields() {
 		if value.IsZero() {
-			t.Errorf("%s is not tried here", v.Name)
+			t.Errorf("field %s is zero in this test, want a value in every field", v.Name)
 		}
 	}
 	text, err := taskspec.File{Tasks: map[string]api.TaskSpec{"a": all}}.YAML()
 	testkit.OK(t, err)
 	got, err := taskspec.ParseFile(text)
 	if diff := cmp.Diff(all, got.Tasks["a"]); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("ParseFile: error %v (-want +got):\n%s", err, diff)
 	}
 }
 
-func TestTaskFileErrors(t *testing.T) {
+func TestParseFileRejectsMalformedTaskFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                    "the file is empty",
 		"settings: {}":                        "single top-level key",
@@ -134,18 +139,19 @@ func TestTaskFileErrors(t *testing.T) {
 		"tasks: {a: {document: d, priority: 010}}":                             "010 is 10 to some programs and 8 to others",
 	} {
 		if _, err := taskspec.ParseFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
+			t.Errorf("ParseFile(%q) = %v, want %q", text, err, want)
 		}
 	}
 	if f, err := taskspec.ParseFile([]byte("tasks: {}")); err != nil || len(f.Tasks) != 0 {
-		t.Errorf("no tasks: %+v, %v", f, err)
+		t.Errorf("ParseFile of a file without tasks = %+v, %v, want no tasks and no error", f, err)
 	}
 }
 
 // Tasks that a cluster would refuse are found before anything is changed.
-func TestMarkRefused(t *testing.T) {
+func TestRefuseMarksTasksThatClusterWouldReject(t *testing.T) {
 	hour := api.Duration(time.Hour)
-	now := []api.Task{{Name: "load", TaskSpec: taskspec.WithDefaults(api.TaskSpec{Document: "d", Every: hour})}, {Name: "old", TaskSpec: taskspec.WithDefaults(api.TaskSpec{Document: "d", Every: hour})}}
+	hourly := taskspec.WithDefaults(api.TaskSpec{Document: "d", Every: hour})
+	now := []api.Task{{Name: "load", TaskSpec: hourly}, {Name: "old", TaskSpec: hourly}}
 	for text, want := range map[string]string{
 		"{a: {document: d, triggers: [after load]}}":                           "",
 		"{a: {document: d, triggers: [after b]}, b: {document: d, every: 1h}}": "",
@@ -171,15 +177,17 @@ func TestMarkRefused(t *testing.T) {
 			}
 		}
 		if (n == 0) != (want == "") || !strings.Contains(got, want) {
-			t.Errorf("%s: %d refused: %q, want %q", text, n, got, want)
+			t.Errorf("%s: Refuse = %d, with the reasons %q, want %q", text, n, got, want)
 		}
 	}
 }
 
 // awkward are pieces of text that mean something in YAML.
 var awkward = []string{
-	"\t", "\n", "\r\n", " ", "a", "#", ": ", "- ", "|", ">", "'", `"`, `\`, "{", "[", "&", "*", "!", "%", "@", "~", "<<", "=", "?", "---", "...",
-	"\tindented\nline", "\nafter a break", "null", "yes", "010", "1e3", "2030-01-31", "\x00", "\x1b", "\x7f", "\u0085", "\u00a0", "\u2028", "\ufeff", "\ufffd", "é", "😀", strings.Repeat("long ", 30),
+	"\t", "\n", "\r\n", " ", "a", "#", ": ", "- ", "|", ">", "'", `"`, `\`, "{", "[", "&",
+	"*", "!", "%", "@", "~", "<<", "=", "?", "---", "...",
+	"\tindented\nline", "\nafter a break", "null", "yes", "010", "1e3", "2030-01-31", "\x00", "\x1b", "\x7f",
+	"\u0085", "\u00a0", "\u2028", "\ufeff", "\ufffd", "é", "😀", strings.Repeat("long ", 30),
 }
 
 // checkExport exports a task that has text in every free-form field, and checks that it imports unchanged.
@@ -195,7 +203,7 @@ func checkExport(t *testing.T, text string) {
 	}
 	file, err := f.YAML()
 	if err != nil {
-		t.Fatalf("%q: %v", text, err)
+		t.Fatalf("YAML of a task with %q = %v, want success", text, err)
 	}
 	again, err := taskspec.ParseFile(file)
 	if d := cmp.Diff(f, again); err != nil || d != "" {
@@ -228,19 +236,22 @@ func FuzzExport(f *testing.F) {
 }
 
 func TestZoneOfTheMachineIsRefused(t *testing.T) {
-	for zone, ok := range map[string]bool{"": true, "UTC": true, "Europe/Berlin": true, "localtime": false, "posixrules": false, "./localtime": false, "right/UTC": false} {
+	for zone, ok := range map[string]bool{
+		"": true, "UTC": true, "Europe/Berlin": true, "localtime": false, "posixrules": false, "./localtime": false, "right/UTC": false,
+	} {
 		if _, err := taskspec.Row("t", api.TaskSpec{Document: "d", Cron: "@daily", Zone: zone}); (err == nil) != ok {
-			t.Errorf("zone %q: %v", zone, err)
+			t.Errorf("Row with zone %q = %v, want success: %t", zone, err, ok)
 		}
 	}
 }
 
 // A token with a scope does not see the task that its own task follows.
-func TestImportKeepsAHiddenUpstream(t *testing.T) {
+func TestImportAcceptsUpstreamOutsideTokensScope(t *testing.T) {
 	old := taskspec.WithDefaults(api.TaskSpec{Document: "sales", Triggers: []string{"after hidden"}})
 	now := []api.Task{{Name: "t", TaskSpec: old}}
 	for trigger, want := range map[string]int{"after hidden": 0, "after other": 1} {
-		f := taskspec.File{Tasks: map[string]api.TaskSpec{"t": taskspec.WithDefaults(api.TaskSpec{Document: "sales", Attempts: 5, Triggers: []string{trigger}})}}
+		spec := taskspec.WithDefaults(api.TaskSpec{Document: "sales", Attempts: 5, Triggers: []string{trigger}})
+		f := taskspec.File{Tasks: map[string]api.TaskSpec{"t": spec}}
 		if got := f.Refuse(f.Changes(now, false), now, func(fsm.Task) error { return nil }); got != want {
 			t.Errorf("%s: %d tasks are refused, want %d", trigger, got, want)
 		}

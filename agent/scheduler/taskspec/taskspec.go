@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// Defaults of a task.
+// Defaults for the fields that a task leaves out.
 const (
 	defaultAttempts = 3
 	defaultTimeout  = time.Hour
@@ -135,7 +135,8 @@ func Row(name string, t api.TaskSpec) (fsm.Task, error) {
 		return row, errors.New("a task has exactly one action: it reloads a document, calls a URL, or runs a program")
 	case t.HTTP != nil:
 		row.Action = fsm.ActionHTTP
-		row.Call = fsm.Call{Method: t.HTTP.Method, URL: t.HTTP.URL, Header: fsm.PairsOf(t.HTTP.Header), Body: t.HTTP.Body, Status: t.HTTP.Status}
+		call := t.HTTP
+		row.Call = fsm.Call{Method: call.Method, URL: call.URL, Header: fsm.PairsOf(call.Header), Body: call.Body, Status: call.Status}
 	case t.Program != "":
 		row.Action = fsm.ActionExec
 	}
@@ -147,7 +148,8 @@ func Of(t *fsm.Task, files *fsm.TaskFiles) api.TaskSpec {
 	out := api.TaskSpec{
 		Document: t.Document, Engine: t.Engine, Tag: t.Tag, Cron: t.Cron, Every: api.Duration(t.Every), Zone: t.Zone,
 		Start: t.Start.Time(), Attempts: t.Attempts, Timeout: api.Duration(t.Timeout), CatchUp: api.Duration(t.CatchUp),
-		Overlap: string(t.Overlap), Missed: string(t.Missed), Program: t.Program, Spread: string(t.Spread), Priority: t.Priority, Labels: t.Labels,
+		Overlap: string(t.Overlap), Missed: string(t.Missed), Program: t.Program, Spread: string(t.Spread),
+		Priority: t.Priority, Labels: t.Labels,
 	}
 	if files != nil {
 		out.Writes = files.Writes
@@ -159,7 +161,9 @@ func Of(t *fsm.Task, files *fsm.TaskFiles) api.TaskSpec {
 		out.NotWhile = append(out.NotWhile, w.String())
 	}
 	if t.Action == fsm.ActionHTTP {
-		out.HTTP = &api.HTTPCall{Method: t.Call.Method, URL: t.Call.URL, Header: fsm.ValuesOf(t.Call.Header), Body: t.Call.Body, Status: t.Call.Status}
+		out.HTTP = &api.HTTPCall{
+			Method: t.Call.Method, URL: t.Call.URL, Header: fsm.ValuesOf(t.Call.Header), Body: t.Call.Body, Status: t.Call.Status,
+		}
 	}
 	return out
 }

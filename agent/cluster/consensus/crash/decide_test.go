@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestRank(t *testing.T) {
+func TestVotersAreRankedByLogThenID(t *testing.T) {
 	now := time.Unix(1000, 0)
 	five := []peer.ID{"a", "b", "c", "d", "l"}
 	say := func(term, index uint64) Statement {
@@ -44,20 +44,20 @@ func TestRank(t *testing.T) {
 		all    bool
 		ok     bool
 	}{
-		{"nobody", "a", five, nil, nil, 0, false, false},
+		{"no statements", "a", five, nil, nil, 0, false, false},
 		{"two of five", "a", five, by(same, "a", "b"), nil, 0, false, false},
 		{"three of five, and one to come", "a", five, by(same, "a", "b", "c"), nil, 0, false, true},
 		{"three of five, and one that is lost", "a", five, by(same, "a", "b", "c"), []peer.ID{"d"}, 0, true, true},
 		{"four of five, the leader seems to be reached", "a", five, by(same, "a", "b", "c", "d"), nil, 0, true, true},
 		{"one to come is of another term", "a", five, with(by(same, "a", "b", "c"), "d", past), nil, 0, false, true},
 		{"by ID if all else is equal", "c", five, by(same, "a", "b", "c", "d"), nil, 2, true, true},
-		{"who has not spoken has no rank", "c", five, by(same, "b", "c", "d"), nil, 1, false, true},
+		{"a voter without a statement is not ranked", "c", five, by(same, "b", "c", "d"), nil, 1, false, true},
 		{"a majority without us", "d", five, by(same, "a", "b", "c"), nil, 0, false, false},
 		{"one alone of three", "a", three, by(same, "a"), nil, 0, false, false},
 		{"one alone of three, all else lost", "a", three, by(same, "a"), []peer.ID{"b", "l"}, 0, false, false},
 		{"half of four is none", "a", []peer.ID{"a", "b", "c", "l"}, by(same, "a", "b"), []peer.ID{"c"}, 0, false, false},
 		{"the leader's own does not count", "a", three, by(same, "a", "l"), nil, 0, false, false},
-		{"nor that of one who has no vote", "a", three, by(same, "a", "x"), nil, 0, false, false},
+		{"nor that of a non-voter", "a", three, by(same, "a", "x"), nil, 0, false, false},
 		{"nor one of another leader", "a", three, with(by(same, "a"), "b", other), nil, 0, false, false},
 		{"nor one of another term", "a", three, with(by(same, "a"), "b", past), nil, 0, false, false},
 		{"nor an old one", "a", three, with(by(same, "a"), "b", old), nil, 0, false, false},
@@ -72,14 +72,13 @@ func TestRank(t *testing.T) {
 				reached: func(id peer.ID) bool { return !slices.Contains(c.lost, id) }}
 			rank, all, ok := p.rank()
 			if rank != c.rank || all != c.all || ok != c.ok {
-				t.Errorf("rank %d, all %v, %v; want %d, %v, %v", rank, all, ok, c.rank, c.all, c.ok)
+				t.Errorf("rank() = %d, %v, %v, want %d, %v, %v", rank, all, ok, c.rank, c.all, c.ok)
 			}
 		})
 	}
 }
 
-// TestRanksAreTheSameEverywhere checks that four survivors with the same statements compute distinct ranks for themselves.
-func TestRanksAreTheSameEverywhere(t *testing.T) {
+func TestVotersComputeDistinctRanksFromSameStatements(t *testing.T) {
 	now := time.Unix(1000, 0)
 	r := rand.New(rand.NewPCG(1, 2))
 	voters := []peer.ID{"a", "b", "c", "d", "l"}
@@ -90,23 +89,24 @@ func TestRanksAreTheSameEverywhere(t *testing.T) {
 		}
 		ranks := map[int]peer.ID{}
 		for _, id := range voters[:4] {
-			p := tally{self: id, leader: "l", term: 7, voters: voters, statements: said, now: now, reached: func(peer.ID) bool { return true }}
+			p := tally{self: id, leader: "l", term: 7, voters: voters, statements: said, now: now,
+				reached: func(peer.ID) bool { return true }}
 			rank, all, ok := p.rank()
 			if !all || !ok {
-				t.Fatalf("%s: all %v, ok %v", id, all, ok)
+				t.Fatalf("%s: rank() reports complete = %v, majority = %v, want both true", id, all, ok)
 			}
 			ranks[rank] = id
 		}
 		if len(ranks) != 4 {
-			t.Fatalf("%v have the ranks %v", said, ranks)
+			t.Fatalf("statements %v give the ranks %v, want four distinct ranks", said, ranks)
 		}
 		if said[ranks[0]].LogEnd.Compare(said[ranks[3]].LogEnd) < 0 {
-			t.Fatalf("the first of %v is %s", said, ranks[0])
+			t.Fatalf("statements %v rank %s first, want the newest log", said, ranks[0])
 		}
 	}
 }
 
-func TestBackoff(t *testing.T) {
+func TestBackoffIsShortIfCandidateProbablyLost(t *testing.T) {
 	own := disk.Position{Index: 10, Term: 7}
 	for _, c := range []struct {
 		name  string
@@ -125,13 +125,13 @@ func TestBackoff(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := backoff(c.asked, own, c.rank); got != c.want {
-				t.Errorf("%v, want %v", got, c.want)
+				t.Errorf("backoff = %v, want %v", got, c.want)
 			}
 		})
 	}
 }
 
-func TestLatestRequest(t *testing.T) {
+func TestLatestRequestKeepsHighestTermAndNotesRivals(t *testing.T) {
 	one := voteRequest{term: 3, candidate: "a"}
 	both := voteRequest{term: 3, candidate: "a", contested: true}
 	for _, c := range []struct {
@@ -149,13 +149,13 @@ func TestLatestRequest(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got, fresh := latestRequest(c.last, c.req); got != c.want || fresh != c.fresh {
-				t.Errorf("%+v, %v; want %+v, %v", got, fresh, c.want, c.fresh)
+				t.Errorf("latestRequest = %+v, %v, want %+v, %v", got, fresh, c.want, c.fresh)
 			}
 		})
 	}
 }
 
-func TestScaled(t *testing.T) {
+func TestRankDelayScalesWithElectionTimeout(t *testing.T) {
 	const ms = time.Millisecond
 	for election, want := range map[time.Duration]time.Duration{200 * ms: 50 * ms, 400 * ms: 100 * ms, 1500 * ms: 650 * ms} {
 		if got := scaled(rankDelay, election); got != want {

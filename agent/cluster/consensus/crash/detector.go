@@ -204,6 +204,7 @@ func (d *Detector) standIfAgreed(leader peer.ID, term uint64) {
 	})
 }
 
+// agree reports whether a majority has newly agreed on the crash. After returning true, it returns false for Damping.
 func (d *Detector) agree(leader peer.ID, term uint64) bool {
 	t := d.tally(leader, term)
 	d.mu.Lock()
@@ -221,7 +222,8 @@ func (d *Detector) agree(leader peer.ID, term uint64) bool {
 // tally collects the input for rank. The result shares d.statements, so the caller must hold mu when it calls rank.
 func (d *Detector) tally(leader peer.ID, term uint64) tally {
 	n := d.cfg.Node
-	return tally{self: d.cfg.Self, leader: leader, term: term, voters: n.Voters(), reached: n.Reaches, statements: d.statements, now: time.Now()}
+	return tally{self: d.cfg.Self, leader: leader, term: term, voters: n.Voters(), reached: n.Reaches, statements: d.statements,
+		now: time.Now()}
 }
 
 // awaitRank waits for the statements of all voters that can be reached, for statementWait at most, and returns this
@@ -253,6 +255,7 @@ func (d *Detector) campaign(leader peer.ID, term uint64, rank int) {
 		d.mu.Lock()
 		request, changed := d.request, d.changed
 		d.mu.Unlock()
+		// Another voter is campaigning, so give it time to win.
 		if request.term > term && request != seen {
 			seen, stood = request, false
 			due = time.Now().Add(scaled(backoff(request, d.cfg.Node.LogEnd(), rank), d.cfg.Election))

@@ -121,6 +121,7 @@ func newestMeta(b []byte) (boltMetaPage, error) {
 	if err != nil {
 		return second, fmt.Errorf("second meta page: %w", err)
 	}
+	// bbolt writes even transactions to the first meta page, and odd ones to the second.
 	if first.pageSize != second.pageSize || first.transaction%2 != 0 || second.transaction%2 != 1 {
 		return first, errors.New("the meta pages do not belong together")
 	}
@@ -134,6 +135,7 @@ func newestMeta(b []byte) (boltMetaPage, error) {
 		second.transaction)
 }
 
+// metaAt parses and validates the meta page at offset off.
 func metaAt(b []byte, off uint64) (boltMetaPage, error) {
 	var m boltMetaPage
 	if uint64(len(b)) < off+boltHeader+boltMeta {
@@ -169,6 +171,7 @@ func parseNode(b []byte) node {
 
 // readNode returns a page and marks it as used. It fails if the page was referenced before.
 func (f *boltFile) readNode(id uint64) (node, error) {
+	// Pages 0 and 1 are the meta pages.
 	if id < 2 || id >= f.end {
 		return node{}, fmt.Errorf("page %d is out of range (%d pages)", id, f.end)
 	}
@@ -257,6 +260,7 @@ func (n node) leaf(keys span, fn visit) error {
 	return nil
 }
 
+// element returns the header of the page's i-th element.
 func (n node) element(i int) ([]byte, error) {
 	off := boltHeader * (i + 1)
 	if off+boltHeader > len(n.data) {
@@ -274,6 +278,7 @@ func (n node) cut(i int, pos, size uint64) ([]byte, error) {
 	return n.data[from : from+size], nil
 }
 
+// admit returns an error if key is empty or outside the range.
 func (s span) admit(key []byte) error {
 	if len(key) == 0 || bytes.Compare(key, s.low) < 0 || s.high != nil && bytes.Compare(key, s.high) >= 0 {
 		return fmt.Errorf("key %q is out of order", key)

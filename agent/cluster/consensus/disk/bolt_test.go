@@ -18,11 +18,13 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/rs/zerolog"
 	"go.etcd.io/bbolt"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestDamagedDatabasesAreErrors corrupts both bbolt files in many ways. Each corruption must either hit unused space and have no
-// effect, or cause a *DamageError that names the file. A panic in one of bbolt's goroutines would crash the test.
-func TestDamagedDatabasesAreErrors(t *testing.T) {
+// TestCorruptBoltFileIsRejectedOrHarmless corrupts both bbolt files in many ways. Each corruption must either hit unused space and
+// have no effect, or cause a *DamageError that names the file. A panic in one of bbolt's goroutines would crash the test.
+func TestCorruptBoltFileIsRejectedOrHarmless(t *testing.T) {
 	whole := written(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	noise := func(n int) []byte {
@@ -34,17 +36,19 @@ func TestDamagedDatabasesAreErrors(t *testing.T) {
 	}
 	for _, name := range []string{stableFile, filepath.Join(walDirName, metadb.FileName)} {
 		good, err := os.ReadFile(filepath.Join(whole, name))
-		must(t, err)
+		testkit.OK(t, err)
 		try := func(what string, b []byte) bool {
 			t.Helper()
 			dir := filepath.Join(t.TempDir(), "raft")
-			must(t, os.CopyFS(dir, os.DirFS(whole)))
-			must(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
+			testkit.OK(t, os.CopyFS(dir, os.DirFS(whole)))
+			testkit.OK(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 			return opensTheSame(t, dir, name+": "+what)
 		}
 		refused := 0
 		for off := 0; off < len(good); off += 2048 {
-			for what, bad := range map[string][]byte{"zeros": make([]byte, 64), "ones": bytes.Repeat([]byte{0xff}, 64), "noise": noise(64)} {
+			for what, bad := range map[string][]byte{
+				"zeros": make([]byte, 64), "ones": bytes.Repeat([]byte{0xff}, 64), "noise": noise(64),
+			} {
 				b := bytes.Clone(good)
 				copy(b[off:], bad)
 				if !try(fmt.Sprintf("64 bytes of %s at %d", what, off), b) {
@@ -53,11 +57,11 @@ func TestDamagedDatabasesAreErrors(t *testing.T) {
 			}
 		}
 		if refused < 9 { // at least two meta pages and one leaf
-			t.Errorf("%s: only %d of the damaged files were refused", name, refused)
+			t.Errorf("%s: %d corrupt files were rejected, want at least 9", name, refused)
 		}
 		for _, n := range []int{0, 1, 15, 79, 80, 4096, 4200, 8191, 8192, 12288, 16383} {
 			if try(fmt.Sprintf("cut to %d bytes", n), good[:n]) {
-				t.Errorf("%s: cut to %d bytes of %d it was opened", name, n, len(good))
+				t.Errorf("%s truncated to %d of %d bytes was opened, want a DamageError", name, n, len(good))
 			}
 		}
 		for range 120 { // flip single bits in bytes that hold data
@@ -81,7 +85,7 @@ func opensTheSame(t *testing.T, dir, what string) bool {
 	if err != nil {
 		var d *DamageError
 		if !errors.As(err, &d) || !strings.HasPrefix(d.Path, dir) {
-			t.Fatalf("%s: %v; want a *DamageError", what, err)
+			t.Fatalf("%s: open = %v, want a *DamageError", what, err)
 		}
 		return false
 	}
@@ -91,55 +95,55 @@ func opensTheSame(t *testing.T, dir, what string) bool {
 	vote, verr := s.Stable.Get(keyVoteCand)
 	last, lerr := s.Logs.LastIndex()
 	if err := errors.Join(err, terr, verr, lerr); err != nil {
-		t.Fatalf("%s: %v", what, err)
+		t.Fatalf("%s: read the opened stores: %v, want no error", what, err)
 	}
 	got := fmt.Sprint(boot.Number, string(boot.Nonce), term, string(vote), last)
 	if want := fmt.Sprint(7, "nonce", 3, "bbbb", lastEntry); got != want {
 		t.Fatalf("%s: opened with %s, want %s", what, got, want)
 	}
-	must(t, s.SetBoot(Boot{Number: 8, Nonce: []byte("next")}))
-	must(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
+	testkit.OK(t, s.SetBoot(Boot{Number: 8, Nonce: []byte("next")}))
+	testkit.OK(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
 	return true
 }
 
-func TestDatabaseThatIsNoFile(t *testing.T) {
+func TestDirectoryInPlaceOfDatabaseIsRejected(t *testing.T) {
 	for _, name := range []string{stableFile, filepath.Join(walDirName, metadb.FileName)} {
 		dir := written(t)
 		path := filepath.Join(dir, name)
-		must(t, os.Remove(path))
-		must(t, os.Mkdir(path, 0o700))
+		testkit.OK(t, os.Remove(path))
+		testkit.OK(t, os.Mkdir(path, 0o700))
 		if opensTheSame(t, dir, name+" is a directory") {
-			t.Errorf("%s is a directory and was opened", name)
+			t.Errorf("%s is a directory and was opened, want a DamageError", name)
 		}
 	}
 }
 
-// TestGuardedMakesPanicsErrors tests the fallback for corruption that the validation misses.
-func TestGuardedMakesPanicsErrors(t *testing.T) {
+// TestPanicWhileOpeningBecomesDamageError tests the fallback for corruption that the validation misses.
+func TestPanicWhileOpeningBecomesDamageError(t *testing.T) {
 	err := panicsAsErrors("file", func() error { panic("assertion failed") })
 	var d *DamageError
 	if !errors.As(err, &d) || d.Path != "file" {
-		t.Fatal(err)
+		t.Fatalf("panicsAsErrors after a panic = %v, want a DamageError for the file", err)
 	}
 	if err := panicsAsErrors("file", func() error { return fs.ErrExist }); !errors.Is(err, fs.ErrExist) {
-		t.Fatal(err)
+		t.Fatalf("panicsAsErrors = %v, want the function's own error", err)
 	}
 }
 
-func TestValuesCarryACheckSum(t *testing.T) {
+func TestChangedStableValueFailsItsChecksum(t *testing.T) {
 	dir := written(t)
 	s := reopened(t, dir)
 	db := s.Stable.(stableDB).db
 	b, err := db.Get(keyTerm)
-	must(t, err)
+	testkit.OK(t, err)
 	b[7]++
-	must(t, db.Set(keyTerm, b))
+	testkit.OK(t, db.Set(keyTerm, b))
 	if _, err := s.Stable.GetUint64(keyTerm); err == nil {
-		t.Error("a changed term was read")
+		t.Error("GetUint64 of a corrupt term succeeded, want an error")
 	}
-	must(t, s.Close())
+	testkit.OK(t, s.Close())
 	if opensTheSame(t, dir, "a changed term") {
-		t.Error("a changed term was opened")
+		t.Error("the stores opened with a corrupt term, want a DamageError")
 	}
 }
 
@@ -150,7 +154,7 @@ func FuzzParseBolt(f *testing.F) {
 	var whole [][]byte
 	for _, name := range []string{stableFile, filepath.Join(walDirName, metadb.FileName)} {
 		b, err := os.ReadFile(filepath.Join(dir, name))
-		must(f, err)
+		testkit.OK(f, err)
 		whole = append(whole, b)
 	}
 	f.Add(false, true, uint16(0), []byte{}, uint16(0), []byte{})
@@ -176,11 +180,11 @@ func FuzzParseBolt(f *testing.F) {
 			return
 		}
 		path := filepath.Join(t.TempDir(), "db")
-		must(t, os.WriteFile(path, b, 0o600))
+		testkit.OK(t, os.WriteFile(path, b, 0o600))
 		for _, noSync := range []bool{false, true} {
 			db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoFreelistSync: noSync, NoSync: true})
 			if err != nil {
-				t.Fatalf("found sound, but bbolt says %v", err)
+				t.Fatalf("bbolt.Open of a file that parseBolt accepts = %v, want success", err)
 			}
 			got := buckets{}
 			err = db.View(func(tx *bbolt.Tx) error {
@@ -193,29 +197,30 @@ func FuzzParseBolt(f *testing.F) {
 					})
 				})
 			})
-			must(t, err)
+			testkit.OK(t, err)
 			if diff := cmp.Diff(maps.Clone(found), got); diff != "" && !noSync {
-				t.Fatal(diff)
+				t.Fatalf("contents (-parseBolt +bbolt):\n%s", diff)
 			}
-			must(t, db.Update(func(tx *bbolt.Tx) error {
+			testkit.OK(t, db.Update(func(tx *bbolt.Tx) error {
 				b, err := tx.CreateBucketIfNotExists([]byte("new"))
 				if err != nil {
 					return err
 				}
 				return b.Put([]byte("k"), make([]byte, 5000))
 			}))
-			must(t, db.Close())
+			testkit.OK(t, db.Close())
 		}
 	})
 }
 
-// TestParseLargeTree parses a tree with branch pages and multi-page values, and checks that keys out of order are rejected.
-func TestParseLargeTree(t *testing.T) {
+// TestParseBoltReadsLargeTreeAndChecksKeyOrder parses a tree with branch pages and multi-page values, and checks that keys out of
+// order are rejected.
+func TestParseBoltReadsLargeTreeAndChecksKeyOrder(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true})
-	must(t, err)
+	testkit.OK(t, err)
 	want := buckets{"b": {}}
-	must(t, db.Update(func(tx *bbolt.Tx) error {
+	testkit.OK(t, db.Update(func(tx *bbolt.Tx) error {
 		b, err := tx.CreateBucket([]byte("b"))
 		if err != nil {
 			return err
@@ -232,19 +237,19 @@ func TestParseLargeTree(t *testing.T) {
 		}
 		return nil
 	}))
-	must(t, db.Close())
+	testkit.OK(t, db.Close())
 	file, err := os.ReadFile(path)
-	must(t, err)
+	testkit.OK(t, err)
 	got, err := parseBolt(file)
-	must(t, err)
+	testkit.OK(t, err)
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Fatal(diff)
+		t.Fatalf("parseBolt (-want +got):\n%s", diff)
 	}
 	for n := 0; ; n++ { // a key may occur in both a leaf and a branch
 		at := bytes.Index(file, []byte("key-00"))
 		if at < 0 {
 			if n < 1000 {
-				t.Fatalf("only %d keys were found in the file", n)
+				t.Fatalf("only %d keys were found in the file, want at least 1000", n)
 			}
 			break
 		}
@@ -256,7 +261,7 @@ func TestParseLargeTree(t *testing.T) {
 		b[at] = 'l'
 		b = bytes.ReplaceAll(b, []byte("Key-"), []byte("key-"))
 		if _, err := parseBolt(b); err == nil {
-			t.Fatalf("a key out of order at %d was taken", at)
+			t.Fatalf("parseBolt accepted a key out of order at offset %d, want an error", at)
 		}
 	}
 }

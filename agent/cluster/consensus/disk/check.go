@@ -82,7 +82,7 @@ func newestReadable(snaps raft.SnapshotStore) (Position, error) {
 	return Position{}, nil
 }
 
-// check decides whether the files may be opened.
+// check returns a *DamageError if the files contradict each other, so that data must have been lost.
 func (c contents) check() error {
 	stable, wal := filepath.Join(c.dir, stableFile), filepath.Join(c.dir, walDirName)
 	snaps := filepath.Join(c.dir, snapshotsDir)
@@ -134,6 +134,7 @@ func (c contents) checkOpened(logs raft.LogStore) error {
 		return damaged(filepath.Join(c.dir, stableFile), "says term %d, but there is an entry of term %d", c.stable.term, e.Term)
 	}
 	m := c.stable.mark
+	// The mark's term can be compared only if it is known and its entry is still in the log.
 	if m.Term == 0 || m.Index < c.log.first || m.Index > last {
 		return nil
 	}

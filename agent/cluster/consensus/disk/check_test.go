@@ -37,16 +37,16 @@ func written(t testing.TB) string {
 	s := reopened(t, dir)
 	snap, err := fsm.New(fsm.Options{}).Snapshot()
 	testkit.OK(t, err)
-	must(t, s.Bootstrap("aaaa", snap))
-	must(t, s.SetBoot(Boot{Number: 7, Nonce: []byte("nonce")}))
-	must(t, s.Stable.SetUint64(keyTerm, 3))
-	must(t, s.Stable.SetUint64(keyVoteTerm, 3))
-	must(t, s.Stable.Set(keyVoteCand, []byte("bbbb")))
+	testkit.OK(t, s.Bootstrap("aaaa", snap))
+	testkit.OK(t, s.SetBoot(Boot{Number: 7, Nonce: []byte("nonce")}))
+	testkit.OK(t, s.Stable.SetUint64(keyTerm, 3))
+	testkit.OK(t, s.Stable.SetUint64(keyVoteTerm, 3))
+	testkit.OK(t, s.Stable.Set(keyVoteCand, []byte("bbbb")))
 	for i := uint64(2); i <= lastEntry; i += perBatch {
-		must(t, s.Logs.StoreLogs(entries(i, perBatch, 2)))
+		testkit.OK(t, s.Logs.StoreLogs(entries(i, perBatch, 2)))
 	}
-	must(t, s.marker.update())
-	must(t, s.Close())
+	testkit.OK(t, s.marker.update())
+	testkit.OK(t, s.Close())
 	return dir
 }
 
@@ -65,19 +65,14 @@ func reopened(t testing.TB, dir string) *Stores {
 	return s
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	testkit.OK(t, err)
-}
-
 // segments returns the log's files in order. The last one is the tail.
 func segments(t testing.TB, dir string) []string {
 	t.Helper()
 	all, err := filepath.Glob(filepath.Join(dir, "wal", "*.wal"))
-	must(t, err)
+	testkit.OK(t, err)
 	slices.Sort(all)
 	if len(all) < 4 {
-		t.Fatalf("only %d segments", len(all))
+		t.Fatalf("the log has %d segments, want at least 4", len(all))
 	}
 	return all
 }
@@ -91,8 +86,8 @@ func tailOf(t testing.TB, dir string) string {
 func edit(t testing.TB, path string, f func(b []byte) []byte) {
 	t.Helper()
 	b, err := os.ReadFile(path)
-	must(t, err)
-	must(t, os.WriteFile(path, f(b), 0o600))
+	testkit.OK(t, err)
+	testkit.OK(t, os.WriteFile(path, f(b), 0o600))
 }
 
 func cut(n int) func([]byte) []byte { return func(b []byte) []byte { return b[:min(n, len(b))] } }
@@ -113,19 +108,19 @@ func oneMoreBatch(t testing.TB, dir string) (from, to int) {
 	t.Helper()
 	used := func() int {
 		b, err := os.ReadFile(tailOf(t, dir))
-		must(t, err)
+		testkit.OK(t, err)
 		return (len(bytes.TrimRight(b, "\x00")) + 7) &^ 7
 	}
 	from = used()
 	s := reopened(t, dir)
-	must(t, errors.Join(s.Logs.StoreLogs(entries(lastEntry+1, 2, 3)), s.Close()))
+	testkit.OK(t, errors.Join(s.Logs.StoreLogs(entries(lastEntry+1, 2, 3)), s.Close()))
 	return from, used()
 }
 
 func snapshotFile(t testing.TB, dir, name string) string {
 	all, err := filepath.Glob(filepath.Join(dir, "snapshots", "*", name))
 	if err != nil || len(all) != 1 {
-		t.Fatal(all, err)
+		t.Fatalf("Glob(%s) = %v, %v, want one file", name, all, err)
 	}
 	return all[0]
 }
@@ -133,7 +128,7 @@ func snapshotFile(t testing.TB, dir, name string) string {
 func state(t testing.TB, dir string) map[string][32]byte {
 	t.Helper()
 	out := map[string][32]byte{}
-	must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+	testkit.OK(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -144,11 +139,11 @@ func state(t testing.TB, dir string) map[string][32]byte {
 	return out
 }
 
-func TestDamageIsRefused(t *testing.T) {
+func TestOpenRejectsDamagedFilesWithoutChangingThem(t *testing.T) {
 	wal := func(dir string) string { return filepath.Join(dir, "wal") }
 	stableDB := func(dir string) string { return filepath.Join(dir, "stable.db") }
 	meta := func(dir string) string { return filepath.Join(dir, "wal", metadb.FileName) }
-	remove := func(t *testing.T, path string) { must(t, os.RemoveAll(path)) }
+	remove := func(t *testing.T, path string) { testkit.OK(t, os.RemoveAll(path)) }
 	for _, c := range []struct {
 		name string
 		do   func(t *testing.T, dir string)
@@ -169,26 +164,26 @@ func TestDamageIsRefused(t *testing.T) {
 		}, "is damaged after entry"},
 		{"a segment is another's", func(t *testing.T, dir string) {
 			other, err := os.ReadFile(segments(t, dir)[1])
-			must(t, err)
-			must(t, os.WriteFile(segments(t, dir)[2], other, 0o600))
+			testkit.OK(t, err)
+			testkit.OK(t, os.WriteFile(segments(t, dir)[2], other, 0o600))
 		}, "header belongs to another"},
 		{"a segment is a directory", func(t *testing.T, dir string) {
 			path := segments(t, dir)[0]
 			remove(t, path)
-			must(t, os.Mkdir(path, 0o700))
+			testkit.OK(t, os.Mkdir(path, 0o700))
 		}, "is not a file"},
 		{"stable.db is gone", func(t *testing.T, dir string) { remove(t, stableDB(dir)) }, "stable.db: is missing"},
 		{"stable.db is empty", func(t *testing.T, dir string) { edit(t, stableDB(dir), cut(0)) }, "stable.db: is damaged"},
 		{"stable.db is a new one", func(t *testing.T, dir string) {
 			fresh := filepath.Join(t.TempDir(), "raft")
-			must(t, reopened(t, fresh).Close())
-			must(t, os.Rename(stableDB(fresh), stableDB(dir)))
+			testkit.OK(t, reopened(t, fresh).Close())
+			testkit.OK(t, os.Rename(stableDB(fresh), stableDB(dir)))
 		}, "has no term"},
 		{"stable.db is an old one", func(t *testing.T, dir string) {
 			old := filepath.Join(t.TempDir(), "raft")
 			s := reopened(t, old)
-			must(t, errors.Join(s.Stable.SetUint64(keyTerm, 1), s.Close()))
-			must(t, os.Rename(stableDB(old), stableDB(dir)))
+			testkit.OK(t, errors.Join(s.Stable.SetUint64(keyTerm, 1), s.Close()))
+			testkit.OK(t, os.Rename(stableDB(old), stableDB(dir)))
 		}, "says term 1, but there is an entry of term 2"},
 		{"snapshots are gone", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, "snapshots")) }, "the log begins at 2"},
 		{"the snapshot is damaged", func(t *testing.T, dir string) {
@@ -197,14 +192,14 @@ func TestDamageIsRefused(t *testing.T) {
 		{"the snapshot's description is damaged", func(t *testing.T, dir string) { edit(t, snapshotFile(t, dir, "meta.json"), cut(20)) },
 			"none of the snapshots can be read"},
 		{"a newer snapshot is damaged", func(t *testing.T, dir string) {
-			must(t, os.MkdirAll(filepath.Join(dir, "snapshots", "2-70-1700000000000"), 0o700))
+			testkit.OK(t, os.MkdirAll(filepath.Join(dir, "snapshots", "2-70-1700000000000"), 0o700))
 		}, "the snapshot of entry 70 cannot be read, and the readable data ends at entry 61"},
 		{"the log is another one", func(t *testing.T, dir string) {
 			other := filepath.Join(t.TempDir(), "raft")
 			s := reopened(t, other)
-			must(t, errors.Join(s.Logs.StoreLogs(entries(2, 70, 1)), waitRotated(s, 71), s.Close()))
+			testkit.OK(t, errors.Join(s.Logs.StoreLogs(entries(2, 70, 1)), waitRotated(s, 71), s.Close()))
 			remove(t, wal(dir))
-			must(t, os.Rename(wal(other), wal(dir)))
+			testkit.OK(t, os.Rename(wal(other), wal(dir)))
 		}, "entry 61 has term 1, not 2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -214,21 +209,20 @@ func TestDamageIsRefused(t *testing.T) {
 			s, err := open(dir, zerolog.Nop(), smallSegment)
 			if err == nil {
 				s.Close()
-				t.Fatal("it was opened")
+				t.Fatal("open succeeded, want a DamageError")
 			}
 			var d *DamageError
 			if !errors.As(err, &d) || !strings.Contains(err.Error(), c.says) {
-				t.Fatalf("%v; want a *DamageError that says %q", err, c.says)
+				t.Fatalf("open = %v, want a *DamageError that says %q", err, c.says)
 			}
 			if after := state(t, dir); fmt.Sprint(after) != fmt.Sprint(before) {
-				t.Fatal("the files were changed")
+				t.Fatal("open changed the files, want them untouched")
 			}
 		})
 	}
 }
 
-// TestWhatACrashLeavesIsNoDamage checks that the files of a node that was merely killed are accepted.
-func TestWhatACrashLeavesIsNoDamage(t *testing.T) {
+func TestOpenAcceptsFilesLeftByCrash(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(t *testing.T, dir string)
@@ -244,13 +238,13 @@ func TestWhatACrashLeavesIsNoDamage(t *testing.T) {
 			edit(t, tailOf(t, dir), zeroed(from, to-1000))
 		}, lastEntry},
 		{"entries after the mark", func(t *testing.T, dir string) { oneMoreBatch(t, dir) }, lastEntry + 2},
-		{"a snapshot was half written, which goes", func(t *testing.T, dir string) {
-			must(t, os.MkdirAll(filepath.Join(dir, "snapshots", "2-900-1700000000000.tmp"), 0o700))
+		{"a half-written snapshot is removed", func(t *testing.T, dir string) {
+			testkit.OK(t, os.MkdirAll(filepath.Join(dir, "snapshots", "2-900-1700000000000.tmp"), 0o700))
 		}, lastEntry},
-		{"stable.db was half made, before there was anything", func(t *testing.T, dir string) {
-			must(t, os.RemoveAll(dir))
-			must(t, reopened(t, dir).Close())
-			must(t, os.Rename(filepath.Join(dir, "stable.db"), filepath.Join(dir, "stable.db.new")))
+		{"stable.db was half created in an empty directory", func(t *testing.T, dir string) {
+			testkit.OK(t, os.RemoveAll(dir))
+			testkit.OK(t, reopened(t, dir).Close())
+			testkit.OK(t, os.Rename(filepath.Join(dir, "stable.db"), filepath.Join(dir, "stable.db.new")))
 			edit(t, filepath.Join(dir, "stable.db.new"), cut(100))
 		}, 0},
 	} {
@@ -263,55 +257,55 @@ func TestWhatACrashLeavesIsNoDamage(t *testing.T) {
 			if err != nil || last != c.last {
 				t.Fatalf("the log ends at %d, %v; want %d", last, err, c.last)
 			}
-			must(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
+			testkit.OK(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
 			if left, err := filepath.Glob(filepath.Join(dir, "snapshots", "*.tmp")); err != nil || len(left) > 0 {
-				t.Errorf("left for ever: %q, %v", left, err)
+				t.Errorf("unfinished snapshots after open = %q, %v, want none", left, err)
 			}
 		})
 	}
 }
 
-// TestCrashBetweenSealAndRotation simulates a crash after the last segment has filled up but before wal-meta.db records that.
+// TestCrashBeforeSegmentRotationIsRepaired simulates a crash after the last segment has filled up but before wal-meta.db records that.
 // Without a repair, raft-wal would reject all further entries.
-func TestCrashBetweenSealAndRotation(t *testing.T) {
+func TestCrashBeforeSegmentRotationIsRepaired(t *testing.T) {
 	dir := written(t)
 	meta := filepath.Join(dir, "wal", metadb.FileName)
 	last := untilRotated(t, dir, func() {
 		b, err := os.ReadFile(meta)
-		must(t, err)
-		must(t, os.WriteFile(meta+".saved", b, 0o600))
+		testkit.OK(t, err)
+		testkit.OK(t, os.WriteFile(meta+".saved", b, 0o600))
 	})
-	must(t, os.Remove(tailOf(t, dir)))
-	must(t, os.Rename(meta+".saved", meta))
+	testkit.OK(t, os.Remove(tailOf(t, dir)))
+	testkit.OK(t, os.Rename(meta+".saved", meta))
 
 	s := reopened(t, dir)
 	defer s.Close()
 	if got, err := s.Logs.LastIndex(); got != last || err != nil {
 		t.Fatalf("the log ends at %d, %v; want %d", got, err, last)
 	}
-	must(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
+	testkit.OK(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
 	var l raft.Log
-	must(t, s.Logs.GetLog(last, &l))
+	testkit.OK(t, s.Logs.GetLog(last, &l))
 }
 
-// TestSealThatWasTornOff truncates the batch that seals a segment, as a power failure or a full disk would.
-func TestSealThatWasTornOff(t *testing.T) {
+// TestTornSealOfSegmentIsRepaired truncates the batch that seals a segment, as a power failure or a full disk would.
+func TestTornSealOfSegmentIsRepaired(t *testing.T) {
 	dir := written(t)
 	meta := filepath.Join(dir, "wal", metadb.FileName)
 	sealed := ""
 	last := untilRotated(t, dir, func() {
 		b, err := os.ReadFile(meta)
-		must(t, err)
-		must(t, os.WriteFile(meta+".saved", b, 0o600))
+		testkit.OK(t, err)
+		testkit.OK(t, os.WriteFile(meta+".saved", b, 0o600))
 		sealed = tailOf(t, dir)
 	})
-	must(t, os.Remove(tailOf(t, dir)))
-	must(t, os.Rename(meta+".saved", meta))
+	testkit.OK(t, os.Remove(tailOf(t, dir)))
+	testkit.OK(t, os.Rename(meta+".saved", meta))
 	b, err := os.ReadFile(sealed)
-	must(t, err)
+	testkit.OK(t, err)
 	whole, _, err := completeBatches(bytes.NewReader(b), int64(len(b)))
 	if err != nil || whole.index == 0 {
-		t.Fatalf("the segment is not sealed: %+v, %v", whole, err)
+		t.Fatalf("completeBatches = %+v, %v, want a sealed segment", whole, err)
 	}
 	edit(t, sealed, zeroed(int(whole.end)-frameHeader, int(whole.end)))
 
@@ -321,20 +315,20 @@ func TestSealThatWasTornOff(t *testing.T) {
 		if got != last-1 || err != nil {
 			t.Fatalf("the log ends at %d, %v; want %d", got, err, last-1)
 		}
-		must(t, errors.Join(s.Logs.StoreLogs(entries(last, 1, 3)), s.Close()))
+		testkit.OK(t, errors.Join(s.Logs.StoreLogs(entries(last, 1, 3)), s.Close()))
 		last++
 	}
 }
 
-// TestSegmentThatIsMadeAndHasNoSize simulates a crash between creating a segment and preallocating it. The segment must get its
+// TestEmptyNewSegmentIsRecreatedAtFullSize simulates a crash between creating a segment and preallocating it. The segment must get its
 // full size, or the next start would consider it truncated.
-func TestSegmentThatIsMadeAndHasNoSize(t *testing.T) {
+func TestEmptyNewSegmentIsRecreatedAtFullSize(t *testing.T) {
 	dir := written(t)
 	last := untilRotated(t, dir, func() {})
 	edit(t, tailOf(t, dir), cut(0))
 	s := reopened(t, dir)
-	must(t, errors.Join(s.Logs.StoreLogs(entries(last+1, 1, 3)), s.Close()))
-	must(t, reopened(t, dir).Close())
+	testkit.OK(t, errors.Join(s.Logs.StoreLogs(entries(last+1, 1, 3)), s.Close()))
+	testkit.OK(t, reopened(t, dir).Close())
 }
 
 // untilRotated appends until a new segment is begun, and returns the last entry.
@@ -345,10 +339,10 @@ func untilRotated(t *testing.T, dir string, before func()) uint64 {
 	last := uint64(lastEntry)
 	for n := len(segments(t, dir)); len(segments(t, dir)) == n; last++ {
 		before()
-		must(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
-		must(t, waitRotated(s, last+1))
+		testkit.OK(t, s.Logs.StoreLogs(entries(last+1, 1, 3)))
+		testkit.OK(t, waitRotated(s, last+1))
 	}
-	must(t, s.Close())
+	testkit.OK(t, s.Close())
 	return last
 }
 
@@ -361,31 +355,30 @@ func TestLogBehindTheSnapshotIsDropped(t *testing.T) {
 	_, mem := raft.NewInmemTransport("")
 	defer mem.Close()
 	sink, err := s.Snapshots.Create(1, 100, 3, raft.Configuration{}, 1, mem)
-	must(t, err)
+	testkit.OK(t, err)
 	_, err = sink.Write([]byte("state"))
-	must(t, errors.Join(err, sink.Close(), s.Close()))
+	testkit.OK(t, errors.Join(err, sink.Close(), s.Close()))
 	s = reopened(t, dir)
 	defer s.Close()
-	must(t, s.Logs.StoreLogs(entries(101, 1, 3)))
+	testkit.OK(t, s.Logs.StoreLogs(entries(101, 1, 3)))
 	if first, err := s.Logs.FirstIndex(); first != 101 || err != nil {
-		t.Fatalf("the log begins at %d, %v", first, err)
+		t.Fatalf("FirstIndex() = %d, %v, want 101", first, err)
 	}
 }
 
-func TestNoSurvivorInEmptyStores(t *testing.T) {
+func TestEmptyStoresHaveNoSurvivorButCanBootstrap(t *testing.T) {
 	stores, err := Open(filepath.Join(t.TempDir(), "raft"), zerolog.Nop())
 	testkit.OK(t, err)
 	defer stores.Close()
 	if s, err := stores.ReadSurvivor(); err == nil {
-		t.Errorf("found %+v", s)
+		t.Errorf("ReadSurvivor() = %+v, want an error", s)
 	}
 	if err := stores.BootstrapFrom("x", Survivor{State: fsm.New(fsm.Options{})}); err != nil {
-		t.Errorf("empty stores refuse: %v", err)
+		t.Errorf("BootstrapFrom on empty stores = %v, want success", err)
 	}
 }
 
-// TestMarkIsWokenByManyEntries checks that a burst of entries updates the mark without waiting for the timer.
-func TestMarkIsWokenByManyEntries(t *testing.T) {
+func TestBurstOfEntriesTriggersMarkUpdate(t *testing.T) {
 	s := reopened(t, filepath.Join(t.TempDir(), "raft"))
 	defer s.Close()
 	w := NewLog(s, func([]*raft.Log) {}, zerolog.Nop(), func(err error) { t.Error(err) })
@@ -393,30 +386,30 @@ func TestMarkIsWokenByManyEntries(t *testing.T) {
 	for i := range uint64(markEntries) {
 		burst = append(burst, &raft.Log{Index: 1 + i, Term: 1})
 	}
-	must(t, w.StoreLogs(burst[:markEntries-1]))
+	testkit.OK(t, w.StoreLogs(burst[:markEntries-1]))
 	if len(s.marker.wake) != 0 {
-		t.Fatal("woken too early")
+		t.Fatal("the marker was woken before markEntries entries, want no signal")
 	}
 	for range 2 {
-		must(t, w.StoreLogs(burst[markEntries-1:]))
+		testkit.OK(t, w.StoreLogs(burst[markEntries-1:]))
 		if len(s.marker.wake) != 1 {
-			t.Fatal("not woken")
+			t.Fatal("the marker was not woken after markEntries entries, want a signal")
 		}
 		burst[markEntries-1].Index++
 	}
-	must(t, s.marker.update())
+	testkit.OK(t, s.marker.update())
 	if <-s.marker.wake; s.marker.now.Index != markEntries+1 {
-		t.Fatalf("mark %+v", s.marker.now)
+		t.Fatalf("mark = %+v, want index markEntries+1", s.marker.now)
 	}
-	must(t, w.StoreLogs(burst[markEntries-1:]))
+	testkit.OK(t, w.StoreLogs(burst[markEntries-1:]))
 	if len(s.marker.wake) != 0 {
-		t.Fatal("woken again at once")
+		t.Fatal("the marker was woken by one entry after an update, want no signal")
 	}
 }
 
-// TestTruncationTakesTheMarkBackFirst covers a follower that deletes entries that a new leader lacks. If it were killed just then
+// TestTruncationMovesMarkBackFirst covers a follower that deletes entries that a new leader lacks. If it were killed just then
 // without moving the mark first, its log would end before the mark.
-func TestTruncationTakesTheMarkBackFirst(t *testing.T) {
+func TestTruncationMovesMarkBackFirst(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		from, to uint64
@@ -432,17 +425,17 @@ func TestTruncationTakesTheMarkBackFirst(t *testing.T) {
 			w := NewLog(s, func([]*raft.Log) {}, zerolog.Nop(), func(err error) { t.Error(err) })
 			err := s.marker.truncate(c.from, c.to, func() error {
 				if got := mustMark(t, dir).Index; got != c.want {
-					t.Errorf("mark at %d before the entries go, want %d", got, c.want)
+					t.Errorf("mark = %d before the truncation, want %d", got, c.want)
 				}
 				return errors.New("killed")
 			})
 			if err == nil {
-				t.Fatal("the truncation's error was lost")
+				t.Fatal("truncate returned nil, want the callback's error")
 			}
-			must(t, errors.Join(w.DeleteRange(c.from, c.to), s.Close()))
+			testkit.OK(t, errors.Join(w.DeleteRange(c.from, c.to), s.Close()))
 			if c.from > 2 {
 				s = reopened(t, dir)
-				must(t, s.Close())
+				testkit.OK(t, s.Close())
 			}
 		})
 	}
@@ -452,7 +445,7 @@ func TestTruncationTakesTheMarkBackFirst(t *testing.T) {
 func mustMark(t *testing.T, dir string) Position {
 	t.Helper()
 	at, err := MarkIn(dir)
-	must(t, err)
+	testkit.OK(t, err)
 	return at
 }
 
@@ -478,7 +471,7 @@ func aSegment(info types.SegmentInfo, batches ...[]string) []byte {
 	return b
 }
 
-func TestScanSegment(t *testing.T) {
+func TestScanSegmentCountsCompleteBatchesAndFindsCorruption(t *testing.T) {
 	info := types.SegmentInfo{BaseIndex: 5, ID: 2, Codec: 1}
 	whole := aSegment(info, []string{"one", "two"}, []string{"three three"}, []string{"\x03\x00\x00\x00four"}, []string{"five"})
 	padded := append(bytes.Clone(whole), make([]byte, 200<<10)...)
@@ -506,7 +499,7 @@ func TestScanSegment(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s, err := scanSegment(bytes.NewReader(c.b), int64(len(c.b)), c.info)
 			if (err != nil) != c.bad || s.entries != c.entries {
-				t.Fatalf("%d entries, %v; want %d, bad %v", s.entries, err, c.entries, c.bad)
+				t.Fatalf("scanSegment = %d entries, %v, want %d, with an error: %v", s.entries, err, c.entries, c.bad)
 			}
 		})
 	}
@@ -524,7 +517,7 @@ func FuzzScanSegment(f *testing.F) {
 		}
 		s, err := scanSegment(bytes.NewReader(b), int64(len(b)), info)
 		if err == nil && (s.end > int64(len(b)) || s.entries > uint64(len(b))/frameHeader) {
-			t.Fatalf("%+v in %d bytes", s, len(b))
+			t.Fatalf("scanSegment = %+v, want no more than fits in %d bytes", s, len(b))
 		}
 	})
 }

@@ -24,7 +24,9 @@ func LimitSnapshots(store raft.SnapshotStore, done <-chan struct{}, rate func() 
 }
 
 // Create implements raft.SnapshotStore.
-func (l *LimitedSnapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, ci uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (l *LimitedSnapshots) Create(
+	version raft.SnapshotVersion, index, term uint64, c raft.Configuration, ci uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
 	sink, err := l.SnapshotStore.Create(version, index, term, c, ci, t)
 	if err != nil {
 		return nil, err

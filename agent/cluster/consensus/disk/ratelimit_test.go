@@ -39,7 +39,7 @@ func (s *slowStore) write(t *testing.T, n int) time.Duration {
 	sink, err := s.Create(1, 1, 1, raft.Configuration{}, 1, nil)
 	testkit.OK(t, err)
 	if m, err := sink.Write(bytes.Repeat([]byte("x"), n)); m != n || err != nil {
-		t.Fatalf("%d of %d bytes: %v", m, n, err)
+		t.Fatalf("Write wrote %d of %d bytes with error %v, want all", m, n, err)
 	}
 	testkit.OK(t, sink.Close())
 	return time.Since(began)
@@ -49,7 +49,7 @@ func (s *slowStore) open(t *testing.T) io.ReadCloser {
 	t.Helper()
 	list, err := s.List()
 	if err != nil || len(list) == 0 {
-		t.Fatal(list, err)
+		t.Fatalf("List() = %v, %v, want a snapshot", list, err)
 	}
 	_, r, err := s.Open(list[0].ID)
 	testkit.OK(t, err)
@@ -60,7 +60,7 @@ func read(t *testing.T, r io.Reader, want int) time.Duration {
 	t.Helper()
 	began := time.Now()
 	if n, err := io.Copy(io.Discard, r); n != int64(want) || err != nil {
-		t.Fatalf("%d of %d bytes: %v", n, want, err)
+		t.Fatalf("read %d of %d bytes with error %v, want all", n, want, err)
 	}
 	return time.Since(began)
 }
@@ -70,14 +70,14 @@ func about(got, want time.Duration) bool {
 	return got >= want-150*time.Millisecond && got <= want+50*time.Millisecond
 }
 
-func TestSnapshotsKeepTheRate(t *testing.T) {
+func TestSnapshotReadsAndWritesShareRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSlowStore(2 * mib)
 		if took := s.write(t, 8*mib); !about(took, 4*time.Second) {
-			t.Errorf("8 MiB at 2 MiB/s written in %v", took)
+			t.Errorf("8 MiB at 2 MiB/s written in %v, want 4s", took)
 		}
 		if took := read(t, s.open(t), 8*mib); !about(took, 4*time.Second) {
-			t.Errorf("8 MiB at 2 MiB/s sent in %v", took)
+			t.Errorf("8 MiB at 2 MiB/s sent in %v, want 4s", took)
 		}
 		time.Sleep(time.Hour) // a long idle time earns no extra credit
 		began := time.Now()
@@ -86,7 +86,7 @@ func TestSnapshotsKeepTheRate(t *testing.T) {
 		both.Go(func() { read(t, s.open(t), 8*mib) })
 		both.Wait()
 		if took := time.Since(began); !about(took, 8*time.Second) {
-			t.Errorf("twice 8 MiB at 2 MiB/s together sent in %v", took)
+			t.Errorf("two concurrent reads of 8 MiB at 2 MiB/s took %v, want 8s", took)
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestSnapshotRateChangesAtOnce(t *testing.T) {
 				s := newSlowStore(c.before)
 				time.AfterFunc(c.change, func() { s.rate.Store(c.after) })
 				if took := s.write(t, c.bytes); !about(took, c.want) {
-					t.Errorf("took %v, want %v", took, c.want)
+					t.Errorf("the write took %v, want %v", took, c.want)
 				}
 			})
 		})
@@ -128,13 +128,13 @@ func TestClosingEndsSlowSnapshots(t *testing.T) {
 		began := time.Now()
 		time.AfterFunc(time.Second, func() { close(s.done) })
 		if _, err := sink.Write(make([]byte, mib)); !errors.Is(err, ErrClosed) {
-			t.Errorf("written: %v", err)
+			t.Errorf("Write = %v, want ErrClosed", err)
 		}
 		if _, err := io.Copy(io.Discard, r); !errors.Is(err, ErrClosed) {
-			t.Errorf("read: %v", err)
+			t.Errorf("Read = %v, want ErrClosed", err)
 		}
 		if took := time.Since(began); took != time.Second {
-			t.Errorf("ended after %v", took)
+			t.Errorf("Write and Read ended after %v, want 1s", took)
 		}
 	})
 }
@@ -174,7 +174,8 @@ func TestRestoreIsNotLimited(t *testing.T) {
 			testkit.OK(t, err)
 			took := time.Since(began)
 			if f.read != 8*mib || free && took > 0 || !free && took < 7*time.Second {
-				t.Errorf("unlimited %v: %d bytes in %v", free, f.read, took)
+				t.Errorf("unlimited = %v: Restore read %d bytes in %v, want 8 MiB, at once if unlimited and in at least 7s if not",
+					free, f.read, took)
 			}
 			if err := r.Shutdown().Error(); err != nil {
 				t.Error(err)
@@ -183,9 +184,9 @@ func TestRestoreIsNotLimited(t *testing.T) {
 	}
 }
 
-// TestOvertakenSnapshot finishes a newer snapshot before an older one, as happens when a follower receives the leader's snapshot
-// while writing its own.
-func TestOvertakenSnapshot(t *testing.T) {
+// TestSnapshotOvertakenByNewerOneIsDiscarded finishes a newer snapshot before an older one, as happens when a follower receives the
+// leader's snapshot while writing its own.
+func TestSnapshotOvertakenByNewerOneIsDiscarded(t *testing.T) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(t.TempDir(), 2, nil)
 	testkit.OK(t, err)
 	s := LimitSnapshots(files, nil, func() int64 { return 1 << 30 })
@@ -202,16 +203,16 @@ func TestOvertakenSnapshot(t *testing.T) {
 	own, installed := create(10), create(20)
 	testkit.OK(t, installed.Close())
 	if err := own.Close(); !errors.Is(err, ErrOvertaken) {
-		t.Errorf("the earlier one: %v", err)
+		t.Errorf("Close of the older snapshot = %v, want ErrOvertaken", err)
 	}
 	list, err := s.List()
 	if err != nil || len(list) != 1 || list[0].Index != 20 {
-		t.Errorf("kept: %v, %v", list, err)
+		t.Errorf("List() = %v, %v, want only the snapshot of entry 20", list, err)
 	}
 	for made := time.Now().UnixMilli(); time.Now().UnixMilli() == made; { // snapshot names contain the time in milliseconds
 		runtime.Gosched()
 	}
 	if err := create(20).Close(); err != nil {
-		t.Errorf("the same once more: %v", err)
+		t.Errorf("Close of a second snapshot of entry 20 = %v, want success", err)
 	}
 }

@@ -9,31 +9,32 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestSnapshotThatDoesNotFit checks that a snapshot which fills the disk returns its space without a restart.
-func TestSnapshotThatDoesNotFit(t *testing.T) {
+func TestSnapshotThatFillsDiskFreesItsSpace(t *testing.T) {
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=4m"); err != nil {
 		t.Skipf("mounting a small file system needs root: %v", err)
 	}
-	defer func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) }()
+	defer func() { testkit.OK(t, unix.Unmount(dir, unix.MNT_DETACH)) }()
 	s := reopened(t, dir)
 	defer s.Close()
 	write := func(index uint64, size int) (raft.SnapshotSink, error) {
 		sink, err := s.Snapshots.Create(1, index, 1, raft.Configuration{}, 1, nil)
-		must(t, err)
+		testkit.OK(t, err)
 		_, err = sink.Write(make([]byte, size))
 		return sink, err
 	}
 
 	large, err := write(1, 8<<20)
 	if err = errors.Join(err, large.Cancel()); !errors.Is(err, unix.ENOSPC) {
-		t.Fatalf("got %v, want ENOSPC", err)
+		t.Fatalf("an 8 MiB snapshot on a 4 MiB disk = %v, want ENOSPC", err)
 	}
 	small, err := write(2, 2<<20)
-	must(t, errors.Join(err, small.Close()))
-	must(t, s.Logs.StoreLogs(entries(3, 1, 1)))
+	testkit.OK(t, errors.Join(err, small.Close()))
+	testkit.OK(t, s.Logs.StoreLogs(entries(3, 1, 1)))
 	runtime.KeepAlive(large) // The space must not depend on a finalizer.
 
 	left, err := os.ReadDir(filepath.Join(dir, snapshotsDir))

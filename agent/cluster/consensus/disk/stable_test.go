@@ -7,38 +7,40 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 	boltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // earlier opens a file with the plain raft-boltdb store, as earlier versions did.
 func earlier(t *testing.T, path string) *boltdb.BoltStore {
 	t.Helper()
 	db, err := boltdb.NewBoltStore(path)
-	must(t, err)
+	testkit.OK(t, err)
 	return db
 }
 
-// TestStartThatIsHalfCounted simulates a crash before each of the writes that record a start. The result must not look like a
-// rollback to nodes that know the previous start.
-func TestStartThatIsHalfCounted(t *testing.T) {
+// TestCrashDuringSetBootDoesNotLookLikeRollback simulates a crash before each of the writes that record a start. The result must not
+// look like a rollback to nodes that know the previous start.
+func TestCrashDuringSetBootDoesNotLookLikeRollback(t *testing.T) {
 	for writes, want := range []Boot{{7, []byte("nonce")}, {8, []byte("nonce")}, {8, []byte("next")}} {
 		dir := written(t)
 		s := reopened(t, dir)
 		s.Stable = &dying{s.Stable, writes}
-		must(t, s.SetBoot(Boot{Number: 8, Nonce: []byte("next")}))
-		must(t, s.Close())
+		testkit.OK(t, s.SetBoot(Boot{Number: 8, Nonce: []byte("next")}))
+		testkit.OK(t, s.Close())
 		s = reopened(t, dir)
 		got, err := s.LastBoot()
-		must(t, err)
-		must(t, s.Close())
+		testkit.OK(t, err)
+		testkit.OK(t, s.Close())
 		if diff := cmp.Diff(want, got); diff != "" || got.RolledBack(7, []byte("nonce")) {
-			t.Errorf("after a crash behind %d writes: %v %s", writes, got, diff)
+			t.Errorf("crash after %d writes: LastBoot() = %v, want no rollback and no difference (-want +got):\n%s", writes, got, diff)
 		}
 	}
 }
 
-// TestVoteThatIsHalfWritten simulates a crash before each write of a vote. The new term must never be stored with the previous
-// candidate.
-func TestVoteThatIsHalfWritten(t *testing.T) {
+// TestCrashNeverPairsNewTermWithOldVote simulates a crash before each write of a vote. The new term must never be stored with the
+// previous candidate.
+func TestCrashNeverPairsNewTermWithOldVote(t *testing.T) {
 	type vote struct {
 		term      uint64
 		candidate string
@@ -46,20 +48,20 @@ func TestVoteThatIsHalfWritten(t *testing.T) {
 	for writes, want := range []vote{{2, "aaaa"}, {2, "cccc"}, {3, "cccc"}} {
 		dir := written(t)
 		s := reopened(t, dir)
-		must(t, s.Stable.SetUint64(keyVoteTerm, 2))
-		must(t, s.Stable.Set(keyVoteCand, []byte("aaaa")))
+		testkit.OK(t, s.Stable.SetUint64(keyVoteTerm, 2))
+		testkit.OK(t, s.Stable.Set(keyVoteCand, []byte("aaaa")))
 		votes := NewVoteStore(&dying{s.Stable, writes})
-		must(t, votes.SetUint64(keyVoteTerm, 3))
-		must(t, votes.Set(keyVoteCand, []byte("cccc")))
-		must(t, s.Close())
+		testkit.OK(t, votes.SetUint64(keyVoteTerm, 3))
+		testkit.OK(t, votes.Set(keyVoteCand, []byte("cccc")))
+		testkit.OK(t, s.Close())
 		s = reopened(t, dir)
 		term, err := s.Stable.GetUint64(keyVoteTerm)
-		must(t, err)
+		testkit.OK(t, err)
 		candidate, err := s.Stable.Get(keyVoteCand)
-		must(t, err)
-		must(t, s.Close())
+		testkit.OK(t, err)
+		testkit.OK(t, s.Close())
 		if got := (vote{term, string(candidate)}); got != want {
-			t.Errorf("after a crash behind %d writes: %v, want %v", writes, got, want)
+			t.Errorf("crash after %d writes: stored vote = %v, want %v", writes, got, want)
 		}
 	}
 }
@@ -69,36 +71,36 @@ func TestVoteThatIsHalfWritten(t *testing.T) {
 func TestEarlierVersionsReadStableDB(t *testing.T) {
 	ours, theirs := filepath.Join(t.TempDir(), "ours"), filepath.Join(t.TempDir(), "theirs")
 	db, err := openStable(ours)
-	must(t, err)
+	testkit.OK(t, err)
 	old := earlier(t, theirs)
 	if _, err := db.Get(keyTerm); err == nil || err.Error() != boltdb.ErrKeyNotFound.Error() {
-		t.Errorf("a key without a value: %v, and Raft knows only %q", err, boltdb.ErrKeyNotFound)
+		t.Errorf("Get of a missing key = %v, want %q, which Raft compares", err, boltdb.ErrKeyNotFound)
 	}
 	values := map[string][]byte{string(keyVoteTerm): {0, 0, 0, 0, 0, 0, 0, 9}, string(keyVoteCand): []byte("aaaa")}
 	for k, v := range values {
-		must(t, db.Set([]byte(k), v))
-		must(t, old.Set([]byte(k), withChecksum([]byte(k), v)))
+		testkit.OK(t, db.Set([]byte(k), v))
+		testkit.OK(t, old.Set([]byte(k), withChecksum([]byte(k), v)))
 	}
-	must(t, db.Close())
-	must(t, old.Close())
+	testkit.OK(t, db.Close())
+	testkit.OK(t, old.Close())
 	want, err := readBolt(theirs)
-	must(t, err)
+	testkit.OK(t, err)
 	got, err := readBolt(ours)
-	must(t, err)
+	testkit.OK(t, err)
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("contents of stable.db (-raft-boltdb +ours):\n%s", diff)
 	}
 
 	old = earlier(t, ours)
-	must(t, old.Set(keyVoteTerm, withChecksum(keyVoteTerm, []byte{0, 0, 0, 0, 0, 0, 0, 10})))
-	must(t, old.Close())
+	testkit.OK(t, old.Set(keyVoteTerm, withChecksum(keyVoteTerm, []byte{0, 0, 0, 0, 0, 0, 0, 10})))
+	testkit.OK(t, old.Close())
 	for path, want := range map[string]uint64{ours: 10, theirs: 9} {
 		db, err := openStable(path)
-		must(t, err)
+		testkit.OK(t, err)
 		if got, err := db.GetUint64(keyVoteTerm); err != nil || got != want {
 			t.Errorf("%s: term %d, %v; want %d", filepath.Base(path), got, err, want)
 		}
-		must(t, db.Close())
+		testkit.OK(t, db.Close())
 	}
 }
 

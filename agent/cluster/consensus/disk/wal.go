@@ -79,6 +79,7 @@ func noSegments(dir, meta string) error {
 func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state types.PersistentState) error {
 	meta := filepath.Join(dir, metadb.FileName)
 	sealed := !info.SealTime.IsZero()
+	// Every segment but the last is sealed, and the last one never is.
 	if info.BaseIndex == 0 || info.MinIndex < info.BaseIndex || info.ID >= state.NextSegmentID ||
 		info.Codec != (&wal.BinaryCodec{}).ID() || sealed == tail || sealed && info.MaxIndex < info.MinIndex {
 		return damaged(meta, "is damaged: segment %d has invalid metadata", info.ID)
@@ -107,6 +108,7 @@ func (l *logFiles) add(dir string, info types.SegmentInfo, tail bool, state type
 	return l.addTail(path, info, s, size, state)
 }
 
+// addTail validates the last segment, and records what a crash left for repair to complete.
 func (l *logFiles) addTail(path string, info types.SegmentInfo, s segmentScan, size int64, state types.PersistentState) error {
 	full := int64(info.SizeLimit)
 	if s.entries == 0 {
@@ -123,7 +125,7 @@ func (l *logFiles) addTail(path string, info types.SegmentInfo, s segmentScan, s
 		l.extend(info.MinIndex, last)
 	}
 	switch {
-	case s.index > 0:
+	case s.index > 0: // the segment has its index, but wal-meta.db does not list it as sealed
 		l.unsealed = rotated(state, last, s.index)
 	case s.end < size:
 		l.torn = &tornEnd{path, s.end, size}
@@ -228,7 +230,8 @@ func (c contents) openLog(dir string, size int, log hclog.Logger) (*wal.WAL, err
 	var w *wal.WAL
 	err := panicsAsErrors(dir, func() (err error) {
 		if err = makeMeta(dir); err == nil {
-			w, err = wal.Open(dir, wal.WithSegmentSize(size), wal.WithLogger(log), wal.WithSegmentFiler(segment.NewFiler(dir, walFiles{walfs.New()})))
+			filer := segment.NewFiler(dir, walFiles{walfs.New()})
+			w, err = wal.Open(dir, wal.WithSegmentSize(size), wal.WithLogger(log), wal.WithSegmentFiler(filer))
 		}
 		return err
 	})
@@ -247,6 +250,7 @@ func (c contents) openLog(dir string, size int, log hclog.Logger) (*wal.WAL, err
 	return w, nil
 }
 
+// These constants describe raft-wal's segment format, and the limits for scanning it.
 const (
 	segmentHeader = 32
 	segmentMagic  = 0x58eb6b0d

@@ -117,6 +117,7 @@ func (w *Log) Has(index, term uint64) bool {
 	return w.GetLog(index, &l) == nil && l.Term == term
 }
 
+// guard runs a disk operation, and calls fatal if it fails or hangs.
 func (w *Log) guard(what string, f func() error) error {
 	began := time.Now()
 	c := w.startCountdown(what)
@@ -162,6 +163,7 @@ func (c *countdown) step() {
 		c.w.fatal(fmt.Errorf("%s: the disk did not answer for %s", c.what, diskHung))
 		return
 	}
+	// Warn only at the first step.
 	if c.left == int(diskHung/diskSlow)-1 {
 		c.w.log.Warn().Str("operation", c.what).Msg("the disk is slow")
 	}

@@ -16,10 +16,10 @@ func TestDiskErrorEndsTheProcess(t *testing.T) {
 	var fatal error
 	w := &Log{LogStore: failing{bad}, log: zerolog.Nop(), fatal: func(err error) { fatal = err }}
 	if err := w.StoreLogs(nil); !errors.Is(err, bad) || !errors.Is(fatal, bad) {
-		t.Fatalf("error %v, fatal %v", err, fatal)
+		t.Fatalf("StoreLogs = %v, fatal error = %v, want the disk's error for both", err, fatal)
 	}
 	if !w.IsMonotonic() {
-		t.Fatal("the watchdog hides that the store is monotonic")
+		t.Fatal("IsMonotonic() = false, want true like the wrapped store")
 	}
 }
 
@@ -30,18 +30,17 @@ func TestHangingDiskEndsTheProcess(t *testing.T) {
 		go func() { _ = w.StoreLogs(nil) }()
 		time.Sleep(diskHung - time.Second)
 		if fatal.Load() {
-			t.Fatal("too early")
+			t.Fatal("fatal was called before diskHung had passed, want no call yet")
 		}
 		time.Sleep(2 * time.Second)
 		if !fatal.Load() {
-			t.Fatal("a hanging disk was not noticed")
+			t.Fatal("fatal was not called after diskHung, want a call")
 		}
 		time.Sleep(time.Minute)
 	})
 }
 
-// TestStableErrorEndsTheProcess makes writes of the term and vote fail.
-func TestStableErrorEndsTheProcess(t *testing.T) {
+func TestFailedTermOrVoteWriteIsFatal(t *testing.T) {
 	bad := errors.New("bad disk")
 	for _, c := range []struct {
 		name  string
@@ -54,7 +53,7 @@ func TestStableErrorEndsTheProcess(t *testing.T) {
 			var fatal error
 			s := &stable{StableStore: failingStable{bad}, fatal: func(err error) { fatal = err }}
 			if err := c.write(s); !errors.Is(err, bad) || !errors.Is(fatal, bad) {
-				t.Errorf("error %v, fatal %v", err, fatal)
+				t.Errorf("the write = %v, fatal error = %v, want the disk's error for both", err, fatal)
 			}
 		})
 	}

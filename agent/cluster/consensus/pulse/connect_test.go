@@ -17,17 +17,17 @@ import (
 func TestOneConnectionForEachPair(t *testing.T) {
 	for _, n := range []int{2, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			run(t, n, func(l *lab) {
+			run(t, n, func(l *testNetwork) {
 				l.startAll()
 				check := func() {
 					for i, s := range l.servers {
 						s.alive("abcde"[:i] + "abcde"[i+1:n])
 						if want := int32(n - 1 - i); s.dials.Load() != want {
-							l.Errorf("%s dialled %d times, want %d: those with higher IDs", s.id, s.dials.Load(), want)
+							l.Errorf("%s dialed %d times, want %d, once for each higher ID", s.id, s.dials.Load(), want)
 						}
 					}
 					if got, want := l.net.Conns(), n*(n-1); got != want {
-						l.Errorf("%d ends of connections, want %d", got, want)
+						l.Errorf("%d connection ends are open, want %d", got, want)
 					}
 				}
 				check()
@@ -38,8 +38,8 @@ func TestOneConnectionForEachPair(t *testing.T) {
 	}
 }
 
-func TestBeats(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestBeatsCarryCurrentStateEverySecond(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		w := b.accept()
@@ -57,8 +57,8 @@ func TestBeats(t *testing.T) {
 	})
 }
 
-func TestLatest(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestLatestReturnsPeersStateAndClockOffset(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		b.cfg.Boot = 7
 		b.cfg.Now = func() time.Time { return time.Now().Add(90 * time.Second) }
@@ -66,33 +66,33 @@ func TestLatest(t *testing.T) {
 		a.start()
 		time.Sleep(time.Second / 2)
 		if got, ok := a.hub.Latest(b.id); ok {
-			l.Errorf("b never spoke, and said %+v", got)
+			l.Errorf("Latest(b) = %+v before b started, want nothing", got)
 		}
 		b.start()
 		time.Sleep(1600 * time.Millisecond)
 		want := Beat{State: *b.facts.Load(), Boot: 7, Ahead: 90*time.Second - 10*time.Millisecond}
 		got, ok := a.hub.Latest(b.id)
 		if since := time.Since(got.Received); since < 0 || since >= second {
-			l.Errorf("received %v ago", since)
+			l.Errorf("the latest frame was received %v ago, want less than a second", since)
 		}
 		got.Received = time.Time{}
 		if diff := cmp.Diff(want, got); !ok || diff != "" {
-			l.Errorf("b said (-want +got):\n%s", diff)
+			l.Errorf("Latest(b) (-want +got):\n%s", diff)
 		}
 		if got, _ := b.hub.Latest(a.id); got.Ahead != -90*time.Second-10*time.Millisecond {
-			l.Errorf("a is ahead by %v", got.Ahead)
+			l.Errorf("Latest(a).Ahead = %v, want -1m30.01s", got.Ahead)
 		}
 		b.stop()
 		time.Sleep(time.Minute)
 		a.alive("")
 		if got, ok := a.hub.Latest(b.id); !ok || got.Boot != 7 {
-			l.Errorf("what b said last is %+v, %v", got, ok)
+			l.Errorf("Latest(b) = %+v, %v after b stopped, want its last frame, with boot 7", got, ok)
 		}
 	})
 }
 
-func TestReceivedIsByOurClock(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestReceiveTimeUsesLocalClock(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		year := 365 * 24 * time.Hour
 		a.cfg.Now = func() time.Time { return time.Now().Add(year) }
@@ -113,7 +113,7 @@ func TestSilenceEndsAConnection(t *testing.T) {
 	for name, cut := range cuts {
 		for _, lasts := range []time.Duration{5 * time.Second, 20300 * time.Millisecond, 63700 * time.Millisecond} {
 			t.Run(fmt.Sprintf("%s for %v", name, lasts), func(t *testing.T) {
-				run(t, 2, func(l *lab) {
+				run(t, 2, func(l *testNetwork) {
 					a, b := l.servers[0], l.servers[1]
 					l.startAll()
 					time.Sleep(10 * time.Second)
@@ -133,7 +133,7 @@ func TestSilenceEndsAConnection(t *testing.T) {
 					a.heard("up b", "down b", "up b")
 					b.heard("up a", "down a", "up a")
 					if n := l.net.Conns(); n != 2 {
-						l.Errorf("%d ends of connections, want 2", n)
+						l.Errorf("%d connection ends are open, want 2", n)
 					}
 				})
 			})
@@ -143,7 +143,7 @@ func TestSilenceEndsAConnection(t *testing.T) {
 
 // The peer keeps sending but never reads.
 func TestWriteThatHangsEndsTheConnection(t *testing.T) {
-	run(t, 2, func(l *lab) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		w := b.accept()
@@ -152,7 +152,7 @@ func TestWriteThatHangsEndsTheConnection(t *testing.T) {
 		for len(out) == 0 { // until the connection's buffer is full
 			_ = a.hub.Stand(b.id, 1, 1)
 			if synctest.Wait(); len(a.hub.links) == 0 {
-				l.Fatal("the outbox was full before")
+				l.Fatal("the connection ended before its buffer was full, want it open")
 			}
 		}
 		time.Sleep(writingFor - time.Millisecond)
@@ -163,20 +163,20 @@ func TestWriteThatHangsEndsTheConnection(t *testing.T) {
 	})
 }
 
-func TestHalfAFrameIsSilence(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestPartialFrameTimesOutLikeSilence(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		w := b.accept()
 		_, _ = w.Write(make([]byte, frameSize-1))
 		if got := w.over(); got != silentFor {
-			l.Errorf("ended after %v", got)
+			l.Errorf("the connection ended after %v, want 3.5s", got)
 		}
 	})
 }
 
-func TestRestartedServerReplacesItsConnection(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestRestartedNodeReplacesItsConnection(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1] // a is played by the test and dials
 		b.start()
 		first := a.call(b)
@@ -184,11 +184,11 @@ func TestRestartedServerReplacesItsConnection(t *testing.T) {
 		next := a.call(b)
 		next.send(frame{kind: kindBeat, boot: 2})
 		if got := first.over(); got != 0 {
-			l.Errorf("the old connection lived for %v", got)
+			l.Errorf("the old connection stayed open for %v, want it closed at once", got)
 		}
 		b.alive("a")
 		if got, _ := b.hub.Latest(a.id); got.Boot != 2 {
-			l.Errorf("the boot is %d", got.Boot)
+			l.Errorf("Latest(a).Boot = %d, want 2", got.Boot)
 		}
 		b.heard("up a")
 		next.Close()
@@ -200,7 +200,7 @@ func TestRestartedServerReplacesItsConnection(t *testing.T) {
 func TestRestartIsNoticedAtOnce(t *testing.T) {
 	for name, restarted := range map[string]int{"the one that dials": 0, "the one that is dialled": 1} {
 		t.Run(name, func(t *testing.T) {
-			run(t, 2, func(l *lab) {
+			run(t, 2, func(l *testNetwork) {
 				l.startAll()
 				s, other := l.servers[restarted], l.servers[1-restarted]
 				time.Sleep(time.Minute)
@@ -215,7 +215,7 @@ func TestRestartIsNoticedAtOnce(t *testing.T) {
 				synctest.Wait()
 				other.alive(string(s.id[:1]))
 				if got, _ := other.hub.Latest(s.id); got.Boot != 2 {
-					l.Errorf("the boot is %d", got.Boot)
+					l.Errorf("Latest().Boot = %d, want 2", got.Boot)
 				}
 			})
 		})
@@ -223,7 +223,7 @@ func TestRestartIsNoticedAtOnce(t *testing.T) {
 }
 
 // A frame that was read just before its connection was replaced or its node removed must not overwrite newer information.
-func TestLateFrameIsNotKept(t *testing.T) {
+func TestFrameFromEndedConnectionIsNotRecorded(t *testing.T) {
 	h := New(Config{})
 	ctx, cancel := context.WithCancel(t.Context())
 	l := &link{peer: nodeID('b')}
@@ -231,13 +231,13 @@ func TestLateFrameIsNotKept(t *testing.T) {
 	cancel()
 	h.record(ctx, l, &frame{boot: 1})
 	if got, _ := h.Latest(l.peer); got.Boot != 2 {
-		t.Errorf("the boot is %d", got.Boot)
+		t.Errorf("Latest().Boot = %d, want 2", got.Boot)
 	}
 }
 
 // TestFullOutboxDropsFrames checks that a peer that pauses loses frames but keeps its connection.
 func TestFullOutboxDropsFrames(t *testing.T) {
-	run(t, 2, func(l *lab) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		w := b.accept()
@@ -251,7 +251,7 @@ func TestFullOutboxDropsFrames(t *testing.T) {
 		}
 		l.took(began, 0)
 		if sent < 4*outboxLength || sent == 100000 {
-			l.Errorf("it was full after %d frames", sent)
+			l.Errorf("Stand succeeded %d times, want a full outbox after at least four times its length", sent)
 		}
 		time.Sleep(writingFor - 100*time.Millisecond)
 		a.alive("b")
@@ -265,9 +265,9 @@ func TestFullOutboxDropsFrames(t *testing.T) {
 	})
 }
 
-// TestAnswersWaitForRoom sends many queries before it reads any response.
-func TestAnswersWaitForRoom(t *testing.T) {
-	run(t, 2, func(l *lab) {
+// TestResponsesAreNotDroppedWhenOutboxIsFull sends many queries before it reads any response.
+func TestResponsesAreNotDroppedWhenOutboxIsFull(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		const n = 20 * outboxLength
 		a, b := l.servers[0], l.servers[1]
 		a.start()
@@ -284,7 +284,7 @@ func TestAnswersWaitForRoom(t *testing.T) {
 		time.Sleep(second)
 		for i := range n {
 			if f := w.next(kindAnswer); f.nonce != uint64(i+1) {
-				l.Fatalf("answer %d is to question %d", i+1, f.nonce)
+				l.Fatalf("response %d has nonce %d, want the same number", i+1, f.nonce)
 			}
 		}
 		if err := <-done; err != nil {
@@ -295,9 +295,8 @@ func TestAnswersWaitForRoom(t *testing.T) {
 	})
 }
 
-// TestAskerThatDoesNotRead sends many queries and never reads a response.
-func TestAskerThatDoesNotRead(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestPeerThatNeverReadsResponsesIsDisconnected(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		w := b.accept()
@@ -311,8 +310,8 @@ func TestAskerThatDoesNotRead(t *testing.T) {
 	})
 }
 
-func TestBurstIsSent(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestBurstThatFitsOutboxIsDelivered(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()
 		for i := range outboxLength {
@@ -325,35 +324,35 @@ func TestBurstIsSent(t *testing.T) {
 		got := len(b.events)
 		b.mu.Unlock()
 		if got != 1+outboxLength { // plus the initial "up a"
-			l.Errorf("b was told %d things", got)
+			l.Errorf("b received %d events, want %d", got, 1+outboxLength)
 		}
 	})
 }
 
-func TestRedialPace(t *testing.T) {
+func TestRedialsBackOffToOnePerSecond(t *testing.T) {
 	cases := map[string]struct {
-		away               func(l *lab, b *server)
+		away               func(l *testNetwork, b *server)
 		first, firstMost   int32 // dials in the first second
 		minute, minuteMost int32 // dials in the following minute
 	}{
-		"refused": {func(_ *lab, b *server) { b.ln.Close() }, 4, 7, 60, 120},
+		"refused": {func(_ *testNetwork, b *server) { b.ln.Close() }, 4, 7, 60, 120},
 		// Each dial times out after a second and starts afresh, so recovery is not delayed by TCP's retransmission backoff.
-		"black hole": {func(l *lab, b *server) { l.net.Isolate(b.host) }, 1, 1, 30, 45},
+		"black hole": {func(l *testNetwork, b *server) { l.net.Isolate(b.host) }, 1, 1, 30, 45},
 	}
 	for name, tc := range cases {
 		t.Run(name, func(t *testing.T) {
-			run(t, 2, func(l *lab) {
+			run(t, 2, func(l *testNetwork) {
 				a, b := l.servers[0], l.servers[1]
 				tc.away(l, b)
 				a.start()
 				time.Sleep(second - time.Millisecond)
 				if n := a.dials.Load(); n < tc.first || n > tc.firstMost {
-					l.Errorf("%d dials in the first second", n)
+					l.Errorf("%d dials in the first second, want %d to %d", n, tc.first, tc.firstMost)
 				}
 				before := a.dials.Load()
 				time.Sleep(time.Minute)
 				if n := a.dials.Load() - before; n < tc.minute || n > tc.minuteMost {
-					l.Errorf("%d dials in a minute", n)
+					l.Errorf("%d dials in the next minute, want %d to %d", n, tc.minute, tc.minuteMost)
 				}
 			})
 		})

@@ -18,10 +18,10 @@ import (
 )
 
 // Run must end when it is canceled, at any moment, and leak nothing. The stop and run helpers check that.
-func TestRunEndsAtAnyMoment(t *testing.T) {
+func TestRunEndsCleanlyWheneverItIsCanceled(t *testing.T) {
 	for ms := range 40 {
 		t.Run(fmt.Sprint(ms), func(t *testing.T) {
-			run(t, 3, func(l *lab) {
+			run(t, 3, func(l *testNetwork) {
 				l.net.SetDelay(3 * time.Millisecond)
 				var wg sync.WaitGroup
 				for _, s := range l.servers {
@@ -74,8 +74,8 @@ func ended(h *Hub) bool {
 	return h.ended
 }
 
-func TestEndFreesWhoeverAsks(t *testing.T) {
-	run(t, 3, func(l *lab) {
+func TestStoppingHubFailsPendingAndLaterQueries(t *testing.T) {
+	run(t, 3, func(l *testNetwork) {
 		a, others := l.played() // the other nodes never respond
 		h := a.hub
 		asks := map[string]func() error{
@@ -93,22 +93,22 @@ func TestEndFreesWhoeverAsks(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(h.waiting); n != 3 {
-			l.Fatalf("%d questions are open", n)
+			l.Fatalf("%d queries are pending, want 3", n)
 		}
 		a.stop()
 		for range asks {
 			// The connections end at the same time.
 			if r := <-results; !errors.Is(r.err, ErrEnded) && !errors.Is(r.err, ErrDown) {
-				l.Errorf("%s: %v", r.name, r.err)
+				l.Errorf("the pending %s = %v, want ErrEnded or ErrDown", r.name, r.err)
 			}
 		}
 		for name, ask := range asks {
 			if err := ask(); !errors.Is(err, ErrEnded) {
-				l.Errorf("%s afterwards: %v", name, err)
+				l.Errorf("%s after the stop = %v, want ErrEnded", name, err)
 			}
 		}
 		if err := h.Stand(nodeID('b'), 1, 1); !errors.Is(err, ErrDown) {
-			l.Errorf("Stand afterwards: %v", err)
+			l.Errorf("Stand after the stop = %v, want ErrDown", err)
 		}
 		closeAll(others)
 	})
@@ -133,11 +133,11 @@ func (c slowConn) Close() error {
 
 func TestRunWaitsForItsConnections(t *testing.T) {
 	for name, slow := range map[string]slowConn{
-		"a write":   {write: second},
-		"a goodbye": {close: second},
+		"a write": {write: second},
+		"a close": {close: second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, 2, func(l *lab) {
+			run(t, 2, func(l *testNetwork) {
 				a := l.servers[0]
 				a.cfg.Dial = func(ctx context.Context, to peer.ID) (net.Conn, error) {
 					c, err := a.dial(ctx, to)
@@ -154,8 +154,8 @@ func TestRunWaitsForItsConnections(t *testing.T) {
 }
 
 // Closing TLS writes to a peer that may hang. That must not block anything else.
-func TestSlowCloseHoldsNobodyUp(t *testing.T) {
-	run(t, 3, func(l *lab) {
+func TestSlowCloseDoesNotBlockOtherConnections(t *testing.T) {
+	run(t, 3, func(l *testNetwork) {
 		a, b, c := l.servers[0], l.servers[1], l.servers[2]
 		a.cfg.Dial = func(ctx context.Context, to peer.ID) (net.Conn, error) {
 			conn, err := a.dial(ctx, to)
@@ -176,19 +176,19 @@ func TestSlowCloseHoldsNobodyUp(t *testing.T) {
 }
 
 // A connection is rejected if its first frame arrives after the hub has ended or its node was removed.
-func TestAdmitAfterTheEnd(t *testing.T) {
+func TestConnectionIsRejectedAfterHubEnds(t *testing.T) {
 	for name, end := range map[string]func(h *Hub, cancel func()){
 		"of the hub":        func(h *Hub, _ func()) { h.release() },
 		"of the connection": func(_ *Hub, cancel func()) { cancel() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := New(Config{Up: func(peer.ID) { t.Error("up") }})
+			h := New(Config{Up: func(peer.ID) { t.Error("Up was called, want no call") }})
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			end(h, cancel)
 			l := &link{peer: nodeID('b'), hangUp: cancel}
 			if err := h.admit(ctx, l); !errors.Is(err, ErrEnded) || h.Alive(l.peer) || l.established {
-				t.Errorf("admitted: %v", err)
+				t.Errorf("admit = %v, want ErrEnded and no connection", err)
 			}
 		})
 	}
@@ -213,7 +213,7 @@ func TestRunClosesTheListener(t *testing.T) {
 		"it fails otherwise": {errBroken, errBroken, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, 2, func(l *lab) {
+			run(t, 2, func(l *testNetwork) {
 				a, b := l.servers[0], l.servers[1]
 				a.cfg.Listener = a.ln
 				if tc.err != nil {
@@ -225,24 +225,26 @@ func TestRunClosesTheListener(t *testing.T) {
 					cancel()
 				}
 				if err := New(a.cfg).Run(ctx); !errors.Is(err, tc.want) {
-					l.Errorf("Run: %v", err)
+					l.Errorf("Run = %v, want %v", err, tc.want)
 				}
 				if _, err := b.dial(l.soon(time.Second), a.id); err == nil || errors.Is(err, context.DeadlineExceeded) {
-					l.Errorf("the listener is open: %v", err)
+					l.Errorf("dial after Run returned = %v, want a refusal", err)
 				}
 			})
 		})
 	}
 }
 
-func TestStats(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestMetricsCountConnectionsAndFrames(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		reg := prometheus.NewRegistry()
 		a, b := l.servers[0], l.servers[1]
 		a.cfg.Registerer = reg
 		l.startAll()
 		time.Sleep(9500 * time.Millisecond)
-		want := map[string]float64{"usher_pulse_connections": 1, "usher_pulse_frames_sent_total": 10, "usher_pulse_frames_received_total": 10}
+		want := map[string]float64{
+			"usher_pulse_connections": 1, "usher_pulse_frames_sent_total": 10, "usher_pulse_frames_received_total": 10,
+		}
 		check := func() {
 			l.Helper()
 			families, err := reg.Gather()
@@ -256,7 +258,7 @@ func TestStats(t *testing.T) {
 				}
 			}
 			if len(families) != len(want) {
-				l.Errorf("%d metrics", len(families))
+				l.Errorf("Gather returned %d metrics, want %d", len(families), len(want))
 			}
 		}
 		check()
@@ -267,10 +269,11 @@ func TestStats(t *testing.T) {
 	})
 }
 
-// TestAllocations checks that handling a frame allocates nothing, and that a query allocates only two closures, its struct, its
-// channel and a slice or two.
-func TestAllocations(t *testing.T) {
-	h := New(Config{Self: nodeID('a'), Now: time.Now, State: func() State { return State{Term: 1} }, Peers: func() []peer.ID { return nil }})
+// TestFramesAndQueriesAllocateLittle checks that handling a frame allocates nothing, and that a query allocates only two closures,
+// its struct, its channel and a slice or two.
+func TestFramesAndQueriesAllocateLittle(t *testing.T) {
+	h := New(Config{Self: nodeID('a'), Now: time.Now, State: func() State { return State{Term: 1} },
+		Peers: func() []peer.ID { return nil }})
 	l := &link{peer: nodeID('b'), outbox: make(chan frame, 1), hangUp: func() {}}
 	h.links[l.peer] = l
 	ctx := t.Context()
@@ -285,7 +288,7 @@ func TestAllocations(t *testing.T) {
 	buf := make([]byte, 0, frameSize)
 	var wg sync.WaitGroup
 	ask := frame{kind: kindAsk, nonce: 1}
-	measure("an answer, from bytes to bytes", 0, func() {
+	measure("a response, from bytes to bytes", 0, func() {
 		var f frame
 		testkit.OK(t, f.parse(ask.append(buf[:0])))
 		h.record(ctx, l, &f)
@@ -307,7 +310,7 @@ func TestAllocations(t *testing.T) {
 			runtime.Gosched()
 		}
 	}()
-	measure("a question", 6, func() {
+	measure("a query", 6, func() {
 		if _, err := h.Ask(ctx, l.peer); err != nil {
 			t.Fatal(err)
 		}

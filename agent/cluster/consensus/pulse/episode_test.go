@@ -10,8 +10,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestUpAndDownOncePerEpisode(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestUpAndDownFireOncePerOutage(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()
 		for range 3 {
@@ -32,7 +32,7 @@ func TestUpAndDownOncePerEpisode(t *testing.T) {
 
 // If a connection opens while Down is running, Up must wait for Down to return.
 func TestUpWaitsForDown(t *testing.T) {
-	run(t, 2, func(l *lab) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		var next wire
 		var once sync.Once
@@ -57,8 +57,8 @@ func TestUpWaitsForDown(t *testing.T) {
 }
 
 // A successful dial proves nothing, because a TLS client is connected before the other side has verified it.
-func TestSilentServerIsNotUp(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestPeerIsNotUpBeforeItsFirstFrame(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		up, cancel := a.hub.AwaitUp(b.id)
@@ -71,18 +71,18 @@ func TestSilentServerIsNotUp(t *testing.T) {
 		a.alive("")
 		select {
 		case <-up:
-			l.Error("up before the first frame")
+			l.Error("AwaitUp fired before the first frame, want it to wait")
 		default:
 		}
 		w := wire{l.T, c}
 		if got := w.over(); got != time.Millisecond {
-			l.Errorf("the connection ended %v too late", got)
+			l.Errorf("the connection ended after another %v, want 1ms", got)
 		}
 		a.heard()
 	})
 }
 
-func TestAwaitUp(t *testing.T) {
+func TestAwaitUpEndsOnConnectionRemovalOrStop(t *testing.T) {
 	closed := func(ch <-chan struct{}) bool {
 		synctest.Wait()
 		select {
@@ -92,46 +92,46 @@ func TestAwaitUp(t *testing.T) {
 			return false
 		}
 	}
-	pair := func(t *testing.T, body func(l *lab, a, b *server)) {
-		run(t, 2, func(l *lab) { body(l, l.servers[0], l.servers[1]) })
+	pair := func(t *testing.T, body func(l *testNetwork, a, b *server)) {
+		run(t, 2, func(l *testNetwork) { body(l, l.servers[0], l.servers[1]) })
 	}
 	t.Run("up already", func(t *testing.T) {
-		pair(t, func(l *lab, a, b *server) {
+		pair(t, func(l *testNetwork, a, b *server) {
 			l.startAll()
 			up, cancel := a.hub.AwaitUp(b.id)
 			if up != nil {
-				l.Error("there is something to wait for")
+				l.Error("AwaitUp of a connected node returned a channel, want nil")
 			}
 			cancel()
 		})
 	})
 	t.Run("up later", func(t *testing.T) {
-		pair(t, func(l *lab, a, b *server) {
+		pair(t, func(l *testNetwork, a, b *server) {
 			a.start()
 			up, cancel := a.hub.AwaitUp(b.id)
 			other, cancel2 := a.hub.AwaitUp(b.id)
 			time.Sleep(time.Minute)
 			if closed(up) || closed(other) {
-				l.Error("closed before b was up")
+				l.Error("an AwaitUp channel was closed before b was up, want both open")
 			}
 			b.start()
 			time.Sleep(2 * time.Second)
 			if !closed(up) || !closed(other) {
-				l.Error("b is up, and somebody does not know")
+				l.Error("an AwaitUp channel is open although b is up, want both closed")
 			}
 			cancel()
 			cancel2()
 		})
 	})
 	t.Run("up again", func(t *testing.T) {
-		pair(t, func(l *lab, a, b *server) {
+		pair(t, func(l *testNetwork, a, b *server) {
 			l.startAll()
 			l.net.Isolate(b.host)
 			time.Sleep(time.Minute)
 			up, cancel := a.hub.AwaitUp(b.id)
 			defer cancel()
 			if up == nil || closed(up) {
-				l.Fatal("b is away, and nobody waits")
+				l.Fatal("AwaitUp of an isolated node returned nil or a closed channel, want an open one")
 			}
 			l.net.HealAll()
 			<-up
@@ -139,52 +139,52 @@ func TestAwaitUp(t *testing.T) {
 		})
 	})
 	t.Run("removed", func(t *testing.T) {
-		pair(t, func(l *lab, a, b *server) {
+		pair(t, func(l *testNetwork, a, b *server) {
 			a.start()
 			up, cancel := a.hub.AwaitUp(b.id)
 			defer cancel()
 			synctest.Wait()
 			a.change()
 			if !closed(up) {
-				l.Error("waits for a server that is none")
+				l.Error("the AwaitUp channel of a removed node is open, want it closed")
 			}
 			if up, _ := a.hub.AwaitUp(b.id); up != nil {
-				l.Error("begins to wait for a server that is none")
+				l.Error("AwaitUp of a removed node returned a channel, want nil")
 			}
 			if n := len(a.hub.up); n != 0 {
-				l.Errorf("%d left", n)
+				l.Errorf("%d nodes still have waiters, want 0", n)
 			}
 		})
 	})
 	t.Run("the hub ends", func(t *testing.T) {
-		pair(t, func(l *lab, a, b *server) {
+		pair(t, func(l *testNetwork, a, b *server) {
 			a.start()
 			h := a.hub
 			up, cancel := h.AwaitUp(b.id)
 			defer cancel()
 			a.stop()
 			if !closed(up) {
-				l.Error("waits for a hub that has ended")
+				l.Error("the AwaitUp channel is open after the hub ended, want it closed")
 			}
 			if up, _ := h.AwaitUp(b.id); up != nil {
-				l.Error("begins to wait when the hub has ended")
+				l.Error("AwaitUp on an ended hub returned a channel, want nil")
 			}
 		})
 	})
 	t.Run("cancel", func(t *testing.T) {
-		pair(t, func(l *lab, a, b *server) {
+		pair(t, func(l *testNetwork, a, b *server) {
 			a.start()
 			first, cancel1 := a.hub.AwaitUp(b.id)
 			next, cancel2 := a.hub.AwaitUp(b.id)
 			cancel1()
 			cancel1()
 			if len(a.hub.up[b.id]) != 1 {
-				l.Errorf("%d wait", len(a.hub.up[b.id]))
+				l.Errorf("%d waiters remain after one was canceled, want 1", len(a.hub.up[b.id]))
 			}
 			b.start()
 			time.Sleep(2 * time.Second)
 			if closed(first) || !closed(next) {
-				l.Error("the wrong one was cancelled")
+				l.Errorf("channels closed = %t, %t, want only the one that was not canceled", closed(first), closed(next))
 			}
 			cancel2()
 			b.stop()
@@ -192,7 +192,7 @@ func TestAwaitUp(t *testing.T) {
 			_, cancel3 := a.hub.AwaitUp(b.id)
 			cancel3()
 			if len(a.hub.up) != 0 {
-				l.Errorf("left behind: %v", a.hub.up)
+				l.Errorf("waiters = %v after all were canceled, want none", a.hub.up)
 			}
 		})
 	})
@@ -201,7 +201,7 @@ func TestAwaitUp(t *testing.T) {
 // The hub must hold no lock while it calls the functions in Config, because they may take locks that are also held during calls to
 // the hub.
 func TestCallbacksMayCallTheHub(t *testing.T) {
-	run(t, 2, func(l *lab) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		for _, s := range l.servers {
 			ask := func() {

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -40,30 +39,20 @@ func every() []frame {
 	return list
 }
 
-func TestFrameBytes(t *testing.T) {
+func TestFrameEncodingMatchesGoldenFile(t *testing.T) {
 	var dump strings.Builder
 	for _, f := range every() {
 		fmt.Fprintf(&dump, "kind %d\n%s", f.kind, hex.Dump(f.append(nil)))
 	}
-	file := filepath.Join("testdata", "frames.golden")
-	if testkit.Updating() {
-		testkit.OK(t, os.WriteFile(file, []byte(dump.String()), 0o644))
-	}
-	want, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatalf("%v (run with -update)", err)
-	}
-	if diff := cmp.Diff(string(want), dump.String()); diff != "" {
-		t.Errorf("the frames changed, and with them the protocol (-want +got):\n%s", diff)
-	}
+	testkit.Golden(t, filepath.Join("testdata", "frames.golden"), dump.String()) // a difference is a change of the protocol
 }
 
-func TestFrameRoundTrip(t *testing.T) {
+func TestEveryFrameKindSurvivesRoundTrip(t *testing.T) {
 	for _, want := range every() {
 		b := want.append([]byte("before"))
 		got := frame{kind: 99, argNode: "stale", nonce: 99} // leftovers from an earlier frame
 		if err := got.parse(b[len("before"):]); err != nil {
-			t.Errorf("kind %d: %v", want.kind, err)
+			t.Errorf("parse of kind %d = %v, want success", want.kind, err)
 		}
 		if diff := cmp.Diff(want, got, cmp.AllowUnexported(frame{})); diff != "" {
 			t.Errorf("kind %d (-want +got):\n%s", want.kind, diff)
@@ -71,7 +60,7 @@ func TestFrameRoundTrip(t *testing.T) {
 	}
 }
 
-func TestFrameParse(t *testing.T) {
+func TestFrameParserRejectsMalformedButAcceptsUnknown(t *testing.T) {
 	valid := func(k kind) []byte {
 		for _, f := range every() {
 			if f.kind == k {
@@ -91,11 +80,11 @@ func TestFrameParse(t *testing.T) {
 		{"one byte more", append(valid(kindBeat), 0), false},
 		{"version 0", set(valid(kindBeat), 0, 0), false},
 		{"version 2", set(valid(kindBeat), 0, 2), false},
-		{"a node that is none", set(valid(kindCrashed), 76, 'A'), false},
+		{"an invalid node ID", set(valid(kindCrashed), 76, 'A'), false},
 		{"a node that is too short", set(valid(kindCrashed), 91, 0), false},
-		{"a node of another kind that is none", set(valid(kindBeat), 76, 'x'), false},
-		{"gone without a node", set(valid(kindCrashed), 76, make([]byte, idSize)...), false},
-		{"zeros that are none", set(set(valid(kindBeat), 2, 1, 2), 92, 3, 4, 5, 6), true},
+		{"an invalid node ID in a beat", set(valid(kindBeat), 76, 'x'), false},
+		{"a crash report without a node", set(valid(kindCrashed), 76, make([]byte, idSize)...), false},
+		{"nonzero reserved bytes", set(set(valid(kindBeat), 2, 1, 2), 92, 3, 4, 5, 6), true},
 		{"an unknown kind", set(valid(kindBeat), 1, 200), true},
 		{"an unknown kind with a node", set(valid(kindCrashed), 1, 200), true},
 		{"a beat with a node", set(valid(kindCrashed), 1, byte(kindBeat)), true},
@@ -105,9 +94,9 @@ func TestFrameParse(t *testing.T) {
 			var f frame
 			switch err := f.parse(tc.b); {
 			case tc.ok && err != nil:
-				t.Errorf("refused: %v", err)
+				t.Errorf("parse = %v, want success", err)
 			case !tc.ok && !errors.Is(err, errFrame):
-				t.Errorf("error %v, want errFrame", err)
+				t.Errorf("parse = %v, want errFrame", err)
 			}
 		})
 	}
@@ -126,7 +115,7 @@ func FuzzFrame(f *testing.F) {
 		want := bytes.Clone(b) // without the reserved bits, which parse ignores
 		want[2], want[3] = want[2]&flagSlow, 0
 		if got := fr.append(nil); !bytes.Equal(got, want) {
-			t.Errorf("read  %x\nwrote %x", want, got)
+			t.Errorf("parse and append returned\n%x, want\n%x", got, want)
 		}
 	})
 }

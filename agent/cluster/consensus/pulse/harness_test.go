@@ -21,22 +21,22 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// lab is a network of nodes named a, b, c ... at 10.0.0.1, .2, .3 ... Each either runs a hub or is played by the test.
-type lab struct {
+// testNetwork is a network of nodes named a, b, c ... at 10.0.0.1, .2, .3 ... Each either runs a hub or is played by the test.
+type testNetwork struct {
 	*testing.T
 	net     *memnet.Net
 	servers []*server
 }
 
 type server struct {
-	lab  *lab
-	id   peer.ID
-	host *memnet.Host
-	ln   net.Listener
-	cfg  Config // used by start
-	hub  *Hub
-	end  context.CancelFunc // cancels Run
-	done chan error
+	network *testNetwork
+	id      peer.ID
+	host    *memnet.Host
+	ln      net.Listener
+	cfg     Config // used by start
+	hub     *Hub
+	end     context.CancelFunc // cancels Run
+	done    chan error
 
 	facts atomic.Pointer[State]
 	dials atomic.Int32
@@ -58,11 +58,11 @@ const (
 
 func nodeID(c byte) peer.ID { return peer.ID(strings.Repeat(string(c), 16)) }
 
-// run calls body with a lab of n nodes in a synctest bubble, and then checks for leaks.
-func run(t *testing.T, n int, body func(l *lab)) {
+// run calls body with a network of n nodes in a synctest bubble, and then checks for leaks.
+func run(t *testing.T, n int, body func(l *testNetwork)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		l := &lab{T: t, net: memnet.New()}
+		l := &testNetwork{T: t, net: memnet.New()}
 		for i := range n {
 			l.add(i)
 		}
@@ -74,20 +74,20 @@ func run(t *testing.T, n int, body func(l *lab)) {
 	})
 }
 
-func (l *lab) clean() {
+func (l *testNetwork) clean() {
 	for _, s := range l.servers {
 		s.stop()
 		s.ln.Close()
 	}
 	synctest.Wait()
 	if n := l.net.Conns(); n != 0 {
-		l.Errorf("%d ends of connections are open", n)
+		l.Errorf("%d connection ends are still open, want 0", n)
 	}
 }
 
-func (l *lab) add(i int) {
+func (l *testNetwork) add(i int) {
 	c := byte('a' + i)
-	s := &server{lab: l, id: nodeID(c), host: l.net.Host(string(c), fmt.Sprintf("10.0.0.%d", i+1))}
+	s := &server{network: l, id: nodeID(c), host: l.net.Host(string(c), fmt.Sprintf("10.0.0.%d", i+1))}
 	s.facts.Store(&State{Term: 1, LastTerm: 1, LastIndex: uint64(c), Revision: uint64(c)})
 	s.cfg = Config{
 		Self: s.id, Boot: 1, Remote: l.remote, Dial: s.dial,
@@ -104,7 +104,7 @@ func (l *lab) add(i int) {
 	l.servers = append(l.servers, s)
 }
 
-func (l *lab) others(s *server) (ids []peer.ID) {
+func (l *testNetwork) others(s *server) (ids []peer.ID) {
 	for _, o := range l.servers {
 		if o != s {
 			ids = append(ids, o.id)
@@ -113,7 +113,7 @@ func (l *lab) others(s *server) (ids []peer.ID) {
 	return ids
 }
 
-func (l *lab) remote(c net.Conn) (peer.ID, bool) {
+func (l *testNetwork) remote(c net.Conn) (peer.ID, bool) {
 	ip := c.RemoteAddr().(*net.TCPAddr).IP.String()
 	for _, s := range l.servers {
 		if s.host.IP() == ip {
@@ -124,7 +124,7 @@ func (l *lab) remote(c net.Conn) (peer.ID, bool) {
 }
 
 // startAll starts a hub on every node and waits until they are idle.
-func (l *lab) startAll() {
+func (l *testNetwork) startAll() {
 	for _, s := range l.servers {
 		s.start()
 	}
@@ -132,10 +132,10 @@ func (l *lab) startAll() {
 }
 
 func (s *server) listen() {
-	s.lab.Helper()
-	ln, err := s.host.Listen(s.lab.Context(), "tcp", addr)
+	s.network.Helper()
+	ln, err := s.host.Listen(s.network.Context(), "tcp", addr)
 	if err != nil {
-		s.lab.Fatal(err)
+		s.network.Fatal(err)
 	}
 	s.ln = ln
 }
@@ -151,19 +151,19 @@ func (s *server) start() {
 
 // stop ends the hub and checks for leaks.
 func (s *server) stop() {
-	s.lab.Helper()
+	s.network.Helper()
 	if s.hub == nil {
 		return
 	}
 	s.end()
 	if err := <-s.done; err != nil {
-		s.lab.Errorf("%s: Run: %v", s.id, err)
+		s.network.Errorf("%s: Run = %v, want nil", s.id, err)
 	}
 	h := s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n := [...]int{len(h.waiting), len(h.links), len(h.up), len(h.reads)}; n != [4]int{} {
-		s.lab.Errorf("%s leaves %v questions, connections, waiting, reads", s.id, n)
+		s.network.Errorf("%s still has %v queries, connections, waiters and reads, want none", s.id, n)
 	}
 	s.hub = nil
 }
@@ -206,41 +206,41 @@ func (s *server) note(format string, args ...any) {
 
 // heard checks the sequence of callbacks since the previous call.
 func (s *server) heard(want ...string) {
-	s.lab.Helper()
+	s.network.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if diff := cmp.Diff(want, s.events); diff != "" {
-		s.lab.Errorf("%s was told (-want +got):\n%s", s.id, diff)
+		s.network.Errorf("callbacks on %s (-want +got):\n%s", s.id, diff)
 	}
 	s.events = nil
 }
 
 // alive checks which nodes s is connected to.
 func (s *server) alive(want string) {
-	s.lab.Helper()
+	s.network.Helper()
 	var got []byte
-	for _, o := range s.lab.servers {
+	for _, o := range s.network.servers {
 		if s.hub.Alive(o.id) {
 			got = append(got, o.id[0])
 		}
 	}
 	if string(got) != want {
-		s.lab.Errorf("%c is connected to %q, want %q", s.id[0], got, want)
+		s.network.Errorf("%c is connected to %q, want %q", s.id[0], got, want)
 	}
 }
 
 // soon returns a context that times out after d.
-func (l *lab) soon(d time.Duration) context.Context {
+func (l *testNetwork) soon(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(l.Context(), d)
 	l.Cleanup(cancel)
 	return ctx
 }
 
 // took checks how long something took, in the bubble's time.
-func (l *lab) took(began time.Time, want time.Duration) {
+func (l *testNetwork) took(began time.Time, want time.Duration) {
 	l.Helper()
 	if got := time.Since(began); got != want {
-		l.Errorf("took %v, want %v", got, want)
+		l.Errorf("the step took %v, want %v", got, want)
 	}
 }
 
@@ -252,12 +252,12 @@ type wire struct {
 
 // accept accepts a connection from a hub and sends a first frame.
 func (s *server) accept() wire {
-	s.lab.Helper()
+	s.network.Helper()
 	c, err := s.ln.Accept()
 	if err != nil {
-		s.lab.Fatal(err)
+		s.network.Fatal(err)
 	}
-	w := wire{s.lab.T, c}
+	w := wire{s.network.T, c}
 	w.send(frame{kind: kindBeat})
 	synctest.Wait()
 	return w
@@ -265,13 +265,13 @@ func (s *server) accept() wire {
 
 // call dials a hub without sending anything.
 func (s *server) call(to *server) wire {
-	s.lab.Helper()
-	c, err := s.dial(s.lab.Context(), to.id)
+	s.network.Helper()
+	c, err := s.dial(s.network.Context(), to.id)
 	if err != nil {
-		s.lab.Fatal(err)
+		s.network.Fatal(err)
 	}
 	synctest.Wait()
-	return wire{s.lab.T, c}
+	return wire{s.network.T, c}
 }
 
 func (w wire) send(frames ...frame) {
@@ -293,7 +293,7 @@ func (w wire) next(kinds ...kind) frame {
 	var f frame
 	for {
 		if _, err := io.ReadFull(w, b[:]); err != nil {
-			w.Fatalf("while waiting for %v: %v", kinds, err)
+			w.Fatalf("read = %v, want a frame of kind %v", err, kinds)
 		}
 		if err := f.parse(b[:]); err != nil {
 			w.Fatal(err)
@@ -325,7 +325,7 @@ func (w wire) none(k kind) {
 		}
 		var f frame
 		if err := f.parse(b[:]); err != nil || f.kind == k {
-			w.Fatalf("a frame of kind %v: %v", f.kind, err)
+			w.Fatalf("received a frame of kind %v, error %v, want no frame of kind %v", f.kind, err, k)
 		}
 	}
 }

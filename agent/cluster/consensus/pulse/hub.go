@@ -174,6 +174,7 @@ func (h *Hub) dialAll(ctx context.Context, wg *sync.WaitGroup) {
 		}
 		h.forgetOthers(peers)
 		for _, id := range h.cfg.Needed() {
+			// Of each pair, only the node with the lower ID dials.
 			if id <= h.cfg.Self || stops[id] != nil || !peers[id] {
 				continue
 			}

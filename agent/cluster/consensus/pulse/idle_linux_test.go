@@ -2,15 +2,9 @@ package pulse
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"flag"
 	"fmt"
-	"math/big"
 	"net"
 	"sync"
 	"testing"
@@ -85,7 +79,7 @@ func BenchmarkGoalIdleCost(b *testing.B) {
 	}
 	for end := time.Now().Add(time.Minute); !connected(); {
 		if time.Now().After(end) {
-			b.Fatal("the servers do not reach each other")
+			b.Fatal("the hubs are not connected after a minute, want all pairs connected")
 		}
 		<-time.After(10 * time.Millisecond)
 	}
@@ -96,10 +90,10 @@ func BenchmarkGoalIdleCost(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(100*spent, "%core/node")
 	if spent > idleGoal {
-		b.Error("the goal is missed")
+		b.Errorf("an idle node spent %.3f %% of a core, want at most %.1f %%", 100*spent, 100*idleGoal)
 	}
 	if !connected() {
-		b.Error("connections were lost meanwhile")
+		b.Error("connections were lost during the measurement, want all open")
 	}
 }
 
@@ -111,16 +105,9 @@ func processorTime(b *testing.B) time.Duration {
 }
 
 func selfSigned(b *testing.B) *tls.Config {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	testkit.OK(b, err)
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "pulse"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	testkit.OK(b, err)
+	cert, _ := testkit.Certificate(b, time.Now().Add(time.Hour), "pulse")
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, // verification would add cost only at startup
-		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
+		Certificates: []tls.Certificate{cert},
 	}
 }

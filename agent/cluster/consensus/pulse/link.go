@@ -159,6 +159,7 @@ func (h *Hub) read(ctx context.Context, wg *sync.WaitGroup, l *link) error {
 	var b [frameSize]byte
 	var f frame
 	for ctx.Err() == nil {
+		// Set a deadline only if the next read may block. It depends on the slow flag of the previous frame.
 		if in.Buffered() < frameSize {
 			_, lost := timing(f.slow)
 			if err := l.conn.SetReadDeadline(time.Now().Add(lost)); err != nil {
@@ -200,6 +201,7 @@ func (h *Hub) record(ctx context.Context, l *link, f *frame) {
 	beat := Beat{State: f.State, Boot: f.boot, Received: now, Ahead: time.Unix(0, f.clock).Sub(now)}
 	h.mu.Lock()
 	before, known := h.beats[l.peer]
+	// Only beats carry the whole-state checksum, so keep the last one.
 	if f.kind != kindBeat {
 		beat.Whole = before.Whole
 	}
@@ -213,6 +215,7 @@ func (h *Hub) record(ctx context.Context, l *link, f *frame) {
 	}
 }
 
+// handle acts on a frame. It ignores unknown kinds, which a later version may send.
 func (h *Hub) handle(ctx context.Context, wg *sync.WaitGroup, l *link, f *frame) {
 	switch f.kind {
 	case kindAsk:
@@ -234,7 +237,7 @@ func (h *Hub) handle(ctx context.Context, wg *sync.WaitGroup, l *link, f *frame)
 	}
 }
 
-// confirm responds to the read request of a node whose state is at the revision has.
+// confirm responds to a read request. has is the revision of the requesting node's state.
 func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce, has uint64) {
 	refuse := func() {
 		f := h.frame(kindRefused)
@@ -247,7 +250,7 @@ func (h *Hub) confirm(ctx context.Context, wg *sync.WaitGroup, l *link, nonce, h
 	}
 	select {
 	case h.reads <- struct{}{}:
-	default:
+	default: // maxReads confirmations are running already
 		refuse()
 		return
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-func TestChanged(t *testing.T) {
-	run(t, 3, func(l *lab) {
+func TestConnectionsFollowChangesOfPeers(t *testing.T) {
+	run(t, 3, func(l *testNetwork) {
 		a, b, c := l.servers[0], l.servers[1], l.servers[2]
 		for _, s := range l.servers {
 			s.setPeers(slices.DeleteFunc(l.others(s), func(id peer.ID) bool { return id == c.id })...)
@@ -37,7 +37,7 @@ func TestChanged(t *testing.T) {
 		a.alive("b")
 		c.alive("b")
 		if got, ok := a.hub.Latest(c.id); ok {
-			l.Errorf("a still knows of c: %+v", got)
+			l.Errorf("a: Latest(c) = %+v after c was removed, want nothing", got)
 		}
 		c.change(b.id) // on the accepting side
 		b.change(a.id) // on the dialing side
@@ -47,18 +47,18 @@ func TestChanged(t *testing.T) {
 		b.alive("a")
 		c.alive("")
 		if b.dials.Load() != dials {
-			l.Error("b dials c, which is no server any more")
+			l.Error("b dialed c after its removal, want no dials")
 		}
 		if got, ok := b.hub.Latest(c.id); ok {
-			l.Errorf("b still knows of c: %+v", got)
+			l.Errorf("b: Latest(c) = %+v after c was removed, want nothing", got)
 		}
 		a.heard("up b", "up c", "down c")
 		b.heard("up a", "up c", "down c")
 	})
 }
 
-func TestRemovedServerThatDialsIsClosed(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestRemovedNodeThatKeepsDialingIsRejected(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		l.startAll()
 		b.change() // a does not know of this and keeps dialing b
@@ -66,7 +66,7 @@ func TestRemovedServerThatDialsIsClosed(t *testing.T) {
 		dials := a.dials.Load()
 		time.Sleep(time.Minute)
 		if n := a.dials.Load() - dials; n < 50 || n > 130 {
-			l.Errorf("a dialled %d times in a minute", n)
+			l.Errorf("a dialed %d times in a minute, want 50 to 130", n)
 		}
 		b.heard("up a", "down a")
 		a.heard("up b", "down b") // though every dial was accepted
@@ -77,14 +77,14 @@ func TestRemovedServerThatDialsIsClosed(t *testing.T) {
 	})
 }
 
-func TestStrangersAreClosed(t *testing.T) {
-	run(t, 3, func(l *lab) {
+func TestConnectionsFromNonPeersAreClosed(t *testing.T) {
+	run(t, 3, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.setPeers(b.id)
 		a.start()
 		for name, host := range map[string]*memnet.Host{
-			"nobody of ours":    l.net.Host("x", "10.0.0.99"),
-			"no server of ours": l.servers[2].host,
+			"an unknown host":           l.net.Host("x", "10.0.0.99"),
+			"a node that is not a peer": l.servers[2].host,
 		} {
 			c, err := host.DialContext(l.Context(), "tcp", "a"+addr)
 			if err != nil {
@@ -92,7 +92,7 @@ func TestStrangersAreClosed(t *testing.T) {
 			}
 			began := time.Now()
 			if got, err := io.ReadAll(c); len(got) != 0 || err != nil {
-				l.Errorf("%s: read %d bytes, %v", name, len(got), err)
+				l.Errorf("%s: read %d bytes, %v, want the connection closed without data", name, len(got), err)
 			}
 			l.took(began, 0)
 			c.Close()
@@ -102,45 +102,45 @@ func TestStrangersAreClosed(t *testing.T) {
 }
 
 // A node may be removed between accepting its connection and receiving its first frame.
-func TestRemovedBeforeItSpoke(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestNodeRemovedBeforeFirstFrameIsDisconnected(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		b.start()
 		w := a.call(b)
 		b.change()
 		w.send(frame{kind: kindBeat})
 		if got := w.over(); got != 0 {
-			l.Errorf("it lived for %v", got)
+			l.Errorf("the connection stayed open for %v, want it closed at once", got)
 		}
 		b.alive("")
 		if got, ok := b.hub.Latest(a.id); ok {
-			l.Errorf("b knows of a: %+v", got)
+			l.Errorf("b: Latest(a) = %+v, want nothing", got)
 		}
 	})
 }
 
 func TestMalformedFrameEndsTheConnection(t *testing.T) {
-	run(t, 2, func(l *lab) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		w := b.accept()
 		_, _ = w.Write(make([]byte, frameSize))
 		if got := w.over(); got != 0 {
-			l.Errorf("it lived for %v", got)
+			l.Errorf("the connection stayed open for %v, want it closed at once", got)
 		}
 		a.heard("up b", "down b")
 	})
 }
 
-func TestUnknownKindIsPassedOver(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestUnknownFrameKindIsIgnored(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		a.start()
 		w := b.accept()
 		w.send(frame{kind: 200, boot: 5, argNode: a.id}, frame{kind: 0, nonce: 1})
 		w.send(frame{kind: kindAsk, nonce: 9})
 		if f := w.next(kindAnswer); f.nonce != 9 {
-			l.Errorf("answered %d", f.nonce)
+			l.Errorf("the response has nonce %d, want 9", f.nonce)
 		}
 		w.Close()
 	})

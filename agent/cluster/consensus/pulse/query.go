@@ -83,6 +83,7 @@ func (h *Hub) extendQuery(q *query, to []peer.ID) (queried int) {
 	return h.send(q, to)
 }
 
+// send sends q to the connected nodes that do not owe a response already, and returns their number. The caller holds mu.
 func (h *Hub) send(q *query, to []peer.ID) (queried int) {
 	for _, id := range to {
 		if l := h.links[id]; l != nil && !slices.Contains(q.queried, l) && l.send(q.frame) {
@@ -146,6 +147,7 @@ func (h *Hub) ConfirmLeadership(ctx context.Context, voters []peer.ID, term uint
 	late := time.NewTimer(hedge)
 	defer late.Stop()
 	for r.confirmed < r.need {
+		// The voters that were queried cannot form a majority, so query the rest without waiting for the timer.
 		if r.confirmed+r.unanswered < r.need && len(r.notQueried) > 0 {
 			r.unanswered += h.extendQuery(q, r.nextToQuery(len(r.notQueried)))
 		}
@@ -188,6 +190,7 @@ func (t *roundTally) nextToQuery(n int) []peer.ID {
 	return out
 }
 
+// count records a response. It returns ErrDeposed if the voter is in a higher term.
 func (t *roundTally) count(a reply) error {
 	t.unanswered--
 	switch {
@@ -220,6 +223,7 @@ func (l *lastAnswered) sortFirst(ids []peer.ID) {
 	}
 }
 
+// after returns the sort key of a voter: 0 if it responded in the last round, and 1 otherwise.
 func after(last []peer.ID, id peer.ID) int {
 	if slices.Contains(last, id) {
 		return 0

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestReadIndex(t *testing.T) {
+func TestReadIndexReturnsLeadersRevisionOrRefusal(t *testing.T) {
 	var errNoLeader = errors.New("not the leader")
 	cases := []struct {
 		name string
@@ -25,11 +25,12 @@ func TestReadIndex(t *testing.T) {
 		{"refused", func(context.Context) (uint64, error) { return 77, errNoLeader }, 0, ErrRefused, 2 * way},
 		{"cannot be confirmed", nil, 0, ErrRefused, 2 * way},
 		{"takes too long", func(ctx context.Context) (uint64, error) { <-ctx.Done(); return 77, ctx.Err() }, 0, ErrRefused, readingFor + 2*way},
-		{"takes longer than we wait", func(ctx context.Context) (uint64, error) { time.Sleep(9 * time.Second); return 77, ctx.Err() }, 0, context.DeadlineExceeded, 8 * time.Second},
+		{"takes longer than we wait", func(ctx context.Context) (uint64, error) { time.Sleep(9 * time.Second); return 77, ctx.Err() },
+			0, context.DeadlineExceeded, 8 * time.Second},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
-			run(t, 2, func(l *lab) {
+			run(t, 2, func(l *testNetwork) {
 				a, b := l.servers[0], l.servers[1]
 				l.net.SetDelay(way)
 				b.cfg.Read = tc.read
@@ -38,7 +39,7 @@ func TestReadIndex(t *testing.T) {
 				began := time.Now()
 				got, err := a.hub.ReadIndex(l.soon(8*time.Second), b.id)
 				if got != tc.want || !errors.Is(err, tc.err) {
-					l.Errorf("%d, %v; want %d, %v", got, err, tc.want, tc.err)
+					l.Errorf("ReadIndex = %d, %v, want %d, %v", got, err, tc.want, tc.err)
 				}
 				l.took(began, tc.took)
 			})
@@ -46,24 +47,24 @@ func TestReadIndex(t *testing.T) {
 	}
 }
 
-func TestReadIndexOfAServerThatIsDown(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestQueriesToDisconnectedNodeFailAtOnce(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		b.ln.Close()
 		a.start()
 		began := time.Now()
 		if _, err := a.hub.ReadIndex(l.soon(time.Second), b.id); !errors.Is(err, ErrDown) {
-			l.Errorf("error %v, want ErrDown", err)
+			l.Errorf("ReadIndex = %v, want ErrDown", err)
 		}
 		if _, err := a.hub.Ask(l.soon(time.Second), b.id); !errors.Is(err, ErrDown) {
-			l.Errorf("error %v, want ErrDown", err)
+			l.Errorf("Ask = %v, want ErrDown", err)
 		}
 		l.took(began, 0)
 	})
 }
 
-func TestReadIndexTakesNoOtherAnswer(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestReadIndexIgnoresWrongKindAndNonce(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, others := l.played()
 		type result struct {
 			rev uint64
@@ -75,17 +76,18 @@ func TestReadIndexTakesNoOtherAnswer(t *testing.T) {
 			done <- result{rev, err}
 		}()
 		q := others[0].next(kindRead)
-		others[0].send(answer(q), frame{kind: kindRevision, nonce: q.nonce + 1, argIndex: 1}, frame{kind: kindRevision, nonce: q.nonce, argIndex: 2})
+		others[0].send(answer(q), frame{kind: kindRevision, nonce: q.nonce + 1, argIndex: 1},
+			frame{kind: kindRevision, nonce: q.nonce, argIndex: 2})
 		if got := <-done; got != (result{2, nil}) {
-			l.Errorf("got %+v", got)
+			l.Errorf("ReadIndex = %+v, want revision 2", got)
 		}
 		closeAll(others)
 	})
 }
 
 // A forwarded read must fail as soon as the leader dies, rather than at its deadline, because a new leader is elected within 30 ms.
-func TestReadIndexOfALeaderThatDies(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestReadIndexFailsAtOnceWhenLeaderDies(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		b.cfg.Read = func(ctx context.Context) (uint64, error) { <-ctx.Done(); return 0, ctx.Err() }
 		l.startAll()
@@ -98,14 +100,14 @@ func TestReadIndexOfALeaderThatDies(t *testing.T) {
 		began := time.Now()
 		l.net.Reset(b.host)
 		if err := <-done; !errors.Is(err, ErrDown) {
-			l.Errorf("error %v, want ErrDown", err)
+			l.Errorf("ReadIndex = %v, want ErrDown", err)
 		}
 		l.took(began, 0)
 	})
 }
 
-func TestReadIndexTooManyAtOnce(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestReadsBeyondConcurrencyLimitAreRefused(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		release := make(chan struct{})
 		b.cfg.Read = func(context.Context) (uint64, error) { <-release; return 5, nil }
@@ -120,7 +122,7 @@ func TestReadIndexTooManyAtOnce(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		if _, err := a.hub.ReadIndex(l.soon(time.Second), b.id); !errors.Is(err, ErrRefused) {
-			l.Errorf("error %v, want ErrRefused", err)
+			l.Errorf("ReadIndex over the limit = %v, want ErrRefused", err)
 		}
 		l.took(began, 0)
 		close(release)
@@ -130,14 +132,14 @@ func TestReadIndexTooManyAtOnce(t *testing.T) {
 			}
 		}
 		if got, err := a.hub.ReadIndex(l.soon(time.Second), b.id); got != 5 || err != nil {
-			l.Errorf("afterwards %d, %v", got, err)
+			l.Errorf("ReadIndex after the others ended = %d, %v, want 5", got, err)
 		}
 	})
 }
 
 // A read confirmation is canceled when the connection that requested it ends.
 func TestReadEndsWithItsConnection(t *testing.T) {
-	run(t, 2, func(l *lab) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		b.cfg.Read = func(ctx context.Context) (uint64, error) {
 			<-ctx.Done()
@@ -158,13 +160,13 @@ func TestReadEndsWithItsConnection(t *testing.T) {
 			got[e] = true
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			l.Errorf("-want +got:\n%s", diff)
+			l.Errorf("events on b (-want +got):\n%s", diff)
 		}
 	})
 }
 
-func TestAskTellsWhatIsSoNow(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestAskReturnsPeersCurrentState(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		l.net.SetDelay(way)
 		l.startAll()
@@ -178,20 +180,20 @@ func TestAskTellsWhatIsSoNow(t *testing.T) {
 		}
 		l.took(began, 2*way)
 		if diff := cmp.Diff(want, got); diff != "" {
-			l.Errorf("b said (-want +got):\n%s", diff)
+			l.Errorf("Ask(b) (-want +got):\n%s", diff)
 		}
 		if beat, _ := a.hub.Latest(b.id); beat.State != want {
-			l.Errorf("the latest is %+v", beat.State)
+			l.Errorf("Latest(b) = %+v, want the state that Ask returned", beat.State)
 		}
 		l.net.Isolate(b.host)
 		if _, err := a.hub.Ask(l.soon(time.Second), b.id); !errors.Is(err, context.DeadlineExceeded) {
-			l.Errorf("error %v, want that of the context", err)
+			l.Errorf("Ask of an isolated node = %v, want DeadlineExceeded", err)
 		}
 	})
 }
 
-func TestGoneAndStand(t *testing.T) {
-	run(t, 4, func(l *lab) {
+func TestCrashReportsAndElectionRequestsAreDelivered(t *testing.T) {
+	run(t, 4, func(l *testNetwork) {
 		a, b, c, d := l.servers[0], l.servers[1], l.servers[2], l.servers[3]
 		d.ln.Close() // the leader
 		for _, s := range l.servers[:3] {
@@ -205,7 +207,7 @@ func TestGoneAndStand(t *testing.T) {
 		}
 		b.facts.Store(&State{Term: 9, LastTerm: 8, LastIndex: 55})
 		if told := b.hub.AnnounceCrash(d.id, 9); told != *b.facts.Load() {
-			l.Errorf("it told %+v of itself", told)
+			l.Errorf("AnnounceCrash = %+v, want b's own state", told)
 		}
 		synctest.Wait()
 		a.heard("b says that d is gone in 9, at 8/55")
@@ -219,7 +221,7 @@ func TestGoneAndStand(t *testing.T) {
 		a.heard("c says stand in 12 at 34")
 		b.heard()
 		if err := c.hub.Stand(d.id, 12, 34); !errors.Is(err, ErrDown) {
-			l.Errorf("error %v, want ErrDown", err)
+			l.Errorf("Stand for a node that is down = %v, want ErrDown", err)
 		}
 	})
 }

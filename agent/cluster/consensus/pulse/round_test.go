@@ -21,7 +21,7 @@ func ids(letters string) (list []peer.ID) {
 
 const way = 5 * time.Millisecond // one-way latency between nodes
 
-func TestRound(t *testing.T) {
+func TestConfirmLeadershipNeedsMajorityOfVoters(t *testing.T) {
 	cases := []struct {
 		name   string
 		n      int    // number of nodes; a runs the round
@@ -62,7 +62,7 @@ func TestRound(t *testing.T) {
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
-			run(t, tc.n, func(l *lab) {
+			run(t, tc.n, func(l *testNetwork) {
 				l.net.SetDelay(way)
 				for _, s := range l.servers {
 					s.setTerm(7)
@@ -84,11 +84,11 @@ func TestRound(t *testing.T) {
 				began := time.Now()
 				err := l.servers[0].hub.ConfirmLeadership(l.soon(time.Second), ids(tc.voters), 7)
 				if !errors.Is(err, tc.want) {
-					l.Errorf("error %v, want %v", err, tc.want)
+					l.Errorf("ConfirmLeadership = %v, want %v", err, tc.want)
 				}
 				l.took(began, tc.took)
 				if n := len(l.servers[0].hub.waiting); n != 0 {
-					l.Errorf("%d questions are left", n)
+					l.Errorf("%d queries are still pending, want 0", n)
 				}
 			})
 		})
@@ -105,7 +105,7 @@ func in(letters string, s *server) bool {
 }
 
 // played starts a hub on node a, and returns the connections on which the test plays the other nodes.
-func (l *lab) played() (a *server, others []wire) {
+func (l *testNetwork) played() (a *server, others []wire) {
 	a = l.servers[0]
 	a.setTerm(7)
 	a.start()
@@ -118,7 +118,7 @@ func (l *lab) played() (a *server, others []wire) {
 // round starts ConfirmLeadership with voters whose responses the test supplies.
 func (s *server) round(voters string) (result func() error) {
 	done := make(chan error, 1)
-	ctx := s.lab.soon(time.Second)
+	ctx := s.network.soon(time.Second)
 	go func() { done <- s.hub.ConfirmLeadership(ctx, ids(voters), 7) }()
 	synctest.Wait()
 	return func() error {
@@ -136,24 +136,24 @@ var errOpen = errors.New("not ended yet")
 
 func answer(q frame) frame { return frame{kind: kindAnswer, nonce: q.nonce, State: State{Term: 7}} }
 
-func TestRoundCountsNoAnswerToAnEarlierOne(t *testing.T) {
-	run(t, 3, func(l *lab) {
+func TestConfirmLeadershipIgnoresResponsesToEarlierRounds(t *testing.T) {
+	run(t, 3, func(l *testNetwork) {
 		a, others := l.played()
 		b := others[0]
 		result := a.round("abc")
 		early := b.next(kindAsk)
 		time.Sleep(time.Second)
 		if err := result(); !errors.Is(err, context.DeadlineExceeded) {
-			l.Fatal(err)
+			l.Fatalf("ConfirmLeadership without responses = %v, want DeadlineExceeded", err)
 		}
 		result = a.round("abc")
 		q := b.next(kindAsk)
 		if q.nonce == early.nonce {
-			l.Fatal("the same nonce twice")
+			l.Fatal("two rounds used the same nonce, want different ones")
 		}
 		b.send(answer(early), answer(frame{}), answer(frame{nonce: q.nonce + 1}))
 		if err := result(); err != errOpen {
-			l.Fatalf("a late answer was counted: %v", err)
+			l.Fatalf("ConfirmLeadership = %v after stale responses, want it still waiting", err)
 		}
 		b.send(answer(q))
 		if err := result(); err != nil {
@@ -163,8 +163,8 @@ func TestRoundCountsNoAnswerToAnEarlierOne(t *testing.T) {
 	})
 }
 
-func TestRoundCountsEachVoterOnce(t *testing.T) {
-	run(t, 5, func(l *lab) {
+func TestConfirmLeadershipCountsEachVoterOnce(t *testing.T) {
+	run(t, 5, func(l *testNetwork) {
 		a, others := l.played()
 		result := a.round("abcde")
 		q := others[0].next(kindAsk)
@@ -172,7 +172,7 @@ func TestRoundCountsEachVoterOnce(t *testing.T) {
 			others[0].send(answer(q))
 		}
 		if err := result(); err != errOpen {
-			l.Fatalf("one voter was counted more than once: %v", err)
+			l.Fatalf("ConfirmLeadership = %v after repeated responses of one voter, want it still waiting", err)
 		}
 		others[1].send(answer(q))
 		if err := result(); err != nil {
@@ -182,24 +182,24 @@ func TestRoundCountsEachVoterOnce(t *testing.T) {
 	})
 }
 
-func TestRoundCountsOnlyThoseItAsked(t *testing.T) {
-	run(t, 4, func(l *lab) {
+func TestConfirmLeadershipCountsOnlyQueriedVoters(t *testing.T) {
+	run(t, 4, func(l *testNetwork) {
 		a, others := l.played()
 		result := a.round("abc")
 		q := others[0].next(kindAsk)
 		others[2].send(answer(q)) // d knows the nonce but is not a voter
 		if err := result(); err != errOpen {
-			l.Fatalf("d was counted: %v", err)
+			l.Fatalf("ConfirmLeadership = %v after a non-voter's response, want it still waiting", err)
 		}
 		d := answer(q)
 		d.Term = 8
 		others[2].send(d)
 		if err := result(); err != errOpen {
-			l.Fatalf("d deposed us: %v", err)
+			l.Fatalf("ConfirmLeadership = %v after a non-voter's higher term, want it still waiting", err)
 		}
 		others[1].send(answer(q)) // c is a voter but has not been queried yet
 		if err := result(); err != errOpen {
-			l.Fatalf("c was counted: %v", err)
+			l.Fatalf("ConfirmLeadership = %v after a response of a voter that was not queried, want it still waiting", err)
 		}
 		others[0].send(answer(q))
 		if err := result(); err != nil {
@@ -209,10 +209,10 @@ func TestRoundCountsOnlyThoseItAsked(t *testing.T) {
 	})
 }
 
-// TestRoundAsksAsManyAsItNeeds checks that a round queries the voters that responded last time, and the others only if those are
-// slow or lost.
-func TestRoundAsksAsManyAsItNeeds(t *testing.T) {
-	run(t, 3, func(l *lab) {
+// TestConfirmLeadershipQueriesOnlyAsManyAsNeeded checks that a round queries the voters that responded last time, and the others
+// only if those are slow or lost.
+func TestConfirmLeadershipQueriesOnlyAsManyAsNeeded(t *testing.T) {
+	run(t, 3, func(l *testNetwork) {
 		a, others := l.played()
 		b, c := others[0], others[1]
 		result := a.round("abc")
@@ -220,7 +220,7 @@ func TestRoundAsksAsManyAsItNeeds(t *testing.T) {
 		c.none(kindAsk)
 		time.Sleep(hedge)
 		if late := c.next(kindAsk); late.nonce != q.nonce {
-			l.Fatal("c was asked something else")
+			l.Fatal("the query to c has another nonce, want that of the query to b")
 		}
 		c.send(answer(q))
 		if err := result(); err != nil {
@@ -238,8 +238,8 @@ func TestRoundAsksAsManyAsItNeeds(t *testing.T) {
 	})
 }
 
-func TestRoundCountsOnlyAnswers(t *testing.T) {
-	run(t, 2, func(l *lab) {
+func TestConfirmLeadershipIgnoresOtherFrameKinds(t *testing.T) {
+	run(t, 2, func(l *testNetwork) {
 		a, others := l.played()
 		result := a.round("ab")
 		q := others[0].next(kindAsk)
@@ -248,7 +248,7 @@ func TestRoundCountsOnlyAnswers(t *testing.T) {
 			f.kind = k
 			others[0].send(f)
 			if err := result(); err != errOpen {
-				l.Fatalf("kind %d was counted: %v", k, err)
+				l.Fatalf("after a frame of kind %d: ConfirmLeadership = %v, want it still waiting", k, err)
 			}
 		}
 		others[0].send(answer(q))
@@ -259,13 +259,13 @@ func TestRoundCountsOnlyAnswers(t *testing.T) {
 	})
 }
 
-func TestRoundGivesUpWhenTooFewAreLeft(t *testing.T) {
-	run(t, 5, func(l *lab) {
+func TestConfirmLeadershipFailsOnceMajorityIsImpossible(t *testing.T) {
+	run(t, 5, func(l *testNetwork) {
 		a, others := l.played()
 		result := a.round("abcde")
 		for i, w := range others {
 			if err := result(); err != errOpen {
-				l.Fatalf("ended with %d away: %v", i, err)
+				l.Fatalf("with %d voters disconnected: ConfirmLeadership = %v, want it still waiting", i, err)
 			}
 			w.Close()
 			if i == 2 {
@@ -273,7 +273,7 @@ func TestRoundGivesUpWhenTooFewAreLeft(t *testing.T) {
 			}
 		}
 		if err := result(); !errors.Is(err, ErrDown) {
-			l.Fatalf("error %v, want ErrDown", err)
+			l.Fatalf("ConfirmLeadership = %v, want ErrDown", err)
 		}
 		closeAll(others)
 	})
@@ -281,7 +281,7 @@ func TestRoundGivesUpWhenTooFewAreLeft(t *testing.T) {
 
 // A query fails if its connection is replaced, because the response cannot arrive on the new one.
 func TestAskFailsWhenItsConnectionIsReplaced(t *testing.T) {
-	run(t, 2, func(l *lab) {
+	run(t, 2, func(l *testNetwork) {
 		a, b := l.servers[0], l.servers[1]
 		b.start()
 		first := a.call(b)
@@ -296,7 +296,7 @@ func TestAskFailsWhenItsConnectionIsReplaced(t *testing.T) {
 		next := a.call(b)
 		next.send(frame{kind: kindBeat}, answer(q))
 		if err := <-done; !errors.Is(err, ErrDown) {
-			l.Errorf("error %v, want ErrDown", err)
+			l.Errorf("Ask = %v, want ErrDown", err)
 		}
 		l.took(began, 0)
 		first.Close()
@@ -304,9 +304,8 @@ func TestAskFailsWhenItsConnectionIsReplaced(t *testing.T) {
 	})
 }
 
-// Concurrent callers each get the response to their own query.
-func TestRoundsAtOnce(t *testing.T) {
-	run(t, 3, func(l *lab) {
+func TestConcurrentLeadershipConfirmationsAllSucceed(t *testing.T) {
+	run(t, 3, func(l *testNetwork) {
 		l.net.SetDelay(way)
 		l.startAll()
 		time.Sleep(time.Second)

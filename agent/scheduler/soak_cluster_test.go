@@ -52,13 +52,13 @@ type incident struct {
 	begin, end time.Time
 }
 
-// world simulates a cluster whose nodes are killed, partitioned, paused and given wrong clocks. Instead of Raft and gossip, it has
+// faultyCluster simulates a cluster whose nodes are killed, partitioned, paused and given wrong clocks. Instead of Raft and gossip, it has
 // a single state, an election whenever the leader is down, and one shared view of node health. Timing follows the defaults: a
 // silent leader is replaced within a second, and gossip suspects a node after one or two seconds and declares it failed after six.
-type world struct {
-	c      *cluster
-	duties map[string]*soakTask
-	going  sync.WaitGroup
+type faultyCluster struct {
+	c     *cluster
+	tasks map[string]*soakTask
+	going sync.WaitGroup
 
 	mu        sync.Mutex // taken before cluster.mu
 	rng       *rand.Rand // for small delays only; faults use a separate source
@@ -76,9 +76,9 @@ type world struct {
 	held      map[fsm.CommandID]time.Time // when each delayed command arrives
 }
 
-// host is a node: its fields are guarded by world.mu.
+// host is a node: its fields are guarded by faultyCluster.mu.
 type host struct {
-	w      *world
+	w      *faultyCluster
 	id     peer.ID
 	life   *process // nil while it is killed
 	out    *incident
@@ -89,9 +89,9 @@ type host struct {
 	late   []fsm.Proposal // commands to send when the node resumes
 }
 
-func newWorld(t *testing.T, seed uint64, nodes int) *world {
-	w := &world{
-		c: newState(t, nodes, fsm.FeatureLevel), duties: map[string]*soakTask{}, rng: rand.New(rand.NewPCG(seed, 2)),
+func newFaultyCluster(t *testing.T, seed uint64, nodes int) *faultyCluster {
+	w := &faultyCluster{
+		c: newState(t, nodes, fsm.FeatureLevel), tasks: map[string]*soakTask{}, rng: rand.New(rand.NewPCG(seed, 2)),
 		moved: make(chan struct{}), struck: map[step]int{}, held: map[fsm.CommandID]time.Time{},
 	}
 	for i := range nodes {
@@ -109,7 +109,7 @@ func newWorld(t *testing.T, seed uint64, nodes int) *world {
 }
 
 // close ends all processes.
-func (w *world) close() {
+func (w *faultyCluster) close() {
 	w.mu.Lock()
 	for _, h := range w.hosts {
 		if h.life != nil {
@@ -120,19 +120,19 @@ func (w *world) close() {
 	w.going.Wait()
 }
 
-// move wakes the goroutines that are waiting for connectivity. world.mu is held.
-func (w *world) move() {
+// move wakes the goroutines that are waiting for connectivity. faultyCluster.mu is held.
+func (w *faultyCluster) move() {
 	close(w.moved)
 	w.moved = make(chan struct{})
 }
 
-// between returns a random duration in [least, most). world.mu is held.
-func (w *world) between(least, most time.Duration) time.Duration {
+// between returns a random duration in [least, most). faultyCluster.mu is held.
+func (w *faultyCluster) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(w.rng.Int64N(int64(most-least)))
 }
 
-// elect makes a healthy node the leader if a majority is healthy. world.mu is held.
-func (w *world) elect() {
+// elect makes a healthy node the leader if a majority is healthy. faultyCluster.mu is held.
+func (w *faultyCluster) elect() {
 	var well []*host
 	for _, h := range w.hosts {
 		if h.out == nil {
@@ -159,8 +159,8 @@ func (w *world) elect() {
 	w.move()
 }
 
-// after calls f with world.mu held when d has passed.
-func (w *world) after(d time.Duration, f func()) {
+// after calls f with faultyCluster.mu held when d has passed.
+func (w *faultyCluster) after(d time.Duration, f func()) {
 	time.AfterFunc(d, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -169,8 +169,8 @@ func (w *world) after(d time.Duration, f func()) {
 }
 
 // stamp sets the state's clock to the leader's, unless that is off by two seconds. A real leader then uses the majority's time.
-// world.mu is held.
-func (w *world) stamp() {
+// faultyCluster.mu is held.
+func (w *faultyCluster) stamp() {
 	w.c.mu.Lock()
 	defer w.c.mu.Unlock()
 	if w.c.skew = w.leader.ahead; w.c.skew.Abs() > 2*time.Second {
@@ -178,8 +178,8 @@ func (w *world) stamp() {
 	}
 }
 
-// injectFault applies a fault to a node for the given duration. world.mu is held.
-func (w *world) injectFault(h *host, what faultKind, lasts time.Duration) {
+// injectFault applies a fault to a node for the given duration. faultyCluster.mu is held.
+func (w *faultyCluster) injectFault(h *host, what faultKind, lasts time.Duration) {
 	in := &incident{host: h.id, what: what, led: w.leader == h, begin: time.Now()}
 	w.incidents = append(w.incidents, in)
 	h.out = in
@@ -206,8 +206,8 @@ func (w *world) injectFault(h *host, what faultKind, lasts time.Duration) {
 	w.move()
 }
 
-// heal ends a node's fault. world.mu is held.
-func (w *world) heal(h *host) {
+// heal ends a node's fault. faultyCluster.mu is held.
+func (w *faultyCluster) heal(h *host) {
 	in := h.out
 	h.out, in.end = nil, time.Now()
 	if in.what == killed {
@@ -243,7 +243,7 @@ func (h *host) gossip(in *incident, s peer.Status) {
 	}
 }
 
-func (w *world) peers() []peer.Peer {
+func (w *faultyCluster) peers() []peer.Peer {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := make([]peer.Peer, len(w.hosts))
@@ -256,7 +256,7 @@ func (w *world) peers() []peer.Peer {
 }
 
 // jump offsets a node's clock for the given duration.
-func (w *world) jump(h *host, by, lasts time.Duration) {
+func (w *faultyCluster) jump(h *host, by, lasts time.Duration) {
 	in := &incident{host: h.id, what: clockOff, begin: time.Now()}
 	w.incidents = append(w.incidents, in)
 	set := func(to time.Duration) {
@@ -273,7 +273,7 @@ func (w *world) jump(h *host, by, lasts time.Duration) {
 
 // faultAt injects the armed fault if the process has reached the armed step. It reports whether it did, in which case the process's
 // command or its response is lost.
-func (w *world) faultAt(l *process, to step) bool {
+func (w *faultyCluster) faultAt(l *process, to step) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if to == anywhere || w.armed != to || l.dead || l.out != nil || !w.calm() {
@@ -302,8 +302,8 @@ func (w *world) faultAt(l *process, to step) bool {
 	return true
 }
 
-// calm reports whether the cluster can tolerate losing one more node. world.mu is held.
-func (w *world) calm() bool {
+// calm reports whether the cluster can tolerate losing one more node. faultyCluster.mu is held.
+func (w *faultyCluster) calm() bool {
 	out := 0
 	for _, h := range w.hosts {
 		if h.out != nil {
@@ -318,13 +318,13 @@ type process struct {
 	*host
 	ctx     context.Context
 	end     context.CancelFunc
-	dead    bool // guarded by world.mu
+	dead    bool // guarded by faultyCluster.mu
 	resign  context.CancelFunc
 	changed chan struct{}
 	s       *Scheduler
 }
 
-// boot starts the node's process. world.mu is held.
+// boot starts the node's process. faultyCluster.mu is held.
 func (h *host) boot() {
 	l := &process{host: h, changed: make(chan struct{}, 1), resign: func() {}}
 	l.ctx, l.end = context.WithCancel(context.Background())
@@ -412,7 +412,7 @@ func (l *process) delay(p fsm.Proposal) time.Duration {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
 	start, ok := p.Command.(*fsm.StartOccurrence)
-	if ok && l.w.holds && l.w.duties[start.Task].takes(start.Due.Time()) > 5*time.Second {
+	if ok && l.w.holds && l.w.tasks[start.Task].takes(start.Due.Time()) > 5*time.Second {
 		l.w.holds = false
 		until := time.Now().Add(l.w.between(claimTimeout+3*time.Second, fsm.LeaseAbort-time.Second))
 		l.w.held[p.ID] = until
@@ -423,7 +423,7 @@ func (l *process) delay(p fsm.Proposal) time.Duration {
 
 // arrive delivers a command to the leader. If there is no leader, it returns nil, and the command is either lost or committed by
 // the next leader.
-func (w *world) arrive(p fsm.Proposal) *fsm.Result {
+func (w *faultyCluster) arrive(p fsm.Proposal) *fsm.Result {
 	w.mu.Lock()
 	leaderless := w.leader == nil
 	lost := leaderless && w.rng.IntN(2) == 0
@@ -482,7 +482,7 @@ func (l *process) run(ctx context.Context, j Job) Outcome {
 	l.w.c.runs = append(l.w.c.runs, is)
 	l.w.c.mu.Unlock()
 	l.w.faultAt(l, whileWorking)
-	d := l.w.duties[j.Task]
+	d := l.w.tasks[j.Task]
 	whole := sleep(ctx, d.takes(j.Due))
 	l.awake()
 	l.w.c.mu.Lock()
@@ -517,7 +517,7 @@ func (d *soakTask) chance(due time.Time, what int) *rand.Rand {
 	return rand.New(rand.NewPCG(d.seed, h.Sum64()))
 }
 
-// takes is how long a run of the occurrence takes.
+// takes returns how long a run of the occurrence takes.
 func (d *soakTask) takes(due time.Time) time.Duration { return d.length(d.chance(due, 0)) }
 
 // fails reports whether the engine fails the attempt: one in fifty.

@@ -11,6 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/auth/grant"
 	"github.com/ushercluster/usher/agent/door/page"
 	"github.com/ushercluster/usher/agent/door/session"
+	"github.com/ushercluster/usher/agent/wire/h2"
 	"github.com/ushercluster/usher/agent/wire/tunnel"
 	"github.com/ushercluster/usher/agent/wire/upstream"
 	"github.com/ushercluster/usher/fsm/peer"
@@ -40,6 +41,9 @@ func (d *Door) tunnel(p *reply, resp *upstream.Response, ping time.Duration, nod
 		return &clientError{err}
 	}
 	t := p.req.set.Traffic
+	if stream, ok := cc.Conn.(*h2.Conn); ok {
+		stream.Admit(p.req.keepAlive(), t.HeadTimeout) // The shared connection must be as patient as the WebSocket.
+	}
 	if ping == 0 {
 		t.WebSocketIdle = 0 // only the door where the user arrived measures it
 	}

@@ -27,6 +27,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -286,6 +287,24 @@ func TestSecurePort(t *testing.T) {
 	}
 }
 
+// requestWebSocket starts HTTP/2 on conn, and requests a WebSocket on stream 1.
+func requestWebSocket(conn io.ReadWriter) *http2.Framer {
+	_, _ = io.WriteString(conn, http2.ClientPreface)
+	frames := http2.NewFramer(conn, conn)
+	frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
+	_ = frames.WriteSettings()
+	var head bytes.Buffer
+	fields := hpack.NewEncoder(&head)
+	for _, f := range [][2]string{
+		{":method", "CONNECT"}, {":protocol", "websocket"}, {":scheme", "https"}, {":authority", "app.example"}, {":path", "/doc/sales"},
+		{"sec-websocket-version", "13"}, {"origin", "https://app.example"},
+	} {
+		_ = fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
+	}
+	_ = frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: head.Bytes(), EndHeaders: true})
+	return frames
+}
+
 // A browser with an HTTP/2 connection opens WebSockets over it. That works with a local and a remote engine.
 func TestWebSocketOverHTTP2(t *testing.T) {
 	p, client := secureBeside(t, echo, func(*Config) {})
@@ -298,19 +317,7 @@ func TestWebSocketOverHTTP2(t *testing.T) {
 		}
 		defer conn.Close()
 		_ = conn.SetDeadline(time.Now().Add(hangLimit))
-		_, _ = io.WriteString(conn, http2.ClientPreface)
-		frames := http2.NewFramer(conn, conn)
-		frames.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
-		_ = frames.WriteSettings()
-		var head bytes.Buffer
-		fields := hpack.NewEncoder(&head)
-		for _, f := range [][2]string{
-			{":method", "CONNECT"}, {":protocol", "websocket"}, {":scheme", "https"}, {":authority", "app.example"}, {":path", "/doc/sales"},
-			{"sec-websocket-version", "13"}, {"origin", "https://app.example"},
-		} {
-			_ = fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
-		}
-		_ = frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: head.Bytes(), EndHeaders: true})
+		frames := requestWebSocket(conn)
 		var heard []byte
 		for len(heard) < 9 {
 			f, err := frames.ReadFrame()
@@ -333,6 +340,26 @@ func TestWebSocketOverHTTP2(t *testing.T) {
 			t.Errorf("door %d: %q", at, heard)
 		}
 	}
+}
+
+// A paused browser responds neither to the WebSocket's pings nor to those of HTTP/2.
+func TestWebSocketOverHTTP2SurvivesAPausedClient(t *testing.T) {
+	bubbleWith(t, 1, func(*node, *Config) {}, func(s *site) {
+		nd := s.nodes[0]
+		s.change(func(set *Settings) { set.Traffic.HeadTimeout = 5 * time.Minute })
+		nd.engine.on(echo)
+		l, err := s.net.Host("http2", "10.8.0.1").Listen(s.t.Context(), "tcp", "10.8.0.1:80")
+		testkit.OK(s.t, err)
+		go serveHTTP2(nd.door, l)
+		conn, err := s.users.DialContext(s.t.Context(), "tcp", "10.8.0.1:80")
+		testkit.OK(s.t, err)
+		defer conn.Close()
+		requestWebSocket(conn)
+		time.Sleep(4 * time.Minute)
+		if n := nd.door.sockets.count(); n != 1 {
+			s.t.Errorf("%d WebSockets are open after a pause of 4 minutes, want 1", n)
+		}
+	})
 }
 
 // The door leaves it to a trusted proxy to close idle connections. Those of users are closed after the configured timeout.

@@ -159,7 +159,7 @@ func (x *Conn) Read(p []byte) (int, error) {
 			return 0, net.ErrClosed
 		case x.readBy.Passed(x.c.s.cfg.Now):
 			return 0, os.ErrDeadlineExceeded
-		case x.gone:
+		case x.gone && (!x.tunnel || len(in) == 0): // A WebSocket's last messages stay readable, as on a closed socket.
 			return 0, io.EOF
 		case len(p) == 0:
 			return 0, nil
@@ -197,7 +197,7 @@ func (x *Conn) openWindows() {
 	}
 	free := x.received - (len(x.in) - x.at) // Chunk framing makes this slightly too low.
 	x.freeUpTo(free)
-	if n := free - x.opened; n >= streamWindow/4 && !x.clientEnded {
+	if n := free - x.opened; n >= streamWindow/4 && !x.clientEnded && !x.gone {
 		x.opened = free
 		x.c.pending = appendWindowUpdate(x.c.pending, x.stream, n)
 	}

@@ -227,6 +227,32 @@ func TestWebSocket(t *testing.T) {
 	})
 }
 
+// A browser whose tab is closed sends its last frames and cancels the stream, however far behind the engine is.
+func TestWebSocketKeepsItsLastMessagesAfterAReset(t *testing.T) {
+	var got []byte
+	handler := func(w http.ResponseWriter, _ *http.Request) {
+		nc, rw, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer nc.Close()
+		_, _ = io.WriteString(nc, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		time.Sleep(10 * time.Second)
+		got, _ = io.ReadAll(rw)
+	}
+	with(t, handler, nil, func(u *user) {
+		u.head(1, false, ":method: CONNECT", ":protocol: websocket", ":scheme: https", ":authority: a", ":path: /ws")
+		u.answer(1)
+		u.must(u.frames.WriteData(1, false, []byte("last words")))
+		u.must(u.frames.WriteRSTStream(1, http2.ErrCodeCancel))
+		time.Sleep(11 * time.Second)
+	})
+	if string(got) != "last words" {
+		t.Errorf("the server read %q, want the last words", got)
+	}
+}
+
 // A stream that the client does not read gets no more than its window allows, and blocks no other stream.
 func TestWindows(t *testing.T) {
 	handler := func(w http.ResponseWriter, r *http.Request) {

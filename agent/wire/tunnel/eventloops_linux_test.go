@@ -18,7 +18,7 @@ const canPoll = true
 
 // An end that stops reading applies backpressure to the other, and is disconnected if it makes no progress.
 func TestParkedStalled(t *testing.T) {
-	const timeout = 4 * defaultPatience // It differs from the default, to show that the setting applies.
+	const timeout = 4 * minPatience // It differs from the default, to show that the setting applies.
 	for _, stalled := range []string{"client", "engine"} {
 		t.Run(stalled, func(t *testing.T) {
 			// Only polled tunnels use the fake clock for this. Socket deadlines use the real one.

@@ -1,7 +1,6 @@
 package tunnel
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"sync"
@@ -9,8 +8,8 @@ import (
 )
 
 const (
-	defaultPatience = 30 * time.Second
-	userTimeout     = time.Minute // how long sent data may at least stay unacknowledged
+	minPatience = 30 * time.Second // an application that limits its engine strictly still has users on bad networks
+	userTimeout = time.Minute      // how long sent data may at least stay unacknowledged
 )
 
 // Group runs tunnels. Its methods are safe for concurrent use.
@@ -43,7 +42,7 @@ func Open(now func() time.Time) *Group {
 // take over the socket's descriptor, and closes the wrapper when it ends. If the wrapper also has a method Detach() io.Closer, the
 // tunnel keeps and closes that result instead.
 func (g *Group) Start(cfg Config, note func(*Tunnel)) {
-	cfg.Patience = cmp.Or(cfg.Patience, defaultPatience)
+	cfg.Patience = max(cfg.Patience, minPatience)
 	// Linux also applies this timeout to a peer that acknowledges its probes but keeps its window closed, as a paused engine does.
 	timeout := max(userTimeout, cfg.Patience)
 	keepAlive(cfg.Server, timeout)

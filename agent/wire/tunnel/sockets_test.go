@@ -327,7 +327,7 @@ func TestSocketsEnds(t *testing.T) {
 					break
 				}
 			}
-			f.endedByTimeout(defaultPatience, f.nudge) // If all writes were taken, no error ends the tunnel.
+			f.endedByTimeout(minPatience, f.nudge) // If all writes were taken, no error ends the tunnel.
 		}, ""},
 		{"the group", func(f *field) { f.group.Close() }, ErrClosed.Error()},
 	} {

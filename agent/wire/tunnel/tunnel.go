@@ -32,7 +32,7 @@ type Config struct {
 	IdleTimeout time.Duration // maximum time without a message from the client; 0 for no limit
 	// WarnBefore is how long before the idle timeout Warn is called. It is ignored unless it lies between 0 and IdleTimeout.
 	WarnBefore time.Duration
-	// Patience is how long an end may accept no data, or may take to close after the other end has. 0 means 30 s.
+	// Patience is how long an end may accept no data, or may take to close after the other end has. It is at least 30 s.
 	Patience time.Duration
 
 	// Warn, if set, is called once per idle period when the idle timeout is near. It runs in a goroutine of the group.

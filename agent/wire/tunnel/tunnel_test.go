@@ -184,7 +184,7 @@ func TestTunnelDiscardsAfterClose(t *testing.T) {
 func TestTunnelDoesNotWaitForEverForTheAnswerToAClose(t *testing.T) {
 	inRig(t, Config{}, func(r *rig) {
 		r.send(r.browser, emptyClose)
-		r.ends(nil, defaultPatience)
+		r.ends(nil, minPatience)
 	})
 }
 
@@ -407,7 +407,7 @@ func TestTunnelLingers(t *testing.T) {
 		time.Sleep(time.Second)
 		r.send(r.engine, serverText)
 		r.expectEnd(r.browser, serverText)
-		r.ends(nil, 2*defaultPatience) // The first period saw progress.
+		r.ends(nil, 2*minPatience) // The first period saw progress.
 	})
 }
 
@@ -487,8 +487,8 @@ func TestTunnelClientLeaves(t *testing.T) {
 	})
 }
 
-func TestTunnelClientDoesNotRead(t *testing.T) {
-	inRig(t, Config{Patience: 20 * time.Second}, func(r *rig) {
+func TestClientMayStopReadingFor30SecondsAtLeast(t *testing.T) {
+	inRig(t, Config{Patience: 5 * time.Second}, func(r *rig) {
 		go func() {
 			b := frame(false, 0x82, make([]byte, 4<<20))
 			_, _ = r.engine.Write(b)
@@ -497,8 +497,8 @@ func TestTunnelClientDoesNotRead(t *testing.T) {
 		if !errors.Is(r.err, os.ErrDeadlineExceeded) || !strings.Contains(r.err.Error(), "write to client") {
 			t.Errorf("ended with %v", r.err)
 		}
-		if r.after < 20*time.Second || r.after > 20*time.Second+slack {
-			t.Errorf("after %v", r.after)
+		if r.after < 30*time.Second || r.after > 30*time.Second+slack {
+			t.Errorf("the tunnel ended after %v, want 30s", r.after)
 		}
 	})
 }

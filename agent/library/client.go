@@ -149,7 +149,8 @@ func (c *client) query(ctx context.Context, node peer.ID, method, path string, i
 }
 
 // fetch downloads a file from a node, resuming after the bytes that in already holds.
-func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *folder.Incoming, id content.ID, size int64, progress func(int)) error {
+func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *folder.Incoming, id content.ID, size int64,
+	progress func(int)) error {
 	if in.Offset() < size {
 		header := http.Header{"Range": {fmt.Sprintf("bytes=%d-", in.Offset())}}
 		resp, err := c.do(ctx, node, http.MethodGet, fmt.Sprintf("/content/%d/%s", library, id), nil, header)
@@ -158,7 +159,8 @@ func (c *client) fetch(ctx context.Context, node peer.ID, library uint64, in *fo
 		}
 		defer resp.Body.Close()
 		left := size - in.Offset()
-		if n, err := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64); resp.StatusCode != http.StatusPartialContent || err != nil || n != left {
+		n, err := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64)
+		if resp.StatusCode != http.StatusPartialContent || err != nil || n != left {
 			return fmt.Errorf("node %s has a file of the wrong size for content %s", node, id)
 		}
 		if _, err := io.CopyBuffer(struct{ io.Writer }{countingWriter{in, progress}}, struct{ io.Reader }{io.LimitReader(resp.Body, left)},
@@ -185,7 +187,8 @@ func (c countingWriter) Write(p []byte) (int, error) {
 
 // smallFiles downloads several files in one request and calls each for every file that the node has. The bytes are valid only until
 // each returns.
-func (c *client) smallFiles(ctx context.Context, node peer.ID, library uint64, ids []content.ID, each func(content.ID, []byte) error) error {
+func (c *client) smallFiles(ctx context.Context, node peer.ID, library uint64, ids []content.ID,
+	each func(content.ID, []byte) error) error {
 	resp, err := c.do(ctx, node, http.MethodPost, fmt.Sprintf("/contents/%d", library), ids, nil)
 	if err != nil {
 		return err
@@ -232,7 +235,7 @@ func (c *client) offer(ctx context.Context, node peer.ID, o offer, progress func
 		switch {
 		case line.Error != "":
 			return offerLine{}, &responseError{node, http.StatusOK, line.Error}
-		case line.Disk != 0:
+		case line.Disk != 0: // Only the last line has the disk number.
 			readToEnd(resp.Body)
 			return line, nil
 		}

@@ -62,7 +62,7 @@ func TestClientReusesConnections(t *testing.T) {
 }
 
 // A node that has lost power and restarted resets an old connection only when the next request arrives.
-func TestOfferSurvivesAStaleConnection(t *testing.T) {
+func TestOfferIsRetriedOnAStaleConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var servers sync.WaitGroup
 		defer servers.Wait()
@@ -74,7 +74,7 @@ func TestOfferSurvivesAStaleConnection(t *testing.T) {
 		defer c.Close()
 		for i := range 2 {
 			if line, err := c.offer(t.Context(), "b", offer{}, func(offerLine) {}); err != nil || line.Disk != 1 {
-				t.Errorf("offer %d: disk %d, %v", i+1, line.Disk, err)
+				t.Errorf("offer number %d = disk %d, %v; want disk 1", i+1, line.Disk, err)
 			}
 		}
 	})

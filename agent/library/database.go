@@ -27,11 +27,11 @@ func (w *watcher) withJournaled(changes []folder.Change) (all []folder.Change, j
 	return all, journaled
 }
 
-// markJournaled withholds the databases that are incomplete without their journals, and says what to do about each.
+// markJournaled withholds the databases that are incomplete without their journals, with a reason that tells the operator what to do.
 func (w *watcher) markJournaled(journaled map[string]bool) {
 	for path := range journaled {
 		switch s := w.seen[path]; {
-		case s == nil, s.withheld != "", s.Gone && s.movedTo == "":
+		case s == nil, s.withheld != "", s.Gone && s.movedTo == "": // The database is ignored, already withheld, or deleted.
 		case s.Gone:
 			s.withheld = "it was renamed without its journal; rename the journal too"
 		case w.writers(path) == folder.SomeWriters:

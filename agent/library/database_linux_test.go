@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/library/folder"
 	"github.com/ushercluster/usher/fsm"
 )
@@ -27,13 +28,13 @@ func inBothModes(t *testing.T, test func(t *testing.T, a, b *machine)) {
 			inBubble(t, func(t *testing.T) {
 				c := newCluster(t, 2)
 				spec.Name, spec.Copies, spec.Least = "documents", 2, 1
-				c.must(&spec)
+				c.mustApply(&spec)
 				a, b := c.machine(1), c.machine(2)
 				a.start(c)
 				b.start(c)
-				c.carriers(2)
+				c.awaitReplicas(2)
 				b.change("a.db", "first")
-				rest(3 * time.Second)
+				sleepAndSettle(3 * time.Second)
 				test(t, a, b)
 			})
 		})
@@ -44,7 +45,7 @@ func inBothModes(t *testing.T, test func(t *testing.T, a, b *machine)) {
 func (m *machine) wantAsideTogether(want ...string) {
 	m.c.t.Helper()
 	dirs, err := os.ReadDir(m.at(".usher/aside"))
-	m.check(err)
+	testkit.OK(m.c.t, err)
 	if got := m.aside(); !slices.Equal(got, want) || len(dirs) != 1 {
 		m.c.t.Errorf("n%d has set aside %q in %d directories, want %q in one", m.i, got, len(dirs), want)
 	}
@@ -60,7 +61,7 @@ func TestLeftoverJournalIsSetAsideWithItsDatabase(t *testing.T) {
 			inBothModes(t, func(t *testing.T, a, b *machine) {
 				a.write("a.db"+c.suffix, "changes")
 				b.change("a.db", c.next)
-				rest(6 * time.Second)
+				sleepAndSettle(6 * time.Second)
 				a.wantFile("a.db", c.next)
 				a.wantFile("a.db"+c.suffix, "")
 				a.wantAsideTogether("a.db=first", "a.db"+c.suffix+"=changes")
@@ -81,25 +82,25 @@ func TestLostIndexDoesNotSeparateAJournalFromItsDatabase(t *testing.T) {
 		a.write("a.db-journal", "pages")
 		a.unlink(".usher/index.db")
 		a.start(a.c)
-		rest(10 * time.Second)
+		sleepAndSettle(10 * time.Second)
 		a.wantFile("a.db", "first")
 		a.wantAsideTogether("a.db=half", "a.db-journal=pages")
 	})
 }
 
-func TestNewVersionDoesNotShareALogWithTheOld(t *testing.T) {
+func TestReplacingADatabaseRemovesItsEmptyWAL(t *testing.T) {
 	inBothModes(t, func(t *testing.T, a, b *machine) {
 		a.write("a.db-wal", "")
 		a.write("a.db-shm", "index")
 		b.change("a.db", "second")
-		rest(3 * time.Second)
+		sleepAndSettle(3 * time.Second)
 		if left, _ := filepath.Glob(a.at("a.db-*")); len(left)+len(a.aside()) > 0 {
 			t.Errorf("the new version has the side files %q, and %q is set aside; want neither", left, a.aside())
 		}
 	})
 }
 
-func TestDatabaseWaitsForItsJournal(t *testing.T) {
+func TestDatabaseWithPendingJournalIsNotPublished(t *testing.T) {
 	for _, c := range []struct {
 		name, warning string
 		crash         func(a *machine)
@@ -113,16 +114,16 @@ func TestDatabaseWaitsForItsJournal(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			inFolders(t, []string{"a.db", "first"}, func(_ *testing.T, a, b *machine) {
+			withSharedFolders(t, []string{"a.db", "first"}, func(_ *testing.T, a, b *machine) {
 				c.crash(a)
-				rest(overdueOpen + 15*time.Second)
+				sleepAndSettle(overdueOpen + 15*time.Second)
 				b.wantFile("a.db", "first")
 				b.wantFile("b.db", "")
 				a.wantReport(c.warning)
 				a.write("a.db", "recovered")
 				a.write("a.db-wal", "")
 				a.write("a.db-journal", "\x00\x00\x00\x00\x00\x00\x00\x00")
-				rest(10 * time.Second)
+				sleepAndSettle(10 * time.Second)
 				b.wantFile("a.db", "recovered")
 				a.wantReport("")
 			})
@@ -142,7 +143,7 @@ func TestRunCannotPublishAnIncompleteDatabase(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			inBothModes(t, func(t *testing.T, a, b *machine) {
 				run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: a.c.View().Revision(), Writes: []string{"documents/*"}})
-				a.check(err)
+				testkit.OK(t, err)
 				a.tick()
 				if a.write("a.db"+c.suffix, "changes"); c.database != "first" {
 					a.write("a.db", c.database)
@@ -157,7 +158,7 @@ func TestRunCannotPublishAnIncompleteDatabase(t *testing.T) {
 					a.stop()
 					a.start(a.c)
 				}
-				rest(10 * time.Second)
+				sleepAndSettle(10 * time.Second)
 				a.equals(b)
 				a.wantFile("a.db", "first")
 				a.wantAsideTogether("a.db="+c.database, "a.db"+c.suffix+"=changes")
@@ -166,19 +167,19 @@ func TestRunCannotPublishAnIncompleteDatabase(t *testing.T) {
 	}
 }
 
-// TestJournalInTheLibraryEndsWithItsVersion has a journal that an earlier release uploaded.
-func TestJournalInTheLibraryEndsWithItsVersion(t *testing.T) {
-	inBothModes(t, func(_ *testing.T, a, b *machine) {
+// Earlier releases uploaded journals like other files.
+func TestPublishedJournalIsDroppedWhenItsDatabaseChanges(t *testing.T) {
+	inBothModes(t, func(t *testing.T, a, b *machine) {
 		b.change("a.db-wal", "rows", "a.db", "second")
-		rest(3 * time.Second)
+		sleepAndSettle(3 * time.Second)
 		a.wantFile("a.db-wal", "rows")
 		a.stop()
-		a.check(os.RemoveAll(a.dir))
+		testkit.OK(t, os.RemoveAll(a.dir))
 		b.change("a.db", "third")
 		a.start(a.c)
-		rest(time.Second)
-		a.check(a.Confirm("documents", false))
-		rest(6 * time.Second)
+		sleepAndSettle(time.Second)
+		testkit.OK(t, a.Confirm("documents", false))
+		sleepAndSettle(6 * time.Second)
 		if lacking := a.c.View().Carrier(a.c.library().ID(), idOfNode(1)).Missing; lacking > 0 || len(a.aside()) > 0 {
 			a.c.t.Errorf("the new replica lacks %d files and has set aside %q, want it to ignore the old log", lacking, a.aside())
 		}
@@ -212,19 +213,20 @@ func (w *busyWriter) View() fsm.View {
 }
 
 func TestBusyFileIsCopiedWithBackoffAndThenPublished(t *testing.T) {
-	inFolders(t, nil, func(t *testing.T, a, b *machine) {
+	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		w := &busyWriter{cluster: a.c, m: a}
 		a.stop()
 		a.start(w)
 		a.write("a.db", "first")
-		rest(overdueOpen + 15*time.Second)
+		sleepAndSettle(overdueOpen + 15*time.Second)
 		left, err := os.ReadDir(a.at(".usher/incoming"))
-		if a.check(err); w.copies.Load() > 10 || len(left) > 0 {
+		testkit.OK(t, err)
+		if w.copies.Load() > 10 || len(left) > 0 {
 			t.Errorf("%d copies were made and %d are left, want at most 10 and none", w.copies.Load(), len(left))
 		}
 		a.wantReport("it changes during every copy")
 		w.closes.Store(true)
-		rest(maxUnstable)
+		sleepAndSettle(maxUnstable)
 		b.wantFile("a.db", fmt.Sprint("row ", w.copies.Load()))
 		a.wantReport("")
 	})
@@ -233,15 +235,15 @@ func TestBusyFileIsCopiedWithBackoffAndThenPublished(t *testing.T) {
 func TestUnpublishedCopiesDoNotPileUp(t *testing.T) {
 	for name, spec := range map[string]fsm.PutLibrary{"refused": {Quota: 1, Least: 1}, "failed": {Least: 3}} {
 		t.Run(name, func(t *testing.T) {
-			inFolders(t, nil, func(t *testing.T, a, _ *machine) {
+			withSharedFolders(t, nil, func(t *testing.T, a, _ *machine) {
 				spec.Name, spec.Mode, spec.Copies = "documents", fsm.ModeFolder, 3
-				a.c.must(&spec)
+				a.c.mustApply(&spec)
 				most, last := 0, 0 // The sweep that a copy causes may also remove that copy.
 				for i := range 20 {
 					a.write("busy", strings.Repeat("row ", i+1))
-					rest(2 * time.Second)
+					sleepAndSettle(2 * time.Second)
 					left, err := os.ReadDir(a.at(".usher/incoming"))
-					a.check(err)
+					testkit.OK(t, err)
 					most, last = max(most, len(left)), len(left)
 				}
 				if most == 0 || last > 2 {

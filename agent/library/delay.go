@@ -39,6 +39,7 @@ func (r *replica) reviewDelays(f *folder.Folder, v fsm.View, from uint64) {
 		if row := v.FileInAnyCase(r.id, d.path); row != nil && r.blocked(f, fileOf(row)) {
 			continue
 		}
+		// The file has been closed, but a program may hold another file of the same publication open.
 		all := r.wanted()
 		other := slices.IndexFunc(all, func(file folder.File) bool { return file.Revision == revision && r.blocked(f, file) })
 		r.mu.Lock()
@@ -76,7 +77,8 @@ func (r *replica) delayOf(revision uint64) delay {
 	return r.delays[revision]
 }
 
-// blocked reports whether an open file keeps a version from being installed. The files of a task run are left to that run.
+// blocked reports whether an open file keeps a version from being installed. It is false for files that a task run may write,
+// because their versions wait for the end of the run anyway.
 func (r *replica) blocked(f *folder.Folder, file folder.File) bool {
 	if !f.CanBlock() {
 		return false
@@ -111,7 +113,7 @@ func (r *replica) withoutDelayed(batch []folder.File) []folder.File {
 // whyWaiting says why a version with Waits set is not installed, or returns "" if the cause is another file. The caller holds r.mu.
 func (r *replica) whyWaiting(file folder.File) string {
 	switch r.delays[file.Revision].path {
-	case "":
+	case "": // The publication is not delayed, so PutShared has found a local writer.
 		return "a program on that node is still writing its own version"
 	case file.Path:
 		return "it is open in another program"
@@ -124,14 +126,15 @@ func (r *replica) firstOpen(changes []fsm.FileChange) string {
 	f := r.folder.Load()
 	for i := range changes {
 		c := &changes[i]
-		if f != nil && r.blocked(f, folder.File{Path: c.Path, Deleted: c.Deleted, Executable: c.Executable, Content: content.ID(c.Content)}) {
+		version := folder.File{Path: c.Path, Deleted: c.Deleted, Executable: c.Executable, Content: content.ID(c.Content)}
+		if f != nil && r.blocked(f, version) {
 			return c.Path
 		}
 	}
 	return ""
 }
 
-// awaitDelayed waits for the delayed publications up to revision, so that a run does not read its predecessor's old output.
+// awaitDelayed waits for the delayed publications up to revision, so that a run does not read outdated output of an earlier run.
 func (r *replica) awaitDelayed(ctx context.Context, revision uint64) error {
 	r.mu.Lock()
 	delays := maps.Clone(r.delays)

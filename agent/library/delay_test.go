@@ -20,7 +20,7 @@ func withOpenFile(t *testing.T, test func(t *testing.T, c *cluster, a, w *machin
 		w.simulatesLocks = true
 		a.start(c)
 		w.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		a.change("f", "old f", "o", "old o", "gone", "here")
 		w.locks.Store("f", true)
 		test(t, c, a, w)
@@ -36,7 +36,7 @@ func (m *machine) change(pairs ...string) Published {
 	return out
 }
 
-func (m *machine) mustHold(pairs ...string) {
+func (m *machine) wantFiles(pairs ...string) {
 	m.c.t.Helper()
 	for pair := range slices.Chunk(pairs, 2) {
 		if got := m.file(pair[0]); got != pair[1] {
@@ -50,7 +50,7 @@ func (m *machine) unlock(path string) {
 	time.Sleep(retryEvery + time.Second)
 }
 
-func TestOpenFileDelaysWholeChange(t *testing.T) {
+func TestOpenFileDelaysItsWholePublication(t *testing.T) {
 	for name, tt := range map[string]struct {
 		local bool
 		f     string
@@ -62,33 +62,33 @@ func TestOpenFileDelaysWholeChange(t *testing.T) {
 					from = w
 				}
 				if out := from.change(change...); !slices.Equal(out.Open, []OpenFile{{idOfNode(2), "f"}}) {
-					t.Errorf("the publisher reports %v", out.Open)
+					t.Errorf("Publish reports the open files %v, want f on n2", out.Open)
 				}
 				if out := a.change("unrelated", "x"); len(out.Open) > 0 || len(out.Nodes) != 2 {
-					t.Errorf("an unrelated change: %+v", out)
+					t.Errorf("Publish of an unrelated file = %+v, want two nodes and no open files", out)
 				}
-				a.mustHold(change...)
-				w.mustHold("added", "", "f", "old f", "o", "old o", "gone", "here", "unrelated", "x")
+				a.wantFiles(change...)
+				w.wantFiles("added", "", "f", "old f", "o", "old o", "gone", "here", "unrelated", "x")
 				report := func() *fsm.Carrier { return c.View().Carrier(c.library().ID(), idOfNode(2)) }
 				const want = `[{library_behind 4 files are out of date, such as "f": it is open in another program}]`
 				if got := fmt.Sprint(report().Warnings()); got != want {
-					t.Errorf("the cluster knows %s", got)
+					t.Errorf("the replica's warnings are %s, want %s", got, want)
 				}
 				if s, err := w.Status(c.library().ID()); err != nil || s.Problem != "" || !slices.Equal(s.Open, []string{"f"}) {
-					t.Errorf("status %+v, %v", s, err)
+					t.Errorf("Status = %+v, %v; want no problem, and f as open", s, err)
 				}
 				a.stop() // The content must not have to be downloaded again.
 				w.unlock("f")
-				w.mustHold(change...)
+				w.wantFiles(change...)
 				if r := report(); r.Problem != "" || r.Missing != 0 {
-					t.Errorf("afterward: %+v", r)
+					t.Errorf("after the file was closed, the replica reports %+v, want no problem and no missing files", r)
 				}
 			})
 		})
 	}
 }
 
-func TestDelayLasts(t *testing.T) {
+func TestOpenFileDelaySurvivesRestartsAndOtherChanges(t *testing.T) {
 	for name, event := range map[string]func(a, w *machine){
 		"a restart":               func(_, w *machine) { w.stop(); w.start(w.c) },
 		"a newer version":         func(a, _ *machine) { a.change("f", "newer f") },
@@ -99,67 +99,67 @@ func TestDelayLasts(t *testing.T) {
 				a.change("f", "new f", "o", "new o", "gone", "")
 				event(a, w)
 				time.Sleep(time.Minute)
-				w.mustHold("f", "old f", "o", "old o")
+				w.wantFiles("f", "old f", "o", "old o")
 				w.unlock("f")
 				w.unlock("gone")
-				w.mustHold("f", a.file("f"), "o", "new o", "gone", "")
+				w.wantFiles("f", a.file("f"), "o", "new o", "gone", "")
 			})
 		})
 	}
 }
 
-func TestDelayIsLimited(t *testing.T) {
+func TestOpenFileDelaysOtherFilesForALimitedTime(t *testing.T) {
 	withOpenFile(t, func(_ *testing.T, _ *cluster, a, w *machine) {
 		a.change("f", "new f", "o", "new o")
 		time.Sleep(maxDelay - time.Minute)
-		w.mustHold("o", "old o")
+		w.wantFiles("o", "old o")
 		time.Sleep(time.Minute)
-		w.mustHold("f", "old f", "o", "new o")
+		w.wantFiles("f", "old f", "o", "new o")
 		w.unlock("f")
-		w.mustHold("f", "new f")
+		w.wantFiles("f", "new f")
 	})
 }
 
 func TestUnchangedOpenFileDelaysNothing(t *testing.T) {
 	withOpenFile(t, func(t *testing.T, _ *cluster, a, w *machine) {
 		if out := a.change("f", "old f", "o", "new o"); len(out.Open) > 0 {
-			t.Errorf("reported as open: %v", out.Open)
+			t.Errorf("Publish reports the open files %v, want none", out.Open)
 		}
-		w.mustHold("o", "new o")
+		w.wantFiles("o", "new o")
 	})
 }
 
-func TestDelayedChangeOfCase(t *testing.T) {
+func TestFileRecreatedInOtherCaseSurvivesDelayedDeletion(t *testing.T) {
 	withOpenFile(t, func(_ *testing.T, _ *cluster, a, w *machine) {
 		a.change("f", "new f", "o", "")
 		a.change("O", "new o")
 		w.unlock("f")
-		w.mustHold("f", "new f", "O", "new o")
+		w.wantFiles("f", "new f", "O", "new o")
 	})
 }
 
-func TestRunWaitsForDelayedChange(t *testing.T) {
+func TestRunWaitsForPublicationDelayedByOpenFile(t *testing.T) {
 	withOpenFile(t, func(t *testing.T, c *cluster, a, w *machine) {
 		a.change("f", "new f", "o", "new o")
 		run := RunConfig{Task: "report", Fence: c.View().Revision()}
 		if _, err := w.BeginRun(t.Context(), run); err == nil || !strings.Contains(err.Error(), "f is open in another program") {
-			t.Errorf("a run on old files: %v", err)
+			t.Errorf("BeginRun during the delay = %v, want an error that names the open file", err)
 		}
 		time.AfterFunc(time.Minute, func() { w.locks.Delete("f") })
 		if _, err := w.BeginRun(t.Context(), run); err != nil {
 			t.Error(err)
 		}
-		w.mustHold("f", "new f", "o", "new o")
+		w.wantFiles("f", "new f", "o", "new o")
 	})
 }
 
-func TestLongPaths(t *testing.T) {
+func TestLongPathsListsFilesOverTheWindowsLimit(t *testing.T) {
 	withOpenFile(t, func(t *testing.T, c *cluster, a, _ *machine) {
 		a.change("üüüüü", "fits", "123456", "x", "1234😀", "x", "deleted", "x", folder.DirEntryOf("d"), "x")
 		a.change("deleted", "")
 		got := longPaths(c.View(), c.library().ID(), `C:\`+strings.Repeat("d", 250))
 		if slices.Sort(got); !slices.Equal(got, []string{"123456", "1234😀"}) {
-			t.Errorf("too long: %q", got)
+			t.Errorf("longPaths = %q, want 123456 and 1234😀", got)
 		}
 	})
 }

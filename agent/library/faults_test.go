@@ -23,14 +23,13 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestBadSource checks that one corrupt file does not block the others, and that a stalled download is aborted and later resumed
-// where it stopped.
-func TestBadSource(t *testing.T) {
+// One corrupt file does not block the others, and that a stalled download is aborted and later resumed where it stopped.
+func TestDownloadSurvivesCorruptFilesAndStalls(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 
 		large := strings.Repeat("large ", 1<<19)
 		texts := map[content.ID]string{}
@@ -40,27 +39,28 @@ func TestBadSource(t *testing.T) {
 		s := &badSource{texts: texts, wrong: content.ID(sum("two"))}
 		s.serve(c, 2)
 		defer s.Close()
-		disk := c.must(&fsm.ReportCarrier{Node: idOfNode(2), Library: c.library().ID(), Disk: make([]byte, 16), Folder: "/x"}).Revision
+		disk := c.mustApply(&fsm.ReportCarrier{Node: idOfNode(2), Library: c.library().ID(), Disk: make([]byte, 16), Folder: "/x"}).Revision
 		p := fsm.PublicationID{1}
 		var changes []fsm.FileChange
 		for _, text := range []string{"one", "two", "three", large} {
 			changes = append(changes, fsm.FileChange{Path: text[:3], Content: sum(text), Size: int64(len(text))})
 		}
-		c.must(&fsm.StageFiles{Node: idOfNode(2), Publication: p, Library: c.library().ID(), Changes: changes})
-		c.must(&fsm.PublishFiles{Library: "documents", Publication: fsm.Publication{ID: p, Files: len(changes), Disks: []uint64{disk}}})
-		c.eventually(time.Minute, "files that came as they should", func() bool {
+		c.mustApply(&fsm.StageFiles{Node: idOfNode(2), Publication: p, Library: c.library().ID(), Changes: changes})
+		publication := fsm.Publication{ID: p, Files: len(changes), Disks: []uint64{disk}}
+		c.mustApply(&fsm.PublishFiles{Library: "documents", Publication: publication})
+		c.eventually(time.Minute, "installation of the intact files", func() bool {
 			return m.file("one") == "one" && m.file("thr") == "three" && m.file("lar") == large
 		})
 		if m.file("two") != "" {
-			t.Errorf("other bytes are in place: %q", m.file("two"))
+			t.Errorf("the corrupt file was installed as %q, want it to be missing", m.file("two"))
 		}
 		s.mu.Lock()
 		s.wrong = content.ID{}
 		ranges := s.ranges
 		s.mu.Unlock()
-		c.eventually(time.Minute, "file whose source was mended", func() bool { return m.file("two") == "two" })
+		c.eventually(time.Minute, "installation after the source was fixed", func() bool { return m.file("two") == "two" })
 		if len(ranges) != 2 || ranges[1] == "bytes=0-" {
-			t.Errorf("the large file was asked for from %q", ranges)
+			t.Errorf("the large file was requested with the ranges %q, want a second request that resumes the first", ranges)
 		}
 	})
 }
@@ -126,14 +126,14 @@ func (oldState) Apply(ctx context.Context, _ fsm.Proposal) (fsm.Result, error) {
 	return fsm.Result{}, errors.New("no quorum")
 }
 
-// TestOldStateDecidesNothing checks that a folder that lost its index keeps its files, although it cannot tell that the node's
+// TestOutdatedStateDoesNotRevertFiles checks that a folder that lost its index keeps its files, although it cannot tell that the node's
 // state is outdated.
-func TestOldStateDecidesNothing(t *testing.T) {
+func TestOutdatedStateDoesNotRevertFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		if _, err := m.publish("a", "old", "deleted", "old"); err != nil {
 			t.Fatal(err)
 		}
@@ -153,29 +153,32 @@ func TestOldStateDecidesNothing(t *testing.T) {
 		for range 300 {
 			time.Sleep(100 * time.Millisecond)
 			if m.file("a") != "new" || m.file("deleted") != "" || m.file("b") != "new" {
-				t.Fatalf("the old state has decided: %q, %q, %q", m.file("a"), m.file("deleted"), m.file("b"))
+				t.Fatalf("with the old state, the files hold %q, %q and %q; want new, nothing and new",
+					m.file("a"), m.file("deleted"), m.file("b"))
 			}
 		}
 		m.stop()
 		m.start(c)
 		if _, err := os.Stat(filepath.Join(m.dir, ".usher/past", content.ID(sum("old")).String())); err != nil {
-			t.Errorf("the past version is gone: %v", err)
+			t.Errorf("Stat of the past version: %v, want it to exist", err)
 		}
-		c.eventually(time.Minute, "copy that is up to date", func() bool { return c.View().Carrier(c.library().ID(), idOfNode(1)).Complete >= c.library().Latest })
+		c.eventually(time.Minute, "up-to-date replica", func() bool {
+			return c.View().Carrier(c.library().ID(), idOfNode(1)).Complete >= c.library().Latest
+		})
 		if m.file("a") != "new" || m.file("deleted") != "" || m.file("b") != "new" {
-			t.Errorf("in the end: %q, %q, %q", m.file("a"), m.file("deleted"), m.file("b"))
+			t.Errorf("after catching up, the files hold %q, %q and %q; want new, nothing and new",
+				m.file("a"), m.file("deleted"), m.file("b"))
 		}
 	})
 }
 
-// TestClonedMachine checks that a copy of another node's folder is rejected with that node's name, and that the retries do not
-// flood the cluster.
-func TestClonedMachine(t *testing.T) {
+// The rejection names the other node, and the retries do not flood the cluster.
+func TestCloneOfAnotherNodesFolderIsRejected(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, clone := c.machine(1), c.machine(2)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		if _, err := m.publish("a", "one"); err != nil {
 			t.Fatal(err)
 		}
@@ -185,18 +188,17 @@ func TestClonedMachine(t *testing.T) {
 		before := c.View().Revision()
 		time.Sleep(time.Minute)
 		if n := c.View().Revision() - before; n > 30 {
-			t.Errorf("%d commands in a minute", n)
+			t.Errorf("the clone caused %d commands in a minute, want at most 30", n)
 		}
 	})
 }
 
-// TestConfirmAFolderInUse checks that confirming a working folder does not make the agent adopt an empty folder later.
-func TestConfirmAFolderInUse(t *testing.T) {
+func TestEarlierConfirmationDoesNotAdoptAnUnmountedFolder(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		if _, err := m.publish("a", "one"); err != nil {
 			t.Fatal(err)
 		}
@@ -205,23 +207,22 @@ func TestConfirmAFolderInUse(t *testing.T) {
 		c.eventually(time.Minute, "warning", func() bool { return strings.Contains(m.problem(), "mounted") })
 		time.Sleep(time.Minute)
 		if row := c.View().Carrier(c.library().ID(), idOfNode(1)); !strings.Contains(row.Problem, "mounted") {
-			t.Errorf("the cluster is told %q", row.Problem)
+			t.Errorf("the replica reports %q, want a problem that asks whether the disk is mounted", row.Problem)
 		}
 		if _, err := os.Stat(filepath.Join(m.dir, ".usher/library")); err == nil {
-			t.Error("the empty folder was taken")
+			t.Error("the empty folder was adopted, want it refused until it is confirmed")
 		}
 		if err := m.Confirm("documents", false); err != nil { // This confirmation applies to the empty folder.
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		if _, err := os.Stat(filepath.Join(m.dir, ".usher/library")); err != nil {
-			t.Errorf("the new disk is not used: %v", err)
+			t.Errorf("Stat of the marker after the confirmation: %v, want it to exist", err)
 		}
 	})
 }
 
-// TestStopWhileOpening checks that a replica stops even if it is about to open its folder or its library is being removed.
-func TestStopWhileOpening(t *testing.T) {
+func TestReplicaStopsWhileOpeningAndAfterLibraryRemoval(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
@@ -234,28 +235,27 @@ func TestStopWhileOpening(t *testing.T) {
 		}
 		m.start(c)
 		c.eventually(time.Minute, "open folder", func() bool { _, err := m.replicaOf(c.library().ID()); return err == nil })
-		c.must(&fsm.RemoveLibrary{Name: "documents"})
+		c.mustApply(&fsm.RemoveLibrary{Name: "documents"})
 		time.Sleep(time.Minute)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if len(m.replicas) != 0 {
-			t.Error("a copy of a removed library stays")
+			t.Error("the removed library still has a replica, want none")
 		}
 		if _, err := os.Stat(filepath.Join(m.dir, ".usher/library")); err == nil {
-			t.Error("its folder is still marked as the library's")
+			t.Error("the removed library's folder still has its marker, want it retired")
 		}
 	})
 }
 
-// TestRespelled deletes a file and recreates it in different letter case while a node is down. That node must end up with only the
-// new file.
-func TestRespelled(t *testing.T) {
+// The test deletes a file and recreates it in different letter case while a node is down. That node must end up with only the new file.
+func TestReturningNodeKeepsOnlyTheNewLetterCase(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, away := c.machine(1), c.machine(2)
 		m.start(c)
 		away.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		if _, err := m.publish("sales.csv", "one"); err != nil {
 			t.Fatal(err)
 		}
@@ -270,13 +270,13 @@ func TestRespelled(t *testing.T) {
 		away.start(c)
 		c.eventually(time.Minute, "the file in its new spelling", func() bool { return away.file("Sales.csv") == "two" })
 		if away.file("sales.csv") != "" {
-			t.Error("the old one is still there")
+			t.Error("sales.csv still exists, want only Sales.csv")
 		}
 	})
 }
 
-// TestOneDiskLeft checks that a publication survives the immediate loss of all but one of the disks that confirmed it.
-func TestOneDiskLeft(t *testing.T) {
+// All but one of the disks that confirmed the publication are lost immediately after it.
+func TestPublicationSurvivesOnOneRemainingDisk(t *testing.T) {
 	for left := range 2 {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 3)
@@ -284,11 +284,11 @@ func TestOneDiskLeft(t *testing.T) {
 			for _, m := range all {
 				m.start(c)
 			}
-			c.carriers(3)
+			c.awaitReplicas(3)
 			large := strings.Repeat("large ", 1<<19)
 			out, err := all[0].publish("a", "one", "large", large)
 			if err != nil || len(out.Nodes) < 2 {
-				t.Fatalf("%+v, %v", out, err)
+				t.Fatalf("Publish = %+v, %v; want at least two nodes", out, err)
 			}
 			for _, m := range all {
 				m.stop()
@@ -301,48 +301,48 @@ func TestOneDiskLeft(t *testing.T) {
 				m.start(c)
 			}
 			for _, m := range all {
-				c.eventually(time.Minute, fmt.Sprintf("files on n%d", m.i), func() bool { return m.file("a") == "one" && m.file("large") == large })
+				c.eventually(time.Minute, fmt.Sprintf("files on n%d", m.i), func() bool {
+					return m.file("a") == "one" && m.file("large") == large
+				})
 			}
 		})
 	}
 }
 
-// TestAlone checks the errors that an isolated node returns for operations that need other nodes.
-func TestAlone(t *testing.T) {
+func TestIsolatedNodeFailsOperationsThatNeedOtherNodes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		a, b := c.machine(1), c.machine(2)
 		a.start(c)
 		b.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		c.net.Isolate(b.host)
 		if _, err := a.publish("a", "one"); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := b.Open(t.Context(), c.library().ID(), sum("one"), 3); !errors.Is(err, ErrNobodyHas) {
-			t.Errorf("a file that only the other node has: %v", err)
+			t.Errorf("Open of a file that only the other node has = %v, want ErrNobodyHas", err)
 		}
-		c.must(&fsm.PutLibrary{Name: "documents", Copies: 2, Least: 2})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Copies: 2, Least: 2})
 		if _, err := b.publish("b", "two"); !errors.Is(err, ErrFewDisks) {
-			t.Errorf("a change that needs two disks: %v", err)
+			t.Errorf("Publish with a minimum of two disks = %v, want ErrFewDisks", err)
 		}
 	})
 }
 
-// TestPastVersionsOnANewDisk checks that a new disk fetches past versions, so that they survive the loss of the original disks.
-func TestPastVersionsOnANewDisk(t *testing.T) {
+func TestNewDiskDownloadsPastVersions(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		first, late := c.machine(1), c.machine(2)
 		first.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		for _, text := range []string{"one", "two", "three"} {
 			if _, err := first.publish("a", text); err != nil {
 				t.Fatal(err)
 			}
 		}
 		late.start(c)
-		c.eventually(time.Minute, "the present version", func() bool { return late.file("a") == "three" })
+		c.eventually(time.Minute, "current version", func() bool { return late.file("a") == "three" })
 		time.Sleep(time.Minute)
 		first.stop()
 		for _, text := range []string{"one", "two"} {
@@ -351,21 +351,21 @@ func TestPastVersionsOnANewDisk(t *testing.T) {
 			b, err := io.ReadAll(file)
 			file.Close()
 			if err != nil || string(b) != text {
-				t.Errorf("%q is %q: %v", text, b, err)
+				t.Errorf("reading a past version = %q, %v; want %q", b, err, text)
 			}
 		}
 	})
 }
 
-// TestManyFiles publishes many files at once. The slow tier uses the maximum for one publication.
-func TestManyFiles(t *testing.T) {
+// The slow tier uses the maximum for one publication.
+func TestPublicationOfManyFilesIsReplicated(t *testing.T) {
 	files := testtier.Size(200, fsm.MaxPublished)
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, other := c.machine(1), c.machine(2)
 		m.start(c)
 		other.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		var pairs []string
 		for i := range files {
 			path := fmt.Sprintf("%d/%d", i%10, i)
@@ -373,7 +373,7 @@ func TestManyFiles(t *testing.T) {
 		}
 		out, err := m.publish(pairs...)
 		if err != nil || len(out.Nodes) != 2 || out.Files != files {
-			t.Fatalf("%+v, %v", out, err)
+			t.Fatalf("Publish = %+v, %v; want %d files on two nodes", out, err, files)
 		}
 		c.eventually(time.Minute, "all files on the other node", func() bool {
 			for i := 0; i < len(pairs); i += 2 {
@@ -386,33 +386,32 @@ func TestManyFiles(t *testing.T) {
 	})
 }
 
-// TestLargeFile replicates a large file. In the slow tier, the file is much larger than the allowed growth of the heap,
-// which shows that no node holds it in memory.
-func TestLargeFile(t *testing.T) {
+// In the slow tier, the file is much larger than the allowed growth of the heap.
+func TestLargeFileIsReplicatedInBoundedMemory(t *testing.T) {
 	size := testtier.Size[int64](8<<20, 300<<20)
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, other := c.machine(1), c.machine(2)
 		m.start(c)
 		other.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		most := uint64(0)
-		look := func() {
+		sample := func() {
 			var s runtime.MemStats
 			runtime.ReadMemStats(&s)
 			most = max(most, s.HeapAlloc)
 		}
-		look()
+		sample()
 		before := most
-		id, n, err := m.Upload(c.library().ID(), looking{io.LimitReader(zeros{}, size), look}, size)
+		id, n, err := m.Upload(c.library().ID(), samplingReader{io.LimitReader(zeros{}, size), sample}, size)
 		if err != nil || n != size {
-			t.Fatalf("%d bytes, %v", n, err)
+			t.Fatalf("Upload = %d bytes, %v; want %d", n, err, size)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var scans sync.WaitGroup
 		scans.Go(func() {
 			for ctx.Err() == nil {
-				look()
+				sample()
 				time.Sleep(time.Millisecond)
 			}
 		})
@@ -420,39 +419,38 @@ func TestLargeFile(t *testing.T) {
 		cancel()
 		scans.Wait()
 		if err != nil || len(out.Nodes) != 2 {
-			t.Fatalf("%+v, %v", out, err)
+			t.Fatalf("Publish = %+v, %v; want two nodes", out, err)
 		}
 		c.eventually(time.Minute, "file on the other node", func() bool {
 			info, err := os.Stat(filepath.Join(other.dir, "large"))
 			return err == nil && info.Size() == size
 		})
 		if grown := int64(most) - int64(before); grown > 64<<20 {
-			t.Errorf("memory has grown by %d MiB", grown>>20)
+			t.Errorf("the heap grew by %d MiB, want at most 64", grown>>20)
 		}
 	})
 }
 
-// looking is a reader that calls a function before each Read.
-type looking struct {
+// samplingReader is a reader that calls sample before each Read.
+type samplingReader struct {
 	io.Reader
-	look func()
+	sample func()
 }
 
 // Read implements io.Reader.
-func (l looking) Read(p []byte) (int, error) {
-	l.look()
+func (l samplingReader) Read(p []byte) (int, error) {
+	l.sample()
 	return l.Reader.Read(p)
 }
 
-// TestFileThatCannotBePutInPlace checks that a failed installation is reported and retried, without blocking other files or
-// flooding the cluster.
-func TestFileThatCannotBePutInPlace(t *testing.T) {
+// The failure must neither block other files nor flood the cluster.
+func TestFailedInstallationIsReportedAndRetried(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, other := c.machine(1), c.machine(2)
 		m.start(c)
 		other.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		synctest.Wait()
 		// A file is in the way of the directory d, and it cannot be set aside.
 		aside, obstacle := filepath.Join(other.dir, ".usher/aside"), filepath.Join(other.dir, "d")
@@ -464,7 +462,7 @@ func TestFileThatCannotBePutInPlace(t *testing.T) {
 		before := c.View().Revision()
 		time.Sleep(time.Minute)
 		if n := c.View().Revision() - before; n > 30 {
-			t.Errorf("%d commands in a minute", n)
+			t.Errorf("the retries caused %d commands in a minute, want at most 30", n)
 		}
 		synctest.Wait()
 		if problem, text := other.problem(), other.file("d"); !strings.Contains(problem, "d/a: ") || text != "local" {

@@ -100,13 +100,14 @@ func split(all []want) (jobs [][]want) {
 	return jobs
 }
 
+// downloadJob tries the nodes of from in order until the folder has all content of job.
 func (r *replica) downloadJob(ctx context.Context, f *folder.Folder, job []want, from []peer.ID, received *progress) error {
 	var err error
 	for _, node := range from {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if node == "" {
+		if node == "" { // download passes this placeholder if there is no source.
 			break
 		}
 		if len(job) == 1 {
@@ -119,7 +120,7 @@ func (r *replica) downloadJob(ctx context.Context, f *folder.Folder, job []want,
 		}
 	}
 	switch {
-	case err == nil:
+	case err == nil: // There is no source, or the last one lacks some of the files.
 		err = ErrNobodyHas
 	case ctx.Err() == nil && !isDiskError(err):
 		err = fmt.Errorf("%w: %w", ErrNobodyHas, err)
@@ -231,6 +232,7 @@ func (r *replica) fetchAll(ctx context.Context) {
 			r.noteArrived(f, part)
 		}
 		r.setFull(errors.Join(errs...))
+		// Current versions come first, so past ones are downloaded only while nothing else is missing.
 		if len(all) == 0 && r.appliedRevision() > 0 && (f != looked || !time.Now().Before(nextPast)) {
 			looked, nextPast = f, time.Now().Add(pastEvery)
 			if err := r.fetchPast(ctx, f); err != nil {
@@ -388,6 +390,7 @@ func (s *batchSize) add(f folder.File) (full bool) {
 	s.files++
 	s.bytes += f.Size
 	return s.files == batchFiles || s.files >= connections && s.bytes >= batchTarget
+	// Even large files are downloaded in parallel, so the size alone does not fill a batch.
 }
 
 // nextBatch picks the missing versions to download next: those of documents in use if there are any, otherwise the first ones. It
@@ -445,7 +448,8 @@ func (n documentNames) has(file string) bool {
 
 // Missing returns the content in all that neither this node nor any responding node has. silent lists the nodes with a replica that
 // did not respond and may therefore have it.
-func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
+func (l *Libraries) Missing(ctx context.Context, library uint64, all []fsm.Content,
+) (missing map[fsm.Content]bool, silent []peer.ID, err error) {
 	r, err := l.replicaOf(library)
 	if err != nil {
 		return nil, nil, err

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestNextBatch(t *testing.T) {
+func TestNextBatchIsLimitedAndPrefersDocumentsInUse(t *testing.T) {
 	file := func(path string, size int64) folder.File { return folder.File{Path: path, Size: size} }
 	small := make([]folder.File, batchFiles+1)
 	for i := range small {
@@ -41,18 +41,17 @@ func TestNextBatch(t *testing.T) {
 			got = append(got, f.Path)
 		}
 		if tt.want != nil && !slices.Equal(got, tt.want) || len(rest) != tt.rest || len(batch)+len(rest) != len(tt.all) {
-			t.Errorf("%s: %q, and %d left", tt.name, got, len(rest))
+			t.Errorf("%s: nextBatch = %q and %d left, want %q and %d left", tt.name, got, len(rest), tt.want, tt.rest)
 		}
 	}
 }
 
-// TestDocumentsInUseComeFirst checks that a new disk installs documents with open sessions before all others.
-func TestDocumentsInUseComeFirst(t *testing.T) {
+func TestNewDiskInstallsDocumentsInUseFirst(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, late := c.machine(1), c.machine(2)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		for _, path := range []string{"old", "finance/used.qvw", "new", "newest"} {
 			if _, err := m.publish(path, strings.Repeat(path, 1000)); err != nil {
 				t.Fatal(err)
@@ -64,20 +63,19 @@ func TestDocumentsInUseComeFirst(t *testing.T) {
 		late.changes.Lock()
 		defer late.changes.Unlock()
 		if late.changes.paths[0] != "finance/used.qvw" {
-			t.Errorf("they came in the order %q", late.changes.paths)
+			t.Errorf("the files were installed in the order %q, want finance/used.qvw first", late.changes.paths)
 		}
 	})
 }
 
-// TestBytesThatNobodyHas checks that lost content is distinguished from content in transit, and is installed everywhere once it is
-// uploaded again.
-func TestBytesThatNobodyHas(t *testing.T) {
+// Lost content is distinguished from content in transit, and is installed everywhere once it is uploaded again.
+func TestLostContentIsReportedAndRepairedByUpload(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		one, two := c.machine(1), c.machine(2)
 		one.start(c)
 		two.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		if _, err := one.publish("a", "first", "b", "second"); err != nil {
 			t.Fatal(err)
 		}
@@ -94,7 +92,7 @@ func TestBytesThatNobodyHas(t *testing.T) {
 			return err == nil && len(missing) == 2 && len(silent) == 1 && silent[0] == idOfNode(2)
 		})
 		two.start(c)
-		c.eventually(time.Minute, "answer of the other node", func() bool {
+		c.eventually(time.Minute, "response from the other node", func() bool {
 			missing, silent, err := one.Missing(t.Context(), id, all)
 			return err == nil && len(missing) == 2 && len(silent) == 0
 		})
@@ -103,12 +101,12 @@ func TestBytesThatNobodyHas(t *testing.T) {
 		}
 		missing, _, err := one.Missing(t.Context(), id, all)
 		if err != nil || len(missing) != 1 || !missing[sum("first")] {
-			t.Errorf("missing %v, %v", missing, err)
+			t.Errorf("Missing after one upload = %v, %v; want only the first file", missing, err)
 		}
 		before := c.View().Library("documents").Latest
 		c.eventually(2*time.Minute, "the file on both nodes", func() bool { return one.file("b") == "second" && two.file("b") == "second" })
 		if c.View().Library("documents").Latest != before {
-			t.Error("something was published")
+			t.Error("the repair created a publication, want none")
 		}
 	})
 }

@@ -53,13 +53,17 @@ func newClusterAt(t *testing.T, n int, level uint32) *cluster {
 	t.Helper()
 	c := &cluster{t: t, net: memnet.New(), fsm: fsm.New(fsm.Options{})}
 	row := func(i int) fsm.Node {
-		return fsm.Node{ID: idOfNode(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: peer.DefaultWeight, Addr: ipOf(i) + ":14747", FeatureLevel: level}
+		return fsm.Node{
+			ID: idOfNode(i), Name: fmt.Sprintf("n%d", i), Class: peer.ClassServer, Weight: peer.DefaultWeight,
+			Addr: ipOf(i) + ":14747", FeatureLevel: level,
+		}
 	}
-	c.must(&fsm.InitCluster{UUID: "1", Name: "test", Node: row(1), JoinToken: fsm.JoinToken{ID: "join", Hash: make([]byte, 32), Uses: 9, Expires: fsm.StampOf(time.Now().Add(time.Hour))}})
+	token := fsm.JoinToken{ID: "join", Hash: make([]byte, 32), Uses: 9, Expires: fsm.StampOf(time.Now().Add(time.Hour))}
+	c.mustApply(&fsm.InitCluster{UUID: "1", Name: "test", Node: row(1), JoinToken: token})
 	for i := 2; i <= n; i++ {
-		c.must(&fsm.AdmitNode{TokenID: "join", Node: row(i)})
+		c.mustApply(&fsm.AdmitNode{TokenID: "join", Node: row(i)})
 	}
-	c.must(&fsm.PutLibrary{Name: "documents", Copies: 2, Least: 1})
+	c.mustApply(&fsm.PutLibrary{Name: "documents", Copies: 2, Least: 1})
 	return c
 }
 
@@ -96,7 +100,7 @@ func (c *cluster) entries() [][]byte {
 // View implements node.State.
 func (c *cluster) View() fsm.View { return c.fsm.View() }
 
-func (c *cluster) must(command fsm.Command) fsm.Result {
+func (c *cluster) mustApply(command fsm.Command) fsm.Result {
 	c.t.Helper()
 	res, err := c.Apply(c.t.Context(), fsm.Proposal{Command: command})
 	testkit.OK(c.t, err)
@@ -198,7 +202,7 @@ func (m *machine) stop() {
 	m.done.Wait()
 }
 
-// publish publishes files, given as pairs of path and text.
+// publish publishes files, given as pairs of path and text. An empty text deletes the file.
 func (m *machine) publish(pairs ...string) (Published, error) {
 	m.c.t.Helper()
 	var changes []fsm.FileChange
@@ -222,6 +226,7 @@ func (m *machine) publishChanges(changes []fsm.FileChange) (Published, error) {
 	}, nil)
 }
 
+// file returns the text of a file in the node's folder, or "" if it does not exist.
 func (m *machine) file(path string) string {
 	b, _ := os.ReadFile(filepath.Join(m.dir, path))
 	return string(b)
@@ -237,15 +242,15 @@ func (c *cluster) eventually(limit time.Duration, what string, cond func() bool)
 	c.t.Helper()
 	for end := time.Now().Add(limit); !cond(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			c.t.Fatalf("no %s within %v", what, limit)
+			c.t.Fatalf("timed out after %v waiting for: %s", limit, what)
 		}
 	}
 }
 
-// carriers waits until n nodes have a replica.
-func (c *cluster) carriers(n int) {
+// awaitReplicas waits until n nodes have a replica.
+func (c *cluster) awaitReplicas(n int) {
 	c.t.Helper()
-	c.eventually(time.Minute, fmt.Sprint(n, " copies"), func() bool { return len(c.View().Carriers(c.library().ID())) == n })
+	c.eventually(time.Minute, fmt.Sprint(n, " replicas"), func() bool { return len(c.View().Carriers(c.library().ID())) == n })
 }
 
 func sum(text string) fsm.Content {

@@ -17,7 +17,7 @@ import (
 // follow applies the changes in v that the folder does not have yet.
 func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row *fsm.Library) error {
 	from := max(r.appliedRevision(), f.Complete())
-	if from < row.Restored {
+	if from < row.Restored { // The state was restored from a backup, so this folder may have versions that it lacks.
 		// Back off: an attempt may change the state, which wakes the replica.
 		if r.loop.republish.backingOff() {
 			return r.loop.republish.err
@@ -32,14 +32,16 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		}
 		from = 0 // Files installed after the backup may be missing from the state.
 	}
-	if row.Latest > from || from < row.Cleaned || from == 0 {
+	// Deletions whose rows have been purged are not among the changes, so a folder that may have missed one is compared as a whole.
+	checkAll := from == 0 || from < row.Cleaned
+	if checkAll || row.Latest > from {
 		f.Decide(v.Revision())
 	}
 	r.reviewDelays(f, v, from)
-	if all := from < row.Cleaned || from == 0; all || row.Latest > from {
-		r.markUpdating(f, v, from, all)
+	if checkAll || row.Latest > from {
+		r.markUpdating(f, v, from, checkAll)
 	}
-	if from < row.Cleaned || from == 0 {
+	if checkAll {
 		if err := r.removeUnlisted(f, v); err != nil {
 			return err
 		}
@@ -59,6 +61,7 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 	r.markUpdating(f, v, v.Revision(), false)
 	r.setApplied(v.Revision())
 	r.synced.Store(f)
+	// The folder is complete only up to the revision before its oldest missing version.
 	complete := v.Revision()
 	r.mu.Lock()
 	for _, lacking := range []map[string]folder.File{r.missing, r.heldForRuns} {
@@ -67,13 +70,14 @@ func (r *replica) follow(ctx context.Context, f *folder.Folder, v fsm.View, row 
 		}
 	}
 	r.mu.Unlock()
-	if max(row.Latest, row.Restored) > f.Complete() && complete > f.Complete() {
+	if max(row.Latest, row.Restored) > f.Complete() && complete > f.Complete() { // Most revisions do not concern this library.
 		return f.SetComplete(complete)
 	}
 	return nil
 }
 
-// markUpdating records which top-level directories lack versions or have changed after revision from, or that all may have.
+// markUpdating tells engines which top-level directories are being updated: those that lack versions or have changed after revision
+// from. If all is set, it marks every directory.
 func (r *replica) markUpdating(f *folder.Folder, v fsm.View, from uint64, all bool) {
 	if r.holdsLogs {
 		return
@@ -159,10 +163,11 @@ func (r *replica) stuck() error {
 	return nil
 }
 
+// fileOf converts a file's current version in the cluster state to the form that package folder uses.
 func fileOf(row *fsm.File) folder.File {
 	v, _ := row.Present()
 	from := uint64(0)
-	if len(v.Disks) > 0 {
+	if len(v.Disks) > 0 { // The publisher's disk is listed first.
 		from = v.Disks[0]
 	}
 	return folder.File{
@@ -195,6 +200,7 @@ func (r *replica) diskNumber() uint64 {
 	return 0
 }
 
+// putNow installs batch with put, and queues the versions that could not be installed for a download or a retry.
 func (r *replica) putNow(put func([]folder.File) ([]folder.File, error), batch []folder.File) error {
 	if len(batch) == 0 {
 		return nil
@@ -250,7 +256,7 @@ func (r *replica) arrived() []folder.File {
 		if now.Before(until) {
 			continue
 		}
-		if r.ready[path] == 0 {
+		if r.ready[path] == 0 { // Otherwise it is already in the list.
 			ready = append(ready, path)
 		}
 		delete(r.retryAt, path)

@@ -141,11 +141,12 @@ func (l *Libraries) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		v := l.cfg.Node.View()
-		if !v.Cached() {
+		if !v.Cached() { // The cached state of a starting node lists no files.
 			l.follow(ctx, v)
 			l.metrics.show(v.Libraries(), l.countMissing())
 			l.metrics.showWarnings(v)
 		}
+		// Wait for a change that concerns the replicas, or for the next tick.
 		for now, due := v, false; !due && !affectsReplicas(v, now); now = l.cfg.Node.View() {
 			select {
 			case <-now.Newer():
@@ -237,7 +238,8 @@ func Carries(row *fsm.Library, n *fsm.Node, own bool) bool {
 		return n.Class == peer.ClassServer
 	}
 	tagged := func(tag string) bool { return slices.Contains(n.Tags, tag) }
-	return own || len(n.Engines) > 0 && n.Class == peer.ClassServer && (len(row.Nodes) == 0 || slices.ContainsFunc(row.Nodes, tagged))
+	eligible := len(n.Engines) > 0 && n.Class == peer.ClassServer
+	return own || eligible && (len(row.Nodes) == 0 || slices.ContainsFunc(row.Nodes, tagged))
 }
 
 func (l *Libraries) closeAll() {
@@ -285,7 +287,7 @@ func (l *Libraries) Confirm(library string, putBack bool) error {
 	if r == nil {
 		return ErrNotHere
 	}
-	if r.folder.Load() != nil {
+	if r.folder.Load() != nil { // The folder was not refused, so the decision can only be about a mass deletion.
 		r.resolveMassDeletion(putBack)
 		return nil
 	}

@@ -14,17 +14,17 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestMetrics checks the gauges, and that obsolete series are deleted.
-func TestMetrics(t *testing.T) {
+func TestMetricsShowLibrariesAndDropObsoleteSeries(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m := newMetrics(reg)
-	look := func() (out []string) {
+	gather := func() (out []string) {
 		t.Helper()
 		all, err := reg.Gather()
 		testkit.OK(t, err)
 		for _, f := range all {
 			for _, s := range f.GetMetric() {
-				out = append(out, fmt.Sprint(f.GetName()[len("usher_library_"):], " ", s.GetLabel()[0].GetValue(), " ", s.GetGauge().GetValue()))
+				name := f.GetName()[len("usher_library_"):]
+				out = append(out, fmt.Sprint(name, " ", s.GetLabel()[0].GetValue(), " ", s.GetGauge().GetValue()))
 			}
 		}
 		slices.Sort(out)
@@ -34,45 +34,46 @@ func TestMetrics(t *testing.T) {
 		return &fsm.Library{Meta: fsm.Meta{Created: id}, Name: name, Files: 2, Bytes: 8, Quota: quota}
 	}
 	m.show([]*fsm.Library{row(1, "a", 10), row(2, "b", 0)}, map[uint64]int{1: 1})
-	if diff := cmp.Diff([]string{"bytes a 8", "bytes b 8", "files a 2", "files b 2", "missing_files a 1", "quota_bytes a 10"}, look()); diff != "" {
-		t.Error(diff)
+	want := []string{"bytes a 8", "bytes b 8", "files a 2", "files b 2", "missing_files a 1", "quota_bytes a 10"}
+	if diff := cmp.Diff(want, gather()); diff != "" {
+		t.Errorf("series of two libraries (-want +got):\n%s", diff)
 	}
 	m.show([]*fsm.Library{row(1, "a", 0)}, nil)
-	if diff := cmp.Diff([]string{"bytes a 8", "files a 2"}, look()); diff != "" {
-		t.Error(diff)
+	if diff := cmp.Diff([]string{"bytes a 8", "files a 2"}, gather()); diff != "" {
+		t.Errorf("series after removing a library, a quota and a replica (-want +got):\n%s", diff)
 	}
 }
 
 // A change that cannot affect a library causes no work in its folder, but a run that waits for that revision still begins at once.
-func TestUnrelatedChangeLeavesTheFolderAlone(t *testing.T) {
+func TestUnrelatedStateChangeDoesNotWakeTheReplica(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		synctest.Wait()
 		r, err := m.replicaOf(c.library().ID())
 		testkit.OK(t, err)
 		before := r.appliedRevision()
-		changed := c.must(&fsm.SetSetting{Key: "log.level", Value: "debug"}).Revision
+		changed := c.mustApply(&fsm.SetSetting{Key: "log.level", Value: "debug"}).Revision
 		synctest.Wait()
 		if got := r.appliedRevision(); got != before {
-			t.Errorf("a setting made the replica advance from revision %d to %d", before, got)
+			t.Errorf("a setting made the replica advance from revision %d to %d, want it to stay", before, got)
 		}
 
 		began := time.Now()
 		if err := r.waitFor(t.Context(), changed); err != nil {
-			t.Errorf("waiting for a past revision: %v", err)
+			t.Errorf("waitFor a past revision = %v, want no error", err)
 		}
 		waited := make(chan error)
 		go func() { waited <- r.waitFor(t.Context(), changed+1) }()
 		synctest.Wait()
-		c.must(&fsm.SetSetting{Key: "log.level", Value: "warn"})
+		c.mustApply(&fsm.SetSetting{Key: "log.level", Value: "warn"})
 		if err := <-waited; err != nil {
-			t.Errorf("waiting for a future revision: %v", err)
+			t.Errorf("waitFor a future revision = %v, want no error", err)
 		}
 		if took := time.Since(began); took != 0 {
-			t.Errorf("the waits took %s", took)
+			t.Errorf("the waits took %s, want no time", took)
 		}
 	})
 }

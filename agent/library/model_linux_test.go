@@ -2,6 +2,7 @@ package library
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -25,15 +26,15 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestFileOperations applies random file operations to the folders of three nodes, in rounds in which either one node or all
-// of them write. After each round it checks that:
+// Random file operations are applied to the folders of three nodes, in rounds in which either one node or all of them write.
+// After each round the test checks that:
 //
 //   - every saved content was published, is set aside, or is listed as refused, unless its user has destroyed it;
 //   - what a single writer has done is not undone, and a refused rename deletes nothing on other nodes;
 //   - refused and set-aside files, and only those, are reported to the cluster;
 //   - all folders are equal once the refused files have been given other names;
 //   - every version in the history has the right bytes.
-func TestFileOperations(t *testing.T) {
+func TestRandomFileOperationsConvergeWithoutLoss(t *testing.T) {
 	for seed := range testtier.Size[uint64](2, 60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -46,7 +47,7 @@ func TestFileOperations(t *testing.T) {
 	}
 }
 
-// model is a cluster, and what its users have saved.
+// model is a cluster together with a record of what its users have saved.
 type model struct {
 	*cluster
 	rng   *rand.Rand
@@ -61,12 +62,12 @@ type model struct {
 
 func newModel(t *testing.T, seed uint64) *model {
 	m := &model{cluster: newCluster(t, 3), rng: rand.New(rand.NewPCG(seed, 1)), saved: map[string]bool{}, published: map[fsm.Content]bool{}}
-	m.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+	m.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 	for i := range 3 {
 		m.nodes = append(m.nodes, m.machine(i+1))
 		m.nodes[i].start(m)
 	}
-	m.carriers(3)
+	m.awaitReplicas(3)
 	return m
 }
 
@@ -99,7 +100,7 @@ func (m *model) pause(d time.Duration) {
 	synctest.Wait()
 }
 
-// soon waits until a check finds no fault. Reports reach the cluster a few seconds after their cause.
+// soon waits until fault returns "". Reports reach the cluster a few seconds after their cause.
 func (m *model) soon(fault func() string) {
 	m.t.Helper()
 	for began := time.Now(); fault() != ""; m.pause(time.Second) {
@@ -151,7 +152,7 @@ func (m *model) round(single bool) {
 	m.checkHistory(n)
 }
 
-// operate makes one random change. Many fail, as they would for a user, because the source or the target does not fit.
+// operate makes one random change. Many fail, as they would for a user, because the source or the target is unsuitable.
 func (m *model) operate(n *machine, is tree) {
 	dir := func() string { return pick(m.rng, ".", ".", "d", "d", "e", "d/s") }
 	name := func() string { return path.Join(dir(), pick(m.rng, "a", "b", "c", "e")) }
@@ -239,8 +240,9 @@ func (m *model) checkSaves() {
 	for _, n := range m.nodes {
 		m.soon(func() string {
 			status, report := n.status(), n.reported()
-			if strings.Contains(report, "set aside") != (len(status.Aside) > 0) || len(status.Refused) > 0 && !strings.Contains(report, "not published") {
-				return fmt.Sprintf("n%d reports %q and has %+v", n.i, report, status)
+			if strings.Contains(report, "set aside") != (len(status.Aside) > 0) ||
+				len(status.Refused) > 0 && !strings.Contains(report, "not published") {
+				return fmt.Sprintf("n%d reports %q, want a warning for each kind of file in its status %+v", n.i, report, status)
 			}
 			return ""
 		})
@@ -340,7 +342,7 @@ func (m *machine) tick() {
 	probe := filepath.Join(m.dir, "..", "probe")
 	now := func() syscall.Timespec {
 		var s syscall.Stat_t
-		m.check(os.WriteFile(probe, []byte("x"), 0o600), syscall.Stat(probe, &s))
+		testkit.OK(m.c.t, errors.Join(os.WriteFile(probe, []byte("x"), 0o600), syscall.Stat(probe, &s)))
 		return s.Ctim
 	}
 	for began := now(); now() == began; {
@@ -348,23 +350,15 @@ func (m *machine) tick() {
 	}
 }
 
-// check fails the test for the first error.
-func (m *machine) check(errs ...error) {
-	m.c.t.Helper()
-	for _, err := range errs {
-		testkit.OK(m.c.t, err)
-	}
-}
-
 func (m *machine) move(from, to string) {
 	m.c.t.Helper()
-	m.check(os.Rename(filepath.Join(m.dir, from), filepath.Join(m.dir, to)))
+	testkit.OK(m.c.t, os.Rename(filepath.Join(m.dir, from), filepath.Join(m.dir, to)))
 }
 
 func (m *machine) status() Status {
 	m.c.t.Helper()
 	s, err := m.Status(m.c.library().ID())
-	m.check(err)
+	testkit.OK(m.c.t, err)
 	return s
 }
 
@@ -377,9 +371,9 @@ func (m *machine) reported() string {
 func (m *machine) version(v fsm.Version) string {
 	m.c.t.Helper()
 	f, err := m.Open(m.c.t.Context(), m.c.library().ID(), v.Content, v.Size)
-	m.check(err)
+	testkit.OK(m.c.t, err)
 	defer f.Close()
 	b, err := io.ReadAll(f)
-	m.check(err)
+	testkit.OK(m.c.t, err)
 	return string(b)
 }

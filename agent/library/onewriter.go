@@ -53,7 +53,7 @@ func (w *watcher) markWritten(v fsm.View) {
 	}
 }
 
-// paused is lasted for a file with one writer.
+// paused reports whether a change to a file with one writer is due. Its program may never close it, so a pause in the writes is enough.
 func (s *pendingChange) paused(now time.Time, who folder.Writers) bool {
 	s.open = who == folder.SomeWriters
 	interval := min(max(time.Duration(s.Stat.Size/publishRate)*time.Second, writePause), maxUnstable)
@@ -92,7 +92,11 @@ func (r *replica) revertForeign(f *folder.Folder) error {
 	v := r.libs.cfg.Node.View()
 	for _, path := range r.writtenFiles() {
 		h := v.Home(r.id, v.DocumentOf(r.id, path))
-		if h == nil || h.Node == r.libs.cfg.Node.Self || !r.isCurrent(f, v, path) || f.Writers(path) == folder.SomeWriters || !f.IsModified(path) {
+		if h == nil || h.Node == r.libs.cfg.Node.Self {
+			continue
+		}
+		// follow replaces an outdated file anyway, and an open file must not be taken from its program.
+		if !r.isCurrent(f, v, path) || f.Writers(path) == folder.SomeWriters || !f.IsModified(path) {
 			continue
 		}
 		var err error
@@ -108,7 +112,7 @@ func (r *replica) revertForeign(f *folder.Folder) error {
 	return nil
 }
 
-// isCurrent reports whether a local file is, or was written on top of, its version in v.
+// isCurrent reports whether a local file is the version that v lists, or a local change to that version.
 func (r *replica) isCurrent(f *folder.Folder, v fsm.View, path string) bool {
 	base, err := f.Installed(path)
 	return err == nil && !outdated(base, v.File(r.id, path))
@@ -131,8 +135,8 @@ func (l *Libraries) Written(library uint64) (documents []string) {
 
 // Condition describes this node's copies of a document's files with one writer.
 type Condition struct {
-	Current bool // all are based on their latest versions
-	Settled bool // those that are have no writer and no unpublished changes
+	Current bool // all copies are based on their latest versions
+	Settled bool // none of the current copies has a writer or unpublished changes
 }
 
 // Inspect examines a document's files on the disk. It fails until the replica has caught up with the cluster after a start.
@@ -145,6 +149,7 @@ func (l *Libraries) Inspect(library uint64, document string) (Condition, error) 
 	if f == nil || f != r.folder.Load() || !r.shared.Load() {
 		return Condition{}, ErrNotHere
 	}
+	// Enter only the directories above and below the document.
 	paths, err := f.List(func(dir string) bool {
 		dir = fsm.FoldPath(dir) + "/"
 		return strings.HasPrefix(folded, dir) || strings.HasPrefix(dir, folded+"/")
@@ -160,6 +165,7 @@ func (l *Libraries) Inspect(library uint64, document string) (Condition, error) 
 	}
 	for _, path := range slices.Compact(slices.Sorted(slices.Values(paths))) {
 		switch {
+		// Skip the files of other documents, and side files, which are checked together with their databases.
 		case !strings.HasPrefix(fsm.FoldPath(path), folded), fsm.FoldPath(v.DocumentOf(library, path)) != folded, f.IsSideFile(path):
 		case !r.isCurrent(f, v, path):
 			out.Current = false
@@ -173,6 +179,6 @@ func (l *Libraries) Inspect(library uint64, document string) (Condition, error) 
 // MayHold guesses from the disk whether a library has files of a document. It serves a starting node, whose state lists no files yet.
 func (l *Libraries) MayHold(library, document string) bool {
 	top, _, _ := strings.Cut(fsm.FoldPath(document), "/")
-	all, _ := os.ReadDir(cmp.Or(l.cfg.Folders[library], filepath.Join(l.cfg.Dir, library))) //nolint:errcheck // then it has none
+	all, _ := os.ReadDir(cmp.Or(l.cfg.Folders[library], filepath.Join(l.cfg.Dir, library))) //nolint:errcheck // then no file matches
 	return top != "" && slices.ContainsFunc(all, func(e os.DirEntry) bool { return strings.HasPrefix(fsm.FoldPath(e.Name())+".", top+".") })
 }

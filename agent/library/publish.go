@@ -181,7 +181,8 @@ func (p *publication) checkSizes(f *folder.Folder) error {
 		case c.Size == 0:
 			c.Size = info.Size()
 		case c.Size != info.Size():
-			return &fsm.Error{Code: fsm.CodeInvalid, Message: fmt.Sprintf("%s: its content has %d bytes, not %d", c.Path, info.Size(), c.Size)}
+			message := fmt.Sprintf("%s: its content has %d bytes, not %d", c.Path, info.Size(), c.Size)
+			return &fsm.Error{Code: fsm.CodeInvalid, Message: message}
 		}
 	}
 	return nil
@@ -198,6 +199,7 @@ type publication struct {
 	onProgress func(Progress)
 }
 
+// run stages the changes, waits until enough disks have stored their content, and then calls commit.
 func (p *publication) run(ctx context.Context, commit Commit) (Published, error) {
 	revision, err := p.stage(ctx)
 	if err != nil {
@@ -248,7 +250,7 @@ func (p *publication) stage(ctx context.Context) (revision uint64, err error) {
 func parts(all []fsm.FileChange) (out [][]fsm.FileChange) {
 	begin, size := 0, 0
 	for i := range all {
-		n := len(all[i].Path) + 80
+		n := len(all[i].Path) + 80 // an allowance for the other fields
 		if size+n > stageSize {
 			out = append(out, all[begin:i])
 			begin, size = i, 0
@@ -333,12 +335,13 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 				p.open = append(p.open, OpenFile{x.node, x.line.Open})
 			}
 			switch {
-			case !x.ended:
+			case !x.ended: // only progress
 			case x.err != nil:
 				open--
 				delete(progressOf, x.node)
 				errs = append(errs, x.err)
 				p.r.log.Warn().Err(x.err).Str("node_name", nameOf(v, x.node)).Msg("a replica could not store the new files yet")
+				// Offer the files to another replica instead, for example to the next gateway of that site.
 				others = slices.DeleteFunc(others, func(other location) bool { return other.node == x.node })
 				sendOffers()
 			default:
@@ -368,6 +371,7 @@ func (p *publication) collect(ctx context.Context, revision uint64, copies int) 
 		}
 		return 1
 	}
+	// Replicas rely on this order to recognize their own publications; see fileOf.
 	slices.SortStableFunc(disks, func(a, b disk) int { return own(a) - own(b) })
 	if len(disks) == 0 {
 		return nil, fmt.Errorf("no disk has the files: %w", errors.Join(errs...))
@@ -492,6 +496,7 @@ func (r *replica) publishFound(ctx context.Context, f *folder.Folder, found []fo
 	switch {
 	case err == nil:
 		return nil
+	// The files themselves were not rejected, so splitting the list would not help.
 	case out.Revision == 0 || !errors.As(err, &no) || no.Code == fsm.CodeState || no.Code == fsm.CodeExpired:
 		return err
 	case !refused:
@@ -520,18 +525,21 @@ const (
 // newerThanState classifies a local version after a restore. If the restore lost the version, it also returns the change that
 // republishes it. Among replicas the newest version wins, but anything that users have published since the restore stays.
 func newerThanState(v fsm.View, row *fsm.Library, file folder.File) (fsm.FileChange, restoreStatus) {
-	if file.Revision <= row.Until || file.Revision >= row.Restored {
+	if file.Revision <= row.Until || file.Revision >= row.Restored { // It is in the backup, or was published after the restore.
 		return fsm.FileChange{}, known
 	}
 	is := v.FileInAnyCase(row.ID(), file.Path)
 	now, there := is.Present()
 	switch {
+	// The state already agrees with this disk.
 	case !there && file.Deleted, there && !file.Deleted && now.Content == fsm.Content(file.Content):
 		return fsm.FileChange{}, known
 	case is == nil && row.Cleaned > row.Restored: // The file may have been deleted since, and its row purged.
 		return fsm.FileChange{}, superseded
+	// A user has published another version since the restore. Only republished versions have Was.
 	case is != nil && now.Revision > row.Restored && now.Was == 0 && !file.Deleted:
 		return fsm.FileChange{}, superseded
+	// A user's version outranks the lost deletion, or another replica has republished a version that is at least as new.
 	case is != nil && now.Revision > row.Restored && (now.Was == 0 || now.Was >= file.Revision):
 		return fsm.FileChange{}, known
 	}

@@ -30,8 +30,8 @@ type replica struct {
 	log       zerolog.Logger
 	wake      chan struct{} // wakes run
 	wakeFetch chan struct{} // wakes fetchAll
-	fetching  chan struct{} // a lock; see fetchInTurn
-	fetched   progress      // of all calls of fetchInTurn
+	fetching  chan struct{} // a lock that fetchInTurn holds during a download
+	fetched   progress      // total of all calls of fetchInTurn
 	wakeWatch chan struct{} // makes watch scan at once
 	cancel    context.CancelFunc
 	done      chan struct{}
@@ -75,8 +75,8 @@ type guardedState struct {
 // loopState is the part of a replica that only the run goroutine uses, so it needs no lock.
 type loopState struct {
 	registered *folder.Folder // the folder for which catchUp has succeeded
-	report     attempt        // of sendReport
-	republish  attempt        // of republishLost
+	report     attempt        // the last call of sendReport
+	republish  attempt        // the last call of republishLost
 	statusAt   time.Time      // when the replica's status was last reported
 	sweptAt    time.Time
 
@@ -271,7 +271,7 @@ func (r *replica) update(ctx context.Context) error {
 	}
 	v := r.libs.cfg.Node.View()
 	row := v.LibraryByID(r.id)
-	if row == nil || v.Revision() < f.Newest() {
+	if row == nil || v.Revision() < f.Newest() { // An older state would undo what the folder has already installed.
 		return nil
 	}
 	r.shared.Store(row.Mode == fsm.ModeFolder)
@@ -292,7 +292,7 @@ func (r *replica) update(ctx context.Context) error {
 			return err
 		}
 	}
-	if r.shared.Load() != f.Shared() {
+	if r.shared.Load() != f.Shared() { // The library's mode has changed, so follow must check every file.
 		if err := f.Share(r.shared.Load()); err != nil {
 			return err
 		}
@@ -406,12 +406,13 @@ func (r *replica) report(ctx context.Context) error {
 	switch {
 	case f != nil && f == r.loop.registered:
 		is, warnings = r.statusReport(f), r.warnings(f)
-		if is.Problem == "" && atSharedLevel(n.View()) {
+		if is.Problem == "" && atSharedLevel(n.View()) { // Warnings travel in the same field, so a problem hides them.
 			is.Problem = fsm.PackWarnings(warnings)
 		}
 	case f == nil && known != nil: // The folder is no longer available.
 		is = fsm.ReportCarrier{
-			Node: n.Self, Library: r.id, Disk: known.Disk, Folder: known.Folder, Complete: known.Complete, Missing: known.Missing, Problem: clip(r.problem(), 500),
+			Node: n.Self, Library: r.id, Disk: known.Disk, Folder: known.Folder, Complete: known.Complete, Missing: known.Missing,
+			Problem: clip(r.problem(), 500),
 		}
 	default:
 		return nil // The cluster has not registered this replica, or has rejected it.
@@ -421,8 +422,11 @@ func (r *replica) report(ctx context.Context) error {
 		now.Sub(r.loop.statusAt) < overdue
 	// Most replicas of a large cluster briefly lack each new log file, which is not worth two commands from each of them.
 	lacksLogs := r.holdsLogs && is.Missing > 0 && now.Sub(r.loop.statusAt) < reportEvery
-	urgent := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder ||
-		known.Problem != is.Problem && !onlyNumbers || (known.Missing == 0) != (is.Missing == 0) && !lacksLogs || known.Complete > is.Complete
+	otherFolder := known == nil || string(known.Disk) != string(is.Disk) || known.Folder != is.Folder
+	urgent := otherFolder ||
+		known.Problem != is.Problem && !onlyNumbers ||
+		(known.Missing == 0) != (is.Missing == 0) && !lacksLogs ||
+		known.Complete > is.Complete // The cluster counts on versions that the folder may no longer have.
 	if !urgent && (known.Complete >= is.Complete || now.Sub(r.loop.statusAt) < reportEvery) {
 		return nil
 	}
@@ -457,7 +461,7 @@ func (r *replica) sweep(ctx context.Context, f *folder.Folder) error {
 		return nil
 	}
 	r.loop.sweptAt = now
-	if !r.shared.Load() && r.synced.Load() == f {
+	if !r.shared.Load() && r.synced.Load() == f { // In a shared folder, a missing file is a user's deletion.
 		if err := r.putBackLost(ctx, f); err != nil {
 			return err
 		}

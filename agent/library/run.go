@@ -115,6 +115,7 @@ func waitForAll(ctx context.Context, all []*replica, revision uint64) error {
 	return nil
 }
 
+// begin adds one library to the run. It reserves the paths in writes, saves their files, and records the state of the folder.
 func (run *Run) begin(ctx context.Context, library string, writes []string) error {
 	row := run.libs.cfg.Node.View().Library(library)
 	if row == nil {
@@ -131,7 +132,8 @@ func (run *Run) begin(ctx context.Context, library string, writes []string) erro
 	if f == nil {
 		return ErrNotHere
 	}
-	if i := slices.IndexFunc(writes, r.hasOneWriter); i >= 0 { // Away from the home, the run would succeed and its output be set aside.
+	// On any node but the file's home, the run would succeed and its output would then be set aside.
+	if i := slices.IndexFunc(writes, r.hasOneWriter); i >= 0 {
 		return fmt.Errorf("%s has one writer, so a task cannot publish it: let the task write another file", writes[i])
 	}
 	p := &runFiles{r: r, f: f, task: run.cfg.Task, fence: run.cfg.Fence, writes: writes, taken: map[string]folder.File{}}
@@ -202,7 +204,8 @@ func (r *replica) isWritten(path string, but *runFiles) bool {
 	return false
 }
 
-// mayWrite excludes files with one writer, because a failed run would undo what users have written to them meanwhile.
+// mayWrite reports whether the run's patterns match path. It is false for files with one writer, because a failed run would undo what
+// users have written to them meanwhile.
 func (p *runFiles) mayWrite(path string) bool {
 	folded := fsm.FoldPath(path)
 	return slices.ContainsFunc(p.writes, func(w string) bool { return rules.Matches(w, folded) }) && !p.r.hasOneWriter(path)
@@ -330,8 +333,8 @@ func (p *runFiles) checkVisible(skipped folder.Skipped) error {
 		matched := skipped[path] != folder.NotRegular &&
 			(p.mayWrite(path) || slices.ContainsFunc(p.writes, func(w string) bool { return rules.Overlap(w, folded+"/*") }))
 		if named || matched && (p.f.ModifiedDuring(p.fence, path) || slices.ContainsFunc(slices.Collect(maps.Keys(p.kept)), place.Hides)) {
-			return fmt.Errorf("cannot publish what the run wrote to %s/%s (%s): it must be an ordinary file or directory that the agent's user can read",
-				p.r.name, path, skipped[path])
+			return fmt.Errorf("cannot publish what the run wrote to %s/%s (%s): "+
+				"it must be an ordinary file or directory that the agent's user can read", p.r.name, path, skipped[path])
 		}
 	}
 	return nil
@@ -585,6 +588,7 @@ func (r *replica) cleanUpRuns(ctx context.Context, f *folder.Folder) error {
 		if r.loop.recheckUntil[fence].IsZero() {
 			r.loop.recheckUntil[fence] = now.Add(recheckFor)
 		}
+		// A shared folder is checked only once, because later changes to these files may be those of users.
 		err = errors.Join(err, p.cleanUp(ctx, r.shared.Load() || !now.Before(r.loop.recheckUntil[fence])))
 		r.removeRun(p)
 	}
@@ -626,12 +630,13 @@ func (p *runFiles) cleanUp(ctx context.Context, last bool) error {
 			delete(there, file.Path)
 			p.kept[file.Path] = file
 			now, present := v.File(p.r.id, file.Path).Present()
+			// Revert a file that has changed on the disk, or whose indexed version is not the cluster's.
 			if !untouched[file.Path] || present == file.Deleted || present && fsm.Content(file.Content) != now.Content {
 				wrote = append(wrote, file.Path)
 			}
 		}
 	}
-	if !p.r.shared.Load() { // see end
+	if !p.r.shared.Load() { // In a shared folder, a user may have written these files, so they must be set aside.
 		if err := p.f.Note(wrote, nil); err != nil {
 			return err
 		}

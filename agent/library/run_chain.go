@@ -19,13 +19,13 @@ import (
 //	earlier run:  work -> Flush: its node's changes are published -> end
 //	later run:                                                       awaitEarlier: they are installed on its node -> work
 //
-// Between the tasks of a chain, a wait that is in vain fails the run. Other runs wait briefly, and then continue. So does a chain in
-// a library that is unrelated to it, because the changes there are probably those of people or apps.
+// If a wait between the tasks of a chain times out, the run fails. Other runs wait briefly and then continue. A chain does so too in a
+// library that its tasks do not write to, because the changes there probably come from users or apps.
 
 const (
 	chainPoll    = 50 * time.Millisecond
-	chainTimeout = 6 * time.Minute // without progress
-	maxChainWait = time.Hour       // for downloads, whose progress may be that of other files
+	chainTimeout = 6 * time.Minute // how long a chain waits without progress
+	maxChainWait = time.Hour       // total limit for a wait, because the downloads that make progress may be those of other files
 	closeGrace   = 5 * time.Second // a file that is open for longer after a run has ended belongs to another program
 )
 
@@ -43,14 +43,14 @@ func (r *replica) isUnrelated(task string) bool {
 	return len(writes) > 0 && !slices.ContainsFunc(writes, func(w string) bool { return strings.HasPrefix(w, r.name+"/") })
 }
 
-// unpublished is what a scan has found out about a local change.
+// unpublished is the state of a local change at the last scan.
 type unpublished struct {
 	since   time.Time // when the file was first seen in its current state
 	stat    folder.Stat
 	open    bool
 	sending bool   // it is being published, or waits for a worker
 	refused string // why the library rejects it
-	unfit   string // why no version of the file can be published as it is, whatever the library's limits
+	unfit   string // why the file cannot be published, regardless of the library's limits
 }
 
 // noteScan records the unpublished changes for Flush. began is when the scan started.
@@ -83,6 +83,7 @@ type watchedFolder struct {
 	complete uint64 // the folder's Complete when the run began
 }
 
+// watchedFolders returns the shared folders whose watchers can publish what a run writes.
 func watchedFolders(all []*replica) (out []watchedFolder) {
 	for _, r := range all {
 		if f := r.folder.Load(); f != nil && r.shared.Load() && (r.problem() == "" || r.synced.Load() == f) {
@@ -127,13 +128,14 @@ func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool)
 		} else if awaited == nil {
 			awaited = maps.Clone(now)
 			w.r.runsMu.RLock()
+			// Wait only for changes made during the run, and not for declared output, which its run publishes itself.
 			maps.DeleteFunc(awaited, func(path string, u unpublished) bool { return u.since.Before(w.began) || w.r.isWritten(path, nil) })
 			w.r.runsMu.RUnlock()
 		}
 		var waiting, refused tally
 		for path, was := range awaited {
 			switch is, pending := now[path]; {
-			case !pending:
+			case !pending: // It has been published, or the change was undone.
 				progress = time.Now()
 			case is.unfit != "":
 				left.add(path, is.unfit)
@@ -142,7 +144,7 @@ func (w watchedFolder) flush(ctx context.Context, ended time.Time, chained bool)
 			case is.refused != "":
 				refused.add(path, is.refused)
 			default:
-				if waiting.add(path, ""); is.sending { // A publication has its own limit.
+				if waiting.add(path, ""); is.sending { // A publication has its own timeout.
 					progress = time.Now()
 				}
 				continue
@@ -214,9 +216,11 @@ func (r *replica) awaitEarlier(ctx context.Context, earlier []*fsm.Occurrence, c
 		awaited = slices.DeleteFunc(awaited, func(file earlierFile) bool {
 			lacking, missing := r.missing[file.path]
 			_, held := r.heldForRuns[file.path]
+			// A run that does not depend on the file skips it if it is unlikely to arrive soon.
 			if !file.needed && (held || lacking.Waits || r.problemText != "" || late(file)) {
 				return true
 			}
+			// A local app may keep its log open for as long as it runs, so even a chain does not wait for that.
 			return r.applied >= file.revision && !missing && !held || lacking.Waits && folder.IsLog(file.path)
 		})
 		r.mu.Unlock()
@@ -247,6 +251,7 @@ func writtenBy(v fsm.View, row *fsm.File, runs []*fsm.Occurrence) (earlierFile, 
 	for _, version := range row.Versions() {
 		for _, o := range runs {
 			wrote := func(a fsm.Attempt) bool {
+				// The publisher's disk is listed first.
 				if version.Revision < a.Fence || version.Revision > o.Modified || len(version.Disks) == 0 {
 					return false
 				}

@@ -23,9 +23,10 @@ func (m *machine) beginRun(cfg RunConfig) (*Run, error) {
 
 // declareOtherOutput creates a task that writes only to another library.
 func (c *cluster) declareOtherOutput(task string) {
-	c.must(&fsm.PutLibrary{Name: "other", Mode: fsm.ModePublish, Copies: 1, Least: 1})
-	c.must(&fsm.PutWritingTask{Task: fsm.Task{
-		Name: task, Document: "sales", Every: time.Hour, Start: fsm.StampOf(time.Now()), Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,
+	c.mustApply(&fsm.PutLibrary{Name: "other", Mode: fsm.ModePublish, Copies: 1, Least: 1})
+	c.mustApply(&fsm.PutWritingTask{Task: fsm.Task{
+		Name: task, Document: "sales", Every: time.Hour, Start: fsm.StampOf(time.Now()),
+		Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,
 		Overlap: fsm.OverlapSkip, Missed: fsm.MissedSkip,
 	}, Writes: []string{"other/*"}})
 }
@@ -61,7 +62,7 @@ func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
 				cut.Store(true)
 				a.start(c)
 				b.start(c)
-				c.carriers(2)
+				c.awaitReplicas(2)
 				if name == "an unrelated library" {
 					c.declareOtherOutput("load")
 				}
@@ -87,7 +88,7 @@ func TestRunWaitsForTheFilesOfEarlierRuns(t *testing.T) {
 	}
 }
 
-func TestFlushPublishesWhatARunWrote(t *testing.T) {
+func TestFlushPublishesUndeclaredOutputOfARun(t *testing.T) {
 	for name, test := range map[string]struct {
 		work func(a, b *machine)
 		want string // part of: the published text | note | error
@@ -123,11 +124,11 @@ func TestFlushPublishesWhatARunWrote(t *testing.T) {
 		}, "old||<nil>"},
 		"refused in an unrelated library": {func(a, _ *machine) {
 			a.c.declareOtherOutput("t")
-			a.c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 4})
+			a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 4})
 			a.write("f", "newer")
 		}, "old||<nil>"},
 		"too few disks": {func(a, b *machine) {
-			a.c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
+			a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
 			b.stop()
 			a.write("f", "newer")
 		}, `old||library documents: dependent tasks would not see what this run wrote: "f" is not published after 6m0s`},
@@ -154,7 +155,7 @@ func TestFlushPublishesWhatARunWrote(t *testing.T) {
 	}
 }
 
-func TestLogThatAnAppKeepsOpenDoesNotStopAChain(t *testing.T) {
+func TestOpenLogDoesNotBlockDependentRun(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs leases")
 	}

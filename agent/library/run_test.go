@@ -14,32 +14,35 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestDifferences(t *testing.T) {
+func TestDifferencesListsAddedChangedAndRemovedFiles(t *testing.T) {
 	before := map[string]folder.Stat{"same": {Size: 1}, "size": {Size: 1}, "time": {Size: 1}, "mode": {Size: 1}, "gone": {Size: 1}}
-	now := map[string]folder.Stat{"same": {Size: 1}, "size": {Size: 2}, "time": {Size: 1, Changed: 1}, "mode": {Size: 1, Executable: true}, "new": {}}
+	now := map[string]folder.Stat{
+		"same": {Size: 1}, "size": {Size: 2}, "time": {Size: 1, Changed: 1}, "mode": {Size: 1, Executable: true}, "new": {},
+	}
 	if d := cmp.Diff([]string{"gone", "mode", "new", "size", "time"}, differences(before, now)); d != "" {
-		t.Error(d)
+		t.Errorf("differences (-want +got):\n%s", d)
 	}
 }
 
-func TestStrayError(t *testing.T) {
+func TestUndeclaredWriteIsPermanentErrorUnlessRunsOverlap(t *testing.T) {
 	e := &StrayError{Paths: []string{"docs/a", "docs/b"}}
-	if want := "the run changed files that are not listed in its task's writes: docs/a, docs/b; add the files to the task's writes"; e.Error() != want || !e.Permanent() {
-		t.Errorf("%v, permanent %v", e, e.Permanent())
+	const want = "the run changed files that are not listed in its task's writes: docs/a, docs/b; add the files to the task's writes"
+	if e.Error() != want || !e.Permanent() {
+		t.Errorf("Error = %q and Permanent = %t, want %q and true", e, e.Permanent(), want)
 	}
 	e = &StrayError{Paths: make([]string, 12), Beside: []string{"load"}}
 	if e.Permanent() {
-		t.Error("another run may have done it, and this one is not tried again")
+		t.Error("Permanent = true with a concurrent run, want false")
 	}
 }
 
-// TestRunThatDidNotEnd checks that files created by an unfinished run are set aside, and that older files of other programs stay.
-func TestRunThatDidNotEnd(t *testing.T) {
+// Files created by an unfinished run are set aside, and that older files of other programs stay.
+func TestRestartRevertsOnlyTheUnfinishedRunsFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		if _, err := m.publish("qvd/ours", "one"); err != nil {
 			t.Fatal(err)
 		}
@@ -49,40 +52,39 @@ func TestRunThatDidNotEnd(t *testing.T) {
 		}
 		write("qvd/old", "theirs")
 		testkit.OK(t, os.Chtimes(filepath.Join(m.dir, "qvd/old"), time.Unix(1, 0), time.Unix(1, 0)))
-		if _, err := m.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}}); err != nil {
+		if _, err := m.beginRun(RunConfig{Writes: []string{"documents/qvd/*"}}); err != nil {
 			t.Fatal(err)
 		}
 		write("qvd/new", "half")
 		write("qvd/ours", "half, too")
 		m.stop()
 		m.start(c)
-		c.eventually(5*time.Minute, "the version that was written over", func() bool { return m.file("qvd/ours") == "one" })
+		c.eventually(5*time.Minute, "restoration of the overwritten version", func() bool { return m.file("qvd/ours") == "one" })
 		if got := m.file("qvd/old"); got != "theirs" {
-			t.Errorf("what others had there is %q", got)
+			t.Errorf("another program's older file holds %q, want \"theirs\"", got)
 		}
 		s, err := m.Status(c.library().ID())
 		if err != nil || len(s.Aside) != 1 || s.Aside[0].Path != "qvd/new" || m.file("qvd/new") != "" {
-			t.Errorf("set aside: %+v, %v", s.Aside, err)
+			t.Errorf("Status lists %+v as set aside, %v; want only qvd/new, and that gone from the folder", s.Aside, err)
 		}
 	})
 }
 
-// TestSizeOfAChange checks that a published file gets the real size of its content, whether or not a size was given.
-func TestSizeOfAChange(t *testing.T) {
+func TestPublishRejectsWrongSizeAndFillsInMissingSize(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		m, other := c.machine(1), c.machine(2)
 		m.start(c)
 		other.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		id, _, err := m.Upload(c.library().ID(), strings.NewReader("one"), -1)
 		testkit.OK(t, err)
 		if _, err := m.publishChanges([]fsm.FileChange{{Path: "a", Content: id, Size: 4}}); !fsm.IsCode(err, fsm.CodeInvalid) {
-			t.Errorf("a wrong size: %v", err)
+			t.Errorf("Publish with a wrong size = %v, want CodeInvalid", err)
 		}
 		out, err := m.publishChanges([]fsm.FileChange{{Path: "a", Content: id}})
 		if err != nil || len(out.Nodes) != 2 || out.Bytes != 3 {
-			t.Errorf("without a size: %+v, %v", out, err)
+			t.Errorf("Publish without a size = %+v, %v; want 3 bytes on two nodes", out, err)
 		}
 		c.eventually(time.Minute, "the file on both", func() bool { return other.file("a") == "one" })
 	})

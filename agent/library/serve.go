@@ -30,11 +30,12 @@ import (
 //	GET  /aside/LIBRARY?path=P  returns the versions of that file that were set aside
 //	POST /offer                 takes a staged publication; returns JSON lines with the progress and finally the result
 
+// Limits and constants of the protocol.
 const (
 	smallFile     = 1 << 20 // largest file that is sent in a batch
 	batchFiles    = 1_000
 	batchBytes    = 4 << 20
-	notHere       = 1<<32 - 1
+	notHere       = 1<<32 - 1 // the length that stands for a file that the node lacks
 	maxRequest    = 1 << 20
 	progressEvery = time.Second
 )
@@ -211,7 +212,7 @@ func (l *Libraries) serveOffer(w http.ResponseWriter, r *http.Request) {
 	}
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		if len(o.Wanted) > 0 {
+		if len(o.Wanted) > 0 { // The caller uses this node as the gateway of its site.
 			done <- c.fetchForSite(ctx, o.Wanted)
 			return
 		}

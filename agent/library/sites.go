@@ -47,6 +47,7 @@ func recipients(self location, others []location, copies int) []peer.ID {
 	var spare []peer.ID
 	for _, o := range others {
 		if taken[o.site] == 0 || o.site == self.site && taken[o.site] < max(localOffers, copies) {
+			// others is sorted by node ID, so the first replica of another site is its gateway.
 			out = append(out, o.node)
 			taken[o.site]++
 		} else {
@@ -85,7 +86,7 @@ func (r *replica) fetch(ctx context.Context, f *folder.Folder, wants []want) err
 	return r.fetchInTurn(ctx, f, wants)
 }
 
-// wantedContent is a want on the wire.
+// wantedContent identifies content in a request to a gateway.
 type wantedContent struct {
 	ID   content.ID `json:"id"`
 	Size int64      `json:"size"`

@@ -15,7 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestRecipients(t *testing.T) {
+func TestRecipientsAreLocalReplicasAndOnePerSite(t *testing.T) {
 	for _, c := range []struct {
 		sites  string // the first is the publisher's
 		copies int
@@ -32,7 +32,7 @@ func TestRecipients(t *testing.T) {
 			all = append(all, location{peer.ID(fmt.Sprint(i)), string(site)})
 		}
 		if got := fmt.Sprint(recipients(all[0], all[1:], c.copies)); got != c.want {
-			t.Errorf("%d copies in %s: %s, want %s", c.copies, c.sites, got, c.want)
+			t.Errorf("recipients of %d copies in the sites %s = %s, want %s", c.copies, c.sites, got, c.want)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func (l siteLink) Read(p []byte) (int, error) {
 func startSites(c *cluster, layout string, rtt, perByte time.Duration) (all []*machine, crossed *atomic.Int64) {
 	crossed = new(atomic.Int64)
 	for i, site := range layout {
-		c.must(&fsm.UpdateNode{ID: idOfNode(i + 1), Tags: &[]string{fsm.SiteTagPrefix + string(site)}})
+		c.mustApply(&fsm.UpdateNode{ID: idOfNode(i + 1), Tags: &[]string{fsm.SiteTagPrefix + string(site)}})
 		m := c.machine(i + 1)
 		m.dialed = func(to peer.ID, conn net.Conn) net.Conn {
 			if c.View().Node(to).Site() == string(site) {
@@ -72,7 +72,7 @@ func startSites(c *cluster, layout string, rtt, perByte time.Duration) (all []*m
 		m.start(c)
 		all = append(all, m)
 	}
-	c.carriers(len(all))
+	c.awaitReplicas(len(all))
 	return all, crossed
 }
 
@@ -100,8 +100,9 @@ func TestFilesCrossToEachSiteOnce(t *testing.T) {
 					for _, i := range tc.down {
 						all[i].stop()
 					}
-					if p, err := all[1].publish("large", large, "one", small+"1", "two", small+"2"); err != nil || len(p.Nodes) != tc.disks {
-						t.Fatalf("stored on %v, want %d disks: %v", p.Nodes, tc.disks, err)
+					p, err := all[1].publish("large", large, "one", small+"1", "two", small+"2")
+					if err != nil || len(p.Nodes) != tc.disks {
+						t.Fatalf("Publish stored the files on %v, %v; want %d disks", p.Nodes, err, tc.disks)
 					}
 					for _, i := range tc.down {
 						if tc.returns {
@@ -115,7 +116,7 @@ func TestFilesCrossToEachSiteOnce(t *testing.T) {
 					}
 					// An interrupted batch repeats one small file.
 					if times := float64(crossed.Load()) / size; times < 2 || times > 2.3 {
-						t.Errorf("the files crossed to two sites %.2f times", times)
+						t.Errorf("the files crossed between sites %.2f times, want once for each of two sites", times)
 					}
 				})
 			})

@@ -13,12 +13,12 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestCleanedVersionsLeaveTheDisk(t *testing.T) {
+func TestCleanedVersionsAreRemovedFromDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		id := c.library().ID()
 		for _, text := range []string{"uploaded", "downloaded", "current"} {
 			if _, err := m.publish("a", text); err != nil {
@@ -37,7 +37,7 @@ func TestCleanedVersionsLeaveTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		c.must(&fsm.CleanFiles{Library: "documents", Paths: []string{"a"}, Before: fsm.StampOf(time.Now())})
+		c.mustApply(&fsm.CleanFiles{Library: "documents", Paths: []string{"a"}, Before: fsm.StampOf(time.Now())})
 		time.Sleep(sweepEvery + retryEvery)
 		r, _ := m.replicaOf(id)
 		for text, want := range map[string]bool{
@@ -50,14 +50,14 @@ func TestCleanedVersionsLeaveTheDisk(t *testing.T) {
 	})
 }
 
-func TestFilesDeletedWhileIgnoredReturn(t *testing.T) {
+func TestFilesDeletedWhileIgnoredAreRestoredAfterward(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c, all := sharedCluster(t, 2)
 				a, b := all[0], all[1]
 				ignore := func(patterns ...string) {
-					c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: patterns})
+					c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: patterns})
 					time.Sleep(40 * time.Second)
 				}
 				check := func(when string, m *machine, want string) {

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 	"github.com/ushercluster/usher/agent/library/content"
 	"github.com/ushercluster/usher/fsm"
@@ -24,19 +25,20 @@ import (
 
 // These tests repeat what ordinary tools do to a folder.
 
-// inFolders runs a test with two nodes that share some files, given as pairs of path and text.
-func inFolders(t *testing.T, files []string, test func(t *testing.T, a, b *machine)) {
+// withSharedFolders runs a test with two nodes that share some files, given as pairs of path and text.
+func withSharedFolders(t *testing.T, files []string, test func(t *testing.T, a, b *machine)) {
 	inBubble(t, func(t *testing.T) {
 		_, all := sharedCluster(t, 2)
 		for pair := range slices.Chunk(files, 2) {
 			all[0].write(pair[0], pair[1])
 		}
-		rest(3 * time.Second)
+		sleepAndSettle(3 * time.Second)
 		test(t, all[0], all[1])
 	})
 }
 
-func rest(d time.Duration) {
+// sleepAndSettle advances fake time, and then waits until all nodes are idle.
+func sleepAndSettle(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
@@ -47,7 +49,7 @@ func (m *machine) at(path string) string { return filepath.Join(m.dir, path) }
 func (m *machine) equals(other *machine) {
 	m.c.t.Helper()
 	if diff := cmp.Diff(m.tree(), other.tree()); diff != "" {
-		m.c.t.Errorf("n%d and n%d differ:\n%s", m.i, other.i, diff)
+		m.c.t.Errorf("the folders differ, want them equal (-n%d +n%d):\n%s", m.i, other.i, diff)
 	}
 }
 
@@ -69,12 +71,12 @@ func (m *machine) wantReport(part string) {
 func (m *machine) saveKeepingTime(path, text string, replace bool) {
 	m.c.t.Helper()
 	was, err := os.Stat(m.at(path))
-	m.check(err)
+	testkit.OK(m.c.t, err)
 	to := path
 	if m.tick(); replace {
 		to = "../new"
 	}
-	m.check(os.WriteFile(m.at(to), []byte(text), 0o600), os.Chtimes(m.at(to), time.Time{}, was.ModTime()))
+	testkit.OK(m.c.t, errors.Join(os.WriteFile(m.at(to), []byte(text), 0o600), os.Chtimes(m.at(to), time.Time{}, was.ModTime())))
 	if replace {
 		m.move(to, path)
 	}
@@ -83,73 +85,74 @@ func (m *machine) saveKeepingTime(path, text string, replace bool) {
 func (m *machine) openForWriting(path string) *os.File {
 	m.c.t.Helper()
 	f, err := os.OpenFile(m.at(path), os.O_RDWR|os.O_CREATE, 0o600)
-	m.check(err)
+	testkit.OK(m.c.t, err)
 	m.c.t.Cleanup(func() { _ = f.Close() })
 	return f
 }
 
-func TestSaveWithSameSizeAndTime(t *testing.T) {
+func TestSaveWithSameSizeAndTimeIsPublished(t *testing.T) {
 	for _, replace := range []bool{false, true} {
-		inFolders(t, []string{"vat", "0.19"}, func(_ *testing.T, a, b *machine) {
+		withSharedFolders(t, []string{"vat", "0.19"}, func(_ *testing.T, a, b *machine) {
 			a.saveKeepingTime("vat", "0.21", replace)
-			rest(3 * time.Second)
+			sleepAndSettle(3 * time.Second)
 			b.wantFile("vat", "0.21")
 			b.saveKeepingTime("vat", "0.23", replace)
-			rest(3 * time.Second)
+			sleepAndSettle(3 * time.Second)
 			a.wantFile("vat", "0.23")
 		})
 	}
 }
 
-func TestSameSizeAndTimeDoesNotEnterHistory(t *testing.T) {
+func TestEditWithSameSizeAndTimeKeepsHistoryIntact(t *testing.T) {
 	for _, received := range []string{"in place", "replaced", "through a link"} {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 2)
 			a, b := c.machine(1), c.machine(2)
 			a.start(c)
 			b.start(c)
-			c.carriers(2)
+			c.awaitReplicas(2)
 			publish := func(text string) {
 				_, err := a.publish("vat", text)
-				a.check(err)
+				testkit.OK(t, err)
 			}
 			publish("0.19")
 			if received == "through a link" {
-				a.check(os.Link(a.at("vat"), a.at("link")))
+				testkit.OK(t, os.Link(a.at("vat"), a.at("link")))
 				publish("0.23")
 				a.saveKeepingTime("link", "0.21", false)
 			} else {
 				a.saveKeepingTime("vat", "0.21", received == "replaced")
 				publish("0.23")
 				if got := a.aside(); !slices.Equal(got, []string{"vat=0.21"}) {
-					t.Errorf("%s: set aside %q", received, got)
+					t.Errorf("%s: set aside %q, want vat=0.21", received, got)
 				}
 			}
 			if got := a.version(c.View().File(c.library().ID(), "vat").Versions()[1]); got != "0.19" {
-				t.Errorf("%s: the past version is %q", received, got)
+				t.Errorf("%s: the past version is %q, want 0.19", received, got)
 			}
 		})
 	}
 }
 
-func TestChmod(t *testing.T) {
-	inFolders(t, []string{"run.sh", "true"}, func(_ *testing.T, a, b *machine) {
+func TestExecutableBitIsReplicated(t *testing.T) {
+	withSharedFolders(t, []string{"run.sh", "true"}, func(t *testing.T, a, b *machine) {
 		for _, mode := range []os.FileMode{0o700, 0o600} {
 			a.tick()
-			a.check(os.Chmod(a.at("run.sh"), mode))
-			rest(3 * time.Second)
+			testkit.OK(t, os.Chmod(a.at("run.sh"), mode))
+			sleepAndSettle(3 * time.Second)
 			a.equals(b)
 		}
 	})
 }
 
-func TestDatabaseSideFiles(t *testing.T) {
-	inFolders(t, []string{"a.db", "pages", "History", "SQLite format 3\x00", "travel", "x", "travel-journal", "day 1"}, func(_ *testing.T, a, b *machine) {
+func TestDatabaseSideFilesAreNotReplicated(t *testing.T) {
+	files := []string{"a.db", "pages", "History", "SQLite format 3\x00", "travel", "x", "travel-journal", "day 1"}
+	withSharedFolders(t, files, func(t *testing.T, a, b *machine) {
 		a.write("a.db-wal", "a committed row")
 		for _, name := range []string{"a.db-wal", "a.db-shm", "a.db-journal", "History-wal"} {
 			b.write(name, "a reader's")
 		}
-		rest(20 * time.Second)
+		sleepAndSettle(20 * time.Second)
 		a.wantFile("a.db-wal", "a committed row")
 		a.wantFile("a.db-shm", "")
 		a.wantFile("a.db-journal", "")
@@ -157,37 +160,36 @@ func TestDatabaseSideFiles(t *testing.T) {
 		b.wantFile("travel-journal", "day 1")
 		b.wantReport("")
 		_, err := b.publish("a.db-wal", "from an older agent")
-		b.check(err)
-		rest(10 * time.Second)
+		testkit.OK(t, err)
+		sleepAndSettle(10 * time.Second)
 		a.wantFile("a.db-wal", "a committed row")
 	})
 }
 
-func TestRefusedRenameKeepsTheFiles(t *testing.T) {
+func TestRejectedRenameKeepsFilesOnOtherNodes(t *testing.T) {
 	for _, to := range []string{"Reports: 2026", "Ma\u0308rz", "M\xe4rz", "TAKEN"} {
-		inFolders(t, []string{"Reports/a", "one", "Reports/b", "two", "taken/x", "three"}, func(_ *testing.T, a, b *machine) {
+		withSharedFolders(t, []string{"Reports/a", "one", "Reports/b", "two", "taken/x", "three"}, func(_ *testing.T, a, b *machine) {
 			a.move("Reports", to)
-			rest(5 * time.Second)
+			sleepAndSettle(5 * time.Second)
 			a.saveKeepingTime(to+"/a", "edited", true)
-			rest(30 * time.Second)
+			sleepAndSettle(30 * time.Second)
 			b.wantFile("Reports/a", "one")
 			b.wantFile("Reports/b", "two")
 			a.wantReport("2 files are not published")
 			a.move(to, "Reports 2026")
-			rest(30 * time.Second)
+			sleepAndSettle(30 * time.Second)
 			a.equals(b)
 			a.wantReport("")
 		})
 	}
 }
 
-// TestRefusalEndsWithItsCause frees a name on another node after a file has been refused several times.
-func TestRefusalEndsWithItsCause(t *testing.T) {
-	inFolders(t, []string{"Sales", "one"}, func(_ *testing.T, a, b *machine) {
+func TestRejectedFileIsPublishedOnceItsNameIsFree(t *testing.T) {
+	withSharedFolders(t, []string{"Sales", "one"}, func(_ *testing.T, a, b *machine) {
 		a.write("sales", "two")
-		rest(4 * time.Minute)
+		sleepAndSettle(4 * time.Minute)
 		b.move("Sales", "Old")
-		rest(10 * time.Second)
+		sleepAndSettle(10 * time.Second)
 		b.wantFile("sales", "two")
 	})
 }
@@ -202,15 +204,15 @@ func TestRenameIsOnePublication(t *testing.T) {
 		"swap":              func(a *machine) { a.move("Dir/a", "t"); a.move("Dir/b", "Dir/a"); a.move("t", "Dir/b") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inFolders(t, []string{"Sales", "0123456789", "Dir/a", "one", "Dir/b", "two"}, func(t *testing.T, a, b *machine) {
-				a.c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 17})
+			withSharedFolders(t, []string{"Sales", "0123456789", "Dir/a", "one", "Dir/b", "two"}, func(t *testing.T, a, b *machine) {
+				a.c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 17})
 				before := a.c.View().Revision()
 				change(a)
-				rest(13 * time.Second)
+				sleepAndSettle(13 * time.Second)
 				a.equals(b)
 				for row := range a.c.View().FilesSince(a.c.library().ID(), before) {
 					if row.Modified != a.c.library().Latest {
-						t.Errorf("%s was published separately", row.Path)
+						t.Errorf("%s was published separately, want all changes in one publication", row.Path)
 					}
 				}
 			})
@@ -223,53 +225,54 @@ func TestMovingMostFilesNeedsNoConfirmation(t *testing.T) {
 	for i := range manyGone + 1 {
 		files = append(files, fmt.Sprint("old/", i), fmt.Sprint(i))
 	}
-	inFolders(t, files, func(_ *testing.T, a, b *machine) {
+	withSharedFolders(t, files, func(_ *testing.T, a, b *machine) {
 		a.move("old", "new")
-		rest(5 * time.Second)
+		sleepAndSettle(5 * time.Second)
 		a.equals(b)
 	})
 }
 
-// TestReusedInodes replaces files with unrelated ones that have their inode numbers, as ext4 hands them out after rm -r.
-// Renaming and overwriting gives the same result on every file system. Only a net loss needs confirmation.
-func TestReusedInodes(t *testing.T) {
+// The test replaces files with unrelated ones that have their inode numbers, as ext4 hands them out after rm -r. Renaming and
+// overwriting gives the same result on every file system. Only a net loss needs confirmation.
+func TestReusedInodesDoNotHideAMassDeletion(t *testing.T) {
 	var files []string
 	for i := range manyGone {
 		files = append(files, fmt.Sprint("old/", i), "one")
 	}
 	for _, replaced := range []int{manyGone, manyGone - 5} {
-		inFolders(t, files, func(_ *testing.T, a, b *machine) {
+		withSharedFolders(t, files, func(t *testing.T, a, b *machine) {
 			a.move("old", "new")
 			for i := range manyGone {
 				if a.write(fmt.Sprint("new/", i), "unrelated"); i >= replaced {
 					a.unlink(fmt.Sprint("new/", i))
 				}
 			}
-			rest(15 * time.Second)
+			sleepAndSettle(15 * time.Second)
 			if replaced < manyGone {
 				b.wantFile("old/0", "one")
 				a.wantReport("20 of 35 files are gone")
-				a.check(a.Confirm("documents", false))
-				rest(5 * time.Second)
+				testkit.OK(t, a.Confirm("documents", false))
+				sleepAndSettle(5 * time.Second)
 			}
 			a.equals(b)
 		})
 	}
 }
 
-// TestMovingNearTheRowLimit moves five files while there is room for two more rows. No file may be missing on the other
+// TestRenameNearTheFileLimitLosesNothing moves five files while there is room for two more rows. No file may be missing on the other
 // node, and the move must finish once there is room.
-func TestMovingNearTheRowLimit(t *testing.T) {
+func TestRenameNearTheFileLimitLosesNothing(t *testing.T) {
 	testtier.Slow(t, "the limit is 100,000 files")
 	files := []string{"old/0", "0", "old/1", "1", "old/2", "2", "old/3", "3", "old/4", "4"}
-	inFolders(t, files, func(t *testing.T, a, b *machine) {
+	withSharedFolders(t, files, func(t *testing.T, a, b *machine) {
 		c := a.c
-		c.must(&fsm.AdmitNode{TokenID: "join", Node: fsm.Node{
-			ID: idOfNode(3), Name: "n3", Class: peer.ClassServer, Weight: peer.DefaultWeight, Addr: ipOf(3) + ":14747", FeatureLevel: fsm.FeatureLevel,
+		c.mustApply(&fsm.AdmitNode{TokenID: "join", Node: fsm.Node{
+			ID: idOfNode(3), Name: "n3", Class: peer.ClassServer, Weight: peer.DefaultWeight,
+			Addr: ipOf(3) + ":14747", FeatureLevel: fsm.FeatureLevel,
 		}})
-		c.must(&fsm.PutLibrary{Name: "ballast", Copies: 1, Least: 1, Nodes: []string{"elsewhere"}})
+		c.mustApply(&fsm.PutLibrary{Name: "ballast", Copies: 1, Least: 1, Nodes: []string{"elsewhere"}})
 		id := c.View().Library("ballast").ID()
-		disk := c.must(&fsm.ReportCarrier{Node: idOfNode(3), Library: id, Disk: make([]byte, 16), Folder: "/ballast"}).Revision
+		disk := c.mustApply(&fsm.ReportCarrier{Node: idOfNode(3), Library: id, Disk: make([]byte, 16), Folder: "/ballast"}).Revision
 		var all []fsm.FileChange
 		for i := range fsm.MaxFiles - 7 {
 			all = append(all, fsm.FileChange{Path: fmt.Sprint(i), Content: fsm.Content{1}, Size: 1})
@@ -277,121 +280,122 @@ func TestMovingNearTheRowLimit(t *testing.T) {
 		for some := range slices.Chunk(all, 250) {
 			stage := &fsm.StageFiles{Node: idOfNode(3), Library: id, Changes: some}
 			copy(stage.Publication[:], some[0].Path)
-			c.must(stage)
-			c.must(&fsm.PublishFiles{Library: "ballast", Publication: fsm.Publication{ID: stage.Publication, Files: len(some), Disks: []uint64{disk}}})
+			c.mustApply(stage)
+			p := fsm.Publication{ID: stage.Publication, Files: len(some), Disks: []uint64{disk}}
+			c.mustApply(&fsm.PublishFiles{Library: "ballast", Publication: p})
 		}
 		a.move("old", "new")
-		rest(30 * time.Second)
+		sleepAndSettle(30 * time.Second)
 		for i := range 5 {
 			if got := b.file(fmt.Sprint("old/", i)) + b.file(fmt.Sprint("new/", i)); got != fmt.Sprint(i) {
-				t.Errorf("the other node has %q under the two names of file %d", got, i)
+				t.Errorf("the other node has %q under the two names of file %d, want its text once", got, i)
 			}
 		}
 		a.wantReport("3 files are not published")
-		c.must(&fsm.RemoveLibrary{Name: "ballast"})
-		rest(2 * firstBackoff)
+		c.mustApply(&fsm.RemoveLibrary{Name: "ballast"})
+		sleepAndSettle(2 * firstBackoff)
 		a.equals(b)
 		a.wantReport("")
 	})
 }
 
-// TestEmptiedDirectoriesNeedConfirmation deletes all files as find -type f -delete does.
-func TestEmptiedDirectoriesNeedConfirmation(t *testing.T) {
+// TestMassDeletionThatLeavesDirectoriesNeedsConfirmation deletes all files as find -type f -delete does.
+func TestMassDeletionThatLeavesDirectoriesNeedsConfirmation(t *testing.T) {
 	var files []string
 	for i := range manyGone {
 		files = append(files, fmt.Sprint(i, "/a"), "one")
 	}
-	inFolders(t, files, func(_ *testing.T, a, b *machine) {
+	withSharedFolders(t, files, func(_ *testing.T, a, b *machine) {
 		for pair := range slices.Chunk(files, 2) {
 			a.unlink(pair[0])
 		}
-		rest(15 * time.Second)
+		sleepAndSettle(15 * time.Second)
 		b.wantFile("0/a", "one")
 		a.wantReport("20 of 20 files are gone")
 	})
 }
 
-func TestEmptyDirectories(t *testing.T) {
-	inFolders(t, []string{"inbox/a", "one", "git/refs/heads/main", "two"}, func(_ *testing.T, a, b *machine) {
+func TestEmptyDirectoriesAreReplicated(t *testing.T) {
+	withSharedFolders(t, []string{"inbox/a", "one", "git/refs/heads/main", "two"}, func(t *testing.T, a, b *machine) {
 		a.unlink("inbox/a")
 		a.unlink("git/refs/heads/main")
-		a.check(os.Mkdir(a.at("new"), 0o700))
-		rest(15 * time.Second)
+		testkit.OK(t, os.Mkdir(a.at("new"), 0o700))
+		sleepAndSettle(15 * time.Second)
 		a.equals(b)
 		b.write("inbox/b", "three")
-		b.check(os.RemoveAll(b.at("git")))
+		testkit.OK(t, os.RemoveAll(b.at("git")))
 		b.move("new", "newer")
 		want := b.tree()
-		rest(15 * time.Second)
+		sleepAndSettle(15 * time.Second)
 		if diff := cmp.Diff(want, a.tree()); diff != "" {
-			t.Error(diff)
+			t.Errorf("the other node's folder (-want +got):\n%s", diff)
 		}
 	})
 }
 
-func TestGrowingFiles(t *testing.T) {
-	inFolders(t, nil, func(t *testing.T, a, b *machine) {
+func TestGrowingLogIsPublishedButGrowingDocumentWaits(t *testing.T) {
+	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		log, document := a.openForWriting("app.log"), a.openForWriting("large.qvw")
 		for range 14 {
 			_, err := log.WriteString("line\n")
 			_, err2 := document.WriteString("part")
-			a.check(err, err2)
-			rest(10 * time.Second)
+			testkit.OK(t, errors.Join(err, err2))
+			sleepAndSettle(10 * time.Second)
 		}
 		if lines := strings.Count(b.file("app.log"), "\n"); lines < 12 {
-			t.Errorf("the other node has %d of 14 lines", lines)
+			t.Errorf("the other node has %d of 14 lines, want at least 12", lines)
 		}
 		b.wantFile("large.qvw", "")
 		a.wantReport(`"large.qvw" is not published: a program is still writing it`)
 	})
 }
 
-// TestOwnDirectoryRemoved deploys as rsync --delete and git clean do.
-func TestOwnDirectoryRemoved(t *testing.T) {
+// TestFolderRecoversWhenItsMetadataIsRemoved deploys as rsync --delete and git clean do.
+func TestFolderRecoversWhenItsMetadataIsRemoved(t *testing.T) {
 	for _, removed := range []string{".usher", ".usher/library", ".usher/swap"} {
-		inFolders(t, []string{"app", "v1", "old", "v1", "same", "v1"}, func(t *testing.T, a, b *machine) {
-			a.check(os.RemoveAll(a.at(removed)))
+		withSharedFolders(t, []string{"app", "v1", "old", "v1", "same", "v1"}, func(t *testing.T, a, b *machine) {
+			testkit.OK(t, os.RemoveAll(a.at(removed)))
 			a.write("app", "version 2")
 			a.write("new", "version 2")
 			a.unlink("old")
 			want := a.tree()
-			rest(40 * time.Second)
+			sleepAndSettle(40 * time.Second)
 			if diff := cmp.Diff(want, b.tree()); diff != "" {
-				t.Errorf("without %s:\n%s", removed, diff)
+				t.Errorf("the other node's folder after removing %s (-want +got):\n%s", removed, diff)
 			}
 			b.write("same", "from b")
-			rest(3 * time.Second)
+			sleepAndSettle(3 * time.Second)
 			a.equals(b)
 			a.wantReport("")
 		})
 	}
 }
 
-// TestOwnDirectoryReplaced replaces usher's directories with copies between two checks, as a restore from a backup does. The
-// directories that the agent has open then accept no more files.
-func TestOwnDirectoryReplaced(t *testing.T) {
+// The test replaces usher's directories with copies between two checks, as a restore from a backup does. The directories that the agent
+// has open then accept no more files.
+func TestFolderRecoversWhenItsMetadataIsReplaced(t *testing.T) {
 	for _, dir := range []string{".usher", ".usher/incoming", ".usher/swap", ".usher/past"} {
 		t.Run(dir, func(t *testing.T) {
-			inFolders(t, []string{"mine", "v1", "theirs", "v1"}, func(t *testing.T, a, b *machine) {
-				rest(5 * time.Second)
+			withSharedFolders(t, []string{"mine", "v1", "theirs", "v1"}, func(t *testing.T, a, b *machine) {
+				sleepAndSettle(5 * time.Second)
 				backup := a.at("../backup")
-				a.check(os.CopyFS(backup, os.DirFS(a.at(dir))), os.RemoveAll(a.at(dir)), os.Rename(backup, a.at(dir)))
+				testkit.OK(t, errors.Join(os.CopyFS(backup, os.DirFS(a.at(dir))), os.RemoveAll(a.at(dir)), os.Rename(backup, a.at(dir))))
 				a.write("mine", "from a")
 				b.write("theirs", "from b")
-				rest(40 * time.Second)
+				sleepAndSettle(40 * time.Second)
 				a.wantFile("theirs", "from b")
 				b.wantFile("mine", "from a")
 				a.wantReport("")
 				if _, err := os.Stat(a.at(".usher/past/" + content.ID(sum("from a")).String())); err != nil {
-					t.Errorf("the saved file has no stored copy: %v", err)
+					t.Errorf("Stat of the saved file's second copy: %v, want it to exist", err)
 				}
 			})
 		})
 	}
 }
 
-// TestOwnFilesFromAnotherNode copies usher's files from another replica. cp overwrites them, while rsync and tar create new ones.
-func TestOwnFilesFromAnotherNode(t *testing.T) {
+// The test copies usher's files from another replica. cp overwrites them, while rsync and tar create new ones.
+func TestFolderRecoversFromAnotherNodesMetadata(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		files  []string
@@ -403,42 +407,42 @@ func TestOwnFilesFromAnotherNode(t *testing.T) {
 		{"rsync of the index", []string{".usher/index.db"}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			inFolders(t, []string{"mine", "v1", "theirs", "v1"}, func(t *testing.T, a, b *machine) {
-				rest(5 * time.Second)
+			withSharedFolders(t, []string{"mine", "v1", "theirs", "v1"}, func(t *testing.T, a, b *machine) {
+				sleepAndSettle(5 * time.Second)
 				for _, name := range c.files {
 					if c.unlink {
 						a.unlink(name)
 					}
-					a.check(os.WriteFile(a.at(name), []byte(b.file(name)), 0o600))
+					testkit.OK(t, os.WriteFile(a.at(name), []byte(b.file(name)), 0o600))
 				}
-				rest(40 * time.Second)
+				sleepAndSettle(40 * time.Second)
 				a.write("mine", "v2")
-				rest(5 * time.Second)
+				sleepAndSettle(5 * time.Second)
 				a.stop()
 				a.write("mine", "saved while stopped")
 				b.write("theirs", "from b")
 				a.start(a.c)
-				rest(40 * time.Second)
+				sleepAndSettle(40 * time.Second)
 				a.wantFile("theirs", "from b")
 				b.wantFile("mine", "saved while stopped")
 				if problem := a.problem(); problem != "" {
-					t.Error(problem)
+					t.Errorf("the replica's problem is %q, want none", problem)
 				}
 			})
 		})
 	}
 }
 
-// TestRefusedFolderIsNotRebuilt replaces the index of a folder that belongs to another node, as that node does if both share the
+// TestFolderOfAnotherNodeIsNotRebuilt replaces the index of a folder that belongs to another node, as that node does if both share the
 // folder on a file system without locks.
-func TestRefusedFolderIsNotRebuilt(t *testing.T) {
-	inFolders(t, []string{"a", "one"}, func(t *testing.T, a, b *machine) {
+func TestFolderOfAnotherNodeIsNotRebuilt(t *testing.T) {
+	withSharedFolders(t, []string{"a", "one"}, func(t *testing.T, a, b *machine) {
 		b.stop()
 		b.write(".usher/library", a.file(".usher/library"))
 		b.start(b.c)
-		rest(5 * time.Second)
+		sleepAndSettle(5 * time.Second)
 		b.unlink(".usher/index.db")
-		rest(40 * time.Second)
+		sleepAndSettle(40 * time.Second)
 		b.wantFile(".usher/library", a.file(".usher/library"))
 		if problem := b.problem(); !strings.Contains(problem, "belongs to node n1") {
 			t.Errorf("the problem is %q, want the refusal", problem)
@@ -446,98 +450,98 @@ func TestRefusedFolderIsNotRebuilt(t *testing.T) {
 	})
 }
 
-// TestStoredCopies checks that the writer keeps one extra copy of a file, and that its date is not far in the past.
-func TestStoredCopies(t *testing.T) {
+func TestWriterKeepsOneSecondCopyWithRecentDate(t *testing.T) {
 	began := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC) // in a bubble
-	inFolders(t, []string{"a", "one"}, func(t *testing.T, a, _ *machine) {
-		rest(5 * time.Second)
+	withSharedFolders(t, []string{"a", "one"}, func(t *testing.T, a, _ *machine) {
+		sleepAndSettle(5 * time.Second)
 		past, err := filepath.Glob(a.at(".usher/past/*"))
 		incoming, err2 := filepath.Glob(a.at(".usher/incoming/*"))
-		if a.check(err, err2); len(past) != 1 || len(incoming) != 0 {
-			t.Fatalf("past has %q, incoming %q", past, incoming)
+		testkit.OK(t, errors.Join(err, err2))
+		if len(past) != 1 || len(incoming) != 0 {
+			t.Fatalf("past has %q and incoming has %q, want one file in past only", past, incoming)
 		}
 		info, err := os.Stat(past[0])
-		if a.check(err); info.ModTime().Before(began) {
-			t.Errorf("a new past version is dated %v", info.ModTime())
+		testkit.OK(t, err)
+		if info.ModTime().Before(began) {
+			t.Errorf("a new past version is dated %v, want no earlier than %v", info.ModTime(), began)
 		}
 	})
 }
 
-func TestDeletedFromPublishedFolder(t *testing.T) {
+func TestLocalDeletionIsUndoneInPublishMode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		a, b := c.machine(1), c.machine(2)
 		a.start(c)
 		b.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		_, err := a.publish("d/sales", "one")
-		a.check(err)
-		rest(time.Second)
-		b.check(os.RemoveAll(b.at("d")))
-		rest(sweepEvery + time.Minute)
+		testkit.OK(t, err)
+		sleepAndSettle(time.Second)
+		testkit.OK(t, os.RemoveAll(b.at("d")))
+		sleepAndSettle(sweepEvery + time.Minute)
 		b.wantFile("d/sales", "one")
 	})
 }
 
-func TestUnpublishedAndSetAsideAreReported(t *testing.T) {
-	inFolders(t, []string{"f", "old"}, func(t *testing.T, a, b *machine) {
-		a.check(os.Symlink("f", a.at("link")), os.Symlink("f", a.at("ignored.tmp")))
+func TestUnpublishedAndSetAsideFilesAreReported(t *testing.T) {
+	withSharedFolders(t, []string{"f", "old"}, func(t *testing.T, a, b *machine) {
+		testkit.OK(t, errors.Join(os.Symlink("f", a.at("link")), os.Symlink("f", a.at("ignored.tmp"))))
 		b.stop()
 		b.write("f", "Bob's")
 		a.write("f", "Ada's work")
-		rest(25 * time.Second)
+		sleepAndSettle(25 * time.Second)
 		b.start(b.c)
-		rest(10 * time.Second)
+		sleepAndSettle(10 * time.Second)
 		a.wantReport(`"link" is not published`)
 		b.wantReport(`"f" is set aside`)
 		if got := a.SetAside(t.Context(), a.c.library().ID(), "f")[idOfNode(2)]; len(got) != 1 || b.file(got[0].Kept) != "Bob's" {
-			t.Errorf("the other node knows of %+v", got)
+			t.Errorf("SetAside lists %+v for n2, want Bob's version", got)
 		}
 		a.unlink("link")
-		b.check(os.RemoveAll(b.at(".usher/aside")))
-		rest(10 * time.Second)
+		testkit.OK(t, os.RemoveAll(b.at(".usher/aside")))
+		sleepAndSettle(10 * time.Second)
 		a.wantReport("")
 		b.wantReport("")
 	})
 }
 
-// TestOlderFeatureLevel checks that a cluster with older agents gets neither directory entries nor warnings.
-func TestOlderFeatureLevel(t *testing.T) {
+func TestOlderClusterGetsNoDirectoryEntriesOrWarnings(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newClusterAt(t, 1, sharedLevel-1)
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
-		m.check(os.Mkdir(m.at("empty"), 0o700))
+		c.awaitReplicas(1)
+		testkit.OK(t, os.Mkdir(m.at("empty"), 0o700))
 		m.write("what?", "one")
-		rest(30 * time.Second)
+		sleepAndSettle(30 * time.Second)
 		m.wantReport("")
 		notices := m.cfg.Node.Notices.List(time.Now())
 		if c.library().Files != 0 || len(notices) != 1 || !strings.Contains(notices[0], `"what?" is not published`) {
-			t.Errorf("%d files, notices %q", c.library().Files, notices)
+			t.Errorf("the library has %d files and the notices are %q, want no files and one notice about what?",
+				c.library().Files, notices)
 		}
 	})
 }
 
-// TestScansAreRare checks that an idle folder is seldom scanned, and that a save is still published at once.
-func TestScansAreRare(t *testing.T) {
-	inFolders(t, nil, func(t *testing.T, a, b *machine) {
+func TestIdleFolderIsRarelyScannedYetPublishesPromptly(t *testing.T) {
+	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		r, err := b.replicaOf(b.c.library().ID())
-		b.check(err)
+		testkit.OK(t, err)
 		scans := func() int {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			return r.changes.scans
 		}
 		before := scans()
-		rest(10 * time.Second)
+		sleepAndSettle(10 * time.Second)
 		if n := scans() - before; n > 5 {
-			t.Errorf("%d scans of an idle folder in 10 seconds", n)
+			t.Errorf("an idle folder was scanned %d times in 10 seconds, want at most 5", n)
 		}
 		for _, name := range []string{"a", "new/dir/b", "new/dir/c"} {
 			a.write(name, "one")
-			rest(900 * time.Millisecond)
+			sleepAndSettle(900 * time.Millisecond)
 			b.wantFile(name, "one")
 		}
 	})
@@ -558,7 +562,7 @@ func withoutPrivileges(do func() error) error {
 	return <-done
 }
 
-func TestRunWritesWhereTheAgentCannotLook(t *testing.T) {
+func TestRunFailsIfItsOutputIsUnreadable(t *testing.T) {
 	for _, c := range []struct {
 		writes, place string
 		link, fails   bool
@@ -573,14 +577,14 @@ func TestRunWritesWhereTheAgentCannotLook(t *testing.T) {
 			cl := newCluster(t, 1)
 			m := cl.machine(1)
 			m.start(cl)
-			cl.carriers(1)
-			run, err := m.BeginRun(t.Context(), RunConfig{Task: "t", Fence: cl.View().Revision(), Writes: []string{"documents/" + c.writes}})
-			m.check(err)
+			cl.awaitReplicas(1)
+			run, err := m.beginRun(RunConfig{Writes: []string{"documents/" + c.writes}})
+			testkit.OK(t, err)
 			defer run.Close(false)
 			if c.link {
-				m.check(os.Symlink(t.TempDir(), m.at(c.place)))
+				testkit.OK(t, os.Symlink(t.TempDir(), m.at(c.place)))
 			} else {
-				m.check(os.Mkdir(m.at(c.place), 0o300))
+				testkit.OK(t, os.Mkdir(m.at(c.place), 0o300))
 				defer os.Chmod(m.at(c.place), 0o700) //nolint:errcheck // so that it can be removed
 			}
 			m.write(c.place+"/x.qvd", "data")
@@ -590,7 +594,7 @@ func TestRunWritesWhereTheAgentCannotLook(t *testing.T) {
 				})
 			})
 			if (err != nil) != c.fails || c.fails && !strings.Contains(err.Error(), "documents/out") {
-				t.Errorf("%+v: %v", c, err)
+				t.Errorf("Publish with %+v = %v; want an error that names documents/out: %t", c, err, c.fails)
 			}
 		})
 	}
@@ -598,69 +602,66 @@ func TestRunWritesWhereTheAgentCannotLook(t *testing.T) {
 
 // The following tests repeat situations from public bug reports on other file synchronizers.
 
-// TestCaseChangesWhileFilesTravel renames a directory by case alone while its files are being published.
-func TestCaseChangesWhileFilesTravel(t *testing.T) {
-	inFolders(t, []string{"CAREER/a", "one"}, func(_ *testing.T, a, b *machine) {
+func TestCaseOnlyRenameDuringPublicationLosesNothing(t *testing.T) {
+	withSharedFolders(t, []string{"CAREER/a", "one"}, func(_ *testing.T, a, b *machine) {
 		a.write("CAREER/b", "two")
-		rest(300 * time.Millisecond)
+		sleepAndSettle(300 * time.Millisecond)
 		a.move("CAREER", "career")
-		rest(15 * time.Second)
+		sleepAndSettle(15 * time.Second)
 		a.wantFile("career/b", "two")
 		a.equals(b)
 	})
 }
 
-// TestDeletingOneOfTwoSpellings deletes "test" next to "Test", which must leave "Test" alone.
-func TestDeletingOneOfTwoSpellings(t *testing.T) {
-	inFolders(t, []string{"Test/a", "one"}, func(_ *testing.T, a, b *machine) {
+// TestDeletingDirectoryKeepsItsOtherCaseVariant deletes "test" next to "Test", which must leave "Test" alone.
+func TestDeletingDirectoryKeepsItsOtherCaseVariant(t *testing.T) {
+	withSharedFolders(t, []string{"Test/a", "one"}, func(t *testing.T, a, b *machine) {
 		a.write("test/a", "two")
-		rest(5 * time.Second)
-		a.check(os.RemoveAll(a.at("test")))
-		rest(15 * time.Second)
+		sleepAndSettle(5 * time.Second)
+		testkit.OK(t, os.RemoveAll(a.at("test")))
+		sleepAndSettle(15 * time.Second)
 		b.wantFile("Test/a", "one")
 		a.equals(b)
 	})
 }
 
-// TestDeletedDirectoryWithIgnoredFile deletes a directory in which another node has an ignored file. It must not return.
-func TestDeletedDirectoryWithIgnoredFile(t *testing.T) {
-	inFolders(t, []string{"project/a", "one"}, func(t *testing.T, a, b *machine) {
+// TestIgnoredFileDoesNotResurrectDeletedDirectory deletes a directory in which another node has an ignored file. It must not return.
+func TestIgnoredFileDoesNotResurrectDeletedDirectory(t *testing.T) {
+	withSharedFolders(t, []string{"project/a", "one"}, func(t *testing.T, a, b *machine) {
 		b.write("project/x.tmp", "mine")
-		a.check(os.RemoveAll(a.at("project")))
-		rest(30 * time.Second)
+		testkit.OK(t, os.RemoveAll(a.at("project")))
+		sleepAndSettle(30 * time.Second)
 		b.wantFile("project/a", "")
 		b.wantFile("project/x.tmp", "mine")
 		b.wantReport("")
 		if got := a.tree(); len(got) > 0 {
-			t.Errorf("the directory is back: %v", got)
+			t.Errorf("the folder holds %v, want the directory to stay deleted", got)
 		}
 	})
 }
 
-// TestUnusualModificationTimes saves files dated at or before 1970, and far in the future. Each is published exactly once.
-func TestUnusualModificationTimes(t *testing.T) {
-	inFolders(t, nil, func(t *testing.T, a, b *machine) {
+func TestFilesWithExtremeDatesArePublishedOnce(t *testing.T) {
+	withSharedFolders(t, nil, func(t *testing.T, a, b *machine) {
 		for _, seconds := range []int64{0, -1e9, 1 << 32} {
 			a.write(fmt.Sprint(seconds), "text")
-			a.check(os.Chtimes(a.at(fmt.Sprint(seconds)), time.Time{}, time.Unix(seconds, 0)))
+			testkit.OK(t, os.Chtimes(a.at(fmt.Sprint(seconds)), time.Time{}, time.Unix(seconds, 0)))
 		}
-		rest(10 * time.Second)
+		sleepAndSettle(10 * time.Second)
 		latest := a.c.library().Latest
-		rest(20 * time.Second)
+		sleepAndSettle(20 * time.Second)
 		if a.equals(b); a.c.library().Latest != latest {
-			t.Error("the files are published again and again")
+			t.Error("the files were published again, want one publication each")
 		}
 	})
 }
 
-// TestLinkBecomesDirectory replaces a symbolic link with a directory.
-func TestLinkBecomesDirectory(t *testing.T) {
-	inFolders(t, []string{"dir/bin/tool", "one"}, func(_ *testing.T, a, b *machine) {
-		a.check(os.Symlink("dir", a.at("bin")), os.Symlink("dir", b.at("bin")))
-		rest(3 * time.Second)
+func TestDirectoryThatReplacesSymlinkIsReplicated(t *testing.T) {
+	withSharedFolders(t, []string{"dir/bin/tool", "one"}, func(t *testing.T, a, b *machine) {
+		testkit.OK(t, errors.Join(os.Symlink("dir", a.at("bin")), os.Symlink("dir", b.at("bin"))))
+		sleepAndSettle(3 * time.Second)
 		a.unlink("bin")
 		a.move("dir/bin", "bin")
-		rest(15 * time.Second)
+		sleepAndSettle(15 * time.Second)
 		b.wantFile("bin/tool", "one")
 		a.equals(b)
 	})

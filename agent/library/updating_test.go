@@ -12,18 +12,18 @@ import (
 )
 
 // A directory is listed from before its first file changes until its last file has arrived.
-func TestUpdatingDirectoriesAreListed(t *testing.T) {
+func TestDirectoryIsMarkedWhileItIsUpdated(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const list = ".usher/updating"
 		c := newCluster(t, 2)
 		one, two := c.machine(1), c.machine(2)
 		one.start(c)
 		two.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		synctest.Wait()
 		one.onChange.Store(new(func() {
 			if got := one.file(list); !strings.Contains(got, "sales\n") {
-				t.Errorf("files changed while the list was %q", got)
+				t.Errorf("while files changed, the list was %q, want it to include sales", got)
 			}
 		}))
 		if _, err := one.publish("sales/a", "1", "sales/b", "1", "stock/a", "2"); err != nil {
@@ -39,27 +39,27 @@ func TestUpdatingDirectoriesAreListed(t *testing.T) {
 		two.start(c)
 		time.Sleep(time.Minute)
 		if a, b, got := two.file("sales/a"), two.file("sales/b"), two.file(list); a != "2" || b != "1" || got != "sales\n" {
-			t.Errorf("the files have %q and %q, and the list is %q", a, b, got)
+			t.Errorf("the files hold %q and %q and the list is %q, want 2, 1 and only sales", a, b, got)
 		}
 		one.start(c)
-		c.eventually(5*time.Minute, "no list", func() bool {
+		c.eventually(5*time.Minute, "removal of the list", func() bool {
 			_, err := os.Stat(filepath.Join(two.dir, list))
 			return os.IsNotExist(err)
 		})
 		if got := two.file("sales/b"); got != "only on one" {
-			t.Errorf("the list ended while the file had %q", got)
+			t.Errorf("when the list was removed, sales/b held %q, want the new version", got)
 		}
 	})
 }
 
-func TestGeneratedDirectoriesStayLocal(t *testing.T) {
+func TestGeneratedDirectoriesAreNotPublishedUnlessAlreadyPresent(t *testing.T) {
 	for existing, published := range map[string]bool{"old/app.py": false, "old/.venv/a": true} {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 1)
-			c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 1, Least: 1})
+			c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 1, Least: 1})
 			m := c.machine(1)
 			m.start(c)
-			c.carriers(1)
+			c.awaitReplicas(1)
 			if _, err := m.publish(existing, "x"); err != nil {
 				t.Fatal(err)
 			}
@@ -68,7 +68,7 @@ func TestGeneratedDirectoriesStayLocal(t *testing.T) {
 			time.Sleep(time.Minute)
 			for path, want := range map[string]bool{existing: true, "new/app.py": true, "new/__pycache__/a": published} {
 				if _, got := c.View().File(c.library().ID(), path).Present(); got != want || m.file(path) != "x" {
-					t.Errorf("with %s: %s is published: %t, and has %q", existing, path, got, m.file(path))
+					t.Errorf("with %s: %s is published: %t, and holds %q; want %t and x", existing, path, got, m.file(path), want)
 				}
 			}
 		})

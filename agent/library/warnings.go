@@ -21,8 +21,8 @@ import (
 // A replica that is up to date may still need attention. It reports that to the cluster, so that every node shows a warning.
 
 const (
-	overdue     = 15 * time.Second // is how long a change may stay unpublished without a warning
-	overdueOpen = 2 * maxUnstable  // applies instead while a program is still writing the file
+	overdue     = 15 * time.Second // how long a change may stay unpublished without a warning
+	overdueOpen = 2 * maxUnstable  // the same limit while a program is still writing the file
 
 	// sharedLevel is the feature level from which replicas report warnings and publish directory entries. Older agents would
 	// mistake the warnings for a stopped replica, and write the entries as files.
@@ -42,12 +42,14 @@ type tally struct {
 
 // add counts a file. The example is the first by path, preferably one with a reason, so that the text is stable.
 func (t *tally) add(path, why string) {
-	if t.files++; t.files == 1 || t.why == "" && why != "" || (t.why == "") == (why == "") && path < t.path {
+	t.files++
+	sameRank := (t.why == "") == (why == "")
+	if t.files == 1 || t.why == "" && why != "" || sameRank && path < t.path {
 		t.path, t.why = path, why
 	}
 }
 
-// text describes the files, which are in the given state.
+// text describes the files for a warning, as in `3 files are STATE, such as "a": REASON`.
 func (t tally) text(state string) string {
 	text := fmt.Sprintf("%d files are %s, such as %q", t.files, state, clip(t.path, 80))
 	if t.files == 1 {

@@ -134,7 +134,7 @@ func (r *replica) watch(ctx context.Context) {
 			return
 		}
 		f := r.synced.Load()
-		if f == nil || f != r.folder.Load() || !r.shared.Load() {
+		if f == nil || f != r.folder.Load() || !r.shared.Load() { // Watch only a shared folder that has caught up with the cluster.
 			stop()
 			pause = retryEvery
 			r.noteChanges(nil, 0, nil, 0)
@@ -167,13 +167,14 @@ func (w *watcher) closeFrom() {
 	}
 }
 
-// step scans the folder if that is due or asked for, makes some second copies, and returns when to call it again.
+// step scans the folder if a scan is due or was requested, and makes a batch of second copies. It returns the pause before the next call.
 func (w *watcher) step(asked bool) (pause time.Duration, err error) {
 	if w.from == nil {
 		if w.from, err = w.f.Watch(); err != nil {
 			return 0, err
 		}
 	}
+	// A notification from the system brings the scan forward, but not before w.soonest.
 	if now := time.Now(); asked || !now.Before(w.latest) || !now.Before(w.soonest) && w.from.Notified() {
 		due, err := w.scan()
 		if err != nil {
@@ -222,6 +223,7 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	}
 	changes, journaled := w.withJournaled(scan.Changes)
 	w.noteWritten(v, changes)
+	// Side files belong to this machine's processes, and older agents would write a directory entry as a file.
 	changes = slices.DeleteFunc(changes, func(c folder.Change) bool {
 		return ignored(c.Path) || !c.Gone && (w.f.IsSideFile(c.Path) || !entries && folder.IsDirEntry(c.Path))
 	})
@@ -244,9 +246,12 @@ func (w *watcher) scan() ([][]*pendingChange, error) {
 	w.noteScan(began)
 	w.showDenied(now)
 	busy, idle := pauses(scan.Took, scan.Notifies)
+	// Scan again soon if a change is pending, unless it is stuck: then that would only cost CPU time.
 	for _, s := range w.seen {
-		if !s.idle && s.refused == "" && (s.withheld == "" || now.Sub(s.since) < overdue) &&
-			(!s.Gone || now.Sub(s.since) < 2*stableDeleted) { // A change is pending, so scan again soon.
+		stuck := s.idle || s.refused != "" ||
+			s.withheld != "" && now.Sub(s.since) >= overdue ||
+			s.Gone && now.Sub(s.since) >= 2*stableDeleted
+		if !stuck {
 			idle = busy
 			break
 		}
@@ -282,6 +287,7 @@ func trackChanges(before map[string]*pendingChange, found []folder.Change, now t
 	for _, c := range found {
 		s := before[c.Path]
 		if s == nil || !s.Same(c) {
+			// A file that keeps changing keeps its age and its backoff, so that maxUnstable can apply.
 			first, wasted := now, waste{}
 			if s != nil && s.Gone == c.Gone && s.Base.Revision == c.Base.Revision {
 				first, wasted = s.first, s.wasted
@@ -315,6 +321,7 @@ func due(seen map[string]*pendingChange, now time.Time, writers func(path string
 	return append(changed, doubtful...)
 }
 
+// lasted reports whether a change has been stable for long enough to be published.
 func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.Writers) bool {
 	lasted, long := now.Sub(s.since), now.Sub(s.first) >= maxUnstable
 	switch {
@@ -324,9 +331,9 @@ func (s *pendingChange) lasted(now time.Time, writers func(path string) folder.W
 		return s.paused(now, writers(s.Path))
 	case s.Gone:
 		return s.scans > 1 && (lasted >= stableDeleted || s.movedTo != "" && lasted >= stableRenamed)
-	case long && folder.IsLog(s.Path):
+	case long && folder.IsLog(s.Path): // A log may never be closed, and any beginning of it is useful.
 		return true
-	case s.scans == 1 && !long:
+	case s.scans == 1 && !long: // It takes two scans to see that the file has stopped changing.
 		return false
 	}
 	who := writers(s.Path)
@@ -361,7 +368,7 @@ func (w *watcher) dropIgnoredDeletions(v fsm.View, all []folder.Change, ignored 
 		switch _, published := v.File(w.r.id, c.Path).Present(); {
 		case !published:
 			return false
-		case c.Base.Revision == 0 && !ignored(c.Path):
+		case c.Base.Revision == 0 && !ignored(c.Path): // It was deleted while ignored, and the pattern has been removed since.
 			back = append(back, c.Path)
 		case c.Base.Revision != 0 && c.Gone && ignored(c.Path):
 			dropped = append(dropped, c.Path)

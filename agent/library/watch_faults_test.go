@@ -20,7 +20,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func (m *machine) known(path, text string) bool { // True if the text is current, a past version, or set aside.
+// preserves reports whether a text is the file's current version, a past version, or set aside.
+func (m *machine) preserves(path, text string) bool {
 	if m.file(path) == text || slices.Contains(m.aside(), path+"="+text) {
 		return true
 	}
@@ -34,6 +35,7 @@ func (m *machine) known(path, text string) bool { // True if the text is current
 	return false
 }
 
+// failedRun begins a run, calls during, and closes the run without publishing.
 func failedRun(t *testing.T, c *cluster, m *machine, writes string, during func()) {
 	t.Helper()
 	run, err := m.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{writes}})
@@ -42,8 +44,7 @@ func failedRun(t *testing.T, c *cluster, m *machine, writes string, during func(
 	run.Close(false)
 }
 
-// TestPutBackFailsOnce checks that a failed run's output is not published as a user's change while it cannot be reverted.
-func TestPutBackFailsOnce(t *testing.T) {
+func TestFailedRunsOutputStaysUnpublishedUntilReverted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -58,14 +59,13 @@ func TestPutBackFailsOnce(t *testing.T) {
 		})
 		time.Sleep(5 * time.Minute)
 		if a.file("sales") != "v0" || b.file("sales") != "v0" {
-			t.Errorf("%q here, %q on the other node", a.file("sales"), b.file("sales"))
+			t.Errorf("the nodes have %q and %q, want v0 on both", a.file("sales"), b.file("sales"))
 		}
 	})
 }
 
-// TestStoppedRunWithOldTimes checks that files that an interrupted run unpacked with old timestamps are not published after a
-// restart.
-func TestStoppedRunWithOldTimes(t *testing.T) {
+// Unpacking an archive gives files old timestamps.
+func TestInterruptedRunsBackdatedFilesAreNotPublished(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -77,31 +77,29 @@ func TestStoppedRunWithOldTimes(t *testing.T) {
 		a.stop()
 		a.start(c)
 		time.Sleep(5 * time.Minute)
-		if got := all[1].file("qvd/new"); got != "" || !a.known("qvd/new", "of a failed run") {
-			t.Errorf("the other node has %q, aside is %q", got, a.aside())
+		if got := all[1].file("qvd/new"); got != "" || !a.preserves("qvd/new", "of a failed run") {
+			t.Errorf("the other node has %q, and %q is set aside; want the file only set aside", got, a.aside())
 		}
 	})
 }
 
-// TestFileCalledLostAndFound checks that lost+found is skipped only if it is a directory.
-func TestFileCalledLostAndFound(t *testing.T) {
+func TestLostAndFoundIsSkippedOnlyAsDirectory(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		if _, err := m.publish("lost+found", "x", "sales", "v0"); err != nil {
 			t.Fatal(err)
 		}
 		failedRun(t, c, m, "documents/sales", func() { m.write("sales", "half") })
 		if got := m.file("sales"); got != "v0" {
-			t.Errorf("after a failed run it is %q", got)
+			t.Errorf("after a failed run, sales holds %q, want v0", got)
 		}
 	})
 }
 
-// TestSavesAfterAFailedRun checks that files saved by users in the hour after a failed run are not lost.
-func TestSavesAfterAFailedRun(t *testing.T) {
+func TestUserSavesAfterAFailedRunAreKept(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -113,18 +111,17 @@ func TestSavesAfterAFailedRun(t *testing.T) {
 			text := fmt.Sprint("save ", i, strings.Repeat("x", i))
 			a.write("sales", text)
 			time.Sleep(6100 * time.Millisecond)
-			if !a.known("sales", text) {
+			if !a.preserves("sales", text) {
 				lost++
 			}
 		}
 		if lost > 0 {
-			t.Errorf("%d of 50 saves vanished", lost)
+			t.Errorf("%d of 50 saves were lost, want none", lost)
 		}
 	})
 }
 
-// TestSavesDuringAFailedRun checks that files that users save at a failing run's paths are reverted with its output, and set aside.
-func TestSavesDuringAFailedRun(t *testing.T) {
+func TestUserSavesDuringAFailedRunAreSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -136,21 +133,20 @@ func TestSavesDuringAFailedRun(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		})
 		time.Sleep(time.Minute)
-		if !a.known("qvd/list.csv", "Ada's work") {
-			t.Error("a changed file vanished")
+		if !a.preserves("qvd/list.csv", "Ada's work") {
+			t.Error("the user's change to a file was lost, want it preserved")
 		}
-		if !a.known("qvd/new.csv", "Ada's new file") {
-			t.Error("a new file vanished")
+		if !a.preserves("qvd/new.csv", "Ada's new file") {
+			t.Error("the user's new file was lost, want it preserved")
 		}
 	})
 }
 
-// TestFailedDeletion checks that a deletion that was never published does not cause a deleted file to reappear later.
-func TestFailedDeletion(t *testing.T) {
+func TestUnpublishedDeletionDoesNotResurrectFileLater(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
 		a.write("f", "one")
 		c.eventually(time.Minute, "file", func() bool { return b.file("f") == "one" })
 		time.Sleep(10 * time.Second)
@@ -162,18 +158,17 @@ func TestFailedDeletion(t *testing.T) {
 		b.start(c)
 		time.Sleep(5 * time.Minute)
 		if a.file("f") != "one" || b.file("f") != "one" {
-			t.Fatal("not as expected")
+			t.Fatalf("after the user restored the file, the nodes have %q and %q, want one on both", a.file("f"), b.file("f"))
 		}
 		b.unlink("f")
 		time.Sleep(5 * time.Minute)
 		if a.file("f")+b.file("f") != "" {
-			t.Errorf("the deleted file is back: %q %q", a.file("f"), b.file("f"))
+			t.Errorf("after the deletion, the nodes have %q and %q, want no file", a.file("f"), b.file("f"))
 		}
 	})
 }
 
-// TestIgnoredFileWhereARunWrites checks that a run does not wait for an ignored file to be published.
-func TestIgnoredFileWhereARunWrites(t *testing.T) {
+func TestRunDoesNotWaitForIgnoredFiles(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 1)
 		all[0].write("qvd/x.tmp", "ignored")
@@ -184,8 +179,7 @@ func TestIgnoredFileWhereARunWrites(t *testing.T) {
 	})
 }
 
-// TestRefusedFilesRest checks that rejected files are retried with increasing backoff.
-func TestRefusedFilesRest(t *testing.T) {
+func TestRejectedFilesAreRetriedWithBackoff(t *testing.T) {
 	testtier.Slow(t, "it retries 16 files for 13 minutes of fake time")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -198,55 +192,52 @@ func TestRefusedFilesRest(t *testing.T) {
 		before := c.View().Revision()
 		time.Sleep(5 * time.Minute)
 		if n := c.View().Revision() - before; n > 50 {
-			t.Errorf("16 refused files make %d commands in 5 minutes", n)
+			t.Errorf("16 rejected files caused %d commands in 5 minutes, want at most 50", n)
 		}
 	})
 }
 
-// TestFileThatIsOpen checks that an open file is not published while its writer pauses.
-func TestFileThatIsOpen(t *testing.T) {
+func TestOpenFileIsNotPublishedWhileWriterPauses(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c, all := sharedCluster(t, 2)
-		_ = c
+		_, all := sharedCluster(t, 2)
 		f, err := os.Create(filepath.Join(all[0].dir, "dump.sql"))
 		testkit.OK(t, err)
 		defer f.Close()
 		_, _ = f.WriteString("first half")
 		time.Sleep(5 * time.Second) // the writer waits for its source
 		if got := all[1].file("dump.sql"); got != "" {
-			t.Errorf("published while its writer has it open: %q", got)
+			t.Errorf("while the file is open, the other node has %q, want no file", got)
 		}
 	})
 }
 
-// TestModeSetLater checks that existing files get second copies when a library becomes a shared folder.
-func TestModeSetLater(t *testing.T) {
+// Existing files need second copies, because users can now overwrite them.
+func TestSwitchToFolderModeKeepsExistingVersions(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		if _, err := m.publish("a", "one"); err != nil {
 			t.Fatal(err)
 		}
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		time.Sleep(time.Minute)
 		m.write("a", "two, in place")
 		time.Sleep(time.Minute)
 		vs := c.View().File(c.library().ID(), "a").Versions()
 		if len(vs) != 2 {
-			t.Fatal(len(vs))
+			t.Fatalf("the file has %d versions, want 2", len(vs))
 		}
 		if f, err := m.Open(t.Context(), c.library().ID(), vs[1].Content, vs[1].Size); err != nil {
-			t.Errorf("the version before cannot be had: %v", err)
+			t.Errorf("Open of the previous version = %v, want no error", err)
 		} else {
 			f.Close()
 		}
 	})
 }
 
-// TestQuestionEndsWithTheMode checks that a pending mass deletion needs no confirmation once the folder is no longer shared.
-func TestQuestionEndsWithTheMode(t *testing.T) {
+func TestLeavingFolderModeEndsMassDeletionWarning(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -257,21 +248,20 @@ func TestQuestionEndsWithTheMode(t *testing.T) {
 		for i := range 30 {
 			a.unlink(fmt.Sprint("f", i))
 		}
-		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "gone") })
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModePublish, Copies: 2, Least: 1})
+		c.eventually(time.Minute, "request for confirmation", func() bool { return strings.Contains(a.problem(), "gone") })
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModePublish, Copies: 2, Least: 1})
 		time.Sleep(time.Minute)
 		if err := a.Confirm("documents", true); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(5 * time.Minute)
 		if a.problem() != "" {
-			t.Errorf("after an hour: %s; f1 is %q", a.problem(), a.file("f1"))
+			t.Errorf("after the mode changed, the problem is %q and f1 holds %q, want no problem", a.problem(), a.file("f1"))
 		}
 	})
 }
 
-// TestOddPlaces checks that paths that cannot be examined neither block publishing nor cause deletions.
-func TestOddPlaces(t *testing.T) {
+func TestUnreadablePathsDoNotBlockPublishing(t *testing.T) {
 	for _, what := range []string{"latin-1", "moved away and linked", "empty file", "endless link"} {
 		t.Run(what, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -294,35 +284,39 @@ func TestOddPlaces(t *testing.T) {
 					}
 				case "empty file":
 					a.write("empty", "")
-					c.eventually(time.Minute, "empty file", func() bool { _, err := os.Stat(filepath.Join(b.dir, "empty")); return err == nil })
+					c.eventually(time.Minute, "empty file", func() bool {
+						_, err := os.Stat(filepath.Join(b.dir, "empty"))
+						return err == nil
+					})
 				}
 				testkit.OK(t, err)
 				a.write("new", "somebody's")
 				time.Sleep(time.Minute)
 				if b.file("new") == "" {
-					t.Errorf("nothing is published any more; status says %q", a.problem())
+					t.Errorf("a new file did not reach the other node, want it published; the problem is %q", a.problem())
+				}
+				if got := b.file("old/x"); got != "one" {
+					t.Errorf("the other node has %q in old/x, want one: a path that cannot be examined is no deletion", got)
 				}
 			})
 		})
 	}
 }
 
-// TestQuotaOfAFolder checks that a file that exceeds the quota does not block a smaller one.
-func TestQuotaOfAFolder(t *testing.T) {
+func TestFileOverQuotaDoesNotBlockSmallerFile(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 1000})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 1000})
 		all[0].write("large", strings.Repeat("x", 2000))
 		all[0].write("small", "one")
 		time.Sleep(5 * time.Minute)
 		if all[1].file("small") != "one" {
-			t.Error("the small file is not published after minutes")
+			t.Errorf("the other node has %q in the small file, want one", all[1].file("small"))
 		}
 	})
 }
 
-// TestRoomOfSaves checks that only retained versions use disk space.
-func TestRoomOfSaves(t *testing.T) {
+func TestOnlyRetainedVersionsUseDiskSpace(t *testing.T) {
 	testtier.Slow(t, "it scans two folders for half an hour of fake time")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -338,23 +332,24 @@ func TestRoomOfSaves(t *testing.T) {
 				n += len(es)
 			}
 			if n > 10 {
-				t.Errorf("n%d keeps %d copies of a file with %d versions", m.i, n, len(c.View().File(c.library().ID(), "a").Versions()))
+				versions := c.View().File(c.library().ID(), "a").Versions()
+				t.Errorf("n%d keeps %d copies of a file with %d versions, want at most 10", m.i, n, len(versions))
 			}
 		}
 	})
 }
 
-// lagging is a node's own state, which can be cut off from the cluster's.
-type lagging struct {
+// laggingState is a node's own copy of the state, which can be cut off from the cluster's.
+type laggingState struct {
 	c     *cluster
 	f     *fsm.FSM
 	mu    sync.Mutex
 	n     int
 	cut   bool
-	armed bool
+	armed bool // the next publication takes effect, but its response is lost and the node is cut off
 }
 
-func (l *lagging) sync() {
+func (l *laggingState) sync() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cut {
@@ -367,8 +362,8 @@ func (l *lagging) sync() {
 		l.n++
 	}
 }
-func (l *lagging) View() fsm.View { return l.f.View() }
-func (l *lagging) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
+func (l *laggingState) View() fsm.View { return l.f.View() }
+func (l *laggingState) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error) {
 	l.mu.Lock()
 	cut := l.cut
 	l.mu.Unlock()
@@ -386,12 +381,11 @@ func (l *lagging) Apply(ctx context.Context, p fsm.Proposal) (fsm.Result, error)
 	return res, err
 }
 
-// TestSaveAfterALostAnswer checks that saving a file again is not a conflict if the cluster's response to the first save was lost.
-func TestSaveAfterALostAnswer(t *testing.T) {
+func TestSaveAfterALostResponseIsNoConflict(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
-		l := &lagging{c: c, f: fsm.New(fsm.Options{})}
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		l := &laggingState{c: c, f: fsm.New(fsm.Options{})}
 		l.sync()
 		a, b := c.machine(1), c.machine(2)
 		b.start(c)
@@ -404,7 +398,7 @@ func TestSaveAfterALostAnswer(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 		}()
-		c.carriers(2)
+		c.awaitReplicas(2)
 		a.write("f", "one")
 		c.eventually(time.Minute, "file", func() bool { return b.file("f") == "one" })
 		time.Sleep(5 * time.Second)
@@ -418,13 +412,12 @@ func TestSaveAfterALostAnswer(t *testing.T) {
 		l.mu.Unlock()
 		time.Sleep(2 * time.Minute)
 		if a.file("f") != "three, the last" || b.file("f") != a.file("f") {
-			t.Errorf("a has %q, b %q, aside %q", a.file("f"), b.file("f"), a.aside())
+			t.Errorf("the nodes have %q and %q, and %q is set aside; want the last save on both", a.file("f"), b.file("f"), a.aside())
 		}
 	})
 }
 
-// TestRunBesideASlowTransfer checks that a run does not wait for unrelated files.
-func TestRunBesideASlowTransfer(t *testing.T) {
+func TestRunDoesNotWaitForUnrelatedTransfer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -453,30 +446,28 @@ func TestRunBesideASlowTransfer(t *testing.T) {
 		began := time.Now()
 		run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Reads: []string{"documents"}})
 		if err != nil {
-			t.Fatalf("after %v: %v", time.Since(began), err)
+			t.Fatalf("BeginRun failed after %v: %v; want no error", time.Since(began), err)
 		}
 		run.Close(false)
 	})
 }
 
-// TestTooFewDisks checks that a change that lacks enough disks is retried only occasionally, and that the status gives the reason.
-func TestTooFewDisks(t *testing.T) {
+func TestChangeWithTooFewDisksBacksOffAndWarns(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
 		all[1].stop()
 		all[0].write("f", "one")
 		time.Sleep(time.Minute)
 		before := c.View().Revision()
 		time.Sleep(10 * time.Minute)
 		if n := c.View().Revision() - before; n > 60 || !strings.Contains(all[0].problem(), "needs 2") {
-			t.Errorf("%d commands in 10 minutes; status: %q", n, all[0].problem())
+			t.Errorf("%d commands in 10 minutes and the problem %q, want at most 60 and \"needs 2\"", n, all[0].problem())
 		}
 	})
 }
 
-// TestBadNameWhereARunWrites checks that a user's file with an invalid name does not fail a run whose patterns match it.
-func TestBadNameWhereARunWrites(t *testing.T) {
+func TestUsersInvalidFileNameDoesNotFailRun(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 1)
 		a := all[0]
@@ -490,16 +481,15 @@ func TestBadNameWhereARunWrites(t *testing.T) {
 		run.Close(false)
 		time.Sleep(time.Minute)
 		if a.file("qvd/what?") != "Ada's" {
-			t.Errorf("the file is %q", a.file("qvd/what?"))
+			t.Errorf("after the run, the user's file holds %q, want Ada's", a.file("qvd/what?"))
 		}
 		if err == nil || !strings.Contains(err.Error(), "commit was reached") {
-			t.Error("the run fails because of somebody's file")
+			t.Errorf("Publish = %v, want it to reach the commit", err)
 		}
 	})
 }
 
-// TestSlowRemoval checks that a mass deletion needs confirmation even if the files are deleted one at a time.
-func TestSlowRemoval(t *testing.T) {
+func TestGradualMassDeletionNeedsConfirmation(t *testing.T) {
 	testtier.Slow(t, "it replicates and removes 200 files one by one")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -514,13 +504,13 @@ func TestSlowRemoval(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if c.library().Files < 100 {
-			t.Errorf("%d of 200 files are left, and nobody was asked: %s", c.library().Files, a.problem())
+			t.Errorf("%d of 200 files are left without a confirmation, want at least 100; the problem is %q",
+				c.library().Files, a.problem())
 		}
 	})
 }
 
-// TestAnswerHoldsOnce checks that each mass deletion needs its own confirmation.
-func TestAnswerHoldsOnce(t *testing.T) {
+func TestEachMassDeletionNeedsItsOwnConfirmation(t *testing.T) {
 	testtier.Slow(t, "it scans folders with 60 files for many minutes of fake time")
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
@@ -530,12 +520,12 @@ func TestAnswerHoldsOnce(t *testing.T) {
 			a.write(fmt.Sprint("f", i), "one")
 		}
 		c.eventually(time.Minute, "files", func() bool { return c.library().Files == 51 })
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: []string{"*.bak"}})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: []string{"*.bak"}})
 		a.unlink("old.bak")
 		for i := range 40 {
 			a.unlink(fmt.Sprint("f", i))
 		}
-		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "gone") })
+		c.eventually(time.Minute, "request for confirmation", func() bool { return strings.Contains(a.problem(), "gone") })
 		testkit.OK(t, a.Confirm("documents", false))
 		c.eventually(time.Minute, "deletion", func() bool { return c.library().Files == 11 })
 		for i := range 50 {
@@ -548,13 +538,12 @@ func TestAnswerHoldsOnce(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if c.library().Files < 61 {
-			t.Errorf("nobody was asked: %d files are left", c.library().Files)
+			t.Errorf("%d files are left without a second confirmation, want 61", c.library().Files)
 		}
 	})
 }
 
-// TestQuestionAtOneNode checks that while one node awaits confirmation, other nodes can still publish and replicate to it.
-func TestQuestionAtOneNode(t *testing.T) {
+func TestReplicationContinuesWhileDeletionAwaitsConfirmation(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -562,22 +551,21 @@ func TestQuestionAtOneNode(t *testing.T) {
 			a.write(fmt.Sprint("f", i), "one")
 		}
 		c.eventually(time.Minute, "files", func() bool { return c.library().Files == 30 && b.file("f29") == "one" })
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 2})
 		for i := range 30 {
 			a.unlink(fmt.Sprint("f", i))
 		}
-		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "gone") })
+		c.eventually(time.Minute, "request for confirmation", func() bool { return strings.Contains(a.problem(), "gone") })
 		time.Sleep(time.Minute)
 		b.write("new", "b's")
 		time.Sleep(2 * time.Minute)
 		if a.file("new") == "" {
-			t.Error("b cannot publish while a waits for an answer")
+			t.Error("n2's new file did not reach n1 while that awaits a confirmation, want it replicated")
 		}
 	})
 }
 
-// TestCoarseTimes checks that a second save within the same second is detected if timestamps have whole seconds.
-func TestCoarseTimes(t *testing.T) {
+func TestSecondSaveIsDetectedDespiteCoarseTimestamps(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		_, all := sharedCluster(t, 2)
 		a := all[0]
@@ -592,13 +580,12 @@ func TestCoarseTimes(t *testing.T) {
 		save("two")
 		time.Sleep(5 * time.Minute)
 		if all[1].file("f") != "two" {
-			t.Errorf("b had %q after 0.9 s, and has %q for ever; a has %q", first, all[1].file("f"), a.file("f"))
+			t.Errorf("n2 had %q after 0.9 s and has %q after 5 minutes, want %q", first, all[1].file("f"), a.file("f"))
 		}
 	})
 }
 
-// TestLinkInPlaceOfAFile replaces a file with a symbolic link. The link must not be replicated, and other nodes must keep the file.
-func TestLinkInPlaceOfAFile(t *testing.T) {
+func TestSymlinkThatReplacesFileIsNotReplicated(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a := all[0]
@@ -609,7 +596,7 @@ func TestLinkInPlaceOfAFile(t *testing.T) {
 		testkit.OK(t, os.Symlink("g", filepath.Join(a.dir, "f")))
 		time.Sleep(time.Minute)
 		if a.file("f") != "two" || all[1].file("f") != "one" {
-			t.Errorf("a reads %q, b %q", a.file("f"), all[1].file("f"))
+			t.Errorf("the nodes read %q and %q, want two through the link and one on the other node", a.file("f"), all[1].file("f"))
 		}
 	})
 }

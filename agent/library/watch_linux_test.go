@@ -2,6 +2,7 @@ package library
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -14,9 +15,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestOpenWhileReplaced publishes a version on one node while a user has the file open for writing on another. The version must
-// wait until the file is closed.
-func TestOpenWhileReplaced(t *testing.T) {
+func TestNewVersionWaitsUntilLocalWriterCloses(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -32,29 +31,29 @@ func TestOpenWhileReplaced(t *testing.T) {
 		if _, err := file.WriteString("Ada's work"); err != nil {
 			t.Fatal(err)
 		}
-		a.check(file.Close())
+		testkit.OK(t, file.Close())
 		c.eventually(time.Minute, "Bob's version", func() bool { return a.file("sales") == "Bob's" })
-		if !a.known("sales", "Ada's work") {
-			t.Errorf("it is lost: aside is %q", a.aside())
+		if !a.preserves("sales", "Ada's work") {
+			t.Errorf("the local writer's text was lost, want it preserved; %q is set aside", a.aside())
 		}
 	})
 }
 
-func TestOpenFileWaitsEvenWithoutLeases(t *testing.T) {
-	inFolders(t, []string{"dir/other", "one"}, func(t *testing.T, a, b *machine) {
+func TestOpenFileIsNotPublishedEvenWithoutLeases(t *testing.T) {
+	withSharedFolders(t, []string{"dir/other", "one"}, func(t *testing.T, a, b *machine) {
 		a.stop()
 		a.deniesLeases = true
 		a.start(a.c)
-		rest(3 * time.Second)
+		sleepAndSettle(3 * time.Second)
 		file := a.openForWriting("dir/sales")
 		_, err := file.WriteString("half")
-		a.check(err, file.Chmod(0o640))
+		testkit.OK(t, errors.Join(err, file.Chmod(0o640)))
 		a.write("dir/closed", "whole")
-		rest(20 * time.Second)
+		sleepAndSettle(20 * time.Second)
 		b.wantFile("dir/sales", "")
 		b.wantFile("dir/closed", "whole")
-		a.check(file.Close())
-		rest(3 * time.Second)
+		testkit.OK(t, file.Close())
+		sleepAndSettle(3 * time.Second)
 		b.wantFile("dir/sales", "half")
 		for m, want := range map[*machine]bool{a: true, b: false} {
 			if got := strings.Join(m.cfg.Node.Notices.List(time.Now()), "; "); strings.Contains(got, "CAP_LEASE") != want {
@@ -64,11 +63,11 @@ func TestOpenFileWaitsEvenWithoutLeases(t *testing.T) {
 	})
 }
 
-// TestSaveBeginsBeforeTheCopy starts another save after the scan has found the file closed, but before the watcher copies it.
-func TestSaveBeginsBeforeTheCopy(t *testing.T) {
+// The test starts another save after the scan has found the file closed, but before the watcher copies it.
+func TestSaveThatBeginsAfterScanIsNotHalfPublished(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		a, b := c.machine(1), c.machine(2)
 		var once sync.Once
 		a.start(beforeProposals{c, func() {
@@ -84,11 +83,11 @@ func TestSaveBeginsBeforeTheCopy(t *testing.T) {
 			})
 		}})
 		b.start(c)
-		c.carriers(2)
+		c.awaitReplicas(2)
 		a.write("sales", "the first save, whole")
 		time.Sleep(time.Minute)
 		if a.file("sales") != "half" || b.file("sales") == "half" {
-			t.Errorf("its writer has %q open, and the other node has %q", a.file("sales"), b.file("sales"))
+			t.Errorf("the writer has %q open and the other node has %q, want half only at the writer", a.file("sales"), b.file("sales"))
 		}
 	})
 }
@@ -99,7 +98,7 @@ type beforeProposals struct {
 	do func()
 }
 
-// View implements Node.
+// View implements node.State.
 func (c beforeProposals) View() fsm.View {
 	if bytes.Contains(debug.Stack(), []byte("(*watcher).propose(")) {
 		c.do()
@@ -107,23 +106,22 @@ func (c beforeProposals) View() fsm.View {
 	return c.cluster.View()
 }
 
-// TestFolderWithANameOfLatin1 checks that a directory whose name is not UTF-8 does not stop a replica from rebuilding a lost index.
-func TestFolderWithANameOfLatin1(t *testing.T) {
+func TestIndexIsRebuiltDespiteNonUTF8Directory(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		m.write("M\xe4rz/a", "data")
 		m.stop()
 		index, err := filepath.Glob(filepath.Join(m.dir, ".usher", "index*"))
 		if err != nil || len(index) != 1 || os.Remove(index[0]) != nil {
-			t.Fatalf("the index is %q: %v", index, err)
+			t.Fatalf("found the index files %q, %v; want one that can be removed", index, err)
 		}
 		m.start(c)
 		time.Sleep(time.Minute)
 		if p := m.problem(); p != "" {
-			t.Error(p)
+			t.Errorf("the replica's problem is %q, want none", p)
 		}
 	})
 }

@@ -105,6 +105,7 @@ func (w *watcher) settle(b batch) {
 		delete(w.busy, s.Path)
 		s.result = b.results[i]
 		// The file may have changed meanwhile, and then another pendingChange tracks it.
+		// Back off if a copy was wasted, so that a busy file does not keep the disk busy too.
 		if is := w.seen[s.Path]; is != nil && (s.spoiled || s.stored && (b.err != nil || refused[s.group])) {
 			backoff := min(scanMin<<min(is.wasted.copies, 10), maxUnstable)
 			is.wasted = waste{is.wasted.copies + 1, now.Add(backoff), is.wasted.stored || s.stored}
@@ -113,6 +114,7 @@ func (w *watcher) settle(b batch) {
 		case refused[s.group]:
 			s.tried, s.again = now, now.Add(min(firstBackoff<<min(s.tries, 10), maxBackoff))
 			s.tries++
+		// Count the deletion toward manyGone, so that deleting files one at a time needs confirmation too.
 		case b.err == nil && s.Gone && !s.survives && !s.idle && !w.r.isConfirmed(s.Path):
 			w.deleted = append(w.deleted, now)
 		}
@@ -230,7 +232,8 @@ func (w *watcher) propose(p *proposal) (ok bool, err error) {
 	}
 	p.result.taken = p.file
 	p.change.Deleted = false
-	p.change.Content, p.change.Size, p.change.Changed, p.change.Executable = fsm.Content(p.file.Content), p.file.Size, fsm.StampOf(p.file.Changed), p.file.Executable
+	p.change.Content, p.change.Size = fsm.Content(p.file.Content), p.file.Size
+	p.change.Changed, p.change.Executable = fsm.StampOf(p.file.Changed), p.file.Executable
 	return true, nil
 }
 
@@ -254,6 +257,7 @@ func (w *watcher) take(p *proposal) (folder.File, error) {
 	return file, err
 }
 
+// checkName fails if a library cannot have a file with this path.
 func checkName(path string) error {
 	if err := fsm.CheckPath(path); err != nil {
 		return err
@@ -297,6 +301,7 @@ func (w *watcher) send(all []proposal) error {
 		}
 	}
 	var no *fsm.Error
+	// The files themselves were not rejected, so splitting the batch would not help.
 	if err != nil && (!errors.As(err, &no) || no.Code == fsm.CodeState || no.Code == fsm.CodeExpired) {
 		return err
 	}
@@ -339,7 +344,7 @@ func (w *watcher) sendFitting(all []proposal, why *fsm.Error) error {
 	}
 	var parts [][]proposal
 	switch current := without(all, late); {
-	case len(current) < len(all):
+	case len(current) < len(all): // Another node has changed some of the files first.
 		parts = [][]proposal{current}
 	case len(units) == 1:
 		w.r.log.Warn().Err(why).Str("file", all[0].Path).Msg("the library rejected a file that a user put into the folder")

@@ -94,6 +94,7 @@ func groups(seen map[string]*pendingChange) (out [][]*pendingChange) {
 	all := slices.SortedFunc(maps.Values(seen), func(a, b *pendingChange) int { return strings.Compare(a.Path, b.Path) })
 	pairMoves(all)
 	all = slices.DeleteFunc(all, func(s *pendingChange) bool { return s.badName || s.movedTo != "" && seen[s.movedTo].badName })
+	// Publishing the deletion without the new name would remove the file from the other nodes.
 	sets := unions{}
 	for _, s := range all {
 		if s.movedTo != "" {
@@ -150,7 +151,7 @@ func joinNames(sets unions, all []*pendingChange) {
 		for _, use := range nameUses(s.Path) {
 			uses := freed[fsm.FoldPath(use.name)]
 			for old, deletions := range uses {
-				if old == use {
+				if old == use { // The same spelling and kind cannot conflict.
 					continue
 				}
 				for _, gone := range deletions {
@@ -167,7 +168,7 @@ type unions map[*pendingChange]*pendingChange
 
 func (u unions) find(s *pendingChange) *pendingChange {
 	for u[s] != nil {
-		if above := u[u[s]]; above != nil {
+		if above := u[u[s]]; above != nil { // Shorten the path for later calls.
 			u[s] = above
 		}
 		s = u[s]

@@ -85,7 +85,7 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 			rest++
 		}
 		switch {
-		case s.survives:
+		case s.survives: // It was only renamed.
 		case s.Gone:
 			c.lost = append(c.lost, path)
 		case s.NeedsHash() && s.Was.Touched == 0: // After an upgrade every file is hashed once, and no run should wait for that.
@@ -96,6 +96,7 @@ func (r *replica) noteChanges(seen map[string]*pendingChange, rest int, due [][]
 	maps.DeleteFunc(c.confirmed, func(path string, _ bool) bool { return seen[path] == nil || !seen[path].Gone || seen[path].survives })
 	asked := c.gone != nil
 	c.gone = nil
+	// Recently published deletions count too, or removing the files slowly would never need confirmation.
 	if n := len(c.lost) - len(c.confirmed) + deleted; len(c.lost) > len(c.confirmed) && n >= manyGone && n > rest {
 		c.gone = &GoneError{n, n + rest}
 		unconfirmed := func(s *pendingChange) bool { return s.Gone && !s.survives && !c.confirmed[s.Path] }
@@ -131,6 +132,7 @@ func (r *replica) noteUnpublished(seen map[string]*pendingChange, skipped folder
 		if why == "" && (s.open || s.since != s.first) {
 			why, limit = "a program is still writing it", overdueOpen
 		}
+		// Do not warn of skipped changes, the old name of a renamed file, or a file that has probably only been touched.
 		counts := s.withheld != "" || !s.idle && s.movedTo == "" && (s.refused != "" || !s.NeedsHash())
 		if counts && time.Since(s.first) >= limit {
 			late.add(path, why)

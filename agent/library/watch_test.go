@@ -16,8 +16,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestDue checks that a file is not published while it is still being written or saved in steps.
-func TestDue(t *testing.T) {
+func TestChangeIsDueOnlyOnceItIsStable(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 	file := func(path string, size int64) folder.Change {
 		return folder.Change{Path: path, Stat: folder.Stat{Size: size, Changed: 1}}
@@ -54,16 +53,17 @@ func TestDue(t *testing.T) {
 			seen = trackChanges(seen, found, at(time.Duration(i)*time.Second))
 		}
 		var got []string
-		for _, s := range slices.Concat(due(seen, at(time.Duration(len(c.scans)-1)*time.Second), func(string) folder.Writers { return c.writers })...) {
+		now := at(time.Duration(len(c.scans)-1) * time.Second)
+		for _, s := range slices.Concat(due(seen, now, func(string) folder.Writers { return c.writers })...) {
 			got = append(got, s.Path)
 		}
 		if strings.Join(got, " ") != c.want {
-			t.Errorf("%s: %v, want %q", c.name, got, c.want)
+			t.Errorf("%s: due = %v, want %q", c.name, got, c.want)
 		}
 	}
 }
 
-func TestPauses(t *testing.T) {
+func TestScanPausesGrowWithScanDuration(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		took       time.Duration
@@ -76,18 +76,17 @@ func TestPauses(t *testing.T) {
 		{time.Minute, true, 3 * time.Second, 15 * time.Second},
 	} {
 		if busy, idle := pauses(c.took, c.notifies); busy != c.busy || idle != c.idle {
-			t.Errorf("%+v: %v, %v", c, busy, idle)
+			t.Errorf("pauses(%v, %t) = %v, %v; want %v, %v", c.took, c.notifies, busy, idle, c.busy, c.idle)
 		}
 	}
 }
 
-// TestSecondCopiesNeedOneScan checks that making many second copies does not scan the folder after each batch.
-func TestSecondCopiesNeedOneScan(t *testing.T) {
+func TestMakingSecondCopiesDoesNotRescanPerBatch(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		m := c.machine(1)
 		m.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		var pairs []string
 		for i := range 310 {
 			pairs = append(pairs, fmt.Sprint(i), fmt.Sprint(i))
@@ -95,7 +94,7 @@ func TestSecondCopiesNeedOneScan(t *testing.T) {
 		if _, err := m.publish(pairs...); err != nil {
 			t.Fatal(err)
 		}
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		held := 0
 		c.eventually(time.Minute, "second copy", func() bool {
 			synctest.Wait()
@@ -104,7 +103,7 @@ func TestSecondCopiesNeedOneScan(t *testing.T) {
 			return held > 0
 		})
 		if held != 310 { // Fake time passes between scans, but not while copying.
-			t.Errorf("%d second copies were made before the next scan", held)
+			t.Errorf("%d second copies were made before the next scan, want all 310", held)
 		}
 	})
 }
@@ -130,16 +129,17 @@ func (m *machine) unlink(path string) {
 // sharedCluster creates a cluster with n nodes and a shared folder.
 func sharedCluster(t *testing.T, n int) (*cluster, []*machine) {
 	c := newCluster(t, n)
-	c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: []string{"*.tmp"}})
+	c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Ignore: []string{"*.tmp"}})
 	all := make([]*machine, n)
 	for i := range all {
 		all[i] = c.machine(i + 1)
 		all[i].start(c)
 	}
-	c.carriers(n)
+	c.awaitReplicas(n)
 	return c, all
 }
 
+// aside returns the files that the node has set aside, as PATH=TEXT.
 func (m *machine) aside() (out []string) {
 	s, err := m.Status(m.c.library().ID())
 	testkit.OK(m.c.t, err)
@@ -150,7 +150,7 @@ func (m *machine) aside() (out []string) {
 	return out
 }
 
-func TestPeopleWriteToFolders(t *testing.T) {
+func TestUserChangesInSharedFolderReachAllNodes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 3)
 		a, b := all[0], all[1]
@@ -172,7 +172,8 @@ func TestPeopleWriteToFolders(t *testing.T) {
 		all[2].unlink("sales/eu.qvw")
 		everywhere("sales/eu.qvw", "")
 		if b.file("half.tmp") != "" || a.file("half.tmp") != "mine" {
-			t.Error("a file that the library ignores was carried, or taken away")
+			t.Errorf("the ignored file holds %q and %q on the two nodes, want it only on its writer",
+				a.file("half.tmp"), b.file("half.tmp"))
 		}
 		var texts []string
 		for _, v := range c.View().File(c.library().ID(), "sales/eu.qvw").Versions() {
@@ -188,18 +189,17 @@ func TestPeopleWriteToFolders(t *testing.T) {
 			texts = append(texts, string(text))
 		}
 		if got := strings.Join(texts, "|"); got != "|three|two, and longer" && got != "|three|two, and longer|one" {
-			t.Errorf("past versions are %q", got)
+			t.Errorf("the history is %q, want the deletion and then the saves, newest first", got)
 		}
 		for _, m := range all {
 			if got := m.aside(); len(got) > 0 {
-				t.Errorf("set aside: %v", got)
+				t.Errorf("n%d has set aside %q, want nothing", m.i, got)
 			}
 		}
 	})
 }
 
-// TestSavedWhileItTravels checks that saving a file while its previous save is being published is a new change, not a conflict.
-func TestSavedWhileItTravels(t *testing.T) {
+func TestSaveDuringPublicationIsNoConflict(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		for i := range 20 {
@@ -208,13 +208,12 @@ func TestSavedWhileItTravels(t *testing.T) {
 		}
 		c.eventually(time.Minute, "the last save", func() bool { return all[1].file("a") == strings.Repeat("x", 20) })
 		if got := slices.Concat(all[0].aside(), all[1].aside()); len(got) > 0 {
-			t.Errorf("set aside: %v", got)
+			t.Errorf("the nodes have set aside %q, want nothing", got)
 		}
 	})
 }
 
-// TestTwoPeopleSave checks that the first of two conflicting saves wins and that the other is preserved.
-func TestTwoPeopleSave(t *testing.T) {
+func TestLoserOfConflictingSavesIsSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		all[0].write("a", "old")
@@ -227,13 +226,12 @@ func TestTwoPeopleSave(t *testing.T) {
 		got := append(slices.Concat(all[0].aside(), all[1].aside()), "a="+all[0].file("a"))
 		slices.Sort(got)
 		if !same() || !slices.Equal(got, []string{"a=Ada's", "a=Bob's, and longer"}) {
-			t.Errorf("left: %q", got)
+			t.Errorf("the nodes have kept %q, want one save on both and the other set aside", got)
 		}
 	})
 }
 
-// TestFilesOfAStoppedNode checks that changes made while the agent is stopped are found when it starts.
-func TestFilesOfAStoppedNode(t *testing.T) {
+func TestChangesWhileStoppedArePublishedAtStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -254,17 +252,16 @@ func TestFilesOfAStoppedNode(t *testing.T) {
 			return v.Content == sum("two, and by a")
 		})
 		b.start(c)
-		c.eventually(time.Minute, "what b has done", func() bool {
+		c.eventually(time.Minute, "publication of b's changes", func() bool {
 			return a.file("changes") == "two, by b" && a.file("new") == "by b" && a.file("goes") == "" && a.file("stays") == "one"
 		})
 		if got := b.aside(); b.file("changes at both") != "two, and by a" || !slices.Equal(got, []string{"changes at both=two, by b"}) {
-			t.Errorf("b has %q, and aside %q", b.file("changes at both"), got)
+			t.Errorf("b has %q and has set aside %q, want a's version and its own set aside", b.file("changes at both"), got)
 		}
 	})
 }
 
-// TestManyFilesGone checks that deleting most of the files requires confirmation.
-func TestManyFilesGone(t *testing.T) {
+func TestMassDeletionIsConfirmedOrPutBack(t *testing.T) {
 	for _, putBack := range []bool{false, true} {
 		t.Run(fmt.Sprint("put back ", putBack), func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -278,30 +275,32 @@ func TestManyFilesGone(t *testing.T) {
 				for i := range 30 {
 					a.unlink(fmt.Sprint("f", i))
 				}
-				c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "30 of 50 files are gone") })
+				c.eventually(time.Minute, "request for confirmation", func() bool {
+					return strings.Contains(a.problem(), "30 of 50 files are gone")
+				})
 				time.Sleep(time.Minute)
 				if c.library().Files != files {
-					t.Fatalf("%d files are left", c.library().Files)
+					t.Fatalf("%d files are left before the confirmation, want all %d", c.library().Files, files)
 				}
 				testkit.OK(t, a.Confirm("documents", putBack))
 				want, text := 20, ""
 				if putBack {
 					want, text = files, "one"
 				}
-				c.eventually(time.Minute, "the answer's effect", func() bool {
+				c.eventually(time.Minute, "effect of the confirmation", func() bool {
 					return c.library().Files == want && a.file("f7") == text && b.file("f7") == text && a.problem() == ""
 				})
 				time.Sleep(time.Minute)
 				if c.library().Files != want || a.file("f7") != text {
-					t.Errorf("later %d files are left, and %q", c.library().Files, a.file("f7"))
+					t.Errorf("a minute later, %d files are left and f7 holds %q, want %d and %q",
+						c.library().Files, a.file("f7"), want, text)
 				}
 			})
 		})
 	}
 }
 
-// TestFilesThatCannotBeCarried checks that each file that cannot be replicated is reported and does not block the others.
-func TestFilesThatCannotBeCarried(t *testing.T) {
+func TestRejectedFilesAreListedAndBlockNoOthers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -313,31 +312,30 @@ func TestFilesThatCannotBeCarried(t *testing.T) {
 		a.write("sales", "in another case")
 		a.write("what?", "not on Windows")
 		c.eventually(time.Minute, "the others", func() bool { return b.file("good0")+b.file("good9") == "oneone" })
-		c.eventually(time.Minute, "names of those that cannot be", func() bool {
+		c.eventually(time.Minute, "list of the rejected files", func() bool {
 			s, err := a.Status(c.library().ID())
 			return err == nil && len(s.Refused) == 2 && s.Refused[0].Path == "sales" && strings.Contains(s.Refused[1].Why, "Windows")
 		})
 		if a.file("sales") != "in another case" || b.file("sales") != "" {
-			t.Error("a file that cannot be carried was touched")
+			t.Errorf("the rejected file holds %q and %q on the two nodes, want it only on its writer", a.file("sales"), b.file("sales"))
 		}
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 40})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1, Quota: 40})
 		a.write("large", strings.Repeat("x", 50))
 		a.unlink("good0")
 		c.eventually(time.Minute, "the deletion", func() bool { return b.file("good0") == "" })
 		if b.file("large") != "" {
-			t.Error("the quota does not hold")
+			t.Error("a file over the quota was replicated, want it rejected")
 		}
 	})
 }
 
-// TestGivenFolder checks that the existing files of an adopted folder are published.
-func TestGivenFolder(t *testing.T) {
+func TestExistingFilesOfAdoptedFolderArePublished(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 2)
-		c.must(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
+		c.mustApply(&fsm.PutLibrary{Name: "documents", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
 		a, b := c.machine(1), c.machine(2)
 		b.start(c)
-		c.carriers(1)
+		c.awaitReplicas(1)
 		if _, err := b.publish("both", "same", "differs", "b's"); err != nil {
 			t.Fatal(err)
 		}
@@ -345,18 +343,19 @@ func TestGivenFolder(t *testing.T) {
 		a.write("both", "same")
 		a.write("differs", "a's")
 		a.start(c)
-		c.eventually(time.Minute, "a question", func() bool { return strings.Contains(a.problem(), "do not belong to the library") })
+		c.eventually(time.Minute, "refusal of the folder", func() bool {
+			return strings.Contains(a.problem(), "do not belong to the library")
+		})
 		testkit.OK(t, a.Confirm("documents", false))
 		c.eventually(time.Minute, "the files", func() bool { return b.file("old") == "from before" && a.file("differs") == "b's" })
 		if got := a.aside(); !slices.Equal(got, []string{"differs=a's"}) {
-			t.Errorf("set aside: %q", got)
+			t.Errorf("set aside %q, want only the local version of differs", got)
 		}
 	})
 }
 
-// TestRunBesidePeople checks that a run and users publish their changes independently, and that a failed run reverts only its own
-// files.
-func TestRunBesidePeople(t *testing.T) {
+// A failed run must revert only its own files.
+func TestRunAndUsersPublishIndependently(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		a, b := all[0], all[1]
@@ -365,10 +364,10 @@ func TestRunBesidePeople(t *testing.T) {
 		for _, fails := range []bool{true, false} {
 			text := fmt.Sprint("fails ", fails)
 			a.write("qvd/x", "by Ada before it "+text)
-			run, err := a.BeginRun(t.Context(), RunConfig{Task: "t", Fence: c.View().Revision(), Writes: []string{"documents/qvd/*"}, Reads: []string{"documents"}})
+			run, err := a.beginRun(RunConfig{Writes: []string{"documents/qvd/*"}, Reads: []string{"documents"}})
 			testkit.OK(t, err)
 			if got := b.file("qvd/x"); got != "by Ada before it "+text {
-				t.Errorf("the run begins with %q at the other node", got)
+				t.Errorf("when the run began, the other node had %q, want the user's earlier save", got)
 			}
 			a.write("qvd/x", "by the run "+text)
 			a.write("notes", "by Ada "+text)
@@ -382,18 +381,18 @@ func TestRunBesidePeople(t *testing.T) {
 				testkit.OK(t, err)
 			}
 			run.Close(false)
-			c.eventually(time.Minute, "everything in order", func() bool {
-				return a.file("qvd/x") == want && b.file("qvd/x") == want && b.file("notes") == "by Ada "+text && a.file("notes") == b.file("notes")
+			c.eventually(time.Minute, "both files on both nodes", func() bool {
+				return a.file("qvd/x") == want && b.file("qvd/x") == want &&
+					b.file("notes") == "by Ada "+text && a.file("notes") == b.file("notes")
 			})
 		}
 		if got := slices.Concat(a.aside(), b.aside()); !slices.Equal(got, []string{"qvd/x=by the run fails true"}) {
-			t.Errorf("set aside: %q", got)
+			t.Errorf("set aside %q, want only the failed run's output", got)
 		}
 	})
 }
 
-// TestDeletedAfterASave checks that a file deleted before its last save was published is deleted on all nodes.
-func TestDeletedAfterASave(t *testing.T) {
+func TestFileDeletedRightAfterSaveStaysDeleted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, all := sharedCluster(t, 2)
 		for _, after := range []time.Duration{0, 300 * time.Millisecond, 600 * time.Millisecond, 3 * time.Second} {
@@ -406,7 +405,7 @@ func TestDeletedAfterASave(t *testing.T) {
 			c.eventually(time.Minute, fmt.Sprint("deletion ", after, " after a save"), func() bool { return all[1].file("a") == "" })
 			time.Sleep(20 * time.Second)
 			if all[0].file("a")+all[1].file("a") != "" {
-				t.Errorf("%v after a save: it is back", after)
+				t.Errorf("a file that was deleted %v after a save has returned, want it to stay deleted", after)
 			}
 		}
 	})

@@ -41,7 +41,8 @@ func bring(t *testing.T, a *Archive, texts map[string]string, revision uint64) M
 			continue
 		}
 		name := a.Bring(f)
-		testkit.OK(t, errors.Join(makeDir(filepath.Dir(name)), os.WriteFile(name, []byte(text), 0o600), os.Chtimes(name, changed(), changed())))
+		testkit.OK(t, makeDir(filepath.Dir(name)))
+		testkit.OK(t, errors.Join(os.WriteFile(name, []byte(text), 0o600), os.Chtimes(name, changed(), changed())))
 	}
 	return m
 }
@@ -62,10 +63,12 @@ func texts(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-// TestInterruptedAnywhere interrupts a commit before each of its steps. A reader must see either all the old files or all the new
-// ones, and the next commit must leave only the new ones.
-func TestInterruptedAnywhere(t *testing.T) {
-	before := map[string]string{"same": "same", "changes": "old", "goes": "x", "file": "becomes a folder", "folder/a": "becomes a file", "Case": "old"}
+// The test interrupts a commit before each of its steps. A reader must see either all the old files or all the new ones, and the next
+// commit must leave only the new ones.
+func TestCommitIsAtomicWhereverItIsInterrupted(t *testing.T) {
+	before := map[string]string{
+		"same": "same", "changes": "old", "goes": "x", "file": "becomes a folder", "folder/a": "becomes a file", "Case": "old",
+	}
 	after := map[string]string{"same": "same", "changes": "new", "file/a": "1", "folder": "2", "case": "new", "moved": "x"}
 	for stop := 1; ; stop++ {
 		dir := t.TempDir()
@@ -83,19 +86,19 @@ func TestInterruptedAnywhere(t *testing.T) {
 		}
 		err = a.Commit(bring(t, a, after, 2))
 		if err != nil && !errors.Is(err, errStop) {
-			t.Fatal(err)
+			t.Fatalf("Commit stopped before step %d = %v, want the injected error or none", stop, err)
 		}
 		got := texts(t, dir)
 		if !cmp.Equal(got, before) && !cmp.Equal(got, after) {
-			t.Errorf("stopped before step %d: %v", stop, got)
+			t.Errorf("stopped before step %d: a reader sees %v, want all old or all new files", stop, got)
 		}
 		if a, err = Create(dir, makeDir); err != nil {
-			t.Fatalf("stopped before step %d: %v", stop, err)
+			t.Fatalf("stopped before step %d: Create = %v, want no error", stop, err)
 		}
 		next := bring(t, a, after, 2)
 		stray := filepath.Join(dir, incoming, "2", "same") // left by an abandoned commit
 		if err := errors.Join(makeDir(filepath.Dir(stray)), os.WriteFile(stray, []byte("wrong"), 0o600), a.Commit(next)); err != nil {
-			t.Fatalf("stopped before step %d: %v", stop, err)
+			t.Fatalf("stopped before step %d: the next Commit = %v, want no error", stop, err)
 		}
 		left := map[string]string{}
 		for path, text := range after {
@@ -106,7 +109,7 @@ func TestInterruptedAnywhere(t *testing.T) {
 		}
 		if steps < stop {
 			if steps < 10 {
-				t.Errorf("there were only %d steps", steps)
+				t.Errorf("Commit took %d steps, want at least 10", steps)
 			}
 			return
 		}
@@ -142,7 +145,7 @@ func TestSaveListsADamagedOriginalAsMissing(t *testing.T) {
 	}
 }
 
-func TestSaveKeepsTheLastCopyOfAFileThatWasRenamedAndLost(t *testing.T) {
+func TestSaveTakesLostRenamedFileFromPreviousBackup(t *testing.T) {
 	original, previous, dir := filepath.Join(t.TempDir(), "original"), t.TempDir(), t.TempDir()
 	testkit.OK(t, os.WriteFile(original, []byte("text"), 0o600))
 	m := Manifest{Files: []File{version("before", 1, "text")}}
@@ -155,7 +158,7 @@ func TestSaveKeepsTheLastCopyOfAFileThatWasRenamedAndLost(t *testing.T) {
 	}
 }
 
-func TestFillDropsAMissingFileThatIsNoLongerWanted(t *testing.T) {
+func TestFillDropsMissingFileThatIsSkipped(t *testing.T) {
 	dir, f := t.TempDir(), version("log", 1, "text")
 	err := Save(t.Context(), dir, t.TempDir(), Manifest{Files: []File{f}}, func(File) (*os.File, error) { return nil, ErrUnavailable })
 	testkit.OK(t, err)

@@ -130,7 +130,7 @@ func (a *Archive) settle() error {
 	dirs := map[string]bool{}
 	for _, f := range next.Files {
 		from, to := a.in(ready, f.staged()), a.in("", f.place())
-		if !isFile(from) {
+		if !isFile(from) { // It is unchanged, or was moved before an interruption.
 			continue
 		}
 		if err := a.makeDir(filepath.Dir(to)); err != nil {
@@ -174,7 +174,9 @@ func (a *Archive) removeOld(old, next Manifest) error {
 	}
 	for _, f := range old.Files {
 		name := a.in("", f.place())
-		if as, ok := folded[strings.ToLower(f.place())]; stays[f.place()] || ok && !isFile(a.in(ready, as.staged())) || !isFile(name) {
+		// If the new spelling has already left ready, the old name may refer to the new file.
+		respelled, ok := folded[strings.ToLower(f.place())]
+		if stays[f.place()] || ok && !isFile(a.in(ready, respelled.staged())) || !isFile(name) {
 			continue
 		}
 		if err := a.change(func() error { return durable.Remove(name) }); err != nil {

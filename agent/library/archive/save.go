@@ -31,7 +31,7 @@ func Save(ctx context.Context, dir, previous string, m Manifest, open func(File)
 	if err != nil {
 		return err
 	}
-	old, _ := Open(previous) // If it is missing or damaged, it lists no files.
+	old, _ := Open(previous) // A missing or damaged archive lists no files.
 	saved := make([]File, 0, len(m.Files))
 	for _, f := range m.Files {
 		err := a.add(ctx, old, f, open)
@@ -54,7 +54,7 @@ func Save(ctx context.Context, dir, previous string, m Manifest, open func(File)
 		}
 	}
 	m.Files = saved
-	if err := ctx.Err(); err != nil { // It may be why a file seemed unavailable.
+	if err := ctx.Err(); err != nil { // Cancellation may be the reason that a file seemed unavailable.
 		return err
 	}
 	return a.Commit(m)

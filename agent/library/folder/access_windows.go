@@ -25,7 +25,7 @@ var (
 // restrictOwn closes .usher, which holds versions of every file, to everyone but the agent and administrators.
 func (f *Folder) restrictOwn() error {
 	dir := filepath.Join(f.cfg.Dir, own)
-	// Setting it again would visit every past version.
+	// Setting the ACL again would visit every past version.
 	if list, err := acl.Read(dir); err == nil && HasOwnAccess(dir) && len(list.Public(acl.AnyAccess)) == 0 {
 		return nil
 	}
@@ -99,7 +99,8 @@ func HasOwnAccess(name string) bool {
 	return err == nil && sd != nil && isOwnAccess(sd)
 }
 
-// isOwnAccess reports whether an ACL refuses or extends its inheritance. File systems that do not record inheritance mark no entry.
+// isOwnAccess reports whether an ACL blocks inheritance or adds entries to the inherited ones. An ACL without any inherited entry does
+// not count as extended, because some file systems do not record inheritance.
 func isOwnAccess(sd *windows.SECURITY_DESCRIPTOR) bool {
 	control, _, _ := sd.Control()
 	list, _, err := sd.DACL()

@@ -12,7 +12,7 @@ import (
 )
 
 // A database and its journal make sense only together. The main file is therefore never copied while a journal holds changes, and a
-// journal never stays beside another version, to which SQLite would apply it.
+// journal never stays next to another version, to which SQLite would apply it.
 
 // ErrJournal means that a database cannot be copied, because it is incomplete without its journal.
 var ErrJournal = errors.New("its journal has changes; a program must open and close the database")
@@ -60,6 +60,7 @@ func (f *Folder) IsJournal(name string) bool {
 		return database != name
 	}
 	head := f.head(name)
+	// These are the magic numbers of SQLite's rollback journal and, in both byte orders, of its write-ahead log.
 	return slices.ContainsFunc([]string{"\xd9\xd5\x05\xf9\x20\xa1\x63\xd7", "\x37\x7f\x06\x82", "\x37\x7f\x06\x83"},
 		func(magic string) bool { return strings.HasPrefix(head, magic) })
 }

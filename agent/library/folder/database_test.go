@@ -28,8 +28,8 @@ func TestTakeRefusesAnIncompleteDatabase(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := open(t, t.TempDir())
-			b.others(c.path, c.text)
-			b.others(c.path+c.suffix, c.side)
+			b.writeDirectly(c.path, c.text)
+			b.writeDirectly(c.path+c.suffix, c.side)
 			_, err := b.Take(t.Context(), c.path, func(content.ID) {})
 			if errors.Is(err, ErrJournal) != c.refused || (err != nil) != c.refused {
 				t.Errorf("Take: %v, want refused = %t", err, c.refused)
@@ -38,16 +38,16 @@ func TestTakeRefusesAnIncompleteDatabase(t *testing.T) {
 	}
 }
 
-func TestSpoiledCopyIsDeletedAtOnce(t *testing.T) {
+func TestTakeDeletesCopyOfFileThatChangedMeanwhile(t *testing.T) {
 	for _, c := range []struct{ path, written, text string }{
 		{"a.qvw", "a.qvw", "longer"},
 		{"a.db", "a.db", "two"},
 		{"a.db", "a.db-journal", hotJournal},
 	} {
 		b := open(t, t.TempDir())
-		b.others(c.path, "one")
-		b.cfg.step = func() { b.others(c.written, c.text) }
-		_, err := b.Take(t.Context(), c.path, func(content.ID) { t.Errorf("a write to %s: Take protects the copy", c.written) })
+		b.writeDirectly(c.path, "one")
+		b.cfg.step = func() { b.writeDirectly(c.written, c.text) }
+		_, err := b.Take(t.Context(), c.path, func(content.ID) { t.Errorf("a write to %s: Take called keep, want no call", c.written) })
 		if left := b.stored(); !errors.Is(err, content.ErrChanged) || len(left) > 0 {
 			t.Errorf("a write to %s: Take returned %v and left %q, want ErrChanged and nothing", c.written, err, left)
 		}

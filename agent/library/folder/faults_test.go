@@ -19,9 +19,9 @@ import (
 	"github.com/ushercluster/usher/agent/library/content"
 )
 
-// TestPowerCuts simulates a power failure at each step by truncating unsynced files. Every version that Keep confirmed must
-// survive, and readers must see only complete files.
-func TestPowerCuts(t *testing.T) {
+// The test simulates a power failure at each step by truncating unsynced files. Every version that Keep confirmed must survive, and
+// readers must see only complete files.
+func TestConfirmedVersionsSurvivePowerFailures(t *testing.T) {
 	for seed := range testtier.Size[uint64](3, 10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -32,7 +32,7 @@ func TestPowerCuts(t *testing.T) {
 
 func powerCuts(t *testing.T, rng *rand.Rand) {
 	dir, left := t.TempDir(), 0
-	b := &bench{t: t, dir: dir}
+	b := &testFolder{t: t, dir: dir}
 	reopen := func() {
 		t.Helper()
 		f, err := Open(Config{Dir: dir, Library: 7, Name: "documents", Log: zerolog.Nop(), step: func() {
@@ -111,25 +111,25 @@ func powerCuts(t *testing.T, rng *rand.Rand) {
 		for text := range promised {
 			file, err := b.Open(idOf(text))
 			if err != nil {
-				t.Fatalf("after %d rounds %q is gone: %v", i, text, err)
+				t.Fatalf("after %d rounds, Open of %q = %v, want no error", i, text, err)
 			}
 			is, err := io.ReadAll(file)
 			file.Close()
 			if err != nil || string(is) != text {
-				t.Fatalf("after %d rounds %q is %q: %v", i, text, is, err)
+				t.Fatalf("after %d rounds, reading a version = %q, %v; want %q", i, is, err, text)
 			}
 		}
 		for _, p := range paths {
 			if is, err := os.ReadFile(filepath.Join(dir, p)); err == nil && !strings.HasPrefix(string(is), "text ") {
-				t.Fatalf("after %d rounds a reader of %s sees %q", i, p, is)
+				t.Fatalf("after %d rounds, a reader of %s sees %q, want a whole version", i, p, is)
 			}
 		}
 	}
 	b.Close()
 }
 
-// TestFoldersAndFiles turns a file into a directory and back. Deleting one must not delete the other.
-func TestFoldersAndFiles(t *testing.T) {
+// TestDeletionSparesDirectoryOrLinkAtItsPath turns a file into a directory and back. Deleting one must not delete the other.
+func TestDeletionSparesDirectoryOrLinkAtItsPath(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
 	b.put("a", "", "a/b", "two")
@@ -141,7 +141,7 @@ func TestFoldersAndFiles(t *testing.T) {
 
 	b.put("d/x", "four")
 	testkit.OK(t, os.RemoveAll(filepath.Join(b.dir, "d")))
-	b.others("d", "mine")
+	b.writeDirectly("d", "mine")
 	b.put("d/x", "")
 	b.want("a", "three", "d", "mine")
 
@@ -149,30 +149,29 @@ func TestFoldersAndFiles(t *testing.T) {
 	testkit.OK(t, errors.Join(os.RemoveAll(filepath.Join(b.dir, "e")), os.Symlink("f", filepath.Join(b.dir, "e"))))
 	b.put("e/x", "")
 	if text, err := os.ReadFile(filepath.Join(b.dir, "f/x")); err != nil || string(text) != "six" {
-		t.Errorf("a link to a folder has cost its file: %q, %v", text, err)
+		t.Errorf("after a deletion through a link, its target holds %q, %v; want six", text, err)
 	}
 }
 
-// TestOneBadPath checks that a version that cannot be installed keeps its content and does not block other versions.
-func TestOneBadPath(t *testing.T) {
+func TestUninstallableVersionDoesNotBlockOthers(t *testing.T) {
 	b := open(t, t.TempDir())
 	long := strings.Repeat("long", 100)
 	files := b.files([]string{"a", "one", long, "two", "z", "three"})
 	left, err := b.Put(files)
 	if err == nil || len(left) != 1 || left[0].Path != long {
-		t.Errorf("left: %v, %v", left, err)
+		t.Errorf("Put = %v, %v; want only the long path left, and an error", left, err)
 	}
 	b.want("a", "one", "z", "three")
 	if !b.Has(idOf("two")) {
-		t.Error("its bytes are gone")
+		t.Error("Has = false for the version that was not installed, want true")
 	}
 	b.put("short", "two")
 	b.want("a", "one", "z", "three", "short", "two")
 }
 
-// TestWrittenWhileReplaced writes to an open file after it was replaced. The data must be neither lost nor mistaken for the old
+// TestWritesToReplacedFileAreSetAside writes to an open file after it was replaced. The data must be neither lost nor mistaken for the old
 // version.
-func TestWrittenWhileReplaced(t *testing.T) {
+func TestWritesToReplacedFileAreSetAside(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.csv", "one", "b.csv", "two")
 	var writers []*os.File
@@ -187,10 +186,10 @@ func TestWrittenWhileReplaced(t *testing.T) {
 		testkit.OK(t, errors.Join(err, file.Close()))
 	}
 	if b.Has(idOf("one")) {
-		t.Error("other bytes are taken for the past version")
+		t.Error("Has = true for a past version that was overwritten, want false")
 	}
 	if missing, err := b.Put([]File{b.version("a.csv", "one")}); err != nil || len(missing) != 1 {
-		t.Errorf("the past version is put in place: missing %v, %v", missing, err)
+		t.Errorf("Put of the overwritten past version = %v, %v; want it left as missing", missing, err)
 	}
 	if _, err := b.Sweep(func(map[content.ID]bool) {}); err != nil {
 		t.Fatal(err)
@@ -201,38 +200,35 @@ func TestWrittenWhileReplaced(t *testing.T) {
 		kept = append(kept, text)
 	}
 	if len(kept) != 2 || !strings.HasPrefix(kept[0], "my ") || !strings.HasPrefix(kept[1], "my ") {
-		t.Errorf("set aside: %q", kept)
+		t.Errorf("set aside %q, want both writers' texts", kept)
 	}
 }
 
-// TestSweepAndKeep checks that Keep confirms no content while Sweep is deciding what to remove.
-func TestSweepAndKeep(t *testing.T) {
+func TestKeepCannotConfirmContentDuringSweep(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.receive("one")
 	if _, err := b.Sweep(func(map[content.ID]bool) {
 		if b.sweeping.TryRLock() {
-			t.Error("somebody can promise to keep what is about to go")
+			t.Error("Keep's lock is free during Sweep, want it held")
 		}
 	}); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.Keep(1, idOf("one")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a promise to keep what has gone: %v", err)
+		t.Errorf("Keep of swept content = %v, want fs.ErrNotExist", err)
 	}
 }
 
-// TestSecondPlace checks that content stored in several files is still found after one of them is deleted or changed.
-func TestSecondPlace(t *testing.T) {
+func TestContentIsFoundInAnyIntactDuplicate(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "same", "b", "same", "c", "same")
 	testkit.OK(t, os.Remove(filepath.Join(b.dir, "a")))
-	b.others("b", "emas")
+	b.writeDirectly("b", "emas")
 	b.put("d", "same")
 	b.want("b", "emas", "c", "same", "d", "same")
 }
 
-// TestManyAlike installs the same content at many paths, and swaps two files.
-func TestManyAlike(t *testing.T) {
+func TestPutInstallsSameContentAtManyPaths(t *testing.T) {
 	b := open(t, t.TempDir())
 	var pairs []string
 	for i := range 200 {
@@ -246,29 +242,29 @@ func TestManyAlike(t *testing.T) {
 	b.want(pairs...)
 }
 
-// TestFullDisk checks that a file that does not fit is rejected as early as possible, and that deletions still work.
-func TestFullDisk(t *testing.T) {
+func TestFullDiskRejectsNewFilesButAllowsDeletions(t *testing.T) {
 	free := int64(10 << 30)
 	b := openWith(t, Config{Dir: t.TempDir(), space: func(string) (int64, int64, error) { return free, 10 << 30, nil }})
 	b.put("a", "one", "b", "two")
 	free = 100 << 20
 	var full *SpaceError
 	if _, err := b.Create(1 << 20); !errors.As(err, &full) {
-		t.Errorf("an upload: %v", err)
+		t.Errorf("Create = %v, want a SpaceError", err)
 	}
 	if _, err := b.Receive(t.Context(), idOf("three"), 5); !errors.As(err, &full) {
-		t.Errorf("a file from another node: %v", err)
+		t.Errorf("Receive = %v, want a SpaceError", err)
 	}
 	left, err := b.Put([]File{b.version("c", "one"), b.version("b", "")})
 	if !errors.As(err, &full) || len(left) != 1 || left[0].Path != "c" {
-		t.Errorf("a copy: left %v, %v", left, err)
+		t.Errorf("Put of a copy and a deletion = %v, %v; want only the copy left, and a SpaceError", left, err)
 	}
 	b.want("a", "one")
 	in, err := b.Create(0) // The size is unknown.
 	testkit.OK(t, err)
 	defer in.Close()
-	if _, err := io.Copy(struct{ io.Writer }{in}, io.LimitReader(zeros{}, 1<<30)); !errors.As(err, &full) || in.Offset() > 2*checkSpaceEvery {
-		t.Errorf("after %d bytes: %v", in.Offset(), err)
+	_, err = io.Copy(struct{ io.Writer }{in}, io.LimitReader(zeros{}, 1<<30))
+	if !errors.As(err, &full) || in.Offset() > 2*checkSpaceEvery {
+		t.Errorf("an endless upload ended after %d bytes with %v, want a SpaceError within %d", in.Offset(), err, 2*checkSpaceEvery)
 	}
 }
 
@@ -276,8 +272,7 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// TestNoSpaceLeft simulates a disk that fills up after the free space was checked.
-func TestNoSpaceLeft(t *testing.T) {
+func TestDiskFillingDuringWriteReturnsSpaceError(t *testing.T) {
 	device, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
 		t.Skip("this system has no full device")
@@ -290,36 +285,35 @@ func TestNoSpaceLeft(t *testing.T) {
 	in.file = device
 	var full *SpaceError
 	if _, err := in.Write([]byte("one")); !errors.As(err, &full) {
-		t.Errorf("%v", err)
+		t.Errorf("Write = %v, want a SpaceError", err)
 	}
 }
 
-// TestLostIndex checks recovery without an index. Files that match a version are adopted. Other files that a version replaces or
-// deletes are set aside, and so are the remains of an exchange.
-func TestLostIndex(t *testing.T) {
+// The test checks recovery without an index. Files that match a version are adopted. Other files that a version replaces or deletes are
+// set aside, and so are the remains of an exchange.
+func TestLostIndexIsRebuiltWithoutLosingFiles(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	b.put("a", "one", "b", "two", "c", "three")
 	testkit.OK(t, b.Close())
-	b.others(swap+"/1", "in between")
+	b.writeDirectly(swap+"/1", "in between")
 	testkit.OK(t, os.Remove(filepath.Join(dir, indexDB)))
 	again := open(t, dir)
 	again.rev = b.rev
 	if !again.Unknown() {
-		t.Fatal("it believes to know all files")
+		t.Fatal("Unknown = false without the index, want true")
 	}
 	testkit.OK(t, again.Survey(t.Context(), func(File) bool { return true }))
 	again.put("a", "one", "b", "new", "c", "")
 	again.want("a", "one", "b", "new")
 	kept := again.aside()
 	if kept["b"] != "two" || kept["c"] != "three" || kept["interrupted-1"] != "in between" || len(kept) != 3 {
-		t.Errorf("set aside: %q", kept)
+		t.Errorf("set aside %q, want the old b and c, and the remains of the exchange", kept)
 	}
 }
 
-// TestFolderOfAnotherCluster opens the folder of a library with the same ID but a different creation time. Its index must be
-// discarded.
-func TestFolderOfAnotherCluster(t *testing.T) {
+// The other cluster's library has the same ID but a different creation time.
+func TestAdoptingAnotherClustersFolderDiscardsItsIndex(t *testing.T) {
 	dir := t.TempDir()
 	b := openWith(t, Config{Dir: dir, Born: 1})
 	b.put("a", "one")
@@ -327,26 +321,25 @@ func TestFolderOfAnotherCluster(t *testing.T) {
 	openWith(t, Config{Dir: dir, Born: 1}).Close()
 	cfg := Config{Dir: dir, Library: 7, Born: 2, Now: time.Now}
 	if _, err := Open(cfg); !errors.Is(err, ErrOther) {
-		t.Fatalf("it was opened: %v", err)
+		t.Fatalf("Open = %v, want ErrOther", err)
 	}
 	cfg.Adopt = true
 	f, err := Open(cfg)
 	testkit.OK(t, err)
 	defer f.Close()
 	if f.Newest() != 0 || f.Complete() != 0 || !f.Unknown() {
-		t.Errorf("it is at revision %d, complete up to %d", f.Newest(), f.Complete())
+		t.Errorf("Newest = %d, Complete = %d and Unknown = %t; want 0, 0 and true", f.Newest(), f.Complete(), f.Unknown())
 	}
 }
 
-// TestDamagedMarker checks that an operator can confirm a folder with a damaged marker, as the error advises.
-func TestDamagedMarker(t *testing.T) {
+func TestFolderWithDamagedMarkerCanBeAdopted(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
 	testkit.OK(t, b.Close())
-	b.others(marker, "{")
+	b.writeDirectly(marker, "{")
 	cfg := Config{Dir: b.dir, Library: 7}
 	if _, err := Open(cfg); err == nil {
-		t.Fatal("it was opened")
+		t.Fatal("Open with a damaged marker succeeded, want an error")
 	}
 	cfg.Adopt = true
 	f, err := Open(cfg)
@@ -354,18 +347,18 @@ func TestDamagedMarker(t *testing.T) {
 	f.Close()
 }
 
-func TestMarkerDamagedWhileOpen(t *testing.T) {
+func TestCheckDetectsDamagedMarker(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
 	testkit.OK(t, b.Check())
-	b.others(marker, "")
+	b.writeDirectly(marker, "")
 	if err := b.Check(); !errors.Is(err, ErrOwnRemoved) {
 		t.Errorf("Check = %v, want ErrOwnRemoved", err)
 	}
 }
 
-// TestIndexFails checks that if the index update fails after an installation, the next Put records the file and sets nothing aside.
-func TestIndexFails(t *testing.T) {
+// If the index update fails after an installation, the next Put records the file and sets nothing aside.
+func TestPutRecoversFromFailedIndexUpdate(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a", "one")
 	files := b.files([]string{"a", "two", "b", "three"})
@@ -375,7 +368,7 @@ func TestIndexFails(t *testing.T) {
 		}
 	}
 	if left, err := b.Put(files); err == nil || len(left) != 2 {
-		t.Fatalf("%v, %v", left, err)
+		t.Fatalf("Put with a closed index = %v, %v; want both files left, and an error", left, err)
 	}
 	b.cfg.step = func() {}
 	var err error
@@ -383,23 +376,22 @@ func TestIndexFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	if left, err := b.Put(files); err != nil || len(left) != 0 || len(b.moved) != 0 {
-		t.Errorf("%v, %v, it remembers %v", left, err, b.moved)
+		t.Errorf("the second Put = %v, %v, with the unrecorded moves %v; want nothing left", left, err, b.moved)
 	}
 	b.put("a", "four")
 	b.want("a", "four", "b", "three")
 	if kept := b.aside(); len(kept) != 0 {
-		t.Errorf("set aside: %v", kept)
+		t.Errorf("set aside %v, want nothing", kept)
 	}
 }
 
-// TestInterrupt checks that shutdown does not wait for a copy in progress, and that the work continues after the next start.
-func TestInterrupt(t *testing.T) {
+func TestInterruptAbortsCopyAndNextStartRepeatsIt(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	b.put("a", "one")
 	b.Interrupt()
 	if left, err := b.Put([]File{b.version("b", "one")}); !errors.Is(err, errInterrupted) || len(left) != 1 {
-		t.Errorf("left %v, %v", left, err)
+		t.Errorf("Put after Interrupt = %v, %v; want the file left, and errInterrupted", left, err)
 	}
 	testkit.OK(t, b.Close())
 	again := open(t, dir)
@@ -408,8 +400,7 @@ func TestInterrupt(t *testing.T) {
 	again.want("a", "one", "b", "one")
 }
 
-// TestDamagedIndex corrupts the index in several ways. The folder must keep working and lose no files.
-func TestDamagedIndex(t *testing.T) {
+func TestDamagedIndexIsRebuiltWithoutLosingFiles(t *testing.T) {
 	for name, damage := range map[string]func(b []byte){
 		"all of it":        func(b []byte) { clear(b) },
 		"all but the head": func(b []byte) { clear(b[2*os.Getpagesize():]) },
@@ -432,13 +423,13 @@ func TestDamagedIndex(t *testing.T) {
 			testkit.OK(t, err)
 			damage(text)
 			testkit.OK(t, os.WriteFile(file, text, 0o600))
-			var again *bench
+			var again *testFolder
 			for range 3 { // Damage that is detected after Open is repaired by the next Open.
 				f, err := Open(Config{Dir: dir, Library: 7, Name: "documents", Log: zerolog.Nop()})
 				if err != nil {
 					continue
 				}
-				again = &bench{f, t, dir, b.rev}
+				again = &testFolder{f, t, dir, b.rev}
 				if _, err := again.Files("", 10); err == nil && again.Check() == nil {
 					break
 				}
@@ -446,24 +437,23 @@ func TestDamagedIndex(t *testing.T) {
 				again = nil
 			}
 			if again == nil {
-				t.Fatal("it cannot be used any more")
+				t.Fatal("the folder is unusable after three calls of Open, want a new index")
 			}
 			defer again.Close()
 			if !again.Unknown() {
-				t.Fatal("it believes to know all files")
+				t.Fatal("Unknown = false with a new index, want true")
 			}
 			testkit.OK(t, again.Survey(t.Context(), func(File) bool { return true }))
 			again.put("a", "one", "b", "three")
 			again.want("a", "one", "b", "three")
 			if kept := again.aside(); kept["b"] != "two" {
-				t.Errorf("set aside: %q", kept)
+				t.Errorf("set aside %q, want the old b", kept)
 			}
 		})
 	}
 }
 
-// TestSecondCopiesOnAFullDisk checks that second copies are made once there is free space again.
-func TestSecondCopiesOnAFullDisk(t *testing.T) {
+func TestSecondCopiesResumeOnceDiskHasSpace(t *testing.T) {
 	free := int64(10 << 30)
 	b := openWith(t, Config{Dir: t.TempDir(), space: func(string) (int64, int64, error) { return free, 10 << 30, nil }})
 	b.put("a", "one")
@@ -473,22 +463,22 @@ func TestSecondCopiesOnAFullDisk(t *testing.T) {
 	free = 0
 	var full *SpaceError
 	if _, err := w.Hold(); !errors.As(err, &full) {
-		t.Fatalf("without room: %v", err)
+		t.Fatalf("Hold on a full disk = %v, want a SpaceError", err)
 	}
 	free = 10 << 30
 	if more, err := w.Hold(); more || err != nil {
-		t.Fatalf("with room: %v, %v", more, err)
+		t.Fatalf("Hold with free space = %v, %v; want false and no error", more, err)
 	}
 	if _, err := os.Stat(filepath.Join(b.dir, past, idOf("one").String())); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestIndexOfAnOlderRelease has records without inode numbers. Each file is hashed once, which finds earlier changes too.
-func TestIndexOfAnOlderRelease(t *testing.T) {
+// Older releases stored no inode numbers. Each file is hashed once, which finds earlier changes too.
+func TestIndexWithoutInodesIsUpgradedByHashing(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("same", "one", "changed", "two", "replaced", "six")
-	b.others("changed", "owt")
+	b.writeDirectly("changed", "owt")
 	testkit.OK(t, os.Chtimes(filepath.Join(b.dir, "changed"), when, when))
 	had, err := b.idx.lookup([]string{"same", "changed", "replaced"})
 	for i := range had {
@@ -496,7 +486,7 @@ func TestIndexOfAnOlderRelease(t *testing.T) {
 	}
 	testkit.OK(t, errors.Join(err, b.idx.end(nil, had)))
 	if b.put("replaced", "new"); len(b.aside()) > 0 || !b.Has(idOf("six")) {
-		t.Errorf("the old version is not kept as such: set aside %v", b.aside())
+		t.Errorf("Put set aside %v, want the old file kept as a past version", b.aside())
 	}
 	w, err := b.Watch()
 	testkit.OK(t, err)
@@ -511,18 +501,17 @@ func TestIndexOfAnOlderRelease(t *testing.T) {
 	info, err := os.Stat(filepath.Join(b.dir, "changed"))
 	testkit.OK(t, err)
 	if statOf(info).Inode != 0 && (len(examine.Changes) != 1 || examine.Changes[0].Path != "changed") {
-		t.Errorf("changes: %+v", examine.Changes)
+		t.Errorf("Scan found %+v, want only the changed file", examine.Changes)
 	}
 }
 
-// TestDirectoryEntryOnANewDisk checks that a disk which has only created the directory can serve the entry's content.
-// Backups and moves read it like that of any other file.
-func TestDirectoryEntryOnANewDisk(t *testing.T) {
+// Backups and moves read a directory entry like any other file.
+func TestNewDiskServesContentOfDirectoryEntry(t *testing.T) {
 	b := open(t, t.TempDir())
 	if left, err := b.Put([]File{{Path: "inbox/.usher-directory", Revision: 1, Content: idOf("")}}); err != nil || len(left) > 0 {
-		t.Fatalf("%v, left %v", err, left)
+		t.Fatalf("Put = %v, %v; want nothing left", left, err)
 	}
 	if !b.isFolder("inbox") || !b.Has(idOf("")) {
-		t.Errorf("the directory exists: %v, the content exists: %v", b.isFolder("inbox"), b.Has(idOf("")))
+		t.Errorf("the directory exists: %v, the content exists: %v; want both", b.isFolder("inbox"), b.Has(idOf("")))
 	}
 }

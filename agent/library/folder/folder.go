@@ -201,8 +201,8 @@ func Open(cfg Config) (_ *Folder, err error) {
 func (f *Folder) identify() (takes bool, know indexTrust, err error) {
 	m, err := f.readMarker()
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case f.cfg.Adopt:
+	case errors.Is(err, fs.ErrNotExist): // Without a marker, the folder's content decides below.
+	case f.cfg.Adopt: // An operator has overruled the marker.
 	case err != nil:
 		return false, indexValid, err
 	case m.ID != f.cfg.Library || m.Born != f.cfg.Born:
@@ -226,7 +226,7 @@ func (f *Folder) identify() (takes bool, know indexTrust, err error) {
 			"so repeat any deployment afterwards, and exclude %[2]s from it", ErrNotEmpty, own)
 	case !empty:
 		return false, indexValid, ErrNotEmpty
-	case f.cfg.Disk != Disk{}:
+	case f.cfg.Disk != Disk{}: // This node has used the folder before, so it should not be empty.
 		return false, indexValid, ErrNotMounted
 	}
 	switch {
@@ -252,7 +252,8 @@ func (f *Folder) readMarker() (markerFile, error) {
 
 func (f *Folder) writeMarker(disk Disk) error {
 	b, err := json.MarshalIndent(markerFile{
-		Note: "This folder is a copy of a library that usher keeps. See usher library show.", Library: f.cfg.Name, ID: f.cfg.Library, Born: f.cfg.Born, Disk: disk.String(),
+		Note:    "This folder is a copy of a library that usher keeps. See usher library show.",
+		Library: f.cfg.Name, ID: f.cfg.Library, Born: f.cfg.Born, Disk: disk.String(),
 	}, "", "  ")
 	if err != nil {
 		return err
@@ -416,7 +417,7 @@ func (f *Folder) close() error {
 	var err error
 	if f.idx != nil {
 		err = f.idx.Close()
-		if f.idx.broken.Load() {
+		if f.idx.broken.Load() { // The next Open then builds a new index.
 			err = errors.Join(err, f.root.Rename(indexDB, indexDB+damaged))
 		}
 	}

@@ -23,25 +23,25 @@ import (
 
 var when = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-// bench is a folder under test.
-type bench struct {
+// testFolder is a folder under test.
+type testFolder struct {
 	*Folder
 	t   *testing.T
 	dir string
 	rev uint64
 }
 
-func open(t *testing.T, dir string) *bench {
+func open(t *testing.T, dir string) *testFolder {
 	t.Helper()
 	return openWith(t, Config{Dir: dir})
 }
 
-func openWith(t *testing.T, cfg Config) *bench {
+func openWith(t *testing.T, cfg Config) *testFolder {
 	t.Helper()
 	cfg.Library, cfg.Name, cfg.Log = 7, "documents", zerolog.Nop()
 	f, err := Open(cfg)
 	testkit.OK(t, err)
-	b := &bench{f, t, cfg.Dir, 0}
+	b := &testFolder{f, t, cfg.Dir, 0}
 	t.Cleanup(func() { b.Close() })
 	return b
 }
@@ -55,7 +55,7 @@ func idOf(text string) content.ID {
 }
 
 // version returns a version with the given text, or a deletion if the text is empty.
-func (b *bench) version(path, text string) File {
+func (b *testFolder) version(path, text string) File {
 	b.rev++
 	if text == "" {
 		return File{Path: path, Revision: b.rev, Deleted: true}
@@ -63,7 +63,7 @@ func (b *bench) version(path, text string) File {
 	return File{Path: path, Revision: b.rev, Content: idOf(text), Size: int64(len(text)), Changed: when}
 }
 
-func (b *bench) receive(text string) {
+func (b *testFolder) receive(text string) {
 	b.t.Helper()
 	in, err := b.Receive(b.t.Context(), idOf(text), int64(len(text)))
 	testkit.OK(b.t, err)
@@ -79,7 +79,7 @@ func (b *bench) receive(text string) {
 }
 
 // files takes pairs of path and text, stores the texts in the folder, and returns their versions.
-func (b *bench) files(pairs []string) (all []File) {
+func (b *testFolder) files(pairs []string) (all []File) {
 	b.t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
@@ -91,23 +91,24 @@ func (b *bench) files(pairs []string) (all []File) {
 }
 
 // put installs files, given as pairs of path and text.
-func (b *bench) put(pairs ...string) {
+func (b *testFolder) put(pairs ...string) {
 	b.t.Helper()
 	all := b.files(pairs)
 	testkit.OK(b.t, b.Keep(b.rev))
 	if missing, err := b.Put(all); err != nil || len(missing) > 0 {
-		b.t.Fatalf("%v, missing %v", err, missing)
+		b.t.Fatalf("Put = %v, %v; want nothing left", missing, err)
 	}
 }
 
-func (b *bench) others(path, text string) {
+// writeDirectly writes a file to the folder, as another program would.
+func (b *testFolder) writeDirectly(path, text string) {
 	b.t.Helper()
 	name := filepath.Join(b.dir, path)
 	testkit.OK(b.t, errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o600)))
 }
 
 // want checks the folder's visible files against pairs of path and text.
-func (b *bench) want(pairs ...string) {
+func (b *testFolder) want(pairs ...string) {
 	b.t.Helper()
 	got := map[string]string{}
 	err := filepath.WalkDir(b.dir, func(name string, d fs.DirEntry, err error) error {
@@ -130,12 +131,12 @@ func (b *bench) want(pairs ...string) {
 		delete(got, pairs[i])
 	}
 	if len(got) > 0 {
-		b.t.Errorf("also there: %v", got)
+		b.t.Errorf("the folder also has %v, want no other files", got)
 	}
 }
 
 // aside returns the texts of the files that were set aside, by path.
-func (b *bench) aside() map[string]string {
+func (b *testFolder) aside() map[string]string {
 	b.t.Helper()
 	kept := map[string]string{}
 	all, err := b.Aside()
@@ -148,7 +149,7 @@ func (b *bench) aside() map[string]string {
 	return kept
 }
 
-func TestFilesAcrossPages(t *testing.T) {
+func TestFilesListsInOrderAcrossIndexPages(t *testing.T) {
 	b := open(t, t.TempDir())
 	var records []record
 	var want []File
@@ -173,109 +174,109 @@ func TestFilesAcrossPages(t *testing.T) {
 	}
 }
 
-func TestPut(t *testing.T) {
+func TestPutInstallsReplacesAndDeletesFiles(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a/b.csv", "one", "c.csv", "two", "same.csv", "one")
 	b.want("a/b.csv", "one", "c.csv", "two", "same.csv", "one")
 	info, err := os.Stat(filepath.Join(b.dir, "c.csv"))
 	if err != nil || !info.ModTime().Equal(when) {
-		t.Errorf("its time is %v, want that of the version (%v)", info.ModTime(), err)
+		t.Errorf("the file's time is %v, %v; want the version's time %v", info.ModTime(), err, when)
 	}
 	b.put("a/b.csv", "", "c.csv", "three")
 	b.want("c.csv", "three", "same.csv", "one")
 	if _, err := os.Stat(filepath.Join(b.dir, "a")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the empty folder stays: %v", err)
+		t.Errorf("Stat of the emptied directory = %v, want fs.ErrNotExist", err)
 	}
 	b.put("d/moved.csv", "two") // The content comes from past.
 	b.want("c.csv", "three", "same.csv", "one", "d/moved.csv", "two")
 	missing, err := b.Put([]File{b.version("e.csv", "nobody has it")})
 	if err != nil || len(missing) != 1 {
-		t.Errorf("missing %v, %v", missing, err)
+		t.Errorf("Put without the content = %v, %v; want the file left, and no error", missing, err)
 	}
 }
 
-// TestOthersFiles checks that files written by other programs are never lost.
-func TestOthersFiles(t *testing.T) {
+func TestPutSetsAsideFilesOfOtherPrograms(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.csv", "one", "gone.csv", "two")
-	b.others("a.csv", "mine")
-	b.others("new.csv", "mine too")
-	b.others("gone.csv", "and this")
-	b.others("folder.csv/in.csv", "in it")
-	b.others("file", "in the way")
+	b.writeDirectly("a.csv", "mine")
+	b.writeDirectly("new.csv", "mine too")
+	b.writeDirectly("gone.csv", "and this")
+	b.writeDirectly("folder.csv/in.csv", "in it")
+	b.writeDirectly("file", "in the way")
 	b.put("a.csv", "three", "new.csv", "four", "gone.csv", "", "folder.csv", "five", "file/x.csv", "six")
 	b.want("a.csv", "three", "new.csv", "four", "folder.csv", "five", "file/x.csv", "six")
 	kept := b.aside()
-	for path, text := range map[string]string{"a.csv": "mine", "new.csv": "mine too", "gone.csv": "and this", "folder.csv/in.csv": "in it", "file": "in the way"} {
+	for path, text := range map[string]string{
+		"a.csv": "mine", "new.csv": "mine too", "gone.csv": "and this", "folder.csv/in.csv": "in it", "file": "in the way",
+	} {
 		if kept[path] != text {
-			t.Errorf("%s was %q, kept is %q", path, text, kept[path])
+			t.Errorf("%s was set aside as %q, want %q", path, kept[path], text)
 		}
 	}
 }
 
-// TestChangedInPlace checks that a file modified by another program is not mistaken for the installed version.
-func TestChangedInPlace(t *testing.T) {
+func TestModifiedFileIsNotUsedAsItsVersion(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.csv", "one")
-	b.others("a.csv", "eno")
+	b.writeDirectly("a.csv", "eno")
 	missing, err := b.Put([]File{b.version("copy.csv", "one")})
 	if err != nil || len(missing) != 1 {
-		t.Errorf("missing %v, %v", missing, err)
+		t.Errorf("Put of the overwritten content = %v, %v; want the file left, and no error", missing, err)
 	}
 	b.want("a.csv", "eno")
 }
 
-func TestWhoseFolder(t *testing.T) {
+func TestOpenRefusesForeignOrUnmountedFolderUnlessConfirmed(t *testing.T) {
 	disk := Disk{1}
 	other := filepath.Join(t.TempDir(), "other")
 	open(t, other).Close()
 	for _, tt := range []struct {
 		name string
-		make func(b *bench)
+		make func(b *testFolder)
 		cfg  Config
 		want error
 	}{
 		{"new", nil, Config{Library: 7}, nil},
 		{"not mounted", nil, Config{Library: 7, Disk: disk}, ErrNotMounted},
-		{"files of others", func(b *bench) { b.others("a", "a") }, Config{Library: 7}, ErrNotEmpty},
-		{"confirmed", func(b *bench) { b.others("a", "a") }, Config{Library: 7, Adopt: true}, nil},
+		{"files of others", func(b *testFolder) { b.writeDirectly("a", "a") }, Config{Library: 7}, ErrNotEmpty},
+		{"confirmed", func(b *testFolder) { b.writeDirectly("a", "a") }, Config{Library: 7, Adopt: true}, nil},
 		{"confirmed though empty", nil, Config{Library: 7, Disk: disk, Adopt: true}, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := &bench{t: t, dir: t.TempDir()}
+			b := &testFolder{t: t, dir: t.TempDir()}
 			if tt.make != nil {
 				tt.make(b)
 			}
 			tt.cfg.Dir = b.dir
 			f, err := Open(tt.cfg)
 			if !errors.Is(err, tt.want) {
-				t.Fatalf("%v, want %v", err, tt.want)
+				t.Fatalf("Open = %v, want %v", err, tt.want)
 			}
 			if err != nil {
 				if _, err := os.Stat(filepath.Join(b.dir, marker)); !errors.Is(err, fs.ErrNotExist) {
-					t.Errorf("it was marked: %v", err)
+					t.Errorf("Stat of the marker in a refused folder = %v, want fs.ErrNotExist", err)
 				}
 				return
 			}
 			if _, err := Open(tt.cfg); !tt.cfg.Adopt && !errors.Is(err, ErrInUse) {
-				t.Errorf("a second agent: %v", err)
+				t.Errorf("Open by a second agent = %v, want ErrInUse", err)
 			}
 			was := f.Disk()
 			testkit.OK(t, f.Close())
 			tt.cfg.Disk, tt.cfg.Adopt = was, false
 			if f, err = Open(tt.cfg); err != nil || f.Disk() != was {
-				t.Fatalf("opened again: %v", err)
+				t.Fatalf("Open after Close = %v, want no error and the disk ID %v", err, was)
 			}
 			f.Close()
 			tt.cfg.Library = 8
 			if _, err := Open(tt.cfg); !errors.Is(err, ErrOther) {
-				t.Errorf("by another library: %v", err)
+				t.Errorf("Open for another library = %v, want ErrOther", err)
 			}
 		})
 	}
 }
 
-func TestReceiveGoesOn(t *testing.T) {
+func TestReceiveResumesAndVerifiesPartialTransfer(t *testing.T) {
 	b := open(t, t.TempDir())
 	const text = "first half, second half"
 	in, err := b.Receive(t.Context(), idOf(text), int64(len(text)))
@@ -285,29 +286,29 @@ func TestReceiveGoesOn(t *testing.T) {
 	}
 	testkit.OK(t, in.Close())
 	if in, err = b.Receive(t.Context(), idOf(text), int64(len(text))); err != nil || in.Offset() != 12 {
-		t.Fatalf("%v, it goes on at %d", err, in.Offset())
+		t.Fatalf("Receive resumes at %d, %v; want 12", in.Offset(), err)
 	}
 	if _, err := io.WriteString(in, "something else"); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := in.Finish(); !errors.Is(err, ErrDamaged) || b.Has(idOf(text)) {
-		t.Errorf("other bytes: %v", err)
+		t.Errorf("Finish with wrong bytes = %v, want ErrDamaged and no stored content", err)
 	}
 	b.receive(text)
 	if !b.Has(idOf(text)) {
-		t.Error("it is not here")
+		t.Error("Has = false after a complete transfer, want true")
 	}
 	if n, err := b.Sweep(func(map[content.ID]bool) {}); err != nil || n != 1 || b.Has(idOf(text)) {
-		t.Errorf("%d removed, %v", n, err)
+		t.Errorf("Sweep = %d, %v; want the one unneeded file removed", n, err)
 	}
 }
 
 // crash is the panic value that simulates a crash.
 type crash struct{}
 
-// TestCrashes simulates crashes at random steps of random publications while other programs write too. Every version must
-// eventually be installed, readers must see only complete files, and nothing that the other programs wrote may be lost.
-func TestCrashes(t *testing.T) {
+// The test simulates crashes at random steps of random publications while other programs write too. Every version must eventually be
+// installed, readers must see only complete files, and nothing that the other programs wrote may be lost.
+func TestCrashesDuringPutLoseNothing(t *testing.T) {
 	for seed := range testtier.Size[uint64](4, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -328,11 +329,11 @@ func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 		}
 		for _, p := range paths {
 			if text, err := os.ReadFile(filepath.Join(dir, p)); err == nil && !texts[string(text)] {
-				t.Fatalf("a reader of %s sees %q", p, text)
+				t.Fatalf("a reader of %s sees %q, want a whole version", p, text)
 			}
 		}
 	}
-	b := &bench{t: t, dir: dir}
+	b := &testFolder{t: t, dir: dir}
 	reopen := func() {
 		t.Helper()
 		f, err := Open(Config{Dir: dir, Library: 7, Name: "documents", Log: zerolog.Nop(), step: step, steps: steps})
@@ -369,7 +370,7 @@ func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 						delete(others, string(was)) // The other program overwrites its own text.
 					}
 					texts[text], others[text] = true, true
-					b.others(p, text)
+					b.writeDirectly(p, text)
 				}
 			}
 			texts[target[p]] = true
@@ -414,7 +415,7 @@ func crashes(t *testing.T, rng *rand.Rand, steps bool) {
 	}
 	for text := range others {
 		if !strings.Contains(all.String(), text+"\n") {
-			t.Errorf("%q is gone", text)
+			t.Errorf("another program's text %q is lost, want it preserved", text)
 		}
 	}
 	b.Close()

@@ -58,7 +58,7 @@ type exchange struct {
 	Had  record `json:"had"`
 }
 
-// Values of unknown.
+// Reasons that the folder may contain files without a record, as stored under the key unknown.
 const (
 	isLost  = 1 // files that the cluster does not list may have been deleted long ago
 	isGiven = 2 // files that the cluster does not list are new
@@ -77,7 +77,7 @@ const (
 // openIndex opens the index and clears it if it does not describe this folder. A damaged index is renamed and replaced with an
 // empty one, which causes the files to be indexed again.
 func openIndex(root *os.Root, know indexTrust) (*index, error) {
-	if _, err := root.Lstat(indexDB); errors.Is(err, os.ErrNotExist) && know == indexValid {
+	if _, err := root.Lstat(indexDB); errors.Is(err, os.ErrNotExist) && know == indexValid { // The marker is there, but not the index.
 		know = indexLost
 	}
 	x, err := readIndex(root, know)
@@ -123,6 +123,7 @@ func readIndex(root *os.Root, know indexTrust) (*index, error) {
 
 func (x *index) view(read func(*bbolt.Tx) error) error { return x.transact(x.db.View, read) }
 
+// update runs a write transaction, which also stores the revision that Folder.Decide has deferred.
 func (x *index) update(change func(*bbolt.Tx) error) error {
 	return x.transact(x.db.Update, func(t *bbolt.Tx) error {
 		if err := change(t); err != nil {

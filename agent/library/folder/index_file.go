@@ -71,7 +71,8 @@ func (x *indexFile) transact(run func(func(*bbolt.Tx) error) error, do func(*bbo
 			return do(t)
 		})
 	})
-	x.wedged = x.broken.Load() && (begun == nil || begun.DB() != nil) // A transaction that has ended has no DB.
+	// After a panic, bbolt still holds its locks unless the transaction has ended, in which case it has no DB.
+	x.wedged = x.broken.Load() && (begun == nil || begun.DB() != nil)
 	return err
 }
 

@@ -12,18 +12,18 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestIndexDamagedWhileOpen checks that no call hangs or trusts the index afterward, and that the next Open starts a new one. A
-// truncated file causes the same memory fault as a disk error.
-func TestIndexDamagedWhileOpen(t *testing.T) {
-	for name, damage := range map[string]func(b *bench, file string, older []byte) error{
-		"truncated":   func(_ *bench, file string, _ []byte) error { return os.Truncate(file, 0) },
-		"overwritten": func(_ *bench, file string, older []byte) error { return os.WriteFile(file, older, 0o600) },
-		"unreadable record": func(b *bench, _ string, _ []byte) error {
+// No call hangs or trusts the index afterward, and that the next Open starts a new one. A truncated file causes the same memory fault as
+// a disk error.
+func TestIndexDamagedWhileOpenFailsCallsUntilReopened(t *testing.T) {
+	for name, damage := range map[string]func(b *testFolder, file string, older []byte) error{
+		"truncated":   func(_ *testFolder, file string, _ []byte) error { return os.Truncate(file, 0) },
+		"overwritten": func(_ *testFolder, file string, older []byte) error { return os.WriteFile(file, older, 0o600) },
+		"unreadable record": func(b *testFolder, _ string, _ []byte) error {
 			err := b.idx.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketFiles).Put([]byte("a"), make([]byte, 8)) })
 			_, lookupErr := b.idx.lookup([]string{"a"})
 			return errors.Join(err, ignore(lookupErr, errIndexDamaged))
 		},
-		"truncated during an update": func(b *bench, file string, _ []byte) error {
+		"truncated during an update": func(b *testFolder, file string, _ []byte) error {
 			if b.idx.update(func(tx *bbolt.Tx) error { return errors.Join(os.Truncate(file, 0), drop(tx, "a")) }) == nil {
 				return errors.New("the update succeeded")
 			}
@@ -41,23 +41,23 @@ func TestIndexDamagedWhileOpen(t *testing.T) {
 			for range 4 {
 				users.Go(func() {
 					if files, err := b.Files("", 10); err == nil {
-						t.Errorf("Files returned %v", files)
+						t.Errorf("Files = %v, want an error", files)
 					}
 				})
 				users.Go(func() {
 					if b.SetComplete(2) == nil {
-						t.Error("SetComplete succeeded")
+						t.Error("SetComplete succeeded, want an error")
 					}
 				})
 			}
 			users.Wait()
 			if b.Check() == nil {
-				t.Error("Check found no damage")
+				t.Error("Check succeeded, want an error")
 			}
 			testkit.OK(t, b.Close())
 			again := open(t, b.dir)
 			if !again.Unknown() {
-				t.Error("the files will not be indexed again")
+				t.Error("Unknown = false after reopening, want true")
 			}
 			again.want("a", "two")
 		})

@@ -30,7 +30,7 @@ func (f *Folder) takePast(id content.ID, name string) error {
 }
 
 // A past version is sealed by giving it a modification time that a write would not produce: the current second plus
-// sealNanos. Older releases used the date oldSeal, which cleanup scripts take for the file's age. It is still used on file
+// sealNanos. Older releases used the date oldSeal, which cleanup scripts mistake for the file's age. It is still used on file
 // systems that cannot store sealNanos.
 const (
 	sealNanos = 500_000_100
@@ -145,7 +145,7 @@ func (f *Folder) checkPast(id content.ID, info fs.FileInfo) (ok bool, err error)
 	if is != id {
 		return false, f.setAside(file, id.String())
 	}
-	if now, err := f.root.Lstat(file); err == nil && now.ModTime().Equal(info.ModTime()) {
+	if now, err := f.root.Lstat(file); err == nil && now.ModTime().Equal(info.ModTime()) { // It has not changed while it was hashed.
 		f.seal(file)
 	}
 	return true, nil
@@ -184,6 +184,7 @@ func (f *Folder) storeDisplaced(name string, e exchange) error {
 	}
 	had, want := e.Had, e.Want
 	known := had.Revision != 0 && !had.Deleted && info.Size() == had.Size
+	// Hashing is slow, so do it only if the size matches one of the two versions.
 	if info.Mode().IsRegular() && (known || !want.Deleted && info.Size() == want.Size) {
 		id, err := f.sum(name)
 		switch {

@@ -50,6 +50,7 @@ func (f *Folder) put(files []File, disk uint64) (left []File, err error) {
 			run.now = append(run.now, was)
 			continue
 		}
+		// In a shared folder, a local program may be writing the file. On Windows, even a reader can block the exchange.
 		if want.Waits = disk != 0 && f.inUse(want.Path, had[i]) || f.locked(want.Path); want.Waits {
 			left = append(left, want)
 			continue
@@ -158,7 +159,7 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 		if undone == nil {
 			done = append(done, r.numbers[i])
 		}
-		if undone == nil && todo[i].Want.Waits {
+		if undone == nil && todo[i].Want.Waits { // Waiting for an open file is not an error.
 			return
 		}
 		if errors.Is(err, syscall.EXDEV) {
@@ -182,6 +183,7 @@ func (r *putRun) exchangeAll(todo []exchange) (left []File, err error) {
 		}
 		done = append(done, r.numbers[i])
 	}
+	// Apply the deletions, prepare and sync all new files, and only then exchange them in quick succession.
 	ready := make([]record, len(todo))
 	for i, e := range todo {
 		if !e.Want.Deleted {
@@ -405,7 +407,7 @@ func (r *putRun) prepare(name string, want File) (record, error) {
 	}
 	mode := info.Mode().Perm() &^ 0o111
 	if want.Executable {
-		mode |= mode & 0o444 >> 2
+		mode |= mode & 0o444 >> 2 // Anyone who may read the file may execute it.
 	}
 	if mode != info.Mode().Perm() {
 		if err := f.root.Chmod(name, mode); err != nil {

@@ -18,11 +18,11 @@ const (
 	uploading = "new-"  // prefix of a file whose content ID is not known yet
 
 	bufferSize      = 256 << 10
-	syncAlone       = 1 << 20  // files of at least this size are synced individually, smaller ones in batches
-	syncTogether    = 16       // for this many files or more, syncing the whole file system is faster
-	checkSpaceEvery = 64 << 20 // bytes between checks of the free space, which other programs also use
-	leastFree       = 256 << 20
-	leastShare      = 50 // at least a fiftieth of the disk also stays free
+	syncAlone       = 1 << 20   // files of at least this size are synced individually, smaller ones in batches
+	syncTogether    = 16        // for this many files or more, syncing the whole file system is faster
+	checkSpaceEvery = 64 << 20  // bytes between checks of the free space, which other programs also use
+	leastFree       = 256 << 20 // bytes that stay free on the disk
+	leastShare      = 50        // at least a fiftieth of the disk also stays free
 )
 
 // SpaceError means that the disk has too little free space for a file.
@@ -336,6 +336,7 @@ type found struct {
 func (f *Folder) find(id content.ID) (sure *os.File, doubtful []found) {
 	for _, name := range []string{incoming + "/" + id.String(), f.moved[id].Path} {
 		if file, info := f.openRegular(name); file != nil {
+			// A user may have changed a file that Put has just installed. A record without a revision is that of a file in swap.
 			if is := f.moved[id]; is.Path != name || is.Revision == 0 || is.describes(info) {
 				return file, nil
 			}
@@ -397,7 +398,7 @@ func (f *Folder) stillHas(id content.ID, d found) bool {
 		return false
 	}
 	switch {
-	case d.was.Path == "":
+	case d.was.Path == "": // A past version has no record.
 	case is != id:
 		err = f.idx.disagree(d.was)
 	case d.was.Size >= syncAlone: // Hashing a small file again is cheaper than writing the index.

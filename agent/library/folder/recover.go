@@ -78,7 +78,8 @@ func (f *Folder) returnToIncoming(name string, want File) error {
 	if err != nil {
 		return err
 	}
-	if there, err := f.root.Lstat(want.Path); err == nil && os.SameFile(here, there) { // see swapInSteps
+	// linkIn has installed the file, and was interrupted before it removed this second name.
+	if there, err := f.root.Lstat(want.Path); err == nil && os.SameFile(here, there) {
 		return f.remove(name)
 	}
 	return f.rename(name, incoming+"/"+want.Content.String())

@@ -177,7 +177,7 @@ func (f *Folder) Note(paths []string, known map[string]File) error {
 				return err
 			}
 		}
-		r.Revision = max(had[i].Revision, 1)
+		r.Revision = max(had[i].Revision, 1) // A file without a revision would be set aside.
 		now = append(now, r)
 	}
 	return f.idx.end(nil, now)

@@ -11,8 +11,8 @@ import (
 // CanBlock reports whether an open file can block a version on this system.
 func (f *Folder) CanBlock() bool { return f.cfg.Locked != nil }
 
-// Blocks reports whether installing a version would replace or delete a file that another program holds open against that. disk is
-// as in PutShared, or zero for Put.
+// Blocks reports whether installing a version would replace or delete a file that another program has locked. disk is as in
+// PutShared, or zero for Put.
 func (f *Folder) Blocks(want File, disk uint64) bool {
 	had, err := f.idx.lookup([]string{want.Path})
 	if err != nil || disk != 0 && f.adopt([]File{want}, had, disk) != nil {

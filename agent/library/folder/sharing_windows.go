@@ -78,7 +78,7 @@ func (f *Folder) replaceLinked(name, to string) (bool, error) {
 	return true, f.rename(old, name)
 }
 
-// Constants of winioctl.h.
+// These constants of winioctl.h request an opportunistic lock.
 const (
 	fsctlRequestOplock = 0x90240
 	oplockReadHandle   = 1 | 2 // OPLOCK_LEVEL_CACHE_READ and OPLOCK_LEVEL_CACHE_HANDLE

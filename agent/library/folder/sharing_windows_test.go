@@ -13,7 +13,7 @@ import (
 )
 
 // holdOpen opens a file as another program would.
-func (b *bench) holdOpen(name string, access, share uint32) *os.File {
+func (b *testFolder) holdOpen(name string, access, share uint32) *os.File {
 	b.t.Helper()
 	h, err := windows.CreateFile(windows.StringToUTF16Ptr(filepath.Join(b.dir, name)), access, share, nil, windows.OPEN_EXISTING, 0, 0)
 	if err != nil {
@@ -24,7 +24,7 @@ func (b *bench) holdOpen(name string, access, share uint32) *os.File {
 	return file
 }
 
-func TestSharingModes(t *testing.T) {
+func TestSharingModeDecidesWhetherOpenFileBlocks(t *testing.T) {
 	for name, tt := range map[string]struct {
 		access, share uint32
 		writers       Writers
@@ -40,30 +40,30 @@ func TestSharingModes(t *testing.T) {
 			b.put("d/a", "one")
 			file, next := b.holdOpen("d/a", tt.access, tt.share), b.files([]string{"d/a", "two"})
 			if writers, blocks := b.Writers("d/a"), b.Blocks(next[0], 0); writers != tt.writers || blocks != tt.blocks {
-				t.Errorf("writers %v, blocks %t", writers, blocks)
+				t.Errorf("Writers = %v and Blocks = %t, want %v and %t", writers, blocks, tt.writers, tt.blocks)
 			}
 			if _, err := b.Take(t.Context(), "d/a", func(content.ID) {}); errors.Is(err, content.ErrChanged) != (tt.share == 0) {
-				t.Errorf("take: %v", err)
+				t.Errorf("Take = %v, want ErrChanged: %t", err, tt.share == 0)
 			}
 			if left, err := b.Put(next); err != nil || (len(left) == 1 && left[0].Waits) != tt.blocks {
-				t.Errorf("left %v, %v", left, err)
+				t.Errorf("Put = %v, %v; want the version to wait: %t", left, err, tt.blocks)
 			}
 			file.Close()
 			b.put("d/a", "two")
 			b.want("d/a", "two")
 			if !b.Has(idOf("one")) || len(b.aside()) > 0 {
-				t.Errorf("the old file is not a past version; set aside: %v", b.aside())
+				t.Errorf("Put set aside %v, want the old file kept as a past version", b.aside())
 			}
 		})
 	}
 }
 
-func TestOpenedAfterTheCheck(t *testing.T) {
+func TestPutWaitsForFileOpenedAfterLockCheck(t *testing.T) {
 	b := openWith(t, Config{Dir: t.TempDir(), Locked: func(string) bool { return false }})
 	b.put("a", "one")
 	file := b.holdOpen("a", windows.GENERIC_READ, windows.FILE_SHARE_READ)
 	if left, err := b.Put(b.files([]string{"a", "two"})); err != nil || len(left) != 1 || !left[0].Waits {
-		t.Errorf("left %v, %v", left, err)
+		t.Errorf("Put = %v, %v; want the version to wait", left, err)
 	}
 	b.want("a", "one")
 	file.Close()
@@ -83,7 +83,7 @@ func TestReplacedFileIsNeverMissing(t *testing.T) {
 	b.want("a", "two")
 }
 
-func TestReadOnlyFilesAndLongPaths(t *testing.T) {
+func TestPutReplacesReadOnlyFilesAndLongPaths(t *testing.T) {
 	b, long := open(t, t.TempDir()), strings.Repeat("a long name/", 30)+"a"
 	b.put("a", "one", long, "two")
 	if err := os.Chmod(filepath.Join(b.dir, "a"), 0o400); err != nil {
@@ -102,7 +102,7 @@ func descriptor(t *testing.T, text string) *windows.SECURITY_DESCRIPTOR {
 	return sd
 }
 
-func TestIsOwnAccess(t *testing.T) {
+func TestIsOwnAccessDetectsNonInheritedPermissions(t *testing.T) {
 	for text, want := range map[string]bool{
 		"D:AI(A;ID;FA;;;SY)(A;ID;FR;;;BU)": false,
 		"D:AI(D;;FR;;;BG)(A;ID;FR;;;BU)":   true,
@@ -111,7 +111,7 @@ func TestIsOwnAccess(t *testing.T) {
 		"O:SY":                             false,
 	} {
 		if got := isOwnAccess(descriptor(t, text)); got != want {
-			t.Errorf("%s: got %t", text, got)
+			t.Errorf("isOwnAccess(%s) = %t, want %t", text, got, want)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func needsRealWindows(t *testing.T, why string) {
 }
 
 // restrict gives a file a protected ACL for the current user, plus the entries in more.
-func (b *bench) restrict(name, more string) {
+func (b *testFolder) restrict(name, more string) {
 	b.t.Helper()
 	me, err := windows.GetCurrentProcessToken().GetTokenUser()
 	if err != nil {
@@ -137,7 +137,7 @@ func (b *bench) restrict(name, more string) {
 	}
 }
 
-func (b *bench) access(name string) string {
+func (b *testFolder) access(name string) string {
 	b.t.Helper()
 	sd, err := windows.GetNamedSecurityInfo(filepath.Join(b.dir, name), windows.SE_FILE_OBJECT, windows.DACL_SECURITY_INFORMATION)
 	if err != nil {
@@ -155,7 +155,8 @@ func TestReplacedFileKeepsPermissions(t *testing.T) {
 	private, public := b.access("private"), b.access("public")
 	b.put("private", "three", "public", "four")
 	if private == public || b.access("private") != private || b.access("public") != public {
-		t.Errorf("%s became %s, and %s became %s", private, b.access("private"), public, b.access("public"))
+		t.Errorf("after Put, the permissions are %s and %s, want the two different ones %s and %s",
+			b.access("private"), b.access("public"), private, public)
 	}
 }
 
@@ -166,14 +167,14 @@ func TestNewFileInheritsPermissions(t *testing.T) {
 	b.restrict("finance", "(A;OICI;FR;;;BG)")
 	b.put("finance/a", "", "finance/b", "one") // The directory is empty in between.
 	if got := b.access("finance/b"); !strings.Contains(got, "(A;ID;FR;;;BG)") || strings.Count(got, "(") != 2 {
-		t.Errorf("the new file has %s", got)
+		t.Errorf("the new file has the permissions %s, want the two entries of its directory", got)
 	}
 	if !HasOwnAccess(filepath.Join(b.dir, own)) {
-		t.Errorf("%s has %s", own, b.access(own))
+		t.Errorf("%s has the permissions %s, want its own", own, b.access(own))
 	}
 }
 
-func TestYield(t *testing.T) {
+func TestYieldClosesFileWhenAnotherProgramWrites(t *testing.T) {
 	needsRealWindows(t, "has no opportunistic locks")
 	b := open(t, t.TempDir())
 	b.put("a", "one")
@@ -185,6 +186,6 @@ func TestYield(t *testing.T) {
 	defer Yield(file)()
 	b.holdOpen("a", windows.GENERIC_WRITE, 0)
 	if _, err := file.Read(make([]byte, 1)); !errors.Is(asChanged("a", err), content.ErrChanged) {
-		t.Errorf("the agent's read: %v", err)
+		t.Errorf("Read after another program opened the file = %v, want an error that means ErrChanged", err)
 	}
 }

@@ -49,7 +49,7 @@ func (r record) describes(info fs.FileInfo) bool {
 }
 
 // untouched reports whether a file is as it was when it was recorded. It hashes a file that only resembles its record.
-// Where a file was deleted there may be a directory now.
+// A deleted file counts as untouched even if a directory now has its name.
 func (f *Folder) untouched(r record) bool {
 	if IsDirEntry(r.Path) {
 		return r.Deleted || f.isFolder(path.Dir(r.Path))
@@ -100,7 +100,7 @@ type scan struct {
 	files   map[string]Stat
 	dirs    map[string]bool // true if the directory is empty
 	skipped Skipped
-	enter   func(dir string) // is called before a directory is listed
+	enter   func(dir string) // called before a directory is listed
 }
 
 // NotRegular is the reason that Skipped gives for a link, pipe, socket or device.
@@ -152,11 +152,11 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// dirEntry is the name of an empty file that stands for its directory. A library has only files, so this is how it carries
+// dirEntry is the name of an empty file that stands for its directory. A library has only files, so this is how it records
 // a directory that is or was empty. The file exists in the library and never on the disk.
 const dirEntry = ".usher-directory"
 
-// dirStat is the metadata of every directory entry.
+// dirStat returns the metadata that all directory entries have.
 func dirStat() Stat { return Stat{Changed: 1} }
 
 // DirEntryOf returns the path that stands for a directory.

@@ -62,6 +62,7 @@ func (f *Folder) takeCopy(ctx context.Context, name string, keep func(content.ID
 		Path: name, Content: in.Named(), Size: before.Size, Changed: time.Unix(0, before.Changed), Executable: before.Executable,
 		Taken: before, Closed: admit(),
 	}
+	// If writers were kept out during the copy, reading the file again is unnecessary.
 	if !whole || !file.Closed && !f.isConfirmed(file) {
 		return File{}, &fs.PathError{Op: "read", Path: name, Err: content.ErrChanged}
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // wouldWait reports whether opening a file for writing has to wait for a lease.
-func (b *bench) wouldWait(path string) bool {
+func (b *testFolder) wouldWait(path string) bool {
 	file, err := os.OpenFile(filepath.Join(b.dir, path), os.O_RDWR|syscall.O_NONBLOCK, 0)
 	if err == nil {
 		file.Close()
@@ -29,7 +29,7 @@ func TestTakeBusyDelaysWritersForALimitedTime(t *testing.T) {
 	}{{maxLease - time.Second, true}, {maxLease + time.Second, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			b := open(t, t.TempDir())
-			b.others("a.db", "one")
+			b.writeDirectly("a.db", "one")
 			writer, err := os.OpenFile(filepath.Join(b.dir, "a.db"), os.O_RDWR, 0)
 			testkit.OK(t, err)
 			time.AfterFunc(100*time.Millisecond, func() { writer.Close() })
@@ -47,8 +47,8 @@ func TestTakeBusyDelaysWritersForALimitedTime(t *testing.T) {
 	}
 }
 
-// TestFileOpenedDuringPutStays opens a database after Put has found it closed. That connection would write its log next to the new version.
-func TestFileOpenedDuringPutStays(t *testing.T) {
+// The database is opened after Put has found it closed. That connection would write its log next to the new version.
+func TestDatabaseOpenedDuringPutIsNotReplaced(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.put("a.db", "one")
 	next := b.files([]string{"a.db", "two"})

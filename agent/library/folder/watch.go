@@ -100,7 +100,7 @@ func (w *Watcher) Scan(ctx context.Context) (Scan, error) {
 	}
 	for dir, empty := range s.dirs {
 		entry := DirEntryOf(dir)
-		if _, known := w.agreed[entry]; dir != "." && (empty || known) {
+		if _, known := w.agreed[entry]; dir != "." && (empty || known) { // A directory keeps its entry when it gets files.
 			there[entry] = dirStat()
 		}
 	}
@@ -138,11 +138,11 @@ func (w *Watcher) Scan(ctx context.Context) (Scan, error) {
 		case changed && (c.Gone || c.Base.Path != ""):
 			out.Changes = append(out.Changes, c)
 			w.agreed[path] = Stat{} // Compare it again in the next scan, even if it is deleted by then.
-		case changed:
+		case changed: // a new file
 			out.Changes = append(out.Changes, c)
 		case c.Gone:
 			delete(w.agreed, path)
-		case c.Stat != (Stat{}):
+		case c.Stat != (Stat{}): // The file matches its record, for example because Put has just installed it.
 			w.agreed[path] = c.Stat
 			w.placed = append(w.placed, c.Base)
 		}
@@ -196,7 +196,7 @@ func (o Skipped) Hides(name string) bool {
 // Writers says whether any process has a file open for writing.
 type Writers int
 
-// Values of Writers.
+// The results of checking a file for writers.
 const (
 	UnknownWriters Writers = iota // the system does not provide this information
 	NoWriters

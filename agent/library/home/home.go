@@ -50,16 +50,17 @@ type key document // with a case-folded name
 
 func (d document) key() key { return key{d.library, fsm.FoldPath(d.name)} }
 
-// hold is this process's side of a home. Homes.mu guards it.
+// hold is this process's state for a home. Homes.mu guards it.
 type hold struct {
 	claimed  uint64    // the fence of its last claim; 0 once it has tried to release the home
 	ready    bool      // the files were current after that claim
 	changing bool      // a claim or a release is in progress
-	requests int       // in progress
+	requests int       // number of requests in progress
 	used     time.Time // when the document last had a request or a session
 	moving   time.Time // when a handover was first seen
 }
 
+// serves reports whether this process has claimed the home in row, and had the current files afterward.
 func (o *hold) serves(row *fsm.Home) bool { return row != nil && o.ready && o.claimed == row.Fence }
 
 // New returns the Homes of a node.
@@ -133,13 +134,14 @@ func (h *Homes) Route(name string) *placement.Home {
 func (h *Homes) Enter(ctx context.Context, name string, open bool) (leave func(), err error) {
 	v := h.node.View()
 	for _, l := range v.OneWriters() {
+		// A starting node's cached state lists no files, so locate would admit a document that needs a home.
 		if v.Cached() && h.files.MayHold(v.LibraryByID(l.Library).Name, pathOf(name)) {
 			return nil, placement.ErrNotHome
 		}
 	}
 	d, ok := locate(v, name)
 	if !ok {
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil //nolint:nilnil // the document needs no home
 	}
 	if err := admits(v.Home(d.library, d.name), v.Node(h.node.Self), open, h.node.Now()); err != nil {
 		return nil, err
@@ -169,11 +171,12 @@ func admits(row *fsm.Home, self *fsm.Node, open bool, now time.Time) error {
 	}
 	overdue := self.State == peer.StateDraining && self.StateUntil != 0 && !now.Before(self.StateUntil.Time())
 	switch {
+	// The home is free. A node that is not active claims it only for a session that is already here.
 	case row == nil || row.Lost && row.Node != self.ID:
 		if self.State != peer.StateActive && !open {
 			return placement.ErrNoHomeHere
 		}
-	case row.Node != self.ID, !open && (row.Next != "" || overdue):
+	case row.Node != self.ID, !open && (row.Next != "" || overdue): // During a handover, new sessions belong on the next node.
 		return placement.ErrNotHome
 	}
 	return nil
@@ -196,7 +199,7 @@ func (h *Homes) claim(ctx context.Context, d document) error {
 		o.changing, o.claimed, o.ready = false, fence, ready
 	}()
 	if row == nil || row.Fence != fence {
-		if row == nil || row.Node != h.node.Self {
+		if row == nil || row.Node != h.node.Self { // Never take a home with outdated files.
 			if is, err := h.files.Inspect(d.library, d.name); err != nil || !is.Current {
 				return placement.ErrNoHomeHere
 			}

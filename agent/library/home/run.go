@@ -14,7 +14,7 @@ import (
 
 const (
 	keepFor        = time.Minute      // how long an unused home stays, so that its users find it again after a restart
-	keepForLeaving = 2 * time.Second  // the same on a node that cannot take sessions
+	keepForLeaving = 2 * time.Second  // replaces keepFor on a node that cannot take sessions
 	followWithin   = 5 * time.Second  // after the first session has moved, the home moves the remaining ones itself
 	lostAfter      = 30 * time.Second // long enough for an agent to restart, because a takeover loses data
 )
@@ -132,7 +132,7 @@ func (h *Homes) keep(ctx context.Context, sessions Sessions, name string) {
 		if late {
 			sessions.Displace(ctx, name, true)
 		}
-	case row.Next != h.node.Self && !row.Lost:
+	case row.Next != h.node.Self && !row.Lost: // Another node is the home, so writes here would be set aside.
 		sessions.Displace(ctx, name, false)
 	}
 }
@@ -157,7 +157,9 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 	if running && o.ready { // An app without users may still have data to save at its exit, which only the home can publish.
 		o.used = time.Now()
 	}
-	if o.changing || o.requests > 0 || o.claimed != row.Fence || o.used.After(since) || !o.ready && time.Since(o.used) < keepFor {
+	inUse := o.changing || o.requests > 0 || o.used.After(since)
+	awaitsFiles := !o.ready && time.Since(o.used) < keepFor
+	if inUse || awaitsFiles || o.claimed != row.Fence {
 		h.mu.Unlock()
 		return
 	}
@@ -181,7 +183,7 @@ func (h *Homes) review(ctx context.Context, d document, since time.Time, drainin
 }
 
 // Lead fences the homes of nodes that are down or have no replica, until ctx ends. Only the leader does so, and it measures the time
-// itself, because to a node that was cut off all others seem to have been down for long.
+// itself, because a node that was cut off sees all other nodes as having been down for a long time.
 func (h *Homes) Lead(ctx context.Context, down func(peer.ID) bool) error {
 	var since map[fsm.LoseHomes]time.Time
 	return h.every(ctx, func(v fsm.View) {

@@ -77,7 +77,7 @@ func List(v fsm.View, node api.Ref, kind Kind) (out []File) {
 	return out
 }
 
-// filesBelow skips files whose names show that no node wrote them.
+// filesBelow returns the archived files whose paths start with prefix. It skips names that do not begin with an hour.
 func filesBelow(v fsm.View, prefix string) (out []File) {
 	l := v.ArchivedLogs()
 	if l == nil {
@@ -135,5 +135,5 @@ func expired(files []File, before fsm.Stamp, size int64) (out []fsm.FileChange) 
 			out = append(out, fsm.FileChange{Path: f.Path, Deleted: true})
 		}
 	}
-	return out[max(0, len(out)-fsm.MaxPublished):]
+	return out[max(0, len(out)-fsm.MaxPublished):] // If they do not fit into one publication, the oldest go first.
 }

@@ -72,7 +72,7 @@ func (w *Writer) drain() error {
 		return nil
 	}
 	var text []byte
-	if before > w.drained {
+	if before > w.drained { // The ring has overwritten lines since the last call.
 		text = jsonLine(entry{Level: "warn", Time: w.Now().UTC(), Message: fmt.Sprintf("%d lines were not archived", before-w.drained)})
 	}
 	scrubber := w.Scrubber()
@@ -99,7 +99,7 @@ func (w *Writer) collect(v fsm.View, since time.Time) error {
 	return err
 }
 
-// collectAccess files each record under its own hour, so that searches can skip files.
+// collectAccess spools new access records. Each goes into the file of its own hour, so that searches can skip files.
 func (w *Writer) collectAccess(since time.Time) error {
 	names, err := w.AccessFiles()
 	if err != nil {
@@ -149,7 +149,7 @@ func (w *Writer) collectEngine(since time.Time) (err error) {
 	for _, pattern := range w.EngineLogs {
 		found, _ := filepath.Glob(pattern) // The configuration has checked the pattern.
 		if names = append(names, found...); len(found) == 0 {
-			// Some engines delete a log when its process ends, so having none is no fault.
+			// Some engines delete a log when its process ends, so having none is not an error.
 			if err := checkDirs(filepath.Dir(pattern)); err != nil {
 				unmatched = fmt.Errorf("engine.logs: cannot look for %s: %w", pattern, err)
 			}

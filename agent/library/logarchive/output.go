@@ -108,7 +108,7 @@ func Output(ctx context.Context, files Opener, all []File, o *fsm.Occurrence, fe
 
 // addTo appends the chunk to a page. Chunks overlap if the writer crashed before it saved its position.
 func (c chunk) addTo(p api.OutputPage) api.OutputPage {
-	if c.From > p.Next || c.From <= p.From {
+	if c.From > p.Next || c.From <= p.From { // The chunk follows a gap, or replaces the whole page.
 		p = api.OutputPage{From: c.From, Next: c.From}
 	}
 	p.Text = append(p.Text[:max(0, int64(len(p.Text))-(p.Next-c.From))], c.Text...)

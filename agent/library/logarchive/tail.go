@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	maxBehind = 8 << 20 // bytes that are read from one file in a round; earlier ones are skipped
-	markBytes = 1 << 10
+	maxBehind = 8 << 20  // bytes that are read from one file in a round; earlier ones are skipped
+	markBytes = 1 << 10  // bytes before an offset that identify a file
 	maxRepeat = 64 << 10 // size up to which a file is read again if only its time has changed
 )
 
 // position says how far a file has been read. Files are recognized by the bytes before that point, because rotation renames, copies
-// or truncates them, and file systems reuse inode numbers. Two crashes write the same bytes, though, so the name or time must fit too.
+// or truncates them, and file systems reuse inode numbers. Two crashes write the same bytes, though, so the name or time must match too.
 type position struct {
 	Offset   int64  `json:"offset"`
 	Mark     uint32 `json:"mark"`
@@ -46,6 +46,7 @@ func markAt(f io.ReaderAt, offset int64) uint32 {
 // If in doubt, it repeats lines rather than losing them.
 func resume(f io.ReaderAt, name string, info os.FileInfo, known map[string]position) (offset int64) {
 	p, modified := known[name], info.ModTime().UnixNano()
+	// A small file with the same size and a new time may have been written again with the same text.
 	rewritten := p.Modified != 0 && p.Modified != modified && p.Offset == info.Size() && p.Offset <= maxRepeat
 	if p.Offset > 0 && !rewritten && markAt(f, p.Offset) == p.Mark {
 		return p.Offset
@@ -58,8 +59,8 @@ func resume(f io.ReaderAt, name string, info os.FileInfo, known map[string]posit
 	return offset
 }
 
-// isRotation reports whether name is what rotation makes of the file old, which was read up to p. For a.log, a.log.1 always is. So
-// is a-2030.log, unless a.log still has its lines: then it is more likely the log of another process.
+// isRotation reports whether name is the rotated form of the file old, which was read up to p. For a.log, that is always true of
+// a.log.1. It is true of a-2030.log unless a.log still has its lines, in which case it is more likely the log of another process.
 func isRotation(old, name string, p position) bool {
 	extends := func(prefix string) bool {
 		rest, ok := strings.CutPrefix(filepath.Base(name), prefix)
@@ -112,7 +113,7 @@ func tailFile(name string, listed os.FileInfo, known map[string]position, emit f
 	}
 	defer f.Close()
 	info, err := f.Stat()
-	if err != nil || !os.SameFile(info, listed) {
+	if err != nil || !os.SameFile(info, listed) { // It may have been replaced with a link since it was listed.
 		return known[name], err
 	}
 	size := info.Size()

@@ -11,12 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	testkit.OK(t, err)
-}
-
-func TestTail(t *testing.T) {
+func TestTailFollowsRotatedTruncatedAndEncodedLogs(t *testing.T) {
 	type dir = map[string]string
 	header := strings.Repeat("column\t", 300) + "\n"
 	for name, c := range map[string]struct {
@@ -51,7 +46,7 @@ func TestTail(t *testing.T) {
 			root, got := filepath.Join(t.TempDir(), "logs"), make([]string, len(c.rounds))
 			var known map[string]position
 			for i, files := range c.rounds {
-				must(t, errors.Join(os.RemoveAll(root), os.Mkdir(root, 0o700)))
+				testkit.OK(t, errors.Join(os.RemoveAll(root), os.Mkdir(root, 0o700)))
 				for name, text := range files {
 					// A file gets a new time if its text differs from the last round's. "!" forces that, and "=" keeps the first time.
 					at := i
@@ -61,31 +56,31 @@ func TestTail(t *testing.T) {
 					if strings.HasPrefix(text, "=") {
 						at = 0
 					}
-					must(t, os.WriteFile(filepath.Join(root, name), []byte(strings.TrimLeft(text, "!=")), 0o600))
-					must(t, os.Chtimes(filepath.Join(root, name), time.Time{}, time.Unix(1e9+int64(at), 0)))
+					testkit.OK(t, os.WriteFile(filepath.Join(root, name), []byte(strings.TrimLeft(text, "!=")), 0o600))
+					testkit.OK(t, os.Chtimes(filepath.Join(root, name), time.Time{}, time.Unix(1e9+int64(at), 0)))
 				}
 				names, err := filepath.Glob(filepath.Join(root, "*"))
-				must(t, err)
+				testkit.OK(t, err)
 				known, err = tail(names, time.Time{}, known, func(_, text string) error { got[i] += text; return nil })
-				must(t, err)
+				testkit.OK(t, err)
 			}
 			if got := strings.Join(got, "|"); got != c.want {
-				t.Errorf("got %q, want %q", got, c.want)
+				t.Errorf("tail emitted %q, want %q", got, c.want)
 			}
 		})
 	}
 }
 
-func TestTailRetriesAndSkipsLinks(t *testing.T) {
+func TestTailRetriesFailedLinesAndRejectsLinks(t *testing.T) {
 	name, got := filepath.Join(t.TempDir(), "a"), ""
-	must(t, os.WriteFile(name, []byte("1\n"), 0o600))
+	testkit.OK(t, os.WriteFile(name, []byte("1\n"), 0o600))
 	if err := os.Symlink(name, name+".link"); err != nil {
 		t.Skip(err)
 	}
 	names := []string{name, name + ".link"}
 	known, _ := tail(names, time.Time{}, nil, func(_, _ string) error { return errSpoolFull })
 	if _, err := tail(names, time.Time{}, known, func(_, text string) error { got += text; return nil }); err == nil || got != "1\n" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("the second tail emitted %q, %v; want the line once, and an error for the link", got, err)
 	}
 }
 
@@ -96,7 +91,7 @@ func FuzzDecode(f *testing.F) {
 		head := raw[:min(2, len(raw))]
 		_, used := decode(head, raw, false)
 		if text, more := decode(head, raw[used:], false); more != 0 {
-			t.Errorf("the line %q was left behind", text)
+			t.Errorf("a second decode returned %q, want no whole line left", text)
 		}
 	})
 }

@@ -200,7 +200,7 @@ step_edge() {
 
 step_applications() { ./scripts/e2e/applications/run.sh && ./scripts/e2e/applications/run.sh --only apps; }
 
-step_qlik() { USHER_TESTS=e2e with 'node npm' gotest -run TestEnigma ./agent/engine/qlik; }
+step_qlik() { USHER_TESTS=e2e with 'node npm' gotest -run TestDriverAndMockAgreeWithQliksOwnClient ./agent/engine/qlik; }
 
 step_clients() {
   with linux ./scripts/e2e/clients/run.sh

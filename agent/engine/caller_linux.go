@@ -27,7 +27,8 @@ func isOtherUser(r *http.Request, user int) bool {
 	if owner, state := findSocket(remote, local); state == unix.BPF_TCP_ESTABLISHED {
 		return owner != user && owner != 0
 	}
-	// If the kernel offers these queries, it finds this side of the connection or else its listener.
+	// The caller's socket was not found. Reject a local caller, unless the kernel does not offer these queries at all: in that case
+	// it finds neither this side of the connection nor its listener.
 	_, state := findSocket(local, remote)
 	return state != 0 && (remote.Addr().IsLoopback() || remote.Addr() == local.Addr())
 }

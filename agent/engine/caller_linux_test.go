@@ -30,7 +30,7 @@ func dialUnprivileged(t *testing.T, addr string) (c net.Conn, user int) {
 	return c, user
 }
 
-func TestOnlyTheAgentsUserMayCall(t *testing.T) {
+func TestCheckCallerRejectsOtherLocalUsersAndPrograms(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:0", "[::1]:0"} {
 		t.Run(addr, func(t *testing.T) {
 			ln, err := net.Listen("tcp", addr)

@@ -54,7 +54,7 @@ func (u *changeQueue) add(c FilesChanged) {
 		u.folders[c.Folder] = f
 	}
 	if len(c.Paths) == 0 {
-		f.size = maxBody + 1
+		f.size = maxBody + 1 // No paths means that any file may have changed.
 	}
 	for _, p := range c.Paths {
 		if f.size <= maxBody && !f.paths[p] {
@@ -132,7 +132,7 @@ var errNotOffered = errors.New("the engine does not offer the call")
 
 func (e *Engine) notifyChanged(ctx context.Context, c FilesChanged) error {
 	body, err := json.Marshal(c)
-	if err == nil && len(body) > maxBody {
+	if err == nil && len(body) > maxBody { // Report the whole folder instead.
 		c.Paths = nil
 		body, err = json.Marshal(c)
 	}
@@ -147,7 +147,7 @@ func (e *Engine) notifyChanged(ctx context.Context, c FilesChanged) error {
 		return err
 	case resp.status/100 == 2:
 		return nil
-	case resp.status == http.StatusTooManyRequests, resp.denied() && e.cfg.API.SecretFile != "":
+	case resp.status == http.StatusTooManyRequests, resp.denied() && e.cfg.API.SecretFile != "": // The call exists, so retry it.
 	case resp.status < 500 || resp.status == http.StatusNotImplemented:
 		return errNotOffered
 	}

@@ -111,8 +111,8 @@ func (e *Engine) requestHead(c request) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// readResponse reads one final response from r, within maxHead and maxBody. A progress
-// stream that was requested may have any length and is not kept.
+// readResponse reads one final response from r, within maxHead and the request's body limit. If the request asked for progress, the
+// stream may have any length, because only its last line is kept.
 func readResponse(r io.Reader, c request) (response, error) {
 	limited := &io.LimitedReader{R: r, N: maxHead}
 	br := bufio.NewReader(limited)
@@ -147,28 +147,27 @@ func readBody(res *http.Response, limited *io.LimitedReader, limit int) (respons
 		return resp, nil
 	}
 	resp.body = body
-	if err != nil && limited.N <= 0 { // our limit, not the engine's fault
+	if err != nil && limited.N <= 0 { // The agent's own limit has cut the body off, so this is not the engine's error.
 		resp.truncated, err = true, nil
 	}
 	return resp, err
 }
 
-// isJSON reports whether the response is declared as JSON. Many engines answer any path
-// with their start page, so a 200 alone means nothing.
+// isJSON reports whether the response is declared as JSON. Many engines respond to any path with their start page, so status 200 alone
+// means nothing.
 func (a response) isJSON() bool {
 	t := mediaType(a.header)
 	return t == "application/json" || strings.HasPrefix(t, "application/") && strings.HasSuffix(t, "+json")
 }
 
-// mediaType is the Content-Type without its parameters, in lower case.
+// mediaType returns the Content-Type without its parameters, in lower case.
 func mediaType(h http.Header) string {
 	t, _, _ := strings.Cut(h.Get("Content-Type"), ";")
 	return strings.ToLower(strings.TrimSpace(t))
 }
 
 const (
-	// dialTimeout bounds Dial where the caller's context does not. A busy engine
-	// may take seconds to accept.
+	// dialTimeout limits Dial if the caller's context has no earlier deadline. A busy engine may take seconds to accept.
 	dialTimeout = 10 * time.Second
 
 	// refusalRetryDelay is the delay between the two refused connections that mark an engine as dead.
@@ -186,7 +185,7 @@ func (e *Engine) Dial(ctx context.Context) (net.Conn, error) {
 	before, _ := e.Health()
 	conn, err := e.connect(ctx)
 	if after, _ := e.Health(); before == peer.Dead && after != peer.Dead {
-		signal(e.probeNow) // only from here: a probe's own connection must not trigger the next probe
+		signal(e.probeNow) // connect must not do this, or a probe's own connection would trigger the next probe.
 	}
 	return conn, err
 }
@@ -218,7 +217,7 @@ func (e *Engine) openSocket(ctx context.Context) (net.Conn, error) {
 	}
 	tc := tls.Client(rawio.NewConn(conn), e.tls)
 	if err := tc.HandshakeContext(ctx); err != nil {
-		_ = conn.Close() // not tc: it would try to send an alert
+		_ = conn.Close() // Closing tc would try to send an alert.
 		if errors.As(err, new(x509.HostnameError)) {
 			err = fmt.Errorf("%w; to expect one of its names, set engine.tls_names", err)
 		}

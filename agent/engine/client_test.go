@@ -2,14 +2,10 @@ package engine
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
@@ -25,23 +21,23 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestDialIsEvidence(t *testing.T) {
+func TestDialOutcomeUpdatesEngineHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		e := f.engine(nil) // no probes run, so only dials affect the health
 		ctx := context.Background()
 		if _, err := e.Dial(ctx); !refused(err) {
-			t.Fatalf("got %v, want a refusal", err)
+			t.Fatalf("Dial = %v, want a refusal", err)
 		}
 		wantHealth(t, e, peer.Dead)
 		if d := time.Since(start); d != refusalRetryDelay {
-			t.Errorf("death took %v", d)
+			t.Errorf("the engine was marked dead after %v, want %v", d, refusalRetryDelay)
 		}
 		if _, err := e.Dial(ctx); !refused(err) {
-			t.Fatalf("got %v, want a refusal", err)
+			t.Fatalf("Dial of a dead engine = %v, want a refusal", err)
 		}
 		if d := time.Since(start); d != refusalRetryDelay {
-			t.Errorf("a dead engine was asked twice: %v", d)
+			t.Errorf("two calls of Dial took %v, want %v, because a dead engine gets no retry", d, refusalRetryDelay)
 		}
 		f.serve(status(200))
 		defer f.stop()
@@ -73,7 +69,7 @@ func TestDialProbesARecoveredEngine(t *testing.T) {
 	})
 }
 
-func TestDialGivesUp(t *testing.T) {
+func TestDialTimesOutIfConnectingHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		never := func(ctx context.Context, _, _ string) (net.Conn, error) {
 			<-ctx.Done()
@@ -83,15 +79,15 @@ func TestDialGivesUp(t *testing.T) {
 		e, err := New(cfg, Options{Dial: never})
 		testkit.OK(t, err)
 		if _, err := e.Dial(context.Background()); err == nil {
-			t.Fatal("no error")
+			t.Fatal("Dial succeeded, want a timeout")
 		}
 		if d := time.Since(start); d != dialTimeout {
-			t.Errorf("it took %v, want %v", d, dialTimeout)
+			t.Errorf("Dial failed after %v, want %v", d, dialTimeout)
 		}
 	})
 }
 
-func TestTLSEngine(t *testing.T) {
+func TestTLSEngineNeedsTrustedCertificateWithExpectedName(t *testing.T) {
 	for name, tc := range map[string]struct {
 		certHost string
 		trusted  bool
@@ -105,7 +101,7 @@ func TestTLSEngine(t *testing.T) {
 		"not the expected name": {"engine.test", true, peer.Unhealthy, "other.test"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cert, pool := selfSigned(t, tc.certHost)
+			cert, pool := testkit.Certificate(t, start.Add(time.Hour), tc.certHost)
 			if !tc.trusted {
 				pool = x509.NewCertPool()
 			}
@@ -132,35 +128,19 @@ func TestTLSEngine(t *testing.T) {
 	}
 }
 
-func TestParseTLSNames(t *testing.T) {
+func TestParseTLSNamesAcceptsOnlyPlainHostNames(t *testing.T) {
 	for entry, want := range map[string]string{
 		"BI.example": "map[a:BI.example b:BI.example]", "b=bi.example": "map[a: b:bi.example]", "c=bi.example": `no engine "c"`,
-		"a=": "give a host name", "https://bi.example": "give a host name", "bi.example:443": "give a host name", "*.example": "give a host name",
+		"a=": "give a host name", "https://bi.example": "give a host name",
+		"bi.example:443": "give a host name", "*.example": "give a host name",
 	} {
 		if got, err := ParseTLSNames([]string{entry}, []string{"a", "b"}); !strings.Contains(fmt.Sprint(got, err), want) {
-			t.Errorf("%q: %v, %v; want %s", entry, got, err, want)
+			t.Errorf("ParseTLSNames(%q) = %v, %v; want %s", entry, got, err, want)
 		}
 	}
 }
 
-func selfSigned(t *testing.T, host string) (tls.Certificate, *x509.CertPool) {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	testkit.OK(t, err)
-	tmpl := &x509.Certificate{
-		SerialNumber: big.NewInt(1), DNSNames: []string{host},
-		NotBefore: start.Add(-time.Hour), NotAfter: start.Add(time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)
-	testkit.OK(t, err)
-	leaf, err := x509.ParseCertificate(der)
-	testkit.OK(t, err)
-	pool := x509.NewCertPool()
-	pool.AddCert(leaf)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, pool
-}
-
-func TestReadSecret(t *testing.T) {
+func TestReadSecretAcceptsOnlyOnePrintableLine(t *testing.T) {
 	for name, tc := range map[string]struct {
 		content string
 		ok      bool
@@ -178,19 +158,17 @@ func TestReadSecret(t *testing.T) {
 			testkit.OK(t, os.WriteFile(file, []byte(tc.content), 0o600))
 			s, err := ReadSecret(file)
 			if (err == nil) != tc.ok || tc.ok && s != "0123456789abcdef" {
-				t.Errorf("got %q, %v", s, err)
+				t.Errorf("ReadSecret = %q, %v; want the secret without its line break: %t", s, err, tc.ok)
 			}
 			// The temporary directory's name may contain these digits.
 			if err != nil && strings.Contains(strings.ReplaceAll(err.Error(), file, ""), "0123") {
-				t.Errorf("the error holds the secret: %v", err)
+				t.Errorf("ReadSecret = %v, want an error without the secret", err)
 			}
 		})
 	}
 }
 
-// TestFilesChanged checks that notifications are retried after failures, and stop once the engine reports that it does not support
-// them.
-func TestFilesChanged(t *testing.T) {
+func TestChangeNotificationsAreRetriedUnlessUnsupported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		status := http.StatusNoContent
@@ -199,7 +177,7 @@ func TestFilesChanged(t *testing.T) {
 			f.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				var c FilesChanged
 				if r.Method != http.MethodPost || r.URL.Path != "/.well-known/usher/changed" || json.NewDecoder(r.Body).Decode(&c) != nil {
-					t.Errorf("%s %s", r.Method, r.URL.Path)
+					t.Errorf("the engine received %s %s, want POST changed with a JSON body", r.Method, r.URL.Path)
 				}
 				calls = append(calls, c)
 				w.WriteHeader(status)
@@ -230,6 +208,7 @@ func TestFilesChanged(t *testing.T) {
 		change(strings.Repeat("long", 100_000))
 		want(nil) // one notification without paths
 
+		// A failed notification is merged with later changes.
 		status = http.StatusInternalServerError
 		change("b")
 		want([]string{"b"})
@@ -237,6 +216,7 @@ func TestFilesChanged(t *testing.T) {
 		change("c", "b")
 		want([]string{"b", "c"})
 
+		// An engine without the call gets no more notifications until it restarts.
 		status = http.StatusNotFound
 		change("d")
 		want([]string{"d"})
@@ -249,6 +229,7 @@ func TestFilesChanged(t *testing.T) {
 		change("f")
 		want([]string{"f"})
 
+		// Changes wait while the engine is down.
 		f.stop()
 		change("g")
 		time.Sleep(time.Second)

@@ -52,7 +52,7 @@ type Config struct {
 // ProbeKind is a way to check an engine's health.
 type ProbeKind string
 
-// The kinds of probe.
+// Health probes can use HTTP, TCP or gRPC.
 const (
 	ProbeHTTP ProbeKind = "http" // an HTTP request for Path succeeds
 	ProbeTCP  ProbeKind = "tcp"  // a connection is accepted
@@ -263,7 +263,8 @@ func ParseFlag(s string) (Config, error) {
 		name, rest, named = "", s, false
 	}
 	if named && !peer.ValidName(name) {
-		return Config{}, fmt.Errorf("engine %q: name %q: use 1 to 63 of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", s, name)
+		return Config{}, fmt.Errorf("engine %q: name %q: "+
+			"use 1 to 63 of a-z, 0-9, '-' and '.', beginning and ending with a letter or digit", s, name)
 	}
 	if rest == builtinName {
 		if !named {
@@ -292,7 +293,7 @@ func parseURL(s string) (*url.URL, error) {
 	if err != nil {
 		var ue *url.Error
 		if errors.As(err, &ue) {
-			err = ue.Err // the URL is in our own message already
+			err = ue.Err // The caller's message already has the URL.
 		}
 		return nil, err
 	}
@@ -307,8 +308,7 @@ func parsePort(s string) (int, error) {
 	return int(n), nil
 }
 
-// defaultName derives a valid name from host and port. Two long hosts may get the same
-// one; the caller refuses duplicate names.
+// defaultName derives a valid name from the host and port. Two long hosts may get the same name, but the caller rejects duplicates.
 func defaultName(u *url.URL) string {
 	host := strings.Map(func(r rune) rune {
 		switch {
@@ -336,8 +336,8 @@ func ParseTLSNames(all []string, engines []string) (map[string]string, error) {
 	})
 }
 
-// parsePerEngine reads entries of the form [NAME=]VALUE, and returns the value for each engine. Errors call an entry what, and give
-// advice if its value is not valid.
+// parsePerEngine reads entries of the form [NAME=]VALUE, and returns the value for each engine. In errors, what names the kind of
+// entry, and advice says how to correct an invalid value.
 func parsePerEngine(all, engines []string, what, advice string, valid func(string) bool) (map[string]string, error) {
 	out, common := map[string]string{}, ""
 	for _, s := range all {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestParseFlag(t *testing.T) {
+func TestParseFlagAcceptsEngineURLsAndExplainsErrors(t *testing.T) {
 	type want struct {
 		Name, URL string
 		Builtin   bool
@@ -57,7 +57,7 @@ func TestParseFlag(t *testing.T) {
 					t.Fatalf("ParseFlag(%q) = %+v, want an error", tc.in, cfg)
 				}
 				if !strings.Contains(err.Error(), tc.wantErr) {
-					t.Fatalf("error %q does not say %q", err, tc.wantErr)
+					t.Fatalf("ParseFlag(%q) = %q, want an error with %q", tc.in, err, tc.wantErr)
 				}
 				return
 			}
@@ -67,7 +67,7 @@ func TestParseFlag(t *testing.T) {
 				got.URL = cfg.URL.String()
 			}
 			if diff := cmp.Diff(tc.want, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("ParseFlag(%q) (-want +got):\n%s", tc.in, diff)
 			}
 		})
 	}
@@ -83,25 +83,25 @@ func FuzzParseFlag(f *testing.F) {
 			return
 		}
 		if !peer.ValidName(cfg.Name) {
-			t.Errorf("%q: accepted with the invalid name %q", s, cfg.Name)
+			t.Errorf("ParseFlag(%q) gives the name %q, want a valid one", s, cfg.Name)
 		}
 		if cfg.Builtin != (cfg.URL == nil) {
-			t.Errorf("%q: builtin %v with URL %v", s, cfg.Builtin, cfg.URL)
+			t.Errorf("ParseFlag(%q) gives Builtin %v and the URL %v, want exactly one of them", s, cfg.Builtin, cfg.URL)
 		}
 		if cfg.URL == nil {
 			return
 		}
 		if _, err := cfg.normalize(); err != nil {
-			t.Errorf("%q: accepted, but New would say: %v", s, err)
+			t.Errorf("normalize after ParseFlag(%q) = %v, want no error", s, err)
 		}
 		again, err := ParseFlag(cfg.Name + "=" + cfg.URL.String())
 		if err != nil || again.Name != cfg.Name || again.URL.String() != cfg.URL.String() {
-			t.Errorf("%q: does not survive a round trip: %+v, %v", s, again, err)
+			t.Errorf("parsing the result of ParseFlag(%q) again = %+v, %v; want %+v", s, again, err, cfg)
 		}
 	})
 }
 
-func TestConfigRefused(t *testing.T) {
+func TestInvalidEngineConfigIsRejected(t *testing.T) {
 	good := func() Config {
 		cfg, err := ParseFlag("shiny=http://127.0.0.1:3838")
 		testkit.OK(t, err)
@@ -122,34 +122,34 @@ func TestConfigRefused(t *testing.T) {
 		"max sessions":    {func(c *Config) { c.MaxSessions = -1 }, "max sessions"},
 	}
 	if _, err := good().normalize(); err != nil {
-		t.Fatalf("the unchanged configuration is refused: %v", err)
+		t.Fatalf("normalize of the valid configuration = %v, want no error", err)
 	}
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			cfg := good()
 			tc.change(&cfg)
 			if _, err := cfg.normalize(); err == nil || !strings.Contains(err.Error(), tc.want) {
-				t.Errorf("got error %v, want one that says %q", err, tc.want)
+				t.Errorf("normalize = %v, want an error with %q", err, tc.want)
 			}
 		})
 	}
 }
 
-func TestTimingValidate(t *testing.T) {
+func TestTimingRejectsOutOfRangeValues(t *testing.T) {
 	testkit.OK(t, DefaultTiming().Validate())
-	for i, change := range []func(*Timing){
+	for _, change := range []func(*Timing){
 		func(t *Timing) { t.Interval = 0 }, func(t *Timing) { t.Timeout = 0 }, func(t *Timing) { t.FailThreshold = 0 },
 		func(t *Timing) { t.PassThreshold = 0 }, func(t *Timing) { t.FailAfter = -1 },
 	} {
 		tm := DefaultTiming()
 		change(&tm)
 		if tm.Validate() == nil {
-			t.Errorf("change %d is accepted: %+v", i, tm)
+			t.Errorf("Validate(%+v) succeeded, want an error", tm)
 		}
 	}
 }
 
-func TestJitter(t *testing.T) {
+func TestJitterVariesIntervalByTenPercent(t *testing.T) {
 	for _, tc := range []struct {
 		r    float64
 		want time.Duration

@@ -134,7 +134,7 @@ func (e *Engine) Log(ctx context.Context, document string, lines int) ([]LogLine
 	if err == nil {
 		err = json.Unmarshal(resp.body, &l)
 	}
-	if err != nil && resp.status != http.StatusNotFound {
+	if err != nil && resp.status != http.StatusNotFound { // An engine that lacks the document or the call has no lines.
 		return nil, fmt.Errorf("read a log of engine %s: %w", e.Name(), err)
 	}
 	last := l.Lines[max(0, len(l.Lines)-lines):]

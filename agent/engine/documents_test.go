@@ -9,16 +9,16 @@ import (
 	"github.com/ushercluster/usher/agent/base/scrub"
 )
 
-func TestParseDocumentList(t *testing.T) {
+func TestParseDocumentListSortsShortensAndSkipsBadKeys(t *testing.T) {
 	l, err := ParseDocumentList([]byte(`{"documents": [{"key": "b", "error": "one\ntwo"}, {"key": ""}, {"key": "b"},
 		{"key": "a", "later": 1, "title": "x` + strings.Repeat("ü", 200) + `"}]}`))
 	want := []ListedDocument{{Key: "a", Title: "x" + strings.Repeat("ü", 149)}, {Key: "b", Error: "one two"}}
 	if err != nil || !slices.Equal(l.Documents, want) {
-		t.Errorf("got %q, %v", l, err)
+		t.Errorf("ParseDocumentList = %q, %v; want %q", l, err, want)
 	}
 	for _, bad := range []string{"<html>", `{"documents": [` + strings.Repeat("{},", MaxListedDocuments) + `{}]}`} {
 		if _, err := ParseDocumentList([]byte(bad)); err == nil {
-			t.Errorf("%.20s is accepted", bad)
+			t.Errorf("ParseDocumentList(%.20s) succeeded, want an error", bad)
 		}
 	}
 }
@@ -34,13 +34,13 @@ func FuzzParseDocumentList(f *testing.F) {
 		}
 		var received DocumentList
 		if sent, err := json.Marshal(l); err != nil || json.Unmarshal(sent, &received) != nil || received.Hash() != l.Hash() {
-			t.Errorf("%q arrives as %q", l, received)
+			t.Errorf("after a round trip through JSON the list is %q, want the hash of %q", received, l)
 		}
 	})
 }
 
 // Engines of earlier releases quote an app's output.
-func TestListedErrorLosesItsPasswords(t *testing.T) {
+func TestPasswordsAreScrubbedFromDocumentErrors(t *testing.T) {
 	l, err := ParseDocumentList([]byte(`{"documents": [{"key": "hr", "error": "ConnectionError: postgresql://hr:hunter2@db/hr"}]}`))
 	if want := "ConnectionError: postgresql://" + scrub.Mark + "@db/hr"; err != nil || l.Documents[0].Error != want {
 		t.Errorf("ParseDocumentList: %+v, %v; want the error %q", l, err, want)

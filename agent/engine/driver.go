@@ -30,7 +30,7 @@ type ProductDriver interface {
 	CanReload() bool
 }
 
-// The defaults of DriverQlikView. The engine's port belongs to a web server, which passes the work to another process.
+// DriverQlikView has its own default probe and process, because the engine's port belongs to a web server that only passes the work on.
 const (
 	qlikViewProbe   = "/QvAjaxZfc/QvsStatus.aspx 200"
 	qlikViewProcess = "QVS.exe"
@@ -61,13 +61,13 @@ type reading struct {
 // loadState holds an engine's drivers and their results. Engine.mu guards it.
 type loadState struct {
 	settings   DriverSettings
-	driver     Driver    // is called after each good probe, and for reloads
+	driver     Driver    // called after each good probe, and for reloads
 	nextCallAt time.Time // when driver.Load may be called again
 	called     reading   // last result of driver.Load
 	sampled    reading   // last result of the process driver, which runs even while probes fail
 	listing    Listing
 
-	// These fields follow from the others; see Status.
+	// combine derives these fields from the others; see Status.
 	report    *Report
 	err, hint string
 }
@@ -120,11 +120,12 @@ func (e *Engine) refreshReport(ctx context.Context, timeout time.Duration) error
 	}
 	var pause time.Duration
 	switch {
-	case got.report != nil, l.settings.Driver == DriverQlikSense:
+	case got.report != nil, l.settings.Driver == DriverQlikSense: // Qlik Sense's call is part of every probe, so it never pauses.
 	case got.err != nil:
 		pause = reportFailedRetry
 	case l.settings.Driver == DriverUsher:
-		pause, got.err = reportFailedRetry, errors.New("the engine does not offer usher's load call; set engine.driver to auto, process or metrics")
+		pause = reportFailedRetry
+		got.err = errors.New("the engine does not offer usher's load call; set engine.driver to auto, process or metrics")
 	default:
 		pause = reportNotOfferedRetry
 	}
@@ -169,8 +170,8 @@ func (l *loadState) combine(named bool) {
 		l.report = &r
 	case s.report != nil:
 		l.report = s.report
-	case s.err == nil:
-	case l.settings.Driver == DriverProcess || named:
+	case s.err == nil: // There is no sample yet.
+	case l.settings.Driver == DriverProcess || named: // The operator has asked for this measurement, so its failure is an error.
 		l.err = s.err.Error()
 	case !errors.Is(s.err, errNotLocal):
 		l.hint = s.err.Error()

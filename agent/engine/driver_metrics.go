@@ -51,12 +51,15 @@ func (d *metricsDriver) Load(ctx context.Context) (*Report, error) {
 		return nil, d.invalid
 	}
 	// The engine API's secret is not sent, because a cluster setting could direct it to any handler of the engine.
-	res, err := d.engine.roundTrip(ctx, request{method: http.MethodGet, target: d.path, accept: "text/plain;version=0.0.4", limit: maxMetricsPage})
+	res, err := d.engine.roundTrip(ctx, request{
+		method: http.MethodGet, target: d.path, accept: "text/plain;version=0.0.4", limit: maxMetricsPage,
+	})
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("GET %s: %w", d.path, contextCause(ctx, err))
 	case res.status != http.StatusOK:
-		return nil, fmt.Errorf("GET %s returned status %d; set engine.metrics_path to a page that needs no sign-in and no redirect", d.path, res.status)
+		return nil, fmt.Errorf("GET %s returned status %d; set engine.metrics_path to a page that needs no sign-in and no redirect",
+			d.path, res.status)
 	case res.truncated:
 		return nil, fmt.Errorf("the page %s is larger than %d MiB; set engine.metrics_path to a smaller one", d.path, maxMetricsPage>>20)
 	}
@@ -158,7 +161,8 @@ func (s series) find(page string) (found []series, kind string, err error) {
 	kind = types[s.name]
 	family := types[s.name[:max(strings.LastIndexByte(s.name, '_'), 0)]] // NAME_sum and NAME_count are declared as NAME
 	part := strings.HasSuffix(s.name, "_sum") || strings.HasSuffix(s.name, "_count") || strings.HasSuffix(s.name, "_bucket")
-	if kind != "gauge" && len(found) > 0 && (strings.HasSuffix(s.name, "_total") || part && (family == "histogram" || family == "summary")) {
+	cumulative := strings.HasSuffix(s.name, "_total") || part && (family == "histogram" || family == "summary")
+	if kind != "gauge" && len(found) > 0 && cumulative {
 		kind = kindCounter
 	}
 	return found, kind, nil
@@ -219,8 +223,8 @@ func ParseLoadMetric(s string) (LoadMetric, error) {
 			return LoadMetric{all[0]}, nil
 		}
 	}
-	return LoadMetric{}, fmt.Errorf(`%.64q: write a metric, a slash and its positive value at full load, such as requests_in_flight{job="a"} / 200; `+
-		"functions and label matchers other than = are not supported", s)
+	return LoadMetric{}, fmt.Errorf(`%.64q: write a metric, a slash and its positive value at full load, `+
+		`such as requests_in_flight{job="a"} / 200; functions and label matchers other than = are not supported`, s)
 }
 
 // DocumentsMetric selects the series that name an engine's documents.
@@ -236,7 +240,8 @@ func ParseDocumentsMetric(s string) (DocumentsMetric, error) {
 			return DocumentsMetric{all[0], m[2]}, nil
 		}
 	}
-	return DocumentsMetric{}, fmt.Errorf(`%.64q: write a metric, the word "by" and the label that names documents, such as document_bytes by name`, s)
+	return DocumentsMetric{}, fmt.Errorf(`%.64q: write a metric, the word "by" and the label that names documents, `+
+		`such as document_bytes by name`, s)
 }
 
 // CheckMetricsPath returns an error unless s is a path on the engine, optionally with a query.

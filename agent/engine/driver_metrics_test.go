@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestLoadFromPages(t *testing.T) {
+func TestLoadIsComputedFromPrometheusPages(t *testing.T) {
 	for name, tc := range map[string]struct {
 		metric string
 		pages  []string // ten seconds apart
@@ -59,7 +59,7 @@ func TestLoadFromPages(t *testing.T) {
 	}
 }
 
-func TestDocumentsFromPages(t *testing.T) {
+func TestDocumentsAreReadFromPrometheusPages(t *testing.T) {
 	many := ""
 	for i := range MaxReportDocuments + 9 {
 		many += fmt.Sprintf("doc{name=\"d%d\"} %d\n", i, i)
@@ -68,15 +68,17 @@ func TestDocumentsFromPages(t *testing.T) {
 		"doc{name=\"b\"} 1\ndoc{name=\"ü\",x=\"1\"} 1\ndoc{name=\"ü\"} 1\ndoc{name=\"a\"} 0": {"b", "ü"},
 		"doc{name=\"a\\nb\"} 1": {}, "# TYPE doc gauge": {}, many: {"d519", "d520"}, "": nil, "doc{title=\"a\"} 1": nil,
 	} {
-		r, err := newMetricsDriver(nil, DriverSettings{LoadMetric: "busy / 2", DocumentsMetric: "doc by (name)"}).report("busy 1\n"+page, start)
+		d := newMetricsDriver(nil, DriverSettings{LoadMetric: "busy / 2", DocumentsMetric: "doc by (name)"})
+		r, err := d.report("busy 1\n"+page, start)
 		keys := r.Keys(2)
-		if !slices.Equal(keys, want) || (keys == nil) != (want == nil) || (err != nil) != (want == nil) || r.Permille() != 500 || len(r.Documents) > MaxReportDocuments {
-			t.Errorf("%.40q: documents %#v, load %d, error %v", page, keys, r.Permille(), err)
+		if !slices.Equal(keys, want) || (keys == nil) != (want == nil) || (err != nil) != (want == nil) ||
+			r.Permille() != 500 || len(r.Documents) > MaxReportDocuments {
+			t.Errorf("report(%.40q) has the documents %#v and the load %d, %v; want %#v and 500", page, keys, r.Permille(), err, want)
 		}
 	}
 }
 
-func TestMetricsPage(t *testing.T) {
+func TestMetricsDriverRejectsHugeSlowOrRedirectedPages(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	testkit.OK(t, os.WriteFile(secret, []byte("correct-horse-battery"), 0o600))
 	synctest.Test(t, func(t *testing.T) {
@@ -88,23 +90,26 @@ func TestMetricsPage(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Authorization") != "" {
-				t.Errorf("%s received the secret", r.URL)
+				t.Errorf("the request for %s has the secret, want no Authorization header", r.URL)
 			}
 			mux.ServeHTTP(w, r)
 		}))
 		defer f.stop()
 		e := f.engine(func(c *Config) { c.API.SecretFile = secret })
-		for path, want := range map[string]string{"": "", "/huge": "larger than 4 MiB", "/moved": "status 307", "/slow": "timed out waiting for a response"} {
+		for path, want := range map[string]string{
+			"": "", "/huge": "larger than 4 MiB", "/moved": "status 307", "/slow": "timed out waiting for a response",
+		} {
 			e.SetDriver(DriverSettings{Driver: DriverMetrics, MetricsPath: path, LoadMetric: "busy / 4"})
 			e.probe(t.Context())
 			if s := e.Status(); !mentions(s.ReportErr, want) || (s.Report.Permille() == 250) != (want == "") {
-				t.Errorf("%q: load %d with error %q", path, s.Report.Permille(), s.ReportErr)
+				t.Errorf("path %q: the load is %d with the error %q, want the error %q or else 250",
+					path, s.Report.Permille(), s.ReportErr, want)
 			}
 		}
 	})
 }
 
-func TestDeadEngineLosesItsMetrics(t *testing.T) {
+func TestDeadEnginesLoadReportIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(body("text/plain", "busy 4\n"))
@@ -113,34 +118,35 @@ func TestDeadEngineLosesItsMetrics(t *testing.T) {
 		defer run(t, e)()
 		time.Sleep(5 * time.Second)
 		if load := e.Status().Report.Permille(); load != 1000 {
-			t.Errorf("load %d", load)
+			t.Errorf("the running engine's load is %d, want 1000", load)
 		}
 		f.stop()
 		time.Sleep(time.Minute)
 		if r := e.Status().Report; r != nil {
-			t.Errorf("a dead engine still has the load %d", r.Permille())
+			t.Errorf("the dead engine's load is %d, want no report", r.Permille())
 		}
 	})
 }
 
-func TestInvalidMetricSettings(t *testing.T) {
+func TestInvalidMetricSettingsAreRejected(t *testing.T) {
 	for _, s := range []string{
-		"", "busy", "busy 2", "busy / 0", "busy / -1", "busy / NaN", "busy / Inf", "busy / 1,5", "busy / other", "sum(busy) / 2", "busy[1m] / 2",
+		"", "busy", "busy 2", "busy / 0", "busy / -1", "busy / NaN", "busy / Inf", "busy / 1,5", "busy / other",
+		"sum(busy) / 2", "busy[1m] / 2",
 		"busy{a=b} / 2", "busy{a='b'} / 2", `busy{a="b" / 2`, `busy{a=~"("} / 2`, `busy{a="\q"} / 2`, `{a="b"} / 2`,
 		`busy{a!="b"} / 2`, `busy{a=~"b"} / 2`, "busy 1\n{A} / 2",
 	} {
 		if _, err := ParseLoadMetric(s); err == nil || !strings.Contains(err.Error(), "such as") {
-			t.Errorf("load metric %q: %v", s, err)
+			t.Errorf("ParseLoadMetric(%q) = %v, want an error with an example", s, err)
 		}
 	}
 	for _, s := range []string{"doc", "doc by", "doc by a,b", "doc of a", "by name"} {
 		if _, err := ParseDocumentsMetric(s); err == nil {
-			t.Errorf("the documents metric %q was accepted", s)
+			t.Errorf("ParseDocumentsMetric(%q) succeeded, want an error", s)
 		}
 	}
 	for _, s := range []string{"metrics", "http://other.example/metrics", "//other.example/", "/a b", "/a\r\nX: y"} {
 		if CheckMetricsPath(s) == nil {
-			t.Errorf("the path %q was accepted", s)
+			t.Errorf("CheckMetricsPath(%q) succeeded, want an error", s)
 		}
 	}
 }
@@ -153,7 +159,7 @@ func FuzzSelector(f *testing.F) {
 		for i := 0; i < 2 && d.invalid == nil; i++ {
 			r, _ := d.report(page, start.Add(time.Duration(i)*time.Second))
 			if p := r.Permille(); p < -1 || p > 1000 {
-				t.Errorf("load %d", p)
+				t.Errorf("the load is %d, want -1 to 1000", p)
 			}
 			for _, key := range r.Keys(MaxReportDocuments) {
 				if err := checkKey(key); err != nil {

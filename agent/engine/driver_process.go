@@ -16,7 +16,7 @@ import (
 
 const (
 	sampleEvery   = 2 * time.Second
-	sampleTimeout = 10 * time.Second // a sample may include a search
+	sampleTimeout = 10 * time.Second // long enough for a search through all processes
 )
 
 var errNotLocal = errors.New("the engine does not run on this machine; set engine.driver to auto or metrics")
@@ -50,8 +50,8 @@ func (d *processDriver) Load(ctx context.Context) (*Report, error) {
 	share, err := d.meter.Sample(ctx, now, addr, cores)
 	if err != nil {
 		d.load = average{}
-		return nil, fmt.Errorf("%w; name the engine's systemd unit or process in engine.processes in this node's configuration, such as %s=app.service",
-			err, e.cfg.Name)
+		return nil, fmt.Errorf("%w; name the engine's systemd unit or process in engine.processes in this node's configuration, "+
+			"such as %s=app.service", err, e.cfg.Name)
 	}
 	return &Report{Version: 1, Driver: DriverProcess, LoadPermille: d.load.add(now, share)}, nil
 }
@@ -109,7 +109,8 @@ func addrIfLocal(conn net.Conn) netip.AddrPort {
 // ParseProcesses reads which processes or systemd units belong to engines: "PROCESS" applies to all engines, and
 // "NAME=PROCESS" to one. It returns Config.Process by the names of the engines.
 func ParseProcesses(all []string, engines []string) (map[string]string, error) {
-	return parsePerEngine(all, engines, "process", "give the name of a program or a systemd unit, without a path", func(target string) bool {
+	const advice = "give the name of a program or a systemd unit, without a path"
+	return parsePerEngine(all, engines, "process", advice, func(target string) bool {
 		return len(target) <= 255 && !strings.Contains(target, "/") && !strings.Contains(target, `:\`) &&
 			!strings.ContainsFunc(target, unicode.IsControl)
 	})

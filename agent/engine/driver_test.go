@@ -41,7 +41,7 @@ func (p *oneProcess) Sample(_ context.Context, now time.Time, _ netip.AddrPort, 
 	return 0, nil
 }
 
-func TestChoiceOfDriver(t *testing.T) {
+func TestDriverIsChosenBySettingAndEngineSupport(t *testing.T) {
 	const withLoad, withoutLoad = `{"version":1,"load_permille":250}`, `{"version":1,"documents":[{"key":"a"}]}`
 	for name, tc := range map[string]struct {
 		setting, call, process  string
@@ -141,7 +141,7 @@ func TestProcessLoadIsSmoothed(t *testing.T) {
 					}
 				}
 				if peak != tc.peak || wakes != tc.wakes {
-					t.Errorf("peak %d with %d changes, want %+v", peak, wakes, tc)
+					t.Errorf("the load peaked at %d with %d signaled changes, want %d with %d", peak, wakes, tc.peak, tc.wakes)
 				}
 			})
 		})
@@ -158,25 +158,25 @@ func TestProcessIsSampledWhileProbesTimeOut(t *testing.T) {
 		defer run(t, e)()
 		time.Sleep(time.Minute)
 		if s := e.Status(); !s.Blocked || s.Report.Permille() != 1000 {
-			t.Errorf("status %+v with load %d", s, s.Report.Permille())
+			t.Errorf("Status = %+v with the load %d, want Blocked and 1000", s, s.Report.Permille())
 		}
 		f.stop()
 		time.Sleep(10 * time.Second)
 		if s := e.Status(); s.Report != nil || s.LoadHint != "" {
-			t.Errorf("a dead engine has the status %+v", s)
+			t.Errorf("Status of the dead engine = %+v, want no report and no hint", s)
 		}
 	})
 }
 
-func TestParseProcesses(t *testing.T) {
+func TestParseProcessesAcceptsNamesButNotPaths(t *testing.T) {
 	engines := []string{"a", "b"}
 	got, err := ParseProcesses([]string{"a = app@1.service", "QVS.exe"}, engines)
 	if want := map[string]string{"a": "app@1.service", "b": "QVS.exe"}; err != nil || !maps.Equal(got, want) {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("ParseProcesses = %v, %v; want %v", got, err, want)
 	}
 	for _, bad := range []string{"", "a=", "c=R", "/usr/bin/R", `C:\QVS.exe`, "../app.service"} {
 		if _, err := ParseProcesses([]string{bad}, engines); err == nil {
-			t.Errorf("%q was accepted", bad)
+			t.Errorf("ParseProcesses(%q) succeeded, want an error", bad)
 		}
 	}
 }

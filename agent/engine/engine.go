@@ -21,7 +21,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// DialFunc is net.Dialer.DialContext.
+// DialFunc opens a connection, like net.Dialer.DialContext.
 type DialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // Log fields that only this package uses.
@@ -43,8 +43,7 @@ type Options struct {
 	Products   map[string]ProductDriver // by driver name
 }
 
-// Engine is one application server that the agent fronts. It is safe for
-// concurrent use.
+// Engine is one application server behind the agent. It is safe for concurrent use.
 type Engine struct {
 	cfg     Config
 	dial    DialFunc
@@ -158,22 +157,22 @@ func (e *Engine) Inherit(old *Engine) {
 	e.metrics.health(state.health)
 }
 
-// Name is the engine's name on its node.
+// Name returns the engine's name on its node.
 func (e *Engine) Name() string { return e.cfg.Name }
 
-// Host is the engine's host:port.
+// Host returns the engine's host:port.
 func (e *Engine) Host() string { return e.cfg.URL.Host }
 
 // HostHeader returns the Host header to send to the engine, or "" to preserve the user's.
 func (e *Engine) HostHeader() string { return e.cfg.HostHeader }
 
-// MaxSessions is how many sessions the engine may hold; 0 is no limit.
+// MaxSessions returns how many sessions the engine may hold, or 0 if there is no limit.
 func (e *Engine) MaxSessions() int { return e.cfg.MaxSessions }
 
-// Config is the engine's configuration with the defaults filled in.
+// Config returns the engine's configuration with the defaults filled in.
 func (e *Engine) Config() Config { return e.cfg }
 
-// Health returns Status's first two fields; it is cheap enough to call per request.
+// Health returns the engine's health and when that last changed. Unlike Status, it is cheap enough to call for every request.
 func (e *Engine) Health() (peer.Health, time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -84,7 +84,7 @@ func run(t *testing.T, e *Engine) (stop func()) {
 	return func() {
 		cancel()
 		if err := <-done; err != nil {
-			t.Errorf("Run: %v", err)
+			t.Errorf("Run = %v, want no error", err)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func wantHealth(t *testing.T, e *Engine, want peer.Health) {
 	t.Helper()
 	synctest.Wait()
 	if s := e.Status(); s.Health != want {
-		t.Errorf("after %v: %s (%s), want %s", time.Since(start), s.Health, s.Err, want)
+		t.Errorf("after %v the engine is %s (%s), want %s", time.Since(start), s.Health, s.Err, want)
 	}
 }
 

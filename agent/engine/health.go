@@ -21,8 +21,7 @@ const (
 	sawLateProbe                  // a timeout, although the engine accepts connections
 )
 
-// healthState is the state machine of an engine's health. It is a value: next returns
-// its successor.
+// healthState is the state machine of an engine's health. It is immutable: next returns the following state.
 type healthState struct {
 	health   peer.Health
 	since    time.Time // when health last changed
@@ -61,7 +60,7 @@ func (m healthState) next(saw evidence, err string, now time.Time, t Timing) hea
 	case sawGoodProbe:
 		m.fails, m.refusals, m.err, m.busy = 0, 0, "", false
 		m.passes = min(m.passes+1, t.PassThreshold)
-		// One good probe is enough if it is the first.
+		// One good probe is enough if it is the first, so that an agent that has just started can take users at once.
 		if m.passes >= t.PassThreshold || !m.probed {
 			m = m.withHealth(peer.Healthy, now)
 		} else if m.health == peer.Dead {
@@ -104,7 +103,7 @@ func (e *Engine) probe(ctx context.Context) {
 	}
 	took := e.now().Sub(start)
 	if ctx.Err() != nil {
-		return // we are stopping: the failure is not the engine's
+		return // The agent is stopping, so the failure is not the engine's.
 	}
 	e.mu.Lock()
 	e.probeDuration = took

@@ -20,7 +20,7 @@ import (
 )
 
 // Each script is a sequence of observations: G is a good probe, B a bad probe, R a refused connection and C an accepted one.
-func TestHealthState(t *testing.T) {
+func TestHealthFollowsConsecutiveProbesAndRefusals(t *testing.T) {
 	timing := DefaultTiming() // 3 bad, 2 good
 	tests := map[string]struct {
 		script string
@@ -31,19 +31,19 @@ func TestHealthState(t *testing.T) {
 		"first bad probe does not":      {"B", peer.Unhealthy},
 		"after a bad start two needed":  {"BG", peer.Unhealthy},
 		"after a bad start two suffice": {"BGG", peer.Healthy},
-		"two bad are borne":             {"GBB", peer.Healthy},
+		"two bad are tolerated":         {"GBB", peer.Healthy},
 		"three bad are not":             {"GBBB", peer.Unhealthy},
 		"bad must be in a row":          {"GBBGBBGBB", peer.Healthy},
 		"good must be in a row":         {"GBBBGBGB", peer.Unhealthy},
-		"busy for ever is not dead":     {"GBBBBBBBBBBBB", peer.Unhealthy},
-		"one refusal is borne":          {"GR", peer.Healthy},
-		"two refusals are death":        {"GRR", peer.Dead},
+		"always busy is not dead":       {"GBBBBBBBBBBBB", peer.Unhealthy},
+		"one refusal is tolerated":      {"GR", peer.Healthy},
+		"two refusals mean dead":        {"GRR", peer.Dead},
 		"refusals must be in a row":     {"GRCRCR", peer.Healthy},
 		"a bad probe is no refusal":     {"GRB", peer.Healthy},
-		"bad probes keep the dead dead": {"GRRBBB", peer.Dead},
-		"connection raises the dead":    {"GRRC", peer.Unhealthy},
-		"risen and one good":            {"GRRCG", peer.Unhealthy},
-		"risen and two good":            {"GRRCGG", peer.Healthy},
+		"dead despite bad probes":       {"GRRBBB", peer.Dead},
+		"a connection revives":          {"GRRC", peer.Unhealthy},
+		"revived and one good":          {"GRRCG", peer.Unhealthy},
+		"revived and two good":          {"GRRCGG", peer.Healthy},
 		"dead again":                    {"GRRCRR", peer.Dead},
 		"refusals before any probe":     {"RR", peer.Dead},
 		"dead at the start, then good":  {"RRBCG", peer.Unhealthy},
@@ -57,19 +57,21 @@ func TestHealthState(t *testing.T) {
 			for i, c := range tc.script {
 				now = now.Add(time.Second)
 				before := m.health
-				m = m.next(map[rune]evidence{'G': sawGoodProbe, 'B': sawBadProbe, 'R': sawRefusal, 'C': sawConnection}[c], string(c), now, timing)
+				saw := map[rune]evidence{'G': sawGoodProbe, 'B': sawBadProbe, 'R': sawRefusal, 'C': sawConnection}[c]
+				m = m.next(saw, string(c), now, timing)
 				if changed := m.health != before; changed != m.since.Equal(now) {
-					t.Errorf("step %d: changed %v, but since is %v at %v", i, changed, m.since, now)
+					t.Errorf("step %d at %v: the health changed: %t, and since is %v; want it to move only with a change",
+						i, now, changed, m.since)
 				}
 			}
 			if m.health != tc.want {
-				t.Errorf("after %q: %s, want %s", tc.script, m.health, tc.want)
+				t.Errorf("after %q the health is %s, want %s", tc.script, m.health, tc.want)
 			}
 		})
 	}
 }
 
-func TestFirstProbeIsAtOnce(t *testing.T) {
+func TestFirstProbeRunsWithoutDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(status(200))
@@ -79,17 +81,17 @@ func TestFirstProbeIsAtOnce(t *testing.T) {
 		defer run(t, e)()
 		wantHealth(t, e, peer.Healthy)
 		if d := time.Since(start); d != 0 {
-			t.Errorf("it took %v", d)
+			t.Errorf("the engine became healthy after %v, want at once", d)
 		}
 		select {
 		case <-e.Changed():
 		default:
-			t.Error("Changed said nothing")
+			t.Error("Changed has no value, want a signal")
 		}
 	})
 }
 
-func TestGoodAnswers(t *testing.T) {
+func TestProbeEvaluatesResponseStatus(t *testing.T) {
 	big := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		for range 300 {
 			_, _ = io.WriteString(w, strings.Repeat("x", 1000))
@@ -145,7 +147,7 @@ func TestGoodAnswers(t *testing.T) {
 	}
 }
 
-func TestBadAnswers(t *testing.T) {
+func TestMalformedProbeResponseMakesEngineUnhealthy(t *testing.T) {
 	tests := map[string]struct {
 		sends string
 		open  bool // whether the connection stays open after the response
@@ -164,7 +166,7 @@ func TestBadAnswers(t *testing.T) {
 				f := newFakeEngine(t)
 				defer f.raw(func(c net.Conn) {
 					if _, err := http.ReadRequest(bufio.NewReader(c)); err != nil {
-						t.Errorf("the probe's request: %v", err)
+						t.Errorf("reading the probe's request: %v, want valid HTTP", err)
 					}
 					_, _ = io.WriteString(c, tc.sends)
 					if tc.open {
@@ -177,14 +179,14 @@ func TestBadAnswers(t *testing.T) {
 				time.Sleep(2*time.Second + time.Millisecond)
 				wantHealth(t, e, peer.Unhealthy)
 				if s := e.Status(); !strings.Contains(s.Err, tc.why) {
-					t.Errorf("error %q does not say %q", s.Err, tc.why)
+					t.Errorf("Status.Err = %q, want it to contain %q", s.Err, tc.why)
 				}
 			})
 		})
 	}
 }
 
-func TestBusyIsNotDead(t *testing.T) {
+func TestHangingEngineIsBusyButNotDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hang atomic.Bool
 		f := newFakeEngine(t)
@@ -203,23 +205,23 @@ func TestBusyIsNotDead(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		wantHealth(t, e, peer.Unhealthy)
 		if s := e.Status(); !strings.Contains(s.Err, "timed out waiting for a response (2s)") {
-			t.Errorf("error %q", s.Err)
+			t.Errorf("Status.Err = %q, want a timeout after 2s", s.Err)
 		}
 		time.Sleep(10 * time.Minute)
 		wantHealth(t, e, peer.Unhealthy)
 		if !e.Busy() {
-			t.Error("an engine that only does not answer in time is not busy")
+			t.Error("Busy = false while probes time out, want true")
 		}
 		hang.Store(false)
 		time.Sleep(10 * time.Second)
 		wantHealth(t, e, peer.Healthy)
 		if e.Busy() {
-			t.Error("a healthy engine is busy")
+			t.Error("Busy = true for a healthy engine, want false")
 		}
 	})
 }
 
-func TestUnreachableIsNotDead(t *testing.T) {
+func TestUnreachableEngineIsNeitherDeadNorBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		far := f.net.Host("far", "10.0.0.2")
@@ -240,12 +242,12 @@ func TestUnreachableIsNotDead(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantHealth(t, e, peer.Unhealthy)
 		if e.Busy() {
-			t.Error("an engine that nobody reaches is busy")
+			t.Error("Busy = true for an unreachable engine, want false")
 		}
 	})
 }
 
-func TestRefusedIsDead(t *testing.T) {
+func TestEngineIsDeadWhileItRefusesConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(status(200))
@@ -257,21 +259,21 @@ func TestRefusedIsDead(t *testing.T) {
 		wantHealth(t, e, peer.Dead)
 		s := e.Status()
 		if want := s.Since.Add(5 * time.Second); !s.LostAt.Equal(want) {
-			t.Errorf("lost at %v, want %v", s.LostAt, want)
+			t.Errorf("LostAt = %v, want %v", s.LostAt, want)
 		}
 		f.serve(status(200))
 		defer f.stop()
 		time.Sleep(2300 * time.Millisecond)
 		wantHealth(t, e, peer.Unhealthy)
 		if s := e.Status(); !s.LostAt.IsZero() {
-			t.Errorf("no longer dead, but lost at %v", s.LostAt)
+			t.Errorf("LostAt = %v after the engine returned, want zero", s.LostAt)
 		}
 		time.Sleep(2300 * time.Millisecond)
 		wantHealth(t, e, peer.Healthy)
 	})
 }
 
-func TestStopInTheMiddleOfAProbe(t *testing.T) {
+func TestStoppingDuringAProbeLeavesHealthUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		stopFake := f.raw(func(c net.Conn) {
@@ -285,15 +287,15 @@ func TestStopInTheMiddleOfAProbe(t *testing.T) {
 		before := e.Status()
 		stop()
 		if d := time.Since(start); d != 0 {
-			t.Errorf("it took %v to stop", d)
+			t.Errorf("Run stopped after %v, want at once", d)
 		}
 		if after := e.Status(); !reflect.DeepEqual(after, before) {
-			t.Errorf("stopping was taken for evidence: %+v", after)
+			t.Errorf("Status after stopping = %+v, want %+v", after, before)
 		}
 	})
 }
 
-func TestSetTimingWorksAtOnce(t *testing.T) {
+func TestSetTimingTakesEffectAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int64
 		f := newFakeEngine(t)
@@ -310,15 +312,15 @@ func TestSetTimingWorksAtOnce(t *testing.T) {
 		testkit.OK(t, e.SetTiming(tm))
 		time.Sleep(10 * time.Second)
 		if n := probes.Load() - before; n < 9 || n > 12 {
-			t.Errorf("%d probes in 10 s", n)
+			t.Errorf("the engine got %d probes in 10 s, want 9 to 12", n)
 		}
 		if e.SetTiming(Timing{}) == nil {
-			t.Error("a zero timing was taken")
+			t.Error("SetTiming with zero values succeeded, want an error")
 		}
 	})
 }
 
-func TestMetricsOfTwoEngines(t *testing.T) {
+func TestTwoEnginesShareOneMetricsRegistry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(status(200))
@@ -340,12 +342,12 @@ func TestMetricsOfTwoEngines(t *testing.T) {
 			}
 		}
 		if len(families) < 4 {
-			t.Errorf("%d families", len(families))
+			t.Errorf("Gather returned %d metric families, want at least 4", len(families))
 		}
 	})
 }
 
-func TestOneLateProbeBlocksAHealthyEngine(t *testing.T) {
+func TestOneTimedOutProbeMarksEngineBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		delay := make(chan time.Duration, 1)
@@ -364,29 +366,29 @@ func TestOneLateProbeBlocksAHealthyEngine(t *testing.T) {
 			delay <- step.delay
 			e.probe(t.Context())
 			if s := e.Status(); s.Health != peer.Healthy || s.Blocked != step.blocked || s.ProbePermille != step.permille {
-				t.Errorf("probe %d: %+v, want %+v", i+1, s, step)
+				t.Errorf("Status after probe %d = %+v, want healthy and %+v", i+1, s, step)
 			}
 		}
 		f.stop()
 		e.probe(t.Context())
 		if s := e.Status(); s.Blocked || s.ProbePermille != 300 {
-			t.Errorf("after a refused probe: %+v", s)
+			t.Errorf("Status after a refused probe = %+v, want not blocked, and ProbePermille still 300", s)
 		}
 	})
 }
 
-func TestKeysAreNilOnlyIfTheDriverKnowsNoDocuments(t *testing.T) {
+func TestKeysAreNilOnlyIfDocumentsAreUnknown(t *testing.T) {
 	for driver, known := range map[string]bool{DriverUsher: true, DriverMetrics: false, DriverProcess: false} {
 		if keys := (&Report{Driver: driver}).Keys(1); (keys != nil) != known {
-			t.Errorf("%s without documents: %#v", driver, keys)
+			t.Errorf("Keys of driver %s without documents = %#v, want a list: %t", driver, keys, known)
 		}
 		if (&Report{Driver: driver, Documents: []DocumentReport{}}).Keys(1) == nil {
-			t.Errorf("%s with an empty list: nil", driver)
+			t.Errorf("Keys of driver %s with an empty list = nil, want an empty list", driver)
 		}
 	}
 }
 
-func TestParseProbe(t *testing.T) {
+func TestParseProbeAcceptsOnlyDocumentedSyntax(t *testing.T) {
 	get := func(p Probe) Probe {
 		p.Kind = ProbeHTTP
 		if p.Method == "" {
@@ -395,42 +397,47 @@ func TestParseProbe(t *testing.T) {
 		return p
 	}
 	for in, want := range map[string]Probe{
-		"tcp": {Kind: ProbeTCP}, "/": get(Probe{Path: "/"}), "/a?b=c": get(Probe{Path: "/a?b=c"}), " GET  /a 204 ": get(Probe{Path: "/a", Status: 204}),
+		"tcp": {Kind: ProbeTCP}, "/": get(Probe{Path: "/"}), "/a?b=c": get(Probe{Path: "/a?b=c"}),
+		" GET  /a 204 ":                       get(Probe{Path: "/a", Status: 204}),
 		"HEAD /a 200 host=app.example.com:80": get(Probe{Method: "HEAD", Path: "/a", Status: 200, Host: "app.example.com:80"}),
 		"OPTIONS /a host=[::1] 401":           get(Probe{Method: "OPTIONS", Path: "/a", Status: 401, Host: "[::1]"}),
 	} {
 		if got, err := ParseProbe(in); err != nil || got != want {
-			t.Errorf("%q: %+v, %v", in, got, err)
+			t.Errorf("ParseProbe(%q) = %+v, %v; want %+v", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"", " ", "udp", "tcp /", "healthz", "POST /", "get /", "HEAD", "/ 20", "/ 0", "/ 600", "/ 200 201", "/ 2xx", "/ host=", "/ host=a host=b", "/ host=a/b", "/ #x", "/\x01"} {
+	for _, in := range []string{
+		"", " ", "udp", "tcp /", "healthz", "POST /", "get /", "HEAD", "/ 20", "/ 0", "/ 600", "/ 200 201", "/ 2xx",
+		"/ host=", "/ host=a host=b", "/ host=a/b", "/ #x", "/\x01",
+	} {
 		if got, err := ParseProbe(in); err == nil {
-			t.Errorf("%q is taken for %+v", in, got)
+			t.Errorf("ParseProbe(%q) = %+v, want an error", in, got)
 		}
 	}
 }
 
-func TestParseProbes(t *testing.T) {
+func TestNamedProbeOverridesTheCommonProbe(t *testing.T) {
 	of, err := ParseProbes([]string{"/first", "a=tcp", "/all?x=y", "b=HEAD /b 200"}, []string{"a", "b", "c"})
 	testkit.OK(t, err)
 	for name, want := range map[string]string{"a": "", "b": "/b", "c": "/all?x=y"} {
 		if p, ok := of(name); !ok || p.Path != want {
-			t.Errorf("%s: %+v, %v", name, p, ok)
+			t.Errorf("the probe of %s is %+v, %v; want the path %q", name, p, ok, want)
 		}
 	}
 	if none, err := ParseProbes(nil, []string{"a"}); err != nil {
 		t.Error(err)
 	} else if _, ok := none("a"); ok {
-		t.Error("there is a probe where none was given")
+		t.Error("ParseProbes(nil) gives engine a a probe, want none")
 	}
-	if _, err := ParseProbes([]string{"z=tcp"}, []string{"a", "b"}); err == nil || !strings.Contains(err.Error(), "no engine z, only a, b") {
-		t.Errorf("a probe of no engine: %v", err)
+	_, err = ParseProbes([]string{"z=tcp"}, []string{"a", "b"})
+	if err == nil || !strings.Contains(err.Error(), "no engine z, only a, b") {
+		t.Errorf("ParseProbes for an unknown engine = %v, want an error that lists the engines", err)
 	}
 }
 
-func TestProbeCommand(t *testing.T) {
+func TestProbeHasEquivalentShellCommand(t *testing.T) {
 	if got, want := (Probe{Kind: ProbeTCP}).Command("https://bi:443"), "openssl s_client -connect bi:443"; got != want {
-		t.Errorf("tcp with TLS: %s, want %s", got, want)
+		t.Errorf("Command for tcp with TLS = %s, want %s", got, want)
 	}
 	for in, want := range map[string]string{
 		"tcp": "nc -vz 127.0.0.1 3838", "/": "curl -v http://127.0.0.1:3838", "/up/ 204": "curl -v http://127.0.0.1:3838/up/",
@@ -439,13 +446,12 @@ func TestProbeCommand(t *testing.T) {
 	} {
 		p, err := ParseProbe(in)
 		if got := p.Command("http://127.0.0.1:3838"); err != nil || got != want {
-			t.Errorf("%s: %s, %v, want %s", in, got, err, want)
+			t.Errorf("Command for %q = %s, %v; want %s", in, got, err, want)
 		}
 	}
 }
 
-// The health check request matches the probe's configuration.
-func TestProbeAsksAsItSays(t *testing.T) {
+func TestProbeSendsConfiguredMethodPathAndHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		f.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

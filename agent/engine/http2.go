@@ -42,7 +42,7 @@ type link struct {
 	cc *http.ClientConn // Only the serve goroutine changes it.
 
 	mu   sync.Mutex
-	busy bool // A request has begun.
+	busy bool // a request is in progress
 }
 
 // overHTTP2 returns a connection whose requests are sent to the engine by HTTP/2.
@@ -87,7 +87,7 @@ func (l *link) dial(ctx context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if closed && !l.busy {
-			_ = l.far.SetReadDeadline(time.Unix(1, 0)) // Closing it would lose a request that has just been read.
+			_ = l.far.SetReadDeadline(time.Unix(1, 0)) // This ends serve. Closing would lose a request that it has just read.
 		}
 	})
 	return nil
@@ -237,6 +237,7 @@ func (l *link) roundTrip(ctx context.Context, r *http.Request, body *replay) (*h
 		if err == nil || ctx.Err() != nil || resends == maxResends {
 			return resp, err
 		}
+		// The request is safe to resend if the connection stopped accepting requests before it was written.
 		if cameTooLate := !written.Load() && l.cc.Available() == 0; !cameTooLate && !unprocessed(err) {
 			return nil, err
 		}

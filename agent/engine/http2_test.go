@@ -31,12 +31,12 @@ func (f *fakeEngine) serveHTTP2(h http.HandlerFunc) *Engine {
 }
 
 // Request and response bodies stream concurrently, trailers are forwarded, and the connection can be reused.
-func TestEngineOverHTTP2(t *testing.T) {
+func TestHTTP2BridgeStreamsBothWaysWithTrailers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		e := f.serveHTTP2(func(w http.ResponseWriter, r *http.Request) {
 			if r.ProtoMajor != 2 || r.Host != "app.example" || r.Header.Get("Te") != "trailers" {
-				t.Errorf("%s, %s, %v", r.Proto, r.Host, r.Header)
+				t.Errorf("the engine received %s for %s with %v, want HTTP/2 for app.example with TE: trailers", r.Proto, r.Host, r.Header)
 			}
 			w.Header().Set("Trailer", "Grpc-Status")
 			for lines := bufio.NewScanner(r.Body); lines.Scan(); {
@@ -51,7 +51,8 @@ func TestEngineOverHTTP2(t *testing.T) {
 		defer conn.Close()
 		in := bufio.NewReader(conn)
 		for range 2 {
-			_, _ = io.WriteString(conn, "POST /chat HTTP/1.1\r\nHost: app.example\r\nContent-Type: application/grpc\r\nTransfer-Encoding: chunked\r\n\r\n")
+			_, _ = io.WriteString(conn, "POST /chat HTTP/1.1\r\nHost: app.example\r\n"+
+				"Content-Type: application/grpc\r\nTransfer-Encoding: chunked\r\n\r\n")
 			var resp *http.Response
 			var lines *bufio.Reader
 			for _, word := range []string{"one", "two"} {
@@ -63,19 +64,19 @@ func TestEngineOverHTTP2(t *testing.T) {
 					lines = bufio.NewReader(resp.Body)
 				}
 				if got, err := lines.ReadString('\n'); got != strings.ToUpper(word)+"\n" {
-					t.Errorf("%q: %v", got, err)
+					t.Errorf("the reply to %q is %q, %v; want the same in upper case", word, got, err)
 				}
 			}
 			_, _ = io.WriteString(conn, "0\r\n\r\n")
 			if rest, err := io.ReadAll(lines); len(rest) > 0 || err != nil || resp.Trailer.Get("Grpc-Status") != "0" {
-				t.Errorf("in the end %q, %v, %v", rest, err, resp.Trailer)
+				t.Errorf("the response ends with %q, %v and the trailers %v; want no more data, and Grpc-Status 0", rest, err, resp.Trailer)
 			}
 		}
 	})
 }
 
 // An HTTP/2 response can have both a Content-Length and trailers, but an HTTP/1.1 response cannot.
-func TestTrailersBehindALength(t *testing.T) {
+func TestHTTP2BridgeKeepsTrailersDespiteContentLength(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		e := f.serveHTTP2(func(w http.ResponseWriter, r *http.Request) {
@@ -98,14 +99,14 @@ func TestTrailersBehindALength(t *testing.T) {
 			resp, err := http.ReadResponse(in, nil)
 			testkit.OK(t, err)
 			if body, err := io.ReadAll(resp.Body); string(body) != "ok" || err != nil || resp.Trailer.Get("Grpc-Status") != "0" {
-				t.Errorf("%s: %q, %v, %v", path, body, err, resp.Trailer)
+				t.Errorf("GET %s = %q, %v with the trailers %v; want ok and Grpc-Status 0", path, body, err, resp.Trailer)
 			}
 		}
 	})
 }
 
 // If the client disconnects, the call is canceled. If the engine stops, the client's connection is closed.
-func TestEndsOverHTTP2(t *testing.T) {
+func TestHTTP2BridgePropagatesDisconnectsBothWays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		gone := 0
@@ -117,7 +118,7 @@ func TestEndsOverHTTP2(t *testing.T) {
 		synctest.Wait()
 		_ = conn.Close()
 		if synctest.Wait(); gone != 1 {
-			t.Errorf("%d calls ended", gone)
+			t.Errorf("closing the connection canceled %d calls, want 1", gone)
 		}
 		if conn, err = e.Dial(t.Context()); err != nil {
 			t.Fatal(err)
@@ -126,13 +127,13 @@ func TestEndsOverHTTP2(t *testing.T) {
 		f.stop()
 		_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 		if _, err := conn.Read(make([]byte, 1)); err == nil || isTimeout(err) {
-			t.Errorf("after the engine has gone: %v", err)
+			t.Errorf("Read after the engine stopped = %v, want a closed connection", err)
 		}
 	})
 }
 
 // An empty response ends correctly regardless of the length that the engine declares.
-func TestEmptyAnswersOverHTTP2(t *testing.T) {
+func TestHTTP2BridgeFramesEmptyResponsesCorrectly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		e := f.serveHTTP2(func(w http.ResponseWriter, r *http.Request) {
@@ -153,22 +154,23 @@ func TestEmptyAnswersOverHTTP2(t *testing.T) {
 		defer conn.Close()
 		in := bufio.NewReader(conn)
 		for _, r := range []struct{ method, path string }{
-			{"GET", "/"}, {"HEAD", "/"}, {"HEAD", "/unknown"}, {"GET", "/status"}, {"GET", "/trailers-only"}, {"GET", "/unknown"}, {"GET", "/"},
+			{"GET", "/"}, {"HEAD", "/"}, {"HEAD", "/unknown"}, {"GET", "/status"},
+			{"GET", "/trailers-only"}, {"GET", "/unknown"}, {"GET", "/"},
 		} {
 			_ = conn.SetDeadline(time.Now().Add(time.Minute))
 			if _, err := io.WriteString(conn, r.method+" "+r.path+" HTTP/1.1\r\nHost: app.example\r\n\r\n"); err != nil {
-				t.Fatalf("%v: %v", r, err)
+				t.Fatalf("writing the request %v: %v, want no error", r, err)
 			}
 			resp, err := http.ReadResponse(in, &http.Request{Method: r.method})
 			if err != nil {
-				t.Fatalf("%v: %v", r, err)
+				t.Fatalf("reading the response to %v: %v, want no error", r, err)
 			}
 			if b, err := io.ReadAll(resp.Body); len(b) > 0 || err != nil || resp.Header.Get("X-Path") != r.path {
-				t.Fatalf("%v: %q, %v, %+v", r, b, err, resp)
+				t.Fatalf("the response to %v is %+v with the body %q, %v; want its own X-Path and no body", r, resp, b, err)
 			}
 			synctest.Wait()
 			if in.Buffered() > 0 {
-				t.Fatalf("%v: bytes behind the answer", r)
+				t.Fatalf("%d bytes follow the response to %v, want none", in.Buffered(), r)
 			}
 		}
 	})
@@ -179,14 +181,14 @@ func isTimeout(err error) bool {
 	return ok && ne.Timeout()
 }
 
-func TestProbeGRPC(t *testing.T) {
+func TestGRPCProbeReportsServingStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeEngine(t)
 		e := f.serveHTTP2(func(w http.ResponseWriter, r *http.Request) {
 			b, _ := io.ReadAll(r.Body)
 			w.Header().Set("Content-Type", "application/grpc")
 			if r.URL.Path != "/grpc.health.v1.Health/Check" {
-				t.Error(r.URL.Path)
+				t.Errorf("the probe requested %s, want /grpc.health.v1.Health/Check", r.URL.Path)
 			}
 			switch string(b) {
 			case "\x00\x00\x00\x00\x00":
@@ -201,8 +203,9 @@ func TestProbeGRPC(t *testing.T) {
 		defer f.stop()
 		for probe, want := range map[string]string{"grpc": "", "grpc up": `"up" is not serving`, "grpc other": "code 5: unknown service"} {
 			e.SetProbe(probe)
-			if err := e.probeHealth(t.Context(), time.Second); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v", probe, err)
+			err := e.probeHealth(t.Context(), time.Second)
+			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+				t.Errorf("probe %q = %v, want the error %q", probe, err, want)
 			}
 		}
 	})
@@ -243,8 +246,7 @@ func dialFrames(t *testing.T, onData func(frameEngine, *http2.DataFrame)) (conn 
 	return conn, func() { _ = conn.Close(); stopEngine() }
 }
 
-// A request is sent again if, and only if, the engine says that it has not processed it.
-func TestUnprocessedRequestsAreSentAgain(t *testing.T) {
+func TestOnlyUnprocessedHTTP2RequestsAreResent(t *testing.T) {
 	for name, c := range map[string]struct {
 		reject func(e frameEngine, stream uint32)
 		times  int32
@@ -282,15 +284,16 @@ func TestUnprocessedRequestsAreSentAgain(t *testing.T) {
 					got, _ = io.ReadAll(resp.Body)
 				}
 				if string(got) != c.want || seen.Load() != c.seen || time.Since(began) > 0 {
-					t.Errorf("%s, %q: got %q after %d attempts and %s", name, body, got, seen.Load(), time.Since(began))
+					t.Errorf("%s, %q: got %q after %d attempts and %s, want %q after %d and no delay",
+						name, body, got, seen.Load(), time.Since(began), c.want, c.seen)
 				}
 			})
 		}
 	}
 }
 
-// A GOAWAY during one call does not fail the next call, which may already be in flight.
-func TestCallsAcrossGoAway(t *testing.T) {
+// The next call may already be in flight.
+func TestGoAwayDuringCallDoesNotFailNextCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, stop := dialFrames(t, func(e frameEngine, f *http2.DataFrame) {
 			if len(f.Data()) > 0 {
@@ -305,14 +308,14 @@ func TestCallsAcrossGoAway(t *testing.T) {
 				return // The door knows that nothing was sent, and takes another connection.
 			}
 			if _, err := http.ReadResponse(in, nil); err != nil {
-				t.Fatalf("call %d: %v", i, err)
+				t.Fatalf("reading the response to call %d: %v, want no error", i, err)
 			}
 		}
 	})
 }
 
 // An engine may leave an idle connection open after its GOAWAY. The next request is then never written to it.
-func TestCallAfterGoAway(t *testing.T) {
+func TestIdleConnectionIsReplacedAfterGoAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, stop := dialFrames(t, func(e frameEngine, f *http2.DataFrame) {
 			if len(f.Data()) > 0 {
@@ -326,7 +329,7 @@ func TestCallAfterGoAway(t *testing.T) {
 		for i := range 2 {
 			_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx")
 			if _, err := http.ReadResponse(in, nil); err != nil {
-				t.Fatalf("call %d: %v", i, err)
+				t.Fatalf("reading the response to call %d: %v, want no error", i, err)
 			}
 			time.Sleep(2 * time.Second)
 		}
@@ -334,7 +337,7 @@ func TestCallAfterGoAway(t *testing.T) {
 }
 
 // Interim responses pass, and a response that ends before its announced length does not look complete.
-func TestUnusualResponsesOverHTTP2(t *testing.T) {
+func TestHTTP2BridgeRelaysInterimAndTruncatedResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, stop := dialFrames(t, func(e frameEngine, f *http2.DataFrame) {
 			if len(f.Data()) > 0 {
@@ -354,7 +357,7 @@ func TestUnusualResponsesOverHTTP2(t *testing.T) {
 			got = append(got, fmt.Sprint(resp.StatusCode, resp.Header["Link"], err))
 		}
 		if got, want := strings.Join(got, ", "), "103 [</a>] <nil>, 200 [] unexpected EOF"; got != want {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("the responses are %s, want %s", got, want)
 		}
 	})
 }

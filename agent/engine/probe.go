@@ -34,7 +34,8 @@ func ParseProbe(s string) (Probe, error) {
 		p.Method, words = words[0], words[1:]
 	}
 	if len(words) == 0 || words[0][0] != '/' {
-		return Probe{}, fmt.Errorf("health probe %q: write tcp, grpc [SERVICE], or [METHOD] PATH [STATUS] [host=HOST], such as HEAD /healthz 200", s)
+		return Probe{}, fmt.Errorf("health probe %q: write tcp, grpc [SERVICE], or [METHOD] PATH [STATUS] [host=HOST], "+
+			"such as HEAD /healthz 200", s)
 	}
 	p.Path, words = words[0], words[1:]
 	for _, w := range words {
@@ -132,14 +133,15 @@ const maxService = 127
 // status, where 1 means serving.
 func (e *Engine) probeGRPC(ctx context.Context, p Probe) error {
 	resp, err := e.roundTrip(ctx, request{
-		method: http.MethodPost, target: "/grpc.health.v1.Health/Check", host: p.Host, kind: "application/grpc", body: healthRequest(p.Service),
+		method: http.MethodPost, target: "/grpc.health.v1.Health/Check", host: p.Host, kind: "application/grpc",
+		body: healthRequest(p.Service),
 	})
 	switch {
 	case err != nil:
 		return contextCause(ctx, err)
 	case resp.status != http.StatusOK:
 		return fmt.Errorf("grpc.health.v1 returned status %d: is the engine a gRPC server?", resp.status)
-	case bytes.Equal(resp.body, []byte{0, 0, 0, 0, 2, 0x08, 1}):
+	case bytes.Equal(resp.body, []byte{0, 0, 0, 0, 2, 0x08, 1}): // an uncompressed message of two bytes, with status 1
 		return nil
 	case len(resp.body) > 0:
 		return fmt.Errorf("grpc.health.v1 reports that %q is not serving", p.Service)

@@ -60,7 +60,7 @@ func (r ReloadRequest) Validate() error {
 	return nil
 }
 
-// Timeout is TimeoutSeconds as a duration, with its default.
+// Timeout returns TimeoutSeconds as a duration, or the default if it is 0.
 func (r ReloadRequest) Timeout() time.Duration {
 	if r.TimeoutSeconds == 0 {
 		return defaultReloadTimeout
@@ -158,7 +158,7 @@ func (e *Engine) countReload(res ReloadResult, err *ReloadError) (ReloadResult, 
 	return res, err
 }
 
-// reloadInterrupted is the error of a call without a complete response.
+// reloadInterrupted returns the error for a call that got no complete response.
 func reloadInterrupted(caller, call context.Context, err error) *ReloadError {
 	re := &ReloadError{Code: CodeUnreachable, Message: SingleLine(err.Error()), Err: err}
 	var bad *lineError
@@ -186,6 +186,7 @@ func parseReloadResponse(resp response) (ReloadResult, *ReloadError) {
 	if re.Message == "" {
 		re.Message = fmt.Sprintf("the engine returned status %d", resp.status)
 	}
+	// Without a problem document, a 404 or 400 may come from a server that does not know the call at all.
 	known := isProblem && p.Code != ""
 	switch s := resp.status; {
 	case s == http.StatusConflict && p.Code == CodeStaleFence:
@@ -210,8 +211,8 @@ func parseReloadResponse(resp response) (ReloadResult, *ReloadError) {
 	return ReloadResult{}, re
 }
 
-// parseReloadResult reads a successful response. One that is not JSON is the start page of
-// an engine that answers any path, not a reload.
+// parseReloadResult reads a successful response. A response that is not JSON does not count as a reload: it is probably the start page
+// of an engine that responds to any path.
 func parseReloadResult(resp response) (ReloadResult, *ReloadError) {
 	var res ReloadResult
 	if resp.status == http.StatusNoContent {
@@ -277,7 +278,7 @@ func parseProblem(b []byte) (Problem, bool) {
 	return p, true
 }
 
-// message is the most specific text of p.
+// message returns the most specific text of p.
 func (p Problem) message() string {
 	for _, s := range []string{p.Error, p.Detail, p.Title} {
 		if s != "" {

@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-func TestParseReloadResponse(t *testing.T) {
+func TestReloadResponseMapsToResultOrErrorCode(t *testing.T) {
 	tests := map[string]struct {
 		status int
 		ctype  string
@@ -46,12 +46,13 @@ func TestParseReloadResponse(t *testing.T) {
 	}
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
-			res, err := parseReloadResponse(response{status: tc.status, header: http.Header{"Content-Type": {tc.ctype}}, body: []byte(tc.body)})
+			header := http.Header{"Content-Type": {tc.ctype}}
+			res, err := parseReloadResponse(response{status: tc.status, header: header, body: []byte(tc.body)})
 			if diff := cmp.Diff(tc.err, err, cmpopts.IgnoreFields(ReloadError{}, "Err")); diff != "" {
-				t.Error(diff)
+				t.Errorf("error of parseReloadResponse (-want +got):\n%s", diff)
 			}
 			if diff := cmp.Diff(tc.want, res); diff != "" {
-				t.Error(diff)
+				t.Errorf("result of parseReloadResponse (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -63,18 +64,19 @@ func FuzzParseReloadResponse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, status int, b []byte) {
 		_, err := parseReloadResponse(response{status: status, header: http.Header{"Content-Type": {"application/problem+json"}}, body: b})
 		if (err == nil) != (status == 200 && json.Valid(b) || status == 204) && !(err != nil && err.Code == CodeBadAnswer) {
-			t.Errorf("%d %q: %v", status, b, err)
+			t.Errorf("parseReloadResponse(%d, %q) = %v, want success exactly for 200 with JSON and for 204", status, b, err)
 		}
 		if err == nil {
 			return
 		}
-		if err.Code == "" || err.Line < 0 || err.Column < 0 || len(err.Message) > maxMessage || strings.ContainsAny(err.Message, "\r\n\x00") {
-			t.Errorf("%d %q: %+v", status, b, err)
+		badMessage := len(err.Message) > maxMessage || strings.ContainsAny(err.Message, "\r\n\x00")
+		if err.Code == "" || err.Line < 0 || err.Column < 0 || badMessage {
+			t.Errorf("parseReloadResponse(%d, %q) = %+v, want a code, a valid position and one short line", status, b, err)
 		}
 	})
 }
 
-func TestReloadSendsWhatWasAsked(t *testing.T) {
+func TestReloadSendsAllRequestFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got map[string]any
 		f := newFakeEngine(t)
@@ -94,14 +96,14 @@ func TestReloadSendsWhatWasAsked(t *testing.T) {
 			Document: "sales", Task: "nightly", Occurrence: start, Attempt: 2, Fence: 77, TimeoutSeconds: 600,
 		})
 		if err != nil || res.Rows != 42 {
-			t.Fatalf("got %+v, %v", res, err)
+			t.Fatalf("Reload = %+v, %v; want 42 rows", res, err)
 		}
 		want := map[string]any{
 			"document": "sales", "task": "nightly", "occurrence": "2000-01-01T00:00:00Z",
 			"attempt": 2.0, "fence": 77.0, "timeout_seconds": 600.0,
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Error(diff)
+			t.Errorf("body of the request (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -122,10 +124,10 @@ func TestReloadAbortClosesTheConnection(t *testing.T) {
 		<-seen
 		var re *ReloadError
 		if !errors.As(err, &re) || re.Code != CodeAborted || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
+			t.Errorf("Reload = %v, want CodeAborted with the context's error", err)
 		}
 		if d := time.Since(start); d != time.Minute {
-			t.Errorf("it took %v", d)
+			t.Errorf("Reload returned after %v, want one minute", d)
 		}
 	})
 }
@@ -141,28 +143,28 @@ func TestReloadTimesOut(t *testing.T) {
 		_, err := f.engine(nil).Reload(context.Background(), ReloadRequest{Document: "sales", TimeoutSeconds: 30})
 		var re *ReloadError
 		if !errors.As(err, &re) || re.Code != CodeTimeout || re.Permanent {
-			t.Errorf("got %v", err)
+			t.Errorf("Reload = %v, want a CodeTimeout that is not permanent", err)
 		}
 		if d := time.Since(start); d != 30*time.Second+reloadGrace {
-			t.Errorf("it took %v", d)
+			t.Errorf("Reload returned after %v, want %v", d, 30*time.Second+reloadGrace)
 		}
 	})
 }
 
-func TestReloadOfADeadEngine(t *testing.T) {
+func TestReloadDistinguishesDeadEngineFromDisabledAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := newFakeEngine(t).engine(nil)
 		_, err := e.Reload(context.Background(), ReloadRequest{Document: "sales"})
 		var re *ReloadError
 		if !errors.As(err, &re) || re.Code != CodeUnreachable || !refused(err) || re.Permanent {
-			t.Errorf("got %v", err)
+			t.Errorf("Reload on a dead engine = %v, want a CodeUnreachable that is not permanent", err)
 		}
 		off := newFakeEngine(t).engine(func(c *Config) { c.API.Off = true })
 		if _, err := off.Reload(context.Background(), ReloadRequest{Document: "sales"}); !errors.As(err, &re) || re.Code != CodeNotOffered {
-			t.Errorf("with the API off: got %v", err)
+			t.Errorf("Reload with the API off = %v, want CodeNotOffered", err)
 		}
 		if _, err := e.Reload(context.Background(), ReloadRequest{}); err == nil || errors.As(err, &re) && re.Code == CodeUnreachable {
-			t.Errorf("an invalid request: got %v", err)
+			t.Errorf("Reload without a document = %v, want a validation error", err)
 		}
 	})
 }
@@ -183,7 +185,7 @@ func streaming(parts ...string) http.HandlerFunc {
 	}
 }
 
-func TestReloadWithProgress(t *testing.T) {
+func TestReloadParsesProgressStream(t *testing.T) {
 	long := strings.Repeat("x", MaxProgressLine-len(`{"progress":""}`))
 	lines := func(s ...string) string { return strings.Join(s, "\n") + "\n" }
 	tests := map[string]struct {
@@ -232,16 +234,16 @@ func TestReloadWithProgress(t *testing.T) {
 				res, err := f.engine(nil).Reload(t.Context(), ReloadRequest{Document: "sales", Progress: &said})
 				var got *ReloadError
 				if errors.As(err, &got) && !strings.Contains(got.Message, tc.says) {
-					t.Errorf("got %q, want %q in it", got.Message, tc.says)
+					t.Errorf("Reload failed with %q, want it to contain %q", got.Message, tc.says)
 				}
 				if diff := cmp.Diff(tc.err, got, cmpopts.IgnoreFields(ReloadError{}, "Message", "Err")); diff != "" {
-					t.Error(diff)
+					t.Errorf("error of Reload (-want +got):\n%s", diff)
 				}
 				if diff := cmp.Diff(tc.want, res); diff != "" {
-					t.Error(diff)
+					t.Errorf("result of Reload (-want +got):\n%s", diff)
 				}
 				if diff := cmp.Diff(tc.said, said.String()); diff != "" {
-					t.Error(diff)
+					t.Errorf("progress of Reload (-want +got):\n%s", diff)
 				}
 			})
 		})
@@ -254,7 +256,7 @@ type failingWriter struct{}
 func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
 // Progress is requested only through Accept, so an engine may ignore it.
-func TestProgressIsAskedFor(t *testing.T) {
+func TestProgressStreamIsAcceptedOnlyIfRequested(t *testing.T) {
 	for name, tc := range map[string]struct {
 		progress io.Writer
 		accept   string
@@ -271,7 +273,7 @@ func TestProgressIsAskedFor(t *testing.T) {
 				f := newFakeEngine(t)
 				f.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					if got := r.Header.Get("Accept"); got != tc.accept {
-						t.Errorf("Accept: %s; want %s", got, tc.accept)
+						t.Errorf("the request has Accept: %s, want %s", got, tc.accept)
 					}
 					w.Header().Set("Content-Type", tc.ctype)
 					if tc.ctype == ProgressType {
@@ -283,7 +285,7 @@ func TestProgressIsAskedFor(t *testing.T) {
 				res, err := f.engine(nil).Reload(t.Context(), ReloadRequest{Document: "sales", Progress: tc.progress})
 				var re *ReloadError
 				if errors.As(err, &re) != (tc.code != "") || re != nil && re.Code != tc.code || re == nil && res.Rows != 5 {
-					t.Errorf("got %+v, %v", res, err)
+					t.Errorf("Reload = %+v, %v; want the error code %q, or else 5 rows", res, err, tc.code)
 				}
 			})
 		})
@@ -292,7 +294,7 @@ func TestProgressIsAskedFor(t *testing.T) {
 
 // An endless progress stream ends with the deadline, the caller's context or an invalid line; then
 // the connection is closed.
-func TestProgressWithoutEnd(t *testing.T) {
+func TestEndlessProgressStreamIsCutOff(t *testing.T) {
 	for name, tc := range map[string]struct {
 		abort time.Duration // 0 is never
 		line  string        // sent after 10 s
@@ -330,10 +332,10 @@ func TestProgressWithoutEnd(t *testing.T) {
 				_, err := f.engine(nil).Reload(ctx, ReloadRequest{Document: "sales", TimeoutSeconds: 30, Progress: io.Discard})
 				var re *ReloadError
 				if !errors.As(err, &re) || re.Code != tc.code || re.Permanent {
-					t.Errorf("got %v, want %s", err, tc.code)
+					t.Errorf("Reload = %v, want %s", err, tc.code)
 				}
 				if d := time.Since(start); d != tc.took {
-					t.Errorf("it took %v, want %v", d, tc.took)
+					t.Errorf("Reload returned after %v, want %v", d, tc.took)
 				}
 				<-gone
 			})
@@ -363,15 +365,17 @@ func (e *endless) Read(p []byte) (int, error) {
 
 // A stream may be longer than any other response. A connection that breaks after the result is an
 // error, with and without a stream.
-func TestReadAnswerOfAStream(t *testing.T) {
+func TestProgressStreamMayBeLongButNotTruncated(t *testing.T) {
 	const head = "HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\n"
 	c := request{method: http.MethodPost, progress: io.Discard}
-	long := io.MultiReader(strings.NewReader(head+"\r\n"), &endless{line: `{"progress":"` + strings.Repeat("x", 1000) + "\"}\n", n: 1000}, strings.NewReader("{}"))
+	lines := &endless{line: `{"progress":"` + strings.Repeat("x", 1000) + "\"}\n", n: 1000}
+	long := io.MultiReader(strings.NewReader(head+"\r\n"), lines, strings.NewReader("{}"))
 	if resp, err := readResponse(long, c); err != nil || string(resp.body) != "{}" {
-		t.Errorf("a megabyte: got %+v, %v", resp, err)
+		t.Errorf("readResponse of a megabyte of progress = %+v, %v; want the last line", resp, err)
 	}
-	if _, err := readResponse(strings.NewReader(head+"Transfer-Encoding: chunked\r\n\r\n3\r\n{}\n\r\n"), c); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("without the last chunk: got %v", err)
+	cut := strings.NewReader(head + "Transfer-Encoding: chunked\r\n\r\n3\r\n{}\n\r\n")
+	if _, err := readResponse(cut, c); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("readResponse without the last chunk = %v, want io.ErrUnexpectedEOF", err)
 	}
 }
 
@@ -385,19 +389,19 @@ func FuzzReadStream(f *testing.F) {
 		var again bytes.Buffer
 		ans2, err2 := readStream(iotest.OneByteReader(bytes.NewReader(b)), &again)
 		if fmt.Sprint(err) != fmt.Sprint(err2) || !cmp.Equal(resp.body, ans2.body) || said.String() != again.String() {
-			t.Errorf("%q: byte by byte it is %v, not %v", b, err2, err)
+			t.Errorf("readStream(%q) byte by byte = %v, want the same body, progress and error (%v) as at once", b, err2, err)
 		}
 		for line := range strings.Lines(said.String()) {
 			if text := strings.TrimSuffix(line, "\n"); text == "" || text == line || SingleLine(text) != text {
-				t.Errorf("%q wrote %q", b, line)
+				t.Errorf("readStream(%q) wrote %q, want one clean line that is not empty", b, line)
 			}
 		}
 		var bad *lineError
 		switch {
 		case err == nil && (resp.status < 200 || resp.status > 599 || len(resp.body) > MaxProgressLine || !bytes.Contains(b, resp.body)):
-			t.Errorf("%q: %+v", b, resp)
+			t.Errorf("readStream(%q) = %+v, want a valid status and a line of the input", b, resp)
 		case err != nil && !errors.As(err, &bad) && !errors.Is(err, errNoResult):
-			t.Errorf("%q: %v", b, err)
+			t.Errorf("readStream(%q) = %v, want a lineError or errNoResult", b, err)
 		}
 	})
 }

@@ -63,8 +63,7 @@ type DocumentReport struct {
 	Users     int `json:"users,omitempty"`     // of those processes
 }
 
-// Permille is the load that the engine reports, 0 to 1000, or -1 if it reports none: the
-// form of peer.EngineLoad.
+// Permille returns the load that the engine reports, from 0 to 1000, or -1 if it reports none. peer.EngineLoad uses the same form.
 func (r *Report) Permille() int {
 	if r == nil || r.LoadPermille == nil {
 		return -1
@@ -184,7 +183,7 @@ func parseReportResponse(resp response, withSecret bool) (*Report, error) {
 	case resp.denied() && withSecret:
 		return nil, fmt.Errorf("load report: the engine rejected the shared secret with status %d", resp.status)
 	case resp.status < 500 || resp.status == http.StatusNotImplemented:
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil //nolint:nilnil // the engine does not offer the call
 	}
 	return nil, fmt.Errorf("load report: the engine returned status %d", resp.status)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestParseReport(t *testing.T) {
+func TestParseReportValidatesLoadAndDocuments(t *testing.T) {
 	many := `{"version":1,"documents":[` + strings.Repeat(`{"key":"a"},`, MaxReportDocuments) + `{"key":"b"}]}`
 	tests := map[string]struct {
 		in       string
@@ -46,29 +46,29 @@ func TestParseReport(t *testing.T) {
 			r, err := ParseReport([]byte(tc.in))
 			if tc.wantErr != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.wantErr) {
-					t.Fatalf("got %+v, %v, want an error that says %q", r, err, tc.wantErr)
+					t.Fatalf("ParseReport = %+v, %v; want an error with %q", r, err, tc.wantErr)
 				}
 				return
 			}
 			testkit.OK(t, err)
 			if r.Permille() != tc.permille {
-				t.Errorf("permille %d, want %d", r.Permille(), tc.permille)
+				t.Errorf("Permille = %d, want %d", r.Permille(), tc.permille)
 			}
 			if diff := cmp.Diff(tc.keys, r.Keys(peer.MaxDocuments)); diff != "" {
-				t.Error(diff)
+				t.Errorf("Keys (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestKeysPrefersTheLargest(t *testing.T) {
+func TestKeysPrefersTheLargestDocuments(t *testing.T) {
 	r := &Report{Documents: []DocumentReport{{Key: "a", Bytes: 1}, {Key: "b", Bytes: 9}, {Key: "c", Bytes: 5}}}
 	if diff := cmp.Diff([]string{"b", "c"}, r.Keys(2)); diff != "" {
-		t.Error(diff)
+		t.Errorf("Keys(2) (-want +got):\n%s", diff)
 	}
 	var none *Report
 	if none.Keys(2) != nil || none.Permille() != -1 {
-		t.Error("no report must have no keys and no opinion")
+		t.Errorf("a nil report has the keys %q and the load %d, want nil and -1", none.Keys(2), none.Permille())
 	}
 }
 
@@ -81,14 +81,14 @@ func FuzzParseReport(f *testing.F) {
 			return
 		}
 		if p := r.Permille(); p < -1 || p > 1000 {
-			t.Errorf("permille %d", p)
+			t.Errorf("Permille = %d, want -1 to 1000", p)
 		}
 		if len(r.Documents) > MaxReportDocuments || r.Sessions < 0 {
-			t.Errorf("beyond the limits: %+v", r)
+			t.Errorf("ParseReport = %+v, want a report within the limits", r)
 		}
 		for i := 1; i < len(r.Documents); i++ {
 			if r.Documents[i-1].Key >= r.Documents[i].Key {
-				t.Errorf("not sorted at %d", i)
+				t.Errorf("the key %q follows %q, want sorted keys without duplicates", r.Documents[i].Key, r.Documents[i-1].Key)
 			}
 		}
 	})
@@ -112,7 +112,7 @@ func body(contentType, text string) http.Handler {
 	})
 }
 
-func TestDiscovery(t *testing.T) {
+func TestLoadCallBacksOffIfUnsupportedOrFailing(t *testing.T) {
 	good := body("application/json; charset=utf-8", `{"version":1,"sessions":7}`)
 	tests := map[string]struct {
 		handler   http.Handler
@@ -144,18 +144,19 @@ func TestDiscovery(t *testing.T) {
 				time.Sleep(10*time.Minute - 10*time.Second)
 				wantHealth(t, e, peer.Healthy) // the engine API does not affect health
 				s := e.Status()
-				if (s.Report != nil) != tc.offered || !strings.Contains(s.ReportErr, tc.reportErr) || (s.ReportErr != "") != (tc.reportErr != "") {
-					t.Errorf("report %+v, error %q", s.Report, s.ReportErr)
+				if (s.Report != nil) != tc.offered || !mentions(s.ReportErr, tc.reportErr) {
+					t.Errorf("the report is %+v with the error %q, want a report: %t, and the error %q",
+						s.Report, s.ReportErr, tc.offered, tc.reportErr)
 				}
 				if got := n.Load(); got < tc.least || got > tc.most {
-					t.Errorf("asked %d times in ten minutes, want %d to %d", got, tc.least, tc.most)
+					t.Errorf("the engine got %d load calls in ten minutes, want %d to %d", got, tc.least, tc.most)
 				}
 			})
 		})
 	}
 }
 
-func TestReportChangesAndGoes(t *testing.T) {
+func TestChangedSignalsOnlyNewOrRemovedReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var gone atomic.Bool
 		var n atomic.Int64
@@ -172,19 +173,19 @@ func TestReportChangesAndGoes(t *testing.T) {
 		defer run(t, e)()
 		synctest.Wait()
 		if s := e.Status(); s.Report == nil || s.Report.Sessions != 7 || !s.Report.Received.Equal(start) {
-			t.Fatalf("report %+v", s.Report)
+			t.Fatalf("the first report is %+v, want 7 sessions, received at the start", s.Report)
 		}
 		<-e.Changed()
 		time.Sleep(5 * time.Second)
 		select {
 		case <-e.Changed():
-			t.Error("the same report again was called a change")
+			t.Error("Changed signaled an identical report, want no signal")
 		default:
 		}
 		gone.Store(true)
 		<-e.Changed()
 		if s := e.Status(); s.Report != nil {
-			t.Errorf("an old report was kept: %+v", s.Report)
+			t.Errorf("after the engine stopped offering reports, the report is %+v, want nil", s.Report)
 		}
 	})
 }
@@ -207,13 +208,13 @@ func TestSecretIsSentToTheAPIOnly(t *testing.T) {
 		defer run(t, e)()
 		synctest.Wait()
 		if got := probe.Load(); got != "" {
-			t.Errorf("the health probe carries %q", got)
+			t.Errorf("the health probe has Authorization %q, want none", got)
 		}
 		if got := load.Load(); got != "Bearer correct-horse-battery" {
-			t.Errorf("the load question carries %q", got)
+			t.Errorf("the load call has Authorization %q, want the secret as a bearer token", got)
 		}
 		if s := e.Status(); !strings.Contains(s.ReportErr, "rejected the shared secret with status 403") {
-			t.Errorf("a refused secret is not reported: %q", s.ReportErr)
+			t.Errorf("ReportErr = %q, want it to say that the secret was rejected", s.ReportErr)
 		}
 	})
 }

@@ -56,7 +56,7 @@ func (e *Engine) SessionStates(ctx context.Context, since string, each func(id s
 		if !page.More {
 			return page.Cursor, nil
 		}
-		if page.Cursor == since {
+		if page.Cursor == since { // The next call would return the same page.
 			break
 		}
 		since = page.Cursor

@@ -127,7 +127,8 @@ func (s *Server) document(key string) *app {
 }
 
 func (s *Server) getLoad(*http.Request) any {
-	r := engine.Report{Version: 1, Documents: []engine.DocumentReport{}, ListTag: fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))}
+	r := engine.Report{Version: 1, Documents: []engine.DocumentReport{}}
+	r.ListTag = fmt.Sprintf("%.8x", sha256.Sum256(encode(s.documents())))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.LoadPermille = new(min(int(s.load/0.95*100)*10, 1000)) // As with the process driver, 95% is saturated.
@@ -205,6 +206,7 @@ func (s *Server) postReload(r *http.Request) (result any) {
 	began := time.Now()
 	s.requestScan() // The previous task of a chain may just have changed the folder.
 	done := s.await(ctx, func() bool {
+		// Begin only after a scan that started after this call, and once any change that it found has been copied.
 		if a := s.document(req.Document); p == nil && s.scanned.After(began) && (a == nil || !a.updating) {
 			p, result = s.beginReload(a, req.Fence)
 		}

@@ -13,12 +13,12 @@ import (
 // This file holds an app's state and the decisions about it. Nothing in it does I/O or reads the clock.
 
 const (
-	blockedAfter = 2 * time.Second  // without a response to a probe, a process gets no new sessions
-	hungAfter    = 5 * time.Minute  // and after this long, its sessions may leave it
+	blockedAfter = 2 * time.Second  // a process that ignores a probe for this long gets no new sessions
+	hungAfter    = 5 * time.Minute  // a process that ignores a probe for this long may lose its sessions
 	socketGrace  = 30 * time.Second // a user counts for this long after the page's WebSocket has closed
-	requestGrace = 5 * time.Minute  // or after the last request, if the page has no WebSocket
+	requestGrace = 5 * time.Minute  // a user whose page has no WebSocket counts for this long after the last request
 	forgetAfter  = time.Hour        // an unused session is forgotten after this time, or after idle_timeout if that is longer
-	firstRetry   = 10 * time.Second // after a failed start; it doubles up to 32 times this value
+	firstRetry   = 10 * time.Second // pause after a failed start; it doubles up to 32 times this value
 	maxVersions  = 4
 )
 
@@ -58,7 +58,7 @@ type version struct {
 	settings
 
 	failure  string // why the last start failed; empty if it did not
-	failures int    // consecutive ones
+	failures int    // consecutive failed starts
 	retryAt  time.Time
 }
 
@@ -78,11 +78,11 @@ type process struct {
 	used     time.Time
 	open     int // requests in progress
 	bytes    int64
-	seconds  float64 // of CPU time
+	seconds  float64 // CPU time at the last measurement
 
-	cursor    string    // of its GET sessions
-	pollAfter time.Time // set if it does not offer that call
-	pollError string    // why that call failed the last time
+	cursor    string    // for the next GET sessions
+	pollAfter time.Time // set if the process does not offer GET sessions
+	pollError string    // why GET sessions failed the last time
 }
 
 // session is one of the door's sessions in one app.
@@ -112,6 +112,7 @@ func (u *session) leaves(cacheControl string, now time.Time) bool {
 	if u.process == nil {
 		return false
 	}
+	// The old page is finished if the user was inactive or forced a reload, or if at most the reloaded page's WebSocket is open.
 	finished := !u.active(now) || cacheControl == "no-cache" || u.socket && (u.open == 0 || u.open == 1 && cacheControl == "max-age=0")
 	return u.process.outdated && finished || u.process.silent(now, hungAfter)
 }
@@ -194,6 +195,7 @@ func (a *app) place(now time.Time) (*process, *version) {
 // wanted returns a version to start without a request, or nil: a new version of a running app, or one that lacks warm processes.
 func (a *app) wanted(now time.Time) *version {
 	v := a.candidate()
+	// Start nothing just after a crash, or while another start is in progress.
 	if v == nil || a.unloaded || now.Sub(a.crashed) < firstRetry ||
 		slices.ContainsFunc(a.current(a.newest()), func(p *process) bool { return !p.ready }) {
 		return nil
@@ -214,7 +216,7 @@ func (a *app) unused(now time.Time) (out []*process) {
 	for _, p := range slices.Backward(a.processes) {
 		idle := now.Sub(p.used) >= time.Duration(p.version.IdleTimeout)
 		switch {
-		case !p.ready || p.open > 0:
+		case !p.ready || p.open > 0: // It is starting or serving a request.
 		case p.outdated && (idle || users[p] == 0):
 			out = append(out, p)
 		case !p.outdated && (idle && left > p.version.Keep || p.silent(now, hungAfter)):
@@ -277,10 +279,10 @@ func (a *app) end(p *process, why error, now time.Time) {
 	a.processes = slices.DeleteFunc(a.processes, func(q *process) bool { return q == p })
 	var failure error
 	switch v := p.version; {
-	case errors.Is(why, errUnused):
-	case p.ready:
+	case errors.Is(why, errUnused): // a regular stop
+	case p.ready: // a crash
 		a.crashed, failure = now, why
-	default:
+	default: // a failed start, which users see only if no earlier version can serve them
 		v.failure, v.retryAt = fmt.Sprintf("version %s did not start: %v", v.id, why), now.Add(firstRetry<<min(v.failures, 5))
 		if v.failures++; a.serving() == nil {
 			failure = errNoStart
@@ -293,7 +295,7 @@ func (a *app) end(p *process, why error, now time.Time) {
 	}
 }
 
-// forget drops the sessions that have ended, which the door does not report, and failures that are no longer news.
+// forget drops unused sessions, because the door does not report when they end. It also drops failures that are too old to show.
 func (a *app) forget(now time.Time) {
 	for id, u := range a.sessions {
 		limit := forgetAfter

@@ -110,7 +110,8 @@ func (d *duration) UnmarshalText(text []byte) error {
 func (l limits) check(c *Config) error {
 	switch _, known := c.Environments[l.Environment]; {
 	case l.Environment != "" && !known:
-		return fmt.Errorf("this node has no environment %.64q; add it to the engine's file, which has %q", l.Environment, names(c.Environments))
+		return fmt.Errorf("this node has no environment %.64q; add it to the engine's file, which has %q",
+			l.Environment, names(c.Environments))
 	case l.UsersPerProcess < 1:
 		return errors.New("users_per_process must be at least 1")
 	case l.MaxProcesses < 1 || l.MaxProcesses > 256:
@@ -135,14 +136,16 @@ func standardKinds() map[string]kind {
 		python = "python"
 	}
 	return map[string]kind{
-		// SIGTERM would skip R's onStop and Python's atexit. Apps take Rscript's script for their own, so the launcher is not one.
+		// SIGTERM would skip R's onStop and Python's atexit. The launcher is passed as an expression, because apps mistake Rscript's
+		// script for their own file.
 		"shiny-r": {File: []string{"app.R", "server.R"}, StopSignal: stopSignal(syscall.SIGINT),
 			Command: words{"Rscript", "-e", "eval(parse('../launch_shiny.R'))", "{file}", "{port}"}},
 		"shiny-python": {Imports: "shiny", StopSignal: stopSignal(syscall.SIGINT), Command: words{python, "-c", launchShiny, "run",
 			"--host=127.0.0.1", "--port={port}", "--log-level=warning", "--no-dev-mode", "{file}"}},
-		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit", Command: words{python, "-c", launchStreamlit, "run", "{file}",
-			"--server.address=127.0.0.1", "--server.port={port}", "--server.baseUrlPath=", "--server.headless=true",
-			"--server.fileWatcherType=none", "--browser.gatherUsageStats=false"}},
+		"streamlit": {File: []string{"streamlit_app.py"}, Imports: "streamlit",
+			Command: words{python, "-c", launchStreamlit, "run", "{file}",
+				"--server.address=127.0.0.1", "--server.port={port}", "--server.baseUrlPath=", "--server.headless=true",
+				"--server.fileWatcherType=none", "--browser.gatherUsageStats=false"}},
 	}
 }
 
@@ -162,7 +165,8 @@ func ReadConfig(name string) (*Config, error) {
 // ParseConfig parses the node's file, which may be empty, and adds the standard kinds and defaults.
 func ParseConfig(text []byte) (*Config, error) {
 	c := &Config{Defaults: limits{
-		UsersPerProcess: 20, MaxProcesses: 8, Memory: 2 << 30, IdleTimeout: duration(15 * time.Minute), StartTimeout: duration(2 * time.Minute),
+		UsersPerProcess: 20, MaxProcesses: 8, Memory: 2 << 30,
+		IdleTimeout: duration(15 * time.Minute), StartTimeout: duration(2 * time.Minute),
 	}}
 	if err := decode(text, c, "engine"); err != nil {
 		return nil, err

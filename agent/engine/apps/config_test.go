@@ -7,9 +7,11 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestInspect(t *testing.T) {
+func TestInspectRecognizesAppKindAndValidatesSettings(t *testing.T) {
 	c, _ := ParseConfig(nil)
 	for _, tt := range [][]string{ // the result, then names and texts
 		{"shiny-r app.r <nil>", "app.r", ""},
@@ -33,14 +35,14 @@ func TestInspect(t *testing.T) {
 		{"at least 1", settingsFile, "users_per_process: 0"},
 		{"begin with a slash", settingsFile, "ready_path: '@x'"},
 	} {
-		w := &world{T: t, o: Options{Dir: t.TempDir()}}
+		w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 		w.write(tt[1:]...)
 		s, err := c.inspect(w.o.Dir)
 		w.has(fmt.Sprintln(s.Kind, s.File, err), tt[0])
 	}
 }
 
-func TestInvalidConfig(t *testing.T) {
+func TestParseConfigRejectsInvalidKindsAndEnvironments(t *testing.T) {
 	for text, want := range map[string]string{
 		"kinds: {shiny: {interpreter: R}}":         "shiny-r",
 		"kinds: {a: {command: serve}}":             "{port}",
@@ -51,38 +53,39 @@ func TestInvalidConfig(t *testing.T) {
 		"defaults: {environment: a}":               "no environment",
 	} {
 		_, err := ParseConfig([]byte(text))
-		(&world{T: t}).has(fmt.Sprint(err), want)
+		(&testServer{T: t}).has(fmt.Sprint(err), want)
 	}
 }
 
-func TestCommandsFromTheManual(t *testing.T) {
+func TestManualsExampleConfigBuildsExpectedCommands(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the manual has Unix paths")
 	}
-	w := &world{T: t}
+	w := &testServer{T: t}
 	manual, err := os.ReadFile("../../../docs/apps.md")
-	w.must(err)
+	testkit.OK(w, err)
 	text, _, _ := strings.Cut(string(manual[strings.Index(string(manual), "kinds:\n"):]), "```")
 	c, err := ParseConfig([]byte(text))
-	w.must(err)
+	testkit.OK(w, err)
 	for text, want := range map[string][]string{
 		"kind: streamlit":                       {"[/opt/streamlit/bin/python3 -c", "--server.port=1234", "PATH=/bin", "LANG=C.UTF-8", "!TOKEN"},
 		"{kind: panel, file: a.py}":             {"[panel serve a.py --address 127.0.0.1 --port 1234"},
 		"{kind: shiny-r, environment: finance}": {"[/opt/finance/bin/Rscript", "PATH=/opt/finance/bin:/bin", "R_LIBS=/opt"},
 	} {
 		s, err := c.parseSettings([]byte(text))
-		w.must(err)
+		testkit.OK(w, err)
 		w.equal("memory", s.Memory, int64(4<<30))
-		cmd := c.command(&process{app: &app{}, version: &version{settings: s}, addr: "127.0.0.1:1234"}, []string{"PATH=/bin", "USHER_TOKEN=x"})
+		p := &process{app: &app{}, version: &version{settings: s}, addr: "127.0.0.1:1234"}
+		cmd := c.command(p, []string{"PATH=/bin", "USHER_TOKEN=x"})
 		w.has(fmt.Sprint(cmd.Args, cmd.Env), want...)
 	}
 }
 
 // Without one writer, users on two nodes overwrite each other's lines in any file.
-func TestManualGivesAllDataOneWriter(t *testing.T) {
-	w := &world{T: t}
+func TestManualRecommendsOneWriterForAppData(t *testing.T) {
+	w := &testServer{T: t}
 	manual, err := os.ReadFile("../../../docs/apps.md")
-	w.must(err)
+	testkit.OK(w, err)
 	w.has(string(manual), "usher library add app-data --mode folder --one-writer '*'\n", "!omit `--one-writer`")
 }
 
@@ -94,8 +97,9 @@ func FuzzFiles(f *testing.F) {
 			return
 		}
 		s, err := c.parseSettings(own)
-		if err == nil && (s.Kind != "" && len(c.Kinds[s.Kind].Command) == 0 || filepath.IsAbs(s.File) || s.Memory <= 0 || s.MaxProcesses < 1) {
-			t.Errorf("accepted %+v", s)
+		noCommand := s.Kind != "" && len(c.Kinds[s.Kind].Command) == 0
+		if err == nil && (noCommand || filepath.IsAbs(s.File) || s.Memory <= 0 || s.MaxProcesses < 1) {
+			t.Errorf("parseSettings accepted %+v, want an error", s)
 		}
 	})
 }

@@ -23,13 +23,14 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/ushercluster/usher/agent/base/supervise"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	meter "github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-// world is a server whose processes are goroutines on a network in memory. The text of an app's main file selects its behavior.
-type world struct {
+// testServer is a server whose processes are goroutines on an in-memory network. The text of an app's main file selects its behavior.
+type testServer struct {
 	*testing.T
 	o      Options
 	host   *memnet.Host
@@ -43,12 +44,12 @@ type world struct {
 
 const fakeStart = 3 * time.Second
 
-func inWorld(t *testing.T, test func(w *world)) {
+func withTestServer(t *testing.T, test func(w *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, host: memnet.New().Host("node", "10.0.0.1")}
+		w := &testServer{T: t, host: memnet.New().Host("node", "10.0.0.1")}
 		cfg, err := ParseConfig([]byte(`kinds: {fake: {file: main, command: "fake {port}"}, other: {command: "x {port}", user_header: Who},
   shiny-python: {command: "own {port}"}}`))
-		w.must(err)
+		testkit.OK(w, err)
 		w.o = Options{Dir: filepath.Join(t.TempDir(), "apps"), StateDir: t.TempDir(), Config: cfg, system: w}
 		w.client = &http.Client{
 			Transport:     &http.Transport{DialContext: w.dial, DisableKeepAlives: true},
@@ -60,35 +61,35 @@ func inWorld(t *testing.T, test func(w *world)) {
 	})
 }
 
-func (w *world) open() {
+func (w *testServer) open() {
 	s, err := Open(w.o)
-	w.must(err)
+	testkit.OK(w, err)
 	stop := w.serve("80", s)
 	w.stop = func() {
-		w.must(s.Close())
+		testkit.OK(w, s.Close())
 		stop()
 		left, _ := os.ReadDir(filepath.Join(w.o.StateDir, processesDir))
 		w.equal("processes and copies after Close", fmt.Sprint(w.alive.Load(), len(left)), "0 0")
 	}
 }
 
-func (w *world) serve(port string, h http.Handler) (stop func()) {
+func (w *testServer) serve(port string, h http.Handler) (stop func()) {
 	ln, err := w.host.Listen(context.Background(), "tcp", "10.0.0.1:"+port)
-	w.must(err)
+	testkit.OK(w, err)
 	srv := &http.Server{Handler: h}
 	go srv.Serve(ln)
 	return func() { srv.Close(); ln.Close() }
 }
 
-func (w *world) freeAddress() (string, error) {
+func (w *testServer) freeAddress() (string, error) {
 	return fmt.Sprint("10.0.0.1:", 1000+w.ports.Add(1)), nil
 }
 
-func (w *world) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (w *testServer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return w.host.DialContext(ctx, network, addr)
 }
 
-func (w *world) Measure(context.Context, []int) map[int]meter.Usage {
+func (w *testServer) Measure(context.Context, []int) map[int]meter.Usage {
 	all := map[int]meter.Usage{}
 	for pid, u := range w.usage.Range {
 		all[pid.(int)] = u.(meter.Usage)
@@ -96,7 +97,7 @@ func (w *world) Measure(context.Context, []int) map[int]meter.Usage {
 	return all
 }
 
-func (w *world) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error {
+func (w *testServer) run(ctx context.Context, cmd *exec.Cmd, out io.Writer, o supervise.Options) error {
 	code, _ := os.ReadFile(filepath.Join(cmd.Dir, "main"))
 	f := &fakeApp{cmd: cmd, code: string(code), pid: int(w.starts.Add(1))}
 	f.ctx, f.exit = context.WithCancelCause(ctx)
@@ -127,11 +128,11 @@ type fakeApp struct {
 	busy   atomic.Int64 // until this Unix time
 	states sync.Map
 	listed sync.Map
-	list   atomic.Value // see respondAsTold
+	list   atomic.Value // see sendChosenList
 }
 
-// respondAsTold sends the response to GET sessions that /list has chosen, if any.
-func (f *fakeApp) respondAsTold(w http.ResponseWriter) bool {
+// sendChosenList sends the response to GET sessions that /list has chosen, if any.
+func (f *fakeApp) sendChosenList(w http.ResponseWriter) bool {
 	as, _ := f.list.Load().(string)
 	switch mebibytes, err := strconv.Atoi(as); {
 	case as == "error":
@@ -180,7 +181,7 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusUnauthorized)
 	case path == "/list":
 		f.list.Store(r.FormValue("as"))
-	case stateful && path == engine.DefaultPrefix+"sessions" && f.respondAsTold(w):
+	case stateful && path == engine.DefaultPrefix+"sessions" && f.sendChosenList(w):
 	case stateful && path == engine.DefaultPrefix+"sessions":
 		page := engine.SessionsPage{Cursor: "c"}
 		for id, state := range f.states.Range {
@@ -200,53 +201,47 @@ func (f *fakeApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (w *world) must(err error) {
-	if w.Helper(); err != nil {
-		w.Fatal(err)
-	}
-}
-
-func (w *world) equal(what string, got, want any) {
+func (w *testServer) equal(what string, got, want any) {
 	if w.Helper(); fmt.Sprint(got) != fmt.Sprint(want) {
-		w.Errorf("%s: %v, want %v", what, got, want)
+		w.Errorf("%s = %v, want %v", what, got, want)
 	}
 }
 
-// has checks that got contains the parts, except those that begin with "!".
-func (w *world) has(got string, parts ...string) {
+// has checks that got contains each part. A part that begins with "!" must be absent instead.
+func (w *testServer) has(got string, parts ...string) {
 	w.Helper()
 	for _, part := range parts {
 		if text, absent := strings.CutPrefix(part, "!"); strings.Contains(got, text) == absent {
-			w.Errorf("want %q in %.1500s", part, got)
+			w.Errorf("got %.1500q, want it to contain %q: %t", got, text, !absent)
 		}
 	}
 }
 
 // write replaces files, given as names and texts. They all get the same modification time.
-func (w *world) write(pairs ...string) {
+func (w *testServer) write(pairs ...string) {
 	for i := 0; i < len(pairs); i += 2 {
 		name := filepath.Join(w.o.Dir, pairs[i])
-		w.must(os.MkdirAll(filepath.Dir(name), 0o700))
-		w.must(os.WriteFile(name+"~", []byte(pairs[i+1]), 0o600))
-		w.must(os.Chtimes(name+"~", time.Unix(1e9, 0), time.Unix(1e9, 0)))
-		w.must(os.Rename(name+"~", name))
+		testkit.OK(w, os.MkdirAll(filepath.Dir(name), 0o700))
+		testkit.OK(w, os.WriteFile(name+"~", []byte(pairs[i+1]), 0o600))
+		testkit.OK(w, os.Chtimes(name+"~", time.Unix(1e9, 0), time.Unix(1e9, 0)))
+		testkit.OK(w, os.Rename(name+"~", name))
 	}
 }
 
-func (w *world) deploy(pairs ...string) {
+func (w *testServer) deploy(pairs ...string) {
 	synctest.Wait()
 	w.write(pairs...)
 	w.api("POST", "changed", "{}")
 	w.wait(2500 * time.Millisecond)
 }
 
-func (w *world) wait(d time.Duration) {
+func (w *testServer) wait(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 // do returns the status, the Location header and the body.
-func (w *world) do(method, path, body string, headers ...string) string {
+func (w *testServer) do(method, path, body string, headers ...string) string {
 	req, _ := http.NewRequest(method, "http://10.0.0.1:80"+path, strings.NewReader(body))
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
@@ -261,34 +256,34 @@ func (w *world) do(method, path, body string, headers ...string) string {
 	return fmt.Sprintf("%d %s%s", resp.StatusCode, resp.Header.Get("Location"), b)
 }
 
-func (w *world) get(user, path string, headers ...string) string {
+func (w *testServer) get(user, path string, headers ...string) string {
 	defer time.Sleep(time.Millisecond) // The handler returns only after it has sent the response.
 	return w.do("GET", path, "", append(headers, headerSession, user)...)
 }
 
-func (w *world) page(user, path string, headers ...string) string {
+func (w *testServer) page(user, path string, headers ...string) string {
 	return w.get(user, path, append(headers, "Accept", "text/html")...)
 }
 
-func (w *world) api(method, call, body string, headers ...string) string {
+func (w *testServer) api(method, call, body string, headers ...string) string {
 	return w.do(method, engine.DefaultPrefix+call, body, append(headers, "User-Agent", "usher")...)
 }
 
-func (w *world) socket(user, app string) *websocket.Conn {
+func (w *testServer) socket(user, app string) *websocket.Conn {
 	c, _, err := websocket.Dial(w.Context(), "ws://10.0.0.1:80/"+app+"/ws", &websocket.DialOptions{
 		HTTPClient: w.client, Host: "apps.example:8443",
 		HTTPHeader: http.Header{headerSession: {user}, "Origin": {"https://apps.example:8443"}, "Accept": {"text/html"}},
 	})
-	w.must(err)
+	testkit.OK(w, err)
 	w.Cleanup(func() { c.CloseNow() })
 	return c
 }
 
-func (w *world) echo(c *websocket.Conn) {
+func (w *testServer) echo(c *websocket.Conn) {
 	w.Helper()
-	w.must(c.Write(w.Context(), websocket.MessageText, []byte("hello")))
+	testkit.OK(w, c.Write(w.Context(), websocket.MessageText, []byte("hello")))
 	_, got, err := c.Read(w.Context())
-	w.must(err)
+	testkit.OK(w, err)
 	w.equal("echo", string(got), "hello")
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/locale"
 )
 
-// pageHTML has the look of the door's pages.
+// pageHTML is the template of the engine's own pages, which look like those of the door.
 const pageHTML = `<!doctype html>
 <html lang="%s">
 <meta charset="utf-8">
@@ -31,7 +31,8 @@ const reloadHTML = `<script>setTimeout(() => location.reload(), 500)</script><no
 // writePage tells a user why the app does not respond. It never shows the app's output, which may contain secrets.
 func writePage(w http.ResponseWriter, v *visit, why error) {
 	l, h := locale.InLanguageOf(v.Request, time.Now()), w.Header()
-	status, heading, text := http.StatusBadGateway, l.T("%s has stopped", v.title), l.T("Your administrator can find the reason in its log.")
+	status, heading := http.StatusBadGateway, l.T("%s has stopped", v.title)
+	text := l.T("Your administrator can find the reason in its log.")
 	foot := `<p><a href="">` + html.EscapeString(l.T("Open the app again")) + `</a></p>`
 	switch {
 	case errors.Is(why, errNoApp):

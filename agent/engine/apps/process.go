@@ -208,7 +208,7 @@ func (s *Server) awaitReady(ctx context.Context, p *process) error {
 	for pause(ctx, 100*time.Millisecond) {
 		resp, _, err := s.call(ctx, p, http.MethodGet, p.version.ReadyPath, nil, nil)
 		switch {
-		case err != nil || resp.status > http.StatusInternalServerError:
+		case err != nil || resp.status > http.StatusInternalServerError: // It may still be starting.
 		case resp.status == http.StatusInternalServerError:
 			return fmt.Errorf("GET %s returned 500", p.version.ReadyPath)
 		default:

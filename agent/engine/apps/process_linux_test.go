@@ -13,24 +13,26 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
 // openReal opens a server that runs shell scripts as real processes.
-func openReal(w *world) *Server {
+func openReal(w *testServer) *Server {
 	var err error
 	w.o.Environ = os.Environ()
 	w.o.Config, err = ParseConfig([]byte(`kinds: {sh: {file: main, command: "sh {file} {port}"}, shiny-r: {interpreter: /absent/R},
   interrupted: {file: gentle, command: "sh {file} {port}", stop_signal: SIGINT}}`))
-	w.must(err)
+	testkit.OK(w, err)
 	s, err := Open(w.o)
-	w.must(err)
+	testkit.OK(w, err)
 	w.Cleanup(func() { s.Close() })
 	return s
 }
 
-func TestRealFailures(t *testing.T) {
+func TestRealProcessStartFailuresAreExplained(t *testing.T) {
 	t.Parallel()
-	w := &world{T: t, o: Options{Dir: t.TempDir()}}
+	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 	w.write("a/app.R", "", "b/main", "echo no database >&2; exit 3", "c/usher-app.yaml", "memory: 12MiB",
 		"c/main", `sh -c 'x=$(yes 0123456789abcdef | head -c 16000000); sleep 1000; :' & wait`)
 	s := openReal(w)
@@ -42,11 +44,11 @@ func TestRealFailures(t *testing.T) {
 	}
 }
 
-func TestExitCodeGetsItsSignalAndTime(t *testing.T) {
+func TestStoppingAppGetsItsSignalAndGracePeriod(t *testing.T) {
 	t.Parallel()
-	w := &world{T: t, o: Options{Dir: filepath.Join(t.TempDir(), "apps")}}
+	w := &testServer{T: t, o: Options{Dir: filepath.Join(t.TempDir(), "apps")}}
 	pipe, saved := filepath.Join(w.o.Dir, "..", "pipe"), filepath.Join(w.o.Dir, "..", "saved")
-	w.must(syscall.Mkfifo(pipe, 0o600))
+	testkit.OK(w, syscall.Mkfifo(pipe, 0o600))
 	w.write("a/usher-app.yaml", "keep: 1",
 		"a/gentle", `trap 'read votes <"`+pipe+`"; echo $votes >"`+saved+`"; exit' INT; echo running; while :; do sleep 1; done`)
 	s := openReal(w)
@@ -63,27 +65,27 @@ func TestExitCodeGetsItsSignalAndTime(t *testing.T) {
 	s.locked(s.cancel)
 	awaitLine("still exiting")
 	votes, err := os.OpenFile(pipe, os.O_RDWR, 0)
-	w.must(err)
+	testkit.OK(w, err)
 	defer votes.Close()
 	votes.WriteString("7\n")
-	w.must(s.Close())
+	testkit.OK(w, s.Close())
 	got, _ := os.ReadFile(saved)
 	w.equal("file saved at the exit", string(got), "7\n")
 }
 
-func TestProcessOverItsMemoryLimitGetsNoMoreTime(t *testing.T) {
+func TestProcessOverMemoryLimitGetsShortGracePeriod(t *testing.T) {
 	o := (&Server{o: Options{Config: &Config{}}}).supervision(&process{version: &version{}}, &output{log: &appLog{}})
 	for cause, want := range map[error]time.Duration{errUnused: 20 * time.Second, errMemory: 2 * time.Second} {
-		(&world{T: t}).equal("time to exit after "+cause.Error(), o.Grace+o.Overdue(cause), want)
+		(&testServer{T: t}).equal("time to exit after "+cause.Error(), o.Grace+o.Overdue(cause), want)
 	}
 }
 
-func TestBookmarksLastWithTheNodesOwnCommand(t *testing.T) {
+func TestShinyBookmarksSurviveRestartWithCustomCommand(t *testing.T) {
 	for _, replicated := range []bool{false, true} {
-		inWorld(t, func(w *world) {
+		withTestServer(t, func(w *testServer) {
 			data := filepath.Join(w.o.Dir, "..", "app-data", "a")
 			if replicated {
-				w.must(os.MkdirAll(data, 0o700))
+				testkit.OK(w, os.MkdirAll(data, 0o700))
 			}
 			w.deploy("a/main", "v1", "a/app.py", "import shiny", "a/usher-app.yaml", "kind: shiny-python")
 			w.get("ada", "/a/write?name=shiny_bookmarks/1")
@@ -96,55 +98,55 @@ func TestBookmarksLastWithTheNodesOwnCommand(t *testing.T) {
 	}
 }
 
-func TestAgentsUserOwnsTheLibrary(t *testing.T) {
+func TestAgentUserIsInferredFromLibraryOwner(t *testing.T) {
 	t.Parallel()
-	w := &world{T: t, o: Options{Dir: t.TempDir()}}
+	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 	s := openReal(w)
 	w.equal("user without a library", s.agentUser(), -1)
 	w.write(".usher/index.db", "")
 	w.equal("user with a library", s.agentUser(), os.Geteuid())
-	w.must(os.RemoveAll(filepath.Join(w.o.Dir, ".usher")))
+	testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, ".usher")))
 	w.equal("user after the library has gone", s.agentUser(), os.Geteuid())
 }
 
-func TestForkedWorkersShareTheirMemory(t *testing.T) {
+func TestSharedMemoryOfForkedWorkersCountsOnce(t *testing.T) {
 	t.Parallel()
-	w := &world{T: t}
+	w := &testServer{T: t}
 	cmd := exec.CommandContext(t.Context(), "sh", "-c",
 		`exec 3<&0; x=$(yes 0123456789abcdef | head -c 8000000); for i in $(seq 30); do read y <&3 & done; echo; wait`)
 	in, _ := cmd.StdinPipe()
 	out, _ := cmd.StdoutPipe()
-	w.must(cmd.Start())
+	testkit.OK(w, cmd.Start())
 	defer cmd.Wait()
 	defer in.Close()
 	_, err := out.Read(make([]byte, 1))
-	w.must(err)
+	testkit.OK(w, err)
 	pid := cmd.Process.Pid
 	if got := new(localSystem).Measure(t.Context(), []int{pid})[pid].Bytes; got < 4e6 || got > 120e6 {
-		t.Errorf("30 workers that share 8 MB use %d bytes", got)
+		t.Errorf("Measure of 30 workers that share 8 MB = %d bytes, want 4 to 120 MB", got)
 	}
 }
 
 // The test checks the modes, because root can remove the directories in any case.
-func TestReadOnlyDirectoriesAreUnlocked(t *testing.T) {
-	w := &world{T: t, o: Options{Dir: t.TempDir()}}
+func TestUnlockMakesDirectoriesRemovableWithoutFollowingLinks(t *testing.T) {
+	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 	w.write("copy/cache/x", "", "outside/x", "")
 	at := func(name string) string { return filepath.Join(w.o.Dir, name) }
-	w.must(errors.Join(os.Symlink(at("outside"), at("copy/link")), os.Chmod(at("outside"), 0o750), os.Chmod(at("copy/cache"), 0)))
+	testkit.OK(w, errors.Join(os.Symlink(at("outside"), at("copy/link")), os.Chmod(at("outside"), 0o750), os.Chmod(at("copy/cache"), 0)))
 	unlock(at("copy"))
 	for name, want := range map[string]os.FileMode{"copy/cache": 0o700, "outside": 0o750} {
 		info, err := os.Stat(at(name))
-		w.must(err)
+		testkit.OK(w, err)
 		w.equal(name, info.Mode().Perm(), want)
 	}
 }
 
-func TestOddFolders(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestScanSkipsSpecialFilesAndRejectsReservedNames(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.wait(0)
 		w.write("a/main", "v1", "README", "", "notes/x", "")
 		at := func(name string) string { return filepath.Join(w.o.Dir, name) }
-		w.must(errors.Join(os.Symlink("nowhere", at("dangling")), os.Symlink(".", at("a/loop")), syscall.Mkfifo(at("a/pipe"), 0o600),
+		testkit.OK(w, errors.Join(os.Symlink("nowhere", at("dangling")), os.Symlink(".", at("a/loop")), syscall.Mkfifo(at("a/pipe"), 0o600),
 			os.Mkdir(at("empty"), 0o700)))
 		w.deploy("usher/main", "v1", "Usher/main", "v1", "b.Well-Known/main", "v1", "a;b/main", "v1")
 		w.has(w.get("ada", "/a/"), "200 v1")
@@ -158,27 +160,27 @@ func TestOddFolders(t *testing.T) {
 func TestNoProcessOutlivesAKilledEngine(t *testing.T) {
 	const variable = "TEST_APPS_DIR"
 	if dir := os.Getenv(variable); dir != "" {
-		openReal(&world{T: t, o: Options{Dir: dir + "/apps", StateDir: dir + "/state"}})
+		openReal(&testServer{T: t, o: Options{Dir: dir + "/apps", StateDir: dir + "/state"}})
 		io.Copy(io.Discard, os.Stdin)
 		return
 	}
 	t.Parallel()
-	w := &world{T: t, o: Options{Dir: t.TempDir()}}
+	w := &testServer{T: t, o: Options{Dir: t.TempDir()}}
 	w.write("apps/a/usher-app.yaml", "keep: 1",
 		"apps/a/main", `trap "" TERM HUP; exec >"$TEST_APPS_DIR/pipe"; (sleep 1000 &); echo running; sleep 1000`)
-	w.must(syscall.Mkfifo(filepath.Join(w.o.Dir, "pipe"), 0o600))
+	testkit.OK(w, syscall.Mkfifo(filepath.Join(w.o.Dir, "pipe"), 0o600))
 	engine := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	engine.Env = append(os.Environ(), variable+"="+w.o.Dir)
 	engine.StdinPipe()
-	w.must(engine.Start())
+	testkit.OK(w, engine.Start())
 	pipe, err := os.Open(filepath.Join(w.o.Dir, "pipe"))
-	w.must(err)
+	testkit.OK(w, err)
 	defer pipe.Close()
 	line, _ := bufio.NewReader(pipe).ReadString('\n')
 	w.equal("output", line, "running\n")
 	engine.Process.Kill()
 	engine.Wait()
-	w.must(pipe.SetReadDeadline(time.Now().Add(time.Minute))) // guards against a hang
+	testkit.OK(w, pipe.SetReadDeadline(time.Now().Add(time.Minute))) // guards against a hang
 	_, err = io.ReadAll(pipe)
-	w.must(err)
+	testkit.OK(w, err)
 }

@@ -23,7 +23,7 @@ const (
 	headerPrefix      = "X-Forwarded-Prefix"
 	headerCredentials = "Shiny-Server-Credentials" //nolint:gosec // a name, not a secret
 
-	pageWait = time.Second // before a page gets the waiting page
+	pageWait = time.Second // how long a page load waits for a process before it gets the waiting page
 	// requestWait applies to other requests. It is below the default of door.head_timeout, so that users learn the reason.
 	requestWait = 4 * time.Minute
 )
@@ -61,6 +61,7 @@ func (v *visit) socket() bool { return strings.EqualFold(v.Header.Get("Upgrade")
 
 func (s *Server) serveApp(w http.ResponseWriter, r *http.Request) {
 	v, ok := readVisit(r)
+	// Before the first scan, the apps are not known yet, so the request waits in acquire.
 	if s.locked(func() { ok = ok && (s.apps[v.name] != nil || s.scanned.IsZero()) }); !ok {
 		writePage(w, v, errNoApp)
 		return

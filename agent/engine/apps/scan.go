@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	scanEvery   = 5 * time.Second // unless the agent reports a change
+	scanEvery   = 5 * time.Second // a change that the agent reports causes an earlier scan
 	settleTime  = time.Second     // how long a folder must be unchanged before it is copied
 	copyRetry   = time.Minute
 	maxAppFiles = 100_000
@@ -33,7 +33,7 @@ var errChanged = errors.New("the folder changed while it was copied")
 type scanner struct {
 	*Server
 	folders  map[string]*folder
-	number   int // of the last version
+	number   int // number of the last stored version
 	warnings map[string]bool
 }
 
@@ -56,7 +56,8 @@ func newScanner(s *Server) *scanner {
 		parts := strings.SplitN(filepath.Base(dir), "-", 3)
 		number, _ := strconv.Atoi(parts[0])
 		c.number = max(c.number, number)
-		if len(parts) != 3 || !intact(dir, parts[1]) { // Do not parse a copy that was never accepted; it may have ended that engine.
+		// Do not parse a copy that was never accepted, because it may have crashed the earlier engine.
+		if len(parts) != 3 || !intact(dir, parts[1]) {
 			continue
 		}
 		if set, err := s.o.Config.inspect(dir); err == nil {

@@ -27,7 +27,7 @@ import (
 type Options struct {
 	Dir        string // has one folder for each app; it need not exist yet
 	StateDir   string // for this server alone; if empty, a temporary directory is used
-	SecretFile string // protects the engine API; if empty, engine.CheckCaller does
+	SecretFile string // protects the engine API; if it is empty, engine.CheckCaller is used instead
 	Config     *Config
 	Environ    []string // the variables that apps inherit
 	Log        zerolog.Logger
@@ -64,7 +64,7 @@ type Server struct {
 const (
 	versionsDir  = "app-versions"
 	processesDir = "app-processes"
-	bookmarksDir = "app-bookmarks" // of the Shiny apps that have no replicated data
+	bookmarksDir = "app-bookmarks" // for Shiny apps that have no replicated data
 )
 
 // Open starts a server. The caller must close it.
@@ -115,7 +115,10 @@ func (s *Server) prepare() (err error) {
 		return fmt.Errorf("the state directory %s must be outside %s", o.StateDir, o.Dir)
 	}
 	s.remove(filepath.Join(o.StateDir, processesDir))
-	return errors.Join(os.MkdirAll(filepath.Join(o.StateDir, processesDir), 0o700), os.MkdirAll(filepath.Join(o.StateDir, versionsDir), 0o700))
+	return errors.Join(
+		os.MkdirAll(filepath.Join(o.StateDir, processesDir), 0o700),
+		os.MkdirAll(filepath.Join(o.StateDir, versionsDir), 0o700),
+	)
 }
 
 // unlock makes a tree removable. Apps can leave read-only directories, for example by unpacking an archive.

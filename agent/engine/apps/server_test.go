@@ -15,12 +15,13 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	meter "github.com/ushercluster/usher/agent/engine/process"
 )
 
-func TestOnlyUsedAppsRun(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestOnlyRequestedAppsAreStarted(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		var files []string
 		for i := range 200 {
 			files = append(files, fmt.Sprint(i, "/main"), "v1")
@@ -34,18 +35,18 @@ func TestOnlyUsedAppsRun(t *testing.T) {
 		load := w.api("GET", "load", "")
 		w.has(load, `"bytes":12345,"processes":1,"users":1`, `"load_permille":100,`, `"sessions":10`)
 		report, err := engine.ParseReport([]byte(load[4:]))
-		w.must(err)
+		testkit.OK(w, err)
 		w.equal("started and reported", fmt.Sprint(w.starts.Load(), len(report.Documents)), "10 10")
 		w.deploy("50/usher-app.yaml", "title: Fifty")
 		w.has(w.api("GET", "load", ""), "!"+report.ListTag)
 	})
 }
 
-func TestFiftyFirstRequests(t *testing.T) {
+func TestConcurrentFirstUsersAreSpreadOverProcesses(t *testing.T) {
 	for settings, want := range map[string][]int{
 		"users_per_process: 50": {50}, "": {10, 20, 20}, "{users_per_process: 1, max_processes: 2}": {25, 25},
 	} {
-		inWorld(t, func(w *world) {
+		withTestServer(t, func(w *testServer) {
 			w.deploy("sales/main", "v1", "sales/usher-app.yaml", settings)
 			counts := together(50, func(user string) string {
 				first := w.get(user, "/sales/")
@@ -59,7 +60,7 @@ func TestFiftyFirstRequests(t *testing.T) {
 }
 
 func TestOnlyPagesGetTheWaitingPage(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "title: <b>Sales", "b/main", "v1")
 		w.has(w.page("ada", "/a/"), "503", "Starting &lt;b&gt;Sales", "reload()", "!<b>")
 		w.has(w.page("ada", "/a/", "Accept-Language", "de"), "Sales wird gestartet", `lang="de"`)
@@ -69,7 +70,7 @@ func TestOnlyPagesGetTheWaitingPage(t *testing.T) {
 }
 
 func TestIdleProcessesStop(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "{idle_timeout: 20s, keep: 1, users_per_process: 1}")
 		w.wait(time.Minute)
 		w.has(w.page("ada", "/a/"), "200 v1 in process 1.")
@@ -88,7 +89,7 @@ func TestIdleProcessesStop(t *testing.T) {
 }
 
 func TestStoppingProcessGetsNoRequests(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "stops slowly", "a/usher-app.yaml", "idle_timeout: 5s")
 		w.get("ada", "/a/")
 		w.wait(7 * time.Second)
@@ -96,8 +97,8 @@ func TestStoppingProcessGetsNoRequests(t *testing.T) {
 	})
 }
 
-func TestUnloadStopsEvenAKeptProcessUntilTheNextRequest(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestUnloadStopsKeptProcessUntilNextRequest(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		unload := func() string { return w.api("POST", "unload", `{"document": "A"}`) }
 		w.deploy("a/main", "stops slowly", "a/usher-app.yaml", "{keep: 1, idle_timeout: 1s}")
 		c := w.socket("ada", "a")
@@ -117,8 +118,8 @@ func TestUnloadStopsEvenAKeptProcessUntilTheNextRequest(t *testing.T) {
 	})
 }
 
-func TestBlockedProcess(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestBlockedProcessIsAvoidedAndThenReplaced(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1")
 		w.get("ada", "/a/block")
 		w.wait(4 * time.Second)
@@ -131,8 +132,8 @@ func TestBlockedProcess(t *testing.T) {
 	})
 }
 
-func TestDeployment(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestDeploymentLeavesOpenPagesOnOldVersion(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1")
 		ada, dev := w.socket("ada", "a"), w.socket("dev", "a")
 		w.deploy("a/main", "v2")
@@ -149,7 +150,8 @@ func TestDeployment(t *testing.T) {
 		copies, _ := os.ReadDir(filepath.Join(w.o.StateDir, versionsDir))
 		w.equal("starts, processes and versions", fmt.Sprint(w.starts.Load(), w.alive.Load(), len(copies)), "2 1 1")
 
-		w.must(os.RemoveAll(filepath.Join(w.o.Dir, "a")))
+		// Removing the folder keeps current users, but admits no new ones.
+		testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a")))
 		w.deploy()
 		w.has(w.get("bob", "/a/"), "v2")
 		w.has(w.page("eve", "/a/"), "404")
@@ -158,7 +160,7 @@ func TestDeployment(t *testing.T) {
 }
 
 func TestDiscardedFilesAreLogged(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/votes.txt", "", "a/unchanged", "", "b/main", "v1")
 		w.get("ada", "/a/write?name=votes.txt")
 		w.get("ada", "/a/write?name=new.csv")
@@ -169,12 +171,12 @@ func TestDiscardedFilesAreLogged(t *testing.T) {
 	})
 }
 
-func TestIncompleteFolderIsNotUsed(t *testing.T) {
+func TestFolderIsNotDeployedWhileLibraryUpdatesIt(t *testing.T) {
 	for _, list := range []string{"a\nnew\n", ""} {
-		inWorld(t, func(w *world) {
+		withTestServer(t, func(w *testServer) {
 			w.deploy("a/main", "v1", "a/data", "v1")
 			w.write(".usher/updating", list)
-			w.must(os.RemoveAll(filepath.Join(w.o.Dir, "a")))
+			testkit.OK(w, os.RemoveAll(filepath.Join(w.o.Dir, "a")))
 			w.deploy()
 			w.deploy("a/main", "v2", "new/main", "v1")
 			w.wait(time.Minute)
@@ -188,16 +190,16 @@ func TestIncompleteFolderIsNotUsed(t *testing.T) {
 	}
 }
 
-func TestChangeDuringTheCopy(t *testing.T) {
-	w := &world{T: t, o: Options{Dir: t.TempDir(), StateDir: t.TempDir(), Config: &Config{}}}
+func TestDeployFailsIfFolderChangesDuringCopy(t *testing.T) {
+	w := &testServer{T: t, o: Options{Dir: t.TempDir(), StateDir: t.TempDir(), Config: &Config{}}}
 	w.write("a/main", "v1", "a/data", "v1")
 	files, err := listFiles(filepath.Join(w.o.Dir, "a"))
-	w.must(err)
+	testkit.OK(w, err)
 	w.write("a/data", "v2!")
 	w.equal("result", (&scanner{Server: &Server{o: w.o}}).deploy(&app{name: "a"}, &folder{files: files}), errChanged)
 }
 
-func TestFailedDeployment(t *testing.T) {
+func TestFailedDeploymentKeepsPreviousVersionServing(t *testing.T) {
 	for _, tt := range []struct{ file, text, want string }{
 		{"main", "exits", "exit status 1"},
 		{"main", "hangs", "not ready within 8s"},
@@ -206,7 +208,7 @@ func TestFailedDeployment(t *testing.T) {
 	} {
 		for _, before := range []string{"running", "idle", "restarted", "nothing"} {
 			t.Run(tt.text+" after "+before, func(t *testing.T) {
-				inWorld(t, func(w *world) {
+				withTestServer(t, func(w *testServer) {
 					want := "200 v1"
 					w.wait(0)
 					if w.write("a/main", "v1", "a/usher-app.yaml", "start_timeout: 8s"); before == "nothing" {
@@ -232,9 +234,9 @@ func TestFailedDeployment(t *testing.T) {
 	}
 }
 
-func TestOutputOfAFailedStartStaysInTheAppsLog(t *testing.T) {
+func TestFailedStartsOutputAppearsOnlyInAppLog(t *testing.T) {
 	for code, printed := range map[string]string{"exits": "Execution halted", "500": "KeyError"} {
-		inWorld(t, func(w *world) {
+		withTestServer(t, func(w *testServer) {
 			var engineLog bytes.Buffer
 			w.stop()
 			w.o.Log = zerolog.New(zerolog.SyncWriter(&engineLog))
@@ -252,8 +254,8 @@ func TestOutputOfAFailedStartStaysInTheAppsLog(t *testing.T) {
 	}
 }
 
-func TestManyFailedDeployments(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestWorkingVersionSurvivesManyFailedDeployments(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1")
 		for i := range 2 * maxVersions {
 			w.deploy("a/main", "exits", "a/data", fmt.Sprint(i))
@@ -263,19 +265,19 @@ func TestManyFailedDeployments(t *testing.T) {
 	})
 }
 
-func TestDamagedCopyIsReplaced(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestDamagedStoredVersionIsReplacedAtRestart(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1")
 		w.stop()
 		copies, _ := filepath.Glob(filepath.Join(w.o.StateDir, versionsDir, "*", "main"))
-		w.must(os.Truncate(copies[0], 0))
+		testkit.OK(w, os.Truncate(copies[0], 0))
 		w.open()
 		w.has(w.get("ada", "/a/"), "v1")
 	})
 }
 
 func TestCyclicSettingsHarmOnlyTheirApp(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "b/main", "v1", "b/"+settingsFile, "kind: &a {k: *a}\n#"+strings.Repeat(" ", maxFileBytes-100))
 		w.has(w.get("ada", "/a/"), "v1")
 		w.stop()
@@ -287,7 +289,7 @@ func TestCyclicSettingsHarmOnlyTheirApp(t *testing.T) {
 }
 
 func TestFailedStartsBackOff(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		w.broken.Store(true)
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "keep: 1")
 		for range 60 {
@@ -301,8 +303,8 @@ func TestFailedStartsBackOff(t *testing.T) {
 	})
 }
 
-func TestCrashAndMemory(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestCrashOrMemoryLimitIsShownOnce(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "a/usher-app.yaml", "{memory: 1GiB, users_per_process: 2}")
 		for _, user := range []string{"ada", "bob", "eve"} {
 			w.get(user, "/a/")
@@ -320,8 +322,8 @@ func TestCrashAndMemory(t *testing.T) {
 	})
 }
 
-func TestReload(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestReloadRestartsAppAndHonorsFencing(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		reload := func(name string, fence, timeout int) string {
 			return w.api("POST", "reload", fmt.Sprintf(`{"document": %q, "fence": %d, "timeout_seconds": %d}`, name, fence, timeout))
 		}
@@ -346,8 +348,8 @@ func TestReload(t *testing.T) {
 	})
 }
 
-func TestPaths(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestPathsAreRoutedRewrittenOrRejected(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "v1", "销售 1/main", "wide", "_shared/main", "v1")
 		for path, want := range map[string]string{
 			"/a": "307 ./a/", "/a?x=1": "307 ./a/?x=1", "/%E9%94%80%E5%94%AE%201/": "200 wide",
@@ -368,25 +370,27 @@ func TestPaths(t *testing.T) {
 	})
 }
 
-func TestHeadersAndVariables(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestAppReceivesVerifiedUserAndItsVariables(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		const ada = `{"user":"ad\u00e4","groups":["sales"]}`
 		w.deploy("a/main", "v1", "b/main", "v1", "b/usher-app.yaml", "{kind: other, file: main}")
 		w.has(w.get("s", "/a/echo", headerCredentials, ada, "X-User", "forged", "X-Forwarded-Proto", "https"),
 			"X-User:[adä]", ada, "!forged", "Proto:[https]", "Prefix:[/a]", "Session:[s]", "USHER_APP=a", "!USHER_APP_DATA")
-		w.has(w.get("s", "/a/echo", "X-User", "forged", "X_user", "forged", "Connection", "Upgrade", "Upgrade", "h2c"), "200", "!forged", "!h2c")
+		w.has(w.get("s", "/a/echo", "X-User", "forged", "X_user", "forged", "Connection", "Upgrade", "Upgrade", "h2c"),
+			"200", "!forged", "!h2c")
 		data := filepath.Join(w.o.Dir, "..", "app-data")
-		w.must(os.Mkdir(data, 0o700))
+		testkit.OK(w, os.Mkdir(data, 0o700))
 		w.has(w.get("s", "/b/echo", headerCredentials, ada), "Who:[adä]", "USHER_APP_DATA="+filepath.Join(data, "b"))
 	})
 }
 
 func TestAPIIsClosedToProgramsThatFetchURLs(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "stateful")
 		w.get("ada", "/a/state?id=ada&set=4711")
 		for _, call := range []string{
-			"GET sessions", "PUT sessions/ada", "GET log?document=a", "GET load", "GET documents", "POST reload", "POST changed", "POST unload",
+			"GET sessions", "PUT sessions/ada", "GET log?document=a", "GET load", "GET documents",
+			"POST reload", "POST changed", "POST unload",
 		} {
 			method, target, _ := strings.Cut(call, " ")
 			w.has(call+w.do(method, engine.DefaultPrefix+target, ""), "401", "only the agent")
@@ -396,8 +400,8 @@ func TestAPIIsClosedToProgramsThatFetchURLs(t *testing.T) {
 	})
 }
 
-func TestSecret(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestEngineAPIRequiresSecretExceptForHealth(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.stop()
 		w.write("secret", "0123456789abcdef")
 		w.o.SecretFile = filepath.Join(w.o.Dir, "secret")
@@ -408,18 +412,19 @@ func TestSecret(t *testing.T) {
 	})
 }
 
-func (w *world) putState(user, app, state string) string {
+func (w *testServer) putState(user, app, state string) string {
 	return w.api("PUT", "sessions/"+user, fmt.Sprintf(`{"id": %q, "state": %s}`, user, state), headerSession, user, headerDocument, app)
 }
 
-func TestSessionStates(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestSessionStatesAreSavedAndRestoredAcrossProcesses(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "stateful", "a/usher-app.yaml", "users_per_process: 1", "b/main", "returns HTML")
 		w.has(w.putState("ada", "a", "1"), "204")
 		w.equal("first requests", together(5, func(string) string { return w.get("ada", "/a/state") }), map[string]int{"200 1": 5})
 		w.has(w.putState("ada", "a", "2"), "204")
 		w.has(w.api("GET", "sessions", ""), `{"id":"ada","state":2}`)
 
+		// A process cannot report another process's session, and states that cannot be restored are rejected.
 		w.get("bob", "/a/state?id=ada&set=666")
 		w.get("bob", "/a/state?id=bob&set=3")
 		w.get("eve", "/b/")
@@ -428,6 +433,7 @@ func TestSessionStates(t *testing.T) {
 		w.has(w.putState("eve", "c", "1"), "404")
 		w.has(w.putState("eve", "a", strings.Repeat("1", engine.MaxSessionState+1)), "400")
 
+		// A state survives a crash of its process, unless it is too large.
 		w.get("bob", "/a/crash")
 		w.has(w.get("bob", "/a/state"), "200 3")
 		w.get("ada", "/a/block")
@@ -438,7 +444,7 @@ func TestSessionStates(t *testing.T) {
 	})
 }
 
-func TestProcessThatCannotListStates(t *testing.T) {
+func TestFailureToListStatesIsReportedAndLogged(t *testing.T) {
 	const failed = `{"id":"ada","state":1,"problem":"failed"}`
 	for _, tt := range []struct{ response, want, log string }{
 		{"5", `{"id":"ada","state":2}`, ""}, // bob's state has that many MiB
@@ -448,7 +454,7 @@ func TestProcessThatCannotListStates(t *testing.T) {
 		{`{"cursor":"c","sessions":[{"id":"ada","state":2,"problem":"incomplete"}]}`, `{"id":"ada","state":2,"problem":"incomplete"}`, ""},
 		{"<p>", failed, "no list"},
 	} {
-		inWorld(t, func(w *world) {
+		withTestServer(t, func(w *testServer) {
 			w.deploy("a/main", "stateful")
 			w.get("ada", "/a/state?id=ada&set=1")
 			w.api("GET", "sessions", "")
@@ -464,8 +470,8 @@ func TestProcessThatCannotListStates(t *testing.T) {
 	}
 }
 
-func TestStateFollowsIntoANewVersion(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestSessionStateCarriesOverToNewVersion(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "stateful")
 		w.get("ada", "/a/state?id=ada&set=1")
 		w.api("GET", "sessions", "")
@@ -477,22 +483,22 @@ func TestStateFollowsIntoANewVersion(t *testing.T) {
 	})
 }
 
-func TestSessionStatesComeInPages(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestSessionStatesArePaginated(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		w.deploy("a/main", "stateful")
 		together(130, func(user string) string { return w.get(user, "/a/state?set=1&id="+user) })
 		cursor := ""
 		for _, want := range []string{"100 true", "30 false", "0 false"} {
 			var page engine.SessionsPage
-			w.must(json.Unmarshal([]byte(w.api("GET", "sessions?since="+cursor, "")[4:]), &page))
+			testkit.OK(w, json.Unmarshal([]byte(w.api("GET", "sessions?since="+cursor, "")[4:]), &page))
 			w.equal("page", fmt.Sprint(len(page.Sessions), page.More), want)
 			cursor = page.Cursor
 		}
 	})
 }
 
-func TestLogLimits(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestAppLogIsSanitizedTruncatedAndThrottled(t *testing.T) {
+	withTestServer(t, func(w *testServer) {
 		out, began := &output{log: &appLog{}, process: 7}, time.Now()
 		fmt.Fprint(out, strings.Repeat("line\n", 3000), strings.Repeat("€", 1e6))
 		fmt.Fprint(out, "\n\x1b[31mKeyError\x1b[0m: \a\xff\r\nGET /.well-known/usher/health 404\nbye")
@@ -505,7 +511,7 @@ func TestLogLimits(t *testing.T) {
 }
 
 func TestProgressBarDoesNotHideTheError(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withTestServer(t, func(w *testServer) {
 		out := &output{log: &appLog{}}
 		for _, text := range []string{strings.Repeat("loading\r", 500), "OSError: no data\r", "\n"} {
 			fmt.Fprint(out, text)

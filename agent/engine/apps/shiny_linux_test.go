@@ -14,6 +14,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/base/testtier"
 )
 
@@ -38,7 +39,7 @@ def server(input, output, session):
 app = App(lambda request: ui.page_fluid(ui.input_text("name", "", "nobody")), server, bookmark_store="server")`
 )
 
-func TestRealShinyKeepsBookmarksAndRunsItsExitCode(t *testing.T) {
+func TestRealShinyKeepsBookmarksAndRunsExitHooks(t *testing.T) {
 	testtier.E2E(t, "needs Shiny for R or Python")
 	for _, tt := range []struct {
 		file, code string
@@ -52,16 +53,16 @@ func TestRealShinyKeepsBookmarksAndRunsItsExitCode(t *testing.T) {
 				t.Skipf("%q: %v", tt.check, err)
 			}
 			root := t.TempDir()
-			w := &world{T: t, o: Options{Dir: filepath.Join(root, "apps"), StateDir: t.TempDir()}}
+			w := &testServer{T: t, o: Options{Dir: filepath.Join(root, "apps"), StateDir: t.TempDir()}}
 			w.o.Config, _ = ParseConfig(nil)
 			w.write("a/"+tt.file, tt.code)
-			w.must(os.Mkdir(filepath.Join(root, "app-data"), 0o700))
+			testkit.OK(w, os.Mkdir(filepath.Join(root, "app-data"), 0o700))
 			var local, replicated string
 			w.withShiny(func(url string) { local = w.bookmark(url, "Ada") })
 			w.equal("a bookmark has created the app's folder", isDir(filepath.Join(root, "app-data", "a")), false)
 
 			w.write("a/"+tt.file, tt.code+"\n# version 2")
-			w.must(os.Mkdir(filepath.Join(root, "app-data", "a"), 0o700))
+			testkit.OK(w, os.Mkdir(filepath.Join(root, "app-data", "a"), 0o700))
 			w.withShiny(func(url string) {
 				w.has(w.fetch(url+local), `value="Ada"`)
 				replicated = w.bookmark(url, "Ben")
@@ -77,11 +78,11 @@ func TestRealShinyKeepsBookmarksAndRunsItsExitCode(t *testing.T) {
 }
 
 // withShiny starts an engine, passes the URL of the app to use, stops the engine, and checks how the app has exited.
-func (w *world) withShiny(use func(url string)) {
+func (w *testServer) withShiny(use func(url string)) {
 	exitFile := filepath.Join(w.TempDir(), "exit")
 	w.o.Environ = append(os.Environ(), "EXIT_FILE="+exitFile)
 	s, err := Open(w.o)
-	w.must(err)
+	testkit.OK(w, err)
 	defer s.Close()
 	srv := httptest.NewServer(s)
 	defer srv.Close()
@@ -90,34 +91,34 @@ func (w *world) withShiny(use func(url string)) {
 	use(srv.URL + "/a/")
 	var port string
 	s.locked(func() { _, port, _ = strings.Cut(s.processes()[0].addr, ":") })
-	w.must(s.Close())
+	testkit.OK(w, s.Close())
 	got, _ := os.ReadFile(exitFile)
 	w.equal("SHINY_PORT, as written by the exit code", string(got), port)
 	w.has(string(encode(s.apps["a"].log.last(100))), "!Shiny Server", "!discarding")
 }
 
-func (w *world) fetch(url string) string {
+func (w *testServer) fetch(url string) string {
 	resp, err := w.client.Get(url)
-	w.must(err)
+	testkit.OK(w, err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
-	w.must(err)
+	testkit.OK(w, err)
 	return string(b)
 }
 
 // bookmark connects as Shiny's page does, and returns the query of the bookmark that the app saves.
-func (w *world) bookmark(url, name string) string {
+func (w *testServer) bookmark(url, name string) string {
 	ctx, cancel := context.WithTimeout(w.Context(), 3*time.Minute) // guards against a hang
 	defer cancel()
 	c, _, err := websocket.Dial(ctx, url+"websocket/", nil)
-	w.must(err)
+	testkit.OK(w, err)
 	defer c.CloseNow()
-	w.must(c.Write(ctx, websocket.MessageText, []byte(`{"method": "init", "data": {"name": "`+name+`", ".clientdata_url_protocol": "http:",
+	testkit.OK(w, c.Write(ctx, websocket.MessageText, []byte(`{"method": "init", "data": {"name": "`+name+`", ".clientdata_url_protocol": "http:",
 		".clientdata_url_hostname": "apps.example", ".clientdata_url_port": "", ".clientdata_url_pathname": "/a/",
 		".clientdata_url_search": ""}}`)))
 	for link := regexp.MustCompile(`\?_state_id_=\w+`); ; {
 		_, message, err := c.Read(ctx)
-		w.must(err)
+		testkit.OK(w, err)
 		if query := link.Find(message); query != nil {
 			return string(query)
 		}

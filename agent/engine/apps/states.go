@@ -25,7 +25,8 @@ const (
 	pollRetry     = 30 * time.Second
 	statesPerPage = 100
 
-	// maxReply limits a process's response. It is far more than processes may send, so that one huge state does not cost the others theirs.
+	// maxReply limits a process's response. It is far above the documented limit, so that one huge state does not keep the states of
+	// other sessions from being saved.
 	maxReply = 8 * engine.MaxSessionsPage
 )
 
@@ -143,7 +144,8 @@ func parseStates(resp reply, body []byte, readErr error) (page engine.SessionsPa
 	return page, ""
 }
 
-// notePoll logs a problem when it begins, and lists the sessions whose saving begins or ceases to fail. The caller holds the lock.
+// notePoll logs a problem when it begins. If saving has started or stopped failing for a session, it marks the session as changed, so
+// that the agent is notified. The caller holds the lock.
 func (s *Server) notePoll(p *process, problem string) {
 	if problem != "" && problem != p.pollError {
 		p.app.log.add(fmt.Sprintf("[%d] usher: cannot save the states of the process's sessions: %s", p.number, problem))
@@ -188,7 +190,7 @@ func (s *Server) putSession(r *http.Request) any {
 	if v.name == "" {
 		return unknownApp()
 	}
-	if s.acquire(v, 0) != nil {
+	if s.acquire(v, 0) != nil { // No process is ready, so the session's first request restores the state.
 		return nil
 	}
 	defer s.release(v)

@@ -411,6 +411,7 @@ func (b *builder) add(fields []string, _ int) error {
 		v, written := int64(noNumber), c.form
 		if f != "" {
 			n, ok := parseNumber(f, c.point)
+			// The previous pass has chosen a format that fits every field, so a mismatch means that the file has changed.
 			if !ok || n.form.decimals() > c.decimals || n.group != 0 && n.group != c.group || c.forms == nil && n.form != c.form {
 				return errChanged
 			}

@@ -38,7 +38,7 @@ func dump(t *Table) string {
 	return b.String()
 }
 
-func TestLoad(t *testing.T) {
+func TestLoadReadsCommonCSVDialects(t *testing.T) {
 	tests := map[string]struct{ in, want string }{
 		"plain":               {"a,b\n1,x\n2,y\n", "a#|b|\n1|x|\n2|y|"},
 		"byte order mark":     {"\uFEFFa,b\n1,x\n", "a#|b|\n1|x|"},
@@ -78,13 +78,13 @@ func TestLoad(t *testing.T) {
 			tab, err := loadText(tc.in)
 			testkit.OK(t, err)
 			if diff := cmp.Diff(tc.want, dump(tab)); diff != "" {
-				t.Error(diff)
+				t.Errorf("Load(%q) (-want +got):\n%s", tc.in, diff)
 			}
 		})
 	}
 }
 
-func TestLoadMalformed(t *testing.T) {
+func TestLoadReportsPositionOfMalformedCSV(t *testing.T) {
 	wide := strings.Repeat("c,", maxColumns)
 	tests := map[string]struct {
 		in           string
@@ -121,28 +121,28 @@ func TestLoadMalformed(t *testing.T) {
 			tab, err := loadText(tc.in)
 			var ce *CSVError
 			if !errors.As(err, &ce) {
-				t.Fatalf("got %v, %v, want a CSVError", tab, err)
+				t.Fatalf("Load = %v, %v; want a CSVError", tab, err)
 			}
 			if ce.Line != tc.line || ce.Column != tc.column || !strings.Contains(ce.Reason, tc.reason) {
-				t.Errorf("got %v, want line %d, column %d, %q", ce, tc.line, tc.column, tc.reason)
+				t.Errorf("Load = %v, want line %d, column %d and %q", ce, tc.line, tc.column, tc.reason)
 			}
 		})
 	}
 }
 
-func TestLoadLimits(t *testing.T) {
+func TestLoadStopsAtSizeLimitsAndCancellation(t *testing.T) {
 	if _, err := Load(context.Background(), strings.NewReader("a\n"+strings.Repeat("1\n", 100)), 100); !errors.Is(err, errTooBig) {
-		t.Errorf("a file that is too big: got %v", err)
+		t.Errorf("Load of a file over the limit = %v, want errTooBig", err)
 	}
 	var ce *CSVError
 	open := "a\n1\n\"" + strings.Repeat("x\n", 2*mib)
 	if _, err := loadText(open); !errors.As(err, &ce) || !strings.Contains(ce.Reason, "longer than") {
-		t.Errorf("an unclosed quote before 4 MiB: got %v", err)
+		t.Errorf("Load with an unclosed quote before 4 MiB = %v, want an error about the record's length", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if _, err := Load(ctx, strings.NewReader("a\n1\n"), mib); !errors.Is(err, context.Canceled) {
-		t.Errorf("a cancelled load: got %v", err)
+		t.Errorf("Load with a canceled context = %v, want context.Canceled", err)
 	}
 }
 
@@ -156,12 +156,12 @@ func TestEveryHalfWrittenFileIsRefused(t *testing.T) {
 	for n := range len(whole) + 1 {
 		_, err := loadText(whole[:n])
 		if ends[n] != (err == nil) {
-			t.Errorf("the first %d bytes, up to %q: error %v", n, whole[max(0, n-8):n], err)
+			t.Errorf("Load of the first %d bytes, up to %q = %v; want success: %t", n, whole[max(0, n-8):n], err, ends[n])
 		}
 	}
 }
 
-func TestDetectSeparator(t *testing.T) {
+func TestSeparatorIsDetectedFromFirstRecords(t *testing.T) {
 	for in, want := range map[string]rune{
 		"a,b\n": ',', "a;b\n": ';', "a\tb\n": '\t', "a\n": ',', "": ',', "a;b,c\n": ',', "a;b;c,d\n": ';',
 		"\"a;b;c\",d\n": ',', "a,b\n;;;;": ',', "\r\n\na;b": ';', "\"a\n;;\",b\n": ',',
@@ -173,7 +173,7 @@ func TestDetectSeparator(t *testing.T) {
 		}
 	}
 	if got, _, err := detectSeparator([]byte("a;b\n1;2\n3,5"), false); got != ';' || err != nil {
-		t.Errorf("%q, %v: the end of a sample is no record", got, err)
+		t.Errorf("detectSeparator of a sample that ends within a record = %q, %v; want ';'", got, err)
 	}
 }
 
@@ -191,18 +191,22 @@ func (c *changingFile) Seek(offset int64, whence int) (int64, error) {
 	return c.Reader.Seek(offset, whence)
 }
 
-func TestLoadNoticesAChangeBetweenPasses(t *testing.T) {
+func TestLoadFailsIfFileChangesBetweenPasses(t *testing.T) {
 	for name, then := range map[string]string{
 		"row more": "a\n1\n2\n", "row less": "a\n", "column more": "a,b\n1,2\n", "no number": "a\nx\n", "more decimals": "a\n1.5\n",
 	} {
-		if _, err := Load(context.Background(), &changingFile{Reader: strings.NewReader("a\n1\n"), then: then}, mib); !errors.Is(err, errChanged) {
-			t.Errorf("%s: got %v", name, err)
+		file := &changingFile{Reader: strings.NewReader("a\n1\n"), then: then}
+		if _, err := Load(context.Background(), file, mib); !errors.Is(err, errChanged) {
+			t.Errorf("%s: Load = %v, want errChanged", name, err)
 		}
 	}
 }
 
 func FuzzLoad(f *testing.F) {
-	for _, s := range []string{"a,b\n1,x\n", "\uFEFFa;b\r\n1;2,5\r\n", "a\tb\n\"x\ty\"\t-0.50\n", "a\n", "a\n\"\n", "a,a\n", "\n\na\n1\n\n", "a\n1,5\n2,0E+01\n", "a,b\n1.25E+01,1e-05\n", "0;,\n"} {
+	for _, s := range []string{
+		"a,b\n1,x\n", "\uFEFFa;b\r\n1;2,5\r\n", "a\tb\n\"x\ty\"\t-0.50\n", "a\n", "a\n\"\n", "a,a\n", "\n\na\n1\n\n",
+		"a\n1,5\n2,0E+01\n", "a,b\n1.25E+01,1e-05\n", "0;,\n",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -210,10 +214,10 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			var ce *CSVError
 			if errors.As(err, &ce) && (ce.Line < 1 || ce.Column < 1 || ce.Reason == "") {
-				t.Errorf("an error without a place: %+v", ce)
+				t.Errorf("Load = %+v, want an error with a position and a reason", ce)
 			}
 			if errors.Is(err, errChanged) {
-				t.Errorf("two passes over the same bytes differ: %v", err)
+				t.Errorf("Load of unchanging bytes = %v, want any other result", err)
 			}
 			return
 		}
@@ -238,11 +242,11 @@ func FuzzLoad(f *testing.F) {
 		w.Flush()
 		again, err := Load(context.Background(), bytes.NewReader(out.Bytes()), mib)
 		if err != nil {
-			t.Fatalf("%q, written as %q: %v", b, out.Bytes(), err)
+			t.Fatalf("Load of %q, written again as %q = %v; want no error", b, out.Bytes(), err)
 		}
 		// CSV readers, including this one, convert a quoted "\r\n" to "\n" once.
 		if diff := cmp.Diff(dump(tab), dump(again)); diff != "" {
-			t.Errorf("%q: %s", b, diff)
+			t.Errorf("Load of %q after a round trip (-want +got):\n%s", b, diff)
 		}
 	})
 }

@@ -38,7 +38,7 @@ func detectSeparator(start []byte, whole bool) (comma rune, named bool, err erro
 		even = even[:len(even)-1] // drop the comma, which is last
 	}
 	switch {
-	case len(even) == 1 || len(even) > 1 && even[0] == '\t':
+	case len(even) == 1 || len(even) > 1 && even[0] == '\t': // A tab is unlikely to be part of a text.
 		return even[0], false, nil
 	case len(even) > 1:
 		return 0, false,

@@ -22,13 +22,13 @@ import (
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-func TestDocumentKey(t *testing.T) {
+func TestDocumentKeyNormalizesOrRejectsFileNames(t *testing.T) {
 	for file, want := range map[string]string{
 		"sales.csv": "sales", "Sales 2026.CSV": "Sales 2026", "Umsätze.csv": "Umsätze", "Umsa\u0308tze.Csv": "Umsätze",
 		"日本.csv": "日本", "a.b.csv": "a.b", "100 % (1).csv": "100 % (1)", "a&b#c?.csv": "a&b#c?",
 	} {
 		if got, err := DocumentKey(file); got != want || err != nil {
-			t.Errorf("%q: %q, %v", file, got, err)
+			t.Errorf("DocumentKey(%q) = %q, %v; want %q", file, got, err, want)
 		}
 	}
 	for file, want := range map[string]string{
@@ -37,7 +37,7 @@ func TestDocumentKey(t *testing.T) {
 		"a;b.csv": "not allowed in a URL", `a\b.csv`: "not allowed in a URL", "a .csv": "not allowed in a URL",
 	} {
 		if got, err := DocumentKey(file); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %q, %v", file, got, err)
+			t.Errorf("DocumentKey(%q) = %q, %v; want an error with %q", file, got, err, want)
 		}
 	}
 }
@@ -52,45 +52,44 @@ func TestEveryListedDocumentOpens(t *testing.T) {
 	list := get(s, "/").Body.String()
 	links := regexp.MustCompile(`href="(/doc/[^"]*)"`).FindAllStringSubmatch(list, -1)
 	if len(links) != len(files) { // sales.csv and sales.CSV share one key
-		t.Fatalf("%d links in\n%s", len(links), list)
+		t.Fatalf("the list has %d links, want %d:\n%s", len(links), len(files), list)
 	}
 	for _, link := range links {
 		path := html.UnescapeString(link[1])
 		page := get(s, path)
 		if !strings.Contains(page.Body.String(), `data-path="`+link[1]+`"`) || page.Code != 200 {
-			t.Errorf("%s: %d %s", path, page.Code, page.Body)
+			t.Errorf("GET %s = %d %s, want 200 and a page with that path", path, page.Code, page.Body)
 		}
 		rows := decode[queryResponse](t, get(s, path+"/api/query").Body).Rows
 		if key, _ := url.PathUnescape(strings.TrimPrefix(path, "/doc/")); rows != 2 && key != "sales" {
-			t.Errorf("%s: %d rows", path, rows)
+			t.Errorf("a query of %s has %d rows, want 2", path, rows)
 		}
 	}
 	for _, key := range []string{"Umsa\u0308tze", "Umsätze", "Sales 2026"} {
 		if w := post(s, t.Context(), engine.ReloadRequest{Document: key}); w.Code != 200 {
-			t.Errorf("reload of %q: %d %s", key, w.Code, w.Body)
+			t.Errorf("reload of %q = %d %s, want 200", key, w.Code, w.Body)
 		}
 	}
 	if loads := s.Counters().Loads; len(loads) != len(files) {
-		t.Errorf("documents have several keys: %v", loads)
+		t.Errorf("the loaded documents are %v, want one key for each of %d files", loads, len(files))
 	}
 }
 
-func TestALongListSaysSo(t *testing.T) {
+func TestLongDocumentListIsTruncatedWithANote(t *testing.T) {
 	s, dir := newServer(t, nil, nil)
 	for i := range maxDocuments + 2 {
 		putFile(t, dir, strings.Repeat("x", i%100+1)+string(rune('a'+i/100))+".csv", "")
 	}
 	keys, total, err := s.loader.list()
 	if err != nil || len(keys) != maxDocuments || total != maxDocuments+2 || !slices.IsSorted(keys) {
-		t.Errorf("%d of %d, %v", len(keys), total, err)
+		t.Errorf("list = %d keys of %d, %v; want %d sorted keys of %d", len(keys), total, err, maxDocuments, maxDocuments+2)
 	}
 	if list := get(s, "/").Body.String(); !strings.Contains(list, "and 2 more") {
-		t.Error("the page does not say that there are more")
+		t.Error(`the page does not mention the omitted documents, want "and 2 more"`)
 	}
 }
 
-// A library's documents always reflect the current contents of its folder.
-func TestLibraryDocuments(t *testing.T) {
+func TestLibraryDocumentsFollowTheirFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "documents")
 	s, _ := newServer(t, nil, func(o *Options) { o.Dir, o.Library = dir, true })
 	rows := func() string {
@@ -106,13 +105,13 @@ func TestLibraryDocuments(t *testing.T) {
 	page := func(path, text string) {
 		t.Helper()
 		if w := get(s, path); !strings.Contains(w.Body.String(), text) {
-			t.Errorf("%s does not say %q:\n%s", path, text, w.Body)
+			t.Errorf("GET %s = %s\nwant it to contain %q", path, w.Body, text)
 		}
 	}
 	is := func(when, want string) {
 		t.Helper()
 		if got := rows(); got != want {
-			t.Errorf("%s: got %s, want %s", when, got, want)
+			t.Errorf("%s: status, rows and code of the query = %s, want %s", when, got, want)
 		}
 	}
 	is("before there is a folder", "404 0 unknown_document")
@@ -125,7 +124,7 @@ func TestLibraryDocuments(t *testing.T) {
 	put(t, dir, "a", "x\n1\n3")
 	page("/doc/a", ">4<")
 	put(t, dir, "a", "x\na,b\n")
-	is("after it was replaced by what is no document", "200 2 ")
+	is("after it was replaced with a malformed file", "200 2 ")
 	page("/doc/a", "the new file cannot be read: line 2")
 	testkit.OK(t, os.Remove(filepath.Join(dir, "a.csv")))
 	is("after it was deleted", "404 0 unknown_document")
@@ -137,8 +136,7 @@ func TestLibraryDocuments(t *testing.T) {
 	is("with its disk again", "200 3 ")
 }
 
-// A selected value stays selected if the new data still contains it.
-func TestSelectionsInNewData(t *testing.T) {
+func TestSelectionsKeepOnlyValuesInNewData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, dir := newServer(t, map[string]string{"people": people}, func(o *Options) { o.Library = true })
 		client, _, stop := listen(t, s)
@@ -150,43 +148,43 @@ func TestSelectionsInNewData(t *testing.T) {
 		put(t, dir, "people", "name,team\nAda,red\nEve,red\n")
 		want := Selections{"team": {"red"}, "name": {"Ada"}}
 		if got := b.send(`{}`); got.Rows != 1 || !cmp.Equal(got.Selections, want) {
-			t.Errorf("got %+v", got)
+			t.Errorf("after the first change the state is %+v, want 1 row and the selections %v", got, want)
 		}
 		put(t, dir, "people", "name,team\nEve,red\n")
 		if got := b.send(`{}`); got.Rows != 1 || !cmp.Equal(got.Selections, Selections{"team": {"red"}}) {
-			t.Errorf("got %+v", got)
+			t.Errorf("after the second change the state is %+v, want 1 row and only the team selected", got)
 		}
 	})
 }
 
-// After a notification of changed files, the engine rereads the documents that it has loaded.
-func TestChangedCall(t *testing.T) {
+func TestChangeNotificationRereadsLoadedDocuments(t *testing.T) {
 	for name, library := range map[string]bool{"library": true, "directory": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, dir := newServer(t, map[string]string{"a": "x\n1\n", "b": "x\n1\n"}, func(o *Options) { o.Library = library })
 				get(s, "/doc/a")
 				put(t, dir, "a", "x\n1\n2\n")
-				tell := func(folder string, rows int) {
+				notify := func(folder string, rows int) {
 					t.Helper()
 					body, _ := json.Marshal(engine.FilesChanged{Library: "documents", Folder: folder, Paths: []string{"a.csv", "b.csv"}})
 					w := do(s, httptest.NewRequest(http.MethodPost, engine.DefaultPrefix+"changed", bytes.NewReader(body)))
 					synctest.Wait()
 					if is := s.Counters().Loads; w.Code != http.StatusNoContent || len(is) != 1 || is["a"].Rows != rows {
-						t.Errorf("status %d, in memory are %v, want a with %d rows", w.Code, is, rows)
+						t.Errorf("POST changed = %d, and %v is loaded; want 204, and only a with %d rows", w.Code, is, rows)
 					}
 				}
-				tell(dir+"/other", 1)
-				tell(dir, 2)
-				if w := do(s, httptest.NewRequest(http.MethodPost, engine.DefaultPrefix+"changed", strings.NewReader("["))); w.Code != http.StatusBadRequest {
-					t.Errorf("nonsense got %d", w.Code)
+				notify(dir+"/other", 1)
+				notify(dir, 2)
+				malformed := httptest.NewRequest(http.MethodPost, engine.DefaultPrefix+"changed", strings.NewReader("["))
+				if w := do(s, malformed); w.Code != http.StatusBadRequest {
+					t.Errorf("POST changed with malformed JSON = %d, want 400", w.Code)
 				}
 			})
 		})
 	}
 }
 
-func TestWriteDemoDocuments(t *testing.T) {
+func TestDemoDocumentsAreDeterministicAndOverwriteNothing(t *testing.T) {
 	dirs := []string{filepath.Join(t.TempDir(), "new"), t.TempDir(), t.TempDir()}
 	for i, seed := range []uint64{1, 1, 2} {
 		testkit.OK(t, WriteDemoDocuments(dirs[i], seed))
@@ -204,28 +202,28 @@ func TestWriteDemoDocuments(t *testing.T) {
 		}
 		total += len(b[0])
 		if !bytes.Equal(b[0], b[1]) || bytes.Equal(b[0], b[2]) {
-			t.Errorf("%s does not follow its seed", key)
+			t.Errorf("the bytes of %s do not depend on the seed alone, want them equal exactly for equal seeds", key)
 		}
 		tab, err := s.loader.open(t.Context(), key)
 		testkit.OK(t, err)
 		if n := len(tab.numeric()); n != numeric || tab.Rows < 2000 || tab.Rows > 20_000 {
-			t.Errorf("%s: %d columns of numbers, want %d; %d rows", key, n, numeric, tab.Rows)
+			t.Errorf("%s has %d numeric columns and %d rows, want %d and 2,000 to 20,000", key, n, tab.Rows, numeric)
 		}
 		if tab.Bytes > int64(3*len(b[0])) {
-			t.Errorf("%s: %d bytes of memory for %d of text", key, tab.Bytes, len(b[0]))
+			t.Errorf("%s uses %d bytes of memory for %d of text, want at most three times as many", key, tab.Bytes, len(b[0]))
 		}
 	}
 	if total > 3_000_000 {
-		t.Errorf("%d bytes together", total)
+		t.Errorf("the documents have %d bytes together, want at most 3 MB", total)
 	}
 	left, err := filepath.Glob(filepath.Join(dirs[0], ".demo-*"))
 	if err != nil || len(left) != 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("the temporary files %v are left, %v; want none", left, err)
 	}
 	mine := filepath.Join(dirs[0], "sales.csv")
 	testkit.OK(t, os.WriteFile(mine, []byte("mine\n"), 0o600))
 	testkit.OK(t, WriteDemoDocuments(dirs[0], 1))
 	if b, _ := os.ReadFile(mine); string(b) != "mine\n" {
-		t.Error("a user's file was overwritten")
+		t.Error("WriteDemoDocuments overwrote a user's file, want it unchanged")
 	}
 }

@@ -174,7 +174,8 @@ type runningReload struct {
 
 // reloadDocument claims the document, reloads it and records the outcome. cancel must cancel ctx; a reload with a higher fencing
 // token calls it to take over. The progress stream p starts only when the reload does, so a refused call gets a plain response.
-func (s *Server) reloadDocument(ctx context.Context, cancel context.CancelCauseFunc, req engine.ReloadRequest, p *progress) (*Table, error) {
+func (s *Server) reloadDocument(ctx context.Context, cancel context.CancelCauseFunc, req engine.ReloadRequest,
+	p *progress) (*Table, error) {
 	d, err := s.loader.document(req.Document)
 	if err != nil {
 		return nil, err
@@ -287,7 +288,7 @@ func (d *document) releaseClaim(run *runningReload) {
 	close(run.done)
 }
 
-// errorCode is the label of an error in the counters.
+// errorCode returns the label of an error in the counters.
 func errorCode(err error) string {
 	var ce *CSVError
 	switch {
@@ -412,7 +413,7 @@ func (p *progress) text() string {
 	return fmt.Sprintf("%s: %d rows, %d %% of the file", p.step, p.rows, min(100*p.bytes/max(p.size, 1), 100))
 }
 
-// sizeText rounds up, so that only an empty file is 0 kB.
+// sizeText formats a file's size. It rounds up, so that only an empty file is 0 kB.
 func sizeText(n int64) string {
 	if n < 1e6 {
 		return fmt.Sprintf("%d kB", (n+999)/1e3)

@@ -29,32 +29,32 @@ func rowsOf(t *testing.T, s *Server, key string) int {
 	t.Helper()
 	w := get(s, "/doc/"+key+"/api/query?limit=0")
 	if w.Code != 200 {
-		t.Fatalf("%d: %s", w.Code, w.Body)
+		t.Fatalf("query of %s = %d %s, want 200", key, w.Code, w.Body)
 	}
 	return decode[queryResponse](t, w.Body).Rows
 }
 
-func TestReload(t *testing.T) {
+func TestDocumentChangesOnlyWhenReloaded(t *testing.T) {
 	s, dir := newServer(t, map[string]string{"a": "v\n1\n"}, nil)
 	if n := rowsOf(t, s, "a"); n != 1 {
-		t.Fatalf("%d rows", n)
+		t.Fatalf("the document has %d rows, want 1", n)
 	}
 	put(t, dir, "a", "v\n1\n2\n3\n")
 	if n := rowsOf(t, s, "a"); n != 1 {
-		t.Errorf("%d rows before the reload: documents change by reloads only", n)
+		t.Errorf("the document has %d rows before the reload, want still 1", n)
 	}
 	w := post(s, t.Context(), engine.ReloadRequest{Document: "a", Task: "t", Attempt: 1, Fence: 5})
 	if res := decode[engine.ReloadResult](t, w.Body); w.Code != 200 || res.Rows != 3 {
-		t.Fatalf("%d %+v", w.Code, res)
+		t.Fatalf("reload = %d %+v, want 200 and 3 rows", w.Code, res)
 	}
 	if n := rowsOf(t, s, "a"); n != 3 {
-		t.Errorf("%d rows after the reload", n)
+		t.Errorf("the document has %d rows after the reload, want 3", n)
 	}
 	wantProblem(t, post(s, t.Context(), engine.ReloadRequest{Document: "none"}), 404, engine.CodeUnknown)
 	wantProblem(t, post(s, t.Context(), engine.ReloadRequest{}), 400, engine.CodeBadRequest)
 }
 
-func TestReloadOfAHalfWrittenFileKeepsTheOldData(t *testing.T) {
+func TestReloadOfHalfWrittenFileKeepsOldData(t *testing.T) {
 	s, dir := newServer(t, map[string]string{"a": "k,v\nx,1\ny,2\n"}, nil)
 	rowsOf(t, s, "a")
 	for name, tc := range map[string]struct {
@@ -67,10 +67,10 @@ func TestReloadOfAHalfWrittenFileKeepsTheOldData(t *testing.T) {
 		put(t, dir, "a", tc.content)
 		p := wantProblem(t, post(s, t.Context(), engine.ReloadRequest{Document: "a"}), 422, engine.CodeMalformed)
 		if p.Line != tc.line || p.Column != tc.column || p.Error == "" {
-			t.Errorf("%s: problem %+v", name, p)
+			t.Errorf("%s: reload = %+v, want an error at line %d, column %d", name, p, tc.line, tc.column)
 		}
 		if n := rowsOf(t, s, "a"); n != 2 {
-			t.Errorf("%s: %d rows, want the old 2", name, n)
+			t.Errorf("%s: the document has %d rows, want the old 2", name, n)
 		}
 	}
 	testkit.OK(t, os.Remove(filepath.Join(dir, "a.csv")))
@@ -80,7 +80,7 @@ func TestReloadOfAHalfWrittenFileKeepsTheOldData(t *testing.T) {
 	}
 }
 
-func TestFences(t *testing.T) {
+func TestReloadWithLowerFencingTokenIsRejected(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"a": "v\n1\n", "b": "v\n1\n"}, nil)
 	for i, step := range []struct {
 		doc   string
@@ -91,7 +91,7 @@ func TestFences(t *testing.T) {
 	} {
 		w := post(s, t.Context(), engine.ReloadRequest{Document: step.doc, Fence: step.fence})
 		if w.Code != step.want {
-			t.Errorf("step %d, document %s with token %d: %d, want %d", i, step.doc, step.fence, w.Code, step.want)
+			t.Errorf("step %d: reload of %s with token %d = %d, want %d", i, step.doc, step.fence, w.Code, step.want)
 		}
 		if step.want == 409 {
 			wantProblem(t, w, 409, engine.CodeStaleFence)
@@ -111,18 +111,18 @@ func startReload(s *Server, ctx context.Context, req engine.ReloadRequest) <-cha
 	return c
 }
 
-func TestReloadsOfOneDocument(t *testing.T) {
+func TestFencingTokenDecidesBetweenConcurrentReloads(t *testing.T) {
 	tests := map[string]struct {
 		first, second uint64
 		wantFirst     string // "" is success
 		wantSecond    string
 	}{
-		"the same token is refused":        {7, 7, "", engine.CodeRunning},
-		"a lower token is stale":           {7, 6, "", engine.CodeStaleFence},
-		"a higher token takes over":        {7, 8, engine.CodeStaleFence, ""},
-		"no token waits its turn":          {7, 0, "", engine.CodeRunning},
-		"none does not stop none":          {0, 0, "", engine.CodeRunning},
-		"a token goes before none at work": {0, 7, engine.CodeStaleFence, ""},
+		"the same token is refused":    {7, 7, "", engine.CodeRunning},
+		"a lower token is stale":       {7, 6, "", engine.CodeStaleFence},
+		"a higher token takes over":    {7, 8, engine.CodeStaleFence, ""},
+		"no token is refused":          {7, 0, "", engine.CodeRunning},
+		"neither has a token":          {0, 0, "", engine.CodeRunning},
+		"a token takes over from none": {0, 7, engine.CodeStaleFence, ""},
 	}
 	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestReloadsOfOneDocument(t *testing.T) {
 					case c.want != "":
 						wantProblem(t, c.got, 409, c.want)
 					case c.got.Code != 200:
-						t.Errorf("reload %d: %d %s", i, c.got.Code, c.got.Body)
+						t.Errorf("reload %d = %d %s, want 200", i, c.got.Code, c.got.Body)
 					}
 				}
 			})
@@ -158,24 +158,24 @@ func TestSupersededReloadPublishesNothing(t *testing.T) {
 	testkit.OK(t, d.claim(ctx, old))
 	younger := &runningReload{fence: 2, cancel: func(error) {}, done: make(chan struct{})}
 	if wait, err := d.tryClaim(younger); wait != old || err != nil {
-		t.Fatalf("got %v, %v", wait, err)
+		t.Fatalf("tryClaim with a higher token = %v, %v; want the older reload to wait for", wait, err)
 	}
 	for _, c := range []context.Context{ctx, t.Context()} { // first with the canceled context, then relying only on the fencing token
 		if err := d.publish(c, old, &Table{}); errorCode(err) != engine.CodeStaleFence {
-			t.Errorf("got %v", err)
+			t.Errorf("publish of the superseded reload = %v, want a stale fence", err)
 		}
 	}
 	aborted, abort := context.WithCancel(t.Context())
 	abort()
 	if err := d.publish(aborted, &runningReload{}, &Table{}); errorCode(err) != engine.CodeAborted {
-		t.Errorf("an aborted reload without a token: got %v", err)
+		t.Errorf("publish of an aborted reload without a token = %v, want an abort", err)
 	}
 	if d.current() != nil {
-		t.Error("it published")
+		t.Error("the document has data, want none published")
 	}
 }
 
-func TestReloadEndsEarly(t *testing.T) {
+func TestAbortedOrTimedOutReloadKeepsOldData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, dir := newServer(t, map[string]string{"a": "v\n1\n"}, slow)
 		rowsOf(t, s, "a")
@@ -187,31 +187,32 @@ func TestReloadEndsEarly(t *testing.T) {
 		wantProblem(t, <-aborted, 503, engine.CodeAborted)
 
 		start := time.Now()
-		wantProblem(t, post(s, t.Context(), engine.ReloadRequest{Document: "a", Task: "t", Attempt: 2, TimeoutSeconds: 30}), 504, engine.CodeTimeout)
+		limited := engine.ReloadRequest{Document: "a", Task: "t", Attempt: 2, TimeoutSeconds: 30}
+		wantProblem(t, post(s, t.Context(), limited), 504, engine.CodeTimeout)
 		if d := time.Since(start); d != 30*time.Second {
-			t.Errorf("the timeout took %v", d)
+			t.Errorf("the reload timed out after %v, want 30s", d)
 		}
 
 		last := startReload(s, t.Context(), engine.ReloadRequest{Document: "a", Task: "t", Attempt: 3})
 		testkit.OK(t, s.Close())
 		if w := <-last; w.Code != 503 {
-			t.Errorf("at Close: %d", w.Code)
+			t.Errorf("a reload that Close interrupted = %d, want 503", w.Code)
 		}
 		d, _ := s.loader.document("a")
 		if n := d.current().Rows; n != 1 {
-			t.Errorf("%d rows: a reload that ended early changed the data", n)
+			t.Errorf("the document has %d rows after reloads that ended early, want still 1", n)
 		}
 		if w := get(s, "/"); w.Code != 503 {
-			t.Errorf("after Close: %d", w.Code)
+			t.Errorf("GET / after Close = %d, want 503", w.Code)
 		}
 		c := s.Counters()
 		if got := c.Documents["a"]; got != (Reloads{Started: 3, Failed: 3}) {
-			t.Errorf("counters %+v", got)
+			t.Errorf("the counters are %+v, want 3 started and 3 failed", got)
 		}
 	})
 }
 
-func TestAttemptCounters(t *testing.T) {
+func TestCountersRecordRecentReloadAttempts(t *testing.T) {
 	s, dir := newServer(t, map[string]string{"a": "v\n1\n"}, nil)
 	due := time.Date(2026, 1, 1, 2, 0, 0, 0, time.UTC)
 	req := engine.ReloadRequest{Document: "a", Task: "nightly", Occurrence: due, Attempt: 1, Fence: 5}
@@ -229,17 +230,17 @@ func TestAttemptCounters(t *testing.T) {
 	}
 	c := decode[Counters](t, get(s, "/counters").Body)
 	if diff := cmp.Diff(want, c.Attempts); diff != "" {
-		t.Error(diff)
+		t.Errorf("counters by attempt (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff(map[string]Reloads{"a": {Started: 3, Finished: 2, Failed: 1, Refused: 1}}, c.Documents); diff != "" {
-		t.Error(diff)
+		t.Errorf("counters by document (-want +got):\n%s", diff)
 	}
 	for i := range maxAttempts + 10 {
 		s.reloads.record(Attempt{Document: "a", Attempt: i + 100}, 0, reloadStarted, "running")
 	}
 	_, attempts := s.reloads.snapshot()
 	if len(attempts) != maxAttempts || attempts[0].Attempt.Attempt != 110 || len(s.reloads.attempts) != maxAttempts {
-		t.Errorf("%d attempts from %+v", len(attempts), attempts[0])
+		t.Errorf("snapshot has %d attempts from %+v, want the last %d, from number 110", len(attempts), attempts[0], maxAttempts)
 	}
 }
 
@@ -258,7 +259,7 @@ func TestReloadIsAtomic(t *testing.T) {
 				select {
 				case <-stop:
 					if seen == 0 {
-						t.Error("no query ran")
+						t.Error("no query ran during the reloads, want at least one")
 					}
 					return
 				default:
@@ -279,15 +280,14 @@ func TestReloadIsAtomic(t *testing.T) {
 		}
 		put(t, dir, "a", content)
 		if w := post(s, t.Context(), engine.ReloadRequest{Document: "a", Fence: uint64(i + 1)}); (w.Code == 200) == (i%4 == 3) {
-			t.Errorf("reload %d: %d %s", i, w.Code, w.Body)
+			t.Errorf("reload %d = %d %s, want a failure only for a truncated file", i, w.Code, w.Body)
 		}
 	}
 	close(stop)
 	wg.Wait()
 }
 
-// The client in package engine works against the built-in engine.
-func TestWithTheEngineClient(t *testing.T) {
+func TestAgentsClientInteroperatesWithBuiltinEngine(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	testkit.OK(t, os.WriteFile(secret, []byte("0123456789abcdef\n"), 0o600))
 	synctest.Test(t, func(t *testing.T) {
@@ -310,11 +310,12 @@ func TestWithTheEngineClient(t *testing.T) {
 		synctest.Wait()
 		st := e.Status()
 		if st.Health != "healthy" || st.Report == nil || !cmp.Equal(st.Report.Keys(9), []string{"a"}) {
-			t.Errorf("status %+v, report %+v", st, st.Report)
+			t.Errorf("Status = %+v with the report %+v, want healthy with document a", st, st.Report)
 		}
 		// A minute is longer than the server's timeouts.
-		if res, err := e.Reload(ctx, engine.ReloadRequest{Document: "a", Fence: 3}); err != nil || res.Rows != 1 || res.DurationMS != 60_000 {
-			t.Errorf("got %+v, %v", res, err)
+		res, err := e.Reload(ctx, engine.ReloadRequest{Document: "a", Fence: 3})
+		if err != nil || res.Rows != 1 || res.DurationMS != 60_000 {
+			t.Errorf("Reload = %+v, %v; want 1 row after a minute", res, err)
 		}
 		put(t, dir, "a", "v,w\n1,2\n3\n")
 		for _, c := range []struct {
@@ -330,35 +331,35 @@ func TestWithTheEngineClient(t *testing.T) {
 		} {
 			_, err := c.e.Reload(ctx, c.req)
 			if diff := cmp.Diff(&c.want, err, cmpopts.IgnoreFields(engine.ReloadError{}, "Message", "Err")); diff != "" {
-				t.Errorf("%+v: %s", c.req, diff)
+				t.Errorf("error of Reload(%+v) (-want +got):\n%s", c.req, diff)
 			}
 			if c.want.Code == engine.CodeUnknown && err.Error() != "reload: unknown_document: no such document: x" {
-				t.Errorf("which one is not said: %v", err)
+				t.Errorf("Reload = %v, want an error that names the document", err)
 			}
 		}
 		// An abort at the client is an abort at the engine.
 		actx, abort := context.WithTimeout(ctx, 10*time.Second)
 		defer abort()
 		if _, err := e.Reload(actx, engine.ReloadRequest{Document: "a", Task: "gone"}); err == nil {
-			t.Error("no error")
+			t.Error("an aborted Reload succeeded, want an error")
 		}
 		synctest.Wait()
 		attempts := s.Counters().Attempts
 		if last := attempts[len(attempts)-1]; last.Task != "gone" || last.Result != engine.CodeAborted {
-			t.Errorf("the engine did not notice the abort: %+v", last)
+			t.Errorf("the engine's last attempt is %+v, want task gone, aborted", last)
 		}
 		cancel()
 		<-done
 	})
 }
 
-func TestFirstUseIsOneLoad(t *testing.T) {
+func TestConcurrentFirstUsersShareOneLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int64
+		var clockReads atomic.Int64
 		s, dir := newServer(t, map[string]string{"a": "v\n" + strings.Repeat("1\n", 5000), "bad": "v,w\n1\n"}, func(o *Options) {
-			o.Now = func() time.Time { looks.Add(1); return time.Now() } // each load reads the clock once
+			o.Now = func() time.Time { clockReads.Add(1); return time.Now() } // each load reads the clock once
 		})
-		looks.Store(0)
+		clockReads.Store(0)
 		tables := make([]*Table, 16)
 		var wg sync.WaitGroup
 		for i := range tables {
@@ -367,26 +368,26 @@ func TestFirstUseIsOneLoad(t *testing.T) {
 		wg.Wait()
 		for _, tab := range tables {
 			if tab == nil || tab != tables[0] {
-				t.Fatal("two users got two tables")
+				t.Fatal("open returned no table or different tables, want the same one for all users")
 			}
 		}
-		if n := looks.Load(); n != 1 {
-			t.Errorf("%d loads for 16 users", n)
+		if n := clockReads.Load(); n != 1 {
+			t.Errorf("16 users caused %d loads, want 1", n)
 		}
 		_, first := s.loader.open(t.Context(), "bad")
 		_, second := s.loader.open(t.Context(), "bad")
 		if first == nil || first != second {
-			t.Errorf("an unchanged bad file was read again: %v, %v", first, second)
+			t.Errorf("opening an unchanged malformed file twice = %v, %v; want the same cached error", first, second)
 		}
 		put(t, dir, "bad", "v,w\n1,2\n")
 		if n := rowsOf(t, s, "bad"); n != 1 {
-			t.Errorf("%d rows after the file was mended", n)
+			t.Errorf("the document has %d rows after its file was fixed, want 1", n)
 		}
 	})
 }
 
-// TestWithoutALastLineBreak reloads a file that may be half written. It is accepted once it has been unchanged for a few seconds.
-func TestWithoutALastLineBreak(t *testing.T) {
+// Such a file may be half written, so it must stay unchanged for a few seconds.
+func TestFileWithoutFinalLineBreakLoadsOnceStable(t *testing.T) {
 	const file = "k,v\nx,1\ny,2"
 	for _, tt := range []struct {
 		name   string
@@ -412,10 +413,10 @@ func TestWithoutALastLineBreak(t *testing.T) {
 				}
 				w := <-result
 				if w.Code != tt.code || time.Since(begin) != tt.waits {
-					t.Errorf("%d %s after %s", w.Code, w.Body, time.Since(begin))
+					t.Errorf("reload = %d %s after %s, want %d after %s", w.Code, w.Body, time.Since(begin), tt.code, tt.waits)
 				}
 				if tt.code == 422 && !strings.Contains(w.Body.String(), "half written") {
-					t.Errorf("%s", w.Body)
+					t.Errorf("reload = %s, want it to say that the file may be half written", w.Body)
 				}
 				if err := s.Close(); err != nil {
 					t.Error(err)
@@ -439,7 +440,7 @@ func (s *hookContext) Err() error {
 	return nil
 }
 
-func TestAFileThatChangesWhileItIsReadIsRefused(t *testing.T) {
+func TestFileThatChangesDuringReadIsRejected(t *testing.T) {
 	for name, n := range map[string]int{"in the first pass": 1, "in the second pass": 2, "not at all": 99} {
 		s, dir := newServer(t, map[string]string{"a": "v\n1\n"}, nil)
 		ctx := &hookContext{t.Context(), n, func() {
@@ -448,17 +449,17 @@ func TestAFileThatChangesWhileItIsReadIsRefused(t *testing.T) {
 				_, err = f.WriteString("2\n")
 			}
 			if err != nil || f.Close() != nil {
-				t.Error(err)
+				t.Errorf("appending to the file and closing it failed: %v, want no error", err)
 			}
 		}}
 		_, _, err := s.loader.read(ctx, "a", nil)
 		if changed := n < 99; errors.Is(err, errChanged) != changed {
-			t.Errorf("%s: got %v", name, err)
+			t.Errorf("a change %s: read = %v, want errChanged: %t", name, err, changed)
 		}
 	}
 }
 
-func TestProgressIsForThoseWhoAsk(t *testing.T) {
+func TestProgressIsStreamedOnlyIfAccepted(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"a": "v\n1\n"}, nil)
 	for accept, want := range map[string]bool{
 		"": false, "*/*": false, "application/json, */*;q=0.1": false, "application/x-ndjson-2": false,
@@ -467,17 +468,17 @@ func TestProgressIsForThoseWhoAsk(t *testing.T) {
 		w := do(s, reloadOf("a", 0), "Accept", accept)
 		ctype := w.Result().Header.Get("Content-Type") // as it was sent
 		if (ctype == engine.ProgressType) != want || w.Code != 200 {
-			t.Errorf("Accept: %s: got %d %s", accept, w.Code, ctype)
+			t.Errorf("reload with Accept: %s = %d %s; want 200, and a stream: %t", accept, w.Code, ctype, want)
 		}
 		first, last, _ := strings.Cut(w.Body.String(), "\n")
 		if want && first != `{"progress":"reading a.csv, 1 kB"}` {
-			t.Errorf("first line %s", first)
+			t.Errorf("the stream begins with %s, want the file's name and size", first)
 		}
 		if !want {
 			last = w.Body.String()
 		}
 		if res := decode[engine.ReloadResult](t, strings.NewReader(last)); res.Rows != 1 {
-			t.Errorf("Accept: %s: got %s", accept, w.Body)
+			t.Errorf("reload with Accept: %s = %s, want a result with 1 row", accept, w.Body)
 		}
 	}
 }
@@ -489,7 +490,7 @@ func reloadOf(key string, fence uint64) *http.Request {
 
 // Errors before the reload starts are plain responses with their status, whether progress was
 // requested or not.
-func TestRefusalsBeforeTheWorkArePlain(t *testing.T) {
+func TestErrorsBeforeReloadStartsAreNotStreamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer(t, map[string]string{"a": "v\n1\n"}, slow)
 		first := startReload(s, t.Context(), engine.ReloadRequest{Document: "a", Fence: 7})
@@ -508,8 +509,8 @@ func TestRefusalsBeforeTheWorkArePlain(t *testing.T) {
 	})
 }
 
-// The engine's client receives a line a second, and the same result as without progress.
-func TestProgressWithTheEngineClient(t *testing.T) {
+// The result must be the same as without progress.
+func TestAgentsClientReceivesProgressEverySecond(t *testing.T) {
 	wide := strings.Repeat("<", maxColumnName) // produces the longest error message, which must still fit in one line
 	tests := map[string]struct {
 		content string
@@ -542,12 +543,12 @@ func TestProgressWithTheEngineClient(t *testing.T) {
 				var got *engine.ReloadError
 				errors.As(err, &got)
 				if diff := cmp.Diff(tc.want, got, cmpopts.IgnoreFields(engine.ReloadError{}, "Message", "Err")); diff != "" {
-					t.Errorf("%v: %s", err, diff)
+					t.Errorf("Reload = %v (-want +got):\n%s", err, diff)
 				}
 				want := "reading a.csv, 1 kB\n" + strings.Repeat("waiting: 0 rows, 0 % of the file\n", tc.said-1)
 				rest, ok := strings.CutPrefix(said.String(), want)
 				if !ok || strings.Count(rest, "\n") > 1 { // one more line may arrive at the very end
-					t.Errorf("got %s\nwant %s", said.String(), want)
+					t.Errorf("the progress is %s\nwant %s", said.String(), want)
 				}
 				d, _ := s.loader.document("a")
 				for d.busy() {
@@ -575,7 +576,7 @@ func (s *blockingWriter) Write(b []byte) (int, error) {
 	return s.ResponseRecorder.Write(b)
 }
 
-func TestASlowClientDoesNotHoldTheReload(t *testing.T) {
+func TestSlowClientDoesNotDelayTheReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer(t, map[string]string{"a": "v\n1\n"}, nil)
 		w := &blockingWriter{httptest.NewRecorder(), make(chan struct{})}
@@ -585,12 +586,12 @@ func TestASlowClientDoesNotHoldTheReload(t *testing.T) {
 		go func() { defer close(done); s.ServeHTTP(w, r) }()
 		synctest.Wait()
 		if d, _ := s.loader.document("a"); d.current() == nil || d.busy() {
-			t.Error("the document waits for the client")
+			t.Error("the reload waits for the client to read, want it finished")
 		}
 		close(w.let)
 		<-done
 		if !strings.HasSuffix(w.Body.String(), "columns\"}\n") {
-			t.Errorf("got %s", w.Body)
+			t.Errorf("the stream is %s, want it to end with the result", w.Body)
 		}
 	})
 }
@@ -609,7 +610,7 @@ func (s *progressReader) Read(b []byte) (int, error) {
 	return s.ReadSeeker.Read(b)
 }
 
-func TestProgressSaysWhereTheReloadIs(t *testing.T) {
+func TestProgressReportsStepRowsAndPercentage(t *testing.T) {
 	in := "v\n" + strings.Repeat(strings.Repeat("x", 199)+"\n", 1000)
 	p := &progress{step: "waiting", size: int64(len(in))}
 	r := &progressReader{ReadSeeker: strings.NewReader(in), p: p}
@@ -622,19 +623,21 @@ func TestProgressSaysWhereTheReloadIs(t *testing.T) {
 		"loading: 0 rows, 32 % of the file", "loading: 512 rows, 65 % of the file",
 	}
 	if diff := cmp.Diff(want, r.said); diff != "" {
-		t.Error(diff)
+		t.Errorf("progress texts (-want +got):\n%s", diff)
 	}
 }
 
-func TestSizeText(t *testing.T) {
-	for n, want := range map[int64]string{0: "0 kB", 1: "1 kB", 1000: "1 kB", 1001: "2 kB", 999_999: "1000 kB", 1_000_000: "1 MB", 11_200_000: "12 MB"} {
+func TestSizeTextRoundsUp(t *testing.T) {
+	for n, want := range map[int64]string{
+		0: "0 kB", 1: "1 kB", 1000: "1 kB", 1001: "2 kB", 999_999: "1000 kB", 1_000_000: "1 MB", 11_200_000: "12 MB",
+	} {
 		if got := sizeText(n); got != want {
-			t.Errorf("%d is %s, want %s", n, got, want)
+			t.Errorf("sizeText(%d) = %s, want %s", n, got, want)
 		}
 	}
 }
 
-// The cost of progress: both should be the same except for noise.
+// BenchmarkReload measures the cost of progress. Both results should be the same except for noise.
 func BenchmarkReload(b *testing.B) {
 	dir := b.TempDir()
 	testkit.OK(b, WriteDemoDocuments(dir, 1))
@@ -645,7 +648,7 @@ func BenchmarkReload(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				if w := do(s, reloadOf("sales", 0), "Accept", accept); w.Code != 200 {
-					b.Fatal(w.Code, w.Body)
+					b.Fatalf("reload = %d %s, want 200", w.Code, w.Body)
 				}
 			}
 		})

@@ -10,11 +10,8 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
@@ -81,28 +78,14 @@ func decode[T any](t *testing.T, r io.Reader) T {
 func wantProblem(t *testing.T, w *httptest.ResponseRecorder, status int, code string) engine.Problem {
 	t.Helper()
 	if w.Code != status || w.Header().Get("Content-Type") != "application/problem+json" {
-		t.Fatalf("got %d %s: %s; want %d", w.Code, w.Header().Get("Content-Type"), w.Body, status)
+		t.Fatalf("the response is %d %s: %s; want a problem document with status %d",
+			w.Code, w.Header().Get("Content-Type"), w.Body, status)
 	}
 	p := decode[engine.Problem](t, w.Body)
 	if p.Code != code || p.Status != status {
-		t.Errorf("got %+v, want code %q", p, code)
+		t.Errorf("the problem is %+v, want the code %q and the status %d", p, code, status)
 	}
 	return p
-}
-
-// golden compares with a file under testdata.
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if testkit.Updating() {
-		testkit.OK(t, os.MkdirAll("testdata", 0o755))
-		testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
-	}
-	want, err := os.ReadFile(path)
-	testkit.OK(t, err)
-	if diff := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(got, "\n")); diff != "" {
-		t.Errorf("%s (rewrite with -update):\n%s", name, diff)
-	}
 }
 
 const listenAddr = "127.0.0.1:4000"

@@ -105,12 +105,14 @@ func parsePlain(s string, point byte) (numeral, bool) {
 		}
 		r, size := utf8.DecodeRuneInString(whole[i:])
 		first := n.group == 0
+		// All separators must be the same. The first follows one to three digits, and each later one exactly three.
 		if !groups(r, point) || !first && r != n.group || run == 0 || run > 3 || !first && run != 3 {
 			return n, false
 		}
 		n.group, n.form, run = r, n.form|formGrouped, 0
 		i += size
 	}
+	// Reject a leading zero, an incomplete last group, and more digits than an int64 can hold.
 	if n.integers == 0 || n.integers > 1 && whole[0] == '0' || n.group != 0 && run != 3 || n.integers+len(frac) > maxDigits {
 		return n, false
 	}
@@ -140,7 +142,7 @@ func groups(sign rune, point byte) bool {
 	return false
 }
 
-// powerOfTen is 10 to the power of n, which is at most maxDigits.
+// powerOfTen returns 10 to the power of n, which must be at most maxDigits.
 func powerOfTen(n int) int64 {
 	p := int64(1)
 	for range n {
@@ -202,7 +204,7 @@ type total struct {
 
 func (t *total) add(v int64) {
 	sum := t.small + v
-	if (sum > t.small) == (v > 0) {
+	if (sum > t.small) == (v > 0) { // The sum has not wrapped around.
 		t.small = sum
 		return
 	}

@@ -9,16 +9,18 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestParseNumber(t *testing.T) {
+func TestParseNumberHandlesBothDecimalPoints(t *testing.T) {
 	for in, want := range map[string]struct {
 		point, comma string // scaled value and decimals; empty if not a number
 	}{
-		"7.332000000000001": {"7332000000000001 15", ""}, "0": {"0 0", "0 0"}, "-5": {"-5 0", "-5 0"}, "12.50": {"1250 2", ""}, "-0.125": {"-125 3", ""},
+		"7.332000000000001": {"7332000000000001 15", ""}, "0": {"0 0", "0 0"}, "-5": {"-5 0", "-5 0"},
+		"12.50": {"1250 2", ""}, "-0.125": {"-125 3", ""},
 		"1.234": {"1234 3", "1234 0"}, "1,234": {"1234 0", "1234 3"}, "1.234,5": {"", "12345 1"}, "1,234.5": {"12345 1", ""},
 		"1.234.567": {"", "1234567 0"}, "12 345,60": {"", "1234560 2"}, "1\u00a0234.5": {"12345 1", ""}, "1'234.50": {"123450 2", ""},
 		"12345678901234567":  {"12345678901234567 0", "12345678901234567 0"},
 		"123456789012345678": {}, "12345678901.1234567": {}, "007": {}, "": {}, "-": {}, ".5": {}, "5.": {}, "1e5": {}, "1234.567,8": {},
-		"+1": {}, "0x10": {}, " 1": {}, "1 ": {}, "1_000": {}, "NaN": {}, "--1": {}, "1.2.3": {}, "\u0661": {}, "1 23": {}, "1 234'567": {}, "0 123": {}, "1,,234": {},
+		"+1": {}, "0x10": {}, " 1": {}, "1 ": {}, "1_000": {}, "NaN": {}, "--1": {}, "1.2.3": {},
+		"\u0661": {}, "1 23": {}, "1 234'567": {}, "0 123": {}, "1,,234": {},
 	} {
 		for i, want := range []string{want.point, want.comma} {
 			n, ok := parseNumber(in, points()[i])
@@ -27,7 +29,7 @@ func TestParseNumber(t *testing.T) {
 				got = strings.Join([]string{text(n.scaled), text(int64(n.form.decimals()))}, " ")
 			}
 			if got != want {
-				t.Errorf("%q with %q: %q, want %q", in, points()[i], got, want)
+				t.Errorf("parseNumber(%q, %q) = %q, want %q", in, points()[i], got, want)
 			}
 		}
 	}
@@ -35,8 +37,7 @@ func TestParseNumber(t *testing.T) {
 
 func text(n int64) string { return (&Column{}).format(n, 0) }
 
-// TestNumbersAsWritten checks that numbers are displayed in their original format and summed by their value.
-func TestNumbersAsWritten(t *testing.T) {
+func TestNumbersDisplayAsWrittenAndSumByValue(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		rows []string
@@ -74,34 +75,33 @@ func TestNumbersAsWritten(t *testing.T) {
 				got = append(got, c.Text(row))
 			}
 			if diff := cmp.Diff(tt.rows, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("texts of the column (-want +got):\n%s", diff)
 			}
 			if c.Numeric != (tt.sum != "") || c.Note != tt.note {
-				t.Errorf("numeric: %v, note %q", c.Numeric, c.Note)
+				t.Errorf("Numeric = %t and Note = %q, want %t and %q", c.Numeric, c.Note, tt.sum != "", tt.note)
 			}
 			if ans, err := tab.Query(Query{Sums: tab.numeric()}); err != nil || ans.Sums["n"].String() != tt.sum {
-				t.Errorf("the sum is %q, %v", ans.Sums["n"], err)
+				t.Errorf("the sum is %q, %v; want %q", ans.Sums["n"], err, tt.sum)
 			}
 			for _, v := range tt.rows {
 				if ans, err := tab.Query(Query{Where: Selections{"n": {v}}}); err != nil || ans.Rows == 0 {
-					t.Errorf("a filter for %q finds %d rows, %v", v, ans.Rows, err)
+					t.Errorf("a filter for %q finds %d rows, %v; want at least one", v, ans.Rows, err)
 				}
 			}
 		})
 	}
 }
 
-// TestThreeDecimalsInCommas: where commas separate the fields, a point is a decimal point.
-func TestThreeDecimalsInCommas(t *testing.T) {
+func TestPointIsDecimalInCommaSeparatedFiles(t *testing.T) {
 	tab, err := loadText("latitude,people\n45.125,\"1,234\"\n44.250,999\n")
 	testkit.OK(t, err)
 	ans, err := tab.Query(Query{Sums: tab.numeric(), Limit: 1})
 	if err != nil || ans.Sums["latitude"] != "89.375" || ans.Sums["people"] != "2233" || ans.Data[0][1] != "1,234" {
-		t.Errorf("%+v, %v", ans, err)
+		t.Errorf("Query = %+v, %v; want the sums 89.375 and 2233, and the field 1,234", ans, err)
 	}
 }
 
-func TestSpellingsOfNumbers(t *testing.T) {
+func TestExponentsAndLocalFormatsAreSummedOrExplained(t *testing.T) {
 	for _, tt := range []struct{ name, in, sum, note string }{
 		{"exponents", "id,n\nx,1.250E+01\nx,-5.0e-03\nx,2\n", "14.4950", ""},
 		{"exponents with a decimal comma", "id;n\nx;1,250E+01\nx;1,5E+03\n", "1512.50", ""},
@@ -122,10 +122,10 @@ func TestSpellingsOfNumbers(t *testing.T) {
 			c := &tab.Columns[len(tab.Columns)-1]
 			ans, err := tab.Query(Query{Sums: tab.numeric()})
 			if err != nil || ans.Sums["n"].String() != tt.sum || c.Note != tt.note {
-				t.Errorf("sum %q, note %q, %v", ans.Sums["n"], c.Note, err)
+				t.Errorf("the sum is %q with the note %q, %v; want %q and %q", ans.Sums["n"], c.Note, err, tt.sum, tt.note)
 			}
 			if ans, err := tab.Query(Query{Where: Selections{"n": {c.Text(0)}}}); err != nil || ans.Rows == 0 {
-				t.Errorf("a filter for %q finds %d rows, %v", c.Text(0), ans.Rows, err)
+				t.Errorf("a filter for %q finds %d rows, %v; want at least one", c.Text(0), ans.Rows, err)
 			}
 		})
 	}

@@ -155,7 +155,8 @@ func (s *Server) serveDocument(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p := documentPage{
-		pageFrame: f, Key: key, Path: documentPath(key), Rows: ans.Rows, Total: t.Rows, Loaded: t.Loaded.UTC().Format("2006-01-02 15:04:05Z"),
+		pageFrame: f, Key: key, Path: documentPath(key), Rows: ans.Rows, Total: t.Rows,
+		Loaded:  t.Loaded.UTC().Format("2006-01-02 15:04:05Z"),
 		Choices: t.choices(q.Where), Columns: make([]columnHead, len(t.Columns)), Data: make([][]cell, len(ans.Data)),
 	}
 	if err := s.loader.problem(key); err != nil {

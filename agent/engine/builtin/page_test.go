@@ -44,7 +44,7 @@ func stable(page string) string {
 	return page
 }
 
-func TestPagesGolden(t *testing.T) {
+func TestPagesMatchGoldenFiles(t *testing.T) {
 	many := "n,odd\n" + strings.Repeat("1,yes\n2,no\n", 60)
 	tests := map[string]struct {
 		target string
@@ -60,54 +60,54 @@ func TestPagesGolden(t *testing.T) {
 			s, _ := newServer(t, map[string]string{"people": people, "many": many}, fixedOptions)
 			w := get(s, tc.target, tc.header...)
 			if w.Code != 200 {
-				t.Fatalf("%d: %s", w.Code, w.Body)
+				t.Fatalf("GET %s = %d %s, want 200", tc.target, w.Code, w.Body)
 			}
-			golden(t, name, stable(w.Body.String()))
+			testkit.Golden(t, filepath.Join("testdata", name), stable(w.Body.String()))
 		})
 	}
 }
 
-func TestContentSecurityPolicy(t *testing.T) {
+func TestPageHasStrictCSPAndProtectedCookie(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"people": people}, nil)
 	a, b := get(s, "/doc/people"), get(s, "/doc/people")
 	csp := a.Header().Get("Content-Security-Policy")
 	if !strings.HasPrefix(csp, "default-src 'none';") || strings.Contains(csp, "unsafe") {
-		t.Errorf("policy %q", csp)
+		t.Errorf("Content-Security-Policy = %q, want default-src 'none' and nothing unsafe", csp)
 	}
 	if csp == b.Header().Get("Content-Security-Policy") {
-		t.Error("two pages share a nonce")
+		t.Error("two pages share a nonce, want a new one for each")
 	}
 	page := a.Body.String()
 	if strings.Contains(page, "http://") || strings.Contains(page, "https://") || strings.Contains(page, "src=") {
-		t.Error("the page fetches something")
+		t.Error("the page refers to another resource, want it self-contained")
 	}
 	if strings.Contains(page, "<b>Eve") {
-		t.Error("a field is not escaped")
+		t.Error("the page contains a field's raw HTML, want it escaped")
 	}
 	for _, inline := range []string{" style=", " onclick="} {
 		if strings.Contains(page, inline) {
-			t.Errorf("%q would be blocked by the policy", inline)
+			t.Errorf("the page contains %q, want nothing that its policy blocks", inline)
 		}
 	}
 	c := a.Result().Cookies()
 	if len(c) != 1 || c[0].Name != cookieName || !c[0].HttpOnly || c[0].SameSite != http.SameSiteLaxMode || c[0].Secure {
-		t.Fatalf("cookies %v", c)
+		t.Fatalf("the page sets the cookies %v, want one that is HttpOnly, SameSite=Lax and not Secure", c)
 	}
 	if strings.Contains(page, c[0].Value) {
-		t.Error("the page shows the whole of a cookie that scripts must not read")
+		t.Error("the page shows the whole session cookie, want at most a part")
 	}
 	if c := get(s, "/", "X-Forwarded-Proto", "https").Result().Cookies(); !c[0].Secure {
-		t.Error("behind TLS the cookie is not Secure")
+		t.Error("behind TLS the cookie is not Secure, want it to be")
 	}
 }
 
-func TestMissingDocuments(t *testing.T) {
+func TestMissingMalformedOrEscapingDocumentsAreNotServed(t *testing.T) {
 	s, dir := newServer(t, map[string]string{"bad": "a,b\n1\n"}, nil)
 	testkit.OK(t, os.Mkdir(filepath.Join(dir, "folder.csv"), 0o700))
 	outside := filepath.Join(t.TempDir(), "secret.csv")
 	testkit.OK(t, os.WriteFile(outside, []byte("a\n1\n"), 0o600))
 	if err := os.Symlink(outside, filepath.Join(dir, "link.csv")); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-		t.Fatal(err)
+		t.Fatalf("Symlink = %v, want no error", err)
 	}
 	for _, key := range []string{"none", "folder", "..%2fx", ".tmp-bad", "a%20b", strings.Repeat("k", 65)} {
 		for _, path := range []string{"", "/api/query", "/ws"} {
@@ -115,61 +115,61 @@ func TestMissingDocuments(t *testing.T) {
 		}
 	}
 	if w := get(s, "/doc/link"); w.Code == 200 {
-		t.Error("a link led out of the directory")
+		t.Error("GET of a link out of the directory = 200, want an error")
 	}
 	p := wantProblem(t, get(s, "/doc/bad"), 422, engine.CodeMalformed)
 	if p.Line != 2 || p.Column != 1 || p.Error == "" {
-		t.Errorf("problem %+v", p)
+		t.Errorf("GET of a malformed document = %+v, want an error at line 2, column 1", p)
 	}
 	if w := get(s, "/"); strings.Contains(w.Body.String(), "folder") {
-		t.Error("a folder is listed")
+		t.Error("the list includes a directory, want only files")
 	}
 }
 
-func TestUserCounters(t *testing.T) {
+func TestCountersIncludeOnlyUserRequests(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"people": people}, nil)
 	if len(s.Counters().Loads) != 0 {
-		t.Error("a document was loaded before its first use")
+		t.Error("a document is loaded before its first use, want none")
 	}
 	w := get(s, "/doc/people")
 	cookie := cookieName + "=" + w.Result().Cookies()[0].Value
 	for range 3 {
 		w = get(s, "/doc/people", "Cookie", cookie)
 		if len(w.Result().Cookies()) != 0 {
-			t.Error("a known session got a new cookie")
+			t.Error("a known session got a new cookie, want none")
 		}
 	}
 	get(s, "/doc/people/api/query", "Cookie", cookie)
 	w = get(s, "/doc/people", "Cookie", cookie)
 	if !bytes.Contains(w.Body.Bytes(), []byte(`<dd id="requests">6</dd>`)) {
-		t.Errorf("the sixth request is not counted: %s", stable(w.Body.String()))
+		t.Errorf("the sixth request got %s\nwant a count of 6", stable(w.Body.String()))
 	}
 	get(s, "/healthz")
 	get(s, engine.DefaultPrefix+"load")
 	c := decode[Counters](t, get(s, "/counters").Body)
 	if c.Requests != 6 || c.Sessions != 1 || c.SessionsCreated != 1 || c.Loads["people"].Rows != 3 {
-		t.Errorf("counters %+v", c)
+		t.Errorf("the counters are %+v, want 6 requests, 1 session and 3 rows", c)
 	}
 }
 
-func TestQueryAPI(t *testing.T) {
+func TestQueryAPIReturnsJSONWithoutCreatingSession(t *testing.T) {
 	s, _ := newServer(t, map[string]string{"people": people}, fixedOptions)
 	w := get(s, "/doc/people/api/query?filter=team:red&sum=age&limit=1")
-	golden(t, "query.json", w.Body.String())
+	testkit.Golden(t, "testdata/query.json", w.Body.String())
 	wantProblem(t, get(s, "/doc/people/api/query?sum=team"), 400, engine.CodeBadRequest)
 	if len(w.Result().Cookies()) != 0 {
-		t.Error("a call of the API made a session")
+		t.Error("a query set a cookie, want no session")
 	}
 }
 
-func TestOptionsRefused(t *testing.T) {
+func TestNewRejectsInvalidOptions(t *testing.T) {
 	if _, err := New(Options{Dir: filepath.Join(t.TempDir(), "none")}); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a missing directory: got %v", err)
+		t.Errorf("New with a missing directory = %v, want ErrNotExist", err)
 	}
 	if _, err := New(Options{Dir: t.TempDir(), SessionIdle: -1}); err == nil {
-		t.Error("a negative idle time was taken")
+		t.Error("New with a negative idle time succeeded, want an error")
 	}
 	if _, err := New(Options{Dir: t.TempDir(), SecretFile: filepath.Join(t.TempDir(), "none")}); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a missing secret: got %v", err)
+		t.Errorf("New with a missing secret file = %v, want ErrNotExist", err)
 	}
 }

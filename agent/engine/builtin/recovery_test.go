@@ -11,13 +11,13 @@ import (
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-func TestSessionCalls(t *testing.T) {
+func TestSessionStatesArePaginatedAndRestoredIfValid(t *testing.T) {
 	s, _ := newServer(t, nil, nil)
 	list := func(since string, want int, more bool) engine.SessionsPage {
 		t.Helper()
 		page := decode[engine.SessionsPage](t, get(s, engine.DefaultPrefix+"sessions?since="+since, "User-Agent", "usher").Body)
 		if len(page.Sessions) != want || page.More != more {
-			t.Fatalf("since %q: %d sessions, more is %v", since, len(page.Sessions), page.More)
+			t.Fatalf("GET sessions since %q = %d sessions and more: %t, want %d and %t", since, len(page.Sessions), page.More, want, more)
 		}
 		return page
 	}
@@ -33,13 +33,14 @@ func TestSessionCalls(t *testing.T) {
 	list("of-another-process-999", statesPerPage, true)
 	for _, state := range []string{`5`, `null`, `{"cookie":"short"}`, `{`} {
 		if code := restore(state); code != http.StatusUnprocessableEntity {
-			t.Errorf("%s: status %d", state, code)
+			t.Errorf("restoring the state %s = %d, want 422", state, code)
 		}
 	}
 	list(end, 0, false)
 	state := `{"cookie":"` + strings.Repeat("a", 32) + `","selections":{"sales":{"region":["North"]}}}`
-	if code, got := restore(state), list(end, 1, false).Sessions[0]; code != http.StatusNoContent || got.ID != "ab" || string(got.State) != state {
-		t.Errorf("status %d, then %s", code, got)
+	code, got := restore(state), list(end, 1, false).Sessions[0]
+	if code != http.StatusNoContent || got.ID != "ab" || string(got.State) != state {
+		t.Errorf("restoring = %d, and the list then has %s; want 204, and session ab with %s", code, got, state)
 	}
 }
 
@@ -58,7 +59,7 @@ func TestUsersOfOneBrowserShareNoSelections(t *testing.T) {
 	}
 }
 
-func TestStatesAreClosedToProgramsThatFetchURLs(t *testing.T) {
+func TestSessionCallsRejectCallersOtherThanTheAgent(t *testing.T) {
 	s, _ := newServer(t, nil, nil)
 	for method, call := range map[string]string{http.MethodGet: "sessions", http.MethodPut: "sessions/ab"} {
 		if got := do(s, httptest.NewRequest(method, engine.DefaultPrefix+call, nil)).Code; got != http.StatusUnauthorized {

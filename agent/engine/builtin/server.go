@@ -235,6 +235,7 @@ func (s *Server) routes() *http.ServeMux {
 	mux.HandleFunc("GET "+engine.DefaultPrefix+"load", s.requireSecret(s.serveLoadReport))
 	mux.HandleFunc("POST "+engine.DefaultPrefix+"reload", s.requireSecret(s.serveReload))
 	mux.HandleFunc("POST "+engine.DefaultPrefix+"changed", s.requireSecret(s.serveChanged))
+	// Session states include users' cookies, so these calls are protected even without a secret.
 	mux.HandleFunc("GET "+engine.DefaultPrefix+"sessions", s.requireAgent(s.serveSessionStates))
 	mux.HandleFunc("PUT "+engine.DefaultPrefix+"sessions/{id}", s.requireAgent(s.serveRestore))
 	return mux

@@ -37,7 +37,7 @@ type session struct {
 	changed    uint64                // the number of its last change
 }
 
-// short is the part of the ID that may be shown; the full ID is a secret.
+// short returns the part of the ID that may be shown. The full ID is a secret.
 func (s *session) short() string { return s.id[:8] }
 
 // touch counts a request.
@@ -187,7 +187,7 @@ func (t *sessions) getOrCreate(w http.ResponseWriter, r *http.Request) (*session
 
 func (t *sessions) add(s *session, doorID string) *session {
 	s.key = t.keyOf(s.id, doorID)
-	defer s.bind(doorID) // only once it is in the table, or a cursor could pass its change
+	defer s.bind(doorID) // This must follow the insertion, or a cursor could skip the change.
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.byID) >= maxSessions {

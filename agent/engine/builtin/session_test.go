@@ -29,7 +29,8 @@ func (b *browser) connect(key string) *http.Response {
 	if b.cookie != "" {
 		h.Set("Cookie", b.cookie)
 	}
-	ws, res, err := websocket.Dial(b.t.Context(), "ws://demo.test/doc/"+key+"/ws", &websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h})
+	options := &websocket.DialOptions{HTTPClient: b.client, HTTPHeader: h}
+	ws, res, err := websocket.Dial(b.t.Context(), "ws://demo.test/doc/"+key+"/ws", options)
 	testkit.OK(b.t, err)
 	for _, c := range res.Cookies() {
 		b.cookie = c.Name + "=" + c.Value
@@ -53,13 +54,13 @@ func (b *browser) send(msg string) stateMessage {
 func (b *browser) want(msg string, want stateMessage) {
 	b.t.Helper()
 	if diff := cmp.Diff(want, b.send(msg)); diff != "" {
-		b.t.Errorf("%s: %s", msg, diff)
+		b.t.Errorf("state after sending %s (-want +got):\n%s", msg, diff)
 	}
 }
 
 func ages(n string) map[string]json.Number { return map[string]json.Number{"age": json.Number(n)} }
 
-func TestSelections(t *testing.T) {
+func TestSelectionsSurviveReconnectOnlyOnSameEngine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer(t, map[string]string{"people": people}, nil)
 		client, _, stop := listen(t, s)
@@ -78,7 +79,7 @@ func TestSelections(t *testing.T) {
 
 		// The same browser finds its selections again on the same engine.
 		if res := b.connect("people"); len(res.Cookies()) != 0 {
-			t.Error("a known session got a new cookie")
+			t.Error("a known session got a new cookie, want none")
 		}
 		b.want(`{}`, stateMessage{Rows: 2, Sums: ages("36"), Selections: red, Requests: 6})
 		_ = b.ws.CloseNow()
@@ -93,12 +94,12 @@ func TestSelections(t *testing.T) {
 		_ = b.ws.CloseNow()
 		synctest.Wait()
 		if c := s.Counters(); c.WebSockets != 0 || c.WebSocketsOpened != 2 || c.SessionsCreated != 1 {
-			t.Errorf("counters %+v", c)
+			t.Errorf("the counters are %+v, want 1 session, and 2 WebSockets that are both closed", c)
 		}
 	})
 }
 
-func TestSelectionsAreBounded(t *testing.T) {
+func TestOversizedSelectionsAndInvalidMessagesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer(t, map[string]string{"people": people}, nil)
 		client, _, stop := listen(t, s)
@@ -111,21 +112,21 @@ func TestSelectionsAreBounded(t *testing.T) {
 		}
 		msg, _ := json.Marshal(selectMessage{Select: Selections{"name": values}})
 		if st := b.send(string(msg)); !strings.Contains(st.Error, "at most") || len(st.Selections) != 0 {
-			t.Errorf("got %+v", st)
+			t.Errorf("selecting too many values = %+v, want an error and no selections", st)
 		}
 		testkit.OK(t, b.ws.Write(t.Context(), websocket.MessageText, []byte("not json")))
 		if _, _, err := b.ws.Read(t.Context()); websocket.CloseStatus(err) != websocket.StatusUnsupportedData {
-			t.Errorf("got %v", err)
+			t.Errorf("Read after a message that is not JSON = %v, want close status 1003", err)
 		}
 		b.connect("people")
 		testkit.OK(t, b.ws.Write(t.Context(), websocket.MessageText, make([]byte, maxMessage+1)))
 		if _, _, err := b.ws.Read(t.Context()); websocket.CloseStatus(err) != websocket.StatusMessageTooBig {
-			t.Errorf("got %v", err)
+			t.Errorf("Read after a message over the limit = %v, want close status 1009", err)
 		}
 	})
 }
 
-func TestSessionsIdleOut(t *testing.T) {
+func TestIdleSessionsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer(t, map[string]string{"people": people}, func(o *Options) { o.SessionIdle = 10 * time.Minute })
 		client, _, stop := listen(t, s)
@@ -135,35 +136,35 @@ func TestSessionsIdleOut(t *testing.T) {
 		b.send(`{"select":{"team":["red"]}}`)
 		time.Sleep(9 * time.Minute)
 		if st := b.send(`{}`); st.Rows != 2 {
-			t.Errorf("within the idle time: %d rows", st.Rows)
+			t.Errorf("within the idle time, %d rows are selected, want 2", st.Rows)
 		}
 		time.Sleep(9 * time.Minute)
 		get(s, "/healthz") // a health probe triggers the sweep
 		if c := s.Counters(); c.Sessions != 1 {
-			t.Errorf("%d sessions while a WebSocket talks", c.Sessions)
+			t.Errorf("the engine has %d sessions while a WebSocket is in use, want 1", c.Sessions)
 		}
 		spoken := time.Now().Add(-9 * time.Minute)
 		if _, _, err := b.ws.Read(t.Context()); err == nil || time.Since(spoken) != 10*time.Minute {
-			t.Errorf("a silent WebSocket ended after %v: %v", time.Since(spoken), err)
+			t.Errorf("a silent WebSocket ended after %v with %v, want an error after 10 minutes", time.Since(spoken), err)
 		}
 		time.Sleep(12 * time.Minute)
 		get(s, "/healthz")
 		if c := s.Counters(); c.Sessions != 0 || c.WebSockets != 0 {
-			t.Errorf("counters %+v", c)
+			t.Errorf("after the idle time the counters are %+v, want no sessions and no WebSockets", c)
 		}
 		old := b.cookie
 		b.connect("people")
 		if b.cookie == old {
-			t.Error("a forgotten session kept its cookie")
+			t.Error("an expired session kept its cookie, want a new one")
 		}
 		if st := b.send(`{}`); st.Rows != 3 {
-			t.Errorf("a forgotten session kept its selections: %d rows", st.Rows)
+			t.Errorf("after the session expired, %d rows are selected, want all 3", st.Rows)
 		}
 		_ = b.ws.CloseNow()
 	})
 }
 
-func TestAnOpenWebSocketIsNotIdle(t *testing.T) {
+func TestOpenWebSocketKeepsSessionAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer(t, map[string]string{"people": people}, func(o *Options) { o.SessionIdle = 10 * time.Minute })
 		client, _, stop := listen(t, s)
@@ -174,29 +175,29 @@ func TestAnOpenWebSocketIsNotIdle(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		get(s, "/healthz")
 		if n := s.Counters().Sessions; n != 1 {
-			t.Errorf("%d sessions while a WebSocket is open", n)
+			t.Errorf("the engine has %d sessions while a WebSocket is open, want 1", n)
 		}
 		_ = b.ws.CloseNow()
 		synctest.Wait()
 		time.Sleep(time.Minute)
 		get(s, "/healthz")
 		if n := s.Counters().Sessions; n != 0 {
-			t.Errorf("%d sessions after it was closed", n)
+			t.Errorf("the engine has %d sessions after the WebSocket closed, want 0", n)
 		}
 	})
 }
 
-func TestSessionsAreBounded(t *testing.T) {
+func TestNumberOfSessionsIsLimited(t *testing.T) {
 	s, _ := newServer(t, nil, nil)
 	for range maxSessions + 50 {
 		get(s, "/")
 	}
 	if c := s.Counters(); c.Sessions > maxSessions || c.SessionsCreated != maxSessions+50 {
-		t.Errorf("%d sessions of %d", c.Sessions, c.SessionsCreated)
+		t.Errorf("the engine keeps %d of %d sessions, want at most %d of %d", c.Sessions, c.SessionsCreated, maxSessions, maxSessions+50)
 	}
 }
 
-func TestCloseSendsCloseFrames(t *testing.T) {
+func TestCloseEndsWebSocketsWithGoingAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer(t, map[string]string{"people": people}, nil)
 		client, _, stop := listen(t, s)
@@ -212,18 +213,18 @@ func TestCloseSendsCloseFrames(t *testing.T) {
 		closed := make(chan error)
 		go func() { closed <- s.Close() }()
 		if err := <-read; websocket.CloseStatus(err) != websocket.StatusGoingAway {
-			t.Errorf("got %v, want 1001", err)
+			t.Errorf("Read during Close = %v, want close status 1001", err)
 		}
 		if err := <-closed; err != nil {
 			t.Error(err)
 		}
 		if n := s.Counters().WebSockets; n != 0 {
-			t.Errorf("%d WebSockets after Close", n)
+			t.Errorf("%d WebSockets are open after Close, want 0", n)
 		}
 	})
 }
 
-func TestSameOrigin(t *testing.T) {
+func TestWebSocketOriginMustMatchHost(t *testing.T) {
 	for name, tc := range map[string]struct {
 		origin, host, forwarded string
 		want                    bool
@@ -244,7 +245,7 @@ func TestSameOrigin(t *testing.T) {
 			r.Header.Del("Origin")
 		}
 		if got := sameOrigin(r); got != tc.want {
-			t.Errorf("%s: got %v", name, got)
+			t.Errorf("%s: sameOrigin = %t, want %t", name, got, tc.want)
 		}
 	}
 }

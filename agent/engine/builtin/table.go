@@ -60,7 +60,7 @@ func (c *Column) Text(row int) string {
 	return c.format(c.numbers[row], c.form)
 }
 
-// Kind is "number" or "text".
+// Kind returns "number" or "text".
 func (c *Column) Kind() string {
 	if c.Numeric {
 		return "number"

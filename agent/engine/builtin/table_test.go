@@ -14,8 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// Sums stay exact beyond the range of int64.
-func TestTotal(t *testing.T) {
+func TestSumsStayExactBeyondInt64(t *testing.T) {
 	const huge = 99_999_999_999_999_999
 	for _, sign := range []int64{1, -1} {
 		var sum total
@@ -26,7 +25,7 @@ func TestTotal(t *testing.T) {
 		}
 		sum.add(0)
 		if got := strings.Replace(sum.format(2), ".", "", 1); got != want.String() {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("the sum is %s, want %s", got, want)
 		}
 	}
 }
@@ -38,7 +37,7 @@ func sample(t *testing.T) *Table {
 	return tab
 }
 
-func TestQuery(t *testing.T) {
+func TestQueryFiltersSumsAndPaginates(t *testing.T) {
 	tests := map[string]struct {
 		in   string
 		rows int
@@ -69,13 +68,13 @@ func TestQuery(t *testing.T) {
 			got, err := tab.Query(q)
 			testkit.OK(t, err)
 			if diff := cmp.Diff(Answer{tc.rows, tc.sums, tc.data}, got); diff != "" {
-				t.Error(diff)
+				t.Errorf("Query(%s) (-want +got):\n%s", tc.in, diff)
 			}
 		})
 	}
 }
 
-func TestQueryRefused(t *testing.T) {
+func TestQueryRejectsUnknownColumnsAndBadLimits(t *testing.T) {
 	tab := sample(t)
 	for in, want := range map[string]error{
 		"filter=color:red": ErrNoColumn, "filter=region": ErrNoColumn, "sum=color": ErrNoColumn, "sum=region": ErrNotNumeric,
@@ -87,31 +86,31 @@ func TestQueryRefused(t *testing.T) {
 			_, err = tab.Query(q)
 		}
 		if !errors.Is(err, want) {
-			t.Errorf("%s: got %v, want %v", in, err, want)
+			t.Errorf("query %s = %v, want %v", in, err, want)
 		}
 	}
 }
 
-func TestTexts(t *testing.T) {
+func TestDistinctStringsGetStableCodes(t *testing.T) {
 	b := newTextsBuilder()
 	const n = 10_000
 	for range 2 {
 		for i := range n {
 			if code, ok := b.code(strconv.Itoa(i % (n - 1))); !ok || int(code) != i%(n-1) {
-				t.Fatalf("%d has the code %d", i, code)
+				t.Fatalf("code of text %d = %d, %t; want %d", i, code, ok, i%(n-1))
 			}
 		}
 	}
 	if b.len() != n-1 || b.at(0) != "0" || b.at(n-2) != strconv.Itoa(n-2) {
-		t.Errorf("%d texts, %q to %q", b.len(), b.at(0), b.at(n-2))
+		t.Errorf("the builder has %d texts from %q to %q, want %d from 0 to %d", b.len(), b.at(0), b.at(n-2), n-1, n-2)
 	}
 	if code, _ := b.code(""); b.at(code) != "" || code != n-1 {
-		t.Errorf("nothing has the code %d and is %q", code, b.at(code))
+		t.Errorf("the empty text has the code %d, which reads as %q; want %d and an empty text", code, b.at(code), n-1)
 	}
 }
 
-// TestTextsMemory limits the memory overhead per distinct string, because a column may have tens of millions.
-func TestTextsMemory(t *testing.T) {
+// A column may have tens of millions of distinct strings.
+func TestMemoryOverheadPerDistinctStringIsSmall(t *testing.T) {
 	b := newTextsBuilder()
 	const n = 1 << 18
 	for i := range n {
@@ -119,6 +118,6 @@ func TestTextsMemory(t *testing.T) {
 	}
 	held := cap(b.ends)*4 + len(b.slots)*4 + b.b.Cap()
 	if each := float64(held)/n - float64(len(b.all))/n; each > 24 {
-		t.Errorf("%.0f bytes for each text beyond its own", each)
+		t.Errorf("each text has an overhead of %.0f bytes, want at most 24", each)
 	}
 }

@@ -84,7 +84,7 @@ func (s *Server) serveMessages(c *websocket.Conn, ss *session, key string) {
 		}
 	}()
 	for {
-		// Not s.life.ctx: it would close the connection before the close frame above is sent.
+		// Do not use s.life.ctx: canceling it would close the connection before the close frame above is sent.
 		ctx, cancel := context.WithTimeout(context.Background(), s.o.SessionIdle)
 		_, msg, err := c.Read(ctx)
 		cancel()

@@ -73,7 +73,7 @@ func (in *Inventory) refresh(ctx context.Context) {
 		for _, id := range engines {
 			if list != nil {
 				next.hashes[id], next.lists[hash] = hash, list
-			} else if previous, ok := old.hashes[id]; ok {
+			} else if previous, ok := old.hashes[id]; ok { // Keep the engine's previous list until the new one has been fetched.
 				next.hashes[id], next.lists[previous] = previous, old.lists[previous]
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestRefresh(t *testing.T) {
+func TestRefreshFetchesEachChangedListOnce(t *testing.T) {
 	list := func(version string) *engine.DocumentList {
 		return &engine.DocumentList{Documents: []engine.ListedDocument{{Key: "sales", Version: version}}}
 	}
@@ -48,7 +48,8 @@ func TestRefresh(t *testing.T) {
 		in.refresh(t.Context())
 		got := strings.Join(in.Current().Documents(fsm.New(fsm.Options{}).View())["sales"].Versions, " ")
 		if got != step.want || calls != step.calls || step.name == "no change" && in.Current() != before {
-			t.Errorf("%s: versions %q after %d calls", step.name, got, calls)
+			t.Errorf("%s: the versions are %q after %d calls, want %q after %d, and a new snapshot only for a change",
+				step.name, got, calls, step.want, step.calls)
 		}
 	}
 }

@@ -111,7 +111,9 @@ func Move(before api.ApplicationSpec, s *api.ApplicationSpec, chosen string) {
 	for name, preset := range All() {
 		for _, key := range []string{settingPatterns, settingProbe} {
 			now := s.Settings[key]
-			if now != "" && (name == chosen && now == preset[key] || now == before.Settings[key] && now == presetValue(preset[key], before)) {
+			justChosen := name == chosen && now == preset[key]
+			unedited := now == before.Settings[key] && now == presetValue(preset[key], before)
+			if now != "" && (justChosen || unedited) {
 				s.Settings[key] = presetValue(preset[key], *s)
 			}
 		}

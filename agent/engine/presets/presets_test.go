@@ -9,8 +9,8 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestPresetsAtAPrefix checks the paths that the door uses for a preset, even if they already begin with the application's prefix.
-func TestPresetsAtAPrefix(t *testing.T) {
+// The test checks the paths that the door uses for a preset, even if they already begin with the application's prefix.
+func TestPresetPathsFollowTheApplicationsPrefix(t *testing.T) {
 	v := fsm.New(fsm.Options{}).View()
 	for name, preset := range All() {
 		delete(preset, "door.strip_prefix") // with it, paths do not depend on the prefix
@@ -19,25 +19,30 @@ func TestPresetsAtAPrefix(t *testing.T) {
 			before := spec
 			spec.Hosts, spec.Settings = []string{strings.TrimSuffix("a"+prefix+"/", "a/")}, maps.Clone(spec.Settings)
 			Move(before, &spec, "")
-			a := &fsm.Application{Hosts: spec.Hosts, Settings: []fsm.Pair{{Key: settingPatterns, Value: spec.Settings[settingPatterns]}, {Key: settingProbe, Value: spec.Settings[settingProbe]}}}
+			a := &fsm.Application{Hosts: spec.Hosts, Settings: []fsm.Pair{
+				{Key: settingPatterns, Value: spec.Settings[settingPatterns]}, {Key: settingProbe, Value: spec.Settings[settingProbe]},
+			}}
 			got := strings.Join(append(v.DocumentPatterns(a), v.HealthProbe(a)), ",")
-			want := strings.ReplaceAll(","+strings.TrimPrefix(preset[settingPatterns]+","+preset[settingProbe], ","), ",/", ","+prefix+"/")[1:]
+			paths := "," + strings.TrimPrefix(preset[settingPatterns]+","+preset[settingProbe], ",")
+			want := strings.ReplaceAll(paths, ",/", ","+prefix+"/")[1:]
 			if got != want {
-				t.Errorf("%s at %s: got %s, want %s", name, prefix, got, want)
+				t.Errorf("the paths of preset %s at %s are %s, want %s", name, prefix, got, want)
 			}
 		}
 	}
 }
 
-func TestPresetsSeeTheirProducts(t *testing.T) {
+func TestPresetsIncludeTheirProductsKnownPaths(t *testing.T) {
 	for name, wants := range map[string][]string{
-		"grafana": {"/d-solo/{document}", "/render/d-solo/{document}", "/api/dashboards/uid/{document}"}, "jupyter": {"/lab/tree/{document}..."},
+		"grafana":  {"/d-solo/{document}", "/render/d-solo/{document}", "/api/dashboards/uid/{document}"},
+		"jupyter":  {"/lab/tree/{document}..."},
 		"qlikview": {"/QvAjaxZfc/QvsStatus.aspx 200", "?view={document}"}, "shiny": {"/usher-health"},
 	} {
 		p := All()[name]
 		for _, want := range wants {
 			if !strings.Contains(","+p[settingPatterns]+","+p[settingProbe]+",", ","+want+",") {
-				t.Errorf("%s lacks %s", name, want)
+				t.Errorf("preset %s has the patterns %q and the probe %q, want %s among them",
+					name, p[settingPatterns], p[settingProbe], want)
 			}
 		}
 	}

@@ -90,7 +90,8 @@ func normalize(name string) string { return strings.TrimSuffix(strings.ToLower(n
 // isInterpreter reports whether a process computes on one thread. It ignores a version, as in python3.12.
 func isInterpreter(ctx context.Context, pid int32) bool {
 	return slices.ContainsFunc(readTable().names(ctx, pid), func(name string) bool {
-		return slices.Contains([]string{"r", "rscript", "rterm", "python", "pythonw", "pypy", "node", "nodejs", "ruby"}, strings.TrimRight(name, "0123456789."))
+		interpreters := []string{"r", "rscript", "rterm", "python", "pythonw", "pypy", "node", "nodejs", "ruby"}
+		return slices.Contains(interpreters, strings.TrimRight(name, "0123456789."))
 	})
 }
 

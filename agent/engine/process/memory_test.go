@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestContainerMemory(t *testing.T) {
+func TestFreeMemoryRespectsCgroupLimits(t *testing.T) {
 	for _, c := range []struct {
 		name, cgroup, files string
 		free, total         uint64
@@ -34,7 +34,7 @@ func TestContainerMemory(t *testing.T) {
 		}
 		testkit.OK(t, os.CopyFS(root, files))
 		if free, total := (machine{root: root}).memory(500, 1000); free != c.free || total != c.total {
-			t.Errorf("%s: %d of %d free, want %d of %d", c.name, free, total, c.free, c.total)
+			t.Errorf("%s: memory = %d of %d free, want %d of %d", c.name, free, total, c.free, c.total)
 		}
 	}
 }

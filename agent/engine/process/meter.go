@@ -82,7 +82,7 @@ func (m *meter) Sample(ctx context.Context, now time.Time, addr netip.AddrPort, 
 		if u, ok := m.source(ctx); ok {
 			share = u.share(now.Sub(m.sampledAt), cores)
 		} else {
-			m.wait = 0
+			m.wait = 0 // The engine is gone, so search for it again at once.
 		}
 	}
 	m.sampledAt = now

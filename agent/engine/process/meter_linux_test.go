@@ -32,8 +32,8 @@ func realID(pid int) int {
 	return base + pid
 }
 
-// mock is a directory that imitates /proc and /sys/fs/cgroup of a machine with four cores.
-type mock struct {
+// fakeMachine is a directory that imitates /proc and /sys/fs/cgroup of a machine with four cores.
+type fakeMachine struct {
 	t       *testing.T
 	procs   map[int]*proc
 	sockets map[string]string // the lines of each table
@@ -48,30 +48,27 @@ type proc struct {
 	parent, started, own int
 }
 
-func newMachine(t *testing.T) *mock {
-	m := &mock{t: t, procs: map[int]*proc{}, sockets: map[string]string{}, now: time.Unix(1e6, 0)}
+func newFakeMachine(t *testing.T) *fakeMachine {
+	m := &fakeMachine{t: t, procs: map[int]*proc{}, sockets: map[string]string{}, now: time.Unix(1e6, 0)}
 	m.meter.machine = machine{root: t.TempDir(), cpus: 4}
 	m.write("proc/net/tcp", "header\n")
 	return m
 }
 
-func (m *mock) must(err error) {
-	m.t.Helper()
-	testkit.OK(m.t, err)
-}
-
 // path returns where a file belongs, and creates its directory.
-func (m *mock) path(name string) string {
+func (m *fakeMachine) path(name string) string {
 	name = filepath.Join(m.meter.machine.root, name)
-	m.must(os.MkdirAll(filepath.Dir(name), 0o700))
+	testkit.OK(m.t, os.MkdirAll(filepath.Dir(name), 0o700))
 	return name
 }
 
-func (m *mock) write(name, text string) { m.must(os.WriteFile(m.path(name), []byte(text), 0o600)) }
+func (m *fakeMachine) write(name, text string) {
+	testkit.OK(m.t, os.WriteFile(m.path(name), []byte(text), 0o600))
+}
 
-func (m *mock) link(name, target string) { m.must(os.Symlink(target, m.path(name))) }
+func (m *fakeMachine) link(name, target string) { testkit.OK(m.t, os.Symlink(target, m.path(name))) }
 
-func (m *mock) start(pid, parent int, name string) *proc {
+func (m *fakeMachine) start(pid, parent int, name string) *proc {
 	m.procs[pid] = &proc{name: name, parent: parent, started: int(m.now.Unix()) * 100}
 	m.write(procFile(pid, "comm"), name[:min(len(name), 15)]+"\n")
 	m.write(procFile(pid, "status"), "Name:\t"+name[:min(len(name), 15)]+"\n")
@@ -80,13 +77,13 @@ func (m *mock) start(pid, parent int, name string) *proc {
 	return m.procs[pid]
 }
 
-func (m *mock) exit(pid int) {
+func (m *fakeMachine) exit(pid int) {
 	delete(m.procs, pid)
-	m.must(os.RemoveAll(m.path(procFile(pid, ""))))
+	testkit.OK(m.t, os.RemoveAll(m.path(procFile(pid, ""))))
 }
 
 // listen adds a listening socket that the processes share.
-func (m *mock) listen(address string, pids ...int) {
+func (m *fakeMachine) listen(address string, pids ...int) {
 	addr, table, ip := netip.MustParseAddrPort(address), "proc/net/tcp", ""
 	for b := addr.Addr().AsSlice(); len(b) > 0; b = b[4:] {
 		ip += fmt.Sprintf("%08X", binary.NativeEndian.Uint32(b))
@@ -103,13 +100,13 @@ func (m *mock) listen(address string, pids ...int) {
 }
 
 // engine starts the process 10, listening at the engine's address.
-func (m *mock) engine(name string) *proc {
+func (m *fakeMachine) engine(name string) *proc {
 	m.listen("127.0.0.1:3838", 10)
 	return m.start(10, 1, name)
 }
 
 // sample lets two seconds pass.
-func (m *mock) sample() (float64, error) {
+func (m *fakeMachine) sample() (float64, error) {
 	for pid, p := range m.procs {
 		m.write(procFile(pid, "stat"), fmt.Sprintf("%d (%s) S %d 1 1 0 -1 0 0 0 0 0 %d %d 0 0 20 0 1 0 %d 0 0\n",
 			realID(pid), p.name, realID(p.parent), p.own-p.own/4, p.own/4, p.started))
@@ -119,21 +116,21 @@ func (m *mock) sample() (float64, error) {
 	return m.meter.Sample(ctx, m.now, netip.MustParseAddrPort("127.0.0.1:3838"), m.cores)
 }
 
-func (m *mock) want(when string, want float64) {
+func (m *fakeMachine) want(when string, want float64) {
 	m.t.Helper()
 	if got, err := m.sample(); err != nil || !(math.Abs(got-want) < 1e-9) {
 		m.t.Errorf("%s: the share is %v (%v), want %v", when, got, err, want)
 	}
 }
 
-func (m *mock) wantError(want string) {
+func (m *fakeMachine) wantError(want string) {
 	m.t.Helper()
 	if _, err := m.sample(); err == nil || !strings.Contains(err.Error(), want) {
-		m.t.Errorf("error %v, want %q", err, want)
+		m.t.Errorf("Sample = %v, want an error with %q", err, want)
 	}
 }
 
-func TestCoresThatAnEngineCanUse(t *testing.T) {
+func TestLoadIsRelativeToUsableCores(t *testing.T) {
 	for name, tc := range map[string]struct {
 		program           string
 		cores, own, child int
@@ -150,11 +147,12 @@ func TestCoresThatAnEngineCanUse(t *testing.T) {
 		"odd name":                {"a) R 1 (b", 0, 200, 0, nil, 0.25},
 		"affinity":                {"java", 0, 200, 0, map[string]string{procFile(10, "status"): "Name:\tjava\nCpus_allowed:\t00,00000005\n"}, 0.5},
 		"quota of an ancestor": {"java", 8, 50, 0, map[string]string{
-			procFile(10, "cgroup"): "0::/a.slice/b.service\n", cgroupRoot + "/a.slice/cpu.max": "50000 100000\n", cgroupRoot + "/a.slice/b.service/cpu.max": "max 100000\n",
+			procFile(10, "cgroup"): "0::/a.slice/b.service\n", cgroupRoot + "/a.slice/cpu.max": "50000 100000\n",
+			cgroupRoot + "/a.slice/b.service/cpu.max": "max 100000\n",
 		}, 0.5},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t)
+			m := newFakeMachine(t)
 			m.cores = tc.cores
 			engine, child, stranger := m.engine(tc.program), m.start(5, 10, "worker"), m.start(20, 1, "backup")
 			for name, text := range tc.files {
@@ -169,7 +167,7 @@ func TestCoresThatAnEngineCanUse(t *testing.T) {
 }
 
 func TestInterpreterIsRecognizedByItsExecutable(t *testing.T) {
-	m := newMachine(t)
+	m := newFakeMachine(t)
 	engine := m.engine("my-dashboard")
 	m.link(procFile(10, "exe"), "/usr/bin/python3.11 (deleted)")
 	m.want("at first", 0)
@@ -177,8 +175,8 @@ func TestInterpreterIsRecognizedByItsExecutable(t *testing.T) {
 	m.want("busy", 1)
 }
 
-func TestWorkersThatShareTheSocket(t *testing.T) {
-	m := newMachine(t)
+func TestAllWorkersSharingASocketAreMeasured(t *testing.T) {
+	m := newFakeMachine(t)
 	m.cores = 2
 	m.start(30, 1, "gunicorn") // the IDs have wrapped around
 	first, second := m.start(10, 30, "gunicorn"), m.start(11, 30, "gunicorn")
@@ -188,8 +186,8 @@ func TestWorkersThatShareTheSocket(t *testing.T) {
 	m.want("both are counted", 0.75)
 }
 
-func TestChildrenStartAndExit(t *testing.T) {
-	m := newMachine(t)
+func TestMeterFollowsChildrenAndIgnoresReusedIDs(t *testing.T) {
+	m := newFakeMachine(t)
 	engine := m.engine("server")
 	m.start(11, 10, "worker").own = 1e6
 	m.want("at first", 0)
@@ -211,9 +209,9 @@ func TestChildrenStartAndExit(t *testing.T) {
 	m.want("false children", 0)
 }
 
-func TestEngineRestarts(t *testing.T) {
+func TestMeterFindsRestartedEngine(t *testing.T) {
 	for _, pid := range []int{10, 11} {
-		m := newMachine(t)
+		m := newFakeMachine(t)
 		m.engine("R").own = 5000
 		m.want("at first", 0)
 		m.exit(10)
@@ -227,19 +225,19 @@ func TestEngineRestarts(t *testing.T) {
 	}
 }
 
-func TestWhichListenerIsTheEngine(t *testing.T) {
-	for name, others := range map[string]func(*mock){
-		"any IPv4 address": func(m *mock) { m.listen("0.0.0.0:3838", 10); m.listen("[::]:3838", 20) },
-		"any address":      func(m *mock) { m.listen("[::]:3838", 10); m.listen("127.0.0.2:3838", 20) },
-		"mapped address":   func(m *mock) { m.listen("[::ffff:127.0.0.1]:3838", 10); m.listen("127.0.0.1:3839", 20) },
-		"socket activation": func(m *mock) {
+func TestMeterFindsEngineAmongSimilarListeners(t *testing.T) {
+	for name, others := range map[string]func(*fakeMachine){
+		"any IPv4 address": func(m *fakeMachine) { m.listen("0.0.0.0:3838", 10); m.listen("[::]:3838", 20) },
+		"any address":      func(m *fakeMachine) { m.listen("[::]:3838", 10); m.listen("127.0.0.2:3838", 20) },
+		"mapped address":   func(m *fakeMachine) { m.listen("[::ffff:127.0.0.1]:3838", 10); m.listen("127.0.0.1:3839", 20) },
+		"socket activation": func(m *fakeMachine) {
 			m.start(50, 0, "systemd")
 			m.procs[10].parent, m.procs[20].parent = 50, 50
 			m.listen("127.0.0.1:3838", 50, 10)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMachine(t)
+			m := newFakeMachine(t)
 			engine, other := m.start(10, 1, "server"), m.start(20, 2, "server")
 			others(m)
 			m.want("at first", 0)
@@ -249,20 +247,20 @@ func TestWhichListenerIsTheEngine(t *testing.T) {
 	}
 }
 
-func TestForwardersAreNotEngines(t *testing.T) {
+func TestPortForwardersAreNotMeasuredAsEngines(t *testing.T) {
 	for _, name := range []string{"docker-proxy", "ssh", "systemd", "systemd-socket-proxyd", "nginx"} {
-		m := newMachine(t)
+		m := newFakeMachine(t)
 		m.engine(name)
 		m.wantError("only forwards")
 	}
-	m := newMachine(t)
+	m := newFakeMachine(t)
 	m.start(agentPID, 1, "usher")
 	m.listen("127.0.0.1:3838", agentPID)
 	m.wantError("not visible")
 }
 
-func TestSearchesAreRare(t *testing.T) {
-	m := newMachine(t)
+func TestFailedProcessSearchesBackOff(t *testing.T) {
+	m := newFakeMachine(t)
 	m.start(20, 1, "stranger")
 	m.listen("127.0.0.1:3838") // its process is hidden
 	m.listen("[::]:3838", 20)
@@ -272,18 +270,18 @@ func TestSearchesAreRare(t *testing.T) {
 		searches[m.meter.searchedAt] = true
 	}
 	if len(searches) > 12 {
-		t.Errorf("%d searches in 20 minutes", len(searches))
+		t.Errorf("the meter searched %d times in 20 minutes, want at most 12", len(searches))
 	}
 
-	m = newMachine(t)
+	m = newFakeMachine(t)
 	m.engine("R")
 	m.want("at first", 0)
 	m.write("proc/net/tcp", "header\n")
 	m.want("a sample does not read the sockets", 0)
 }
 
-func TestProcessByName(t *testing.T) {
-	m := newMachine(t)
+func TestMeterFindsProcessesByName(t *testing.T) {
+	m := newFakeMachine(t)
 	m.meter.name = "Analytics-Server-Main.exe"
 	m.start(20, 1, "analytics")
 	m.wantError("no process named Analytics-Server-Main.exe")
@@ -296,9 +294,11 @@ func TestProcessByName(t *testing.T) {
 	m.want("one of them exits", 0.25)
 }
 
-func TestUnit(t *testing.T) {
-	for _, slice := range []string{"system.slice/system-app.slice", "unified/system.slice", "user.slice/user-1.slice/user@1.service/app.slice"} {
-		m := newMachine(t)
+func TestSystemdUnitIsMeasuredThroughItsCgroup(t *testing.T) {
+	for _, slice := range []string{
+		"system.slice/system-app.slice", "unified/system.slice", "user.slice/user-1.slice/user@1.service/app.slice",
+	} {
+		m := newFakeMachine(t)
 		m.meter.name = "app@1.service"
 		m.wantError("app@1.service is not running")
 		dir := cgroupRoot + "/" + slice + "/app@1.service"

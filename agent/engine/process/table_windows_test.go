@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTableAgreesWithTheOpenedProcess(t *testing.T) {
+func TestProcessTableHasOwnNameAndCPUTime(t *testing.T) {
 	pid := int32(os.Getpid())
 	used := func() float64 {
 		times, err := handle(pid).Times()
@@ -21,12 +21,12 @@ func TestTableAgreesWithTheOpenedProcess(t *testing.T) {
 	}
 	all := readTable()
 	if _, seconds, ok := all.times(t.Context(), pid); !ok || seconds < before-0.05 || seconds > used()+0.05 {
-		t.Errorf("got %v s (%t), want %v to %v s", seconds, ok, before, used())
+		t.Errorf("times = %v s, %t; want %v to %v s", seconds, ok, before, used())
 	}
 	if got, want := all.names(t.Context(), pid)[0], normalize(filepath.Base(os.Args[0])); got != want {
-		t.Errorf("got the name %q, want %q", got, want)
+		t.Errorf("names = %q, want %q", got, want)
 	}
 	if _, _, ok := all.times(t.Context(), -1); ok {
-		t.Error("a process that does not exist has a CPU time")
+		t.Error("times of a process that does not exist is valid, want false")
 	}
 }

@@ -46,7 +46,8 @@ func codeOf(err error) string {
 
 // unexpected returns the error for a response that the driver does not understand.
 func unexpected(call string, why any) error {
-	return fail(engine.CodeBadAnswer, "unexpected response to %s: %.300s; check the address and the product's version", call, fmt.Sprint(why))
+	return fail(engine.CodeBadAnswer, "unexpected response to %s: %.300s; check the address and the product's version",
+		call, fmt.Sprint(why))
 }
 
 // readCredential reads a text file in any encoding that Windows writes. key names it in the node's configuration.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/fsm"
 	"github.com/ushercluster/usher/fsm/peer"
 )
@@ -22,13 +23,13 @@ func hookNodes() []*fsm.Node {
 	}
 }
 
-func TestNodeOf(t *testing.T) {
+func TestEngineURIMatchesNodeByNameOrAddress(t *testing.T) {
 	for uri, want := range map[string]peer.ID{
 		"wss://N1.Corp.Example.:4747/": "1", "n1:4747": "1", "https://10.0.0.1": "1", "n2": "2", "wss://[fd00::2]:4747": "2",
 		"twin.west": "4", "twin": "", "n10": "", "n2.other.example": "", "10.0.0.9": "", "": "", "%": "",
 	} {
 		if got := nodeOf(uri, hookNodes()); got != want {
-			t.Errorf("%q: node %q, want %q", uri, got, want)
+			t.Errorf("nodeOf(%q) = %q, want %q", uri, got, want)
 		}
 	}
 }
@@ -46,7 +47,7 @@ func askHook(t *testing.T, base, body string) (w *httptest.ResponseRecorder, ask
 	return w, asked
 }
 
-func TestHook(t *testing.T) {
+func TestLoadBalancingHookRanksOfferedEngines(t *testing.T) {
 	const all = `{"AppName":"A","QlikSenseEngines":["twin.west","twin.east","y","n1","x","n2"]}`
 	for _, c := range [][3]string{
 		{"/sense/", all, `200 {"AppName":"A","QlikSenseEngines":["n2","n1","y","x","twin.east"]}…{sense A CORP\jörg`},
@@ -67,10 +68,10 @@ func FuzzHook(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body string) {
 		var in, out priorities
 		if w, _ := askHook(t, "", body); w.Code == http.StatusOK && json.Unmarshal([]byte(body), &in) == nil {
-			check(t, json.Unmarshal(w.Body.Bytes(), &out))
+			testkit.OK(t, json.Unmarshal(w.Body.Bytes(), &out))
 		}
 		if slices.ContainsFunc(out.Engines, func(e string) bool { return !slices.Contains(in.Engines, e) }) {
-			t.Errorf("offered %q, got %q", in.Engines, out.Engines)
+			t.Errorf("the hook returned the engines %q, want only some of %q", out.Engines, in.Engines)
 		}
 	})
 }

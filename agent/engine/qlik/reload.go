@@ -14,7 +14,7 @@ import (
 
 const (
 	pollEvery   = 2 * time.Second
-	maxSilence  = 5 * time.Minute // without a usable status; a Qlik service can restart in this time
+	maxSilence  = 5 * time.Minute // how long to wait without a usable status; enough for a Qlik service to restart
 	stopTimeout = 4 * time.Second // for stopping the work in Qlik after a cancellation
 
 	zeroID = "00000000-0000-0000-0000-000000000000"

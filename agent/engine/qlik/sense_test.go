@@ -32,18 +32,13 @@ func bubble(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	testkit.OK(t, err)
-}
-
 // mentions checks that got contains the parts of want, which are separated by "…", in order.
 func mentions(t *testing.T, got, want string) {
 	t.Helper()
 	rest, ok := got, false
 	for part := range strings.SplitSeq(want, "…") {
 		if _, rest, ok = strings.Cut(rest, part); !ok {
-			t.Errorf("got %.2000q, want %q", got, want)
+			t.Errorf("got %.2000q, want it to contain %q", got, want)
 			return
 		}
 	}
@@ -103,7 +98,7 @@ func reload(t *testing.T, d engine.Driver, document string, cancelAfter time.Dur
 	var out strings.Builder
 	res, err := d.Reload(ctx, engine.ReloadRequest{Document: document, TimeoutSeconds: 400, Progress: &out})
 	if deadline, _ := ctx.Deadline(); time.Since(deadline) > stopTimeout {
-		t.Errorf("the reload returned %v after its cancellation", time.Since(deadline))
+		t.Errorf("Reload returned %v after its cancellation, want at most %v", time.Since(deadline), stopTimeout)
 	}
 	if err != nil {
 		return fmt.Sprintf("%s%v permanent=%t", &out, err, err.Permanent)
@@ -114,50 +109,53 @@ func reload(t *testing.T, d engine.Driver, document string, cancelAfter time.Dur
 // statusWith runs an engine with a driver for 15 s.
 func statusWith(t *testing.T, name string, d engine.ProductDriver, o engine.Options) engine.Status {
 	cfg, err := engine.ParseFlag("qlik=http://127.0.0.1:80")
-	check(t, err)
+	testkit.OK(t, err)
 	o.Products = map[string]engine.ProductDriver{name: d}
 	e, err := engine.New(cfg, o)
-	check(t, err)
+	testkit.OK(t, err)
 	e.SetDriver(engine.DriverSettings{Driver: name})
-	check(t, e.SetProbe(""))
+	testkit.OK(t, e.SetProbe(""))
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
-	check(t, e.Run(ctx))
+	testkit.OK(t, e.Run(ctx))
 	return e.Status()
 }
 
-func TestSenseHealth(t *testing.T) {
+func TestSenseHealthCheckDecidesHealthAndLoad(t *testing.T) {
 	for body, want := range map[string]string{
-		`{"cpu":{"total":37.5},"apps":{"in_memory_docs":["a","b","z"],"loaded_docs":["b"],"active_docs":["SessionApp_1","z"]}}`: "=healthy 375 [b z]",
-		`{"cpu":{"total":1},"apps":{},"saturated":true}`:                                                                        "=healthy 1000 []",
-		`{"cpu":{"total":1e308},"apps":{},"mem":{"comitted":1}}`:                                                                "=healthy 999 []",
-		`{"cpu":{"total":-1},"apps":{}}`:                                                                                        "=unhealthy -1 …cpu.total",
-		`{"version":"99","cpu":{"percent":3},"apps":{}}`:                                                                        `=unhealthy -1 …version "99"`,
-		`{"cpu":{"total":1},"apps":{},"saturated":"yes"}`:                                                                       "=unhealthy -1 …unexpected response",
-		`{"cpu":{"total":1},"apps":{`:                                                                                           "=unhealthy -1 …unexpected response",
-		"null":                                                                                                                  "=unhealthy -1 …unexpected response",
-		"<html>Sign in":                                                                                                         "=unhealthy -1 …unexpected response",
-		"huge":                                                                                                                  "=unhealthy -1 …longer than 1 MiB",
-		"hang":                                                                                                                  "=unhealthy -1 …timed out…blocked=true",
-		"close":                                                                                                                 "=unhealthy -1 …no response from 127.0.0.1:4747…blocked=false",
-		"302":                                                                                                                   "=unhealthy -1 …status 302",
-		"404":                                                                                                                   "=unhealthy -1 …status 404",
-		"503":                                                                                                                   "=unhealthy -1 …status 503",
-		"403":                                                                                                                   "=healthy -1 …export the certificates again",
+		`{"cpu":{"total":37.5},"apps":{"in_memory_docs":["a","b","z"],"loaded_docs":["b"],` +
+			`"active_docs":["SessionApp_1","z"]}}`: "=healthy 375 [b z]",
+
+		`{"cpu":{"total":1},"apps":{},"saturated":true}`:         "=healthy 1000 []",
+		`{"cpu":{"total":1e308},"apps":{},"mem":{"comitted":1}}`: "=healthy 999 []",
+		`{"cpu":{"total":-1},"apps":{}}`:                         "=unhealthy -1 …cpu.total",
+		`{"version":"99","cpu":{"percent":3},"apps":{}}`:         `=unhealthy -1 …version "99"`,
+		`{"cpu":{"total":1},"apps":{},"saturated":"yes"}`:        "=unhealthy -1 …unexpected response",
+		`{"cpu":{"total":1},"apps":{`:                            "=unhealthy -1 …unexpected response",
+		"null":                                                   "=unhealthy -1 …unexpected response",
+		"<html>Sign in":                                          "=unhealthy -1 …unexpected response",
+		"huge":                                                   "=unhealthy -1 …longer than 1 MiB",
+		"hang":                                                   "=unhealthy -1 …timed out…blocked=true",
+		"close":                                                  "=unhealthy -1 …no response from 127.0.0.1:4747…blocked=false",
+		"302":                                                    "=unhealthy -1 …status 302",
+		"404":                                                    "=unhealthy -1 …status 404",
+		"503":                                                    "=unhealthy -1 …status 503",
+		"403":                                                    "=healthy -1 …export the certificates again",
 	} {
 		bubble(t, body, func(t *testing.T) {
 			d := newSense(t, enginePort, reply(body))
 			s := statusWith(t, engine.DriverQlikSense, d, engine.Options{Dial: d.Dial})
-			mentions(t, fmt.Sprintf("=%s %d %v %s blocked=%t", s.Health, s.Report.Permille(), s.Report.Keys(2), s.ReportErr, s.Blocked), want)
+			got := fmt.Sprintf("=%s %d %v %s blocked=%t", s.Health, s.Report.Permille(), s.Report.Keys(2), s.ReportErr, s.Blocked)
+			mentions(t, got, want)
 		})
 	}
 }
 
 // Users do not depend on the credentials, so the engine stays healthy whatever is wrong with them.
-func TestSenseCredentials(t *testing.T) {
+func TestBadSenseCredentialsLeaveEngineHealthy(t *testing.T) {
 	write := func(name, text string) func(*testing.T, *Sense) {
 		return func(t *testing.T, d *Sense) {
-			check(t, os.WriteFile(filepath.Join(d.Certificates, name), []byte(text), 0o600))
+			testkit.OK(t, os.WriteFile(filepath.Join(d.Certificates, name), []byte(text), 0o600))
 		}
 	}
 	for want, spoil := range map[string]func(*testing.T, *Sense){
@@ -171,7 +169,7 @@ func TestSenseCredentials(t *testing.T) {
 		"at most 65536 bytes":                                   write("root.pem", strings.Repeat("x", maxCredential+1)),
 		"rejected the connection": func(t *testing.T, d *Sense) {
 			other := qliktest.NewSite(t).Dir
-			check(t, os.Rename(filepath.Join(d.Certificates, "root.pem"), filepath.Join(other, "root.pem")))
+			testkit.OK(t, os.Rename(filepath.Join(d.Certificates, "root.pem"), filepath.Join(other, "root.pem")))
 			d.Certificates = other
 		},
 	} {
@@ -182,13 +180,13 @@ func TestSenseCredentials(t *testing.T) {
 			mentions(t, fmt.Sprint(err), want)
 			mentions(t, reload(t, d, "sales", 0), want)
 			if s := statusWith(t, engine.DriverQlikSense, d, engine.Options{Dial: d.Dial}); s.Health != peer.Healthy || s.Report != nil {
-				t.Errorf("status: %+v", s)
+				t.Errorf("Status = %+v, want healthy without a report", s)
 			}
 		})
 	}
 }
 
-func TestSenseReload(t *testing.T) {
+func TestSenseSavesAppOnlyAfterSuccessfulReload(t *testing.T) {
 	for name, c := range map[string]struct {
 		app, method, reply string
 		cancel             time.Duration
@@ -220,27 +218,28 @@ func TestSenseReload(t *testing.T) {
 		bubble(t, name, func(t *testing.T) {
 			var calls record[string]
 			d := newSense(t, enginePort, &qliktest.Engine{
-				Takes: 3500 * time.Millisecond, Replies: map[string]string{c.method: c.reply}, OnCall: func(c qliktest.Call) { calls.add(c.Method) },
+				Takes: 3500 * time.Millisecond, Replies: map[string]string{c.method: c.reply},
+				OnCall: func(c qliktest.Call) { calls.add(c.Method) },
 			})
 			began := time.Now()
 			mentions(t, reload(t, d, cmp.Or(c.app, "sales"), c.cancel), c.want)
 			synctest.Wait()
 			others := slices.DeleteFunc(calls.all(), func(m string) bool { return m == "GetProgress" })
 			if others[len(others)-1] != cmp.Or(c.last, "DoReloadEx") || slices.Contains(others, "DoSave") != (c.last == "DoSave") {
-				t.Errorf("calls: %v", others)
+				t.Errorf("the engine received %v, want %s last and no other DoSave", others, cmp.Or(c.last, "DoReloadEx"))
 			}
 			if polls := len(calls.all()) - len(others); polls > int(time.Since(began).Seconds())+1 {
-				t.Errorf("%d polls in %v", polls, time.Since(began))
+				t.Errorf("the driver polled %d times in %v, want at most once a second", polls, time.Since(began))
 			}
 		})
 	}
 }
 
-func TestSenseDoesNotSaveIfCanceledDuringTheLastPoll(t *testing.T) {
+func TestSenseDoesNotSaveAfterLateCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newSense(t, enginePort, &qliktest.Engine{Replies: map[string]string{"GetProgress": ""}, OnCall: func(c qliktest.Call) {
 			if c.Method == "DoSave" {
-				t.Error("the app was saved")
+				t.Error("the engine received DoSave, want no save after a cancellation")
 			}
 		}})
 		mentions(t, reload(t, d, "sales", time.Minute), "aborted…not saved")
@@ -253,7 +252,7 @@ func TestSenseReloadsHaveTheirOwnSessions(t *testing.T) {
 		d := newSense(t, enginePort, &qliktest.Engine{OnCall: func(c qliktest.Call) { sessions.add(c.Session) }})
 		mentions(t, reload(t, d, "a", 0)+reload(t, d, "b", 0), "OK…OK")
 		if got := slices.Compact(sessions.all()); len(got) != 2 || !strings.Contains(got[0], "UserId=sa_scheduler") {
-			t.Errorf("sessions: %q", got)
+			t.Errorf("two reloads used the sessions %q, want two of the user sa_scheduler", got)
 		}
 	})
 }
@@ -268,8 +267,9 @@ func inTurn(text string) func() string {
 	}
 }
 
-func TestRepositoryTask(t *testing.T) {
-	const running = `{"executionResult":{"status":2,"details":[{"detailCreatedDate":"2","message":"two"},{"detailCreatedDate":"1","message":"one"}]}}`
+func TestSenseTaskIsStartedFollowedAndStopped(t *testing.T) {
+	const running = `{"executionResult":{"status":2,` +
+		`"details":[{"detailCreatedDate":"2","message":"two"},{"detailCreatedDate":"1","message":"one"}]}}`
 	for name, c := range map[string]struct {
 		id, start, session, results, stop, want string
 		cancel                                  time.Duration
@@ -300,9 +300,11 @@ func TestRepositoryTask(t *testing.T) {
 			} {
 				next := inTurn(replies)
 				mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-					if key := r.FormValue("xrfkey"); len(key) != 16 || key != r.Header.Get("X-Qlik-Xrfkey") || r.Header.Get("X-Qlik-User") == "" ||
+					key := r.FormValue("xrfkey")
+					if len(key) != 16 || key != r.Header.Get("X-Qlik-Xrfkey") || r.Header.Get("X-Qlik-User") == "" ||
 						strings.HasSuffix(pattern, "result") && r.FormValue("filter") != "ExecutionId eq "+executionID {
-						t.Errorf("%s with %v", r.URL, r.Header)
+						t.Errorf("the repository received %s with %v, want matching keys, a user, and a filter for results",
+							r.URL, r.Header)
 					}
 					time.Sleep(10 * time.Millisecond)
 					reply(next())(w, r)
@@ -327,8 +329,8 @@ func FuzzHealth(f *testing.F) {
 			return
 		}
 		b, err := json.Marshal(h.report())
-		check(t, err)
+		testkit.OK(t, err)
 		_, err = engine.ParseReport(b)
-		check(t, err)
+		testkit.OK(t, err)
 	})
 }

@@ -141,7 +141,7 @@ func (t *edxTask) start(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
-		case r.Result == "TaskNotFound":
+		case r.Result == "TaskNotFound": // Another service may have it.
 		case r.Result == "FailedToContactDistributionService":
 			missing = errors.New("QlikView cannot reach a distribution service; check that it is running")
 		case r.Result == "Success" && isID(r.Execution):

@@ -14,7 +14,7 @@ import (
 	"github.com/ushercluster/usher/agent/engine"
 )
 
-// qmsNamespace is that of the oldest contract, which later versions of QlikView still offer.
+// qmsNamespace is the namespace of the oldest version of the API, which later versions of QlikView still offer.
 const qmsNamespace = "http://ws.qliktech.com/QMS/11/"
 
 // qmsClient calls the QlikView Management Service.

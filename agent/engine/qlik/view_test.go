@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/engine"
 	"github.com/ushercluster/usher/agent/engine/process"
 	"github.com/ushercluster/usher/agent/engine/qlik/qliktest"
@@ -48,7 +49,8 @@ func (q *qms) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	case len(m) < 32:
 	case m[8] == 1:
 		q.challenged.add(r.RemoteAddr)
-		challenge := "NTLMSSP\x00\x02\x00\x00\x00" + "\x0c\x00\x0c\x00\x30\x00\x00\x00" + "\x01\x02\x88\x00" + nonce + strings.Repeat("\x00", 8) +
+		challenge := "NTLMSSP\x00\x02\x00\x00\x00" + "\x0c\x00\x0c\x00\x30\x00\x00\x00" + "\x01\x02\x88\x00" +
+			nonce + strings.Repeat("\x00", 8) +
 			"\x04\x00\x04\x00\x3c\x00\x00\x00" + utf16le("Domain") + "\x00\x00\x00\x00"
 		w.Header().Set("Www-Authenticate", q.scheme+" "+base64.StdEncoding.EncodeToString([]byte(challenge)))
 	case slices.Contains(q.challenged.all(), r.RemoteAddr):
@@ -102,7 +104,8 @@ func (q *qms) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		result = el("LogFileFullPath", "task.txt") + el("Summary", "first\nsecond") + el("TaskId", taskID) + el("TaskStatus", status)
 	}
 	if result != "" {
-		result = fmt.Sprintf(`<%sResult xmlns:a="http://schemas.datacontract.org/2004/07/PIX.QMSAPI.DataObjects">%s</%[1]sResult>`, op, result)
+		const namespace = "http://schemas.datacontract.org/2004/07/PIX.QMSAPI.DataObjects"
+		result = fmt.Sprintf(`<%sResult xmlns:a="%s">%s</%[1]sResult>`, op, namespace, result)
 	}
 	result = soap(fmt.Sprintf(`<%sResponse xmlns="http://ws.qliktech.com/QMS/11/">%s</%[1]sResponse>`, op, result))
 	q.messages.add(string(b))
@@ -117,12 +120,12 @@ func newView(t *testing.T, h http.Handler, password string) *View {
 		Dial: host.DialContext, URL: "http://qms:4799/", User: `Domain\User`,
 		PasswordFile: filepath.Join(dir, "password"), EDXPasswordFile: filepath.Join(dir, "edx"),
 	}
-	check(t, os.WriteFile(v.PasswordFile, []byte(password), 0o600))
-	check(t, os.WriteFile(v.EDXPasswordFile, []byte("edx\n"), 0o600))
+	testkit.OK(t, os.WriteFile(v.PasswordFile, []byte(password), 0o600))
+	testkit.OK(t, os.WriteFile(v.EDXPasswordFile, []byte("edx\n"), 0o600))
 	return v
 }
 
-func TestEDX(t *testing.T) {
+func TestQlikViewTaskIsTriggeredFollowedAndAborted(t *testing.T) {
 	for name, c := range map[string]struct {
 		start, status, want string
 		cancel              time.Duration
@@ -149,13 +152,13 @@ func TestEDX(t *testing.T) {
 			q := &qms{scheme: "NTLM", start: cmp.Or(c.start, "Success"), status: inTurn(c.status)}
 			mentions(t, reload(t, newView(t, q, "Password"), "R&D <1>", c.cancel), c.want)
 			if aborted := strings.Contains(fmt.Sprint(q.messages.all()), "<taskID>"+taskID+"</taskID></AbortTask>"); aborted != c.aborts {
-				t.Errorf("aborted: %t", aborted)
+				t.Errorf("the service received AbortTask: %t, want %t", aborted, c.aborts)
 			}
 		})
 	}
 }
 
-func TestViewCheck(t *testing.T) {
+func TestQlikViewCheckExplainsCredentialAndProtocolErrors(t *testing.T) {
 	for name, c := range map[string]struct {
 		service        http.Handler
 		password, want string
@@ -187,7 +190,7 @@ func (name halfBusy) Sample(context.Context, time.Time, netip.AddrPort, int) (fl
 	return map[halfBusy]float64{"QVS.exe": 0.5}[name], nil
 }
 
-func TestViewHealthNeedsNoCredentials(t *testing.T) {
+func TestQlikViewHealthNeedsNoCredentials(t *testing.T) {
 	for status, want := range map[string]string{"200": "=healthy 500 <>", "503": "=unhealthy", "302": "=unhealthy", "hang": "=unhealthy"} {
 		bubble(t, status, func(t *testing.T) {
 			host, mux := memnet.New().Host("n1", "10.0.0.1"), http.NewServeMux()
@@ -208,7 +211,7 @@ func FuzzEnvelope(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body string) {
 		err := parseEnvelope("AbortTask", response{status: http.StatusOK, body: []byte(body)}, &edxStatus{})
 		if err == nil && !strings.Contains(body, "AbortTaskResponse") || strings.Contains(fmt.Sprint(err), "\n") {
-			t.Errorf("%q: %v", body, err)
+			t.Errorf("parseEnvelope(%q) = %v, want success only with the response element, and errors of one line", body, err)
 		}
 	})
 }

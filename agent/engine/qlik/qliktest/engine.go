@@ -72,7 +72,8 @@ type session struct {
 
 func (s *session) serve(ctx context.Context, name string) {
 	defer func() { s.cancel(); _ = s.conn.CloseNow(); s.reloads.Wait() }()
-	_ = s.conn.Write(ctx, websocket.MessageText, []byte(`{"jsonrpc":"2.0","method":"OnConnected","params":{"qSessionState":"SESSION_CREATED"}}`))
+	const connected = `{"jsonrpc":"2.0","method":"OnConnected","params":{"qSessionState":"SESSION_CREATED"}}`
+	_ = s.conn.Write(ctx, websocket.MessageText, []byte(connected))
 	for {
 		c := Call{App: s.app, Session: name}
 		if wsjson.Read(ctx, s.conn, &c) != nil {

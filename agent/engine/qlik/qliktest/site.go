@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/transport"
 )
 
@@ -32,24 +33,26 @@ type Site struct {
 func NewSite(t *testing.T) Site {
 	t.Helper()
 	public, key, err := ed25519.GenerateKey(nil)
-	check(t, err)
+	testkit.OK(t, err)
 	template := &x509.Certificate{
 		DNSNames: []string{ServerName}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
 		IsCA: true, BasicConstraintsValid: true,
 	}
 	template.Subject.CommonName = ServerName
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
-	check(t, err)
+	testkit.OK(t, err)
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	check(t, err)
+	testkit.OK(t, err)
 	s := Site{Dir: t.TempDir(), TLS: &tls.Config{ //nolint:gosec // Windows Server 2019 and earlier have no TLS 1.3
-		MinVersion: tls.VersionTLS12, MaxVersion: tls.VersionTLS12, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool(),
+		MinVersion: tls.VersionTLS12, MaxVersion: tls.VersionTLS12,
+		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool(),
 		Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: key}},
 	}}
 	root := &pem.Block{Type: "CERTIFICATE", Bytes: cert}
 	s.TLS.ClientCAs.AppendCertsFromPEM(pem.EncodeToMemory(root))
-	for name, b := range map[string]*pem.Block{"root.pem": root, "client.pem": root, "client_key.pem": {Type: "PRIVATE KEY", Bytes: secret}} {
-		check(t, os.WriteFile(filepath.Join(s.Dir, name), pem.EncodeToMemory(b), 0o600))
+	files := map[string]*pem.Block{"root.pem": root, "client.pem": root, "client_key.pem": {Type: "PRIVATE KEY", Bytes: secret}}
+	for name, b := range files {
+		testkit.OK(t, os.WriteFile(filepath.Join(s.Dir, name), pem.EncodeToMemory(b), 0o600))
 	}
 	return s
 }
@@ -58,7 +61,7 @@ func NewSite(t *testing.T) Site {
 func Serve(t *testing.T, host transport.Network, addr string, c *tls.Config, h http.Handler) net.Listener {
 	t.Helper()
 	ln, err := host.Listen(t.Context(), "tcp", addr)
-	check(t, err)
+	testkit.OK(t, err)
 	if c != nil {
 		ln = tls.NewListener(ln, c)
 	}
@@ -66,11 +69,4 @@ func Serve(t *testing.T, host transport.Network, addr string, c *tls.Config, h h
 	go func() { _ = s.Serve(ln) }()
 	t.Cleanup(func() { _ = s.Close() })
 	return ln
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -1,4 +1,4 @@
-// TestEnigma runs this file with the mock engine's address and certificates as arguments, and the driver's requests as input.
+// enigma_test.go runs this file with the mock engine's address and certificates as arguments, and the driver's requests as input.
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const { test } = require('node:test');

@@ -17,7 +17,7 @@ const MaxBytes = 32 << 10
 
 // Line is one line of the file.
 type Line struct {
-	Number int    // in the input of Parse, from 1
+	Number int    // line number in the input of Parse, from 1
 	Tag    string // in upper case, without surrounding spaces
 	Value  string // as in the file
 	From   time.Time
@@ -71,7 +71,7 @@ func Parse(b []byte) (*File, error) {
 	return f, nil
 }
 
-// Until is the end of the whole license, exclusive, from TIMELIMIT. Zero means never.
+// Until returns the exclusive end of the whole license, from TIMELIMIT. Zero means that it never ends.
 func (f *File) Until() time.Time {
 	for _, l := range f.Lines {
 		if l.Tag == tagTimeLimit {
@@ -91,8 +91,7 @@ func (l Line) limit() time.Time {
 	return until
 }
 
-// Export is the file in a form that others can read and verify: Text, with the signature if there
-// is one.
+// Export returns the file in a form that others can read and verify: Text, with the signature if there is one.
 func (f *File) Export() string {
 	if f.Signer == "" {
 		return f.Text
@@ -130,7 +129,7 @@ func (e Errors) with(line int, format string, args ...any) Errors {
 	return append(e, LineError{line, fmt.Sprintf(format, args...)})
 }
 
-// errOrNil keeps an empty list from becoming a non-nil error.
+// errOrNil returns e, or nil if it is empty. An empty list would otherwise become a non-nil error.
 func (e Errors) errOrNil() error {
 	if len(e) == 0 {
 		return nil
@@ -192,7 +191,8 @@ func (f *File) readRows(rows []row) error {
 		case frameKnown:
 			continue
 		case frameUnknown:
-			f.Notes = append(f.Notes, fmt.Sprintf("the first line, %s, has no semicolon: it is kept, but its meaning is not known", quote(r.text)))
+			const note = "the first line, %s, has no semicolon: it is kept, but its meaning is not known"
+			f.Notes = append(f.Notes, fmt.Sprintf(note, quote(r.text)))
 			continue
 		}
 		l, err := readLine(r)
@@ -293,7 +293,8 @@ func parseTime(column string, end bool) (time.Time, error) {
 		t, err = time.Parse(time.RFC3339, text)
 	}
 	if t = t.UTC(); err != nil || t.Year() < firstYear || t.Year() > lastYear {
-		return time.Time{}, fmt.Errorf("%s is not a date: write 2026-12-31, or a time such as 2026-12-31T18:00:00Z (RFC 3339), in the years %d to %d", quote(text), firstYear, lastYear)
+		return time.Time{}, fmt.Errorf("%s is not a date: write 2026-12-31, or a time such as 2026-12-31T18:00:00Z (RFC 3339), "+
+			"in the years %d to %d", quote(text), firstYear, lastYear)
 	}
 	if day && end {
 		if t = t.AddDate(0, 0, 1); t.Year() > lastYear {
@@ -303,7 +304,7 @@ func parseTime(column string, end bool) (time.Time, error) {
 	return t, nil
 }
 
-// quote shows a part of the file in a message.
+// quote shortens and quotes a part of the file for a message.
 func quote(s string) string {
 	if r := []rune(s); len(r) > maxQuoted {
 		s = string(r[:maxQuoted]) + "..."

@@ -50,24 +50,16 @@ func describe(b []byte) string {
 	return s.String()
 }
 
-func TestGolden(t *testing.T) {
+func TestSampleLicensesMatchGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.lef")
 	if err != nil || len(files) < 4 {
-		t.Fatal(files, err)
+		t.Fatalf("Glob = %q, %v; want at least four sample licenses", files, err)
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			b, err := os.ReadFile(file)
 			testkit.OK(t, err)
-			path, got := strings.TrimSuffix(file, ".lef")+".golden", describe(b)
-			if testkit.Updating() {
-				testkit.OK(t, os.WriteFile(path, []byte(got), 0o644))
-			}
-			want, err := os.ReadFile(path)
-			testkit.OK(t, err)
-			if diff := cmp.Diff(string(want), got); diff != "" {
-				t.Errorf("%s (-want +got):\n%s", path, diff)
-			}
+			testkit.Golden(t, strings.TrimSuffix(file, ".lef")+".golden", describe(b))
 		})
 	}
 }
@@ -80,8 +72,7 @@ func encodeUTF16(order binary.AppendByteOrder, text string) string {
 	return string(b)
 }
 
-// TestEncodings checks that the encoding of a file does not change its meaning.
-func TestEncodings(t *testing.T) {
+func TestEncodingDoesNotChangeLicenseMeaning(t *testing.T) {
 	const want = "NAME;Größe 𝄞\nTOKENS;5\n"
 	for name, in := range map[string]string{
 		"as it is":                want,
@@ -95,13 +86,13 @@ func TestEncodings(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f, err := Parse([]byte(in))
 			if err != nil || f.Text != want || len(f.Lines) != 2 || f.Lines[1].Tag != "TOKENS" {
-				t.Errorf("%+v, %v", f, err)
+				t.Errorf("Parse = %+v, %v; want the two lines of %q", f, err, want)
 			}
 		})
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestParseRejectsMalformedLicenses(t *testing.T) {
 	le := encodeUTF16(binary.LittleEndian, "TOKENS;5")
 	for _, c := range []struct{ name, in, want string }{
 		{"empty", "", "NUMBER_OF_CLUSTER_NODES;2"},
@@ -135,18 +126,18 @@ func TestRefused(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			f, err := Parse([]byte(c.in))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%+v, %v", f, err)
+				t.Errorf("Parse = %+v, %v; want an error with %q", f, err, c.want)
 			}
 		})
 	}
 	_, err := Parse([]byte(strings.Repeat("A;1\nB\n", 50)))
 	var errs Errors
 	if !errors.As(err, &errs) || len(errs) != 20 || errs[19].Line != 40 {
-		t.Errorf("%v", err)
+		t.Errorf("Parse of 50 malformed lines = %v, want the first 20 errors, up to line 40", err)
 	}
 }
 
-func TestPeriods(t *testing.T) {
+func TestValidityPeriodIncludesItsLastDay(t *testing.T) {
 	day := func(y, m, d int) time.Time { return time.Date(y, time.Month(m), d, 0, 0, 0, 0, time.UTC) }
 	for _, c := range []struct {
 		columns     string
@@ -161,16 +152,16 @@ func TestPeriods(t *testing.T) {
 	} {
 		f, err := Parse([]byte("A;1;" + c.columns))
 		if err != nil {
-			t.Errorf("%s: %v", c.columns, err)
+			t.Errorf("Parse with the period %q = %v, want no error", c.columns, err)
 			continue
 		}
 		if l := f.Lines[0]; l.From != c.from || l.Until != c.until {
-			t.Errorf("%s: from %s until %s", c.columns, l.From, l.Until)
+			t.Errorf("the period %q runs from %s until %s, want from %s until %s", c.columns, l.From, l.Until, c.from, c.until)
 		}
 	}
 }
 
-func TestUntil(t *testing.T) {
+func TestLicenseEndsAtEarlierTimeLimitDate(t *testing.T) {
 	for in, want := range map[string]string{
 		"A;1":                   "0001-01-01T00:00:00Z",
 		"TimeLimit; 2026-12-31": "2027-01-01T00:00:00Z",
@@ -186,10 +177,10 @@ func TestUntil(t *testing.T) {
 		f, err := Parse([]byte(in))
 		testkit.OK(t, err)
 		if got := f.Until().Format(time.RFC3339); got != want {
-			t.Errorf("%s: %s", in, got)
+			t.Errorf("Until of %q = %s, want %s", in, got, want)
 		}
 		if noted := len(f.Notes) == 1; noted != (strings.HasPrefix(in, "TIMELIMIT;30") || in == "TIMELIMIT;") {
-			t.Errorf("%s: %q", in, f.Notes)
+			t.Errorf("the notes on %q are %q, want one only if part of TIMELIMIT has no effect", in, f.Notes)
 		}
 	}
 }
@@ -212,33 +203,34 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if len(first.Export()) > MaxBytes {
-			t.Errorf("%d bytes", len(first.Export()))
+			t.Errorf("Export has %d bytes, want at most %d", len(first.Export()), MaxBytes)
 		}
 		terms, termsErr := first.Terms(nil)
 		if accepted, err := first.Accept(nil, time.Unix(0, 0)); err == nil && (termsErr != nil || len(accepted) < len(terms)) {
-			t.Errorf("accepted as %v, but its terms are %v, %v", accepted, terms, termsErr)
+			t.Errorf("Accept = %v, but Terms = %v, %v; want Terms to succeed with no more terms", accepted, terms, termsErr)
 		}
 		for _, text := range []string{first.Text, first.Export()} {
 			again, err := Parse([]byte(text))
 			if err != nil {
-				t.Fatalf("%q: %v", text, err)
+				t.Fatalf("Parse of the canonical form %q = %v, want no error", text, err)
 			}
 			// Line numbers are those of the input.
-			if diff := cmp.Diff(first, again, cmpopts.IgnoreFields(Line{}, "Number"), cmpopts.IgnoreFields(File{}, "Signer", "Signature")); diff != "" {
-				t.Errorf("%q:\n%s", text, diff)
+			ignored := cmp.Options{cmpopts.IgnoreFields(Line{}, "Number"), cmpopts.IgnoreFields(File{}, "Signer", "Signature")}
+			if diff := cmp.Diff(first, again, ignored); diff != "" {
+				t.Errorf("Parse of the canonical form %q (-want +got):\n%s", text, diff)
 			}
 			if text == first.Export() && (first.Signer != again.Signer || first.Signature != again.Signature) {
-				t.Errorf("the signature is another one: %q", text)
+				t.Errorf("Parse of the export %q gives another signer or signature, want the original ones", text)
 			}
 			got, err := again.Terms(nil)
 			if diff := cmp.Diff(terms, got); diff != "" || (err == nil) != (termsErr == nil) {
-				t.Errorf("%q: %v:\n%s", text, err, diff)
+				t.Errorf("Terms of the canonical form %q = %v, want %v (-want +got):\n%s", text, err, termsErr, diff)
 			}
 		}
 	})
 }
 
-func TestTerms(t *testing.T) {
+func TestTermsRejectOverlappingLinesAndInvalidCounts(t *testing.T) {
 	aliases := map[string]Kind{"NAMED_USERS": Named, "DEVICES": Named, "TOKENS": Session}
 	for _, c := range []struct{ name, in, want string }{
 		{"none", "PRODUCTLEVEL;10", ""},
@@ -272,16 +264,16 @@ func TestTerms(t *testing.T) {
 				got = append(got, string(term.Kind)+" "+strconv.Itoa(term.Count))
 			}
 			if err != nil && (c.want == "" || !strings.Contains(err.Error(), c.want)) || err == nil && strings.Join(got, ", ") != c.want {
-				t.Errorf("%q, %v", got, err)
+				t.Errorf("Terms = %q, %v; want %q", got, err, c.want)
 			}
 		})
 	}
 }
 
-func TestParseAliases(t *testing.T) {
+func TestParseAliasesNormalizesTagsAndRejectsConflicts(t *testing.T) {
 	got, err := ParseAliases([]string{"named_users=named", " Devices = Named ", "DEVICES=named", "SEATS=session"})
 	if diff := cmp.Diff(map[string]Kind{"NAMED_USERS": Named, "DEVICES": Named, "SEATS": Session}, got); diff != "" || err != nil {
-		t.Error(diff, err)
+		t.Errorf("ParseAliases = %v, want no error (-want +got):\n%s", err, diff)
 	}
 	for in, want := range map[string]string{
 		"NAMED":           "write TAG=kind",
@@ -294,7 +286,7 @@ func TestParseAliases(t *testing.T) {
 		"SEATS=usage":     "SEATS already means session",
 	} {
 		if _, err := ParseAliases([]string{"SEATS=session", in}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v", in, err)
+			t.Errorf("ParseAliases(%q) = %v, want an error with %q", in, err, want)
 		}
 	}
 }

@@ -71,7 +71,8 @@ func splitEnvelope(rows []row) (body, seal []row, err error) {
 			continue
 		}
 		if at[m] >= 0 {
-			return nil, nil, Errors{}.with(r.number, "%s is already in line %d: a file must have only one license", marks[m], rows[at[m]].number)
+			return nil, nil, Errors{}.with(r.number, "%s is already in line %d: a file must have only one license",
+				marks[m], rows[at[m]].number)
 		}
 		at[m], found = i, true
 	}
@@ -90,7 +91,7 @@ func splitEnvelope(rows []row) (body, seal []row, err error) {
 		return nil, nil, Errors{}.with(rows[0].number, "there is text before %s: %s", markBegin, alone)
 	case end < len(rows)-1:
 		return nil, nil, Errors{}.with(rows[end+1].number, "there is text after %s: %s", markEnd, alone)
-	case end-sign < 3:
+	case end-sign < 3: // The key and the signature need at least one line each.
 		return nil, nil, Errors{}.with(rows[sign].number, "the signer's key and the signature must follow: copy the whole signed license")
 	}
 	return rows[begin+1 : sign], rows[sign+1 : end], nil
@@ -125,8 +126,7 @@ const (
 	publicPrefix  = "usher-license-signer-"
 )
 
-// NewKey creates a key to sign licenses. The private text can sign in its owner's name; the public
-// one verifies.
+// NewKey creates a key pair as text. The private key signs licenses in its owner's name, and the public key verifies them.
 func NewKey() (private, public string, err error) {
 	_, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -155,7 +155,7 @@ func CheckPublic(text string) error {
 	return nil
 }
 
-// privateKey never shows the text in its errors. It ignores surrounding white space.
+// privateKey parses a private key, ignoring surrounding white space. Its errors never include the text.
 func privateKey(text string) (ed25519.PrivateKey, error) {
 	text = strings.TrimSpace(text)
 	if strings.HasPrefix(text, publicPrefix) {

@@ -3,7 +3,6 @@ package license
 import (
 	"bytes"
 	"errors"
-	"os"
 	"strings"
 	"testing"
 
@@ -22,22 +21,12 @@ func signed(t testing.TB, lines string) string {
 
 const sample = "synthetic sample\nNUMBER_OF_CLUSTER_NODES;2\nNAMED_CALS;25\n"
 
-// TestSignedGolden keeps the format of signed files: licenses that have been issued must stay
-// valid.
-func TestSignedGolden(t *testing.T) {
-	got := signed(t, sample)
-	if testkit.Updating() {
-		testkit.OK(t, os.WriteFile("testdata/signed.txt", []byte(got), 0o644))
-	}
-	want, err := os.ReadFile("testdata/signed.txt")
-	if err != nil || string(want) != got {
-		t.Errorf("%v, got\n%s", err, got)
-	}
+// The format must not change, because licenses that have been issued must stay valid.
+func TestSignedFormatMatchesGoldenFile(t *testing.T) {
+	testkit.Golden(t, "testdata/signed.txt", signed(t, sample))
 }
 
-// TestSignatureSurvivesMail checks that typical changes by mail programs and editors do not break
-// the signature.
-func TestSignatureSurvivesMail(t *testing.T) {
+func TestSignatureSurvivesWhitespaceChangesByMailPrograms(t *testing.T) {
 	whole := signed(t, sample)
 	public, err := PublicOf(testKey())
 	testkit.OK(t, err)
@@ -54,20 +43,19 @@ func TestSignatureSurvivesMail(t *testing.T) {
 			f, err := Parse([]byte(in))
 			testkit.OK(t, err)
 			if f.Signer != public || f.Text != sample || f.Export() != whole || len(f.Lines) != 2 {
-				t.Errorf("%+v", f)
+				t.Errorf("Parse = %+v, want the original signer, text and export", f)
 			}
 		})
 	}
 }
 
-// TestEveryChange changes each character of a signed file, and removes or repeats each line: none
-// of the results is accepted.
-func TestEveryChange(t *testing.T) {
+// The test changes each character of a signed file, and removes or repeats each line.
+func TestAnyChangeToSignedLicenseIsRejected(t *testing.T) {
 	whole := signed(t, sample)
 	refused := func(what, in string) {
 		t.Helper()
 		if f, err := Parse([]byte(in)); err == nil {
-			t.Errorf("%s: taken: %+v", what, f)
+			t.Errorf("Parse after the change %q = %+v, want an error", what, f)
 		}
 	}
 	for i := range whole {
@@ -82,7 +70,7 @@ func TestEveryChange(t *testing.T) {
 	}
 }
 
-func TestSignatureRefused(t *testing.T) {
+func TestDamagedSignedLicenseGetsSpecificError(t *testing.T) {
 	whole := signed(t, sample)
 	public, _ := PublicOf(testKey())
 	_, other, err := NewKey()
@@ -108,16 +96,16 @@ func TestSignatureRefused(t *testing.T) {
 			in := strings.Replace(whole, c.old, c.now, 1)
 			f, err := Parse([]byte(in))
 			if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), testKey()) {
-				t.Errorf("%+v, %v", f, err)
+				t.Errorf("Parse = %+v, %v; want an error with %q and without the private key", f, err, c.want)
 			}
 			if changed := strings.HasPrefix(c.want, "the signature does not match"); changed != errors.Is(err, ErrChanged) {
-				t.Errorf("ErrChanged: %v", !changed)
+				t.Errorf("Parse = %v, want ErrChanged: %t", err, changed)
 			}
 		})
 	}
 }
 
-func TestSignRefuses(t *testing.T) {
+func TestSignRejectsInvalidLinesAndKeys(t *testing.T) {
 	public, _ := PublicOf(testKey())
 	for _, c := range []struct{ name, in, key, want string }{
 		{"malformed", "A;1\nB", testKey(), "line 2:"},
@@ -129,30 +117,34 @@ func TestSignRefuses(t *testing.T) {
 		{"no room for the signature", "A;" + strings.Repeat("x", MaxBytes-10), testKey(), "the file is over 32768 bytes"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if b, err := Sign([]byte(c.in), c.key); err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "AAAA") {
-				t.Errorf("%s, %v", b, err)
+			b, err := Sign([]byte(c.in), c.key)
+			if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "AAAA") {
+				t.Errorf("Sign = %s, %v; want an error with %q and without the private key", b, err, c.want)
 			}
 		})
 	}
 }
 
-func TestKeys(t *testing.T) {
+func TestNewKeySignsAndHasOneCanonicalText(t *testing.T) {
 	private, public, err := NewKey()
 	testkit.OK(t, err)
 	if got, err := PublicOf(private + "\n"); got != public || err != nil {
-		t.Errorf("%s, %v", got, err)
+		t.Errorf("PublicOf = %s, %v; want %s", got, err, public)
 	}
 	if err := CheckPublic(public); err != nil {
 		t.Error(err)
 	}
 	b, err := Sign([]byte(sample), private)
 	if err != nil || !bytes.Contains(b, []byte(public)) {
-		t.Errorf("%s, %v", b, err)
+		t.Errorf("Sign = %s, %v; want a license with the public key", b, err)
 	}
 	// One text for each key, because trusted keys are compared as text.
-	for _, text := range []string{"", private, public + "\n", " " + public, public + "=", public[:len(public)-1], strings.ToUpper(public), publicPrefix + strings.Repeat("A", 42) + "B"} {
+	for _, text := range []string{
+		"", private, public + "\n", " " + public, public + "=", public[:len(public)-1], strings.ToUpper(public),
+		publicPrefix + strings.Repeat("A", 42) + "B",
+	} {
 		if err := CheckPublic(text); err == nil || strings.Contains(err.Error(), private) {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("CheckPublic(%q) = %v, want an error without the private key", text, err)
 		}
 	}
 }

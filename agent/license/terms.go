@@ -14,7 +14,7 @@ import (
 // Kind is what a term of a license counts.
 type Kind string
 
-// The kinds.
+// A term counts nodes, one of four kinds of seats, or tokens.
 const (
 	Nodes    Kind = "nodes"    // nodes of the cluster
 	Named    Kind = "named"    // seats of one user each
@@ -52,7 +52,7 @@ const (
 	tagAnalyzer     = "ANALYZER"
 )
 
-// Defaults are the built-in tags. Those with CALS are our own names; the others are the vendor's.
+// Defaults returns the built-in tags. The names with CALS are usher's own, and the others are the vendor's.
 func Defaults() map[string]Kind {
 	return map[string]Kind{
 		"NUMBER_OF_CLUSTER_NODES": Nodes,
@@ -66,7 +66,7 @@ func Defaults() map[string]Kind {
 	}
 }
 
-// Terms are the lines with a known tag, in the order of the file. aliases are additional tags, in
+// Terms returns the lines with a known tag, in the order of the file. aliases are additional tags, in
 // upper case, and override Defaults. Two lines of one kind must not be valid at the same time, unless
 // it is known that they add up. Problems are returned as Errors.
 func (f *File) Terms(aliases map[string]Kind) ([]Term, error) {
@@ -127,7 +127,7 @@ func (f *File) anyNodes() []Term {
 	return nil
 }
 
-// Unused are the lines that have no effect.
+// Unused returns the lines that have no effect.
 func (f *File) Unused(aliases map[string]Kind) []Line {
 	known := f.kinds(aliases)
 	return slices.DeleteFunc(slices.Clone(f.Lines), func(l Line) bool {
@@ -135,7 +135,7 @@ func (f *File) Unused(aliases map[string]Kind) []Line {
 	})
 }
 
-// parseCount only accepts digits: signs, points and commas are ambiguous.
+// parseCount parses a term's number. It accepts only digits, because signs, points and commas are ambiguous.
 func parseCount(value string) (int, error) {
 	text := strings.TrimSpace(value)
 	n, err := strconv.ParseUint(text, 10, 32)
@@ -203,7 +203,8 @@ func (f *File) Accept(aliases map[string]Kind, at time.Time) ([]Term, error) {
 	var errs Errors
 	for _, l := range f.Lines {
 		if tag := hiddenTag(l.Raw, known); tag != "" {
-			errs = errs.with(l.Number, "it holds several attributes, such as %s: were line breaks lost when it was copied? Put each attribute on its own line", tag)
+			errs = errs.with(l.Number, "it holds several attributes, such as %s: were line breaks lost when it was copied? "+
+				"Put each attribute on its own line", tag)
 		}
 	}
 	if len(errs) > 0 {
@@ -225,7 +226,8 @@ func notBefore(terms []Term, limit Line) ([]Term, error) {
 	for i := range terms {
 		t := &terms[i]
 		if !t.Until.IsZero() && !t.Until.After(limit.From) {
-			return nil, Errors{}.with(limit.Number, "%s ends before the license begins: correct the dates, or leave that attribute out", t.Tag)
+			const text = "%s ends before the license begins: correct the dates, or leave that attribute out"
+			return nil, Errors{}.with(limit.Number, text, t.Tag)
 		}
 		if t.From.Before(limit.From) {
 			t.From = limit.From
@@ -250,6 +252,7 @@ func hiddenTag(line string, known map[string]Kind) string {
 		case strings.Trim(before, "#/") == "": // the line's own attribute, or one that is commented out
 		case strings.EqualFold(word, tagTimeLimit):
 			return tagTimeLimit
+		// The word has no effect, or is the line's own value.
 		case known[word] == "" && word != tagProductLevel, columns == 1 && strings.HasSuffix(before, ";"):
 		case columns > 0, serialAtEnd.MatchString(before):
 			return word

@@ -19,11 +19,11 @@ import (
 // Session is a session of one of this node's engines.
 type Session struct {
 	ID       fsm.SessionID
-	Engine   string          // its name
+	Engine   string          // the engine's name
 	User     string          // "" if unknown
 	Document string          // "" for none
 	Machine  string          // the user's address
-	Seen     time.Time       // its last request
+	Seen     time.Time       // time of the last request
 	Busy     bool            // a request or a WebSocket is open
 	Siblings []fsm.SessionID // other sessions of the same browser, when this one opens
 }
@@ -31,8 +31,7 @@ type Session struct {
 // Config is the configuration of an Allocator; only Registerer is optional.
 type Config struct {
 	Self peer.ID
-	// View is this node's state; Current reports whether it is up to date, as far as the node
-	// knows.
+	// View returns this node's state. Current reports whether that is up to date, as far as the node knows.
 	View    func() fsm.View
 	Current func() bool
 	// Read returns the latest state (linearizable). It fails if the cluster cannot be reached.
@@ -40,7 +39,7 @@ type Config struct {
 	// Apply applies a command of this node. An error other than *fsm.Error means that the cluster
 	// could not be reached, or that the outcome is not known.
 	Apply func(context.Context, fsm.Command) error
-	// Sessions are the open sessions of this node; Open reports whether one is, and End closes it.
+	// Sessions returns this node's open sessions. Open reports whether a session is open, and End closes it.
 	Sessions func() []Session
 	Open     func(fsm.SessionID) bool
 	End      func(fsm.SessionID)
@@ -50,10 +49,10 @@ type Config struct {
 	Registerer prometheus.Registerer
 }
 
-// Refusal is an error of Admit: there is no seat. The text is for the user.
+// Refusal is the error with which Admit reports that there is no seat. Its text is meant for the user.
 type Refusal struct {
 	Text        string
-	Free        time.Duration // until one may be free; 0 if unknown
+	Free        time.Duration // time until a seat may be free; 0 if unknown
 	Unreachable bool          // the cluster could not be reached
 }
 
@@ -79,7 +78,7 @@ type Allocator struct {
 	fetched map[fsm.SessionID]bool      // sessions whose seat was moved here before
 }
 
-// New makes an Allocator; Run does its background work.
+// New returns an Allocator. The caller must call Run, which does its background work.
 func New(cfg Config) *Allocator {
 	return &Allocator{
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), wake: make(chan struct{}, 1),
@@ -91,6 +90,7 @@ func New(cfg Config) *Allocator {
 // here, or this agent was restarted.
 func (a *Allocator) Admit(ctx context.Context, s Session, known bool) error {
 	v := a.cfg.View()
+	// Without a limit no seat is needed, but a license that is not valid now still refuses new sessions.
 	if !v.SeatsLimited() && (known || v.SeatsClosed(a.now()) == nil) {
 		return nil
 	}
@@ -110,7 +110,7 @@ func (a *Allocator) Check(ctx context.Context, s Session) error {
 	return a.refuseEarly(ctx, v, s, a.cfg.Current())
 }
 
-// Results of Admit, for the metrics.
+// Admit counts each session in its metrics under one of these results.
 const (
 	resultSeat    = "seat"
 	resultKnown   = "known"   // the session already had a seat, or this could not be checked
@@ -124,7 +124,7 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 	if known && current && v.Seat(s.ID) == nil {
 		v, current = a.readLatest(ctx, v) // the session may have arrived before the row of its seat
 	}
-	if known && (!current || v.Seat(s.ID) != nil) {
+	if known && (!current || v.Seat(s.ID) != nil) { // A session is never closed just because its seat cannot be checked.
 		a.reportMove(s)
 		return resultKnown, nil
 	}
@@ -141,7 +141,7 @@ func (a *Allocator) admit(ctx context.Context, v fsm.View, s Session, known bool
 	defer cancel()
 	machine := machineOf(v, s)
 	err := a.cfg.Apply(ctx, a.takeCommand(s, machine))
-	// another session has just moved the seat to a new address
+	// Retry if another session has just moved the named seat to a new address.
 	if now := machineOf(a.cfg.View(), s); fsm.IsCode(err, fsm.CodeSeat) && now != machine {
 		err = a.cfg.Apply(ctx, a.takeCommand(s, now))
 	}
@@ -227,14 +227,17 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
 		admissions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "usher_seats_admissions_total",
-			Help: "Sessions that opened here under a license, by result (seat, known: it had one, none: refused, offline: let in without a majority, failed: refused without a majority).",
+			Help: "Sessions that opened here under a license, by result (seat, known: it had one, none: refused, " +
+				"offline: let in without a majority, failed: refused without a majority).",
 		}, []string{"result"}),
 		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "usher_seats_admission_seconds", Help: "Time that a new session waited for its seat.",
 			Buckets: []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .5, 1, 5},
 		}),
 		without: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "usher_seats_missing", Help: "Sessions here that are in use although no seat is free: the license came later, or became smaller while this node was cut off.",
+			Name: "usher_seats_missing",
+			Help: "Sessions here that are in use although no seat is free: the license came later, " +
+				"or became smaller while this node was cut off.",
 		}),
 	}
 	if r != nil {

@@ -54,14 +54,18 @@ type testNode struct {
 func runWithCluster(t *testing.T, terms []fsm.Term, test func(h *testCluster, a, b *testNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &testCluster{t: t, state: fsm.New(fsm.Options{}), doors: map[peer.ID]*testNode{}}
-		node := fsm.Node{ID: self, Name: "a", Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel, Addr: "10.0.0.1:1", KeyHash: make([]byte, 32), Engines: []string{"e"}}
-		h.must(&fsm.InitCluster{
-			UUID: "u", Name: "c", Root: []byte("ca"), Node: node, DataKey: fsm.DataKey{ID: 1, Wraps: []fsm.Wrap{{Node: self, Sealed: []byte("w")}}},
+		node := fsm.Node{
+			ID: self, Name: "a", Class: peer.ClassServer, Weight: 100, FeatureLevel: fsm.FeatureLevel, Addr: "10.0.0.1:1",
+			KeyHash: make([]byte, 32), Engines: []string{"e"},
+		}
+		h.mustApply(&fsm.InitCluster{
+			UUID: "u", Name: "c", Root: []byte("ca"), Node: node,
+			DataKey:   fsm.DataKey{ID: 1, Wraps: []fsm.Wrap{{Node: self, Sealed: []byte("w")}}},
 			JoinToken: fsm.JoinToken{ID: "join", Uses: 2, Hash: make([]byte, 32)},
 			Token:     fsm.Token{ID: "admin", Name: "admin", Role: fsm.RoleAdmin, Hash: make([]byte, 32)},
 		})
 		node.ID, node.Name, node.Addr, node.KeyHash = other, "b", "10.0.0.2:1", slices.Repeat([]byte{1}, 32)
-		h.must(&fsm.AdmitNode{TokenID: "join", Node: node})
+		h.mustApply(&fsm.AdmitNode{TokenID: "join", Node: node})
 		if terms != nil {
 			h.license(append(terms, fsm.Term{Kind: fsm.CountNodes, Count: 2})...)
 		}
@@ -74,16 +78,16 @@ func runWithCluster(t *testing.T, terms []fsm.Term, test func(h *testCluster, a,
 
 func (h *testCluster) license(terms ...fsm.Term) {
 	h.t.Helper()
-	h.must(&fsm.ApplyLicense{Text: "synthetic", Terms: terms, KeyID: 1, Sealed: []byte("s")})
+	h.mustApply(&fsm.ApplyLicense{Text: "synthetic", Terms: terms, KeyID: 1, Sealed: []byte("s")})
 }
 
-var errAway = errors.New("no quorum")
+var errNoQuorum = errors.New("no quorum")
 
 func (h *testCluster) apply(c fsm.Command) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.cutOff || h.silent {
-		return errAway
+		return errNoQuorum
 	}
 	b, err := fsm.Encode(c)
 	if err != nil {
@@ -102,7 +106,7 @@ func (h *testCluster) apply(c fsm.Command) error {
 		return err
 	}
 	if h.mute {
-		return errAway
+		return errNoQuorum
 	}
 	return res[0].Err()
 }
@@ -112,13 +116,13 @@ func (h *testCluster) wait(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
 	<-ctx.Done()
-	return errAway
+	return errNoQuorum
 }
 
-func (h *testCluster) must(c fsm.Command) {
+func (h *testCluster) mustApply(c fsm.Command) {
 	h.t.Helper()
 	if err := h.apply(c); err != nil {
-		h.t.Fatalf("%s: %v", fsm.KindOf(c), err)
+		h.t.Fatalf("applying %s = %v, want no error", fsm.KindOf(c), err)
 	}
 }
 
@@ -149,7 +153,7 @@ func (h *testCluster) start(id peer.ID) *testNode {
 			return h.state.View(), nil
 		},
 		Apply: func(ctx context.Context, c fsm.Command) error {
-			if err := h.apply(c); !errors.Is(err, errAway) {
+			if err := h.apply(c); !errors.Is(err, errNoQuorum) {
 				return err
 			}
 			return h.wait(ctx)
@@ -195,7 +199,7 @@ func (f *testNode) openSession(n int, user string, known bool) error {
 func (f *testNode) mustOpen(n int, user string) {
 	f.h.t.Helper()
 	if err := f.openSession(n, user, false); err != nil {
-		f.h.t.Fatalf("session %d: %v", n, err)
+		f.h.t.Fatalf("Admit of session %d = %v, want a seat", n, err)
 	}
 }
 
@@ -203,7 +207,7 @@ func (f *testNode) mustRefuse(n int, user string) *Refusal {
 	f.h.t.Helper()
 	var r *Refusal
 	if err := f.openSession(n, user, false); !errors.As(err, &r) {
-		f.h.t.Fatalf("session %d: %v, want a refusal", n, err)
+		f.h.t.Fatalf("Admit of session %d = %v, want a refusal", n, err)
 	}
 	return r
 }
@@ -248,14 +252,14 @@ func (h *testCluster) seats() string {
 func (h *testCluster) wantSeats(seats, why string) {
 	h.t.Helper()
 	if got := h.seats(); got != seats {
-		h.t.Fatalf("%s: seats at %s, want %s", why, got, seats)
+		h.t.Fatalf("%s: the seats are at %s, want %s", why, got, seats)
 	}
 }
 
 func sessionSeats(n int) []fsm.Term { return []fsm.Term{{Kind: fsm.SeatSession, Count: n}} }
 
-// TestASeatGoesWhereItsSessionIsUsed covers move reports that arrive out of order, and stale reports from a node that was cut off.
-func TestASeatGoesWhereItsSessionIsUsed(t *testing.T) {
+// TestSeatMovesToNodeWhereSessionIsUsed covers move reports that arrive out of order, and stale reports from a node that was cut off.
+func TestSeatMovesToNodeWhereSessionIsUsed(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		b.mustOpen(1, "ann")
 		testkit.OK(t, a.openSession(1, "ann", true))
@@ -265,7 +269,7 @@ func TestASeatGoesWhereItsSessionIsUsed(t *testing.T) {
 		b.keepActive(2 * time.Minute)
 		h.wantSeats("a: b:1", "it is used on b")
 		if n := h.state.View().Revision() - before; n > 2 {
-			t.Errorf("the seat was pulled to and fro: %d changes", n)
+			t.Errorf("the seat was changed %d times, want at most 2", n)
 		}
 		a.end(id(1))
 		synctest.Wait()
@@ -273,13 +277,13 @@ func TestASeatGoesWhereItsSessionIsUsed(t *testing.T) {
 	})
 }
 
-func TestASeatFollowsItsSession(t *testing.T) {
+func TestSeatFollowsMovedSessionAndIsHeldAfterward(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		a.mustOpen(2, "ben")
 		b.mustOpen(3, "cat")
 		if r := b.mustRefuse(4, "dan"); r.Free != 0 || !strings.Contains(r.Text, "3 session seats") {
-			t.Errorf("refusal %+v", r)
+			t.Errorf("the refusal is %+v, want one that names 3 session seats and no waiting time", r)
 		}
 		a.lose(id(1)) // its engine died, or it was restarted
 		time.Sleep(time.Minute)
@@ -293,15 +297,15 @@ func TestASeatFollowsItsSession(t *testing.T) {
 		time.Sleep(time.Second)
 		h.wantSeats("a:2 b:3", "after the session")
 		if r := a.mustRefuse(4, "dan"); r.Free < 13*time.Minute || r.Free > 14*time.Minute {
-			t.Errorf("a seat that is held is free in %v", r.Free)
+			t.Errorf("the refusal says that the held seat is free in %v, want 13 to 14 minutes", r.Free)
 		}
 		time.Sleep(14 * time.Minute)
 		a.mustOpen(4, "dan")
 	})
 }
 
-// TestASessionMovesToANodeThatIsBehind moves a session that has a seat to a node whose stale view shows all seats taken by others.
-func TestASessionMovesToANodeThatIsBehind(t *testing.T) {
+// TestMovedSessionIsAdmittedDespiteStaleView moves a session that has a seat to a node whose stale view shows all seats taken by others.
+func TestMovedSessionIsAdmittedDespiteStaleView(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		a.keepActive(time.Hour)
@@ -311,45 +315,48 @@ func TestASessionMovesToANodeThatIsBehind(t *testing.T) {
 		time.Sleep(time.Second)
 		a.mustOpen(2, "ben")
 		if err := b.openSession(2, "ben", true); err != nil {
-			t.Errorf("ben loses his session: %v", err)
+			t.Errorf("Admit of the moved session = %v, want no error", err)
 		}
 		b.old.Store(nil)
 	})
 }
 
-// TestASessionMovesWhileTheClusterIsLost moves a session to a node that has not yet noticed that the cluster is unreachable.
-func TestASessionMovesWhileTheClusterIsLost(t *testing.T) {
+// TestMovedSessionIsAdmittedWhileClusterIsUnreachable moves a session to a node that has not yet noticed that the cluster is unreachable.
+func TestMovedSessionIsAdmittedWhileClusterIsUnreachable(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		h.mu.Lock()
 		h.silent = true
 		h.mu.Unlock()
 		if err := b.openSession(1, "ann", true); err != nil {
-			t.Errorf("ann loses her session: %v", err)
+			t.Errorf("Admit of the moved session = %v, want no error", err)
 		}
 		b.mustRefuse(2, "ben")
 	})
 }
 
-// TestSeatsComeBackWithTheEngine checks that open sessions release their seats if their engine moves to an application that needs
-// none. Seats without a session are kept for their application's idle timeout.
-func TestSeatsComeBackWithTheEngine(t *testing.T) {
+// Open sessions release their seats if their engine moves to an application that needs none. Seats without a session are kept for their
+// application's idle timeout.
+func TestSeatsAreReleasedWhenApplicationNeedsNone(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, _ *testNode) {
 		a.mustOpen(1, "ann")
 		a.mustOpen(2, "ben")
 		engine := h.state.View().Seat(id(1)).Engine
-		bi := fsm.Application{Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{engine}, Seats: true, Settings: []fsm.Pair{{Key: "session.idle_timeout", Value: "2h"}}}
-		h.must(&fsm.PutApplication{Application: bi})
+		bi := fsm.Application{
+			Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{engine}, Seats: true,
+			Settings: []fsm.Pair{{Key: "session.idle_timeout", Value: "2h"}},
+		}
+		h.mustApply(&fsm.PutApplication{Application: bi})
 		a.lose(id(2))
 		a.keepActive(time.Hour)
 		h.wantSeats("a:1,2 b:", "with an idle timeout of two hours")
 		bi.Seats = false
-		h.must(&fsm.PutApplication{Application: bi})
+		h.mustApply(&fsm.PutApplication{Application: bi})
 		a.keepActive(time.Minute)
 		h.wantSeats("a: b:", "of an application without seats")
 	})
 }
 
-func TestASeatWithoutASessionComesBack(t *testing.T) {
+func TestOrphanedSeatIsReleasedAfterIdleTimeout(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		a.mustOpen(2, "ben")
@@ -373,9 +380,9 @@ func TestASeatWithoutASessionComesBack(t *testing.T) {
 	})
 }
 
-// TestTwoFirstRequestsOfASession covers two requests that open the same session, whose ID comes from the client. One is canceled
-// while it waits for the seat that the other has received.
-func TestTwoFirstRequestsOfASession(t *testing.T) {
+// The test covers two requests that open the same session, whose ID comes from the client. One is canceled while it waits for the seat
+// that the other has received.
+func TestFailedDuplicateAdmissionKeepsTheSessionsSeat(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		time.Sleep(checkInterval / 2)
@@ -388,7 +395,7 @@ func TestTwoFirstRequestsOfASession(t *testing.T) {
 	})
 }
 
-func TestSeatsOfALostNode(t *testing.T) {
+func TestLostNodesSeatsAreReclaimedAfterFiveMinutes(t *testing.T) {
 	runWithCluster(t, sessionSeats(3), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		b.mustOpen(2, "ben")
@@ -407,31 +414,30 @@ func TestSeatsOfALostNode(t *testing.T) {
 	})
 }
 
-func TestPassesOfSessions(t *testing.T) {
+func TestSessionEndsWhenUsagePassesRunOut(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 2}}, func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		a.keepActive(119 * time.Minute)
 		if n := h.state.View().SeatCount(0).Usage; n != 2 || len(a.open) != 1 {
-			t.Errorf("%d passes and %d sessions after two hours less a minute", n, len(a.open))
+			t.Errorf("after 119 minutes there are %d used passes and %d sessions, want 2 and 1", n, len(a.open))
 		}
 		a.keepActive(2 * time.Minute)
 		h.wantSeats("a: b:", "after two hours")
 		if len(a.open) != 0 {
-			t.Error("the session goes on without a pass")
+			t.Error("the session continues without a pass, want it ended")
 		}
 	})
 }
 
-// TestPassesOfALicenseThatIsGone checks that a session on a usage pass continues without writes after the license is removed.
-func TestPassesOfALicenseThatIsGone(t *testing.T) {
+func TestUsageSessionContinuesAfterLicenseRemoval(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 2}}, func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		time.Sleep(checkInterval / 2) // between two checks
-		h.must(&fsm.ApplyLicense{})
+		h.mustApply(&fsm.ApplyLicense{})
 		before := h.commands
 		a.keepActive(2 * time.Hour)
 		if len(a.open) != 1 || h.commands != before {
-			t.Errorf("%d sessions after two hours without a license, and %d commands", len(a.open), h.commands-before)
+			t.Errorf("two hours without a license left %d sessions and sent %d commands, want 1 and 0", len(a.open), h.commands-before)
 		}
 	})
 }
@@ -445,69 +451,66 @@ func TestNewLicenseEndsNoSession(t *testing.T) {
 		h.license(fsm.Term{Kind: fsm.SeatSession, Count: 3}, fsm.Term{Kind: fsm.CountNodes, Count: 2})
 		a.keepActive(time.Minute)
 		if n := h.state.View().SeatCount(0).Session; n != 3 || len(a.open) != 5 {
-			t.Errorf("%d seats for %d sessions", n, len(a.open))
+			t.Errorf("the new license gives %d seats to %d sessions, want 3 to 5", n, len(a.open))
 		}
 		b.mustRefuse(9, "")
-		h.must(&fsm.ApplyLicense{})
+		h.mustApply(&fsm.ApplyLicense{})
 		b.mustOpen(9, "")
 		a.end(id(1))
 		a.keepActive(time.Minute)
 		if strings.Contains(h.seats(), "1") {
-			t.Errorf("a seat is left of a license that is gone: %s", h.seats())
+			t.Errorf("after the license was removed, the seats are at %s, want that of the ended session released", h.seats())
 		}
 	})
 }
 
-// TestRefusalsCostNoWrites checks that users who keep retrying are rejected without a request to the cluster.
-func TestRefusalsCostNoWrites(t *testing.T) {
+func TestRefusedAdmissionsSendNoCommands(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		before := h.commands
 		for i := range 100 {
 			b.mustRefuse(2+i, "ben")
 			if err := b.openSession(2+i, "ben", true); err == nil { // with the cookie of a session that ended long ago
-				t.Error("a session without a seat is let in")
+				t.Error("Admit of an ended session succeeded without a free seat, want a refusal")
 			}
 		}
 		if h.commands != before {
-			t.Errorf("%d commands for 200 refusals", h.commands-before)
+			t.Errorf("200 refusals sent %d commands, want 0", h.commands-before)
 		}
 	})
 }
 
-// TestCheckTakesNoSeat checks that Check predicts the result of Admit from the local view, without taking a seat.
-func TestCheckTakesNoSeat(t *testing.T) {
+func TestCheckPredictsAdmissionWithoutTakingASeat(t *testing.T) {
 	runWithCluster(t, sessionSeats(1), func(h *testCluster, a, b *testNode) {
 		s := Session{ID: id(1), Engine: "e", User: "ann", Machine: "10.0.0.9"}
 		before := h.commands
 		for range 3 {
 			if err := a.Check(t.Context(), s); err != nil {
-				t.Errorf("a seat is free: %v", err)
+				t.Errorf("Check with a free seat = %v, want no error", err)
 			}
 		}
 		if h.commands != before {
-			t.Error("a question cost the cluster a command")
+			t.Errorf("Check sent %d commands, want 0", h.commands-before)
 		}
 		a.mustOpen(1, "ann")
 		var r *Refusal
 		if err := b.Check(t.Context(), Session{ID: id(2), Engine: "e", User: "ben", Machine: "10.0.0.8"}); !errors.As(err, &r) {
-			t.Errorf("none is free: %v", err)
+			t.Errorf("Check without a free seat = %v, want a refusal", err)
 		}
 	})
 }
 
-// TestALicenseWithoutSeatsEnds checks that an expired license blocks new sessions even if it does not limit seats. Open sessions
-// can still move.
-func TestALicenseWithoutSeatsEnds(t *testing.T) {
+// That applies even if the license does not limit seats. Open sessions can still move.
+func TestExpiredLicenseBlocksOnlyNewSessions(t *testing.T) {
 	runWithCluster(t, []fsm.Term{}, func(h *testCluster, a, b *testNode) {
-		h.must(&fsm.ApplyLicense{
+		h.mustApply(&fsm.ApplyLicense{
 			Text: "synthetic", Terms: []fsm.Term{{Kind: fsm.CountNodes, Count: 2}}, KeyID: 1, Sealed: []byte("s"),
 			Until: fsm.StampOf(time.Now().Add(10 * time.Minute)),
 		})
 		a.mustOpen(1, "ann")
 		time.Sleep(10 * time.Minute)
 		if r := a.mustRefuse(2, "ben"); !strings.Contains(r.Text, "has expired") {
-			t.Errorf("refusal %q", r.Text)
+			t.Errorf("the refusal is %q, want it to say that the license has expired", r.Text)
 		}
 		if err := b.openSession(1, "ann", true); err != nil {
 			t.Error(err)
@@ -515,21 +518,20 @@ func TestALicenseWithoutSeatsEnds(t *testing.T) {
 	})
 }
 
-// TestALicenseEndsWithoutTheCluster: a node that is cut off gives out no seats of a license that has ended.
-func TestALicenseEndsWithoutTheCluster(t *testing.T) {
+func TestIsolatedNodeGivesNoSeatsAfterLicenseExpires(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
-		h.must(&fsm.ApplyLicense{
+		h.mustApply(&fsm.ApplyLicense{
 			Text: "synthetic", Terms: append(sessionSeats(12), fsm.Term{Kind: fsm.CountNodes, Count: 2}), KeyID: 1, Sealed: []byte("s"),
 			Until: fsm.StampOf(time.Now().Add(10 * time.Minute)),
 		})
-		h.must(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
+		h.mustApply(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
 		a.keepActive(5 * time.Minute)
 		h.disconnect(true)
 		time.Sleep(time.Minute)
 		a.mustOpen(1, "")
 		time.Sleep(5 * time.Minute)
 		if r := a.mustRefuse(2, ""); !strings.Contains(r.Text, "has expired") {
-			t.Errorf("refusal %q", r.Text)
+			t.Errorf("the refusal is %q, want it to say that the license has expired", r.Text)
 		}
 	})
 }
@@ -538,7 +540,7 @@ func TestALicenseEndsWithoutTheCluster(t *testing.T) {
 // get regular seats or end. Idle sessions do not request regular seats.
 func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
-		h.must(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
+		h.mustApply(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
 		a.keepActive(5 * time.Minute)
 		h.disconnect(true)
 		time.Sleep(10 * time.Second)
@@ -552,18 +554,17 @@ func TestLeasedSeatsStayWithTheirSessions(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		if n := len(a.open) + len(b.open); n != 12 {
-			t.Errorf("%d sessions are open on 12 seats", n)
+			t.Errorf("%d sessions are open, want one for each of 12 seats", n)
 		}
 		a.keepActive(time.Minute) // the idle sessions become active again
 		if n := strings.Count(h.seats(), ","); n != 10 {
-			t.Errorf("seats at %s, want 12", h.seats())
+			t.Errorf("the seats are at %s, want 12", h.seats())
 		}
 	})
 }
 
-// TestReconcileIsBounded checks that a node does not wait for one timeout per session if the cluster becomes unreachable while many
-// usage passes are due for renewal.
-func TestReconcileIsBounded(t *testing.T) {
+// A node does not wait for one timeout per session if the cluster becomes unreachable while many usage passes are due for renewal.
+func TestReconcileTimesOutOnceForAllSessions(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatUsage, Count: 900}}, func(h *testCluster, a, b *testNode) {
 		for i := range 100 {
 			a.mustOpen(1+i, "")
@@ -575,21 +576,20 @@ func TestReconcileIsBounded(t *testing.T) {
 		began := time.Now()
 		a.reconcile(h.t.Context())
 		if took := time.Since(began); took > sendTimeout {
-			t.Errorf("it took %v", took)
+			t.Errorf("reconcile took %v, want at most %v", took, sendTimeout)
 		}
 	})
 }
 
-// TestReducedLeaseWithoutAnswer covers a node that gives back leased seats and is cut off before the response, so that its view
-// still shows them.
-func TestReducedLeaseWithoutAnswer(t *testing.T) {
+// The test covers a node that gives back leased seats and is cut off before the response, so that its view still shows them.
+func TestReturnedLeaseIsNotUsedIfResponseIsLost(t *testing.T) {
 	runWithCluster(t, sessionSeats(12), func(h *testCluster, a, b *testNode) {
 		set := func(what *bool, to bool) { h.mu.Lock(); defer h.mu.Unlock(); *what = to }
 		fill := func(f *testNode, from int) {
 			for n := from; f.openSession(n, "", false) == nil; n++ {
 			}
 		}
-		h.must(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
+		h.mustApply(&fsm.SetSetting{Key: "license.grace", Value: "1h"})
 		a.keepActive(5 * time.Minute)
 		time.Sleep(checkInterval / 2)
 		fill(b, 100)
@@ -603,18 +603,19 @@ func TestReducedLeaseWithoutAnswer(t *testing.T) {
 		time.Sleep(time.Minute)
 		fill(a, 1)
 		if n := len(a.open) + len(b.open); n > 12 {
-			t.Errorf("%d sessions are open on 12 seats", n)
+			t.Errorf("%d sessions are open, want at most one for each of 12 seats", n)
 		}
 		a.old.Store(nil)
 	})
 }
 
-func TestWithoutTheCluster(t *testing.T) {
+func TestIsolatedNodeAdmitsOnlyAssignedAndLeasedSeats(t *testing.T) {
 	terms := []fsm.Term{{Kind: fsm.SeatNamed, Count: 2}, {Kind: fsm.SeatSession, Count: 12}}
 	runWithCluster(t, terms, func(h *testCluster, a, b *testNode) {
-		h.must(&fsm.SetSetting{Key: "license.assign", Value: "none"})
-		h.must(&fsm.AssignSeat{Kind: fsm.SeatNamed, User: "ann"})
+		h.mustApply(&fsm.SetSetting{Key: "license.assign", Value: "none"})
+		h.mustApply(&fsm.AssignSeat{Kind: fsm.SeatNamed, User: "ann"})
 		a.mustOpen(1, "")
+		// Without a lease, only assigned users and moved sessions are admitted.
 		h.disconnect(true)
 		time.Sleep(time.Minute)
 		a.mustOpen(2, "ann")
@@ -626,13 +627,14 @@ func TestWithoutTheCluster(t *testing.T) {
 		a.keepActive(time.Minute)
 		h.wantSeats("a:1,2,4 b:", "when the cluster is back")
 
-		h.must(&fsm.SetSetting{Key: "license.grace", Value: "10m"})
+		// With license.grace, the node also hands out its leased seats until the lease ends.
+		h.mustApply(&fsm.SetSetting{Key: "license.grace", Value: "10m"})
 		a.keepActive(5 * time.Minute)
 		h.disconnect(true)
 		time.Sleep(10 * time.Second)
 		leased := h.state.View().SeatLease(self).Session
 		if leased < 2 || leased > 4 {
-			t.Fatalf("%d of 10 free seats are leased to one of two nodes", leased)
+			t.Fatalf("one of two nodes has leased %d of 10 free seats, want 2 to 4", leased)
 		}
 		for i := range leased {
 			a.mustOpen(10+i, "")
@@ -643,24 +645,25 @@ func TestWithoutTheCluster(t *testing.T) {
 		h.disconnect(false)
 		a.keepActive(time.Minute)
 		if n := strings.Count(h.seats(), ","); n != 2+leased {
-			t.Errorf("seats at %s, want one for each of the %d who were let in", h.seats(), leased)
+			t.Errorf("the seats are at %s, want a new one for each of the %d admitted sessions", h.seats(), leased)
 		}
 	})
 }
 
-func TestSameMachine(t *testing.T) {
+func TestAddressesInOneIPv6PrefixAreOneMachine(t *testing.T) {
 	for pair, want := range map[[2]string]bool{
-		{"192.0.2.1", "192.0.2.1"}: true, {"192.0.2.1", "192.0.2.2"}: false, {"2001:db8::1", "192.0.2.1"}: false, {"2001:db8::1", ""}: false,
+		{"192.0.2.1", "192.0.2.1"}: true, {"192.0.2.1", "192.0.2.2"}: false,
+		{"2001:db8::1", "192.0.2.1"}: false, {"2001:db8::1", ""}: false,
 		{"2001:db8::1", "2001:db8::a:b:c:d"}: true, {"2001:db8::1", "2001:db8:0:1::1"}: false,
 		{"64:ff9b::c000:201", "64:ff9b::c000:202"}: false, {"64:ff9b:1::c000:201", "64:ff9b:1::c000:202"}: false,
 	} {
 		if got := sameMachine(pair[0], pair[1]); got != want {
-			t.Errorf("%q: %v", pair, got)
+			t.Errorf("sameMachine(%q) = %t, want %t", pair, got, want)
 		}
 	}
 }
 
-func TestSeatRestsWhileTwoNodesHoldASocket(t *testing.T) {
+func TestSeatDoesNotBounceBetweenTwoOpenSockets(t *testing.T) {
 	runWithCluster(t, []fsm.Term{{Kind: fsm.SeatSession, Count: 1}}, func(h *testCluster, a, b *testNode) {
 		a.mustOpen(1, "ann")
 		h.mu.Lock()
@@ -673,7 +676,7 @@ func TestSeatRestsWhileTwoNodesHoldASocket(t *testing.T) {
 		settled := h.state.View().Seat(s.ID).Modified
 		time.Sleep(10 * time.Minute)
 		if now := h.state.View().Seat(s.ID).Modified; settled == before || now != settled {
-			t.Errorf("the seat was changed at revision %d, then at %d, and last at %d", before, settled, now)
+			t.Errorf("the seat's revision was %d, then %d, then %d; want changes only in the first minute", before, settled, now)
 		}
 	})
 }

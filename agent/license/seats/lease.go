@@ -12,7 +12,7 @@ import (
 type lease struct {
 	requested time.Time
 	until     time.Time
-	limit     int                    // maximum number of seats, because the view may be behind
+	limit     int                    // the number of seats last requested, which applies even if the view still shows more
 	used      map[fsm.SessionID]bool // sessions with leased seats that the state does not know yet
 }
 
@@ -38,7 +38,10 @@ func (a *Allocator) admitOffline(v fsm.View, s Session) error {
 		a.lease.used[s.ID] = true
 		return nil
 	}
-	return &Refusal{Text: "No license seat can be assigned right now, because this node cannot reach the rest of its cluster.", Free: offlineRetry, Unreachable: true}
+	return &Refusal{
+		Text: "No license seat can be assigned right now, because this node cannot reach the rest of its cluster.",
+		Free: offlineRetry, Unreachable: true,
+	}
 }
 
 // unreachableAfter is how long users wait while the cluster elects a leader.
@@ -65,7 +68,7 @@ func (a *Allocator) cutOff() bool {
 	return !a.unreachableSince.IsZero() && a.cfg.Now().Sub(a.unreachableSince) > unreachableAfter && !a.cfg.Current()
 }
 
-// How often a lease is renewed.
+// A lease is renewed every leaseRenew, or more often if license.grace is short.
 const (
 	leaseRenew   = time.Minute
 	leaseRenewal = 3 // minimum number of renewals per license.grace
@@ -88,6 +91,7 @@ func (a *Allocator) renewLease(ctx context.Context, v fsm.View) error {
 		a.keepUsedLeases(&want, own)
 	}
 	now := a.cfg.Now()
+	// Give seats back at once if the cluster has run out of them.
 	short := session <= 0 && want.Session < own.Session || usage <= 0 && want.Usage < own.Usage
 	if due := now.Sub(a.lease.requested) >= min(leaseRenew, grace/leaseRenewal); !due && !short {
 		return nil
@@ -120,6 +124,7 @@ func (a *Allocator) keepUsedLeases(want *fsm.LeaseSeats, own fsm.SeatLease) {
 	want.Usage = max(want.Usage, min(given-session, own.Usage))
 }
 
+// leaseShare returns how many seats of one kind this node should lease, given the number of free seats and of those it has leased.
 func (a *Allocator) leaseShare(v fsm.View, free, own int) int {
 	nodes, serves := 0, false
 	for _, n := range v.Nodes() {

@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// queue is what has to be reported to the cluster.
+// queue holds the session changes that have not been reported to the cluster yet.
 type queue struct {
 	moved  []fsm.SeatAt
 	ended  []fsm.SessionID
@@ -92,7 +92,7 @@ func (a *Allocator) flush(ctx context.Context) error {
 	limited := v.SeatsLimited()
 	needless := func(id fsm.SessionID) bool {
 		seat := v.Seat(id)
-		if seat == nil && !limited { // there may be seats from a former license
+		if seat == nil && !limited { // Even without a limit, a seat may remain from an earlier license.
 			return true
 		}
 		return a.cfg.Open(id) && (seat == nil || v.TakesSeats(seat.Engine)) // it was opened again with the same ID
@@ -167,7 +167,7 @@ func (a *Allocator) reconcile(ctx context.Context) {
 	}
 	a.orphans = empty
 	a.fetchSeats(v, open)
-	ctx, cancel := context.WithTimeout(ctx, sendTimeout) // the rest follows next time
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout) // What does not fit is done in the next call.
 	defer cancel()
 	a.renewPasses(ctx, passes)
 	if limited {
@@ -272,7 +272,7 @@ func (a *Allocator) Reclaim(ctx context.Context, gone func(peer.ID) (time.Time, 
 	}
 }
 
-// seatsOfLostNodes are the sessions with seats on nodes that have been lost for too long, by node.
+// seatsOfLostNodes returns, by node, the sessions with seats on nodes that have been lost for at least reclaimAfter.
 func (a *Allocator) seatsOfLostNodes(gone func(peer.ID) (time.Time, bool)) map[peer.ID][]fsm.SessionID {
 	out, lost, now := map[peer.ID][]fsm.SessionID{}, map[peer.ID]bool{}, a.cfg.Now()
 	for seat := range a.cfg.View().Seats() {

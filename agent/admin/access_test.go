@@ -19,49 +19,55 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestTokenLifecycle(t *testing.T) { synctest.Test(t, testTokenLifecycle) }
+func TestTokenIsCreatedRotatedAndRetired(t *testing.T) {
+	synctest.Test(t, testTokenIsCreatedRotatedAndRetired)
+}
 
-func testTokenLifecycle(t *testing.T) {
+func testTokenIsCreatedRotatedAndRetired(t *testing.T) {
 	r := newTestCluster(t)
 	ctx, c := context.Background(), r.client(n2, r.tok.Admin)
 	made, err := c.CreateToken(ctx, api.TokenSpec{Name: "ci", Role: "runner", Documents: []string{"sales*"}})
 	if err != nil || !made.Expires.Equal(r.tr.Now().Add(90*24*time.Hour)) || !cmp.Equal(made.Documents, []string{"sales*"}) {
-		t.Fatalf("%+v, %v", made.Token, err)
+		t.Fatalf("CreateToken = %+v, %v; want a token for sales* that expires in 90 days", made.Token, err)
 	}
 	ever, err := c.CreateToken(ctx, api.TokenSpec{Name: "ever", Role: "viewer", NeverExpires: true})
 	if err != nil || !ever.Expires.IsZero() {
-		t.Errorf("a token without end: %+v, %v", ever.Token, err)
+		t.Errorf("CreateToken(NeverExpires) = %+v, %v; want no expiry", ever.Token, err)
 	}
-	if _, err := c.CreateToken(ctx, api.TokenSpec{Name: "x", Role: "viewer", NeverExpires: true, TTL: api.Duration(time.Hour)}); err == nil {
-		t.Error("a token without end has a ttl")
+	both := api.TokenSpec{Name: "x", Role: "viewer", NeverExpires: true, TTL: api.Duration(time.Hour)}
+	if _, err := c.CreateToken(ctx, both); err == nil {
+		t.Error("CreateToken with NeverExpires and a TTL succeeded, want an error")
 	}
 	next, err := c.RotateToken(ctx, made.ID, api.TokenRotation{Overlap: api.Duration(time.Hour)})
-	if err != nil || next.Role != "runner" || next.Name != "ci" || !cmp.Equal(next.Documents, made.Documents) || next.Secret == made.Secret {
-		t.Fatalf("rotated: %+v, %v", next.Token, err)
+	if err != nil || next.Role != "runner" || next.Name != "ci" ||
+		!cmp.Equal(next.Documents, made.Documents) || next.Secret == made.Secret {
+		t.Fatalf("RotateToken = %+v, %v; want the same name, role and scope with a new secret", next.Token, err)
 	}
 	for _, secret := range []string{made.Secret, next.Secret} {
 		if who, err := r.client(n1, secret).Whoami(ctx); err != nil || !cmp.Equal(who.Documents, made.Documents) {
-			t.Errorf("%+v, %v", who, err)
+			t.Errorf("Whoami during the overlap = %+v, %v; want the scope sales*", who, err)
 		}
 	}
 	r.tr.Advance(time.Hour)
 	if _, err := r.client(n1, made.Secret).Whoami(ctx); err == nil {
-		t.Error("the old token is good after the overlap")
+		t.Error("Whoami with the old token succeeded after the overlap, want an error")
 	}
 	if got, err := c.Token(ctx, made.ID); err != nil || got.State != api.TokenExpired {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("Token after the overlap = %+v, %v; want it expired", got, err)
 	}
 	if now, err := c.RotateToken(ctx, next.ID, api.TokenRotation{}); err != nil || now.State != api.TokenValid {
-		t.Errorf("%+v, %v", now, err)
+		t.Errorf("RotateToken without an overlap = %+v, %v; want a valid token", now, err)
 	}
 	if got, err := c.Token(ctx, next.ID); err != nil || got.State != api.TokenRevoked {
-		t.Errorf("without an overlap: %+v, %v", got, err)
+		t.Errorf("Token after a rotation without an overlap = %+v, %v; want it revoked", got, err)
 	}
 }
 
-func TestSignOut(t *testing.T) { synctest.Test(t, testSignOut) }
+func TestOnlyOwnerOrAdminSignsOutAToken(t *testing.T) {
+	synctest.Test(t, testOnlyOwnerOrAdminSignsOutAToken)
+}
 
-func testSignOut(t *testing.T) {
+func testOnlyOwnerOrAdminSignsOutAToken(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	for name, c := range map[string]struct {
@@ -74,30 +80,34 @@ func testSignOut(t *testing.T) {
 		r.tr.Advance(time.Second)
 		got, err := c.by.SignOutToken(ctx, statetest.TokenID(r.tok.Viewer))
 		if (err == nil) != c.good || c.good && !got.SignedOut.Equal(r.tr.Now()) {
-			t.Errorf("%s: %+v, %v", name, got, err)
+			t.Errorf("SignOutToken by %s = %+v, %v; want success: %t", name, got, err, c.good)
 		}
 	}
 }
 
-func TestWarnsThatTheTokenExpires(t *testing.T) { synctest.Test(t, testWarnsThatTheTokenExpires) }
+func TestStatusWarnsThatTheTokenExpiresSoon(t *testing.T) {
+	synctest.Test(t, testStatusWarnsThatTheTokenExpiresSoon)
+}
 
-func testWarnsThatTheTokenExpires(t *testing.T) {
+func testStatusWarnsThatTheTokenExpiresSoon(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	for ttl, want := range map[time.Duration]bool{api.ExpirySoon - time.Hour: true, api.ExpirySoon + time.Hour: false} {
 		made, err := r.client(n1, r.tok.Admin).CreateToken(ctx, api.TokenSpec{Name: "bot", Role: "viewer", TTL: api.Duration(ttl)})
 		testkit.OK(t, err)
 		s, err := r.client(n1, made.Secret).Status(ctx)
-		if got := strings.Contains(strings.Join(s.Warnings, "\n"), "token bot"); err != nil || got != want || made.EndsSoon(r.tr.Now()) != want {
-			t.Errorf("%s before its end: %q, %v", ttl, s.Warnings, err)
+		got := strings.Contains(strings.Join(s.Warnings, "\n"), "token bot")
+		if err != nil || got != want || made.EndsSoon(r.tr.Now()) != want {
+			t.Errorf("Status %s before the token expires warns %q, %v; want a warning: %t", ttl, s.Warnings, err, want)
 		}
 	}
 }
 
-// Absurd times are refused, not clamped.
-func TestAbsurdTimes(t *testing.T) { synctest.Test(t, testAbsurdTimes) }
+func TestDurationsOfTwentyYearsAreRejected(t *testing.T) {
+	synctest.Test(t, testDurationsOfTwentyYearsAreRejected)
+}
 
-func testAbsurdTimes(t *testing.T) {
+func testDurationsOfTwentyYearsAreRejected(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n2, r.tok.Admin)
@@ -111,106 +121,114 @@ func testAbsurdTimes(t *testing.T) {
 	} {
 		var p *api.Problem
 		if err := call(api.Duration(20 * 365 * 24 * time.Hour)); !errors.As(err, &p) || p.Code != api.CodeInvalid || p.Next == "" {
-			t.Errorf("%s for twenty years: %v", name, err)
+			t.Errorf("%s for twenty years = %v, want the problem invalid with a next step", name, err)
 		}
 		if err := call(api.Duration(time.Hour)); err != nil {
-			t.Errorf("%s for an hour: %v", name, err)
+			t.Errorf("%s for an hour = %v, want success", name, err)
 		}
 	}
 	tok, err := c.CreateJoinToken(ctx, api.JoinTokenSpec{})
 	if err != nil || tok.Uses != 10 || tok.Expires.Sub(r.tr.Now()) != 24*time.Hour {
-		t.Errorf("a join token without wishes: %+v, %v", tok.JoinToken, err)
+		t.Errorf("CreateJoinToken with defaults = %+v, %v; want 10 uses for 24 hours", tok.JoinToken, err)
 	}
 	if tok, err = c.CreateJoinToken(ctx, api.JoinTokenSpec{Replace: "beta"}); err != nil || tok.Uses != 1 {
-		t.Errorf("a join token that replaces a node: %+v, %v", tok.JoinToken, err)
+		t.Errorf("CreateJoinToken(Replace) = %+v, %v; want one use", tok.JoinToken, err)
 	}
 }
 
-// TestUsers checks that neither a password nor its hash is ever returned, that changing the groups keeps the password, and that a
-// new password signs the user out.
-func TestUsers(t *testing.T) { synctest.Test(t, testUsers) }
+// Changing the groups keeps the password, and a new password signs the user out.
+func TestUserPasswordIsHashedAndNeverReturned(t *testing.T) {
+	synctest.Test(t, testUserPasswordIsHashedAndNeverReturned)
+}
 
-func testUsers(t *testing.T) {
+func testUserPasswordIsHashedAndNeverReturned(t *testing.T) {
 	r := newTestCluster(t)
 	c, ctx := r.client(n2, r.tok.Admin), t.Context()
 	if _, err := c.PutUser(ctx, "night", api.UserChange{Groups: []string{"b"}}); err == nil {
-		t.Error("a user without a password")
+		t.Error("PutUser without a password succeeded, want an error")
 	}
 	if _, err := c.PutUser(ctx, "night", api.UserChange{Password: strings.Repeat("a", access.MaxPassword+1)}); err == nil {
-		t.Error("a password that the form does not take")
+		t.Error("PutUser with a password longer than MaxPassword succeeded, want an error")
 	}
 	u, err := c.PutUser(ctx, " night ", api.UserChange{Groups: []string{"b", "a"}, Password: "canary"}, api.IfAbsent())
 	if err != nil || u.Name != "night" || strings.Join(u.Groups, ",") != "a,b" {
-		t.Fatalf("%+v, %v", u, err)
+		t.Fatalf("PutUser = %+v, %v; want night with the groups a,b", u, err)
 	}
 	hash := r.tr.FSM.View().User("night").Hash
 	if !strings.HasPrefix(hash, "$argon2id$") || strings.Contains(hash, "canary") {
-		t.Errorf("the state has %q", hash)
+		t.Errorf("the stored hash is %q, want an Argon2id hash", hash)
 	}
-	if u, err = c.PutUser(ctx, "night", api.UserChange{}, api.IfMatch(u.Etag)); err != nil || len(u.Groups) != 0 || r.tr.FSM.View().User("night").Hash != hash {
-		t.Errorf("%+v, %v", u, err)
+	if u, err = c.PutUser(ctx, "night", api.UserChange{}, api.IfMatch(u.Etag)); err != nil ||
+		len(u.Groups) != 0 || r.tr.FSM.View().User("night").Hash != hash {
+		t.Errorf("PutUser without groups or password = %+v, %v; want no groups and the same hash", u, err)
 	}
 	if outs := r.tr.FSM.View().SignOuts(); len(outs) != 0 {
-		t.Errorf("signed out: %+v", outs)
+		t.Errorf("sign-outs after a change of groups = %+v, want none", outs)
 	}
 	if _, err := c.PutUser(ctx, "night", api.UserChange{Password: "canary2"}); err != nil || len(r.tr.FSM.View().SignOuts()) != 1 {
-		t.Errorf("%v, signed out: %+v", err, r.tr.FSM.View().SignOuts())
+		t.Errorf("PutUser with a new password = %v with the sign-outs %+v, want one sign-out", err, r.tr.FSM.View().SignOuts())
 	}
 	all, err := c.Users(ctx)
 	if err != nil || len(all.Items) != 1 {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf("Users = %+v, %v; want one user", all, err)
 	}
 	audit, err := c.Audit(ctx, api.AuditFilter{})
 	if err != nil || len(audit.Items) == 0 {
-		t.Fatal(audit, err)
+		t.Fatalf("Audit = %+v, %v; want some rows", audit, err)
 	}
-	if told := fmt.Sprintf("%+v %+v", all, audit); strings.Contains(told, "canary") || strings.Contains(told, "argon2") || !strings.Contains(told, "night") {
-		t.Error(told)
+	shown := fmt.Sprintf("%+v %+v", all, audit)
+	if strings.Contains(shown, "canary") || strings.Contains(shown, "argon2") || !strings.Contains(shown, "night") {
+		t.Errorf("Users and Audit return %s, want the name without password or hash", shown)
 	}
 	if err := c.RemoveUser(ctx, "night"); err != nil || r.tr.FSM.View().User("night") != (*fsm.User)(nil) {
-		t.Error(err)
+		t.Errorf("RemoveUser = %v, want success and the user gone", err)
 	}
 	if _, err := c.User(ctx, "night"); err == nil {
-		t.Error("it is still there")
+		t.Error("User succeeded after RemoveUser, want an error")
 	}
 }
 
-// TestProviders checks that a provider's secret is never returned, and survives changes to other fields.
-func TestProviders(t *testing.T) { synctest.Test(t, testProviders) }
+func TestProviderKeepsItsSecretWhenOtherFieldsChange(t *testing.T) {
+	synctest.Test(t, testProviderKeepsItsSecretWhenOtherFieldsChange)
+}
 
-func testProviders(t *testing.T) {
+func testProviderKeepsItsSecretWhenOtherFieldsChange(t *testing.T) {
 	r := newTestCluster(t)
 	c, ctx := r.client(n1, r.tok.Admin), t.Context()
-	spec := api.ProviderChange{ProviderSpec: api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"everybody"}}, Secret: "canary"}
+	spec := api.ProviderChange{
+		ProviderSpec: api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"everybody"}},
+		Secret:       "canary",
+	}
 	p, err := c.PutProvider(ctx, "corp", spec, api.IfAbsent())
 	testkit.OK(t, err)
-	if p.NameClaim != "preferred_username" || p.GroupsClaim != "groups" || strings.Join(p.Scopes, ",") != "email,profile" || !p.HasSecret || p.InUse || p.Callback != "" {
-		t.Errorf("%+v", p)
+	if p.NameClaim != "preferred_username" || p.GroupsClaim != "groups" || strings.Join(p.Scopes, ",") != "email,profile" ||
+		!p.HasSecret || p.InUse || p.Callback != "" {
+		t.Errorf("PutProvider = %+v, want the default claims and scopes, a secret, and not in use", p)
 	}
 	spec.Secret, spec.Scopes = "", []string{"groups"}
 	if p, err = c.PutProvider(ctx, "corp", spec, api.IfMatch(p.Etag)); err != nil || !p.HasSecret || len(p.Scopes) != 1 {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("PutProvider without a secret = %+v, %v; want the secret kept and one scope", p, err)
 	}
 	spec.Secret = "two\nlines"
 	if _, err := c.PutProvider(ctx, "corp", spec); err == nil {
-		t.Error("a secret of two lines")
+		t.Error("PutProvider with a secret of two lines succeeded, want an error")
 	}
 	r.tr.Must(t, &fsm.SetSetting{Key: "sign_in.provider", Value: "corp"})
 	r.tr.Must(t, &fsm.SetSetting{Key: "sign_in.url", Value: "https://bi.example/"})
 	if p, err = c.Provider(ctx, "corp"); err != nil || !p.InUse || p.Callback != "https://bi.example/usher/sign-in/callback" {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("Provider = %+v, %v; want it in use, with a callback under sign_in.url", p, err)
 	}
 	var refused *api.Problem
 	if err := c.RemoveProvider(ctx, "corp"); !errors.As(err, &refused) || !strings.Contains(refused.Detail, "sign_in.provider") {
-		t.Errorf("removed while it is in use: %v", err)
+		t.Errorf("RemoveProvider while it is in use = %v, want an error that names sign_in.provider", err)
 	}
 	testkit.OK(t, c.SignOutUser(ctx, " ada@corp.example/x "))
 	if got := r.tr.FSM.View().SignOuts(); len(got) != 1 || got[0].User != "ada@corp.example/x" {
-		t.Errorf("signed out: %+v", got)
+		t.Errorf("sign-outs after SignOutUser = %+v, want one for the trimmed name", got)
 	}
 }
 
-func TestProviderScopesAndGroupsClaim(t *testing.T) {
+func TestProviderWarnsOfMissingScopesAndGroupsClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		c, ctx := r.client(n1, r.tok.Admin), t.Context()
@@ -220,32 +238,35 @@ func TestProviderScopesAndGroupsClaim(t *testing.T) {
 			testkit.OK(t, err)
 			return p
 		}
-		p := put(api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"domain:corp.example"}, Scopes: []string{"groups"}, NoGroupsClaim: true})
+		p := put(api.ProviderSpec{Issuer: "https://corp.example", ClientID: "usher", Allow: []string{"domain:corp.example"},
+			Scopes: []string{"groups"}, NoGroupsClaim: true})
 		if len(p.Warnings) != 2 || !strings.HasSuffix(p.Warnings[1], "use --scope groups --scope profile --scope email") {
-			t.Errorf("warnings with the scope groups alone: %q", p.Warnings)
+			t.Errorf("warnings with only the scope groups = %q, want two, the second suggesting profile and email", p.Warnings)
 		}
-		if got, err := c.TestProvider(ctx, "corp"); err != nil || !strings.Contains(strings.Join(got.HostProblems, "\n"), "the scope profile is not requested") {
-			t.Errorf("its test: %+v, %v", got, err)
+		if got, err := c.TestProvider(ctx, "corp"); err != nil ||
+			!strings.Contains(strings.Join(got.HostProblems, "\n"), "the scope profile is not requested") {
+			t.Errorf("TestProvider = %+v, %v; want a problem about the scope profile", got, err)
 		}
 		p.Scopes = []string{"email", "groups", "profile"}
 		if p = put(p.ProviderSpec); p.GroupsClaim != "" || len(p.Warnings) != 0 {
-			t.Errorf("after changing only the scopes: %+v", p)
+			t.Errorf("PutProvider with only new scopes = %+v, want no groups claim and no warnings", p)
 		}
 		p.Allow = []string{"group:finance"}
 		if _, err := c.PutProvider(ctx, "corp", api.ProviderChange{ProviderSpec: p.ProviderSpec}); err == nil {
-			t.Error("a group is allowed without a claim for groups")
+			t.Error("PutProvider that allows a group without a groups claim succeeded, want an error")
 		}
 		p.GroupsClaim = "roles"
 		if p = put(p.ProviderSpec); p.GroupsClaim != "roles" || p.NoGroupsClaim {
-			t.Errorf("after naming a claim: %+v", p)
+			t.Errorf("PutProvider with a groups claim = %+v, want the claim roles", p)
 		}
 	})
 }
 
-// TestFindGrants searches grants by grantee, and by the name of a document that they match.
-func TestFindGrants(t *testing.T) { synctest.Test(t, testFindGrants) }
+func TestGrantsAreFoundByGranteeOrMatchingDocument(t *testing.T) {
+	synctest.Test(t, testGrantsAreFoundByGranteeOrMatchingDocument)
+}
 
-func testFindGrants(t *testing.T) {
+func testGrantsAreFoundByGranteeOrMatchingDocument(t *testing.T) {
 	r := newTestCluster(t)
 	for name, g := range map[string]fsm.Grant{
 		"all": {Document: "*", To: []string{"signed-in"}}, "money": {Document: "Finance*", To: []string{"group:finance"}},
@@ -256,7 +277,8 @@ func testFindGrants(t *testing.T) {
 	}
 	c := r.client(n1, r.tok.Viewer)
 	for search, want := range map[string][]string{
-		"": {"all", "hook", "money", "q1"}, "Finance2026": {"all", "money"}, "group:finance": {"money"}, "user:ada": {"q1"}, "q1 SALES": {"all", "q1"}, "/hook": {"all", "hook"},
+		"": {"all", "hook", "money", "q1"}, "Finance2026": {"all", "money"}, "group:finance": {"money"},
+		"user:ada": {"q1"}, "q1 SALES": {"all", "q1"}, "/hook": {"all", "hook"},
 	} {
 		l, err := c.Grants(t.Context(), api.Search(search), api.Sort("name"))
 		testkit.OK(t, err)
@@ -265,16 +287,17 @@ func testFindGrants(t *testing.T) {
 			got = append(got, g.Name)
 		}
 		if !slices.Equal(got, want) || l.Totals == nil || l.Totals.States[fsm.DefaultApplication] != len(want) {
-			t.Errorf("%q: %v with %+v, want %v", search, got, l.Totals, want)
+			t.Errorf("Grants(search %q) = %v with the totals %+v, want %v", search, got, l.Totals, want)
 		}
 	}
 }
 
-// TestNobodyGranted restricts an application that has no grants. The response must warn about that, and so must the list of
-// warnings until it is fixed.
-func TestNobodyGranted(t *testing.T) { synctest.Test(t, testNobodyGranted) }
+// The warning is in the response, and stays in the list of warnings until the application has a grant.
+func TestRestrictedApplicationWithoutGrantsCausesAWarning(t *testing.T) {
+	synctest.Test(t, testRestrictedApplicationWithoutGrantsCausesAWarning)
+}
 
-func testNobodyGranted(t *testing.T) {
+func testRestrictedApplicationWithoutGrantsCausesAWarning(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Admin)
@@ -287,54 +310,59 @@ func testNobodyGranted(t *testing.T) {
 				continue
 			}
 			if names = append(names, w.Object.Name); w.Severity != api.SeverityCritical || !strings.Contains(w.Next, "usher grant add") {
-				t.Errorf("%+v", w)
+				t.Errorf("the warning is %+v, want a critical one that suggests usher grant add", w)
 			}
 		}
 		return names
 	}
 	grant := func(application string) {
 		t.Helper()
-		if _, err := c.PutGrant(ctx, "all-"+application, api.GrantSpec{Application: application, Document: "*", To: []string{"signed-in"}}); err != nil {
+		spec := api.GrantSpec{Application: application, Document: "*", To: []string{"signed-in"}}
+		if _, err := c.PutGrant(ctx, "all-"+application, spec); err != nil {
 			t.Fatal(err)
 		}
 	}
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	s, err := c.SetSetting(ctx, "sign_in.access", "granted")
-	if err != nil || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "no user can access application default") || !slices.Equal(warned(), []string{"default"}) {
-		t.Errorf("%v, %v, %v", s.Warnings, warned(), err)
+	if err != nil || len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], "no user can access application default") ||
+		!slices.Equal(warned(), []string{"default"}) {
+		t.Errorf("SetSetting(sign_in.access) warns %v, and Warnings names %v, %v; want both to name default", s.Warnings, warned(), err)
 	}
 	if s, err := c.SetSetting(ctx, "site.title", "Example"); err != nil || len(s.Warnings) != 0 {
-		t.Errorf("another setting: %v, %v", s.Warnings, err)
+		t.Errorf("SetSetting(site.title) warns %v, %v; want no warning", s.Warnings, err)
 	}
+	// The cluster's setting applies only to the default application, which loses its engines here.
 	spec := api.ApplicationSpec{Hosts: []string{"bi.example"}, Engines: []string{"built*"}}
 	a, err := c.PutApplication(ctx, "bi", spec)
 	if err != nil || len(a.HostProblems) != 0 || len(warned()) != 0 {
-		t.Errorf("the cluster's granted is of the default application alone, which has no engines any more: %v, %v, %v", a.HostProblems, warned(), err)
+		t.Errorf("PutApplication has the problems %v, and Warnings names %v, %v; want none", a.HostProblems, warned(), err)
 	}
 	spec.Settings = map[string]string{"sign_in.access": "granted"}
 	a, err = c.PutApplication(ctx, "bi", spec)
-	if err != nil || len(a.HostProblems) != 1 || !strings.Contains(a.HostProblems[0], "usher grant add --application bi") || !slices.Equal(warned(), []string{"bi"}) {
-		t.Errorf("%v, %v, %v", a.HostProblems, warned(), err)
+	if err != nil || len(a.HostProblems) != 1 || !strings.Contains(a.HostProblems[0], "usher grant add --application bi") ||
+		!slices.Equal(warned(), []string{"bi"}) {
+		t.Errorf("restricting bi gives the problems %v, and Warnings names %v, %v; want both to name bi", a.HostProblems, warned(), err)
 	}
 	grant("bi")
 	if a, err := c.Application(ctx, "bi"); err != nil || len(a.HostProblems) != 0 || len(warned()) != 0 {
-		t.Errorf("with a grant: %v, %v, %v", a.HostProblems, warned(), err)
+		t.Errorf("with a grant, bi has the problems %v, and Warnings names %v, %v; want none", a.HostProblems, warned(), err)
 	}
 	grant("default")
 	if s, err := c.SetSetting(ctx, "sign_in.access", "granted"); err != nil || len(s.Warnings) != 0 {
-		t.Errorf("with a grant: %v, %v", s.Warnings, err)
+		t.Errorf("with a grant, SetSetting(sign_in.access) warns %v, %v; want no warning", s.Warnings, err)
 	}
 }
 
-// TestGrantOfNoApplication checks that an unknown application is not reported as a failed precondition, which only requires the
-// grant's name to be free.
-func TestGrantOfNoApplication(t *testing.T) { synctest.Test(t, testGrantOfNoApplication) }
+// The error must not be a failed precondition, because IfAbsent only requires the grant's name to be free.
+func TestGrantForUnknownApplicationIsNotFound(t *testing.T) {
+	synctest.Test(t, testGrantForUnknownApplicationIsNotFound)
+}
 
-func testGrantOfNoApplication(t *testing.T) {
+func testGrantForUnknownApplicationIsNotFound(t *testing.T) {
 	r := newTestCluster(t)
 	spec := api.GrantSpec{Application: "nosuch", Document: "*", To: []string{"anyone"}}
 	_, err := r.client(n1, r.tok.Admin).PutGrant(t.Context(), "all", spec, api.IfAbsent())
 	if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeNotFound {
-		t.Errorf("got %v, want that the application is not found", err)
+		t.Errorf("PutGrant = %v, want the problem not found", err)
 	}
 }

@@ -23,7 +23,8 @@ func (r *testCluster) renames(actor string, n int) {
 	r.t.Helper()
 	for i := range n {
 		r.tr.Advance(time.Minute)
-		p := fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorToken, ID: actor, Via: n1}, Known: r.tr.FSM.View().Revision(), Command: &fsm.RenameCluster{Name: fmt.Sprintf("%s-%d", actor, i)}}
+		p := fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorToken, ID: actor, Via: n1}, Known: r.tr.FSM.View().Revision(),
+			Command: &fsm.RenameCluster{Name: fmt.Sprintf("%s-%d", actor, i)}}
 		if _, err := r.tr.Apply(p); err != nil {
 			r.t.Fatal(err)
 		}
@@ -44,9 +45,11 @@ func (tr *sharedState) replica(t *testing.T) *fsm.FSM {
 	return f
 }
 
-func TestAuditFilters(t *testing.T) { synctest.Test(t, testAuditFilters) }
+func TestAuditFiltersByActorActionTargetAndTime(t *testing.T) {
+	synctest.Test(t, testAuditFiltersByActorActionTargetAndTime)
+}
 
-func testAuditFilters(t *testing.T) {
+func testAuditFiltersByActorActionTargetAndTime(t *testing.T) {
 	r := newTestCluster(t)
 	r.renames("ada", 3)
 	r.renames("bob", 2)
@@ -59,25 +62,31 @@ func testAuditFilters(t *testing.T) {
 		f    api.AuditFilter
 		want int
 	}{
-		"all": {api.AuditFilter{}, 6}, "actor": {api.AuditFilter{Actor: "token:ada"}, 3}, "action": {api.AuditFilter{Action: "node.set"}, 1},
-		"a node by name": {api.AuditFilter{Target: "beta"}, 1}, "a node by ID": {api.AuditFilter{Target: string(n2)}, 1}, "nobody": {api.AuditFilter{Target: "nobody"}, 0},
-		"a duration before now": {api.AuditFilter{Since: "90s"}, 3}, "a time": {api.AuditFilter{Since: now.Add(-90 * time.Second).Format(time.RFC3339), Actor: "token:bob"}, 2},
+		"all":                   {api.AuditFilter{}, 6},
+		"actor":                 {api.AuditFilter{Actor: "token:ada"}, 3},
+		"action":                {api.AuditFilter{Action: "node.set"}, 1},
+		"a node by name":        {api.AuditFilter{Target: "beta"}, 1},
+		"a node by ID":          {api.AuditFilter{Target: string(n2)}, 1},
+		"unknown target":        {api.AuditFilter{Target: "nobody"}, 0},
+		"a duration before now": {api.AuditFilter{Since: "90s"}, 3},
+		"a time":                {api.AuditFilter{Since: now.Add(-90 * time.Second).Format(time.RFC3339), Actor: "token:bob"}, 2},
 	} {
 		l, err := c.Audit(context.Background(), tt.f)
 		if err != nil || len(l.Items) != tt.want {
-			t.Errorf("%s: %d rows, want %d, %v", name, len(l.Items), tt.want, err)
+			t.Errorf("Audit(%s) = %d rows, %v; want %d", name, len(l.Items), err, tt.want)
 		}
 	}
 	got := r.admin(request{method: "GET", path: "/v1/audit?since=yesterday"})
 	if p := got.problem(t); p.Status != 400 || !strings.Contains(p.Next, "2h") {
-		t.Errorf("%+v", p)
+		t.Errorf("GET /v1/audit?since=yesterday = %+v, want 400 with an example such as 2h", p)
 	}
 }
 
-// TestExportBeginsWithTheArchive checks that an export starts with the archived rows, and can be resumed where it ended.
-func TestExportBeginsWithTheArchive(t *testing.T) { synctest.Test(t, testExportBeginsWithTheArchive) }
+func TestAuditExportStartsWithArchiveAndResumes(t *testing.T) {
+	synctest.Test(t, testAuditExportStartsWithArchiveAndResumes)
+}
 
-func testExportBeginsWithTheArchive(t *testing.T) {
+func testAuditExportStartsWithArchiveAndResumes(t *testing.T) {
 	var asked [][2]uint64
 	broken := false
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
@@ -99,20 +108,22 @@ func testExportBeginsWithTheArchive(t *testing.T) {
 	c := r.client(n1, r.tok.Operator)
 	export := func(after uint64, f api.AuditFilter, opts ...api.Option) (revs []uint64, end uint64) {
 		t.Helper()
-		end, err := c.ExportAudit(context.Background(), f, after, func(a api.Audit) error { revs = append(revs, a.Revision); return nil }, opts...)
+		collect := func(a api.Audit) error { revs = append(revs, a.Revision); return nil }
+		end, err := c.ExportAudit(context.Background(), f, after, collect, opts...)
 		testkit.OK(t, err)
 		return revs, end
 	}
 	revs, end := export(1, api.AuditFilter{})
 	if !slices.Equal(revs, []uint64{2, 3, first, first + 1, first + 2}) || end != first+2 || !slices.Equal(asked, [][2]uint64{{2, first}}) {
-		t.Errorf("revisions %d to %d, archive %d", revs, end, asked)
+		t.Errorf("ExportAudit = %d, ending at %d, with the archive reads %d; want 2, 3 and three rows from %d, in one read",
+			revs, end, asked, first)
 	}
 	if revs, _ := export(1, api.AuditFilter{Actor: "token:old"}); !slices.Equal(revs, []uint64{2, 3}) {
-		t.Errorf("of one actor: %d", revs)
+		t.Errorf("ExportAudit of one actor = %d, want [2 3]", revs)
 	}
 	asked = nil
 	if revs, end = export(first, api.AuditFilter{}); !slices.Equal(revs, []uint64{first + 1, first + 2}) || asked != nil {
-		t.Errorf("behind what is there: %d, archive %d", revs, asked)
+		t.Errorf("ExportAudit after the first row in the state = %d with the archive reads %d, want two rows and no read", revs, asked)
 	}
 	done := make(chan []uint64)
 	go func() {
@@ -121,18 +132,19 @@ func testExportBeginsWithTheArchive(t *testing.T) {
 	}()
 	r.renames("bob", 1)
 	if revs := <-done; !slices.Equal(revs, []uint64{end + 1}) {
-		t.Errorf("news: %d", revs)
+		t.Errorf("a blocking ExportAudit = %d, want only the new row %d", revs, end+1)
 	}
 	broken = true
 	if _, err := c.ExportAudit(context.Background(), api.AuditFilter{}, 0, func(api.Audit) error { return nil }); err == nil {
-		t.Error("half an export is taken for a whole one")
+		t.Error("ExportAudit succeeded although the archive failed midway, want an error")
 	}
 }
 
-// TestVerifyFindsADifference gives one node a different audit row, and checks that verification finds it.
-func TestVerifyFindsADifference(t *testing.T) { synctest.Test(t, testVerifyFindsADifference) }
+func TestVerifyAuditReportsDifferingAndMissingCopies(t *testing.T) {
+	synctest.Test(t, testVerifyAuditReportsDifferingAndMissingCopies)
+}
 
-func testVerifyFindsADifference(t *testing.T) {
+func testVerifyAuditReportsDifferingAndMissingCopies(t *testing.T) {
 	r := newTestCluster(t)
 	r.renames("ada", 5)
 	c := r.client(n1, r.tok.Operator)
@@ -142,10 +154,12 @@ func testVerifyFindsADifference(t *testing.T) {
 		testkit.OK(t, err)
 		return got
 	}
-	if got := verify(); got.Result != api.AuditSame || len(got.Copies) != 2 || got.Copies[1].Node.Name != "beta" || got.Copies[1].Rows != 5 {
-		t.Errorf("equal copies: %+v", got)
+	if got := verify(); got.Result != api.AuditSame || len(got.Copies) != 2 ||
+		got.Copies[1].Node.Name != "beta" || got.Copies[1].Rows != 5 {
+		t.Errorf("VerifyAudit of equal copies = %+v, want the result same and five rows on beta", got)
 	}
 
+	// Give beta a copy in which one row differs.
 	forged := r.tr.replica(t)
 	other := statetest.New()
 	other.FSM = forged
@@ -159,16 +173,18 @@ func testVerifyFindsADifference(t *testing.T) {
 	}
 	v := forged.View()
 	r.node[n2].b.behind.Store(&v)
-	if got := verify(); got.Result != api.AuditDifferent || got.Differ != at || got.Copies[0].Result != api.AuditDifferent || got.Copies[0].SHA256 == got.Copies[1].SHA256 {
-		t.Errorf("revision %d differs: %+v", at, got)
+	if got := verify(); got.Result != api.AuditDifferent || got.Differ != at ||
+		got.Copies[0].Result != api.AuditDifferent || got.Copies[0].SHA256 == got.Copies[1].SHA256 {
+		t.Errorf("VerifyAudit = %+v, want a difference at revision %d", got, at)
 	}
 
 	r.renames("ada", 1) // The other node lacks this command.
-	if got := verify(); got.Result != api.AuditIncomplete || got.Copies[1].Result != api.AuditMissing || !strings.Contains(got.Copies[1].Error, "has not reached") {
-		t.Errorf("a copy that is behind: %+v", got)
+	if got := verify(); got.Result != api.AuditIncomplete || got.Copies[1].Result != api.AuditMissing ||
+		!strings.Contains(got.Copies[1].Error, "has not reached") {
+		t.Errorf("VerifyAudit with a lagging copy = %+v, want incomplete, with beta missing", got)
 	}
 	r.node[n2].stop()
 	if got := verify(); got.Result != api.AuditIncomplete || got.Copies[1].Error == "" || got.Copies[0].Result != api.AuditSame {
-		t.Errorf("a server that is away: %+v", got)
+		t.Errorf("VerifyAudit with an unreachable node = %+v, want incomplete, with an error for beta", got)
 	}
 }

@@ -24,9 +24,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestAuthorizationHeader(t *testing.T) { synctest.Test(t, testAuthorizationHeader) }
+func TestAuthorizationHeaderNeedsOneBearerToken(t *testing.T) {
+	synctest.Test(t, testAuthorizationHeaderNeedsOneBearerToken)
+}
 
-func testAuthorizationHeader(t *testing.T) {
+func testAuthorizationHeaderNeedsOneBearerToken(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		name, header string
@@ -40,71 +42,80 @@ func testAuthorizationHeader(t *testing.T) {
 	}
 	for _, c := range cases {
 		runStep(t, c.name, func(t *testing.T) {
-			got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/whoami", header: map[string]string{"Authorization": c.header}})
+			got := r.do(context.Background(), n1, rest.OriginTCP,
+				request{method: "GET", path: "/v1/whoami", header: map[string]string{"Authorization": c.header}})
 			if got.status != c.status {
-				t.Errorf("status %d, want %d: %s", got.status, c.status, got.body)
+				t.Errorf("GET /v1/whoami = %d, want %d: %s", got.status, c.status, got.body)
 			}
 		})
 	}
 }
 
-func TestTooManyWrongTokens(t *testing.T) { synctest.Test(t, testTooManyWrongTokens) }
+func TestTooManyWrongTokensAreRateLimited(t *testing.T) {
+	synctest.Test(t, testTooManyWrongTokensAreRateLimited)
+}
 
-func testTooManyWrongTokens(t *testing.T) {
+func testTooManyWrongTokensAreRateLimited(t *testing.T) {
 	r := newTestCluster(t)
 	ask := func(token string) reply {
-		return r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/status", token: token})
+		return r.overTCP(n1, request{method: "GET", path: "/v1/status", token: token})
 	}
 	for i := range rest.MaxAuthFailures {
 		if got := ask(r.tok.Unknown); got.status != http.StatusUnauthorized {
-			t.Fatalf("guess %d: %d", i+1, got.status)
+			t.Fatalf("wrong token %d gets status %d, want 401", i+1, got.status)
 		}
 	}
 	got := ask(r.tok.Unknown)
 	if p := got.problem(t); got.status != http.StatusTooManyRequests || p.Code != api.CodeTooMany || got.header.Get("Retry-After") == "" {
-		t.Fatalf("guess %d: %d %s", rest.MaxAuthFailures+1, got.status, got.body)
+		t.Fatalf("wrong token %d gets %d %s, want 429 with Retry-After", rest.MaxAuthFailures+1, got.status, got.body)
 	}
 	if got := ask(r.tok.Viewer); got.status != http.StatusOK {
-		t.Errorf("a right token after that: %d", got.status)
+		t.Errorf("a valid token during the limit gets status %d, want 200", got.status)
 	}
 	r.tr.Advance(rest.AuthFailureWindow)
 	if got := ask(r.tok.Unknown); got.status != http.StatusUnauthorized {
-		t.Errorf("a minute later: %d", got.status)
+		t.Errorf("a wrong token after the window gets status %d, want 401", got.status)
 	}
 }
 
-func TestRevokedWhileWaiting(t *testing.T) { synctest.Test(t, testRevokedWhileWaiting) }
+func TestCheckStillValidRejectsARevokedToken(t *testing.T) {
+	synctest.Test(t, testCheckStillValidRejectsARevokedToken)
+}
 
-func testRevokedWhileWaiting(t *testing.T) {
+func testCheckStillValidRejectsARevokedToken(t *testing.T) {
 	r := newTestCluster(t)
 	v := r.tr.FSM.View()
 	who, _ := r.node[n1].s.CheckCredential(v, r.tok.Viewer, r.tr.Now())
 	testkit.OK(t, who.CheckStillValid(v, r.tr.Now()))
 	r.tr.Must(t, &fsm.RevokeToken{ID: statetest.TokenID(r.tok.Viewer)})
 	if err := who.CheckStillValid(r.tr.FSM.View(), r.tr.Now()); err == nil {
-		t.Error("a revoked token is let on")
+		t.Error("CheckStillValid succeeded for a revoked token, want an error")
 	}
 }
 
-func TestMetricsAccess(t *testing.T) { synctest.Test(t, testMetricsAccess) }
+func TestMetricsNeedATokenEvenFromLoopback(t *testing.T) {
+	synctest.Test(t, testMetricsNeedATokenEvenFromLoopback)
+}
 
-func testMetricsAccess(t *testing.T) {
+func testMetricsNeedATokenEvenFromLoopback(t *testing.T) {
 	r := newTestCluster(t)
 	for token, want := range map[string]int{"": 401, r.tok.Viewer: 200} {
 		q := request{method: "GET", path: "/metrics", token: token}
 		if got := r.do(t.Context(), n1, rest.OriginTCP, q); got.status != want {
-			t.Errorf("from another host: %d, want %d", got.status, want)
+			t.Errorf("GET /metrics from another host = %d, want %d", got.status, want)
 		}
 		q.host = "127.0.0.1"
 		if got := r.loopback(n1, q); got.status != want {
-			t.Errorf("from loopback: %d, want %d", got.status, want)
+			t.Errorf("GET /metrics from loopback = %d, want %d", got.status, want)
 		}
 	}
 }
 
-func TestUses(t *testing.T) { synctest.Test(t, testUses) }
+func TestTokenUseIsReportedEveryFiveMinutes(t *testing.T) {
+	synctest.Test(t, testTokenUseIsReportedEveryFiveMinutes)
+}
 
-func testUses(t *testing.T) {
+func testTokenUseIsReportedEveryFiveMinutes(t *testing.T) {
 	const behind = 5 * time.Minute
 	r := newTestCluster(t)
 	s, ctx := r.node[n2].s, context.Background()
@@ -122,25 +133,26 @@ func testUses(t *testing.T) {
 	ask(r.tok.Unknown)
 	ask(r.tok.Revoked)
 	if got := report(); got != nil {
-		t.Errorf("wrong tokens count as used: %v", got)
+		t.Errorf("TokenUses after invalid tokens = %v, want none", got)
 	}
 	ask(r.tok.Viewer)
 	if got := report(); !cmp.Equal(got, []string{statetest.TokenID(r.tok.Viewer)}) {
-		t.Errorf("the first use: %v", got)
+		t.Errorf("TokenUses after the first use = %v, want the viewer's token", got)
 	}
 	r.tr.Advance(behind - time.Second)
 	ask(r.tok.Viewer)
 	if got := report(); got != nil {
-		t.Errorf("the state is new enough: %v", got)
+		t.Errorf("TokenUses within five minutes of the last report = %v, want none", got)
 	}
 	r.tr.Advance(time.Second)
 	ask(r.tok.Viewer)
 	if got := report(); len(got) != 1 {
-		t.Errorf("five minutes later: %v", got)
+		t.Errorf("TokenUses five minutes later = %v, want one token", got)
 	}
 	got, err := r.client(n1, r.tok.Admin).Token(ctx, statetest.TokenID(r.tok.Viewer))
-	if err != nil || got.LastUse == nil || !got.LastUse.At.Equal(r.tr.Now()) || got.LastUse.From != r.hub.IP() || got.LastUse.Node.ID != n2 {
-		t.Errorf("%+v, %v", got.LastUse, err)
+	if err != nil || got.LastUse == nil || !got.LastUse.At.Equal(r.tr.Now()) ||
+		got.LastUse.From != r.hub.IP() || got.LastUse.Node.ID != n2 {
+		t.Errorf("LastUse = %+v, %v; want now, from the client's address, on beta", got.LastUse, err)
 	}
 }
 
@@ -150,11 +162,12 @@ func TestForgedTokensAreRefused(t *testing.T) { synctest.Test(t, testForgedToken
 func testForgedTokensAreRefused(t *testing.T) {
 	r := newTestCluster(t)
 	var p *api.Problem
-	if _, err := r.client(n1, statetest.ForgeToken(t, r.tok.Admin)).Whoami(context.Background()); !errors.As(err, &p) || p.Code != api.CodeUnauthenticated {
-		t.Error(err)
+	_, err := r.client(n1, statetest.ForgeToken(t, r.tok.Admin)).Whoami(context.Background())
+	if !errors.As(err, &p) || p.Code != api.CodeUnauthenticated {
+		t.Errorf("Whoami with a forged token = %v, want the problem unauthenticated", err)
 	}
-	if r.forward(statetest.ForgeToken(t, r.tok.Admin)) != 401 {
-		t.Error("the leader takes it")
+	if got := r.forward(statetest.ForgeToken(t, r.tok.Admin)); got != 401 {
+		t.Errorf("forwarding a command with a forged token = %d, want 401", got)
 	}
 }
 
@@ -196,22 +209,24 @@ func testRefusedRequestsAreLogged(t *testing.T) {
 		level string
 		want  map[string]any
 	}{
-		{"no token", request{method: "GET", path: "/v1/nodes"}, "info", map[string]any{"status": 401., "code": "unauthenticated", "method": "GET", "path": "/v1/nodes"}},
-		{"a viewer", request{method: "POST", path: "/v1/cluster/rename", token: r.tok.Viewer}, "info", map[string]any{"status": 403., "token": statetest.TokenID(r.tok.Viewer), "method": "POST"}},
+		{"no token", request{method: "GET", path: "/v1/nodes"}, "info",
+			map[string]any{"status": 401., "code": "unauthenticated", "method": "GET", "path": "/v1/nodes"}},
+		{"a viewer", request{method: "POST", path: "/v1/cluster/rename", token: r.tok.Viewer}, "info",
+			map[string]any{"status": 403., "token": statetest.TokenID(r.tok.Viewer), "method": "POST"}},
 		{"another name", request{method: "GET", path: "/v1/nodes", host: "evil.example"}, "info", map[string]any{"status": 421.}},
 		{"a right one", request{method: "GET", path: "/v1/nodes", token: r.tok.Viewer}, "", nil},
 		{"a wrong path", request{method: "GET", path: "/v1/none", token: r.tok.Viewer}, "", nil},
 	} {
-		r.do(context.Background(), n1, rest.OriginTCP, c.q)
+		r.overTCP(n1, c.q)
 		got := log.lines(t)
 		if c.level == "" {
 			if len(got) > 0 {
-				t.Errorf("%s: %v", c.name, got)
+				t.Errorf("%s: logged %v, want nothing", c.name, got)
 			}
 			continue
 		}
 		if len(got) != 1 || got[0]["level"] != c.level || !strings.HasPrefix(fmt.Sprint(got[0]["addr"]), "10.0.0.100:") {
-			t.Errorf("%s: %v", c.name, got)
+			t.Errorf("%s: logged %v, want one line at level %s with the client's address", c.name, got, c.level)
 			continue
 		}
 		for k, v := range c.want {
@@ -221,14 +236,14 @@ func testRefusedRequestsAreLogged(t *testing.T) {
 		}
 	}
 	for range 3 * rest.MaxAuthFailures {
-		r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/nodes", token: r.tok.Unknown})
+		r.overTCP(n1, request{method: "GET", path: "/v1/nodes", token: r.tok.Unknown})
 	}
 	got := log.lines(t)
 	if len(got) != 2 || got[0]["status"] != 401. || got[1]["status"] != 429. || got[1]["level"] != "warn" {
-		t.Errorf("guessing: %v", got)
+		t.Errorf("many wrong tokens logged %v, want one 401 and one warning for 429", got)
 	}
 	if text := fmt.Sprint(got); strings.Contains(text, r.tok.Unknown) {
-		t.Errorf("the secret is in the log: %s", text)
+		t.Errorf("the log is %s, want it without the secret", text)
 	}
 	r.tr.Advance(2 * rest.RefusalWindow)
 	r.admin(request{method: "GET", path: "/v1/nodes"})
@@ -237,6 +252,6 @@ func testRefusedRequestsAreLogged(t *testing.T) {
 		total += line["count"].(float64)
 	}
 	if want := 3.*rest.MaxAuthFailures - 2; total != want {
-		t.Errorf("%v more are told of, want %v", total, want)
+		t.Errorf("the summaries count %v more refusals, want %v", total, want)
 	}
 }

@@ -22,16 +22,18 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestUnreachable(t *testing.T) { synctest.Test(t, testUnreachable) }
+func TestClientReportsUnreachableUnlessUsherResponds(t *testing.T) {
+	synctest.Test(t, testClientReportsUnreachableUnlessUsherResponds)
+}
 
-func testUnreachable(t *testing.T) {
+func testClientReportsUnreachableUnlessUsherResponds(t *testing.T) {
 	ctx := context.Background()
 	r := newTestCluster(t)
 	dead, err := api.NewClient(api.ClientConfig{Address: "http://" + r.node[n1].host.IP() + ":9", Dial: r.hub.DialContext})
 	testkit.OK(t, err)
 	_, err = dead.Status(ctx)
 	if !errors.Is(err, api.ErrUnreachable) || !errors.Is(err, syscall.ECONNREFUSED) || !strings.Contains(err.Error(), dead.Address()) {
-		t.Errorf("nobody listens: %v", err)
+		t.Errorf("Status without a listener = %v, want ErrUnreachable with ECONNREFUSED and the address", err)
 	}
 	// A service other than usher responds, with redirects or web pages.
 	for name, h := range map[string]http.HandlerFunc{
@@ -49,30 +51,31 @@ func testUnreachable(t *testing.T) {
 		})}
 		go func() { _ = srv.Serve(ln) }()
 		own := r.hub.IP() + ":80"
-		c, err := api.NewClient(api.ClientConfig{Address: "http://" + own, Token: "secret", Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr != own {
-				t.Errorf("%s: dialled %s", name, addr)
+				t.Errorf("%s: the client dialed %s, want only %s", name, addr, own)
 			}
 			return r.hub.DialContext(ctx, network, addr)
-		}})
+		}
+		c, err := api.NewClient(api.ClientConfig{Address: "http://" + own, Token: "secret", Dial: dial})
 		testkit.OK(t, err)
 		if _, err := c.Status(ctx); !errors.Is(err, api.ErrUnreachable) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Status = %v, want ErrUnreachable", name, err)
 		}
 		c.Close()
 		srv.Close()
 		if asked != 1 {
-			t.Errorf("%s: asked %d times, with the token", name, asked)
+			t.Errorf("%s: the client sent its token %d times, want once", name, asked)
 		}
 	}
 	cancelled, cancel := context.WithCancel(ctx)
 	cancel()
 	if _, err := dead.Status(cancelled); !errors.Is(err, context.Canceled) || errors.Is(err, api.ErrUnreachable) {
-		t.Errorf("given up: %v", err)
+		t.Errorf("Status with a canceled context = %v, want only context.Canceled", err)
 	}
 }
 
-func TestClientGivesUp(t *testing.T) {
+func TestClientTimesOutAfterCallTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -80,12 +83,12 @@ func TestClientGivesUp(t *testing.T) {
 		began := time.Now()
 		_, err := r.client(n1, r.tok.Admin).Status(context.Background())
 		if !errors.Is(err, api.ErrUnreachable) || !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != api.CallTimeout {
-			t.Errorf("after %v: %v", time.Since(began), err)
+			t.Errorf("Status returned after %v with %v, want ErrUnreachable after CallTimeout", time.Since(began), err)
 		}
 	})
 }
 
-func TestWatch(t *testing.T) {
+func TestWatchDeliversEachChangeAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -109,52 +112,59 @@ func TestWatch(t *testing.T) {
 			return nil
 		})
 		if !errors.Is(err, stop) || strings.Join(values, " ") != "info warn error" || time.Since(began) != 6*time.Minute {
-			t.Errorf("%v after %v, %v", values, time.Since(began), err)
+			t.Errorf("Watch delivered %v in %v and returned %v, want info warn error in 6m and the callback's error",
+				values, time.Since(began), err)
 		}
 		c.Close()
 	})
 }
 
-func TestTypedProblems(t *testing.T) { synctest.Test(t, testTypedProblems) }
+func TestClientReturnsErrorsAsProblems(t *testing.T) {
+	synctest.Test(t, testClientReturnsErrorsAsProblems)
+}
 
-func testTypedProblems(t *testing.T) {
+func testClientReturnsErrorsAsProblems(t *testing.T) {
 	r := newTestCluster(t)
 	_, err := r.client(n1, r.tok.Viewer).SetSetting(context.Background(), "log.level", "warn")
 	var p *api.Problem
 	if !errors.As(err, &p) || p.Code != api.CodeDenied || p.Status != 403 || p.Next == "" || err.Error() != p.Detail {
-		t.Errorf("%v", err)
+		t.Errorf("SetSetting by a viewer = %v, want the problem denied with a next step", err)
 	}
 	r.tr.setQuorum(false)
 	_, err = r.client(n1, r.tok.Admin).SetSetting(context.Background(), "log.level", "warn")
 	if !errors.As(err, &p) || p.Code != api.CodeNoQuorum || p.RetryAfter != 1 || p.Revision == 0 {
-		t.Errorf("%+v", p)
+		t.Errorf("SetSetting without quorum = %+v, want the problem no quorum with RetryAfter and a revision", p)
 	}
 	h, err := r.client(n1, "").Health(context.Background())
 	if err != nil || h.Status != api.HealthNoQuorum {
-		t.Errorf("%+v, %v", h, err)
+		t.Errorf("Health without quorum = %+v, %v; want the status no quorum", h, err)
 	}
 }
 
-func TestDocumentKeysSurviveURLs(t *testing.T) { synctest.Test(t, testDocumentKeysSurviveURLs) }
+func TestDocumentKeysWithSpecialCharactersSurviveURLs(t *testing.T) {
+	synctest.Test(t, testDocumentKeysWithSpecialCharactersSurviveURLs)
+}
 
-func testDocumentKeysSurviveURLs(t *testing.T) {
+func testDocumentKeysWithSpecialCharactersSurviveURLs(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	for _, key := range []string{"a/b", "a b", "..", ".", "50%", "?x=1", "Umsätze", "a%2Fb", "#1"} {
-		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "k", Document: key, Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{
+			Name: "k", Document: key, Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
 		d, err := r.client(n1, r.tok.Viewer).Document(ctx, key)
 		if err != nil || d.Key != key || len(d.Tasks) != 1 {
-			t.Errorf("%q: %+v, %v", key, d, err)
+			t.Errorf("Document(%q) = %+v, %v; want that key with one task", key, d, err)
 		}
 	}
-	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "k", Action: fsm.ActionHTTP, Call: fsm.Call{URL: "http://x"}, Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "k", Action: fsm.ActionHTTP, Call: fsm.Call{URL: "http://x"},
+		Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
 	all, err := r.client(n1, r.tok.Viewer).Documents(ctx)
 	if err != nil || slices.ContainsFunc(all.Items, func(d api.Document) bool { return d.Key == "" }) {
-		t.Errorf("a task that calls reloads something: %+v, %v", all.Items, err)
+		t.Errorf("Documents with an HTTP task = %+v, %v; want no empty key", all.Items, err)
 	}
 }
 
-func TestEvents(t *testing.T) {
+func TestEventsReportChangedTablesAndResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -177,7 +187,7 @@ func TestEvents(t *testing.T) {
 			case e := <-events:
 				return e
 			case <-time.After(time.Minute):
-				t.Error("no event came")
+				t.Error("no event arrived within a minute, want one")
 				return api.Event{}
 			}
 		}
@@ -188,15 +198,15 @@ func TestEvents(t *testing.T) {
 		first := next()
 		want := api.Event{Revision: start + 2, Since: start, Tables: []string{"settings", "occurrences"}}
 		if diff := cmp.Diff(want, first); diff != "" {
-			t.Errorf("two changes at once:\n%s", diff)
+			t.Errorf("the event for two changes at once differs (-want +got):\n%s", diff)
 		}
 		time.Sleep(5 * time.Minute) // heartbeats only
 		if len(events) != 0 {
-			t.Errorf("an event without a change: %+v", <-events)
+			t.Errorf("got the event %+v without a change, want none", <-events)
 		}
 		cancel()
 		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("Events after canceling = %v, want context.Canceled", err)
 		}
 
 		// A resumed stream reports all tables if there were changes in between.
@@ -204,7 +214,7 @@ func TestEvents(t *testing.T) {
 		ctx, cancel = context.WithCancel(context.Background())
 		listen(first.Revision)
 		if e := next(); e.Revision != start+3 || e.Since != 0 || !slices.Equal(e.Tables, rest.EventTables()) {
-			t.Errorf("resumed with %+v", e)
+			t.Errorf("the first event after resuming is %+v, want all tables at revision %d", e, start+3)
 		}
 		cancel()
 		<-done
@@ -214,22 +224,22 @@ func TestEvents(t *testing.T) {
 		listen(start + 3)
 		time.Sleep(time.Minute)
 		if len(events) != 0 {
-			t.Errorf("resumed at the newest revision: %+v", <-events)
+			t.Errorf("got the event %+v after resuming at the newest revision, want none", <-events)
 		}
 		r.tr.Must(t, &fsm.RenameCluster{Name: "other"})
 		if e := next(); !slices.Equal(e.Tables, []string{"cluster"}) {
-			t.Errorf("after that: %+v", e)
+			t.Errorf("the event for a rename is %+v, want the table cluster", e)
 		}
 		r.node[n1].stop()
 		if err := <-done; !errors.Is(err, api.ErrUnreachable) {
-			t.Errorf("the server stopped: %v", err)
+			t.Errorf("Events after the server stopped = %v, want ErrUnreachable", err)
 		}
 		cancel()
 		c.Close()
 	})
 }
 
-func TestEventsEndWithTheToken(t *testing.T) {
+func TestEventStreamEndsWhenTokenIsRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -248,27 +258,30 @@ func TestEventsEndWithTheToken(t *testing.T) {
 		synctest.Wait()
 		r.tr.Must(t, &fsm.RevokeToken{ID: statetest.TokenID(r.tok.Viewer)})
 		if err := <-done; !errors.Is(err, api.ErrUnreachable) || len(got) != 0 {
-			t.Errorf("after the revocation: %v, events %+v", err, got)
+			t.Errorf("Events after the revocation = %v with the events %+v, want ErrUnreachable and none", err, got)
 		}
 		c.Close()
 	})
 }
 
-func TestEventsNeedARole(t *testing.T) { synctest.Test(t, testEventsNeedARole) }
+func TestEventStreamRejectsInvalidRequests(t *testing.T) {
+	synctest.Test(t, testEventStreamRejectsInvalidRequests)
+}
 
-func testEventsNeedARole(t *testing.T) {
+func testEventStreamRejectsInvalidRequests(t *testing.T) {
 	r := newTestCluster(t)
 	for _, tok := range []string{"", r.tok.Unknown} {
-		if got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/events", token: tok}); got.status != http.StatusUnauthorized {
-			t.Errorf("token %.8q: %d", tok, got.status)
+		got := r.overTCP(n1, request{method: "GET", path: "/v1/events", token: tok})
+		if got.status != http.StatusUnauthorized {
+			t.Errorf("GET /v1/events with the token %.8q = %d, want 401", tok, got.status)
 		}
 	}
 	got := r.do(context.Background(), n1, rest.OriginPeer, request{method: "GET", path: "/v1/events", token: r.tok.Admin})
 	if got.status != http.StatusNotFound {
-		t.Errorf("on the cluster port: %d", got.status)
+		t.Errorf("GET /v1/events on the cluster port = %d, want 404", got.status)
 	}
 	bad := r.admin(request{method: "GET", path: "/v1/events", header: map[string]string{"Last-Event-ID": "x"}})
 	if bad.status != http.StatusBadRequest {
-		t.Errorf("Last-Event-ID x: %d", bad.status)
+		t.Errorf("GET /v1/events with Last-Event-ID x = %d, want 400", bad.status)
 	}
 }

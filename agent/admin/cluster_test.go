@@ -22,7 +22,7 @@ import (
 )
 
 // With ?count, and only then, a node reports its exact number of sessions, regardless of which node receives the request.
-func TestNodeCounts(t *testing.T) {
+func TestNodeCountsSessionsExactlyOnRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -33,12 +33,12 @@ func TestNodeCounts(t *testing.T) {
 		for _, asked := range []peer.ID{n1, n2} {
 			c := r.client(asked, r.tok.Admin)
 			if n, err := c.Node(ctx, "beta"); err != nil || n.Count != nil {
-				t.Errorf("%s, not asked to count: %+v, %v", asked, n.Count, err)
+				t.Errorf("Node via %s without ?count has the count %+v, %v; want none", asked, n.Count, err)
 			}
 			for name, opts := range map[string][]api.Option{"linearizable": {api.Counted()}, "stale": {api.Counted(), api.Stale()}} {
 				n, err := c.Node(ctx, "beta", opts...)
 				if err != nil || n.Count == nil || n.Count.Sessions != 3 || n.Count.Revision != r.node[n2].b.View().Revision() {
-					t.Errorf("%s %s: %+v, %v", asked, name, n.Count, err)
+					t.Errorf("Node via %s (%s) has the count %+v, %v; want 3 sessions at beta's revision", asked, name, n.Count, err)
 				}
 			}
 			c.Close()
@@ -48,45 +48,47 @@ func TestNodeCounts(t *testing.T) {
 		defer c.Close()
 		began := time.Now()
 		if n, err := c.Node(ctx, "beta", api.Counted(), api.Stale()); err != nil || n.Count != nil {
-			t.Errorf("of a node that does not answer: %+v, %v", n.Count, err)
+			t.Errorf("an unreachable node has the count %+v, %v; want none, and no error", n.Count, err)
 		}
 		if took := time.Since(began); took > rest.PeerTimeout+100*time.Millisecond {
-			t.Errorf("took %v", took)
+			t.Errorf("Node took %v, want at most about PeerTimeout", took)
 		}
 		r.net.HealAll()
 	})
 }
 
-func TestNodesAndCentral(t *testing.T) { synctest.Test(t, testNodesAndCentral) }
+func TestNodeIsDrainedActivatedMadeCentralAndRemoved(t *testing.T) {
+	synctest.Test(t, testNodeIsDrainedActivatedMadeCentralAndRemoved)
+}
 
-func testNodesAndCentral(t *testing.T) {
+func testNodeIsDrainedActivatedMadeCentralAndRemoved(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n2, r.tok.Admin)
 	n, err := c.Drain(ctx, "beta", api.StateChange{Deadline: api.Duration(10 * time.Minute), Reason: "new disks"})
 	if err != nil || n.State != peer.StateDraining || n.StateReason != "new disks" || n.StateUntil != r.tr.Now().Add(10*time.Minute) {
-		t.Fatalf("%+v, %v", n, err)
+		t.Fatalf("Drain = %+v, %v; want draining for 10 minutes, with the reason", n, err)
 	}
 	if n, err = c.Activate(ctx, string(n2[:6]), api.StateChange{}); err == nil {
-		t.Errorf("an ambiguous ID was taken for %s", n.Name)
+		t.Errorf("Activate with an ambiguous ID activated %s, want an error", n.Name)
 	}
 	if n, err = c.Activate(ctx, string(n2), api.StateChange{}); err != nil || n.State != peer.StateActive || !n.StateUntil.IsZero() {
-		t.Errorf("%+v, %v", n, err)
+		t.Errorf("Activate = %+v, %v; want active without a deadline", n, err)
 	}
 	central, err := c.MoveCentral(ctx, "beta")
 	if err != nil || central.Node == nil || central.Node.ID != n2 {
-		t.Errorf("%+v, %v", central, err)
+		t.Errorf("MoveCentral = %+v, %v; want beta", central, err)
 	}
 	if err := c.RemoveNode(ctx, "beta", true); err != nil {
-		t.Errorf("forced: %v", err)
+		t.Errorf("RemoveNode with force = %v, want success", err)
 	}
 	if got := r.node[n2].b.removed; len(got) != 1 || !got[0] {
-		t.Errorf("force was not handed on: %v", got)
+		t.Errorf("the backend's RemoveNode got force = %v, want [true]", got)
 	}
 	_, err = c.Node(ctx, string(n2))
 	var p *api.Problem
 	if !errors.As(err, &p) || p.Code != api.CodeRemoved {
-		t.Errorf("a removed node: %v", err)
+		t.Errorf("Node after its removal = %v, want the problem removed", err)
 	}
 }
 
@@ -99,104 +101,110 @@ func TestNodeRemovesItself(t *testing.T) {
 		b := r.node[n2].b
 		old := b.View().WithNewer(make(chan struct{}))
 		b.behind.Store(&old)
-		got := r.do(context.Background(), n2, rest.OriginTCP, request{method: "DELETE", path: "/v1/nodes/" + string(n2) + "?force=true", token: r.tok.Admin})
+		got := r.do(context.Background(), n2, rest.OriginTCP,
+			request{method: "DELETE", path: "/v1/nodes/" + string(n2) + "?force=true", token: r.tok.Admin})
 		if got.status >= 300 {
-			t.Errorf("%d %s", got.status, got.body)
+			t.Errorf("DELETE of the node itself = %d %s, want success", got.status, got.body)
 		}
 		if row := r.tr.FSM.View().Node(n2); row != nil {
-			t.Errorf("it is still there: %+v", row)
+			t.Errorf("the state still has %+v, want the node removed", row)
 		}
 		b.behind.Store(nil)
 	})
 }
 
-func TestEngineAsksItsAgent(t *testing.T) { synctest.Test(t, testEngineAsksItsAgent) }
+func TestEngineDetailsFallBackToGossip(t *testing.T) {
+	synctest.Test(t, testEngineDetailsFallBackToGossip)
+}
 
-func testEngineAsksItsAgent(t *testing.T) {
+func testEngineDetailsFallBackToGossip(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Viewer)
 	e, err := c.Engine(ctx, peer.MakeEngineID(n2, "builtin"))
 	if err != nil || e.URL != "http://127.0.0.1:8787" || e.Node.Name != "beta" || e.ReportAge != 0 {
-		t.Errorf("%+v, %v", e, err)
+		t.Errorf("Engine = %+v, %v; want the URL and a fresh report from beta", e, err)
 	}
 	r.node[n2].stop() // Without the agent, only gossip data is available.
 	r.node[n2].served.Wait()
-	if e, err = c.Engine(ctx, peer.MakeEngineID(n2, "builtin")); err != nil || e.URL != "" || e.Sessions != 2 || e.ReportAge.D() != time.Second {
-		t.Errorf("without its agent: %+v, %v", e, err)
+	if e, err = c.Engine(ctx, peer.MakeEngineID(n2, "builtin")); err != nil ||
+		e.URL != "" || e.Sessions != 2 || e.ReportAge.D() != time.Second {
+		t.Errorf("Engine with its agent stopped = %+v, %v; want no URL, and 2 sessions from a report of 1s ago", e, err)
 	}
 }
 
-func TestDoctorAnswers(t *testing.T) { synctest.Test(t, testDoctorAnswers) }
+func TestDoctorReturnsTheNodesChecks(t *testing.T) { synctest.Test(t, testDoctorReturnsTheNodesChecks) }
 
-func testDoctorAnswers(t *testing.T) {
+func testDoctorReturnsTheNodesChecks(t *testing.T) {
 	r := newTestCluster(t)
 	got, err := r.client(n1, r.tok.Operator).Doctor(t.Context())
 	testkit.OK(t, err)
 	want := []api.Line{{Check: "clock", Verdict: api.VerdictFailed, Seen: "an hour off", Next: "set it"}}
 	if diff := cmp.Diff(want, got.Checks); diff != "" || got.Node.ID != n1 || got.At.IsZero() {
-		t.Errorf("%+v\n%s", got, diff)
+		t.Errorf("Doctor = %+v, want alpha's checks with a time (-want +got):\n%s", got, diff)
 	}
 }
 
-func TestDebugPages(t *testing.T) { synctest.Test(t, testDebugPages) }
+func TestDebugPagesReturnDiagnostics(t *testing.T) { synctest.Test(t, testDebugPagesReturnDiagnostics) }
 
-func testDebugPages(t *testing.T) {
+func testDebugPagesReturnDiagnostics(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.local(n1)
 	for page, want := range map[string]string{
 		api.DebugConfig: "data_dir: /var/lib/usher\n", api.DebugMachine: `{"os":"linux"}`, api.DebugLogs: "{\"message\":\"x\"}\n{}\n",
 	} {
 		if got, err := c.Debug(t.Context(), page); err != nil || string(got) != want {
-			t.Errorf("%s: %q, want %q (%v)", page, got, want, err)
+			t.Errorf("Debug(%s) = %q, want %q (%v)", page, got, want, err)
 		}
 	}
-	for page, want := range map[string]string{api.DebugGoroutines: "TestDebugPages", api.DebugHeap: "# runtime.MemStats"} {
+	for page, want := range map[string]string{api.DebugGoroutines: "TestDebugPagesReturnDiagnostics", api.DebugHeap: "# runtime.MemStats"} {
 		if got, err := c.Debug(t.Context(), page); err != nil || !strings.Contains(string(got), want) {
-			t.Errorf("%s lacks %q (%v)", page, want, err)
+			t.Errorf("Debug(%s) lacks %q, want it there (%v)", page, want, err)
 		}
 	}
 	if got, err := c.Metrics(t.Context()); err != nil || string(got) != "usher_up 1\n" {
-		t.Errorf("metrics: %q (%v)", got, err)
+		t.Errorf("Metrics = %q, %v; want usher_up 1", got, err)
 	}
 	var p *api.Problem
 	if _, err := c.Debug(t.Context(), "nothing"); !errors.As(err, &p) || p.Code != api.CodeNotFound {
-		t.Errorf("a page that is not there: %v", err)
+		t.Errorf("Debug of an unknown page = %v, want the problem not found", err)
 	}
 }
 
-// TestCPUProfile runs in real time, because the profiler blocks in the runtime and would stop a fake clock.
-func TestCPUProfile(t *testing.T) {
+// TestCPUProfileRunsForTheRequestedSeconds runs in real time, because the profiler blocks in the runtime and would stop a fake clock.
+func TestCPUProfileRunsForTheRequestedSeconds(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.local(n1)
 	began := time.Now()
 	b, err := c.CPUProfile(t.Context(), time.Second)
 	if err != nil || len(b) < 64 || b[0] != 0x1f || b[1] != 0x8b { // pprof files start with the gzip magic number.
-		t.Fatalf("%d bytes, %v", len(b), err)
+		t.Fatalf("CPUProfile = %d bytes, %v; want a gzip file", len(b), err)
 	}
 	if took := time.Since(began); took < time.Second {
-		t.Errorf("measured for %v", took)
+		t.Errorf("CPUProfile took %v, want at least 1s", took)
 	}
 	for _, seconds := range []string{"0", "61", "x"} {
-		if got := r.do(t.Context(), n1, rest.OriginSocket, request{method: http.MethodGet, path: "/v1/debug/cpu?seconds=" + seconds}); got.status != http.StatusBadRequest {
-			t.Errorf("seconds=%s: %d", seconds, got.status)
+		got := r.do(t.Context(), n1, rest.OriginSocket, request{method: http.MethodGet, path: "/v1/debug/cpu?seconds=" + seconds})
+		if got.status != http.StatusBadRequest {
+			t.Errorf("GET /v1/debug/cpu?seconds=%s = %d, want 400", seconds, got.status)
 		}
 	}
 }
 
-// Over TCP, only callers on the same machine may read the debug pages.
-func TestDebugIsForThisMachine(t *testing.T) { synctest.Test(t, testDebugIsForThisMachine) }
+func TestDebugPagesAreOnlyForLocalAdmins(t *testing.T) {
+	synctest.Test(t, testDebugPagesAreOnlyForLocalAdmins)
+}
 
-func testDebugIsForThisMachine(t *testing.T) {
+func testDebugPagesAreOnlyForLocalAdmins(t *testing.T) {
 	r := newTestCluster(t)
 	var p *api.Problem
 	if _, err := r.client(n1, r.tok.Admin).Debug(t.Context(), api.DebugConfig); !errors.As(err, &p) || p.Code != api.CodeDenied {
-		t.Errorf("an administrator elsewhere: %v", err)
+		t.Errorf("Debug by an admin on another host = %v, want the problem denied", err)
 	}
 	for token, want := range map[string]int{r.tok.Admin: http.StatusOK, r.tok.Operator: http.StatusForbidden, "": http.StatusUnauthorized} {
 		got := r.loopback(n1, request{method: http.MethodGet, path: "/v1/debug/config", token: token})
 		if got.status != want {
-			t.Errorf("on loopback: %d %s, want %d", got.status, got.body, want)
+			t.Errorf("GET /v1/debug/config on loopback = %d %s, want %d", got.status, got.body, want)
 		}
 	}
 }
@@ -208,7 +216,8 @@ func newClusterAtLevel9(t *testing.T) *testCluster {
 	first := *seeded.Node(n1)
 	first.FeatureLevel = 9
 	r.tr.FSM = fsm.New(fsm.Options{})
-	r.tr.Must(t, &fsm.InitCluster{UUID: "u", Name: "c", Root: []byte("ca"), Node: first, Token: *seeded.Token(statetest.TokenID(r.tok.Admin)), DataKey: fsm.DataKey{ID: 1}})
+	admin := *seeded.Token(statetest.TokenID(r.tok.Admin))
+	r.tr.Must(t, &fsm.InitCluster{UUID: "u", Name: "c", Root: []byte("ca"), Node: first, Token: admin, DataKey: fsm.DataKey{ID: 1}})
 	return r
 }
 
@@ -221,8 +230,9 @@ func TestClusterFileIsRefusedAtLevel9(t *testing.T) {
 			t.Error(err)
 		}
 		_, err := c.ApplyCluster(t.Context(), api.ClusterApply{File: []byte("settings: {log.level: warn}")})
-		if after := r.tr.FSM.View().Revision(); err == nil || !strings.Contains(err.Error(), "cannot apply a cluster file") || after != before {
-			t.Errorf("got %v after %d commands", err, after-before)
+		after := r.tr.FSM.View().Revision()
+		if err == nil || !strings.Contains(err.Error(), "cannot apply a cluster file") || after != before {
+			t.Errorf("ApplyCluster = %v after %d commands, want a refusal and no command", err, after-before)
 		}
 	})
 }
@@ -240,24 +250,25 @@ func TestRotationRevokesJoinTokensAtLevel9(t *testing.T) {
 		}
 		v := r.tr.FSM.View()
 		if level := v.Cluster().FeatureLevel; level != 9 || v.Authority().Phase != fsm.CAAsked {
-			t.Fatalf("level %d, phase %s", level, v.Authority().Phase)
+			t.Fatalf("after RotateCA the level is %d and the phase %s, want 9 and %s", level, v.Authority().Phase, fsm.CAAsked)
 		}
 		for _, token := range v.JoinTokens() {
 			if token.Revoked == 0 {
-				t.Errorf("join token %s is not revoked", token.ID)
+				t.Errorf("join token %s is valid after RotateCA, want it revoked", token.ID)
 			}
 		}
 	})
 }
 
-// TestPauseIsNotConfiguration checks that exports lack the pause, and that imports neither start nor end one.
-func TestPauseIsNotConfiguration(t *testing.T) {
+func TestSchedulerPauseIsNeitherExportedNorImported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		ctx, c := t.Context(), r.client(n1, r.tok.Admin)
 		for _, pause := range []string{"", "we move"} {
 			for _, in := range []api.Settings{
-				{Reset: true}, {Settings: map[string]string{"scheduler.pause": "other"}}, {Reset: true, Settings: map[string]string{"scheduler.pause": ""}},
+				{Reset: true},
+				{Settings: map[string]string{"scheduler.pause": "other"}},
+				{Reset: true, Settings: map[string]string{"scheduler.pause": ""}},
 			} {
 				r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: pause})
 				out, err := c.ImportSettings(ctx, in)
@@ -271,23 +282,23 @@ func TestPauseIsNotConfiguration(t *testing.T) {
 		for _, all := range []bool{false, true} {
 			out, err := c.ExportSettings(ctx, all)
 			if _, has := out.Settings["scheduler.pause"]; has || err != nil {
-				t.Errorf("the export has the pause: %v, %v", has, err)
+				t.Errorf("ExportSettings includes the pause: %v, %v; want it left out", has, err)
 			}
 		}
 	})
 }
 
-func TestPlaceholderIsNoSecret(t *testing.T) {
+func TestPlaceholderIsRejectedAsASecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		_, err := r.client(n1, r.tok.Admin).SetSetting(t.Context(), "user.jwt_secret", fsm.SealedValue+"\n")
 		if err == nil || !strings.Contains(err.Error(), "only the placeholder") {
-			t.Errorf("got %v", err)
+			t.Errorf("SetSetting with the placeholder = %v, want an error that says so", err)
 		}
 	})
 }
 
-func TestUnreadableSnapshotDirectory(t *testing.T) {
+func TestUnreadableSnapshotDirectoryIsReportedPerNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t, func(_ peer.ID, c *Config) {
 			c.SavedSnapshots = func() ([]api.SavedSnapshot, error) {
@@ -295,60 +306,70 @@ func TestUnreadableSnapshotDirectory(t *testing.T) {
 			}
 		})
 		l, err := r.client(n1, r.tok.Viewer).SavedSnapshots(t.Context())
-		if err != nil || len(l.Failures) < 2 || len(l.Failures) != len(l.Missing) || l.Failures[1] != "beta: cannot read the snapshot directory: open /backup: permission denied" {
-			t.Errorf("%q, %v, %v", l.Failures, l.Missing, err)
+		if err != nil || len(l.Failures) < 2 || len(l.Failures) != len(l.Missing) ||
+			l.Failures[1] != "beta: cannot read the snapshot directory: open /backup: permission denied" {
+			t.Errorf("SavedSnapshots has the failures %q and lacks %v, %v; want each node's error", l.Failures, l.Missing, err)
 		}
 	})
 }
 
-// TestGrantsThatNeverMatch checks the warning in the response to a new grant.
-func TestGrantsThatNeverMatch(t *testing.T) {
+func TestGrantThatCanNeverMatchCausesAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		for _, c := range []struct {
 			patterns, document, path string
 			never                    bool
 		}{
-			{"", "sales", "", true}, {"", "*", "", false}, {"/doc/{document}", "a/b", "", true}, {"/doc/{document}...", "a/b", "", false}, {"?d={document}", "a/b", "", false},
-			{"", "", "/reports/*", true}, {"", "", "/wikis/*", true}, {"", "", "/wi", true}, {"", "", "/wiki/reports/*", false}, {"", "", "/wiki", false}, {"", "", "/*", false},
+			{"", "sales", "", true}, {"", "*", "", false}, {"/doc/{document}", "a/b", "", true},
+			{"/doc/{document}...", "a/b", "", false}, {"?d={document}", "a/b", "", false},
+			{"", "", "/reports/*", true}, {"", "", "/wikis/*", true}, {"", "", "/wi", true},
+			{"", "", "/wiki/reports/*", false}, {"", "", "/wiki", false}, {"", "", "/*", false},
 		} {
 			r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
-				Name: "wiki", Hosts: []string{"bi.example/wiki/"}, Engines: []string{"wiki"}, Settings: []fsm.Pair{{Key: "door.document_patterns", Value: c.patterns}, {Key: "sign_in.access", Value: "granted"}},
+				Name: "wiki", Hosts: []string{"bi.example/wiki/"}, Engines: []string{"wiki"},
+				Settings: []fsm.Pair{{Key: "door.document_patterns", Value: c.patterns}, {Key: "sign_in.access", Value: "granted"}},
 			}})
 			spec := api.GrantSpec{Application: "wiki", Document: c.document, Path: c.path, To: []string{"anyone"}}
 			g, err := r.client(n1, r.tok.Admin).PutGrant(t.Context(), "one", spec, api.Widen(api.WidenAllow))
 			if err != nil || strings.Contains(strings.Join(g.Warnings, " "), "can never match") != c.never {
-				t.Errorf("%+v: %q, %v", c, g.Warnings, err)
+				t.Errorf("PutGrant for %+v warns %q, %v; want \"can never match\": %t", c, g.Warnings, err, c.never)
 			}
 		}
 	})
 }
 
-// TestEnginesThatCannotBeClosed checks that the API requires consent if it cannot store the closed engines, as during an upgrade.
-func TestEnginesThatCannotBeClosed(t *testing.T) {
+// TestRemovingApplicationNeedsConsentIfEnginesStayOpen checks that the API requires consent if it cannot store the closed engines,
+// as during an upgrade.
+func TestRemovingApplicationNeedsConsentIfEnginesStayOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.tr.Must(t, &fsm.SetSetting{Key: fsm.SettingClosed, Value: strings.Repeat("x", 2048)})
-		r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{Name: "hr", Hosts: []string{"hr.example"}, Engines: []string{"built*"}, Maintenance: "Closed"}})
+		r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
+			Name: "hr", Hosts: []string{"hr.example"}, Engines: []string{"built*"}, Maintenance: "Closed"}})
 		err := r.client(n1, r.tok.Admin).RemoveApplication(t.Context(), "hr")
-		if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeWidensAccess || !strings.Contains(p.Detail, "engine builtin moves from application hr to default") {
-			t.Errorf("got %v", err)
+		if p, ok := errors.AsType[*api.Problem](err); !ok || p.Code != api.CodeWidensAccess ||
+			!strings.Contains(p.Detail, "engine builtin moves from application hr to default") {
+			t.Errorf("RemoveApplication = %v, want the problem widens access, naming the engine", err)
 		}
 	})
 }
 
-// TestResetByAnOlderClient checks that an older client's import with Reset succeeds on a new cluster, and keeps the limits that
-// usher init has set.
-func TestResetByAnOlderClient(t *testing.T) {
+// TestSettingsResetKeepsSecurityLimitsWithoutConsent checks that an older client's import with Reset succeeds on a new cluster,
+// and keeps the limits that usher init has set.
+func TestSettingsResetKeepsSecurityLimitsWithoutConsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
-		r.tr.Must(t, &fsm.ImportSettings{Pairs: []fsm.Pair{{Key: "door.identity_headers"}, {Key: "door.websocket_origins"}, {Key: "log.level", Value: "warn"}}})
+		r.tr.Must(t, &fsm.ImportSettings{Pairs: []fsm.Pair{
+			{Key: "door.identity_headers"}, {Key: "door.websocket_origins"}, {Key: "log.level", Value: "warn"},
+		}})
 		c := r.client(n1, r.tok.Admin)
-		if out, err := c.ImportSettings(t.Context(), api.Settings{Reset: true}); err != nil || len(out.Settings) != 2 || len(out.Warnings) != 2 {
-			t.Errorf("got %+v, %v", out, err)
+		out, err := c.ImportSettings(t.Context(), api.Settings{Reset: true})
+		if err != nil || len(out.Settings) != 2 || len(out.Warnings) != 2 {
+			t.Errorf("ImportSettings(Reset) = %+v, %v; want two settings kept, with two warnings", out, err)
 		}
-		if out, err := c.ImportSettings(t.Context(), api.Settings{Reset: true}, api.Widen(api.WidenAllow)); err != nil || len(out.Settings) != 0 {
-			t.Errorf("with consent: got %+v, %v", out, err)
+		out, err = c.ImportSettings(t.Context(), api.Settings{Reset: true}, api.Widen(api.WidenAllow))
+		if err != nil || len(out.Settings) != 0 {
+			t.Errorf("ImportSettings(Reset) with consent = %+v, %v; want no settings left", out, err)
 		}
 	})
 }
@@ -367,16 +388,19 @@ func (r *testCluster) olderNode(sessions ...api.Session) {
 		}
 		w.Header().Set("Content-Type", api.ProblemType)
 		w.WriteHeader(http.StatusNotFound)
-		_ = json.NewEncoder(w).Encode(api.Problem{Status: http.StatusNotFound, Code: api.CodeNotFound, Detail: "there is nothing at " + q.URL.Path})
+		problem := api.Problem{Status: http.StatusNotFound, Code: api.CodeNotFound, Detail: "there is nothing at " + q.URL.Path}
+		_ = json.NewEncoder(w).Encode(problem)
 	})}
 	r.t.Cleanup(func() { _ = srv.Close() })
 	go func() { _ = srv.Serve(ln) }()
 	r.node[n2].host = host
 }
 
-func TestOlderNode(t *testing.T) { synctest.Test(t, testOlderNode) }
+func TestOlderNodeIsListedButNotSearched(t *testing.T) {
+	synctest.Test(t, testOlderNodeIsListedButNotSearched)
+}
 
-func testOlderNode(t *testing.T) {
+func testOlderNodeIsListedButNotSearched(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
 	r.olderNode(testSession("s2", n2, "sales"))
@@ -392,7 +416,7 @@ func testOlderNode(t *testing.T) {
 	} {
 		l, err := c.Sessions(t.Context(), api.SessionFilter{}, tt.opts...)
 		if err != nil {
-			t.Errorf("%s: %v", tt.want, err)
+			t.Errorf("Sessions = %v, want %s", err, tt.want)
 			continue
 		}
 		var got, missing []string
@@ -403,10 +427,10 @@ func testOlderNode(t *testing.T) {
 			missing = append(missing, n.Name)
 		}
 		if strings.Join(got, " ") != tt.want || strings.Join(missing, " ") != tt.missing {
-			t.Errorf("%v without %v, want %s without %q", got, missing, tt.want, tt.missing)
+			t.Errorf("Sessions = %v with the missing nodes %v, want %s and %q", got, missing, tt.want, tt.missing)
 		}
 		if l.Totals != nil && tt.missing == "" {
-			t.Errorf("%s: it counts %+v, and not what beta has", tt.want, l.Totals)
+			t.Errorf("Sessions for %s has the totals %+v, want none, because beta cannot count", tt.want, l.Totals)
 		}
 	}
 	_, err1 := c.NodeLog(t.Context(), "beta", api.LogFilter{})
@@ -414,32 +438,35 @@ func testOlderNode(t *testing.T) {
 	_, err3 := c.Figures(t.Context(), api.FiguresFilter{Node: "beta"})
 	for _, err := range []error{err1, err2, err3} {
 		if err == nil || !strings.Contains(err.Error(), "runs an older usher") {
-			t.Errorf("%v", err)
+			t.Errorf("a new route on the older node fails with %v, want \"runs an older usher\"", err)
 		}
 	}
 }
 
-// TestLimitedTokensAndNewQuestions checks that a scoped token can preview only tasks that it may create, and sees only in-scope
-// documents on an engine.
-func TestLimitedTokensAndNewQuestions(t *testing.T) {
-	synctest.Test(t, testLimitedTokensAndNewQuestions)
+// TestScopeLimitsTaskPreviewAndEngineDocuments checks that a scoped token can preview only tasks that it may create, and sees only
+// in-scope documents on an engine.
+func TestScopeLimitsTaskPreviewAndEngineDocuments(t *testing.T) {
+	synctest.Test(t, testScopeLimitsTaskPreviewAndEngineDocuments)
 }
 
-func testLimitedTokensAndNewQuestions(t *testing.T) {
+func testScopeLimitsTaskPreviewAndEngineDocuments(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.TaskPlaces = func(fsm.View, *fsm.Task) []fsm.Place { return []fsm.Place{{Node: n2, Engine: "a"}} }
 	})
 	r.tr.Must(t, &fsm.UpdateNode{ID: n2, Tags: &[]string{"dmz"}})
 	limited := r.token(fsm.RoleOperator, []string{"hr*"}, []string{"dmz"})
 	for body, want := range map[string]int{
-		`{"document": "sales", "tag": "dmz", "every": "1h"}`: 403, `{"document": "hr", "every": "1h"}`: 403, `{"document": "hr", "tag": "dmz", "every": "1h"}`: 200,
+		`{"document": "sales", "tag": "dmz", "every": "1h"}`: 403,
+		`{"document": "hr", "every": "1h"}`:                  403,
+		`{"document": "hr", "tag": "dmz", "every": "1h"}`:    200,
 	} {
-		if got := r.do(t.Context(), n1, rest.OriginTCP, request{method: "POST", path: "/v1/tasks/preview", token: limited, body: body}); got.status != want {
-			t.Errorf("preview of %s: %d %s", body, got.status, got.body)
+		got := r.do(t.Context(), n1, rest.OriginTCP, request{method: "POST", path: "/v1/tasks/preview", token: limited, body: body})
+		if got.status != want {
+			t.Errorf("preview of %s = %d %s, want %d", body, got.status, got.body, want)
 		}
 	}
 	got := r.do(t.Context(), n1, rest.OriginTCP, request{method: "POST", path: "/v1/engines/beta/builtin/drain", token: limited})
 	if got.status != 200 || strings.Contains(string(got.body), "sales") {
-		t.Errorf("a drained engine: %d %s", got.status, got.body)
+		t.Errorf("draining an engine = %d %s, want 200 without the document sales", got.status, got.body)
 	}
 }

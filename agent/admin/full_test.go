@@ -36,7 +36,10 @@ func newFullCluster(b testing.TB) *testCluster {
 	})
 	var puts []fsm.Command
 	for i := range fsm.MaxTasks - 1 { // The seed already has one task.
-		t := fsm.Task{Name: fullTask(i), Document: fmt.Sprintf("doc-%d", i%3000), Cron: fmt.Sprintf("%d %d * * *", i%60, i%24), Zone: "Europe/Berlin", Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}
+		t := fsm.Task{
+			Name: fullTask(i), Document: fmt.Sprintf("doc-%d", i%3000), Cron: fmt.Sprintf("%d %d * * *", i%60, i%24),
+			Zone: "Europe/Berlin", Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,
+		}
 		if i%10 == 1 {
 			t.Cron, t.Triggers = "", []fsm.Trigger{{Kind: fsm.TriggerAfter, Tasks: []string{fullTask(i - 1)}, On: fsm.OccurrenceSucceeded}}
 		}
@@ -51,8 +54,12 @@ func newFullCluster(b testing.TB) *testCluster {
 		for i := range fsm.MaxTasks - 1 {
 			id := fsm.OccurrenceID{Task: fullTask(i), Due: due}
 			fence++
-			starts = append(starts, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"}, &fsm.StartOccurrence{OccurrenceID: id, Fence: fence, Node: n1})
-			ends = append(ends, &fsm.FinishOccurrence{OccurrenceID: id, Fence: fence, Node: n1, Succeeded: i%100 != 7, Error: "no memory", Took: time.Minute})
+			starts = append(starts, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"},
+				&fsm.StartOccurrence{OccurrenceID: id, Fence: fence, Node: n1})
+			ends = append(ends,
+				&fsm.FinishOccurrence{
+					OccurrenceID: id, Fence: fence, Node: n1, Succeeded: i%100 != 7, Error: "no memory", Took: time.Minute,
+				})
 			fence++
 		}
 		r.tr.mustAll(b, starts)
@@ -85,7 +92,7 @@ func (tr *sharedState) mustAll(t testing.TB, all []fsm.Command) {
 		testkit.OK(t, err)
 		for i, r := range results {
 			if r.Code != "" {
-				t.Fatalf("%+v: %v", now[i], r.Err())
+				t.Fatalf("applying %+v = %v, want success", now[i], r.Err())
 			}
 		}
 	}
@@ -106,8 +113,10 @@ func BenchmarkFullCluster(b *testing.B) {
 		handler.ServeHTTP(w, q)
 	})})
 	for _, page := range []string{
-		"", "tasks", "tasks?sort=next", "tasks?sort=-last", "tasks?search=task-099", "tasks?state=failed", "tasks/task-00001", "tasks/task-00007/run", "documents", "alarms", "find?search=task-0777",
-		"v1/status", "v1/figures/runs?stale", "v1/tasks?sort=attention&limit=50&stale", "v1/tasks?sort=next&limit=5&stale", "v1/occurrences?state=started&limit=5&stale",
+		"", "tasks", "tasks?sort=next", "tasks?sort=-last", "tasks?search=task-099", "tasks?state=failed",
+		"tasks/task-00001", "tasks/task-00007/run", "documents", "alarms", "find?search=task-0777",
+		"v1/status", "v1/figures/runs?stale", "v1/tasks?sort=attention&limit=50&stale",
+		"v1/tasks?sort=next&limit=5&stale", "v1/occurrences?state=started&limit=5&stale",
 	} {
 		b.Run(page, func(b *testing.B) {
 			began, n := processorTime(), 0
@@ -122,7 +131,7 @@ func BenchmarkFullCluster(b *testing.B) {
 				}
 				q.Host, q.RemoteAddr = s.host.IP(), "127.0.0.1:1"
 				if serve(w, q); w.Code != http.StatusOK && w.Code != http.StatusSeeOther {
-					b.Fatalf("%d %.300s", w.Code, w.Body)
+					b.Fatalf("GET %s = %d %.300s, want 200 or 303", page, w.Code, w.Body)
 				}
 			}
 			b.ReportMetric((processorTime()-began)*1000/float64(n), "cpu-ms/op")

@@ -12,8 +12,6 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -22,7 +20,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
@@ -45,23 +42,6 @@ import (
 
 // The nodes of the test cluster: n1 leads, n2 follows, and n3 is an edge node.
 const n1, n2, n3 = statetest.N1, statetest.N2, statetest.N3
-
-func golden(t *testing.T, name string, got []byte) {
-	t.Helper()
-	goldenFile(t, filepath.Join("testdata", name), got)
-}
-
-func goldenFile(t *testing.T, path string, got []byte) {
-	t.Helper()
-	if testkit.Updating() {
-		testkit.OK(t, os.WriteFile(path, got, 0o644))
-	}
-	want, err := os.ReadFile(path)
-	testkit.OK(t, err)
-	if diff := cmp.Diff(string(want), string(got)); diff != "" {
-		t.Errorf("%s differs (-want +got), run with -update if it should:\n%s", path, diff)
-	}
-}
 
 // runInBubble runs f as a subtest in fake time.
 func runInBubble(t *testing.T, name string, f func(*testing.T)) {
@@ -103,7 +83,9 @@ func testConfig(t testing.TB, b *fakeBackend) Config {
 			return "https://bi.example/usher/sign-in/callback", nil
 		},
 		ProviderMetadata: func(context.Context, string) (api.ProviderMetadata, error) {
-			return api.ProviderMetadata{XML: "<EntityDescriptor/>", EntityID: "https://bi.example/usher/sign-in/metadata", Callback: "https://bi.example/usher/sign-in/callback"}, nil
+			return api.ProviderMetadata{
+				XML: "<EntityDescriptor/>", EntityID: "https://bi.example/usher/sign-in/metadata",
+				Callback: "https://bi.example/usher/sign-in/callback"}, nil
 		},
 		HashPassword: func(_ context.Context, password string) (string, error) {
 			return fmt.Sprintf("$argon2id$%x", sha256.Sum256([]byte(password))), nil
@@ -207,7 +189,8 @@ func (r *testCluster) peerOf(c net.Conn) (peer.ID, peer.Class, bool) {
 // servers have timeouts of less than a second, which would expire in real time on a busy machine.
 func newTestCluster(t testing.TB, change ...func(peer.ID, *Config)) *testCluster {
 	t.Helper()
-	r := &testCluster{t: t, net: memnet.New(), tr: newSharedState(), node: map[peer.ID]*clusterNode{}, registry: map[peer.ID]*prometheus.Registry{}}
+	r := &testCluster{t: t, net: memnet.New(), tr: newSharedState(),
+		node: map[peer.ID]*clusterNode{}, registry: map[peer.ID]*prometheus.Registry{}}
 	r.hub = r.net.Host("hub", "10.0.0.100")
 	r.tok = r.tr.Seed(t)
 	for i, id := range []peer.ID{n1, n2, n3} {
@@ -241,7 +224,7 @@ func (r *testCluster) start(n *clusterNode) {
 		testkit.OK(r.t, err)
 		n.served.Go(func() {
 			if err := f(ctx, ln); err != nil && !errors.Is(err, net.ErrClosed) {
-				r.t.Errorf("serve: %v", err)
+				r.t.Errorf("serving %s returned %v, want no error", addr, err)
 			}
 		})
 	}
@@ -430,7 +413,10 @@ func (b *fakeBackend) LogEnd() (index, term uint64) { return 40, 3 }
 
 func (b *fakeBackend) Raft() rest.RaftStatus {
 	leader, quorum := b.state()
-	s := rest.RaftStatus{State: "follower", Leader: leader, Term: 3, LastIndex: 40, CommitIndex: 40, AppliedIndex: 40, Voters: []peer.ID{n1, n2}, Nonvoters: []peer.ID{}, Quorum: quorum}
+	s := rest.RaftStatus{
+		State: "follower", Leader: leader, Term: 3, LastIndex: 40, CommitIndex: 40, AppliedIndex: 40,
+		Voters: []peer.ID{n1, n2}, Nonvoters: []peer.ID{}, Quorum: quorum,
+	}
 	if !quorum {
 		s.Leader = ""
 	}
@@ -442,9 +428,10 @@ func (b *fakeBackend) Raft() rest.RaftStatus {
 
 func (b *fakeBackend) Peers() []peer.Peer {
 	now := b.Now()
-	load := peer.Load{Seq: 1, Received: now.Add(-time.Second), CPUPermille: 250, MemFreeBytes: 1 << 30, MemTotalBytes: 4 << 30, Engines: []peer.EngineLoad{
+	load := peer.Load{Seq: 1, Received: now.Add(-time.Second), CPUPermille: 250, MemFreeBytes: 1 << 30, MemTotalBytes: 4 << 30}
+	load.Engines = []peer.EngineLoad{
 		{Name: "builtin", Health: peer.Healthy, Sessions: 2, InFlight: 1, Permille: -1, Documents: []string{"sales"}},
-	}}
+	}
 	return append([]peer.Peer{
 		{ID: n1, Name: "alpha", Status: peer.StatusAlive, Version: "1.0.0", Load: load, Since: statetest.Epoch()},
 		{ID: n2, Name: "beta", Status: peer.StatusAlive, Version: "1.0.0", Load: load, Since: statetest.Epoch()},
@@ -454,7 +441,9 @@ func (b *fakeBackend) Peers() []peer.Peer {
 func (b *fakeBackend) Local() rpc.Local {
 	return rpc.Local{
 		Version: "1.0.0", Started: statetest.Epoch(), Door: "127.0.0.1:8080", API: "127.0.0.1:14748", Warnings: []string{},
-		Engines: []rpc.LocalEngine{{Name: "builtin", URL: "http://127.0.0.1:8787", Health: peer.Healthy, Since: statetest.Epoch(), Sessions: 2, Documents: []string{"sales"}}},
+		Engines: []rpc.LocalEngine{{
+			Name: "builtin", URL: "http://127.0.0.1:8787", Health: peer.Healthy, Since: statetest.Epoch(),
+			Sessions: 2, Documents: []string{"sales"}}},
 	}
 }
 
@@ -483,7 +472,10 @@ func (b *fakeBackend) TestRule(t api.RuleTest) (fits bool, engines []api.RuleTes
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.tested = t
-	return false, []api.RuleTestEngine{{Engine: peer.MakeEngineID(n1, "builtin"), Node: api.Ref{ID: n1}, Allowed: true}, {Engine: peer.MakeEngineID(n2, "builtin"), Node: api.Ref{ID: n2}}}
+	return false, []api.RuleTestEngine{
+		{Engine: peer.MakeEngineID(n1, "builtin"), Node: api.Ref{ID: n1}, Allowed: true},
+		{Engine: peer.MakeEngineID(n2, "builtin"), Node: api.Ref{ID: n2}},
+	}
 }
 
 func (b *fakeBackend) CloseSession(id string) bool {
@@ -612,10 +604,12 @@ func (p reply) problem(t testing.TB) api.Problem {
 	t.Helper()
 	var out api.Problem
 	if err := json.Unmarshal(p.body, &out); err != nil {
-		t.Fatalf("no problem document: %d %s", p.status, p.body)
+		t.Fatalf("the response is %d %s, want a problem document", p.status, p.body)
 	}
-	if out.Status != p.status || out.Type != "urn:usher:problem:"+string(out.Code) || out.Title == "" || p.header.Get("Content-Type") != api.ProblemType {
-		t.Errorf("problem document is inconsistent: %d %v %s", p.status, p.header, p.body)
+	if out.Status != p.status || out.Type != "urn:usher:problem:"+string(out.Code) || out.Title == "" ||
+		p.header.Get("Content-Type") != api.ProblemType {
+		t.Errorf("the response is %d %v %s, want a problem document whose status, type, title and Content-Type match",
+			p.status, p.header, p.body)
 	}
 	return out
 }
@@ -667,14 +661,26 @@ func (r *testCluster) do(ctx context.Context, id peer.ID, via rest.Origin, q req
 	}
 	resp, err := tr.RoundTrip(req)
 	if err != nil {
-		r.t.Fatalf("%s %s: %v", q.method, q.path, err)
+		r.t.Fatalf("%s %s failed: %v", q.method, q.path, err)
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
 	if err != nil && ctx.Err() == nil {
-		r.t.Fatalf("%s %s: %v", q.method, q.path, err)
+		r.t.Fatalf("%s %s: reading the body failed: %v", q.method, q.path, err)
 	}
 	return reply{resp.StatusCode, resp.Header, bytes.TrimSpace(b)}
+}
+
+// overTCP sends a raw request to a node from the clients' host.
+func (r *testCluster) overTCP(id peer.ID, q request) reply {
+	r.t.Helper()
+	return r.do(context.Background(), id, rest.OriginTCP, q)
+}
+
+// overSocket sends a raw request to a node's Unix socket.
+func (r *testCluster) overSocket(id peer.ID, q request) reply {
+	r.t.Helper()
+	return r.do(context.Background(), id, rest.OriginSocket, q)
 }
 
 // loopback sends a raw request from the node itself.
@@ -691,11 +697,13 @@ func (r *testCluster) loopback(id peer.ID, q request) reply {
 func (r *testCluster) admin(q request) reply {
 	r.t.Helper()
 	q.token = r.tok.Admin
-	return r.do(context.Background(), n1, rest.OriginTCP, q)
+	return r.overTCP(n1, q)
 }
 
 func testSession(id string, node peer.ID, docs ...string) api.Session {
-	return api.Session{ID: id, Engine: peer.MakeEngineID(node, "builtin"), Client: "192.0.2.7", Documents: docs, Created: statetest.Epoch(), LastSeen: statetest.Epoch()}
+	return api.Session{
+		ID: id, Engine: peer.MakeEngineID(node, "builtin"), Client: "192.0.2.7", Documents: docs,
+		Created: statetest.Epoch(), LastSeen: statetest.Epoch()}
 }
 
 func mustJSON(t testing.TB, v any) string {

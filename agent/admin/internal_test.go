@@ -20,48 +20,55 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestApplyOverTheWire(t *testing.T) { synctest.Test(t, testApplyOverTheWire) }
+func TestForwardedCommandsAreAuthorizedAndAppliedOnce(t *testing.T) {
+	synctest.Test(t, testForwardedCommandsAreAuthorizedAndAppliedOnce)
+}
 
-func testApplyOverTheWire(t *testing.T) {
+func testForwardedCommandsAreAuthorizedAndAppliedOnce(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	f := r.node[n2].f
 	set := func(ctx context.Context, f *rpc.Client, a fsm.Actor) (fsm.Result, error) {
-		return f.Apply(ctx, n1, fsm.Proposal{ID: fsm.CommandID{1}, Known: 1, Actor: a, Command: &fsm.SetSetting{Key: "log.level", Value: "warn"}})
+		command := &fsm.SetSetting{Key: "log.level", Value: "warn"}
+		return f.Apply(ctx, n1, fsm.Proposal{ID: fsm.CommandID{1}, Known: 1, Actor: a, Command: command})
 	}
 	actor := fsm.Actor{Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n2}
 	if _, err := set(ctx, f, actor); !errors.Is(err, consensus.ErrDenied) {
-		t.Errorf("without the token: %v", err)
+		t.Errorf("Apply without the token = %v, want ErrDenied", err)
 	}
 	_, err := set(rpc.WithCredential(ctx, r.tok.Revoked), f, actor)
 	var p *api.Problem
 	if !errors.Is(err, consensus.ErrDenied) || !errors.As(err, &p) || p.Code != api.CodeUnauthenticated {
-		t.Errorf("with a revoked token: %v", err)
+		t.Errorf("Apply with a revoked token = %v, want ErrDenied and the problem unauthenticated", err)
 	}
 	first, err := set(rpc.WithCredential(ctx, r.tok.Admin), f, actor)
 	if err != nil || first.Code != "" || first.Revision != r.tr.FSM.View().Revision() {
-		t.Fatalf("%+v, %v", first, err)
+		t.Fatalf("Apply with an admin's token = %+v, %v; want success at the newest revision", first, err)
 	}
 	again, err := set(rpc.WithCredential(ctx, r.tok.Admin), f, actor)
 	if err != nil || again.Revision != first.Revision || !again.Repeated {
-		t.Errorf("the same command again: %+v, %v", again, err)
+		t.Errorf("Apply of the same command again = %+v, %v; want the first result, marked as repeated", again, err)
 	}
 	if _, err := set(ctx, r.node[n3].f, fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}); !errors.Is(err, consensus.ErrDenied) {
-		t.Errorf("an edge vouches for its socket: %v", err)
+		t.Errorf("Apply by an edge node for its socket's user = %v, want ErrDenied", err)
 	}
-	refused, err := f.Apply(rpc.WithCredential(ctx, r.tok.Admin), n1, fsm.Proposal{ID: fsm.CommandID{2}, Actor: actor, Command: &fsm.RequestRun{Task: "none"}})
+	refused, err := f.Apply(rpc.WithCredential(ctx, r.tok.Admin), n1,
+		fsm.Proposal{ID: fsm.CommandID{2}, Actor: actor, Command: &fsm.RequestRun{Task: "none"}})
 	if err != nil || refused.Code != fsm.CodeNotFound || refused.Message == "" || !fsm.IsCode(refused.Err(), fsm.CodeNotFound) {
-		t.Errorf("refused by the state: %+v, %v", refused, err)
+		t.Errorf("Apply for an unknown task = %+v, %v; want the result not found", refused, err)
 	}
 	var not *consensus.NotSentError
-	if _, err := f.Apply(ctx, n3, fsm.Proposal{ID: fsm.CommandID{3}, Actor: actor, Command: &fsm.RequestRun{Task: "sales"}}); !errors.As(err, &not) {
-		t.Errorf("sent to a node that does not lead: %v", err)
+	_, err = f.Apply(ctx, n3, fsm.Proposal{ID: fsm.CommandID{3}, Actor: actor, Command: &fsm.RequestRun{Task: "sales"}})
+	if !errors.As(err, &not) {
+		t.Errorf("Apply at a node that is not the leader = %v, want NotSentError", err)
 	}
 }
 
-func TestMalformedItems(t *testing.T) { synctest.Test(t, testMalformedItems) }
+func TestLeaderRejectsMalformedForwardedCommands(t *testing.T) {
+	synctest.Test(t, testLeaderRejectsMalformedForwardedCommands)
+}
 
-func testMalformedItems(t *testing.T) {
+func testLeaderRejectsMalformedForwardedCommands(t *testing.T) {
 	r := newTestCluster(t)
 	cmd, err := fsm.Encode(&fsm.RequestRun{Task: "sales"})
 	testkit.OK(t, err)
@@ -73,16 +80,18 @@ func testMalformedItems(t *testing.T) {
 		"cut command":  {ID: good, Token: r.tok.Admin, Command: cmd[:4]},
 	} {
 		var out rpc.ApplyAnswer
-		err := r.node[n2].f.Call(context.Background(), n1, "POST", "/v1/internal/apply", &rpc.ApplyRequest{Items: []rpc.ApplyItem{it}}, &out)
+		err := r.node[n2].f.Call(context.Background(), n1, "POST", "/v1/internal/apply",
+			&rpc.ApplyRequest{Items: []rpc.ApplyItem{it}}, &out)
 		if err != nil || out.Items[0].Problem == nil || out.Items[0].Problem.Code != api.CodeInvalid {
-			t.Errorf("%s: %+v, %v", name, out, err)
+			t.Errorf("applying an item with %s = %+v, %v; want the problem invalid", name, out, err)
 		}
 	}
 	for _, n := range []int{0, fsm.MaxEntryItems + 1} {
-		err := r.node[n2].f.Call(context.Background(), n1, "POST", "/v1/internal/apply", &rpc.ApplyRequest{Items: make([]rpc.ApplyItem, n)}, new(rpc.ApplyAnswer))
+		err := r.node[n2].f.Call(context.Background(), n1, "POST", "/v1/internal/apply",
+			&rpc.ApplyRequest{Items: make([]rpc.ApplyItem, n)}, new(rpc.ApplyAnswer))
 		var p *api.Problem
 		if !errors.As(err, &p) || p.Status != 400 {
-			t.Errorf("%d items: %v", n, err)
+			t.Errorf("applying %d items = %v, want status 400", n, err)
 		}
 	}
 }
@@ -101,7 +110,7 @@ func testNewLeaderReadsBeforeRefusing(t *testing.T) {
 		ID: fsm.CommandID{9}, Actor: fsm.Actor{Kind: fsm.ActorToken, ID: "x"}, Command: &fsm.RequestRun{Task: "sales"},
 	})
 	if err != nil || b.reads != 1 {
-		t.Errorf("%v after %d reads", err, b.reads)
+		t.Errorf("Apply = %v after %d reads, want success after one", err, b.reads)
 	}
 }
 
@@ -119,46 +128,49 @@ func (l *laggingBackend) ReadHere(ctx context.Context) (fsm.View, error) {
 	return l.fakeBackend.ReadHere(ctx)
 }
 
-func TestOtherInternalCalls(t *testing.T) { synctest.Test(t, testOtherInternalCalls) }
+func TestInternalCallsCarryResultsAndCheckRoles(t *testing.T) {
+	synctest.Test(t, testInternalCallsCarryResultsAndCheckRoles)
+}
 
-func testOtherInternalCalls(t *testing.T) {
+func testInternalCallsCarryResultsAndCheckRoles(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	f := r.node[n2].f
 	a, err := f.Join(ctx, n1, pki.JoinRequest{Name: "delta"})
 	if err != nil || a.NodeName != "delta" || a.ClusterName != string(n2) {
-		t.Errorf("join: %+v, %v", a, err)
+		t.Errorf("Join = %+v, %v; want delta admitted via beta", a, err)
 	}
 	r.node[n1].b.joinErr = &pki.JoinError{Code: pki.JoinUsedUp, Message: "used up"}
 	var refused *pki.JoinError
 	if _, err := f.Join(ctx, n1, pki.JoinRequest{}); !errors.As(err, &refused) || refused.Code != pki.JoinUsedUp {
-		t.Errorf("join refused: %v", err)
+		t.Errorf("Join with a used-up token = %v, want JoinUsedUp", err)
 	}
 	var not *consensus.NotSentError
 	if _, err := f.Join(ctx, n3, pki.JoinRequest{}); err == nil || errors.As(err, &refused) && refused.Code == "" {
-		t.Errorf("join at an edge: %v", err)
+		t.Errorf("Join at an edge node = %v, want an error, with a code if it is a JoinError", err)
 	}
 	if err := f.DialBack(ctx, n1, "192.0.2.1:1", []byte("right")); err != nil {
 		t.Error(err)
 	}
 	if err := f.DialBack(ctx, n1, "192.0.2.1:1", []byte("wrong")); err == nil || errors.As(err, &not) {
-		t.Errorf("dial back: %v", err)
+		t.Errorf("DialBack with a wrong nonce = %v, want an error other than NotSentError", err)
 	}
 	var p *api.Problem
 	if err := f.MoveCentral(rpc.WithCredential(ctx, r.tok.Viewer), n1, n2); !errors.As(err, &p) || p.Code != api.CodeDenied {
-		t.Errorf("a viewer's move: %v", err)
+		t.Errorf("MoveCentral by a viewer = %v, want the problem denied", err)
 	}
 	if err := f.MoveCentral(rpc.WithCredential(ctx, r.tok.Operator), n1, n2); err != nil || len(r.node[n1].b.moved) != 1 {
-		t.Errorf("an operator's move: %v", err)
+		t.Errorf("MoveCentral by an operator = %v, want one move", err)
 	}
 	r.tr.Must(t, &fsm.RemoveNode{ID: n2})
 	if _, err := f.Local(ctx, n1); !errors.As(err, &p) || p.Code != api.CodeDenied {
-		t.Errorf("a removed node: %v", err)
+		t.Errorf("Local called by a removed node = %v, want the problem denied", err)
 	}
 }
 
 func localRun(id byte) fsm.Proposal {
-	return fsm.Proposal{ID: fsm.CommandID{id, 1}, Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.RenameCluster{Name: fmt.Sprintf("c%d", id)}}
+	rename := &fsm.RenameCluster{Name: fmt.Sprintf("c%d", id)}
+	return fsm.Proposal{ID: fsm.CommandID{id, 1}, Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: rename}
 }
 
 // TestCommandsAreBatched blocks the leader and counts the requests in which waiting commands
@@ -184,7 +196,7 @@ func TestCommandsAreBatched(t *testing.T) {
 			wg.Go(func() {
 				res, err := r.node[n2].f.Apply(context.Background(), n1, localRun(byte(i)))
 				if err != nil {
-					t.Errorf("command %d: %v", i, err)
+					t.Errorf("Apply of command %d = %v, want success", i, err)
 				}
 				revisions[i] = res.Revision
 			})
@@ -192,33 +204,33 @@ func TestCommandsAreBatched(t *testing.T) {
 		}
 		waiting, calls := r.node[n2].f.Waiting(n1)
 		if waiting != callers-1 || calls != 1 {
-			t.Errorf("%d wait, %d calls", waiting, calls)
+			t.Errorf("Waiting = %d commands and %d calls, want %d and 1", waiting, calls, callers-1)
 		}
 		close(hold)
 		wg.Wait()
 		if applied != callers {
-			t.Errorf("%d of %d were applied", applied, callers)
+			t.Errorf("the leader applied %d commands, want %d", applied, callers)
 		}
 		seen := map[uint64]bool{}
 		for i, rev := range revisions {
 			if rev == 0 || seen[rev] {
-				t.Errorf("command %d has revision %d", i, rev)
+				t.Errorf("command %d has revision %d, want one of its own", i, rev)
 			}
 			seen[rev] = true
 		}
 		synctest.Wait()
 		if _, calls := r.node[n2].f.Waiting(n1); calls != 0 {
-			t.Errorf("%d calls are left", calls)
+			t.Errorf("%d calls are open at the end, want none", calls)
 		}
 		if got := r.requests(n1, "POST /v1/internal/apply"); got != 2 {
-			t.Errorf("%v requests", got)
+			t.Errorf("the leader got %v requests, want 2", got)
 		}
 	})
 }
 
-// TestSlowCallsToTheLeader checks that commands do not wait long behind a slow one, that the number
+// TestSlowForwardedCommandDoesNotBlockOthers checks that commands do not wait long behind a slow one, that the number
 // of parallel calls is bounded, and that it falls to one again.
-func TestSlowCallsToTheLeader(t *testing.T) {
+func TestSlowForwardedCommandDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -237,7 +249,7 @@ func TestSlowCallsToTheLeader(t *testing.T) {
 		apply := func(id byte) {
 			wg.Go(func() {
 				if _, err := r.node[n2].f.Apply(context.Background(), n1, localRun(id)); err != nil {
-					t.Errorf("command %d: %v", id, err)
+					t.Errorf("Apply of command %d = %v, want success", id, err)
 				}
 			})
 			synctest.Wait()
@@ -246,31 +258,31 @@ func TestSlowCallsToTheLeader(t *testing.T) {
 		began := time.Now()
 		apply(60) // quick
 		if n := calls(); n != 1 {
-			t.Errorf("%d calls at once", n)
+			t.Errorf("%d calls are open before CallPatience, want 1", n)
 		}
 		time.Sleep(rpc.CallPatience)
 		synctest.Wait()
 		if n := calls(); n != 1 || r.requests(n1, "POST /v1/internal/apply") != 1 { // The second call has returned.
-			t.Errorf("%d calls after %v", n, time.Since(began))
+			t.Errorf("%d calls are open after %v, want only the slow one, and one finished", n, time.Since(began))
 		}
 		for id := byte(1); id <= rpc.MaxCalls+1; id++ { // all slow
 			apply(id)
 			time.Sleep(2 * rpc.CallPatience)
 			synctest.Wait()
 			if n, want := calls(), min(int(id)+1, rpc.MaxCalls); n != want {
-				t.Errorf("%d calls, want %d", n, want)
+				t.Errorf("%d calls are open, want %d", n, want)
 			}
 		}
 		close(hold)
 		wg.Wait()
 		synctest.Wait()
 		if n := calls(); n != 0 {
-			t.Errorf("%d calls are left", n)
+			t.Errorf("%d calls are open at the end, want none", n)
 		}
 	})
 }
 
-func TestNotSentAndUnknown(t *testing.T) {
+func TestForwardingDistinguishesUnsentFromUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -284,7 +296,7 @@ func TestNotSentAndUnknown(t *testing.T) {
 		r.net.Reset(r.node[n1].host)
 		r.node[n1].served.Wait()
 		if not, err := apply(context.Background(), 1); !not {
-			t.Errorf("refused connection: %v", err)
+			t.Errorf("Apply with a refused connection = %v, want NotSentError", err)
 		}
 		r.start(r.node[n1])
 		if _, err := apply(context.Background(), 2); err != nil {
@@ -297,7 +309,7 @@ func TestNotSentAndUnknown(t *testing.T) {
 		}
 		not, err := apply(context.Background(), 3)
 		if err == nil || not {
-			t.Errorf("connection lost after the request: not sent %v, %v", not, err)
+			t.Errorf("Apply with the connection lost after the request: not sent is %v, %v; want an unknown outcome", not, err)
 		}
 		r.node[n1].served.Wait()
 		r.node[n1].b.onApply = nil
@@ -308,7 +320,8 @@ func TestNotSentAndUnknown(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		if not, err := apply(ctx, 4); !not || time.Since(began) > rpc.DialTimeout {
-			t.Errorf("black hole: not sent %v after %v, %v", not, time.Since(began), err)
+			t.Errorf("Apply with a hanging dial: not sent is %v after %v, %v; want NotSentError within DialTimeout",
+				not, time.Since(began), err)
 		}
 		r.net.HealAll()
 		// If it drops the packets of an established connection, the command is sent but the outcome is unknown.
@@ -319,30 +332,30 @@ func TestNotSentAndUnknown(t *testing.T) {
 		ctx2, cancel2 := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel2()
 		if not, err := apply(ctx2, 6); not || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("no answer: not sent %v, %v", not, err)
+			t.Errorf("Apply without a response: not sent is %v, %v; want DeadlineExceeded and an unknown outcome", not, err)
 		}
 		r.net.HealAll()
 		// If the node responds that it is not the leader, the command counts as not sent.
 		r.tr.setLeader(n3)
 		if not, err := apply(context.Background(), 7); !not || !errors.Is(err, consensus.ErrNotLeader) {
-			t.Errorf("not the leader: not sent %v, %v", not, err)
+			t.Errorf("Apply at a follower: not sent is %v, %v; want NotSentError with ErrNotLeader", not, err)
 		}
 		// The same applies if the node loses leadership in the middle of a batch.
 		r.tr.setLeader(n1)
 		r.node[n1].b.onApply = func(fsm.Proposal) error { return &consensus.NotSentError{Err: consensus.ErrNotLeader} }
 		if not, err := apply(context.Background(), 8); !not {
-			t.Errorf("lost its office: %v", err)
+			t.Errorf("Apply at a node that loses leadership before proposing = %v, want NotSentError", err)
 		}
 		r.node[n1].b.onApply = func(fsm.Proposal) error { return errors.New("leadership lost while committing") }
 		if not, err := apply(context.Background(), 9); not || err == nil || errors.Is(err, consensus.ErrDenied) {
-			t.Errorf("outcome unknown: %v", err)
+			t.Errorf("Apply at a node that loses leadership while committing = %v, want an unknown outcome", err)
 		}
 	})
 }
 
-// TestCancelledCommandIsNotSent checks that a caller who cancels before the command was sent learns
+// TestCanceledCommandIsNeverSent checks that a caller who cancels before the command was sent learns
 // that, and that it is not sent later.
-func TestCancelledCommandIsNotSent(t *testing.T) {
+func TestCanceledCommandIsNeverSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -366,18 +379,18 @@ func TestCancelledCommandIsNotSent(t *testing.T) {
 		_, err := r.node[n2].f.Apply(ctx, n1, localRun(77))
 		var not *consensus.NotSentError
 		if !errors.As(err, &not) {
-			t.Errorf("%v", err)
+			t.Errorf("Apply canceled in the queue = %v, want NotSentError", err)
 		}
 		close(hold)
 		wg.Wait()
 		synctest.Wait()
 		if len(names) != rpc.MaxCalls {
-			t.Errorf("applied: %v", names)
+			t.Errorf("the leader applied %v, want %d commands, without c77", names, rpc.MaxCalls)
 		}
 	})
 }
 
-func TestClosedClientFails(t *testing.T) {
+func TestClosingTheClientFailsCommandsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := make(chan struct{})
 		f := rpc.NewClient(func(ctx context.Context, _ peer.ID) (net.Conn, error) {
@@ -395,18 +408,20 @@ func TestClosedClientFails(t *testing.T) {
 		f.Close()
 		var not *consensus.NotSentError
 		if err := <-done; !errors.As(err, &not) || time.Since(start) > 0 {
-			t.Errorf("after %v: %v", time.Since(start), err)
+			t.Errorf("Apply returned %v after Close with %v, want NotSentError at once", time.Since(start), err)
 		}
 		if _, err := f.Apply(context.Background(), n1, localRun(2)); !errors.As(err, &not) {
-			t.Errorf("closed: %v", err)
+			t.Errorf("Apply on a closed client = %v, want NotSentError", err)
 		}
 		f.Close()
 	})
 }
 
-func TestReach(t *testing.T) { synctest.Test(t, testReach) }
+func TestReachReportsWhetherThePeerCanDialBack(t *testing.T) {
+	synctest.Test(t, testReachReportsWhetherThePeerCanDialBack)
+}
 
-func testReach(t *testing.T) {
+func testReachReportsWhetherThePeerCanDialBack(t *testing.T) {
 	r := newTestCluster(t)
 	for from, want := range map[peer.ID]string{n1: "", n2: "connection refused"} {
 		to := n1
@@ -415,13 +430,12 @@ func testReach(t *testing.T) {
 		}
 		back, err := r.node[from].f.Reach(t.Context(), to)
 		if err != nil || (back == nil) != (want == "") || back != nil && back.Error() != want {
-			t.Errorf("%s asks %s: back %v, %v; want %q", from, to, back, err, want)
+			t.Errorf("Reach from %s to %s = %v, %v; want the reverse error %q", from, to, back, err, want)
 		}
 	}
 }
 
-// The other node's clock is estimated to within half a round trip.
-func TestClockByTheMidpoint(t *testing.T) {
+func TestClockOffsetIsAccurateToHalfARoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ahead = 3 * time.Second
 		r := newTestCluster(t, func(id peer.ID, c *Config) {
@@ -432,7 +446,7 @@ func TestClockByTheMidpoint(t *testing.T) {
 		r.net.SetDelay(100 * time.Millisecond)
 		off, within, err := r.node[n1].f.Clock(t.Context(), n2, time.Now)
 		if err != nil || (off-ahead).Abs() > time.Millisecond || within > 200*time.Millisecond {
-			t.Errorf("%v give or take %v, want %v (%v)", off, within, ahead, err)
+			t.Errorf("Clock = %v ± %v, want %v (%v)", off, within, ahead, err)
 		}
 	})
 }

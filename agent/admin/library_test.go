@@ -76,7 +76,9 @@ func (f *fakeFiles) Open(_ context.Context, _ uint64, id fsm.Content, _ int64) (
 	return file, err
 }
 
-func (f *fakeFiles) Publish(ctx context.Context, lib uint64, changes []fsm.FileChange, commit library.Commit, report func(library.Progress)) (library.Published, error) {
+func (f *fakeFiles) Publish(
+	ctx context.Context, lib uint64, changes []fsm.FileChange, commit library.Commit, report func(library.Progress),
+) (library.Published, error) {
 	if f.err != nil {
 		return library.Published{}, f.err
 	}
@@ -88,7 +90,8 @@ func (f *fakeFiles) Publish(ctx context.Context, lib uint64, changes []fsm.FileC
 	var id fsm.PublicationID
 	rand.Read(id[:])
 	stage := &fsm.StageFiles{Node: f.b.self, Publication: id, Library: lib, Changes: changes}
-	r, err := f.b.State.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorNode, ID: string(f.b.self)}, Known: v.Revision(), Command: stage})
+	actor := fsm.Actor{Kind: fsm.ActorNode, ID: string(f.b.self)}
+	r, err := f.b.State.Apply(fsm.Proposal{Actor: actor, Known: v.Revision(), Command: stage})
 	if err == nil {
 		err = r.Err()
 	}
@@ -126,7 +129,8 @@ func (f *fakeFiles) Confirm(name string, _ bool) error {
 }
 
 func (f *fakeFiles) Status(uint64) (library.Status, error) {
-	return library.Status{Folder: "/srv/usher/sales", Missing: []string{"feb.csv"}, Aside: []folder.Aside{{Path: "jan.csv", Kept: "/srv/usher/sales/.usher/aside/1/jan.csv", At: statetest.Epoch(), Size: 3}}, Free: 1 << 30}, f.err
+	aside := []folder.Aside{{Path: "jan.csv", Kept: "/srv/usher/sales/.usher/aside/1/jan.csv", At: statetest.Epoch(), Size: 3}}
+	return library.Status{Folder: "/srv/usher/sales", Missing: []string{"feb.csv"}, Aside: aside, Free: 1 << 30}, f.err
 }
 
 // files returns a node's fake replica.
@@ -142,7 +146,8 @@ func (r *testCluster) seedLibrary() {
 	sum, size, err := f.Upload(id, strings.NewReader("a,b\n1,2\n"), -1)
 	testkit.OK(r.t, err)
 	commit := func(_ context.Context, p fsm.Publication) (fsm.Result, error) {
-		return r.tr.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.PublishFiles{Library: "sales", Publication: p}})
+		publish := &fsm.PublishFiles{Library: "sales", Publication: p}
+		return r.tr.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: publish})
 	}
 	change := fsm.FileChange{Path: "2030/jan.csv", Content: sum, Size: size, Changed: fsm.StampOf(statetest.Epoch())}
 	if _, err := f.Publish(context.Background(), id, []fsm.FileChange{change}, commit, nil); err != nil {
@@ -169,7 +174,7 @@ func TestBrowseShowsDirectoryEntriesAsFolders(t *testing.T) {
 				got += fmt.Sprintf("%s:%d ", e.Path, e.Files)
 			}
 			if err != nil || got != want {
-				t.Errorf("folder %q has %q, want %q: %v", folder, got, want, err)
+				t.Errorf("Browse(%q) = %q, want %q (%v)", folder, got, want, err)
 			}
 		}
 	})
@@ -187,11 +192,11 @@ func (r *testCluster) read(c *api.Client, path string, revision uint64) string {
 	return string(b)
 }
 
-func TestFilesAreSentChangedAndRestored(t *testing.T) {
-	synctest.Test(t, testFilesAreSentChangedAndRestored)
+func TestFilesAreUploadedCopiedAndReadByVersion(t *testing.T) {
+	synctest.Test(t, testFilesAreUploadedCopiedAndReadByVersion)
 }
 
-func testFilesAreSentChangedAndRestored(t *testing.T) {
+func testFilesAreUploadedCopiedAndReadByVersion(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.token(fsm.RoleAuthor, nil, nil))
@@ -200,7 +205,7 @@ func testFilesAreSentChangedAndRestored(t *testing.T) {
 	body := strings.NewReader(strings.Repeat("x", 2<<20)) // large enough for Expect: 100-continue
 	up, err := c.Upload(ctx, "sales", body, body.Size())
 	if err != nil || up.Size != 2<<20 {
-		t.Fatalf("%+v, %v", up, err)
+		t.Fatalf("Upload = %+v, %v; want a size of 2 MiB", up, err)
 	}
 	var told []api.FileProgress
 	done, err := c.ChangeFiles(ctx, "sales", []api.FileChange{
@@ -208,26 +213,28 @@ func testFilesAreSentChangedAndRestored(t *testing.T) {
 		{Path: "old/jan.csv", From: "2030/jan.csv"},
 	}, func(p api.FileProgress) { told = append(told, p) })
 	if err != nil || done.Files != 2 || done.Copies != 2 || len(done.Nodes) != 1 || len(told) != 1 {
-		t.Fatalf("%+v, told %v, %v", done, told, err)
+		t.Fatalf("ChangeFiles = %+v with the progress %v, %v; want two files, two copies and one report", done, told, err)
 	}
 	if got := r.read(c, "old/jan.csv", 0); got != "a,b\n1,2\n" {
-		t.Errorf("the copy holds %.20q", got)
+		t.Errorf("the copy holds %.20q, want the original content", got)
 	}
 	if got := r.read(c, "2030/jan.csv", first.Items[0].Revision); got != "a,b\n1,2\n" {
-		t.Errorf("the past version holds %.20q", got)
+		t.Errorf("the past version holds %.20q, want the original content", got)
 	}
 	if got := r.read(c, "2030/jan.csv", 0); got != strings.Repeat("x", 2<<20) {
-		t.Errorf("the new version has %d bytes", len(got))
+		t.Errorf("the new version has %d bytes, want the uploaded 2 MiB", len(got))
 	}
 	l, err := c.Files(ctx, "sales", api.Below("OLD/"))
 	if err != nil || len(l.Items) != 1 || l.Items[0].Path != "old/jan.csv" || l.Items[0].Nodes[0].Name != "alpha" {
-		t.Errorf("%+v, %v", l, err)
+		t.Errorf("Files below OLD/ = %+v, %v; want old/jan.csv on alpha", l, err)
 	}
 }
 
-func TestChangesThatAreRefused(t *testing.T) { synctest.Test(t, testChangesThatAreRefused) }
+func TestInvalidFileChangesAreRejected(t *testing.T) {
+	synctest.Test(t, testInvalidFileChangesAreRejected)
+}
 
-func testChangesThatAreRefused(t *testing.T) {
+func testInvalidFileChangesAreRejected(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	some := strings.Repeat("ab", 32)
@@ -252,15 +259,17 @@ func testChangesThatAreRefused(t *testing.T) {
 			_, err := c.ChangeFiles(context.Background(), "sales", []api.FileChange{tt.change}, nil)
 			var p *api.Problem
 			if !errors.As(err, &p) || !strings.Contains(p.Detail, tt.want) {
-				t.Errorf("%v, want %q", err, tt.want)
+				t.Errorf("ChangeFiles = %v, want %q", err, tt.want)
 			}
 		})
 	}
 }
 
-func TestAnAuthorOfSomeFiles(t *testing.T) { synctest.Test(t, testAnAuthorOfSomeFiles) }
+func TestScopedAuthorSeesAndChangesOnlyItsFiles(t *testing.T) {
+	synctest.Test(t, testScopedAuthorSeesAndChangesOnlyItsFiles)
+}
 
-func testAnAuthorOfSomeFiles(t *testing.T) {
+func testScopedAuthorSeesAndChangesOnlyItsFiles(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.token(fsm.RoleAuthor, []string{"sales/old/*"}, nil))
@@ -270,14 +279,14 @@ func testAnAuthorOfSomeFiles(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: "new.csv", Content: up.Content, Size: 1}}, nil); !isDenied(err) {
-		t.Errorf("a file out of scope: %v", err)
+		t.Errorf("ChangeFiles outside the scope = %v, want the problem denied", err)
 	}
 	l, err := c.Files(ctx, "sales")
 	if err != nil || len(l.Items) != 1 || l.Items[0].Path != "old/a.csv" {
-		t.Errorf("%+v, %v", l.Items, err)
+		t.Errorf("Files = %+v, %v; want only old/a.csv", l.Items, err)
 	}
 	if got := r.read(c, "2030/jan.csv", 0); !strings.Contains(got, "there is no file") {
-		t.Errorf("it reads %q", got)
+		t.Errorf("reading a file outside the scope gives %q, want \"there is no file\"", got)
 	}
 }
 
@@ -286,14 +295,15 @@ func isDenied(err error) bool {
 	return errors.As(err, &p) && p.Code == api.CodeDenied
 }
 
-func TestWhatANodeCannotDoWithFiles(t *testing.T) {
+func TestUploadFailsWithAdviceBeforeSendingTheBody(t *testing.T) {
 	tests := []struct {
 		err        error
 		code       api.Code
 		says, next string
 	}{
 		{library.ErrNotHere, api.CodeNotCarrier, "no replica", "use a node that has a replica: alpha"},
-		{&folder.SpaceError{Dir: "/srv/usher/sales", Size: 2 << 20, Free: 7}, api.CodeNoSpace, "/srv/usher/sales has 7 bytes available", ""},
+		{&folder.SpaceError{Dir: "/srv/usher/sales", Size: 2 << 20, Free: 7}, api.CodeNoSpace,
+			"/srv/usher/sales has 7 bytes available", ""},
 		{library.ErrNobodyHas, api.CodeUnreachable, "", "usher file history"},
 		{library.ErrFewDisks, api.CodeUnreachable, "too few disks", "usher library status sales"},
 	}
@@ -306,21 +316,21 @@ func TestWhatANodeCannotDoWithFiles(t *testing.T) {
 			_, err := r.client(n1, r.tok.Admin).Upload(context.Background(), "sales", body, body.Size())
 			var p *api.Problem
 			if !errors.As(err, &p) || p.Code != tt.code || !strings.Contains(p.Detail, tt.says) || !strings.Contains(p.Next, tt.next) {
-				t.Errorf("%v (%+v)", err, p)
+				t.Errorf("Upload = %v (%+v), want %s with %q and the next step %q", err, p, tt.code, tt.says, tt.next)
 			}
 			if body.Len() != int(body.Size()) {
-				t.Errorf("%d bytes were sent to a node that did not want them", int(body.Size())-body.Len())
+				t.Errorf("the client sent %d bytes before the refusal, want none", int(body.Size())-body.Len())
 			}
 		})
 	}
 }
 
-// TestLibraryOfANodeThatHasStarted uses a library through a node that still has only the state of its last snapshot.
-func TestLibraryOfANodeThatHasStarted(t *testing.T) {
-	synctest.Test(t, testLibraryOfANodeThatHasStarted)
+// TestUploadWorksOnANodeWithOutdatedState uses a library through a node that still has only the state of its last snapshot.
+func TestUploadWorksOnANodeWithOutdatedState(t *testing.T) {
+	synctest.Test(t, testUploadWorksOnANodeWithOutdatedState)
 }
 
-func testLibraryOfANodeThatHasStarted(t *testing.T) {
+func testUploadWorksOnANodeWithOutdatedState(t *testing.T) {
 	r := newTestCluster(t)
 	old := r.tr.FSM.View()
 	r.seedLibrary()
@@ -330,24 +340,26 @@ func testLibraryOfANodeThatHasStarted(t *testing.T) {
 	}
 }
 
-func TestLibraryOfANodeWithoutAFolder(t *testing.T) {
-	synctest.Test(t, testLibraryOfANodeWithoutAFolder)
+func TestLibraryListsNodeWithoutAFolderAsIncomplete(t *testing.T) {
+	synctest.Test(t, testLibraryListsNodeWithoutAFolderAsIncomplete)
 }
 
-func testLibraryOfANodeWithoutAFolder(t *testing.T) {
+func testLibraryListsNodeWithoutAFolderAsIncomplete(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	l, err := r.client(n1, r.tok.Viewer).Library(context.Background(), "sales")
 	testkit.OK(t, err)
-	if len(l.Carriers) != 2 || l.Carriers[0].Problem != "" || l.Carriers[1].Node.Name != "beta" || l.Carriers[1].Folder != "" || l.Carriers[1].Complete {
-		t.Errorf("%+v", l.Carriers)
+	if len(l.Carriers) != 2 || l.Carriers[0].Problem != "" || l.Carriers[1].Node.Name != "beta" ||
+		l.Carriers[1].Folder != "" || l.Carriers[1].Complete {
+		t.Errorf("Library has the replicas %+v, want a healthy one, and beta incomplete without a folder", l.Carriers)
 	}
 }
 
-// TestMissingFiles checks the page boundaries, and that a file's versions stay on one page.
-func TestMissingFiles(t *testing.T) { synctest.Test(t, testMissingFiles) }
+func TestMissingFilesKeepsAFilesVersionsOnOnePage(t *testing.T) {
+	synctest.Test(t, testMissingFilesKeepsAFilesVersionsOnOnePage)
+}
 
-func testMissingFiles(t *testing.T) {
+func testMissingFilesKeepsAFilesVersionsOnOnePage(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c, files := context.Background(), r.client(n1, r.tok.Admin), r.files(n1)
@@ -375,19 +387,19 @@ func testMissingFiles(t *testing.T) {
 	} {
 		l, err := c.MissingFiles(ctx, "sales", tt.opts...)
 		if err != nil || len(l.Missing) != 1 || l.Missing[0].Name != "beta" {
-			t.Fatalf("%s: %v, silent: %v", tt.name, err, l.Missing)
+			t.Fatalf("%s: MissingFiles = %v with the unresponsive nodes %v, want success and beta", tt.name, err, l.Missing)
 		}
 		var got []string
 		for _, f := range l.Items {
 			got = append(got, f.Path)
 		}
 		if strings.Join(got, " ") != tt.want || (l.Next != "") != (tt.name == "one by one") {
-			t.Errorf("%s: %v, next %q", tt.name, got, l.Next)
+			t.Errorf("%s: MissingFiles = %v with the cursor %q, want %s", tt.name, got, l.Next, tt.want)
 		}
 		if l.Next != "" {
 			l, err = c.MissingFiles(ctx, "sales", api.WithPast(), api.Page(1, l.Next))
 			if err != nil || len(l.Items) != 1 || l.Items[0].Path != "c.csv" || l.Next != "" {
-				t.Errorf("the next page: %+v, %v", l, err)
+				t.Errorf("the next page of MissingFiles = %+v, %v; want only c.csv", l, err)
 			}
 		}
 	}
@@ -395,18 +407,20 @@ func testMissingFiles(t *testing.T) {
 		return c.Files(ctx, "sales", append(opts, api.WithPast())...)
 	})
 	if err != nil || len(all.Items) != 5 || all.Items[1].Etag == "" || all.Items[2].Path != "a.csv" || all.Items[2].Etag != "" {
-		t.Errorf("with past versions: %+v, %v", all.Items, err)
+		t.Errorf("Files with past versions = %+v, %v; want five, with an etag only on current ones", all.Items, err)
 	}
 }
 
-func TestConfirmAndClean(t *testing.T) { synctest.Test(t, testConfirmAndClean) }
+func TestFolderIsConfirmedAndOldVersionsAreCleaned(t *testing.T) {
+	synctest.Test(t, testFolderIsConfirmedAndOldVersionsAreCleaned)
+}
 
-func testConfirmAndClean(t *testing.T) {
+func testFolderIsConfirmedAndOldVersionsAreCleaned(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	ctx, c := context.Background(), r.client(n1, r.tok.Admin)
 	if err := c.ConfirmFolder(ctx, "sales", api.ConfirmSpec{}); err != nil || !slices.Equal(r.files(n1).confirmed, []string{"sales"}) {
-		t.Errorf("%v, confirmed %v", err, r.files(n1).confirmed)
+		t.Errorf("ConfirmFolder = %v and confirmed %v, want sales", err, r.files(n1).confirmed)
 	}
 	if _, err := c.ChangeFiles(ctx, "sales", []api.FileChange{{Path: "2030/jan.csv", Delete: true}}, nil); err != nil {
 		t.Fatal(err)
@@ -423,29 +437,34 @@ func testConfirmAndClean(t *testing.T) {
 		{"nothing left", api.CleanSpec{Older: api.Duration(time.Hour)}, 0},
 	} {
 		if got, err := c.CleanLibrary(ctx, "sales", tt.spec); err != nil || got.Versions != tt.want {
-			t.Errorf("%s: %+v, %v", tt.name, got, err)
+			t.Errorf("%s: CleanLibrary = %+v, %v; want %d versions", tt.name, got, err, tt.want)
 		}
 	}
 }
 
 // A browser must never render a downloaded file with the console's origin.
-func TestFilesAreNoPages(t *testing.T) { synctest.Test(t, testFilesAreNoPages) }
+func TestDownloadsAreServedAsSandboxedAttachments(t *testing.T) {
+	synctest.Test(t, testDownloadsAreServedAsSandboxedAttachments)
+}
 
-func testFilesAreNoPages(t *testing.T) {
+func testDownloadsAreServedAsSandboxedAttachments(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
-	got := r.admin(request{method: http.MethodGet, path: "/v1/libraries/sales/content/2030/jan.csv", header: map[string]string{"Range": "bytes=4-"}})
+	got := r.admin(request{method: http.MethodGet, path: "/v1/libraries/sales/content/2030/jan.csv",
+		header: map[string]string{"Range": "bytes=4-"}})
 	h := got.header
 	if got.status != http.StatusPartialContent || string(got.body) != "1,2" || h.Get("Content-Type") != "application/octet-stream" ||
-		h.Get("Content-Disposition") != "attachment" || h.Get("X-Content-Type-Options") != "nosniff" || !strings.Contains(h.Get("Content-Security-Policy"), "sandbox") {
-		t.Errorf("%d %q %v", got.status, got.body, h)
+		h.Get("Content-Disposition") != "attachment" || h.Get("X-Content-Type-Options") != "nosniff" ||
+		!strings.Contains(h.Get("Content-Security-Policy"), "sandbox") {
+		t.Errorf("a range request = %d %q %v, want 206 \"1,2\" as a sandboxed attachment with nosniff", got.status, got.body, h)
 	}
 }
 
-// TestBrowse navigates through folders and searches within one.
-func TestBrowse(t *testing.T) { synctest.Test(t, testBrowse) }
+func TestBrowseListsAndSearchesFolders(t *testing.T) {
+	synctest.Test(t, testBrowseListsAndSearchesFolders)
+}
 
-func testBrowse(t *testing.T) {
+func testBrowseListsAndSearchesFolders(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary()
 	c := r.client(n1, r.tok.Admin)
@@ -479,28 +498,28 @@ func testBrowse(t *testing.T) {
 			got = append(got, fmt.Sprint(e.Path, " ", e.Files))
 		}
 		if text := strings.Join(got, ", "); text != b.want {
-			t.Errorf("%q: %s, want %s", b.folder, text, b.want)
+			t.Errorf("Browse(%q) = %s, want %s", b.folder, text, b.want)
 		}
 	}
 	only, err := r.client(n1, r.token(fsm.RoleAuthor, []string{"sales/2031/*"}, nil)).Browse(t.Context(), "sales", "")
 	if err != nil || len(only.Items) != 1 || only.Items[0].Path != "2031/" {
-		t.Errorf("a part of the library: %+v, %v", only.Items, err)
+		t.Errorf("Browse with a scoped token = %+v, %v; want only 2031/", only.Items, err)
 	}
 }
 
-func TestHistoryHasLostConflicts(t *testing.T) {
+func TestFileHistoryListsCopiesThatLostAConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.seedLibrary()
 		r.files(n2).aside = map[peer.ID][]folder.Aside{n1: {{Kept: ".usher/aside/1/2030/jan.csv", At: statetest.Epoch(), Size: 3}}}
 		got, err := r.client(n2, r.tok.Viewer).FileVersions(t.Context(), "sales", "2030/jan.csv")
 		if err != nil || len(got.Aside) != 1 || got.Aside[0].Node.Name != "alpha" || got.Aside[0].Kept != ".usher/aside/1/2030/jan.csv" {
-			t.Errorf("%+v, %v", got.Aside, err)
+			t.Errorf("FileVersions has the copies set aside %+v, %v; want alpha's", got.Aside, err)
 		}
 	})
 }
 
-func TestLibraryThatATaskWritesStays(t *testing.T) {
+func TestLibraryThatATaskWritesCannotBeRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.seedLibrary()
@@ -509,10 +528,10 @@ func TestLibraryThatATaskWritesStays(t *testing.T) {
 		r.tr.Must(t, &fsm.PutWritingTask{Task: task, Writes: []string{"sales/*.qvd"}})
 		c := r.client(n1, r.token(fsm.RoleAdmin, nil, nil))
 		if err := c.RemoveLibrary(t.Context(), "sales"); err == nil || !strings.Contains(err.Error(), "task load writes to it") {
-			t.Errorf("removing the library of the task: %v", err)
+			t.Errorf("RemoveLibrary of the task's library = %v, want an error that names the task", err)
 		}
 		if err := c.RemoveLibrary(t.Context(), "sale"); err != nil {
-			t.Errorf("removing another library: %v", err)
+			t.Errorf("RemoveLibrary of another library = %v, want success", err)
 		}
 	})
 }

@@ -36,75 +36,83 @@ func problemCode(err error) api.Code {
 	return ""
 }
 
-// TestLicenseLifecycle applies a license through a follower, twice, replaces it and removes it.
-func TestLicenseLifecycle(t *testing.T) { synctest.Test(t, testLicenseLifecycle) }
+func TestLicenseIsAppliedReplacedAndRemoved(t *testing.T) {
+	synctest.Test(t, testLicenseIsAppliedReplacedAndRemoved)
+}
 
-func testLicenseLifecycle(t *testing.T) {
+func testLicenseIsAppliedReplacedAndRemoved(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n2, r.token(fsm.RoleLicense, nil, nil))
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	spec := api.LicenseSpec{Text: "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;20\nPRODUCTLEVEL;10\n", Serial: "1234 5678", Control: "secret"}
 	first, err := c.ApplyLicense(ctx, spec, api.IfAbsent())
-	if err != nil || first.Same || len(first.Losses) > 0 || first.License.Standing != "valid" || !slices.Equal(first.License.Unknown, []string{"PRODUCTLEVEL;10"}) {
-		t.Fatalf("%+v, %v", first, err)
+	if err != nil || first.Same || len(first.Losses) > 0 || first.License.Standing != "valid" ||
+		!slices.Equal(first.License.Unknown, []string{"PRODUCTLEVEL;10"}) {
+		t.Fatalf("ApplyLicense through a follower = %+v, %v; want a valid new license with PRODUCTLEVEL unknown", first, err)
 	}
 	if first.Etag != first.License.Etag || first.Etag == "" {
-		t.Errorf("etags %q and %q", first.Etag, first.License.Etag)
+		t.Errorf("ApplyLicense returns the etags %q and %q, want them equal and not empty", first.Etag, first.License.Etag)
 	}
 	applied := r.tr.Applied
 	again, err := c.ApplyLicense(ctx, spec)
 	if err != nil || !again.Same || len(again.Changes) > 0 || again.Etag != first.Etag || r.tr.Applied != applied {
-		t.Errorf("the same again: %+v, %v, %d commands", again, err, r.tr.Applied-applied)
+		t.Errorf("ApplyLicense of the same license = %+v, %v after %d commands; want no change and no command",
+			again, err, r.tr.Applied-applied)
 	}
 	spec.Control = "another"
 	if other, err := c.CheckLicense(ctx, spec); err != nil || other.Same {
-		t.Errorf("another control number: %+v, %v", other, err)
+		t.Errorf("CheckLicense with another control number = %+v, %v; want a difference", other, err)
 	}
 	if _, err := c.ApplyLicense(ctx, spec, api.IfAbsent()); problemCode(err) != api.CodePrecondition {
-		t.Errorf("over one that is there: %v", err)
+		t.Errorf("ApplyLicense(IfAbsent) over a license = %v, want a failed precondition", err)
 	}
 	if _, err := c.ApplyLicense(ctx, spec, api.IfMatch(first.Etag)); err != nil {
 		t.Error(err)
 	}
 	if _, err := c.RemoveLicense(ctx, api.IfMatch(first.Etag)); problemCode(err) != api.CodePrecondition {
-		t.Errorf("remove what was replaced: %v", err)
+		t.Errorf("RemoveLicense with an outdated etag = %v, want a failed precondition", err)
 	}
 	none, err := c.RemoveLicense(ctx)
 	if err != nil || none.Standing != "none" || none.Limited || none.Nodes.Limit != 0 {
-		t.Errorf("%+v, %v", none, err)
+		t.Errorf("RemoveLicense = %+v, %v; want no license and no limits", none, err)
 	}
 	if _, err := c.RemoveLicense(ctx); problemCode(err) != api.CodeNotFound {
-		t.Errorf("remove none: %v", err)
+		t.Errorf("RemoveLicense without a license = %v, want the problem not found", err)
 	}
 	all, err := api.All(ctx, c.LicenseHistory)
 	if err != nil || len(all.Items) != 3 || !all.Items[0].Removed || all.Items[2].Serial != "1234 5678" || all.Items[0].Number != 3 {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf("LicenseHistory = %+v, %v; want three entries, the removal first", all, err)
 	}
-	if page, err := c.LicenseHistory(ctx, api.Page(1, "")); err != nil || len(page.Items) != 1 || page.Items[0].Number != 3 || page.Next == "" {
-		t.Errorf("%+v, %v", page, err)
+	page, err := c.LicenseHistory(ctx, api.Page(1, ""))
+	if err != nil || len(page.Items) != 1 || page.Items[0].Number != 3 || page.Next == "" {
+		t.Errorf("the first page of LicenseHistory = %+v, %v; want entry 3 and a cursor", page, err)
 	}
 }
 
-// TestControlNumber checks that only the license role can see the control number.
-func TestControlNumber(t *testing.T) { synctest.Test(t, testControlNumber) }
+func TestOnlyLicenseManagersSeeTheControlNumber(t *testing.T) {
+	synctest.Test(t, testOnlyLicenseManagersSeeTheControlNumber)
+}
 
-func testControlNumber(t *testing.T) {
+func testOnlyLicenseManagersSeeTheControlNumber(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n1, r.tok.Admin)
 	if _, err := c.ApplyLicense(ctx, api.LicenseSpec{Text: "NAMED_CALS;2", Control: "hunter2"}); err != nil {
 		t.Fatal(err)
 	}
-	for token, want := range map[string]string{r.tok.Admin: "hunter2", r.token(fsm.RoleLicense, nil, nil): "hunter2", r.tok.Viewer: "", r.tok.Operator: ""} {
+	for token, want := range map[string]string{
+		r.tok.Admin: "hunter2", r.token(fsm.RoleLicense, nil, nil): "hunter2", r.tok.Viewer: "", r.tok.Operator: "",
+	} {
 		f, err := r.client(n1, token).LicenseFile(ctx)
 		if err != nil || f.Control != want || f.Withheld != (want == "") || f.Text != "NAMED_CALS;2\n" {
-			t.Errorf("%+v, %v", f, err)
+			t.Errorf("LicenseFile = %+v, %v; want the text and the control number %q", f, err, want)
 		}
 	}
 	for _, path := range []string{"/v1/license", "/v1/license/history", "/v1/audit"} {
-		if got := r.admin(request{method: http.MethodGet, path: path}); got.status != http.StatusOK || strings.Contains(string(got.body), "hunter2") {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+		got := r.admin(request{method: http.MethodGet, path: path})
+		if got.status != http.StatusOK || strings.Contains(string(got.body), "hunter2") {
+			t.Errorf("GET %s = %d %s, want 200 without the control number", path, got.status, got.body)
 		}
 	}
 	var sealed license.Sealed
@@ -114,7 +122,7 @@ func testControlNumber(t *testing.T) {
 	}
 	want, _ := license.ProofKey("", "hunter2", "NAMED_CALS;2\n")
 	if err != nil || !slices.Equal(sealed.Key, want) {
-		t.Errorf("%x, %v", sealed.Key, err)
+		t.Errorf("the sealed proof key is %x, %v; want %x", sealed.Key, err, want)
 	}
 }
 
@@ -127,9 +135,11 @@ func longLicense() string {
 	return b.String()
 }
 
-func TestLicenseRefused(t *testing.T) { synctest.Test(t, testLicenseRefused) }
+func TestMalformedOrUntrustedLicenseIsRejected(t *testing.T) {
+	synctest.Test(t, testMalformedOrUntrustedLicenseIsRejected)
+}
 
-func testLicenseRefused(t *testing.T) {
+func testMalformedOrUntrustedLicenseIsRejected(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	c := r.client(n1, r.tok.Admin)
@@ -160,70 +170,82 @@ func testLicenseRefused(t *testing.T) {
 			_, checked := c.CheckLicense(ctx, api.LicenseSpec{Text: tt.text})
 			_, err := c.ApplyLicense(ctx, api.LicenseSpec{Text: tt.text})
 			if tt.detail == "" {
-				if l := r.tr.FSM.View().License(); checked != nil || err != nil || l == nil || l.Signer != public || l.Text != string(signed) {
-					t.Errorf("%+v, %v, %v", l, checked, err)
+				l := r.tr.FSM.View().License()
+				if checked != nil || err != nil || l == nil || l.Signer != public || l.Text != string(signed) {
+					t.Errorf("the license is %+v after CheckLicense = %v and ApplyLicense = %v, want it stored with its signer",
+						l, checked, err)
 				}
 				return
 			}
 			var p *api.Problem
-			if !errors.As(err, &p) || p.Status != http.StatusUnprocessableEntity || !strings.Contains(p.Detail, tt.detail) || !strings.Contains(p.Next, tt.next) {
-				t.Errorf("%+v", err)
+			if !errors.As(err, &p) || p.Status != http.StatusUnprocessableEntity ||
+				!strings.Contains(p.Detail, tt.detail) || !strings.Contains(p.Next, tt.next) {
+				t.Errorf("ApplyLicense = %+v, want 422 with %q and the next step %q", err, tt.detail, tt.next)
 			}
 			if checked == nil || err == nil || checked.Error() != err.Error() {
-				t.Errorf("a check says %v", checked)
+				t.Errorf("CheckLicense = %v, want the error of ApplyLicense", checked)
 			}
 			if len(r.tr.FSM.View().Licenses()) != before {
-				t.Error("something was applied")
+				t.Error("a rejected license was stored, want no change")
 			}
 		})
 	}
 }
 
-// TestLicenseEndsAtTheEpoch checks that an expiry at the Unix epoch is not mistaken for stamp 0, which means "never".
-func TestLicenseEndsAtTheEpoch(t *testing.T) { synctest.Test(t, testLicenseEndsAtTheEpoch) }
+// An expiry at the Unix epoch must not be mistaken for stamp 0, which means "never".
+func TestLicenseEndingAtTheUnixEpochIsExpired(t *testing.T) {
+	synctest.Test(t, testLicenseEndingAtTheUnixEpochIsExpired)
+}
 
-func testLicenseEndsAtTheEpoch(t *testing.T) {
+func testLicenseEndingAtTheUnixEpochIsExpired(t *testing.T) {
 	r := newTestCluster(t)
 	out := r.mustApply("NAMED_CALS;2;;1970-01-01T00:00:00Z")
 	if out.License.Standing != "expired" {
-		t.Errorf("%+v", out)
+		t.Errorf("ApplyLicense = %+v, want the standing expired", out)
 	}
 }
 
-// TestLicenseOnAnEdge checks that a node without keys tells the caller to use another node.
-func TestLicenseOnAnEdge(t *testing.T) { synctest.Test(t, testLicenseOnAnEdge) }
+// An edge node has no data keys.
+func TestEdgeNodeRefusesToApplyALicense(t *testing.T) {
+	synctest.Test(t, testEdgeNodeRefusesToApplyALicense)
+}
 
-func testLicenseOnAnEdge(t *testing.T) {
+func testEdgeNodeRefusesToApplyALicense(t *testing.T) {
 	r := newTestCluster(t)
 	_, err := r.client(n3, r.tok.Admin).ApplyLicense(t.Context(), api.LicenseSpec{Text: "NAMED_CALS;2"})
 	var p *api.Problem
 	if !errors.As(err, &p) || !strings.Contains(p.Next, "apply it on a node that is not an edge node") {
-		t.Errorf("%v", err)
+		t.Errorf("ApplyLicense on an edge node = %v, want the advice to use another node", err)
 	}
 }
 
-// TestDuplicateLicense checks the warning about another cluster with the same license, and that the newer cluster refuses new
-// sessions if it is configured to.
-func TestDuplicateLicense(t *testing.T) { synctest.Test(t, testDuplicateLicense) }
+// TestDuplicateLicenseNamesTheOtherCluster checks the warning about another cluster with the same license, and that the newer
+// cluster refuses new sessions if it is configured to.
+func TestDuplicateLicenseNamesTheOtherCluster(t *testing.T) {
+	synctest.Test(t, testDuplicateLicenseNamesTheOtherCluster)
+}
 
-func testDuplicateLicense(t *testing.T) {
+func testDuplicateLicenseNamesTheOtherCluster(t *testing.T) {
 	r := newTestCluster(t)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3")
 	r.tr.Must(t, &fsm.ReportTwin{Node: string(n1), License: 1, Cluster: "other", Name: "lab", Born: 5})
 	for setting, want := range map[string]bool{"warn": false, "enforce": true} {
 		r.tr.Must(t, &fsm.SetSetting{Key: "license.duplicate", Value: setting})
 		l, err := r.client(n1, r.tok.Viewer).License(t.Context())
-		if err != nil || len(l.Twins) != 1 || l.Twins[0].Name != "lab" || !strings.Contains(l.Notes[0], "the cluster lab (other) has used the same license") ||
+		if err != nil || len(l.Twins) != 1 || l.Twins[0].Name != "lab" ||
+			!strings.Contains(l.Notes[0], "the cluster lab (other) has used the same license") ||
 			strings.Contains(l.Notes[0], "refuses new sessions from 2026-03-01 12:11Z on") != want {
-			t.Errorf("%s: %+v, %v", setting, l, err)
+			t.Errorf("License with license.duplicate %s = %+v, %v; want a note on the other cluster, with a refusal: %t",
+				setting, l, err, want)
 		}
 	}
 }
 
-// TestLicenseHints checks the explanations for surprising license files.
-func TestLicenseHints(t *testing.T) { synctest.Test(t, testLicenseHints) }
+func TestLicenseNotesExplainUnknownAttributesAndAliases(t *testing.T) {
+	synctest.Test(t, testLicenseNotesExplainUnknownAttributesAndAliases)
+}
 
-func testLicenseHints(t *testing.T) {
+func testLicenseNotesExplainUnknownAttributesAndAliases(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
 	hints := func() string {
@@ -234,51 +256,55 @@ func testLicenseHints(t *testing.T) {
 	first := r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nUSERS;5")
 	check, err := r.client(n1, r.tok.Admin).CheckLicense(t.Context(), api.LicenseSpec{Text: "USERS;5"})
 	if err != nil || len(check.License.Notes) != 2 || !slices.Equal(check.License.Notes[1:], first.License.Notes) {
-		t.Errorf("a check says %q, %v", check.License.Notes, err)
+		t.Errorf("CheckLicense has the notes %q, %v; want one more than the applied license", check.License.Notes, err)
 	}
 	if got := hints(); !strings.Contains(got, "usher setting set license.aliases TAG=named") || strings.Contains(got, "changed after") {
-		t.Error(got)
+		t.Errorf("the notes are %q, want only the advice to set license.aliases", got)
 	}
 	r.tr.Must(t, &fsm.SetSetting{Key: "license.aliases", Value: "users=named"})
 	if got := hints(); !strings.Contains(got, "because license.aliases or usher changed after it was applied") {
-		t.Error(got)
+		t.Errorf("the notes after setting an alias are %q, want one about the change", got)
 	}
 	if again := r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nUSERS;5"); again.Same || len(again.License.Unknown) > 0 || !again.License.Limited {
-		t.Errorf("with the alias: %+v", again)
+		t.Errorf("ApplyLicense with the alias = %+v, want a changed, limited license without unknown lines", again)
 	}
 	if got := hints(); got != "" {
-		t.Error(got)
+		t.Errorf("the notes after applying again are %q, want none", got)
 	}
 }
 
-// TestSenseLicense applies a Qlik Sense license. It does not limit nodes, so all of them stay active.
-func TestSenseLicense(t *testing.T) { synctest.Test(t, testSenseLicense) }
+func TestQlikSenseLicenseLimitsSeatsButNotNodes(t *testing.T) {
+	synctest.Test(t, testQlikSenseLicenseLimitsSeatsButNotNodes)
+}
 
-func testSenseLicense(t *testing.T) {
+func testQlikSenseLicenseLimitsSeatsButNotNodes(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "header"})
-	got := r.mustApply("1600000000000123\nPRODUCTLEVEL;50;;2027-01-30\nTIMELIMIT;;;2027-01-30\nPROFESSIONAL;3;;\nANALYZER;40;;\nOVERAGE;NO;;\nAB12-CD34-EF56-GH78-JK90\n")
+	got := r.mustApply("1600000000000123\nPRODUCTLEVEL;50;;2027-01-30\nTIMELIMIT;;;2027-01-30\n" +
+		"PROFESSIONAL;3;;\nANALYZER;40;;\nOVERAGE;NO;;\nAB12-CD34-EF56-GH78-JK90\n")
 	until := time.Date(2027, 1, 31, 0, 0, 0, 0, time.UTC)
 	if len(got.Losses) > 0 || got.License.Nodes.Limit != 0 || !got.License.Until.Equal(until) || len(got.License.Notes) > 0 {
-		t.Errorf("%+v", got)
+		t.Errorf("ApplyLicense = %+v, want no losses, notes or node limit, until %v", got, until)
 	}
-	want := []api.LicenseTerm{{Kind: "named", Count: 3, Valid: true, Attribute: "PROFESSIONAL"}, {Kind: "named", Count: 40, Valid: true, Attribute: "ANALYZER"}}
+	want := []api.LicenseTerm{
+		{Kind: "named", Count: 3, Valid: true, Attribute: "PROFESSIONAL"}, {Kind: "named", Count: 40, Valid: true, Attribute: "ANALYZER"},
+	}
 	if diff := cmp.Diff(want, got.License.Terms); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("the terms differ (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]string{"OVERAGE;NO;;"}, got.License.Unknown); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("the unknown lines differ (-want +got):\n%s", diff)
 	}
 	if l := r.tr.FSM.View().License(); l.Nodes(fsm.StampOf(until.AddDate(1, 0, 0))) < 3 || l.Owned(1).Named != 43 {
-		t.Errorf("%+v", l)
+		t.Errorf("the stored license is %+v, want 43 named seats and at least 3 nodes even after its expiry", l)
 	}
-	if got := r.mustApply("PRODUCTLEVEL;50;;2026-03-20\nTOKENS;5"); !strings.Contains(strings.Join(got.License.Notes, "\n"), "any number of active nodes, expires after 2026-03-20") {
-		t.Errorf("%q", got.License.Notes)
+	got = r.mustApply("PRODUCTLEVEL;50;;2026-03-20\nTOKENS;5")
+	if !strings.Contains(strings.Join(got.License.Notes, "\n"), "any number of active nodes, expires after 2026-03-20") {
+		t.Errorf("ApplyLicense has the notes %q, want one that the unlimited nodes expire", got.License.Notes)
 	}
 }
 
-// TestLicenseLosses checks that previewing and applying a license report the same losses.
-func TestLicenseLosses(t *testing.T) {
+func TestCheckAndApplyReportTheSameLicenseLosses(t *testing.T) {
 	const has = "NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;5\nSESSION_CALS;5\n"
 	for _, tt := range []struct {
 		name, before, text string
@@ -315,17 +341,17 @@ func TestLicenseLosses(t *testing.T) {
 			check, err := r.client(n1, r.tok.Admin).CheckLicense(t.Context(), api.LicenseSpec{Text: tt.text})
 			testkit.OK(t, err)
 			if diff := cmp.Diff(tt.want, check.Losses); diff != "" {
-				t.Errorf("(-want +got):\n%s", diff)
+				t.Errorf("the losses of CheckLicense differ (-want +got):\n%s", diff)
 			}
 			if got := r.mustApply(tt.text); !slices.Equal(got.Losses, check.Losses) || !slices.Equal(got.Changes, check.Changes) {
-				t.Errorf("applied: %+v\nchecked: %+v", got, check)
+				t.Errorf("ApplyLicense = %+v\nwant the losses and changes of CheckLicense: %+v", got, check)
 			}
 		})
 	}
 }
 
-// TestLicenseWarnings checks that the status and the license show the same warnings, starting 30 days before expiry.
-func TestLicenseWarnings(t *testing.T) {
+// Warnings of an expiry start 30 days before it.
+func TestStatusAndLicenseShowTheSameWarning(t *testing.T) {
 	const nodes = "NUMBER_OF_CLUSTER_NODES;3\n"
 	for _, tt := range []struct {
 		name, text string
@@ -337,11 +363,23 @@ func TestLicenseWarnings(t *testing.T) {
 		{"31 days", nodes + "TIMELIMIT;2026-03-31", nil, ""},
 		{"30 days", nodes + "TIMELIMIT;2026-03-30", nil, "the license expires after 2026-03-30, in 29 days"},
 		{"a day", nodes + "TIMELIMIT;2026-03-02T18:00:00Z", nil, "the license expires at 2026-03-02 18:00Z, in a day"},
-		{"a part", nodes + "NAMED_CALS;25;;2026-03-10\nSESSION_CALS;3;;2026-03-10\nUSAGE_CALS;1", nil, "a part of the license, 25 named seats and 3 session seats, expires after 2026-03-10, in 9 days"},
-		{"fewer follow", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;24;2026-03-11\nSESSION_CALS;3", nil, "a part of the license, 25 named seats, expires after 2026-03-10"},
-		{"as many follow, for a while", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;25;2026-03-11;2026-03-20\nSESSION_CALS;3", nil, "a part of the license, 25 named seats, expires after 2026-03-20"},
+		{
+			"a part", nodes + "NAMED_CALS;25;;2026-03-10\nSESSION_CALS;3;;2026-03-10\nUSAGE_CALS;1", nil,
+			"a part of the license, 25 named seats and 3 session seats, expires after 2026-03-10, in 9 days",
+		},
+		{
+			"fewer follow", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;24;2026-03-11\nSESSION_CALS;3", nil,
+			"a part of the license, 25 named seats, expires after 2026-03-10",
+		},
+		{
+			"as many follow, for a while", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;25;2026-03-11;2026-03-20\nSESSION_CALS;3", nil,
+			"a part of the license, 25 named seats, expires after 2026-03-20",
+		},
 		{"a part that goes on", nodes + "NAMED_CALS;25;;2026-03-10\nNAMED_CALS;40;2026-03-11\nSESSION_CALS;3", nil, ""},
-		{"a part that is over", nodes + "NAMED_CALS;25;;2026-02-10\nNAMED_CALS;40;2026-02-11;2026-03-10\nSESSION_CALS;3", nil, "a part of the license, 40 named seats, expires after 2026-03-10, in 9 days"},
+		{
+			"a part that is over", nodes + "NAMED_CALS;25;;2026-02-10\nNAMED_CALS;40;2026-02-11;2026-03-10\nSESSION_CALS;3", nil,
+			"a part of the license, 40 named seats, expires after 2026-03-10, in 9 days",
+		},
 		{"for users who are known", nodes + "NAMED_CALS;25", map[string]string{"user.source": "header"}, ""},
 		{"and nobody is", nodes + "NAMED_CALS;25", nil, "the license only has seats for identified users, but the doors do not identify users"},
 		{"expired", nodes + "TIMELIMIT;2026-02-28", nil, "the license has expired"},
@@ -370,10 +408,10 @@ func TestLicenseWarnings(t *testing.T) {
 			}
 			about := slices.DeleteFunc(s.Warnings, func(w string) bool { return !strings.Contains(w, "license") })
 			if len(about) > 1 || (len(about) == 1) != (tt.want != "") || len(about) == 1 && !strings.HasPrefix(about[0], tt.want) {
-				t.Errorf("status says %q, want %q", about, tt.want)
+				t.Errorf("Status warns %q, want %q", about, tt.want)
 			}
 			if len(about) == 1 && (len(l.Notes) == 0 || l.Notes[0] != about[0]) {
-				t.Errorf("the license says %q", l.Notes)
+				t.Errorf("License has the notes %q, want %q first", l.Notes, about[0])
 			}
 		})
 	}
@@ -389,11 +427,11 @@ func testExpiredLicenseHasNoSeatWarnings(t *testing.T) {
 	r.tr.Must(t, &fsm.AssignSeat{Kind: fsm.SeatNamed, User: "ada"})
 	got := licenses.Warnings(r.tr.FSM.View(), time.Date(2026, 3, 3, 0, 0, 0, 0, time.UTC))
 	if len(got) != 1 || !strings.HasPrefix(got[0].Text, "the license has expired") {
-		t.Errorf("%+v", got)
+		t.Errorf("Warnings = %+v, want only that the license has expired", got)
 	}
 }
 
-func TestLimitsOfALicenseAreNotOverlooked(t *testing.T) {
+func TestLicenseTimeLimitsAreNeverSilentlyIgnored(t *testing.T) {
 	const seats = "NUMBER_OF_CLUSTER_NODES;3\nSESSION_CALS;5\n"
 	const joined = "several attributes"
 	synctest.Test(t, func(t *testing.T) {
@@ -419,7 +457,8 @@ func TestLimitsOfALicenseAreNotOverlooked(t *testing.T) {
 				said = err.Error()
 			}
 			if got.License.Standing != tt.standing || !strings.Contains(said, tt.says) {
-				t.Errorf("%q: standing %q: %s", tt.text, got.License.Standing, said)
+				t.Errorf("CheckLicense(%q) gives the standing %q and %q, want %q and %q",
+					tt.text, got.License.Standing, said, tt.standing, tt.says)
 			}
 		}
 	})
@@ -430,10 +469,11 @@ func TestLicenseStoredByAReleaseStaysValid(t *testing.T) {
 		r := newTestCluster(t)
 		keys := r.tr.FSM.View().DataKeys()
 		for _, text := range []string{"SESSION_CALS;5\nTIMELIMIT;;2031-01-01;\n", "SESSION_CALS;5\nOVERAGE;NO TIMELIMIT;2020-01-30\n"} {
-			r.tr.Must(t, &fsm.ApplyLicense{Text: text, Terms: []fsm.Term{{Kind: fsm.SeatSession, Count: 5}}, KeyID: keys[len(keys)-1].ID, Sealed: []byte("s")})
+			r.tr.Must(t, &fsm.ApplyLicense{Text: text, Terms: []fsm.Term{{Kind: fsm.SeatSession, Count: 5}},
+				KeyID: keys[len(keys)-1].ID, Sealed: []byte("s")})
 			got, err := r.client(n1, r.tok.Admin).License(t.Context())
 			if err != nil || got.Standing != "valid" || got.Terms[0].Attribute != "SESSION_CALS" {
-				t.Errorf("%q: %+v, %v", text, got, err)
+				t.Errorf("License stored as %q = %+v, %v; want it valid, with SESSION_CALS", text, got, err)
 			}
 		}
 	})

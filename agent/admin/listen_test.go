@@ -37,7 +37,7 @@ func (r *testCluster) raw(text string) net.Conn {
 	return c
 }
 
-func TestSlowClients(t *testing.T) {
+func TestSlowHeadersAndBodiesTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -47,32 +47,33 @@ func TestSlowClients(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(began); took != rest.HeaderTimeout {
-			t.Errorf("an unfinished head was borne for %v", took)
+			t.Errorf("a connection with unfinished headers was closed after %v, want %v", took, rest.HeaderTimeout)
 		}
 		c.Close()
 		began = time.Now()
-		c = r.raw("PUT /v1/tasks/x HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\nAuthorization: Bearer " + r.tok.Admin + "\r\n\r\n{")
+		c = r.raw("PUT /v1/tasks/x HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\n" +
+			"Authorization: Bearer " + r.tok.Admin + "\r\n\r\n{")
 		b, _ := io.ReadAll(c)
 		if took := time.Since(began); took > rest.BodyTimeout+10*time.Second || !strings.Contains(string(b), " 400 ") {
-			t.Errorf("an unfinished body after %v: %s", took, b)
+			t.Errorf("an unfinished body was answered after %v with %s, want 400 after BodyTimeout", took, b)
 		}
 		c.Close()
 	})
 }
 
-func TestLargeHeaders(t *testing.T) { synctest.Test(t, testLargeHeaders) }
+func TestOversizedHeadersAreRejected(t *testing.T) { synctest.Test(t, testOversizedHeadersAreRejected) }
 
-func testLargeHeaders(t *testing.T) {
+func testOversizedHeadersAreRejected(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.raw("GET /v1/health HTTP/1.1\r\nHost: localhost\r\nX: " + strings.Repeat("x", rest.MaxHeader+8192) + "\r\n\r\n")
 	defer c.Close()
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil || resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
-		t.Errorf("%v, %v", resp, err)
+		t.Errorf("a request with oversized headers = %v, %v; want 431", resp, err)
 	}
 }
 
-func TestConnectionsAreBounded(t *testing.T) {
+func TestUnauthenticatedConnectionsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -89,12 +90,12 @@ func TestConnectionsAreBounded(t *testing.T) {
 		}()
 		synctest.Wait()
 		if len(answered) != 0 {
-			t.Error("one connection too many is served")
+			t.Error("a connection beyond MaxPendingConns was served, want it to wait")
 		}
 		open[0].Close()
 		synctest.Wait()
 		if len(answered) != 1 || <-answered != nil {
-			t.Error("a connection that waits is not served when another ends")
+			t.Error("the waiting connection got no response after another closed, want it served")
 		}
 		late.Close()
 		for _, c := range open {
@@ -103,9 +104,9 @@ func TestConnectionsAreBounded(t *testing.T) {
 	})
 }
 
-// TestUnauthenticatedConnsKeepNobodyOut holds rejected or idle connections open, and checks that they are closed to admit new
+// TestUnauthenticatedConnsAreEvictedForNewClients holds rejected or idle connections open, and checks that they are closed to admit new
 // clients.
-func TestUnauthenticatedConnsKeepNobodyOut(t *testing.T) {
+func TestUnauthenticatedConnsAreEvictedForNewClients(t *testing.T) {
 	for name, says := range map[string]string{"in silence": "", "after a refusal": "GET /v1/whoami HTTP/1.1\r\nHost: localhost\r\n\r\n"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -122,13 +123,13 @@ func TestUnauthenticatedConnsKeepNobodyOut(t *testing.T) {
 					began := time.Now()
 					late := r.raw("GET /v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n")
 					if _, err := http.ReadResponse(bufio.NewReader(late), nil); err != nil || time.Since(began) > rest.PendingGrace {
-						t.Errorf("served after %v: %v", time.Since(began), err)
+						t.Errorf("a new client was served after %v, %v; want it within PendingGrace", time.Since(began), err)
 					}
 					open = append(open, late)
 				}
 				known.send("/v1/whoami")
 				if status, _ := known.readAnswer(); status != http.StatusOK {
-					t.Errorf("who was let in has to go, too: %d", status)
+					t.Errorf("a request on the authenticated connection = %d, want 200", status)
 				}
 				for _, c := range append(open, known) {
 					c.Close()
@@ -154,7 +155,7 @@ func TestUnauthenticatedConnsStayWhileThereIsRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := http.ReadResponse(bufio.NewReader(old), nil); err != nil {
-			t.Errorf("one of two unauthenticated connections had to be closed: %v", err)
+			t.Errorf("a request on an old unauthenticated connection = %v, want a response while there is room", err)
 		}
 	})
 }
@@ -167,7 +168,7 @@ func TestAuthenticatedConnsAreNotPending(t *testing.T) {
 		ask := func(c net.Conn, token string, want int) {
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 			if err != nil || resp.StatusCode != want {
-				t.Fatalf("token %.8q: %v, %v", token, resp, err)
+				t.Fatalf("GET /v1/whoami with the token %.8q = %v, %v; want %d", token, resp, err, want)
 			}
 		}
 		var open []net.Conn
@@ -194,7 +195,7 @@ func TestAuthenticatedConnsAreNotPending(t *testing.T) {
 		synctest.Wait()
 		select {
 		case <-answered:
-			t.Error("one unauthenticated connection too many is served")
+			t.Error("an unauthenticated connection beyond MaxPendingConns was served, want it to wait")
 		default:
 		}
 		for _, c := range append(open, late) {
@@ -204,9 +205,9 @@ func TestAuthenticatedConnsAreNotPending(t *testing.T) {
 	})
 }
 
-// TestStopLetsRequestsEnd checks that a running write is answered when the server stops, and that
+// TestStopWaitsForRequestsUpToALimit checks that a running write is answered when the server stops, and that
 // one that does not end is cut off within the limit.
-func TestStopLetsRequestsEnd(t *testing.T) {
+func TestStopWaitsForRequestsUpToALimit(t *testing.T) {
 	for _, work := range []time.Duration{3 * time.Second, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newTestCluster(t)
@@ -230,19 +231,21 @@ func TestStopLetsRequestsEnd(t *testing.T) {
 			took := time.Since(began)
 			err := <-done
 			if work < rest.CloseTimeout && (err != nil || took > work+time.Second) {
-				t.Errorf("a request of %v was cut off: %v after %v", work, err, took)
+				t.Errorf("a request of %v returned %v, and the stop took %v; want success, and the stop right after it", work, err, took)
 			}
 			if work > rest.CloseTimeout && err == nil {
-				t.Errorf("a request of %v was waited for", work)
+				t.Errorf("a request of %v succeeded, want it cut off after CloseTimeout", work)
 			}
 			c.Close()
 		})
 	}
 }
 
-func TestPanicIsLogged(t *testing.T) { synctest.Test(t, testPanicIsLogged) }
+func TestHandlerPanicIsLoggedAndServerContinues(t *testing.T) {
+	synctest.Test(t, testHandlerPanicIsLoggedAndServerContinues)
+}
 
-func testPanicIsLogged(t *testing.T) {
+func testHandlerPanicIsLoggedAndServerContinues(t *testing.T) {
 	var log strings.Builder
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.Log = zerolog.New(&log)
@@ -250,63 +253,72 @@ func testPanicIsLogged(t *testing.T) {
 	})
 	c := r.client(n1, r.tok.Admin)
 	if _, err := c.SetSetting(context.Background(), "log.level", "warn"); err == nil {
-		t.Error("no error")
+		t.Error("SetSetting succeeded although its handler panicked, want an error")
 	}
 	if !strings.Contains(log.String(), "a defect") || !strings.Contains(log.String(), `"level":"error"`) {
-		t.Errorf("log: %s", log.String())
+		t.Errorf("the log is %s, want the panic as an error", log.String())
 	}
 	if _, err := c.Status(context.Background()); err != nil {
-		t.Errorf("after that: %v", err)
+		t.Errorf("Status after the panic = %v, want success", err)
 	}
 }
 
-func TestSocketRefusesOthers(t *testing.T) { synctest.Test(t, testSocketRefusesOthers) }
+func TestSocketDeniesUnknownUsersDespiteAToken(t *testing.T) {
+	synctest.Test(t, testSocketDeniesUnknownUsersDespiteAToken)
+}
 
-func testSocketRefusesOthers(t *testing.T) {
+func testSocketDeniesUnknownUsersDespiteAToken(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.SocketUser = func(net.Conn) (string, fsm.Role, error) { return "mallory", "", fmt.Errorf("uid 1001 is nobody") }
 	})
-	got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: "/v1/status", token: r.tok.Admin})
+	got := r.overSocket(n1, request{method: "GET", path: "/v1/status", token: r.tok.Admin})
 	if p := got.problem(t); got.status != 403 || p.Code != api.CodeDenied || p.Next == "" {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("GET /v1/status by an unknown user = %d %s, want 403 with a next step", got.status, got.body)
 	}
-	if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: "/v1/health"}); got.status != 200 {
-		t.Errorf("health: %d", got.status)
+	if got := r.overSocket(n1, request{method: "GET", path: "/v1/health"}); got.status != 200 {
+		t.Errorf("GET /v1/health by an unknown user = %d, want 200", got.status)
 	}
 }
 
-func TestWithoutState(t *testing.T) { synctest.Test(t, testWithoutState) }
+func TestNodeWithoutStateServesOnlyLocalReads(t *testing.T) {
+	synctest.Test(t, testNodeWithoutStateServesOnlyLocalReads)
+}
 
-func testWithoutState(t *testing.T) {
+func testNodeWithoutStateServesOnlyLocalReads(t *testing.T) {
 	r := newTestCluster(t)
 	empty := &fakeBackend{sharedState: &sharedState{State: statetest.New()}, self: n1}
 	empty.contact = -1
 	r.reconfigure(n1, func(c *Config) { c.Backend = empty })
-	got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: "/v1/status"})
+	got := r.overSocket(n1, request{method: "GET", path: "/v1/status"})
 	var st api.Status
 	if err := json.Unmarshal(got.body, &st); err != nil || got.status != 200 || !st.Stale || st.Cluster.ID != "" || len(st.Warnings) == 0 {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("GET /v1/status = %d %s, want 200, stale, without a cluster ID and with a warning", got.status, got.body)
 	}
-	for path, want := range map[string]int{"/v1/nodes": 200, "/v1/cluster": 503, "/v1/cluster?stale": 503, "/v1/health": 503, "/v1/whoami": 200, "/v1/settings": 503} {
-		if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "GET", path: path}); got.status != want {
-			t.Errorf("%s: %d, want %d: %s", path, got.status, want, got.body)
+	for path, want := range map[string]int{
+		"/v1/nodes": 200, "/v1/cluster": 503, "/v1/cluster?stale": 503, "/v1/health": 503, "/v1/whoami": 200, "/v1/settings": 503,
+	} {
+		if got := r.overSocket(n1, request{method: "GET", path: path}); got.status != want {
+			t.Errorf("GET %s = %d, want %d: %s", path, got.status, want, got.body)
 		}
 	}
-	if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "POST", path: "/v1/join-tokens"}); got.status != 503 {
-		t.Errorf("join token: %d", got.status)
+	if got := r.overSocket(n1, request{method: "POST", path: "/v1/join-tokens"}); got.status != 503 {
+		t.Errorf("POST /v1/join-tokens = %d, want 503", got.status)
 	}
 }
 
-func TestAnswersGolden(t *testing.T) { synctest.Test(t, testAnswersGolden) }
+func TestResponsesMatchGoldenFiles(t *testing.T) { synctest.Test(t, testResponsesMatchGoldenFiles) }
 
-func testAnswersGolden(t *testing.T) {
+func testResponsesMatchGoldenFiles(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales")}
-	for _, path := range []string{"/v1/status", "/v1/nodes", "/v1/engines/alpha/builtin", "/v1/sessions", "/v1/documents/sales", "/v1/settings/log.level", "/v1/tasks/sales", "/v1/cluster", "/v1/central", "/v1/nodes/none"} {
+	for _, path := range []string{
+		"/v1/status", "/v1/nodes", "/v1/engines/alpha/builtin", "/v1/sessions", "/v1/documents/sales",
+		"/v1/settings/log.level", "/v1/tasks/sales", "/v1/cluster", "/v1/central", "/v1/nodes/none",
+	} {
 		got := r.admin(request{method: "GET", path: path})
 		var v any
 		testkit.OK(t, json.Unmarshal(got.body, &v))
 		b, _ := json.MarshalIndent(v, "", "  ")
-		golden(t, strings.ReplaceAll(strings.TrimPrefix(path, "/v1/"), "/", "_")+".json", append(b, '\n'))
+		testkit.Golden(t, "testdata/"+strings.ReplaceAll(strings.TrimPrefix(path, "/v1/"), "/", "_")+".json", append(b, '\n'))
 	}
 }

@@ -22,10 +22,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestAllowedNetworks holds connections of all kinds while the setting changes.
-func TestAllowedNetworks(t *testing.T) { synctest.Test(t, testAllowedNetworks) }
+func TestNarrowingAllowedNetworksClosesOpenConnections(t *testing.T) {
+	synctest.Test(t, testNarrowingAllowedNetworksClosesOpenConnections)
+}
 
-func testAllowedNetworks(t *testing.T) {
+func testNarrowingAllowedNetworksClosesOpenConnections(t *testing.T) {
 	r := newTestCluster(t)
 	defer r.close()
 	head := " HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + r.tok.Admin + "\r\n"
@@ -36,23 +37,27 @@ func testAllowedNetworks(t *testing.T) {
 		"a stream":        r.raw("GET /v1/events" + head + "\r\n"),
 		"one that begins": r.raw(""),
 	}
+	// Before the change, the client's address is allowed.
 	answered := make([]byte, 12)
 	for _, name := range []string{"one that asked", "a stream"} {
 		if _, err := io.ReadFull(open[name], answered); err != nil || string(answered) != "HTTP/1.1 200" {
-			t.Fatalf("%s: %q, %v", name, answered, err)
+			t.Fatalf("%s: read %q, %v; want HTTP/1.1 200", name, answered, err)
 		}
 	}
+	// A caller cannot lock itself out.
 	set := func(value string) reply {
 		return r.admin(request{method: "PUT", path: "/v1/settings/" + "api.allow_networks", body: `{"value": "` + value + `"}`})
 	}
-	for _, got := range []reply{set("192.0.2.0/24"), r.admin(request{method: "POST", path: "/v1/settings/import", body: `{"settings": {"api.allow_networks": "192.0.2.0/24"}}`})} {
+	imported := request{method: "POST", path: "/v1/settings/import", body: `{"settings": {"api.allow_networks": "192.0.2.0/24"}}`}
+	for _, got := range []reply{set("192.0.2.0/24"), r.admin(imported)} {
 		if p := got.problem(t); got.status != 422 || p.Next == "" {
-			t.Errorf("who shuts himself out gets %d %s", got.status, got.body)
+			t.Errorf("allowing networks that exclude the caller = %d %s, want 422 with a next step", got.status, got.body)
 		}
 	}
 	if got := set("192.0.2.0/24,10.0.0.100"); got.status != 200 {
-		t.Errorf("with his own address: %d %s", got.status, got.body)
+		t.Errorf("allowing networks that include the caller = %d %s, want 200", got.status, got.body)
 	}
+	// Once the address is excluded, open and new connections are closed.
 	r.tr.Must(t, &fsm.SetSetting{Key: "api.allow_networks", Value: "192.0.2.0/24"})
 	for name, c := range open {
 		if name != "a stream" { // A stream ends without another request.
@@ -62,7 +67,7 @@ func testAllowedNetworks(t *testing.T) {
 		b, err := io.ReadAll(c)
 		// Only the rest of the first response may arrive.
 		if errors.Is(err, os.ErrDeadlineExceeded) || strings.Contains(string(b), "HTTP/1.1 ") {
-			t.Errorf("%s was answered: %s, %v", name, b, err)
+			t.Errorf("%s: read %s, %v; want the connection closed without a new response", name, b, err)
 		}
 		c.Close()
 	}
@@ -70,23 +75,26 @@ func testAllowedNetworks(t *testing.T) {
 	c := r.raw("")
 	defer c.Close()
 	if n, err := c.Read(answered); n != 0 || err == nil || time.Since(began) != 0 {
-		t.Errorf("a new one reads %q, %v after %v", answered[:n], err, time.Since(began))
+		t.Errorf("a new connection read %q, %v after %v; want it closed at once", answered[:n], err, time.Since(began))
 	}
+	// Loopback and the socket still work, so the setting can be undone.
 	if got := r.loopback(n1, request{method: "GET", path: "/v1/whoami", token: r.tok.Viewer}); got.status != 200 {
-		t.Errorf("from the node itself: %d", got.status)
+		t.Errorf("a request from loopback = %d, want 200", got.status)
 	}
-	if got := r.do(context.Background(), n1, rest.OriginSocket, request{method: "DELETE", path: "/v1/settings/" + "api.allow_networks"}); got.status != 200 {
-		t.Errorf("by the socket: %d", got.status)
+	if got := r.overSocket(n1, request{method: "DELETE", path: "/v1/settings/" + "api.allow_networks"}); got.status != 200 {
+		t.Errorf("unsetting over the socket = %d, want 200", got.status)
 	}
 	if got := r.admin(request{method: "GET", path: "/v1/whoami"}); got.status != 200 {
-		t.Errorf("after that: %d", got.status)
+		t.Errorf("a request after unsetting = %d, want 200", got.status)
 	}
 }
 
-// TestSecurityHeaders checks every kind of response, each on its own connection.
-func TestSecurityHeaders(t *testing.T) { synctest.Test(t, testSecurityHeaders) }
+// Each request uses a connection of its own.
+func TestEveryResponseHasSecurityHeaders(t *testing.T) {
+	synctest.Test(t, testEveryResponseHasSecurityHeaders)
+}
 
-func testSecurityHeaders(t *testing.T) {
+func testEveryResponseHasSecurityHeaders(t *testing.T) {
 	r := newTestCluster(t, withConsole)
 	index := r.tr.FSM.View().Revision()
 	bearer := "Authorization: Bearer " + r.tok.Admin + "\r\n"
@@ -112,7 +120,7 @@ func testSecurityHeaders(t *testing.T) {
 		runStep(t, c.name, func(t *testing.T) {
 			got := r.ask(t, c.line, c.head)
 			if got.StatusCode != c.status {
-				t.Errorf("status %d, want %d", got.StatusCode, c.status)
+				t.Errorf("%s = %d, want %d", c.line, got.StatusCode, c.status)
 			}
 			for name, fixed := range rest.SecurityHeaders() {
 				want := fixed[0]
@@ -120,7 +128,7 @@ func testSecurityHeaders(t *testing.T) {
 					want = "of its own"
 				}
 				if values := got.Header.Values(name); len(values) != 1 || values[0] != want {
-					t.Errorf("%s: %q", name, values)
+					t.Errorf("the header %s is %q, want %q", name, values, want)
 				}
 			}
 		})
@@ -179,40 +187,43 @@ func TestConsoleIsBuiltOnFirstUse(t *testing.T) {
 	})
 }
 
-func TestHosts(t *testing.T) { synctest.Test(t, testHosts) }
+func TestUnknownHostHeaderIsRejected(t *testing.T) { synctest.Test(t, testUnknownHostHeaderIsRejected) }
 
-func testHosts(t *testing.T) {
+func testUnknownHostHeaderIsRejected(t *testing.T) {
 	r := newTestCluster(t)
 	ip := r.node[n1].host.IP()
 	cases := map[string]int{
-		ip: 200, ip + ":14748": 200, "localhost": 200, "LocalHost:14748": 200, "127.0.0.1:1": 200, "[::1]:14748": 200, "alpha.example": 200, "ALPHA.example.:80": 200,
+		ip: 200, ip + ":14748": 200, "localhost": 200, "LocalHost:14748": 200, "127.0.0.1:1": 200, "[::1]:14748": 200,
+		"alpha.example": 200, "ALPHA.example.:80": 200,
 		"evil.example": 421, "alpha.example.evil": 421, "10.0.0.9": 421, "127.0.0.1.nip.io": 421, "localhost.evil": 421,
 	}
 	for host, want := range cases {
-		got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/health", host: host})
+		got := r.overTCP(n1, request{method: "GET", path: "/v1/health", host: host})
 		if got.status != want {
-			t.Errorf("Host %s: %d, want %d", host, got.status, want)
+			t.Errorf("a request with Host %s = %d, want %d", host, got.status, want)
 		}
 		if want == 421 && got.problem(t).Code != api.CodeWrongHost {
-			t.Errorf("Host %s: %s", host, got.body)
+			t.Errorf("a request with Host %s = %s, want the problem wrong host", host, got.body)
 		}
 	}
 }
 
-func TestCrossOrigin(t *testing.T) { synctest.Test(t, testCrossOrigin) }
+func TestCrossOriginWritesAreRejected(t *testing.T) {
+	synctest.Test(t, testCrossOriginWritesAreRejected)
+}
 
-func testCrossOrigin(t *testing.T) {
+func testCrossOriginWritesAreRejected(t *testing.T) {
 	r := newTestCluster(t)
 	set := func(h map[string]string) reply {
 		return r.admin(request{method: "PUT", path: "/v1/settings/log.level", body: `{"value":"debug"}`, header: h})
 	}
 	if got := set(map[string]string{"Sec-Fetch-Site": "cross-site"}); got.status != 403 || got.problem(t).Code != api.CodeCrossOrigin {
-		t.Errorf("cross-site: %d", got.status)
+		t.Errorf("a cross-site PUT = %d, want 403 with the problem cross origin", got.status)
 	}
 	if got := set(map[string]string{"Origin": "https://evil.example"}); got.status != 403 {
-		t.Errorf("other origin: %d", got.status)
+		t.Errorf("a PUT with another Origin = %d, want 403", got.status)
 	}
 	if got := set(map[string]string{"Sec-Fetch-Site": "same-origin"}); got.status != 200 {
-		t.Errorf("same origin: %d %s", got.status, got.body)
+		t.Errorf("a same-origin PUT = %d %s, want 200", got.status, got.body)
 	}
 }

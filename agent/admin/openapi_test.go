@@ -20,8 +20,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestAPIPage keeps the table in docs/api.md current. The text above the table is not generated.
-func TestAPIPage(t *testing.T) {
+// TestAPIPageListsEveryRoute keeps the table in docs/api.md current. The text above the table is not generated.
+func TestAPIPageListsEveryRoute(t *testing.T) {
 	const path, heading = "../../docs/api.md", "| Route | Role | Summary |\n|---|---|---|\n"
 	old, err := os.ReadFile(path)
 	testkit.OK(t, err)
@@ -42,7 +42,7 @@ func TestAPIPage(t *testing.T) {
 		}
 		page = fmt.Appendf(page, "| `%s %s` | %s | %s |\n", rt.Method, rt.Pattern, role, rt.Summary)
 	}
-	goldenFile(t, path, page)
+	testkit.Golden(t, path, page)
 }
 
 // schemaCheck validates values against the subset of JSON Schema that the OpenAPI document uses.
@@ -134,16 +134,23 @@ func typeOf(v any) string {
 	return "object"
 }
 
-// TestAnswersAreAsDescribed calls every route successfully and validates the responses against the server's own OpenAPI document.
-func TestAnswersAreAsDescribed(t *testing.T) { synctest.Test(t, testAnswersAreAsDescribed) }
+func TestEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
+	synctest.Test(t, testEveryResponseMatchesItsOpenAPISchema)
+}
 
-func testAnswersAreAsDescribed(t *testing.T) {
+func testEveryResponseMatchesItsOpenAPISchema(t *testing.T) {
 	r := newTestCluster(t, withConsoleURL)
 	ctx := context.Background()
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "sales"), testSession("s2", n1)}
-	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "sales", Document: "sales", Every: time.Hour, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute, Triggers: []fsm.Trigger{{Kind: fsm.TriggerExternal}}}})
+	// Create one of everything, so that each route can succeed.
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{
+		Name: "sales", Document: "sales", Every: time.Hour, Attempts: 3, Timeout: time.Minute, CatchUp: time.Minute,
+		Triggers: []fsm.Trigger{{Kind: fsm.TriggerExternal}},
+	}})
 	due := r.tr.Now().Add(-time.Hour)
-	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "other", Document: "d", Cron: "0 * * * *", Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{
+		Name: "other", Document: "d", Cron: "0 * * * *", Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute,
+	}})
 	run := r.tr.Must(t, &fsm.RequestRun{Task: "sales"})
 	occ := r.tr.FSM.View().Occurrences("sales")[0]
 	id := fsm.OccurrenceID{Task: "sales", Due: occ.Due}
@@ -152,23 +159,36 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	r.tr.Must(t, &fsm.FinishOccurrence{OccurrenceID: id, Fence: claim.Revision, Node: n1, Error: "disk full", Took: time.Second})
 	_, _ = due, run
 	r.tr.failedRun(t, "fails")
-	r.tr.Must(t, &fsm.ApplyLicense{Text: "x", Terms: []fsm.Term{{Kind: fsm.SeatDocument, Count: 1}, {Kind: fsm.CountNodes, Count: 9}}, Sealed: []byte("x")})
+	r.tr.Must(t, &fsm.ApplyLicense{
+		Text: "x", Terms: []fsm.Term{{Kind: fsm.SeatDocument, Count: 1}, {Kind: fsm.CountNodes, Count: 9}}, Sealed: []byte("x"),
+	})
 	r.tr.Must(t, &fsm.AssignSeat{Kind: fsm.SeatDocument, User: "bob", Document: "sales"})
 	r.seedLibrary()
-	r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{Name: "sales", Hosts: []string{"sales.example"}, Engines: []string{"sales*"}}})
-	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "sales", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"}}})
-	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{Name: "saml", Kind: fsm.ProviderSAML, Metadata: fsm.Metadata{URL: "https://corp.example/metadata"}, Allow: []string{"everybody"}}})
+	r.tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
+		Name: "sales", Hosts: []string{"sales.example"}, Engines: []string{"sales*"},
+	}})
+	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{
+		Name: "sales", Issuer: "https://corp.example", ClientID: "usher", NameClaim: "sub", Allow: []string{"everybody"},
+	}})
+	r.tr.Must(t, &fsm.PutProvider{Provider: fsm.Provider{
+		Name: "saml", Kind: fsm.ProviderSAML, Metadata: fsm.Metadata{URL: "https://corp.example/metadata"}, Allow: []string{"everybody"},
+	}})
 	r.tr.Must(t, &fsm.PutGrant{Grant: fsm.Grant{Name: "sales", Document: "*", To: []string{"signed-in"}}})
-	r.tr.Must(t, &fsm.PutReceiver{Receiver: fsm.Receiver{Name: "sales", Format: "json"}, KeyID: r.tr.FSM.View().DataKeys()[0].ID, Sealed: []byte("sealed")})
+	r.tr.Must(t, &fsm.PutReceiver{
+		Receiver: fsm.Receiver{Name: "sales", Format: "json"}, KeyID: r.tr.FSM.View().DataKeys()[0].ID, Sealed: []byte("sealed"),
+	})
 	r.tr.Must(t, &fsm.PutCatalogueEntry{Entry: fsm.CatalogueEntry{Document: "sales", Title: "Sales", Picture: []byte("GIF89a")}})
 	r.tr.Must(t, &fsm.PutUser{User: fsm.User{Name: "ada", Hash: "$argon2id$"}})
 	r.tr.Must(t, &fsm.SetSetting{Key: "acme.directory", Value: "https://ca.example"})
 	r.tr.Must(t, &fsm.SetSetting{Key: "acme.hosts", Value: "sales"})
 	r.tr.Must(t, &fsm.RecordOrder{Host: "sales"})
-	r.tr.Must(t, &fsm.CreateUserToken{Token: fsm.UserToken{ID: "nothing", Hash: make([]byte, 32), User: "ada", Application: "sales", Expires: fsm.StampOf(r.tr.Now().Add(time.Hour))}})
+	r.tr.Must(t, &fsm.CreateUserToken{Token: fsm.UserToken{
+		ID: "nothing", Hash: make([]byte, 32), User: "ada", Application: "sales", Expires: fsm.StampOf(r.tr.Now().Add(time.Hour)),
+	}})
 	r.tr.morePeers = []peer.Peer{{ID: n3, Status: peer.StatusAlive}} // the CA can be replaced only if all nodes are up
 	join := r.tr.FSM.View().JoinTokens()[0].ID
 	token := statetest.TokenID(r.tok.Operator)
+	// Validate each route's request and response against the server's own document.
 	spec, err := r.client(n1, r.tok.Viewer).OpenAPI(ctx)
 	testkit.OK(t, err)
 	var doc struct {
@@ -181,12 +201,18 @@ func testAnswersAreAsDescribed(t *testing.T) {
 	table := routes()
 	slices.SortStableFunc(table, func(a, b rest.Route) int { return requestOrder(a) - requestOrder(b) }) // Removals come last.
 	for _, rt := range table {
-		if rt.Out == nil || rt.Pattern == "/v1/sign-in/terminal" { // That route needs a signed-in user: see TestTerminal.
+		// The route for terminals needs a signed-in user: see TestTerminalTokenFollowsItsUsersRights.
+		if rt.Out == nil || rt.Pattern == "/v1/sign-in/terminal" {
 			continue
 		}
 		q := r.sampleRequest(rt)
-		q.path = strings.NewReplacer("/v1/sessions/nothing", "/v1/sessions/s1", "/v1/providers/sales/metadata", "/v1/providers/saml/metadata", "sales@2026-01-01T00:00:00Z", id.String(),
-			"/v1/join-tokens/nothing", "/v1/join-tokens/"+join, "/v1/tokens/nothing", "/v1/tokens/"+token).Replace(q.path)
+		q.path = strings.NewReplacer(
+			"/v1/sessions/nothing", "/v1/sessions/s1",
+			"/v1/providers/sales/metadata", "/v1/providers/saml/metadata",
+			"sales@2026-01-01T00:00:00Z", id.String(),
+			"/v1/join-tokens/nothing", "/v1/join-tokens/"+join,
+			"/v1/tokens/nothing", "/v1/tokens/"+token,
+		).Replace(q.path)
 		via := rest.OriginSocket
 		switch rt.Pattern {
 		case "/v1/sign-in":
@@ -196,7 +222,8 @@ func testAnswersAreAsDescribed(t *testing.T) {
 		}
 		got := r.do(ctx, n1, via, q)
 		if got.status != rt.Status {
-			t.Errorf("%s %s: %d, want %d; sent as sample has it, %q: %s", rt.Method, q.path, got.status, rt.Status, q.body, got.body)
+			t.Errorf("%s %s = %d, want %d; the request from sampleRequest is %q: %s",
+				rt.Method, q.path, got.status, rt.Status, q.body, got.body)
 			continue
 		}
 		op := doc.Paths[rt.Pattern][strings.ToLower(rt.Method)]
@@ -204,19 +231,19 @@ func testAnswersAreAsDescribed(t *testing.T) {
 		var v any
 		testkit.OK(t, json.Unmarshal(got.body, &v))
 		if err := s.check(schema, v, "$"); err != nil {
-			t.Errorf("%s %s: %v\n%s", rt.Method, rt.Pattern, err, got.body)
+			t.Errorf("the response to %s %s violates its schema: %v\n%s", rt.Method, rt.Pattern, err, got.body)
 		}
 		if q.body != "" {
 			var in any
 			_ = json.Unmarshal([]byte(q.body), &in)
 			if err := s.check(lookUp(op, "requestBody", "content", "application/json", "schema"), in, "body"); err != nil {
-				t.Errorf("%s %s: %v", rt.Method, rt.Pattern, err)
+				t.Errorf("the request to %s %s violates its schema: %v", rt.Method, rt.Pattern, err)
 			}
 		}
 		checked++
 	}
 	if checked < 45 {
-		t.Errorf("only %d routes were checked", checked)
+		t.Errorf("%d routes were checked, want at least 45", checked)
 	}
 	problem := r.admin(request{method: http.MethodGet, path: "/v1/nodes/nobody"})
 	var v any

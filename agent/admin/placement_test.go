@@ -16,9 +16,11 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestApplications(t *testing.T) { synctest.Test(t, testApplications) }
+func TestApplicationIsCreatedValidatedAndRemoved(t *testing.T) {
+	synctest.Test(t, testApplicationIsCreatedValidatedAndRemoved)
+}
 
-func testApplications(t *testing.T) {
+func testApplicationIsCreatedValidatedAndRemoved(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.ValidateApplication = func(a *fsm.Application) error {
 			if len(a.Request) > 1 {
@@ -36,28 +38,32 @@ func testApplications(t *testing.T) {
 	a, err := c.PutApplication(ctx, "bi", spec, api.IfAbsent())
 	testkit.OK(t, err)
 	want := spec
-	want.Hosts, want.AnswerHeaders, want.Settings = []string{"bi.example"}, map[string]string{}, map[string]string{"session.scope": "document", "door.head_timeout": "1m"}
+	want.Hosts, want.AnswerHeaders = []string{"bi.example"}, map[string]string{}
+	want.Settings = map[string]string{"session.scope": "document", "door.head_timeout": "1m"}
 	if a.AnswerHeaders == nil {
 		a.AnswerHeaders = map[string]string{} // The empty map was omitted from the JSON.
 	}
 	if diff := cmp.Diff(want, a.ApplicationSpec); diff != "" || len(a.EngineIDs) == 0 || a.EngineIDs[0].Name() != "builtin" {
-		t.Errorf("engines %v, spec (-want +got):\n%s", a.EngineIDs, diff)
+		t.Errorf("PutApplication has the engines %v, want builtin; spec (-want +got):\n%s", a.EngineIDs, diff)
 	}
 	var p *api.Problem
 	if _, err := c.PutApplication(ctx, "bi", spec, api.IfAbsent()); !errors.As(err, &p) || p.Code != api.CodePrecondition {
-		t.Errorf("made twice: %v", err)
+		t.Errorf("a second PutApplication(IfAbsent) = %v, want a failed precondition", err)
 	}
 	spec.RequestHeaders["Host"] = "x"
 	if _, err := c.PutApplication(ctx, "bi", spec); !errors.As(err, &p) || !strings.Contains(p.Detail, "Host") {
-		t.Errorf("checked by the agent: %v", err)
+		t.Errorf("PutApplication that changes Host = %v, want the agent's validation error", err)
 	}
 	if _, err := c.Application(ctx, "default"); !errors.As(err, &p) || !strings.Contains(p.Next, "usher setting list") {
-		t.Errorf("the default one: %v", err)
+		t.Errorf("Application(default) = %v, want an error that suggests usher setting list", err)
 	}
 	for _, c2 := range []struct {
 		application, identity, user, name, problem string
 	}{
-		{"default", "", "ada", "", "none"}, {"bi", "grafana", "ada@corp.example", `CORP\ada`, ""}, {"bi", "grafana", "ada", "", "domain"}, {"bi", "headers", "ada", "", "engine.identity_headers"},
+		{"default", "", "ada", "", "none"},
+		{"bi", "grafana", "ada@corp.example", `CORP\ada`, ""},
+		{"bi", "grafana", "ada", "", "domain"},
+		{"bi", "headers", "ada", "", "engine.identity_headers"},
 	} {
 		if c2.identity != "" {
 			spec.RequestHeaders, spec.Settings = nil, map[string]string{
@@ -69,22 +75,23 @@ func testApplications(t *testing.T) {
 		}
 		u, err := c.AssertedUser(ctx, c2.application, c2.user)
 		if err != nil || u.Name != c2.name || (u.Problem == "") != (c2.problem == "") || !strings.Contains(u.Problem, c2.problem) {
-			t.Errorf("%s, %s: %+v, %v", c2.identity, c2.user, u, err)
+			t.Errorf("AssertedUser(%s) with the identity %q = %+v, %v; want the name %q and the problem %q",
+				c2.user, c2.identity, u, err, c2.name, c2.problem)
 		}
 	}
 	if _, err := c.AssertedUser(ctx, "none", "ada"); !errors.As(err, &p) || p.Code != api.CodeNotFound {
-		t.Errorf("of no application: %v", err)
+		t.Errorf("AssertedUser of an unknown application = %v, want the problem not found", err)
 	}
 	r.node[n1].b.sessions = []api.Session{testSession("s1", n1, "bi:sales")}
 	sessions, err := c.Sessions(ctx, api.SessionFilter{})
 	if err != nil || len(sessions.Items) == 0 || sessions.Items[0].Application != "bi" {
-		t.Errorf("sessions: %+v, %v", sessions.Items, err)
+		t.Errorf("Sessions = %+v, %v; want a session of the application bi", sessions.Items, err)
 	}
 	if err := c.RemoveApplication(ctx, "bi"); err != nil {
 		t.Error(err)
 	}
 	if l, err := c.Applications(ctx); err != nil || len(l.Items) != 0 {
-		t.Errorf("%+v, %v", l.Items, err)
+		t.Errorf("Applications after the removal = %+v, %v; want none", l.Items, err)
 	}
 }
 
@@ -95,58 +102,67 @@ func (markedError) Error() string { return "condition: line 1, column 6: unknown
 
 func (markedError) Marked() string { return "node.moon\n     ^" }
 
-func TestRules(t *testing.T) { synctest.Test(t, testRules) }
+func TestPlacementRulesAreStoredValidatedAndRemoved(t *testing.T) {
+	synctest.Test(t, testPlacementRulesAreStoredValidatedAndRemoved)
+}
 
-func testRules(t *testing.T) {
+func testPlacementRulesAreStoredValidatedAndRemoved(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Admin)
 	seven := 7
-	first, err := c.PutRule(ctx, "finance", api.RuleSpec{Resource: "Finance*", Condition: "true", Priority: &seven, Comment: "why"}, api.IfAbsent())
+	first, err := c.PutRule(ctx, "finance",
+		api.RuleSpec{Resource: "Finance*", Condition: "true", Priority: &seven, Comment: "why"}, api.IfAbsent())
 	testkit.OK(t, err)
 	if first.Priority != 7 || first.Resource != "Finance*" || first.Comment != "why" || first.By == "" || first.Etag == "" {
-		t.Errorf("%+v", first)
+		t.Errorf("PutRule = %+v, want the given fields, an author and an etag", first)
 	}
 	var p *api.Problem
-	if _, err := c.PutRule(ctx, "finance", api.RuleSpec{Resource: "*", Condition: "true"}, api.IfAbsent()); !errors.As(err, &p) || p.Code != api.CodePrecondition {
-		t.Errorf("made twice: %v", err)
+	if _, err := c.PutRule(ctx, "finance", api.RuleSpec{Resource: "*", Condition: "true"}, api.IfAbsent()); !errors.As(err, &p) ||
+		p.Code != api.CodePrecondition {
+		t.Errorf("a second PutRule(IfAbsent) = %v, want a failed precondition", err)
 	}
 	zero := 0
-	if got, err := c.PutRule(ctx, "zero", api.RuleSpec{Resource: "*", Condition: "true", Priority: &zero}); err != nil || got.Priority != 0 {
-		t.Errorf("priority 0: %+v, %v", got, err)
+	if got, err := c.PutRule(ctx, "zero", api.RuleSpec{Resource: "*", Condition: "true", Priority: &zero}); err != nil ||
+		got.Priority != 0 {
+		t.Errorf("PutRule with priority 0 = %+v, %v; want priority 0", got, err)
 	}
 	if got, err := c.PutRule(ctx, "plain", api.RuleSpec{Resource: "*", Condition: "true"}); err != nil || got.Priority != 100 {
-		t.Errorf("without a priority: %+v, %v", got, err)
+		t.Errorf("PutRule without a priority = %+v, %v; want priority 100", got, err)
 	}
-	if got, err := c.PutRule(ctx, "nightly", api.RuleSpec{Action: api.RuleRuns, Resource: "nightly*", Condition: "true"}); err != nil || got.Action != api.RuleRuns || first.Action != api.RuleOpens {
-		t.Errorf("for tasks: %+v, %v; the first has the action %q", got, err, first.Action)
+	if got, err := c.PutRule(ctx, "nightly", api.RuleSpec{Action: api.RuleRuns, Resource: "nightly*", Condition: "true"}); err != nil ||
+		got.Action != api.RuleRuns || first.Action != api.RuleOpens {
+		t.Errorf("PutRule for tasks = %+v, %v, and the default action is %q; want run and open", got, err, first.Action)
 	}
 	if r.tr.FSM.View().Rule("nightly").Action != fsm.RuleRun || r.tr.FSM.View().Rule("plain").Action != fsm.RuleOpen {
-		t.Error("the actions are not those of the state")
+		t.Error("the stored rules have other actions, want run for nightly and open for plain")
 	}
-	if _, err := c.PutRule(ctx, "close", api.RuleSpec{Action: "close", Resource: "*", Condition: "true"}); !errors.As(err, &p) || !strings.Contains(p.Detail, "use open or run") {
-		t.Errorf("an unknown action: %v", err)
+	if _, err := c.PutRule(ctx, "close", api.RuleSpec{Action: "close", Resource: "*", Condition: "true"}); !errors.As(err, &p) ||
+		!strings.Contains(p.Detail, "use open or run") {
+		t.Errorf("PutRule with an unknown action = %v, want \"use open or run\"", err)
 	}
 	_, err = c.PutRule(ctx, "bad", api.RuleSpec{Resource: "*", Condition: "node.moon"})
 	if !errors.As(err, &p) || p.Status != 422 || !strings.Contains(p.Detail, "column 6") || !strings.Contains(p.Next, "     ^") {
-		t.Errorf("a typing mistake: %+v", p)
+		t.Errorf("PutRule with an invalid condition = %+v, want 422 that marks column 6", p)
 	}
 	if r.tr.FSM.View().Rule("bad") != nil {
-		t.Error("it was stored")
+		t.Error("the invalid rule was stored, want it rejected")
 	}
 	l, err := c.Rules(ctx)
 	if err != nil || len(l.Items) != 5 || l.Items[0].Name != "finance" {
-		t.Errorf("%+v, %v", l.Items, err)
+		t.Errorf("Rules = %+v, %v; want five, finance first", l.Items, err)
 	}
 	testkit.OK(t, c.RemoveRule(ctx, "finance"))
 	if _, err := c.Rule(ctx, "finance"); !errors.As(err, &p) || p.Code != api.CodeNotFound {
-		t.Errorf("after it was removed: %v", err)
+		t.Errorf("Rule after its removal = %v, want the problem not found", err)
 	}
 }
 
-func TestRuleTest(t *testing.T) { synctest.Test(t, testRuleTest) }
+func TestRuleDryRunReportsAllowedEngines(t *testing.T) {
+	synctest.Test(t, testRuleDryRunReportsAllowedEngines)
+}
 
-func testRuleTest(t *testing.T) {
+func testRuleDryRunReportsAllowedEngines(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Viewer)
@@ -157,13 +173,13 @@ func testRuleTest(t *testing.T) {
 	testkit.OK(t, err)
 	asked := r.node[n1].b.tested
 	if asked.Resource != "Finance*" || asked.Condition != "true" || asked.Document != "Sales" || asked.User != "ada" {
-		t.Errorf("asked %+v", asked)
+		t.Errorf("the backend evaluated %+v, want the stored rule for Sales and ada", asked)
 	}
 	if got.Fits || len(got.Engines) != 2 || got.Engines[0].Node.Name != "alpha" || !got.Engines[0].Allowed || got.Engines[1].Allowed {
-		t.Errorf("%+v", got)
+		t.Errorf("TestRule = %+v, want no match, and only alpha allowed", got)
 	}
 	if got.Action != api.RuleOpens || asked.Action != api.RuleOpens {
-		t.Errorf("action %q, asked %q", got.Action, asked.Action)
+		t.Errorf("TestRule has the action %q and the backend got %q, want open", got.Action, asked.Action)
 	}
 	var p *api.Problem
 	for name, bad := range map[string]api.RuleTest{
@@ -179,34 +195,40 @@ func testRuleTest(t *testing.T) {
 		"an action of tomorrow": {Action: "close", Condition: "true"},
 	} {
 		if _, err := c.TestRule(ctx, bad); !errors.As(err, &p) || p.Status >= 500 {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("TestRule of the invalid request %q = %v, want a 4xx problem", name, err)
 		}
 	}
 }
 
-func TestRuleTestOfTasks(t *testing.T) { synctest.Test(t, testRuleTestOfTasks) }
+func TestRuleDryRunAcceptsTaskRules(t *testing.T) { synctest.Test(t, testRuleDryRunAcceptsTaskRules) }
 
-func testRuleTestOfTasks(t *testing.T) {
+func testRuleDryRunAcceptsTaskRules(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
-	if _, err := r.client(n1, r.tok.Admin).PutRule(ctx, "batch", api.RuleSpec{Action: api.RuleRuns, Resource: "nightly*", Condition: "true"}); err != nil {
+	batch := api.RuleSpec{Action: api.RuleRuns, Resource: "nightly*", Condition: "true"}
+	if _, err := r.client(n1, r.tok.Admin).PutRule(ctx, "batch", batch); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct{ ask, want api.RuleTest }{
-		"stored":   {api.RuleTest{Name: "batch", Task: "nightly"}, api.RuleTest{Name: "batch", Action: api.RuleRuns, Resource: "nightly*", Condition: "true", Task: "nightly"}},
+		"stored": {
+			api.RuleTest{Name: "batch", Task: "nightly"},
+			api.RuleTest{Name: "batch", Action: api.RuleRuns, Resource: "nightly*", Condition: "true", Task: "nightly"},
+		},
 		"new":      {api.RuleTest{Action: api.RuleRuns, Condition: "false"}, api.RuleTest{Action: api.RuleRuns, Resource: "*", Condition: "false"}},
 		"in force": {api.RuleTest{Action: api.RuleRuns, Task: "nightly"}, api.RuleTest{Action: api.RuleRuns, Resource: "*", Task: "nightly"}},
 	} {
 		got, err := r.client(n1, r.tok.Viewer).TestRule(ctx, c.ask)
 		if asked := r.node[n1].b.tested; err != nil || asked != c.want || got.Action != api.RuleRuns {
-			t.Errorf("%s: asked %+v, want %+v; action %q, %v", name, asked, c.want, got.Action, err)
+			t.Errorf("%s: the backend evaluated %+v, want %+v; TestRule has the action %q, %v", name, asked, c.want, got.Action, err)
 		}
 	}
 }
 
-func TestRoute(t *testing.T) { synctest.Test(t, testRoute) }
+func TestRouteExplanationGivesAVerdictPerEngine(t *testing.T) {
+	synctest.Test(t, testRouteExplanationGivesAVerdictPerEngine)
+}
 
-func testRoute(t *testing.T) {
+func testRouteExplanationGivesAVerdictPerEngine(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Viewer)
@@ -249,52 +271,65 @@ func testRoute(t *testing.T) {
 				verdicts = append(verdicts, e.Verdict)
 			}
 			if strings.Join(verdicts, " ") != k.verdicts || !strings.Contains(got.Verdict, k.want) {
-				t.Errorf("%q: %s", verdicts, got.Verdict)
+				t.Errorf("ExplainRoute has the verdicts %q and says %q, want %q and %q", verdicts, got.Verdict, k.verdicts, k.want)
 			}
 			if (k.session != "") != (got.Moved != nil && got.Moved.Node.Name == "alpha" && got.Moved.Reason == "engine-dead") {
-				t.Errorf("the session's move: %+v", got.Moved)
+				t.Errorf("ExplainRoute has the move %+v, want the one from alpha only if a session is named", got.Moved)
 			}
-			if got.Door.Name != "alpha" || got.Document != "sales" || got.User != "ada" || got.Client != "192.0.2.1" || got.Path != "/x" || !slices.Equal(got.Rules, []string{"a"}) {
-				t.Errorf("%+v", got)
+			if got.Door.Name != "alpha" || got.Document != "sales" || got.User != "ada" || got.Client != "192.0.2.1" ||
+				got.Path != "/x" || !slices.Equal(got.Rules, []string{"a"}) {
+				t.Errorf("ExplainRoute = %+v, want alpha's door, the query's fields and rule a", got)
 			}
 			rest := got.Engines[len(k.view.Engines):]
-			if len(k.view.Engines)+len(rest) < len(r.tr.FSM.View().Nodes()) || slices.ContainsFunc(rest, func(e api.RouteEngine) bool { return e.Reason != "no-engine" }) {
-				t.Errorf("nodes without an engine: %+v", rest)
+			if len(k.view.Engines)+len(rest) < len(r.tr.FSM.View().Nodes()) ||
+				slices.ContainsFunc(rest, func(e api.RouteEngine) bool { return e.Reason != "no-engine" }) {
+				t.Errorf("ExplainRoute lists the remaining nodes as %+v, want each with the reason no-engine", rest)
 			}
 		})
 	}
 	if r.node[n1].b.explained.User != "ada" {
-		t.Errorf("asked %+v", r.node[n1].b.explained)
+		t.Errorf("the backend explained %+v, want the user ada", r.node[n1].b.explained)
 	}
 	var p *api.Problem
-	if _, err := c.ExplainRoute(ctx, api.RouteQuery{}, "ffffffffffffffffffffffffffffffff"); !errors.As(err, &p) || p.Code != api.CodeNotFound {
-		t.Errorf("a session that is not there: %v", err)
+	if _, err := c.ExplainRoute(ctx, api.RouteQuery{}, "ffffffffffffffffffffffffffffffff"); !errors.As(err, &p) ||
+		p.Code != api.CodeNotFound {
+		t.Errorf("ExplainRoute of an unknown session = %v, want the problem not found", err)
 	}
 }
 
-// TestRouteFromElsewhere checks that a client outside the allowed networks is reported as refused. An application's own networks
-// override the cluster's.
-func TestRouteFromElsewhere(t *testing.T) { synctest.Test(t, testRouteFromElsewhere) }
+// An application's own networks override the cluster's.
+func TestRouteExplanationRefusesClientOutsideAllowedNetworks(t *testing.T) {
+	synctest.Test(t, testRouteExplanationRefusesClientOutsideAllowedNetworks)
+}
 
-func testRouteFromElsewhere(t *testing.T) {
+func testRouteExplanationRefusesClientOutsideAllowedNetworks(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Admin)
 	if _, err := c.SetSetting(ctx, "door.allow_networks", "192.0.2.0/24,10.0.0.0/8"); err != nil {
 		t.Fatal(err)
 	}
-	spec := api.ApplicationSpec{Hosts: []string{"bi.example"}, Engines: []string{"built*"}, Settings: map[string]string{"door.allow_networks": ""}}
+	spec := api.ApplicationSpec{
+		Hosts: []string{"bi.example"}, Engines: []string{"built*"}, Settings: map[string]string{"door.allow_networks": ""},
+	}
 	if _, err := c.PutApplication(ctx, "bi", spec); err != nil {
 		t.Fatal(err)
 	}
 	for _, k := range []struct {
 		application, client string
 		refused             bool
-	}{{"", "192.0.2.7", false}, {"", "::ffff:10.1.2.3", false}, {"", "", false}, {"", "203.0.113.7", true}, {"", "home", true}, {"bi", "203.0.113.7", false}} {
-		r.node[n1].b.route = api.RouteView{Application: k.application, Engines: []api.RouteEngine{{Engine: peer.MakeEngineID(n1, "builtin"), Eligible: true}}}
+	}{
+		{"", "192.0.2.7", false}, {"", "::ffff:10.1.2.3", false}, {"", "", false},
+		{"", "203.0.113.7", true}, {"", "home", true}, {"bi", "203.0.113.7", false},
+	} {
+		r.node[n1].b.route = api.RouteView{
+			Application: k.application, Engines: []api.RouteEngine{{Engine: peer.MakeEngineID(n1, "builtin"), Eligible: true}},
+		}
 		got, err := c.ExplainRoute(ctx, api.RouteQuery{Client: k.client}, "")
-		if err != nil || strings.HasPrefix(got.Verdict, "refused: "+k.client+" is not in an allowed network") != k.refused || (len(got.Networks) == 2) != (k.application == "") {
-			t.Errorf("%q from %q: %s, %v, %v", k.application, k.client, got.Verdict, got.Networks, err)
+		if err != nil || strings.HasPrefix(got.Verdict, "refused: "+k.client+" is not in an allowed network") != k.refused ||
+			(len(got.Networks) == 2) != (k.application == "") {
+			t.Errorf("ExplainRoute for %q from %q = %q with the networks %v, %v; want refused: %t",
+				k.application, k.client, got.Verdict, got.Networks, err, k.refused)
 		}
 	}
 }

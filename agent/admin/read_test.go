@@ -25,7 +25,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestStaleFallback(t *testing.T) {
+func TestReadsWithoutQuorumAreStaleOrFail(t *testing.T) {
 	for _, rt := range routes() {
 		if rt.Method != http.MethodGet || rt.Out == nil || rt.Open || rt.Pattern == "/v1/whoami" {
 			continue
@@ -45,12 +45,12 @@ func TestStaleFallback(t *testing.T) {
 				took := time.Since(began)
 				if !rt.Fallback {
 					if got.status < 500 && got.status != 404 {
-						t.Errorf("answered %d without a quorum: %s", got.status, got.body)
+						t.Errorf("GET without quorum = %d %s, want 5xx or 404", got.status, got.body)
 					}
 					return
 				}
 				if got.status != 200 || took > time.Second {
-					t.Fatalf("%d after %v: %s", got.status, took, got.body)
+					t.Fatalf("GET without quorum = %d after %v: %s; want 200 within a second", got.status, took, got.body)
 				}
 				var body struct {
 					Stale bool
@@ -58,23 +58,25 @@ func TestStaleFallback(t *testing.T) {
 				}
 				testkit.OK(t, json.Unmarshal(got.body, &body))
 				if got.header.Get(api.HeaderStale) != "true" || got.header.Get(api.HeaderAge) != "42" || !body.Stale || body.Age != "42s" {
-					t.Errorf("not labelled as stale: %v %s", got.header, got.body)
+					t.Errorf("GET without quorum = %v %s, want it labeled stale with an age of 42s", got.header, got.body)
 				}
 			})
 		})
 	}
 }
 
-func TestFreshIsNotLabelled(t *testing.T) { synctest.Test(t, testFreshIsNotLabelled) }
+func TestFreshResponseIsNotLabeledStale(t *testing.T) {
+	synctest.Test(t, testFreshResponseIsNotLabeledStale)
+}
 
-func testFreshIsNotLabelled(t *testing.T) {
+func testFreshResponseIsNotLabeledStale(t *testing.T) {
 	r := newTestCluster(t)
 	got := r.admin(request{method: "GET", path: "/v1/nodes"})
 	if got.header.Get(api.HeaderStale) != "" || got.header.Get(api.HeaderAge) != "" || strings.Contains(string(got.body), `"stale"`) {
-		t.Errorf("a fresh answer is labelled stale: %v", got.header)
+		t.Errorf("a fresh response has the headers %v, want no stale label", got.header)
 	}
 	if want := strconv.FormatUint(r.tr.FSM.View().Revision(), 10); got.header.Get(api.HeaderIndex) != want {
-		t.Errorf("%s %q, want %s", api.HeaderIndex, got.header.Get(api.HeaderIndex), want)
+		t.Errorf("the header %s is %q, want %s", api.HeaderIndex, got.header.Get(api.HeaderIndex), want)
 	}
 }
 
@@ -90,37 +92,41 @@ func testNoQuorumIsReported(t *testing.T) {
 	} {
 		got := r.admin(q)
 		p := got.problem(t)
-		if got.status != 503 || p.Code != api.CodeNoQuorum || p.Detail != "no quorum: 1 of 3 voters reachable" || p.Next == "" || got.header.Get("Retry-After") == "" {
-			t.Errorf("%s %s: %d %s", q.method, q.path, got.status, got.body)
+		if got.status != 503 || p.Code != api.CodeNoQuorum || p.Detail != "no quorum: 1 of 3 voters reachable" || p.Next == "" ||
+			got.header.Get("Retry-After") == "" {
+			t.Errorf("%s %s without quorum = %d %s, want 503 with the voters, a next step and Retry-After",
+				q.method, q.path, got.status, got.body)
 		}
 	}
 	got := r.admin(request{method: "GET", path: "/v1/settings?stale"})
 	if got.status != 200 || got.header.Get(api.HeaderStale) != "true" {
-		t.Errorf("?stale: %d %s", got.status, got.body)
+		t.Errorf("GET ?stale without quorum = %d %s, want 200 labeled stale", got.status, got.body)
 	}
 	st, err := r.client(n1, r.tok.Viewer).Status(context.Background())
 	testkit.OK(t, err)
 	if st.Quorum || !st.Stale || len(st.Warnings) == 0 || st.Alarms[0].Code != api.WarnElection {
-		t.Errorf("status %+v", st)
+		t.Errorf("Status without quorum = %+v, want it stale, with an election warning", st)
 	}
-	h := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/health"})
+	h := r.overTCP(n1, request{method: "GET", path: "/v1/health"})
 	if h.status != 503 || !strings.Contains(string(h.body), api.HealthNoQuorum) {
-		t.Errorf("health: %d %s", h.status, h.body)
+		t.Errorf("GET /v1/health without quorum = %d %s, want 503 and no quorum", h.status, h.body)
 	}
 }
 
-func TestReadThroughAFollower(t *testing.T) { synctest.Test(t, testReadThroughAFollower) }
+func TestReadThroughAFollowerIsCurrent(t *testing.T) {
+	synctest.Test(t, testReadThroughAFollowerIsCurrent)
+}
 
-func testReadThroughAFollower(t *testing.T) {
+func testReadThroughAFollowerIsCurrent(t *testing.T) {
 	r := newTestCluster(t)
 	got, err := r.client(n2, r.tok.Viewer).Settings(context.Background(), api.Page(1000, ""))
 	testkit.OK(t, err)
 	if got.Stale || len(got.Items) != len(fsm.Schema()) || got.Revision != r.tr.FSM.View().Revision() {
-		t.Errorf("%d settings at revision %d, stale %v", len(got.Items), got.Revision, got.Stale)
+		t.Errorf("Settings = %d items at revision %d, stale: %v; want all, at the newest revision", len(got.Items), got.Revision, got.Stale)
 	}
 }
 
-func TestBlockingQuery(t *testing.T) {
+func TestBlockingQueryEndsAtChangeOrTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -151,19 +157,19 @@ func TestBlockingQuery(t *testing.T) {
 			}
 			got, err := c.Setting(context.Background(), "log.level", api.WaitIndex(now, k.wait))
 			if err != nil {
-				t.Errorf("%s: %v", k.name, err)
+				t.Errorf("%s: Setting = %v, want success", k.name, err)
 				continue
 			}
 			if took := time.Since(began); took != k.took {
-				t.Errorf("%s: took %v, want %v", k.name, took, k.took)
+				t.Errorf("%s: Setting took %v, want %v", k.name, took, k.took)
 			}
 			if want := r.tr.FSM.View().Revision(); got.Revision != want {
-				t.Errorf("%s: revision %d, want %d", k.name, got.Revision, want)
+				t.Errorf("%s: Setting has revision %d, want %d", k.name, got.Revision, want)
 			}
 		}
 		began := time.Now()
 		if _, err := c.Setting(context.Background(), "log.level", api.WaitIndex(0, time.Minute)); err != nil || time.Since(began) > 0 {
-			t.Errorf("an old revision waits: %v, %v", time.Since(began), err)
+			t.Errorf("Setting with an old index returned after %v with %v, want success at once", time.Since(began), err)
 		}
 		c.Close()
 	})
@@ -186,14 +192,16 @@ func TestBlockingQueryEndsWithTheServer(t *testing.T) {
 		err := <-done
 		var p *api.Problem
 		if !errors.As(err, &p) || p.Code != api.CodeClosing || time.Since(began) > time.Second {
-			t.Errorf("after %v: %v", time.Since(began), err)
+			t.Errorf("the query returned %v after the stop with %v, want the problem closing within a second", time.Since(began), err)
 		}
 	})
 }
 
-func TestParameters(t *testing.T) { synctest.Test(t, testParameters) }
+func TestInvalidQueryParametersAreExplained(t *testing.T) {
+	synctest.Test(t, testInvalidQueryParametersAreExplained)
+}
 
-func testParameters(t *testing.T) {
+func testInvalidQueryParametersAreExplained(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		path, detail, next string
@@ -215,18 +223,18 @@ func testParameters(t *testing.T) {
 	for _, c := range cases {
 		got := r.admin(request{method: "GET", path: c.path})
 		if got.status != 400 {
-			t.Errorf("%s: %d %s", c.path, got.status, got.body)
+			t.Errorf("GET %s = %d %s, want 400", c.path, got.status, got.body)
 			continue
 		}
 		if p := got.problem(t); p.Code != api.CodeInvalid || !strings.Contains(p.Detail, c.detail) || !strings.Contains(p.Next, c.next) {
-			t.Errorf("%s: %s", c.path, got.body)
+			t.Errorf("GET %s = %s, want the problem invalid with %q and the next step %q", c.path, got.body, c.detail, c.next)
 		}
 	}
 }
 
-func TestPagesAreWholeAndStable(t *testing.T) { synctest.Test(t, testPagesAreWholeAndStable) }
+func TestPagingReturnsEveryItemOnce(t *testing.T) { synctest.Test(t, testPagingReturnsEveryItemOnce) }
 
-func testPagesAreWholeAndStable(t *testing.T) {
+func testPagingReturnsEveryItemOnce(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
@@ -241,7 +249,7 @@ func testPagesAreWholeAndStable(t *testing.T) {
 			page, err := c.Settings(ctx, api.Page(limit, cursor))
 			testkit.OK(t, err)
 			if len(page.Items) > limit {
-				t.Fatalf("%d items on a page of %d", len(page.Items), limit)
+				t.Fatalf("Settings returned %d items, want at most %d", len(page.Items), limit)
 			}
 			for _, s := range page.Items {
 				got = append(got, s.Key)
@@ -251,21 +259,25 @@ func testPagesAreWholeAndStable(t *testing.T) {
 			}
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("pages of %d:\n%s", limit, diff)
+			t.Errorf("the keys in pages of %d differ (-want +got):\n%s", limit, diff)
 		}
 	}
 	for i := range 25 {
-		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "t" + strconv.Itoa(i), Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{
+			Name: "t" + strconv.Itoa(i), Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute,
+		}})
 	}
 	all, err := api.All(ctx, c.Tasks)
 	if err != nil || len(all.Items) != 26 {
-		t.Errorf("%d tasks, %v", len(all.Items), err)
+		t.Errorf("All(Tasks) = %d tasks, %v; want 26", len(all.Items), err)
 	}
 }
 
-func TestAuditPagesNewestFirst(t *testing.T) { synctest.Test(t, testAuditPagesNewestFirst) }
+func TestSettingHistoryIsPagedNewestFirst(t *testing.T) {
+	synctest.Test(t, testSettingHistoryIsPagedNewestFirst)
+}
 
-func testAuditPagesNewestFirst(t *testing.T) {
+func testSettingHistoryIsPagedNewestFirst(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
@@ -274,7 +286,8 @@ func testAuditPagesNewestFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := c.ImportSettings(ctx, api.Settings{Settings: map[string]string{"door.show_node": "true", "log.level": "warn"}}); err != nil {
+	two := map[string]string{"door.show_node": "true", "log.level": "warn"}
+	if _, err := c.ImportSettings(ctx, api.Settings{Settings: two}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.SetSetting(ctx, "door.show_node", "false"); err != nil {
@@ -293,15 +306,15 @@ func testAuditPagesNewestFirst(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff([]string{"2: door.show_node,log.level", "info", "error", "debug", "warn"}, details); diff != "" {
-		t.Error(diff)
+		t.Errorf("SettingHistory differs (-want +got):\n%s", diff)
 	}
 	all, err := c.SettingHistory(ctx, "")
 	if err != nil || len(all.Items) != 6 {
-		t.Errorf("%d changes of settings, %v", len(all.Items), err)
+		t.Errorf("SettingHistory of all settings = %d changes, %v; want 6", len(all.Items), err)
 	}
 	one, err := c.Audit(ctx, api.AuditFilter{Action: "setting.import"})
 	if err != nil || len(one.Items) != 1 || one.Items[0].Via.Name != "alpha" || !strings.HasPrefix(one.Items[0].Actor, "token:") {
-		t.Errorf("%+v, %v", one.Items, err)
+		t.Errorf("Audit(setting.import) = %+v, %v; want one row, by a token via alpha", one.Items, err)
 	}
 }
 
@@ -320,7 +333,7 @@ func gauge(t testing.TB, reg *prometheus.Registry, name string) int {
 			return int(f.GetMetric()[0].GetGauge().GetValue())
 		}
 	}
-	t.Fatal("no such metric")
+	t.Fatalf("the registry has no metric %s, want a gauge", name)
 	return 0
 }
 
@@ -339,9 +352,8 @@ func (r *testCluster) pipelinedConn() *pipelinedConn {
 
 func (l *pipelinedConn) send(path string) {
 	l.r.t.Helper()
-	if _, err := io.WriteString(l, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+l.r.tok.Viewer+"\r\n\r\n"); err != nil {
-		l.r.t.Fatal(err)
-	}
+	_, err := io.WriteString(l, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+l.r.tok.Viewer+"\r\n\r\n")
+	testkit.OK(l.r.t, err)
 }
 
 func (l *pipelinedConn) readAnswer() (status int, body string) {
@@ -355,8 +367,8 @@ func (l *pipelinedConn) readAnswer() (status int, body string) {
 
 func (r *testCluster) revision() string { return strconv.FormatUint(r.tr.FSM.View().Revision(), 10) }
 
-// TestOneConnectionForAllRequests sends blocking and ordinary requests on one connection, both sequentially and pipelined.
-func TestOneConnectionForAllRequests(t *testing.T) {
+// TestConnectionIsReusedAfterBlockingQueries sends blocking and ordinary requests on one connection, both sequentially and pipelined.
+func TestConnectionIsReusedAfterBlockingQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -366,20 +378,20 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 			l.send("/v1/settings/log.level?wait=60s&index=" + r.revision())
 			synctest.Wait()
 			if n := parked(t, r.registry[n1]); n != 1 {
-				t.Fatalf("%d are parked", n)
+				t.Fatalf("%d requests are parked, want 1", n)
 			}
 			r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: level})
 			if status, body := l.readAnswer(); status != 200 || !strings.Contains(body, `"value":"`+level+`"`) {
-				t.Errorf("%d: %d %s", i, status, body)
+				t.Errorf("blocking query %d = %d %s, want 200 with %s", i, status, body, level)
 			}
 			time.Sleep(time.Minute) // idle
 			l.send("/v1/whoami")
 			if status, body := l.readAnswer(); status != 200 {
-				t.Errorf("%d: %d %s", i, status, body)
+				t.Errorf("the request after blocking query %d = %d %s, want 200", i, status, body)
 			}
 		}
 		if n := parked(t, r.registry[n1]); n != 0 {
-			t.Errorf("%d are parked", n)
+			t.Errorf("%d requests are parked at the end, want none", n)
 		}
 		// A pipelined request waits for the previous response.
 		began := time.Now()
@@ -388,7 +400,7 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 		l.send("/v1/whoami")
 		for range 2 {
 			if status, body := l.readAnswer(); status != 200 || time.Since(began) != time.Minute {
-				t.Errorf("after %v: %d %s", time.Since(began), status, body)
+				t.Errorf("a pipelined request was answered after %v with %d %s, want 200 after a minute", time.Since(began), status, body)
 			}
 		}
 		// Without further requests, the idle connection is closed.
@@ -396,13 +408,12 @@ func TestOneConnectionForAllRequests(t *testing.T) {
 		l.readAnswer()
 		began = time.Now()
 		if _, err := l.in.ReadByte(); err != io.EOF || time.Since(began) != rest.IdleTimeout {
-			t.Errorf("idle for %v: %v", time.Since(began), err)
+			t.Errorf("the idle connection ended after %v with %v, want EOF after IdleTimeout", time.Since(began), err)
 		}
 	})
 }
 
-// TestWaitingClientsThatLeave checks that a waiting client frees its slot when it disconnects.
-func TestWaitingClientsThatLeave(t *testing.T) {
+func TestWaitingClientFreesItsSlotOnDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -417,7 +428,7 @@ func TestWaitingClientsThatLeave(t *testing.T) {
 			synctest.Wait()
 			look := round < 10 || round >= rest.MaxConns
 			if look && parked(t, r.registry[n1]) != 1 {
-				t.Fatalf("nobody is parked in round %d", round)
+				t.Fatalf("round %d: the number of parked requests is not 1, want the client parked", round)
 			}
 			l.Close()
 			synctest.Wait()
@@ -425,14 +436,13 @@ func TestWaitingClientsThatLeave(t *testing.T) {
 				continue
 			}
 			if n, streams := parked(t, r.registry[n1]), gauge(t, r.registry[n1], "usher_admin_event_streams"); n != 0 || streams != 0 {
-				t.Fatalf("%d are parked, %d streams are open after the caller went", n, streams)
+				t.Fatalf("after the disconnect %d requests are parked and %d streams open, want none", n, streams)
 			}
 		}
 	})
 }
 
-// TestOnlyAffectedRequestsWake changes one table at a time and checks which blocking queries return.
-func TestOnlyAffectedRequestsWake(t *testing.T) {
+func TestChangeWakesOnlyAffectedBlockingQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -442,27 +452,28 @@ func TestOnlyAffectedRequestsWake(t *testing.T) {
 			l.send(path + "?wait=60s&index=" + r.revision())
 		}
 		synctest.Wait()
+		// Each digit counts the responses of one route: status, cluster and setting.
 		woken := func() (out int) {
 			synctest.Wait()
-			return int(r.requests(n1, "GET /v1/settings/{key}") + 10*r.requests(n1, "GET /v1/cluster") + 100*r.requests(n1, "GET /v1/status"))
+			return int(r.requests(n1, "GET /v1/settings/{key}") + 10*r.requests(n1, "GET /v1/cluster") +
+				100*r.requests(n1, "GET /v1/status"))
 		}
 		r.tr.Must(t, &fsm.RequestRun{Task: "sales"})
 		if got := woken(); got != 100 {
-			t.Errorf("a run has woken %03d", got)
+			t.Errorf("the responses after a run are %03d, want 100", got)
 		}
 		r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		if got := woken(); got != 101 {
-			t.Errorf("a setting has woken %03d", got)
+			t.Errorf("the responses after a change of a setting are %03d, want 101", got)
 		}
 		r.tr.Must(t, &fsm.RenameCluster{Name: "x"})
 		if got := woken(); got != 111 {
-			t.Errorf("a name has woken %03d", got)
+			t.Errorf("the responses after a rename are %03d, want 111", got)
 		}
 	})
 }
 
-// TestFewAnswerAtATime checks that the many requests woken by one change do not all build their responses at once.
-func TestFewAnswerAtATime(t *testing.T) {
+func TestWokenRequestsRespondAFewAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -478,17 +489,17 @@ func TestFewAnswerAtATime(t *testing.T) {
 		r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		synctest.Wait()
 		if got := b.reads.Load(); got != rest.MaxResponding {
-			t.Errorf("%d of %d are awake", got, callers)
+			t.Errorf("%d of %d requests read at once, want %d", got, callers, rest.MaxResponding)
 		}
 		time.Sleep(time.Minute)
 		if got := b.reads.Load(); got != callers {
-			t.Errorf("%d of %d were woken in the end", got, callers)
+			t.Errorf("%d requests were woken in the end, want %d", got, callers)
 		}
 	})
 }
 
-// TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than rest.MaxResponding others do not read their
-// responses.
+// TestSlowReadersDoNotKeepOthersWaiting checks that clients are still served while more than rest.MaxResponding others do not read
+// their responses.
 func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
@@ -506,19 +517,17 @@ func TestSlowReadersDoNotKeepOthersWaiting(t *testing.T) {
 		l.send("/v1/settings/log.level?stale&wait=60s&index=" + r.revision())
 		synctest.Wait()
 		if n := parked(t, r.registry[n1]); n != len(slow)+1 {
-			t.Fatalf("%d are parked", n)
+			t.Fatalf("%d requests are parked, want %d", n, len(slow)+1)
 		}
 		began := time.Now()
 		r.tr.Must(t, &fsm.SetSetting{Key: "log.level", Value: "warn"})
 		if status, _ := l.readAnswer(); status != 200 || time.Since(began) > time.Second {
-			t.Errorf("%d after %v", status, time.Since(began))
+			t.Errorf("the fast reader got %d after %v, want 200 within a second", status, time.Since(began))
 		}
 	})
 }
 
-// TestStopEndsWaits checks that waiting requests are answered, and that idle connections do not
-// delay the stop.
-func TestStopEndsWaits(t *testing.T) {
+func TestStopAnswersWaitersAndClosesIdleConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -531,15 +540,15 @@ func TestStopEndsWaits(t *testing.T) {
 		began := time.Now()
 		r.node[n1].stop()
 		if status, body := waits.readAnswer(); status != 503 || !strings.Contains(body, string(api.CodeClosing)) {
-			t.Errorf("%d %s", status, body)
+			t.Errorf("the waiting request got %d %s, want 503 with the problem closing", status, body)
 		}
 		waits.Close()
 		r.node[n1].served.Wait()
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("the stop took %v", took)
+			t.Errorf("the stop took %v, want at most a second", took)
 		}
 		if n := parked(t, r.registry[n1]); n != 0 {
-			t.Errorf("%d are parked", n)
+			t.Errorf("%d requests are parked after the stop, want none", n)
 		}
 		for _, l := range []*pipelinedConn{stream, idle, silent} {
 			l.Close()
@@ -547,8 +556,7 @@ func TestStopEndsWaits(t *testing.T) {
 	})
 }
 
-// TestPanicWhileWaiting checks that a panic in a handler ends one connection only.
-func TestPanicWhileWaiting(t *testing.T) {
+func TestPanicInBlockingQueryClosesOnlyItsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t, func(_ peer.ID, c *Config) {
 			c.NextDue = func(fsm.Task, time.Time, int) []time.Time { panic("a defect") }
@@ -560,20 +568,21 @@ func TestPanicWhileWaiting(t *testing.T) {
 		synctest.Wait()
 		r.tr.Must(t, &fsm.RequestRun{Task: "sales"})
 		if _, err := l.in.ReadByte(); err != io.EOF {
-			t.Errorf("after a panic: %v", err)
+			t.Errorf("reading after the panic = %v, want EOF", err)
 		}
 		synctest.Wait()
-		got := r.do(context.Background(), n1, rest.OriginTCP, request{method: "GET", path: "/v1/whoami", token: r.tok.Viewer})
+		got := r.overTCP(n1, request{method: "GET", path: "/v1/whoami", token: r.tok.Viewer})
 		if n := parked(t, r.registry[n1]); n != 0 || got.status != 200 {
-			t.Errorf("%d are parked, %d", n, got.status)
+			t.Errorf("%d requests are parked and a new one gets %d, want none and 200", n, got.status)
 		}
 	})
 }
 
-// TestStaleReadsAskNobody checks that ?stale reads use the local state, without contacting the leader or a quorum.
-func TestStaleReadsAskNobody(t *testing.T) { synctest.Test(t, testStaleReadsAskNobody) }
+func TestStaleReadsNeverContactTheLeader(t *testing.T) {
+	synctest.Test(t, testStaleReadsNeverContactTheLeader)
+}
 
-func testStaleReadsAskNobody(t *testing.T) {
+func testStaleReadsNeverContactTheLeader(t *testing.T) {
 	r := newTestCluster(t)
 	for _, rt := range routes() {
 		if rt.Method != "GET" || rt.Out == nil || rt.Open || rt.Pattern == "/v1/whoami" {
@@ -591,14 +600,14 @@ func testStaleReadsAskNobody(t *testing.T) {
 		}
 		q.path, q.token = q.path+sep+"stale", r.tok.Admin
 		before := r.node[n2].b.reads.Load()
-		if got := r.do(context.Background(), n2, rest.OriginTCP, q); got.header.Get(api.HeaderStale) != "true" {
-			t.Errorf("%s: %d %s", q.path, got.status, got.body)
+		if got := r.overTCP(n2, q); got.header.Get(api.HeaderStale) != "true" {
+			t.Errorf("GET %s = %d %s, want it labeled stale", q.path, got.status, got.body)
 		}
 		if n := r.node[n2].b.reads.Load() - before; n != 0 {
-			t.Errorf("%s: %d linearizable reads", q.path, n)
+			t.Errorf("GET %s made %d linearizable reads, want none", q.path, n)
 		}
 	}
 	if got := r.requests(n1, "POST /v1/internal/apply"); got != 0 {
-		t.Errorf("%v requests reached the leader", got)
+		t.Errorf("%v requests reached the leader, want none", got)
 	}
 }

@@ -2,17 +2,10 @@ package admin
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,17 +14,23 @@ import (
 	"github.com/ushercluster/usher/agent/admin/rest"
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/keypair"
+	"github.com/ushercluster/usher/agent/base/testkit"
 	"github.com/ushercluster/usher/agent/node/pki"
 	"github.com/ushercluster/usher/fsm"
 )
 
 // sampleRequest returns a request that is valid enough to reach the route's handler. The objects that it names need not exist.
 func (r *testCluster) sampleRequest(rt rest.Route) request {
-	path := strings.NewReplacer("{path...}", "2030/jan.csv", "{key}/history", "log.level/history", "/v1/settings/{key}", "/v1/settings/log.level", "{node}/{engine}", "alpha/builtin",
-		"{name}", "sales", "{key}", "sales", "/v1/nodes/{id}", "/v1/nodes/gamma", "/v1/occurrences/{id}", "/v1/occurrences/sales@2026-01-01T00:00:00Z", "{id}", "nothing", "{user}", "ada", "{group}", "finance", "{document}", "sales").Replace(rt.Pattern)
+	path := strings.NewReplacer(
+		"{path...}", "2030/jan.csv", "{key}/history", "log.level/history", "/v1/settings/{key}", "/v1/settings/log.level",
+		"{node}/{engine}", "alpha/builtin", "{name}", "sales", "{key}", "sales", "/v1/nodes/{id}", "/v1/nodes/gamma",
+		"/v1/occurrences/{id}", "/v1/occurrences/sales@2026-01-01T00:00:00Z", "{id}", "nothing",
+		"{user}", "ada", "{group}", "finance", "{document}", "sales",
+	).Replace(rt.Pattern)
 	body := map[string]string{
-		"POST /v1/cluster/rename":           `{"name": "other"}`,
-		"POST /v1/recovery-key/rotate":      `{"public_key": "CQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", "replaces": "` + fsm.RecoveryKeyID(nil) + `"}`,
+		"POST /v1/cluster/rename": `{"name": "other"}`,
+		"POST /v1/recovery-key/rotate": `{"public_key": "CQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", "replaces": "` +
+			fsm.RecoveryKeyID(nil) + `"}`,
 		"POST /v1/central/move":             `{"to": "alpha"}`,
 		"PATCH /v1/nodes/{id}":              `{"weight": 50}`,
 		"PATCH /v1/engines/{node}/{engine}": `{"weight": 50}`,
@@ -41,7 +40,7 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 		"POST /v1/tasks/preview":            `{"document": "sales", "tag": "dmz", "every": "2h"}`,
 		"PUT /v1/tasks/{name}":              `{"document": "sales", "every": "2h", "triggers": ["external"]}`,
 		"PUT /v1/secrets/{name}":            `{"value": "x"}`,
-		"POST /v1/certificates":             sampleCertificate(),
+		"POST /v1/certificates":             sampleCertificate(r.t),
 		"PUT /v1/applications/{name}":       `{"hosts": ["sales.example"], "engines": ["sales*"]}`,
 		"PUT /v1/providers/{name}":          `{"issuer": "https://corp.example", "client_id": "usher", "allow": ["everybody"]}`,
 		"PUT /v1/users/{user}":              `{"groups": ["finance"], "password": "x"}`,
@@ -73,14 +72,12 @@ func (r *testCluster) sampleRequest(rt rest.Route) request {
 }
 
 // sampleCertificate returns a request body with a valid certificate and its key.
-var sampleCertificate = sync.OnceValue(func() string {
-	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	c := &x509.Certificate{DNSNames: []string{"own.example"}, NotAfter: time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)}
-	der, _ := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
-	file, _ := keypair.Marshal(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key})
-	body, _ := json.Marshal(api.CertificateFiles{Certificate: file})
-	return string(body)
-})
+func sampleCertificate(t testing.TB) string {
+	cert, _ := testkit.Certificate(t, time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC), "own.example")
+	file, err := keypair.Marshal(cert)
+	testkit.OK(t, err)
+	return mustJSON(t, api.CertificateFiles{Certificate: file})
+}
 
 // testCaller is a client and what it may do.
 type testCaller struct {
@@ -167,15 +164,15 @@ func answerClass(got reply) string {
 	return "in" // The request reached the handler, whatever its result.
 }
 
-func TestEveryRouteWithEveryIdentity(t *testing.T) {
+func TestEveryRouteAdmitsOnlyItsIntendedCallers(t *testing.T) {
 	table, all := accessTable(), allRoutes()
 	for _, rt := range all {
 		if _, ok := table[rt.Method+" "+rt.Pattern]; !ok {
-			t.Errorf("%s %s has no row in accessTable", rt.Method, rt.Pattern)
+			t.Errorf("%s %s has no row in accessTable, want one for every route", rt.Method, rt.Pattern)
 		}
 	}
 	if len(table) > len(all) {
-		t.Errorf("%d rows for %d routes", len(table), len(all))
+		t.Errorf("accessTable has %d rows, want %d, one for each route", len(table), len(all))
 	}
 	if t.Failed() {
 		return
@@ -189,7 +186,7 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 			for _, rt := range all {
 				want := table[rt.Method+" "+rt.Pattern].expects(rt.Method, id)
 				if rt.Streams && want == "in" {
-					continue // never ends; see TestEventsNeedARole
+					continue // never ends; see TestEventStreamRejectsInvalidRequests
 				}
 				r.tr.setLeader(n1) // An earlier route may have moved the leader.
 				q := r.sampleRequest(rt)
@@ -204,7 +201,7 @@ func TestEveryRouteWithEveryIdentity(t *testing.T) {
 				got := r.do(ctx, n1, id.via, q)
 				cancel()
 				if answerClass(got) != want {
-					t.Errorf("%s %s: %d %s, want %s", rt.Method, rt.Pattern, got.status, got.body, want)
+					t.Errorf("%s %s = %d %s, want %s", rt.Method, rt.Pattern, got.status, got.body, want)
 				}
 			}
 		})
@@ -216,71 +213,78 @@ func TestRoutesAreWellFormed(t *testing.T) {
 	for _, rt := range allRoutes() {
 		key := rt.Method + " " + rt.Pattern
 		if seen[key] {
-			t.Errorf("%s is there twice", key)
+			t.Errorf("%s is registered twice, want once", key)
 		}
 		seen[key] = true
 		internal := strings.HasPrefix(rt.Pattern, "/v1/internal/")
 		if internal != rt.Internal {
-			t.Errorf("%s is served on the wrong listener", key)
+			t.Errorf("%s has Internal = %t, want %t", key, rt.Internal, internal)
 		}
 		if !internal && rt.Role == "" && !rt.Open {
-			t.Errorf("%s has no role", key)
+			t.Errorf("%s has no role, want one unless it is open or internal", key)
 		}
 		if internal && (rt.Role != "" || rt.Open) {
-			t.Errorf("%s is internal and has a role", key)
+			t.Errorf("%s is internal and has a role or is open, want neither", key)
 		}
 		if rt.Open && rt.Pattern != "/v1/health" && rt.Pattern != "/v1/sign-in" && rt.Pattern != "/v1/sign-in/links/{code}" {
-			t.Errorf("%s is open", key)
+			t.Errorf("%s is open, want only health and sign-in open", key)
 		}
 		if rt.Kind != 0 && (rt.Kind.Proposer() != fsm.ByOperator || rt.Role != rt.Kind.Role()) {
-			t.Errorf("%s: role %q, its command needs %q", key, rt.Role, rt.Kind.Role())
+			t.Errorf("%s has the role %q, want an operator's command with its role %q", key, rt.Role, rt.Kind.Role())
 		}
 		if rt.Summary == "" || rt.Status == 0 {
-			t.Errorf("%s has no summary or status", key)
+			t.Errorf("%s lacks a summary or a status, want both", key)
 		}
 	}
 }
 
-func TestUnlistedIsNotFound(t *testing.T) { synctest.Test(t, testUnlistedIsNotFound) }
+func TestUnknownPathsAndMethodsAreRejected(t *testing.T) {
+	synctest.Test(t, testUnknownPathsAndMethodsAreRejected)
+}
 
-func testUnlistedIsNotFound(t *testing.T) {
+func testUnknownPathsAndMethodsAreRejected(t *testing.T) {
 	r := newTestCluster(t)
-	for _, path := range []string{"/", "/v1", "/v1/", "/v1/nope", "/v1/nodes/alpha/explode", "/metrics/x", "/debug/pprof/", "/v1/internal/apply"} {
+	for _, path := range []string{
+		"/", "/v1", "/v1/", "/v1/nope", "/v1/nodes/alpha/explode", "/metrics/x", "/debug/pprof/", "/v1/internal/apply",
+	} {
 		got := r.admin(request{method: http.MethodGet, path: path})
 		if got.status != http.StatusNotFound || got.problem(t).Code != api.CodeNotFound {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+			t.Errorf("GET %s = %d %s, want 404", path, got.status, got.body)
 		}
 	}
 	got := r.admin(request{method: http.MethodDelete, path: "/v1/status"})
 	if got.status != http.StatusMethodNotAllowed || got.header.Get("Allow") != "GET" {
-		t.Errorf("DELETE /v1/status: %d, Allow %q", got.status, got.header.Get("Allow"))
+		t.Errorf("DELETE /v1/status = %d with Allow %q, want 405 with GET", got.status, got.header.Get("Allow"))
 	}
 	if p := got.problem(t); p.Code != api.CodeMethod {
-		t.Errorf("code %q", p.Code)
+		t.Errorf("DELETE /v1/status has the code %q, want %q", p.Code, api.CodeMethod)
 	}
 }
 
-func TestRoleMessages(t *testing.T) { synctest.Test(t, testRoleMessages) }
+func TestDenialsNameTheRoleButRevealNoTokens(t *testing.T) {
+	synctest.Test(t, testDenialsNameTheRoleButRevealNoTokens)
+}
 
-func testRoleMessages(t *testing.T) {
+func testDenialsNameTheRoleButRevealNoTokens(t *testing.T) {
 	r := newTestCluster(t)
-	got := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodPost, path: "/v1/tasks/sales/run", token: r.tok.Viewer})
+	got := r.overTCP(n1, request{method: http.MethodPost, path: "/v1/tasks/sales/run", token: r.tok.Viewer})
 	p := got.problem(t)
 	if got.status != http.StatusForbidden || p.Code != api.CodeDenied || !strings.Contains(p.Detail, "operator") || p.Next == "" {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("running a task as a viewer = %d %s, want 403 that names the role operator", got.status, got.body)
 	}
 	for _, tok := range []string{"", r.tok.Unknown, r.tok.Revoked} {
-		got := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodGet, path: "/v1/status", token: tok})
-		if got.status != http.StatusUnauthorized || got.header.Get("WWW-Authenticate") == "" || got.problem(t).Code != api.CodeUnauthenticated {
-			t.Errorf("token %.8q: %d %v", tok, got.status, got.header)
+		got := r.overTCP(n1, request{method: http.MethodGet, path: "/v1/status", token: tok})
+		if got.status != http.StatusUnauthorized || got.header.Get("WWW-Authenticate") == "" ||
+			got.problem(t).Code != api.CodeUnauthenticated {
+			t.Errorf("GET /v1/status with the token %.8q = %d %v, want 401 with WWW-Authenticate", tok, got.status, got.header)
 		}
 	}
 	// An attacker learns nothing: an unknown ID and a wrong secret look the same.
 	wrong := statetest.ForgeToken(t, r.tok.Admin)
-	a := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodGet, path: "/v1/status", token: wrong})
-	b := r.do(context.Background(), n1, rest.OriginTCP, request{method: http.MethodGet, path: "/v1/status", token: r.tok.Unknown})
+	a := r.overTCP(n1, request{method: http.MethodGet, path: "/v1/status", token: wrong})
+	b := r.overTCP(n1, request{method: http.MethodGet, path: "/v1/status", token: r.tok.Unknown})
 	if string(a.body) != string(b.body) {
-		t.Errorf("wrong secret: %s\nunknown ID:   %s", a.body, b.body)
+		t.Errorf("the responses differ, want them equal\nwrong secret: %s\nunknown ID:   %s", a.body, b.body)
 	}
 }
 
@@ -443,7 +447,7 @@ func accessTable() map[string]accessRule {
 		"DELETE /v1/license":                    {role: licensers},
 		"POST /v1/license/check":                {role: licensers}, // It reveals whether a control number is correct.
 		"GET /v1/license/history":               {role: anyone},
-		"GET /v1/license/file":                  {role: anyone}, // without the control number; see TestControlNumber
+		"GET /v1/license/file":                  {role: anyone}, // without the control number, unless the caller has the license role
 		"GET /v1/seats":                         {role: anyone},
 		"POST /v1/seats":                        {role: licensers},
 		"GET /v1/seats/groups":                  {role: anyone},
@@ -476,7 +480,7 @@ func accessTable() map[string]accessRule {
 		"GET /v1/tokens/{id}":           {role: admins},
 		"POST /v1/tokens":               {role: admins},
 		"POST /v1/tokens/{id}/rotate":   {role: admins},
-		"POST /v1/tokens/{id}/sign-out": {role: anyone, scoped: true}, // only for the caller's own token; see TestSignOut
+		"POST /v1/tokens/{id}/sign-out": {role: anyone, scoped: true}, // only for the caller's own token, unless it is an admin
 		"DELETE /v1/tokens/{id}":        {role: admins},
 
 		"GET /v1/sign-in": {open: true},
@@ -542,8 +546,7 @@ func allRoutes() []rest.Route {
 	return slices.DeleteFunc(slices.Clone(New(Config{}).Routes()), func(r rest.Route) bool { return !r.Public() && !r.Internal })
 }
 
-// TestIfMatchAnyOnEveryPut checks that If-Match: * accepts an existing resource on every PUT route that takes conditions.
-func TestIfMatchAnyOnEveryPut(t *testing.T) {
+func TestEveryPutAcceptsIfMatchAny(t *testing.T) {
 	for _, rt := range allRoutes() {
 		if rt.Method != http.MethodPut || rt.Kind == fsm.KindPutSeatGroup {
 			continue
@@ -555,7 +558,7 @@ func TestIfMatchAnyOnEveryPut(t *testing.T) {
 			q.body = strings.Replace(q.body, `"password": "x"`, `"password": "long enough to be accepted"`, 1)
 			for _, q.header = range []map[string]string{nil, {"If-Match": "*"}} {
 				if got := r.admin(q); got.status >= http.StatusMultipleChoices {
-					t.Fatalf("with headers %v: %d %s", q.header, got.status, got.body)
+					t.Fatalf("PUT with the headers %v = %d %s, want success", q.header, got.status, got.body)
 				}
 			}
 		})

@@ -24,11 +24,12 @@ func testSeats(t *testing.T) {
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;1\nDOCUMENT_CALS;3\nSESSION_CALS;2\nUSAGE_CALS;1")
 	r.tr.Must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
 	c := r.client(n2, r.token(fsm.RoleLicense, nil, nil))
-	if s, err := c.AssignSeat(ctx, api.SeatSpec{User: `CORP\ada`}); err != nil || s.Kind != "named" || s.State != api.SeatAssigned || !strings.HasPrefix(s.By, "token:") {
-		t.Errorf("%+v, %v", s, err)
+	if s, err := c.AssignSeat(ctx, api.SeatSpec{User: `CORP\ada`}); err != nil || s.Kind != "named" || s.State != api.SeatAssigned ||
+		!strings.HasPrefix(s.By, "token:") {
+		t.Errorf("AssignSeat = %+v, %v; want a named seat, assigned by a token", s, err)
 	}
 	if _, err := c.AssignSeat(ctx, api.SeatSpec{User: "bob"}); problemCode(err) != api.Code(fsm.CodeSeat) {
-		t.Errorf("no seat: %v", err)
+		t.Errorf("AssignSeat without a free seat = %v, want the problem seat", err)
 	}
 	for _, user := range []string{"bob", "cy", "dee/."} {
 		if _, err := c.AssignSeat(ctx, api.SeatSpec{User: user, Document: "a/b"}); err != nil {
@@ -36,7 +37,9 @@ func testSeats(t *testing.T) {
 		}
 	}
 	take := func(n byte, node peer.ID, user, document, machine string) {
-		r.tr.Must(t, &fsm.TakeSeat{Session: fsm.SessionID{n}, Node: node, Engine: "builtin", User: user, Document: document, Machine: machine})
+		r.tr.Must(t, &fsm.TakeSeat{
+			Session: fsm.SessionID{n}, Node: node, Engine: "builtin", User: user, Document: document, Machine: machine,
+		})
 	}
 	take(1, n1, `CORP\ada`, "x", "192.0.2.1")
 	take(2, n1, "", "x", "192.0.2.2")
@@ -73,7 +76,7 @@ func testSeats(t *testing.T) {
 	}, "\n")
 	all = strings.Replace(all, "session eve  192.0.2.3", "session eve  ", 1) // A held seat stores only the user, not the address.
 	if diff := cmp.Diff(all, strings.ReplaceAll(list(api.SeatFilter{}), "session  x ", "session   ")); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("Seats differs (-want +got):\n%s", diff)
 	}
 	for want, f := range map[string]api.SeatFilter{
 		"document cy a/b  assigned":              {User: "cy"},
@@ -82,40 +85,46 @@ func testSeats(t *testing.T) {
 		"":                                       {Node: "beta"},
 	} {
 		if got := list(f); got != want {
-			t.Errorf("%+v: %q, want %q", f, got, want)
+			t.Errorf("Seats(%+v) = %q, want %q", f, got, want)
 		}
 	}
 	if _, err := c.Seats(ctx, api.SeatFilter{Kind: "golden"}); problemCode(err) != api.CodeInvalid {
-		t.Errorf("a kind that there is not: %v", err)
+		t.Errorf("Seats of an unknown kind = %v, want the problem invalid", err)
 	}
 	r.tr.Must(t, &fsm.LeaveSeats{Node: n1, Sessions: []fsm.SessionID{{1}}})
 	if l, err := c.Seats(ctx, api.SeatFilter{Kind: "named"}); err != nil || len(l.Items) != 1 || l.Items[0].Used.Before(l.Items[0].Since) {
-		t.Errorf("when its user came last: %+v, %v", l.Items, err)
+		t.Errorf("Seats(named) = %+v, %v; want one seat, last used after its assignment", l.Items, err)
 	}
 	take(5, n1, `CORP\ada`, "x", "192.0.2.1")
 	if s, err := c.ReleaseSeat(ctx, `CORP\ada`, ""); err != nil || s.State != api.SeatReleased || s.Sessions != 1 {
-		t.Errorf("%+v, %v", s, err)
+		t.Errorf("ReleaseSeat of a seat in use = %+v, %v; want it released, with one session", s, err)
 	}
 	if s, err := c.ReleaseSeat(ctx, "dee/.", "a/b"); err != nil || s.State != api.SeatReturning || s.Free.After(r.tr.Now()) {
-		t.Errorf("never used: %+v, %v", s, err)
+		t.Errorf("ReleaseSeat of an unused seat = %+v, %v; want it free at once", s, err)
 	}
 	if err := c.FreeDocument(ctx, "a/b"); err != nil {
 		t.Error(err)
 	}
 	if err := c.FreeDocument(ctx, "a/b"); problemCode(err) != api.CodeNotFound {
-		t.Errorf("again: %v", err)
+		t.Errorf("a second FreeDocument = %v, want the problem not found", err)
 	}
 	l, err := c.License(ctx)
-	want := []api.SeatUse{{Kind: "named", Owned: 1, Taken: 1}, {Kind: "document", Owned: 3, Free: 3}, {Kind: "session", Owned: 2, Taken: 2, Returning: 1}, {Kind: "usage", Owned: 1, Taken: 1, Returning: 1}}
+	want := []api.SeatUse{
+		{Kind: "named", Owned: 1, Taken: 1},
+		{Kind: "document", Owned: 3, Free: 3},
+		{Kind: "session", Owned: 2, Taken: 2, Returning: 1},
+		{Kind: "usage", Owned: 1, Taken: 1, Returning: 1},
+	}
 	if diff := cmp.Diff(want, l.Seats); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("License = %v, and its seats differ (-want +got):\n%s", err, diff)
 	}
 }
 
-// TestSeatsOfUsersInUpperCase checks that the API ignores the case of user names if the doors do.
-func TestSeatsOfUsersInUpperCase(t *testing.T) { synctest.Test(t, testSeatsOfUsersInUpperCase) }
+func TestSeatsFollowTheIgnoreCaseSetting(t *testing.T) {
+	synctest.Test(t, testSeatsFollowTheIgnoreCaseSetting)
+}
 
-func testSeatsOfUsersInUpperCase(t *testing.T) {
+func testSeatsFollowTheIgnoreCaseSetting(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;2")
@@ -123,69 +132,73 @@ func testSeatsOfUsersInUpperCase(t *testing.T) {
 	assign := func(want string) {
 		t.Helper()
 		if s, err := c.AssignSeat(ctx, api.SeatSpec{User: "Ada"}); err != nil || s.User != want {
-			t.Errorf("%+v, %v; want a seat for %s", s, err, want)
+			t.Errorf("AssignSeat(Ada) = %+v, %v; want a seat for %s", s, err, want)
 		}
 	}
 	assign("Ada")
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.ignore_case", Value: "true"})
 	assign("ada")
 	if l, err := c.Seats(ctx, api.SeatFilter{User: "ADA"}); err != nil || len(l.Items) != 1 || l.Items[0].User != "ada" {
-		t.Errorf("%+v, %v", l.Items, err)
+		t.Errorf("Seats(ADA) = %+v, %v; want the seat of ada", l.Items, err)
 	}
 	for _, want := range []string{"Ada", "ada"} { // The seat under the old spelling can still be addressed.
 		if s, err := c.ReleaseSeat(ctx, "Ada", ""); err != nil || s.User != want {
-			t.Errorf("%+v, %v; want the seat of %s", s, err, want)
+			t.Errorf("ReleaseSeat(Ada) = %+v, %v; want the seat of %s", s, err, want)
 		}
 	}
 }
 
-// TestASeatForEachSpelling assigns seats under different spellings of a name, and checks that the user gets only one.
-func TestASeatForEachSpelling(t *testing.T) { synctest.Test(t, testASeatForEachSpelling) }
+func TestUnicodeSpellingsOfANameShareOneSeat(t *testing.T) {
+	synctest.Test(t, testUnicodeSpellingsOfANameShareOneSeat)
+}
 
-func testASeatForEachSpelling(t *testing.T) {
+func testUnicodeSpellingsOfANameShareOneSeat(t *testing.T) {
 	r := newTestCluster(t)
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;2")
 	c := r.client(n1, r.token(fsm.RoleLicense, nil, nil))
 	for _, name := range []string{"J\u00fcrgen", "Ju\u0308rgen ", "\u00a0J\u00fcrgen"} {
-		if s, err := c.AssignSeat(t.Context(), api.SeatSpec{User: name}); s.User != "J\u00fcrgen" && problemCode(err) != api.Code(fsm.CodeExists) {
-			t.Errorf("%q: %+v, %v", name, s, err)
+		if s, err := c.AssignSeat(t.Context(), api.SeatSpec{User: name}); s.User != "J\u00fcrgen" &&
+			problemCode(err) != api.Code(fsm.CodeExists) {
+			t.Errorf("AssignSeat(%q) = %+v, %v; want the normalized name, or the problem exists", name, s, err)
 		}
 	}
 	if l, err := c.Seats(t.Context(), api.SeatFilter{User: "Ju\u0308rgen"}); err != nil || len(l.Items) != 1 {
-		t.Errorf("%+v, %v", l.Items, err)
+		t.Errorf("Seats = %+v, %v; want one seat", l.Items, err)
 	}
 	if _, err := c.ReleaseSeat(t.Context(), "Ju\u0308rgen ", ""); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestSeatsByGroup checks the count of seats assigned through a group, and the warnings that explain why it may get none.
-func TestSeatsByGroup(t *testing.T) { synctest.Test(t, testSeatsByGroup) }
+func TestSeatGroupsCountUsersAndWarnIfIneffective(t *testing.T) {
+	synctest.Test(t, testSeatGroupsCountUsersAndWarnIfIneffective)
+}
 
-func testSeatsByGroup(t *testing.T) {
+func testSeatGroupsCountUsersAndWarnIfIneffective(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := t.Context()
 	r.mustApply("NUMBER_OF_CLUSTER_NODES;3\nNAMED_CALS;2")
 	c := r.client(n1, r.token(fsm.RoleLicense, nil, nil))
 	if g, err := c.PutSeatGroup(ctx, "CN=Board, DC=Corp"); err != nil || g.Group != "cn=board,dc=corp" || len(g.Warnings) != 2 {
-		t.Errorf("%+v, %v", g, err)
+		t.Errorf("PutSeatGroup = %+v, %v; want the normalized name and two warnings", g, err)
 	}
 	r.tr.Must(t, &fsm.SetSetting{Key: "license.assign", Value: "none"})
 	r.tr.Must(t, &fsm.SetSetting{Key: "user.source", Value: "sign-in"})
 	if g, err := c.PutSeatGroup(ctx, "finance"); err != nil || len(g.Warnings) != 0 {
-		t.Errorf("%+v, %v", g, err)
+		t.Errorf("PutSeatGroup with suitable settings = %+v, %v; want no warnings", g, err)
 	}
 	r.tr.Must(t, &fsm.SeatMember{Node: n1, User: "ada", Group: "finance"})
-	if l, err := c.SeatGroups(ctx); err != nil || len(l.Items) != 2 || l.Items[0].Users != 0 || l.Items[1].Users != 1 || l.Items[1].InUse != 0 {
-		t.Errorf("%+v, %v", l.Items, err)
+	if l, err := c.SeatGroups(ctx); err != nil || len(l.Items) != 2 || l.Items[0].Users != 0 ||
+		l.Items[1].Users != 1 || l.Items[1].InUse != 0 {
+		t.Errorf("SeatGroups = %+v, %v; want two, with one user in finance", l.Items, err)
 	}
 	if l, err := c.Seats(ctx, api.SeatFilter{User: "ada"}); err != nil || len(l.Items) != 1 || l.Items[0].By != "group:finance" {
-		t.Errorf("%+v, %v", l.Items, err)
+		t.Errorf("Seats(ada) = %+v, %v; want one, assigned by group:finance", l.Items, err)
 	}
 	if g, err := c.RemoveSeatGroup(ctx, "/Finance"); err != nil || g.Users != 1 {
-		t.Errorf("%+v, %v", g, err)
+		t.Errorf("RemoveSeatGroup = %+v, %v; want one user", g, err)
 	}
 	if _, err := c.RemoveSeatGroup(ctx, "finance"); problemCode(err) != api.CodeNotFound {
-		t.Errorf("again: %v", err)
+		t.Errorf("a second RemoveSeatGroup = %v, want the problem not found", err)
 	}
 }

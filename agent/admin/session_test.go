@@ -31,9 +31,11 @@ import (
 	"github.com/ushercluster/usher/transport/memnet"
 )
 
-func TestSessionsOfAllNodes(t *testing.T) { synctest.Test(t, testSessionsOfAllNodes) }
+func TestSessionsAreListedAndClosedAcrossNodes(t *testing.T) {
+	synctest.Test(t, testSessionsAreListedAndClosedAcrossNodes)
+}
 
-func testSessionsOfAllNodes(t *testing.T) {
+func testSessionsAreListedAndClosedAcrossNodes(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	var want []string
@@ -54,7 +56,8 @@ func testSessionsOfAllNodes(t *testing.T) {
 				for _, s := range page.Items {
 					got = append(got, s.ID)
 					if s.Node.ID != s.Engine.Node() || s.Node.Name == "" {
-						t.Errorf("session %s: engine %s on node %+v", s.ID, s.Engine, s.Node)
+						t.Errorf("session %s has the engine %s on the node %+v, want the engine's node with its name",
+							s.ID, s.Engine, s.Node)
 					}
 				}
 				if cursor = page.Next; cursor == "" {
@@ -62,7 +65,7 @@ func testSessionsOfAllNodes(t *testing.T) {
 				}
 			}
 			if !slices.Equal(got, want) {
-				t.Fatalf("pages of %d through %s: %v", limit, via, got)
+				t.Fatalf("Sessions in pages of %d through %s = %v, want %v", limit, via, got, want)
 			}
 		}
 	}
@@ -71,38 +74,40 @@ func testSessionsOfAllNodes(t *testing.T) {
 		f    api.SessionFilter
 		want int
 	}{
-		{api.SessionFilter{Node: "beta"}, 11}, {api.SessionFilter{Node: string(n1)}, 12}, {api.SessionFilter{Engine: "builtin"}, 23}, {api.SessionFilter{Engine: "other"}, 0},
-		{api.SessionFilter{Engine: string(n2) + "/builtin"}, 11}, {api.SessionFilter{Document: "doc1"}, 8}, {api.SessionFilter{Node: "beta", Document: "doc1"}, 4},
+		{api.SessionFilter{Node: "beta"}, 11}, {api.SessionFilter{Node: string(n1)}, 12},
+		{api.SessionFilter{Engine: "builtin"}, 23}, {api.SessionFilter{Engine: "other"}, 0},
+		{api.SessionFilter{Engine: string(n2) + "/builtin"}, 11},
+		{api.SessionFilter{Document: "doc1"}, 8}, {api.SessionFilter{Node: "beta", Document: "doc1"}, 4},
 	} {
 		got, err := c.Sessions(ctx, k.f)
 		if err != nil || len(got.Items) != k.want {
-			t.Errorf("%+v: %d sessions, want %d, %v", k.f, len(got.Items), k.want, err)
+			t.Errorf("Sessions(%+v) = %d sessions, want %d (%v)", k.f, len(got.Items), k.want, err)
 		}
 	}
 	if few, err := c.Document(ctx, "doc1", api.Page(3, "")); err != nil || len(few.Sessions) != 3 || few.Open != 8 {
-		t.Errorf("document: %d sessions of %d, %v", len(few.Sessions), few.Open, err)
+		t.Errorf("Document with a limit of 3 = %d sessions of %d, %v; want 3 of 8", len(few.Sessions), few.Open, err)
 	}
 	doc, err := c.Document(ctx, "doc1")
 	if err != nil || len(doc.Sessions) != 8 {
-		t.Errorf("document: %d sessions, %v", len(doc.Sessions), err)
+		t.Errorf("Document = %d sessions, %v; want 8", len(doc.Sessions), err)
 	}
 	far := r.node[n2].b.sessions[0].ID
 	if s, err := c.Session(ctx, far); err != nil || s.ID != far || s.Node.ID != n2 {
-		t.Errorf("session of another node: %+v, %v", s, err)
+		t.Errorf("Session on another node = %+v, %v; want %s on beta", s, err, far)
 	}
 	if err := c.CloseSession(ctx, far); err != nil || len(r.node[n2].b.sessions) != 10 {
-		t.Errorf("close on another node: %d are left, %v", len(r.node[n2].b.sessions), err)
+		t.Errorf("CloseSession on another node leaves %d sessions, %v; want 10", len(r.node[n2].b.sessions), err)
 	}
 	var p *api.Problem
 	if err := c.CloseSession(ctx, far); !errors.As(err, &p) || p.Code != api.CodeNotFound {
-		t.Errorf("close twice: %v", err)
+		t.Errorf("a second CloseSession = %v, want the problem not found", err)
 	}
 	if _, err := c.Session(ctx, "s0"); !errors.As(err, &p) || p.Code != api.CodeNotFound {
-		t.Errorf("the beginning of an ID: %v", err)
+		t.Errorf("Session with a prefix of an ID = %v, want the problem not found", err)
 	}
 }
 
-func TestSilentNodesAreNamed(t *testing.T) {
+func TestSessionListNamesUnreachableNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -114,27 +119,30 @@ func TestSilentNodesAreNamed(t *testing.T) {
 		began := time.Now()
 		got, err := c.Sessions(context.Background(), api.SessionFilter{})
 		if err != nil || len(got.Items) != 1 || len(got.Missing) == 0 || got.Missing[0].Name != "beta" {
-			t.Errorf("%+v, %v", got, err)
+			t.Errorf("Sessions = %+v, %v; want one session, and beta missing", got, err)
 		}
 		if took := time.Since(began); took > rest.PeerTimeout+100*time.Millisecond {
-			t.Errorf("took %v", took)
+			t.Errorf("Sessions took %v, want at most about PeerTimeout", took)
 		}
 		var p *api.Problem
 		if _, err := c.Session(context.Background(), "far"); !errors.As(err, &p) || p.Code != api.CodeUnreachable || p.Status != 502 {
-			t.Errorf("a session that may be on a silent node: %v", err)
+			t.Errorf("Session that may be on an unreachable node = %v, want 502", err)
 		}
 		if err := c.CloseSession(context.Background(), "far"); !errors.As(err, &p) || p.Code != api.CodeUnreachable {
-			t.Errorf("close: %v", err)
+			t.Errorf("CloseSession on an unreachable node = %v, want the problem unreachable", err)
 		}
 		r.net.HealAll()
 		c.Close()
 	})
 }
 
-// TestMoveSession checks that a caller who may end a session may also move it, on any node, and that the move is audited.
-func TestMoveSession(t *testing.T) { synctest.Test(t, testMoveSession) }
+// TestSessionMoveIsValidatedAndAudited checks that a caller who may end a session may also move it, on any node, and that the move
+// is audited.
+func TestSessionMoveIsValidatedAndAudited(t *testing.T) {
+	synctest.Test(t, testSessionMoveIsValidatedAndAudited)
+}
 
-func testMoveSession(t *testing.T) {
+func testSessionMoveIsValidatedAndAudited(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	far := testSession("0123456789abcdef0123456789abcdef", n2)
@@ -155,19 +163,21 @@ func testMoveSession(t *testing.T) {
 		{far.ID, api.SessionMove{To: "beta"}, 409, "beta/builtin has the session already"},
 	} {
 		if _, err := c.MoveSession(ctx, k.id, k.move); !errors.As(err, &p) || p.Status != k.status || p.Detail != k.detail {
-			t.Errorf("%+v: %+v, want %d %s", k.move, err, k.status, k.detail)
+			t.Errorf("MoveSession(%+v) = %+v, want %d %s", k.move, err, k.status, k.detail)
 		}
 	}
 	if _, err := r.client(n1, r.tok.Viewer).MoveSession(ctx, far.ID, api.SessionMove{}); !errors.As(err, &p) || p.Code != api.CodeDenied {
-		t.Errorf("a viewer: %v", err)
+		t.Errorf("MoveSession by a viewer = %v, want the problem denied", err)
 	}
 	got, err := c.MoveSession(ctx, far.ID, api.SessionMove{To: "alpha/builtin", From: far.Engine})
-	if err != nil || got.To != peer.MakeEngineID(n1, "builtin") || got.From != far.Engine || got.Node.Name != "alpha" || got.WebSockets != 2 || got.Requests != 1 {
-		t.Errorf("%+v, %v", got, err)
+	if err != nil || got.To != peer.MakeEngineID(n1, "builtin") || got.From != far.Engine || got.Node.Name != "alpha" ||
+		got.WebSockets != 2 || got.Requests != 1 {
+		t.Errorf("MoveSession = %+v, %v; want a move to alpha with 2 WebSockets and 1 request", got, err)
 	}
 	rows, err := c.Audit(ctx, api.AuditFilter{Action: "session.move"})
-	if err != nil || len(rows.Items) != 1 || rows.Items[0].Target != "0123456789abcdef" || rows.Items[0].Detail != "of ada from beta/builtin to alpha/builtin" {
-		t.Errorf("the audit has %+v, %v", rows.Items, err)
+	if err != nil || len(rows.Items) != 1 || rows.Items[0].Target != "0123456789abcdef" ||
+		rows.Items[0].Detail != "of ada from beta/builtin to alpha/builtin" {
+		t.Errorf("Audit(session.move) = %+v, %v; want one row with the user and both engines", rows.Items, err)
 	}
 }
 
@@ -213,7 +223,9 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 			if i == 7 { // This node has most of the newest sessions.
 				seen = statetest.Epoch().Add(-time.Duration(n) * time.Second)
 			}
-			b.sessions = append(b.sessions, api.Session{ID: fmt.Sprintf("%02d-%02d", i, n), Engine: peer.MakeEngineID(id, "builtin"), LastSeen: seen})
+			b.sessions = append(b.sessions, api.Session{
+				ID: fmt.Sprintf("%02d-%02d", i, n), Engine: peer.MakeEngineID(id, "builtin"), LastSeen: seen,
+			})
 		}
 		if i == 7 && ages {
 			b.first.Store(new(slices.Clone(b.sessions)))
@@ -255,8 +267,8 @@ func newManyNodes(t *testing.T, tr *sharedState, hangs func(i int) bool, ages bo
 	return client, newest
 }
 
-// TestSessionsOfManyNodes checks that pages are exact even though only a few sessions are fetched from each node.
-func TestSessionsOfManyNodes(t *testing.T) {
+// Only a few sessions are fetched from each node.
+func TestSessionPagesAreExactAcrossAHundredNodes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hanging int
 		ages    bool
@@ -274,31 +286,31 @@ func TestSessionsOfManyNodes(t *testing.T) {
 					got = append(got, s.ID)
 				}
 				if l.Totals.Rows != len(newest) {
-					t.Errorf("%d rows, want %d", l.Totals.Rows, len(newest))
+					t.Errorf("Sessions counts %d rows, want %d", l.Totals.Rows, len(newest))
 				}
 				cursor = l.Next
 			}
 			if diff := cmp.Diff(newest[:150], got); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
+				t.Errorf("the newest sessions differ (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// TestRowsBeforeABound checks that a node omits the rows beyond the bound, but still counts them.
-func TestRowsBeforeABound(t *testing.T) { synctest.Test(t, testRowsBeforeABound) }
+func TestNodeOmitsButCountsSessionsBeyondTheBound(t *testing.T) {
+	synctest.Test(t, testNodeOmitsButCountsSessionsBeyondTheBound)
+}
 
-func testRowsBeforeABound(t *testing.T) {
+func testNodeOmitsButCountsSessionsBeyondTheBound(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n2].b.sessions = []api.Session{testSession("a", n2), testSession("b", n2), testSession("c", n2)}
 	l, err := r.node[n1].cfg.Peers.Sessions(t.Context(), n2, rpc.SessionFilter{Before: sessionCursor(testSession("b", n2))}, 2, "")
 	if err != nil || len(l.Items) != 1 || l.Items[0].ID != "a" || l.Next != "" || l.Totals.Rows != 3 {
-		t.Errorf("%+v, %v", l, err)
+		t.Errorf("Sessions before b = %+v, %v; want only a, and a total of 3", l, err)
 	}
 }
 
-// TestSessionsSoon checks that ?soon returns a partial list first, and the complete list once it has been collected.
-func TestSessionsSoon(t *testing.T) {
+func TestSoonReturnsPartialSessionListFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -312,17 +324,18 @@ func TestSessionsSoon(t *testing.T) {
 			began := time.Now()
 			l, err := c.Sessions(context.Background(), api.SessionFilter{}, api.Soon())
 			if err != nil || len(l.Items) != rows || len(l.Missing) != missing {
-				t.Errorf("%s: %d rows, missing %v, %v; want %d rows, %d missing", what, len(l.Items), l.Missing, err, rows, missing)
+				t.Errorf("%s: Sessions = %d rows with the missing nodes %v, %v; want %d rows and %d missing",
+					what, len(l.Items), l.Missing, err, rows, missing)
 			}
 			if took := time.Since(began); took > atMost {
-				t.Errorf("%s: took %v", what, took)
+				t.Errorf("%s: Sessions took %v, want at most %v", what, took, atMost)
 			}
 			return l.Age.D()
 		}
 		look("while beta is asked", fanout.SoonAfter, 2, 1)
 		time.Sleep(rest.PeerTimeout + time.Second)
 		if age := look("when beta has not answered", 0, 2, 1); age == 0 || age > rest.PeerTimeout {
-			t.Errorf("age %v", age)
+			t.Errorf("the cached list has the age %v, want more than 0 and at most PeerTimeout", age)
 		}
 		kept := func() string {
 			return r.admin(request{method: http.MethodGet, path: "/v1/sessions?soon=true"}).header.Get(api.HeaderKept)
@@ -331,11 +344,11 @@ func TestSessionsSoon(t *testing.T) {
 		testkit.OK(t, err)
 		time.Sleep(left - time.Millisecond)
 		if got := kept(); got != "1ms" {
-			t.Errorf("just before it is renewed the list is kept for %q", got)
+			t.Errorf("just before its refresh the list is cached for %q, want 1ms", got)
 		}
 		time.Sleep(time.Millisecond)
 		if got := kept(); got != "" {
-			t.Errorf("a list that is being renewed is kept for %q", got)
+			t.Errorf("during its refresh the list is cached for %q, want no header", got)
 		}
 		r.net.HealAll()
 		testkit.OK(t, c.CloseSession(context.Background(), "other"))
@@ -343,9 +356,9 @@ func TestSessionsSoon(t *testing.T) {
 	})
 }
 
-// TestOtherListsSoon checks ?soon on the other lists that are collected from all nodes, including the flags that show a running
-// collection.
-func TestOtherListsSoon(t *testing.T) {
+// TestSoonFlagsListsStillBeingCollected checks ?soon on the other lists that are collected from all nodes, including the flags
+// that show a running collection.
+func TestSoonFlagsListsStillBeingCollected(t *testing.T) {
 	type state struct {
 		rows, missing       int
 		gathering, renewing bool
@@ -386,7 +399,7 @@ func TestOtherListsSoon(t *testing.T) {
 				look := func(what string, want state, opts ...api.Option) {
 					t.Helper()
 					if got, err := ask(c, opts...); err != nil || got != want {
-						t.Errorf("%s: %+v, %v; want %+v", what, got, err, want)
+						t.Errorf("%s: the list is %+v, %v; want %+v", what, got, err, want)
 					}
 				}
 				look("while beta is asked", state{1, 1, true, false}, api.Soon())
@@ -394,7 +407,7 @@ func TestOtherListsSoon(t *testing.T) {
 				look("when it has answered", state{3, 0, false, false}, api.Soon())
 				time.Sleep(fanout.CacheFor)
 				look("while it is asked again", state{3, 0, false, true}, api.Soon())
-				look("who waits, for two rows", state{2, 0, false, false}, api.Page(2, ""))
+				look("without ?soon and with a limit of two", state{2, 0, false, false}, api.Page(2, ""))
 			})
 		})
 	}

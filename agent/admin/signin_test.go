@@ -50,7 +50,7 @@ func (b *browser) do(id peer.ID, method, path, body string, change ...func(map[s
 	for _, c := range change {
 		c(h)
 	}
-	got := b.r.do(context.Background(), id, rest.OriginTCP, request{method: method, path: path, body: body, header: h})
+	got := b.r.overTCP(id, request{method: method, path: path, body: body, header: h})
 	for _, line := range got.header.Values("Set-Cookie") {
 		k, err := http.ParseSetCookie(line)
 		testkit.OK(b.r.t, err)
@@ -65,7 +65,7 @@ func (r *testCluster) signIn(token string) *browser {
 	r.t.Helper()
 	b := &browser{r: r}
 	if got := b.do(n1, "POST", "/v1/sign-in", `{"token": "`+token+`"}`); got.status != 200 || b.cookie == nil {
-		r.t.Fatalf("sign in: %d %s, cookie %v", got.status, got.body, b.cookie)
+		r.t.Fatalf("POST /v1/sign-in = %d %s with the cookie %v, want 200 and a cookie", got.status, got.body, b.cookie)
 	}
 	return b
 }
@@ -73,17 +73,20 @@ func (r *testCluster) signIn(token string) *browser {
 func (b *browser) want(status int, id peer.ID, method, path, body string, change ...func(map[string]string)) {
 	b.r.t.Helper()
 	if got := b.do(id, method, path, body, change...); got.status != status {
-		b.r.t.Errorf("%s %s: %d, want %d: %s", method, path, got.status, status, got.body)
+		b.r.t.Errorf("%s %s = %d, want %d: %s", method, path, got.status, status, got.body)
 	}
 }
 
-func TestSignIn(t *testing.T) { synctest.Test(t, testSignIn) }
+func TestSignInCookieAuthorizesOnlySameOriginRequests(t *testing.T) {
+	synctest.Test(t, testSignInCookieAuthorizesOnlySameOriginRequests)
+}
 
-func testSignIn(t *testing.T) {
+func testSignInCookieAuthorizesOnlySameOriginRequests(t *testing.T) {
 	r := newTestCluster(t)
 	b := r.signIn(r.tok.Admin)
-	if k := b.cookie; k.Name != cookie.Console || !k.HttpOnly || k.SameSite != http.SameSiteLaxMode || k.Path != "/" || k.Secure || k.MaxAge != 0 || strings.Contains(k.Value, r.tok.Admin) {
-		t.Errorf("cookie %+v", k)
+	if k := b.cookie; k.Name != cookie.Console || !k.HttpOnly || k.SameSite != http.SameSiteLaxMode || k.Path != "/" || k.Secure ||
+		k.MaxAge != 0 || strings.Contains(k.Value, r.tok.Admin) {
+		t.Errorf("the cookie is %+v, want an HttpOnly, Lax session cookie for / without the token", k)
 	}
 	b.want(200, n1, "GET", "/v1/whoami", "")
 	b.want(200, n2, "GET", "/v1/whoami", "") // The cookie works on a node that did not issue it.
@@ -113,9 +116,11 @@ func testSignIn(t *testing.T) {
 	b.want(401, n1, "GET", "/v1/status", "")
 }
 
-func TestPassHasTheTokensRights(t *testing.T) { synctest.Test(t, testPassHasTheTokensRights) }
+func TestSignInCookieHasTheTokensRights(t *testing.T) {
+	synctest.Test(t, testSignInCookieHasTheTokensRights)
+}
 
-func testPassHasTheTokensRights(t *testing.T) {
+func testSignInCookieHasTheTokensRights(t *testing.T) {
 	r := newTestCluster(t)
 	for _, token := range []string{r.tok.Viewer, r.tok.Operator, r.tok.Admin} {
 		b := r.signIn(token)
@@ -124,12 +129,12 @@ func testPassHasTheTokensRights(t *testing.T) {
 		got, _ := r.node[n1].s.CheckCredential(v, b.cookie.Value, now)
 		got.SignIn, got.Secret = nil, want.Secret
 		if !reflect.DeepEqual(got, want) {
-			t.Errorf("by the pass %+v, by the token %+v", got, want)
+			t.Errorf("CheckCredential(cookie) = %+v, want the token's %+v", got, want)
 		}
 	}
 }
 
-func TestPassesExpire(t *testing.T) {
+func TestSignInCookieEndsOnRevocationOrTimeout(t *testing.T) {
 	for name, end := range map[string]func(r *testCluster, id string){
 		"revoked":              func(r *testCluster, id string) { r.tr.Must(r.t, &fsm.RevokeToken{ID: id}) },
 		"signed out":           func(r *testCluster, id string) { r.tr.Must(r.t, &fsm.SignOut{ID: id}) },
@@ -141,24 +146,26 @@ func TestPassesExpire(t *testing.T) {
 			b := r.signIn(r.tok.Admin)
 			who, why := r.node[n1].s.CheckCredential(r.tr.FSM.View(), b.cookie.Value, r.tr.Now())
 			if why != "" || who.CheckStillValid(r.tr.FSM.View(), r.tr.Now()) != nil {
-				t.Fatal(why)
+				t.Fatalf("CheckCredential of a fresh cookie = %q, want it valid", why)
 			}
 			end(r, who.ID)
 			b.want(401, n1, "GET", "/v1/status", "")
 			if who.CheckStillValid(r.tr.FSM.View(), r.tr.Now()) == nil {
-				t.Error("who waits is let on")
+				t.Error("CheckStillValid succeeded for an ended sign-in, want an error")
 			}
 			if got := r.forward(b.cookie.Value); got != 401 {
-				t.Errorf("the leader takes it from another node: %d", got)
+				t.Errorf("forwarding a command with the ended cookie = %d, want 401", got)
 			}
 		})
 	}
 }
 
-// TestPassesAreRenewed keeps a browser active until its sign-in expires, while one of its pages waits for changes.
-func TestPassesAreRenewed(t *testing.T) { synctest.Test(t, testPassesAreRenewed) }
+// Blocking queries do not count as activity.
+func TestActivityRenewsSignInUpToItsLifetime(t *testing.T) {
+	synctest.Test(t, testActivityRenewsSignInUpToItsLifetime)
+}
 
-func testPassesAreRenewed(t *testing.T) {
+func testActivityRenewsSignInUpToItsLifetime(t *testing.T) {
 	r := newTestCluster(t)
 	b := r.signIn(r.tok.Admin)
 	used := time.Duration(0)
@@ -175,11 +182,11 @@ func testPassesAreRenewed(t *testing.T) {
 	b.want(401, n1, "GET", "/v1/status?index=1", "")
 }
 
-func TestInvalidPassesCountAsFailures(t *testing.T) {
-	synctest.Test(t, testInvalidPassesCountAsFailures)
+func TestInvalidCookiesCountAsFailedSignIns(t *testing.T) {
+	synctest.Test(t, testInvalidCookiesCountAsFailedSignIns)
 }
 
-func testInvalidPassesCountAsFailures(t *testing.T) {
+func testInvalidCookiesCountAsFailedSignIns(t *testing.T) {
 	r := newTestCluster(t)
 	b := &browser{r: r, cookie: &http.Cookie{Name: cookie.Console, Value: "ushp_" + "AAAA"}}
 	for range rest.MaxAuthFailures / 2 {
@@ -199,18 +206,20 @@ func (r *testCluster) link(from rest.Origin, token string) string {
 	got := r.do(context.Background(), n1, from, request{method: "POST", path: "/v1/sign-in/links", token: token})
 	var link api.SignInLink
 	if err := json.Unmarshal([]byte(got.body), &link); err != nil || got.status != 201 {
-		r.t.Fatalf("%d %s", got.status, got.body)
+		r.t.Fatalf("POST /v1/sign-in/links = %d %s, want 201", got.status, got.body)
 	}
 	code, ok := strings.CutPrefix(link.URL, "http://127.0.0.1:14748/console/link/")
 	if !ok || !link.Expires.Equal(r.tr.Now().Add(signin.LinkLifetime)) {
-		r.t.Errorf("link %+v", link)
+		r.t.Errorf("the link is %+v, want the console's URL, valid for LinkLifetime", link)
 	}
 	return "/v1/sign-in/links/" + code
 }
 
-func TestSignInLinks(t *testing.T) { synctest.Test(t, testSignInLinks) }
+func TestSignInLinkWorksOnceOnItsNode(t *testing.T) {
+	synctest.Test(t, testSignInLinkWorksOnceOnItsNode)
+}
 
-func testSignInLinks(t *testing.T) {
+func testSignInLinkWorksOnceOnItsNode(t *testing.T) {
 	r := newTestCluster(t, withConsoleURL)
 	for name, c := range map[string]struct {
 		from  rest.Origin
@@ -221,18 +230,19 @@ func testSignInLinks(t *testing.T) {
 			link, b := r.link(c.from, c.token), &browser{r: r}
 			for range 2 { // A GET does not consume the link.
 				if got := b.do(n1, "GET", link, ""); got.status != 200 || !strings.Contains(string(got.body), c.kind) || b.cookie != nil {
-					t.Errorf("%d %s, cookie %v", got.status, got.body, b.cookie)
+					t.Errorf("GET of the link = %d %s with the cookie %v, want 200 with %s and no cookie",
+						got.status, got.body, b.cookie, c.kind)
 				}
 			}
 			b.want(404, n2, "POST", link, "") // n2 did not create the link.
 			b.want(200, n1, "POST", link, "")
 			b.want(404, n1, "POST", link, "")
 			if b.cookie == nil {
-				t.Fatal("the browser has no pass")
+				t.Fatal("the browser has no cookie after using the link, want one")
 			}
 			for _, id := range []peer.ID{n1, n2} {
 				if got := b.do(id, "GET", "/v1/whoami", ""); got.status != 200 || !strings.Contains(string(got.body), c.kind) {
-					t.Errorf("%s: %d %s", id, got.status, got.body)
+					t.Errorf("GET /v1/whoami at %s = %d %s, want 200 with %s", id, got.status, got.body, c.kind)
 				}
 				b.want(200, id, "POST", "/v1/nodes/beta/drain", "{}")
 				b.want(415, id, "POST", "/v1/nodes/beta/drain", "{}", func(h map[string]string) { h["Content-Type"] = "text/plain" })
@@ -242,9 +252,11 @@ func testSignInLinks(t *testing.T) {
 	}
 }
 
-func TestSignInLinksEnd(t *testing.T) { synctest.Test(t, testSignInLinksEnd) }
+func TestSignInLinksAndTheirCookiesExpire(t *testing.T) {
+	synctest.Test(t, testSignInLinksAndTheirCookiesExpire)
+}
 
-func testSignInLinksEnd(t *testing.T) {
+func testSignInLinksAndTheirCookiesExpire(t *testing.T) {
 	r := newTestCluster(t, withConsoleURL)
 	late, b := r.link(rest.OriginSocket, ""), &browser{r: r}
 	r.tr.Advance(signin.LinkLifetime)
@@ -268,11 +280,15 @@ func TestBrowserBehindAProxyIsToldWhatToConfigure(t *testing.T) {
 			{"the proxy drops the port", "localhost", "http://localhost:8000", http.StatusForbidden},
 			{"the name is not configured", "console.example", "http://console.example", http.StatusMisdirectedRequest},
 		} {
-			q := request{method: "POST", path: "/console/enter", host: tt.host, header: map[string]string{"Origin": tt.origin, "Accept": "text/html,*/*"}}
+			q := request{
+				method: "POST", path: "/console/enter", host: tt.host,
+				header: map[string]string{"Origin": tt.origin, "Accept": "text/html,*/*"},
+			}
 			got := r.do(t.Context(), n1, rest.OriginTCP, q)
 			if body := string(got.body); got.status != tt.status || !strings.HasPrefix(got.header.Get("Content-Type"), "text/html") ||
 				!strings.Contains(body, "Host $http_host") || !strings.Contains(body, "--api-name") {
-				t.Errorf("%s: %d %s", tt.name, got.status, body)
+				t.Errorf("%s: POST /console/enter = %d %s, want %d and a page with the proxy's configuration",
+					tt.name, got.status, body, tt.status)
 			}
 			q.path = "/v1/sign-in"
 			r.do(t.Context(), n1, rest.OriginTCP, q).problem(t) // API paths still get a JSON error.
@@ -281,7 +297,9 @@ func TestBrowserBehindAProxyIsToldWhatToConfigure(t *testing.T) {
 }
 
 func TestCookieIsSecureBehindTLS(t *testing.T) {
-	for name, value := range map[string]string{"Origin": "https://console.example", "X-Forwarded-Proto": "https", "Cookie": "__Host-usher_tls=1", "Via": "plain"} {
+	for name, value := range map[string]string{
+		"Origin": "https://console.example", "X-Forwarded-Proto": "https", "Cookie": "__Host-usher_tls=1", "Via": "plain",
+	} {
 		runInBubble(t, name, func(t *testing.T) {
 			r := newTestCluster(t)
 			got := r.do(t.Context(), n1, rest.OriginTCP, request{
@@ -294,7 +312,7 @@ func TestCookieIsSecureBehindTLS(t *testing.T) {
 			}
 			want := value != "plain"
 			if is, set := secure[cookie.Console]; !set || is != want || secure["__Host-usher_tls"] != want {
-				t.Errorf("%d %q", got.status, got.header["Set-Cookie"])
+				t.Errorf("POST /v1/sign-in = %d with the cookies %q, want Secure: %t", got.status, got.header["Set-Cookie"], want)
 			}
 		})
 	}
@@ -307,12 +325,12 @@ func TestScopedTokenReadsItsEngines(t *testing.T) {
 		client := r.client(n1, r.token(fsm.RoleOperator, []string{"nothing"}, []string{"fin"}))
 		all, err := r.client(n1, r.tok.Admin).Engines(t.Context())
 		if err != nil || len(all.Items) < 2 {
-			t.Fatal(all, err)
+			t.Fatalf("Engines = %+v, %v; want at least two", all, err)
 		}
 		for _, e := range all.Items {
 			got, err := client.Engine(t.Context(), e.ID)
 			if (err == nil) != (e.Node.ID == n1) || len(got.Documents) > 0 {
-				t.Errorf("%s: %+v, %v", e.ID, got, err)
+				t.Errorf("Engine(%s) = %+v, %v; want success only on alpha, and no documents", e.ID, got, err)
 			}
 		}
 	})

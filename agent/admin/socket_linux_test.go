@@ -17,8 +17,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestRealSocket uses the kernel's peer credentials. This process is at both ends of the socket, so it is admitted.
-func TestRealSocket(t *testing.T) {
+// TestRealSocketAdmitsTheAgentsOwnUser uses the kernel's peer credentials. This process is at both ends of the socket, so it is
+// admitted.
+func TestRealSocketAdmitsTheAgentsOwnUser(t *testing.T) {
 	tr := newSharedState()
 	tr.Seed(t)
 	cfg := testConfig(t, &fakeBackend{sharedState: tr, self: n1})
@@ -34,7 +35,7 @@ func TestRealSocket(t *testing.T) {
 	testkit.OK(t, err)
 	who, err := c.Whoami(ctx)
 	if err != nil || who.Kind != "local" || who.ID == "" || who.Role != "admin" {
-		t.Errorf("%+v, %v", who, err)
+		t.Errorf("Whoami = %+v, %v; want a local admin", who, err)
 	}
 	c.Close()
 	cancel()
@@ -43,9 +44,9 @@ func TestRealSocket(t *testing.T) {
 	}
 }
 
-// TestSocketUsers connects as other users, which requires root. One thread assumes their IDs and is then discarded. This works
-// because setresuid(2) and related system calls affect only the calling thread.
-func TestSocketUsers(t *testing.T) {
+// TestSocketRoleDependsOnUserAndGroups connects as other users, which requires root. One thread assumes their IDs and is then
+// discarded. This works because setresuid(2) and related system calls affect only the calling thread.
+func TestSocketRoleDependsOnUserAndGroups(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can become another user")
 	}
@@ -73,12 +74,12 @@ func TestSocketUsers(t *testing.T) {
 			name, role, err := SystemUser(connectedAs(t, c.uid, c.gid, c.groups), c.group)
 			if c.errContains != "" {
 				if err == nil || name != "" || role != "" || !strings.Contains(err.Error(), c.errContains) {
-					t.Errorf("%q, %q, %v", name, role, err)
+					t.Errorf("SystemUser = %q, %q, %v; want an error with %q", name, role, err, c.errContains)
 				}
 				return
 			}
 			if err != nil || name == "" || role != c.role {
-				t.Errorf("%q, %q, %v; want %q", name, role, err, c.role)
+				t.Errorf("SystemUser = %q, %q, %v; want the role %q", name, role, err, c.role)
 			}
 		})
 	}
@@ -129,6 +130,6 @@ func TestSystemUserNeedsASocket(t *testing.T) {
 	defer a.Close()
 	defer b.Close()
 	if name, _, err := SystemUser(a, NoGroup); err == nil || name != "" || !strings.Contains(err.Error(), "Unix socket") {
-		t.Errorf("%q, %v", name, err)
+		t.Errorf("SystemUser of a pipe = %q, %v; want an error that asks for a Unix socket", name, err)
 	}
 }

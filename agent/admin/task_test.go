@@ -39,11 +39,15 @@ func (s *sharedState) chainOfTasks(t *testing.T, all ...string) {
 }
 
 // A failed task blocks the tasks that depend on its success, until it is retried or they have run independently.
-func TestWhatFailuresHoldUp(t *testing.T) { synctest.Test(t, testWhatFailuresHoldUp) }
+func TestFailedTaskBlocksItsDependents(t *testing.T) {
+	synctest.Test(t, testFailedTaskBlocksItsDependents)
+}
 
-func testWhatFailuresHoldUp(t *testing.T) {
+func testFailedTaskBlocksItsDependents(t *testing.T) {
 	r := newTestCluster(t)
-	r.tr.chainOfTasks(t, "load", "orders: after load", "report: after orders", "both: all-of load sales within 2h", "tell: after load failed", "clean: after load any", "daily: after load; every 1h", "off: after load off; external", "paused: after load")
+	r.tr.chainOfTasks(t, "load", "orders: after load", "report: after orders",
+		"both: all-of load sales within 2h", "tell: after load failed", "clean: after load any",
+		"daily: after load; every 1h", "off: after load off; external", "paused: after load")
 	r.tr.Must(t, &fsm.PauseTask{Name: "paused", Paused: true})
 	c := r.client(n1, r.tok.Viewer)
 	held := func() string {
@@ -58,14 +62,15 @@ func testWhatFailuresHoldUp(t *testing.T) {
 		}
 		waiting, err := c.Tasks(t.Context(), api.InState("waiting"))
 		if open := len(r.tr.FSM.View().OpenOccurrences()); err != nil || len(waiting.Items) != len(out)+open {
-			t.Errorf("%d tasks wait, %d of them are held up, %d runs are open: %v", len(waiting.Items), len(out), open, err)
+			t.Errorf("Tasks lists %d as waiting with %d blocked and %d open runs, %v; want the sum",
+				len(waiting.Items), len(out), open, err)
 		}
 		return strings.Join(out, ", ")
 	}
 	expect := func(when, want string) {
 		t.Helper()
 		if got := held(); got != want {
-			t.Errorf("%s: %q, not %q", when, got, want)
+			t.Errorf("%s: the blocked tasks are %q, want %q", when, got, want)
 		}
 	}
 	expect("before anything has run", "")
@@ -83,12 +88,12 @@ func testWhatFailuresHoldUp(t *testing.T) {
 		chain = append(chain, strings.Join([]string{l.Task, l.State, l.Error, strings.Join(l.HeldBy, "+")}, " "))
 	}
 	if got := strings.Join(chain, ", "); got != "load failed disk full , report   load" || strings.Join(task.Starts, " ") != "report" {
-		t.Errorf("the chain of orders: %q, it starts %v", got, task.Starts)
+		t.Errorf("orders has the chain %q and starts %v, want load failed, and report blocked and started", got, task.Starts)
 	}
 
 	r.tr.Advance(time.Minute)
 	r.tr.run(t, "orders", "no memory") // a manual run
-	expect("after one behind it has failed, too", "both by load, report by orders")
+	expect("after a dependent has failed too", "both by load, report by orders")
 	r.tr.Must(t, &fsm.RequestRun{Task: "load"})
 	expect("while it is tried again", "report by orders")
 	r.tr.Advance(time.Minute)
@@ -96,10 +101,9 @@ func testWhatFailuresHoldUp(t *testing.T) {
 	expect("after the last one has run by hand", "")
 }
 
-// Long chains are truncated.
-func TestLongChain(t *testing.T) { synctest.Test(t, testLongChain) }
+func TestLongTaskChainIsTruncated(t *testing.T) { synctest.Test(t, testLongTaskChainIsTruncated) }
 
-func testLongChain(t *testing.T) {
+func testLongTaskChainIsTruncated(t *testing.T) {
 	r := newTestCluster(t)
 	all := []string{"t-00"}
 	for i := range 2*api.MaxLinks + 9 {
@@ -107,8 +111,9 @@ func testLongChain(t *testing.T) {
 	}
 	r.tr.chainOfTasks(t, all...)
 	got, err := r.client(n1, r.tok.Viewer).Task(t.Context(), "t-30")
-	if err != nil || len(got.Chain) != 2*api.MaxLinks || got.Chain[0].Task != "t-05" || got.Chain[0].Step != -25 || got.Chain[49].Task != "t-55" {
-		t.Errorf("%d tasks, %v", len(got.Chain), err)
+	if err != nil || len(got.Chain) != 2*api.MaxLinks || got.Chain[0].Task != "t-05" ||
+		got.Chain[0].Step != -25 || got.Chain[49].Task != "t-55" {
+		t.Errorf("Task has a chain of %d tasks, %v; want the 50 from t-05 to t-55", len(got.Chain), err)
 	}
 }
 
@@ -122,17 +127,18 @@ func TestSecondDrainOrPauseKeepsTheReason(t *testing.T) {
 		for _, step := range [][2]string{{"new disk", "new disk"}, {"", "new disk"}, {"new fan", "new fan"}} {
 			give, want := step[0], step[1]
 			if n, err := c.Drain(ctx, string(n1), api.StateChange{Reason: give}); err != nil || n.StateReason != want {
-				t.Errorf("node, after %q: %q, %v", give, n.StateReason, err)
+				t.Errorf("Drain with the reason %q leaves %q, %v; want %q", give, n.StateReason, err, want)
 			}
-			if e, err := c.DrainEngine(ctx, peer.MakeEngineID(n1, "builtin"), api.StateChange{Reason: give}); err != nil || e.StateReason != want {
-				t.Errorf("engine, after %q: %q, %v", give, e.StateReason, err)
+			if e, err := c.DrainEngine(ctx, peer.MakeEngineID(n1, "builtin"), api.StateChange{Reason: give}); err != nil ||
+				e.StateReason != want {
+				t.Errorf("DrainEngine with the reason %q leaves %q, %v; want %q", give, e.StateReason, err, want)
 			}
 			if k, err := c.PauseTask(ctx, "load", give); err != nil || k.Reason != want {
-				t.Errorf("task, after %q: %q, %v", give, k.Reason, err)
+				t.Errorf("PauseTask with the reason %q leaves %q, %v; want %q", give, k.Reason, err, want)
 			}
 		}
 		if n, err := c.Activate(ctx, string(n1), api.StateChange{}); err != nil || n.StateReason != "" {
-			t.Errorf("activated: %q, %v", n.StateReason, err)
+			t.Errorf("Activate leaves the reason %q, %v; want none", n.StateReason, err)
 		}
 	})
 }
@@ -140,7 +146,9 @@ func TestSecondDrainOrPauseKeepsTheReason(t *testing.T) {
 // claimed requests a run of a new task and assigns it to n1.
 func (s *sharedState) claimed(t *testing.T, task string) (fsm.OccurrenceID, uint64) {
 	t.Helper()
-	s.Must(t, &fsm.PutTask{Task: fsm.Task{Name: task, Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	s.Must(t, &fsm.PutTask{Task: fsm.Task{
+		Name: task, Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute,
+	}})
 	s.Must(t, &fsm.RequestRun{Task: task})
 	id := s.FSM.View().LastOccurrence(task).ID()
 	return id, s.Must(t, &fsm.ClaimOccurrence{OccurrenceID: id, Attempt: 1, Node: n1, Engine: "builtin"}).Revision
@@ -154,12 +162,12 @@ func TestRunsOutsideTheScopeHaveNoNames(t *testing.T) {
 		r.tr.claimed(t, "salaries")
 		n, err := r.client(n2, r.token(fsm.RoleOperator, nil, tags)).Node(t.Context(), string(n1))
 		if err != nil || !slices.Equal(n.Runs, []string{api.HiddenRun}) {
-			t.Errorf("runs %q, %v", n.Runs, err)
+			t.Errorf("Node has the runs %q, %v; want one hidden run", n.Runs, err)
 		}
 	})
 }
 
-func TestWarningPointsToTheOutput(t *testing.T) {
+func TestFailedRunWarningSuggestsShowingTheOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		id, fence := r.tr.claimed(t, "load")
@@ -168,14 +176,14 @@ func TestWarningPointsToTheOutput(t *testing.T) {
 		for _, want := range []string{"usher task output load", "usher task output '" + id.String() + "'"} {
 			all, err := r.local(n1).Warnings(t.Context())
 			if err != nil || !slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Next == want }) {
-				t.Errorf("want %q in %+v, %v", want, all.Items, err)
+				t.Errorf("Warnings = %+v, %v; want the next step %q", all.Items, err, want)
 			}
 			r.tr.Must(t, &fsm.RequestRun{Task: "load"}) // the name alone now means another run
 		}
 	})
 }
 
-func TestLimitedTokenKeepsATriggerOutsideItsScope(t *testing.T) {
+func TestScopedTokenKeepsButCannotAddForeignTriggers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.tr.failedRun(t, "load")
@@ -190,15 +198,17 @@ func TestLimitedTokenKeepsATriggerOutsideItsScope(t *testing.T) {
 		}{{"own", "after load", true}, {"own", "after load failed", false}, {"new", "after load", false}} {
 			spec.Attempts, spec.Triggers = 5, []string{tt.trigger}
 			if _, err := c.PutTask(t.Context(), tt.task, spec); (err == nil) != tt.ok {
-				t.Errorf("task %s, %s: %v", tt.task, tt.trigger, err)
+				t.Errorf("PutTask(%s) with the trigger %q = %v, want success: %t", tt.task, tt.trigger, err, tt.ok)
 			}
 		}
 	})
 }
 
-func TestDayRuns(t *testing.T) { synctest.Test(t, testDayRuns) }
+func TestDayRunsListsRunsOfTheLast24Hours(t *testing.T) {
+	synctest.Test(t, testDayRunsListsRunsOfTheLast24Hours)
+}
 
-func testDayRuns(t *testing.T) {
+func testDayRunsListsRunsOfTheLast24Hours(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.failedRun(t, "old")
 	r.tr.Advance(25 * time.Hour)
@@ -212,7 +222,7 @@ func testDayRuns(t *testing.T) {
 			text += " " + run.Task + " " + run.State
 		}
 		if text != want {
-			t.Errorf("%q, not %q", text, want)
+			t.Errorf("DayRuns = %q, want %q", text, want)
 		}
 	}
 	expect("0, 0 failed:")
@@ -229,20 +239,20 @@ func testDayRuns(t *testing.T) {
 	expect("2, 1 failed: load failed sales succeeded sales started")
 	for node, want := range map[string]int{"alpha": 2, "beta": 1} {
 		if got, err := c.DayRuns(t.Context(), node); err != nil || len(got.Runs) != want {
-			t.Errorf("%s: %+v, %v", node, got, err)
+			t.Errorf("DayRuns(%s) = %+v, %v; want %d runs", node, got, err, want)
 		}
 	}
 	part := r.client(n1, r.token(fsm.RoleViewer, []string{"sales"}, nil))
 	if got, err := part.DayRuns(t.Context(), ""); err != nil || len(got.Runs) != 2 || got.Ended != 1 || got.Failed != 0 {
-		t.Errorf("somebody who may see sales alone: %+v, %v", got, err)
+		t.Errorf("DayRuns with a token for sales = %+v, %v; want two runs, one ended and none failed", got, err)
 	}
 	r.tr.Advance(24 * time.Hour)
 	expect("0, 0 failed: sales started")
 }
 
-// TestOutputOfAnotherNode reads a run's output from another node: one that answers, one that does
+// TestRunOutputIsFetchedFromItsNode reads a run's output from another node: one that answers, one that does
 // not, and one that was removed.
-func TestOutputOfAnotherNode(t *testing.T) {
+func TestRunOutputIsFetchedFromItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fence uint64 // set before the first request
 		r := newTestCluster(t, func(id peer.ID, c *Config) {
@@ -263,15 +273,16 @@ func TestOutputOfAnotherNode(t *testing.T) {
 		defer c.Close()
 		ask := func(from int64) (api.Output, error) { return c.Output(context.Background(), run.String(), 0, from) }
 		if out, err := ask(2); err != nil || out.Text != "ady\n" || out.Next != 6 || !out.Done || out.Node.Name != "beta" {
-			t.Errorf("%+v, %v", out, err)
+			t.Errorf("Output from byte 2 = %+v, %v; want the rest of beta's output", out, err)
 		}
 		refused := func(code api.Code) {
 			t.Helper()
 			began := time.Now()
 			_, err := ask(0)
 			var p *api.Problem
-			if !errors.As(err, &p) || p.Code != code || !strings.Contains(p.Detail, "node beta") || time.Since(began) > rest.PeerTimeout+100*time.Millisecond {
-				t.Errorf("want %s: %v after %s", code, err, time.Since(began))
+			if !errors.As(err, &p) || p.Code != code || !strings.Contains(p.Detail, "node beta") ||
+				time.Since(began) > rest.PeerTimeout+100*time.Millisecond {
+				t.Errorf("Output = %v after %s, want %s for node beta within PeerTimeout", err, time.Since(began), code)
 			}
 		}
 		r.net.Cut(r.node[n1].host, r.node[n2].host)
@@ -282,10 +293,9 @@ func TestOutputOfAnotherNode(t *testing.T) {
 	})
 }
 
-// The response for a single task or run includes the reason why it is waiting.
-func TestWaitReasons(t *testing.T) { synctest.Test(t, testWaitReasons) }
+func TestTaskAndRunSayWhyTheyWait(t *testing.T) { synctest.Test(t, testTaskAndRunSayWhyTheyWait) }
 
-func testWaitReasons(t *testing.T) {
+func testTaskAndRunSayWhyTheyWait(t *testing.T) {
 	r := newTestCluster(t, func(_ peer.ID, c *Config) {
 		c.WaitReason = func(_ fsm.View, t *fsm.Task, o *fsm.Occurrence) string {
 			if o == nil {
@@ -299,13 +309,13 @@ func testWaitReasons(t *testing.T) {
 	c := r.client(n1, r.tok.Operator)
 	defer c.Close()
 	if task, err := c.Task(context.Background(), "sales"); err != nil || task.Waits != "due, and no node can run sales" {
-		t.Errorf("%q, %v", task.Waits, err)
+		t.Errorf("Task waits for %q, %v; want the task's reason", task.Waits, err)
 	}
 	if o, err := c.Occurrence(context.Background(), id.String()); err != nil || o.Waits != "no node can run "+id.String() {
-		t.Errorf("%q, %v", o.Waits, err)
+		t.Errorf("Occurrence waits for %q, %v; want the run's reason", o.Waits, err)
 	}
 	r.tr.Must(t, &fsm.CancelOccurrence{OccurrenceID: id})
 	if o, err := c.Occurrence(context.Background(), id.String()); err != nil || o.Waits != "" {
-		t.Errorf("a run that is over waits: %q, %v", o.Waits, err)
+		t.Errorf("a canceled run waits for %q, %v; want no reason", o.Waits, err)
 	}
 }

@@ -111,7 +111,7 @@ func (k *clientCrowd) read(fd int) string {
 			return string(b[:n])
 		}
 	}
-	k.Fatal("no answer within a minute")
+	k.Fatal("nothing arrived within a minute, want a response")
 	return ""
 }
 
@@ -124,7 +124,7 @@ func (k *clientCrowd) parked(n int) {
 			return
 		}
 		if time.Now().After(end) {
-			k.Fatalf("%d are parked, want %d", got, n)
+			k.Fatalf("%d requests are parked, want %d", got, n)
 		}
 	}
 }
@@ -160,9 +160,9 @@ func needDescriptors(t testing.TB, n int) {
 	}
 }
 
-// TestManyWaiters has many clients wait on blocking queries and event streams. It checks that each
+// TestManyWaitersNeedTwoGoroutinesEach has many clients wait on blocking queries and event streams. It checks that each
 // takes at most two goroutines, and that a change only wakes the clients that it affects.
-func TestManyWaiters(t *testing.T) {
+func TestManyWaitersNeedTwoGoroutinesEach(t *testing.T) {
 	n := testtier.Size(100, 2_000)
 	needDescriptors(t, n)
 	for _, kind := range []string{"queries", "streams"} {
@@ -172,7 +172,7 @@ func TestManyWaiters(t *testing.T) {
 			goroutines := runtime.NumGoroutine()
 			fds := k.park(n, streams)
 			if more := runtime.NumGoroutine() - goroutines; more > 2*n+10 {
-				t.Errorf("%d goroutines for %d waiters", more, n)
+				t.Errorf("%d goroutines serve %d waiters, want at most two each", more, n)
 			}
 			k.wakeAll(fds, streams)
 		})
@@ -246,7 +246,7 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, write
 	k.parked(len(fds) + 1)
 	others := k.tr.Must(k.TB, &fsm.RenameCluster{Name: "before"}).Revision
 	if got := k.read(witness); index(got) != others {
-		k.Errorf("who waits for the cluster's name is told %s", got)
+		k.Errorf("the query for the cluster's name got %s, want revision %d", got, others)
 	}
 	began := time.Now()
 	change := k.tr.Must(k.TB, &fsm.SetSetting{Key: "log.level", Value: "warn"}).Revision
@@ -270,14 +270,14 @@ func (k *clientCrowd) wakeAll(fds []int, streams bool) (all time.Duration, write
 		got := k.read(fd)
 		revision := index(got)
 		if !streams && (revision < change || !strings.Contains(got, `"warn"`)) {
-			k.Errorf("waiter %d was woken by the change at %d, of other rows, or not by its own at %d: %s", i, others, change, got)
+			k.Errorf("waiter %d got %s, want the change at revision %d and not the unrelated one at %d", i, got, change, others)
 			break
 		}
 		for streams && !strings.Contains(got, `"settings"`) && (strings.Contains(got, `"cluster"`) || strings.Contains(got, "still here")) {
 			got = k.read(fd) // On a slow machine, another event may come first.
 		}
 		if streams && !strings.Contains(got, `"settings"`) {
-			k.Errorf("stream %d: %s", i, got)
+			k.Errorf("stream %d got %s, want an event for settings", i, got)
 			break
 		}
 	}

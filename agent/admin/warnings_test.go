@@ -28,7 +28,9 @@ func (s *sharedState) run(t *testing.T, task, err string) {
 
 func (s *sharedState) failedRun(t *testing.T, task string) {
 	t.Helper()
-	s.Must(t, &fsm.PutTask{Task: fsm.Task{Name: task, Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute}})
+	s.Must(t, &fsm.PutTask{Task: fsm.Task{
+		Name: task, Document: "d", Every: time.Hour, Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute,
+	}})
 	s.run(t, task, "disk full\nand more")
 }
 
@@ -51,11 +53,13 @@ func testFailedRunsAreWarnings(t *testing.T) {
 	}
 	r.tr.failedRun(t, "Ada's load")
 	r.tr.failedRun(t, "load")
-	if all, err := c.Warnings(t.Context()); err != nil || !slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Next == `usher task explain 'Ada'\''s load'` }) {
-		t.Errorf("%+v, %v", all.Items, err)
+	all, err := c.Warnings(t.Context())
+	if err != nil || !slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Next == `usher task explain 'Ada'\''s load'` }) {
+		t.Errorf("Warnings = %+v, %v; want a next step that quotes the task's name", all.Items, err)
 	}
-	if w, told := warned(); !told || !w.Event || w.Since.IsZero() || w.Reason != "disk full" || w.Acknowledged != nil || w.Object != (api.WarningObject{Kind: "task", Name: "load"}) {
-		t.Errorf("failed: %+v, in status %v", w, told)
+	if w, told := warned(); !told || !w.Event || w.Since.IsZero() || w.Reason != "disk full" || w.Acknowledged != nil ||
+		w.Object != (api.WarningObject{Kind: "task", Name: "load"}) {
+		t.Errorf("after a failure the warning is %+v, in Status: %v; want an unacknowledged event with its reason, in Status", w, told)
 	}
 	if _, err := c.AcknowledgeWarning(t.Context(), api.AcknowledgeWarning{ID: "task_failed/load", Note: "known"}); err != nil {
 		t.Fatal(err)
@@ -64,30 +68,33 @@ func testFailedRunsAreWarnings(t *testing.T) {
 		t.Fatal(err)
 	}
 	if w, told := warned(); told || w.Acknowledged == nil || w.Acknowledged.Note != "known" {
-		t.Errorf("seen: %+v, in status %v", w, told)
+		t.Errorf("after acknowledging the warning is %+v, in Status: %v; want the first note, and not in Status", w, told)
 	}
 	r.tr.Advance(time.Hour)
 	r.tr.run(t, "load", "disk full again")
 	if w, told := warned(); !told || w.Acknowledged != nil {
-		t.Errorf("failed again: %+v, in status %v", w, told)
+		t.Errorf("after another failure the warning is %+v, in Status: %v; want it unacknowledged, in Status", w, told)
 	}
 	r.tr.run(t, "load", "")
 	if w, told := warned(); told || w.ID != "" {
-		t.Errorf("succeeded: %+v, in status %v", w, told)
+		t.Errorf("after a success the warning is %+v, in Status: %v; want none", w, told)
 	}
 	r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
-	for id, want := range map[string]api.Code{"task_failed/load": api.CodeNotFound, "": api.CodeNotFound, api.WarnSchedulePaused: api.CodeConflict} {
+	for id, want := range map[string]api.Code{
+		"task_failed/load": api.CodeNotFound, "": api.CodeNotFound, api.WarnSchedulePaused: api.CodeConflict,
+	} {
 		var p *api.Problem
 		if _, err := c.AcknowledgeWarning(t.Context(), api.AcknowledgeWarning{ID: id}); !errors.As(err, &p) || p.Code != want {
-			t.Errorf("acknowledge %q: %v, want %s", id, err, want)
+			t.Errorf("AcknowledgeWarning(%q) = %v, want %s", id, err, want)
 		}
 	}
 }
 
-// A document's reload time is that of its last successful reload.
-func TestDocumentIsReloaded(t *testing.T) { synctest.Test(t, testDocumentIsReloaded) }
+func TestDocumentShowsItsLastSuccessfulReload(t *testing.T) {
+	synctest.Test(t, testDocumentShowsItsLastSuccessfulReload)
+}
 
-func testDocumentIsReloaded(t *testing.T) {
+func testDocumentShowsItsLastSuccessfulReload(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.failedRun(t, "load")
 	check := func(want time.Time) {
@@ -95,7 +102,7 @@ func testDocumentIsReloaded(t *testing.T) {
 		all, err := r.client(n2, r.tok.Operator).Documents(t.Context())
 		i := slices.IndexFunc(all.Items, func(d api.Document) bool { return d.Key == "d" })
 		if err != nil || i < 0 || !all.Items[i].Reloaded.Equal(want) {
-			t.Errorf("%+v, %v; want one that was reloaded at %v", all.Items, err, want)
+			t.Errorf("Documents = %+v, %v; want d reloaded at %v", all.Items, err, want)
 		}
 	}
 	check(time.Time{})
@@ -107,21 +114,27 @@ func testDocumentIsReloaded(t *testing.T) {
 	check(good)
 }
 
-func TestTasksThatNoNodeCanRun(t *testing.T) { synctest.Test(t, testTasksThatNoNodeCanRun) }
+func TestTaskThatNoNodeCanRunIsAWarning(t *testing.T) {
+	synctest.Test(t, testTaskThatNoNodeCanRunIsAWarning)
+}
 
-func testTasksThatNoNodeCanRun(t *testing.T) {
+func testTaskThatNoNodeCanRunIsAWarning(t *testing.T) {
 	r := newTestCluster(t)
-	if got := r.admin(request{method: "PUT", path: "/v1/tasks/lost", body: `{"document": "d", "every": "1h", "engine": "nowhere"}`}); got.status != 200 && got.status != 201 {
-		t.Fatalf("%d %s", got.status, got.body)
+	got := r.admin(request{method: "PUT", path: "/v1/tasks/lost", body: `{"document": "d", "every": "1h", "engine": "nowhere"}`})
+	if got.status != 200 && got.status != 201 {
+		t.Fatalf("PUT /v1/tasks/lost = %d %s, want success", got.status, got.body)
 	}
-	if got := r.admin(request{method: "GET", path: "/v1/status"}); !strings.Contains(string(got.body), "task lost cannot run: no node has an engine nowhere") {
-		t.Errorf("%s", got.body)
+	got = r.admin(request{method: "GET", path: "/v1/status"})
+	if !strings.Contains(string(got.body), "task lost cannot run: no node has an engine nowhere") {
+		t.Errorf("GET /v1/status = %s, want a warning that task lost cannot run", got.body)
 	}
 }
 
-func TestSilenceWarning(t *testing.T) { synctest.Test(t, testSilenceWarning) }
+func TestSilenceHidesAWarningUntilItEnds(t *testing.T) {
+	synctest.Test(t, testSilenceHidesAWarningUntilItEnds)
+}
 
-func testSilenceWarning(t *testing.T) {
+func testSilenceHidesAWarningUntilItEnds(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n2, r.tok.Operator)
 	r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
@@ -143,19 +156,20 @@ func testSilenceWarning(t *testing.T) {
 		testkit.OK(t, err)
 		return w
 	}
-	if w := silence(api.SilenceWarning{For: api.Duration(time.Hour), Reason: "the movers are here"}); w.Silenced == nil || w.Silenced.Reason != "the movers are here" || w.Silenced.Until.IsZero() {
-		t.Errorf("%+v", w)
+	w := silence(api.SilenceWarning{For: api.Duration(time.Hour), Reason: "the movers are here"})
+	if w.Silenced == nil || w.Silenced.Reason != "the movers are here" || w.Silenced.Until.IsZero() {
+		t.Errorf("SilenceWarning = %+v, want a silence with its reason and end", w)
 	}
 	if w, shown := told(); shown || w.Silenced == nil {
-		t.Errorf("silent, and in the status: %+v", w)
+		t.Errorf("the silenced warning is %+v, want it marked and left out of Status.Warnings", w)
 	}
 	r.tr.Advance(2 * time.Hour)
 	if w, shown := told(); !shown || w.Silenced != nil {
-		t.Errorf("after its time: %+v, %v", w, shown)
+		t.Errorf("after the silence expired the warning is %+v, shown: %v; want it shown", w, shown)
 	}
 	silence(api.SilenceWarning{})
 	if w := silence(api.SilenceWarning{End: true}); w.Silenced != nil {
-		t.Errorf("ended: %+v", w)
+		t.Errorf("SilenceWarning(End) = %+v, want no silence", w)
 	}
 	hour, name := api.Duration(time.Hour), r.tr.FSM.View().Node(n1).Name
 	for _, id := range []string{"no_quorum", "node_failed/" + name, "notice/" + name + "/snapshots"} {
@@ -169,15 +183,16 @@ func testSilenceWarning(t *testing.T) {
 	} {
 		var p *api.Problem
 		if _, err := c.SilenceWarning(t.Context(), in); !errors.As(err, &p) {
-			t.Errorf("%+v: %v", in, err)
+			t.Errorf("SilenceWarning(%+v) = %v, want a problem", in, err)
 		}
 	}
 }
 
-// TestSilentUntilItIsOver checks that the leader ends a silence a minute after the warning is resolved, and not earlier.
-func TestSilentUntilItIsOver(t *testing.T) { synctest.Test(t, testSilentUntilItIsOver) }
+func TestSilenceEndsAMinuteAfterWarningIsResolved(t *testing.T) {
+	synctest.Test(t, testSilenceEndsAMinuteAfterWarningIsResolved)
+}
 
-func testSilentUntilItIsOver(t *testing.T) {
+func testSilenceEndsAMinuteAfterWarningIsResolved(t *testing.T) {
 	r := newTestCluster(t)
 	r.tr.Must(t, &fsm.SetSetting{Key: "scheduler.pause", Value: "we move"})
 	r.tr.Must(t, &fsm.SilenceWarning{Warning: api.WarnSchedulePaused})
@@ -189,41 +204,43 @@ func testSilentUntilItIsOver(t *testing.T) {
 		return len(r.tr.FSM.View().Silences()) == 0
 	}
 	if over(0) || over(time.Hour) {
-		t.Error("it is over while its cause stands")
+		t.Error("the silence ended while its warning was active, want it kept")
 	}
 	r.tr.Must(t, &fsm.UnsetSetting{Key: "scheduler.pause"})
 	if over(0) || over(time.Minute-time.Second) {
-		t.Error("it is over before a minute has passed")
+		t.Error("the silence ended within a minute of the resolution, want it kept")
 	}
 	if !over(time.Second) {
-		t.Error("it is not over after a minute")
+		t.Error("the silence remains a minute after the resolution, want it ended")
 	}
 }
 
-func TestAlarmTest(t *testing.T) { synctest.Test(t, testAlarmTest) }
+func TestTrialAlarmIsRaisedAndEnded(t *testing.T) { synctest.Test(t, testTrialAlarmIsRaisedAndEnded) }
 
-func testAlarmTest(t *testing.T) {
+func testTrialAlarmIsRaisedAndEnded(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n2, r.tok.Operator)
 	got, err := c.TestAlarm(t.Context(), api.TestAlarm{})
 	if err != nil || got.Until.Sub(r.tr.Now()) < 10*time.Minute-time.Second || got.MetricsRead != nil {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("TestAlarm = %+v, %v; want ten minutes, and the metrics not read yet", got, err)
 	}
 	stands := func() bool {
 		all, err := c.Warnings(t.Context())
 		return err == nil && slices.ContainsFunc(all.Items, func(w api.Warning) bool { return w.Code == api.WarnTest })
 	}
 	if !stands() {
-		t.Error("there is no alarm")
+		t.Error("Warnings lacks the test alarm, want it listed")
 	}
 	if _, err := c.TestAlarm(t.Context(), api.TestAlarm{End: true}); err != nil || stands() {
-		t.Errorf("it goes on: %v", err)
+		t.Errorf("TestAlarm(End) = %v, want success and the alarm gone", err)
 	}
 }
 
-func TestLibraryWarnings(t *testing.T) { synctest.Test(t, testLibraryWarnings) }
+func TestLibraryWarnsOfQuotaAndMissingFiles(t *testing.T) {
+	synctest.Test(t, testLibraryWarnsOfQuotaAndMissingFiles)
+}
 
-func testLibraryWarnings(t *testing.T) {
+func testLibraryWarnsOfQuotaAndMissingFiles(t *testing.T) {
 	r := newTestCluster(t)
 	r.seedLibrary() // with one file of 8 bytes
 	c := r.client(n2, r.tok.Viewer)
@@ -240,7 +257,10 @@ func testLibraryWarnings(t *testing.T) {
 		{"a file is missing", 0, 1, []string{"critical library_missing/sales"}},
 	} {
 		r.tr.Must(t, &fsm.PutLibrary{Name: "sales", Copies: 2, Least: 1, Quota: tt.quota})
-		r.tr.Must(t, &fsm.ReportCarrier{Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales", Missing: tt.missing})
+		r.tr.Must(t, &fsm.ReportCarrier{
+			Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16),
+			Folder: "/srv/usher/sales", Missing: tt.missing,
+		})
 		all, err := c.Warnings(t.Context())
 		testkit.OK(t, err)
 		var got []string
@@ -250,19 +270,20 @@ func testLibraryWarnings(t *testing.T) {
 			}
 		}
 		if !slices.Equal(got, tt.want) {
-			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
+			t.Errorf("%s: the library's warnings are %v, want %v", tt.name, got, tt.want)
 		}
 	}
 }
 
-// TestCopyWarnings checks that one node shows the warnings that another has reported about its replica.
-func TestCopyWarnings(t *testing.T) {
+func TestReplicaWarningsAreShownOnOtherNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.seedLibrary()
 		c := r.client(n2, r.tok.Viewer)
 		r.tr.Must(t, &fsm.PutLibrary{Name: "sales", Mode: fsm.ModeFolder, Copies: 2, Least: 1})
-		packed := fsm.PackWarnings([]fsm.CarrierWarning{{Code: api.WarnLibraryUnpublished, Text: "one"}, {Code: api.WarnLibrarySetAside, Text: "two"}})
+		packed := fsm.PackWarnings([]fsm.CarrierWarning{
+			{Code: api.WarnLibraryUnpublished, Text: "one"}, {Code: api.WarnLibrarySetAside, Text: "two"},
+		})
 		for _, tt := range []struct {
 			reported, problem, warning string
 			ids                        []string
@@ -274,7 +295,8 @@ func TestCopyWarnings(t *testing.T) {
 			{"", "", "", nil, 0},
 		} {
 			r.tr.Must(t, &fsm.ReportCarrier{
-				Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16), Folder: "/srv/usher/sales", Problem: tt.reported,
+				Node: n1, Library: r.tr.FSM.View().Library("sales").ID(), Disk: bytes.Repeat([]byte{1}, 16),
+				Folder: "/srv/usher/sales", Problem: tt.reported,
 			})
 			all, err := c.Warnings(t.Context())
 			testkit.OK(t, err)
@@ -285,11 +307,12 @@ func TestCopyWarnings(t *testing.T) {
 				}
 			}
 			if h, err := c.Health(t.Context()); err != nil || h.Status != api.HealthOK || h.UnpublishedFolders != tt.unpublished {
-				t.Errorf("%q: health %+v, %v", tt.reported, h, err)
+				t.Errorf("Health after the report %q = %+v, %v; want OK with %d unpublished folders", tt.reported, h, err, tt.unpublished)
 			}
 			l, err := c.Library(t.Context(), "sales")
 			if err != nil || !slices.Equal(ids, tt.ids) || l.Carriers[0].Problem != tt.problem || l.Carriers[0].Warning != tt.warning {
-				t.Errorf("%q: warnings %v, copies %+v, %v", tt.reported, ids, l.Carriers, err)
+				t.Errorf("after the report %q the warnings are %v and the replicas %+v, %v; want %v, the problem %q and the warning %q",
+					tt.reported, ids, l.Carriers, err, tt.ids, tt.problem, tt.warning)
 			}
 		}
 	})
@@ -299,7 +322,8 @@ func TestUnreadableScheduleIsAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		r.tr.Must(t, &fsm.PutTask{Task: fsm.Task{
-			Name: "elsewhere", Document: "sales", Cron: "0 3 * * *", Zone: "Mars/Olympus", Attempts: 1, Timeout: time.Minute, CatchUp: time.Minute,
+			Name: "elsewhere", Document: "sales", Cron: "0 3 * * *", Zone: "Mars/Olympus", Attempts: 1,
+			Timeout: time.Minute, CatchUp: time.Minute,
 		}})
 		all, err := r.client(n2, r.tok.Viewer).Warnings(t.Context())
 		if !slices.ContainsFunc(all.Items, func(w api.Warning) bool {

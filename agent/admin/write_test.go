@@ -21,16 +21,18 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestCompareAndSet(t *testing.T) { synctest.Test(t, testCompareAndSet) }
+func TestWritesHonorIfMatchAndIfNoneMatch(t *testing.T) {
+	synctest.Test(t, testWritesHonorIfMatchAndIfNoneMatch)
+}
 
-func testCompareAndSet(t *testing.T) {
+func testWritesHonorIfMatchAndIfNoneMatch(t *testing.T) {
 	r := newTestCluster(t)
 	set := func(value string, h map[string]string) reply {
 		return r.admin(request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "` + value + `"}`, header: h})
 	}
 	first := set("debug", map[string]string{"If-None-Match": "*"})
 	if first.status != 200 {
-		t.Fatalf("absent: %d %s", first.status, first.body)
+		t.Fatalf("PUT with If-None-Match: * = %d %s, want 200", first.status, first.body)
 	}
 	etag := first.header.Get("ETag")
 	cases := []struct {
@@ -54,56 +56,66 @@ func testCompareAndSet(t *testing.T) {
 			before := fsm.LogLevel.In(r.tr.FSM.View())
 			got := set([]string{"warn", "error"}[i%2], c.header)
 			if got.status != c.status {
-				t.Fatalf("%d, want %d: %s", got.status, c.status, got.body)
+				t.Fatalf("PUT = %d, want %d: %s", got.status, c.status, got.body)
 			}
 			if c.code == "" {
 				return
 			}
 			if p := got.problem(t); p.Code != c.code || p.Next == "" && c.code == api.CodePrecondition {
-				t.Errorf("%s", got.body)
+				t.Errorf("PUT = %s, want the code %s, with a next step for a failed precondition", got.body, c.code)
 			}
 			if now := fsm.LogLevel.In(r.tr.FSM.View()); now != before {
-				t.Errorf("the setting is %s now", now)
+				t.Errorf("the setting is %s after a rejected PUT, want %s", now, before)
 			}
 		})
 	}
-	absent := r.admin(request{method: "PUT", path: "/v1/settings/door.show_node", body: `{"value": "true"}`, header: map[string]string{"If-Match": `"5"`}})
+	absent := r.admin(request{
+		method: "PUT", path: "/v1/settings/door.show_node", body: `{"value": "true"}`, header: map[string]string{"If-Match": `"5"`},
+	})
 	if absent.status != 412 {
-		t.Errorf("If-Match of an unset setting: %d %s", absent.status, absent.body)
+		t.Errorf("PUT with If-Match on an unset setting = %d %s, want 412", absent.status, absent.body)
 	}
-	absent = r.admin(request{method: "PUT", path: "/v1/settings/door.show_node", body: `{"value": "true"}`, header: map[string]string{"If-Match": "*"}})
+	absent = r.admin(request{
+		method: "PUT", path: "/v1/settings/door.show_node", body: `{"value": "true"}`, header: map[string]string{"If-Match": "*"},
+	})
 	if absent.status != 412 || r.tr.FSM.View().SettingRow("door.show_node") != nil {
-		t.Errorf("If-Match: * of an unset setting: %d %s", absent.status, absent.body)
+		t.Errorf("PUT with If-Match: * on an unset setting = %d %s, want 412 and nothing stored", absent.status, absent.body)
 	}
 	// A route that cannot check a precondition must not ignore it.
-	got := r.admin(request{method: "POST", path: "/v1/tokens", body: `{"name":"x","role":"viewer"}`, header: map[string]string{"If-None-Match": "*"}})
+	got := r.admin(request{
+		method: "POST", path: "/v1/tokens", body: `{"name":"x","role":"viewer"}`, header: map[string]string{"If-None-Match": "*"},
+	})
 	if got.status != 400 || len(r.tr.FSM.View().Tokens()) != 5 {
-		t.Errorf("condition on POST /v1/tokens: %d %s", got.status, got.body)
+		t.Errorf("POST /v1/tokens with a precondition = %d %s, want 400 and no new token", got.status, got.body)
 	}
 }
 
 // A GET with a matching etag returns 304, except for responses that include more than the stored row and so may have changed.
-func TestNotModified(t *testing.T) { synctest.Test(t, testNotModified) }
+func TestMatchingEtagReturnsNotModified(t *testing.T) {
+	synctest.Test(t, testMatchingEtagReturnsNotModified)
+}
 
-func testNotModified(t *testing.T) {
+func testMatchingEtagReturnsNotModified(t *testing.T) {
 	r := newTestCluster(t)
 	etag := r.admin(request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "warn"}`}).header.Get("ETag")
 	for header, want := range map[string]int{etag: 304, "W/" + etag: 304, `"1", ` + etag: 304, "*": 304, `"1"`: 200, "": 200} {
 		got := r.admin(request{method: "GET", path: "/v1/settings/log.level", header: map[string]string{"If-None-Match": header}})
 		if got.status != want || got.header.Get("ETag") != etag || want == 304 && len(got.body) > 0 {
-			t.Errorf("%s: %d %s", header, got.status, got.body)
+			t.Errorf("GET with If-None-Match: %s = %d %s, want %d with the etag", header, got.status, got.body, want)
 		}
 	}
 	node := r.admin(request{method: "GET", path: "/v1/nodes/" + string(n1)})
-	again := r.admin(request{method: "GET", path: "/v1/nodes/" + string(n1), header: map[string]string{"If-None-Match": node.header.Get("ETag")}})
+	again := r.admin(request{
+		method: "GET", path: "/v1/nodes/" + string(n1), header: map[string]string{"If-None-Match": node.header.Get("ETag")},
+	})
 	if node.header.Get("ETag") == "" || again.status != 200 {
-		t.Errorf("a node, whose load changes: %d", again.status)
+		t.Errorf("a conditional GET of a node, whose load changes, = %d, want 200 and an etag", again.status)
 	}
 }
 
-func TestEtagsOfRowsAreTheirHeaders(t *testing.T) { synctest.Test(t, testEtagsOfRowsAreTheirHeaders) }
+func TestEtagInTheBodyWorksInIfMatch(t *testing.T) { synctest.Test(t, testEtagInTheBodyWorksInIfMatch) }
 
-func testEtagsOfRowsAreTheirHeaders(t *testing.T) {
+func testEtagInTheBodyWorksInIfMatch(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.Admin)
 	n, err := c.Node(context.Background(), "beta")
@@ -111,18 +123,20 @@ func testEtagsOfRowsAreTheirHeaders(t *testing.T) {
 	weight := 50
 	n, err = c.UpdateNode(context.Background(), "beta", api.NodeUpdate{Weight: &weight}, api.IfMatch(n.Etag))
 	if err != nil || n.Weight != 50 {
-		t.Fatalf("%+v, %v", n, err)
+		t.Fatalf("UpdateNode with the current etag = %+v, %v; want weight 50", n, err)
 	}
 	_, err = c.UpdateNode(context.Background(), "beta", api.NodeUpdate{Weight: &weight}, api.IfMatch("1"))
 	var p *api.Problem
 	if !errors.As(err, &p) || p.Code != api.CodePrecondition || p.Status != 412 {
-		t.Errorf("%v", err)
+		t.Errorf("UpdateNode with an outdated etag = %v, want 412", err)
 	}
 }
 
-func TestIdempotencyKey(t *testing.T) { synctest.Test(t, testIdempotencyKey) }
+func TestIdempotencyKeyRepeatsTheFirstResult(t *testing.T) {
+	synctest.Test(t, testIdempotencyKeyRepeatsTheFirstResult)
+}
 
-func testIdempotencyKey(t *testing.T) {
+func testIdempotencyKeyRepeatsTheFirstResult(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	c := r.client(n1, r.tok.Operator)
@@ -131,55 +145,57 @@ func testIdempotencyKey(t *testing.T) {
 	applied := r.tr.FSM.View().Revision()
 	b, err := r.client(n2, r.tok.Operator).RunTask(ctx, "sales", api.Idempotent("monday")) // through another node
 	if err != nil || b.ID != a.ID || r.tr.FSM.View().Revision() != applied {
-		t.Errorf("repeat made %s, first %s; revision %d, was %d; %v", b.ID, a.ID, r.tr.FSM.View().Revision(), applied, err)
+		t.Errorf("a repeated RunTask = %s, want %s; the revision is %d, want %d (%v)", b.ID, a.ID, r.tr.FSM.View().Revision(), applied, err)
 	}
 	other, err := r.client(n1, r.tok.Admin).RunTask(ctx, "sales", api.Idempotent("monday")) // another caller's key
 	if err != nil || other.ID == a.ID {
-		t.Errorf("another caller got %s, %v", other.ID, err)
+		t.Errorf("RunTask with another caller's key = %s, %v; want a new run", other.ID, err)
 	}
 	r.tr.FillMemory(t)
 	late, err := c.RunTask(ctx, "sales", api.Idempotent("monday"))
 	if err != nil || late.ID != a.ID {
-		t.Errorf("a late repeat made %s, first %s; %v", late.ID, a.ID, err)
+		t.Errorf("a late repeat of RunTask = %s, want %s (%v)", late.ID, a.ID, err)
 	}
 	for _, key := range []string{strings.Repeat("k", 129), "two words", "caf\u00e9"} {
 		got := r.admin(request{method: "POST", path: "/v1/tasks/sales/run", header: map[string]string{api.HeaderIdempotency: key}})
 		if got.status != 400 {
-			t.Errorf("key %.10q: %d", key, got.status)
+			t.Errorf("RunTask with the invalid key %.10q = %d, want 400", key, got.status)
 		}
 	}
 }
 
-func TestRepeatedTokenShowsNoWrongSecret(t *testing.T) {
-	synctest.Test(t, testRepeatedTokenShowsNoWrongSecret)
+func TestRepeatedTokenCreationIsAConflict(t *testing.T) {
+	synctest.Test(t, testRepeatedTokenCreationIsAConflict)
 }
 
-func testRepeatedTokenShowsNoWrongSecret(t *testing.T) {
+func testRepeatedTokenCreationIsAConflict(t *testing.T) {
 	r := newTestCluster(t)
 	c := r.client(n1, r.tok.Admin)
 	ctx := context.Background()
 	first, err := c.CreateToken(ctx, api.TokenSpec{Name: "bot", Role: "viewer", TTL: api.Duration(time.Hour)}, api.Idempotent("bot"))
 	testkit.OK(t, err)
 	if first.Expires != r.tr.Now().Add(time.Hour) || first.State != api.TokenValid {
-		t.Errorf("%+v", first)
+		t.Errorf("CreateToken = %+v, want a valid token for an hour", first)
 	}
 	if _, err := r.client(n1, first.Secret).Whoami(ctx); err != nil {
-		t.Errorf("the new token does not work: %v", err)
+		t.Errorf("Whoami with the new token = %v, want success", err)
 	}
 	_, err = c.CreateToken(ctx, api.TokenSpec{Name: "bot", Role: "viewer"}, api.Idempotent("bot"))
 	var p *api.Problem
 	if !errors.As(err, &p) || p.Code != api.CodeConflict {
-		t.Errorf("a repeat got %v", err)
+		t.Errorf("a repeated CreateToken = %v, want the problem conflict", err)
 	}
 	list, err := c.Tokens(ctx)
 	if err != nil || strings.Contains(mustJSON(t, list), first.Secret) {
-		t.Errorf("the list shows the secret, or %v", err)
+		t.Errorf("Tokens = %+v, %v; want a list without the secret", list, err)
 	}
 }
 
-func TestRefusals(t *testing.T) { synctest.Test(t, testRefusals) }
+func TestInvalidRequestsGetASpecificProblem(t *testing.T) {
+	synctest.Test(t, testInvalidRequestsGetASpecificProblem)
+}
 
-func testRefusals(t *testing.T) {
+func testInvalidRequestsGetASpecificProblem(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		name, method, path, body string
@@ -190,7 +206,10 @@ func testRefusals(t *testing.T) {
 		{"value out of range", "PUT", "/v1/settings/log.level", `{"value": "loud"}`, 422, api.CodeInvalid, "debug, info, warn, error"},
 		{"unknown setting", "PUT", "/v1/settings/log.levl", `{"value": "info"}`, 404, api.CodeNotFound, "did you mean log.level?"},
 		{"beyond what the state checks", "PUT", "/v1/settings/door.document_patterns", `{"value": "/doc"}`, 422, api.CodeInvalid, "needs {document}"},
-		{"import of a bad one changes nothing", "POST", "/v1/settings/import", `{"settings": {"log.level": "debug", "door.max_body_bytes": "much"}}`, 422, api.CodeInvalid, "door.max_body_bytes"},
+		{
+			"import of a bad one changes nothing", "POST", "/v1/settings/import",
+			`{"settings": {"log.level": "debug", "door.max_body_bytes": "much"}}`, 422, api.CodeInvalid, "door.max_body_bytes",
+		},
 		{"import of none", "POST", "/v1/settings/import", `{"settings": {}}`, 422, api.CodeInvalid, ""},
 		{"cron", "PUT", "/v1/tasks/t", `{"document": "d", "cron": "bad"}`, 422, api.CodeInvalid, "5 are needed"},
 		{"neither cron nor interval", "PUT", "/v1/tasks/t", `{"document": "d"}`, 422, api.CodeInvalid, "either"},
@@ -219,41 +238,45 @@ func testRefusals(t *testing.T) {
 		runStep(t, c.name, func(t *testing.T) {
 			got := r.admin(request{method: c.method, path: c.path, body: c.body})
 			if got.status != c.status {
-				t.Fatalf("%d, want %d: %s", got.status, c.status, got.body)
+				t.Fatalf("%s %s = %d, want %d: %s", c.method, c.path, got.status, c.status, got.body)
 			}
 			p := got.problem(t)
 			if p.Code != c.code || !strings.Contains(p.Detail+p.Next, c.detail) {
-				t.Errorf("code %q, want %q: %s", p.Code, c.code, got.body)
+				t.Errorf("%s %s = %s, want the code %q with %q", c.method, c.path, got.body, c.code, c.detail)
 			}
 			if strings.Count(p.Detail, "setting ") > 1 {
-				t.Errorf("it names the setting twice: %s", p.Detail)
+				t.Errorf("the detail is %q, want the setting named at most once", p.Detail)
 			}
 		})
 	}
 	if v := r.tr.FSM.View(); len(v.SettingRows()) != 0 {
-		t.Errorf("settings were changed: %v", v.SettingRows())
+		t.Errorf("the rejected requests stored the settings %v, want none", v.SettingRows())
 	}
 }
 
-func TestUnknownOutcome(t *testing.T) { synctest.Test(t, testUnknownOutcome) }
+func TestUnknownOutcomeIs504AndInternalErrorsAreHidden(t *testing.T) {
+	synctest.Test(t, testUnknownOutcomeIs504AndInternalErrorsAreHidden)
+}
 
-func testUnknownOutcome(t *testing.T) {
+func testUnknownOutcomeIs504AndInternalErrorsAreHidden(t *testing.T) {
 	r := newTestCluster(t)
 	r.node[n1].b.onApply = func(fsm.Proposal) error { return consensus.ErrUnknown }
 	got := r.admin(request{method: "POST", path: "/v1/tasks/sales/run"})
 	if p := got.problem(t); got.status != 504 || p.Code != api.CodeUnknownOutcome || !strings.Contains(p.Next, "Idempotency-Key") {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("a write with an unknown outcome = %d %s, want 504 that suggests Idempotency-Key", got.status, got.body)
 	}
 	r.node[n1].b.onApply = func(fsm.Proposal) error { return errors.New("the disk is on fire at /secret/path") }
 	got = r.admin(request{method: "POST", path: "/v1/tasks/sales/run"})
 	if p := got.problem(t); got.status != 500 || p.Code != api.CodeInternal || strings.Contains(string(got.body), "secret") {
-		t.Errorf("%d %s", got.status, got.body)
+		t.Errorf("a write with an internal error = %d %s, want 500 without the error's text", got.status, got.body)
 	}
 }
 
-func TestActors(t *testing.T) { synctest.Test(t, testActors) }
+func TestCommandsRecordWhoSentThemAndWhere(t *testing.T) {
+	synctest.Test(t, testCommandsRecordWhoSentThemAndWhere)
+}
 
-func testActors(t *testing.T) {
+func testCommandsRecordWhoSentThemAndWhere(t *testing.T) {
 	r := newTestCluster(t)
 	ctx := context.Background()
 	var seen []fsm.Actor
@@ -267,18 +290,20 @@ func testActors(t *testing.T) {
 		}
 	}
 	want := []fsm.Actor{
-		{Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n1, From: r.hub.IP()}, {Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n2, From: r.hub.IP()},
+		{Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n1, From: r.hub.IP()},
+		{Kind: fsm.ActorToken, ID: statetest.TokenID(r.tok.Admin), Via: n2, From: r.hub.IP()},
 		{Kind: fsm.ActorLocal, ID: "root", Via: n1}, {Kind: fsm.ActorLocal, ID: "root", Via: n2},
 	}
 	for i, a := range want {
 		if seen[i] != a {
-			t.Errorf("actor %d: %+v, want %+v", i, seen[i], a)
+			t.Errorf("command %d has the actor %+v, want %+v", i, seen[i], a)
 		}
 	}
 }
 
-// TestWriteWaitsForItsNode writes through a node whose state lags behind. When the response arrives, that node must have the write.
-func TestWriteWaitsForItsNode(t *testing.T) {
+// TestWriteWaitsUntilItsNodeHasAppliedIt writes through a node whose state lags behind. When the response arrives, that node must
+// have the write.
+func TestWriteWaitsUntilItsNodeHasAppliedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newTestCluster(t)
 		defer r.close()
@@ -289,59 +314,63 @@ func TestWriteWaitsForItsNode(t *testing.T) {
 		write := func(value string) <-chan reply {
 			done := make(chan reply, 1)
 			go func() {
-				done <- r.do(context.Background(), n2, rest.OriginTCP, request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "` + value + `"}`, token: r.tok.Admin})
+				done <- r.overTCP(n2, request{
+					method: "PUT", path: "/v1/settings/log.level", body: `{"value": "` + value + `"}`, token: r.tok.Admin,
+				})
 			}()
 			return done
 		}
 		done := write("debug")
 		time.Sleep(rest.CatchUpTimeout - time.Second)
 		if fsm.LogLevel.In(r.tr.FSM.View()) != "debug" || fsm.LogLevel.In(b.View()) == "debug" {
-			t.Fatal("it is not written, or the node does not lag: this test sees nothing")
+			t.Fatal("the write is not committed or the node does not lag; the test needs both")
 		}
 		select {
 		case got := <-done:
-			t.Fatalf("answered before the node shows it: %d %s", got.status, got.body)
+			t.Fatalf("the write returned %d %s before the node had applied it, want it to wait", got.status, got.body)
 		default:
 		}
 		b.behind.Store(nil)
 		close(news)
 		if got := <-done; got.status != 200 || !strings.Contains(string(got.body), "debug") {
-			t.Errorf("%d %s", got.status, got.body)
+			t.Errorf("the write after the node caught up = %d %s, want 200 with debug", got.status, got.body)
 		}
 		old = b.View().WithNewer(make(chan struct{}))
 		b.behind.Store(&old)
 		if got := <-write("warn"); got.status != 503 || got.problem(t).Code != api.CodeBehind {
-			t.Errorf("of a node that stays behind: %d %s", got.status, got.body)
+			t.Errorf("a write through a node that stays behind = %d %s, want 503 with the problem behind", got.status, got.body)
 		}
 		b.behind.Store(nil)
 	})
 }
 
-// TestBusyIsReported checks that every node reports an overloaded leader, and that nothing was
-// done.
-func TestBusyIsReported(t *testing.T) { synctest.Test(t, testBusyIsReported) }
+func TestEveryNodeReportsAnOverloadedLeader(t *testing.T) {
+	synctest.Test(t, testEveryNodeReportsAnOverloadedLeader)
+}
 
-func testBusyIsReported(t *testing.T) {
+func testEveryNodeReportsAnOverloadedLeader(t *testing.T) {
 	r := newTestCluster(t)
 	full := &consensus.NotSentError{Err: consensus.ErrBusy}
 	r.node[n1].b.onApply = func(fsm.Proposal) error { return full }
 	for _, id := range []peer.ID{n1, n2} {
-		got := r.do(context.Background(), id, rest.OriginTCP, request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "warn"}`, token: r.tok.Admin})
+		got := r.overTCP(id, request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "warn"}`, token: r.tok.Admin})
 		if p := got.problem(t); got.status != 503 || p.Code != api.CodeBusy || got.header.Get("Retry-After") != "1" || p.Next == "" {
-			t.Errorf("at %s: %d, Retry-After %q: %s", id, got.status, got.header.Get("Retry-After"), got.body)
+			t.Errorf("a write at %s = %d with Retry-After %q: %s; want 503 busy with Retry-After 1",
+				id, got.status, got.header.Get("Retry-After"), got.body)
 		}
 	}
 	_, err := r.node[n2].f.Apply(context.Background(), n1, localRun(1))
 	var not *consensus.NotSentError
 	if !errors.Is(err, consensus.ErrBusy) || !errors.As(err, &not) {
-		t.Errorf("a follower's own command: %v", err)
+		t.Errorf("Apply from a follower = %v, want NotSentError with ErrBusy", err)
 	}
 }
 
-// TestMaybeDone checks that an error says whether the write may have been applied.
-func TestMaybeDone(t *testing.T) { synctest.Test(t, testMaybeDone) }
+func TestErrorSaysWhetherWriteMayHaveBeenApplied(t *testing.T) {
+	synctest.Test(t, testErrorSaysWhetherWriteMayHaveBeenApplied)
+}
 
-func testMaybeDone(t *testing.T) {
+func testErrorSaysWhetherWriteMayHaveBeenApplied(t *testing.T) {
 	r := newTestCluster(t)
 	alone := &consensus.QuorumError{Reachable: 1, Voters: 3}
 	for _, tc := range []struct {
@@ -363,14 +392,17 @@ func testMaybeDone(t *testing.T) {
 		r.node[n1].b.onApply = func(fsm.Proposal) error { return tc.err }
 		got := r.admin(request{method: "PUT", path: "/v1/settings/log.level", body: `{"value": "warn"}`})
 		if p := got.problem(t); got.status != tc.status || p.Code != tc.code || p.MaybeDone != tc.maybeDone {
-			t.Errorf("%v: %d %s", tc.err, got.status, got.body)
+			t.Errorf("a write that fails with %v = %d %s, want %d %s, maybe done: %t",
+				tc.err, got.status, got.body, tc.status, tc.code, tc.maybeDone)
 		}
 	}
 }
 
-func TestBadBodies(t *testing.T) { synctest.Test(t, testBadBodies) }
+func TestMalformedRequestBodiesAreExplained(t *testing.T) {
+	synctest.Test(t, testMalformedRequestBodiesAreExplained)
+}
 
-func testBadBodies(t *testing.T) {
+func testMalformedRequestBodiesAreExplained(t *testing.T) {
 	r := newTestCluster(t)
 	cases := []struct {
 		name, body, contentType string
@@ -411,24 +443,24 @@ func testBadBodies(t *testing.T) {
 			}
 			got := r.admin(q)
 			if got.status != c.status {
-				t.Fatalf("%d, want %d: %s", got.status, c.status, got.body)
+				t.Fatalf("PUT = %d, want %d: %s", got.status, c.status, got.body)
 			}
 			if got.status == 200 {
 				return
 			}
 			if p := got.problem(t); !strings.Contains(p.Detail+" "+p.Next, c.says) {
-				t.Errorf("%s does not say %q", got.body, c.says)
+				t.Errorf("PUT = %s, want it to say %q", got.body, c.says)
 			}
 		})
 	}
 	if got := r.admin(request{method: "POST", path: "/v1/tasks/sales/resume", body: `{}`}); got.status != 400 {
-		t.Errorf("a body that is not taken: %d", got.status)
+		t.Errorf("a body on a route that takes none = %d, want 400", got.status)
 	}
 	if got := r.admin(request{method: "POST", path: "/v1/nodes/beta/drain"}); got.status != 200 {
-		t.Errorf("an optional body left out: %d %s", got.status, got.body)
+		t.Errorf("a request without its optional body = %d %s, want 200", got.status, got.body)
 	}
 	if r.tr.FSM.View().Task("t") == nil {
-		t.Error("the good one was not stored")
+		t.Error("the task is missing, want the valid body stored")
 	}
 }
 
@@ -457,12 +489,12 @@ func FuzzDecode(f *testing.F) {
 			v := reflect.New(typ)
 			if err := rest.DecodeJSON(b, v.Interface(), closed); err != nil {
 				if p, ok := err.(*api.Problem); !ok || p.Status != 400 || p.Detail == "" {
-					t.Fatalf("%T %v", err, err)
+					t.Fatalf("DecodeJSON = %T %v, want a problem with status 400 and a detail", err, err)
 				}
 				continue
 			}
 			if !json.Valid(b) {
-				t.Fatalf("accepted %q", b)
+				t.Fatalf("DecodeJSON accepted %q, want an error for invalid JSON", b)
 			}
 			again := reflect.New(typ)
 			out, err := json.Marshal(v.Interface())
@@ -470,7 +502,7 @@ func FuzzDecode(f *testing.F) {
 				continue // RFC 3339 cannot represent this year.
 			}
 			if err := rest.DecodeJSON(out, again.Interface(), closed); err != nil {
-				t.Fatalf("%s: own encoding %s of %q is refused: %v", typ, out, b, err)
+				t.Fatalf("DecodeJSON into %s of %s, the encoding of %q, = %v, want success", typ, out, b, err)
 			}
 		}
 	})

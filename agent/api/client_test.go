@@ -10,7 +10,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestAddresses(t *testing.T) {
+func TestClientAcceptsOnlySocketAndHTTPAddresses(t *testing.T) {
 	cases := []struct{ address, base, network, dial string }{
 		{"unix:/run/usher/usher.sock", "http://localhost", "unix", "/run/usher/usher.sock"},
 		{"unix:///run/usher/usher.sock", "http://localhost", "unix", "/run/usher/usher.sock"},
@@ -22,24 +22,25 @@ func TestAddresses(t *testing.T) {
 	for _, c := range cases {
 		base, network, dial, err := parseAddress(c.address)
 		if err != nil || base != c.base || network != c.network || dial != c.dial {
-			t.Errorf("%s: %q %q %q, %v", c.address, base, network, dial, err)
+			t.Errorf("parseAddress(%s) = %q %q %q, %v; want %q %q %q", c.address, base, network, dial, err, c.base, c.network, c.dial)
 		}
 	}
-	for _, bad := range []string{"", "unix:", "127.0.0.1:14748", "ftp://x", "http://", "http://u:p@x", "http://x/path", "http://x?q", "http://x#f", "http://x:port"} {
+	for _, bad := range []string{
+		"", "unix:", "127.0.0.1:14748", "ftp://x", "http://", "http://u:p@x", "http://x/path", "http://x?q", "http://x#f", "http://x:port",
+	} {
 		if _, err := NewClient(ClientConfig{Address: bad}); err == nil {
-			t.Errorf("%q is taken for an address", bad)
+			t.Errorf("NewClient(%q) succeeded, want an error", bad)
 		}
 	}
 }
 
-// TestTextIsSentAsItIs checks that invalid UTF-8 is rejected instead of being replaced with other characters.
-func TestTextIsSentAsItIs(t *testing.T) {
+func TestClientRejectsInvalidUTF8InsteadOfReplacingIt(t *testing.T) {
 	for text, want := range map[string]bool{
 		"Jörg": false, "J\xf6rg": true, "\uFFFD": false, `\ufffd`: false, `\`: false, "\"\n\xff": true, `\\` + "\xff": true,
 	} {
 		b, err := json.Marshal(SeatSpec{User: text})
 		if got := replacedText(b); got != want || err != nil {
-			t.Errorf("%q as %s: %v, %v", text, b, got, err)
+			t.Errorf("replacedText of %q, encoded as %s, = %v, %v; want %v", text, b, got, err, want)
 		}
 	}
 	c, err := NewClient(ClientConfig{Address: "http://usher.example", Dial: func(context.Context, string, string) (net.Conn, error) {
@@ -48,6 +49,6 @@ func TestTextIsSentAsItIs(t *testing.T) {
 	testkit.OK(t, err)
 	defer c.Close()
 	if _, err := c.AssignSeat(t.Context(), SeatSpec{User: "J\xf6rg"}); !errors.Is(err, ErrNotUTF8) {
-		t.Error(err)
+		t.Errorf("AssignSeat with invalid UTF-8 = %v, want ErrNotUTF8", err)
 	}
 }

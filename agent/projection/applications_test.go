@@ -23,7 +23,7 @@ func testProjection() *Projection {
 	return &Projection{Node: node.New("", fsm.New(fsm.Options{}).View(), time.Now, zerolog.Nop())}
 }
 
-func TestApplicationSettings(t *testing.T) {
+func TestApplicationSettingsOverrideTheClusters(t *testing.T) {
 	v := viewWith(t,
 		&fsm.SetSetting{Key: "session.idle_timeout", Value: "10m"}, &fsm.SetSetting{Key: "door.head_timeout", Value: "2m"},
 		&fsm.PutApplication{Application: fsm.Application{
@@ -33,26 +33,29 @@ func TestApplicationSettings(t *testing.T) {
 	shiny := v.Application("shiny")
 	got, err := testProjection().applicationSettings(v.For(shiny), shiny)
 	testkit.OK(t, err)
-	if got.Application.Name != "shiny" || got.Application.Maintenance != "Later." || got.Session.IdleTimeout != 10*time.Minute || got.Traffic.HeadTimeout != time.Minute {
-		t.Errorf("its settings: %+v", got)
+	if got.Application.Name != "shiny" || got.Application.Maintenance != "Later." || got.Session.IdleTimeout != 10*time.Minute ||
+		got.Traffic.HeadTimeout != time.Minute {
+		t.Errorf("applicationSettings = %+v, want its own name, maintenance text and head timeout, and the cluster's idle timeout", got)
 	}
 	cluster, err := testProjection().allSettings(v)
 	if err != nil || cluster.Application.Name != "" || cluster.Traffic.HeadTimeout != 2*time.Minute {
-		t.Errorf("the cluster's: %+v, %v", cluster, err)
+		t.Errorf("allSettings = %+v, %v; want the cluster's head timeout of 2m", cluster, err)
 	}
 	if d := LongestSession(v); d != 720*time.Hour {
-		t.Errorf("a session lasts %s at most", d)
+		t.Errorf("LongestSession = %s, want the application's 720h", d)
 	}
 	if own, all := engineTiming(v.For(shiny)).Timeout, engineTiming(v).Timeout; own != 9*time.Second || all != 2*time.Second {
-		t.Errorf("probes take %s and %s", own, all)
+		t.Errorf("the probe timeouts are %s for the application and %s for the cluster, want 9s and 2s", own, all)
 	}
 }
 
-// TestLookOfApplications checks that an application inherits the cluster's branding, and that an empty override removes it.
-func TestLookOfApplications(t *testing.T) {
+// TestApplicationInheritsOrOverridesBranding checks that an application inherits the cluster's branding, and that an empty
+// override removes it.
+func TestApplicationInheritsOrOverridesBranding(t *testing.T) {
 	const logo = "data:image/png;base64,iVBORw0KGgo="
 	v := viewWith(t,
-		&fsm.SetSetting{Key: "site.title", Value: "Example"}, &fsm.SetSetting{Key: "site.logo", Value: logo}, &fsm.SetSetting{Key: "site.colour", Value: "1a6b8c"},
+		&fsm.SetSetting{Key: "site.title", Value: "Example"}, &fsm.SetSetting{Key: "site.logo", Value: logo},
+		&fsm.SetSetting{Key: "site.colour", Value: "1a6b8c"},
 		&fsm.PutApplication{Application: fsm.Application{
 			Name: "shiny", Hosts: []string{"shiny.example"}, Engines: []string{"shiny*"},
 			Settings: []fsm.Pair{{Key: "site.title", Value: "Shiny"}, {Key: "site.logo"}, {Key: "site.notice", Value: "Call 4711"}},
@@ -64,12 +67,12 @@ func TestLookOfApplications(t *testing.T) {
 		"shiny.example:8443": {Title: "Shiny", Colour: "#1a6b8c", Notice: "Call 4711"},
 	} {
 		if diff := cmp.Diff(want, *all.LookAt(host)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", host, diff)
+			t.Errorf("LookAt(%s) differs (-want +got):\n%s", host, diff)
 		}
 	}
 }
 
-func TestValidateApplication(t *testing.T) {
+func TestUnsafeApplicationHeadersAndSettingsAreRejected(t *testing.T) {
 	p := testProjection()
 	for _, c := range []struct {
 		name string
@@ -82,24 +85,35 @@ func TestValidateApplication(t *testing.T) {
 		{"a bad probe", fsm.Application{Settings: []fsm.Pair{{Key: "engine.health_probe", Value: "healthz"}}}, "engine.health_probe"},
 		{"a bad pattern", fsm.Application{Settings: []fsm.Pair{{Key: "door.document_patterns", Value: "/doc/"}}}, "door.document_patterns"},
 		{"who the user is", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity", Value: "qliksense"}, {Key: "engine.identity_name", Value: `CORP\{name}`}}}, ""},
-		{"no directory", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity", Value: "qliksense"}, {Key: "engine.identity_name", Value: "{name}"}}}, "no user directory"},
+		{
+			"no directory",
+			fsm.Application{Settings: []fsm.Pair{
+				{Key: "engine.identity", Value: "qliksense"}, {Key: "engine.identity_name", Value: "{name}"},
+			}}, "no user directory",
+		},
 		{"no headers", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity", Value: "headers"}}}, "engine.identity_headers"},
 		{"a header that users send", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity_headers", Value: "X-User,Authorization"}}}, "Authorization"},
 		{"one name for all", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity_name", Value: "admin"}}}, "admin"},
 		{"a domain without a name", fsm.Application{Settings: []fsm.Pair{{Key: "engine.identity_domains", Value: "corp.example"}}}, "corp.example=CORP"},
-		{"everybody an admin", fsm.Application{Request: []fsm.Pair{{Key: "X-Webauth-User", Value: "admin"}}, Settings: []fsm.Pair{{Key: "engine.identity", Value: "grafana"}}}, "engine.identity"},
+		{
+			"everybody an admin",
+			fsm.Application{
+				Request:  []fsm.Pair{{Key: "X-Webauth-User", Value: "admin"}},
+				Settings: []fsm.Pair{{Key: "engine.identity", Value: "grafana"}},
+			}, "engine.identity",
+		},
 		{"the host", fsm.Application{Request: []fsm.Pair{{Key: "host", Value: "x"}}}, "header host"},
 		{"cookies", fsm.Application{Answer: []fsm.Pair{{Key: "Set-Cookie", Value: "x=1"}}}, "Set-Cookie"},
 		{"usher's", fsm.Application{Request: []fsm.Pair{{Key: "X-Usher-Session", Value: "x"}}}, "X-Usher-Session"},
 	} {
 		err := p.ValidateApplication(&c.a)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("ValidateApplication(%s) = %v, want an error with %q, or none if that is empty", c.name, err, c.want)
 		}
 	}
 }
 
-func TestOwners(t *testing.T) {
+func TestEngineOwnersAreMatchedOnceAndCached(t *testing.T) {
 	shiny := &fsm.Application{Name: "shiny", Engines: []string{"shiny*"}}
 	o := newOwners([]*fsm.Application{shiny})
 	all := map[string]string{"shiny": "shiny", "shiny-later": "shiny", "builtin": "", "": ""}
@@ -112,12 +126,11 @@ func TestOwners(t *testing.T) {
 		shiny.Engines = nil // the result is cached, so the patterns are not read again
 	}
 	if n := testing.AllocsPerRun(100, func() { o.name("shiny-later") }); n > 0 && !testtier.Race {
-		t.Errorf("%v allocations", n)
+		t.Errorf("a cached lookup allocates %v times, want 0", n)
 	}
 }
 
-// TestUsersOfApplications checks that a warning appears if even one application cannot identify its users.
-func TestUsersOfApplications(t *testing.T) {
+func TestApplicationThatCannotIdentifyUsersIsReported(t *testing.T) {
 	for _, c := range []struct {
 		name              string
 		cluster, own      string // user.source
@@ -138,22 +151,24 @@ func TestUsersOfApplications(t *testing.T) {
 			audience = w.Next
 		}
 		problem := identificationProblem(v, c.keys)
-		if !strings.HasPrefix(problem, c.problem) || !strings.HasPrefix(audience, c.audience) || (problem == "") != (c.problem == "") || (audience == "") != (c.audience == "") {
-			t.Errorf("%s: %q, %q", c.name, problem, audience)
+		if !strings.HasPrefix(problem, c.problem) || !strings.HasPrefix(audience, c.audience) || (problem == "") != (c.problem == "") ||
+			(audience == "") != (c.audience == "") {
+			t.Errorf("%s: the problem is %q and the advice %q, want the prefixes %q and %q",
+				c.name, problem, audience, c.problem, c.audience)
 		}
 	}
 }
 
-func TestDocumentsOfApplications(t *testing.T) {
+func TestDocumentKeysHaveTheApplicationsPrefix(t *testing.T) {
 	a := &fsm.Application{Name: "a"}
 	if diff := cmp.Diff([]string{"a:x", "a:y"}, a.DocumentKeys([]string{"x", "y"})); diff != "" {
-		t.Error(diff)
+		t.Errorf("DocumentKeys differs (-want +got):\n%s", diff)
 	}
 }
 
-// TestLimitsByDocumentOfAnApplication checks that an application's list uses plain document names, and the cluster's list
+// TestDocumentLimitsMatchWithTheApplicationsPrefix checks that an application's list uses plain document names, and the cluster's list
 // NAME:DOCUMENT.
-func TestLimitsByDocumentOfAnApplication(t *testing.T) {
+func TestDocumentLimitsMatchWithTheApplicationsPrefix(t *testing.T) {
 	const key = "session.idle_timeout_by_document"
 	for _, c := range []struct {
 		cluster, own string
@@ -171,14 +186,12 @@ func TestLimitsByDocumentOfAnApplication(t *testing.T) {
 		testkit.OK(t, err)
 		limits := set.Session.IdleByDocument
 		if fits := len(limits) == 1 && limits[0].Fits("bi:Kiosk-1"); fits != c.fits {
-			t.Errorf("%+v: fits %t", c, fits)
+			t.Errorf("with the cluster's limit %q and its own %q, bi:Kiosk-1 matches: %t, want %t", c.cluster, c.own, fits, c.fits)
 		}
 	}
 }
 
-// TestTaskOfAnApplication checks that task rules see the document key with its application prefix, and the application's session
-// limit.
-func TestTaskOfAnApplication(t *testing.T) {
+func TestTaskRulesSeeTheApplicationsKeyAndLimit(t *testing.T) {
 	v := viewWith(t, &fsm.SetSetting{Key: "engine.max_sessions", Value: "9"}, &fsm.PutApplication{Application: fsm.Application{
 		Name: "bi", Hosts: []string{"bi.example"}, Engines: []string{"bi*"}, Settings: []fsm.Pair{{Key: "engine.max_sessions", Value: "3"}},
 	}})
@@ -192,21 +205,23 @@ func TestTaskOfAnApplication(t *testing.T) {
 	for engine, want := range map[string]string{"app": "sales, false, 9", "bi-1": "bi:sales, true, 3"} {
 		got := p.taskTarget(&task, &fsm.Node{}, load, engine)
 		if s := fmt.Sprintf("%s, %t, %d", got.Document.Key, got.Engine.HoldsDocument, got.Engine.MaxSessions); s != want {
-			t.Errorf("%s: %s, want %s", engine, s, want)
+			t.Errorf("taskTarget(%s) has the key, loaded flag and limit %s, want %s", engine, s, want)
 		}
 	}
 	if all := enginesFor(&task, load, v.Applications()); !slices.Equal(all, []string{"app"}) {
-		t.Errorf("without a name it runs on %q", all)
+		t.Errorf("enginesFor a task that names no engine = %q, want only app", all)
 	}
 }
 
-// TestOptionsAreOff checks that optional door features are disabled unless configured, so that they cause no allocations. See
-// TestFastPathAllocatesNothing in package door.
-func TestOptionsAreOff(t *testing.T) {
-	v := viewWith(t, &fsm.SetSetting{Key: "user.forward_url", Value: "https://auth.example"}, &fsm.SetSetting{Key: "door.rate_burst", Value: "5"})
+// TestOptionalDoorFeaturesAreOffByDefault checks that optional door features are disabled unless configured, so that they cause no
+// allocations. See TestFastPathAllocatesNothing in package door.
+func TestOptionalDoorFeaturesAreOffByDefault(t *testing.T) {
+	v := viewWith(t, &fsm.SetSetting{Key: "user.forward_url", Value: "https://auth.example"},
+		&fsm.SetSetting{Key: "door.rate_burst", Value: "5"})
 	s, err := testProjection().allSettings(v)
 	testkit.OK(t, err)
-	if s.Guard != nil || s.Rewrite != nil || s.Compress || s.HSTS != 0 || s.HSTSSubdomains || s.PublicPort != 0 || !reflect.ValueOf(s.User).IsZero() {
-		t.Errorf("%+v", s)
+	if s.Guard != nil || s.Rewrite != nil || s.Compress || s.HSTS != 0 || s.HSTSSubdomains || s.PublicPort != 0 ||
+		!reflect.ValueOf(s.User).IsZero() {
+		t.Errorf("allSettings = %+v, want all optional features off", s)
 	}
 }

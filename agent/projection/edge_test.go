@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestEdgeSettings(t *testing.T) {
+func TestInvalidEdgeSettingsAreRejected(t *testing.T) {
 	var many []string
 	for i := range 17 {
 		many = append(many, fmt.Sprint("edge:", i+1))
@@ -21,7 +21,7 @@ func TestEdgeSettings(t *testing.T) {
 	} {
 		for value, valid := range values {
 			if err := validateSetting(key, value); (err == nil) != valid || strings.Contains(fmt.Sprint(err), "xxx") {
-				t.Errorf("%s=%q: %v", key, value, err)
+				t.Errorf("validateSetting(%s, %q) = %v, want valid: %t, and no secret in the error", key, value, err, valid)
 			}
 		}
 	}

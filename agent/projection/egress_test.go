@@ -16,9 +16,9 @@ import (
 	"github.com/ushercluster/usher/transport"
 )
 
-// dials records where it was asked to connect. It only connects to the test's own server, so that a broken
+// recordingDialer records where it was asked to connect. It only connects to the test's own server, so that a broken
 // guard cannot make the test reach a real metadata service.
-type dials struct {
+type recordingDialer struct {
 	transport.System
 	server string // host:port
 
@@ -26,7 +26,7 @@ type dials struct {
 	to []string
 }
 
-func (d *dials) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+func (d *recordingDialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	d.mu.Lock()
 	d.to = append(d.to, addr)
 	d.mu.Unlock()
@@ -36,22 +36,21 @@ func (d *dials) DialContext(ctx context.Context, network, addr string) (net.Conn
 	return d.System.DialContext(ctx, network, addr)
 }
 
-// TestNoProxyGoesThere checks that a forbidden address cannot be reached through a proxy either.
-func TestNoProxyGoesThere(t *testing.T) {
+func TestForbiddenAddressIsRefusedThroughAProxy(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "https://[::ffff:169.254.169.254]/keys", nil)
 	var forbidden *egress.ForbiddenError
-	if _, err := guardedClient(egress.New(&dials{})).Transport.(*http.Transport).Proxy(r); !errors.As(err, &forbidden) {
-		t.Errorf("%v", err)
+	if _, err := guardedClient(egress.New(&recordingDialer{})).Transport.(*http.Transport).Proxy(r); !errors.As(err, &forbidden) {
+		t.Errorf("Proxy for the metadata address = %v, want ForbiddenError", err)
 	}
 }
 
-// TestRedirectToMetadata checks that a JWT key server cannot redirect the agent to the cloud metadata service, even if redirects
-// were followed.
-func TestRedirectToMetadata(t *testing.T) {
+// TestKeyServerCannotRedirectToCloudMetadata checks that a JWT key server cannot redirect the agent to the cloud metadata service,
+// even if redirects were followed.
+func TestKeyServerCannotRedirectToCloudMetadata(t *testing.T) {
 	s := httptest.NewServer(http.RedirectHandler("http://169.254.169.254/latest/meta-data/", http.StatusFound))
 	defer s.Close()
 	for _, follow := range []bool{false, true} {
-		d := &dials{server: s.Listener.Addr().String()}
+		d := &recordingDialer{server: s.Listener.Addr().String()}
 		client := guardedClient(egress.New(d))
 		if follow {
 			client.CheckRedirect = nil
@@ -60,15 +59,15 @@ func TestRedirectToMetadata(t *testing.T) {
 		var forbidden *egress.ForbiddenError
 		switch {
 		case follow && !errors.As(err, &forbidden):
-			t.Errorf("followed: %v", err)
+			t.Errorf("Get that follows the redirect = %v, want ForbiddenError", err)
 		case !follow && (err != nil || resp.StatusCode != http.StatusFound):
-			t.Errorf("not followed: %v, %v", resp, err)
+			t.Errorf("Get that does not follow the redirect = %v, %v; want 302", resp, err)
 		}
 		if resp != nil {
 			_ = resp.Body.Close() // the body was only read, so the error does not matter
 		}
 		if diff := cmp.Diff([]string{strings.TrimPrefix(s.URL, "http://")}, d.to); diff != "" {
-			t.Errorf("follow %t: dialled (-want +got):\n%s", follow, diff)
+			t.Errorf("with follow %t the dialed addresses differ (-want +got):\n%s", follow, diff)
 		}
 	}
 }

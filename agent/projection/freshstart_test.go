@@ -41,8 +41,8 @@ import (
 
 const testNode = peer.ID("aaaaaaaaaaaaaaaa")
 
-// world is a replicated state with everything that a projection needs around it. It has no network.
-type world struct {
+// fakeAgent is a replicated state with everything that a projection needs around it. It has no network.
+type fakeAgent struct {
 	awaitBoot uint64
 	t         *testing.T
 	rng       *rand.Rand
@@ -57,13 +57,16 @@ type world struct {
 	history   []string
 }
 
-func newWorld(t *testing.T, seed uint64) *world {
+func newFakeAgent(t *testing.T, seed uint64) *fakeAgent {
 	t.Helper()
-	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 0)), state: fsm.New(fsm.Options{}), now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
+	w := &fakeAgent{
+		t: t, rng: rand.New(rand.NewPCG(seed, 0)), state: fsm.New(fsm.Options{}), now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC),
+	}
 	w.sealKey = must(pki.NewSealKey(crand.Reader))
 	w.probes = []string{"Ada", "shiny", "Bearer " + signedToken(0), signedToken(1)}
 	w.mustApply(&fsm.InitCluster{UUID: "1", Name: "test", Node: fsm.Node{
-		ID: testNode, Name: "n1", Class: peer.ClassServer, Weight: peer.DefaultWeight, Addr: "10.0.0.1:14747", FeatureLevel: fsm.FeatureLevel,
+		ID: testNode, Name: "n1", Class: peer.ClassServer, Weight: peer.DefaultWeight,
+		Addr: "10.0.0.1:14747", FeatureLevel: fsm.FeatureLevel,
 		Engines: []string{"builtin", "shiny"},
 	}})
 	w.dataKeys = []pki.DataKey{must(pki.NewDataKey(crand.Reader))}
@@ -78,9 +81,9 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func (w *world) View() fsm.View { return w.state.View() }
+func (w *fakeAgent) View() fsm.View { return w.state.View() }
 
-func (w *world) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
+func (w *fakeAgent) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
 	w.serial++
 	item := fsm.Item{Command: must(fsm.Encode(p.Command))}
 	binary.BigEndian.PutUint64(item.ID[:], w.serial)
@@ -88,43 +91,45 @@ func (w *world) Apply(_ context.Context, p fsm.Proposal) (fsm.Result, error) {
 	return result, result.Err()
 }
 
-func (w *world) mustApply(commands ...fsm.Command) {
+func (w *fakeAgent) mustApply(commands ...fsm.Command) {
 	w.t.Helper()
 	for _, c := range commands {
 		if _, err := w.Apply(w.t.Context(), fsm.Proposal{Command: c}); err != nil {
-			w.t.Fatalf("%T: %v", c, err)
+			w.t.Fatalf("Apply(%T) = %v, want success", c, err)
 		}
 	}
 }
 
-func (w *world) Peers() []peer.Peer {
+func (w *fakeAgent) Peers() []peer.Peer {
 	engines := []peer.EngineLoad{{Name: "builtin", Documents: []string{"Sales"}}, {Name: "shiny", Documents: []string{"Plan"}}}
 	return []peer.Peer{{ID: testNode, Status: peer.StatusAlive, Load: peer.Load{Engines: engines}}}
 }
 
-func (w *world) Subscribe() (<-chan struct{}, func()) { return nil, func() {} }
+func (w *fakeAgent) Subscribe() (<-chan struct{}, func()) { return nil, func() {} }
 
 var errNoNetwork = errors.New("this test has no network")
 
-func (w *world) DialContext(context.Context, string, string) (net.Conn, error) {
+func (w *fakeAgent) DialContext(context.Context, string, string) (net.Conn, error) {
 	time.Sleep(w.delay)
 	return nil, errNoNetwork
 }
 
-func (w *world) LookupHost(context.Context, string) ([]string, error) {
+func (w *fakeAgent) LookupHost(context.Context, string) ([]string, error) {
 	time.Sleep(w.delay)
 	return nil, errNoNetwork
 }
 
 // start builds a projection as a starting agent does. It shows the view first until it is given the live state.
-func (w *world) start(first fsm.View) *Projection {
+func (w *fakeAgent) start(first fsm.View) *Projection {
 	secrets, log := vault.New(testNode, w.sealKey), zerolog.Nop()
 	var engines []*engine.Engine
 	for _, name := range []string{"builtin", "shiny"} {
-		engines = append(engines, must(engine.New(must(engine.ParseFlag(name+"=http://127.0.0.1:1")), engine.Options{Dial: w.DialContext, Now: func() time.Time { return time.Unix(0, 0) }})))
+		options := engine.Options{Dial: w.DialContext, Now: func() time.Time { return time.Unix(0, 0) }}
+		engines = append(engines, must(engine.New(must(engine.ParseFlag(name+"=http://127.0.0.1:1")), options)))
 	}
 	p := New(Config{
-		Node: node.New(testNode, first, func() time.Time { return w.now }, log), Gossip: w, Leader: func() peer.ID { return testNode }, AwaitBoot: w.awaitBoot,
+		Node: node.New(testNode, first, func() time.Time { return w.now }, log), Gossip: w,
+		Leader: func() peer.ID { return testNode }, AwaitBoot: w.awaitBoot,
 		Port: new(transport.Port), Egress: egress.New(w), Vault: secrets, Engines: engines, Level: logs.NewLevel(zerolog.InfoLevel),
 		Ring: vault.NewRing(secrets, vault.CookieKeyPrefix, log), PassRing: vault.NewRing(secrets, vault.PassKeyPrefix, log),
 	})
@@ -133,10 +138,11 @@ func (w *world) start(first fsm.View) *Projection {
 }
 
 // describe returns the configuration in force as lines of text.
-func (w *world) describe(p *Projection, withSignOuts bool) []string {
+func (w *fakeAgent) describe(p *Projection, withSignOuts bool) []string {
 	d := &dumper{probes: w.probes, seen: map[visited]string{}, skip: map[string]bool{
 		// What the configuration is built from, and the bookkeeping that this test is there to check.
-		"Projection.Node": true, "Projection.gossip": true, "Projection.vault": true, "Projection.inputs": true, "Projection.opened": true, "Ring.vault": true, "Guard.nw": true,
+		"Projection.Node": true, "Projection.gossip": true, "Projection.vault": true, "Projection.inputs": true,
+		"Projection.opened": true, "Ring.vault": true, "Guard.nw": true,
 		// A rate limit, which the probes set off.
 		"KeyStore.lastMissing": true,
 		// Lists are built on demand; they are requested below.
@@ -157,7 +163,7 @@ func (w *world) describe(p *Projection, withSignOuts bool) []string {
 }
 
 // checkAgainstFreshStart fails if the running projection differs from one that is built now.
-func (w *world) checkAgainstFreshStart(running *Projection) {
+func (w *fakeAgent) checkAgainstFreshStart(running *Projection) {
 	w.t.Helper()
 	fresh := w.start(w.View())
 	got, want := w.describe(running, fresh.SignOuts() != nil), w.describe(fresh, fresh.SignOuts() != nil)
@@ -168,18 +174,20 @@ func (w *world) checkAgainstFreshStart(running *Projection) {
 		a = slices.DeleteFunc(slices.Clone(a), func(line string) bool { return slices.Contains(b, line) })
 		return strings.Join(a[:min(len(a), 6)], "\n")
 	}
-	w.t.Fatalf("after\n%s\nonly the running agent has\n%s\nonly a fresh one has\n%s", strings.Join(w.history[max(0, len(w.history)-5):], "\n"), only(got, want), only(want, got))
+	w.t.Fatalf("the running agent differs from a fresh one, want them equal, after\n%s\nonly running:\n%s\nonly fresh:\n%s",
+		strings.Join(w.history[max(0, len(w.history)-5):], "\n"), only(got, want), only(want, got))
 }
 
-// TestRunningEqualsFreshStart: after any sequence of changes, an agent that has been running has the same configuration as one
-// that starts now. A difference means that a cache has missed one of its inputs.
-func TestRunningEqualsFreshStart(t *testing.T) {
+// TestRunningConfigurationEqualsFreshStart: after any sequence of changes, an agent that has been running has the same
+// configuration as one that starts now. A difference means that a cache has missed one of its inputs.
+func TestRunningConfigurationEqualsFreshStart(t *testing.T) {
 	for seed := range uint64(testtier.Size(4, 20)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			w := newWorld(t, seed)
+			w := newFakeAgent(t, seed)
 			running := w.start(w.View())
 			if seed%2 == 1 { // it takes several changes until users sign in, so half of the runs begin there
-				w.mustApply(corp, &fsm.SetSetting{Key: signInProvider, Value: "corp"}, &fsm.SetSetting{Key: signInURL, Value: "https://bi.example"},
+				w.mustApply(corp, &fsm.SetSetting{Key: signInProvider, Value: "corp"},
+					&fsm.SetSetting{Key: signInURL, Value: "https://bi.example"},
 					&fsm.SetSetting{Key: "user.source", Value: "sign-in"}, &fsm.SetSetting{Key: "engine.identity", Value: "grafana-jwt"})
 			}
 			for range testtier.Size(40, 200) {
@@ -205,21 +213,22 @@ func TestRunningEqualsFreshStart(t *testing.T) {
 	}
 }
 
-// TestChangesThatWereOnceMissed runs sequences that are too specific for the random test to find with few seeds.
-func TestChangesThatWereOnceMissed(t *testing.T) {
+// TestCachesFollowProviderAndKeyChanges runs sequences that are too specific for the random test to find with few seeds.
+func TestCachesFollowProviderAndKeyChanges(t *testing.T) {
 	set := func(key, value string) fsm.Command { return &fsm.SetSetting{Key: key, Value: value} }
-	for name, steps := range map[string]func(*world) []fsm.Command{
-		"another provider is selected": func(*world) []fsm.Command {
+	for name, steps := range map[string]func(*fakeAgent) []fsm.Command{
+		"another provider is selected": func(*fakeAgent) []fsm.Command {
 			own := fsm.Provider{Name: "own", Kind: fsm.ProviderLocal, Allow: []string{"everybody"}}
 			return []fsm.Command{
-				corp, set(signInURL, "https://bi.example"), set(signInProvider, "corp"), &fsm.PutProvider{Provider: own}, set(signInProvider, "own"),
+				corp, set(signInURL, "https://bi.example"), set(signInProvider, "corp"),
+				&fsm.PutProvider{Provider: own}, set(signInProvider, "own"),
 				&fsm.RemoveProvider{Name: "corp"},
 			}
 		},
-		"a new secret arrives before its data key": func(w *world) []fsm.Command {
+		"a new secret arrives before its data key": func(w *fakeAgent) []fsm.Command {
 			return []fsm.Command{w.tokenSecret(0), w.nextDataKey(), w.tokenSecret(1), w.nextDataKey()}
 		},
-		"the key that signs for engines is replaced": func(w *world) []fsm.Command {
+		"the key that signs for engines is replaced": func(w *fakeAgent) []fsm.Command {
 			return []fsm.Command{
 				set("engine.identity", "grafana-jwt"), w.putSecret(vault.AssertionKeyPrefix+"0001", signingKeys()[0]),
 				w.putSecret(vault.AssertionKeyPrefix+"0002", signingKeys()[1]), &fsm.RemoveSecret{Name: vault.AssertionKeyPrefix + "0001"},
@@ -227,7 +236,7 @@ func TestChangesThatWereOnceMissed(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, 0)
+			w := newFakeAgent(t, 0)
 			running := w.start(w.View())
 			for _, c := range steps(w) {
 				w.mustApply(c)
@@ -238,10 +247,10 @@ func TestChangesThatWereOnceMissed(t *testing.T) {
 	}
 }
 
-func pick[T any](w *world, from ...T) T { return from[w.rng.IntN(len(from))] }
+func pick[T any](w *fakeAgent, from ...T) T { return from[w.rng.IntN(len(from))] }
 
 // change applies one random command that the admin API and the state both accept.
-func (w *world) change(p *Projection) {
+func (w *fakeAgent) change(p *Projection) {
 	for {
 		c, err := w.command(), error(nil)
 		switch c := c.(type) {
@@ -260,29 +269,34 @@ func (w *world) change(p *Projection) {
 	}
 }
 
-func (w *world) command() fsm.Command {
+func (w *fakeAgent) command() fsm.Command {
 	application, group := pick(w, "wiki", "blog"), pick(w, "finance", "Board")
 	name, provider := pick(w, "a", "b"), pick(w, "corp", "own")
 	return pick(w,
-		w.anySetting, w.anySetting, w.cachedSetting, w.cachedSetting, w.cachedSetting, w.provider, w.application, w.ringKey, w.nextDataKey, w.userToken,
+		w.anySetting, w.anySetting, w.cachedSetting, w.cachedSetting, w.cachedSetting, w.provider, w.application,
+		w.ringKey, w.nextDataKey, w.userToken,
 		func() fsm.Command { return &fsm.SetSetting{Key: signInProvider, Value: provider} },
 		func() fsm.Command { return &fsm.UnsetSetting{Key: pick(w, append(cachedSettings(), userSecret)...)} },
 		func() fsm.Command { return w.tokenSecret(w.rng.IntN(2)) },
 		func() fsm.Command {
 			return &fsm.PutGrant{Grant: fsm.Grant{
-				Name: name, Application: pick(w, "", application), Document: pick(w, "Sales*", "plan"), To: []string{pick(w, "group:"+group, "user:Ada", "anyone")},
+				Name: name, Application: pick(w, "", application), Document: pick(w, "Sales*", "plan"),
+				To: []string{pick(w, "group:"+group, "user:Ada", "anyone")},
 			}}
 		},
 		func() fsm.Command {
 			return &fsm.PutRule{Rule: fsm.Rule{
-				Name: name, Resource: pick(w, "Sales", "*"), Condition: pick(w, "true", `engine.name == "shiny"`), Action: pick(w, fsm.RuleOpen, fsm.RuleRun),
+				Name: name, Resource: pick(w, "Sales", "*"), Condition: pick(w, "true", `engine.name == "shiny"`),
+				Action: pick(w, fsm.RuleOpen, fsm.RuleRun),
 			}}
 		},
 		func() fsm.Command {
-			return pick[fsm.Command](w, &fsm.RemoveProvider{Name: provider}, &fsm.RemoveApplication{Name: application}, &fsm.RemoveGrant{Name: name}, &fsm.RemoveRule{Name: name})
+			return pick[fsm.Command](w, &fsm.RemoveProvider{Name: provider}, &fsm.RemoveApplication{Name: application},
+				&fsm.RemoveGrant{Name: name}, &fsm.RemoveRule{Name: name})
 		},
 		func() fsm.Command {
-			return pick[fsm.Command](w, &fsm.PutSeatGroup{Group: strings.ToLower(group), Seats: pick(w, true, false)}, &fsm.SignOutUser{User: "Ada"},
+			return pick[fsm.Command](w,
+				&fsm.PutSeatGroup{Group: strings.ToLower(group), Seats: pick(w, true, false)}, &fsm.SignOutUser{User: "Ada"},
 				&fsm.EndPass{User: "ben", Pass: w.serial}, &fsm.LogOut{Of: w.serial})
 		},
 	)()
@@ -291,7 +305,8 @@ func (w *world) command() fsm.Command {
 // sampleTexts returns values for settings whose type does not tell which are valid.
 func sampleTexts() map[string][]string {
 	return map[string][]string{
-		signInProvider: {"corp", "own"}, signInURL: {"https://bi.example", "https://login.example"}, signInHosts: {"a.example", "*.b.example"},
+		signInProvider: {"corp", "own"}, signInURL: {"https://bi.example", "https://login.example"},
+		signInHosts:  {"a.example", "*.b.example"},
 		signInFrames: {"https://intranet.example", "https://shop.example"}, signInConsoles: {"https://bi1.example", "https://bi2.example"},
 		"sign_in.roles": {"group:finance=admin", "group:ops=viewer"}, forwardURL: {"https://auth.example/a", "https://auth.example/b"},
 		"user.jwt_keys": {"https://keys.example/a", "https://keys.example/b"}, "user.jwt_algorithms": {"HS256", "HS256,RS256"},
@@ -304,17 +319,19 @@ func sampleTexts() map[string][]string {
 // cachedSettings returns the settings from which objects are built that outlive a change of other settings.
 func cachedSettings() []string {
 	return []string{
-		signInProvider, signInURL, signInHosts, forwardURL, egress.Setting, "user.source", "user.ignore_case", "user.jwt_keys", "user.jwt_algorithms",
-		"document.ignore_case", "sign_in.access", "sign_in.jwt", "sign_in.roles", "engine.identity", "engine.health_probe", "portal.enabled", "log.level",
+		signInProvider, signInURL, signInHosts, forwardURL, egress.Setting, "user.source", "user.ignore_case",
+		"user.jwt_keys", "user.jwt_algorithms",
+		"document.ignore_case", "sign_in.access", "sign_in.jwt", "sign_in.roles", "engine.identity",
+		"engine.health_probe", "portal.enabled", "log.level",
 	}
 }
 
 // anySetting draws from the schema, so it covers settings that are added later.
-func (w *world) anySetting() fsm.Command { return w.setting(pick(w, fsm.Schema()...).Key) }
+func (w *fakeAgent) anySetting() fsm.Command { return w.setting(pick(w, fsm.Schema()...).Key) }
 
-func (w *world) cachedSetting() fsm.Command { return w.setting(pick(w, cachedSettings()...)) }
+func (w *fakeAgent) cachedSetting() fsm.Command { return w.setting(pick(w, cachedSettings()...)) }
 
-func (w *world) setting(key string) *fsm.SetSetting {
+func (w *fakeAgent) setting(key string) *fsm.SetSetting {
 	spec, _ := fsm.SchemaOf(key)
 	values := sampleTexts()[key]
 	switch {
@@ -333,7 +350,7 @@ func (w *world) setting(key string) *fsm.SetSetting {
 	return &fsm.SetSetting{Key: key, Value: pick(w, values...)}
 }
 
-func (w *world) provider() fsm.Command {
+func (w *fakeAgent) provider() fsm.Command {
 	name, host := pick(w, "corp", "own"), pick(w, "one.example", "two.example")
 	c := &fsm.PutProvider{Provider: pick(w,
 		fsm.Provider{Kind: fsm.ProviderLocal},
@@ -352,10 +369,14 @@ func (w *world) provider() fsm.Command {
 	return c
 }
 
-func (w *world) application() fsm.Command {
+func (w *fakeAgent) application() fsm.Command {
 	name := pick(w, "wiki", "blog")
-	a := fsm.Application{Name: name, Hosts: []string{pick(w, name+".example", "bi.example/"+name+"/")}, Engines: []string{pick(w, "shiny", "builtin", name)}}
-	for _, key := range []string{"engine.health_probe", "engine.identity", "portal.enabled", "sign_in.access", "sign_in.jwt", signInURL, forwardURL, "user.source"} {
+	a := fsm.Application{
+		Name: name, Hosts: []string{pick(w, name+".example", "bi.example/"+name+"/")}, Engines: []string{pick(w, "shiny", "builtin", name)},
+	}
+	for _, key := range []string{
+		"engine.health_probe", "engine.identity", "portal.enabled", "sign_in.access", "sign_in.jwt", signInURL, forwardURL, "user.source",
+	} {
 		if w.rng.IntN(3) == 0 {
 			a.Settings = append(a.Settings, fsm.Pair{Key: key, Value: w.setting(key).Value})
 		}
@@ -363,13 +384,15 @@ func (w *world) application() fsm.Command {
 	return &fsm.PutApplication{Application: a}
 }
 
-func (w *world) userToken() fsm.Command {
+func (w *fakeAgent) userToken() fsm.Command {
 	if all := w.View().UserTokens(); len(all) > 0 && pick(w, true, false) {
 		return &fsm.RevokeUserToken{ID: pick(w, all...).ID}
 	}
 	_, id, hash, err := pki.NewUserToken(bytes.NewReader(bytes.Repeat(fmt.Append(nil, w.serial, "."), 64)))
 	must(0, err)
-	return &fsm.CreateUserToken{Token: fsm.UserToken{ID: id, Hash: hash[:], User: "Ada", Application: fsm.DefaultApplication, Expires: fsm.StampOf(w.now.Add(time.Hour))}}
+	return &fsm.CreateUserToken{Token: fsm.UserToken{
+		ID: id, Hash: hash[:], User: "Ada", Application: fsm.DefaultApplication, Expires: fsm.StampOf(w.now.Add(time.Hour)),
+	}}
 }
 
 // signingKeys are short, because the test signs often and never verifies.
@@ -381,8 +404,9 @@ var signingKeys = sync.OnceValue(func() (keys [2][]byte) {
 })
 
 // ringKey adds or removes a key for session cookies, sign-in cookies or identity assertions.
-func (w *world) ringKey() fsm.Command {
-	prefix, number := pick(w, vault.CookieKeyPrefix, vault.PassKeyPrefix, vault.AssertionKeyPrefix, vault.AssertionCertificatePrefix), w.rng.IntN(2)
+func (w *fakeAgent) ringKey() fsm.Command {
+	prefix, number := pick(w, vault.CookieKeyPrefix, vault.PassKeyPrefix, vault.AssertionKeyPrefix,
+		vault.AssertionCertificatePrefix), w.rng.IntN(2)
 	name := fmt.Sprintf("%s%04d", prefix, number+1)
 	switch {
 	case w.View().Secret(name) != nil:
@@ -394,7 +418,7 @@ func (w *world) ringKey() fsm.Command {
 }
 
 // nextDataKey adds a data key that the node cannot open yet, or gives the node its copy.
-func (w *world) nextDataKey() fsm.Command {
+func (w *fakeAgent) nextDataKey() fsm.Command {
 	if w.withheld = !w.withheld; !w.withheld {
 		return w.wrapNewest()
 	}
@@ -402,22 +426,24 @@ func (w *world) nextDataKey() fsm.Command {
 	return &fsm.PutDataKey{KeyID: uint64(len(w.dataKeys)), Wraps: []fsm.Wrap{{Node: testNode, Sealed: []byte("not yet")}}}
 }
 
-func (w *world) wrapNewest() fsm.Command {
+func (w *fakeAgent) wrapNewest() fsm.Command {
 	id := uint64(len(w.dataKeys))
-	return &fsm.PutDataKey{KeyID: id, Wraps: []fsm.Wrap{{Node: testNode, Sealed: must(pki.Wrap(w.sealKey.Public(), w.dataKeys[id-1], vault.WrapInfo(id)))}}}
+	return &fsm.PutDataKey{
+		KeyID: id, Wraps: []fsm.Wrap{{Node: testNode, Sealed: must(pki.Wrap(w.sealKey.Public(), w.dataKeys[id-1], vault.WrapInfo(id)))}},
+	}
 }
 
-func (w *world) seal(name string, plain []byte) (keyID uint64, sealed []byte) {
+func (w *fakeAgent) seal(name string, plain []byte) (keyID uint64, sealed []byte) {
 	keyID = uint64(len(w.dataKeys))
 	return keyID, must(vault.Seal(w.dataKeys[keyID-1], keyID, name, plain)).Sealed
 }
 
-func (w *world) putSecret(name string, plain []byte) fsm.Command {
+func (w *fakeAgent) putSecret(name string, plain []byte) fsm.Command {
 	id, sealed := w.seal(name, plain)
 	return &fsm.PutSecret{Name: name, KeyID: id, Sealed: sealed}
 }
 
-func (w *world) tokenSecret(n int) fsm.Command {
+func (w *fakeAgent) tokenSecret(n int) fsm.Command {
 	id, sealed := w.seal(fsm.SettingSecret(userSecret), sharedSecret(n))
 	return &fsm.SealSetting{Key: userSecret, KeyID: id, Sealed: sealed}
 }
@@ -433,34 +459,35 @@ func signedToken(n int) string {
 	return text + "." + encode(mac.Sum(nil))
 }
 
-// TestUnusableSettings checks that an agent reports stored settings that it cannot use. After a restart, it must not fall back on
-// the defaults, which admit all users.
-func TestUnusableSettings(t *testing.T) {
-	w := newWorld(t, 0)
+// TestUnusableSettingsAreReportedAndFailClosed checks that an agent reports stored settings that it cannot use. After a restart,
+// it must not fall back on the defaults, which admit all users.
+func TestUnusableSettingsAreReportedAndFailClosed(t *testing.T) {
+	w := newFakeAgent(t, 0)
 	w.mustApply(&fsm.SetSetting{Key: "user.source", Value: "sign-in"})
 	running := w.start(w.View())
 	w.mustApply(&fsm.SetSetting{Key: "door.websocket_origins", Value: "a/b"}) // as a release with another syntax might
 	running.refresh(w.View())
 	fresh := w.start(w.View())
-	if running.Settings().SignIn == nil || !slices.Contains(w.describe(fresh, false), `projection.settings.Application.closed.Status = 503`) {
-		t.Error("users come in without signing in")
+	if running.Settings().SignIn == nil ||
+		!slices.Contains(w.describe(fresh, false), `projection.settings.Application.closed.Status = 503`) {
+		t.Error("with an unusable setting, users get in without signing in; want sign-in kept, and 503 after a restart")
 	}
 	warns := func(p *Projection) bool {
 		return strings.Contains(strings.Join(p.Notices.List(w.now), "\n"), "door.websocket_origins")
 	}
 	if !warns(running) || !warns(fresh) {
-		t.Error("status does not name the setting")
+		t.Error("the notices lack door.websocket_origins, want it named by both agents")
 	}
 	w.mustApply(&fsm.UnsetSetting{Key: "door.websocket_origins"})
 	fresh.refresh(w.View())
 	w.checkAgainstFreshStart(fresh)
 }
 
-// TestNoNoticeOfRemovedKeys checks that a key download that fails after its address was unset leaves no warning. Nothing would ever
-// clear it.
-func TestNoNoticeOfRemovedKeys(t *testing.T) {
+// TestFailedDownloadOfUnsetKeysLeavesNoNotice checks that a key download that fails after its address was unset leaves no warning.
+// Nothing would ever clear it.
+func TestFailedDownloadOfUnsetKeysLeavesNoNotice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 0)
+		w := newFakeAgent(t, 0)
 		w.delay = time.Second
 		w.mustApply(&fsm.SetSetting{Key: "user.source", Value: "jwt"}, &fsm.SetSetting{Key: "user.jwt_keys", Value: "https://keys.example"})
 		running := w.start(w.View())
@@ -476,12 +503,14 @@ func TestNoNoticeOfRemovedKeys(t *testing.T) {
 // A node without a cached state replays history. Its door must not admit users by old rules, or take the sessions of nodes that
 // it does not know yet.
 func TestDoorIsClosedWhileHistoryIsReplayed(t *testing.T) {
-	w := newWorld(t, 1)
+	w := newFakeAgent(t, 1)
 	w.awaitBoot = 2
 	p := w.start(w.View())
 	for boot, want := range []bool{false, false, true} {
 		if boot > 0 {
-			w.mustApply(&fsm.ReportNode{ID: testNode, Addr: "10.0.0.1:14747", FeatureLevel: fsm.FeatureLevel, Boot: uint64(boot), Nonce: make([]byte, 16)})
+			w.mustApply(&fsm.ReportNode{
+				ID: testNode, Addr: "10.0.0.1:14747", FeatureLevel: fsm.FeatureLevel, Boot: uint64(boot), Nonce: make([]byte, 16),
+			})
 			p.refresh(w.View())
 		}
 		opened := false
@@ -490,7 +519,8 @@ func TestDoorIsClosedWhileHistoryIsReplayed(t *testing.T) {
 			opened = true
 		default:
 		}
-		if hasDirectory, hasSettings := p.Directory() != nil, p.Settings() == p.settings.Load(); hasDirectory != want || hasSettings != want || opened != want {
+		hasDirectory, hasSettings := p.Directory() != nil, p.Settings() == p.settings.Load()
+		if hasDirectory != want || hasSettings != want || opened != want {
 			t.Errorf("at start %d: directory %v, settings %v, opened %v; want all %v", boot, hasDirectory, hasSettings, opened, want)
 		}
 	}

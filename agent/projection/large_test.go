@@ -36,6 +36,6 @@ func BenchmarkGoalThousandNodes(b *testing.B) {
 	}
 	took := b.Elapsed() / time.Duration(b.N*seconds)
 	if b.ReportMetric(took.Seconds()*1000, "ms/s"); took > goal {
-		b.Errorf("%v per second, want at most %v", took, goal)
+		b.Errorf("building the directory takes %v per second, want at most %v", took, goal)
 	}
 }

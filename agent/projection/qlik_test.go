@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestScopeOfLoadedDocument(t *testing.T) {
+func TestLoadedDocumentStrategyKeepsQlikSensePerBrowser(t *testing.T) {
 	for _, c := range []struct {
 		settings []string
 		want     door.Scope
@@ -26,20 +26,25 @@ func TestScopeOfLoadedDocument(t *testing.T) {
 		testkit.OK(t, err)
 		warns := slices.ContainsFunc(UserWarnings(v), func(w Warning) bool { return w.About == noticeSenseScope })
 		if s.Session.Scope != c.want || warns != c.warns {
-			t.Errorf("%q: scope %s, warning %t; want %s, %t", c.settings, s.Session.Scope, warns, c.want, c.warns)
+			t.Errorf("with the settings %q the scope is %s and the warning %t, want %s and %t",
+				c.settings, s.Session.Scope, warns, c.want, c.warns)
 		}
 	}
 }
 
 func TestPortalListsNoQlikTasks(t *testing.T) {
 	commands := []fsm.Command{&fsm.SetSetting{Key: "portal.enabled", Value: "true"}}
-	for driver, documents := range map[string][]string{"qlikview": {"Reload of Sales.qvw"}, "qliksense": {"task:1234", "5678"}, "auto": {"task:a"}} {
+	for driver, documents := range map[string][]string{
+		"qlikview": {"Reload of Sales.qvw"}, "qliksense": {"task:1234", "5678"}, "auto": {"task:a"},
+	} {
 		commands = append(commands, &fsm.PutApplication{Application: fsm.Application{
-			Name: driver, Hosts: []string{driver + ".example"}, Engines: []string{driver}, Settings: []fsm.Pair{{Key: "engine.driver", Value: driver}},
+			Name: driver, Hosts: []string{driver + ".example"}, Engines: []string{driver},
+			Settings: []fsm.Pair{{Key: "engine.driver", Value: driver}},
 		}})
 		for _, document := range documents {
 			commands = append(commands, &fsm.PutTask{Task: fsm.Task{
-				Name: driver + document[len(document)-1:], Document: document, Engine: driver, Cron: "0 3 * * *", Attempts: 1, Timeout: 1e12, CatchUp: 1e12,
+				Name: driver + document[len(document)-1:], Document: document, Engine: driver, Cron: "0 3 * * *",
+				Attempts: 1, Timeout: 1e12, CatchUp: 1e12,
 			}})
 		}
 	}

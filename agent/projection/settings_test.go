@@ -12,12 +12,12 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestValidateSetting checks that values that pass the schema but are unusable for a door are rejected, with the setting's name in
-// the error.
-func TestValidateSetting(t *testing.T) {
+// TestUnusableSettingIsRejectedByName checks that values that pass the schema but are unusable for a door are rejected, with the
+// setting's name in the error.
+func TestUnusableSettingIsRejectedByName(t *testing.T) {
 	for _, key := range []string{"door.own_path", "door.document_patterns", "user.jwt_keys", "session.max_life_by_document"} {
 		if err := validateSetting(key, "{"); err == nil || strings.Count(err.Error(), "setting "+key+": ") != 1 {
-			t.Errorf("the setting is to be named once: %v", err)
+			t.Errorf("validateSetting(%s) = %v, want an error that names the setting once", key, err)
 		}
 	}
 	for _, c := range []struct {
@@ -95,14 +95,14 @@ func TestValidateSetting(t *testing.T) {
 		err := validateSetting(c.key, c.value)
 		switch {
 		case (err == nil) != c.ok:
-			t.Errorf("%s = %q: %v", c.key, c.value, err)
+			t.Errorf("validateSetting(%s, %q) = %v, want valid: %t", c.key, c.value, err, c.ok)
 		case err != nil && (!fsm.IsCode(err, fsm.CodeInvalid) || !strings.Contains(err.Error(), c.key)):
-			t.Errorf("%s = %q: %v does not say where", c.key, c.value, err)
+			t.Errorf("validateSetting(%s, %q) = %v, want the code invalid and the setting's name", c.key, c.value, err)
 		}
 	}
 }
 
-func TestLicenseSettings(t *testing.T) {
+func TestInvalidLicenseSettingsAreRejected(t *testing.T) {
 	const key = "usher-license-signer-O2onvM62pC1io6jQKm8Nc2UyFXcd4kOmOsBIoYtZ2ik"
 	for _, tt := range []struct {
 		key, value string
@@ -118,7 +118,7 @@ func TestLicenseSettings(t *testing.T) {
 		{"license.trusted_keys", "usher-license-key-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA", false},
 	} {
 		if err := validateSetting(tt.key, tt.value); (err == nil) != tt.ok {
-			t.Errorf("%s = %s: %v", tt.key, tt.value, err)
+			t.Errorf("validateSetting(%s, %q) = %v, want valid: %t", tt.key, tt.value, err, tt.ok)
 		}
 	}
 }
@@ -137,7 +137,8 @@ func viewOf(t *testing.T, settings ...string) fsm.View {
 func viewWith(t *testing.T, more ...fsm.Command) fsm.View {
 	t.Helper()
 	commands := []fsm.Command{&fsm.InitCluster{UUID: "1", Name: "test", Node: fsm.Node{
-		ID: peer.ID(strings.Repeat("a", 16)), Name: "n1", Class: peer.ClassServer, Weight: peer.DefaultWeight, Addr: "10.0.0.1:14747", FeatureLevel: fsm.FeatureLevel, Engines: []string{"builtin", "shiny"},
+		ID: peer.ID(strings.Repeat("a", 16)), Name: "n1", Class: peer.ClassServer, Weight: peer.DefaultWeight, Addr: "10.0.0.1:14747",
+		FeatureLevel: fsm.FeatureLevel, Engines: []string{"builtin", "shiny"},
 	}}}
 	commands = append(commands, more...)
 	entry := fsm.Entry{Now: 1}
@@ -153,28 +154,28 @@ func viewWith(t *testing.T, more ...fsm.Command) fsm.View {
 	testkit.OK(t, err)
 	for i := range results {
 		if err := results[i].Err(); err != nil {
-			t.Fatalf("command %d: %v", i, err)
+			t.Fatalf("applying command %d = %v, want success", i, err)
 		}
 	}
 	return f.View()
 }
 
-func TestUserWarnings(t *testing.T) {
+func TestRiskyIdentitySettingsCauseWarnings(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		settings []string
 		want     []string
 	}{
-		{"nobody is trusted", nil, nil},
-		{"a cluster from before", []string{"door.trusted_networks", "10.0.0.0/8"}, []string{noticeIdentity}},
+		{"no trusted networks", nil, nil},
+		{"trusted networks without a list of headers", []string{"door.trusted_networks", "10.0.0.0/8"}, []string{noticeIdentity}},
 		{"the headers are named", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, "Remote-User"}, nil},
-		{"none is to pass", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, ""}, nil},
-		{"all are to pass", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, "*"}, nil},
-		{"tokens for anybody", []string{"user.source", "jwt"}, []string{noticeAudience}},
-		{"engines are to hear of users, and nobody is known", []string{"engine.identity", "shiny"}, []string{noticeAssertion}},
-		{"by no header, and tokens for anybody", []string{"engine.identity", "headers", "user.source", "jwt"}, []string{noticeAudience, noticeAssertion}},
-		{"of users that a proxy names", []string{"engine.identity", "shiny", "user.source", "header"}, nil},
-		{"by no header", []string{"engine.identity", "headers", "user.source", "header"}, []string{noticeAssertion}},
+		{"no header may pass", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, ""}, nil},
+		{"all headers may pass", []string{"door.trusted_networks", "10.0.0.0/8", identityHeadersKey, "*"}, nil},
+		{"tokens for any audience", []string{"user.source", "jwt"}, []string{noticeAudience}},
+		{"engines get identities, but users are anonymous", []string{"engine.identity", "shiny"}, []string{noticeAssertion}},
+		{"no header and any audience", []string{"engine.identity", "headers", "user.source", "jwt"}, []string{noticeAudience, noticeAssertion}},
+		{"a proxy identifies the users", []string{"engine.identity", "shiny", "user.source", "header"}, nil},
+		{"no header for the identity", []string{"engine.identity", "headers", "user.source", "header"}, []string{noticeAssertion}},
 		{"tokens for this application", []string{"user.source", "jwt", "user.jwt_audience", "bi"}, nil},
 	} {
 		var got []string
@@ -182,16 +183,16 @@ func TestUserWarnings(t *testing.T) {
 			got = append(got, w.About)
 		}
 		if diff := cmp.Diff(c.want, got); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", c.name, diff)
+			t.Errorf("%s: UserWarnings differs (-want +got):\n%s", c.name, diff)
 		}
 	}
 }
 
-func TestPauseAfter(t *testing.T) {
+func TestRefreshPauseGrowsWithBurstUpToALimit(t *testing.T) {
 	const ms = time.Millisecond
 	for burst, want := range map[time.Duration]time.Duration{0: 10 * ms, 100 * ms: 10 * ms, 300 * ms: 30 * ms, time.Hour: 50 * ms} {
 		if got := pauseAfter(burst); got != want {
-			t.Errorf("after changes for %v: %v, want %v", burst, got, want)
+			t.Errorf("pauseAfter(%v) = %v, want %v", burst, got, want)
 		}
 	}
 }

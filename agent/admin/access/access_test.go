@@ -11,8 +11,8 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestMergeAccesses pages through nodes that each scan only a few records per query. No record may be skipped or repeated.
-func TestMergeAccesses(t *testing.T) {
+// Each node scans only a few records per query.
+func TestMergedAccessLogSkipsAndRepeatsNoRecord(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(second), 0) }
 	nodes := map[peer.ID][]int{ // the times of each node's records, newest first
 		"a": {90, 80, 70, 50, 10, 9, 8, 7, 6}, "b": {80, 79, 50, 20}, "c": nil, "d": {100, 50, 5},
@@ -23,7 +23,7 @@ func TestMergeAccesses(t *testing.T) {
 			var from accessPoint
 			for pages := 0; pages == 0 || !from.at.IsZero(); pages++ {
 				if pages > 100 {
-					t.Fatal("no end")
+					t.Fatal("paging has not ended after 100 pages, want an end")
 				}
 				var found []api.FoundAccesses
 				for id, all := range nodes {
@@ -42,12 +42,12 @@ func TestMergeAccesses(t *testing.T) {
 				}
 				var page []api.Access
 				if page, from = mergeAccesses(found, limit); len(page) > limit {
-					t.Errorf("%d on a page of %d", len(page), limit)
+					t.Errorf("mergeAccesses returned %d records, want at most %d", len(page), limit)
 				}
 				if !from.at.IsZero() {
 					cursor, err := parseAccessPoint(fmt.Sprint(from.at.UnixNano(), " ", from.node))
 					if !err || !cursor.at.Equal(from.at) || cursor.node != from.node {
-						t.Errorf("%+v is read as %+v", from, cursor)
+						t.Errorf("parseAccessPoint = %+v, want %+v", cursor, from)
 					}
 				}
 				for _, a := range page {
@@ -55,14 +55,13 @@ func TestMergeAccesses(t *testing.T) {
 				}
 			}
 			if want := "100d 90a 80b 80a 79b 70a 50d 50b 50a 20b 10a 9a 8a 7a 6a 5d"; strings.Join(got, " ") != want {
-				t.Errorf("limit %d, %d at a time: %s", limit, reads, strings.Join(got, " "))
+				t.Errorf("pages of %d with %d records scanned per query = %s, want %s", limit, reads, strings.Join(got, " "), want)
 			}
 		}
 	}
 }
 
-// TestHowFarBackNodesLook checks that nodes search back to the requested time only until a page is full.
-func TestHowFarBackNodesLook(t *testing.T) {
+func TestAccessSearchGoesBackOnlyUntilPageIsFull(t *testing.T) {
 	newest, asked := newNewestTimes(3), time.Unix(1, 0)
 	for _, step := range []struct {
 		answer []int64
@@ -73,27 +72,28 @@ func TestHowFarBackNodesLook(t *testing.T) {
 			rows = append(rows, api.Access{At: time.Unix(second, 0)})
 		}
 		if newest.add(rows); newest.since(asked).Unix() != step.since {
-			t.Errorf("after %v: since %d, want %d", step.answer, newest.since(asked).Unix(), step.since)
+			t.Errorf("since after adding %v = %d, want %d", step.answer, newest.since(asked).Unix(), step.since)
 		}
 	}
 }
 
-// TestOlderClustersGetOlderCommands checks which command creates a token while some node does not know IssueToken.
-func TestOlderClustersGetOlderCommands(t *testing.T) {
+// TestTokensUseTheOldCommandDuringAnUpgrade checks which command creates a token while some node does not know IssueToken.
+func TestTokensUseTheOldCommandDuringAnUpgrade(t *testing.T) {
 	old := &fsm.Cluster{FeatureLevel: fsm.KindIssueToken.Level() - 1}
 	for _, c := range []struct {
 		cmd  fsm.IssueToken
 		want fsm.Kind
 	}{
 		{fsm.IssueToken{Role: fsm.RoleOperator}, fsm.KindCreateToken}, {fsm.IssueToken{Role: "root"}, fsm.KindCreateToken},
-		{fsm.IssueToken{Role: fsm.RoleRunner}, fsm.KindIssueToken}, {fsm.IssueToken{Role: fsm.RoleViewer, Tags: []string{"a"}}, fsm.KindIssueToken},
+		{fsm.IssueToken{Role: fsm.RoleRunner}, fsm.KindIssueToken},
+		{fsm.IssueToken{Role: fsm.RoleViewer, Tags: []string{"a"}}, fsm.KindIssueToken},
 		{fsm.IssueToken{Replaces: "x"}, fsm.KindIssueToken},
 	} {
 		if got := fsm.KindOf(compatibleCommand(old, &c.cmd)); got != c.want {
-			t.Errorf("%+v: %s, want %s", c.cmd, got, c.want)
+			t.Errorf("compatibleCommand(%+v) at the old level = %s, want %s", c.cmd, got, c.want)
 		}
 		if got := fsm.KindOf(compatibleCommand(&fsm.Cluster{FeatureLevel: fsm.FeatureLevel}, &c.cmd)); got != fsm.KindIssueToken {
-			t.Errorf("%+v at the newest level: %s", c.cmd, got)
+			t.Errorf("compatibleCommand(%+v) at the newest level = %s, want IssueToken", c.cmd, got)
 		}
 	}
 }

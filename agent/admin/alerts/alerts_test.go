@@ -19,9 +19,9 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-// TestTracker has one character for every ten seconds: w is a warning, c a critical one, m a muted one, e a new event, h a hidden
-// warning, and L a new leader that sees nothing yet. In the result, + is a beginning and - an end, each with its step.
-func TestTracker(t *testing.T) {
+// The steps have one character for every ten seconds: w is a warning, c a critical one, m a muted one, e a new event, h a
+// hidden warning, and L a new leader that sees nothing yet. In the result, + is a beginning and - an end, each with its step.
+func TestTrackerDebouncesWarningsIntoAlerts(t *testing.T) {
 	for name, c := range map[string]struct{ steps, want string }{
 		"blips":           {"w......w......", ""},
 		"an episode":      {"www.......", "+1-8"},
@@ -38,7 +38,8 @@ func TestTracker(t *testing.T) {
 		for i, step := range c.steps {
 			now, seen := fsm.Stamp(1).Add(time.Duration(i)*10*time.Second), map[string]sighting{}
 			if strings.ContainsRune("wcme", step) {
-				seen["k"] = sighting{fsm.Alert{Key: "k", Since: now, Severity: map[rune]string{'c': "critical"}[step]}, step == 'e', step == 'm'}
+				alert := fsm.Alert{Key: "k", Since: now, Severity: map[rune]string{'c': "critical"}[step]}
+				seen["k"] = sighting{alert, step == 'e', step == 'm'}
 			} else if step == 'L' {
 				tr = tracker{}
 			}
@@ -52,7 +53,7 @@ func TestTracker(t *testing.T) {
 			}
 		}
 		if got != c.want {
-			t.Errorf("%s: got %s, want %s", name, got, c.want)
+			t.Errorf("%s: the tracker reports %s, want %s", name, got, c.want)
 		}
 	}
 }
@@ -63,16 +64,18 @@ func TestNoticesOfEarlierAgentsKeepTheirKeys(t *testing.T) {
 	}
 	if key("notice/n1", "n1", "3 of 4 failed: x") != key("notice/n1/2", "n1", "2 of 5 failed: y") ||
 		key("", "n1", "the clock of n3 is 5s behind") != key("", "n2", "the clock of n3 is 1m6s behind") {
-		t.Error("one problem has two keys")
+		t.Error("keyOf gives one problem two keys when its numbers change, want one key")
 	}
 	if key("", "n1", "engine e1 failed") == key("", "n1", "engine e2 failed") || key("", "n1", "x") == key("", "n2", "x") {
-		t.Error("two problems have one key")
+		t.Error("keyOf gives two different problems one key, want two")
 	}
 }
 
 func TestUpgradeContinuesOpenAlerts(t *testing.T) {
 	const id, released = "notice/n1/snapshots", "notice/this node cannot save snapshots to /b/n1"
-	w := api.Warning{ID: id, Code: api.WarnNotice, Object: api.WarningObject{Name: "n1"}, Text: "this node cannot save snapshots to /b: full"}
+	w := api.Warning{
+		ID: id, Code: api.WarnNotice, Object: api.WarningObject{Name: "n1"}, Text: "this node cannot save snapshots to /b: full",
+	}
 	for _, c := range []struct {
 		level      uint32
 		open, want string
@@ -83,7 +86,7 @@ func TestUpgradeContinuesOpenAlerts(t *testing.T) {
 	}
 }
 
-func TestPending(t *testing.T) {
+func TestPendingAlertsFollowTheReceiversFilters(t *testing.T) {
 	queue := []*fsm.Alert{
 		{Began: 1, Ended: 4, Until: 1, Code: "task_failed", Kind: "task", Object: "sales-eu"},
 		{Began: 2, Ended: 5, Until: 1, Code: "no_quorum", Kind: "cluster", Severity: "critical", Told: []string{"told"}},
@@ -102,15 +105,15 @@ func TestPending(t *testing.T) {
 			got += fmt.Sprint(c.position)
 		}
 		if got != want || last != 8 {
-			t.Errorf("%+v gets %s up to %d, want %s", r, got, last, want)
+			t.Errorf("pending(%+v) = %s up to %d, want %s up to 8", r, got, last, want)
 		}
 	}
 }
 
-func TestWebhookResponses(t *testing.T) {
+func TestWebhookStatusDeterminesTheNextAttempt(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "u" || password != "p@" || r.Header.Get("Content-Type") != "application/json" {
-			t.Errorf("headers: %v", r.Header)
+			t.Errorf("the webhook got the headers %v, want basic authentication and JSON", r.Header)
 		}
 		status, _ := strconv.Atoi(r.URL.Path[1:])
 		w.Header().Set("Location", "/200")
@@ -123,14 +126,15 @@ func TestWebhookResponses(t *testing.T) {
 		"429?99999999999999": maxRetryAfter, "503?-1": firstRetry,
 	} {
 		var l lane
-		l.schedule(time.Time{}, 2, post(t.Context(), server.Client().Transport, "http://u:p%40@"+server.Listener.Addr().String()+"/"+path, nil))
+		address := "http://u:p%40@" + server.Listener.Addr().String() + "/" + path
+		l.schedule(time.Time{}, 2, post(t.Context(), server.Client().Transport, address, nil))
 		if got := l.next.Sub(time.Time{}); got != want || (l.size == 1) != (path == "413") {
 			t.Errorf("%s: next attempt after %v with the size %d, want %v", path, got, l.size, want)
 		}
 	}
 }
 
-func TestMessagesRegainTheirSize(t *testing.T) {
+func TestBatchSizeShrinksOn413AndRecovers(t *testing.T) {
 	var l lane
 	waiting, tooLarge := slices.Repeat([]change{{Alert: new(fsm.Alert)}}, 999), &statusError{status: http.StatusRequestEntityTooLarge}
 	var got []int
@@ -143,7 +147,7 @@ func TestMessagesRegainTheirSize(t *testing.T) {
 	}
 }
 
-func TestEchoedRequestsStaySecret(t *testing.T) {
+func TestWebhookErrorsNeverRevealTheURL(t *testing.T) {
 	for _, response := range []string{"POST %s HTTP/1.1", "%s", "HTTP/1.1 200 OK\r\n%s", "HTTP/1.1 200 OK\r\nContent-Length: %s"} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
@@ -158,8 +162,8 @@ func TestEchoedRequestsStaySecret(t *testing.T) {
 	}
 }
 
-// TestBacklogsShowWhatIsCurrent writes each alert as state, severity, code and episode.
-func TestBacklogsShowWhatIsCurrent(t *testing.T) {
+// The table writes each alert as state, severity, code and episode.
+func TestBacklogMessageShowsEachAlertsLatestState(t *testing.T) {
 	const over = "began critical a 1,ended critical a 1"
 	for name, c := range map[string]struct{ alerts, want string }{
 		"already over":         {over, "ENDED a"},
@@ -180,62 +184,71 @@ func TestBacklogsShowWhatIsCurrent(t *testing.T) {
 	}
 }
 
-func TestRedact(t *testing.T) {
-	for address, text := range map[string]string{"https://s3cret.example/x": "lookup s3cret.example", "Ops <S3cret@example.com>": "<s3cret@example.com>"} {
+func TestRedactRemovesTheAddressFromErrors(t *testing.T) {
+	for address, text := range map[string]string{
+		"https://s3cret.example/x": "lookup s3cret.example", "Ops <S3cret@example.com>": "<s3cret@example.com>",
+	} {
 		if got := redact(text, address); strings.Contains(got, "s3cret") {
-			t.Error(got)
+			t.Errorf("redact(%q, %q) = %q, want it without the address", text, address, got)
 		}
 	}
 }
 
 // FuzzChatMessages checks that a flood of warnings with any name stays text, fits the limits, and hides no critical warning.
 func FuzzChatMessages(f *testing.F) {
-	for _, name := range []string{"a", "<!channel> <http://x|y> {{{DATE(x)}} \"\r\n\xff", strings.Repeat("&", 999), strings.Repeat("ü", 999)} {
+	for _, name := range []string{
+		"a", "<!channel> <http://x|y> {{{DATE(x)}} \"\r\n\xff", strings.Repeat("&", 999), strings.Repeat("ü", 999),
+	} {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		n := api.Notification{Alerts: slices.Repeat([]api.Alert{{State: "began", Warning: api.Warning{Severity: "warning", ID: name, Text: name}}}, 99)}
+		n := api.Notification{Alerts: slices.Repeat([]api.Alert{{
+			State: "began", Warning: api.Warning{Severity: "warning", ID: name, Text: name},
+		}}, 99)}
 		n.Alerts[98].Warning.Severity, n.Alerts[98].Warning.ID = "critical", "urgent"
 		n.Summary = summary(n)
 		for format, markup := range map[string]string{"slack": `[^\\]\\u003c|"type":"mrkdwn"`, "teams": `\{\{|"TextBlock"`} {
 			b, err := json.Marshal(payload(format, n))
 			if err != nil || len(b) > 28_000 && format == "teams" || regexp.MustCompile(markup).Match(b) ||
 				!strings.Contains(string(b), "CRITICAL urgent,") || !strings.Contains(string(b), "Not shown") {
-				t.Errorf("%s: %v, %d bytes: %s", format, err, len(b), b)
+				t.Errorf("the %s payload has the error %v and %d bytes, want plain text within the limit that shows the critical alert: %s",
+					format, err, len(b), b)
 			}
 		}
 		for i, block := range payload("slack", n).(object)["blocks"].([]object) {
 			if text := block["text"].(object)["text"].(string); i >= 50 || len(text) > 3000 || strings.Count(text, "\n") > 1 {
-				t.Errorf("block %d: %q", i, text)
+				t.Errorf("Slack block %d is %q, want at most 50 blocks of 3000 bytes and two lines", i, text)
 			}
 		}
 		if got := len(paragraphs(n, false)); got != len(n.Alerts) {
-			t.Errorf("an e-mail has %d paragraphs", got)
+			t.Errorf("the e-mail has %d paragraphs, want %d", got, len(n.Alerts))
 		}
 	})
 }
 
-func TestValidation(t *testing.T) {
+func TestReceiverAddressesAndFiltersAreValidated(t *testing.T) {
 	for _, c := range [][3]string{
-		{"", "https://hooks.slack.com/x", "slack"}, {"", "https://a.logic.azure.com:443/x", "teams"}, {"", "https://u:p@example.com", "json"},
-		{"", "https://u@example.com", "json"}, {"slack", "http://chat/x", "slack"}, {"", "Ops <ops@example.com>", "email"}, {"", "", "teams"},
+		{"", "https://hooks.slack.com/x", "slack"}, {"", "https://a.logic.azure.com:443/x", "teams"},
+		{"", "https://u:p@example.com", "json"},
+		{"", "https://u@example.com", "json"}, {"slack", "http://chat/x", "slack"},
+		{"", "Ops <ops@example.com>", "email"}, {"", "", "teams"},
 		{"email", ""}, {"json", "ops@example.com"}, {"", "a@example.com,b@example.com"}, {"", "example.com/x"}, {"xml", "http://x"},
 		{"", "http://a/\nhttp://b/"},
 	} {
 		if got, err := formatOf(c[0], c[1], &fsm.Receiver{Format: "teams"}); got != c[2] || (err != nil) != (got == "") {
-			t.Errorf("%q: %q, %v", c, got, err)
+			t.Errorf("formatOf(%q, %q) = %q, %v; want %q, or an error if that is empty", c[0], c[1], got, err, c[2])
 		}
 	}
 	for _, s := range []api.ReceiverSpec{
 		{Codes: []string{"task-failed"}}, {Severity: "high"}, {Objects: []string{""}}, {Objects: []string{"a,b"}}, {CA: "ca.pem"},
 	} {
 		if checkSpec(s) == nil {
-			t.Errorf("%+v is accepted", s)
+			t.Errorf("checkSpec(%+v) succeeded, want an error", s)
 		}
 	}
 }
 
-func TestEveryCodeIsAValidFilter(t *testing.T) {
+func TestEveryWarningCodeIsAValidFilter(t *testing.T) {
 	files, _ := filepath.Glob("../../api/*.go")
 	found := 0
 	for _, file := range files {

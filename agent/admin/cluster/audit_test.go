@@ -14,26 +14,28 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestAuditRowsTellWhatChanged(t *testing.T) {
+func TestAuditRowShowsNamesChangesAndResult(t *testing.T) {
 	row := &fsm.Audit{
-		Revision: 9, At: 1, Actor: "token:x", Via: statetest.N1, Action: "node.set", Target: string(statetest.N2), From: "192.0.2.7", Changes: []fsm.Change{{Field: "weight", Before: "100", After: "50"}},
+		Revision: 9, At: 1, Actor: "token:x", Via: statetest.N1, Action: "node.set", Target: string(statetest.N2), From: "192.0.2.7",
+		Changes: []fsm.Change{{Field: "weight", Before: "100", After: "50"}},
 	}
 	tr := statetest.New()
 	tr.Seed(t)
 	want := api.Audit{
-		Revision: 9, At: time.Unix(0, 1).UTC(), Actor: "token:x", Via: api.Ref{ID: statetest.N1, Name: "alpha"}, Action: "node.set", Target: string(statetest.N2), Name: "beta", From: "192.0.2.7",
+		Revision: 9, At: time.Unix(0, 1).UTC(), Actor: "token:x", Via: api.Ref{ID: statetest.N1, Name: "alpha"}, Action: "node.set",
+		Target: string(statetest.N2), Name: "beta", From: "192.0.2.7",
 		Changes: []api.AuditChange{{Field: "weight", Before: "100", After: "50"}}, Result: api.AuditDone,
 	}
 	if diff := cmp.Diff(want, auditOf(tr.FSM.View(), row)); diff != "" {
-		t.Error(diff)
+		t.Errorf("auditOf differs (-want +got):\n%s", diff)
 	}
 	row.Code = fsm.CodeInvalid
 	if got := auditOf(tr.FSM.View(), row); got.Result != api.AuditRefused || got.Code != "invalid" {
-		t.Errorf("%+v", got)
+		t.Errorf("auditOf a rejected command = %+v, want the result refused with the code invalid", got)
 	}
 }
 
-func TestJudgeAudit(t *testing.T) {
+func TestAuditCopiesAreComparedByMajority(t *testing.T) {
 	sum := func(b byte) auditCopy {
 		return auditCopy{AuditSum: rpc.AuditSum{AuditDigest: fsm.AuditDigest{Since: uint64(b), Sum: [32]byte{b &^ 0x80}}}}
 	}
@@ -55,7 +57,7 @@ func TestJudgeAudit(t *testing.T) {
 	} {
 		got := compareAuditCopies(c.copies)
 		if !slices.Equal(got, c.want) || auditResult(got) != c.all {
-			t.Errorf("%s: %v, %s", name, got, auditResult(got))
+			t.Errorf("%s: compareAuditCopies = %v with the result %s, want %v and %s", name, got, auditResult(got), c.want, c.all)
 		}
 	}
 }

@@ -19,11 +19,11 @@ func FuzzFile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		sections, err := parse([]byte(text))
 		if _, located := errors.AsType[*yamlfile.Error](err); err != nil && !located {
-			t.Fatalf("an error of type %T: %[1]v", err)
+			t.Fatalf("parse returned an error of type %T, want a *yamlfile.Error: %[1]v", err)
 		}
 		for _, s := range sections {
 			if order := taskOrder(s.entries); len(order) != len(s.entries) {
-				t.Fatalf("%d entries are ordered as %q", len(s.entries), order)
+				t.Fatalf("taskOrder of %d entries = %q, want each entry once", len(s.entries), order)
 			}
 		}
 		if !utf8.ValidString(text) {
@@ -34,11 +34,11 @@ func FuzzFile(f *testing.F) {
 			sections, err = parse(file)
 		}
 		if err != nil {
-			t.Fatalf("%v in\n%s", err, file)
+			t.Fatalf("exporting and parsing = %v, want success for\n%s", err, file)
 		}
 		got, e := "", sections[0].entries[0]
 		if err := yamlfile.Decode(e.Value, &got, "", time.UTC); err != nil || got != text || e.Key != text {
-			t.Fatalf("%q became %q: %q (%v)", text, e.Key, got, err)
+			t.Fatalf("a round trip of %q gives the key %q and the value %q (%v), want both unchanged", text, e.Key, got, err)
 		}
 	})
 }

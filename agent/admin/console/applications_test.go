@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-func TestNewApplicationWithPreset(t *testing.T) {
+func TestApplicationFormMergesPresetWithSettings(t *testing.T) {
 	var got api.ApplicationSpec
 	cluster := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
@@ -23,6 +23,6 @@ func TestNewApplicationWithPreset(t *testing.T) {
 		"name=lab&hosts=a.example/lab/&engines=lab&preset=jupyter&identity=shiny&settings=session.scope%3Ddocument")
 	if s := got.Settings; s["engine.identity"] != "shiny" || s["session.scope"] != "document" ||
 		!strings.Contains(s["door.document_patterns"], "/lab/lab/tree/") {
-		t.Errorf("settings: %v", s)
+		t.Errorf("the form saved the settings %v, want the preset's patterns with the chosen identity and scope", s)
 	}
 }

@@ -16,31 +16,31 @@ import (
 	"github.com/ushercluster/usher/scripts/kit/browser"
 )
 
-// changing is a console whose cluster changes while browsers have it open.
-type changing struct {
+// liveConsole is a console whose cluster changes while browsers have it open.
+type liveConsole struct {
 	mu      sync.Mutex
 	api     fakeAPI
 	instead http.HandlerFunc // if set, handles requests instead of the console
-	news    int              // number of polls received
+	polls   int              // number of polls received
 	posts   []string
 }
 
-// become changes the cluster.
-func (c *changing) become(f fakeAPI) { c.answer(f, nil) }
+// setCluster changes the cluster.
+func (c *liveConsole) setCluster(f fakeAPI) { c.answer(f, nil) }
 
-func (c *changing) answer(f fakeAPI, instead http.HandlerFunc) {
+func (c *liveConsole) answer(f fakeAPI, instead http.HandlerFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.api, c.instead = f, instead
 }
 
-func (c *changing) asked() int {
+func (c *liveConsole) pollCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.news
+	return c.polls
 }
 
-func (c *changing) start(t *testing.T) string {
+func (c *liveConsole) start(t *testing.T) string {
 	pages := New(Config{Now: func() time.Time { return now }, API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c.mu.Lock()
 		f := c.api
@@ -51,7 +51,7 @@ func (c *changing) start(t *testing.T) string {
 		c.mu.Lock()
 		h := c.instead
 		if r.Header.Get(partsHeader) != "" {
-			c.news++
+			c.polls++
 		}
 		if r.Method == http.MethodPost {
 			c.posts = append(c.posts, r.URL.Path)
@@ -70,10 +70,9 @@ func (c *changing) start(t *testing.T) string {
 	return s.URL + "/console/"
 }
 
-// TestScript uses a real browser to check how the script handles live updates and user input.
-func TestScript(t *testing.T) {
+func TestScriptUpdatesPagesWithoutLosingUserInput(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
-	c := &changing{api: testCluster()}
+	c := &liveConsole{api: testCluster()}
 	url := c.start(t)
 	b := browser.Start(t)
 	p := b.Open("about:blank")
@@ -88,23 +87,23 @@ func TestScript(t *testing.T) {
 		name string
 		do   func(*testing.T)
 	}{
-		{"a page gets other parts, and its own again", func(t *testing.T) {
+		{"parts are replaced and restored", func(t *testing.T) {
 			p.Visit(url)
-			c.become(noQuorum())
+			c.setCluster(noQuorum())
 			p.Until("document.querySelector('main > [data-part=no-majority]') && !document.querySelector('[data-part=home]')")
-			before := c.asked()
+			before := c.pollCount()
 			p.Eval("new Promise(done => setTimeout(done, 1000))")
-			if n := c.asked() - before; n > 3 {
-				t.Errorf("it has asked %d times for what it had", n)
+			if n := c.pollCount() - before; n > 3 {
+				t.Errorf("the page polled %d times in a second, want at most 3", n)
 			}
-			c.become(testCluster())
+			c.setCluster(testCluster())
 			p.Until("[...document.querySelectorAll('main > [data-part]')].map(e => e.dataset.part).join() === 'head,home-todo,day,home'")
 		}},
 		{"a search is followed until all nodes have answered", func(*testing.T) {
-			c.become(asking())
+			c.setCluster(asking())
 			p.Visit(url + "audit/access")
 			p.Until("document.querySelector('main[data-live]') && !document.querySelector('tbody tr')")
-			c.become(testCluster())
+			c.setCluster(testCluster())
 			p.Until("document.querySelector('tbody tr') && !document.querySelector('main[data-live]')")
 		}},
 		{"times follow the browser to another zone", func(*testing.T) {
@@ -114,7 +113,7 @@ func TestScript(t *testing.T) {
 				p.Until("document.documentElement?.dataset.zone === '" + zone + "'")
 			}
 		}},
-		{"two rows with one name", func(t *testing.T) { // a moving session is briefly on both engines
+		{"duplicate rows keep the focus", func(t *testing.T) { // a moving session is briefly on both engines
 			twice := func(requests uint64) fakeAPI {
 				f := testCluster()
 				l := f["GET /v1/sessions"].(api.List[api.Session])
@@ -123,98 +122,98 @@ func TestScript(t *testing.T) {
 				f["GET /v1/sessions"] = l
 				return f
 			}
-			c.become(twice(1))
+			c.setCluster(twice(1))
 			p.Visit(url + "sessions")
 			p.Eval("window.was = document.querySelector('tbody a'); was.focus()")
 			for _, n := range []uint64{7771, 7772} {
-				c.become(twice(n))
+				c.setCluster(twice(n))
 				p.Until(fmt.Sprintf("document.querySelector('main').textContent.includes('7,%d')", n-7000))
 			}
 			if p.Eval("document.activeElement === was") != "true" {
-				t.Error("the focus is lost")
+				t.Error("the update moved the focus, want it on the same link")
 			}
 		}},
-		{"a form keeps what somebody has seen", func(t *testing.T) {
-			c.become(settings("12", "45m"))
+		{"an edited form keeps its value and etag", func(t *testing.T) {
+			c.setCluster(settings("12", "45m"))
 			p.Visit(url + "settings?open=session.idle_timeout")
 			p.Eval("document.getElementById('val').select()")
 			p.Write("20m")
 			p.Eval("document.activeElement.blur()")
-			c.become(settings("13", "50m"))
+			c.setCluster(settings("13", "50m"))
 			p.Until("document.querySelector('tr.open').textContent.includes('50m')")
 			if got := p.Eval("document.getElementById('val').value + document.querySelector('[name=etag]').value"); got != `"20m12"` {
-				t.Errorf("it has %s: another one's change would be undone", got)
+				t.Errorf("the form's value and etag are %s, want 20m and 12, or saving would undo another user's change", got)
 			}
-			c.become(testCluster())
+			c.setCluster(testCluster())
 		}},
-		{"a double click opens one question, and sends it once", func(t *testing.T) {
+		{"a double click opens one dialog and submits it once", func(t *testing.T) {
 			p.Visit(url + "nodes/bi1")
 			p.Eval("for (let i = 0; i < 2; i++) document.querySelector('main a[data-ask]').click()")
 			p.Until("document.querySelector('dialog')")
 			p.Eval("new Promise(done => setTimeout(done, 300))")
 			if n := p.Eval("document.querySelectorAll('dialog').length"); n != "1" {
-				t.Errorf("%s dialogs are open", n)
+				t.Errorf("%s dialogs are open, want 1", n)
 			}
-			c.become(testCluster().with(fakeAPI{"POST /v1/nodes/bi1/drain": api.Node{}}))
+			c.setCluster(testCluster().with(fakeAPI{"POST /v1/nodes/bi1/drain": api.Node{}}))
 			p.Eval("for (let i = 0; i < 2; i++) document.querySelector('dialog button.main').click()")
 			p.Until("document.querySelector('.said')")
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if len(c.posts) != 1 {
-				t.Errorf("it was sent to %q", c.posts)
+				t.Errorf("the form was posted to %q, want one request", c.posts)
 			}
 		}},
-		{"the back button", func(t *testing.T) {
+		{"the back button does not reopen a dialog", func(t *testing.T) {
 			p.Eval("setTimeout(() => history.back(), 0)")
 			p.Until("!document.querySelector('.said') && document.querySelector('main a[data-ask]')")
 			p.Eval("new Promise(done => setTimeout(done, 300))")
 			if p.Eval("document.querySelector('dialog')") != "null" {
-				t.Error("a question that was answered is open")
+				t.Error("the submitted dialog is open after going back, want it closed")
 			}
 		}},
-		{"a pass that ends takes nothing that was typed", func(t *testing.T) {
-			c.become(testCluster())
+		{"an expired sign-in keeps the input", func(t *testing.T) {
+			c.setCluster(testCluster())
 			p.Visit(url + "nodes/bi1")
 			p.Eval("document.querySelector('main a[data-ask]').click()")
 			p.Until("document.activeElement.closest('dialog')")
 			p.Write("updates")
-			c.become(signedOut)
+			c.setCluster(signedOut)
 			p.Until("document.querySelector('.live').textContent === 'Signed out'")
-			c.become(testCluster()) // signed in again, in another tab
+			c.setCluster(testCluster()) // signed in again, in another tab
 			p.Until("document.querySelector('.live').textContent === 'Live from bi1'")
 			if got := p.Eval("document.querySelector('dialog input').value"); got != `"updates"` {
-				t.Errorf("the question has %s", got)
+				t.Errorf("the dialog's input is %s, want \"updates\"", got)
 			}
 			p.Press("Escape")
-			c.become(signedOut)
+			c.setCluster(signedOut)
 			p.Until("location.search === '?to=%2Fconsole%2Fnodes%2Fbi1'")
-			c.become(testCluster())
+			c.setCluster(testCluster())
 		}},
-		{"a node that goes away and comes back", func(t *testing.T) {
+		{"a lost connection is shown and recovers", func(t *testing.T) {
 			p.Visit(url + "nodes")
 			c.answer(testCluster(), func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 			p.Until("document.querySelector('.live').textContent === 'Connection lost' && document.querySelector('main.old')")
 			// The server responds at once only if the page lacks a part. Otherwise the page would look offline for liveWait.
 			if got := p.Eval("document.querySelector('[data-part=state]').dataset.version"); got != `""` {
-				t.Errorf("the page still claims version %s of its state", got)
+				t.Errorf("the offline page's state has version %s, want none", got)
 			}
-			c.become(testCluster())
+			c.setCluster(testCluster())
 			p.Until("document.querySelector('.live').textContent === 'Live from bi1' && !document.querySelector('main.old')")
 		}},
-		{"a proxy with a page of its own", func(t *testing.T) {
-			before := c.asked()
+		{"a proxy's own page causes no busy loop", func(t *testing.T) {
+			before := c.pollCount()
 			c.answer(testCluster(), func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "text/html")
 				fmt.Fprint(w, "<!doctype html><title>Who are you?</title>")
 			})
 			p.Until("document.querySelector('.live').textContent === 'Connection lost'")
 			p.Eval("new Promise(done => setTimeout(done, 1000))")
-			if n := c.asked() - before; n > 3 {
-				t.Errorf("it was asked %d times in a second", n)
+			if n := c.pollCount() - before; n > 3 {
+				t.Errorf("the page polled %d times in a second, want at most 3", n)
 			}
-			c.become(testCluster())
+			c.setCluster(testCluster())
 		}},
-		{"the cursor of a day stays", func(t *testing.T) {
+		{"an update keeps the chart's cursor", func(t *testing.T) {
 			p.Visit(url)
 			p.Eval("document.querySelector('.day').focus()")
 			p.Press("ArrowLeft")
@@ -222,22 +221,24 @@ func TestScript(t *testing.T) {
 			f := testCluster()
 			day := f["GET /v1/figures"].(api.Figures)
 			day.Users[len(day.Users)-1] = 4321
-			c.become(f)
+			c.setCluster(f)
 			p.Until("document.querySelector('.lane').dataset.values.endsWith(' 4321')")
 			if got := p.Eval("document.querySelector('.when').textContent"); got != at || at == `"now"` {
-				t.Errorf("it was at %s and is at %s", at, got)
+				t.Errorf("the cursor is at %s after the update, want it still at %s, in the past", got, at)
 			}
 		}},
 		{"new alarms are announced", func(t *testing.T) {
 			f := testCluster()
 			s := f["GET /v1/status"].(api.Status)
-			s.Alarms = append(s.Alarms, api.Warning{ID: "new", Code: api.WarnNotice, Severity: api.SeverityWarning, Text: "the disk is full"})
+			s.Alarms = append(s.Alarms, api.Warning{
+				ID: "new", Code: api.WarnNotice, Severity: api.SeverityWarning, Text: "the disk is full",
+			})
 			f["GET /v1/status"] = s
-			c.become(f)
+			c.setCluster(f)
 			p.Until("document.getElementById('heard').textContent === 'The disk is full.'")
-			c.become(testCluster())
+			c.setCluster(testCluster())
 		}},
-		{"what a task prints is followed", func(t *testing.T) {
+		{"a task's output is followed", func(t *testing.T) {
 			output := func(lines int) fakeAPI {
 				f := testCluster()
 				for key := range f {
@@ -247,33 +248,35 @@ func TestScript(t *testing.T) {
 				}
 				return f
 			}
-			c.become(output(100))
+			c.setCluster(output(100))
 			p.Visit(url + "tasks/orders-daily")
-			c.become(output(200))
+			c.setCluster(output(200))
 			p.Until("document.querySelector('.out').textContent.length > 1600")
 			if p.Eval("Math.abs(document.querySelector('.out').scrollTop) < 8") != "true" {
-				t.Error("the last line is out of sight")
+				t.Error("the output is scrolled away from its last line, want that line visible")
 			}
-			c.become(testCluster())
+			c.setCluster(testCluster())
 		}},
-		{"a theme is there from the beginning", func(t *testing.T) {
+		{"the server renders the chosen theme", func(t *testing.T) {
 			p.Eval("document.querySelector('[data-do=theme]').click()")
-			if got := p.Eval("fetch(location).then(a => a.text()).then(t => t.includes('<html lang=\"en\" data-theme=\"light\"'))"); got != "true" {
-				t.Error("the server does not know it")
+			got := p.Eval("fetch(location).then(a => a.text()).then(t => t.includes('<html lang=\"en\" data-theme=\"light\"'))")
+			if got != "true" {
+				t.Error("the served page lacks data-theme=light, want the chosen theme")
 			}
 		}},
 		{"copying over http from another machine", func(t *testing.T) {
 			q := b.Open(strings.Replace(url, "127.0.0.1", "far.example", 1) + "nodes/bi1/drain")
 			q.Eval("document.querySelector('[data-do=copy]').click()")
-			if got := q.Eval("isSecureContext + ' ' + getSelection() + ' ' + document.querySelector('[data-do=copy]').textContent"); !strings.HasPrefix(got, `"false usher node drain bi1`) || !strings.HasSuffix(got, `Copied"`) {
-				t.Errorf("it says %s", got)
+			got := q.Eval("isSecureContext + ' ' + getSelection() + ' ' + document.querySelector('[data-do=copy]').textContent")
+			if !strings.HasPrefix(got, `"false usher node drain bi1`) || !strings.HasSuffix(got, `Copied"`) {
+				t.Errorf("after Copy the context, selection and label are %s, want false, the command and Copied", got)
 			}
 		}},
-		{"/ finds", func(t *testing.T) {
+		{"the slash key focuses the search", func(t *testing.T) {
 			p.Visit(url + "nodes")
 			p.Press("/")
 			if got := p.Eval("document.activeElement.id"); got != `"find"` {
-				t.Errorf("the focus is at %s", got)
+				t.Errorf("the focus is on %s, want \"find\"", got)
 			}
 		}},
 	}
@@ -282,24 +285,24 @@ func TestScript(t *testing.T) {
 			b.T = t
 			s.do(t)
 			for _, wrong := range p.Violations() {
-				t.Error(wrong)
+				t.Errorf("the browser reports %s, want no violation of the content security policy", wrong)
 			}
 		})
 	}
 }
 
-// TestEveryPageIsAccessible checks every page of TestPages, and one dialog, in Chromium at wide and narrow sizes and in both
-// themes.
+// TestEveryPageIsAccessible checks every page of TestPagesMatchGoldenFiles, and one dialog, in Chromium at wide and narrow sizes
+// and in both themes.
 func TestEveryPageIsAccessible(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
-	c := &changing{api: testCluster()}
+	c := &liveConsole{api: testCluster()}
 	url := c.start(t)
 	b := browser.Start(t)
 	p := b.Open(url + "nodes/bi2")
 	p.Click(`a[data-ask][href$="/drain"]`, 1)
 	p.Until("document.querySelector('dialog[open]')")
 	if faults := p.Faults(); faults != "" {
-		t.Errorf("a dialog: %s", faults)
+		t.Errorf("the dialog has accessibility faults, want none: %s", faults)
 	}
 	files := New(Config{API: testCluster()})
 	for i, v := range views {
@@ -316,16 +319,16 @@ func TestEveryPageIsAccessible(t *testing.T) {
 		})
 		p.Visit(url + "?view=" + strconv.Itoa(i))
 		if faults := p.Faults(); faults != "" {
-			t.Errorf("%s: %s", v.name, faults)
+			t.Errorf("the page %s has accessibility faults, want none: %s", v.name, faults)
 		}
 	}
 }
 
-// TestPollsHaveAddressesOfTheirOwn checks the cause of slow reloads: Chromium makes a request wait for up to 20 seconds while
+// TestEachPollUsesAUniqueURL checks the cause of slow reloads: Chromium makes a request wait for up to 20 seconds while
 // another one for the same address is open.
-func TestPollsHaveAddressesOfTheirOwn(t *testing.T) {
+func TestEachPollUsesAUniqueURL(t *testing.T) {
 	testtier.E2E(t, "needs Chromium")
-	c := &changing{}
+	c := &liveConsole{}
 	pages := New(Config{API: testCluster(), Now: func() time.Time { return now }})
 	var seen sync.Map
 	var shared atomic.Bool
@@ -351,16 +354,16 @@ func TestPollsHaveAddressesOfTheirOwn(t *testing.T) {
 		<-polls
 	}
 	if shared.Load() {
-		t.Error("a poll used the address of a page or of another poll")
+		t.Error("a poll used the URL of a page or of another poll, want a unique one")
 	}
 }
 
-func TestPollIsAnsweredLikeItsPage(t *testing.T) {
+func TestPollParameterDoesNotChangeThePage(t *testing.T) {
 	pages := New(Config{API: testCluster(), Now: func() time.Time { return now }})
 	has := http.Header{partsHeader: {"head=0"}}
 	for page, poll := range map[string]string{"/console/nodes": "?poll=0.123", "/console/sessions?search=a": "&poll=1e-7"} {
 		if getPage(t, pages, page+poll, has).Body.String() != getPage(t, pages, page, has).Body.String() {
-			t.Errorf("%s: the poll's parameter changes the page", page)
+			t.Errorf("GET %s differs with the poll parameter, want the same page", page)
 		}
 	}
 }

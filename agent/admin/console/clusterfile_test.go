@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-func TestClusterFileNeedsReview(t *testing.T) {
+func TestClusterFileIsAppliedOnlyAfterReview(t *testing.T) {
 	var applied []string
 	f := testCluster().with(fakeAPI{"POST /v1/cluster/apply": func(r *http.Request) any {
 		var in api.ClusterApply
@@ -33,6 +33,6 @@ func TestClusterFileNeedsReview(t *testing.T) {
 	}
 	done := visitPage(t, f, "POST", "/console/apply-cluster", "kept=__5hAA&seen=v2&"+widenField+"=yes")
 	if done.Code != http.StatusSeeOther || strings.Join(applied, " ") != "\xff\xfea\x00 v2 allow" {
-		t.Errorf("status %d, applied %q", done.Code, applied)
+		t.Errorf("confirming the plan = %d and applied %q, want 303 and the file with v2 and allow", done.Code, applied)
 	}
 }

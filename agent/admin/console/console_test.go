@@ -3,7 +3,6 @@ package console
 import (
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -58,7 +57,9 @@ func mayOpen() fakeAPI {
 }
 
 func mayNotOpen() fakeAPI {
-	return testCluster().with(fakeAPI{"GET /v1/route": api.Route{Application: "grafana", Refused: "this needs a grant of the document Finance1, to user:ben, to a group of theirs, or to signed-in"}})
+	return testCluster().with(fakeAPI{"GET /v1/route": api.Route{
+		Application: "grafana", Refused: "this needs a grant of the document Finance1, to user:ben, to a group of theirs, or to signed-in",
+	}})
 }
 
 // manyNodes returns a cluster with too many nodes to list on the home page.
@@ -81,7 +82,10 @@ func withSites() fakeAPI {
 // changedTwice returns a cluster with a setting whose previous value was not its default.
 func changedTwice() fakeAPI {
 	return testCluster().with(fakeAPI{"GET /v1/settings/session.idle_timeout/history": api.List[api.Audit]{Items: []api.Audit{
-		{At: ago(time.Hour), Actor: "none", Action: "setting.set", Target: "session.idle_timeout", Changes: []api.AuditChange{{Before: "20m", After: "45m"}}},
+		{
+			At: ago(time.Hour), Actor: "none", Action: "setting.set", Target: "session.idle_timeout",
+			Changes: []api.AuditChange{{Before: "20m", After: "45m"}},
+		},
 	}}})
 }
 
@@ -91,11 +95,15 @@ func asking() fakeAPI {
 	return testCluster().with(fakeAPI{
 		"GET /v1/audit/access": api.List[api.Access]{Gathering: true, Missing: late},
 		"GET /v1/turned-away":  api.List[api.TurnedAway]{Gathering: true, Missing: late},
-		"GET /v1/snapshots":    api.List[api.SavedSnapshot]{Items: []api.SavedSnapshot{{Node: ref("bi1"), Name: "daily", At: ago(time.Hour), Size: 9000}}, Missing: late},
+		"GET /v1/snapshots": api.List[api.SavedSnapshot]{
+			Items: []api.SavedSnapshot{{Node: ref("bi1"), Name: "daily", At: ago(time.Hour), Size: 9000}}, Missing: late,
+		},
 	})
 }
 
-var refused = &api.Problem{Status: http.StatusConflict, Code: api.CodeConflict, Detail: "it drains already", Next: "wait until it has no session"}
+var refused = &api.Problem{
+	Status: http.StatusConflict, Code: api.CodeConflict, Detail: "it drains already", Next: "wait until it has no session",
+}
 
 // views lists the pages, in various states, that have golden files.
 var views = []struct {
@@ -116,9 +124,13 @@ var views = []struct {
 	{"ask-weigh-engine-wrong", "POST", "/console/nodes/bi2/engines/qvs/weigh", "weight=heavy", testCluster, 422},
 	{"sessions", "GET", "/console/sessions?open=26085aa748002d16-user-17", "", testCluster, 200},
 	{"ask-move", "GET", "/console/sessions/26085aa748002d16-user-17/move", "", testCluster, 200},
-	{"ask-move-refused", "POST", "/console/sessions/26085aa748002d16-user-17/move", "to=bi3%2Fqvs&from=id-of-bi2%2Fqvs&key=k", func() fakeAPI {
-		return testCluster().with(fakeAPI{"POST /v1/sessions/26085aa748002d16-user-17/move": &api.Problem{Status: http.StatusConflict, Code: api.CodeConflict, Detail: "<b>bi3</b>/qvs is full", Next: "the session goes on where it is"}})
-	}, 409},
+	{"ask-move-refused", "POST", "/console/sessions/26085aa748002d16-user-17/move",
+		"to=bi3%2Fqvs&from=id-of-bi2%2Fqvs&key=k", func() fakeAPI {
+			return testCluster().with(fakeAPI{"POST /v1/sessions/26085aa748002d16-user-17/move": &api.Problem{
+				Status: http.StatusConflict, Code: api.CodeConflict, Detail: "<b>bi3</b>/qvs is full",
+				Next: "the session goes on where it is",
+			}})
+		}, 409},
 	{"sessions-part", "GET", "/console/sessions", "", scopedToken, 200},
 	{"documents", "GET", "/console/documents", "", testCluster, 200},
 	{"document", "GET", "/console/documents/sales", "", testCluster, 200},
@@ -140,7 +152,10 @@ var views = []struct {
 	{"link", "GET", "/console/link/abc", "", testCluster, 200},
 	{"link-used", "GET", "/console/link/abcd", "", testCluster, 404},
 	{"ask-drain", "GET", "/console/nodes/bi1/drain", "", testCluster, 200},
-	{"ask-drain-refused", "POST", "/console/nodes/bi1/drain", "reason=%3Cb%3Eupdates&deadline=1h&key=k", func() fakeAPI { return testCluster().with(fakeAPI{"POST /v1/nodes/bi1/drain": refused}) }, 409},
+	{
+		"ask-drain-refused", "POST", "/console/nodes/bi1/drain", "reason=%3Cb%3Eupdates&deadline=1h&key=k",
+		func() fakeAPI { return testCluster().with(fakeAPI{"POST /v1/nodes/bi1/drain": refused}) }, 409,
+	},
 	{"ask-edit-wrong", "POST", "/console/nodes/bi1/edit", "weight=heavy&priority=1", testCluster, 422},
 	{"ask-set", "GET", "/console/settings/session.scope/set", "", testCluster, 200},
 	{"license", "GET", "/console/license", "", testCluster, 200},
@@ -189,7 +204,11 @@ var views = []struct {
 	{"figures", "GET", "/console/figures?node=bi2", "", testCluster, 200},
 	{"find", "GET", "/console/find?search=sales", "", testCluster, 200},
 	{"task-previewed", "POST", "/console/new-task", "try=yes&name=x&does=reload&what=sales&cron=0+3+*+*+*", testCluster, 200},
-	{"task-new-times", "POST", "/console/tasks/orders-daily/edit", "etag=9&does=reload&what=orders&cron=0+5+*+*+*&zone=Europe/Berlin&attempts=2&priority=5&not_while=0+22+*+*+sat+for+6h", testCluster, 200},
+	{
+		"task-new-times", "POST", "/console/tasks/orders-daily/edit",
+		"etag=9&does=reload&what=orders&cron=0+5+*+*+*&zone=Europe/Berlin&attempts=2&priority=5&not_while=0+22+*+*+sat+for+6h",
+		testCluster, 200,
+	},
 	{"task-wrong-field", "POST", "/console/tasks/orders-daily/edit", "etag=9&does=reload&what=orders&catch_up=soon&priority=5&not_while=", testCluster, 422},
 	{"tasks-file", "POST", "/console/import-tasks", "file=tasks:+{orders-daily:+{document:+orders,+every:+1h},+new:+{document:+new,+every:+2h}}", testCluster, 200},
 	{"tasks-file-refused", "POST", "/console/import-tasks", "file=tasks:+{new:+{document:+new}}&remove=yes", testCluster, 200},
@@ -202,21 +221,21 @@ var views = []struct {
 // version matches the content hash in the URLs of the style sheet and the script, which must not affect golden files.
 var version = regexp.MustCompile(`(console\.(?:css|js))\?[0-9a-f]{8}`)
 
-func TestPages(t *testing.T) {
-	browser := newVisitor()
+func TestPagesMatchGoldenFiles(t *testing.T) {
+	browser := newPageClient()
 	for _, v := range views {
 		t.Run(v.name, func(t *testing.T) {
 			got := browser.visit(t, asDescribed(t, v.api()), v.method, v.address, v.form)
 			if got.Code != v.status {
-				t.Fatalf("status %d, want %d: %s %s", got.Code, v.status, got.Header().Get("Location"), got.Body)
+				t.Fatalf("%s %s = %d, want %d: %s %s", v.method, v.address, got.Code, v.status, got.Header().Get("Location"), got.Body)
 			}
 			checkPage(t, v.name, got.Body.String())
 		})
 	}
 }
 
-// A browser that prefers German gets German pages. Messages from the API stay in English.
-func TestGerman(t *testing.T) {
+// Messages from the API stay in English.
+func TestGermanBrowserGetsGermanPages(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/console/", nil)
 	r.Header.Set("Accept-Language", "de-AT,de;q=0.9,en;q=0.5")
 	r.AddCookie(&http.Cookie{Name: locale.ZoneCookie, Value: "Europe/Vienna"})
@@ -229,16 +248,7 @@ func TestGerman(t *testing.T) {
 func checkPage(t *testing.T, name, page string) {
 	t.Helper()
 	checkMarkup(t, page)
-	page = version.ReplaceAllString(page, "$1")
-	file := filepath.Join("testdata", name+".html")
-	if testkit.Updating() {
-		testkit.OK(t, os.WriteFile(file, []byte(page), 0o644))
-	}
-	want, err := os.ReadFile(file)
-	testkit.OK(t, err)
-	if page != string(want) {
-		t.Errorf("%s has changed: -update writes it anew, and git diff shows how", file)
-	}
+	testkit.Golden(t, filepath.Join("testdata", name+".html"), version.ReplaceAllString(page, "$1"))
 }
 
 // checkMarkup checks a page for markup that the Content-Security-Policy forbids and for accessibility problems.
@@ -256,40 +266,41 @@ func checkMarkup(t *testing.T, page string) {
 		for _, a := range n.Attr {
 			at[a.Key] = a.Val
 			if a.Key == "style" || strings.HasPrefix(a.Key, "on") {
-				t.Errorf("<%s> has the attribute %s, which the policy forbids", n.Data, a.Key)
+				t.Errorf("<%s> has the attribute %s, want none that the Content-Security-Policy forbids", n.Data, a.Key)
 			}
 		}
 		if id := at["id"]; id != "" {
 			if ids[id] {
-				t.Errorf("two elements have the id %s", id)
+				t.Errorf("two elements have the id %s, want unique ids", id)
 			}
 			ids[id] = true
 		}
 		for _, key := range []string{"href", "action"} {
 			if to, ok := at[key]; ok && !strings.HasPrefix(to, "/") && !strings.HasPrefix(to, "#") && to != "https://grafana.example/" {
-				t.Errorf("<%s %s=%q> leads elsewhere", n.Data, key, to)
+				t.Errorf("<%s %s=%q> points to another site, want a local URL", n.Data, key, to)
 			}
 		}
 		switch n.Data {
 		case "h1", "h2", "h3":
 			if next := int(n.Data[1] - '0'); next > level+1 {
-				t.Errorf("a heading %s follows one of level %d", n.Data, level)
+				t.Errorf("the heading %s follows one of level %d, want no level skipped", n.Data, level)
 			}
 			level = int(n.Data[1] - '0')
 		case "label":
 			labels[at["for"]] = true
 		case "input", "select", "textarea":
-			if at["type"] != "hidden" && at["type"] != "checkbox" && at["aria-label"] == "" && at["hidden"] == "" && at["autocomplete"] != "username" {
+			if at["type"] != "hidden" && at["type"] != "checkbox" && at["aria-label"] == "" &&
+				at["hidden"] == "" && at["autocomplete"] != "username" {
 				fields = append(fields, at["id"])
 			}
 		}
 	}
 	for _, id := range fields {
 		if !labels[id] {
-			t.Errorf("the field %q has no label", id)
+			t.Errorf("the field %q has no label, want one", id)
 		}
 	}
 	if !strings.Contains(page, "<h1") {
-		t.Error("there is no title")
+		t.Error("the page has no <h1>, want one")
 	}
 }

@@ -17,31 +17,32 @@ import (
 )
 
 // Browsers accept spaces in a required field. The console must show the form again with an error on that field.
-func TestBlankField(t *testing.T) {
-	for address, form := range map[string]string{"sign-user-out": "user=+", "set-secret": "name=+&value=x", "describe-document": "document=&title=x", "pause-tasks": "reason=+"} {
+func TestBlankRequiredFieldIsMarkedInvalid(t *testing.T) {
+	for address, form := range map[string]string{
+		"sign-user-out": "user=+", "set-secret": "name=+&value=x", "describe-document": "document=&title=x", "pause-tasks": "reason=+",
+	} {
 		w := visitPage(t, testCluster(), http.MethodPost, "/console/"+address, form)
 		if w.Code != http.StatusUnprocessableEntity || strings.Count(w.Body.String(), `aria-invalid="true"`) != 1 {
-			t.Errorf("%s: status %d: %s", address, w.Code, w.Body)
+			t.Errorf("POST %s = %d, want 422 with one invalid field: %s", address, w.Code, w.Body)
 		}
 	}
 }
 
-// The error page for an oversized form states the size limit.
-func TestFormTooLong(t *testing.T) {
+func TestOversizedFormErrorStatesTheLimit(t *testing.T) {
 	w := visitPage(t, testCluster(), http.MethodPost, "/console/set-secret", "name=a&value="+strings.Repeat("x", maxForm))
 	if w.Code != http.StatusRequestEntityTooLarge || !strings.Contains(w.Body.String(), "MiB") {
-		t.Errorf("status %d: %s", w.Code, w.Body)
+		t.Errorf("POST of an oversized form = %d, want 413 with the limit: %s", w.Code, w.Body)
 	}
 }
 
 // The command shown in a form must include the arguments without which it would change a different object.
-func TestCommandNamesWhatItChanges(t *testing.T) {
+func TestShownCommandIncludesIdentifyingArguments(t *testing.T) {
 	for address, words := range map[string]string{
 		"seats/ada/release?document=sales": "release ada --document sales",
 		"move-central?to=bi2":              "central move bi2",
 	} {
 		if w := visitPage(t, testCluster(), http.MethodGet, "/console/"+address, ""); !strings.Contains(w.Body.String(), words) {
-			t.Errorf("%s: status %d: %s", address, w.Code, w.Body)
+			t.Errorf("GET %s = %d, want a page with %q: %s", address, w.Code, words, w.Body)
 		}
 	}
 }
@@ -57,7 +58,7 @@ func formOf(t *testing.T, page *httptest.ResponseRecorder) url.Values {
 			return values
 		}
 	}
-	t.Fatalf("status %d, and no question: %s", page.Code, page.Body)
+	t.Fatalf("the response is %d, want a page with a dialog's form: %s", page.Code, page.Body)
 	return nil
 }
 
@@ -74,7 +75,7 @@ func sentTo[T any](t *testing.T, f fakeAPI, route string) *T {
 }
 
 // After a conflict, a form keeps the user's input, includes the other user's changes, and flags the fields that both changed.
-func TestConflictIsMerged(t *testing.T) {
+func TestFormMergesAConflictingChange(t *testing.T) {
 	const address, resource = "/console/applications/grafana/edit", "/v1/applications/grafana"
 	f := testCluster()
 	form := formOf(t, visitPage(t, f, http.MethodGet, address, ""))
@@ -83,21 +84,22 @@ func TestConflictIsMerged(t *testing.T) {
 
 	other := f["GET "+resource].(api.Application)
 	other.Etag, other.Engines, other.Seats, other.RequestHeaders = "99", []string{"theirs*"}, !other.Seats, nil
-	f["GET "+resource], f["PUT "+resource] = other, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: "it has changed"}
+	f["GET "+resource], f["PUT "+
+		resource] = other, &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodePrecondition, Detail: "it has changed"}
 	again := visitPage(t, f, http.MethodPost, address, form.Encode())
 	if page := again.Body.String(); !strings.Contains(page, "theirs*") || strings.Contains(page, "grafana.example") {
-		t.Errorf("it should show their engines, and no hosts but mine: %s", page)
+		t.Errorf("the form after the conflict is %s, want the other user's engines and only this user's hosts", page)
 	}
 
 	saved := sentTo[api.ApplicationSpec](t, f, "PUT "+resource)
 	visitPage(t, f, http.MethodPost, address, formOf(t, again).Encode())
-	if !slices.Equal(saved.Hosts, []string{"mine.example"}) || !slices.Equal(saved.Engines, []string{"mine*"}) || saved.Seats != other.Seats || len(saved.RequestHeaders) > 0 {
-		t.Errorf("saved %+v", saved)
+	if !slices.Equal(saved.Hosts, []string{"mine.example"}) || !slices.Equal(saved.Engines, []string{"mine*"}) ||
+		saved.Seats != other.Seats || len(saved.RequestHeaders) > 0 {
+		t.Errorf("the form saved %+v, want this user's hosts and engines with the other user's remaining changes", saved)
 	}
 }
 
-// A schedule change by another user is not mistaken for a change by this user.
-func TestConflictOverATask(t *testing.T) {
+func TestTaskFormKeepsAnotherUsersScheduleChange(t *testing.T) {
 	const address, resource = "/console/tasks/orders-daily/edit", "/v1/tasks/orders-daily"
 	f := testCluster()
 	form := formOf(t, visitPage(t, f, http.MethodGet, address, ""))
@@ -108,10 +110,10 @@ func TestConflictOverATask(t *testing.T) {
 	saved := sentTo[api.TaskSpec](t, f, "PUT "+resource)
 	again := visitPage(t, f, http.MethodPost, address, form.Encode())
 	if again.Code != http.StatusPreconditionFailed {
-		t.Errorf("status %d", again.Code)
+		t.Errorf("POST after another user's change = %d, want 412", again.Code)
 	}
 	if visitPage(t, f, http.MethodPost, address, formOf(t, again).Encode()); saved.Cron != other.Cron || saved.Tag != "mine" {
-		t.Errorf("saved %+v", saved)
+		t.Errorf("the form saved %+v, want the other user's cron and this user's tag", saved)
 	}
 }
 
@@ -120,8 +122,9 @@ func TestUntouchedFormChangesNothing(t *testing.T) {
 	f := testCluster()
 	save := func(address string) {
 		t.Helper()
-		if got := visitPage(t, f, http.MethodPost, address, formOf(t, visitPage(t, f, http.MethodGet, address, "")).Encode()); got.Code != http.StatusSeeOther {
-			t.Fatalf("%s: status %d: %s", address, got.Code, got.Body)
+		form := formOf(t, visitPage(t, f, http.MethodGet, address, ""))
+		if got := visitPage(t, f, http.MethodPost, address, form.Encode()); got.Code != http.StatusSeeOther {
+			t.Fatalf("POST %s = %d, want 303: %s", address, got.Code, got.Body)
 		}
 	}
 	for _, quota := range []int64{0, 500 << 20, 100e9} {
@@ -130,7 +133,7 @@ func TestUntouchedFormChangesNothing(t *testing.T) {
 		f["GET /v1/libraries/documents"] = l
 		saved := sentTo[api.LibrarySpec](t, f, "PUT /v1/libraries/documents")
 		if save("/console/libraries/documents/edit"); saved.Quota != quota || !slices.Equal(saved.Ignore, l.Ignore) {
-			t.Errorf("a library with the quota %d: %+v", quota, saved)
+			t.Errorf("the form saved %+v, want the quota %d and the patterns unchanged", saved, quota)
 		}
 	}
 	for _, body := range []string{"a=1\nb=2\n", "\r\na=1\r\n"} {
@@ -140,13 +143,13 @@ func TestUntouchedFormChangesNothing(t *testing.T) {
 		saved := sentTo[api.TaskSpec](t, f, "PUT /v1/tasks/report-orders")
 		save("/console/tasks/report-orders/edit")
 		if diff := cmp.Diff(task.HTTP, saved.HTTP); diff != "" {
-			t.Errorf("a call (-was +saved):\n%s", diff)
+			t.Errorf("the saved HTTP call differs (-want +got):\n%s", diff)
 		}
 	}
 }
 
 // A setting is changed only if it still has the displayed value, even if that was its default. Warnings from the API are shown.
-func TestChangeOfASetting(t *testing.T) {
+func TestSettingFormSendsPreconditionAndShowsWarnings(t *testing.T) {
 	for _, tt := range []struct{ change, method, etag, want string }{
 		{"set", http.MethodPut, "", "*"},
 		{"set", http.MethodPut, "7", `"7"`},
@@ -163,14 +166,15 @@ func TestChangeOfASetting(t *testing.T) {
 		address := "/console/settings/log.level/" + tt.change
 		got := visitPage(t, f, http.MethodPost, address, formOf(t, visitPage(t, f, http.MethodGet, address, "")).Encode())
 		if condition != tt.want || !strings.Contains(got.Body.String(), "fills the disk") {
-			t.Errorf("%+v: on condition %q, status %d: %s", tt, condition, got.Code, got.Body)
+			t.Errorf("%+v: the form sent the precondition %q and got %d, want %q and the API's warning: %s",
+				tt, condition, got.Code, tt.want, got.Body)
 		}
 	}
 }
 
-// TestFormsAskBeforeWidening checks that a form comes back with the API's reasons and a check box, and that only the box lets
+// TestFormsNeedConsentToWidenAccess checks that a form comes back with the API's reasons and a check box, and that only the box lets
 // the change through.
-func TestFormsAskBeforeWidening(t *testing.T) {
+func TestFormsNeedConsentToWidenAccess(t *testing.T) {
 	file := "file=" + url.QueryEscape(`{"settings":{"log.level":"warn"}}`)
 	for address, form := range map[string]string{"applications/wiki/delete": "", "rules/people/delete": "", "import-settings": file} {
 		made := false
@@ -181,18 +185,22 @@ func TestFormsAskBeforeWidening(t *testing.T) {
 			case r.Header.Get(api.HeaderWiden) == api.WidenNever:
 				w.Header().Set("Content-Type", api.ProblemType)
 				w.WriteHeader(http.StatusConflict)
-				_ = json.NewEncoder(w).Encode(api.Problem{Status: http.StatusConflict, Code: api.CodeWidensAccess, Detail: "this opens engine hr"})
+				_ = json.NewEncoder(w).Encode(api.Problem{
+					Status: http.StatusConflict, Code: api.CodeWidensAccess, Detail: "this opens engine hr",
+				})
 			default:
 				made = true
 				_ = json.NewEncoder(w).Encode(struct{}{})
 			}
 		})
 		page := visitPage(t, cluster, http.MethodPost, "/console/"+address, form).Body.String()
-		if made || !strings.Contains(page, "opens engine hr") || !strings.Contains(page, `type="checkbox" name="widen" value="yes">`) || strings.Contains(page, "log.level") != (form != "") {
-			t.Errorf("%s: made %v: %s", address, made, page)
+		if made || !strings.Contains(page, "opens engine hr") || !strings.Contains(page, `type="checkbox" name="widen" value="yes">`) ||
+			strings.Contains(page, "log.level") != (form != "") {
+			t.Errorf("POST %s without consent: applied is %v, want false and a page with the reason and a check box: %s",
+				address, made, page)
 		}
 		if visitPage(t, cluster, http.MethodPost, "/console/"+address, form+"&widen=yes"); !made {
-			t.Errorf("%s is not made although the box is checked", address)
+			t.Errorf("POST %s with the box checked changed nothing, want it applied", address)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func followFor(t *testing.T, h http.Handler, address string, d time.Duration) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if ctx.Err() == nil && w.Code != http.StatusOK {
-			t.Errorf("status %d", w.Code)
+			t.Errorf("polling %s = %d, want 200", address, w.Code)
 			return
 		}
 		for _, p := range partOf.FindAllStringSubmatch(w.Body.String(), -1) {
@@ -63,7 +63,7 @@ func followFor(t *testing.T, h http.Handler, address string, d time.Duration) {
 }
 
 // Browsers that see the same content share one rendering, even after the browser whose request rendered it disconnects.
-func TestOpenPagesShare(t *testing.T) {
+func TestBrowsersShareOneRenderingOfAPage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var renders atomic.Int64
 		h := New(Config{API: blockingAPI(api.Whoami{Role: "admin"}, &renders)})
@@ -73,13 +73,13 @@ func TestOpenPagesShare(t *testing.T) {
 		}
 		all.Wait()
 		if n := renders.Load(); n < 50 || n > 70 {
-			t.Errorf("the cluster was looked at %d times in 60 seconds", n)
+			t.Errorf("the page was rendered %d times in 60 seconds, want 50 to 70", n)
 		}
 	})
 }
 
 // A browser that has seen a change never receives a shared snapshot from before that change.
-func TestNoOlderPage(t *testing.T) {
+func TestPollNeverReturnsAnOlderPage(t *testing.T) {
 	t.Run("a change of the state", func(t *testing.T) { noOlderPage(t, "8") })
 	t.Run("another change", func(t *testing.T) { noOlderPage(t, "7") })
 }
@@ -103,7 +103,7 @@ func noOlderPage(t *testing.T, after string) {
 }
 
 // A browser never receives a snapshot whose rendering was already in progress when it loaded the page.
-func TestNoLookFromBefore(t *testing.T) {
+func TestPollIgnoresRenderingThatBeganEarlier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := blockingAPI(api.Whoami{Role: "admin"}, new(atomic.Int64))
 		before := f["GET /v1/nodes"].(api.List[api.Node])
@@ -137,7 +137,7 @@ func getsNothingOlder(t *testing.T, h http.Handler) {
 	}
 	news := getPage(t, h, "/console/nodes", http.Header{partsHeader: {strings.Join(has, " ")}})
 	if old := partOf.FindAllString(news.Body.String(), -1); news.Code != http.StatusOK || len(old) > 0 {
-		t.Errorf("status %d, parts %q", news.Code, old)
+		t.Errorf("the poll = %d with the parts %q, want 200 and no older parts", news.Code, old)
 	}
 }
 
@@ -160,13 +160,13 @@ func (a atRevision) Write(b []byte) (int, error) {
 }
 
 // A caller whose token expires soon does not share pages, because the API warns only that caller.
-func TestWhatIsNotShared(t *testing.T) {
+func TestPagesAreSharedOnlyBetweenEqualCallers(t *testing.T) {
 	c := &console{cfg: Config{Now: func() time.Time { return now }}}
 	audience := func(me api.Whoami) string {
 		v := c.begin(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/console/nodes", http.NoBody))
 		v.Me = me
 		if shared := v.shared().Me; shared.ID != "" && !v.hasPrivateView() {
-			t.Errorf("others see %s", shared.ID)
+			t.Errorf("the shared page shows the caller %s, want no identity", shared.ID)
 		}
 		return v.audience()
 	}
@@ -181,13 +181,13 @@ func TestWhatIsNotShared(t *testing.T) {
 		"a part of the cluster":  {api.Whoami{Kind: "token", ID: "eve", Role: "admin", Documents: []string{"sales"}}, false},
 	} {
 		if got := audience(c.me) == ada; got != c.shared {
-			t.Errorf("%s: shared %v", name, got)
+			t.Errorf("%s: shares the admin's page is %v, want %v", name, got, c.shared)
 		}
 	}
 }
 
 // A browser whose sign-in expires gets no more updates, even if another browser's request renders the page.
-func TestSignedOutWhileFollowing(t *testing.T) {
+func TestSignedOutBrowserGetsNoSharedUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var renders atomic.Int64
 		f := blockingAPI(api.Whoami{Role: "admin"}, &renders)
@@ -209,7 +209,7 @@ func TestSignedOutWhileFollowing(t *testing.T) {
 		}
 		w := getPage(t, h, "/console/nodes", http.Header{partsHeader: {strings.Join(has, " ")}, "Cookie": {"a=short"}})
 		if took := time.Since(began); w.Code != http.StatusUnauthorized || took > 5*time.Second {
-			t.Errorf("status %d after %s", w.Code, took)
+			t.Errorf("the poll = %d after %s, want 401 within 5s", w.Code, took)
 		}
 		all.Wait()
 	})
@@ -228,24 +228,24 @@ func getPage(t *testing.T, h http.Handler, address string, header http.Header) *
 
 // A cached list is refreshed on time and displayed a second later, and the page is not rendered during the refresh. Between
 // refreshes, larger clusters render the page less often.
-func TestKeptListIsRenewed(t *testing.T) {
+func TestCachedListIsRefreshedOnTime(t *testing.T) {
 	for _, c := range []struct {
 		page           string
 		nodes, between int
 	}{{"sessions", 3, 8}, {"sessions", 1000, 0}, {"sessions?open=any", 1000, 0}} {
 		synctest.Test(t, func(t *testing.T) {
-			list := &keptFake{fakeAPI: blockingAPI(api.Whoami{Role: "admin"}, new(atomic.Int64)), nodes: c.nodes, done: time.Now()}
+			list := &cachedListAPI{fakeAPI: blockingAPI(api.Whoami{Role: "admin"}, new(atomic.Int64)), nodes: c.nodes, done: time.Now()}
 			followFor(t, New(Config{API: list}), "/console/"+c.page, 10*(maxFanOutRefresh+gatheringTakes)+time.Second)
 			fresh := slices.DeleteFunc(slices.Clone(list.shown), func(age time.Duration) bool { return age > time.Second })
 			if list.renewals != 10 || len(fresh) < 11 || slices.Min(list.shown) < 0 || (len(list.shown)-11)/10 != c.between {
-				t.Errorf("%+v: %d renewals; the page showed lists of these ages: %v", c, list.renewals, list.shown)
+				t.Errorf("%+v: %d refreshes, and lists of the ages %v shown; want 10, each shown within a second",
+					c, list.renewals, list.shown)
 			}
 		})
 	}
 }
 
-// A state change is displayed without waiting for a cached list's refresh.
-func TestChangeBesideAKeptList(t *testing.T) {
+func TestChangeIsShownBeforeCachedListIsRefreshed(t *testing.T) {
 	for _, after := range []time.Duration{100 * time.Millisecond, 5 * time.Second, maxFanOutRefresh + 100*time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			changes := time.Now().Add(after)
@@ -258,10 +258,10 @@ func TestChangeBesideAKeptList(t *testing.T) {
 				}
 				return api.Whoami{Role: "admin"}
 			}})
-			list := &keptFake{fakeAPI: f, nodes: 1000, done: time.Now(), changes: changes}
+			list := &cachedListAPI{fakeAPI: f, nodes: 1000, done: time.Now(), changes: changes}
 			followFor(t, New(Config{API: list}), "/console/sessions", after+time.Second)
 			if list.rendered.Before(changes) {
-				t.Errorf("a change after %v is not shown a second later", after)
+				t.Errorf("a change after %v was not rendered, want it within a second", after)
 			}
 		})
 	}
@@ -269,8 +269,8 @@ func TestChangeBesideAKeptList(t *testing.T) {
 
 const gatheringTakes = 600 * time.Millisecond
 
-// keptFake is the API of a cluster in which collecting the sessions is slow. It supports one browser.
-type keptFake struct {
+// cachedListAPI is the API of a cluster in which collecting the sessions is slow. It supports one browser.
+type cachedListAPI struct {
 	fakeAPI
 	nodes   int
 	changes time.Time // when the state changes; zero means never
@@ -283,7 +283,7 @@ type keptFake struct {
 }
 
 // ServeHTTP implements http.Handler.
-func (k *keptFake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (k *cachedListAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f := k.fakeAPI
 	switch r.URL.Path {
 	case "/v1/status":

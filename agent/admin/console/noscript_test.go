@@ -24,16 +24,16 @@ type plainBrowser struct {
 	all   *http.ServeMux // maps a URL to its page or change
 	been  map[string]bool
 	found map[string]bool // pages and changes
-	next  []visitOf
+	next  []queuedRequest
 }
 
-type visitOf struct{ method, address, form, from string }
+type queuedRequest struct{ method, address, form, from string }
 
-// TestWithoutScript follows every link from the home page and submits every form with its default values. That must reach every
-// page and every change.
-func TestWithoutScript(t *testing.T) {
+// TestEveryPageAndFormWorksWithoutJavaScript follows every link from the home page and submits every form with its default values.
+// That must reach every page and every change.
+func TestEveryPageAndFormWorksWithoutJavaScript(t *testing.T) {
 	found, want := map[string]bool{}, slices.Concat(slices.Collect(maps.Keys(pages())), slices.Collect(maps.Keys(changes())))
-	for _, cluster := range []fakeAPI{testCluster(), otherDay()} {
+	for _, cluster := range []fakeAPI{testCluster(), pausedCluster()} {
 		b := &plainBrowser{t: t, all: http.NewServeMux(), been: map[string]bool{}, found: found}
 		b.pages = New(Config{Now: func() time.Time { return now }, API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if _, known := cluster[r.Method+" "+r.URL.Path]; !known && r.Method != http.MethodGet {
@@ -46,7 +46,11 @@ func TestWithoutScript(t *testing.T) {
 		for _, address := range want {
 			b.all.HandleFunc(root+address, func(http.ResponseWriter, *http.Request) {})
 		}
-		for b.next = []visitOf{{http.MethodGet, root, "", "the browser"}, {http.MethodGet, root + "?login=hash,laptop,2027-03-16T08:40:00Z", "", "usher login"}}; len(b.next) > 0; {
+		b.next = []queuedRequest{
+			{http.MethodGet, root, "", "the browser"},
+			{http.MethodGet, root + "?login=hash,laptop,2027-03-16T08:40:00Z", "", "usher login"},
+		}
+		for len(b.next) > 0 {
 			v := b.next[0]
 			b.next = b.next[1:]
 			b.visit(v)
@@ -55,28 +59,30 @@ func TestWithoutScript(t *testing.T) {
 	slices.Sort(want)
 	for _, address := range want {
 		if !found[root+address] {
-			t.Errorf("nothing leads to %s", address)
+			t.Errorf("no link or form leads to %s, want every page reachable", address)
 		}
 	}
 }
 
-// otherDay returns a cluster with paused tasks, drained nodes and engines, and an active test alarm.
-func otherDay() fakeAPI {
+// pausedCluster returns a cluster with paused tasks, drained nodes and engines, and an active test alarm.
+func pausedCluster() fakeAPI {
 	f := testCluster()
 	s := f["GET /v1/status"].(api.Status)
-	s.Alarms = append(s.Alarms, api.Warning{ID: "schedule_paused", Code: api.WarnSchedulePaused, Text: "all tasks are paused"}, api.Warning{ID: "test", Code: api.WarnTest, Text: "this is a test"})
+	s.Alarms = append(s.Alarms, api.Warning{ID: "schedule_paused", Code: api.WarnSchedulePaused, Text: "all tasks are paused"},
+		api.Warning{ID: "test", Code: api.WarnTest, Text: "this is a test"})
 	n := f["GET /v1/nodes/bi1"].(api.Node)
 	n.Engines[0].State = peer.StateDraining
 	return f.with(fakeAPI{
-		"GET /v1/status": s, "GET /v1/warnings": api.List[api.Warning]{Items: s.Alarms}, "GET /v1/engines/" + string(n.Engines[0].ID): n.Engines[0],
+		"GET /v1/status": s, "GET /v1/warnings": api.List[api.Warning]{Items: s.Alarms},
+		"GET /v1/engines/" + string(n.Engines[0].ID): n.Engines[0],
 		"GET /v1/secrets": api.List[api.Secret]{Items: []api.Secret{{Name: "unused", At: ago(time.Hour)}}},
 	})
 }
 
-func (b *plainBrowser) visit(v visitOf) {
+func (b *plainBrowser) visit(v queuedRequest) {
 	at, err := url.Parse(v.address)
 	if err != nil {
-		b.t.Errorf("%s has the address %s: %v", v.from, v.address, err)
+		b.t.Errorf("%s links to %s, want a valid URL: %v", v.from, v.address, err)
 		return
 	}
 	key := v.method + " " + at.EscapedPath() + " " + strings.Join(slices.Sorted(maps.Keys(at.Query())), " ")
@@ -93,10 +99,10 @@ func (b *plainBrowser) visit(v visitOf) {
 	b.pages.ServeHTTP(w, r)
 	said := w.Body.String()
 	if w.Code == http.StatusMethodNotAllowed || strings.Contains(said, "There is no page at this address") {
-		b.t.Errorf("%s leads to %s %s: %d", v.from, v.method, v.address, w.Code)
+		b.t.Errorf("%s leads to %s %s with status %d, want an existing page", v.from, v.method, v.address, w.Code)
 	}
 	if to := w.Header().Get("Location"); to != "" {
-		b.next = append(b.next, visitOf{http.MethodGet, to, "", v.address})
+		b.next = append(b.next, queuedRequest{http.MethodGet, to, "", v.address})
 	}
 	if !strings.HasPrefix(w.Header().Get("Content-Type"), "text/html") {
 		return
@@ -111,7 +117,7 @@ func (b *plainBrowser) read(n *html.Node, page string, at *url.URL, form *html.N
 	switch n.Data {
 	case "a":
 		if href := attribute(n, "href"); !strings.HasPrefix(href, "#") {
-			b.next = append(b.next, visitOf{http.MethodGet, resolve(at, href), "", page})
+			b.next = append(b.next, queuedRequest{http.MethodGet, resolve(at, href), "", page})
 		}
 	case "form":
 		form = n
@@ -119,7 +125,7 @@ func (b *plainBrowser) read(n *html.Node, page string, at *url.URL, form *html.N
 	case "button":
 		// The style sheet hides Copy buttons if scripts are disabled.
 		if form == nil && !has(n, "hidden") && !has(n, "disabled") && !has(n, "popovertarget") && attribute(n, "data-do") != "copy" {
-			b.t.Errorf("%s: a button does nothing without script: %v", page, n.Attr)
+			b.t.Errorf("%s has the button %v outside a form, want it to work without JavaScript", page, n.Attr)
 		}
 	}
 	for c := range n.ChildNodes() {
@@ -159,13 +165,13 @@ func (b *plainBrowser) send(form *html.Node, page string, at *url.URL) {
 	values, buttons := untouched(form)
 	to := resolve(at, attribute(form, "action"))
 	if !strings.EqualFold(attribute(form, "method"), http.MethodPost) {
-		b.next = append(b.next, visitOf{http.MethodGet, strings.Split(to, "?")[0] + "?" + values.Encode(), "", page})
+		b.next = append(b.next, queuedRequest{http.MethodGet, strings.Split(to, "?")[0] + "?" + values.Encode(), "", page})
 		return
 	}
 	if buttons == 0 {
-		b.t.Errorf("%s: the form of %s cannot be sent", page, to)
+		b.t.Errorf("%s: the form for %s has no submit button, want one", page, to)
 	}
-	b.next = append(b.next, visitOf{http.MethodPost, to, values.Encode(), page})
+	b.next = append(b.next, queuedRequest{http.MethodPost, to, values.Encode(), page})
 }
 
 func resolve(at *url.URL, href string) string {

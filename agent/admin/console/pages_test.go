@@ -17,7 +17,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestMiniNeedsValues(t *testing.T) {
+func TestSparklineNeedsEnoughNonzeroValues(t *testing.T) {
 	for name, c := range map[string]struct {
 		known, sessions int
 		drawn           bool
@@ -32,14 +32,14 @@ func TestMiniNeedsValues(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			values := slices.Concat(slices.Repeat([]int{api.Unknown}, 144-c.known), slices.Repeat([]int{c.sessions}, c.known))
 			if got := sparkline(values) != ""; got != c.drawn {
-				t.Errorf("drawn: %t, want %t", got, c.drawn)
+				t.Errorf("sparkline drawn = %t, want %t", got, c.drawn)
 			}
 		})
 	}
 }
 
 // A cluster that is only minutes old charts the last hour, because a 24-hour chart would be empty.
-func TestYoungCluster(t *testing.T) {
+func TestNewClusterChartsTheLastHour(t *testing.T) {
 	f := testCluster().with(fakeAPI{"GET /v1/figures": func(r *http.Request) any {
 		steps, step := 144, dayStep
 		if r.URL.Query().Get("since") == "1h" {
@@ -54,13 +54,13 @@ func TestYoungCluster(t *testing.T) {
 	page := visitPage(t, f, "GET", "/console/", "").Body.String()
 	for _, want := range []string{"Last hour", `data-steps="59" data-step="1"`, ">09:10</text>"} {
 		if !strings.Contains(page, want) {
-			t.Errorf("home lacks %s", want)
+			t.Errorf("the home page lacks %s, want a chart of the last hour", want)
 		}
 	}
 }
 
 // Lists that the API returns all at once are paginated too.
-func TestLongListsAreCut(t *testing.T) {
+func TestLongListsArePaginated(t *testing.T) {
 	f := testCluster()
 	status, tokens := f["GET /v1/status"].(api.Status), api.List[api.UserToken]{}
 	status.Alarms = nil
@@ -73,19 +73,23 @@ func TestLongListsAreCut(t *testing.T) {
 		n, _ := strconv.Atoi(r.URL.Query().Get("limit"))
 		return api.Document{Key: "popular", Open: 3000, Sessions: slices.Repeat([]api.Session{{ID: "one-of-many-"}}, n)}
 	}
-	if page := visitPage(t, f.with(fakeAPI{"GET /v1/documents/popular": popular}), "GET", "/console/documents/popular", "").Body.String(); strings.Count(page, `data-key="one-of-many-`) != 50 || !strings.Contains(page, "/console/sessions?document=popular") {
-		t.Errorf("a document that thousands have open:\n%s", page)
+	page := visitPage(t, f.with(fakeAPI{"GET /v1/documents/popular": popular}), "GET", "/console/documents/popular", "").Body.String()
+	if strings.Count(page, `data-key="one-of-many-`) != 50 || !strings.Contains(page, "/console/sessions?document=popular") {
+		t.Errorf("the page of a document with 3000 sessions is as follows, want 50 rows and a link to the rest:\n%s", page)
 	}
 	f = f.with(fakeAPI{"GET /v1/status": status, "GET /v1/user-tokens": tokens})
-	for address, want := range map[string]int{"access": 50, "access?rows=100": 100, "access?search=MANY-11": 10, "alarms": 50, "alarms?rows=150": 120} {
+	for address, want := range map[string]int{
+		"access": 50, "access?rows=100": 100, "access?search=MANY-11": 10, "alarms": 50, "alarms?rows=150": 120,
+	} {
 		page := visitPage(t, f, "GET", "/console/"+address, "").Body.String()
-		if got, more := strings.Count(page, `data-key="one-of-many-`), strings.Contains(page, "rows="+strconv.Itoa(want+pageSize)); got != want || more != (want%pageSize == 0) {
+		got, more := strings.Count(page, `data-key="one-of-many-`), strings.Contains(page, "rows="+strconv.Itoa(want+pageSize))
+		if got != want || more != (want%pageSize == 0) {
 			t.Errorf("%s has %d rows, want %d; it offers more: %v", address, got, want, more)
 		}
 	}
 }
 
-func TestSurvives(t *testing.T) {
+func TestResilienceSummaryCountsVotersAndReplicas(t *testing.T) {
 	library := func(files int, complete ...bool) []api.Library {
 		l := api.Library{Name: "documents", Files: files}
 		for _, c := range complete {
@@ -111,13 +115,12 @@ func TestSurvives(t *testing.T) {
 	} {
 		v := &request{Cluster: api.Status{Servers: api.Servers{Voters: tt.voters, Reachable: tt.reachable}}}
 		if got := v.survives(tt.libraries).Title; !strings.Contains(got, tt.want) {
-			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+			t.Errorf("%s: survives = %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }
 
-// The page that says to bring voters back online also shows which voters are unreachable.
-func TestServersThatAreAway(t *testing.T) {
+func TestSafetyPageMarksUnreachableVoters(t *testing.T) {
 	f := testCluster()
 	status := f["GET /v1/status"].(api.Status)
 	status.Servers.Reachable--
@@ -127,7 +130,7 @@ func TestServersThatAreAway(t *testing.T) {
 		return strings.Count(visitPage(t, f, http.MethodGet, "/console/safety", "").Body.String(), "<small>unreachable<")
 	}
 	if n := count(f.with(fakeAPI{"GET /v1/status": status, "GET /v1/nodes/" + gone.Name: gone})) - count(testCluster()); n != 1 {
-		t.Errorf("%d servers are said not to answer", n)
+		t.Errorf("the page marks %d more voters as unreachable, want 1", n)
 	}
 }
 
@@ -138,13 +141,12 @@ func TestEdgesAreListed(t *testing.T) {
 	page := visitPage(t, f.with(fakeAPI{"GET /v1/status": status}), http.MethodGet, "/console/nodes", "").Body.String()
 	for _, want := range []string{`>y</a></td><td>none<`, `class="wants"><th scope="row">&lt;b&gt;:1</th><td>none<`} {
 		if !strings.Contains(page, want) {
-			t.Errorf("the page lacks %s", want)
+			t.Errorf("the page of nodes lacks %s, want a row for each edge", want)
 		}
 	}
 }
 
-// However large the cluster is, the node filter offers only the busiest nodes and the selected one.
-func TestNodesToChoose(t *testing.T) {
+func TestNodeFilterOffersBusiestAndSelectedNodes(t *testing.T) {
 	f := testCluster()
 	l := f["GET /v1/sessions"].(api.List[api.Session])
 	for i := range 1000 {
@@ -153,44 +155,52 @@ func TestNodesToChoose(t *testing.T) {
 	page := visitPage(t, f, http.MethodGet, "/console/sessions?state=n007", "").Body.String()
 	for node, shown := range map[string]bool{"n999": true, "n988": true, "n987": false, "n007": true, "n008": false} {
 		if strings.Contains(page, ">"+node+" <b>") != shown {
-			t.Errorf("%s is shown: %t", node, !shown)
+			t.Errorf("the filter offers %s: %t, want %t", node, !shown, shown)
 		}
 	}
 }
 
 // The summary uses the list's own total, unless a node is missing from the list.
-func TestSessionsAreCountedOnce(t *testing.T) {
+func TestSessionTotalComesFromCompleteListsOnly(t *testing.T) {
 	for _, missing := range [][]api.Ref{nil, {ref("bi3")}} {
 		f := testCluster()
 		l := f["GET /v1/sessions"].(api.List[api.Session])
 		l.Totals.All, l.Totals.States["bi2"], l.Missing = 777, 777, missing
 		f["GET /v1/sessions"] = l
 		for _, address := range []string{"/console/sessions", "/console/nodes/bi2"} {
-			if page := visitPage(t, f, http.MethodGet, address, "").Body.String(); strings.Contains(page, "777 sessions") != (missing == nil) {
-				t.Errorf("%s without %v: the list's number is shown: %t", address, missing, missing != nil)
+			page := visitPage(t, f, http.MethodGet, address, "").Body.String()
+			if strings.Contains(page, "777 sessions") != (missing == nil) {
+				t.Errorf("%s with the missing nodes %v shows the list's total: %t, want the opposite", address, missing, missing != nil)
 			}
 		}
 	}
 }
 
-func TestShorten(t *testing.T) {
+func TestMinifyRemovesCommentsAndSpace(t *testing.T) {
 	for _, tt := range []struct{ name, text, want string }{
-		{"console.js", "'use strict';\n// what it\n// does\nif (a) { // why\n    b();\n}\n/* more\n   words */\nc('//d');\n", "'use strict';\nif (a) { // why\nb();\n}\nc('//d');\n"},
-		{"console.css", "/* what\n   it is */\n:root > a :hover, b {\n  width: calc(1rem + 2px); /* why */\n  margin: 0 auto\n}\n@media (width > 9rem) { a { top: 0 } }\n", ":root > a :hover,b{width:calc(1rem + 2px);margin:0 auto}@media (width > 9rem){a{top:0}}"},
+		{
+			"console.js", "'use strict';\n// what it\n// does\nif (a) { // why\n    b();\n}\n/* more\n   words */\nc('//d');\n",
+			"'use strict';\nif (a) { // why\nb();\n}\nc('//d');\n",
+		},
+		{
+			"console.css",
+			"/* what\n   it is */\n:root > a :hover, b {\n  width: calc(1rem + 2px); /* why */\n  margin: 0 auto\n}\n@media (width > 9rem) { a { top: 0 } }\n", ":root > a :hover,b{width:calc(1rem + 2px);margin:0 auto}@media (width > 9rem){a{top:0}}",
+		},
 	} {
 		if got := string(minify(tt.name, []byte(tt.text))); got != tt.want {
-			t.Errorf("%s comes to %q", tt.name, got)
+			t.Errorf("minify(%s) = %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }
 
-func TestFormOutlivesItsSignIn(t *testing.T) {
+func TestFormInputSurvivesAnExpiredSignIn(t *testing.T) {
 	signedOut := testCluster().with(fakeAPI{"GET /v1/whoami": &api.Problem{Status: http.StatusUnauthorized, Code: api.CodeUnauthenticated}})
 	typed := url.Values{"reason": {`"><b>kernel`}, "key": {"k"}, "tag": {"a", "b"}}
-	got := newVisitor().visit(t, signedOut, http.MethodPost, "/console/nodes/bi1/drain", typed.Encode())
+	got := newPageClient().visit(t, signedOut, http.MethodPost, "/console/nodes/bi1/drain", typed.Encode())
 	page := got.Body.String()
-	if got.Code != http.StatusForbidden || !strings.Contains(page, "nothing was saved") || !strings.Contains(page, `action="/console/nodes/bi1/drain"`) {
-		t.Fatalf("status %d: %s", got.Code, page)
+	if got.Code != http.StatusForbidden || !strings.Contains(page, "nothing was saved") ||
+		!strings.Contains(page, `action="/console/nodes/bi1/drain"`) {
+		t.Fatalf("POST after the sign-in expired = %d, want 403 with a form to send again: %s", got.Code, page)
 	}
 	checkMarkup(t, page)
 	doc, _ := html.Parse(strings.NewReader(page))
@@ -201,23 +211,25 @@ func TestFormOutlivesItsSignIn(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(typed, kept); diff != "" {
-		t.Error(diff)
+		t.Errorf("the kept input differs (-want +got):\n%s", diff)
 	}
 
-	got = newVisitor().visit(t, signedOut, http.MethodPost, "/console/apply-license", "text=%FF%FEA%00")
+	got = newPageClient().visit(t, signedOut, http.MethodPost, "/console/apply-license", "text=%FF%FEA%00")
 	if page = got.Body.String(); strings.Contains(page, "<input") || !strings.Contains(page, "could not be kept") {
-		t.Errorf("a form that a page cannot carry: %s", page)
+		t.Errorf("the page after posting binary input is %s, want \"could not be kept\" and no fields", page)
 	}
 }
 
-func TestScheduleNamesAnotherZone(t *testing.T) {
-	for zone, want := range map[string]string{"Europe/Berlin": "daily at 02:30<", "America/New_York": "daily at 02:30 (America/New_York)", "": "daily at 02:30 (UTC)"} {
+func TestScheduleShowsZoneIfNotTheBrowsers(t *testing.T) {
+	for zone, want := range map[string]string{
+		"Europe/Berlin": "daily at 02:30<", "America/New_York": "daily at 02:30 (America/New_York)", "": "daily at 02:30 (UTC)",
+	} {
 		f := testCluster()
 		l := f["GET /v1/tasks"].(api.List[api.Task])
 		l.Items[0].TaskSpec = api.TaskSpec{Document: "sales", Cron: "30 2 * * *", Zone: zone}
 		// the browser's zone is Berlin
-		if page := newVisitor().visit(t, f, http.MethodGet, "/console/tasks", "").Body.String(); !strings.Contains(page, want) {
-			t.Errorf("zone %q: the page lacks %q", zone, want)
+		if page := newPageClient().visit(t, f, http.MethodGet, "/console/tasks", "").Body.String(); !strings.Contains(page, want) {
+			t.Errorf("the page of tasks lacks the schedule in the zone %q, want %q", zone, want)
 		}
 	}
 }
@@ -229,9 +241,9 @@ func TestLostNodeShowsNoLoad(t *testing.T) {
 	n.Status, n.Load.CPUPermille = peer.StatusFailed, 770
 	f["GET /v1/nodes/"+n.Name] = *n
 	for _, address := range []string{"/console/", "/console/nodes", "/console/nodes/" + n.Name} {
-		page := newVisitor().visit(t, f, http.MethodGet, address, "").Body.String()
+		page := newPageClient().visit(t, f, http.MethodGet, address, "").Body.String()
 		if strings.Contains(page, ">77") {
-			t.Errorf("%s shows the last CPU figure of a lost node", address)
+			t.Errorf("%s shows the last CPU load of a failed node, want it hidden", address)
 		}
 	}
 }

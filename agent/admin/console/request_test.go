@@ -15,7 +15,7 @@ import (
 )
 
 // The API must see the same credentials as if the browser had called it directly.
-func TestCallsAreTheBrowsers(t *testing.T) {
+func TestAPICallsCarryOnlyTheBrowsersCredentials(t *testing.T) {
 	site := func(site, mode, dest string) http.Header {
 		return http.Header{"Sec-Fetch-Site": {site}, "Sec-Fetch-Mode": {mode}, "Sec-Fetch-Dest": {dest}}
 	}
@@ -53,29 +53,33 @@ func TestCallsAreTheBrowsers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if has := got.Header.Get("Cookie") != ""; has != c.pass {
-				t.Errorf("the pass is there: %v", has)
+				t.Errorf("the API got the cookie: %v, want %v", has, c.pass)
 			}
-			if got.Header.Get("Authorization") != "" || got.RemoteAddr != r.RemoteAddr || got.Host != "bi1:14748" || fresh != "usher00=fresh" {
-				t.Errorf("the API is asked by %s at %s with %v, and the browser keeps %q", got.RemoteAddr, got.Host, got.Header, fresh)
+			if got.Header.Get("Authorization") != "" || got.RemoteAddr != r.RemoteAddr ||
+				got.Host != "bi1:14748" || fresh != "usher00=fresh" {
+				t.Errorf("the API got a call from %s to %s with %v, and the browser got the cookie %q; "+
+					"want the browser's address and host, no Authorization, and the fresh cookie",
+					got.RemoteAddr, got.Host, got.Header, fresh)
 			}
 		})
 	}
 }
 
 // After a change, the redirect must show the setting and its undo button, even though the list is paginated.
-func TestChangedSettingIsInSight(t *testing.T) {
-	f := testCluster().with(fakeAPI{"PUT /v1/settings/session.idle_timeout": api.Setting{}, "DELETE /v1/settings/session.idle_timeout": api.Setting{}})
+func TestSettingChangeRedirectsToThatSetting(t *testing.T) {
+	f := testCluster().with(fakeAPI{
+		"PUT /v1/settings/session.idle_timeout": api.Setting{}, "DELETE /v1/settings/session.idle_timeout": api.Setting{},
+	})
 	for _, do := range []string{"set", "unset"} {
 		got := visitPage(t, f, "POST", "/console/settings/session.idle_timeout/"+do, "value=45m")
 		const want = "/console/settings?done=1&open=session.idle_timeout&search=session.idle_timeout"
 		if to := got.Header().Get("Location"); to != want {
-			t.Errorf("%s: status %d, on to %s", do, got.Code, to)
+			t.Errorf("POST %s = %d to %s, want a redirect to %s", do, got.Code, to, want)
 		}
 	}
 }
 
-// A form's key is passed to the API as the idempotency key, including when the form is resubmitted.
-func TestChangesAreDoneOnce(t *testing.T) {
+func TestResubmittedFormKeepsItsIdempotencyKey(t *testing.T) {
 	var keys []string
 	f := testCluster().with(fakeAPI{"POST /v1/tasks/stock/run": func(r *http.Request) any {
 		keys = append(keys, r.Header.Get(api.HeaderIdempotency))
@@ -85,39 +89,48 @@ func TestChangesAreDoneOnce(t *testing.T) {
 		return api.Occurrence{}
 	}})
 	first := visitPage(t, f, "POST", "/console/tasks/stock/run", "key=one")
-	if page := first.Body.String(); first.Code != http.StatusGatewayTimeout || !strings.Contains(page, `name="key" value="one"`) || !strings.Contains(page, "will not be applied twice") {
-		t.Errorf("status %d, %s", first.Code, page)
+	if page := first.Body.String(); first.Code != http.StatusGatewayTimeout || !strings.Contains(page, `name="key" value="one"`) ||
+		!strings.Contains(page, "will not be applied twice") {
+		t.Errorf("POST with an unknown outcome = %d, want 504 and the form with the same key: %s", first.Code, page)
 	}
 	second := visitPage(t, f, "POST", "/console/tasks/stock/run", "key=one")
 	if to := second.Header().Get("Location"); second.Code != http.StatusSeeOther || to != "/console/tasks/stock?done=started" {
-		t.Errorf("status %d, on to %s", second.Code, to)
+		t.Errorf("the second POST = %d to %s, want 303 to the task", second.Code, to)
 	}
 	if !reflect.DeepEqual(keys, []string{"one", "one"}) {
-		t.Errorf("the API got the keys %q", keys)
+		t.Errorf("the API got the keys %q, want \"one\" twice", keys)
 	}
 }
 
-// An unauthenticated user is redirected to the sign-in page, and back to the original page afterward.
-func TestWhoIsNotSignedIn(t *testing.T) {
-	f := fakeAPI{"GET /v1/whoami": &api.Problem{Status: http.StatusUnauthorized, Code: api.CodeUnauthenticated}, "POST /v1/sign-in": api.Whoami{}}
-	for address, want := range map[string]string{"/console/": "/console/enter", "/console/nodes?sort=name": "/console/enter?to=%2Fconsole%2Fnodes%3Fsort%3Dname"} {
+func TestAnonymousUserIsRedirectedToSignInAndBack(t *testing.T) {
+	f := fakeAPI{
+		"GET /v1/whoami": &api.Problem{Status: http.StatusUnauthorized, Code: api.CodeUnauthenticated}, "POST /v1/sign-in": api.Whoami{},
+	}
+	for address, want := range map[string]string{
+		"/console/": "/console/enter", "/console/nodes?sort=name": "/console/enter?to=%2Fconsole%2Fnodes%3Fsort%3Dname",
+	} {
 		if got := visitPage(t, f, "GET", address, ""); got.Code != http.StatusSeeOther || got.Header().Get("Location") != want {
-			t.Errorf("%s: %d, on to %s", address, got.Code, got.Header().Get("Location"))
+			t.Errorf("GET %s = %d to %s, want 303 to %s", address, got.Code, got.Header().Get("Location"), want)
 		}
 	}
-	for to, want := range map[string]string{"/console/nodes": "/console/nodes", "": "/console/", "//evil.example": "/console/", "https://evil.example/console/": "/console/"} {
+	for to, want := range map[string]string{
+		"/console/nodes": "/console/nodes", "": "/console/", "//evil.example": "/console/", "https://evil.example/console/": "/console/",
+	} {
 		if got := visitPage(t, f, "POST", "/console/enter", "token=x&to="+to); got.Header().Get("Location") != want {
-			t.Errorf("to %q: on to %s", to, got.Header().Get("Location"))
+			t.Errorf("signing in with to=%q redirects to %s, want %s", to, got.Header().Get("Location"), want)
 		}
 	}
 }
 
 // No string in an API response may add elements or attributes to a page.
 func FuzzTextsStayTexts(f *testing.F) {
-	for _, text := range []string{`<img src=x onerror=alert(1)>`, `"><script>alert(1)</script>`, `' onmouseover='alert(1)`, `</svg></title></style>`, `javascript:alert(1)`, `{{.}}`, "\x00<b>", `&lt;b&gt;`, `-->`, `../..`} {
+	for _, text := range []string{
+		`<img src=x onerror=alert(1)>`, `"><script>alert(1)</script>`, `' onmouseover='alert(1)`, `</svg></title></style>`,
+		`javascript:alert(1)`, `{{.}}`, "\x00<b>", `&lt;b&gt;`, `-->`, `../..`,
+	} {
 		f.Add(text)
 	}
-	browser, plain := newVisitor(), map[int]string{}
+	browser, plain := newPageClient(), map[int]string{}
 	f.Fuzz(func(t *testing.T, text string) {
 		if text == "" {
 			return
@@ -131,14 +144,14 @@ func FuzzTextsStayTexts(f *testing.F) {
 			}
 			want, got := plain[i], browser.elements(t, v.api(), v.address, text)
 			if want != got {
-				t.Errorf("%s: %q becomes markup:\n%s\ninstead of\n%s", v.name, text, got, want)
+				t.Errorf("%s: with the text %q the page has the elements\n%s\nwant\n%s", v.name, text, got, want)
 			}
 		}
 	})
 }
 
 // elements replaces every string in the API's responses with text, renders a page, and returns its element and attribute names.
-func (b *visitor) elements(t *testing.T, f fakeAPI, address, text string) string {
+func (b *pageClient) elements(t *testing.T, f fakeAPI, address, text string) string {
 	for key, answer := range f {
 		if key != "GET /v1/whoami" { // changing the caller would change the page's structure
 			v := reflect.New(reflect.TypeOf(answer)).Elem()
@@ -154,7 +167,7 @@ func (b *visitor) elements(t *testing.T, f fakeAPI, address, text string) string
 			for _, a := range k.Attr {
 				out.WriteString(" " + a.Key)
 				if (a.Key == "href" || a.Key == "action") && !strings.HasPrefix(a.Val, "/") && !strings.HasPrefix(a.Val, "#") {
-					t.Errorf("%s leads to %q", k.Data, a.Val)
+					t.Errorf("<%s> points to %q, want a local URL", k.Data, a.Val)
 				}
 			}
 			out.WriteString("\n")
@@ -191,8 +204,7 @@ func fill(v reflect.Value, text string) {
 	}
 }
 
-// Saving an LDAP provider preserves its kind and certificates, which the form does not show.
-func TestDirectoryKeepsItsKind(t *testing.T) {
+func TestLDAPProviderFormKeepsHiddenFields(t *testing.T) {
 	var got api.ProviderChange
 	f := testCluster().with(fakeAPI{"PUT /v1/providers/staff": func(r *http.Request) any {
 		if err := json.NewDecoder(r.Body).Decode(&got); err != nil {
@@ -201,7 +213,8 @@ func TestDirectoryKeepsItsKind(t *testing.T) {
 		return api.Provider{}
 	}})
 	w := visitPage(t, f, "POST", "/console/providers/staff/edit", "etag=8&urls=ldaps://dc2.corp.example&allow=group:staff")
-	if w.Code != http.StatusSeeOther || got.Kind != "ldap" || got.CA != "PEM" || !reflect.DeepEqual(got.URLs, []string{"ldaps://dc2.corp.example"}) || got.BindName != "" {
-		t.Errorf("status %d, %+v", w.Code, got)
+	if w.Code != http.StatusSeeOther || got.Kind != "ldap" || got.CA != "PEM" ||
+		!reflect.DeepEqual(got.URLs, []string{"ldaps://dc2.corp.example"}) || got.BindName != "" {
+		t.Errorf("POST = %d and saved %+v, want 303 with the kind and CA kept, the new URL and no bind name", w.Code, got)
 	}
 }

@@ -25,7 +25,9 @@ func savedTasks(t *testing.T, f fakeAPI, names ...string) (fakeAPI, *[]string, *
 	var calls []string
 	var spec api.TaskSpec
 	note := func(r *http.Request) any {
-		calls = append(calls, strings.TrimSpace(r.Method+" "+r.URL.Path+" "+r.Header.Get("If-Match")+r.Header.Get("If-None-Match")+" "+r.Header.Get(api.HeaderIdempotency)))
+		calls = append(calls,
+			strings.TrimSpace(r.Method+" "+r.URL.Path+" "+r.Header.Get("If-Match")+r.Header.Get("If-None-Match")+" "+
+				r.Header.Get(api.HeaderIdempotency)))
 		if spec = (api.TaskSpec{}); r.Method == http.MethodPut {
 			if err := json.NewDecoder(r.Body).Decode(&spec); err != nil {
 				t.Error(err)
@@ -42,98 +44,106 @@ func savedTasks(t *testing.T, f fakeAPI, names ...string) (fakeAPI, *[]string, *
 
 // A schedule change is saved only after a preview, and other changes are saved immediately. Fields missing from the form are
 // preserved.
-func TestTaskIsSaved(t *testing.T) {
+func TestTaskFormNeedsPreviewOnlyForScheduleChanges(t *testing.T) {
 	f, calls, saved := savedTasks(t, testCluster(), "report-orders", "orders-daily")
 	const address = "/console/tasks/report-orders/edit"
 	form := url.Values{"key": {"k"}, "does": {"reload"}, "what": {"summary"}, "triggers": {"after orders-daily succeeded"}}
 	if got := visitPage(t, f, "POST", address, form.Encode()); got.Code != http.StatusSeeOther || len(*calls) != 1 {
-		t.Fatalf("status %d, %q: %s", got.Code, *calls, got.Body)
+		t.Fatalf("POST of a new document = %d with the calls %q, want 303 and one call: %s", got.Code, *calls, got.Body)
 	}
 	want := f["GET /v1/tasks/report-orders"].(api.Task).TaskSpec
 	want.Document = "summary"
 	if diff := cmp.Diff(want, *saved); diff != "" {
-		t.Errorf("saved (-want +got):\n%s", diff)
+		t.Errorf("the saved task differs (-want +got):\n%s", diff)
 	}
 
 	form.Set("cron", "0 5 * * *")
 	asked := visitPage(t, f, "POST", address, form.Encode())
 	seen := seenField.FindStringSubmatch(asked.Body.String())
 	if asked.Code != http.StatusOK || len(*calls) != 1 || seen == nil {
-		t.Fatalf("other times: status %d, %q: %s", asked.Code, *calls, asked.Body)
+		t.Fatalf("POST of a new schedule = %d with the calls %q, want a preview and no new call: %s", asked.Code, *calls, asked.Body)
 	}
 	form.Set("seen", seen[1])
-	if got := visitPage(t, f, "POST", address, form.Encode()); got.Code != http.StatusSeeOther || len(*calls) != 2 || saved.Cron != "0 5 * * *" {
-		t.Errorf("seen times: status %d, %q, %+v", got.Code, *calls, saved)
+	if got := visitPage(t, f, "POST", address, form.Encode()); got.Code != http.StatusSeeOther ||
+		len(*calls) != 2 || saved.Cron != "0 5 * * *" {
+		t.Errorf("POST of the previewed schedule = %d with the calls %q and %+v, want 303 and the schedule saved", got.Code, *calls, saved)
 	}
 	form.Set("cron", "0 6 * * *")
 	if got := visitPage(t, f, "POST", address, form.Encode()); got.Code != http.StatusOK || len(*calls) != 2 {
-		t.Errorf("others than were seen: status %d, %q", got.Code, *calls)
+		t.Errorf("POST of another schedule than previewed = %d with the calls %q, want a preview and no new call", got.Code, *calls)
 	}
 }
 
 // Changing only a task's document needs no preview, even though the form submits its absent triggers and blackout windows as empty
 // strings.
-func TestSameTimesAreNotAsked(t *testing.T) {
+func TestEmptyFormFieldsAreNoScheduleChange(t *testing.T) {
 	f, calls, saved := savedTasks(t, testCluster(), "daily")
 	f["GET /v1/tasks/daily"] = api.Task{Name: "daily", TaskSpec: api.TaskSpec{Document: "salse", Every: api.Duration(24 * time.Hour)}}
 	form := url.Values{"key": {"k"}, "does": {"reload"}, "what": {"sales"}, "every": {"24h"}, "triggers": {""}, "not_while": {""}}
 	got := visitPage(t, f, "POST", "/console/tasks/daily/edit", form.Encode())
 	if got.Code != http.StatusSeeOther || len(*calls) != 1 || saved.Document != "sales" {
-		t.Errorf("status %d, calls %q, document %q", got.Code, *calls, saved.Document)
+		t.Errorf("POST = %d with the calls %q and the document %q, want 303 and sales saved at once", got.Code, *calls, saved.Document)
 	}
 }
 
-// A task file is imported only after a preview, and only the previewed changes are applied.
-func TestFileOfTasksIsTakenOver(t *testing.T) {
+func TestTaskFileIsImportedOnlyAsPreviewed(t *testing.T) {
 	f, calls, _ := savedTasks(t, testCluster(), "load", "orders-daily")
-	form := url.Values{"key": {"k"}, "file": {"tasks:\n  orders-daily: {document: orders, triggers: [after load]}\n  load: {document: raw, every: 1h}\n"}}
+	form := url.Values{
+		"key": {"k"}, "file": {"tasks:\n  orders-daily: {document: orders, triggers: [after load]}\n  load: {document: raw, every: 1h}\n"},
+	}
 	asked := visitPage(t, f, "POST", "/console/import-tasks", form.Encode())
 	seen := seenField.FindStringSubmatch(asked.Body.String())
 	if asked.Code != http.StatusOK || len(*calls) != 0 || seen == nil {
-		t.Fatalf("status %d, %q: %s", asked.Code, *calls, asked.Body)
+		t.Fatalf("the first POST = %d with the calls %q, want a preview and no call: %s", asked.Code, *calls, asked.Body)
 	}
 	form.Set("seen", seen[1])
 	done := visitPage(t, f, "POST", "/console/import-tasks", form.Encode())
-	if diff := cmp.Diff([]string{"PUT /v1/tasks/load * k-0", `PUT /v1/tasks/orders-daily "9" k-1`}, *calls); diff != "" || done.Code != http.StatusSeeOther {
-		t.Errorf("status %d, calls (-want +got):\n%s", done.Code, diff)
+	want := []string{"PUT /v1/tasks/load * k-0", `PUT /v1/tasks/orders-daily "9" k-1`}
+	if diff := cmp.Diff(want, *calls); diff != "" || done.Code != http.StatusSeeOther {
+		t.Errorf("POST after the preview = %d, want 303; calls (-want +got):\n%s", done.Code, diff)
 	}
 	f["PUT /v1/tasks/orders-daily"] = &api.Problem{Status: http.StatusPreconditionFailed, Code: api.CodeConflict, Detail: "it has changed"}
 	half := visitPage(t, f, "POST", "/console/import-tasks", form.Encode())
-	if want := "Orders-daily: it has changed. 1 of 2 tasks were changed before this error."; half.Code != http.StatusPreconditionFailed || !strings.Contains(half.Body.String(), want) {
-		t.Errorf("status %d, and not %q: %s", half.Code, want, half.Body)
+	const partial = "Orders-daily: it has changed. 1 of 2 tasks were changed before this error."
+	if half.Code != http.StatusPreconditionFailed || !strings.Contains(half.Body.String(), partial) {
+		t.Errorf("POST that fails midway = %d, want 412 with %q: %s", half.Code, partial, half.Body)
 	}
 	form.Set("file", "tasks: {load: {document: raw, every: 2h}}")
 	*calls = nil
 	if other := visitPage(t, f, "POST", "/console/import-tasks", form.Encode()); other.Code != http.StatusOK || len(*calls) != 0 {
-		t.Errorf("another file than was seen: status %d, %q", other.Code, *calls)
+		t.Errorf("POST of another file than previewed = %d with the calls %q, want a preview and no call", other.Code, *calls)
 	}
 }
 
-func TestTaskCommand(t *testing.T) {
+func TestTaskCommandHasAFlagForEveryField(t *testing.T) {
 	for want, spec := range map[string]api.TaskSpec{
-		"usher task add x --document d --cron '0 3 * * *'": {Document: "d", Cron: "0 3 * * *", Zone: "UTC", Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour)},
+		"usher task add x --document d --cron '0 3 * * *'": {
+			Document: "d", Cron: "0 3 * * *", Zone: "UTC", Attempts: 3, Timeout: api.Duration(time.Hour), CatchUp: api.Duration(time.Hour),
+		},
 		"usher task add x --url http://a/b --method PUT --header 'A: b' --body '{}' --status 204 --every 1h30m --priority 5 --attempts 1 --attempt-timeout 5m --catch-up 2h": {
-			HTTP: &api.HTTPCall{URL: "http://a/b", Method: "PUT", Header: map[string]string{"A": "b"}, Body: "{}", Status: []int{204}}, Every: api.Duration(90 * time.Minute), Priority: 5, Attempts: 1, Timeout: api.Duration(5 * time.Minute), CatchUp: api.Duration(2 * time.Hour),
+			HTTP:  &api.HTTPCall{URL: "http://a/b", Method: "PUT", Header: map[string]string{"A": "b"}, Body: "{}", Status: []int{204}},
+			Every: api.Duration(90 * time.Minute), Priority: 5, Attempts: 1, Timeout: api.Duration(5 * time.Minute),
+			CatchUp: api.Duration(2 * time.Hour),
 		},
 		"usher task add x --program p --trigger 'after a' --trigger external --zone Europe/Berlin --not-while '0 22 * * sat for 6h' --tag big --spread at-once --overlap allow --missed skip --label l --writes lib/f": {
-			Program: "p", Triggers: []string{"after a", "external"}, Zone: "Europe/Berlin", NotWhile: []string{"0 22 * * sat for 6h"}, Tag: "big", Spread: "at-once", Overlap: "allow", Missed: "skip", Labels: []string{"l"}, Writes: []string{"lib/f"},
+			Program: "p", Triggers: []string{"after a", "external"}, Zone: "Europe/Berlin", NotWhile: []string{"0 22 * * sat for 6h"},
+			Tag: "big", Spread: "at-once", Overlap: "allow", Missed: "skip", Labels: []string{"l"}, Writes: []string{"lib/f"},
 		},
 	} {
 		if got := taskCommand("x", spec, false); got != want {
-			t.Errorf("%s\nnot\n%s", got, want)
+			t.Errorf("taskCommand = %s\nwant %s", got, want)
 		}
 	}
 }
 
-// Values next to unknown ones are drawn, including a single isolated value.
-func TestArea(t *testing.T) {
+func TestAreaChartDrawsValuesNextToGaps(t *testing.T) {
 	for want, values := range map[string][]int{
 		`M0 8.5L500 18.5L1000 8.5V20H0Z`: {2, 0, 2},
 		`M500 8.5h4V20H500Z`:             {api.Unknown, 2, api.Unknown},
 		`M1000 8.5h-4V20H1000Z`:          {api.Unknown, api.Unknown, 2},
 	} {
 		if got := area(values, 20, 10); !strings.HasPrefix(got, `<path class="area" d="`+want+`"/>`) || strings.Count(got, "<path") != 2 {
-			t.Errorf("%v: %s, not %s", values, got, want)
+			t.Errorf("area(%v) = %s, want the path %s", values, got, want)
 		}
 	}
 }

@@ -19,8 +19,9 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// Whatever needs a person must reach one. The two tables below therefore say, for every check of usher doctor and every line that is
-// logged as an error, which warning reports it or why none does. A log line that has logs.Notify needs no entry.
+// An account says how an operator learns of a problem. The two tables below name, for every check of usher doctor and every
+// line that is logged as an error, the warning that reports it or the reason why none does. A log line that has logs.Notify
+// needs no entry.
 type account struct {
 	code   string // of the warning
 	notice string // the About of the notice, with * for each variable part
@@ -120,12 +121,12 @@ var errorAccounts = map[string]account{
 	"cmd/usher/internal/service/run.go":                                 {reason: "it only copies the agent's errors to the event log"},
 }
 
-func TestEveryCheckIsAccountedFor(t *testing.T) {
+func TestEveryDoctorCheckHasAWarningOrReason(t *testing.T) {
 	s := readSources(t)
 	s.verify(t, "checkAccounts", checkAccounts, s.checks)
 }
 
-func TestEveryLoggedErrorIsAccountedFor(t *testing.T) {
+func TestEveryLoggedErrorHasAWarningOrReason(t *testing.T) {
 	s := readSources(t)
 	s.verify(t, "errorAccounts", errorAccounts, s.errors)
 }
@@ -148,11 +149,11 @@ func (s sources) verify(t *testing.T, table string, accounts map[string]account,
 		case found[name] == "":
 			t.Errorf("%q no longer exists; remove it from %s", name, table)
 		case a == account{}:
-			t.Errorf("%q has neither a warning nor a reason", name)
+			t.Errorf("%q has neither a warning nor a reason, want one of them", name)
 		case a.code != "" && s.codes[a.code] == "":
-			t.Errorf("%q names the warning %s, which nothing raises", name, a.code)
+			t.Errorf("%q names the warning %s, want one that some code raises", name, a.code)
 		case a.notice != "" && s.notices[a.notice] == "":
-			t.Errorf("%q names the notice %q, which nothing raises; there are %q", name, a.notice, slices.Sorted(maps.Keys(s.notices)))
+			t.Errorf("%q names the notice %q, want one that some code raises: %q", name, a.notice, slices.Sorted(maps.Keys(s.notices)))
 		}
 	}
 }
@@ -235,7 +236,8 @@ func (s sources) scan(fn *ast.FuncDecl, dir, file string, names, codes scope) {
 // raisesWarnings reports whether a function builds warnings, rather than only comparing their codes.
 func raisesWarnings(fn *ast.FuncDecl) (found bool) {
 	ast.Inspect(fn, func(n ast.Node) bool {
-		if id, ok := n.(*ast.Ident); ok && slices.Contains([]string{"NewWarning", "ClusterWarning", "warningOf", "CarrierWarning"}, id.Name) {
+		if id, ok := n.(*ast.Ident); ok &&
+			slices.Contains([]string{"NewWarning", "ClusterWarning", "warningOf", "CarrierWarning"}, id.Name) {
 			found = true
 		}
 		return !found

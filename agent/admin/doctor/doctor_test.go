@@ -4,13 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
 
 	"github.com/ushercluster/usher/agent/api"
 	"github.com/ushercluster/usher/agent/base/testkit"
@@ -32,13 +28,25 @@ func healthy() Facts {
 		Sync:     &Sync{Path: "/var/lib/usher", Median: 1200 * time.Microsecond, Worst: 4 * time.Millisecond, Writes: 7},
 		Files:    &Files{Limit: 262_144, Open: 120},
 		Memory:   &Memory{Free: 4 << 30, Total: 8 << 30, Own: 60 << 20},
-		Raft:     &Raft{State: "follower", Central: "n2", Quorum: true, Voter: true, Voters: []string{"n1", "n2", "n3"}, LastContact: 30 * time.Millisecond},
+		Raft: &Raft{
+			State: "follower", Central: "n2", Quorum: true, Voter: true, Voters: []string{"n1", "n2", "n3"},
+			LastContact: 30 * time.Millisecond,
+		},
 		Peers: []Peer{
-			{Name: "n2", Addrs: []string{"10.0.0.2:14747"}, Queried: true, Timed: true, Offset: 3 * time.Millisecond, Within: time.Millisecond},
-			{Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Queried: true, Timed: true, Offset: -2 * time.Millisecond, Within: time.Millisecond},
+			{
+				Name: "n2", Addrs: []string{"10.0.0.2:14747"}, Queried: true, Timed: true,
+				Offset: 3 * time.Millisecond, Within: time.Millisecond,
+			},
+			{
+				Name: "n3", Addrs: []string{"10.0.0.3:14747"}, Queried: true, Timed: true,
+				Offset: -2 * time.Millisecond, Within: time.Millisecond,
+			},
 		},
 		Versions: []Version{{"n1", "v0.2.0", 1}, {"n2", "v0.2.0", 1}, {"n3", "v0.2.0", 1}},
-		Engines:  []Engine{{Name: "shiny", URL: "http://127.0.0.1:3838", ProbeCommand: "curl -v --head http://127.0.0.1:3838/up", Health: peer.Healthy, Since: now().Add(-time.Hour)}},
+		Engines: []Engine{{
+			Name: "shiny", URL: "http://127.0.0.1:3838", ProbeCommand: "curl -v --head http://127.0.0.1:3838/up",
+			Health: peer.Healthy, Since: now().Add(-time.Hour),
+		}},
 	}
 }
 
@@ -96,7 +104,8 @@ func cases() []struct {
 				return Certificate{Name: name, Path: "/etc/usher/app.pem", Flag: "--door-cert", Ends: now().Add(left)}
 			}
 			f.Certificates = []Certificate{
-				of("door certificate", CertificateWarning), of("door certificate 2", CertificateWarning-time.Second), of("door certificate 3", 0), of("api certificate", time.Hour),
+				of("door certificate", CertificateWarning), of("door certificate 2", CertificateWarning-time.Second),
+				of("door certificate 3", 0), of("api certificate", time.Hour),
 				{Name: "door certificate 4", Path: "/etc/usher/b.pem", Flag: "--door-cert", Err: errors.New("permission denied")},
 			}
 		}},
@@ -131,14 +140,18 @@ func cases() []struct {
 			f.Peers[1].QueryErr, f.Peers[1].Timed = errors.New("there is nothing at /v1/internal/reach"), false
 		}},
 		{"users", func(f *Facts) {
-			f.Users = []Advice{{"token audience", "tokens are believed", "set an audience"}, {"identity headers", "headers are believed", "name them"}}
+			f.Users = []Advice{
+				{"token audience", "tokens are believed", "set an audience"}, {"identity headers", "headers are believed", "name them"},
+			}
 		}},
 		{"license", func(f *Facts) { f.License = &License{Standing: "valid"} }},
 		{"license ends soon", func(f *Facts) {
 			f.License = &License{Standing: "ending", Warnings: []string{"the license ends in a day"}}
 		}},
 		{"license ended", func(f *Facts) {
-			f.License = &License{Standing: "expired", Closed: true, Warnings: []string{"the license has ended", "another cluster has it, too"}}
+			f.License = &License{
+				Standing: "expired", Closed: true, Warnings: []string{"the license has ended", "another cluster has it, too"},
+			}
 		}},
 		{"alone", func(f *Facts) { f.Peers, f.Raft.Voters = []Peer{}, []string{"n1"} }},
 		{"clock 600 ms", func(f *Facts) { f.Peers[0].Offset = 600 * time.Millisecond }},
@@ -195,8 +208,8 @@ func cases() []struct {
 	}
 }
 
-// TestJudgeGolden records, for each case, the report lines that differ from those of a healthy node.
-func TestJudgeGolden(t *testing.T) {
+// TestReportsMatchGoldenFile records, for each case, the report lines that differ from those of a healthy node.
+func TestReportsMatchGoldenFile(t *testing.T) {
 	usual := map[api.Line]bool{}
 	for _, l := range Judge(healthy()) {
 		usual[l] = true
@@ -209,11 +222,12 @@ func TestJudgeGolden(t *testing.T) {
 		seen := map[string]bool{}
 		for _, l := range Judge(f) {
 			if seen[l.Check] {
-				t.Errorf("%s: two lines are called %q", c.name, l.Check)
+				t.Errorf("%s: two lines are called %q, want unique names", c.name, l.Check)
 			}
 			seen[l.Check] = true
-			if (l.Verdict == api.VerdictOK) != (l.Next == "") && l.Verdict != api.VerdictSkipped || l.Seen == "" || strings.ContainsAny(l.Seen+l.Next, "\n\t") {
-				t.Errorf("%s: %+v", c.name, l)
+			if (l.Verdict == api.VerdictOK) != (l.Next == "") && l.Verdict != api.VerdictSkipped || l.Seen == "" ||
+				strings.ContainsAny(l.Seen+l.Next, "\n\t") {
+				t.Errorf("%s: Judge returned %+v, want a finding on one line, with a next step only for a problem", c.name, l)
 			}
 			if c.name == "well" || !usual[l] {
 				write(&b, l)
@@ -224,7 +238,8 @@ func TestJudgeGolden(t *testing.T) {
 	for _, l := range []api.Line{
 		JudgeConfig(Config{}), JudgeConfig(Config{Path: "/etc/usher/usher.yaml"}),
 		JudgeConfig(Config{Path: "/etc/usher/usher.yaml", Err: errors.New("line 3: door.listn: there is no such key")}),
-		JudgeAgent("unix:/run/usher/usher.sock", "", 0), JudgeAgent("", "unix:/run/usher/usher.sock", 0), JudgeAgent("", "unix:/run/usher/usher.sock", 77),
+		JudgeAgent("unix:/run/usher/usher.sock", "", 0), JudgeAgent("", "unix:/run/usher/usher.sock", 0),
+		JudgeAgent("", "unix:/run/usher/usher.sock", 77),
 		JudgeUnit(nil, false), JudgeUnit(&Unit{Err: errors.New("no bus")}, false), JudgeUnit(&Unit{Load: "not-found"}, true),
 		JudgeUnit(unit(func(*Unit) {}), true),
 		JudgeUnit(unit(func(u *Unit) { u.Active, u.Result = "failed", "exit-code" }), false),
@@ -235,7 +250,7 @@ func TestJudgeGolden(t *testing.T) {
 	} {
 		write(&b, l)
 	}
-	golden(t, "judge.txt", b.String())
+	testkit.Golden(t, "testdata/judge.txt", b.String())
 }
 
 func unit(change func(*Unit)) *Unit {
@@ -251,41 +266,26 @@ func write(b *strings.Builder, l api.Line) {
 	}
 }
 
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name)
-	if testkit.Updating() {
-		testkit.OK(t, errors.Join(os.MkdirAll("testdata", 0o755), os.WriteFile(path, []byte(got), 0o644)))
-	}
-	want, err := os.ReadFile(path)
-	testkit.OK(t, err)
-	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("%s (-want +got):\n%s", path, diff)
-	}
-}
-
-// A healthy node passes every check.
-func TestWellIsWell(t *testing.T) {
+func TestHealthyNodePassesEveryCheck(t *testing.T) {
 	lines := Judge(healthy())
 	if n := api.Tally(lines); n[api.VerdictOK] != len(lines) || len(lines) < 15 {
-		t.Errorf("%v of %d lines: %+v", n, len(lines), lines)
+		t.Errorf("Judge of a healthy node has the verdicts %v in %d lines, want at least 15, all OK: %+v", n, len(lines), lines)
 	}
 }
 
-// A check without facts is skipped, never passed.
-func TestUnknownIsSkipped(t *testing.T) {
+func TestCheckWithoutFactsIsSkipped(t *testing.T) {
 	lines := Judge(Facts{Now: now()})
 	if n := api.Tally(lines); n[api.VerdictSkipped] != len(lines) {
-		t.Errorf("%v of %d lines: %+v", n, len(lines), lines)
+		t.Errorf("Judge without facts has the verdicts %v in %d lines, want all skipped: %+v", n, len(lines), lines)
 	}
 }
 
-func TestQuorumAtTheSlowPace(t *testing.T) {
+func TestQuorumCheckToleratesSlowHeartbeats(t *testing.T) {
 	const patience = 15 * time.Second
 	for contact, want := range map[time.Duration]bool{patience: true, patience + 1: false, -1: false} {
 		r := &Raft{Central: "n2", Quorum: true, Voters: []string{"n1", "n2", "n3"}, LastContact: contact, Patience: patience}
 		if got := quorum(Facts{Raft: r})[0]; (got.Verdict == api.VerdictOK) != want {
-			t.Errorf("last contact %v ago: %+v", contact, got)
+			t.Errorf("quorum with the last contact %v ago = %+v, want OK: %t", contact, got, want)
 		}
 	}
 }

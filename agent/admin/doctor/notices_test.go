@@ -14,7 +14,8 @@ func unattendedFacts() Facts {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	return Facts{
 		Now: now, Identity: &Identity{ID: "aaaaaaaaaaaaaaaa", Ends: now.Add(time.Hour), CAEnds: now.AddDate(1, 0, 0)},
-		Disk: &Disk{Free: 50 << 30, Total: 100 << 30}, Files: &Files{Limit: 4096, Open: 10}, Memory: &Memory{Free: 200 << 20, Total: 1 << 30},
+		Disk: &Disk{Free: 50 << 30, Total: 100 << 30}, Files: &Files{Limit: 4096, Open: 10},
+		Memory: &Memory{Free: 200 << 20, Total: 1 << 30},
 	}
 }
 
@@ -34,20 +35,21 @@ func noticeCases() map[string]func(*Facts) {
 		"certificate authority!": func(f *Facts) { f.Identity.CAEnds = f.Now },
 		"engine * load": func(f *Facts) {
 			f.Engines = []Engine{
-				{Name: "*", Health: peer.Healthy, DriverFails: true, LoadErr: "s3cret"}, {Name: "dead", Health: peer.Dead, DriverFails: true},
+				{Name: "*", Health: peer.Healthy, DriverFails: true, LoadErr: "s3cret"},
+				{Name: "dead", Health: peer.Dead, DriverFails: true},
 			}
 		},
 	}
 }
 
-func TestNotices(t *testing.T) {
+func TestResourceProblemsRaiseNotices(t *testing.T) {
 	for want, change := range noticeCases() {
 		f := unattendedFacts()
 		change(&f)
 		var got []string
 		for _, n := range Notices(f) {
 			if got = append(got, n.About+map[bool]string{true: "!"}[n.Critical]); strings.Contains(n.Text, "s3cret") {
-				t.Errorf("the notice %q quotes an engine", n.Text)
+				t.Errorf("the notice is %q, want it without the engine's error text", n.Text)
 			}
 		}
 		if strings.Join(got, ",") != want {

@@ -7,7 +7,7 @@ import (
 	"github.com/ushercluster/usher/agent/api"
 )
 
-func TestReaders(t *testing.T) {
+func TestOtherReadersOfDataDirectoryAreReported(t *testing.T) {
 	readers := []Reader{{`C:\d`, "backup", "S-9", false}, {`C:\o'd`, "Benutzer", "S-1-5-32-545", true}}
 	for n, want := range []api.Line{
 		{Verdict: api.VerdictOK}, {Verdict: api.VerdictWarning, Next: "'*S-9'"},
@@ -15,7 +15,7 @@ func TestReaders(t *testing.T) {
 	} {
 		got := directory(Facts{Dir: &Dir{Mode: 0o777, HasACL: true, Readers: readers[:n]}})[0]
 		if got.Verdict != want.Verdict || !strings.Contains(got.Next, want.Next) || strings.Contains(got.Seen, "mode") {
-			t.Errorf("%d readers: %+v", n, got)
+			t.Errorf("directory with %d readers = %+v, want %s with %q, and no mention of the mode", n, got, want.Verdict, want.Next)
 		}
 	}
 }

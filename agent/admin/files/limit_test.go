@@ -6,7 +6,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestWarningBeforeTheLimitOnFiles(t *testing.T) {
+func TestLibrariesWarnBeforeTheFileLimit(t *testing.T) {
 	const clean = " deleted ones; delete the past versions of deleted files: usher library clean b --older AGE"
 	for deleted, want := range map[int]string{
 		9_999:  "",
@@ -18,7 +18,7 @@ func TestWarningBeforeTheLimitOnFiles(t *testing.T) {
 			got += w.Severity + " " + w.ID + ": " + w.String()
 		}
 		if got != want {
-			t.Errorf("with %d deleted files: %q, want %q", deleted, got, want)
+			t.Errorf("fileLimitWarnings with %d deleted files = %q, want %q", deleted, got, want)
 		}
 	}
 }

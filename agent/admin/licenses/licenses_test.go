@@ -11,11 +11,15 @@ import (
 func TestLostNodesGoOnStandbyFirst(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
-	s := overview.State{View: tr.FSM.View(), Peers: overview.PeersByID{statetest.N1: {Status: peer.StatusFailed}, statetest.N3: {Status: peer.StatusSuspect}}}
-	if got, want := nodesOverLimitText(s, 1), "the license allows 1 active node, but there are 3: alpha, then gamma go on standby"; got != want {
-		t.Errorf("%q, want %q", got, want)
+	s := overview.State{
+		View:  tr.FSM.View(),
+		Peers: overview.PeersByID{statetest.N1: {Status: peer.StatusFailed}, statetest.N3: {Status: peer.StatusSuspect}},
+	}
+	const want = "the license allows 1 active node, but there are 3: alpha, then gamma go on standby"
+	if got := nodesOverLimitText(s, 1); got != want {
+		t.Errorf("nodesOverLimitText(1) = %q, want %q", got, want)
 	}
 	if got := nodesOverLimitText(s, 3); got != "" {
-		t.Error(got)
+		t.Errorf("nodesOverLimitText(3) = %q, want none", got)
 	}
 }

@@ -32,7 +32,7 @@ type plainTasks struct{ TaskIndex }
 
 func (plainTasks) Count(v fsm.View) (all, paused int) { return len(v.Tasks()), 0 }
 
-func TestNoStandbyText(t *testing.T) {
+func TestNoStandbyIsReportedOnlyIfAllAreDown(t *testing.T) {
 	engines := []api.Engine{{Name: "builtin"}}
 	failed := api.Node{Name: "a", State: peer.StateActive, Status: peer.StatusFailed, Engines: engines}
 	spare := func(s peer.Status) api.Node {
@@ -46,20 +46,20 @@ func TestNoStandbyText(t *testing.T) {
 		others []api.Node
 		want   bool
 	}{
-		{"nobody was meant to", failed, nil, false},
-		{"somebody will", failed, []api.Node{spare(peer.StatusFailed), spare(peer.StatusAlive)}, false},
-		{"who should is away", failed, []api.Node{spare(peer.StatusFailed)}, true},
+		{"the cluster has no standby", failed, nil, false},
+		{"a standby is up", failed, []api.Node{spare(peer.StatusFailed), spare(peer.StatusAlive)}, false},
+		{"the standby is down", failed, []api.Node{spare(peer.StatusFailed)}, true},
 		{"a witness", witness, []api.Node{spare(peer.StatusFailed)}, false},
 		{"it took no sessions", standby, []api.Node{spare(peer.StatusFailed)}, false},
 	} {
 		if got := noStandbyText(c.failed, append(c.others, c.failed)); (got != "") != c.want {
-			t.Errorf("%s: %q", c.name, got)
+			t.Errorf("%s: noStandbyText = %q, want a text: %t", c.name, got, c.want)
 		}
 	}
 }
 
 // A node that starts without a quorum does not know the tasks, and does not report that there are none.
-func TestTasksUnknownWithoutState(t *testing.T) {
+func TestTaskCountIsUnknownWithCachedState(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	live := tr.FSM.View()
@@ -68,52 +68,63 @@ func TestTasksUnknownWithoutState(t *testing.T) {
 	remembered, err := fsm.ReadCache(&b)
 	testkit.OK(t, err)
 	if n := statusOf(withLists(State{View: live})).Counts; n.TasksUnknown || n.Tasks == 0 {
-		t.Errorf("live: %+v", n)
+		t.Errorf("the counts of the live state are %+v, want the tasks known", n)
 	}
 	if n := statusOf(withLists(State{View: remembered})).Counts; !n.TasksUnknown {
-		t.Errorf("remembered: %+v", n)
+		t.Errorf("the counts of the cached state are %+v, want TasksUnknown", n)
 	}
 }
 
 // While a third node is catching up, the warning about two voters does not advise adding another.
-func TestTwoVotersAndAThirdServer(t *testing.T) {
+func TestTwoVoterWarningMentionsNodeCatchingUp(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
-	s := State{View: tr.FSM.View(), Self: statetest.N1, Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: peer.StatusAlive}, statetest.N3: {ID: statetest.N3, Status: peer.StatusAlive}}}
+	s := State{
+		View: tr.FSM.View(), Self: statetest.N1,
+		Peers: PeersByID{
+			statetest.N2: {ID: statetest.N2, Status: peer.StatusAlive}, statetest.N3: {ID: statetest.N3, Status: peer.StatusAlive},
+		},
+	}
 	s.Raft = rest.RaftStatus{Quorum: true, Voters: []peer.ID{statetest.N1, statetest.N2}, Nonvoters: []peer.ID{statetest.N3}}
 	if w := withLists(s).warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "until gamma has caught up") {
-		t.Errorf("%q", w)
+		t.Errorf("the warnings are %q, want \"until gamma has caught up\" first", w)
 	}
 	s.Peers[statetest.N3] = &peer.Peer{ID: statetest.N3, Status: peer.StatusFailed}
 	if w := withLists(s).warnings(); len(w) == 0 || !strings.Contains(w[0].Text+w[0].Next, "add a third") {
-		t.Errorf("%q", w)
+		t.Errorf("with gamma failed the warnings are %q, want \"add a third\" first", w)
 	}
 }
 
 // A central node that accepts no connections still sends heartbeats. The warning must not advise removing it.
-func TestCentralNodeThatDoesNotAnswer(t *testing.T) {
+func TestUnresponsiveCentralNodeIsNotSuggestedForRemoval(t *testing.T) {
 	s := State{Raft: rest.RaftStatus{Quorum: true}}
 	for status, code := range map[peer.Status]string{peer.StatusSuspect: api.WarnNodeSilent, peer.StatusFailed: api.WarnNodeFailed} {
 		w := s.nodeWarnings([]api.Node{{Name: "N1", Central: true, Status: status, ClusterAddr: "10.0.0.1:14747"}})
-		if len(w) != 1 || w[0].Code != code || !strings.Contains(w[0].Text, "does not respond at 10.0.0.1:14747") || strings.Contains(w[0].Next, "remove") {
-			t.Errorf("%s: %q", status, w)
+		if len(w) != 1 || w[0].Code != code || !strings.Contains(w[0].Text, "does not respond at 10.0.0.1:14747") ||
+			strings.Contains(w[0].Next, "remove") {
+			t.Errorf("nodeWarnings of a %s central node = %q, want %s with its address and no advice to remove it", status, w, code)
 		}
 	}
 }
 
-func TestStatusNamesWhoHoldsUpTheCA(t *testing.T) {
+func TestWarningNamesNodeBlockingCARotation(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	tr.Must(t, &fsm.ReplaceCA{})
 	tr.Must(t, &fsm.PutAuthority{Phase: fsm.CATrust, Roots: [][]byte{[]byte("old"), []byte("new")}})
-	s := State{View: tr.FSM.View(), Self: statetest.N1, Raft: rest.RaftStatus{Quorum: true}, Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: peer.StatusAlive}, statetest.N3: {ID: statetest.N3, Status: peer.StatusFailed}}}
-	if w := fmt.Sprint(withLists(s).warnings()); strings.Count(w, "certificate authority") != 1 || !strings.Contains(w, "is waiting for node gamma") {
-		t.Errorf("%s", w)
+	s := State{
+		View: tr.FSM.View(), Self: statetest.N1, Raft: rest.RaftStatus{Quorum: true},
+		Peers: PeersByID{
+			statetest.N2: {ID: statetest.N2, Status: peer.StatusAlive}, statetest.N3: {ID: statetest.N3, Status: peer.StatusFailed},
+		},
+	}
+	w := fmt.Sprint(withLists(s).warnings())
+	if strings.Count(w, "certificate authority") != 1 || !strings.Contains(w, "is waiting for node gamma") {
+		t.Errorf("the warnings are %s, want one that the CA waits for gamma", w)
 	}
 }
 
-// A lost node has nothing loaded, whatever its last report said.
-func TestEnginesOfLostNodes(t *testing.T) {
+func TestEnginesOfLostNodesShowNoLoad(t *testing.T) {
 	load := peer.Load{Engines: []peer.EngineLoad{{Name: "r", Health: peer.Healthy, Sessions: 3, InFlight: 1, Permille: -1}}}
 	for status, want := range map[peer.Status]api.Engine{
 		peer.StatusAlive:   {Health: peer.Healthy, Sessions: 3, InFlight: 1},
@@ -121,39 +132,48 @@ func TestEnginesOfLostNodes(t *testing.T) {
 		peer.StatusFailed:  {},
 		peer.StatusLeft:    {},
 	} {
-		s := State{View: fsm.New(fsm.Options{}).View(), Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: status, Load: load}}, Self: statetest.N1}
+		s := State{
+			View:  fsm.New(fsm.Options{}).View(),
+			Peers: PeersByID{statetest.N2: {ID: statetest.N2, Status: status, Load: load}}, Self: statetest.N1,
+		}
 		got := enginesOf(&s, &fsm.Node{ID: statetest.N2, Name: "beta", Engines: []string{"r"}}, engineRules{})
 		if len(got) != 1 || got[0].Health != want.Health || got[0].Sessions != want.Sessions || got[0].InFlight != want.InFlight {
-			t.Errorf("%s: %+v", status, got)
+			t.Errorf("enginesOf a %s node = %+v, want the health and load of %+v", status, got, want)
 		}
 	}
 }
 
-// TestFailedNodesAreNotAsked also checks the exception: a node that is cut off sees all others as failed, and queries them anyway.
-func TestFailedNodesAreNotAsked(t *testing.T) {
+// TestFailedNodesAreNotQueriedForSessions also checks the exception: a node that is cut off sees all others as failed, and queries
+// them anyway.
+func TestFailedNodesAreNotQueriedForSessions(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	for _, quorum := range []bool{true, false} {
-		s := State{View: tr.FSM.View(), Self: statetest.N1, Raft: rest.RaftStatus{Quorum: quorum}, Peers: PeersByID{statetest.N2: {Status: peer.StatusFailed}}}
-		if got := withLists(s).SessionNodes(); slices.Contains(got, statetest.N2) == quorum || !slices.Contains(got, statetest.N1) || !slices.Contains(got, statetest.N3) {
-			t.Errorf("with a majority: %v; asked are %v", quorum, got)
+		s := State{
+			View: tr.FSM.View(), Self: statetest.N1, Raft: rest.RaftStatus{Quorum: quorum},
+			Peers: PeersByID{statetest.N2: {Status: peer.StatusFailed}},
+		}
+		got := withLists(s).SessionNodes()
+		if slices.Contains(got, statetest.N2) == quorum || !slices.Contains(got, statetest.N1) || !slices.Contains(got, statetest.N3) {
+			t.Errorf("SessionNodes with quorum %v = %v, want the failed node only without quorum", quorum, got)
 		}
 	}
 }
 
-func TestNodesByCPU(t *testing.T) {
+func TestCPUHistogramIsOnlyForLargeClusters(t *testing.T) {
 	nodes := slices.Repeat([]api.Node{{Status: peer.StatusAlive, Load: api.NodeLoad{CPUPermille: 199}}}, api.ManyNodes)
 	nodes[0].Load.CPUPermille, nodes[1].Status = 1000, peer.StatusFailed
 	if got := nodesByCPU(nodes); !slices.Equal(got, []int{0, 48, 0, 0, 0, 0, 0, 0, 0, 1}) {
-		t.Errorf("of many nodes: %v", got)
+		t.Errorf("nodesByCPU of ManyNodes = %v, want 48 in the second bucket and 1 in the last", got)
 	}
 	if got := nodesByCPU(nodes[1:]); got != nil {
-		t.Errorf("of few nodes: %v", got)
+		t.Errorf("nodesByCPU of fewer nodes = %v, want nil", got)
 	}
 }
 
-// TestNewUsersRefused expects one warning if all doors refuse new sessions, and otherwise one for each refusing door.
-func TestNewUsersRefused(t *testing.T) {
+// TestDoorsRefusingNewUsersCauseCriticalWarnings expects one warning if all doors refuse new sessions, and otherwise one for each
+// refusing door.
+func TestDoorsRefusingNewUsersCauseCriticalWarnings(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	view := tr.FSM.View()
@@ -164,12 +184,21 @@ func TestNewUsersRefused(t *testing.T) {
 		admitted bool
 		want     []string // IDs of the warnings
 	}{
-		{"all let them in", nil, "", true, nil},
-		{"one does not", map[peer.ID]string{statetest.N2: "the door's certificate ended"}, "", true, []string{"new_users_refused/beta"}},
-		{"this one does not", map[peer.ID]string{statetest.N1: "x"}, "", true, []string{"new_users_refused/alpha"}},
-		{"none does", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained", statetest.N3: "drained"}, "", false, []string{"new_users_refused"}},
-		{"none does, for several reasons", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained", statetest.N3: "ended"}, "", false, []string{"new_users_refused/alpha", "new_users_refused/beta", "new_users_refused/gamma"}},
-		{"who is away does not count", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained"}, statetest.N3, false, []string{"new_users_refused"}},
+		{"all admit", nil, "", true, nil},
+		{"another refuses", map[peer.ID]string{statetest.N2: "the door's certificate ended"}, "", true, []string{"new_users_refused/beta"}},
+		{"this one refuses", map[peer.ID]string{statetest.N1: "x"}, "", true, []string{"new_users_refused/alpha"}},
+		{
+			"all refuse", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained", statetest.N3: "drained"},
+			"", false, []string{"new_users_refused"},
+		},
+		{
+			"all refuse, for several reasons", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained", statetest.N3: "ended"},
+			"", false, []string{"new_users_refused/alpha", "new_users_refused/beta", "new_users_refused/gamma"},
+		},
+		{
+			"a failed node is ignored", map[peer.ID]string{statetest.N1: "drained", statetest.N2: "drained"},
+			statetest.N3, false, []string{"new_users_refused"},
+		},
 	} {
 		s := State{View: view, Self: statetest.N1, Raft: rest.RaftStatus{Quorum: true}, Peers: PeersByID{}}
 		for _, id := range []peer.ID{statetest.N2, statetest.N3} {
@@ -184,11 +213,11 @@ func TestNewUsersRefused(t *testing.T) {
 		for _, w := range s.newUserWarnings() {
 			got = append(got, w.ID)
 			if w.Severity != api.SeverityCritical {
-				t.Errorf("%s: %s is %s", c.name, w.ID, w.Severity)
+				t.Errorf("%s: the warning %s is %s, want critical", c.name, w.ID, w.Severity)
 			}
 		}
 		if !slices.Equal(got, c.want) || s.newUsers().Admitted != c.admitted {
-			t.Errorf("%s: %v, admitted %v", c.name, got, s.newUsers().Admitted)
+			t.Errorf("%s: the warnings are %v and Admitted is %v, want %v and %v", c.name, got, s.newUsers().Admitted, c.want, c.admitted)
 		}
 	}
 }
@@ -198,8 +227,11 @@ func TestNodeWarningsSayWhatToDo(t *testing.T) {
 		{Name: "N1", Status: peer.StatusFailed},
 		{Name: "N2", Status: peer.StatusAlive, Engines: []api.Engine{{Name: "shiny", Health: peer.Dead}}},
 	})
-	want := []string{"node N1 has failed; start it; if it is permanently lost: usher node remove N1", "engine shiny on node N2 is dead; usher node show N2 shows the result of the last health probe"}
+	want := []string{
+		"node N1 has failed; start it; if it is permanently lost: usher node remove N1",
+		"engine shiny on node N2 is dead; usher node show N2 shows the result of the last health probe",
+	}
 	if len(got) != len(want) || got[0].String() != want[0] || got[1].String() != want[1] {
-		t.Errorf("%v", got)
+		t.Errorf("nodeWarnings = %v, want %q", got, want)
 	}
 }

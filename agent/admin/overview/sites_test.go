@@ -9,7 +9,7 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestSiteWarnings(t *testing.T) {
+func TestSiteThatHoldsTheQuorumIsAWarning(t *testing.T) {
 	for voters, want := range map[string]string{ // a letter is a voter's site, and "-" is no site
 		"---": "", "aaa": "", "abc": "", "aabb-": "",
 		"abb": "site b fails", "aabb": "a third site", "a--": "site (untagged) fails", "aaabc": "nodes that are down",
@@ -23,7 +23,7 @@ func TestSiteWarnings(t *testing.T) {
 			got += w.Text + w.Next
 		}
 		if (got == "") != (want == "") || !strings.Contains(got, want) {
-			t.Errorf("%s: %q, want %q", voters, got, want)
+			t.Errorf("SiteWarnings for the voters %s = %q, want %q", voters, got, want)
 		}
 	}
 }
@@ -34,6 +34,6 @@ func TestSitesIgnoreSessionsOfLostNodes(t *testing.T) {
 		{Site: "a", Status: peer.StatusFailed, Load: api.NodeLoad{Sessions: 5}},
 	})
 	if want := []api.Site{{Name: "a", Nodes: 2, NodesAlive: 1, Sessions: 3}}; !slices.Equal(got, want) {
-		t.Errorf("%+v, want %+v", got, want)
+		t.Errorf("Sites = %+v, want %+v", got, want)
 	}
 }

@@ -34,7 +34,7 @@ func TestElectionIsNotALostQuorum(t *testing.T) {
 			Raft: rest.RaftStatus{Voters: []peer.ID{"a", "b", "c"}, LastContact: c.contact, Slow: c.slow},
 		}.quorumWarnings()[0]
 		if got := w.Severity + " " + w.Code + ": " + w.Text; !strings.HasPrefix(got, c.want) {
-			t.Errorf("got %q, want %q", got, c.want)
+			t.Errorf("quorumWarnings starts with %q, want %q", got, c.want)
 		}
 	}
 }
@@ -74,7 +74,9 @@ func TestExpiredDoorCertificateIsCritical(t *testing.T) {
 func TestReplacedNodeThatStaysStoppedIsReported(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
-	for reason, want := range map[string]bool{fsm.ReasonReplaced: true, fsm.ReasonLicense: true, fsm.ReasonDrained: false, "repairs": false} {
+	for reason, want := range map[string]bool{
+		fsm.ReasonReplaced: true, fsm.ReasonLicense: true, fsm.ReasonDrained: false, "repairs": false,
+	} {
 		tr.Must(t, &fsm.SetNodeState{ID: statetest.N1, State: peer.StateStandby, Reason: reason})
 		s := State{View: tr.FSM.View(), Now: fsm.StampOf(tr.Now())}
 		if got := s.staysStopped(api.Node{ID: statetest.N1, State: peer.StateStandby, Status: peer.StatusLeft}); got != want {
@@ -83,7 +85,7 @@ func TestReplacedNodeThatStaysStoppedIsReported(t *testing.T) {
 	}
 }
 
-func TestWarningSeries(t *testing.T) {
+func TestWarningMetricsAreCappedAndZeroIfMuted(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	tr.Must(t, &fsm.SilenceWarning{Warning: "c/1"})
@@ -95,7 +97,7 @@ func TestWarningSeries(t *testing.T) {
 	series := State{View: tr.FSM.View()}.series(all)
 	for object, want := range map[string]float64{"0": 1, "1": 0, "2": 0, "(more)": 1} {
 		if got, ok := series[[3]string{"c", "warning", object}]; !ok || got != want || len(series) != seriesPerCode+2 {
-			t.Errorf("%s is %v among %d series, want %v", object, got, len(series), want)
+			t.Errorf("the series of %s is %v, among %d series; want %v", object, got, len(series), want)
 		}
 	}
 }

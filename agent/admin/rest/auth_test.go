@@ -43,7 +43,7 @@ func checkToken(v fsm.View, text string, now time.Time) (Caller, string) {
 	return new(tokenCache).check(v, text, now)
 }
 
-func TestCheckToken(t *testing.T) {
+func TestOnlyValidTokensGetTheirRole(t *testing.T) {
 	tr := statetest.New()
 	tok := tr.Seed(t)
 	cases := []struct {
@@ -65,16 +65,16 @@ func TestCheckToken(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			who, why := checkToken(tr.FSM.View(), c.token, tr.Now())
 			if why != c.why || who.Role != c.role {
-				t.Errorf("role %q, why %q; want %q, %q", who.Role, why, c.role, c.why)
+				t.Errorf("checkToken = role %q and reason %q, want %q and %q", who.Role, why, c.role, c.why)
 			}
 			if who.Role != "" && who.Kind != fsm.ActorToken {
-				t.Errorf("kind %v", who.Kind)
+				t.Errorf("checkToken = kind %v, want a token", who.Kind)
 			}
 		})
 	}
 }
 
-func TestLimiterIsBounded(t *testing.T) {
+func TestFailureLimiterIsBoundedAndGroupsIPv6Networks(t *testing.T) {
 	now := statetest.Epoch()
 	l := newFailureLimiter(func() time.Time { return now })
 	for i := range testtier.Size(maxFailingAddresses+100, 3*maxFailingAddresses) {
@@ -83,16 +83,16 @@ func TestLimiterIsBounded(t *testing.T) {
 		now = now.Add(time.Millisecond)
 	}
 	if len(l.table) > maxFailingAddresses {
-		t.Errorf("%d addresses are kept", len(l.table))
+		t.Errorf("the limiter keeps %d addresses, want at most %d", len(l.table), maxFailingAddresses)
 	}
 	for range MaxAuthFailures {
 		l.count("[2001:db8::1]:5")
 	}
 	if l.count("[2001:db8::2]:5") == 0 {
-		t.Error("an address in the same /64 is counted apart")
+		t.Error("another address in the same /64 is not limited, want one limit for both")
 	}
 	if l.count("[2001:db8:1::2]:5") != 0 {
-		t.Error("an address in another /64 is counted together")
+		t.Error("an address in another /64 is limited, want a limit of its own")
 	}
 }
 
@@ -107,10 +107,10 @@ func FuzzToken(f *testing.F) {
 	f.Fuzz(func(t *testing.T, header string) {
 		text, given := Bearer(http.Header{"Authorization": {header}})
 		if !given {
-			t.Fatal("a header that is there was not seen")
+			t.Fatalf("Bearer(%q) reports no header, want it found", header)
 		}
 		if _, why := checkToken(v, text, now); why == "" && !good[strings.TrimSpace(text)] {
-			t.Fatalf("let in by %q", header)
+			t.Fatalf("checkToken accepted the header %q, want a refusal", header)
 		}
 	})
 }
@@ -123,22 +123,22 @@ func TestCachedTokensAreRechecked(t *testing.T) {
 	var k tokenCache
 	who, why := k.check(tr.FSM.View(), tok.Viewer, tr.Now())
 	if why != "" || len(k.proofs) != 1 {
-		t.Fatalf("%q, %d kept", why, len(k.proofs))
+		t.Fatalf("the first check = %q with %d cached proofs, want success and 1", why, len(k.proofs))
 	}
 	if again, why := k.check(tr.FSM.View(), tok.Viewer, tr.Now()); why != "" || again != who {
-		t.Fatalf("again: %+v, %q", again, why)
+		t.Fatalf("the second check = %+v, %q; want %+v", again, why, who)
 	}
 	if _, why := k.check(fsm.New(fsm.Options{}).View(), tok.Viewer, tr.Now()); why != InvalidToken {
-		t.Errorf("in a state without it: %q", why)
+		t.Errorf("check against a state without the token = %q, want InvalidToken", why)
 	}
 	if _, why := k.check(tr.FSM.View(), tok.Viewer+"a", tr.Now()); why != InvalidToken || len(k.proofs) != 1 {
-		t.Errorf("a wrong one: %q, %d kept", why, len(k.proofs))
+		t.Errorf("check of a wrong token = %q with %d cached proofs, want InvalidToken and 1", why, len(k.proofs))
 	}
 	for i := range maxCachedTokens + 10 {
 		k.add([32]byte{1, byte(i), byte(i >> 8)}, TokenProof{})
 	}
 	if len(k.proofs) > maxCachedTokens {
-		t.Errorf("%d proofs are kept", len(k.proofs))
+		t.Errorf("the cache has %d proofs, want at most %d", len(k.proofs), maxCachedTokens)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestModifiedTokensAreRefused(t *testing.T) {
 	k := new(tokenCache)
 	for _, tok := range good {
 		if _, why := k.check(v, tok, now); why != "" {
-			t.Fatal(why)
+			t.Fatalf("check of a valid token = %q, want success", why)
 		}
 		isGood[tok] = true
 	}
@@ -166,11 +166,11 @@ func TestModifiedTokensAreRefused(t *testing.T) {
 			continue
 		}
 		if tried++; !refusedBy(k, v, text, now) {
-			t.Fatalf("%q is taken, made from %q", text, good)
+			t.Fatalf("check accepted %q, a mutation of one of %q, want a refusal", text, good)
 		}
 	}
 	if len(k.proofs) != len(good) {
-		t.Errorf("%d proofs are kept", len(k.proofs))
+		t.Errorf("the cache has %d proofs, want %d", len(k.proofs), len(good))
 	}
 }
 
@@ -218,10 +218,10 @@ func mutated(random *rand.Rand, good []string) string {
 	return string(b)
 }
 
-func TestParseAddress(t *testing.T) {
+func TestParseAddressKeepsOnlyTheIPAddress(t *testing.T) {
 	for in, want := range map[string]string{"192.0.2.7": "192.0.2.7", "fe80::1%eth0": "fe80::1", "evil\nname": "", "": ""} {
 		if got := parseAddress(in); got != want {
-			t.Errorf("%q: %q", in, got)
+			t.Errorf("parseAddress(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
@@ -230,11 +230,11 @@ func TestRecordingATokenUseAllocatesNothing(t *testing.T) {
 	var u tokenUses
 	u.record("id", "192.0.2.7", statetest.Epoch())
 	if n := testing.AllocsPerRun(100, func() { u.record("id", "192.0.2.7", statetest.Epoch()) }); n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("record allocates %v times, want 0", n)
 	}
 }
 
-func TestReportedUsesAreDropped(t *testing.T) {
+func TestTokenUsesAreDroppedOnceReported(t *testing.T) {
 	tr := statetest.New()
 	var u tokenUses
 	u.record(statetest.TokenID(tr.Seed(t).Viewer), "192.0.2.7", tr.Now())
@@ -248,23 +248,24 @@ func TestReportedUsesAreDropped(t *testing.T) {
 	}
 }
 
-func TestClientsBehindNAT64CountApart(t *testing.T) {
+func TestClientsBehindNAT64AreLimitedSeparately(t *testing.T) {
 	if limitedAddress("[64:ff9b::192.0.2.1]:1") == limitedAddress("[64:ff9b::192.0.2.2]:1") {
-		t.Error("two clients behind NAT64 share a limit")
+		t.Error("limitedAddress is equal for two clients behind NAT64, want it to differ")
 	}
 }
 
-func TestAddressAllowed(t *testing.T) {
+func TestOnlyListedNetworksAndLoopbackAreAllowed(t *testing.T) {
 	office := fsm.Networks("192.0.2.0/24,2001:db8::/32")
 	for remote, want := range map[string]bool{
-		"192.0.2.7:1": true, "[::ffff:192.0.2.7]:1": true, "[2001:db8::7%eth0]:1": true, "127.0.0.9:1": true, "[::1]:1": true, "[::ffff:127.0.0.1]:1": true,
+		"192.0.2.7:1": true, "[::ffff:192.0.2.7]:1": true, "[2001:db8::7%eth0]:1": true,
+		"127.0.0.9:1": true, "[::1]:1": true, "[::ffff:127.0.0.1]:1": true,
 		"192.0.3.7:1": false, "[2001:db9::1]:1": false, "@": false, "": false,
 	} {
 		if addressAllowed(office, remote) != want {
-			t.Errorf("%q: want %v", remote, want)
+			t.Errorf("addressAllowed(%q) = %v, want %v", remote, !want, want)
 		}
 		if !addressAllowed(nil, remote) {
-			t.Errorf("%q is shut out by nothing", remote)
+			t.Errorf("addressAllowed(%q) without a list = false, want true", remote)
 		}
 	}
 }
@@ -278,15 +279,15 @@ func TestNetworkAllowedAllocatesNothing(t *testing.T) {
 	for _, remote := range []string{"192.0.2.7:1234", "[2001:db8::7]:1234"} {
 		if n := testing.AllocsPerRun(100, func() {
 			if !s.networkAllowed(remote) {
-				t.Error(remote + " is not welcome")
+				t.Errorf("networkAllowed(%s) = false, want true", remote)
 			}
 		}); n != 0 {
-			t.Errorf("%s: %v allocations", remote, n)
+			t.Errorf("networkAllowed(%s) allocates %v times, want 0", remote, n)
 		}
 	}
 }
 
-func TestRefusalLogIsLimited(t *testing.T) {
+func TestRepeatedRefusalsAreLoggedOncePerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &refusalLog{now: time.Now}
 		kind := func(host int, status int) refusal {
@@ -301,30 +302,31 @@ func TestRefusalLogIsLimited(t *testing.T) {
 			}
 		}
 		if lines != 3 {
-			t.Errorf("%d lines about three kinds, want 3", lines)
+			t.Errorf("add allows %d lines for three kinds of refusals, want 3", lines)
 		}
 		time.Sleep(RefusalWindow - 1)
 		if got := r.omittedSince(); got != nil || r.add(kind(1, 401)) {
-			t.Errorf("within the minute: %v", got)
+			t.Errorf("omittedSince within the minute = %v, want nil and no new line", got)
 		}
 		time.Sleep(time.Nanosecond)
 		want := []omittedRefusals{{kind(1, 403), 999}, {kind(1, 401), 1000}, {kind(2, 401), 999}}
 		less := cmpopts.SortSlices(func(a, b omittedRefusals) bool { return fmt.Sprint(a) < fmt.Sprint(b) })
-		if diff := cmp.Diff(want, r.omittedSince(), less, cmp.AllowUnexported(omittedRefusals{}, refusal{}), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
-			t.Error(diff)
+		opts := cmp.Options{less, cmp.AllowUnexported(omittedRefusals{}, refusal{}), cmpopts.EquateComparable(netip.Addr{})}
+		if diff := cmp.Diff(want, r.omittedSince(), opts); diff != "" {
+			t.Errorf("omittedSince differs (-want +got):\n%s", diff)
 		}
 		if !r.add(kind(1, 401)) || r.add(kind(1, 401)) {
-			t.Error("the next minute does not begin anew")
+			t.Error("add in the next minute does not allow exactly one line, want the first only")
 		}
 		for host := range 10 * maxRefusalKinds { // many different addresses
 			r.add(kind(host+9, 401))
 		}
 		time.Sleep(RefusalWindow)
 		if got := r.omittedSince(); len(got) != 2 || !slices.Contains(got, omittedRefusals{count: 9*maxRefusalKinds + 1}) {
-			t.Errorf("of many addresses: %v", got)
+			t.Errorf("omittedSince after many addresses = %v, want two entries, one of them for the overflow", got)
 		}
 		if got := r.omittedSince(); got != nil {
-			t.Errorf("told twice: %v", got)
+			t.Errorf("a second omittedSince = %v, want nil", got)
 		}
 	})
 }

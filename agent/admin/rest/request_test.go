@@ -21,24 +21,31 @@ import (
 
 func TestAgentsMaySendUnknownFields(t *testing.T) {
 	var in rpc.DialBackRequest
-	if err := DecodeJSON([]byte(`{"addr": "a:1", "nonce": "AQ==", "newer_field": {"a": [1]}}`), &in, false); err != nil || in.Addr != "a:1" || len(in.Nonce) != 1 {
-		t.Errorf("%+v, %v", in, err)
+	err := DecodeJSON([]byte(`{"addr": "a:1", "nonce": "AQ==", "newer_field": {"a": [1]}}`), &in, false)
+	if err != nil || in.Addr != "a:1" || len(in.Nonce) != 1 {
+		t.Errorf("DecodeJSON with an unknown field = %+v, %v; want the known fields set", in, err)
 	}
 	if err := DecodeJSON([]byte(`{"Addr": "b:1"}`), &in, false); err == nil {
-		t.Error("a field in another spelling is taken for ours")
+		t.Error("DecodeJSON accepted Addr for addr, want an error")
 	}
 }
 
-func TestSuggest(t *testing.T) {
+func TestMisspelledNameGetsASuggestion(t *testing.T) {
 	known := []string{"every", "cron", "zone"}
-	got := []string{suggest("evry", known), suggest("ZONE", known), suggest("qqqqqq", known), suggest("x", nil), suggest(strings.Repeat("a", 100), known)}
-	want := []string{"did you mean every?", "did you mean zone?", "valid names are: every, cron, zone", "leave it out", "valid names are: every, cron, zone"}
+	got := []string{
+		suggest("evry", known), suggest("ZONE", known), suggest("qqqqqq", known), suggest("x", nil),
+		suggest(strings.Repeat("a", 100), known),
+	}
+	want := []string{
+		"did you mean every?", "did you mean zone?", "valid names are: every, cron, zone", "leave it out",
+		"valid names are: every, cron, zone",
+	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("suggest differs (-want +got):\n%s", diff)
 	}
 }
 
-func TestUTF8Body(t *testing.T) {
+func TestBodyIsConvertedToUTF8OrRejected(t *testing.T) {
 	const body = `{"user": "J\u00f6rg \ud83d\ude00 \\ud83d 😀 ö"}`
 	var little strings.Builder
 	for _, u := range utf16.Encode([]rune("\uFEFF" + body)) {
@@ -46,7 +53,7 @@ func TestUTF8Body(t *testing.T) {
 	}
 	for name, in := range map[string]string{"plain": body, "with a mark": "\uFEFF" + body, "UTF-16": little.String()} {
 		if got, err := utf8Body([]byte(in)); err != nil || string(got) != body {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("utf8Body(%s) = %q, %v; want %q", name, got, err, body)
 		}
 	}
 	for in, want := range map[string]string{
@@ -57,22 +64,22 @@ func TestUTF8Body(t *testing.T) {
 		`{"user": "\\\ud83dabcdefgh"}`: `\ud83d, which is half`,
 	} {
 		if got, err := utf8Body([]byte(in)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %q, %v", in, got, err)
+			t.Errorf("utf8Body(%q) = %q, %v; want an error with %q", in, got, err, want)
 		}
 	}
 }
 
-func TestATimeOfAnotherForm(t *testing.T) {
+func TestInvalidTimeErrorHidesGoLayout(t *testing.T) {
 	var into api.TaskSpec
 	err := DecodeJSON([]byte(`{"document": "a", "start": "31.01.2030"}`), &into, true)
 	if got := fmt.Sprint(err); !strings.Contains(got, "31.01.2030 is not a time") || strings.Contains(got, "2006") {
-		t.Error(got)
+		t.Errorf("DecodeJSON = %s, want \"is not a time\" without Go's layout", got)
 	}
 }
 
 // Every page size yields the same rows in the same order, each exactly once, even if many rows have equal values in the sort
 // column.
-func TestFindInPages(t *testing.T) {
+func TestFindReturnsSameRowsForEveryPageSize(t *testing.T) {
 	rows := make([]int, 50)
 	for i := range rows {
 		rows[i] = i - 25
@@ -87,13 +94,15 @@ func TestFindInPages(t *testing.T) {
 		},
 	}
 	for _, q := range []FindRequest{
-		{}, {Column: "third"}, {Column: "third", descending: true}, {Column: "text"}, {Column: "text", descending: true}, {State: "odd", Column: "text"}, {Words: []string{"row", "2"}},
+		{}, {Column: "third"}, {Column: "third", descending: true}, {Column: "text"}, {Column: "text", descending: true},
+		{State: "odd", Column: "text"}, {Words: []string{"row", "2"}},
 	} {
 		q.Limit = 1000
 		whole, err := Find(q, rows, f, func(i int) int { return i })
 		testkit.OK(t, err)
-		if n := whole.Totals.Rows; n != len(whole.Items) || whole.Totals.All != whole.Totals.States["odd"]+whole.Totals.States["even"] || n == 0 {
-			t.Errorf("%+v: %d rows, %+v", q, len(whole.Items), whole.Totals)
+		if n := whole.Totals.Rows; n != len(whole.Items) ||
+			whole.Totals.All != whole.Totals.States["odd"]+whole.Totals.States["even"] || n == 0 {
+			t.Errorf("Find(%+v) = %d rows with the totals %+v, want totals that add up", q, len(whole.Items), whole.Totals)
 		}
 		if q.Column == "text" {
 			lengths := func(a, b int) int { return (a+25)%4 - (b+25)%4 }
@@ -101,7 +110,7 @@ func TestFindInPages(t *testing.T) {
 				lengths = func(a, b int) int { return (b+25)%4 - (a+25)%4 }
 			}
 			if !slices.IsSortedFunc(whole.Items, lengths) {
-				t.Errorf("%+v: %v", q, whole.Items)
+				t.Errorf("Find(%+v) = %v, want the rows sorted by text", q, whole.Items)
 			}
 		}
 		for _, limit := range []int{1, 7} {
@@ -117,14 +126,13 @@ func TestFindInPages(t *testing.T) {
 				w.After = SortKey(w, f, last)
 			}
 			if !slices.Equal(got, whole.Items) {
-				t.Errorf("%+v in pages of %d: %v, not %v", q, limit, got, whole.Items)
+				t.Errorf("Find(%+v) in pages of %d = %v, want %v", q, limit, got, whole.Items)
 			}
 		}
 	}
 }
 
-// TestFirstOf compares the result with sorting all rows and truncating them.
-func TestFirstOf(t *testing.T) {
+func TestTopNEqualsSortingAndTruncating(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		f := TopN[int]{Limit: 1 + random.IntN(8), Compare: func(a, b int) int { return a - b }}
@@ -134,13 +142,12 @@ func TestFirstOf(t *testing.T) {
 			f.Add(all[len(all)-1])
 		}
 		if want := slices.Sorted(slices.Values(all))[:min(len(all), f.Limit)]; !slices.Equal(f.Sorted(), want) {
-			t.Fatalf("the first %d of %v are %v", f.Limit, all, f.Sorted())
+			t.Fatalf("the top %d of %v = %v, want %v", f.Limit, all, f.Sorted(), want)
 		}
 	}
 }
 
-// TestChangedTables applies a command of each kind and checks which tables are reported.
-func TestChangedTables(t *testing.T) {
+func TestEachCommandReportsTheTablesItChanged(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	weight := 7
@@ -172,14 +179,15 @@ func TestChangedTables(t *testing.T) {
 		old := tr.FSM.View()
 		tr.Must(t, c.cmd())
 		if diff := cmp.Diff(c.want, changedTables(old.Revision(), tr.FSM.View())); diff != "" {
-			t.Errorf("%s:\n%s", c.name, diff)
+			t.Errorf("changedTables after %s differs (-want +got):\n%s", c.name, diff)
 		}
 	}
 	old := tr.FSM.View()
-	if _, err := tr.Apply(fsm.Proposal{Actor: fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}, Command: &fsm.RenameCluster{Name: "c"}}); err != nil {
+	root := fsm.Actor{Kind: fsm.ActorLocal, ID: "root"}
+	if _, err := tr.Apply(fsm.Proposal{Actor: root, Command: &fsm.RenameCluster{Name: "c"}}); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]string{"cluster", "audit"}, changedTables(old.Revision(), tr.FSM.View())); diff != "" {
-		t.Error(diff)
+		t.Errorf("changedTables after an audited command differs (-want +got):\n%s", diff)
 	}
 }

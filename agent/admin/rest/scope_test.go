@@ -14,13 +14,15 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-func TestScope(t *testing.T) {
+func TestScopeIncludesOnlyMatchingTasksAndNodes(t *testing.T) {
 	docs, tags := &Scope{Documents: []string{"sales*", "hr"}}, &Scope{Tags: []string{"night", "dmz"}}
 	both := &Scope{Documents: docs.Documents, Tags: tags.Tags}
 	named := &Scope{Tasks: []string{"load*"}}
 	tr := statetest.New()
 	tr.Seed(t)
-	tr.Must(t, &fsm.PutApplication{Application: fsm.Application{Name: "finance", Hosts: []string{"finance.example"}, Engines: []string{"finance-*"}}})
+	tr.Must(t, &fsm.PutApplication{Application: fsm.Application{
+		Name: "finance", Hosts: []string{"finance.example"}, Engines: []string{"finance-*"},
+	}})
 	v := tr.FSM.View()
 	task := func(document, tag string) func(*Scope) bool {
 		return func(s *Scope) bool { return s.IncludesTask(v, &fsm.Task{Document: document, Tag: tag}) }
@@ -34,17 +36,19 @@ func TestScope(t *testing.T) {
 		t    *fsm.Task
 		want bool
 	}{
-		{named, call, true}, {named, sales, false}, {docs, call, false}, {tags, call, true}, {&Scope{Documents: docs.Documents, Tasks: named.Tasks}, sales, false},
+		{named, call, true}, {named, sales, false}, {docs, call, false}, {tags, call, true},
+		{&Scope{Documents: docs.Documents, Tasks: named.Tasks}, sales, false},
 		{docs, &fsm.Task{Document: "sales", Engine: "finance-1"}, false}, {docs, &fsm.Task{Document: "sales", Engine: "main"}, true},
 		{finance, &fsm.Task{Document: "sales", Engine: "finance-1"}, true}, {finance, &fsm.Task{Document: "sales"}, false},
 		{finance, &fsm.Task{Document: "../hr", Engine: "finance-1"}, false},
 	} {
 		if got := c.s.IncludesTask(v, c.t); got != c.want {
-			t.Errorf("task %s is inside of %s: %t", c.t.Name, c.s, got)
+			t.Errorf("IncludesTask(%s) for the scope %s = %t, want %t", c.t.Name, c.s, got, c.want)
 		}
 	}
-	if named.IncludesSession(fsm.View{}, api.Session{}) || named.FilterDocument(fsm.View{}, &api.Document{Key: "sales", Tasks: []string{"load"}}) || named.IncludesNode([]string{"dmz"}) {
-		t.Error("a token for some tasks is for more")
+	if named.IncludesSession(fsm.View{}, api.Session{}) ||
+		named.FilterDocument(fsm.View{}, &api.Document{Key: "sales", Tasks: []string{"load"}}) || named.IncludesNode([]string{"dmz"}) {
+		t.Error("a scope of tasks includes a session, a document or a node, want none")
 	}
 	cases := []struct {
 		name                    string
@@ -65,7 +69,7 @@ func TestScope(t *testing.T) {
 	for _, c := range cases {
 		got := []bool{c.inside(nil), c.inside(docs), c.inside(tags), c.inside(both)}
 		if want := []bool{c.all, c.docs, c.tagged, c.both}; !cmp.Equal(got, want) {
-			t.Errorf("%s: everything, documents, tags, both: %v, want %v", c.name, got, want)
+			t.Errorf("%s is included by no scope, documents, tags and both: %v, want %v", c.name, got, want)
 		}
 	}
 }
@@ -84,13 +88,17 @@ func permitCases() map[string]struct {
 		docs, tagged bool
 	}
 	return map[string]c{
-		"a new task":                  {put("new", "sales-eu", "dmz"), true, true},
-		"a new one outside":           {put("new", "hr", ""), false, false},
-		"changed within":              {put("sales", "sales-eu", "dmz"), true, false},
-		"taken out":                   {put("sales", "hr", "dmz"), false, false},
-		"taken over":                  {put("hr", "sales", "dmz"), false, false},
-		"a call":                      {&fsm.PutTask{Task: fsm.Task{Name: "new", Action: fsm.ActionHTTP, Tag: "dmz"}}, false, false},
-		"a chain out of it":           {&fsm.PutTask{Task: fsm.Task{Name: "new", Document: "sales", Tag: "dmz", Triggers: []fsm.Trigger{{Kind: fsm.TriggerAfter, Tasks: []string{"hr"}}}}}, false, false},
+		"a new task":        {put("new", "sales-eu", "dmz"), true, true},
+		"a new one outside": {put("new", "hr", ""), false, false},
+		"changed within":    {put("sales", "sales-eu", "dmz"), true, false},
+		"taken out":         {put("sales", "hr", "dmz"), false, false},
+		"taken over":        {put("hr", "sales", "dmz"), false, false},
+		"a call":            {&fsm.PutTask{Task: fsm.Task{Name: "new", Action: fsm.ActionHTTP, Tag: "dmz"}}, false, false},
+		"a chain out of it": {
+			&fsm.PutTask{Task: fsm.Task{
+				Name: "new", Document: "sales", Tag: "dmz", Triggers: []fsm.Trigger{{Kind: fsm.TriggerAfter, Tasks: []string{"hr"}}},
+			}}, false, false,
+		},
 		"run":                         {&fsm.RequestRun{Task: "sales"}, true, false},
 		"run outside":                 {&fsm.RequestRun{Task: "hr"}, false, false},
 		"cancelled":                   {&fsm.CancelOccurrence{OccurrenceID: fsm.OccurrenceID{Task: "sales"}}, true, false},
@@ -111,11 +119,13 @@ func permitCases() map[string]struct {
 	}
 }
 
-func TestPermits(t *testing.T) {
+func TestScopedTokenMayProposeOnlyCommandsInScope(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	tr.Must(t, &fsm.UpdateNode{ID: statetest.N3, Tags: &[]string{"dmz"}})
-	tr.Must(t, &fsm.PutTask{Task: fsm.Task{Name: "hr", Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour}})
+	tr.Must(t, &fsm.PutTask{Task: fsm.Task{
+		Name: "hr", Document: "hr", Every: time.Hour, Attempts: 1, Timeout: time.Hour, CatchUp: time.Hour,
+	}})
 	v := tr.FSM.View()
 	who := Caller{Kind: fsm.ActorToken, ID: "mine", Role: fsm.RoleOperator}
 	for name, c := range permitCases() {
@@ -124,25 +134,26 @@ func TestPermits(t *testing.T) {
 			want  bool
 		}{{&Scope{Documents: []string{"sales*"}}, c.docs}, {&Scope{Tags: []string{"dmz"}}, c.tagged}} {
 			who.Scope = s.scope
-			if p := checkPermission(v, who, c.cmd); (p == nil) != s.want || p != nil && (p.Status != http.StatusForbidden && p.Status != http.StatusNotFound || p.Detail == "") {
-				t.Errorf("%s, for %s: %v, want %v", name, s.scope, p, s.want)
+			p := checkPermission(v, who, c.cmd)
+			if (p == nil) != s.want || p != nil && (p.Status != http.StatusForbidden && p.Status != http.StatusNotFound || p.Detail == "") {
+				t.Errorf("checkPermission(%s) for the scope %s = %v, want allowed: %v", name, s.scope, p, s.want)
 			}
 		}
 		who.Scope = nil
 		if p := checkPermission(v, who, c.cmd); (p == nil) == (name == "another's browsers") {
-			t.Errorf("%s, for everything: %v", name, p)
+			t.Errorf("checkPermission(%s) without a scope = %v, want all allowed but signing out another token", name, p)
 		}
 	}
 	root := Caller{Kind: fsm.ActorLocal, ID: "root", Role: fsm.RoleAdmin}
 	if p := checkPermission(v, root, &fsm.SignOut{ID: "other"}); p != nil {
-		t.Errorf("an admin signs out another's browsers: %v", p)
+		t.Errorf("checkPermission for an admin who signs out another token = %v, want allowed", p)
 	}
 	if p := checkPermission(v, Caller{Kind: fsm.ActorLocal, ID: "mine", Role: fsm.RoleViewer}, &fsm.SignOut{ID: "mine"}); p == nil {
-		t.Error("a user of the socket is taken for a token of the same name")
+		t.Error("a socket user may sign out the token of the same name, want a refusal")
 	}
 }
 
-func TestAuthorise(t *testing.T) {
+func TestLeaderDerivesActorOfForwardedCommands(t *testing.T) {
 	tr := statetest.New()
 	tok := tr.Seed(t)
 	v := tr.FSM.View()
@@ -169,8 +180,14 @@ func TestAuthorise(t *testing.T) {
 		{"unknown token", server, rpc.ApplyItem{Token: tok.Unknown}, run, fsm.Actor{}, api.CodeUnauthenticated},
 		{"expired token", server, rpc.ApplyItem{Token: tok.Expired}, run, fsm.Actor{}, api.CodeUnauthenticated},
 		{"revoked token", server, rpc.ApplyItem{Token: tok.Revoked}, run, fsm.Actor{}, api.CodeUnauthenticated},
-		{"a bad token does not become a vouched caller", server, rpc.ApplyItem{Token: tok.Revoked, Kind: rpc.ActorLocal, Actor: "root"}, run, fsm.Actor{}, api.CodeUnauthenticated},
-		{"the actor beside a token is not believed", server, rpc.ApplyItem{Token: tok.Operator, Kind: rpc.ActorToken, Actor: admin.ID}, run, tokenActor(operator.ID, statetest.N2), ""},
+		{
+			"a bad token does not become a vouched caller", server,
+			rpc.ApplyItem{Token: tok.Revoked, Kind: rpc.ActorLocal, Actor: "root"}, run, fsm.Actor{}, api.CodeUnauthenticated,
+		},
+		{
+			"the actor beside a token is not believed", server, rpc.ApplyItem{Token: tok.Operator, Kind: rpc.ActorToken, Actor: admin.ID},
+			run, tokenActor(operator.ID, statetest.N2), "",
+		},
 		{"token for an agent's command", server, rpc.ApplyItem{Token: tok.Admin}, report, fsm.Actor{}, api.CodeDenied},
 		{"token for a leader's command", server, rpc.ApplyItem{Token: tok.Admin}, &fsm.PutDataKey{KeyID: 1}, fsm.Actor{}, api.CodeDenied},
 		{"claimed token without its secret", server, rpc.ApplyItem{Kind: rpc.ActorToken, Actor: admin.ID}, set, fsm.Actor{}, api.CodeDenied},
@@ -180,11 +197,23 @@ func TestAuthorise(t *testing.T) {
 		{"local with a strange name", server, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root\nnode:x"}, set, fsm.Actor{}, api.CodeDenied},
 		{"local for an agent's command", server, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root"}, report, fsm.Actor{}, api.CodeDenied},
 		{"local for a leader's command", server, rpc.ApplyItem{Kind: rpc.ActorLocal, Actor: "root"}, &fsm.RaiseFeatureLevel{To: 2}, fsm.Actor{}, api.CodeDenied},
-		{"node about itself", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N2)}, report, fsm.Actor{Kind: fsm.ActorNode, ID: string(statetest.N2), Via: statetest.N2}, ""},
-		{"edge about itself", edge, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N3)}, &fsm.ReportNode{ID: statetest.N3}, fsm.Actor{Kind: fsm.ActorNode, ID: string(statetest.N3), Via: statetest.N3}, ""},
+		{
+			"node about itself", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N2)}, report,
+			fsm.Actor{Kind: fsm.ActorNode, ID: string(statetest.N2), Via: statetest.N2}, "",
+		},
+		{
+			"edge about itself", edge, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N3)}, &fsm.ReportNode{ID: statetest.N3},
+			fsm.Actor{Kind: fsm.ActorNode, ID: string(statetest.N3), Via: statetest.N3}, "",
+		},
 		{"node about another", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N2)}, &fsm.ReportNode{ID: statetest.N1}, fsm.Actor{}, api.CodeDenied},
-		{"node that calls itself another", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N1)}, &fsm.ReportNode{ID: statetest.N1}, fsm.Actor{}, api.CodeDenied},
-		{"node about its own run", server, rpc.ApplyItem{Kind: rpc.ActorNode}, &fsm.StartOccurrence{Node: statetest.N2}, fsm.Actor{Kind: fsm.ActorNode, ID: string(statetest.N2), Via: statetest.N2}, ""},
+		{
+			"node that calls itself another", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N1)},
+			&fsm.ReportNode{ID: statetest.N1}, fsm.Actor{}, api.CodeDenied,
+		},
+		{
+			"node about its own run", server, rpc.ApplyItem{Kind: rpc.ActorNode}, &fsm.StartOccurrence{Node: statetest.N2},
+			fsm.Actor{Kind: fsm.ActorNode, ID: string(statetest.N2), Via: statetest.N2}, "",
+		},
 		{"node about another's run", server, rpc.ApplyItem{Kind: rpc.ActorNode}, &fsm.FinishOccurrence{Node: statetest.N1}, fsm.Actor{}, api.CodeDenied},
 		{"node for an operator's command", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N2)}, set, fsm.Actor{}, api.CodeDenied},
 		{"node for a leader's command", server, rpc.ApplyItem{Kind: rpc.ActorNode, Actor: string(statetest.N2)}, &fsm.LoseOccurrence{}, fsm.Actor{}, api.CodeDenied},
@@ -199,14 +228,13 @@ func TestAuthorise(t *testing.T) {
 				code = p.Code
 			}
 			if got != c.want || code != c.code {
-				t.Errorf("%+v, %q; want %+v, %q", got, code, c.want, c.code)
+				t.Errorf("authorize = %+v, %q; want %+v, %q", got, code, c.want, c.code)
 			}
 		})
 	}
 }
 
-// TestNoLeadersCommandIsForwarded tries every kind of command.
-func TestNoLeadersCommandIsForwarded(t *testing.T) {
+func TestLeaderOnlyCommandsCannotBeForwarded(t *testing.T) {
 	tr := statetest.New()
 	tok := tr.Seed(t)
 	leaders := []fsm.Command{
@@ -215,11 +243,14 @@ func TestNoLeadersCommandIsForwarded(t *testing.T) {
 	}
 	for _, cmd := range leaders {
 		if fsm.KindOf(cmd).Proposer() != fsm.ByLeader {
-			t.Fatalf("%s is not the leader's", fsm.KindOf(cmd))
+			t.Fatalf("%s may be proposed by others, want a command that only the leader proposes", fsm.KindOf(cmd))
 		}
-		for _, it := range []rpc.ApplyItem{{Token: tok.Admin}, {Kind: rpc.ActorLocal, Actor: "root"}, {Kind: rpc.ActorNode, Actor: string(statetest.N2)}} {
-			if _, p := newTestServer(tr).authorize(tr.FSM.View(), tr.Now(), peerIdentity{statetest.N2, peer.ClassServer}, it, cmd, new(callerCache)); p == nil {
-				t.Errorf("%s is accepted from %+v", fsm.KindOf(cmd), it)
+		for _, it := range []rpc.ApplyItem{
+			{Token: tok.Admin}, {Kind: rpc.ActorLocal, Actor: "root"}, {Kind: rpc.ActorNode, Actor: string(statetest.N2)},
+		} {
+			from := peerIdentity{statetest.N2, peer.ClassServer}
+			if _, p := newTestServer(tr).authorize(tr.FSM.View(), tr.Now(), from, it, cmd, new(callerCache)); p == nil {
+				t.Errorf("authorize accepted %s from %+v, want a refusal", fsm.KindOf(cmd), it)
 			}
 		}
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/ushercluster/usher/fsm/peer"
 )
 
-// TestBound checks that a bound exists only after more rows than needed have arrived, and that it always implies a next page.
-func TestBound(t *testing.T) {
+// TestListBoundTightensAsRowsArrive checks that a bound exists only after more rows than needed have arrived, and that it always
+// implies a next page.
+func TestListBoundTightensAsRowsArrive(t *testing.T) {
 	a := newSessionResults(nil, 3)
 	for _, step := range []struct{ answer, bound string }{{"df", ""}, {"bg", "f"}, {"h", "f"}, {"ac", "c"}} {
 		var rows []rest.Keyed[*api.Session]
@@ -19,12 +20,13 @@ func TestBound(t *testing.T) {
 		}
 		a.add(sessionQuery{}, api.Ref{ID: peer.ID(step.answer)}, api.List[api.Session]{Totals: &api.Totals{}}, rows, nil)
 		if got := a.bound(); got != step.bound || (a.first(2).Next != "") != (got != "") {
-			t.Errorf("after %s: bound %q, want %q; next %q", step.answer, got, step.bound, a.first(2).Next)
+			t.Errorf("after the rows %s the bound is %q, want %q; the cursor is %q, want one only with a bound",
+				step.answer, got, step.bound, a.first(2).Next)
 		}
 	}
 }
 
-func TestRouteWithFewEngines(t *testing.T) {
+func TestTruncatedRouteKeepsTheChosenEngine(t *testing.T) {
 	for _, c := range []struct {
 		verdicts   string // one letter per engine; c marks the chosen one
 		most, more int
@@ -40,7 +42,7 @@ func TestRouteWithFewEngines(t *testing.T) {
 			got += e.Rule
 		}
 		if got != c.want || r.MoreEngines != c.more {
-			t.Errorf("%d of %s: %s and %d more", c.most, c.verdicts, got, r.MoreEngines)
+			t.Errorf("limitEngines(%d) of %s = %s and %d more, want %s and %d", c.most, c.verdicts, got, r.MoreEngines, c.want, c.more)
 		}
 	}
 }
@@ -52,7 +54,7 @@ func TestVerdictIgnoresEnginesOfOtherApplications(t *testing.T) {
 		"belong to other applications":  {other},
 	} {
 		if got := noEngineText(&api.Route{Engines: engines}); !strings.HasSuffix(got, want) {
-			t.Errorf("got %q, want the ending %q", got, want)
+			t.Errorf("noEngineText = %q, want the ending %q", got, want)
 		}
 	}
 }

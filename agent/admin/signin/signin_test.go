@@ -12,7 +12,7 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestRoleOf(t *testing.T) {
+func TestUserGetsTheHighestMatchingRole(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	ada := &pass.Pass{ID: 7, Provider: "corp", Name: "ada@corp.example"}
@@ -44,13 +44,13 @@ func TestRoleOf(t *testing.T) {
 			}
 			tr.Must(t, &fsm.SetSetting{Key: grant.SettingRoles, Value: c.setting})
 			if role, by := roleOf(tr.FSM.View(), ada); role != c.role || by != c.by {
-				t.Errorf("%q by %q, want %q by %q", role, by, c.role, c.by)
+				t.Errorf("roleOf = %q by %q, want %q by %q", role, by, c.role, c.by)
 			}
 		})
 	}
 }
 
-func TestBadRoles(t *testing.T) {
+func TestInvalidRoleSettingIsExplained(t *testing.T) {
 	for text, want := range map[string]string{
 		"bi-admins=admin":        "use group:NAME=ROLE",
 		"group:=admin":           "use group:NAME=ROLE",
@@ -63,7 +63,7 @@ func TestBadRoles(t *testing.T) {
 		"group:a=admin,user:eve": "use group:NAME=ROLE",
 	} {
 		if _, err := grant.Operators(text); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
+			t.Errorf("Operators(%q) = %v, want %q", text, err, want)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func FuzzReadPass(f *testing.F) {
 	f.Add((&tokenCookie{TokenProof: rest.TokenProof{ID: "abc"}, signedOut: 1}).appendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p := parseTokenCookie(b); p != nil && !slices.Equal(p.appendTo(nil), b) {
-			t.Errorf("%x became %+v", b, p)
+			t.Errorf("parseTokenCookie(%x) = %+v, want a cookie that encodes to the same bytes", b, p)
 		}
 	})
 }

@@ -12,28 +12,28 @@ import (
 	"github.com/ushercluster/usher/fsm"
 )
 
-func TestRowsOfTasksLastUntilTheyChange(t *testing.T) {
+func TestTaskRowsAreReusedUntilTheTaskChanges(t *testing.T) {
 	a, b, c, d := &fsm.Task{Name: "a"}, &fsm.Task{Name: "b", Document: "Old"}, &fsm.Task{Name: "c"}, &fsm.Task{Name: "d"}
 	old := renewRows(nil, []*fsm.Task{a, b, c, d})
 	if got := old[1].text(); got != "b\nold" {
-		t.Fatalf("b is found by %q", got)
+		t.Fatalf("the search text of b is %q, want its name and document in lower case", got)
 	}
 	tasks := []*fsm.Task{{Name: "0"}, a, {Name: "b", Document: "New"}, d, {Name: "e"}}
 	rows := renewRows(old, tasks)
 	for i, r := range rows {
 		if r.Task != tasks[i] {
-			t.Errorf("row %d is of %s", i, r.Name)
+			t.Errorf("row %d is for the task %s, want the current %s", i, r.Name, tasks[i].Name)
 		}
 	}
 	if rows[1] != old[0] || rows[3] != old[3] {
-		t.Error("tasks that have not changed have new rows")
+		t.Error("renewRows built new rows for unchanged tasks, want them reused")
 	}
 	if got := rows[2].text(); got != "b\nnew" {
-		t.Errorf("b has changed, and is found by %q", got)
+		t.Errorf("the search text of the changed b is %q, want its new document", got)
 	}
 }
 
-func TestNextTimeOfARowIsRenewed(t *testing.T) {
+func TestNextDueTimeIsCachedUntilItPasses(t *testing.T) {
 	noon := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	end, asked := noon.Add(2*time.Hour), 0
 	hourly := func(_ *fsm.Task, after time.Time, _ int) []time.Time {
@@ -58,17 +58,19 @@ func TestNextTimeOfARowIsRenewed(t *testing.T) {
 		{"the clock was set back", time.Minute, rest.TimeKey(noon.Add(time.Hour)), 4},
 	} {
 		if got := r.nextKey(noon.Add(c.now), hourly); got != c.want || asked != c.asked {
-			t.Errorf("%s: %x after %d questions, want %x after %d", c.name, got, asked, c.want, c.asked)
+			t.Errorf("%s: nextKey = %x after %d calculations, want %x after %d", c.name, got, asked, c.want, c.asked)
 		}
 	}
 }
 
-func TestDocumentsFollowTheirTasks(t *testing.T) {
+func TestDocumentIndexFollowsChangesOfTasks(t *testing.T) {
 	tr := statetest.New()
 	tr.Seed(t)
 	var rows Index
 	put := func(name, document string, timeout time.Duration) fsm.Command {
-		return &fsm.PutTask{Task: fsm.Task{Name: name, Document: document, Attempts: 1, Timeout: timeout, Every: time.Hour, CatchUp: time.Hour}}
+		return &fsm.PutTask{Task: fsm.Task{
+			Name: name, Document: document, Attempts: 1, Timeout: timeout, Every: time.Hour, CatchUp: time.Hour,
+		}}
 	}
 	for _, c := range []struct {
 		name   string
@@ -87,13 +89,12 @@ func TestDocumentsFollowTheirTasks(t *testing.T) {
 			got = append(got, fmt.Sprint(d.Key, d.Tasks))
 		}
 		if strings.Join(got, " ") != c.want+" sales[sales]" { // The task sales comes from the seed.
-			t.Errorf("%s: %v, want %s", c.name, got, c.want)
+			t.Errorf("after %s Documents = %v, want %s", c.name, got, c.want)
 		}
 	}
 }
 
-// If there are too many runs for the chart, it keeps the failed and the longest ones.
-func TestFewOfManyRuns(t *testing.T) {
+func TestRunChartKeepsFailedAndLongestRuns(t *testing.T) {
 	few := rest.TopN[dayRun]{Limit: maxDayRuns, Compare: dayRun.before}
 	for i := range 5000 {
 		few.Add(dayRun{Occurrence: &fsm.Occurrence{}, began: fsm.Stamp(i), until: fsm.Stamp(i + i*7919%5000), failed: i%500 == 3})
@@ -108,14 +109,15 @@ func TestFewOfManyRuns(t *testing.T) {
 		}
 	}
 	if len(runs) != maxDayRuns || failed != 10 || shortest < 5000-maxDayRuns {
-		t.Errorf("%d runs, %d failed, the shortest took %d", len(runs), failed, shortest)
+		t.Errorf("TopN keeps %d runs, %d failed, the shortest other taking %d; want maxDayRuns, all 10 failed, and the longest",
+			len(runs), failed, shortest)
 	}
 	if !runs[0].failed {
-		t.Error("one that failed comes first")
+		t.Error("the first run succeeded, want failed runs first")
 	}
 }
 
-func TestUnmetRequirement(t *testing.T) {
+func TestUnmetRequirementNamesWhatNoNodeHas(t *testing.T) {
 	nodes := []api.Node{
 		{Name: "alpha", Tags: []string{"big"}, Engines: []api.Engine{{Name: "bi"}}},
 		{Name: "beta", Engines: []api.Engine{{Name: "shiny"}}, Programs: []string{"copy"}},
@@ -133,7 +135,7 @@ func TestUnmetRequirement(t *testing.T) {
 		{"", "copy", "big", "no node with the tag big offers a program copy"},
 	} {
 		if got := unmetRequirement(&fsm.Task{Engine: c.engine, Program: c.program, Tag: c.tag}, nodes); got != c.want {
-			t.Errorf("engine %q, program %q, tag %q: %q, want %q", c.engine, c.program, c.tag, got, c.want)
+			t.Errorf("unmetRequirement(engine %q, program %q, tag %q) = %q, want %q", c.engine, c.program, c.tag, got, c.want)
 		}
 	}
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-// TestLibraries checks the detection of permissions that keep other users from reading a library's files.
-func TestLibraries(t *testing.T) {
+func TestLibrariesFindsWhatBlocksOtherReaders(t *testing.T) {
 	top := t.TempDir()
 	folder := filepath.Join(top, "srv", "documents")
 	file := filepath.Join(folder, "a.csv")
@@ -31,7 +30,7 @@ func TestLibraries(t *testing.T) {
 		t.Helper()
 		l := m.Libraries(t.Context(), []doctor.Library{{Name: "documents", Folder: folder}})[0]
 		if l.Err != nil || l.Closed != want || !l.SharesDataDisk || l.Free == 0 || l.Name != "documents" {
-			t.Errorf("%+v, want %q closed", l, want)
+			t.Errorf("Libraries = %+v, want Closed = %q", l, want)
 		}
 	}
 	chmod := func(name string, mode os.FileMode) {
@@ -47,6 +46,6 @@ func TestLibraries(t *testing.T) {
 	is(filepath.Dir(folder))
 	chmod(filepath.Dir(folder), 0o755)
 	if l := m.Libraries(t.Context(), []doctor.Library{{Folder: folder + "2"}})[0]; l.Err == nil {
-		t.Errorf("a folder that is not there: %+v", l)
+		t.Errorf("Libraries of a missing folder = %+v, want an error", l)
 	}
 }

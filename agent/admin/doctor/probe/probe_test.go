@@ -25,56 +25,60 @@ import (
 	"github.com/ushercluster/usher/agent/base/testkit"
 )
 
-func TestSyncLeavesNothing(t *testing.T) {
+func TestDiskLatencyProbeLeavesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := &Machine{Dir: dir}
 	got := m.Sync(t.Context())
 	measured := got.Median > 0 || runtime.GOOS == "windows" // whose clock is coarser than a fast write
 	if got.Err != nil || got.Writes != syncWrites || !measured || got.Worst < got.Median {
-		t.Errorf("%+v", got)
+		t.Errorf("Sync = %+v, want syncWrites measured writes", got)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("it left %v", left)
+		t.Errorf("Sync left the files %v, want none", left)
 	}
 	m.Dir = filepath.Join(dir, "absent")
 	if got := m.Sync(t.Context()); !errors.Is(got.Err, os.ErrNotExist) {
-		t.Errorf("of no directory: %+v", got)
+		t.Errorf("Sync of a missing directory = %+v, want ErrNotExist", got)
 	}
 }
 
-func TestSpaceAndMemory(t *testing.T) {
+func TestDiskSpaceAndMemoryAreMeasured(t *testing.T) {
 	m := &Machine{Dir: t.TempDir()}
 	if s := m.Space(t.Context()); s.Err != nil || s.Total == 0 || s.Free > s.Total {
-		t.Errorf("%+v", s)
+		t.Errorf("Space = %+v, want a total, and no more free than that", s)
 	}
 	if v := Memory(t.Context(), os.Getpid()); v.Err != nil || v.Total == 0 || v.Own == 0 {
-		t.Errorf("%+v", v)
+		t.Errorf("Memory = %+v, want a total and the process's own use", v)
 	}
 }
 
 // A hung file system does not block callers past their deadline, and is not accessed again while it hangs.
-func TestBoundedLeavesAHangBehind(t *testing.T) {
+func TestHungFileSystemDoesNotBlockProbes(t *testing.T) {
 	var busy atomic.Bool
 	release := make(chan struct{})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	_, err := bounded(ctx, &busy, func() (int, error) { <-release; return 1, nil })
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a hang: %v", err)
+		t.Errorf("bounded with a hanging call = %v, want DeadlineExceeded", err)
 	}
-	if _, err := bounded(t.Context(), &busy, func() (int, error) { t.Error("asked again"); return 0, nil }); !errors.Is(err, errHangs) {
-		t.Errorf("while it hangs: %v", err)
+	again := func() (int, error) {
+		t.Error("bounded started a second call during the hang, want none")
+		return 0, nil
+	}
+	if _, err := bounded(t.Context(), &busy, again); !errors.Is(err, errHangs) {
+		t.Errorf("bounded during the hang = %v, want errHangs", err)
 	}
 	close(release)
 	for busy.Load() { // until the hang is over
 		time.Sleep(time.Millisecond)
 	}
 	if v, err := bounded(t.Context(), &busy, func() (int, error) { return 2, nil }); v != 2 || err != nil {
-		t.Errorf("afterwards: %d, %v", v, err)
+		t.Errorf("bounded after the hang = %d, %v; want 2", v, err)
 	}
 }
 
-func TestDirectory(t *testing.T) {
+func TestDirectoryReportsLoosePermissionsAndLockHolder(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	write := func(name string, mode os.FileMode) string {
 		t.Helper()
@@ -87,7 +91,7 @@ func TestDirectory(t *testing.T) {
 	write("node.crt", 0o644)
 	m := &Machine{Dir: dir}
 	if d := m.Directory(t.Context()); d.Err != nil || len(d.Loose)+len(d.Foreign) > 0 || d.Holder != 0 {
-		t.Fatalf("%+v", d)
+		t.Fatalf("Directory = %+v, want no findings", d)
 	}
 	if _, has := ownerOf(stat(t, dir)); !has {
 		t.Skip("modes mean nothing on this system")
@@ -100,23 +104,23 @@ func TestDirectory(t *testing.T) {
 		loose = append(loose, f.Path)
 	}
 	if diff := cmp.Diff([]string{dir, key}, loose); diff != "" {
-		t.Error(diff)
+		t.Errorf("the paths with loose permissions differ (-want +got):\n%s", diff)
 	}
 	testkit.OK(t, os.WriteFile(filepath.Join(dir, "LOCK"), []byte("1234567890\n"), 0o600))
 	if d := m.Directory(t.Context()); d.Holder != 0 {
-		t.Errorf("process %d holds it, and there is none", d.Holder)
+		t.Errorf("Directory with a stale lock has the holder %d, want none", d.Holder)
 	}
 	testkit.OK(t, os.WriteFile(filepath.Join(dir, "LOCK"), []byte(itoa(os.Getppid())+"\n"), 0o600))
 	if d := m.Directory(t.Context()); d.Holder != os.Getppid() {
-		t.Errorf("process %d holds it, want %d", d.Holder, os.Getppid())
+		t.Errorf("Directory has the holder %d, want %d", d.Holder, os.Getppid())
 	}
 	file := &Machine{Dir: key}
 	if d := file.Directory(t.Context()); d.Err == nil {
-		t.Error("a file is a directory")
+		t.Error("Directory of a file succeeded, want an error")
 	}
 }
 
-func TestCertificates(t *testing.T) {
+func TestCertificatesReadsExpiryFromPEMAndPFX(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name string, text []byte) string {
 		t.Helper()
@@ -141,21 +145,21 @@ func TestCertificates(t *testing.T) {
 		{Name: "a", Path: write("chain.pem", chain)}, {Path: write("empty.pem", nil)}, {Path: filepath.Join(dir, "absent")}, {Path: dir},
 	})
 	if len(got) != 4 || got[0].Err != nil || !got[0].Ends.Equal(at) || got[0].Name != "a" {
-		t.Fatalf("%+v", got)
+		t.Fatalf("Certificates = %+v, want four results, the first with the leaf's expiry", got)
 	}
 	for _, c := range got[1:] {
 		if c.Err == nil {
-			t.Errorf("%s has a certificate", c.Path)
+			t.Errorf("Certificates(%s) succeeded, want an error", c.Path)
 		}
 	}
 	pfx, _ := pkcs12.Modern.Encode(key, last, nil, "secret")
 	files := []doctor.Certificate{{Path: write("a.pfx", pfx), Key: write("password", []byte("secret"))}}
 	if got := m.Certificates(t.Context(), files); !got[0].Ends.Equal(at.AddDate(1, 0, 0)) {
-		t.Errorf("a PFX file: %+v", got)
+		t.Errorf("Certificates of a PFX file = %+v, want its expiry", got)
 	}
 	m.certificates.Store(true)
 	if got := m.Certificates(t.Context(), got[:1]); len(got) != 1 || !errors.Is(got[0].Err, errHangs) {
-		t.Errorf("while an earlier look hangs: %+v", got)
+		t.Errorf("Certificates while an earlier read hangs = %+v, want errHangs", got)
 	}
 }
 
@@ -168,28 +172,28 @@ func stat(t *testing.T, path string) os.FileInfo {
 
 func itoa(n int) string { b, _ := json.Marshal(n); return string(b) }
 
-func TestParseUnit(t *testing.T) {
+func TestParseUnitReadsSystemctlOutput(t *testing.T) {
 	got := parseUnit("Result=exit-code\nNRestarts=4\nLimitNOFILE=262144\nLoadState=loaded\nActiveState=failed\nUnitFileState=enabled\nnonsense\nNRestarts\n")
 	want := &doctor.Unit{Load: "loaded", Active: "failed", Result: "exit-code", File: "enabled", Limit: 262_144}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
+		t.Errorf("parseUnit differs (-want +got):\n%s", diff)
 	}
 	if got := parseUnit("LimitNOFILE=infinity\nNRestarts=2\n"); got.Limit != 0 || got.Restarts != 2 {
-		t.Errorf("%+v", got)
+		t.Errorf("parseUnit with an infinite limit = %+v, want no limit and 2 restarts", got)
 	}
 }
 
-// The description includes the names and sizes of files, but not their contents.
-func TestDescribe(t *testing.T) {
+func TestDescriptionListsFilesButNoSecrets(t *testing.T) {
 	dir := t.TempDir()
 	testkit.OK(t, os.WriteFile(filepath.Join(dir, "node.key"), []byte("planted-key-material"), 0o600))
 	t.Setenv("USHER_TOKEN", "planted-in-the-environment")
 	text, err := Describe(t.Context(), dir)
 	var d Description
-	if err = errors.Join(err, json.Unmarshal(text, &d)); err != nil || d.CPUs == 0 || d.MemoryTotal == 0 || len(d.Entries) != 2 || d.Entries[1].Bytes != 20 {
-		t.Errorf("%+v (%v)", d, err)
+	err = errors.Join(err, json.Unmarshal(text, &d))
+	if err != nil || d.CPUs == 0 || d.MemoryTotal == 0 || len(d.Entries) != 2 || d.Entries[1].Bytes != 20 {
+		t.Errorf("Describe = %+v, %v; want CPUs, memory and the file of 20 bytes", d, err)
 	}
 	if strings.Contains(string(text), "planted") {
-		t.Errorf("it tells a secret:\n%s", text)
+		t.Errorf("Describe reveals a secret, want no file contents or environment:\n%s", text)
 	}
 }
